@@ -18,7 +18,7 @@ func newJobsCommand(e *cli.Env) *cobra.Command {
 	var f cli.ClusterFlags
 	c := &cobra.Command{
 		Use:     "jobs",
-		Short:   "List, show, pause, resume, drain, cancel or fetch a cluster's jobs",
+		Short:   "List, show, pause, resume, drain, cancel, fetch or remove a cluster's jobs",
 		Example: "  mp jobs --coordinator 10.0.0.1:7070\n  mp jobs show 1 --ledger\n  mp jobs fetch 1 --out runs/first",
 		Args:    cli.NoSuchVerb,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -39,7 +39,7 @@ func newJobsCommand(e *cli.Env) *cobra.Command {
 	} {
 		c.AddCommand(newSteerCommand(e, v.verb, v.short, v.long))
 	}
-	c.AddCommand(newFetchCommand(e))
+	c.AddCommand(newFetchCommand(e), newRemoveCommand(e))
 	return c
 }
 

@@ -123,7 +123,8 @@ func (c *Coordinator) consistent(ctx context.Context) (text []byte, files []back
 	if err := json.Unmarshal(taken.(snapshot), s); err != nil {
 		return nil, nil, status.Error(codes.Internal, err.Error())
 	}
-	s.PassKey = nil // whoever has the backup could pass for any worker
+	s.Removals = nil // they are of these coordinators' disks
+	s.PassKey = nil  // whoever has the backup could pass for any worker
 	if text, err = json.Marshal(s); err != nil {
 		return nil, nil, status.Error(codes.Internal, err.Error())
 	}

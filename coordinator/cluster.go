@@ -185,15 +185,19 @@ func (c *cluster) Steer(ctx context.Context, req *mppb.SteerRequest) (*mppb.Job,
 	}
 	verbs := map[mppb.SteerRequest_Verb]membership.Verb{
 		mppb.SteerRequest_PAUSE: membership.Pause, mppb.SteerRequest_RESUME: membership.Resume,
-		mppb.SteerRequest_DRAIN: membership.Drain, mppb.SteerRequest_CANCEL: membership.Cancel,
+		mppb.SteerRequest_DRAIN: membership.Drain, mppb.SteerRequest_CANCEL: membership.Cancel, mppb.SteerRequest_REMOVE: membership.Remove,
 	}
 	verb, ok := verbs[req.Verb]
 	if !ok {
 		return nil, status.Errorf(codes.InvalidArgument, "nothing is to be done: %s", req.Verb)
 	}
+	was, _ := c.Job(req.Id) // that there is none, the command says
 	result, err := r.propose(ctx, membership.Command{Steer: &membership.Steer{Job: req.Id, Verb: verb, By: asker(ctx, req.By)}})
 	if err := c.grpcError(result, err); err != nil {
 		return nil, err
+	}
+	if verb == membership.Remove {
+		return was, nil
 	}
 	return c.Job(req.Id)
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
+	"strings"
 	"sync"
 	"time"
 
@@ -19,7 +21,7 @@ import (
 )
 
 // mirror keeps this node's disk as the log says: it fetches recorded files that are missing from nodes that have them, and
-// removes checkpoints that were dropped.
+// removes checkpoints that were dropped and the runs of jobs that were removed.
 type mirror struct {
 	c *Coordinator
 
@@ -93,6 +95,9 @@ func (m *mirror) run(ctx context.Context) {
 	for {
 		changed := m.c.fsm.wait()
 		m.remove()
+		if err := m.removeRuns(ctx); err != nil && ctx.Err() == nil {
+			m.c.log.Warn("cannot delete the run of a removed job: delete it by hand", "error", err)
+		}
 		next := time.Hour
 		for _, w := range m.missing() {
 			if ctx.Err() != nil {
@@ -189,6 +194,30 @@ func (m *mirror) remove() {
 			m.c.log.Warn("cannot remove an old checkpoint", "checkpoint", name, "directory", directory, "error", err)
 		}
 	}
+}
+
+// removedKey holds, beside raft's own numbers, the entry of the log up to which this node has deleted runs. The log is applied again at every
+// start, and by then somebody may have put a directory back.
+const removedKey = "RunsRemoved"
+
+// removeRuns deletes the directories of jobs that were removed. It tries each once.
+func (m *mirror) removeRuns(ctx context.Context) (failed error) {
+	done, _ := m.c.logs.GetUint64([]byte(removedKey)) // before the first removal there is no such key
+	var due []membership.Removal
+	m.c.fsm.read(func(s *membership.State) { due = s.RemovedAfter(done) })
+	for _, r := range due {
+		err := m.replace(ctx, func() error {
+			m.mu.Lock()
+			maps.DeleteFunc(m.known, func(path, _ string) bool { return strings.HasPrefix(path, r.Directory+"/") })
+			m.mu.Unlock()
+			failed = errors.Join(failed, m.c.files.RemoveRun(r.Directory))
+			return m.c.logs.SetUint64([]byte(removedKey), r.Index)
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return failed
 }
 
 // ensure returns when the recorded file lies here whole: it was there, or it was fetched from a node that has it.

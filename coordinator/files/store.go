@@ -258,6 +258,22 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 	return r.RemoveAll(path.Join(checkpoint.CheckpointsFolder, stagePrefix+name))
 }
 
+// RemoveRun removes a run's directory, if there is one.
+func (s *Store) RemoveRun(directory string) error {
+	if err := CheckElement(directory); err != nil {
+		return err
+	}
+	// Renamed first, so that a crash leaves nothing that looks like a run.
+	doomed := path.Join(s.dir, doomedPrefix+directory)
+	if err := os.RemoveAll(doomed); err != nil {
+		return err
+	}
+	if err := os.Rename(path.Join(s.dir, directory), doomed); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return os.RemoveAll(doomed)
+}
+
 // List returns the paths of the whole files of a run, in order.
 func (s *Store) List(directory string) ([]string, error) {
 	r, err := s.root(directory, false)

@@ -22,6 +22,7 @@ const (
 	maxCrews          = 4     // of jobs that ended
 	maxNodes          = 16    // that a file is listed on
 	maxQuarantines    = 1_000
+	maxRemovals       = 1_000
 	maxRevoked        = 1_000
 	maxText           = 1_000 // bytes of an event's text
 	maxWord           = 256   // bytes of a name, address, hash

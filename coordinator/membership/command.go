@@ -148,6 +148,7 @@ const (
 	Resume Verb = "resume" // go on after a pause, or queue again after a drain
 	Drain  Verb = "drain"  // finish the step, save, let the next job run, and wait for resume
 	Cancel Verb = "cancel"
+	Remove Verb = "remove" // forget a job that has ended, and delete its run
 )
 
 // Steer changes a job's state as a person wishes. ErrUnknown for a job that is not there, ErrState if it makes no sense.

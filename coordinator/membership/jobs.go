@@ -118,8 +118,8 @@ func checkDirectory(dir string) error {
 	return nil
 }
 
-func (a *apply) hasDirectory(dir string) bool {
-	return slices.ContainsFunc(a.Jobs, func(j *Job) bool { return j.Directory == dir })
+func (s *State) hasDirectory(dir string) bool {
+	return slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Directory == dir })
 }
 
 // free is dir, with a number where it is taken.
@@ -139,6 +139,8 @@ func (a *apply) steer(c *Steer) Result {
 	}
 	was, topic := j.State, TopicJob
 	switch {
+	case c.Verb == Remove:
+		return a.remove(j, c.By)
 	case j.State.Ended():
 		return fail("%s %s: it is %s: %w", c.Verb, j.ID, j.State, ErrState)
 	case c.Verb == Cancel:

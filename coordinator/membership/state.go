@@ -20,6 +20,7 @@ type State struct {
 	Sequence    uint64    `json:"sequence"` // of the newest event
 	Quarantines []*Record `json:"quarantines"`
 	Revoked     []Revoked `json:"revoked,omitempty"`
+	Removals    []Removal `json:"removals,omitempty"` // the newest 1,000
 	// First is what broke the view in force, if anything did: by the log's order the first cause.
 	First *Cut `json:"first,omitempty"`
 	// Level is what every coordinator can apply: see the constant.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"path"
@@ -43,6 +44,9 @@ func (h *Server) archive(ctx context.Context, leader *client.Client) error {
 		for _, id := range h.Runs.touched() {
 			d, err := client.ShowJob(ctx, leader, id)
 			switch {
+			case errors.Is(err, client.ErrRefused): // it was removed
+				h.Runs.forget(id)
+				delete(ended, id)
 			case err != nil || client.Active(d.Job.State):
 			case !ended[id]:
 				ended[id] = true

@@ -218,6 +218,7 @@ const (
 	SteerRequest_RESUME SteerRequest_Verb = 2
 	SteerRequest_DRAIN  SteerRequest_Verb = 3
 	SteerRequest_CANCEL SteerRequest_Verb = 4
+	SteerRequest_REMOVE SteerRequest_Verb = 5 // a job that has ended, with its run; the answer is the job as it was
 )
 
 // Enum value maps for SteerRequest_Verb.
@@ -228,6 +229,7 @@ var (
 		2: "RESUME",
 		3: "DRAIN",
 		4: "CANCEL",
+		5: "REMOVE",
 	}
 	SteerRequest_Verb_value = map[string]int32{
 		"NONE":   0,
@@ -235,6 +237,7 @@ var (
 		"RESUME": 2,
 		"DRAIN":  3,
 		"CANCEL": 4,
+		"REMOVE": 5,
 	}
 )
 
@@ -4452,11 +4455,11 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x06update\x18\x02 \x01(\x04R\x06update\x12\x12\n" +
 	"\x04time\x18\x03 \x01(\x03R\x04time\x12\x12\n" +
 	"\x04best\x18\x04 \x01(\bR\x04best\x12&\n" +
-	"\x05files\x18\x05 \x03(\v2\x10.mp.v1.FileStateR\x05files\"\x9c\x01\n" +
+	"\x05files\x18\x05 \x03(\v2\x10.mp.v1.FileStateR\x05files\"\xa8\x01\n" +
 	"\fSteerRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12,\n" +
 	"\x04verb\x18\x02 \x01(\x0e2\x18.mp.v1.SteerRequest.VerbR\x04verb\x12\x0e\n" +
-	"\x02by\x18\x03 \x01(\tR\x02by\">\n" +
+	"\x02by\x18\x03 \x01(\tR\x02by\"J\n" +
 	"\x04Verb\x12\b\n" +
 	"\x04NONE\x10\x00\x12\t\n" +
 	"\x05PAUSE\x10\x01\x12\n" +
@@ -4464,7 +4467,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x06RESUME\x10\x02\x12\t\n" +
 	"\x05DRAIN\x10\x03\x12\n" +
 	"\n" +
-	"\x06CANCEL\x10\x04\"\xab\x03\n" +
+	"\x06CANCEL\x10\x04\x12\n" +
+	"\n" +
+	"\x06REMOVE\x10\x05\"\xab\x03\n" +
 	"\n" +
 	"WorkerInfo\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +

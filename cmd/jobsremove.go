@@ -1,0 +1,145 @@
+package cmd
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/cmd/cli"
+	"mp/internal/table"
+	"mp/job"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+)
+
+// removedJob is a job that `mp jobs remove` removes or, without --yes, would.
+type removedJob struct {
+	ID        string    `json:"id"`
+	State     string    `json:"state"`
+	Directory string    `json:"directory"`
+	Bytes     int64     `json:"bytes"` // of its recorded files, on each coordinator
+	Ended     time.Time `json:"ended"`
+}
+
+type removeOptions struct {
+	cluster cli.ClusterFlags
+	older   time.Duration
+	yes     bool
+}
+
+func newRemoveCommand(e *cli.Env) *cobra.Command {
+	var o removeOptions
+	c := &cobra.Command{
+		Use:   "remove [ID...]",
+		Short: "Remove jobs that have ended, with their runs on all coordinators",
+		Long: "remove takes jobs that have ended out of the list, and deletes their runs' directories, checkpoints included, on every coordinator.\n" +
+			"Without --yes it only says what would go. Copies in --checkpoints stay, and so does a directory that another job has too.",
+		Example: "  mp jobs remove 1 2\n  mp jobs remove --older-than 720h --yes",
+		Args:    cobra.ArbitraryArgs,
+		RunE: func(c *cobra.Command, args []string) error {
+			return o.run(c.Context(), e, args)
+		},
+	}
+	o.cluster.Add(c)
+	c.Flags().DurationVar(&o.older, "older-than", 0, "remove all jobs that ended so long ago, such as 720h; 0: only those that are named")
+	c.Flags().BoolVar(&o.yes, "yes", false, "remove them; otherwise only say what would go")
+	return c
+}
+
+func (o removeOptions) run(ctx context.Context, e *cli.Env, ids []string) error {
+	if o.older < 0 || o.older == 0 && len(ids) == 0 {
+		return fmt.Errorf("%w: name the jobs to remove, or give --older-than a time such as 720h", job.ErrConfig)
+	}
+	for i := range ids {
+		ids[i] = jobID(ids[i])
+	}
+	leader, err := o.cluster.Client(ctx)
+	if err != nil {
+		return err
+	}
+	defer leader.Close()
+	ask := func(call func(context.Context, mppb.ClusterClient) error) error {
+		ctx, cancel := context.WithTimeout(ctx, o.cluster.Wait)
+		defer cancel()
+		return client.AskLeader(ctx, leader, call)
+	}
+	var chosen []removedJob
+	err = ask(func(ctx context.Context, c mppb.ClusterClient) (err error) {
+		chosen, err = o.choose(ctx, c, ids)
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("remove jobs: %w", err)
+	}
+	rows := [][]string{{"job", "state", "run", "size", "ended", ""}}
+	for i, j := range chosen {
+		note := "would be removed: add --yes"
+		if o.yes {
+			if err := ask(j.remove); err != nil {
+				return fmt.Errorf("%d of %d jobs are removed: %w", i, len(chosen), err)
+			}
+			note = "removed"
+		}
+		rows = append(rows, []string{j.ID, j.State, j.Directory, gigabytes(j.Bytes), j.Ended.Format("2006-01-02 15:04"), note})
+	}
+	switch {
+	case e.JSON:
+		return e.PrintJSON(struct {
+			Removed []removedJob `json:"removed"`
+		}{chosen})
+	case len(chosen) == 0:
+		fmt.Fprintf(e.Human(), "no job ended more than %s ago\n", o.older)
+	default:
+		fmt.Fprint(e.Human(), table.Align("", rows, false, false, false, true))
+	}
+	return nil
+}
+
+// choose finds what is to go. If one of those that are named cannot, none does.
+func (o removeOptions) choose(ctx context.Context, c mppb.ClusterClient, ids []string) ([]removedJob, error) {
+	all, err := c.Jobs(ctx, &mppb.JobsRequest{})
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range ids {
+		switch i := slices.IndexFunc(all.Jobs, func(j *mppb.Job) bool { return j.Id == id }); {
+		case i < 0:
+			return nil, fmt.Errorf("%w: no job %q: `mp jobs` lists them", job.ErrConfig, id)
+		case client.Active(all.Jobs[i].State):
+			return nil, fmt.Errorf("%w: %s has not ended: cancel it first with `mp jobs cancel %[2]s`", job.ErrConfig, id)
+		}
+	}
+	chosen := []removedJob{}
+	for _, j := range all.Jobs {
+		r := removedJob{ID: j.Id, State: strings.ToLower(j.State.String()), Directory: j.Directory, Ended: time.Unix(0, j.Ended)}
+		if old := o.older > 0 && !client.Active(j.State) && time.Since(r.Ended) > o.older; !old && !slices.Contains(ids, j.Id) {
+			continue
+		}
+		files, err := c.ListFiles(ctx, &mppb.JobName{Id: j.Id})
+		if err != nil {
+			return nil, err
+		}
+		for _, f := range files.Files {
+			r.Bytes += int64(f.Size)
+		}
+		chosen = append(chosen, r)
+	}
+	return chosen, nil
+}
+
+func (j removedJob) remove(ctx context.Context, c mppb.ClusterClient) error {
+	_, err := c.Steer(ctx, &mppb.SteerRequest{Id: j.ID, Verb: mppb.SteerRequest_REMOVE})
+	switch status.Code(err) {
+	case codes.NotFound: // the answer to an earlier try was lost
+		return nil
+	case codes.InvalidArgument:
+		return fmt.Errorf("%w: its coordinators cannot remove jobs: upgrade them", client.ErrRefused)
+	}
+	return err
+}

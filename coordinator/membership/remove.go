@@ -1,0 +1,41 @@
+package membership
+
+import "slices"
+
+// Removal is the directory of a job that was removed. State keeps it for coordinators that were down then.
+type Removal struct {
+	Index     uint64 `json:"index"` // of the entry of the log
+	Directory string `json:"directory"`
+}
+
+// remove forgets a job that has ended.
+func (a *apply) remove(j *Job, by string) Result {
+	switch {
+	case a.Level < 2:
+		return fail("remove %s: a coordinator is of an earlier version, or has been down since the upgrade; start all with this one: %w", j.ID, ErrState)
+	case !j.State.Ended():
+		return fail("remove %s: it is %s; cancel it first: %w", j.ID, j.State, ErrState)
+	}
+	a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j })
+	text := j.ID + " is removed"
+	if !a.hasDirectory(j.Directory) {
+		a.Removals = append(a.Removals[max(0, len(a.Removals)+1-maxRemovals):], Removal{Index: a.Index, Directory: j.Directory})
+		text += " with its run " + j.Directory
+	}
+	if by != "" {
+		text += ", as " + clip(by, maxWord) + " asked"
+	}
+	a.tell(Event{Topic: TopicJob, Text: text}) // of no job: it would be recorded in that one's directory
+	return Result{Job: j.ID, Events: a.events}
+}
+
+// RemovedAfter lists the removals after an entry of the log, but for directories that a later job has taken.
+func (s *State) RemovedAfter(index uint64) []Removal {
+	var all []Removal
+	for _, r := range s.Removals {
+		if r.Index > index && !s.hasDirectory(r.Directory) {
+			all = append(all, r)
+		}
+	}
+	return all
+}
