@@ -20,6 +20,7 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/health"
 	"mp/protocol/mppb"
+	"mp/worker/packs"
 )
 
 // coordinatorOptions is what `mp coordinator` is asked for.
@@ -32,6 +33,7 @@ type coordinatorOptions struct {
 	natsPort  string
 	monitor   string
 	copies    string
+	images    string
 	track     server.Tracking
 	linger    time.Duration
 	trust     client.Credentials
@@ -60,6 +62,7 @@ func newCoordinatorCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.dataDir, "data-dir", d.DataDir, "folder for the raft log and NATS data, which must outlast restarts")
 	f.StringVar(&o.config.RunsDir, "runs", d.RunsDir, "folder for the directories of runs")
 	f.StringVar(&o.copies, "checkpoints", "", copiesHelp)
+	f.StringVar(&o.images, "serve-data", "", "folder or archive of images, or folder of packs, for workers that have no --data; empty: none")
 	f.StringVar(&o.nats, "nats", server.NATSEmbedded, "NATS server for metrics: embedded, none, or a URL")
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for a NATS server given by URL; empty: the URL contains the credentials, if any")
 	f.StringVar(&o.natsPort, "nats-listen", "", "HOST:PORT of the embedded NATS server; empty: a free port, the same after a restart if possible")
@@ -154,6 +157,15 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 	copies, err := server.NewCopying(e.Lookup, o.copies)
 	if err != nil {
 		return err
+	}
+	if o.images != "" {
+		train, val, err := cli.OpenBoth(ctx, e, o.images, cli.PackOptions{})
+		if err != nil {
+			return fmt.Errorf("--serve-data: %w", err)
+		}
+		defer train.Close()
+		defer val.Close()
+		o.config.Images = packs.NewServer(train, val)
 	}
 	base, err := server.SetUpCA(ctx, &server.CAConfig{Coordinator: &o.config, DataDir: o.dataDir, NATSListen: o.natsPort, Trust: o.trust}, log)
 	if err != nil {

@@ -18,8 +18,8 @@ import (
 
 // newDataCommand returns `mp data`.
 func newDataCommand(e *cli.Env) *cobra.Command {
-	return cli.NewGroup("data", "Fetch, unpack, verify, pack, show or generate a data set",
-		newDataFetch(e), newDataUnpack(e), newDataVerify(e), newDataPack(e), newDataPacks(e), newDataShow(e), newDataSynth(e))
+	return cli.NewGroup("data", "Fetch, unpack, verify, pack, push, show or generate a data set",
+		newDataFetch(e), newDataUnpack(e), newDataVerify(e), newDataPack(e), newDataPacks(e), newDataPush(e), newDataShow(e), newDataSynth(e))
 }
 
 // gigabytes prints a size as people say it.

@@ -25,7 +25,7 @@ func newDataPacks(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "packs",
 		Short: "List the images that workers of this machine took from others, or remove some",
-		Long: "packs lists the images that `mp worker` took from other workers. --remove names those that shall go, or \"unused\" for all that no\n" +
+		Long: "packs lists the images that `mp worker` took from elsewhere. --remove names those that shall go, or \"unused\" for all that no\n" +
 			"worker uses. Without --yes it only says what would go.",
 		Example: "  mp data packs\n  mp data packs --remove unused --yes",
 		Args:    cobra.NoArgs,
@@ -72,7 +72,7 @@ func showPacks(e *cli.Env, o cacheOptions, remove []string, yes bool) error {
 		return e.PrintJSON(r)
 	}
 	if len(all) == 0 {
-		fmt.Fprintf(e.Human(), "no images from other workers in %s\n", cache.Dir)
+		fmt.Fprintf(e.Human(), "no fetched images in %s\n", cache.Dir)
 		return nil
 	}
 	rows := [][]string{{"name", "size", "last used", ""}}

@@ -14,37 +14,45 @@ import (
 	"mp/localcluster"
 )
 
-// A scheduler tells all processes of a cluster to stop at once. The coordinator goes on until the worker has saved the job.
-func TestACoordinatorLingersUntilTheJobIsSaved(t *testing.T) {
-	t.Parallel()
-	const least = 10 // updates, far from the end of the first epoch, where the first checkpoint would be
-	args, _ := runOn(t, 800)
-	images, dir := args[1], t.TempDir()
-	start := func(name string, args ...string) *localcluster.Process {
-		p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: name, Program: os.Args[0], Args: args, Log: filepath.Join(dir, name+".log")})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { p.Signal(syscall.SIGKILL); <-p.Done })
-		return p
+// startProcess runs a command until the test ends.
+func startProcess(t *testing.T, args ...string) *localcluster.Process {
+	t.Helper()
+	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: args[0], Program: os.Args[0], Args: args, Log: filepath.Join(t.TempDir(), "log")})
+	if err != nil {
+		t.Fatal(err)
 	}
-	runs := filepath.Join(dir, "runs")
-	coordinator := start("coordinator", "coordinator", "--listen", "127.0.0.1:0", "--data-dir", filepath.Join(dir, "data"), "--runs", runs, "--nats", "none", "--http", "none", "--linger", "1m", "--json")
+	t.Cleanup(func() { p.Signal(syscall.SIGKILL); <-p.Done })
+	return p
+}
+
+func startCoordinatorProcess(t *testing.T, flags ...string) (p *localcluster.Process, address string) {
+	t.Helper()
+	p = startProcess(t, append([]string{"coordinator", "--listen", "127.0.0.1:0", "--data-dir", t.TempDir(), "--http", "none", "--json"}, flags...)...)
 	var at serving
 	testutil.Until(t, "the coordinator listens", func() bool {
-		for _, line := range localcluster.LastLines(coordinator.Log, 20) {
+		for _, line := range localcluster.LastLines(p.Log, 20) {
 			if json.Unmarshal([]byte(line), &at) == nil && at.Address != "" {
 				return true
 			}
 		}
 		return false
 	})
-	worker := start("worker", "worker", "--cpu", "--data", images, "--coordinator", at.Address)
-	if code, _, stderr := callMain("submit", images, "--cpu", "--model", "simplenet", "--image-size", "32", "--batch-size", "8", "--shards", "1", "--epochs", "50", "--pictures=false", "--coordinator", at.Address); code != localcluster.ExitDone {
+	return p, at.Address
+}
+
+// A scheduler tells all processes of a cluster to stop at once. The coordinator goes on until the worker has saved the job.
+func TestACoordinatorLingersUntilTheJobIsSaved(t *testing.T) {
+	t.Parallel()
+	const least = 10 // updates, far from the end of the first epoch, where the first checkpoint would be
+	args, _ := runOn(t, 800)
+	images, runs := args[1], t.TempDir()
+	coordinator, address := startCoordinatorProcess(t, "--runs", runs, "--nats", "none", "--linger", "1m")
+	worker := startProcess(t, "worker", "--cpu", "--data", images, "--coordinator", address)
+	if code, _, stderr := callMain("submit", images, "--cpu", "--model", "simplenet", "--image-size", "32", "--batch-size", "8", "--shards", "1", "--epochs", "50", "--pictures=false", "--coordinator", address); code != localcluster.ExitDone {
 		t.Fatal(stderr)
 	}
 	testutil.Until(t, "it has trained", func() bool {
-		_, stdout, _ := callMain("jobs", "--json", "--coordinator", at.Address)
+		_, stdout, _ := callMain("jobs", "--json", "--coordinator", address)
 		var all struct {
 			Jobs []struct{ Update int }
 		}

@@ -59,14 +59,15 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 		Use:   "worker --coordinator HOST:PORT[,...] [--data DIR]",
 		Short: "Run a worker on one device of this machine",
 		Long: "Run a worker on one device. It joins a cluster through any of the coordinators, copies the training state from other workers and\n" +
-			"computes its share of one job after another. Without --data it takes the images from other workers, too. On SIGTERM it hands its work to other workers and exits with code 85.",
+			"computes its share of one job after another. Without --data it takes the images from other workers or a coordinator.\n" +
+			"On SIGTERM it hands its work to other workers and exits with code 85.",
 		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070 --data miniplaces\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data miniplaces",
 		Args:    cobra.NoArgs,
 	}
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.coordinator, "coordinator", client.DefaultCoordinator, "coordinators as HOST:PORT, separated by commas; one that answers is enough")
-	f.StringVar(&o.data, "data", "", "folder or archive of images, or folder of packs; every worker of a cluster needs the same images; empty: those of other workers")
+	f.StringVar(&o.data, "data", "", "folder or archive of images, folder of packs, or s3://BUCKET/PREFIX of mp data push; every worker of a cluster needs the same images; empty: those of other workers or of a coordinator")
 	f.StringVar(&o.cache.dir, "cache", "", cacheHelp)
 	f.Float64Var(&o.cache.size, "cache-size", 0, "most gigabytes that --cache may have: images that were not used for the longest time make room; 0: no limit")
 	addStoreFlags(c, &o.packs)
@@ -118,7 +119,7 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	defer client.Renew(c.Trust, e.Logger(slog.LevelInfo))()
 	c.Token, c.Logger = o.trust.Secret(c.Trust), e.Logger(slog.LevelInfo)
 	release := func() {}
-	if o.data == "" && len(o.openPacks) == 0 {
+	if (o.data == "" || server.InStore(o.data)) && len(o.openPacks) == 0 {
 		c.Train, c.Val, release, err = o.othersImages(ctx, e, c)
 	} else {
 		c.Train, c.Val, err = o.images(ctx, e)

@@ -13,13 +13,13 @@ import (
 	"mp/worker/packs"
 )
 
-// cacheOptions say where images go that come from other workers.
+// cacheOptions say where images go that come from elsewhere.
 type cacheOptions struct {
 	dir  string
 	size float64 // GB; 0: no limit
 }
 
-const cacheHelp = "folder for images that came from other workers; empty: one in the user's cache folder"
+const cacheHelp = "folder for images that came from elsewhere; empty: one in the user's cache folder"
 
 // open finds the folder.
 func (o cacheOptions) open() (*packs.Cache, error) {
@@ -37,14 +37,24 @@ func (o cacheOptions) open() (*packs.Cache, error) {
 	return c, nil
 }
 
-// othersImages takes the images from the cluster's workers. release must follow once the packs are closed.
+// othersImages takes the images from the cluster, or from the store that --data names. release must follow once the packs are closed.
 func (o workerOptions) othersImages(ctx context.Context, e *cli.Env, c worker.NodeConfig) (train, val *data.Pack, release func(), err error) {
 	cache, err := o.cache.open()
 	if err != nil {
 		return nil, nil, nil, err
 	}
+	var stored *packs.Stored
+	if o.data != "" {
+		store, err := imageStore(e, o.data)
+		if err != nil {
+			return nil, nil, nil, err
+		}
+		if stored, err = packs.OpenStored(ctx, store); err != nil {
+			return nil, nil, nil, fmt.Errorf("images at %s: %w", o.data, err)
+		}
+	}
 	report, end := cli.Follow("fetch images", e.ByteProgress)
-	folder, release, err := worker.FetchImages(ctx, c, cache, report)
+	folder, release, err := worker.FetchImages(ctx, c, packs.Config{Stored: stored, Cache: cache, Progress: report})
 	end()
 	if err != nil {
 		return nil, nil, nil, err

@@ -73,6 +73,8 @@ type Config struct {
 	Suit func(membership.OpenJob) (options map[string]json.RawMessage, why string)
 	// LocalPaths are files that jobs may name although they do not come with them: those of `mp train`, whose workers are on this machine.
 	LocalPaths []string
+	// Images gives packs to workers that have none. Nil: this node has none either.
+	Images mppb.ImagesServer
 
 	hooks hooks
 }

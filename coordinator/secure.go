@@ -87,6 +87,7 @@ func Permissions() map[string][]trust.Role {
 		healthpb.Health_List_FullMethodName:      trust.Roles(),
 		healthpb.Health_Watch_FullMethodName:     trust.Roles(),
 		mppb.Control_Session_FullMethodName:      compute,
+		mppb.Images_Pack_FullMethodName:          compute,
 		mppb.Control_PutFile_FullMethodName:      bring, // which of them: see mayPut
 		mppb.Control_HasFile_FullMethodName:      bring,
 		mppb.Cluster_Backup_FullMethodName:       nil, // it is everything

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"crypto/subtle"
 	"errors"
@@ -69,6 +70,7 @@ func (c *Coordinator) newServer() *grpc.Server {
 	mppb.RegisterControlServer(s, &control{Coordinator: c})
 	mppb.RegisterClusterServer(s, &cluster{Coordinator: c})
 	mppb.RegisterCoordinatorsServer(s, &members{Coordinator: c})
+	mppb.RegisterImagesServer(s, cmp.Or[mppb.ImagesServer](c.cfg.Images, mppb.UnimplementedImagesServer{}))
 	healthpb.RegisterHealthServer(s, health.NewServer())
 	return s
 }

@@ -16,9 +16,9 @@ import (
 	"mp/worker/packs"
 )
 
-// FetchImages takes a cluster's images from its workers, for a Node that has none yet. Of the configuration it needs Coordinators, and Token or Trust.
-// See packs.Fetch.
-func FetchImages(ctx context.Context, c NodeConfig, cache *packs.Cache, progress func(done, total int64)) (folder string, release func(), err error) {
+// FetchImages takes a cluster's images for a Node that has none yet, by packs.Fetch with the cluster's members as peers. Of the node's configuration it
+// needs Coordinators, and Token or Trust.
+func FetchImages(ctx context.Context, c NodeConfig, fetch packs.Config) (folder string, release func(), err error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
@@ -27,34 +27,33 @@ func FetchImages(ctx context.Context, c NodeConfig, cache *packs.Cache, progress
 		return "", nil, fmt.Errorf("fetch images: %w: %w", job.ErrConfig, err)
 	}
 	defer leader.Close()
-	connect := c.towards(trust.Worker)
 	introduce := func(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 		if c.Token != "" {
 			ctx = metadata.AppendToOutgoingContext(ctx, client.TokenKey, c.Token)
 		}
 		return streamer(ctx, desc, cc, method, opts...)
 	}
-	return packs.Fetch(ctx, packs.Config{
-		Cache: cache, Progress: progress, Logger: c.Logger,
-		Workers: func(ctx context.Context) (addresses []string, err error) {
-			var all *mppb.WorkersReply
-			err = client.AskLeader(ctx, leader, func(ctx context.Context, cluster mppb.ClusterClient) (err error) {
-				all, err = cluster.Workers(ctx, &mppb.WorkersRequest{})
-				return err
-			})
-			for _, w := range all.GetWorkers() {
-				addresses = append(addresses, w.Address)
-			}
-			return addresses, err
-		},
-		Connect: func(address string) (grpc.ClientConnInterface, func() error, error) {
-			conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS is a matter of who dials
-				grpc.WithContextDialer(connect), grpc.WithStreamInterceptor(introduce),
+	peer := func(address string, role trust.Role) packs.Peer {
+		return packs.Peer{Address: address, Connect: func(address string) (*grpc.ClientConn, error) {
+			return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()), // TLS is a matter of who dials
+				grpc.WithContextDialer(c.towards(role)), grpc.WithStreamInterceptor(introduce),
 				grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(mppb.MaxMessageBytes)), grpc.WithInitialWindowSize(mppb.WindowBytes), grpc.WithInitialConnWindowSize(mppb.WindowBytes))
-			if err != nil {
-				return nil, nil, err
-			}
-			return conn, conn.Close, nil
-		},
-	})
+		}}
+	}
+	fetch.Logger = c.Logger
+	fetch.Peers = func(ctx context.Context) (peers []packs.Peer, err error) {
+		var all *mppb.WorkersReply
+		err = client.AskLeader(ctx, leader, func(ctx context.Context, cluster mppb.ClusterClient) (err error) {
+			all, err = cluster.Workers(ctx, &mppb.WorkersRequest{})
+			return err
+		})
+		for _, address := range c.Coordinators { // first: no step waits for them
+			peers = append(peers, peer(address, trust.Coordinator))
+		}
+		for _, w := range all.GetWorkers() {
+			peers = append(peers, peer(w.Address, trust.Worker))
+		}
+		return peers, err
+	}
+	return packs.Fetch(ctx, fetch)
 }

@@ -44,7 +44,7 @@ func OpenStore(environment func(name string) (string, bool), where string) (chec
 	c.NoChecksums = strings.EqualFold(first("AWS_REQUEST_CHECKSUM_CALCULATION"), "when_required") // as Amazon's own clients take it
 	s, err := s3.New(c)
 	if err != nil {
-		return nil, fmt.Errorf("checkpoints at %s: %w", where, err)
+		return nil, fmt.Errorf("%s: %w", where, err)
 	}
 	return s, nil
 }

@@ -20,7 +20,7 @@ const (
 // OpenOptions lists what a job leaves open beside the number of shards; said is what somebody has chosen for it.
 func OpenOptions(s, said job.Spec) []string {
 	var open []string
-	if s.Recipe == job.RecipeBest { // the course's jobs compute in fp32 everywhere
+	if s.Recipe != job.RecipeCourse { // the course's jobs compute in fp32 everywhere
 		if said.Precision == "" {
 			open = append(open, openPrecision)
 		}

@@ -35,7 +35,7 @@ func packageRules() []rule {
 			"a worker meets a coordinator in mppb only, and never knows how it was started"},
 		{"worker/train", []string{"attack/...", "allreduce", "checkpoint", "data", "explain", "internal/...", "job", "metrics", "model/...", "ops/...", "worker/errand"},
 			[]string{torch, "golang.org/x/sync/..."}, "one replica on one device: it knows neither other workers nor the coordinator"},
-		{"worker/packs", []string{"data", "internal/badinput", "protocol/client", "protocol/mppb"}, []string{"golang.org/x/sys/...", "google.golang.org/grpc/..."},
+		{"worker/packs", []string{"data", "internal/badinput", "protocol/client", "protocol/mppb"}, []string{"golang.org/x/sync/...", "golang.org/x/sys/...", "google.golang.org/grpc/..."},
 			"images travel before a worker trains: nothing of the training is needed for that"},
 		{"worker/errand", []string{"attack", "data", "job", "model", "protocol/...", "ops/..."}, []string{torch, "google.golang.org/grpc/...", "google.golang.org/protobuf/..."},
 			"an errand is a client's and a device's: it knows neither the training that goes on beside it nor who leads the cluster"},

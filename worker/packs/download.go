@@ -1,155 +1,30 @@
 package packs
 
 import (
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"mp/data"
-	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
 
-// Config is what Fetch needs.
-type Config struct {
-	// Workers returns the addresses of those that may have images.
-	Workers func(ctx context.Context) ([]string, error)
-	// Connect returns a connection to one, and what ends it.
-	Connect func(address string) (grpc.ClientConnInterface, func() error, error)
-
-	Cache    *Cache
-	Progress func(done, total int64) // bytes, those of earlier tries included; nil: nobody asks
-	Logger   *slog.Logger
+// source is where pieces come from, one at a time.
+type source struct {
+	name  string
+	vital bool // people hear at once when it fails: peers come and go, a store should not
+	open  func() (read readPiece, end func() error, err error)
 }
 
-// Splits are those that a worker needs.
-var Splits = []data.Split{data.Train, data.Val}
+// readPiece fills into with what is asked for, and checks that it has not changed on its way.
+type readPiece func(ctx context.Context, r *mppb.PackRequest, into []byte) error
 
-// Times of a fetch.
-const (
-	askEvery    = 2 * time.Second  // who has images
-	askWithin   = 5 * time.Second  // one worker's answer
-	pieceWithin = time.Minute      // a piece's way
-	warnEvery   = 30 * time.Second // while nobody has images
-	restAfter   = 5 * time.Second  // a failure of a worker
-)
-
-// mostSources is from how many workers at a time pieces come.
+// mostSources is how many pieces are on their way at a time.
 const mostSources = 4
-
-// Fetch takes the packs of train and val images from the workers of a cluster, from several at once, and returns their folder, which the cache keeps
-// until release. It waits until one of them has images, and goes on where an earlier call stopped. It gives up when ctx ends, and when the images
-// cannot be kept.
-func Fetch(ctx context.Context, c Config) (folder string, release func(), err error) {
-	offer, err := c.look(ctx)
-	if err != nil {
-		return "", nil, err
-	}
-	if folder, release, err = c.Cache.reserve(offer); err != nil {
-		return "", nil, err
-	}
-	d := download{Config: c}
-	for _, f := range offer.files {
-		d.total += int64(f.Size)
-	}
-	for _, split := range Splits {
-		d.split, d.file, d.resting = split, offer.files[split], map[string]time.Time{}
-		if err := d.run(ctx, data.PackPathOf(folder, split, int(d.file.Side))); err != nil {
-			release()
-			return "", nil, fmt.Errorf("fetch %s images: %w", split, err)
-		}
-		d.before += int64(d.file.Size)
-	}
-	return folder, release, nil
-}
-
-// offer is what workers have.
-type offer struct {
-	files map[data.Split]*mppb.PackFile
-	from  int // workers that have these
-}
-
-func (o offer) key() string {
-	return string(o.files[data.Train].GetHeadSha256()) + string(o.files[data.Val].GetHeadSha256())
-}
-
-// look waits until somebody has images. All workers of a job have the same; of several kinds most decide.
-func (c Config) look(ctx context.Context) (offer, error) {
-	warned := time.Now().Add(askEvery - warnEvery) // soon
-	for {
-		addresses, err := c.Workers(ctx)
-		if err != nil {
-			return offer{}, err
-		}
-		found := map[string]offer{}
-		var mu sync.Mutex
-		var all sync.WaitGroup
-		for _, a := range addresses {
-			all.Go(func() {
-				o, err := c.ask(ctx, a)
-				if err != nil {
-					c.Logger.Debug("a worker gives no images", "address", a, "reason", err)
-					return
-				}
-				mu.Lock()
-				defer mu.Unlock()
-				o.from = found[o.key()].from + 1
-				found[o.key()] = o
-			})
-		}
-		all.Wait()
-		if len(found) > 0 {
-			return slices.MaxFunc(slices.Collect(maps.Values(found)), func(a, b offer) int { return cmp.Or(a.from-b.from, cmp.Compare(a.key(), b.key())) }), nil
-		}
-		if time.Since(warned) >= warnEvery {
-			c.Logger.Warn("no worker has images yet; waiting for one: start at least one with --data DIR", "workers", len(addresses))
-			warned = time.Now()
-		}
-		select {
-		case <-time.After(askEvery):
-		case <-ctx.Done():
-			return offer{}, ctx.Err()
-		}
-	}
-}
-
-// ask asks one worker what it has.
-func (c Config) ask(ctx context.Context, address string) (offer, error) {
-	ctx, cancel := context.WithTimeout(ctx, askWithin)
-	defer cancel()
-	conn, hangUp, err := c.Connect(address)
-	if err != nil {
-		return offer{}, err
-	}
-	defer hangUp()
-	o := offer{files: map[data.Split]*mppb.PackFile{}}
-	for _, split := range Splits {
-		stream, err := mppb.NewImagesClient(conn).Pack(ctx, &mppb.PackRequest{Split: string(split)})
-		if err != nil {
-			return o, err
-		}
-		part, err := stream.Recv()
-		if err != nil {
-			return o, err
-		}
-		f := part.File
-		if f == nil || len(f.Sha256) != sha256.Size || len(f.HeadSha256) != sha256.Size || f.Size == 0 || f.Side < data.MinSide || f.Side > data.MaxSide {
-			return o, fmt.Errorf("it describes its %s images as %v", split, f)
-		}
-		o.files[split] = f
-	}
-	return o, nil
-}
 
 // download is one pack on its way.
 type download struct {
@@ -161,7 +36,9 @@ type download struct {
 	mu      sync.Mutex // guards what follows
 	missing []int
 	here    int64
-	resting map[string]time.Time // workers that failed, until when they are left alone
+	resting map[string]time.Time // sources that failed, until when they are left alone
+	arrival time.Time            // of the last piece
+	warned  time.Time
 }
 
 // run takes the pack in, unless it is here, and checks it to the last bit.
@@ -196,7 +73,7 @@ func (d *download) there(path string) bool {
 }
 
 func (d *download) take(ctx context.Context, a *data.Arrival) error {
-	d.missing, d.here = a.Missing(), int64(d.file.Size)
+	d.missing, d.here, d.arrival = a.Missing(), int64(d.file.Size), time.Now()
 	for _, i := range d.missing {
 		from, to := a.Bounds(i)
 		d.here -= to - from
@@ -218,99 +95,115 @@ func (d *download) take(ctx context.Context, a *data.Arrival) error {
 	})
 }
 
-// gather has several workers send pieces until none is missing.
+// gather has several sources send pieces until none is missing. A store comes before peers, which have other work.
 func (d *download) gather(ctx context.Context, a *data.Arrival) error {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, fail := context.WithCancelCause(ctx)
 	var all sync.WaitGroup
 	defer all.Wait()
-	defer cancel()
-	ended := make(chan string)
-	broken := make(chan error, 1) // the disk's fault
-	at := map[string]bool{}
-	ask := time.NewTimer(0)
-	defer ask.Stop()
-	for {
-		if len(a.Missing()) == 0 {
-			return nil
+	defer fail(nil)
+	ended, found := make(chan string, mostSources), make(chan []source)
+	all.Go(func() { d.findPeers(ctx, found) })
+	var stored, peers []source
+	if d.Stored != nil {
+		stored = d.Stored.sources()
+	}
+	for busy := map[string]bool{}; len(a.Missing()) > 0; {
+		for _, s := range slices.Concat(stored, peers) {
+			if len(busy) >= mostSources || busy[s.name] || !d.willing(s) {
+				continue
+			}
+			busy[s.name] = true
+			all.Go(func() {
+				if err := d.from(ctx, s, a); err != nil {
+					fail(err)
+				}
+				ended <- s.name
+			})
 		}
 		select {
 		case <-ctx.Done():
-			return ctx.Err()
-		case err := <-broken:
-			return err
-		case address := <-ended:
-			delete(at, address)
-		case <-ask.C:
-			ask.Reset(askEvery)
-			addresses, err := d.Workers(ctx)
-			if err != nil {
-				d.Logger.Debug("no coordinator says who has images", "reason", err)
-				continue
+			return context.Cause(ctx)
+		case name := <-ended:
+			delete(busy, name)
+		case peers = <-found:
+		case <-time.After(restAfter):
+		}
+	}
+	return nil
+}
+
+// findPeers says who there is, again and again until ctx ends.
+func (d *download) findPeers(ctx context.Context, found chan<- []source) {
+	var all []source
+	for ctx.Err() == nil {
+		if peers, err := d.Peers(ctx); err != nil {
+			d.Logger.Debug("no coordinator says who has images", "reason", err)
+		} else {
+			all = nil
+			for _, p := range peers {
+				all = append(all, p.source())
 			}
-			for _, address := range addresses {
-				if len(at) >= mostSources || !d.willing(address) || at[address] {
-					continue
-				}
-				at[address] = true
-				all.Go(func() {
-					if err := d.from(ctx, address, a); err != nil {
-						select {
-						case broken <- err:
-						default:
-						}
-					}
-					select {
-					case ended <- address:
-					case <-ctx.Done():
-					}
-				})
-			}
+		}
+		select {
+		case found <- all:
+		case <-ctx.Done():
+		}
+		select {
+		case <-time.After(askEvery):
+		case <-ctx.Done():
 		}
 	}
 }
 
-// willing says whether a worker may be asked, and whether anything is left to ask for.
-func (d *download) willing(address string) bool {
+// willing says whether a source may be asked, and whether anything is left to ask for.
+func (d *download) willing(s source) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return len(d.missing) > 0 && !time.Now().Before(d.resting[address])
+	return len(d.missing) > 0 && !time.Now().Before(d.resting[s.name])
 }
 
-// from takes pieces from one worker until none is left to ask for or it fails. The error is one of this machine's disk.
-func (d *download) from(ctx context.Context, address string, a *data.Arrival) error {
-	rest := func(piece int, err error) {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		if piece >= 0 {
-			d.missing = append(d.missing, piece)
-		}
-		d.resting[address] = time.Now().Add(restAfter)
-		d.Logger.Debug("a worker sends no images for now", "address", address, "reason", err)
-	}
-	conn, hangUp, err := d.Connect(address)
+// from takes pieces from one source until none is left to ask for or it fails. The error is one of this machine's disk.
+func (d *download) from(ctx context.Context, s source, a *data.Arrival) error {
+	read, end, err := s.open()
 	if err != nil {
-		rest(-1, err)
+		d.rest(s, err)
 		return nil
 	}
-	defer hangUp()
-	room := make([]byte, 0, data.ArrivalPiece)
+	defer end()
+	room := make([]byte, data.ArrivalPiece)
 	for ctx.Err() == nil {
 		piece, ok := d.next()
 		if !ok {
 			return nil
 		}
 		from, to := a.Bounds(piece)
-		b, err := d.piece(ctx, mppb.NewImagesClient(conn), from, to, room)
+		reading, cancel := context.WithTimeout(ctx, pieceWithin)
+		err := read(reading, &mppb.PackRequest{Split: string(d.split), HeadSha256: d.file.HeadSha256, From: uint64(from), Bytes: uint64(to - from)}, room[:to-from])
+		cancel()
 		if err != nil {
-			rest(piece, err)
+			if ctx.Err() == nil {
+				d.rest(s, err, piece)
+			}
 			return nil
 		}
-		if err := a.Put(piece, b); err != nil {
+		if err := a.Put(piece, room[:to-from]); err != nil {
 			return err
 		}
 		d.arrived(to - from)
 	}
 	return nil
+}
+
+// rest leaves a source alone that has failed, and its piece to others.
+func (d *download) rest(s source, err error, piece ...int) {
+	d.mu.Lock()
+	d.missing, d.resting[s.name] = append(d.missing, piece...), time.Now().Add(restAfter)
+	tell := d.Logger.Debug
+	if (s.vital || time.Since(d.arrival) >= warnEvery) && time.Since(d.warned) >= warnEvery {
+		tell, d.warned = d.Logger.Warn, time.Now()
+	}
+	d.mu.Unlock()
+	tell("images do not arrive; trying on", "from", s.name, "reason", err)
 }
 
 func (d *download) next() (piece int, ok bool) {
@@ -326,35 +219,8 @@ func (d *download) next() (piece int, ok bool) {
 func (d *download) arrived(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.here += bytes
+	d.here, d.arrival = d.here+bytes, time.Now()
 	if d.Progress != nil {
 		d.Progress(d.before+d.here, d.total)
-	}
-}
-
-// piece receives bytes [from, to) of the pack.
-func (d *download) piece(ctx context.Context, worker mppb.ImagesClient, from, to int64, room []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, pieceWithin)
-	defer cancel()
-	stream, err := worker.Pack(ctx, &mppb.PackRequest{Split: string(d.split), HeadSha256: d.file.HeadSha256, From: uint64(from), Bytes: uint64(to - from)})
-	if err != nil {
-		return nil, err
-	}
-	b := room[:0]
-	for {
-		part, err := stream.Recv()
-		switch {
-		case errors.Is(err, io.EOF) && int64(len(b)) == to-from:
-			return b, nil
-		case err != nil:
-			return nil, fmt.Errorf("after %d of %d bytes: %w", len(b), to-from, err)
-		case part.File != nil:
-			continue
-		case client.Checksum(part.Data) != part.Crc32C:
-			return nil, errors.New("bytes changed on their way")
-		case int64(len(b)+len(part.Data)) > to-from:
-			return nil, errors.New("it sends more than was asked for")
-		}
-		b = append(b, part.Data...)
 	}
 }

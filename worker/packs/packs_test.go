@@ -67,19 +67,18 @@ func (c cluster) add(t *testing.T, name string, s mppb.ImagesServer) {
 func (c cluster) config(cache *Cache) Config {
 	return Config{
 		Cache: cache, Logger: slog.New(slog.DiscardHandler),
-		Workers: func(context.Context) ([]string, error) {
-			var all []string
+		Peers: func(context.Context) (all []Peer, _ error) {
 			for name := range c {
-				all = append(all, name)
+				all = append(all, Peer{Address: name, Connect: c.connect})
 			}
 			return all, nil
 		},
-		Connect: func(address string) (grpc.ClientConnInterface, func() error, error) {
-			conn, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
-				grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return c[address].DialContext(ctx) }))
-			return conn, conn.Close, err
-		},
 	}
+}
+
+func (c cluster) connect(address string) (*grpc.ClientConn, error) {
+	return grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) { return c[address].DialContext(ctx) }))
 }
 
 // paint makes packs of images, of which that of train has three pieces.

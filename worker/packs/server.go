@@ -1,6 +1,6 @@
-// Package packs brings packs of images from workers that have them to those that have none.
+// Package packs brings packs of images to workers that have none: from other workers, a coordinator, or a store.
 //
-// A Server is part of a worker that trains; Fetch runs before a worker has images, and so before it belongs to the cluster. Neither knows the training.
+// A Server is part of a worker that trains, or of a coordinator; Fetch runs before a worker has images, and so before it belongs to the cluster. Neither knows the training.
 // Start reading at Fetch.
 package packs
 
@@ -14,14 +14,14 @@ import (
 	"mp/protocol/mppb"
 )
 
-// Server gives the packs of a worker to others.
+// Server gives packs to workers.
 type Server struct {
 	mppb.UnimplementedImagesServer
 	packs []*data.Pack
 	busy  chan struct{}
 }
 
-// atOnce is how many others a worker serves at a time: it has a job to do.
+// atOnce is how many are served at a time: the process has other work.
 const atOnce = 2
 
 // NewServer serves packs, which must stay open as long as it is asked.
@@ -33,7 +33,7 @@ func NewServer(all ...*data.Pack) *Server {
 func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.PackPart]) error {
 	p := s.find(r)
 	if p == nil {
-		return status.Errorf(codes.NotFound, "this worker has no such pack of %s images", r.Split)
+		return status.Errorf(codes.NotFound, "it has no such pack of %s images", r.Split)
 	}
 	if err := to.Send(&mppb.PackPart{File: describe(p)}); err != nil || r.Bytes == 0 {
 		return err
@@ -45,7 +45,7 @@ func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.Pa
 	case s.busy <- struct{}{}:
 		defer func() { <-s.busy }()
 	default:
-		return status.Errorf(codes.ResourceExhausted, "this worker serves %d others already", atOnce)
+		return status.Errorf(codes.ResourceExhausted, "it serves %d others already", atOnce)
 	}
 	for at, end := int64(r.From), int64(r.From+r.Bytes); at < end; {
 		part := make([]byte, min(mppb.PartBytes, end-at))

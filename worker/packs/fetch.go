@@ -1,0 +1,123 @@
+package packs
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"mp/data"
+	"mp/protocol/mppb"
+)
+
+// Config is what Fetch needs.
+type Config struct {
+	// Peers returns the workers and coordinators that may have images, those first that should be asked first.
+	Peers func(ctx context.Context) ([]Peer, error)
+	// Stored are the images that are wanted; peers that have the same ones help. Nil: those that most peers have.
+	Stored *Stored
+
+	Cache    *Cache
+	Progress func(done, total int64) // bytes, those of earlier tries included; nil: nobody asks
+	Logger   *slog.Logger
+}
+
+// Splits are those that a worker needs.
+var Splits = []data.Split{data.Train, data.Val}
+
+// Times of a fetch.
+const (
+	askEvery    = 2 * time.Second  // who has images
+	askWithin   = 5 * time.Second  // one answer to that
+	pieceWithin = time.Minute      // a piece's way
+	warnEvery   = 30 * time.Second // while nothing arrives
+	restAfter   = 5 * time.Second  // a failure of a source
+)
+
+// Fetch takes the packs of train and val images from several sources at once, and returns their folder, which the cache keeps until release. It
+// waits until a source has images, and goes on where an earlier call stopped. It gives up when ctx ends, and when the images cannot be kept.
+func Fetch(ctx context.Context, c Config) (folder string, release func(), err error) {
+	offer, err := c.look(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	if folder, release, err = c.Cache.reserve(offer); err != nil {
+		return "", nil, err
+	}
+	d := download{Config: c}
+	for _, f := range offer.files {
+		d.total += int64(f.Size)
+	}
+	for _, split := range Splits {
+		d.split, d.file, d.resting = split, offer.files[split], map[string]time.Time{}
+		if err := d.run(ctx, data.PackPathOf(folder, split, int(d.file.Side))); err != nil {
+			release()
+			return "", nil, fmt.Errorf("fetch %s images: %w", split, err)
+		}
+		d.before += int64(d.file.Size)
+	}
+	return folder, release, nil
+}
+
+// offer is what a source has.
+type offer struct {
+	files map[data.Split]*mppb.PackFile
+	from  int // peers that have these
+}
+
+func (o offer) key() string {
+	return string(o.files[data.Train].GetHeadSha256()) + string(o.files[data.Val].GetHeadSha256())
+}
+
+// possible says whether a description can be that of a pack.
+func possible(f *mppb.PackFile) bool {
+	return len(f.GetSha256()) == sha256.Size && len(f.HeadSha256) == sha256.Size && f.Size > 0 && f.Size < 1<<50 && f.Side >= data.MinSide && f.Side <= data.MaxSide
+}
+
+// look waits until somebody has images. All workers of a job have the same; of several kinds most decide.
+func (c Config) look(ctx context.Context) (offer, error) {
+	if c.Stored != nil {
+		return c.Stored.offer(), nil
+	}
+	warned := time.Now().Add(askEvery - warnEvery) // soon
+	for {
+		peers, err := c.Peers(ctx)
+		if err != nil {
+			return offer{}, err
+		}
+		found := map[string]offer{}
+		var mu sync.Mutex
+		var all sync.WaitGroup
+		for _, p := range peers {
+			all.Go(func() {
+				o, err := p.offer(ctx)
+				if err != nil {
+					c.Logger.Debug("a peer gives no images", "address", p.Address, "reason", err)
+					return
+				}
+				mu.Lock()
+				defer mu.Unlock()
+				o.from = found[o.key()].from + 1
+				found[o.key()] = o
+			})
+		}
+		all.Wait()
+		if len(found) > 0 {
+			return slices.MaxFunc(slices.Collect(maps.Values(found)), func(a, b offer) int { return cmp.Or(a.from-b.from, cmp.Compare(a.key(), b.key())) }), nil
+		}
+		if time.Since(warned) >= warnEvery {
+			c.Logger.Warn("nobody has images yet; waiting: start a worker with --data DIR, or a coordinator with --serve-data DIR")
+			warned = time.Now()
+		}
+		select {
+		case <-time.After(askEvery):
+		case <-ctx.Done():
+			return offer{}, ctx.Err()
+		}
+	}
+}
