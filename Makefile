@@ -11,7 +11,8 @@
 # make nightly    ratios, race, fuzz, drills and soak, one after another, and their table in build/nightly.md; some hours
 # make s3-check   copies of checkpoints against a server that speaks S3, versitygw, which it builds (S3_ENDPOINT=URL: your own)
 # make upgrade-check   a cluster that trains is upgraded from an earlier version, which it builds; ten minutes (EARLIER=COMMIT: from another one)
-# make kube-check the manifests against a real control plane of Kubernetes, which it builds, as root; half an hour, the first time an hour (DATA=DIR: your own packs)
+# make kube-check the manifests against a real control plane of Kubernetes, which it builds, as root; half an hour, the first time an hour (DATA=DIR: your own packs;
+#                 CONTROL_PLANE=DIR: the programs of one that is installed; ONLY=Upgraded: some tests)
 # make image-root the root of the container image, under build/image
 # make gpu-check  what a GPU has to show, in ten minutes; DEVICE=cpu rehearses it on the CPU, PRETEND=1 on the pretend GPU
 # make gpu-bundle build/gpucheck.tgz, with which deploy/gpucheck.sh runs where nothing is built
@@ -61,7 +62,7 @@ export CGO_CFLAGS  := -O2
 export CGO_LDFLAGS := -L$(LIB) -L$(LIBTORCH)/lib -Wl,--as-needed -Wl,--allow-shlib-undefined -Wl,-rpath,$(LIB) -Wl,-rpath,$(LIBTORCH)/lib
 
 OPS_SRC    := $(wildcard ops/csrc/*.cc)
-ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc)
+ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc product.cc tokenrows.cc)
 TOGETHER   := $(filter-out $(ALONE),$(OPS_SRC))
 PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)
 CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
@@ -282,12 +283,15 @@ EARLIER ?= f326a48
 upgrade-check: all
 	deploy/upgrade/check.sh "$$(deploy/upgrade/earlier.sh $(EARLIER) $(BUILD) $(LIBTORCH))"
 
-# A module of its own: mp needs no client of Kubernetes.
-kube-check: image-root
+# A module of its own: mp needs no client of Kubernetes. The image that a cluster is upgraded to has the same program under another version.
+kube-check: image-root gpu-pretend
 	@if [ "$$(id -u)" != 0 ]; then echo "make kube-check makes namespaces and mounts: run it as root" >&2; exit 1; fi
-	deploy/kube.sh $(BUILD)/kube
-	cd deploy/kubetest && MP=$(CURDIR)/mp IMAGE=$(BUILD)/image CONTROL_PLANE=$(BUILD)/kube/bin KINDS=$(BUILD)/kube/kinds DATA=$(abspath $(DATA)) \
-		go test -count=1 -timeout 60m -v ./...
+	CONTROL_PLANE=$(CONTROL_PLANE) deploy/kube.sh $(BUILD)/kube
+	rm -rf $(BUILD)/image-next && cp -al $(BUILD)/image $(BUILD)/image-next && rm $(BUILD)/image-next/usr/bin/mp
+	go build -buildvcs=false -ldflags '$(GOLINK) -X mp/cmd/cli.version=next' -o $(BUILD)/image-next/usr/bin/mp .
+	cd deploy/kubetest && MP=$(CURDIR)/mp IMAGE=$(BUILD)/image NEXT_IMAGE=$(BUILD)/image-next PRETEND=$(BUILD)/pretend TORCH_LIB=$(LIBTORCH)/lib \
+		CONTROL_PLANE=$(or $(abspath $(CONTROL_PLANE)),$(BUILD)/kube/bin) KINDS=$(BUILD)/kube/kinds DATA=$(abspath $(DATA)) \
+		go test -count=1 -timeout 90m -v -run '$(ONLY)' ./...
 
 # torchattacks without what it does not need: torch is there, and its list of models is not read.
 $(BUILD)/torchattacks/torchattacks/__init__.py: | venv

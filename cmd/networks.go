@@ -221,7 +221,9 @@ func (n *networkFlags) open(ctx context.Context, classes []string) (e networks, 
 	err = device.Do(ctx, func(s *ops.Scope) error {
 		s.TF32(n.precision == job.TF32)
 		for _, network := range all {
-			m, err := network.Load(s, model.Options{OwnConv: n.conv == job.ConvOwn, ChannelsLast: true})
+			var run job.Spec // its validation is repeated to the bit
+			library := json.Unmarshal(network.Meta.Job, &run) == nil && run.Layers == job.LayersLibrary
+			m, err := network.Load(s, model.Options{OwnConv: n.conv == job.ConvOwn, ChannelsLast: true, LibraryLayers: library})
 			if err != nil {
 				return err
 			}
@@ -290,7 +292,7 @@ func dataOf(run string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	spec, err := job.Resolve(job.File(path, content))
+	spec, err := job.Resolve(job.RunFile(path, content))
 	if err == nil && !cli.Exists(spec.Data) {
 		err = errors.New("they are not there")
 	}

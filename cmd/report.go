@@ -221,7 +221,7 @@ func (o reportOptions) describe(ctx context.Context, e *cli.Env, in *report.Inpu
 	content, err := readJobFile(path)
 	var spec job.Spec
 	if err == nil {
-		spec, err = job.Resolve(job.File(path, content))
+		spec, err = job.Resolve(job.RunFile(path, content))
 	}
 	if err != nil {
 		in.Remarks = append(in.Remarks, fmt.Sprintf("The network was not evaluated: %v.", err))

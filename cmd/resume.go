@@ -35,7 +35,7 @@ func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 	if err != nil {
 		return earlier{}, nil, err
 	}
-	file := job.File(path, content)
+	file := job.RunFile(path, content)
 	if len(bytes.Trim(content, "\x00\n")) == 0 { // the power failed
 		if file, err = jobOfCheckpoint(dir); err != nil {
 			return earlier{}, nil, fmt.Errorf("%w: %s is empty, and no checkpoint says what the job was (%w): copy the job.yaml of another run of the same job", job.ErrConfig, path, err)
@@ -124,7 +124,7 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 		if err != nil {
 			continue
 		}
-		if was, err := job.Resolve(job.File(dir, content)); err == nil && sameJob(was, wanted, said) && !isOver(dir, was) {
+		if was, err := job.Resolve(job.RunFile(dir, content)); err == nil && sameJob(was, wanted, said) && !isOver(dir, was) {
 			newest, at = dir, info.ModTime()
 		}
 	}
@@ -134,7 +134,7 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 // sameJob says whether a run computes what is wanted. What the command line leaves to the machine is the run's own matter: it may go on on
 // another one.
 func sameJob(was, wanted, said job.Spec) bool {
-	machine := []string{"device", "precision", "channels-last", "shards", "threads", "adv-watch-images"} // the last follows from the images
+	machine := []string{"device", "precision", "channels-last", "layers", "shards", "threads", "adv-watch-images"} // the last follows from the images
 	for _, o := range job.Options() {
 		a, b := o.Value(was), o.Value(wanted)
 		switch {

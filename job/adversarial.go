@@ -112,7 +112,10 @@ func ParseAmount(text string) (float64, error) {
 // checkAdversarial reports adversarial options that are impossible or contradict each other.
 func (s Spec) checkAdversarial(report func(string, ...any)) {
 	if !s.Attacked() {
-		if s.AdvEps != "" || s.AdvStepSize != "" || s.AdvSteps != 0 || s.AdvBeta != 0 || s.AdvWarmup != 0 || s.AdvClean != 0 || s.AdvAWP != 0 || s.AdvWatchImages != 0 || s.AdvPrecision == BF16 {
+		if s.Recipe == RecipeRobust {
+			report("--recipe robust trains against attacks: without them choose --recipe best")
+		}
+		if s.AdvEps != "" || s.AdvStepSize != "" || s.AdvSteps != 0 || s.AdvBeta != 0 || s.AdvStart != 0 || s.AdvWarmup != 0 || s.AdvClean != 0 || s.AdvAWP != 0 || s.AdvWatchImages != 0 || s.AdvPrecision == BF16 {
 			report("the --adv options belong to adversarial training: choose --adversarial, such as pgd, or leave them out")
 		}
 		return
@@ -142,7 +145,13 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 	if s.Adversarial == AdversarialFree && s.AdvPrecision == BF16 {
 		report("--adv-precision bf16: free takes the gradients for its attack from its updates, which have --precision: leave it out, or choose another --adversarial")
 	}
-	if s.AdvWarmup > float64(s.Epochs) && s.Epochs > 0 {
+	switch {
+	case s.Epochs <= 0:
+	case s.AdvStart > 0 && s.Adversarial == AdversarialFree:
+		report("--adv-start: free would repeat every batch of the natural epochs too: leave it out, and give natural weights with --init")
+	case s.AdvStart >= s.Epochs:
+		report("--adv-start %d leaves none of --epochs %d for attacks: lower --adv-start", s.AdvStart, s.Epochs)
+	case s.AdvWarmup > float64(s.Epochs-s.AdvStart):
 		report("--adv-warmup %g epochs do not end within --epochs %d: lower --adv-warmup", s.AdvWarmup, s.Epochs)
 	}
 	if s.Adversarial == AdversarialFree {

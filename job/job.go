@@ -27,8 +27,12 @@ const (
 	ConvLibrary = "library"
 	ConvOwn     = "own"
 
+	LayersFused   = "fused"
+	LayersLibrary = "library"
+
 	RecipeCourse = "course"
 	RecipeBest   = "best"
+	RecipeRobust = "robust"
 
 	SGD   = "sgd"
 	AdamW = "adamw"
@@ -109,6 +113,7 @@ type Spec struct {
 	AdvStepSize    string  `yaml:"adv-step-size" json:"adv-step-size"`
 	AdvSteps       int     `yaml:"adv-steps" json:"adv-steps"`
 	AdvBeta        float64 `yaml:"adv-beta" json:"adv-beta"`
+	AdvStart       int     `yaml:"adv-start" json:"adv-start"`
 	AdvWarmup      float64 `yaml:"adv-warmup" json:"adv-warmup"`
 	AdvClean       float64 `yaml:"adv-clean" json:"adv-clean"`
 	AdvAWP         float64 `yaml:"adv-awp" json:"adv-awp"`
@@ -125,6 +130,7 @@ type Spec struct {
 	Device       string `yaml:"device" json:"device"`
 	Precision    string `yaml:"precision" json:"precision"`
 	ChannelsLast bool   `yaml:"channels-last" json:"channels-last"`
+	Layers       string `yaml:"layers" json:"layers"`
 	Threads      int    `yaml:"threads" json:"threads"`
 
 	Resume      string `yaml:"resume" json:"resume"`
@@ -143,6 +149,7 @@ type Spec struct {
 func (s *Spec) UnmarshalJSON(text []byte) error {
 	type fields Spec
 	f := fields(*s)
+	f.Layers = cmp.Or(f.Layers, LayersLibrary)
 	f.Sampling, f.HeadLRFactor = cmp.Or(f.Sampling, SamplingUniform), cmp.Or(f.HeadLRFactor, 1)
 	f.StoreSize, f.Store, f.SkipBad, f.ValSplit = cmp.Or(f.StoreSize, StoreAuto), cmp.Or(f.Store, StoreAuto), cmp.Or(f.SkipBad, SkipBadShare), cmp.Or(f.ValSplit, "0.1")
 	if err := json.Unmarshal(text, &f); err != nil {

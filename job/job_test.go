@@ -63,6 +63,9 @@ func TestCourseRecipeIsTheReference(t *testing.T) {
 			Adversarial: "none", AdvBatchNorm: "eval", AdvPrecision: "same", AdvWatch: "tell",
 			Device: "auto", Precision: "fp32", PrintFreq: 10, KeepCheckpoints: 2, Pictures: true,
 		}
+		if want.Layers = "library"; c.model == "simplevit" {
+			want.Layers = "fused"
+		}
 		if got != want {
 			t.Errorf("course %s %s:\n got %+v\nwant %+v", c.model, c.conv, got, want)
 		}
@@ -394,4 +397,26 @@ func ExampleParseSizes() {
 	sizes, _ := ParseSizes("96:0-15,128:16-")
 	fmt.Println(sizes.At(0), sizes.At(16))
 	// Output: 96 128
+}
+
+// A run goes on, and is verified, with the rounding with which it began.
+func TestRunsOfEarlierVersionsKeepTheLibrarysLayers(t *testing.T) {
+	const earlier = "model: simplevit\n"
+	now, err := Resolve(File("job.yaml", []byte(earlier)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	written, err := now.YAML()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]string{earlier: LayersLibrary, string(written): LayersFused} {
+		if s, err := Resolve(RunFile("job.yaml", []byte(text))); err != nil || s.Layers != want {
+			t.Errorf("layers are %q, want %s: %v\n%s", s.Layers, want, err, text)
+		}
+	}
+	var s Spec
+	if err := s.UnmarshalJSON([]byte(`{"model":"simplevit"}`)); err != nil || s.Layers != LayersLibrary {
+		t.Errorf("a cluster's earlier job has layers %q: %v", s.Layers, err)
+	}
 }

@@ -39,8 +39,8 @@ func Options() []Option {
 		{Name: "graph", Group: what, Hidden: true, Help: "the network of such a file", Field: func(s *Spec) any { return &s.Graph }},
 		{Name: "conv", Group: what, Help: "implementation of the convolution", Field: func(s *Spec) any { return &s.Conv },
 			Words: []string{ConvLibrary, ConvOwn}},
-		{Name: "recipe", Group: what, Help: "defaults for all other options; course has exactly the settings of the MiniPlaces course", Field: func(s *Spec) any { return &s.Recipe },
-			Words: []string{RecipeCourse, RecipeBest}},
+		{Name: "recipe", Group: what, Help: "defaults for all other options; course has exactly the settings of the MiniPlaces course, robust trains against attacks", Field: func(s *Spec) any { return &s.Recipe },
+			Words: []string{RecipeCourse, RecipeBest, RecipeRobust}},
 		{Name: "seed", Group: what, Help: "random seed", Field: func(s *Spec) any { return &s.Seed }},
 
 		{Name: "epochs", Group: length, Help: "passes over the training images, without those held out by --adv-watch-images", Field: func(s *Spec) any { return &s.Epochs }},
@@ -78,11 +78,12 @@ func Options() []Option {
 
 		{Name: groupChoice, Group: adversarial, Help: "train on attacked images; free makes --adv-steps updates with each batch, so for the N epochs of its paper give --epochs N/steps", Field: func(s *Spec) any { return &s.Adversarial },
 			Words: []string{AdversarialNone, AdversarialPGD, AdversarialFGSMRS, AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART}},
-		{Name: "adv-eps", Group: adversarial, Help: "largest change of a pixel value, in the range 0 to 1; default: 8/255 in adversarial training", Field: func(s *Spec) any { return &s.AdvEps }},
+		{Name: "adv-eps", Group: adversarial, Help: "largest change of a pixel value, in the range 0 to 1; default: 8/255 in adversarial training, 3/255 in the recipe robust", Field: func(s *Spec) any { return &s.AdvEps }},
 		{Name: "adv-step-size", Group: adversarial, Help: "size of an attack step; default: the value of the strategy's paper, relative to --adv-eps", Field: func(s *Spec) any { return &s.AdvStepSize }},
 		{Name: "adv-steps", Group: adversarial, Help: "attack steps, with free the updates per batch; if not given, the value of the strategy's paper", Field: func(s *Spec) any { return &s.AdvSteps }},
 		{Name: "adv-beta", Group: adversarial, Help: "weight of the robust term of the loss; if not given, 6 with trades and 5 with mart", Field: func(s *Spec) any { return &s.AdvBeta }},
-		{Name: "adv-warmup", Group: adversarial, Help: "epochs in which eps rises from 0", Field: func(s *Spec) any { return &s.AdvWarmup }},
+		{Name: "adv-start", Group: adversarial, Help: "epochs of natural training before the attacks begin", Field: func(s *Spec) any { return &s.AdvStart }},
+		{Name: "adv-warmup", Group: adversarial, Help: "epochs after --adv-start in which eps rises from 0", Field: func(s *Spec) any { return &s.AdvWarmup }},
 		{Name: "adv-clean", Group: adversarial, Help: "share of the images that are not attacked, drawn for each image", Field: func(s *Spec) any { return &s.AdvClean }},
 		{Name: "adv-awp", Group: adversarial, Help: "adversarial weight perturbation: norm of the perturbation, as a share of the norm of the weights, such as 0.005; 0: off", Field: func(s *Spec) any { return &s.AdvAWP }},
 		{Name: "adv-batch-norm", Group: adversarial, Help: "batch norm mode during the attack; eval uses the running statistics, train those of the batch", Field: func(s *Spec) any { return &s.AdvBatchNorm },
@@ -91,7 +92,7 @@ func Options() []Option {
 			Words: []string{AdvSame, BF16}},
 		{Name: "adv-watch", Group: adversarial, Help: "what to do when the robust accuracy collapses; tell only warns, stop ends the run, rollback continues from the best weights, pgd continues with --adversarial pgd", Field: func(s *Spec) any { return &s.AdvWatch },
 			Words: []string{WatchTell, WatchStop, WatchRollback, WatchPGD}},
-		{Name: "adv-watch-images", Group: adversarial, Help: "training images that are held out, evenly spread over the list, and attacked with PGD-10 after each epoch to choose the best checkpoint; if not given, 500 in adversarial training, or a tenth of few images; 0: none, and top-1 on the validation images chooses", Field: func(s *Spec) any { return &s.AdvWatchImages }},
+		{Name: "adv-watch-images", Group: adversarial, Help: "training images that are held out, evenly spread over the list, and attacked with PGD-10 after each epoch to choose the best checkpoint; if not given, 500 in adversarial training, 300 in the recipe robust, or a tenth of few images; 0: none, and top-1 on the validation images chooses", Field: func(s *Spec) any { return &s.AdvWatchImages }},
 
 		{Name: "val-split", Group: val, Help: "share of each class that is held out for validation where the data has no validation images of its own, such as 0.2 or 20%; none: nothing is held out, and validation uses images that are trained on", Field: func(s *Spec) any { return &s.ValSplit }},
 		{Name: "val-batch", Group: val, Help: "images per batch in validation", Field: func(s *Spec) any { return &s.ValBatch }},
@@ -100,8 +101,10 @@ func Options() []Option {
 			Words: []string{"random", "nearest", "bilinear", "bicubic"}},
 
 		{Name: "device", Group: machine, Help: "cpu, the number of a GPU, or auto: GPU 0 if there is one, else the CPU", Field: func(s *Spec) any { return &s.Device }},
-		{Name: "precision", Group: machine, Help: "number format in the forward and backward pass; tf32 is fp32 with faster, coarser products on a GPU; weights stay fp32; if not given, recipe best uses bf16 on devices that are faster with it", Field: func(s *Spec) any { return &s.Precision }, Words: []string{FP32, TF32, BF16}},
+		{Name: "precision", Group: machine, Help: "number format in the forward and backward pass; tf32 is fp32 with faster, coarser products on a GPU; weights stay fp32; if not given, the recipes best and robust use bf16 on devices that are faster with it", Field: func(s *Spec) any { return &s.Precision }, Words: []string{FP32, TF32, BF16}},
 		{Name: "channels-last", Group: machine, Help: "store the channels of each pixel together in memory", Field: func(s *Spec) any { return &s.ChannelsLast }},
+		{Name: "layers", Group: machine, Help: "how a CPU computes linear layers, layer norms and attention; fused is faster, and the default for simplevit and networks from PyTorch; the final weights depend on it", Field: func(s *Spec) any { return &s.Layers },
+			Words: []string{LayersFused, LayersLibrary}},
 		{Name: "threads", Group: machine, Help: "CPU threads per operation; the final weights depend on it; 0: one per core", Field: func(s *Spec) any { return &s.Threads }},
 
 		{Name: "resume", Group: start, Help: "run directory or checkpoint to continue, also of PyTorch; mp train also takes a run's copies, s3://BUCKET/PREFIX/RUN, and auto, the newest unfinished run of the same job, or a new one; empty: a new run", Field: func(s *Spec) any { return &s.Resume }},

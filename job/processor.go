@@ -24,7 +24,7 @@ func (p Processor) HasBF16() bool { return p == GPU || p == AMX || p == AVX512BF
 // Suit completes what our recipe's jobs leave open and a device decides: precision and layout. They are part of the result's last
 // bits. It says why, for people.
 func (p Processor) Suit(s *Spec, said Spec) (why string) {
-	if s.Recipe != RecipeBest {
+	if s.Recipe == RecipeCourse {
 		return ""
 	}
 	switch {

@@ -53,13 +53,20 @@ func Default(s Spec) (Spec, error) {
 	}
 	m := FindModel(s.Model)
 	d, r := bestBase(), m.best
-	if s.Recipe == RecipeCourse {
+	switch s.Recipe {
+	case RecipeRobust:
+		robustChoices(&s)
+		d, r = robustSettings(m)
+	case RecipeCourse:
 		d, r = courseBase(), m.course
 		if s.Conv == ConvOwn && m.ownConvEpochs > 0 {
 			r.epochs = m.ownConvEpochs
 		}
 	}
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, r.epochs
+	if d.Layers = LayersLibrary; m.fuses() {
+		d.Layers = LayersFused
+	}
 	d.Optimizer, d.LR, d.Momentum = r.optimizer, r.lr, r.momentum
 	d.WeightDecay, d.ClipGrad, d.EMA = r.weightDecay, r.clipGrad, r.ema
 	switch {
@@ -76,11 +83,14 @@ func Default(s Spec) (Spec, error) {
 	if s.Epochs > 0 {
 		d.Epochs = s.Epochs
 	}
-	if d.Recipe == RecipeBest {
+	if d.Recipe != RecipeCourse {
 		d.Warmup = min(d.Warmup, float64(d.Epochs)/5) // a longer warm-up would take too much of a short run
 		if m.grows {
-			d.ImageSize = growing(d.Epochs)
+			d.ImageSize = growing(d.Epochs * 3 / 5)
 		}
+	}
+	if d.Recipe == RecipeRobust {
+		robustSchedule(&d, s, m)
 	}
 	return d, nil
 }
@@ -99,6 +109,9 @@ func (s Spec) Stretched(epochs int) (Spec, error) {
 		return s, err
 	}
 	for _, o := range Options() {
+		if o.Group == groupAdversarial && epochs > s.Epochs { // attacks that have begun go on
+			continue
+		}
 		if before, now := o.Value(was), o.Value(is); before != now && o.Value(s) == before {
 			if err := o.Set(&longer, now); err != nil {
 				return s, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -108,10 +121,9 @@ func (s Spec) Stretched(epochs int) (Spec, error) {
 	return longer, nil
 }
 
-// growing trains on images of 64 pixels for three fifths of the epochs, then of 96: small images make the early epochs
+// growing trains on images of 64 pixels for so many epochs, then of 96: small images make the early epochs
 // cheaper, and larger ones at the end are near the size at which the network is tested (Touvron et al., "FixRes", 2019).
-func growing(epochs int) string {
-	small := epochs * 3 / 5
+func growing(small int) string {
 	if small == 0 {
 		return "96"
 	}

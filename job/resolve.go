@@ -1,6 +1,7 @@
 package job
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"strings"
@@ -67,6 +68,14 @@ func File(name string, content []byte) Layer {
 			}
 		}
 		return nil
+	}
+}
+
+// RunFile is File for the job.yaml of a run. What an earlier version did not write has the value with which it computed.
+func RunFile(name string, content []byte) Layer {
+	return func(s *Spec) error {
+		s.Layers = LayersLibrary
+		return File(name, content)(s)
 	}
 }
 
@@ -166,6 +175,13 @@ func (s Spec) YAML() ([]byte, error) {
 	out, err := yaml.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("write job as YAML: %w", err)
+	}
+	// Earlier versions refuse these keys. Where they say nothing they are left out, so that a run can go on after a downgrade.
+	if s.Recipe != RecipeRobust {
+		out = bytes.Replace(out, []byte("\nadv-start: 0\n"), []byte("\n"), 1)
+	}
+	if !FindModel(s.Model).fuses() {
+		out = bytes.Replace(out, []byte("\nlayers: library\n"), []byte("\n"), 1)
 	}
 	return out, nil
 }

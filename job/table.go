@@ -11,7 +11,7 @@ import (
 // fit, without those of adversarial training if there is none. Options that differ from the recipe's default are marked, and
 // repeated below with that default. Width 0 means 80.
 func (s Spec) Table(width int) string {
-	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Conv: s.Conv, Adversarial: s.Adversarial})
+	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Conv: s.Conv, Adversarial: s.Adversarial, Init: s.Init})
 	if err != nil { // s chooses no recipe or model that exists: there is nothing to differ from
 		d = s
 	}

@@ -96,6 +96,7 @@ func (s Spec) checkNumbers(report func(string, ...any)) {
 		{option: "mixup", value: s.Mixup, low: 0, high: 100},
 		{option: "cutmix", value: s.Cutmix, low: 0, high: 100},
 		{option: "adv-beta", value: s.AdvBeta, low: 0, high: 1000},
+		{option: "adv-start", value: float64(s.AdvStart), low: 0, high: 100_000},
 		{option: "adv-warmup", value: s.AdvWarmup, low: 0, high: 100_000},
 		{option: "adv-clean", value: s.AdvClean, low: 0, high: 1, below: true},
 		{option: "adv-awp", value: s.AdvAWP, low: 0, high: 1, below: true},

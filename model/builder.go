@@ -83,12 +83,16 @@ type conv2d struct {
 	Init                                     initialiser // of the weight; nil means PyTorch's default
 }
 
+// tokens is how the network computes the layers of transformers.
+func (b *builder) tokens() ops.Tokens { return ops.Tokens{Fused: !b.options.LibraryLayers} }
+
 type conv struct {
 	name     string
 	weight   *ops.Param // [Co Ci/G Kernel Kernel]
 	bias     *ops.Param // [Co] or nil
 	geometry ops.ConvGeometry
 	own      bool
+	tokens   ops.Tokens
 	trace    *trace
 }
 
@@ -100,7 +104,7 @@ func (b *builder) conv(name string, c conv2d) *conv {
 		c.Init = kaimingUniform(fanIn)
 	}
 	b.maps = append(b.maps, name)
-	l := &conv{name: name, own: b.options.OwnConv, trace: b.trace}
+	l := &conv{name: name, own: b.options.OwnConv, tokens: b.tokens(), trace: b.trace}
 	l.geometry = ops.ConvGeometry{Stride: max(c.Stride, 1), Padding: c.Padding, Groups: groups}
 	l.weight = b.weight(name+".weight", c.Init, c.Out, c.In/groups, c.Kernel, c.Kernel)
 	if !c.NoBias {
@@ -111,11 +115,11 @@ func (b *builder) conv(name string, c conv2d) *conv {
 
 // forward maps x [N Ci H W] to [N Co H' W'].
 func (l *conv) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
-	convolve := s.Conv2d
+	convolve := l.tokens.Conv2d
 	if l.own {
-		convolve = s.OwnConv2d
+		convolve = (*ops.Scope).OwnConv2d
 	}
-	y := convolve(x, tensor(l.weight), tensor(l.bias), l.geometry)
+	y := convolve(s, x, tensor(l.weight), tensor(l.bias), l.geometry)
 	l.trace.layer(l.name, "convolution", y, func(shape []int64) int64 {
 		return ops.Numel(shape) * ops.Numel(l.weight.Shape[1:])
 	}, l.weight, l.bias)
@@ -126,6 +130,7 @@ type linear struct {
 	name   string
 	weight *ops.Param // [Dout D]
 	bias   *ops.Param // [Dout]
+	tokens ops.Tokens
 	trace  *trace
 }
 
@@ -152,7 +157,12 @@ func (b *builder) head(l *linear) *linear {
 
 // forward maps x [... D] to [... Dout].
 func (l *linear) forward(s *ops.Scope, x torch.Tensor, _ Mode) torch.Tensor {
-	y := s.Linear(x, tensor(l.weight), tensor(l.bias))
+	return l.apply(s, x, false)
+}
+
+// apply is forward, through GELU where that is set.
+func (l *linear) apply(s *ops.Scope, x torch.Tensor, gelu bool) torch.Tensor {
+	y := l.tokens.Linear(s, x, tensor(l.weight), tensor(l.bias), gelu)
 	l.trace.layer(l.name, "linear", y, func(shape []int64) int64 {
 		return ops.Numel(shape) * l.weight.Shape[1]
 	}, l.weight, l.bias)
@@ -224,6 +234,8 @@ func (l rectifiedNorm) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tenso
 type layerNorm struct {
 	name         string
 	weight, bias *ops.Param // [D]
+	eps          float64
+	tokens       ops.Tokens
 	trace        *trace
 }
 
@@ -236,15 +248,23 @@ func (b *builder) layerNorm(name string, features int64) *layerNorm {
 		name:   name,
 		weight: b.vector(name+".weight", constant(1), features),
 		bias:   b.vector(name+".bias", constant(0), features),
+		eps:    layerNormEps,
+		tokens: b.tokens(),
 		trace:  b.trace,
 	}
 }
 
 // forward normalises the last dimension of x [... D].
 func (l *layerNorm) forward(s *ops.Scope, x torch.Tensor, _ Mode) torch.Tensor {
-	y := s.LayerNorm(x, tensor(l.weight), tensor(l.bias), layerNormEps)
-	l.trace.layer(l.name, "layer norm", y, nil, l.weight, l.bias)
+	y, _ := l.join(s, x, torch.Tensor{})
 	return y
+}
+
+// join returns the norm of x + residual, and that sum.
+func (l *layerNorm) join(s *ops.Scope, x, residual torch.Tensor) (y, sum torch.Tensor) {
+	y, sum = l.tokens.LayerNorm(s, x, residual, tensor(l.weight), tensor(l.bias), l.eps)
+	l.trace.layer(l.name, "layer norm", y, nil, l.weight, l.bias)
+	return y, sum
 }
 
 type maxPool struct {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -128,7 +129,7 @@ func TestExportedNetworksTrainAsInPyTorch(t *testing.T) {
 			}
 			found := apart(model.Options{ChannelsLast: true}, e.Losses)
 			if !large {
-				found = max(found, apart(model.Options{}, e.Losses))
+				found = max(found, apart(model.Options{}, e.Losses), apart(model.Options{LibraryLayers: true}, e.Losses))
 			}
 			name := strings.Replace(filepath.Base(path), "-", " ", 1)
 			row := fmt.Sprintf("| %s | %d of %d px | %.0e | %.0e |\n", name, e.Batch, e.Size, exact, found)
@@ -146,6 +147,32 @@ func TestExportedNetworksTrainAsInPyTorch(t *testing.T) {
 		if err := os.WriteFile(filepath.Join(folder, "table.md"), []byte(table), 0o644); err != nil {
 			t.Error(err)
 		}
+	}
+}
+
+func TestLayersOfTransformersAreRecognised(t *testing.T) {
+	e := readExported(t, filepath.Join("testdata", "networks", "tokens"))
+	for _, library := range []bool{false, true} {
+		on(t, func(s *ops.Scope) error {
+			costs, err := ops.Profile(func() error {
+				_, err := e.losses(s, model.Options{LibraryLayers: library}, 1)
+				return err
+			})
+			want := map[string]int{"mp::linear_backward": 5, "mp::layer_norm_backward": 3, "mp::attention_backward": 1, "aten::gelu_backward": 2}
+			if library || !strings.Contains(s.Device().Arithmetic(), "AVX") {
+				want = map[string]int{"aten::gelu_backward": 3}
+			}
+			got := map[string]int{}
+			for _, c := range costs {
+				if c.Name == "aten::gelu_backward" || strings.HasPrefix(c.Name, "mp::") && strings.HasSuffix(c.Name, "_backward") {
+					got[c.Name] = c.Calls
+				}
+			}
+			if !maps.Equal(got, want) {
+				t.Errorf("with the library's layers %t, a step calls %v, want %v", library, got, want)
+			}
+			return err
+		})
 	}
 }
 

@@ -8,8 +8,8 @@ import (
 	"mp/ops"
 )
 
-// graphMaker makes the steps of a graph. It recognises what this package has layers for: convolutions, also by Winograd's algorithm, and
-// batch norms with the residual and the rectifier after them.
+// graphMaker makes the steps of a graph. It recognises what this package has layers for: convolutions, also by Winograd's algorithm,
+// batch norms with the residual and the rectifier after them, and the layers of transformers (graphtokens.go).
 type graphMaker struct {
 	*builder
 	net   *graphNet
@@ -118,9 +118,14 @@ func (m *graphMaker) step(i ref) step {
 			return through(l)
 		}
 	case "linear":
-		w, b := m.param(v, 1), m.param(v, 2)
-		if w != nil && (b != nil || len(v.args) < 3 || v.args[2] == nil) {
-			return through(&linear{name: layerOf(w.Name), weight: w, bias: b, trace: m.trace})
+		if s := m.linear(i); s != nil {
+			return s
+		}
+	case "gelu":
+		return unlessComputed(i, m.call(i))
+	case "layer_norm":
+		if l := m.fusedNorm(i); l != nil {
+			return unlessComputed(i, through(l))
 		}
 	case "batch_norm":
 		if l := m.norm(i); l != nil {
@@ -143,6 +148,9 @@ func (m *graphMaker) step(i ref) step {
 			}
 		}
 	case "add.Tensor":
+		if s := m.normedSum(i); s != nil {
+			return s
+		}
 		if s := m.sum(v); s != nil {
 			return s
 		}
@@ -221,7 +229,7 @@ func (m *graphMaker) conv2d(v node) *conv {
 	if w == nil || b == nil && len(v.args) > 2 && v.args[2] != nil || !ok1 || !ok2 || !ok3 || dilation != 1 || len(w.Shape) != 4 || w.Shape[2] != w.Shape[3] {
 		return nil
 	}
-	return &conv{name: layerOf(w.Name), weight: w, bias: b, own: m.options.OwnConv && groups == 1, trace: m.trace,
+	return &conv{name: layerOf(w.Name), weight: w, bias: b, own: m.options.OwnConv && groups == 1, tokens: m.tokens(), trace: m.trace,
 		geometry: ops.ConvGeometry{Stride: stride, Padding: padding, Groups: groups}}
 }
 

@@ -83,6 +83,10 @@ func (m *graphMaker) attention(i ref) step {
 	if causal && share > 0 {
 		m.fail(fmt.Errorf("%s: causal attention with dropout is not supported: export it without one of them: %w", m.net.graph.Name, ErrConfig))
 	}
+	qkv := m.stacked(v)
+	if qkv >= 0 {
+		m.reads[i] = append(m.reads[i], qkv)
+	}
 	return func(p *graphPass) torch.Tensor {
 		args := p.arguments(i)
 		if p.Err() != nil {
@@ -93,6 +97,8 @@ func (m *graphMaker) attention(i ref) step {
 		switch {
 		case share > 0 && p.mode.Train:
 			y = p.composed(i, q, k, values, args, share)
+		case plain && qkv >= 0 && !p.mode.watched():
+			y = m.tokens().Attention(p.Scope, p.tensor(qkv))
 		case plain:
 			y = p.Attention(q, k, values)
 		default:

@@ -36,6 +36,8 @@ type Options struct {
 	Blank        bool      // draw no first values, which takes longer than all else: the caller loads every tensor
 	Graph        *Graph    // the network, where it is one that PyTorch exported; nil: it is one of Names
 
+	LibraryLayers bool // compose the layers of transformers of the library's operations: see ops.Tokens
+
 	Frozen func(layer string) bool // layers that training leaves as they are; nil: none. See Layered
 	// Scale and Shift, one for each colour, make the images that Forward gets into those that the weights were trained with: x Scale + Shift.
 	// Both nil: they are the same.

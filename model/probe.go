@@ -54,12 +54,13 @@ func (m Mode) relu(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	return m.Probe.ReLU(s, x)
 }
 
-// attention shows the weights that queries q give to keys k, both [B A T D], to the probe.
-func (m Mode) attention(s *ops.Scope, name string, q, k torch.Tensor) {
+// attention shows the weights that the queries of qkv [3 B A T D] give to its keys to the probe.
+func (m Mode) attention(s *ops.Scope, name string, qkv torch.Tensor) {
 	if m.Probe == nil || m.Probe.Attention == nil || s.Err() != nil {
 		return
 	}
 	c := s.Child()
 	defer c.Close()
-	m.Probe.Attention(c, name, c.AttentionWeights(q, k))
+	parts := c.Unbind(qkv, 2)
+	m.Probe.Attention(c, name, c.AttentionWeights(parts[0], parts[1]))
 }

@@ -95,15 +95,19 @@ func newVitBlock(b *builder, i int, window int64) *vitBlock {
 	}
 }
 
-// forward maps x [N H W D] to the same shape.
+// forward maps x [N H W D] to the same shape; the last block may return the mean [N 1 1 D].
 func (v *vitBlock) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
-	x = s.Run(func(c *ops.Scope) torch.Tensor {
-		y := windowed(c, v.norm1.forward(c, x, m), v.window, func(t torch.Tensor) torch.Tensor { return v.attn.forward(c, t, m) })
-		return c.Add(x, v.dropPath(c, y, m, 0))
-	})
 	return s.Run(func(c *ops.Scope) torch.Tensor {
-		y := v.fc1.forward(c, v.norm2.forward(c, x, m), m) // [N H W 4D]
-		y = v.fc2.forward(c, c.GELU(y), m)
+		y := windowed(c, v.norm1.forward(c, x, m), v.window, func(t torch.Tensor) torch.Tensor { return v.attn.forward(c, t, m) })
+		y, x := v.norm2.join(c, x, v.dropPath(c, y, m, 0))
+		c.Tidy(x, y)
+		y = v.fc1.apply(c, y, true) // [N H W 4D]
+		if v.index == vitDepth-1 && v.fc2.tokens.Fused && !m.watched() && !v.fc2.trace.on {
+			// Only the mean over tokens follows, and all up to it is linear: taken first, it saves a thirteenth of the network's multiplications.
+			mean := func(t torch.Tensor) torch.Tensor { return c.Call("mean.dim", t, []int64{1, 2}, true) }
+			x, y = mean(x), mean(y)
+		}
+		y = v.fc2.forward(c, y, m)
 		return m.tokens(c, v.name, c.Add(x, v.dropPath(c, y, m, 1)))
 	})
 }
@@ -169,9 +173,8 @@ func (a *attention) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 	n, t, d := shape[0], shape[1], shape[2]
 	qkv := s.Reshape(a.qkv.forward(s, x, m), n, t, 3, vitHeads, d/vitHeads)
 	qkv = s.Permute(qkv, 2, 0, 3, 1, 4) // [3 B A T D/A]
-	parts := s.Unbind(qkv, 3)           // 3 x [B A T D/A]
-	m.attention(s, a.name, parts[0], parts[1])
-	y := s.Attention(parts[0], parts[1], parts[2]) // [B A T D/A]
+	m.attention(s, a.name, qkv)
+	y := a.qkv.tokens.Attention(s, qkv) // [B A T D/A]
 	y = s.Reshape(s.Permute(y, 0, 2, 1, 3), n, t, d)
 	a.trace.layer(a.name, "attention", y, func([]int64) int64 { return 2 * n * t * t * d })
 	return a.proj.forward(s, y, m)
@@ -179,5 +182,7 @@ func (a *attention) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 
 // vitLinear declares a linear layer that starts as the reference's do.
 func vitLinear(b *builder, name string, in, out int64) *linear {
-	return b.linearFrom(name, [2]int64{in, out}, truncNormal(vitStd), constant(0))
+	l := b.linearFrom(name, [2]int64{in, out}, truncNormal(vitStd), constant(0))
+	l.tokens = b.tokens()
+	return l
 }

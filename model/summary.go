@@ -35,7 +35,7 @@ type Summary struct {
 	ParamBytes, BufferBytes, GradientBytes, OptimizerBytes, ActivationBytes int64
 }
 
-// Summarize runs two tiny batches on the CPU and scales what they cost up to a batch of c. Nothing is trained: buffers are
+// Summarize runs tiny batches on the CPU and scales what they cost up to a batch of c. Nothing is trained: buffers are
 // as they were when it returns.
 func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 	fail := func(err error) (*Summary, error) { return nil, fmt.Errorf("summarise %s: %w", m.Arch, err) }
@@ -48,8 +48,11 @@ func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 	t := s.Child()
 	defer t.Close()
 	buffers := t.Scale(m.Buffers.Buffer(), 1)
-	one, rows := m.probe(t, c, 1)
-	two, _ := m.probe(t, c, 2)
+	one, two := m.probe(t, c, 1), m.probe(t, c, 2)
+	m.trace.on = true // in a pass of its own, which computes every layer as it is defined
+	m.probe(t, c, 1)
+	rows := m.trace.rows
+	*m.trace = trace{}
 	m.Buffers.CopyFrom(t, buffers)
 	if err := t.Err(); err != nil {
 		return fail(err)
@@ -73,8 +76,8 @@ func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 	return u, nil
 }
 
-// probe returns what the graph of n samples holds, in bytes, and the layers it went through.
-func (m *Model) probe(s *ops.Scope, c SummaryConfig, n int64) (int64, []Row) {
+// probe returns what the graph of n samples holds, in bytes.
+func (m *Model) probe(s *ops.Scope, c SummaryConfig, n int64) int64 {
 	t := s.Child()
 	defer t.Close()
 	x := t.Zeros(c.DType, n, 3, c.Size, c.Size)
@@ -82,13 +85,9 @@ func (m *Model) probe(s *ops.Scope, c SummaryConfig, n int64) (int64, []Row) {
 		x = t.ChannelsLast(x)
 		t.Tidy(x)
 	}
-	m.trace.on = true
 	before := ops.HostMemory().Used
 	m.Forward(t, x, Mode{Train: true, Keys: make([]uint64, n)})
-	held := ops.HostMemory().Used - before
-	rows := m.trace.rows
-	*m.trace = trace{}
-	return held, rows
+	return ops.HostMemory().Used - before
 }
 
 // trace collects the rows of a forward pass while it is on.

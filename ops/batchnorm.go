@@ -4,9 +4,6 @@ package ops
 import "C"
 
 import (
-	"fmt"
-	"runtime"
-
 	torch "github.com/wangkuiyi/gotorch"
 	F "github.com/wangkuiyi/gotorch/nn/functional"
 )
@@ -86,17 +83,7 @@ func (s *Scope) fusedNorm(x torch.Tensor, n Norm, residual torch.Tensor, trainin
 		weight: handle(n.Weight), bias: handle(n.Bias), mean: handle(n.Mean), variance: handle(n.Var),
 		momentum: C.double(n.constants().Momentum), eps: C.double(n.constants().Eps), training: C.int32_t(truth(training)), rectify: C.int32_t(truth(rectify)),
 	}
-	message := s.message()
-	var made C.mp_tensor
-	status := C.mp_fused_norm(handle(x), &rule, handle(residual), &made, &message[0])
-	runtime.KeepAlive(inputs)
-	runtime.KeepAlive(residual)
-	if status != C.MP_OK {
-		s.Fail(check(status, fmt.Sprint("batch norm ", shapes(inputs)), message))
-		return torch.Tensor{}, true
-	}
-	if made == nil {
-		return torch.Tensor{}, false
-	}
-	return s.own(adopt(made)), true
+	return s.fused("batch norm", append(inputs, residual), func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_fused_norm(handle(x), &rule, handle(residual), y, message)
+	})
 }

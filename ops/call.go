@@ -32,6 +32,22 @@ func (s *Scope) CallAll(name string, args ...any) []torch.Tensor {
 	return out[:n]
 }
 
+// fused runs one of our own operations. ok is false where that leaves the work to the library.
+func (s *Scope) fused(name string, inputs []torch.Tensor, call func(y *C.mp_tensor, message *C.char) C.int) (y torch.Tensor, ok bool) {
+	message := s.message()
+	var made C.mp_tensor
+	status := call(&made, &message[0])
+	runtime.KeepAlive(inputs)
+	if status != C.MP_OK {
+		s.Fail(check(status, name+" "+shapes(inputs), message))
+		return torch.Tensor{}, true
+	}
+	if made == nil {
+		return torch.Tensor{}, false
+	}
+	return s.own(adopt(made)), true
+}
+
 // Like returns a parameter in x's dtype, as layers cast theirs.
 func (s *Scope) Like(p, x torch.Tensor) torch.Tensor { return s.like(p, x) }
 

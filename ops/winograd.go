@@ -4,8 +4,6 @@ package ops
 import "C"
 
 import (
-	"runtime"
-
 	torch "github.com/wangkuiyi/gotorch"
 )
 
@@ -21,16 +19,7 @@ func (s *Scope) winogradConv2d(x, w, b torch.Tensor, g ConvGeometry, tile int) (
 	if w = s.To(w, Float32); Defined(b) {
 		b = s.To(b, Float32)
 	}
-	message := s.message()
-	var made C.mp_tensor
-	status := C.mp_winograd_conv2d(handle(x), handle(w), handle(b), C.int64_t(tile), &made, &message[0])
-	runtime.KeepAlive([]torch.Tensor{x, w, b})
-	if status != C.MP_OK {
-		s.Fail(check(status, "winograd_conv2d "+shapes([]torch.Tensor{x, w}), message))
-		return torch.Tensor{}, true
-	}
-	if made == nil {
-		return torch.Tensor{}, false
-	}
-	return s.own(adopt(made)), true
+	return s.fused("winograd_conv2d", []torch.Tensor{x, w, b}, func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_winograd_conv2d(handle(x), handle(w), handle(b), C.int64_t(tile), y, message)
+	})
 }

@@ -170,7 +170,7 @@ func (v *viewRun) scored() {
 	if mine := v.myScores(); v.writes {
 		v.emit(metrics.Event{Kind: metrics.KindProgress, Progress: &metrics.Progressed{
 			Title: "validate", Done: int64(mine.Tally.Images+mine.Watched.Robust.Images) * int64(r.Spec.Shards) / int64(len(v.parts())),
-			Total: int64(r.Val.Len() + len(r.Held))}})
+			Total: int64(r.Val.Len() + len(r.ToWatch()))}})
 	}
 }
 

@@ -33,6 +33,7 @@ const modeGroup = "crew"
 
 // attackSpec says what one process measures; the same JSON goes to ours and to Python's.
 type attackSpec struct {
+	Model   string  `json:"model"`
 	Mode    string  `json:"mode"`
 	Batch   int     `json:"batch"`
 	Steps   int     `json:"steps"`
@@ -43,12 +44,12 @@ type attackSpec struct {
 
 type attackOptions struct {
 	attackSpec
-	modes       []string
-	Repetitions int
-	device      string
-	groupBF16   bool
-	peer        benchPeer
-	measure     string
+	models, modes []string
+	Repetitions   int
+	device        string
+	groupBF16     bool
+	peer          benchPeer
+	measure       string
 }
 
 // newBenchAttackCommand returns `mp bench attack`.
@@ -57,7 +58,7 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 	var training trainingOptions
 	c := &cobra.Command{
 		Use:   "attack",
-		Short: "Compare the speed of PGD on SimpleNet with torchattacks, on the same libtorch",
+		Short: "Compare the speed of PGD with torchattacks, on the same libtorch",
 		Long: "attack measures PGD with every step taken for every image (mp attack skips images that are already misclassified), ours and\n" +
 			"torchattacks' in turn, each in its own process. The first rows use the same precision and layout on both sides; the last one\n" +
 			"compares one worker of ours per core, channels last, with torchattacks in fp32 as it is. `make attack-compare` fetches\n" +
@@ -71,6 +72,9 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 			}
 			if o.measure != "" {
 				return measureAttack(c.Context(), e, o.measure)
+			}
+			if o.models = []string{job.ModelSimpleNet}; c.Flags().Changed("model") {
+				o.models = training.Models
 			}
 			return benchAttack(c.Context(), e, o)
 		},
@@ -97,6 +101,11 @@ func benchAttack(ctx context.Context, e *cli.Env, o attackOptions) error {
 	for _, mode := range o.modes {
 		if !slices.Contains([]string{modeFP32, modeChannelsLast, modeBF16, modeGroup}, mode) {
 			return fmt.Errorf("%w: --mode %q: choose %s, %s, %s or %s", job.ErrConfig, mode, modeFP32, modeChannelsLast, modeBF16, modeGroup)
+		}
+	}
+	for _, name := range o.models {
+		if !slices.Contains(job.ModelNames(), name) {
+			return fmt.Errorf("%w: --model %q: choose from %v", job.ErrConfig, name, job.ModelNames())
 		}
 	}
 	if o.Threads == 0 {
@@ -127,33 +136,38 @@ func benchAttack(ctx context.Context, e *cli.Env, o attackOptions) error {
 	}
 	theirs := func(s attackSpec) (float64, error) {
 		return attackRate(s, func(text string) *exec.Cmd {
-			c := o.peer.runs(ctx, torchAttack, text)
+			c := o.peer.runs(ctx, torchNetworks+torchAttack, text)
 			c.Env = append(os.Environ(), "TORCHATTACKS="+library)
 			return c
 		})
 	}
 	var rows []Row
-	for _, mode := range o.modes {
-		here, there := o.attackSpec, o.attackSpec
-		here.Mode, there.Mode = mode, mode
-		side := ours
-		if mode == modeGroup {
-			here.Mode, there.Mode, here.Threads = modeChannelsLast, modeFP32, 1
-			if o.groupBF16 {
-				here.Mode = modeBF16
+	for _, o.Model = range o.models {
+		for _, mode := range o.modes {
+			here, there := o.attackSpec, o.attackSpec
+			here.Mode, there.Mode = mode, mode
+			side := ours
+			if mode == modeGroup {
+				here.Mode, there.Mode, here.Threads = modeChannelsLast, modeFP32, 1
+				if o.groupBF16 {
+					here.Mode = modeBF16
+				}
+				side = func(s attackSpec) (float64, error) { return groupRate(s, o.Threads, ours) }
 			}
-			side = func(s attackSpec) (float64, error) { return groupRate(s, o.Threads, ours) }
+			row, err := compareAttacks(o.Repetitions, [2]func() (float64, error){
+				func() (float64, error) { return side(here) }, func() (float64, error) { return theirs(there) }})
+			if err != nil {
+				return fmt.Errorf("measure pgd %s: %w", mode, err)
+			}
+			row.Name = fmt.Sprintf("pgd-%d %s", o.Steps, mode)
+			if o.Model != job.ModelSimpleNet {
+				row.Name = o.Model + " " + row.Name
+			}
+			if !e.Quiet {
+				fmt.Fprintf(e.Stderr, "%-24s %8.1f images/s  %.2fx torchattacks\n", row.Name, row.Value, row.Ratio)
+			}
+			rows = append(rows, row)
 		}
-		row, err := compareAttacks(o.Repetitions, [2]func() (float64, error){
-			func() (float64, error) { return side(here) }, func() (float64, error) { return theirs(there) }})
-		if err != nil {
-			return fmt.Errorf("measure pgd %s: %w", mode, err)
-		}
-		row.Name = fmt.Sprintf("pgd-%d %s", o.Steps, mode)
-		if !e.Quiet {
-			fmt.Fprintf(e.Stderr, "%-24s %8.1f images/s  %.2fx torchattacks\n", row.Name, row.Value, row.Ratio)
-		}
-		rows = append(rows, row)
 	}
 	return printBench(e, rows)
 }
@@ -234,7 +248,7 @@ func measureAttack(ctx context.Context, e *cli.Env, text string) error {
 	var m *model.Model
 	var b attack.Batch
 	err = device.Do(ctx, func(s *ops.Scope) (err error) {
-		if m, err = model.New(s, job.ModelSimpleNet, model.Options{Classes: benchClasses, ChannelsLast: spec.Mode != modeFP32}); err != nil {
+		if m, err = model.New(s, spec.Model, model.Options{Classes: benchClasses, ChannelsLast: spec.Mode != modeFP32}); err != nil {
 			return err
 		}
 		n := int64(spec.Batch)

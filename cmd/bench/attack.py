@@ -1,6 +1,6 @@
 """One measurement of torchattacks' PGD, for `mp bench attack`. Prints the seconds of each batch as one JSON list.
 
-    python attack.py '{"model": "simplenet", "mode": "fp32", "batch": 32, "steps": 20, "threads": 2, "seconds": 3, "cuda": -1}'
+    cat networks.py attack.py | python - '{"model": "simplenet", "mode": "fp32", "batch": 32, "steps": 20, "threads": 2, "seconds": 3, "cuda": -1}'
 """
 
 import json
@@ -13,17 +13,6 @@ import torch.nn as nn
 
 sys.path.extend(filter(None, [os.environ.get("TORCHATTACKS")]))
 import torchattacks  # noqa: E402
-
-
-def simplenet():
-    return nn.Sequential(
-        nn.Conv2d(3, 64, 7, 2, 3), nn.ReLU(inplace=True), nn.MaxPool2d(3, 2, 1),
-        nn.Conv2d(64, 64, 1), nn.ReLU(inplace=True), nn.Conv2d(64, 64, 3, padding=1), nn.ReLU(inplace=True),
-        nn.Conv2d(64, 256, 1), nn.ReLU(inplace=True), nn.MaxPool2d(3, 2, 1),
-        nn.Conv2d(256, 128, 1), nn.ReLU(inplace=True), nn.Conv2d(128, 128, 3, padding=1), nn.ReLU(inplace=True),
-        nn.Conv2d(128, 512, 1), nn.ReLU(inplace=True),
-        nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(512, 100),
-    )
 
 
 class Normalised(nn.Module):
@@ -45,7 +34,7 @@ def main():
     device = torch.device("cpu" if spec["cuda"] < 0 else f"cuda:{spec['cuda']}")
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.benchmark = True
-    net, x = simplenet().to(device).eval(), torch.rand(spec["batch"], 3, 128, 128, device=device)
+    net, x = NETWORKS[spec["model"]]().to(device).eval(), torch.rand(spec["batch"], 3, 128, 128, device=device)
     if spec["mode"] != "fp32":
         net, x = net.to(memory_format=torch.channels_last), x.contiguous(memory_format=torch.channels_last)
     if spec["mode"] == "bf16":

@@ -26,6 +26,11 @@ import (
 //go:embed step.py
 var torchStep string
 
+// torchNetworks goes before the scripts that need networks.
+//
+//go:embed networks.py
+var torchNetworks string
+
 // Modes in which a step is measured: precision and layout in memory.
 const (
 	modeFP32         = "fp32"          // float32, N C H W
@@ -169,7 +174,7 @@ func benchStep(ctx context.Context, e *cli.Env, o benchStepOptions) error {
 	ours := func(spec string) *exec.Cmd {
 		return exec.CommandContext(ctx, program, "bench", "step", "--measure", spec)
 	}
-	torchs := func(spec string) *exec.Cmd { return o.peer.runs(ctx, torchStep, spec) }
+	torchs := func(spec string) *exec.Cmd { return o.peer.runs(ctx, torchNetworks+torchStep, spec) }
 	sides := []stepSide{{"mp", false, ours}, {"PyTorch", false, torchs}}
 	if o.compiled {
 		sides = append(sides, stepSide{"torch.compile", true, torchs})

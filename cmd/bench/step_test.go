@@ -18,8 +18,8 @@ import (
 
 func TestEveryNetworkHasItsLikeInPyTorch(t *testing.T) {
 	for _, name := range job.ModelNames() {
-		if !strings.Contains(torchStep, `"`+name+`": `) {
-			t.Errorf("step.py has no network %s to compare with", name)
+		if !strings.Contains(torchNetworks, `"`+name+`": `) {
+			t.Errorf("networks.py has no network %s to compare with", name)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func TestBothSidesMeasureAStep(t *testing.T) {
 	if !cli.Exists(python) {
 		t.Skip("PyTorch's side needs `make venv`")
 	}
-	if _, err := stepSeconds(exec.Command(python, "-c", torchStep, spec)); err != nil {
+	if _, err := stepSeconds(exec.Command(python, "-c", torchNetworks+torchStep, spec)); err != nil {
 		t.Errorf("PyTorch's side: %v", err)
 	}
 }
@@ -139,7 +139,7 @@ func TestBothSidesMeasureSeveralWorkers(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		return exec.Command(python, "-c", torchStep, string(own))
+		return exec.Command(python, "-c", torchNetworks+torchStep, string(own))
 	})
 	if err != nil {
 		t.Fatalf("PyTorch's side: %v", err)

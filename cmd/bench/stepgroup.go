@@ -96,7 +96,7 @@ func benchGroup(ctx context.Context, e *cli.Env, o benchStepOptions) error {
 	ours := func(spec string) *exec.Cmd {
 		return exec.CommandContext(ctx, program, "bench", "step", "--measure", spec)
 	}
-	torchs := func(spec string) *exec.Cmd { return o.peer.runs(ctx, torchStep, spec) }
+	torchs := func(spec string) *exec.Cmd { return o.peer.runs(ctx, torchNetworks+torchStep, spec) }
 	var rows []Row
 	for _, model := range o.models {
 		for _, mode := range o.modes {

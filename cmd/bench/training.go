@@ -26,7 +26,7 @@ type trainingOptions struct {
 func (o *trainingOptions) add(c *cobra.Command) {
 	f := c.Flags()
 	f.BoolVar(&o.on, "training", false, "compare the time of adversarial training with natural training instead")
-	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "with --training: networks, separated by commas")
+	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "networks, separated by commas; without --training simplenet alone, unless others are given")
 	f.StringSliceVar(&o.Strategies, "strategy", []string{job.AdversarialPGD, job.AdversarialFGSMRS, job.AdversarialNFGSM, job.AdversarialFree},
 		"with --training: strategies, separated by commas, with their default steps; free counts every pass, including replays")
 	f.StringVar(&o.precision, "adv-precision", job.AdvSame, "with --training: number format in the network during the attacks of pgd, fgsm-rs and nfgsm: same, bf16")

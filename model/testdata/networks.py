@@ -94,7 +94,25 @@ class Attention(nn.Module):
         return self.head(self.norm(x[:, 0] + y))
 
 
-SMALL = {"convolutions": (Convolutions, 64), "attention": (Attention, 128)}
+class Tokens(nn.Module):
+    """A block of timm's, which mp fuses, and what only looks alike: another GELU, a value with two uses, keys for queries."""
+
+    def __init__(self):
+        super().__init__()
+        self.patch, self.norms = nn.Conv2d(3, 12, 8, 8), nn.ModuleList(nn.LayerNorm(12, eps=0.01) for _ in range(3))
+        self.qkv, self.head = nn.Linear(12, 36), nn.Linear(12, CLASSES)
+        self.a, self.b, self.c = nn.Linear(12, 12), nn.Linear(12, 12, bias=False), nn.Linear(12, 12)
+
+    def forward(self, x):
+        x = self.patch(x).flatten(2).transpose(1, 2)
+        q, k, v = self.qkv(self.norms[0](x)).reshape(len(x), -1, 3, 2, 6).permute(2, 0, 3, 1, 4).unbind(0)
+        y = F.scaled_dot_product_attention(q, k, v) + F.scaled_dot_product_attention(k, q, v)
+        x = x + y.transpose(1, 2).flatten(2)
+        y = self.c(F.gelu(self.b(F.gelu(self.a(self.norms[1](x)))), approximate="tanh"))
+        return self.head(self.norms[2](x + y * F.gelu(y)).mean(1))
+
+
+SMALL = {"convolutions": (Convolutions, 64), "attention": (Attention, 128), "tokens": (Tokens, 64)}
 
 
 def build(name):

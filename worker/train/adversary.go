@@ -37,12 +37,19 @@ func (a *adversary) way() *training.Recipe {
 	return a.ways[0]
 }
 
-// eps is the radius of the next update: it grows from 0 while the job says so.
+// sinceStart is the number of updates since the attacks began; negative in the natural epochs before.
+func (a *adversary) sinceStart() int {
+	return a.r.Updates(a.r.At) - a.r.Spec.AdvStart*a.r.Steps()
+}
+
+// eps is the radius of the next update: 0 in natural epochs, then growing while the job says so.
 func (a *adversary) eps() float64 {
-	r := a.r
-	eps := a.ways[0].Eps
-	if warm := r.Spec.AdvWarmup * float64(r.Steps()*r.Spec.Replays()); float64(r.Updates(r.At)) < warm {
-		eps *= float64(r.Updates(r.At)) / warm
+	r, eps, done := a.r, a.ways[0].Eps, float64(a.sinceStart())
+	if done < 0 {
+		return 0
+	}
+	if warm := r.Spec.AdvWarmup * float64(r.Steps()*r.Spec.Replays()); done < warm {
+		eps *= done / warm
 	}
 	return eps
 }
@@ -70,7 +77,7 @@ func (a *adversary) forward(ctx context.Context, s *ops.Scope, b *data.Batch) fo
 	} else {
 		attacked = a.Attacked(ctx, s, b, x)
 	}
-	if a.r.Spec.AdvAWP > 0 {
+	if a.r.Spec.AdvAWP > 0 && a.sinceStart() >= 0 {
 		a.moveWeights(s, b, x, attacked)
 	}
 	l := a.learn(s, b, x, attacked)
@@ -88,11 +95,12 @@ func (a *adversary) learn(s *ops.Scope, b *data.Batch, clean, attacked torch.Ten
 		return r.Model.Forward(s, x, model.Mode{Train: true, Keys: b.Keys})
 	}
 	var z training.Logits
-	if way.Weighs() {
+	natural := a.sinceStart() < 0
+	if way.Weighs() && !natural {
 		z.Clean = forward(clean)
 	}
 	z.Attacked = forward(attacked)
-	if b.Soft != nil { // classes are weighted, which no strategy that weighs has
+	if natural || b.Soft != nil { // soft targets are of weighted classes, which no strategy that weighs has
 		return forwardResult{logits: z.Attacked, loss: s.CrossEntropy(z.Attacked, targets(s, b), r.smoothing(), ops.ReduceMean)}
 	}
 	return forwardResult{logits: z.Attacked, loss: way.Loss(s, z, b.Labels)}

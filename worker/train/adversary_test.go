@@ -64,6 +64,22 @@ func TestWithoutARadiusAttacksChangeNothing(t *testing.T) {
 	}
 }
 
+func TestEpochsBeforeTheAttacksAreNatural(t *testing.T) {
+	p := testjob.Images(t)
+	natural := testjob.Cheap(t)
+	natural.Epochs = 2
+	steps := newReplica(t, natural, p).Steps()
+	for _, strategy := range []string{job.AdversarialNFGSM, job.AdversarialTRADES} {
+		s := testjob.Adversarial(t, natural, strategy)
+		s.AdvStart, s.AdvWatchImages, s.AdvAWP = 1, 0, .01
+		for update, want := range map[int]bool{steps - 1: true, steps: false} {
+			if same := slices.Equal(shardOf(t, s, p, update), shardOf(t, natural, p, update)); same != want {
+				t.Errorf("%s: update %d, of %d in an epoch, is natural: %t", strategy, update, steps, same)
+			}
+		}
+	}
+}
+
 // The attack looks at the network in either mode; the statistics of the step are those of the attacked images alone.
 func TestAttacksLeaveStatisticsAndWeightsAlone(t *testing.T) {
 	p := testjob.Images(t)

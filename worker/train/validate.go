@@ -31,7 +31,7 @@ func (r *Replica) Passes() []Pass {
 		BFloat16: r.Spec.Precision == job.BF16, ChannelsLast: r.Spec.ChannelsLast, Device: r.Device, parts: r.Spec.Shards, Size: r.ValidationSide(),
 	}
 	all := []Pass{{Images: r.Val, Config: c, Score: r.answer}}
-	if r.Held != nil {
+	if r.ToWatch() != nil {
 		c.only, c.Batch, c.BFloat16 = r.Held, r.watchBatch(), false
 		all = append(all, Pass{Held: true, Images: r.Train, Config: c, Score: r.endure})
 	}

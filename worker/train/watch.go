@@ -37,6 +37,14 @@ func (g Watched) Robustness() *metrics.Robust {
 	return &metrics.Robust{Images: under.Images, Top1: under.Top1, Top5: under.Top5, Loss: metrics.Value(under.Loss), CleanTop1: &clean.Top1}
 }
 
+// ToWatch are the images that the validation that is due attacks: those held out, but none after a natural epoch, which has no robustness to lose.
+func (r *Replica) ToWatch() []int32 {
+	if r.At.Validated < r.Spec.AdvStart {
+		return nil
+	}
+	return r.Held
+}
+
 // watchBatch is how many images are attacked at a time: no more than training holds the activations of.
 func (r *Replica) watchBatch() int {
 	return min(r.Spec.ValBatch, max(r.Spec.BatchSize/r.Spec.Shards, 1))
@@ -133,6 +141,9 @@ func (r *Replica) note(g Watched) {
 // better says whether a validation beats the best so far: by robust accuracy where that is watched, then by top-1.
 func (r *Replica) better(s Score, robust Tally) bool {
 	if r.Best.Epoch == 0 && r.Best.Top1 == 0 {
+		return true
+	}
+	if r.Spec.AdvStart > 0 && r.Best.Epoch <= r.Spec.AdvStart { // a natural epoch is never the result, nor a reason to stop early
 		return true
 	}
 	if robust.Images > 0 {

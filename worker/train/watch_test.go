@@ -130,3 +130,25 @@ func TestRollbackTakesTheBestWeights(t *testing.T) {
 		t.Errorf("the best is of epoch %d, the run at %+v; want robust accuracy to choose 1, and the run to go on", r.Best.Epoch, r.At)
 	}
 }
+
+func TestANaturalEpochIsNeitherWatchedNorTheResult(t *testing.T) {
+	s := testjob.Watched(t, job.WatchTell)
+	s.Epochs, s.AdvStart = 3, 1
+	r := newReplica(t, s, testjob.Images(t))
+	for epoch, c := range []struct {
+		top1, watched, robust uint64
+		best                  int
+	}{{11, 0, 0, 1}, {5, 6, 2, 2}, {6, 6, 1, 2}} {
+		r.At.Done += r.Steps()
+		r.Epochs = append(r.Epochs, train.LedgerEntry{Epoch: epoch})
+		if n := len(r.ToWatch()); n != int(c.watched) {
+			t.Errorf("epoch %d: %d images are attacked, want %d", epoch+1, n, c.watched)
+		}
+		if err := r.Validated(train.Tally{Images: 12, Top1: c.top1}, train.Watched{Robust: train.Tally{Images: c.watched, Top1: c.robust}}); err != nil {
+			t.Fatal(err)
+		}
+		if r.Best.Epoch != c.best {
+			t.Errorf("after epoch %d the best is %d, want %d", epoch+1, r.Best.Epoch, c.best)
+		}
+	}
+}

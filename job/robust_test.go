@@ -1,0 +1,56 @@
+package job
+
+import (
+	"strings"
+	"testing"
+)
+
+func robust(t *testing.T, options string) Spec {
+	t.Helper()
+	s, err := Resolve(File("job.yaml", []byte("data: images\nrecipe: robust\n"+options)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// These are the options of the run in docs/benchmarks.md.
+func TestRobustRecipeIsWhatWasMeasured(t *testing.T) {
+	want, err := Resolve(File("job.yaml", []byte(`{data: images, epochs: 27, image-size: "64:0-19,96:20-", batch-size: 128, lr: 0.15, warmup: 2, ema: 0.996,
+  adversarial: nfgsm, adv-eps: 3/255, adv-start: 9, adv-warmup: 2, adv-watch-images: 300}`)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want.Recipe = RecipeRobust; robust(t, "") != want {
+		t.Errorf("got %+v\nwant %+v", robust(t, ""), want)
+	}
+}
+
+func TestRobustRecipeFollowsWhatIsChosen(t *testing.T) {
+	for options, natural := range map[string]int{
+		"epochs: 1": 0, "epochs: 4": 1, "init: weights.pth": 0, "adv-start: 26": 26, "adv-start: 0": 0, "adversarial: free": 0, "adversarial: mart": 9,
+		"model: simplevit": 30, "adv-eps: 8/255": 9,
+	} {
+		s := robust(t, options)
+		if err := s.Validate(); err != nil || s.AdvStart != natural {
+			t.Errorf("%s: %d natural epochs, want %d: %v", options, s.AdvStart, natural, err)
+		}
+		text, err := s.YAML()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again, err := Resolve(RunFile("job.yaml", text)); err != nil || again != s {
+			t.Errorf("%s: the run's file says %+v, want %+v: %v", options, again, s, err)
+		}
+	}
+	for options, want := range map[string]string{
+		"adv-start: 27": "lower --adv-start", "adversarial: none": "--recipe best", "adversarial: free\nadv-start: 1": "--init",
+	} {
+		if err := robust(t, options).Validate(); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", options, err, want)
+		}
+	}
+	if longer, err := robust(t, "").Stretched(90); err != nil || longer.AdvStart != 9 {
+		t.Errorf("a run that is made longer goes back to natural training until epoch %d: %v", longer.AdvStart, err)
+	}
+}

@@ -1,0 +1,135 @@
+// After Goto and van de Geijn, "Anatomy of High-Performance Matrix Multiplication", 2008: a block of b is copied so that it streams from the
+// second cache, six rows of a stay in the first, and their products with 16 columns in twelve registers.
+#include "product.h"
+
+#include <immintrin.h>
+
+#include <algorithm>
+#include <cstring>
+#include <memory>
+
+#pragma GCC target("avx2,fma")
+
+namespace mp::product {
+namespace {
+
+constexpr int64_t kR = kTileRows, kC = kTileColumns;
+constexpr int64_t kDepth = 256;  // products that are added before c is touched; results depend on it
+constexpr int64_t kWidth = 192;  // columns of a block of b
+constexpr int64_t kHeight = 48;  // rows of a transposed a that are copied at a time: whole cache lines
+
+struct alignas(64) Copies {
+  float a[kHeight / kR][kDepth * kR], b[kWidth * kDepth];
+};
+
+// Writes 4 elements of each of 8 rows as 4 rows of 8, kC apart.
+inline void transpose(const float *from, int64_t ld, float *to) {
+  __m256 r[4];
+  for (int i = 0; i < 4; i++) r[i] = _mm256_loadu2_m128(from + (i + 4) * ld, from + i * ld);
+  const __m256 a = _mm256_unpacklo_ps(r[0], r[1]), b = _mm256_unpacklo_ps(r[2], r[3]);
+  const __m256 c = _mm256_unpackhi_ps(r[0], r[1]), d = _mm256_unpackhi_ps(r[2], r[3]);
+  _mm256_store_ps(to, _mm256_shuffle_ps(a, b, 0x44));
+  _mm256_store_ps(to + kC, _mm256_shuffle_ps(a, b, 0xee));
+  _mm256_store_ps(to + 2 * kC, _mm256_shuffle_ps(c, d, 0x44));
+  _mm256_store_ps(to + 3 * kC, _mm256_shuffle_ps(c, d, 0xee));
+}
+
+// Copies b [k n] as panels [k kC], the last one filled with zeros.
+void copy_columns(Factor b, int64_t k, int64_t n, float *to) {
+  const int64_t whole = n / kC * kC, deep = b.transposed ? k / 4 * 4 : k;
+  if (b.transposed) {
+    for (int64_t j = 0; j < whole; j += 8) {
+      for (int64_t p = 0; p < deep; p += 4) transpose(b.data + j * b.ld + p, b.ld, to + j / kC * kC * k + p * kC + j % kC);
+    }
+  } else {
+    for (int64_t p = 0; p < k; p++) {
+      for (int64_t j = 0; j < whole; j += kC) {
+        __builtin_prefetch(b.data + (p + 4) * b.ld + j);
+        std::memcpy(to + j * k + p * kC, b.data + p * b.ld + j, kC * sizeof(float));
+      }
+    }
+  }
+  for (int64_t j = 0; j < n; j += kC) {
+    for (int64_t p = j < whole ? deep : 0; p < k; p++) {
+      for (int64_t i = 0; i < kC; i++) to[j * k + p * kC + i] = j + i < n ? *b.from(p, j + i).data : 0;
+    }
+  }
+}
+
+// Copies a transposed a [m k] as panels [k kR].
+void copy_rows(Factor a, int64_t m, int64_t k, Copies &to) {
+  for (int64_t p = 0; p < k; p++) {
+    const float *column = a.data + p * a.ld;
+    for (int64_t i = 0; i < m; i += 16) __builtin_prefetch(column + 12 * a.ld + i);
+    for (int64_t i = 0; i < m / kR; i++) std::memcpy(to.a[i] + p * kR, column + i * kR, kR * sizeof(float));
+    for (int64_t i = m / kR * kR; i < m; i++) to.a[m / kR][p * kR + i % kR] = column[i];
+  }
+}
+
+// c [R kC] = a [R k] times a panel, plus c where add is set. a is a panel where copied is set.
+template <int R, bool copied>
+[[gnu::noinline]] void tile(const float *a, int64_t lda, const float *b, int64_t k, float *c, int64_t ldc, bool add) {
+  __m256 left[R], right[R];
+#pragma GCC unroll 6
+  for (int r = 0; r < R; r++) left[r] = right[r] = _mm256_setzero_ps(), __builtin_prefetch(c + r * ldc + kC - 1);
+#pragma GCC unroll 4
+  for (int64_t p = 0; p < k; p++) {
+    const __m256 b0 = _mm256_load_ps(b + p * kC), b1 = _mm256_load_ps(b + p * kC + 8);
+#pragma GCC unroll 6
+    for (int r = 0; r < R; r++) {
+      const __m256 x = _mm256_set1_ps(copied ? a[p * kR + r] : a[r * lda + p]);
+      left[r] = _mm256_fmadd_ps(x, b0, left[r]), right[r] = _mm256_fmadd_ps(x, b1, right[r]);
+    }
+  }
+#pragma GCC unroll 6
+  for (int r = 0; r < R; r++, c += ldc) {
+    if (add) left[r] += _mm256_loadu_ps(c), right[r] += _mm256_loadu_ps(c + 8);
+    _mm256_storeu_ps(c, left[r]), _mm256_storeu_ps(c + 8, right[r]);
+  }
+}
+
+// The same for m rows, at most kR, and all panels of n columns.
+template <bool copied>
+void strip(const float *a, int64_t lda, const float *b, int64_t m, int64_t n, int64_t k, float *c, int64_t ldc, bool add) {
+  static constexpr decltype(&tile<1, copied>) tiles[] = {tile<1, copied>, tile<2, copied>, tile<3, copied>, tile<4, copied>, tile<5, copied>, tile<6, copied>};
+  int64_t j = 0;
+  for (; j + kC <= n; j += kC) {
+    if (!copied && j < kR * kC) {  // a row of the next strip with each tile
+      for (int64_t p = 0; p < k; p += 16) __builtin_prefetch(a + (kR + j / kC) * lda + p);
+    }
+    tiles[m - 1](a, lda, b + j * k, k, c + j, ldc, add);
+  }
+  if (j == n) return;
+  float edge[kR * kC];
+  tiles[m - 1](a, lda, b + j * k, k, edge, kC, false);
+  for (int64_t r = 0; r < m; r++) {
+    for (int64_t i = j; i < n; i++) c[r * ldc + i] = add ? c[r * ldc + i] + edge[r * kC + i - j] : edge[r * kC + i - j];
+  }
+}
+
+}  // namespace
+
+void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish) {
+  thread_local const std::unique_ptr<Copies> own(new Copies);
+  Copies &copies = *own;
+  const int64_t bottom = of.row + of.rows, right = of.column + of.columns;
+  for (int64_t j = of.column; j < right; j += kWidth) {
+    const int64_t n = std::min(kWidth, right - j);
+    for (int64_t p = 0; p < k; p += kDepth) {
+      const int64_t depth = std::min(kDepth, k - p);
+      copy_columns(b.from(p, j), depth, n, copies.b);
+      for (int64_t i = of.row; i < bottom; i += kR) {
+        const int64_t m = std::min(kR, bottom - i), panel = (i - of.row) % kHeight / kR;
+        if (a.transposed) {
+          if (panel == 0) copy_rows(a.from(i, p), std::min(kHeight, bottom - i), depth, copies);
+          strip<true>(copies.a[panel], 0, copies.b, m, n, depth, c + i * ldc + j, ldc, p > 0);
+        } else {
+          strip<false>(a.from(i, p).data, a.ld, copies.b, m, n, depth, c + i * ldc + j, ldc, p > 0);
+        }
+        if (finish && p + depth == k) finish({i, m, j, n});
+      }
+    }
+  }
+}
+
+}  // namespace mp::product

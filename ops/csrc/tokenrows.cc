@@ -1,0 +1,133 @@
+#include "tokenrows.h"
+
+#include <immintrin.h>
+
+#pragma GCC target("avx2,fma")
+
+namespace mp::rows {
+namespace {
+
+using V = __m256;
+
+inline V all(float x) { return _mm256_set1_ps(x); }
+
+// Eight elements of a row.
+struct Whole {
+  int64_t at;
+  V load(const float *row) const { return _mm256_loadu_ps(row + at); }
+  void store(float *row, V v) const { _mm256_storeu_ps(row + at, v); }
+  V inside(V v, V) const { return v; }
+};
+
+// Fewer, at its end. What lies beyond is read as 0.
+struct Rest {
+  int64_t at;
+  __m256i mask;
+  V load(const float *row) const { return _mm256_maskload_ps(row + at, mask); }
+  void store(float *row, V v) const { _mm256_maskstore_ps(row + at, mask, v); }
+  V inside(V v, V beyond) const { return _mm256_blendv_ps(beyond, v, _mm256_castsi256_ps(mask)); }
+};
+
+// Calls f with the parts of a row, in order.
+template <class F>
+[[gnu::always_inline, gnu::flatten]] inline void each(int64_t n, F &&f) {
+  int64_t i = 0;
+  for (; i + 8 <= n; i += 8) f(Whole{i});
+  if (i < n) f(Rest{i, _mm256_cmpgt_epi32(_mm256_set1_epi32(static_cast<int>(n - i)), _mm256_setr_epi32(0, 1, 2, 3, 4, 5, 6, 7))});
+}
+
+// The sum, and the largest, of eight numbers, eight times.
+inline V total(V v) {
+  v += _mm256_permute2f128_ps(v, v, 1);
+  v += _mm256_permute_ps(v, 0x4e);
+  return v + _mm256_permute_ps(v, 0xb1);
+}
+inline V largest(V v) {
+  v = _mm256_max_ps(v, _mm256_permute2f128_ps(v, v, 1));
+  v = _mm256_max_ps(v, _mm256_permute_ps(v, 0x4e));
+  return _mm256_max_ps(v, _mm256_permute_ps(v, 0xb1));
+}
+
+// e^x for x <= 0, as 2^n e^r with Taylor's series of e^r. Below e^-60 it is 0: later products would be subnormal, which is slow.
+inline V exponential(V x) {
+  const V n = _mm256_round_ps(x * 1.44269504f, _MM_FROUND_TO_NEAREST_INT | _MM_FROUND_NO_EXC);
+  const V r = x - n * 0.693359375f + n * 2.12194440e-4f, r2 = r * r;  // ln 2 in two parts
+  const V high = (r * (1.f / 5040) + 1.f / 720) * r2 + (r * (1.f / 120) + 1.f / 24);
+  const V series = (high * r2 + (r * (1.f / 6) + .5f)) * r2 + r + 1.f;
+  const V power = _mm256_castsi256_ps(_mm256_slli_epi32(_mm256_cvtps_epi32(n + 127.f), 23));
+  return _mm256_andnot_ps(_mm256_cmp_ps(x, all(-60), _CMP_LT_OQ), series * power);
+}
+
+}  // namespace
+
+void add(const float *x, int64_t n, float *y) {
+  each(n, [=](auto i) { i.store(y, i.load(y) + i.load(x)); });
+}
+
+void multiply(const float *a, const float *b, int64_t n, float *y) {
+  each(n, [=](auto i) { i.store(y, i.load(a) * i.load(b)); });
+}
+
+// The normal distribution by Abramowitz and Stegun, 26.2.17, within 7.5e-8. Its density, which that needs, is also the rest of the derivative.
+// Two short loops, because a processor overlaps more turns of these than of a long one.
+void gelu(float *x, int64_t n, float *slope) {
+  constexpr int64_t kPart = 256;
+  float densities[kPart];
+  for (; n > 0; n -= kPart, x += kPart, slope += slope ? kPart : 0) {
+    const int64_t part = n < kPart ? n : kPart;
+    each(part, [&](auto i) { i.store(densities, exponential(i.load(x) * i.load(x) * -.5f) * 0.39894228f); });
+    each(part, [&](auto i) {
+      const V v = i.load(x), density = i.load(densities), t = 1.f / (_mm256_andnot_ps(all(-0.f), v) * 0.2316419f + 1.f);
+      const V tail = ((((t * 1.330274429f - 1.821255978f) * t + 1.781477937f) * t - 0.356563782f) * t + 0.319381530f) * (t * density);
+      const V below = _mm256_blendv_ps(1.f - tail, tail, v);
+      i.store(x, v * below);
+      if (slope) i.store(slope, v * density + below);
+    });
+  }
+}
+
+void softmax(float *x, int64_t n, float scale) {
+  V most = all(x[0]), sum = {};
+  each(n, [&](auto i) { most = _mm256_max_ps(most, i.inside(i.load(x), most)); });
+  most = largest(most);
+  each(n, [&](auto i) {
+    const V e = i.inside(exponential((i.load(x) - most) * scale), V{});
+    i.store(x, e), sum += e;
+  });
+  const V share = 1.f / total(sum);
+  each(n, [&](auto i) { i.store(x, i.load(x) * share); });
+}
+
+void softmax_backward(const float *p, int64_t n, float scale, float *g) {
+  V mean = {};
+  each(n, [&](auto i) { mean += i.load(p) * i.load(g); });
+  mean = total(mean);
+  each(n, [&](auto i) { i.store(g, (i.load(g) - mean) * i.load(p) * scale); });
+}
+
+Moments normalise(const float *x, const float *weight, const float *bias, int64_t n, float eps, float *y) {
+  V mean = {}, squares = {};
+  each(n, [&](auto i) { mean += i.load(x); });
+  mean = total(mean) / static_cast<float>(n);
+  each(n, [&](auto i) {
+    const V d = i.inside(i.load(x) - mean, V{});
+    squares += d * d;
+  });
+  const V invstd = 1.f / _mm256_sqrt_ps(total(squares) / static_cast<float>(n) + eps);
+  each(n, [&](auto i) { i.store(y, (i.load(x) - mean) * invstd * i.load(weight) + i.load(bias)); });
+  return {mean[0], invstd[0]};
+}
+
+// With u the normalised x and g = dy weight: dx = invstd (g - mean of g - u mean of g u).
+void normalise_backward(const float *x, const float *dy, const float *weight, Moments of, int64_t n, float *dx, float *dweight, float *dbias) {
+  V level = {}, ratio = {};
+  each(n, [&](auto i) {
+    const V u = (i.load(x) - of.mean) * of.invstd, d = i.load(dy), g = d * i.load(weight);
+    level += g, ratio += g * u;
+    if (dweight) i.store(dweight, i.load(dweight) + d * u), i.store(dbias, i.load(dbias) + d);
+  });
+  level = total(level) / static_cast<float>(n), ratio = total(ratio) / static_cast<float>(n);
+  each(n, [&](auto i) { i.store(dx, (i.load(dy) * i.load(weight) - level - (i.load(x) - of.mean) * of.invstd * ratio) * of.invstd); });
+}
+
+}  // namespace mp::rows
