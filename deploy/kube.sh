@@ -3,7 +3,7 @@
 # lays the kinds of JobSet and of the Prometheus operator under DIR/kinds. The first time takes a quarter of an hour of two
 # cores, afterwards Go's cache has it. For `make kube-check`.
 #
-#   deploy/kube.sh DIR
+#   deploy/kube.sh DIR      with CONTROL_PLANE set, which has these programs, it lays only the kinds
 set -euo pipefail
 
 dir=$(realpath -m "$1")
@@ -24,7 +24,7 @@ module() {
 	sed -n "s/^\t\"$1\": \"\(.*\)\",\?$/\1/p" <<<"$says"
 }
 
-if [ "$(cat "$dir/etcd/version" 2>/dev/null)" != $etcd ]; then
+if [ -z "${CONTROL_PLANE:-}" ] && [ "$(cat "$dir/etcd/version" 2>/dev/null)" != $etcd ]; then
 	cd "$dir/etcd"
 	rm -f go.mod go.sum
 	printf 'package main\n\nimport (\n\t"os"\n\n\t"go.etcd.io/etcd/server/v3/etcdmain"\n)\n\nfunc main() { etcdmain.Main(os.Args) }\n' >main.go
@@ -35,7 +35,7 @@ if [ "$(cat "$dir/etcd/version" 2>/dev/null)" != $etcd ]; then
 	echo $etcd >version
 fi
 
-if [ "$(cat "$dir/kubernetes/version" 2>/dev/null)" != $kubernetes ]; then
+if [ -z "${CONTROL_PLANE:-}" ] && [ "$(cat "$dir/kubernetes/version" 2>/dev/null)" != $kubernetes ]; then
 	cd "$dir/kubernetes"
 	rm -f go.sum
 	echo 'module controlplane' >go.mod

@@ -3,14 +3,12 @@ package kubetest
 import (
 	"context"
 	"fmt"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	batchv1 "k8s.io/api/batch/v1"
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
@@ -24,16 +22,8 @@ func TestACluster(t *testing.T) {
 	l := newLab(t, p.api)
 	epochs, alone := l.prepare(lasts)
 	defer l.transcript()
-	if _, err := p.api.CoreV1().Namespaces().Create(t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{}); err != nil {
-		t.Fatal(err)
-	}
-	p.apply(t, l.run("deploy", "secrets", "--namespace", namespace, "--json"))
-	var file strings.Builder
-	for i, f := 0, flags(epochs); i < len(f); i += 2 {
-		fmt.Fprintf(&file, "%s: %s\n", strings.TrimPrefix(f[i], "--"), f[i+1])
-	}
-	write(t, filepath.Join(l.root, "job.yaml"), file.String())
-	rendered := l.run("deploy", "render", "--workers", "2", "--image", "mp:test", "--namespace", namespace, "--data", l.images, "--job", "job.yaml", "--json")
+	l.beginNamespace(p, flags(epochs))
+	rendered := l.render("--workers", "2", "--image", firstImage, "--job", "job.yaml")
 
 	l.event("`mp deploy render --job` is applied", 2, func() string {
 		p.apply(t, rendered)

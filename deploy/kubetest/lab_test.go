@@ -41,6 +41,13 @@ func TestMain(m *testing.M) {
 // namespace is where everything is.
 const namespace = "lab"
 
+// What the node has.
+const (
+	firstImage = "mp:test"
+	nextImage  = "mp:next" // of another version
+	nodeGPUs   = 8
+)
+
 // lab is a node of some control plane, and a cluster of mp on it.
 type lab struct {
 	t      *testing.T
@@ -73,7 +80,9 @@ func newLab(t *testing.T, api kubernetes.Interface) *lab {
 		t.Fatal(err)
 	}
 	l := &lab{t: t, api: api, root: root, mp: given(t, "MP"), codes: map[string]int{}}
-	l.node = NewNode(Config{API: api, Name: "node-1", Namespace: namespace, Root: root, Image: given(t, "IMAGE"), Program: "/usr/bin/mp", Log: func(format string, args ...any) {
+	images := map[string]string{firstImage: given(t, "IMAGE"), nextImage: os.Getenv("NEXT_IMAGE")}
+	gpus := GPUs{Count: nodeGPUs, Pretend: os.Getenv("PRETEND"), Torch: os.Getenv("TORCH_LIB")}
+	l.node = NewNode(Config{API: api, Name: "node-1", Namespace: namespace, Root: root, Images: images, GPUs: gpus, Program: "/usr/bin/mp", Log: func(format string, args ...any) {
 		t.Logf(format, args...)
 		if format == endedFormat {
 			l.mu.Lock()
@@ -160,14 +169,40 @@ func (l *lab) alone(epochs int) (o outcome) {
 	return o
 }
 
+// paint makes the images.
+func (l *lab) paint() {
+	l.t.Helper()
+	l.images = filepath.Join(l.root, "images")
+	l.run("data", "synth", l.images, "--classes", "4", "--train-images", "4096", "--val-images", "256")
+	l.run("data", "pack", l.images)
+}
+
+// beginNamespace makes what people make before they render: the namespace, its secrets, and the file of a job with these flags.
+func (l *lab) beginNamespace(p *plane, flags []string) {
+	l.t.Helper()
+	if _, err := p.api.CoreV1().Namespaces().Create(l.t.Context(), &corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: namespace}}, metav1.CreateOptions{}); err != nil {
+		l.t.Fatal(err)
+	}
+	p.apply(l.t, l.run("deploy", "secrets", "--namespace", namespace, "--json"))
+	var file strings.Builder
+	for pair := range slices.Chunk(flags, 2) {
+		fmt.Fprintf(&file, "%s: %s\n", strings.TrimPrefix(pair[0], "--"), pair[1])
+	}
+	write(l.t, filepath.Join(l.root, "job.yaml"), file.String())
+}
+
+// render returns the manifests of a cluster.
+func (l *lab) render(flags ...string) []byte {
+	l.t.Helper()
+	return l.run(append([]string{"deploy", "render", "--namespace", namespace, "--data", l.images, "--json"}, flags...)...)
+}
+
 // prepare finds images, those of DATA or painted ones, and chooses how many epochs take one worker so long on this machine.
 // alone is what it makes of them.
 func (l *lab) prepare(lasts time.Duration) (epochs int, alone outcome) {
 	l.t.Helper()
 	if l.images = os.Getenv("DATA"); l.images == "" {
-		l.images = filepath.Join(l.root, "images")
-		l.run("data", "synth", l.images, "--classes", "4", "--train-images", "4096", "--val-images", "256")
-		l.run("data", "pack", l.images)
+		l.paint()
 	}
 	one := l.alone(1)
 	epochs = max(2, int(math.Ceil(lasts.Seconds()/one.Seconds)))
@@ -221,7 +256,14 @@ type job struct {
 		Outcome struct {
 			SHA256 string `json:"sha256"`
 		} `json:"outcome"`
+		Spec struct {
+			Precision string `json:"precision"`
+		} `json:"spec"`
 	} `json:"job"`
+	Workers []struct {
+		Device string `json:"device"`
+		Shards []int  `json:"shards"`
+	} `json:"workers"`
 }
 
 // show asks in the place of a coordinator, as people do by kubectl exec.
@@ -300,13 +342,13 @@ func (l *lab) leader() corev1.Pod {
 	return leader
 }
 
-// workersJob is the name of the workers' Job, which ends with a number of its image's own; empty: there is none.
+// workersJob is the name of the workers' newest Job, which ends with a number of its image's own; empty: there is none.
 func workersJob(ctx context.Context, api kubernetes.Interface, namespace string) string {
 	list, err := api.BatchV1().Jobs(namespace).List(ctx, metav1.ListOptions{LabelSelector: "app.kubernetes.io/name=mp,app.kubernetes.io/component=worker"})
 	if err != nil || len(list.Items) == 0 {
 		return ""
 	}
-	return list.Items[0].Name
+	return slices.MaxFunc(list.Items, func(a, b batchv1.Job) int { return a.CreationTimestamp.Compare(b.CreationTimestamp.Time) }).Name
 }
 
 // patch changes the workers' Job.

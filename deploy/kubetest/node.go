@@ -26,9 +26,10 @@ import (
 type Config struct {
 	API       kubernetes.Interface
 	Name      string
-	Namespace string // whose names are answered
-	Root      string // folder for everything that pods have; absolute
-	Image     string // folder with the root of the one image that there is
+	Namespace string            // whose names are answered
+	Root      string            // folder for everything that pods have; absolute
+	Images    map[string]string // folders with their roots, by name
+	GPUs      GPUs
 	Program   string // the image's program
 	Log       func(format string, args ...any)
 }
@@ -37,6 +38,7 @@ type Config struct {
 type Node struct {
 	c      Config
 	slices discoverylisters.EndpointSliceLister // from Run on
+	gpus   chan struct{}                        // has an element for each that is in use
 
 	mu   sync.Mutex
 	pods map[types.UID]*runner
@@ -46,7 +48,9 @@ type Node struct {
 }
 
 // NewNode makes a node. Run must follow.
-func NewNode(c Config) *Node { return &Node{c: c, pods: map[types.UID]*runner{}} }
+func NewNode(c Config) *Node {
+	return &Node{c: c, pods: map[types.UID]*runner{}, gpus: make(chan struct{}, c.GPUs.Count)}
+}
 
 // Run serves until ctx ends, kills what runs, and returns when all of it has ended.
 func (n *Node) Run(ctx context.Context) error {

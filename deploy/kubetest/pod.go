@@ -18,7 +18,15 @@ func describe(ctx context.Context, api kubernetes.Interface, pod *corev1.Pod, ip
 	if len(pod.Spec.Containers) > 1 || len(pod.Spec.InitContainers) > 0 || len(k.Command) > 0 {
 		return container{}, fmt.Errorf("pod %s: only one container with its image's program is known here", pod.Name)
 	}
-	d := container{Image: c.Image, Hostname: pod.Name, Args: []string{c.Program}}
+	d := container{Image: c.Images[k.Image], Hostname: pod.Name, Args: []string{c.Program}}
+	if d.Image == "" {
+		return container{}, fmt.Errorf("pod %s: there is no image %s", pod.Name, k.Image)
+	}
+	if wantsGPU(pod) {
+		if err := c.GPUs.give(&d); err != nil {
+			return container{}, err
+		}
+	}
 	if pod.Spec.Hostname != "" {
 		d.Hostname = pod.Spec.Hostname
 	}

@@ -50,7 +50,7 @@ func (r *runner) ask(grace time.Duration) {
 
 func (r *runner) run(ctx context.Context) {
 	for {
-		code, asked := r.live(ctx)
+		code, asked := r.liveWithGPU(ctx)
 		if ctx.Err() != nil {
 			return
 		}

@@ -166,7 +166,7 @@ def descend(net, x, rate, steps=STEPS):
 
 def measure(net, size, small, twice):
     """What NAME.json has. float64 is several times as slow: of large networks three losses show that the gradients are the same."""
-    batch = BATCH if small else 8 if any(isinstance(m, nn.BatchNorm2d) for m in net.modules()) else 2
+    batch = BATCH if small else 8 if size < 224 and any(isinstance(m, nn.BatchNorm2d) for m in net.modules()) else 2
     x = images(size, batch)
     losses, rate = descend(net, x, 0.01 if small else None)
     found = {"size": size, "batch": batch, "rate": rate, "losses": losses, "losses_float64": descend(net, x.double(), rate, STEPS if small else 3)[0]}
