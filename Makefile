@@ -11,7 +11,7 @@
 # make nightly    ratios, race, fuzz, drills and soak, one after another, and their table in build/nightly.md; some hours
 # make s3-check   copies of checkpoints against a server that speaks S3, versitygw, which it builds (S3_ENDPOINT=URL: your own)
 # make upgrade-check   a cluster that trains is upgraded from an earlier version, which it builds; ten minutes (EARLIER=COMMIT: from another one)
-# make kube-check the manifests against a real control plane of Kubernetes, which it builds, as root; half an hour, the first time an hour (DATA=DIR: your own packs;
+# make kube-check the manifests against a real control plane of Kubernetes, which it builds, as root; an hour, the first time longer (DATA=DIR: your own packs;
 #                 CONTROL_PLANE=DIR: the programs of one that is installed; ONLY=Upgraded: some tests)
 # make image-root the root of the container image, under build/image
 # make gpu-check  what a GPU has to show, in ten minutes; DEVICE=cpu rehearses it on the CPU, PRETEND=1 on the pretend GPU

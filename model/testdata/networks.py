@@ -7,7 +7,7 @@
 
 Each network NAME is NAME.safetensors, with its first weights, and NAME.json with size, batch, rate and losses: plain gradient descent on one
 batch, images and labels as in generate.py. Dropout and drop path are off, since their numbers are mp's own. Deep networks amplify rounding from
-step to step, the more the longer the steps: large ones take steps that lower the loss by about 0.01 each.
+step to step, the more the longer the steps: large ones take steps that lower the loss by about 0.01 each, or a tenth of these if it then rises.
 
 --export-only leaves the training out; --keep leaves files alone that are there; --twice adds the losses of the same steps with the images
 channels last, which show how closely PyTorch follows itself.
@@ -169,6 +169,8 @@ def measure(net, size, small, twice):
     batch = BATCH if small else 8 if size < 224 and any(isinstance(m, nn.BatchNorm2d) for m in net.modules()) else 2
     x = images(size, batch)
     losses, rate = descend(net, x, 0.01 if small else None)
+    if not small and losses != sorted(losses, reverse=True):  # steps that overshoot amplify any rounding
+        losses, rate = descend(net, x, rate / 10)
     found = {"size": size, "batch": batch, "rate": rate, "losses": losses, "losses_float64": descend(net, x.double(), rate, STEPS if small else 3)[0]}
     if twice:
         found["again"] = descend(net, x.contiguous(memory_format=torch.channels_last), rate)[0]
