@@ -166,9 +166,12 @@ func TestLayersOfTransformersAreRecognised(t *testing.T) {
 			if library || !strings.Contains(s.Device().Arithmetic(), "AVX") {
 				want = map[string]int{"aten::gelu_backward": 3}
 			}
+			if !library { // the class token, of the last attention and of what goes round it
+				want["aten::slice_backward"] = 2
+			}
 			got := map[string]int{}
 			for _, c := range costs {
-				if c.Name == "aten::gelu_backward" || strings.HasPrefix(c.Name, "mp::") && strings.HasSuffix(c.Name, "_backward") {
+				if c.Name == "aten::gelu_backward" || c.Name == "aten::slice_backward" || strings.HasPrefix(c.Name, "mp::") && strings.HasSuffix(c.Name, "_backward") {
 					got[c.Name] = c.Calls
 				}
 			}

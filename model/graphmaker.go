@@ -31,10 +31,14 @@ func (m *graphMaker) make() {
 			m.findTail(ref(i), v.args[0].(ref))
 		}
 	}
+	classToken := m.ofClassToken()
 	for i := range g.nodes {
 		if r := ref(i); m.net.params[r] == nil && m.net.fixed[r] == nil && g.nodes[i].op != "input" && !m.part[r] {
 			m.reads[i] = refs(any(g.nodes[i].args))
 			m.net.steps[i] = m.announced(r, m.step(r))
+			if classToken[r] {
+				m.net.steps[i] = m.classTokenOnly(m.net.steps[i])
+			}
 		}
 	}
 	m.net.dead = m.lifetimes()

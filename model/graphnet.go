@@ -33,6 +33,8 @@ type graphPass struct {
 	n      int64
 	values []torch.Tensor
 	lists  map[ref][]torch.Tensor
+
+	classToken bool // the step at hand needs only the first of the tokens [N T D]
 }
 
 // fixedTensor is a constant on the model's device.
@@ -235,6 +237,9 @@ func (p *graphPass) tensor(r ref) torch.Tensor {
 	}
 	if p.net.graph.nodes[r].op == "input" {
 		return p.x
+	}
+	if x := p.values[r]; p.classToken && ops.Defined(x) && len(x.Shape()) == 3 && x.Shape()[1] > 1 {
+		return p.Narrow(x, 1, 0, 1)
 	}
 	return p.values[r]
 }

@@ -109,7 +109,7 @@ class Tokens(nn.Module):
         y = F.scaled_dot_product_attention(q, k, v) + F.scaled_dot_product_attention(k, q, v)
         x = x + y.transpose(1, 2).flatten(2)
         y = self.c(F.gelu(self.b(F.gelu(self.a(self.norms[1](x)))), approximate="tanh"))
-        return self.head(self.norms[2](x + y * F.gelu(y)).mean(1))
+        return self.head(self.norms[2](x + y * F.gelu(y))[:, 0])
 
 
 SMALL = {"convolutions": (Convolutions, 64), "attention": (Attention, 128), "tokens": (Tokens, 64)}
