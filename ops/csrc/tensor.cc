@@ -92,6 +92,9 @@ mp_tensor mp_tensor_share(mp_tensor t) { return new at::Tensor(mp::tensor(t)); }
 int mp_set_threads(int n, char *err) {
   return mp::guard(err, [&] {
     TORCH_CHECK(n > 0, "a device needs at least one thread, not ", n);
+    // A thread's first parallel loop takes the number that any thread has set last. Let that happen now, for the library's loops and for ours.
+    at::get_num_threads();
+    at::internal::lazy_init_num_threads();
     at::set_num_threads(n);
   });
 }

@@ -1,0 +1,41 @@
+package ops
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+)
+
+// The number of threads is part of a result: it decides in which order a long sum is added.
+func TestADeviceKeepsItsThreadsWhenAnotherOpens(t *testing.T) {
+	open := func(threads int) *Device {
+		d, err := OpenDevice(DeviceConfig{GPU: CPU, Threads: threads})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { d.Close() })
+		return d
+	}
+	sums := func(d *Device) (all []float64) {
+		rng, values := rand.New(rand.NewPCG(1, 2)), make([]float32, 200_003)
+		err := d.Do(t.Context(), func(s *Scope) error {
+			for range 4 {
+				for i := range values {
+					values[i] = float32(rng.NormFloat64())
+				}
+				all = append(all, s.Item(s.Sum(From(s, values, int64(len(values))))))
+			}
+			return nil
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return all
+	}
+	want := sums(open(1))
+	idle := open(1)
+	open(3)
+	if got := sums(idle); !slices.Equal(got, want) {
+		t.Errorf("a device of one thread adds up to %v beside one of three, and to %v alone", got, want)
+	}
+}
