@@ -34,14 +34,13 @@ const (
 // openers are the functions that open ports. The last ones open none that the table has to name.
 func openers() map[string]string {
 	return map[string]string{
-		"coordinator.New":   coordinatorPort,
-		"nats.lastPort":     natsPort,
-		"server.Listen":     pagePort,
-		"health.Serve":      monitorPort,
-		"worker.listen":     workerPort,
-		"client.Listen":     "", // for its callers
-		"drill.freeAddress": "", // closed at once
-		"bench.joinRing":    "", // of this machine, while a benchmark runs
+		"coordinator.New": coordinatorPort,
+		"nats.lastPort":   natsPort,
+		"server.Listen":   pagePort,
+		"health.Serve":    monitorPort,
+		"worker.listen":   workerPort,
+		"client.Listen":   "", // for its callers
+		"bench.joinRing":  "", // of this machine, while a benchmark runs
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -23,6 +22,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/protocol/client"
@@ -156,10 +156,7 @@ func (c *fakeCluster) GetFile(n *mppb.FileName, s grpc.ServerStreamingServer[mpp
 // serve starts the fake and returns its address.
 func (c *fakeCluster) serve(t *testing.T) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	s := grpc.NewServer()
 	mppb.RegisterClusterServer(s, c)
 	done := make(chan struct{})
@@ -273,12 +270,7 @@ func TestSteeringAndRefusals(t *testing.T) {
 	if code != localcluster.ExitBadInput || stderr != "mp jobs show: show job-9: refused by the cluster: there is no job \"job-9\"; `mp jobs` lists them\n" {
 		t.Errorf("a job that is not there: ended with %d, %q", code, stderr)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	nobody := l.Addr().String()
-	l.Close()
+	nobody := testutil.FreeAddress(t)
 	for _, args := range [][]string{{"jobs"}, {"jobs", "show", "1"}, {"jobs", "cancel", "1"}, {"jobs", "fetch", "1"}, {"submit"}} {
 		code, _, stderr := callMain(append(args, "--coordinator", nobody, "--wait", "300ms")...)
 		if code != localcluster.ExitFailed || !strings.Contains(stderr, "no coordinator answers at "+nobody) || strings.Count(stderr, "\n") != 1 {

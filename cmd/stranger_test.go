@@ -64,7 +64,7 @@ func (s stranger) run(args ...string) (code int, said string) {
 func TestAnotherUserIsKeptOut(t *testing.T) {
 	t.Parallel()
 	s := newStranger(t)
-	dir, at, page := t.TempDir(), testutil.FreeAddresses(t, 2)[0], testutil.FreeAddresses(t, 2)[1]
+	dir, at, page := t.TempDir(), testutil.FreeAddress(t), testutil.FreeAddress(t)
 	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp coordinator", Program: os.Args[0], Log: filepath.Join(dir, "log"),
 		Args: []string{"coordinator", "--listen", at, "--http", page, "--data-dir", filepath.Join(dir, "data"), "--runs", filepath.Join(dir, "runs")}})
 	if err != nil {

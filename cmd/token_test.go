@@ -210,7 +210,7 @@ func TestTokenRefusesWhatCannotBe(t *testing.T) {
 // Of three coordinators the first draws the secret, and the others learn it with the token that it prints.
 func TestOtherCoordinatorsLearnTheSecret(t *testing.T) {
 	t.Parallel()
-	at := testutil.FreeAddresses(t, 3)
+	at := []string{testutil.FreeAddress(t), testutil.FreeAddress(t), testutil.FreeAddress(t)}
 	peers := "a=" + at[0] + ",b=" + at[1] + ",c=" + at[2]
 	first := t.TempDir()
 	_, said := startSecure(t, "--peers", peers, "--listen", at[0], "--data-dir", first, "--nats", "none")

@@ -16,6 +16,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
+	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
@@ -183,10 +184,10 @@ func TestWatchGoesOnBehindARestartOfTheCoordinator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	c.Coordinator.Listen, c.NATSListen = testutil.FreeAddress(t), testutil.FreeAddress(t) // the same in both lives
 	var l *looker
 	for life := range 2 {
 		err := server.Run(t.Context(), c, func(ctx context.Context, h *server.Server) error {
-			c.Coordinator.Listen = h.Coordinator.Address() // the same again in its next life
 			leader, err := h.Client("")
 			if err != nil {
 				return err

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/coordinator/membership"
+	"mp/internal/testutil"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -103,10 +104,7 @@ func newCluster(t *testing.T, size int, change func(*Config)) *testCluster {
 	var listeners []net.Listener
 	var peers []Peer
 	for i := range size {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := testutil.Listen(t)
 		listeners = append(listeners, l)
 		peers = append(peers, Peer{ID: string(rune('a' + i)), Address: l.Addr().String()})
 	}

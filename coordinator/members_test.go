@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/internal/testutil"
 	"mp/protocol/mppb"
 )
 
@@ -174,10 +175,7 @@ func TestCoordinatorsComeAndGo(t *testing.T) {
 	job := c.submit(testSpec)
 	places := map[string]net.Listener{}
 	for _, id := range []string{"b", "c", "d"} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := testutil.Listen(t)
 		places[id] = l
 	}
 	add := func(id string, list ...string) *testNode {

@@ -21,6 +21,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/internal/browser"
+	"mp/internal/testutil"
 	"mp/metrics"
 )
 
@@ -277,7 +278,7 @@ func TestPageOutlivesItsServer(t *testing.T) {
 	b := browser.Open(t)
 	runs := t.TempDir()
 	dir := aRun(t, runs, "run")
-	first := startServer(t, runs, "127.0.0.1:0")
+	first := startServer(t, runs, testutil.FreeAddress(t))
 	p := browser.Visit(t, b, "http://"+first.address+"/runs/run", browser.Desktop(false))
 	isLive(p)
 	before := browser.Eval[int](p, "document.querySelectorAll('#story li').length")

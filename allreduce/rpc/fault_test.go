@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/allreduce"
+	"mp/internal/testutil"
 )
 
 // child is the environment variable that makes this test binary one member of a ring in a process of its own.
@@ -133,10 +134,7 @@ func withChildren(t *testing.T, machines string, failAfter time.Duration) (allre
 // listening is a listener to be handed to a child, and its address.
 func listening(t *testing.T) (*os.File, string) {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	f, err := l.(*net.TCPListener).File()
 	if err != nil {
 		t.Fatal(err)
@@ -303,14 +301,9 @@ func peer(err error, e **allreduce.PeerError) error {
 
 func TestFormingEndsWithItsContext(t *testing.T) {
 	s := newStation(t, "m")
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
 	defer cancel()
-	_, err = s.Form(ctx, Config{Members: []Member{s.Member, {Address: l.Addr().String()}}, FailAfter: time.Second})
+	_, err := s.Form(ctx, Config{Members: []Member{s.Member, {Address: testutil.FreeAddress(t)}}, FailAfter: time.Second})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want the context's error", err)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/allreducetest"
+	"mp/internal/testutil"
 	"mp/protocol/trust"
 )
 
@@ -36,10 +37,7 @@ func newStation(t testing.TB, machine string) *station { return newStationIn(t, 
 // newStationIn is newStation in TLS, where a configuration is given.
 func newStationIn(t testing.TB, machine string, secure *tls.Config) *station {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	if secure != nil {
 		l = tls.NewListener(l, secure)
 	}

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 	"path/filepath"
@@ -18,6 +19,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/port"
 	"mp/job"
 	"mp/localcluster"
 	"mp/protocol/client"
@@ -49,8 +51,9 @@ type TestCluster struct {
 	Client   *client.Client
 	cancel   context.CancelFunc
 	wait     sync.WaitGroup
-	machines *hosts   // nil: all are on this machine's
-	disks    []string // small ones, to be unmounted
+	machines *hosts      // nil: all are on this machine's
+	disks    []string    // small ones, to be unmounted
+	ports    []io.Closer // reserved for the coordinators, also while they are down
 
 	Mu     sync.Mutex
 	job    *mppb.Job // as last seen
@@ -123,15 +126,19 @@ func (f *TestCluster) clientOf(addresses ...string) (*client.Client, error) {
 }
 
 // place is where a process listens that has a name: on its host, or at a free port of this machine.
-func (f *TestCluster) place(name string, port uint16) (string, error) {
+func (f *TestCluster) place(name string, number uint16) (string, error) {
 	if f.machines == nil {
-		return freeAddress()
+		address, reservation, err := port.Reserve()
+		if err == nil {
+			f.ports = append(f.ports, reservation)
+		}
+		return address, err
 	}
 	h, err := f.machines.at(name)
 	if err != nil {
 		return "", err
 	}
-	return h.address(port), nil
+	return h.address(number), nil
 }
 
 // dialer is how the drill reaches the coordinators; nil: by plain TCP.
@@ -175,16 +182,6 @@ func (f *TestCluster) start(name string, args []string, environ ...string) (*loc
 		c.Enter = h.enter
 	}
 	return localcluster.StartProcess(c)
-}
-
-// freeAddress is a free port of this machine's own interface.
-func freeAddress() (string, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return "", fmt.Errorf("find a free port: %w", err)
-	}
-	defer l.Close()
-	return l.Addr().String(), nil
 }
 
 // startNode starts a coordinator, for the first time or again.
@@ -337,6 +334,9 @@ func (f *TestCluster) Close() {
 	}
 	if f.machines != nil {
 		f.machines.close()
+	}
+	for _, p := range f.ports {
+		_ = p.Close()
 	}
 	f.unmount()
 }

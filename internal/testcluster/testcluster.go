@@ -11,7 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -24,6 +23,7 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/membership"
 	"mp/data"
+	"mp/internal/testutil"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
@@ -79,7 +79,6 @@ type Cluster struct {
 // node is a coordinator through all its lives.
 type node struct {
 	id, address string
-	listener    net.Listener // held from before the first life, so that nobody else takes the port
 	cancel      context.CancelCauseFunc
 	done        chan struct{}
 }
@@ -106,11 +105,7 @@ func New(t testing.TB, c Config) *Cluster {
 	k.paint()
 	var addresses []string
 	for i := range c.Coordinators {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		n := &node{id: fmt.Sprintf("coordinator-%d", i+1), address: l.Addr().String(), listener: l}
+		n := &node{id: fmt.Sprintf("coordinator-%d", i+1), address: testutil.FreeAddress(t)}
 		k.nodes = append(k.nodes, n)
 		addresses = append(addresses, n.address)
 	}
@@ -171,7 +166,6 @@ func (k *Cluster) StartCoordinator(i int) {
 	c := coordinator.DefaultConfig()
 	c.ID, c.Listen, c.FailAfter, c.Times, c.MinWorkers, c.Version = n.id, n.address, failAfter, times(), k.config.MinWorkers, k.config.Version
 	c.DataDir, c.RunsDir = filepath.Join(k.dir, n.id, "raft"), filepath.Join(k.dir, n.id, "runs")
-	c.Listener, n.listener = n.listener, nil
 	c.Logger = k.logger(n.id)
 	if c.Trust = k.identity(trust.Coordinator, n.id); c.Trust != nil {
 		c.Signer = trust.NewSigner(k.authority, &c.Trust.Revoked)
@@ -466,9 +460,6 @@ func (k *Cluster) stop() {
 			n.cancel(nil)
 			<-n.done
 		}
-		if n.listener != nil {
-			n.listener.Close()
-		}
 	}
 }
 
@@ -493,7 +484,7 @@ func (k *Cluster) Start(name string, change ...func(*worker.NodeConfig)) *Worker
 	for _, n := range k.nodes {
 		c.Coordinators = append(c.Coordinators, n.address)
 	}
-	c.Listen, c.Host, c.Machine, c.DeviceName, c.Name, c.Version = "127.0.0.1:0", "host-"+name, "machine-"+name, "cpu:0", "worker "+name, k.config.Version
+	c.Listen, c.Host, c.Machine, c.DeviceName, c.Name, c.Version = testutil.FreeAddress(k.t), "host-"+name, "machine-"+name, "cpu:0", "worker "+name, k.config.Version
 	c.Device, c.Train, c.Val, c.Scratch, c.Logger = device, k.train, k.val, filepath.Join(k.dir, "scratch-"+name), k.logger(name)
 	c.Trust = k.identity(trust.Worker, name)
 	ctx, cancel := context.WithCancel(context.Background())

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/port"
 	"mp/metrics"
 )
 
@@ -36,21 +37,25 @@ func Ended(pid int) bool {
 	return err != nil || strings.Contains(string(text), ") Z ")
 }
 
-// FreeAddress returns an address of this machine at which nobody listens.
-func FreeAddress(t testing.TB) string { return FreeAddresses(t, 1)[0] }
-
-// FreeAddresses returns n of them, all different.
-func FreeAddresses(t testing.TB, n int) (all []string) {
+// FreeAddress returns an address of this machine at which nobody listens. It stays this test's own, also while its server is down.
+func FreeAddress(t testing.TB) string {
 	t.Helper()
-	for range n {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close() // after the last, so that none comes twice
-		all = append(all, l.Addr().String())
+	address, reservation, err := port.Reserve()
+	if err != nil {
+		t.Fatal(err)
 	}
-	return all
+	t.Cleanup(func() { reservation.Close() })
+	return address
+}
+
+// Listen listens at a FreeAddress. The caller closes the listener.
+func Listen(t testing.TB) net.Listener {
+	t.Helper()
+	l, err := net.Listen("tcp", FreeAddress(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
 }
 
 // Get returns the status and the text of a page.

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/testutil"
 	"mp/metrics"
 )
 
@@ -190,12 +191,7 @@ func TestARunArrivesWhole(t *testing.T) {
 // Nobody waits for a server that is away, and one that refuses is asked once.
 func TestARunGoesOnWithoutTheServer(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close() // nobody answers there
-	sink, err := New(Config{URL: "http://" + l.Addr().String(), Experiment: "e", Run: "r", Logger: slog.New(slog.DiscardHandler)}, nil)
+	sink, err := New(Config{URL: "http://" + testutil.FreeAddress(t), Experiment: "e", Run: "r", Logger: slog.New(slog.DiscardHandler)}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,10 +226,7 @@ func TestRealMLflowHasTheRun(t *testing.T) {
 	if program == "" {
 		t.Skip("no MLflow: make mlflow-check fetches it")
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	port := fmt.Sprint(l.Addr().(*net.TCPAddr).Port)
 	l.Close()
 	dir := t.TempDir()

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"log/slog"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,6 +18,7 @@ import (
 	client "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
+	"mp/internal/testutil"
 	"mp/metrics"
 )
 
@@ -81,6 +83,15 @@ func (c *child) kill() {
 	if c.cmd.ProcessState == nil {
 		_ = c.cmd.Process.Kill()
 		_ = c.cmd.Wait()
+	}
+}
+
+// reservePort makes a store's server listen at a port that no other test takes while it is down.
+func reservePort(t *testing.T, store string) {
+	t.Helper()
+	_, port, _ := net.SplitHostPort(testutil.FreeAddress(t))
+	if err := os.WriteFile(filepath.Join(store, PortFile), []byte(port), 0o600); err != nil {
+		t.Fatal(err)
 	}
 }
 

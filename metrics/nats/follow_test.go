@@ -15,6 +15,7 @@ import (
 func TestFollowerReadsAlong(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
+	reservePort(t, store)
 	server := startChild(t, "server", store)
 	mine, other := newSink(t, patient(server.url, "job 1", "3")), newSink(t, patient(server.url, "job 2", "3"))
 	emit := func(from, to int) {

@@ -23,6 +23,7 @@ func TestFullDisk(t *testing.T) {
 			t.Error(err)
 		}
 	}()
+	reservePort(t, store)
 	var log logText
 	config := DefaultServerConfig(store)
 	config.Logger = log.logger()

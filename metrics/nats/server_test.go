@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"net"
 	"net/url"
+	"os"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -171,6 +173,15 @@ func TestALockEndsWithItsOwner(t *testing.T) {
 		t.Fatalf("the store is free: %v", err)
 	}
 	unlockStore(f)
+}
+
+func TestThePortIsRemembered(t *testing.T) {
+	store := t.TempDir()
+	server, _ := startServer(t, DefaultServerConfig(store))
+	port, err := os.ReadFile(filepath.Join(store, PortFile))
+	if err != nil || server.URL()+"\n" != "nats://127.0.0.1:"+string(port) {
+		t.Errorf("the store of %s names port %q, %v", server.URL(), port, err)
+	}
 }
 
 func TestPortInUse(t *testing.T) {

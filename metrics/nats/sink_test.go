@@ -54,6 +54,7 @@ func TestEventsArriveOnceAndInOrder(t *testing.T) {
 func TestKilledServerLosesAndRepeatsNothing(t *testing.T) {
 	t.Parallel()
 	store, dir := t.TempDir(), t.TempDir()
+	reservePort(t, store)
 	server := startChild(t, "server", store)
 	sink := newSink(t, patient(server.url, "j", "1"))
 	r, _ := startRecorder(t, DefaultRecorderConfig(server.url, "test"), func(string) (metrics.Sink, error) { return metrics.NewJSONL(dir) })
@@ -93,6 +94,7 @@ func TestKilledServerLosesAndRepeatsNothing(t *testing.T) {
 func TestServerThatIsStoppedAndStartedKeepsItsStore(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
+	reservePort(t, store)
 	server, stop := startServer(t, DefaultServerConfig(store))
 	url := server.URL()
 	sink := newSink(t, patient(url, "j", "1"))
@@ -111,6 +113,7 @@ func TestServerThatIsStoppedAndStartedKeepsItsStore(t *testing.T) {
 func TestWhatHasNoRoomIsTold(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()
+	reservePort(t, store)
 	server, stop := startServer(t, DefaultServerConfig(store))
 	stop()
 	config := DefaultSinkConfig(server.URL(), "j", "7")

@@ -7,7 +7,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"io"
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"mp/internal/testutil"
 	"mp/protocol/mppb"
 )
 
@@ -44,10 +44,7 @@ func (n *node) GetFile(f *mppb.FileName, s mppb.Cluster_GetFileServer) error {
 
 func serve(t *testing.T, n *node, options ...grpc.ServerOption) *node {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	n.address = l.Addr().String()
 	n.server = grpc.NewServer(options...)
 	mppb.RegisterClusterServer(n.server, n)
@@ -91,16 +88,6 @@ func within(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// unused returns an address at which nobody listens.
-func unused(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
-
 func TestDoFollowsTheLeader(t *testing.T) {
 	leader := serve(t, &node{status: func(ctx context.Context) (*mppb.ClusterStatus, error) {
 		if got := metadata.ValueFromIncomingContext(ctx, TokenKey); len(got) != 1 || got[0] != "secret" {
@@ -111,7 +98,7 @@ func TestDoFollowsTheLeader(t *testing.T) {
 	follower := serve(t, &node{status: func(context.Context) (*mppb.ClusterStatus, error) {
 		return nil, NotLeader(&mppb.Leader{Id: "b", Address: leader.address})
 	}})
-	s, err := getStatus(within(t, hanging), client(t, unused(t), follower.address))
+	s, err := getStatus(within(t, hanging), client(t, testutil.FreeAddress(t), follower.address))
 	if err != nil || s.Leader != "b" {
 		t.Fatalf("got %v, %v; want the leader's answer", s, err)
 	}
@@ -132,7 +119,7 @@ func TestDoWaitsForALeader(t *testing.T) {
 
 // A hint may name an address that this client cannot reach: the list still holds.
 func TestDoSurvivesAUselessHint(t *testing.T) {
-	nowhere := unused(t)
+	nowhere := testutil.FreeAddress(t)
 	var asked atomic.Int32
 	n := serve(t, &node{status: func(context.Context) (*mppb.ClusterStatus, error) {
 		if asked.Add(1) < 3 {
@@ -179,7 +166,7 @@ func TestAMessageThatIsTooLarge(t *testing.T) {
 
 func TestNobodyAnswers(t *testing.T) {
 	t.Parallel() // it waits until the deadline
-	a, b := unused(t), unused(t)
+	a, b := testutil.FreeAddress(t), testutil.FreeAddress(t)
 	_, err := getStatus(within(t, 3*time.Second), client(t, a, b))
 	want := "no coordinator answers at " + a + " (connection refused) or at " + b + " (connection refused); is `mp coordinator` running there?"
 	if err == nil || err.Error() != want {
@@ -196,10 +183,7 @@ func TestStrangers(t *testing.T) {
 		{"\x15\x03\x01\x00\x02\x02\x46", "it speaks TLS"},
 		{"SSH-2.0-OpenSSH_9.2\r\n", `it says "SSH-2.0-OpenSSH_9.2\r\n"`},
 	} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := testutil.Listen(t)
 		defer l.Close()
 		go func() {
 			for {
@@ -212,7 +196,7 @@ func TestStrangers(t *testing.T) {
 				conn.Close()
 			}
 		}()
-		_, err = getStatus(within(t, hanging), client(t, l.Addr().String()))
+		_, err := getStatus(within(t, hanging), client(t, l.Addr().String()))
 		if !errors.Is(err, ErrForeign) || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), l.Addr().String()) {
 			t.Errorf("%q: got %v, want ErrForeign with %q", c.says, err, c.want)
 		}
@@ -220,15 +204,12 @@ func TestStrangers(t *testing.T) {
 }
 
 func TestAnotherServiceIsNoCoordinator(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	s := grpc.NewServer()
 	done := make(chan struct{})
 	go func() { defer close(done); s.Serve(l) }()
 	defer func() { s.Stop(); <-done }()
-	_, err = getStatus(within(t, hanging), client(t, l.Addr().String()))
+	_, err := getStatus(within(t, hanging), client(t, l.Addr().String()))
 	if !errors.Is(err, ErrForeign) {
 		t.Fatalf("got %v, want ErrForeign", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
+	"mp/internal/testutil"
 	"mp/protocol/mppb"
 )
 
@@ -26,10 +27,7 @@ type still struct {
 
 func relay(t *testing.T, to string) *still {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	r := &still{address: l.Addr().String()}
 	var all sync.WaitGroup
 	t.Cleanup(func() {

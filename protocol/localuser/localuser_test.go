@@ -10,6 +10,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"mp/internal/testutil"
 )
 
 // accepted returns the server's end of a connection to a listener, and the client's.
@@ -67,10 +69,7 @@ func TestAnotherUserIsKnown(t *testing.T) {
 	if os.Geteuid() != 0 || err != nil {
 		t.Skip("only root can start a process as another user")
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	defer l.Close()
 	_, port, _ := net.SplitHostPort(l.Addr().String())
 	c := exec.Command(bash, "-c", "exec 3<>/dev/tcp/127.0.0.1/"+port+"; read -r line <&3")
@@ -92,10 +91,7 @@ func TestAnotherUserIsKnown(t *testing.T) {
 }
 
 func TestListening(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	at := l.Addr().(*net.TCPAddr).AddrPort()
 	if u, err := Listening(at); err != nil || int(u) != os.Geteuid() {
 		t.Errorf("got %d, %v, want this user", u, err)

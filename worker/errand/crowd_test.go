@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
 	"reflect"
 	"slices"
@@ -21,6 +20,7 @@ import (
 	"mp/attack"
 	"mp/data"
 	"mp/internal/testjob"
+	"mp/internal/testutil"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
@@ -131,10 +131,7 @@ func (r roster) Workers(context.Context, *mppb.WorkersRequest) (*mppb.WorkersRep
 // serve starts a server and returns its address.
 func serve(t *testing.T, s *grpc.Server) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	done := make(chan struct{})
 	go func() { defer close(done); _ = s.Serve(l) }()
 	t.Cleanup(func() { s.Stop(); <-done })
