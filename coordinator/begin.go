@@ -100,7 +100,10 @@ func (c *Coordinator) begin(ctx context.Context, broken <-chan error) error {
 		case remembers:
 			what = "this coordinator has an empty data directory, and joins the cluster once a majority of the others runs"
 			c.acquaintance.wait(what)
-			_, err := c.join(ctx, others, &mppb.JoinRequest{Id: c.cfg.ID, Fresh: true})
+			err := c.skipPastRemovals(ctx, others)
+			if err == nil {
+				_, err = c.join(ctx, others, &mppb.JoinRequest{Id: c.cfg.ID, Fresh: true})
+			}
 			if err == nil {
 				c.acquaintance.wait("")
 				c.log.Warn("this coordinator has an empty data directory: it copies the cluster's log from the others, and votes once it has it")
@@ -179,25 +182,42 @@ func (c *Coordinator) askPast(ctx context.Context, p Peer, fresh bool) (*mppb.Me
 	return m, err
 }
 
+// skipPastRemovals keeps this node from deleting the runs of jobs that were removed before it came: it may have done so with its lost data
+// directory, and what has such a name now was put back.
+func (c *Coordinator) skipPastRemovals(ctx context.Context, others []Peer) error {
+	return c.askLeader(ctx, others, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		now, err := mppb.NewClusterClient(conn).Status(ctx, &mppb.StatusRequest{})
+		if err != nil {
+			return err
+		}
+		return c.logs.SetUint64([]byte(removedKey), now.RaftIndex)
+	})
+}
+
 // join asks whoever leads to take this node in, and says whether it votes.
 func (c *Coordinator) join(ctx context.Context, others []Peer, req *mppb.JoinRequest) (votes bool, err error) {
+	err = c.askLeader(ctx, others, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		reply, err := mppb.NewCoordinatorsClient(conn).Join(ctx, req)
+		votes = reply.GetVotes()
+		return err
+	})
+	return votes, err
+}
+
+// askLeader calls whichever of the others leads, and gives up after a few seconds.
+func (c *Coordinator) askLeader(ctx context.Context, others []Peer, ask func(context.Context, grpc.ClientConnInterface) error) error {
 	var addresses []string
 	for _, p := range others {
 		addresses = append(addresses, p.Address)
 	}
 	leader, err := client.NewClient(client.ClientConfig{Addresses: addresses, Token: c.cfg.Token, FailAfter: c.cfg.FailAfter, Dial: c.cfg.hooks.dial})
 	if err != nil {
-		return false, err
+		return err
 	}
 	defer leader.Close()
 	ctx, cancel := context.WithTimeout(ctx, max(5*c.cfg.FailAfter, 5*time.Second))
 	defer cancel()
-	err = leader.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		reply, err := mppb.NewCoordinatorsClient(conn).Join(ctx, req)
-		votes = reply.GetVotes()
-		return err
-	})
-	return votes, err
+	return leader.Do(ctx, ask)
 }
 
 // bootstrap writes the list of coordinators as the first entry of an empty log: every node of a new cluster writes the same.

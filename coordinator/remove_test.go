@@ -61,17 +61,33 @@ func TestARemovedJobLeavesEveryDiskOnce(t *testing.T) {
 	if err := os.MkdirAll(mine, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	c.start(away)
-	c.until("it has read its log again", func() (has bool) {
-		away.fsm.read(func(s *membership.State) { has = len(s.Removals) == 1 })
-		return has
-	})
-	if err := away.mirror.removeRuns(c.context()); err != nil {
+	stays := func(after string, ready func(*membership.State) bool) {
+		t.Helper()
+		c.start(away)
+		c.until("it has the log after "+after, func() (has bool) {
+			away.fsm.read(func(s *membership.State) { has = ready(s) })
+			return has
+		})
+		if err := away.mirror.removeRuns(c.context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := os.Stat(mine); err != nil {
+			t.Fatalf("after %s the directory was removed a second time: %v", after, err)
+		}
+		c.end(away, nil)
+	}
+	hasRemoval := func(s *membership.State) bool { return len(s.Removals) == 1 }
+	stays("a restart", hasRemoval)
+	c.loseDisk(away)
+	stays("the loss of its data directory", hasRemoval)
+	for _, n := range c.nodes {
+		c.end(n, nil)
+	}
+	if _, err := Recover(away.cfg.DataDir, away.cfg.ID); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := os.Stat(mine); err != nil {
-		t.Errorf("the directory was removed a second time: %v", err)
-	}
+	away.cfg.Peers = nil
+	stays("a recovery", func(s *membership.State) bool { return s.Index > nextLife })
 }
 
 func TestJobsStayWhileACoordinatorCannotRemoveThem(t *testing.T) {
