@@ -171,11 +171,11 @@ func (s *session) reportFailure(ctx context.Context, why error) {
 func (s *session) run(ctx context.Context) error {
 	defer close(s.views)
 	attend := func(ctx context.Context, conn grpc.ClientConnInterface) error { return passing(s.serve(ctx, conn)) }
-	waitsFor := ""
+	waitsFor, fencedAs := "", uint64(0)
 	for {
 		err := s.client.Do(ctx, attend)
 		switch {
-		case errors.Is(err, errLater):
+		case errors.Is(err, errLater), errors.Is(err, errFenced) && s.me() == fencedAs: // not let in: asking again at once would flood the leader
 			if waitsFor != err.Error() {
 				waitsFor = err.Error()
 				s.log.Warn(waitsFor)
@@ -186,6 +186,7 @@ func (s *session) run(ctx context.Context) error {
 				return ctx.Err()
 			}
 		case errors.Is(err, errFenced):
+			fencedAs = s.me()
 			s.log.Warn("taken out of the cluster; coming back as another", "reason", err)
 		case err != nil:
 			return err

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"net"
 	"sync"
 	"testing"
 	"time"
@@ -79,10 +78,7 @@ func (c *call) until(right func(*mppb.Status) bool) (*mppb.Status, error) {
 // perform serves a script until the end of the test and returns its address.
 func perform(t *testing.T, sessions ...func(*call) error) string {
 	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
+	l := testutil.Listen(t)
 	server := grpc.NewServer()
 	mppb.RegisterControlServer(server, &script{sessions: sessions})
 	served := make(chan error, 1)
@@ -236,6 +232,16 @@ func TestAFencedWorkerComesBackAsAnother(t *testing.T) {
 		if h := <-hellos; h.Previous != want || h.Name != "worker 1" {
 			t.Errorf("said Hello as %v, want it to have been %d before", h, want)
 		}
+	}
+}
+
+func TestAWorkerThatIsNotLetInPausesBeforeItAsksAgain(t *testing.T) {
+	began := time.Now()
+	_, ended := belong(t,
+		func(o *call) error { return o.refuse(mppb.Refusal_FENCED, "it still has a session") },
+		func(o *call) error { return o.refuse(mppb.Refusal_FINISHED, "done") })
+	if err := end(t, ended); !errors.Is(err, errFinished) || time.Since(began) < laterEvery {
+		t.Errorf("it ended after %s with %v, want a second Hello after a pause", time.Since(began), err)
 	}
 }
 

@@ -140,7 +140,7 @@ func (a *apply) join(j *Join) Result {
 		return Result{Refusal: r, Err: fmt.Errorf("%s: %w", r.Text, ErrRefused)}
 	}
 	if w := a.claimant(h); w != nil {
-		r := taken(w)
+		r := taken(w, h)
 		return Result{Refusal: r, Err: fmt.Errorf("%s: %w", r.Text, ErrRefused)}
 	}
 	w := &Worker{ID: a.Index, Hello: h, Joined: a.time}
@@ -230,8 +230,16 @@ func (s *State) claimant(h Hello) *Worker {
 	return nil
 }
 
-// taken refuses a second worker of one device.
-func taken(w *Worker) *Refusal {
+// sameProcess says whether a Hello for this worker's device comes from the worker itself.
+func (w *Worker) sameProcess(h Hello) bool {
+	return h.PID == w.Hello.PID && h.Address == w.Hello.Address
+}
+
+// taken refuses a second Hello for one device. The worker itself sends one when its connection broke before the Welcome came.
+func taken(w *Worker, h Hello) *Refusal {
+	if w.sameProcess(h) {
+		return &Refusal{Kind: Fenced, Text: fmt.Sprintf("%s (process %d at %s) still has a session", w.short(), h.PID, h.Address), Advice: "say Hello again in a moment"}
+	}
 	return &Refusal{Kind: Configuration, Text: fmt.Sprintf("%s of host %s is taken by %s (process %d)", w.Hello.Device, w.Hello.Host, w.short(), w.Hello.PID),
 		Advice: "choose another device, or stop the worker that has it"}
 }

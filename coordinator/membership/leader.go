@@ -217,7 +217,7 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	}
 	p := l.peer(now, w.ID)
 	switch {
-	case h.Previous == w.ID && h.PID == w.Hello.PID && h.Address == w.Hello.Address:
+	case h.Previous == w.ID && w.sameProcess(h):
 		return Arrival{Resume: w.ID}
 	case !p.connected:
 		if r := s.unfit(h); r != nil {
@@ -230,11 +230,13 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 		}
 		l.failed(now, w, leave.Cause)
 		return Arrival{Commands: []Command{{Leave: leave}, join}}
+	case w.sameProcess(h): // passes by itself: nothing for the story
+		return Arrival{Refusal: taken(w, h)}
 	case now-p.heard > 3*l.beat:
 		return Arrival{Refusal: &Refusal{Kind: Fenced, Advice: "say Hello again in a moment",
 			Text: fmt.Sprintf("%s still has %s, and was last heard %s ago", w.short(), h.Device, seconds((now - p.heard).Seconds()))}}
 	}
-	return l.refuse(taken(w))
+	return l.refuse(taken(w, h))
 }
 
 // refuse also has the refusal told.

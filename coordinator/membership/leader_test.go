@@ -86,6 +86,25 @@ func TestWhoComesBackAfterAChangeOfLeaderKeepsItsName(t *testing.T) {
 	}
 }
 
+// A worker whose connection broke before its Welcome came may say Hello again before the leader notices. That must not end it.
+func TestAWorkerThatMissedItsWelcomeTriesAgain(t *testing.T) {
+	c, sessions := newLeaderTest(t)
+	same, other := hello("a", "cpu:0"), hello("a", "cpu:0")
+	other.PID++
+	for h, want := range map[Hello]RefusalKind{same: Fenced, other: Configuration} {
+		c.index++
+		for _, r := range []*Refusal{c.l.Arrive(c.now, c.s, h).Refusal, c.s.Apply(c.index, Command{Join: &Join{h}}).Refusal} {
+			if r == nil || r.Kind != want {
+				t.Errorf("process %d: got %+v, want %s", h.PID, r, want)
+			}
+		}
+	}
+	c.l.Disconnected(c.now, 10, sessions[0], "connection reset")
+	if a := c.l.Arrive(c.now, c.s, same); len(a.Commands) != 2 || a.Commands[1].Join == nil {
+		t.Errorf("once its first session has ended: got %+v, want a Leave and a Join", a)
+	}
+}
+
 func TestALeaderThatWasStoppedBlamesNobody(t *testing.T) {
 	c, _ := newLeaderTest(t)
 	c.now += time.Minute // SIGSTOP, SIGCONT
