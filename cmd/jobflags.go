@@ -85,6 +85,9 @@ func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
 	if s.Freeze != "" && s.Init == "" && s.Resume == "" {
 		return job.Spec{}, fmt.Errorf("%w: --freeze keeps weights as they are, and these would be random: give --init FILE with trained ones", job.ErrConfig)
 	}
+	if j.given.Layers == job.LayersFused && !job.FindModel(s.Model).Fuses() { // a job file may have it from another --model
+		return job.Spec{}, fmt.Errorf("%w: --layers fused is for %s and networks from PyTorch: leave it out for %s", job.ErrConfig, job.ModelSimpleViT, s.Model)
+	}
 	return s, s.Validate()
 }
 

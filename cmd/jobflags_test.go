@@ -90,6 +90,7 @@ func TestBadJobsAreRefused(t *testing.T) {
 		{args: []string{"d"}, env: map[string]string{"MP_EPOCHS": "x"}, want: "MP_EPOCHS"},
 		{args: []string{"d", "--job", "none.yaml"}, want: "no job file none.yaml"},
 		{args: []string{"d", "--class-weights", "none.csv"}, want: "--class-weights none.csv: there is no such file"},
+		{args: []string{"d", "--layers", "fused"}, want: "leave it out for scenenet"},
 		{args: []string{"d", "--freeze", "backbone"}, want: "give --init FILE with trained ones"},
 		{args: []string{"d", "--resume", "a", "--init", "b"}, want: "--resume goes on"},
 		{args: nil, want: "no data"},

@@ -33,8 +33,8 @@ type Model struct {
 	grows         bool // our recipe trains it on small images first
 }
 
-// fuses says whether the network may have layers that --layers fused is for.
-func (m Model) fuses() bool { return m.Transformer || Exported(m.Name) }
+// Fuses says whether the network may have layers that --layers fused is for.
+func (m Model) Fuses() bool { return m.Transformer || Exported(m.Name) }
 
 // settings is what a recipe says about one network.
 type settings struct {

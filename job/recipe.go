@@ -64,7 +64,7 @@ func Default(s Spec) (Spec, error) {
 		}
 	}
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, r.epochs
-	if d.Layers = LayersLibrary; m.fuses() {
+	if d.Layers = LayersLibrary; m.Fuses() {
 		d.Layers = LayersFused
 	}
 	d.Optimizer, d.LR, d.Momentum = r.optimizer, r.lr, r.momentum

@@ -180,7 +180,7 @@ func (s Spec) YAML() ([]byte, error) {
 	if s.Recipe != RecipeRobust {
 		out = bytes.Replace(out, []byte("\nadv-start: 0\n"), []byte("\n"), 1)
 	}
-	if !FindModel(s.Model).fuses() {
+	if !FindModel(s.Model).Fuses() {
 		out = bytes.Replace(out, []byte("\nlayers: library\n"), []byte("\n"), 1)
 	}
 	return out, nil
