@@ -6,6 +6,7 @@
 
 #include <algorithm>
 #include <cstring>
+#include <iterator>
 #include <memory>
 
 #pragma GCC target("avx2,fma")
@@ -88,16 +89,40 @@ template <int R, bool copied>
   }
 }
 
+// The same bits with AVX-512, for kR rows and P panels at once.
+template <int P, bool copied>
+[[gnu::noinline, gnu::target("avx512f")]] void wide_tile(const float *a, int64_t lda, const float *b, int64_t k, float *c, int64_t ldc, bool add) {
+  __m512 sums[kR * P];
+#pragma GCC unroll 24
+  for (int i = 0; i < kR * P; i++) sums[i] = _mm512_setzero_ps(), __builtin_prefetch(c + i / P * ldc + i % P * kC);
+  for (int64_t p = 0; p < k; p++) {
+#pragma GCC unroll 24
+    for (int i = 0; i < kR * P; i++) {
+      const __m512 x = _mm512_set1_ps(copied ? a[p * kR + i / P] : a[i / P * lda + p]);
+      sums[i] = _mm512_fmadd_ps(x, _mm512_load_ps(b + (i % P * k + p) * kC), sums[i]);
+    }
+  }
+#pragma GCC unroll 24
+  for (int i = 0; i < kR * P; i++) {
+    float *const to = c + i / P * ldc + i % P * kC;
+    _mm512_storeu_ps(to, add ? sums[i] + _mm512_loadu_ps(to) : sums[i]);
+  }
+}
+
 // The same for m rows, at most kR, and all panels of n columns.
 template <bool copied>
 void strip(const float *a, int64_t lda, const float *b, int64_t m, int64_t n, int64_t k, float *c, int64_t ldc, bool add) {
   static constexpr decltype(&tile<1, copied>) tiles[] = {tile<1, copied>, tile<2, copied>, tile<3, copied>, tile<4, copied>, tile<5, copied>, tile<6, copied>};
+  static constexpr decltype(&tile<1, copied>) wide_tiles[] = {wide_tile<1, copied>, wide_tile<2, copied>, wide_tile<3, copied>, wide_tile<4, copied>};
+  const bool wide = m == kR && __builtin_cpu_supports("avx512f");
   int64_t j = 0;
-  for (; j + kC <= n; j += kC) {
-    if (!copied && j < kR * kC) {  // a row of the next strip with each tile
-      for (int64_t p = 0; p < k; p += 16) __builtin_prefetch(a + (kR + j / kC) * lda + p);
+  while (j + kC <= n) {
+    const int64_t panels = wide ? std::min<int64_t>(std::size(wide_tiles), (n - j) / kC) : 1;
+    for (int64_t r = j / kC; !copied && r < std::min(kR, j / kC + panels); r++) {  // a row of the next strip with each panel
+      for (int64_t p = 0; p < k; p += 16) __builtin_prefetch(a + (kR + r) * lda + p);
     }
-    tiles[m - 1](a, lda, b + j * k, k, c + j, ldc, add);
+    (wide ? wide_tiles[panels - 1] : tiles[m - 1])(a, lda, b + j * k, k, c + j, ldc, add);
+    j += panels * kC;
   }
   if (j == n) return;
   float edge[kR * kC];

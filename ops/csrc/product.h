@@ -1,4 +1,5 @@
 // Matrix products of float32 on one thread of a processor with AVX2 and FMA. On AMD's they are faster than the BLAS of libtorch.
+// They use AVX-512 where there is any, and have the same bits on every processor.
 #pragma once
 
 #include <cstdint>
@@ -28,6 +29,6 @@ using Finish = std::function<void(Block)>;
 constexpr int64_t kTileRows = 6, kTileColumns = 16;
 
 // Computes a block of c = a b, which lies row by row; k, at least 1, is the number of a's columns. The bits of an element do not depend on the block.
-void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish);
+void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish = {});
 
 }  // namespace mp::product

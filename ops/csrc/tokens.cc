@@ -13,7 +13,6 @@
 #include <vector>
 
 #include "cpu.h"
-#include "gemm.h"
 #include "guard.h"
 #include "product.h"
 #include "tokenrows.h"
@@ -24,14 +23,9 @@ namespace {
 using product::Block, product::Factor, product::Finish;
 using torch::autograd::AutogradContext, torch::autograd::variable_list;
 
-bool has_avx512() {
-  static const bool yes = at::get_cpu_capability() == "AVX512";
-  return yes;
-}
-
 // libtorch's AVX2 includes FMA.
 bool covers(const at::Tensor &t) {
-  static const bool avx2 = has_avx512() || at::get_cpu_capability() == "AVX2";
+  static const bool avx2 = at::get_cpu_capability() == "AVX512" || at::get_cpu_capability() == "AVX2";
   return avx2 && plain(t) && t.dim() > 0 && t.numel() > 0;
 }
 
@@ -39,21 +33,13 @@ bool covers_vector(const at::Tensor &t, int64_t n) { return covers(t) && t.dim()
 
 float *floats(const at::Tensor &t) { return t.defined() ? t.data_ptr<float>() : nullptr; }
 
-// A block of c = a b. The library's products use AVX-512 where there is any, and ours do not.
-void multiply_block(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish = {}) {
-  if (!has_avx512()) return product::multiply(a, b, k, c, ldc, of, finish);
-  auto columns = [](Factor f) { return Matrix<float>{f.data, f.ld, f.transposed ? 'T' : 'N'}; };
-  gemm(of.columns, of.rows, k, columns(b.from(0, of.column)), columns(a.from(of.row, 0)), 0.f, c + of.row * ldc + of.column, ldc);
-  if (finish) finish(of);
-}
-
 // c [m n] = a [m k] b [k n]. Threads share the longer side.
 void multiply_together(Factor a, Factor b, int64_t m, int64_t n, int64_t k, float *c, const Finish &finish = {}) {
   constexpr int64_t kWorthAThread = 1 << 18;  // multiplications
   const int64_t side = std::max(m, n), unit = m >= n ? product::kTileRows : product::kTileColumns;
   at::parallel_for(0, at::divup(side, unit), at::divup(kWorthAThread, unit * std::min(m, n) * k), [&](int64_t begin, int64_t end) {
     const int64_t from = begin * unit, length = std::min(end * unit, side) - from;
-    multiply_block(a, b, k, c, n, m >= n ? Block{from, length, 0, n} : Block{0, m, from, length}, finish);
+    product::multiply(a, b, k, c, n, m >= n ? Block{from, length, 0, n} : Block{0, m, from, length}, finish);
   });
 }
 
@@ -179,7 +165,7 @@ struct Attention : torch::autograd::Function<Attention> {
   static float scale(int64_t d) { return 1 / std::sqrt(static_cast<float>(d)); }
 
   static void weigh(Factor q, Factor k, int64_t t, int64_t d, float *weights) {
-    multiply_block(q, k.t(), d, weights, t, {0, t, 0, t});
+    product::multiply(q, k.t(), d, weights, t, {0, t, 0, t});
     for (int64_t r = 0; r < t; r++) rows::softmax(weights + r * t, t, scale(d));
   }
 
@@ -192,7 +178,7 @@ struct Attention : torch::autograd::Function<Attention> {
       std::vector<float> weights(t * t);
       for (int64_t i = begin; i < end; i++) {
         weigh(q[i], k[i], t, d, weights.data());
-        multiply_block({weights.data(), t}, v[i], t, out.at(i), out.ld, {0, t, 0, d});
+        product::multiply({weights.data(), t}, v[i], t, out.at(i), out.ld, {0, t, 0, d});
       }
     });
     ctx->save_for_backward({qkv});
@@ -211,11 +197,11 @@ struct Attention : torch::autograd::Function<Attention> {
       const Factor p{weights.data(), t}, g{slopes.data(), t};
       for (int64_t i = begin; i < end; i++) {
         weigh(q[i], k[i], t, d, weights.data());
-        multiply_block(p.t(), back[i], t, dv.at(i), dv.ld, {0, t, 0, d});
-        multiply_block(back[i], v[i].t(), d, slopes.data(), t, {0, t, 0, t});
+        product::multiply(p.t(), back[i], t, dv.at(i), dv.ld, {0, t, 0, d});
+        product::multiply(back[i], v[i].t(), d, slopes.data(), t, {0, t, 0, t});
         for (int64_t r = 0; r < t; r++) rows::softmax_backward(&weights[r * t], t, scale(d), &slopes[r * t]);
-        multiply_block(g, k[i], t, dq.at(i), dq.ld, {0, t, 0, d});
-        multiply_block(g.t(), q[i], t, dk.at(i), dk.ld, {0, t, 0, d});
+        product::multiply(g, k[i], t, dq.at(i), dq.ld, {0, t, 0, d});
+        product::multiply(g.t(), q[i], t, dk.at(i), dk.ld, {0, t, 0, d});
       }
     });
     return {dqkv};
