@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
+	"mp/internal/glob"
 )
 
 // newManCommand returns `mp man`.
@@ -31,7 +32,7 @@ func newManCommand(e *cli.Env) *cobra.Command {
 			if err := doc.GenManTree(root, header, args[0]); err != nil {
 				return fmt.Errorf("write manual pages: %w", err)
 			}
-			pages, err := filepath.Glob(filepath.Join(args[0], "mp*.1"))
+			pages, err := glob.In(args[0], "mp*.1")
 			if err != nil {
 				return err
 			}

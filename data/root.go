@@ -10,9 +10,9 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"mp/internal/badinput"
+	"mp/internal/glob"
 	"mp/internal/share"
 )
 
@@ -109,10 +109,7 @@ func findRoot(dir string) (string, error) {
 	if isFile(filepath.Join(dir, "categories.txt")) {
 		return dir, nil
 	}
-	below, err := filepath.Glob(filepath.Join(globEscape(dir), "*", "categories.txt"))
-	if err != nil {
-		return "", badf("open data set %s: %w", dir, err)
-	}
+	below, _ := glob.In(dir, "*/categories.txt") // an unreadable folder, such as lost+found, is not the root
 	switch {
 	case len(below) == 1:
 		return filepath.Dir(below[0]), nil
@@ -167,9 +164,4 @@ func isFile(p string) bool {
 func isDir(p string) bool {
 	info, err := os.Stat(p)
 	return err == nil && info.IsDir()
-}
-
-// globEscape makes filepath.Glob take a path literally.
-func globEscape(p string) string {
-	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(p)
 }

@@ -121,8 +121,8 @@ func isSource(base, name string) bool {
 }
 
 func hasGo(f fs.FS, dir string) bool {
-	found, err := fs.Glob(f, path.Join(dir, "*.go"))
-	return err == nil && len(found) > 0
+	entries, _ := fs.ReadDir(f, dir) // the walk that calls this reports an unreadable directory
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return path.Ext(e.Name()) == ".go" })
 }
 
 // isRun says whether a folder is a run's directory.

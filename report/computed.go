@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/internal/glob"
 )
 
 // attackRow is a row of what `mp attack --json` prints; its format is that verb's.
@@ -155,11 +156,11 @@ func (r *Run) readComputed() {
 		r.remark("%v.", err)
 	}
 	folder := filepath.Join(r.Directory, checkpoint.ReportFolder)
-	found, err := filepath.Glob(filepath.Join(folder, "*", AttackFile))
-	if err != nil { // the folder's name is a bad pattern
-		r.remark("Folders of attacks cannot be looked for (%v).", err)
+	found, err := glob.In(folder, "*/"+AttackFile)
+	if err != nil { // reported once: the searches below read the same directories
+		r.remark("Some results could not be listed (%v).", err)
 	}
-	alone, _ := filepath.Glob(filepath.Join(folder, "attack*.json")) // the same pattern but for its end
+	alone, _ := glob.In(folder, "attack*.json")
 	for _, path := range append(found, alone...) {
 		a := attackFound{}
 		ok, err := readJSON(path, &a)
@@ -173,7 +174,7 @@ func (r *Run) readComputed() {
 			r.attacks = append(r.attacks, a)
 		}
 	}
-	measured, _ := filepath.Glob(filepath.Join(folder, "*", MeasuredFile))
+	measured, _ := glob.In(folder, "*/"+MeasuredFile)
 	for _, path := range measured {
 		var m Measured
 		if ok, err := readJSON(path, &m); err != nil {
@@ -182,7 +183,7 @@ func (r *Run) readComputed() {
 			r.measured = append(r.measured, m)
 		}
 	}
-	scores, _ := filepath.Glob(filepath.Join(folder, "*", ExplainFile))
+	scores, _ := glob.In(folder, "*/"+ExplainFile)
 	for _, path := range scores {
 		var e struct {
 			Rows []explainedRow `json:"rows"`

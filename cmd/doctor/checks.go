@@ -14,6 +14,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/internal/glob"
 	"mp/internal/memory"
 )
 
@@ -157,7 +158,7 @@ func (m Machine) checkLibraries() []finding {
 	jpeg := m.library("libjpeg", "") // the wheel has it under a longer name
 	if jpeg.Mark == markMissing {
 		for _, pattern := range []string{"usr/lib/*/libjpeg.so*", "usr/lib/libjpeg.so*", "usr/lib64/libjpeg.so*", "usr/local/lib/libjpeg.so*"} {
-			if found, err := filepath.Glob(filepath.Join(m.root, pattern)); err == nil && len(found) > 0 {
+			if found, _ := glob.In(m.root, pattern); len(found) > 0 {
 				jpeg.Mark, jpeg.Found = markOK, found[0]
 				break
 			}

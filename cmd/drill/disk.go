@@ -17,6 +17,7 @@ import (
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/internal/glob"
 	"mp/localcluster"
 	"mp/metrics"
 	"mp/protocol/client"
@@ -190,7 +191,7 @@ func drillHalfSaved(ctx context.Context, r *drillRun) error {
 	for i := range times {
 		since := time.Now()
 		partial := func() bool { // a file of it has come since, or begun to
-			half, _ := filepath.Glob(filepath.Join(run, checkpoint.CheckpointsFolder, ".arriving-*"))
+			half, _ := glob.In(filepath.Join(run, checkpoint.CheckpointsFolder), ".arriving-*")
 			return slices.ContainsFunc(half, func(path string) bool {
 				info, err := os.Stat(path)
 				return err == nil && info.ModTime().After(since)

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"mp/checkpoint"
+	"mp/internal/glob"
 	"mp/job"
 	"mp/metrics"
 )
@@ -78,7 +79,7 @@ func (r *run) readEvents(name string) error {
 
 // readCheckpoints looks at the weights of every checkpoint with which training can go on.
 func (r *run) readCheckpoints() error {
-	folders, err := filepath.Glob(filepath.Join(r.dir, checkpoint.CheckpointsFolder, "update-*"))
+	folders, err := glob.In(filepath.Join(r.dir, checkpoint.CheckpointsFolder), "update-*")
 	if err != nil {
 		return err
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/internal/glob"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -88,12 +89,12 @@ const keptPictures = 300
 // keepPictures brings a run's pictures and its files for TensorBoard to all coordinators. They lie there as they do here: a
 // picture is the same whoever drew it, and names of files say who wrote them.
 func (h *Server) keepPictures(ctx context.Context, leader *client.Client, j *mppb.Job, dir string) error {
-	pictures, err := filepath.Glob(filepath.Join(dir, checkpoint.PicturesFolder, "*.png"))
+	pictures, err := glob.In(dir, checkpoint.PicturesFolder+"/*.png")
 	if err != nil {
 		return err
 	}
 	slices.Sort(pictures)
-	curves, err := filepath.Glob(filepath.Join(dir, checkpoint.TensorBoardFolder, "*", "*"))
+	curves, err := glob.In(dir, checkpoint.TensorBoardFolder+"/*/*")
 	if err != nil {
 		return err
 	}
@@ -133,8 +134,11 @@ func upload(ctx context.Context, leader *client.Client, name *mppb.FileName, con
 // happened, each line once.
 func Assemble(dir string) error {
 	for _, name := range recordedFiles() {
-		parts, err := filepath.Glob(filepath.Join(dir, ToldFolder, "*", name))
-		if err != nil || len(parts) == 0 {
+		parts, err := glob.In(dir, ToldFolder+"/*/"+name)
+		if err != nil {
+			return err
+		}
+		if len(parts) == 0 {
 			continue
 		}
 		var lines []string

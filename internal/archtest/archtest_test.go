@@ -55,6 +55,8 @@ func TestEveryRuleCanBreak(t *testing.T) {
 		{"model/m.go", "package model\nvar seen map[string]int", "without a value"},
 		{"model/m.go", "package model\nvar n = 1\nfunc f() { n++ }", "changes the package's variable n"},
 		{"model/m.go", "package model\nvar t = map[int]struct{ x []int }{}\nfunc f() { t[1].x[2] = 3 }", "changes the package's variable t"},
+		{"report/r.go", "package report\nimport \"path/filepath\"\nvar x, _ = filepath.Glob(\"a\")", "use glob.In"},
+		{"report/r.go", "package report\nimport \"io/fs\"\nvar x, _ = fs.Glob(nil, \"a\")", "use glob.In"},
 		{"util/u.go", "package util", "a package without a rule"},
 		{"metrics/m.go", "package metrics\nimport \"errors\"\nvar ErrConfig = errors.New(\"x\")", "exit code 64"},
 		{"internal/badinput/b.go", "package badinput\nimport _ \"mp/job\"", "it imports none of them"},

@@ -110,7 +110,7 @@ func checkImports(f source, report reporter) {
 			}
 		case isInside && slices.Contains(testOnly(), inside) && !slices.Contains(testOnly(), f.pkg):
 			report(f, "imports %s, which is for tests only", p)
-		case inside == marker && f.pkg != "":
+		case (inside == marker || inside == globber) && f.pkg != "" && f.pkg != marker:
 		case isInside && !matches(r.inside, inside), !isInside && strings.Contains(first, ".") && !matches(r.outside, p):
 			report(f, "imports %s: %s", p, r.why)
 		}
@@ -136,7 +136,7 @@ func matches(list []string, p string) bool {
 	})
 }
 
-// checkOuter finds uses of the process's arguments, environment and random generator where they do not belong.
+// checkOuter finds uses of the process's arguments, environment and random generator where they do not belong, and of Glob.
 func checkOuter(f source, report reporter) {
 	random := slices.Contains(f.imports, "math/rand") || slices.Contains(f.imports, "math/rand/v2")
 	ast.Inspect(f.tree, func(n ast.Node) bool {
@@ -152,6 +152,8 @@ func checkOuter(f source, report reporter) {
 		switch {
 		case x.Name == "rand" && random && !slices.Contains(seeded(), name):
 			report(f, "uses rand.%s: %s", name, whySeeded)
+		case name == "Glob" && (x.Name == "filepath" || x.Name == "fs"):
+			report(f, "uses %s.Glob: %s", x.Name, whyGlob)
 		case x.Name != "os" || !slices.Contains(outerNames(), name):
 		case slices.Contains(programs(), f.pkg) || slices.Contains(testOnly(), f.pkg) || f.name == "main.go" && name == "Args":
 		default:

@@ -11,7 +11,7 @@ type rule struct {
 	why     string   // printed when the rule is broken
 }
 
-// packageRules is the direction of imports: they point down only. Every package may import the one that marks errors, which no row names.
+// packageRules is the direction of imports: they point down only. Every package may import marker and globber, which no row names.
 func packageRules() []rule {
 	const torch = "github.com/wangkuiyi/gotorch/..."
 	return []rule{
@@ -93,6 +93,7 @@ func packageRules() []rule {
 		{"coordinator/membership", []string{"internal/median", "internal/splitmix"}, nil, "who computes what is decided without I/O, so that every decision can be replayed"},
 		{"coordinator/membership/sim", []string{"coordinator/membership", "internal/splitmix"}, nil, "a simulation has its own clock, network and workers: the same seed gives the same story on any machine"},
 		{marker, nil, nil, "every package marks its errors with it, so it imports none of them"},
+		{globber, nil, nil, "every package may list files with it, so it imports none of them"},
 		{"internal/fonts", nil, []string{"github.com/go-text/typesetting/...", "golang.org/x/image/...", "golang.org/x/text/unicode/norm"}, "letters are drawn whatever they say, wherever pictures are made"},
 		{"internal/memory", nil, nil, "a machine is asked, whoever wants to know"},
 		{"internal/median", nil, nil, "a median is of numbers"},
@@ -166,6 +167,11 @@ func pure() map[string][]string {
 }
 
 const whyPure = "it is pure: the same on every worker and in every resumed run, whatever the clock, the disk and the network say"
+
+// globber is the package that lists files by pattern.
+const globber = "internal/glob"
+
+const whyGlob = "it takes brackets and asterisks in a user's path for a pattern and hides I/O errors: use glob.In of " + globber
 
 const whyInit = "no init() functions: what runs before main cannot be chosen, tested or refused; use a plain table"
 

@@ -36,6 +36,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"mp/internal/glob"
 )
 
 // Environ returns the environment of a process that sees a machine with pretend GPUs, with settings such as PRETEND_GPUS=2. Folder is where
@@ -46,7 +48,7 @@ func Environ(t testing.TB, folder string, settings ...string) []string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	libraries, err := filepath.Glob(filepath.Join(folder, "driver", "*.so.*"))
+	libraries, err := glob.In(folder, "driver/*.so.*")
 	if err != nil || len(libraries) == 0 {
 		t.Skipf("no pretend GPU in %s: run `make gpu-pretend`", folder)
 	}

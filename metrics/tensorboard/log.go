@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/glob"
 	"mp/metrics"
 )
 
@@ -55,7 +56,7 @@ func (l *log) fileName(second int64) string {
 // removed; where something else is damaged the file is left as it is and another begins.
 func openLog(dir, writer string) (*log, error) {
 	l := &log{dir: dir, writer: writer, told: map[string]int{}}
-	files, err := filepath.Glob(filepath.Join(dir, "events.out.tfevents.*."+writer))
+	files, err := glob.In(dir, "events.out.tfevents.*."+glob.Quote(writer))
 	if err != nil {
 		return nil, fmt.Errorf("find files for TensorBoard: %w", err)
 	}
