@@ -34,16 +34,19 @@ func newCheckpointCommand(e *cli.Env) *cobra.Command {
 		Args:    cli.ExactArgs("F"),
 		RunE:    func(_ *cobra.Command, args []string) error { return showCheckpoint(e, args[0]) },
 	}
+	var weights string
 	convert := &cobra.Command{
 		Use:   "convert F OUT",
 		Short: "Write a checkpoint in another format",
 		Long: "convert reads F, which is anything that show takes, and writes OUT: a .safetensors file (loads in Python with\n" +
 			"safetensors.torch.load_file), a PyTorch file (.pth, .pt or .pth.tar; loads with torch.load), or, with any other\n" +
-			"name, a checkpoint's folder, the only format that keeps the optimizer's state. OUT must not exist.",
-		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/2026-01-31-scenenet scenenet.safetensors",
+			"name, a checkpoint's folder, the only format that keeps the optimizer's state. OUT must not exist.\n" +
+			"Of a run it takes the last weights; --weights best takes those that `mp evaluate` measures.",
+		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/2026-01-31-scenenet scenenet.safetensors --weights best",
 		Args:    cli.ExactArgs("F", "OUT"),
-		RunE:    func(_ *cobra.Command, args []string) error { return convertCheckpoint(e, args[0], args[1]) },
+		RunE:    func(_ *cobra.Command, args []string) error { return convertCheckpoint(e, args[0], args[1], weights) },
 	}
+	convert.Flags().StringVar(&weights, "weights", "", "which weights of a run: best or last; empty: last")
 	return cli.NewGroup("checkpoint", "Inspect and convert checkpoints, restore them from copies", show, convert, newCheckpointFetchCommand(e))
 }
 
@@ -211,9 +214,38 @@ type convertResult struct {
 	Parameters int    `json:"parameters"`
 	Optimizer  int    `json:"optimizer_tensors"`
 	SHA256     string `json:"sha256"`
+	Source     string `json:"source"`            // the checkpoint that was read
+	Weights    string `json:"weights,omitempty"` // best or last, for a checkpoint of a run
+	Averaged   bool   `json:"averaged"`          // the weights written are a run's EMA
+	Epoch      int    `json:"epoch"`             // epochs completed; 0: none, or unknown
 }
 
-func convertCheckpoint(e *cli.Env, from, to string) error {
+// taken describes the weights that were written; empty for a source that offers no choice.
+func taken(from checkpoint.Selection, s *checkpoint.State) string {
+	switch {
+	case s.Best != nil:
+		return fmt.Sprintf("the last weights; `mp evaluate` measures entry %s of the file", printable(s.Entry))
+	case from.Weights == "" && !from.Averaged:
+		return ""
+	}
+	text := fmt.Sprintf("the %s (%s, %s)", strings.TrimSpace(from.Weights+" weights"), cli.Count(s.Meta.Epoch, "epoch", "epochs"), cli.Count(s.Meta.Step, "step", "steps"))
+	switch {
+	case from.Weights == checkpoint.WeightsBest && from.Averaged:
+		return text + ", averaged (EMA)"
+	case from.Weights == checkpoint.WeightsBest:
+		return text + ", not averaged"
+	case from.Averaged:
+		text += ", not averaged, although the run validates their EMA"
+	default:
+		text += ", not averaged"
+	}
+	if s.Meta.BestEpoch > 0 {
+		text += fmt.Sprintf("; --weights best takes those of epoch %d, which `mp evaluate` measures", s.Meta.BestEpoch)
+	}
+	return text
+}
+
+func convertCheckpoint(e *cli.Env, from, to, weights string) error {
 	to = filepath.Clean(to)
 	if _, err := os.Lstat(to); err == nil {
 		return fmt.Errorf("%w: %s exists already: remove it or choose another name", job.ErrConfig, to)
@@ -225,7 +257,11 @@ func convertCheckpoint(e *cli.Env, from, to string) error {
 	if _, err := os.Stat(filepath.Dir(to)); err != nil {
 		return fmt.Errorf("%w: no folder to write %s in: %w", job.ErrConfig, to, err)
 	}
-	s, err := checkpoint.Read(from)
+	selected, err := checkpoint.Select(from, weights, checkpoint.WeightsLast)
+	if err != nil {
+		return err
+	}
+	s, err := checkpoint.Read(selected.Path)
 	if err != nil {
 		return err
 	}
@@ -247,7 +283,10 @@ func convertCheckpoint(e *cli.Env, from, to string) error {
 	if err != nil {
 		return fmt.Errorf("read back what was written: %w", err)
 	}
-	result := convertResult{to, len(written.Model), checkpoint.Parameters(written.Model), len(written.Optimizer), checkpoint.Digest(written.Model)}
+	result := convertResult{
+		Checkpoint: to, Tensors: len(written.Model), Parameters: checkpoint.Parameters(written.Model), Optimizer: len(written.Optimizer), SHA256: checkpoint.Digest(written.Model),
+		Source: selected.Path, Weights: selected.Weights, Averaged: selected.Averaged && selected.Weights == checkpoint.WeightsBest, Epoch: s.Meta.Epoch,
+	}
 	if want := checkpoint.Digest(s.Model); result.SHA256 != want {
 		return fmt.Errorf("%s holds weights with digest %s, %s holds %s: the disk or memory is at fault", to, result.SHA256, from, want)
 	}
@@ -258,6 +297,9 @@ func convertCheckpoint(e *cli.Env, from, to string) error {
 	}
 	if e.JSON {
 		return e.PrintJSON(result)
+	}
+	if text := taken(selected, s); text != "" {
+		fmt.Fprintln(e.Stdout, "took", text)
 	}
 	_, err = fmt.Fprintf(e.Stdout, "%s: %d tensors, %s parameters, %d optimizer tensors, sha256 of weights %s\n",
 		to, result.Tensors, cli.Thousands(result.Parameters), result.Optimizer, result.SHA256)

@@ -3,11 +3,13 @@ package cmd
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"mp/checkpoint"
 	"mp/localcluster"
 )
 
@@ -109,5 +111,37 @@ func TestCheckpointBadInput(t *testing.T) {
 	entries, err := os.ReadDir(dir)
 	if err != nil || len(entries) != 1 {
 		t.Errorf("the folder holds %v, %v, want cut.pth alone", entries, err)
+	}
+}
+
+func TestConvertReportsWhichWeights(t *testing.T) {
+	run := t.TempDir()
+	dir := filepath.Join(run, checkpoint.CheckpointsFolder)
+	tensor := func(name string, v float32) []checkpoint.Tensor {
+		return []checkpoint.Tensor{checkpoint.FromFloat32s(name, []int64{1}, []float32{v})}
+	}
+	best := &checkpoint.State{Model: tensor("w", 1), Meta: checkpoint.Meta{Epoch: 1, BestEpoch: 1, Job: []byte(`{"ema":0.9}`)}}
+	last := &checkpoint.State{Model: tensor("w", 2), Optimizer: tensor("ema.w", 3), Meta: checkpoint.Meta{Epoch: 2, BestEpoch: 1, Job: best.Meta.Job}}
+	_, err1 := checkpoint.Write(dir, "best-1", best)
+	_, err2 := checkpoint.Write(dir, "update-2", last)
+	if err := errors.Join(err1, err2, checkpoint.SetBest(dir, "best-1"), checkpoint.SetLatest(dir, "update-2")); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		flag, weights, text string
+		want                *checkpoint.State
+	}{
+		{"", "last", "not averaged, although the run validates their EMA; --weights best", last},
+		{"last", "last", "the last weights (2 epochs", last},
+		{"best", "best", "averaged (EMA)", best},
+	} {
+		var got convertResult
+		resultOf(t, &got, "checkpoint", "convert", run, filepath.Join(t.TempDir(), "out.pth"), "--weights="+c.flag)
+		if got.SHA256 != checkpoint.Digest(c.want.Model) || got.Weights != c.weights || got.Averaged != (c.want == best) || got.Epoch != c.want.Meta.Epoch {
+			t.Errorf("--weights=%s: got %+v, want the %s weights", c.flag, got, c.weights)
+		}
+		if _, out, _ := runCheckpoint("convert", run, filepath.Join(t.TempDir(), "out.pth"), "--weights="+c.flag); !strings.Contains(out, c.text) {
+			t.Errorf("--weights=%s: got %q, want %q", c.flag, out, c.text)
+		}
 	}
 }

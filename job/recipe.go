@@ -95,32 +95,6 @@ func Default(s Spec) (Spec, error) {
 	return d, nil
 }
 
-// Stretched is the job with another number of epochs. What its recipe makes of that number, such as the sizes of images by epoch, follows,
-// where the job has nothing of its own.
-func (s Spec) Stretched(epochs int) (Spec, error) {
-	longer := s
-	longer.Epochs = epochs
-	was, err := Default(s)
-	if err != nil {
-		return s, err
-	}
-	is, err := Default(longer)
-	if err != nil {
-		return s, err
-	}
-	for _, o := range Options() {
-		if o.Group == groupAdversarial && epochs > s.Epochs { // attacks that have begun go on
-			continue
-		}
-		if before, now := o.Value(was), o.Value(is); before != now && o.Value(s) == before {
-			if err := o.Set(&longer, now); err != nil {
-				return s, fmt.Errorf("%w: %w", ErrConfig, err)
-			}
-		}
-	}
-	return longer, nil
-}
-
 // growing trains on images of 64 pixels for so many epochs, then of 96: small images make the early epochs
 // cheaper, and larger ones at the end are near the size at which the network is tested (Touvron et al., "FixRes", 2019).
 func growing(small int) string {
