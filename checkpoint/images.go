@@ -3,6 +3,9 @@ package checkpoint
 import (
 	"encoding/json"
 	"slices"
+	"strconv"
+
+	"mp/data/input"
 )
 
 // imagesKey is where a .safetensors file of ours has its Images, as JSON. It is in the file's own metadata and not in the manifest,
@@ -11,9 +14,10 @@ const imagesKey = "mp.images"
 
 // Images says which images a network is for, and how validation showed them to it. The zero value of a field means unknown.
 type Images struct {
-	Classes []string `json:"classes,omitempty"` // names, in the order of the network's outputs
-	Side    int      `json:"side,omitempty"`    // in pixels, as the network saw them
-	// Mean and Std normalise red, green and blue, each from 0 to 1.
+	Classes  []string `json:"classes,omitempty"`  // names, in the order of the network's outputs
+	Side     int      `json:"side,omitempty"`     // in pixels, as the network saw them
+	Channels int      `json:"channels,omitempty"` // 1 or 3
+	// Mean and Std normalise each channel, of values from 0 to 1.
 	Mean []float64 `json:"mean,omitempty"`
 	Std  []float64 `json:"std,omitempty"`
 	// Scale, Interpolation and Precision are the options of that name: the short side before the centre crop in pixels or none, how it
@@ -21,6 +25,35 @@ type Images struct {
 	Scale         string `json:"scale,omitempty"`
 	Interpolation string `json:"interpolation,omitempty"`
 	Precision     string `json:"precision,omitempty"`
+}
+
+// Input is the input specification as far as the file has it. A mean and standard deviation of values up to 255 are scaled to 1.
+func (m Images) Input() input.Spec {
+	in := input.Spec{Channels: m.Channels, Interpolation: m.Interpolation}
+	if m.Side >= input.MinSize && m.Side <= input.MaxSize {
+		in.Size = m.Side
+	}
+	if scale, err := strconv.Atoi(m.Scale); err == nil && scale > in.Size {
+		in.Resize = scale
+	}
+	if n := len(m.Mean); (n == 1 || n == 3) && len(m.Std) == n && slices.Min(m.Std) > 0 {
+		in.Mean, in.Std = slices.Clone(m.Mean), slices.Clone(m.Std)
+		if slices.Max(m.Mean) > 1 || slices.Max(m.Std) > 1 {
+			for i := range n {
+				in.Mean[i], in.Std[i] = m.Mean[i]/255, m.Std[i]/255
+			}
+		}
+	}
+	return in
+}
+
+// WithInput is Input's inverse.
+func (m Images) WithInput(in input.Spec) Images {
+	m.Side, m.Channels, m.Mean, m.Std, m.Scale, m.Interpolation = in.Size, in.Channels, in.Mean, in.Std, "none", in.Interpolation
+	if in.Resize != 0 {
+		m.Scale = strconv.Itoa(in.Resize)
+	}
+	return m
 }
 
 // describe adds what is known to the metadata of a .safetensors file.
@@ -58,6 +91,10 @@ func (m Images) pickle(p *pickler) {
 		p.text("image_size")
 		p.int(int64(m.Side))
 	}
+	if m.Channels > 0 {
+		p.text("channels")
+		p.int(int64(m.Channels))
+	}
 	for _, v := range []struct {
 		key    string
 		values []float64
@@ -91,6 +128,9 @@ func imagesIn(root *dict, reader *tensorReader) Images {
 		m.Classes = inOrderOf(numbers)
 	}
 	m.Side = int(finite(root.get("image_size"), reader))
+	if n := finite(root.get("channels"), reader); m.Side > 0 && (n == 1 || n == 3) {
+		m.Channels = int(n)
+	}
 	m.Mean, m.Std = valuesOf[float64](root.get("mean")), valuesOf[float64](root.get("std"))
 	m.Scale, _ = root.get("scale").(string)
 	m.Interpolation, _ = root.get("interpolation").(string)

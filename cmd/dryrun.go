@@ -25,6 +25,9 @@ func dryRun(ctx context.Context, e *cli.Env, s job.Spec, trainPack, valPack *dat
 			Facts job.Facts `json:"facts"`
 		}{s, facts})
 	}
+	if note := e.FromEnvironment(); note != "" {
+		fmt.Fprintln(e.Stdout, note)
+	}
 	fmt.Fprint(e.Stdout, s.DryRun(facts, e.Width(e.Stdout)))
 	return nil
 }

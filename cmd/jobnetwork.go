@@ -1,24 +1,32 @@
 package cmd
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/data/input"
 	"mp/job"
 	"mp/model"
 	"mp/worker/train"
 )
 
-// withNetwork takes a network from PyTorch into the job, where it names the file of one: whoever computes it need not have the file.
-// The weights of the file are what the run starts with, unless the job names others. Without --model it is the network of the run to start
-// from, where that is such a one. Layers are what made s.
+// withNetwork completes a job by the files that it starts from. An exported network becomes part of the job, so that workers need no file,
+// and its weights are the initial ones unless the job names others. Without --model the network is that of --init. What the files specify
+// of the model's input becomes the default. Layers are what made s.
 func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 	if s.Graph != "" {
-		return s, nil
+		graph, err := model.ReadGraph(s.Graph)
+		if err != nil {
+			return s, nil // building the model reports it
+		}
+		return s, checkFixedSize(s, graph, s.Model)
 	}
 	var said job.Spec
 	for _, lay := range layers {
@@ -26,61 +34,103 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 			return s, err
 		}
 	}
-	path := s.Model
-	if job.Exported(path) && strings.Contains(filepath.ToSlash(s.Init), checkpoint.InputsFolder+"/") && !cli.Exists(path) {
-		path = s.Init // the job file of a run whose network is too long for it
-	}
-	if !job.Exported(path) {
-		if path = said.Init; said.Model != "" || path == "" {
-			return s, nil
-		}
-	}
-	state, err := checkpoint.Read(path)
-	if err != nil && !job.Exported(s.Model) { // whoever starts from it says so
-		return s, nil
-	}
+	in := inputOfStart(cmp.Or(s.Init, s.Resume))
+	path, state, graph, err := exportedNetwork(s, said)
 	if err != nil {
-		return s, fmt.Errorf("read the network of %s: %w", path, err)
-	}
-	graph, err := train.GraphOf(state)
-	if err != nil {
-		return s, fmt.Errorf("read the network of %s: %w", path, err)
+		return s, err
 	}
 	if graph == nil {
-		if !job.Exported(s.Model) { // weights of one of our own networks
-			return s, nil
-		}
-		return s, fmt.Errorf("%w: --model %s: the file has weights and no network: write it in Python by mp_trainer.export(NETWORK, %q), or give weights as --init", job.ErrConfig, path, filepath.Base(path))
+		in.Resize, in.Interpolation = 0, "" // for built-in models these are the recipe's
+		return job.Resolve(append([]job.Layer{job.ForModel(in, said)}, layers...)...)
 	}
-	if err := graph.Fits(train.Arrays(state.Model)); err != nil {
-		return s, fmt.Errorf("--model %s: %w", path, err)
+	if in = in.Or(inputOf(state)); !graph.AnySide {
+		in = in.WithSize(graph.Side)
 	}
+	in.Channels = graph.Channels()
 	packed, err := model.PackGraph(graph.Text)
 	if err != nil {
 		return s, err
 	}
 	name := fileModelName(path, state, graph)
-	before := func(s *job.Spec) error {
-		if !graph.AnySide {
-			s.ImageSize = strconv.Itoa(graph.Side)
-		}
-		return nil
-	}
-	after := func(s *job.Spec) error {
-		s.Model, s.Graph = name, packed
+	network := func(s *job.Spec) error {
+		s.Model, s.Graph, s.Channels = name, packed, in.Channels
 		if s.Init == "" && s.Resume == "" {
 			s.Init = path
 		}
 		return nil
 	}
-	all := append([]job.Layer{before}, layers...)
-	if s, err = job.Resolve(append(all, after)...); err != nil {
+	if s, err = job.Resolve(slices.Concat([]job.Layer{job.ForModel(in, said)}, layers, []job.Layer{network})...); err != nil {
 		return s, err
 	}
-	if size := strconv.Itoa(graph.Side); !graph.AnySide && s.ImageSize != size {
-		return s, fmt.Errorf("%w: --image-size %s: %s was exported for images of %s pixels and takes no others: leave --image-size out, or export it with size=%[1]s", job.ErrConfig, s.ImageSize, path, size)
+	return s, checkFixedSize(s, graph, path)
+}
+
+// exportedNetwork reads the exported network that a job names by --model, or without it by --init. The graph is nil for a built-in model.
+func exportedNetwork(s, said job.Spec) (path string, state *checkpoint.State, graph *model.Graph, err error) {
+	path = s.Model
+	if job.Exported(path) && strings.Contains(filepath.ToSlash(s.Init), checkpoint.InputsFolder+"/") && !cli.Exists(path) {
+		path = s.Init // the job file of a run whose network is too long for it
 	}
-	return s, nil
+	if !job.Exported(path) {
+		if path = said.Init; said.Model != "" || path == "" {
+			return "", nil, nil, nil
+		}
+	}
+	state, err = checkpoint.Read(path)
+	if err != nil && !job.Exported(s.Model) { // loading the weights reports it
+		return "", nil, nil, nil
+	}
+	if err == nil {
+		graph, err = train.GraphOf(state)
+	}
+	switch {
+	case err != nil:
+		err = fmt.Errorf("read the network of %s: %w", path, err)
+	case graph != nil:
+		if err = graph.Fits(train.Arrays(state.Model)); err != nil {
+			err = fmt.Errorf("--model %s: %w", path, err)
+		}
+	case job.Exported(s.Model):
+		err = fmt.Errorf("%w: --model %s: the file has weights and no network: write it in Python by mp_trainer.export(NETWORK, %q), or give weights as --init", job.ErrConfig, path, filepath.Base(path))
+	}
+	return path, state, graph, err
+}
+
+// inputOfStart is inputOf the checkpoint at a path; zero if there is none to read, which loading its weights reports.
+func inputOfStart(path string) input.Spec {
+	state, err := checkpoint.Open(path)
+	if path == "" || err != nil {
+		return input.Spec{}
+	}
+	defer state.Close()
+	return inputOf(state.State)
+}
+
+// inputOf is what a checkpoint specifies for further training.
+func inputOf(state *checkpoint.State) input.Spec {
+	in := state.Meta.Images.Input()
+	var run job.Spec
+	switch {
+	case json.Unmarshal(state.Meta.Job, &run) == nil:
+		in = in.WithSize(cmp.Or(run.RightValSize(input.Data{MiniPlaces: true}), in.Size))
+	case state.Meta.Network != "" && in.Channels == 0 && in.Size == input.MiniPlacesSize:
+		in.Size = 0 // the released exporter wrote this where nobody gave a size
+	}
+	if in.Interpolation == input.Random { // the course's validation, which belongs to its recipe
+		in.Resize, in.Interpolation = 0, ""
+	}
+	return in
+}
+
+// checkFixedSize refuses sizes that an exported network does not take.
+func checkFixedSize(s job.Spec, graph *model.Graph, path string) error {
+	size := strconv.Itoa(graph.Side)
+	for _, o := range [][2]string{{"image-size", s.ImageSize}, {"val-size", s.ValSize}} {
+		if !graph.AnySide && o[1] != size && o[1] != job.Auto && o[1] != "" {
+			return fmt.Errorf("%w: --%s %s: %s was exported for images of %s pixels and takes no others: leave --%[2]s out, or export it with size=%[3]s", job.ErrConfig, o[0], o[1], path, size)
+		}
+	}
+	return nil
 }
 
 // fileModelName is how a run calls the network of a file: plainly, since the run's directory is named after it.

@@ -246,6 +246,7 @@ func trainCommand(s job.Spec) string {
 	words := []string{"mp", "train", quoted(s.Data)}
 	plain, err1 := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})
 	chosen, err2 := job.Default(s) // its choices, with what follows from them
+	plain, chosen = plain.SizedLike(s), chosen.SizedLike(s)
 	known := err1 == nil && err2 == nil
 	for _, o := range job.Options() {
 		value := o.Value(s)

@@ -77,6 +77,7 @@ func completeForCluster(s, said job.Spec) job.Spec {
 		device = cli.GPUOf(driver)
 	}
 	device.Suit(&s, said)
+	s.ValFrom = job.ValFromPack
 	if said.Shards == 0 {
 		s.Shards = membership.ShardsFor(1, s.BatchSize)
 	}

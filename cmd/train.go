@@ -203,15 +203,14 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 			return err
 		}
 	}
-	options, err := cli.PacksFor(r.spec)
+	packs, err := cli.PacksOfJob(ctx, e, &r.spec)
 	if err != nil {
 		return err
 	}
-	options.Keep = r.directory != "" // its images are those that it began with
-	packs, err := cli.PacksOf(ctx, e, r.spec.Data, options)
-	if err != nil {
-		return err
-	}
+	packs.Keep = r.directory != "" // its images are those that it began with
+	recorded := r.spec
+	startOf(&recorded, r.recorded)
+	r.recorded = recorded
 	if packs.Root != nil { // else there may be packs without images
 		cli.PrintUnderstood(e, r.spec.Data, packs.Root)
 		if r.directory == "" {
@@ -253,7 +252,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	}
 	fmt.Fprint(e.Human(), r.spec.Table(e.Width(e.Stdout)))
 	fmt.Fprintf(e.Human(), "\n%s\n%s\n", r.directory, r.layout.Why)
-	for _, note := range []string{r.found, stretched, fewer} {
+	for _, note := range []string{e.FromEnvironment(), r.found, stretched, fewer} {
 		if note != "" {
 			fmt.Fprintln(e.Human(), note)
 		}

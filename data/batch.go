@@ -53,6 +53,7 @@ func (ownMemory) Emptied([]byte)      {}
 type Batch struct {
 	Epoch, Step, Shard int
 	Size               int // side of the images
+	Channels           int // of the model's input; X is RGB in any case
 	// X holds the normalised images: float32 or bfloat16, N C H W or, channels last, N H W C. It is memory outside Go's heap,
 	// at an address that is a multiple of 4096. Of images that are not Finished, X is nil, and they are what pixel.Gather makes
 	// of Records, Index, Warps and Spec, each here until Release.

@@ -2,6 +2,7 @@ package data
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -57,10 +58,10 @@ type decoded struct {
 }
 
 // ownDecoder reads every kind of picture that people have.
-type ownDecoder struct{}
+type ownDecoder struct{ window pixel.Window } // zero: pixel.Square
 
-func (ownDecoder) Decode(files [][]byte, side int, dst []byte) []error {
-	return pixel.DecodeRecords(files, side, dst)
+func (d ownDecoder) Decode(files [][]byte, side int, dst []byte) []error {
+	return cmp.Or(d.window, pixel.Square(side)).Decode(files, dst)
 }
 
 // run calls visit for every batch, from several goroutines, in no order. A batch is overwritten after visit returns. The context of visit

@@ -57,6 +57,9 @@ type LoaderConfig struct {
 	Size    func(epoch int) int
 	MaxSize int
 
+	// Mean and Std normalise the images, per channel; nil means ImageNet's. With one value each the batches are of one channel.
+	Mean, Std []float64
+
 	Form         Form
 	Stage        Stage // of Raw batches; nil: plain memory
 	BFloat16     bool  // float32 where false
@@ -125,6 +128,9 @@ func newLoader(c LoaderConfig) (*Loader, error) {
 	if c.Size == nil {
 		c.Size, c.MaxSize = func(int) int { return ImageSize }, ImageSize
 	}
+	if c.Mean == nil {
+		c.Mean, c.Std = pixel.Mean(), pixel.Std()
+	}
 	if s, ok := c.Images.(Sized); ok {
 		c.Recipe.From = s.Side()
 	}
@@ -165,7 +171,7 @@ func newLoader(c LoaderConfig) (*Loader, error) {
 
 // newSlot allocates a batch of up to n images.
 func (l *Loader) newSlot(n int) (*Batch, error) {
-	b := &Batch{loader: l, ready: make(chan struct{}, 1)}
+	b := &Batch{Channels: len(l.c.Mean), loader: l, ready: make(chan struct{}, 1)}
 	bytes := n * l.spec(l.c.MaxSize).Bytes()
 	if l.c.Form != Finished {
 		bytes = n * l.c.Recipe.room(l.c.MaxSize)
@@ -189,7 +195,7 @@ func (l *Loader) newSlot(n int) (*Batch, error) {
 }
 
 func (l *Loader) spec(size int) pixel.OutSpec {
-	s := pixel.OutSpec{From: l.c.Recipe.From, Size: size, DType: pixel.F32, Layout: pixel.NCHW}.ImageNet()
+	s := pixel.OutSpec{From: l.c.Recipe.From, Size: size, DType: pixel.F32, Layout: pixel.NCHW}.Normalised(l.c.Mean, l.c.Std)
 	if l.c.BFloat16 {
 		s.DType = pixel.BF16
 	}

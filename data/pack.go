@@ -15,16 +15,17 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mp/data/input"
 	"mp/ops/pixel"
 )
 
 // Geometry of the records of MiniPlaces: 128 rows of 128 RGB pixels, one byte a channel. MinSide and MaxSide bound those of any
 // pack.
 const (
-	ImageSize   = 128
+	ImageSize   = input.MiniPlacesSize
 	RecordBytes = ImageSize * ImageSize * 3
-	MinSide     = 16
-	MaxSide     = 1024
+	MinSide     = input.MinSize
+	MaxSide     = input.MaxSize
 	maxImages   = math.MaxInt32
 )
 

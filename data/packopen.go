@@ -15,7 +15,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mp/data/input"
 	"mp/internal/share"
+	"mp/ops/pixel"
 )
 
 // The words for how packs keep their images.
@@ -32,6 +34,7 @@ type Packs struct {
 	Folders []string        // where they may lie; a new one goes to the first that can be written to
 	Side    int             // of their images in pixels; 0: Wanted, or what the images have where that is less
 	Wanted  int             // the largest side at which the images are used; 0, and everything below: 128
+	Val     input.Spec      // OpenBoth opens the validation images for it: see OpenFor. Zero: they are stored like the training images
 	Store   string          // raw, jpeg, or auto, also for the empty word
 	SkipBad share.Allowance // images that may be left out
 	Anew    bool            // make packs even where there are some
@@ -76,14 +79,19 @@ func (s Packs) Open(ctx context.Context, split Split) (*Pack, error) {
 		}
 		return p, other
 	}
-	o := packOpening{Packs: s, split: split, entries: entries, side: s.Side}
-	if o.side == 0 {
-		o.side = imageSide(s.Root, entries, max(s.Wanted, ImageSize))
-	}
-	if o.side < MinSide || o.side > MaxSide {
-		return nil, badf("packs of images of %d pixels a side: choose %d to %d", o.side, MinSide, MaxSide)
+	o := packOpening{Packs: s, split: split, entries: entries, window: pixel.Square(s.storeSide(entries))}
+	if side := o.window.Side; side < MinSide || side > MaxSide {
+		return nil, badf("packs of images of %d pixels a side: choose %d to %d", side, MinSide, MaxSide)
 	}
 	return o.open(ctx)
+}
+
+// storeSide is the side of the records that Open makes of some images.
+func (s Packs) storeSide(entries []Entry) int {
+	if s.Side != 0 {
+		return s.Side
+	}
+	return imageSide(s.Root, entries, max(s.Wanted, ImageSize))
 }
 
 // OpenBoth opens the packs of training and validation images.
@@ -91,7 +99,12 @@ func (s Packs) OpenBoth(ctx context.Context) (train, val *Pack, err error) {
 	if train, err = s.Open(ctx, Train); err != nil {
 		return nil, nil, err
 	}
-	if val, err = s.Open(ctx, Val); err != nil {
+	if s.Val.Size == 0 {
+		val, err = s.Open(ctx, Val)
+	} else {
+		val, err = s.OpenFor(ctx, Val, s.Val)
+	}
+	if err != nil {
 		train.Close()
 		return nil, nil, err
 	}
@@ -159,7 +172,8 @@ type packOpening struct {
 	Packs
 	split   Split
 	entries []Entry
-	side    int
+	window  pixel.Window // what a record holds of an image
+	aside   bool         // the usual path is taken by a compressed pack, which workers and earlier runs may depend on
 }
 
 func (o *packOpening) open(ctx context.Context) (*Pack, error) {
@@ -171,7 +185,7 @@ func (o *packOpening) open(ctx context.Context) (*Pack, error) {
 	}()
 	folders := o.Folders
 	for i, folder := range o.Folders {
-		path := PackPathOf(folder, o.split, o.side)
+		path := o.path(folder)
 		if _, err := os.Stat(path); err != nil || o.Anew {
 			continue
 		}
@@ -276,7 +290,7 @@ func (o *packOpening) make(ctx context.Context, folder string, old *Pack) (*Pack
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return nil, badf("make a folder for packs: %w; make them elsewhere with mp data pack --out DIR, and name DIR in the place of the images", err)
 	}
-	path := PackPathOf(folder, o.split, o.side)
+	path := o.path(folder)
 	f, waited, err := o.claim(ctx, path)
 	if err != nil {
 		return nil, err
@@ -296,7 +310,7 @@ func (o *packOpening) make(ctx context.Context, folder string, old *Pack) (*Pack
 	}
 	report, end := o.begin("pack " + string(o.split))
 	defer end()
-	c := PackConfig{Root: o.Root, Split: o.split, Path: path, Side: o.side, SkipBad: o.SkipBad, Workers: o.Workers, Progress: report, old: old}
+	c := PackConfig{Root: o.Root, Split: o.split, Path: path, Side: o.window.Side, Decoder: ownDecoder{o.window}, SkipBad: o.SkipBad, Workers: o.Workers, Progress: report, old: old}
 	if c.Encoding, err = o.encoding(folder); err != nil {
 		dropPart(f)
 		return nil, err

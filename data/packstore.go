@@ -32,8 +32,8 @@ func (o *packOpening) encoding(folder string) (Encoding, error) {
 	if ram == 0 {
 		ram, _ = memory.Of("/")
 	}
-	free, need := disk.Bavail*uint64(disk.Bsize), uint64(len(o.entries))*uint64(sideBytes(o.side))
-	what := fmt.Sprintf("%d images of %dx%d pixels take %.1f GB", len(o.entries), o.side, o.side, float64(need)/1e9)
+	free, need := disk.Bavail*uint64(disk.Bsize), uint64(len(o.entries))*uint64(sideBytes(o.window.Side))
+	what := fmt.Sprintf("%d images of %dx%d pixels take %.1f GB", len(o.entries), o.window.Side, o.window.Side, float64(need)/1e9)
 	switch {
 	case need > free:
 		o.tell("%s, and %s has %.1f GB free: the pack keeps them as JPEG files.", what, folder, float64(free)/1e9)

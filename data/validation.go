@@ -1,16 +1,33 @@
 package data
 
 import (
+	"cmp"
 	"fmt"
 
 	"mp/ops/pixel"
 )
 
-// validation is the reference's other transform: Scale, centre crop.
+// validation is the transform of a View: resize, centre crop, grayscale.
 type validation struct {
 	scale  int // 0: none
 	how    pixel.Interpolation
 	random bool
+	pillow bool // resize as torchvision does; else as released versions did
+	gray   bool
+}
+
+// isCourse says whether this is the course's transform of MiniPlaces, whose published figures depend on OpenCV's interpolation.
+func (v validation) isCourse(from, size int) bool {
+	return from == ImageSize && size == ImageSize && v.scale > ImageSize
+}
+
+// window is the transform as torchvision computes it.
+func (v validation) window(size int) pixel.Window {
+	w := pixel.Window{Resize: cmp.Or(v.scale, size), Side: size, Crop: size, Interpolation: v.how}
+	if v.random {
+		w.Interpolation = pixel.Bilinear
+	}
+	return w
 }
 
 func (v validation) draw(r *Rand, from, size int) pixel.Warp {
@@ -40,6 +57,8 @@ func (p *Recipe) scalesFirst(size int) bool {
 	switch {
 	case p.kind != validated:
 		return false
+	case p.val.pillow:
+		return from != size || scale > size || p.val.gray
 	case from == ImageSize: // warps alone make these smaller, since they always did
 		return scale >= ImageSize && size == ImageSize
 	case scale == 0:
@@ -72,9 +91,12 @@ func (p *Recipe) scaleFirst(to, records []byte, ids []int32, warps []pixel.Warp,
 		at := int(ids[i]) * bytes
 		m := pixel.Image{Pix: records[at : at+bytes], W: from, H: from}
 		var err error
-		if scale < from {
+		switch {
+		case p.val.pillow && !p.val.isCourse(from, size):
+			m, err = p.val.window(size).Of(m)
+		case scale < from:
 			m, err = pixel.Fit(m, scale)
-		} else {
+		default:
 			m, err = pixel.ScaleShort(m, scale, warps[i].Interpolation)
 		}
 		if err == nil {
@@ -83,7 +105,11 @@ func (p *Recipe) scaleFirst(to, records []byte, ids []int32, warps []pixel.Warp,
 		if err != nil {
 			return fmt.Errorf("scale image %d: %w", ids[i], err)
 		}
-		copy(to[i*size*size*3:], m.Pix)
+		out := to[i*size*size*3:][:len(m.Pix)]
+		copy(out, m.Pix)
+		if p.val.gray {
+			pixel.Gray(out)
+		}
 	}
 	return nil
 }

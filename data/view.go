@@ -4,26 +4,41 @@ import (
 	"cmp"
 	"fmt"
 
+	"mp/data/input"
 	"mp/ops/pixel"
 )
 
-// View is how validation shows an image to a network, for whoever wants the pixels themselves.
+// View is the preprocessing of every evaluation, up to normalisation: it turns an image into the pixels that a model's input is made of.
+// It resamples an image once, or not at all if its short side has the right size. Results are RGB; for one channel, R = G = B.
 type View struct {
-	Side          int    // of the squares that the network gets; 0: ImageSize
-	Scale         int    // short side before the centre crop; 0: the whole image
-	Interpolation string // of enlarged images, as for NewValRecipe; empty: bilinear
-	Seed          uint64 // with which random interpolation is drawn,
-	Epoch         int    // and the epoch, from 0
+	Input input.Spec
+	Seed  uint64 // of random interpolation,
+	Epoch int    // and its epoch, from 0
+	// Released resizes as the validation of jobs without val-size did, so that their runs resume and verify to the bit.
+	Released bool
+
+	// Deprecated: set Input. These remain until their callers have moved.
+	Side, Scale   int
+	Interpolation string
 }
 
-// Show returns what the network sees of image id: Side x Side RGB pixels. record is the image, from x from pixels; it stays as it is.
-func (v View) Show(record []byte, from int, id int32) ([]byte, error) {
-	size := cmp.Or(v.Side, ImageSize)
-	if v.Scale == 0 {
-		m, err := pixel.Fit(pixel.Image{Pix: record, W: from, H: from}, size)
-		return m.Pix, err
+// Recipe returns the view as a loader's recipe.
+func (v View) Recipe() (Recipe, error) {
+	if v.Input.Size == 0 {
+		return NewValRecipe(v.Scale, cmp.Or(v.Interpolation, input.Bilinear))
 	}
-	recipe, err := NewValRecipe(v.Scale, cmp.Or(v.Interpolation, "bilinear"))
+	if err := v.Input.Validate(); err != nil && !v.Released {
+		return Recipe{}, err
+	}
+	r, err := NewValRecipe(v.Input.Resize, v.Input.Interpolation)
+	r.val.pillow, r.val.gray = !v.Released, v.Input.Channels == 1
+	return r, err
+}
+
+// Show returns the view of a square image of from x from pixels, such as a pack's record, which stays as it is. id is its index in its split.
+func (v View) Show(record []byte, from int, id int32) ([]byte, error) {
+	size := cmp.Or(v.Input.Size, v.Side, ImageSize)
+	recipe, err := v.Recipe()
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +50,29 @@ func (v View) Show(record []byte, from int, id int32) ([]byte, error) {
 		err = pixel.GatherBytes(to, record, []int32{0}, warps, pixel.OutSpec{From: from, Size: size})
 	}
 	if err != nil {
-		return nil, fmt.Errorf("show image %d: %w", id, err)
+		return nil, fmt.Errorf("preprocess image %d: %w", id, err)
+	}
+	return to, nil
+}
+
+// Decode returns the view of an image file's content: the same pixels as Show of its record in the pack of Packs.OpenFor.
+func (v View) Decode(file []byte, id int32) ([]byte, error) {
+	recipe, err := v.Recipe()
+	if err != nil {
+		return nil, err
+	}
+	size := v.Input.Size
+	if recipe.val.isCourse(ImageSize, size) {
+		if m, err := pixel.DecodeFile(file); err == nil && m.W == ImageSize && m.H == ImageSize {
+			return v.Show(m.Pix, ImageSize, id)
+		}
+	}
+	to := make([]byte, sideBytes(size))
+	if errs := recipe.val.window(size).Decode([][]byte{file}, to); errs != nil {
+		return nil, errs[0]
+	}
+	if recipe.val.gray {
+		pixel.Gray(to)
 	}
 	return to, nil
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/data/input"
 	"mp/internal/badinput"
 )
 
@@ -54,6 +55,11 @@ const (
 	DeviceCPU  = "cpu"
 
 	ScaleNone = "none"
+
+	Auto = "auto" // of image-size, val-size and scale: see ForModel and ForData
+
+	ValFromFiles = "files" // validation images are resampled once, from their files
+	ValFromPack  = "pack"  // from records of store-size, which is all that the workers of a cluster have
 
 	StoreAuto = "auto"
 	StoreRaw  = "raw"
@@ -99,6 +105,10 @@ type Spec struct {
 	Sampling     string `yaml:"sampling" json:"sampling"`
 	ClassWeights string `yaml:"class-weights" json:"class-weights"` // as ReadClassWeights returns them
 
+	Channels int    `yaml:"channels" json:"channels"`
+	Mean     string `yaml:"mean" json:"mean"`
+	Std      string `yaml:"std" json:"std"`
+
 	StoreSize string `yaml:"store-size" json:"store-size"`
 	Store     string `yaml:"store" json:"store"`
 	SkipBad   string `yaml:"skip-bad" json:"skip-bad"`
@@ -124,6 +134,8 @@ type Spec struct {
 
 	ValSplit      string `yaml:"val-split" json:"val-split"`
 	ValBatch      int    `yaml:"val-batch" json:"val-batch"`
+	ValSize       string `yaml:"val-size,omitempty" json:"val-size,omitempty"` // empty in a released job: see Released
+	ValFrom       string `yaml:"val-from,omitempty" json:"val-from,omitempty"`
 	Scale         string `yaml:"scale" json:"scale"`
 	Interpolation string `yaml:"interpolation" json:"interpolation"`
 
@@ -152,6 +164,10 @@ func (s *Spec) UnmarshalJSON(text []byte) error {
 	f.Layers = cmp.Or(f.Layers, LayersLibrary)
 	f.Sampling, f.HeadLRFactor = cmp.Or(f.Sampling, SamplingUniform), cmp.Or(f.HeadLRFactor, 1)
 	f.StoreSize, f.Store, f.SkipBad, f.ValSplit = cmp.Or(f.StoreSize, StoreAuto), cmp.Or(f.Store, StoreAuto), cmp.Or(f.SkipBad, SkipBadShare), cmp.Or(f.ValSplit, "0.1")
+	if f.Channels == 0 {
+		(*Spec)(&f).setNormalisation(input.Default(0))
+	}
+	f.ValFrom = cmp.Or(f.ValFrom, ValFromPack)
 	if err := json.Unmarshal(text, &f); err != nil {
 		return err
 	}

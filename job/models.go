@@ -3,6 +3,8 @@ package job
 import (
 	"slices"
 	"strings"
+
+	"mp/data/input"
 )
 
 // Origin is where the design of a network is from. Reports compare networks by it.
@@ -58,7 +60,7 @@ func Models() []Model {
 			best:          settings{60, SGD, 0.05, 0.9, 1e-4, 1, 0.998},
 		},
 		{
-			Name: ModelSimpleViT, Origin: OriginCourse, Tensor: "pos_embed", Transformer: true, ImageSize: 128, SlowChannelsLast: true,
+			Name: ModelSimpleViT, Origin: OriginCourse, Tensor: "pos_embed", Transformer: true, ImageSize: input.MiniPlacesSize, SlowChannelsLast: true,
 			course: settings{90, AdamW, 0.01, 0, 0.05, 1, 0},
 			best:   settings{90, AdamW, 0.001, 0, 0.05, 1, 0.998},
 		},

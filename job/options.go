@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"mp/data/input"
 )
 
 // Option is one option of a run, the same in a flag, a job file and the printed configuration.
@@ -46,7 +48,7 @@ func Options() []Option {
 		{Name: "epochs", Group: length, Help: "passes over the training images, without those held out by --adv-watch-images", Field: func(s *Spec) any { return &s.Epochs }},
 		{Name: "batch-size", Short: "b", Group: length, Help: "images per update", Field: func(s *Spec) any { return &s.BatchSize }},
 		{Name: "shards", Group: length, Help: "equal parts into which each batch is split; the final weights depend on it, but not on the number of workers", Field: func(s *Spec) any { return &s.Shards }},
-		{Name: "image-size", Group: length, Help: "side of the training images in pixels, for all epochs or by epoch: 128, or 96:0-7,128:8- (epochs count from 0)", Field: func(s *Spec) any { return &s.ImageSize }},
+		{Name: "image-size", Group: length, Help: "size of the training images in pixels, 16 to 1024, for all epochs or by epoch: 64, or 64:0-7,96:8- (epochs count from 0); auto: the model's, else the images' own (mp help images)", Field: func(s *Spec) any { return &s.ImageSize }},
 		{Name: "early-stop", Group: length, Help: "end the run after this many epochs in a row without a new best checkpoint; the learning rate is that of all --epochs; 0: never", Field: func(s *Spec) any { return &s.EarlyStop }},
 
 		{Name: "optimizer", Group: update, Help: "optimisation algorithm", Field: func(s *Spec) any { return &s.Optimizer }, Words: []string{SGD, AdamW}},
@@ -64,6 +66,9 @@ func Options() []Option {
 		{Name: "head-lr-factor", Group: update, Help: "learning rate of the last layer, as a multiple of --lr: for a new head on weights from --init", Field: func(s *Spec) any { return &s.HeadLRFactor }},
 		{Name: "class-weights", Group: update, Help: "weight of each class in the loss: balanced weighs a class by the inverse of its number of images; or a file with a line for each class, such as \"beach 1.5\"; empty: all the same", Field: func(s *Spec) any { return &s.ClassWeights }},
 
+		{Name: "channels", Group: images, Hidden: true, Help: "channels of the model's input", Field: func(s *Spec) any { return &s.Channels }},
+		{Name: "mean", Group: images, Help: "mean that is subtracted from pixel values of 0 to 1: one number, or one per channel; if not given, the model's, else ImageNet's", Field: func(s *Spec) any { return &s.Mean }},
+		{Name: "std", Group: images, Help: "standard deviation by which they are then divided; if not given, the model's, else ImageNet's", Field: func(s *Spec) any { return &s.Std }},
 		{Name: "store-size", Group: images, Help: "side in pixels at which the images are stored for training; auto: the largest of --image-size, at least 128, or the images' own where they are smaller", Field: func(s *Spec) any { return &s.StoreSize }},
 		{Name: "store", Group: images, Help: "how the images are stored; raw is fastest, jpeg takes a tenth of the space and is decoded during training; auto: raw where the disk has room and it is at most 4 times the memory", Field: func(s *Spec) any { return &s.Store },
 			Words: []string{StoreAuto, StoreRaw, StoreJPEG}},
@@ -96,9 +101,11 @@ func Options() []Option {
 
 		{Name: "val-split", Group: val, Help: "share of each class that is held out for validation where the data has no validation images of its own, such as 0.2 or 20%; none: nothing is held out, and validation uses images that are trained on", Field: func(s *Spec) any { return &s.ValSplit }},
 		{Name: "val-batch", Group: val, Help: "images per batch in validation", Field: func(s *Spec) any { return &s.ValBatch }},
-		{Name: "scale", Group: val, Help: "short side in pixels to which validation images are resized before the centre crop, or none", Field: func(s *Spec) any { return &s.Scale }},
-		{Name: "interpolation", Group: val, Help: "how --scale resizes; random draws a method for each image, as the course does", Field: func(s *Spec) any { return &s.Interpolation },
-			Words: []string{"random", "nearest", "bilinear", "bicubic"}},
+		{Name: "val-size", Group: val, Help: "size of the validation images in pixels; auto: the size that the model is trained for (mp help images)", Field: func(s *Spec) any { return &s.ValSize }},
+		{Name: "val-from", Group: val, Hidden: true, Help: "what validation images are resized from", Field: func(s *Spec) any { return &s.ValFrom }, Words: []string{ValFromFiles, ValFromPack}},
+		{Name: "scale", Group: val, Help: "short side in pixels to which validation images are resized before the centre crop, or none; auto: 9/8 of --val-size, as in the course", Field: func(s *Spec) any { return &s.Scale }},
+		{Name: "interpolation", Group: val, Help: "how validation images are resized; random draws a method for each MiniPlaces image, as the course does", Field: func(s *Spec) any { return &s.Interpolation },
+			Words: input.Interpolations()},
 
 		{Name: "device", Group: machine, Help: "cpu, the number of a GPU, or auto: GPU 0 if there is one, else the CPU", Field: func(s *Spec) any { return &s.Device }},
 		{Name: "precision", Group: machine, Help: "number format in the forward and backward pass; tf32 is fp32 with faster, coarser products on a GPU; weights stay fp32; if not given, the recipes best and robust use bf16 on devices that are faster with it", Field: func(s *Spec) any { return &s.Precision }, Words: []string{FP32, TF32, BF16}},
@@ -160,7 +167,7 @@ func (o Option) Set(s *Spec, text string) error {
 			return fmt.Errorf("%s %q: choose %s", o.Name, text, o.choices())
 		}
 		if o.Name == "model" && text != s.Model { // a graph is of one network
-			s.Graph = ""
+			s.Graph, s.Channels = "", 3
 		}
 		*p = text
 	case *int:

@@ -2,16 +2,18 @@ package job
 
 import (
 	"fmt"
+
+	"mp/data/input"
 )
 
 // courseBase has the settings of the course that are the same for every model.
 func courseBase() Spec {
 	return Spec{
-		Recipe: RecipeCourse, BatchSize: 256, Shards: 1, ImageSize: "128",
+		Recipe: RecipeCourse, BatchSize: 256, Shards: 1, ImageSize: Auto,
 		Schedule: ScheduleCosine, Warmup: 5, DecayAll: true,
 		Augment:   AugmentCourse,
 		StoreSize: StoreAuto, Store: StoreAuto, SkipBad: SkipBadShare,
-		ValSplit: "0.1", ValBatch: 100, Scale: "144", Interpolation: "random",
+		ValSplit: "0.1", ValBatch: 100, Scale: Auto, Interpolation: "random",
 		HeadLRFactor: 1, Sampling: SamplingUniform,
 		Device: DeviceAuto, Precision: FP32,
 		PrintFreq: 10, KeepCheckpoints: 2, Pictures: true,
@@ -21,7 +23,7 @@ func courseBase() Spec {
 // bestBase has the settings of our recipe that are the same for every model.
 func bestBase() Spec {
 	return Spec{
-		Recipe: RecipeBest, BatchSize: 64, Shards: 1, ImageSize: "128",
+		Recipe: RecipeBest, BatchSize: 64, Shards: 1, ImageSize: Auto,
 		Schedule: ScheduleCosine, Warmup: 4, Nesterov: true,
 		Augment: AugmentBest, LabelSmoothing: 0.1,
 		StoreSize: StoreAuto, Store: StoreAuto, SkipBad: SkipBadShare,
@@ -63,6 +65,8 @@ func Default(s Spec) (Spec, error) {
 			r.epochs = m.ownConvEpochs
 		}
 	}
+	d.ValSize, d.ValFrom = Auto, ValFromFiles
+	d.setNormalisation(input.Default(0))
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, r.epochs
 	if d.Layers = LayersLibrary; m.Fuses() {
 		d.Layers = LayersFused
@@ -85,21 +89,9 @@ func Default(s Spec) (Spec, error) {
 	}
 	if d.Recipe != RecipeCourse {
 		d.Warmup = min(d.Warmup, float64(d.Epochs)/5) // a longer warm-up would take too much of a short run
-		if m.grows {
-			d.ImageSize = growing(d.Epochs * 3 / 5)
-		}
 	}
 	if d.Recipe == RecipeRobust {
-		robustSchedule(&d, s, m)
+		robustSchedule(&d, s)
 	}
 	return d, nil
-}
-
-// growing trains on images of 64 pixels for so many epochs, then of 96: small images make the early epochs
-// cheaper, and larger ones at the end are near the size at which the network is tested (Touvron et al., "FixRes", 2019).
-func growing(small int) string {
-	if small == 0 {
-		return "96"
-	}
-	return fmt.Sprintf("64:0-%d,96:%d-", small-1, small)
 }

@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/goccy/go-yaml"
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
 
+	"mp/data/input"
 	"mp/internal/textfile"
 )
 
@@ -61,6 +63,9 @@ func File(name string, content []byte) Layer {
 		if !ok {
 			return fmt.Errorf("%w: job file %s line %d: want lines such as \"epochs: 12\"", ErrConfig, name, line(body))
 		}
+		if isReleased(mapping) {
+			s.release()
+		}
 		anchors := make(map[string]string)
 		for _, entry := range mapping.Values {
 			if err := set(s, entry, anchors); err != nil {
@@ -69,6 +74,20 @@ func File(name string, content []byte) Layer {
 		}
 		return nil
 	}
+}
+
+// isReleased recognises the job.yaml of a run from before val-size: it has every other option of validation and reporting.
+func isReleased(file *ast.MappingNode) bool {
+	has := func(key string) bool {
+		return slices.ContainsFunc(file.Values, func(v *ast.MappingValueNode) bool { return v.Key.GetToken().Value == key })
+	}
+	return !has("val-size") && has("image-size") && has("val-batch") && has("scale") && has("interpolation") && has("print-freq") && has("keep-checkpoints")
+}
+
+// release gives a job the input specification of the versions without val-size.
+func (s *Spec) release() {
+	s.ValSize, s.ValFrom = "", ValFromPack
+	s.setNormalisation(input.Default(0))
 }
 
 // RunFile is File for the job.yaml of a run. What an earlier version did not write has the value with which it computed.
@@ -87,6 +106,12 @@ func set(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) error 
 			continue
 		}
 		text, ok := scalar(entry.Value, anchors)
+		if list, isList := entry.Value.(*ast.SequenceNode); isList && (key == "mean" || key == "std") {
+			for _, item := range list.Values {
+				text, ok = text+" "+item.GetToken().Value, true
+			}
+			text = strings.Join(strings.Fields(text), ",")
+		}
 		if !ok {
 			return fmt.Errorf("%s: want one value", key)
 		}

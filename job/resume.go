@@ -15,6 +15,7 @@ func (s Spec) Stretched(epochs int) (Spec, error) {
 	if err != nil {
 		return s, err
 	}
+	was, is = was.SizedLike(s), is.SizedLike(s)
 	for _, o := range Options() {
 		if o.Group == groupAdversarial && epochs > s.Epochs { // attacks that have begun go on
 			continue

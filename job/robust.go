@@ -21,10 +21,7 @@ func robustSettings(m Model) (Spec, settings) {
 }
 
 // robustSchedule divides the epochs of d. A network that starts at random trains naturally for a third of them.
-func robustSchedule(d *Spec, s Spec, m Model) {
-	if m.grows {
-		d.ImageSize = growing(d.Epochs * 3 / 4)
-	}
+func robustSchedule(d *Spec, s Spec) {
 	if !d.Attacked() {
 		return
 	}

@@ -5,6 +5,8 @@ import (
 	"math"
 	"strconv"
 	"strings"
+
+	"mp/data/input"
 )
 
 // sizeRange is the side of the training images in the epochs first to last, both included.
@@ -34,7 +36,7 @@ func ParseSizes(text string) (Sizes, error) {
 			r.last, err = strconv.Atoi(to)
 		}
 		if err != nil || !hasEpochs || !isRange {
-			return nil, fmt.Errorf("image-size %q: want 128, or ranges of epochs such as 96:0-15,128:16-", text)
+			return nil, fmt.Errorf("image-size %q: want auto, a size such as 64, or ranges of epochs such as 64:0-15,96:16-", text)
 		}
 		sizes = append(sizes, r)
 	}
@@ -46,8 +48,8 @@ func (s Sizes) checked(text string) (Sizes, error) {
 	next := 0
 	for i, r := range s {
 		switch {
-		case r.size < 32 || r.size > 256:
-			return nil, fmt.Errorf("image-size %q: %d pixels: choose 32 to 256", text, r.size)
+		case r.size < input.MinSize || r.size > input.MaxSize:
+			return nil, fmt.Errorf("image-size %q: %d pixels: choose %d to %d", text, r.size, input.MinSize, input.MaxSize)
 		case r.first != next:
 			return nil, fmt.Errorf("image-size %q: the range of %d pixels begins at epoch %d: begin at %d", text, r.size, r.first, next)
 		case r.last < r.first:

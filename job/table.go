@@ -15,6 +15,7 @@ func (s Spec) Table(width int) string {
 	if err != nil { // s chooses no recipe or model that exists: there is nothing to differ from
 		d = s
 	}
+	d = d.SizedLike(s)
 	var cells, changed []string
 	names, values := 0, 0
 	for _, o := range s.tabled() {
@@ -24,6 +25,9 @@ func (s Spec) Table(width int) string {
 		}
 	}
 	var texts strings.Builder
+	if in := s.Input(); in.Size != 0 {
+		fmt.Fprintf(&texts, "  %-*s  %s\n", names, "input", in)
+	}
 	for _, o := range s.tabled() {
 		value, mark := o.Value(s), " "
 		if o.Name == "class-weights" {
@@ -52,14 +56,14 @@ func (s Spec) Table(width int) string {
 // tabled returns the options that apply to s.
 func (s Spec) tabled() []Option {
 	return slices.DeleteFunc(Options(), func(o Option) bool {
-		return o.Name == "graph" || o.Group == groupAdversarial && o.Name != groupChoice && !s.Attacked()
+		return o.Hidden && o.Name != "data" || s.Input().Size != 0 && (o.Name == "mean" || o.Name == "std") || o.Group == groupAdversarial && o.Name != groupChoice && !s.Attacked()
 	})
 }
 
 // isText says whether an option holds a path or a free name. These are printed on lines of their own, if they are given.
 func isText(option string) bool {
 	switch option {
-	case "data", "name", "resume", "init", "freeze", "class-weights":
+	case "data", "name", "resume", "init", "freeze", "class-weights", "mean", "std":
 		return true
 	}
 	return false

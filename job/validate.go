@@ -17,6 +17,7 @@ func (s Spec) Validate() error {
 	s.checkNumbers(report)
 	s.checkContradictions(report)
 	s.checkSizes(report)
+	s.checkInput(report)
 	s.checkBalance(report)
 	s.checkAdversarial(report)
 	switch len(found) {
@@ -54,9 +55,6 @@ func (s Spec) checkWords(report func(string, ...any)) {
 	}
 	if v, err := share.Parse(s.ValSplit); err != nil || v == 1 {
 		report("--val-split %q: choose a share above 0 and below 1, such as 0.1 or 10%%, or none", s.ValSplit)
-	}
-	if n, err := strconv.Atoi(s.Scale); s.Scale != ScaleNone && (err != nil || n < 128 || n > 1024) {
-		report("--scale %q: choose none, or 128 to 1024 pixels", s.Scale)
 	}
 }
 
@@ -173,6 +171,9 @@ func (s Spec) checkBalance(report func(string, ...any)) {
 }
 
 func (s Spec) checkSizes(report func(string, ...any)) {
+	if s.ImageSize == Auto {
+		return
+	}
 	sizes, err := ParseSizes(s.ImageSize)
 	if err != nil {
 		report("--%v", err)

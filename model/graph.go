@@ -23,6 +23,7 @@ type Graph struct {
 	Classes int               `json:"classes"`  // K
 	Side    int               `json:"side"`     // in pixels, of the images that it was exported for
 	AnySide bool              `json:"any_side"` // takes images of other sides too
+	Gray    bool              `json:"gray"`     // takes one channel instead of three
 	Layers  map[string]string `json:"layers"`   // values [N C H W] by the module that returns them
 	Kept    map[string]int    `json:"kept"`     // constants that the state dict has, by name
 
@@ -36,6 +37,14 @@ type Graph struct {
 	nodes  []node
 	result ref
 	layers map[ref]string
+}
+
+// Channels is the number of channels of the network's input. A nil graph stands for the built-in networks.
+func (g *Graph) Channels() int {
+	if g != nil && g.Gray {
+		return 1
+	}
+	return 3
 }
 
 // Constant is a tensor that never changes.

@@ -32,7 +32,7 @@ func (m *Model) try(s *ops.Scope) {
 	s.NoGrad(func() {
 		c := s.Child()
 		defer c.Close()
-		x := c.Zeros(m.options.DType, 2, 3, int64(g.Side), int64(g.Side))
+		x := c.Zeros(m.options.DType, 2, m.Channels(), int64(g.Side), int64(g.Side))
 		if m.options.ChannelsLast {
 			x = c.ChannelsLast(x)
 		}

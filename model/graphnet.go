@@ -196,7 +196,7 @@ func (g *Graph) uses() [][]ref {
 // forward maps images [N 3 H W] to logits [N K].
 func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 	if g := n.graph; !g.AnySide && s.Err() == nil && (x.Shape()[2] != int64(g.Side) || x.Shape()[3] != int64(g.Side)) {
-		s.Fail(fmt.Errorf("%s: images of shape %v, but it was exported for [N 3 %d %d] and takes no others: %w", g.Name, x.Shape(), g.Side, g.Side, ErrConfig))
+		s.Fail(fmt.Errorf("%s: images of shape %v, but it was exported for %d x %[3]d pixels and takes no others: %w", g.Name, x.Shape(), g.Side, ErrConfig))
 	}
 	return s.Run(func(c *ops.Scope) torch.Tensor {
 		if c.Err() != nil {

@@ -170,7 +170,10 @@ func (m *Model) Free() {
 // flats are where the model's tensors lie.
 func (m *Model) flats() []*ops.Flat { return []*ops.Flat{m.Params, m.Buffers, m.Fixed} }
 
-// Forward returns the logits [N K] of images x [N 3 H W], computed and returned in x's dtype. Its intermediates are freed
+// Channels is the number of channels of the model's input.
+func (m *Model) Channels() int64 { return int64(m.options.Graph.Channels()) }
+
+// Forward returns the logits [N K] of images x [N Channels H W], computed and returned in x's dtype. Its intermediates are freed
 // before it returns, except those that the graph (outside NoGrad) keeps for the backward pass.
 func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 	if s.Err() != nil {
@@ -180,8 +183,8 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 		s.Fail(fmt.Errorf("%s: no images", m.Arch))
 		return torch.Tensor{}
 	}
-	if shape := x.Shape(); len(shape) != 4 || shape[1] != 3 {
-		s.Fail(fmt.Errorf("%s: images of shape %v, want [N 3 H W]", m.Arch, shape))
+	if shape := x.Shape(); len(shape) != 4 || shape[1] != m.Channels() {
+		s.Fail(fmt.Errorf("%s: images of shape %v, want [N %d H W]", m.Arch, shape, m.Channels()))
 		return torch.Tensor{}
 	}
 	return s.Run(func(c *ops.Scope) torch.Tensor {

@@ -80,7 +80,7 @@ func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 func (m *Model) probe(s *ops.Scope, c SummaryConfig, n int64) int64 {
 	t := s.Child()
 	defer t.Close()
-	x := t.Zeros(c.DType, n, 3, c.Size, c.Size)
+	x := t.Zeros(c.DType, n, m.Channels(), c.Size, c.Size)
 	if m.options.ChannelsLast {
 		x = t.ChannelsLast(x)
 		t.Tidy(x)

@@ -15,11 +15,11 @@ const ImagesOfTheCluster = "(the workers')"
 // Dataset says by content which images a job's folder holds, if the job can be trained with them. openWatch: nobody has said how many of them
 // are held out.
 func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Dataset, error) {
-	o, err := PacksFor(*s)
+	packs, err := PacksOfJob(ctx, e, s)
 	if err != nil {
 		return nil, err
 	}
-	trainPack, valPack, err := OpenBoth(ctx, e, s.Data, o)
+	trainPack, valPack, err := packs.OpenBoth(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -24,6 +25,8 @@ type Env struct {
 	JSON    bool // the result is one JSON object on stdout
 	Quiet   bool // only results and errors
 	Verbose bool
+
+	variables []string // that Settle took options from, with their values
 }
 
 func NewEnv(stdout, stderr io.Writer, lookup func(string) (string, bool)) *Env {
@@ -44,6 +47,10 @@ func (e *Env) Settle(c *cobra.Command) error {
 		if err := c.Flags().Set(f.Name, value); err != nil {
 			first = fmt.Errorf("environment variable %s=%q: %w", name, value, err)
 		}
+		if strings.Contains(f.Name, "token") || strings.Contains(value, "@") { // secrets, also in URLs
+			value = "..."
+		}
+		e.variables = append(e.variables, name+"="+strconv.Quote(value))
 	})
 	if first == nil && e.Quiet && e.Verbose {
 		first = fmt.Errorf("--quiet and --verbose contradict each other: give one of them")
@@ -52,6 +59,14 @@ func (e *Env) Settle(c *cobra.Command) error {
 		first = readTokenFile(c)
 	}
 	return first
+}
+
+// FromEnvironment lists the options that Settle took from the environment; empty: none.
+func (e *Env) FromEnvironment() string {
+	if len(e.variables) == 0 {
+		return ""
+	}
+	return "options from the environment: " + strings.Join(e.variables, " ")
 }
 
 // VariableOf is the environment variable that stands for a flag: batch-size is MP_BATCH_SIZE.

@@ -14,8 +14,7 @@ import (
 	"mp/job"
 )
 
-// PackOptions say how a command wants the packs of a folder of images. The zero value is what suits images that are used at 128
-// pixels a side.
+// PackOptions say how a command wants the packs of a folder of images. The zero value is what suits the recipes.
 type PackOptions struct {
 	Wanted    int    // the largest side at which the images are used
 	StoreSize string // as in the options of a job, and so are the others; empty: their defaults
@@ -29,10 +28,10 @@ type PackOptions struct {
 	Jobs int    // goroutines that decode; 0: one for each processor
 }
 
-// PacksFor are the options of a job. Without an image size they are for 128 pixels a side.
+// PacksFor are the options of a job. Without an image size they suit the recipes.
 func PacksFor(s job.Spec) (PackOptions, error) {
 	o := PackOptions{StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit}
-	if s.ImageSize == "" {
+	if s.ImageSize == "" || s.ImageSize == job.Auto {
 		return o, nil
 	}
 	sizes, err := job.ParseSizes(s.ImageSize)
@@ -40,7 +39,34 @@ func PacksFor(s job.Spec) (PackOptions, error) {
 	return o, err
 }
 
-// OpenPack opens the pack of a split of dir for images that are used at 128 pixels a side; see OpenPackWith.
+// PacksOfJob finds a job's images, resolves what its input specification leaves to them, and returns the packs that it trains on.
+func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (data.Packs, error) {
+	o, err := PacksFor(*s)
+	if err != nil {
+		return data.Packs{}, err
+	}
+	packs, err := PacksOf(ctx, e, s.Data, o)
+	if err != nil {
+		return packs, err
+	}
+	d, err := packs.Data(data.Train)
+	if err != nil {
+		return packs, err
+	}
+	if stored := packs.Side; stored != 0 || s.ValFrom == job.ValFromPack { // as a worker of a cluster sees them
+		d.Side, d.Uniform = min(d.Side, cmp.Or(stored, max(o.Wanted, data.ImageSize))), true
+	}
+	*s = s.ForData(d)
+	if o, err = PacksFor(*s); err != nil {
+		return packs, err
+	}
+	if packs.Wanted = o.Wanted; s.ValFrom == job.ValFromFiles && !s.Released() {
+		packs.Val = s.Input()
+	}
+	return packs, s.Validate()
+}
+
+// OpenPack opens the pack of a split of dir with the default options; see OpenPackWith.
 func OpenPack(ctx context.Context, e *Env, dir string, split data.Split) (*data.Pack, error) {
 	return OpenPackWith(ctx, e, dir, split, PackOptions{})
 }

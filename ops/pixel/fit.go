@@ -11,28 +11,56 @@ import (
 	"unsafe"
 )
 
-// Fit returns the middle side x side pixels of m, whose short side has been scaled to side: to the bit what torchvision's Resize and
-// CenterCrop make of a picture of Pillow's. Shrinking smooths. A picture that is side x side already is returned as it is. The error
-// is ErrArgument.
-func Fit(m Image, side int) (Image, error) {
+// Window is a square of an image whose short side is scaled to Resize pixels. With Side equal to Crop it is, to the bit, torchvision's
+// Resize and CenterCrop of a Pillow image; shrinking is antialiased. A larger Side is placed so that its centre crop gives that result.
+type Window struct {
+	Resize, Side, Crop int // pixels; Crop <= Side <= Resize
+	Interpolation      Interpolation
+}
+
+// Square is the window of the whole short side, scaled bilinearly.
+func Square(side int) Window { return Window{side, side, side, Bilinear} }
+
+// Fit returns Square(side) of m.
+func Fit(m Image, side int) (Image, error) { return Square(side).Of(m) }
+
+// Of returns the window of m; m itself if nothing changes. The error is ErrArgument.
+func (w Window) Of(m Image) (Image, error) {
 	if m.W < 1 || m.H < 1 || len(m.Pix) != m.W*m.H*3 {
 		return Image{}, fmt.Errorf("fit: %w: %d bytes for %d x %d pixels", ErrArgument, len(m.Pix), m.W, m.H)
 	}
-	if m.W == side && m.H == side {
+	if w.keeps(m) {
 		return m, nil
 	}
-	if side < 1 || side > MaxSide {
-		return Image{}, fmt.Errorf("fit: %w: into a square of %d pixels a side, want 1 to %d", ErrArgument, side, MaxSide)
+	if !w.valid() {
+		return Image{}, fmt.Errorf("fit: %w: a square of %d pixels out of %d, want 1 to %d", ErrArgument, w.Side, w.Resize, MaxSide)
 	}
-	to := Image{Pix: make([]byte, side*side*3), W: side, H: side}
-	return to, fit(m, side, to.Pix)
+	to := Image{Pix: make([]byte, w.Side*w.Side*3), W: w.Side, H: w.Side}
+	return to, w.cut(m, to.Pix)
 }
 
-// fit writes what Fit returns to dst.
-func fit(m Image, side int, dst []byte) error {
+func (w Window) valid() bool {
+	return 1 <= w.Crop && w.Crop <= w.Side && w.Side <= w.Resize && w.Resize <= MaxSide
+}
+
+func (w Window) keeps(m Image) bool { return m.W == w.Side && m.H == w.Side && w.Resize == w.Side }
+
+func (w Window) c() C.mpp_window {
+	return C.mpp_window{resize: C.int32_t(w.Resize), side: C.int32_t(w.Side), crop: C.int32_t(w.Crop), interpolation: C.int32_t(w.Interpolation)}
+}
+
+// cut writes what Of returns to dst.
+func (w Window) cut(m Image, dst []byte) error {
 	var why message
-	status := C.mpp_fit((*C.uint8_t)(unsafe.SliceData(m.Pix)), C.int32_t(m.W), C.int32_t(m.H), C.int32_t(side),
-		(*C.uint8_t)(unsafe.SliceData(dst)), why.buffer())
+	status := C.mpp_cut((*C.uint8_t)(unsafe.SliceData(m.Pix)), C.int32_t(m.W), C.int32_t(m.H), w.c(), (*C.uint8_t)(unsafe.SliceData(dst)), why.buffer())
 	runtime.KeepAlive(m.Pix)
 	return why.check("fit", status)
+}
+
+// Gray replaces each RGB pixel by its luma in all three channels, rounded as Pillow's convert("L") does.
+func Gray(rgb []byte) {
+	for i := 0; i+2 < len(rgb); i += 3 {
+		l := byte((19595*int(rgb[i]) + 38470*int(rgb[i+1]) + 7471*int(rgb[i+2]) + 1<<15) >> 16)
+		rgb[i], rgb[i+1], rgb[i+2] = l, l, l
+	}
 }

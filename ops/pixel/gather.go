@@ -51,9 +51,12 @@ func Mean() []float64 { return []float64{0.485, 0.456, 0.406} }
 func Std() []float64  { return []float64{0.229, 0.224, 0.225} }
 
 // ImageNet fills in Mean and Std.
-func (s OutSpec) ImageNet() OutSpec {
+func (s OutSpec) ImageNet() OutSpec { return s.Normalised(Mean(), Std()) }
+
+// Normalised fills in a mean and standard deviation per channel, or one for all.
+func (s OutSpec) Normalised(mean, std []float64) OutSpec {
 	for c := range 3 {
-		s.Mean[c], s.Std[c] = float32(Mean()[c]), float32(Std()[c])
+		s.Mean[c], s.Std[c] = float32(mean[c%len(mean)]), float32(std[c%len(std)])
 	}
 	return s
 }

@@ -85,13 +85,19 @@ func DecodeFile(file []byte) (Image, error) {
 // for each file (nil for the good ones) with ErrData in its chain where the file is to blame; the record of a bad file is undefined. All work is done on the
 // calling goroutine, and any number may call.
 func DecodeRecords(files [][]byte, side int, dst []byte) []error {
+	return Square(side).Decode(files, dst)
+}
+
+// Decode is DecodeRecords for any window.
+func (w Window) Decode(files [][]byte, dst []byte) []error {
+	side := w.Side
 	record := side * side * 3
-	if side < MinSide || side > MaxSide || len(dst) != len(files)*record {
+	if side < MinSide || !w.valid() || len(dst) != len(files)*record {
 		panic(fmt.Sprintf("pixel: DecodeRecords of %d files to %d pixels a side into %d bytes", len(files), side, len(dst)))
 	}
 	var errs []error
 	for i, f := range files {
-		if err := decodeRecord(f, side, dst[i*record:(i+1)*record]); err != nil {
+		if err := decodeRecord(f, w, dst[i*record:(i+1)*record]); err != nil {
 			if errs == nil {
 				errs = make([]error, len(files))
 			}
@@ -101,33 +107,33 @@ func DecodeRecords(files [][]byte, side int, dst []byte) []error {
 	return errs
 }
 
-func decodeRecord(file []byte, side int, dst []byte) error {
+func decodeRecord(file []byte, w Window, dst []byte) error {
 	if isJPEG(file) {
-		return decodeJPEGRecord(file, side, dst)
+		return decodeJPEGRecord(file, w, dst)
 	}
 	m, err := DecodeFile(file)
 	if err != nil {
 		return err
 	}
-	if m.W == side && m.H == side {
+	if w.keeps(m) {
 		copy(dst, m.Pix)
 		return nil
 	}
-	return fit(m, side, dst)
+	return w.cut(m, dst)
 }
 
 // decodeJPEGRecord never has the whole picture in memory: photographs are large, and many are decoded at once.
-func decodeJPEGRecord(file []byte, side int, dst []byte) error {
+func decodeJPEGRecord(file []byte, w Window, dst []byte) error {
 	var why message
 	o := jpegOrientation(file)
-	status := C.mpp_jpeg_fit((*C.uint8_t)(unsafe.SliceData(file)), C.int64_t(len(file)), C.int32_t(o), C.int32_t(side),
+	status := C.mpp_jpeg_cut((*C.uint8_t)(unsafe.SliceData(file)), C.int64_t(len(file)), C.int32_t(o), w.c(),
 		(*C.uint8_t)(unsafe.SliceData(dst)), why.buffer())
 	runtime.KeepAlive(file)
 	if err := why.check("decode JPEG", status); err != nil {
 		return err
 	}
 	if o != upright {
-		copy(dst, o.turn(Image{Pix: dst, W: side, H: side}).Pix)
+		copy(dst, o.turn(Image{Pix: dst, W: w.Side, H: w.Side}).Pix)
 	}
 	return nil
 }

@@ -13,7 +13,6 @@ import (
 	"mp/job"
 	"mp/model"
 	"mp/ops"
-	"mp/ops/pixel"
 )
 
 // adversary attacks the images of a shard before the network learns from them. What it does is a function of the job, the
@@ -56,7 +55,7 @@ func (a *adversary) eps() float64 {
 
 // Net is the replica's network as attacks see it. mode is that of its layers.
 func (r *Replica) Net(mode model.Mode) *attack.Net {
-	n := &attack.Net{Mean: pixel.Mean(), Std: pixel.Std(), Forward: func(s *ops.Scope, z torch.Tensor) torch.Tensor {
+	n := &attack.Net{Mean: r.InputSpec.Mean, Std: r.InputSpec.Std, Forward: func(s *ops.Scope, z torch.Tensor) torch.Tensor {
 		r.Beat()
 		return r.Model.Forward(s, z, mode)
 	}}

@@ -51,6 +51,9 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 	if stored, wanted := r.Train.Side(), r.Sizes.Max(); stored < wanted {
 		r.Tell("images", fmt.Sprintf("images stored at %d pixels are enlarged to %d; if their files are larger, give workers --store-size %[2]d", stored, wanted), true)
 	}
+	if warning := r.Spec.WrongValSize(r.InputSpec.Size, r.Train.Data()); warning != "" {
+		r.Tell("images", warning, true)
+	}
 	r.Whole = true
 	return own, nil
 }

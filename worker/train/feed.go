@@ -58,7 +58,8 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 	f.loader, err = data.NewLoader(data.LoaderConfig{
 		Images: r.Train, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,
 		FirstEpoch: r.At.Done / steps, FirstStep: r.At.Done % steps, Epochs: r.Spec.Epochs,
-		Size: r.Sizes.At, MaxSize: r.Sizes.Max(), Form: form(r.Device, r.Train), Stage: stage(r.Device), BFloat16: r.Spec.Precision == job.BF16 && r.Adversary == nil, ChannelsLast: r.Spec.ChannelsLast,
+		Size: r.Sizes.At, MaxSize: r.Sizes.Max(), Mean: r.InputSpec.Mean, Std: r.InputSpec.Std,
+		Form: form(r.Device, r.Train), Stage: stage(r.Device), BFloat16: r.Spec.Precision == job.BF16 && r.Adversary == nil, ChannelsLast: r.Spec.ChannelsLast,
 	})
 	if err != nil {
 		return nil, err
@@ -165,13 +166,16 @@ func (f *Feed) Close() {
 // NewImages delivers every image of p once, in order, the last batch perhaps smaller. Close the loader.
 func NewImages(p data.Images, c ImageConfig) (*data.Loader, error) {
 	scale := 0
-	if c.Scale != job.ScaleNone {
+	if c.View.Input.Size == 0 && c.Scale != job.ScaleNone {
 		var err error
 		if scale, err = strconv.Atoi(c.Scale); err != nil {
 			return nil, fmt.Errorf("%w: --scale %q: want a number of pixels, or %s", job.ErrConfig, c.Scale, job.ScaleNone)
 		}
 	}
-	recipe, err := data.NewValRecipe(scale, c.Interpolation)
+	if c.View.Input.Size == 0 {
+		c.View = data.View{Scale: scale, Interpolation: c.Interpolation, Seed: c.Seed, Epoch: c.Epoch}
+	}
+	recipe, err := c.View.Recipe()
 	if err != nil {
 		return nil, err
 	}
@@ -179,11 +183,11 @@ func NewImages(p data.Images, c ImageConfig) (*data.Loader, error) {
 	if err != nil {
 		return nil, err
 	}
-	size := cmp.Or(c.Size, data.ImageSize)
+	size := cmp.Or(c.View.Input.Size, c.Size, data.ImageSize)
 	return data.NewLoader(data.LoaderConfig{
-		Size: func(int) int { return size }, MaxSize: size,
-		Images: p, Sampler: sequence, Recipe: recipe, Seed: c.Seed, Shards: max(c.parts, 1), Mine: c.Mine, Form: form(c.Device, p), Stage: stage(c.Device),
-		FirstEpoch: c.Epoch, FirstStep: c.Step, Epochs: c.Epoch + 1,
+		Size: func(int) int { return size }, MaxSize: size, Mean: c.View.Input.Mean, Std: c.View.Input.Std,
+		Images: p, Sampler: sequence, Recipe: recipe, Seed: c.View.Seed, Shards: max(c.parts, 1), Mine: c.Mine, Form: form(c.Device, p), Stage: stage(c.Device),
+		FirstEpoch: c.View.Epoch, FirstStep: c.Step, Epochs: c.View.Epoch + 1,
 		BFloat16: c.BFloat16, ChannelsLast: c.ChannelsLast,
 	})
 }

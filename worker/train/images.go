@@ -12,7 +12,10 @@ func (r *Replica) Size(shard int) int {
 
 // ImageConfig says how images come to a network that only answers.
 type ImageConfig struct {
-	Batch         int    // images at a time
+	Batch int // images at a time
+	View  data.View
+
+	// Deprecated: Size to Epoch; set View. These remain until their callers have moved.
 	Size          int    // side of the images that the network gets; 0: 128
 	Scale         string // short side before the centre crop in pixels, or job.ScaleNone
 	Interpolation string // how Scale resizes; random draws one for each image and epoch

@@ -16,6 +16,7 @@ import (
 	"mp/metrics"
 	"mp/model"
 	"mp/ops"
+	"mp/ops/pixel"
 )
 
 // How many images are shown, and of these how many attacked: three tiles an image, and noise does not compress.
@@ -64,6 +65,11 @@ func (r *Replica) Look(ctx context.Context) (*looked, error) {
 	if found.tiles, err = preview.Tiles(); err != nil {
 		return nil, err
 	}
+	if r.InputSpec.Channels == 1 {
+		for _, t := range found.tiles {
+			pixel.Gray(t.Pixels)
+		}
+	}
 	err = r.Device.DoAgain(ctx, func(s *ops.Scope) error {
 		net := r.Net(model.Mode{})
 		pixels := r.pixels(s, found.tiles)
@@ -111,8 +117,8 @@ func (r *Replica) pixels(s *ops.Scope, tiles []data.Tile) torch.Tensor {
 	}
 	return s.Run(func(c *ops.Scope) torch.Tensor {
 		bytes := c.To(ops.From(c, all, int64(len(tiles)), side, side, 3), ops.Float32)
-		x := c.Permute(c.Scale(bytes, 1./255), 0, 3, 1, 2)
-		if !r.Spec.ChannelsLast {
+		x := c.Narrow(c.Permute(c.Scale(bytes, 1./255), 0, 3, 1, 2), 1, 0, int64(r.InputSpec.Channels))
+		if !r.Spec.ChannelsLast || r.InputSpec.Channels == 1 {
 			x = c.Contiguous(x)
 		}
 		return x
@@ -180,7 +186,7 @@ func (l *looked) changed(r *Replica) []data.Tile {
 	var out []data.Tile
 	for i, says := range l.fooled {
 		t := l.tiles[i]
-		values := 3 * t.Side * t.Side
+		values := r.InputSpec.Channels * t.Side * t.Side
 		c := attack.NewChange(t.Pixels, l.attacked[i*values:(i+1)*values])
 		out = append(out,
 			data.Tile{Pixels: t.Pixels, Side: t.Side, Title: t.Title, Note: "says " + r.class(l.says[i])},

@@ -12,7 +12,6 @@ import (
 	"mp/data"
 	"mp/job"
 	"mp/ops"
-	"mp/ops/pixel"
 )
 
 // Updates is the number of updates done at p, where Done counts batches.
@@ -30,7 +29,7 @@ func (r *Replica) After(p Position) Position {
 func (r *Replica) SignSpan(p Position, shard int) (first, end, total int) {
 	side := r.Sizes.At(p.Done / r.Steps())
 	for i := range r.Spec.Shards {
-		n := training.Words(r.Sampler.Size(p.Done%r.Steps(), i, r.Spec.Shards) * 3 * side * side)
+		n := training.Words(r.Sampler.Size(p.Done%r.Steps(), i, r.Spec.Shards) * r.InputSpec.Channels * side * side)
 		if i < shard {
 			first += n
 		}
@@ -44,9 +43,9 @@ func (r *Replica) SignSpan(p Position, shard int) (first, end, total int) {
 
 // replayed returns normalised images [N 3 S S] moved by the perturbation, as a leaf.
 func (a *adversary) replayed(s *ops.Scope, b *data.Batch, x torch.Tensor) (forwardResult, torch.Tensor) {
-	r, net := a.r, attack.Net{Mean: pixel.Mean(), Std: pixel.Std()}
-	n, side := int64(len(b.IDs)), int64(b.Size)
-	values := make([]float32, n*3*side*side)
+	r, net := a.r, attack.Net{Mean: a.r.InputSpec.Mean, Std: a.r.InputSpec.Std}
+	n, channels, side := int64(len(b.IDs)), int64(b.Channels), int64(b.Size)
+	values := make([]float32, n*channels*side*side)
 	l := forwardResult{}
 	l.clean, _ = a.CleanRows(b)
 	if r.At.Replay > 0 {
@@ -55,7 +54,7 @@ func (a *adversary) replayed(s *ops.Scope, b *data.Batch, x torch.Tensor) (forwa
 	} else {
 		// The authors begin with the last batch's perturbation, which to this batch is noise; ours is each sample's own.
 		keys := attack.Keys(r.Spec.Seed^keyAttack, uint64(r.At.Done), b.Draws)
-		for i, u := range ops.Values[float32](s, s.Uniform(s.Zeros(ops.Float32, n, 3, side, side), keys)) {
+		for i, u := range ops.Values[float32](s, s.Uniform(s.Zeros(ops.Float32, n, channels, side, side), keys)) {
 			switch {
 			case u > 1./3:
 				values[i] = 1
@@ -63,9 +62,9 @@ func (a *adversary) replayed(s *ops.Scope, b *data.Batch, x torch.Tensor) (forwa
 				values[i] = -1
 			}
 		}
-		blank(values, l.clean, int(3*side*side))
+		blank(values, l.clean, int(channels*side*side))
 	}
-	l.signs = ops.From(s, values, n, 3, side, side)
+	l.signs = ops.From(s, values, n, channels, side, side)
 	if b.ChannelsLast() {
 		l.signs = s.ChannelsLast(l.signs)
 	}

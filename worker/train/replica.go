@@ -10,6 +10,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/data"
+	"mp/data/input"
 	"mp/job"
 	"mp/model"
 	"mp/model/optim"
@@ -36,6 +37,7 @@ type ReplicaConfig struct {
 type Replica struct {
 	ReplicaConfig
 	Sizes     job.Sizes
+	InputSpec input.Spec // of the model, at the size of validation
 	Schedule  optim.Schedule
 	Sampler   *data.Sampler
 	Model     *model.Model
@@ -242,6 +244,7 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if err := r.network(ctx); err != nil {
 		return nil, err
 	}
+	r.Spec = r.Spec.ForData(c.Train.Data()) // a job that was submitted without its data
 	if err := r.Spec.Validate(); err != nil {
 		return nil, err
 	}
@@ -252,6 +255,9 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	var err error
 	if r.Sizes, err = job.ParseSizes(r.Spec.ImageSize); err != nil {
 		return nil, err
+	}
+	if r.InputSpec = r.Spec.Input(); r.Spec.Released() {
+		r.InputSpec.Size = r.Sizes.ReleasedValSize(r.Val.Side())
 	}
 	if err = r.sample(); err != nil {
 		return nil, err

@@ -11,7 +11,6 @@ import (
 	"mp/checkpoint"
 	"mp/model/optim"
 	"mp/ops"
-	"mp/ops/pixel"
 )
 
 // Names of what a checkpoint holds beside the optimizer's own state.
@@ -134,8 +133,7 @@ func (r *Replica) Meta() (checkpoint.Meta, error) {
 		BestTop1: r.Best.Top1, BestTop5: r.Best.Top5, BestEpoch: r.Best.Epoch,
 		LR: r.Schedule.Rate(max(r.Updates(r.At)-1, 0)), BaseLR: r.Spec.LR, Momentum: r.Spec.Momentum, WeightDecay: r.Spec.WeightDecay,
 		Job: spec, Ledger: ledger,
-		Images: checkpoint.Images{Classes: r.Train.Classes(), Side: r.ValidationSide(), Mean: pixel.Mean(), Std: pixel.Std(),
-			Scale: r.Spec.Scale, Interpolation: r.Spec.Interpolation, Precision: r.Spec.Precision},
+		Images: checkpoint.Images{Classes: r.Train.Classes(), Precision: r.Spec.Precision}.WithInput(r.InputSpec),
 	}, nil
 }
 

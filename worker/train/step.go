@@ -119,7 +119,7 @@ func (r *Replica) apply(s *ops.Scope, stopped torch.Tensor) (norm torch.Tensor) 
 // Images returns the batch's images [N 3 S S] on the device, in the precision and layout that the loader was asked for.
 func Images(s *ops.Scope, b *data.Batch) torch.Tensor {
 	if b.X == nil {
-		return s.Gather(b.Records, b.Index, b.Warps, b.Spec)
+		return toChannels(s, s.Gather(b.Records, b.Index, b.Warps, b.Spec), b.Channels)
 	}
 	d := ops.Float32
 	if b.BFloat16() {
@@ -127,10 +127,21 @@ func Images(s *ops.Scope, b *data.Batch) torch.Tensor {
 	}
 	side := int64(b.Size)
 	x := s.Wrap(b.X, d, b.ChannelsLast(), int64(len(b.IDs)), 3, side, side)
-	if s.Device().IsCPU() {
+	if !s.Device().IsCPU() {
+		x = s.ToDevice(x)
+	}
+	return toChannels(s, x, b.Channels)
+}
+
+// toChannels returns RGB images [N 3 S S] as they are, or for one channel their luma [N 1 S S]. Its form leaves gray pixels exact.
+func toChannels(s *ops.Scope, x torch.Tensor, channels int) torch.Tensor {
+	if channels != 1 {
 		return x
 	}
-	return s.ToDevice(x)
+	return s.Run(func(c *ops.Scope) torch.Tensor {
+		r, g, b := c.Narrow(x, 1, 0, 1), c.Narrow(x, 1, 1, 1), c.Narrow(x, 1, 2, 1)
+		return c.Add(r, c.Add(c.Scale(c.Sub(g, r), 0.587), c.Scale(c.Sub(b, r), 0.114)))
+	})
 }
 
 // targets returns labels [N] or, for mixed images and weighted classes, what the loss multiplies [N K] log-probabilities with.

@@ -104,7 +104,7 @@ func (r *Replica) givenThere(s *ops.Scope, i int) given {
 	}
 	out := given{labels: s.ViewAs(next(8*n), ops.Int64), weight: float64(n) / float64(r.Spec.BatchSize)}
 	out.mode = model.Mode{Train: true, KeysThere: s.ViewAs(next(8*n), ops.Int64)}
-	out.images = s.GatherOrdered(r.Train.Records(), next(n*int64(ops.OrderBytes)), int(n), g.kind.spec)
+	out.images = toChannels(s, s.GatherOrdered(r.Train.Records(), next(n*int64(ops.OrderBytes)), int(n), g.kind.spec), r.InputSpec.Channels)
 	out.wanted = out.labels
 	if k > 0 {
 		out.wanted = s.Reshape(s.ViewAs(next(4*n*k), ops.Float32), n, k)

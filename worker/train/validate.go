@@ -27,8 +27,8 @@ type Pass struct {
 // Passes are what the validation that is due consists of.
 func (r *Replica) Passes() []Pass {
 	c := ImageConfig{
-		Batch: r.Spec.ValBatch, Scale: r.Spec.Scale, Interpolation: r.Spec.Interpolation, Seed: r.Spec.Seed, Epoch: r.At.Validated,
-		BFloat16: r.Spec.Precision == job.BF16, ChannelsLast: r.Spec.ChannelsLast, Device: r.Device, parts: r.Spec.Shards, Size: r.ValidationSide(),
+		Batch: r.Spec.ValBatch, View: data.View{Input: r.InputSpec, Seed: r.Spec.Seed, Epoch: r.At.Validated, Released: r.Spec.Released()},
+		BFloat16: r.Spec.Precision == job.BF16, ChannelsLast: r.Spec.ChannelsLast, Device: r.Device, parts: r.Spec.Shards,
 	}
 	all := []Pass{{Images: r.Val, Config: c, Score: r.answer}}
 	if r.ToWatch() != nil {
@@ -36,12 +36,6 @@ func (r *Replica) Passes() []Pass {
 		all = append(all, Pass{Held: true, Images: r.Train, Config: c, Score: r.endure})
 	}
 	return all
-}
-
-// ValidationSide is the side in pixels of the images that validation shows the network: 128, or where the packs have more, the largest
-// that it is trained on.
-func (r *Replica) ValidationSide() int {
-	return max(data.ImageSize, min(r.Val.Side(), r.Sizes.Max()))
 }
 
 // answer tallies how the network does on a batch of validation images.

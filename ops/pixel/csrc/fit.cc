@@ -4,6 +4,7 @@
 #include <cmath>
 #include <cstdio>
 #include <new>
+#include <numeric>
 
 #include "int4.h"
 #include "pixel.h"
@@ -31,7 +32,9 @@ MP_INLINE void across_loop(const uint8_t *row, const Span *spans, const int32_t 
       odd += load(from + 3) * w[k + 1];
     }
     if (k < spans[i].count) even += load(from) * w[k];
-    store((even + odd) >> kBits, to);
+    Int4 v = (even + odd) >> kBits;  // bicubic weights overshoot
+    v = v < 0 ? 0 : v;
+    store(v > 255 ? 255 : v, to);
   }
 }
 
@@ -51,7 +54,7 @@ MP_INLINE void down_loop(Ring ring, const int32_t *weights, uint8_t *to) {
       for (int i = 0; i < kColumns; i++) sum[i] += row[i] * weights[k];
       if (++slot == ring.length) slot = 0;
     }
-    for (int i = 0; i < kColumns; i++) to[at + i] = static_cast<uint8_t>(sum[i] >> kBits);
+    for (int i = 0; i < kColumns; i++) to[at + i] = static_cast<uint8_t>(std::clamp(sum[i] >> kBits, 0, 255));
   }
 }
 
@@ -61,26 +64,41 @@ int64_t room(int n) { return (3 * static_cast<int64_t>(n) + 1 + kColumns - 1) / 
 // Size of an axis when a picture's short side has been scaled to side; other is its other axis.
 int64_t scaled(int size, int other, int side) { return size <= other ? side : static_cast<int64_t>(side) * size / other; }
 
+// The weight of a pixel at distance x: a triangle, or Keys' cubic with a = -1/2.
+double kernel(bool cubic, double x) {
+  x = std::abs(x);
+  if (!cubic) return std::max(1.0 - x, 0.0);
+  return x < 1 ? (1.5 * x - 2.5) * x * x + 1 : x < 2 ? (((x - 5) * x + 8) * x - 4) * -0.5 : 0;
+}
+
 }  // namespace
 
-FitAxis::FitAxis(int size, int64_t scaled, int side, bool mirrored) {
-  const double scale = static_cast<double>(size) / static_cast<double>(scaled), reach = std::max(scale, 1.0), part = 1.0 / reach;
-  const int64_t cut = middle(scaled, side);
+FitAxis::FitAxis(int size, int64_t scaled, mpp_window window, bool mirrored) {
+  const bool cubic = window.interpolation == MPP_BICUBIC;
+  const double scale = static_cast<double>(size) / static_cast<double>(scaled), stretch = std::max(scale, 1.0);
+  const double reach = cubic ? 2 * stretch : stretch, part = 1.0 / stretch;
+  const int64_t cut = middle(scaled, window.crop) - middle(window.side, window.crop);
+  double nearest = scale * 0.5;  // accumulated, since Pillow's rounding errors decide between two pixels
+  for (int64_t i = 0; i < cut && window.interpolation == MPP_NEAREST; i++) nearest += scale;
   std::vector<double> real;
-  for (int i = 0; i < side; i++) {
-    const double centre = (static_cast<double>(cut + (mirrored ? side - 1 - i : i)) + 0.5) * scale;
-    const int first = std::max(static_cast<int>(centre - reach + 0.5), 0), end = std::min(static_cast<int>(centre + reach + 0.5), size);
-    double sum = 0;
+  for (int i = 0; i < window.side; i++, nearest += scale) {
+    const double centre = (static_cast<double>(cut + i) + 0.5) * scale;
+    int first = std::max(static_cast<int>(centre - reach + 0.5), 0), end = std::min(static_cast<int>(centre + reach + 0.5), size);
     real.clear();
-    for (int at = first; at < end; at++) {
-      real.push_back(std::max(1.0 - std::abs((at - centre + 0.5) * part), 0.0));
-      sum += real.back();
+    if (window.interpolation == MPP_NEAREST) {
+      first = std::min(static_cast<int>(nearest), size - 1);
+      end = first + 1;
+      real.push_back(1);
+    } else {
+      for (int at = first; at < end; at++) real.push_back(kernel(cubic, (at - centre + 0.5) * part));
     }
+    const double sum = std::accumulate(real.begin(), real.end(), 0.0);
     if (mirrored) std::reverse(real.begin(), real.end());
     spans.push_back({mirrored ? size - end : first, end - first, static_cast<int>(weights.size())});
     longest = std::max(longest, end - first);
-    for (double w : real) weights.push_back(static_cast<int32_t>(0.5 + w / sum * (1 << kBits)));
+    for (double w : real) weights.push_back(static_cast<int32_t>((w < 0 ? -0.5 : 0.5) + w / sum * (1 << kBits)));
   }
+  if (mirrored) std::reverse(spans.begin(), spans.end());
 }
 
 Lie Lie::of(int orientation) {
@@ -96,9 +114,9 @@ Lie Lie::of(int orientation) {
   return {false, false, false};
 }
 
-Fit::Fit(int width, int height, Lie lie, int side, uint8_t *rgb)
-    : width_(width), side_(side), sideways_(lie.sideways), rgb_(rgb), across_(width, scaled(width, height, side), side, lie.across),
-      down_(height, scaled(height, width, side), side, lie.down), stride_(room(lie.sideways ? width : side)),
+Fit::Fit(int width, int height, Lie lie, mpp_window window, uint8_t *rgb)
+    : width_(width), side_(window.side), sideways_(lie.sideways), rgb_(rgb), across_(width, scaled(width, height, window.resize), window, lie.across),
+      down_(height, scaled(height, width, window.resize), window, lie.down), stride_(room(lie.sideways ? width : window.side)),
       held_(static_cast<size_t>((down_.longest + 1) * stride_)) {}
 
 void Fit::take(const uint8_t *row, bool beyond) {
@@ -137,14 +155,15 @@ void Fit::finish_rows() {
 
 }  // namespace mpp
 
-int mpp_fit(const uint8_t *from, int32_t width, int32_t height, int32_t side, uint8_t *rgb, char *error) {
+int mpp_cut(const uint8_t *from, int32_t width, int32_t height, mpp_window window, uint8_t *rgb, char *error) {
+  const int32_t side = window.side;
   if (width < 1 || height < 1 || side < 1 || side > MPP_MAX_SIDE || static_cast<int64_t>(width) * height > MPP_MAX_PIXELS) {
     std::snprintf(error, MPP_ERROR_BYTES, "%d x %d pixels into a square of %d: want 1 to %d pixels in all, and a side of 1 to %d", width, height, side,
                   MPP_MAX_PIXELS, MPP_MAX_SIDE);
     return MPP_ARGUMENT;
   }
   try {
-    mpp::Fit fit(width, height, mpp::Lie::of(1), side, rgb);
+    mpp::Fit fit(width, height, mpp::Lie::of(1), window, rgb);
     for (int32_t y = 0; y < height; y++) fit.take(from + static_cast<int64_t>(y) * width * 3, y + 1 < height);
     return MPP_OK;
   } catch (const std::bad_alloc &) {

@@ -4,6 +4,8 @@
 #include <cstdint>
 #include <vector>
 
+#include "pixel.h"
+
 namespace mpp {
 
 // Which pixels of an axis a pixel of the square is made of, and their weights (22 bits), one after another.
@@ -16,8 +18,8 @@ struct FitAxis {
   std::vector<int32_t> weights;
   int longest = 0;  // span
 
-  // size becomes scaled pixels, of which the middle side are wanted. mirrored: for an axis that runs the other way.
-  FitAxis(int size, int64_t scaled, int side, bool mirrored);
+  // size becomes scaled pixels, of which the window is wanted. mirrored: for an axis that runs the other way.
+  FitAxis(int size, int64_t scaled, mpp_window window, bool mirrored);
 };
 
 // How a picture lies in its file: sideways with its width along the file's height, and mirrored along either axis of the file.
@@ -28,11 +30,11 @@ struct Lie {
 };
 
 // A picture on its way into a square, row by row from the top, so that it need not be in memory as a whole. It gives the pixels of
-// Pillow's resize(BILINEAR), which torchvision's Resize calls, to the bit: columns before rows (as it was until Pillow 13, which begins
+// Pillow's resize, which torchvision's Resize calls, to the bit: columns before rows (as it was until Pillow 13, which begins
 // with what costs less), bytes between them, and weights that reach as far as the picture shrinks. Those are the columns and rows of the upright picture; the square lies as the file does.
 class Fit {
  public:
-  Fit(int width, int height, Lie lie, int side, uint8_t *rgb);
+  Fit(int width, int height, Lie lie, mpp_window window, uint8_t *rgb);
 
   // Takes the next row. May it read one byte beyond it? The last pixel of a picture has none.
   void take(const uint8_t *row, bool beyond);

@@ -90,12 +90,12 @@ class Decompressor {
     return check_kind(MPP_MAX_PIXELS, error);
   }
 
-  // Decodes a picture of width x height pixels or, where it has an orientation, any picture, fitted into width x width. No object with a
+  // Decodes a picture of width x height pixels or, where it has an orientation, the window of any picture, of width x width. No object with a
   // destructor may live in what libjpeg is called from: longjmp passes by.
-  int decode(const uint8_t *jpeg, int64_t bytes, int32_t width, int32_t height, int32_t orientation, uint8_t *rgb, char *error) {
+  int decode(const uint8_t *jpeg, int64_t bytes, int32_t width, int32_t height, int32_t orientation, uint8_t *rgb, char *error, mpp_window window = {}) {
     if (!created_) return say(error, "no memory for libjpeg"), MPP_MEMORY;
     if (setjmp(errors_.back) != 0) return failed(error);
-    const int status = start(jpeg, bytes, width, height, orientation, rgb, error);
+    const int status = start(jpeg, bytes, width, height, orientation, rgb, error, window);
     if (status == MPP_OK) {
       read_rows(rgb);
       jpeg_finish_decompress(&cinfo_);
@@ -157,14 +157,14 @@ class Decompressor {
   }
 
   // Reads everything up to the compressed data. Returns MPP_OK if the image can be decoded as what is wanted.
-  int start(const uint8_t *jpeg, int64_t bytes, int32_t width, int32_t height, int32_t orientation, uint8_t *rgb, char *error) {
+  int start(const uint8_t *jpeg, int64_t bytes, int32_t width, int32_t height, int32_t orientation, uint8_t *rgb, char *error, mpp_window window) {
     read_header(jpeg, bytes);
     // Several scans are put together in memory.
     const bool rows = orientation != 0 && !jpeg_has_multiple_scans(&cinfo_);
     if (int status = check_kind(rows ? kMaxStream : MPP_MAX_PIXELS, error); status != MPP_OK) return status;
     const auto w = static_cast<int32_t>(cinfo_.image_width), h = static_cast<int32_t>(cinfo_.image_height);
     if (orientation != 0) {
-      if (w != width || h != width) fit_ = std::make_unique<Fit>(w, h, Lie::of(orientation), width, rgb);
+      if (w != width || h != width || window.resize != width) fit_ = std::make_unique<Fit>(w, h, Lie::of(orientation), window, rgb);
     } else if (w != width || h != height) {
       std::snprintf(error, MPP_ERROR_BYTES, "%u x %u pixels, want %d x %d", cinfo_.image_width, cinfo_.image_height,
                     width, height);
@@ -231,9 +231,9 @@ int mpp_jpeg_size(const uint8_t *jpeg, int64_t size, int32_t *width, int32_t *he
   return mpp::Decompressor().size(jpeg, size, width, height, error);
 }
 
-int mpp_jpeg_fit(const uint8_t *jpeg, int64_t size, int32_t orientation, int32_t side, uint8_t *rgb, char *error) {
+int mpp_jpeg_cut(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_window window, uint8_t *rgb, char *error) {
   try {
-    return mpp::Decompressor().decode(jpeg, size, side, side, orientation, rgb, error);
+    return mpp::Decompressor().decode(jpeg, size, window.side, window.side, orientation, rgb, error, window);
   } catch (const std::bad_alloc &) {
     mpp::say(error, "no memory for its rows");
     return MPP_MEMORY;

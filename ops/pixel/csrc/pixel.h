@@ -28,12 +28,18 @@ int mpp_jpeg_decode(const uint8_t *const *jpegs, const int64_t *sizes, int64_t c
 // Width and height of a JPEG, from its header.
 int mpp_jpeg_size(const uint8_t *jpeg, int64_t size, int32_t *width, int32_t *height, char *error);
 
-// Decodes a JPEG of any size and does mpp_fit to the picture that is upright by this orientation of Exif's (1 to 8), without the whole picture in
-// memory. rgb, side x side x 3, is turned as the JPEG is: the caller turns it.
-int mpp_jpeg_fit(const uint8_t *jpeg, int64_t size, int32_t orientation, int32_t side, uint8_t *rgb, char *error);
+// A square window of a picture whose short side is scaled to resize pixels, as Pillow's resize does with that interpolation. The window has side
+// pixels and is placed so that its centre crop of crop pixels is that of the scaled picture. crop <= side <= resize.
+typedef struct {
+  int32_t resize, side, crop, interpolation;
+} mpp_window;
 
-// Scales an RGB picture so that its short side has side pixels, as Pillow's resize(BILINEAR) does, and writes the middle side x side of it.
-int mpp_fit(const uint8_t *from, int32_t width, int32_t height, int32_t side, uint8_t *rgb, char *error);
+// Decodes a JPEG of any size and does mpp_cut to the picture that is upright by this orientation of Exif's (1 to 8), without the whole picture in
+// memory. rgb, side x side x 3, is turned as the JPEG is: the caller turns it.
+int mpp_jpeg_cut(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_window window, uint8_t *rgb, char *error);
+
+// Writes the window of an RGB picture.
+int mpp_cut(const uint8_t *from, int32_t width, int32_t height, mpp_window window, uint8_t *rgb, char *error);
 
 // A record is side x side RGB, interleaved: 128 in most packs, for which there is code of its own.
 enum { MPP_SIDE = 128, MPP_MIN_SIDE = 16, MPP_MAX_SIDE = 1024 };

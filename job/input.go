@@ -1,0 +1,173 @@
+package job
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"mp/data/input"
+)
+
+// This file resolves a job's input specification: options first, then the model (ForModel), then the data (ForData).
+
+// courseInput has the crop ratio of the course's validation.
+func courseInput() input.Spec { return input.Spec{Size: input.MiniPlacesSize, Resize: 144} }
+
+// Input is the specification with which the job validates. Its Size is 0 while val-size is auto, and in a released job.
+func (s Spec) Input() input.Spec {
+	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation}
+	in.Size, _ = strconv.Atoi(s.ValSize) // Validate reports these errors
+	in.Resize, _ = strconv.Atoi(s.Scale)
+	in.Mean, _ = input.ParseValues(s.Mean)
+	in.Std, _ = input.ParseValues(s.Std)
+	return in.Or(input.Default(0))
+}
+
+func (s *Spec) setNormalisation(in input.Spec) {
+	s.Channels, s.Mean, s.Std = in.Channels, input.FormatValues(in.Mean), input.FormatValues(in.Std)
+}
+
+// ForModel is the layer of what a model's file specifies. It goes below all others; said is what those specify.
+func ForModel(in input.Spec, said Spec) Layer {
+	return func(s *Spec) error {
+		s.setNormalisation(in.Or(input.Default(0)))
+		s.Interpolation = cmp.Or(in.Interpolation, s.Interpolation)
+		if in.Size == 0 {
+			return nil
+		}
+		size := in.Size
+		if sizes, err := ParseSizes(said.ImageSize); err == nil {
+			size = sizes.Max()
+		} else {
+			s.ImageSize, s.ValSize = s.recipeSizes(size), strconv.Itoa(size)
+		}
+		if n, err := strconv.Atoi(said.ValSize); err == nil {
+			size = n
+		}
+		if in.Resize != 0 {
+			s.ValSize, s.Scale = strconv.Itoa(size), strconv.Itoa(in.WithSize(size).Resize)
+		}
+		return nil
+	}
+}
+
+// ForData resolves what is still auto. A resolved job stays as it is.
+func (s Spec) ForData(d input.Data) Spec {
+	open := s.ValSize == Auto
+	if s.ImageSize == Auto {
+		size := cmp.Or(FindModel(s.Model).ImageSize, input.SizeFor(d))
+		if s.ImageSize = s.recipeSizes(size); open {
+			s.ValSize = strconv.Itoa(size)
+		}
+	}
+	if sizes, err := ParseSizes(s.ImageSize); err == nil && s.ValSize == Auto {
+		s.ValSize = strconv.Itoa(sizes.valSize(d.MiniPlaces))
+	}
+	size := cmp.Or(s.Input().Size, input.MiniPlacesSize)
+	if s.Scale == Auto {
+		s.Scale = strconv.Itoa(courseInput().WithSize(size).Resize)
+	}
+	if open && s.Interpolation == input.Random && (size != input.MiniPlacesSize || d.Side != size) {
+		s.Interpolation = input.Bilinear
+	}
+	return s
+}
+
+// valSize is the size at which training at these sizes is validated: the largest. MiniPlaces keeps the size of its benchmark, unless
+// training is below half of it.
+func (s Sizes) valSize(miniPlaces bool) int {
+	if miniPlaces && 2*s.Max() >= input.MiniPlacesSize {
+		return max(s.Max(), input.MiniPlacesSize)
+	}
+	return s.Max()
+}
+
+// recipeSizes is the recipe's image-size for a model that is validated at a size. At the size of MiniPlaces, scenenet trains at 64 pixels
+// and then at 96: small images make early epochs cheaper, and random crops enlarge objects (Touvron et al., "FixRes", 2019).
+func (s Spec) recipeSizes(size int) string {
+	if size != input.MiniPlacesSize || s.Recipe == RecipeCourse || !FindModel(s.Model).grows {
+		return strconv.Itoa(size)
+	}
+	small := s.Epochs * 3 / 5
+	if s.Recipe == RecipeRobust {
+		small = s.Epochs * 3 / 4
+	}
+	if small == 0 {
+		return "96"
+	}
+	return fmt.Sprintf("64:0-%d,96:%d-", small-1, small)
+}
+
+// SizedLike resolves a recipe's defaults for the size at which another job validates, so that the two can be compared.
+func (s Spec) SizedLike(other Spec) Spec {
+	if other.ImageSize == Auto {
+		return s
+	}
+	size := cmp.Or(other.Input().Size, input.MiniPlacesSize)
+	if s.ImageSize == Auto {
+		s.ImageSize = s.recipeSizes(size)
+	}
+	if other.Scale != Auto {
+		s = s.ForData(input.Data{Side: size, Uniform: true})
+	}
+	s.ValSize, s.ValFrom, s.Channels = other.ValSize, other.ValFrom, other.Channels
+	return s
+}
+
+// Released says whether the job is from a version without val-size. Such a job keeps its validation: see ReleasedValSize.
+func (s Spec) Released() bool { return s.ValSize == "" }
+
+// ReleasedValSize is the size at which a released job validates with records of a side.
+func (s Sizes) ReleasedValSize(stored int) int {
+	return max(input.MiniPlacesSize, min(stored, s.Max()))
+}
+
+// RightValSize is the size at which a released job would be validated today; 0 for other jobs.
+func (s Spec) RightValSize(d input.Data) int {
+	sizes, err := ParseSizes(s.ImageSize)
+	if err != nil || !s.Released() {
+		return 0
+	}
+	return sizes.valSize(d.MiniPlaces || s.ImageSize == s.recipeSizes(input.MiniPlacesSize))
+}
+
+// WrongValSize returns a warning if a released job was validated at another size than RightValSize, else "".
+func (s Spec) WrongValSize(validated int, d input.Data) string {
+	right := s.RightValSize(d)
+	if right == 0 || right == validated {
+		return ""
+	}
+	return fmt.Sprintf("the run trains at %d px but is validated at %d px, so its accuracy is not that of its training size: --val-size %[1]d measures it correctly", right, validated)
+}
+
+// checkInput reports what is wrong with the input specification, as far as it is resolved.
+func (s Spec) checkInput(report func(string, ...any)) {
+	isSize := func(text string) bool {
+		n, err := strconv.Atoi(text)
+		return text == Auto || err == nil && n >= input.MinSize && n <= input.MaxSize
+	}
+	_, badMean := input.ParseValues(s.Mean)
+	_, badStd := input.ParseValues(s.Std)
+	in, only := s.Input(), FindModel(s.Model).ImageSize
+	switch {
+	case !s.Released() && !isSize(s.ValSize):
+		report("--val-size %q: choose auto, or %d to %d pixels", s.ValSize, input.MinSize, input.MaxSize)
+	case s.Scale != ScaleNone && !isSize(s.Scale):
+		report("--scale %q: choose none, or %d to %d pixels", s.Scale, input.MinSize, input.MaxSize)
+	case badMean != nil:
+		report("--mean %v", badMean)
+	case badStd != nil:
+		report("--std %v", badStd)
+	case only != 0 && in.Size != 0 && in.Size != only:
+		report("--val-size %d: %s takes only images of %d pixels: leave --val-size out", in.Size, s.Model, only)
+	case s.Channels == 1 && !Exported(s.Model):
+		report("channels 1: %s takes RGB images: export a network with channels=1 (mp help own-networks)", s.Model)
+	default:
+		in.Size, in.Interpolation = cmp.Or(in.Size, input.MinSize), input.Bilinear // checkWords has the interpolation
+		if err := in.Validate(); errors.Is(err, input.ErrSpec) {
+			report("%s", strings.TrimPrefix(err.Error(), input.ErrSpec.Error()+": "))
+		}
+	}
+}
