@@ -38,7 +38,7 @@ func (m Images) Input() input.Spec {
 	}
 	if n := len(m.Mean); (n == 1 || n == 3) && len(m.Std) == n && slices.Min(m.Std) > 0 {
 		in.Mean, in.Std = slices.Clone(m.Mean), slices.Clone(m.Std)
-		if slices.Max(m.Mean) > 1 || slices.Max(m.Std) > 1 {
+		if slices.Max(m.Mean) > 1 || slices.Max(m.Std) > 16 {
 			for i := range n {
 				in.Mean[i], in.Std[i] = m.Mean[i]/255, m.Std[i]/255
 			}

@@ -66,7 +66,8 @@ func TestCourseRecipeIsTheReference(t *testing.T) {
 		if want.Layers = "library"; c.model == "simplevit" {
 			want.Layers = "fused"
 		}
-		if got != want {
+		want.ValSize, want.ValFrom, want.Channels, want.Mean, want.Std = "128", "files", 3, "0.485,0.456,0.406", "0.229,0.224,0.225"
+		if got = got.ForData(miniPlaces); got != want {
 			t.Errorf("course %s %s:\n got %+v\nwant %+v", c.model, c.conv, got, want)
 		}
 	}
@@ -112,7 +113,7 @@ func TestLaterLayersWin(t *testing.T) {
 	if s.LR != 0.02 || s.Model != "simplenet" || s.Name != "night run" || s.ImageSize != "128" {
 		t.Errorf("the file's values are not in %+v", s)
 	}
-	if s.Epochs != 60 || s.ValBatch != 100 || s.Scale != "144" {
+	if s.Epochs != 60 || s.ValBatch != 100 || s.ForData(miniPlaces).Scale != "144" {
 		t.Errorf("defaults are not those of the recipe that the file chooses: %+v", s)
 	}
 }
@@ -251,7 +252,7 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		{func(s *Spec) { s.Data = "" }, "no data"},
 		{func(s *Spec) { s.Name = "../x" }, "--name"},
 		{func(s *Spec) { s.Device = "-1" }, "--device"},
-		{func(s *Spec) { s.Scale = "96" }, "--scale"},
+		{func(s *Spec) { s.ValSize, s.Scale = "128", "96" }, "--scale"},
 		{func(s *Spec) { s.ValSplit = "1" }, "--val-split"},
 		{func(s *Spec) { s.StoreSize = "8" }, "--store-size \"8\": choose auto, or 16 to 1024"},
 		{func(s *Spec) { s.Store = "png" }, "--store"},
@@ -274,7 +275,7 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		{func(s *Spec) { s.ImageSize = "96:0-26,128:27-" }, "would begin at epoch 27"},
 		{func(s *Spec) { s.ImageSize = "8" }, "8 pixels"},
 		{func(s *Spec) { s.ImageSize = "96:5-3" }, "begin"},
-		{func(s *Spec) { s.ImageSize = "" }, "want 128"},
+		{func(s *Spec) { s.ImageSize = "" }, "want auto"},
 		{func(s *Spec) { s.Model = ModelSimpleViT; s.ImageSize = "96" }, "simplevit takes only images of 128 pixels"},
 		{func(s *Spec) { s.EarlyStop = -1 }, "--early-stop -1: choose 0 to"},
 		{func(s *Spec) { s.HeadLRFactor = 0 }, "--head-lr-factor 0 does not train the last layer"},

@@ -36,12 +36,9 @@ func (m *Model) try(s *ops.Scope) {
 		if m.options.ChannelsLast {
 			x = c.ChannelsLast(x)
 		}
-		y := m.Forward(c, x, Mode{})
-		switch err := c.Err(); {
-		case err != nil:
+		m.Forward(c, x, Mode{})
+		if err := c.Err(); err != nil {
 			s.Fail(fmt.Errorf("%w: %w", err, ErrConfig))
-		case !slices.Equal(y.Shape(), []int64{2, int64(m.options.Classes)}):
-			s.Fail(fmt.Errorf("%s returns %v for 2 images, want logits [2 %d]: %w", g.Name, y.Shape(), m.options.Classes, ErrConfig))
 		}
 	})
 }

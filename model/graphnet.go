@@ -2,6 +2,7 @@ package model
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -13,12 +14,13 @@ import (
 
 // graphNet computes a Graph: value by value, each by one of this package's own layers where there is one for it, else by ATen's operation.
 type graphNet struct {
-	graph  *Graph
-	params map[ref]*ops.Param
-	fixed  map[ref]*fixedTensor
-	steps  []step         // of each value; nil: a parameter, a constant, the images, or part of a later step
-	dead   [][]ref        // values that no later step needs, by step
-	random map[ref]uint64 // place of those that draw from the samples' keys
+	graph   *Graph
+	params  map[ref]*ops.Param
+	fixed   map[ref]*fixedTensor
+	steps   []step // of each value; nil: a parameter, a constant, the images, or part of a later step
+	classes int64
+	dead    [][]ref        // values that no later step needs, by step
+	random  map[ref]uint64 // place of those that draw from the samples' keys
 }
 
 // step computes a value.
@@ -45,7 +47,7 @@ type fixedTensor struct {
 
 // graph declares a graph's parameters and makes its layers.
 func (b *builder) graph(g *Graph) layer {
-	n := &graphNet{graph: g, params: map[ref]*ops.Param{}, fixed: map[ref]*fixedTensor{}, steps: make([]step, len(g.nodes)), random: g.random()}
+	n := &graphNet{graph: g, classes: int64(b.options.Classes), params: map[ref]*ops.Param{}, fixed: map[ref]*fixedTensor{}, steps: make([]step, len(g.nodes)), random: g.random()}
 	head := g.head()
 	if head != nil {
 		b.headName = layerOf(string(head.args[0].(ops.Text)))
@@ -155,7 +157,7 @@ func (g *Graph) head() *node {
 				}
 			}
 			return nil
-		case "flatten.using_ints", "squeeze", "squeeze.dim", "squeeze.dims", "mean.dim", "adaptive_avg_pool2d", "avg_pool2d", "relu", "dropout":
+		case "flatten.using_ints", "squeeze", "squeeze.dim", "squeeze.dims", "mean.dim", "adaptive_avg_pool2d", "avg_pool2d", "relu", "dropout", "log_softmax.int":
 			next, ok := argument[ref](v, 0)
 			if !ok {
 				return nil
@@ -220,7 +222,12 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 				delete(p.lists, r)
 			}
 		}
-		return p.tensor(n.graph.result)
+		y := p.tensor(n.graph.result)
+		if shape := y.Shape(); !slices.Equal(shape, []int64{p.n, n.classes}) { // as a pool of fixed size before view(-1, C) does at other sizes
+			c.Fail(fmt.Errorf("%s returns %v for %d images of %d pixels, want logits [%[3]d %[5]d]: it was exported for %[6]d pixels: use --val-size %[6]d, and train with --image-size %[6]d: %[7]w",
+				n.graph.Name, shape, p.n, x.Shape()[2], n.classes, n.graph.Side, ErrConfig))
+		}
+		return y
 	})
 }
 

@@ -1,3 +1,4 @@
+import json
 import pathlib
 import sys
 import tempfile
@@ -6,6 +7,9 @@ import unittest
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent))
 import torch
 from mp_trainer.export import ExportError, export
+from mp_trainer.exported import load
+from safetensors import safe_open
+from torch import nn
 
 
 class Linear(torch.nn.Module):
@@ -36,6 +40,59 @@ class ByValue(Linear):
 class Noise(Linear):
     def forward(self, images: torch.Tensor) -> torch.Tensor:
         return self.logits(images) + torch.randn(4)
+
+
+class FixedPool(Linear):
+    def forward(self, images: torch.Tensor) -> torch.Tensor:
+        return self.head(nn.functional.avg_pool2d(images, 32).permute(0, 2, 3, 1).reshape(-1, 3))
+
+
+def pooled(channels=3, **cfg):
+    net = nn.Sequential(nn.Conv2d(channels, 4, 4, 4), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(4, 3))
+    net.pretrained_cfg = cfg
+    return net
+
+
+def exported(net, **options):
+    with tempfile.TemporaryDirectory() as folder:
+        export(net, f"{folder}/net.safetensors", **options)
+        with safe_open(f"{folder}/net.safetensors", "pt") as file:
+            return json.loads(file.metadata()["mp.images"]), load(f"{folder}/net.safetensors")
+
+
+class Input(unittest.TestCase):
+    def test_comes_from_arguments_then_pretrained_cfg(self) -> None:
+        cfg = {"input_size": (3, 224, 224), "crop_pct": 0.95, "interpolation": "bicubic", "mean": (0.5,) * 3, "std": (0.25,) * 3}
+        colours = {"channels": 3, "mean": [0.5] * 3, "std": [0.25] * 3}
+        for net, options, want in (
+            (pooled(), {}, {"channels": 3}),
+            (pooled(1), {"size": 28, "channels": 1, "mean": [0], "std": [1]}, {"side": 28, "channels": 1, "mean": [0], "std": [1]}),
+            (pooled(**cfg), {}, {"side": 224, "scale": "235", "interpolation": "bicubic", **colours}),
+            (pooled(**cfg), {"size": 32}, {"side": 32, **colours}),
+            (pooled(1, **cfg), {"size": 32}, {"side": 32, "channels": 1, "mean": [0.5], "std": [0.25]}),
+        ):
+            self.assertEqual(exported(net, **options)[0], want)
+
+    def test_a_fixed_pool_takes_one_size(self) -> None:
+        self.assertFalse(exported(FixedPool(), size=32)[1].described["any_side"])
+        with self.assertRaisesRegex(ExportError, r"returns \[32, 4\] for 2 images.*give size"):
+            exported(FixedPool())
+
+    def test_impossible_values_are_refused(self) -> None:
+        for options, want in (
+            ({"size": 8}, "16 to 1024"),
+            ({"channels": 2}, "1 or 3"),
+            ({"channels": 1}, "does not take images"),
+            ({"mean": [0.5]}, "both"),
+            ({"mean": [125, 123, 114], "std": [63, 62, 67]}, "divide by 255"),
+            ({"size": 32, "resize": 28}, "resize=28"),
+        ):
+            with self.assertRaisesRegex(ExportError, want):
+                exported(pooled(), **options)
+
+    def test_probabilities_are_warned_of(self) -> None:
+        with self.assertWarnsRegex(UserWarning, "probabilities"):
+            exported(pooled().append(nn.Softmax(1)), size=16)
 
 
 class Export(unittest.TestCase):

@@ -20,6 +20,7 @@ import os
 import traceback
 import warnings
 from collections.abc import Iterator
+from dataclasses import replace
 
 import torch
 from safetensors.torch import save
@@ -27,63 +28,97 @@ from torch import nn
 
 from .exported import Exported
 from .exportgraph import FORMAT, METADATA, ExportError, Graph
+from .inputspec import Values, checked, with_pretrained_cfg
 
 __all__ = ["ExportError", "export"]
 
 # Training steps that torch.export sees at once: any number above one would do, and the graph takes any other.
 _BATCH = 4
 
+# The size at which a network without one is traced: that of MiniPlaces.
+_DEFAULT_SIZE = 128
 
-def export(net: nn.Module, path: str | os.PathLike[str], size: int = 128) -> None:
-    """Writes a network of images [N 3 size size] that returns logits [N classes], with its present weights.
 
-    size is the side in pixels of the images that the network is for. Most convolutional networks take others too, which export
-    finds out. It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
+def export(
+    net: nn.Module,
+    path: str | os.PathLike[str],
+    size: int | None = None,
+    *,
+    channels: int | None = None,
+    mean: Values | None = None,
+    std: Values | None = None,
+    resize: int | None = None,
+    interpolation: str | None = None,
+) -> None:
+    """Writes a network that maps images [N channels size size] to logits or log-probabilities [N classes], with its present weights.
+
+    size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1. For evaluation an
+    image's short side is resized to resize (default: size) with that interpolation, and its centre is cropped. What is not given comes
+    from timm's pretrained_cfg. Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std.
+
+    It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
     """
     path = os.fspath(path)
     name = type(net).__name__
     if not path.endswith(".safetensors"):
         raise ExportError(f"{path}: the file's name must end in .safetensors")
-    if not 32 <= size <= 1024:
-        raise ExportError(f"size={size}: choose the side of the images in pixels, 32 to 1024")
+    given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
     net = copy.deepcopy(net).cpu().float()
-    expected = _logits(net, name, size)
-    graph = Graph(_trace(net, name, size), net)
+    size = with_pretrained_cfg(given, net).size or _DEFAULT_SIZE
+    images, expected = _example(net, name, size, channels)
+    spec = with_pretrained_cfg(replace(given, channels=images.shape[1]), net)
+    graph = Graph(_trace(net, name, images), net)
     described = {"version": FORMAT, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
+    if spec.channels == 1:
+        described["gray"] = True
     tensors = graph.tensors()
-    _compare(Exported(described, tensors), expected, name, size)
-    described["any_side"] = _takes_others(net, Exported(described, tensors), size)
-    if not described["any_side"] and size < 128:
-        raise ExportError(f"{name} takes images of {size} pixels only, and mp validates with 128 or more: export it with size=128")
-    metadata = {"format": "pt", METADATA: json.dumps(described, separators=(",", ":")), "mp.images": json.dumps({"side": size})}
+    _compare(Exported(described, tensors), expected, name, images)
+    described["any_side"] = _takes_others(net, Exported(described, tensors), images)
+    if not described["any_side"]:
+        spec = replace(spec, size=size)
+    if expected.min() >= 0 and torch.allclose(expected.sum(1), torch.ones(len(expected))):
+        warnings.warn(f"{name} returns probabilities, and mp's losses and attacks need logits: remove its final softmax", stacklevel=2)
+    metadata = {"format": "pt", METADATA: json.dumps(described, separators=(",", ":")), "mp.images": json.dumps(spec.metadata())}
     unfinished = path + ".part"
     with open(unfinished, "wb") as file:
         file.write(save(tensors, metadata))
     os.replace(unfinished, path)
 
 
-def _images(size: int) -> torch.Tensor:
+def _images(channels: int, size: int) -> torch.Tensor:
     """Images that are the same each time, whatever the caller's random state."""
-    return torch.randn(2, 3, size, size, generator=torch.Generator().manual_seed(size))
+    return torch.randn(2, channels, size, size, generator=torch.Generator().manual_seed(size))
 
 
-def _logits(net: nn.Module, name: str, size: int) -> torch.Tensor:
-    """What the network says in evaluation, which also completes lazy modules."""
-    images = _images(size)
+def _example(net: nn.Module, name: str, size: int, channels: int | None) -> tuple[torch.Tensor, torch.Tensor]:
+    """Images that the network takes and its output for them. Without channels it tries three, then one."""
+    problems = []
+    for tried in [channels] if channels else [3, 1]:
+        images = _images(tried, size)
+        try:
+            return images, _logits(net, name, images)
+        except ExportError as error:
+            problems.append(error)
+    raise problems[0]
+
+
+def _logits(net: nn.Module, name: str, images: torch.Tensor) -> torch.Tensor:
+    """The network's output in evaluation mode. The call also initialises lazy modules."""
+    advice = "if it is for other images, give size and channels"
     try:
         with torch.no_grad():
             out = net.eval()(images)
     except Exception as error:
-        raise ExportError(f"{name} does not take images of shape {list(images.shape)}: {_first_line(error)}") from error
+        raise ExportError(f"{name} does not take images of shape {list(images.shape)}: {_first_line(error)}; {advice}") from error
     if not isinstance(out, torch.Tensor):
         raise ExportError(f"{name} returns a {type(out).__name__}, want one tensor of logits [N classes]")
     if out.dim() != 2 or out.shape[0] != len(images):
-        raise ExportError(f"{name} returns {list(out.shape)} for {len(images)} images, want logits [{len(images)} classes]")
+        raise ExportError(f"{name} returns {list(out.shape)} for {len(images)} images, want logits [{len(images)} classes]; {advice}")
     return out
 
 
-def _trace(net: nn.Module, name: str, size: int) -> torch.export.ExportedProgram:
-    images = torch.zeros(_BATCH, 3, size, size)
+def _trace(net: nn.Module, name: str, example: torch.Tensor) -> torch.export.ExportedProgram:
+    images = torch.zeros(_BATCH, *example.shape[1:])
     batch = torch.export.Dim("n", min=2, max=1 << 16)
     problem: Exception | None = None
     for strict in (False, True):  # the second reads Python's bytecode, and follows some networks that the first does not
@@ -121,10 +156,10 @@ def _own_line(error: BaseException) -> str:
     return f'File "{own[-1].filename}", line {own[-1].lineno}, in {own[-1].name}: {own[-1].line}: '
 
 
-def _compare(written: Exported, expected: torch.Tensor, name: str, size: int) -> None:
+def _compare(written: Exported, expected: torch.Tensor, name: str, images: torch.Tensor) -> None:
     try:
         with torch.no_grad():
-            got = written.eval()(_images(size))
+            got = written.eval()(images)
     except Exception as error:
         raise ExportError(f"{name} cannot be computed from its graph: {_first_line(error)}") from error
     if got.shape != expected.shape or not torch.allclose(got, expected, rtol=1e-3, atol=1e-3 * float(expected.abs().max())):
@@ -134,13 +169,17 @@ def _compare(written: Exported, expected: torch.Tensor, name: str, size: int) ->
         )
 
 
-def _takes_others(net: nn.Module, written: Exported, size: int) -> bool:
+def _takes_others(net: nn.Module, written: Exported, example: torch.Tensor) -> bool:
     """Whether what was written holds for images of other sizes too."""
+    _, channels, size, _ = example.shape
     for other in (size + 32, size + 96):
+        images = _images(channels, other)
         try:
             with torch.no_grad():
-                want, got = net.eval()(_images(other)), written.eval()(_images(other))
+                want, got = net.eval()(images), written.eval()(images)
         except Exception:  # noqa: BLE001 - whatever it is, the network does not take them
+            return False
+        if len(want) != len(images):  # a fixed pool before view(-1, C) turns the rest of the map into more rows
             return False
         if got.shape != want.shape or not torch.allclose(got, want, rtol=1e-3, atol=1e-3 * float(want.abs().max())):
             return False

@@ -2,7 +2,7 @@
 
     from mp_trainer.exported import load
     net = load("trained.safetensors").eval()
-    logits = net(images)            # [N 3 H W], normalised as for training
+    logits = net(images)            # [N C H W], normalised as for training
 
 It does what mp does, by the same operations, and needs no source of the network.
 """

@@ -1,0 +1,85 @@
+"""The input specification that export stores: its arguments first, then timm's pretrained_cfg."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from .exportgraph import ExportError
+
+MIN_SIZE, MAX_SIZE = 16, 1024
+INTERPOLATIONS = ("nearest", "bilinear", "bicubic")
+
+Values = float | Sequence[float]
+
+
+@dataclass(frozen=True)
+class InputSpec:
+    """A network's input. None is unspecified: mp then decides by the data or by its defaults."""
+
+    size: int | None
+    channels: int | None
+    mean: list[float] | None
+    std: list[float] | None
+    resize: int | None
+    interpolation: str | None
+
+    def metadata(self) -> dict[str, Any]:
+        """The value of mp.images, for a specification whose channels are known."""
+        out: dict[str, Any] = {"side": self.size, "channels": self.channels, "interpolation": self.interpolation}
+        out["scale"] = None if self.resize is None else str(self.resize)
+        for name, values in ("mean", self.mean), ("std", self.std):
+            if values is not None and len(values) not in (1, self.channels):
+                raise ExportError(f"{name}={values}: the network takes one channel, so give one number")
+            out[name] = None if values is None else values * ((self.channels or 3) // len(values))
+        return {key: value for key, value in out.items() if value is not None}
+
+
+def checked(*, size: int | None, channels: int | None, mean: Values | None, std: Values | None, resize: int | None, interpolation: str | None) -> InputSpec:
+    """The arguments of export as a specification. It raises ExportError for impossible ones."""
+    if size is not None and not (isinstance(size, int) and MIN_SIZE <= size <= MAX_SIZE):
+        raise ExportError(f"size={size}: give the side of the square input in pixels, {MIN_SIZE} to {MAX_SIZE}")
+    if channels not in (None, 1, 3):
+        raise ExportError(f"channels={channels}: choose 1 or 3")
+    if resize is not None and not (isinstance(resize, int) and size is not None and size <= resize <= MAX_SIZE):
+        raise ExportError(f"resize={resize}: give size too, and a short side before the centre crop from size to {MAX_SIZE} pixels")
+    if interpolation not in (None, *INTERPOLATIONS):
+        raise ExportError(f"interpolation={interpolation!r}: choose {', '.join(INTERPOLATIONS)}")
+    if (mean is None) != (std is None):
+        raise ExportError("give both mean and std; mean=0, std=1 is for a network that takes pixel values from 0 to 1")
+    return InputSpec(size, channels, _values("mean", mean, 0), _values("std", std, 1e-6), resize, interpolation)
+
+
+def _values(name: str, given: Any, least: float) -> list[float] | None:
+    if given is None:
+        return None
+    if hasattr(given, "tolist"):  # a tensor or array, whose float32 values are meant as short decimals
+        given = [float(f"{v:.7g}") for v in given.reshape(-1).tolist()]
+    values = [float(given)] if isinstance(given, (int, float)) else [float(v) for v in given]
+    if len(values) not in (1, 3) or not all(least <= v <= 1 for v in values):
+        raise ExportError(f"{name}={given}: give one number or one per channel, for pixel values from 0 to 1 (divide by 255); std must be above 0")
+    return values
+
+
+def with_pretrained_cfg(spec: InputSpec, net: object) -> InputSpec:
+    """Fills what spec leaves out from the network's pretrained_cfg. Its crop ratio and interpolation apply to its own size only."""
+    found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None) or {}
+    cfg: Mapping[str, Any] = found if isinstance(found, Mapping) else vars(found)
+    size, resize, interpolation, mean, std = spec.size, spec.resize, spec.interpolation, spec.mean, spec.std
+    if cfg.get("input_size"):
+        height, width = cfg["input_size"][-2:]
+        if size is None and height != width:
+            raise ExportError(f"pretrained_cfg has an input of {height}x{width} pixels, and mp's are square: give size")
+        size = size or int(height)
+        if size == height:
+            if resize is None and cfg.get("crop_mode", "center") not in (None, "center"):
+                raise ExportError(f"pretrained_cfg has crop_mode={cfg['crop_mode']!r}, and mp crops the centre: give size and resize to accept that")
+            resize = resize or min(max(math.floor(size / (cfg.get("crop_pct") or 1)), size), MAX_SIZE)
+            interpolation = interpolation or cfg.get("interpolation")
+    if mean is None and cfg.get("mean") is not None and cfg.get("std") is not None:
+        mean, std = list(cfg["mean"]), list(cfg["std"])
+        if spec.channels == 1:
+            mean, std = [round(sum(mean) / len(mean), 6)], [round(sum(std) / len(std), 6)]
+    return checked(size=size, channels=spec.channels, mean=mean, std=std, resize=None if resize == size else resize, interpolation=interpolation)

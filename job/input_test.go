@@ -1,0 +1,125 @@
+package job
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"mp/data/input"
+)
+
+var (
+	miniPlaces = input.Data{Side: 128, Uniform: true, MiniPlaces: true}
+	cifar      = input.Data{Side: 32, Uniform: true}
+	photos     = input.Data{Side: 3000}
+)
+
+func resolved(t *testing.T, options string, model input.Spec, d input.Data) Spec {
+	t.Helper()
+	file := File("job.yaml", []byte("data: d\nepochs: 5\n"+options))
+	var said Spec
+	if err := file(&said); err != nil {
+		t.Fatal(err)
+	}
+	s, err := Resolve(ForModel(model, said), file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s.ForData(d)
+}
+
+func TestSizesComeFromOptionsThenModelThenData(t *testing.T) {
+	timm := input.Spec{Size: 224, Resize: 256, Interpolation: "bicubic"}
+	for _, c := range []struct {
+		options string
+		model   input.Spec
+		data    input.Data
+		want    string // image-size, val-size, scale, interpolation
+	}{
+		{"", input.Spec{}, miniPlaces, "64:0-2,96:3- 128 none bilinear"},
+		{"", input.Spec{}, photos, "64:0-2,96:3- 128 none bilinear"},
+		{"", input.Spec{}, cifar, "32 32 none bilinear"},
+		{"", input.Spec{}, input.Data{Side: 8, Uniform: true}, "16 16 none bilinear"},
+		{"", input.Spec{}, input.Data{Side: 224, Uniform: true}, "224 224 none bilinear"},
+		{"", input.Spec{}, input.Data{Side: 48}, "48 48 none bilinear"},
+		{"image-size: 32", input.Spec{}, input.Data{Side: 28, Uniform: true}, "32 32 none bilinear"},
+		{"image-size: 64", input.Spec{}, photos, "64 64 none bilinear"},
+		{"image-size: 64", input.Spec{}, miniPlaces, "64 128 none bilinear"},
+		{"image-size: 32", input.Spec{}, miniPlaces, "32 32 none bilinear"},
+		{"image-size: 160", input.Spec{}, miniPlaces, "160 160 none bilinear"},
+		{"val-size: 40", input.Spec{}, cifar, "32 40 none bilinear"},
+		{"model: simplevit", input.Spec{}, cifar, "128 128 none bilinear"},
+		{"recipe: course", input.Spec{}, miniPlaces, "128 128 144 random"},
+		{"recipe: course", input.Spec{}, cifar, "32 32 36 bilinear"},
+		{"model: resnet18", timm, cifar, "224 224 256 bicubic"},
+		{"model: resnet18\nimage-size: 112", timm, photos, "112 112 128 bicubic"},
+		{"model: resnet18\nval-size: 448", timm, photos, "224 448 512 bicubic"},
+		{"model: resnet18\nscale: none", timm, photos, "224 224 none bicubic"},
+		{"", input.Spec{Size: 128}, miniPlaces, "64:0-2,96:3- 128 none bilinear"},
+	} {
+		s := resolved(t, c.options, c.model, c.data)
+		if got := strings.Join([]string{s.ImageSize, s.ValSize, s.Scale, s.Interpolation}, " "); got != c.want {
+			t.Errorf("%q, model %+v, data %+v: got %s, want %s", c.options, c.model, c.data, got, c.want)
+		}
+		if err := s.Validate(); err != nil {
+			t.Errorf("%q: %v", c.options, err)
+		}
+		text, err := s.YAML()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again, err := Resolve(File("job.yaml", text)); err != nil || again.ForData(photos) != s {
+			t.Errorf("%q: its job file resolves to %+v (%v), want %+v", c.options, again, err, s)
+		}
+	}
+}
+
+func TestNormalisation(t *testing.T) {
+	half := input.Spec{Mean: []float64{.5, .5, .5}, Std: []float64{.25, .25, .25}}
+	for options, want := range map[string]string{
+		"":                                 "mean 0.5,0.5,0.5, std 0.25,0.25,0.25",
+		"mean: 0\nstd: 1":                  "mean 0,0,0, std 1,1,1",
+		"mean: [0.1, 0.2, 0.3]":            "mean 0.1,0.2,0.3, std 0.25,0.25,0.25",
+		"std: (0.1, 0.2, 0.3)":             "mean 0.5,0.5,0.5, std 0.1,0.2,0.3",
+		"mean: 125,123,114\nstd: 63,62,67": "divide pixel values by 255",
+		"std: 0":                           "above 0",
+		"mean: 0,5":                        "one per channel",
+		"mean: nan":                        "from 0 to 1",
+		"mean: half":                       "want one number or three",
+		"val-size: 8":                      "16 to 1024",
+		"model: simplevit\nval-size: 64":   "takes only images of 128",
+	} {
+		s := resolved(t, options, half, cifar)
+		got := s.Input().String()
+		if err := s.Validate(); err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%q: got %q, want %q in it", options, got, want)
+		}
+	}
+}
+
+func TestReleasedJobsKeepTheirValidationAndAreWarnedOf(t *testing.T) {
+	const rest = "val-batch: 100\nscale: none\ninterpolation: bilinear\nprint-freq: 10\nkeep-checkpoints: 2\n"
+	for _, c := range []struct {
+		size string
+		data input.Data
+		flag string
+	}{
+		{"32", cifar, "--val-size 32"}, {"64", photos, "--val-size 64"}, {"224", cifar, "--val-size 224"},
+		{"64", miniPlaces, ""}, {"128", cifar, ""}, {`"64:0-2,96:3-"`, photos, ""},
+	} {
+		s := resolved(t, "image-size: "+c.size+"\n"+rest, input.Spec{Mean: []float64{0}, Std: []float64{1}}, c.data)
+		if !s.Released() || s.ValFrom != ValFromPack || s.Mean != "0.485,0.456,0.406" {
+			t.Errorf("size %s: got %+v, want a released job", c.size, s)
+		}
+		if got := s.WrongValSize(128, c.data); (got == "") != (c.flag == "") || !strings.Contains(got, c.flag) {
+			t.Errorf("size %s, data %+v: got warning %q, want one with %q", c.size, c.data, got, c.flag)
+		}
+	}
+	var s Spec
+	if err := json.Unmarshal([]byte(`{"image-size": "32"}`), &s); err != nil || !s.Released() || s.Input().Mean[0] != 0.485 {
+		t.Errorf("a released job as JSON: got %+v (%v)", s, err)
+	}
+}
