@@ -8,7 +8,8 @@
 # make drills     hurts a cluster of processes in every way that is on the list of mp drill, half an hour (TLS=on: one that speaks TLS; root for all of it)
 # make soak       random faults every 15 s on average for 30 minutes, then every 60 s (MINUTES= shortens it)
 # make ratios     how fast a training step is beside PyTorch, held to docs/benchmarks.md; ten minutes of a machine left alone (RATIOS=simplenet: some)
-# make nightly    ratios, race, fuzz, drills and soak, one after another, and their table in build/nightly.md; some hours
+# make differential   300 random cases against PyTorch, half an hour (CASES=, SEED=); make test runs 18
+# make nightly    ratios, differential, race, fuzz, drills and soak, one after another, and their table in build/nightly.md; some hours
 # make s3-check   copies of checkpoints against a server that speaks S3, versitygw, which it builds (S3_ENDPOINT=URL: your own)
 # make upgrade-check   a cluster that trains is upgraded from an earlier version, which it builds; ten minutes (EARLIER=COMMIT: from another one)
 # make kube-check the manifests against a real control plane of Kubernetes, which it builds, as root; an hour, the first time longer (DATA=DIR: your own packs;
@@ -90,7 +91,7 @@ GO_SRC      = $(shell find . -path ./build -prune -o -name '*.go' -print) go.mod
 JOBS       := $(shell expr $$(nproc) + 1) # one of them fetches
 Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
-.PHONY: all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
+.PHONY: all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
 
 # A step's seconds on one slow core, its name and its command. deploy/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
@@ -329,7 +330,12 @@ RATIOS ?= .
 ratios: all
 	RATIOS='$(RATIOS)' go test -count=1 -timeout 60m -v -run RatiosHaveNotDropped ./cmd
 
-# All night: speed beside PyTorch, the race detector, the readers of strangers' files, every drill, an hour of random faults. The table is build/nightly.md.
+CASES ?= 300
+SEED  ?= $(shell date +%Y%m%d)
+differential: all venv
+	deploy/differential.sh --cases $(CASES) --seed $(SEED)
+
+# All night: speed and results compared with PyTorch, the race detector, the readers of strangers' files, every drill, an hour of random faults. The table is build/nightly.md.
 nightly: all
 	deploy/nightly.sh
 

@@ -14,6 +14,6 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	"$dir/bin/pip" install --quiet --disable-pip-version-check $tools 2>/dev/null || exit 75
 	echo "$tools" >"$dir/tools.txt"
 fi
-"$dir/bin/ruff" check --quiet deploy/python model/testdata/networks.py
-"$dir/bin/ruff" format --check --quiet deploy/python model/testdata/networks.py
+"$dir/bin/ruff" check --quiet deploy/python model/testdata/networks.py eval/testdata/differential
+"$dir/bin/ruff" format --check --quiet deploy/python model/testdata/networks.py eval/testdata/differential
 "$dir/bin/mypy" --no-error-summary deploy/python/mp_trainer deploy/python/*.py

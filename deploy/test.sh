@@ -44,6 +44,10 @@ kernels() {
 	fi
 }
 
+differential() {
+	if [ -x build/venv/bin/python ]; then deploy/differential.sh; else why="there is no PyTorch to compare with" && return 75; fi
+}
+
 pytorch() {
 	deploy/venv.sh build/venv "$(dirname "${LIBTORCH:-build/site/torch}")" && return
 	[ $? = 3 ] && why="libtorch is not for this machine's Python, so tests that compare with PyTorch are skipped" && return 75
@@ -79,6 +83,7 @@ part "a pretend GPU compiles" make --no-print-directory gpu-pretend
 part "PyTorch to compare with" pytorch
 part "mp installs by pip" installation
 part "tests" tests ./worker ./internal/pretendgpu ./cmd "$@" ./... # the longest first: whatever else waits fills the other core
+part "differential test against PyTorch" differential
 part "staticcheck's rules" said $lint
 # Those that compile quickly; make race takes all packages, and every night does.
 hide="--hide-summary skipped" part "tests under the race detector" tests -race -short ./allreduce ./allreduce/inproc ./coordinator/membership ./metrics

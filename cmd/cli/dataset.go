@@ -25,6 +25,9 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Da
 	}
 	defer trainPack.Close()
 	defer valPack.Close()
+	if files, err := packs.Data(data.Val); err == nil && files.Side > valPack.Side() && s.Input().ShortSide() != valPack.Side() {
+		fmt.Fprintf(e.Human(), "warning: workers resize validation images twice, to --store-size %d and then to %d; `mp evaluate` measures the files themselves\n", valPack.Side(), s.Input().ShortSide())
+	}
 	if openWatch {
 		if note := HoldFewer(s, trainPack); note != "" {
 			fmt.Fprintln(e.Human(), note)

@@ -51,6 +51,9 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 	if stored, wanted := r.Train.Side(), r.Sizes.Max(); stored < wanted {
 		r.Tell("images", fmt.Sprintf("images stored at %d pixels are enlarged to %d; if their files are larger, give workers --store-size %[2]d", stored, wanted), true)
 	}
+	if r.sizedHere {
+		r.Tell("input", fmt.Sprintf("input %s; image-size %s", r.InputSpec, r.Spec.ImageSize), false)
+	}
 	if warning := r.Spec.WrongValSize(r.InputSpec.Size, r.Train.Data()); warning != "" {
 		r.Tell("images", warning, true)
 	}

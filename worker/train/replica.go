@@ -38,6 +38,7 @@ type Replica struct {
 	ReplicaConfig
 	Sizes     job.Sizes
 	InputSpec input.Spec // of the model, at the size of validation
+	sizedHere bool       // the job was submitted without its data, so nobody has printed its input yet
 	Schedule  optim.Schedule
 	Sampler   *data.Sampler
 	Model     *model.Model
@@ -244,7 +245,8 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if err := r.network(ctx); err != nil {
 		return nil, err
 	}
-	r.Spec = r.Spec.ForData(c.Train.Data()) // a job that was submitted without its data
+	r.sizedHere = r.Spec.ImageSize == job.Auto || r.Spec.ValSize == job.Auto
+	r.Spec = r.Spec.ForData(c.Train.Data())
 	if err := r.Spec.Validate(); err != nil {
 		return nil, err
 	}
