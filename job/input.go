@@ -53,6 +53,9 @@ func ForModel(in input.Spec, said Spec) Layer {
 	}
 }
 
+// Unsized says whether the job leaves a size to ForData.
+func (s Spec) Unsized() bool { return s.ImageSize == Auto || s.ValSize == Auto }
+
 // ForData resolves what is still auto. A resolved job stays as it is.
 func (s Spec) ForData(d input.Data) Spec {
 	open := s.ValSize == Auto

@@ -29,16 +29,18 @@ func WriteJob(dir string, s job.Spec) error {
 type jobFile struct {
 	dir   string
 	about func() (*mppb.Job, error)
-	whole bool // the coordinator has decided its part
-	sized bool // and no size is auto
+	whole bool // nothing in it changes any more
+
+	open     bool     // the job was submitted without data, and leaves sizes to its workers
+	resolved job.Spec // as they report it
 }
 
 // Emit looks whether the job has started. Where it cannot be written now, it is with the next event.
 func (f *jobFile) Emit(e metrics.Event) {
+	if e.Start != nil && f.open && json.Unmarshal(e.Start.Job, &f.resolved) == nil {
+		f.whole = false
+	}
 	if f.whole {
-		if !f.sized && (e.Kind == metrics.KindEpoch || e.Kind == metrics.KindValidation || e.Kind == metrics.KindSummary) {
-			f.sized = f.resolveSizes() == nil
-		}
 		return
 	}
 	if j, err := f.about(); err == nil && j.Started != 0 {
@@ -46,49 +48,29 @@ func (f *jobFile) Emit(e metrics.Event) {
 	}
 }
 
-// resolveSizes records the sizes that the workers took from their images, for a job that was submitted without data. It fails until
-// there is a checkpoint, which has them.
-func (f *jobFile) resolveSizes() error {
-	path := filepath.Join(f.dir, checkpoint.JobFile)
-	text, err := os.ReadFile(path)
-	if err != nil || !bytes.Contains(text, []byte("\nval-size: auto\n")) && !bytes.Contains(text, []byte("\nimage-size: auto\n")) {
-		return err
-	}
-	last, err := checkpoint.Newest(f.dir)
-	if err != nil {
-		return err
-	}
-	var resolved job.Spec
-	if err := json.Unmarshal(last.Job, &resolved); err != nil {
-		return err
-	}
-	s, err := job.Resolve(job.RunFile(path, text))
-	if err != nil {
-		return err
-	}
-	s.ImageSize, s.ValSize, s.Scale, s.Interpolation = resolved.ImageSize, resolved.ValSize, resolved.Scale, resolved.Interpolation
-	body, err := s.YAML()
-	if err != nil {
-		return err
-	}
-	comment := text[:bytes.Index(text, []byte("\ndata:"))+1]
-	return whole.Write(path, append(comment, body...), 0o644)
-}
-
 func (f *jobFile) write(j *mppb.Job) error {
-	text, err := NewJobInfo(j).Parsed.YAML()
+	path := filepath.Join(f.dir, checkpoint.JobFile)
+	old, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	s := NewJobInfo(j).Parsed
+	if f.open = s.Unsized(); f.open {
+		if f.resolved.ImageSize == "" && old != nil { // this coordinator was restarted
+			f.resolved, _ = job.Resolve(job.RunFile(path, old))
+		}
+		if r := f.resolved; r.ImageSize != "" {
+			s.ImageSize, s.ValSize, s.Scale, s.Interpolation = r.ImageSize, r.ValSize, r.Scale, r.Interpolation
+		}
+	}
+	text, err := s.YAML()
 	if err != nil {
 		return err
 	}
 	if j.Decided != "" {
 		text = append([]byte("# chosen when the job began: "+j.Decided+"\n"), text...)
 	}
-	path := filepath.Join(f.dir, checkpoint.JobFile)
-	switch old, err := os.ReadFile(path); {
-	case errors.Is(err, fs.ErrNotExist):
-	case err != nil:
-		return err
-	case j.Decided == "" || bytes.Equal(old, text): // it is as it was handed in
+	if old != nil && j.Decided == "" && !f.open || bytes.Equal(old, text) { // it is as it was submitted
 		return nil
 	}
 	return whole.Write(path, text, 0o644)

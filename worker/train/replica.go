@@ -245,7 +245,7 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if err := r.network(ctx); err != nil {
 		return nil, err
 	}
-	r.sizedHere = r.Spec.ImageSize == job.Auto || r.Spec.ValSize == job.Auto
+	r.sizedHere = r.Spec.Unsized()
 	r.Spec = r.Spec.ForData(c.Train.Data())
 	if err := r.Spec.Validate(); err != nil {
 		return nil, err
