@@ -11,6 +11,8 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/eval"
+	"mp/eval/adversarial"
 	"mp/localcluster"
 	"mp/model"
 	"mp/ops"
@@ -62,7 +64,7 @@ func TestAttack(t *testing.T) {
 	if code != localcluster.ExitDone {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
-	var got attackJSON
+	var got adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &got); err != nil {
 		t.Fatal(err)
 	}
@@ -88,18 +90,23 @@ func TestAttackSaysWhatEpsMeasures(t *testing.T) {
 	t.Parallel()
 	dir, weights := attackable(t)
 	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "pgd,deepfool,course", "--eps", "8/255", "--steps", "2", "--threads", "1", "--json")
-	var got attackJSON
+	var got adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
-	for i, want := range []attacked{{Attack: "pgd", Norm: "linf", Unit: "pixel", Eps: 8. / 255}, {Attack: "deepfool", Norm: "linf", Unit: "pixel", Eps: 8. / 255}, {Attack: "course", Norm: "linf", Unit: "normalised", Eps: 8. / 255 / .226}} {
+	for i, want := range []adversarial.Row{{Attack: "pgd", Norm: "linf", Unit: "pixel", Eps: 8. / 255}, {Attack: "deepfool", Norm: "linf", Unit: "pixel", Eps: 8. / 255}, {Attack: "course", Norm: "linf", Unit: "normalised", Eps: 8. / 255 / .226}} {
 		row := got.Rows[i]
 		if row.Attack != want.Attack || row.Norm != want.Norm || row.Unit != want.Unit || math.Abs(row.Eps-want.Eps) > 1e-12 {
 			t.Errorf("row %+v, want %+v", row, want)
 		}
 	}
-	if got.Rows[0].Top5 != nil || got.Rows[2].Top5 == nil { // pgd leaves images that are misclassified
-		t.Errorf("top-5 %v of pgd and %v of course, want none and a number", got.Rows[0].Top5, got.Rows[2].Top5)
+	for _, row := range got.Rows { // --json implies --every-step
+		if row.Top5 == nil {
+			t.Errorf("%s has no top-5", row.Attack)
+		}
+	}
+	if rows := attackRows(t, dir, "--checkpoint", weights, "--attack", "pgd", "--steps", "1", "--every-step=false"); rows[0].Top5 != nil {
+		t.Errorf("top-5 is %g although pgd stops at misclassified images", *rows[0].Top5)
 	}
 	for _, want := range []string{"deepfool runs in linf", "course works in normalised units, where 8/255 is 0.1388"} {
 		if !strings.Contains(stderr, want) {
@@ -120,7 +127,7 @@ func TestSavedAttackIsMeasuredAgain(t *testing.T) {
 	if code != localcluster.ExitDone {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
-	var first attackJSON
+	var first adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &first); err != nil {
 		t.Fatal(err)
 	}
@@ -128,7 +135,7 @@ func TestSavedAttackIsMeasuredAgain(t *testing.T) {
 	if code != localcluster.ExitDone {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
-	var again evaluated
+	var again eval.Result
 	if err := json.Unmarshal([]byte(stdout), &again); err != nil {
 		t.Fatal(err)
 	}
@@ -146,12 +153,12 @@ func TestAttackedPicturesAreEvaluated(t *testing.T) {
 	dir, weights := attackable(t)
 	pictures := filepath.Join(t.TempDir(), "pictures")
 	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--eps", "2/255", "--threads", "1", "--save", pictures, "--json")
-	var first attackJSON
+	var first adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &first); code != localcluster.ExitDone || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
 	code, stdout, stderr = callMain("evaluate", pictures, "--checkpoint", weights, "--threads", "1", "--precision", "fp32", "--json")
-	var again evaluated
+	var again eval.Result
 	if err := json.Unmarshal([]byte(stdout), &again); code != localcluster.ExitDone || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
@@ -222,13 +229,5 @@ func TestAttackRefusesWhatCannotBe(t *testing.T) {
 	}
 	if cli.Exists(out) {
 		t.Error("a refused attack leaves a folder")
-	}
-}
-
-func TestRadiusIsWrittenAsPeopleDo(t *testing.T) {
-	for eps, want := range map[float64]string{.1: "0.1", .3: "0.3", 8. / 255: "8/255", .5 / 255: "0.5/255", .0123: "0.0123", 1: "1"} {
-		if got := epsText(eps); got != want {
-			t.Errorf("%g is written %s, want %s", eps, got, want)
-		}
 	}
 }

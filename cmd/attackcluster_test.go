@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"mp/cmd/cli"
+	"mp/eval/adversarial"
 	"mp/internal/testcluster"
 	"mp/localcluster"
 	"mp/worker"
@@ -19,7 +20,7 @@ import (
 
 // attackFiles is what `mp attack` left behind, but for the times: rows, the saved set and the pictures.
 type attackFiles struct {
-	rows  attackJSON
+	rows  adversarial.Result
 	files map[string]string
 }
 
@@ -34,7 +35,7 @@ func runAttack(t *testing.T, args ...string) attackFiles {
 	if err := json.Unmarshal([]byte(stdout), &got.rows); err != nil {
 		t.Fatal(err)
 	}
-	for _, rows := range [][]attacked{got.rows.Rows, got.rows.Curve} {
+	for _, rows := range [][]adversarial.Row{got.rows.Rows, got.rows.Curve} {
 		for i := range rows {
 			rows[i].Seconds = 0
 		}
@@ -129,12 +130,12 @@ func TestAttackOverAClusterRefuses(t *testing.T) {
 	if code != localcluster.ExitFailed || !strings.Contains(stderr, "no worker belongs to the cluster") {
 		t.Errorf("no worker: code %d, %q", code, stderr)
 	}
-	k.Start("1")
-	k.Workers(1)
-	if code, _, stderr := callMain(args()...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "other val images: the 24 of") || !strings.Contains(stderr, "you have 6 of") {
-		t.Errorf("other images: code %d, %q", code, stderr)
-	}
 	if cli.Exists(out) {
 		t.Error("a refused attack leaves a folder")
+	}
+	k.Start("1")
+	k.Workers(1)
+	if code, _, stderr := callMain(args("--val-size", "32")...); code != localcluster.ExitDone {
+		t.Errorf("images that the workers do not have: code %d, %q", code, stderr)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/eval/adversarial"
 	"mp/localcluster"
 )
 
@@ -43,11 +44,11 @@ func TestAttackWritesEachImage(t *testing.T) {
 	dir, weights := attackable(t)
 	out := filepath.Join(t.TempDir(), "out")
 	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--eps", "16/255", "--smallest-eps", "--threads", "1", "--out", out, "--json")
-	var got attackJSON
+	var got adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
-	var all struct{ Attacks []attackedImages }
+	var all struct{ Attacks []adversarial.Details }
 	readJSONFile(t, filepath.Join(out, "images.json"), &all)
 	row, images := got.Rows[0], all.Attacks[0]
 	right, leads := 0, 0
@@ -95,7 +96,7 @@ func TestAttackGoesOn(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, _, stderr := callMain(append(args, "--out", out)...)
-	record := filepath.Join(out, recordFile)
+	record := filepath.Join(out, adversarial.JournalFile)
 	text, err := os.ReadFile(record)
 	if code == 0 || err != nil || strings.Count(string(text), "\n") != 1+6 {
 		t.Fatalf("code %d, %q, a record of %d lines, %v; want a failure and 7 lines", code, stderr, strings.Count(string(text), "\n"), err)
@@ -126,7 +127,7 @@ func TestAttackGoesOn(t *testing.T) {
 // timeless is a result without the time that it took.
 func timeless(t *testing.T, text string) string {
 	t.Helper()
-	var r attackJSON
+	var r adversarial.Result
 	if err := json.Unmarshal([]byte(text), &r); err != nil {
 		t.Fatal(err)
 	}
@@ -145,12 +146,12 @@ func TestAutoAttackMakesAModelCard(t *testing.T) {
 	dir, weights := attackable(t)
 	out := filepath.Join(t.TempDir(), "out")
 	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "autoattack", "--norm", "l1", "--eps", "12", "--steps", "2", "--images", "2", "--threads", "1", "--out", out, "--json")
-	var got attackJSON
+	var got adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.Cards) != 1 {
 		t.Fatalf("code %d, %d cards, stderr %q: %v", code, len(got.Cards), stderr, err)
 	}
 	var card map[string]any
-	readJSONFile(t, filepath.Join(out, cardFile), &card)
+	readJSONFile(t, filepath.Join(out, adversarial.CardFile), &card)
 	for name, want := range map[string]any{"dataset": "set", "architecture": "simplenet", "name": "net", "eps": "12", "threat_model": "L1", "number_forward_passes": 1.} {
 		if card[name] != want {
 			t.Errorf("%s is %v, want %v", name, card[name], want)

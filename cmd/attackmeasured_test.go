@@ -5,23 +5,23 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 
-	"mp/attack"
 	"mp/checkpoint"
+	"mp/eval"
+	"mp/eval/adversarial"
+	"mp/eval/attribution"
 	"mp/localcluster"
 	"mp/report"
-	"mp/worker/errand"
 )
 
 // A tool that errs towards "robust" is worse than none. These tests hold tables, pictures and files to what was measured.
 
 // attackRows calls `mp attack` on a data set.
-func attackRows(t *testing.T, dir string, args ...string) []attacked {
+func attackRows(t *testing.T, dir string, args ...string) []adversarial.Row {
 	t.Helper()
-	var got attackJSON
+	var got adversarial.Result
 	resultOf(t, &got, append([]string{"attack", dir, "--threads", "1"}, args...)...)
 	return got.Rows
 }
@@ -39,7 +39,7 @@ func TestAttacksForAnotherNetworkTakeEveryStep(t *testing.T) {
 		}
 		attackRows(t, dir, append(args, "--checkpoint", other, "--save", file)...)
 		through := attackRows(t, dir, append(args, "--checkpoint", weights, "--surrogate", other)...)[0]
-		var again evaluated
+		var again eval.Result
 		resultOf(t, &again, "evaluate", dir, "--checkpoint", weights, "--on", file, "--threads", "1")
 		if math.Abs(again.Top1-through.Top1) > 1e-9 || through.Top5 == nil || !through.Settings.EveryStep {
 			t.Errorf("%s: %g %% of the saved images are right, by --surrogate %+v", name, again.Top1, through)
@@ -76,51 +76,6 @@ func changes(t *testing.T, path string) []float64 {
 		out[at] = max(out[at], math.Abs(float64(v)-before))
 	}
 	return out
-}
-
-// listed is a source of images without files.
-type listed struct{ labels []int }
-
-func (n listed) Len() int                   { return len(n.labels) }
-func (n listed) Classes() []string          { return nil }
-func (n listed) Label(i int) int            { return n.labels[i] }
-func (n listed) Name(i int) string          { return strconv.Itoa(i) + ".jpg" }
-func (n listed) Read(i int) ([]byte, error) { return make([]byte, 3*8*8), nil }
-
-// Below a picture of 8 bits stands what the network says of it, not of the finer image that it was made of.
-func TestCaptionIsOfThePictureThatIsShown(t *testing.T) {
-	r := &attackRun{source: listed{[]int{2}}}
-	set := &attackedSet{ids: []int32{0}, labels: []int64{2}, kept: []int{0}, images: make([]float32, 3*8*8), clean: [][]int{{2}}, after: [][]int{{1}}, rounded: []int{2}}
-	share := 100.
-	sheet, err := r.sheet(attacked{Attack: "deepfool", Images: 1, Rounded: &share}, set)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if shown := sheet.Tiles[1]; shown.Title != "says class 2" || !strings.Contains(sheet.Subtitle, "100.0 % as pictures of 8 bits") {
-		t.Errorf("the picture says %q below %q; the network says class 1 of the floats and class 2 of the picture", shown.Title, sheet.Subtitle)
-	}
-}
-
-// Success of a targeted attack is the share of images of other classes that are taken for their target.
-func TestSuccessIsToReachTheTarget(t *testing.T) {
-	r := &attackRun{source: listed{[]int{0, 1, 2, 2}}, digests: []string{""}}
-	set := &attackedSet{ids: []int32{0, 1, 2, 3}, labels: []int64{0, 1, 2, 2}, targets: []int64{1, 1, 1, 0}, clean: [][]int{{0}, {1}, {2}, {2}}, after: [][]int{{1}, {1}, {1}, {3}},
-		linf: make([]float64, 4), l2: make([]float64, 4), l1: make([]float64, 4)}
-	row := r.row(plan{name: "pgd", options: attack.Options{Goal: attack.Given}}, set)
-	if want := 200. / 3; math.Abs(row.Success-want) > 1e-9 { // the second is of that class, the last became another one
-		t.Errorf("a success of %g %%, want %g", row.Success, want)
-	}
-}
-
-// Some images of a list that is sorted by class are some of every class, in `mp attack`, `mp explain` and `mp report`.
-func TestSomeImagesAreOfEveryClass(t *testing.T) {
-	sorted, mixed := listed{[]int{0, 0, 0, 1, 1, 1, 2, 2, 2}}, listed{[]int{0, 2, 0, 1, 1, 1, 0, 2, 2}}
-	if got := choose(sorted, 3); !slices.Equal(got, []int{0, 3, 6}) {
-		t.Errorf("of a sorted list %v, want one of each class", got)
-	}
-	if got := choose(mixed, 3); !slices.Equal(got, []int{0, 1, 2}) {
-		t.Errorf("of a mixed list %v, want the first", got)
-	}
 }
 
 // sortByClass sorts the validation list of a data set.
@@ -195,14 +150,14 @@ func TestEveryNetworkHasARow(t *testing.T) {
 	if rows := attackRows(t, dir, "--checkpoint", weights, "--checkpoint", other, "--attack", "fgsm", "--images", "2"); len(rows) != 2 || rows[0].Checkpoint != weights || rows[1].Checkpoint != other {
 		t.Errorf("attack: %+v", rows)
 	}
-	var one, both evaluated
+	var one, both eval.Result
 	resultOf(t, &one, "evaluate", dir, "--checkpoint", other, "--threads", "1")
 	resultOf(t, &both, "evaluate", dir, "--checkpoint", weights, "--checkpoint", other, "--threads", "1")
 	if len(both.Networks) != 2 || both.Networks[1].Checkpoint != other || both.Networks[1].Loss != one.Loss || both.Networks[0].Loss == one.Loss || len(one.Networks) != 0 {
 		t.Errorf("evaluate: %+v, and the second alone %+v", both, one)
 	}
 	out := filepath.Join(t.TempDir(), "out")
-	var maps explained
+	var maps attribution.Result
 	resultOf(t, &maps, "explain", dir, "--checkpoint", weights, "--checkpoint", other, "--images", "2", "--threads", "1", "--out", out)
 	if len(maps.Rows) != 2 || maps.Rows[0].Checkpoint == maps.Rows[1].Checkpoint || len(maps.Sheets) != 2 || maps.Images != 2 || len(maps.Maps) != 4 {
 		t.Errorf("explain: %+v", maps)
@@ -210,33 +165,6 @@ func TestEveryNetworkHasARow(t *testing.T) {
 	for _, name := range []string{"1-net", "2-scenenet"} {
 		if _, err := os.Stat(filepath.Join(out, name, report.ExplainFile)); err != nil {
 			t.Error(err)
-		}
-	}
-}
-
-func TestClassesAreNamedAsPeopleDo(t *testing.T) {
-	names := []string{"abbey", "hot_spring", "Bar", "bar"}
-	for text, want := range map[string]int{"abbey": 0, "Abbey": 0, "hot spring": 1, "HOT_SPRING": 1, "Bar": 2, "bar": 3, "2": 2} {
-		if got, err := findClass("targeted", text, names, 4); got != want || err != nil {
-			t.Errorf("%s is %d, %v; want %d", text, got, err, want)
-		}
-	}
-	for text, want := range map[string]string{"BAR": "may be Bar or bar", "abbeys": "--targeted abbeys: no such class among the 4 of the network, such as abbey", "4": "below 4"} {
-		if _, err := findClass("targeted", text, names, 4); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "%!") {
-			t.Errorf("%s: %v, want %q", text, err, want)
-		}
-	}
-}
-
-// Half of the images that a change is needed for need no more than the median.
-func TestMedianOfTheSmallest(t *testing.T) {
-	for _, c := range []struct {
-		smallest []float64
-		want     float64 // 0: none
-	}{{[]float64{0, .1, .3, 0, .2}, .2}, {[]float64{.1, errand.Resists, errand.Resists}, 0}, {[]float64{.1, .1, errand.Resists}, .1}, {nil, 0}} {
-		got := medianSmallest(&attackedSet{smallest: c.smallest})
-		if (got == nil) != (c.want == 0) || got != nil && *got != c.want {
-			t.Errorf("%v: got %v, want %g", c.smallest, got, c.want)
 		}
 	}
 }

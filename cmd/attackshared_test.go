@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/eval/adversarial"
 	"mp/localcluster"
 )
 
@@ -14,11 +15,11 @@ import (
 func TestSharedChangeIsPutOnOtherImages(t *testing.T) {
 	t.Parallel()
 	dir, weights := attackable(t)
-	for kind, unit := range map[string]string{"universal": unitPixel, "patch": unitArea} {
+	for kind, unit := range map[string]string{"universal": "pixel", "patch": "area"} {
 		out := filepath.Join(t.TempDir(), kind)
-		row := func(args ...string) attacked {
+		row := func(args ...string) adversarial.Row {
 			code, stdout, stderr := callMain(append([]string{"attack", dir, "--checkpoint", weights, "--threads", "1", "--json", "--shared"}, args...)...)
-			var got attackJSON
+			var got adversarial.Result
 			if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
 				t.Fatalf("%q: code %d, stderr %q: %v", args, code, stderr, err)
 			}

@@ -18,7 +18,7 @@ import (
 	"mp/internal/plain"
 	"mp/internal/table"
 	"mp/job"
-	"mp/worker/train"
+	"mp/model/network"
 )
 
 // newCheckpointCommand returns `mp checkpoint`.
@@ -265,7 +265,7 @@ func convertCheckpoint(e *cli.Env, from, to, weights string) error {
 	if err != nil {
 		return err
 	}
-	graph, err := train.GraphOf(s)
+	graph, err := network.GraphOf(s)
 	if err != nil {
 		return fmt.Errorf("convert %s: %w", from, err)
 	}

@@ -1,32 +1,42 @@
 package cmd
 
 import (
-	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/data"
+	"mp/eval"
+	"mp/eval/corruption"
+	"mp/eval/smoothing"
 	"mp/job"
-	"mp/report"
-	"mp/worker/train"
 )
 
 // newEvaluateCommand returns `mp evaluate`.
 func newEvaluateCommand(e *cli.Env) *cobra.Command {
-	var n evaluateFlags
-	split, on := string(data.Val), ""
+	var o ensembleFlags
+	config := eval.Config{Smoothing: smoothing.DefaultConfig()}
+	var corruptions strings.Builder
+	for _, c := range corruption.Table() {
+		note := ""
+		if c.Group == corruption.Extra {
+			note = "; not in all"
+		}
+		fmt.Fprintf(&corruptions, "  %-18s %s%s\n", c.Name, c.Summary, note)
+	}
 	c := &cobra.Command{
 		Use:   "evaluate DATA --checkpoint F",
 		Short: "Measure top-1, top-5 and loss of one network or an ensemble",
 		Long: "Measure top-1, top-5 and loss of one network, or of an ensemble. A network sees the images as in the validation of its run,\n" +
 			"unless options say otherwise, and its classes are matched with those of DATA by name. DATA may also be a run's directory,\n" +
-			"without --checkpoint: that is its best network on the images that it was trained with.\n\n" +
+			"without --checkpoint: that is its best network on the images that it was trained with. A labelled folder that has no\n" +
+			"validation split and that the run was not trained on is evaluated whole.\n\n" +
 			"--corruptions measures top-1 on images with noise, blur, bad weather and compression, each from severity 1 to 5, as ImageNet-C\n" +
-			"has them: all, or some of\n" + corruptionHelp() +
+			"has them: all, or some of\n" + corruptions.String() +
 			"--smoothing certifies radii within which no attack changes the answer of the smoothed network.",
 		Example: "  mp evaluate runs/20260102-030405-scenenet\n  mp evaluate miniplaces --checkpoint runs/20260102-030405-scenenet --mirror\n" +
 			"  mp evaluate miniplaces --checkpoint model_best.pth.tar --scale 144\n" +
@@ -34,146 +44,97 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 			"  mp evaluate miniplaces --checkpoint model_best.pth.tar --smoothing 0.25 --images 100 --out certified",
 		Args: cli.ExactArgs("DATA"),
 	}
-	n.add(c)
-	n.addRobustness(c.Flags())
-	c.Flags().StringVar(&split, "split", split, "images to evaluate on: train, val")
-	c.Flags().StringVar(&on, "on", "", "evaluate on the attacked images that attack --save wrote; empty: on those of DATA")
+	f := c.Flags()
+	o.add(f)
+	o.addSplit(f)
+	f.StringVar(&config.On, "on", "", "evaluate on the attacked images that attack --save wrote; empty: on those of DATA")
+	f.IntVar(&config.Images, "images", 0, "number of images of DATA, taken evenly from the list; 0: all")
+	f.StringSliceVar(&config.Corruptions, "corruptions", nil, "also measure on changed images: names of corruptions, separated by commas, or all; empty: none")
+	f.IntSliceVar(&config.Severities, "severity", []int{1, 2, 3, 4, 5}, "--corruptions: how strong, in the steps 1 to 5 of ImageNet-C")
+	smooth := &config.Smoothing
+	f.Float64Var(&smooth.Sigma, "smoothing", 0, "certify radii by randomised smoothing with noise of this standard deviation, for colours of 0 to 1, such as 0.25; 0: do not")
+	f.IntVar(&smooth.Choose, "smoothing-n0", smooth.Choose, "--smoothing: noisy copies of an image that choose its class")
+	f.IntVar(&smooth.Copies, "smoothing-n", smooth.Copies, "--smoothing: further copies that prove the radius; with more it is larger, the authors take 100000")
+	f.Float64Var(&smooth.Alpha, "smoothing-alpha", smooth.Alpha, "--smoothing: share of radii that may be wrong")
+	f.StringVar(&config.Out, "out", "", "folder for evaluate.json and, with --corruptions or --smoothing, a curve and pictures, created if missing; empty: none are written")
+	f.Lookup("seed").Usage = "random seed of --corruptions and --smoothing (default 0), and of --interpolation random (default the run's, with the numbers of the epoch that the network is of)"
 	c.RunE = func(c *cobra.Command, args []string) error {
-		if run := args[0]; len(n.checkpoints) == 0 && cli.Exists(filepath.Join(run, checkpoint.CheckpointsFolder)) {
+		o.Data = args
+		if run := args[0]; len(o.checkpoints) == 0 && cli.Exists(filepath.Join(run, checkpoint.CheckpointsFolder)) {
 			dir, err := dataOf(run)
 			if err != nil {
 				return err
 			}
-			args, n.checkpoints = []string{dir}, []string{run}
+			o.Data, o.checkpoints = []string{dir}, []string{run}
 		}
-		if err := n.check(c); err != nil {
+		host, err := o.parse(e, f)
+		if err != nil {
 			return err
 		}
-		if split != string(data.Val) && split != string(data.Train) {
-			return fmt.Errorf("%w: --split %q: choose train or val, whose labels are known", job.ErrConfig, split)
-		}
-		if err := n.checkRobustness(on); err != nil {
+		config.Options, config.Inference, config.Checkpoints = o.Options, o.Inference, o.checkpoints
+		result, err := eval.Evaluate(c.Context(), host, config)
+		if err != nil {
 			return err
 		}
-		if on != "" {
-			return evaluateSet(c.Context(), e, n.networkFlags, savedAttack{args[0], data.Split(split), on})
-		}
-		return evaluate(c.Context(), e, n, args[0], data.Split(split))
+		return printEvaluation(e, result)
 	}
 	return c
 }
 
-// evaluated is the result of `mp evaluate` as JSON.
-type evaluated struct {
-	Images int     `json:"images"`
-	Top1   float64 `json:"top1"` // per cent
-	Top5   float64 `json:"top5"`
-	Loss   float64 `json:"loss"`
-
-	Networks    []evaluatedNetwork `json:"networks,omitempty"`    // each by itself, where several answer together
-	Corruptions *report.Corrupted  `json:"corruptions,omitempty"` // with --corruptions
-	Smoothing   *report.Certified  `json:"smoothing,omitempty"`   // with --smoothing
+// dataOf finds the images that a run was trained with, by its job file.
+func dataOf(run string) (string, error) {
+	path := filepath.Join(run, checkpoint.JobFile)
+	content, err := readJobFile(path)
+	if err != nil {
+		return "", err
+	}
+	spec, err := job.Resolve(job.RunFile(path, content))
+	if err == nil && !cli.Exists(spec.Data) {
+		err = errors.New("they are not there")
+	}
+	if err != nil {
+		return "", fmt.Errorf("%w: find the images of %s, which its %s calls %q: %w; name them: mp evaluate DATA --checkpoint %s", job.ErrConfig, run, checkpoint.JobFile, spec.Data, err, quoted(run))
+	}
+	return spec.Data, nil
 }
 
-// evaluatedNetwork is how one of several networks answers alone.
-type evaluatedNetwork struct {
-	Checkpoint string  `json:"checkpoint"`
-	Top1       float64 `json:"top1"` // per cent
-	Top5       float64 `json:"top5"`
-	Loss       float64 `json:"loss"`
-}
-
-// newEvaluated is a result without changed images. alone are the scores of the networks at paths, where there are several.
-func newEvaluated(together train.Score, alone []train.Score, paths []string) evaluated {
-	out := evaluated{Images: together.Images, Top1: together.Top1, Top5: together.Top5, Loss: together.Loss}
-	for i, s := range alone {
-		out.Networks = append(out.Networks, evaluatedNetwork{paths[i], s.Top1, s.Top5, s.Loss})
-	}
-	return out
-}
-
-func evaluate(ctx context.Context, e *cli.Env, n evaluateFlags, dir string, split data.Split) error {
-	if err := n.read(); err != nil {
-		return err
-	}
-	packs, err := cli.PacksOf(ctx, e, dir, packsFor(n.all[0].Meta))
-	if err != nil {
-		return err
-	}
-	if packs.Root != nil { // what does not fit is known before anything is packed
-		if _, err := agree(n.all, packs.Root.Classes()); err != nil {
-			return err
-		}
-	}
-	pack, err := packs.Open(ctx, split)
-	if err != nil {
-		return err
-	}
-	defer pack.Close()
-	networks, closeNetworks, err := n.open(ctx, pack.Classes())
-	if err != nil {
-		return err
-	}
-	defer closeNetworks()
-	images := data.Images(pack)
-	some := newSample(pack, n.images)
-	if some.Len() < pack.Len() {
-		images = some
-	}
-	bar := e.Progress("evaluate", int64(images.Len()))
-	score, alone, err := n.score(ctx, networks, images, bar.Add)
-	bar.Finish()
-	if err != nil {
-		return err
-	}
-	result := newEvaluated(score, alone, n.checkpoints)
-	switch {
-	case len(n.corruptions) > 0:
-		result.Corruptions, err = n.corrupt(ctx, e, networks, some)
-	case n.smoothing.Sigma != 0:
-		result.Smoothing, err = n.certify(ctx, e, networks, some)
-	}
-	if err == nil && n.out != "" {
-		err = n.write(result, some)
-	}
-	if err != nil {
-		return err
-	}
-	tellColours(e, n.all)
-	return result.print(e)
-}
-
-// score evaluates images, also with each of several networks alone; progress hears of each batch.
-func (n *networkFlags) score(ctx context.Context, networks networks, images data.Images, progress func(int64)) (together train.Score, alone []train.Score, err error) {
-	loader, err := n.loader(images)
-	if err != nil {
-		return together, nil, err
-	}
-	defer loader.Close()
-	before := 0
-	return networks.Score(ctx, loader, func(done int) { progress(int64(done - before)); before = done })
-}
-
-func (r evaluated) print(e *cli.Env) error {
+func printEvaluation(e *cli.Env, r *eval.Result) error {
 	if e.JSON {
 		return e.PrintJSON(r)
 	}
 	fmt.Fprintf(e.Stdout, "images  %6d\ntop-1   %6.2f %%\ntop-5   %6.2f %%\nloss    %6.4f\n", r.Images, r.Top1, r.Top5, r.Loss)
-	if len(r.Networks) > 0 {
+	fmt.Fprintf(e.Stdout, "data    %s\n", r.SplitText(r.Images))
+	if len(r.Networks) == 0 {
+		fmt.Fprintf(e.Stdout, "input   %s\nweights %s\n", r.Spec, r.WeightsText())
+	} else {
 		var rows [][]string
 		for _, n := range r.Networks {
-			rows = append(rows, []string{n.Checkpoint, fmt.Sprintf("%.2f", n.Top1), fmt.Sprintf("%.2f", n.Top5), fmt.Sprintf("%.4f", n.Loss)})
+			rows = append(rows, []string{n.Checkpoint, fmt.Sprintf("%.2f", n.Top1), fmt.Sprintf("%.2f", n.Top5), fmt.Sprintf("%.4f", n.Loss), n.WeightsText(), n.Spec.String()})
 		}
 		fmt.Fprintln(e.Stdout, "These are the networks' figures together, by the mean of their probabilities. Alone they have:")
-		if err := cli.WriteTable(e.Stdout, []string{"network", ">top-1", ">top-5", ">loss"}, rows); err != nil {
+		if err := cli.WriteTable(e.Stdout, []string{"network", ">top-1", ">top-5", ">loss", "weights", "input"}, rows); err != nil {
 			return err
 		}
 	}
-	switch {
-	case r.Corruptions != nil:
-		return printCorrupted(e, r.Corruptions, r.Top1)
-	case r.Smoothing != nil:
-		return printCertified(e, r.Smoothing)
+	if c := r.Corruptions; c != nil {
+		heading, rows := c.Table()
+		heading[0] = "top-1 by severity"
+		for i := range heading[1:] {
+			heading[i+1] = ">" + heading[i+1]
+		}
+		fmt.Fprintln(e.Stdout)
+		if err := cli.WriteTable(e.Stdout, heading, rows); err != nil {
+			return err
+		}
+		fmt.Fprintf(e.Human(), "Top-1 is %.1f %% on changed images and %.1f %% on the images as they are.\n", c.Top1, r.Top1)
+	}
+	if c := r.Smoothing; c != nil {
+		fmt.Fprintln(e.Stdout)
+		if err := cli.WriteTable(e.Stdout, []string{">L2 radius", ">certified top-1"}, c.Table()); err != nil {
+			return err
+		}
+		fmt.Fprintf(e.Human(), "Smoothed with noise of %g, and %d + %d copies of each image: no class for %.1f %% of the images; a radius is wrong with a probability of at most %g.\n",
+			c.Sigma, c.Choose, c.Copies, c.Abstained, c.Alpha)
 	}
 	return nil
 }

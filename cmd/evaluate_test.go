@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/eval"
 	"mp/localcluster"
 )
 
@@ -14,7 +15,7 @@ func TestEvaluatesCorruptedImages(t *testing.T) {
 	t.Parallel()
 	images, weights := synthNetwork(t, "simplenet")
 	out := filepath.Join(t.TempDir(), "out")
-	evaluate := func(args ...string) (got evaluated) {
+	evaluate := func(args ...string) (got eval.Result) {
 		resultOf(t, &got, append([]string{"evaluate", images, "--checkpoint", weights, "--images", "5", "--threads", "1"}, args...)...)
 		return got
 	}
@@ -49,7 +50,7 @@ func TestCertifiesRadii(t *testing.T) {
 	t.Parallel()
 	images, weights := synthNetwork(t, "simplenet")
 	out := filepath.Join(t.TempDir(), "out")
-	var got evaluated
+	var got eval.Result
 	resultOf(t, &got, "evaluate", images, "--checkpoint", weights, "--images", "3", "--smoothing", "0.5", "--smoothing-n0", "4", "--smoothing-n", "20", "--smoothing-alpha", "0.01",
 		"--threads", "1", "--out", out)
 	s := got.Smoothing

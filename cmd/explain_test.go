@@ -7,12 +7,12 @@ import (
 	"image/png"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/eval/attribution"
 	"mp/localcluster"
 	"mp/model"
 	"mp/ops"
@@ -67,15 +67,15 @@ func TestExplainDrawsAndScores(t *testing.T) {
 	var stdout bytes.Buffer
 	e := cli.NewEnv(&stdout, t.Output(), os.LookupEnv)
 	e.JSON = true
-	quick := defaultScoring() // each step is a pass of the network
-	quick.removal.Steps, quick.infidelity.Samples = 2, 2
+	quick := attribution.DefaultScoring() // each step is a pass of the network
+	quick.Removal.Steps, quick.Infidelity.Samples = 2, 2
 	c := explainCommand(e, quick)
 	c.SetArgs([]string{images, "--checkpoint", weights, "--against", weights, "--method", "saliency,gradcam", "--images", "3",
 		"-b", "2", "--layer", "features.9", "--scores", "--out", out, "--maps", maps, "--threads", "1"})
 	if err := c.ExecuteContext(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	var got explained
+	var got attribution.Result
 	if err := json.Unmarshal(stdout.Bytes(), &got); err != nil {
 		t.Fatal(err)
 	}
@@ -109,62 +109,6 @@ func TestExplainDrawsAndScores(t *testing.T) {
 	}
 }
 
-// Weights are drawn anew from the last layer to the first, and a layer's norms with it.
-func TestRandomisingGoesFromTheLastLayerToTheFirst(t *testing.T) {
-	t.Parallel()
-	d, err := cli.OpenDevice("cpu", 1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Close()
-	err = d.Do(t.Context(), func(s *ops.Scope) error {
-		o := model.Options{Classes: 3}
-		m, err := model.New(s, "scenenet", o)
-		if err != nil {
-			return err
-		}
-		defer m.Free()
-		seven := []byte{0, 0, 0xe0, 0x40} // a number that is drawn for no weight, in float32
-		for _, f := range []*ops.Flat{m.Params, m.Buffers} {
-			for _, p := range f.Params() {
-				f.WriteParam(s, p, bytes.Repeat(seven, int(ops.Numel(p.Shape))))
-			}
-		}
-		r, err := newRandomiser(s, m, o)
-		if err != nil {
-			return err
-		}
-		defer r.free()
-		r.restore(s, m)
-		learned := func() (names []string) {
-			for _, f := range []*ops.Flat{r.scratch.Params, r.scratch.Buffers} {
-				for _, p := range f.Params() {
-					if v, err := f.ReadParam(p); err != nil || bytes.HasPrefix(v, seven) {
-						names = append(names, p.Name)
-					}
-				}
-			}
-			return names
-		}
-		all := learned()
-		r.randomise(s, 0)
-		want := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return strings.HasPrefix(name, "fc.") })
-		if got := learned(); r.stages[0].layer != "fc" || len(want) != len(all)-2 || !slices.Equal(got, want) {
-			t.Errorf("%s is drawn anew and %d of %d tensors are left, want all but the two of fc", r.stages[0].layer, len(got), len(all))
-		}
-		for stage := range r.stages {
-			r.randomise(s, stage)
-		}
-		if got := learned(); len(r.stages) < 10 || len(got) > 0 {
-			t.Errorf("after %d stages %v are what they were", len(r.stages), got)
-		}
-		return s.Err()
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // An unreadable image is named, the others are explained, and the exit status says that something is missing.
 func TestExplainGoesOnAfterAnUnreadableImage(t *testing.T) {
 	t.Parallel()
@@ -184,7 +128,7 @@ func TestExplainGoesOnAfterAnUnreadableImage(t *testing.T) {
 			args[3] = weights
 		}
 		code, stdout, stderr := callMain(args...)
-		var got explained
+		var got attribution.Result
 		if err := json.Unmarshal([]byte(stdout), &got); err != nil || code != localcluster.ExitBadInput {
 			t.Fatalf("code %d, %v, %s", code, err, stderr)
 		}
@@ -211,7 +155,7 @@ func TestExplainRefuses(t *testing.T) {
 		{append(good, "--against", other), "of 3 classes"},
 		{append(good, "--precision", "fp16"), "choose fp32 or fp64"},
 		{append(good, "--method", "rise", "--masks", "0"), "choose at least 1"},
-		{append(good, "--split", "all"), "choose train, val or test"},
+		{append(good, "--split", "some"), "choose train, val, test or all"},
 		{append(good, "--maps", "maps.npz"), "must end in .safetensors"},
 		{[]string{"explain", images, "--out", out}, "give --checkpoint"},
 		{[]string{"explain", images, "--checkpoint", weights}, "give --out"},

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mp/checkpoint"
+	"mp/eval/attribution"
 	"mp/localcluster"
 )
 
@@ -19,7 +20,7 @@ func TestExplainsTheNamedClass(t *testing.T) {
 	for class := range 3 {
 		out := filepath.Join(t.TempDir(), "out")
 		maps := filepath.Join(t.TempDir(), "maps.safetensors")
-		var got explained
+		var got attribution.Result
 		resultOf(t, &got, "explain", images, "--checkpoint", weights, "--against", weights, "--class", string(rune('0'+class)), "--method", "inputxgradient",
 			"--images", "2", "--out", out, "--maps", maps, "--threads", "1")
 		if len(got.Maps) != 4 {
@@ -74,9 +75,9 @@ func TestExplainSaysWhyAMapIsEmpty(t *testing.T) {
 		t.Fatal(err)
 	}
 	args := []string{"explain", images, "--checkpoint", certain, "--method", "saliency,inputxgradient", "--images", "1", "--threads", "1", "--out", filepath.Join(t.TempDir(), "out")}
-	var got explained
+	var got attribution.Result
 	resultOf(t, &got, args...)
-	if len(got.Maps) != 2 || got.Maps[0].Empty != emptySure || got.Maps[1].Empty != "" {
+	if len(got.Maps) != 2 || got.Maps[0].Empty != attribution.Saturated || got.Maps[1].Empty != "" {
 		t.Errorf("numbers %+v: want only saliency to be empty", got.Maps)
 	}
 	if code, stdout, stderr := callMain(args...); code != localcluster.ExitDone || !strings.Contains(stdout+stderr, "1 of 2 maps are empty") {

@@ -11,10 +11,11 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/data"
 	"mp/data/input"
 	"mp/job"
 	"mp/model"
-	"mp/worker/train"
+	"mp/model/network"
 )
 
 // withNetwork completes a job by the files that it starts from. An exported network becomes part of the job, so that workers need no file,
@@ -52,14 +53,14 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 		return s, err
 	}
 	name := fileModelName(path, state, graph)
-	network := func(s *job.Spec) error {
+	exported := func(s *job.Spec) error {
 		s.Model, s.Graph, s.Channels = name, packed, in.Channels
 		if s.Init == "" && s.Resume == "" {
 			s.Init = path
 		}
 		return nil
 	}
-	if s, err = job.Resolve(slices.Concat([]job.Layer{job.ForModel(in, said)}, layers, []job.Layer{network})...); err != nil {
+	if s, err = job.Resolve(slices.Concat([]job.Layer{job.ForModel(in, said)}, layers, []job.Layer{exported})...); err != nil {
 		return s, err
 	}
 	return s, checkFixedSize(s, graph, path)
@@ -81,13 +82,13 @@ func exportedNetwork(s, said job.Spec) (path string, state *checkpoint.State, gr
 		return "", nil, nil, nil
 	}
 	if err == nil {
-		graph, err = train.GraphOf(state)
+		graph, err = network.GraphOf(state)
 	}
 	switch {
 	case err != nil:
 		err = fmt.Errorf("read the network of %s: %w", path, err)
 	case graph != nil:
-		if err = graph.Fits(train.Arrays(state.Model)); err != nil {
+		if err = graph.Fits(network.Arrays(state.Model)); err != nil {
 			err = fmt.Errorf("--model %s: %w", path, err)
 		}
 	case job.Exported(s.Model):
@@ -152,4 +153,33 @@ func fileModelName(path string, state *checkpoint.State, graph *model.Graph) str
 		name = "network"
 	}
 	return name[:min(len(name), 64)] + ".safetensors"
+}
+
+// canStartFrom refuses what a new run cannot begin with, before its images are packed.
+func canStartFrom(s job.Spec) error {
+	for _, path := range []string{s.Init, s.Resume} {
+		if path == "" {
+			continue
+		}
+		state, err := checkpoint.Open(path)
+		if err != nil {
+			return err
+		}
+		state.Close()
+	}
+	return nil
+}
+
+// canWeigh refuses weights for other classes than those of the images.
+func canWeigh(s job.Spec, root *data.Root) error {
+	entries, err := root.Entries(data.Train)
+	if s.ClassWeights == "" || err != nil { // there may be a pack without its images
+		return nil
+	}
+	images := make([]int, len(root.Classes()))
+	for _, e := range entries {
+		images[e.Label]++
+	}
+	_, err = s.WeightsOf(root.Classes(), images)
+	return err
 }

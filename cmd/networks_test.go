@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 
+	"mp/eval"
+	"mp/eval/adversarial"
 	"mp/localcluster"
 )
 
@@ -48,7 +50,7 @@ func TestNetworksKnowTheirImages(t *testing.T) {
 	args, _ := runOn(t, 96)
 	images := args[1]
 	run := trainIn(t, append(args, "--workers", "1", "--scale", "144", "--interpolation", "random", "--precision", "bf16", "--pictures=false")...)
-	evaluate := func(args ...string) (got evaluated) {
+	evaluate := func(args ...string) (got eval.Result) {
 		t.Helper()
 		resultOf(t, &got, append([]string{"evaluate"}, args...)...)
 		return got
@@ -136,7 +138,7 @@ func TestPredict(t *testing.T) {
 		t.Errorf("a picture: code %d, %q, %q", code, stdout, stderr)
 	}
 	code, stdout, stderr = callMain("predict", good, bad, "--checkpoint", weights, "--threads", "1", "--json")
-	var got predictions
+	var got eval.Predictions
 	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitBadInput || err != nil || len(got.Images) != 1 || len(got.Skipped) != 1 || len(got.Images[0].Labels) != 3 {
 		t.Errorf("two, as JSON: code %d, %q, %q", code, stdout, stderr)
 	}
@@ -155,7 +157,7 @@ func TestOnePicture(t *testing.T) {
 		t.Errorf("explain: code %d, %q, %q", code, stdout, stderr)
 	}
 	code, stdout, stderr = callMain("attack", picture, "--checkpoint", weights, "--threads", "1", "--attack", "pgd", "--eps", "32/255", "--out", out, "--json")
-	var got attackJSON
+	var got adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &got); code != 0 || err != nil {
 		t.Fatalf("attack: code %d, %q, %q", code, stdout, stderr)
 	}
@@ -199,32 +201,5 @@ func TestCheapThingsAreCheckedFirst(t *testing.T) {
 	}
 	if packs, err := filepath.Glob(filepath.Join(dir, "*.pack*")); err != nil || len(packs) > 0 {
 		t.Errorf("packed before the rest was checked: %v, %v", packs, err)
-	}
-}
-
-// fakePictures are images of which only the classes are known.
-type fakePictures []int
-
-func (f fakePictures) Len() int                 { return len(f) }
-func (f fakePictures) Classes() []string        { return nil }
-func (f fakePictures) Label(i int) int          { return f[i] }
-func (f fakePictures) Name(int) string          { return "" }
-func (f fakePictures) Read(int) ([]byte, error) { return nil, nil }
-
-// A few images of a folder for each class are not all of the first class.
-func TestChosenImagesAreOfAllClasses(t *testing.T) {
-	for _, c := range []struct {
-		labels fakePictures
-		n      int
-		want   []int
-	}{
-		{fakePictures{0, 0, 0, 0, 1, 1, 2, 2}, 4, []int{0, 2, 4, 6}},
-		{fakePictures{0, 0, 0, 0, 1, 1, 2, 2}, 9, []int{0, 1, 2, 3, 4, 5, 6, 7}},
-		{fakePictures{2, 0, 1, 1}, 2, []int{0, 1}},
-		{fakePictures{-1, -1, -1}, 2, []int{0, 1}},
-	} {
-		if got := choose(c.labels, c.n); !slices.Equal(got, c.want) {
-			t.Errorf("%d of %v: got %v, want %v", c.n, c.labels, got, c.want)
-		}
 	}
 }

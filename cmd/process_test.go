@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/eval"
 	"mp/internal/testutil"
 	"mp/localcluster"
 )
@@ -163,7 +164,7 @@ func TestRunsSurvive(t *testing.T) {
 	args, _ := shortRun(t)
 	want := trainIn(t, append(args, "--workers", "1")...)
 	code, stdout, stderr := callMain("evaluate", args[1], "--checkpoint", want.Directory, "--json")
-	var score evaluated
+	var score eval.Result
 	if err := json.Unmarshal([]byte(stdout), &score); code != 0 || err != nil || score.Top1 != want.BestTop1 {
 		t.Errorf("evaluate ended with %d, %s, %s; want top-1 %g", code, stdout, stderr, want.BestTop1)
 	}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"mp/eval"
 	"mp/internal/testutil"
 	"mp/localcluster"
 )
@@ -92,7 +93,7 @@ func evaluates(t *testing.T, said string, share float64, args ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var want, got evaluated
+	var want, got eval.Result
 	if err := json.Unmarshal(text, &want); err != nil {
 		t.Fatal(err)
 	}

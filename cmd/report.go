@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -20,6 +21,9 @@ import (
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/cmd/doctor"
+	"mp/data"
+	"mp/eval"
+	"mp/eval/analysis"
 	"mp/internal/whole"
 	"mp/job"
 	"mp/model"
@@ -28,12 +32,11 @@ import (
 
 // reportOptions is what `mp report` is asked for.
 type reportOptions struct {
+	sessionFlags
 	out, bundle, code string
 	data              string
 	noCompute         bool
 	images, batch     int
-	device            string
-	threads           int
 }
 
 // newReportCommand returns `mp report`.
@@ -60,30 +63,28 @@ func newReportCommand(e *cli.Env) *cobra.Command {
 	f.BoolVar(&o.noCompute, "no-compute", false, "evaluate no network: use only results that are already there")
 	f.IntVar(&o.images, "images", 0, "number of validation images to evaluate: the first, or some of each class where these lie one after another; 0: all")
 	f.IntVarP(&o.batch, "batch-size", "b", 100, "images per batch")
-	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, the number of a GPU, or auto")
-	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation; 0: one per core")
+	o.add(f)
+	o.addSplit(f)
 	return c
 }
 
 // check refuses invalid options before anything is opened.
 func (o reportOptions) check(runs []string) error {
-	bad := func(format string, args ...any) error {
-		return fmt.Errorf("%w: "+format, append([]any{job.ErrConfig}, args...)...)
-	}
 	switch {
 	case len(runs) == 0:
-		return bad("no run: give one run directory or more, such as runs/20260102-030405-scenenet")
+		return eval.Invalid("no run: give one run directory or more, such as runs/20260102-030405-scenenet")
 	case o.images < 0 || o.batch < 1 || o.threads < 0:
-		return bad("--images %d, --batch-size %d, --threads %d: choose a batch of at least 1 and nothing negative", o.images, o.batch, o.threads)
+		return eval.Invalid("--images %d, --batch-size %d, --threads %d: choose a batch of at least 1 and nothing negative", o.images, o.batch, o.threads)
 	case o.bundle != "" && !strings.HasSuffix(o.bundle, ".zip"):
-		return bad("--bundle %s: the name must end in .zip", o.bundle)
+		return eval.Invalid("--bundle %s: the name must end in .zip", o.bundle)
 	case o.bundle != "" && o.code != "" && !report.HasSource(os.DirFS(o.code)):
-		return bad("--code %s holds no source: name the folder of your program or network, or leave it out", o.code)
+		return eval.Invalid("--code %s holds no source: name the folder of your program or network, or leave it out", o.code)
+	case !slices.Contains([]string{"", checkpoint.WeightsBest, checkpoint.WeightsLast}, o.Weights):
+		return eval.Invalid("--weights %q: choose %s or %s", o.Weights, checkpoint.WeightsBest, checkpoint.WeightsLast)
+	case o.noCompute && (o.Weights != "" || o.Size != 0 || o.Split != ""):
+		return eval.Invalid("--no-compute uses stored results: leave --weights, --val-size and --split out")
 	}
-	if info, err := os.Stat(o.out); o.out != "" && err == nil && !info.IsDir() {
-		return bad("--out %s is a file: name a folder", o.out)
-	}
-	return nil
+	return cmp.Or(o.Validate(), eval.CheckOut(o.out))
 }
 
 // reported is the result of `mp report` as JSON.
@@ -231,7 +232,15 @@ func (o reportOptions) describe(ctx context.Context, e *cli.Env, in *report.Inpu
 	if o.noCompute {
 		return nil
 	}
-	err = o.compute(ctx, e, *in, spec)
+	host, err := o.host(e)
+	if err != nil {
+		return err
+	}
+	o.Data = []string{cmp.Or(o.data, spec.Data)}
+	err = analysis.Update(ctx, host, analysis.Config{Options: o.Options, Run: in.Directory, Images: o.images, Batch: o.batch})
+	if err != nil && !errors.Is(err, checkpoint.ErrFormat) && (errors.Is(err, data.ErrData) || !cli.Exists(o.Data[0])) {
+		err = fmt.Errorf("%w; --data names another folder of images", err)
+	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}

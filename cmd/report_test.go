@@ -154,7 +154,7 @@ func TestReportComesAllTheSame(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, _ = callReport(t, localcluster.ExitDone, run)
-	if len(got.Remarks) != 2 || !strings.Contains(got.Remarks[0], "find a checkpoint") {
+	if len(got.Remarks) != 2 || !strings.Contains(got.Remarks[0], "checkpoint") {
 		t.Errorf("without a checkpoint: got %+v", got)
 	}
 }

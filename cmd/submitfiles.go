@@ -17,9 +17,9 @@ import (
 	"mp/internal/plain"
 	"mp/job"
 	"mp/metrics"
+	"mp/model/network"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
-	"mp/worker/train"
 )
 
 // jobFile is a file of this machine that a job needs.
@@ -89,7 +89,7 @@ func shorten(s *job.Spec, from *checkpoint.State) error {
 	if long, err := tooLong(s); err != nil || !long {
 		return err
 	}
-	graph, err := train.GraphOf(from)
+	graph, err := network.GraphOf(from)
 	if err != nil {
 		return err
 	}

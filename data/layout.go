@@ -28,6 +28,9 @@ type listed struct {
 	dir     string
 	of      map[Split][]Entry
 	origins map[Split]string
+
+	sampledVal bool // the validation images are taken from the training images
+	testIsVal  bool // the test images serve for validation
 }
 
 func (l *listed) splits() []Split {
@@ -169,7 +172,7 @@ func (r *reading) settle(train, val, test []Entry) {
 		r.said.validation = "from " + inside(r.dir, r.images.origins[Val])
 		return
 	}
-	r.images.origins[Val] = r.images.origins[Train] + " (for validation)"
+	r.images.origins[Val], r.images.sampledVal = r.images.origins[Train]+" (for validation)", true
 	if r.share == 0 {
 		_, r.images.of[Val] = holdBack(train, r.around, len(r.classes), usualShare)
 		r.said.validation = "images that are trained on too, since nothing is held out (--val-split none)"

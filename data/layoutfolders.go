@@ -128,7 +128,7 @@ func (r *reading) classFolders(parts map[Split]place) error {
 	val, named := parts[Val]
 	test := parts[Test]
 	if !named && test.folder != nil && len(known(classesIn(unwrap(test, ids)), ids)) > 0 {
-		val, test = test, place{}
+		val, test, r.images.testIsVal = test, place{}, true
 	}
 	var valImages, testImages []Entry
 	if val.folder != nil {

@@ -77,7 +77,7 @@ func (r *reading) listed(p place, lists []*imageList) (bool, error) {
 	}
 	if len(val) == 0 && !slices.ContainsFunc(test, func(e Entry) bool { return e.Label < 0 }) {
 		val, test = test, nil
-		r.images.origins[Val] = r.images.origins[Test]
+		r.images.origins[Val], r.images.testIsVal = r.images.origins[Test], true
 	}
 	number, err := r.number(place{&folder{texts: texts}, p.at}, m)
 	if err != nil {

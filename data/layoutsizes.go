@@ -23,10 +23,14 @@ const sampledSizes = 32
 
 // sizes are the widths and heights of some images that are evenly spread over a list. Those that cannot be read are left out.
 func (r *Root) sizes(entries []Entry) iter.Seq[image.Point] {
+	return sampleSizes(len(entries), func(i int) string { return r.Path(entries[i].Name) })
+}
+
+func sampleSizes(files int, path func(i int) string) iter.Seq[image.Point] {
 	return func(yield func(image.Point) bool) {
-		n := min(len(entries), sampledSizes)
+		n := min(files, sampledSizes)
 		for i := range n {
-			if size, ok := readSize(r.Path(entries[i*len(entries)/n].Name)); ok && !yield(size) {
+			if size, ok := readSize(path(i * files / n)); ok && !yield(size) {
 				return
 			}
 		}

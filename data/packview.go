@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"image"
+	"iter"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -17,15 +18,25 @@ var miniPlacesName = regexp.MustCompile(`^(train/.+|val|test)/\d{8}\.jpg$`)
 
 // Data describes images for the defaults of an input specification, by a sample of their files.
 func (r *Root) Data(entries []Entry) input.Data {
+	d := describeSample(r.sizes(entries))
+	d.MiniPlaces = d.Uniform && d.Side == ImageSize && miniPlacesName.MatchString(entries[0].Name)
+	return d
+}
+
+// DescribeFiles is Root.Data for files that belong to no data set.
+func DescribeFiles(paths []string) input.Data {
+	return describeSample(sampleSizes(len(paths), func(i int) string { return paths[i] }))
+}
+
+func describeSample(sizes iter.Seq[image.Point]) input.Data {
 	var d input.Data
 	var first image.Point
-	for size := range r.sizes(entries) {
+	for size := range sizes {
 		if d.Side == 0 {
 			first, d.Uniform = size, size.X == size.Y
 		}
 		d.Side, d.Uniform = max(d.Side, min(size.X, size.Y)), d.Uniform && size == first
 	}
-	d.MiniPlaces = d.Uniform && d.Side == ImageSize && miniPlacesName.MatchString(entries[0].Name)
 	return d
 }
 

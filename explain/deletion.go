@@ -103,7 +103,7 @@ func descending(order []int, m []float64) []int {
 	return order
 }
 
-// blur returns images [N 3 H W] behind a Gaussian.
+// blur returns images [N C H W] behind a Gaussian.
 func blur(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	if s.Err() != nil {
 		return torch.Tensor{}
@@ -115,8 +115,9 @@ func blur(s *ops.Scope, x torch.Tensor) torch.Tensor {
 		kernel[i] = math.Exp(-d * d / (2 * blurSigma * blurSigma))
 		sum += kernel[i]
 	}
-	square := make([]float64, 0, 3*blurSize*blurSize)
-	for range 3 {
+	channels := x.Shape()[1]
+	square := make([]float64, 0, channels*blurSize*blurSize)
+	for range channels {
 		for _, a := range kernel {
 			for _, b := range kernel {
 				square = append(square, a*b/(sum*sum))
@@ -126,8 +127,8 @@ func blur(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	var out torch.Tensor
 	s.NoGrad(func() {
 		out = s.Run(func(c *ops.Scope) torch.Tensor {
-			w := c.To(ops.From(c, square, 3, 1, blurSize, blurSize), x.Dtype())
-			return c.Conv2d(x, w, torch.Tensor{}, ops.ConvGeometry{Padding: (blurSize - 1) / 2, Groups: 3})
+			w := c.To(ops.From(c, square, channels, 1, blurSize, blurSize), x.Dtype())
+			return c.Conv2d(x, w, torch.Tensor{}, ops.ConvGeometry{Padding: (blurSize - 1) / 2, Groups: channels})
 		})
 	})
 	return out

@@ -36,6 +36,13 @@ type Source struct {
 	Images     int    `json:"images"` // of the validation list, from its beginning unless they are Spread
 	Checkpoint string `json:"checkpoint"`
 	Spread     bool   `json:"spread,omitempty"` // over the whole list, where the classes lie one after another in it
+
+	// Files of earlier versions lack these. They are of the best weights on the validation split.
+	Split    string `json:"split,omitempty"`
+	Size     int    `json:"size,omitempty"`    // of the network's input in pixels
+	Input    string `json:"input,omitempty"`   // its whole specification, in words
+	Weights  string `json:"weights,omitempty"` // best or last
+	Averaged bool   `json:"averaged"`
 }
 
 // Evaluation is how the best checkpoint did on the validation images.
@@ -49,6 +56,7 @@ type Evaluation struct {
 	Classes    []string       `json:"classes"`
 	Cells      []Cell         `json:"cells"` // of the confusion matrix; those that are not here are 0
 	Pairs      []ConfusedPair `json:"pairs"` // with pictures, the most confused first
+	Warnings   []string       `json:"warnings,omitempty"`
 }
 
 // Cell is how many images of one class were taken for a class.
@@ -121,31 +129,40 @@ func Confused(cells []Cell, n int) []ConfusedPair {
 	return all[:min(n, len(all))]
 }
 
-// Matrix is the confusion matrix, a row a true class.
-func (e *Evaluation) Matrix() [][]int {
-	m := make([][]int, len(e.Classes))
-	for i := range m {
-		m[i] = make([]int, len(e.Classes))
-	}
-	for _, c := range e.Cells {
-		m[c.True][c.Said] = c.Count
-	}
-	return m
-}
-
 // recall is the share of each class's images that are recognised, in per cent; -1 for a class without images.
 func (e *Evaluation) recall() []float64 {
-	out := make([]float64, len(e.Classes))
-	for i, row := range e.Matrix() {
-		sum := 0
-		for _, n := range row {
-			sum += n
+	out, totals := make([]float64, len(e.Classes)), make([]int, len(e.Classes))
+	for _, c := range e.Cells {
+		if totals[c.True] += c.Count; c.True == c.Said {
+			out[c.True] = 100 * float64(c.Count)
 		}
-		if out[i] = -1; sum > 0 {
-			out[i] = 100 * float64(row[i]) / float64(sum)
+	}
+	for i, n := range totals {
+		if out[i] /= float64(n); n == 0 {
+			out[i] = -1
 		}
 	}
 	return out
+}
+
+// checkpoint names the weights, as in "best checkpoint".
+func (s Source) checkpoint() string {
+	if s.Averaged {
+		return cmp.Or(s.Weights, checkpoint.WeightsBest) + " checkpoint's EMA"
+	}
+	return cmp.Or(s.Weights, checkpoint.WeightsBest) + " checkpoint"
+}
+
+// images describes the images, as in "500 validation images at 32 px".
+func (s Source) images() string {
+	text := count(s.Images, map[string]string{"": "validation ", "val": "validation ", "train": "training ", "test": "test "}[s.Split]+"image")
+	if s.Split == "all" {
+		text += " of all splits"
+	}
+	if s.Size != 0 {
+		text += fmt.Sprintf(" at %d px", s.Size)
+	}
+	return text
 }
 
 // check refuses what a file of this format cannot say, so that nobody reads beyond an end.

@@ -4,8 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-
-	"mp/report/chart"
 )
 
 // mistakes is the chapter on what is taken for what.
@@ -18,13 +16,16 @@ func (b *builder) mistakes() {
 			b.lacks(r, "No confusion matrix and no confused pairs: run `mp report %s` where the images are, without `--no-compute`; `--data DIR` names their folder.", r.place())
 			continue
 		}
-		b.add(prose("The best checkpoint on %s: top-1 %s %%, top-5 %s %%, loss %s.", count(e.Images, "validation image"), percent(e.Top1), percent(e.Top5), figure(e.Loss, 4)))
+		b.add(prose("The %s on %s: top-1 %s %%, top-5 %s %%, loss %s.", e.checkpoint(), e.images(), percent(e.Top1), percent(e.Top5), figure(e.Loss, 4)))
+		if e.Input != "" {
+			b.add(prose("The network's input: %s.", e.Input))
+		}
 		var names []string
 		for _, c := range e.Classes {
 			names = append(names, spoken(c))
 		}
 		b.classTable(r)
-		b.add(Plot{Figure: chart.Matrix{Names: names, Counts: e.Matrix()}, Caption: "Confusion matrix" + b.of(r) + ": rows are what is true, columns what the network says; the darker, the larger the share of the row. On the diagonal it is right."})
+		b.add(Plot{Figure: ConfusionChart(names, e.Cells), Caption: "Confusion matrix" + b.of(r) + ": rows are what is true, columns what the network says; the darker, the larger the share of the row. On the diagonal it is right."})
 		b.pairs(r)
 	}
 }
@@ -49,9 +50,9 @@ func (b *builder) classTable(r *Run) {
 	}
 	instead := func(i int) string {
 		best, at := 0, -1
-		for j, c := range e.Matrix()[i] {
-			if j != i && c > best {
-				best, at = c, j
+		for _, c := range e.Cells {
+			if c.True == i && c.Said != i && c.Count > best {
+				best, at = c.Count, c.Said
 			}
 		}
 		if at < 0 {

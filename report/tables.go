@@ -1,8 +1,6 @@
 package report
 
 import (
-	"fmt"
-
 	"mp/checkpoint"
 	"mp/internal/table"
 	"mp/metrics"
@@ -19,20 +17,7 @@ const (
 func (r *Run) Tables() map[string][]byte {
 	all := map[string][]byte{EpochsFile: table.CSV(metrics.EpochTable(r.epochs, r.validations))}
 	if r.evaluation != nil {
-		all[ConfusionFile] = table.CSV(r.evaluation.confusionTable())
+		all[ConfusionFile] = table.CSV(ConfusionTable(r.evaluation.Classes, r.evaluation.Cells))
 	}
 	return all
-}
-
-// confusionTable has a row for each class, and a column for each that the network says.
-func (e *Evaluation) confusionTable() [][]string {
-	rows := [][]string{append([]string{"class"}, e.Classes...)}
-	for i, counts := range e.Matrix() {
-		row := []string{e.Classes[i]}
-		for _, n := range counts {
-			row = append(row, fmt.Sprint(n))
-		}
-		rows = append(rows, row)
-	}
-	return rows
 }

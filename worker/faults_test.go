@@ -10,8 +10,8 @@ import (
 
 	"mp/internal/testjob"
 	"mp/job"
+	"mp/model/network"
 	"mp/protocol/mppb"
-	"mp/worker/train"
 )
 
 // once returns a function that runs f for one worker at one moment, the first time it comes.
@@ -289,7 +289,7 @@ func theNextWriter(t *testing.T, o undisturbed) {
 	}
 	c.join()
 	c.check(o.result)
-	best, err := train.ReadNetwork(c.dir, "")
+	best, err := network.Read(network.File{Path: c.dir})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -189,7 +189,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		sink: n.sink(s), version: n.c.Version, kernels: kernels(), log: n.c.Logger, injected: n.c.Fault,
 	})
 	errands = errand.NewServer(errand.ServerConfig{
-		Device: n.c.Device, Train: n.c.Train, Val: n.c.Val, Version: n.c.Version, FailAfter: s.failAfter, Progress: s.progress.Load, Logger: n.c.Logger,
+		Device: n.c.Device, Version: n.c.Version, FailAfter: s.failAfter, Progress: s.progress.Load, Logger: n.c.Logger,
 	})
 	mppb.RegisterImagesServer(d.server, packs.NewServer(n.c.Train, n.c.Val))
 	d.serve(e.states, errands)

@@ -9,7 +9,7 @@ import (
 	"mp/checkpoint"
 	"mp/internal/testjob"
 	"mp/job"
-	"mp/worker/train"
+	"mp/model/network"
 )
 
 // optionRuns are jobs with options that change what an update is made of, or when the run ends.
@@ -80,7 +80,7 @@ func TestFrozenLayersKeepEveryBit(t *testing.T) {
 		t.Fatal(err)
 	}
 	frozen, trained := 0, 0
-	for _, was := range train.Validated(before) {
+	for _, was := range network.Validated(before) {
 		now, ok := checkpoint.Find(after.Model, was.Name)
 		if !ok {
 			t.Errorf("%s is missing", was.Name)

@@ -16,6 +16,7 @@ import (
 
 	"mp/attack"
 	"mp/cmd/cli"
+	"mp/data/input"
 	"mp/internal/median"
 	"mp/job"
 	"mp/model"
@@ -278,7 +279,7 @@ func measureAttack(ctx context.Context, e *cli.Env, text string) error {
 	if spec.Mode == modeBF16 {
 		precision = job.BF16
 	}
-	victim := errand.Net(m, precision, nil)
+	victim := errand.Net(m, input.Default(int(b.X.Shape()[3])), 3, precision)
 	batch := func() (time.Duration, error) {
 		began := time.Now()
 		err := device.Do(ctx, func(s *ops.Scope) error {

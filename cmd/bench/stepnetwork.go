@@ -7,7 +7,7 @@ import (
 	"mp/deploy/python"
 	"mp/job"
 	"mp/model"
-	"mp/worker/train"
+	"mp/model/network"
 )
 
 // graph is the network from PyTorch that is measured, or nil.
@@ -15,7 +15,7 @@ func (s stepSpec) graph() (*model.Graph, error) {
 	if !job.Exported(s.Model) {
 		return nil, nil
 	}
-	return train.ReadGraph(s.Model)
+	return network.ReadGraph(s.Model)
 }
 
 // prepareNetworks refuses what is no network, lets those from PyTorch have the images that they take, and gives Python the modules that

@@ -7,8 +7,10 @@ import (
 	"time"
 
 	"mp/attack"
+	"mp/data/input"
 	"mp/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 	"mp/protocol/mppb"
 	"mp/worker/errand"
@@ -23,7 +25,7 @@ func TestErrandsBesideTrainingChangeNoBit(t *testing.T) {
 	k.Start("2")
 	k.Workers(2)
 	crowd, err := errand.NewCrowd(errand.CrowdConfig{
-		Client: k.Client(), Version: "test", Pack: k.Val(), Networks: []errand.Network{untrained(t)}, Precision: job.FP32, Threads: 1, Wait: 10 * time.Second,
+		Client: k.Client(), Version: "test", Networks: []network.Network{untrained(t)}, Precision: job.FP32, Threads: 1, Wait: 10 * time.Second,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -39,8 +41,12 @@ func TestErrandsBesideTrainingChangeNoBit(t *testing.T) {
 		var out []errand.Found
 		err := crowd.Run(ctx, errand.Task{
 			Parts: 4, Came: func(int) {},
-			Part: func(i int) errand.Part {
-				return errand.Part{Order: errand.Order{Attack: "bim", Options: options}, IDs: []int32{int32(2 * i), int32(2*i + 1)}}
+			Part: func(i int) (errand.Part, error) {
+				p := errand.Part{Order: errand.Order{Attack: "bim", Options: options, Inputs: []input.Spec{input.Default(k.Val().Side())}}}
+				for id := 2 * i; id < 2*i+2; id++ {
+					p.IDs, p.Labels, p.Pixels = append(p.IDs, int32(id)), append(p.Labels, int64(k.Val().Label(id))), append(p.Pixels, k.Val().Record(id)...)
+				}
+				return p, nil
 			},
 			Take: func(_ int, f errand.Found) error {
 				f.Seconds = 0
@@ -71,14 +77,14 @@ func TestErrandsBesideTrainingChangeNoBit(t *testing.T) {
 	}
 }
 
-func untrained(t *testing.T) errand.Network {
+func untrained(t *testing.T) network.Network {
 	t.Helper()
 	d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer d.Close()
-	n := errand.Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
+	n := network.Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
 	err = d.Do(t.Context(), func(s *ops.Scope) error {
 		m, err := model.New(s, n.Arch, model.Options{Classes: 4, Seed: 3})
 		if err != nil {

@@ -3523,6 +3523,7 @@ type ToErrand struct {
 	//	*ToErrand_Errand
 	//	*ToErrand_Network
 	//	*ToErrand_Part
+	//	*ToErrand_Pixels
 	Message       isToErrand_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -3592,6 +3593,15 @@ func (x *ToErrand) GetPart() *AttackPart {
 	return nil
 }
 
+func (x *ToErrand) GetPixels() *FilePart {
+	if x != nil {
+		if x, ok := x.Message.(*ToErrand_Pixels); ok {
+			return x.Pixels
+		}
+	}
+	return nil
+}
+
 type isToErrand_Message interface {
 	isToErrand_Message()
 }
@@ -3608,11 +3618,17 @@ type ToErrand_Part struct {
 	Part *AttackPart `protobuf:"bytes,3,opt,name=part,proto3,oneof"`
 }
 
+type ToErrand_Pixels struct {
+	Pixels *FilePart `protobuf:"bytes,4,opt,name=pixels,proto3,oneof"` // after part, until its images are complete: RGB bytes, [N size size 3]
+}
+
 func (*ToErrand_Errand) isToErrand_Message() {}
 
 func (*ToErrand_Network) isToErrand_Message() {}
 
 func (*ToErrand_Part) isToErrand_Message() {}
+
+func (*ToErrand_Pixels) isToErrand_Message() {}
 
 // FromErrand with nothing in message is a sign of life.
 type FromErrand struct {
@@ -3724,14 +3740,9 @@ func (*FromErrand_Images) isFromErrand_Message() {}
 // Errand says what parts will be computed with: all that the numbers depend on, but for the parts themselves.
 type Errand struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Protocol      uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"`                      // mppb.Protocol
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`                         // of the program; worker and client must agree
-	Split         string                 `protobuf:"bytes,3,opt,name=split,proto3" json:"split,omitempty"`                             // "train", "val": the pack that the images are of
-	PackSha256    string                 `protobuf:"bytes,4,opt,name=pack_sha256,json=packSha256,proto3" json:"pack_sha256,omitempty"` // data.Pack.Hash
-	Images        uint32                 `protobuf:"varint,5,opt,name=images,proto3" json:"images,omitempty"`                          // of that pack, for people
-	From          string                 `protobuf:"bytes,6,opt,name=from,proto3" json:"from,omitempty"`                               // where the client has it, for people
-	Classes       uint32                 `protobuf:"varint,7,opt,name=classes,proto3" json:"classes,omitempty"`
-	Threads       uint32                 `protobuf:"varint,8,opt,name=threads,proto3" json:"threads,omitempty"` // of one operation on the CPU
+	Protocol      uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"` // mppb.Protocol
+	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`    // of the program; worker and client must agree
+	Threads       uint32                 `protobuf:"varint,8,opt,name=threads,proto3" json:"threads,omitempty"`   // of one operation on the CPU
 	Precision     string                 `protobuf:"bytes,9,opt,name=precision,proto3" json:"precision,omitempty"`
 	Networks      []*NetworkName         `protobuf:"bytes,10,rep,name=networks,proto3" json:"networks,omitempty"` // the one that is measured; the one that is attacked where it is another
 	unknownFields protoimpl.UnknownFields
@@ -3780,41 +3791,6 @@ func (x *Errand) GetVersion() string {
 		return x.Version
 	}
 	return ""
-}
-
-func (x *Errand) GetSplit() string {
-	if x != nil {
-		return x.Split
-	}
-	return ""
-}
-
-func (x *Errand) GetPackSha256() string {
-	if x != nil {
-		return x.PackSha256
-	}
-	return ""
-}
-
-func (x *Errand) GetImages() uint32 {
-	if x != nil {
-		return x.Images
-	}
-	return 0
-}
-
-func (x *Errand) GetFrom() string {
-	if x != nil {
-		return x.From
-	}
-	return ""
-}
-
-func (x *Errand) GetClasses() uint32 {
-	if x != nil {
-		return x.Classes
-	}
-	return 0
 }
 
 func (x *Errand) GetThreads() uint32 {
@@ -4052,9 +4028,10 @@ type AttackPart struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	Order         []byte                 `protobuf:"bytes,2,opt,name=order,proto3" json:"order,omitempty"`        // JSON of errand.Order
-	Ids           []int32                `protobuf:"varint,3,rep,packed,name=ids,proto3" json:"ids,omitempty"`    // images of the pack, attacked together
+	Ids           []int32                `protobuf:"varint,3,rep,packed,name=ids,proto3" json:"ids,omitempty"`    // positions of the images in their split, which seed the attack
 	Pictures      uint32                 `protobuf:"varint,4,opt,name=pictures,proto3" json:"pictures,omitempty"` // how many of the changed images are wanted, of the first that are recognised before the attack
 	AllPictures   bool                   `protobuf:"varint,5,opt,name=all_pictures,json=allPictures,proto3" json:"all_pictures,omitempty"`
+	Labels        []int64                `protobuf:"varint,6,rep,packed,name=labels,proto3" json:"labels,omitempty"` // -1: unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4122,6 +4099,13 @@ func (x *AttackPart) GetAllPictures() bool {
 		return x.AllPictures
 	}
 	return false
+}
+
+func (x *AttackPart) GetLabels() []int64 {
+	if x != nil {
+		return x.Labels
+	}
+	return nil
 }
 
 // AttackFound is what became of a part. Lists of images are in the part's order.
@@ -4562,11 +4546,12 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12\x12\n" +
 	"\x04data\x18\x05 \x01(\fR\x04data\x12\x16\n" +
-	"\x06crc32c\x18\x06 \x01(\aR\x06crc32c\"\x94\x01\n" +
+	"\x06crc32c\x18\x06 \x01(\aR\x06crc32c\"\xbf\x01\n" +
 	"\bToErrand\x12'\n" +
 	"\x06errand\x18\x01 \x01(\v2\r.mp.v1.ErrandH\x00R\x06errand\x12+\n" +
 	"\anetwork\x18\x02 \x01(\v2\x0f.mp.v1.FilePartH\x00R\anetwork\x12'\n" +
-	"\x04part\x18\x03 \x01(\v2\x11.mp.v1.AttackPartH\x00R\x04partB\t\n" +
+	"\x04part\x18\x03 \x01(\v2\x11.mp.v1.AttackPartH\x00R\x04part\x12)\n" +
+	"\x06pixels\x18\x04 \x01(\v2\x0f.mp.v1.FilePartH\x00R\x06pixelsB\t\n" +
 	"\amessage\"\xb6\x01\n" +
 	"\n" +
 	"FromErrand\x12*\n" +
@@ -4574,20 +4559,14 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x05found\x18\x02 \x01(\v2\x12.mp.v1.AttackFoundH\x00R\x05found\x12)\n" +
 	"\x06images\x18\x03 \x01(\v2\x0f.mp.v1.FilePartH\x00R\x06images\x12\x1a\n" +
 	"\bprogress\x18\x04 \x01(\x04R\bprogressB\t\n" +
-	"\amessage\"\xa3\x02\n" +
+	"\amessage\"\xac\x01\n" +
 	"\x06Errand\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\x12\x14\n" +
-	"\x05split\x18\x03 \x01(\tR\x05split\x12\x1f\n" +
-	"\vpack_sha256\x18\x04 \x01(\tR\n" +
-	"packSha256\x12\x16\n" +
-	"\x06images\x18\x05 \x01(\rR\x06images\x12\x12\n" +
-	"\x04from\x18\x06 \x01(\tR\x04from\x12\x18\n" +
-	"\aclasses\x18\a \x01(\rR\aclasses\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
 	"\athreads\x18\b \x01(\rR\athreads\x12\x1c\n" +
 	"\tprecision\x18\t \x01(\tR\tprecision\x12.\n" +
 	"\bnetworks\x18\n" +
-	" \x03(\v2\x12.mp.v1.NetworkNameR\bnetworks\"9\n" +
+	" \x03(\v2\x12.mp.v1.NetworkNameR\bnetworksJ\x04\b\x03\x10\b\"9\n" +
 	"\vNetworkName\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\tR\x06sha256\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x04R\x04size\"J\n" +
@@ -4599,14 +4578,15 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x05shape\x18\x02 \x03(\x03R\x05shape\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\"#\n" +
 	"\vErrandReady\x12\x14\n" +
-	"\x05lacks\x18\x01 \x03(\tR\x05lacks\"\x8b\x01\n" +
+	"\x05lacks\x18\x01 \x03(\tR\x05lacks\"\xa3\x01\n" +
 	"\n" +
 	"AttackPart\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x14\n" +
 	"\x05order\x18\x02 \x01(\fR\x05order\x12\x10\n" +
 	"\x03ids\x18\x03 \x03(\x05R\x03ids\x12\x1a\n" +
 	"\bpictures\x18\x04 \x01(\rR\bpictures\x12!\n" +
-	"\fall_pictures\x18\x05 \x01(\bR\vallPictures\"\xf4\x01\n" +
+	"\fall_pictures\x18\x05 \x01(\bR\vallPictures\x12\x16\n" +
+	"\x06labels\x18\x06 \x03(\x03R\x06labels\"\xf4\x01\n" +
 	"\vAttackFound\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\rR\x06number\x12\x14\n" +
 	"\x05clean\x18\x02 \x03(\x05R\x05clean\x12\x14\n" +
@@ -4759,48 +4739,49 @@ var file_mppb_mp_proto_depIdxs = []int32{
 	45, // 31: mp.v1.ToErrand.errand:type_name -> mp.v1.Errand
 	39, // 32: mp.v1.ToErrand.network:type_name -> mp.v1.FilePart
 	50, // 33: mp.v1.ToErrand.part:type_name -> mp.v1.AttackPart
-	49, // 34: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
-	51, // 35: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
-	39, // 36: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
-	46, // 37: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
-	48, // 38: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
-	5,  // 39: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
-	39, // 40: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
-	33, // 41: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
-	17, // 42: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
-	18, // 43: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
-	20, // 44: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
-	25, // 45: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
-	29, // 46: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
-	27, // 47: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
-	31, // 48: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
-	20, // 49: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
-	33, // 50: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
-	35, // 51: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
-	36, // 52: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
-	41, // 53: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	43, // 54: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
-	6,  // 55: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	34, // 56: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	34, // 57: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	21, // 58: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	19, // 59: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	22, // 60: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	21, // 61: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	30, // 62: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	28, // 63: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	32, // 64: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	40, // 65: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	39, // 66: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	39, // 67: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	37, // 68: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	42, // 69: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	44, // 70: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
-	55, // [55:71] is the sub-list for method output_type
-	39, // [39:55] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	39, // 34: mp.v1.ToErrand.pixels:type_name -> mp.v1.FilePart
+	49, // 35: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
+	51, // 36: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
+	39, // 37: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
+	46, // 38: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
+	48, // 39: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
+	5,  // 40: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
+	39, // 41: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
+	33, // 42: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
+	17, // 43: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
+	18, // 44: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
+	20, // 45: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
+	25, // 46: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
+	29, // 47: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
+	27, // 48: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
+	31, // 49: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
+	20, // 50: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
+	33, // 51: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
+	35, // 52: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
+	36, // 53: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
+	41, // 54: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	43, // 55: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
+	6,  // 56: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	34, // 57: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	34, // 58: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	21, // 59: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	19, // 60: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	22, // 61: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	21, // 62: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	30, // 63: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	28, // 64: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	32, // 65: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	40, // 66: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	39, // 67: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	39, // 68: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	37, // 69: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	42, // 70: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	44, // 71: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
+	56, // [56:72] is the sub-list for method output_type
+	40, // [40:56] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_mppb_mp_proto_init() }
@@ -4822,6 +4803,7 @@ func file_mppb_mp_proto_init() {
 		(*ToErrand_Errand)(nil),
 		(*ToErrand_Network)(nil),
 		(*ToErrand_Part)(nil),
+		(*ToErrand_Pixels)(nil),
 	}
 	file_mppb_mp_proto_msgTypes[40].OneofWrappers = []any{
 		(*FromErrand_Ready)(nil),

@@ -829,7 +829,7 @@ const (
 // Errands is what clients ask of a worker beside its training: nothing of it goes through the coordinators.
 type ErrandsClient interface {
 	// Attack is one client's errand at one worker. The client says Errand; the worker answers Ready with the networks that it
-	// lacks, the client brings these, and the worker says Ready again. Then come parts, one after another, and for each what was
+	// lacks, the client brings these, and the worker says Ready again. Then come parts with their pixels, and for each what was
 	// found, in their order. Signs of life go on between. FAILED_PRECONDITION and INVALID_ARGUMENT mean that the worker will not
 	// have this errand; an error of the computing itself is ABORTED.
 	Attack(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ToErrand, FromErrand], error)
@@ -863,7 +863,7 @@ type Errands_AttackClient = grpc.BidiStreamingClient[ToErrand, FromErrand]
 // Errands is what clients ask of a worker beside its training: nothing of it goes through the coordinators.
 type ErrandsServer interface {
 	// Attack is one client's errand at one worker. The client says Errand; the worker answers Ready with the networks that it
-	// lacks, the client brings these, and the worker says Ready again. Then come parts, one after another, and for each what was
+	// lacks, the client brings these, and the worker says Ready again. Then come parts with their pixels, and for each what was
 	// found, in their order. Signs of life go on between. FAILED_PRECONDITION and INVALID_ARGUMENT mean that the worker will not
 	// have this errand; an error of the computing itself is ABORTED.
 	Attack(grpc.BidiStreamingServer[ToErrand, FromErrand]) error

@@ -23,7 +23,7 @@ func figures() map[string]Figure {
 		"log":         Lines{XLabel: "steps", YLabel: "rate", LogX: true, LogY: true, Curves: []Curve{{Name: "pgd", Points: [][2]float64{{1, .1}, {10, .01}, {100, .0005}}}}},
 		"bars":        Bars{Unit: "%", Series: []string{"clean", "attacked"}, Rows: []Row{{"control", []float64{41, 1.5}}, {"trained against it", []float64{30, math.NaN()}}}},
 		"differences": Bars{Unit: "points", Series: []string{"difference"}, Rows: []Row{{"abbey", []float64{12}}, {"alley", []float64{-30}}}},
-		"matrix":      Matrix{Names: []string{"abbey", "alley", "attic"}, Counts: [][]int{{8, 2, 0}, {1, 9, 0}, {0, 5, 5}}},
+		"matrix":      Matrix{Names: []string{"abbey", "alley", "attic"}, Cells: []Cell{{0, 0, 8}, {0, 1, 2}, {1, 0, 1}, {1, 1, 9}, {2, 1, 5}, {2, 2, 5}}},
 	}
 }
 

@@ -8,15 +8,20 @@ import (
 // Matrix is a square of counts: rows are what is true, columns what is said. Each row is shaded by its own sum, right answers
 // in one colour and mistakes in another.
 type Matrix struct {
-	Names  []string
-	Counts [][]int // by row, then column
+	Names []string
+	Cells []Cell // those that are not zero
 }
+
+// Cell is a count in a Matrix.
+type Cell struct{ Row, Column, Count int }
 
 // Measures of a Matrix.
 const (
 	matrixSide  = 560.
 	matrixNames = 78.
 	shades      = 12
+	maxLabels   = 200 // more would overlap
+	maxGrid     = 280 // rows that can be told apart; more classes share one
 )
 
 // Size is fixed.
@@ -27,12 +32,9 @@ func (Matrix) Size() (float64, float64) {
 // Alt says how much is right.
 func (m Matrix) Alt() string {
 	right, all := 0, 0
-	for i, row := range m.Counts {
-		for j, n := range row {
-			all += n
-			if i == j {
-				right += n
-			}
+	for _, c := range m.Cells {
+		if all += c.Count; c.Row == c.Column {
+			right += c.Count
 		}
 	}
 	return fmt.Sprintf("Confusion matrix of %d classes, rows what is true, columns what the network says: %d of %d on the diagonal.", len(m.Names), right, all)
@@ -41,44 +43,44 @@ func (m Matrix) Alt() string {
 // Draw draws the matrix.
 func (m Matrix) Draw(pen Pen) error {
 	n := len(m.Names)
-	if n == 0 || len(m.Counts) != n {
+	if n == 0 {
 		return ErrEmpty
 	}
 	letters, err := newLetters()
 	if err != nil {
 		return err
 	}
-	cell := matrixSide / float64(n)
-	var right, wrong [shades + 1][][]Point
-	for i, row := range m.Counts {
-		sum := 0
-		for _, c := range row {
-			sum += c
+	grid := min(n, maxGrid)
+	cell := matrixSide / float64(grid)
+	sums, counts := make([]int, grid), make([][2]int, grid*grid) // right and wrong
+	for _, c := range m.Cells {
+		i, j := c.Row*grid/n, c.Column*grid/n
+		if sums[i] += c.Count; c.Row == c.Column {
+			counts[i*grid+j][0] += c.Count
+		} else {
+			counts[i*grid+j][1] += c.Count
 		}
-		for j, c := range row {
-			if c == 0 {
-				continue
-			}
-			shade := int(math.Ceil(shades * math.Sqrt(float64(c)/float64(sum)))) // the root keeps single mistakes in sight
-			outline := box(matrixNames+float64(j)*cell, matrixNames+float64(i)*cell, cell, cell)
-			if i == j {
-				right[shade] = append(right[shade], outline)
-			} else {
-				wrong[shade] = append(wrong[shade], outline)
+	}
+	var shaded [2][shades + 1][][]Point
+	for at, both := range counts {
+		for ink, c := range both {
+			if c > 0 {
+				shade := int(math.Ceil(shades * math.Sqrt(float64(c)/float64(sums[at/grid])))) // the root keeps single mistakes in sight
+				shaded[ink][shade] = append(shaded[ink][shade], box(matrixNames+float64(at%grid)*cell, matrixNames+float64(at/grid)*cell, cell, cell))
 			}
 		}
 	}
 	for s := 1; s <= shades; s++ {
-		for ink, outlines := range [2][][]Point{right[s], wrong[s]} {
+		for ink, outlines := range [2][][]Point{shaded[0][s], shaded[1][s]} {
 			if len(outlines) > 0 {
 				pen.Fill(outlines, Series(ink), float64(s)/shades)
 			}
 		}
 	}
 	label := Lettering{Ink: InkMuted, Size: min(max(cell*.86, 3), textSize), Anchor: End}
-	for i, name := range m.Names {
-		middle := matrixNames + (float64(i)+.5)*cell + label.Size*.34
-		text := letters.cut(name, label, matrixNames-6)
+	for i := 0; i < n; i += (n + maxLabels - 1) / maxLabels {
+		middle := matrixNames + (float64(i)+.5)*matrixSide/float64(n) + label.Size*.34
+		text := letters.cut(m.Names[i], label, matrixNames-6)
 		pen.Text(Point{matrixNames - 3, middle}, text, label)
 		up := label
 		up.Anchor, up.Turned = Begin, true

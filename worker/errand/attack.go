@@ -8,32 +8,15 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/job"
 	"mp/model"
 	"mp/ops"
-	"mp/ops/pixel"
 )
 
 // Legend: N images, S side of the image, K classes.
 
-// Net is a network as attacks see it, computing in a precision of job's, or FP64. look is called before each look; it may be
-// nil.
-func Net(m *model.Model, precision string, look func()) *attack.Net {
-	n := &attack.Net{Mean: pixel.Mean(), Std: pixel.Std(), Forward: func(s *ops.Scope, z torch.Tensor) torch.Tensor {
-		if look != nil {
-			look()
-		}
-		return m.Forward(s, z, model.Mode{})
-	}}
-	if precision == job.BF16 {
-		n.DType = ops.BFloat16
-	}
-	return n
-}
-
 // ModelOptions are those of a network under attack.
-func ModelOptions(classes int, precision string) model.Options {
-	return model.Options{Classes: classes, ChannelsLast: true, DType: dtype(precision)}
+func ModelOptions(precision string) model.Options {
+	return model.Options{ChannelsLast: true, DType: dtype(precision)}
 }
 
 func dtype(precision string) ops.DType {
@@ -68,7 +51,7 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Order, b Batch, wa
 		}
 	}
 	var err error
-	x := b.images(s, dtype(n.Precision))
+	x := Pixels(s, b.Pixels, o.Inputs[0], dtype(n.Precision))
 	in := attack.Batch{X: x, Labels: b.Labels, Keys: attack.Keys(o.Seed, 0, b.IDs)}
 	if slices.Contains(b.Labels, Unknown) {
 		var said Found
@@ -113,7 +96,7 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Order, b Batch, wa
 		out.Clean = Top(s, measured.Logits(s, x))
 		out.After = Top(s, measured.Logits(s, res.X))
 		if o.Inspect {
-			for _, row := range Top(s, measured.Logits(s, attack.AsPicture(s, res.X))) {
+			for _, row := range Top(s, measured.Logits(s, quantised(s, o, b, res.X))) {
 				out.Rounded = append(out.Rounded, row[0])
 			}
 		}
@@ -132,23 +115,32 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Order, b Batch, wa
 	return out, s.Err()
 }
 
-// net is one of the networks as an order wants it attacked.
+// net returns network i as a function of images in the measured network's pixels. look is called before each pass; it may be nil.
 func (n Networks) net(i int, o Order, look func()) *attack.Net {
-	net := Net(n.Models[i], n.Precision, look)
-	if i < len(o.Colours) {
-		net.Mean, net.Std = o.Colours[i].Mean, o.Colours[i].Std
+	net := Net(n.Models[i], o.Inputs[i], o.Inputs[0].Channels, n.Precision)
+	if forward := net.Forward; look != nil {
+		net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
+			look()
+			return forward(s, z)
+		}
 	}
 	return net
 }
 
-// images are the batch's pixels in [0, 1], [N 3 S S] in channels-last order.
-func (b Batch) images(s *ops.Scope, d ops.DType) torch.Tensor {
-	n, side := int64(len(b.IDs)), int64(b.Side())
-	bytes := s.To(ops.From(s, b.Records, n, side, side, 3), d)
-	return s.Permute(s.Div(bytes, ops.From(s, []float32{255}, 1)), 0, 3, 1, 2)
+// quantised returns adversarial images x [N C S S] as Order.Quantise saves them.
+func quantised(s *ops.Scope, o Order, b Batch, x torch.Tensor) torch.Tensor {
+	values := ops.Values[float32](s, x)
+	if s.Err() != nil {
+		return torch.Tensor{}
+	}
+	size, record := len(values)/len(b.IDs), len(b.Pixels)/len(b.IDs)
+	for i := range b.IDs {
+		copy(values[i*size:], o.Quantise(b.Pixels[i*record:(i+1)*record], values[i*size:(i+1)*size]))
+	}
+	return s.ChannelsLast(s.To(ops.From(s, values, x.Shape()...), x.Dtype()))
 }
 
-// keep takes the wanted of the changed images [N 3 S S].
+// keep takes the wanted of the changed images [N C S S].
 func (f *Found) keep(changed []float32, labels []int64, want Pictures) {
 	size := len(changed) / len(labels) // 0: the scope has failed, and says so
 	for i, label := range labels {

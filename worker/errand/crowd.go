@@ -3,7 +3,6 @@ package errand
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -16,8 +15,8 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/data"
 	"mp/job"
+	"mp/model/network"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -30,9 +29,8 @@ type CrowdConfig struct {
 	// Dial opens connections to workers, with TLS where they speak it. Nil: plain TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
 
-	Version   string     // of the program
-	Pack      *data.Pack // that the images are of; the workers have an equal one
-	Networks  []Network  // the one that is measured; the one that is attacked where it is another
+	Version   string            // of the program
+	Networks  []network.Network // the one that is measured; the one that is attacked where it is another
 	Precision string
 	Threads   int // of one operation on the CPU, at least 1
 
@@ -50,8 +48,8 @@ type Crowd struct {
 
 // NewCrowd checks the configuration. It connects to nobody yet.
 func NewCrowd(c CrowdConfig) (*Crowd, error) {
-	if c.Client == nil || c.Pack == nil || len(c.Networks) < 1 || len(c.Networks) > 2 || c.Threads < 1 {
-		return nil, fmt.Errorf("%w: an errand needs a cluster, a pack, one or two networks and at least one thread", job.ErrConfig)
+	if c.Client == nil || len(c.Networks) < 1 || len(c.Networks) > 2 || c.Threads < 1 {
+		return nil, fmt.Errorf("%w: an errand needs a cluster, one or two networks and at least one thread", job.ErrConfig)
 	}
 	if err := checkPrecision(c.Precision); err != nil {
 		return nil, err
@@ -59,10 +57,8 @@ func NewCrowd(c CrowdConfig) (*Crowd, error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	sum := c.Pack.Hash()
 	w := &Crowd{c: c, parcels: map[string]parcel{}, errand: &mppb.Errand{
-		Protocol: mppb.Protocol, Version: c.Version, Split: string(c.Pack.Split()), PackSha256: hex.EncodeToString(sum[:]), Images: uint32(c.Pack.Len()),
-		From: c.Pack.Path(), Classes: uint32(len(c.Pack.Classes())), Threads: uint32(c.Threads), Precision: c.Precision,
+		Protocol: mppb.Protocol, Version: c.Version, Threads: uint32(c.Threads), Precision: c.Precision,
 	}}
 	for _, n := range c.Networks {
 		p, err := pack(n)
@@ -78,7 +74,7 @@ func NewCrowd(c CrowdConfig) (*Crowd, error) {
 // Task is parts, in the order in which they are to be taken. Its functions are called from Run's goroutine.
 type Task struct {
 	Parts int
-	Part  func(i int) Part           // when a worker is to have it, perhaps more than once
+	Part  func(i int) (Part, error)  // when a worker is to have it, perhaps more than once
 	Came  func(i int)                // when it is computed
 	Take  func(i int, f Found) error // in order; an error ends the task
 }
@@ -263,8 +259,7 @@ func (r *run) hear(n news) error {
 			}
 		}
 	}
-	r.hand()
-	return nil
+	return r.hand()
 }
 
 // take takes what is next in order.
@@ -283,16 +278,21 @@ func (r *run) take() error {
 }
 
 // hand gives parts to whoever is to have some.
-func (r *run) hand() {
+func (r *run) hand() error {
 	for id, h := range r.hands {
 		for {
 			i, ok := r.deal.next(id)
 			if !ok {
 				break
 			}
-			h.parts <- numbered{i, r.Part(i)} // there is room: see ahead
+			p, err := r.Part(i)
+			if err != nil {
+				return err
+			}
+			h.parts <- numbered{i, p} // there is room: see ahead
 		}
 	}
+	return nil
 }
 
 // lose takes a worker out.
@@ -311,6 +311,5 @@ func (r *run) lose(h *hand, err error) error {
 	if ends >= maxEnds {
 		return fmt.Errorf("part %d of %d has ended %d workers, of %s the last: %s", part+1, r.Parts, ends, x.name, why)
 	}
-	r.hand()
-	return nil
+	return r.hand()
 }

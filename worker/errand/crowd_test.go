@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"reflect"
 	"slices"
 	"strings"
@@ -19,10 +18,12 @@ import (
 
 	"mp/attack"
 	"mp/data"
+	"mp/data/input"
 	"mp/internal/testjob"
 	"mp/internal/testutil"
 	"mp/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -30,20 +31,19 @@ import (
 
 // stage is what a test has: images, a network, and a cluster that says who its workers are.
 type stage struct {
-	t          *testing.T
-	train, val *data.Pack
-	networks   []Network
-	client     *client.Client
-	workers    atomic.Pointer[[]*mppb.WorkerInfo]
-	short      bool // two parts are enough
+	t        *testing.T
+	val      *data.Pack
+	networks []network.Network
+	client   *client.Client
+	workers  atomic.Pointer[[]*mppb.WorkerInfo]
+	short    bool // two parts are enough
 }
 
 func newStage(t *testing.T) *stage {
 	t.Helper()
 	s := &stage{t: t}
-	s.train = paint(t, 1)
-	s.val = open(t, filepath.Dir(s.train.Path()), data.Val)
-	s.networks = []Network{weights(t, 4, 3), weights(t, 4, 8)}
+	s.val = paint(t, 1)
+	s.networks = []network.Network{weights(t, 4, 3), weights(t, 4, 8)}
 	s.workers.Store(&[]*mppb.WorkerInfo{})
 	server := grpc.NewServer()
 	mppb.RegisterClusterServer(server, roster{stage: s})
@@ -63,7 +63,7 @@ func paint(t *testing.T, seed uint64) *data.Pack {
 	if err := testjob.WriteImages(t.Context(), data.SynthConfig{Dir: dir, Classes: 4, Train: 4, Val: 5, Seed: seed}); err != nil {
 		t.Fatal(err)
 	}
-	return open(t, dir, data.Train)
+	return open(t, dir, data.Val)
 }
 
 func open(t *testing.T, dir string, split data.Split) *data.Pack {
@@ -77,9 +77,9 @@ func open(t *testing.T, dir string, split data.Split) *data.Pack {
 }
 
 // weights is an untrained network.
-func weights(t *testing.T, classes int, seed uint64) Network {
+func weights(t *testing.T, classes int, seed uint64) network.Network {
 	t.Helper()
-	n := Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
+	n := network.Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
 	onDevice(t, func(s *ops.Scope) error {
 		m, err := model.New(s, n.Arch, model.Options{Classes: classes, Seed: seed})
 		if err != nil {
@@ -149,7 +149,7 @@ func (s *stage) join(address string) {
 // worker starts a worker as it should be, changed before.
 func (s *stage) worker(change ...func(*ServerConfig)) *grpc.Server {
 	s.t.Helper()
-	c := ServerConfig{Device: device(s.t), Train: s.train, Val: s.val, Version: "test", FailAfter: func() time.Duration { return 2 * time.Second }, Progress: func() uint64 { return 0 }}
+	c := ServerConfig{Device: device(s.t), Version: "test", FailAfter: func() time.Duration { return 2 * time.Second }, Progress: func() uint64 { return 0 }}
 	for _, f := range change {
 		f(&c)
 	}
@@ -193,11 +193,11 @@ func ready(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) erro
 }
 
 func (s *stage) config() CrowdConfig {
-	return CrowdConfig{Client: s.client, Version: "test", Pack: s.val, Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1, Wait: 300 * time.Millisecond}
+	return CrowdConfig{Client: s.client, Version: "test", Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1, Wait: 300 * time.Millisecond}
 }
 
 // parts are the images in twos, with two attacks on each.
-func (s *stage) parts() []Part {
+func (s *stage) parts(c CrowdConfig) []Part {
 	var out []Part
 	for from := 0; from < s.val.Len(); from += 2 {
 		for _, name := range []string{"pgd", "fgsm"} {
@@ -206,9 +206,9 @@ func (s *stage) parts() []Part {
 				s.t.Fatal(err)
 			}
 			o.Steps = min(o.Steps, 2)
-			p := Part{Order: Order{Attack: name, Options: o, Seed: 5}, Pictures: Pictures{All: name == "pgd", First: 1}}
+			p := Part{Order: Order{Attack: name, Options: o, Seed: 5, Inputs: slices.Repeat([]input.Spec{input.Default(s.val.Side())}, len(c.Networks))}, Pictures: Pictures{All: name == "pgd", First: 1}}
 			for i := from; i < min(from+2, s.val.Len()); i++ {
-				p.IDs = append(p.IDs, int32(i))
+				p.IDs, p.Labels, p.Pixels = append(p.IDs, int32(i)), append(p.Labels, int64(s.val.Label(i))), append(p.Pixels, s.val.Record(i)...)
 			}
 			out = append(out, p)
 		}
@@ -226,19 +226,15 @@ func (s *stage) alone(c CrowdConfig) []Found {
 	onDevice(s.t, func(scope *ops.Scope) error {
 		n := Networks{Precision: c.Precision}
 		for _, w := range c.Networks {
-			m, err := w.Build(scope, ModelOptions(4, c.Precision))
+			m, err := w.Build(scope, ModelOptions(c.Precision))
 			if err != nil {
 				return err
 			}
 			n.Models = append(n.Models, m)
 		}
 		defer n.Free()
-		for _, p := range s.parts() {
-			var b Batch
-			for _, id := range p.IDs {
-				b.Add(id, s.val.Label(int(id)), s.val.Record(int(id)))
-			}
-			f, err := n.Attack(s.t.Context(), scope, p.Order, b, p.Pictures)
+		for _, p := range s.parts(c) {
+			f, err := n.Attack(s.t.Context(), scope, p.Order, p.Batch, p.Pictures)
 			if err != nil {
 				return err
 			}
@@ -259,11 +255,11 @@ func (s *stage) crowd(c CrowdConfig) ([]Found, error) {
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute) // a busy machine is slow, a crowd that hangs is wrong
 	defer cancel()
-	parts := s.parts()
+	parts := s.parts(c)
 	var out []Found
 	came := map[int]bool{}
 	err = w.Run(ctx, Task{
-		Parts: len(parts), Part: func(i int) Part { return parts[i] }, Came: func(i int) { came[i] = true },
+		Parts: len(parts), Part: func(i int) (Part, error) { return parts[i], nil }, Came: func(i int) { came[i] = true },
 		Take: func(i int, f Found) error {
 			if i != len(out) || !came[i] {
 				return fmt.Errorf("part %d is taken after %d others; it has come: %v", i, len(out), came[i])
@@ -386,7 +382,7 @@ func TestSilenceAndStandstill(t *testing.T) {
 }
 
 func TestACrowdOfNoUse(t *testing.T) {
-	s, other := newStage(t), paint(t, 2)
+	s := newStage(t)
 	for _, c := range []struct {
 		name  string
 		build func(*stage)
@@ -407,10 +403,7 @@ func TestACrowdOfNoUse(t *testing.T) {
 			t.Cleanup(func() { c.Client.Close() })
 		}, ErrRefused, []string{"refused by the cluster: the token is wrong"}},
 		{"another version", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Version = "newer" }, ErrRefused, []string{"worker 1: this worker is mp test", "you are mp newer"}},
-		{"other images", func(s *stage) { s.worker(func(c *ServerConfig) { c.Train = other }) }, func(c *CrowdConfig) { c.Pack = paint(t, 3) }, ErrRefused,
-			[]string{"other train images", other.Path(), "you have 4 of"}},
-		{"a network of other classes", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Networks = []Network{weights(t, 3, 1)} }, ErrRefused, []string{"cannot build your network", "4 classes"}},
-		{"a network that nobody knows", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Networks = []Network{{Arch: "alexnet"}} }, ErrRefused, []string{`"alexnet"`}},
+		{"a network that nobody knows", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Networks = []network.Network{{Arch: "alexnet"}} }, ErrRefused, []string{`"alexnet"`}},
 		{"a worker without errands", func(s *stage) { s.join(serve(t, grpc.NewServer())) }, nil, ErrRefused, []string{"it knows no errands"}},
 		{"nobody at the address", func(s *stage) { s.join("127.0.0.1:1") }, nil, ErrNobody, []string{"0 of 6 parts", "worker 1: it cannot be reached at 127.0.0.1:1"}},
 		{"a part that no worker survives", func(s *stage) {
@@ -458,7 +451,7 @@ func TestNetworksTravelOnce(t *testing.T) {
 	s.short = true
 	asked := &atomic.Int32{}
 	device := device(t)
-	errands := NewServer(ServerConfig{Device: device, Train: s.train, Val: s.val, Version: "test", FailAfter: func() time.Duration { return time.Second }, Progress: func() uint64 { return 0 }})
+	errands := NewServer(ServerConfig{Device: device, Version: "test", FailAfter: func() time.Duration { return time.Second }, Progress: func() uint64 { return 0 }})
 	t.Cleanup(func() {
 		errands.Close()
 		device.Close()

@@ -1,8 +1,8 @@
-// Package errand is what a cluster's workers do for clients beside their training: attacks on images of their packs.
+// Package errand is what a cluster's workers do for clients beside their training: attacks on the images that these send.
 //
 // It owns the computing of one part of an attack, which is the same code for a lone device and for a worker, the service that
 // a worker offers, and the crowd of workers that a client hands parts to. It must never import the worker or the coordinator:
-// a worker lends it device, packs and door, and a client knows the coordinators by mppb alone.
+// a worker lends it device and door, and a client knows the coordinators by mppb alone.
 //
 // Start reading at Order and Networks.Attack (attack.go), then server.go for the worker's side and crowd.go for the client's;
 // deal.go, which is pure, says who gets which part. worker/DESIGN.md says why.
@@ -11,17 +11,16 @@ package errand
 import (
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strings"
 
 	"mp/attack"
-	"mp/data"
+	"mp/data/input"
 	"mp/internal/badinput"
 	"mp/job"
 )
 
-// ErrRefused is wrapped when every worker, or the coordinator, says that it cannot take an errand as it is: other images,
+// ErrRefused is wrapped when every worker, or the coordinator, says that it cannot take an errand as it is:
 // another version, a network that it cannot build, a wrong token. Asking again does not help; the text has their reasons.
 var ErrRefused = badinput.New("refused by the cluster")
 
@@ -32,18 +31,14 @@ var ErrNobody = errors.New("no worker is left")
 type Order struct {
 	Attack  string
 	Options attack.Options
-	Target  int       // class to be taken for, with the goal attack.Given
-	Seed    uint64    // start of what is drawn
-	View    data.View // how images of a pack are shown to the networks
+	Target  int          // class to be taken for, with the goal attack.Given
+	Seed    uint64       // start of what is drawn
+	Inputs  []input.Spec // of each network. Images and eps are in the pixels of the first, the measured one
 	// Inspect: also look for signs that the attack's gradients say nothing, and at the attacked images as pictures of 8 bits.
 	Inspect  bool
 	Smallest bool           // also search the smallest radius that suffices for each image, which takes some six attacks more
 	Shared   *attack.Shared // a change for all images, which is the attack then; nil: Attack by its name
-	Colours  []Colours      // how each network has them normalised; of those left out, as ImageNet
 }
-
-// Colours are the mean and standard deviation of red, green and blue, of values from 0 to 1.
-type Colours struct{ Mean, Std []float64 }
 
 // Precisions of a network under attack; job's, and float64 for those who look into rounding.
 const FP64 = "fp64"
@@ -65,18 +60,13 @@ type Pictures struct {
 
 // Batch are images that are attacked together.
 type Batch struct {
-	IDs     []int32
-	Labels  []int64 // Unknown: what the measured network says of the image before the attack
-	Records []byte  // as they lie in a pack: [N S S 3]; all of a side
+	IDs    []int32
+	Labels []int64 // Unknown: what the measured network says of the image before the attack
+	Pixels []byte  // preprocessed for the measured network: RGB, [N S S 3]
 }
 
 // Unknown is the label of an image without one.
 const Unknown int64 = -1
-
-// Add adds an image.
-func (b *Batch) Add(id int32, label int, record []byte) {
-	b.IDs, b.Labels, b.Records = append(b.IDs, id), append(b.Labels, int64(label)), append(b.Records, record...)
-}
 
 // Found is what became of a batch. Lists are in its order.
 type Found struct {
@@ -92,14 +82,8 @@ type Found struct {
 	Smallest []float64 // the smallest radius that suffices for each: 0 where none is needed, Resists where the order's does not; nil where it does not ask
 	Seconds  float64   // of the device
 	Kept     []int     // positions of the changed images that were wanted
-	Images   []float32 // these, [N 3 S S]
+	Images   []float32 // these, [N C S S]
 }
-
-// Side is that of the images, which are squares, in pixels.
-func (b Batch) Side() int { return side(len(b.Records) / len(b.IDs)) }
-
-// side is that of an RGB square of so many values.
-func side(values int) int { return int(math.Round(math.Sqrt(float64(values) / 3))) }
 
 // Labels are those of the batch that was attacked, with the network's own answers where there were none.
 func (f Found) Labels(b Batch) []int64 {

@@ -141,12 +141,12 @@ func (t *talk) loop(said chan<- *mppb.ToErrand, heard <-chan *mppb.FromErrand, b
 				still = 0
 			}
 		case p := <-parts:
-			m, err := p.part.message(p.number)
+			messages, err := p.part.messages(p.number)
 			if err != nil {
 				return err
 			}
 			t.held = append(t.held, p)
-			t.queue = append(t.queue, &mppb.ToErrand{Message: &mppb.ToErrand_Part{Part: m}})
+			t.queue = append(t.queue, messages...)
 		case m := <-heard:
 			if silent = 0; m.Progress != progress {
 				progress, still = m.Progress, 0
@@ -198,7 +198,7 @@ func (t *talk) hear(m *mppb.FromErrand) error {
 			return strange(fmt.Errorf("it has found something of part %d, which it does not have", f.Number))
 		}
 		var err error
-		if t.found, err = foundOf(f, len(t.held[0].part.IDs)); err != nil {
+		if t.found, err = foundOf(f, t.held[0].part); err != nil {
 			return strange(err)
 		}
 		if t.size = f.ImageBytes; t.size == 0 {

@@ -7,38 +7,56 @@ import (
 	"math"
 
 	"mp/attack"
-	"mp/ops/pixel"
 	"mp/protocol/mppb"
 )
 
-// Part is one piece of an errand: a batch, by the images' places in the pack.
+// Part is one piece of an errand: one attack on one batch.
 type Part struct {
-	Order    Order
-	IDs      []int32
+	Order Order
+	Batch
 	Pictures Pictures
 }
 
-// message is a part as it travels.
-func (p Part) message(number int) (*mppb.AttackPart, error) {
+// messages are a part as it travels: its description, then its pixels.
+func (p Part) messages(number int) ([]*mppb.ToErrand, error) {
 	order, err := json.Marshal(p.Order)
 	if err != nil {
 		return nil, fmt.Errorf("encode the attack %s: %w", p.Order.Attack, err)
 	}
-	return &mppb.AttackPart{
-		Number: uint32(number), Order: order, Ids: p.IDs, Pictures: uint32(max(p.Pictures.First, 0)), AllPictures: p.Pictures.All,
-	}, nil
+	out := []*mppb.ToErrand{{Message: &mppb.ToErrand_Part{Part: &mppb.AttackPart{
+		Number: uint32(number), Order: order, Ids: p.IDs, Labels: p.Labels, Pictures: uint32(max(p.Pictures.First, 0)), AllPictures: p.Pictures.All,
+	}}}}
+	for _, piece := range pieces(p.Pixels) {
+		out = append(out, &mppb.ToErrand{Message: &mppb.ToErrand_Pixels{Pixels: piece}})
+	}
+	return out, nil
 }
 
-// partOf is message's inverse.
-func partOf(m *mppb.AttackPart) (Part, error) {
-	p := Part{IDs: m.GetIds(), Pictures: Pictures{All: m.GetAllPictures(), First: int(m.GetPictures())}}
-	if len(p.IDs) == 0 {
-		return Part{}, fmt.Errorf("a part without images, or none at all")
+// maxPartBytes bounds the pixels of a part.
+const maxPartBytes = 1 << 30
+
+// partOf reads the description of a part for some networks, and returns how many bytes of pixels follow.
+func partOf(m *mppb.AttackPart, networks int) (p Part, size uint64, err error) {
+	p = Part{Batch: Batch{IDs: m.GetIds(), Labels: m.GetLabels()}, Pictures: Pictures{All: m.GetAllPictures(), First: int(m.GetPictures())}}
+	if len(p.IDs) == 0 || len(p.Labels) != len(p.IDs) {
+		return p, 0, fmt.Errorf("a part of %d images with %d labels", len(p.IDs), len(p.Labels))
 	}
 	if err := json.Unmarshal(m.Order, &p.Order); err != nil {
-		return Part{}, fmt.Errorf("read what is to be done: %w", err)
+		return p, 0, fmt.Errorf("read what is to be done: %w", err)
 	}
-	return p, nil
+	if len(p.Order.Inputs) != networks {
+		return p, 0, fmt.Errorf("%d input specifications for %d networks", len(p.Order.Inputs), networks)
+	}
+	for _, in := range p.Order.Inputs {
+		if err := in.Validate(); err != nil {
+			return p, 0, err
+		}
+	}
+	side := p.Order.Inputs[0].Size
+	if size = uint64(len(p.IDs) * 3 * side * side); size > maxPartBytes {
+		return p, 0, fmt.Errorf("a batch of %d images of %d px is too large to send: choose a smaller --batch-size", len(p.IDs), side)
+	}
+	return p, size, nil
 }
 
 // messages are what was found of a part, as it travels.
@@ -68,8 +86,9 @@ func (f Found) messages(number uint32) ([]*mppb.FromErrand, error) {
 	return out, nil
 }
 
-// foundOf reads what was found of a part of n images; its pictures follow.
-func foundOf(m *mppb.AttackFound, n int) (Found, error) {
+// foundOf reads what was found of a part; its pictures follow.
+func foundOf(m *mppb.AttackFound, p Part) (Found, error) {
+	n, in := len(p.IDs), p.Order.Inputs[0]
 	f := Found{Linf: m.Linf, L2: m.L2, Queries: int(m.Queries), Seconds: m.Seconds}
 	k := len(m.Clean) / n
 	if k == 0 || len(m.Clean) != n*k || len(m.After) != n*k || len(f.Linf) != n || len(f.L2) != n {
@@ -82,7 +101,7 @@ func foundOf(m *mppb.AttackFound, n int) (Found, error) {
 		}
 		f.Kept = append(f.Kept, int(i))
 	}
-	if !arePictures(m.ImageBytes, uint64(len(f.Kept))) {
+	if m.ImageBytes != uint64(4*len(f.Kept)*in.Channels*in.Size*in.Size) {
 		return f, fmt.Errorf("%d pictures of %d bytes are announced", len(f.Kept), m.ImageBytes)
 	}
 	var r report
@@ -104,16 +123,6 @@ type report struct {
 	Targets  []int64
 	L1       []float64
 	Smallest []float64
-}
-
-// arePictures says whether so many bytes can be n pictures of float32.
-func arePictures(bytes, n uint64) bool {
-	if n == 0 || bytes%(4*n) != 0 || bytes/(4*n) > 3*pixel.MaxSide*pixel.MaxSide {
-		return n == 0 && bytes == 0
-	}
-	values := int(bytes / (4 * n))
-	s := side(values)
-	return s >= pixel.MinSide && 3*s*s == values
 }
 
 // pictures reads the changed images.

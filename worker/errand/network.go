@@ -10,52 +10,16 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mp/model"
-	"mp/ops"
+	"mp/model/network"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
 
-// Network is an architecture and its weights: float32, by PyTorch's names.
-type Network struct {
-	Arch   string
-	Graph  *model.Graph // where PyTorch exported it; else nil
-	Arrays map[string]model.Array
-}
-
 // graphArray is the array by which a graph travels: no weight has this name.
 const graphArray = "mp.network"
 
-// Outputs is the number of classes that the network tells apart; 0 where it has no last layer.
-func (n Network) Outputs() int {
-	head := model.Head(n.Arch, n.Graph)
-	if a := n.Arrays[head+".bias"]; len(a.Shape) == 1 {
-		return int(a.Shape[0])
-	}
-	if n.Graph == nil {
-		return 0
-	}
-	if a := n.Arrays[head+".weight"]; len(a.Shape) > 1 {
-		return int(a.Shape[0])
-	}
-	return n.Graph.Classes
-}
-
-// Build makes the model. Free it.
-func (n Network) Build(s *ops.Scope, o model.Options) (*model.Model, error) {
-	o.Blank, o.Graph = true, n.Graph // all is loaded
-	m, err := model.New(s, n.Arch, o)
-	if err != nil {
-		return nil, err
-	}
-	if _, err := m.Load(s, n.Arrays, model.Exact); err != nil {
-		m.Free()
-		return nil, err
-	}
-	return m, nil
-}
-
 // encode is the network as it travels: equal networks have equal bytes.
-func (n Network) encode() ([]byte, error) {
+func encode(n network.Network) ([]byte, error) {
 	out := &mppb.Network{Arch: n.Arch}
 	if n.Graph != nil {
 		out.Arrays = append(out.Arrays, &mppb.NetworkArray{Name: graphArray, Data: []byte(n.Graph.Text)})
@@ -72,17 +36,17 @@ func (n Network) encode() ([]byte, error) {
 }
 
 // decode is encode's inverse.
-func decode(text []byte) (Network, error) {
+func decode(text []byte) (network.Network, error) {
 	in := &mppb.Network{}
 	if err := proto.Unmarshal(text, in); err != nil {
-		return Network{}, fmt.Errorf("decode weights of %d bytes: %w", len(text), err)
+		return network.Network{}, fmt.Errorf("decode weights of %d bytes: %w", len(text), err)
 	}
-	n := Network{Arch: in.Arch, Arrays: make(map[string]model.Array, len(in.Arrays))}
+	n := network.Network{Arch: in.Arch, Arrays: make(map[string]model.Array, len(in.Arrays))}
 	for _, a := range in.Arrays {
 		if a.Name == graphArray {
 			g, err := model.ReadGraph(string(a.Data))
 			if err != nil {
-				return Network{}, err
+				return network.Network{}, err
 			}
 			n.Graph = g
 			continue
@@ -98,8 +62,8 @@ type parcel struct {
 	text []byte
 }
 
-func pack(n Network) (parcel, error) {
-	text, err := n.encode()
+func pack(n network.Network) (parcel, error) {
+	text, err := encode(n)
 	if err != nil {
 		return parcel{}, err
 	}

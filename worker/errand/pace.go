@@ -16,7 +16,7 @@ type Pace struct {
 
 // Pace measures the pace on one batch, with a few passes.
 func (n Networks) Pace(_ context.Context, s *ops.Scope, o Order, b Batch) (Pace, error) {
-	x := b.images(s, dtype(n.Precision))
+	x := Pixels(s, b.Pixels, o.Inputs[0], dtype(n.Precision))
 	victim := n.net(len(n.Models)-1, o, nil)
 	p, images := Pace{}, time.Duration(len(b.IDs))
 	s.NoGrad(func() {

@@ -2,7 +2,6 @@ package errand
 
 import (
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -16,22 +15,19 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/attack"
-	"mp/data"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
-	"mp/ops/pixel"
 	"mp/protocol/mppb"
 )
 
 // ServerConfig is what a worker lends to errands. All fields but Logger are required.
 type ServerConfig struct {
-	Device     *ops.Device
-	Train, Val *data.Pack
-	Version    string // of the program
-	FailAfter  func() time.Duration
-	Progress   func() uint64 // grows with the worker's own work
-	Logger     *slog.Logger  // nil: nothing is logged
+	Device    *ops.Device
+	Version   string // of the program
+	FailAfter func() time.Duration
+	Progress  func() uint64 // grows with the worker's own work
+	Logger    *slog.Logger  // nil: nothing is logged
 }
 
 // Server computes errands on a worker's device, one part at a time, beside whatever else the device does. Its methods may be
@@ -110,7 +106,6 @@ type visit struct {
 	*Server
 	stream   grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]
 	errand   *mppb.Errand
-	pack     *data.Pack
 	networks Networks
 
 	mu sync.Mutex // of sending
@@ -124,21 +119,6 @@ func (e *visit) admit() error {
 	}
 	if r.Protocol != mppb.Protocol || r.Version != c.Version {
 		return fmt.Errorf("this worker is mp %s (protocol %d) and you are mp %s (protocol %d): use the same on both sides", c.Version, mppb.Protocol, r.Version, r.Protocol)
-	}
-	for _, p := range []*data.Pack{c.Train, c.Val} {
-		if string(p.Split()) == r.Split {
-			e.pack = p
-		}
-	}
-	if e.pack == nil {
-		return fmt.Errorf("this worker has no %q images", r.Split)
-	}
-	if sum := e.pack.Hash(); hex.EncodeToString(sum[:]) != r.PackSha256 {
-		return fmt.Errorf("this worker has other %s images: the %d of %s (SHA-256 %.12x), and you have %d of %s (SHA-256 %.12s): give DATA the images that the cluster has",
-			r.Split, e.pack.Len(), e.pack.Path(), sum[:], r.Images, r.From, r.PackSha256)
-	}
-	if int(r.Classes) != len(e.pack.Classes()) {
-		return fmt.Errorf("this worker's images are of %d classes and yours of %d", len(e.pack.Classes()), r.Classes)
 	}
 	if n := len(r.Networks); n < 1 || n > 2 || r.Threads < 1 || r.Threads > 4096 {
 		return fmt.Errorf("an errand has one or two networks and at least one thread, not %d and %d", n, r.Threads)
@@ -279,16 +259,15 @@ func (e *visit) build(ctx context.Context, texts [][]byte) error {
 		if err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
-		classes := max(int(e.errand.Classes), n.Outputs()) // it may know more than those of the images
 		err = e.beside(ctx, func(s *ops.Scope, _ *ops.Guest) error {
-			m, err := n.Build(s, ModelOptions(classes, e.errand.Precision))
+			m, err := n.Build(s, ModelOptions(e.errand.Precision))
 			if err == nil {
 				e.networks.Models = append(e.networks.Models, m)
 			}
 			return err
 		})
 		if errors.Is(err, model.ErrConfig) {
-			return status.Errorf(codes.InvalidArgument, "this worker cannot build your network for its %d classes: %v", e.errand.Classes, err)
+			return status.Errorf(codes.InvalidArgument, "this worker cannot build your network: %v", err)
 		}
 		if err != nil {
 			return failed(ctx, err)
@@ -317,13 +296,19 @@ func (e *visit) beside(ctx context.Context, f func(*ops.Scope, *ops.Guest) error
 
 // part computes one part and says what was found.
 func (e *visit) part(ctx context.Context, m *mppb.AttackPart) error {
-	p, err := partOf(m)
+	p, size, err := partOf(m, len(e.networks.Models))
 	if err != nil {
 		return status.Error(codes.InvalidArgument, err.Error())
 	}
-	batch, err := e.batch(p.IDs, p.Order.View)
-	if err != nil {
-		return status.Error(codes.Aborted, err.Error())
+	for uint64(len(p.Pixels)) < size {
+		next, err := e.hear()
+		if err != nil {
+			return err
+		}
+		if p.Pixels, err = gather(p.Pixels, next.GetPixels(), size); err != nil {
+			return status.Error(codes.DataLoss, err.Error())
+		}
+		e.looks.Add(1)
 	}
 	var found Found
 	err = e.beside(ctx, func(s *ops.Scope, g *ops.Guest) error {
@@ -333,7 +318,7 @@ func (e *visit) part(ctx context.Context, m *mppb.AttackPart) error {
 			g.GiveWay(ctx)
 		}
 		var err error
-		found, err = n.Attack(ctx, s, p.Order, batch, p.Pictures)
+		found, err = n.Attack(ctx, s, p.Order, p.Batch, p.Pictures)
 		return err
 	})
 	if err != nil {
@@ -349,30 +334,6 @@ func (e *visit) part(ctx context.Context, m *mppb.AttackPart) error {
 		}
 	}
 	return nil
-}
-
-// batch reads images of the pack as they are shown to networks.
-func (e *visit) batch(ids []int32, view data.View) (Batch, error) {
-	var b Batch
-	for _, id := range ids {
-		if id < 0 || int(id) >= e.pack.Len() {
-			return b, fmt.Errorf("image %d of %d", id, e.pack.Len())
-		}
-	}
-	if s := view.Side; s != 0 && (s < pixel.MinSide || s > pixel.MaxSide) {
-		return b, fmt.Errorf("images of %d pixels a side", s)
-	}
-	if err := e.pack.Check(ids); err != nil {
-		return b, err
-	}
-	for _, id := range ids {
-		record, err := view.Show(e.pack.Record(int(id)), e.pack.Side(), id)
-		if err != nil {
-			return b, err
-		}
-		b.Add(id, e.pack.Label(int(id)), record)
-	}
-	return b, nil
 }
 
 // failed is the status of an errand whose computing ended with an error.

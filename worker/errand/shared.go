@@ -12,7 +12,7 @@ func (n Networks) Learn(ctx context.Context, s *ops.Scope, o Order, b Batch, ste
 	if err := ctx.Err(); err != nil {
 		return attack.Shared{}, err
 	}
-	in := attack.Batch{X: b.images(s, dtype(n.Precision)), Labels: b.Labels, Keys: attack.Keys(o.Seed, uint64(step), b.IDs)}
+	in := attack.Batch{X: Pixels(s, b.Pixels, o.Inputs[0], dtype(n.Precision)), Labels: b.Labels, Keys: attack.Keys(o.Seed, uint64(step), b.IDs)}
 	l := attack.Learning{Eps: o.Options.Eps, Step: o.Options.StepSize, Target: -1}
 	if o.Options.Goal == attack.Given {
 		l.Target = int64(o.Target)

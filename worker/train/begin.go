@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"mp/checkpoint"
 	"mp/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
 )
@@ -119,7 +121,7 @@ func (r *Replica) initialise(s *ops.Scope, state *checkpoint.State) error {
 	if r.Spec.InitPartial {
 		fit = model.Partial
 	}
-	weights := Arrays(Validated(state))
+	weights := network.Arrays(network.Validated(state))
 	note, err := r.inheritHead(state, weights)
 	if err != nil {
 		return fmt.Errorf("start from %s: %w", r.Spec.Init, err)
@@ -142,7 +144,7 @@ func (r *Replica) initialise(s *ops.Scope, state *checkpoint.State) error {
 
 // resume goes on from a checkpoint, ours or PyTorch's.
 func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) error {
-	if arch := guess(state); arch != "" && arch != r.Spec.Model && !(job.Exported(arch) && job.Exported(r.Spec.Model)) {
+	if arch, _ := network.GuessArch(state); arch != "" && arch != r.Spec.Model && !(job.Exported(arch) && job.Exported(r.Spec.Model)) {
 		return fmt.Errorf("resume %s: it is of model %s, the run's is %s; give --model %s: %w", path, arch, r.Spec.Model, arch, job.ErrConfig)
 	}
 	if err := sameClasses(state.Meta.Images.Classes, r.Train.Classes()); err != nil {
@@ -194,7 +196,7 @@ func (r *Replica) withoutOptimizer(state *checkpoint.State) string {
 
 // load sets weights, statistics, optimizer and average.
 func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error {
-	if _, err := r.Model.Load(s, Arrays(state.Model), model.Exact); err != nil {
+	if _, err := r.Model.Load(s, network.Arrays(state.Model), model.Exact); err != nil {
 		return err
 	}
 	if r.average != nil {
@@ -219,4 +221,22 @@ func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error
 		return s.Err()
 	}
 	return r.average.Restore(s, tensors)
+}
+
+// network completes a job whose network lies in the file that it begins with, since it is too long for a job.
+func (r *Replica) network(ctx context.Context) error {
+	from := cmp.Or(r.Spec.Resume, r.Spec.Init)
+	if !job.Exported(r.Spec.Model) || r.Spec.Graph != "" || from == "" {
+		return nil
+	}
+	state, err := r.read(ctx, from)
+	if err != nil {
+		return err
+	}
+	g, err := network.GraphOf(state)
+	if err != nil || g == nil { // Validate says that it is missing
+		return err
+	}
+	r.Spec.Graph, err = model.PackGraph(g.Text)
+	return err
 }

@@ -9,129 +9,9 @@ import (
 	"mp/internal/plain"
 	"mp/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
-	"mp/ops/pixel"
-	"mp/worker/errand"
 )
-
-// Network is a network as a file has it, with what the file says.
-type Network struct {
-	errand.Network
-	checkpoint.Meta
-	Path    string
-	Classes []string // of the outputs, in their order; nil: the file does not name them
-}
-
-// Digest is checkpoint.Digest of the weights as they are now: that of the file until Order, if it has them in float32.
-func (n *Network) Digest() string {
-	var all []checkpoint.Tensor
-	for name, a := range n.Arrays {
-		all = append(all, checkpoint.Tensor{Name: name, DType: checkpoint.F32, Shape: a.Shape, Data: a.Data})
-	}
-	return checkpoint.Digest(all)
-}
-
-// Order puts the outputs into an order: those of the classes need first, which the network must know, then the others, those of like
-// before the rest. A network whose file names no classes stays as it is.
-func (n *Network) Order(need, like []string) error {
-	if n.Classes == nil {
-		return nil
-	}
-	place := make(map[string]int, len(n.Classes))
-	for i, name := range n.Classes {
-		place[name] = i
-	}
-	var order []int
-	var unknown []string
-	taken := make([]bool, len(n.Classes))
-	for i, list := range [][]string{need, like, n.Classes} {
-		for _, name := range list {
-			at, ok := place[name]
-			if !ok && i == 0 {
-				unknown = append(unknown, name)
-			}
-			if ok && !taken[at] {
-				order, taken[at] = append(order, at), true
-			}
-		}
-	}
-	if len(unknown) > 0 {
-		return fmt.Errorf("%w: %s does not know %d of the %d classes of these images: %s; it knows %s: leave those images out, or train with --init %[2]s on all",
-			job.ErrConfig, n.Path, len(unknown), len(need), plain.Some(unknown, fewNames), plain.Some(n.Classes, fewNames))
-	}
-	names := make([]string, len(order))
-	for i, from := range order {
-		names[i] = n.Classes[from]
-	}
-	if slices.Equal(names, n.Classes) {
-		return nil
-	}
-	n.Classes = names
-	for name, a := range headOf(model.Head(n.Network.Arch, n.Graph), n.Arrays) {
-		n.Arrays[name] = rowsOf(a, order)
-	}
-	return nil
-}
-
-// Normalisation is the mean and standard deviation of red, green and blue, of values from 0 to 1, with which the network was trained: what its
-// file says, else ImageNet's.
-func (n *Network) Normalisation() (mean, std []float64) {
-	if len(n.Images.Mean) != 3 || len(n.Images.Std) != 3 || slices.Min(n.Images.Std) <= 0 {
-		return pixel.Mean(), pixel.Std()
-	}
-	mean, std = slices.Clone(n.Images.Mean), slices.Clone(n.Images.Std)
-	if slices.Max(mean) > 1 { // of values up to 255
-		for i := range mean {
-			mean[i], std[i] = mean[i]/255, std[i]/255
-		}
-	}
-	return mean, std
-}
-
-// colours are what makes images as they are normalised here into those that the network was trained with, as model.Options has it; nil
-// where these are the same.
-func (n *Network) colours() (scale, shift []float64) {
-	mean, std := n.Normalisation()
-	if slices.Equal(mean, pixel.Mean()) && slices.Equal(std, pixel.Std()) {
-		return nil, nil
-	}
-	for i := range 3 {
-		scale = append(scale, pixel.Std()[i]/std[i])
-		shift = append(shift, (pixel.Mean()[i]-mean[i])/std[i])
-	}
-	return scale, shift
-}
-
-// headOf are the arrays of a network's last layer, which have a row for each class.
-func headOf(layer string, arrays map[string]model.Array) map[string]model.Array {
-	out := map[string]model.Array{}
-	for _, name := range []string{layer + ".weight", layer + ".bias"} {
-		if a, ok := arrays[name]; ok && len(a.Shape) > 0 && a.Shape[0] > 0 {
-			out[name] = a
-		}
-	}
-	return out
-}
-
-// rowsOf are the rows of an array in another order.
-func rowsOf(a model.Array, order []int) model.Array {
-	out := model.Array{Shape: slices.Clone(a.Shape), Data: make([]byte, 0, len(a.Data))}
-	out.Shape[0] = int64(len(order))
-	size := len(a.Data) / int(a.Shape[0])
-	for _, from := range order {
-		out.Data = append(out.Data, a.Data[from*size:(from+1)*size]...)
-	}
-	return out
-}
-
-// namesOf are the classes that a file names for a number of outputs; nil where it names none, or others than it has.
-func namesOf(m checkpoint.Images, outputs int) []string {
-	sorted := slices.Sorted(slices.Values(m.Classes))
-	if len(m.Classes) != outputs || len(slices.Compact(sorted)) != outputs {
-		return nil
-	}
-	return m.Classes
-}
 
 // fewNames is how many names a message has at most.
 const fewNames = 12
@@ -169,12 +49,12 @@ func without(a, b []string) []string {
 // values. It returns a sentence about it; empty: the file names no classes, or those of the data in their order.
 func (r *Replica) inheritHead(state *checkpoint.State, from map[string]model.Array) (string, error) {
 	layer := r.Model.Head()
-	head := headOf(layer, from)
+	head := network.HeadArrays(layer, from)
 	weight, ok := head[layer+".weight"]
 	if !ok {
 		return "", nil
 	}
-	known, now := namesOf(state.Meta.Images, int(weight.Shape[0])), r.Train.Classes()
+	known, now := network.ClassNames(state.Meta.Images, int(weight.Shape[0])), r.Train.Classes()
 	if known == nil || slices.Equal(known, now) {
 		return "", nil
 	}

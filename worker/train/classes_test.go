@@ -1,9 +1,7 @@
 package train_test
 
 import (
-	"encoding/binary"
 	"errors"
-	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -12,49 +10,8 @@ import (
 	"mp/internal/testjob"
 	"mp/job"
 	"mp/model"
-	"mp/worker/errand"
 	"mp/worker/train"
 )
-
-// bias is the last layer's of a network whose outputs are numbered.
-func bias(outputs int) model.Array {
-	a := model.Array{Shape: []int64{int64(outputs)}}
-	for i := range outputs {
-		a.Data = binary.LittleEndian.AppendUint32(a.Data, math.Float32bits(float32(i)))
-	}
-	return a
-}
-
-// Outputs are put into the order of the images' classes by name.
-func TestOrder(t *testing.T) {
-	for _, c := range []struct {
-		knows, need, like, want string
-		moved                   []float32
-		unknown                 string
-	}{
-		{knows: "a b c", need: "a b c", want: "a b c", moved: []float32{0, 1, 2}},
-		{knows: "a b c", need: "c a b", want: "c a b", moved: []float32{2, 0, 1}},
-		{knows: "a b c", need: "c", want: "c a b", moved: []float32{2, 0, 1}},
-		{knows: "a b c", like: "b x a", want: "b a c", moved: []float32{1, 0, 2}},
-		{knows: "a b c", need: "x a y", unknown: "does not know 2 of the 3 classes of these images: x, y; it knows a, b, c"},
-	} {
-		n := &train.Network{Network: errand.Network{Arch: job.ModelSimpleNet, Arrays: map[string]model.Array{model.Head(job.ModelSimpleNet, nil) + ".bias": bias(3)}}, Path: "net", Classes: strings.Fields(c.knows)}
-		err := n.Order(strings.Fields(c.need), strings.Fields(c.like))
-		if c.unknown != "" {
-			if !errors.Is(err, job.ErrConfig) || !strings.Contains(err.Error(), c.unknown) {
-				t.Errorf("%q: got %v, want %s", c.need, err, c.unknown)
-			}
-			continue
-		}
-		var got []float32
-		for row := range slices.Chunk(n.Arrays[model.Head(job.ModelSimpleNet, nil)+".bias"].Data, 4) {
-			got = append(got, math.Float32frombits(binary.LittleEndian.Uint32(row)))
-		}
-		if err != nil || strings.Join(n.Classes, " ") != c.want || !slices.Equal(got, c.moved) {
-			t.Errorf("%q and %q of %q: got %q with rows %v, %v; want %q, %v", c.need, c.like, c.knows, n.Classes, got, err, c.want, c.moved)
-		}
-	}
-}
 
 // A run begins with what a network knows of its classes, by their names, and does not go on with other ones.
 func TestRunsInheritClassesByName(t *testing.T) {

@@ -13,7 +13,6 @@ import (
 	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
-	"mp/model"
 	"mp/worker/train"
 )
 
@@ -85,7 +84,7 @@ func BenchmarkPictures(b *testing.B) {
 				drawn += time.Since(at)
 				at = time.Now()
 				for range 10 {
-					if _, err := (train.Evaluation{Device: r.Device, Models: []*model.Model{r.Model}}).Logits(b.Context(), batch); err != nil {
+					if _, err := r.Logits(b.Context(), batch); err != nil {
 						b.Fatal(err)
 					}
 				}

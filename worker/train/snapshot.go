@@ -9,16 +9,13 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
 )
 
-// Names of what a checkpoint holds beside the optimizer's own state.
-const (
-	averagePrefix = "ema."
-	BatchesSuffix = "num_batches_tracked" // PyTorch's batch norm counts its updates under this name
-	varSuffix     = "running_var"
-)
+// varSuffix ends the name of the last buffer of a batch norm.
+const varSuffix = "running_var"
 
 // Snapshot is a state in host memory, whole and on its own: what a checkpoint is written from and what a peer is given.
 type Snapshot struct {
@@ -101,7 +98,7 @@ func (r *Replica) modelTensors() ([]checkpoint.Tensor, error) {
 				if f == r.Model.Fixed {
 					batches = 0
 				}
-				out = append(out, checkpoint.Tensor{Name: name + BatchesSuffix, DType: checkpoint.I64, Data: binary.LittleEndian.AppendUint64(nil, batches)})
+				out = append(out, checkpoint.Tensor{Name: name + network.BatchesSuffix, DType: checkpoint.I64, Data: binary.LittleEndian.AppendUint64(nil, batches)})
 			}
 		}
 	}
@@ -135,20 +132,4 @@ func (r *Replica) Meta() (checkpoint.Meta, error) {
 		Job: spec, Ledger: ledger,
 		Images: checkpoint.Images{Classes: r.Train.Classes(), Precision: r.Spec.Precision}.WithInput(r.InputSpec),
 	}, nil
-}
-
-// Validated returns the tensors that validation used: the running averages where the state has them. Of a file with weights that it calls the best
-// it returns these.
-func Validated(state *checkpoint.State) []checkpoint.Tensor {
-	if state.Best != nil {
-		return state.Best
-	}
-	out := slices.Clone(state.Model)
-	for i, t := range out {
-		if average, ok := checkpoint.Find(state.Optimizer, averagePrefix+t.Name); ok {
-			average.Name = t.Name
-			out[i] = average
-		}
-	}
-	return out
 }

@@ -6,7 +6,7 @@ import (
 
 	"mp/data"
 	"mp/job"
-	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 )
 
@@ -40,15 +40,15 @@ func (r *Replica) Passes() []Pass {
 
 // answer tallies how the network does on a batch of validation images.
 func (r *Replica) answer(ctx context.Context, b *data.Batch) (Scored, error) {
-	logits, err := Evaluation{Device: r.Device, Models: []*model.Model{r.Model}}.Logits(ctx, b)
+	logits, err := r.Logits(ctx, b)
 	if err != nil {
 		return Scored{}, err
 	}
-	return Scored{Tally: graded(logits, b.Labels)}, nil
+	return Scored{Tally: Grade(logits, b.Labels)}, nil
 }
 
-// graded tallies logits [N K] with their loss.
-func graded(logits []float32, labels []int64) Tally {
+// Grade tallies logits [N K] with their loss.
+func Grade(logits []float32, labels []int64) Tally {
 	t := Count(logits, labels)
 	t.AddLoss(CrossEntropy(logits, labels), len(labels))
 	return t
@@ -85,6 +85,6 @@ func (r *Replica) Validated(t Tally, g Watched) error {
 	if err != nil {
 		return err
 	}
-	r.Best.Weights = Validated(now.State)
+	r.Best.Weights = network.Validated(now.State)
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"mp/job"
 	"mp/metrics"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 )
 
@@ -77,7 +78,7 @@ func (r *Replica) endure(ctx context.Context, b *data.Batch) (Scored, error) {
 				if s.Err() != nil {
 					return Tally{}
 				}
-				return graded(logits, b.Labels)
+				return Grade(logits, b.Labels)
 			}
 			g = Watched{Clean: answer(batch.X), Robust: answer(found.X)}
 		})
@@ -169,7 +170,7 @@ func (r *Replica) goBack() error {
 		return nil
 	}
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
-		if _, err := r.Model.Load(s, Arrays(r.Best.Weights), model.Exact); err != nil {
+		if _, err := r.Model.Load(s, network.Arrays(r.Best.Weights), model.Exact); err != nil {
 			return err
 		}
 		r.optimizer.Reset(s)

@@ -9,6 +9,7 @@ import (
 	"mp/data"
 	"mp/internal/testjob"
 	"mp/job"
+	"mp/model/network"
 	"mp/worker/train"
 )
 
@@ -116,7 +117,7 @@ func TestRollbackTakesTheBestWeights(t *testing.T) {
 	}
 	for _, x := range s.State.Model {
 		for _, y := range r.Best.Weights {
-			if x.Name == y.Name && !strings.HasSuffix(x.Name, train.BatchesSuffix) && string(x.Data) != string(y.Data) {
+			if x.Name == y.Name && !strings.HasSuffix(x.Name, network.BatchesSuffix) && string(x.Data) != string(y.Data) {
 				t.Errorf("%s is not the best one's", x.Name)
 			}
 		}

@@ -1,0 +1,54 @@
+package adversarial
+
+import (
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/eval"
+)
+
+// CardFile is the name of a model card in Config.Out.
+const CardFile = "model-card.json"
+
+// ModelCard is a network's robustness in the format of RobustBench's model_info/DATASET/THREAT/NAME.json. Authors, venue and the
+// reported accuracy are left for whoever publishes it.
+type ModelCard struct {
+	Link           string `json:"link"`
+	Name           string `json:"name"`
+	Authors        string `json:"authors"`
+	AdditionalData *bool  `json:"additional_data"`
+	Passes         int    `json:"number_forward_passes"`
+	Dataset        string `json:"dataset"`
+	Venue          string `json:"venue"`
+	Architecture   string `json:"architecture"`
+	Eps            string `json:"eps"`
+	Clean          string `json:"clean_acc"` // per cent
+	Reported       string `json:"reported"`
+	AutoAttack     string `json:"autoattack_acc"` // per cent
+	Footnote       string `json:"footnote"`       // how the measurement differs from the standard one
+	Unreliable     bool   `json:"unreliable"`     // the attack has warned
+
+	Threat   string   `json:"threat_model"` // Linf, L2 or L1: the folder in RobustBench
+	Images   int      `json:"images"`
+	Settings Settings `json:"settings"`
+}
+
+// card returns the card for a row of AutoAttack.
+func (r *run) card(row Row) ModelCard {
+	n := r.session.Networks[0]
+	var notes []string
+	if row.Steps != 100 {
+		notes = append(notes, fmt.Sprintf("%d steps instead of AutoAttack's 100", row.Steps))
+	}
+	if row.Images < r.session.Total {
+		notes = append(notes, fmt.Sprintf("%d of %d images", row.Images, r.session.Total))
+	}
+	return ModelCard{
+		Name: eval.Stem(n.Path), Passes: 1, Dataset: filepath.Base(filepath.Clean(r.Data[0])), Architecture: n.Arch,
+		Eps: EpsText(row.Eps), Clean: fmt.Sprintf("%.2f", row.Clean1), AutoAttack: fmt.Sprintf("%.2f", row.Top1),
+		Footnote: strings.Join(slices.Concat(notes, row.Warnings, r.session.Warnings), "; "), Unreliable: len(row.Warnings) > 0,
+		Threat: strings.ToUpper(row.Norm[:1]) + row.Norm[1:], Images: row.Images, Settings: row.Settings,
+	}
+}

@@ -1,0 +1,118 @@
+// Package adversarial measures networks under attack, on one device or on a cluster's workers, and writes the results: tables, model
+// cards, curves and the adversarial images. Package attack has the algorithms, and worker/errand runs one of them on one batch.
+//
+// Start reading at Run (run.go). A plan is an attack with its options, an outcome is what it did to every image, and a Row summarises that.
+package adversarial
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"mp/attack"
+	"mp/eval"
+	"mp/job"
+	"mp/worker/errand"
+)
+
+// Values of Config.Targeted and Config.Curve.
+const (
+	LeastLikely = "least-likely"
+	Random      = "random"
+	CurveEps    = "eps"
+	CurveSteps  = "steps"
+)
+
+// Config is what Run measures. Errors name a field by its flag. Empty strings and nil keep each attack's default.
+type Config struct {
+	eval.Options
+	Checkpoints []string // measured one after another
+	Surrogate   string   // attacked in their place; empty: none
+	Images      int      // how many; 0: all
+	Batch       int
+	Precision   string // job.FP32, job.BF16 or errand.FP64
+	AttackSeed  uint64
+
+	Attacks         []string // nil: the course's
+	Shared          string   // instead of Attacks: attack.Universal, attack.Patch or a file of one
+	Eps, StepSize   string   // amounts such as 8/255
+	Norm, Loss      string
+	Steps, Restarts *int
+	Targeted        *string // a class, LeastLikely or Random
+	EveryStep       *bool   // continue with images that are already misclassified
+	WantTop5        bool    // makes EveryStep the default
+	SmallestEps     bool    // also search each image's smallest successful eps
+
+	CourseTarget        *string // least or most
+	FixedTarget, Ascend bool    // of the course's attack
+
+	Curve, Points string
+	Out           string // folder for results; empty: none
+	Save          string // .safetensors file or new folder for the adversarial images; empty: none
+
+	// Connect returns the cluster that computes, without its networks and precision. Nil: the host's device computes.
+	Connect func(context.Context) (c errand.CrowdConfig, disconnect func(), err error)
+}
+
+// safetensors is the extension of saved images and perturbations.
+const safetensors = ".safetensors"
+
+func (c *Config) validate() error {
+	switch {
+	case len(c.Checkpoints) == 0:
+		return eval.Invalid("no network: give --checkpoint a run directory or a file of weights")
+	case c.Attacks != nil && len(c.Attacks) == 0:
+		return eval.Invalid("no attack: give --attack one of %s", strings.Join(attack.Names(), ", "))
+	case !slices.Contains([]string{job.FP32, job.BF16, errand.FP64}, c.Precision):
+		return eval.Invalid("--precision %q: choose %s, %s or %s", c.Precision, job.FP32, job.BF16, errand.FP64)
+	case c.Images < 0 || c.Batch < 1:
+		return eval.Invalid("--images %d, --batch-size %d: choose a batch of at least 1 and nothing negative", c.Images, c.Batch)
+	case c.courseTarget() != "least" && c.courseTarget() != "most":
+		return eval.Invalid("--target %q: choose least or most; --targeted CLASS aims other attacks at a class", c.courseTarget())
+	case c.Targeted != nil && *c.Targeted == "":
+		return eval.Invalid("--targeted without a target: give a class by name or number, %s or %s", LeastLikely, Random)
+	case c.Curve != "" && c.Curve != CurveEps && c.Curve != CurveSteps:
+		return eval.Invalid("--curve %q: choose eps or steps", c.Curve)
+	case c.Curve != "" && c.Out == "":
+		return eval.Invalid("--curve needs a folder to draw to: give --out")
+	case c.Points != "" && c.Curve == "":
+		return eval.Invalid("--points belongs to --curve eps or --curve steps")
+	case c.Save != "" && len(c.Checkpoints) > 1:
+		return eval.Invalid("--save takes the images of one network, not of %d: give --checkpoint once", len(c.Checkpoints))
+	case c.Save != "" && len(c.Attacks) > 1:
+		return eval.Invalid("--save takes the images of one attack, not of %d: give --attack one name", len(c.Attacks))
+	case c.Save != "" && !strings.HasSuffix(c.Save, safetensors):
+		if err := checkImageFolder(c.Save); err != nil {
+			return err
+		}
+	}
+	return eval.CheckOut(c.Out)
+}
+
+func (c *Config) courseTarget() string {
+	if c.CourseTarget == nil {
+		return "least"
+	}
+	return *c.CourseTarget
+}
+
+func (c *Config) goal() attack.Goal {
+	switch {
+	case c.Targeted == nil:
+		return attack.Untargeted
+	case *c.Targeted == LeastLikely:
+		return attack.LeastLikely
+	case *c.Targeted == Random:
+		return attack.Drawn
+	}
+	return attack.Given
+}
+
+// everyStep reports whether attacks continue with misclassified images: what first fools one network need not fool another, and top-5
+// accuracy would be too high.
+func (c *Config) everyStep() bool {
+	if c.EveryStep != nil {
+		return *c.EveryStep || c.Surrogate != ""
+	}
+	return c.Surrogate != "" || c.Save != "" || c.WantTop5
+}

@@ -1,0 +1,99 @@
+package adversarial
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"mp/attack"
+	"mp/report/chart"
+	"mp/worker/errand"
+)
+
+// curveCharts draws accuracy over eps or steps, one line per attack, and returns the charts by the suffix of their file names. Each
+// norm and unit of eps gets its own chart.
+func curveCharts(points []Row, curve string) map[string]chart.Lines {
+	groups := map[string][]Row{}
+	var order []string
+	for _, p := range points {
+		key := ""
+		if curve == CurveEps {
+			key = p.NormText()
+		}
+		if groups[key] == nil {
+			order = append(order, key)
+		}
+		groups[key] = append(groups[key], p)
+	}
+	charts := map[string]chart.Lines{}
+	for i, key := range order {
+		name := curve
+		if i != max(slices.Index(order, attack.Linf.String()), 0) {
+			name += "-" + strings.ReplaceAll(key, ", ", "-")
+		}
+		charts[name] = curveChart(groups[key], curve)
+	}
+	return charts
+}
+
+func curveChart(points []Row, curve string) chart.Lines {
+	c := chart.Lines{
+		Title: "Accuracy under attack", Subtitle: fmt.Sprintf("top-1 of %d images", points[0].Images), XLabel: "steps", YLabel: "top-1, per cent",
+		LogX: curve == CurveSteps, FromZero: true, Height: 360,
+	}
+	scale := 1.
+	switch {
+	case curve == CurveSteps:
+	case points[0].Unit == unitNormalised:
+		c.XLabel = "eps, normalised units"
+	case points[0].Norm != attack.Linf.String():
+		c.XLabel = "eps, " + strings.ToUpper(points[0].Norm) + " norm of the change"
+	default:
+		c.XLabel, scale = "eps x 255", 255
+	}
+	for _, p := range points {
+		if n := len(c.Curves); n == 0 || c.Curves[n-1].Name != p.Attack {
+			c.Curves = append(c.Curves, chart.Curve{Name: p.Attack, Ink: chart.Series(n), Dots: true})
+		}
+		line := &c.Curves[len(c.Curves)-1]
+		if curve == CurveSteps {
+			line.Points = append(line.Points, [2]float64{float64(p.Steps), p.Top1})
+			continue
+		}
+		if len(line.Points) == 0 {
+			line.Points = append(line.Points, [2]float64{0, p.Clean1})
+		}
+		line.Points = append(line.Points, [2]float64{p.Eps * scale, p.Top1})
+	}
+	return c
+}
+
+// smallestCharts draws the robust accuracy at every eps that the search for the smallest one has tried.
+func smallestCharts(rows []Row, outcomes []*outcome) map[string]chart.Lines {
+	var points []Row
+	for i, row := range rows {
+		o := outcomes[i]
+		if len(o.Smallest) == 0 {
+			continue
+		}
+		for _, eps := range attack.Radii(row.Eps) {
+			p, robust := row, 0
+			for k, v := range o.Smallest {
+				if o.Clean[k][0] == int(o.labels[k]) && (v > eps || v == errand.Resists) {
+					robust++
+				}
+			}
+			p.Eps, p.Top1 = eps, 100*float64(robust)/float64(row.Images)
+			points = append(points, p)
+		}
+	}
+	charts := curveCharts(points, CurveEps)
+	for name, c := range charts {
+		c.Title = "Images that no change up to eps fools"
+		for k := range c.Curves {
+			c.Curves[k].Dots = false
+		}
+		charts[name] = c
+	}
+	return charts
+}

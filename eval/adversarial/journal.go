@@ -1,0 +1,163 @@
+package adversarial
+
+import (
+	"bufio"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/eval"
+	"mp/worker/errand"
+)
+
+// JournalFile is the name of an unfinished attack's journal in Config.Out.
+const JournalFile = "unfinished.jsonl"
+
+// journal stores finished parts beside the output, so that an interrupted attack resumes. Its first line has the settings, each
+// further line one part. Without a path it stores nothing.
+type journal struct {
+	path   string
+	header []byte
+	found  []errand.Found // by an earlier run, in order
+	size   int64          // of the complete lines in the file
+	file   *os.File       // nil until the first append
+}
+
+// setting is something that the results depend on, under the name that users know.
+type setting struct{ Name, Value string }
+
+type journalEntry struct {
+	errand.Found
+	Pixels []byte // Found.Images, little-endian
+}
+
+// openJournal reads the parts of an earlier run, and rejects one with other settings.
+func (r *run) openJournal() (*journal, error) {
+	j := &journal{}
+	switch {
+	case r.Shared != "" || r.Out == "" && r.Save == "": // applying a shared perturbation takes no time
+		return j, nil
+	case r.Out != "":
+		j.path = filepath.Join(r.Out, JournalFile)
+	default:
+		j.path = filepath.Clean(r.Save) + "." + JournalFile
+	}
+	var orders []errand.Order
+	for _, p := range r.plans {
+		orders = append(orders, r.order(p))
+	}
+	attacks, err := json.Marshal(orders)
+	if err != nil {
+		return nil, fmt.Errorf("encode the attacks: %w", err)
+	}
+	s := r.session
+	settings := []setting{
+		{"the network", s.Networks[0].SHA256}, {"--surrogate", r.surrogateSHA256()}, {"the images", s.SHA256}, {"the attacks or their options", string(attacks)},
+		{"--batch-size", fmt.Sprint(r.Batch)}, {"--precision", r.Precision}, {"--save", fmt.Sprint(r.Save != "")}, {"the version of mp", s.Version},
+	}
+	if j.header, err = json.Marshal(settings); err != nil {
+		return nil, fmt.Errorf("encode the settings of an attack: %w", err)
+	}
+	return j, j.read(settings, r.parts())
+}
+
+func (j *journal) read(settings []setting, parts int) error {
+	f, err := os.Open(j.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("read the journal of an earlier attack: %w", err)
+	}
+	defer f.Close()
+	in := bufio.NewReader(f)
+	line, err := in.ReadBytes('\n')
+	if err != nil {
+		return nil // interrupted before its first part
+	}
+	var before []setting
+	if json.Unmarshal(line, &before) != nil {
+		return eval.Invalid("%s is no record of an unfinished attack: delete it, or choose another --out", j.path)
+	}
+	var changed []string
+	for _, s := range settings {
+		if !slices.Contains(before, s) {
+			changed = append(changed, s.Name)
+		}
+	}
+	if changed != nil {
+		return eval.Invalid("%s is of an unfinished attack with other settings (%s): give the same to resume it; to start again, delete it or choose another --out", j.path, strings.Join(changed, ", "))
+	}
+	for {
+		j.size += int64(len(line))
+		var e journalEntry
+		if line, err = in.ReadBytes('\n'); err != nil || json.Unmarshal(line, &e) != nil || len(j.found) == parts {
+			return nil // the last line may be truncated
+		}
+		for i := 0; i+4 <= len(e.Pixels); i += 4 {
+			e.Images = append(e.Images, math.Float32frombits(binary.LittleEndian.Uint32(e.Pixels[i:])))
+		}
+		j.found = append(j.found, e.Found)
+	}
+}
+
+// append stores the next part.
+func (j *journal) append(f errand.Found) error {
+	if j.path == "" {
+		return nil
+	}
+	e := journalEntry{Found: f}
+	for _, v := range f.Images {
+		e.Pixels = binary.LittleEndian.AppendUint32(e.Pixels, math.Float32bits(v))
+	}
+	e.Images = nil
+	line, err := json.Marshal(e)
+	if err == nil && j.file == nil {
+		err = j.create()
+	}
+	if err == nil {
+		_, err = j.file.Write(append(line, '\n'))
+	}
+	if err != nil {
+		return fmt.Errorf("write the attack's journal: %w", err)
+	}
+	return nil
+}
+
+// create opens the file for writing after its last complete line.
+func (j *journal) create() (err error) {
+	if err := os.MkdirAll(filepath.Dir(j.path), 0o755); err != nil {
+		return err
+	}
+	if j.file, err = os.OpenFile(j.path, os.O_CREATE|os.O_WRONLY, 0o644); err != nil {
+		return err
+	}
+	if err := j.file.Truncate(j.size); err != nil {
+		return err
+	}
+	if _, err := j.file.Seek(j.size, io.SeekStart); err != nil || j.size > 0 {
+		return err
+	}
+	_, err = j.file.Write(append(j.header, '\n'))
+	return err
+}
+
+func (j *journal) close() {
+	if j.file != nil {
+		_ = j.file.Close() // a lost line is computed again
+	}
+}
+
+func (j *journal) remove() {
+	if j.path != "" {
+		_ = os.Remove(j.path) // a leftover is rejected or reused
+	}
+}

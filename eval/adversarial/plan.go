@@ -1,0 +1,220 @@
+package adversarial
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/attack"
+	"mp/eval"
+	"mp/job"
+)
+
+// course is the name of the course's attack, whose eps is in normalised units.
+const course = "course"
+
+// plan is an attack with its options.
+type plan struct {
+	name    string
+	options attack.Options
+	point   bool           // of a curve: only its accuracy is used
+	shared  *attack.Shared // the perturbation of Config.Shared; nil until it is learnt
+	loaded  bool           // shared comes from a file
+}
+
+// planner turns a Config into plans.
+type planner struct {
+	*Config
+	notes []string // how ambiguous amounts were read
+}
+
+// plans returns the attacks, followed by the points of their curves.
+func (c *planner) plans() ([]plan, error) {
+	if c.Shared != "" {
+		p, err := c.sharedPlan()
+		return []plan{p}, err
+	}
+	if c.Attacks == nil {
+		c.Attacks = []string{course}
+	}
+	var plans, points []plan
+	for _, name := range c.Attacks {
+		options, err := c.options(name)
+		if err != nil {
+			return nil, err
+		}
+		p, more := plan{name: name, options: options}, []plan(nil)
+		if _, err = attack.New(name, options); err == nil && c.Curve == CurveEps {
+			more, err = c.overEps(p)
+		} else if err == nil && c.Curve == CurveSteps {
+			more, err = c.overSteps(p)
+		}
+		if err != nil {
+			return nil, err
+		}
+		plans, points = append(plans, p), append(points, more...)
+	}
+	for _, p := range points {
+		if _, err := attack.New(p.name, p.options); err != nil {
+			return nil, err
+		}
+	}
+	return append(plans, points...), nil
+}
+
+// options returns an attack's defaults with the Config's overrides.
+func (c *planner) options(name string) (attack.Options, error) {
+	a, err := attack.Defaults(name)
+	if err != nil {
+		return a, err
+	}
+	if c.Norm != "" {
+		before := a.Norm
+		if a.Norm, err = attack.ParseNorm(c.Norm); err != nil {
+			return a, err
+		}
+		if a.Norm != before && c.Eps == "" {
+			return a, eval.Invalid("%s: its default eps %g is one of %s: give --eps with --norm %s; usual are 0.5 in l2 and 12 in l1", name, a.Eps, before, a.Norm)
+		}
+	}
+	if c.Eps != "" {
+		before := a.Eps
+		if err := c.setEps(name, "eps", c.Eps, &a); err != nil {
+			return a, err
+		}
+		if a.StepSize > 0 && name != "cw" { // the step size keeps its ratio to eps
+			a.StepSize *= a.Eps / before
+		}
+	}
+	if c.Steps != nil {
+		if a.Steps = *c.Steps; a.Steps < 1 {
+			return a, eval.Invalid("--steps %d: an attack without a step changes nothing; give at least 1", a.Steps)
+		}
+	}
+	if c.StepSize != "" {
+		if a.StepSize, err = parseAmount("step-size", c.StepSize); err != nil {
+			return a, err
+		}
+	}
+	if c.Restarts != nil {
+		if a.Restarts = *c.Restarts; a.Restarts < 1 {
+			return a, eval.Invalid("--restarts %d: give at least 1", a.Restarts)
+		}
+	}
+	if c.Loss != "" {
+		if a.Loss, err = attack.ParseLoss(c.Loss); err != nil {
+			return a, err
+		}
+	}
+	if c.Targeted != nil {
+		a.Goal = c.goal()
+	}
+	a.Most, a.Fixed, a.Ascend = c.courseTarget() == "most", c.FixedTarget, c.Ascend
+	if (c.FixedTarget || c.Ascend || c.CourseTarget != nil) && !slices.Contains(c.Attacks, course) {
+		return a, eval.Invalid("--target, --fixed-target and --ascend belong to --attack course")
+	}
+	if c.EveryStep != nil && *c.EveryStep && attack.SeeksSmallest(name) {
+		return a, eval.Invalid("%s looks for the smallest change and has no steps beyond it: leave --every-step out", name)
+	}
+	a.Leave = a.Leave && !c.everyStep()
+	return a, nil
+}
+
+func parseAmount(flag, text string) (float64, error) {
+	v, err := job.ParseAmount(text)
+	if err != nil {
+		return 0, eval.Invalid("--%s %q: %v", flag, text, err)
+	}
+	return v, nil
+}
+
+// courseStd is the mean of the standard deviations with which the course normalises.
+const courseStd = .226
+
+// setEps sets eps in the attack's own unit. A fraction such as 8/255, or less than 0.1, is read as a change of pixel values.
+func (c *planner) setEps(name, flag, text string, a *attack.Options) error {
+	v, err := parseAmount(flag, text)
+	if err != nil {
+		return err
+	}
+	switch fraction := strings.Contains(text, "/"); {
+	case name == course && fraction:
+		v /= courseStd
+		c.note("course works in normalised units, where %s is %s", text, EpsText(v))
+	case a.Norm == attack.L2 && c.Norm == "" && (fraction || v < .1):
+		linf := *a
+		linf.Norm, linf.Eps = attack.Linf, v
+		if _, err := attack.New(name, linf); err != nil {
+			return eval.Invalid("%s measures the L2 norm of the whole change, for which %s %s is next to nothing: leave it out (%g), or give --norm l2 with it", name, flag, text, a.Eps)
+		}
+		a.Norm = attack.Linf
+		c.note("%s runs in linf, since %s is a change of each value; --norm l2 measures the length of the whole change", name, text)
+	case a.Norm == attack.Linf && v > 1 && !fraction:
+		return eval.Invalid("--%s %s is more than the range of a pixel value, 0 to 1: did you mean %s/255?", flag, text, text)
+	}
+	a.Eps = v
+	return nil
+}
+
+func (c *planner) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(c.notes, text) {
+		c.notes = append(c.notes, text)
+	}
+}
+
+// overEps varies eps. The step size keeps its ratio to eps, unless the Config sets it.
+func (c *planner) overEps(p plan) ([]plan, error) {
+	var radii []float64
+	for _, text := range c.points() {
+		point := p.options
+		if err := c.setEps(p.name, "points", text, &point); err != nil {
+			return nil, err
+		}
+		if point.Norm != p.options.Norm {
+			return nil, eval.Invalid("--points %s are changes of each value, and %s measures %s: give --norm, or --eps in the same unit", c.Points, p.name, p.options.Norm)
+		}
+		radii = append(radii, point.Eps)
+	}
+	if radii == nil {
+		for _, factor := range []float64{1. / 16, .125, .25, .5, 1, 2} {
+			radii = append(radii, factor*p.options.Eps)
+		}
+	}
+	var out []plan
+	for _, eps := range radii {
+		q := plan{name: p.name, options: p.options.Within(p.name, eps), point: true}
+		if c.StepSize != "" {
+			q.options.StepSize = p.options.StepSize
+		}
+		out = append(out, q)
+	}
+	return out, nil
+}
+
+// overSteps varies the number of steps. A step size that is not set follows from it.
+func (c *planner) overSteps(p plan) ([]plan, error) {
+	points := c.points()
+	if points == nil {
+		points = []string{"1", "2", "5", "10", "20", "50", "100"}
+	}
+	var out []plan
+	for _, text := range points {
+		n, err := strconv.Atoi(text)
+		if err != nil || n < 1 {
+			return nil, eval.Invalid("--points %q: want whole numbers of steps of at least 1, separated by commas", c.Points)
+		}
+		p.options.Steps, p.point = n, true
+		out = append(out, p)
+	}
+	return out, nil
+}
+
+func (c *planner) points() (points []string) {
+	if c.Points != "" {
+		for text := range strings.SplitSeq(c.Points, ",") {
+			points = append(points, strings.TrimSpace(text))
+		}
+	}
+	return points
+}

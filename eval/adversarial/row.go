@@ -1,0 +1,222 @@
+package adversarial
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+
+	"mp/attack"
+	"mp/eval"
+	"mp/worker/errand"
+)
+
+// Row is the result of one attack on one network. Accuracies are in per cent.
+type Row struct {
+	Attack  string   `json:"attack"`
+	Norm    string   `json:"norm"`
+	Unit    string   `json:"unit"` // of eps: unitPixel, unitNormalised or unitArea
+	Eps     float64  `json:"eps"`
+	Steps   int      `json:"steps"`
+	Images  int      `json:"images"`
+	Clean1  float64  `json:"clean_top1"`
+	Clean5  float64  `json:"clean_top5"`
+	Top1    float64  `json:"top1"`
+	Top5    *float64 `json:"top5,omitempty"`       // only if every step is taken; else it would be too high
+	Rounded *float64 `json:"top1_8bit,omitempty"`  // of the adversarial images as PNG files hold them; not in curves
+	Success float64  `json:"success"`              // targeted: images of other classes that reach the target; else correct ones that become wrong
+	Queries float64  `json:"queries"`              // forward passes per image, mean
+	Linf    float64  `json:"linf"`                 // largest over all perturbations
+	L2      float64  `json:"l2"`                   // mean over the perturbed images
+	L1      float64  `json:"l1"`                   // likewise
+	Median  *float64 `json:"median_eps,omitempty"` // of the smallest successful eps of correct images, if searched and within eps
+	Seconds float64  `json:"seconds"`
+
+	Checkpoint string         `json:"checkpoint,omitempty"` // if there are several
+	Before     string         `json:"before,omitempty"`     // the prediction for a single image
+	After      string         `json:"after,omitempty"`      // likewise
+	Broken     map[string]int `json:"broken,omitempty"`     // autoattack: images by the attack that fooled them
+	Warnings   []string       `json:"warnings,omitempty"`   // why the true accuracy may be lower
+	Settings   Settings       `json:"settings"`
+}
+
+// Units of eps.
+const (
+	unitPixel      = "pixel"      // values from 0 to 1
+	unitNormalised = "normalised" // the network's input
+	unitArea       = "area"       // the fraction of an image that a patch covers
+)
+
+// Settings is everything else that a Row depends on.
+type Settings struct {
+	Goal      string  `json:"goal"` // untargeted, least-likely, random, or the class
+	StepSize  float64 `json:"step_size"`
+	Restarts  int     `json:"restarts"`
+	Loss      string  `json:"loss"`
+	Start     string  `json:"start"`
+	EOT       int     `json:"eot"` // passes whose gradients are averaged
+	Rivals    int     `json:"rivals,omitempty"`
+	EveryStep bool    `json:"every_step"`
+	Course    string  `json:"course,omitempty"` // how the course's attack chooses its label
+	Seed      uint64  `json:"seed"`
+	Precision string  `json:"precision"`
+	Batch     int     `json:"batch_size"`
+	Network   string  `json:"checkpoint_sha256,omitempty"` // of the measured weights, as `mp checkpoint show` prints it
+	Surrogate string  `json:"surrogate_sha256,omitempty"`
+	Shared    string  `json:"shared_sha256,omitempty"` // of a perturbation from a file
+	Version   string  `json:"version"`
+	eval.Measurement
+
+	SurrogateInfo *eval.NetworkInfo `json:"surrogate,omitempty"`
+}
+
+func (r *run) surrogateSHA256() string {
+	if r.Surrogate == "" {
+		return ""
+	}
+	return r.session.Networks[1].SHA256
+}
+
+func (r *run) settings(p plan) Settings {
+	o, session := p.options, r.session
+	s := Settings{
+		Goal: o.Goal.String(), StepSize: o.StepSize, Restarts: max(o.Restarts, 1), Loss: o.Loss.String(), Start: o.Start.String(), EOT: max(o.EOT, 1), Rivals: o.Classes,
+		EveryStep: !o.Leave, Seed: r.AttackSeed, Precision: r.Precision, Batch: r.Batch,
+		Network: session.Networks[0].SHA256, Surrogate: r.surrogateSHA256(), Version: session.Version, Measurement: session.Measurement(),
+	}
+	if o.Goal == attack.Given {
+		s.Goal = session.ClassName(r.target)
+	}
+	if r.Surrogate != "" {
+		s.SurrogateInfo = new(session.Networks[1].Info())
+	}
+	if p.loaded {
+		s.Shared = sharedSHA256(*p.shared)
+	}
+	if p.name == course {
+		s.Course = fmt.Sprintf("target %s, fixed %t, ascend %t", r.courseTarget(), r.FixedTarget, r.Ascend)
+	}
+	return s
+}
+
+func (r *run) row(p plan, o *outcome) Row {
+	row := o.summary(p)
+	row.Settings = r.settings(p)
+	if len(r.Checkpoints) > 1 {
+		row.Checkpoint = r.session.Networks[0].Path
+	}
+	if o.Facts.Images > 0 {
+		row.Broken, row.Warnings = o.Facts.Broken, o.Facts.Warnings()
+	}
+	if attack.SeeksSmallest(p.name) && (r.Surrogate != "" || r.Save != "") {
+		row.Warnings = append(row.Warnings, "it stops at the boundary of the network that it attacks, and leaves alone what that errs on: another network seems to resist; "+
+			"take pgd or mifgsm to fool it")
+	}
+	if row.Images == 1 {
+		row.Before, row.After = r.session.ClassName(o.Clean[0][0]), r.session.ClassName(o.After[0][0])
+	}
+	return row
+}
+
+// summary returns the figures of a row.
+func (o *outcome) summary(p plan) Row {
+	n := len(o.labels)
+	row := Row{
+		Attack: p.name, Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps, Images: n,
+		Queries: float64(o.Queries) / float64(n), Median: median(o.Smallest), Seconds: o.Seconds,
+	}
+	switch p.name {
+	case course:
+		row.Unit = unitNormalised
+	case attack.Patch:
+		row.Norm, row.Unit = "l0", unitArea
+	}
+	count := func(holds func(i, label int) bool) (images int) {
+		for i, label := range o.labels {
+			if holds(i, int(label)) {
+				images++
+			}
+		}
+		return images
+	}
+	percent := func(of int, holds func(i, label int) bool) float64 {
+		return 100 * float64(count(holds)) / float64(max(of, 1))
+	}
+	correct := func(i, label int) bool { return o.Clean[i][0] == label }
+	row.Clean1, row.Clean5 = percent(n, correct), percent(n, func(i, label int) bool { return slices.Contains(o.Clean[i], label) })
+	row.Top1 = percent(n, func(i, label int) bool { return o.After[i][0] == label })
+	if !p.options.Leave {
+		row.Top5 = new(percent(n, func(i, label int) bool { return slices.Contains(o.After[i], label) }))
+	}
+	if len(o.Rounded) > 0 {
+		row.Rounded = new(percent(n, func(i, label int) bool { return o.Rounded[i] == label }))
+	}
+	if len(o.Targets) > 0 {
+		other := func(i, label int) bool { return int(o.Targets[i]) != label }
+		row.Success = percent(count(other), func(i, label int) bool { return other(i, label) && o.After[i][0] == int(o.Targets[i]) })
+	} else {
+		row.Success = percent(count(correct), func(i, label int) bool { return correct(i, label) && o.After[i][0] != label })
+	}
+	for i := range n {
+		row.Linf, row.L2, row.L1 = max(row.Linf, o.Linf[i]), row.L2+o.L2[i], row.L1+o.L1[i]
+	}
+	perturbed := float64(max(count(func(i, _ int) bool { return o.L2[i] > 0 }), 1))
+	row.L2, row.L1 = row.L2/perturbed, row.L1/perturbed
+	return row
+}
+
+// median returns the median smallest eps of the images that need a perturbation; nil if there are none, or if half of them resist.
+func median(smallest []float64) *float64 {
+	var all []float64
+	for _, v := range smallest {
+		if v == errand.Resists {
+			v = math.Inf(1)
+		}
+		if v != 0 {
+			all = append(all, v)
+		}
+	}
+	slices.Sort(all)
+	if len(all) == 0 || math.IsInf(all[len(all)/2], 0) {
+		return nil
+	}
+	return new((all[(len(all)-1)/2] + all[len(all)/2]) / 2)
+}
+
+// NormText names what the row's eps measures.
+func (r Row) NormText() string {
+	switch r.Unit {
+	case unitNormalised:
+		return r.Norm + ", normalised"
+	case unitArea:
+		return r.Norm + ", share"
+	}
+	return r.Norm
+}
+
+// MedianText formats Median with the two digits that the search has.
+func (r Row) MedianText() string {
+	if r.Norm == attack.Linf.String() && r.Unit == unitPixel {
+		return fmt.Sprintf("%.2g/255", 255**r.Median)
+	}
+	return fmt.Sprintf("%.2g", *r.Median)
+}
+
+// PercentText formats an accuracy that may not have been measured.
+func PercentText(v *float64) string {
+	if v == nil {
+		return "-"
+	}
+	return fmt.Sprintf("%.1f", *v)
+}
+
+// EpsText formats eps as papers do: in 255ths if it is small and no short decimal.
+func EpsText(eps float64) string {
+	if math.Round(eps*1000) == eps*1000 {
+		return strconv.FormatFloat(eps, 'g', -1, 64)
+	}
+	if n := eps * 255; eps < .2 && math.Abs(n*16-math.Round(n*16)) < 1e-6 {
+		return strconv.FormatFloat(math.Round(n*16)/16, 'g', -1, 64) + "/255"
+	}
+	return strconv.FormatFloat(eps, 'g', 4, 64)
+}

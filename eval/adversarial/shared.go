@@ -1,0 +1,181 @@
+package adversarial
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/attack"
+	"mp/checkpoint"
+	"mp/data"
+	"mp/eval"
+	"mp/ops"
+)
+
+// Defaults of a perturbation that all images share.
+const (
+	sharedSteps   = 200 // batches
+	universalEps  = 10. / 255
+	universalStep = .1 // of eps
+	patchArea     = .05
+	patchStep     = .05
+)
+
+// sharedPlan returns the plan for Config.Shared.
+func (c *planner) sharedPlan() (plan, error) {
+	p := plan{name: c.Shared, options: attack.Options{Eps: universalEps, Steps: sharedSteps, Goal: c.goal()}}
+	var err error
+	switch fromFile := strings.HasSuffix(c.Shared, safetensors); {
+	case c.Attacks != nil:
+		return p, eval.Invalid("--shared is an attack of its own: leave --attack out")
+	case c.SmallestEps || c.Curve != "":
+		return p, eval.Invalid("--shared has one eps: leave --smallest-eps and --curve out")
+	case c.Norm != "" && c.Norm != attack.Linf.String():
+		return p, eval.Invalid("--shared limits the change of each value: leave --norm out")
+	case c.goal() != attack.Untargeted && c.goal() != attack.Given:
+		return p, eval.Invalid("--shared is one change for all images, with one target: give --targeted a class")
+	case fromFile && (c.Eps != "" || c.Steps != nil || c.StepSize != ""):
+		return p, eval.Invalid("--shared %s is put on images as it is: leave --eps, --steps and --step-size out", c.Shared)
+	case fromFile:
+		shared, err := readShared(c.Shared)
+		p.name, p.shared, p.loaded, p.options.Steps, p.options.Eps = shared.Name(), &shared, true, 1, largest(shared.Values)
+		return p, err
+	case c.Shared != attack.Universal && c.Shared != attack.Patch:
+		return p, eval.Invalid("--shared %q: choose %s, %s, or a file that one of them left in --out", c.Shared, attack.Universal, attack.Patch)
+	case c.Connect != nil:
+		return p, eval.Invalid("--shared %s is learnt on one machine: leave --coordinator out, then give it the file that --out gets", c.Shared)
+	case c.Eps != "":
+		if p.options.Eps, err = parseAmount("eps", c.Eps); err != nil {
+			return p, err
+		}
+	case c.Shared == attack.Patch:
+		p.options.Eps = patchArea
+	}
+	if p.options.Eps >= 1 {
+		return p, eval.Invalid("--eps %s: a %s changes less than all of an image: give a number below 1", c.Eps, c.Shared)
+	}
+	if c.Steps != nil {
+		if p.options.Steps = *c.Steps; *c.Steps < 1 {
+			return p, eval.Invalid("--steps %d: give at least 1 batch to learn from", *c.Steps)
+		}
+	}
+	if p.options.StepSize = universalStep * p.options.Eps; c.Shared == attack.Patch {
+		p.options.StepSize = patchStep
+	}
+	if c.StepSize != "" {
+		p.options.StepSize, err = parseAmount("step-size", c.StepSize)
+	}
+	return p, err
+}
+
+func largest(values []float32) (magnitude float64) {
+	for _, v := range values {
+		magnitude = max(magnitude, math.Abs(float64(v)))
+	}
+	return magnitude
+}
+
+// prepareShared learns the plan's perturbation, unless it comes from a file.
+func (r *run) prepareShared(ctx context.Context, l *local) error {
+	s, p := r.session, &r.plans[0]
+	in := s.Networks[0].View.Input
+	if p.loaded {
+		if p.shared.Patch {
+			p.options.Eps = math.Pow(float64(p.shared.Side)/float64(in.Size), 2)
+		}
+		return nil
+	}
+	images := s.TrainingImages()
+	if images == nil {
+		images = s.Images
+		s.Warn("there are no training images: the change is learnt on those that it is measured on")
+	}
+	images = slices.DeleteFunc(slices.Clone(images), func(m eval.Image) bool { return m.Label < 0 })
+	shared, err := attack.NewShared(p.name, in.Size, p.options.Eps)
+	if err != nil {
+		return err
+	}
+	p.shared = &shared
+	order, next := rand.New(rand.NewPCG(r.AttackSeed, 0)).Perm(len(images)), 0
+	bar := s.Progress("learn", int64(p.options.Steps))
+	defer bar.Finish()
+	for step := range p.options.Steps {
+		var b eval.Batch
+		for tried := 0; tried < len(images) && len(b.Images) == 0; { // skips batches without a readable image
+			chosen := make([]eval.Image, min(r.Batch, len(images)))
+			for i := range chosen {
+				chosen[i], next, tried = images[order[next%len(order)]], next+1, tried+1
+			}
+			if b, _, err = s.Read(ctx, chosen); err != nil {
+				return err
+			}
+		}
+		if len(b.Images) == 0 {
+			return fmt.Errorf("%w: no image of %s can be read and has a label, which learning needs", data.ErrData, r.Data[0])
+		}
+		err := l.Device.Do(ctx, func(scope *ops.Scope) (err error) {
+			shared, err = l.networks.Learn(ctx, scope, r.order(*p), batchOf(b), step)
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("learn a %s perturbation: %w", p.name, err)
+		}
+		bar.Add(1)
+	}
+	return nil
+}
+
+func sharedSHA256(c attack.Shared) string {
+	h := sha256.New()
+	_ = binary.Write(h, binary.LittleEndian, c.Values) // a hash returns no error
+	return hex.EncodeToString(h.Sum(nil))
+}
+
+// writeShared writes a perturbation as KIND.safetensors, and as an image.
+func writeShared(folder string, c attack.Shared) error {
+	meta, err := json.Marshal(map[string]string{"shared": c.Name()})
+	if err != nil {
+		return err
+	}
+	size, pixels := int64(c.Side), c.Side*c.Side
+	channels := len(c.Values) / pixels
+	state := &checkpoint.State{Meta: checkpoint.Meta{Job: meta}, Model: []checkpoint.Tensor{checkpoint.FromFloat32s(c.Name(), []int64{int64(channels), size, size}, c.Values)}}
+	if err := checkpoint.Export(filepath.Join(folder, c.Name()+safetensors), state); err != nil {
+		return fmt.Errorf("save the %s: %w", c.Name(), err)
+	}
+	rgb, amplitude := make([]byte, 3*pixels), max(largest(c.Values), 1e-6)
+	for i := range rgb {
+		v := float64(c.Values[i%3%channels*pixels+i/3])
+		if !c.Patch { // amplified, with grey for zero
+			v = .5 + .5*v/amplitude
+		}
+		rgb[i] = byte(math.Round(255 * v))
+	}
+	file, err := encodePNG(rgb, c.Side, channels)
+	if err != nil {
+		return fmt.Errorf("draw the %s: %w", c.Name(), err)
+	}
+	return eval.WriteFile(filepath.Join(folder, c.Name()+"-change.png"), file)
+}
+
+func readShared(path string) (attack.Shared, error) {
+	state, err := checkpoint.Read(path)
+	if err != nil {
+		return attack.Shared{}, err
+	}
+	for _, kind := range []string{attack.Universal, attack.Patch} {
+		t, ok := checkpoint.Find(state.Model, kind)
+		if ok && t.DType == checkpoint.F32 && len(t.Shape) == 3 && (t.Shape[0] == 1 || t.Shape[0] == 3) && t.Shape[1] == t.Shape[2] && t.Shape[1] > 0 {
+			return attack.Shared{Patch: kind == attack.Patch, Side: int(t.Shape[1]), Values: t.Float32s()}, nil
+		}
+	}
+	return attack.Shared{}, fmt.Errorf("%w: %s holds no change for all images: make one with `mp attack DATA --checkpoint F --shared universal --out DIR`", data.ErrData, path)
+}

@@ -1,0 +1,237 @@
+// Package analysis computes what a report needs from a run's network: predictions, the confusion matrix and saliency maps. It stores
+// them in the run's report folder, where package report reads them, and reuses them while weights, images and preprocessing are the same.
+package analysis
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"image/jpeg"
+	"math"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+
+	"mp/checkpoint"
+	"mp/eval"
+	"mp/eval/attribution"
+	"mp/explain"
+	"mp/internal/table"
+	"mp/job"
+	"mp/report"
+	"mp/worker/train"
+)
+
+// How much a report shows.
+const (
+	shownPairs    = 8 // of confused classes
+	shownPerClass = 3 // images of each class of a pair
+	shownSaliency = 12
+	jpegQuality   = 92
+	folderDigits  = 12 // of the weights' digest, which names the folder of pictures
+)
+
+// Config is what Update analyses.
+type Config struct {
+	eval.Options
+	Run    string
+	Images int // how many; 0: all
+	Batch  int
+}
+
+type analysis struct {
+	Config
+	session *eval.Session
+	source  report.Source
+}
+
+// Update brings the run's stored results up to date.
+func Update(ctx context.Context, host eval.Host, c Config) error {
+	c.Labels = eval.RequireLabels
+	all, err := eval.Open(ctx, host, c.Options, c.Files([]string{c.Run}))
+	if err != nil {
+		return err
+	}
+	defer all.Close()
+	all.Limit(c.Images)
+	s, err := all.Group(0)
+	if err != nil {
+		return err
+	}
+	if err := s.Batches(ctx, c.Batch, func(eval.Batch) error { return nil }); err != nil { // for the hash
+		return err
+	}
+	if err := cmp.Or(s.CheckUnreadable(), s.CheckDuplicates(ctx)); err != nil {
+		return err
+	}
+	n, count := s.Networks[0], len(s.Images)
+	inside, err := filepath.Rel(c.Run, n.Selected.Path)
+	if err != nil {
+		return err
+	}
+	a := analysis{c, s, report.Source{
+		Version: report.FormatVersion, Digest: n.SHA256, Data: s.SHA256, Images: count, Checkpoint: filepath.ToSlash(inside),
+		Spread: c.Images > 0 && int(s.Images[count-1].ID) >= c.Images,
+	}}
+	m := s.Measurement()
+	a.source.Split, a.source.Size, a.source.Weights, a.source.Averaged, a.source.Input = m.Split, m.Size, m.Weights, m.Averaged, m.Spec.String()
+	known, err := report.ReadEvaluation(c.Run) // an unreadable file is computed again
+	if _, missing := os.Stat(a.file(report.PredictionsFile)); err != nil || missing != nil || known == nil || known.Source != a.source || !slices.Equal(known.Warnings, s.Warnings) {
+		if err := a.evaluate(ctx); err != nil {
+			return err
+		}
+	}
+	s.Limit(shownSaliency)
+	a.source.Images = len(s.Images)
+	if known, err := report.ReadSaliency(c.Run); err != nil || known == nil || known.Source != a.source {
+		if err := a.explain(ctx); err != nil {
+			return err
+		}
+	}
+	return a.removeOldPictures()
+}
+
+func (a analysis) file(name string) string {
+	return filepath.Join(a.Run, checkpoint.ReportFolder, name)
+}
+
+// prediction is the network's output for one image.
+type prediction struct {
+	eval.Image
+	class      int
+	confidence float64
+}
+
+// evaluate stores the predictions, the confusion matrix and images of the most confused classes.
+func (a analysis) evaluate(ctx context.Context) error {
+	s := a.session
+	spec, _ := s.Networks[0].Job()
+	e, err := s.Ensemble(ctx, eval.Inference{Conv: spec.Conv})
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	var total train.Tally
+	var predictions []prediction
+	var pairs [][2]int
+	lines := [][]string{{"image", "class", "predicted", "right", "in_top5", "probability", "loss"}}
+	number := func(v float64) string { return strconv.FormatFloat(v, 'g', 6, 64) }
+	bar := s.Progress("evaluate "+filepath.Base(a.Run), int64(len(s.Images)))
+	err = s.Batches(ctx, a.Batch, func(b eval.Batch) error {
+		logits, err := e.Logits(ctx, b)
+		if err != nil {
+			return err
+		}
+		total.Add(train.Grade(logits[0], b.Labels()))
+		for i, m := range b.Images {
+			row := eval.Row(logits[0], len(b.Images), i)
+			top, probabilities := eval.Top(row, eval.TopClasses)
+			predictions, pairs = append(predictions, prediction{m, top[0], probabilities[0]}), append(pairs, [2]int{m.Label, top[0]})
+			lines = append(lines, []string{
+				m.Name, s.Classes[m.Label], s.Classes[top[0]], strconv.FormatBool(top[0] == m.Label), strconv.FormatBool(slices.Contains(top, m.Label)),
+				number(probabilities[0]), number(train.CrossEntropy(row, []int64{int64(m.Label)})),
+			})
+		}
+		bar.Add(int64(len(b.Images)))
+		return nil
+	})
+	if bar.Finish(); err != nil {
+		return err
+	}
+	score := total.Score()
+	if math.IsNaN(score.Loss) {
+		return fmt.Errorf("%w: the network's logits are not finite: its training diverged", checkpoint.ErrFormat)
+	}
+	found := report.Evaluation{
+		Source: a.source, Model: e.All[0].Arch, Parameters: e.All[0].Params.Count(), Top1: score.Top1, Top5: score.Top5, Loss: score.Loss,
+		Classes: s.Classes, Cells: report.CountCells(pairs), Warnings: s.Warnings,
+	}
+	found.Pairs = report.Confused(found.Cells, shownPairs)
+	for i := range found.Pairs {
+		if err := a.illustrate(&found.Pairs[i], i, predictions); err != nil {
+			return err
+		}
+	}
+	if err := eval.WriteFile(a.file(report.PredictionsFile), table.CSV(lines)); err != nil {
+		return err
+	}
+	return eval.WriteJSON(a.file(report.EvaluationFile), found)
+}
+
+// illustrate stores the most confident mistakes between a pair of classes.
+func (a analysis) illustrate(p *report.ConfusedPair, index int, predictions []prediction) error {
+	for _, way := range [][2]int{{p.A, p.B}, {p.B, p.A}} {
+		wrong := slices.DeleteFunc(slices.Clone(predictions), func(w prediction) bool { return w.Label != way[0] || w.class != way[1] })
+		slices.SortStableFunc(wrong, func(x, y prediction) int { return cmp.Compare(y.confidence, x.confidence) })
+		for k, w := range wrong[:min(shownPerClass, len(wrong))] {
+			pixels, err := w.Read(a.session.Networks[0].View)
+			if err != nil {
+				return err
+			}
+			name, err := a.writePicture(fmt.Sprintf("pair-%02d-%03d-%d.jpg", index+1, way[0], k+1), pixels[0])
+			if err != nil {
+				return err
+			}
+			p.Pictures = append(p.Pictures, report.PairPicture{File: name, Name: w.Name, True: w.Label, Said: w.class, Sure: w.confidence})
+		}
+	}
+	return nil
+}
+
+// explain stores saliency and Grad-CAM maps of the session's images.
+func (a analysis) explain(ctx context.Context) error {
+	c := attribution.Config{Methods: []string{"saliency", "gradcam"}, Method: explain.DefaultConfig(), Batch: shownSaliency, Precision: job.FP32}
+	x, err := attribution.NewExplainer(ctx, a.session, c)
+	if err != nil {
+		return err
+	}
+	defer x.Close()
+	found := report.Saliency{Source: a.source, Methods: c.Methods, Classes: a.session.Classes}
+	err = x.Each(ctx, "explain "+filepath.Base(a.Run), func(b eval.Batch, explained []attribution.Explanation) (err error) {
+		for i, image := range b.Images {
+			m := report.SaliencyImage{Name: image.Name, True: image.Label, Said: int(explained[0].Predicted[i]), Sure: explained[0].Confidence[i]}
+			if m.File, err = a.writePicture(fmt.Sprintf("look-%02d.jpg", image.ID+1), b.Image(0, i)); err != nil {
+				return err
+			}
+			for _, heat := range explained[0].Maps {
+				name, err := a.writePicture(fmt.Sprintf("look-%02d-%s.jpg", image.ID+1, heat.Method), heat.Overlay(i, b.Image(0, i)))
+				if err != nil {
+					return err
+				}
+				m.Maps = append(m.Maps, name)
+			}
+			found.Images = append(found.Images, m)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return eval.WriteJSON(a.file(report.SaliencyFile), found)
+}
+
+// writePicture writes RGB bytes [S S 3], and returns their path in the report folder.
+func (a analysis) writePicture(name string, rgb []byte) (string, error) {
+	var b bytes.Buffer
+	if err := jpeg.Encode(&b, eval.RGBA(rgb, a.source.Size), &jpeg.Options{Quality: jpegQuality}); err != nil {
+		return "", fmt.Errorf("encode picture: %w", err)
+	}
+	inside := path.Join(report.PicturesFolder, a.source.Digest[:folderDigits], name)
+	return inside, eval.WriteFile(a.file(filepath.FromSlash(inside)), b.Bytes())
+}
+
+// removeOldPictures removes those of other weights.
+func (a analysis) removeOldPictures() error {
+	entries, _ := os.ReadDir(a.file(report.PicturesFolder)) // there may be none
+	for _, e := range entries {
+		if len(e.Name()) == folderDigits && e.Name() != a.source.Digest[:folderDigits] {
+			if err := os.RemoveAll(filepath.Join(a.file(report.PicturesFolder), e.Name())); err != nil {
+				return fmt.Errorf("remove pictures of older weights: %w", err)
+			}
+		}
+	}
+	return nil
+}

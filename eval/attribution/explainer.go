@@ -1,0 +1,298 @@
+package attribution
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/checkpoint"
+	"mp/data/input"
+	"mp/eval"
+	"mp/explain"
+	"mp/model"
+	"mp/ops"
+	"mp/worker/errand"
+)
+
+// Legend: N images, C channels, S size.
+
+// Explainer explains a session's images with each of its networks.
+type Explainer struct {
+	*eval.Models
+	session  *eval.Session
+	config   Config
+	networks []*probed
+	class    int // to explain; -1: each network's prediction
+	dtype    ops.DType
+	tensors  []checkpoint.Tensor // for Config.Maps, in name order
+	progress func(maps int64)
+}
+
+// probed makes a model an explain.Network.
+type probed struct {
+	ctx     context.Context // explain.Network passes none, and long methods must stop between passes
+	name    string
+	model   *model.Model
+	traits  explain.Traits
+	methods []*method
+	random  *randomiser // nil without scores
+}
+
+// method is a method with its measurements so far.
+type method struct {
+	explain.Entry
+	explain.Method
+	seconds float64
+	scores  scores
+}
+
+// Logits implements explain.Network.
+func (n *probed) Logits(s *ops.Scope, x torch.Tensor, p *explain.Probe) torch.Tensor {
+	if err := n.ctx.Err(); err != nil {
+		s.Fail(err)
+	}
+	return n.model.Forward(s, x, model.Mode{Probe: (*model.Probe)(p)})
+}
+
+// Layers implements explain.Network.
+func (n *probed) Layers() []string { return n.model.Layers() }
+
+// Traits implements explain.Network.
+func (n *probed) Traits() explain.Traits { return n.traits }
+
+// NewExplainer loads the networks and finds the methods that all of them support. The caller closes it.
+func NewExplainer(ctx context.Context, s *eval.Session, c Config) (x *Explainer, err error) {
+	x = &Explainer{session: s, config: c, class: -1, dtype: ops.Float32}
+	if c.Class != "" {
+		if x.class, err = s.FindClass("class", c.Class, s.Outputs()); err != nil {
+			return nil, err
+		}
+	}
+	if c.Precision == errand.FP64 {
+		x.dtype = ops.Float64
+	}
+	options := func(n eval.Network) model.Options {
+		return model.Options{Graph: n.Graph, Classes: n.Outputs(), ChannelsLast: true, DType: x.dtype, Seed: c.MethodSeed}
+	}
+	if x.Models, err = s.Load(ctx, options); err != nil {
+		return nil, err
+	}
+	err = x.Device.Do(ctx, func(scope *ops.Scope) (err error) {
+		for i, from := range s.Networks {
+			n := &probed{ctx: ctx, name: filepath.Base(from.Path), model: x.All[i]}
+			x.networks = append(x.networks, n)
+			if n.findTraits(scope, from.View.Input, x.dtype); scope.Err() != nil {
+				return fmt.Errorf("try %s: %w", from.Path, scope.Err())
+			}
+			if c.Scores {
+				if n.random, err = newRandomiser(scope, n.model, options(from)); err != nil {
+					return err
+				}
+			}
+		}
+		return x.findMethods()
+	})
+	if err != nil {
+		x.Close()
+		return nil, err
+	}
+	return x, nil
+}
+
+// findTraits observes which layers one image passes.
+func (n *probed) findTraits(s *ops.Scope, in input.Spec, d ops.DType) {
+	s.NoGrad(func() {
+		c := s.Child()
+		defer c.Close()
+		n.Logits(c, c.Zeros(d, 1, int64(in.Channels), int64(in.Size), int64(in.Size)), &explain.Probe{
+			ReLU:      func(s *ops.Scope, x torch.Tensor) torch.Tensor { n.traits.Rectifiers = true; return s.ReLU(x) },
+			Attention: func(*ops.Scope, string, torch.Tensor) { n.traits.Attention = true },
+		})
+	})
+}
+
+func (x *Explainer) findMethods() error {
+	for _, n := range x.networks {
+		entries, err := explain.Find(x.config.Methods, n, x.config.Method)
+		if err != nil {
+			return err
+		}
+		for _, e := range entries {
+			m := e.New(x.config.Method)
+			if !slices.ContainsFunc(x.networks, func(other *probed) bool { return m.Check(other) != nil }) {
+				n.methods = append(n.methods, &method{Entry: e, Method: m})
+			}
+		}
+		if len(n.methods) == 0 {
+			return eval.Invalid("no method fits both networks")
+		}
+	}
+	return nil
+}
+
+// Close frees the networks and the device.
+func (x *Explainer) Close() {
+	_ = x.Device.Do(context.Background(), func(*ops.Scope) error { // closing the device frees what this does not
+		for _, n := range x.networks {
+			n.random.free()
+		}
+		return nil
+	})
+	x.Models.Close()
+}
+
+// Explanation is one network's predictions for a batch, with their maps.
+type Explanation struct {
+	Predicted  []int64   // N classes
+	Confidence []float64 // their probabilities
+	Maps       []Map     // by method
+
+	network     string
+	explained   []int64   // N classes that the maps are about
+	probability []float64 // of those
+	float32     bool
+}
+
+// Map is one method's maps of a batch.
+type Map struct {
+	Method string
+	coarse bool
+	values []float32 // [N S S]
+	ranges []valueRange
+}
+
+// Overlay returns image i, RGB [S S 3], with its map drawn over it.
+func (m Map) Overlay(i int, image []byte) []byte {
+	if m.coarse {
+		return explain.Blend(image, eval.Row(m.values, len(m.ranges), i))
+	}
+	return explain.Red(image, eval.Row(m.values, len(m.ranges), i))
+}
+
+// Each explains the images batch by batch, and calls visit with each network's explanation.
+func (x *Explainer) Each(ctx context.Context, title string, visit func(eval.Batch, []Explanation) error) error {
+	maps := 0 // per image
+	for _, n := range x.networks {
+		if maps += len(n.methods); n.random != nil {
+			maps += len(n.methods) * (1 + len(n.random.stages))
+		}
+	}
+	bar := x.session.Progress(title, int64(maps*len(x.session.Images)))
+	defer bar.Finish()
+	x.progress = bar.Add
+	return x.session.Batches(ctx, x.config.Batch, func(b eval.Batch) error {
+		found := make([]Explanation, len(x.networks))
+		err := x.Device.Do(ctx, func(s *ops.Scope) (err error) {
+			for i := 0; i < len(found) && err == nil; i++ {
+				found[i], err = x.explain(s, i, b)
+			}
+			return err
+		})
+		if err != nil {
+			return fmt.Errorf("explain images %s to %s: %w", b.Images[0].Name, b.Images[len(b.Images)-1].Name, err)
+		}
+		return visit(b, found)
+	})
+}
+
+// normalised returns the input [N C S S] for RGB bytes [N S S 3], computed in float64.
+func normalised(s *ops.Scope, rgb []byte, in input.Spec, d ops.DType) torch.Tensor {
+	bytes, size := errand.Channels(rgb, in.Channels), int64(in.Size)
+	values := make([]float64, len(bytes))
+	for i, b := range bytes {
+		c := i % in.Channels
+		values[i] = (float64(b)/255 - float64(float32(in.Mean[c]))) / float64(float32(in.Std[c])) // torchvision holds both in float32
+	}
+	return s.Permute(s.To(ops.From(s, values, int64(len(rgb))/(3*size*size), size, size, int64(in.Channels)), d), 0, 3, 1, 2)
+}
+
+func (x *Explainer) explain(parent *ops.Scope, network int, images eval.Batch) (Explanation, error) {
+	s := parent.Child()
+	defer s.Close()
+	n, in, count := x.networks[network], x.session.Networks[network].View.Input, len(images.Images)
+	b, size := explain.Batch{Images: normalised(s, images.Pixels[network], in, x.dtype)}, int64(in.Size)
+	for _, m := range images.Images {
+		b.Keys = append(b.Keys, explain.Key(x.config.MethodSeed, uint64(m.ID)))
+	}
+	f := Explanation{network: n.name, float32: x.dtype == ops.Float32}
+	s.NoGrad(func() {
+		all := s.Softmax(n.Logits(s, b.Images, nil), 1)
+		confidence, classes := s.TopK(all, 1)
+		f.Predicted, f.Confidence = ops.Values[int64](s, classes), ops.Values[float64](s, confidence)
+		f.explained, f.probability = f.Predicted, f.Confidence
+		if x.class >= 0 {
+			f.explained, f.probability = slices.Repeat([]int64{int64(x.class)}, count), ops.Values[float64](s, s.Narrow(all, 1, int64(x.class), 1))
+		}
+	})
+	b.Labels = f.explained
+	prefix := ""
+	if network > 0 {
+		prefix = "against."
+	} else {
+		x.keep(checkpoint.Tensor{Name: "images", DType: checkpoint.U8, Shape: []int64{int64(count), size, size, 3}, Data: images.Pixels[0]})
+	}
+	x.keep(eval.Int64Tensor(prefix+"labels", b.Labels))
+	var maps []torch.Tensor
+	for _, m := range n.methods {
+		start := time.Now()
+		attribution := m.Attribute(s, n, b)
+		heat := explain.Map(s, attribution, [2]int64{size, size})
+		values := ops.Values[float32](s, heat) // synchronizes
+		m.seconds += time.Since(start).Seconds()
+		signed := ops.Values[float64](s, attribution)
+		if err := s.Err(); err != nil {
+			return f, fmt.Errorf("%s of %s: %w", m.Name, n.name, err)
+		}
+		if m.Name == "integratedgradients" {
+			for _, gap := range explain.Completeness(s, n, b, attribution) {
+				m.scores.gap.add(gap.Relative())
+			}
+		}
+		f.Maps, maps = append(f.Maps, Map{m.Name, m.Coarse, values, rangesOf(signed, count)}), append(maps, heat)
+		x.keepFloats(prefix+m.Name, x.dtype, attribution.Shape(), signed)
+		if x.progress(int64(count)); n.random != nil {
+			infidelity := m.scores.measure(x.config.Scoring, faithfulness{s, n, b, attribution, heat})
+			x.keepFloats(prefix+"infidelity."+m.Name, ops.Float64, []int64{int64(len(infidelity))}, infidelity)
+			x.progress(int64(count))
+		}
+	}
+	if n.random != nil {
+		n.randomisationTest(s, b, maps, func() { x.progress(int64(count)) })
+	}
+	return f, s.Err()
+}
+
+func (x *Explainer) keepFloats(name string, d ops.DType, shape []int64, values []float64) {
+	if x.config.Maps == "" {
+		return
+	}
+	t := checkpoint.Tensor{Name: name, DType: checkpoint.F64, Shape: shape}
+	for _, v := range values {
+		if d == ops.Float32 {
+			t.DType, t.Data = checkpoint.F32, binary.LittleEndian.AppendUint32(t.Data, math.Float32bits(float32(v)))
+		} else {
+			t.Data = binary.LittleEndian.AppendUint64(t.Data, math.Float64bits(v))
+		}
+	}
+	x.keep(t)
+}
+
+// keep appends a batch to the tensor of its name, if Config.Maps asks for them.
+func (x *Explainer) keep(t checkpoint.Tensor) {
+	if x.config.Maps == "" {
+		return
+	}
+	i, found := slices.BinarySearchFunc(x.tensors, t.Name, func(t checkpoint.Tensor, name string) int { return strings.Compare(t.Name, name) })
+	if !found {
+		x.tensors = slices.Insert(x.tensors, i, checkpoint.Tensor{Name: t.Name, DType: t.DType, Shape: append([]int64{0}, t.Shape[1:]...)})
+	}
+	x.tensors[i].Shape[0] += t.Shape[0]
+	x.tensors[i].Data = append(x.tensors[i].Data, t.Data...)
+}

@@ -1,0 +1,185 @@
+// Package attribution explains networks' predictions on many images with the methods of package explain, scores how faithful the maps
+// are, and draws contact sheets.
+//
+// Start reading at Run, then Explainer.
+package attribution
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"path/filepath"
+	"strings"
+
+	"mp/checkpoint"
+	"mp/eval"
+	"mp/explain"
+	"mp/job"
+	"mp/model/network"
+	"mp/report"
+	"mp/worker/errand"
+)
+
+// Config is what Run explains. Errors name a field by its flag.
+type Config struct {
+	eval.Options
+	Checkpoints []string // explained one after another
+	Against     string   // shown beside each of them; empty: none
+	Images      int      // how many; 0: all
+	Batch       int
+	Precision   string // job.FP32, or errand.FP64, in which no ReLU switches by rounding
+	MethodSeed  uint64
+
+	Methods []string
+	Method  explain.Config
+	Class   string // to explain; empty: each network's prediction
+	Scores  bool
+	Scoring Scoring
+
+	Out  string // folder for sheets and results; empty: none
+	Maps string // .safetensors file for all attributions; empty: none
+}
+
+func (c Config) validate() error {
+	switch {
+	case len(c.Checkpoints) == 0:
+		return eval.Invalid("no network: give --checkpoint a run directory or a file of weights")
+	case c.Out == "" && c.Maps == "" && !c.Scores:
+		return eval.Invalid("nothing to do: give --out a folder for pictures, or ask for --scores, or --maps F.safetensors")
+	case c.Precision != job.FP32 && c.Precision != errand.FP64:
+		return eval.Invalid("--precision %q: choose %s or %s", c.Precision, job.FP32, errand.FP64)
+	case c.Images < 0 || c.Batch < 1:
+		return eval.Invalid("--images %d, --batch-size %d: choose a batch of at least 1 and nothing negative", c.Images, c.Batch)
+	case c.Maps != "" && !strings.HasSuffix(c.Maps, ".safetensors"):
+		return eval.Invalid("--maps %s: the name must end in .safetensors", c.Maps)
+	case c.Maps != "" && len(c.Checkpoints) > 1:
+		return eval.Invalid("--maps takes the numbers of one network, not of %d: give --checkpoint once", len(c.Checkpoints))
+	}
+	if err := eval.CheckOut(c.Out); err != nil {
+		return err
+	}
+	return c.Method.Validate()
+}
+
+// Result is the result of Run.
+type Result struct {
+	Images  int          `json:"images"`
+	Skipped []string     `json:"skipped"` // unreadable images, with the reason
+	Sheets  []string     `json:"sheets"`  // files
+	Rows    []Row        `json:"rows"`
+	Answers []Prediction `json:"answers"` // of the first network
+	Maps    []MapStats   `json:"maps"`    // by image, network and method
+	eval.Measurement
+
+	Unreadable error `json:"-"` // about Skipped; nil if there are none
+}
+
+// Prediction is a network's most likely class for an image.
+type Prediction struct {
+	Image       string  `json:"image"`
+	Class       string  `json:"class"`
+	Probability float64 `json:"probability"`
+}
+
+// Row is the result of one method on one network. Scores are means over the images, and nil if they were not measured.
+type Row struct {
+	Checkpoint   string            `json:"checkpoint"`
+	Method       string            `json:"method"`
+	Images       int               `json:"images"`
+	Seconds      float64           `json:"seconds"` // to compute the maps
+	Completeness *float64          `json:"completeness_gap,omitempty"`
+	Deletion     *float64          `json:"deletion_auc,omitempty"`
+	Insertion    *float64          `json:"insertion_auc,omitempty"`
+	Infidelity   *float64          `json:"infidelity,omitempty"`
+	Randomised   []RandomisedLayer `json:"randomised,omitempty"`
+	eval.NetworkInfo
+}
+
+// RandomisedLayer is how similar the maps stay when a layer and all after it are reinitialised.
+type RandomisedLayer struct {
+	Layer       string   `json:"layer"`
+	Correlation *float64 `json:"rank_correlation"` // null if a map is constant
+}
+
+// Run explains each network, and writes the files that c names.
+func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
+	if err := c.validate(); err != nil {
+		return nil, err
+	}
+	files := c.Files(c.Checkpoints)
+	if c.Against != "" {
+		files = append(files, network.File{Path: c.Against})
+	}
+	s, err := eval.Open(ctx, host, c.Options, files)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	s.Limit(c.Images)
+	var all *Result
+	for i := range c.Checkpoints {
+		indices := []int{i}
+		if c.Against != "" {
+			indices = append(indices, len(c.Checkpoints))
+		}
+		group, err := s.Group(indices...)
+		if err != nil {
+			return nil, err
+		}
+		r, err := runOne(ctx, group, c, eval.OutFolder(c.Out, c.Checkpoints, i))
+		if err != nil {
+			return nil, err
+		}
+		if all == nil {
+			all = r
+			continue
+		}
+		all.Sheets, all.Rows, all.Maps = append(all.Sheets, r.Sheets...), append(all.Rows, r.Rows...), append(all.Maps, r.Maps...)
+	}
+	return all, nil
+}
+
+func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result, error) {
+	x, err := NewExplainer(ctx, s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer x.Close()
+	r := &Result{Answers: []Prediction{}, Maps: []MapStats{}}
+	sheets := &sheetWriter{session: s, dir: out, files: []string{}}
+	err = x.Each(ctx, "explain", func(b eval.Batch, found []Explanation) error {
+		for i, m := range b.Images {
+			r.Answers = append(r.Answers, Prediction{m.Name, s.ClassName(int(found[0].Predicted[i])), found[0].Confidence[i]})
+			for _, f := range found {
+				r.Maps = append(r.Maps, f.stats(s, i, m.Name)...)
+			}
+		}
+		if out == "" {
+			return nil
+		}
+		return sheets.add(b, found)
+	})
+	if err == nil {
+		err = sheets.flush()
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.Images, r.Sheets, r.Skipped, r.Unreadable, r.Measurement = len(s.Images), sheets.files, s.Skipped(), s.UnreadableError(), s.Measurement()
+	for k, n := range x.networks {
+		for _, m := range n.methods {
+			row := Row{Checkpoint: n.name, Method: m.Name, Images: r.Images, Seconds: math.Round(m.seconds*1e3) / 1e3, NetworkInfo: s.Networks[k].Info()}
+			m.scores.fill(&row, n.random)
+			r.Rows = append(r.Rows, row)
+		}
+	}
+	if out != "" && r.Images > 0 {
+		err = eval.WriteJSON(filepath.Join(out, report.ExplainFile), r)
+	}
+	if err == nil && c.Maps != "" && r.Images > 0 {
+		if err = checkpoint.Export(c.Maps, &checkpoint.State{Model: x.tensors, Meta: checkpoint.Meta{Arch: s.Networks[0].Arch, Seed: c.MethodSeed}}); err != nil {
+			err = fmt.Errorf("save the attributions: %w", err)
+		}
+	}
+	return r, err
+}

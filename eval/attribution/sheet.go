@@ -1,0 +1,89 @@
+package attribution
+
+import (
+	"fmt"
+	"path"
+	"path/filepath"
+
+	"mp/data"
+	"mp/eval"
+	"mp/explain"
+)
+
+// A contact sheet has this many rows, each with as many images as fit into this many tiles.
+const (
+	sheetRows  = 16
+	sheetTiles = 9
+)
+
+// sheetWriter writes sheet-001.png and so on as they fill.
+type sheetWriter struct {
+	session *eval.Session
+	dir     string
+	files   []string
+
+	tiles       []data.Tile
+	columns     int
+	first, last string // names of images
+	legend      string // which network is which, if there are two
+}
+
+func (w *sheetWriter) add(b eval.Batch, found []Explanation) error {
+	s, perImage := w.session, 1+2*len(found)*len(found[0].Maps)
+	if w.columns = perImage * max(1, sheetTiles/perImage); len(found) > 1 {
+		w.legend = "   ·   1: " + found[0].network + "   2: " + found[1].network
+	}
+	for i, image := range b.Images {
+		if w.last = image.Name; len(w.tiles) == 0 {
+			w.first = image.Name
+		}
+		class := image.Label
+		if class < 0 {
+			class = int(found[0].Predicted[i])
+		}
+		w.tiles = append(w.tiles, data.Tile{Pixels: b.Image(0, i), Side: s.Networks[0].View.Input.Size, Title: s.ClassName(class), Note: path.Base(image.Name)})
+		for k, f := range found {
+			verdict := fmt.Sprintf("%.0f %%", 100*f.probability[i])
+			switch predicted := int(f.Predicted[i]); {
+			case f.explained[i] != f.Predicted[i]:
+				verdict += ", says " + s.ClassName(predicted)
+			case predicted == image.Label:
+				verdict += ", right"
+			case image.Label >= 0:
+				verdict += ", wrong"
+			}
+			for _, m := range f.Maps {
+				title, note, size := m.Method, Signed(m.ranges[i].least)+" to "+Signed(m.ranges[i].most), s.Networks[k].View.Input.Size
+				if len(found) > 1 {
+					title = fmt.Sprintf("%d: %s", k+1, m.Method)
+				}
+				if why := f.empty(m, i); why != "" {
+					note = "empty: " + why
+				}
+				w.tiles = append(w.tiles,
+					data.Tile{Pixels: explain.Heat(eval.Row(m.values, len(b.Images), i)), Side: size, Title: title, Note: note},
+					data.Tile{Pixels: m.Overlay(i, b.Image(k, i)), Side: size, Title: s.ClassName(int(f.explained[i])), Note: verdict})
+			}
+		}
+		if len(w.tiles) >= w.columns*sheetRows {
+			if err := w.flush(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// flush writes the collected tiles, if there are any.
+func (w *sheetWriter) flush() error {
+	if len(w.tiles) == 0 {
+		return nil
+	}
+	file := filepath.Join(w.dir, fmt.Sprintf("sheet-%03d.png", len(w.files)+1))
+	sheet := data.Sheet{
+		Title: "What the network looks at", Columns: w.columns, Tiles: w.tiles,
+		Subtitle: fmt.Sprintf("%s to %s   ·   below an image the true class where it is known, below an overlay the explained one%s", w.first, w.last, w.legend),
+	}
+	w.files, w.tiles = append(w.files, file), nil
+	return eval.WriteSheet(file, sheet)
+}

@@ -1,0 +1,62 @@
+package eval
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/internal/plain"
+)
+
+// ClassName returns the name of an output for display.
+func (s *Session) ClassName(output int) string {
+	if output >= len(s.Classes) {
+		return fmt.Sprintf("class %d", output)
+	}
+	return strings.ReplaceAll(s.Classes[output], "_", " ")
+}
+
+// FindClass returns the output that a flag names: by its exact name, by its displayed name in any case, or by its number.
+func (s *Session) FindClass(flag, text string, outputs int) (int, error) {
+	if i := slices.Index(s.Classes, text); i >= 0 {
+		return i, nil
+	}
+	var similar []int
+	for i, name := range s.Classes {
+		if strings.EqualFold(name, text) || strings.EqualFold(s.ClassName(i), text) {
+			similar = append(similar, i)
+		}
+	}
+	i, err := strconv.Atoi(text)
+	switch {
+	case len(similar) == 1:
+		return similar[0], nil
+	case len(similar) > 1:
+		return 0, Invalid("--%s %s: that may be %s or %s: write it as one of them", flag, text, s.Classes[similar[0]], s.Classes[similar[1]])
+	case err != nil && s.Classes == nil:
+		return 0, Invalid("--%s %s: neither the network nor the images name their classes: give a number below %d", flag, text, outputs)
+	case err != nil || i < 0 || i >= outputs:
+		return 0, Invalid("--%s %s: no such class among the %d of the network, such as %s, nor a number below %d", flag, text, outputs, s.ClassName(0), outputs)
+	}
+	return i, nil
+}
+
+// checkClassOrder warns about networks whose outputs are matched with class names by position only. Data that numbers its classes
+// leaves nothing to guess.
+func (s *Session) checkClassOrder() {
+	numbered := true
+	for i, name := range s.Classes {
+		n, err := strconv.Atoi(name)
+		numbered = numbered && err == nil && n == i
+	}
+	if numbered || s.source.numbered {
+		return
+	}
+	for _, n := range s.Networks {
+		if _, trained := n.Job(); n.Classes == nil && !(trained && s.source.own) {
+			s.warn("the class order is a guess: %s does not name its classes, so its outputs are taken for %s, in this order; if it was trained with another, the results are wrong",
+				n.Path, plain.Some(s.Classes, 5))
+		}
+	}
+}

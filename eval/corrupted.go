@@ -1,0 +1,101 @@
+package eval
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"mp/data"
+	"mp/eval/corruption"
+	"mp/ops/pixel"
+	"mp/report"
+)
+
+// corrupt measures the ensemble under every corruption and severity. Images are corrupted after preprocessing, as in ImageNet-C.
+func corrupt(ctx context.Context, s *Session, e *Ensemble, c Config) (*report.Corrupted, error) {
+	corruptions, err := corruption.Find(c.Corruptions)
+	if err != nil {
+		return nil, err
+	}
+	totals := make([]tallies, len(corruptions)*len(c.Severities))
+	row := func(i int) (corruption.Entry, int) {
+		return corruptions[i/len(c.Severities)], c.Severities[i%len(c.Severities)]
+	}
+	bar := s.Progress("corruptions", int64(len(totals)*len(s.Images)))
+	defer bar.Finish()
+	err = s.Batches(ctx, c.Batch, func(b Batch) error {
+		for i := range totals {
+			by, severity := row(i)
+			corrupted, err := s.corruptBatch(ctx, b, by, severity, c.noiseSeed())
+			var logits [][]float32
+			if err == nil {
+				logits, err = e.Logits(ctx, corrupted)
+			}
+			if err != nil {
+				return fmt.Errorf("%s, severity %d: %w", by.Name, severity, err)
+			}
+			totals[i].add(logits[:1], b.Labels())
+			bar.Add(int64(len(b.Images)))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	out := &report.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256}
+	for i, t := range totals {
+		by, severity := row(i)
+		score := t.score(0)
+		out.Rows = append(out.Rows, report.CorruptedRow{Corruption: by.Name, Group: by.Group, Severity: severity, Top1: score.Top1, Top5: score.Top5, Loss: score.Loss})
+		out.Top1 += score.Top1 / float64(len(totals))
+	}
+	return out, nil
+}
+
+func (s *Session) corruptBatch(ctx context.Context, b Batch, by corruption.Entry, severity int, seed uint64) (Batch, error) {
+	out := Batch{Images: b.Images}
+	for k, n := range s.Networks {
+		out.Pixels = append(out.Pixels, make([]byte, len(b.Pixels[k])))
+		errs := make([]error, len(b.Images))
+		err := data.Parallel(ctx, len(b.Images), func(i int) {
+			var pixels []byte
+			pixels, errs[i] = by.Apply(b.Image(k, i), n.View.Input.Size, severity, corruption.Key(seed, b.Images[i].Name))
+			copy(out.Image(k, i), pixels)
+		})
+		if err = cmp.Or(append(errs, err)...); err != nil {
+			return out, err
+		}
+		if n.View.Input.Channels == 1 {
+			pixel.Gray(out.Pixels[k])
+		}
+	}
+	return out, nil
+}
+
+// writeCorruptionSheet shows the first image under every corruption and severity.
+func writeCorruptionSheet(ctx context.Context, s *Session, c Config) error {
+	corruptions, err := corruption.Find(c.Corruptions)
+	if err != nil {
+		return err
+	}
+	b, unreadable, err := s.Read(ctx, s.Images[:1])
+	if err = cmp.Or(append(unreadable, err)...); err != nil {
+		return err
+	}
+	size := s.Networks[0].View.Input.Size
+	sheet := data.Sheet{Title: "Corruptions", Subtitle: b.Images[0].Name + " as the network gets it, and changed at each severity", Columns: 1 + len(c.Severities)}
+	for _, by := range corruptions {
+		title := strings.ReplaceAll(by.Name, "_", " ")
+		sheet.Tiles = append(sheet.Tiles, data.Tile{Pixels: b.Pixels[0], Side: size, Title: title, Note: "as it is"})
+		for _, severity := range c.Severities {
+			corrupted, err := s.corruptBatch(ctx, b, by, severity, c.noiseSeed())
+			if err != nil {
+				return err
+			}
+			sheet.Tiles = append(sheet.Tiles, data.Tile{Pixels: corrupted.Pixels[0], Side: size, Title: title, Note: fmt.Sprintf("severity %d", severity)})
+		}
+	}
+	return WriteSheet(filepath.Join(c.Out, "pictures.png"), sheet)
+}

@@ -1,0 +1,202 @@
+package eval
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+
+	"mp/checkpoint"
+	"mp/eval/corruption"
+	"mp/eval/smoothing"
+	"mp/job"
+	"mp/report"
+	"mp/worker/train"
+)
+
+// Config is what Evaluate measures.
+type Config struct {
+	Options
+	Inference
+	Checkpoints []string // several are an ensemble
+	Images      int      // how many, at even distances; 0: all
+	Out         string   // folder for results; empty: none are written
+
+	// At most one of these three is set.
+	On          string   // a file of saved adversarial images, which replace those of Data
+	Corruptions []string // names, or all
+	Smoothing   smoothing.Config
+
+	Severities []int // of Corruptions
+}
+
+// Score is accuracy in per cent, and the mean cross-entropy.
+type Score struct {
+	Top1 float64 `json:"top1"`
+	Top5 float64 `json:"top5"`
+	Loss float64 `json:"loss"`
+}
+
+// Result is the result of Evaluate.
+type Result struct {
+	Images int `json:"images"`
+	Score
+	Measurement
+
+	Networks    []Member          `json:"networks,omitempty"` // of an ensemble
+	Corruptions *report.Corrupted `json:"corruptions,omitempty"`
+	Smoothing   *report.Certified `json:"smoothing,omitempty"`
+}
+
+// Member is the result of one network of an ensemble by itself.
+type Member struct {
+	Checkpoint string `json:"checkpoint"`
+	Score
+	NetworkInfo
+}
+
+func (c Config) validate() error {
+	smooth := c.Smoothing.Sigma != 0
+	switch {
+	case c.Images < 0:
+		return Invalid("--images %d: choose a number of images, or 0 for all", c.Images)
+	case c.On != "" && (c.Corruptions != nil || smooth):
+		return Invalid("--on evaluates images as they were saved: leave --corruptions and --smoothing out")
+	case c.On != "" && (c.Mirror || c.Scale != "" && c.Scale != job.ScaleNone):
+		return Invalid("--on takes images as they were saved: leave --mirror and --scale out")
+	case c.Corruptions != nil && smooth:
+		return Invalid("--corruptions and --smoothing measure different things: choose one at a time")
+	case smooth && c.Mirror:
+		return Invalid("--smoothing certifies the network without --mirror: leave it out")
+	case smooth:
+		if err := c.Smoothing.Validate(); err != nil {
+			return err
+		}
+	case c.Corruptions != nil:
+		sorted := slices.Compact(slices.Sorted(slices.Values(c.Severities)))
+		if len(sorted) == 0 {
+			return Invalid("no --severity: choose some of 1 to %d", corruption.Severities)
+		}
+		if len(sorted) != len(c.Severities) || sorted[0] < 1 || sorted[len(sorted)-1] > corruption.Severities {
+			return Invalid("--severity %v: choose different ones of 1 to %d", c.Severities, corruption.Severities)
+		}
+		if _, err := corruption.Find(c.Corruptions); err != nil {
+			return err
+		}
+	}
+	return CheckOut(c.Out)
+}
+
+// noiseSeed seeds corruptions and smoothing. It is not the run's seed, so that two networks get the same images.
+func (c Config) noiseSeed() uint64 {
+	if c.Seed == nil {
+		return 0
+	}
+	return *c.Seed
+}
+
+// Evaluate measures the accuracy of a network or an ensemble, and its robustness if c asks for it.
+func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
+	c.Smoothing.Batch, c.Labels = c.Batch, RequireLabels
+	if err := c.validate(); err != nil {
+		return nil, err
+	}
+	if c.On != "" {
+		return evaluateSaved(ctx, host, c)
+	}
+	s, err := openEnsemble(ctx, host, c.Options, c.Checkpoints)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	e, err := s.Ensemble(ctx, c.Inference)
+	if err != nil {
+		return nil, err
+	}
+	defer e.Close()
+	s.Spread(c.Images)
+	if err := s.CheckDuplicates(ctx); err != nil {
+		return nil, err
+	}
+	var totals tallies
+	bar := s.Progress("evaluate", int64(len(s.Images)))
+	err = s.Batches(ctx, c.Batch, func(b Batch) error {
+		logits, err := e.Logits(ctx, b)
+		totals.add(logits, b.Labels())
+		bar.Add(int64(len(b.Images)))
+		return err
+	})
+	bar.Finish()
+	if err == nil {
+		err = s.CheckUnreadable()
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := totals.result(s)
+	switch {
+	case err != nil:
+	case c.Corruptions != nil:
+		result.Corruptions, err = corrupt(ctx, s, e, c)
+	case c.Smoothing.Sigma != 0:
+		result.Smoothing, err = certify(ctx, s, e, c)
+	}
+	if err == nil && c.Out != "" {
+		err = result.write(ctx, s, c)
+	}
+	return result, err
+}
+
+// tallies sum the scores of the outputs of Ensemble.Logits, as a run's validation does.
+type tallies []train.Tally
+
+func (t *tallies) add(logits [][]float32, labels []int64) {
+	for i, l := range logits {
+		if i == len(*t) {
+			*t = append(*t, train.Tally{})
+		}
+		(*t)[i].Add(train.Grade(l, labels))
+	}
+}
+
+func (t tallies) score(i int) Score {
+	s := t[i].Score()
+	return Score{s.Top1, s.Top5, s.Loss}
+}
+
+func (t tallies) result(s *Session) (*Result, error) {
+	r := &Result{Images: int(t[0].Images), Score: t.score(0), Measurement: s.Measurement()}
+	for i, n := range s.Networks {
+		own := t.score(min(i+1, len(t)-1))
+		if math.IsNaN(own.Loss) {
+			return nil, fmt.Errorf("%w: the logits of %s are not finite: its training diverged, or its weights are damaged", checkpoint.ErrFormat, n.Path)
+		}
+		if len(t) > 1 {
+			r.Networks = append(r.Networks, Member{n.Path, own, n.Info()})
+		}
+	}
+	return r, nil
+}
+
+// write saves the result with its charts and images.
+func (r *Result) write(ctx context.Context, s *Session, c Config) error {
+	if err := WriteJSON(filepath.Join(c.Out, report.MeasuredFile), r); err != nil {
+		return err
+	}
+	switch {
+	case r.Smoothing != nil:
+		figure := r.Smoothing.Chart()
+		figure.Title = "Certified accuracy"
+		figure.Subtitle = fmt.Sprintf("top-1 of %d images that no change within the radius can spoil, %d copies, alpha %g", r.Images, r.Smoothing.Copies, r.Smoothing.Alpha)
+		return WriteChart(filepath.Join(c.Out, "certified.png"), figure)
+	case r.Corruptions != nil:
+		figure := r.Corruptions.Chart(r.Top1)
+		figure.Title, figure.Subtitle = "Accuracy on corrupted images", fmt.Sprintf("top-1 of %d images; severity 0: as they are", r.Images)
+		if err := WriteChart(filepath.Join(c.Out, "corruptions.png"), figure); err != nil {
+			return err
+		}
+		return writeCorruptionSheet(ctx, s, c)
+	}
+	return nil
+}

@@ -1,0 +1,283 @@
+package eval
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"mp/data"
+	"mp/data/input"
+	"mp/job"
+	"mp/ops/pixel"
+)
+
+// Image is an image file, or a record of a pack where the files are gone.
+type Image struct {
+	Name  string
+	Label int    // -1: unknown
+	ID    int32  // position in its split, which seeds whatever is random
+	Path  string // empty for a record
+
+	pack   *data.Pack
+	record int
+}
+
+// Read returns the image in each view, as RGB bytes [S S 3]. It is safe for concurrent use.
+func (m Image) Read(views ...data.View) ([][]byte, error) {
+	var file []byte
+	var err error
+	if m.pack != nil {
+		err = m.pack.Check([]int32{int32(m.record)})
+	} else {
+		file, err = os.ReadFile(m.Path)
+	}
+	out := make([][]byte, len(views))
+	for i := 0; i < len(views) && err == nil; i++ {
+		if m.pack != nil {
+			out[i], err = views[i].Show(m.pack.Record(m.record), m.pack.Side(), m.ID)
+		} else {
+			out[i], err = decode(views[i], file, m.ID)
+		}
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", cmp.Or(m.Path, m.Name), err)
+	}
+	return out, nil
+}
+
+// decode repeats the validation of a released run exactly where that resampled once: for the squares that its packs stored unchanged.
+func decode(view data.View, file []byte, id int32) ([]byte, error) {
+	if view.Released {
+		if m, err := pixel.DecodeFile(file); err == nil && m.W == m.H && m.W >= input.MinSize && m.W <= view.Input.Size {
+			return view.Show(m.Pix, m.W, id)
+		}
+	}
+	view.Released = false
+	return view.Decode(file, id)
+}
+
+// source is where a session's images come from.
+type source struct {
+	dir      string
+	root     *data.Root // nil: there are only packs, or unlabelled files
+	packs    []*data.Pack
+	classes  []string
+	numbered bool // the data assigns the class indices
+	own      bool // it is the data set that a network was trained on
+}
+
+func (c *source) close() {
+	for _, p := range c.packs {
+		p.Close()
+	}
+	c.packs = nil
+}
+
+// openImages lists the images and completes the networks' input specifications for them. Files are preferred to packs, whose images
+// may be resized, compressed or outdated.
+func (s *Session) openImages(ctx context.Context, o Options) error {
+	path := o.Data[0]
+	info, err := os.Stat(path)
+	switch {
+	case err != nil:
+		return Invalid("no images at %s: give a folder of images, a pack or a picture", path)
+	case len(o.Data) == 1 && !info.IsDir() && !data.IsPicture(path) && (o.Labels == Unlabelled || data.IsPack(path)):
+		err = s.openPack(o)
+	case o.Labels == Unlabelled || !info.IsDir() && data.IsPicture(path):
+		err = s.openFiles(ctx, o)
+	default:
+		err = s.openDataSet(ctx, o)
+	}
+	s.Total = len(s.Images)
+	if err == nil && o.Labels == RequireLabels && slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 }) {
+		return Invalid("the images of %s (split %s) have no labels to measure with: `mp predict` writes their classes", path, s.Split)
+	}
+	return err
+}
+
+func (s *Session) openPack(o Options) error {
+	p, err := data.OpenPack(o.Data[0])
+	if err != nil {
+		return err
+	}
+	s.addPack(p)
+	if s.Split = string(p.Split()); o.Split != "" && o.Split != data.All && o.Split != p.Split() {
+		return Invalid("--split %s: %s holds split %s: leave --split out", o.Split, p.Path(), p.Split())
+	}
+	return s.completeInputs(o, p.Data())
+}
+
+func (s *Session) addPack(p *data.Pack) {
+	s.source.packs, s.source.classes, s.source.numbered = append(s.source.packs, p), p.Classes(), p.Data().MiniPlaces
+	for i := range p.Len() {
+		s.Images = append(s.Images, Image{Name: p.Name(i), Label: p.Label(i), ID: int32(len(s.Images)), pack: p, record: i})
+	}
+}
+
+// openFiles lists unlabelled images. The names of those in a folder begin with the folder's own, as in test/00000001.jpg.
+func (s *Session) openFiles(ctx context.Context, o Options) error {
+	var paths []string
+	add := func(name, path string) {
+		s.Images, paths = append(s.Images, Image{Name: name, Label: -1, ID: int32(len(s.Images)), Path: path}), append(paths, path)
+	}
+	for _, path := range o.Data {
+		info, err := os.Stat(path)
+		if err != nil {
+			return Invalid("no images at %s: give a picture, a folder of pictures or a pack", path)
+		}
+		if !info.IsDir() {
+			add(filepath.ToSlash(path), path)
+			continue
+		}
+		absolute, err := filepath.Abs(path)
+		if err != nil {
+			return err
+		}
+		names, err := data.Pictures(ctx, path)
+		if err != nil {
+			return err
+		}
+		if len(names) == 0 {
+			return Invalid("no picture in %s", path)
+		}
+		for _, name := range names {
+			add(filepath.Base(absolute)+"/"+name, filepath.Join(path, name))
+		}
+	}
+	s.Split = string(data.All)
+	return s.completeInputs(o, data.DescribeFiles(paths))
+}
+
+// openDataSet lists a split of a folder or archive.
+func (s *Session) openDataSet(ctx context.Context, o Options) error {
+	c := s.source
+	c.dir = o.Data[0]
+	split, why := s.chooseSplit(ctx, o.Split)
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	s.Split = string(split)
+	var entries []data.Entry
+	if why == nil {
+		entries, why = c.root.Select(split)
+	}
+	if why == nil && len(entries) == 0 {
+		why = Invalid("%s has no labelled images", c.dir)
+	}
+	if why != nil || !exists(c.root.Path(entries[0].Name)) && !exists(c.root.Path(entries[len(entries)-1].Name)) {
+		if found, err := s.openPacks(ctx, o, split); found || err != nil {
+			return err
+		}
+	}
+	if why == nil {
+		c.classes, c.numbered, s.Images = c.root.Classes(), c.root.NumbersClasses(), imagesOf(c.root, entries)
+		return s.completeInputs(o, c.root.Data(entries))
+	}
+	if info, err := os.Stat(c.dir); c.root == nil && o.Labels == PreferLabels && err == nil && info.IsDir() {
+		if err := s.openFiles(ctx, o); len(s.Images) > 0 {
+			return err
+		}
+	}
+	return why
+}
+
+func imagesOf(root *data.Root, entries []data.Entry) []Image {
+	images := make([]Image, len(entries))
+	for i, e := range entries {
+		images[i] = Image{Name: e.Name, Label: int(e.Label), ID: int32(i), Path: root.Path(e.Name)}
+	}
+	return images
+}
+
+// openPacks lists a split by the packs that are left of a data set, and reports whether there are any.
+func (s *Session) openPacks(ctx context.Context, o Options, split data.Split) (found bool, err error) {
+	packs, splits := data.Packs{Folders: s.PackFolders(s.source.dir)}, []data.Split{split}
+	if split == data.All {
+		splits = []data.Split{data.Train, data.Val, data.Test}
+	}
+	for _, part := range splits {
+		if !slices.ContainsFunc(packs.Folders, func(folder string) bool { return len(data.PacksIn(folder, part)) > 0 }) {
+			continue
+		}
+		d, err := packs.Data(part)
+		if err == nil && !found {
+			err = s.completeInputs(o, d)
+		}
+		if err != nil {
+			return false, err
+		}
+		in := s.Networks[0].View.Input
+		packs.Wanted = in.ShortSide()
+		p, err := packs.OpenFor(ctx, part, in)
+		if err != nil {
+			return false, err
+		}
+		s.addPack(p)
+		s.Note(fmt.Sprintf("the image files are missing: using %s, whose images are stored at %d px", p.Path(), p.Side()))
+		found = true
+	}
+	if split == data.All {
+		s.Images = slices.DeleteFunc(s.Images, func(m Image) bool { return m.Label < 0 })
+		slices.SortStableFunc(s.Images, func(a, b Image) int { return cmp.Compare(a.Label, b.Label) })
+	}
+	return found, nil
+}
+
+// TrainingImages returns the training split of the session's data set, or nil if it has none besides the session's images.
+func (s *Session) TrainingImages() []Image {
+	c := s.source
+	if c.root != nil {
+		if entries, err := c.root.Entries(data.Train); err == nil && (s.Split != string(data.All) || c.root.HasValidation()) {
+			return imagesOf(c.root, entries)
+		}
+	}
+	p := s.trainingPack(c.dir)
+	if p == nil || s.Split == string(data.All) {
+		return nil
+	}
+	other := Session{source: c}
+	other.addPack(p)
+	return other.Images
+}
+
+// Spread keeps n images at even distances; 0 keeps all.
+func (s *Session) Spread(n int) {
+	if n == 0 || n >= len(s.Images) {
+		return
+	}
+	kept := make([]Image, n)
+	for i := range kept {
+		kept[i] = s.Images[i*len(s.Images)/n]
+	}
+	s.Images = kept
+}
+
+// Limit keeps the first n images or, if the list is sorted by class, some of every class; 0 keeps all.
+func (s *Session) Limit(n int) {
+	byLabel := func(a, b Image) int { return cmp.Compare(a.Label, b.Label) }
+	switch {
+	case n == 0 || n >= len(s.Images):
+	case slices.IsSortedFunc(s.Images, byLabel) && s.Images[0].Label < s.Images[len(s.Images)-1].Label:
+		s.Spread(n)
+	default:
+		s.Images = s.Images[:n]
+	}
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// firstJob returns the job of the first network that has one.
+func (s *Session) firstJob() job.Spec {
+	for _, n := range s.Networks {
+		if spec, ok := n.Job(); ok {
+			return spec
+		}
+	}
+	return job.Spec{}
+}

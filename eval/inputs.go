@@ -1,0 +1,144 @@
+package eval
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/data"
+	"mp/data/input"
+	"mp/job"
+)
+
+// This file completes each network's input specification: options first, then its file, then the data.
+
+// normalise applies --mean and --std. Of several networks they apply to those whose files specify no normalisation or, if all do, to those
+// that mp did not train. Such networks need three values each unless they have one architecture.
+func (s *Session) normalise(mean, std []float64) error {
+	if len(mean) == 0 {
+		return nil
+	}
+	matching := func(match func(Network) bool) (found []*Network) {
+		for i, n := range s.Networks {
+			if match(n) {
+				found = append(found, &s.Networks[i])
+			}
+		}
+		return found
+	}
+	targets := matching(func(n Network) bool { return n.Input.Mean == nil || len(s.Networks) == 1 })
+	if targets == nil {
+		targets = matching(func(n Network) bool { _, trained := n.Job(); return !trained })
+	}
+	var paths []string
+	for _, n := range targets {
+		paths = append(paths, n.Path)
+	}
+	each := len(targets) > 1 && len(mean) == 3*len(targets) && len(std) == len(mean)
+	switch {
+	case targets == nil:
+		if matching(func(n Network) bool { return !sameNormalisation(n.Input, mean, std) }) != nil {
+			return Invalid("--mean and --std apply to none of these networks, since each has the normalisation of its run: leave them out")
+		}
+	case !each && slices.ContainsFunc(targets, func(n *Network) bool { return !sameArchitecture(*n, *targets[0]) }):
+		return Invalid("--mean and --std could be meant for any of %s: give both flags once for each of them, in this order and with three numbers, "+
+			"or export the networks with mean= and std=", strings.Join(paths, ", "))
+	}
+	for i, n := range targets {
+		m, d := mean, std
+		if each {
+			m, d = Row(mean, len(targets), i), Row(std, len(targets), i)
+		}
+		text := fmt.Sprintf("--mean %s --std %s", input.FormatValues(m), input.FormatValues(d))
+		if n.Input.Mean != nil && !sameNormalisation(n.Input, m, d) {
+			s.warn("%s replace the normalisation that %s specifies, mean %s and std %s", text, n.Path, input.FormatValues(n.Input.Mean), input.FormatValues(n.Input.Std))
+		} else if len(s.Networks) > 1 {
+			s.Note(fmt.Sprintf("%s apply to %s", text, n.Path))
+		}
+		if n.Graph.Channels() == 1 && each {
+			m, d = slices.Compact(slices.Clone(m)), slices.Compact(slices.Clone(d))
+		}
+		n.Input.Mean, n.Input.Std = m, d
+	}
+	return nil
+}
+
+func sameNormalisation(in input.Spec, mean, std []float64) bool {
+	rgb := input.Default(0)
+	a, b := input.Spec{Mean: in.Mean, Std: in.Std}.Or(rgb), input.Spec{Mean: mean, Std: std}.Or(rgb)
+	return slices.Equal(a.Mean, b.Mean) && slices.Equal(a.Std, b.Std)
+}
+
+func sameArchitecture(a, b Network) bool {
+	if a.Graph == nil || b.Graph == nil {
+		return a.Graph == b.Graph && a.Arch == b.Arch
+	}
+	return a.Graph.Text == b.Graph.Text
+}
+
+// miniPlacesClasses identifies the course's checkpoints, which specify neither classes nor size.
+const miniPlacesClasses = 100
+
+func (n Network) isCourseCheckpoint() bool {
+	return n.Graph == nil && n.Classes == nil && n.Outputs() == miniPlacesClasses
+}
+
+// fixedSize returns the only size that the network takes, or 0.
+func (n Network) fixedSize() int {
+	if n.Graph == nil {
+		return job.FindModel(n.Arch).ImageSize
+	}
+	if n.Graph.AnySide {
+		return 0
+	}
+	return n.Graph.Side
+}
+
+// completeInputs sets every network's View for images that d describes.
+func (s *Session) completeInputs(o Options, d input.Data) error {
+	for i := range s.Networks {
+		n := &s.Networks[i]
+		in, fixed := n.Input, n.fixedSize()
+		in.Channels, in.Size = n.Graph.Channels(), cmp.Or(fixed, in.Size)
+		spec, trained := n.Job()
+		switch small := s.source.classes != nil && input.SizeFor(d) < input.MiniPlacesSize; {
+		case o.Size != 0 && fixed != 0 && o.Size != fixed:
+			return Invalid("--val-size %d: %s takes only images of %d pixels: leave --val-size out", o.Size, n.Path, fixed)
+		case in.Size != 0:
+		case (n.isCourseCheckpoint() && !small) || trained && spec.Released(): // the first release stored no size, and had one
+			in.Size = input.MiniPlacesSize
+		default:
+			if in.Size = input.SizeFor(d); o.Size == 0 {
+				s.Note(fmt.Sprintf("%s specifies no input size: using %d px, from the images; --val-size sets another", n.Path, in.Size))
+			}
+		}
+		if o.Size != 0 {
+			in = in.WithSize(o.Size)
+		} else if text := spec.WrongValSize(in.Size, d); trained && text != "" {
+			s.warn("%s: %s", n.Path, text)
+		}
+		guessed := in.Mean == nil && !trained
+		in.Interpolation = cmp.Or(o.Interpolation, in.Interpolation)
+		if in = in.Or(input.Default(in.Size)); o.Scale == job.ScaleNone {
+			in.Resize = 0
+		} else if o.Scale != "" {
+			var err error
+			if in.Resize, err = strconv.Atoi(o.Scale); err != nil {
+				return Invalid("--scale %q: want a number of pixels, or %s", o.Scale, job.ScaleNone)
+			}
+		}
+		if err := in.Validate(); err != nil {
+			return fmt.Errorf("%s: %w", n.Path, err)
+		}
+		if guessed {
+			s.Note(fmt.Sprintf("%s does not say how its images were normalised: it got them by ImageNet's mean and standard deviation; --mean and --std name others", n.Path))
+		}
+		n.View = data.View{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), Released: trained && spec.Released() && o.Size == 0}
+		if o.Seed != nil {
+			n.View.Seed, n.View.Epoch = *o.Seed, 0
+		}
+	}
+	return nil
+}

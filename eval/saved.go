@@ -1,0 +1,153 @@
+package eval
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/checkpoint"
+	"mp/data"
+	"mp/data/input"
+	"mp/job"
+	"mp/ops"
+)
+
+// Saved is a file of adversarial images, as `mp attack --save` writes it and `mp evaluate --on` reads it.
+type Saved struct {
+	Meta           SavedMeta
+	Size, Channels int
+	Images         []float32 // [N C S S] in [0, 1]; the course's attack may leave that range
+	Clean          []byte    // [N S S C]; only written
+	IDs            []int64   // positions in the split; only written
+	Labels         []int64
+}
+
+// SavedMeta describes the attack that made a Saved.
+type SavedMeta struct {
+	Attack  string   `json:"attack"`
+	Norm    string   `json:"norm"`
+	Eps     float64  `json:"eps"`
+	Steps   int      `json:"steps"`
+	Seed    uint64   `json:"seed"`
+	Split   string   `json:"split,omitempty"`
+	Classes []string `json:"classes,omitempty"` // that the labels count
+}
+
+// Write writes the .safetensors file.
+func (v Saved) Write(path string) error {
+	meta, err := json.Marshal(v.Meta)
+	if err == nil {
+		n, c, size := int64(len(v.Labels)), int64(v.Channels), int64(v.Size)
+		err = checkpoint.Export(path, &checkpoint.State{Meta: checkpoint.Meta{Job: meta}, Model: []checkpoint.Tensor{
+			checkpoint.FromFloat32s("images", []int64{n, c, size, size}, v.Images), {Name: "clean", DType: checkpoint.U8, Shape: []int64{n, size, size, c}, Data: v.Clean},
+			Int64Tensor("ids", v.IDs), Int64Tensor("labels", v.Labels),
+		}})
+	}
+	if err != nil {
+		return fmt.Errorf("save the adversarial images: %w", err)
+	}
+	return nil
+}
+
+// Int64Tensor returns a vector for a .safetensors file.
+func Int64Tensor(name string, values []int64) checkpoint.Tensor {
+	t := checkpoint.Tensor{Name: name, DType: checkpoint.I64, Shape: []int64{int64(len(values))}}
+	for _, v := range values {
+		t.Data = binary.LittleEndian.AppendUint64(t.Data, uint64(v))
+	}
+	return t
+}
+
+// readSaved reads a Saved with its labels in the order of the session's outputs, and sets the session's SHA256.
+func (s *Session) readSaved(path string) (*Saved, error) {
+	state, err := checkpoint.Read(path)
+	if err != nil {
+		return nil, err
+	}
+	images, _ := checkpoint.Find(state.Model, "images")
+	labels, _ := checkpoint.Find(state.Model, "labels")
+	shape := images.Shape
+	if images.DType != checkpoint.F32 || labels.DType != checkpoint.I64 || len(shape) != 4 || !slices.Equal(labels.Shape, shape[:1]) ||
+		shape[0] == 0 || shape[1] != 1 && shape[1] != 3 || shape[2] != shape[3] || shape[2] < input.MinSize {
+		return nil, fmt.Errorf("%w: %s holds no attacked images: make some with `mp attack DATA --save FILE.safetensors`", data.ErrData, path)
+	}
+	v := &Saved{Size: int(shape[2]), Channels: int(shape[1]), Images: images.Float32s()}
+	_ = json.Unmarshal(state.Meta.Job, &v.Meta) // another program's file has none
+	output := make(map[string]int64, len(s.Classes))
+	for i, name := range s.Classes {
+		output[name] = int64(i)
+	}
+	for i := range int(shape[0]) {
+		label := int64(binary.LittleEndian.Uint64(labels.Data[8*i:]))
+		if s.Classes != nil && label >= 0 && label < int64(len(v.Meta.Classes)) {
+			name, known := v.Meta.Classes[label], false
+			if label, known = output[name]; !known {
+				return nil, fmt.Errorf("%w: %s: image %d is of class %s, which the network does not have", data.ErrData, path, i, name)
+			}
+		}
+		if label < 0 || label >= int64(s.Outputs()) {
+			return nil, fmt.Errorf("%w: %s: image %d is of class %d, there are %d classes", data.ErrData, path, i, label, s.Outputs())
+		}
+		v.Labels = append(v.Labels, label)
+	}
+	hash := sha256.New()
+	hash.Write(labels.Data)
+	hash.Write(images.Data)
+	s.SHA256 = hex.EncodeToString(hash.Sum(nil))
+	return v, nil
+}
+
+// evaluateSaved evaluates saved adversarial images. The data set only names their classes.
+func evaluateSaved(ctx context.Context, host Host, c Config) (*Result, error) {
+	c.Precision, c.Labels = cmp.Or(c.Precision, job.FP32), PreferLabels // as attacks measure
+	s, err := openEnsemble(ctx, host, c.Options, c.Checkpoints)
+	if err != nil {
+		return nil, err
+	}
+	defer s.Close()
+	saved, err := s.readSaved(c.On)
+	if err != nil {
+		return nil, err
+	}
+	s.Split, s.Total = cmp.Or(saved.Meta.Split, s.Split), len(saved.Labels)
+	for i := range s.Networks {
+		in := &s.Networks[i].View.Input
+		if in.Resize = 0; in.Size != saved.Size {
+			s.warn("the images of %s have %d px and are resized to the %d px of %s, which weakens their perturbations", c.On, saved.Size, in.Size, s.Networks[i].Path)
+		}
+	}
+	e, err := s.Ensemble(ctx, c.Inference)
+	if err != nil {
+		return nil, err
+	}
+	defer e.Close()
+	s.start()
+	bar := s.Progress("evaluate", int64(s.Total))
+	defer bar.Finish()
+	var totals tallies
+	values, size := len(saved.Images)/s.Total, int64(saved.Size)
+	for from := 0; from < s.Total; from += c.Batch {
+		to := min(from+c.Batch, s.Total)
+		logits, err := e.run(ctx, func(scope *ops.Scope, i int) torch.Tensor {
+			x := ops.From(scope, saved.Images[from*values:to*values], int64(to-from), int64(saved.Channels), size, size)
+			return e.logitsOf(scope, i, scope.ChannelsLast(x), saved.Channels)
+		})
+		if err != nil {
+			return nil, err
+		}
+		totals.add(logits, saved.Labels[from:to])
+		bar.Add(int64(to - from))
+	}
+	result, err := totals.result(s)
+	if err == nil && c.Out != "" {
+		err = result.write(ctx, s, c)
+	}
+	return result, err
+}

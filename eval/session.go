@@ -1,0 +1,262 @@
+package eval
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/data/input"
+	"mp/model/network"
+)
+
+// Options say which images are used, and override how the networks preprocess them. The zero value of a field keeps the default.
+type Options struct {
+	Data    []string   // a data set, a pack or one image; with Unlabelled also several images and folders
+	Split   data.Split // default: see Session.chooseSplit
+	Labels  Labels
+	Arch    string // for files that do not name their architecture
+	Weights string // of runs: checkpoint.WeightsBest or WeightsLast
+
+	Size          int       // of the networks' input in pixels; the crop ratio is kept
+	Scale         string    // short side before the centre crop in pixels, or job.ScaleNone
+	Interpolation string    // one of input.Interpolations
+	Mean, Std     []float64 // see normalise for the networks that they apply to
+	Seed          *uint64   // of random interpolation; default: as in the validation of the checkpoint's epoch
+}
+
+// Labels says what a command does with the labels of images.
+type Labels int
+
+// The values of Labels.
+const (
+	PreferLabels  Labels = iota // a folder that is no data set is a list of unlabelled images
+	RequireLabels               // such a folder is an error
+	Unlabelled                  // every image below a folder is used, whatever the layout
+)
+
+// Network is a network with its complete input specification.
+type Network struct {
+	network.Network
+	View   data.View // its preprocessing; View.Input is complete
+	SHA256 string    // of the weights as the file has them
+}
+
+// Session is networks and the images that they are measured on. It is not safe for concurrent use.
+type Session struct {
+	Host
+	Networks []Network
+	Images   []Image
+	Split    string   // that the images are from: a data.Split
+	Total    int      // images in that split
+	Classes  []string // names of the outputs; nil if neither the networks nor the images have any
+	Warnings []string
+
+	Unreadable []error // one for each image that Batches dropped
+	SHA256     string  // of the images' names, labels and pixels; set by Batches
+
+	source *source
+	start  func() // shows the messages that were held back
+}
+
+// Open reads networks, lists the images and completes each network's input specification. No image is decoded yet. Call Group before
+// running the networks, and Close at the end.
+func Open(ctx context.Context, host Host, o Options, files []network.File) (*Session, error) {
+	if err := o.Validate(); err != nil {
+		return nil, err
+	}
+	s := &Session{Host: host, source: &source{}}
+	s.holdMessages()
+	for _, f := range files {
+		n, err := network.Read(f)
+		if err != nil {
+			return nil, err
+		}
+		if n.Selected.Warning != "" {
+			s.warn("%s", n.Selected.Warning)
+		}
+		s.Networks = append(s.Networks, Network{Network: n, SHA256: n.Digest()})
+	}
+	err := s.normalise(o.Mean, o.Std)
+	if err == nil {
+		err = s.openImages(ctx, o)
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// holdMessages delays notes and warnings until the first images are read, so that a rejected command shows only its error.
+func (s *Session) holdMessages() {
+	var held []func()
+	started := false
+	hold := func(show func(string)) func(string) {
+		return func(text string) {
+			if started {
+				show(text)
+			} else {
+				held = append(held, func() { show(text) })
+			}
+		}
+	}
+	s.Note, s.Warn = hold(s.Note), hold(s.Warn)
+	s.start = func() {
+		for _, show := range held {
+			show()
+		}
+		held, started = nil, true
+	}
+}
+
+// Files returns the networks that --checkpoint names.
+func (o Options) Files(checkpoints []string) (files []network.File) {
+	for _, path := range checkpoints {
+		files = append(files, network.File{Path: path, Arch: o.Arch, Weights: o.Weights})
+	}
+	return files
+}
+
+// Validate reports impossible options.
+func (o Options) Validate() error {
+	switch {
+	case !slices.Contains([]data.Split{"", data.Train, data.Val, data.Test, data.All}, o.Split):
+		return Invalid("--split %q: choose train, val, test or all", o.Split)
+	case o.Size != 0 && (o.Size < input.MinSize || o.Size > input.MaxSize):
+		return Invalid("--val-size %d: choose %d to %d pixels", o.Size, input.MinSize, input.MaxSize)
+	case len(o.Mean) != len(o.Std) && (len(o.Mean) == 0 || len(o.Std) == 0):
+		return Invalid("--mean and --std belong together: give both, each one number or three, from 0 to 1")
+	}
+	return nil
+}
+
+// Close releases the packs that the images are read from.
+func (s *Session) Close() { s.source.close() }
+
+// Group returns a session of some of the networks, by index, whose outputs are in one order: first the images' classes, then any
+// others that the networks have. It shares the images with s and needs no Close.
+func (s *Session) Group(indices ...int) (*Session, error) {
+	g := *s
+	g.Networks, g.Warnings = nil, slices.Clone(s.Warnings)
+	classes := s.source.classes
+	g.Classes = classes
+	for _, i := range indices {
+		n := s.Networks[i]
+		var err error
+		if n.Network, err = n.Reorder(classes, g.Classes); err != nil {
+			return nil, err
+		}
+		if k := n.Outputs(); n.Classes == nil && len(classes) > 0 && k > 0 && k != len(classes) {
+			return nil, Invalid("%s is a network for %d classes and does not name them; the images are of %d classes", n.Path, k, len(classes))
+		}
+		for _, other := range g.Networks {
+			if n.Outputs() != other.Outputs() || n.Classes != nil && other.Classes != nil && !slices.Equal(n.Classes, other.Classes) {
+				return nil, Invalid("%s and %s are for different classes: give networks for the same ones", other.Path, n.Path)
+			}
+		}
+		if g.Networks = append(g.Networks, n); n.Classes != nil {
+			g.Classes = n.Classes
+		}
+	}
+	g.checkClassOrder()
+	return &g, nil
+}
+
+// openEnsemble opens all checkpoints as one group. The caller closes it.
+func openEnsemble(ctx context.Context, host Host, o Options, checkpoints []string) (*Session, error) {
+	s, err := Open(ctx, host, o, o.Files(checkpoints))
+	if err != nil {
+		return nil, err
+	}
+	all := make([]int, len(checkpoints))
+	for i := range all {
+		all[i] = i
+	}
+	g, err := s.Group(all...)
+	if err != nil {
+		s.Close()
+	}
+	return g, err
+}
+
+// Outputs returns the number of classes that the networks distinguish.
+func (s *Session) Outputs() int { return s.Networks[0].Outputs() }
+
+func (s *Session) warn(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(s.Warnings, text) {
+		s.Warnings = append(s.Warnings, text)
+		s.Warn(text)
+	}
+}
+
+// NetworkInfo states which weights were measured, and with which input specification.
+type NetworkInfo struct {
+	Weights  string `json:"weights"`         // best or last of a run, or file
+	Averaged bool   `json:"averaged"`        // they are a run's EMA
+	Epoch    int    `json:"epoch,omitempty"` // epochs that they were trained for
+	input.Spec
+}
+
+// weightsOfFile is NetworkInfo.Weights where there was no choice.
+const weightsOfFile = "file"
+
+// Info describes the network for results.
+func (n Network) Info() NetworkInfo {
+	info := NetworkInfo{Weights: n.Selected.Weights, Averaged: n.Selected.Averaged, Epoch: n.Meta.Epoch, Spec: n.View.Input}
+	if info.Weights == "" {
+		info.Weights = weightsOfFile
+	}
+	return info
+}
+
+// WeightsText describes the weights, as in "best weights (epoch 3), not averaged".
+func (n NetworkInfo) WeightsText() string {
+	var b strings.Builder
+	if n.Weights == weightsOfFile {
+		b.WriteString("the file's weights")
+	} else {
+		b.WriteString(n.Weights + " weights")
+	}
+	if n.Epoch > 0 {
+		fmt.Fprintf(&b, " (epoch %d)", n.Epoch)
+	}
+	if n.Averaged {
+		b.WriteString(", averaged (EMA)")
+	} else if n.Weights != weightsOfFile {
+		b.WriteString(", not averaged")
+	}
+	return b.String()
+}
+
+// Measurement states what a result was measured on. NetworkInfo is that of the first network.
+type Measurement struct {
+	Split    string   `json:"split"`        // train, val, test or all
+	Total    int      `json:"split_images"` // images in the split, of which the result may cover a sample
+	SHA256   string   `json:"images_sha256,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+	NetworkInfo
+}
+
+// Measurement describes the session for its result.
+func (s *Session) Measurement() Measurement {
+	return Measurement{s.Split, s.Total, s.SHA256, s.Warnings, s.Networks[0].Info()}
+}
+
+// SplitText describes n measured images, as in "500 of the 1000 images of split val".
+func (m Measurement) SplitText(n int) string {
+	count := fmt.Sprintf("%d images", n)
+	if n == 1 {
+		count = "1 image"
+	}
+	if n < m.Total {
+		count = fmt.Sprintf("%d of %d images", n, m.Total)
+	}
+	return fmt.Sprintf("split %s, %s", m.Split, count)
+}
+
+// Text describes the whole measurement of n images in one line.
+func (m Measurement) Text(n int) string {
+	return fmt.Sprintf("%s; %s; %s", m.SplitText(n), m.Spec, m.WeightsText())
+}

@@ -1,0 +1,167 @@
+package eval
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+
+	"mp/data"
+	"mp/job"
+	"mp/worker/train"
+)
+
+// This file relates the evaluated images to those that the networks were trained on.
+
+// chooseSplit opens the data set and resolves the default split. That is val if the data set has one of its own, or if a network was
+// trained on it, in which case the images are held out as they were for that run. Any other data set is evaluated whole.
+func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split, error) {
+	c, valSplit := s.source, s.firstJob().ValSplit
+	var err error
+	if c.root, err = s.OpenRoot(ctx, c.dir, valSplit); err != nil {
+		return cmp.Or(split, data.Val), err
+	}
+	for _, n := range s.Networks {
+		spec, trained := n.Job()
+		if !trained || c.own {
+			continue
+		}
+		if c.own = sameFile(spec.Data, c.dir); c.root.HasValidation() {
+			continue
+		}
+		root := c.root
+		if spec.ValSplit != valSplit {
+			if root, err = s.OpenRoot(ctx, c.dir, spec.ValSplit); err != nil {
+				return split, err
+			}
+		}
+		if c.own = c.own || s.isCopy(ctx, root, n, spec); c.own {
+			c.root = root
+		}
+	}
+	switch {
+	case split != "":
+		return split, nil
+	case c.own || c.root.HasValidation():
+		return data.Val, nil
+	case s.firstJob().Data == "":
+		s.Note(fmt.Sprintf("using all images of %s, which has no validation split; if the network was trained on it by mp, --split val takes those that were held out", c.dir))
+	}
+	return data.All, nil
+}
+
+func sameFile(a, b string) bool {
+	x, err1 := os.Stat(a)
+	y, err2 := os.Stat(b)
+	return err1 == nil && err2 == nil && os.SameFile(x, y)
+}
+
+// isCopy reports whether root is the data set of a run at another path: by a sample of its images or, if the original is gone, by
+// its classes and the number of its training images.
+func (s *Session) isCopy(ctx context.Context, root *data.Root, n Network, spec job.Spec) bool {
+	const sampled = 256
+	files := root.Paths(data.Train)
+	original := s.trainingSet(ctx, spec.Data, spec.ValSplit)
+	same := false
+	switch {
+	case n.Classes != nil && !slices.Equal(n.Classes, root.Classes()):
+	case original.Len() == 0:
+		var epochs []train.LedgerEntry
+		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // without a ledger nothing matches
+		packed := len(files)
+		if p := s.trainingPack(s.source.dir); p != nil {
+			packed -= len(p.Skipped())
+		}
+		same = slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool { return int(e.Images)+spec.AdvWatchImages == packed })
+	case original.Len() == len(files):
+		sample := make([]string, min(sampled, len(files)))
+		for i := range sample {
+			sample[i] = files[i*len(files)/len(sample)]
+		}
+		found, err := original.Duplicates(ctx, sample)
+		same = err == nil && 2*found > len(sample)
+	}
+	if same {
+		s.Note(fmt.Sprintf("%s matches %s, which %s was trained on, and is split in the same way; --split all takes every image", s.source.dir, spec.Data, n.Path))
+	}
+	return same
+}
+
+// trainingPack opens a pack of a data set's training images, if there is one. Close releases it.
+func (s *Session) trainingPack(dir string) *data.Pack {
+	if dir == "" {
+		return nil
+	}
+	for _, folder := range s.PackFolders(dir) {
+		var newest *data.Pack
+		for _, path := range data.PacksIn(folder, data.Train) {
+			if p, err := data.OpenPack(path); err == nil {
+				if s.source.packs = append(s.source.packs, p); newest == nil || p.Made().After(newest.Made()) {
+					newest = p
+				}
+			}
+		}
+		if newest != nil {
+			return newest
+		}
+	}
+	return nil
+}
+
+// trainingSet finds what is left of the training images of a data set.
+func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) data.TrainingSet {
+	t := data.TrainingSet{Pack: s.trainingPack(dir)}
+	root := s.source.root
+	if dir != s.source.dir && (t.Pack == nil || t.Pack.Encoding() != data.Pixels) {
+		root, _ = s.OpenRoot(ctx, dir, valSplit) // it may be gone
+	} else if dir != s.source.dir {
+		return t
+	}
+	if root != nil {
+		t.Files = root.Paths(data.Train)
+	}
+	// A pack that was made for another --val-split holds other images than the run trained on.
+	if t.Pack != nil && t.Files != nil && t.Len() != len(t.Files) {
+		t.Pack = nil
+	}
+	return t
+}
+
+// CheckDuplicates warns if images of the session are also training images: of a network's run or, where those are unknown, of the
+// evaluated data set. The only error is ctx's.
+func (s *Session) CheckDuplicates(ctx context.Context) error {
+	c := s.source
+	if c.root == nil || s.Split == string(data.Train) && c.own {
+		return nil
+	}
+	var files []string
+	for _, m := range s.Images {
+		files = append(files, m.Path)
+	}
+	checked := map[string]bool{}
+	for _, n := range s.Networks {
+		spec, trained := n.Job()
+		if checked[spec.Data] {
+			continue
+		}
+		checked[spec.Data] = true
+		var training data.TrainingSet
+		dir := spec.Data
+		if trained && !sameFile(dir, c.dir) {
+			training = s.trainingSet(ctx, dir, spec.ValSplit)
+		}
+		if training.Len() == 0 && (c.own || s.Split == string(data.Val) || s.Split == string(data.Test)) {
+			dir, training = c.dir, s.trainingSet(ctx, c.dir, "")
+		}
+		count, err := training.Duplicates(ctx, files)
+		if err != nil {
+			return err
+		}
+		if count > 0 {
+			s.warn("%s", data.DuplicatesWarning(count, len(files), "evaluated", dir))
+		}
+	}
+	return nil
+}

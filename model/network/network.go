@@ -1,0 +1,147 @@
+// Package network reads trained networks from checkpoints: architecture, weights, class names and input specification. A Network is
+// host memory only; Build makes a model of it on a device. The package must not import images, workers or commands.
+//
+// Start reading at Network, then Read.
+package network
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+
+	"mp/checkpoint"
+	"mp/data/input"
+	"mp/internal/plain"
+	"mp/job"
+	"mp/model"
+	"mp/ops"
+)
+
+// Network is an architecture with its weights. Arch, Graph and Arrays suffice for Build; Read fills in the rest.
+type Network struct {
+	Arch   string
+	Graph  *model.Graph           // of an exported network; else nil
+	Arrays map[string]model.Array // float32, by PyTorch's names
+
+	Path     string               // as the user gave it
+	Selected checkpoint.Selection // the checkpoint that Path resolved to
+	Meta     checkpoint.Meta
+	Classes  []string   // names of the outputs; nil if the file has none
+	Input    input.Spec // fields that the file does not specify are zero
+}
+
+// Outputs returns the number of classes, or 0 if the last layer is missing.
+func (n Network) Outputs() int {
+	head := model.Head(n.Arch, n.Graph)
+	if a := n.Arrays[head+".bias"]; len(a.Shape) == 1 {
+		return int(a.Shape[0])
+	}
+	if n.Graph == nil {
+		return 0
+	}
+	if a := n.Arrays[head+".weight"]; len(a.Shape) > 1 {
+		return int(a.Shape[0])
+	}
+	return n.Graph.Classes
+}
+
+// Job returns the job that trained the network, and whether the file has one.
+func (n Network) Job() (spec job.Spec, ok bool) {
+	return spec, json.Unmarshal(n.Meta.Job, &spec) == nil && spec.Data != ""
+}
+
+// Build makes the model, with as many classes as the network has. The caller frees it.
+func (n Network) Build(s *ops.Scope, o model.Options) (*model.Model, error) {
+	o.Blank, o.Graph = true, n.Graph
+	o.Classes = max(n.Outputs(), 1) // without a head, Load reports that it is missing
+	m, err := model.New(s, n.Arch, o)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := m.Load(s, n.Arrays, model.Exact); err != nil {
+		m.Free()
+		return nil, err
+	}
+	return m, nil
+}
+
+// Digest returns checkpoint.Digest of the weights. It equals that of a float32 file unless the network was reordered.
+func (n Network) Digest() string {
+	var all []checkpoint.Tensor
+	for name, a := range n.Arrays {
+		all = append(all, checkpoint.Tensor{Name: name, DType: checkpoint.F32, Shape: a.Shape, Data: a.Data})
+	}
+	return checkpoint.Digest(all)
+}
+
+// listedClasses is the most class names in a message.
+const listedClasses = 12
+
+// Reorder returns the network with its outputs permuted: first the classes of need, all of which it must have, then those of prefer,
+// then the rest. A network without class names is returned unchanged.
+func (n Network) Reorder(need, prefer []string) (Network, error) {
+	if n.Classes == nil {
+		return n, nil
+	}
+	index := make(map[string]int, len(n.Classes))
+	for i, name := range n.Classes {
+		index[name] = i
+	}
+	var order []int
+	var names, unknown []string
+	taken := make([]bool, len(n.Classes))
+	for i, list := range [][]string{need, prefer, n.Classes} {
+		for _, name := range list {
+			at, ok := index[name]
+			if !ok && i == 0 {
+				unknown = append(unknown, name)
+			}
+			if ok && !taken[at] {
+				order, names, taken[at] = append(order, at), append(names, name), true
+			}
+		}
+	}
+	if len(unknown) > 0 {
+		return n, fmt.Errorf("%w: %s does not know %d of the %d classes of these images: %s; it knows %s: leave those images out, or train with --init %[2]s on all",
+			job.ErrConfig, n.Path, len(unknown), len(need), plain.Some(unknown, listedClasses), plain.Some(n.Classes, listedClasses))
+	}
+	if slices.Equal(names, n.Classes) {
+		return n, nil
+	}
+	head := HeadArrays(model.Head(n.Arch, n.Graph), n.Arrays)
+	if len(head) == 0 {
+		return n, fmt.Errorf("%w: the classes of %s are in another order than those of the images, and it does not end in a layer that can be reordered: "+
+			"give images with its classes, %s", job.ErrConfig, n.Path, plain.Some(n.Classes, listedClasses))
+	}
+	n.Classes, n.Arrays = names, maps.Clone(n.Arrays)
+	for name, a := range head {
+		size := len(a.Data) / len(order)
+		permuted := model.Array{Shape: a.Shape, Data: make([]byte, 0, len(a.Data))}
+		for _, from := range order {
+			permuted.Data = append(permuted.Data, a.Data[from*size:(from+1)*size]...)
+		}
+		n.Arrays[name] = permuted
+	}
+	return n, nil
+}
+
+// HeadArrays returns the weight and bias of the last layer, which have a row for each class.
+func HeadArrays(layer string, arrays map[string]model.Array) map[string]model.Array {
+	out := map[string]model.Array{}
+	for _, name := range []string{layer + ".weight", layer + ".bias"} {
+		if a, ok := arrays[name]; ok && len(a.Shape) > 0 && a.Shape[0] > 0 {
+			out[name] = a
+		}
+	}
+	return out
+}
+
+// ClassNames returns the class names of a file, or nil unless there is a distinct one for each output.
+func ClassNames(m checkpoint.Images, outputs int) []string {
+	sorted := slices.Sorted(slices.Values(m.Classes))
+	if len(m.Classes) != outputs || len(slices.Compact(sorted)) != outputs {
+		return nil
+	}
+	return m.Classes
+}

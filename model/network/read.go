@@ -1,0 +1,171 @@
+package network
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/checkpoint"
+	"mp/internal/plain"
+	"mp/job"
+	"mp/model"
+)
+
+// Names of tensors that are not weights.
+const (
+	emaPrefix     = "ema."
+	BatchesSuffix = "num_batches_tracked" // the update counter of PyTorch's batch norm
+)
+
+// File names a network to read.
+type File struct {
+	Path    string // a run directory, or anything that checkpoint.Read takes
+	Arch    string // a built-in architecture or an exported network; empty: the file's own
+	Weights string // of a run: checkpoint.WeightsBest or WeightsLast; empty: best
+}
+
+// Read reads a network with the weights that validation uses. The optimizer's state stays on disk.
+func Read(f File) (Network, error) {
+	selected, err := checkpoint.Select(f.Path, f.Weights, checkpoint.WeightsBest)
+	if err != nil {
+		return Network{}, err
+	}
+	state, err := checkpoint.Open(selected.Path)
+	if err != nil {
+		return Network{}, err
+	}
+	defer state.Close()
+	n := Network{Arch: f.Arch, Arrays: Arrays(Validated(state.State)), Path: f.Path, Selected: selected, Meta: state.Meta, Input: state.Meta.Images.Input()}
+	switch {
+	case job.Exported(f.Arch):
+		var exported Network
+		if exported, err = readExported(f.Arch); err == nil {
+			n.Graph, n.Input = exported.Graph, n.Input.Or(exported.Input)
+		}
+	case f.Arch == "":
+		if n.Graph, err = GraphOf(state.State); n.Graph != nil {
+			n.Arch = cmp.Or(state.Meta.Arch, n.Graph.Name)
+		} else if err == nil {
+			n.Arch, err = GuessArch(state.State)
+		}
+	}
+	if err != nil {
+		return Network{}, fmt.Errorf("load %s: %w", f.Path, err)
+	}
+	for name, a := range n.Arrays { // the file is mapped, and closed on return
+		a.Data = bytes.Clone(a.Data)
+		n.Arrays[name] = a
+	}
+	if state.Best != nil {
+		n.Selected.Weights = checkpoint.WeightsBest
+	}
+	n.Classes = ClassNames(state.Meta.Images, n.Outputs())
+	return n, nil
+}
+
+// GuessArch identifies a built-in architecture by its name in any case, or by a tensor that only it has.
+func GuessArch(state *checkpoint.State) (string, error) {
+	if job.Exported(state.Meta.Arch) {
+		return state.Meta.Arch, nil
+	}
+	for _, m := range job.Models() {
+		if strings.EqualFold(m.Name, state.Meta.Arch) {
+			return m.Name, nil
+		}
+	}
+	for _, m := range job.Models() {
+		if _, ok := checkpoint.Find(state.Model, m.Tensor); ok {
+			return m.Name, nil
+		}
+	}
+	var names []string
+	for _, t := range state.Model {
+		names = append(names, t.Name)
+	}
+	return "", fmt.Errorf("it names no model, and its tensors, %s, are of none that mp knows; if it is one of %s all the same, give --model: %w",
+		plain.Some(names, 3), strings.Join(job.ModelNames(), ", "), job.ErrConfig)
+}
+
+// Validated returns the tensors that validation uses: the best weights of a PyTorch file that has them, else the EMA if there is one.
+func Validated(state *checkpoint.State) []checkpoint.Tensor {
+	if state.Best != nil {
+		return state.Best
+	}
+	out := slices.Clone(state.Model)
+	for i, t := range out {
+		if average, ok := checkpoint.Find(state.Optimizer, emaPrefix+t.Name); ok {
+			average.Name = t.Name
+			out[i] = average
+		}
+	}
+	return out
+}
+
+// Arrays converts the weights among a checkpoint's tensors to float32. Masks and counters are dropped.
+func Arrays(tensors []checkpoint.Tensor) map[string]model.Array {
+	numeric := []checkpoint.DType{checkpoint.F64, checkpoint.F32, checkpoint.F16, checkpoint.BF16, checkpoint.I64, checkpoint.I32}
+	out := make(map[string]model.Array, len(tensors))
+	for _, t := range tensors {
+		if strings.HasSuffix(t.Name, BatchesSuffix) || !slices.Contains(numeric, t.DType) || t.Len() == 0 {
+			continue
+		}
+		if t.DType != checkpoint.F32 {
+			t = checkpoint.FromFloat32s(t.Name, t.Shape, t.Float32s())
+		}
+		out[t.Name] = model.Array{Shape: t.Shape, Data: t.Data}
+	}
+	return out
+}
+
+// GraphOf returns the graph of an exported network, which is stored in the file's metadata or in its job; nil if there is none.
+func GraphOf(state *checkpoint.State) (*model.Graph, error) {
+	text := state.Meta.Network
+	var spec struct {
+		Graph string `json:"graph"`
+	}
+	if text == "" && json.Unmarshal(state.Meta.Job, &spec) == nil {
+		text = spec.Graph
+	}
+	if text == "" {
+		return nil, nil
+	}
+	g, err := model.ReadGraph(text)
+	if err != nil {
+		return nil, err
+	}
+	return g.For(Network{Graph: g, Arrays: Arrays(state.Model)}.Outputs()) // the job may have replaced the last layer
+}
+
+// ReadGraph reads the graph of an exported network.
+func ReadGraph(path string) (*model.Graph, error) {
+	n, err := readExported(path)
+	return n.Graph, err
+}
+
+// readExported reads an exported network's graph and input specification.
+func readExported(path string) (Network, error) {
+	selected, err := checkpoint.Select(path, "", checkpoint.WeightsBest)
+	if err != nil {
+		return Network{}, err
+	}
+	state, err := checkpoint.Open(selected.Path)
+	if err != nil {
+		return Network{}, err
+	}
+	defer state.Close()
+	g, err := GraphOf(state.State)
+	switch {
+	case err == nil && g == nil:
+		err = fmt.Errorf("it has weights and no network: write it in Python by mp_trainer.export(NETWORK, %q): %w", filepath.Base(path), job.ErrConfig)
+	case err == nil:
+		err = g.Fits(Arrays(state.Model))
+	}
+	if err != nil {
+		return Network{}, fmt.Errorf("load %s: %w", path, err)
+	}
+	return Network{Graph: g, Input: state.Meta.Images.Input()}, nil
+}

@@ -1,0 +1,56 @@
+package report
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+
+	"mp/report/chart"
+)
+
+// A confusion matrix is kept as its non-zero cells, so that its memory does not grow with the square of the classes.
+
+// CountCells returns the cells of pairs of true and predicted classes, row by row.
+func CountCells(pairs [][2]int) []Cell {
+	counts := map[[2]int]int{}
+	for _, p := range pairs {
+		counts[p]++
+	}
+	var cells []Cell
+	for p, n := range counts {
+		cells = append(cells, Cell{True: p[0], Said: p[1], Count: n})
+	}
+	slices.SortFunc(cells, func(a, b Cell) int { return cmp.Or(cmp.Compare(a.True, b.True), cmp.Compare(a.Said, b.Said)) })
+	return cells
+}
+
+// denseClasses is the most classes for which a table has a column each.
+const denseClasses = 1000
+
+// ConfusionTable has a row for each true class and a column for each predicted one. Above denseClasses it has a row for each cell.
+func ConfusionTable(classes []string, cells []Cell) [][]string {
+	if len(classes) > denseClasses {
+		rows := [][]string{{"class", "predicted", "images"}}
+		for _, c := range cells {
+			rows = append(rows, []string{classes[c.True], classes[c.Said], strconv.Itoa(c.Count)})
+		}
+		return rows
+	}
+	rows := [][]string{append([]string{"class"}, classes...)}
+	for _, name := range classes {
+		rows = append(rows, append([]string{name}, slices.Repeat([]string{"0"}, len(classes))...))
+	}
+	for _, c := range cells {
+		rows[1+c.True][1+c.Said] = strconv.Itoa(c.Count)
+	}
+	return rows
+}
+
+// ConfusionChart draws the cells.
+func ConfusionChart(names []string, cells []Cell) chart.Matrix {
+	m := chart.Matrix{Names: names}
+	for _, c := range cells {
+		m.Cells = append(m.Cells, chart.Cell{Row: c.True, Column: c.Said, Count: c.Count})
+	}
+	return m
+}
