@@ -15,6 +15,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/data/input"
 	"mp/internal/plain"
 	"mp/internal/table"
 	"mp/job"
@@ -160,6 +161,7 @@ func writeFacts(out io.Writer, s *checkpoint.State, sum checkpointSummary) {
 	fact(m.Source == "mp", "seed", "%d", m.Seed)
 	fact(len(m.Images.Classes) > 0, "classes", "%d: %s", len(m.Images.Classes), printable(plain.Some(m.Images.Classes, 12)))
 	fact(m.Images.Side > 0, "images", "%d pixels a side, scale %s, interpolation %s", m.Images.Side, cmp.Or(m.Images.Scale, "unknown"), cmp.Or(m.Images.Interpolation, "unknown"))
+	fact(len(m.Images.Mean) > 0, "normalisation", "mean %s, std %s", input.FormatValues(m.Images.Mean), input.FormatValues(m.Images.Std))
 	fact(len(m.Job) > 0, "job", "%s", printable(compactJSON(m.Job)))
 	for _, k := range optimizerKinds(s.Optimizer) {
 		fact(true, "optimizer "+printable(k.name), "%d tensors, %s elements", k.tensors, cli.Thousands(k.elements))

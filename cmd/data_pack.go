@@ -191,6 +191,7 @@ func packsIn(dir string) []string {
 		for _, split := range []data.Split{data.Train, data.Val, data.Test} {
 			packs = append(packs, data.PacksIn(folder, split)...)
 		}
+		packs = append(packs, data.EvaluationPacksIn(folder)...)
 	}
 	return packs
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"image"
 	"iter"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -15,6 +16,8 @@ import (
 
 // miniPlacesName matches the names in the lists of MiniPlaces.
 var miniPlacesName = regexp.MustCompile(`^(train/.+|val|test)/\d{8}\.jpg$`)
+
+var evaluationPackName = regexp.MustCompile(`^(train|val|test)-\d+-[a-z]+-\d+\.pack$`)
 
 // Data describes images for the defaults of an input specification, by a sample of their files.
 func (r *Root) Data(entries []Entry) input.Data {
@@ -68,22 +71,29 @@ func (s Packs) Data(split Split) (input.Data, error) {
 }
 
 // OpenFor opens a pack for evaluation: the View of its records is the View of the files. It holds the original pixels of small uniform
-// images, and otherwise the images resized as the view resizes them, without compression where there is room. Without files it is Open.
+// images, and otherwise the images resized as the view resizes them, without compression where there is room. Without files it
+// opens such a pack if there is one, else that of Open.
 func (s Packs) OpenFor(ctx context.Context, split Split, in input.Spec) (*Pack, error) {
 	recipe, err := View{Input: in}.Recipe()
 	if err != nil {
 		return nil, err
 	}
-	if s.Root == nil {
-		return s.Open(ctx, split)
-	}
-	entries, err := s.Root.Entries(split)
-	if err != nil {
-		return s.Open(ctx, split)
-	}
-	o := packOpening{Packs: s, split: split, entries: entries, window: recipe.val.window(in.Size)}
+	o := packOpening{Packs: s, split: split, window: recipe.val.window(in.Size)}
 	o.window.Side = o.window.Resize
-	if d := s.Root.Data(entries); d.Uniform && d.Side >= MinSide && d.Side <= max(o.window.Resize, ImageSize) {
+	if s.Root != nil {
+		o.entries, err = s.Root.Entries(split)
+	}
+	if s.Root == nil || err != nil {
+		for _, folder := range s.Folders {
+			for _, o.aside = range []bool{true, false} {
+				if IsPack(o.path(folder)) {
+					return OpenPack(o.path(folder))
+				}
+			}
+		}
+		return s.Open(ctx, split)
+	}
+	if d := s.Root.Data(o.entries); d.Uniform && d.Side >= MinSide && d.Side <= max(o.window.Resize, ImageSize) {
 		o.window = pixel.Square(d.Side)
 	}
 	if o.Store == StoreJPEG {
@@ -98,6 +108,17 @@ func (s Packs) OpenFor(ctx context.Context, split Split, in input.Spec) (*Pack, 
 		return p.Encoding() == JPEGFiles
 	})
 	return o.open(ctx)
+}
+
+// EvaluationPacksIn lists the packs of OpenFor in a folder that PacksIn leaves out, since they cannot be trained on.
+func EvaluationPacksIn(folder string) (paths []string) {
+	names, _ := os.ReadDir(folder)
+	for _, n := range names {
+		if evaluationPackName.MatchString(n.Name()) {
+			paths = append(paths, filepath.Join(folder, n.Name()))
+		}
+	}
+	return paths
 }
 
 // path is where the pack is stored in a folder: val-224.pack, or with another transform than the usual one val-256-bicubic-224.pack.

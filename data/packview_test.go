@@ -78,6 +78,13 @@ func TestAPackForEvaluationGivesTheViewOfItsFiles(t *testing.T) {
 					t.Fatalf("%s, %v: record %d of %s differs from its file (%v, %v)", name, view.Input, i, p.Path(), err1, err2)
 				}
 			}
+			if name == "photos" {
+				alone, err := Packs{Folders: packs.Folders}.OpenFor(t.Context(), Val, view.Input)
+				if err != nil || alone.Path() != p.Path() {
+					t.Fatalf("%v without the files: got %v, want %s", view.Input, err, p.Path())
+				}
+				alone.Close()
+			}
 			p.Close()
 		}
 		again, err := OpenPack(lossy.Path())

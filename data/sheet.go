@@ -168,3 +168,9 @@ func text(m draw.Image, face letters, ink image.Image, x, y, width int, line str
 	d := font.Drawer{Dst: m, Src: ink, Face: face, Dot: fixed.P(x, y)}
 	d.DrawString(line)
 }
+
+// tileSide is the side in pixels that a tile needs for its captions.
+const tileSide = 128
+
+// ZoomFor is the Zoom of a sheet at which images of a size have room for their captions.
+func ZoomFor(size int) int { return max(1, tileSide/size) }

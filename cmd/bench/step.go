@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/data/input"
 	"mp/internal/median"
 	"mp/job"
 )
@@ -149,7 +150,7 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 	f.StringSliceVar(&o.models, "model", job.ModelNames(), "networks, or files of networks from PyTorch, separated by commas")
 	f.StringSliceVar(&o.modes, "mode", []string{modeFP32, modeChannelsLast, modeBF16}, "precisions and layouts, separated by commas")
 	f.IntVar(&o.Batch, "batch-size", 32, "images per step; with --workers: 64 for all workers together")
-	f.IntVar(&o.Size, "image-size", 128, "side of the images in pixels")
+	f.IntVar(&o.Size, "image-size", input.MiniPlacesSize, "side of the images in pixels")
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads of both sides; 0: one per core, with --workers one each")
 	f.IntVar(&o.Workers, "workers", 0, "processes that train together, compared with DistributedDataParallel; 0: a single process")
 	f.IntVar(&o.Shards, "shards", 0, "with --workers: shards into which ours split the batch; 0: as mp train does")

@@ -34,6 +34,9 @@ func (o *benchStepOptions) prepareNetworks(sized bool) (leave func(), err error)
 		if err != nil {
 			return leave, err
 		}
+		if g.Gray {
+			return leave, fmt.Errorf("%w: --model %s takes one channel, and this benchmark feeds RGB images: export the network with three", job.ErrConfig, name)
+		}
 		if o.sizes[name] = o.Size; !g.AnySide {
 			if sized && o.Size != g.Side {
 				return leave, fmt.Errorf("%w: --image-size %d: %s takes only images of %d pixels", job.ErrConfig, o.Size, name, g.Side)

@@ -25,8 +25,8 @@ const (
 	attackedImages = 4
 )
 
-// tileSide is how large the smallest images are drawn.
-const tileSide = 128
+// maxTileSide keeps the three tiles of an image within metrics.MaxPictureBytes.
+const maxTileSide = 256
 
 // chosen are n of the images that the run trains on: those of the smallest fingerprints, so that no order of the list favours
 // a class.
@@ -149,7 +149,15 @@ func (l *looked) Draw(r *Replica) ([]metrics.Picture, error) {
 	add := func(tag, what string, s data.Sheet, tilesAnImage int) error {
 		s.Title = fmt.Sprintf("epoch %d, update %d", r.At.Validated, r.At.Done)
 		s.Subtitle = what
-		s.Zoom = max(1, tileSide/l.tiles[0].Side)
+		s.Zoom = data.ZoomFor(l.tiles[0].Side)
+		s.Tiles = slices.Clone(s.Tiles)
+		for i, t := range s.Tiles {
+			m, err := pixel.Fit(pixel.Image{Pix: t.Pixels, W: t.Side, H: t.Side}, min(t.Side, maxTileSide))
+			if err != nil {
+				return err
+			}
+			s.Tiles[i].Pixels, s.Tiles[i].Side = m.Pix, m.W
+		}
 		png, err := Within(s, tilesAnImage, metrics.MaxPictureBytes)
 		if err != nil {
 			return err
