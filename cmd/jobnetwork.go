@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"path/filepath"
@@ -181,5 +182,18 @@ func canWeigh(s job.Spec, root *data.Root) error {
 		images[e.Label]++
 	}
 	_, err = s.WeightsOf(root.Classes(), images)
+	return err
+}
+
+// warnOfDuplicates counts the validation images that are also training images. Root is nil if there are only packs.
+func warnOfDuplicates(ctx context.Context, e *cli.Env, root *data.Root, train *data.Pack) error {
+	if root == nil {
+		return nil
+	}
+	val := root.Paths(data.Val)
+	n, err := data.TrainingSet{Pack: train, Files: root.Paths(data.Train)}.Duplicates(ctx, val)
+	if n > 0 {
+		fmt.Fprintln(e.Stderr, "warning:", data.DuplicatesWarning(n, len(val), "validation", root.Dir()))
+	}
 	return err
 }

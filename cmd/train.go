@@ -230,6 +230,9 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 		fewer = cli.HoldFewer(&r.spec, trainPack)
 		r.recorded.AdvWatchImages = r.spec.AdvWatchImages
 	}
+	if err := warnOfDuplicates(ctx, e, packs.Root, trainPack); err != nil {
+		return err
+	}
 	if r.dryRun {
 		return dryRun(ctx, e, r.spec, trainPack, valPack)
 	}

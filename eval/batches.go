@@ -59,7 +59,7 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 }
 
 // Batches calls visit with the images in order, size at a time, while the next batch is decoded. Unreadable images move from Images to
-// Unreadable and leave no gap in a batch. It sets SHA256.
+// Unreadable and leave no gap in a batch.
 func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error) error {
 	s.start()
 	batches := make(chan Batch)
@@ -92,13 +92,8 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 		return nil
 	})
 	var readable []Image
-	hash := sha256.New()
 	all.Go(func() error {
 		for b := range batches {
-			for i, m := range b.Images {
-				fmt.Fprintf(hash, "%s\x00%d\n", filepath.Base(m.Name), m.Label)
-				hash.Write(b.Image(0, i))
-			}
 			readable = append(readable, b.Images...)
 			if err := visit(b); err != nil {
 				return err
@@ -109,8 +104,31 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 	if err := all.Wait(); err != nil {
 		return err
 	}
-	s.Images, s.Unreadable, s.SHA256 = readable, append(s.Unreadable, unreadable...), hex.EncodeToString(hash.Sum(nil))
+	s.Images, s.Unreadable = readable, append(s.Unreadable, unreadable...)
 	return nil
+}
+
+// Hash sets SHA256 for the images that Batches has left.
+func (s *Session) Hash(ctx context.Context) error {
+	digests := make([][]byte, len(s.Images))
+	if err := data.Parallel(ctx, len(digests), func(i int) { digests[i] = s.Images[i].digest() }); err != nil {
+		return err
+	}
+	h := sha256.New()
+	for i, m := range s.Images {
+		fmt.Fprintf(h, "%s\x00%d\n%s", filepath.Base(m.Name), m.Label, digests[i])
+	}
+	s.SHA256 = hex.EncodeToString(h.Sum(nil))
+	return nil
+}
+
+// Scan reads every image once, to drop the unreadable ones, set SHA256 and check for duplicates before the real work starts.
+func (s *Session) Scan(ctx context.Context) error {
+	const batch = 64
+	if err := s.Batches(ctx, batch, func(Batch) error { return nil }); err != nil {
+		return err
+	}
+	return cmp.Or(s.Hash(ctx), s.checkDuplicates(ctx))
 }
 
 // Skipped returns the messages of Unreadable; never nil.

@@ -1,6 +1,7 @@
 package eval
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -116,7 +117,7 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 	}
 	defer e.Close()
 	s.Spread(c.Images)
-	if err := s.CheckDuplicates(ctx); err != nil {
+	if err := s.checkDuplicates(ctx); err != nil {
 		return nil, err
 	}
 	var totals tallies
@@ -129,7 +130,7 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 	})
 	bar.Finish()
 	if err == nil {
-		err = s.CheckUnreadable()
+		err = cmp.Or(s.CheckUnreadable(), s.Hash(ctx))
 	}
 	if err != nil {
 		return nil, err

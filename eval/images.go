@@ -3,6 +3,7 @@ package eval
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -46,6 +47,20 @@ func (m Image) Read(views ...data.View) ([][]byte, error) {
 		return nil, fmt.Errorf("%s: %w", cmp.Or(m.Path, m.Name), err)
 	}
 	return out, nil
+}
+
+// digest is the SHA-256 of the image's size and pixels before preprocessing, so it depends neither on the file format nor on a network.
+func (m Image) digest() []byte {
+	var original pixel.Image
+	if m.pack != nil {
+		original = pixel.Image{Pix: m.pack.Record(m.record), W: m.pack.Side(), H: m.pack.Side()}
+	} else if file, err := os.ReadFile(m.Path); err == nil { // Read reports errors
+		original, _ = pixel.DecodeFile(file)
+	}
+	h := sha256.New()
+	fmt.Fprintf(h, "%dx%d\n", original.W, original.H)
+	h.Write(original.Pix)
+	return h.Sum(nil)
 }
 
 // decode repeats the validation of a released run exactly where that resampled once: for the squares that its packs stored unchanged.

@@ -54,7 +54,7 @@ type Session struct {
 	Warnings []string
 
 	Unreadable []error // one for each image that Batches dropped
-	SHA256     string  // of the images' names, labels and pixels; set by Batches
+	SHA256     string  // of the images' names, labels and pixels; set by Hash
 
 	source *source
 	start  func() // shows the messages that were held back

@@ -129,9 +129,9 @@ func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) data.Tr
 	return t
 }
 
-// CheckDuplicates warns if images of the session are also training images: of a network's run or, where those are unknown, of the
+// checkDuplicates warns if images of the session are also training images: of a network's run or, where those are unknown, of the
 // evaluated data set. The only error is ctx's.
-func (s *Session) CheckDuplicates(ctx context.Context) error {
+func (s *Session) checkDuplicates(ctx context.Context) error {
 	c := s.source
 	if c.root == nil || s.Split == string(data.Train) && c.own {
 		return nil

@@ -7,6 +7,7 @@ import (
 	_ "image/jpeg" // pictures may be either
 	_ "image/png"
 	"maps"
+	"math"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -39,8 +40,8 @@ type attackRow struct {
 	Settings map[string]any `json:"settings,omitempty"` // all else that the figures depend on
 }
 
-// ofNetwork are the settings in which rows of two networks differ.
-const ofNetwork = "checkpoint_sha256"
+// ofNetwork are the settings in which comparable rows of two networks may differ.
+var ofNetwork = []string{"checkpoint_sha256", "weights", "averaged", "epoch", "mean", "std", "resize", "interpolation", "warnings"}
 
 // differences are the names of what two rows of the same attack did not do alike, for two networks: their figures are then of different
 // things.
@@ -48,7 +49,7 @@ func (a attackRow) differences(b attackRow) []string {
 	names := map[string]bool{}
 	for _, s := range []map[string]any{a.Settings, b.Settings} {
 		for name := range s {
-			if name != ofNetwork && !reflect.DeepEqual(a.Settings[name], b.Settings[name]) {
+			if !slices.Contains(ofNetwork, name) && !reflect.DeepEqual(a.Settings[name], b.Settings[name]) {
 				names[strings.ReplaceAll(name, "_", " ")] = true
 			}
 		}
@@ -82,8 +83,13 @@ func (a attackRow) settings() string {
 	var out []string
 	for _, name := range slices.Sorted(maps.Keys(a.Settings)) {
 		value := fmt.Sprint(a.Settings[name])
-		if n, ok := a.Settings[name].(float64); ok {
-			value = fmt.Sprintf("%.4g", n)
+		switch v := a.Settings[name].(type) {
+		case float64:
+			if value = fmt.Sprintf("%.4g", v); v == math.Trunc(v) {
+				value = fmt.Sprintf("%.0f", v)
+			}
+		case map[string]any:
+			value = "(" + attackRow{Settings: v}.settings() + ")"
 		}
 		if plain, is := strings.CutSuffix(name, "_sha256"); is && len(value) > digits {
 			name, value = plain, value[:digits]

@@ -48,7 +48,7 @@ const shownBeside = 6
 func (b *builder) mapsBeside() {
 	first := b.runs[0]
 	for k, method := range first.saliency.Methods {
-		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("The same validation images, and where each run's best checkpoint looks by %s. Below an image what is true; below a map whose it is, and what that network says.", method)}
+		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("The same images, and where each run's %s looks by %s. Below an image what is true; below a map whose it is, and what that network says.", first.saliency.checkpoint(), method)}
 		for i, m := range first.saliency.Images[:min(shownBeside, len(first.saliency.Images))] {
 			truth := "?"
 			if m.True >= 0 {
@@ -78,7 +78,7 @@ func (b *builder) maps(r *Run, s *Saliency) {
 	per := 1 + len(s.Methods)
 	g := Gallery{Columns: per * max(1, 6/per)}
 	shares := "red where it exceeds twice its mean"
-	g.Caption = fmt.Sprintf("Validation images and where the best checkpoint looks%s: %s. Saliency is the gradient of the loss of its own choice, the largest of three channels, %s.", b.of(r), joined(s.Methods), shares)
+	g.Caption = fmt.Sprintf("Where the %s looks%s in %s: %s. Saliency is the gradient of the loss of its own choice, the largest of its channels, %s.", s.checkpoint(), b.of(r), s.images(), joined(s.Methods), shares)
 	for _, m := range s.Images {
 		truth := "?"
 		if m.True >= 0 {

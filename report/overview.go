@@ -3,6 +3,8 @@ package report
 import (
 	"fmt"
 	"math"
+
+	"mp/checkpoint"
 )
 
 // inShort is the first chapter: what came out.
@@ -96,7 +98,7 @@ func (b *builder) finding(r *Run) [][]Span {
 	if v == nil {
 		b.missing = append(b.missing, r.Name+": no validation is recorded: the run ended before its first epoch did, or its files were lost.")
 		if e := r.evaluation; e != nil {
-			return [][]Span{spans(fmt.Sprintf("%s: %s %% top-1 and %s %% top-5 on %s, as evaluated for this report; no validation of the training is recorded.", r.Name, percent(e.Top1), percent(e.Top5), count(e.Images, "validation image")))}
+			return [][]Span{spans(fmt.Sprintf("%s: %s %% top-1 and %s %% top-5 on %s, as evaluated for this report; no validation of the training is recorded.", r.Name, percent(e.Top1), percent(e.Top5), e.images()))}
 		}
 		return [][]Span{spans(fmt.Sprintf("%s: no validation is recorded, so there is no result.", r.Name))}
 	}
@@ -119,8 +121,15 @@ func (b *builder) finding(r *Run) [][]Span {
 	if r.headline != "" {
 		out = append([][]Span{spans(fmt.Sprintf("%s: %s, and hardly resisted an attack any more.", r.Name, r.headline))}, out...)
 	}
-	if e := r.evaluation; e != nil && e.Images == v.Images && math.Abs(e.Top1-v.Top1) > .5 {
-		out = append(out, spans(fmt.Sprintf("%s: evaluated again for this report, the best checkpoint has %s %%; training said %s %%.", r.Name, percent(e.Top1), percent(v.Top1))))
+	e := r.evaluation
+	if e == nil {
+		return out
+	}
+	if e.Images == v.Images && math.Abs(e.Top1-v.Top1) > .5 || e.Weights == checkpoint.WeightsLast || e.Split != "" && e.Split != "val" {
+		out = append(out, spans(fmt.Sprintf("%s: evaluated again for this report on %s, the %s has %s %%; training said %s %%.", r.Name, e.images(), e.checkpoint(), percent(e.Top1), percent(v.Top1))))
+	}
+	for _, w := range e.Warnings {
+		out = append(out, []Span{{Text: r.Name + ": warning: " + w + "."}})
 	}
 	return out
 }

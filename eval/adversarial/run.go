@@ -151,7 +151,7 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 // scan reads the images once before the attack, to drop unreadable ones and to compute their hash.
 func (r *run) scan(ctx context.Context) error {
 	s := r.session
-	if err := s.Batches(ctx, r.Batch, func(eval.Batch) error { return nil }); err != nil {
+	if err := s.Scan(ctx); err != nil {
 		return err
 	}
 	if len(s.Images) == 0 {
@@ -160,7 +160,7 @@ func (r *run) scan(ctx context.Context) error {
 	for _, err := range s.Unreadable {
 		s.Warn(fmt.Sprintf("left out: %v", err))
 	}
-	return s.CheckDuplicates(ctx)
+	return nil
 }
 
 func (r *run) parts() int { return len(r.plans) * ((len(r.session.Images) + r.Batch - 1) / r.Batch) }

@@ -61,10 +61,7 @@ func Update(ctx context.Context, host eval.Host, c Config) error {
 	if err != nil {
 		return err
 	}
-	if err := s.Batches(ctx, c.Batch, func(eval.Batch) error { return nil }); err != nil { // for the hash
-		return err
-	}
-	if err := cmp.Or(s.CheckUnreadable(), s.CheckDuplicates(ctx)); err != nil {
+	if err := cmp.Or(s.Scan(ctx), s.CheckUnreadable()); err != nil {
 		return err
 	}
 	n, count := s.Networks[0], len(s.Images)

@@ -5,6 +5,7 @@
 package attribution
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -160,7 +161,7 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 		return sheets.add(b, found)
 	})
 	if err == nil {
-		err = sheets.flush()
+		err = cmp.Or(sheets.flush(), s.Hash(ctx))
 	}
 	if err != nil {
 		return nil, err
