@@ -215,8 +215,7 @@ func (k *apgdClimb) begin(c *ops.Scope, restart int) {
 	keys := drawn(k.r.keys, drawStart, restart, 0)
 	var t torch.Tensor
 	if k.ball.norm == Linf {
-		t = d.Uniform(k.r.x, keys)
-		t = d.Div(t, d.Largest(d.Abs(t), images...))
+		t = rescaled(d, d.Uniform(k.r.x, keys))
 	} else {
 		t = unit(d, d.Normal(k.r.x, keys))
 	}

@@ -135,8 +135,7 @@ func (k *sparseClimb) way(d *ops.Scope, few []int, step []float64) torch.Tensor 
 	}
 	least := d.Reshape(d.Pick(most, ops.From(d, at, n, 1)), n, 1, 1, 1)
 	sign := d.Where(d.Less(steep, least), d.Scale(steep, 0), d.Sign(k.grad.t))
-	count := d.Offset(d.SumKeep(d.Abs(sign), images...), 1e-10)
-	return d.Mul(sign, d.Div(perImage(d, step, dtypeOf(k.r.x)), count))
+	return d.Mul(sign, divide(d, perImage(d, step, dtypeOf(k.r.x)), d.SumKeep(d.Abs(sign), images...)))
 }
 
 // look updates the gradient at x, and returns the losses. With last it notes which samples are fooled.

@@ -17,6 +17,7 @@ type ascent struct {
 	restarts int     // each begins elsewhere; the best of each sample is kept
 	goal     Goal
 	loss     Loss
+	plain    bool // see Options.PlainLoss
 
 	start     func(s *ops.Scope, r *round, restart int) torch.Tensor // where a climb begins; nil: at the image
 	unbounded bool                                                   // steps do not return into the ball, only to [0, 1]
@@ -43,11 +44,16 @@ func perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch, g Goal, f fun
 	if err != nil {
 		return Result{}, err
 	}
+	defer r.free()
 	x := f(c, r)
 	if err := c.Err(); err != nil {
 		return Result{}, err
 	}
-	return Result{X: keep(s, c, x), Queries: r.queries, Targets: r.targets}, nil
+	res := Result{X: keep(s, c, x), Queries: r.queries, Targets: r.targets}
+	if ops.Defined(r.peak.t) {
+		res.GradientPeak = s.Share(r.peak.t)
+	}
+	return res, nil
 }
 
 // climbs tries every restart and keeps the best image of each sample.
@@ -126,7 +132,12 @@ func (a ascent) scorer(s *ops.Scope, r *round) scorer {
 		var clean torch.Tensor
 		r.count()
 		s.NoGrad(func() { clean = wide(s, r.v.Logits(s, r.x)) })
+		if a.plain {
+			return plainDivergence(clean)
+		}
 		return divergence(clean)
+	case a.plain:
+		return plainCrossEntropy(classes, seek)
 	}
 	return crossEntropy(classes, seek)
 }
@@ -188,7 +199,8 @@ func (k *climb) advance(c *ops.Scope, step int) {
 		grad = k.smooth.blur(d, grad)
 	}
 	if k.momentum {
-		grad = d.Div(grad, d.Offset(d.Scale(d.SumKeep(d.Abs(grad), images...), 1/pixels(grad)), tiny))
+		grad = rescaled(d, grad)
+		grad = divide(d, grad, d.Scale(d.SumKeep(d.Abs(grad), images...), 1/pixels(grad)))
 		if ops.Defined(k.sum.t) {
 			grad = d.Add(grad, d.Scale(k.sum.t, k.decay))
 		}

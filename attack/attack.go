@@ -6,6 +6,7 @@
 // worker that the sample is in.
 //
 // Start reading at Attack, then names.go, the table of attacks, then ascent.go, the loop that most attacks share.
+// Diagnose tells a failed attack from a robust network.
 package attack
 
 import (
@@ -42,10 +43,14 @@ type Batch struct {
 
 // Result is an attacked batch.
 type Result struct {
-	X       torch.Tensor // [N C H W], float32 or float64; belongs to the scope that the attack was given
-	Queries []int        // N: how often the victim was evaluated for each sample
-	Targets []int64      // N: the class that each sample was to be taken for; nil without a target
-	Facts   Facts        // of autoattack alone
+	X       torch.Tensor   // [N C H W], float32 or float64; belongs to the scope that the attack was given
+	Queries []int          // N: how often the victim was evaluated for each sample
+	Targets []int64        // N: the class that each sample was to be taken for; nil without a target
+	Broken  map[string]int // autoattack: samples by the attack that fooled them
+
+	// GradientPeak [N 1 1 1] is the largest magnitude in any input gradient of each sample: NaN or +Inf if one was not finite, and -1 if
+	// none was computed. It is undefined if none was for any sample. It stays on the device, and belongs to the same scope as X.
+	GradientPeak torch.Tensor
 }
 
 // Attack changes images. It holds no state: one may be used for any number of batches.

@@ -12,9 +12,6 @@ type ball struct {
 	eps  float64
 }
 
-// tiny avoids divisions by a length of zero.
-const tiny = 1e-12
-
 // images are the dimensions of one image in a batch.
 var images = []int64{1, 2, 3}
 
@@ -30,7 +27,7 @@ func (b ball) start(s *ops.Scope, x0 torch.Tensor, keys []uint64, restart int) t
 	}
 	way := s.Normal(x0, k)
 	if b.norm == L1 {
-		way = s.Div(way, s.Offset(b.size(s, way), tiny))
+		way = divide(s, way, b.size(s, way))
 	} else {
 		way = unit(s, way)
 	}
@@ -70,7 +67,7 @@ func (b ball) distance(s *ops.Scope, x, x0 torch.Tensor) []float64 {
 func (b ball) size(s *ops.Scope, d torch.Tensor) torch.Tensor {
 	switch b.norm {
 	case Linf:
-		return s.Largest(s.Abs(d), images...)
+		return peak(s, d)
 	case L1:
 		return s.SumKeep(s.Abs(d), images...)
 	}
@@ -82,9 +79,21 @@ func length(s *ops.Scope, d torch.Tensor) torch.Tensor {
 	return s.Sqrt(s.SumKeep(s.Mul(d, d), images...))
 }
 
+// peak returns the largest magnitude in each image [N 1 1 1]; NaN where it has a NaN.
+func peak(s *ops.Scope, d torch.Tensor) torch.Tensor { return s.Largest(s.Abs(d), images...) }
+
+// rescaled returns d with the largest magnitude of each image at 1, so that sums and squares neither underflow nor overflow.
+func rescaled(s *ops.Scope, d torch.Tensor) torch.Tensor { return divide(s, d, peak(s, d)) }
+
 // unit returns d with each image at length 1, an image of zeros as it is.
 func unit(s *ops.Scope, d torch.Tensor) torch.Tensor {
-	return s.Div(d, s.Offset(length(s, d), tiny))
+	d = rescaled(s, d)
+	return divide(s, d, length(s, d))
+}
+
+// divide returns a / b, and a where b is 0. Adding a small constant to b instead would swamp gradients and logits that are smaller still.
+func divide(s *ops.Scope, a, b torch.Tensor) torch.Tensor {
+	return s.Div(a, s.Call("masked_fill.Scalar", b, s.Call("eq.Scalar", b, 0.), 1.))
 }
 
 // perImage returns one number an image as [N 1 1 1].

@@ -142,38 +142,35 @@ func (k *search) move(delta []float64, shape [3]int, side int, r *stream) {
 	to := window{r.intn(h - side), r.intn(w - side), side}
 	from := window{r.intn(h - side), r.intn(w - side), side}
 	m := bump(k.ball.norm, side, r.sign() > 0)
-	if k.ball.norm == L1 {
-		k.moveSparsely(delta, shape, to, from, m, r)
-		return
-	}
-	whole := squares(delta)
-	var both float64 // of what lies in either window
-	for channel := range c {
-		plane := delta[channel*h*w:]
-		for i := range h {
-			for j := range w {
-				if to.has(i, j) || from.has(i, j) {
-					both += plane[i*w+j] * plane[i*w+j]
-				}
-			}
-		}
-	}
-	room := math.Sqrt(max(k.ball.eps*k.ball.eps-whole, 0)/float64(c) + both)
+	norm, eps := k.ball.norm, k.ball.eps
+	unused := max(mass(norm, eps)-mass(norm, sizeOf(norm, delta)), 0) / float64(c) // of the budget, per channel
 	for channel := range c {
 		plane := delta[channel*h*w : (channel+1)*h*w]
 		old := to.cut(plane, w)
-		long, sign := math.Sqrt(squares(old))+tiny, r.sign()
-		fresh := make([]float64, len(old))
-		for i := range fresh {
-			fresh[i] = sign*m[i] + old[i]/long
+		put(plane, w, to, m, 0)
+		// Each channel redistributes its own mass, as in Andriushchenko et al.'s implementation.
+		budget := unused + mass(norm, sizeOf(norm, old)) + mass(norm, sizeOf(norm, from.cut(plane, w)))
+		size := math.Sqrt(budget)
+		if norm == L1 {
+			size = budget * float64(c) // Croce & Hein overshoot, and project
 		}
-		put(plane, w, from, fresh, 0)
-		put(plane, w, to, fresh, room/(tiny+math.Sqrt(squares(fresh))))
+		normalise(norm, old)
+		sign := r.sign()
+		for i := range old {
+			old[i] += sign * m[i]
+		}
+		normalise(norm, old)
+		put(plane, w, from, m, 0)
+		put(plane, w, to, old, size)
 	}
 }
 
-func (at window) has(i, j int) bool {
-	return i >= at.top && i < at.top+at.side && j >= at.left && j < at.left+at.side
+// mass is what adds up over the disjoint parts of a perturbation: the l1 norm, or the square of the l2 norm.
+func mass(norm Norm, size float64) float64 {
+	if norm == L1 {
+		return size
+	}
+	return size * size
 }
 
 // cut copies what lies in the window of a plane of width w.

@@ -24,7 +24,7 @@ func CostOf(name string, o Options) Cost {
 	case "square":
 		return Cost{Looks: 2 + o.Steps}
 	case "autoattack":
-		sum := Cost{Looks: 2, Gradients: 1}
+		sum := Cost{Looks: 1}
 		for _, g := range stagesOf(o) {
 			c := CostOf(g.name, g.options)
 			sum.Looks, sum.Gradients = sum.Looks+c.Looks+1, sum.Gradients+c.Gradients

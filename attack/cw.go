@@ -11,7 +11,8 @@ import (
 
 // cw is the l2 attack of Carlini & Wagner ("Towards Evaluating the Robustness of Neural Networks", 2017): Adam in the space
 // of tanh on length² + c margin, with a search for the c of each sample. The nearest success is kept if it is within the
-// ball; otherwise the image stays unchanged.
+// ball; otherwise the image stays unchanged. c is in units of the margin's slope at the image, so that the few rounds of the
+// search cover the same distances at any scale of the logits.
 type cw struct {
 	ball     ball
 	steps    int
@@ -66,12 +67,14 @@ func (a cw) run(s *ops.Scope, r *round) torch.Tensor {
 	sub := chosen(state, at)
 	var nearest outcome // of here
 	defer nearest.free()
+	slope := here.look(s, here.x, a.margin(here)).grad
+	slope = s.SumKeep(s.Mul(slope, unit(s, slope)), images...) // its length, without squares that underflow
 	for range a.searches {
 		if s.Err() != nil {
 			break
 		}
 		d := s.Child()
-		a.descend(d, here, sub, &nearest)
+		a.descend(d, here, slope, sub, &nearest)
 		d.Close()
 		for i := range sub {
 			q := &sub[i]
@@ -104,16 +107,16 @@ func (a cw) run(s *ops.Scope, r *round) torch.Tensor {
 const (
 	adam1, adam2, adamEps = .9, .999, 1e-8
 	inside                = 1 - 1e-6
+	steepestCost          = 1e18 // Adam squares the gradient, in float32
 )
 
 // descend runs Adam with each sample's c and notes successes nearer than those known.
-func (a cw) descend(s *ops.Scope, r *round, state []cwSearch, nearest *outcome) {
+func (a cw) descend(s *ops.Scope, r *round, slope torch.Tensor, state []cwSearch, nearest *outcome) {
 	weights := make([]float64, len(state))
 	for i, q := range state {
 		weights[i] = q.c
 	}
-	d := dtypeOf(r.x)
-	c := s.To(ops.From(s, weights, int64(len(weights))), d)
+	c := divide(s, perImage(s, weights, dtypeOf(r.x)), slope)
 	var w, m, v slot
 	defer func() {
 		w.free()
@@ -127,18 +130,17 @@ func (a cw) descend(s *ops.Scope, r *round, state []cwSearch, nearest *outcome) 
 		if r.halted(s) != nil {
 			return
 		}
-		r.count()
 		b := s.Child()
-		leaf := b.Leaf(w.t)
-		x := b.Scale(b.Offset(b.Tanh(leaf), 1), .5)
-		logits := wide(b, r.v.Logits(b, x))
-		long := b.Sum(b.Mul(b.Sub(x, r.x), b.Sub(x, r.x)), images...)
-		costs := b.Add(long, b.Mul(c, a.margin(b, r, logits)))
-		rows, distance, cost := r.host(b, logits), ops.Values[float64](b, long), ops.Values[float64](b, costs)
-		grad := b.Grad(b.Sum(costs), leaf)[0]
+		x := b.Scale(b.Offset(b.Tanh(w.t), 1), .5)
+		at, delta := r.look(b, x, a.margin(r)), b.Sub(x, r.x)
+		long := b.SumKeep(b.Mul(delta, delta), images...)
+		costs := b.Add(long, b.Mul(c, b.Reshape(at.score, -1, 1, 1, 1)))
+		rows, distance, cost := r.host(b, at.logits), ops.Values[float64](b, long), ops.Values[float64](b, costs)
 		if b.Err() == nil {
-			b.NoGrad(func() { a.note(b, r, state, nearest, point{x, rows, distance}) })
+			a.note(b, r, state, nearest, point{x, rows, distance})
 		}
+		grad := b.Clamp(b.Add(b.Scale(delta, 2), b.Mul(c, at.grad)), -steepestCost, steepestCost)
+		grad = b.Mul(grad, b.Scale(b.Mul(x, b.Offset(x, -1)), -2)) // dx/dw = 2 x (1 - x)
 		m.set(b, b.Add(b.Scale(m.t, adam1), b.Scale(grad, 1-adam1)))
 		v.set(b, b.Add(b.Scale(v.t, adam2), b.Scale(b.Mul(grad, grad), 1-adam2)))
 		t := float64(step + 1)
@@ -163,22 +165,17 @@ func review(state []cwSearch, cost []float64) bool {
 	return all
 }
 
-// margin is how far each sample is from a success [N], at least 0.
-func (a cw) margin(s *ops.Scope, r *round, logits torch.Tensor) torch.Tensor {
-	own := r.labels
-	if r.targets != nil {
-		own = r.targets
+// margin is how far each sample is from a success, at least 0.
+func (a cw) margin(r *round) scorer {
+	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
+		own := r.labels
+		if r.targets != nil {
+			own = r.targets
+		}
+		z := wide(s, logits)
+		classesOf(s, z)
+		return s.Reshape(s.ReLU(negated(s, margin(s, z, own), r.targets == nil)), -1)
 	}
-	n := int64(len(own))
-	most, _ := s.TopK(logits, 2)
-	mine := s.Pick(logits, ops.From(s, own, n, 1))
-	first, second := s.Narrow(most, 1, 0, 1), s.Narrow(most, 1, 1, 1)
-	other := s.Where(s.Less(mine, first), first, second)
-	gap := s.Sub(mine, other)
-	if r.targets != nil {
-		gap = s.Sub(other, mine)
-	}
-	return s.Reshape(s.ReLU(gap), n)
 }
 
 // point is where the search is: images, logits and squared distances.

@@ -22,7 +22,7 @@ type deepfool struct {
 // How far beyond the boundary the paper steps.
 const (
 	overshoot = .02
-	nudge     = 1e-4
+	nudge     = 1e-4 // an l2 distance, as in the authors' implementation: added to the logits, it would depend on their scale
 )
 
 func newDeepFool(o Options) Attack {
@@ -118,7 +118,7 @@ func (a deepfool) shortest(s *ops.Scope, r *round, x torch.Tensor, rivals [][]in
 		for i, class := range classes {
 			dy[i*k+int(class)]++
 			dy[i*k+int(r.labels[i])]--
-			gaps[j] = append(gaps[j], math.Abs(rows[i][class]-rows[i][r.labels[i]])+nudge)
+			gaps[j] = append(gaps[j], math.Abs(rows[i][class]-rows[i][r.labels[i]]))
 		}
 		dys[j] = c.To(ops.From(c, dy, n, int64(k)), dtypeOf(logits))
 	}
@@ -127,15 +127,14 @@ func (a deepfool) shortest(s *ops.Scope, r *round, x torch.Tensor, rivals [][]in
 	defer change.free()
 	for j, w := range c.Jacobian(logits, leaf, dys) {
 		d := c.Child()
-		gap := perImage(d, gaps[j], dtypeOf(x))
-		var far, step torch.Tensor // the distance to the boundary, and the step to it
-		if a.ball.norm == L2 {
-			long := d.Offset(length(d, w), tiny)
-			far, step = d.Div(gap, long), d.Mul(w, d.Div(gap, d.Mul(long, long)))
-		} else {
-			sum := d.Offset(d.SumKeep(d.Abs(w), images...), tiny)
-			far, step = d.Div(gap, sum), d.Mul(d.Sign(w), d.Div(gap, sum))
+		w, gap := plane(d, r.finite(d, w), perImage(d, gaps[j], dtypeOf(x)))
+		way, extra := unit(d, w), nudge
+		if a.ball.norm == Linf {
+			way, extra = d.Sign(w), nudge/math.Sqrt(pixels(x))
 		}
+		slope := d.SumKeep(d.Mul(w, way), images...)
+		step := d.Mul(way, d.Offset(divide(d, gap, slope), extra))
+		far := d.Call("nan_to_num", d.Div(gap, slope), math.MaxFloat32) // without a gradient no boundary is near
 		if j == 0 {
 			nearest.set(d, far)
 			change.set(d, step)

@@ -88,11 +88,11 @@ func (f *fabClimb) climb(c *ops.Scope, restart, rival int) {
 func (f *fabClimb) advance(s *ops.Scope) {
 	x, x0 := f.x.t, f.r.x
 	at := f.r.look(s, x, gap(f.r.labels, f.r.rivals))
-	far := s.Reshape(at.score, int64(len(f.at)), 1, 1, 1)
-	d1 := f.toBoundary(s, x, at.grad, far)
+	w, far := plane(s, at.grad, s.Reshape(at.score, int64(len(f.at)), 1, 1, 1))
+	d1 := f.toBoundary(s, x, w, far)
 	// The same plane, from the image: the gap there if the network were linear.
-	atImage := s.Add(far, s.SumKeep(s.Mul(at.grad, s.Sub(x0, x)), images...))
-	d2 := f.toBoundary(s, x0, at.grad, atImage)
+	atImage := s.Add(far, s.SumKeep(s.Mul(w, s.Sub(x0, x)), images...))
+	d2 := f.toBoundary(s, x0, w, atImage)
 	a1, a2 := s.Clamp(f.ball.size(s, d1), 1e-8, math.Inf(1)), s.Clamp(f.ball.size(s, d2), 1e-8, math.Inf(1))
 	alpha := s.Clamp(s.Div(a1, s.Add(a1, a2)), 0, fabAlpha)
 	from := s.Mul(s.Add(x, s.Scale(d1, fabEta)), s.Offset(s.Scale(alpha, -1), 1))
@@ -142,12 +142,11 @@ func (f *fabClimb) drop(s *ops.Scope, gone, stay []int) {
 	f.x.narrow(s, stay)
 }
 
-// gap is how far the rivals' logits are above the labels'.
-func gap(labels, rivals []int64) scorer {
-	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		z, n := wide(s, logits), int64(len(labels))
-		return s.Reshape(s.Sub(s.Pick(z, ops.From(s, rivals, n, 1)), s.Pick(z, ops.From(s, labels, n, 1))), n)
-	}
+// plane rescales the hyperplane far + w d = 0, for w [N C H W] and far [N 1 1 1], so that the largest |w| is 1, whatever the scale of the
+// logits. far is limited to a value that no d within [0, 1] makes up for, so that it stays finite.
+func plane(s *ops.Scope, w, far torch.Tensor) (torch.Tensor, torch.Tensor) {
+	scale, limit := peak(s, w), 2*pixels(w)
+	return divide(s, w, scale), s.Clamp(divide(s, far, scale), -limit, limit)
 }
 
 // Newton's iterations of toBoundary: the function is concave and made of straight pieces, so they end at its root; few suffice.
@@ -180,7 +179,7 @@ func (a fab) toBoundary(s *ops.Scope, x, w, far torch.Tensor) torch.Tensor {
 			under := c.Less(c.Mul(pace, lambda.t), room)
 			rest := c.Sub(need, c.SumKeep(c.Mul(weight, c.Minimum(c.Mul(pace, lambda.t), room)), images...))
 			slope := c.SumKeep(c.Where(under, rate, zero), images...)
-			step := c.Clamp(c.Div(rest, c.Offset(slope, 1e-30)), 0, math.Inf(1))
+			step := c.Clamp(divide(c, rest, slope), 0, 1e30)
 			none := c.Scale(slope, 0)
 			step = c.Where(c.Less(none, slope), step, none) // where no room is left there is nothing to gain
 			lambda.set(c, c.Add(lambda.t, step))

@@ -35,6 +35,9 @@ type Options struct {
 	// Leave ends the attack on a sample when it is first fooled. It is for measuring accuracy: the verdict is the same, and
 	// the remaining steps are saved. It must be off in training, where the loss would be smaller.
 	Leave bool
+	// PlainLoss keeps the cross-entropy and the KL divergence of PGD and its relatives as they are where the softmax saturates, although
+	// their gradients vanish there. Jobs of earlier versions set it, to train to the same bits.
+	PlainLoss bool `json:",omitempty"`
 
 	Most, Fixed, Ascend bool // course: take the most confident label; keep the first; increase the loss
 }
@@ -85,14 +88,31 @@ func table() []row {
 	}
 }
 
-// FollowsGradients says that an attack finds nothing where the network has no slope. autoattack looks for that by itself.
-func FollowsGradients(name string) bool { return name != "square" && name != "autoattack" }
-
-// followsCrossEntropy says that an attack goes away from the true class by its cross-entropy, which has no slope where the network is sure of
-// it. Others compare logits, or go towards a class.
-func followsCrossEntropy(name string, o Options) bool {
-	return o.Goal == Untargeted && o.Loss != DLR && name != "course" && name != "apgd-t" && !SeeksSmallest(name)
+// traits are what the diagnostics may expect of an attack.
+type traits struct {
+	fixedStep bool // it gets no further than Steps times StepSize from its start
+	whiteBox  bool // it follows gradients to find any misclassification within eps
+	// cleanAlways and cleanOnLeave: it returns the clean image where it finds nothing, always or with Options.Leave.
+	cleanAlways, cleanOnLeave bool
 }
+
+func traitsOf(name string) traits {
+	switch name {
+	case "course":
+		return traits{fixedStep: true}
+	case "fgsm", "rfgsm": // their steps add up to eps by construction
+		return traits{whiteBox: true}
+	case "fgsm-rs", "nfgsm", "bim", "pgd", "mifgsm", "difgsm", "tifgsm", "eotpgd":
+		return traits{fixedStep: true, whiteBox: true}
+	case "cw", "deepfool", "fab-t":
+		return traits{whiteBox: true, cleanAlways: true}
+	case "apgd-ce", "apgd-dlr", "apgd-t", "autoattack":
+		return traits{whiteBox: true, cleanOnLeave: true}
+	}
+	return traits{}
+}
+
+func (t traits) keepsClean(o Options) bool { return t.cleanAlways || t.cleanOnLeave && o.Leave }
 
 // SeeksSmallest says that an attack goes no further than to the boundary of the network that it attacks. Its images hardly fool another
 // network.

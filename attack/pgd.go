@@ -10,7 +10,7 @@ import (
 func ascentOf(o Options) ascent {
 	a := ascent{
 		ball: ball{o.Norm, o.Eps}, steps: o.Steps, step: o.step(), restarts: max(o.Restarts, 1), goal: o.Goal, loss: o.Loss,
-		decay: o.Decay, eot: max(o.EOT, 1), leave: o.Leave,
+		decay: o.Decay, eot: max(o.EOT, 1), leave: o.Leave, plain: o.PlainLoss,
 	}
 	switch o.Start {
 	case StartUniform:

@@ -25,13 +25,13 @@ type Change struct {
 // rounding is the largest change of a value that float32 makes of itself.
 const rounding = 1e-6
 
-// NewChange compares a picture, H x W x 3 bytes, with the attacked image, 3 x H x W values of 0 to 1.
+// NewChange compares a picture, H x W x 3 bytes, with the attacked image, C x H x W values of 0 to 1, of one channel or three.
 func NewChange(before []byte, planes []float32) Change {
 	c := Change{After: make([]byte, len(before)), Difference: make([]byte, len(before))}
 	pixels, far := len(before)/3, make([]float64, len(before))
 	for p := range pixels {
 		for k := range 3 {
-			v := float64(planes[k*pixels+p])
+			v := float64(planes[(k*pixels+p)%len(planes)])
 			c.After[3*p+k] = byte(math.Round(255 * min(max(v, 0), 1)))
 			far[3*p+k] = v - float64(before[3*p+k])/255
 			c.Most = max(c.Most, math.Abs(far[3*p+k]))

@@ -25,3 +25,10 @@ func TestChangeIsShownAsLargeAsItFits(t *testing.T) {
 		t.Errorf("difference: got %v, %s; want %v", c.Difference, c, want)
 	}
 }
+
+func TestChangeOfOneChannelIsGrey(t *testing.T) {
+	c := NewChange([]byte{10, 10, 10, 50, 50, 50}, []float32{14. / 255, 48. / 255})
+	if want := []byte{14, 14, 14, 48, 48, 48}; !bytes.Equal(c.After, want) {
+		t.Errorf("got %v, want %v", c.After, want)
+	}
+}

@@ -23,6 +23,7 @@ type round struct {
 	rows    []int  // where its samples are in the batch that it was taken of
 	whole   *round // that batch, nil for the whole
 	own     slot   // x, where it was taken of a batch
+	peak    slot   // Result.GradientPeak, in the whole batch's round only
 }
 
 // begin checks a batch.
@@ -87,7 +88,34 @@ func (r *round) take(s *ops.Scope, rows []int) *round {
 	return t
 }
 
-func (r *round) free() { r.own.free() }
+func (r *round) free() {
+	r.own.free()
+	r.peak.free()
+}
+
+// finite records an input gradient [N C H W] of the round's samples, and returns it with 0 for NaN and the largest number for infinity.
+// One such element would otherwise spoil every norm of the image. Nothing is read from the device.
+func (r *round) finite(s *ops.Scope, grad torch.Tensor) torch.Tensor {
+	r.record(s, peak(s, grad))
+	return s.Call("nan_to_num", grad)
+}
+
+// record merges the gradient peaks [N 1 1 1] of the round's samples into those of the whole batch.
+func (r *round) record(s *ops.Scope, peaks torch.Tensor) {
+	whole, rows := r, all(len(r.labels))
+	for ; whole.whole != nil; whole = whole.whole {
+		rows = choose(whole.rows, rows)
+	}
+	if !ops.Defined(whole.peak.t) {
+		whole.peak.set(s, s.Offset(s.Zeros(dtypeOf(r.x), int64(len(whole.labels)), 1, 1, 1), -1))
+	}
+	if r == whole {
+		whole.peak.set(s, s.Call("maximum", whole.peak.t, peaks))
+		return
+	}
+	at := index(s, rows)
+	s.PutRows(whole.peak.t, at, s.Call("maximum", s.Rows(whole.peak.t, at), peaks))
+}
 
 // count counts one more pass of every sample of the round.
 func (r *round) count() {
@@ -176,7 +204,7 @@ func (r *round) look(s *ops.Scope, x torch.Tensor, score scorer) sight {
 	leaf := c.Leaf(x)
 	logits := r.v.Logits(c, leaf)
 	scores := score(c, logits)
-	grad := c.Grad(c.Sum(scores), leaf)[0]
+	grad := r.finite(c, c.Grad(c.Sum(scores), leaf)[0])
 	return sight{keep(s, c, grad), keep(s, c, logits), keep(s, c, scores)}
 }
 
@@ -186,7 +214,7 @@ func (r *round) lookOften(s *ops.Scope, x torch.Tensor, score scorer, times int)
 	for range times - 1 {
 		sum := at.grad
 		at = r.look(s, x, score)
-		at.grad = s.Add(sum, at.grad)
+		at.grad = s.Call("nan_to_num", s.Add(sum, at.grad)) // the sum may overflow
 	}
 	return at
 }

@@ -16,7 +16,7 @@ import (
 type Shared struct {
 	Patch  bool
 	Side   int       // of the change, in pixels; that of the images but for a patch
-	Values []float32 // [3 Side Side]: what is added, or the patch
+	Values []float32 // [C Side Side]: what is added, or the patch
 }
 
 // Names of the two kinds.
@@ -40,18 +40,29 @@ func (c Shared) Perturb(ctx context.Context, s *ops.Scope, v Victim, b Batch) (R
 		goal = Given
 	}
 	return perturb(ctx, s, v, b, goal, func(s *ops.Scope, r *round) torch.Tensor {
-		side := int64(c.Side)
-		return c.put(s, r.x, s.To(ops.From(s, c.Values, 1, 3, side, side), dtypeOf(r.x)), r.keys)
+		return c.put(s, r.x, c.tensor(s, dtypeOf(r.x)), r.keys)
 	})
 }
 
-// put returns images x [N 3 H W] with the change [1 3 Side Side] on them.
+// Channels is the number of channels of the images that the perturbation is for.
+func (c Shared) Channels() int { return len(c.Values) / (c.Side * c.Side) }
+
+// tensor returns the values as [1 C Side Side].
+func (c Shared) tensor(s *ops.Scope, d ops.DType) torch.Tensor {
+	return s.To(ops.From(s, c.Values, 1, int64(c.Channels()), int64(c.Side), int64(c.Side)), d)
+}
+
+// put returns images x [N C H W] with the change [1 C Side Side] on them.
 func (c Shared) put(s *ops.Scope, x, change torch.Tensor, keys []uint64) torch.Tensor {
 	if s.Err() != nil {
 		return torch.Tensor{}
 	}
 	shape := x.Shape()
 	h, w, side := int(shape[2]), int(shape[3]), c.Side
+	if int(shape[1]) != c.Channels() {
+		s.Fail(fmt.Errorf("attack: a %d-channel perturbation for %d-channel images: learn one on these images: %w", c.Channels(), shape[1], ErrConfig))
+		return torch.Tensor{}
+	}
 	if !c.Patch {
 		if h != side || w != side {
 			s.Fail(fmt.Errorf("attack: a change of %d x %d pixels for images of %d x %d: %w", side, side, w, h, ErrConfig))
@@ -88,13 +99,14 @@ const greatestLoss = 9
 
 // Learn returns the change after one step on a batch.
 func (c Shared) Learn(s *ops.Scope, v Victim, b Batch, l Learning) (Shared, error) {
-	side := int64(c.Side)
 	d := s.Child()
 	defer d.Close()
 	x := wide(d, b.X)
-	now := d.To(ops.From(d, c.Values, 1, 3, side, side), dtypeOf(x))
+	now := c.tensor(d, dtypeOf(x))
 	leaf := d.Leaf(now)
-	logits := v.Logits(d, c.put(d, x, leaf, b.Keys))
+	placed := c.put(d, x, leaf, b.Keys)
+	input := d.Leaf(placed) // one image's NaN must not reach the sum over the batch
+	logits := v.Logits(d, input)
 	labels, seek := b.Labels, l.Target >= 0
 	if seek {
 		labels = make([]int64, len(b.Labels))
@@ -104,9 +116,9 @@ func (c Shared) Learn(s *ops.Scope, v Victim, b Batch, l Learning) (Shared, erro
 	}
 	loss := crossEntropy(labels, seek)(d, logits)
 	if !seek {
-		loss = d.Clamp(loss, 0, greatestLoss)
+		loss = d.Clamp(loss, math.Inf(-1), greatestLoss)
 	}
-	grad := d.Grad(d.Sum(loss), leaf)[0]
+	grad := d.Pullback(placed, d.Call("nan_to_num", d.Grad(d.Sum(loss), input)[0]), leaf)[0]
 	next := d.Add(now, d.Scale(d.Sign(grad), l.Step))
 	if c.Patch {
 		next = d.Clamp(next, 0, 1)
@@ -118,7 +130,7 @@ func (c Shared) Learn(s *ops.Scope, v Victim, b Batch, l Learning) (Shared, erro
 }
 
 // NewShared is where learning begins: no change, or a grey patch that covers a share of images of a side.
-func NewShared(kind string, side int, share float64) (Shared, error) {
+func NewShared(kind string, channels, side int, share float64) (Shared, error) {
 	c := Shared{Patch: kind == Patch, Side: side}
 	if c.Patch {
 		c.Side = max(int(math.Round(math.Sqrt(share)*float64(side))), 1)
@@ -126,7 +138,7 @@ func NewShared(kind string, side int, share float64) (Shared, error) {
 	if !(share > 0 && share < 1) || kind != Patch && kind != Universal {
 		return c, fmt.Errorf("%w: a shared change %q that covers a share of %g: choose %s or %s, and a share between 0 and 1", ErrConfig, kind, share, Universal, Patch)
 	}
-	c.Values = make([]float32, 3*c.Side*c.Side)
+	c.Values = make([]float32, channels*c.Side*c.Side)
 	for i := range c.Values {
 		if c.Patch {
 			c.Values[i] = .5

@@ -72,7 +72,7 @@ func TestAutoAttackInL1(t *testing.T) {
 	o.Norm, o.Eps = attack.L1, 12
 	sum := attack.CostOf("autoattack", o)
 	// APGD: 5 restarts, then 5 classes; FAB: 9 classes; Square: 5000 queries.
-	if gradients := 1 + 5*101 + 5*101 + 9*100; sum.Gradients != gradients || sum.Looks < 5900 {
+	if gradients := 5*101 + 5*101 + 9*100; sum.Gradients != gradients || sum.Looks < 5900 {
 		t.Errorf("autoattack in l1 takes %+v, want %d gradients", sum, gradients)
 	}
 	if _, err := attack.New("pgd", attack.Options{Norm: attack.L1, Eps: 12, Steps: 1}); err == nil {

@@ -42,7 +42,7 @@ func halve(s *ops.Scope, low, high, goal torch.Tensor, f func(c *ops.Scope, at t
 	return s.Run(func(s *ops.Scope) torch.Tensor {
 		lo, hi := enclose(s, low, high, goal, f)
 		above, below := f(s, lo), f(s, hi)
-		share := s.Clamp(s.Div(s.Sub(above, goal), s.Offset(s.Sub(above, below), tiny)), 0, 1)
+		share := s.Clamp(divide(s, s.Sub(above, goal), s.Sub(above, below)), 0, 1)
 		return s.Add(lo, s.Mul(share, s.Sub(hi, lo)))
 	})
 }
@@ -79,33 +79,6 @@ func steepest(s *ops.Scope, weight, room, need torch.Tensor) torch.Tensor {
 	lo, hi := enclose(s, s.Scale(need, 0), s.Largest(weight, images...), need, func(c *ops.Scope, at torch.Tensor) torch.Tensor { return gain(c, above(c, at)) })
 	few, more := above(s, hi), above(s, lo)
 	has := gain(s, few)
-	share := s.Clamp(s.Div(s.Sub(need, has), s.Offset(s.Sub(gain(s, more), has), 1e-30)), 0, 1)
+	share := s.Clamp(divide(s, s.Sub(need, has), s.Sub(gain(s, more), has)), 0, 1)
 	return s.Add(few, s.Mul(share, s.Sub(more, few)))
-}
-
-// moveSparsely is move in l1.
-func (k *search) moveSparsely(delta []float64, shape [3]int, to, from window, m []float64, r *stream) {
-	c, h, w := shape[0], shape[1], shape[2]
-	free := max(k.ball.eps-sizeOf(L1, delta), 0)
-	for channel := range c {
-		plane := delta[channel*h*w : (channel+1)*h*w]
-		both := 0.0 // of what lies in either window
-		for _, at := range []window{to, from} {
-			for i := at.top; i < at.top+at.side; i++ {
-				for j := at.left; j < at.left+at.side; j++ {
-					if at == to || !to.has(i, j) {
-						both += math.Abs(plane[i*w+j])
-					}
-				}
-			}
-		}
-		old := to.cut(plane, w)
-		long, sign := sizeOf(L1, old)+tiny, r.sign()
-		fresh := make([]float64, len(old))
-		for i := range fresh {
-			fresh[i] = sign*m[i] + old[i]/long
-		}
-		put(plane, w, from, fresh, 0)
-		put(plane, w, to, fresh, (free/float64(c)+both)*float64(c)/(tiny+sizeOf(L1, fresh)))
-	}
 }

@@ -157,9 +157,9 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 		if r.Median != nil {
 			fmt.Fprintf(e.Stdout, "%s: an eps of %s suffices for half of the images that a change is needed for\n", r.Attack, r.MedianText())
 		}
-		for _, w := range r.Warnings {
-			fmt.Fprintf(e.Stdout, "warning: %s: %s\n", r.Attack, w)
-		}
+	}
+	for _, w := range result.Warnings() {
+		fmt.Fprintln(e.Stdout, "warning:", w)
 	}
 	if len(result.Curve) == 0 {
 		return nil

@@ -145,7 +145,8 @@ func TestAutoAttackMakesAModelCard(t *testing.T) {
 	t.Parallel()
 	dir, weights := attackable(t)
 	out := filepath.Join(t.TempDir(), "out")
-	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "autoattack", "--norm", "l1", "--eps", "12", "--steps", "2", "--images", "2", "--threads", "1", "--out", out, "--json")
+	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "autoattack", "--norm", "l1", "--eps", "12", "--steps", "2", "--images", "2", "--threads", "1", "--out", out, "--json",
+		"--precision", "fp64", "--restarts", "2")
 	var got adversarial.Result
 	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.Cards) != 1 {
 		t.Fatalf("code %d, %d cards, stderr %q: %v", code, len(got.Cards), stderr, err)
@@ -157,7 +158,7 @@ func TestAutoAttackMakesAModelCard(t *testing.T) {
 			t.Errorf("%s is %v, want %v", name, card[name], want)
 		}
 	}
-	if note, _ := card["footnote"].(string); !strings.Contains(note, "2 steps instead of AutoAttack's 100; 2 of 6 images") {
+	if note, _ := card["footnote"].(string); !strings.Contains(note, "2 steps instead of AutoAttack's 100; 2 of 6 images; computed in fp64") || !strings.Contains(note, "--restarts") {
 		t.Errorf("the footnote %q does not say what is not standard", note)
 	}
 	if got.Rows[0].L1 > 12 {

@@ -113,8 +113,8 @@ func TestReportOfSomeImagesIsOfEveryClass(t *testing.T) {
 	}
 }
 
-// Where a network is so sure that its loss has no slope, an attack that finds nothing says why, and what finds more.
-func TestMaskedGradientsAreTold(t *testing.T) {
+// Logits that saturate the softmax do not stall an attack.
+func TestConfidentNetworkIsAttacked(t *testing.T) {
 	t.Parallel()
 	dir, weights := attackable(t)
 	state, err := checkpoint.Read(weights)
@@ -134,10 +134,9 @@ func TestMaskedGradientsAreTold(t *testing.T) {
 	if err := checkpoint.Export(large, state); err != nil {
 		t.Fatal(err)
 	}
-	rows := attackRows(t, dir, "--checkpoint", large, "--attack", "pgd,fgsm,apgd-dlr", "--steps", "1")
-	for i, want := range []bool{true, true, false} {
-		if got := strings.Contains(strings.Join(rows[i].Warnings, ""), "measure with apgd-dlr"); got != want {
-			t.Errorf("%s warns %q, want a word of masked gradients: %v", rows[i].Attack, rows[i].Warnings, want)
+	for _, row := range attackRows(t, dir, "--checkpoint", large, "--val-size", "32", "--attack", "bim,fgsm", "--norm", "l2", "--eps", "0.5", "--steps", "2") {
+		if d := row.Diagnostics; d.Correct == 0 || row.L2 < .45 || d.ZeroGradient+d.NonFinite+d.Unmoved > 0 {
+			t.Errorf("%s: perturbations of length %g, want 0.5; %+v", row.Attack, row.L2, d)
 		}
 	}
 }

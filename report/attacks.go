@@ -36,24 +36,45 @@ func (b *builder) attacked() {
 func (b *builder) attackTable(r *Run) {
 	t := Table{Caption: "Accuracy under attack" + b.of(r) + ", per cent: before, and after each attack. As 8 bits: of the attacked images as picture files hold them. Success is of the images that were recognised before, or with a target of those of other classes; l∞ is the largest change of a value times 255.",
 		Columns: []Column{{"attack", false}, {"norm", false}, {"eps", true}, {"steps", true}, {"images", true}, {"clean top-1", true}, {"top-5", true}, {"attacked top-1", true}, {"as 8 bits", true}, {"top-5", true}, {"success", true}, {"l∞ × 255", true}, {"l2", true}, {"time", true}}}
-	var warnings, settings List
+	var settings List
 	for _, row := range r.attackRows() {
 		if text := row.settings(); text != "" {
 			settings.Items = append(settings.Items, spans(fmt.Sprintf("%s, eps %s: %s", row.title(), row.radius(), text)))
 		}
-		t.Rows = append(t.Rows, []string{row.title(), row.Norm, row.radius(), fmt.Sprint(row.Steps), fmt.Sprint(row.Images), figure(row.Clean1, 1), figure(row.Clean5, 1), figure(row.Top1, 1),
+		t.Rows = append(t.Rows, []string{flagged(row.title(), row.Warnings), row.Norm, row.radius(), fmt.Sprint(row.Steps), fmt.Sprint(row.Images), figure(row.Clean1, 1), figure(row.Clean5, 1), figure(row.Top1, 1),
 			measured(row.Rounded), measured(row.Top5), figure(row.Success, 1), figure(255*row.Linf, 2), figure(row.L2, 2), span(row.Seconds)})
-		for _, w := range row.Warnings {
-			warnings.Items = append(warnings.Items, spans(row.Attack+": "+w))
-		}
 	}
 	b.add(t)
-	if len(warnings.Items) > 0 {
-		b.add(warnings)
+	if warnings := r.attackWarnings(); len(warnings.Items) > 0 {
+		b.add(prose("Accuracies with a warning may overstate robustness:"), warnings)
 	}
 	if len(settings.Items) > 0 {
 		b.add(prose("What else the figures depend on. Digests are of the weights and of the images' names and labels."), settings)
 	}
+}
+
+// attackWarnings are those of all rows, and of the first point of a curve that has another kind of warning.
+func (r *Run) attackWarnings() (l List) {
+	for _, a := range r.attacks {
+		seen := map[string]bool{}
+		for _, row := range slices.Concat(a.Rows, a.Curve) {
+			for _, w := range row.Warnings {
+				if kind := metrics.WarningKind(row.Attack + ": " + w); !seen[kind] {
+					seen[kind] = true
+					l.Items = append(l.Items, spans(fmt.Sprintf("%s, eps %s, %s: %s", row.title(), row.radius(), count(row.Steps, "step"), w)))
+				}
+			}
+		}
+	}
+	return l
+}
+
+// flagged marks the name of an attack whose result has warnings.
+func flagged(attack string, warnings []string) string {
+	if len(warnings) > 0 {
+		return attack + " (unreliable)"
+	}
+	return attack
 }
 
 // measured is a share in per cent, or a dash.
@@ -165,10 +186,10 @@ func (b *builder) robustness() {
 			if v.Robust.CleanTop1 != nil {
 				clean = *v.Robust.CleanTop1
 			}
-			add("PGD-10, training", r.option("adv-eps"), v.Robust.Images, clean, v.Robust.Top1)
+			add(flagged("PGD-10, training", v.Warnings), r.option("adv-eps"), v.Robust.Images, clean, v.Robust.Top1)
 		}
 		for _, row := range r.attackRows() {
-			add(row.title(), row.radius(), row.Images, row.Clean1, row.Top1)
+			add(flagged(row.title(), row.Warnings), row.radius(), row.Images, row.Clean1, row.Top1)
 		}
 		if len(r.attackRows()) == 0 {
 			b.lacks(r, "No saved attack to compare with: run `mp attack %s --checkpoint %s --attack pgd --eps %s --out %s/%s/attack`, and the same for the other runs.", r.data(), r.place(), b.radius(against), r.place(), checkpoint.ReportFolder)
@@ -220,6 +241,10 @@ func (b *builder) verdicts(control, against []*Run) {
 					}
 					if other := x.differences(y); len(other) > 0 {
 						l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s and %s are not compared, since they were not attacked alike (%s).", x.Attack, x.radius(), r.Name, c.Name, strings.Join(other, ", "))))
+						continue
+					}
+					if len(x.Warnings)+len(y.Warnings) > 0 {
+						l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s and %s are not compared, since the attack has warnings.", x.Attack, x.radius(), r.Name, c.Name)))
 						continue
 					}
 					l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s keeps %s %% of its images right under attack, %s %s %% (%s points); without attack %s and %s %% (%s points).", x.Attack, x.radius(),

@@ -36,6 +36,7 @@ type Config struct {
 	Steps     int     // of the attack
 	Beta      float64 // weight of the robust term of TRADES and MART
 	Smoothing float64 // of labels, share
+	PlainLoss bool    // see attack.Options
 }
 
 // Recipe is a checked Config. It holds no state.
@@ -59,17 +60,8 @@ func New(c Config) (*Recipe, error) {
 // Attack returns the attack for radius eps, above 0; the step size is scaled with it. No sample ends early: every image gets
 // all steps, as in the authors' programs. Free has no attack of its own.
 func (r *Recipe) Attack(eps float64) (attack.Attack, error) {
-	o := attack.Options{Eps: eps, Steps: r.Steps, StepSize: r.StepSize * eps / r.Eps, Start: attack.StartUniform}
-	name := "pgd"
-	switch r.Strategy {
-	case PGD:
-	case FGSMRS, NFGSM:
-		name = r.Strategy
-	case TRADES:
-		o.Loss, o.Start = attack.KL, attack.StartNormal
-	case MART:
-		o.Start = attack.StartNormal
-	default:
+	name, o := r.options(eps)
+	if name == "" {
 		return nil, fmt.Errorf("train by %q: no such strategy, or one without an attack of its own: %w", r.Strategy, attack.ErrConfig)
 	}
 	a, err := attack.New(name, o)
@@ -77,6 +69,29 @@ func (r *Recipe) Attack(eps float64) (attack.Attack, error) {
 		return nil, fmt.Errorf("train by %s: %w", r.Strategy, err)
 	}
 	return a, nil
+}
+
+// options returns the name and options of the attack for radius eps; no name if the strategy has no attack.
+func (r *Recipe) options(eps float64) (name string, o attack.Options) {
+	o = attack.Options{Eps: eps, Steps: r.Steps, StepSize: r.StepSize * eps / r.Eps, Start: attack.StartUniform, PlainLoss: r.PlainLoss}
+	switch r.Strategy {
+	case PGD:
+	case FGSMRS, NFGSM:
+		return r.Strategy, o
+	case TRADES:
+		o.Loss, o.Start = attack.KL, attack.StartNormal
+	case MART:
+		o.Start = attack.StartNormal
+	default:
+		return "", o
+	}
+	return "pgd", o
+}
+
+// Warnings are those of the options of the recipe's attack.
+func (r *Recipe) Warnings() []string {
+	name, o := r.options(r.Eps)
+	return o.Warnings(name)
 }
 
 // Weighs says whether the loss compares the attacked images with the clean ones.

@@ -38,17 +38,10 @@ type ModelCard struct {
 // card returns the card for a row of AutoAttack.
 func (r *run) card(row Row) ModelCard {
 	n := r.session.Networks[0]
-	var notes []string
-	if row.Steps != 100 {
-		notes = append(notes, fmt.Sprintf("%d steps instead of AutoAttack's 100", row.Steps))
-	}
-	if row.Images < r.session.Total {
-		notes = append(notes, fmt.Sprintf("%d of %d images", row.Images, r.session.Total))
-	}
 	return ModelCard{
 		Name: eval.Stem(n.Path), Passes: 1, Dataset: filepath.Base(filepath.Clean(r.Data[0])), Architecture: n.Arch,
 		Eps: EpsText(row.Eps), Clean: fmt.Sprintf("%.2f", row.Clean1), AutoAttack: fmt.Sprintf("%.2f", row.Top1),
-		Footnote: strings.Join(slices.Concat(notes, row.Warnings, r.session.Warnings), "; "), Unreliable: len(row.Warnings) > 0,
+		Footnote: strings.Join(slices.Concat(r.deviations(row), row.Warnings, r.session.Warnings), "; "), Unreliable: len(row.Warnings) > 0,
 		Threat: strings.ToUpper(row.Norm[:1]) + row.Norm[1:], Images: row.Images, Settings: row.Settings,
 	}
 }

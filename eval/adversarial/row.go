@@ -38,6 +38,8 @@ type Row struct {
 	Broken     map[string]int `json:"broken,omitempty"`     // autoattack: images by the attack that fooled them
 	Warnings   []string       `json:"warnings,omitempty"`   // why the true accuracy may be lower
 	Settings   Settings       `json:"settings"`
+
+	Diagnostics attack.Diagnostics `json:"diagnostics"` // the counts behind Warnings
 }
 
 // Units of eps.
@@ -105,13 +107,7 @@ func (r *run) row(p plan, o *outcome) Row {
 	if len(r.Checkpoints) > 1 {
 		row.Checkpoint = r.session.Networks[0].Path
 	}
-	if o.Facts.Images > 0 {
-		row.Broken, row.Warnings = o.Facts.Broken, o.Facts.Warnings()
-	}
-	if attack.SeeksSmallest(p.name) && (r.Surrogate != "" || r.Save != "") {
-		row.Warnings = append(row.Warnings, "it stops at the boundary of the network that it attacks, and leaves alone what that errs on: another network seems to resist; "+
-			"take pgd or mifgsm to fool it")
-	}
+	r.diagnose(&row, p, o.Diagnostics)
 	if row.Images == 1 {
 		row.Before, row.After = r.session.ClassName(o.Clean[0][0]), r.session.ClassName(o.After[0][0])
 	}

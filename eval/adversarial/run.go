@@ -235,7 +235,7 @@ func (r *run) add(ctx context.Context, part int, f errand.Found) error {
 	o.Linf, o.L2, o.L1 = append(o.Linf, f.Linf...), append(o.L2, f.L2...), append(o.L1, f.L1...)
 	o.Queries += f.Queries
 	o.Seconds += f.Seconds
-	o.Facts.Add(f.Facts)
+	o.Diagnostics.Add(f.Diagnostics)
 	return nil
 }
 

@@ -99,7 +99,7 @@ func (r *run) prepareShared(ctx context.Context, l *local) error {
 		s.Warn("there are no training images: the change is learnt on those that it is measured on")
 	}
 	images = slices.DeleteFunc(slices.Clone(images), func(m eval.Image) bool { return m.Label < 0 })
-	shared, err := attack.NewShared(p.name, in.Size, p.options.Eps)
+	shared, err := attack.NewShared(p.name, in.Channels, in.Size, p.options.Eps)
 	if err != nil {
 		return err
 	}
@@ -146,7 +146,7 @@ func writeShared(folder string, c attack.Shared) error {
 		return err
 	}
 	size, pixels := int64(c.Side), c.Side*c.Side
-	channels := len(c.Values) / pixels
+	channels := c.Channels()
 	state := &checkpoint.State{Meta: checkpoint.Meta{Job: meta}, Model: []checkpoint.Tensor{checkpoint.FromFloat32s(c.Name(), []int64{int64(channels), size, size}, c.Values)}}
 	if err := checkpoint.Export(filepath.Join(folder, c.Name()+safetensors), state); err != nil {
 		return fmt.Errorf("save the %s: %w", c.Name(), err)

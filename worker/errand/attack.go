@@ -66,13 +66,6 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Order, b Batch, wa
 			in.Targets = append(in.Targets, int64(o.Target))
 		}
 	}
-	victim := func(look func()) *attack.Net { return n.net(len(n.Models)-1, o, look) }
-	var facts attack.Facts
-	if o.Inspect && attack.FollowsGradients(o.Attack) {
-		if facts, err = attack.Inspect(ctx, s, victim(n.Look), in, o.Attack, o.Options); err != nil {
-			return Found{}, err
-		}
-	}
 	began, paused := time.Now(), time.Duration(0)
 	look := func() {
 		if n.Look != nil {
@@ -81,26 +74,32 @@ func (n Networks) Attack(ctx context.Context, s *ops.Scope, o Order, b Batch, wa
 			paused += time.Since(at)
 		}
 	}
-	res, err := by.Perturb(ctx, s, victim(look), in)
+	res, err := by.Perturb(ctx, s, n.net(len(n.Models)-1, o, look), in)
 	if err != nil {
 		return Found{}, err
 	}
 	far := s.Sub(res.X, x)
-	facts.Add(res.Facts)
-	out := Found{Facts: facts, Targets: res.Targets, Linf: ops.Values[float64](s, s.Largest(s.Abs(far), 1, 2, 3))}
+	out := Found{Targets: res.Targets, Linf: ops.Values[float64](s, s.Largest(s.Abs(far), 1, 2, 3))}
 	out.Seconds = (time.Since(began) - paused).Seconds() // reading the distances waited for the device
 	out.L2 = ops.Values[float64](s, s.Sqrt(s.Sum(s.Mul(far, far), 1, 2, 3)))
 	out.L1 = ops.Values[float64](s, s.Sum(s.Abs(far), 1, 2, 3))
 	measured := n.net(0, o, look)
+	trial := attack.Trial{Name: o.Attack, Options: o.Options, Batch: in, Result: res, Transfer: len(n.Models) > 1}
 	s.NoGrad(func() {
-		out.Clean = Top(s, measured.Logits(s, x))
-		out.After = Top(s, measured.Logits(s, res.X))
+		trial.Clean, trial.Attacked = measured.Logits(s, x), measured.Logits(s, res.X)
+		out.Clean, out.After = Top(s, trial.Clean), Top(s, trial.Attacked)
 		if o.Inspect {
 			for _, row := range Top(s, measured.Logits(s, quantised(s, o, b, res.X))) {
 				out.Rounded = append(out.Rounded, row[0])
 			}
 		}
 	})
+	if o.Inspect {
+		trial.Victim = measured
+	}
+	if out.Diagnostics, err = attack.Diagnose(ctx, s, trial); err != nil {
+		return Found{}, err
+	}
 	for _, q := range res.Queries {
 		out.Queries += q
 	}

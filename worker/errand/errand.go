@@ -34,7 +34,7 @@ type Order struct {
 	Target  int          // class to be taken for, with the goal attack.Given
 	Seed    uint64       // start of what is drawn
 	Inputs  []input.Spec // of each network. Images and eps are in the pixels of the first, the measured one
-	// Inspect: also look for signs that the attack's gradients say nothing, and at the attacked images as pictures of 8 bits.
+	// Inspect: also run the diagnostics that need further passes, and classify the attacked images as pictures of 8 bits.
 	Inspect  bool
 	Smallest bool           // also search the smallest radius that suffices for each image, which takes some six attacks more
 	Shared   *attack.Shared // a change for all images, which is the attack then; nil: Attack by its name
@@ -70,19 +70,19 @@ const Unknown int64 = -1
 
 // Found is what became of a batch. Lists are in its order.
 type Found struct {
-	Clean    [][]int   // the likeliest classes of each image before, at most five,
-	After    [][]int   // and after the attack
-	Linf     []float64 // of the change of each
-	L2       []float64
-	L1       []float64
-	Queries  int // of all
-	Facts    attack.Facts
-	Rounded  []int     // the likeliest class of each attacked image as a picture of 8 bits; nil where the order does not ask
-	Targets  []int64   // the class that each was to be taken for; nil without a target
-	Smallest []float64 // the smallest radius that suffices for each: 0 where none is needed, Resists where the order's does not; nil where it does not ask
-	Seconds  float64   // of the device
-	Kept     []int     // positions of the changed images that were wanted
-	Images   []float32 // these, [N C S S]
+	Clean       [][]int   // the likeliest classes of each image before, at most five,
+	After       [][]int   // and after the attack
+	Linf        []float64 // of the change of each
+	L2          []float64
+	L1          []float64
+	Queries     int // of all
+	Diagnostics attack.Diagnostics
+	Rounded     []int     // the likeliest class of each attacked image as a picture of 8 bits; nil where the order does not ask
+	Targets     []int64   // the class that each was to be taken for; nil without a target
+	Smallest    []float64 // the smallest radius that suffices for each: 0 where none is needed, Resists where the order's does not; nil where it does not ask
+	Seconds     float64   // of the device
+	Kept        []int     // positions of the changed images that were wanted
+	Images      []float32 // these, [N C S S]
 }
 
 // Labels are those of the batch that was attacked, with the network's own answers where there were none.

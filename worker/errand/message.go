@@ -61,7 +61,7 @@ func partOf(m *mppb.AttackPart, networks int) (p Part, size uint64, err error) {
 
 // messages are what was found of a part, as it travels.
 func (f Found) messages(number uint32) ([]*mppb.FromErrand, error) {
-	facts, err := json.Marshal(report{f.Facts, f.Rounded, f.Targets, f.L1, f.Smallest})
+	facts, err := json.Marshal(report{f.Diagnostics, f.Rounded, f.Targets, f.L1, f.Smallest})
 	if err != nil {
 		return nil, fmt.Errorf("encode what was found: %w", err)
 	}
@@ -112,13 +112,13 @@ func foundOf(m *mppb.AttackFound, p Part) (Found, error) {
 	if len(r.L1) != n || !all(len(r.Rounded)) || !all(len(r.Targets)) || !all(len(r.Smallest)) {
 		return f, fmt.Errorf("of %d images come %d lengths, %d answers to pictures, %d targets and %d radii", n, len(r.L1), len(r.Rounded), len(r.Targets), len(r.Smallest))
 	}
-	f.Facts, f.Rounded, f.Targets, f.L1, f.Smallest = r.Facts, r.Rounded, r.Targets, r.L1, r.Smallest
+	f.Diagnostics, f.Rounded, f.Targets, f.L1, f.Smallest = r.Diagnostics, r.Rounded, r.Targets, r.L1, r.Smallest
 	return f, nil
 }
 
 // report is what of Found travels as JSON.
 type report struct {
-	attack.Facts
+	attack.Diagnostics
 	Rounded  []int
 	Targets  []int64
 	L1       []float64
