@@ -76,6 +76,8 @@ type watcher struct {
 	members map[uint64][]metrics.ViewMember
 	account metrics.Account            // of faults
 	speed   localcluster.ConsoleFilter // of training
+
+	findings metrics.Findings
 }
 
 // heard is an event as a source hands it on.
@@ -299,6 +301,7 @@ func (w *watcher) note(e metrics.Event) bool {
 	if e.Origin.Worker != server.EventSource {
 		w.account.Add(e)
 		w.speed.Emit(e)
+		w.findings.Add(e)
 		return true
 	}
 	if e.View != nil {
@@ -322,6 +325,8 @@ func (w *watcher) summary(j *mppb.Job) metrics.Event {
 		s.BestTop1, s.BestTop5, s.BestEpoch, s.Epochs, s.Checkpoint, s.SHA256 = o.BestTop1, o.BestTop5, int(o.BestEpoch), int(o.Epochs), o.Checkpoint, o.Sha256
 		s.Ended = i.Parsed.EndedEarly(s.Epochs, s.BestEpoch)
 	}
+	s.Adversarial = i.Parsed.TrainingAttack()
+	w.findings.Fill(s)
 	if g := w.account.Report(); g.CommittedSteps > 0 || g.Faults > 0 {
 		s.Goodput = &g
 	}

@@ -94,6 +94,14 @@ func (s Spec) Replays() int {
 // Attacked says whether the run trains on attacked images.
 func (s Spec) Attacked() bool { return s.Adversarial != AdversarialNone && s.Adversarial != "" }
 
+// TrainingAttack names the attack that the run trains against, with its norm and eps; empty in natural training.
+func (s Spec) TrainingAttack() string {
+	if !s.Attacked() {
+		return ""
+	}
+	return fmt.Sprintf("%s (linf, eps %s)", s.Adversarial, s.AdvEps)
+}
+
 // ParseAmount reads a distance between images whose values go from 0 to 1: a number, or a fraction such as 8/255.
 func ParseAmount(text string) (float64, error) {
 	above, below, fraction := strings.Cut(text, "/")

@@ -3,7 +3,6 @@ package localcluster
 import (
 	"bufio"
 	"bytes"
-	"cmp"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -23,7 +22,7 @@ type ConsoleFilter struct {
 	images, seconds float64
 	account         metrics.Account
 	unsaved         string // the last warning about a checkpoint
-	headline        string // of the run's summary; empty: its accuracy
+	findings        metrics.Findings
 }
 
 // trouble is the last warning about a checkpoint since it was asked for; empty: there was none.
@@ -46,9 +45,7 @@ func (a *ConsoleFilter) Emit(e metrics.Event) {
 	if e.Story != nil && e.Story.Topic == "checkpoint" && e.Story.Warning {
 		a.unsaved = e.Story.Text
 	}
-	if e.Story != nil {
-		a.headline = cmp.Or(e.Story.Headline(), a.headline)
-	}
+	a.findings.Add(e)
 	a.mu.Unlock()
 	if e.View != nil && len(e.View.Members) == 0 && strings.Contains(e.View.Reason, "has ended (done)") {
 		return // the summary says so
@@ -93,24 +90,30 @@ func (a *ConsoleFilter) survived() metrics.GoodputReport {
 	return a.account.Report()
 }
 
-// Headline is what the summary of the run in dir begins with, if that is not its accuracy: of this call's events, or of an earlier one's.
-func (a *ConsoleFilter) Headline(dir string) string {
+// Findings are those of the run in dir: of the events in its files, which include earlier calls, and of this call's.
+func (a *ConsoleFilter) Findings(dir string) metrics.Findings {
+	var all metrics.Findings
+	for name, word := range map[string]string{checkpoint.EventsFile: metrics.TopicOverfitting, checkpoint.MetricsFile: string(metrics.KindValidation)} {
+		scanEvents(filepath.Join(dir, name), word, all.Add)
+	}
 	a.mu.Lock()
-	last := a.headline
-	a.mu.Unlock()
-	f, err := os.Open(filepath.Join(dir, checkpoint.EventsFile))
-	if last != "" || err != nil {
-		return last
+	defer a.mu.Unlock()
+	all.Merge(a.findings)
+	return all
+}
+
+// scanEvents visits the readable events of a file whose lines contain word.
+func scanEvents(path, word string, visit func(metrics.Event)) {
+	f, err := os.Open(path)
+	if err != nil {
+		return
 	}
 	defer f.Close()
-	for lines := bufio.NewReader(f); ; {
-		line, err := lines.ReadBytes('\n')
+	for lines := bufio.NewReader(f); err == nil; {
+		var line []byte
 		var e metrics.Event
-		if bytes.Contains(line, []byte(metrics.TopicOverfitting)) && json.Unmarshal(line, &e) == nil && e.Story != nil {
-			last = cmp.Or(e.Story.Headline(), last)
-		}
-		if err != nil { // the end, or what comes after cannot be read
-			return last
+		if line, err = lines.ReadBytes('\n'); bytes.Contains(line, []byte(word)) && json.Unmarshal(line, &e) == nil {
+			visit(e)
 		}
 	}
 }

@@ -16,17 +16,22 @@ func TestHeadlineIsOfTheWholeRun(t *testing.T) {
 	before := `{"kind":"story","story":{"topic":"job","text":"no word of overfitting"}}` + "\n" +
 		`{"kind":"story","story":{"topic":"overfitting","warning":true,"text":"epoch 2 overfitted catastrophically: PGD-10 leaves"}}` + "\n" + `{"kind":"story","story":{"topic":"overfitting"`
 	a := &ConsoleFilter{Sink: metrics.Tee(nil)}
-	if got := a.Headline(dir); got != "" {
+	headline := func() string {
+		var s metrics.Summary
+		a.Findings(dir).Fill(&s)
+		return s.Headline
+	}
+	if got := headline(); got != "" {
 		t.Errorf("nothing has happened, and the headline is %q", got)
 	}
 	if err := os.WriteFile(filepath.Join(dir, checkpoint.EventsFile), []byte(before), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := a.Headline(dir); got != "epoch 2 overfitted catastrophically" {
+	if got := headline(); got != "epoch 2 overfitted catastrophically" {
 		t.Errorf("of the run before: %q", got)
 	}
 	a.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindStory, Story: &metrics.Story{Topic: metrics.TopicOverfitting, Warning: true, Text: "epoch 5 overfitted catastrophically: PGD-10 leaves"}})
-	if got := a.Headline(dir); got != "epoch 5 overfitted catastrophically" {
+	if got := headline(); got != "epoch 5 overfitted catastrophically" {
 		t.Errorf("of this one: %q", got)
 	}
 }

@@ -1,5 +1,7 @@
 package localcluster
 
+import "mp/metrics"
+
 // Result is the result of `mp train` as JSON.
 type Result struct {
 	Headline        string  `json:"headline,omitempty"` // what weighs more than the accuracy, such as catastrophic overfitting
@@ -15,4 +17,9 @@ type Result struct {
 	Goodput         float64 `json:"goodput,omitempty"` // share of the time that committed steps took, 0 to 1; 0: too short to tell
 	Faults          int     `json:"faults"`            // survived by this call
 	Skipped         int     `json:"skipped"`           // images that were left out, since their files cannot be read
+
+	// Of an adversarial run, as in metrics.Summary:
+	Adversarial string          `json:"adversarial,omitempty"`
+	Robust      *metrics.Robust `json:"robust,omitempty"`
+	Warnings    []string        `json:"warnings,omitempty"`
 }

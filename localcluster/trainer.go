@@ -499,9 +499,9 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 		return Result{}, err
 	}
 	ended := t.Spec.EndedEarly(int(o.GetEpochs()), int(o.GetBestEpoch()))
-	took, survived, headline := time.Since(t.began), t.people.survived(), t.people.Headline(dir)
-	t.people.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: &metrics.Summary{
-		Title: t.Spec.Model, Headline: headline, BestTop1: o.GetBestTop1(), BestTop5: o.GetBestTop5(), BestEpoch: int(o.GetBestEpoch()), Epochs: int(o.GetEpochs()), Ended: ended,
+	took, survived := time.Since(t.began), t.people.survived()
+	s := &metrics.Summary{
+		Title: t.Spec.Model, Adversarial: t.Spec.TrainingAttack(), BestTop1: o.GetBestTop1(), BestTop5: o.GetBestTop5(), BestEpoch: int(o.GetBestEpoch()), Epochs: int(o.GetEpochs()), Ended: ended,
 		Seconds: took.Seconds(), ImagesPerSecond: t.people.Rate(), Directory: dir, Checkpoint: best, SHA256: o.GetSha256(), Skipped: t.Skipped,
 		Goodput: &survived,
 		Next: []string{
@@ -509,9 +509,15 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 			fmt.Sprintf("mp report %s", dir),
 			fmt.Sprintf("mp checkpoint show %s", best),
 		},
-	}})
+	}
+	if t.Spec.Attacked() {
+		s.Next[0] = fmt.Sprintf("mp attack %s --checkpoint %s --attack apgd-ce --eps %s", t.Spec.Data, dir, strings.ReplaceAll(t.Spec.AdvEps, " ", ""))
+	}
+	t.people.Findings(dir).Fill(s)
+	t.people.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s})
 	return Result{
-		Headline: headline, BestTop1: o.GetBestTop1(), BestTop5: o.GetBestTop5(), Epochs: int(o.GetEpochs()), Ended: ended, Seconds: took.Seconds(), Checkpoint: best,
+		Adversarial: s.Adversarial, Robust: s.Robust, Warnings: s.Warnings,
+		Headline: s.Headline, BestTop1: o.GetBestTop1(), BestTop5: o.GetBestTop5(), Epochs: int(o.GetEpochs()), Ended: ended, Seconds: took.Seconds(), Checkpoint: best,
 		SHA256: o.GetSha256(), OptimizerSHA256: o.GetOptimizerSha256(), Directory: dir,
 		Goodput: survived.Share, Faults: survived.Faults, Skipped: t.Skipped,
 	}, nil

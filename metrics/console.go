@@ -213,6 +213,11 @@ func (c *Console) summaryBox(s Summary) string {
 		fmt.Sprintf("best top-5   %s", percent(s.BestTop5)),
 		fmt.Sprintf("time         %s, %s images/s in training", seconds(s.Seconds), rate(s.ImagesPerSecond)),
 	}
+	if s.Adversarial != "" {
+		title = fmt.Sprintf(" %s against %s, %s ", s.Title, s.Adversarial, count(s.Epochs, "epoch"))
+		lines[0] += ", on clean validation images"
+	}
+	lines = append(s.robustLines(), lines...)
 	if s.Headline != "" {
 		lines = append([]string{"warning      " + s.Headline}, lines...)
 	}

@@ -133,10 +133,16 @@ type Validation struct {
 	Seconds         float64 `json:"seconds"`
 	Best            bool    `json:"best"`             // the best of the run so far, by top-1 or, where there is Robust, by its top-1
 	Robust          *Robust `json:"robust,omitempty"` // of the training images that are held out, if any are
+
+	// Warnings of an adversarial epoch explain why its attacks or its robust accuracy cannot be trusted, each as "subject: kind: details".
+	Warnings []string `json:"warnings,omitempty"`
 }
 
 // Robust is how the network did after an epoch on training images that are held out, attacked.
 type Robust struct {
+	Attack    string   `json:"attack,omitempty"` // such as PGD-10; like Norm and Eps, empty in events of earlier versions
+	Norm      string   `json:"norm,omitempty"`
+	Eps       string   `json:"eps,omitempty"` // as the job has it, such as 8/255
 	Images    int      `json:"images"`
 	Loss      Value    `json:"loss"`
 	Top1      float64  `json:"top1"` // per cent
@@ -182,6 +188,10 @@ type Summary struct {
 	SHA256          string   `json:"sha256"`            // of the final weights
 	Skipped         int      `json:"skipped,omitempty"` // images that were left out, since their files cannot be read
 	Next            []string `json:"next"`              // commands to try
+
+	Adversarial string   `json:"adversarial,omitempty"` // the attack that the run trained against, with its eps; empty in natural training
+	Robust      *Robust  `json:"robust,omitempty"`      // of the best epoch; nil if it was not measured
+	Warnings    []string `json:"warnings,omitempty"`    // of the best and the last epoch: see Validation
 
 	Goodput *GoodputReport `json:"goodput,omitempty"` // nil: nobody kept account of faults
 }

@@ -37,6 +37,12 @@ func TestComparisons(t *testing.T) {
 			replace(t, filepath.Join(fine, "job.yaml"), `init: ""`, "init: imagenet.safetensors")
 			return []string{copied(t), fine}
 		}, []string{"Our own design beside ResNet-18", "it may be chance", "began with the weights of imagenet.safetensors"}, "Training against attacks beside"},
+		{"failed attacks", func(t *testing.T) []string {
+			hard := variant(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
+			replace(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 12.5, "warnings": ["zero gradients: all"]`)
+			replace(t, filepath.Join(hard, "metrics.jsonl"), `"best":true`, `"best":true,"warnings":["validation: constant predictions: all"],"robust":{"images":20,"top1":15}`)
+			return []string{copied(t), hard}
+		}, []string{"15.00 % robust top-1 under PGD-10", "validation: constant predictions: all", "zero gradients: all", "PGD-10, training (unreliable)", "since the attack has warnings"}, "keeps 12.5 %"},
 		{"against attacks", func(t *testing.T) []string {
 			hard := variant(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
 			replace(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 12.5`)

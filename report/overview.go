@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"mp/checkpoint"
+	"mp/metrics"
 )
 
 // inShort is the first chapter: what came out.
@@ -65,10 +66,13 @@ func (b *builder) keys() {
 	if r.headline != "" {
 		b.doc.Keys = append(b.doc.Keys, Key{"Overfitted", "", r.headline + of})
 	}
-	b.doc.Keys = append(b.doc.Keys, Key{percent(v.Top1), "%", "best validation top-1" + of}, Key{percent(v.Top5), "%", "top-5 of the same epoch"})
-	if v.Robust != nil {
-		b.doc.Keys = append(b.doc.Keys, Key{percent(v.Robust.Top1), "%", "top-1 under attack"})
+	if len(v.Warnings) > 0 {
+		b.doc.Keys = append(b.doc.Keys, Key{"Unreliable", "", metrics.WarningKind(v.Warnings[0]) + of})
 	}
+	if v.Robust != nil {
+		b.doc.Keys = append(b.doc.Keys, Key{percent(v.Robust.Top1), "%", "top-1 under " + v.Robust.Threat() + of})
+	}
+	b.doc.Keys = append(b.doc.Keys, Key{percent(v.Top1), "%", "best validation top-1" + of}, Key{percent(v.Top5), "%", "top-5 of the same epoch"})
 	if b.several() {
 		return
 	}
@@ -95,6 +99,10 @@ func (b *builder) leader() *Run {
 // finding says in words what the figures of a run show.
 func (b *builder) finding(r *Run) [][]Span {
 	v := r.best()
+	if n := len(r.validations); v == nil && n > 0 && r.adversarial() {
+		last := r.validations[n-1]
+		return [][]Span{spans(fmt.Sprintf("%s: there is no best checkpoint yet, since eps has not reached its final value after epoch %d of %d; clean top-1 is %s %%.", r.Name, last.Epoch, last.Epochs, percent(last.Top1)))}
+	}
 	if v == nil {
 		b.missing = append(b.missing, r.Name+": no validation is recorded: the run ended before its first epoch did, or its files were lost.")
 		if e := r.evaluation; e != nil {
@@ -117,7 +125,7 @@ func (b *builder) finding(r *Run) [][]Span {
 			text += " At the end training and validation are level within five points."
 		}
 	}
-	out := [][]Span{spans(text)}
+	out := append(r.robustFindings(v), spans(text))
 	if r.headline != "" {
 		out = append([][]Span{spans(fmt.Sprintf("%s: %s, and hardly resisted an attack any more.", r.Name, r.headline))}, out...)
 	}
@@ -130,6 +138,24 @@ func (b *builder) finding(r *Run) [][]Span {
 	}
 	for _, w := range e.Warnings {
 		out = append(out, []Span{{Text: r.Name + ": warning: " + w + "."}})
+	}
+	return out
+}
+
+// robustFindings are the robust accuracy of a run's best validation, and the warnings of its best and last ones.
+func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
+	var findings metrics.Findings
+	s := metrics.Summary{BestEpoch: best.Epoch}
+	for _, v := range r.validations {
+		findings.Add(metrics.Event{Validation: &v})
+		s.Epochs = v.Epoch
+	}
+	findings.Fill(&s)
+	if v := best.Robust; v != nil {
+		out = append(out, spans(fmt.Sprintf("%s: %s %% robust top-1 under %s on %s after epoch %d.", r.Name, percent(v.Top1), v.Threat(), count(v.Images, "held-out training image"), best.Epoch)))
+	}
+	for _, w := range s.Warnings {
+		out = append(out, spans(fmt.Sprintf("%s: warning: %s.", r.Name, w)))
 	}
 	return out
 }

@@ -61,6 +61,7 @@ type engine struct {
 	writes  bool           // this worker wrote the last view's checkpoints
 	result  *Result        // of the job, when it is done
 	scores  scores         // of the validation under way
+	warned  []string       // kinds of the job's warnings that were announced
 
 	background context.Context    // the saver's: a checkpoint is written to its end although the view's context has ended
 	saved      train.Position     // of the last state that was handed to it
@@ -256,7 +257,7 @@ func (e *engine) prepare(ctx context.Context, v *mppb.View, spec job.Spec) error
 		}
 		return everybodys(err)
 	}
-	e.replica, e.saved, e.savedBest = r, train.Nowhere, 0
+	e.replica, e.saved, e.savedBest, e.warned = r, train.Nowhere, 0, nil
 	return nil
 }
 

@@ -175,6 +175,7 @@ func (v *viewRun) takePlace() error {
 func (v *viewRun) takeOver() error {
 	r := v.replica
 	v.open()
+	v.warn(r.SettingWarnings())
 	due := r.At.Validated * r.Steps()
 	if every := r.Spec.CheckpointEvery; every > 0 {
 		due = max(due, r.At.Done-(r.At.Done%r.Steps())%every)

@@ -47,10 +47,11 @@ func (v *viewRun) validate(ctx context.Context) error {
 	for i, t := range []train.Tally{mine.Tally, mine.Watched.Clean, mine.Watched.Robust} {
 		train.WriteLimbs(t, limbs[i*train.TallyLimbs:])
 	}
+	limbs = append(limbs, v.replica.PackDiagnostics(mine.Diagnostics)...)
 	if err := v.group.Sum(ctx, limbs); err != nil {
 		return err
 	}
-	all := train.Scored{Tally: train.ReadLimbs(limbs), Watched: train.Watched{
+	all := train.Scored{Tally: train.ReadLimbs(limbs), Diagnostics: train.UnpackDiagnostics(limbs[validationLimbs:]), Watched: train.Watched{
 		Clean: train.ReadLimbs(limbs[train.TallyLimbs:]), Robust: train.ReadLimbs(limbs[2*train.TallyLimbs:])}}
 	if v.copying != nil {
 		to := v.copying.reach
@@ -79,8 +80,9 @@ func (v *viewRun) afterValidation(ctx context.Context, all train.Scored, took ti
 		s := all.Tally.Score()
 		e := s.Validation(r.At.Validated, r.Spec.Epochs, r.At.Done)
 		e.Best, e.Seconds, e.ImagesPerSecond = isBest, took.Seconds(), float64(s.Images)/max(took.Seconds(), 1e-9)
-		e.Robust = all.Watched.Robustness()
+		e.Robust, e.Warnings = r.Robustness(all.Watched), r.Warnings(all.Diagnostics)
 		v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &e})
+		v.warn(e.Warnings)
 		v.tellCollapse()
 		v.histograms(ctx)
 		if err := v.picture(ctx); err != nil {
@@ -184,6 +186,7 @@ func (v *viewRun) myScores() train.Scored {
 	for id, t := range v.scores.done {
 		if mine[id.part] {
 			sum.Tally.Add(t.Tally)
+			sum.Diagnostics.Add(t.Diagnostics)
 			sum.Watched.Clean.Add(t.Watched.Clean)
 			sum.Watched.Robust.Add(t.Watched.Robust)
 		}

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"mp/job"
 	"mp/metrics"
@@ -25,6 +26,8 @@ func (v *viewRun) tellCollapse() {
 		"epoch %d overfitted catastrophically: PGD-%d leaves %.1f %% of %d images held out right, which were %.1f %% before it, while in training %.1f %% are right under its own attack",
 		r.At.Validated, train.WatchSteps, 100*now.Robustness(), now.Watched, 100*train.Share(now.Clean, now.Watched), 100*train.Share(now.Top1, now.Images))}
 	switch best := fmt.Sprintf("the best weights, of epoch %d", r.Best.Epoch); {
+	case r.Best.Epoch == 0 && (r.Spec.AdvWatch == job.WatchRollback || r.Spec.AdvWatch == job.WatchStop):
+		story.Advice = "eps has not reached its final value, so there are no best weights yet: train with nfgsm or pgd, or a smaller --adv-eps"
 	case r.Spec.AdvWatch == job.WatchRollback && r.Best.Weights == nil:
 		story.Advice = best + ", are not here to go back to: training goes on"
 	case r.Spec.AdvWatch == job.WatchRollback:
@@ -53,6 +56,19 @@ func (v *viewRun) collapsed(ctx context.Context) error {
 	if _, err := v.group.Exchange(ctx, nil); err != nil { // nobody leaves before that
 		return err
 	}
-	return fmt.Errorf("epoch %d overfitted catastrophically; go on with --resume and another --adv-watch, or keep the best checkpoint, of epoch %d: %w",
-		r.At.Validated, r.Best.Epoch, errJob)
+	keep := ""
+	if r.Best.Epoch > 0 {
+		keep = fmt.Sprintf(", or keep the best checkpoint, of epoch %d", r.Best.Epoch)
+	}
+	return fmt.Errorf("epoch %d overfitted catastrophically; go on with --resume and another --adv-watch%s: %w", r.At.Validated, keep, errJob)
+}
+
+// warn announces the warnings whose kind has not been announced for this job yet. Each validation's event has all of its own.
+func (v *viewRun) warn(warnings []string) {
+	for _, w := range warnings {
+		if kind := metrics.WarningKind(w); !slices.Contains(v.warned, kind) {
+			v.warned = append(v.warned, kind)
+			v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: metrics.TopicDiagnostics, Warning: true, Text: "warning: " + w}})
+		}
+	}
 }

@@ -81,16 +81,18 @@ func nameOf(f reflect.StructField) string {
 	return name
 }
 
-// fields names the fields of v, with those of structs within it.
+// fields names the fields of v, with those of structs within it. Text is left out: it is no measurement that could have a column or a curve.
 func fields(v reflect.Value, prefix string) []string {
 	var names []string
 	for i := range v.NumField() {
 		name := prefix + "." + nameOf(v.Type().Field(i))
-		if f := reflect.Indirect(v.Field(i)); f.Kind() == reflect.Struct {
+		switch f := reflect.Indirect(v.Field(i)); f.Interface().(type) {
+		case string, []string:
+		case metrics.Robust:
 			names = append(names, fields(f, name)...)
-			continue
+		default:
+			names = append(names, name)
 		}
-		names = append(names, name)
 	}
 	return names
 }

@@ -20,6 +20,9 @@ import (
 type adversary struct {
 	r    *Replica
 	ways [2]*training.Recipe // the job's; after a collapse, where the job asks for it, PGD
+
+	gradients attack.Diagnostics // of the attacks since the last validation
+	pending   pendingPeaks
 }
 
 // Purposes of keys, so that two uses for the same sample share nothing.
@@ -153,6 +156,7 @@ func (a *adversary) Attacked(ctx context.Context, s *ops.Scope, b *data.Batch, x
 		c.Fail(err)
 		return torch.Tensor{}
 	}
+	a.observe(c, found.GradientPeak, len(rows))
 	if mode.Train {
 		c.CopyInto(r.Model.Buffers.Buffer(), r.Before)
 	}
@@ -216,7 +220,7 @@ func newAdversary(r *Replica) (*adversary, error) {
 	if !spec.Attacked() {
 		return nil, nil
 	}
-	c := training.Config{Strategy: spec.Adversarial, Steps: spec.AdvSteps, Beta: spec.AdvBeta, Smoothing: spec.LabelSmoothing}
+	c := training.Config{Strategy: spec.Adversarial, Steps: spec.AdvSteps, Beta: spec.AdvBeta, Smoothing: spec.LabelSmoothing, PlainLoss: spec.Released()}
 	var err, stepErr error
 	c.Eps, err = job.ParseAmount(spec.AdvEps)
 	c.StepSize, stepErr = job.ParseAmount(spec.AdvStepSize)

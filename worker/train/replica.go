@@ -168,7 +168,7 @@ func (r *Replica) ValidationDue(p Position) bool { return p.Done == (p.Validated
 // Finished says whether p, where the replica is, is the end of the run: its last epoch, or too many in a row without a better
 // validation. Best is part of the state, so that all replicas end after the same update.
 func (r *Replica) Finished(p Position) bool {
-	return p.Validated >= r.Spec.Epochs || r.MayEnd(p) && r.Best.Epoch > 0 && p.Validated-r.Best.Epoch >= r.Spec.EarlyStop
+	return p.Validated >= r.Spec.Epochs || r.MayEnd(p) && r.hasBest() && p.Validated-r.Best.Epoch >= r.Spec.EarlyStop
 }
 
 // MayEnd says whether the run may end at p before its last epoch, which only who has the state knows.
@@ -200,6 +200,9 @@ func (r *Replica) GradientNorm() float64 {
 func (r *Replica) Close() {
 	_ = r.Device.Synchronize(context.Background()) // it may still copy from and to memory that is freed here
 	r.norm.Free()
+	if r.Adversary != nil {
+		r.Adversary.pending.reading.Free()
+	}
 	if r.freeRooms != nil {
 		r.freeRooms()
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"mp/attack"
 	"mp/data"
 	"mp/job"
 	"mp/model/network"
@@ -12,8 +13,9 @@ import (
 
 // Scored is what a batch, or several, amount to.
 type Scored struct {
-	Tally   Tally
-	Watched Watched
+	Tally       Tally
+	Watched     Watched
+	Diagnostics Diagnostics // in adversarial training
 }
 
 // Pass is one of the things that a validation scores: the validation images, or those held out.
@@ -44,7 +46,11 @@ func (r *Replica) answer(ctx context.Context, b *data.Batch) (Scored, error) {
 	if err != nil {
 		return Scored{}, err
 	}
-	return Scored{Tally: Grade(logits, b.Labels)}, nil
+	out := Scored{Tally: Grade(logits, b.Labels)}
+	if r.Adversary != nil {
+		out.Diagnostics.Clean = attack.DiagnosePredictions(logits, b.Labels)
+	}
+	return out, nil
 }
 
 // Grade tallies logits [N K] with their loss.

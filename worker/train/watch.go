@@ -8,8 +8,6 @@ import (
 	"slices"
 	"strings"
 
-	torch "github.com/wangkuiyi/gotorch"
-
 	"mp/attack"
 	"mp/checkpoint"
 	"mp/data"
@@ -24,18 +22,20 @@ import (
 const (
 	WatchSteps  = 10
 	watchStride = 2.5
+	watchName   = "PGD-10"
 )
 
 // Watched is how the network does on the images held out.
 type Watched struct{ Clean, Robust Tally }
 
-// Robustness is what people hear of it; nil: no image is held out.
-func (g Watched) Robustness() *metrics.Robust {
+// Robustness is the event of g; nil if no image is held out.
+func (r *Replica) Robustness(g Watched) *metrics.Robust {
 	clean, under := g.Clean.Score(), g.Robust.Score()
 	if under.Images == 0 {
 		return nil
 	}
-	return &metrics.Robust{Images: under.Images, Top1: under.Top1, Top5: under.Top5, Loss: metrics.Value(under.Loss), CleanTop1: &clean.Top1}
+	return &metrics.Robust{Attack: watchName, Norm: attack.Linf.String(), Eps: r.Spec.AdvEps,
+		Images: under.Images, Top1: under.Top1, Top5: under.Top5, Loss: metrics.Value(under.Loss), CleanTop1: &clean.Top1}
 }
 
 // ToWatch are the images that the validation that is due attacks: those held out, but none after a natural epoch, which has no robustness to lose.
@@ -51,11 +51,14 @@ func (r *Replica) watchBatch() int {
 	return min(r.Spec.ValBatch, max(r.Spec.BatchSize/r.Spec.Shards, 1))
 }
 
-// watchdog is the attack of the watchdog.
-func (r *Replica) watchdog() (attack.Attack, error) {
-	eps := r.Adversary.ways[0].Eps
-	return attack.New("pgd", attack.Options{Eps: eps, Steps: WatchSteps, StepSize: watchStride * eps / WatchSteps, Start: attack.StartUniform, Leave: true})
+// watchOptions are those of the watchdog's PGD.
+func (r *Replica) watchOptions() attack.Options {
+	way := r.Adversary.ways[0]
+	return attack.Options{Eps: way.Eps, Steps: WatchSteps, StepSize: watchStride * way.Eps / WatchSteps, Start: attack.StartUniform, Leave: true, PlainLoss: way.PlainLoss}
 }
+
+// watchdog is the attack of the watchdog.
+func (r *Replica) watchdog() (attack.Attack, error) { return attack.New("pgd", r.watchOptions()) }
 
 // endure tallies how the network does on a batch of images held out, as they are and attacked.
 func (r *Replica) endure(ctx context.Context, b *data.Batch) (Scored, error) {
@@ -65,26 +68,27 @@ func (r *Replica) endure(ctx context.Context, b *data.Batch) (Scored, error) {
 	}
 	net := r.Net(model.Mode{})
 	batch := attack.Batch{Labels: b.Labels, Keys: attack.Keys(r.Spec.Seed, 0, b.IDs)} // the same starts in every epoch
-	var g Watched
+	var out Scored
 	err = r.Device.Do(ctx, func(s *ops.Scope) error {
 		batch.X = net.Pixels(s, Images(s, b))
 		found, err := pgd.Perturb(ctx, s, net, batch)
 		if err != nil {
 			return err
 		}
-		s.NoGrad(func() {
-			answer := func(x torch.Tensor) Tally {
-				logits := ops.Values[float32](s, s.To(net.Logits(s, x), ops.Float32))
-				if s.Err() != nil {
-					return Tally{}
-				}
-				return Grade(logits, b.Labels)
-			}
-			g = Watched{Clean: answer(batch.X), Robust: answer(found.X)}
-		})
-		return s.Err()
+		trial := attack.Trial{Name: "pgd", Options: r.watchOptions(), Batch: batch, Result: found}
+		s.NoGrad(func() { trial.Clean, trial.Attacked = net.Logits(s, batch.X), net.Logits(s, found.X) })
+		if out.Diagnostics.HeldOut, err = attack.Diagnose(ctx, s, trial); err != nil {
+			return err
+		}
+		clean, attacked := ops.Values[float32](s, s.To(trial.Clean, ops.Float32)), ops.Values[float32](s, s.To(trial.Attacked, ops.Float32))
+		if err := s.Err(); err != nil {
+			return err
+		}
+		out.Watched = Watched{Clean: Grade(clean, b.Labels), Robust: Grade(attacked, b.Labels)}
+		out.Diagnostics.Clean = attack.DiagnosePredictions(clean, b.Labels)
+		return nil
 	})
-	return Scored{Watched: g}, err
+	return out, err
 }
 
 // HeldOutBefore says whether a state whose ledger is at hand was trained without the images that the job holds out.
@@ -132,19 +136,42 @@ func EverCollapsed(epochs []LedgerEntry) bool {
 	return false
 }
 
-// note writes what the watchdog found into the ledger of the epoch that ends.
+// note writes what the watchdog found into the ledger of the epoch that ends, and starts the next epoch's diagnostics.
 func (r *Replica) note(g Watched) {
+	if r.Adversary != nil {
+		r.Adversary.gradients = attack.Diagnostics{}
+	}
 	if n := len(r.Epochs); n > 0 && r.Epochs[n-1].Epoch == r.At.Validated {
 		r.Epochs[n-1].Watched, r.Epochs[n-1].Clean, r.Epochs[n-1].Robust = g.Robust.Images, g.Clean.Top1, g.Robust.Top1
 	}
 }
 
-// better says whether a validation beats the best so far: by robust accuracy where that is watched, then by top-1.
-func (r *Replica) better(s Score, robust Tally) bool {
-	if r.Best.Epoch == 0 && r.Best.Top1 == 0 {
+// keepsReleasedBest reports whether the job is from an earlier version, and its weights depend on which epoch is the best.
+func (r *Replica) keepsReleasedBest() bool {
+	return r.Spec.Released() && (r.Spec.AdvWatch == job.WatchRollback || r.Spec.EarlyStop > 0)
+}
+
+// mayBeBest reports whether the weights after so many epochs can be the run's result: their last update had the final eps, or the run ends there.
+func (r *Replica) mayBeBest(epochs int) bool {
+	if !r.Spec.Attacked() || epochs >= r.Spec.Epochs {
 		return true
 	}
-	if r.Spec.AdvStart > 0 && r.Best.Epoch <= r.Spec.AdvStart { // a natural epoch is never the result, nor a reason to stop early
+	if r.keepsReleasedBest() {
+		return epochs > r.Spec.AdvStart
+	}
+	updates := r.Steps() * r.Spec.Replays() // of an epoch
+	return float64((epochs-r.Spec.AdvStart)*updates-1) >= r.Spec.AdvWarmup*float64(updates)
+}
+
+// hasBest reports whether there is a best checkpoint to compare with, stop at or roll back to. A resumed run may bring one that mayBeBest rules out.
+func (r *Replica) hasBest() bool { return r.Best.Epoch > 0 && r.mayBeBest(r.Best.Epoch) }
+
+// better says whether a validation beats the best so far: by robust accuracy where that is watched, then by top-1.
+func (r *Replica) better(s Score, robust Tally) bool {
+	if !r.mayBeBest(r.At.Validated + 1) {
+		return r.keepsReleasedBest() // which kept the newest natural epoch until there was an adversarial one
+	}
+	if r.Best.Epoch == 0 && r.Best.Top1 == 0 || !r.mayBeBest(r.Best.Epoch) {
 		return true
 	}
 	if robust.Images > 0 {
@@ -166,7 +193,7 @@ func (r *Replica) AtCollapse() bool {
 // goBack takes the best weights again after a collapse, where the job says so. The run's position does not change: its next
 // batches are new ones.
 func (r *Replica) goBack() error {
-	if r.Spec.AdvWatch != job.WatchRollback || !r.AtCollapse() || r.Best.Weights == nil {
+	if r.Spec.AdvWatch != job.WatchRollback || !r.AtCollapse() || r.Best.Weights == nil || !r.hasBest() {
 		return nil
 	}
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {

@@ -139,7 +139,7 @@ func TestANaturalEpochIsNeitherWatchedNorTheResult(t *testing.T) {
 	for epoch, c := range []struct {
 		top1, watched, robust uint64
 		best                  int
-	}{{11, 0, 0, 1}, {5, 6, 2, 2}, {6, 6, 1, 2}} {
+	}{{11, 0, 0, 0}, {5, 6, 2, 2}, {6, 6, 1, 2}} {
 		r.At.Done += r.Steps()
 		r.Epochs = append(r.Epochs, train.LedgerEntry{Epoch: epoch})
 		if n := len(r.ToWatch()); n != int(c.watched) {
@@ -150,6 +150,58 @@ func TestANaturalEpochIsNeitherWatchedNorTheResult(t *testing.T) {
 		}
 		if r.Best.Epoch != c.best {
 			t.Errorf("after epoch %d the best is %d, want %d", epoch+1, r.Best.Epoch, c.best)
+		}
+	}
+}
+
+// Accuracy falls from epoch to epoch, so the first one that may be the best stays the best.
+func TestTheBestIsNeverFromBeforeTheFinalEps(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		start       int
+		warmup      float64
+		stop        int
+		brought     int  // best epoch of a run that is resumed after it
+		released    bool // the job is from an earlier version
+		best, ended int
+	}{
+		{name: "no warm-up", best: 1, ended: 6},
+		{name: "warm-up", warmup: 2, best: 3, ended: 6},
+		{name: "warm-up that ends within an epoch", warmup: 1.5, best: 2, ended: 6},
+		{name: "natural epochs, then warm-up", start: 2, warmup: 1, best: 4, ended: 6},
+		{name: "warm-up to the end", warmup: 6, best: 6, ended: 6},
+		{name: "early stopping", warmup: 3, stop: 1, best: 4, ended: 5},
+		{name: "resumed with a best from the warm-up", warmup: 3, stop: 1, brought: 1, best: 4, ended: 5},
+		{name: "released", warmup: 3, released: true, best: 4, ended: 6},
+		{name: "released, whose weights depend on its best", warmup: 3, stop: 1, released: true, best: 1, ended: 2},
+	} {
+		s := testjob.Watched(t, job.WatchTell)
+		s.Epochs, s.AdvStart, s.AdvWarmup, s.EarlyStop, s.ValSize = 6, c.start, c.warmup, c.stop, "32"
+		if c.released {
+			s.ValSize = ""
+		}
+		r := newReplica(t, s, testjob.Images(t))
+		r.At = train.Position{Done: c.brought * r.Steps(), Validated: c.brought}
+		if c.brought > 0 {
+			r.Best = train.Best{Score: train.Score{Top1: 100}, Epoch: c.brought}
+		}
+		for !r.Finished(r.At) {
+			r.At.Done += r.Steps()
+			r.Epochs = append(r.Epochs, train.LedgerEntry{Epoch: r.At.Validated})
+			right := train.Tally{Images: 6, Top1: uint64(6 - r.At.Validated)}
+			if err := r.Validated(right, train.Watched{Robust: right}); err != nil {
+				t.Fatal(err)
+			}
+			if e := r.Best.Epoch; e != c.brought && e != c.best {
+				t.Errorf("%s: after epoch %d the best is %d, want none or %d", c.name, r.At.Validated, e, c.best)
+			}
+			warned := strings.Contains(strings.Join(r.Warnings(train.Diagnostics{}), ""), "eps warm-up")
+			if want := r.At.Validated == 1 && c.released && c.stop > 0; warned != want {
+				t.Errorf("%s: epoch %d warns of the warm-up: %t", c.name, r.At.Validated, warned)
+			}
+		}
+		if r.Best.Epoch != c.best || r.At.Validated != c.ended {
+			t.Errorf("%s: the best is %d of %d epochs, want %d of %d", c.name, r.Best.Epoch, r.At.Validated, c.best, c.ended)
 		}
 	}
 }

@@ -1,0 +1,79 @@
+package metrics
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// TopicDiagnostics is the topic of the stories that announce a Validation's warnings.
+const TopicDiagnostics = "diagnostics"
+
+// WarningKind is a Validation's warning without its details: its subject and kind.
+func WarningKind(warning string) string {
+	parts := strings.SplitN(warning, ": ", 3)
+	return strings.Join(parts[:min(2, len(parts))], ": ")
+}
+
+// Findings collects from the events of a run what its summary states about robustness. The zero value is ready; it is for one goroutine.
+type Findings struct {
+	headline    string
+	validations map[int]Validation // by epoch: the newest of each
+}
+
+// Add takes the next event.
+func (f *Findings) Add(e Event) {
+	if e.Story != nil {
+		f.headline = cmp.Or(e.Story.Headline(), f.headline)
+	}
+	if v := e.Validation; v != nil {
+		if f.validations == nil {
+			f.validations = map[int]Validation{}
+		}
+		f.validations[v.Epoch] = *v
+	}
+}
+
+// Merge takes the findings of later events.
+func (f *Findings) Merge(later Findings) {
+	f.headline = cmp.Or(later.headline, f.headline)
+	for _, v := range later.validations {
+		f.Add(Event{Validation: &v})
+	}
+}
+
+// Fill sets the headline of a summary, the robust accuracy of its best epoch, and the warnings of its best and last epochs.
+func (f Findings) Fill(s *Summary) {
+	s.Headline, s.Robust, s.Warnings = f.headline, f.validations[s.BestEpoch].Robust, nil
+	var kinds []string
+	for _, epoch := range []int{s.BestEpoch, s.Epochs} {
+		for _, w := range f.validations[epoch].Warnings {
+			if !slices.Contains(kinds, WarningKind(w)) {
+				kinds, s.Warnings = append(kinds, WarningKind(w)), append(s.Warnings, fmt.Sprintf("epoch %d, %s", epoch, w))
+			}
+		}
+	}
+}
+
+// Threat names the attack of a robust accuracy, with its norm and eps where the event has them.
+func (r Robust) Threat() string {
+	if r.Attack == "" { // earlier versions had the same attack, at the job's eps
+		return "PGD-10"
+	}
+	return fmt.Sprintf("%s (%s, eps %s)", r.Attack, r.Norm, r.Eps)
+}
+
+// robustLines are what the summary of an adversarial run leads with. The details of its warnings were printed when they arose.
+func (s Summary) robustLines() (lines []string) {
+	switch r := s.Robust; {
+	case r != nil:
+		lines = []string{fmt.Sprintf("robust top-1 %s under %s, %s", percent(r.Top1), r.Threat(), count(r.Images, "held-out image"))}
+	case s.Adversarial != "":
+		lines = []string{"robust top-1 not measured on held-out images; mp attack measures it"}
+	}
+	for _, w := range s.Warnings {
+		lines = append(lines, "warning      "+WarningKind(w))
+	}
+	return lines
+}

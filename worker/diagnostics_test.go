@@ -1,0 +1,94 @@
+package worker
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"mp/checkpoint"
+	"mp/internal/testjob"
+	"mp/job"
+	"mp/metrics"
+)
+
+// warningSink keeps the warnings of validations, and the stories that announce them.
+type warningSink struct {
+	mu                sync.Mutex
+	warnings, stories []string
+}
+
+func (w *warningSink) Emit(e metrics.Event) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if e.Validation != nil {
+		w.warnings = append(w.warnings, e.Validation.Warnings...)
+	}
+	if e.Story != nil && e.Story.Topic == metrics.TopicDiagnostics {
+		w.stories = append(w.stories, e.Story.Text)
+	}
+}
+
+// A network whose convolutions are zero has no input gradient and predicts one class. One worker and two report the same.
+func TestDiagnosticsOfTrainingAddUpOverWorkers(t *testing.T) {
+	t.Parallel()
+	p := testjob.Images(t)
+	for strategy, attacked := range map[string]string{job.AdversarialPGD: "39 of 39", job.AdversarialFree: "78 of 78"} {
+		s := testjob.Adversarial(t, testjob.Cheap(t), strategy)
+		s.Epochs, s.AdvWatchImages = 2, 6
+		dead, err := newLoneWorker(t, s, t.TempDir(), p, nowhereSink{}).engine.replica.Snapshot()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, x := range dead.State.Model {
+			if len(x.Shape) == 4 {
+				clear(x.Data)
+			}
+		}
+		if s.Init, err = checkpoint.Write(t.TempDir(), "dead", &checkpoint.State{Model: dead.State.Model, Meta: dead.State.Meta}); err != nil {
+			t.Fatal(err)
+		}
+		var alone, together warningSink
+		got, err := newLoneWorker(t, s, t.TempDir(), p, &alone).Run(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		want := []string{"training attack: zero gradients: the input gradient of " + attacked, "held-out images: zero gradients", "constant predictions: the network predicts one class"}
+		if strategy == job.AdversarialPGD {
+			want = append(want, "eps out of reach: steps times step size is only 75 %")
+		}
+		for _, text := range want {
+			if n, m := strings.Count(strings.Join(alone.warnings, "\n"), text), strings.Count(strings.Join(alone.stories, "\n"), text); n != 2 || m != 1 {
+				t.Errorf("%s: %q is in %d validations and %d stories, want 2 and 1: %q", strategy, text, n, m, alone.warnings)
+			}
+		}
+		c := newTestCluster(t, s, p)
+		c.sink = &together
+		c.add(nil)
+		c.add(nil)
+		c.join()
+		c.check(got)
+		if !slices.Equal(together.warnings, alone.warnings) {
+			t.Errorf("%s: two workers warn %q, one %q", strategy, together.warnings, alone.warnings)
+		}
+	}
+}
+
+func TestHealthyAttacksOfTrainingRaiseNoWarning(t *testing.T) {
+	t.Parallel()
+	for _, strategy := range testjob.Strategies() {
+		s := testjob.Adversarial(t, testjob.Cheap(t), strategy)
+		if s.Epochs = 1; s.AdvSteps == 3 && strategy != job.AdversarialFree {
+			s.AdvSteps = 4
+		}
+		var sink warningSink
+		if _, err := newLoneWorker(t, s, t.TempDir(), testjob.Images(t), &sink).Run(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for _, w := range sink.warnings {
+			if !strings.Contains(w, "constant predictions") { // which six updates may well leave
+				t.Errorf("%s warns %q", strategy, w)
+			}
+		}
+	}
+}
