@@ -3,6 +3,7 @@ package attack
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 )
 
@@ -57,7 +58,7 @@ func addCounts[K comparable](to *map[K]int, counts map[K]int) {
 // Thresholds of the warnings.
 const (
 	masking      = .002 // fraction of images that only Square fools, as in AutoAttack's own checks
-	weakness     = .05  // fraction of images that an attack may miss: the cross-entropy and the margin always differ on a few
+	weakness     = .05  // fraction of images that an attack may miss, plus a standard deviation: the cross-entropy and the margin always differ on a few
 	collapse     = .05  // predictions of other classes than the commonest, as a fraction of the images of other classes
 	leastWitness = 3    // images that a weak attack or a collapse must show on, since one or two may be chance
 )
@@ -83,7 +84,8 @@ func (d Diagnostics) Warnings(class func(int) string) []string {
 	warn(d.Random, "randomised network: the same images got different logits; measure with eotpgd, which averages gradients")
 	warn(d.CorrectAttacked > d.Correct, "attacked accuracy above clean accuracy: %d of %d images are classified correctly after the attack and %d before it, "+
 		"so the attack is ineffective", d.CorrectAttacked, d.Images, d.Correct)
-	warn(d.Missed >= leastWitness && float64(d.Missed) > weakness*float64(d.Images), "weak attack: a single step on the logit margin fools %d of %d images "+
+	allowed := weakness * float64(d.Images)
+	warn(d.Missed >= leastWitness && float64(d.Missed) > allowed+math.Sqrt(allowed), "weak attack: a single step on the logit margin fools %d of %d images "+
 		"that resisted it; measure with apgd-t or autoattack", d.Missed, d.Images)
 	warn(float64(d.Broken["square"]) > masking*float64(d.Images), "gradient masking: square, which uses no gradient, fooled %d images "+
 		"that resisted the gradient attacks", d.Broken["square"])

@@ -13,6 +13,7 @@ import (
 	"mp/eval"
 	"mp/eval/corruption"
 	"mp/eval/smoothing"
+	"mp/internal/shell"
 	"mp/job"
 )
 
@@ -93,7 +94,7 @@ func dataOf(run string) (string, error) {
 		err = errors.New("they are not there")
 	}
 	if err != nil {
-		return "", fmt.Errorf("%w: find the images of %s, which its %s calls %q: %w; name them: mp evaluate DATA --checkpoint %s", job.ErrConfig, run, checkpoint.JobFile, spec.Data, err, quoted(run))
+		return "", fmt.Errorf("%w: find the images of %s, which its %s calls %q: %w; name them: mp evaluate DATA --checkpoint %s", job.ErrConfig, run, checkpoint.JobFile, spec.Data, err, shell.Quote(run))
 	}
 	return spec.Data, nil
 }

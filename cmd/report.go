@@ -24,6 +24,7 @@ import (
 	"mp/data"
 	"mp/eval"
 	"mp/eval/analysis"
+	"mp/internal/shell"
 	"mp/internal/whole"
 	"mp/job"
 	"mp/model"
@@ -252,7 +253,7 @@ func (o reportOptions) describe(ctx context.Context, e *cli.Env, in *report.Inpu
 
 // trainCommand is the command line that trains a job again: what its recipe does not say.
 func trainCommand(s job.Spec) string {
-	words := []string{"mp", "train", quoted(s.Data)}
+	words := []string{"mp", "train", shell.Quote(s.Data)}
 	plain, err1 := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})
 	chosen, err2 := job.Default(s) // its choices, with what follows from them
 	plain, chosen = plain.SizedLike(s), chosen.SizedLike(s)
@@ -274,18 +275,10 @@ func trainCommand(s job.Spec) string {
 		if _, flag := o.Field(&s).(*bool); flag {
 			words = append(words, "--"+o.Name+"="+value)
 		} else {
-			words = append(words, "--"+o.Name, quoted(value))
+			words = append(words, "--"+o.Name, shell.Quote(value))
 		}
 	}
 	return strings.Join(words, " ")
-}
-
-// quoted is a word as a shell takes it.
-func quoted(word string) string {
-	if word != "" && !strings.ContainsAny(word, " \t\n'\"\\$&|;<>()*?[]#~`!{}") {
-		return word
-	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 }
 
 // reportMachine says what makes the report.

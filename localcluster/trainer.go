@@ -20,6 +20,7 @@ import (
 	"mp/checkpoint"
 	"mp/coordinator"
 	"mp/coordinator/server"
+	"mp/internal/shell"
 	"mp/job"
 	"mp/metrics"
 	"mp/protocol/client"
@@ -429,7 +430,7 @@ func (t *Trainer) drain(processes *workers) error {
 		}
 		last = j.Update
 		if j.State == mppb.Job_PAUSED || !client.Active(j.State) {
-			return fmt.Errorf("%w: mp train --resume %s", ErrDrained, t.place.now())
+			return fmt.Errorf("%w: mp train --resume %s", ErrDrained, shell.Quote(t.place.now()))
 		}
 		if gone, _ := processes.gone(); gone {
 			err = errors.New("no worker is left to save")
@@ -470,7 +471,7 @@ func (t *Trainer) unsaved(last uint64, why error) error {
 	if last > 0 {
 		from += fmt.Sprintf(" of the %d that it has done", last)
 	}
-	return fmt.Errorf("stopped, and not saved: %w; the run goes on from %s: mp train --resume %s", why, from, t.place.now())
+	return fmt.Errorf("stopped, and not saved: %w; the run goes on from %s: mp train --resume %s", why, from, shell.Quote(t.place.now()))
 }
 
 // littleSpace is what a checkpoint of the smallest network needs, in bytes.
@@ -490,7 +491,7 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 		if j.Update == 0 && t.Fresh {
 			return Result{}, fmt.Errorf("%w: %w", ErrNotBegun, err)
 		}
-		return Result{}, fmt.Errorf("%w; go on with: mp train --resume %s", err, t.place.now())
+		return Result{}, fmt.Errorf("%w; go on with: mp train --resume %s", err, shell.Quote(t.place.now()))
 	}
 	o := j.Outcome
 	dir := t.place.now()
@@ -505,13 +506,13 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 		Seconds: took.Seconds(), ImagesPerSecond: t.people.Rate(), Directory: dir, Checkpoint: best, SHA256: o.GetSha256(), Skipped: t.Skipped,
 		Goodput: &survived,
 		Next: []string{
-			fmt.Sprintf("mp evaluate %s --checkpoint %s --mirror", t.Spec.Data, dir),
-			fmt.Sprintf("mp report %s", dir),
-			fmt.Sprintf("mp checkpoint show %s", best),
+			fmt.Sprintf("mp evaluate %s --checkpoint %s --mirror", shell.Quote(t.Spec.Data), shell.Quote(dir)),
+			fmt.Sprintf("mp report %s", shell.Quote(dir)),
+			fmt.Sprintf("mp checkpoint show %s", shell.Quote(best)),
 		},
 	}
 	if t.Spec.Attacked() {
-		s.Next[0] = fmt.Sprintf("mp attack %s --checkpoint %s --attack apgd-ce --eps %s", t.Spec.Data, dir, strings.ReplaceAll(t.Spec.AdvEps, " ", ""))
+		s.Next[0] = fmt.Sprintf("mp attack %s --checkpoint %s --attack apgd-ce --eps %s", shell.Quote(t.Spec.Data), shell.Quote(dir), shell.Quote(t.Spec.AdvEps))
 	}
 	t.people.Findings(dir).Fill(s)
 	t.people.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s})

@@ -152,14 +152,18 @@ func (f *Found) keep(changed []float32, labels []int64, want Pictures) {
 // topFive is how many classes count as close.
 const topFive = 5
 
-// Top are the five likeliest classes of each row of logits [N K], fewer where there are fewer.
+// Top are the five likeliest classes of each row of logits [N K], fewer where there are fewer. Of equal logits, which bfloat16 often
+// has, the first class wins: attacks stop by the same rule, so no image that they gave up as fooled counts as correct.
 func Top(s *ops.Scope, logits torch.Tensor) [][]int {
 	if s.Err() != nil {
 		return nil
 	}
 	k := min(logits.Shape()[1], topFive)
-	_, at := s.TopK(logits, k)
-	flat := ops.Values[int64](s, at)
+	sorted := s.CallAll("sort.stable", logits, true, 1, true) // values and classes, descending
+	if s.Err() != nil {
+		return nil
+	}
+	flat := ops.Values[int64](s, s.Narrow(sorted[1], 1, 0, k))
 	var out [][]int
 	for row := range slices.Chunk(flat, int(k)) {
 		var classes []int
