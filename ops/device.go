@@ -42,6 +42,7 @@ type Device struct {
 	now                 int          // intra-op threads of the thread at this moment; only it uses this
 	widen               bool         // layers of matrix products compute bfloat16 in float32: the CPU has no instructions for it
 	arithmetic, warning string       // see their methods
+	uuid                string
 
 	graphs     map[*Graph]bool // all that are not freed; of the device's thread
 	graphBytes atomic.Int64    // what they hold

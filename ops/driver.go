@@ -5,7 +5,7 @@ package ops
 #include <dlfcn.h>
 #include <stdlib.h>
 
-typedef struct { char name[128], place[32]; int major, minor, processors; size_t memory; } mp_gpu;
+typedef struct { char name[128], place[32]; unsigned char uuid[16]; int major, minor, processors; size_t memory; } mp_gpu;
 
 enum { no_function = 500 }; // what the driver itself calls it
 
@@ -20,6 +20,8 @@ static int count(void *driver, int *to) { ASK(driver, "cuDeviceGetCount", (int *
 static int get(void *driver, int i, int *device) { ASK(driver, "cuDeviceGet", (int *, int), device, i) }
 static int name(void *driver, int device, mp_gpu *g) { ASK(driver, "cuDeviceGetName", (char *, int, int), g->name, sizeof g->name, device) }
 static int place(void *driver, int device, mp_gpu *g) { ASK(driver, "cuDeviceGetPCIBusId", (char *, int, int), g->place, sizeof g->place, device) }
+// The second version tells the MIG instances of a GPU apart.
+static int uuid(void *driver, int device, mp_gpu *g) { ASK(driver, "cuDeviceGetUuid_v2", (unsigned char *, int), g->uuid, device) }
 static int memory(void *driver, int device, mp_gpu *g) { ASK(driver, "cuDeviceTotalMem_v2", (size_t *, int), &g->memory, device) }
 static int attribute(void *driver, int device, int which, int *to) { ASK(driver, "cuDeviceGetAttribute", (int *, int, int), to, which, device) }
 
@@ -27,7 +29,7 @@ static int describe(void *driver, int i, mp_gpu *g) {
   enum { processors = 16, major = 75, minor = 76 };
   int device, failed;
   if ((failed = get(driver, i, &device)) || (failed = name(driver, device, g)) || (failed = place(driver, device, g)) || (failed = memory(driver, device, g)) ||
-      (failed = attribute(driver, device, major, &g->major)) || (failed = attribute(driver, device, processors, &g->processors)))
+      (failed = uuid(driver, device, g)) || (failed = attribute(driver, device, major, &g->major)) || (failed = attribute(driver, device, processors, &g->processors)))
     return failed;
   return attribute(driver, device, minor, &g->minor);
 }
@@ -65,7 +67,8 @@ type GPU struct {
 	Place           string // on the bus, such as 0000:17:00.0
 	Major, Minor    int    // compute capability
 	Multiprocessors int
-	Memory          int64 // bytes
+	Memory          int64  // bytes
+	UUID            string // as nvidia-smi -L prints it
 }
 
 // AskDriver lists the GPUs that this process, and those that it starts, may use: CUDA_VISIBLE_DEVICES and CUDA_DEVICE_ORDER
@@ -104,7 +107,9 @@ func askDriver(path string) (Driver, error) {
 		if status := C.describe(driver, C.int(i), &g); status != 0 {
 			return d, initTrouble(fmt.Sprintf("GPU %d: %s", i, C.GoString(C.explain(driver, status))))
 		}
-		all[i] = GPU{C.GoString(&g.name[0]), C.GoString(&g.place[0]), int(g.major), int(g.minor), int(g.processors), int64(g.memory)}
+		u := C.GoBytes(unsafe.Pointer(&g.uuid[0]), C.int(len(g.uuid)))
+		uuid := fmt.Sprintf("GPU-%x-%x-%x-%x-%x", u[:4], u[4:6], u[6:8], u[8:10], u[10:])
+		all[i] = GPU{C.GoString(&g.name[0]), C.GoString(&g.place[0]), int(g.major), int(g.minor), int(g.processors), int64(g.memory), uuid}
 	}
 	d.GPUs = all
 	return d, nil

@@ -32,7 +32,7 @@ func TestAsksTheDriver(t *testing.T) {
 		if !errors.Is(err, c.is) || c.is != nil && !strings.Contains(err.Error(), c.says) || len(d.GPUs) > 0 != (err == nil) {
 			t.Errorf("%+v: got %+v, %v", c, d, err)
 		}
-		if err == nil && (d.CUDA != "13.1" || len(d.GPUs) != 2 || d.GPUs[1] != (GPU{"NVIDIA 41", "0000:41:00.0", 5, 6, -54, 41 << 30})) {
+		if err == nil && (d.CUDA != "13.1" || len(d.GPUs) != 2 || d.GPUs[1] != (GPU{"NVIDIA 41", "0000:41:00.0", 5, 6, -54, 41 << 30, "GPU-ab000000-0000-0000-0000-000000000029"})) {
 			t.Errorf("the driver offers %+v", d)
 		}
 	}

@@ -39,11 +39,13 @@ func (d *Device) prepareGPU(message *[C.MP_ERR]C.char) error {
 	switch err := check(C.mp_try_own_cuda(C.int(gpu), &message[0]), "try "+d.config.OwnCUDA, message); {
 	case err != nil:
 		d.warning = fmt.Sprintf("mp's own CUDA library does not run on this GPU, which makes steps slower: %v; run `make cuda`", err)
-		fallthrough
 	case d.config.OwnCUDA == "":
+		d.warning = "mp's own CUDA library libmpcuda.so is missing, which makes steps much slower; run `make cuda`"
+	}
+	if d.warning != "" {
 		d.arithmetic += ", without mp's own CUDA library"
 	}
-	d.gpu = watchGPU(g.Place)
+	d.uuid, d.gpu = g.UUID, watchGPU(g.Place)
 	return nil
 }
 
@@ -83,6 +85,9 @@ func (s *Scope) TF32(allow bool) {
 // Arithmetic says, for people too, what decides how results are rounded: two devices for which it differs do not give the same
 // bits. Of GPUs cuBLAS promises them for one architecture and number of multiprocessors.
 func (d *Device) Arithmetic() string { return d.arithmetic }
+
+// UUID identifies a GPU in every process, whichever GPUs it sees; empty for a CPU.
+func (d *Device) UUID() string { return d.uuid }
 
 // Warning says what is wrong with the device although it works; empty: nothing.
 func (d *Device) Warning() string { return d.warning }

@@ -271,7 +271,7 @@ func (n *Node) left(ctx context.Context, err error) error {
 func (n *Node) hello(d *peerServer) *mppb.Hello {
 	train, val := n.c.Train.Hash(), n.c.Val.Hash()
 	return &mppb.Hello{
-		Protocol: mppb.Protocol, Version: n.c.Version, Host: n.c.Host, Machine: n.c.Machine, Device: n.c.DeviceName,
+		Protocol: mppb.Protocol, Version: n.c.Version, Host: n.c.Host, Machine: n.c.Machine, Device: n.c.DeviceName, DeviceUuid: n.c.Device.UUID(),
 		Address: d.address, Token: n.c.Token, Pid: uint32(os.Getpid()), Name: n.c.Name, Arithmetic: n.c.Device.Arithmetic(),
 		Processor: string(n.c.Processor), Cores: uint32(n.c.Cores), MachineCores: uint32(n.c.MachineCores),
 		Data: &mppb.Dataset{

@@ -132,7 +132,7 @@ func (a *apply) join(j *Join) Result {
 		return fail("%d workers are in: %w", len(a.Workers), ErrState)
 	}
 	h := j.Hello
-	for _, word := range []*string{&h.Version, &h.Host, &h.Machine, &h.Device, &h.Address, &h.UnixSocket, &h.Name, &h.Arithmetic, &h.Processor,
+	for _, word := range []*string{&h.Version, &h.Host, &h.Machine, &h.Device, &h.DeviceUUID, &h.Address, &h.UnixSocket, &h.Name, &h.Arithmetic, &h.Processor,
 		&h.Data.TrainSHA256, &h.Data.ValSHA256, &h.Data.Directory} {
 		*word = clip(*word, maxWord)
 	}
@@ -223,7 +223,7 @@ func (d Dataset) differs(other Dataset) string {
 // claimant returns who has the device already, or nil.
 func (s *State) claimant(h Hello) *Worker {
 	for _, w := range s.Workers {
-		if w.Hello.Device == h.Device && w.Hello.Machine == h.Machine {
+		if w.Hello.device() == h.device() {
 			return w
 		}
 	}

@@ -1,6 +1,9 @@
 package membership
 
-import "encoding/json"
+import (
+	"cmp"
+	"encoding/json"
+)
 
 // Command is one entry of the raft log: exactly one of the pointers is set. It is encoded as JSON.
 type Command struct {
@@ -49,7 +52,11 @@ type Hello struct {
 	Processor    string `json:"processor,omitempty"`
 	Cores        uint32 `json:"cores,omitempty"`
 	MachineCores uint32 `json:"machineCores,omitempty"`
+	DeviceUUID   string `json:"deviceUUID,omitempty"`
 }
+
+// device is what a worker claims, and what a quarantine applies to.
+func (h Hello) device() device { return device{h.Machine, cmp.Or(h.DeviceUUID, h.Device)} }
 
 // Dataset identifies images by content; see mppb.Dataset. The zero value stands for any.
 type Dataset struct {

@@ -76,7 +76,7 @@ func (l *Leader) keepOut(s *State, j *Job, least int) {
 		return
 	}
 	level := func(c *candidate) uint32 {
-		if r := s.record(c.w.Hello.Machine, c.w.Hello.Device); r != nil && r.Active {
+		if r := s.record(c.w.Hello.Machine, c.w.Hello.device().device); r != nil && r.Active {
 			return r.Level
 		}
 		return 0

@@ -391,7 +391,7 @@ func (l *Leader) Seen(s *State, worker uint64) Seen {
 		return Seen{State: "away"}
 	}
 	seen := Seen{Connected: p.connected, LastHeard: p.heard, Status: p.st}
-	r := s.record(w.Hello.Machine, w.Hello.Device)
+	r := s.record(w.Hello.Machine, w.Hello.device().device)
 	switch {
 	case !p.connected:
 		seen.State = "away"

@@ -90,7 +90,7 @@ func (l *Leader) arriveInUpgrade(s *State, h Hello) (a Arrival, final bool) {
 	switch {
 	case !s.hadVersion(h.Version): // the coordinators' turn may still come
 		r := &Refusal{Kind: Later, Text: text, Advice: "upgrade the coordinators, or start their version here"}
-		if d := (device{h.Machine, h.Device}); !l.later[d] {
+		if d := h.device(); !l.later[d] {
 			l.later[d] = true
 			return l.refuse(r), true
 		}

@@ -188,7 +188,7 @@ func (l *Leader) failed(now time.Duration, w *Worker, c Cause) {
 	if c == Absent {
 		return
 	}
-	d := device{w.Hello.Machine, w.Hello.Device}
+	d := w.Hello.device()
 	l.failures[d] = append(l.recent(now, l.failures[d]), now)
 	if c == Accused { // of as many faults: it would be back at once, and break the ring as often again
 		l.failures[d] = append(l.failures[d], slices.Repeat([]time.Duration{now}, faultsAreMany-1)...)

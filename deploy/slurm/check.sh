@@ -44,7 +44,7 @@ ReturnToService=2
 PreemptType=preempt/partition_prio
 PreemptMode=REQUEUE
 MailProg=/bin/true
-NodeName=n[1-2] NodeHostname=$host NodeAddr=127.0.0.1 Port=[17001-17002] CPUs=4 CoresPerSocket=4 RealMemory=2000 State=UNKNOWN
+NodeName=n[1-2] NodeHostname=$host NodeAddr=127.0.0.1 Port=[17001-17002] CPUs=4 CoresPerSocket=4 RealMemory=16000 State=UNKNOWN
 PartitionName=low Nodes=n[1-2] Default=YES State=UP PriorityTier=1 GraceTime=60
 PartitionName=high Nodes=n[1-2] State=UP PriorityTier=10 PreemptMode=OFF
 CONF

@@ -16,6 +16,7 @@
 #SBATCH --nodes=2
 #SBATCH --ntasks-per-node=1
 #SBATCH --cpus-per-task=8
+#SBATCH --mem-per-cpu=3G
 #SBATCH --gpus-per-task=1
 #SBATCH --time=24:00:00
 #SBATCH --signal=USR1@180

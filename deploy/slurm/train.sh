@@ -11,6 +11,7 @@
 #SBATCH --nodes=1
 #SBATCH --ntasks=1
 #SBATCH --cpus-per-task=8
+#SBATCH --mem-per-cpu=3G
 #SBATCH --gpus=1
 #SBATCH --time=24:00:00
 #SBATCH --signal=USR1@180

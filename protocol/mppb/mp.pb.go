@@ -540,6 +540,7 @@ type Hello struct {
 	Processor     string `protobuf:"bytes,15,opt,name=processor,proto3" json:"processor,omitempty"`                            // kind of its device, a job.Processor, by which the coordinator chooses a job's precision; empty: unknown
 	Cores         uint32 `protobuf:"varint,16,opt,name=cores,proto3" json:"cores,omitempty"`                                   // processors that it may use
 	MachineCores  uint32 `protobuf:"varint,17,opt,name=machine_cores,json=machineCores,proto3" json:"machine_cores,omitempty"` // processors of the whole machine; more than cores: those are this worker's alone
+	DeviceUuid    string `protobuf:"bytes,18,opt,name=device_uuid,json=deviceUuid,proto3" json:"device_uuid,omitempty"`        // of a GPU: it replaces device in claims, since a GPU's number depends on which ones a process sees
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -691,6 +692,13 @@ func (x *Hello) GetMachineCores() uint32 {
 		return x.MachineCores
 	}
 	return 0
+}
+
+func (x *Hello) GetDeviceUuid() string {
+	if x != nil {
+		return x.DeviceUuid
+	}
+	return ""
 }
 
 // Dataset identifies images by content.
@@ -4243,7 +4251,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04view\x18\x02 \x01(\v2\v.mp.v1.ViewH\x00R\x04view\x12*\n" +
 	"\arefusal\x18\x03 \x01(\v2\x0e.mp.v1.RefusalH\x00R\arefusal\x12.\n" +
 	"\arevoked\x18\x05 \x01(\v2\x12.mp.v1.RevokeReplyH\x00R\arevokedB\t\n" +
-	"\amessageJ\x04\b\x04\x10\x05\"\xc7\x03\n" +
+	"\amessageJ\x04\b\x04\x10\x05\"\xe8\x03\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -4265,7 +4273,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04pass\x18\x0e \x01(\tR\x04pass\x12\x1c\n" +
 	"\tprocessor\x18\x0f \x01(\tR\tprocessor\x12\x14\n" +
 	"\x05cores\x18\x10 \x01(\rR\x05cores\x12#\n" +
-	"\rmachine_cores\x18\x11 \x01(\rR\fmachineCores\"\xe0\x01\n" +
+	"\rmachine_cores\x18\x11 \x01(\rR\fmachineCores\x12\x1f\n" +
+	"\vdevice_uuid\x18\x12 \x01(\tR\n" +
+	"deviceUuid\"\xe0\x01\n" +
 	"\aDataset\x12!\n" +
 	"\ftrain_sha256\x18\x01 \x01(\tR\vtrainSha256\x12\x1d\n" +
 	"\n" +

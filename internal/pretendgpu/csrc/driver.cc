@@ -58,6 +58,13 @@ CUresult cuDeviceGetPCIBusId(char *place, int length, CUdevice d) {
   return CUDA_SUCCESS;
 }
 
+CUresult cuDeviceGetUuid_v2(CUuuid *uuid, CUdevice d) {
+  if (!has(d)) return CUDA_ERROR_INVALID_DEVICE;
+  memset(uuid->bytes, 0x5a, sizeof uuid->bytes);
+  uuid->bytes[0] = static_cast<char>(visible()[d]);
+  return CUDA_SUCCESS;
+}
+
 CUresult cuDeviceTotalMem_v2(size_t *bytes, CUdevice d) { return has(d) ? (*bytes = pretend::memory(), CUDA_SUCCESS) : CUDA_ERROR_INVALID_DEVICE; }
 
 // An H200's, apart from its generation.

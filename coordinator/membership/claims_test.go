@@ -1,0 +1,21 @@
+package membership
+
+import (
+	"errors"
+	"testing"
+)
+
+// Under Slurm's --gpus-per-task=1 every worker calls its GPU cuda:0.
+func TestGPUsAreClaimedByUUID(t *testing.T) {
+	_, apply := running(t)
+	for i, c := range []struct {
+		device, uuid string
+		refused      bool
+	}{{"cuda:0", "GPU-a", false}, {"cuda:0", "GPU-b", false}, {"cuda:1", "GPU-a", true}} {
+		h := hello("node", c.device)
+		h.DeviceUUID, h.PID = c.uuid, uint32(100+i)
+		if r := apply(Command{Join: &Join{Hello: h}}); errors.Is(r.Err, ErrRefused) != c.refused {
+			t.Errorf("%s, %s: got %v, want refused: %v", c.device, c.uuid, r.Err, c.refused)
+		}
+	}
+}
