@@ -175,7 +175,7 @@ $(LIB)/libmppixel.so: $(PIXEL_SRC:ops/pixel/csrc/%.cc=$(OBJ)/pixel/%.o)
 	$(Q)$(CXX) -shared $^ -o $@ -ljpeg
 
 # One of them lies here at a time, so that ./mp_trainer-*.whl names it.
-wheel: all
+wheel: all cuda
 	@rm -f mp_trainer-*.whl
 	$(Q)PIP_ROOT_USER_ACTION=ignore python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir . .
 	@ls mp_trainer-*.whl

@@ -37,13 +37,6 @@ said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
 # Skipped tests are listed with their reasons. None is slow by itself: what hangs ends after half an hour. Go's rules were checked before.
 tests() { go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg ${hide:-} -- -vet=off -timeout 30m "$@"; }
 
-# Each generation's branch, but not each generation: a machine without a GPU needs no more.
-kernels() {
-	if [ -e build/lib/libmpcuda.so ]; then make --no-print-directory cuda; else
-		make --no-print-directory cuda GENERATIONS="75 90a" GPUOBJ=build/obj/branches LIB=build/obj/branches
-	fi
-}
-
 differential() {
 	if [ -x build/venv/bin/python ]; then deploy/differential.sh; else why="there is no PyTorch to compare with" && return 75; fi
 }
@@ -78,7 +71,7 @@ part "Go's rules" go vet ./...
 part "Python's rules" pythonRules
 staticcheck &
 lint=$!
-part "CUDA sources compile" kernels
+part "CUDA sources compile" make --no-print-directory cuda
 part "a pretend GPU compiles" make --no-print-directory gpu-pretend
 part "PyTorch to compare with" pytorch
 part "mp installs by pip" installation

@@ -16,6 +16,7 @@ python3 -m pip download --quiet --disable-pip-version-check --no-deps --dest "$d
 make --no-print-directory wheel
 wheel=$(realpath mp_trainer-*.whl)
 
+python3 -m zipfile --list "$wheel" | grep mp_trainer/lib/libmpcuda.so >/dev/null || { echo "$wheel has no libmpcuda.so" >&2 && exit 1; }
 python3 -m venv "$dir/venv"
 "$dir/venv/bin/pip" install --quiet --disable-pip-version-check "$wheel"
 cd "$dir"

@@ -39,7 +39,7 @@ func (m Machine) checkGPU() []finding {
 		{Name: "NVIDIA", Mark: markOK, Found: fmt.Sprintf("%d: %s", len(names), strings.Join(slices.Compact(names), ", "))},
 		{Name: "driver", Mark: markOK, Found: "runs CUDA " + driver.CUDA},
 		m.loadable(m.library("libtorch_cuda.so", "run `make GPU=1`; installed by pip: pip install torch=="+TorchVersion)),
-		m.library("libmpcuda.so", "run `make cuda`; installed by pip: use a wheel built by `make wheel GPU=1`"),
+		m.library("libmpcuda.so", "run `make cuda`, or install the wheel again"),
 	}, m.eachGPU(driver.GPUs)...)
 }
 

@@ -52,7 +52,7 @@ def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_dire
 def compile_program() -> None:
     if not (ROOT / "mp").exists():
         announce(f"mp is being compiled in {ROOT}, which takes about ten minutes; pip install -v shows the steps")
-    done = subprocess.run(["make"], check=False, cwd=ROOT, stdout=sys.stderr)
+    done = subprocess.run(["make", "all", "cuda"], check=False, cwd=ROOT, stdout=sys.stderr)
     if done.returncode:
         sys.exit("mp could not be compiled: what make said stands above")
 
@@ -76,9 +76,8 @@ def stage() -> None:
     shutil.copy(ROOT / "mp", binary)
     place(binary / "mp", "$ORIGIN/../lib")
     for name in ("libmpops.so", "libmppixel.so", "libcgotorch.so", "libmpcuda.so"):
-        if (ROOT / "build/lib" / name).exists():  # that for CUDA only where it was compiled
-            shutil.copy(ROOT / "build/lib" / name, libraries)
-            place(libraries / name, "$ORIGIN:$ORIGIN/../site/torch/lib")  # the latter is in the tarball
+        shutil.copy(ROOT / "build/lib" / name, libraries)
+        place(libraries / name, "$ORIGIN:$ORIGIN/../site/torch/lib")  # the latter is in the tarball
     run(ROOT / "deploy/licences.sh", STAGED / "licences", *passed_on(libraries))
 
 
@@ -89,9 +88,7 @@ def passed_on(libraries: pathlib.Path) -> list[str]:
     found = set(re.findall(r"=> (/\S+)", needed))
     site = torch_folder().parent
     added = sorted(f for f in found if site not in pathlib.Path(f).resolve().parents and not re.match(EVERYWHERE, os.path.basename(f)))
-    if (libraries / "libmpcuda.so").exists():  # which has CUDA's runtime in it
-        added += map(str, site.glob("nvidia/*/lib/libcudart.so.*"))
-    return added
+    return added + [str(f) for f in site.glob("nvidia/*/lib/libcudart.so.*")]  # linked into libmpcuda.so
 
 
 def torch_folder() -> pathlib.Path:

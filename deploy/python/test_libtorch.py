@@ -108,19 +108,25 @@ class Fetching(unittest.TestCase):
 
 
 class Installed(unittest.TestCase):
-    def found(self, version: str) -> bool:
+    def found(self, version: str, cuda: str | None = None, gpu: bool = False) -> bool:
         with tempfile.TemporaryDirectory() as site:
             lib = pathlib.Path(site, "torch/lib")
             lib.mkdir(parents=True)
             (lib / "libtorch_cpu.so").touch()
             (lib.parent / "__init__.py").write_text("raise AssertionError('imported')")
-            (lib.parent / "version.py").write_text(f"__all__ = ['__version__']\n__version__ = '{version}'\n")
-            with mock.patch.object(sys, "path", [site]), mock.patch.dict(sys.modules):
+            (lib.parent / "version.py").write_text(f"__all__ = ['__version__']\n__version__ = '{version}'\ncuda: Optional[str] = {cuda!r}\n")
+            if cuda:
+                (lib / "libtorch_cuda.so").touch()
+            with mock.patch.object(sys, "path", [site]), mock.patch.object(libtorch, "has_gpu", lambda: gpu), mock.patch.dict(sys.modules):
                 sys.modules.pop("torch", None)
                 return libtorch.installed() == str(lib)
 
     def test_takes_a_torch_of_its_version_only(self) -> None:
         self.assertEqual([self.found(v) for v in ("2.11.0", "2.11.0+cpu", "2.11.1", "2.1.0", "2.15.0+cu130")], [True, True, False, False, False])
+
+    def test_with_a_gpu_takes_a_torch_for_its_cuda_only(self) -> None:
+        builds = ("2.11.0+cu130", "13.0"), ("2.11.0+cu128", "12.8"), ("2.11.0+cpu", None), ("2.11.0+rocm7.0", None)
+        self.assertEqual([self.found(version, cuda, gpu=True) for version, cuda in builds], [True, False, False, False])
 
 
 class Pins(unittest.TestCase):

@@ -17,6 +17,7 @@ import zipfile
 from collections.abc import Iterator
 
 VERSION = "2.11.0"
+CUDA = 13  # the major version that libmpcuda.so is compiled for
 HERE = os.path.dirname(os.path.abspath(__file__))
 
 # What to fetch, and how many bytes it takes while pip's wheels lie beside what is in them.
@@ -27,7 +28,7 @@ GPU = (["libtorch.txt", "gpu.txt"], 9.0e9)
 KEPT = re.compile(r"torch/lib/lib(c10|gomp|torch_cpu)\.so|torch/version\.py|nvidia/.*\.so|[^/]*\.dist-info/.*(licen[sc]e|notice|copying)", re.IGNORECASE)
 KEPT_FOR_GPU = re.compile(r"torch/lib/lib(c10_cuda|torch_cuda|torch_cuda_linalg|torch_nvshmem|caffe2_nvrtc)\.so")
 
-INSTEAD = f"or install torch=={VERSION} beside mp"
+INSTEAD = f"or install torch=={VERSION} from PyPI beside mp"
 
 
 class Unavailable(Exception):
@@ -45,18 +46,20 @@ def there() -> str | None:
 
 
 def installed() -> str | None:
-    """The libraries of the torch that this Python imports, if that is ours. It is not imported."""
+    """The libraries of the torch that this Python imports, if it is of our version and, with a GPU, built for our CUDA. It is not imported."""
     from importlib.util import find_spec
 
     spec = find_spec("torch")
     for place in (spec and spec.submodule_search_locations) or []:
         try:
             with open(os.path.join(place, "version.py"), encoding="utf-8") as f:
-                said = re.search(r"^__version__ = ['\"]([0-9.]+)", f.read(), re.MULTILINE)
+                text = f.read()
         except OSError:
             continue
         libraries = os.path.join(place, "lib")
-        if said and said[1] == VERSION and os.path.exists(os.path.join(libraries, "libtorch_cpu.so")):
+        version = re.search(r"^__version__ = ['\"]([0-9.]+)", text, re.MULTILINE)
+        for_our_cuda = re.search(rf"^cuda\b.*= ['\"]{CUDA}\.", text, re.MULTILINE) and os.path.exists(os.path.join(libraries, "libtorch_cuda.so"))
+        if version and version[1] == VERSION and os.path.exists(os.path.join(libraries, "libtorch_cpu.so")) and (for_our_cuda or not has_gpu()):
             return libraries
     return None
 
