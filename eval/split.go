@@ -25,7 +25,8 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split
 	}
 	for _, n := range s.Networks {
 		spec, trained := n.Job()
-		if !trained || c.own {
+		converted := !trained && n.Meta.Images.Precision != "" // a run's weights in a format that drops the job
+		if c.own || !trained && !converted {
 			continue
 		}
 		if c.own = sameFile(spec.Data, c.dir); c.root.HasValidation() {
@@ -58,42 +59,38 @@ func sameFile(a, b string) bool {
 	return err1 == nil && err2 == nil && os.SameFile(x, y)
 }
 
-// isCopy reports whether root is the data set of a run at another path: by a sample of its images or, if the original is gone, by
-// its classes and the number of its training images.
-func (s *Session) isCopy(ctx context.Context, root *data.Root, n Network, spec job.Spec) bool {
+// isCopy reports whether root is the data set of a run at another path. It compares a sample of the images or, if the original is
+// unknown or gone, the classes and the number of training images.
+func (s *Session) isCopy(ctx context.Context, root *data.Root, n Network, spec job.Spec) (same bool) {
 	const sampled = 256
+	if n.Classes != nil && !slices.Equal(n.Classes, root.Classes()) {
+		return false
+	}
 	files := root.Paths(data.Train)
-	original := s.trainingSet(ctx, spec.Data, spec.ValSplit)
-	same := false
-	switch {
-	case n.Classes != nil && !slices.Equal(n.Classes, root.Classes()):
-	case original.Len() == 0:
-		var epochs []train.LedgerEntry
-		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // without a ledger nothing matches
-		packed := len(files)
-		if p := s.trainingPack(s.source.dir); p != nil {
-			packed -= len(p.Skipped())
-		}
-		same = slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool { return int(e.Images)+spec.AdvWatchImages == packed })
-	case original.Len() == len(files):
+	if original := s.trainingSet(ctx, spec.Data, spec.ValSplit); original.Len() > 0 {
 		sample := make([]string, min(sampled, len(files)))
 		for i := range sample {
 			sample[i] = files[i*len(files)/len(sample)]
 		}
 		found, err := original.Duplicates(ctx, sample)
-		same = err == nil && 2*found > len(sample)
+		same = err == nil && original.Len() == len(files) && 2*found > len(sample)
+	} else {
+		var epochs []train.LedgerEntry
+		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
+		pack := s.trainingPack(s.source.dir)       // only training leaves one
+		same = pack != nil && epochs == nil || slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool {
+			trainedOn := int(e.Images) + spec.AdvWatchImages
+			return trainedOn == len(files) || pack != nil && trainedOn == pack.Len()
+		})
 	}
 	if same {
-		s.Note(fmt.Sprintf("%s matches %s, which %s was trained on, and is split in the same way; --split all takes every image", s.source.dir, spec.Data, n.Path))
+		s.Note(fmt.Sprintf("%s matches the data set that %s was trained on, and is split in the same way; --split all takes every image", s.source.dir, n.Path))
 	}
 	return same
 }
 
 // trainingPack opens a pack of a data set's training images, if there is one. Close releases it.
 func (s *Session) trainingPack(dir string) *data.Pack {
-	if dir == "" {
-		return nil
-	}
 	for _, folder := range s.PackFolders(dir) {
 		var newest *data.Pack
 		for _, path := range data.PacksIn(folder, data.Train) {
@@ -112,12 +109,15 @@ func (s *Session) trainingPack(dir string) *data.Pack {
 
 // trainingSet finds what is left of the training images of a data set.
 func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) data.TrainingSet {
-	t := data.TrainingSet{Pack: s.trainingPack(dir)}
-	root := s.source.root
-	if dir != s.source.dir && (t.Pack == nil || t.Pack.Encoding() != data.Pixels) {
+	if dir == "" {
+		return data.TrainingSet{}
+	}
+	t, root := data.TrainingSet{Pack: s.trainingPack(dir)}, s.source.root
+	if dir != s.source.dir {
+		if t.Pack != nil && t.Pack.Encoding() == data.Pixels {
+			return t
+		}
 		root, _ = s.OpenRoot(ctx, dir, valSplit) // it may be gone
-	} else if dir != s.source.dir {
-		return t
 	}
 	if root != nil {
 		t.Files = root.Paths(data.Train)
