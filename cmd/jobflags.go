@@ -159,6 +159,7 @@ func (j *jobFlags) flags(data string) job.Layer {
 			if err := o.Set(s, o.Value(j.given)); err != nil {
 				return fmt.Errorf("%w: --%w", job.ErrConfig, err)
 			}
+			s.Give(o)
 		}
 		if data != "" {
 			s.Data = data

@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -9,11 +10,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/internal/glob"
 	"mp/job"
 	"mp/model/optim"
 )
@@ -25,10 +29,12 @@ const resumeAuto = "auto"
 type earlier struct {
 	spec job.Spec
 	from job.Spec // what it began from: --init or --resume, with files that came with the job where they lie now
+
+	openWatch bool // the number of held-out images is a new default, which the data may be too small for
 }
 
-// readEarlier reads the job of a run's directory and returns, for jobFlags.resolve, what goes on of it: all but its beginning. Other
-// epochs than it has stretch its schedule.
+// readEarlier reads the job of a run's directory and returns, for jobFlags.resolve, what goes on of it: all but its beginning, with
+// the options that are given now and those that follow from them.
 func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 	path := filepath.Join(dir, checkpoint.JobFile)
 	content, err := readJobFile(path)
@@ -52,10 +58,6 @@ func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 	if err := inputsBeside(path)(&e.from); err != nil {
 		return earlier{}, nil, err
 	}
-	said, err := j.said()
-	if err != nil {
-		return earlier{}, nil, err
-	}
 	if job.Exported(e.spec.Model) && e.spec.Graph == "" { // it was too long for a cluster's job
 		var last job.Spec
 		known, err := jobOfCheckpoint(dir)
@@ -67,17 +69,53 @@ func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 		}
 		e.spec.Graph, e.from.Graph = last.Graph, last.Graph
 	}
-	goesOn := func(s *job.Spec) error {
-		s.Graph = e.spec.Graph
-		s.Init, s.InitPartial, s.Resume = "", false, ""
-		if said.Epochs == 0 {
-			return nil
-		}
-		longer, err := s.Stretched(said.Epochs)
-		*s = longer
-		return err
+	next, err := j.changed(e.spec)
+	if err != nil {
+		return earlier{}, nil, err
 	}
-	return e, []job.Layer{file, goesOn}, nil
+	last, _ := checkpoint.Newest(dir) // without one the run starts again
+	if next, err = e.spec.Reconfigured(next, last.Epoch); err != nil {
+		return earlier{}, nil, err
+	}
+	e.openWatch = next.AdvWatchImages != e.spec.AdvWatchImages && !next.IsGiven("adv-watch-images")
+	j.file = "" // it is part of next, and must not undo what was derived
+	return e, []job.Layer{func(s *job.Spec) error { *s = next; return nil }}, nil
+}
+
+// changed applies the job file and the flags to the job of a run, without how that began.
+func (j *jobFlags) changed(s job.Spec) (job.Spec, error) {
+	s.Init, s.InitPartial, s.Resume = "", false, ""
+	layers, err := j.layers("", nil)
+	for _, lay := range layers {
+		if err == nil {
+			err = lay(&s)
+		}
+	}
+	return s, err
+}
+
+// nameSeries gives the checkpoints of a reconfigured run new names, if its updates may get the numbers of checkpoints that exist.
+func nameSeries(dir string, before job.Spec, now *job.Spec) error {
+	last, err := checkpoint.Newest(dir)
+	var saved job.Spec // job.yaml may be behind, or edited
+	if err != nil || json.Unmarshal(last.Job, &saved) != nil {
+		saved = before
+	}
+	if now.Series = max(before.Series, saved.Series); len(saved.Changes(*now)) == 0 {
+		return nil
+	}
+	names, err := glob.In(filepath.Join(dir, checkpoint.CheckpointsFolder), "*-*")
+	ahead := slices.ContainsFunc(names, func(path string) bool { // left by a kill
+		_, number, _ := strings.Cut(filepath.Base(path), "-")
+		_, series, _ := strings.Cut(number, "-series")
+		update := 0
+		_, err := fmt.Sscanf(number, "%d", &update)
+		return err == nil && update > last.Step && cmp.Or(series, "0") == strconv.Itoa(now.Series)
+	})
+	if ahead || last.Step > 0 && !saved.SameBatches(*now) {
+		now.Series++
+	}
+	return err
 }
 
 // jobOfCheckpoint is the job as the run's newest checkpoint knows it.
@@ -135,10 +173,13 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 // another one.
 func sameJob(was, wanted, said job.Spec) bool {
 	machine := []string{"device", "precision", "channels-last", "layers", "shards", "threads", "adv-watch-images"} // the last follows from the images
+	input := []string{"image-size", "val-size", "scale", "interpolation", "mean", "std"}
 	for _, o := range job.Options() {
 		a, b := o.Value(was), o.Value(wanted)
 		switch {
 		case slices.Contains(machine, o.Name) && o.Value(said) == o.Value(job.Spec{}):
+		case slices.Contains(input, o.Name) && (o.Value(said) == o.Value(job.Spec{}) || o.Value(said) == job.Auto) && defaulted(was, o):
+		case o.Hidden && o.Name != "data" && o.Name != "graph":
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began
 		case o.Name == "data", o.Name == "init":
 			if !samePath(a, b) {
@@ -149,6 +190,14 @@ func sameJob(was, wanted, said job.Spec) bool {
 		}
 	}
 	return true
+}
+
+// defaulted reports whether a run took an option of its input specification from the model, the data, or the defaults of its version.
+func defaulted(s job.Spec, o job.Option) bool {
+	if s.Released() {
+		return o.Name == "val-size" || s.Derived(o)
+	}
+	return !s.IsGiven(o.Name)
 }
 
 // samePath says whether two paths, which may be empty, name one place.
@@ -167,25 +216,34 @@ func isOver(dir string, s job.Spec) bool {
 	return err == nil && (last.Epoch >= s.Epochs || s.EarlyStop > 0 && last.BestEpoch > 0 && last.Epoch-last.BestEpoch >= s.EarlyStop)
 }
 
-// stretches says what other epochs than it had mean for a run that goes on.
-func stretches(dir string, before, now job.Spec, train *data.Pack) (string, error) {
-	last, err := checkpoint.Newest(dir)
-	if err != nil || before.Epochs == now.Epochs {
-		return "", nil // it begins once more, or nothing changes
+// reconfigure prepares a run for resuming with the options in r.spec, and describes what they change; empty: nothing.
+func (r *run) reconfigure(train *data.Pack) (string, error) {
+	if err := nameSeries(r.directory, r.before, &r.spec); err != nil {
+		return "", err
+	}
+	now := r.spec
+	r.recorded.Series = now.Series
+	changes := r.before.Changes(now)
+	if len(changes) == 0 {
+		return "", nil
+	}
+	text := "changed: " + strings.Join(changes, ", ")
+	last, err := checkpoint.Newest(r.directory)
+	if err != nil || last.Epoch >= now.Epochs {
+		return text, nil // it starts again, or has nothing to do
 	}
 	sampler, err := samplerOf(now, train)
 	if err != nil {
 		return "", err
 	}
 	after, err := optim.NewSchedule(now.Schedule, now.LR, now.Warmup, now.Epochs, sampler.Steps()*now.Replays())
-	if err != nil || last.Step >= now.Epochs*sampler.Steps() {
-		return "", err // resuming it says why it cannot
+	if err != nil {
+		return "", err
 	}
-	text := fmt.Sprintf("%d epochs instead of %d: the learning rate goes on at %.3g, after %.3g in the last update", now.Epochs, before.Epochs, after.Rate(last.Step*now.Replays()), last.LR)
-	if before.ImageSize != now.ImageSize {
-		text += fmt.Sprintf("; the sizes of images by epoch are %s instead of %s", now.ImageSize, before.ImageSize)
+	if !r.before.SameBatches(now) {
+		last.Step = last.Epoch * sampler.Steps()
 	}
-	return text, nil
+	return fmt.Sprintf("%s\nthe learning rate continues at %.3g, after %.3g in the last update", text, after.Rate(last.Step*now.Replays()), last.LR), nil
 }
 
 // samplerOf draws a job's batches.

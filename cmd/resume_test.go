@@ -15,6 +15,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/coordinator/server"
+	"mp/data/input"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
@@ -148,6 +149,7 @@ func TestAResumedRunStretches(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	spec = spec.ForData(input.Data{Side: input.MiniPlacesSize, Uniform: true, MiniPlaces: true})
 	spec.Data, spec.LR = "images", .01
 	for _, c := range []struct {
 		size   string // the run's; empty: its recipe's

@@ -6,10 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
 
+	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
@@ -55,11 +57,19 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 		if o.minWorkers < 0 {
 			return fmt.Errorf("%w: --min-workers %d: choose 0 or more", job.ErrConfig, o.minWorkers)
 		}
-		spec, err := flags.resolve(dir)
+		var base []job.Layer
+		if run := flags.given.Resume; run != "" && cli.Exists(filepath.Join(run, checkpoint.JobFile)) {
+			was, layers, err := flags.readEarlier(run)
+			if err != nil {
+				return err
+			}
+			base, o.openWatch = layers, was.openWatch
+		}
+		spec, err := flags.resolve(dir, base...)
 		if err != nil {
 			return err
 		}
-		said, err := flags.said()
+		said, err := flags.said(base...)
 		if err != nil {
 			return err
 		}

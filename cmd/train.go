@@ -159,7 +159,7 @@ func resolveRun(flags *jobFlags, dir string, o trainOptions, fetch func(url stri
 	if request.Said, err = flags.said(base...); err != nil {
 		return r, err
 	}
-	r.openWatch = request.Said.AdvWatchImages == 0 && r.directory == ""
+	r.openWatch = request.Said.AdvWatchImages == 0 && r.directory == "" || was.openWatch
 	if r.layout, err = request.Choose(&r.spec); err != nil {
 		return r, err
 	}
@@ -242,9 +242,9 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	if err := r.canBegin(ctx, trainPack, valPack); err != nil {
 		return err
 	}
-	stretched := ""
+	changed := ""
 	if r.directory != "" {
-		if stretched, err = stretches(r.directory, r.before, r.spec, trainPack); err != nil {
+		if changed, err = r.reconfigure(trainPack); err != nil {
 			return err
 		}
 	}
@@ -255,7 +255,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	}
 	fmt.Fprint(e.Human(), r.spec.Table(e.Width(e.Stdout)))
 	fmt.Fprintf(e.Human(), "\n%s\n%s\n", r.directory, r.layout.Why)
-	for _, note := range []string{e.FromEnvironment(), r.found, stretched, fewer} {
+	for _, note := range []string{e.FromEnvironment(), r.found, changed, fewer} {
 		if note != "" {
 			fmt.Fprintln(e.Human(), note)
 		}

@@ -149,6 +149,10 @@ type Spec struct {
 	Init        string `yaml:"init" json:"init"`
 	InitPartial bool   `yaml:"init-partial" json:"init-partial"`
 
+	Given  string `yaml:"given,omitempty" json:"given,omitempty"`   // see Give
+	Series int    `yaml:"series,omitempty" json:"series,omitempty"` // part of checkpoint names once a resumed run repeats update numbers
+	Replay string `yaml:"replay,omitempty" json:"replay,omitempty"` // of mp verify: positions at which the state is recorded; the last ends the job
+
 	PrintFreq       int `yaml:"print-freq" json:"print-freq"`
 	CheckpointEvery int `yaml:"checkpoint-every" json:"checkpoint-every"`
 	KeepCheckpoints int `yaml:"keep-checkpoints" json:"keep-checkpoints"`

@@ -3,6 +3,7 @@ package job
 import (
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -117,6 +118,9 @@ func Options() []Option {
 		{Name: "resume", Group: start, Help: "run directory or checkpoint to continue, also of PyTorch; mp train also takes a run's copies, s3://BUCKET/PREFIX/RUN, and auto, the newest unfinished run of the same job, or a new one; empty: a new run", Field: func(s *Spec) any { return &s.Resume }},
 		{Name: "init", Group: start, Help: "file with the initial weights; empty: random weights", Field: func(s *Spec) any { return &s.Init }},
 		{Name: "init-partial", Group: start, Help: "load only those weights of --init that fit; the others start at random", Field: func(s *Spec) any { return &s.InitPartial }},
+		{Name: "given", Group: start, Hidden: true, Help: "options that the user set", Field: func(s *Spec) any { return &s.Given }},
+		{Name: "series", Group: start, Hidden: true, Help: "how often update numbers were repeated", Field: func(s *Spec) any { return &s.Series }},
+		{Name: "replay", Group: start, Hidden: true, Help: "positions that mp verify compares", Field: func(s *Spec) any { return &s.Replay }},
 
 		{Name: "print-freq", Short: "p", Group: report, Help: "steps between reports of progress", Field: func(s *Spec) any { return &s.PrintFreq }},
 		{Name: "checkpoint-every", Group: report, Help: "steps between checkpoints within an epoch; 0: only at the end of each epoch", Field: func(s *Spec) any { return &s.CheckpointEvery }},
@@ -137,6 +141,11 @@ func (o Option) choices() string {
 		return strings.Join(o.Words, ", ") + ", or a file that mp_trainer.export wrote of any other network (mp help own-networks)"
 	}
 	return strings.Join(o.Words, ", ")
+}
+
+// copy sets the option in to to its value in from.
+func (o Option) copy(to *Spec, from Spec) {
+	reflect.ValueOf(o.Field(to)).Elem().Set(reflect.ValueOf(o.Field(&from)).Elem())
 }
 
 // Value is the option's value in s as a person would type it.

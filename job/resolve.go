@@ -63,7 +63,8 @@ func File(name string, content []byte) Layer {
 		if !ok {
 			return fmt.Errorf("%w: job file %s line %d: want lines such as \"epochs: 12\"", ErrConfig, name, line(body))
 		}
-		if isReleased(mapping) {
+		ofRun := hasKeys(mapping, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints") // a run's job.yaml lists defaults too
+		if ofRun && !hasKeys(mapping, "val-size") {
 			s.release()
 		}
 		anchors := make(map[string]string)
@@ -71,17 +72,21 @@ func File(name string, content []byte) Layer {
 			if err := set(s, entry, anchors); err != nil {
 				return fmt.Errorf("%w: job file %s line %d: %w", ErrConfig, name, line(entry.Key), err)
 			}
+			for _, o := range Options() {
+				if !ofRun && o.Name == entry.Key.GetToken().Value {
+					s.Give(o)
+				}
+			}
 		}
 		return nil
 	}
 }
 
-// isReleased recognises the job.yaml of a run from before val-size: it has every other option of validation and reporting.
-func isReleased(file *ast.MappingNode) bool {
-	has := func(key string) bool {
-		return slices.ContainsFunc(file.Values, func(v *ast.MappingValueNode) bool { return v.Key.GetToken().Value == key })
-	}
-	return !has("val-size") && has("image-size") && has("val-batch") && has("scale") && has("interpolation") && has("print-freq") && has("keep-checkpoints")
+// hasKeys reports whether a job file has all of the keys.
+func hasKeys(file *ast.MappingNode, keys ...string) bool {
+	return !slices.ContainsFunc(keys, func(key string) bool {
+		return !slices.ContainsFunc(file.Values, func(v *ast.MappingValueNode) bool { return v.Key.GetToken().Value == key })
+	})
 }
 
 // release gives a job the input specification of the versions without val-size.

@@ -1,30 +1,162 @@
 package job
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
 
-// Stretched is the job with another number of epochs. What its recipe makes of that number, such as the sizes of images by epoch, follows,
-// where the job has nothing of its own.
-func (s Spec) Stretched(epochs int) (Spec, error) {
-	longer := s
-	longer.Epochs = epochs
-	was, err := Default(s)
+// This file decides what a job becomes when a run is resumed with other options.
+
+// derivable reports whether an option's default may depend on other options.
+func (o Option) derivable() bool {
+	return !o.Hidden && slices.Contains([]string{"length", "update", "images", groupAdversarial, "validation"}, o.Group)
+}
+
+// Give records that the user set an option, so that Reconfigured keeps its value even if that equals the default.
+func (s *Spec) Give(o Option) {
+	if o.derivable() && !s.IsGiven(o.Name) {
+		names := append(strings.Fields(s.Given), o.Name)
+		slices.Sort(names)
+		s.Given = strings.Join(names, " ")
+	}
+}
+
+// IsGiven reports whether Give was called for an option. Released jobs have no such record.
+func (s Spec) IsGiven(name string) bool { return slices.Contains(strings.Fields(s.Given), name) }
+
+// Derived reports whether an option was not given and has the default that follows from the other options.
+func (s Spec) Derived(o Option) bool {
+	without := s
+	o.copy(&without, Spec{})
+	d, err := Default(without)
+	return err == nil && o.derivable() && !s.IsGiven(o.Name) && o.Value(d.SizedLike(s)) == o.Value(s)
+}
+
+// Reconfigured returns next, which is s with options that the user changed on resuming, with every derived option computed again as for
+// a new run. done is the number of epochs completed. Given values stay, unless the new optimizer or strategy has no such option.
+func (s Spec) Reconfigured(next Spec, done int) (Spec, error) {
+	changed := func(o Option) bool { return o.Value(s) != o.Value(next) }
+	before, after := s, next // the choices from which the defaults follow
+	after.Init = s.Init
+	var derived []Option
+	for _, o := range Options() {
+		if s.Derived(o) && !changed(o) && !next.IsGiven(o.Name) {
+			derived = append(derived, o)
+			o.copy(&before, Spec{})
+			o.copy(&after, Spec{})
+		}
+	}
+	was, err := Default(before)
 	if err != nil {
 		return s, err
 	}
-	is, err := Default(longer)
+	is, err := Default(after)
 	if err != nil {
 		return s, err
 	}
 	was, is = was.SizedLike(s), is.SizedLike(s)
-	for _, o := range Options() {
-		if o.Group == groupAdversarial && epochs > s.Epochs { // attacks that have begun go on
-			continue
+	out := next
+	for _, o := range derived {
+		// More epochs must not postpone attacks that have begun.
+		keep := (o.Name == "adv-start" || o.Name == "adv-warmup") && s.Attacked() && is.Attacked() && is.Epochs > s.Epochs
+		if !keep && o.Value(was) != o.Value(is) {
+			o.copy(&out, is)
 		}
-		if before, now := o.Value(was), o.Value(is); before != now && o.Value(s) == before {
-			if err := o.Set(&longer, now); err != nil {
-				return s, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	for _, o := range Options() {
+		if !changed(o) && s.takes(o) && !out.takes(o) {
+			o.copy(&out, is)
+			out.Given = strings.Join(slices.DeleteFunc(strings.Fields(out.Given), func(name string) bool { return name == o.Name }), " ")
+		}
+	}
+	if out.Attacked() && !s.Attacked() && done > 0 {
+		if done >= out.Epochs {
+			return s, fmt.Errorf("%w: the run has completed %d epochs, so --epochs %d leaves none for adversarial training: raise --epochs", ErrConfig, done, out.Epochs)
+		}
+		if out.Adversarial != AdversarialFree && !out.IsGiven("adv-start") { // so that adv-warmup begins now
+			out.AdvStart = max(out.AdvStart, done)
+			if !out.IsGiven("adv-warmup") {
+				out.AdvWarmup = min(out.AdvWarmup, float64(out.Epochs-out.AdvStart)/4)
 			}
 		}
 	}
-	return longer, nil
+	out.followSizes(s, next.ImageSize != s.ImageSize)
+	return out, nil
+}
+
+// takes reports whether the job's optimizer and adversarial strategy have an option.
+func (s Spec) takes(o Option) bool {
+	switch o.Name {
+	case groupChoice:
+		return true
+	case "momentum", "nesterov":
+		return s.Optimizer == SGD
+	case "adv-beta":
+		return s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART
+	case "adv-steps":
+		return s.Attacked() && s.Adversarial != AdversarialFGSMRS && s.Adversarial != AdversarialNFGSM
+	case "adv-step-size", "adv-start":
+		return s.Attacked() && s.Adversarial != AdversarialFree
+	}
+	return o.Group != groupAdversarial || s.Attacked()
+}
+
+// followSizes lets val-size follow another image-size, and scale another val-size, unless they were given.
+func (s *Spec) followSizes(before Spec, resized bool) {
+	if before.Released() && !s.Released() {
+		s.ValFrom = ValFromFiles
+	}
+	old, _ := ParseSizes(before.ImageSize)
+	sizes, _ := ParseSizes(s.ImageSize) // nil for auto
+	crops := s.Input().Resize != 0 && !s.IsGiven("scale") && s.Scale == before.Scale
+	if resized && sizes.Max() != old.Max() && !s.Released() && !s.IsGiven("val-size") && s.ValSize == before.ValSize {
+		if s.ValSize = Auto; crops && s.Recipe != RecipeCourse && sizes != nil { // as in ForModel
+			s.ValSize = strconv.Itoa(sizes.Max())
+		}
+	}
+	switch in := before.Input(); {
+	case !crops || s.ValSize == before.ValSize:
+	case s.Recipe == RecipeCourse:
+		s.Scale = Auto
+	case s.ValSize != Auto:
+		in.Size = cmp.Or(in.Size, courseInput().Size)
+		s.Scale = strconv.Itoa(in.WithSize(s.Input().Size).Resize)
+	}
+}
+
+// MetricChanges lists the Changes that make the results by which the best checkpoint is chosen incomparable.
+func (s Spec) MetricChanges(next Spec) []string { return s.metric().Changes(next.metric()) }
+
+// metric keeps the options that define validation and the attack on held-out images, in a canonical form.
+func (s Spec) metric() Spec {
+	m := Spec{ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, AdvWatchImages: s.AdvWatchImages}
+	m.setNormalisation(s.Input())
+	if s.ValFrom == ValFromPack {
+		m.Store, m.StoreSize = s.Store, s.StoreSize
+	}
+	if eps, err := ParseAmount(s.AdvEps); err == nil {
+		m.AdvEps = fmt.Sprintf("%.5g/255", eps*255)
+	}
+	return m
+}
+
+// SameBatches reports whether two jobs divide an epoch of the same images into the same steps.
+func (s Spec) SameBatches(other Spec) bool {
+	return s.BatchSize == other.BatchSize && s.AdvWatchImages == other.AdvWatchImages
+}
+
+// Changes lists the options in which next differs from s, as "lr 0.1 -> 0.05". It leaves out where a job starts and finds its files,
+// and bookkeeping.
+func (s Spec) Changes(next Spec) []string {
+	var out []string
+	for _, o := range Options() {
+		a, b := o.Value(s), o.Value(next)
+		if a != b && o.Group != "start" && !slices.Contains([]string{"data", "name", "graph", "device"}, o.Name) {
+			out = append(out, fmt.Sprintf("%s %.40s -> %.40s", o.Name, cmp.Or(a, "none"), cmp.Or(b, "none")))
+		}
+	}
+	return out
 }

@@ -50,7 +50,10 @@ func TestRobustRecipeFollowsWhatIsChosen(t *testing.T) {
 			t.Errorf("%s: %v, want %q", options, err, want)
 		}
 	}
-	if longer, err := robust(t, "").Stretched(90); err != nil || longer.AdvStart != 9 {
+	s := robust(t, "")
+	next := s
+	next.Epochs = 90
+	if longer, err := s.Reconfigured(next, 10); err != nil || longer.AdvStart != 9 {
 		t.Errorf("a run that is made longer goes back to natural training until epoch %d: %v", longer.AdvStart, err)
 	}
 }

@@ -341,7 +341,7 @@ func sameJob(known []byte, s job.Spec) bool {
 	if json.Unmarshal(known, &k) != nil {
 		return false
 	}
-	k.Resume, s.Resume = "", ""
+	k.Resume, s.Resume, k.Given, s.Given = "", "", "", ""
 	k.Init, k.InitPartial, s.Init, s.InitPartial = "", false, "", false // a run begins once: who resumes it does not say from what
 	return k == s
 }

@@ -5,6 +5,7 @@ package metrics
 
 import (
 	"encoding/json"
+	"fmt"
 	"math"
 	"strings"
 	"time"
@@ -73,6 +74,7 @@ type Start struct {
 	Device    string          `json:"device"`            // in words
 	Update    int             `json:"update"`            // updates done before; more than 0 in a resumed run
 	Updates   int             `json:"updates"`           // of the whole run
+	From      *State          `json:"from,omitempty"`    // the checkpoint that a resumed run continues, without OptimizerSHA256
 	Job       json.RawMessage `json:"job,omitempty"`     // the whole specification
 	Version   string          `json:"version,omitempty"` // of the program
 
@@ -86,9 +88,13 @@ type Start struct {
 type State struct {
 	Epoch           int    `json:"epoch"` // epochs done, validation included
 	Update          int    `json:"update"`
+	Replay          int    `json:"replay,omitempty"` // updates done with the next batch, in free adversarial training
 	SHA256          string `json:"sha256"`           // of weights and running statistics
 	OptimizerSHA256 string `json:"optimizer_sha256"` // of the optimizer's state and the average of the weights
 }
+
+// Position identifies where in a job the state is.
+func (s State) Position() string { return fmt.Sprintf("%d/%d/%d", s.Update, s.Epoch, s.Replay) }
 
 // Step is a reported step. Epochs and steps count from 1.
 type Step struct {

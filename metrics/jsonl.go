@@ -133,49 +133,46 @@ func (j *JSONL) Close() error {
 // maxLine bounds a line that Read takes, in bytes: a summary or a whole job is far below it.
 const maxLine = 16 << 20
 
-// Read returns the events of one file that JSONL wrote. A last line cut short is left out. A run that was killed and
-// resumed repeats steps; of metrics of the same kind, update and worker, and of pictures of the same tag, only the newest
-// is kept, in the place of the first.
+// Read returns the events of one file that JSONL wrote. A run that was killed and resumed repeats steps; of metrics of the same
+// kind, place in the run and worker, and of pictures of the same tag, only the newest is kept, in the place of the first.
 func Read(r io.Reader) ([]Event, error) {
-	type key struct {
-		kind   Kind
-		update int
-		worker uint64
-		tag    string
-	}
 	var events []Event
-	seen := map[key]int{}
-	lines := bufio.NewReaderSize(r, 1<<16)
-	for n := 1; ; n++ {
-		line, err := readLine(lines)
-		if errors.Is(err, io.EOF) {
-			return events, nil
-		}
-		if err != nil {
-			return nil, fmt.Errorf("read log of a run, line %d: %w", n, err)
-		}
-		var e Event
-		if err := json.Unmarshal(line, &e); err != nil {
-			return nil, fmt.Errorf("read log of a run, line %d: %w", n, err)
-		}
-		update, repeats := e.update()
-		k := key{kind: e.Kind, update: update}
-		if e.Worker != nil {
-			k.worker = e.Worker.Worker
-		}
-		if e.Picture != nil {
-			k.tag = e.Picture.Tag
-		}
-		at, again := seen[k]
+	seen := map[place]int{}
+	err := Scan(r, func(e Event) {
+		p, repeats := e.place()
+		at, again := seen[p]
 		switch {
 		case repeats && again:
 			events[at] = e
 		case repeats:
-			seen[k] = len(events)
+			seen[p] = len(events)
 			fallthrough
 		default:
 			events = append(events, e)
 		}
+	})
+	if err != nil {
+		return nil, err
+	}
+	return events, nil
+}
+
+// Scan calls each with every event of a file that JSONL wrote, in order. A last line cut short is left out.
+func Scan(r io.Reader, each func(Event)) error {
+	lines := bufio.NewReaderSize(r, 1<<16)
+	for n := 1; ; n++ {
+		line, err := readLine(lines)
+		if errors.Is(err, io.EOF) {
+			return nil
+		}
+		var e Event
+		if err == nil {
+			err = json.Unmarshal(line, &e)
+		}
+		if err != nil {
+			return fmt.Errorf("read log of a run, line %d: %w", n, err)
+		}
+		each(e)
 	}
 }
 
@@ -196,23 +193,32 @@ func readLine(r *bufio.Reader) ([]byte, error) {
 	}
 }
 
-// update is the place in the run of an event that a resumed run repeats.
-func (e Event) update() (int, bool) {
-	switch {
+// place identifies an event that a resumed run repeats. The update alone does not: it is renumbered when the batch size changes.
+type place struct {
+	kind          Kind
+	epoch, update int
+	worker        uint64
+	tag           string
+}
+
+func (e Event) place() (p place, repeats bool) {
+	switch p.kind = e.Kind; {
 	case e.Step != nil:
-		return e.Step.Update, true
+		p.epoch, p.update = e.Step.Epoch, e.Step.Update
 	case e.Epoch != nil:
-		return e.Epoch.Update, true
+		p.epoch = e.Epoch.Epoch
 	case e.Validation != nil:
-		return e.Validation.Update, true
+		p.epoch = e.Validation.Epoch
 	case e.Worker != nil:
-		return e.Worker.Update, true
+		p.update, p.worker = e.Worker.Update, e.Worker.Worker
 	case e.Picture != nil:
-		return e.Picture.Update, true
+		p.update, p.tag = e.Picture.Update, e.Picture.Tag
 	case e.Histograms != nil:
-		return e.Histograms.Update, true
+		p.update = e.Histograms.Update
 	case e.State != nil:
-		return e.State.Update, true
+		p.epoch, p.update = e.State.Epoch, e.State.Update
+	default:
+		return p, false
 	}
-	return 0, false
+	return p, true
 }

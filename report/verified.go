@@ -19,6 +19,9 @@ type Verdict struct {
 	Updates  int            `json:"updates"`  // that were computed again
 	Recorded int            `json:"recorded"` // updates of the run
 	Checks   []VerdictCheck `json:"checks"`
+
+	Segments  []string `json:"segments,omitempty"`  // where the run was resumed with other options, and with which
+	Unchecked []string `json:"unchecked,omitempty"` // what could not be compared, and why
 }
 
 // VerdictCheck is one thing that was compared.
@@ -61,5 +64,8 @@ func (b *builder) verified() {
 		}
 		b.add(prose("%s%s. %d of %d updates were computed again by `mp verify` on %s.", word, b.of(r), v.Updates, v.Recorded, v.Time.UTC().Format("2006-01-02")))
 		b.add(Table{Caption: "What was compared" + b.of(r) + ".", Columns: []Column{{"part", false}, {"time", true}, {"found", false}}, Rows: v.Rows()})
+		for _, note := range v.Unchecked {
+			b.add(prose("Not checked: %s.", note))
+		}
 	}
 }

@@ -33,7 +33,7 @@ func (e *engine) save(view *mppb.View) error {
 	}
 	e.saved = s.At
 	e.record(s)
-	e.saver.put(e.background, saving{view: view, name: checkpointName(s.At, e.replica.ValidationDue(s.At)), state: s.State})
+	e.saver.put(e.background, saving{view: view, name: checkpointName(e.replica.Spec, s.At, e.replica.ValidationDue(s.At)), state: s.State})
 	return nil
 }
 
@@ -47,7 +47,7 @@ func (v *viewRun) saveBest() {
 	b := v.replica.Best
 	meta.Epoch, meta.Step = b.Epoch, b.Update
 	v.savedBest = b.Update
-	v.saver.put(v.background, saving{view: v.view, name: bestName(b.Update), best: true, state: &checkpoint.State{Model: b.Weights, Meta: meta}})
+	v.saver.put(v.background, saving{view: v.view, name: bestName(v.replica.Spec, b.Update), best: true, state: &checkpoint.State{Model: b.Weights, Meta: meta}})
 }
 
 // saveAndWait is a view that saves and does no more.
@@ -118,7 +118,7 @@ func (v *viewRun) finish(ctx context.Context) error {
 	}
 	v.result = &Result{
 		Best: r.Best.Score, BestEpoch: r.Best.Epoch, Epochs: r.At.Validated, Took: time.Since(v.pace.began),
-		Checkpoint: bestName(r.Best.Update), SHA256: mine.Weights, OptimizerSHA256: mine.Optimizer, Rate: v.pace.rate(),
+		Checkpoint: bestName(r.Spec, r.Best.Update), SHA256: mine.Weights, OptimizerSHA256: mine.Optimizer, Rate: v.pace.rate(),
 	}
 	v.tellWhere()
 	v.tellState(true)
@@ -169,7 +169,7 @@ func (v *viewRun) open() {
 	train, val := v.train.Hash(), v.val.Hash()
 	v.emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{
 		Directory: v.view.Directory, Device: fmt.Sprintf("%s, %s", v.device, threads),
-		Update: v.replica.At.Done, Updates: v.replica.Total(), Job: meta.Job, Version: v.version,
+		From: v.replica.From, Update: v.replica.At.Done, Updates: v.replica.Total(), Job: meta.Job, Version: v.version,
 		Arithmetic: v.device.Arithmetic(), TrainSHA256: hex.EncodeToString(train[:]), ValSHA256: hex.EncodeToString(val[:]),
 	}})
 }

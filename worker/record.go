@@ -1,9 +1,13 @@
 package worker
 
 import (
+	"context"
+	"fmt"
 	"mp/checkpoint"
 	"mp/metrics"
 	"mp/worker/train"
+	"slices"
+	"strings"
 )
 
 // recordEvery is the number of updates after which a state is told of within an epoch, where none is saved.
@@ -16,6 +20,29 @@ func (v *viewRun) recordDue() bool {
 	return v.writes && step%recordEvery == 0 && step != 0
 }
 
+// replayed records the state at the positions that mp verify compares. At the last one it saves a checkpoint and ends the job.
+func (v *viewRun) replayed(ctx context.Context) error {
+	r := v.replica
+	if r.Spec.Replay == "" || v.copying != nil {
+		return nil
+	}
+	positions := strings.Fields(r.Spec.Replay)
+	i := slices.Index(positions, metrics.State{Epoch: r.At.Validated, Update: r.At.Done, Replay: r.At.Replay}.Position())
+	switch {
+	case i < 0:
+		return nil
+	case i == len(positions)-1:
+		return v.stop(ctx, fmt.Errorf("the replay is complete: %w", errJob))
+	case !v.writes:
+		return nil
+	}
+	s, err := r.Snapshot()
+	if err == nil {
+		v.record(s)
+	}
+	return err
+}
+
 // record lets the run tell what its state is, so that anyone can compute it again and compare. Large states take a second to hash: that goes on beside
 // the training.
 func (e *engine) record(s *train.Snapshot) {
@@ -24,7 +51,7 @@ func (e *engine) record(s *train.Snapshot) {
 	e.recorded = told
 	go func() {
 		told <- metrics.State{
-			Epoch: s.At.Validated, Update: s.At.Done, SHA256: checkpoint.Digest(s.State.Model), OptimizerSHA256: checkpoint.Digest(s.State.Optimizer),
+			Epoch: s.At.Validated, Update: s.At.Done, Replay: s.At.Replay, SHA256: checkpoint.Digest(s.State.Model), OptimizerSHA256: checkpoint.Digest(s.State.Optimizer),
 		}
 	}()
 }

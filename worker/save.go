@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"mp/checkpoint"
+	"mp/job"
 	"mp/protocol/mppb"
 	"mp/worker/train"
 )
@@ -120,17 +121,25 @@ func (s *saver) wait() { s.running.Wait() }
 
 // checkpointName and bestName name checkpoints by the update after which they stand. A state that a job has once has a name
 // of its own, so whoever saves it and however often, a name stands for the same state.
-func checkpointName(at train.Position, validationDue bool) string {
+func checkpointName(s job.Spec, at train.Position, validationDue bool) string {
 	switch {
 	case at.Replay > 0:
-		return fmt.Sprintf("update-%08d-%d", at.Done, at.Replay)
+		return fmt.Sprintf("update-%08d-%d", at.Done, at.Replay) + series(s)
 	case validationDue:
-		return fmt.Sprintf("update-%08d-unvalidated", at.Done)
+		return fmt.Sprintf("update-%08d-unvalidated", at.Done) + series(s)
 	}
-	return fmt.Sprintf("update-%08d", at.Done)
+	return fmt.Sprintf("update-%08d", at.Done) + series(s)
 }
 
-func bestName(done int) string { return fmt.Sprintf("best-%08d", done) }
+func bestName(s job.Spec, done int) string { return fmt.Sprintf("best-%08d", done) + series(s) }
+
+// series keeps names unique in a run that repeats update numbers with other options.
+func series(s job.Spec) string {
+	if s.Series == 0 {
+		return ""
+	}
+	return fmt.Sprintf("-series%d", s.Series)
+}
 
 // localStore is the library of a lone worker: the run's own directory.
 type localStore struct {

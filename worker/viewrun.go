@@ -92,6 +92,9 @@ func (v *viewRun) advance(ctx context.Context) error {
 			return err
 		}
 		at := v.reach()
+		if err := v.replayed(ctx); err != nil {
+			return err
+		}
 		if err := v.collapsed(ctx); err != nil {
 			return err
 		}

@@ -48,6 +48,15 @@ func (v *viewRun) collapsed(ctx context.Context) error {
 	if r.Spec.AdvWatch != job.WatchStop || v.copying != nil || !r.AtCollapse() {
 		return nil
 	}
+	keep := ""
+	if r.Best.Epoch > 0 {
+		keep = fmt.Sprintf(", or keep the best checkpoint, of epoch %d", r.Best.Epoch)
+	}
+	return v.stop(ctx, fmt.Errorf("epoch %d overfitted catastrophically; go on with --resume and another --adv-watch%s: %w", r.At.Validated, keep, errJob))
+}
+
+// stop saves the state and returns why, once all members are here.
+func (v *viewRun) stop(ctx context.Context, why error) error {
 	if v.writes {
 		if err := v.store(ctx); err != nil {
 			return err
@@ -56,11 +65,7 @@ func (v *viewRun) collapsed(ctx context.Context) error {
 	if _, err := v.group.Exchange(ctx, nil); err != nil { // nobody leaves before that
 		return err
 	}
-	keep := ""
-	if r.Best.Epoch > 0 {
-		keep = fmt.Sprintf(", or keep the best checkpoint, of epoch %d", r.Best.Epoch)
-	}
-	return fmt.Errorf("epoch %d overfitted catastrophically; go on with --resume and another --adv-watch%s: %w", r.At.Validated, keep, errJob)
+	return why
 }
 
 // warn announces the warnings whose kind has not been announced for this job yet. Each validation's event has all of its own.

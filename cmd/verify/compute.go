@@ -2,6 +2,7 @@ package verify
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -33,121 +35,129 @@ func limits(arithmetic string) []string {
 	return nil
 }
 
-// errArithmetic is wrapped where this machine rounds in another way than the run's.
-var errArithmetic = errors.New("another kind of processor")
-
 // look is how often the files of the computing are read, at most.
 const look = 200 * time.Millisecond
 
-// compute trains a stretch again with `mp train`, in a directory of its own, and returns what that says. args are those of the command line. told hears how many
-// updates are done.
-func compute(ctx context.Context, r *run, s stretch, args []string, told func(done int)) (*run, error) {
-	scratch, err := os.MkdirTemp("", "mp-verify-")
-	if err != nil {
-		return nil, fmt.Errorf("make a folder to compute in: %w", err)
+// replay trains a stretch again with `mp train` in dir, and returns what that recorded. progress receives the newest update.
+func (r *run) replay(ctx context.Context, x *stretch, o options, dir string, progress func(update int)) (*segment, error) {
+	spec, source := r.jobOf(x.segment, o), x.source
+	spec.Replay = x.positions()
+	if x.after != nil {
+		source = x.after.result
 	}
-	defer os.RemoveAll(scratch)
-	dir := filepath.Join(scratch, filepath.Base(r.dir))
-	if err := begin(r, s, dir); err != nil {
+	if err := r.stage(dir, spec, source); err != nil {
 		return nil, err
 	}
-	c, problems, err := r.child(ctx, append([]string{"train"}, append(args, "--resume", dir, "--http", "none")...))
-	if err != nil {
-		return nil, err
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	c, stderr, err := x.child(ctx, append([]string{"train", "--resume", dir, "--http", "none"}, o.layout()...)...)
+	if err == nil {
+		err = c.Start()
 	}
-	if err := c.Start(); err != nil {
+	if err != nil {
 		return nil, fmt.Errorf("train again: %w", err)
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- c.Wait() }()
-	stop := func() {
-		_ = c.Process.Signal(syscall.SIGTERM) // if it has ended by itself, that is seen below
-		<-ended
-	}
-	every := time.NewTicker(look)
-	defer every.Stop()
-	for {
+	var failed error
+	ended := make(chan struct{})
+	go func() { failed = c.Wait(); close(ended) }()
+	defer func() { cancel(); <-ended }()
+
+	again := &segment{}
+	for wait, running := look, true; running; {
 		select {
-		case <-ctx.Done():
-			stop()
-			return nil, ctx.Err()
-		case err := <-ended:
-			if err != nil {
-				return nil, fmt.Errorf("train again: %s (%w)", lastLine(problems), err)
-			}
-			return read(dir)
-		case <-every.C:
+		case <-ended:
+			running = false
+		case <-time.After(wait):
 		}
-		began, now := time.Now(), &run{dir: dir}
-		for _, name := range []string{checkpoint.EventsFile, checkpoint.MetricsFile} {
-			if err := now.readEvents(name); err != nil {
-				stop()
-				return nil, err
-			}
+		began := time.Now()
+		all, err := readSegments(dir)
+		if err != nil || ctx.Err() != nil {
+			return nil, cmp.Or(ctx.Err(), err)
 		}
-		if was, is := r.start.Arithmetic, now.start.Arithmetic; was != "" && is != "" && was != is {
-			stop()
-			return nil, fmt.Errorf("%w: the run was computed on %s, and this machine has %s: verify it on one like the run's", errArithmetic, was, is)
+		if len(all) == 0 {
+			continue
 		}
-		told(now.done(s.from))
-		if n := len(now.states); n > 0 && now.states[n-1].Update >= s.to {
-			stop()
-			return read(dir)
+		if again = all[0]; again.start.Arithmetic != x.start.Arithmetic {
+			return nil, fmt.Errorf("%w: the run was computed on %s, and this machine has %s: verify it on one like the run's", job.ErrConfig, x.start.Arithmetic, again.start.Arithmetic)
 		}
-		every.Reset(max(look, 50*time.Since(began))) // the files of a long run take long to read
+		progress(again.end.update)
+		wait = max(look, 50*time.Since(began)) // the files of a long run take long to read
 	}
+	// The job ends with an error at its last position, with a checkpoint there.
+	if _, reached := again.logged[x.to]; reached {
+		x.result, _, err = checkpoint.Latest(dir)
+	} else if failed != nil {
+		err = fmt.Errorf("train again: %s (%w)", lastLine(stderr), failed)
+	}
+	return again, err
 }
 
-// child is this program with other arguments, held to what the run was computed with. What it complains of goes to problems.
-func (r *run) child(ctx context.Context, args []string) (c *exec.Cmd, problems *bytes.Buffer, err error) {
+// positions is the job option that makes a replay record every state that the stretch claims, and stop at its end. It leaves out the states
+// that the job records anyway, since a job's size is limited.
+func (x *stretch) positions() string {
+	var all []string
+	for _, c := range x.claims {
+		p, step := at(c.State), c.Update%x.steps
+		every := x.job.CheckpointEvery
+		regular := p.replay == 0 && (p.update == p.epoch*x.steps || step != 0 && every > 0 && step%every == 0)
+		if x.has(p) && p != x.to && !regular && !slices.Contains(all, p.String()) {
+			all = append(all, p.String())
+		}
+	}
+	return strings.Join(append(all, x.to.String()), " ")
+}
+
+// jobOf is a segment's job, with the files that are available now.
+func (r *run) jobOf(s *segment, o options) job.Spec {
+	spec := s.job
+	if spec.Init, spec.Resume = r.initOf(s), ""; s.parent == nil && s.resumed() {
+		spec.Init, spec.InitPartial, spec.Resume = "", false, r.job.Resume
+	}
+	if s.start.TrainSHA256 == r.last().start.TrainSHA256 || !exists(spec.Data) {
+		spec.Data = r.job.Data
+	}
+	if o.data != "" {
+		spec.Data = o.data
+	}
+	return spec
+}
+
+// child is this program with other arguments, limited to the instructions that the segment was computed with.
+func (s *segment) child(ctx context.Context, args ...string) (c *exec.Cmd, stderr *bytes.Buffer, err error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, nil, fmt.Errorf("find this program: %w", err)
 	}
-	c, problems = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
-	c.Env, c.Stderr = append(localcluster.ChildEnv(os.Environ()), limits(r.start.Arithmetic)...), problems
+	c, stderr = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
+	c.Env, c.Stderr = append(localcluster.ChildEnv(os.Environ()), limits(s.start.Arithmetic)...), stderr
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // it ends its workers
-	return c, problems, nil
+	return c, stderr, nil
 }
 
-func lastLine(problems *bytes.Buffer) string {
-	lines := strings.Split(strings.TrimSpace(problems.String()), "\n")
+func lastLine(stderr *bytes.Buffer) string {
+	lines := strings.Split(strings.TrimSpace(stderr.String()), "\n")
 	return lines[len(lines)-1]
 }
 
-// done is the newest update of which the run tells.
-func (r *run) done(from int) int {
-	for _, e := range r.events {
-		if e.Step != nil {
-			from = max(from, e.Step.Update)
-		}
+// stage makes a run in dir with a job and, unless source is empty, a copy of that checkpoint as its latest.
+func (r *run) stage(dir string, spec job.Spec, source string) error {
+	checkpoints := filepath.Join(dir, checkpoint.CheckpointsFolder)
+	text, err1 := spec.YAML()
+	inputs, err2 := filepath.Abs(filepath.Join(r.dir, checkpoint.InputsFolder))
+	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, 0o755), os.WriteFile(filepath.Join(dir, checkpoint.JobFile), text, 0o644))
+	if err == nil && exists(inputs) {
+		err = os.Symlink(inputs, filepath.Join(dir, checkpoint.InputsFolder))
 	}
-	return from
-}
-
-// begin makes a run that stands where the stretch begins.
-func begin(r *run, s stretch, dir string) error {
-	if err := os.MkdirAll(filepath.Join(dir, checkpoint.CheckpointsFolder), 0o755); err != nil {
+	if err != nil {
 		return fmt.Errorf("make a folder to compute in: %w", err)
 	}
-	if err := clone(filepath.Join(r.dir, checkpoint.JobFile), filepath.Join(dir, checkpoint.JobFile)); err != nil {
-		return err
-	}
-	if inputs, err := filepath.Abs(filepath.Join(r.dir, checkpoint.InputsFolder)); err == nil {
-		if _, err := os.Stat(inputs); err == nil {
-			if err := os.Symlink(inputs, filepath.Join(dir, checkpoint.InputsFolder)); err != nil {
-				return fmt.Errorf("bring the run's files: %w", err)
-			}
-		}
-	}
-	if s.begin == "" {
+	if source == "" {
 		return nil
 	}
-	from, to := filepath.Join(r.dir, checkpoint.CheckpointsFolder), filepath.Join(dir, checkpoint.CheckpointsFolder)
-	if err := cloneFolder(filepath.Join(from, s.begin), filepath.Join(to, s.begin)); err != nil {
+	if err := cloneFolder(source, filepath.Join(checkpoints, filepath.Base(source))); err != nil {
 		return err
 	}
-	return checkpoint.SetLatest(to, s.begin)
+	return checkpoint.SetLatest(checkpoints, filepath.Base(source))
 }
 
 func cloneFolder(from, to string) error {

@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -9,149 +10,204 @@ import (
 	"slices"
 
 	"mp/checkpoint"
-	"mp/internal/glob"
 	"mp/job"
 	"mp/metrics"
 )
 
-// run is what a run's directory says of itself.
+// run is what a run's directory records.
 type run struct {
 	dir         string
-	start       metrics.Start // the last one: a run that went on elsewhere may have several
-	steps       int           // updates of an epoch; 0: not known
-	events      []metrics.Event
-	states      []metrics.State // by update
-	views       []int           // updates after which other workers took over
-	checkpoints []saved         // with which training can go on, by update
+	job         job.Spec   // of job.yaml
+	segments    []*segment // in the order in which they were trained
+	checkpoints []*saved
 }
 
-// saved is a checkpoint of a run.
-type saved struct {
-	name   string
-	update int
-	sha256 string // of its weights as they are now
-	whole  error  // why it cannot be read; nil: it can
-}
-
-// read reads a run's files.
+// read reads a run's job, logs and checkpoints.
 func read(dir string) (*run, error) {
-	if info, err := os.Stat(filepath.Join(dir, checkpoint.JobFile)); err != nil || info.IsDir() {
-		return nil, fmt.Errorf("%w: %s is no run: it has no %s", job.ErrConfig, dir, checkpoint.JobFile)
+	path := filepath.Join(dir, checkpoint.JobFile)
+	text, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil, fmt.Errorf("read run: %w", err)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s is not a run: it has no %s", job.ErrConfig, dir, checkpoint.JobFile)
 	}
 	r := &run{dir: dir}
-	for _, name := range []string{checkpoint.EventsFile, checkpoint.MetricsFile} {
-		if err := r.readEvents(name); err != nil {
-			return nil, err
-		}
+	if r.job, err = job.Resolve(job.RunFile(path, text)); err != nil {
+		return nil, err
 	}
-	slices.SortStableFunc(r.states, func(a, b metrics.State) int { return a.Update - b.Update })
-	return r, r.readCheckpoints()
+	if r.segments, err = readSegments(dir); err != nil {
+		return nil, err
+	}
+	if err := r.readCheckpoints(); err != nil {
+		return nil, err
+	}
+	for _, s := range r.segments {
+		r.link(s)
+	}
+	return r, nil
 }
 
-func (r *run) readEvents(name string) error {
-	f, err := os.Open(filepath.Join(r.dir, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+// readSegments divides a run's logs into segments.
+func readSegments(dir string) ([]*segment, error) {
+	story, err1 := readLog(filepath.Join(dir, checkpoint.EventsFile))
+	numbers, err2 := readLog(filepath.Join(dir, checkpoint.MetricsFile))
+	if err := errors.Join(err1, err2); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		return fmt.Errorf("read run: %w", err)
-	}
-	defer f.Close()
-	events, err := metrics.Read(f)
-	if err != nil {
-		return fmt.Errorf("%w: %w", job.ErrConfig, err)
-	}
-	for _, e := range events {
-		switch {
-		case e.Start != nil:
-			r.start = *e.Start
-		case e.State != nil:
-			r.states = append(r.states, *e.State)
-		case e.View != nil:
-			r.views = append(r.views, e.View.Update)
-		case e.Step != nil:
-			r.steps = e.Step.Steps
+	var all []*segment
+	for len(story)+len(numbers) > 0 {
+		from := &numbers
+		if len(story) > 0 && (len(numbers) == 0 || len(all) == 0 || !precedes(numbers[0], story[0])) {
+			from = &story
 		}
-	}
-	r.events = append(r.events, events...)
-	return nil
-}
-
-// readCheckpoints looks at the weights of every checkpoint with which training can go on.
-func (r *run) readCheckpoints() error {
-	folders, err := glob.In(filepath.Join(r.dir, checkpoint.CheckpointsFolder), "update-*")
-	if err != nil {
-		return err
-	}
-	for _, folder := range folders {
-		s := saved{name: filepath.Base(folder)}
-		if _, err := fmt.Sscanf(s.name, "update-%d", &s.update); err != nil {
+		e := (*from)[0]
+		*from = (*from)[1:]
+		if len(all) > 0 {
+			all[len(all)-1].add(e)
+		}
+		if e.Start == nil {
 			continue
 		}
-		if o, err := checkpoint.Open(folder); err != nil {
-			s.whole = err
-		} else {
-			s.sha256 = o.Digest()
-			o.Close()
+		var spec job.Spec
+		if err := json.Unmarshal(e.Start.Job, &spec); err != nil || spec.Epochs < 1 || e.Start.Updates < spec.Epochs {
+			return nil, fmt.Errorf("%w: %s records a start without a valid job", job.ErrConfig, filepath.Join(dir, checkpoint.EventsFile))
 		}
-		r.checkpoints = append(r.checkpoints, s)
+		all = started(all, *e.Start, spec)
 	}
-	slices.SortFunc(r.checkpoints, func(a, b saved) int { return a.update - b.update })
-	return nil
-}
-
-// state is what the run recorded after an update.
-func (r *run) state(update int) (metrics.State, bool) {
-	i, found := slices.BinarySearchFunc(r.states, update, func(s metrics.State, u int) int { return s.Update - u })
-	if !found {
-		return metrics.State{}, false
+	for _, s := range all {
+		s.close()
 	}
-	return r.states[i], true
+	return all, nil
 }
 
-// stretch is a part of a run that can be computed again.
-type stretch struct {
-	from, to int    // updates done
-	begin    string // name of the checkpoint; empty: as the run began
+// precedes orders events of the two logs. Sequence numbers, unlike clocks, never go back.
+func precedes(a, b metrics.Event) bool {
+	if a.Origin != nil && b.Origin != nil && a.Origin.Stream.Equal(b.Origin.Stream) {
+		return a.Origin.Sequence < b.Origin.Sequence
+	}
+	return a.Time.Before(b.Time)
 }
 
-// near is how many updates away the end of an epoch may be. Its validation is compared, too.
-const near = 1000
-
-// stretches are parts from each beginning that is kept to the end of its epoch, or in a long one to the next recorded state.
-func (r *run) stretches() []stretch {
-	var out []stretch
-	add := func(from int, begin string) {
-		next := slices.IndexFunc(r.states, func(s metrics.State) bool { return s.Update > from })
-		if next < 0 {
-			return
+// readLog returns the events of a log that verification uses; none if it does not exist.
+func readLog(path string) (events []metrics.Event, err error) {
+	f, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read run: %w", err)
+	}
+	defer f.Close()
+	err = metrics.Scan(f, func(e metrics.Event) {
+		if _, ok := positionOf(e); ok || e.Start != nil || e.View != nil {
+			events = append(events, e)
 		}
-		to := r.states[next].Update
-		for _, s := range r.states[next:] {
-			if r.steps > 0 && s.Update%r.steps == 0 {
-				if s.Update-from <= near {
-					to = s.Update
-				}
+	})
+	if err != nil {
+		return nil, fmt.Errorf("%w: %s: %w", job.ErrConfig, path, err)
+	}
+	return events, nil
+}
+
+// link completes how a segment begins, now that the checkpoints are known, and notes if that cannot be replayed.
+func (r *run) link(s *segment) {
+	p := s.parent
+	switch {
+	case s.start.Arithmetic == "":
+		s.opaque = "the version that trained them recorded no digests of weights"
+	case p == nil && s.resumed():
+		if !r.hasInput(r.job.Resume) {
+			s.unlinked = "the checkpoint that the run was started from is not available"
+		}
+	case p == nil:
+		if init := r.initOf(s); init != "" && !r.hasInput(init) {
+			s.unlinked = fmt.Sprintf("the initial weights %q are not available", init)
+		}
+	case s.start.From == nil:
+		r.linkReleased(s)
+	}
+}
+
+// linkReleased recovers the beginning of a segment of which a released version recorded only the update.
+func (r *run) linkReleased(s *segment) {
+	p, update := s.parent, s.start.Update
+	s.from.epoch = update / p.steps
+	for _, c := range p.claims {
+		if c.Update == update {
+			s.from = at(c.State) // the last is of a checkpoint, if there is one
+		}
+	}
+	s.begin.epoch = s.from.epoch
+	kept := slices.ContainsFunc(r.checkpoints, func(c *saved) bool { return c.segment == p && c.Update == update })
+	usesBest := s.job.EarlyStop > 0 || s.job.AdvWatch != job.WatchTell
+	switch {
+	case update > (s.from.epoch+1)*s.steps:
+		s.opaque = "an earlier version resumed the run with a batch size that left it without validations"
+	case !p.job.SameBatches(s.job) && (update != s.from.epoch*s.steps || s.from.replay > 0):
+		s.unlinked = "an earlier version changed the batches in the middle of an epoch, which this one would start again"
+	case p.job.Replays() > 1 && !kept:
+		s.unlinked = "an earlier version did not record where in a batch of free adversarial training the run was resumed"
+	case usesBest && len(p.job.MetricChanges(s.job)) > 0:
+		s.unlinked = "an earlier version kept the best result although its metric changed, and training depends on it"
+	}
+}
+
+// initOf is the file of a segment's initial weights.
+func (r *run) initOf(s *segment) string {
+	if s.job.Init != "" {
+		return s.job.Init
+	}
+	return r.job.Init
+}
+
+// hasInput reports whether a file that a job names is in the run's directory or at its path.
+func (r *run) hasInput(path string) bool {
+	return path != "" && (exists(path) || exists(filepath.Join(r.dir, path)))
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+// last is the newest segment that trained or validated anything; the newest if none did.
+func (r *run) last() *segment {
+	for _, s := range slices.Backward(r.segments) {
+		if s.begin.before(s.end) {
+			return s
+		}
+	}
+	return r.segments[len(r.segments)-1]
+}
+
+// checkLogs returns what contradicts itself in job.yaml and the logs.
+func (r *run) checkLogs() (problems []string) {
+	last := r.last()
+	first := slices.Index(r.segments, last)
+	if !last.finished() { // job.yaml is written after the first update, which a kill may prevent
+		first = max(first-1, 0)
+	}
+	changes := func(s *segment) []string {
+		j := r.job
+		if j.ImageSize == job.Auto || j.ValSize == job.Auto { // workers resolved them
+			j.ImageSize, j.ValSize, j.Scale, j.Interpolation = s.job.ImageSize, s.job.ValSize, s.job.Scale, s.job.Interpolation
+		}
+		return s.job.Changes(j)
+	}
+	if !slices.ContainsFunc(r.segments[first:], func(s *segment) bool { return len(changes(s)) == 0 }) {
+		problems = append(problems, fmt.Sprintf("%s differs from the job that was trained: %s", checkpoint.JobFile, changes(last)[0]))
+	}
+	for _, s := range r.segments {
+		if slices.ContainsFunc(s.events, func(e metrics.Event) bool { p, _ := positionOf(e); return p.update < s.begin.update }) {
+			problems = append(problems, fmt.Sprintf("training that starts at update %d has metrics of earlier updates", s.begin.update))
+		}
+		for _, c := range s.claims {
+			if c.checkpoint == "" && s.contradicts(c) {
+				problems = append(problems, fmt.Sprintf("different weights are recorded for update %d", c.Update))
 				break
 			}
 		}
-		out = append(out, stretch{from: from, to: to, begin: begin})
 	}
-	if r.start.Update == 0 { // else it began elsewhere
-		add(0, "")
-	}
-	for _, c := range r.checkpoints {
-		if c.whole == nil && c.update > 0 {
-			add(c.update, c.name)
-		}
-	}
-	return out
-}
-
-// whole is the run from its beginning to its last recorded state.
-func (r *run) whole() []stretch {
-	if len(r.states) == 0 || r.start.Update > 0 {
-		return nil
-	}
-	return []stretch{{to: r.states[len(r.states)-1].Update}}
+	return problems
 }

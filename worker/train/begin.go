@@ -12,6 +12,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/job"
+	"mp/metrics"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"
@@ -22,7 +23,7 @@ import (
 // for the beginning that the job names: another checkpoint, pre-trained weights, or the first values, which it must have
 // then. own says whether the state is in the run's directory already.
 func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) {
-	r.Whole, r.Moved, r.began = false, false, ""
+	r.Whole, r.Moved, r.began, r.From = false, false, "", nil
 	own = path != ""
 	if !own {
 		path = r.Spec.Resume
@@ -38,8 +39,8 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 		if err != nil {
 			return false, err
 		}
-		if own { // another run's best is not in this one's directory
-			r.Best = Best{Score: Score{Top1: state.Meta.BestTop1, Top5: state.Meta.BestTop5}, Epoch: state.Meta.BestEpoch, Update: state.Meta.BestEpoch * r.Steps(), Weights: r.keptBest(state)}
+		if err := r.resumeBest(state, own); err != nil {
+			return false, fmt.Errorf("resume %s: %w", path, err)
 		}
 	case r.Spec.Init != "":
 		state, err := r.read(ctx, r.Spec.Init)
@@ -154,25 +155,26 @@ func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) err
 		return fmt.Errorf("resume %s: %w", path, err)
 	}
 	meta := state.Meta
-	done := meta.Step
-	if done == 0 {
-		done = meta.Epoch * r.Steps()
-	}
-	if done > r.Total() {
-		return fmt.Errorf("resume %s: it is %d updates old, the run has %d; raise --epochs: %w", path, done, r.Total(), job.ErrConfig)
-	}
-	if meta.Epoch > r.Spec.Epochs || meta.Epoch*r.Steps() > done {
-		return fmt.Errorf("resume %s: it has %d epochs in %d updates, but %d images in batches of %d make %d updates an epoch; give the --batch-size, --adv-watch-images and data that it was trained with: %w",
-			path, meta.Epoch, done, r.Sampler.Images(), r.Spec.BatchSize, r.Steps(), job.ErrConfig)
-	}
-	r.At = Position{Done: done, Validated: meta.Epoch}
-	if err := r.resumeReplay(state); err != nil {
-		return fmt.Errorf("resume %s: %w", path, err)
-	}
+	r.From = &metrics.State{Epoch: meta.Epoch, Update: meta.Step, Replay: replayOf(state), SHA256: checkpoint.Digest(state.Model)}
 	if len(meta.Ledger) > 0 {
 		if err := json.Unmarshal(meta.Ledger, &r.Epochs); err != nil {
 			return fmt.Errorf("resume %s: its ledger: %w", path, err)
 		}
+	}
+	before := r.jobOf(state)
+	r.At = Position{Done: cmp.Or(meta.Step, meta.Epoch*r.Steps()), Validated: meta.Epoch}
+	if !before.SameBatches(r.Spec) {
+		r.rebatch(before, meta)
+	} else if err := r.resumeReplay(state); err != nil {
+		return fmt.Errorf("resume %s: %w", path, err)
+	}
+	done := r.At.Done
+	if done > r.Total() {
+		return fmt.Errorf("resume %s: it is %d updates old, the run has %d; raise --epochs: %w", path, done, r.Total(), job.ErrConfig)
+	}
+	if done < meta.Epoch*r.Steps() || done > (meta.Epoch+1)*r.Steps() {
+		return fmt.Errorf("resume %s: it has %d epochs in %d updates, but %d images in batches of %d make %d updates an epoch; give the data that it was trained with, or start from its weights with --init: %w",
+			path, meta.Epoch, done, r.Sampler.Images(), r.Spec.BatchSize, r.Steps(), job.ErrConfig)
 	}
 	if err := r.HeldOutBefore(); err != nil {
 		return fmt.Errorf("resume %s: %w", path, err)
@@ -182,13 +184,17 @@ func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) err
 
 // withoutOptimizer says why the optimizer cannot go on from a state; empty: it can.
 func (r *Replica) withoutOptimizer(state *checkpoint.State) string {
-	var before job.Spec
+	before := r.jobOf(state)
 	switch {
 	case state.OptimizerNote != "":
 		return state.OptimizerNote
 	case len(state.Optimizer) == 0:
 		return "the file has no optimizer state"
-	case json.Unmarshal(state.Meta.Job, &before) == nil && before.Freeze != "" && before.Freeze != r.Spec.Freeze:
+	case before.Optimizer != r.Spec.Optimizer:
+		return "it was trained with --optimizer " + before.Optimizer
+	case before.Momentum == 0 && r.Spec.Momentum > 0:
+		return "it was trained without momentum"
+	case before.Freeze != "" && before.Freeze != r.Spec.Freeze:
 		return fmt.Sprintf("it was trained with --freeze %s", before.Freeze)
 	}
 	return ""

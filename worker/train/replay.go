@@ -136,21 +136,25 @@ func (r *Replica) adversarialTensors() []checkpoint.Tensor {
 
 // resumeReplay goes on in the middle of a batch where the state says so. r.at is set but for the replay.
 func (r *Replica) resumeReplay(state *checkpoint.State) error {
-	replay, ok := checkpoint.Find(state.Optimizer, replayName)
-	if !ok || r.Spec.Replays() == 1 {
+	at := r.At
+	if at.Replay = replayOf(state); at.Replay == 0 || r.Spec.Replays() == 1 {
 		return nil // a state between two batches, or a job that trains otherwise from here on
 	}
 	signs, ok := checkpoint.Find(state.Optimizer, signsName)
-	at := r.At
-	if ok && len(replay.Data) == 8 {
-		at.Replay = int(binary.LittleEndian.Uint64(replay.Data))
-	}
 	if _, _, total := r.SignSpan(at, 0); !ok || at.Replay < 1 || at.Replay >= r.Spec.Replays() || len(signs.Data) != 4*total {
 		return fmt.Errorf("it stands in the middle of a batch of free adversarial training that this job does not have; give the --batch-size, --shards, --image-size and --adv-steps that it was trained with: %w", job.ErrConfig)
 	}
 	r.At = at
 	r.signs = wordsOf(signs.Data)
 	return nil
+}
+
+// replayOf is the number of updates that a state has done with the batch under way.
+func replayOf(state *checkpoint.State) int {
+	if t, ok := checkpoint.Find(state.Optimizer, replayName); ok && len(t.Data) == 8 {
+		return int(binary.LittleEndian.Uint64(t.Data))
+	}
+	return 0
 }
 
 func wordsOf(bytes []byte) []int32 {

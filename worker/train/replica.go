@@ -12,6 +12,7 @@ import (
 	"mp/data"
 	"mp/data/input"
 	"mp/job"
+	"mp/metrics"
 	"mp/model"
 	"mp/model/optim"
 	"mp/ops"
@@ -62,10 +63,11 @@ type Replica struct {
 	returning *Returning // the sum that comes back to the device, or nil
 	ahead     ahead
 
-	Whole   bool   // holds a state: first values, a checkpoint's, or a peer's
-	Touched bool   // weights are not the first values
-	Moved   bool   // it went on since it began
-	began   string // CRC-64 of the state that it began with; empty: not computed yet
+	Whole   bool           // holds a state: first values, a checkpoint's, or a peer's
+	Touched bool           // weights are not the first values
+	Moved   bool           // it went on since it began
+	began   string         // CRC-64 of the state that it began with; empty: not computed yet
+	From    *metrics.State // the checkpoint that it was resumed from, as the job that wrote it counted; nil: none
 	At      Position
 	Norm    float64      // of the last step's gradient before clipping, see GradientNorm
 	norm    *ops.Reading // the same on its way here; nil: Norm has it

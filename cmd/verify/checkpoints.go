@@ -1,0 +1,220 @@
+package verify
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/checkpoint"
+	"mp/internal/glob"
+	"mp/job"
+	"mp/metrics"
+	"mp/report"
+)
+
+// lossWithin is the relative tolerance for the loss of the same weights: batches of another size round in another order.
+const lossWithin = 1e-4
+
+// saved is a checkpoint of a run.
+type saved struct {
+	metrics.State // of its files as they are now; without OptimizerSHA256 for a best checkpoint
+	name, path    string
+	job           job.Spec
+	segment       *segment // that wrote it; nil: none of the log
+	broken        error    // why it cannot be read
+}
+
+// starts reports whether a segment was resumed from the checkpoint.
+func (c *saved) starts(s *segment) bool {
+	if from := s.start.From; from != nil {
+		return at(c.State) == at(*from) && c.SHA256 == from.SHA256
+	}
+	return s.resumed() && c.segment == s.parent && c.Update == s.from.update
+}
+
+// pointer returns the name in checkpoints/latest or checkpoints/best; empty if the file does not exist.
+func (r *run) pointer(file string) (string, error) {
+	name, err := os.ReadFile(filepath.Join(r.dir, checkpoint.CheckpointsFolder, file))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return "", fmt.Errorf("read run: %w", err)
+	}
+	return strings.TrimSpace(string(name)), nil
+}
+
+// readCheckpoints reads every checkpoint that exists or that a pointer names.
+func (r *run) readCheckpoints() error {
+	dir := filepath.Join(r.dir, checkpoint.CheckpointsFolder)
+	updates, err1 := glob.In(dir, "update-*")
+	bests, err2 := glob.In(dir, "best-*")
+	latest, err3 := r.pointer(checkpoint.LatestFile)
+	best, err4 := r.pointer(checkpoint.BestFile)
+	if err := errors.Join(err1, err2, err3, err4); err != nil {
+		return fmt.Errorf("list checkpoints: %w", err)
+	}
+	paths := append(updates, bests...)
+	for _, name := range []string{latest, best} {
+		if path := filepath.Join(dir, name); name != "" && !slices.Contains(paths, path) {
+			paths = append(paths, path)
+		}
+	}
+	for _, path := range paths {
+		c := &saved{name: filepath.Base(path), path: path}
+		r.checkpoints = append(r.checkpoints, c)
+		if c.broken = c.read(); c.broken != nil {
+			continue
+		}
+		for _, s := range r.segments { // the newest that fits, unless an older one recorded these weights
+			fits := len(s.job.Changes(c.job)) == 0 && s.begin.update <= c.Update && (s.begin.update < c.Update || !c.starts(s))
+			if fits && (c.segment == nil || c.segment.logged[at(c.State)].SHA256 != c.SHA256) {
+				c.segment = s
+			}
+		}
+		if c.segment != nil && c.OptimizerSHA256 != "" {
+			c.segment.claim(claim{c.State, c.name})
+		}
+	}
+	return nil
+}
+
+func (c *saved) read() error {
+	if _, err := os.Stat(c.path); err != nil {
+		return errors.New("a pointer names it, but it does not exist")
+	}
+	o, err := checkpoint.Open(c.path)
+	if errors.Is(err, checkpoint.ErrFormat) {
+		return errors.New("its files are damaged, or were changed after they were written")
+	}
+	if err != nil {
+		return err
+	}
+	defer o.Close()
+	c.Epoch, c.Update, c.SHA256 = o.Meta.Epoch, o.Meta.Step, o.Digest()
+	kind, numbers, _ := strings.Cut(c.name, "-")
+	if kind != "best" {
+		c.OptimizerSHA256 = checkpoint.Digest(o.Optimizer)
+	}
+	named := -1
+	_, _ = fmt.Sscanf(numbers, "%d-%d", &named, &c.Replay) // most names have one number
+	if named != c.Update {
+		return fmt.Errorf("it holds the state after update %d", c.Update)
+	}
+	return json.Unmarshal(o.Meta.Job, &c.job)
+}
+
+// checkCheckpoints compares the checkpoints to resume from with the log. Those that the log lacks are left to the stretches that reach them.
+func (r *run) checkCheckpoints(v *report.Verdict, stretches []*stretch) {
+	for _, c := range r.checkpoints {
+		what, problem := "checkpoint "+c.name, ""
+		var logged claim
+		if c.segment != nil {
+			logged = c.segment.logged[at(c.State)]
+		}
+		switch {
+		case c.broken != nil:
+			problem = c.broken.Error()
+		case c.OptimizerSHA256 == "": // see checkBest
+			continue
+		case c.segment == nil && !slices.ContainsFunc(r.segments, c.starts):
+			problem = "it was written by a job that the run's log does not have"
+		case logged.SHA256 == "":
+			if !slices.ContainsFunc(stretches, func(x *stretch) bool { return x.segment == c.segment && x.has(at(c.State)) }) {
+				v.Unchecked = append(v.Unchecked, what+": its checksums are right, but the log has no digest to compare it with")
+			}
+			continue
+		case logged.SHA256 != c.SHA256:
+			problem = "its weights are not those that the run recorded"
+		case difference(logged.State, c.State) != "":
+			problem = "its optimizer state is not the one that the run recorded"
+		}
+		v.Checks = append(v.Checks, checkOf(what, problem))
+	}
+}
+
+func checkOf(what string, problems ...string) report.VerdictCheck {
+	problems = slices.DeleteFunc(problems, func(p string) bool { return p == "" })
+	return report.VerdictCheck{What: what, Holds: len(problems) == 0, Problems: problems}
+}
+
+// checkBest validates the run's best checkpoint again, with the job that wrote it, and compares the result with the log.
+func (r *run) checkBest(ctx context.Context, v *report.Verdict, o options, scratch string) error {
+	name, err := r.pointer(checkpoint.BestFile)
+	if err != nil {
+		return err
+	}
+	last := r.last()
+	newest, _ := r.bestValidation(last.continues)
+	i := slices.IndexFunc(r.checkpoints, func(c *saved) bool { return c.name == name })
+	if i < 0 {
+		if newest != nil {
+			v.Unchecked = append(v.Unchecked, fmt.Sprintf("the best checkpoint, of epoch %d: the run does not have it", newest.Epoch))
+		}
+		return nil
+	}
+	c, began := r.checkpoints[i], time.Now()
+	if c.broken != nil {
+		return nil // checkCheckpoints reports it
+	}
+	what := "checkpoint " + c.name
+	said, s := r.bestValidation(func(s *segment, x metrics.Validation) bool {
+		return x.Epoch == c.Epoch && (s == c.segment || c.job.AdvWatch == job.WatchRollback) // which saves the best again after a resume
+	})
+	// A kill can come between a validation and its checkpoints, but not after the last checkpoint.
+	complete := slices.ContainsFunc(r.checkpoints, func(c *saved) bool { return c.segment == last && c.Epoch >= last.job.Epochs && c.OptimizerSHA256 != "" })
+	switch {
+	case said == nil && (!last.finished() || r.segments[0].begin.epoch >= c.Epoch):
+		v.Unchecked = append(v.Unchecked, what+": its checksums are right, but the log lacks its validation")
+		return nil
+	case said == nil || complete && newest != nil && newest.Epoch != c.Epoch && last.continues(s, *said):
+		v.Checks = append(v.Checks, checkOf(what, "the log does not record it as the best"))
+		return nil
+	}
+	dir := filepath.Join(scratch, "best")
+	if err := r.stage(dir, r.jobOf(s, o), c.path); err != nil {
+		return err
+	}
+	if err := checkpoint.SetBest(filepath.Join(dir, checkpoint.CheckpointsFolder), c.name); err != nil {
+		return err
+	}
+	p, stderr, err := s.child(ctx, "evaluate", dir, "--json")
+	if err != nil {
+		return err
+	}
+	var out bytes.Buffer
+	var got metrics.Validation
+	p.Stdout = &out
+	problem := ""
+	if err := p.Run(); ctx.Err() != nil {
+		return ctx.Err()
+	} else if err != nil {
+		problem = lastLine(stderr)
+	} else if err := json.Unmarshal(out.Bytes(), &got); err != nil {
+		return fmt.Errorf("validate the best checkpoint: %w", err)
+	} else if off := math.Abs(float64(got.Loss - said.Loss)); got.Top1 != said.Top1 || got.Top5 != said.Top5 || !(off <= lossWithin*float64(said.Loss)+1e-7) {
+		problem = fmt.Sprintf("the run says top-1 %.2f %% and a loss of %.4f, measured %.2f %% and %.4f", said.Top1, said.Loss, got.Top1, got.Loss)
+	}
+	check := checkOf(what, problem)
+	check.Seconds = time.Since(began).Seconds()
+	v.Checks = append(v.Checks, check)
+	return nil
+}
+
+// bestValidation returns the newest validation that was the best at its time and that match accepts, with its segment; nil if there is none.
+func (r *run) bestValidation(match func(*segment, metrics.Validation) bool) (*metrics.Validation, *segment) {
+	for _, s := range slices.Backward(r.segments) {
+		for _, e := range slices.Backward(s.events) {
+			if e.Validation != nil && e.Validation.Best && match(s, *e.Validation) {
+				return e.Validation, s
+			}
+		}
+	}
+	return nil, nil
+}
