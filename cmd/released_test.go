@@ -1,7 +1,11 @@
 package cmd
 
 import (
+	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
+	"log/slog"
 	"math"
 	"os"
 	"os/exec"
@@ -10,32 +14,119 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/eval"
+	"mp/checkpoint"
+	"mp/cmd/cli"
 	"mp/internal/testutil"
+	"mp/job"
 	"mp/localcluster"
+	"mp/report"
+	"mp/worker/packs"
 )
 
-// Whatever people keep of an earlier release opens and goes on: its packs, runs and checkpoints, and the folder and the backup of its
-// coordinators. testdata/released has such files of each release, and write.sh, which makes them.
+// Everything that a release stored opens and resumes: packs, runs, checkpoints, and the directory and backup of its coordinators.
+// testdata/released has such files of each release, and the scripts that wrote them.
 func TestFilesOfEarlierReleases(t *testing.T) {
-	archives, err := filepath.Glob("testdata/released/*/files.tar.gz")
-	if err != nil || len(archives) == 0 {
-		t.Fatalf("no files of earlier releases: %v", err)
+	t.Run("f326a48", func(t *testing.T) {
+		unpackRelease(t, "f326a48")
+		t.Run("runs", runsOfEarlier)
+		t.Run("cluster", clusterOfEarlier)
+	})
+	t.Run("07b6f33", func(t *testing.T) {
+		unpackRelease(t, "07b6f33")
+		t.Run("data", dataOf07b6f33)
+		t.Run("runs", runsOf07b6f33)
+		t.Run("cluster", clusterOfEarlier)
+	})
+}
+
+// unpackRelease changes to a temporary directory with the files of a release.
+func unpackRelease(t *testing.T, commit string) {
+	t.Helper()
+	from, err := filepath.Abs(filepath.Join("testdata/released", commit, "files.tar.gz"))
+	if err != nil {
+		t.Fatal(err)
 	}
-	t.Setenv(asMP, "1")
-	for _, archive := range archives {
-		from, err := filepath.Abs(archive)
-		if err != nil {
-			t.Fatal(err)
+	t.Chdir(t.TempDir())
+	if out, err := exec.Command("tar", "-xzf", from).CombinedOutput(); err != nil {
+		t.Fatalf("unpack: %v\n%s", err, out)
+	}
+}
+
+func dataOf07b6f33(t *testing.T) {
+	for _, pack := range []string{"photos/train.pack", "photos/val.pack", "photos/train-160.pack", "photos/val-160.pack", "images/train-32.pack", "images/val-32.pack"} {
+		if code, stdout, stderr := callMain("data", "verify", pack); code != localcluster.ExitDone {
+			t.Errorf("verify %s: code %d, %s%s", pack, code, stdout, stderr)
 		}
-		t.Run(filepath.Base(filepath.Dir(archive)), func(t *testing.T) {
-			t.Chdir(t.TempDir())
-			if out, err := exec.Command("tar", "-xzf", from).CombinedOutput(); err != nil {
-				t.Fatalf("unpack: %v\n%s", err, out)
-			}
-			t.Run("runs", runsOfEarlier)
-			t.Run("cluster", clusterOfEarlier)
-		})
+	}
+	stored, err := packs.OpenStored(t.Context(), checkpoint.NewFolder("s3/bucket/images"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	folder, release, err := packs.Fetch(t.Context(), packs.Config{
+		Stored: stored, Cache: &packs.Cache{Dir: t.TempDir()}, Logger: slog.New(slog.DiscardHandler),
+		Peers: func(context.Context) ([]packs.Peer, error) { return nil, nil },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer release()
+	for _, split := range []string{"train", "val"} {
+		got, err1 := os.ReadFile(only(t, filepath.Join(folder, split+"*.pack")))
+		want, err2 := os.ReadFile("images/" + split + "-32.pack")
+		if err := errors.Join(err1, err2); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("the %s pack from S3 differs from the one that was pushed: %v", split, err)
+		}
+	}
+}
+
+func runsOf07b6f33(t *testing.T) {
+	// Training gives the same bits only on the kind of processor that wrote the files.
+	sameBits := cli.ThisProcessor() == job.AVX2AMD
+	for _, name := range []string{"finished", "jpeg", "adversarial", "extended", "interrupted", "defaults"} {
+		evaluates(t, name, .001, only(t, "runs/*-"+name))
+	}
+	evaluates(t, "finished", .001, "photos", "--checkpoint", "trained.safetensors")
+	if r := trainIn(t, "train", "--job", "job.yaml", "--runs", "again", "--workers", "1", "--http", "none", "--json", "-q"); sameBits {
+		var want checkpointSummary
+		if resultOf(t, &want, "checkpoint", "show", only(t, "runs/*-finished")); r.SHA256 != want.SHA256 {
+			t.Errorf("job.yaml trains to %s, the release to %s", r.SHA256, want.SHA256)
+		}
+	}
+
+	// The command lines of write.sh, which leave out options whose defaults have changed since.
+	for name, flags := range map[string]string{"interrupted": "--image-size 32", "defaults": ""} {
+		var want localcluster.Result
+		releasedOutput(t, name+"-resumed", &want)
+		run := only(t, "runs/*-"+name)
+		got := trainIn(t, strings.Fields("train images --cpu --model net.safetensors --precision fp32 --threads 1 --shards 2 --pictures=false --batch-size 2 "+
+			"--checkpoint-every 7 --epochs 8 --workers 1 --http none --json -q --resume auto --name "+name+" "+flags)...)
+		if got.Directory != run || got.Epochs != 8 {
+			t.Errorf("--resume auto trained %s for %d epochs, want %s for 8", got.Directory, got.Epochs, run)
+		}
+		if sameBits && (got.SHA256 != want.SHA256 || got.OptimizerSHA256 != want.OptimizerSHA256 || got.BestTop1 != want.BestTop1) {
+			t.Errorf("%s ended with %+v, the release with %+v", name, got, want)
+		}
+	}
+	if !sameBits {
+		return
+	}
+	for _, name := range []string{"extended", "interrupted"} {
+		var v report.Verdict
+		if resultOf(t, &v, "verify", only(t, "runs/*-"+name), "--all", "--workers", "1"); !v.Holds || v.Unchecked != nil || v.Updates != v.Recorded {
+			t.Errorf("verify %s: %+v", name, v)
+		}
+	}
+}
+
+// releasedOutput reads what the release printed.
+func releasedOutput(t *testing.T, name string, result any) {
+	t.Helper()
+	text, err := os.ReadFile(filepath.Join("said", name+".json"))
+	if err == nil {
+		err = json.Unmarshal(text, result)
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -77,27 +168,24 @@ func runsOfEarlier(t *testing.T) {
 
 	// It went on there, too, to the end of its two epochs.
 	interrupted := only(t, "runs/*-interrupted")
-	evaluates(t, "interrupted", .001, "--checkpoint", interrupted)
+	evaluates(t, "interrupted", .001, "images", "--checkpoint", interrupted)
 	if r := trainIn(t, "train", "--resume", interrupted, "--workers", "1", "--http", "none", "--json", "-q"); r.Epochs != 2 {
 		t.Errorf("the interrupted run ended after %d epochs, want 2", r.Epochs)
 	}
-	evaluates(t, "ended", .1, "--checkpoint", interrupted) // processors differ in bfloat16, and its steps add that up
-	evaluates(t, "network", .001, "--checkpoint", "network.pth", "--model", "simplenet")
-	evaluates(t, "attacked", .001, "--checkpoint", "network.pth", "--model", "simplenet", "--on", "attacked.safetensors")
+	evaluates(t, "ended", .1, "images", "--checkpoint", interrupted) // processors differ in bfloat16, and its steps add that up
+	evaluates(t, "network", .001, "images", "--checkpoint", "network.pth", "--model", "simplenet")
+	evaluates(t, "attacked", .001, "images", "--checkpoint", "network.pth", "--model", "simplenet", "--on", "attacked.safetensors")
 }
 
 // evaluates compares a network's scores with what the release said of it. Losses may differ by a share, and an image may change sides.
 func evaluates(t *testing.T, said string, share float64, args ...string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("said", said+".json"))
-	if err != nil {
-		t.Fatal(err)
+	var want, got struct {
+		Images           int
+		Top1, Top5, Loss float64
 	}
-	var want, got eval.Result
-	if err := json.Unmarshal(text, &want); err != nil {
-		t.Fatal(err)
-	}
-	resultOf(t, &got, append([]string{"evaluate", "images"}, args...)...)
+	releasedOutput(t, said, &want)
+	resultOf(t, &got, append([]string{"evaluate"}, args...)...)
 	if image := 100/float64(want.Images) + .01; got.Images != want.Images || math.Abs(got.Loss-want.Loss) > share*want.Loss ||
 		math.Abs(got.Top1-want.Top1) > image || math.Abs(got.Top5-want.Top5) > image {
 		t.Errorf("%s: got %+v, that release said %+v", said, got, want)
@@ -154,8 +242,10 @@ func clusterOfEarlier(t *testing.T) {
 			t.Fatalf("%s: code %d, %s", verb, code, stderr)
 		}
 	}
-	steer("drain")
-	testutil.Until(t, "the paused job is drained", func() bool { show(); return detail.Job.State == "paused" })
+	if strings.Contains(t.Name(), "f326a48") { // later releases drain a paused job when its worker leaves
+		steer("drain")
+		testutil.Until(t, "the paused job is drained", func() bool { show(); return detail.Job.State == "paused" })
+	}
 	steer("resume")
 
 	var worker tokenMade

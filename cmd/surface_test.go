@@ -6,6 +6,7 @@ import (
 	"go/constant"
 	"io"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -58,7 +59,7 @@ func TestNothingThatWasOfferedIsGone(t *testing.T) {
 	}
 }
 
-// surface lists what mp offers, sorted: verbs, flags and their twins, fields of JSON, exit codes, metrics, subjects of NATS and routes.
+// surface lists what mp offers, sorted: verbs, flags and their twins, fields of JSON, exit codes, metrics, subjects of NATS, routes and Python functions.
 func surface(t *testing.T) []string {
 	t.Helper()
 	var all []string
@@ -125,6 +126,13 @@ func surface(t *testing.T) []string {
 	}
 	for _, m := range scraped(t) {
 		add("metric %s", m)
+	}
+	functions, err := exec.Command("python3", "testdata/released/python.py", "../deploy/python/mp_trainer").Output()
+	if err != nil {
+		t.Fatalf("list the functions of mp_trainer: %v", err)
+	}
+	for line := range strings.Lines(string(functions)) {
+		add("python %s", strings.TrimSpace(line))
 	}
 	slices.Sort(all)
 	return slices.Compact(all)
