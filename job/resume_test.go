@@ -58,12 +58,14 @@ func TestAReconfiguredJobEqualsANewOne(t *testing.T) {
 		{"", "image-size: 64", ""},
 		{"val-size: 32", "image-size: 64", "val-size: 32"},
 		{"", "val-size: 64", ""},
-		{"recipe: course", "val-size: 64", "recipe: course"},
+		{"recipe: course", "val-size: 64", "recipe: course, interpolation: bilinear"}, // which the data had decided,
 		{"recipe: course", "image-size: 64", "recipe: course"},
 	} {
 		s := trained(t, c.first)
 		got, err := resumed(s, c.changes, 0)
-		if want := trained(t, strings.TrimSuffix(c.changes+", "+c.want, ", ")); err != nil || len(want.Changes(got)) > 0 {
+		want := trained(t, strings.TrimSuffix(c.changes+", "+c.want, ", "))
+		want.ChannelsLast = s.ChannelsLast // how the machine computes stays
+		if err != nil || len(want.Changes(got)) > 0 {
 			t.Errorf("{%s} resumed with {%s}: %v; from a new run it differs in %q", c.first, c.changes, err, want.Changes(got))
 		}
 		if same, err := resumed(s, c.first, 2); err != nil || same != s {

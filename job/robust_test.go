@@ -21,7 +21,7 @@ func TestRobustRecipeIsWhatWasMeasured(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want.Recipe = RecipeRobust; robust(t, "").ForData(miniPlaces) != want.ForData(miniPlaces) {
+	if want.Recipe, want.Given = RecipeRobust, ""; robust(t, "").ForData(miniPlaces) != want.ForData(miniPlaces) {
 		t.Errorf("got %+v\nwant %+v", robust(t, ""), want)
 	}
 }
