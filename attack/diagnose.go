@@ -66,11 +66,8 @@ func Diagnose(ctx context.Context, s *ops.Scope, t Trial) (Diagnostics, error) {
 			d.Missed = probe(c, r, ball{t.Options.Norm, t.Options.Eps}, resisted, clean)
 		}
 	}
-	if ops.Defined(peaks) {
-		if values := ops.Values[float64](c, peaks); c.Err() == nil {
-			g := DiagnoseGradients(chosen(values, open))
-			d.NonFinite, d.ZeroGradient = g.NonFinite, g.ZeroGradient
-		}
+	if ops.Defined(peaks) && len(open) > 0 {
+		d.AddGradients(c, CountGradients(c, pick(c, peaks, open)))
 	}
 	return d, c.Err()
 }
@@ -94,14 +91,18 @@ func DiagnosePredictions[T float32 | float64](logits []T, labels []int64) Diagno
 	return d
 }
 
-// DiagnoseGradients is the part of Diagnose that needs only the values of Result.GradientPeak.
-func DiagnoseGradients(peaks []float64) Diagnostics {
-	d := Diagnostics{Images: len(peaks)}
-	for _, p := range peaks {
-		d.NonFinite += count(math.IsNaN(p) || math.IsInf(p, 0))
-		d.ZeroGradient += count(p == 0)
+// CountGradients counts the non-finite and the zero values of Result.GradientPeak, as float64 [2] on the device. Such counts add up.
+func CountGradients(s *ops.Scope, peaks torch.Tensor) torch.Tensor {
+	total := func(holds torch.Tensor) torch.Tensor { return s.Reshape(s.Sum(s.To(holds, ops.Float64)), 1) }
+	return s.Concat(0, total(s.Call("ne.Scalar", s.Scale(peaks, 0), 0.)), total(s.Call("eq.Scalar", peaks, 0.))) // 0 times NaN or Inf is NaN
+}
+
+// AddGradients reads a result of CountGradients, and adds it to d.
+func (d *Diagnostics) AddGradients(s *ops.Scope, counts torch.Tensor) {
+	if n := ops.Values[float64](s, counts); s.Err() == nil {
+		d.NonFinite += int(n[0])
+		d.ZeroGradient += int(n[1])
 	}
-	return d
 }
 
 // probe returns how many of the samples rows are fooled by the perturbation within b that is optimal against their runner-up class if the

@@ -33,7 +33,7 @@ func (w *warningSink) Emit(e metrics.Event) {
 func TestDiagnosticsOfTrainingAddUpOverWorkers(t *testing.T) {
 	t.Parallel()
 	p := testjob.Images(t)
-	for strategy, attacked := range map[string]string{job.AdversarialPGD: "39 of 39", job.AdversarialFree: "78 of 78"} {
+	for strategy, attacked := range map[string]string{job.AdversarialPGD: "39 of 39", job.AdversarialFree: "117 of 117"} {
 		s := testjob.Adversarial(t, testjob.Cheap(t), strategy)
 		s.Epochs, s.AdvWatchImages = 2, 6
 		dead, err := newLoneWorker(t, s, t.TempDir(), p, nowhereSink{}).engine.replica.Snapshot()

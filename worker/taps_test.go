@@ -72,7 +72,8 @@ func (g *tapped) Max(ctx context.Context, data []byte) error {
 }
 
 func (g *tapped) Sum(ctx context.Context, data []int32) error {
-	if len(data) == validationLimbs && g.worker.engine.replica.ValidationDue(g.worker.engine.replica.At) {
+	// Diagnostics follow the limbs in adversarial training, and are shorter with few classes.
+	if len(data)/validationLimbs == 1 && g.worker.engine.replica.ValidationDue(g.worker.engine.replica.At) {
 		g.tell("validate")
 		err := g.Group.Sum(ctx, data)
 		if err == nil {

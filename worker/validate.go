@@ -47,7 +47,11 @@ func (v *viewRun) validate(ctx context.Context) error {
 	for i, t := range []train.Tally{mine.Tally, mine.Watched.Clean, mine.Watched.Robust} {
 		train.WriteLimbs(t, limbs[i*train.TallyLimbs:])
 	}
-	limbs = append(limbs, v.replica.PackDiagnostics(mine.Diagnostics)...)
+	diagnostics, err := v.replica.PackDiagnostics(ctx, mine.Diagnostics)
+	if err != nil {
+		return err
+	}
+	limbs = append(limbs, diagnostics...)
 	if err := v.group.Sum(ctx, limbs); err != nil {
 		return err
 	}

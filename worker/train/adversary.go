@@ -22,7 +22,7 @@ type adversary struct {
 	ways [2]*training.Recipe // the job's; after a collapse, where the job asks for it, PGD
 
 	gradients attack.Diagnostics // of the attacks since the last validation
-	pending   pendingPeaks
+	counts    torch.Tensor       // those that gradients does not include yet, on the device; undefined: none
 }
 
 // Purposes of keys, so that two uses for the same sample share nothing.

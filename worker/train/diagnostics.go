@@ -1,6 +1,7 @@
 package train
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -32,9 +33,12 @@ func (d *Diagnostics) counters() []*int {
 }
 
 // PackDiagnostics returns d and this replica's diagnostics of the training attack as integers that add up over workers; none in natural training.
-func (r *Replica) PackDiagnostics(d Diagnostics) []int32 {
+func (r *Replica) PackDiagnostics(ctx context.Context, d Diagnostics) ([]int32, error) {
 	if r.Adversary == nil {
-		return nil
+		return nil, nil
+	}
+	if err := r.Device.Do(ctx, r.Adversary.collect); err != nil {
+		return nil, fmt.Errorf("read the diagnostics of the training attack: %w", err)
 	}
 	d.Training = r.Adversary.gradients
 	out := []int32{0} // images whose outputs are probabilities
@@ -47,7 +51,7 @@ func (r *Replica) PackDiagnostics(d Diagnostics) []int32 {
 	for class := range r.Train.Classes() {
 		out = append(out, int32(d.Clean.Predicted[class]), int32(d.Clean.Labelled[class]))
 	}
-	return out
+	return out, nil
 }
 
 // UnpackDiagnostics reads a sum of the results of PackDiagnostics.
@@ -105,29 +109,25 @@ func about(subject string, warnings []string) []string {
 	return warnings
 }
 
-// pendingPeaks are the gradient peaks of a shard's attack on their way to the host. They are enqueued before a read that the step makes
-// anyway, so that collecting them after it does not wait for the device.
-type pendingPeaks struct {
-	reading *ops.Reading
-	images  int
-}
-
-// observe enqueues the read of peaks [N 1 1 1], as attack.Result has them.
+// observe counts the gradient peaks [N 1 1 1] of a shard's attack, as attack.Result has them. The counts stay on the device until the validation.
 func (a *adversary) observe(s *ops.Scope, peaks torch.Tensor, images int) {
-	a.pending.reading.Free()
-	a.pending = pendingPeaks{s.ReadLater(s.To(peaks, ops.Float64)), images}
+	counts := attack.CountGradients(s, peaks)
+	if s.Err() != nil {
+		return
+	}
+	a.gradients.Images += images
+	if ops.Defined(a.counts) {
+		s.AddInPlace(a.counts, counts)
+	} else {
+		a.counts = s.Release(counts)
+	}
 }
 
-// collect counts what observe enqueued, if anything.
-func (a *adversary) collect(s *ops.Scope) {
-	p := a.pending
-	if a.pending = (pendingPeaks{}); p.reading == nil {
-		return
+// collect moves the counts of observe to a.gradients.
+func (a *adversary) collect(s *ops.Scope) error {
+	if ops.Defined(a.counts) {
+		a.gradients.AddGradients(s, s.Adopt(a.counts))
+		a.counts = torch.Tensor{}
 	}
-	peaks, err := p.reading.Values(p.images)
-	if err != nil {
-		s.Fail(err)
-		return
-	}
-	a.gradients.Add(attack.DiagnoseGradients(peaks))
+	return s.Err()
 }

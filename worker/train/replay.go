@@ -84,17 +84,14 @@ func blank(values []float32, rows []int, size int) {
 }
 
 // moved returns the signs of a shard's perturbation after its update, packed; nil without one. grad [N 3 S S] is the loss's
-// with respect to the normalised images: its signs are those of the pixels'. It ends every shard, and so collects its diagnostics.
+// with respect to the normalised images: its signs are those of the pixels'.
 func (a *adversary) moved(s *ops.Scope, l forwardResult, grad torch.Tensor) []int32 {
-	if a == nil {
+	if !ops.Defined(l.images) || s.Err() != nil {
 		return nil
 	}
-	defer a.collect(s)
-	if !ops.Defined(l.images) || a.r.After(a.r.At).Replay == 0 {
+	a.observe(s, s.Largest(s.Abs(grad), 1, 2, 3), int(grad.Shape()[0]))
+	if a.r.After(a.r.At).Replay == 0 {
 		return nil
-	}
-	if s.Err() == nil {
-		a.observe(s, s.Largest(s.Abs(grad), 1, 2, 3), int(grad.Shape()[0]))
 	}
 	values := ops.Values[float32](s, s.Add(l.signs, s.Sign(grad))) // -2 to 2: the sign is the clipped sum
 	if s.Err() != nil {

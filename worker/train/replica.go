@@ -202,9 +202,6 @@ func (r *Replica) GradientNorm() float64 {
 func (r *Replica) Close() {
 	_ = r.Device.Synchronize(context.Background()) // it may still copy from and to memory that is freed here
 	r.norm.Free()
-	if r.Adversary != nil {
-		r.Adversary.pending.reading.Free()
-	}
 	if r.freeRooms != nil {
 		r.freeRooms()
 	}
@@ -219,6 +216,10 @@ func (r *Replica) Close() {
 		ops.Free(r.Before)
 		r.ahead.free()
 		ops.Free(r.unmoved)
+		if r.Adversary != nil {
+			ops.Free(r.Adversary.counts)
+			r.Adversary.counts = torch.Tensor{}
+		}
 		if r.average != nil {
 			r.average.Free()
 		}
