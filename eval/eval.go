@@ -93,12 +93,11 @@ func WriteChart(path string, figure chart.Figure) error {
 
 // WriteSheet is WriteFile for a contact sheet. Small images are enlarged until their captions fit.
 func WriteSheet(path string, sheet data.Sheet) error {
-	const captionWidth = 112 // pixels
 	size := 1
 	for _, t := range sheet.Tiles {
 		size = max(size, t.Side)
 	}
-	sheet.Zoom = (captionWidth + size - 1) / size
+	sheet.Zoom = data.ZoomFor(size)
 	picture, err := sheet.PNG()
 	if err != nil {
 		return err
