@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"math"
 	"math/rand/v2"
 	"os"
@@ -180,6 +181,17 @@ func TestStats(t *testing.T) {
 	for bits, want := range map[uint16]float64{0x3c00: 1, 0xc000: -2, 0x7bff: 65504, 0x0400: math.Ldexp(1, -14), 0x0001: math.Ldexp(1, -24), 0x7c00: math.Inf(1), 0xfc00: math.Inf(-1)} {
 		if got := float16(bits); got != want {
 			t.Errorf("float16 %#x: got %v, want %v", bits, got, want)
+		}
+	}
+}
+
+// The first bytes of a safetensors file are a length, which may equal the signature of a pickle or of gzip.
+func TestHeaderLengthIsNoSignature(t *testing.T) {
+	for _, length := range []int{0x0080, 0x0280, 0x8b1f} {
+		header := fmt.Sprintf("%-*s", length, `{"w":{"dtype":"U8","shape":[1],"data_offsets":[0,1]}}`)
+		file := append(binary.LittleEndian.AppendUint64(nil, uint64(length)), header+"\x07"...)
+		if s, err := decodeFile(bytes.NewReader(file), int64(len(file))); err != nil || s.Model[0].Data[0] != 7 {
+			t.Errorf("a header of %d bytes: %v", length, err)
 		}
 	}
 }
