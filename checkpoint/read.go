@@ -242,7 +242,7 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 		return nil, malformed("the file is compressed with gzip: unpack it first")
 	case len(head) > 262 && string(head[257:262]) == "ustar":
 		return nil, malformed("the file is a tar archive (PyTorch's format before 0.1.10, or packed files): unpack it, or save it again with torch.save")
-	case len(head) > 1 && head[0] == 0x80 && head[1] <= 5 && !(len(head) > 8 && head[8] == '{'): // the length of a safetensors header may start like a pickle
+	case len(head) > 1 && head[0] == 0x80 && head[1] <= 5:
 		return nil, malformed("the file is a bare Python pickle, not a file of torch.save: save it again with torch.save")
 	case strings.HasPrefix(string(head), "version https://git-lfs"):
 		return nil, malformed("the file is a Git LFS pointer, not the checkpoint itself: fetch it with git lfs pull")
