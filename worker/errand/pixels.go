@@ -87,7 +87,7 @@ func (o Order) Quantise(clean []byte, adversarial []float32) []float32 {
 	pixels, out := len(clean)/3, make([]float32, len(adversarial))
 	const slack = 1e-4 // of one level: eps is rounded too
 	budget, limit := 255*o.Options.Eps+slack, 255.
-	if o.Attack == "course" || o.Attack == attack.Patch || o.Options.Eps == 0 { // eps is no distance between pixel values
+	if o.Attack == "course" || o.Attack == "nfgsm" || o.Attack == attack.Patch || o.Options.Eps == 0 { // eps is no bound on their pixel values
 		budget = math.Inf(1)
 	} else if o.Options.Norm == attack.Linf {
 		limit = math.Floor(budget)

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"mp/attack"
 	"mp/attack/attacktest"
 	"mp/ops"
 )
@@ -17,4 +18,14 @@ func TestTopBreaksTiesAsAttacksDo(t *testing.T) {
 		}
 		return s.Err()
 	})
+}
+
+// N-FGSM leaves the eps-ball by design, so its 8-bit images must not be clipped to it.
+func TestQuantiseKeepsTheReachOfNFGSM(t *testing.T) {
+	for name, want := range map[string]float32{"nfgsm": 124. / 255, "pgd": 108. / 255} {
+		o := Order{Attack: name, Options: attack.Options{Eps: 8. / 255}}
+		if got := o.Quantise([]byte{100, 100, 100}, []float32{124. / 255}); got[0] != want {
+			t.Errorf("%s: got %g, want %g", name, got[0], want)
+		}
+	}
 }
