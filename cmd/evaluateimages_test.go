@@ -181,6 +181,10 @@ func TestEachNetworkKeepsItsInput(t *testing.T) {
 	if got := evaluation(t, dir, "--checkpoint", specified, "--val-size", "32"); got.Size != 32 || got.Resize != 40 {
 		t.Errorf("--val-size 32 of 48 and 60 px: %+v", got.Spec)
 	}
+	released := withImages(t, bare, checkpoint.Meta{Images: checkpoint.Images{Side: 128}})
+	if got := evaluation(t, dir, "--checkpoint", released); got.Size != 128 || !warns(got.Warnings, "--val-size 32") {
+		t.Errorf("a released file with the default size, on images of 32 px: %+v", got)
+	}
 	each := evaluation(t, dir, "--checkpoint", bare, "--checkpoint", other, "--mean", "0,0,0", "--std", "1,1,1", "--mean", "0.1,0.2,0.3", "--std", "0.4,0.5,0.6").Networks
 	if each[0].Std[2] != 1 || each[1].Std[2] != .6 {
 		t.Errorf("a normalisation for each: %+v", each)

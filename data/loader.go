@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"sync"
 
+	"mp/data/input"
 	"mp/ops/pixel"
 )
 
@@ -129,7 +130,8 @@ func newLoader(c LoaderConfig) (*Loader, error) {
 		c.Size, c.MaxSize = func(int) int { return ImageSize }, ImageSize
 	}
 	if c.Mean == nil {
-		c.Mean, c.Std = pixel.Mean(), pixel.Std()
+		in := input.Default(0)
+		c.Mean, c.Std = in.Mean, in.Std
 	}
 	if s, ok := c.Images.(Sized); ok {
 		c.Recipe.From = s.Side()

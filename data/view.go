@@ -1,7 +1,6 @@
 package data
 
 import (
-	"cmp"
 	"fmt"
 
 	"mp/data/input"
@@ -16,17 +15,10 @@ type View struct {
 	Epoch int    // and its epoch, from 0
 	// Released resizes as the validation of jobs without val-size did, so that their runs resume and verify to the bit.
 	Released bool
-
-	// Deprecated: set Input. These remain until their callers have moved.
-	Side, Scale   int
-	Interpolation string
 }
 
 // Recipe returns the view as a loader's recipe.
 func (v View) Recipe() (Recipe, error) {
-	if v.Input.Size == 0 {
-		return NewValRecipe(v.Scale, cmp.Or(v.Interpolation, input.Bilinear))
-	}
 	if err := v.Input.Validate(); err != nil && !v.Released {
 		return Recipe{}, err
 	}
@@ -37,7 +29,7 @@ func (v View) Recipe() (Recipe, error) {
 
 // Show returns the view of a square image of from x from pixels, such as a pack's record, which stays as it is. id is its index in its split.
 func (v View) Show(record []byte, from int, id int32) ([]byte, error) {
-	size := cmp.Or(v.Input.Size, v.Side, ImageSize)
+	size := v.Input.Size
 	recipe, err := v.Recipe()
 	if err != nil {
 		return nil, err

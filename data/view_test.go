@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"mp/data/input"
 	"mp/ops/pixel"
 )
 
@@ -15,21 +16,19 @@ func TestAViewIsWhatValidationShows(t *testing.T) {
 	for _, c := range []struct {
 		from int
 		view View
-	}{{128, View{Scale: 144, Interpolation: "random", Seed: 3, Epoch: 2}}, {128, View{}}, {160, View{Side: 128, Scale: 144}}, {160, View{Side: 160}}, {64, View{Side: 128, Scale: 144}}} {
+	}{
+		{128, View{Input: input.Spec{Size: 128, Resize: 144, Interpolation: "random"}, Seed: 3, Epoch: 2}}, {128, View{Input: input.Spec{Size: 128}}},
+		{160, View{Input: input.Spec{Size: 128, Resize: 144}}}, {160, View{Input: input.Spec{Size: 160}}}, {64, View{Input: input.Spec{Size: 128, Resize: 144}}},
+		{32, View{Input: input.Spec{Size: 128}, Released: true}}, {40, View{Input: input.Spec{Size: 28, Interpolation: "bicubic"}}},
+	} {
 		const n = 5
 		of := &shownImages{side: c.from, records: make([]byte, n*sideBytes(c.from))}
 		for i := range of.records {
 			of.records[i] = byte(r.IntN(256))
 		}
-		size := c.view.Side
-		if size == 0 {
-			size = ImageSize
-		}
-		how := c.view.Interpolation
-		if how == "" {
-			how = "bilinear"
-		}
-		recipe, err := NewValRecipe(c.view.Scale, how)
+		c.view.Input = c.view.Input.Or(input.Default(0))
+		size := c.view.Input.Size
+		recipe, err := c.view.Recipe()
 		if err != nil {
 			t.Fatal(err)
 		}

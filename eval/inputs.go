@@ -106,6 +106,10 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 		switch small := s.source.classes != nil && input.SizeFor(d) < input.MiniPlacesSize; {
 		case o.Size != 0 && fixed != 0 && o.Size != fixed:
 			return Invalid("--val-size %d: %s takes only images of %d pixels: leave --val-size out", o.Size, n.Path, fixed)
+		case in.Size == input.MiniPlacesSize && small && fixed == 0 && o.Size == 0 && !trained && n.Meta.Images.Channels == 0:
+			// Released versions wrote this size into exported and converted files whatever the network was for.
+			s.warn("%s specifies %d px, which may be only the default of the version that wrote it, and the images are smaller: if it was trained at their size, give --val-size %d",
+				n.Path, in.Size, input.SizeFor(d))
 		case in.Size != 0:
 		case (n.isCourseCheckpoint() && !small) || trained && spec.Released(): // the first release stored no size, and had one
 			in.Size = input.MiniPlacesSize

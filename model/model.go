@@ -39,9 +39,6 @@ type Options struct {
 	LibraryLayers bool // compose the layers of transformers of the library's operations: see ops.Tokens
 
 	Frozen func(layer string) bool // layers that training leaves as they are; nil: none. See Layered
-	// Scale and Shift, one for each colour, make the images that Forward gets into those that the weights were trained with: x Scale + Shift.
-	// Both nil: they are the same.
-	Scale, Shift []float64
 }
 
 // Mode is what a forward pass does besides computing.
@@ -187,13 +184,7 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 		s.Fail(fmt.Errorf("%s: images of shape %v, want [N %d H W]", m.Arch, shape, m.Channels()))
 		return torch.Tensor{}
 	}
-	return s.Run(func(c *ops.Scope) torch.Tensor {
-		if m.options.Scale != nil {
-			colours := func(v []float64) torch.Tensor { return c.To(ops.From(c, v, 1, 3, 1, 1), x.Dtype()) }
-			x = c.Add(c.Mul(x, colours(m.options.Scale)), colours(m.options.Shift))
-		}
-		return m.net.forward(c, x, mode)
-	})
+	return s.Run(func(c *ops.Scope) torch.Tensor { return m.net.forward(c, x, mode) })
 }
 
 // NoDecay reports whether weight decay leaves the parameter alone: biases, norms' weights and position tables.

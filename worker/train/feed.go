@@ -1,11 +1,9 @@
 package train
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"mp/data"
 	"mp/job"
@@ -165,16 +163,6 @@ func (f *Feed) Close() {
 
 // NewImages delivers every image of p once, in order, the last batch perhaps smaller. Close the loader.
 func NewImages(p data.Images, c ImageConfig) (*data.Loader, error) {
-	scale := 0
-	if c.View.Input.Size == 0 && c.Scale != job.ScaleNone {
-		var err error
-		if scale, err = strconv.Atoi(c.Scale); err != nil {
-			return nil, fmt.Errorf("%w: --scale %q: want a number of pixels, or %s", job.ErrConfig, c.Scale, job.ScaleNone)
-		}
-	}
-	if c.View.Input.Size == 0 {
-		c.View = data.View{Scale: scale, Interpolation: c.Interpolation, Seed: c.Seed, Epoch: c.Epoch}
-	}
 	recipe, err := c.View.Recipe()
 	if err != nil {
 		return nil, err
@@ -183,7 +171,7 @@ func NewImages(p data.Images, c ImageConfig) (*data.Loader, error) {
 	if err != nil {
 		return nil, err
 	}
-	size := cmp.Or(c.View.Input.Size, c.Size, data.ImageSize)
+	size := c.View.Input.Size
 	return data.NewLoader(data.LoaderConfig{
 		Size: func(int) int { return size }, MaxSize: size, Mean: c.View.Input.Mean, Std: c.View.Input.Std,
 		Images: p, Sampler: sequence, Recipe: recipe, Seed: c.View.Seed, Shards: max(c.parts, 1), Mine: c.Mine, Form: form(c.Device, p), Stage: stage(c.Device),

@@ -12,18 +12,11 @@ func (r *Replica) Size(shard int) int {
 
 // ImageConfig says how images come to a network that only answers.
 type ImageConfig struct {
-	Batch int // images at a time
-	View  data.View
-
-	// Deprecated: Size to Epoch; set View. These remain until their callers have moved.
-	Size          int    // side of the images that the network gets; 0: 128
-	Scale         string // short side before the centre crop in pixels, or job.ScaleNone
-	Interpolation string // how Scale resizes; random draws one for each image and epoch
-	Seed          uint64 // of what random draws
-	Epoch         int    // likewise
-	BFloat16      bool   // float32 where false
-	ChannelsLast  bool
-	Device        *ops.Device // that the images are for; nil: they come finished
+	Batch        int // images at a time
+	View         data.View
+	BFloat16     bool // float32 where false
+	ChannelsLast bool
+	Device       *ops.Device // that the images are for; nil: they come finished
 
 	only  []int32 // images to deliver, in this order; nil: all
 	parts int     // into how many parts a validation is cut: a batch is of Batch*parts images; 0: one

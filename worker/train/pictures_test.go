@@ -60,7 +60,7 @@ func BenchmarkPictures(b *testing.B) {
 			}
 			r := newReplica(b, s, p)
 			r.At.Validated = 1
-			images, err := train.NewImages(p[1], train.ImageConfig{Batch: 10, Scale: s.Scale, Interpolation: s.Interpolation, ChannelsLast: s.ChannelsLast})
+			images, err := train.NewImages(p[1], train.ImageConfig{Batch: 10, View: data.View{Input: r.InputSpec}, ChannelsLast: s.ChannelsLast})
 			if err != nil {
 				b.Fatal(err)
 			}
