@@ -108,7 +108,10 @@ func (s Score) Validation(epoch, epochs, update int) metrics.Validation {
 
 // Count tallies logits [N K], row by row, against labels. An image counts as first when no other class has a greater
 // logit than its label; NaN never counts.
-func Count(logits []float32, labels []int64) Tally {
+func Count(logits []float32, labels []int64) Tally { return count(logits, labels, false) }
+
+// count is Count or, with argmax, the same with a tie going to the lower class, as in PyTorch.
+func count(logits []float32, labels []int64, argmax bool) Tally {
 	var t Tally
 	if len(labels) == 0 {
 		return t
@@ -118,8 +121,8 @@ func Count(logits []float32, labels []int64) Tally {
 		row := logits[i*k : (i+1)*k]
 		own := row[label]
 		above := 0
-		for _, v := range row {
-			if !(v <= own) {
+		for class, v := range row {
+			if !(v <= own) || argmax && v == own && int64(class) < label {
 				above++
 			}
 		}

@@ -14,6 +14,13 @@ func TestCounting(t *testing.T) {
 	}
 }
 
+func TestEqualLogitsAreAtChance(t *testing.T) {
+	got := train.Grade(make([]float32, 10*10), []int64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}).Score()
+	if got.Top1 != 10 || got.Top5 != 50 {
+		t.Errorf("got %+v, want 10 and 50 %%", got)
+	}
+}
+
 func TestTalliesSurviveTheSum(t *testing.T) {
 	terms := []train.Tally{
 		{Images: 3, Top1: 1, Top5: 2, Loss: 1 << 40, Hash: 0xfedcba9876543210},

@@ -46,16 +46,23 @@ func (r *Replica) answer(ctx context.Context, b *data.Batch) (Scored, error) {
 	if err != nil {
 		return Scored{}, err
 	}
-	out := Scored{Tally: Grade(logits, b.Labels)}
+	out := Scored{Tally: r.grade(logits, b.Labels)}
 	if r.Adversary != nil {
 		out.Diagnostics.Clean = attack.DiagnosePredictions(logits, b.Labels)
 	}
 	return out, nil
 }
 
-// Grade tallies logits [N K] with their loss.
-func Grade(logits []float32, labels []int64) Tally {
-	t := Count(logits, labels)
+// Grade tallies logits [N K] with their loss. The prediction is the argmax, so equal logits are not all correct.
+func Grade(logits []float32, labels []int64) Tally { return grade(logits, labels, true) }
+
+// grade is Grade, but a released job keeps counting ties as correct, so that its records verify.
+func (r *Replica) grade(logits []float32, labels []int64) Tally {
+	return grade(logits, labels, !r.Spec.Released())
+}
+
+func grade(logits []float32, labels []int64, argmax bool) Tally {
+	t := count(logits, labels, argmax)
 	t.AddLoss(CrossEntropy(logits, labels), len(labels))
 	return t
 }

@@ -84,10 +84,7 @@ func (r *Replica) endure(ctx context.Context, b *data.Batch) (Scored, error) {
 		if err := s.Err(); err != nil {
 			return err
 		}
-		out.Watched = Watched{Clean: Grade(clean, b.Labels), Robust: Grade(attacked, b.Labels)}
-		if d := out.Diagnostics.HeldOut; !r.Spec.Released() { // Count takes a tie for correct, although the attack may have stopped at it as a success
-			out.Watched.Clean.Top1, out.Watched.Robust.Top1 = uint64(d.Correct), uint64(d.CorrectAttacked)
-		}
+		out.Watched = Watched{Clean: r.grade(clean, b.Labels), Robust: r.grade(attacked, b.Labels)}
 		out.Diagnostics.Clean = attack.DiagnosePredictions(clean, b.Labels)
 		return nil
 	})
