@@ -128,15 +128,18 @@ func (s *Spec) followSizes(before Spec, resized bool) {
 }
 
 // MetricChanges lists the Changes that make the results by which the best checkpoint is chosen incomparable.
-func (s Spec) MetricChanges(next Spec) []string { return s.metric().Changes(next.metric()) }
+func (s Spec) MetricChanges(next Spec) []string {
+	was, is := s.metric(), next.metric()
+	if s.ValFrom == ValFromPack && next.ValFrom == ValFromPack {
+		was.Store, was.StoreSize, is.Store, is.StoreSize = s.Store, s.StoreSize, next.Store, next.StoreSize
+	}
+	return was.Changes(is)
+}
 
 // metric keeps the options that define validation and the attack on held-out images, in a canonical form.
 func (s Spec) metric() Spec {
 	m := Spec{ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, AdvWatchImages: s.AdvWatchImages}
 	m.setNormalisation(s.Input())
-	if s.ValFrom == ValFromPack {
-		m.Store, m.StoreSize = s.Store, s.StoreSize
-	}
 	if eps, err := ParseAmount(s.AdvEps); err == nil {
 		m.AdvEps = fmt.Sprintf("%.5g/255", eps*255)
 	}

@@ -203,6 +203,10 @@ func (r *run) checkLogs() (problems []string) {
 			problems = append(problems, fmt.Sprintf("training that starts at update %d has metrics of earlier updates", s.begin.update))
 		}
 		for _, c := range s.claims {
+			if c.checkpoint == "" && c.OptimizerSHA256 != "" && s.start.Arithmetic == "" { // the same version introduced both
+				problems = append(problems, fmt.Sprintf("training that starts at update %d has digests, but does not name its processor", s.begin.update))
+				break
+			}
 			if c.checkpoint == "" && s.contradicts(c) {
 				problems = append(problems, fmt.Sprintf("different weights are recorded for update %d", c.Update))
 				break

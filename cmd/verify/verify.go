@@ -181,7 +181,7 @@ func (o options) choose(r *run) ([]*stretch, error) {
 	if o.all {
 		parts = r.whole()
 	}
-	if len(parts) == 0 {
+	if len(r.segments) == 0 || len(parts) == 0 && len(r.checkLogs()) == 0 {
 		return nil, cannotVerify(r, r.unreachable())
 	}
 	for o.stretches > 0 && len(parts) > o.stretches { // the author of a run must not be able to predict them
