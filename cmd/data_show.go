@@ -1,7 +1,6 @@
 package cmd
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -21,7 +20,7 @@ type showOptions struct {
 	size, columns, zoom       int
 	batchSize, shards         int
 	seed                      uint64
-	draws                     bool
+	draws, zoomed             bool // zoomed: --zoom is given
 }
 
 // newDataShow returns `mp data show`.
@@ -42,6 +41,7 @@ func newDataShow(e *cli.Env) *cobra.Command {
 			if !c.Flags().Changed("recipe") && o.class != "" {
 				o.recipe = "none"
 			}
+			o.zoomed = c.Flags().Changed("zoom")
 			return showData(c.Context(), e, args[0], o)
 		},
 	}
@@ -53,7 +53,7 @@ func newDataShow(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.out, "out", "sheet.png", "file to write")
 	f.IntVar(&o.images, "images", 48, "pictures at most")
 	f.IntVar(&o.columns, "columns", 8, "pictures per row")
-	f.IntVar(&o.zoom, "zoom", 0, "side of an enlarged image pixel, in pixels; 0: 1, or more for a default size that is small")
+	f.IntVar(&o.zoom, "zoom", 1, "side of an enlarged image pixel, in pixels; if neither it nor --image-size is given, more for small images")
 	f.IntVar(&o.size, "image-size", 0, "side of the pictures in pixels; 0: the default size of mp train for these images")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, counted from 0")
 	f.IntVar(&o.batchSize, "batch-size", 128, "images a step")
@@ -78,7 +78,7 @@ type shownAs struct {
 }
 
 func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error {
-	if o.size < 0 || o.size > 1024 || o.columns < 1 || o.zoom < 0 || o.zoom > 8 || o.images < 1 || o.shards < 1 {
+	if o.size < 0 || o.size > 1024 || o.columns < 1 || o.zoom < 1 || o.zoom > 8 || o.images < 1 || o.shards < 1 {
 		return fmt.Errorf("%w: choose --image-size 1 to 1024, --zoom 1 to 8, and at least 1 for --columns, --images and --shards", data.ErrData)
 	}
 	recipe, err := data.NewRecipe(o.recipe)
@@ -95,9 +95,10 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 	defer p.Close()
 	if o.size == 0 {
 		o.size = input.SizeFor(p.Data())
-		o.zoom = cmp.Or(o.zoom, data.ZoomFor(o.size))
+		if !o.zoomed {
+			o.zoom = data.ZoomFor(o.size)
+		}
 	}
-	o.zoom = max(o.zoom, 1)
 	ids, title, err := o.choose(p)
 	if err != nil {
 		return err

@@ -22,8 +22,8 @@ func startCluster(t *testing.T, epochs int) *drill.TestCluster {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := cli.Dataset(t.Context(), cli.NewEnv(t.Output(), t.Output(), os.LookupEnv), &job.Spec{Data: args[1]}, false); err != nil { // before workers race for packs
-		t.Fatal(err)
+	if code, _, stderr := callMain("data", "pack", args[1]); code != localcluster.ExitDone { // before workers race for packs
+		t.Fatal(stderr)
 	}
 	f, err := drill.NewTestCluster(t.Context(), drill.TestClusterConfig{Program: program, Dir: t.TempDir(), Data: args[1], Coordinators: 1, FailAfter: 5 * time.Second, NATS: server.NATSNone})
 	if err != nil {
