@@ -48,7 +48,7 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split
 	case c.own || c.root.HasValidation():
 		return data.Val, nil
 	case s.firstJob().Data == "":
-		s.Note(fmt.Sprintf("using all images of %s, which has no validation split; if the network was trained on it by mp, --split val takes those that were held out", c.dir))
+		s.Note(fmt.Sprintf("using split all of %s, which has no validation split; if the network was trained on it by mp, --split val takes those that were held out", c.dir))
 	}
 	return data.All, nil
 }

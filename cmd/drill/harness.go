@@ -62,7 +62,10 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, le
 		}
 	}
 	if err == nil {
-		_, err = cli.Dataset(ctx, e, &job.Spec{Data: t.data}, false) // packs are made once, before workers race for it
+		var train, val *data.Pack
+		if train, val, err = cli.OpenBoth(ctx, e, t.data, cli.PackOptions{}); err == nil { // packs are made once, before workers race for it
+			err = errors.Join(train.Close(), val.Close())
+		}
 	}
 	if err != nil {
 		leave(false)
