@@ -20,7 +20,7 @@ import (
 // them, and where a worker is killed while it uses one. Five steps an epoch, the last one smaller.
 func TestGraphsChangeNoWeights(t *testing.T) {
 	t.Parallel()
-	data, args := paint(t), []string{"--gpus", "0", "--shards", "1", "--batch-size", "9", "--epochs", "2", "--checkpoint-every", "2"}
+	data, args := paint(t), []string{"--gpus", "0", "--shards", "1", "--batch-size", "9", "--epochs", "2", "--checkpoint-every", "2", "--val-size", "128"} // validation needs the graph's memory
 	want := train(t, data, nil, append(slices.Clone(args), "--cuda-graphs=false")...)
 	for _, c := range []struct {
 		name, setting, says string
