@@ -158,7 +158,7 @@ $(OBJ)/ops/update.o: CXXFLAGS += -fno-math-errno -ffp-contract=off
 # What is computed again must be the same bits.
 $(OBJ)/ops/fusednorm.o: CXXFLAGS += -fno-trapping-math -ffp-contract=off
 $(OBJ)/ops/fixed.o: CXXFLAGS += -fno-math-errno -fno-trapping-math
-$(GPUOBJ)/ops/update.o: NVFLAGS += -fmad=false
+$(GPUOBJ)/ops/update.o $(GPUOBJ)/ops/random.o: NVFLAGS += -fmad=false
 
 $(LIB)/libmpops.so: $(OBJ)/ops/together.o $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
 	@mkdir -p $(LIB)

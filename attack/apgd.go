@@ -215,9 +215,9 @@ func (k *apgdClimb) begin(c *ops.Scope, restart int) {
 	keys := drawn(k.r.keys, drawStart, restart, 0)
 	var t torch.Tensor
 	if k.ball.norm == Linf {
-		t = rescaled(d, d.Uniform(k.r.x, keys))
+		t = rescaled(d, d.Uniform(k.r.x, d.Keys(keys)))
 	} else {
-		t = unit(d, d.Normal(k.r.x, keys))
+		t = unit(d, d.Normal(k.r.x, d.Keys(keys)))
 	}
 	k.x.set(d, d.Clamp(d.Add(k.r.x, d.Scale(t, k.ball.eps)), 0, 1))
 	k.old.set(d, k.x.t)

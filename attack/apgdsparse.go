@@ -23,7 +23,7 @@ func (a apgd) climbSparsely(s *ops.Scope, r *round, restart int) (torch.Tensor, 
 	n := len(r.labels)
 	k := &sparseClimb{apgd: a, r: r, fooled: make([]bool, n), at: slices.Repeat([]float64{math.Inf(-1)}, n)}
 	defer k.free()
-	k.x.set(c, c.Add(r.x, c.Normal(r.x, drawn(r.keys, drawStart, restart, 0))))
+	k.x.set(c, c.Add(r.x, c.Normal(r.x, c.Keys(drawn(r.keys, drawStart, restart, 0)))))
 	early := min(int(math.Ceil(.3*float64(a.steps))), max(a.steps-1, 0)/2)
 	for _, stage := range []struct {
 		times float64

@@ -19,13 +19,13 @@ var images = []int64{1, 2, 3}
 func (b ball) start(s *ops.Scope, x0 torch.Tensor, keys []uint64, restart int) torch.Tensor {
 	k := drawn(keys, drawStart, restart, 0)
 	if b.norm == Linf {
-		return s.Clamp(s.Add(x0, s.Scale(s.Uniform(x0, k), b.eps)), 0, 1)
+		return s.Clamp(s.Add(x0, s.Scale(s.Uniform(x0, s.Keys(k)), b.eps)), 0, 1)
 	}
 	far := make([]float64, len(keys))
 	for i, key := range drawn(keys, drawLength, restart, 0) {
 		far[i] = b.eps * (&stream{key: key}).float()
 	}
-	way := s.Normal(x0, k)
+	way := s.Normal(x0, s.Keys(k))
 	if b.norm == L1 {
 		way = divide(s, way, b.size(s, way))
 	} else {

@@ -81,7 +81,7 @@ func TestDiagnosticsOfNetworks(t *testing.T) {
 		random := func(s *ops.Scope, z torch.Tensor) torch.Tensor {
 			y := v.Forward(s, z)
 			calls++
-			return s.Add(y, s.Uniform(y, slices.Repeat([]uint64{calls}, int(y.Shape()[0]))))
+			return s.Add(y, s.Uniform(y, s.Keys(slices.Repeat([]uint64{calls}, int(y.Shape()[0])))))
 		}
 		stairs := func(s *ops.Scope, z torch.Tensor) torch.Tensor { return v.Forward(s, staircase(s, z)) }
 		for _, c := range []struct {

@@ -21,7 +21,7 @@ func rfgsm(o Options) Attack {
 	a.leave = false
 	alpha := o.Eps - a.step
 	a.start = func(s *ops.Scope, r *round, restart int) torch.Tensor {
-		noise := s.Sign(s.Normal(r.x, drawn(r.keys, drawStart, restart, 0)))
+		noise := s.Sign(s.Normal(r.x, s.Keys(drawn(r.keys, drawStart, restart, 0))))
 		return s.Clamp(s.Add(r.x, s.Scale(noise, alpha)), 0, 1)
 	}
 	return a

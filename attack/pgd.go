@@ -17,7 +17,7 @@ func ascentOf(o Options) ascent {
 		a.start = func(s *ops.Scope, r *round, restart int) torch.Tensor { return a.ball.start(s, r.x, r.keys, restart) }
 	case StartNormal:
 		a.start = func(s *ops.Scope, r *round, restart int) torch.Tensor {
-			noise := s.Normal(r.x, drawn(r.keys, drawStart, restart, 0))
+			noise := s.Normal(r.x, s.Keys(drawn(r.keys, drawStart, restart, 0)))
 			return a.ball.project(s, s.Add(r.x, s.Scale(noise, nearby)), r.x)
 		}
 	}

@@ -62,7 +62,7 @@ func (f Infidelity) Measure(s *ops.Scope, n Network, b Batch, attribution torch.
 func (f Infidelity) one(s *ops.Scope, n Network, b Batch, attribution torch.Tensor, i int) (said, logits []float64) {
 	c := s.Child()
 	defer c.Close()
-	noise := c.Scale(c.Normal(b.Images, draw(b.Keys, drawInfidelity, i)), f.Noise)
+	noise := c.Scale(c.Normal(b.Images, c.Keys(draw(b.Keys, drawInfidelity, i))), f.Noise)
 	said = ops.Values[float64](c, c.Sum(c.Mul(noise, attribution), 1, 2, 3))
 	logits = ops.Values[float64](c, chosen(c, n, c.Sub(b.Images, noise), b.Labels))
 	return said, logits

@@ -32,7 +32,7 @@ func inside(i int, side int64) bool {
 
 func rampBatch(s *ops.Scope, side int64) explain.Batch {
 	b := explain.Batch{Labels: []int64{2, 0}, Keys: []uint64{explain.Key(5, 0), explain.Key(5, 1)}}
-	b.Images = s.Scale(s.Abs(s.Normal(s.Zeros(ops.Float64, 2, 3, side, side), b.Keys)), 0.01)
+	b.Images = s.Scale(s.Abs(s.Normal(s.Zeros(ops.Float64, 2, 3, side, side), s.Keys(b.Keys))), 0.01)
 	return b
 }
 

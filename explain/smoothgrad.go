@@ -21,7 +21,7 @@ func (g SmoothGrad) Attribute(s *ops.Scope, n Network, b Batch) torch.Tensor {
 		var sum torch.Tensor
 		for i := range g.Samples {
 			one := c.Run(func(c *ops.Scope) torch.Tensor {
-				noise := c.Normal(b.Images, draw(b.Keys, drawSmooth, i))
+				noise := c.Normal(b.Images, c.Keys(draw(b.Keys, drawSmooth, i)))
 				one := gradient(c, n, c.Add(b.Images, c.Mul(noise, deviation)), b.Labels, nil)
 				if i == 0 {
 					return one

@@ -97,7 +97,7 @@ func TestFrozenBatchNormsKeepTheirStatistics(t *testing.T) {
 		defer m.Free()
 		before, moving := ops.Values[float32](s, m.Fixed.Buffer()), ops.Values[float32](s, m.Buffers.Buffer())
 		g := &modeltest.Golden{Arch: "scenenet", Classes: 5, Batch: 2, Size: 64}
-		m.Forward(s, g.Images(s, ops.Float32), model.Mode{Train: true, Keys: []uint64{1, 2}})
+		m.Forward(s, g.Images(s, ops.Float32), model.Mode{Train: true, Keys: s.Keys([]uint64{1, 2})})
 		if !slices.Equal(before, ops.Values[float32](s, m.Fixed.Buffer())) {
 			t.Error("a frozen batch norm learns statistics")
 		}

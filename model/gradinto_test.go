@@ -29,7 +29,7 @@ func TestGradIntoGivesTheSameBits(t *testing.T) {
 				keys := make([]uint64, g.Batch)
 				gathered, written := s.Zeros(ops.Float32, m.Params.Len()), s.Zeros(ops.Float32, m.Params.Len())
 				forward := func() torch.Tensor {
-					return s.CrossEntropy(m.Forward(s, x, model.Mode{Train: true, Keys: keys}), labels, .1, ops.ReduceMean)
+					return s.CrossEntropy(m.Forward(s, x, model.Mode{Train: true, Keys: s.Keys(keys)}), labels, .1, ops.ReduceMean)
 				}
 				m.Params.Gather(s, s.Grad(forward(), m.Params.Leaves()...), gathered)
 				s.GradInto(forward(), m.Params, written, nil)

@@ -87,7 +87,7 @@ func (e exported) losses(s *ops.Scope, o model.Options, steps int) ([]float64, e
 	var losses []float64
 	for range steps {
 		step := s.Child()
-		loss := step.CrossEntropy(m.Forward(step, x, model.Mode{Train: true, Keys: make([]uint64, e.Batch)}), labels, 0, ops.ReduceMean)
+		loss := step.CrossEntropy(m.Forward(step, x, model.Mode{Train: true, Keys: step.Keys(make([]uint64, e.Batch))}), labels, 0, ops.ReduceMean)
 		losses = append(losses, step.Item(loss))
 		m.Params.Gather(step, step.Grad(loss, m.Params.Leaves()...), grads)
 		m.Params.CopyFrom(step, step.Sub(m.Params.Buffer(), step.Scale(grads, e.Rate)))
@@ -269,8 +269,8 @@ func TestDroppedElementsOfAGraphBelongToTheSample(t *testing.T) {
 			golden := modeltest.Golden{Batch: 8, Size: 32}
 			x, keys := golden.Images(s, ops.Float32), []uint64{3, 1, 4, 15, 9, 2, 6, 5}
 			logits := func(x torch.Tensor, mode model.Mode) []float64 { return ops.Values[float64](s, m.Forward(s, x, mode)) }
-			together := logits(x, model.Mode{Train: true, Keys: keys})
-			alone := logits(s.Narrow(x, 0, 5, 1), model.Mode{Train: true, Keys: keys[5:6]})
+			together := logits(x, model.Mode{Train: true, Keys: s.Keys(keys)})
+			alone := logits(s.Narrow(x, 0, 5, 1), model.Mode{Train: true, Keys: s.Keys(keys[5:6])})
 			plain := logits(x, model.Mode{})
 			if s.Err() != nil {
 				return s.Err()

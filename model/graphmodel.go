@@ -111,8 +111,3 @@ func (m *Model) keeps(name string) bool {
 	_, ok := m.options.Graph.Kept[name]
 	return ok
 }
-
-// DrawsOnHost says whether the network needs the samples' keys in the host's memory.
-func (m *Model) DrawsOnHost() bool {
-	return m.options.Graph != nil && len(m.options.Graph.random()) > 0
-}

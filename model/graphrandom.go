@@ -21,28 +21,20 @@ func (g *Graph) random() map[ref]uint64 {
 	return all
 }
 
-// keys are the samples' random keys for value i, one for each row of x, of which a sample has several where x is cut into windows.
-func (p *graphPass) keys(i ref, x torch.Tensor) []uint64 {
-	own := mixKeys(p.mode.Keys, p.net.random[i])
+// mask is that of value i for x, in which a sample has several rows where it is cut into windows.
+func (p *graphPass) mask(i ref, x torch.Tensor, share float64) ops.Mask {
+	m := ops.Mask{P: share, Keys: p.mode.Keys, Layer: p.net.random[i]}
 	if p.Err() != nil {
-		return own
+		return m
 	}
-	shape := x.Shape()
-	if len(shape) == 0 || p.n == 0 || shape[0]%p.n != 0 || int64(len(own)) != p.n {
-		p.fail("it drops parts of %v, which are not rows of %d samples with %d keys", shape, p.n, len(own))
-		return own
+	var keys int64
+	if ops.Defined(m.Keys) {
+		keys = ops.Numel(m.Keys.Shape())
 	}
-	rows := shape[0] / p.n
-	if rows == 1 {
-		return own
+	if shape := x.Shape(); len(shape) == 0 || p.n == 0 || shape[0]%p.n != 0 || keys != p.n {
+		p.fail("it drops parts of %v, which are not rows of %d samples with %d keys", shape, p.n, keys)
 	}
-	all := make([]uint64, 0, shape[0])
-	for _, k := range own {
-		for row := range uint64(rows) {
-			all = append(all, mixKeys([]uint64{k}, row)...)
-		}
-	}
-	return all
+	return m
 }
 
 // fail records that the graph does not fit the images.
@@ -59,18 +51,18 @@ func (m *graphMaker) drop(i ref, op string, share float64) step {
 		if !p.mode.Train || share == 0 || p.Err() != nil {
 			return p.Share(x)
 		}
-		keys := p.keys(i, x)
+		mask := p.mask(i, x, share)
 		switch op {
 		case "dropout":
-			return p.Dropout(x, share, keys)
+			return p.Dropout(x, mask)
 		case "drop_path":
-			return p.DropPath(x, share, keys)
+			return p.DropPath(x, mask)
 		}
 		shape := x.Shape()
 		for d := 2; d < len(shape); d++ {
 			shape[d] = 1
 		}
-		return p.Mul(x, p.Dropout(p.Call("new_ones", x, shape), share, keys))
+		return p.Mul(x, p.Dropout(p.Call("new_ones", x, shape), mask))
 	}
 }
 
@@ -127,5 +119,5 @@ func (p *graphPass) composed(i ref, q, k, values torch.Tensor, args []any, share
 		}
 	}
 	weights := p.Softmax(scores, -1)
-	return p.MatMul(p.Dropout(weights, share, p.keys(i, weights)), values)
+	return p.MatMul(p.Dropout(weights, p.mask(i, weights, share)), values)
 }

@@ -31,15 +31,6 @@ func (r *stream) open() float64 {
 // normal returns a standard normal number, by the inverse of its distribution function.
 func (r *stream) normal() float64 { return math.Sqrt2 * math.Erfinv(r.open()) }
 
-// mixKeys derives a layer's own keys from those of the samples.
-func mixKeys(keys []uint64, layer uint64) []uint64 {
-	own := make([]uint64, len(keys))
-	for i, k := range keys {
-		own[i] = splitmix.Mix(k + (layer+1)*splitmix.Gamma)
-	}
-	return own
-}
-
 // initialiser fills the first values of a parameter.
 type initialiser func(r *stream, v []float32)
 

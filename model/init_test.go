@@ -82,18 +82,6 @@ func TestFirstValuesDependOnSeedAndNameAlone(t *testing.T) {
 	}
 }
 
-func TestKeysOfLayersDiffer(t *testing.T) {
-	seen := map[uint64]bool{}
-	for layer := range uint64(8) {
-		for _, k := range mixKeys([]uint64{1, 2, 3}, layer) {
-			seen[k] = true
-		}
-	}
-	if len(seen) != 24 {
-		t.Errorf("24 keys are %d different ones", len(seen))
-	}
-}
-
 // torchDefaults prints deviation, mean and largest value of PyTorch's own initialisations.
 const torchDefaults = `
 import json, math, torch, torch.nn as nn

@@ -43,11 +43,9 @@ type Options struct {
 
 // Mode is what a forward pass does besides computing.
 type Mode struct {
-	Train bool     // use the batch's statistics and move the running ones; drop paths
-	Keys  []uint64 // when training: one a sample, random; each layer mixes its own position in
-	Probe *Probe   // looks into the pass; nil for none
-
-	KeysThere torch.Tensor // the keys on a GPU, int64 [N], where that draws with them; else undefined
+	Train bool         // use the batch's statistics and move the running ones; drop paths
+	Keys  torch.Tensor // when training: the samples' random keys [N], see ops.Scope.Keys
+	Probe *Probe       // looks into the pass; nil for none
 }
 
 // layer maps a tensor to a tensor. Its result belongs to s; it may overwrite what it made itself, never x.

@@ -247,7 +247,7 @@ func TestForwardFreesItsIntermediates(t *testing.T) {
 				t.Errorf("%s: an evaluation leaves %d bytes, want the logits' 1600", arch, left)
 			}
 			c := s.Child()
-			loss := c.Sum(m.Forward(c, x, model.Mode{Train: true, Keys: make([]uint64, 4)}))
+			loss := c.Sum(m.Forward(c, x, model.Mode{Train: true, Keys: c.Keys(make([]uint64, 4))}))
 			kept := ops.HostMemory().Used - before
 			t.Logf("%s, batch 4: evaluation's peak %.1f MB, the graph keeps %.1f MB", arch, float64(peak)/1e6, float64(kept)/1e6)
 			if peak > kept {
@@ -341,7 +341,7 @@ func TestSummaryAddsUp(t *testing.T) {
 			x := s.Zeros(ops.Float32, 10, 3, 128, 128)
 			used := ops.HostMemory().Used
 			k := s.Child()
-			m.Forward(k, x, model.Mode{Train: true, Keys: make([]uint64, 10)})
+			m.Forward(k, x, model.Mode{Train: true, Keys: k.Keys(make([]uint64, 10))})
 			real := ops.HostMemory().Used - used
 			k.Close()
 			if d := float64(u.ActivationBytes)/float64(real) - 1; d < -0.05 || d > 0.05 {

@@ -116,11 +116,7 @@ func (v *vitBlock) dropPath(s *ops.Scope, y torch.Tensor, m Mode, branch int) to
 	if !m.Train || v.drop == 0 {
 		return y
 	}
-	layer := uint64(2*v.index + branch)
-	if ops.Defined(m.KeysThere) {
-		return s.DropPathThere(y, v.drop, m.KeysThere, layer)
-	}
-	return s.DropPath(y, v.drop, mixKeys(m.Keys, layer))
+	return s.DropPath(y, ops.Mask{P: v.drop, Keys: m.Keys, Layer: uint64(2*v.index + branch)})
 }
 
 // windowed applies attend [B T D] -> [B T D] to x [N H W D]: to all its tokens (side 0), or to each window of side x side

@@ -164,9 +164,9 @@ func TestDropPathDependsOnTheSampleAlone(t *testing.T) {
 		keys := []uint64{11, 22, 33, 44, 55, 66}
 		s.NoGrad(func() {
 			plain := ops.Values[float64](s, m.Forward(s, x, Mode{}))
-			all := ops.Values[float64](s, m.Forward(s, x, Mode{Train: true, Keys: keys}))
-			again := ops.Values[float64](s, m.Forward(s, x, Mode{Train: true, Keys: keys}))
-			two := ops.Values[float64](s, m.Forward(s, s.Narrow(x, 0, 2, 2), Mode{Train: true, Keys: keys[2:4]}))
+			all := ops.Values[float64](s, m.Forward(s, x, Mode{Train: true, Keys: s.Keys(keys)}))
+			again := ops.Values[float64](s, m.Forward(s, x, Mode{Train: true, Keys: s.Keys(keys)}))
+			two := ops.Values[float64](s, m.Forward(s, s.Narrow(x, 0, 2, 2), Mode{Train: true, Keys: s.Keys(keys[2:4])}))
 			differs := false
 			for i := range all {
 				differs = differs || math.Abs(all[i]-plain[i]) > 1e-3

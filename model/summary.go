@@ -86,7 +86,7 @@ func (m *Model) probe(s *ops.Scope, c SummaryConfig, n int64) int64 {
 		t.Tidy(x)
 	}
 	before := ops.HostMemory().Used
-	m.Forward(t, x, Mode{Train: true, Keys: make([]uint64, n)})
+	m.Forward(t, x, Mode{Train: true, Keys: t.Keys(make([]uint64, n))})
 	return ops.HostMemory().Used - before
 }
 

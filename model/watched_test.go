@@ -50,7 +50,7 @@ func passes(t *testing.T, g *modeltest.Golden, last bool, mode model.Mode) map[s
 		if last {
 			x = s.ChannelsLast(x)
 		}
-		x, mode.Keys = s.Leaf(x), []uint64{1, 2, 3, 4}
+		x, mode.Keys = s.Leaf(x), s.Keys([]uint64{1, 2, 3, 4})
 		logits := m.Forward(s, x, mode)
 		grads := s.Zeros(ops.Float32, m.Params.Len())
 		asked := append(m.Params.Leaves(), x)

@@ -71,11 +71,11 @@ func TestNoiseBelongsToASample(t *testing.T) {
 		like := s.Zeros(Float64, 3, 2, 40, 40)
 		for _, c := range []struct {
 			name           string
-			draw           func(x torch.Tensor, keys []uint64) torch.Tensor
+			draw           func(x, keys torch.Tensor) torch.Tensor
 			second, fourth float64
 		}{{"uniform", s.Uniform, 1. / 3, 1. / 5}, {"normal", s.Normal, 1, 3}} {
-			all := Values[float64](s, c.draw(like, []uint64{5, 6, 7}))
-			one := Values[float64](s, c.draw(s.ChannelsLast(s.Zeros(Float64, 1, 2, 40, 40)), []uint64{6}))
+			all := Values[float64](s, c.draw(like, s.Keys([]uint64{5, 6, 7})))
+			one := Values[float64](s, c.draw(s.ChannelsLast(s.Zeros(Float64, 1, 2, 40, 40)), s.Keys([]uint64{6})))
 			if !slices.Equal(all[3200:6400], one) {
 				t.Errorf("%s: a sample alone draws other numbers", c.name)
 			}
@@ -100,7 +100,7 @@ func TestSignStepEqualsItsTwin(t *testing.T) {
 	on(t, func(s *Scope) error {
 		shape := []int64{2, 3, 5, 7}
 		draw := func(key uint64) torch.Tensor {
-			return s.Reshape(s.Uniform(s.Zeros(Float64, 1, Numel(shape)), []uint64{key}), shape...)
+			return s.Reshape(s.Uniform(s.Zeros(Float64, 1, Numel(shape)), s.Keys([]uint64{key})), shape...)
 		}
 		start := s.Scale(draw(1), .6)
 		x := s.Add(start, s.Scale(draw(2), .2))

@@ -45,7 +45,7 @@ func compareBackward(b *testing.B, s *ops.Scope, arch string) error {
 	pass := func(backward func(c *ops.Scope, loss torch.Tensor)) (wall, processor time.Duration) {
 		c := s.Child()
 		defer c.Close()
-		logits := m.Forward(c, x, model.Mode{Train: true, Keys: make([]uint64, data.Batch)})
+		logits := m.Forward(c, x, model.Mode{Train: true, Keys: c.Keys(make([]uint64, data.Batch))})
 		loss := c.CrossEntropy(logits, labels, .1, ops.ReduceMean)
 		b.StartTimer()
 		defer b.StopTimer()

@@ -129,19 +129,3 @@ func (s *Scope) CopyUp(t torch.Tensor, bytes []byte) {
 		s.Fail(err)
 	}
 }
-
-// DropPathThere is DropPath on a GPU that has the samples' keys, int64 [N], which a graph needs. The keys of a layer are made of them
-// there, as package model makes them.
-func (s *Scope) DropPathThere(x torch.Tensor, p float64, keys torch.Tensor, layer uint64) torch.Tensor {
-	if p == 0 || s.err != nil {
-		return x
-	}
-	message := s.message()
-	var mask C.mp_tensor
-	status := C.mp_path_mask(handle(keys), C.uint64_t(layer), C.double(p), &mask, &message[0])
-	if err := check(status, "drop paths", message); err != nil {
-		s.Fail(err)
-		return torch.Tensor{}
-	}
-	return s.maskPaths(x, s.To(s.own(adopt(mask)), x.Dtype()))
-}

@@ -60,7 +60,7 @@ func TestThousandsOfStepsLeaveMemoryWhereItWas(t *testing.T) {
 		x := s.ChannelsLast(From(s, image, 2, 3, 8, 8))
 		y := s.Conv2d(x, conv.Tensor(), torch.Tensor{}, ConvGeometry{Padding: 1})
 		y = s.ReLUInPlace(s.BatchNorm(y, Norm{Weight: gamma.Tensor(), Bias: beta.Tensor(), Mean: mean.Tensor(), Var: variance.Tensor()}, true))
-		y = s.Dropout(s.GlobalAvgPool(s.MaxPool2d(y, 3, 2, 1)), .1, []uint64{1, 2})
+		y = s.Dropout(s.GlobalAvgPool(s.MaxPool2d(y, 3, 2, 1)), Mask{P: .1, Keys: s.Keys([]uint64{1, 2})})
 		loss := s.CrossEntropy(s.Linear(y, head.Tensor(), torch.Tensor{}), From(s, []int64{1, 2}, 2), .1, ReduceMean)
 		flat := s.Zeros(Float32, params.Len())
 		params.Gather(s, s.Grad(loss, params.Leaves()...), flat)

@@ -1,12 +1,7 @@
 package ops
 
-// #include "csrc/ops.h"
-import "C"
-
 import (
-	"fmt"
 	"math"
-	"runtime"
 
 	torch "github.com/wangkuiyi/gotorch"
 	F "github.com/wangkuiyi/gotorch/nn/functional"
@@ -149,61 +144,6 @@ func (s *Scope) CrossEntropy(logits, target torch.Tensor, smoothing float64, r R
 		logits = s.To(logits, Float32)
 	}
 	return s.call("cross_entropy_loss", logits, target, nil, int(r), ignoreNothing, smoothing)
-}
-
-// Dropout zeroes each element with probability p and scales the rest by 1/(1-p). keys has one entry a sample (first
-// dimension): the mask depends on a sample's key and position alone, on no worker, batch or device.
-func (s *Scope) Dropout(x torch.Tensor, p float64, keys []uint64) torch.Tensor {
-	if p == 0 {
-		return x
-	}
-	mask := s.dropoutMask(x, p, keys)
-	return s.Mul(x, mask)
-}
-
-func (s *Scope) dropoutMask(x torch.Tensor, p float64, keys []uint64) torch.Tensor {
-	if s.err != nil {
-		return torch.Tensor{}
-	}
-	if !Defined(x) || len(keys) == 0 {
-		s.Fail(fmt.Errorf("dropout: %d keys, input %s", len(keys), shapes([]torch.Tensor{x})))
-		return torch.Tensor{}
-	}
-	if s.device.recording { // the host computes masks
-		s.Fail(fmt.Errorf("dropout: %w", errRecording))
-		return torch.Tensor{}
-	}
-	message := s.message()
-	var mask C.mp_tensor
-	status := C.mp_dropout_mask(handle(x), (*C.uint64_t)(&keys[0]), C.int(len(keys)), C.double(p), &mask, &message[0])
-	runtime.KeepAlive(x)
-	if status != C.MP_OK {
-		s.Fail(check(status, "dropout", message))
-		return torch.Tensor{}
-	}
-	return s.own(adopt(mask))
-}
-
-// DropPath zeroes whole samples of a residual branch with probability p (stochastic depth, Huang et al., 2016), keyed as
-// Dropout, and scales the rest by 1/(1-p).
-func (s *Scope) DropPath(x torch.Tensor, p float64, keys []uint64) torch.Tensor {
-	if p == 0 || s.err != nil {
-		return x
-	}
-	first := s.call("new_ones", x, []int64{x.Shape()[0], 1})
-	return s.maskPaths(x, s.dropoutMask(first, p, keys))
-}
-
-// maskPaths multiplies each sample of x [N ...] by its element of mask.
-func (s *Scope) maskPaths(x, mask torch.Tensor) torch.Tensor {
-	if s.err != nil {
-		return torch.Tensor{}
-	}
-	shape := x.Shape()
-	for i := 1; i < len(shape); i++ {
-		shape[i] = 1
-	}
-	return s.Mul(x, s.Reshape(mask, shape...))
 }
 
 // Unfold returns the patches of x [N C H W] as columns [N C*Kh*Kw L], L output positions (im2col).

@@ -1,45 +1,75 @@
 package ops
 
-// #include "csrc/attack.h"
+// #include "csrc/ops.h"
 import "C"
 
 import (
 	"fmt"
-	"runtime"
+	"unsafe"
 
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// Uniform returns numbers in [-1, 1) in the shape, dtype and layout of like [N ...]. keys has one entry a sample: the numbers
-// depend on a sample's key and on the position in the sample alone, on no worker, batch or device.
-func (s *Scope) Uniform(like torch.Tensor, keys []uint64) torch.Tensor {
-	return s.noise("uniform", like, keys, C.MP_UNIFORM)
+// Random numbers depend on a sample's key and on the position in the sample alone, on no worker, batch or device. A GPU generates them itself.
+
+// Keys copies the samples' random keys to the device: int64 [N].
+func (s *Scope) Keys(keys []uint64) torch.Tensor {
+	return From(s, unsafe.Slice((*int64)(unsafe.Pointer(unsafe.SliceData(keys))), len(keys)), int64(len(keys)))
 }
 
-// Normal returns standard normal numbers, keyed as Uniform's.
-func (s *Scope) Normal(like torch.Tensor, keys []uint64) torch.Tensor {
-	return s.noise("normal", like, keys, C.MP_NORMAL)
+// Uniform returns numbers in [-1, 1) in the shape, dtype and layout of like [N ...], for keys [N].
+func (s *Scope) Uniform(like, keys torch.Tensor) torch.Tensor {
+	return s.random("uniform", like, keys, draw{kind: C.MP_UNIFORM})
 }
 
-func (s *Scope) noise(name string, like torch.Tensor, keys []uint64, kind C.int) torch.Tensor {
+// Normal returns standard normal numbers, as Uniform does. In the tails they go through a float64 logarithm, whose last bit may differ on a GPU.
+func (s *Scope) Normal(like, keys torch.Tensor) torch.Tensor {
+	return s.random("normal", like, keys, draw{kind: C.MP_NORMAL})
+}
+
+// Mask selects the elements that a layer drops.
+type Mask struct {
+	P     float64      // probability of dropping
+	Keys  torch.Tensor // [N], of the samples
+	Layer uint64       // layers with different numbers have independent masks
+}
+
+// Dropout zeroes each element of x with probability m.P and scales the rest by 1/(1-m.P). x is [N ...], or [N*R ...] with R consecutive rows a sample.
+func (s *Scope) Dropout(x torch.Tensor, m Mask) torch.Tensor {
+	if m.P == 0 {
+		return x
+	}
+	return s.Mul(x, s.random("dropout", x, m.Keys, draw{C.MP_MASK, m.Layer, m.P}))
+}
+
+// DropPath is Dropout of whole rows of a residual branch (stochastic depth, Huang et al., 2016).
+func (s *Scope) DropPath(x torch.Tensor, m Mask) torch.Tensor {
+	if m.P == 0 || s.err != nil {
+		return x
+	}
+	shape := x.Shape()
+	for i := 1; i < len(shape); i++ {
+		shape[i] = 1
+	}
+	return s.Mul(x, s.random("drop path", s.call("new_empty", x, shape), m.Keys, draw{C.MP_MASK, m.Layer, m.P}))
+}
+
+// draw holds the arguments of mp_random.
+type draw struct {
+	kind  C.int
+	layer uint64
+	p     float64
+}
+
+func (s *Scope) random(name string, like, keys torch.Tensor, d draw) torch.Tensor {
+	if !Defined(like) || !Defined(keys) {
+		s.Fail(fmt.Errorf("%s: input and keys %s: %w", name, shapes([]torch.Tensor{like, keys}), errUndefined))
+	}
 	if s.err != nil {
 		return torch.Tensor{}
 	}
-	if !Defined(like) || len(keys) == 0 {
-		s.Fail(fmt.Errorf("%s: %d keys, input %s", name, len(keys), shapes([]torch.Tensor{like})))
-		return torch.Tensor{}
-	}
-	if s.device.recording { // the host computes them
-		s.Fail(fmt.Errorf("%s: %w", name, errRecording))
-		return torch.Tensor{}
-	}
-	message := s.message()
-	var t C.mp_tensor
-	status := C.mp_noise(handle(like), (*C.uint64_t)(&keys[0]), C.int(len(keys)), kind, &t, &message[0])
-	runtime.KeepAlive(like)
-	if status != C.MP_OK {
-		s.Fail(check(status, name, message))
-		return torch.Tensor{}
-	}
-	return s.own(adopt(t))
+	y, _ := s.fused(name, []torch.Tensor{like, keys}, func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_random(handle(like), handle(keys), d.kind, C.uint64_t(d.layer), C.double(d.p), y, message)
+	})
+	return y
 }

@@ -63,8 +63,8 @@ func TestEveryBadCallIsAnErrorThatNamesItself(t *testing.T) {
 			x, y := s.Leaf(s.Zeros(Float32, 2)), s.Leaf(s.Zeros(Float32, 2))
 			s.Grad(s.Sum(x), x, y)
 		}, "does not depend on input 1"},
-		{"dropout probability", func(s *Scope) { s.Dropout(s.Zeros(Float32, 2, 3), 1.5, []uint64{1, 2}) }, "not in [0, 1)"},
-		{"dropout keys", func(s *Scope) { s.Dropout(s.Zeros(Float32, 2, 3), .5, []uint64{1}) }, "1 keys for shape [2, 3]"},
+		{"dropout probability", func(s *Scope) { s.Dropout(s.Zeros(Float32, 2, 3), Mask{P: 1.5, Keys: s.Keys([]uint64{1, 2})}) }, "not in [0, 1)"},
+		{"dropout keys", func(s *Scope) { s.Dropout(s.Zeros(Float32, 2, 3), Mask{P: .5, Keys: s.Keys([]uint64{1, 2, 3})}) }, "3 keys for shape [2, 3]"},
 		{"topk too many", func(s *Scope) { s.TopK(s.Zeros(Float32, 2, 3), 4) }, "topk [2 3]"},
 	}
 	for _, c := range cases {
@@ -230,33 +230,41 @@ func TestFlatKeepsOrderAndLayout(t *testing.T) {
 	})
 }
 
-// keep is the plain twin of mp_keep in csrc/random.h.
+// keep is the plain twin of a mask in csrc/random.h.
 func keep(key, position uint64, p float64) bool {
+	return float64(streamAt(key, position)>>11)/(1<<53) >= p
+}
+
+func streamAt(key, position uint64) uint64 {
 	z := key + (position+1)*0x9e3779b97f4a7c15
 	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
 	z = (z ^ z>>27) * 0x94d049bb133111eb
-	z ^= z >> 31
-	return float64(z>>11)/(1<<53) >= p
+	return z ^ z>>31
 }
 
 func TestDropoutMaskEqualsItsTwin(t *testing.T) {
 	on(t, func(s *Scope) error {
 		keys := []uint64{7, 1 << 60}
-		x := s.Offset(s.Zeros(Float32, 2, 3, 5, 7), 1)
-		got := Values[float32](s, s.Dropout(s.ChannelsLast(x), .3, keys))
-		kept := 0
-		for i, g := range got {
-			want := float32(0)
-			if keep(keys[i/105], uint64(i%105), .3) {
-				want = float32(1 / .7)
-				kept++
+		for layer, rows := range []int{1, 1, 3} {
+			x := s.Offset(s.Zeros(Float32, int64(2*rows), int64(3/rows), 5, 7), 1)
+			got := Values[float32](s, s.Dropout(s.ChannelsLast(x), Mask{P: .3, Keys: s.Keys(keys), Layer: uint64(layer)}))
+			kept, inner := 0, 105/rows
+			for i, g := range got {
+				key, want := streamAt(keys[i/105], uint64(layer)), float32(0)
+				if rows > 1 {
+					key = streamAt(key, uint64(i/inner%rows))
+				}
+				if keep(key, uint64(i%inner), .3) {
+					want = float32(1 / .7)
+					kept++
+				}
+				if math.Abs(float64(g-want)) > 1e-6 {
+					t.Fatalf("layer %d: element %d is %g, want %g", layer, i, g, want)
+				}
 			}
-			if math.Abs(float64(g-want)) > 1e-6 {
-				t.Fatalf("element %d is %g, want %g", i, g, want)
+			if kept < 110 || kept > 180 {
+				t.Errorf("layer %d: %d of 210 elements are kept, want about 147", layer, kept)
 			}
-		}
-		if kept < 110 || kept > 180 {
-			t.Errorf("%d of 210 elements are kept, want about 147", kept)
 		}
 		return nil
 	})

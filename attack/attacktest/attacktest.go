@@ -101,7 +101,7 @@ func NewNetwork(s *ops.Scope, d ops.DType) (*Network, error) {
 
 // noise is a tensor of the shape in [-1, 1).
 func noise(s *ops.Scope, shape []int64, which int) torch.Tensor {
-	return s.Reshape(s.Uniform(s.Zeros(ops.Float64, 1, ops.Numel(shape)), []uint64{uint64(which) + 77}), shape...)
+	return s.Reshape(s.Uniform(s.Zeros(ops.Float64, 1, ops.Numel(shape)), s.Keys([]uint64{uint64(which) + 77})), shape...)
 }
 
 // Free releases the weights.

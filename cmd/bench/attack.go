@@ -258,7 +258,7 @@ func measureAttack(ctx context.Context, e *cli.Env, text string) error {
 			ids[i], b.Labels = int32(i), append(b.Labels, int64(i*37%benchClasses))
 		}
 		b.Keys = attack.Keys(0, 0, ids)
-		x := s.Clamp(s.Offset(s.Scale(s.Uniform(s.Zeros(ops.Float32, n, 3, 128, 128), b.Keys), .5), .5), 0, 1)
+		x := s.Clamp(s.Offset(s.Scale(s.Uniform(s.Zeros(ops.Float32, n, 3, 128, 128), s.Keys(b.Keys)), .5), .5), 0, 1)
 		if spec.Mode != modeFP32 {
 			x = s.ChannelsLast(x)
 		}

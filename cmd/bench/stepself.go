@@ -151,7 +151,7 @@ func (b *stepBench) prepare(s *ops.Scope, spec stepSpec) (err error) {
 // step is one update, with what a training loop reads of it.
 func (b *stepBench) step(ctx context.Context) error {
 	return b.device.Do(ctx, func(s *ops.Scope) error {
-		logits := b.model.Forward(s, b.images, model.Mode{Train: true, Keys: b.keys}) // [N K]
+		logits := b.model.Forward(s, b.images, model.Mode{Train: true, Keys: s.Keys(b.keys)}) // [N K]
 		loss := s.CrossEntropy(logits, b.labels, 0, ops.ReduceMean)
 		b.model.Params.Gather(s, s.Grad(loss, b.model.Params.Leaves()...), b.grads)
 		b.optimizer.Step(s, b.grads, optim.Update{Rate: 1e-3, Scale: 1, Norm: s.Norm(b.grads), MaxNorm: 1})

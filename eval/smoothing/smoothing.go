@@ -106,7 +106,7 @@ func (c Config) votes(s *ops.Scope, n Network, image torch.Tensor, key uint64, f
 		}
 		b := s.Child()
 		like := b.ChannelsLast(b.Zeros(ops.Float32, int64(len(keys)), shape[1], shape[2], shape[3]))
-		scores := n.Logits(b, b.Add(b.Scale(b.Normal(like, keys), c.Sigma), image))
+		scores := n.Logits(b, b.Add(b.Scale(b.Normal(like, b.Keys(keys)), c.Sigma), image))
 		_, answers := b.TopK(scores, 1)
 		found := ops.Values[int64](b, answers)
 		if b.Err() == nil && votes == nil {

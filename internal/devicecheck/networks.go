@@ -107,7 +107,7 @@ func (c *check) train(ctx context.Context, d *ops.Device, arch string, f form) (
 		for i := range labels {
 			labels[i], keys[i] = int64(7*i%classes), uint64(i)
 		}
-		logits := m.Forward(s, x, model.Mode{Train: !job.FindModel(arch).Transformer, Keys: keys})
+		logits := m.Forward(s, x, model.Mode{Train: !job.FindModel(arch).Transformer, Keys: s.Keys(keys)})
 		loss := s.CrossEntropy(logits, ops.From(s, labels, samples), 0, ops.ReduceMean)
 		saves := d == c.Device && f.name == forms()[1].name
 		if saves {

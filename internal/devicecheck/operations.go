@@ -136,10 +136,10 @@ func operations() []operation {
 	add("CrossEntropy mixed", [][]int64{{3, 7}, {3, 7}}, func(s sc, x xs) torch.Tensor {
 		return s.CrossEntropy(x[0], s.Softmax(x[1], 1), 0, ops.ReduceNone)
 	})
-	add("Dropout", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.Dropout(x[0], .4, keys) })
-	add("DropPath", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.DropPath(x[0], .4, keys) })
-	add("Uniform", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.Uniform(x[0], keys) }).flat = true
-	add("Normal", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.Normal(x[0], keys) }).flat = true
+	add("Dropout", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.Dropout(x[0], ops.Mask{P: .4, Keys: s.Keys(keys), Layer: 7}) })
+	add("DropPath", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.DropPath(x[0], ops.Mask{P: .4, Keys: s.Keys(keys), Layer: 7}) })
+	add("Uniform", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.Uniform(x[0], s.Keys(keys)) }).flat = true
+	add("Normal", [][]int64{{2, 40}}, func(s sc, x xs) torch.Tensor { return s.Normal(x[0], s.Keys(keys)) }).flat = true
 	add("Unfold", image, func(s sc, x xs) torch.Tensor { return s.Unfold(x[0], [2]int64{3, 2}, [2]int64{2, 1}, [2]int64{1, 0}) })
 	add("Fold", [][]int64{{2, 12, 20}}, func(s sc, x xs) torch.Tensor {
 		return s.Fold(x[0], [2]int64{6, 5}, [2]int64{2, 2}, [2]int64{1, 1}, [2]int64{0, 0})

@@ -12,7 +12,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
-	"mp/internal/splitmix"
 	"mp/ops"
 )
 
@@ -107,17 +106,8 @@ func recordGraphs() error {
 		if err := moveStatistics(s); err != nil {
 			return err
 		}
-		keys := []uint64{1, 2, 3, 1 << 63, 1<<64 - 1}
-		for _, layer := range []uint64{0, 7} {
-			ones, own := ops.From(s, []float32{1, 1, 1, 1, 1}, 5, 1), make([]uint64, len(keys))
-			for i, k := range keys {
-				own[i] = splitmix.Mix(k + (layer+1)*splitmix.Gamma)
-			}
-			here := ops.Values[float32](s, s.DropPath(ones, .5, own))
-			there := ops.Values[float32](s, s.DropPathThere(ones, .5, s.ViewAs(ops.From(s, ops.BytesOf(keys), 40), ops.Int64), layer))
-			if s.Err() != nil || !slices.Equal(here, there) {
-				return fmt.Errorf("layer %d drops %v by keys of the host, %v by those on the GPU: %w", layer, here, there, s.Err())
-			}
+		if err := drawInGraph(s); err != nil {
+			return err
 		}
 		if s.Launch(g); s.Err() == nil {
 			return errors.New("a graph that is freed can be launched")
@@ -152,4 +142,33 @@ func moveStatistics(s *ops.Scope) error {
 		return fmt.Errorf("batch norm's means are %v, with a graph %v", means[0], means[1])
 	}
 	return s.Err()
+}
+
+// drawInGraph checks that a replay generates the CPU's masks and noise for the keys that are on the GPU at that time.
+func drawInGraph(s *ops.Scope) error {
+	draw := func(c *ops.Scope, keys torch.Tensor) torch.Tensor {
+		x, m := c.Offset(c.Zeros(ops.Float32, 3, 100), 1), ops.Mask{P: .5, Keys: keys, Layer: 7}
+		return c.Concat(0, c.Uniform(x, keys), c.Normal(x, keys), c.Dropout(x, m), c.DropPath(x, m), c.Dropout(c.Concat(0, x, x), m))
+	}
+	keys, later := s.Keys([]uint64{1, 2, 3}), []uint64{4, 1 << 63, 1<<64 - 1}
+	out := draw(s, keys)
+	g, err := s.Record(func(c *ops.Scope) { c.CopyInto(out, draw(c, keys)) })
+	if err != nil {
+		return err
+	}
+	defer g.Free()
+	s.CopyInto(keys, s.Keys(later))
+	s.Launch(g)
+	got := ops.Values[float32](s, out)
+	cpu, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+	if err != nil {
+		return err
+	}
+	defer cpu.Close()
+	return cpu.Do(context.Background(), func(c *ops.Scope) error {
+		if want := ops.Values[float32](c, draw(c, c.Keys(later))); !slices.Equal(got, want) {
+			return fmt.Errorf("the GPU generates %v, the CPU %v", got, want)
+		}
+		return c.Err()
+	})
 }

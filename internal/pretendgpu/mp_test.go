@@ -130,10 +130,10 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 	}
 	// Alone: labels and orders of all shards up, one report down, and one wait for that of the step before.
 	stepCosts(t, log, Counts{Waits: 1, Up: 1, Down: 1, BytesUp: 1100, BytesDown: 112})
-	// Two: exponents and integers of each bucket down, and the gradient's norm; images, labels and orders of two shards up, and exponents and the other
+	// Two: exponents and integers of each bucket down, and the gradient's norm; images, labels, keys and orders of two shards up, and exponents and the other
 	// GPU's integers of each bucket. A wait for each bucket's, and one for the time that the step took. In so few steps there is still new room for images on their way.
 	const buckets, shards, sum, images = 4, 2, 1_266_000, 200_000
-	stepCosts(t, shared, Counts{Waits: 2*buckets + 1, Up: 3*shards + 2*buckets, Down: 2*buckets + 1, BytesUp: sum + images, BytesDown: sum, Allocations: 1})
+	stepCosts(t, shared, Counts{Waits: 2*buckets + 1, Up: 4*shards + 2*buckets, Down: 2*buckets + 1, BytesUp: sum + images, BytesDown: sum, Allocations: 1})
 	eachHasOne(t, shared)
 
 	evaluate := []string{"evaluate", data, "--checkpoint", one.Checkpoint, "--json"}

@@ -89,16 +89,3 @@ int mp_copy_up(mp_tensor to, const void *from, int64_t bytes, char *err) {
     there.copy_(here, /*non_blocking=*/true);
   });
 }
-
-int mp_path_mask(mp_tensor keys, uint64_t layer, double p, mp_tensor *mask, char *err) {
-  return mp::guard(err, [&] {
-    const at::Tensor &all = mp::tensor(keys);
-    auto *draw = mp::launcher<decltype(mp_cuda_path_mask)>("mp_cuda_path_mask");
-    TORCH_CHECK(draw && all.is_cuda() && all.is_contiguous() && all.scalar_type() == at::kLong, "keys must be int64 on a GPU with our CUDA library");
-    const at::Tensor made = at::empty({all.numel()}, all.options().dtype(at::kFloat));
-    mp::launched(draw(reinterpret_cast<const uint64_t *>(all.const_data_ptr<int64_t>()), all.numel(), layer, p, static_cast<float>(1.0 / (1.0 - p)),
-                      made.mutable_data_ptr<float>(), all.get_device(), mp::stream_of(all)),
-                 "draw paths");
-    *mask = mp::handle(made);
-  });
-}

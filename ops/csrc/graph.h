@@ -27,11 +27,6 @@ void mp_graph_free(mp_graph *graph);
 // Copies host memory into a tensor of a GPU. The memory may change at once, and nobody waits for the GPU.
 int mp_copy_up(mp_tensor to, const void *from, int64_t bytes, char *err);
 
-// The mask [N] (new, float32) of mp_dropout_mask for one element a sample, on a GPU that has the samples' keys, int64 [N]. layer makes keys of its own of them.
-int mp_path_mask(mp_tensor keys, uint64_t layer, double p, mp_tensor *mask, char *err);
-// The launcher of random.cu.
-int mp_cuda_path_mask(const uint64_t *keys, int64_t n, uint64_t layer, double p, float scale, float *mask, int gpu, void *stream);
-
 // The functions of cuda/graph.cc, found by dlsym: they see CUDA's types and libtorch's allocator, a c10::DeviceAllocator. A result other than 0 is
 // a cudaError_t.
 int mp_cuda_graph_begin(void *allocator, int gpu, void *stream, void **graph);

@@ -106,10 +106,11 @@ void mp_memory_trim(void);
 // The most bytes that may be in use from now on: an operation that needs more fails. 0: as many as there are. Returns the limit before.
 int64_t mp_memory_limit(int64_t bytes);
 
-// Dropout: y = x * keep(key, i) / (1 - p), where keep is true with probability 1-p and depends on the sample's key and on
-// the position i in the sample (C-order of the logical shape). keys: one per sample (first dimension). mask: new, in x's
-// dtype and layout.
-int mp_dropout_mask(mp_tensor x, const uint64_t *keys, int n, double p, mp_tensor *mask, char *err);
+// Random numbers (new) in like's shape, dtype and device: a function of the sample's key, int64 [N] on that device, and of the position in the sample
+// (C-order of the logical shape). MP_UNIFORM in [-1, 1) and MP_NORMAL have like's layout. MP_MASK is 0 with probability p and else 1 / (1 - p); it
+// differs between layers, and like's first dimension may be a multiple of N.
+enum { MP_UNIFORM, MP_NORMAL, MP_MASK };
+int mp_random(mp_tensor like, mp_tensor keys, int kind, uint64_t layer, double p, mp_tensor *result, char *err);
 
 // One optimizer step over flat float32 buffers [length], length a multiple of MP_BLOCK. Every formula is in update.h.
 enum { MP_BLOCK = 16 };

@@ -94,7 +94,7 @@ func (a *adversary) learn(s *ops.Scope, b *data.Batch, clean, attacked torch.Ten
 		if r.Spec.Precision == job.BF16 {
 			x = s.To(x, ops.BFloat16)
 		}
-		return r.Model.Forward(s, x, model.Mode{Train: true, Keys: b.Keys})
+		return r.Model.Forward(s, x, model.Mode{Train: true, Keys: s.Keys(b.Keys)})
 	}
 	var z training.Logits
 	natural := a.sinceStart() < 0
@@ -133,13 +133,14 @@ func (a *adversary) Attacked(ctx context.Context, s *ops.Scope, b *data.Batch, x
 		s.Fail(err)
 		return torch.Tensor{}
 	}
-	batch := attack.Batch{}
+	batch, keys := attack.Batch{}, []uint64(nil)
 	mode := model.Mode{Train: r.Spec.AdvBatchNorm == job.NormTrain}
 	seeds := attack.Keys(r.Spec.Seed^keyAttack, uint64(r.Updates(r.At)), b.Draws)
 	for _, i := range rows {
 		batch.Labels, batch.Keys = append(batch.Labels, b.Labels[i]), append(batch.Keys, seeds[i])
-		mode.Keys = append(mode.Keys, b.Keys[i])
+		keys = append(keys, b.Keys[i])
 	}
+	mode.Keys = s.Keys(keys)
 	net := r.Net(mode)
 	if r.Spec.AdvPrecision == job.BF16 {
 		net.DType = ops.BFloat16

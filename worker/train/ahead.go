@@ -123,7 +123,7 @@ type given struct {
 // given copies a batch to the device.
 func (r *Replica) given(s *ops.Scope, b *data.Batch) given {
 	n := int64(len(b.IDs))
-	g := given{images: Images(s, b), labels: ops.From(s, b.Labels, n), mode: model.Mode{Train: true, Keys: b.Keys}, weight: float64(n) / float64(r.Images(b.Step)), hash: Fingerprints(b.Draws)}
+	g := given{images: Images(s, b), labels: ops.From(s, b.Labels, n), mode: model.Mode{Train: true, Keys: s.Keys(b.Keys)}, weight: float64(n) / float64(r.Images(b.Step)), hash: Fingerprints(b.Draws)}
 	g.wanted = g.labels
 	if b.Soft != nil {
 		g.wanted = targets(s, b)

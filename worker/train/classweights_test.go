@@ -41,7 +41,7 @@ func TestWeightedLossIsPyTorchsOfTheWholeBatch(t *testing.T) {
 			}
 			defer f.Done(b)
 			err = r.Device.Do(t.Context(), func(s *ops.Scope) error {
-				logits := r.Model.Forward(s, train.Images(s, b), model.Mode{Train: true, Keys: b.Keys})
+				logits := r.Model.Forward(s, train.Images(s, b), model.Mode{Train: true, Keys: s.Keys(b.Keys)})
 				weights := ops.From(s, []float32{.5, 3, 1, 0}, 4)
 				var want torch.Tensor
 				if share == 0 {

@@ -54,7 +54,7 @@ func (a *adversary) replayed(s *ops.Scope, b *data.Batch, x torch.Tensor) (forwa
 	} else {
 		// The authors begin with the last batch's perturbation, which to this batch is noise; ours is each sample's own.
 		keys := attack.Keys(r.Spec.Seed^keyAttack, uint64(r.At.Done), b.Draws)
-		for i, u := range ops.Values[float32](s, s.Uniform(s.Zeros(ops.Float32, n, channels, side, side), keys)) {
+		for i, u := range ops.Values[float32](s, s.Uniform(s.Zeros(ops.Float32, n, channels, side, side), s.Keys(keys))) {
 			switch {
 			case u > 1./3:
 				values[i] = 1

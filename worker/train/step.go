@@ -70,7 +70,7 @@ func (r *Replica) forward(ctx context.Context, s *ops.Scope, b *data.Batch) forw
 	if r.Adversary != nil {
 		return r.Adversary.forward(ctx, s, b)
 	}
-	logits := r.Model.Forward(s, Images(s, b), model.Mode{Train: true, Keys: b.Keys})
+	logits := r.Model.Forward(s, Images(s, b), model.Mode{Train: true, Keys: s.Keys(b.Keys)})
 	return forwardResult{logits: logits, loss: s.CrossEntropy(logits, targets(s, b), r.smoothing(), ops.ReduceMean)}
 }
 

@@ -73,7 +73,7 @@ func (r *Replica) AskAlone(b *data.Batch) error {
 // records says whether the step that a shard belongs to is, or can become, a recorded one, and makes room for what that is told.
 func (r *Replica) records(b *data.Batch) bool {
 	g := &r.ahead.steps
-	g.off = g.off || !r.Device.Graphs() || r.Model.DrawsOnHost()
+	g.off = g.off || !r.Device.Graphs()
 	if g.off || b.X != nil || r.Images(b.Step) != r.Spec.BatchSize || !r.Device.Kept(b.Records) {
 		return false
 	}
@@ -103,7 +103,7 @@ func (r *Replica) givenThere(s *ops.Scope, i int) given {
 		return s.Narrow(g.there, 0, at-bytes, bytes)
 	}
 	out := given{labels: s.ViewAs(next(8*n), ops.Int64), weight: float64(n) / float64(r.Spec.BatchSize)}
-	out.mode = model.Mode{Train: true, KeysThere: s.ViewAs(next(8*n), ops.Int64)}
+	out.mode = model.Mode{Train: true, Keys: s.ViewAs(next(8*n), ops.Int64)}
 	out.images = toChannels(s, s.GatherOrdered(r.Train.Records(), next(n*int64(ops.OrderBytes)), int(n), g.kind.spec), r.InputSpec.Channels)
 	out.wanted = out.labels
 	if k > 0 {
