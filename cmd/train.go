@@ -255,6 +255,9 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	}
 	fmt.Fprint(e.Human(), r.spec.Table(e.Width(e.Stdout)))
 	fmt.Fprintf(e.Human(), "\n%s\n%s\n", r.directory, r.layout.Why)
+	if r.layout.Warning != "" {
+		fmt.Fprintln(e.Stderr, "warning:", r.layout.Warning)
+	}
 	for _, note := range []string{e.FromEnvironment(), r.found, changed, fewer} {
 		if note != "" {
 			fmt.Fprintln(e.Human(), note)

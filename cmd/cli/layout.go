@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -29,6 +30,7 @@ type LayoutRequest struct {
 type Layout struct {
 	Devices []string // "cpu", or the number of a GPU
 	Why     string   // for people: what was chosen and why
+	Warning string   // about a layout that wastes its devices; empty: none
 }
 
 // Choose decides who computes the job, and completes what the job leaves open: the number of shards, where workers were
@@ -44,8 +46,16 @@ func (r LayoutRequest) Choose(s *job.Spec) (Layout, error) {
 		device = cmp.Or(r.GPU, job.GPU)
 	}
 	l.Why += device.Suit(s, r.Said)
-	if (r.Workers > 0 || r.Gpus != "" && n > 1) && r.Said.Shards == 0 {
-		s.Shards = membership.ShardsFor(max(r.Workers, n), s.BatchSize)
+	severalGPUs := n > 1 && l.Devices[0] != job.DeviceCPU
+	switch {
+	case r.Said.Shards != 0:
+	case severalGPUs:
+		s.Shards = membership.FewestShards(n, s.BatchSize)
+	case r.Workers > 0:
+		s.Shards = membership.ShardsFor(r.Workers, s.BatchSize)
+	}
+	if severalGPUs && s.Resume == "" { // a resumed run keeps its batch size
+		l.Warning = smallShards(*s, n, r.Said.Shards != 0)
 	}
 	if s.Threads == 0 {
 		s.Threads = 1
@@ -62,6 +72,28 @@ func (r LayoutRequest) Choose(s *job.Spec) (Layout, error) {
 	return l, nil
 }
 
+// minGPUShard is the number of images below which a shard leaves most of a GPU idle, and gives batch norm noisy statistics.
+const minGPUShard = 32
+
+// smallShards warns of shards below minGPUShard. The suggested learning rate grows linearly with the batch for SGD (Goyal et al., 2017), and
+// with its square root for AdamW (Malladi et al., 2022).
+func smallShards(s job.Spec, gpus int, shardsGiven bool) string {
+	if s.Shards < 1 || s.BatchSize < 1 || s.BatchSize/s.Shards >= minGPUShard {
+		return ""
+	}
+	shards := gpus
+	if shardsGiven {
+		shards = s.Shards
+	}
+	batch := max(minGPUShard, (s.BatchSize+shards-1)/shards) * shards
+	factor := float64(batch) / float64(s.BatchSize)
+	if s.Optimizer != job.SGD {
+		factor = math.Sqrt(factor)
+	}
+	return fmt.Sprintf("each of the %d shards has only %s, so %d GPUs may be slower than one; try --batch-size %d --lr %.3g",
+		s.Shards, Count(s.BatchSize/s.Shards, "image", "images"), gpus, batch, s.LR*factor)
+}
+
 // devices lists one device a worker.
 func (r LayoutRequest) devices(s *job.Spec) (Layout, error) {
 	switch {
@@ -71,17 +103,17 @@ func (r LayoutRequest) devices(s *job.Spec) (Layout, error) {
 		return Layout{}, fmt.Errorf("%w: --gpus %s and --device %s contradict each other: give one of them", job.ErrConfig, r.Gpus, s.Device)
 	case r.Gpus != "":
 		gpus, err := r.listGPUs()
-		return Layout{gpus, fmt.Sprintf("%s, as --gpus asks", Count(len(gpus), "worker, on a GPU", "workers, each on a GPU"))}, err
+		return Layout{Devices: gpus, Why: fmt.Sprintf("%s, as --gpus asks", Count(len(gpus), "worker, on a GPU", "workers, each on a GPU"))}, err
 	case r.Workers > 0 && s.Device != job.DeviceAuto && s.Device != job.DeviceCPU && r.Workers > 1:
 		return Layout{}, fmt.Errorf("%w: --workers %d on GPU %s: a GPU has one worker; name several with --gpus", job.ErrConfig, r.Workers, s.Device)
 	case s.Device != job.DeviceAuto && s.Device != job.DeviceCPU:
-		return Layout{[]string{s.Device}, "1 worker on GPU " + s.Device}, r.has(s.Device)
+		return Layout{Devices: []string{s.Device}, Why: "1 worker on GPU " + s.Device}, r.has(s.Device)
 	case r.Workers > 0:
 		why := fmt.Sprintf("%s on the CPU, as --workers asks", Count(r.Workers, "worker", "workers"))
 		if r.MachineGPUs > 0 && s.Device == job.DeviceAuto {
 			why += "; this machine's GPUs would be used with --gpus all"
 		}
-		return Layout{slices.Repeat([]string{job.DeviceCPU}, r.Workers), why}, nil
+		return Layout{Devices: slices.Repeat([]string{job.DeviceCPU}, r.Workers), Why: why}, nil
 	case s.Device == job.DeviceAuto && r.MachineGPUs > 0:
 		n := min(r.MachineGPUs, s.Shards)
 		why := fmt.Sprintf("%s: this machine has %d, and the batch has %s", Count(n, "worker, on GPU 0", "workers, each on a GPU"), r.MachineGPUs,
@@ -89,7 +121,7 @@ func (r LayoutRequest) devices(s *job.Spec) (Layout, error) {
 		if n < r.MachineGPUs {
 			why += "; --gpus all cuts it for all of them"
 		}
-		return Layout{numbers(n), why}, nil
+		return Layout{Devices: numbers(n), Why: why}, nil
 	case s.Device == job.DeviceAuto && r.NoGPU != nil && !errors.Is(r.NoGPU, ops.ErrNoGPU): // there is one, and the CPU would take many times as long
 		return Layout{}, fmt.Errorf("%w; or train on the CPU with --workers %d", r.NoGPU, r.MachineCores)
 	}
@@ -104,7 +136,7 @@ func (r LayoutRequest) devices(s *job.Spec) (Layout, error) {
 	if trouble, ok := errors.AsType[*ops.Trouble](r.NoGPU); ok && s.Device == job.DeviceAuto {
 		why += "; no GPU: " + trouble.Text
 	}
-	return Layout{slices.Repeat([]string{job.DeviceCPU}, n), why}, nil
+	return Layout{Devices: slices.Repeat([]string{job.DeviceCPU}, n), Why: why}, nil
 }
 
 // listGPUs reads --gpus: all, or numbers between commas.

@@ -38,7 +38,9 @@ func TestLayout(t *testing.T) {
 		{name: "two GPUs, one shard", request: LayoutRequest{MachineCores: 4, MachineGPUs: 2}, devices: "0", wantShards: 1, wantThreads: 4, why: "--gpus all"},
 		{name: "two GPUs, shards", request: LayoutRequest{MachineCores: 4, MachineGPUs: 2, Said: job.Spec{Shards: 1}}, shards: 4, devices: "0 1", wantShards: 4, wantThreads: 1},
 		{name: "all GPUs", request: LayoutRequest{Gpus: "all", MachineCores: 4, MachineGPUs: 3}, devices: "0 1 2", wantShards: 4, wantThreads: 1},
-		{name: "some GPUs", request: LayoutRequest{Gpus: "2, 0", MachineCores: 4, MachineGPUs: 3}, devices: "2 0", wantShards: 4, wantThreads: 1},
+		{name: "some GPUs", request: LayoutRequest{Gpus: "2, 0", MachineCores: 4, MachineGPUs: 3}, devices: "2 0", wantShards: 2, wantThreads: 1},
+		{name: "three GPUs, even batch", request: LayoutRequest{Gpus: "all", MachineGPUs: 3}, batch: 96, devices: "0 1 2", wantShards: 3, wantThreads: 1},
+		{name: "GPUs and a resumed run's shards", request: LayoutRequest{Gpus: "all", MachineGPUs: 2, Said: job.Spec{Shards: 4}}, shards: 4, devices: "0 1", wantShards: 4, wantThreads: 1},
 		{name: "CPU on a machine with GPUs", request: LayoutRequest{Workers: 2, MachineCores: 2, MachineGPUs: 1}, devices: "cpu cpu", wantShards: 4, wantThreads: 1, why: "--gpus all"},
 		{name: "named GPU", request: LayoutRequest{MachineCores: 2, MachineGPUs: 2}, device: "1", devices: "1", wantShards: 1, wantThreads: 2},
 		{name: "CPU by name", request: LayoutRequest{MachineCores: 2, MachineGPUs: 2}, device: "cpu", devices: "cpu", wantShards: 1, wantThreads: 2},
@@ -60,6 +62,27 @@ func TestLayout(t *testing.T) {
 		}
 		if !strings.Contains(l.Why, c.why) || l.Why == "" {
 			t.Errorf("%s: says %q, want %q", c.name, l.Why, c.why)
+		}
+	}
+}
+
+func TestSmallShardsOnGPUsGetAWarning(t *testing.T) {
+	for _, c := range []struct {
+		gpus, batch, shards int
+		optimizer, want     string
+	}{
+		{1, 8, 0, job.SGD, ""},
+		{2, 64, 0, job.SGD, ""},
+		{8, 64, 0, job.SGD, "--batch-size 256 --lr 0.4"},
+		{8, 64, 0, job.AdamW, "--batch-size 256 --lr 0.2"},
+		{3, 64, 0, job.SGD, "--batch-size 96 --lr 0.15"},
+		{3, 100, 0, job.SGD, "--batch-size 102 --lr 0.102"},
+		{2, 64, 4, job.SGD, "--batch-size 128 --lr 0.2"},
+	} {
+		s := job.Spec{Device: job.DeviceAuto, Shards: max(c.shards, 1), BatchSize: c.batch, Optimizer: c.optimizer, LR: .1}
+		l, err := LayoutRequest{Gpus: "all", MachineGPUs: c.gpus, Said: job.Spec{Shards: c.shards}}.Choose(&s)
+		if err != nil || !strings.HasSuffix(l.Warning, c.want) || (l.Warning == "") != (c.want == "") {
+			t.Errorf("%+v: got %q, %v", c, l.Warning, err)
 		}
 	}
 }

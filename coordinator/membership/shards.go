@@ -9,12 +9,14 @@ const maxShards = 1 << 16
 
 // ShardsFor is the number of shards for n workers: FewShards, or for more workers the least number that gives each one
 // and cuts the batch evenly.
-func ShardsFor(n, batch int) int {
-	shards := max(n, FewShards)
-	for i := shards; i <= min(batch, maxShards); i++ {
+func ShardsFor(n, batch int) int { return FewestShards(max(n, FewShards), batch) }
+
+// FewestShards is the least number of shards that gives each of n workers one and splits the batch evenly.
+func FewestShards(n, batch int) int {
+	for i := n; i <= min(batch, maxShards); i++ {
 		if batch%i == 0 {
 			return i
 		}
 	}
-	return shards // more workers than images
+	return n // more workers than images
 }
