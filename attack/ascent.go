@@ -136,10 +136,8 @@ func (a ascent) scorer(s *ops.Scope, r *round) scorer {
 			return plainDivergence(clean)
 		}
 		return divergence(clean)
-	case a.plain:
-		return plainCrossEntropy(classes, seek)
 	}
-	return crossEntropy(classes, seek)
+	return classScorer(classes, seek, a.plain)
 }
 
 // climb is one restart on all of r's samples.

@@ -12,18 +12,25 @@ import (
 // scorer maps logits [N K] to a loss per image [N], which the attack maximises.
 type scorer func(s *ops.Scope, logits torch.Tensor) torch.Tensor
 
-// plainCrossEntropy is the cross-entropy of the true classes, or minus that of the target classes.
-func plainCrossEntropy(classes []int64, seek bool) scorer {
+// crossEntropy is the cross-entropy of the true classes, or minus that of the target classes, with a gradient that survives any confidence: see
+// unsaturated.
+func crossEntropy(classes []int64, seek bool) scorer { return classScorer(classes, seek, false) }
+
+// classScorer is crossEntropy; see Options.PlainLoss for plain.
+func classScorer(classes []int64, seek, plain bool) scorer {
 	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		return negated(s, s.CrossEntropy(logits, ops.From(s, classes, int64(len(classes))), 0, ops.ReduceNone), seek)
+		return negated(s, classLoss(ops.From(s, classes, int64(len(classes))), plain)(s, logits), seek)
 	}
 }
 
-// crossEntropy is plainCrossEntropy with a gradient that survives any confidence: see unsaturated.
-func crossEntropy(classes []int64, seek bool) scorer {
+// classLoss is the cross-entropy of classes [N] on the device.
+func classLoss(classes torch.Tensor, plain bool) scorer {
 	return func(s *ops.Scope, logits torch.Tensor) torch.Tensor {
-		z, at := wide(s, logits), ops.From(s, classes, int64(len(classes)))
-		return negated(s, unsaturated(s, s.CrossEntropy(z, at, 0, ops.ReduceNone), z, s.Reshape(at, -1, 1)), seek)
+		if plain {
+			return s.CrossEntropy(logits, classes, 0, ops.ReduceNone)
+		}
+		z := wide(s, logits)
+		return unsaturated(s, s.CrossEntropy(z, classes, 0, ops.ReduceNone), z, s.Reshape(classes, -1, 1))
 	}
 }
 

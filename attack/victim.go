@@ -50,7 +50,7 @@ func (n *Net) Pixels(s *ops.Scope, z torch.Tensor) torch.Tensor {
 }
 
 func (n *Net) channels(s *ops.Scope, v []float64, d ops.DType) torch.Tensor {
-	return s.To(ops.From(s, v, 1, int64(len(v)), 1, 1), d)
+	return s.To(ops.Constant(s, v, 1, int64(len(v)), 1, 1), d)
 }
 
 // wide returns x in float32 if its dtype is narrower.

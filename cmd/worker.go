@@ -50,7 +50,7 @@ type workerOptions struct {
 	localPaths  bool
 }
 
-const graphsHelp = "start the work of a training step with one call where a GPU computes whole steps; the weights are the same without"
+const graphsHelp = "capture a GPU's share of a training step as a CUDA graph, which one call launches; the weights are the same without"
 
 // newWorkerCommand returns `mp worker`.
 func newWorkerCommand(e *cli.Env) *cobra.Command {

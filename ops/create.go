@@ -45,6 +45,23 @@ func From[T element](s *Scope, values []T, shape ...int64) torch.Tensor {
 	return t
 }
 
+// Constant is From for a few values that never change. A GPU keeps them from the first call on, so that a graph can use them. The result must
+// not be modified.
+func Constant(s *Scope, values []float64, shape ...int64) torch.Tensor {
+	if s.err != nil || s.device.IsCPU() {
+		return From(s, values, shape...)
+	}
+	key := fmt.Sprint(values, shape)
+	if kept, ok := s.device.kept.Load(key); ok {
+		return s.Share(kept.(torch.Tensor))
+	}
+	t := From(s, values, shape...)
+	if s.err == nil {
+		s.device.kept.Store(key, s.Release(s.Share(t)))
+	}
+	return t
+}
+
 // upload copies host memory to the scope's GPU and does not wait for it.
 func (s *Scope) upload(values unsafe.Pointer, d DType, shape []int64) torch.Tensor {
 	if s.device.recording {

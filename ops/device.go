@@ -37,8 +37,8 @@ type Device struct {
 	once                sync.Once
 	threads             atomic.Int64
 	gpu                 *nvml.Device // queried through its driver; nil on a CPU and without a driver's library
-	kept                sync.Map     // records on a GPU: the address of the first byte here to the tensor there
-	staged              sync.Map     // records that are being copied there: likewise, to a C.mp_stage
+	kept                sync.Map     // tensors on a GPU: records by the address of their first byte here, constants by their text
+	staged              sync.Map     // records that are being copied there: by that address, to a C.mp_stage
 	now                 int          // intra-op threads of the thread at this moment; only it uses this
 	widen               bool         // layers of matrix products compute bfloat16 in float32: the CPU has no instructions for it
 	arithmetic, warning string       // see their methods

@@ -84,10 +84,11 @@ func (r *Reading) Exponents(exponents []byte) error {
 	return err
 }
 
-// Marks say when the parts of a vector that GradIntoMarked writes on a GPU are final.
+// Marks say when the parts of a vector that GradIntoBeside writes on a GPU are final.
 type Marks struct{ marks *C.mp_marks }
 
-func NewMarks() *Marks { return &Marks{C.mp_marks_new()} }
+// NewMarks returns marks for one backward pass. If that is captured in a graph, each launch sets them; free the graph first.
+func NewMarks(captured bool) *Marks { return &Marks{C.mp_marks_new(C.int(truth(captured)))} }
 
 // Free gives the marks up: nothing waits for them any more.
 func (m *Marks) Free() {

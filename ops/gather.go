@@ -77,12 +77,12 @@ func (s *Scope) Gather(records []byte, index []int32, warps []pixel.Warp, spec p
 	c := s.Child()
 	defer c.Close()
 	what := AppendOrders(nil, index, warps)
-	c.gather(images, records, From(c, what, int64(len(what))), n, spec)
+	c.gather(images, c.Records(records), From(c, what, int64(len(what))), n, spec)
 	return images
 }
 
-// GatherOrdered is Gather on a GPU that has the orders, uint8 [OrderBytes * n], already. Whoever makes them checks them (pixel.Check).
-func (s *Scope) GatherOrdered(records []byte, orders torch.Tensor, n int, spec pixel.OutSpec) torch.Tensor {
+// GatherOrdered is Gather on a GPU that has the records (see Records) and the orders, uint8 [OrderBytes * n], already. Whoever makes them checks them (pixel.Check).
+func (s *Scope) GatherOrdered(records, orders torch.Tensor, n int, spec pixel.OutSpec) torch.Tensor {
 	images := s.roomFor(n, spec)
 	c := s.Child()
 	defer c.Close()
@@ -103,8 +103,7 @@ func (s *Scope) roomFor(n int, spec pixel.OutSpec) torch.Tensor {
 }
 
 // gather runs the kernel.
-func (s *Scope) gather(images torch.Tensor, records []byte, orders torch.Tensor, n int, spec pixel.OutSpec) {
-	from := s.there(records)
+func (s *Scope) gather(images, records, orders torch.Tensor, n int, spec pixel.OutSpec) {
 	if s.err != nil {
 		return
 	}
@@ -114,7 +113,7 @@ func (s *Scope) gather(images torch.Tensor, records []byte, orders torch.Tensor,
 		out.mean[i], out.scale[i] = C.float(mean[i]), C.float(scale[i])
 	}
 	message := s.message()
-	if status := C.mp_gather(handle(from), handle(orders), C.int64_t(n), &out, handle(images), &message[0]); status != C.MP_OK {
+	if status := C.mp_gather(handle(records), handle(orders), C.int64_t(n), &out, handle(images), &message[0]); status != C.MP_OK {
 		s.Fail(check(status, "gather", message))
 	}
 }

@@ -24,31 +24,32 @@ import (
 // scope that has failed before ends it with that error. A ready serves one call. On a GPU GradInto then returns when the device
 // has finished, and ready counts what the device has finished. With a nil ready it does not wait for a GPU.
 func (s *Scope) GradInto(loss torch.Tensor, f *Flat, into torch.Tensor, ready *Progress) {
-	s.GradIntoBeside(loss, f, into, ready, torch.Tensor{})
+	s.GradIntoBeside(loss, f, into, Signals{Progress: ready}, torch.Tensor{})
+}
+
+// Signals report how much of a buffer a backward pass has written. Either may be nil.
+type Signals struct {
+	Progress *Progress // for goroutines: see GradInto
+	Marks    *Marks    // for a GPU's other streams; the host does not wait
 }
 
 // GradIntoBeside is GradInto, and returns d loss / d beside too, for a leaf that is none of f's, in the same backward pass;
 // the zero Tensor for an undefined beside.
-func (s *Scope) GradIntoBeside(loss torch.Tensor, f *Flat, into torch.Tensor, ready *Progress, beside torch.Tensor) torch.Tensor {
+func (s *Scope) GradIntoBeside(loss torch.Tensor, f *Flat, into torch.Tensor, signals Signals, beside torch.Tensor) torch.Tensor {
 	var grad torch.Tensor
 	if s.err == nil && Defined(beside) {
 		grad = s.call("empty_like", beside)
 	}
 	var final *C.int64_t
-	if ready != nil {
+	if ready := signals.Progress; ready != nil {
 		final = (*C.int64_t)(unsafe.Pointer(ready.from))
 		defer func() { ready.end(s.err) }()
 	}
-	s.gradInto(loss, f, into, final, nil, beside, grad)
+	s.gradInto(loss, f, into, final, signals.Marks, beside, grad)
 	if s.err != nil {
 		return torch.Tensor{}
 	}
 	return grad
-}
-
-// GradIntoMarked is GradInto that does not wait for a GPU, and lets marks, which may be nil, say when it has written what.
-func (s *Scope) GradIntoMarked(loss torch.Tensor, f *Flat, into torch.Tensor, marks *Marks) {
-	s.gradInto(loss, f, into, nil, marks, torch.Tensor{}, torch.Tensor{})
 }
 
 // gradInto writes the gradient of beside, where that is defined, into grad.

@@ -22,8 +22,8 @@ const TallySize = 3
 
 // Tally writes into report [at...] how many images' label has the greatest of the logits [N K], how many one of the five
 // greatest, and the mean loss. labels are int64 [N]. A loss that is no finite number stops the report. limbs [32] gets the same,
-// with a hash of the images, as tallies travel in a sum.
-func (s *Scope) Tally(logits, labels, loss torch.Tensor, hash uint64, report torch.Tensor, at int, limbs torch.Tensor) {
+// with a hash of the images, int64 [1], as tallies travel in a sum.
+func (s *Scope) Tally(logits, labels, loss, hash, report torch.Tensor, at int, limbs torch.Tensor) {
 	if s.err != nil {
 		return
 	}
@@ -35,10 +35,10 @@ func (s *Scope) Tally(logits, labels, loss torch.Tensor, hash uint64, report tor
 			return
 		}
 		message := c.message()
-		if status := C.mp_tally(handle(logits), handle(labels), handle(loss), C.uint64_t(hash), handle(report), C.int64_t(at), handle(limbs), &message[0]); status != C.MP_OK {
+		if status := C.mp_tally(handle(logits), handle(labels), handle(loss), handle(hash), handle(report), C.int64_t(at), handle(limbs), &message[0]); status != C.MP_OK {
 			c.Fail(check(status, "tally", message))
 		}
-		runtime.KeepAlive(labels)
+		runtime.KeepAlive([]torch.Tensor{labels, hash})
 	})
 }
 

@@ -58,7 +58,7 @@ func TestTallyCountsRanks(t *testing.T) {
 	on(t, func(s *Scope) error {
 		for _, loss := range []float32{1.5, nan, float32(math.Inf(1)), 1e13} {
 			report := s.Zeros(Float64, 1+2*TallySize)
-			s.Tally(From(s, logits, 5, 6), From(s, labels, 5), From(s, []float32{loss}), 77, report, 1+TallySize, s.Zeros(Float32, 32))
+			s.Tally(From(s, logits, 5, 6), From(s, labels, 5), From(s, []float32{loss}), s.Keys([]uint64{77}), report, 1+TallySize, s.Zeros(Float32, 32))
 			got := Values[float64](s, report)
 			stopped := float64(truth(loss != 1.5))
 			if s.Err() != nil || got[0] != stopped || got[4] != 2 || got[5] != 3 || math.Float32bits(float32(got[6])) != math.Float32bits(loss) {

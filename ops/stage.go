@@ -60,8 +60,8 @@ func (s *Stage) Emptied(records []byte) {
 	}
 }
 
-// there returns records on the device: those that it keeps, those on their way to it, or a copy made now.
-func (s *Scope) there(records []byte) torch.Tensor {
+// Records returns records on the device, as uint8: those that it keeps, those on their way to it, or a copy made now.
+func (s *Scope) Records(records []byte) torch.Tensor {
 	at := unsafe.SliceData(records)
 	if kept, ok := s.device.kept.Load(at); ok {
 		return kept.(torch.Tensor)

@@ -58,7 +58,7 @@ func (v *viewRun) run(ctx context.Context) error {
 	}
 	err := v.advance(ctx)
 	if v.alone {
-		err = errors.Join(err, v.replica.Hear(0))
+		err = errors.Join(err, v.replica.Synchronize(0))
 		v.replica.Drop()
 	}
 	return err
@@ -74,8 +74,6 @@ func (v *viewRun) join(ctx context.Context) error {
 	v.group = &meteredGroup{Group: g, progressed: v.control.progressed}
 	if v.alone = g.Size() == 1 && v.replica.StepsAlone(); v.alone {
 		v.replica.Drop()
-	} else {
-		v.replica.DropGraph()
 	}
 	return nil
 }

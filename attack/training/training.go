@@ -59,12 +59,12 @@ func New(c Config) (*Recipe, error) {
 
 // Attack returns the attack for radius eps, above 0; the step size is scaled with it. No sample ends early: every image gets
 // all steps, as in the authors' programs. Free has no attack of its own.
-func (r *Recipe) Attack(eps float64) (attack.Attack, error) {
+func (r *Recipe) Attack(eps float64) (*attack.Static, error) {
 	name, o := r.options(eps)
 	if name == "" {
 		return nil, fmt.Errorf("train by %q: no such strategy, or one without an attack of its own: %w", r.Strategy, attack.ErrConfig)
 	}
-	a, err := attack.New(name, o)
+	a, err := attack.NewStatic(name, o)
 	if err != nil {
 		return nil, fmt.Errorf("train by %s: %w", r.Strategy, err)
 	}
@@ -103,9 +103,8 @@ type Logits struct {
 	Attacked torch.Tensor
 }
 
-// Loss returns the mean loss of a batch, a scalar in float32 at least. labels are its N classes.
-func (r *Recipe) Loss(s *ops.Scope, z Logits, labels []int64) torch.Tensor {
-	classes := ops.From(s, labels, int64(len(labels)))
+// Loss returns the mean loss of a batch, a scalar in float32 at least. classes are int64 [N].
+func (r *Recipe) Loss(s *ops.Scope, z Logits, classes torch.Tensor) torch.Tensor {
 	switch r.Strategy {
 	case TRADES:
 		return trades(s, z, classes, r.Beta, r.Smoothing)

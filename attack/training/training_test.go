@@ -102,7 +102,7 @@ func TestLossesAndGradientsEqualTheirPlainTwins(t *testing.T) {
 		}
 		on(t, func(s *ops.Scope) error {
 			z := Logits{Clean: s.Leaf(ops.From(s, clean, n, k)), Attacked: s.Leaf(ops.From(s, attacked, n, k))}
-			loss := recipe.Loss(s, z, labels)
+			loss := recipe.Loss(s, z, ops.From(s, labels, n))
 			want := plain(strategy, cleanRows, attackedRows, labels, recipe.Beta, recipe.Smoothing)
 			if got := s.Item(loss); math.Abs(got-want) > 1e-6*math.Abs(want) {
 				t.Errorf("%s: loss %.9g, want %.9g", strategy, got, want)
@@ -205,14 +205,27 @@ func TestAttacksGoAsFarAsTheyMay(t *testing.T) {
 			t.Fatal(err)
 		}
 		a, err := r.Attack(eps)
-		if err != nil {
+		full, fullErr := r.Attack(r.Eps) // the batch's sizes count, not its own
+		general, generalErr := attack.New(r.options(eps))
+		if err := errors.Join(err, fullErr, generalErr); err != nil {
 			t.Fatal(err)
 		}
 		on(t, func(s *ops.Scope) error {
 			x := s.Offset(s.Zeros(ops.Float32, 2, 3, 4, 4), .5)
-			got, err := a.Perturb(context.Background(), s, flat{}, attack.Batch{X: x, Labels: []int64{0, 1}, Keys: []uint64{1, 2}})
+			x = s.Add(x, s.Scale(s.Uniform(x, s.Keys([]uint64{8, 9})), .5))
+			b := attack.Batch{X: x, Labels: []int64{0, 1}, Keys: []uint64{1, 2}}
+			got, err := full.Perturb(context.Background(), s, flat{}, attack.StaticBatch{
+				X: x, Labels: ops.From(s, b.Labels, 2), Keys: s.Keys(attack.StartKeys(b.Keys)), Sizes: ops.From(s, a.Sizes(), 2),
+			})
 			if err != nil {
 				return err
+			}
+			want, err := general.Perturb(context.Background(), s, flat{}, b)
+			if err != nil {
+				return err
+			}
+			if !slices.Equal(ops.Values[float32](s, got.X), ops.Values[float32](s, want.X)) {
+				t.Errorf("%s: the static attack gives other images than the general one", strategy)
 			}
 			far := 0.0
 			for _, d := range ops.Values[float32](s, s.Sub(got.X, x)) {

@@ -38,7 +38,7 @@ func reported(ctx context.Context, d *ops.Device) (out []float64, err error) {
 		}
 		report, travels, sum := s.Zeros(ops.Float64, 1+ops.TallySize), s.Zeros(ops.Float32, limbs), s.Zeros(ops.Float32, elements)
 		loss := s.Abs(tensor(s, "loss", ops.Float32, 1))
-		s.Tally(tensor(s, "logits", ops.Float32, images, classes), ops.From(s, labels, images), loss, 1<<40+3, report, 1, travels)
+		s.Tally(tensor(s, "logits", ops.Float32, images, classes), ops.From(s, labels, images), loss, ops.From(s, []int64{1<<40 + 3}, 1), report, 1, travels)
 		var shards []torch.Tensor
 		for i := range 3 {
 			shards = append(shards, tensor(s, fmt.Sprint("shard ", i), ops.Float32, elements))

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
+	"mp/model"
 	"mp/ops"
 )
 
@@ -27,8 +29,8 @@ func TestGraphsChangeNoWeights(t *testing.T) {
 		recorded            int // graphs, at least
 	}{
 		{name: "a worker that is killed", setting: "PRETEND_GPUS=1", killed: true, recorded: 1},
-		{name: "little memory", setting: "PRETEND_MEMORY=0.05", recorded: 2},
-		{name: "a GPU without graphs", setting: "PRETEND_NO_GRAPHS=1", says: "are not recorded as a CUDA graph"},
+		{name: "little memory", setting: "PRETEND_MEMORY=0.046", recorded: 2},
+		{name: "a GPU without graphs", setting: "PRETEND_NO_GRAPHS=1", says: "are not captured as a CUDA graph"},
 		{name: "graphs that are wrong", setting: "PRETEND_WRONG_GRAPHS=1", says: "as a CUDA graph gave other bits", recorded: 1},
 	} {
 		log := filepath.Join(t.TempDir(), "log")
@@ -54,6 +56,65 @@ func TestGraphsChangeNoWeights(t *testing.T) {
 		}
 		if recorded < c.recorded {
 			t.Errorf("with %s %d steps are recorded, want %d or more", c.name, recorded, c.recorded)
+		}
+	}
+}
+
+// dropoutNet is what mp_trainer.export writes of a small network with batch norm, drop path and dropout.
+const dropoutNet = `{"version":1,"name":"Net","torch":"2.11.0","classes":4,"side":32,"any_side":true,"layers":{"stem":"%12"},"kept":{},"constants":[],"result":"%18","values":[
+["parameter","conv.weight",[8,3,3,3]],["parameter","norm.weight",[8]],["parameter","norm.bias",[8]],["buffer","norm.running_mean",[8]],["buffer","norm.running_var",[8]],
+["parameter","branch.weight",[8,8,1,1]],["parameter","branch.bias",[8]],["parameter","head.weight",[4,8]],["parameter","head.bias",[4]],["input"],
+["conv2d","%9","%0",null,[2,2],[1,1]],["batch_norm","%10","%1","%2","%3","%4",0.01,0.001],["relu","%11"],["conv2d","%12","%5","%6"],["drop_path","%13",0.2],
+["add.Tensor","%12","%14"],["mean.dim","%15",[2,3],false],["dropout","%16",0.3],["linear","%17","%7","%8"]]}`
+
+// withDropoutNet returns the arguments that train dropoutNet.
+func withDropoutNet(t *testing.T) []string {
+	t.Helper()
+	graph, err := model.PackGraph(dropoutNet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "job.yaml")
+	if err := os.WriteFile(file, fmt.Appendf(nil, "model: net.safetensors\ngraph: %q\n", graph), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return []string{"--job", file}
+}
+
+// Every strategy gives the same weights with graphs as without, while eps grows; on one GPU, and on two that do not keep the images.
+func TestAdversarialStepsAreCaptured(t *testing.T) {
+	t.Parallel()
+	data, net := paint(t), withDropoutNet(t)
+	for _, c := range []struct {
+		args   string
+		gpus   int
+		reason string // why it is not captured
+	}{
+		{args: "pgd --adv-steps 2 --adv-awp 0.01 --adv-batch-norm train", gpus: 2},
+		{args: "trades --adv-steps 2", gpus: 1},
+		{args: "mart --adv-steps 1", gpus: 1},
+		{args: "nfgsm", gpus: 1},
+		{args: "free --adv-steps 2", gpus: 2, reason: "free adversarial training"},
+		{args: "fgsm-rs --adv-clean 0.5", gpus: 1, reason: "--adv-clean"},
+	} {
+		args := slices.Concat(net, strings.Fields("--shards 2 --batch-size 4 --adv-watch-images 4 --adv-start 0 --adv-warmup 1 --adversarial "+c.args))
+		want := train(t, data, nil, append(slices.Clone(args), "--gpus", "0", "--cuda-graphs=false")...)
+		log := filepath.Join(t.TempDir(), "log")
+		settings := []string{"PRETEND_LOG=" + log, fmt.Sprint("PRETEND_GPUS=", c.gpus)}
+		if c.gpus > 1 {
+			settings = append(settings, "PRETEND_FREE=1000")
+		}
+		got, said := trainAloud(t, data, settings, append(args, "--gpus", "all")...)
+		if got.SHA256 != want.SHA256 {
+			t.Errorf("%s: weights of %d GPUs are %s, of one without graphs %s", c.args, c.gpus, got.SHA256, want.SHA256)
+		}
+		events, err := ReadLog(log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		counts, err := Count(events)
+		if lines := strings.Count(said, "CUDA graph"); err != nil || (c.reason == "") != (counts.Graphs > 3) || (c.reason == "") != (lines == 0) || lines > c.gpus || !strings.Contains(said, c.reason) {
+			t.Errorf("%s: %d graphs are launched (%v), want the reason %q:\n%s", c.args, counts.Graphs, err, c.reason, said)
 		}
 	}
 }

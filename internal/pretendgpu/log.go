@@ -12,7 +12,7 @@ import (
 // Event is something that a process asked of its GPU.
 type Event struct {
 	Process, GPU int
-	What         string // copy, wait, kernel, library, allocate, set, graph, ask or context; captured: what a graph will do
+	What         string // copy, wait, kernel, library, allocate, set, graph, ask or context; captured: what a graph will do; signal: an event that a graph records
 	Detail       string // such as "down 1024 pageable" of a copy, the name of a kernel or of a function of cuBLAS or cuDNN, and "event 1.5" of a wait: the process's seconds on a processor
 }
 

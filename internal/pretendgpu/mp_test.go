@@ -87,7 +87,10 @@ func train(t *testing.T, data string, settings []string, args ...string) localcl
 // trainAloud returns what people are told, too.
 func trainAloud(t *testing.T, data string, settings []string, args ...string) (localcluster.Result, string) {
 	t.Helper()
-	code, stdout, stderr := run(t, "mp", settings, append([]string{"train", data, "--model", "simplenet", "--epochs", "1", "--image-size", "32", "--batch-size", "8",
+	if !slices.Contains(args, "--job") { // which names its own
+		args = append([]string{"--model", "simplenet"}, args...)
+	}
+	code, stdout, stderr := run(t, "mp", settings, append([]string{"train", data, "--epochs", "1", "--image-size", "32", "--batch-size", "8",
 		"--precision", "fp32", "--shards", "4", "--pictures=false", "--http", "none", "--json", "--runs", t.TempDir()}, args...)...)
 	var r localcluster.Result
 	if err := json.Unmarshal([]byte(stdout), &r); code != localcluster.ExitDone || err != nil {
@@ -129,11 +132,11 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 		t.Error("the weights are the same although streams do not wait for the images: this test cannot fail")
 	}
 	// Alone: labels and orders of all shards up, one report down, and one wait for that of the step before.
-	stepCosts(t, log, Counts{Waits: 1, Up: 1, Down: 1, BytesUp: 1100, BytesDown: 112})
-	// Two: exponents and integers of each bucket down, and the gradient's norm; images, labels, keys and orders of two shards up, and exponents and the other
+	stepCosts(t, log, Counts{Waits: 1, Up: 1, Down: 1, BytesUp: 1152, BytesDown: 112})
+	// Two: exponents and integers of each bucket down, and the gradient's norm; the images of two shards up, their labels and orders, and exponents and the other
 	// GPU's integers of each bucket. A wait for each bucket's, and one for the time that the step took. In so few steps there is still new room for images on their way.
 	const buckets, shards, sum, images = 4, 2, 1_266_000, 200_000
-	stepCosts(t, shared, Counts{Waits: 2*buckets + 1, Up: 4*shards + 2*buckets, Down: 2*buckets + 1, BytesUp: sum + images, BytesDown: sum, Allocations: 1})
+	stepCosts(t, shared, Counts{Waits: 2*buckets + 1, Up: shards + 1 + 2*buckets, Down: 2*buckets + 1, BytesUp: sum + images, BytesDown: sum, Allocations: 1})
 	eachHasOne(t, shared)
 
 	evaluate := []string{"evaluate", data, "--checkpoint", one.Checkpoint, "--json"}

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"text/tabwriter"
 	"time"
@@ -18,19 +19,30 @@ import (
 // stepsTable asks for the table of `make gpu-steps`, with the host's time.
 const stepsTable = "STEPS_TABLE"
 
-// counted are the networks whose steps are counted: all for the table, else one without and one with batch norm, which take a few seconds.
-func counted() []string {
+// counted are the workloads whose steps are counted, each a network and perhaps an adversarial strategy: all networks for the table, else one
+// without and one with batch norm, which take a few seconds.
+func counted() [][]string {
+	models := job.ModelNames()
 	if os.Getenv(stepsTable) == "" {
-		return []string{job.ModelSimpleNet, job.ModelSceneNet}
+		models = []string{job.ModelSimpleNet, job.ModelSceneNet}
 	}
-	return job.ModelNames()
+	return append(slices.Collect(slices.Chunk(models, 1)), []string{job.ModelSceneNet, job.AdversarialPGD}, []string{job.ModelSceneNet, job.AdversarialTRADES})
+}
+
+// argsOf returns the options of a workload. Attacks have 10 steps.
+func argsOf(workload []string) []string {
+	args := []string{"--model", workload[0]}
+	if len(workload) > 1 {
+		args = append(args, "--adversarial", workload[1], "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
+	}
+	return args
 }
 
 // A GPU that has all shards is kept busy: in a steady step nobody waits for it more than once, and little crosses the bus.
 func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 	t.Parallel()
 	const batch = 256
-	steps := 6
+	steps := 8
 	if os.Getenv(stepsTable) != "" { // checkpoints at an epoch's end use processors too
 		steps = 30
 	}
@@ -41,12 +53,13 @@ func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 		}
 	}
 	table := tabwriter.NewWriter(t.Output(), 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(table, "model\twaits\tbytes up\tbytes down\tallocations\tstarted\trecorded\thost\twithout graphs\t")
+	fmt.Fprintln(table, "training\twaits\tbytes up\tbytes down\tallocations\tstarted\trecorded\thost\twithout graphs\t")
 	defer table.Flush()
-	for _, model := range counted() {
+	for _, workload := range counted() {
+		model := strings.Join(workload, " ")
 		train := func(epochs int, graphs bool, settings ...string) {
-			train(t, data, append(settings, "PRETEND_IDLE=1"), fmt.Sprintf("--cuda-graphs=%t", graphs), "--epochs", fmt.Sprint(epochs), "--gpus", "0", "--shards", "1", "--model", model, "--image-size", "128",
-				"--batch-size", fmt.Sprint(batch), "--precision", "bf16")
+			train(t, data, append(settings, "PRETEND_IDLE=1"), append(argsOf(workload), fmt.Sprintf("--cuda-graphs=%t", graphs), "--epochs", fmt.Sprint(epochs), "--gpus", "0", "--shards", "1",
+				"--image-size", "128", "--batch-size", fmt.Sprint(batch), "--precision", "bf16")...)
 		}
 		log := filepath.Join(t.TempDir(), "log")
 		train(1, true, "PRETEND_LOG="+log)

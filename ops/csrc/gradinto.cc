@@ -13,6 +13,7 @@
 #include <vector>
 
 #include "cuda.h"
+#include "graph.h"
 #include "guard.h"
 #include "marks.h"
 
@@ -58,7 +59,11 @@ class Frontier {
     auto &written = marks_->written;
     if (device.is_cpu() || (from > 0 && !written.empty() && written.back().first - from < mp_marks::kApart)) return;
     written.emplace_back(from, c10::Event(device.type()));
-    written.back().second.record(c10::impl::VirtualGuardImpl(device.type()).getStream(device));
+    c10::Event &event = written.back().second;
+    const c10::impl::VirtualGuardImpl cuda(device.type());
+    if (!marks_->captured) return event.record(cuda.getStream(device));
+    event.record(cuda.getDefaultStream(device));  // creates it, outside the capture
+    mp::launched(mp::launcher<decltype(mp_cuda_graph_event)>("mp_cuda_graph_event")(event.eventId(), cuda.getStream(device).native_handle()), "capture an event");
   }
   void tell(int64_t from) { __atomic_store_n(word_, from, __ATOMIC_RELEASE); }
   void arrive() {
@@ -127,7 +132,7 @@ std::unordered_set<ag::Node *> ends(const at::Tensor &loss) {
 
 }  // namespace
 
-mp_marks *mp_marks_new(void) { return new mp_marks; }
+mp_marks *mp_marks_new(int captured) { return new mp_marks{{}, captured != 0}; }
 
 void mp_marks_free(mp_marks *marks) {
   char nobody[MP_ERR];  // a GPU that fails says so to whoever computes on it

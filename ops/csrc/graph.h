@@ -30,6 +30,8 @@ int mp_copy_up(mp_tensor to, const void *from, int64_t bytes, char *err);
 // The functions of cuda/graph.cc, found by dlsym: they see CUDA's types and libtorch's allocator, a c10::DeviceAllocator. A result other than 0 is
 // a cudaError_t.
 int mp_cuda_graph_begin(void *allocator, int gpu, void *stream, void **graph);
+// Adds a node to the stream's capture that records the event in each launch, so that other streams can wait for a part of the graph.
+int mp_cuda_graph_event(void *event, void *stream);
 int mp_cuda_graph_end(void *graph);
 int mp_cuda_graph_launch(void *graph, void *stream);
 void mp_cuda_graph_free(void *graph);

@@ -11,4 +11,5 @@
 struct mp_marks {
   static constexpr int64_t kApart = 1 << 16;            // elements; sums ask for whole buckets
   std::vector<std::pair<int64_t, c10::Event>> written;  // from this element on, at this event; elements fall
+  bool captured = false;                                // in a graph
 };

@@ -48,7 +48,8 @@ int mp_grad(mp_tensor loss, const mp_tensor *inputs, int n, int allow_unused, mp
 // finished. Null: nobody looks, and the call does not wait for a GPU. Frees the graph. Returns when all is written. A leaf must not take part in two such calls at once.
 // marks, or null, gets what mp_fixed_begin_exponents waits for on a GPU.
 typedef struct mp_marks mp_marks;
-mp_marks *mp_marks_new(void);
+// Marks that are captured in a graph are set by each of its launches, and must outlive it.
+mp_marks *mp_marks_new(int captured);
 void mp_marks_free(mp_marks *marks);
 int mp_grad_into(mp_tensor loss, const mp_tensor *leaves, const mp_tensor *views, const int64_t *offsets, int n,
                  int64_t *final_from, mp_marks *marks, char *err);
@@ -220,8 +221,9 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, int bits, mp_t
 // Whether a device can do a whole step by itself: mp_tally, mp_fixed_sum and mp_update have kernels for it.
 int mp_steps_alone(int gpu);
 // Counts how a shard did, into report (float64) from element `at` on: images [N] whose label had the greatest of the logits [N K],
-// or one of the five greatest, and their mean loss. limbs [32] gets the tally as it travels in a sum, with a hash. The report's first element becomes 1 where the loss is no finite number.
-int mp_tally(mp_tensor logits, mp_tensor labels, mp_tensor loss, uint64_t hash, mp_tensor report, int64_t at, mp_tensor limbs, char *err);
+// or one of the five greatest, and their mean loss. limbs [32] gets the tally as it travels in a sum, with a hash, int64 [1].
+// The report's first element becomes 1 where the loss is no finite number.
+int mp_tally(mp_tensor logits, mp_tensor labels, mp_tensor loss, mp_tensor hash, mp_tensor report, int64_t at, mp_tensor limbs, char *err);
 // Copies a tensor as it will be after all that the device was asked for, without waiting; mp_read_arrived waits for the copy, and
 // does no more where bytes is null.
 int mp_read_later(mp_tensor t, mp_reading **reading, char *err);

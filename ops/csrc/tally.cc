@@ -11,7 +11,7 @@
 #include "guard.h"
 #include "reading.h"
 
-int mp_tally(mp_tensor logits, mp_tensor labels, mp_tensor loss, uint64_t hash, mp_tensor report, int64_t at, mp_tensor limbs, char *err) {
+int mp_tally(mp_tensor logits, mp_tensor labels, mp_tensor loss, mp_tensor hash, mp_tensor report, int64_t at, mp_tensor limbs, char *err) {
   return mp::guard(err, [&] {
     at::Tensor &x = mp::tensor(logits), &y = mp::tensor(labels), &mean = mp::tensor(loss), &out = mp::tensor(report), &travels = mp::tensor(limbs);
     TORCH_CHECK(x.dim() == 2 && x.is_contiguous() && x.scalar_type() == at::kFloat && y.scalar_type() == at::kLong && y.numel() == x.size(0) &&
@@ -19,26 +19,29 @@ int mp_tally(mp_tensor logits, mp_tensor labels, mp_tensor loss, uint64_t hash, 
                 "tally: logits ", x.scalar_type(), " ", x.sizes(), ", labels ", y.scalar_type(), " ", y.sizes(), ", loss ", mean.scalar_type(), " ", mean.sizes());
     TORCH_CHECK(out.scalar_type() == at::kDouble && at > 0 && at + 3 <= out.numel(), "tally: place ", at, " in a report of ", out.sizes());
     TORCH_CHECK(travels.scalar_type() == at::kFloat && travels.is_contiguous() && travels.numel() == mp::kLimbs, "tally: limbs ", travels.sizes());
-    for (const at::Tensor &t : {y, mean, out, travels}) TORCH_CHECK(t.device() == x.device(), "tally: a tensor is on ", t.device());
-    const float *rows = x.const_data_ptr<float>();
-    const auto *label = y.const_data_ptr<int64_t>();
-    double *stopped = out.mutable_data_ptr<double>(), *tally = stopped + at;
+    const at::Tensor &fingerprint = mp::tensor(hash);
+    TORCH_CHECK(fingerprint.scalar_type() == at::kLong && fingerprint.numel() == 1, "tally: hash ", fingerprint.scalar_type(), " ", fingerprint.sizes());
+    for (const at::Tensor &t : {y, mean, fingerprint, out, travels}) TORCH_CHECK(t.device() == x.device(), "tally: a tensor is on ", t.device());
     const int64_t n = x.size(0), classes = x.size(1);
-    if (x.is_cuda()) {
-      mp::launched(mp::launcher<decltype(mp_cuda_tally)>("mp_cuda_tally")(rows, label, n, classes, mean.const_data_ptr<float>(), hash, tally, stopped,
-                                                                       travels.mutable_data_ptr<float>(), x.get_device(),
-                                                                       mp::stream_of(x)),
+    if (auto *launch = x.is_cuda() ? mp::launcher<decltype(mp_cuda_tally)>("mp_cuda_tally") : nullptr) {
+      double *stopped = out.mutable_data_ptr<double>();
+      mp::launched(launch(x.const_data_ptr<float>(), y.const_data_ptr<int64_t>(), n, classes, mean.const_data_ptr<float>(), fingerprint.const_data_ptr<int64_t>(),
+                          stopped + at, stopped, travels.mutable_data_ptr<float>(), x.get_device(), mp::stream_of(x)),
                    "launch tally");
       return;
     }
+    // These are copies only on a GPU without our CUDA library.
+    const at::Tensor rows = x.cpu(), label = y.cpu(), host_report = out.cpu(), host_limbs = travels.cpu();
+    double *stopped = host_report.mutable_data_ptr<double>(), *tally = stopped + at;
     tally[0] = tally[1] = 0;
     for (int64_t i = 0; i < n; i++) {
-      const int rank = mp::above(rows + i * classes, classes, label[i]);
+      const int rank = mp::above(rows.const_data_ptr<float>() + i * classes, classes, label.const_data_ptr<int64_t>()[i]);
       tally[0] += rank < 1, tally[1] += rank < 5;
     }
-    tally[2] = *mean.const_data_ptr<float>();
-    mp::write_limbs(travels.mutable_data_ptr<float>(), n, static_cast<uint64_t>(tally[0]), static_cast<uint64_t>(tally[1]), tally[2], hash);
+    tally[2] = mean.item<float>();
+    mp::write_limbs(host_limbs.mutable_data_ptr<float>(), n, static_cast<uint64_t>(tally[0]), static_cast<uint64_t>(tally[1]), tally[2], fingerprint.item<int64_t>());
     if (!(tally[2] * static_cast<double>(n) < mp::kLossLimit)) *stopped = 1;
+    if (x.is_cuda()) out.copy_(host_report), travels.copy_(host_limbs);
   });
 }
 

@@ -7,7 +7,7 @@ namespace {
 
 constexpr int kThreads = 256;
 
-__global__ void count(const float *logits, const int64_t *labels, int64_t n, int64_t classes, const float *loss, uint64_t hash, double *tally, double *stopped,
+__global__ void count(const float *logits, const int64_t *labels, int64_t n, int64_t classes, const float *loss, const int64_t *hash, double *tally, double *stopped,
                       float *limbs) {
   __shared__ unsigned first, five;
   if (threadIdx.x == 0) first = five = 0;
@@ -22,13 +22,13 @@ __global__ void count(const float *logits, const int64_t *labels, int64_t n, int
   tally[0] = first;
   tally[1] = five;
   tally[2] = *loss;
-  mp::write_limbs(limbs, n, first, five, tally[2], hash);
+  mp::write_limbs(limbs, n, first, five, tally[2], *hash);
   if (!(tally[2] * static_cast<double>(n) < mp::kLossLimit)) *stopped = 1;  // also where it is no number
 }
 
 }  // namespace
 
-int mp_cuda_tally(const float *logits, const int64_t *labels, int64_t n, int64_t classes, const float *loss, uint64_t hash, double *tally, double *stopped,
+int mp_cuda_tally(const float *logits, const int64_t *labels, int64_t n, int64_t classes, const float *loss, const int64_t *hash, double *tally, double *stopped,
                   float *limbs, int gpu, void *stream) {
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
   count<<<1, kThreads, 0, static_cast<cudaStream_t>(stream)>>>(logits, labels, n, classes, loss, hash, tally, stopped, limbs);

@@ -1,4 +1,4 @@
-// How a shard's images did, in one source for the CPU (tally.cc) and the GPU (tally.cu). The plain-Go twin is Count in worker/train.
+// How a shard's images did, in one source for the CPU (tally.cc) and the GPU (tally.cu). The plain-Go twin is count in worker/train.
 #pragma once
 
 #include <math.h>
@@ -34,5 +34,5 @@ MP_HOST_DEVICE inline void write_limbs(float *to, uint64_t images, uint64_t firs
 }  // namespace mp
 
 // The launcher of tally.cu, found by dlsym. stream is a cudaStream_t of that GPU; a result other than 0 is a cudaError_t.
-extern "C" int mp_cuda_tally(const float *logits, const int64_t *labels, int64_t n, int64_t classes, const float *loss, uint64_t hash, double *tally, double *stopped,
+extern "C" int mp_cuda_tally(const float *logits, const int64_t *labels, int64_t n, int64_t classes, const float *loss, const int64_t *hash, double *tally, double *stopped,
                              float *limbs, int gpu, void *stream);

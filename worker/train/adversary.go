@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
 
@@ -22,7 +23,7 @@ type adversary struct {
 	ways [2]*training.Recipe // the job's; after a collapse, where the job asks for it, PGD
 
 	gradients attack.Diagnostics // of the attacks since the last validation
-	counts    torch.Tensor       // those that gradients does not include yet, on the device; undefined: none
+	counts    torch.Tensor       // those that gradients does not include yet, on the device: see observe
 }
 
 // Purposes of keys, so that two uses for the same sample share nothing.
@@ -56,6 +57,33 @@ func (a *adversary) eps() float64 {
 	return eps
 }
 
+// regime is what decides the kernels of the next update in adversarial training. In natural training it is the zero value.
+type regime struct {
+	way     *training.Recipe
+	started bool // the natural epochs are over
+	attacks bool // the strategy has an attack of its own, and eps is above 0
+}
+
+func (a *adversary) regime() regime {
+	if a == nil {
+		return regime{}
+	}
+	return regime{way: a.way(), started: a.sinceStart() >= 0, attacks: a.way().Strategy != training.Free && a.eps() > 0}
+}
+
+// pack returns the sizes and keys of a shard's attack, for unpack; nothing if there is none.
+func (a *adversary) pack(b *data.Batch) ([]byte, error) {
+	if !a.regime().attacks {
+		return nil, nil
+	}
+	static, err := a.way().Attack(a.eps())
+	if err != nil {
+		return nil, err
+	}
+	keys := attack.StartKeys(attack.Keys(a.r.Spec.Seed^keyAttack, uint64(a.r.Updates(a.r.At)), b.Draws))
+	return slices.Concat(ops.BytesOf(static.Sizes()), ops.BytesOf(keys)), nil
+}
+
 // Net is the replica's network as attacks see it. mode is that of its layers.
 func (r *Replica) Net(mode model.Mode) *attack.Net {
 	n := &attack.Net{Mean: r.InputSpec.Mean, Std: r.InputSpec.Std, Forward: func(s *ops.Scope, z torch.Tensor) torch.Tensor {
@@ -69,43 +97,44 @@ func (r *Replica) Net(mode model.Mode) *attack.Net {
 }
 
 // forward attacks a shard's images and runs the network on them; before, where the job asks for it, the weights are moved
-// against that loss (see settle).
-func (a *adversary) forward(ctx context.Context, s *ops.Scope, b *data.Batch) forwardResult {
-	x := Images(s, b) // [N 3 S S], normalised
+// against that loss.
+func (a *adversary) forward(ctx context.Context, s *ops.Scope, in inputs) forwardResult {
 	var seen forwardResult
-	attacked := x
-	if a.ways[0].Strategy == training.Free {
-		seen, attacked = a.replayed(s, b, x)
-	} else {
-		attacked = a.Attacked(ctx, s, b, x)
+	attacked := in.images
+	switch {
+	case s.Err() != nil:
+		return seen
+	case in.way.Strategy == training.Free:
+		seen, attacked = a.replayed(s, in.batch, in.images)
+	case in.attacks:
+		attacked = s.Run(func(c *ops.Scope) torch.Tensor { return a.attack(ctx, c, in) })
 	}
-	if a.r.Spec.AdvAWP > 0 && a.sinceStart() >= 0 {
-		a.moveWeights(s, b, x, attacked)
+	if a.r.Spec.AdvAWP > 0 && in.started {
+		a.moveWeights(s, in, attacked)
 	}
-	l := a.learn(s, b, x, attacked)
+	l := a.learn(s, in, attacked)
 	seen.logits, seen.loss = l.logits, l.loss
 	return seen
 }
 
 // learn runs the network in training mode on normalised images, and on the clean ones too where the loss compares both.
-func (a *adversary) learn(s *ops.Scope, b *data.Batch, clean, attacked torch.Tensor) forwardResult {
-	r, way := a.r, a.way()
+func (a *adversary) learn(s *ops.Scope, in inputs, attacked torch.Tensor) forwardResult {
+	r := a.r
 	forward := func(x torch.Tensor) torch.Tensor {
 		if r.Spec.Precision == job.BF16 {
 			x = s.To(x, ops.BFloat16)
 		}
-		return r.Model.Forward(s, x, model.Mode{Train: true, Keys: s.Keys(b.Keys)})
+		return r.Model.Forward(s, x, model.Mode{Train: true, Keys: in.keys})
 	}
 	var z training.Logits
-	natural := a.sinceStart() < 0
-	if way.Weighs() && !natural {
-		z.Clean = forward(clean)
+	if in.way.Weighs() && in.started {
+		z.Clean = forward(in.images)
 	}
 	z.Attacked = forward(attacked)
-	if natural || b.Soft != nil { // soft targets are of weighted classes, which no strategy that weighs has
-		return forwardResult{logits: z.Attacked, loss: s.CrossEntropy(z.Attacked, targets(s, b), r.smoothing(), ops.ReduceMean)}
+	if !in.started || in.classes > 0 { // soft targets are of weighted classes, which no strategy that weighs has
+		return forwardResult{logits: z.Attacked, loss: s.CrossEntropy(z.Attacked, in.targets, r.smoothing(), ops.ReduceMean)}
 	}
-	return forwardResult{logits: z.Attacked, loss: way.Loss(s, z, b.Labels)}
+	return forwardResult{logits: z.Attacked, loss: in.way.Loss(s, z, in.labels)}
 }
 
 // CleanRows are the images of a batch that stay as they are, chosen by their own keys.
@@ -120,57 +149,52 @@ func (a *adversary) CleanRows(b *data.Batch) (clean, attacked []int) {
 	return clean, attacked
 }
 
-// Attacked returns x [N 3 S S] with all but the clean images attacked. The network is in the mode that the job says, and its
+// attack returns the images [N 3 S S] with all but the clean ones attacked. The network is in the mode that the job says, and its
 // running statistics are left as they were.
-func (a *adversary) Attacked(ctx context.Context, s *ops.Scope, b *data.Batch, x torch.Tensor) torch.Tensor {
-	r, eps := a.r, a.eps()
-	clean, rows := a.CleanRows(b)
-	if eps == 0 || len(rows) == 0 {
-		return x
-	}
-	attackBy, err := a.way().Attack(eps)
+func (a *adversary) attack(ctx context.Context, s *ops.Scope, in inputs) torch.Tensor {
+	r, n := a.r, in.n
+	static, err := in.way.Attack(a.eps())
 	if err != nil {
 		s.Fail(err)
 		return torch.Tensor{}
 	}
-	batch, keys := attack.Batch{}, []uint64(nil)
-	mode := model.Mode{Train: r.Spec.AdvBatchNorm == job.NormTrain}
-	seeds := attack.Keys(r.Spec.Seed^keyAttack, uint64(r.Updates(r.At)), b.Draws)
-	for _, i := range rows {
-		batch.Labels, batch.Keys = append(batch.Labels, b.Labels[i]), append(batch.Keys, seeds[i])
-		keys = append(keys, b.Keys[i])
+	var index torch.Tensor // of the attacked images; undefined: all
+	if r.Spec.AdvClean > 0 {
+		_, rows := a.CleanRows(in.batch)
+		if n = len(rows); n == 0 {
+			return in.images
+		}
+		if n < in.n {
+			index = ops.From(s, wide(rows), int64(n))
+		}
 	}
-	mode.Keys = s.Keys(keys)
+	some := func(t torch.Tensor) torch.Tensor {
+		if ops.Defined(index) {
+			return s.Rows(t, index)
+		}
+		return t
+	}
+	mode := model.Mode{Train: r.Spec.AdvBatchNorm == job.NormTrain, Keys: some(in.keys)}
 	net := r.Net(mode)
 	if r.Spec.AdvPrecision == job.BF16 {
 		net.DType = ops.BFloat16
 	}
-	c := s.Child()
-	defer c.Close()
-	some := x
-	if len(clean) > 0 {
-		some = c.Rows(x, ops.From(c, wide(rows), int64(len(rows))))
-	}
-	batch.X = net.Pixels(c, some)
-	found, err := attackBy.Perturb(ctx, c, net, batch)
+	found, err := static.Perturb(ctx, s, net, attack.StaticBatch{X: net.Pixels(s, some(in.images)), Labels: some(in.labels), Keys: some(in.attackKeys), Sizes: in.attackSizes})
 	if err != nil {
-		c.Fail(err)
+		s.Fail(err)
 		return torch.Tensor{}
 	}
-	a.observe(c, found.GradientPeak, len(rows))
+	a.observe(s, found.GradientPeak, n)
 	if mode.Train {
-		c.CopyInto(r.Model.Buffers.Buffer(), r.Before)
+		s.CopyInto(r.Model.Buffers.Buffer(), r.Before)
 	}
-	moved := net.Normalise(c, found.X)
-	if len(clean) > 0 {
-		all := c.Scale(x, 1)
-		c.PutRows(all, ops.From(c, wide(rows), int64(len(rows))), moved)
-		moved = all
+	moved := net.Normalise(s, found.X)
+	if !ops.Defined(index) {
+		return moved
 	}
-	if c.Err() != nil {
-		return torch.Tensor{}
-	}
-	return s.Adopt(c.Release(moved))
+	all := s.Scale(in.images, 1)
+	s.PutRows(all, index, moved)
+	return all
 }
 
 func wide(rows []int) []int64 {
@@ -181,38 +205,21 @@ func wide(rows []int) []int64 {
 	return out
 }
 
-// moveWeights moves the weights along the gradient of this shard's own loss, until settle.
-func (a *adversary) moveWeights(s *ops.Scope, b *data.Batch, clean, attacked torch.Tensor) {
+// moveWeights moves the weights along the gradient of this shard's own loss, until restore.
+func (a *adversary) moveWeights(s *ops.Scope, in inputs, attacked torch.Tensor) {
 	r := a.r
 	c := s.Child()
 	defer c.Close()
 	grads := c.Zeros(ops.Float32, r.Model.Params.Len())
-	c.GradInto(a.learn(c, b, clean, attacked).loss, r.Model.Params, grads, nil)
+	c.GradInto(a.learn(c, in, attacked).loss, r.Model.Params, grads, nil)
 	c.CopyInto(r.Model.Buffers.Buffer(), r.Before)
-	if c.Err() != nil {
-		return
+	if !ops.Defined(r.unmoved) { // in an eager step, so it is no memory of a graph
+		r.unmoved = c.Release(c.Zeros(ops.Float32, r.Model.Params.Len()))
 	}
-	r.unmoved = c.Release(c.Scale(r.Model.Params.Buffer(), 1))
+	c.CopyInto(r.unmoved, r.Model.Params.Buffer())
+	r.weightsMoved = c.Err() == nil
 	training.MoveWeights(c, r.Model.Params, grads, r.Spec.AdvAWP)
 	r.Beat()
-}
-
-// settle puts the weights back where they were before a shard moved them.
-func (r *Replica) settle() error {
-	if !ops.Defined(r.unmoved) {
-		return nil
-	}
-	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
-		r.Model.Params.CopyFrom(s, r.unmoved)
-		ops.Free(r.unmoved)
-		r.unmoved = torch.Tensor{}
-		return s.Err()
-	})
-	if err != nil {
-		r.Whole = false
-		return fmt.Errorf("put the weights back: %w", err)
-	}
-	return nil
 }
 
 // newAdversary returns what the replica's job asks for, nil for none.

@@ -111,23 +111,22 @@ func about(subject string, warnings []string) []string {
 
 // observe counts the gradient peaks [N 1 1 1] of a shard's attack, as attack.Result has them. The counts stay on the device until the validation.
 func (a *adversary) observe(s *ops.Scope, peaks torch.Tensor, images int) {
-	counts := attack.CountGradients(s, peaks)
-	if s.Err() != nil {
-		return
+	s.AddInPlace(s.Narrow(a.counts, 0, 0, 2), attack.CountGradients(s, peaks))
+	s.Call("add_.Scalar", s.Narrow(a.counts, 0, 2, 1), float64(images))
+}
+
+// counters returns the tensor that observe adds to; undefined in natural training.
+func (a *adversary) counters() torch.Tensor {
+	if a == nil {
+		return torch.Tensor{}
 	}
-	a.gradients.Images += images
-	if ops.Defined(a.counts) {
-		s.AddInPlace(a.counts, counts)
-	} else {
-		a.counts = s.Release(counts)
-	}
+	return a.counts
 }
 
 // collect moves the counts of observe to a.gradients.
 func (a *adversary) collect(s *ops.Scope) error {
-	if ops.Defined(a.counts) {
-		a.gradients.AddGradients(s, s.Adopt(a.counts))
-		a.counts = torch.Tensor{}
-	}
+	a.gradients.AddGradients(s, s.Narrow(a.counts, 0, 0, 2))
+	a.gradients.Images += int(s.Item(s.Narrow(a.counts, 0, 2, 1)))
+	s.Call("zero_", a.counts)
 	return s.Err()
 }

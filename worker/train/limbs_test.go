@@ -21,7 +21,7 @@ func TestADeviceWritesTheLimbsOfATally(t *testing.T) {
 		err := device.Do(t.Context(), func(s *ops.Scope) error {
 			logits := []float32{9, 1, 2, 3, 4, 5, 5, 4, 3, 2, 1, 0, 5, 4, 3, 2, 1, 0}
 			limbs := s.Zeros(ops.Float32, TallyLimbs)
-			s.Tally(ops.From(s, logits, 3, 6), ops.From(s, []int64{0, 4, 5}, 3), ops.From(s, []float32{float32(loss)}), want.Hash, s.Zeros(ops.Float64, 1+ops.TallySize), 1, limbs)
+			s.Tally(ops.From(s, logits, 3, 6), ops.From(s, []int64{0, 4, 5}, 3), ops.From(s, []float32{float32(loss)}), s.Keys([]uint64{want.Hash}), s.Zeros(ops.Float64, 1+ops.TallySize), 1, limbs)
 			if got := ReadLimbs(ops.Values[float32](s, limbs)); s.Err() == nil && got != want {
 				t.Errorf("a mean loss of %g: got %+v, want %+v", loss, got, want)
 			}

@@ -52,15 +52,21 @@ type Replica struct {
 	Adversary *adversary   // nil: images are not attacked
 	signs     []int32      // of the perturbation of the batch under way: see replay.go
 	Held      []int32      // training images that are held out, for the watchdog, ascending; nil: none
-	unmoved   torch.Tensor // the weights while they are perturbed; else undefined
+	unmoved   torch.Tensor // the weights while they are perturbed; undefined before the first time
+
+	weightsMoved, statisticsMoved bool // by the shard under way: see restore
 
 	Before    torch.Tensor    // the model's buffers before the step
 	Sum       *Vector         // what the group adds up in a step
 	Shards    map[int]*Vector // finished shards of the next update
 	spare     []*Vector
-	integers  []int32    // see Integers
-	freeRooms func()     // frees what is page-locked
-	returning *Returning // the sum that comes back to the device, or nil
+	integers  []int32      // see Integers
+	freeRooms func()       // frees what is page-locked
+	returning *Returning   // the sum that comes back to the device, or nil
+	computed  []shardInfo  // shards of the next update, by their places in the report
+	report    torch.Tensor // float64 [reportShards + ops.TallySize * shards]
+	marks     *ops.Marks   // of the last eager backward pass
+	graph     stepGraph
 	ahead     ahead
 
 	Whole   bool           // holds a state: first values, a checkpoint's, or a peer's
@@ -119,6 +125,10 @@ func (r *Replica) build(s *ops.Scope) error {
 	}
 	r.Layout = newLayout(r.Model)
 	r.Before = s.Release(s.Zeros(ops.Float32, r.Model.Buffers.Len()))
+	r.allocateReport(s)
+	if r.Adversary != nil {
+		r.Adversary.counts = s.Release(s.Zeros(ops.Float64, 3))
+	}
 	return s.Err()
 }
 
@@ -214,7 +224,11 @@ func (r *Replica) Close() {
 			ops.Free(v.Whole)
 		}
 		ops.Free(r.Before)
+		r.graph.free()
 		r.ahead.free()
+		r.marks.Free()
+		ops.Free(r.report)
+		r.marks, r.report = nil, torch.Tensor{}
 		ops.Free(r.unmoved)
 		if r.Adversary != nil {
 			ops.Free(r.Adversary.counts)

@@ -29,7 +29,7 @@ type Snapshot struct {
 
 // Snapshot copies the state as it stands.
 func (r *Replica) Snapshot() (*Snapshot, error) {
-	if err := r.Hear(0); err != nil {
+	if err := r.Synchronize(0); err != nil {
 		return nil, err
 	}
 	meta, err := r.Meta()

@@ -13,45 +13,107 @@ import (
 	"mp/ops"
 )
 
-// Shard computes one shard's gradients, running statistics and tally, weighted by its share of the step's images. They
-// depend on the shard alone: every shard starts from the statistics before the step, and leaves them so. ready, which may
-// be nil, hears what is final. ctx ends an attack between two of its steps, and nothing else.
+// BeginStep announces that Shard will be called so many times for the next update. alone: CommitAlone follows, and no other worker takes part.
+func (r *Replica) BeginStep(shards int, alone bool) {
+	r.graph.step, r.graph.staged = stepShape{shards, alone}, nil
+	r.ahead.summed = false
+}
+
+// Shard computes one shard's gradients, running statistics and tally, weighted by its share of the step's images. They depend on the shard alone:
+// every shard starts from the state before the step, and leaves it so. On a GPU the work is only enqueued, and for a CUDA graph not before the
+// step's last shard. ready, which may be nil, signals what is final. ctx ends an attack between two of its steps, and nothing else.
 func (r *Replica) Shard(ctx context.Context, b *data.Batch, ready *Ready) error {
+	packed, err := r.pack(b)
+	if err != nil {
+		return err
+	}
+	if r.capturable(b) {
+		return r.stage(ctx, b, packed, ready)
+	}
 	into, err := r.Slot(context.Background(), b.Shard)
 	if err != nil {
 		return err
 	}
-	weight := float64(len(b.IDs)) / float64(r.Images(b.Step))
-	err = r.Device.Do(context.Background(), func(s *ops.Scope) error {
-		whole, statistics := into.Whole, r.Model.Buffers.Buffer()
-		s.CopyInto(r.Before, statistics)
-		l := r.forward(ctx, s, b)
-		scores, mean := ops.Values[float32](s, l.logits), s.Item(l.loss)
-		if err := s.Err(); err != nil {
-			return err
-		}
-		t := Count(scores, b.Labels)
-		t.AddLoss(mean*float64(t.Images), int(t.Images))
-		t.Hash = Fingerprints(b.Draws)
-		if r.Layout.Stats > 0 {
-			s.CopyInto(s.Narrow(whole, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)), s.Scale(statistics, weight))
-		}
-		r.writeTally(s, into, t)
-		progress := ready.begin()
-		if progress == nil {
-			progress = ops.NewProgress() // it waits for a GPU: others are told how long a shard takes
-		}
-		moves := s.GradIntoBeside(s.Scale(l.loss, weight), r.Model.Params, whole, progress, l.images)
-		s.CopyInto(statistics, r.Before) // not earlier: the backward pass wants them as the forward pass left them
-		into.Signs = r.Adversary.moved(s, l, moves)
+	err = r.enqueue(func(s *ops.Scope) {
+		in := unpack(s, r.kindOf(b), ops.From(s, packed, int64(len(packed))))
+		in.images, in.batch = Images(s, b), b
+		r.compute(ctx, s, in, output{into, len(r.computed), r.marked(ready)})
+	})
+	if err == nil {
+		r.finish(infoOf(b))
+	}
+	return err
+}
+
+// output is where the results of a shard go.
+type output struct {
+	vector *Vector
+	place  int    // among the step's shards in the report
+	ready  *Ready // may be nil
+}
+
+// compute is the work of a shard: attack, forward pass, tally and backward pass.
+func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out output) {
+	into, statistics := out.vector.Whole, r.Model.Buffers.Buffer()
+	s.CopyInto(r.Before, statistics)
+	r.statisticsMoved = s.Err() == nil
+	l := r.forward(ctx, s, in)
+	s.Tally(l.logits, in.labels, l.loss, in.hash, r.report, reportShards+ops.TallySize*out.place, s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs))
+	if r.Layout.Stats > 0 {
+		s.CopyInto(s.Narrow(into, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)), s.Scale(statistics, in.weight))
+	}
+	if s.Err() != nil { // ready must not signal a tally that was not written
+		return
+	}
+	imageGrad := s.GradIntoBeside(s.Scale(l.loss, in.weight), r.Model.Params, into, out.ready.backward(), l.images)
+	out.vector.Signs = r.Adversary.moved(s, l, imageGrad)
+	r.restore(s) // not earlier: the backward pass needs the state as the forward pass left it
+}
+
+// restore undoes what a shard changes of the state: running statistics, and perturbed weights.
+func (r *Replica) restore(s *ops.Scope) {
+	if r.weightsMoved {
+		r.Model.Params.CopyFrom(s, r.unmoved)
+	}
+	if r.statisticsMoved {
+		s.CopyInto(r.Model.Buffers.Buffer(), r.Before)
+	}
+	if s.Err() == nil {
+		r.weightsMoved, r.statisticsMoved = false, false
+	}
+}
+
+// enqueue runs f, which computes shards, on the device. If it fails, the state is as before.
+func (r *Replica) enqueue(f func(s *ops.Scope)) error {
+	err := r.Device.DoAgain(context.Background(), func(s *ops.Scope) error {
+		r.restore(s) // after a first try that ran out of memory
+		f(s)
 		return s.Err()
 	})
-	err = errors.Join(err, r.settle())
-	if err != nil {
-		return err
+	if err == nil {
+		return nil
 	}
-	into.final = true
-	return nil
+	if failed := r.Device.Do(context.Background(), func(s *ops.Scope) error { r.restore(s); return s.Err() }); failed != nil {
+		r.Whole = false
+		return errors.Join(err, fmt.Errorf("restore the state: %w", failed))
+	}
+	return err
+}
+
+// shardInfo is what the host knows of a shard without synchronizing.
+type shardInfo struct {
+	shard, images int
+	hash          uint64
+}
+
+func infoOf(b *data.Batch) shardInfo { return shardInfo{b.Shard, len(b.IDs), Fingerprints(b.Draws)} }
+
+// finish notes that shards are computed, or enqueued.
+func (r *Replica) finish(shards ...shardInfo) {
+	for _, c := range shards {
+		r.Shards[c.shard].final = true
+	}
+	r.computed = append(r.computed, shards...)
 }
 
 // forwardResult is the loss of a shard, and what is counted of it.
@@ -65,13 +127,13 @@ type forwardResult struct {
 	clean  []int        // images that have none
 }
 
-// forwardResult runs the network on a shard's images, attacked where the job says so.
-func (r *Replica) forward(ctx context.Context, s *ops.Scope, b *data.Batch) forwardResult {
+// forward runs the network on a shard's images, attacked where the job says so.
+func (r *Replica) forward(ctx context.Context, s *ops.Scope, in inputs) forwardResult {
 	if r.Adversary != nil {
-		return r.Adversary.forward(ctx, s, b)
+		return r.Adversary.forward(ctx, s, in)
 	}
-	logits := r.Model.Forward(s, Images(s, b), model.Mode{Train: true, Keys: s.Keys(b.Keys)})
-	return forwardResult{logits: logits, loss: s.CrossEntropy(logits, targets(s, b), r.smoothing(), ops.ReduceMean)}
+	logits := r.Model.Forward(s, in.images, model.Mode{Train: true, Keys: in.keys})
+	return forwardResult{logits: logits, loss: s.CrossEntropy(logits, in.targets, r.smoothing(), ops.ReduceMean)}
 }
 
 // Commit applies a sum over all shards, and what free adversarial training keeps beside: the only thing that moves a run on.
@@ -114,41 +176,4 @@ func (r *Replica) apply(s *ops.Scope, stopped torch.Tensor) (norm torch.Tensor) 
 	}
 	r.optimizer.Step(s, grads, update)
 	return update.Norm
-}
-
-// Images returns the batch's images [N 3 S S] on the device, in the precision and layout that the loader was asked for.
-func Images(s *ops.Scope, b *data.Batch) torch.Tensor {
-	if b.X == nil {
-		return toChannels(s, s.Gather(b.Records, b.Index, b.Warps, b.Spec), b.Channels)
-	}
-	d := ops.Float32
-	if b.BFloat16() {
-		d = ops.BFloat16
-	}
-	side := int64(b.Size)
-	x := s.Wrap(b.X, d, b.ChannelsLast(), int64(len(b.IDs)), 3, side, side)
-	if !s.Device().IsCPU() {
-		x = s.ToDevice(x)
-	}
-	return toChannels(s, x, b.Channels)
-}
-
-// toChannels returns RGB images [N 3 S S] as they are, or for one channel their luma [N 1 S S]. Its form leaves gray pixels exact.
-func toChannels(s *ops.Scope, x torch.Tensor, channels int) torch.Tensor {
-	if channels != 1 {
-		return x
-	}
-	return s.Run(func(c *ops.Scope) torch.Tensor {
-		r, g, b := c.Narrow(x, 1, 0, 1), c.Narrow(x, 1, 1, 1), c.Narrow(x, 1, 2, 1)
-		return c.Add(r, c.Add(c.Scale(c.Sub(g, r), 0.587), c.Scale(c.Sub(b, r), 0.114)))
-	})
-}
-
-// targets returns labels [N] or, for mixed images and weighted classes, what the loss multiplies [N K] log-probabilities with.
-func targets(s *ops.Scope, b *data.Batch) torch.Tensor {
-	n := int64(len(b.Labels))
-	if b.Soft != nil {
-		return ops.From(s, b.Soft, n, int64(len(b.Soft))/n)
-	}
-	return ops.From(s, b.Labels, n)
 }

@@ -1,200 +1,268 @@
 package train
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc64"
 	"slices"
+	"time"
 
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data"
-	"mp/model"
+	"mp/job"
 	"mp/ops"
 	"mp/ops/pixel"
 )
 
-// A step of a GPU that needs nobody is the same calls each time, and the host takes longer to make them than a fast GPU to do what they ask
-// for. So they are recorded, from the images to the sum of the gradients, and one call starts them all. What differs between steps is copied to a
-// place on the GPU first; the update has the learning rate and other numbers in its arguments, and stays a call of its own.
+// The host takes longer to launch the kernels of a step than a fast GPU to run them. So a worker's shards of a step are captured as one CUDA graph,
+// from the records to the gradients. Their inputs are first staged at fixed addresses on the GPU. The update stays outside, because its
+// arguments hold the learning rate.
 
-// recordAfter is the number of steps of a kind that are computed before one is recorded: libraries load and choose their kernels in the first.
-const recordAfter = 2
+const (
+	// captureAfter is the number of eager steps of a kind before its capture: libraries load and choose their kernels in the first.
+	captureAfter = 2
+	// longestCaptured bounds the duration of a captured step. A longer one gains nothing, and a replay reports no progress to the coordinator.
+	longestCaptured = time.Second
+)
 
-// stepGraph is a recorded step, or what is to become one.
+// stepGraph is a captured step, or what is to become one.
 type stepGraph struct {
-	off     bool // steps are not recorded, or not any more
+	step   stepShape   // of the step under way
+	staged []shardInfo // its shards that wait for the last one
+	failed bool        // a capture did, so none is tried again
+	reason string      // why steps were last reported not to be captured
+
 	kind    stepKind
-	done    int          // steps of the kind that were computed call by call since there is no graph
-	here    []byte       // what the step under way is told
-	there   torch.Tensor // the same on the device, uint8
-	told    int          // shards of the step under way that it knows of
-	waiting bool         // they wait for the graph
+	eager   int            // steps of the kind since there is no graph
+	host    []byte         // inputs and orders of all shards
+	device  torch.Tensor   // the same on the GPU, uint8
+	records []torch.Tensor // of each shard, if the pack is not resident
+
 	graph   *ops.Graph
+	vectors []*Vector  // that it writes
+	marks   *ops.Marks // of its last backward pass; nil if alone
 }
 
-// stepKind is what is fixed in a recorded step.
+// stepShape holds the arguments of BeginStep.
+type stepShape struct {
+	shards int
+	alone  bool // the graph includes the sum
+}
+
+// stepKind is what is fixed in a graph.
 type stepKind struct {
-	first   *byte // of the pack's records, which lie on the device
-	spec    pixel.OutSpec
-	images  int // of a shard
-	classes int // of soft labels; 0: there are none
+	stepShape
+	shardKind
+	spec        pixel.OutSpec
+	recordBytes int // of a shard; 0: the pack is resident
+	ordersAt    int // where a shard's orders follow its inputs
 }
 
-// bytes is the length of what a shard is told: labels, keys, orders of images and soft labels, to a multiple of 16.
-func (k stepKind) bytes() int { return (k.images*(8+8+ops.OrderBytes+4*k.classes) + 15) / 16 * 16 }
+// stride is the number of staged bytes of a shard.
+func (k stepKind) stride() int { return aligned(k.ordersAt + k.n*ops.OrderBytes) }
 
-// AskAlone is Ask for a device that does the whole step. It may leave the shard for CommitAhead.
-func (r *Replica) AskAlone(b *data.Batch) error {
-	g := &r.ahead.steps
-	if !r.records(b) {
-		return r.Ask(b, nil)
+func aligned(bytes int) int { return (bytes + 15) / 16 * 16 }
+
+// capturable reports whether a shard's step can be captured. An epoch's last, smaller batch and the rest of a step that a fault interrupted run
+// eagerly and leave the graph as it is.
+func (r *Replica) capturable(b *data.Batch) bool {
+	switch {
+	case r.Device.IsCPU():
+	case !r.Device.StepsAlone():
+		r.notCaptured("libmpcuda.so is missing or does not run on this GPU")
+	case r.graph.failed || !r.Device.Graphs():
+	case r.Spec.Adversarial == job.AdversarialFree:
+		r.notCaptured("free adversarial training keeps its perturbation on the host")
+	case r.Spec.AdvClean > 0 && r.Adversary.regime().attacks:
+		r.notCaptured("with --adv-clean the number of attacked images differs between steps")
+	default:
+		return b.X == nil && r.graph.step.shards > 0 && len(r.computed) == 0 && r.Images(b.Step) == r.Spec.BatchSize
 	}
+	return false
+}
+
+// notCaptured reports a reason once.
+func (r *Replica) notCaptured(reason string) {
+	if r.graph.reason != reason {
+		r.graph.reason = reason
+		r.Tell("graph", "training steps are not captured as a CUDA graph, so the host launches each kernel: "+reason, false)
+	}
+}
+
+// stage puts a shard's inputs where a graph reads them. With the step's last shard it enqueues all of them.
+func (r *Replica) stage(ctx context.Context, b *data.Batch, packed []byte, ready *Ready) error {
 	if err := pixel.Check(len(b.Records)/b.Spec.RecordBytes(), b.Index, b.Warps, b.Spec); err != nil {
 		return err
 	}
-	i, n := len(r.ahead.computed), g.kind.bytes()
-	told := ops.AppendOrders(slices.Concat(ops.BytesOf(b.Labels), ops.BytesOf(b.Keys)), b.Index, b.Warps)
-	copy(g.here[i*n:], append(told, ops.BytesOf(b.Soft)...))
-	g.told++
-	return r.ask(b, func(s *ops.Scope, into torch.Tensor) {
-		if i == 0 {
-			g.waiting = g.graph.Alive()
+	g, i := &r.graph, len(r.graph.staged)
+	kind := stepKind{stepShape: g.step, shardKind: r.kindOf(b), spec: b.Spec, ordersAt: aligned(len(packed))}
+	if !r.Device.Kept(b.Records) {
+		kind.recordBytes = len(b.Records)
+	}
+	err := r.enqueue(func(s *ops.Scope) {
+		if kind != g.kind {
+			g.allocate(s, kind)
 		}
-		if g.waiting {
-			return
+		if kind.recordBytes > 0 && s.Err() == nil {
+			s.CopyInto(g.records[i], s.Records(b.Records))
 		}
-		s.CopyUp(s.Narrow(g.there, 0, int64(i*n), int64(n)), g.here[i*n:(i+1)*n])
-		r.compute(s, i, r.givenThere(s, i), into, r.ahead.before[r.ahead.turn].model, nil)
 	})
+	if err == nil {
+		_, err = r.Slot(context.Background(), b.Shard)
+	}
+	if err != nil {
+		return err
+	}
+	room := g.host[i*kind.stride():]
+	copy(room, packed)
+	copy(room[kind.ordersAt:], ops.AppendOrders(nil, b.Index, b.Warps))
+	if g.staged = append(g.staged, infoOf(b)); len(g.staged) < kind.shards {
+		return nil
+	}
+	if err := r.enqueue(func(s *ops.Scope) { r.launch(ctx, s, ready) }); err != nil {
+		return err
+	}
+	r.finish(g.staged...)
+	r.ahead.summed = kind.alone
+	return nil
 }
 
-// records says whether the step that a shard belongs to is, or can become, a recorded one, and makes room for what that is told.
-func (r *Replica) records(b *data.Batch) bool {
-	g := &r.ahead.steps
-	g.off = g.off || !r.Device.Graphs()
-	if g.off || b.X != nil || r.Images(b.Step) != r.Spec.BatchSize || !r.Device.Kept(b.Records) {
-		return false
+// launch enqueues the staged shards: by a replay if there is a graph, else eagerly.
+func (r *Replica) launch(ctx context.Context, s *ops.Scope, ready *Ready) {
+	g, vectors := &r.graph, r.vectorsOf(r.graph.staged)
+	s.CopyUp(g.device, g.host)
+	if g.graph.Alive() && slices.Equal(vectors, g.vectors) {
+		s.Launch(g.graph)
+		ready.setMarks(g.marks)
+		return
 	}
-	kind := stepKind{first: &b.Records[0], spec: b.Spec, images: len(b.IDs), classes: len(b.Soft) / len(b.IDs)}
-	if kind == g.kind {
-		return true
+	if g.graph != nil { // it writes other vectors, or was freed for its memory
+		g.dropGraph()
 	}
-	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
-		g.free()
-		*g = stepGraph{kind: kind, here: make([]byte, kind.bytes()*r.Spec.Shards)}
-		g.there = s.Release(s.Zeros(ops.Uint8, int64(len(g.here))))
-		return s.Err()
-	})
-	if err != nil { // whoever computes next hears of it
-		g.kind = stepKind{}
+	if g.eager+1 != captureAfter {
+		r.computeStaged(ctx, s, vectors, r.marked(ready))
+	} else {
+		ready.setMarks(nil) // the sum waits for all that follows
+		clock := s.StartClock()
+		r.computeStaged(ctx, s, vectors, nil)
+		clock.Stop(s)
+		switch took, err := clock.Read(); {
+		case err != nil || s.Err() != nil:
+			s.Fail(err)
+		case took > longestCaptured:
+			r.notCaptured(fmt.Sprintf("a step takes more than %s, so the launches do not matter", longestCaptured))
+		default:
+			r.capture(s, vectors)
+		}
 	}
-	return err == nil
+	if s.Err() == nil {
+		g.eager++
+	}
 }
 
-// givenThere is the i-th shard of what the step was told.
-func (r *Replica) givenThere(s *ops.Scope, i int) given {
-	g := &r.ahead.steps
-	n, k := int64(g.kind.images), int64(g.kind.classes)
-	at := int64(i * g.kind.bytes())
-	next := func(bytes int64) torch.Tensor {
-		at += bytes
-		return s.Narrow(g.there, 0, at-bytes, bytes)
-	}
-	out := given{labels: s.ViewAs(next(8*n), ops.Int64), weight: float64(n) / float64(r.Spec.BatchSize)}
-	out.mode = model.Mode{Train: true, Keys: s.ViewAs(next(8*n), ops.Int64)}
-	out.images = toChannels(s, s.GatherOrdered(r.Train.Records(), next(n*int64(ops.OrderBytes)), int(n), g.kind.spec), r.InputSpec.Channels)
-	out.wanted = out.labels
-	if k > 0 {
-		out.wanted = s.Reshape(s.ViewAs(next(4*n*k), ops.Float32), n, k)
-	}
-	return out
-}
-
-// step computes all shards that the device was told of, and their sum.
-func (r *Replica) step(s *ops.Scope, vectors []torch.Tensor) {
-	s.CopyInto(r.Before, r.Model.Buffers.Buffer())
+// computeStaged is the content of the graph. ready is for the last shard.
+func (r *Replica) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Vector, ready *Ready) {
+	g, k := &r.graph, r.graph.kind
 	for i, v := range vectors {
 		c := s.Child()
-		r.compute(c, i, r.givenThere(c, i), v, r.Before, nil)
+		staged := c.Narrow(g.device, 0, int64(i*k.stride()), int64(k.stride()))
+		var records torch.Tensor
+		if k.recordBytes > 0 {
+			records = g.records[i]
+		} else {
+			records = c.Records(r.Train.Records())
+		}
+		in, out := unpack(c, k.shardKind, staged), output{vector: v, place: i}
+		orders := c.Narrow(staged, 0, int64(k.ordersAt), int64(k.n*ops.OrderBytes))
+		in.images = toChannels(c, c.GatherOrdered(records, orders, k.n, k.spec), r.InputSpec.Channels)
+		if i == len(vectors)-1 {
+			out.ready = ready
+		}
+		r.compute(ctx, c, in, out)
 		c.Close()
 	}
-	r.fixedSum(s, vectors)
-}
-
-// launch does the step that waits for the graph.
-func (r *Replica) launch(s *ops.Scope, vectors []torch.Tensor) {
-	g := &r.ahead.steps
-	s.CopyUp(g.there, g.here)
-	if g.graph.Alive() {
-		s.Launch(g.graph)
-	} else { // it was freed since the first shard
-		r.step(s, vectors)
+	if k.alone {
+		r.sumOnDevice(s, vectors)
 	}
 }
 
-// record makes a graph of the step that was just computed, and keeps it if that gives the same bits. The sum is the same before and after.
-func (r *Replica) record(s *ops.Scope, vectors []torch.Tensor) {
-	g := &r.ahead.steps
-	if g.off || g.graph.Alive() || g.told != len(vectors) {
+// capture makes a graph of the shards that were just computed, and keeps it if its replay gives the same bits. Either way their results are
+// the same afterwards.
+func (r *Replica) capture(s *ops.Scope, vectors []*Vector) {
+	g := &r.graph
+	results := []torch.Tensor{s.Narrow(r.report, 0, reportShards, int64(ops.TallySize*len(vectors)))}
+	for _, v := range vectors {
+		results = append(results, v.Whole)
+	}
+	var ready *Ready
+	if g.kind.alone {
+		results = append(results, s.Narrow(r.Sum.Whole, 0, 0, int64(r.Layout.Grads+r.Layout.Stats)))
+	} else {
+		g.marks = ops.NewMarks(true)
+		ready = &Ready{Marks: g.marks}
+	}
+	stopped, statistics := s.Narrow(r.report, 0, reportStopped, 1), r.Model.Buffers.Buffer()
+	checked := append([]torch.Tensor{stopped, statistics, r.Model.Params.Buffer()}, results...)
+	want, rewind := checksum(s, checked), saved(s, stopped, statistics, r.Adversary.counters())
+	zero := s.Zeros(ops.Float32, 1)
+	for _, t := range results { // what the graph leaves out must not be there already
+		s.CopyInto(t, zero)
+	}
+	graph, err := s.Record(func(c *ops.Scope) { r.computeStaged(context.Background(), c, vectors, ready) })
+	g.graph, g.vectors = graph, vectors
+	if err == nil && checksum(s, checked) == want && s.Err() == nil {
+		rewind()
 		return
 	}
-	if g.done++; g.done < recordAfter {
-		return
-	}
-	results := []torch.Tensor{
-		s.Narrow(r.Sum.Whole, 0, 0, int64(r.Layout.Grads+r.Layout.Stats)),
-		s.Narrow(r.ahead.report, 0, reportStopped, 1), s.Narrow(r.ahead.report, 0, reportShards, int64(ops.TallySize*len(vectors))), // the norm is the update's
-	}
-	want, nothing := read(s, results), s.Zeros(ops.Float32, 1)
-	for _, t := range slices.Concat(results, vectors) { // what the graph leaves out must not be there already
-		s.CopyInto(t, nothing)
-	}
-	graph, err := s.Record(func(c *ops.Scope) { r.step(c, vectors) })
-	if got := read(s, results); err == nil && slices.EqualFunc(got, want, bytes.Equal) {
-		g.graph = graph
-		return
-	}
-	graph.Free()
+	g.dropGraph()
 	if s.Err() != nil { // the step fails, whatever the graph did
 		return
 	}
-	g.off = true
-	for i, t := range results {
-		s.CopyUp(t, want[i])
-	}
-	s.CopyInto(r.Model.Buffers.Buffer(), r.ahead.before[r.ahead.turn].model)
+	g.failed = true
+	r.weightsMoved = ops.Defined(r.unmoved)
+	r.restore(s)
+	rewind()
+	r.computeStaged(context.Background(), s, vectors, nil)
+	rewind()
 	if err != nil {
-		r.Tell("graph", fmt.Sprintf("training steps are not recorded as a CUDA graph, so that the host starts each of their kernels: %v", withoutAdvice(err)), false)
+		r.notCaptured(withoutAdvice(err))
 		return
 	}
-	r.Tell("graph", "a training step that was recorded as a CUDA graph gave other bits than the step itself, so that the graph is not used; training goes on without it", true)
+	r.Tell("graph", "a training step that was captured as a CUDA graph gave other bits than the step itself, so the graph is not used; training continues without it", true)
 }
 
-// DropGraph gives up what only a device that does whole steps needs.
-func (r *Replica) DropGraph() {
-	if g := &r.ahead.steps; ops.Defined(g.there) {
-		r.measure(func(*ops.Scope) { g.free() })
+// saved copies tensors, of which some may be undefined, and returns a function that writes the copies back.
+func saved(s *ops.Scope, tensors ...torch.Tensor) (rewind func()) {
+	tensors = slices.DeleteFunc(tensors, func(t torch.Tensor) bool { return !ops.Defined(t) })
+	var copies []torch.Tensor
+	for _, t := range tensors {
+		copies = append(copies, s.Scale(t, 1))
+	}
+	return func() {
+		for i, t := range tensors {
+			s.CopyInto(t, copies[i])
+		}
 	}
 }
 
-// read waits for tensors and returns their bytes.
-func read(s *ops.Scope, tensors []torch.Tensor) [][]byte {
-	out := make([][]byte, len(tensors))
-	for i, t := range tensors {
+// checksum synchronizes, and returns the CRC-64 of tensors.
+func checksum(s *ops.Scope, tensors []torch.Tensor) (sum uint64) {
+	table := crc64.MakeTable(crc64.ECMA)
+	for _, t := range tensors {
 		if s.Err() != nil {
-			return nil
+			return 0
 		}
-		out[i] = make([]byte, ops.Numel(t.Shape())*int64(ops.SizeOf(t.Dtype())))
-		if err := ops.Read(t, out[i]); err != nil {
-			s.Fail(err)
+		if bytes := make([]byte, ops.Numel(t.Shape())*int64(ops.SizeOf(t.Dtype()))); len(bytes) > 0 {
+			s.Fail(ops.Read(t, bytes))
+			sum = crc64.Update(sum, table, bytes)
 		}
 	}
-	return out
+	return sum
 }
 
-// withoutAdvice is an error without the advice for a GPU that fails: this one goes on.
+// withoutAdvice is an error without the advice for a GPU that fails: this one continues.
 func withoutAdvice(err error) string {
 	if t := new(ops.Trouble); errors.As(err, &t) {
 		return t.Text
@@ -202,12 +270,30 @@ func withoutAdvice(err error) string {
 	return err.Error()
 }
 
-// forget ends the step under way.
-func (g *stepGraph) forget() { g.told, g.waiting = 0, false }
+// allocate makes room for the inputs of another kind of step.
+func (g *stepGraph) allocate(s *ops.Scope, k stepKind) {
+	g.free()
+	g.host = make([]byte, k.stride()*k.shards)
+	g.device = s.Release(s.Zeros(ops.Uint8, int64(len(g.host))))
+	for i := 0; i < k.shards && k.recordBytes > 0; i++ {
+		g.records = append(g.records, s.Release(s.Zeros(ops.Uint8, int64(k.recordBytes))))
+	}
+	if s.Err() == nil {
+		g.kind = k
+	}
+}
 
-// free is called on the device.
-func (g *stepGraph) free() {
+// dropGraph is called on the device, as free is.
+func (g *stepGraph) dropGraph() {
 	g.graph.Free()
-	ops.Free(g.there)
-	g.there, g.kind = torch.Tensor{}, stepKind{}
+	g.marks.Free()
+	g.graph, g.vectors, g.marks, g.eager = nil, nil, nil, 0
+}
+
+func (g *stepGraph) free() {
+	g.dropGraph()
+	for _, t := range append(g.records, g.device) {
+		ops.Free(t)
+	}
+	g.kind, g.device, g.records = stepKind{}, torch.Tensor{}, nil
 }

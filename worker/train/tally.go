@@ -106,11 +106,9 @@ func (s Score) Validation(epoch, epochs, update int) metrics.Validation {
 	return metrics.Validation{Epoch: epoch, Epochs: epochs, Update: update, Images: s.Images, Loss: metrics.Value(s.Loss), Top1: s.Top1, Top5: s.Top5}
 }
 
-// Count tallies logits [N K], row by row, against labels. An image counts as first when no other class has a greater
+// count tallies logits [N K], row by row, against labels. An image counts as first when no other class has a greater
 // logit than its label; NaN never counts.
-func Count(logits []float32, labels []int64) Tally { return count(logits, labels, false) }
-
-// count is Count or, with argmax, the same with a tie going to the lower class, as in PyTorch.
+// With argmax a tie goes to the lower class, as in PyTorch.
 func count(logits []float32, labels []int64, argmax bool) Tally {
 	var t Tally
 	if len(labels) == 0 {

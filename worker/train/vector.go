@@ -3,6 +3,8 @@ package train
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"unsafe"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -113,12 +115,19 @@ func (r *Replica) Computed(shard int) bool {
 
 // forget gives up the shards of an update.
 func (r *Replica) forget() {
-	for _, v := range r.Shards {
-		r.spare = append(r.spare, v)
+	// In this order the next update's shards get the same vectors, which a graph needs.
+	for _, shard := range slices.Backward(slices.Sorted(maps.Keys(r.Shards))) {
+		r.spare = append(r.spare, r.Shards[shard])
 	}
 	clear(r.Shards)
-	r.ahead.computed = nil
-	r.ahead.steps.forget()
+	r.computed = nil
+}
+
+func (r *Replica) vectorsOf(shards []shardInfo) (vectors []*Vector) {
+	for _, c := range shards {
+		vectors = append(vectors, r.Shards[c.shard])
+	}
+	return vectors
 }
 
 // Shrink gives back the spare vectors beyond n.
@@ -127,7 +136,7 @@ func (r *Replica) Shrink(n int) error {
 		return nil
 	}
 	return r.Device.Do(context.Background(), func(*ops.Scope) error {
-		r.ahead.steps.free() // a graph writes into vectors that are spare now
+		r.graph.free() // a graph writes into vectors that are spare now
 		for _, v := range r.spare[n:] {
 			ops.Free(v.Whole)
 		}
@@ -135,17 +144,6 @@ func (r *Replica) Shrink(n int) error {
 		r.spare = r.spare[:n]
 		return nil
 	})
-}
-
-// writeTally writes a shard's tally into its vector.
-func (r *Replica) writeTally(s *ops.Scope, v *Vector, t Tally) {
-	if !r.OnDevice {
-		WriteLimbs(t, v.Host[r.Layout.Tally:])
-		return
-	}
-	limbs := make([]float32, TallyLimbs)
-	WriteLimbs(t, limbs)
-	s.CopyInto(s.Narrow(v.Whole, 0, int64(r.Layout.Tally), TallyLimbs), ops.From(s, limbs, TallyLimbs))
 }
 
 // toDevice makes r.Sum's vector that sum.
@@ -181,20 +179,41 @@ func floatsOf(b []byte) []float32 {
 	return unsafe.Slice((*float32)(unsafe.Pointer(unsafe.SliceData(b))), len(b)/4)
 }
 
-// Ready tells a sum what is final of the vector of a shard that is being computed.
+// Ready signals to a sum what is final of the vector of a shard that is being computed. For vectors in host memory it comes from NewReady and
+// the sum calls Wait. For vectors on a device it is the zero value, and Shard sets Marks.
 type Ready struct {
+	Marks *ops.Marks // the replica's, until its next shard; nil: the sum must wait for all that is enqueued
+
 	layout   layout
 	forward  chan struct{} // closed when statistics and tally are there
 	progress *ops.Progress // of the gradients
 }
 
-// begin says that the forward pass is over and returns what the backward pass tells; nil for nobody.
-func (r *Ready) begin() *ops.Progress {
+// backward signals the end of the forward pass, and returns the signals of the backward pass.
+func (r *Ready) backward() ops.Signals {
 	if r == nil {
-		return nil
+		return ops.Signals{}
 	}
-	close(r.forward)
-	return r.progress
+	if r.forward != nil {
+		close(r.forward)
+	}
+	return ops.Signals{Progress: r.progress, Marks: r.Marks}
+}
+
+func (r *Ready) setMarks(m *ops.Marks) {
+	if r != nil {
+		r.Marks = m
+	}
+}
+
+// marked gives ready new marks for an eager backward pass on a device.
+func (r *Replica) marked(ready *Ready) *Ready {
+	if ready != nil && r.OnDevice {
+		r.marks.Free()
+		r.marks = ops.NewMarks(false)
+		ready.Marks = r.marks
+	}
+	return ready
 }
 
 // Wait blocks until the elements from lo on are final.

@@ -1,5 +1,6 @@
 // Capture of streams, and graphs. A captured stream's work is kept in order, and a launch does all of it: arguments are those of the capture, and
 // what they point to is read then. mp and libtorch capture one stream at a time, so that a second one that joins is an error here.
+#include <algorithm>
 #include <cstdio>
 #include <cstring>
 
@@ -105,9 +106,21 @@ cudaError_t cudaGraphLaunch(cudaGraphExec_t graph, cudaStream_t handle) {
   const Lock lock(mutex());
   use_context();
   log("graph %zu", graph_of(graph)->calls);
-  stream_of(handle).ask([g = graph_of(graph), left_out = setting("PRETEND_WRONG_GRAPHS", 0) != 0 ? 1u : 0u] {
-    for (size_t i = 0; i + left_out < g->work.size(); i++) g->work[i]();
-  });
+  const std::shared_ptr<Graph> g = graph_of(graph);
+  const size_t end = g->work.size() - (setting("PRETEND_WRONG_GRAPHS", 0) != 0 && !g->work.empty());
+  size_t done = 0;
+  const auto run_to = [&](size_t to) {
+    stream_of(handle).ask([g, from = done, to = std::min(to, end)] {
+      for (size_t i = from; i < to; i++) g->work[i]();
+    });
+    done = to;
+  };
+  for (const Graph::Signal &signal : g->signals) {
+    run_to(signal.work);
+    log("signal %zu of %zu", signal.calls, g->calls);
+    cudaEventRecord(signal.event, handle);
+  }
+  run_to(end);
   return cudaSuccess;
 }
 

@@ -119,7 +119,8 @@ void capture(const c10::OperatorHandle &operation, Stack *stack, pretend::Stream
   for (size_t i = 0; i < n; i++) {
     c10::IValue &v = (*stack)[stack->size() - n + i];
     v = call.take(v, i);
-    if (call.used[i].defined()) v = call.used[i] = call.used[i].clone();
+    // Not a number that libtorch has wrapped in a CPU tensor: its copy would promote the result to float64.
+    if (call.used[i].defined() && call.given[i].is_cuda()) v = call.used[i] = call.used[i].clone();
   }
   Stack again(stack->end() - static_cast<std::ptrdiff_t>(n), stack->end());
   operation.redispatchBoxed(c10::DispatchKeySet(c10::DispatchKey::CPU), stack);

@@ -26,6 +26,12 @@ struct Graph {
   std::vector<std::function<void()>> work;
   size_t calls = 0;                           // of the host, which a launch saves
   std::vector<std::pair<void *, size_t>> made;  // results, in host memory
+
+  struct Signal {
+    cudaEvent_t event;   // external: each launch records it
+    size_t work, calls;  // that come before
+  };
+  std::vector<Signal> signals;
 };
 
 struct Capture {

@@ -115,9 +115,15 @@ cudaError_t cudaEventDestroy(cudaEvent_t event) {
   return cudaSuccess;
 }
 
-cudaError_t cudaEventRecordWithFlags(cudaEvent_t event, cudaStream_t handle, unsigned) {
+cudaError_t cudaEventRecordWithFlags(cudaEvent_t event, cudaStream_t handle, unsigned flags) {
   const Lock lock(mutex());
   Stream &s = stream_of(handle);
+  if (flags & cudaEventRecordExternal) {
+    if (!s.capture) return failed(cudaErrorIllegalState);
+    Graph &g = *s.capture->graph;
+    g.signals.push_back({event, g.work.size(), g.calls});
+    return cudaSuccess;
+  }
   const auto mark = std::make_shared<Mark>(Mark{&s, s.captured()});
   event_of(event)->mark = mark;
   if (!s.capture) s.ask([mark] { mark->reached = true; });

@@ -46,6 +46,10 @@ int mp_cuda_graph_begin(void *allocator, int gpu, void *stream, void **graph) {
   return failed;
 }
 
+int mp_cuda_graph_event(void *event, void *stream) {
+  return cudaEventRecordWithFlags(static_cast<cudaEvent_t>(event), static_cast<cudaStream_t>(stream), cudaEventRecordExternal);
+}
+
 int mp_cuda_graph_end(void *graph) {
   auto *g = static_cast<Graph *>(graph);
   cudaGraph_t recorded = nullptr;

@@ -1,0 +1,254 @@
+package worker
+
+import (
+	"context"
+	"time"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/allreduce"
+	"mp/ops"
+	"mp/protocol/mppb"
+	"mp/worker/train"
+)
+
+// reducer sums the vectors of all shards of one step. It hides where the vectors are and how they travel. It is for one goroutine; after an
+// error only close may be called.
+type reducer interface {
+	// before is called before each shard, and returns the signals of its backward pass, or nil. It does not block.
+	before(ctx context.Context, shard int, last bool) (*train.Ready, error)
+	// wait blocks until the sum can be committed.
+	wait(ctx context.Context) error
+	// commit updates the replica by the sum.
+	commit(signs []int32) (train.Tally, error)
+	// close stops what is still running.
+	close()
+}
+
+// newReducer returns the reducer of a step in which this member computes so many shards.
+func (v *viewRun) newReducer(shards int) reducer {
+	switch group := (groupReducer{v: v, shards: shards, began: time.Now()}); {
+	case v.alone:
+		return aloneReducer{v}
+	case v.replica.OnDevice:
+		return &deviceReducer{groupReducer: group}
+	default:
+		return &hostReducer{groupReducer: group}
+	}
+}
+
+// aloneReducer is for a device that has all shards: it sums them itself, and the host runs one step ahead.
+type aloneReducer struct{ v *viewRun }
+
+func (aloneReducer) before(ctx context.Context, _ int, _ bool) (*train.Ready, error) {
+	return nil, ctx.Err()
+}
+func (aloneReducer) wait(context.Context) error { return nil }
+func (aloneReducer) close()                     {}
+
+// commit reads the previous step's report, and this one's only if a log line or checkpoint is due. Their tallies come from TakeTally.
+func (a aloneReducer) commit([]int32) (train.Tally, error) {
+	v := a.v
+	if err := v.replica.CommitAlone(); err != nil {
+		return train.Tally{}, err
+	}
+	pending := 1
+	if v.reportDue() || v.checkpointDue() {
+		pending = 0
+	}
+	v.pace.shard = v.pace.step / mean(max(1, len(v.me().Shards))) // the host does not see when a shard ends
+	return train.Tally{}, v.replica.Synchronize(pending)
+}
+
+// groupReducer is what the reducers that use the group share.
+type groupReducer struct {
+	v      *viewRun
+	shards int
+	began  time.Time
+}
+
+func (g *groupReducer) commit(signs []int32) (train.Tally, error) {
+	return g.v.replica.Commit(g.v.replica.Sum.Host, signs)
+}
+
+// hostReducer sums vectors in host memory, in a goroutine that starts with the last shard.
+type hostReducer struct {
+	groupReducer
+	shardBegan time.Time
+	waited     time.Duration // for the loader until then
+	summed     chan error    // nil: the goroutine is not running
+	cancel     context.CancelFunc
+}
+
+func (h *hostReducer) before(ctx context.Context, shard int, last bool) (*train.Ready, error) {
+	v, r := h.v, h.v.replica
+	h.lap()
+	if err := ctx.Err(); err != nil || !last {
+		return nil, err
+	}
+	terms, err := v.terms(nil)
+	if err != nil {
+		return nil, err
+	}
+	into, err := r.Slot(ctx, shard)
+	if err != nil {
+		return nil, err
+	}
+	ready, summed := train.NewReady(r.Layout), make(chan error, 1)
+	terms.Shards, terms.Vectors, terms.Ready = append(terms.Shards, shard), append(terms.Vectors, into.Host), ready.Wait
+	ctx, h.cancel = context.WithCancel(ctx)
+	h.summed = summed
+	go func() { summed <- v.sum(ctx, terms, r.Sum.Host) }()
+	return ready, nil
+}
+
+// lap records the duration of the shard that has just ended, if any.
+func (h *hostReducer) lap() {
+	now := time.Now()
+	if !h.shardBegan.IsZero() {
+		h.v.pace.shard.add(now.Sub(h.shardBegan) - (h.v.pace.waited - h.waited))
+	}
+	h.shardBegan, h.waited = now, h.v.pace.waited
+}
+
+func (h *hostReducer) wait(ctx context.Context) error {
+	v, summed := h.v, h.summed
+	h.lap()
+	if h.summed = nil; summed != nil {
+		return v.exposed(func() error { return <-summed })
+	}
+	terms, err := v.terms(nil)
+	if err != nil {
+		return err
+	}
+	return v.exposed(func() error { return v.sum(ctx, terms, v.replica.Sum.Host) })
+}
+
+func (h *hostReducer) close() {
+	if h.cancel != nil {
+		h.cancel()
+	}
+	if h.summed != nil {
+		<-h.summed
+	}
+}
+
+// deviceReducer sums vectors on a device. The shards are only enqueued, so the host sends what is final of them while the last backward pass runs.
+type deviceReducer struct {
+	groupReducer
+	ready train.Ready
+	clock *ops.Clock // of the shards on the device; nil: not running
+}
+
+func (d *deviceReducer) before(ctx context.Context, _ int, last bool) (*train.Ready, error) {
+	if d.clock == nil {
+		d.do(func(s *ops.Scope) { d.clock = s.StartClock() })
+	}
+	if !last {
+		return nil, ctx.Err()
+	}
+	return &d.ready, ctx.Err()
+}
+
+func (d *deviceReducer) wait(ctx context.Context) error {
+	v, r, marks := d.v, d.v.replica, d.ready.Marks
+	if d.clock != nil {
+		d.do(d.clock.Stop)
+	} else if err := r.Device.Synchronize(ctx); err != nil { // nothing else shows that the last sum has left the host's memory
+		return train.Advise(err)
+	}
+	v.phase(mppb.Phase_REDUCING)
+	terms, err := v.terms(marks)
+	if err != nil {
+		return err
+	}
+	if v.near != nil {
+		source := terms.Source.(*vectors)
+		source.adding = r.Adding(v.near.others(v.rank), marks)
+		terms.Adder = source
+	} else {
+		terms.Summed = r.Returning(marks).Summed
+	}
+	if err := v.sum(ctx, terms, r.Sum.Host); err != nil {
+		return err
+	}
+	var computed time.Duration
+	if clock := d.clock; clock != nil {
+		d.clock = nil
+		if computed, err = clock.Read(); err != nil {
+			return train.Advise(err)
+		}
+		v.pace.shard.add(computed / time.Duration(d.shards))
+	}
+	v.pace.exposed.add(max(0, time.Since(d.began)-computed))
+	return nil
+}
+
+func (d *deviceReducer) close() {
+	if d.clock != nil {
+		d.do(d.clock.Stop)
+		_, _ = d.clock.Read() // frees it; the step has failed already
+	}
+}
+
+// do runs what only measures: a device that fails reports it to the next that computes.
+func (d *deviceReducer) do(f func(s *ops.Scope)) {
+	_ = d.v.replica.Device.Do(context.Background(), func(s *ops.Scope) error { f(s); return s.Err() })
+}
+
+// exposed runs the part of a sum during which nothing is computed here.
+func (v *viewRun) exposed(f func() error) error {
+	v.phase(mppb.Phase_REDUCING)
+	began := time.Now()
+	err := f()
+	v.pace.exposed.add(time.Since(began))
+	return err
+}
+
+// sum adds up the vectors of all members' shards. A loss that is no number is an error, on all members the same.
+func (v *viewRun) sum(ctx context.Context, t allreduce.Terms, out []float32) error {
+	if s, ok := t.Source.(*vectors); ok {
+		defer s.end()
+	}
+	if err := allreduce.SumShards(ctx, v.group.forSums(), t, out); err != nil {
+		if t.Adder != nil {
+			_ = v.replica.Device.Synchronize(context.Background()) // it may still read what others share; its own trouble comes with the next step
+		}
+		return err
+	}
+	if train.ReadLimbs(out[v.replica.Layout.Tally:]).Unknown > 0 {
+		return &allreduce.NotFiniteError{Rank: -1, Element: v.replica.Layout.Tally}
+	}
+	return nil
+}
+
+// terms are the vectors that this worker has computed for the next update, or that its device is computing: marks, which may be nil, say
+// what is final of the last one.
+func (v *viewRun) terms(marks *ops.Marks) (allreduce.Terms, error) {
+	r := v.replica
+	t := allreduce.Terms{Total: r.Spec.Shards, Kernels: v.group.metered(v.kernels), Bucket: v.bucket}
+	var there []torch.Tensor
+	for _, shard := range v.mine() {
+		if v.copying == nil && r.Computed(shard) && r.Size(shard) > 0 {
+			t.Shards = append(t.Shards, shard)
+			if r.OnDevice {
+				there = append(there, r.Shards[shard].Whole)
+			} else {
+				t.Vectors = append(t.Vectors, r.Shards[shard].Host)
+			}
+		}
+	}
+	if r.OnDevice {
+		var room []int32
+		if v.near != nil {
+			t.Shared, room = v.near.integers, v.near.integers[v.rank]
+		} else {
+			var err error
+			if room, err = r.Integers(); err != nil {
+				return t, err
+			}
+		}
+		t.Source = &vectors{device: r.Device, tensors: there, marks: marks, working: v.group.change, integers: room}
+	}
+	return t, nil
+}
