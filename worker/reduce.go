@@ -46,14 +46,15 @@ func (aloneReducer) before(ctx context.Context, _ int, _ bool) (*train.Ready, er
 func (aloneReducer) wait(context.Context) error { return nil }
 func (aloneReducer) close()                     {}
 
-// commit reads the previous step's report, and this one's only if a log line or checkpoint is due. Their tallies come from TakeTally.
-func (a aloneReducer) commit([]int32) (train.Tally, error) {
+// commit reads the previous step's report, and this one's only if a log line or checkpoint is due, or the next step needs its
+// signs. Their tallies come from TakeTally.
+func (a aloneReducer) commit(signs []int32) (train.Tally, error) {
 	v := a.v
-	if err := v.replica.CommitAlone(); err != nil {
+	if err := v.replica.CommitAlone(signs); err != nil {
 		return train.Tally{}, err
 	}
 	pending := 1
-	if v.reportDue() || v.checkpointDue() {
+	if signs != nil || v.reportDue() || v.checkpointDue() {
 		pending = 0
 	}
 	v.pace.shard = v.pace.step / mean(max(1, len(v.me().Shards))) // the host does not see when a shard ends

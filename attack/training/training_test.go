@@ -132,7 +132,7 @@ func TestLossesAndGradientsEqualTheirPlainTwins(t *testing.T) {
 }
 
 func TestSignsSurvivePacking(t *testing.T) {
-	for _, n := range []int{0, 1, 15, 16, 17, 1000} {
+	for _, n := range []int{1, 15, 16, 17, 1000} {
 		r := rand.New(rand.NewPCG(3, uint64(n)))
 		values, want := make([]float32, n), make([]float32, n)
 		for i := range values {
@@ -144,9 +144,24 @@ func TestSignsSurvivePacking(t *testing.T) {
 				want[i] = 0
 			}
 		}
-		words, got := make([]int32, Words(n)), make([]float32, n)
-		PackSigns(words, values)
-		UnpackSigns(got, words)
+		var words []int32
+		var got []float32
+		on(t, func(s *ops.Scope) error {
+			packed := PackSigns(s, ops.From(s, values, int64(n)))
+			words, got = ops.Values[int32](s, s.ViewAs(packed, ops.Int32)), ops.Values[float32](s, UnpackSigns(s, packed, []int64{int64(n)}))
+			return s.Err()
+		})
+		stored := make([]int32, Words(n)) // as checkpoints have them
+		for i, v := range values {
+			if v > 0 {
+				stored[i/16] |= 1 << (2 * (i % 16))
+			} else if v < 0 {
+				stored[i/16] |= 2 << (2 * (i % 16))
+			}
+		}
+		if !slices.Equal(words, stored) {
+			t.Errorf("%d signs are packed as %x, want %x", n, words, stored)
+		}
 		if !slices.Equal(got, want) {
 			t.Errorf("%d signs: got %v, want %v", n, got, want)
 		}

@@ -94,7 +94,8 @@ func TestAdversarialStepsAreCaptured(t *testing.T) {
 		{args: "trades --adv-steps 2", gpus: 1},
 		{args: "mart --adv-steps 1", gpus: 1},
 		{args: "nfgsm", gpus: 1},
-		{args: "free --adv-steps 2", gpus: 2, reason: "free adversarial training"},
+		{args: "free --adv-steps 3", gpus: 1},
+		{args: "free --adv-steps 2 --adv-clean 0.5", gpus: 2},
 		{args: "fgsm-rs --adv-clean 0.5", gpus: 1, reason: "--adv-clean"},
 	} {
 		args := slices.Concat(net, strings.Fields("--shards 2 --batch-size 4 --adv-watch-images 4 --adv-start 0 --adv-warmup 1 --adversarial "+c.args))

@@ -61,19 +61,24 @@ func (a *adversary) eps() float64 {
 type regime struct {
 	way     *training.Recipe
 	started bool // the natural epochs are over
-	attacks bool // the strategy has an attack of its own, and eps is above 0
+	attacks bool // eps is above 0
 }
 
 func (a *adversary) regime() regime {
 	if a == nil {
 		return regime{}
 	}
-	return regime{way: a.way(), started: a.sinceStart() >= 0, attacks: a.way().Strategy != training.Free && a.eps() > 0}
+	return regime{way: a.way(), started: a.sinceStart() >= 0, attacks: a.eps() > 0}
 }
 
-// pack returns the sizes and keys of a shard's attack, for unpack; nothing if there is none.
+func (g regime) isFree() bool { return g.way != nil && g.way.Strategy == training.Free }
+
+// pack returns the inputs of a shard's attack, for unpack; nothing if there is none.
 func (a *adversary) pack(b *data.Batch) ([]byte, error) {
-	if !a.regime().attacks {
+	switch g := a.regime(); {
+	case g.isFree():
+		return a.packFree(b), nil
+	case !g.attacks:
 		return nil, nil
 	}
 	static, err := a.way().Attack(a.eps())
@@ -104,8 +109,9 @@ func (a *adversary) forward(ctx context.Context, s *ops.Scope, in inputs) forwar
 	switch {
 	case s.Err() != nil:
 		return seen
-	case in.way.Strategy == training.Free:
-		seen, attacked = a.replayed(s, in.batch, in.images)
+	case in.isFree():
+		seen.images, seen.signs = a.replayed(s, in)
+		attacked = seen.images
 	case in.attacks:
 		attacked = s.Run(func(c *ops.Scope) torch.Tensor { return a.attack(ctx, c, in) })
 	}

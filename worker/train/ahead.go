@@ -8,7 +8,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
-	"mp/job"
 	"mp/ops"
 )
 
@@ -38,13 +37,14 @@ type statistics struct{ model, average torch.Tensor }
 type pendingStep struct {
 	at      Position // before it
 	shards  []shardInfo
+	signs   []int32 // after it, in free adversarial training
 	reading *ops.Reading
 	turn    int
 }
 
-// StepsAlone reports whether the replica's device can do whole steps without the host. Free adversarial training needs the host for its signs.
+// StepsAlone reports whether the replica's device can do whole steps without the host.
 func (r *Replica) StepsAlone() bool {
-	return r.OnDevice && r.Spec.Adversarial != job.AdversarialFree && r.Device.StepsAlone()
+	return r.OnDevice && r.Device.StepsAlone()
 }
 
 // allocateReport makes the report, and what is needed to roll a step back.
@@ -60,9 +60,10 @@ func (r *Replica) allocateReport(s *ops.Scope) {
 }
 
 // CommitAlone enqueues the sum of the computed shards and the update, and advances the position: what Commit does with a group's sum.
-func (r *Replica) CommitAlone() (err error) {
+// signs, if any, take effect with Synchronize, which must then come before the next step.
+func (r *Replica) CommitAlone(signs []int32) (err error) {
 	a := &r.ahead
-	step := pendingStep{at: r.At, shards: r.computed, turn: a.turn}
+	step := pendingStep{at: r.At, shards: r.computed, signs: signs, turn: a.turn}
 	if !a.summed {
 		err = r.enqueue(func(s *ops.Scope) { r.sumOnDevice(s, r.vectorsOf(r.computed)) })
 	}
@@ -125,8 +126,8 @@ func (r *Replica) Synchronize(left int) error {
 			shard.AddLoss(of[2]*float64(c.images), c.images)
 			t.Add(shard)
 		}
-		r.Norm = report[reportNorm]
-		r.Epochs = record(r.Epochs, step.at.Done/r.Steps(), step.at.Done, t)
+		r.Norm, r.signs = report[reportNorm], step.signs
+		r.enter(step.at, t)
 		a.tally.Add(t)
 		a.pending = a.pending[1:]
 	}

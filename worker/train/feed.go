@@ -118,7 +118,7 @@ func (f *Feed) Next(ctx context.Context) (*data.Batch, error) {
 		f.held, f.of = nil, f.replica.At.Done
 	}
 	for _, b := range f.held {
-		if !f.replica.Computed(b.Shard) {
+		if !f.replica.Computed(b.Shard) && !f.replica.isStaged(b.Shard) {
 			return b, nil
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack/training"
 	"mp/data"
 	"mp/ops"
 )
@@ -19,21 +20,27 @@ type inputs struct {
 	hash    torch.Tensor // [1]: sum of the images' fingerprints
 
 	attackSizes, attackKeys torch.Tensor // see attack.StaticBatch; only if the regime attacks
+	free                    freeInputs   // in their place, in free adversarial training
 
 	batch *data.Batch // for what cannot be captured; nil in a graph
 }
 
 // shardKind is what the kernels of a shard depend on, beside the job and the images' format.
 type shardKind struct {
-	n       int     // images
-	classes int     // of soft targets; 0: there are none
-	weight  float64 // its share of the step's images
+	n         int     // images
+	classes   int     // of soft targets; 0: there are none
+	signBytes int     // of its packed signs, in free adversarial training
+	weight    float64 // its share of the step's images
 	regime
 }
 
 func (r *Replica) kindOf(b *data.Batch) shardKind {
 	n := len(b.IDs)
-	return shardKind{n: n, classes: len(b.Soft) / n, weight: float64(n) / float64(r.Images(b.Step)), regime: r.Adversary.regime()}
+	k := shardKind{n: n, classes: len(b.Soft) / n, weight: float64(n) / float64(r.Images(b.Step)), regime: r.Adversary.regime()}
+	if k.isFree() {
+		k.signBytes = 4 * training.Words(n*b.Channels*b.Size*b.Size)
+	}
+	return k
 }
 
 // pack returns the inputs of a shard, but for its images, as bytes for one copy to the device.
@@ -51,7 +58,9 @@ func unpack(s *ops.Scope, k shardKind, packed torch.Tensor) inputs {
 		return s.ViewAs(s.Narrow(packed, 0, at-bytes, bytes), d)
 	}
 	in := inputs{shardKind: k, hash: next(ops.Int64, 1), labels: next(ops.Int64, k.n), keys: next(ops.Int64, k.n)}
-	if k.attacks {
+	if k.isFree() {
+		in.free = freeInputs{next(ops.Int64, k.n), next(ops.Float64, 1), next(ops.Float32, 1), next(ops.Float32, k.n), next(ops.Uint8, k.signBytes)}
+	} else if k.attacks {
 		in.attackSizes, in.attackKeys = next(ops.Float64, 2), next(ops.Int64, k.n)
 	}
 	in.targets = in.labels

@@ -3,6 +3,7 @@ package train
 import (
 	"encoding/binary"
 	"fmt"
+	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
 
@@ -41,66 +42,75 @@ func (r *Replica) SignSpan(p Position, shard int) (first, end, total int) {
 	return first, end, total
 }
 
-// replayed returns normalised images [N 3 S S] moved by the perturbation, as a leaf.
-func (a *adversary) replayed(s *ops.Scope, b *data.Batch, x torch.Tensor) (forwardResult, torch.Tensor) {
-	r, net := a.r, attack.Net{Mean: a.r.InputSpec.Mean, Std: a.r.InputSpec.Std}
-	n, channels, side := int64(len(b.IDs)), int64(b.Channels), int64(b.Size)
-	values := make([]float32, n*channels*side*side)
-	l := forwardResult{}
-	l.clean, _ = a.CleanRows(b)
+// freeInputs are the inputs of a shard in free adversarial training.
+type freeInputs struct {
+	keys    torch.Tensor // [N], of the first perturbation
+	eps     torch.Tensor // float64 [1]
+	first   torch.Tensor // [1]: 1 in the first update with a batch, else 0
+	movable torch.Tensor // [N]: 0 for images that stay clean, else 1
+	signs   torch.Tensor // of the perturbation, packed; zeros in the first update
+}
+
+// packFree returns the bytes of freeInputs.
+func (a *adversary) packFree(b *data.Batch) []byte {
+	r := a.r
+	from, to, _ := r.SignSpan(r.At, b.Shard)
+	first, signs := []float32{1}, make([]int32, to-from)
 	if r.At.Replay > 0 {
-		first, end, _ := r.SignSpan(r.At, b.Shard)
-		training.UnpackSigns(values, r.signs[first:end])
-	} else {
-		// The authors begin with the last batch's perturbation, which to this batch is noise; ours is each sample's own.
-		keys := attack.Keys(r.Spec.Seed^keyAttack, uint64(r.At.Done), b.Draws)
-		for i, u := range ops.Values[float32](s, s.Uniform(s.Zeros(ops.Float32, n, channels, side, side), s.Keys(keys))) {
-			switch {
-			case u > 1./3:
-				values[i] = 1
-			case u < -1./3:
-				values[i] = -1
-			}
-		}
-		blank(values, l.clean, int(channels*side*side))
+		first[0], signs = 0, r.signs[from:to]
 	}
-	l.signs = ops.From(s, values, n, channels, side, side)
-	if b.ChannelsLast() {
-		l.signs = s.ChannelsLast(l.signs)
-	}
-	moved := x
-	if eps := a.eps(); eps > 0 {
-		moved = net.Normalise(s, s.Clamp(s.Add(net.Pixels(s, x), s.Scale(l.signs, eps)), 0, 1))
-	}
-	l.images = s.Leaf(moved)
-	return l, l.images
-}
-
-// blank sets the signs of images rows to 0.
-func blank(values []float32, rows []int, size int) {
+	movable := make([]float32, len(b.IDs))
+	_, rows := a.CleanRows(b)
 	for _, i := range rows {
-		clear(values[i*size : (i+1)*size])
+		movable[i] = 1
 	}
+	keys := attack.Keys(r.Spec.Seed^keyAttack, uint64(r.At.Done), b.Draws)
+	return slices.Concat(ops.BytesOf(keys), ops.BytesOf([]float64{a.eps()}), ops.BytesOf(first), ops.BytesOf(movable), ops.BytesOf(signs))
 }
 
-// moved returns the signs of a shard's perturbation after its update, packed; nil without one. grad [N 3 S S] is the loss's
+// replayed returns a shard's normalised images [N 3 S S] moved by the perturbation, as a leaf, and the perturbation's signs.
+func (a *adversary) replayed(s *ops.Scope, in inputs) (images, signs torch.Tensor) {
+	r, net, free := a.r, attack.Net{Mean: a.r.InputSpec.Mean, Std: a.r.InputSpec.Std}, in.free
+	signs = s.Run(func(c *ops.Scope) torch.Tensor {
+		signs := training.UnpackSigns(c, free.signs, in.images.Shape())
+		if r.At.Replay == 0 || in.batch == nil { // a graph serves every update
+			// The authors begin with the last batch's perturbation, which to this batch is noise; ours is each sample's own.
+			u := c.Uniform(signs, free.keys)
+			drawn := c.Sub(c.To(c.Call("gt.Scalar", u, 1./3), ops.Float32), c.To(c.Call("lt.Scalar", u, -1./3), ops.Float32))
+			signs = c.Add(signs, c.Mul(drawn, c.Reshape(c.Mul(free.movable, free.first), -1, 1, 1, 1)))
+		}
+		if r.Spec.ChannelsLast {
+			return c.ChannelsLast(signs)
+		}
+		return signs
+	})
+	moved := in.images
+	if in.attacks {
+		moved = net.Normalise(s, s.Clamp(s.Add(net.Pixels(s, moved), s.Mul(signs, s.To(free.eps, ops.Float32))), 0, 1))
+	}
+	return s.Leaf(moved), signs
+}
+
+// moved returns the packed signs of a shard's perturbation after its update; undefined if none are needed. grad [N 3 S S] is the loss's
 // with respect to the normalised images: its signs are those of the pixels'.
-func (a *adversary) moved(s *ops.Scope, l forwardResult, grad torch.Tensor) []int32 {
-	if !ops.Defined(l.images) || s.Err() != nil {
+func (a *adversary) moved(s *ops.Scope, in inputs, signs, grad torch.Tensor) torch.Tensor {
+	if !ops.Defined(signs) || s.Err() != nil {
+		return torch.Tensor{}
+	}
+	a.observe(s, s.Largest(s.Abs(grad), 1, 2, 3), in.n)
+	if a.r.After(a.r.At).Replay == 0 && in.batch != nil {
+		return torch.Tensor{}
+	}
+	sum := s.Add(signs, s.Sign(grad)) // -2 to 2: the sign is the clipped sum
+	return training.PackSigns(s, s.Mul(sum, s.Reshape(in.free.movable, -1, 1, 1, 1)))
+}
+
+// readSigns synchronizes and returns a result of moved, if the batch has another update.
+func (r *Replica) readSigns(s *ops.Scope, packed torch.Tensor) []int32 {
+	if !ops.Defined(packed) || r.After(r.At).Replay == 0 {
 		return nil
 	}
-	a.observe(s, s.Largest(s.Abs(grad), 1, 2, 3), int(grad.Shape()[0]))
-	if a.r.After(a.r.At).Replay == 0 {
-		return nil
-	}
-	values := ops.Values[float32](s, s.Add(l.signs, s.Sign(grad))) // -2 to 2: the sign is the clipped sum
-	if s.Err() != nil {
-		return nil
-	}
-	blank(values, l.clean, len(values)/int(l.images.Shape()[0]))
-	words := make([]int32, training.Words(len(values)))
-	training.PackSigns(words, values)
-	return words
+	return ops.Values[int32](s, s.ViewAs(packed, ops.Int32))
 }
 
 // Names of what a checkpoint holds of adversarial training.

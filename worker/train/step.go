@@ -37,7 +37,7 @@ func (r *Replica) Shard(ctx context.Context, b *data.Batch, ready *Ready) error 
 	err = r.enqueue(func(s *ops.Scope) {
 		in := unpack(s, r.kindOf(b), ops.From(s, packed, int64(len(packed))))
 		in.images, in.batch = Images(s, b), b
-		r.compute(ctx, s, in, output{into, len(r.computed), r.marked(ready)})
+		into.Signs = r.readSigns(s, r.compute(ctx, s, in, output{into, len(r.computed), r.marked(ready)}))
 	})
 	if err == nil {
 		r.finish(infoOf(b))
@@ -52,8 +52,8 @@ type output struct {
 	ready  *Ready // may be nil
 }
 
-// compute is the work of a shard: attack, forward pass, tally and backward pass.
-func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out output) {
+// compute is the work of a shard: attack, forward pass, tally and backward pass. It returns the signs of free adversarial training: see moved.
+func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out output) (signs torch.Tensor) {
 	into, statistics := out.vector.Whole, r.Model.Buffers.Buffer()
 	s.CopyInto(r.Before, statistics)
 	r.statisticsMoved = s.Err() == nil
@@ -63,11 +63,12 @@ func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out outp
 		s.CopyInto(s.Narrow(into, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)), s.Scale(statistics, in.weight))
 	}
 	if s.Err() != nil { // ready must not signal a tally that was not written
-		return
+		return torch.Tensor{}
 	}
 	imageGrad := s.GradIntoBeside(s.Scale(l.loss, in.weight), r.Model.Params, into, out.ready.backward(), l.images)
-	out.vector.Signs = r.Adversary.moved(s, l, imageGrad)
+	signs = r.Adversary.moved(s, in, l.signs, imageGrad)
 	r.restore(s) // not earlier: the backward pass needs the state as the forward pass left it
+	return signs
 }
 
 // restore undoes what a shard changes of the state: running statistics, and perturbed weights.
@@ -124,7 +125,6 @@ type forwardResult struct {
 	// In free adversarial training:
 	images torch.Tensor // the leaf whose gradient moves the perturbation,
 	signs  torch.Tensor // which was eps times this [N 3 S S]
-	clean  []int        // images that have none
 }
 
 // forward runs the network on a shard's images, attacked where the job says so.
@@ -153,14 +153,18 @@ func (r *Replica) Commit(sum []float32, signs []int32) (Tally, error) {
 		r.Whole = false // it may have changed in part
 		return Tally{}, fmt.Errorf("update the weights: %w", Advise(err))
 	}
-	next := r.After(r.At)
-	if next.Replay == 0 { // of several updates with a batch the last one counts its images
-		r.Epochs = record(r.Epochs, r.At.Done/r.Steps(), r.At.Done, t)
-	}
-	r.At, r.signs = next, signs
+	r.enter(r.At, t)
+	r.At, r.signs = r.After(r.At), signs
 	r.Moved = true
 	r.forget()
 	return t, nil
+}
+
+// enter adds the tally of the update at p to the ledger. Of several updates with a batch the last one counts its images.
+func (r *Replica) enter(p Position, t Tally) {
+	if r.After(p).Replay == 0 {
+		r.Epochs = record(r.Epochs, p.Done/r.Steps(), p.Done, t)
+	}
 }
 
 // apply changes weights and statistics by what r.Sum has, and returns the gradient's norm where it clips. stopped is a report that

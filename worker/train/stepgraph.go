@@ -39,6 +39,7 @@ type stepGraph struct {
 	host    []byte         // inputs and orders of all shards
 	device  torch.Tensor   // the same on the GPU, uint8
 	records []torch.Tensor // of each shard, if the pack is not resident
+	signs   []torch.Tensor // of each shard after the step, in free adversarial training
 
 	graph   *ops.Graph
 	vectors []*Vector  // that it writes
@@ -73,9 +74,7 @@ func (r *Replica) capturable(b *data.Batch) bool {
 	case !r.Device.StepsAlone():
 		r.notCaptured("libmpcuda.so is missing or does not run on this GPU")
 	case r.graph.failed || !r.Device.Graphs():
-	case r.Spec.Adversarial == job.AdversarialFree:
-		r.notCaptured("free adversarial training keeps its perturbation on the host")
-	case r.Spec.AdvClean > 0 && r.Adversary.regime().attacks:
+	case r.Spec.AdvClean > 0 && r.Spec.Adversarial != job.AdversarialFree && r.Adversary.regime().attacks:
 		r.notCaptured("with --adv-clean the number of attacked images differs between steps")
 	default:
 		return b.X == nil && r.graph.step.shards > 0 && len(r.computed) == 0 && r.Images(b.Step) == r.Spec.BatchSize
@@ -121,12 +120,23 @@ func (r *Replica) stage(ctx context.Context, b *data.Batch, packed []byte, ready
 	if g.staged = append(g.staged, infoOf(b)); len(g.staged) < kind.shards {
 		return nil
 	}
-	if err := r.enqueue(func(s *ops.Scope) { r.launch(ctx, s, ready) }); err != nil {
+	err = r.enqueue(func(s *ops.Scope) {
+		r.launch(ctx, s, ready)
+		for i, signs := range g.signs {
+			r.Shards[g.staged[i].shard].Signs = r.readSigns(s, signs)
+		}
+	})
+	if err != nil {
 		return err
 	}
 	r.finish(g.staged...)
 	r.ahead.summed = kind.alone
 	return nil
+}
+
+// isStaged reports whether a shard of the step under way was given to stage.
+func (r *Replica) isStaged(shard int) bool {
+	return slices.ContainsFunc(r.graph.staged, func(c shardInfo) bool { return c.shard == shard })
 }
 
 // launch enqueues the staged shards: by a replay if there is a graph, else eagerly.
@@ -180,7 +190,9 @@ func (r *Replica) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Ve
 		if i == len(vectors)-1 {
 			out.ready = ready
 		}
-		r.compute(ctx, c, in, out)
+		if signs := r.compute(ctx, c, in, out); ops.Defined(signs) {
+			c.CopyInto(g.signs[i], signs)
+		}
 		c.Close()
 	}
 	if k.alone {
@@ -192,7 +204,7 @@ func (r *Replica) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Ve
 // the same afterwards.
 func (r *Replica) capture(s *ops.Scope, vectors []*Vector) {
 	g := &r.graph
-	results := []torch.Tensor{s.Narrow(r.report, 0, reportShards, int64(ops.TallySize*len(vectors)))}
+	results := append([]torch.Tensor{s.Narrow(r.report, 0, reportShards, int64(ops.TallySize*len(vectors)))}, g.signs...)
 	for _, v := range vectors {
 		results = append(results, v.Whole)
 	}
@@ -275,9 +287,13 @@ func (g *stepGraph) allocate(s *ops.Scope, k stepKind) {
 	g.free()
 	g.host = make([]byte, k.stride()*k.shards)
 	g.device = s.Release(s.Zeros(ops.Uint8, int64(len(g.host))))
-	for i := 0; i < k.shards && k.recordBytes > 0; i++ {
-		g.records = append(g.records, s.Release(s.Zeros(ops.Uint8, int64(k.recordBytes))))
+	perShard := func(bytes int) (all []torch.Tensor) {
+		for i := 0; i < k.shards && bytes > 0; i++ {
+			all = append(all, s.Release(s.Zeros(ops.Uint8, int64(bytes))))
+		}
+		return all
 	}
+	g.records, g.signs = perShard(k.recordBytes), perShard(k.signBytes)
 	if s.Err() == nil {
 		g.kind = k
 	}
@@ -292,8 +308,8 @@ func (g *stepGraph) dropGraph() {
 
 func (g *stepGraph) free() {
 	g.dropGraph()
-	for _, t := range append(g.records, g.device) {
+	for _, t := range append(slices.Concat(g.records, g.signs), g.device) {
 		ops.Free(t)
 	}
-	g.kind, g.device, g.records = stepKind{}, torch.Tensor{}, nil
+	g.kind, g.device, g.records, g.signs = stepKind{}, torch.Tensor{}, nil, nil
 }
