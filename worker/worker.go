@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"mp/allreduce"
 	"mp/checkpoint"
@@ -25,33 +26,57 @@ import (
 // ErrStopped is returned by Run when its context ended and everything done so far is saved: the run can go on.
 var ErrStopped = errors.New("stopped, with everything saved")
 
-// Config is what a lone worker needs to run. All fields are required.
+// Config is what a worker without a coordinator needs.
 type Config struct {
 	Spec       job.Spec
 	Train, Val *data.Pack // of the same classes
 	Directory  string     // of the run: checkpoints go to its folder checkpoints
 	Device     *ops.Device
-	Sink       metrics.Sink
-	Version    string // of the program
+	Sink       metrics.Sink // nil: events go nowhere
+	Version    string       // of the program
+	// Rank, from 0, and Size place the worker in a fixed group of this machine, which is only for measuring: see Join. Zero: it is alone.
+	Rank, Size int
 }
 
 // Worker computes a whole run with one device and no coordinator: one view, one member, all shards. What it computes is
 // what any number of Nodes would. It is for one goroutine.
 type Worker struct {
 	Config
-	lone   *lone
-	engine *engine
+	lone     *lone
+	engine   *engine
+	server   *peerServer // nil: it is alone
+	stepping *viewRun    // nil before Join
 }
+
+// groupFailAfter is long: a benchmark on a busy machine is no drill.
+const groupFailAfter = 30 * time.Second
 
 // New builds the model and optimizer of the run, at their first values or where Spec.Resume or Spec.Init says.
 // Close the worker.
 func New(ctx context.Context, c Config) (*Worker, error) {
+	if c.Rank < 0 || c.Rank >= max(c.Size, 1) || c.Size > max(c.Spec.Shards, 1) {
+		return nil, fmt.Errorf("compute as number %d of %d with %d shards: want a number below, and a shard for each: %w", c.Rank, c.Size, c.Spec.Shards, job.ErrConfig)
+	}
+	if c.Sink == nil {
+		c.Sink = nowhereSink{}
+	}
 	w := &Worker{Config: c, lone: newLone(c.Spec.Shards)}
-	w.engine = newEngine(context.Background(), engineConfig{
+	e := engineConfig{
 		device: c.Device, train: c.Train, val: c.Val, control: w.lone, ring: w.lone, sources: w.lone,
 		checkpoints: localStore{c.Directory, c.Spec.KeepCheckpoints}, sink: func(string, metrics.Sink) metrics.Sink { return c.Sink },
 		version: c.Version, kernels: kernels(), log: slog.New(slog.DiscardHandler), fatal: true,
-	})
+	}
+	if c.Size > 1 {
+		var err error
+		if w.server, err = listen(NodeConfig{Listen: "127.0.0.1:0", Scratch: c.Directory, Logger: e.log}); err != nil {
+			return nil, err
+		}
+		e.ring, e.sources = rings{w.server, func() time.Duration { return groupFailAfter }}, w.server
+	}
+	w.engine = newEngine(context.Background(), e)
+	if w.server != nil {
+		w.server.serve(w.engine.states, nil)
+	}
 	v := w.lone.only.view
 	v.Directory = c.Directory
 	if err := w.engine.prepare(ctx, v, c.Spec); err != nil {
@@ -70,7 +95,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 }
 
 // Run trains from where New put the worker to the end of the last epoch, validating and saving after each. It blocks until
-// then, or until ctx ends: it saves the state between two steps then and returns ErrStopped. Call it once.
+// then, or until ctx ends: it saves the state between two steps then and returns ErrStopped. Call it once, and only alone.
 func (w *Worker) Run(ctx context.Context) (Result, error) {
 	err := w.engine.serve(ctx, w.lone.only)
 	err = w.engine.settle(ctx, w.lone.only, err)
@@ -108,5 +133,14 @@ func kernels() allreduce.Kernels {
 	return allreduce.Kernels{Exponents: ops.FixedExponents, Quantize: ops.FixedQuantize, Dequantize: ops.FixedDequantize, Add: ops.FixedAdd}
 }
 
-// Close frees the worker's tensors. The device and the packs are the caller's.
-func (w *Worker) Close() { w.engine.close() }
+// Close leaves the group, if any, and frees the worker's tensors. The device and the packs are the caller's.
+func (w *Worker) Close() {
+	if v := w.stepping; v != nil && v.group != nil {
+		_ = v.group.Close() // nothing is left to sum
+		v.near.close()
+	}
+	if w.server != nil {
+		w.server.close()
+	}
+	w.engine.close()
+}

@@ -78,7 +78,7 @@ func measureMember(ctx context.Context, e *cli.Env, spec stepSpec) error {
 }
 
 // memberTimes takes steps for about so many seconds, the same number on every rank. Each batch is good for replays of them.
-func memberTimes(ctx context.Context, stepper *worker.Stepper, seconds float64, replays uint32) (groupTimes, error) {
+func memberTimes(ctx context.Context, stepper *worker.Worker, seconds float64, replays uint32) (groupTimes, error) {
 	var t groupTimes
 	var working, waited time.Duration
 	take := func(n int) error {
@@ -115,8 +115,8 @@ func memberTimes(ctx context.Context, stepper *worker.Stepper, seconds float64, 
 }
 
 // joinGroup makes one rank's stepper and lets it meet the others in spec.Dir.
-func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Stepper, leave func(), err error) {
-	c := worker.StepperConfig{Rank: spec.Rank, Size: spec.Workers, Scratch: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
+func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leave func(), err error) {
+	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
 	var open []func() error
 	closeAll := func() {
 		for i := len(open) - 1; i >= 0; i-- {
@@ -143,10 +143,10 @@ func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Stepper, lea
 		return nil, nil, err
 	}
 	open = append(open, func() error { c.Device.Close(); return nil })
-	if stepper, err = worker.NewStepper(ctx, c); err != nil {
+	if stepper, err = worker.New(ctx, c); err != nil {
 		return nil, nil, err
 	}
-	open = append(open, stepper.Close)
+	open = append(open, func() error { stepper.Close(); return nil })
 	addresses := []string{stepper.Address()}
 	if spec.Workers > 1 {
 		if err = whole.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), 0o600); err != nil {

@@ -162,7 +162,7 @@ func rankWeights(ctx context.Context, word, dir string, size int, packs [2]*data
 		return nil, err
 	}
 	spec.Data, spec.BatchSize, spec.Shards, spec.Threads, spec.Epochs, spec.Warmup, spec.ImageSize, spec.Pictures = dir, 16, 2, 1, 1, 0, "64", false
-	ranks, addresses := make([]*worker.Stepper, size), make([]string, size)
+	ranks, addresses := make([]*worker.Worker, size), make([]string, size)
 	for i := range ranks {
 		device, err := cli.OpenDevice(word, 1)
 		if err != nil {
@@ -173,7 +173,7 @@ func rankWeights(ctx context.Context, word, dir string, size int, packs [2]*data
 		if err := os.MkdirAll(scratch, 0o700); err != nil {
 			return nil, err
 		}
-		if ranks[i], err = worker.NewStepper(ctx, worker.StepperConfig{Spec: spec, Train: packs[0], Val: packs[1], Device: device, Scratch: scratch, Rank: i, Size: size}); err != nil {
+		if ranks[i], err = worker.New(ctx, worker.Config{Spec: spec, Train: packs[0], Val: packs[1], Device: device, Directory: scratch, Rank: i, Size: size}); err != nil {
 			return nil, err
 		}
 		defer ranks[i].Close()
@@ -194,7 +194,7 @@ func rankWeights(ctx context.Context, word, dir string, size int, packs [2]*data
 	return sums, cmp.Or(errs...)
 }
 
-func threeSteps(ctx context.Context, r *worker.Stepper, addresses []string) (string, error) {
+func threeSteps(ctx context.Context, r *worker.Worker, addresses []string) (string, error) {
 	if err := r.Join(ctx, addresses); err != nil {
 		return "", err
 	}
