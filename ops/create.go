@@ -64,8 +64,8 @@ func Constant(s *Scope, values []float64, shape ...int64) torch.Tensor {
 
 // upload copies host memory to the scope's GPU and does not wait for it.
 func (s *Scope) upload(values unsafe.Pointer, d DType, shape []int64) torch.Tensor {
-	if s.device.recording {
-		s.Fail(fmt.Errorf("copy %v to %s: %w", shape, s.device, errRecording))
+	if s.device.capturing {
+		s.Fail(fmt.Errorf("copy %v to %s: %w", shape, s.device, errCapturing))
 		return torch.Tensor{}
 	}
 	message := s.message()

@@ -46,7 +46,7 @@ type Device struct {
 
 	graphs     map[*Graph]bool // all that are not freed; of the device's thread
 	graphBytes atomic.Int64    // what they hold
-	recording  bool            // a graph, on the device's thread
+	capturing  bool            // a graph, on the device's thread
 
 	withoutGraphs atomic.Bool
 

@@ -22,8 +22,8 @@ type Graph struct {
 	bytes  int64       // that it holds
 }
 
-// errRecording is wrapped where a graph would need the host.
-var errRecording = errors.New("a graph cannot take values from the host")
+// errCapturing is wrapped where a graph would need the host.
+var errCapturing = errors.New("a graph cannot take values from the host")
 
 // Graphs says whether the device has graphs.
 func (d *Device) Graphs() bool { return !d.IsCPU() && !d.withoutGraphs.Load() && C.mp_graphs() != 0 }
@@ -31,11 +31,11 @@ func (d *Device) Graphs() bool { return !d.IsCPU() && !d.withoutGraphs.Load() &&
 // WithoutGraphs turns them off.
 func (d *Device) WithoutGraphs() { d.withoutGraphs.Store(true) }
 
-// Record returns what f asks the GPU for, as a graph, and launches it once to see that it runs. Each Launch does all of it, on the
+// Capture returns what f asks the GPU for, as a graph, and launches it once to see that it runs. Each Replay does all of it, on the
 // tensors that f used, with what they hold then. Tensors that f makes are freed and must not be used; the numbers in f's calls never
 // change. f must not read a value, and must have run before, since libraries load and choose their kernels the first time. An error
 // leaves the scope as it was.
-func (s *Scope) Record(f func(c *Scope)) (*Graph, error) {
+func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
@@ -44,11 +44,11 @@ func (s *Scope) Record(f func(c *Scope)) (*Graph, error) {
 	if err := check(C.mp_graph_begin(C.int(d.config.GPU), &g.graph, &message[0]), "begin a graph", message); err != nil {
 		return nil, err
 	}
-	d.recording = true
+	d.capturing = true
 	c := &Scope{device: d} // no child: what fails here fails nothing else
 	f(c)
 	c.Close()
-	d.recording = false
+	d.capturing = false
 	var bytes C.int64_t
 	err := check(C.mp_graph_end(g.graph, &bytes, &message[0]), "end a graph", message)
 	if c.err != nil {
@@ -70,8 +70,8 @@ func (s *Scope) Record(f func(c *Scope)) (*Graph, error) {
 	return g, nil
 }
 
-// Launch does g's work after what the device was asked for before. It does not wait for it.
-func (s *Scope) Launch(g *Graph) {
+// Replay does g's work after what the device was asked for before. It does not wait for it.
+func (s *Scope) Replay(g *Graph) {
 	if s.err != nil {
 		return
 	}

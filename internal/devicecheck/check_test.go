@@ -51,7 +51,7 @@ func TestEveryOperationHasACase(t *testing.T) {
 	other := strings.Fields("Adopt Child Close Device Drop Err Fail Item Leaf Like NoGrad Release Run Share Tidy To ToDevice Wrap Zeros " +
 		"Grad GradInto GradIntoBeside Pullback Jacobian Gather Update BeginExponents BeginIntegers Tally FixedSum ReadLater " +
 		"Records CopyLocked Return Returned AddShared StartClock TF32 LibraryConv2d " +
-		"CopyUp Keys GatherOrdered Launch Record ViewAs") // which training on a GPU, and Conv2d there, go through
+		"CopyUp Keys GatherOrdered Replay Capture ViewAs") // which training on a GPU, and Conv2d there, go through
 	all := reflect.TypeFor[*ops.Scope]()
 	for i := range all.NumMethod() {
 		name := all.Method(i).Name

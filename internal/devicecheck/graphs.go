@@ -27,7 +27,7 @@ func (c *check) graphs(ctx context.Context) error {
 				}
 			}
 			layer(s)
-			graph, err := s.Record(layer)
+			graph, err := s.Capture(layer)
 			if err != nil {
 				return err
 			}
@@ -36,7 +36,7 @@ func (c *check) graphs(ctx context.Context) error {
 			layer(s)
 			want := ops.Values[float32](s, got)
 			s.CopyInto(got, s.Zeros(ops.Float32, 1))
-			s.Launch(graph)
+			s.Replay(graph)
 			if !slices.Equal(ops.Values[float32](s, got), want) {
 				off = 1
 			}

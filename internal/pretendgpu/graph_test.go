@@ -146,11 +146,11 @@ func recordGraphs() error {
 			{"takes values from the host", func(c *ops.Scope) { c.CopyInto(y, ops.From(c, []float32{3, 4}, 2)) }},
 			{"fails", func(c *ops.Scope) { double(c); c.Fail(errors.New("fails")) }},
 		} {
-			if g, err := s.Record(bad.f); err == nil || g.Alive() {
+			if g, err := s.Capture(bad.f); err == nil || g.Alive() {
 				return fmt.Errorf("what %s is a graph", bad.name)
 			}
 		}
-		g, err := s.Record(double)
+		g, err := s.Capture(double)
 		if err != nil {
 			return fmt.Errorf("after what cannot be recorded: %w", err)
 		}
@@ -159,7 +159,7 @@ func recordGraphs() error {
 			if got := ops.Values[float32](s, y); got[0] == 2*values[0] {
 				return fmt.Errorf("%v is there before the launch", got)
 			}
-			s.Launch(g)
+			s.Replay(g)
 			if got := ops.Values[float32](s, y); got[0] != 2*values[0] || got[1] != 2*values[1] {
 				return fmt.Errorf("a launch makes %v of %v", got, values)
 			}
@@ -171,7 +171,7 @@ func recordGraphs() error {
 		if err := drawInGraph(s); err != nil {
 			return err
 		}
-		if s.Launch(g); s.Err() == nil {
+		if s.Replay(g); s.Err() == nil {
 			return errors.New("a graph that is freed can be launched")
 		}
 		return freed
@@ -182,7 +182,7 @@ func recordGraphs() error {
 	return nil
 }
 
-// moveStatistics checks that batch norm's running statistics move when a graph is launched, as Record does once, and not when it is recorded.
+// moveStatistics checks that batch norm's running statistics move when a graph is launched, as Capture does once, and not when it is recorded.
 func moveStatistics(s *ops.Scope) error {
 	x := ops.From(s, []float32{1, 2, 3, 6}, 2, 2, 1, 1)
 	var means [2][]float32
@@ -193,7 +193,7 @@ func moveStatistics(s *ops.Scope) error {
 		norm(s)
 		if i == 0 {
 			norm(s)
-		} else if g, err := s.Record(norm); err != nil {
+		} else if g, err := s.Capture(norm); err != nil {
 			return err
 		} else {
 			g.Free()
@@ -214,13 +214,13 @@ func drawInGraph(s *ops.Scope) error {
 	}
 	keys, later := s.Keys([]uint64{1, 2, 3}), []uint64{4, 1 << 63, 1<<64 - 1}
 	out := draw(s, keys)
-	g, err := s.Record(func(c *ops.Scope) { c.CopyInto(out, draw(c, keys)) })
+	g, err := s.Capture(func(c *ops.Scope) { c.CopyInto(out, draw(c, keys)) })
 	if err != nil {
 		return err
 	}
 	defer g.Free()
 	s.CopyInto(keys, s.Keys(later))
-	s.Launch(g)
+	s.Replay(g)
 	got := ops.Values[float32](s, out)
 	cpu, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {

@@ -144,7 +144,7 @@ func (r *Replica) launch(ctx context.Context, s *ops.Scope, ready *Ready) {
 	g, vectors := &r.graph, r.vectorsOf(r.graph.staged)
 	s.CopyUp(g.device, g.host)
 	if g.graph.Alive() && slices.Equal(vectors, g.vectors) {
-		s.Launch(g.graph)
+		s.Replay(g.graph)
 		ready.setMarks(g.marks)
 		return
 	}
@@ -222,7 +222,7 @@ func (r *Replica) capture(s *ops.Scope, vectors []*Vector) {
 	for _, t := range results { // what the graph leaves out must not be there already
 		s.CopyInto(t, zero)
 	}
-	graph, err := s.Record(func(c *ops.Scope) { r.computeStaged(context.Background(), c, vectors, ready) })
+	graph, err := s.Capture(func(c *ops.Scope) { r.computeStaged(context.Background(), c, vectors, ready) })
 	g.graph, g.vectors = graph, vectors
 	if err == nil && checksum(s, checked) == want && s.Err() == nil {
 		rewind()
