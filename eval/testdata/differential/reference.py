@@ -99,5 +99,8 @@ def classifier(case, weights):
 def fgsm(net, images, labels, eps):
     """Returns the adversarial images and the gradient."""
     images = images.clone().requires_grad_()
-    (gradient,) = torch.autograd.grad(F.cross_entropy(net(images), labels, reduction="sum"), images)
+    logits, own = net(images), labels[:, None]
+    # The cross-entropy is the softplus of this, so it has the same gradient sign; but it saturates in float32 on confident networks.
+    log_odds = logits.scatter(1, own, -torch.inf).logsumexp(1) - logits.gather(1, own)[:, 0]
+    (gradient,) = torch.autograd.grad(log_odds.sum(), images)
     return (images.detach() + eps * gradient.sign()).clamp(0, 1), gradient
