@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/klauspost/cpuid/v2"
+
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/internal/testutil"
@@ -80,8 +82,8 @@ func dataOf07b6f33(t *testing.T) {
 }
 
 func runsOf07b6f33(t *testing.T) {
-	// Training gives the same bits only on the kind of processor that wrote the files.
-	sameBits := cli.ThisProcessor() == job.AVX2AMD
+	// Training gives the same bits only on the processor that wrote the files: libraries choose their kernels by its model.
+	sameBits := cli.ThisProcessor() == job.AVX2AMD && cpuid.CPU.Family == 25 && cpuid.CPU.Model == 1 && os.Getenv("ONEDNN_MAX_CPU_ISA")+os.Getenv("ATEN_CPU_CAPABILITY") == ""
 	for _, name := range []string{"finished", "jpeg", "adversarial", "extended", "interrupted", "defaults"} {
 		evaluates(t, name, .001, only(t, "runs/*-"+name))
 	}
