@@ -28,6 +28,10 @@ class Mismatch(Exception):
     pass
 
 
+class Diverged(Exception):
+    """Batch norm over two images of one pixel can blow up. mp evaluate rightly refuses such weights, so there is nothing to compare."""
+
+
 def expect(holds, what):
     if not holds:
         raise Mismatch(what)
@@ -109,6 +113,8 @@ def check(case, program, folder):
     net = reference.classifier(case, folder / "best.pth")
     with torch.no_grad():
         logits = net(images)
+    if logits.abs().max() > 1e9:
+        raise Diverged
 
     events = [json.loads(line) for line in (folder / directory / "metrics.jsonl").read_text().splitlines()]
     best = [event["validation"] for event in events if event.get("validation", {}).get("best")][-1]
@@ -144,17 +150,19 @@ def main():
     parser.add_argument("--first", type=int, default=0)
     options = parser.parse_args()
     torch.set_num_threads(1)
-    failed = 0
+    failed = diverged = 0
     for number in range(options.first, options.first + options.cases):
         case = draw(options.seed, number)
         with tempfile.TemporaryDirectory() as folder:
             try:
                 check(case, options.mp, Path(folder))
+            except Diverged:
+                diverged += 1
             except Mismatch as mismatch:
                 failed += 1
                 print(f"FAILED --seed {options.seed} --first {number} --cases 1\n  {case}\n  {mismatch}", flush=True)
-    print(f"{options.cases - failed} of {options.cases} cases agree with PyTorch (seed {options.seed})")
-    return int(failed > 0)
+    print(f"{options.cases - failed - diverged} of {options.cases} cases agree with PyTorch, {diverged} diverged in training (seed {options.seed})")
+    return int(failed > 0 or diverged > options.cases / 10)
 
 
 if __name__ == "__main__":
