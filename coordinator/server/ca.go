@@ -9,9 +9,9 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
-	"unicode"
 
 	"mp/coordinator"
+	"mp/internal/shell"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/trust"
@@ -144,7 +144,7 @@ func (f CA) Invitation(c coordinator.Config, address string, terminal bool) []st
 		case f.kept && terminal:
 			return "MP_TOKEN=" + f.Authority.Token(role, valid, "").Text() + " "
 		case f.kept:
-			return fmt.Sprintf("MP_TOKEN=$(mp token --role %s --data-dir %s) ", role, quoted(f.dataDir))
+			return fmt.Sprintf("MP_TOKEN=$(mp token --role %s --data-dir %s) ", role, shell.Quote(f.dataDir))
 		case f.Authority != nil:
 			return "MP_TOKEN=TOKEN "
 		}
@@ -173,14 +173,4 @@ func (f CA) Invitation(c coordinator.Config, address string, terminal bool) []st
 		lines = append(lines, "TOKEN is the secret that this coordinator was given or, better, what mp token makes of it.")
 	}
 	return lines
-}
-
-// quoted is a path as a shell takes it.
-func quoted(path string) string {
-	if strings.ContainsFunc(path, func(r rune) bool {
-		return !strings.ContainsRune("/._-", r) && !unicode.IsLetter(r) && !unicode.IsDigit(r)
-	}) {
-		return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
-	}
-	return path
 }

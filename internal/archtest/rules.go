@@ -91,7 +91,7 @@ func packageRules() []rule {
 		{"protocol/localuser", nil, nil, "the system is asked, and nothing else is needed to know a user"},
 		{"protocol/health", []string{"job", "protocol/client", "protocol/trust"}, nil, "every process answers whoever supervises it in the same way, whatever it does"},
 		{"coordinator/files", []string{"checkpoint"}, nil, "it keeps files whole and durable, whatever they mean and whoever sends them"},
-		{"coordinator/server", []string{"checkpoint/...", "coordinator/...", "internal/whole", "job", "metrics/...", "protocol/...", "web"}, nil,
+		{"coordinator/server", []string{"checkpoint/...", "coordinator/...", "internal/shell", "internal/whole", "job", "metrics/...", "protocol/...", "web"}, nil,
 			"one coordinator process: what its flags say reaches it in its Config, and it needs no libtorch"},
 		{"coordinator/server/servertest", []string{"coordinator", "coordinator/server"}, nil, "it configures a coordinator and nothing else"},
 		{"coordinator", []string{"coordinator/files", "coordinator/membership", "internal/plain", "metrics", "protocol/..."},
