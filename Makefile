@@ -8,7 +8,7 @@
 # make drills     hurts a cluster of processes in every way that is on the list of mp drill, half an hour (TLS=on: one that speaks TLS; root for all of it)
 # make soak       random faults every 15 s on average for 30 minutes, then every 60 s (MINUTES= shortens it)
 # make ratios     how fast a training step is beside PyTorch, held to docs/benchmarks.md; ten minutes of a machine left alone (RATIOS=simplenet: some)
-# make differential   300 random cases against PyTorch, half an hour (CASES=, SEED=); make test runs 18
+# make differential   300 random cases against PyTorch, 40 minutes (CASES=, SEED=); make test runs 18
 # make nightly    ratios, differential, race, fuzz, drills and soak, one after another, and their table in build/nightly.md; some hours
 # make s3-check   copies of checkpoints against a server that speaks S3, versitygw, which it builds (S3_ENDPOINT=URL: your own)
 # make upgrade-check   a cluster that trains is upgraded from an earlier version, which it builds; ten minutes (EARLIER=COMMIT: from another one)
