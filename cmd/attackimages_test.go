@@ -112,7 +112,7 @@ func TestAttackGoesOn(t *testing.T) {
 		t.Errorf("another seed: code %d, %q", code, stderr)
 	}
 	code, stdout, stderr := callMain(append(args, "--out", out)...)
-	if code != localcluster.ExitDone || !strings.Contains(stderr, "goes on with an attack that was interrupted") {
+	if code != localcluster.ExitDone || !strings.Contains(stderr, "resuming an interrupted attack") {
 		t.Fatalf("code %d, %q", code, stderr)
 	}
 	if _, err := os.Stat(record); !os.IsNotExist(err) {

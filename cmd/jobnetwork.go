@@ -116,7 +116,7 @@ func inputOf(state *checkpoint.State) input.Spec {
 	case json.Unmarshal(state.Meta.Job, &run) == nil:
 		in = in.WithSize(cmp.Or(run.RightValSize(input.Data{MiniPlaces: true}), in.Size))
 	case state.Meta.Network != "" && in.Channels == 0 && in.Size == input.MiniPlacesSize:
-		in.Size = 0 // the released exporter wrote this where nobody gave a size
+		in.Size = 0 // the released exporter wrote this when no size was given
 	}
 	if in.Interpolation == input.Random { // the course's validation, which belongs to its recipe
 		in.Resize, in.Interpolation = 0, ""

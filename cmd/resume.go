@@ -33,8 +33,8 @@ type earlier struct {
 	openWatch bool // the number of held-out images is a new default, which the data may be too small for
 }
 
-// readEarlier reads the job of a run's directory and returns, for jobFlags.resolve, what goes on of it: all but its beginning, with
-// the options that are given now and those that follow from them.
+// readEarlier reads the job of a run's directory and returns, for jobFlags.resolve, its options without --init and --resume,
+// overridden by the options given now and those derived from them.
 func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 	path := filepath.Join(dir, checkpoint.JobFile)
 	content, err := readJobFile(path)

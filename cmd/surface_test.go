@@ -59,7 +59,7 @@ func TestNothingThatWasOfferedIsGone(t *testing.T) {
 	}
 }
 
-// surface lists what mp offers, sorted: verbs, flags and their twins, fields of JSON, exit codes, metrics, subjects of NATS, routes and Python functions.
+// surface lists what mp offers, sorted: commands, flags and their variables, JSON fields, exit codes, metrics, NATS subjects, routes and Python functions.
 func surface(t *testing.T) []string {
 	t.Helper()
 	var all []string

@@ -471,7 +471,7 @@ func (t *Trainer) unsaved(last uint64, why error) error {
 	if last > 0 {
 		from += fmt.Sprintf(" of the %d that it has done", last)
 	}
-	return fmt.Errorf("stopped, and not saved: %w; the run goes on from %s: mp train --resume %s", why, from, shell.Quote(t.place.now()))
+	return fmt.Errorf("stopped, and not saved: %w; resume from %s with: mp train --resume %s", why, from, shell.Quote(t.place.now()))
 }
 
 // littleSpace is what a checkpoint of the smallest network needs, in bytes.

@@ -52,7 +52,7 @@ func (v *viewRun) collapsed(ctx context.Context) error {
 	if r.Best.Epoch > 0 {
 		keep = fmt.Sprintf(", or keep the best checkpoint, of epoch %d", r.Best.Epoch)
 	}
-	return v.stop(ctx, fmt.Errorf("epoch %d overfitted catastrophically; go on with --resume and another --adv-watch%s: %w", r.At.Validated, keep, errJob))
+	return v.stop(ctx, fmt.Errorf("epoch %d overfitted catastrophically; use --resume with another --adv-watch%s: %w", r.At.Validated, keep, errJob))
 }
 
 // stop saves the state and returns why, once all members are here.

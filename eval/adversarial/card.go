@@ -13,7 +13,7 @@ import (
 const CardFile = "model-card.json"
 
 // ModelCard is a network's robustness in the format of RobustBench's model_info/DATASET/THREAT/NAME.json. Authors, venue and the
-// reported accuracy are left for whoever publishes it.
+// reported accuracy are left empty.
 type ModelCard struct {
 	Link           string `json:"link"`
 	Name           string `json:"name"`

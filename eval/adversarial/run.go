@@ -117,7 +117,7 @@ func (r *run) measure(ctx context.Context) (*Result, error) {
 	}
 	defer r.journal.close()
 	if len(r.journal.found) > 0 {
-		s.Note(fmt.Sprintf("goes on with an attack that was interrupted: %s has what was found so far", r.journal.path))
+		s.Note(fmt.Sprintf("resuming an interrupted attack from the partial results in %s", r.journal.path))
 	}
 	for range r.plans {
 		r.outcomes = append(r.outcomes, &outcome{})

@@ -66,7 +66,7 @@ func (r *Replica) resumeBest(state *checkpoint.State, own bool) error {
 		return fmt.Errorf("all %d epochs are complete, so none would be validated with %s: raise --epochs, or measure the run with mp evaluate or mp attack: %w",
 			meta.Epoch, changes, job.ErrConfig)
 	default:
-		r.Tell("resume", fmt.Sprintf("the best checkpoint is chosen anew: epoch %d was measured differently (%s)", meta.BestEpoch, changes), false)
+		r.Tell("resume", fmt.Sprintf("selection of the best checkpoint restarts: epoch %d was measured differently (%s)", meta.BestEpoch, changes), false)
 	}
 	return nil
 }

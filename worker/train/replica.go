@@ -39,7 +39,7 @@ type Replica struct {
 	ReplicaConfig
 	Sizes     job.Sizes
 	InputSpec input.Spec // of the model, at the size of validation
-	sizedHere bool       // the job was submitted without its data, so nobody has printed its input yet
+	sizedHere bool       // the job was submitted without its data, so its input is not printed yet
 	Schedule  optim.Schedule
 	Sampler   *data.Sampler
 	Model     *model.Model
