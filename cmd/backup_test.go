@@ -1,8 +1,11 @@
 package cmd
 
 import (
+	"archive/tar"
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
@@ -55,7 +58,7 @@ func TestABackupBringsAJobBack(t *testing.T) {
 			t.Fatal(err)
 		}
 		flipped := append([]byte(nil), whole...)
-		flipped[len(flipped)/2] ^= 1
+		flipped[insideLargestFile(t, whole)] ^= 1
 		for what, content := range map[string][]byte{"cut short": whole[:len(whole)*2/3], "damaged": flipped, "empty": nil, "no backup": []byte(strings.Repeat("x", 2000))} {
 			bad := filepath.Join(t.TempDir(), "bad")
 			if err := os.WriteFile(bad, content, 0o600); err != nil {
@@ -143,5 +146,23 @@ func TestBackupAsksForTheSecret(t *testing.T) {
 	code, _, stderr := callMain("coordinator", "backup", filepath.Join(t.TempDir(), "f"), "--with-secret", "--data-dir", t.TempDir(), "--wait", "1s")
 	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "no secret is known here") {
 		t.Errorf("code %d, %s", code, stderr)
+	}
+}
+
+// insideLargestFile returns the offset of a byte of content. The middle of a tar archive can be padding, which no checksum covers.
+func insideLargestFile(t *testing.T, archive []byte) (offset int64) {
+	t.Helper()
+	source, largest := bytes.NewReader(archive), int64(0)
+	for files := tar.NewReader(source); ; {
+		h, err := files.Next()
+		if err == io.EOF {
+			return offset
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		if h.Size > largest {
+			largest, offset = h.Size, source.Size()-int64(source.Len())+h.Size/2
+		}
 	}
 }
