@@ -16,7 +16,7 @@
 #                 CONTROL_PLANE=DIR: the programs of one that is installed; ONLY=Upgraded: some tests)
 # make image-root the root of the container image, under build/image
 # make gpu-check  what a GPU has to show, in ten minutes; DEVICE=cpu rehearses it on the CPU, PRETEND=1 on the pretend GPU
-# make gpu-bundle build/gpucheck.tgz, with which deploy/gpucheck.sh runs where nothing is built
+# make gpu-bundle build/gpucheck.tgz, with which scripts/gpucheck.sh runs where nothing is built
 # make gpu-pretend   a pretend GPU in build/pretend, on which tests run mp where there is none
 # make gpu-steps  what a training step asks of a GPU, counted on the pretend one
 # make cuda       compiles the CUDA sources (no GPU needed)
@@ -74,7 +74,7 @@ LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
 # The driver is asked once: what make starts inherits the answer.
 ifeq ($(origin GPU),undefined)
-export GPU := $(shell deploy/gpu.sh)
+export GPU := $(shell scripts/gpu.sh)
 endif
 LIBS       += $(if $(GPU),$(LIB)/libmpcuda.so)
 
@@ -93,9 +93,9 @@ Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
 .PHONY: all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
 
-# A step's seconds on one slow core, its name and its command. deploy/progress makes one line of what they say; V=1 shows the commands.
+# A step's seconds on one slow core, its name and its command. scripts/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
-BUILDING    = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "compiling the progress bar first, half a minute" && )go build -o $(OBJ)/progress ./deploy/progress && PROGRESS=1 $(OBJ)/progress)
+BUILDING    = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "compiling the progress bar first, half a minute" && )go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
 
 all: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp
@@ -110,20 +110,20 @@ $(OBJ)/modules: go.mod go.sum
 	$(call step,0,compile Go modules,go build $(if $(PROGRESS),-v) $$(go list -deps -f '{{with .Module}}{{if not .Main}}{{$$.ImportPath}}{{end}}{{end}}' . | grep -v $(GOTORCH)))
 	@touch $@
 
-# In the container image its libraries are found by its own place (deploy/rootfs.sh). `mp version` also names the commit, where git tells one.
+# In the container image its libraries are found by its own place (scripts/rootfs.sh). `mp version` also names the commit, where git tells one.
 # Go asks for a table of all symbols, which nothing looks up and every start reads.
-GOLINK      = -X mp/cmd/cli.version=$(or $(shell python3 deploy/python/version.py),$(error deploy/python/version.py names no version)) -extldflags=-Wl,--no-export-dynamic,-rpath,$$ORIGIN/../lib/mp/lib
+GOLINK      = -X mp/cmd/cli.version=$(or $(shell python3 python/version.py),$(error python/version.py names no version)) -extldflags=-Wl,--no-export-dynamic,-rpath,$$ORIGIN/../lib/mp/lib
 mp: $(LIBS) $(OBJ)/modules $(GO_SRC)
 	$(call step,10,compile and link mp in Go,go build $(if $(PROGRESS),-v) -buildvcs=$(if $(shell git rev-parse HEAD 2>/dev/null),true,false) -ldflags '$(GOLINK)' -o mp .)
 
 system:
-	@deploy/system.sh
+	@scripts/system.sh
 
 $(LIBTORCH)/lib/libtorch_cpu.so:
 	@echo "LIBTORCH=$(LIBTORCH) holds no lib/libtorch_cpu.so: name the folder torch of an installed torch 2.11.0, or leave LIBTORCH out" >&2; exit 1
 
-$(SITE)/%.txt: deploy/wheels/%.txt
-	$(call step,40,fetch $*,cmp -s $< $@ || deploy/libtorch.sh $(SITE) $*)
+$(SITE)/%.txt: scripts/wheels/%.txt
+	$(call step,40,fetch $*,cmp -s $< $@ || scripts/libtorch.sh $(SITE) $*)
 	@cp $< $@
 
 $(LIB)/libtorch.so:
@@ -181,13 +181,13 @@ wheel: all cuda
 	@ls mp_trainer-*.whl
 
 tarball: wheel
-	$(Q)LIBTORCH=$(LIBTORCH) deploy/tarball.sh mp_trainer-*.whl
+	$(Q)LIBTORCH=$(LIBTORCH) scripts/tarball.sh mp_trainer-*.whl
 
 cuda: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIB)/libmpcuda.so
 
-$(CUDA): deploy/wheels/nvcc.txt
-	$(call step,20,fetch nvcc,cmp -s $< $@ || deploy/libtorch.sh $(@D) nvcc)
+$(CUDA): scripts/wheels/nvcc.txt
+	$(call step,20,fetch nvcc,cmp -s $< $@ || scripts/libtorch.sh $(@D) nvcc)
 	@cp $< $@
 
 $(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(HEADERS) $(CUDA)
@@ -208,7 +208,7 @@ $(LIB)/libmpcuda.so: $(CUDA_OBJ)
 	$(Q)$(CXX) -shared $^ -o $@ -L$(BUILD)/cuda/nvidia/cu13/lib -Wl,-z,defs -Wl,--exclude-libs,ALL -lcudart_static -lrt -lpthread -ldl
 
 venv: $(TORCH)
-	@deploy/venv.sh $(BUILD)/venv $(dir $(LIBTORCH))
+	@scripts/venv.sh $(BUILD)/venv $(dir $(LIBTORCH))
 
 # captum without what it does not need: torch is there, and its plots are not drawn.
 CAPTUM := captum==0.9.0 tqdm packaging matplotlib pillow contourpy cycler fonttools kiwisolver pyparsing python-dateutil six
@@ -240,21 +240,21 @@ mlflow-check: $(BUILD)/mlflow/bin/mlflow
 	MLFLOW=$(BUILD)/mlflow/bin/mlflow go test -count=1 -v -run Real ./metrics/mlflow
 
 demo: all
-	@deploy/demo.sh $(DATA)
+	@scripts/demo.sh $(DATA)
 
 # PyTorch comes last: what it needs depends on the libraries of CUDA that are there.
 gpu-check: all cuda
 	@$(MAKE) --no-print-directory venv $(if $(PRETEND),gpu-pretend)
-	deploy/gpucheck.sh
+	scripts/gpucheck.sh
 
 gpu-bundle: libs cuda
-	deploy/gpucheck.sh pack
+	scripts/gpucheck.sh pack
 
 gpu-pretend: libs $(CUDA)
-	@$(MAKE) --no-print-directory $(if $(V),,--silent) -j$(JOBS) -f internal/pretendgpu/Makefile BUILD=$(BUILD) LIBTORCH=$(LIBTORCH)
+	@$(MAKE) --no-print-directory $(if $(V),,--silent) -j$(JOBS) -f test/pretendgpu/Makefile BUILD=$(BUILD) LIBTORCH=$(LIBTORCH)
 
 gpu-steps: gpu-pretend
-	STEPS_TABLE=1 go test -count=1 -v -run SteadySteps ./internal/pretendgpu
+	STEPS_TABLE=1 go test -count=1 -v -run SteadySteps ./test/pretendgpu
 
 # Root installs the browser; others are told.
 web-check: libs
@@ -265,7 +265,7 @@ web-check: libs
 
 TLS ?= off
 drills: all
-	go test -tags long -timeout 60m ./worker ./internal/testcluster
+	go test -tags long -timeout 60m ./worker ./test/testcluster
 	./mp drill all --tls $(TLS) --out $(BUILD)/drills.json
 
 MINUTES ?= 30
@@ -274,23 +274,23 @@ soak: all
 	./mp drill soak --minutes $(MINUTES) --every 60s
 
 image-root: all
-	deploy/rootfs.sh $(BUILD)/image
+	scripts/rootfs.sh $(BUILD)/image
 
 slurm-check: all
-	deploy/slurm/check.sh
+	scripts/slurmcheck.sh
 
 # The earlier version is built once, in a checkout of its own.
 EARLIER ?= f326a48
 upgrade-check: all
-	deploy/upgrade/check.sh "$$(deploy/upgrade/earlier.sh $(EARLIER) $(BUILD) $(LIBTORCH))"
+	scripts/upgrade/check.sh "$$(scripts/upgrade/earlier.sh $(EARLIER) $(BUILD) $(LIBTORCH))"
 
 # A module of its own: mp needs no client of Kubernetes. The image that a cluster is upgraded to has the same program under another version.
 kube-check: image-root gpu-pretend
 	@if [ "$$(id -u)" != 0 ]; then echo "make kube-check makes namespaces and mounts: run it as root" >&2; exit 1; fi
-	CONTROL_PLANE=$(CONTROL_PLANE) deploy/kube.sh $(BUILD)/kube
+	CONTROL_PLANE=$(CONTROL_PLANE) scripts/kube.sh $(BUILD)/kube
 	rm -rf $(BUILD)/image-next && cp -al $(BUILD)/image $(BUILD)/image-next && rm $(BUILD)/image-next/usr/bin/mp
 	go build -buildvcs=false -ldflags '$(GOLINK) -X mp/cmd/cli.version=next' -o $(BUILD)/image-next/usr/bin/mp .
-	cd deploy/kubetest && MP=$(CURDIR)/mp IMAGE=$(BUILD)/image NEXT_IMAGE=$(BUILD)/image-next PRETEND=$(BUILD)/pretend TORCH_LIB=$(LIBTORCH)/lib \
+	cd test/kubetest && MP=$(CURDIR)/mp IMAGE=$(BUILD)/image NEXT_IMAGE=$(BUILD)/image-next PRETEND=$(BUILD)/pretend TORCH_LIB=$(LIBTORCH)/lib \
 		CONTROL_PLANE=$(or $(abspath $(CONTROL_PLANE)),$(BUILD)/kube/bin) KINDS=$(BUILD)/kube/kinds DATA=$(abspath $(DATA)) \
 		go test -count=1 -timeout 90m -v -run '$(ONLY)' ./...
 
@@ -313,10 +313,10 @@ export GOTESTSUM   := gotest.tools/gotestsum@v1.13.0
 
 # Everything CI checks.
 test: all
-	@LIBTORCH=$(LIBTORCH) deploy/test.sh $(PURE)
+	@LIBTORCH=$(LIBTORCH) scripts/test.sh $(PURE)
 
 # Those without libtorch.
-PURE := ./job ./data ./checkpoint ./metrics/... ./allreduce/... ./coordinator/... ./web ./protocol/... ./internal/archtest ./internal/shared ./ops/pixel
+PURE := ./job ./data ./checkpoint ./metrics/... ./allreduce/... ./coordinator/... ./web ./protocol/... ./test/archtest ./test/shared ./ops/pixel
 race: libs
 	go test -race -short $(PURE)
 
@@ -333,14 +333,14 @@ ratios: all
 CASES ?= 300
 SEED  ?= $(shell date +%Y%m%d)
 differential: all venv
-	deploy/differential.sh --cases $(CASES) --seed $(SEED)
+	scripts/differential.sh --cases $(CASES) --seed $(SEED)
 
 # All night: speed and results compared with PyTorch, the race detector, the readers of strangers' files, every drill, an hour of random faults. The table is build/nightly.md.
 nightly: all
-	deploy/nightly.sh
+	scripts/nightly.sh
 
 s3-check: all
-	deploy/s3check.sh $(BUILD)
+	scripts/s3check.sh $(BUILD)
 
 vet: libs
 	go vet ./...

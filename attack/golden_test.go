@@ -12,9 +12,9 @@ import (
 
 	"mp/attack"
 	"mp/checkpoint"
-	"mp/internal/shared"
 	"mp/model"
 	"mp/ops"
+	"mp/test/shared"
 )
 
 // The reference's normalisation.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/shared"
+	"mp/test/shared"
 )
 
 // compareTensors reports every difference between two lists in name order, to the bit.

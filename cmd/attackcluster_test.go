@@ -13,8 +13,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/eval/adversarial"
-	"mp/internal/testcluster"
 	"mp/localcluster"
+	"mp/test/testcluster"
 	"mp/worker"
 )
 

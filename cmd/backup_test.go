@@ -15,11 +15,11 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/testcluster"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/protocol/mppb"
+	"mp/test/testcluster"
+	"mp/test/testutil"
 )
 
 // A cluster is backed up while a job runs, and its coordinator loses its disk: the job goes on from the backup with the same bits,

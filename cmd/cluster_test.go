@@ -22,11 +22,11 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // fakeCluster is a coordinator that answers from what the test gives it.

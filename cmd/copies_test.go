@@ -13,8 +13,8 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"mp/cmd/cli"
-	"mp/internal/testutil"
 	"mp/localcluster"
+	"mp/test/testutil"
 )
 
 // A run that is stopped and whose disk is lost goes on from its copies, with the bits of one that was left alone; also where the

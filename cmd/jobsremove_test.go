@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/testutil"
 	"mp/localcluster"
+	"mp/test/testutil"
 )
 
 // A worker with an empty disk trains on the coordinator's images; afterwards the job is removed.

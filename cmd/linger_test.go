@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testutil"
 	"mp/localcluster"
+	"mp/test/testutil"
 )
 
 // startProcess runs a command until the test ends.

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/testcluster"
 	"mp/localcluster"
+	"mp/test/testcluster"
 )
 
 func TestCoordinatorsAreListedAndRemoved(t *testing.T) {

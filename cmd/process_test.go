@@ -18,8 +18,8 @@ import (
 
 	"mp/checkpoint"
 	"mp/eval"
-	"mp/internal/testutil"
 	"mp/localcluster"
+	"mp/test/testutil"
 )
 
 // asMP makes the test binary, which is linked as mp is, act as mp: what starts itself as a child starts that, unless it asks for

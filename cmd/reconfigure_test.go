@@ -14,11 +14,11 @@ import (
 
 	"mp/checkpoint"
 	"mp/internal/glob"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
 	"mp/report"
+	"mp/test/testutil"
 )
 
 // tinyRun returns the arguments of a run of a tiny network on 60 images of 32 pixels, below a folder with brackets in its name.

@@ -18,10 +18,10 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/report"
+	"mp/test/testutil"
 	"mp/worker/packs"
 )
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/testutil"
 	"mp/metrics"
 	"mp/protocol/health"
+	"mp/test/testutil"
 	"mp/worker"
 )
 

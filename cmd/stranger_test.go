@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/testutil"
 	"mp/localcluster"
+	"mp/test/testutil"
 )
 
 // stranger is another user of this machine, who runs a copy of this program.

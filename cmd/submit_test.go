@@ -10,12 +10,12 @@ import (
 	"mp/checkpoint"
 	"mp/coordinator/server"
 	"mp/data"
-	"mp/internal/testcluster"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/mppb"
+	"mp/test/testcluster"
 	"mp/worker"
 )
 

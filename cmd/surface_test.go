@@ -127,7 +127,7 @@ func surface(t *testing.T) []string {
 	for _, m := range scraped(t) {
 		add("metric %s", m)
 	}
-	functions, err := exec.Command("python3", "testdata/released/python.py", "../deploy/python/mp_trainer").Output()
+	functions, err := exec.Command("python3", "testdata/released/python.py", "../python/mp_trainer").Output()
 	if err != nil {
 		t.Fatalf("list the functions of mp_trainer: %v", err)
 	}

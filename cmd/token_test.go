@@ -15,9 +15,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/testutil"
 	"mp/localcluster"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 // coordinators runs `mp coordinator` with TLS on this machine and returns its address and what it printed.

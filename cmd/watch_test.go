@@ -16,12 +16,12 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // screen is an output that another goroutine may look at.

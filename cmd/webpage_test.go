@@ -15,10 +15,10 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/internal/browser"
-	"mp/internal/testutil"
 	"mp/localcluster"
 	"mp/metrics"
+	"mp/test/browser"
+	"mp/test/testutil"
 )
 
 // A run of three workers, one of which is killed, is watched in a browser, paused and resumed there; then the page says what

@@ -18,10 +18,10 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/coordinator/membership"
-	"mp/internal/testutil"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 const (

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/files"
-	"mp/internal/testutil"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // upload brings content to whoever leads.

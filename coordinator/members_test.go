@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/testutil"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // loseDisk ends a node as a crash does, and its raft log with it.

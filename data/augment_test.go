@@ -8,8 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/shared"
 	"mp/ops/pixel"
+	"mp/test/shared"
 )
 
 // look is what a person would measure of a geometric transform: which part of the record is seen, and how.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/shared"
+	"mp/test/shared"
 )
 
 func TestOpenRoot(t *testing.T) {

@@ -5,7 +5,7 @@
 #   docker build -f deploy/Dockerfile --build-arg GPU=1 -t mp:gpu .   with CUDA 13 and cuDNN, for NVIDIA GPUs
 #
 # What goes in has a version: Go by its tag (put a digest behind it where your registry has one: GO=golang:...@sha256:...),
-# Debian's packages by the day of its archive, libtorch and CUDA by deploy/libtorch.sh, Go modules by go.sum. Times of files
+# Debian's packages by the day of its archive, libtorch and CUDA by scripts/libtorch.sh, Go modules by go.sum. Times of files
 # are those of the last commit.
 ARG GO=golang:1.26.8-bookworm
 
@@ -23,7 +23,7 @@ COPY . .
 ARG GPU=
 ENV GOFLAGS=-trimpath
 RUN make "GPU=$GPU"
-RUN SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0) deploy/rootfs.sh /rootfs
+RUN SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0) scripts/rootfs.sh /rootfs
 
 FROM scratch
 COPY --from=build /rootfs /

@@ -12,9 +12,9 @@ import (
 
 	"mp/checkpoint"
 	"mp/explain"
-	"mp/internal/shared"
 	"mp/model"
 	"mp/ops"
+	"mp/test/shared"
 )
 
 // on runs f on a fresh CPU device.

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/testutil"
+	"mp/test/testutil"
 )
 
 func TestWhetherAChildStartsAgain(t *testing.T) {

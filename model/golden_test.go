@@ -13,11 +13,11 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/checkpoint"
-	"mp/internal/shared"
 	"mp/model"
 	"mp/model/modeltest"
 	"mp/ops"
 	"mp/ops/pixel"
+	"mp/test/shared"
 )
 
 // on runs f on a fresh CPU device.

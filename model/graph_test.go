@@ -288,7 +288,7 @@ func TestDroppedElementsOfAGraphBelongToTheSample(t *testing.T) {
 
 // The exporter names what mp does not know: both have one list.
 func TestPythonKnowsTheSameOperations(t *testing.T) {
-	source, err := os.ReadFile(filepath.Join("..", "deploy", "python", "mp_trainer", "exportgraph.py"))
+	source, err := os.ReadFile(filepath.Join("..", "python", "mp_trainer", "exportgraph.py"))
 	if err != nil {
 		t.Fatal(err)
 	}

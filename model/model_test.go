@@ -11,10 +11,10 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/internal/shared"
 	"mp/model"
 	"mp/model/modeltest"
 	"mp/ops"
+	"mp/test/shared"
 )
 
 func TestParametersAreTheReferences(t *testing.T) {

@@ -3,7 +3,7 @@ package ops
 import (
 	"testing"
 
-	"mp/internal/processors"
+	"mp/test/processors"
 )
 
 // What chooses its way by the processor is held to its twin on each of them.

@@ -20,9 +20,9 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"mp/checkpoint"
-	"mp/internal/browser"
-	"mp/internal/testutil"
 	"mp/metrics"
+	"mp/test/browser"
+	"mp/test/testutil"
 )
 
 // isLive waits until a page follows its stream.

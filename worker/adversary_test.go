@@ -10,11 +10,11 @@ import (
 
 	"mp/attack"
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
 	"mp/model"
 	"mp/ops"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

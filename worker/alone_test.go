@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
+	"mp/test/testjob"
 )
 
 // A device that does whole steps without the host, as a GPU that has all shards: the same bits as with the host.

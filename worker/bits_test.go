@@ -6,8 +6,8 @@ import (
 	"sync"
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/job"
+	"mp/test/testjob"
 )
 
 // loneRun is a job's result, computed by whichever test asks first.

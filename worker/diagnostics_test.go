@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
+	"mp/test/testjob"
 )
 
 // warningSink keeps the warnings of validations, and the stories that announce them.

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"mp/allreduce"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/protocol/mppb"
+	"mp/test/testjob"
 )
 
 func TestAGradientThatIsNoNumberEndsTheJob(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/model/network"
 	"mp/protocol/mppb"
+	"mp/test/testjob"
 )
 
 // once returns a function that runs f for one worker at one moment, the first time it comes.

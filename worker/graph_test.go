@@ -3,8 +3,8 @@ package worker
 import (
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/model"
+	"mp/test/testjob"
 )
 
 // graphText is what mp_trainer.export writes of a small network with all that is random in training.

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/testjob"
 	"mp/ops"
 	"mp/protocol/mppb"
+	"mp/test/testjob"
 )
 
 // aNode is a node that belongs to a script.

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/model/network"
+	"mp/test/testjob"
 )
 
 // optionRuns are jobs with options that change what an update is made of, or when the run ends.

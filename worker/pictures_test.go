@@ -7,10 +7,10 @@ import (
 	"slices"
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
+	"mp/test/testjob"
 )
 
 // told is a sink that remembers.

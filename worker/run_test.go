@@ -9,10 +9,10 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
+	"mp/test/testjob"
 )
 
 // stopAt cancels the run when a number of updates is reported, or when the last image is validated.

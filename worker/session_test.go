@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/testutil"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 	"mp/worker/train"
 
 	"google.golang.org/grpc"

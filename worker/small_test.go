@@ -3,8 +3,8 @@ package worker
 import (
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/job"
+	"mp/test/testjob"
 )
 
 // The smallest images, and the last batch of an epoch with a single one of them: then the last maps have one pixel, and a channel one value.

@@ -19,11 +19,11 @@ import (
 	"mp/allreduce"
 	"mp/allreduce/inproc"
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/mppb"
+	"mp/test/testjob"
 )
 
 // testCluster is a cluster in one process without a coordinator: engines that meet in memory, and a leader that makes a view

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/allreduce"
-	"mp/internal/testutil"
+	"mp/test/testutil"
 )
 
 // child is the environment variable that makes this test binary one member of a ring in a process of its own.

@@ -17,8 +17,8 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/allreducetest"
-	"mp/internal/testutil"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 // patience ends what hangs.

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"os"
 
-	"mp/deploy/python"
 	"mp/job"
 	"mp/model"
 	"mp/model/network"
+	"mp/python"
 )
 
 // graph is the network from PyTorch that is measured, or nil.

@@ -2,7 +2,7 @@ package cli
 
 import "runtime/debug"
 
-// version is set by the linker, to what deploy/python/version.py says (Makefile).
+// version is set by the linker, to what python/version.py says (Makefile).
 var version = ""
 
 // Version names the code that the program was built from: members of a cluster compare it. What go builds without make has the

@@ -13,8 +13,8 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/cmd/doctor/devicecheck"
 	"mp/data"
-	"mp/internal/devicecheck"
 	"mp/job"
 	"mp/ops"
 	"mp/worker"

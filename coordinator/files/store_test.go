@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testutil"
+	"mp/test/testutil"
 )
 
 func sumOf(content string) string {

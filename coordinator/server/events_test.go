@@ -11,12 +11,12 @@ import (
 	"mp/checkpoint"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/metrics"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 // What the cluster tells of a job and what its workers publish end up in the run's files, once, also over a restart.

@@ -12,10 +12,10 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 	"mp/web"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/testutil"
 	"mp/protocol/client"
+	"mp/test/testutil"
 )
 
 // A coordinator becomes ready by itself, and its NATS server listens where it was told to.

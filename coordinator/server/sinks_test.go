@@ -10,9 +10,9 @@ import (
 
 	"mp/checkpoint"
 	"mp/coordinator"
-	"mp/internal/testutil"
 	"mp/metrics"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // onePixel is a picture.

@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/testutil"
 	"mp/metrics"
+	"mp/test/testutil"
 )
 
 // server answers as MLflow's documentation says, for one experiment.

@@ -18,8 +18,8 @@ import (
 	client "github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
 
-	"mp/internal/testutil"
 	"mp/metrics"
+	"mp/test/testutil"
 )
 
 // childVariable makes the test's program a server or a recorder that can be killed: see TestMain.

@@ -24,7 +24,7 @@ import torch.nn.functional as F
 from generate import BATCH, STEPS, images
 from torch import nn
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "deploy", "python"))
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "python"))
 from mp_trainer.export import ExportError, export
 
 CLASSES = 10

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/shared"
+	"mp/test/shared"
 )
 
 // golden returns the JPEGs of the reference material, in order of name, and the pixels of a file beside them.

@@ -3,7 +3,7 @@ package pixel
 import (
 	"testing"
 
-	"mp/internal/processors"
+	"mp/test/processors"
 )
 
 func TestOnOlderProcessors(t *testing.T) { processors.Run(t, "Twin|Golden|OpenCV|Pillow") }

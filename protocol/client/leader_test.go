@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/testutil"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // node is a coordinator that answers from a script.

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/testutil"
 	"mp/protocol/mppb"
+	"mp/test/testutil"
 )
 
 // still is a relay to a server that stops carrying anything: what a frozen process or a host without power looks like, whose

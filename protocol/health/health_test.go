@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 func TestMonitorSaysWhetherAProcessIsReady(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/testutil"
+	"mp/test/testutil"
 )
 
 // accepted returns the server's end of a connection to a listener, and the client's.

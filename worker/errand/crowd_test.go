@@ -19,14 +19,14 @@ import (
 	"mp/attack"
 	"mp/data"
 	"mp/data/input"
-	"mp/internal/testjob"
-	"mp/internal/testutil"
 	"mp/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/test/testjob"
+	"mp/test/testutil"
 )
 
 // stage is what a test has: images, a network, and a cluster that says who its workers are.

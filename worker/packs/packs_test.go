@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"mp/data"
-	"mp/internal/testjob"
 	"mp/protocol/mppb"
+	"mp/test/testjob"
 )
 
 // worker is one that has images, or damages what it sends.

@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/ops"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"mp/checkpoint"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/model"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

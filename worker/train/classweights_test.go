@@ -9,10 +9,10 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 	"github.com/wangkuiyi/gotorch/nn/functional"
 
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

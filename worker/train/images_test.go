@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/internal/testjob"
 	"mp/ops"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

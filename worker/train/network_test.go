@@ -3,8 +3,8 @@ package train_test
 import (
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/job"
+	"mp/test/testjob"
 )
 
 // exportedJob begins with a network from PyTorch, which is in the file alone, as where it is too long for a job.

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"mp/data"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/metrics"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

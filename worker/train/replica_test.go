@@ -3,9 +3,9 @@ package train_test
 import (
 	"testing"
 
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/ops"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

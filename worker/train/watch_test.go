@@ -7,9 +7,9 @@ import (
 
 	"mp/checkpoint"
 	"mp/data"
-	"mp/internal/testjob"
 	"mp/job"
 	"mp/model/network"
+	"mp/test/testjob"
 	"mp/worker/train"
 )
 

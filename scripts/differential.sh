@@ -1,0 +1,17 @@
+#!/usr/bin/env bash
+# Runs the differential test of ./mp against PyTorch. It keeps Pillow and torchvision in build/differential.
+#
+#   scripts/differential.sh [--seed N] [--cases N] [--first N]
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+# Pillow 13 may resize rows before columns, which changes pixels by one level.
+packages=(pillow==12.3.0 torchvision==0.26.0) dir=$PWD/build/differential
+if [ "$(cat "$dir/packages.txt" 2>/dev/null)" != "${packages[*]}" ]; then
+	rm -rf "$dir"
+	PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --no-deps --target "$dir" "${packages[@]}"
+	echo "${packages[*]}" >"$dir/packages.txt"
+fi
+# build/venv/bin/python sets PYTHONPATH itself.
+start='import sys; sys.path[:0] = sys.argv[1:4]; del sys.argv[1:4]; import run; sys.exit(run.main())'
+exec build/venv/bin/python -c "$start" eval/testdata/differential python "$dir" "${MP:-./mp}" "$@"

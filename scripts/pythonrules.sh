@@ -1,0 +1,19 @@
+#!/usr/bin/env bash
+# Checks the package for Python with its linter and a type checker, which it keeps in build/lint. torch's own types are not asked: they give
+# the nodes of a graph two dozen.
+#
+# Exit status 75: they could not be fetched.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+tools="ruff==0.17.8 mypy==2.5.0" dir=build/lint
+if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
+	rm -rf "$dir"
+	python3 -m venv "$dir"
+	# shellcheck disable=SC2086 # two words
+	"$dir/bin/pip" install --quiet --disable-pip-version-check $tools 2>/dev/null || exit 75
+	echo "$tools" >"$dir/tools.txt"
+fi
+"$dir/bin/ruff" check --quiet python model/testdata/networks.py eval/testdata/differential
+"$dir/bin/ruff" format --check --quiet python model/testdata/networks.py eval/testdata/differential
+"$dir/bin/mypy" --no-error-summary python/mp_trainer python/*.py

@@ -1,0 +1,84 @@
+#!/usr/bin/env bash
+# What make test checks once mp is compiled, with the tools that the Makefile names. It stops where something fails, and ends with what was checked, what was skipped and why,
+# and how long it took.
+#
+#   scripts/test.sh PACKAGE...    these come after those that take longest, before all others
+set -uo pipefail
+cd "$(dirname "$0")/.."
+
+# Threads that wait for work leave the processor to others: several processes compute at once.
+export OMP_WAIT_POLICY=passive
+
+report=() why=
+trap 'kill $(jobs -p) 2>/dev/null' EXIT
+summary() {
+	printf '\n'
+	printf '%s\n' "${report[@]}"
+	printf '%-8s %4d s\n' together $SECONDS
+}
+# part NAME COMMAND...: 75 from the command means that it could not be done here, and $why says why.
+part() {
+	local name=$1 start=$SECONDS result=passed code=0
+	shift
+	printf '\n%s\n' "$name"
+	"$@" || code=$?
+	case $code in 0) ;; 75) result=skipped name="$name: $why" ;; *) result=FAILED ;; esac
+	report+=("$(printf '%-8s %4d s  %s' $result $((SECONDS - start)) "$name")")
+	if [ $result = FAILED ]; then
+		summary
+		exit 1
+	fi
+}
+
+# It reads all sources again, those of others too, while tests wait for one another.
+staticcheck() { go run "$STATICCHECK" ./... >build/obj/staticcheck.log 2>&1; }
+said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
+
+# Skipped tests are listed with their reasons. None is slow by itself: what hangs ends after half an hour. Go's rules were checked before.
+tests() { go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg ${hide:-} -- -vet=off -timeout 30m "$@"; }
+
+differential() {
+	if [ -x build/venv/bin/python ]; then scripts/differential.sh; else why="there is no PyTorch to compare with" && return 75; fi
+}
+
+pytorch() {
+	scripts/venv.sh build/venv "$(dirname "${LIBTORCH:-build/site/torch}")" && return
+	[ $? = 3 ] && why="libtorch is not for this machine's Python, so tests that compare with PyTorch are skipped" && return 75
+}
+
+installation() {
+	scripts/wheelcheck.sh && return
+	[ $? = 75 ] && why="pip cannot fetch what builds a wheel" && return 75
+}
+
+pythonRules() {
+	pythonrules.sh && return
+	[ $? = 75 ] && why="pip cannot fetch ruff and mypy" && return 75
+}
+
+vulnerabilities() {
+	local check="go run $GOVULNCHECK" said
+	said=$($check ./test/processors 2>&1) # a small package tells whether there is an answer
+	case $said in *fetching\ vulnerabilities:*)
+		why="vuln.go.dev cannot be asked from here (make vuln)"
+		return 75
+		;;
+	esac
+	$check ./...
+}
+
+part "Go's rules" go vet ./...
+part "Python's rules" pythonRules
+staticcheck &
+lint=$!
+part "CUDA sources compile" make --no-print-directory cuda
+part "a pretend GPU compiles" make --no-print-directory gpu-pretend
+part "PyTorch to compare with" pytorch
+part "mp installs by pip" installation
+part "tests" tests ./worker ./test/pretendgpu ./cmd "$@" ./... # the longest first: whatever else waits fills the other core
+part "differential test against PyTorch" differential
+part "staticcheck's rules" said $lint
+# Those that compile quickly; make race takes all packages, and every night does.
+hide="--hide-summary skipped" part "tests under the race detector" tests -race -short ./allreduce ./allreduce/inproc ./coordinator/membership ./metrics
+part "known vulnerabilities" vulnerabilities
+summary

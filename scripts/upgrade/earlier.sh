@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Builds the mp of an earlier commit, for scripts/upgrade/check.sh, and prints where it is. It needs git, and what `make` has made of this one.
+#
+#   scripts/upgrade/earlier.sh COMMIT BUILD LIBTORCH
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+commit=$1 build=$2 libtorch=$3
+tree=$build/upgrade/$commit
+if [ ! -e "$tree/Makefile" ]; then
+	mkdir -p "$build/upgrade"
+	git worktree prune
+	git worktree add --quiet --detach "$tree" "$commit"
+fi
+cd "$tree"
+if [ ! -x mp ]; then
+	# gotorch's C++ is the same in both. What includes all of torch is read once: that takes most of the time.
+	mkdir -p build/lib
+	cp "$build/lib/libcgotorch.so" "$build/lib/libtorch.so" build/lib/
+	alone=$(cd ops/csrc && ls winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc)
+	(cd ops/csrc && rm -f together.cc && ls ./*.cc | grep -vFf <(echo "$alone") | sed 's/.*/#include "&"/') >"$build/upgrade/together.cc"
+	mv "$build/upgrade/together.cc" ops/csrc/
+	make --no-print-directory LIBTORCH="$libtorch" OPS_SRC="ops/csrc/together.cc $(printf 'ops/csrc/%s ' $alone)" "$tree/build/lib/libmpops.so" "$tree/build/lib/libmppixel.so" >&2
+	eval "$(make -s --no-print-directory LIBTORCH="$libtorch" env)"
+	go build -buildvcs=true -o mp . >&2
+fi
+echo "$tree/mp"

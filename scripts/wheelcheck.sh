@@ -1,0 +1,55 @@
+#!/usr/bin/env bash
+# Builds the wheel, installs it in a fresh virtual environment outside this folder, and uses it there as people do: a training, an evaluation and a
+# network exported from PyTorch. libtorch is the one that make has fetched.
+#
+# Exit status 75: pip could not fetch what builds a wheel.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+
+root=$PWD
+site=$(dirname "$(realpath "${LIBTORCH:-build/site/torch}")")
+dir=$(mktemp -d)
+trap 'rm -rf "$dir"' EXIT
+
+PYTHONPATH=python python3 -m unittest --quiet --buffer test_libtorch test_package
+python3 -m pip download --quiet --disable-pip-version-check --no-deps --dest "$dir/index" hatchling 2>/dev/null || exit 75
+make --no-print-directory wheel
+wheel=$(realpath mp_trainer-*.whl)
+
+python3 -m zipfile --list "$wheel" | grep mp_trainer/lib/libmpcuda.so >/dev/null || { echo "$wheel has no libmpcuda.so" >&2 && exit 1; }
+python3 -m venv "$dir/venv"
+"$dir/venv/bin/pip" install --quiet --disable-pip-version-check "$wheel"
+cd "$dir"
+export PATH=$dir/venv/bin:$PATH PYTHONPATH=$site XDG_CACHE_HOME=$dir/cache
+unset LIBTORCH LD_LIBRARY_PATH
+
+wants() { # wants WHAT TEXT IN: it is there
+	case $3 in *"$2"*) ;; *) echo "$1: want \"$2\", got: $3" >&2 && exit 1 ;; esac
+}
+wants "the wheel's version" "$(basename "$wheel" | cut -d- -f2)," "$(mp version)"
+wants "the program's libraries" "$dir/venv/" "$(mp doctor | grep libmpops)"
+wants "libjpeg" "$dir/venv/" "$(mp doctor | grep libjpeg)"
+wants "the program's path" "mp " "$(python -c 'import mp_trainer, subprocess; print(subprocess.check_output([mp_trainer.program(), "version"], text=True))')"
+
+small=(--epochs 1 --image-size 64 --http none --quiet)
+mp data synth images --classes 2 --train-images 32 --val-images 8 --quiet
+mp train images --model scenenet --name built-in "${small[@]}"
+wants "the evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-built-in)"
+
+if [ -e "$(echo venv/lib/python*/site-packages)/mp_trainer/export.py" ] && [ -x "$root/build/venv/bin/python" ]; then
+	cat >own.py <<'PY'
+import sys
+
+sys.path.append(sys.argv[1])  # after the torch of this Python
+
+from torch import nn
+
+from mp_trainer import export
+
+export(nn.Sequential(nn.Conv2d(3, 8, 3, stride=4), nn.BatchNorm2d(8), nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(8, 2)), "own.safetensors")
+PY
+	"$root/build/venv/bin/python" own.py "$(echo "$dir"/venv/lib/python*/site-packages)"
+	mp train images --model own.safetensors --name own "${small[@]}"
+	wants "the exported network's evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-own)"
+fi
+echo "$(basename "$wheel") installs, trains and evaluates"
