@@ -84,7 +84,7 @@ func TestAttackOverACluster(t *testing.T) {
 			w.Crash()
 		}
 	}}
-	third.Store(k.Start("3", func(c *worker.NodeConfig) { c.Logger = slog.New(crash) }))
+	third.Store(k.Start("3", func(c *worker.Config) { c.Logger = slog.New(crash) }))
 	k.Workers(3)
 	same("three workers, of which one dies in the middle")
 	if !crash.called.Load() {

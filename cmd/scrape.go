@@ -11,7 +11,7 @@ import (
 
 // workerPages are the numbers of a worker's process, those of its node once there is one.
 type workerPages struct {
-	node    *worker.Node
+	node    *worker.Worker
 	numbers *prometheus.Registry
 }
 

@@ -24,7 +24,7 @@ func TestMonitorShowsNumbers(t *testing.T) {
 		}
 		var trouble error
 		pages := newWorkerPages()
-		pages.node = &worker.Node{}
+		pages.node = &worker.Worker{}
 		m.Show(func(context.Context) error { return trouble }, pages.numbers.Handler())
 		if code, text := testutil.Get(t, url+"/metrics"); code != http.StatusOK || !strings.Contains(text, "mp_worker_joined 0\n") {
 			t.Errorf("a worker's numbers: %d, %q", code, text)

@@ -105,7 +105,7 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if err != nil {
 		return err
 	}
-	c := worker.DefaultNodeConfig()
+	c := worker.DefaultConfig()
 	if c.Fault, err = worker.ParseFault(o.fault); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	c.Token, c.Logger = o.trust.Secret(c.Trust), e.Logger(slog.LevelInfo)
 	release := func() {}
 	if (o.data == "" || server.InStore(o.data)) && len(o.openPacks) == 0 {
-		c.Train, c.Val, release, err = o.othersImages(ctx, e, c)
+		c.Train, c.Val, release, err = o.othersImages(ctx, e, c.ClusterConfig)
 	} else {
 		c.Train, c.Val, err = o.images(ctx, e)
 	}
@@ -174,15 +174,16 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if o.monitor != "" {
 		c.Sinks = pages.sinks(c.Sinks)
 	}
-	node, err := worker.NewNode(c)
+	node, err := worker.New(ctx, c)
 	if err != nil {
 		return err
 	}
+	defer node.Close()
 	pages.node = node
 	m.Watch(node.Ready)
 	m.Show(func(context.Context) error { return node.Alive() }, pages.numbers.Handler())
 	defer context.AfterFunc(ctx, node.Drain)()
-	err = node.Run(context.WithoutCancel(ctx))
+	_, err = node.Run(context.WithoutCancel(ctx))
 	if errors.Is(err, worker.ErrDrained) {
 		return fmt.Errorf("%w: %w", localcluster.ErrDrained, err)
 	}

@@ -2,15 +2,13 @@ package worker
 
 import (
 	"context"
-	"errors"
 
 	"mp/allreduce"
-	"mp/allreduce/inproc"
 	"mp/protocol/mppb"
 )
 
-// control is how an engine hears what to compute, and says what it does. A session with a coordinator is one; a lone
-// worker's, which has one view for ever, is another.
+// control is how an engine hears what to compute, and says what it does. A session with a coordinator is one; a
+// standalone worker's fixedView is another.
 type control interface {
 	// assignments delivers views as they come; of several that were not received only the newest counts. Closed when the
 	// membership has ended.
@@ -52,35 +50,4 @@ type checkpointStore interface {
 	fetch(ctx context.Context, v *mppb.View, name string) (string, error)
 	// input returns the path on this machine of a file that the job's specification names.
 	input(ctx context.Context, v *mppb.View, name string) (string, error)
-}
-
-// lone is the control, ring and sources of a worker that has no other: one view with all shards, and a group of one.
-type lone struct{ only assignment }
-
-func newLone(shards int) *lone {
-	all := make([]uint32, shards)
-	for i := range all {
-		all[i] = uint32(i)
-	}
-	return &lone{assignment{view: &mppb.View{Number: 1, Members: []*mppb.Member{{Shards: all, ValShards: all}}}}}
-}
-
-func (*lone) assignments() <-chan assignment   { return nil }
-func (*lone) post(func(*mppb.Status))          {}
-func (*lone) progressed()                      {}
-func (*lone) steady(ctx context.Context) error { return ctx.Err() }
-
-func (*lone) form(context.Context, assignment) (allreduce.Group, error) {
-	return alone{inproc.New(1)[0]}, nil
-}
-
-func (*lone) dial(*mppb.Member) (mppb.PeerClient, func() error, error) {
-	return nil, nil, errors.New("a lone worker has no peers")
-}
-
-// alone is a group of one: nothing in it waits for anybody, so a run that is asked to stop ends what it is at.
-type alone struct{ allreduce.Group }
-
-func (a alone) Sum(ctx context.Context, data []int32) error {
-	return a.Group.Sum(context.WithoutCancel(ctx), data)
 }

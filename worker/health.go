@@ -10,9 +10,9 @@ import (
 	"mp/protocol/mppb"
 )
 
-// Facts is what the node knows of itself. Safe for concurrent use, before Run too.
-func (n *Node) Facts() metrics.WorkerFacts {
-	s := n.session.Load()
+// Facts returns the status of a cluster's worker, for metrics.
+func (w *Worker) Facts() metrics.WorkerFacts {
+	s := w.session
 	if s == nil {
 		return metrics.WorkerFacts{Phase: phaseName(mppb.Phase_LOADING)}
 	}
@@ -22,7 +22,7 @@ func (n *Node) Facts() metrics.WorkerFacts {
 	return metrics.WorkerFacts{
 		Joined: s.lost.IsZero(), Worker: s.identity, Phase: phaseName(st.Phase), Job: st.Job, Update: st.Update, View: st.View, Progress: s.progress.Load(),
 		Memory: st.MemoryBytes, Shard: st.ShardSeconds, Skew: st.ArrivalSkew, PerStep: st.StepSeconds,
-		GPU: gpuOf(n.c.Device),
+		GPU: gpuOf(w.Device),
 	}
 }
 
@@ -32,10 +32,9 @@ func phaseName(p mppb.Phase) string { return strings.ToLower(p.String()) }
 // cluster waits for it, which takes a stuck worker out and lets it come back.
 const stillAfter = 2 * time.Minute
 
-// Alive says whether the node's loop turns: there is a sign of work, or a change of what is done, within two minutes wherever
-// there is work; nil before Run. Safe for concurrent use.
-func (n *Node) Alive() error {
-	s := n.session.Load()
+// Alive is the liveness check of a cluster's worker: it fails after two minutes without progress while there is work.
+func (w *Worker) Alive() error {
+	s := w.session
 	if s == nil {
 		return nil
 	}
@@ -43,7 +42,7 @@ func (n *Node) Alive() error {
 	now := activity{s.progress.Load(), s.posted}
 	phase := s.status.Phase
 	s.mu.Unlock()
-	return n.stalls.check(now, phase, time.Now())
+	return w.stalls.check(now, phase, time.Now())
 }
 
 // activity is what grows as long as the loop turns.

@@ -35,7 +35,7 @@ func TestAWorkerWithoutASignOfWorkIsNotWell(t *testing.T) {
 }
 
 func TestANodeTellsOfItselfBeforeItRuns(t *testing.T) {
-	n := &Node{}
+	n := &Worker{}
 	if f := n.Facts(); f.Joined || f.Phase != "loading" || n.Alive() != nil {
 		t.Errorf("before Run: got %+v, %v", f, n.Alive())
 	}

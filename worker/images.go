@@ -16,9 +16,9 @@ import (
 	"mp/worker/packs"
 )
 
-// FetchImages takes a cluster's images for a Node that has none yet, by packs.Fetch with the cluster's members as peers. Of the node's configuration it
+// FetchImages takes a cluster's images for a worker that has none yet, by packs.Fetch with the cluster's members as peers. Of the configuration it
 // needs Coordinators, and Token or Trust.
-func FetchImages(ctx context.Context, c NodeConfig, fetch packs.Config) (folder string, release func(), err error) {
+func FetchImages(ctx context.Context, c ClusterConfig, fetch packs.Config) (folder string, release func(), err error) {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}

@@ -35,7 +35,7 @@ type peerServer struct {
 	address string // host:port for peers
 	token   string
 	peerKey func() string                                   // shows that a worker belongs to the cluster; empty until the first Welcome
-	local   bool                                            // see NodeConfig.LocalUser
+	local   bool                                            // see ClusterConfig.LocalUser
 	connect func(context.Context, string) (net.Conn, error) // to other workers
 	log     *slog.Logger
 
@@ -53,7 +53,7 @@ const clientSilence = 30 * time.Second
 const handshakeTimeout = 10 * time.Second
 
 // listen takes the address; serve must follow, and close gives it back.
-func listen(c NodeConfig) (*peerServer, error) {
+func listen(c ClusterConfig) (*peerServer, error) {
 	d := &peerServer{token: c.Token, peerKey: func() string { return "" }, local: c.LocalUser, connect: c.towards(trust.Worker), log: c.Logger, rings: rpc.NewServer()}
 	for _, left := range []string{"made", "fetched"} { // by a process before
 		if err := os.RemoveAll(filepath.Join(c.Scratch, left)); err != nil {

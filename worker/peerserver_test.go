@@ -22,7 +22,7 @@ import (
 
 // Who does not know the token gets no snapshot and sends no errand; who does is let through, here to nobody.
 func TestThePeerServerAsksForTheToken(t *testing.T) {
-	d, err := listen(NodeConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: "secret", Logger: slog.New(slog.DiscardHandler)})
+	d, err := listen(ClusterConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: "secret", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +59,7 @@ func TestThePeerServerAsksForTheToken(t *testing.T) {
 func TestTheRingAsksForTheToken(t *testing.T) {
 	members := []*mppb.Member{{Name: "a"}, {Name: "b"}}
 	enter := func(rank int, token string) rings {
-		d, err := listen(NodeConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: token, Logger: slog.New(slog.DiscardHandler)})
+		d, err := listen(ClusterConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: token, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -91,7 +91,7 @@ func TestTheRingAsksForTheToken(t *testing.T) {
 func TestTheRingKnowsWhoBelongsToTheCluster(t *testing.T) {
 	members := []*mppb.Member{{Name: "a"}, {Name: "b"}}
 	enter := func(rank int, token, key string) rings {
-		d, err := listen(NodeConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: token, Logger: slog.New(slog.DiscardHandler)})
+		d, err := listen(ClusterConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: token, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -123,7 +123,7 @@ func TestTheRingKnowsWhoBelongsToTheCluster(t *testing.T) {
 // What a worker keeps on disk for a while is its user's.
 func TestTheScratchFolderIsPrivate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
-	d, err := listen(NodeConfig{Listen: "127.0.0.1:0", Scratch: dir, Logger: slog.New(slog.DiscardHandler)})
+	d, err := listen(ClusterConfig{Listen: "127.0.0.1:0", Scratch: dir, Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}

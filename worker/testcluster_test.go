@@ -112,7 +112,7 @@ func (c *testCluster) add(at func(*testWorker, moment)) *testWorker {
 	c.workers = append(c.workers, h)
 	c.mu.Unlock()
 	if c.network {
-		h.peers, err = listen(NodeConfig{Listen: "127.0.0.1:0", Scratch: h.scratch, Token: "secret", Logger: slog.New(slog.DiscardHandler)})
+		h.peers, err = listen(ClusterConfig{Listen: "127.0.0.1:0", Scratch: h.scratch, Token: "secret", Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			c.t.Fatal(err)
 		}

@@ -316,10 +316,10 @@ func TestStrangersAreRefused(t *testing.T) {
 	k.Until(id, "some updates", func(d *mppb.JobDetail) bool { return d.Job.Update >= 2 })
 	for _, c := range []struct {
 		name, want string
-		change     func(*worker.NodeConfig)
+		change     func(*worker.Config)
 	}{
-		{"device", "cpu:0", func(c *worker.NodeConfig) { c.Machine = "machine-1" }},
-		{"images", "images", func(c *worker.NodeConfig) { c.Train = c.Val }},
+		{"device", "cpu:0", func(c *worker.Config) { c.Machine = "machine-1" }},
+		{"images", "images", func(c *worker.Config) { c.Train = c.Val }},
 	} {
 		w := k.Start(c.name, c.change)
 		if err := k.Ended(w); !errors.Is(err, worker.ErrRefused) || !strings.Contains(err.Error(), c.want) {

@@ -466,7 +466,7 @@ func (k *Cluster) stop() {
 // Worker is a worker of the cluster, in this process.
 type Worker struct {
 	Name   string
-	node   *worker.Node
+	node   *worker.Worker
 	cancel context.CancelFunc
 	done   chan struct{}
 	err    error // of its run, once done is closed
@@ -474,13 +474,13 @@ type Worker struct {
 
 // Start starts a worker under a name, for the first time or again. Each has a device of its own and is a machine of its
 // own, so that the ring goes through the network's stack.
-func (k *Cluster) Start(name string, change ...func(*worker.NodeConfig)) *Worker {
+func (k *Cluster) Start(name string, change ...func(*worker.Config)) *Worker {
 	k.t.Helper()
 	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
 		k.t.Fatal(err)
 	}
-	c := worker.DefaultNodeConfig()
+	c := worker.DefaultConfig()
 	for _, n := range k.nodes {
 		c.Coordinators = append(c.Coordinators, n.address)
 	}
@@ -492,7 +492,7 @@ func (k *Cluster) Start(name string, change ...func(*worker.NodeConfig)) *Worker
 	for _, f := range change {
 		f(&c)
 	}
-	node, err := worker.NewNode(c)
+	node, err := worker.New(ctx, c)
 	if err != nil {
 		k.t.Fatal(err)
 	}
@@ -502,7 +502,8 @@ func (k *Cluster) Start(name string, change ...func(*worker.NodeConfig)) *Worker
 	k.mu.Unlock()
 	go func() {
 		defer close(w.done)
-		w.err = node.Run(ctx)
+		_, w.err = node.Run(ctx)
+		node.Close()
 		device.Close()
 	}()
 	return w

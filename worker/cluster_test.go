@@ -12,7 +12,7 @@ import (
 )
 
 // aNode is a node that belongs to a script.
-func aNode(t *testing.T, sessions ...func(*call) error) *Node {
+func aNode(t *testing.T, sessions ...func(*call) error) *Worker {
 	t.Helper()
 	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
@@ -20,13 +20,14 @@ func aNode(t *testing.T, sessions ...func(*call) error) *Node {
 	}
 	t.Cleanup(device.Close)
 	p := testjob.Images(t)
-	c := DefaultNodeConfig()
+	c := DefaultConfig()
 	c.Coordinators, c.Listen, c.Machine, c.Scratch = []string{perform(t, sessions...)}, "127.0.0.1:0", "m", t.TempDir()
 	c.Device, c.Train, c.Val = device, p[0], p[1]
-	n, err := NewNode(c)
+	n, err := New(t.Context(), c)
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(n.Close)
 	return n
 }
 
@@ -53,7 +54,7 @@ func TestWhoIsAskedToLeaveGoes(t *testing.T) {
 		{"before it belongs to anybody", func(now, _ chan struct{}) []func(*call) error {
 			close(now)
 			return nil
-		}, time.Minute, "before anybody had need"},
+		}, time.Minute, "before joining a cluster"},
 		{"given leave", func(now, _ chan struct{}) []func(*call) error {
 			return []func(*call) error{func(o *call) error {
 				err := welcome(o)
@@ -94,7 +95,10 @@ func TestWhoIsAskedToLeaveGoes(t *testing.T) {
 			n := aNode(t, c.sessions(now, asked)...)
 			n.patience = c.patience
 			ended := make(chan error, 1)
-			go func() { ended <- n.Run(t.Context()) }()
+			go func() {
+				_, err := n.Run(t.Context())
+				ended <- err
+			}()
 			<-now
 			n.Drain()
 			n.Drain()
