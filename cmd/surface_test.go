@@ -27,7 +27,7 @@ const surfaceFile = "testdata/released/surface.txt"
 
 var update = flag.Bool("update", false, "add what is new to "+surfaceFile+", from which nothing is ever taken, and write the table of SECURITY.md")
 
-// Whatever a release offered, every later one offers too, under the same names: docs/commands.md promises it.
+// Whatever a release offered, every later one offers too, under the same names: docs/architecture.md promises it.
 func TestNothingThatWasOfferedIsGone(t *testing.T) {
 	text, err := os.ReadFile(surfaceFile)
 	if err != nil {
@@ -36,7 +36,7 @@ func TestNothingThatWasOfferedIsGone(t *testing.T) {
 	offered, now := strings.Split(strings.TrimSpace(string(text)), "\n"), surface(t)
 	for _, line := range offered {
 		if !slices.Contains(now, line) {
-			t.Errorf("gone: %s\nThat breaks a promise to whoever uses it (docs/commands.md): bring it back, beside what is to replace it.", line)
+			t.Errorf("gone: %s\nThat breaks a promise to whoever uses it (docs/architecture.md): bring it back, beside what is to replace it.", line)
 		}
 	}
 	var added []string

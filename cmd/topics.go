@@ -36,7 +36,7 @@ func topics() []topic {
 		{"drills", "Fault injection: test how a cluster handles failures", "drills.md"},
 		{"upgrading", "How to change to another version", "upgrading.md"},
 		{"files", "What is in a run's directory, a pack, a checkpoint", "file-formats.md"},
-		{"step", "How one step is computed by many workers", "how-it-works.md"},
+		{"step", "How one step is computed by many workers", "architecture.md"},
 		{"extending", "Add a model, an attack, a metric or a drill", "extending.md"},
 	}
 }
