@@ -32,7 +32,7 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	root.SetArgs(args)
 	verb, err := root.ExecuteContextC(ctx)
 	if advice := fonts.Advice(); advice != "" {
-		fmt.Fprintf(stderr, "%s: %s\n", verb.CommandPath(), advice)
+		fmt.Fprintf(e.Stderr, "%s: %s\n", verb.CommandPath(), advice)
 	}
 	if err == nil {
 		return localcluster.ExitDone
@@ -40,7 +40,7 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	if !*started {
 		err = usageError{verb: verb.CommandPath(), err: err}
 	}
-	fmt.Fprintf(stderr, "%s: %s\n", verb.CommandPath(), message(ctx, err))
+	fmt.Fprintf(e.Stderr, "%s: %s\n", verb.CommandPath(), message(ctx, err))
 	return exitCode(err)
 }
 

@@ -47,7 +47,7 @@ func (t topic) print(e *cli.Env, c *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	out := c.OutOrStdout()
+	out := cli.Raw(c.OutOrStdout())
 	r := pageRenderer{width: min(max(e.Width(out), 60), 120), color: e.UseColor(out)}
 	_, err = io.WriteString(out, r.render(text))
 	return err

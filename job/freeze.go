@@ -6,6 +6,8 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"mp/internal/plain"
 )
 
 // FreezeBackbone is the word of --freeze for all layers but the last one.
@@ -71,6 +73,6 @@ func nearLayers(name string, layers []string) []string {
 			}
 		}
 	}
-	slices.SortStableFunc(all, func(a, b string) int { return cmp.Compare(edits(name, a), edits(name, b)) })
+	slices.SortStableFunc(all, func(a, b string) int { return cmp.Compare(plain.Distance(name, a), plain.Distance(name, b)) })
 	return all[:min(3, len(all))]
 }

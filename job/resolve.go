@@ -12,6 +12,7 @@ import (
 	"github.com/goccy/go-yaml/parser"
 
 	"mp/data/input"
+	"mp/internal/plain"
 	"mp/internal/textfile"
 )
 
@@ -106,8 +107,10 @@ func RunFile(name string, content []byte) Layer {
 // set writes one line of a job file into s. Anchors are the values that lines before it have named.
 func set(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) error {
 	key := entry.Key.GetToken().Value
+	var keys []string
 	for _, o := range Options() {
 		if o.Name != key {
+			keys = append(keys, o.Name)
 			continue
 		}
 		text, ok := scalar(entry.Value, anchors)
@@ -122,7 +125,7 @@ func set(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) error 
 		}
 		return o.Set(s, text)
 	}
-	if near := nearest(key); near != "" {
+	if near := plain.Nearest(key, keys); near != "" {
 		return fmt.Errorf("unknown key %q: did you mean %q?", key, near)
 	}
 	return fmt.Errorf("unknown key %q: the keys are the flags of `mp train` without dashes in front", key)
@@ -167,37 +170,6 @@ func refuse(name string, err error) error {
 		return fmt.Errorf("%w: job file %s line %d: %s", ErrConfig, name, at.GetToken().Position.Line, at.GetMessage())
 	}
 	return fmt.Errorf("%w: job file %s: %w", ErrConfig, name, err)
-}
-
-// nearest returns the name of the option most like a misspelt one, or an empty string.
-func nearest(key string) string {
-	best, distance := "", min(3, 1+len(key)/2)
-	for _, o := range Options() {
-		if d := edits(strings.ReplaceAll(key, "_", "-"), o.Name); d < distance {
-			best, distance = o.Name, d
-		}
-	}
-	return best
-}
-
-// edits counts the letters to insert, delete or replace that lead from a to b (Levenshtein).
-func edits(a, b string) int {
-	above := make([]int, len(b)+1)
-	for j := range above {
-		above[j] = j
-	}
-	for i := range len(a) {
-		left := i + 1
-		for j := range len(b) {
-			here := above[j]
-			if a[i] != b[j] {
-				here = 1 + min(here, above[j+1], left)
-			}
-			above[j], left = left, here
-		}
-		above[len(b)] = left
-	}
-	return above[len(b)]
 }
 
 // YAML writes the run as a job file that File reads back to the same run.

@@ -9,6 +9,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/schollz/progressbar/v3"
+
+	"mp/internal/plain"
 )
 
 // Level is how much a Console says.
@@ -58,7 +60,7 @@ func (c *Console) Emit(e Event) {
 	}
 	switch {
 	case e.Start != nil:
-		c.say(startText(*e.Start))
+		c.say(plain.Escape(startText(*e.Start)))
 	case e.Step != nil:
 		c.row(e.Step.Epoch != c.epoch || c.rows >= 2*headingEvery, c.stepRow(e.Time, *e.Step))
 		c.epoch = e.Step.Epoch
@@ -195,12 +197,12 @@ func startText(s Start) string {
 }
 
 func (c *Console) storyText(at time.Time, s Story) string {
-	text := fmt.Sprintf("%s  %s", at.Format("15:04:05"), s.Text)
+	text := fmt.Sprintf("%s  %s", at.Format("15:04:05"), plain.EscapeLines(s.Text))
 	if s.Warning {
 		text = c.paint(yellow, text)
 	}
 	if s.Advice != "" {
-		text += "\n          " + s.Advice
+		text += "\n          " + plain.EscapeLines(s.Advice)
 	}
 	return text
 }
@@ -237,8 +239,9 @@ func (c *Console) summaryBox(s Summary) string {
 	var b strings.Builder
 	b.WriteByte('\n')
 	inner := utf8.RuneCountInString(title)
-	for _, line := range lines {
-		inner = max(inner, utf8.RuneCountInString(line)+2)
+	for i, line := range lines {
+		lines[i] = plain.Escape(line)
+		inner = max(inner, utf8.RuneCountInString(lines[i])+2)
 	}
 	if c.c.Terminal && inner+2 <= c.c.Width {
 		fmt.Fprintf(&b, "┌%s%s┐\n", c.paint(bold, title), strings.Repeat("─", inner-utf8.RuneCountInString(title)))

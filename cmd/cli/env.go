@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"mp/internal/plain"
 	"mp/localcluster"
 	"mp/metrics"
 )
@@ -19,7 +20,7 @@ import (
 // Env is what every verb knows about the world outside: where output goes and how much of it is wanted. The fields
 // JSON, Quiet and Verbose are final once a verb's RunE is called.
 type Env struct {
-	Stdout, Stderr io.Writer
+	Stdout, Stderr io.Writer                        // they escape control characters: see Raw
 	Lookup         func(name string) (string, bool) // the process environment
 
 	JSON    bool // the result is one JSON object on stdout
@@ -30,7 +31,25 @@ type Env struct {
 }
 
 func NewEnv(stdout, stderr io.Writer, lookup func(string) (string, bool)) *Env {
-	return &Env{Stdout: stdout, Stderr: stderr, Lookup: lookup}
+	return &Env{Stdout: escaper{stdout}, Stderr: escaper{stderr}, Lookup: lookup}
+}
+
+// escaper keeps names from users' files from controlling the terminal. Each write must consist of complete characters.
+type escaper struct{ raw io.Writer }
+
+func (w escaper) Write(p []byte) (int, error) {
+	if _, err := io.WriteString(w.raw, plain.EscapeLines(string(p))); err != nil {
+		return 0, err
+	}
+	return len(p), nil
+}
+
+// Raw returns one of Env's writers without its escaping, for colours and cursor movement. The caller escapes names itself.
+func Raw(w io.Writer) io.Writer {
+	if e, ok := w.(escaper); ok {
+		return e.raw
+	}
+	return w
 }
 
 // Settle fills in the flags of c that the command line leaves out from their MP_* variables. A flag set so counts as
@@ -94,24 +113,24 @@ func (e *Env) Progress(title string, total int64) *metrics.Progress {
 	if total == 1 { // is done before anybody asks
 		return metrics.NewProgress(io.Discard, title, total)
 	}
-	return metrics.NewProgress(e.barOut(), title, total)
+	return metrics.NewProgress(e.barOut(), plain.Escape(title), total)
 }
 
 // ByteProgress is progress for bytes.
 func (e *Env) ByteProgress(title string, total int64) *metrics.Progress {
-	return metrics.NewByteProgress(e.barOut(), title, total)
+	return metrics.NewByteProgress(e.barOut(), plain.Escape(title), total)
 }
 
-// barOut is where bars go: never where results go, as those may be on their way into a file. A terminal that cannot move its cursor is
-// hidden behind a plain writer.
+// barOut is where bars go: never where results go, as those may be on their way into a file. A terminal that cannot move its cursor
+// stays hidden behind the escaper.
 func (e *Env) barOut() io.Writer {
 	switch {
 	case e.Quiet:
 		return io.Discard
 	case e.isTerminal(e.Stderr):
-		return e.Stderr
+		return Raw(e.Stderr)
 	}
-	return struct{ io.Writer }{e.Stderr}
+	return e.Stderr
 }
 
 // Console is the sink that shows a run to people. With --quiet only the summary is shown, unless --json prints it.
@@ -122,6 +141,9 @@ func (e *Env) Console() *metrics.Console {
 		c.Out, c.Level = e.Stdout, metrics.Quiet
 	case e.Verbose:
 		c.Level = metrics.Verbose
+	}
+	if c.Terminal {
+		c.Out = Raw(c.Out)
 	}
 	return metrics.NewConsole(c)
 }
@@ -138,7 +160,7 @@ func (e *Env) PrintJSON(result any) error {
 
 // isTerminal says whether w is a terminal that understands cursor movement.
 func (e *Env) isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
+	f, ok := Raw(w).(*os.File)
 	if !ok || !term.IsTerminal(int(f.Fd())) {
 		return false
 	}
@@ -157,7 +179,7 @@ func (e *Env) UseColor(w io.Writer) bool {
 
 // Width is the number of columns of w; 80 when w is not a terminal.
 func (e *Env) Width(w io.Writer) int {
-	if f, ok := w.(*os.File); ok {
+	if f, ok := Raw(w).(*os.File); ok {
 		if columns, _, err := term.GetSize(int(f.Fd())); err == nil && columns > 0 {
 			return columns
 		}

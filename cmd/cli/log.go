@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"mp/internal/plain"
 )
 
 // Logger writes to standard error what is at least as grave as usual; --verbose tells more, --quiet only what is wrong.
@@ -49,7 +51,7 @@ func (h *lineHandler) Handle(_ context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelWarn {
 		b.WriteString(strings.ToLower(r.Level.String()) + ": ")
 	}
-	b.WriteString(r.Message)
+	b.WriteString(plain.EscapeLines(r.Message))
 	b.WriteString(h.with)
 	r.Attrs(func(a slog.Attr) bool {
 		b.WriteString(h.text(a))
@@ -74,7 +76,7 @@ func (h *lineHandler) text(a slog.Attr) string {
 		return b.String()
 	}
 	s := v.String()
-	if s == "" || strings.ContainsAny(s, " \t\n\"=") {
+	if s == "" || strings.ContainsAny(s, " \"=") || plain.Escape(s) != s {
 		s = fmt.Sprintf("%q", s)
 	}
 	return " " + h.group + a.Key + "=" + s

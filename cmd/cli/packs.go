@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"mp/data"
+	"mp/internal/plain"
 	"mp/job"
 )
 
@@ -97,7 +98,7 @@ func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (data.Packs
 			report, end := Follow(title, e.Progress)
 			return Counted(report), end
 		},
-		Tell: func(text string) { fmt.Fprintln(e.barOut(), text) },
+		Tell: func(text string) { fmt.Fprintln(e.barOut(), plain.EscapeLines(text)) },
 	}
 	if o.Out != "" {
 		p.Folders = []string{o.Out}

@@ -14,6 +14,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/internal/plain"
 	"mp/ops"
 )
 
@@ -137,7 +138,7 @@ func printFindings(e *cli.Env, all []finding) error {
 			group = f.Group
 			fmt.Fprintln(&b, group)
 		}
-		fmt.Fprintf(&b, "  %s  %-*s  %s\n", paintMark(f.Mark, e.UseColor(e.Stdout)), width, f.Name, f.Found)
+		fmt.Fprintf(&b, "  %s  %-*s  %s\n", paintMark(f.Mark, e.UseColor(e.Stdout)), width, f.Name, plain.EscapeLines(f.Found))
 	}
 	b.WriteByte('\n')
 	if missing == 0 {
@@ -145,10 +146,10 @@ func printFindings(e *cli.Env, all []finding) error {
 	}
 	for _, f := range all {
 		if f.Advice != "" {
-			fmt.Fprintf(&b, "%s %s: %s\n", paintMark(f.Mark, e.UseColor(e.Stdout)), f.Name, f.Advice)
+			fmt.Fprintf(&b, "%s %s: %s\n", paintMark(f.Mark, e.UseColor(e.Stdout)), f.Name, plain.EscapeLines(f.Advice))
 		}
 	}
-	_, err := io.WriteString(e.Stdout, b.String())
+	_, err := io.WriteString(cli.Raw(e.Stdout), b.String())
 	return err
 }
 

@@ -1,12 +1,39 @@
 // Package shell quotes the words of commands that mp suggests. It imports nothing of this program.
 package shell
 
-import "strings"
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
 
-// Quote returns word so that a POSIX shell reads it as one literal word.
+// Quote returns word so that a POSIX shell reads it as one literal word. A word with unprintable characters gets $'...' quotes
+// (POSIX.1-2024), so that it can be displayed and copied.
 func Quote(word string) string {
-	if word != "" && !strings.ContainsAny(word, " \t\n'\"\\$&|;<>()*?[]#~`!{}") {
-		return word
+	switch {
+	case !utf8.ValidString(word) || strings.ContainsFunc(word, unprintable):
+		var b strings.Builder
+		for _, c := range []byte(word) {
+			if c < ' ' || c > '~' || c == '\'' || c == '\\' {
+				fmt.Fprintf(&b, `\%03o`, c)
+			} else {
+				b.WriteByte(c)
+			}
+		}
+		return "$'" + b.String() + "'"
+	case word == "" || word[0] == '=' || strings.ContainsAny(word, " '\"\\$&|;<>()*?[]#~`!{}^"):
+		return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
 	}
-	return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+	return word
+}
+
+func unprintable(r rune) bool { return !unicode.IsPrint(r) }
+
+// Path is Quote for a file name. A leading dash gets "./" in front, so that the name is not parsed as a flag.
+func Path(path string) string {
+	if strings.HasPrefix(path, "-") {
+		path = "./" + path
+	}
+	return Quote(path)
 }

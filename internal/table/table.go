@@ -1,11 +1,13 @@
 // Package table sets rows of text in columns, for terminals.
 //
-// It owns the white space and nothing else. It must never import anything of mp.
+// It owns the white space, and escapes control characters in cells.
 package table
 
 import (
 	"strings"
 	"unicode/utf8"
+
+	"mp/internal/plain"
 )
 
 // Align returns the rows as lines that begin with indent, their columns two spaces apart: those for which right says so to the
@@ -17,13 +19,14 @@ func Align(indent string, rows [][]string, right ...bool) string {
 			if i == len(widths) {
 				widths = append(widths, 0)
 			}
-			widths[i] = max(widths[i], utf8.RuneCountInString(cell))
+			widths[i] = max(widths[i], utf8.RuneCountInString(plain.Escape(cell)))
 		}
 	}
 	var b strings.Builder
 	for _, row := range rows {
 		cells := make([]string, len(row))
 		for i, cell := range row {
+			cell = plain.Escape(cell)
 			pad := strings.Repeat(" ", widths[i]-utf8.RuneCountInString(cell))
 			if i < len(right) && right[i] {
 				cells[i] = pad + cell

@@ -1,0 +1,35 @@
+package plain
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Escape returns a name for display: control characters, including newlines and bidirectional marks, become escapes such as \x1b and \u202e.
+func Escape(name string) string { return escape(name, "") }
+
+// EscapeLines is Escape for text that keeps its newlines and tabs. JSON stays valid and decodes to the same values.
+func EscapeLines(text string) string { return escape(text, "\n\t") }
+
+func escape(s, keep string) string {
+	var b strings.Builder
+	for len(s) > 0 {
+		r, n := utf8.DecodeRuneInString(s)
+		switch {
+		case strings.ContainsRune(keep, r):
+			b.WriteRune(r)
+		case r == '\n':
+			b.WriteString(`\n`)
+		case r < ' ', r == utf8.RuneError && s[0] < 0xa0: // not UTF-8, and a control in 8-bit encodings
+			fmt.Fprintf(&b, `\x%02x`, s[0])
+		case controls(r) || r > unicode.MaxLatin1 && unicode.Is(unicode.Bidi_Control, r):
+			fmt.Fprintf(&b, `\u%04x`, r)
+		default:
+			b.WriteString(s[:n])
+		}
+		s = s[n:]
+	}
+	return b.String()
+}

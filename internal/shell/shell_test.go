@@ -1,0 +1,23 @@
+package shell
+
+import (
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+func TestShellReadsQuotedWordsBack(t *testing.T) {
+	for _, word := range []string{"", "runs/a-1.2", "my photos", `it's "new"`, "$HOME `id` $(id)", `a\b`, "*?[a]~#!{a,b}", "a;b|c&d>e", "größe 猫",
+		"two\nlines\t1", "\x1b[31m'red\\", "\u202egpj", "caf\xe9"} {
+		quoted := Quote(word)
+		got, err := exec.Command("bash", "-c", "printf '[%s]' "+quoted).Output()
+		if err != nil || string(got) != "["+word+"]" || strings.ContainsFunc(quoted, unprintable) {
+			t.Errorf("%q is quoted as %q, which bash reads as %q, %v", word, quoted, got, err)
+		}
+	}
+	for path, want := range map[string]string{"runs/a-1": "runs/a-1", "-a": "./-a", "--a b": "'./--a b'"} {
+		if got := Path(path); got != want {
+			t.Errorf("Path(%q) = %s, want %s", path, got, want)
+		}
+	}
+}
