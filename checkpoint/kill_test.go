@@ -29,7 +29,7 @@ func writeForEver(dir string) error {
 
 // A writer killed at any moment leaves a run that reads without a complaint, and nothing that stays for good.
 func TestKilledWriter(t *testing.T) {
-	const variable = "MP_TEST_WRITE_FOR_EVER"
+	const variable = "MPTEST_WRITE_FOR_EVER"
 	if dir := os.Getenv(variable); dir != "" {
 		t.Fatal(writeForEver(dir))
 	}

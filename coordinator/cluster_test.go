@@ -116,7 +116,7 @@ func newCluster(t *testing.T, size int, change func(*Config)) *testCluster {
 		if size > 1 {
 			cfg.Peers = peers
 		}
-		if os.Getenv("MP_TEST_LOG") != "" {
+		if os.Getenv("MPTEST_LOG") != "" {
 			cfg.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelDebug})).With("on", cfg.ID)
 		}
 		cfg.OnEvent = c.hear

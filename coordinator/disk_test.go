@@ -117,11 +117,11 @@ func TestASlowDisk(t *testing.T) {
 	}
 }
 
-// With a real file system that is small: mount -t tmpfs -o size=1500k tmpfs DIR; MP_TEST_SMALL_DISK=DIR go test -run RealFullDisk
+// With a real file system that is small: mount -t tmpfs -o size=1500k tmpfs DIR; MPTEST_SMALL_DISK=DIR go test -run RealFullDisk
 func TestARealFullDisk(t *testing.T) {
-	dir := os.Getenv("MP_TEST_SMALL_DISK")
+	dir := os.Getenv("MPTEST_SMALL_DISK")
 	if dir == "" {
-		t.Skip("MP_TEST_SMALL_DISK names no small file system")
+		t.Skip("MPTEST_SMALL_DISK names no small file system")
 	}
 	c := newCluster(t, 1, func(cfg *Config) { cfg.DataDir = filepath.Join(dir, "raft") })
 	n := c.leader()

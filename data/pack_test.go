@@ -282,7 +282,7 @@ func TestWritePackLeavesNothing(t *testing.T) {
 // No disk here is full, but a limit on the size of files takes the same path: the reservation fails. The limit holds for
 // a whole process, so the test runs itself again in one of its own.
 func TestWritePackOnAFullDisk(t *testing.T) {
-	const inside = "MP_TEST_FULL_DISK"
+	const inside = "MPTEST_FULL_DISK"
 	if os.Getenv(inside) == "" {
 		c := exec.Command(os.Args[0], "-test.run=^TestWritePackOnAFullDisk$", "-test.v")
 		c.Env = append(os.Environ(), inside+"=1")

@@ -397,10 +397,10 @@ func TestTwoPackOnce(t *testing.T) {
 	wantOnly(t, dir, "categories.txt", "images", "train.pack", "train.pack.made", "train.txt", "val.txt")
 }
 
-// BenchmarkOpenPacks opens the packs of the folder MP_BENCH_IMAGES, which are to be there, as every run does: it goes over the folder
+// BenchmarkOpenPacks opens the packs of the folder MPTEST_BENCH_IMAGES, which are to be there, as every run does: it goes over the folder
 // and compares it with the pack. Without that variable it makes a small folder.
 func BenchmarkOpenPacks(b *testing.B) {
-	dir := os.Getenv("MP_BENCH_IMAGES")
+	dir := os.Getenv("MPTEST_BENCH_IMAGES")
 	if dir == "" {
 		dir = testRoot(b, 200, 0)
 	}

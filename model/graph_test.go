@@ -99,10 +99,10 @@ func (e exported) losses(s *ops.Scope, o model.Options, steps int) ([]float64, e
 	return losses, nil
 }
 
-// In float64 both compute the same; in float32 deep networks amplify rounding, PyTorch's own as much as ours. MP_NETWORKS names a folder of
+// In float64 both compute the same; in float32 deep networks amplify rounding, PyTorch's own as much as ours. MPTEST_NETWORKS names a folder of
 // larger networks that networks.py wrote, where the test leaves a table.
 func TestExportedNetworksTrainAsInPyTorch(t *testing.T) {
-	folder, large := os.Getenv("MP_NETWORKS"), true
+	folder, large := os.Getenv("MPTEST_NETWORKS"), true
 	if folder == "" {
 		folder, large = filepath.Join("testdata", "networks"), false
 	}

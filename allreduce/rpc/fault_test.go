@@ -23,7 +23,7 @@ import (
 )
 
 // child is the environment variable that makes this test binary one member of a ring in a process of its own.
-const child = "MP_RING_TEST_MEMBER"
+const child = "MPTEST_RING_MEMBER"
 
 // orders are what a child does: it forms the ring and sums until it breaks.
 type orders struct {

@@ -23,7 +23,7 @@ import (
 )
 
 // childVariable makes the test's program a server or a recorder that can be killed: see TestMain.
-const childVariable = "MP_NATS_TEST_CHILD"
+const childVariable = "MPTEST_NATS_CHILD"
 
 // TestMain runs as a child what the variable says, "server STORE" or "recorder URL DIRECTORY", or else the tests.
 func TestMain(m *testing.M) {

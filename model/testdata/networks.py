@@ -3,7 +3,7 @@
     build/venv/bin/python model/testdata/networks.py model/testdata/networks     # the small ones of this file
     python model/testdata/networks.py DIR torchvision timm                       # all of these libraries' usual ones
     python model/testdata/networks.py DIR torchvision/swin_t timm/vit_tiny_patch16_224
-    MP_NETWORKS=DIR go test ./model -run TestExportedNetworksTrainAsInPyTorch -v
+    MPTEST_NETWORKS=DIR go test ./model -run TestExportedNetworksTrainAsInPyTorch -v
 
 Each network NAME is NAME.safetensors, with its first weights, and NAME.json with size, batch, rate and losses: plain gradient descent on one
 batch, images and labels as in generate.py. Dropout and drop path are off, since their numbers are mp's own. Deep networks amplify rounding from

@@ -1,6 +1,6 @@
 // Package shared finds the reference material (golden files, checkpoints, real images) that some tests compare with.
 //
-// It owns nothing but the search; it must never be imported outside tests. The folder is named by MP_SHARED, or is the
+// It owns nothing but the search; it must never be imported outside tests. The folder is named by MPTEST_SHARED, or is the
 // folder `shared` beside the repository.
 package shared
 
@@ -14,7 +14,7 @@ import (
 // Dir returns the folder of reference material, or skips the test when there is none on this machine.
 func Dir(t testing.TB) string {
 	t.Helper()
-	if dir := os.Getenv("MP_SHARED"); dir != "" {
+	if dir := os.Getenv("MPTEST_SHARED"); dir != "" {
 		return dir
 	}
 	at, err := os.Getwd()
@@ -28,7 +28,7 @@ func Dir(t testing.TB) string {
 		}
 		up := filepath.Dir(at)
 		if up == at {
-			t.Skip("no reference material: set MP_SHARED to the folder that holds it")
+			t.Skip("no reference material: set MPTEST_SHARED to the folder that holds it")
 		}
 		at = up
 	}
