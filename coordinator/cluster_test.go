@@ -10,12 +10,14 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/test/bufconn"
 
 	"mp/coordinator/membership"
 	"mp/protocol/client"
@@ -57,54 +59,77 @@ type testNode struct {
 
 // testCluster is some coordinators in this process.
 type testCluster struct {
-	t     *testing.T
-	trust *trust.Authority // nil: plain TCP
-	nodes []*testNode
-	pass  string // of the worker that brings files
+	t       *testing.T
+	network network
+	trust   *trust.Authority // nil: plain TCP
+	nodes   []*testNode
+	pass    string // of the worker that brings files
 
 	mu      sync.Mutex
 	events  []string
 	clients map[string]*client.Client // by address; "" asks whoever leads
-
-	late atomic.Int64 // the most that a goroutine had to wait for a processor, in nanoseconds
 }
 
-// starved says that this machine was too busy to judge times, and who is in because of them.
-func (c *testCluster) starved() bool {
-	late, written := time.Duration(c.late.Load()), time.Duration(0)
-	for _, n := range c.nodes {
-		written = max(written, time.Duration(n.faults.worst.Load()))
-	}
-	if late < failAfter/20 && written < failAfter/10 {
-		return false
-	}
-	c.t.Logf("this machine is busy: goroutines ran up to %s late, writes took up to %s; times are not judged", late.Round(time.Millisecond), written.Round(time.Millisecond))
-	return true
-}
-
-// watch measures how late goroutines run.
-func (c *testCluster) watch(ctx context.Context) {
-	const step = 10 * time.Millisecond
-	tick := time.NewTicker(step)
-	defer tick.Stop()
-	for last := time.Now(); ; {
-		select {
-		case <-tick.C:
-			atLeast(&c.late, time.Since(last)-step)
-			last = time.Now()
-		case <-ctx.Done():
-			return
+// simulated runs a test in a synctest bubble. The clock advances only while every goroutine is blocked, so time limits hold
+// exactly however busy the machine is. Clusters of such a test need a memoryNetwork: waiting on a socket would stop the clock.
+func simulated(t *testing.T, test func(*testing.T, network)) {
+	t.Parallel()
+	defer func() {
+		// After Shutdown raft leaves connections open and futures unanswered, which synctest reports once the test is over.
+		if p := recover(); p != nil && !strings.Contains(fmt.Sprint(p), "main bubble goroutine has exited") {
+			panic(p)
 		}
+	}()
+	synctest.Test(t, func(t *testing.T) { test(t, memoryNetwork(t)) })
+}
+
+// network connects the members of a cluster.
+type network struct {
+	listen func() net.Listener
+	dial   func(ctx context.Context, address string) (net.Conn, error)
+}
+
+func memoryNetwork(t *testing.T) network {
+	var listeners sync.Map
+	port := 0
+	return network{
+		listen: func() net.Listener {
+			port++
+			l := memoryListener{bufconn.Listen(1 << 18), named(fmt.Sprint("127.0.0.1:", port))}
+			listeners.Store(l.Addr().String(), l.Listener)
+			return l
+		},
+		dial: func(ctx context.Context, address string) (net.Conn, error) {
+			l, ok := listeners.Load(address)
+			if !ok {
+				t.Errorf("dial %s: not a member of the cluster", address)
+				return nil, net.ErrClosed
+			}
+			return l.(*bufconn.Listener).DialContext(ctx)
+		},
 	}
 }
 
+type memoryListener struct {
+	*bufconn.Listener
+	address net.Addr
+}
+
+func (l memoryListener) Addr() net.Addr { return l.address }
+
+// newCluster starts coordinators that communicate over TCP.
 func newCluster(t *testing.T, size int, change func(*Config)) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, clients: map[string]*client.Client{}}
+	return network{listen: func() net.Listener { return testutil.Listen(t) }, dial: trust.DialTCP}.newCluster(t, size, change)
+}
+
+func (w network) newCluster(t *testing.T, size int, change func(*Config)) *testCluster {
+	t.Helper()
+	c := &testCluster{t: t, network: w, clients: map[string]*client.Client{}}
 	var listeners []net.Listener
 	var peers []Peer
 	for i := range size {
-		l := testutil.Listen(t)
+		l := w.listen()
 		listeners = append(listeners, l)
 		peers = append(peers, Peer{ID: string(rune('a' + i)), Address: l.Addr().String()})
 	}
@@ -121,7 +146,7 @@ func newCluster(t *testing.T, size int, change func(*Config)) *testCluster {
 		}
 		cfg.OnEvent = c.hear
 		n := &testNode{cfg: cfg, faults: newFaultyLogs()}
-		n.cfg.hooks.logs = n.faults.over
+		n.cfg.hooks.logs, n.cfg.hooks.dial = n.faults.over, w.dial
 		if change != nil {
 			change(&n.cfg)
 		}
@@ -130,15 +155,10 @@ func newCluster(t *testing.T, size int, change func(*Config)) *testCluster {
 	for _, n := range c.nodes {
 		c.start(n)
 	}
-	ctx, cancel := contextOf(t)
-	watched := make(chan struct{})
-	go func() { defer close(watched); c.watch(ctx) }()
 	t.Cleanup(func() {
 		for _, n := range c.nodes {
 			c.end(n, nil)
 		}
-		cancel()
-		<-watched
 	})
 	return c
 }
@@ -257,13 +277,13 @@ func (c *testCluster) newClientAs(role trust.Role, addresses ...string) *client.
 func (c *testCluster) dial(role trust.Role) func(context.Context, string) (net.Conn, error) {
 	c.t.Helper()
 	if c.trust == nil {
-		return trust.DialTCP
+		return c.network.dial
 	}
 	i, err := c.trust.Identity(trust.Party{Role: role, Name: "test"})
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return i.Over(trust.DialTCP, trust.Coordinator)
+	return i.Over(c.network.dial, trust.Coordinator)
 }
 
 func (c *testCluster) context() context.Context {

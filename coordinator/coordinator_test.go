@@ -188,9 +188,10 @@ func TestABrokenSessionIsNoticedAtOnce(t *testing.T) {
 	}
 }
 
-func TestSilenceIsFenced(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 1, nil)
+func TestSilenceIsFenced(t *testing.T) { simulated(t, testSilenceIsFenced) }
+
+func testSilenceIsFenced(t *testing.T, w network) {
+	c := w.newCluster(t, 1, nil)
 	c.submit(testSpec)
 	a, b := c.twoWorkers()
 	b.change(func(w *testWorker) { w.silent = true })
@@ -198,7 +199,7 @@ func TestSilenceIsFenced(t *testing.T) {
 	c.until("the other has all shards", func() bool { return a.in(1) })
 	took := time.Since(began)
 	t.Logf("worker silent: the next view is there after %s", took.Round(time.Millisecond))
-	if took > failAfter*3/2 && !c.starved() {
+	if took > failAfter*3/2 {
 		t.Errorf("the next view came after %s, want %s and a little more", took, failAfter)
 	}
 	<-b.done

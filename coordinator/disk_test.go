@@ -52,9 +52,10 @@ func TestAFullDiskUnderTheLeader(t *testing.T) {
 	c.until("it catches up", func() bool { j, err := first.Job(job.Id); return err == nil && j.Update > update })
 }
 
-func TestADiskThatHangsUnderTheLeader(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
+func TestADiskThatHangsUnderTheLeader(t *testing.T) { simulated(t, testADiskThatHangsUnderTheLeader) }
+
+func testADiskThatHangsUnderTheLeader(t *testing.T, w network) {
+	c := w.newCluster(t, 3, nil)
 	first := c.leader()
 	job := c.submit(testSpec)
 	a := c.worker("cpu:0")
@@ -66,12 +67,12 @@ func TestADiskThatHangsUnderTheLeader(t *testing.T) {
 	c.leader(first)
 	took := time.Since(began)
 	t.Logf("disk of the leader hangs: another leads after %s", took.Round(time.Millisecond))
-	if took > 4*failAfter && !c.starved() {
+	if took > 4*failAfter {
 		t.Errorf("another leads after %s, want %s", took, 4*failAfter)
 	}
 	update := c.show(job.Id).Job.Update
 	c.until("progress goes on", func() bool { return c.show(job.Id).Job.Update > update })
-	if newID, _ := a.now(); newID != id && !c.starved() {
+	if newID, _ := a.now(); newID != id {
 		t.Errorf("worker %d was worker %d", newID, id)
 	}
 	first.faults.block.Store(nil)
@@ -83,9 +84,10 @@ func TestADiskThatHangsUnderTheLeader(t *testing.T) {
 }
 
 // A slow disk slows decisions and nothing else: nobody looks silent.
-func TestASlowDisk(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 1, nil)
+func TestASlowDisk(t *testing.T) { simulated(t, testASlowDisk) }
+
+func testASlowDisk(t *testing.T, w network) {
+	c := w.newCluster(t, 1, nil)
 	n := c.leader()
 	job := c.submit(testSpec)
 	a, _ := c.twoWorkers()
@@ -109,10 +111,10 @@ func TestASlowDisk(t *testing.T) {
 		update := c.show(job.Id).Job.Update
 		c.until("progress goes on", func() bool { return c.show(job.Id).Job.Update > update })
 	}
-	if _, now := a.now(); now.Number != view.Number && !c.starved() {
+	if _, now := a.now(); now.Number != view.Number {
 		t.Errorf("view %d came after view %d: %s", now.Number, view.Number, now.Reason)
 	}
-	if s := c.show(job.Id); (s.Job.State != mppb.Job_RUNNING || len(s.Workers) != 2) && !c.starved() {
+	if s := c.show(job.Id); s.Job.State != mppb.Job_RUNNING || len(s.Workers) != 2 {
 		t.Errorf("got %v", s)
 	}
 }

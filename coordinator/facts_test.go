@@ -9,9 +9,10 @@ import (
 	"mp/metrics"
 )
 
-func TestFactsFollowTheCluster(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, longSilence)
+func TestFactsFollowTheCluster(t *testing.T) { simulated(t, testFactsFollowTheCluster) }
+
+func testFactsFollowTheCluster(t *testing.T, w network) {
+	c := w.newCluster(t, 3, longSilence)
 	first := c.leader()
 	job := c.submit(testSpec)
 	a, b := c.twoWorkers()
@@ -21,7 +22,7 @@ func TestFactsFollowTheCluster(t *testing.T) {
 			return len(f.Jobs) == 1 && f.Jobs[0].Update > 0 && f.Workers[metrics.WorkerComputing] == 2
 		})
 		f := n.Facts()
-		if f.Leads != (n == first) || f.Term == 0 || f.Applied == 0 || f.Committed == 0 || f.LeaderChanges != 0 && !c.starved() {
+		if f.Leads != (n == first) || f.Term == 0 || f.Applied == 0 || f.Committed == 0 || f.LeaderChanges != 0 {
 			t.Errorf("node %s: got %+v", n.cfg.ID, f)
 		}
 		if j := f.Jobs[0]; j.ID != job.Id || j.State != "running" || j.Ended || j.Updates == 0 || !j.Saved.IsZero() {

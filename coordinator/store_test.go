@@ -23,16 +23,15 @@ type faultyLogs struct {
 	logs
 	full  *atomic.Bool
 	block *atomic.Pointer[chan struct{}] // writing waits until it is closed
-	worst *atomic.Int64                  // the longest write, in nanoseconds
 }
 
 func newFaultyLogs() *faultyLogs {
-	return &faultyLogs{full: &atomic.Bool{}, block: &atomic.Pointer[chan struct{}]{}, worst: &atomic.Int64{}}
+	return &faultyLogs{full: &atomic.Bool{}, block: &atomic.Pointer[chan struct{}]{}}
 }
 
 // over returns the same disk's faults over another log.
 func (f *faultyLogs) over(inner logs) logs {
-	return &faultyLogs{logs: inner, full: f.full, block: f.block, worst: f.worst}
+	return &faultyLogs{logs: inner, full: f.full, block: f.block}
 }
 
 func (f *faultyLogs) try(write func() error) error {
@@ -42,14 +41,7 @@ func (f *faultyLogs) try(write func() error) error {
 	if f.full.Load() {
 		return &errFull{}
 	}
-	began := time.Now()
-	defer func() { atLeast(f.worst, time.Since(began)) }()
 	return write()
-}
-
-func atLeast(worst *atomic.Int64, d time.Duration) {
-	for old := worst.Load(); int64(d) > old && !worst.CompareAndSwap(old, int64(d)); old = worst.Load() {
-	}
 }
 
 type errFull struct{}
