@@ -1,38 +1,62 @@
-# make            fetches libtorch, compiles and leaves ./mp; also for the GPU where there is one (GPU=1: anyway, GPU=: not)
-# make wheel      mp_trainer-VERSION-*.whl, for pip install
-# make tarball    mp-VERSION-linux-x86_64.tar.gz, which runs where it is unpacked, without pip
-# make demo       trains scenenet on this machine for a few minutes and writes a report (DATA=DIR for your own MiniPlaces)
-# make attack-compare DATA=DIR CHECKPOINT=F   mp attack beside torchattacks, which it fetches; hours (IMAGES=, EPS=, ATTACKS= shorten it)
-# make test       everything CI checks
-# make web-check   looks at the web page with headless Chromium while mp trains; pictures in build/screenshots
-# make drills     hurts a cluster of processes in every way that is on the list of mp drill, half an hour (TLS=on: one that speaks TLS; root for all of it)
-# make soak       random faults every 15 s on average for 30 minutes, then every 60 s (MINUTES= shortens it)
-# make ratios     how fast a training step is beside PyTorch, held to docs/benchmarks.md; ten minutes of a machine left alone (RATIOS=simplenet: some)
-# make differential   300 random cases against PyTorch, 40 minutes (CASES=, SEED=); make test runs 18
-# make nightly    ratios, differential, race, fuzz, drills and soak, one after another, and their table in build/nightly.md; some hours
-# make s3-check   copies of checkpoints against a server that speaks S3, versitygw, which it builds (S3_ENDPOINT=URL: your own)
-# make upgrade-check   a cluster that trains is upgraded from an earlier version, which it builds; ten minutes (EARLIER=COMMIT: from another one)
-# make kube-check the manifests against a real control plane of Kubernetes, which it builds, as root; an hour, the first time longer (DATA=DIR: your own packs;
-#                 CONTROL_PLANE=DIR: the programs of one that is installed; ONLY=Upgraded: some tests)
-# make image-root the root of the container image, under build/image
-# make gpu-check  what a GPU has to show, in ten minutes; DEVICE=cpu rehearses it on the CPU, PRETEND=1 on the pretend GPU
-# make gpu-bundle build/gpucheck.tgz, with which scripts/gpucheck.sh runs where nothing is built
-# make gpu-pretend   a pretend GPU in build/pretend, on which tests run mp where there is none
-# make gpu-steps  what a training step asks of a GPU, counted on the pretend one
-# make cuda       compiles the CUDA sources (no GPU needed)
-# make V=1        shows whole commands
-# make explain-compare DATA=DIR CHECKPOINT=F   mp explain beside captum, which it fetches
-# make tensorboard-check   reads the files for TensorBoard with the real one, which it fetches
-# make mlflow-check   brings a run to the real MLflow server, which it fetches
-# make venv       build/venv/bin/python: this machine's Python with the same torch, for the comparisons with PyTorch
-# eval "$(make env)"   lets plain go commands find libtorch
+# `make help` lists the targets.
+define HELP
+Build
+  make                   download libtorch and build ./mp, with CUDA if there is a GPU (GPU=1: always, GPU=: never)
+  make wheel             build mp_trainer-VERSION-*.whl for pip
+  make tarball           build mp-VERSION-linux-x86_64.tar.gz, which runs without pip
+  make image-root        build the container image's root file system in build/image
+  make cuda              compile the CUDA sources (no GPU needed)
+  make proto             regenerate the protocol's Go files
+  make venv              create build/venv/bin/python with the same torch, for comparisons with PyTorch
+  make clean             remove compiled files, keep downloads
+  make V=1               print full commands
+  eval "$$(make env)"     let plain go commands find libtorch
+
+Try
+  make demo              train for a few minutes and write a report (DATA=DIR: your own MiniPlaces)
+
+Test
+  make test              everything that CI runs
+  make lint              gofmt, go vet, staticcheck, ruff, mypy, shellcheck and Biome
+  make vuln              check dependencies for known vulnerabilities
+  make web-check         browser tests in headless Chromium, with screenshots in build/screenshots
+
+Long tests
+  make nightly           all of this group and web-check, for hours; results in build/nightly.md
+  make race              all packages under the race detector
+  make fuzz              every fuzz target for ten minutes (FUZZTIME=)
+  make goldens           the attacks against all golden images (MPTEST_SHARED=DIR: the reference files)
+  make differential      300 random cases against PyTorch, 40 minutes (CASES=, SEED=)
+  make ratios            step speed relative to PyTorch against docs/benchmarks.md; needs an idle machine (RATIOS=REGEXP)
+  make drills            every fault of mp drill, 30 minutes; some need root (TLS=on)
+  make soak              random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
+
+GPU
+  make gpu-check         correctness and speed on a GPU, ten minutes (DEVICE=cpu: on the CPU, PRETEND=1: simulated GPU)
+  make gpu-bundle        build/gpucheck.tgz, to run scripts/gpucheck.sh on a machine without compilers
+  make gpu-pretend       build the simulated GPU that tests use, in build/pretend
+  make gpu-steps         count a training step's GPU calls on the simulated GPU
+
+Checks against other software, which these targets download or build
+  make attack-compare    mp attack against torchattacks, for hours (DATA=DIR CHECKPOINT=FILE; IMAGES=, EPS=, ATTACKS=)
+  make explain-compare   mp explain against captum (DATA=DIR CHECKPOINT=FILE)
+  make tensorboard-check read the event files with TensorBoard
+  make mlflow-check      log a run to an MLflow server
+  make s3-check          copy checkpoints to versitygw (S3_ENDPOINT=URL: your own server)
+  make slurm-check       run the Slurm scripts on a local Slurm
+  make kube-check        run the manifests on a Kubernetes control plane; needs root and an hour (DATA=DIR, CONTROL_PLANE=DIR, ONLY=REGEXP)
+  make upgrade-check     upgrade a training cluster from an earlier version, ten minutes (EARLIER=COMMIT)
+endef
 
 SHELL      := /bin/bash
 
 # What is fetched and compiled is of one platform; none of it runs on another.
 PLATFORM   := $(shell uname -sm)
 ifneq ($(PLATFORM),Linux x86_64)
-$(error mp runs on Linux on x86-64 only, and this is $(PLATFORM))
+$(error mp supports only Linux on x86-64, not $(PLATFORM))
+endif
+ifneq ($(words $(CURDIR)),1)
+$(error make cannot build in a path that contains spaces: move "$(CURDIR)")
 endif
 
 BUILD      := $(CURDIR)/build
@@ -42,6 +66,7 @@ OBJ        := $(BUILD)/obj
 GPUOBJ     := $(OBJ)/cuda
 LIBTORCH   ?= $(SITE)/torch
 CXX        := g++
+PIP        := python/fetch.py pip
 GOTORCH    := github.com/wangkuiyi/gotorch
 GOTORCH_AT := $(shell sed -n 's|.*$(GOTORCH) ||p' go.mod)
 
@@ -78,8 +103,7 @@ export GPU := $(shell scripts/gpu.sh)
 endif
 LIBS       += $(if $(GPU),$(LIB)/libmpcuda.so)
 
-# What says that libtorch is there: a copy of the list of wheels that it came from, so that a new list is fetched. One that somebody
-# installed is as it is.
+# A copy of the wheel list marks a complete download. A LIBTORCH that the user installed is used as it is.
 ifeq ($(LIBTORCH),$(SITE)/torch)
 TORCH      := $(SITE)/libtorch.txt
 LIBS       := $(if $(GPU),$(SITE)/gpu.txt) $(LIBS)
@@ -91,15 +115,18 @@ GO_SRC      = $(shell find . -path ./build -prune -o -name '*.go' -print) go.mod
 JOBS       := $(shell expr $$(nproc) + 1) # one of them fetches
 Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
-.PHONY: all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
+.PHONY: FORCE help goldens slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
 
 # A step's seconds on one slow core, its name and its command. scripts/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
-BUILDING    = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "compiling the progress bar first, half a minute" && )go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
+BUILDING    = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "building the progress bar (about 30 s)" && )go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
 
 all: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp
 	@echo "mp is up to date: ./mp --help"
+
+help:
+	@$(info $(HELP)):
 
 libs: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIBS)
@@ -112,7 +139,7 @@ $(OBJ)/modules: go.mod go.sum
 
 # In the container image its libraries are found by its own place (scripts/rootfs.sh). `mp version` also names the commit, where git tells one.
 # Go asks for a table of all symbols, which nothing looks up and every start reads.
-GOLINK      = -X mp/cmd/cli.version=$(or $(shell python3 python/version.py),$(error python/version.py names no version)) -extldflags=-Wl,--no-export-dynamic,-rpath,$$ORIGIN/../lib/mp/lib
+GOLINK      = -X mp/cmd/cli.version=$(or $(shell python3 python/version.py),$(error python/version.py printed no version)) -extldflags=-Wl,--no-export-dynamic,-rpath,$$ORIGIN/../lib/mp/lib
 mp: $(LIBS) $(OBJ)/modules $(GO_SRC)
 	$(call step,10,compile and link mp in Go,go build $(if $(PROGRESS),-v) -buildvcs=$(if $(shell git rev-parse HEAD 2>/dev/null),true,false) -ldflags '$(GOLINK)' -o mp .)
 
@@ -120,11 +147,15 @@ system:
 	@scripts/system.sh
 
 $(LIBTORCH)/lib/libtorch_cpu.so:
-	@echo "LIBTORCH=$(LIBTORCH) holds no lib/libtorch_cpu.so: name the folder torch of an installed torch 2.11.0, or leave LIBTORCH out" >&2; exit 1
+	@echo "LIBTORCH=$(LIBTORCH) does not contain lib/libtorch_cpu.so: set it to site-packages/torch of torch 2.11.0, or unset it" >&2; exit 1
 
-$(SITE)/%.txt: scripts/wheels/%.txt
-	$(call step,40,fetch $*,cmp -s $< $@ || scripts/libtorch.sh $(SITE) $*)
-	@cp $< $@
+# Only a changed version downloads again: all C++ is recompiled afterwards.
+versions    = $(shell sed -n 's/^\([a-z][^ =]*\)=*\([^ ]*\).*/\1=\2/p' $1 2>/dev/null)
+outdated    = $(if $(filter-out $(call versions,$1),$(call versions,scripts/wheels/$(notdir $1))),$1)
+$(foreach list,$(SITE)/libtorch.txt $(SITE)/gpu.txt $(CUDA),$(call outdated,$(list))): FORCE
+$(SITE)/libtorch.txt $(SITE)/gpu.txt: $(SITE)/%.txt:
+	$(call step,40,download $*,scripts/libtorch.sh $(SITE) $*)
+	@cp scripts/wheels/$*.txt $@
 
 $(LIB)/libtorch.so:
 	@mkdir -p $(LIB)
@@ -177,7 +208,7 @@ $(LIB)/libmppixel.so: $(PIXEL_SRC:ops/pixel/csrc/%.cc=$(OBJ)/pixel/%.o)
 # One of them lies here at a time, so that ./mp_trainer-*.whl names it.
 wheel: all cuda
 	@rm -f mp_trainer-*.whl
-	$(Q)PIP_ROOT_USER_ACTION=ignore python3 -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir . .
+	$(Q)python3 $(PIP) wheel --quiet --no-deps --wheel-dir . .
 	@ls mp_trainer-*.whl
 
 tarball: wheel
@@ -186,9 +217,9 @@ tarball: wheel
 cuda: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIB)/libmpcuda.so
 
-$(CUDA): scripts/wheels/nvcc.txt
-	$(call step,20,fetch nvcc,cmp -s $< $@ || scripts/libtorch.sh $(@D) nvcc)
-	@cp $< $@
+$(CUDA):
+	$(call step,20,download nvcc,scripts/libtorch.sh $(@D) nvcc)
+	@cp scripts/wheels/nvcc.txt $@
 
 $(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(HEADERS) $(CUDA)
 	@mkdir -p $(@D)
@@ -213,20 +244,20 @@ venv: $(TORCH)
 # captum without what it does not need: torch is there, and its plots are not drawn.
 CAPTUM := captum==0.9.0 tqdm packaging matplotlib pillow contourpy cycler fonttools kiwisolver pyparsing python-dateutil six
 $(BUILD)/captum/captum/__init__.py: | venv
-	$(BUILD)/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(BUILD)/captum $(CAPTUM)
+	$(BUILD)/venv/bin/python $(PIP) install --quiet --no-deps --target $(BUILD)/captum $(CAPTUM)
 
 explain-compare: all $(BUILD)/captum/captum/__init__.py
-	@if [ -z "$(DATA)" -o -z "$(CHECKPOINT)" ]; then echo "give DATA=DIR, a MiniPlaces folder, and CHECKPOINT=F, a SimpleNet" >&2; exit 64; fi
+	@if [ -z "$(DATA)" -o -z "$(CHECKPOINT)" ]; then echo "set DATA=DIR (a MiniPlaces folder) and CHECKPOINT=FILE (a SimpleNet checkpoint)" >&2; exit 64; fi
 	CAPTUM=$(BUILD)/captum $(BUILD)/venv/bin/python explain/testdata/compare.py --data $(DATA) --checkpoint $(CHECKPOINT)
 
 # tensorboard without what only its server needs; numpy is torch's.
 $(BUILD)/tensorboard/tensorboard/__init__.py: | venv
-	$(BUILD)/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(BUILD)/tensorboard tensorboard==2.20.0 absl-py protobuf
+	$(BUILD)/venv/bin/python $(PIP) install --quiet --no-deps --target $(BUILD)/tensorboard tensorboard==2.20.0 absl-py protobuf
 
 # Its server, for the tab that compares runs.
 $(BUILD)/tensorboard-server/bin/tensorboard:
 	python3 -m venv $(BUILD)/tensorboard-server
-	$(BUILD)/tensorboard-server/bin/pip install --quiet --disable-pip-version-check tensorboard==2.20.0 'setuptools<81'
+	$(BUILD)/tensorboard-server/bin/python $(PIP) install --quiet tensorboard==2.20.0 'setuptools<81'
 
 tensorboard-check: $(BUILD)/tensorboard/tensorboard/__init__.py $(BUILD)/tensorboard-server/bin/tensorboard
 	TENSORBOARD=$(BUILD)/tensorboard TENSORBOARD_SERVER=$(BUILD)/tensorboard-server/bin/python go test -count=1 -v -run Real ./metrics/tensorboard
@@ -234,7 +265,7 @@ tensorboard-check: $(BUILD)/tensorboard/tensorboard/__init__.py $(BUILD)/tensorb
 # Its whole server is large: several minutes the first time.
 $(BUILD)/mlflow/bin/mlflow:
 	python3 -m venv $(BUILD)/mlflow
-	$(BUILD)/mlflow/bin/pip install --quiet --disable-pip-version-check mlflow==3.18.2
+	$(BUILD)/mlflow/bin/python $(PIP) install --quiet mlflow==3.18.2
 
 mlflow-check: $(BUILD)/mlflow/bin/mlflow
 	MLFLOW=$(BUILD)/mlflow/bin/mlflow go test -count=1 -v -run Real ./metrics/mlflow
@@ -256,11 +287,8 @@ gpu-pretend: libs $(CUDA)
 gpu-steps: gpu-pretend
 	STEPS_TABLE=1 go test -count=1 -v -run SteadySteps ./test/pretendgpu
 
-# Root installs the browser; others are told.
 web-check: libs
-	@if ! command -v chromium >/dev/null && ! command -v chromium-browser >/dev/null && ! command -v google-chrome >/dev/null; then \
-		if [ "$$(id -u)" = 0 ]; then apt-get update -qq && apt-get install -y -qq chromium; \
-		else echo "missing Chromium; run: sudo apt-get install -y chromium" >&2; exit 1; fi; fi
+	@scripts/testtools.sh chromium
 	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage' ./web ./cmd
 
 TLS ?= off
@@ -286,7 +314,7 @@ upgrade-check: all
 
 # A module of its own: mp needs no client of Kubernetes. The image that a cluster is upgraded to has the same program under another version.
 kube-check: image-root gpu-pretend
-	@if [ "$$(id -u)" != 0 ]; then echo "make kube-check makes namespaces and mounts: run it as root" >&2; exit 1; fi
+	@if [ "$$(id -u)" != 0 ]; then echo "make kube-check creates namespaces and mounts: run it as root" >&2; exit 1; fi
 	CONTROL_PLANE=$(CONTROL_PLANE) scripts/kube.sh $(BUILD)/kube
 	rm -rf $(BUILD)/image-next && cp -al $(BUILD)/image $(BUILD)/image-next && rm $(BUILD)/image-next/usr/bin/mp
 	go build -buildvcs=false -ldflags '$(GOLINK) -X mp/cmd/cli.version=next' -o $(BUILD)/image-next/usr/bin/mp .
@@ -296,13 +324,13 @@ kube-check: image-root gpu-pretend
 
 # torchattacks without what it does not need: torch is there, and its list of models is not read.
 $(BUILD)/torchattacks/torchattacks/__init__.py: | venv
-	$(BUILD)/venv/bin/python -m pip install --quiet --disable-pip-version-check --no-deps --target $(BUILD)/torchattacks torchattacks==3.5.1 scipy
+	$(BUILD)/venv/bin/python $(PIP) install --quiet --no-deps --target $(BUILD)/torchattacks torchattacks==3.5.1 scipy
 
 IMAGES  ?= 500
 EPS     ?= 0.25/255,0.5/255,1/255
 ATTACKS ?= fgsm,pgd,apgd-ce,apgd-t,fab-t,square,autoattack
 attack-compare: all $(BUILD)/torchattacks/torchattacks/__init__.py
-	@if [ -z "$(DATA)" -o -z "$(CHECKPOINT)" ]; then echo "give DATA=DIR, a MiniPlaces folder, and CHECKPOINT=F, a SimpleNet" >&2; exit 64; fi
+	@if [ -z "$(DATA)" -o -z "$(CHECKPOINT)" ]; then echo "set DATA=DIR (a MiniPlaces folder) and CHECKPOINT=FILE (a SimpleNet checkpoint)" >&2; exit 64; fi
 	TORCHATTACKS=$(BUILD)/torchattacks $(BUILD)/venv/bin/python attack/testdata/compare.py --data $(DATA) --checkpoint $(CHECKPOINT) \
 		--images $(IMAGES) --eps $(EPS) --attacks $(ATTACKS)
 
@@ -313,18 +341,21 @@ export GOTESTSUM   := gotest.tools/gotestsum@v1.13.0
 
 # Everything CI checks.
 test: all
-	@LIBTORCH=$(LIBTORCH) scripts/test.sh $(PURE)
+	@LIBTORCH=$(LIBTORCH) scripts/test.sh $(EARLY)
 
-# Those without libtorch.
-PURE := ./job ./data ./checkpoint ./metrics/... ./allreduce/... ./coordinator/... ./web ./protocol/... ./test/archtest ./test/shared ./ops/pixel
+# These packages start early in make test: they wait more than they compute.
+EARLY := ./job ./data/... ./checkpoint ./metrics/... ./allreduce/... ./coordinator/... ./web ./protocol/...
+
 race: libs
-	go test -race -short $(PURE)
+	scripts/race.sh go test -race -short -timeout 120m ./...
 
-# Ten minutes for each reader of files that strangers write.
+goldens: libs
+	go test -tags long -timeout 60m ./attack
+
 FUZZTIME ?= 10m
 fuzz: libs
-	@for target in data:FuzzList data:FuzzPack data:FuzzUnpack checkpoint:FuzzSafetensors checkpoint:FuzzPickle checkpoint:FuzzZip job:FuzzJobFile allreduce:FuzzFixedPoint allreduce/rpc:FuzzFrame; do \
-		go test ./$${target%%:*} -run '^$$' -fuzz "^$${target##*:}$$" -fuzztime $(FUZZTIME) || exit 1; done
+	@for target in $$(grep -ro --include='*_test.go' --exclude-dir=build '^func Fuzz[A-Za-z0-9_]*' . | sed 's/func //' | sort); do \
+		go test $${target%/*} -run '^$$' -fuzz "^$${target##*:}\$$" -fuzztime $(FUZZTIME) || exit 1; done
 
 RATIOS ?= .
 ratios: all
@@ -335,7 +366,6 @@ SEED  ?= $(shell date +%Y%m%d)
 differential: all venv
 	scripts/differential.sh --cases $(CASES) --seed $(SEED)
 
-# All night: speed and results compared with PyTorch, the race detector, the readers of strangers' files, every drill, an hour of random faults. The table is build/nightly.md.
 nightly: all
 	scripts/nightly.sh
 
@@ -346,6 +376,10 @@ vet: libs
 	go vet ./...
 
 lint: vet
+	scripts/lint.sh go
+	scripts/pythonrules.sh
+	scripts/lint.sh shell
+	scripts/lint.sh javascript
 	go run $(STATICCHECK) ./...
 
 # Known faults in what mp is made of: it asks vuln.go.dev. make test goes on where that cannot be reached, and says so.

@@ -1,3 +1,6 @@
+// Compiling the browser's driver with the race detector is slow.
+//go:build !race
+
 package cmd
 
 import (

@@ -28,9 +28,9 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
     """Asks for nothing, but says at once what is missing."""
     here = f"{platform.system()} {platform.machine()}"
     if here != "Linux x86_64":
-        sys.exit(f"mp runs on Linux on x86-64 only, and this is {here}")
+        sys.exit(f"mp supports only Linux on x86-64, not {here}")
     if not shutil.which("make"):
-        sys.exit("mp is compiled here and needs make: install it (Debian and Ubuntu: apt-get install make)")
+        sys.exit("building mp requires make: install it (Debian and Ubuntu: apt-get install make)")
     missing = subprocess.run([ROOT / "scripts/system.sh"], check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if missing.returncode:
         sys.exit(missing.stdout.strip())
@@ -40,21 +40,23 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: str | None = None) -> str:
     compile_program()
     stage()
-    with tempfile.TemporaryDirectory() as raw:
+    with tempfile.TemporaryDirectory() as raw, tempfile.TemporaryDirectory() as repaired:
         name = hatchling.build.build_wheel(raw, config_settings)
-        before = set(os.listdir(wheel_directory))
         # libtorch comes from elsewhere: mp_trainer/libtorch.py.
-        repair = [sys.executable, "-m", "auditwheel", "repair", "--exclude", "libtorch_cpu.so", "--exclude", "libc10.so", "--wheel-dir", wheel_directory]
+        repair = [sys.executable, "-m", "auditwheel", "repair", "--exclude", "libtorch_cpu.so", "--exclude", "libc10.so", "--wheel-dir", repaired]
         subprocess.run([*repair, os.path.join(raw, name)], check=True, stdout=sys.stderr)
-    return (set(os.listdir(wheel_directory)) - before).pop()
+        (name,) = os.listdir(repaired)  # auditwheel chooses the platform tag
+        os.makedirs(wheel_directory, exist_ok=True)
+        shutil.move(os.path.join(repaired, name), os.path.join(wheel_directory, name))
+    return name
 
 
 def compile_program() -> None:
     if not (ROOT / "mp").exists():
-        announce(f"mp is being compiled in {ROOT}, which takes about ten minutes; pip install -v shows the steps")
+        announce(f"compiling mp in {ROOT} (about ten minutes; pip install -v shows progress)")
     done = subprocess.run(["make", "all", "cuda"], check=False, cwd=ROOT, stdout=sys.stderr)
     if done.returncode:
-        sys.exit("mp could not be compiled: what make said stands above")
+        sys.exit("building mp failed: see the output of make above")
 
 
 def announce(text: str) -> None:

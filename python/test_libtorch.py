@@ -3,12 +3,12 @@
 import hashlib
 import os
 import pathlib
-import re
 import subprocess
 import sys
 import tempfile
 import unittest
 import zipfile
+from typing import Any
 from unittest import mock
 
 from mp_trainer import libtorch
@@ -26,21 +26,26 @@ FILES = {  # name in a wheel, and whether a machine without a GPU keeps it
 }
 
 
+def write_wheel(folder: pathlib.Path, version: str) -> str:
+    """Writes a small torch wheel whose files contain its version, and returns its SHA-256."""
+    folder.mkdir(parents=True, exist_ok=True)
+    wheel = folder / f"torch-{version}-py3-none-manylinux_2_28_x86_64.whl"
+    with zipfile.ZipFile(wheel, "w") as z:
+        for name in FILES:
+            z.writestr(name.replace("2.11.0", version), version)
+        z.writestr(f"torch-{version}.dist-info/METADATA", f"Metadata-Version: 2.1\nName: torch\nVersion: {version}\n")
+        z.writestr(f"torch-{version}.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: py3-none-manylinux_2_28_x86_64\n")
+        z.writestr(f"torch-{version}.dist-info/RECORD", "")
+    return hashlib.sha256(wheel.read_bytes()).hexdigest()
+
+
 class Fetching(unittest.TestCase):
     def setUp(self) -> None:
         temporary = tempfile.TemporaryDirectory()
         self.addCleanup(temporary.cleanup)
         self.dir = pathlib.Path(temporary.name)
-        (self.dir / "index").mkdir()
-        wheel = self.dir / "index/torch-2.11.0-py3-none-manylinux_2_28_x86_64.whl"
-        with zipfile.ZipFile(wheel, "w") as z:
-            for name in FILES:
-                z.writestr(name, name)
-            z.writestr("torch-2.11.0.dist-info/METADATA", "Metadata-Version: 2.1\nName: torch\nVersion: 2.11.0\n")
-            z.writestr("torch-2.11.0.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: false\nTag: py3-none-manylinux_2_28_x86_64\n")
-            z.writestr("torch-2.11.0.dist-info/RECORD", "")
         self.list = self.dir / "list.txt"
-        self.list.write_text(f"torch==2.11.0 --hash=sha256:{hashlib.sha256(wheel.read_bytes()).hexdigest()}\n")
+        self.list.write_text(f"torch===2.11.0 --hash=sha256:{write_wheel(self.dir / 'index', '2.11.0')}\n")
         self.environment = {
             "XDG_CACHE_HOME": f"{self.dir}/cache",
             "PIP_NO_INDEX": "1",
@@ -83,10 +88,10 @@ class Fetching(unittest.TestCase):
         both = [subprocess.Popen([sys.executable, "-c", script], cwd=HERE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) for _ in range(2)]
         said = [p.communicate() for p in both]
         self.assertEqual({out for out, _ in said}, {f"{self.dir}/cache/mp-trainer/libtorch-2.11.0/torch/lib\n"}, said)
-        self.assertEqual(sum("fetching it once" in err for _, err in said), 1, said)
+        self.assertEqual(sum("first run only" in err for _, err in said), 1, said)
 
     def test_refuses_other_bytes(self) -> None:
-        self.list.write_text(f"torch==2.11.0 --hash=sha256:{'0' * 64}\n")
+        self.list.write_text(f"torch===2.11.0 --hash=sha256:{'0' * 64}\n")
         self.fails("SHA-256", "pip config list", "install torch==2.11.0")
 
     def test_says_that_there_is_no_network(self) -> None:
@@ -95,7 +100,7 @@ class Fetching(unittest.TestCase):
 
     def test_says_that_there_is_no_space(self) -> None:
         with mock.patch.object(libtorch, "CPU", ([str(self.list)], 1e18)):
-            self.fails("make room", "XDG_CACHE_HOME")
+            self.fails("free some space", "XDG_CACHE_HOME")
 
     def test_says_that_there_is_no_home(self) -> None:
         refused = self.assertRaisesRegex(libtorch.Unavailable, "no home folder.* XDG_CACHE_HOME")
@@ -129,13 +134,24 @@ class Installed(unittest.TestCase):
         self.assertEqual([self.found(version, cuda, gpu=True) for version, cuda in builds], [True, False, False, False])
 
 
+class WSL(unittest.TestCase):
+    def has_gpu(self, **driver: Any) -> bool:
+        with mock.patch("glob.glob", return_value=[]), mock.patch("os.path.exists", lambda path: path == "/dev/dxg"), mock.patch("ctypes.CDLL", **driver):
+            return libtorch.has_gpu()
+
+    def test_has_a_gpu_only_if_nvidias_driver_finds_one(self) -> None:
+        self.assertFalse(self.has_gpu(side_effect=OSError("libcuda.so.1: cannot open shared object file")))
+        self.assertFalse(self.has_gpu(return_value=mock.Mock(cuInit=lambda flags: 100)))  # CUDA_ERROR_NO_DEVICE
+        self.assertTrue(self.has_gpu(return_value=mock.Mock(cuInit=lambda flags: 0)))
+
+
 class Pins(unittest.TestCase):
-    def test_are_those_that_mp_is_compiled_with(self) -> None:
-        for name in ("libtorch.txt", "gpu.txt"):
-            pinned, hashed = ((folder / name).read_text() for folder in (HERE.parent / "scripts/wheels", HERE / "mp_trainer"))
-            wheels = re.findall(r"^[^#\s]+==\S+", pinned, re.MULTILINE)
-            self.assertEqual(re.findall(r"^([^#\s]+==\S+) --hash=sha256:[0-9a-f]{64}", hashed, re.MULTILINE), wheels)
-        self.assertIn(f"torch=={libtorch.VERSION}\n", (HERE.parent / "scripts/wheels/libtorch.txt").read_text())
+    def test_every_wheel_has_an_exact_version_and_a_hash(self) -> None:
+        lists = HERE.parent / "scripts/wheels"
+        for name in ("libtorch.txt", "gpu.txt", "nvcc.txt"):
+            for line in (lists / name).read_text().splitlines():
+                self.assertRegex(line, r"^(#.*|[\w-]+===[\d.]+( --hash=sha256:[0-9a-f]{64})+)$")
+        self.assertIn(f"\ntorch==={libtorch.VERSION} ", (lists / "libtorch.txt").read_text())
 
 
 if __name__ == "__main__":

@@ -23,6 +23,7 @@ def sources(root: pathlib.Path) -> list[str]:
         if folder == str(root):
             inner[:] = [name for name in inner if name not in ("build", "runs")]
         inner[:] = [name for name in inner if not name.startswith(".") and name != "testdata"]
+        inner[:] = [name for name in inner if not os.path.exists(os.path.join(folder, name, "pyvenv.cfg"))]  # packages there have C headers
         found += [os.path.relpath(os.path.join(folder, name), root) for name in files if name.endswith(COMPILED) and not name.endswith("_test.go")]
     return sorted(found)
 

@@ -14,7 +14,7 @@ for place in miniplaces ../miniplaces ../shared/data/miniplaces-mini; do
 done
 if [ -z "$data" ]; then
 	data=build/synth
-	echo "No MiniPlaces here (say where with: make demo DATA=DIR): painting a stand-in in $data"
+	echo "MiniPlaces not found (use make demo DATA=DIR): generating synthetic images in $data"
 	if [ ! -e $data/val.txt ]; then ./mp data synth $data --classes 20 --train-images 4000 --val-images 1000; fi
 elif ls "$data"/*.tar.gz >/dev/null 2>&1 && [ ! -d "$data/train" ] && [ ! -d "$data/images" ]; then
 	echo "Unpacking the archives of $data into build/miniplaces"
@@ -39,7 +39,7 @@ part() {
 
 epochs=${EPOCHS:-}
 if [ -z "$epochs" ] && [ -e "$data/categories.txt" ] && [ -e "$data/train.txt" ] && [ -e "$data/val.txt" ]; then # else mp says what is missing
-	echo "Looking how fast this machine is"
+	echo "Measuring training speed"
 	part 10 64 build/demo
 	head -n 10 "$data/val.txt" >build/demo/val.txt
 	./mp train build/demo --model scenenet --epochs 1 --image-size 64 --print-freq 4 --pictures=false --http none --runs build/demo/runs --quiet "${layout[@]}" >/dev/null
@@ -55,7 +55,7 @@ if [ -z "$epochs" ] && [ -e "$data/categories.txt" ] && [ -e "$data/train.txt" ]
 		take=$classes
 	fi
 	if [ $((take * each * epochs)) -gt "$images" ]; then each=$((images / take / epochs)); fi
-	echo "$speed images a second: $take of $classes classes with up to $each images each, $epochs times"
+	echo "$speed images/s: training on $take of $classes classes, up to $each images each, for $epochs epochs"
 	part "$take" "$each" build/demo
 	data=build/demo
 fi
@@ -65,8 +65,8 @@ run=$(ls -td runs/*-demo* | head -n 1)
 ./mp report "$run" --images 200 --quiet >/dev/null
 cat <<END
 
-Look at it:   file://$(realpath "$run")/report/report.html
-Try next:     ./mp explain $data --checkpoint $run --method gradcam --out maps
-              ./mp attack $data --checkpoint $run --attack pgd --eps 1/255 --images 100 --out attacked
-              ./mp train $data --workers 4      and kill one of them
+Report:       file://$(realpath "$run")/report/report.html
+Try next:     ./mp explain $(printf %q "$data") --checkpoint $run --method gradcam --out maps
+              ./mp attack $(printf %q "$data") --checkpoint $run --attack pgd --eps 1/255 --images 100 --out attacked
+              ./mp train $(printf %q "$data") --workers 4      # then kill a worker: training continues
 END

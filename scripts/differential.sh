@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 packages=(pillow==12.3.0 torchvision==0.26.0) dir=$PWD/build/differential
 if [ "$(cat "$dir/packages.txt" 2>/dev/null)" != "${packages[*]}" ]; then
 	rm -rf "$dir"
-	PIP_ROOT_USER_ACTION=ignore python3 -m pip install --quiet --disable-pip-version-check --no-deps --target "$dir" "${packages[@]}"
+	python3 python/fetch.py pip install --quiet --no-deps --target "$dir" "${packages[@]}"
 	echo "${packages[*]}" >"$dir/packages.txt"
 fi
 # build/venv/bin/python sets PYTHONPATH itself.

@@ -20,7 +20,7 @@ keep() {
 
 mapfile -t modules < <(go version -m mp | awk '$1 == "dep" { print $2 }')
 while read -r module folder; do
-	keep "$module" "$folder" || { echo "scripts/licences.sh: $module has no licence" >&2 && exit 1; }
+	keep "$module" "$folder" || { echo "scripts/licences.sh: no licence file found for $module" >&2 && exit 1; }
 done < <(go list -m -f '{{.Path}} {{.Dir}}' "${modules[@]}")
 install -D -m 644 "$(go env GOROOT)/LICENSE" "$dir/go/LICENSE"
 keep uplot web/static/vendor/uplot
@@ -39,5 +39,5 @@ for library in "$@"; do
 			keep "$package" "/usr/share/licenses/$package"
 		fi
 		;;
-	esac || { echo "scripts/licences.sh: there is no licence for $library; with libtorch it is fetched since: remove ${real%%/site/*}/site and make again" >&2 && exit 1; }
+	esac || { echo "scripts/licences.sh: no licence file found for $library; if it is part of libtorch, remove ${real%%/site/*}/site and run make again" >&2 && exit 1; }
 done

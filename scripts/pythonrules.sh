@@ -11,7 +11,7 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	rm -rf "$dir"
 	python3 -m venv "$dir"
 	# shellcheck disable=SC2086 # two words
-	"$dir/bin/pip" install --quiet --disable-pip-version-check $tools 2>/dev/null || exit 75
+	"$dir/bin/python" python/fetch.py pip install --quiet $tools 2>/dev/null || exit 75
 	echo "$tools" >"$dir/tools.txt"
 fi
 "$dir/bin/ruff" check --quiet python model/testdata/networks.py eval/testdata/differential

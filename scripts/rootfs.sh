@@ -12,7 +12,7 @@ torch=$(realpath "${LIBTORCH:-build/site/torch}")
 site=$(dirname "$torch")
 lib=$(realpath build/lib)
 if [ ! -x mp ] || [ ! -e build/lib/libmpops.so ]; then
-	echo "scripts/rootfs.sh: there is no ./mp with its libraries: run make first" >&2
+	echo "scripts/rootfs.sh: ./mp or its libraries are missing: run make first" >&2
 	exit 1
 fi
 rm -rf "$dir"

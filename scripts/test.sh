@@ -14,7 +14,7 @@ trap 'kill $(jobs -p) 2>/dev/null' EXIT
 summary() {
 	printf '\n'
 	printf '%s\n' "${report[@]}"
-	printf '%-8s %4d s\n' together $SECONDS
+	printf '%-8s %4d s\n' total $SECONDS
 }
 # part NAME COMMAND...: 75 from the command means that it could not be done here, and $why says why.
 part() {
@@ -38,46 +38,39 @@ said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
 tests() { go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg ${hide:-} -- -vet=off -timeout 30m "$@"; }
 
 differential() {
-	if [ -x build/venv/bin/python ]; then scripts/differential.sh; else why="there is no PyTorch to compare with" && return 75; fi
+	if [ -x build/venv/bin/python ]; then scripts/differential.sh; else why="PyTorch is not available" && return 75; fi
 }
 
 pytorch() {
 	scripts/venv.sh build/venv "$(dirname "${LIBTORCH:-build/site/torch}")" && return
-	[ $? = 3 ] && why="libtorch is not for this machine's Python, so tests that compare with PyTorch are skipped" && return 75
-}
-
-installation() {
-	scripts/wheelcheck.sh && return
-	[ $? = 75 ] && why="pip cannot fetch what builds a wheel" && return 75
-}
-
-pythonRules() {
-	pythonrules.sh && return
-	[ $? = 75 ] && why="pip cannot fetch ruff and mypy" && return 75
+	[ $? = 3 ] && why="libtorch was downloaded for another Python, so comparisons with PyTorch are skipped" && return 75
 }
 
 vulnerabilities() {
 	local check="go run $GOVULNCHECK" said
 	said=$($check ./test/processors 2>&1) # a small package tells whether there is an answer
 	case $said in *fetching\ vulnerabilities:*)
-		why="vuln.go.dev cannot be asked from here (make vuln)"
+		why="vuln.go.dev is unreachable (make vuln)"
 		return 75
 		;;
 	esac
 	$check ./...
 }
 
-part "Go's rules" go vet ./...
-part "Python's rules" pythonRules
+part "gofmt" scripts/lint.sh go
+part "go vet" go vet ./...
+why="pip cannot download them" part "ruff and mypy" scripts/pythonrules.sh
+why="it is not installed (scripts/testtools.sh shellcheck)" part "shellcheck" scripts/lint.sh shell
+why="npm is missing or cannot download it" part "Biome" scripts/lint.sh javascript
 staticcheck &
 lint=$!
 part "CUDA sources compile" make --no-print-directory cuda
-part "a pretend GPU compiles" make --no-print-directory gpu-pretend
-part "PyTorch to compare with" pytorch
-part "mp installs by pip" installation
+part "the simulated GPU compiles" make --no-print-directory gpu-pretend
+part "PyTorch for comparisons" pytorch
+why="pip cannot download the build dependencies" part "installation with pip" scripts/wheelcheck.sh
 part "tests" tests ./worker ./test/pretendgpu ./cmd "$@" ./... # the longest first: whatever else waits fills the other core
 part "differential test against PyTorch" differential
-part "staticcheck's rules" said $lint
+part "staticcheck" said $lint
 # Those that compile quickly; make race takes all packages, and every night does.
 hide="--hide-summary skipped" part "tests under the race detector" tests -race -short ./allreduce ./allreduce/inproc ./coordinator/membership ./metrics
 part "known vulnerabilities" vulnerabilities

@@ -24,13 +24,13 @@ fi
 python=$(python3 -c 'import sys; print(sys.executable)')
 tag=$("$python" -c 'import sys; print("cpython-%d%d" % sys.version_info[:2])')
 if ! compgen -G "$site/torch/_C.$tag-*.so" >/dev/null; then
-	echo "scripts/venv.sh: $site/torch is not for this python3 ($tag): remove it and make again with a Python of 3.10 to 3.14" >&2
+	echo "scripts/venv.sh: $site/torch was downloaded for another Python than $tag: remove $site and run make again with Python 3.10 to 3.14" >&2
 	exit 3
 fi
-echo "fetching numpy, safetensors and what torch imports from PyPI"
+echo "downloading numpy, safetensors and the dependencies of torch"
 rm -rf "$dir"
 mkdir -p "$dir/bin" "$dir/site" "$dir/empty"
-PIP_ROOT_USER_ACTION=ignore "$python" -m pip install --quiet --disable-pip-version-check --only-binary=:all: --no-compile --target "$dir/site" \
+"$python" "$(dirname "$0")/../python/fetch.py" pip install --quiet --only-binary=:all: --no-compile --target "$dir/site" \
 	"numpy==2.*" "safetensors==0.*" filelock "typing-extensions>=4.10" "sympy>=1.13.3,<2" "networkx>=2.5.1" jinja2 "fsspec>=0.8.5" \
 	$([ -n "$missing" ] || echo "triton==$triton")
 for name in $missing; do

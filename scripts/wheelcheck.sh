@@ -11,14 +11,16 @@ site=$(dirname "$(realpath "${LIBTORCH:-build/site/torch}")")
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 
-PYTHONPATH=python python3 -m unittest --quiet --buffer test_libtorch test_package
-python3 -m pip download --quiet --disable-pip-version-check --no-deps --dest "$dir/index" hatchling 2>/dev/null || exit 75
+PYTHONPATH=python python3 -m unittest --quiet --buffer test_libtorch test_package test_wheels
+python3 python/fetch.py pip download --quiet --no-deps --dest "$dir/index" hatchling 2>/dev/null || exit 75
 make --no-print-directory wheel
 wheel=$(realpath mp_trainer-*.whl)
 
-python3 -m zipfile --list "$wheel" | grep mp_trainer/lib/libmpcuda.so >/dev/null || { echo "$wheel has no libmpcuda.so" >&2 && exit 1; }
+for file in lib/libmpcuda.so libtorch.txt gpu.txt; do
+	python3 -m zipfile --list "$wheel" | grep "mp_trainer/$file" >/dev/null || { echo "$wheel does not contain $file" >&2 && exit 1; }
+done
 python3 -m venv "$dir/venv"
-"$dir/venv/bin/pip" install --quiet --disable-pip-version-check "$wheel"
+"$dir/venv/bin/python" python/fetch.py pip install --quiet --no-compile "$wheel"
 cd "$dir"
 export PATH=$dir/venv/bin:$PATH PYTHONPATH=$site XDG_CACHE_HOME=$dir/cache
 unset LIBTORCH LD_LIBRARY_PATH
@@ -36,19 +38,18 @@ mp data synth images --classes 2 --train-images 32 --val-images 8 --quiet
 mp train images --model scenenet --name built-in "${small[@]}"
 wants "the evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-built-in)"
 
-if [ -e "$(echo venv/lib/python*/site-packages)/mp_trainer/export.py" ] && [ -x "$root/build/venv/bin/python" ]; then
-	cat >own.py <<'PY'
-import sys
-
-sys.path.append(sys.argv[1])  # after the torch of this Python
-
+if [ -x "$root/build/venv/bin/python" ]; then
+	# Besides the wheel's declared dependencies, this Python gets only torch and what torch requires (scripts/venv.sh).
+	mkdir -p torchdeps/site
+	ln -s "$root/build/venv/empty" torchdeps/
+	ln -s "$root"/build/venv/site/{sitecustomize.py,filelock,fsspec,jinja2,markupsafe,mpmath,networkx,sympy,typing_extensions.py} torchdeps/site/
+	PYTHONPATH=$dir/torchdeps/site:$site PYTHONDONTWRITEBYTECODE= PYTHONPYCACHEPREFIX=$root/build/venv/compiled python - <<'PY'
 from torch import nn
 
 from mp_trainer import export
 
 export(nn.Sequential(nn.Conv2d(3, 8, 3, stride=4), nn.BatchNorm2d(8), nn.ReLU(), nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(8, 2)), "own.safetensors")
 PY
-	"$root/build/venv/bin/python" own.py "$(echo "$dir"/venv/lib/python*/site-packages)"
 	mp train images --model own.safetensors --name own "${small[@]}"
 	wants "the exported network's evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-own)"
 fi

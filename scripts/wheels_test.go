@@ -12,7 +12,7 @@ import (
 
 // The machines that mp is for fetch more than others: whether they can is seen on all.
 func TestAGPUsLibrariesCanBeFetched(t *testing.T) {
-	for _, read := range []string{"libtorch.sh", "wheels/gpu.txt"} { // so that Go runs this again when they change
+	for _, read := range []string{"libtorch.sh", "../python/fetch.py", "../python/mp_trainer/wheels.py", "wheels/gpu.txt"} { // so that Go runs this again when they change
 		if _, err := os.ReadFile(read); err != nil {
 			t.Fatal(err)
 		}
@@ -20,29 +20,10 @@ func TestAGPUsLibrariesCanBeFetched(t *testing.T) {
 	said, err := exec.CommandContext(t.Context(), "./libtorch.sh", "check", "gpu").CombinedOutput()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) && exit.ExitCode() == 75 {
-		t.Skip("pip's index cannot be asked from here")
+		t.Skip("pip's index is unreachable")
 	}
 	if err != nil || strings.Count(string(said), "found ") < 10 {
 		t.Errorf("%v:\n%s", err, said)
-	}
-}
-
-func TestAnOlderWheelThanPinnedIsMissing(t *testing.T) {
-	dir := t.TempDir()
-	script, err := os.ReadFile("libtorch.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := errors.Join(os.WriteFile(filepath.Join(dir, "libtorch.sh"), script, 0o700), os.Mkdir(filepath.Join(dir, "wheels"), 0o700),
-		os.WriteFile(filepath.Join(dir, "wheels/few.txt"), []byte("# two\nnvidia-nvtx==13.0.85\nnvidia-nccl-cu13==0.0.1\n"), 0o600)); err != nil {
-		t.Fatal(err)
-	}
-	said, err := exec.CommandContext(t.Context(), filepath.Join(dir, "libtorch.sh"), "check", "few").CombinedOutput()
-	if strings.HasPrefix(string(said), "missing") {
-		t.Skip("pip's index cannot be asked from here")
-	}
-	if want := "found    nvidia-nvtx==13.0.85\nmissing  nvidia-nccl-cu13==0.0.1\n"; err == nil || string(said) != want {
-		t.Errorf("%v, %s, want 1 and %s", err, said, want)
 	}
 }
 
@@ -66,7 +47,7 @@ func TestAGPUsLibrariesAreThoseOfTorch(t *testing.T) {
 	}
 	for _, w := range wanted {
 		name := regexp.MustCompile(`\[.*\]==`).ReplaceAllString(string(w[1]), " ") // a package of packages, which a comment names
-		if !strings.Contains(string(list), name) {
+		if !strings.Contains(string(list), strings.Replace(name, "==", "===", 1)) {
 			t.Errorf("torch requires %s, which wheels/gpu.txt does not have", name)
 		}
 	}

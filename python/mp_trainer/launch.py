@@ -22,7 +22,7 @@ def program() -> str:
     for command in commands:
         if os.access(command, os.X_OK):
             return command
-    raise FileNotFoundError("the command mp of this mp-trainer is gone: install it again, or run `python -m mp_trainer`")
+    raise FileNotFoundError("the mp command of this installation is missing: reinstall mp-trainer, or run `python -m mp_trainer`")
 
 
 def main() -> NoReturn:
@@ -31,7 +31,7 @@ def main() -> NoReturn:
 
     binary = os.path.join(HERE, "bin", "mp")
     if not os.path.exists(binary):
-        sys.exit(f"mp: {binary} is missing: install mp-trainer from its wheel, or by `pip install .` in its source")
+        sys.exit(f"mp: {binary} is missing: install mp-trainer from its wheel, or with `pip install .` in a checkout")
     try:
         if sys.argv[1:2] in (["__complete"], ["__completeNoDesc"]) and not libtorch.there():
             sys.exit(1)  # the tab key does not start a download

@@ -10,11 +10,12 @@ import glob
 import os
 import re
 import shutil
-import subprocess
 import sys
 import tempfile
 import zipfile
 from collections.abc import Iterator
+
+from .wheels import DownloadError, download
 
 VERSION = "2.11.0"
 CUDA = 13  # the major version that libmpcuda.so is compiled for
@@ -28,7 +29,7 @@ GPU = (["libtorch.txt", "gpu.txt"], 9.0e9)
 KEPT = re.compile(r"torch/lib/lib(c10|gomp|torch_cpu)\.so|torch/version\.py|nvidia/.*\.so|[^/]*\.dist-info/.*(licen[sc]e|notice|copying)", re.IGNORECASE)
 KEPT_FOR_GPU = re.compile(r"torch/lib/lib(c10_cuda|torch_cuda|torch_cuda_linalg|torch_nvshmem|caffe2_nvrtc)\.so")
 
-INSTEAD = f"or install torch=={VERSION} from PyPI beside mp"
+INSTEAD = f"or install torch=={VERSION} from PyPI in the same environment"
 
 
 class Unavailable(Exception):
@@ -65,14 +66,23 @@ def installed() -> str | None:
 
 
 def has_gpu() -> bool:
-    """Whether NVIDIA's driver has a GPU for this process, by its files: /dev/dxg is that of WSL2."""
-    return bool(glob.glob("/dev/nvidia[0-9]*")) or os.path.exists("/dev/dxg")
+    """Whether NVIDIA's driver has a GPU for this process, without loading the driver where device files suffice."""
+    if glob.glob("/dev/nvidia[0-9]*"):
+        return True
+    if not os.path.exists("/dev/dxg"):
+        return False
+    import ctypes
+
+    try:  # WSL2 has /dev/dxg for the graphics of any vendor
+        return ctypes.CDLL("libcuda.so.1").cuInit(0) == 0
+    except OSError:
+        return False
 
 
 def cache() -> str:
     home = os.environ.get("XDG_CACHE_HOME") or os.path.join(os.path.expanduser("~"), ".cache")
     if not os.path.isabs(home):  # a service's user, or one that a container does not know
-        raise Unavailable(f"this user has no home folder for libtorch {VERSION}: set XDG_CACHE_HOME to a folder, {INSTEAD}")
+        raise Unavailable(f"no home folder to cache libtorch {VERSION} in: set XDG_CACHE_HOME to a folder, {INSTEAD}")
     return os.path.join(home, "mp-trainer")
 
 
@@ -101,17 +111,19 @@ def fetch() -> str:
             free = shutil.disk_usage(cache()).free
             if free < space:
                 raise Unavailable(
-                    f"libtorch {VERSION} needs {space / 1e9:.0f} GB in {cache()}, where {free / 1e9:.1f} GB are free: "
-                    f"make room, set XDG_CACHE_HOME to a folder on another disk, {INSTEAD}"
+                    f"libtorch {VERSION} needs {space / 1e9:.0f} GB in {cache()}, but only {free / 1e9:.1f} GB are free: "
+                    f"free some space, set XDG_CACHE_HOME to a folder on another disk, {INSTEAD}"
                 )
-            print(f"mp needs libtorch {VERSION}{' with CUDA' if gpu else ''}: fetching it once, into {target}", file=sys.stderr)
+            print(f"downloading libtorch {VERSION}{' with CUDA' if gpu else ''} to {target} (first run only)", file=sys.stderr)
             with tempfile.TemporaryDirectory(prefix=os.path.basename(target) + ".part-", dir=cache()) as work:
                 wheels, unpacked = os.path.join(work, "wheels"), os.path.join(work, "unpacked")
                 download([os.path.join(HERE, name) for name in lists], wheels)
                 unpack(wheels, unpacked, gpu)
                 os.rename(unpacked, target)
+    except DownloadError as e:
+        raise Unavailable(f"cannot download libtorch {VERSION}: {e}, {INSTEAD}") from e
     except OSError as e:
-        raise Unavailable(f"libtorch {VERSION} cannot be kept in {cache()}: {e.strerror or e}: set XDG_CACHE_HOME to another folder, {INSTEAD}") from e
+        raise Unavailable(f"cannot store libtorch {VERSION} in {cache()}: {e.strerror or e}: set XDG_CACHE_HOME to another folder, {INSTEAD}") from e
     return own(gpu) or target
 
 
@@ -121,39 +133,9 @@ def locked(path: str) -> Iterator[None]:
         try:
             fcntl.flock(f, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            print(f"another mp is fetching libtorch {VERSION}: waiting for it", file=sys.stderr)
+            print(f"waiting for another mp process to download libtorch {VERSION}", file=sys.stderr)
             fcntl.flock(f, fcntl.LOCK_EX)
         yield
-
-
-def download(lists: list[str], wheels: str) -> None:
-    """Fetches the wheels of these lists with pip, which knows the user's index, proxy and certificates, checks every file's SHA-256 and shows how far it is."""
-    os.makedirs(wheels)
-    # torch's wheel for this Python may lie in pip's cache; any will do for libtorch.
-    python = "{}.{}".format(*sys.version_info[:2]) if (3, 10) <= sys.version_info[:2] <= (3, 14) else "3.12"
-    command = [sys.executable, "-m", "pip", "download", "--disable-pip-version-check", "--no-deps", "--only-binary=:all:", "--require-hashes"]
-    command += ["--implementation", "cp", "--python-version", python, "--dest", wheels]
-    # pip takes a wheel only if its own tag is named: one for an older glibc is not found under a newer one.
-    for tag in [f"manylinux_2_{minor}" for minor in range(28, 4, -1)] + ["manylinux2014", "manylinux2010", "manylinux1"]:
-        command += ["--platform", tag + "_x86_64"]
-    for name in lists:
-        command += ["--requirement", name]
-    # Its temporary files are as large as what it fetches: /tmp may be small. Standard output is for what mp prints.
-    done = subprocess.run(command, check=False, env={**os.environ, "TMPDIR": wheels}, stdout=2, stderr=subprocess.PIPE, text=True, errors="replace")
-    if done.returncode == 0:
-        return
-    said = [line.removeprefix("ERROR: ") for line in done.stderr.splitlines() if line.strip() and not line.startswith("WARNING")]
-    if "No module named pip" in done.stderr:
-        why = "this Python has no pip: install it"
-    elif "DO NOT MATCH THE HASHES" in done.stderr:
-        why = "what came is not what was published, by its SHA-256: check the index that pip asks (`pip config list`)"
-    elif "No space left" in done.stderr:
-        why = f"no space is left in {cache()}: make room, set XDG_CACHE_HOME to a folder on another disk"
-    elif "(from versions: none)" in done.stderr or "onnection" in done.stderr:
-        why = "pip does not reach its index: check the network and `pip config list`"
-    else:
-        why = f"pip says: {said[-1] if said else f'exit status {done.returncode}'}"
-    raise Unavailable(f"libtorch {VERSION} could not be fetched: {why}, {INSTEAD}")
 
 
 def unpack(wheels: str, out: str, gpu: bool) -> None:

@@ -21,7 +21,7 @@ import (
 
 func main() {
 	if len(os.Args) < 2 {
-		fmt.Fprintln(os.Stderr, "want progress MAKE [ARGUMENT...]")
+		fmt.Fprintln(os.Stderr, "usage: progress MAKE [ARGUMENT...]")
 		os.Exit(64)
 	}
 	signal.Ignore(os.Interrupt) // make gets it too, and says how it ended

@@ -27,7 +27,7 @@ until_() { # until_ WHAT SECONDS COMMAND...: it is so within that time
 		fi
 		sleep 0.3
 	done
-	echo "held    $what, ${SECONDS} s"
+	echo "passed  $what, ${SECONDS} s"
 }
 
 # The ports of a scenario, all free.
@@ -59,7 +59,7 @@ worker() {
 			echo $! >"$1.pid"
 			code=0
 			wait $! || code=$?
-			echo "$1 ended with $code" >>"$1.log"
+			echo "$1 exited with $code" >>"$1.log"
 			case $code in 0 | 64) exit ;; esac
 			sleep 1
 		done
@@ -89,13 +89,13 @@ start() {
 	for id; do coordinator "$id" "$old"; done
 	worker w1
 	worker w2
-	until_ "the job is taken" 120 "$old" submit photos "${job[@]}" --key this --quiet
-	until_ "it trains" 300 has 'j["update"] > 5 and j["state"] == "running"'
+	until_ "the job is accepted" 120 "$old" submit photos "${job[@]}" --key this --quiet
+	until_ "the job is training" 300 has 'j["update"] > 5 and j["state"] == "running"'
 }
 finish() {
-	has 'j["state"] == "running"' || { echo "FAILED  the job ended before the upgrade did: give it more epochs" >&2; exit 1; }
-	until_ "the job ends" 1800 has 'j["state"] == "done"'
-	if [ "$(sum)" != "$want" ]; then echo "FAILED  its weights are not those of a run that was left alone" >&2; exit 1; fi
+	has 'j["state"] == "running"' || { echo "FAILED  the job finished before the upgrade: increase EPOCHS" >&2; exit 1; }
+	until_ "the job finishes" 1800 has 'j["state"] == "done"'
+	if [ "$(sum)" != "$want" ]; then echo "FAILED  the weights differ from those of an uninterrupted run" >&2; exit 1; fi
 	if "$new" jobs show 1 --ledger | grep "NOT PROVEN"; then exit 1; fi
 	for pid in "${running[@]}"; do kill "$pid" 2>/dev/null || :; done
 	wait
@@ -122,14 +122,14 @@ fi
 job+=(--epochs "$EPOCHS")
 want=$(alone alone)
 
-echo "coordinators first, one of three after the other"
+echo "rolling upgrade of three coordinators, then the workers"
 start a b c
 ln -sfn "$new" installed
 restart c
 restart b
 restart a
-until_ "the workers save the job and let go" 120 says w1 "ended with 85"
-until_ "it goes on with the new version" 120 has 'j["state"] == "running" and j["workers"] > 0'
+until_ "the workers save a checkpoint and exit" 120 says w1 "exited with 85"
+until_ "the job resumes on the new version" 120 has 'j["state"] == "running" and j["workers"] > 0'
 finish
 
 echo "workers first, then the only coordinator"
@@ -138,7 +138,7 @@ ln -sfn "$new" installed
 kill "$(cat w1.pid)" "$(cat w2.pid)"
 until_ "workers of the new version wait" 120 says w1 "waiting for the cluster's upgrade"
 restart a
-until_ "they go on with the job" 120 has 'j["state"] == "running" and j["workers"] > 0'
+until_ "the workers resume the job" 120 has 'j["state"] == "running" and j["workers"] > 0'
 finish
 held=1
-echo "all held: weights $want"
+echo "all checks passed: weights $want"

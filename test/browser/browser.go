@@ -42,16 +42,12 @@ type Page struct {
 	complaint []string
 }
 
-// folder is the variable of the environment that names where pictures of pages go; without it nobody wants to look.
+// folder is the environment variable that names a folder for screenshots; without it none are taken.
 const folder = "SCREENSHOTS"
 
-// Open starts a browser that ends with the test. The test is skipped where nobody asked for it, since it takes long, and
-// where there is no Chromium.
+// Open starts a browser that ends with the test. The test is skipped if Chromium is not installed.
 func Open(t testing.TB) context.Context {
 	t.Helper()
-	if os.Getenv(folder) == "" {
-		t.Skip("pages are looked at by make web-check, or with SCREENSHOTS=FOLDER")
-	}
 	program := ""
 	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
 		if path, err := exec.LookPath(name); err == nil {
@@ -60,9 +56,9 @@ func Open(t testing.TB) context.Context {
 		}
 	}
 	if program == "" {
-		t.Skip("no Chromium to look at pages with: apt-get install chromium, or make web-check as root")
+		t.Skip("Chromium is not installed: run scripts/testtools.sh chromium")
 	}
-	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.UserDataDir(t.TempDir()), chromedp.NoSandbox, chromedp.DisableGPU,
+	options := append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath(program), chromedp.UserDataDir(t.TempDir()), chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.DisableGPU,
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-background-networking", true), chromedp.Flag("disable-component-update", true),
 		chromedp.Flag("disable-sync", true), chromedp.Flag("no-first-run", true), chromedp.Flag("hide-scrollbars", true), chromedp.WSURLReadTimeout(2*time.Minute))
 	ctx, end := chromedp.NewExecAllocator(context.Background(), options...)
@@ -199,10 +195,13 @@ func (p *Page) Click(selector string) {
 	p.do("click "+selector, chromedp.Click(selector))
 }
 
-// Picture keeps the whole page as NAME.png.
+// Picture keeps the whole page as NAME.png, if SCREENSHOTS is set.
 func (p *Page) Picture(name string) {
 	p.t.Helper()
 	dir := os.Getenv(folder)
+	if dir == "" {
+		return
+	}
 	ctx, cancel := context.WithTimeout(p.ctx, time.Minute)
 	defer cancel()
 	png, err := chromedp.Run(ctx, chromedp.FullScreenshot(100))

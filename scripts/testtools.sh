@@ -1,0 +1,27 @@
+#!/usr/bin/env bash
+# Installs Debian's packages of the tools that some checks need, unless they are present. Exit status 1: a tool is still missing.
+#
+#   scripts/testtools.sh [chromium] [shellcheck]
+set -uo pipefail
+
+present() {
+	if [ "$1" = chromium ]; then command -v chromium || command -v chromium-browser || command -v google-chrome; else command -v "$1"; fi >/dev/null
+}
+
+apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends)
+if [ "$(id -u)" != 0 ]; then apt=(sudo --non-interactive "${apt[@]}"); fi
+
+status=0 updated=
+for tool in "$@"; do
+	if present "$tool"; then continue; fi
+	echo "installing $tool"
+	if [ -z "$updated" ]; then "${apt[@]}" update; fi
+	updated=1
+	# New versions of shellcheck add findings: that of Debian 12 is preferred.
+	if [ "$tool" = shellcheck ] && "${apt[@]}" install 'shellcheck=0.9.0*' >/dev/null 2>&1; then continue; fi
+	if ! "${apt[@]}" install "$tool" >/dev/null; then
+		echo "cannot install $tool: on Debian, run sudo apt-get install $tool" >&2
+		status=1
+	fi
+done
+exit $status
