@@ -123,7 +123,7 @@ func TestAttackOverAClusterRefuses(t *testing.T) {
 	var code int
 	var stderr string
 	for _, wait := range []string{"1s", "10s", "100s"} { // a busy machine takes longer to find the coordinator
-		if code, _, stderr = callMain(args("--wait", wait)...); !strings.Contains(stderr, "no coordinator answers") {
+		if code, _, stderr = callMain(args("--wait", wait)...); !strings.Contains(stderr, "cannot reach a coordinator") {
 			break
 		}
 	}

@@ -64,7 +64,7 @@ func TestABackupBringsAJobBack(t *testing.T) {
 			if err := os.WriteFile(bad, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if code, _, stderr := callMain(append([]string{"coordinator", "restore", bad}, restore...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "not a whole backup") {
+			if code, _, stderr := callMain(append([]string{"coordinator", "restore", bad}, restore...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "invalid or incomplete backup") {
 				t.Errorf("%s: code %d, %s", what, code, stderr)
 			}
 			if cli.Exists(k.Folder(0)) {

@@ -273,11 +273,11 @@ func TestSteeringAndRefusals(t *testing.T) {
 	nobody := testutil.FreeAddress(t)
 	for _, args := range [][]string{{"jobs"}, {"jobs", "show", "1"}, {"jobs", "cancel", "1"}, {"jobs", "fetch", "1"}, {"submit"}} {
 		code, _, stderr := callMain(append(args, "--coordinator", nobody, "--wait", "300ms")...)
-		if code != localcluster.ExitFailed || !strings.Contains(stderr, "no coordinator answers at "+nobody) || strings.Count(stderr, "\n") != 1 {
+		if code != localcluster.ExitFailed || !strings.Contains(stderr, "cannot reach a coordinator at "+nobody) || strings.Count(stderr, "\n") != 1 {
 			t.Errorf("%v where nobody is: ended with %d, %q", args, code, stderr)
 		}
 	}
-	if code, _, stderr := callMain("jobs", "--coordinator", "nowhere"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "want HOST:PORT") {
+	if code, _, stderr := callMain("jobs", "--coordinator", "nowhere"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "expected a comma-separated list of HOST:PORT") {
 		t.Errorf("an address that is none: ended with %d, %q", code, stderr)
 	}
 }
@@ -387,13 +387,13 @@ func TestPeersAndWorkersWords(t *testing.T) {
 		{"coordinator --peers a=1.2.3.4:1,b=1.2.3.4:2,c=1.2.3.4:3", "give --id"},
 		{"coordinator --peers a=1.2.3.4:1,b=1.2.3.4:2 --id a --nats none", "even number"},
 		{"coordinator --fail-after 1ms --nats none", "fail-after"},
-		{"coordinator --nats somewhere", "choose embedded, none, or a URL"},
-		{"coordinator --nats none --nats-listen :4222", "is for the embedded NATS server"},
-		{"coordinator --nats nats://a:4222 --nats-listen :4222", "is for the embedded NATS server"},
-		{"coordinator --monitor 7090 --nats none", "want HOST:PORT"},
+		{"coordinator --nats somewhere", "expected embedded, none or a URL"},
+		{"coordinator --nats none --nats-listen :4222", "applies only to the embedded NATS server"},
+		{"coordinator --nats nats://a:4222 --nats-listen :4222", "applies only to the embedded NATS server"},
+		{"coordinator --monitor 7090 --nats none", "expected HOST:PORT"},
 		{"worker --cpu --gpu 0 --data x", "contradict each other"},
 		{"worker --cpu --cache-size -1", "give gigabytes"},
-		{"worker --cpu --data x --coordinator y", "want HOST:PORT"},
+		{"worker --cpu --data x --coordinator y", "expected a comma-separated list of HOST:PORT"},
 		{"worker --cpu --data /nowhere --coordinator 127.0.0.1:1", "no folder"},
 	} {
 		t.Chdir(t.TempDir())

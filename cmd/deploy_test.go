@@ -356,9 +356,9 @@ func TestSecretsOfACluster(t *testing.T) {
 	for _, token := range []struct{ text, want string }{
 		{string(made["mp-client-token"]["token"]), "no jobs"},
 		{string(later["mp-client-token"]["token"]), "no jobs"},
-		{string(made["mp-worker-token"]["token"]), "is for a worker"},
-		{string(later["mp-worker-token"]["token"]), "is for a worker"},
-		{strings.TrimSpace(string(written)), "is for a worker"},
+		{string(made["mp-worker-token"]["token"]), "has role worker"},
+		{string(later["mp-worker-token"]["token"]), "has role worker"},
+		{strings.TrimSpace(string(written)), "has role worker"},
 	} {
 		if _, out, stderr := callMain("jobs", "--token", token.text, "--coordinator", address, "--wait", "5m"); !strings.Contains(out+stderr, token.want) {
 			t.Errorf("got %s%s, want %q", out, stderr, token.want)

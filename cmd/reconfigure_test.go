@@ -114,7 +114,7 @@ func TestAReconfiguredRunVerifies(t *testing.T) {
 	edit("checkpoints/update-00000012-series1/model.safetensors", `$`, ` `)
 	edit("checkpoints/latest", `12`, `13`)
 	code, _, problems := verdictOf(t, run, "--all")
-	for _, want := range []string{"adv-steps 7 -> 70", "other weights after update 3", "a job that the run's log does not have", "its files are damaged", "it does not exist", "other weights after update 12"} {
+	for _, want := range []string{"adv-steps 7 -> 70", "different weights after update 3", "a job that is not in the run's log", "its files are corrupt", "it does not exist", "different weights after update 12"} {
 		if code != localcluster.ExitFailed || !strings.Contains(problems, want) {
 			t.Errorf("mp verify ended with %d and does not report %q: %s", code, want, problems)
 		}

@@ -153,7 +153,7 @@ func writeReport(ctx context.Context, e *cli.Env, runs []string, o reportOptions
 		result.Tables = append(result.Tables, tables...)
 	}
 	if o.bundle != "" {
-		if err := writeBundle(r, o); err != nil {
+		if err := writeBundle(e, r, o); err != nil {
 			return err
 		}
 	}
@@ -203,10 +203,13 @@ func writeForm(path string, form func(io.Writer) error) error {
 }
 
 // writeBundle writes the zip to hand in, whose report names no folder of this machine.
-func writeBundle(r report.Request, o reportOptions) error {
+func writeBundle(e *cli.Env, r report.Request, o reportOptions) error {
 	r.Portable = true
 	document, read, _ := report.Make(r) // what is wrong was said of the report itself
 	b := report.Bundle{Document: document, Runs: read, Made: r.Made}
+	b.Skipped = func(name, reason string) {
+		fmt.Fprintf(e.Stderr, "warning: %q is not in the bundle: %s\n", name, reason)
+	}
 	if o.code != "" {
 		b.Code = os.DirFS(o.code)
 	}

@@ -71,14 +71,14 @@ func TestReportAsksTheNetworkOnce(t *testing.T) {
 	if len(got.Runs) != 1 || got.Runs[0].Name != "scenenet" || got.Runs[0].Parameters < 1e6 || got.Runs[0].BestTop1 == nil || *got.Runs[0].BestTop1 != 33.3 {
 		t.Errorf("got %+v", got.Runs)
 	}
-	if got.HTML != filepath.Join(run, "report", "report.html") || len(got.Remarks) != 1 || !strings.Contains(got.Remarks[0], "half-written") {
+	if got.HTML != filepath.Join(run, "report", "report.html") || len(got.Remarks) != 1 || !strings.Contains(got.Remarks[0], "truncated") {
 		t.Errorf("got %+v", got)
 	}
 	page, err := os.ReadFile(got.HTML)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"Confusion matrix of 3 classes", "Where the network looks in it by gradcam", "mp train ", "The design of scenenet"} {
+	for _, want := range []string{"Confusion matrix of 3 classes", "Map computed with gradcam", "mp train ", "Design of scenenet"} {
 		if !strings.Contains(string(page), want) {
 			t.Errorf("no %q in the page", want)
 		}
@@ -140,7 +140,7 @@ func TestReportComesAllTheSame(t *testing.T) {
 	run, images := untrainedRun(t)
 	out := filepath.Join(t.TempDir(), "out")
 	got, stderr := callReport(t, localcluster.ExitBadInput, run, filepath.Join(run, "none"), "--no-compute", "--out", out)
-	if len(got.Runs) != 1 || !strings.Contains(stderr, "none: there is no such directory") || len(got.Missing) < 3 {
+	if len(got.Runs) != 1 || !strings.Contains(stderr, "none: no such directory") || len(got.Missing) < 3 {
 		t.Errorf("beside a path that is no run: got %+v, %s", got, stderr)
 	}
 	if _, err := os.Stat(got.PDF); err != nil {
@@ -165,8 +165,8 @@ func TestReportRefuses(t *testing.T) {
 		args []string
 		want string
 	}{
-		{nil, "give one run directory or more"},
-		{[]string{dir}, "is no run"},
+		{nil, "specify at least one run directory"},
+		{[]string{dir}, "is not a run directory"},
 		{[]string{dir, "--images", "-1"}, "nothing negative"},
 		{[]string{dir, "--bundle", "x.tar"}, "must end in .zip"},
 		{[]string{dir, "--bundle", "x.zip", "--code", dir}, "holds no source"},

@@ -87,7 +87,7 @@ func TestAnotherUserIsKeptOut(t *testing.T) {
 		"back up": {"coordinator", "backup", "x.backup"}, "join": {"worker", "--cpu", "--data", images}, "submit": {"submit"},
 	} {
 		code, said := s.run(append(args, "--coordinator", at)...)
-		if code == localcluster.ExitDone || !strings.Contains(said, "this coordinator is user root's, and you are user number 4711") {
+		if code == localcluster.ExitDone || !strings.Contains(said, "this coordinator belongs to user root, and you are user #4711") {
 			t.Errorf("%s: ended with %d and said %q, want whose it is", name, code, said)
 		}
 		t.Logf("%s: %s", name, said)
@@ -95,7 +95,7 @@ func TestAnotherUserIsKeptOut(t *testing.T) {
 	fetch := exec.Command("bash", "-c", `exec 3<>/dev/tcp/${0%:*}/${0#*:}; printf 'GET /api/runs HTTP/1.0\r\nHost: localhost\r\n\r\n' >&3; cat <&3`, page)
 	fetch.Dir, fetch.SysProcAttr = s.home, &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: strangerID, Gid: strangerID}}
 	said, _ := fetch.CombinedOutput()
-	if !strings.Contains(string(said), "401 Unauthorized") || !strings.Contains(string(said), "you are user number 4711") {
+	if !strings.Contains(string(said), "401 Unauthorized") || !strings.Contains(string(said), "you are user #4711") {
 		t.Errorf("the page: got %q", said)
 	}
 }

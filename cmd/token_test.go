@@ -44,7 +44,7 @@ func startSecure(t *testing.T, args ...string) (address string, said func() stri
 			if _, rest, ok := strings.Cut(in.Text(), "listens on "); ok {
 				first <- strings.TrimSuffix(strings.Split(rest, ";")[0], ",")
 			}
-			if strings.Contains(in.Text(), "mp token makes") {
+			if strings.Contains(in.Text(), "Create tokens on this machine") {
 				close(ready)
 			}
 		}
@@ -103,7 +103,7 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 	if code, stdout, stderr := callMain(append([]string{"jobs", "--token", client}, at...)...); code != localcluster.ExitDone || !strings.Contains(stdout, "no jobs") {
 		t.Errorf("jobs with the client's token: %d, %s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := callMain(append([]string{"jobs", "--token", worker}, at...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "is for a worker, and this needs one for a client") {
+	if code, _, stderr := callMain(append([]string{"jobs", "--token", worker}, at...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "has role worker, but this command requires role client") {
 		t.Errorf("jobs with a worker's token: %d, %s", code, stderr)
 	}
 	var made tokenMade
@@ -142,14 +142,14 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 		t.Errorf("jobs with the secret itself: %d, %s", code, stderr)
 	}
 	// Without TLS, without anything, and with another cluster's.
-	if code, _, stderr := callMain(append([]string{"jobs"}, at...)...); code == localcluster.ExitDone || !strings.Contains(stderr, "it speaks TLS and this side does not") {
+	if code, _, stderr := callMain(append([]string{"jobs"}, at...)...); code == localcluster.ExitDone || !strings.Contains(stderr, "it requires TLS") {
 		t.Errorf("jobs without a token: %d, %s", code, stderr)
 	}
-	if code, _, stderr := callMain(append([]string{"jobs", "--tls", "on"}, at...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "give --token") {
+	if code, _, stderr := callMain(append([]string{"jobs", "--tls", "on"}, at...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "pass --token") {
 		t.Errorf("jobs in TLS without a token: %d, %s", code, stderr)
 	}
 	_, stdout, _ = callMain("token", "--role", "client", "--token", "the secret of another cluster")
-	if code, _, stderr := callMain(append([]string{"jobs", "--token", strings.TrimSpace(stdout)}, at...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "another cluster") {
+	if code, _, stderr := callMain(append([]string{"jobs", "--token", strings.TrimSpace(stdout)}, at...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "different clusters") {
 		t.Errorf("jobs with another cluster's token: %d, %s", code, stderr)
 	}
 }

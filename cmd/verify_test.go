@@ -74,10 +74,10 @@ func TestVerifyFindsWhatWasChanged(t *testing.T) {
 		args []string
 		says string
 	}{
-		"a better validation": {change("better", checkpoint.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: the run says top-1 99, computed"},
+		"a better validation": {change("better", checkpoint.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: recorded top-1 99, replayed"},
 		"other weights": {change("weights", checkpoint.MetricsFile, `("state":\{"epoch":2,.*"sha256":")[0-9a-f]{64}`, "${1}"+strings.Repeat("0", 64)), nil,
-			"its weights are not those that the run recorded"},
-		"other images": {run, []string{"--data", others}, "the run was trained on other images than these"},
+			"its weights differ from those in the run's log"},
+		"other images": {run, []string{"--data", others}, "dataset mismatch: the run was trained on different images"},
 	} {
 		code, v, stderr := ask(c.dir, c.args...)
 		var all []string

@@ -25,15 +25,15 @@ func TestWhereThePageIs(t *testing.T) {
 		{[]string{"--http", "none"}, "", ""},
 		{[]string{"--http", "localhost:0"}, "", ""},
 		{[]string{"--http", "[::1]:7080"}, "", ""},
-		{[]string{"--http", "7080"}, "", "want HOST:PORT"},
-		{[]string{"--http", "0.0.0.0:7080"}, "", "give --token"},
-		{[]string{"--http", ":7080"}, "", "give --token"},
-		{[]string{"--http", "gpu7.example:7080"}, "", "give --token"},
+		{[]string{"--http", "7080"}, "", "expected HOST:PORT"},
+		{[]string{"--http", "0.0.0.0:7080"}, "", "pass --token"},
+		{[]string{"--http", ":7080"}, "", "pass --token"},
+		{[]string{"--http", "gpu7.example:7080"}, "", "pass --token"},
 		{[]string{"--http", "0.0.0.0:7080"}, "secret", "16 characters"},
 		{[]string{"--http", "0.0.0.0:7080"}, "a secret that is long enough", ""},
 		{[]string{"--http-host", "hub.example,hub.example:8000"}, "", ""},
 		{[]string{"--http-host", "https://hub.example/user"}, "", "want the name"},
-		{[]string{"--http-cert", "page.pem"}, "", "both are needed"},
+		{[]string{"--http-cert", "page.pem"}, "", "must be given together"},
 		{[]string{"--http-cert", "page.pem", "--http-key", "key.pem"}, "", "no such file"},
 	} {
 		command := &cobra.Command{}
@@ -68,7 +68,7 @@ func TestTrainNeedsThePortOfThePage(t *testing.T) {
 		t.Fatalf("synth ended with %d", code)
 	}
 	code, _, stderr := callMain("train", filepath.Join(dir, "images"), "--cpu", "--batch-size", "4", "--runs", filepath.Join(dir, "runs"), "-q", "--http", other.Addr().String())
-	if code != localcluster.ExitFailed || !strings.Contains(stderr, "is taken by another program") {
+	if code != localcluster.ExitFailed || !strings.Contains(stderr, "address already in use") {
 		t.Errorf("train ended with %d, %s", code, stderr)
 	}
 	if left, _ := os.ReadDir(filepath.Join(dir, "runs")); len(left) > 0 {

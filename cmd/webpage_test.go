@@ -79,12 +79,12 @@ func TestPageOfARealRun(t *testing.T) {
 	if p.Code != localcluster.ExitDone {
 		t.Fatalf("training ended with %d:\n%s", p.Code, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
 	}
-	page.Until("it says that mp has ended", "document.getElementById('link').textContent.includes('mp has ended')")
+	page.Until("it says that mp has ended", "document.getElementById('link').textContent.includes('mp has exited')")
 	agrees(t, page, run)
 	if got := page.Text("#state"); got != "done" {
 		t.Errorf("at the end the state is %q", got)
 	}
-	if got := page.Text("#ledger-note"); !strings.HasPrefix(got, "8 of 8 whole epochs proven") {
+	if got := page.Text("#ledger-note"); !strings.HasPrefix(got, "8 of 8 complete epochs verified") {
 		t.Errorf("ledger: %q", got)
 	}
 	picture(page, "done")

@@ -145,7 +145,7 @@ func (c *Coordinator) consistent(ctx context.Context) (text []byte, files []back
 			files = append(files, backed{path.Join(backupRuns, j.Directory, f.Path), f, file})
 			sum := sha256.New()
 			if n, err := io.Copy(sum, file); err != nil || uint64(n) != f.Size || hex.EncodeToString(sum.Sum(nil)) != f.SHA256 {
-				return nil, files, status.Errorf(codes.Aborted, "%s of %s was replaced while a backup was made: ask again", f.Path, j.ID)
+				return nil, files, status.Errorf(codes.Aborted, "%s of %s was replaced during the backup; try again", f.Path, j.ID)
 			}
 		}
 	}
@@ -169,7 +169,7 @@ func uploadOrder(p string) int {
 }
 
 // ErrBackup is matched by what Restore returns when a backup is damaged, cut short, or none.
-var ErrBackup = badinput.New("not a whole backup")
+var ErrBackup = badinput.New("invalid or incomplete backup")
 
 func noBackup(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrBackup, fmt.Sprintf(format, args...))

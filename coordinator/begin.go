@@ -93,12 +93,12 @@ func (c *Coordinator) begin(ctx context.Context, broken <-chan error) error {
 	pause := min(max(c.cfg.FailAfter/20, 20*time.Millisecond), time.Second)
 	for {
 		remembers, missing := c.compare(ctx, others)
-		what, why := "a new cluster begins once all coordinators of --peers run", "missing: "+strings.Join(missing, ", ")
+		what, why := "waiting for all coordinators in --peers to bootstrap a new cluster", "missing: "+strings.Join(missing, ", ")
 		switch {
 		case len(missing) == 0 && !remembers:
 			return c.bootstrap()
 		case remembers:
-			what = "this coordinator has an empty data directory, and joins the cluster once a majority of the others runs"
+			what = "this coordinator has an empty data directory; it will join once a quorum of the others is running"
 			c.acquaintance.wait(what)
 			err := c.skipPastRemovals(ctx, others)
 			if err == nil {
@@ -106,7 +106,7 @@ func (c *Coordinator) begin(ctx context.Context, broken <-chan error) error {
 			}
 			if err == nil {
 				c.acquaintance.wait("")
-				c.log.Warn("this coordinator has an empty data directory: it copies the cluster's log from the others, and votes once it has it")
+				c.log.Warn("this coordinator has an empty data directory; replicating the raft log before becoming a voter")
 				return nil
 			}
 			why = client.Translate(err).Error()
@@ -177,7 +177,7 @@ func (c *Coordinator) askPast(ctx context.Context, p Peer, fresh bool) (*mppb.Me
 	defer cancel()
 	m, err := mppb.NewCoordinatorsClient(conn).Compare(ctx, &mppb.Memory{Id: c.cfg.ID, Fresh: fresh})
 	if err == nil && m.Id != p.ID {
-		err = fmt.Errorf("it is coordinator %s: give all coordinators the same --peers, and each its own ID", m.Id)
+		err = fmt.Errorf("that address belongs to coordinator %s; give all coordinators the same --peers and each a unique --id", m.Id)
 	}
 	return m, err
 }
@@ -234,7 +234,7 @@ func (c *Coordinator) bootstrap() error {
 	}
 	err = raft.BootstrapCluster(cfg, c.logs.logs, c.logs.logs, snapshots, nil, all)
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) { // the log is gone, and a snapshot is left: raft goes on from that
-		return fmt.Errorf("begin a cluster in %s: %w", c.cfg.DataDir, err)
+		return fmt.Errorf("bootstrap a cluster in %s: %w", c.cfg.DataDir, err)
 	}
 	c.acquaintance.wait("")
 	return nil
@@ -265,7 +265,7 @@ func (k *raftNode) keepPlace(ctx context.Context, c *Coordinator) {
 			_, err := c.join(ctx, c.others(), &mppb.JoinRequest{Id: c.cfg.ID, Applied: k.raft.AppliedIndex()})
 			if status.Code(err) == codes.FailedPrecondition && !refused {
 				refused = true
-				c.log.Warn("this coordinator does not belong to the cluster any more", "reason", client.Translate(err))
+				c.log.Warn("this coordinator is no longer a member of the cluster", "reason", client.Translate(err))
 			}
 			if err != nil {
 				timer.Reset(c.cfg.FailAfter)

@@ -31,13 +31,13 @@ func (c *cluster) Submit(ctx context.Context, req *mppb.SubmitRequest) (*mppb.Jo
 	req.Spec = plain.JSON(req.Spec)
 	switch {
 	case len(req.Spec) > maxSpecBytes:
-		return nil, status.Errorf(codes.InvalidArgument, "the specification has %d bytes; %d is the most", len(req.Spec), maxSpecBytes)
+		return nil, status.Errorf(codes.InvalidArgument, "the job specification has %d bytes; the limit is %d", len(req.Spec), maxSpecBytes)
 	case !json.Valid(req.Spec):
-		return nil, status.Error(codes.InvalidArgument, "the specification is not JSON")
+		return nil, status.Error(codes.InvalidArgument, "the job specification is not valid JSON")
 	}
 	if req.Directory != "" {
 		if err := files.CheckElement(req.Directory); err != nil {
-			return nil, status.Errorf(codes.InvalidArgument, "the run's directory must be one plain name: %v", err)
+			return nil, status.Errorf(codes.InvalidArgument, "the run directory must be a single path component: %v", err)
 		}
 	}
 	inputs, err := c.inputsOf(req)
@@ -80,7 +80,7 @@ func (c *Coordinator) Job(id string) (*mppb.Job, error) {
 		}
 	})
 	if job == nil {
-		return nil, status.Errorf(codes.NotFound, "no job %q: `mp jobs` lists them", id)
+		return nil, status.Errorf(codes.NotFound, "unknown job %q; list jobs with `mp jobs`", id)
 	}
 	return job, nil
 }
@@ -189,7 +189,7 @@ func (c *cluster) Steer(ctx context.Context, req *mppb.SteerRequest) (*mppb.Job,
 	}
 	verb, ok := verbs[req.Verb]
 	if !ok {
-		return nil, status.Errorf(codes.InvalidArgument, "nothing is to be done: %s", req.Verb)
+		return nil, status.Errorf(codes.InvalidArgument, "unknown job action %s", req.Verb)
 	}
 	was, _ := c.Job(req.Id) // that there is none, the command says
 	result, err := r.propose(ctx, membership.Command{Steer: &membership.Steer{Job: req.Id, Verb: verb, By: asker(ctx, req.By)}})

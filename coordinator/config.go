@@ -16,7 +16,7 @@ import (
 
 // ErrConfig is matched (errors.Is) by what Validate and New return when the configuration, or what it finds in the data
 // directory, cannot work: trying again does not help.
-var ErrConfig = badinput.New("unusable coordinator configuration")
+var ErrConfig = badinput.New("invalid coordinator configuration")
 
 // Config says what one coordinator is. New keeps a copy.
 type Config struct {
@@ -104,40 +104,40 @@ func (c Config) Validate() error {
 	}
 	switch {
 	case c.ID == "":
-		return bad("the node has no ID")
+		return bad("the node ID is empty")
 	case c.DataDir == "":
-		return bad("no data directory: the raft log needs one")
+		return bad("a data directory is required for the raft log")
 	case c.RunsDir == "":
-		return bad("no directory for runs")
+		return bad("a runs directory is required")
 	case c.FailAfter < 100*time.Millisecond || c.FailAfter > 10*time.Minute:
-		return bad("fail-after is %s: choose from 100ms to 10m", c.FailAfter)
+		return bad("fail-after is %s; it must be between 100ms and 10m", c.FailAfter)
 	case c.ExpectedWorkers < 0:
-		return bad("%d workers are expected: choose 1 or more, or 0 where nobody knows", c.ExpectedWorkers)
+		return bad("the expected number of workers is %d; it must be 1 or more, or 0 if unknown", c.ExpectedWorkers)
 	case c.MinWorkers < 1:
-		return bad("the minimum of workers is %d: choose 1 or more", c.MinWorkers)
+		return bad("the minimum number of workers is %d; it must be at least 1", c.MinWorkers)
 	case c.Trust != nil && c.Token != "":
-		return bad("certificates say who calls, and a token is asked for as well: one of the two is enough")
+		return bad("both certificate and token authentication are configured; use one")
 	case c.Trust == nil && c.Signer != nil:
-		return bad("certificates are given out and not asked for")
+		return bad("certificates are issued but not required")
 	}
 	if c.Listener == nil {
 		if _, _, err := net.SplitHostPort(c.Listen); err != nil {
-			return bad("listen address %q is not host:port", c.Listen)
+			return bad("invalid listen address %q: expected HOST:PORT", c.Listen)
 		}
 	}
 	if c.Advertise != "" {
 		if _, _, err := net.SplitHostPort(c.Advertise); err != nil {
-			return bad("advertised address %q is not host:port", c.Advertise)
+			return bad("invalid advertised address %q: expected HOST:PORT", c.Advertise)
 		}
 	}
 	if len(c.Peers) == 0 {
 		if host, _, err := net.SplitHostPort(c.Listen); c.Listener == nil && err == nil && c.Advertise == "" && everywhere(host) {
-			return bad("%s is every address of this machine: say by which one others reach it (--advertise HOST:PORT)", c.Listen)
+			return bad("%s is a wildcard address; set the address that other machines connect to with --advertise HOST:PORT", c.Listen)
 		}
 		return nil
 	}
 	if len(c.Peers)%2 == 0 || len(c.Peers) > 7 {
-		return bad("%d coordinators: use 1, 3, 5 or 7, an even number survives no more losses than one fewer", len(c.Peers))
+		return bad("%d coordinators: use 1, 3, 5 or 7, since an even number adds no fault tolerance", len(c.Peers))
 	}
 	for i, p := range c.Peers {
 		host, port, err := net.SplitHostPort(p.Address)
@@ -145,13 +145,13 @@ func (c Config) Validate() error {
 		case p.ID == "":
 			return bad("the coordinator at %q has no ID", p.Address)
 		case err != nil || host == "" || port == "0" || port == "":
-			return bad("address %q of coordinator %s is not a host:port that others can reach", p.Address, p.ID)
+			return bad("address %q of coordinator %s is not a HOST:PORT that other machines can reach", p.Address, p.ID)
 		case slices.ContainsFunc(c.Peers[:i], func(o Peer) bool { return o.ID == p.ID || o.Address == p.Address }):
 			return bad("coordinator %s at %s is listed twice", p.ID, p.Address)
 		}
 	}
 	if !slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.ID == c.ID }) {
-		return bad("this node's ID %q is not among the coordinators: every node is given the whole list, itself included", c.ID)
+		return bad("node ID %q is not in the list of coordinators; every node needs the full list, including itself", c.ID)
 	}
 	return nil
 }

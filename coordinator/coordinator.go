@@ -30,7 +30,7 @@ import (
 
 // ErrCrash, as the cause of the end of Run's context, makes Run end as a crash does: without handing over the leadership and
 // without a word to anybody. For tests of clusters.
-var ErrCrash = errors.New("crash on request")
+var ErrCrash = errors.New("crash requested")
 
 // Coordinator is one node. Its methods may be called from any goroutine.
 type Coordinator struct {
@@ -89,12 +89,12 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	if err := makeDir(cfg.DataDir, "data directory", "--data-dir", 0o700); err != nil {
 		return nil, err
 	}
-	if err := makeDir(cfg.RunsDir, "directory of runs", "--runs", 0o755); err != nil {
+	if err := makeDir(cfg.RunsDir, "runs directory", "--runs", 0o755); err != nil {
 		return nil, err
 	}
 	if c.listener == nil {
 		if c.listener, err = client.Listen(cfg.Listen, cfg.FailAfter); err != nil {
-			return nil, fmt.Errorf("listen at %s: %w", cfg.Listen, err)
+			return nil, fmt.Errorf("listen on %s: %w", cfg.Listen, err)
 		}
 	}
 	defer func() {
@@ -201,7 +201,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	parts.Go(func() { c.followRevocations(inner) })
 	var events sync.WaitGroup
 	events.Go(c.tell)
-	c.log.Info("a coordinator listens", keyNode, c.cfg.ID, "address", c.address, "cluster", len(c.peers()))
+	c.log.Info("coordinator listening", keyNode, c.cfg.ID, "address", c.address, "cluster", len(c.peers()))
 
 	err := c.live(ctx, broken)
 
@@ -244,7 +244,7 @@ func (c *Coordinator) live(ctx context.Context, broken <-chan error) error {
 		case first || errors.Is(err, ErrConfig):
 			return err
 		default:
-			c.log.Error("cannot start raft again; trying on", "error", err)
+			c.log.Error("cannot restart raft; retrying", "error", err)
 		}
 		if !c.logs.await(ctx) {
 			return nil
@@ -265,12 +265,12 @@ func (c *Coordinator) liveOnce(ctx context.Context, k *raftNode, broken <-chan e
 		// The leadership goes to another node first, so that sessions are told whom to ask instead.
 		if c.Leads() && len(c.peers()) > 1 && !errors.Is(context.Cause(ctx), ErrCrash) {
 			if err := k.raft.LeadershipTransfer().Error(); err != nil {
-				c.log.Debug("no other coordinator takes the leadership", "error", err)
+				c.log.Debug("leadership transfer failed", "error", err)
 			}
 		}
 	case err = <-broken:
 	case <-k.regroup:
-		c.log.Info("the cluster has another number of coordinators: raft begins again with time-outs for that", "coordinators", len(c.peers()))
+		c.log.Info("the number of coordinators changed; restarting raft with matching timeouts", "coordinators", len(c.peers()))
 		again = true
 	case <-c.logs.lost:
 		again, lost = true, true

@@ -204,7 +204,7 @@ func testSilenceIsFenced(t *testing.T, w network) {
 	}
 	<-b.done
 	b.done <- nil
-	if b.refusal.GetKind() != mppb.Refusal_FENCED || !strings.Contains(b.refusal.Text, "no sign of life") {
+	if b.refusal.GetKind() != mppb.Refusal_FENCED || !strings.Contains(b.refusal.Text, "no heartbeat") {
 		t.Errorf("the silent one was told %v, want FENCED", b.refusal)
 	}
 	// It comes back as somebody new.
@@ -238,7 +238,7 @@ func TestWhoDoesNotFitIsRefused(t *testing.T) {
 		code   codes.Code // or of the stream's end
 	}{
 		{"protocol", hello(func(h *mppb.Hello) { h.Protocol++ }), nil, "protocol", 0},
-		{"version", hello(func(h *mppb.Hello) { h.Version = "v2" }), nil, "version v2", 0},
+		{"version", hello(func(h *mppb.Hello) { h.Version = "v2" }), nil, "version mismatch: cpu:0 on host h runs v2", 0},
 		{"token", hello(func(h *mppb.Hello) { h.Token = "guess" }), nil, "token", 0},
 		{"long name", hello(func(h *mppb.Hello) { h.Name = strings.Repeat("x", 5000) }), nil, "5000 bytes", 0},
 		{"no hello", &mppb.FromWorker{Message: &mppb.FromWorker_Status{Status: &mppb.Status{}}}, nil, "", codes.InvalidArgument},

@@ -31,7 +31,7 @@ func TestAFullDiskUnderTheLog(t *testing.T) {
 		t.Errorf("worker %d in view %d was worker %d in view %d", newID, newView.Number, id, view.Number)
 	}
 	c.until("the story says so", func() bool {
-		return strings.Contains(c.story(n), "coordinator a could not write its log")
+		return strings.Contains(c.story(n), "coordinator a could not write its raft log")
 	})
 }
 

@@ -152,13 +152,13 @@ func (c *Coordinator) Alive(ctx context.Context) error {
 		select {
 		case <-time.After(glance):
 		case <-ctx.Done():
-			return errors.New("the state of the cluster is locked: entries of raft's log are not applied")
+			return errors.New("the cluster state is locked: raft log entries are not being applied")
 		}
 	}
 	c.fsm.mu.RUnlock()
 	if r := c.leading.Load(); r != nil {
 		if err := r.answers(ctx, func() {}); err != nil && !errors.Is(err, errEnded) {
-			return fmt.Errorf("the loop that decides does not answer: %w", err)
+			return fmt.Errorf("the leader loop is not responding: %w", err)
 		}
 	}
 	return nil

@@ -71,7 +71,7 @@ func TestALoopThatHangsIsNotAlive(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-held
-	if err := ask(); err == nil || !strings.Contains(err.Error(), "the loop that decides") {
+	if err := ask(); err == nil || !strings.Contains(err.Error(), "the leader loop") {
 		t.Errorf("the leader's loop hangs: got %v", err)
 	}
 	n.fsm.mu.Lock()

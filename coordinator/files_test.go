@@ -261,7 +261,7 @@ func TestAFullDiskUnderTheRuns(t *testing.T) {
 	c.computed()
 	full.Store(true)
 	err := c.upload(job, "a", "content")
-	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "no space left on device") || !strings.Contains(err.Error(), "free space under") {
+	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "no space left on device") || !strings.Contains(err.Error(), "free up space in") {
 		t.Errorf("got %v", err)
 	}
 	if left := testutil.Files(t, n.cfg.RunsDir); len(left) > 0 {

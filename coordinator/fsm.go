@@ -37,7 +37,7 @@ func newFSM(tell func(applied)) *fsm {
 func (f *fsm) Apply(l *raft.Log) any {
 	var c membership.Command
 	if err := json.Unmarshal(l.Data, &c); err != nil {
-		return membership.Result{Err: fmt.Errorf("decode entry %d of the log: %w", l.Index, err)}
+		return membership.Result{Err: fmt.Errorf("decode raft log entry %d: %w", l.Index, err)}
 	}
 	f.mu.Lock()
 	r := f.state.Apply(l.Index, c)

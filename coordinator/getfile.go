@@ -29,7 +29,7 @@ func (c *cluster) ListFiles(_ context.Context, name *mppb.JobName) (*mppb.FileLi
 		}
 	})
 	if !known {
-		return nil, status.Errorf(codes.NotFound, "no job %q: `mp jobs` lists them", name.Id)
+		return nil, status.Errorf(codes.NotFound, "unknown job %q; list jobs with `mp jobs`", name.Id)
 	}
 	return list, nil
 }

@@ -19,9 +19,9 @@ func (c *Coordinator) inputsOf(req *mppb.SubmitRequest) ([]membership.FileState,
 	for _, f := range req.Files {
 		switch {
 		case files.CheckPath(f.Path) != nil || !files.IsInput(f.Path):
-			return nil, status.Errorf(codes.InvalidArgument, "a job cannot come with a file %q: its path must be plain and begin with inputs/", f.Path)
+			return nil, status.Errorf(codes.InvalidArgument, "invalid job input file %q: the path must be clean and start with inputs/", f.Path)
 		case len(f.Sha256) != 64 || f.Size > files.MaxFileBytes:
-			return nil, status.Errorf(codes.InvalidArgument, "%s has %d bytes and SHA-256 %q: give the right one, and at most %d bytes", f.Path, f.Size, f.Sha256, int64(files.MaxFileBytes))
+			return nil, status.Errorf(codes.InvalidArgument, "invalid input file %s (%d bytes, SHA-256 %q): it needs a valid SHA-256 and at most %d bytes", f.Path, f.Size, f.Sha256, int64(files.MaxFileBytes))
 		}
 		inputs = append(inputs, membership.FileState{Path: f.Path, Size: f.Size, SHA256: f.Sha256})
 	}
@@ -30,12 +30,13 @@ func (c *Coordinator) inputsOf(req *mppb.SubmitRequest) ([]membership.FileState,
 		Resume string `json:"resume"`
 	}
 	if err := json.Unmarshal(req.Spec, &names); err != nil {
-		return nil, status.Errorf(codes.InvalidArgument, "read the specification: %v", err)
+		return nil, status.Errorf(codes.InvalidArgument, "read the job specification: %v", err)
 	}
 	for option, path := range map[string]string{"init": names.Init, "resume": names.Resume} {
 		comes := slices.ContainsFunc(inputs, func(f membership.FileState) bool { return f.Path == path })
 		if path != "" && !comes && !slices.Contains(c.cfg.LocalPaths, path) {
-			return nil, status.Errorf(codes.InvalidArgument, "--%s %s does not come with the job, and workers read no other files: use the mp submit of the coordinators' version, which uploads it", option, path)
+			return nil, status.Errorf(codes.InvalidArgument, "--%s %s was not uploaded with the job, so workers cannot read it; submit with the same version of "+
+				"mp as the coordinators", option, path)
 		}
 	}
 	return inputs, nil

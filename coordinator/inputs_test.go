@@ -41,7 +41,7 @@ func TestAJobBeginsWhenItsFilesAreThere(t *testing.T) {
 			Files: []*mppb.FileState{{Path: "inputs/w.pth", Size: uint64(len(content)), Sha256: sumOf(content)}}}
 	}
 	job, err := c.ordered(request("one"))
-	if err != nil || len(job.Files) != 1 || job.Files[0].Whole || !strings.Contains(job.Reason, "waits for its file inputs/w.pth (12 bytes)") {
+	if err != nil || len(job.Files) != 1 || job.Files[0].Whole || !strings.Contains(job.Reason, "waiting for the upload of inputs/w.pth (12 bytes)") {
 		t.Fatalf("submitted %v, %v", job, err)
 	}
 	w := c.worker("cpu:0")

@@ -73,7 +73,7 @@ func newLeaderLoop(c *Coordinator, leads *raft.Raft) *leaderLoop {
 }
 
 // errEnded says that this node leads no more.
-var errEnded = errors.New("the leadership ended")
+var errEnded = errors.New("leadership lost")
 
 // post hands something to the loop.
 func (r *leaderLoop) post(ctx context.Context, message any) error {
@@ -159,8 +159,8 @@ func (r *leaderLoop) run(ctx context.Context) {
 	})
 	r.c.leading.Store(r)
 	defer r.c.leading.Store(nil)
-	r.c.log.Info("this coordinator leads", keyNode, cfg.ID, "term", r.raft.CurrentTerm())
-	defer r.c.log.Info("this coordinator no longer leads", keyNode, cfg.ID)
+	r.c.log.Info("became leader", keyNode, cfg.ID, "term", r.raft.CurrentTerm())
+	defer r.c.log.Info("lost leadership", keyNode, cfg.ID)
 
 	wg.Go(func() { r.spread(ctx) })
 	wg.Go(func() { r.raiseLevel(ctx) })
@@ -316,7 +316,7 @@ func (r *leaderLoop) finish(p proposals) {
 		case o.err != nil:
 			r.c.log.Debug("a command was not written to the raft log", "error", o.err)
 		case o.result.Err != nil:
-			r.c.log.Debug("a decision was too late", "error", o.result.Err)
+			r.c.log.Debug("stale decision rejected", "error", o.result.Err)
 		case o.command.Leave != nil:
 			r.dismiss(o.command.Leave.Worker, o.result.Refusal)
 		}
@@ -368,7 +368,7 @@ func (r *leaderLoop) dismiss(worker uint64, why *membership.Refusal) {
 	}
 	delete(r.sessions, worker)
 	if why == nil {
-		why = &membership.Refusal{Kind: membership.Fenced, Text: "you are in the cluster no more"}
+		why = &membership.Refusal{Kind: membership.Fenced, Text: "this worker is no longer a member of the cluster"}
 	}
 	s.refuse(why)
 }

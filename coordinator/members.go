@@ -131,10 +131,11 @@ func (m *members) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.JoinRe
 	at := slices.IndexFunc(all, func(s raft.Server) bool { return string(s.ID) == req.Id })
 	switch {
 	case at < 0:
-		return nil, status.Errorf(codes.FailedPrecondition, "the cluster consists of the coordinators %s, and not of %s: take it in with mp coordinator members add %s=HOST:PORT",
+		return nil, status.Errorf(codes.FailedPrecondition, "the cluster's coordinators are %s, and %s is not one of them; add it with `mp coordinator members "+
+			"add %s=HOST:PORT`",
 			namesOf(all), req.Id, req.Id)
 	case req.Id == m.cfg.ID:
-		return nil, status.Errorf(codes.FailedPrecondition, "coordinator %s runs at %s: give this one another --id", req.Id, m.address)
+		return nil, status.Errorf(codes.FailedPrecondition, "coordinator %s is already running at %s; use a different --id", req.Id, m.address)
 	case !req.Fresh && all[at].Suffrage == raft.Voter:
 		return &mppb.JoinReply{Votes: true}, nil
 	case !req.Fresh:
@@ -144,7 +145,7 @@ func (m *members) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.JoinRe
 		if err := m.change(ctx, k.raft.AddVoter(all[at].ID, all[at].Address, 0, 0)); err != nil {
 			return nil, err
 		}
-		m.note(ctx, r, false, "coordinator %s has copied the log, and votes", req.Id)
+		m.note(ctx, r, false, "coordinator %s replicated the log and is now a voter", req.Id)
 		return &mppb.JoinReply{Votes: true}, nil
 	}
 	// Somebody else with this ID may run where the cluster looks for it, or nobody.
@@ -153,15 +154,15 @@ func (m *members) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.JoinRe
 	fresh, err := m.askPast(ctx, there, false)
 	switch {
 	case err != nil:
-		return nil, status.Errorf(codes.FailedPrecondition, "the cluster looks for coordinator %s at %s, and does not find it (%v): give all coordinators the same --peers", req.Id, there.Address, plainly(err))
+		return nil, status.Errorf(codes.FailedPrecondition, "the cluster cannot reach coordinator %s at %s (%v); give all coordinators the same --peers", req.Id, there.Address, plainly(err))
 	case !fresh.Fresh:
-		return nil, status.Errorf(codes.FailedPrecondition, "coordinator %s runs at %s with its log: give this one another --id", req.Id, there.Address)
+		return nil, status.Errorf(codes.FailedPrecondition, "coordinator %s is already running at %s with its raft log; use a different --id", req.Id, there.Address)
 	}
 	if all[at].Suffrage == raft.Voter {
 		if err := m.change(ctx, k.raft.DemoteVoter(all[at].ID, 0, 0)); err != nil {
 			return nil, err
 		}
-		m.note(ctx, r, true, "coordinator %s has lost its data directory: it copies the log, and votes once it has it", req.Id)
+		m.note(ctx, r, true, "coordinator %s lost its data directory; it will replicate the log before becoming a voter", req.Id)
 	}
 	return &mppb.JoinReply{}, nil
 }
@@ -178,7 +179,7 @@ func (m *members) change(ctx context.Context, f raft.Future) error {
 		case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrLeadershipLost), errors.Is(err, raft.ErrRaftShutdown), errors.Is(err, raft.ErrLeadershipTransferInProgress):
 			return m.notLeader()
 		}
-		return status.Errorf(codes.FailedPrecondition, "change the list of coordinators: %v", err)
+		return status.Errorf(codes.FailedPrecondition, "change the coordinator membership: %v", err)
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
@@ -188,7 +189,7 @@ func (m *members) change(ctx context.Context, f raft.Future) error {
 func (m *members) note(ctx context.Context, r *leaderLoop, warning bool, format string, args ...any) {
 	_, err := r.propose(ctx, membership.Command{Note: &membership.Note{Topic: membership.TopicLeader, Warning: warning, Text: fmt.Sprintf(format, args...)}})
 	if err != nil {
-		m.log.Debug("a change of the list of coordinators is not in the story", "error", err)
+		m.log.Debug("cannot record the membership change in the event log", "error", err)
 	}
 }
 
@@ -217,7 +218,7 @@ func (m *members) Add(ctx context.Context, req *mppb.Coordinator) (*mppb.Coordin
 	}
 	host, port, err := net.SplitHostPort(req.Address)
 	if req.Id == "" || len(req.Id) > 255 || strings.ContainsAny(req.Id, "=,") || err != nil || port == "" || port == "0" || everywhere(host) {
-		return nil, status.Errorf(codes.InvalidArgument, "%s=%s is not ID=HOST:PORT at which others reach a coordinator", req.Id, req.Address)
+		return nil, status.Errorf(codes.InvalidArgument, "invalid peer %s=%s: expected ID=HOST:PORT with an address that other machines can reach", req.Id, req.Address)
 	}
 	peers := m.peers()
 	for _, p := range peers {
@@ -225,16 +226,17 @@ func (m *members) Add(ctx context.Context, req *mppb.Coordinator) (*mppb.Coordin
 		case p == Peer{ID: req.Id, Address: req.Address}:
 			return m.List(ctx, nil)
 		case p.ID == req.Id:
-			return refuse("coordinator %s is at %s: to move it, restart all coordinators one by one with its new address in --peers; another machine's coordinator needs another ID", p.ID, p.Address)
+			return refuse("coordinator %s already exists at %s; to move it, restart the coordinators one at a time with its new address in --peers; a "+
+				"coordinator on another machine needs a different ID", p.ID, p.Address)
 		case p.Address == req.Address:
-			return refuse("coordinator %s is at %s", p.ID, p.Address)
+			return refuse("coordinator %s already exists at %s", p.ID, p.Address)
 		}
 	}
 	if len(peers) >= mostCoordinators {
-		return refuse("the cluster has %d coordinators, and more are no safer: remove one first", len(peers))
+		return refuse("the cluster already has the maximum of %d coordinators; remove one first", len(peers))
 	}
 	if client.IsRemote(req.Address) && !client.IsRemote(m.address) {
-		return refuse("others know this coordinator as %s, which only this machine reaches: restart it with --listen and --advertise as other machines reach it", m.address)
+		return refuse("this coordinator advertises the loopback address %s; restart it with --listen and --advertise addresses that other machines can reach", m.address)
 	}
 	// The newcomer learns from the log where the others are: it may know them only by old addresses.
 	for i, s := range m.servers() {
@@ -259,7 +261,7 @@ func (m *members) Remove(ctx context.Context, req *mppb.Coordinator) (*mppb.Coor
 	all := m.servers()
 	at := slices.IndexFunc(all, func(s raft.Server) bool { return string(s.ID) == req.Id })
 	if at < 0 {
-		return nil, status.Errorf(codes.NotFound, "there is no coordinator %s: there are %s", req.Id, namesOf(all))
+		return nil, status.Errorf(codes.NotFound, "unknown coordinator %s; the members are %s", req.Id, namesOf(all))
 	}
 	voters, answer, there := 0, 0, m.answering(ctx)
 	for i, s := range all {
@@ -271,7 +273,7 @@ func (m *members) Remove(ctx context.Context, req *mppb.Coordinator) (*mppb.Coor
 		}
 	}
 	if answer <= voters/2 {
-		return nil, status.Errorf(codes.FailedPrecondition, "without coordinator %s, %d of %d that vote would answer, which is no majority: start the others first", req.Id, answer, voters)
+		return nil, status.Errorf(codes.FailedPrecondition, "removing coordinator %s would lose quorum (%d of %d voters reachable); start the others first", req.Id, answer, voters)
 	}
 	if req.Id == m.cfg.ID { // another one leads first, and is asked next
 		if err := m.change(ctx, k.raft.LeadershipTransfer()); err != nil {

@@ -96,7 +96,7 @@ func TestANodeThatLostItsDiskForgetsNoJob(t *testing.T) {
 	}
 	c.until("the story says so", func() bool {
 		s := c.story(first)
-		return strings.Contains(s, "coordinator b has lost its data directory") && strings.Contains(s, "coordinator b has copied the log, and votes")
+		return strings.Contains(s, "coordinator b lost its data directory") && strings.Contains(s, "coordinator b replicated the log and is now a voter")
 	})
 	// Its vote counts again: with it alone, the others can do without the first.
 	c.end(first, ErrCrash)
@@ -123,7 +123,7 @@ func TestOneIsLeftAndGoesOnAlone(t *testing.T) {
 		})
 	}
 	c.end(left, ErrCrash)
-	if _, err := Recover(left.cfg.DataDir, "x"); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "a cluster of a, b, c, and not of x") {
+	if _, err := Recover(left.cfg.DataDir, "x"); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "a cluster of a, b, c, which does not include x") {
 		t.Errorf("another ID: %v", err)
 	}
 	if _, err := Recover(left.cfg.DataDir, "a"); err != nil {
@@ -218,7 +218,7 @@ func TestCoordinatorsComeAndGo(t *testing.T) {
 	}
 	c.end(second, ErrCrash)
 	c.leader()
-	if _, err := remove("c"); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "no majority") {
+	if _, err := remove("c"); status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), "would lose quorum") {
 		t.Errorf("one of two that are left can be removed: %v", err)
 	}
 	c.start(second)

@@ -96,7 +96,7 @@ func (m *mirror) run(ctx context.Context) {
 		changed := m.c.fsm.wait()
 		m.remove()
 		if err := m.removeRuns(ctx); err != nil && ctx.Err() == nil {
-			m.c.log.Warn("cannot delete the run of a removed job: delete it by hand", "error", err)
+			m.c.log.Warn("cannot delete the run directory of a removed job; delete it manually", "error", err)
 		}
 		next := time.Hour
 		for _, w := range m.missing() {
@@ -133,7 +133,7 @@ func (m *mirror) later(w wanted, err error) {
 		level = m.c.log.Warn
 	}
 	m.retry[key] = time.Now().Add(time.Second)
-	level("cannot copy a file of a run from another coordinator; trying on", "job", w.job, "path", w.file.Path, "error", err)
+	level("cannot replicate a run file from another coordinator; retrying", "job", w.job, "path", w.file.Path, "error", err)
 }
 
 // missing lists what to fetch: pointers last, after the checkpoints that they name.
@@ -245,7 +245,7 @@ func (m *mirror) ensure(ctx context.Context, job, directory string, f membership
 		// Somebody on this machine has gone on writing it (metrics): what lies here is newer. The leader records it again.
 		return status.Errorf(codes.Unavailable, "%s has changed on coordinator %s", f.Path, m.c.cfg.ID)
 	}
-	err = status.Errorf(codes.Unavailable, "%s of %s is on none of the coordinators that run: start %v", f.Path, job, f.Nodes)
+	err = status.Errorf(codes.Unavailable, "%s of %s is not on any running coordinator; start one of %v", f.Path, job, f.Nodes)
 	for _, p := range m.c.peers() {
 		if p.ID == m.c.cfg.ID {
 			continue
@@ -292,7 +292,7 @@ func (m *mirror) fetch(ctx context.Context, from Peer, job, directory string, f 
 	err = client.Fetch(m.c.asNode(ctx), mppb.NewClusterClient(conn), &mppb.FileName{Job: job, Path: f.Path, Offset: uint64(offset)}, client.Receiver{
 		Begin: func(s *mppb.FileState) error {
 			if s.Sha256 != f.SHA256 {
-				return status.Errorf(codes.NotFound, "coordinator %s has another version of %s", from.ID, f.Path)
+				return status.Errorf(codes.NotFound, "coordinator %s has a different version of %s", from.ID, f.Path)
 			}
 			return nil
 		},

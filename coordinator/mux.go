@@ -48,19 +48,19 @@ func (v verdict) err() error {
 	case accepted:
 		return nil
 	case wrongProtocol:
-		return errors.New("it is a coordinator of another version: use the same mp everywhere")
+		return errors.New("version mismatch; run the same version of mp on all coordinators")
 	case wrongToken:
-		return errors.New("it has another token: give all coordinators the same")
+		return errors.New("token mismatch; give all coordinators the same --token")
 	case wrongNode:
-		return errors.New("it is another coordinator than the list says: give all coordinators the same --peers, and each its own ID")
+		return errors.New("coordinator ID mismatch; give all coordinators the same --peers and each a unique --id")
 	case wrongRole:
-		return errors.New("it wants a coordinator's certificate")
+		return errors.New("the peer requires a coordinator certificate")
 	case wrongUser:
-		return errors.New("it is another user's: give all coordinators the same --token")
+		return errors.New("the peer belongs to another user; give all coordinators the same --token")
 	case saidInTLS:
-		return errors.New("it speaks TLS and this one does not: give all coordinators the same --tls and --token")
+		return errors.New("the peer uses TLS and this coordinator does not; give all coordinators the same --tls and --token")
 	}
-	return errors.New("it is not a coordinator of mp")
+	return errors.New("the peer is not an mp coordinator")
 }
 
 // badRequest begins an answer that a browser can show.
@@ -122,11 +122,11 @@ func (d *mux) run(ctx context.Context) error {
 			return nil
 		}
 		if errors.Is(err, net.ErrClosed) {
-			return fmt.Errorf("accept connections at %s: %w", d.listener.Addr(), err)
+			return fmt.Errorf("accept connections on %s: %w", d.listener.Addr(), err)
 		}
 		if err != nil { // too many open files, for one: it passes
 			if pause == 0 {
-				d.log.Warn("cannot accept a connection; trying on", "address", d.listener.Addr().String(), "error", err)
+				d.log.Warn("cannot accept a connection; retrying", "address", d.listener.Addr().String(), "error", err)
 			}
 			pause = min(max(pause*2, 5*time.Millisecond), time.Second)
 			select {
@@ -172,7 +172,7 @@ func (d *mux) admit(ctx context.Context, conn net.Conn) {
 	case err == nil && string(first) == raftMagic:
 		v := d.greet(conn)
 		if v != accepted {
-			d.refused.tell(conn, "refused another coordinator", "error", v.err())
+			d.refused.tell(conn, "rejected a peer coordinator", "error", v.err())
 		}
 		if _, err := conn.Write([]byte{byte(v)}); err != nil || v != accepted {
 			return
@@ -181,12 +181,12 @@ func (d *mux) admit(ctx context.Context, conn net.Conn) {
 		conn.SetDeadline(time.Time{})
 		handed = d.raft.put(ctx, conn)
 	case n > 0 && first[0] == tlsHandshake: // whoever has a token asks first whether TLS is spoken: see trust.SpeaksTLS
-		d.log.Debug("refused TLS", "remote", conn.RemoteAddr().String())
+		d.log.Debug("rejected a TLS connection", "remote", conn.RemoteAddr().String())
 		io.WriteString(conn, badRequest) // no TLS, which says it all
 	case n > 0:
-		d.refused.tell(conn, "refused a connection that speaks another protocol", "first", fmt.Sprintf("%q", first[:n]))
+		d.refused.tell(conn, "rejected a connection with an unknown protocol", "first", fmt.Sprintf("%q", first[:n]))
 		// A browser or curl gets an answer that it can show.
-		io.WriteString(conn, badRequest+"This is a coordinator of mp: it speaks gRPC (protocol/mppb/mp.proto). Use mp jobs --coordinator.\n")
+		io.WriteString(conn, badRequest+"This is an mp coordinator. It serves gRPC (protocol/mppb/mp.proto), not HTTP. Use mp jobs --coordinator HOST:PORT.\n")
 	}
 }
 
@@ -226,7 +226,7 @@ func introduce(conn net.Conn, id string, token [sha256.Size]byte, timeout time.D
 	}
 	answer := make([]byte, 1)
 	if _, err := io.ReadFull(conn, answer); err != nil {
-		return fmt.Errorf("read the answer to a greeting: %w", err)
+		return fmt.Errorf("read the handshake response: %w", err)
 	}
 	conn.SetDeadline(time.Time{})
 	return verdict(answer[0]).err()

@@ -84,8 +84,8 @@ func TestMuxRefuses(t *testing.T) {
 	t.Parallel()
 	d := newTestMux(t)
 	for _, c := range []struct{ id, token, want string }{
-		{"b", "other", "another token"},
-		{"c", "secret", "another coordinator"},
+		{"b", "other", "token mismatch"},
+		{"c", "secret", "coordinator ID mismatch"},
 	} {
 		if err := introduce(call(t, d), c.id, hideToken(c.token), 10*time.Second); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s with token %s: got %v, want %q", c.id, c.token, err, c.want)

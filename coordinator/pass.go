@@ -114,7 +114,7 @@ func (c *Coordinator) mayPut(ctx context.Context, job string, m files.Mark) erro
 	c.fsm.read(func(s *membership.State) {
 		j := s.Job(job)
 		if j == nil {
-			refusal = status.Errorf(codes.NotFound, "no job %q", job)
+			refusal = status.Errorf(codes.NotFound, "unknown job %q", job)
 			return
 		}
 		for _, f := range j.Inputs {
@@ -122,18 +122,18 @@ func (c *Coordinator) mayPut(ctx context.Context, job string, m files.Mark) erro
 			case f.Path != m.Path:
 				continue
 			case f.SHA256 != m.SHA256 || int64(f.Size) != m.Size:
-				refusal = status.Errorf(codes.PermissionDenied, "%s was submitted with another %s: submit another job", job, m.Path)
+				refusal = status.Errorf(codes.PermissionDenied, "%s was submitted with a different %s; submit a new job", job, m.Path)
 			case j.State.Ended():
-				refusal = status.Errorf(codes.FailedPrecondition, "%s is %s: it needs no %s any more", job, j.State, m.Path)
+				refusal = status.Errorf(codes.FailedPrecondition, "%s is %s and no longer needs %s", job, j.State, m.Path)
 			}
 			return
 		}
 		switch worker, valid := holderOf(s.PassKey, pass); {
 		case pass == "" && j.Version != c.cfg.Version && s.HasEarlyWorkers(j): // they save it before they are let go
 		case !valid:
-			refusal = status.Errorf(codes.PermissionDenied, "%s takes %s only from its workers, and whoever brings it has no valid pass of one", job, m.Path)
+			refusal = status.Errorf(codes.PermissionDenied, "%s accepts %s only from its workers, and the caller has no valid worker credential", job, m.Path)
 		case worker != aCoordinator && !s.MayBring(j, worker):
-			refusal = status.Errorf(codes.PermissionDenied, "%s takes %s only from its workers: worker %d has not computed it since its newest checkpoint", job, m.Path, worker)
+			refusal = status.Errorf(codes.PermissionDenied, "%s accepts %s only from its workers, and worker %d has not worked on it since its latest checkpoint", job, m.Path, worker)
 		}
 	})
 	return refusal

@@ -79,10 +79,10 @@ func TestOnlyAJobsWorkersBringItsFiles(t *testing.T) {
 	_, number, _ := strings.Cut(c.pass, ".")
 	firstNumber, _, _ := strings.Cut(firstPass, ".")
 	for _, k := range []struct{ name, pass, job, text string }{
-		{"no pass", "", second, "no valid pass"},
-		{"a made-up pass", firstNumber + "." + number, first, "no valid pass"},
-		{"another job's worker", c.pass, first, "has not computed it"},
-		{"an earlier job's worker", firstPass, second, "has not computed it"},
+		{"no pass", "", second, "no valid worker credential"},
+		{"a made-up pass", firstNumber + "." + number, first, "no valid worker credential"},
+		{"another job's worker", c.pass, first, "has not worked on it"},
+		{"an earlier job's worker", firstPass, second, "has not worked on it"},
 	} {
 		if err := c.as(k.pass, k.job, "update-00000003", 3); status.Code(err) != codes.PermissionDenied || !strings.Contains(err.Error(), k.text) {
 			t.Errorf("%s brings a file of %s: %v, want a refusal with %q", k.name, k.job, err, k.text)
@@ -95,7 +95,7 @@ func TestOnlyAJobsWorkersBringItsFiles(t *testing.T) {
 	if got := c.leader().lies("checkpoints/latest"); got != "update-00000002\n" {
 		t.Errorf("latest of the first job is %q", got)
 	}
-	if n := strings.Count(log.String(), "refused a file"); n != 4 {
+	if n := strings.Count(log.String(), "rejected a file"); n != 4 {
 		t.Errorf("the log tells of %d refusals, want 4:\n%s", n, log)
 	}
 }

@@ -21,7 +21,7 @@ func TestTextsOfOthersArePlain(t *testing.T) {
 		steered, err = cluster.Steer(ctx, &mppb.SteerRequest{Id: job.Id, Verb: mppb.SteerRequest_PAUSE, By: "eve\x1b[2J"})
 		return err
 	})
-	if err != nil || !strings.HasSuffix(steered.Reason, "asked for by eve [2J") {
+	if err != nil || !strings.HasSuffix(steered.Reason, "requested by eve [2J") {
 		t.Errorf("the job is steered with the reason %q, %v", steered.GetReason(), err)
 	}
 	w := c.worker("cpu:0", func(h *mppb.Hello) { h.Name = "gpu\nERROR all is lost" })

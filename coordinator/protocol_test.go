@@ -33,7 +33,7 @@ func TestThePreviousProtocolIsRefused(t *testing.T) {
 	}
 	defer conn.Close()
 	ctx := metadata.AppendToOutgoingContext(c.context(), client.ProtocolKey, fmt.Sprint(previous))
-	both := fmt.Sprintf("this coordinator speaks protocol %d and you speak %d", mppb.Protocol, previous)
+	both := fmt.Sprintf("the coordinator uses protocol %d and the client uses %d", mppb.Protocol, previous)
 	refused := func(what string, err error) {
 		t.Helper()
 		if status.Code(err) != codes.FailedPrecondition || !strings.Contains(err.Error(), both) {
@@ -67,8 +67,8 @@ func TestThePreviousProtocolIsRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	m, err := session.Recv()
-	if want := fmt.Sprintf("speaks protocol %d, the coordinator %d", previous, mppb.Protocol); err != nil || !strings.Contains(m.GetRefusal().GetText(), want) ||
-		!strings.Contains(m.GetRefusal().GetAdvice(), "the same version of mp everywhere") {
+	if want := fmt.Sprintf("uses protocol %d, the coordinator uses %d", previous, mppb.Protocol); err != nil || !strings.Contains(m.GetRefusal().GetText(), want) ||
+		!strings.Contains(m.GetRefusal().GetAdvice(), "the same version of mp on all machines") {
 		t.Errorf("a worker: got %v, %v, want a refusal with %q", m, err, want)
 	}
 
@@ -88,7 +88,7 @@ func TestThePreviousProtocolIsRefused(t *testing.T) {
 // What coordinators of the previous version answer.
 func TestACoordinatorOfThePreviousProtocolIsLeftAtOnce(t *testing.T) {
 	t.Parallel()
-	text := fmt.Sprintf("this coordinator speaks protocol %d and you speak %d: use the same mp on both sides", previous, mppb.Protocol)
+	text := fmt.Sprintf("protocol mismatch: the coordinator uses protocol %d and the client uses %d; run the same version of mp on both sides", previous, mppb.Protocol)
 	old := grpc.NewServer(grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 		return nil, status.Error(codes.FailedPrecondition, text)
 	}))
@@ -133,7 +133,7 @@ func TestACoordinatorOfThePreviousProtocolIsLeftAtOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := introduce(conn, "b", hideToken(""), 10*time.Second); err == nil || !strings.Contains(err.Error(), "another version") {
+	if err := introduce(conn, "b", hideToken(""), 10*time.Second); err == nil || !strings.Contains(err.Error(), "version mismatch") {
 		t.Errorf("another coordinator: got %v", err)
 	}
 }

@@ -39,9 +39,9 @@ func (c *Coordinator) fileError(p string, err error) error {
 	case errors.Is(err, files.ErrBusy):
 		code = codes.Unavailable // an earlier call that has not noticed its end yet: ask again
 	case errors.Is(err, fs.ErrNotExist):
-		code, text = codes.NotFound, "there is no such file"
+		code, text = codes.NotFound, "no such file"
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		code, text = codes.ResourceExhausted, fmt.Sprintf("%s; free space under %s there, the run goes on and brings its next checkpoint", diskError(err), c.cfg.RunsDir)
+		code, text = codes.ResourceExhausted, fmt.Sprintf("%s; free up space in %s there; training continues and will upload its next checkpoint", diskError(err), c.cfg.RunsDir)
 	default:
 		code = codes.Internal
 	}
@@ -72,7 +72,7 @@ func (c *Coordinator) find(job, p string) (found, error) {
 	})
 	switch {
 	case !known:
-		return f, status.Errorf(codes.NotFound, "no job %q", job)
+		return f, status.Errorf(codes.NotFound, "unknown job %q", job)
 	case files.CheckPath(p) != nil:
 		return f, c.fileError(p, files.CheckPath(p))
 	case files.CheckElement(f.directory) != nil:
@@ -108,7 +108,7 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 		return err
 	}
 	if part.File == nil {
-		return status.Error(codes.InvalidArgument, "the first part does not say which file it is of")
+		return status.Error(codes.InvalidArgument, "the first chunk has no file name")
 	}
 	job, p := part.File.Job, part.File.Path
 	f, err := c.find(job, p)
@@ -118,16 +118,16 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 	m := files.Mark{Path: p, Size: int64(part.File.Size), SHA256: part.File.Sha256}
 	if err := c.mayPut(stream.Context(), job, m); err != nil {
 		from, _ := peer.FromContext(stream.Context())
-		c.log.Warn("refused a file", "job", job, "path", p, "remote", from.Addr, "reason", status.Convert(err).Message())
+		c.log.Warn("rejected a file", "job", job, "path", p, "remote", from.Addr, "reason", status.Convert(err).Message())
 		return err
 	}
 	switch {
 	case len(m.SHA256) != 64:
-		return status.Errorf(codes.InvalidArgument, "%s comes without its SHA-256", p)
+		return status.Errorf(codes.InvalidArgument, "%s was sent without a SHA-256", p)
 	case f.record.Path == "" && f.files >= files.MaxFilesPerJob:
-		return status.Errorf(codes.ResourceExhausted, "%s has %d files already", job, f.files)
+		return status.Errorf(codes.ResourceExhausted, "%s already has the maximum of %d files", job, f.files)
 	case isPointer(p) && m.Size > files.MaxPointerBytes:
-		return status.Errorf(codes.InvalidArgument, "%s has %d bytes: it is the name of a checkpoint", p, m.Size)
+		return status.Errorf(codes.InvalidArgument, "%s has %d bytes, too many for a checkpoint name", p, m.Size)
 	}
 	ctx := stream.Context()
 	var a *files.Upload
@@ -198,10 +198,10 @@ func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m 
 			return nil, c.fileError(m.Path, files.ErrOffset)
 		case len(part.Data) > mppb.PartBytes:
 			a.Keep()
-			return nil, status.Errorf(codes.InvalidArgument, "a part of %s has %d bytes; %d is the most", m.Path, len(part.Data), mppb.PartBytes)
+			return nil, status.Errorf(codes.InvalidArgument, "a chunk of %s has %d bytes; the limit is %d", m.Path, len(part.Data), mppb.PartBytes)
 		case client.Checksum(part.Data) != part.Crc32C:
 			a.Keep()
-			return nil, status.Errorf(codes.DataLoss, "a part of %s at %d was damaged on its way: send it again", m.Path, part.Offset)
+			return nil, status.Errorf(codes.DataLoss, "checksum mismatch in the chunk of %s at offset %d; send it again", m.Path, part.Offset)
 		}
 		if err := a.Write(part.Data); err != nil {
 			a.Drop() // frees the space for what matters more: the log
@@ -216,7 +216,7 @@ func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m 
 	}
 	if a.Have < m.Size {
 		a.Keep()
-		return nil, status.Errorf(codes.OutOfRange, "%s ended after %d of %d bytes", m.Path, a.Have, m.Size)
+		return nil, status.Errorf(codes.OutOfRange, "%s is truncated after %d of %d bytes", m.Path, a.Have, m.Size)
 	}
 	return a, nil
 }
@@ -236,7 +236,8 @@ func (c *control) recordCheckpoint(ctx context.Context, r *leaderLoop, job, dire
 	}
 	c.completeCheckpoint(ctx, job, directory, name)
 	if !c.files.CompleteCheckpoint(directory, name) {
-		return status.Errorf(codes.FailedPrecondition, "%s cannot name %s: that checkpoint is not whole here; its manifest.json must come last and before the pointer", pointer.Mark.Path, name)
+		return status.Errorf(codes.FailedPrecondition, "%s cannot point to %s: that checkpoint is incomplete on this coordinator; upload its manifest.json after "+
+			"its other files and before the pointer", pointer.Mark.Path, name)
 	}
 	update, err := c.manifestUpdate(directory, name)
 	if err != nil {
@@ -266,7 +267,7 @@ func (c *Coordinator) completeCheckpoint(ctx context.Context, job, directory, na
 			continue
 		}
 		if err := c.mirror.ensure(ctx, job, directory, w.file); err != nil {
-			c.log.Debug("cannot fetch a file of a checkpoint", "job", job, "path", w.file.Path, "error", err)
+			c.log.Debug("cannot download a checkpoint file", "job", job, "path", w.file.Path, "error", err)
 			return
 		}
 	}
@@ -285,13 +286,13 @@ func (c *Coordinator) manifestUpdate(directory, name string) (uint64, error) {
 		} `json:"meta"`
 	}
 	if size > 16<<20 {
-		return 0, fmt.Errorf("it has %d bytes", size)
+		return 0, fmt.Errorf("it is too large (%d bytes)", size)
 	}
 	if err := json.NewDecoder(f).Decode(&manifest); err != nil {
 		return 0, err
 	}
 	if manifest.Meta.Step == nil {
-		return 0, errors.New("it does not say after how many updates it was made (meta.step)")
+		return 0, errors.New("it has no update count (meta.step)")
 	}
 	return *manifest.Meta.Step, nil
 }

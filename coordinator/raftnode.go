@@ -77,7 +77,7 @@ func (c *Coordinator) startRaftAs(alone bool) (_ *raftNode, err error) {
 		return nil, err
 	}
 	if k.raft, err = raft.NewRaft(cfg, c.fsm, cache, c.logs, snapshots, k.transport); err != nil {
-		return nil, fmt.Errorf("start raft on %s: %w", c.cfg.DataDir, err)
+		return nil, fmt.Errorf("start raft in %s: %w", c.cfg.DataDir, err)
 	}
 	return k, nil
 }
@@ -87,7 +87,7 @@ func (k *raftNode) stop(c *Coordinator) {
 	k.transport.Close()
 	if k.raft != nil {
 		if err := k.raft.Shutdown().Error(); err != nil {
-			c.log.Debug("raft did not stop in order", "error", err)
+			c.log.Debug("raft did not shut down cleanly", "error", err)
 		}
 	}
 }
@@ -123,11 +123,11 @@ func (c *Coordinator) checkMembers(r *raft.Raft) error {
 	slices.Sort(names)
 	switch {
 	case same == 0:
-		return fmt.Errorf("%w: the data directory %s belongs to a cluster of %s, and this node was told %s: give it the same IDs, or another data directory",
+		return fmt.Errorf("%w: data directory %s belongs to a cluster of %s, but this node is configured with %s; use the same IDs or another data directory",
 			ErrConfig, c.cfg.DataDir, namesOf(stored), strings.Join(names, ", "))
 	case same < len(given) || same < len(stored):
-		c.log.Warn("the cluster has other coordinators than --peers says", "has", namesOf(stored), "says", strings.Join(names, ", "),
-			keyAdvice, "correct --peers, or change the cluster with mp coordinator members")
+		c.log.Warn("the cluster's coordinators differ from --peers", "has", namesOf(stored), "says", strings.Join(names, ", "),
+			keyAdvice, "correct --peers, or change the membership with `mp coordinator members`")
 	}
 	return nil
 }
@@ -179,10 +179,10 @@ func (k *raftNode) watchDisk(ctx context.Context, c *Coordinator, silent chan<- 
 			muted = now
 			k.streams.mute(muted)
 			if muted {
-				c.log.Error("the disk does not answer: this coordinator sends nothing, so that another one leads",
-					"directory", c.cfg.DataDir, "since", hangs.Round(time.Millisecond), keyAdvice, "look at the disk under "+c.cfg.DataDir)
+				c.log.Error("disk is not responding; pausing raft traffic so that another coordinator becomes leader",
+					"directory", c.cfg.DataDir, "since", hangs.Round(time.Millisecond), keyAdvice, "check the disk that contains "+c.cfg.DataDir)
 			} else {
-				c.log.Info("the disk answers again", "directory", c.cfg.DataDir)
+				c.log.Info("disk is responding again", "directory", c.cfg.DataDir)
 			}
 			select {
 			case silent <- muted:
@@ -208,16 +208,16 @@ func (c *Coordinator) observe(r *raft.Raft) {
 		switch d := o.Data.(type) {
 		case raft.FailedHeartbeatObservation:
 			if change(d.PeerID, true) {
-				c.log.Warn("a coordinator does not answer", keyNode, string(d.PeerID))
+				c.log.Warn("coordinator unreachable", keyNode, string(d.PeerID))
 			}
 		case raft.ResumedHeartbeatObservation:
 			if change(d.PeerID, false) {
-				c.log.Info("a coordinator answers again", keyNode, string(d.PeerID))
+				c.log.Info("coordinator reachable again", keyNode, string(d.PeerID))
 			}
 		case raft.LeaderObservation:
 			c.counts.leads(string(d.LeaderID))
 			if d.LeaderID != "" && string(d.LeaderID) != c.cfg.ID {
-				c.log.Info("this coordinator follows", keyNode, string(d.LeaderID))
+				c.log.Info("following the leader", keyNode, string(d.LeaderID))
 			}
 		}
 		return false // nothing is to be delivered

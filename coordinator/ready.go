@@ -19,25 +19,25 @@ func (c *Coordinator) Ready() error {
 		return errors.New(why)
 	}
 	if k == nil {
-		return errors.New("raft does not run: it starts, or the disk is full")
+		return errors.New("raft is not running: it is starting, or the disk is full")
 	}
 	if hangs := c.logs.hanging(); hangs > c.times.FailAfter {
-		return fmt.Errorf("the disk has not answered for %s", hangs.Round(time.Millisecond))
+		return fmt.Errorf("the disk has not responded for %s", hangs.Round(time.Millisecond))
 	}
 	if k.raft.State() == raft.Leader {
 		if c.Leads() {
 			return nil
 		}
-		return errors.New("this node leads but has not begun to decide")
+		return errors.New("this node is the leader but is still initializing")
 	}
 	if id, _ := c.Leader(); id == "" {
-		return errors.New("no coordinator leads")
+		return errors.New("no leader is elected")
 	}
 	if silent := time.Since(k.raft.LastContact()); silent > c.times.FailAfter {
-		return fmt.Errorf("no message from the leader for %s", silent.Round(time.Millisecond))
+		return fmt.Errorf("no heartbeat from the leader for %s", silent.Round(time.Millisecond))
 	}
 	if has, knows := k.raft.AppliedIndex(), k.raft.CommitIndex(); has < knows {
-		return fmt.Errorf("%d of %d entries of the log are taken in", has, knows)
+		return fmt.Errorf("%d of %d raft log entries applied", has, knows)
 	}
 	return nil
 }

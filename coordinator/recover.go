@@ -19,13 +19,13 @@ import (
 // lost. The log as it was is kept beside the new one; kept is where.
 func Recover(dataDir, id string) (kept string, err error) {
 	if empty, err := absent(dataDir); err != nil || empty {
-		return "", errors.Join(err, fmt.Errorf("%w: %s holds no coordinator's log", ErrConfig, dataDir))
+		return "", errors.Join(err, fmt.Errorf("%w: %s contains no raft log", ErrConfig, dataDir))
 	}
 	s, term, err := replay(dataDir, id)
 	if err != nil {
 		return "", err
 	}
-	s.BeginAgain(nextLife, "what coordinator "+id+" remembers")
+	s.BeginAgain(nextLife, "the state of coordinator "+id)
 	text, err := json.Marshal(s)
 	if err != nil {
 		return "", err
@@ -94,5 +94,5 @@ func replay(dataDir, id string) (_ *membership.State, term uint64, err error) {
 			return f.state, term, nil
 		}
 	}
-	return nil, 0, fmt.Errorf("%w: %s is of a cluster of %s, and not of %s", ErrConfig, dataDir, namesOf(members.Servers), id)
+	return nil, 0, fmt.Errorf("%w: %s belongs to a cluster of %s, which does not include %s", ErrConfig, dataDir, namesOf(members.Servers), id)
 }

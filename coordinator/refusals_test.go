@@ -20,10 +20,10 @@ func TestRefusalsAreToldOnce(t *testing.T) {
 	var text bytes.Buffer
 	r := newRefusals(slog.New(slog.NewTextHandler(&text, nil)))
 	for range 628 {
-		r.tell(from{address: "192.0.2.1:1234"}, "refused a connection", "error", "the clock")
+		r.tell(from{address: "192.0.2.1:1234"}, "rejected a connection", "error", "the clock")
 	}
-	r.tell(from{address: "192.0.2.1:1235"}, "refused a join")
-	r.tell(from{address: "192.0.2.2:1234"}, "refused a connection")
+	r.tell(from{address: "192.0.2.1:1235"}, "rejected a join request")
+	r.tell(from{address: "192.0.2.2:1234"}, "rejected a connection")
 	if got := strings.Count(text.String(), "\n"); got != 3 || strings.Count(text.String(), "the clock") != 1 {
 		t.Errorf("%d lines, want 3:\n%.1000s", got, text.String())
 	}

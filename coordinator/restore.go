@@ -49,7 +49,7 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 		return Restored{}, err
 	}
 	if !empty {
-		return Restored{}, fmt.Errorf("%w: %s holds a coordinator's log: move it away, a restored cluster begins with a new one", ErrConfig, c.DataDir)
+		return Restored{}, fmt.Errorf("%w: %s already contains a raft log; move it away before restoring", ErrConfig, c.DataDir)
 	}
 	b, err := checkBackup(from)
 	if err != nil {
@@ -69,7 +69,7 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 			out.Jobs++
 		}
 	}
-	if err := makeDir(c.RunsDir, "directory of runs", "--runs", 0o755); err != nil {
+	if err := makeDir(c.RunsDir, "runs directory", "--runs", 0o755); err != nil {
 		return Restored{}, err
 	}
 	if out.Files, err = b.placeFiles(files.New(c.RunsDir), from); err != nil {
@@ -143,18 +143,18 @@ func checkBackup(from io.ReadSeeker) (*backup, error) {
 	case err != nil:
 		return nil, err
 	case last != BackupSums:
-		return nil, noBackup("it ends before %s: it was cut short", BackupSums)
+		return nil, noBackup("it is truncated before %s", BackupSums)
 	case b.state == nil || b.about.Format == 0:
-		return nil, noBackup("it holds no %s or no %s", backupState, backupAbout)
+		return nil, noBackup("it is missing %s or %s", backupState, backupAbout)
 	case b.about.Format != backupFormat || b.about.Protocol != mppb.Protocol:
-		return nil, fmt.Errorf("%w: the backup is of format %d and protocol %d, this mp reads %d and %d: restore with the mp that wrote it (%s)",
+		return nil, fmt.Errorf("%w: the backup has format %d and protocol %d, but this mp reads %d and %d; restore it with the version that wrote it (%s)",
 			ErrConfig, b.about.Format, b.about.Protocol, backupFormat, mppb.Protocol, b.about.Version)
 	}
 	lines := 0
 	for line := range strings.Lines(string(listed)) {
 		sum, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "  ")
 		if b.sums[name] != sum {
-			return nil, noBackup("%s has another SHA-256 than %s says: it is damaged", name, BackupSums)
+			return nil, noBackup("checksum mismatch: %s does not match %s", name, BackupSums)
 		}
 		lines++
 	}
@@ -178,7 +178,7 @@ func eachEntry(from io.ReadSeeker, visit func(name string, size int64, r io.Read
 			return noBackup("%v", err)
 		}
 		if h.Typeflag != tar.TypeReg || !filepath.IsLocal(h.Name) || h.Size > files.MaxFileBytes {
-			return noBackup("%q is nothing that a backup holds", h.Name)
+			return noBackup("unexpected archive entry %q", h.Name)
 		}
 		sum := sha256.New()
 		if err := visit(h.Name, h.Size, io.TeeReader(archive, sum), sum); err != nil {
@@ -197,7 +197,7 @@ func (b *backup) placeFiles(s *files.Store, from io.ReadSeeker) (n int, err erro
 		}
 		directory, p, _ := strings.Cut(inside, "/")
 		if uploadOrder(p) == 0 {
-			return noBackup("%q is no file that a job goes on from", name)
+			return noBackup("%q is not a checkpoint or input file of a job", name)
 		}
 		if one := files.CheckpointOf(p); one != "" && !cleared[directory+"/"+one] {
 			if err := errors.Join(files.CheckElement(directory), s.RemoveCheckpoint(directory, one)); err != nil {
@@ -239,7 +239,7 @@ func beginLog(c RestoreConfig, state []byte, index, term uint64) (err error) {
 	defer func() {
 		if err != nil {
 			os.RemoveAll(dir)
-			err = fmt.Errorf("begin a raft log in %s: %w", c.DataDir, err)
+			err = fmt.Errorf("create a raft log in %s: %w", c.DataDir, err)
 		}
 	}()
 	var all raft.Configuration

@@ -22,9 +22,9 @@ func (c *cluster) Revoke(ctx context.Context, req *mppb.RevokeRequest) (*mppb.Re
 	case r == nil:
 		return nil, c.notLeader()
 	case c.cfg.Trust == nil:
-		return nil, status.Error(codes.FailedPrecondition, "this cluster uses no certificates: its only token is --token, which is changed by starting everything again")
+		return nil, status.Error(codes.FailedPrecondition, "this cluster does not use certificates, so tokens cannot be revoked; restart all processes with a new --token")
 	case req.All == (req.Name != ""):
-		return nil, status.Error(codes.InvalidArgument, "say a name, or all")
+		return nil, status.Error(codes.InvalidArgument, "specify a name, or all")
 	}
 	revoke := &membership.Revoke{Name: req.Name, By: client.Who(ctx)}
 	if c.cfg.Signer != nil && req.Name != "" {
@@ -78,7 +78,7 @@ func (c *Coordinator) shutOut(p trust.Party) *membership.Refusal {
 		return nil
 	}
 	if err := c.cfg.Trust.Revoked.Check(p, time.Now()); err != nil {
-		return &membership.Refusal{Kind: membership.Configuration, Text: err.Error(), Advice: "start it with another token: mp token"}
+		return &membership.Refusal{Kind: membership.Configuration, Text: err.Error(), Advice: "restart it with a new token from `mp token`"}
 	}
 	return nil
 }

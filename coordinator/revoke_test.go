@@ -79,12 +79,12 @@ func TestWhoAsksIsKnown(t *testing.T) {
 		t.Error("a viewer pauses a job")
 	}
 	j, err := steer(trust.Client, "eve") // its own word does not count
-	if want := string(membership.Pause) + ` was asked for by client "test" at 127.0.0.1`; err != nil || j.Reason != want {
+	if want := string(membership.Pause) + ` requested by client "test" at 127.0.0.1`; err != nil || j.Reason != want {
 		t.Errorf("got %q, %v, want %q", j.GetReason(), err, want)
 	}
 	log.mu.Lock()
 	defer log.mu.Unlock()
-	if said := log.text.String(); !strings.Contains(said, `refused a call`) || !strings.Contains(said, `call=Steer by="viewer \"test\" at 127.0.0.1"`) {
+	if said := log.text.String(); !strings.Contains(said, `rejected a call`) || !strings.Contains(said, `call=Steer by="viewer \"test\" at 127.0.0.1"`) {
 		t.Errorf("the log says %s", said)
 	}
 }

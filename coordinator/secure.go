@@ -38,17 +38,17 @@ func (d *mux) secure(ctx context.Context, conn net.Conn) net.Conn {
 		return nil
 	}
 	if first[0] != tlsHandshake {
-		d.refused.tell(conn, "refused a connection without TLS")
+		d.refused.tell(conn, "rejected a connection without TLS")
 		if first[0] == http2Preface[0] || first[0] == raftMagic[0] { // one of ours, which takes this for what it is
 			io.WriteString(conn, noProtocol)
 		} else {
-			io.WriteString(conn, badRequest+"This is a coordinator of mp: it speaks gRPC in TLS, and asks for a certificate.\n")
+			io.WriteString(conn, badRequest+"This is an mp coordinator. It serves gRPC over TLS and requires a client certificate.\n")
 		}
 		return nil
 	}
 	secure := tls.Server(&prefixed{Conn: conn, first: first}, d.trust)
 	if err := secure.HandshakeContext(ctx); err != nil {
-		d.refused.tell(conn, "refused a connection", "error", err)
+		d.refused.tell(conn, "rejected a connection", "error", err)
 		return nil
 	}
 	if !trust.Joining(secure.ConnectionState()) {
@@ -58,9 +58,9 @@ func (d *mux) secure(ctx context.Context, conn net.Conn) net.Conn {
 	switch {
 	case errors.Is(err, io.EOF): // it wanted to know whether TLS is spoken
 	case err != nil:
-		d.refused.tell(conn, "refused a join", "error", err)
+		d.refused.tell(conn, "rejected a join request", "error", err)
 	default:
-		d.log.Info("gave a certificate", "remote", remote, "to", p.String())
+		d.log.Info("issued a certificate", "remote", remote, "to", p.String())
 	}
 	secure.CloseWrite()
 	return nil
@@ -117,10 +117,10 @@ func permit(ctx context.Context, method string) error {
 	}
 	name := method[strings.LastIndexByte(method, '/')+1:]
 	if !slices.Contains(Permissions()[method], role) {
-		return status.Errorf(codes.PermissionDenied, "%s is not for a %s: use a token or certificate of another role", name, role)
+		return status.Errorf(codes.PermissionDenied, "permission denied: %s is not allowed for role %s; use a token or certificate with another role", name, role)
 	}
 	if md, _ := metadata.FromIncomingContext(ctx); len(md.Get(nodeKey)) > 0 {
-		return status.Error(codes.PermissionDenied, fmt.Sprintf("a %s calls as if it were a coordinator", role))
+		return status.Error(codes.PermissionDenied, fmt.Sprintf("permission denied: role %s cannot call as a coordinator", role))
 	}
 	return nil
 }

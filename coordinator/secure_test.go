@@ -195,7 +195,7 @@ func TestRaftIsForCoordinators(t *testing.T) {
 	t.Parallel()
 	c := newSecureCluster(t, 1, nil)
 	n := c.leader()
-	for role, want := range map[trust.Role]string{trust.Coordinator: "", trust.Worker: "a coordinator's certificate", trust.Client: "a coordinator's certificate"} {
+	for role, want := range map[trust.Role]string{trust.Coordinator: "", trust.Worker: "a coordinator certificate", trust.Client: "a coordinator certificate"} {
 		conn, err := c.dial(role)(c.context(), n.cfg.Listen)
 		if err != nil {
 			t.Fatal(err)
@@ -223,7 +223,7 @@ func TestWhoSpeaksNoTLSIsTold(t *testing.T) {
 			return err
 		})
 	}
-	if err := jobs(plain); !errors.Is(err, client.ErrForeign) || !strings.Contains(err.Error(), "speaks TLS") {
+	if err := jobs(plain); !errors.Is(err, client.ErrForeign) || !strings.Contains(err.Error(), "requires TLS") {
 		t.Errorf("a client without TLS got %v", err)
 	}
 	conn, err := trust.DialTCP(c.context(), n.cfg.Listen)
@@ -231,7 +231,7 @@ func TestWhoSpeaksNoTLSIsTold(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := introduce(conn, n.cfg.ID, hideToken(""), patience); err == nil || !strings.Contains(err.Error(), "speaks TLS") {
+	if err := introduce(conn, n.cfg.ID, hideToken(""), patience); err == nil || !strings.Contains(err.Error(), "uses TLS") {
 		t.Errorf("a coordinator without TLS got %v", err)
 	}
 	web, err := trust.DialTCP(c.context(), n.cfg.Listen)
@@ -246,7 +246,7 @@ func TestWhoSpeaksNoTLSIsTold(t *testing.T) {
 	// And the other way round.
 	old := newCluster(t, 1, nil)
 	o := old.leader()
-	if _, err := c.dial(trust.Client)(c.context(), o.cfg.Listen); err == nil || !strings.Contains(err.Error(), "speaks no TLS") {
+	if _, err := c.dial(trust.Client)(c.context(), o.cfg.Listen); err == nil || !strings.Contains(err.Error(), "TLS is required") {
 		t.Errorf("a client with TLS at a coordinator without got %v", err)
 	}
 }
@@ -300,7 +300,7 @@ func TestJoinAtACoordinatorsPort(t *testing.T) {
 	log.mu.Lock()
 	defer log.mu.Unlock()
 	said := log.text.String()
-	if !strings.Contains(said, "gave a certificate") || !strings.Contains(said, "refused a join") {
+	if !strings.Contains(said, "issued a certificate") || !strings.Contains(said, "rejected a join request") {
 		t.Errorf("the log says %s", said)
 	}
 	for _, s := range []string{clusterSecret, token.Text(), token.Text()[60:]} {

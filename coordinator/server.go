@@ -79,7 +79,7 @@ func (c *Coordinator) newServer() *grpc.Server {
 func (c *Coordinator) logRefusal(ctx context.Context, method string, err error) {
 	who := client.Who(ctx)
 	if c.refusals.Take(who) {
-		c.log.Warn("refused a call", "call", path.Base(method), "by", who, "reason", status.Convert(err).Message())
+		c.log.Warn("rejected a call", "call", path.Base(method), "by", who, "reason", status.Convert(err).Message())
 	}
 }
 
@@ -91,7 +91,8 @@ func (c *Coordinator) admitCall(ctx context.Context, method string) error {
 		}
 	}
 	if v := metadata.ValueFromIncomingContext(ctx, client.ProtocolKey); len(v) > 0 && v[0] != fmt.Sprint(mppb.Protocol) {
-		return status.Errorf(codes.FailedPrecondition, "this coordinator speaks protocol %d and you speak %s: use the same mp on both sides", mppb.Protocol, v[0])
+		return status.Errorf(codes.FailedPrecondition, "protocol mismatch: the coordinator uses protocol %d and the client uses %s; run the same version of mp "+
+			"on both sides", mppb.Protocol, v[0])
 	}
 	if err := c.checkToken(ctx, tokenOf(ctx)); err != nil {
 		return status.Error(codes.Unauthenticated, err.Error())
@@ -109,7 +110,7 @@ func (c *Coordinator) checkToken(ctx context.Context, shown string) error {
 	case c.cfg.Token == "":
 		return nil
 	}
-	return errors.New("the token is missing or wrong: pass --token as the coordinators have it")
+	return errors.New("missing or invalid token: pass the coordinators' token with --token")
 }
 
 // checkUser explains what localuser found about who connects.
@@ -117,14 +118,14 @@ func (c *Coordinator) checkUser(found error) error {
 	if found == nil {
 		return nil
 	}
-	advice := "start one of your own on another port (mp coordinator --listen 127.0.0.1:PORT) and name it with --coordinator"
+	advice := "start your own coordinator on another port (mp coordinator --listen 127.0.0.1:PORT) and select it with --coordinator"
 	if c.cfg.Token != "" {
-		advice = "show its token with --token, or " + advice
+		advice = "pass its token with --token, or " + advice
 	}
 	if other, ok := errors.AsType[*localuser.OtherError](found); ok {
-		return fmt.Errorf("this coordinator is user %s's, and you are user %s: %s", localuser.Own(), other.User, advice)
+		return fmt.Errorf("this coordinator belongs to user %s, and you are user %s: %s", localuser.Own(), other.User, advice)
 	}
-	return fmt.Errorf("this coordinator is user %s's alone, and %w: start it with --token, and show that", localuser.Own(), localuser.ErrUnknown)
+	return fmt.Errorf("this coordinator accepts only user %s, and %w: start it with --token and pass the same token to clients", localuser.Own(), localuser.ErrUnknown)
 }
 
 func sameToken(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }

@@ -101,7 +101,7 @@ func (c *control) Session(stream mppb.Control_SessionServer) error {
 	case err := <-broken:
 		return err
 	case <-patience.C:
-		return status.Error(codes.DeadlineExceeded, "the session did not begin with a Hello")
+		return status.Error(codes.DeadlineExceeded, "the session did not start with a Hello message")
 	case <-r.ended:
 		return c.notLeader()
 	}
@@ -161,7 +161,7 @@ func (c *control) receive(ctx context.Context, r *leaderLoop, stream mppb.Contro
 	}
 	h := first.GetHello()
 	if h == nil {
-		return status.Error(codes.InvalidArgument, "the session did not begin with a Hello")
+		return status.Error(codes.InvalidArgument, "the session did not start with a Hello message")
 	}
 	s := newSession(toHello(h))
 	s.pass = h.Pass
@@ -206,7 +206,7 @@ func (c *control) ignore(stream mppb.Control_SessionServer) error {
 func whyGone(err error) string {
 	switch {
 	case err == io.EOF:
-		return "closed its session"
+		return "session closed"
 	case status.Code(err) == codes.Canceled, status.Code(err) == codes.Unavailable:
 		return "connection reset"
 	}
@@ -231,7 +231,7 @@ func (c *control) checkHello(ctx context.Context, h *mppb.Hello) *membership.Ref
 	d := h.Data
 	for _, text := range []string{h.Version, h.Host, h.Machine, h.Device, h.Address, h.UnixSocket, h.Name, h.Processor, d.GetTrainSha256(), d.GetValSha256(), d.GetDirectory()} {
 		if len(text) > maxHelloText {
-			return &membership.Refusal{Kind: membership.Configuration, Text: fmt.Sprintf("the Hello has a text of %d bytes; %d is the most", len(text), maxHelloText), Advice: "use the same mp everywhere"}
+			return &membership.Refusal{Kind: membership.Configuration, Text: fmt.Sprintf("the Hello message has a field of %d bytes; the limit is %d", len(text), maxHelloText), Advice: "run the same version of mp on all machines"}
 		}
 	}
 	return nil
@@ -242,9 +242,9 @@ func checkStatus(m *mppb.FromWorker) error {
 	st := m.GetStatus()
 	switch {
 	case m.GetHello() != nil:
-		return status.Error(codes.InvalidArgument, "said Hello twice")
+		return status.Error(codes.InvalidArgument, "duplicate Hello message")
 	case len(st.GetLedger()) > maxLedger:
-		return status.Errorf(codes.InvalidArgument, "reported %d pieces of the ledger at once", len(st.Ledger))
+		return status.Errorf(codes.InvalidArgument, "too many ledger entries in one status: %d", len(st.Ledger))
 	case st == nil:
 		return nil
 	}

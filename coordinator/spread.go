@@ -20,7 +20,7 @@ func (r *leaderLoop) spread(ctx context.Context) {
 	defer tick.Stop()
 	if trouble := r.c.logs.past(); trouble != "" {
 		r.propose(ctx, membership.Command{Note: &membership.Note{
-			Topic: membership.TopicLeader, Warning: true, Text: "coordinator " + r.c.cfg.ID + " " + trouble, Advice: "keep space free under " + r.c.cfg.DataDir + " on its host",
+			Topic: membership.TopicLeader, Warning: true, Text: "coordinator " + r.c.cfg.ID + " " + trouble, Advice: "free up space in " + r.c.cfg.DataDir + " on its host",
 		}})
 	}
 	for {
@@ -90,7 +90,7 @@ func contains(list []string, x string) bool {
 func (r *leaderLoop) record(ctx context.Context, job, node string, f membership.FileState) {
 	f.Nodes = nil
 	if result, err := r.propose(ctx, membership.Command{File: &membership.File{Job: job, Node: node, File: f}}); err != nil || result.Err != nil {
-		r.c.log.Debug("a copy of a file was not recorded", "job", job, "path", f.Path, "error", err, "result", result.Err)
+		r.c.log.Debug("cannot record a file replica", "job", job, "path", f.Path, "error", err, "result", result.Err)
 	}
 }
 

@@ -30,7 +30,7 @@ type logs interface {
 }
 
 // ErrDamaged is in the chain of New's error when the raft log in DataDir cannot be read, as after a power cut.
-var ErrDamaged = badinput.New("damaged or not a raft log")
+var ErrDamaged = badinput.New("corrupt or not a raft log")
 
 // openLogs opens or makes the log in dir. A second process that holds it is an error within a second.
 func openLogs(dir string) (_ logs, err error) {
@@ -47,9 +47,9 @@ func openLogs(dir string) (_ logs, err error) {
 	}
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return nil, fmt.Errorf("%w: %s is in use: another coordinator runs with this data directory", ErrConfig, path)
+		return nil, fmt.Errorf("%w: %s is locked: another coordinator is using this data directory", ErrConfig, path)
 	case errors.As(err, new(syscall.Errno)):
-		return nil, fmt.Errorf("open raft's log %s: %w", path, err)
+		return nil, fmt.Errorf("open the raft log %s: %w", path, err)
 	case err != nil: // the disk did what it was asked to: it is the content
 		return nil, damaged(path, err)
 	}
@@ -57,7 +57,8 @@ func openLogs(dir string) (_ logs, err error) {
 }
 
 func damaged(path string, why any) error {
-	return fmt.Errorf("%w: %s is %w (%v): move the directory away; this node then copies everything from the others or, if it is alone, starts anew, or from a backup (mp coordinator restore)", ErrConfig, path, ErrDamaged, why)
+	return fmt.Errorf("%w: %s is %w (%v); move the directory away. This node then replicates the log from the others; a single node starts empty, or from a "+
+		"backup (`mp coordinator restore`)", ErrConfig, path, ErrDamaged, why)
 }
 
 // readThrough reads every page of a log that is there: raft would meet a damaged one later, in goroutines whose panics nobody catches.
@@ -185,7 +186,7 @@ func (p *retryingLog) note(err error) error {
 	}
 	p.mu.Unlock()
 	if first {
-		p.log.Error("cannot write the raft log: this node does not lead until it can; workers go on stepping meanwhile",
+		p.log.Error("cannot write the raft log; this node cannot be leader until it can, but workers continue training",
 			"directory", p.dir, "error", diskError(err), "advice", diskAdvice(err, p.dir))
 	}
 	return err
@@ -197,11 +198,11 @@ func (p *retryingLog) recovered() {
 	since := p.failing
 	if !since.IsZero() {
 		p.failing = time.Time{}
-		p.last = fmt.Sprintf("could not write its log for %s: %s", time.Since(since).Round(time.Millisecond), p.why)
+		p.last = fmt.Sprintf("could not write its raft log for %s: %s", time.Since(since).Round(time.Millisecond), p.why)
 	}
 	p.mu.Unlock()
 	if !since.IsZero() {
-		p.log.Info("the raft log can be written again", "directory", p.dir, "after", time.Since(since).Round(time.Millisecond))
+		p.log.Info("the raft log is writable again", "directory", p.dir, "after", time.Since(since).Round(time.Millisecond))
 	}
 }
 
@@ -235,19 +236,19 @@ func diskError(err error) string {
 
 func diskAdvice(err error, dir string) string {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return "free space under " + dir
+		return "free up space in " + dir
 	}
-	return "look at the disk under " + dir
+	return "check the disk that contains " + dir
 }
 
 // makeDir makes a directory that must be writable; flag names another one.
 func makeDir(dir, what, flag string, mode os.FileMode) error {
 	if err := os.MkdirAll(dir, mode); err != nil {
-		return fmt.Errorf("%w: make the %s: %v; name another place with %s", ErrConfig, what, err, flag)
+		return fmt.Errorf("%w: create the %s: %v; choose another location with %s", ErrConfig, what, err, flag)
 	}
 	f, err := os.CreateTemp(dir, ".writable-")
 	if err != nil {
-		return fmt.Errorf("%w: the %s %s cannot be written: %v; name another with %s", ErrConfig, what, dir, err, flag)
+		return fmt.Errorf("%w: the %s %s is not writable: %v; choose another with %s", ErrConfig, what, dir, err, flag)
 	}
 	f.Close()
 	return os.Remove(f.Name())

@@ -49,7 +49,7 @@ func (t *tracked) Close() error {
 	return t.Conn.Close()
 }
 
-var errMuted = errors.New("this coordinator sends nothing until its disk answers")
+var errMuted = errors.New("raft traffic is paused until the disk responds")
 
 func (w *transport) track(c net.Conn) (net.Conn, error) {
 	t := &tracked{c, w}
@@ -108,7 +108,7 @@ func (w *transport) Dial(address raft.ServerAddress, timeout time.Duration) (net
 	}
 	if err := introduce(conn, w.idAt(string(address)), w.mux.token, timeout); err != nil {
 		conn.Close()
-		return nil, fmt.Errorf("greet the coordinator at %s: %w", address, err)
+		return nil, fmt.Errorf("handshake with the coordinator at %s: %w", address, err)
 	}
 	return w.track(conn)
 }
@@ -129,7 +129,7 @@ func (w *transport) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 			return raft.ServerAddress(p.Address), nil
 		}
 	}
-	return "", fmt.Errorf("coordinator %s is not in this node's list", id)
+	return "", fmt.Errorf("coordinator %s is not in this node's peer list", id)
 }
 
 // Addr is the address that the others know.

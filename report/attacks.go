@@ -16,11 +16,11 @@ import (
 
 // attacked is the chapter on attacks.
 func (b *builder) attacked() {
-	b.section(2, "attacks", "Under attack")
+	b.section(2, "attacks", "Adversarial robustness")
 	for _, r := range b.runs {
 		b.part(r, "attacks")
 		if len(r.attacks) == 0 {
-			b.lacks(r, "No attack table: run `mp attack %s --checkpoint %s --attack course,pgd --eps 1/255 --out %s/%s/attack`.", r.data(), r.place(), r.place(), checkpoint.ReportFolder)
+			b.lacks(r, "No attack results: run `mp attack %s --checkpoint %s --attack course,pgd --eps 1/255 --out %s/%s/attack`.", r.data(), r.place(), r.place(), checkpoint.ReportFolder)
 		} else {
 			b.attackTable(r)
 			b.attackCurves(r)
@@ -34,8 +34,10 @@ func (b *builder) attacked() {
 
 // attackTable has a row an attack.
 func (b *builder) attackTable(r *Run) {
-	t := Table{Caption: "Accuracy under attack" + b.of(r) + ", per cent: before, and after each attack. As 8 bits: of the attacked images as picture files hold them. Success is of the images that were recognised before, or with a target of those of other classes; l∞ is the largest change of a value times 255.",
-		Columns: []Column{{"attack", false}, {"norm", false}, {"eps", true}, {"steps", true}, {"images", true}, {"clean top-1", true}, {"top-5", true}, {"attacked top-1", true}, {"as 8 bits", true}, {"top-5", true}, {"success", true}, {"l∞ × 255", true}, {"l2", true}, {"time", true}}}
+	t := Table{Caption: "Accuracy under attack" + b.of(r) + ", in %, before and after each attack. 8-bit top-1 is measured after quantizing the adversarial " +
+		"images to 8 bits. The success rate is over correctly classified images or, for a targeted attack, over images of other classes. l∞ is the " +
+		"largest perturbation × 255.",
+		Columns: []Column{{"attack", false}, {"norm", false}, {"eps", true}, {"steps", true}, {"images", true}, {"clean top-1", true}, {"top-5", true}, {"robust top-1", true}, {"8-bit top-1", true}, {"top-5", true}, {"success", true}, {"l∞ × 255", true}, {"l2", true}, {"time", true}}}
 	var settings List
 	for _, row := range r.attackRows() {
 		if text := row.settings(); text != "" {
@@ -49,7 +51,7 @@ func (b *builder) attackTable(r *Run) {
 		b.add(prose("Accuracies with a warning may overstate robustness:"), warnings)
 	}
 	if len(settings.Items) > 0 {
-		b.add(prose("What else the figures depend on. Digests are of the weights and of the images' names and labels."), settings)
+		b.add(prose("Other settings that affect these results. Digests cover the weights and the images' names and labels."), settings)
 	}
 }
 
@@ -125,7 +127,7 @@ func (b *builder) attackCurves(r *Run) {
 // attackCurve draws a line an attack over one quantity.
 func (b *builder) attackCurve(r *Run, points []attackRow, label string, at func(attackRow) float64) {
 	steps := label == "steps"
-	c := chart.Lines{XLabel: label, YLabel: "top-1, per cent", FromZero: true, LogX: steps}
+	c := chart.Lines{XLabel: label, YLabel: "top-1 (%)", FromZero: true, LogX: steps}
 	for _, p := range points {
 		if n := len(c.Curves); n == 0 || c.Curves[n-1].Name != p.Attack {
 			c.Curves = append(c.Curves, chart.Curve{Name: p.Attack, Ink: chart.Series(n), Dots: true})
@@ -147,7 +149,7 @@ func (b *builder) attackSheets(r *Run) {
 			if _, err := os.Stat(path); err != nil {
 				continue // saved with --json alone
 			}
-			caption := fmt.Sprintf("Images before and after %s, eps %s%s, and the change, amplified.", row.title(), row.radius(), b.of(r))
+			caption := fmt.Sprintf("Images before and after %s, eps %s%s, with the amplified perturbation.", row.title(), row.radius(), b.of(r))
 			if m, ok := r.image(path, caption); ok {
 				b.add(Picture{m, caption})
 			}
@@ -168,9 +170,10 @@ func (b *builder) robustness() {
 	if len(against) == 0 || !b.several() {
 		return
 	}
-	b.section(2, "robustness", "Training against attacks beside training without")
-	t := Table{Caption: "Clean and attacked top-1, per cent. Rows of training: the training images that are held out, which PGD-10 attacks after each epoch. Other rows: saved results of mp attack. Kept is attacked of clean.",
-		Columns: []Column{{"run", false}, {"trained against", false}, {"attack", false}, {"eps", true}, {"images", true}, {"clean", true}, {"attacked", true}, {"kept", true}}}
+	b.section(2, "robustness", "Adversarial training compared with standard training")
+	t := Table{Caption: "Clean and robust top-1 (%). Rows marked \"training\" are held-out training images, attacked with PGD-10 after each epoch. Other rows are " +
+		"saved results of mp attack. Retained is robust top-1 as a percentage of clean top-1.",
+		Columns: []Column{{"run", false}, {"adversarial training", false}, {"attack", false}, {"eps", true}, {"images", true}, {"clean", true}, {"robust", true}, {"retained", true}}}
 	bars := chart.Bars{Unit: "%", Series: []string{"clean", "attacked"}}
 	for _, r := range append(slices.Clone(control), against...) {
 		how := "–"
@@ -192,17 +195,17 @@ func (b *builder) robustness() {
 			add(flagged(row.title(), row.Warnings), row.radius(), row.Images, row.Clean1, row.Top1)
 		}
 		if len(r.attackRows()) == 0 {
-			b.lacks(r, "No saved attack to compare with: run `mp attack %s --checkpoint %s --attack pgd --eps %s --out %s/%s/attack`, and the same for the other runs.", r.data(), r.place(), b.radius(against), r.place(), checkpoint.ReportFolder)
+			b.lacks(r, "No saved attack results to compare: run `mp attack %s --checkpoint %s --attack pgd --eps %s --out %s/%s/attack`, and the same for the other runs.", r.data(), r.place(), b.radius(against), r.place(), checkpoint.ReportFolder)
 		}
 	}
 	if len(control) == 0 {
-		b.lacks(nil, "No control: report a run of the same options without `--adversarial` beside these.")
+		b.lacks(nil, "No baseline: add a run with the same options but without `--adversarial` to the report.")
 	}
 	if len(t.Rows) == 0 {
 		return
 	}
 	b.add(t)
-	b.add(Plot{Figure: bars, Caption: "Top-1 accuracy on clean and on attacked images."})
+	b.add(Plot{Figure: bars, Caption: "Top-1 accuracy on clean and adversarial images."})
 	b.verdicts(control, against)
 	for _, r := range against {
 		for _, c := range control {
@@ -240,14 +243,15 @@ func (b *builder) verdicts(control, against []*Run) {
 						continue
 					}
 					if other := x.differences(y); len(other) > 0 {
-						l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s and %s are not compared, since they were not attacked alike (%s).", x.Attack, x.radius(), r.Name, c.Name, strings.Join(other, ", "))))
+						l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s and %s are not compared, because their attack settings differ (%s).", x.Attack, x.radius(), r.Name, c.Name, strings.Join(other, ", "))))
 						continue
 					}
 					if len(x.Warnings)+len(y.Warnings) > 0 {
-						l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s and %s are not compared, since the attack has warnings.", x.Attack, x.radius(), r.Name, c.Name)))
+						l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s and %s are not compared, because the attack has warnings.", x.Attack, x.radius(), r.Name, c.Name)))
 						continue
 					}
-					l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s keeps %s %% of its images right under attack, %s %s %% (%s points); without attack %s and %s %% (%s points).", x.Attack, x.radius(),
+					l.Items = append(l.Items, spans(fmt.Sprintf("%s at eps %s: %s has %s %% robust top-1 and %s has %s %% (%s points); clean top-1 is %s and %s "+
+						"%% (%s points).", x.Attack, x.radius(),
 						r.Name, figure(x.Top1, 1), c.Name, figure(y.Top1, 1), signed(x.Top1-y.Top1, 1), figure(x.Clean1, 1), figure(y.Clean1, 1), signed(x.Clean1-y.Clean1, 1))))
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/shell"
 	"mp/report/chart"
 )
 
@@ -75,13 +76,24 @@ func (b *builder) ink(r *Run) chart.Ink { return chart.Series(b.index(r)) }
 // data is the folder of images as the run's job names it, for commands to type.
 func (r *Run) data() string {
 	if d := r.option("data"); d != "" {
-		return d
+		return pathWord(d)
 	}
 	return "DATA"
 }
 
-// place is the run's directory, for commands to type.
-func (r *Run) place() string {
+// place is the run's directory as a word of a shell command.
+func (r *Run) place() string { return pathWord(r.shownDirectory()) }
+
+// pathWord quotes a path for a shell, and keeps it from being read as a flag.
+func pathWord(path string) string {
+	if strings.HasPrefix(path, "-") {
+		path = "./" + path
+	}
+	return shell.Quote(path)
+}
+
+// shownDirectory is the run's directory as the report names it.
+func (r *Run) shownDirectory() string {
 	if r.portable && !filepath.IsLocal(r.Directory) {
 		return "runs/" + filepath.Base(r.Directory)
 	}
@@ -101,12 +113,12 @@ func (b *builder) plot(caption string, c chart.Lines) bool {
 
 // missingParts lists what is not in the report.
 func (b *builder) missingParts() {
-	b.section(2, "missing", "What is missing")
+	b.section(2, "missing", "Missing results")
 	if len(b.missing) == 0 {
-		b.add(prose("Nothing that this report knows of."))
+		b.add(prose("None."))
 		return
 	}
-	b.add(prose("Each part that could not be made, and how to make it. Made parts appear when the report is made again."))
+	b.add(prose("These parts could not be generated. Run the commands shown, then run `mp report` again."))
 	var l List
 	for _, m := range b.missing {
 		l.Items = append(l.Items, spans(m))
@@ -152,16 +164,16 @@ func (b *builder) differences() []string {
 				parts = append(parts, fmt.Sprintf("%s on %s", r.Name, count(r.validations[n-1].Images, "image")))
 			}
 		}
-		out = append(out, fmt.Sprintf("The runs were validated on different data sets (%s): their accuracies cannot be compared.", strings.Join(parts, ", ")))
+		out = append(out, fmt.Sprintf("The runs were validated on different datasets (%s), so their accuracies are not comparable.", strings.Join(parts, ", ")))
 	case len(digests) > 1:
-		out = append(out, "The runs were evaluated on different validation images, though as many: their accuracies cannot be compared.")
+		out = append(out, "The runs were evaluated on different validation sets of the same size, so their accuracies are not comparable.")
 	}
 	folders := map[string]bool{}
 	for _, r := range b.runs {
 		folders[r.option("data")] = true
 	}
 	if len(out) == 0 && len(folders) > 1 && len(digests) != 1 {
-		out = append(out, "The runs name different folders of images, of the same size: whether they hold the same images is not known.")
+		out = append(out, "The runs use different dataset directories of the same size, which may not contain the same images.")
 	}
 	return out
 }

@@ -25,6 +25,9 @@ type Bundle struct {
 	Document *Document
 	Runs     []*Run
 	Made     time.Time // of all files
+
+	// Skipped, if not nil, is called for each source file that is left out of code/.
+	Skipped func(name, reason string)
 }
 
 // sources are the names, or their ends, of files that belong to code.
@@ -72,7 +75,7 @@ func (b Bundle) code(z *zipper) error {
 	if b.Code == nil {
 		return nil
 	}
-	return eachSource(b.Code, func(name string) error {
+	return eachSource(b.Code, b.Skipped, func(name string) error {
 		content, err := fs.ReadFile(b.Code, name)
 		if err != nil {
 			return err
@@ -84,11 +87,11 @@ func (b Bundle) code(z *zipper) error {
 // HasSource says whether a folder holds something for code/.
 func HasSource(folder fs.FS) bool {
 	found := errors.New("found")
-	return errors.Is(eachSource(folder, func(string) error { return found }), found)
+	return errors.Is(eachSource(folder, nil, func(string) error { return found }), found)
 }
 
-// eachSource calls use with each file of code in a folder.
-func eachSource(folder fs.FS, use func(name string) error) error {
+// eachSource calls use with each file of code in a folder, and skipped, if not nil, with those that cannot be included.
+func eachSource(folder fs.FS, skipped func(name, reason string), use func(name string) error) error {
 	return fs.WalkDir(folder, ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
@@ -103,10 +106,20 @@ func eachSource(folder fs.FS, use func(name string) error) error {
 			return nil
 		}
 		info, err := d.Info()
-		if err != nil || !d.Type().IsRegular() || info.Size() > maxSource || !isSource(base, name) {
+		if err != nil || !isSource(base, name) {
 			return err
 		}
-		return use(name)
+		reason := "it is not a regular file"
+		if d.Type().IsRegular() {
+			if info.Size() <= maxSource {
+				return use(name)
+			}
+			reason = "it is larger than 1 MiB"
+		}
+		if skipped != nil {
+			skipped(name, reason)
+		}
+		return nil
 	})
 }
 

@@ -47,7 +47,7 @@ func (c Certified) Chart() chart.Lines {
 	for _, p := range c.Curve {
 		l.Points = append(l.Points, [2]float64{p.Radius, p.Top1})
 	}
-	return chart.Lines{XLabel: "radius, L2 norm of the change", YLabel: "certified top-1, per cent", FromZero: true, Height: 360, Curves: []chart.Curve{l}}
+	return chart.Lines{XLabel: "radius (L2 norm of the perturbation)", YLabel: "certified top-1 (%)", FromZero: true, Height: 360, Curves: []chart.Curve{l}}
 }
 
 // certified is the chapter on radii that are proved, where a run has some.
@@ -66,9 +66,11 @@ func (b *builder) certified() {
 			if b.several() {
 				b.section(3, fmt.Sprintf("certified-%d-%d", b.index(r)+1, i+1), r.Name)
 			}
-			b.add(prose("An image is certified where it is classified correctly whatever changes it within a radius. The network answers by a vote over %d copies with noise of %g. It abstains for %s %% of the images, and a radius is wrong with a probability of at most %g.",
+			b.add(prose("An image is certified at a radius if it is classified correctly under every perturbation within that radius. The smoothed classifier "+
+				"takes a majority vote over %d noisy copies (sigma %g). It abstains on %s %% of the images, and each certificate is wrong with probability "+
+				"at most %g.",
 				c.Copies, c.Sigma, figure(c.Abstained, 1), c.Alpha),
-				Table{Caption: fmt.Sprintf("Certified top-1%s, per cent of %s.", b.of(r), count(m.Images, "image")), Columns: []Column{{"L2 radius", true}, {"top-1", true}}, Rows: c.Table()})
+				Table{Caption: fmt.Sprintf("Certified top-1%s, in %% of %s.", b.of(r), count(m.Images, "image")), Columns: []Column{{"L2 radius", true}, {"top-1", true}}, Rows: c.Table()})
 			b.plot("Certified top-1 by radius"+b.of(r)+".", c.Chart())
 		}
 	}

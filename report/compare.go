@@ -56,10 +56,11 @@ func (b *builder) transformer() {
 	if vit == nil || cnn == nil {
 		return
 	}
-	b.section(2, "transformer", "The vision transformer beside the convolutional network")
+	b.section(2, "transformer", "Vision transformer compared with the convolutional network")
 	b.beside(vit, cnn)
-	b.add(prose("Why they may differ: a convolution sees neighbours and treats every place alike from the start, a transformer has to learn both from the images; in return its global blocks see the whole image at once. The shorter the training and the fewer the images, the more the first counts. " +
-		"On all of MiniPlaces the course's own programs reach 41.9 to 44.6 %% with the transformer in 90 epochs, and 43.8 to 44.3 %% with SimpleNet in 60."))
+	b.add(prose("Why they may differ: locality and translation equivariance are built into a convolution, whereas a transformer must learn them from data; in " +
+		"return, its global attention blocks see the whole image. These inductive biases matter most with short training and small datasets. On all " +
+		"of MiniPlaces, the course's reference programs reach 41.9 to 44.6 %% with the transformer in 90 epochs, and 43.8 to 44.3 %% with SimpleNet in 60."))
 }
 
 // ownDesign is the chapter on our own network beside the fine-tuned one.
@@ -68,12 +69,12 @@ func (b *builder) ownDesign() {
 	if own == nil || fine == nil {
 		return
 	}
-	b.section(2, "own-design", "Our own design beside ResNet-18")
+	b.section(2, "own-design", "Custom model compared with ResNet-18")
 	b.beside(own, fine)
 	name := own.option("model")
-	start := fmt.Sprintf("It began with random weights, like %s: no file of weights was given with `--init`.", name)
+	start := fmt.Sprintf("ResNet-18 was trained from random weights, like %s: no pretrained weights were given with `--init`.", name)
 	if init := fine.option("init"); init != "" {
-		start = fmt.Sprintf("ResNet-18 began with the weights of `%s`; %s began with random ones. What ImageNet taught the first is not counted in its epochs or its time.", init, name)
+		start = fmt.Sprintf("ResNet-18 was initialized from `%s`; %s was trained from random weights. Pretraining is not included in the epochs or the time.", init, name)
 	}
 	b.add(prose("%s On all of MiniPlaces the course's fine-tuned ResNet-18 reaches 52.1 to 53.0 %% in 60 epochs.", start))
 }
@@ -108,13 +109,13 @@ func measures() []measure {
 	}
 	return []measure{
 		{"best validation top-1, %", best(func(v *metrics.Validation) float64 { return v.Top1 }), percent, points},
-		{"top-5 of that epoch, %", best(func(v *metrics.Validation) float64 { return v.Top5 }), percent, points},
-		{"validation loss of that epoch", best(func(v *metrics.Validation) float64 { return float64(v.Loss) }), func(v float64) string { return figure(v, 4) }, func(a, b float64) string { return signed(a-b, 4) }},
-		{"the best epoch", best(func(v *metrics.Validation) float64 { return float64(v.Epoch) }), func(v float64) string { return figure(v, 0) }, func(a, b float64) string { return signed(a-b, 0) }},
-		{"images a second in training", known((*Run).speed), rate, ratio},
-		{"an epoch's training", known((*Run).epochSeconds), span, ratio},
-		{"all of the run", known((*Run).seconds), span, ratio},
-		{"most memory of a reported step", known(func(r *Run) float64 { return float64(r.memory()) }), func(v float64) string { return mebibytes(int64(v)) }, ratio},
+		{"top-5 at that epoch, %", best(func(v *metrics.Validation) float64 { return v.Top5 }), percent, points},
+		{"validation loss at that epoch", best(func(v *metrics.Validation) float64 { return float64(v.Loss) }), func(v float64) string { return figure(v, 4) }, func(a, b float64) string { return signed(a-b, 4) }},
+		{"best epoch", best(func(v *metrics.Validation) float64 { return float64(v.Epoch) }), func(v float64) string { return figure(v, 0) }, func(a, b float64) string { return signed(a-b, 0) }},
+		{"training images per second", known((*Run).speed), rate, ratio},
+		{"training time per epoch", known((*Run).epochSeconds), span, ratio},
+		{"total time", known((*Run).seconds), span, ratio},
+		{"peak memory", known(func(r *Run) float64 { return float64(r.memory()) }), func(v float64) string { return mebibytes(int64(v)) }, ratio},
 		{"parameters", known(func(r *Run) float64 {
 			if r.evaluation == nil {
 				return 0
@@ -134,8 +135,8 @@ func (b *builder) beside(x, y *Run) {
 	b.add(b.verdict(x, y, vx, vy))
 	b.besideTable(x, y)
 	b.caution(x, y, "model", "conv")
-	byTime := chart.Lines{XLabel: "minutes of training and validation", YLabel: "validation top-1, per cent", FromZero: true}
-	byEpoch := chart.Lines{XLabel: "epoch", YLabel: "validation top-1, per cent", FromZero: true, WholeX: true}
+	byTime := chart.Lines{XLabel: "training and validation time (min)", YLabel: "validation top-1 (%)", FromZero: true}
+	byEpoch := chart.Lines{XLabel: "epoch", YLabel: "validation top-1 (%)", FromZero: true, WholeX: true}
 	for _, r := range []*Run{x, y} {
 		e, t := chart.Curve{Name: r.Name, Ink: b.ink(r), Dots: true}, chart.Curve{Name: r.Name, Ink: b.ink(r), Dots: true}
 		for _, v := range r.validations {
@@ -145,7 +146,7 @@ func (b *builder) beside(x, y *Run) {
 		byEpoch.Curves, byTime.Curves = append(byEpoch.Curves, e), append(byTime.Curves, t)
 	}
 	b.plot(fmt.Sprintf("%s and %s by epoch.", x.Name, y.Name), byEpoch)
-	b.plot("The same by the time that it took.", byTime)
+	b.plot("The same curves by elapsed time.", byTime)
 	b.classDifferences(x, y)
 }
 
@@ -155,13 +156,13 @@ func (b *builder) verdict(x, y *Run, vx, vy *metrics.Validation) Prose {
 	sure := 2 * math.Hypot(standardError(vx.Top1, vx.Images), standardError(vy.Top1, vy.Images))
 	text := fmt.Sprintf("%s reaches %s %% and %s %s %%, a difference of %s points.", x.Name, percent(vx.Top1), y.Name, percent(vy.Top1), signed(gap, 2))
 	if math.Abs(gap) < sure {
-		return prose("%s With %s of validation it may be chance: two standard errors of it are %s points.", text, count(vx.Images, "image"), figure(sure, 2))
+		return prose("%s With %s in the validation set this may be noise: two standard errors are %s points.", text, count(vx.Images, "image"), figure(sure, 2))
 	}
-	return prose("%s That is more than two standard errors (%s points) of so many validation images; other seeds were not tried.", text, figure(sure, 2))
+	return prose("%s This exceeds two standard errors (%s points) for a validation set of this size; other seeds were not tried.", text, figure(sure, 2))
 }
 
 func (b *builder) besideTable(x, y *Run) {
-	t := Table{Caption: fmt.Sprintf("%s beside %s.", x.Name, y.Name), Columns: []Column{{"", false}, {x.Name, true}, {y.Name, true}, {"difference or ratio", true}}}
+	t := Table{Caption: fmt.Sprintf("%s compared with %s.", x.Name, y.Name), Columns: []Column{{"", false}, {x.Name, true}, {y.Name, true}, {"difference or ratio", true}}}
 	for _, m := range measures() {
 		u, v := m.of(x), m.of(y)
 		switch {
@@ -205,7 +206,7 @@ func (b *builder) caution(x, y *Run, except ...string) {
 		}
 	}
 	if len(differ) > 0 {
-		b.add(prose("%s and %s also differ in %s: not all of the difference comes from what is compared here.", x.Name, y.Name, joined(differ)))
+		b.add(prose("%s and %s also differ in %s, which may explain part of the difference.", x.Name, y.Name, joined(differ)))
 	}
 }
 
@@ -235,6 +236,6 @@ func (b *builder) classDifferences(x, y *Run) {
 	}
 	if len(rows) > 0 {
 		b.add(Plot{Figure: chart.Bars{Unit: "points", Series: []string{"difference"}, Rows: rows}, Narrow: true,
-			Caption: fmt.Sprintf("The classes in which they differ most: top-1 of %s less that of %s.", x.Name, y.Name)})
+			Caption: fmt.Sprintf("Classes with the largest difference: top-1 of %s minus top-1 of %s.", x.Name, y.Name)})
 	}
 }

@@ -26,29 +26,29 @@ func TestComparisons(t *testing.T) {
 			own := variant(t, "conv: library", "conv: own")
 			replace(t, filepath.Join(own, "metrics.jsonl"), `"update":30,"loss":4.1`, `"update":30,"loss":4.2`)
 			return []string{own, copied(t)}
-		}, []string{"Our own convolution beside the library's", "Over 6 updates that both report", "from update 30 on by more than a hundredth", "1.00 ×", "mp bench conv --json", "Speed, 1.00 ×"}, "vision transformer beside"},
+		}, []string{"Custom convolution compared with the library convolution", "Over 6 updates that both runs logged", "from update 30 on it exceeds 1 %", "1.00 ×", "mp bench conv --json", "Speed, 1.00 ×"}, "Vision transformer compared with"},
 		{"transformer", func(t *testing.T) []string {
 			vit := variant(t, "model: scenenet", "model: simplevit")
 			replace(t, filepath.Join(vit, "metrics.jsonl"), `"top1":22.5`, `"top1":80`)
 			return []string{vit, variant(t, "model: scenenet", "model: simplenet")}
-		}, []string{"The vision transformer beside the convolutional network", "a difference of +57.50 points", "more than two standard errors"}, "Our own design"},
-		{"own design", func(t *testing.T) []string {
+		}, []string{"Vision transformer compared with the convolutional network", "a difference of +57.50 points", "exceeds two standard errors"}, "Custom model"},
+		{"Custom model", func(t *testing.T) []string {
 			fine := variant(t, "model: scenenet", "model: resnet18")
 			replace(t, filepath.Join(fine, "job.yaml"), `init: ""`, "init: imagenet.safetensors")
 			return []string{copied(t), fine}
-		}, []string{"Our own design beside ResNet-18", "it may be chance", "began with the weights of imagenet.safetensors"}, "Training against attacks beside"},
+		}, []string{"Custom model compared with ResNet-18", "this may be noise", "was initialized from imagenet.safetensors"}, "Adversarial training compared with"},
 		{"failed attacks", func(t *testing.T) []string {
 			hard := variant(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
 			replace(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 12.5, "warnings": ["zero gradients: all"]`)
 			replace(t, filepath.Join(hard, "metrics.jsonl"), `"best":true`, `"best":true,"warnings":["validation: constant predictions: all"],"robust":{"images":20,"top1":15}`)
 			return []string{copied(t), hard}
-		}, []string{"15.00 % robust top-1 under PGD-10", "validation: constant predictions: all", "zero gradients: all", "PGD-10, training (unreliable)", "since the attack has warnings"}, "keeps 12.5 %"},
+		}, []string{"15.00 % robust top-1 under PGD-10", "validation: constant predictions: all", "zero gradients: all", "PGD-10, training (unreliable)", "because the attack has warnings"}, "has 12.5 % robust top-1"},
 		{"against attacks", func(t *testing.T) []string {
 			hard := variant(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
 			replace(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 12.5`)
 			replace(t, filepath.Join(hard, "metrics.jsonl"), `"best":true`, `"best":true,"robust":{"images":20,"loss":3,"top1":15,"top5":40,"clean_top1":60}`)
 			return []string{copied(t), hard}
-		}, []string{"Training against attacks beside training without", "keeps 12.5 % of its images right under attack", "(+10.0 points)", "PGD-10, training | 1/255 | 20 | 60.00 | 15.00 | 25 %"}, "Our own convolution beside"},
+		}, []string{"Adversarial training compared with standard training", "has 12.5 % robust top-1", "(+10.0 points)", "PGD-10, training | 1/255 | 20 | 60.00 | 15.00 | 25 %"}, "Custom convolution compared with"},
 		{"attacked differently", func(t *testing.T) []string {
 			hard := variant(t, "adversarial: none\nadv-eps: \"\"", "adversarial: pgd\nadv-eps: 1/255")
 			replace(t, filepath.Join(hard, "report", "attack", "attack.json"), `"top1": 2.5`, `"top1": 27.5`)
@@ -57,13 +57,13 @@ func TestComparisons(t *testing.T) {
 			replace(t, filepath.Join(hard, "report", "attack", "attack.json"), `"attack": "pgd"`, aimed)
 			replace(t, filepath.Join(natural, "report", "attack", "attack.json"), `"attack": "pgd"`, plain)
 			return []string{natural, hard}
-		}, []string{"since they were not attacked alike (goal)", "pgd, target abbey | 1/255", "checkpoint 0123456789ab, goal abbey, seed 7"}, "+25.0 points"},
-		{"the same", func(t *testing.T) []string { return []string{copied(t), copied(t)} }, []string{"The runs have the same options", "scenenet (2)"}, "Our own convolution beside"},
+		}, []string{"because their attack settings differ (goal)", "pgd, target abbey | 1/255", "checkpoint 0123456789ab, goal abbey, seed 7"}, "+25.0 points"},
+		{"the same", func(t *testing.T) []string { return []string{copied(t), copied(t)} }, []string{"All runs have the same options", "scenenet (2)"}, "Custom convolution compared with"},
 		{"other data", func(t *testing.T) []string {
 			other := copied(t)
 			replace(t, filepath.Join(other, "metrics.jsonl"), `"images":40`, `"images":50`)
 			return []string{copied(t), other}
-		}, []string{"validated on different data sets", "their accuracies cannot be compared"}, "vision transformer"},
+		}, []string{"validated on different datasets", "their accuracies are not comparable"}, "Vision transformer"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			text := textOf(t, htmlOf(t, documentOf(t, c.runs(t)...)))

@@ -70,7 +70,7 @@ func (a attackRow) title() string {
 		text += ", target " + goal
 	}
 	if a.Settings["surrogate_sha256"] != nil {
-		text += ", through another network"
+		text += ", transferred from a surrogate model"
 	}
 	return text
 }
@@ -222,7 +222,7 @@ func (r *Run) image(path, alt string) (Image, bool) {
 	if relative != nil {
 		inside = path
 	}
-	r.remark("Picture `%s` is left out: %s.", filepath.ToSlash(inside), cause(err))
+	r.remark("Skipped image `%s`: %s.", filepath.ToSlash(inside), cause(err))
 	return Image{}, false
 }
 
@@ -230,7 +230,7 @@ func (r *Run) image(path, alt string) (Image, bool) {
 func (r *Run) computedImage(name, alt string) (Image, bool) {
 	local := filepath.FromSlash(name)
 	if !filepath.IsLocal(local) {
-		r.remark("Picture `%s` is left out: it is not in the run's folder.", name)
+		r.remark("Skipped image `%s`: it is outside the run directory.", name)
 		return Image{}, false
 	}
 	return r.image(filepath.Join(r.Directory, checkpoint.ReportFolder, local), alt)
@@ -240,7 +240,7 @@ func (r *Run) computedImage(name, alt string) (Image, bool) {
 func cause(err error) string {
 	switch {
 	case os.IsNotExist(err):
-		return "it is not there"
+		return "file not found"
 	case strings.Contains(err.Error(), "unknown format"):
 		return "it is neither PNG nor JPEG"
 	}

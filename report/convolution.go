@@ -14,7 +14,7 @@ func (b *builder) convolutions() {
 	if own == nil {
 		return
 	}
-	b.section(2, "convolution", "Our own convolution beside the library's")
+	b.section(2, "convolution", "Custom convolution compared with the library convolution")
 	if own.best() == nil || library.best() == nil {
 		b.lacks(nil, "%s and %s cannot be compared: a validation is missing.", own.Name, library.Name)
 		return
@@ -29,7 +29,7 @@ func (b *builder) convolutions() {
 		}
 		loss.Curves = append(loss.Curves, c)
 	}
-	b.plot("Loss of training with our own convolution (dashed) and the library's, at the same updates.", loss)
+	b.plot("Training loss with the custom convolution (dashed) and the library convolution, at the same updates.", loss)
 	b.add(b.parting(own, library))
 	b.layers(own, library)
 	b.causes(own, library)
@@ -81,13 +81,13 @@ func (b *builder) parting(own, library *Run) Block {
 		}
 	}
 	if compared == 0 {
-		return prose("The two runs report no update in common: their losses cannot be compared.")
+		return prose("The two runs have no logged update in common, so their losses cannot be compared.")
 	}
-	text := fmt.Sprintf("Over %s that both report, the losses differ by %.2g of their value at first and %.2g at most", count(compared, "update"), first, most)
+	text := fmt.Sprintf("Over %s that both runs logged, the relative difference in loss is %.2g at first and %.2g at most", count(compared, "update"), first, most)
 	if parts == 0 {
-		return prose("%s: the curves are one within a hundredth.", text)
+		return prose("%s: the curves agree within 1 %%.", text)
 	}
-	return prose("%s; from update %d on by more than a hundredth. Both compute the same sums in another order, so they round differently, and training makes small differences grow.", text, parts)
+	return prose("%s; from update %d on it exceeds 1 %%. The two implementations sum in a different order, so they round differently, and training amplifies small differences.", text, parts)
 }
 
 // layers is what `mp bench conv` measured.
@@ -97,10 +97,10 @@ func (b *builder) layers(own, library *Run) {
 		rows = library.bench
 	}
 	if len(rows) == 0 {
-		b.lacks(nil, "No times layer by layer: run `mp bench conv --json > %s/%s/%s` on a quiet machine.", own.place(), checkpoint.ReportFolder, BenchConvFile)
+		b.lacks(nil, "No per-layer timings: run `mp bench conv --json > %s/%s/%s` on an idle machine.", own.place(), checkpoint.ReportFolder, BenchConvFile)
 		return
 	}
-	t := Table{Caption: "Convolutions one by one, as mp bench conv measures them in turn: our own beside the library's.", Columns: []Column{{"what", false}, {"value", true}, {"unit", false}, {"ratio", true}, {"beside", false}}}
+	t := Table{Caption: "Per-layer timings from mp bench conv: the custom convolution compared with the library convolution.", Columns: []Column{{"benchmark", false}, {"value", true}, {"unit", false}, {"ratio", true}, {"baseline", false}}}
 	for _, r := range rows {
 		beside := "–"
 		if r.Ratio != 0 {
@@ -116,12 +116,19 @@ func (b *builder) causes(own, library *Run) {
 	b.add(Heading{"Causes"})
 	var l List
 	if u, v := own.speed(), library.speed(); u > 0 && v > 0 {
-		l.Items = append(l.Items, spans(fmt.Sprintf("Speed, %s: both end in matrix products of the same size. Ours unfolds patches of the image into columns first, in chunks that stay in the processor's cache or one launch of the GPU, and folds the gradient back; convolutions of one pixel need neither. The library chooses among several ways for each shape. The two runs had the machine at different times: `mp bench conv`, which measures both in turn, judges better.", ratio(u, v))))
+		l.Items = append(l.Items, spans(fmt.Sprintf("Speed, %s: both reduce to matrix products of the same size. The custom convolution first unfolds image "+
+			"patches into columns (im2col), in chunks that fit the CPU cache or one GPU launch, and folds the gradient back; 1×1 convolutions need "+
+			"neither step. The library selects one of several algorithms for each shape. The two runs were timed separately, so `mp bench conv`, which "+
+			"interleaves both, is more reliable.", ratio(u, v))))
 	}
 	if u, v := own.memory(), library.memory(); u > 0 && v > 0 {
-		l.Items = append(l.Items, spans(fmt.Sprintf("Memory, %s: ours keeps the input and the weights for the backward pass, as the library does, and makes patches again, a chunk at a time. Unfolding all images at once, as the textbook does, would hold 12 times the input in SimpleNet's first layer alone.", ratio(float64(u), float64(v)))))
+		l.Items = append(l.Items, spans(fmt.Sprintf("Memory, %s: like the library, the custom convolution saves the input and weights for the backward pass; it "+
+			"recomputes the patches one chunk at a time. Unfolding the whole batch at once would need 12 times the size of the input in SimpleNet's "+
+			"first layer alone.", ratio(float64(u), float64(v)))))
 	}
-	l.Items = append(l.Items, spans("Loss: the same function and the same gradients up to rounding, from the same first weights and the same batches; see the largest difference above."),
-		spans("For comparison, the course's own program on a T4 at batch 256: 4,881 to 6,574 MiB with its own convolution and 3,113 without, 107 to 566 s an epoch and 105 to 155."))
+	l.Items = append(l.Items, spans("Loss: both compute the same function and gradients up to rounding, from the same initial weights and batches; see the "+
+		"largest difference above."),
+		spans("For comparison, the course's reference program on a T4 at batch size 256 uses 4,881 to 6,574 MiB and 107 to 566 s per epoch with its custom "+
+			"convolution, and 3,113 MiB and 105 to 155 s without it."))
 	b.add(l)
 }

@@ -97,7 +97,7 @@ func (c Corrupted) Table() (heading []string, rows [][]string) {
 
 // Chart is top-1 over severity, which is 0 for the images as they are.
 func (c Corrupted) Chart(clean float64) chart.Lines {
-	figure := chart.Lines{XLabel: "severity", YLabel: "top-1, per cent", WholeX: true, FromZero: true, Height: 360}
+	figure := chart.Lines{XLabel: "severity", YLabel: "top-1 (%)", WholeX: true, FromZero: true, Height: 360}
 	curve := func(name string, counts func(CorruptedRow) bool) {
 		figure.Curves = append(figure.Curves, c.curve(strings.ReplaceAll(name, "_", " "), chart.Series(len(figure.Curves)), clean, counts))
 	}
@@ -110,7 +110,7 @@ func (c Corrupted) Chart(clean float64) chart.Lines {
 		curve(name, func(r CorruptedRow) bool { return of(r) == name })
 	}
 	if many {
-		curve("mean of all", every)
+		curve("mean", every)
 	}
 	return figure
 }
@@ -142,21 +142,21 @@ func (b *builder) corrupted() {
 	if !slices.ContainsFunc(b.runs, func(r *Run) bool { return len(measured(r)) > 0 }) {
 		return
 	}
-	b.section(2, "corrupted", "On corrupted images")
+	b.section(2, "corrupted", "Corruption robustness")
 	for _, r := range b.runs {
 		b.part(r, "corrupted")
 		all := measured(r)
 		if len(all) == 0 {
-			b.add(prose("Not measured: `mp evaluate %s --checkpoint %s --corruptions all --out %s` does.", r.data(), r.place(), r.resultsIn("corrupted")))
+			b.add(prose("Not measured: run `mp evaluate %s --checkpoint %s --corruptions all --out %s`.", r.data(), r.place(), r.resultsIn("corrupted")))
 		}
 		for _, m := range all {
 			heading, rows := m.Corruptions.Table()
-			t := Table{Caption: fmt.Sprintf("Top-1%s on corrupted images by severity, per cent. It is %s %% on the same %s as they are.", b.of(r), figure(m.Top1, 1), count(m.Images, "image")), Rows: rows}
+			t := Table{Caption: fmt.Sprintf("Top-1%s on corrupted images by severity (%%). Clean top-1 is %s %% on the same %s.", b.of(r), figure(m.Top1, 1), count(m.Images, "image")), Rows: rows}
 			for i, h := range heading {
 				t.Columns = append(t.Columns, Column{h, i > 0})
 			}
 			b.add(t)
-			b.plot("Top-1 by severity"+b.of(r)+"; severity 0 is of the images as they are.", m.Corruptions.Chart(m.Top1))
+			b.plot("Top-1 by severity"+b.of(r)+"; severity 0 is the clean images.", m.Corruptions.Chart(m.Top1))
 		}
 	}
 	b.corruptedBeside(measured)
@@ -165,7 +165,7 @@ func (b *builder) corrupted() {
 // corruptedBeside draws the mean over all corruptions of runs that were shown the same images.
 func (b *builder) corruptedBeside(measured func(*Run) []Measured) {
 	var first *Measured
-	c := chart.Lines{XLabel: "severity", YLabel: "top-1, per cent", WholeX: true, FromZero: true, Height: 360}
+	c := chart.Lines{XLabel: "severity", YLabel: "top-1 (%)", WholeX: true, FromZero: true, Height: 360}
 	for _, r := range b.runs {
 		for _, m := range measured(r) {
 			if first == nil {
@@ -178,7 +178,7 @@ func (b *builder) corruptedBeside(measured func(*Run) []Measured) {
 		}
 	}
 	if len(c.Curves) > 1 {
-		b.section(3, "corrupted-beside", "Side by side")
-		b.plot("Mean top-1 over all corruptions by severity, of the runs that were shown the same images.", c)
+		b.section(3, "corrupted-beside", "Comparison")
+		b.plot("Mean top-1 over all corruptions by severity, for runs evaluated on the same images.", c)
 	}
 }

@@ -31,7 +31,7 @@ func TestReportHasCorruptedImages(t *testing.T) {
 	}{{"SUM", true}, {"of other images", false}} {
 		first, second := withResult(t, copied(t), "corrupted", result), withResult(t, copied(t), "corrupted", strings.Replace(result, "SUM", c.other, 1))
 		text := textOf(t, htmlOf(t, documentOf(t, first, second)))
-		for _, want := range []string{"It is 50.0 % on the same 40 images as they are", "corruption | 1 | 5 | mean", "gaussian noise | 40.0 | 10.0 | 25.0", "fog | 30.0 | 20.0 | 25.0", "mean | 35.0 | 15.0 | 25.0", "Top-1 by severity"} {
+		for _, want := range []string{"Clean top-1 is 50.0 % on the same 40 images", "corruption | 1 | 5 | mean", "gaussian noise | 40.0 | 10.0 | 25.0", "fog | 30.0 | 20.0 | 25.0", "mean | 35.0 | 15.0 | 25.0", "Top-1 by severity"} {
 			if !strings.Contains(text, want) {
 				t.Errorf("no %q in\n%s", want, text)
 			}
@@ -40,7 +40,7 @@ func TestReportHasCorruptedImages(t *testing.T) {
 			t.Errorf("images %s: the runs stand in one figure: %v, want %v", c.other, got, c.want)
 		}
 	}
-	if text := textOf(t, htmlOf(t, documentOf(t, copied(t)))); strings.Contains(text, "On corrupted images") {
+	if text := textOf(t, htmlOf(t, documentOf(t, copied(t)))); strings.Contains(text, "Corruption robustness") {
 		t.Error("a run without results has a chapter on them")
 	}
 }
@@ -52,7 +52,7 @@ func TestCurvesOfCorruptions(t *testing.T) {
 		c.Rows = append(c.Rows, CorruptedRow{Corruption: name, Group: "group " + fmt.Sprint(i%2), Severity: 1, Top1: float64(10 * i)})
 	}
 	curves := c.Chart(80).Curves
-	if len(curves) != 3 || curves[2].Name != "mean of all" || !slices.Equal(curves[2].Points, [][2]float64{{0, 80}, {1, 30}}) || !slices.Equal(curves[1].Points, [][2]float64{{0, 80}, {1, 30}}) {
+	if len(curves) != 3 || curves[2].Name != "mean" || !slices.Equal(curves[2].Points, [][2]float64{{0, 80}, {1, 30}}) || !slices.Equal(curves[1].Points, [][2]float64{{0, 80}, {1, 30}}) {
 		t.Errorf("of seven corruptions: %+v", curves)
 	}
 	c.Rows = c.Rows[:6]
@@ -64,7 +64,7 @@ func TestCurvesOfCorruptions(t *testing.T) {
 func TestReportHasCertifiedRadii(t *testing.T) {
 	run := withResult(t, copied(t), "certified", `{"images":40,"top1":50,"smoothing":{"sigma":0.25,"n0":64,"n":1000,"alpha":0.001,"abstained":12.5,"curve":[{"radius":0,"top1":45},{"radius":0.125,"top1":30}],"images":[]}}`)
 	text := textOf(t, htmlOf(t, documentOf(t, run)))
-	for _, want := range []string{"Certified radii", "per cent of 40 images", "1000 copies with noise of 0.25", "0.125 | 30.0", "Certified top-1 by radius"} {
+	for _, want := range []string{"Certified radii", "in % of 40 images", "1000 noisy copies (sigma 0.25)", "0.125 | 30.0", "Certified top-1 by radius"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
@@ -86,19 +86,19 @@ func TestOverfittingIsTheHeadline(t *testing.T) {
 	if key := d.Keys[0]; key.Value != "Overfitted" || !strings.Contains(key.Label, "epoch 3") {
 		t.Errorf("the first figure is %+v", key)
 	}
-	if text := textOf(t, htmlOf(t, d)); !strings.Contains(text, "epoch 3 overfitted catastrophically, and hardly resisted an attack any more") {
+	if text := textOf(t, htmlOf(t, d)); !strings.Contains(text, "epoch 3 overfitted catastrophically, and lost almost all of its robustness") {
 		t.Errorf("no word of it in\n%s", text)
 	}
 }
 
 func TestReportHasTheVerdict(t *testing.T) {
 	run := copied(t)
-	verdict := `{"holds":false,"time":"2026-01-02T03:04:05Z","updates":7,"recorded":35,"checks":[{"what":"updates 1 to 7","seconds":12,"problems":["other weights after update 7"]}]}`
+	verdict := `{"holds":false,"time":"2026-01-02T03:04:05Z","updates":7,"recorded":35,"checks":[{"what":"updates 1 to 7","seconds":12,"problems":["different weights after update 7"]}]}`
 	if err := os.WriteFile(filepath.Join(run, "verify.json"), []byte(verdict), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	text := textOf(t, htmlOf(t, documentOf(t, run)))
-	for _, want := range []string{"The run does not hold", "7 of 35 updates were computed again", "updates 1 to 7 | 12 s | other weights after update 7"} {
+	for _, want := range []string{"Verification failed", "7 of 35 updates were replayed", "updates 1 to 7 | 12 s | different weights after update 7"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}

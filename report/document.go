@@ -2,6 +2,7 @@ package report
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 	"time"
 
@@ -127,13 +128,20 @@ func (Note) block()    {}
 // spans reads a text whose code stands between back quotes.
 func spans(text string) []Span {
 	var out []Span
-	for i, part := range strings.Split(text, "`") {
-		if part != "" {
-			out = append(out, Span{Text: part, Code: i%2 == 1})
+	for code := false; text != ""; code = !code {
+		part, rest, _ := strings.Cut(text, "`")
+		if command := quotedCommand.FindString(text); code && command != "" {
+			part, rest = command[:len(command)-1], text[len(command):]
+		}
+		if text = rest; part != "" {
+			out = append(out, Span{Text: part, Code: code})
 		}
 	}
 	return out
 }
+
+// quotedCommand matches a suggested command up to its closing backtick. A backtick in a quoted path does not close it.
+var quotedCommand = regexp.MustCompile(`^mp (?:'[^']*'|\\'|[^'\x60])*\x60`)
 
 func prose(format string, args ...any) Prose { return Prose{spans(fmt.Sprintf(format, args...))} }
 

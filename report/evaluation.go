@@ -170,16 +170,16 @@ func (e *Evaluation) check() error {
 	n := len(e.Classes)
 	for _, c := range e.Cells {
 		if c.True < 0 || c.True >= n || c.Said < 0 || c.Said >= n || c.Count < 0 {
-			return fmt.Errorf("a cell of classes %d and %d among %d", c.True, c.Said, n)
+			return fmt.Errorf("confusion matrix cell (%d, %d) is out of range for %d classes", c.True, c.Said, n)
 		}
 	}
 	for _, p := range e.Pairs {
 		if p.A < 0 || p.A >= n || p.B < 0 || p.B >= n {
-			return fmt.Errorf("a pair of classes %d and %d among %d", p.A, p.B, n)
+			return fmt.Errorf("class pair (%d, %d) is out of range for %d classes", p.A, p.B, n)
 		}
 		for _, m := range p.Pictures {
 			if m.True < 0 || m.True >= n || m.Said < 0 || m.Said >= n {
-				return fmt.Errorf("a picture of classes %d and %d among %d", m.True, m.Said, n)
+				return fmt.Errorf("an image's classes (%d, %d) are out of range for %d classes", m.True, m.Said, n)
 			}
 		}
 	}
@@ -189,7 +189,7 @@ func (e *Evaluation) check() error {
 func (s *Saliency) check() error {
 	for _, m := range s.Images {
 		if m.True >= len(s.Classes) || m.Said < 0 || m.Said >= len(s.Classes) || len(m.Maps) != len(s.Methods) {
-			return fmt.Errorf("picture %s has class %d said among %d, and %d maps of %d methods", m.Name, m.Said, len(s.Classes), len(m.Maps), len(s.Methods))
+			return fmt.Errorf("image %s has predicted class %d of %d, and %d maps for %d methods", m.Name, m.Said, len(s.Classes), len(m.Maps), len(s.Methods))
 		}
 	}
 	return nil
@@ -238,7 +238,7 @@ func readJSON(path string, v any) (bool, error) {
 		return false, err
 	}
 	if err := json.Unmarshal(text, v); err != nil {
-		return false, fmt.Errorf("damaged or of another program: %w", err)
+		return false, fmt.Errorf("corrupt or not written by mp: %w", err)
 	}
 	return true, nil
 }

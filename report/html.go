@@ -31,7 +31,7 @@ func (d *Document) HTML(w io.Writer) error {
 		"inc": func(i int) int { return i + 1 },
 	}).Parse(pageTemplate)
 	if err != nil {
-		return fmt.Errorf("read the page's template: %w", err)
+		return fmt.Errorf("read the HTML template: %w", err)
 	}
 	var b bytes.Buffer
 	err = page.Execute(&b, struct {
@@ -93,5 +93,5 @@ func kind(b Block) string {
 		}
 		return "missing"
 	}
-	panic(fmt.Sprintf("report: no way to write a %T", b))
+	panic(fmt.Sprintf("report: cannot write a %T as HTML", b))
 }

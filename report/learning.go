@@ -13,11 +13,11 @@ import (
 
 // learning is the chapter on the course of training.
 func (b *builder) learning() {
-	b.section(2, "learning", "How it learned")
+	b.section(2, "learning", "Training curves")
 	known := false
 	for _, r := range b.runs {
 		if len(r.epochs) == 0 && len(r.validations) == 0 {
-			b.lacks(r, "No epoch is recorded: `%s` is missing or holds none.", checkpoint.MetricsFile)
+			b.lacks(r, "No epoch is recorded: `%s` is missing or contains none.", checkpoint.MetricsFile)
 			continue
 		}
 		known = true
@@ -37,9 +37,9 @@ func (b *builder) learning() {
 			all[c.name] = f
 		}
 	}
-	b.plot("Top-1 accuracy by epoch. Training is measured on varied images while the weights change, validation on whole images after the epoch.", all[figureTop1])
-	b.plot("Loss by epoch. With label smoothing, mixed images or attacks the training's loss is of another kind than the validation's.", all[figureLoss])
-	b.plot("Top-1 accuracy by epoch on attacked images that the run does not train on: they are held out.", all[figureRobust])
+	b.plot("Top-1 accuracy by epoch. Training accuracy is measured on augmented images during the epoch, validation accuracy on unaugmented images after it.", all[figureTop1])
+	b.plot("Loss by epoch. With label smoothing, mixup, CutMix or adversarial training, the training loss is not comparable with the validation loss.", all[figureLoss])
+	b.plot("Robust top-1 accuracy by epoch, on held-out training images.", all[figureRobust])
 	b.stepCurves()
 	for _, r := range b.runs {
 		if len(r.epochs)+len(r.validations) > 0 {
@@ -66,9 +66,9 @@ type epochFigure struct {
 // epochCurves are the run's figures by epoch: validation in an ink, training dashed; names begin with prefix. A run alone has
 // another ink for training.
 func (r *Run) epochCurves(ink chart.Ink, prefix string) []epochFigure {
-	top1 := chart.Lines{XLabel: "epoch", YLabel: "top-1, per cent", WholeX: true, FromZero: true, Height: 300}
+	top1 := chart.Lines{XLabel: "epoch", YLabel: "top-1 (%)", WholeX: true, FromZero: true, Height: 300}
 	loss := chart.Lines{XLabel: "epoch", YLabel: "loss (cross-entropy)", WholeX: true}
-	robust := chart.Lines{XLabel: "epoch", YLabel: "top-1 under attack, per cent", WholeX: true, FromZero: true}
+	robust := chart.Lines{XLabel: "epoch", YLabel: "robust top-1 (%)", WholeX: true, FromZero: true}
 	val := chart.Curve{Name: prefix + "validation", Ink: ink, Dots: len(r.validations) <= 40}
 	train := chart.Curve{Name: prefix + "training", Ink: ink, Dashed: true}
 	if prefix == "" {
@@ -117,7 +117,7 @@ func (b *builder) stepCurves() {
 // epochTable has a row an epoch, training and validation side by side.
 func (b *builder) epochTable(r *Run) {
 	t := Table{Caption: "Training and validation by epoch" + b.of(r) + ". The best epoch is marked.", Columns: []Column{
-		{"epoch", true}, {"train top-1", true}, {"train top-5", true}, {"train loss", true}, {"val top-1", true}, {"val top-5", true}, {"val loss", true}, {"attacked", true}, {"images/s", true}, {"time", true},
+		{"epoch", true}, {"train top-1", true}, {"train top-5", true}, {"train loss", true}, {"val top-1", true}, {"val top-5", true}, {"val loss", true}, {"robust top-1", true}, {"images/s", true}, {"time", true},
 	}}
 	rows, order := map[int][]string{}, []int{}
 	row := func(epoch int) []string {
@@ -164,10 +164,10 @@ func (b *builder) of(r *Run) string {
 func (r *Run) cost() string {
 	text := ""
 	if s := r.epochSeconds(); s > 0 {
-		text = fmt.Sprintf("An epoch's training took %s (median), %s images a second over all epochs.", span(s), rate(r.speed()))
+		text = fmt.Sprintf("Training took %s per epoch (median), at %s images per second overall.", span(s), rate(r.speed()))
 	}
 	if m := r.memory(); m > 0 {
-		text += fmt.Sprintf(" The most memory that a reported step saw is %s.", mebibytes(m))
+		text += fmt.Sprintf(" Peak memory over the logged steps was %s.", mebibytes(m))
 	}
 	wait, n := 0., 0
 	for _, s := range r.steps {
@@ -176,7 +176,7 @@ func (r *Run) cost() string {
 		}
 	}
 	if n > 0 {
-		text += fmt.Sprintf(" %s %% of the time of its steps was spent waiting for images.", figure(100*wait/float64(n), 1))
+		text += fmt.Sprintf(" %s %% of the step time was spent waiting for data.", figure(100*wait/float64(n), 1))
 	}
 	return text
 }

@@ -10,7 +10,7 @@ import (
 
 // looking is the chapter on where networks look.
 func (b *builder) looking() {
-	b.section(2, "looking", "Where it looks")
+	b.section(2, "looking", "Saliency maps")
 	together := b.together()
 	if together {
 		b.mapsBeside()
@@ -22,7 +22,7 @@ func (b *builder) looking() {
 				b.maps(r, s)
 			}
 		} else {
-			b.lacks(r, "No saliency maps: run `mp report %s` where the images are, without `--no-compute`.", r.place())
+			b.lacks(r, "No saliency maps: run `mp report %s` on a machine that has the dataset, without `--no-compute`.", r.place())
 		}
 		b.scores(r)
 	}
@@ -48,7 +48,8 @@ const shownBeside = 6
 func (b *builder) mapsBeside() {
 	first := b.runs[0]
 	for k, method := range first.saliency.Methods {
-		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("The same images, and where each run's %s looks by %s. Below an image what is true; below a map whose it is, and what that network says.", first.saliency.checkpoint(), method)}
+		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("Maps of each run's %s on the same images, computed with %s. Images are labelled with the "+
+			"true class, maps with the run and its prediction.", first.saliency.checkpoint(), method)}
 		for i, m := range first.saliency.Images[:min(shownBeside, len(first.saliency.Images))] {
 			truth := "?"
 			if m.True >= 0 {
@@ -59,9 +60,9 @@ func (b *builder) mapsBeside() {
 			for _, r := range b.runs {
 				m := r.saliency.Images[i]
 				said := spoken(r.saliency.Classes[m.Said])
-				over, found := r.computedImage(m.Maps[k], fmt.Sprintf("Where %s looks in it by %s, saying %s", r.Name, method, said))
+				over, found := r.computedImage(m.Maps[k], fmt.Sprintf("Map of %s computed with %s, predicting %s", r.Name, method, said))
 				ok = ok && found
-				tiles = append(tiles, Tile{over, r.Name, fmt.Sprintf("said %s, %.0f\u00a0%%", said, 100*m.Sure)})
+				tiles = append(tiles, Tile{over, r.Name, fmt.Sprintf("predicted %s, %.0f %%", said, 100*m.Sure)})
 			}
 			if ok {
 				g.Tiles = append(g.Tiles, tiles...)
@@ -78,7 +79,7 @@ func (b *builder) maps(r *Run, s *Saliency) {
 	per := 1 + len(s.Methods)
 	g := Gallery{Columns: per * max(1, 6/per)}
 	shares := "red where it exceeds twice its mean"
-	g.Caption = fmt.Sprintf("Where the %s looks%s in %s: %s. Saliency is the gradient of the loss of its own choice, the largest of its channels, %s.", s.checkpoint(), b.of(r), s.images(), joined(s.Methods), shares)
+	g.Caption = fmt.Sprintf("Attribution maps of the %s%s on %s: %s. Saliency is the gradient of the loss for the predicted class (maximum over channels), %s.", s.checkpoint(), b.of(r), s.images(), joined(s.Methods), shares)
 	for _, m := range s.Images {
 		truth := "?"
 		if m.True >= 0 {
@@ -89,9 +90,9 @@ func (b *builder) maps(r *Run, s *Saliency) {
 		if !ok {
 			continue
 		}
-		tiles := []Tile{{picture, truth, fmt.Sprintf("said %s, %.0f\u00a0%%", said, 100*m.Sure)}}
+		tiles := []Tile{{picture, truth, fmt.Sprintf("predicted %s, %.0f %%", said, 100*m.Sure)}}
 		for i, file := range m.Maps {
-			over, ok := r.computedImage(file, fmt.Sprintf("Where the network looks in it by %s, saying %s", s.Methods[i], said))
+			over, ok := r.computedImage(file, fmt.Sprintf("Map computed with %s, predicting %s", s.Methods[i], said))
 			if !ok {
 				break
 			}
@@ -108,7 +109,9 @@ func (b *builder) maps(r *Run, s *Saliency) {
 
 // scores is how far the maps can be believed, where `mp explain --scores` measured it.
 func (b *builder) scores(r *Run) {
-	t := Table{Caption: "How far to believe the maps" + b.of(r) + ": deletion, area under the label's probability as pixels go (small is good); insertion, as they come (large is good); infidelity, squared error of what small noise does to the logit (small is good).",
+	t := Table{Caption: "Faithfulness of the maps" + b.of(r) + ". Deletion: area under the label's probability as pixels are removed (lower is better). " +
+		"Insertion: the same as pixels are added (higher is better). Infidelity: squared error in predicting the effect of small noise on the logit " +
+		"(lower is better).",
 		Columns: []Column{{"method", false}, {"images", true}, {"deletion", true}, {"insertion", true}, {"infidelity", true}}}
 	value := func(v *float64) string {
 		if v == nil {
@@ -125,5 +128,5 @@ func (b *builder) scores(r *Run) {
 		b.add(t)
 		return
 	}
-	b.lacks(r, "No scores of the maps: run `mp explain %s --checkpoint %s --method saliency,gradcam --scores --out %s/%s/explain`.", r.data(), r.place(), r.place(), checkpoint.ReportFolder)
+	b.lacks(r, "No faithfulness scores: run `mp explain %s --checkpoint %s --method saliency,gradcam --scores --out %s/%s/explain`.", r.data(), r.place(), r.place(), checkpoint.ReportFolder)
 }

@@ -8,24 +8,26 @@ import (
 
 // mistakes is the chapter on what is taken for what.
 func (b *builder) mistakes() {
-	b.section(2, "mistakes", "What it gets wrong")
+	b.section(2, "mistakes", "Error analysis")
 	for _, r := range b.runs {
 		e := r.evaluation
 		b.part(r, "mistakes")
 		if e == nil {
-			b.lacks(r, "No confusion matrix and no confused pairs: run `mp report %s` where the images are, without `--no-compute`; `--data DIR` names their folder.", r.place())
+			b.lacks(r, "No confusion matrix or confused pairs: run `mp report %s` on a machine that has the dataset, without `--no-compute`; `--data DIR` sets "+
+				"its location.", r.place())
 			continue
 		}
 		b.add(prose("The %s on %s: top-1 %s %%, top-5 %s %%, loss %s.", e.checkpoint(), e.images(), percent(e.Top1), percent(e.Top5), figure(e.Loss, 4)))
 		if e.Input != "" {
-			b.add(prose("The network's input: %s.", e.Input))
+			b.add(prose("Model input: %s.", e.Input))
 		}
 		var names []string
 		for _, c := range e.Classes {
 			names = append(names, spoken(c))
 		}
 		b.classTable(r)
-		b.add(Plot{Figure: ConfusionChart(names, e.Cells), Caption: "Confusion matrix" + b.of(r) + ": rows are what is true, columns what the network says; the darker, the larger the share of the row. On the diagonal it is right."})
+		b.add(Plot{Figure: ConfusionChart(names, e.Cells), Caption: "Confusion matrix" + b.of(r) + ": rows are true classes, columns are predicted classes, and " +
+			"darker cells are a larger fraction of the row. Correct predictions are on the diagonal."})
 		b.pairs(r)
 	}
 }
@@ -60,8 +62,8 @@ func (b *builder) classTable(r *Run) {
 		}
 		return fmt.Sprintf("%s (%d)", spoken(e.Classes[at]), best)
 	}
-	t := Table{Caption: "The classes recognised most and least often" + b.of(r) + ", per cent of their images, and what the latter are taken for most often.",
-		Columns: []Column{{"most often", false}, {"right", true}, {"least often", false}, {"right", true}, {"taken for", false}}}
+	t := Table{Caption: "Classes with the highest and lowest accuracy" + b.of(r) + " (%), and the most frequent wrong prediction for the latter.",
+		Columns: []Column{{"best classes", false}, {"top-1", true}, {"worst classes", false}, {"top-1", true}, {"confused with", false}}}
 	for i := range n {
 		most, least := known[i], known[len(known)-1-i]
 		t.Rows = append(t.Rows, []string{spoken(e.Classes[most.i]), figure(most.recall, 0), spoken(e.Classes[least.i]), figure(least.recall, 0), instead(least.i)})
@@ -76,17 +78,18 @@ func (b *builder) pairs(r *Run) {
 		b.add(prose("No two classes are confused."))
 		return
 	}
-	t := Table{Caption: "The most confused pairs of classes" + b.of(r) + ", in images.", Columns: []Column{{"class", false}, {"and class", false}, {"first taken for second", true}, {"second taken for first", true}, {"both", true}}}
+	t := Table{Caption: "Most confused class pairs" + b.of(r) + ", in numbers of images.", Columns: []Column{{"class A", false}, {"class B", false}, {"A predicted as B", true}, {"B predicted as A", true}, {"total", true}}}
 	for _, p := range e.Pairs {
 		t.Rows = append(t.Rows, []string{spoken(e.Classes[p.A]), spoken(e.Classes[p.B]), fmt.Sprint(p.AsB), fmt.Sprint(p.AsA), fmt.Sprint(p.AsB + p.AsA)})
 	}
 	b.add(t)
-	g := Gallery{Columns: 6, Caption: "Images of these pairs, of each class those of which it was surest though it erred" + b.of(r) + ". Below each what is true, and what the network says with which probability."}
+	g := Gallery{Columns: 6, Caption: "The most confident errors for these pairs" + b.of(r) + ". Each image is labelled with its true class, the " +
+		"predicted class and its probability."}
 	for _, p := range e.Pairs {
 		for _, m := range p.Pictures {
 			truth, said := spoken(e.Classes[m.True]), spoken(e.Classes[m.Said])
-			if picture, ok := r.computedImage(m.File, fmt.Sprintf("An image of %s taken for %s", truth, said)); ok {
-				g.Tiles = append(g.Tiles, Tile{picture, truth, fmt.Sprintf("said %s, %.0f\u00a0%%", said, 100*m.Sure)})
+			if picture, ok := r.computedImage(m.File, fmt.Sprintf("An image of %s classified as %s", truth, said)); ok {
+				g.Tiles = append(g.Tiles, Tile{picture, truth, fmt.Sprintf("predicted %s, %.0f %%", said, 100*m.Sure)})
 			}
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 // inShort is the first chapter: what came out.
 func (b *builder) inShort() {
-	b.section(2, "in-short", "In short")
+	b.section(2, "in-short", "Summary")
 	if b.several() {
 		b.doc.Title = fmt.Sprintf("%d runs compared", len(b.runs))
 		var names []string
@@ -40,14 +40,14 @@ func (b *builder) inShort() {
 func sentence(r *Run) string {
 	text := r.option("model")
 	if text == "" {
-		return "a run whose job is not known"
+		return "a run with unknown options"
 	}
 	text += ", "
 	if r.option("conv") == "own" {
-		text += "own convolution, "
+		text += "custom convolution, "
 	}
 	if r.adversarial() {
-		text += fmt.Sprintf("trained against %s, ", r.option("adversarial"))
+		text += fmt.Sprintf("adversarial training with %s, ", r.option("adversarial"))
 	}
 	return text + fmt.Sprintf("recipe %s, %s epochs", r.option("recipe"), r.option("epochs"))
 }
@@ -72,11 +72,11 @@ func (b *builder) keys() {
 	if v.Robust != nil {
 		b.doc.Keys = append(b.doc.Keys, Key{percent(v.Robust.Top1), "%", "top-1 under " + v.Robust.Threat() + of})
 	}
-	b.doc.Keys = append(b.doc.Keys, Key{percent(v.Top1), "%", "best validation top-1" + of}, Key{percent(v.Top5), "%", "top-5 of the same epoch"})
+	b.doc.Keys = append(b.doc.Keys, Key{percent(v.Top1), "%", "best validation top-1" + of}, Key{percent(v.Top5), "%", "top-5 at that epoch"})
 	if b.several() {
 		return
 	}
-	b.doc.Keys = append(b.doc.Keys, Key{fmt.Sprint(v.Epoch), fmt.Sprintf("of %d", v.Epochs), "the best epoch"})
+	b.doc.Keys = append(b.doc.Keys, Key{fmt.Sprint(v.Epoch), fmt.Sprintf("of %d", v.Epochs), "best epoch"})
 	if s := r.seconds(); s > 0 {
 		b.doc.Keys = append(b.doc.Keys, Key{span(s), "", "training and validation"})
 	}
@@ -101,40 +101,40 @@ func (b *builder) finding(r *Run) [][]Span {
 	v := r.best()
 	if n := len(r.validations); v == nil && n > 0 && r.adversarial() {
 		last := r.validations[n-1]
-		return [][]Span{spans(fmt.Sprintf("%s: there is no best checkpoint yet, since eps has not reached its final value after epoch %d of %d; clean top-1 is %s %%.", r.Name, last.Epoch, last.Epochs, percent(last.Top1)))}
+		return [][]Span{spans(fmt.Sprintf("%s: no best checkpoint yet, because eps has not reached its final value after epoch %d of %d; clean top-1 is %s %%.", r.Name, last.Epoch, last.Epochs, percent(last.Top1)))}
 	}
 	if v == nil {
-		b.missing = append(b.missing, r.Name+": no validation is recorded: the run ended before its first epoch did, or its files were lost.")
+		b.missing = append(b.missing, r.Name+": no validation is recorded; the run stopped during its first epoch, or its files were lost.")
 		if e := r.evaluation; e != nil {
-			return [][]Span{spans(fmt.Sprintf("%s: %s %% top-1 and %s %% top-5 on %s, as evaluated for this report; no validation of the training is recorded.", r.Name, percent(e.Top1), percent(e.Top5), e.images()))}
+			return [][]Span{spans(fmt.Sprintf("%s: %s %% top-1 and %s %% top-5 on %s, as evaluated for this report; no validation was recorded during training.", r.Name, percent(e.Top1), percent(e.Top5), e.images()))}
 		}
 		return [][]Span{spans(fmt.Sprintf("%s: no validation is recorded, so there is no result.", r.Name))}
 	}
 	text := fmt.Sprintf("%s: %s %% top-1 and %s %% top-5 on %s after epoch %d of %d", r.Name, percent(v.Top1), percent(v.Top5), count(v.Images, "validation image"), v.Epoch, v.Epochs)
 	text += fmt.Sprintf(" (± %s, one standard error).", figure(standardError(v.Top1, v.Images), 2))
 	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
-		text += fmt.Sprintf(" The run has done %d of its %d epochs.", last.Epoch, last.Epochs)
+		text += fmt.Sprintf(" The run has completed %d of %d epochs.", last.Epoch, last.Epochs)
 	} else if e := r.lastEpoch(); e != nil && last.Update == e.Update && r.headline == "" {
 		gap := e.Top1 - last.Top1
 		switch {
 		case gap > 5:
-			text += fmt.Sprintf(" At the end it is right %s points more often on the images it learns from: it overfits.", figure(gap, 1))
+			text += fmt.Sprintf(" Final training accuracy is %s points above validation accuracy: the model overfits.", figure(gap, 1))
 		case gap < -5:
-			text += fmt.Sprintf(" At the end it is right %s points less often on the varied images it learns from: it is held back, not overfitted.", figure(-gap, 1))
+			text += fmt.Sprintf(" Final training accuracy, on augmented images, is %s points below validation accuracy: the model does not overfit.", figure(-gap, 1))
 		default:
-			text += " At the end training and validation are level within five points."
+			text += " Final training and validation accuracy are within five points of each other."
 		}
 	}
 	out := append(r.robustFindings(v), spans(text))
 	if r.headline != "" {
-		out = append([][]Span{spans(fmt.Sprintf("%s: %s, and hardly resisted an attack any more.", r.Name, r.headline))}, out...)
+		out = append([][]Span{spans(fmt.Sprintf("%s: %s, and lost almost all of its robustness.", r.Name, r.headline))}, out...)
 	}
 	e := r.evaluation
 	if e == nil {
 		return out
 	}
 	if e.Images == v.Images && math.Abs(e.Top1-v.Top1) > .5 || e.Weights == checkpoint.WeightsLast || e.Split != "" && e.Split != "val" {
-		out = append(out, spans(fmt.Sprintf("%s: evaluated again for this report on %s, the %s has %s %%; training said %s %%.", r.Name, e.images(), e.checkpoint(), percent(e.Top1), percent(v.Top1))))
+		out = append(out, spans(fmt.Sprintf("%s: re-evaluated for this report on %s, the %s has %s %% top-1; the training log has %s %%.", r.Name, e.images(), e.checkpoint(), percent(e.Top1), percent(v.Top1))))
 	}
 	for _, w := range e.Warnings {
 		out = append(out, []Span{{Text: r.Name + ": warning: " + w + "."}})
@@ -181,8 +181,8 @@ type lastEpoch struct {
 
 // glance is a table of all runs.
 func (b *builder) glance() {
-	t := Table{Caption: "The runs at a glance: validation of the best epoch.", Columns: []Column{
-		{"run", false}, {"model", false}, {"conv", false}, {"epochs", true}, {"best", true}, {"top-1", true}, {"top-5", true}, {"loss", true}, {"attacked top-1", true}, {"images/s", true}, {"memory", true}, {"time", true},
+	t := Table{Caption: "Validation results at each run's best epoch.", Columns: []Column{
+		{"run", false}, {"model", false}, {"conv", false}, {"epochs", true}, {"best", true}, {"top-1", true}, {"top-5", true}, {"loss", true}, {"robust top-1", true}, {"images/s", true}, {"memory", true}, {"time", true},
 	}}
 	for i, r := range b.runs {
 		row := []string{r.Name, r.option("model"), r.option("conv"), r.option("epochs"), "–", "–", "–", "–", "–", rate(r.speed()), mebibytes(r.memory()), "–"}

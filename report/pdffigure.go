@@ -65,7 +65,7 @@ func (s *setter) register(m Image) string {
 	if kind == "png" { // one with more than the library reads, such as interlacing, is written anew
 		decoded, _, err := image.Decode(bytes.NewReader(content))
 		if err != nil {
-			s.pdf.SetError(fmt.Errorf("decode picture: %w", err))
+			s.pdf.SetError(fmt.Errorf("decode image: %w", err))
 			return ""
 		}
 		flat := image.NewRGBA(decoded.Bounds())
@@ -73,7 +73,7 @@ func (s *setter) register(m Image) string {
 		draw.Draw(flat, flat.Bounds(), decoded, decoded.Bounds().Min, draw.Over)
 		var b bytes.Buffer
 		if err := png.Encode(&b, flat); err != nil {
-			s.pdf.SetError(fmt.Errorf("encode picture: %w", err))
+			s.pdf.SetError(fmt.Errorf("encode image: %w", err))
 			return ""
 		}
 		content = b.Bytes()

@@ -9,7 +9,7 @@ import (
 
 // way is the chapter on what happened while the runs were computed.
 func (b *builder) way() {
-	b.section(2, "way", "What happened on the way")
+	b.section(2, "way", "Faults and interruptions")
 	for _, r := range b.runs {
 		b.part(r, "way")
 		if len(r.told) == 0 && r.goodput == nil && r.start == nil {
@@ -20,20 +20,20 @@ func (b *builder) way() {
 		for _, w := range r.workers {
 			workers[w.Worker] = true
 		}
-		text := "No fault and no interruption is recorded."
+		text := "No faults or interruptions were recorded."
 		if len(r.told) > 0 {
 			text = fmt.Sprintf("%s recorded.", count(len(r.told), "event"))
 		}
 		if len(workers) > 0 {
-			text = fmt.Sprintf("Computed by %s. ", count(len(workers), "worker")) + text
+			text = fmt.Sprintf("Trained by %s. ", count(len(workers), "worker")) + text
 		}
 		if r.resumes > 0 {
 			text += fmt.Sprintf(" The run was resumed %s.", times(r.resumes))
 		}
 		if g := r.goodput; g != nil && g.WallSeconds > 0 {
-			text += fmt.Sprintf(" %s %% of the time of its steps was spent on work that counts.", figure(100*g.Share, 1))
+			text += fmt.Sprintf(" Goodput was %s %%.", figure(100*g.Share, 1))
 			if g.Faults > 0 {
-				text += fmt.Sprintf(" %s: noticed after %s, next update after %s (medians).", count(g.Faults, "fault"), span(g.DetectMedian), span(g.RecoverMedian))
+				text += fmt.Sprintf(" %s: detected after %s, next update after %s (medians).", count(g.Faults, "fault"), span(g.DetectMedian), span(g.RecoverMedian))
 			}
 		}
 		b.add(prose("%s", text))
@@ -41,7 +41,7 @@ func (b *builder) way() {
 			continue
 		}
 		const most = 25
-		t := Table{Caption: "Events" + b.of(r) + ", UTC.", Columns: []Column{{"time", false}, {"what", false}}}
+		t := Table{Caption: "Events" + b.of(r) + ", UTC.", Columns: []Column{{"time", false}, {"event", false}}}
 		for _, e := range r.told[:min(most, len(r.told))] {
 			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), e.text})
 		}
@@ -64,8 +64,8 @@ func times(n int) string {
 
 // repeat is the chapter on the environment and on how to do it all again.
 func (b *builder) repeat() {
-	b.section(2, "repeat", "Environment, and how to repeat it")
-	t := Table{Caption: "Where the runs were computed, as their events say.", Columns: []Column{{"run", false}, {"began", false}, {"device", false}, {"precision", false}, {"seed", true}, {"program", false}}}
+	b.section(2, "repeat", "Environment and reproduction")
+	t := Table{Caption: "Training environment, from the event logs.", Columns: []Column{{"run", false}, {"started", false}, {"device", false}, {"precision", false}, {"seed", true}, {"version", false}}}
 	for _, r := range b.runs {
 		row := []string{r.Name, "–", "–", r.option("precision"), r.option("seed"), "–"}
 		if !r.began.IsZero() {
@@ -79,16 +79,17 @@ func (b *builder) repeat() {
 	b.add(t)
 	b.verified()
 	if len(b.machine) > 0 {
-		m := Table{Caption: "Where this report was made.", Columns: []Column{{"what", false}, {"which", false}}}
+		m := Table{Caption: "Environment in which this report was generated.", Columns: []Column{{"component", false}, {"value", false}}}
 		for _, f := range b.machine {
 			m.Rows = append(m.Rows, []string{f.Name, f.Value})
 		}
 		b.add(m)
 	}
-	b.add(prose("A run of the same options, data and number of shards ends with the same weights, bit for bit, on a device of the same kind, with any number of workers. The commands, in a folder with the program and the images:"))
+	b.add(prose("A run with the same options, data and number of shards gives bit-identical weights on the same device type, with any number of workers. To " +
+		"reproduce it, run these commands in the directory that contains the dataset:"))
 	var lines []string
 	for _, r := range b.runs {
-		lines = append(lines, "# "+r.Name)
+		lines = append(lines, "# "+strings.Join(strings.Fields(r.Name), " ")) // a line break would end the comment
 		if r.Command != "" {
 			lines = append(lines, r.Command)
 		} else {
@@ -102,7 +103,7 @@ func (b *builder) repeat() {
 	}
 	lines = append(lines, "", "# this report", "mp report "+strings.Join(directories, " "))
 	b.add(Code{strings.Join(lines, "\n")})
-	d := Table{Caption: "The weights that the figures are of, by the SHA-256 of their tensors.", Columns: []Column{{"run", false}, {"checkpoint", false}, {"digest", false}}}
+	d := Table{Caption: "SHA-256 of the tensors of the evaluated weights.", Columns: []Column{{"run", false}, {"checkpoint", false}, {"digest", false}}}
 	for _, r := range b.runs {
 		if r.evaluation != nil {
 			d.Rows = append(d.Rows, []string{r.Name, r.evaluation.Checkpoint, r.evaluation.Digest})

@@ -16,7 +16,7 @@ import (
 )
 
 // ErrConfig is in the chain of every error about what the report is asked for: trying again does not help.
-var ErrConfig = badinput.New("bad request for a report")
+var ErrConfig = badinput.New("invalid report request")
 
 // Request is what a report is to be about.
 type Request struct {
@@ -42,7 +42,7 @@ type Fact struct{ Name, Value string }
 // the document is nil only where there is none that is.
 func Make(r Request) (*Document, []*Run, error) {
 	if len(r.Runs) == 0 {
-		return nil, nil, fmt.Errorf("%w: no run: give one run directory or more", ErrConfig)
+		return nil, nil, fmt.Errorf("%w: specify at least one run directory", ErrConfig)
 	}
 	b := &builder{made: r.Made, machine: r.Machine}
 	var bad []error

@@ -201,17 +201,17 @@ func TestIncompleteRuns(t *testing.T) {
 	}{
 		{"no metrics", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "metrics.jsonl")) }, []string{"No epoch is recorded", "no validation is recorded", "as evaluated for this report"}},
 		{"no events", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "events.jsonl")) }, []string{"Training and validation by epoch"}},
-		{"no job", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "job.yaml")) }, []string{"There is no job.yaml", "The options of the run are not known"}},
+		{"no job", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "job.yaml")) }, []string{"There is no job.yaml", "The run's options are unknown"}},
 		{"a damaged job", func(t *testing.T, dir string) { replace(t, filepath.Join(dir, "job.yaml"), "seed: 7", "seed: [7") }, []string{"job.yaml cannot be read"}},
-		{"a half-written last line", func(t *testing.T, dir string) { cut(t, filepath.Join(dir, "metrics.jsonl")) }, []string{"The last line of metrics.jsonl is half-written", "22.50 % top-1"}},
+		{"a half-written last line", func(t *testing.T, dir string) { cut(t, filepath.Join(dir, "metrics.jsonl")) }, []string{"Skipped the last line of metrics.jsonl", "22.50 % top-1"}},
 		{"a damaged line", func(t *testing.T, dir string) {
 			replace(t, filepath.Join(dir, "metrics.jsonl"), `"update":20,"images"`, `"update":20,images`)
-		}, []string{"1 line of metrics.jsonl cannot be read and left out, the first is line 4"}},
-		{"nothing computed", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "report")) }, []string{"No confusion matrix", "No saliency maps", "No attack table: run mp attack miniplaces --checkpoint"}},
+		}, []string{"Skipped 1 line of metrics.jsonl that cannot be parsed, starting at line 4"}},
+		{"nothing computed", func(t *testing.T, dir string) { remove(t, filepath.Join(dir, "report")) }, []string{"No confusion matrix", "No saliency maps", "No attack results: run mp attack miniplaces --checkpoint"}},
 		{"a damaged evaluation", func(t *testing.T, dir string) {
 			replace(t, filepath.Join(dir, "report", "evaluation.json"), `"true": 3`, `"true": 4`)
-		}, []string{"report/evaluation.json: a cell of classes 4 and", "No confusion matrix"}},
-		{"an unreadable picture", func(t *testing.T, dir string) { cut(t, filepath.Join(dir, "report", "attack", "pgd.png")) }, []string{"Picture report/attack/pgd.png is left out", "Accuracy under attack"}},
+		}, []string{"report/evaluation.json: confusion matrix cell (4,", "No confusion matrix"}},
+		{"an unreadable picture", func(t *testing.T, dir string) { cut(t, filepath.Join(dir, "report", "attack", "pgd.png")) }, []string{"Skipped image report/attack/pgd.png", "Accuracy under attack"}},
 		{"a picture that is none", func(t *testing.T, dir string) {
 			if err := os.WriteFile(filepath.Join(dir, "report", "attack", "pgd.png"), []byte("hello"), 0o644); err != nil {
 				t.Fatal(err)
@@ -219,7 +219,7 @@ func TestIncompleteRuns(t *testing.T) {
 		}, []string{"it is neither PNG nor JPEG"}},
 		{"a picture elsewhere", func(t *testing.T, dir string) {
 			replace(t, filepath.Join(dir, "report", "saliency.json"), "pictures/0123456789ab/look-01.png", "../../../../etc/passwd")
-		}, []string{"it is not in the run's folder"}},
+		}, []string{"it is outside the run directory"}},
 		{"no number", func(t *testing.T, dir string) {
 			replace(t, filepath.Join(dir, "metrics.jsonl"), `"loss":3.2`, `"loss":null`)
 		}, []string{"Training and validation by epoch"}},
@@ -248,7 +248,7 @@ func TestPathsThatAreNoRuns(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	for path, want := range map[string]string{empty: "is no run: it has neither job.yaml nor metrics.jsonl nor events.jsonl", file: "is a file: a run is a directory", filepath.Join(empty, "x"): "there is no such directory"} {
+	for path, want := range map[string]string{empty: "is not a run directory: it has no job.yaml, metrics.jsonl or events.jsonl", file: "is a file; expected a run directory", filepath.Join(empty, "x"): "no such directory"} {
 		d, runs, err := Make(Request{Runs: []Input{{Directory: path}}, Made: made()})
 		if d != nil || len(runs) > 0 || !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want) {
 			t.Errorf("alone: got %v, %v; want ErrConfig and %q", d, err, want)

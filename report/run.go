@@ -59,11 +59,11 @@ func readRun(in Input) (*Run, error) {
 	info, err := os.Stat(in.Directory)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: %s: there is no such directory", ErrConfig, in.Directory)
+		return nil, fmt.Errorf("%w: %s: no such directory", ErrConfig, in.Directory)
 	case err != nil:
 		return nil, fmt.Errorf("read run: %w", err)
 	case !info.IsDir():
-		return nil, fmt.Errorf("%w: %s is a file: a run is a directory, as `mp train` makes it under runs", ErrConfig, in.Directory)
+		return nil, fmt.Errorf("%w: %s is a file; expected a run directory, as `mp train` creates under runs/", ErrConfig, in.Directory)
 	}
 	known := false
 	for _, name := range []string{checkpoint.JobFile, checkpoint.MetricsFile, checkpoint.EventsFile} {
@@ -72,7 +72,7 @@ func readRun(in Input) (*Run, error) {
 		}
 	}
 	if !known {
-		return nil, fmt.Errorf("%w: %s is no run: it has neither %s nor %s nor %s", ErrConfig, in.Directory, checkpoint.JobFile, checkpoint.MetricsFile, checkpoint.EventsFile)
+		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s, %s or %s", ErrConfig, in.Directory, checkpoint.JobFile, checkpoint.MetricsFile, checkpoint.EventsFile)
 	}
 	r.readJob()
 	for _, name := range []string{checkpoint.MetricsFile, checkpoint.EventsFile} {
@@ -92,7 +92,7 @@ func (r *Run) remark(format string, args ...any) {
 func (r *Run) readJob() {
 	text, err := os.ReadFile(filepath.Join(r.Directory, checkpoint.JobFile))
 	if errors.Is(err, fs.ErrNotExist) {
-		r.remark("There is no `%s`: options are taken from the events.", checkpoint.JobFile)
+		r.remark("There is no `%s`; options are taken from the event log.", checkpoint.JobFile)
 		return
 	}
 	if err == nil {
@@ -122,7 +122,7 @@ func (r *Run) readEvents(name string) []metrics.Event {
 		switch {
 		case len(line) == 0:
 		case line[len(line)-1] != '\n':
-			r.remark("The last line of `%s` is half-written and left out: the run was interrupted while it wrote.", name)
+			r.remark("Skipped the last line of `%s`, which is truncated: the run was interrupted while writing it.", name)
 		case json.Unmarshal(line, &metrics.Event{}) != nil:
 			if bad++; bad == 1 {
 				first = i + 1
@@ -132,7 +132,7 @@ func (r *Run) readEvents(name string) []metrics.Event {
 		}
 	}
 	if bad > 0 {
-		r.remark("%s of `%s` cannot be read and left out, the first is line %d.", count(bad, "line"), name, first)
+		r.remark("Skipped %s of `%s` that cannot be parsed, starting at line %d.", count(bad, "line"), name, first)
 	}
 	events, err := metrics.Read(&whole)
 	if err != nil {
@@ -183,7 +183,7 @@ func (r *Run) take(e metrics.Event) {
 	case e.Story != nil && (e.Story.Warning || e.Story.Topic == "resume"):
 		r.told = append(r.told, told{e.Time, e.Story.Text, e.Story.Warning})
 	case e.Leader != nil && e.Leader.Previous != "":
-		r.told = append(r.told, told{e.Time, fmt.Sprintf("coordinator %s leads after %s; nobody led for %s", e.Leader.ID, e.Leader.Previous, span(e.Leader.Seconds)), true})
+		r.told = append(r.told, told{e.Time, fmt.Sprintf("coordinator %s replaced %s as leader; leader election took %s", e.Leader.ID, e.Leader.Previous, span(e.Leader.Seconds)), true})
 	}
 }
 
@@ -213,10 +213,13 @@ func (r *Run) option(name string) string {
 
 // carry leaves folders of this machine out of what others wrote about the run.
 func (r *Run) carry() {
-	folders := []string{r.Directory, r.place()}
+	folders := []string{r.Directory, r.shownDirectory()}
 	for _, item := range r.options {
 		if value := valueText(item.Value); filepath.IsAbs(value) {
 			folders = append(folders, value, filepath.Base(value))
+			if strings.Contains(value, "'") { // quoting changes its spelling
+				folders = append(folders, pathWord(value), pathWord(filepath.Base(value)))
+			}
 		}
 	}
 	replace := strings.NewReplacer(folders...)

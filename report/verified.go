@@ -35,7 +35,7 @@ type VerdictCheck struct {
 // Rows are the checks for people: what, and what was found.
 func (v Verdict) Rows() (rows [][]string) {
 	for _, c := range v.Checks {
-		took, found := "", "the same"
+		took, found := "", "identical"
 		if c.Seconds > 0 {
 			took = strconv.FormatFloat(c.Seconds, 'f', 0, 64) + " s"
 		}
@@ -58,12 +58,12 @@ func (b *builder) verified() {
 		if !found || err != nil {
 			continue
 		}
-		word := "Computing parts of the run again gave the same weights and metrics to the last bit"
+		word := "Replaying parts of the run gave bit-identical weights and metrics"
 		if !v.Holds {
-			word = "The run does not hold: computing parts of it again gave other results"
+			word = "Verification failed: replaying parts of the run gave different results"
 		}
-		b.add(prose("%s%s. %d of %d updates were computed again by `mp verify` on %s.", word, b.of(r), v.Updates, v.Recorded, v.Time.UTC().Format("2006-01-02")))
-		b.add(Table{Caption: "What was compared" + b.of(r) + ".", Columns: []Column{{"part", false}, {"time", true}, {"found", false}}, Rows: v.Rows()})
+		b.add(prose("%s%s. %d of %d updates were replayed by `mp verify` on %s.", word, b.of(r), v.Updates, v.Recorded, v.Time.UTC().Format("2006-01-02")))
+		b.add(Table{Caption: "Verification checks" + b.of(r) + ".", Columns: []Column{{"check", false}, {"time", true}, {"result", false}}, Rows: v.Rows()})
 		for _, note := range v.Unchecked {
 			b.add(prose("Not checked: %s.", note))
 		}

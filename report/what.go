@@ -7,7 +7,7 @@ import (
 
 // what is the chapter on what was run, and why.
 func (b *builder) what() {
-	b.section(2, "what", "What was run, and why")
+	b.section(2, "what", "Configuration")
 	if b.several() {
 		b.differing()
 	}
@@ -15,7 +15,7 @@ func (b *builder) what() {
 	if len(common) > 0 {
 		b.add(optionTable(common, of))
 	} else if !b.several() {
-		b.lacks(nil, "The options of the run are not known: there is no `job.yaml`, and no event holds them.")
+		b.lacks(nil, "The run's options are unknown: there is no `job.yaml`, and the event log does not contain them.")
 	}
 	seen := map[string]bool{}
 	for _, r := range b.runs {
@@ -26,11 +26,11 @@ func (b *builder) what() {
 		seen[model] = true
 		if r.Design == "" {
 			if model != "" {
-				b.lacks(nil, "No design notes of `%s`: its section is missing in `model/DESIGN.md`.", model)
+				b.lacks(nil, "No design notes for `%s`: `model/DESIGN.md` has no section on it.", model)
 			}
 			continue
 		}
-		b.doc.Sections = append(b.doc.Sections, markdown(r.Design, "The design of "+model, "design-"+model))
+		b.doc.Sections = append(b.doc.Sections, markdown(r.Design, "Design of "+model, "design-"+model))
 	}
 }
 
@@ -68,7 +68,7 @@ func (b *builder) differing() {
 		}
 	}
 	if len(differ) == 0 {
-		b.add(prose("The runs have the same options: they differ in nothing that was asked for."))
+		b.add(prose("All runs have the same options."))
 		return
 	}
 	t := Table{Caption: "Options in which the runs differ.", Columns: []Column{{"option", false}}}
@@ -106,7 +106,7 @@ func (b *builder) commonOptions() ([]Fact, string) {
 	if b.several() {
 		return out, "Options that all runs share."
 	}
-	return out, "The run's options, as `mp train` knows them."
+	return out, "The run's `mp train` options."
 }
 
 // optionTable sets options side by side, down the columns first.

@@ -31,7 +31,7 @@ failed=0
 	done
 	for target in "$@"; do
 		case $target in # whose tables are worth keeping
-		drills) said=$(sed -n '/^ *drill .* verdict /,/ held, .* did not, /p' $logs/drills.log) ;;
+		drills) said=$(sed -n '/^ *drill .* result /,/ passed, .* failed, /p' $logs/drills.log) ;;
 		ratios) said=$(sed -n 's/.*ratios_test.go:[0-9]*: //p' $logs/ratios.log) ;;
 		soak) said=$(sed -n '/mp drill soak /p; /^soak/,/^samples lost/p' $logs/soak.log) ;;
 		*) continue ;;

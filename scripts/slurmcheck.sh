@@ -128,7 +128,7 @@ until_ "the nodes are free" 60 ready
 d=$(CLUSTER=cluster-$b sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "another job continues theirs and ends" 1200 is "$d" COMPLETED
 [ "$(sum "cluster-$b/runs")" = "$want" ] || { echo "FAILED  their weights are not those of a run that was left alone" >&2; exit 1; }
-says "$d" "goes on with"
+says "$d" "resumes with"
 
 e=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "two nodes train again" 600 checkpoint "cluster-$e/runs"

@@ -24,12 +24,12 @@ func (s *Server) guard(next http.Handler) http.Handler {
 	for _, name := range s.cfg.Hosts { // a proxy may change the Host and leave the Origin, and browsers say nothing else where it speaks plain HTTP
 		for _, scheme := range []string{"http://", "https://"} {
 			if err := cross.AddTrustedOrigin(scheme + name); err != nil {
-				s.log.Warn("a name of the web page is none", "reason", err)
+				s.log.Warn("invalid host name for the web page", "reason", err)
 			}
 		}
 	}
 	cross.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		fail(w, http.StatusForbidden, "only a page of this server may ask for that")
+		fail(w, http.StatusForbidden, "cross-origin request rejected")
 	}))
 	return cross.Handler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
@@ -52,7 +52,7 @@ func (s *Server) admit(route Route, pages http.Handler) http.Handler {
 		if route.Access > Open {
 			v, err := s.identify(r)
 			if err == nil && route.Access == Control && !v.Control {
-				err = &refusal{http.StatusForbidden, v.Name + " may look at jobs and not control them: use a token for a client"}
+				err = &refusal{http.StatusForbidden, v.Name + " has read-only access; use a client token to control jobs"}
 			}
 			if err != nil {
 				s.refuse(w, r, err)
@@ -91,7 +91,7 @@ func (s *Server) refuse(w http.ResponseWriter, r *http.Request, err error) {
 		status = known.status
 	}
 	if status != http.StatusUnauthorized { // who merely has not logged in yet is no news
-		s.log.Warn("refused a request to the web page", "remote", source(r), "path", r.URL.Path, "reason", err)
+		s.log.Warn("rejected a web request", "remote", source(r), "path", r.URL.Path, "reason", err)
 	}
 	fail(w, status, "%v", err)
 }
@@ -109,12 +109,13 @@ func (s *Server) identify(r *http.Request) (Visitor, error) {
 	case err != nil:
 		why := err.Error()
 		if other, ok := errors.AsType[*localuser.OtherError](err); ok {
-			why = fmt.Sprintf("it is user %s's, and you are user %s", localuser.Own(), other.User)
+			why = fmt.Sprintf("it belongs to user %s, and you are user %s", localuser.Own(), other.User)
 		}
-		return Visitor{}, fmt.Errorf("this page needs a token (%s): open it by the address that mp printed on its terminal, or give a token of mp token", why)
+		return Visitor{}, fmt.Errorf("this page requires a token (%s): open the URL that mp printed, or enter a token from `mp token`", why)
 	case !isThisMachine(r.Host) && !s.named(r.Host):
 		// Otherwise a page of any site could give its own name this machine's address and read and steer runs.
-		return Visitor{}, &refusal{http.StatusForbidden, r.Host + " is no name of this machine: open the page as localhost, or with a token; or, where it is the name of a proxy, start mp with --http-host " + hostOf(r.Host)}
+		return Visitor{}, &refusal{http.StatusForbidden, r.Host + " is not an allowed host name: open the page as localhost or with a token; behind a proxy, " +
+			"start mp with --http-host " + hostOf(r.Host)}
 	}
 	return Visitor{Name: "user " + localuser.Own().String(), Control: true}, nil
 }
@@ -126,7 +127,7 @@ func viaProxy() []string { return []string{"Forwarded", "X-Forwarded-For", "X-Re
 func isLocalUser(r *http.Request) error {
 	for _, h := range viaProxy() {
 		if r.Header.Get(h) != "" {
-			return errors.New("it comes through a proxy")
+			return errors.New("the request came through a proxy")
 		}
 	}
 	check, ok := r.Context().Value(connKey{}).(func() error)

@@ -214,11 +214,11 @@ func (c *jobCache) forget() {
 func (s *Server) serveSteer(w http.ResponseWriter, r *http.Request) {
 	id, verb := r.PathValue("id"), Verb(r.PathValue("verb"))
 	if !slices.Contains([]Verb{Pause, Resume, Drain, Cancel}, verb) {
-		fail(w, http.StatusNotFound, "%q is nothing that can be done with a job: pause, resume, drain or cancel", verb)
+		fail(w, http.StatusNotFound, "unknown job action %q: expected pause, resume, drain or cancel", verb)
 		return
 	}
 	if s.cfg.Jobs == nil {
-		fail(w, http.StatusConflict, "%s %s: no cluster stands behind this page", verb, id)
+		fail(w, http.StatusConflict, "%s %s: this page is not connected to a cluster", verb, id)
 		return
 	}
 	j, err := s.cfg.Jobs.Steer(r.Context(), id, verb, fmt.Sprintf("%s on the web page, from %s", visitorOf(r).Name, source(r)))
@@ -227,8 +227,8 @@ func (s *Server) serveSteer(w http.ResponseWriter, r *http.Request) {
 	case errors.Is(err, ErrRefused):
 		fail(w, http.StatusConflict, "%v", fmt.Errorf("%s %s: %w", verb, id, err))
 	case err != nil:
-		s.log.Warn("a job was not steered from the page", "verb", string(verb), "job", id, "error", err)
-		fail(w, http.StatusServiceUnavailable, "%v; try again when a coordinator leads", fmt.Errorf("%s %s: %w", verb, id, err))
+		s.log.Warn("job action from the web page failed", "verb", string(verb), "job", id, "error", err)
+		fail(w, http.StatusServiceUnavailable, "%v; retry after a leader is elected", fmt.Errorf("%s %s: %w", verb, id, err))
 	default:
 		s.live.wake(j.Directory)
 		reply(w, j)

@@ -30,7 +30,7 @@ func parseCursor(word string) (cursor, error) {
 	a, err := strconv.ParseInt(m, 10, 63)
 	b, err2 := strconv.ParseInt(e, 10, 63)
 	if !ok || err != nil || err2 != nil || a < 0 || b < 0 {
-		return cursor{}, fmt.Errorf("cursor %q: want two numbers of bytes with a dot between", word)
+		return cursor{}, fmt.Errorf("invalid cursor %q: expected two byte offsets separated by a dot", word)
 	}
 	return cursor{a, b}, nil
 }
@@ -58,7 +58,7 @@ func openTail(dir *os.Root, name string, at int64) (t *tail, short bool, err err
 	info, err := f.Stat()
 	switch {
 	case err == nil && !info.Mode().IsRegular():
-		err = fmt.Errorf("%s is no file", name)
+		err = fmt.Errorf("%s is not a regular file", name)
 	case err == nil && info.Size() < at:
 		f.Close()
 		return nil, true, nil

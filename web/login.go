@@ -45,7 +45,7 @@ const (
 func newLogin(c Config) *login {
 	l := &login{visitor: c.Visitor, guesses: c.Guesses, name: "mp-" + rand.Text()[:8], sessions: map[[sha256.Size]byte]Visitor{}}
 	if l.visitor == nil {
-		l.visitor = func(string) (Visitor, error) { return Visitor{}, errors.New("this page has no tokens") }
+		l.visitor = func(string) (Visitor, error) { return Visitor{}, errors.New("this page does not use tokens") }
 	}
 	return l
 }
@@ -54,7 +54,7 @@ func newLogin(c Config) *login {
 func (l *login) check(r *http.Request, token string) (Visitor, error) {
 	from := source(r)
 	if l.guesses != nil && !l.guesses.Left(from) {
-		return Visitor{}, &refusal{http.StatusTooManyRequests, "too many wrong tokens from your address: wait a few seconds"}
+		return Visitor{}, &refusal{http.StatusTooManyRequests, "too many invalid tokens from your address; retry in a few seconds"}
 	}
 	v, err := l.visitor(token)
 	if err != nil {
@@ -147,7 +147,7 @@ func (s *Server) serveLink(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		s.login.begin(w, r, v)
 	} else {
-		s.log.Warn("refused a link to the web page", "remote", source(r), "reason", err)
+		s.log.Warn("rejected a login link", "remote", source(r), "reason", err)
 	}
 	query.Del("token")
 	there := url.URL{Path: r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:], RawQuery: query.Encode()} // in the same folder, whatever a proxy calls that

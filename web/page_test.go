@@ -145,9 +145,9 @@ func TestPagesAreFitForPeople(t *testing.T) {
 	isLive(p)
 	fit(t, p, "fixture-fresh")
 	p = browser.Visit(t, b, h.URL+"/runs/none", browser.Desktop(false))
-	p.Until("it says that there is no such run", "document.getElementById('notes').innerText.includes('there is no such run')")
+	p.Until("it says that there is no such run", "document.getElementById('notes').innerText.includes('run not found')")
 	p = browser.Visit(t, b, h.URL+"/nothing", browser.Desktop(false))
-	p.Until("it says so", "document.querySelector('h1').innerText.includes('no such page')")
+	p.Until("it says so", "document.querySelector('h1').innerText.includes('Page not found')")
 }
 
 // A chart is walked through with the arrow keys, and says the very values of the file.
@@ -168,10 +168,10 @@ func TestPageIsUsedWithKeys(t *testing.T) {
 	}
 	browser.Eval[any](p, "document.querySelector('.chart .plot').focus() ?? null")
 	p.Press(kb.Home)
-	p.Until("the first value is said", "document.getElementById('say').textContent.startsWith('update 1, epoch 0.1: training, as reported 2.950')")
+	p.Until("the first value is said", "document.getElementById('say').textContent.startsWith('update 1, epoch 0.1: training, raw 2.950')")
 	p.Press(kb.ArrowRight)
 	p.Press(kb.ArrowRight)
-	p.Until("the third value is said", "document.getElementById('say').textContent.startsWith('update 3, epoch 0.3: training, as reported 2.850')")
+	p.Until("the third value is said", "document.getElementById('say').textContent.startsWith('update 3, epoch 0.3: training, raw 2.850')")
 	if got := p.Text(".chart .u-legend"); !strings.Contains(got, "2.850") {
 		t.Errorf("the legend says %q, want 2.850", got)
 	}
@@ -215,14 +215,14 @@ func TestPageAsksForTheToken(t *testing.T) {
 	p.Until("it asks", "document.querySelector('dialog input[type=password]')?.checkVisibility()")
 	p.Picture("fixture-login-phone-dark")
 	p.Press("open" + kb.Enter)
-	p.Until("it refuses", "document.querySelector('dialog [role=alert]').textContent.includes('not the cluster')")
+	p.Until("it refuses", "document.querySelector('dialog [role=alert]').textContent.includes('invalid token')")
 	p.Press("open sesame" + kb.Enter)
 	isLive(p)
 	p.Until("the run is listed", "document.querySelector('#rows a')?.textContent === 'run'")
 	if got := browser.Eval[string](p, "document.cookie"); got != "" {
 		t.Errorf("scripts can read the cookie: %q", got)
 	}
-	p.Until("it says who looks", "document.getElementById('foot').textContent.includes('You are ali')")
+	p.Until("it says who looks", "document.getElementById('foot').textContent.includes('Logged in as ali')")
 	p.Click("#logout")
 	p.Until("it asks again", "document.querySelector('dialog input[type=password]')?.checkVisibility()")
 }
@@ -283,7 +283,7 @@ func TestPageOutlivesItsServer(t *testing.T) {
 	isLive(p)
 	before := browser.Eval[int](p, "document.querySelectorAll('#story li').length")
 	first.end()
-	p.Until("it says that the server has gone", "document.getElementById('link').textContent.includes('has ended')")
+	p.Until("it says that the server has gone", "document.getElementById('link').textContent.includes('has exited')")
 	j, err := metrics.NewJSONL(dir)
 	if err != nil {
 		t.Fatal(err)

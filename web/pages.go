@@ -71,7 +71,7 @@ func toRoot(path string) string {
 func (p *pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		fail(w, http.StatusMethodNotAllowed, "%s %s: pages are only read", r.Method, r.URL.Path)
+		fail(w, http.StatusMethodNotAllowed, "%s %s: method not allowed", r.Method, r.URL.Path)
 		return
 	}
 	name, isStatic := strings.CutPrefix(r.URL.Path, "/static/")

@@ -38,5 +38,5 @@ func Routes() []Route {
 }
 
 func (s *Server) serveNothing(w http.ResponseWriter, r *http.Request) {
-	fail(w, http.StatusNotFound, "there is no %s %s here", r.Method, r.URL.Path)
+	fail(w, http.StatusNotFound, "not found: %s %s", r.Method, r.URL.Path)
 }

@@ -165,7 +165,7 @@ func (r *Run) settle(j Job, known bool, now time.Time) {
 		}
 	case (r.told == "running" || r.told == "draining" || r.told == "queued") && r.Newest != nil && now.Sub(*r.Newest) > staleAfter:
 		r.State = "stopped"
-		r.Reason = "nothing was written for long: it was stopped, or another coordinator records it"
+		r.Reason = "no recent output: the run was stopped, or another coordinator is recording it"
 	}
 }
 

@@ -48,16 +48,16 @@ func newRunIndex(dir string) *runIndex {
 }
 
 // errNoRun is in the chain of every error about a run that is not there.
-var errNoRun = errors.New("there is no such run")
+var errNoRun = errors.New("run not found")
 
 // open opens a run's directory; the caller closes it.
 func (s *runIndex) open(name string) (*os.Root, error) {
 	if name == "" || strings.HasPrefix(name, ".") || strings.ContainsAny(name, "/\\\x00") || !filepath.IsLocal(name) {
-		return nil, fmt.Errorf("%w: %q is no name of a run", errNoRun, name)
+		return nil, fmt.Errorf("%w: invalid run name %q", errNoRun, name)
 	}
 	root, err := os.OpenRoot(s.dir)
 	if err != nil {
-		return nil, fmt.Errorf("open the folder of runs: %w", err)
+		return nil, fmt.Errorf("open the runs directory: %w", err)
 	}
 	defer root.Close()
 	dir, err := root.OpenRoot(name)
@@ -308,18 +308,18 @@ func (s *Server) servePicture(w http.ResponseWriter, r *http.Request) {
 	defer dir.Close()
 	file := r.PathValue("file")
 	if filepath.Ext(file) != ".png" || strings.HasPrefix(file, ".") || strings.ContainsAny(file, "/\\\x00") {
-		fail(w, http.StatusNotFound, "%q is no name of a picture", file)
+		fail(w, http.StatusNotFound, "invalid image name %q", file)
 		return
 	}
 	f, err := dir.Open(filepath.Join(checkpoint.PicturesFolder, file))
 	if err != nil {
-		fail(w, http.StatusNotFound, "run %s has no picture %s", r.PathValue("name"), file)
+		fail(w, http.StatusNotFound, "run %s has no image %s", r.PathValue("name"), file)
 		return
 	}
 	defer f.Close()
 	info, err := f.Stat()
 	if err != nil || !info.Mode().IsRegular() {
-		fail(w, http.StatusNotFound, "run %s has no picture %s", r.PathValue("name"), file)
+		fail(w, http.StatusNotFound, "run %s has no image %s", r.PathValue("name"), file)
 		return
 	}
 	w.Header().Set("Content-Type", "image/png")

@@ -110,13 +110,13 @@ func (b *runView) refresh(dir *os.Root) error {
 func problems(p pair, damaged int) []string {
 	var all []string
 	if p.metrics.file == nil {
-		all = append(all, "There is no "+checkpoint.MetricsFile+" yet: no step was reported.")
+		all = append(all, "There is no "+checkpoint.MetricsFile+" yet: no step has been reported.")
 	}
 	if p.events.file == nil {
-		all = append(all, "There is no "+checkpoint.EventsFile+": what happened is not known.")
+		all = append(all, "There is no "+checkpoint.EventsFile+", so the run's events are unknown.")
 	}
 	if damaged > 0 {
-		all = append(all, fmt.Sprintf("%d of the lines of %s and %s are no events and were left out.", damaged, checkpoint.MetricsFile, checkpoint.EventsFile))
+		all = append(all, fmt.Sprintf("Skipped %d invalid lines in %s and %s.", damaged, checkpoint.MetricsFile, checkpoint.EventsFile))
 	}
 	return all
 }

@@ -35,7 +35,7 @@ func (s *Server) openEventStream(w http.ResponseWriter) (*eventStream, func(), e
 	if n := s.live.streams.Add(1); n > maxStreams {
 		s.live.streams.Add(-1)
 		w.Header().Set("Retry-After", "10")
-		return nil, nil, fmt.Errorf("%d pages are looking at this server already", maxStreams)
+		return nil, nil, fmt.Errorf("too many open pages: the limit is %d", maxStreams)
 	}
 	h := w.Header()
 	h.Set("Content-Type", "text/event-stream")
@@ -80,7 +80,7 @@ type changing struct {
 func (c *changing) tell(o *eventStream, name string, value any) error {
 	text, err := json.Marshal(value)
 	if err != nil {
-		return fmt.Errorf("write %s as JSON: %w", name, err)
+		return fmt.Errorf("encode %s as JSON: %w", name, err)
 	}
 	c.at = time.Now()
 	if !bytes.Equal(text, c.last) {
@@ -168,7 +168,7 @@ func (f *follower) once(ctx context.Context, last bool) (more bool, err error) {
 	if moved {
 		f.out.event("0.0", "reset", []byte("{}"))
 		f.at = cursor{}
-		return false, errors.Join(f.out.flush(), errors.New("other files"))
+		return false, errors.Join(f.out.flush(), errors.New("the log files were replaced"))
 	}
 	defer p.close()
 	for _, t := range []*tail{p.events, p.metrics} {

@@ -294,7 +294,7 @@ func TestTooManyStreams(t *testing.T) {
 	aRun(t, runs, "run")
 	s, h := serve(t, Config{Runs: runs})
 	s.live.streams.Add(maxStreams)
-	if status, body := get(t, h.URL+"/api/runs/run/stream"); status != http.StatusServiceUnavailable || !strings.Contains(body, "already") {
+	if status, body := get(t, h.URL+"/api/runs/run/stream"); status != http.StatusServiceUnavailable || !strings.Contains(body, "too many open pages") {
 		t.Errorf("got %d %s", status, body)
 	}
 	s.live.streams.Add(-maxStreams)

@@ -39,7 +39,7 @@ import (
 )
 
 // ErrConfig is in the chain of what Validate returns.
-var ErrConfig = errors.New("unusable configuration of the web page")
+var ErrConfig = errors.New("invalid web page configuration")
 
 // Config says what a Server shows.
 type Config struct {
@@ -65,10 +65,10 @@ type Config struct {
 // Validate returns what is wrong with the configuration, matching ErrConfig, or nil.
 func (c Config) Validate() error {
 	if c.Runs == "" {
-		return fmt.Errorf("%w: no folder of runs", ErrConfig)
+		return fmt.Errorf("%w: no runs directory", ErrConfig)
 	}
 	if c.LookEvery < 0 {
-		return fmt.Errorf("%w: looks every %v", ErrConfig, c.LookEvery)
+		return fmt.Errorf("%w: poll interval %v", ErrConfig, c.LookEvery)
 	}
 	return nil
 }
@@ -137,7 +137,7 @@ func (s *Server) Close() {
 func reply(w http.ResponseWriter, value any) {
 	text, err := json.Marshal(value)
 	if err != nil {
-		fail(w, http.StatusInternalServerError, "write answer as JSON: %v", err)
+		fail(w, http.StatusInternalServerError, "encode the response as JSON: %v", err)
 		return
 	}
 	w.Header().Set("Content-Type", "application/json")

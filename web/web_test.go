@@ -155,7 +155,7 @@ func serveStrangers(t *testing.T, c Config) (*Server, *httptest.Server) {
 		case "peephole":
 			return Visitor{Name: "vera"}, nil
 		}
-		return Visitor{}, errors.New("that is not the cluster's token")
+		return Visitor{}, errors.New("invalid token")
 	}
 	s, h := serve(t, c)
 	s.local = func(*http.Request) error { return &localuser.OtherError{User: 4711} }
@@ -240,7 +240,7 @@ func TestRunsThatAreNotWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, h := serve(t, Config{Runs: runs})
-	if s := snapshotOf(t, h, "half"); s.Update != 20 || len(s.Problems) != 1 || !strings.Contains(s.Problems[0], "3 of the lines") {
+	if s := snapshotOf(t, h, "half"); s.Update != 20 || len(s.Problems) != 1 || !strings.Contains(s.Problems[0], "Skipped 3 invalid lines") {
 		t.Errorf("half a line: got update %d, problems %q", s.Update, s.Problems)
 	}
 	s := snapshotOf(t, h, "fresh")
@@ -248,7 +248,7 @@ func TestRunsThatAreNotWhole(t *testing.T) {
 		t.Errorf("no metrics: got %+v", s)
 	}
 	status, body := get(t, h.URL+"/api/runs")
-	for _, want := range []string{`"name":"half","state":"done"`, `"name":"fresh","state":"unknown","model":"scenenet"`, `"name":"odd"`, "is no file"} {
+	for _, want := range []string{`"name":"half","state":"done"`, `"name":"fresh","state":"unknown","model":"scenenet"`, `"name":"odd"`, "is not a regular file"} {
 		if status != http.StatusOK || !strings.Contains(body, want) {
 			t.Errorf("list: got %d %s, want %s in it", status, body, want)
 		}
@@ -256,7 +256,7 @@ func TestRunsThatAreNotWhole(t *testing.T) {
 	if strings.Contains(body, "a file") {
 		t.Errorf("a file counts as a run: %s", body)
 	}
-	if status, body := get(t, h.URL+"/api/runs/odd"); status != http.StatusInternalServerError || !strings.Contains(body, "is no file") {
+	if status, body := get(t, h.URL+"/api/runs/odd"); status != http.StatusInternalServerError || !strings.Contains(body, "is not a regular file") {
 		t.Errorf("a folder for a file: got %d %s", status, body)
 	}
 	_, none := serve(t, Config{Runs: filepath.Join(runs, "not", "there")})

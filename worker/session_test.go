@@ -159,7 +159,7 @@ func TestAWorkerWaitsForTheClustersUpgrade(t *testing.T) {
 	t.Parallel()
 	before := func(o *call) error {
 		return o.Send(&mppb.ToWorker{Message: &mppb.ToWorker_Refusal{Refusal: &mppb.Refusal{Kind: mppb.Refusal_CONFIGURATION,
-			Text: "cpu:0 on host a runs version 2, the coordinator 1", Advice: "start the same version of mp everywhere"}}})
+			Text: "version mismatch: cpu:0 on host a runs 2, the coordinator runs 1", Advice: "start the same version of mp everywhere"}}})
 	}
 	s, ended := belong(t, before, func(o *call) error { return o.refuse(mppb.Refusal_LATER, "others save the job") }, func(o *call) error {
 		if err := o.welcome(7); err != nil {

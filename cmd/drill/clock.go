@@ -21,7 +21,7 @@ import (
 var clockSource []byte
 
 // errNoClock is wrapped where no clock can be put under a process.
-var errNoClock = errors.New("a wall clock that jumps needs Linux on amd64 and a C compiler, cc")
+var errNoClock = errors.New("the clock drill needs Linux on amd64 and a C compiler (cc)")
 
 // wallClock is the wall clock of one process: see clock/clock.c.
 type wallClock struct{ path string }
@@ -115,7 +115,7 @@ func drillClock(ctx context.Context, r *drillRun) error {
 		}
 		what := fmt.Sprintf("%s, by %s: ", jump.who, cli.Span(jump.by))
 		read = jump.clock.readings() - read
-		r.check(read > 0, what+"readings of the wrong clock", cli.Thousands(read), "some")
+		r.check(read > 0, what+"reads of the skewed clock", cli.Thousands(read), "some")
 		r.within(what+"longest time without a step", r.longestPause(at), 2*time.Second)
 		var said []string
 		for _, e := range r.since(before) {
@@ -123,7 +123,7 @@ func drillClock(ctx context.Context, r *drillRun) error {
 				said = append(said, e.Text)
 			}
 		}
-		r.check(len(said) == 0, what+"warnings, leaders and joiners", strings.Join(said, "; "), "none")
+		r.check(len(said) == 0, what+"warnings, leader elections and joins", strings.Join(said, "; "), "none")
 	}
 	return nil
 }

@@ -274,14 +274,14 @@ func (f *TestCluster) leader(ctx context.Context) (*Node, error) {
 		return err
 	})
 	if err != nil {
-		return nil, fmt.Errorf("ask who leads: %w", err)
+		return nil, fmt.Errorf("query the leader: %w", err)
 	}
 	for _, n := range f.Nodes {
 		if n.ID == s.Leader {
 			return n, nil
 		}
 	}
-	return nil, fmt.Errorf("there is no leader: the coordinator says %q", s.Leader)
+	return nil, fmt.Errorf("no leader: the coordinator reports %q", s.Leader)
 }
 
 // Submit hands in a job and begins to watch it; it may be called again once that job is at its end.
@@ -292,7 +292,7 @@ func (f *TestCluster) Submit(ctx context.Context, s job.Spec) error {
 	}
 	text, err := json.Marshal(s)
 	if err != nil {
-		return fmt.Errorf("write job as JSON: %w", err)
+		return fmt.Errorf("encode the job as JSON: %w", err)
 	}
 	request := &mppb.SubmitRequest{Spec: text, Key: rand.Text()}
 	err = client.AskLeader(ctx, f.Client, func(ctx context.Context, c mppb.ClusterClient) error {

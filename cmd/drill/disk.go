@@ -25,7 +25,7 @@ import (
 )
 
 // errNoDisk is wrapped where this process may not make file systems.
-var errNoDisk = errors.New("small disks need root (CAP_SYS_ADMIN), which mounts them")
+var errNoDisk = errors.New("mounting small file systems needs root (CAP_SYS_ADMIN)")
 
 // smallBytes is the size of a small disk: some checkpoints of a small network fit.
 const smallBytes = 64 << 20
@@ -77,15 +77,15 @@ func drillLogDisk(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	log := r.Nodes[0].Log
-	if err := r.until(ctx, 20*time.Second, "the coordinator to say that its disk is full", func() bool { return saysFull(log) != "" }); err != nil {
+	if err := r.until(ctx, 20*time.Second, "the coordinator to report a full disk", func() bool { return saysFull(log) != "" }); err != nil {
 		return errors.Join(err, free())
 	}
-	r.check(true, "the coordinator says", saysFull(log), "that there is no space")
+	r.check(true, "coordinator log", saysFull(log), "no space left on device")
 	if err := rest(ctx, 3*r.FailAfter); err != nil {
 		return err
 	}
 	alive := len(r.running())
-	r.check(alive == 2, "workers that live meanwhile", fmt.Sprint(alive), "2")
+	r.check(alive == 2, "workers alive during the fault", fmt.Sprint(alive), "2")
 	at := time.Now()
 	if err := free(); err != nil {
 		return err
@@ -93,11 +93,11 @@ func drillLogDisk(ctx context.Context, r *drillRun) error {
 	if err := r.UntilUpdate(ctx, stood+10); err != nil {
 		return err
 	}
-	r.within("with space again: the next recorded steps", time.Since(at), 10*time.Second)
+	r.within("after freeing space: next recorded steps", time.Since(at), 10*time.Second)
 	var full time.Duration
-	_ = r.until(ctx, 10*time.Second, "the story to tell of it", func() bool {
+	_ = r.until(ctx, 10*time.Second, "the event log to report it", func() bool {
 		full = 0
-		for _, e := range r.eventsSince(at, func(e *mppb.Event) bool { return strings.Contains(e.Text, "could not write its log") }) {
+		for _, e := range r.eventsSince(at, func(e *mppb.Event) bool { return strings.Contains(e.Text, "could not write its raft log") }) {
 			_, length, _ := strings.Cut(e.Text, " for ")
 			length, _, _ = strings.Cut(length, ":")
 			d, _ := time.ParseDuration(length)
@@ -105,7 +105,7 @@ func drillLogDisk(ctx context.Context, r *drillRun) error {
 		}
 		return full > 0
 	})
-	r.check(full >= 3*r.FailAfter, "the story tells of a full disk for", full.String(), "at least "+(3*r.FailAfter).String())
+	r.check(full >= 3*r.FailAfter, "full disk duration in the event log", full.String(), "at least "+(3*r.FailAfter).String())
 	return nil
 }
 
@@ -138,22 +138,22 @@ func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
 	if err := r.UntilUpdate(ctx, stood+3*uint64(r.spec.CheckpointEvery)); err != nil {
 		return errors.Join(err, free())
 	}
-	r.within("on a full disk: longest time without a step", r.longestPause(at), 2*time.Second)
+	r.within("disk full: longest time without a step", r.longestPause(at), 2*time.Second)
 	last, passedOver, err := checkpoint.Latest(run)
-	r.check(err == nil && len(passedOver) == 0, "the newest checkpoint meanwhile", fmt.Sprintf("%s, %d broken", filepath.Base(last), len(passedOver)), "whole, 0 broken")
+	r.check(err == nil && len(passedOver) == 0, "latest checkpoint during the fault", fmt.Sprintf("%s, %d corrupt", filepath.Base(last), len(passedOver)), "valid, 0 corrupt")
 	if err := free(); err != nil {
 		return err
 	}
 	if err := r.until(ctx, 30*time.Second, "a newer checkpoint", func() bool { return newest() > filepath.Base(last) }); err != nil {
 		return err
 	}
-	r.check(true, "with space again: the newest checkpoint", newest(), "newer than "+filepath.Base(last))
+	r.check(true, "after freeing space: latest checkpoint", newest(), "newer than "+filepath.Base(last))
 	told := ""
-	err = r.until(ctx, 20*time.Second, "the run's story to tell of it", func() bool {
+	err = r.until(ctx, 20*time.Second, "the event log to report it", func() bool {
 		told = r.storyOf(filepath.Join(run, checkpoint.EventsFile), "could not be saved")
 		return told != ""
 	})
-	r.check(err == nil && strings.Contains(told, "free space"), "the run's story", told, "says what could not be saved, and what to do")
+	r.check(err == nil && strings.Contains(told, "free up space"), "the run's event log", told, "reports the failed save, with advice")
 	return nil
 }
 
@@ -184,7 +184,7 @@ func drillHalfSaved(ctx context.Context, r *drillRun) error {
 	}
 	run := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", r.Now().GetDirectory())
 	whole := func() bool { path, _, _ := checkpoint.Latest(run); return path != "" }
-	if err := r.until(ctx, 30*time.Second, "a checkpoint to go back to", whole); err != nil {
+	if err := r.until(ctx, 30*time.Second, "a checkpoint to roll back to", whole); err != nil {
 		return err
 	}
 	broken, halves := 0, 0
@@ -218,8 +218,8 @@ func drillHalfSaved(ctx context.Context, r *drillRun) error {
 			return err
 		}
 	}
-	r.check(halves == times, "deaths while a checkpoint was half there", fmt.Sprint(halves), fmt.Sprint(times))
-	r.check(broken == 0, "times that the newest checkpoint was not whole", fmt.Sprint(broken), "0")
+	r.check(halves == times, "kills during a partial checkpoint upload", fmt.Sprint(halves), fmt.Sprint(times))
+	r.check(broken == 0, "times the latest checkpoint was invalid", fmt.Sprint(broken), "0")
 	return nil
 }
 
@@ -247,15 +247,15 @@ func drillPack(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	r.check(strings.Contains(text, "is damaged: record") && strings.Contains(text, "checksum"), "the root cause", text, "names pack, record and checksum")
+	r.check(strings.Contains(text, "is damaged: record") && strings.Contains(text, "checksum"), "root cause", text, "names pack, record and checksum")
 	select {
 	case <-victim.Done:
 	case <-time.After(10 * time.Second):
-		return fmt.Errorf("%s is still there 10 s after its images were found damaged", victim.Name)
+		return fmt.Errorf("%s is still running 10 s after its data was found to be corrupt", victim.Name)
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	r.check(victim.Code == localcluster.ExitBadInput, "it ends with", victim.Cause, fmt.Sprintf("exit status %d", localcluster.ExitBadInput))
+	r.check(victim.Code == localcluster.ExitBadInput, "exit status", victim.Cause, fmt.Sprintf("exit status %d", localcluster.ExitBadInput))
 	if _, err := r.StartWorker(2); err != nil { // with the good images
 		return err
 	}
@@ -281,7 +281,7 @@ func copyPacks(from, to string) error {
 			break
 		}
 		if !found {
-			return fmt.Errorf("copy packs: none of %s in %s", split, from)
+			return fmt.Errorf("copy packs: no pack of %s in %s", split, from)
 		}
 	}
 	return nil

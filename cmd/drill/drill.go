@@ -28,12 +28,12 @@ type drillOptions struct {
 
 func (o *drillOptions) add(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&o.data, "data", "", "folder of images or of packs; empty: a few synthetic images")
-	f.StringVar(&o.model, "model", job.ModelSceneNet, "network to train: "+strings.Join(job.ModelNames(), ", "))
-	f.Uint64Var(&o.seed, "seed", 1, "random seed, for which worker fails and when")
-	f.DurationVar(&o.failAfter, "fail-after", time.Second, "--fail-after of the cluster: how long a process may be silent before it counts as failed")
-	f.StringVar(&o.keep, "keep", "", "folder for everything that the cluster writes; empty: a temporary one, kept only when a drill fails")
-	f.StringVar(&o.TLS, "tls", client.TLSOff, "on or off: whether the cluster uses TLS")
+	f.StringVar(&o.data, "data", "", "directory of images or packs; empty: a small synthetic dataset")
+	f.StringVar(&o.model, "model", job.ModelSceneNet, "model to train: "+strings.Join(job.ModelNames(), ", "))
+	f.Uint64Var(&o.seed, "seed", 1, "random seed that selects which worker fails and when")
+	f.DurationVar(&o.failAfter, "fail-after", time.Second, "heartbeat timeout of the cluster: a process that is silent for this long counts as failed")
+	f.StringVar(&o.keep, "keep", "", "directory for the cluster's output; empty: a temporary directory, kept only if a drill fails")
+	f.StringVar(&o.TLS, "tls", client.TLSOff, "use TLS in the cluster: on or off")
 }
 
 // NewCommand returns `mp drill`.
@@ -42,16 +42,15 @@ func NewCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "drill [NAME|NUMBER|all]...",
 		Short: "Inject faults into a cluster on this machine and check the result",
-		Long: "Start a small cluster of processes on this machine, train on it, inject a fault and check the result: how soon the fault is\n" +
-			"noticed and the next step follows, that no sample is lost or used twice, and that the final weights are those of a run without\n" +
-			"faults, bit for bit. Without NAME the drills are listed, with about how long each takes. Network faults are injected between\n" +
-			"network namespaces and disk faults on small file systems of their own. Both need root; without it these drills are skipped, and\n" +
-			"the result says so.",
+		Long: "Start a small cluster of processes on this machine, train on it, inject a fault and check the result: the detection and recovery\ntimes, that no " +
+			"sample is lost or used twice, and that the final weights are bit-identical to those of a run without faults.\nWithout NAME, list the drills " +
+			"and their approximate durations. Network faults use network namespaces, and disk faults use small\ndedicated file systems. Both need root; " +
+			"without it these drills are reported as skipped.",
 		Example: "  mp drill kill\n  mp drill cut loss delay\n  mp drill all --out drills.json\n  mp drill all --tls on\n  mp drill soak --minutes 30 --every 15s",
 		Args:    cobra.ArbitraryArgs,
 	}
 	o.add(c)
-	c.Flags().StringVar(&o.out, "out", "", "file for the verdicts, as the JSON that --json prints; empty: none")
+	c.Flags().StringVar(&o.out, "out", "", "also write the results to this file, in the format of --json")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return listDrills(e)
@@ -71,7 +70,7 @@ func NewCommand(e *cli.Env) *cobra.Command {
 
 func (o drillOptions) check() error {
 	if o.TLS != client.TLSOn && o.TLS != client.TLSOff {
-		return fmt.Errorf("%w: --tls %q: choose on or off", job.ErrConfig, o.TLS)
+		return fmt.Errorf("%w: invalid --tls %q: expected on or off", job.ErrConfig, o.TLS)
 	}
 	return nil
 }
@@ -93,7 +92,7 @@ func chooseDrills(words []string) ([]Drill, error) {
 	}
 	for _, w := range words {
 		if !found[w] {
-			return nil, fmt.Errorf("%w: no drill %q: `mp drill` lists them", job.ErrConfig, w)
+			return nil, fmt.Errorf("%w: unknown drill %q; list drills with `mp drill`", job.ErrConfig, w)
 		}
 	}
 	return chosen, nil
@@ -104,8 +103,8 @@ func listDrills(e *cli.Env) error {
 	for _, d := range drills() {
 		rows = append(rows, []string{strconv.Itoa(d.Number), d.Name, d.What, "about " + cli.Span(d.takes())})
 	}
-	rows = append(rows, []string{"29", "soak", "random faults, one every 15 s on average; a separate command, not part of all", "as --minutes says"})
-	return cli.WriteTable(e.Stdout, []string{">", "drill", "fault", "takes"}, rows)
+	rows = append(rows, []string{"29", "soak", "random faults, one every 15 s on average; a separate command, not part of all", "set by --minutes"})
+	return cli.WriteTable(e.Stdout, []string{">", "drill", "fault", "duration"}, rows)
 }
 
 // Drill is a fault, and what must hold.
@@ -137,7 +136,7 @@ func (d Drill) job() time.Duration {
 func (d Drill) takes() time.Duration { return d.job() + 10*time.Second }
 
 // errNotHeld is returned when a drill has failed.
-var errNotHeld = errors.New("did not hold")
+var errNotHeld = errors.New("failed")
 
 // runDrills runs drills one after another, prints a verdict for each and a table of all.
 func runDrills(ctx context.Context, e *cli.Env, o drillOptions, chosen []Drill) error {

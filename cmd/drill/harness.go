@@ -38,12 +38,12 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, le
 		t.secret = trust.NewSecret()
 	}
 	if t.program, err = os.Executable(); err != nil {
-		return nil, nil, fmt.Errorf("find this program: %w", err)
+		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	leave = func(bool) {}
 	if t.dir = o.keep; t.dir == "" {
 		if t.dir, err = os.MkdirTemp("", "mp-drill-"); err != nil {
-			return nil, nil, fmt.Errorf("make a folder for the drill: %w", err)
+			return nil, nil, fmt.Errorf("create the drill directory: %w", err)
 		}
 		leave = func(keep bool) {
 			if keep {
@@ -53,7 +53,7 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, le
 			_ = os.RemoveAll(t.dir)
 		}
 	} else if err := os.MkdirAll(t.dir, 0o755); err != nil {
-		return nil, nil, fmt.Errorf("make a folder for the drill: %w", err)
+		return nil, nil, fmt.Errorf("create the drill directory: %w", err)
 	}
 	if t.data == "" {
 		t.data = filepath.Join(t.dir, "images")
@@ -128,12 +128,12 @@ func (t *harness) undisturbed(ctx context.Context, s job.Spec) (*mppb.Outcome, e
 		return nil, err
 	}
 	if err := f.UntilUpdate(ctx, 1); err != nil {
-		return nil, f.errLines(fmt.Errorf("undisturbed run: %w", err))
+		return nil, f.errLines(fmt.Errorf("reference run: %w", err))
 	}
 	began := time.Now()
 	j, err := f.untilEnd(ctx, time.Hour)
 	if err != nil {
-		return nil, f.errLines(fmt.Errorf("undisturbed run: %w", err))
+		return nil, f.errLines(fmt.Errorf("reference run: %w", err))
 	}
 	if t.epoch[s.Model] == 0 {
 		t.epoch[s.Model] = time.Since(began) / time.Duration(s.Epochs)
@@ -288,8 +288,8 @@ func (r *drillRun) verify(ctx context.Context, j *mppb.Job, calm *mppb.Outcome) 
 	v.Steps = j.Update
 	v.SameBits = got.GetSha256() != "" && got.GetSha256() == want.GetSha256() && got.GetOptimizerSha256() == want.GetOptimizerSha256()
 	r.check(v.Steps == j.Updates, "steps committed", fmt.Sprint(v.Steps), fmt.Sprint(j.Updates))
-	r.check(v.Lost == 0 && v.Repeated == 0 && unproven == 0, "samples lost, samples repeated, epochs without proof", fmt.Sprintf("%d, %d, %d", v.Lost, v.Repeated, unproven), "0, 0, 0")
-	r.check(v.SameBits, "SHA-256 of the weights, of the optimizer", short(got.GetSha256())+", "+short(got.GetOptimizerSha256()), short(want.GetSha256())+", "+short(want.GetOptimizerSha256()))
+	r.check(v.Lost == 0 && v.Repeated == 0 && unproven == 0, "samples lost, samples repeated, unverified epochs", fmt.Sprintf("%d, %d, %d", v.Lost, v.Repeated, unproven), "0, 0, 0")
+	r.check(v.SameBits, "SHA-256 of the weights and optimizer state", short(got.GetSha256())+", "+short(got.GetOptimizerSha256()), short(want.GetSha256())+", "+short(want.GetOptimizerSha256()))
 	r.check(got.GetBestEpoch() == want.GetBestEpoch() && got.GetBestTop1() == want.GetBestTop1(), "best epoch and its top-1",
 		fmt.Sprintf("%d, %.4f %%", got.GetBestEpoch(), got.GetBestTop1()), fmt.Sprintf("%d, %.4f %%", want.GetBestEpoch(), want.GetBestTop1()))
 	return nil

@@ -61,12 +61,12 @@ func (h *hosts) at(name string) (*host, error) {
 	}
 	n := len(h.all) + 1
 	if n > 250 {
-		return nil, fmt.Errorf("host %q: 250 are enough", name)
+		return nil, fmt.Errorf("host %q: at most 250 hosts are supported", name)
 	}
 	x := &host{name: name, index: n - 1, ip: netip.AddrFrom4([4]byte{10, 77, 0, byte(n)})}
 	err := elsewhere(func() error { return x.build() })
 	if err != nil {
-		return nil, fmt.Errorf("make host %q: %w: %w", name, err, errNoHosts)
+		return nil, fmt.Errorf("create host %q: %w: %w", name, err, errNoHosts)
 	}
 	h.all[name] = x
 	h.network.plug(x.tun)
@@ -86,7 +86,7 @@ func elsewhere(f func() error) error {
 // build makes the namespace and what is in it. The thread stays in it.
 func (h *host) build() (err error) {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
-		return fmt.Errorf("make a network namespace: %w", err)
+		return fmt.Errorf("create a network namespace: %w", err)
 	}
 	if h.space, err = os.Open("/proc/thread-self/ns/net"); err != nil {
 		return err

@@ -33,10 +33,10 @@ func drillFault(kind worker.FaultKind, message, advice string) func(context.Cont
 		}
 		began := time.Now()
 		if now := r.Now().GetUpdate(); now >= at {
-			return fmt.Errorf("all three compute at update %d, and the fault was to come at %d", now, at)
+			return fmt.Errorf("the three workers were ready only at update %d, but the fault was scheduled for update %d", now, at)
 		}
 		warned := func() bool { return len(r.eventsSince(began, isWarning)) > 0 }
-		if err := r.until(ctx, time.Minute, "the fault to be told", warned); err != nil {
+		if err := r.until(ctx, time.Minute, "the fault to be reported", warned); err != nil {
 			return err
 		}
 		if err := r.UntilUpdate(ctx, at+2); err != nil {
@@ -45,18 +45,18 @@ func drillFault(kind worker.FaultKind, message, advice string) func(context.Cont
 		text := r.eventsSince(began, isWarning)[0].Text
 		r.measured(0, r.longestPause(began))
 		r.within("longest time without a step", r.longestPause(began), 5*time.Second)
-		r.check(strings.Contains(text, message), "the root cause", text, "has "+message)
-		r.check(strings.Contains(text, victim.Name), "it names", text, victim.Name)
+		r.check(strings.Contains(text, message), "root cause", text, "contains "+message)
+		r.check(strings.Contains(text, victim.Name), "worker named in the report", text, victim.Name)
 		select {
 		case <-victim.Done:
 		case <-time.After(10 * time.Second):
-			return fmt.Errorf("%s is still there 10 s after it failed", victim.Name)
+			return fmt.Errorf("%s is still running 10 s after it failed", victim.Name)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
 		last := localcluster.LastLine(victim.Log, victim.Name)
-		r.check(victim.Code == localcluster.ExitFailed, "it ends with", victim.Cause, fmt.Sprintf("exit status %d", localcluster.ExitFailed))
-		r.check(strings.Contains(last, message) && strings.Contains(last, advice), "and says", last, strings.TrimSpace(message+" "+advice))
+		r.check(victim.Code == localcluster.ExitFailed, "exit status", victim.Cause, fmt.Sprintf("exit status %d", localcluster.ExitFailed))
+		r.check(strings.Contains(last, message) && strings.Contains(last, advice), "last message", last, strings.TrimSpace(message+" "+advice))
 		if _, err := r.StartWorker(2); err != nil {
 			return err
 		}

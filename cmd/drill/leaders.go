@@ -21,7 +21,7 @@ import (
 // newLeader waits until another coordinator than old leads, and returns it and how long that took from a moment on.
 func (r *drillRun) newLeader(ctx context.Context, old *Node, at time.Time) (*Node, time.Duration, error) {
 	var leads *Node
-	err := r.until(ctx, 30*time.Second, "another coordinator to lead", func() bool {
+	err := r.until(ctx, 30*time.Second, "a new leader", func() bool {
 		asking, cancel := context.WithTimeout(ctx, r.FailAfter)
 		defer cancel()
 		n, err := r.leader(asking)
@@ -46,7 +46,7 @@ func drillLeader(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	r.within("another leads", took, 2*time.Second)
+	r.within("leader election", took, 2*time.Second)
 	if err := r.UntilUpdate(ctx, before+1); err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 	if err := r.more(ctx, 10); err != nil {
 		return err
 	}
-	r.within("one of three gone: longest time without a step", r.longestPause(at), 2*time.Second)
+	r.within("one of three down: longest time without a step", r.longestPause(at), 2*time.Second)
 
 	stood := r.Now().GetUpdate()
 	followers[1].Signal(syscall.SIGKILL)
@@ -83,7 +83,7 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	alive := len(r.running())
-	r.check(alive == 2, "two of three gone: workers that live", fmt.Sprint(alive), "2")
+	r.check(alive == 2, "two of three down: workers alive", fmt.Sprint(alive), "2")
 	leader.Signal(syscall.SIGKILL)
 	for _, n := range r.Nodes {
 		<-n.Done
@@ -97,9 +97,9 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 	if err := r.UntilUpdate(ctx, stood+5); err != nil {
 		return err
 	}
-	r.within("all gone and started again: the next steps", time.Since(at), 10*time.Second)
+	r.within("all restarted: next steps", time.Since(at), 10*time.Second)
 	alive = len(r.running())
-	r.check(alive == 2, "workers that live", fmt.Sprint(alive), "2")
+	r.check(alive == 2, "workers alive", fmt.Sprint(alive), "2")
 	return nil
 }
 
@@ -153,7 +153,7 @@ func drillPartition(ctx context.Context, r *drillRun) error {
 		if err != nil {
 			word = err.Error()
 		}
-		r.check(err != nil, "the leader that is cut off, asked to pause the job", word, "a refusal")
+		r.check(err != nil, "pause request to the partitioned leader", word, "rejected")
 		healed()
 	})
 }
@@ -165,7 +165,7 @@ func (r *drillRun) withoutLeader(ctx context.Context, old *Node, away, back func
 	away()
 	_, took, err := r.newLeader(ctx, old, at)
 	if err == nil {
-		r.within("another leads", took, 3*time.Second)
+		r.within("leader election", took, 3*time.Second)
 		err = r.UntilUpdate(ctx, before+5)
 	}
 	back()
@@ -184,7 +184,7 @@ func (r *drillRun) withoutLeader(ctx context.Context, old *Node, away, back func
 		}
 		last = max(last, e.View)
 	}
-	r.check(twice == 0, "views with a number that was used before", fmt.Sprint(twice), "0")
+	r.check(twice == 0, "reused view numbers", fmt.Sprint(twice), "0")
 	return nil
 }
 
@@ -207,7 +207,7 @@ func startNATSProcess(ctx context.Context, c TestClusterConfig) (*natsProcess, e
 	port, err := os.ReadFile(filepath.Join(c.Dir, f.Nodes[0].ID, "data", checkpoint.NATSFolder, nats.PortFile))
 	if err != nil {
 		f.Close()
-		return nil, fmt.Errorf("find the port of NATS: %w", err)
+		return nil, fmt.Errorf("find the NATS port: %w", err)
 	}
 	return &natsProcess{f, "nats://127.0.0.1:" + strings.TrimSpace(string(port))}, nil
 }
@@ -240,7 +240,7 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 	path := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.Directory, checkpoint.MetricsFile)
 	got := 0
 	_ = r.until(ctx, 20*time.Second, "the metrics to arrive", func() bool { got = reportedSteps(path); return got >= want })
-	r.check(got >= want, "reported steps that arrived", fmt.Sprint(got), fmt.Sprintf("at least %d", want))
+	r.check(got >= want, "reported steps received", fmt.Sprint(got), fmt.Sprintf("at least %d", want))
 	return nil
 }
 

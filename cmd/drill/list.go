@@ -26,48 +26,48 @@ func drills() []Drill {
 		small  = job.ModelSimpleNet // where networks and disks are slow or small
 	)
 	return []Drill{
-		{Number: 1, Name: "kill", What: "a worker is killed (kill -9), six times, and started again", run: hit(syscall.SIGKILL, 6)},
+		{Number: 1, Name: "kill", What: "a worker is killed (kill -9) and restarted, six times", run: hit(syscall.SIGKILL, 6)},
 		{Number: 2, Name: "term", What: "SIGTERM to a worker", run: drillTerm},
 		{Number: 3, Name: "stop", What: "SIGSTOP to a worker, later SIGCONT", run: drillStop},
-		{Number: 4, Name: "segv", What: "a worker crashes (SIGSEGV) and is started again", run: hit(syscall.SIGSEGV, 1)},
-		{Number: 5, Name: "memory", What: "a worker's device has no memory for a step: the allocator's own error, for a request of 64 TiB",
+		{Number: 4, Name: "segv", What: "a worker crashes (SIGSEGV) and is restarted", run: hit(syscall.SIGSEGV, 1)},
+		{Number: 5, Name: "memory", What: "a worker runs out of memory in a step (a real allocator error, for a 64 TiB request)",
 			run: drillFault(worker.FaultMemory, "can't allocate memory", "lower --batch-size, raise --shards")},
-		{Number: 5, Name: "device", What: "a worker gets a GPU's error for an illegal memory access; the error is simulated, no GPU is needed",
+		{Number: 5, Name: "device", What: "a worker gets a simulated CUDA illegal memory access; no GPU is needed",
 			run: drillFault(worker.FaultDevice, "illegal memory access", "")},
 		{Number: 6, Name: "exception", What: "libtorch throws an exception in a worker's step", run: drillFault(worker.FaultException, "matmul [2 3] x [2 3]", "")},
-		{Number: 7, Name: "slow", What: "a worker gets only a tenth of its processor time", lasts: long, run: drillSlow},
+		{Number: 7, Name: "slow", What: "a worker is throttled to 10 % of its CPU time", lasts: long, run: drillSlow},
 		{Number: 8, Name: "cut", What: "two of three workers cannot reach each other, but both reach the third and the coordinator", hosts: true, model: small, run: drillCut},
 		{Number: 8, Name: "one-way", What: "packets from one worker to another are lost, but not those in the other direction", hosts: true, model: small, run: drillOneWay},
-		{Number: 8, Name: "loss", What: "every link loses 5 % of its packets", hosts: true, model: small, run: drillLoss},
-		{Number: 8, Name: "delay", What: "every packet takes 100 ms", hosts: true, model: small, run: drillDelay},
-		{Number: 8, Name: "half-open", What: "a host loses power: its connections stay open on all other hosts", hosts: true, model: small, run: drillHalfOpen},
-		{Number: 9, Name: "sender", What: "a worker's host sends 2 MiB a second at most", hosts: true, model: small, run: drillSender},
+		{Number: 8, Name: "loss", What: "5 % packet loss on every link", hosts: true, model: small, run: drillLoss},
+		{Number: 8, Name: "delay", What: "100 ms latency on every link", hosts: true, model: small, run: drillDelay},
+		{Number: 8, Name: "half-open", What: "a host loses power, leaving half-open connections on all other hosts", hosts: true, model: small, run: drillHalfOpen},
+		{Number: 9, Name: "sender", What: "a worker's bandwidth is limited to 2 MiB/s", hosts: true, model: small, run: drillSender},
 		{Number: 10, Name: "moments", What: "workers die at random moments of a step, twelve times", lasts: long, run: drillMoments},
-		{Number: 11, Name: "joiner", What: "a joining worker dies while it copies the state; then the worker that it copies from dies", lasts: long, run: drillJoiner},
+		{Number: 11, Name: "joiner", What: "a joining worker dies during the state transfer; then its source worker dies", lasts: long, run: drillJoiner},
 		{Number: 12, Name: "last", What: "all workers but one die at once", run: drillLast},
 		{Number: 13, Name: "minimum", What: "the number of workers falls below --min-workers, and recovers", minWorkers: 2, run: drillMinimum},
 		{Number: 14, Name: "leader", What: "the leader of three coordinators is killed", coordinators: 3, lasts: long, run: drillLeader},
-		{Number: 15, Name: "coordinators", What: "a follower is killed, then the majority, then all; all are started again", coordinators: 3, lasts: longer, run: drillCoordinators},
-		{Number: 16, Name: "partition", What: "the host of the leader of three coordinators is cut off, and comes back", coordinators: 3, hosts: true, model: small, lasts: long, run: drillPartition},
+		{Number: 15, Name: "coordinators", What: "a follower is killed, then a majority, then all; all are restarted", coordinators: 3, lasts: longer, run: drillCoordinators},
+		{Number: 16, Name: "partition", What: "the leader of three coordinators is partitioned from the network, then reconnects", coordinators: 3, hosts: true, model: small, lasts: long, run: drillPartition},
 		{Number: 16, Name: "frozen", What: "the leader of three coordinators is stopped (SIGSTOP), and continues later", coordinators: 3, lasts: long, run: drillFrozen},
-		{Number: 17, Name: "log-disk", What: "the disk under the raft log is full for three times --fail-after", small: "data", model: small, run: drillLogDisk},
-		{Number: 17, Name: "checkpoint-disk", What: "the disk under the checkpoints is full for three checkpoints", small: "runs", nats: true, model: small, run: drillCheckpointDisk},
+		{Number: 17, Name: "log-disk", What: "the raft log's disk is full for three times --fail-after", small: "data", model: small, run: drillLogDisk},
+		{Number: 17, Name: "checkpoint-disk", What: "the checkpoint disk is full for three checkpoints", small: "runs", nats: true, model: small, run: drillCheckpointDisk},
 		{Number: 18, Name: "twice", What: "two workers claim one device", run: drillTwice},
-		{Number: 19, Name: "clock", What: "the wall clock of a worker's host, then of the coordinator's, jumps an hour ahead and two back", lasts: long, run: drillClock},
-		{Number: 20, Name: "saving", What: "the worker that writes checkpoints dies while it writes, again and again",
+		{Number: 19, Name: "clock", What: "the wall clock jumps an hour forward and two back, on a worker's host and then the coordinator's", lasts: long, run: drillClock},
+		{Number: 20, Name: "saving", What: "the worker that saves checkpoints repeatedly dies while saving",
 			spec: func(s *job.Spec) { s.CheckpointEvery = 1 }, run: drillSaving},
-		{Number: 21, Name: "half-saved", What: "the worker that writes dies when half of a checkpoint has reached the coordinator, four times", lasts: long, run: drillHalfSaved},
+		{Number: 21, Name: "half-saved", What: "the worker that saves checkpoints dies halfway through an upload, four times", lasts: long, run: drillHalfSaved},
 		{Number: 22, Name: "scale", What: "1, 8, 3, 8 workers", lasts: longer, spec: eightShards, run: drillScale},
-		{Number: 23, Name: "nats", What: "the NATS server is killed, and started again ten seconds later", nats: true, lasts: long, run: drillNATS},
+		{Number: 23, Name: "nats", What: "the NATS server is killed and restarted ten seconds later", nats: true, lasts: long, run: drillNATS},
 		{Number: 24, Name: "preempted", What: "SIGTERM to two of three workers at once", run: drillPreempted},
-		{Number: 25, Name: "lemon", What: "one worker dies again and again", lasts: long, run: drillLemon},
+		{Number: 25, Name: "lemon", What: "one worker dies repeatedly", lasts: long, run: drillLemon},
 		{Number: 26, Name: "attack", What: "workers are killed in the inner loop of adversarial training, six times", lasts: long,
 			spec: trainAgainstPGD, run: hit(syscall.SIGKILL, 6)},
-		{Number: 27, Name: "chunk", What: "a bit of a gradient flips between two workers, and the TCP checksum does not show it", hosts: true, model: small, run: drillChunk},
+		{Number: 27, Name: "chunk", What: "a gradient bit flips between two workers, undetected by the TCP checksum", hosts: true, model: small, run: drillChunk},
 		{Number: 27, Name: "copy", What: "a bit flips in the state that a joining worker copies", hosts: true, model: small, run: drillCopy},
-		{Number: 27, Name: "pack", What: "a bit of an image has flipped on a worker's disk", run: drillPack},
-		{Number: 28, Name: "churn", What: "for 40 s a worker is killed or started every half to two seconds, among eight", lasts: longer, spec: eightShards, run: drillChurn},
-		{Number: 30, Name: "everybody", What: "all workers die at once and are started again", run: drillEverybody},
+		{Number: 27, Name: "pack", What: "a bit flips in an image on a worker's disk", run: drillPack},
+		{Number: 28, Name: "churn", What: "for 40 s, one of eight workers is killed or started every 0.5 to 2 s", lasts: longer, spec: eightShards, run: drillChurn},
+		{Number: 30, Name: "everybody", What: "all workers die at once and are restarted", run: drillEverybody},
 	}
 }
 
@@ -141,7 +141,7 @@ func (r *drillRun) hit(ctx context.Context, s syscall.Signal, times int) error {
 		if strings.Contains(text, victim.Name) {
 			named++
 		} else {
-			fmt.Fprintf(r.out, "  the story does not name %s: %s\n", victim.Name, text)
+			fmt.Fprintf(r.out, "  the event log does not name %s: %s\n", victim.Name, text)
 		}
 		<-victim.Done
 		if _, err := r.StartWorker(number); err != nil {
@@ -154,10 +154,10 @@ func (r *drillRun) hit(ctx context.Context, s syscall.Signal, times int) error {
 			return err
 		}
 	}
-	r.within("noticed, the slowest", slices.Max(noticed), 200*time.Millisecond)
+	r.within("detection time, maximum", slices.Max(noticed), 200*time.Millisecond)
 	r.within("next step, median", median.Lower(next), 2*time.Second)
-	r.within("next step, the slowest", slices.Max(next), 5*time.Second)
-	r.check(named == times, "the first cause names the worker", fmt.Sprint(named), fmt.Sprint(times))
+	r.within("next step, maximum", slices.Max(next), 5*time.Second)
+	r.check(named == times, "the root cause names the worker", fmt.Sprint(named), fmt.Sprint(times))
 	return nil
 }
 
@@ -178,12 +178,12 @@ func (r *drillRun) drained(ctx context.Context, leaving ...*localcluster.Process
 		select {
 		case <-p.Done:
 		case <-time.After(15 * time.Second):
-			return fmt.Errorf("%s is still there 15 s after SIGTERM", p.Name)
+			return fmt.Errorf("%s is still running 15 s after SIGTERM", p.Name)
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		r.within(p.Name+" is gone", time.Since(at), 10*time.Second)
-		r.check(p.Code == localcluster.ExitDrained, p.Name+" ends with", p.Cause, fmt.Sprintf("exit status %d", localcluster.ExitDrained))
+		r.within(p.Name+" exits", time.Since(at), 10*time.Second)
+		r.check(p.Code == localcluster.ExitDrained, p.Name+" exit status", p.Cause, fmt.Sprintf("exit status %d", localcluster.ExitDrained))
 	}
 	warnings := r.eventsSince(at, isWarning)
 	r.check(len(warnings) == 0, "warnings", fmt.Sprint(len(warnings)), "0")
@@ -204,12 +204,12 @@ func drillStop(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	limit := r.FailAfter * 3 / 2
-	r.within("noticed", noticed, limit)
+	r.within("detection time", noticed, limit)
 	r.within("next step", next, limit+2*time.Second)
-	if err := r.until(ctx, 30*time.Second, "the stopped worker to be back", func() bool { i := r.identity(victim.Name); return i != 0 && i != before }); err != nil {
+	if err := r.until(ctx, 30*time.Second, "the stopped worker to rejoin", func() bool { i := r.identity(victim.Name); return i != 0 && i != before }); err != nil {
 		return err
 	}
-	r.check(true, "identity after SIGCONT", fmt.Sprint(r.identity(victim.Name)), fmt.Sprintf("another than %d", before))
+	r.check(true, "worker ID after SIGCONT", fmt.Sprint(r.identity(victim.Name)), fmt.Sprintf("not %d", before))
 	return r.UntilWorkers(ctx, 3)
 }
 
@@ -245,7 +245,7 @@ func drillSlow(ctx context.Context, r *drillRun) error {
 	if err := r.namedSlow(ctx, victim.Name); err != nil {
 		return err
 	}
-	if err := r.until(ctx, time.Minute, "its shards to shrink", func() bool { return r.shardsOf(victim.Name) < before }); err != nil {
+	if err := r.until(ctx, time.Minute, "its shard count to drop", func() bool { return r.shardsOf(victim.Name) < before }); err != nil {
 		return err
 	}
 	r.check(true, "its shards", fmt.Sprint(r.shardsOf(victim.Name)), fmt.Sprintf("fewer than %d", before))
@@ -256,7 +256,7 @@ func drillSlow(ctx context.Context, r *drillRun) error {
 func (r *drillRun) namedSlow(ctx context.Context, name string) error {
 	at, from := time.Now(), r.Now().GetUpdate()
 	slow := func(e *mppb.Event) bool { return e.Topic == "slow" && strings.HasPrefix(e.Text, name) }
-	if err := r.until(ctx, time.Minute, name+" to be called slow", func() bool { return len(r.eventsSince(at, slow)) > 0 }); err != nil {
+	if err := r.until(ctx, time.Minute, name+" to be reported as slow", func() bool { return len(r.eventsSince(at, slow)) > 0 }); err != nil {
 		return err
 	}
 	e := r.eventsSince(at, slow)[0]
@@ -265,7 +265,7 @@ func (r *drillRun) namedSlow(ctx context.Context, name string) error {
 		steps = r.Now().GetUpdate() - from
 	}
 	r.measured(time.Unix(0, e.Time).Sub(at), 0)
-	r.check(steps <= 20, "named within steps", fmt.Sprintf("%d: %s", steps, e.Text), "at most 20")
+	r.check(steps <= 20, "steps until reported", fmt.Sprintf("%d: %s", steps, e.Text), "at most 20")
 	return nil
 }
 

@@ -45,7 +45,7 @@ const nobodyHangs = 30 * time.Second
 func (r *drillRun) endures(ctx context.Context, n uint64, repair func()) error {
 	at, stood := time.Now(), r.Now().GetUpdate()
 	err := r.until(ctx, 90*time.Second, cli.Count(int(n), "step", "steps"), func() bool { return r.Now().GetUpdate() >= stood+n })
-	r.within("longest time without a step meanwhile", max(r.longestPause(at), time.Since(r.lastCommit(at))), nobodyHangs)
+	r.within("longest time without a step during the fault", max(r.longestPause(at), time.Since(r.lastCommit(at))), nobodyHangs)
 	if told := r.eventsSince(at, isWarning); len(told) > 0 {
 		noticed := time.Unix(0, told[0].Time)
 		r.measured(noticed.Sub(at), noticed.Sub(at)+r.nextCommit(noticed))
@@ -134,7 +134,7 @@ func drillHalfOpen(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	limit := r.FailAfter * 3 / 2
-	r.within("noticed", noticed, limit)
+	r.within("detection time", noticed, limit)
 	r.within("next step", next, limit+2*time.Second)
 	if err := r.more(ctx, 5); err != nil {
 		return err
@@ -181,7 +181,7 @@ func drillChunk(ctx context.Context, r *drillRun) error {
 			return err
 		}
 	case <-time.After(20 * time.Second):
-		return fmt.Errorf("no full packet went from worker 1 to worker 2 within 20 s")
+		return fmt.Errorf("no full packet was sent from worker 1 to worker 2 within 20 s")
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -209,7 +209,7 @@ func drillCopy(ctx context.Context, r *drillRun) error {
 			return err
 		}
 	case <-time.After(time.Minute):
-		return fmt.Errorf("no full packet went from worker 1 to the joiner within a minute")
+		return fmt.Errorf("no full packet was sent from worker 1 to the joining worker within a minute")
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -222,12 +222,12 @@ func (r *drillRun) refusedBits(ctx context.Context, at time.Time) error {
 	if err != nil {
 		return err
 	}
-	r.within("noticed", noticed, 2*r.FailAfter)
+	r.within("detection time", noticed, 2*r.FailAfter)
 	r.within("next step", next, 2*r.FailAfter+2*time.Second)
 	word := "checksum"
 	if r.secret != "" {
 		word = "MAC" // TLS sees it first
 	}
-	r.check(strings.Contains(text, word), "the root cause", text, "names the "+word)
+	r.check(strings.Contains(text, word), "root cause", text, "names the "+word)
 	return nil
 }

@@ -46,21 +46,20 @@ func newSoakCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "soak",
 		Short: "Inject random faults for a long time and measure their cost",
-		Long: "Train on a cluster of processes on this machine and inject a random fault at random moments, --every on average. It ends with\n" +
-			"the committed steps, the goodput (the time that the committed steps would have taken undisturbed, over the time that passed),\n" +
-			"samples lost, and how soon faults were noticed and the next step followed. An undisturbed step's time is that of the median\n" +
-			"undisturbed epoch, with its validation and its checkpoint, per step.",
+		Long: "Train on a cluster of processes on this machine and inject faults at random times, one per --every on average. The summary\nreports committed " +
+			"steps, lost samples, detection and recovery times, and goodput: the time that the committed steps would take\nwithout faults, divided by the " +
+			"elapsed time. The fault-free step time comes from the median fault-free epoch, including its\nvalidation and checkpoint.",
 		Example: "  mp drill soak --minutes 30 --every 15s\n  mp drill soak --minutes 30 --every 60s --verify",
 		Args:    cobra.NoArgs,
 	}
 	o.add(c)
 	f := c.Flags()
-	f.Float64Var(&o.minutes, "minutes", 30, "minutes in which faults are injected")
-	f.DurationVar(&o.every, "every", 15*time.Second, "mean time between two faults")
+	f.Float64Var(&o.minutes, "minutes", 30, "how long to inject faults, in minutes")
+	f.DurationVar(&o.every, "every", 15*time.Second, "mean time between faults")
 	f.IntVar(&o.workers, "workers", 3, "workers")
-	f.IntVar(&o.coordinators, "coordinators", 3, "coordinators: 1, 3 or 5")
-	f.BoolVar(&o.verify, "verify", false, "train to the end of the job, then again without faults on one worker, and compare the weights bit for bit")
-	f.StringSliceVar(&o.faults, "faults", []string{faultKill, faultStop, faultTerm, faultLeader}, "kinds of faults: kill, stop, term, leader")
+	f.IntVar(&o.coordinators, "coordinators", 3, "number of coordinators: 1, 3 or 5")
+	f.BoolVar(&o.verify, "verify", false, "train to completion, repeat without faults on one worker, and check that the weights are bit-identical")
+	f.StringSliceVar(&o.faults, "faults", []string{faultKill, faultStop, faultTerm, faultLeader}, "fault types: kill, stop, term, leader")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := o.check(); err != nil {
 			return err
@@ -75,18 +74,18 @@ func (o soakOptions) check() error {
 		return err
 	}
 	if o.minutes <= 0 || o.every < time.Second || o.workers < 1 || o.workers > 64 {
-		return fmt.Errorf("%w: --minutes %g, --every %s, --workers %d: choose above 0, at least 1s, 1 to 64", job.ErrConfig, o.minutes, o.every, o.workers)
+		return fmt.Errorf("%w: invalid --minutes %g, --every %s or --workers %d: expected more than 0, at least 1s, and 1 to 64", job.ErrConfig, o.minutes, o.every, o.workers)
 	}
 	for _, f := range o.faults {
 		if !slices.Contains([]string{faultKill, faultStop, faultTerm, faultLeader}, f) {
-			return fmt.Errorf("%w: --faults %s: choose kill, stop, term, leader", job.ErrConfig, f)
+			return fmt.Errorf("%w: unknown fault type %s in --faults: expected kill, stop, term or leader", job.ErrConfig, f)
 		}
 		if f == faultLeader && o.coordinators < 3 {
 			return fmt.Errorf("%w: --faults leader needs --coordinators 3 or 5", job.ErrConfig)
 		}
 	}
 	if len(o.faults) == 0 {
-		return fmt.Errorf("%w: --faults names none: choose kill, stop, term, leader", job.ErrConfig)
+		return fmt.Errorf("%w: --faults is empty: expected kill, stop, term or leader", job.ErrConfig)
 	}
 	return nil
 }
@@ -124,7 +123,7 @@ func soak(ctx context.Context, e *cli.Env, o soakOptions) error {
 		err = result.print(e, o)
 	}
 	if err == nil && !good {
-		err = fmt.Errorf("the soak %w", errNotHeld)
+		err = fmt.Errorf("soak test %w", errNotHeld)
 	}
 	return err
 }
@@ -134,25 +133,25 @@ func (s soaked) print(e *cli.Env, o soakOptions) error {
 	for _, f := range o.faults {
 		injected = append(injected, fmt.Sprintf("%d %s", s.Injected[f], f))
 	}
-	goodput := "not known: faults left no epoch undisturbed; give it more --minutes, or more time between faults (--every)"
+	goodput := "unknown: no epoch was free of faults; increase --minutes or --every"
 	if s.StepSeconds > 0 {
-		goodput = fmt.Sprintf("%.1f %%: %s of %s, at %s a step of an undisturbed epoch", 100*s.Share, cli.Span(seconds(s.UsefulSeconds)), cli.Span(seconds(s.WallSeconds)), cli.Milliseconds(s.StepSeconds))
+		goodput = fmt.Sprintf("%.1f %%: %s of %s, at %s per fault-free step", 100*s.Share, cli.Span(seconds(s.UsefulSeconds)), cli.Span(seconds(s.WallSeconds)), cli.Milliseconds(s.StepSeconds))
 	}
 	rows := [][]string{
 		{"faults injected", fmt.Sprintf("%s; one every %s on average", strings.Join(injected, ", "), o.every)},
 		{"committed steps", cli.Thousands(s.CommittedSteps)},
 		{"goodput", goodput},
-		{"noticed after", fmt.Sprintf("median %s, p99 %s", cli.Span(seconds(s.DetectMedian)), cli.Span(seconds(s.DetectP99)))},
+		{"detected after", fmt.Sprintf("median %s, p99 %s", cli.Span(seconds(s.DetectMedian)), cli.Span(seconds(s.DetectP99)))},
 		{"next step after", fmt.Sprintf("median %s, p99 %s", cli.Span(seconds(s.RecoverMedian)), cli.Span(seconds(s.RecoverP99)))},
 		{"unrecoverable", fmt.Sprint(s.Unrecoverable)},
-		{"samples lost", fmt.Sprintf("%d, repeated %d; %d of %d whole epochs proven", s.SamplesLost, s.SamplesTwice, s.EpochsProven, s.EpochsWhole)},
+		{"samples lost", fmt.Sprintf("%d, repeated %d; %d of %d complete epochs verified", s.SamplesLost, s.SamplesTwice, s.EpochsProven, s.EpochsWhole)},
 	}
 	if o.verify {
 		same := "DIFFERENT"
 		if s.SameBits {
-			same = "the same"
+			same = "identical"
 		}
-		rows = append(rows, []string{"SHA-256", fmt.Sprintf("%s, undisturbed %s: %s", short(s.SHA256), short(s.Undisturbed), same)})
+		rows = append(rows, []string{"SHA-256", fmt.Sprintf("%s, without faults %s: %s", short(s.SHA256), short(s.Undisturbed), same)})
 	}
 	return cli.WriteTable(e.Stdout, []string{"soak", ""}, rows)
 }
@@ -263,7 +262,7 @@ func (b *soakRun) restart() error {
 			continue
 		}
 		if p.Code == localcluster.ExitBadInput {
-			return fmt.Errorf("%s ended with %d: %s", p.Name, p.Code, localcluster.LastLine(p.Log, p.Name))
+			return fmt.Errorf("%s exited with code %d: %s", p.Name, p.Code, localcluster.LastLine(p.Log, p.Name))
 		}
 		if _, err := b.StartWorker(i); err != nil {
 			return err

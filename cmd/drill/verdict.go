@@ -100,7 +100,7 @@ func (r *drillReport) Write(path string) error {
 		err = os.WriteFile(path, append(text, '\n'), 0o644)
 	}
 	if err != nil {
-		return fmt.Errorf("write the verdicts to %s: %w", path, err)
+		return fmt.Errorf("write the results to %s: %w", path, err)
 	}
 	return nil
 }
@@ -111,14 +111,14 @@ func (r *drillReport) print(e *cli.Env) error {
 	for _, v := range r.Drills {
 		rows = append(rows, v.row())
 	}
-	if err := cli.WriteTable(e.Stdout, []string{">", "drill", "verdict", "noticed", "next step", "steps", "lost, repeated", "bits", "took"}, rows); err != nil {
+	if err := cli.WriteTable(e.Stdout, []string{">", "drill", "result", "detected", "next step", "steps", "lost, repeated", "weights", "duration"}, rows); err != nil {
 		return err
 	}
 	tls := "without TLS"
 	if r.TLS {
 		tls = "with TLS"
 	}
-	_, err := fmt.Fprintf(e.Stdout, "%d held, %d did not, %d not run, in %s %s; %s, load average up to %.1f\n",
+	_, err := fmt.Fprintf(e.Stdout, "%d passed, %d failed, %d skipped, in %s %s; %s, load average up to %.1f\n",
 		r.Held, r.Failed, r.NotRun, cli.Span(seconds(r.Seconds)), tls, cli.Count(r.Cores, "core", "cores"), r.Load)
 	return err
 }
@@ -126,11 +126,11 @@ func (r *drillReport) print(e *cli.Env) error {
 func (v drilled) verdict() string {
 	switch {
 	case v.NotRun != "":
-		return "not run"
+		return "skipped"
 	case v.Held:
-		return "held"
+		return "passed"
 	}
-	return "DID NOT HOLD"
+	return "FAILED"
 }
 
 func (v drilled) row() []string {
@@ -155,18 +155,18 @@ func (v drilled) row() []string {
 func (v drilled) text() string {
 	var b strings.Builder
 	if v.NotRun != "" {
-		fmt.Fprintf(&b, "  %s: not run: %s\n\n", v.Drill, v.NotRun)
+		fmt.Fprintf(&b, "  %s: skipped: %s\n\n", v.Drill, v.NotRun)
 		return b.String()
 	}
 	var rows [][]string
 	for _, c := range v.Checks {
-		mark := "held"
+		mark := "passed"
 		if !c.Held {
 			mark = "FAILED"
 		}
 		rows = append(rows, []string{"  " + mark, cli.Folded(c.What, 60), cli.Folded(c.Got, 50), cli.Folded(c.Want, 40)})
 	}
-	_ = cli.WriteTable(&b, []string{"", "what", "got", "want"}, rows)
+	_ = cli.WriteTable(&b, []string{"", "check", "got", "want"}, rows)
 	fmt.Fprintf(&b, "  %s: %s in %s", v.Drill, v.verdict(), cli.Span(seconds(v.Seconds)))
 	if v.Error != "" {
 		fmt.Fprintf(&b, ": %s", v.Error)

@@ -154,7 +154,7 @@ func (f *TestCluster) UntilUpdate(ctx context.Context, update uint64) error {
 
 // UntilWorkers waits until a view has as many workers that compute.
 func (f *TestCluster) UntilWorkers(ctx context.Context, n int) error {
-	return f.until(ctx, time.Minute, cli.Count(n, "worker that computes", "workers that compute"), func() bool { return f.computing() == n })
+	return f.until(ctx, time.Minute, cli.Count(n, "active worker", "active workers"), func() bool { return f.computing() == n })
 }
 
 // computing is the number of workers that have shards, or would: with more workers than cores a slow one may be left without.
@@ -170,7 +170,7 @@ func (f *TestCluster) computing() int {
 
 // untilEnd waits for the job's end.
 func (f *TestCluster) untilEnd(ctx context.Context, limit time.Duration) (*mppb.Job, error) {
-	err := f.until(ctx, limit, "the job's end", func() bool { return !client.Active(f.Now().GetState()) })
+	err := f.until(ctx, limit, "the job to finish", func() bool { return !client.Active(f.Now().GetState()) })
 	j := f.Now()
 	if err == nil && j.State != mppb.Job_DONE {
 		err = fmt.Errorf("the job is %s: %s", strings.ToLower(j.State.String()), j.Reason)

@@ -31,7 +31,7 @@ func drillMoments(ctx context.Context, r *drillRun) error {
 	}
 	for i := range times {
 		if !client.Active(r.Now().GetState()) {
-			return fmt.Errorf("the job ended after %d of %d deaths: it is too short for this machine", i, times)
+			return fmt.Errorf("the job finished after %d of %d kills: it is too short for this machine", i, times)
 		}
 		if err := rest(ctx, time.Duration(r.random.IntN(400))*time.Millisecond); err != nil { // anywhere in a step or two
 			return err
@@ -39,7 +39,7 @@ func drillMoments(ctx context.Context, r *drillRun) error {
 		if err := r.revive(1 + i%workers); err != nil {
 			return err
 		}
-		if err := r.until(ctx, time.Minute, "two workers that compute", func() bool { return r.computing() >= 2 }); err != nil {
+		if err := r.until(ctx, time.Minute, "two active workers", func() bool { return r.computing() >= 2 }); err != nil {
 			return err
 		}
 		if err := r.more(ctx, 1); err != nil {
@@ -66,7 +66,7 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 		if _, err := r.StartWorker(3); err != nil {
 			return err
 		}
-		if err := r.until(ctx, time.Minute, "the joiner to copy", copying); err != nil {
+		if err := r.until(ctx, time.Minute, "the joining worker to copy the state", copying); err != nil {
 			return err
 		}
 		if err := r.revive(victim); err != nil {
@@ -109,7 +109,7 @@ func drillMinimum(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	stood := r.Now().GetUpdate()
-	r.check(r.Now().GetReason() != "", "says why it waits", r.Now().GetReason(), "a reason")
+	r.check(r.Now().GetReason() != "", "reason for waiting", r.Now().GetReason(), "a reason")
 	if _, err := r.StartWorker(2); err != nil {
 		return err
 	}
@@ -117,7 +117,7 @@ func drillMinimum(ctx context.Context, r *drillRun) error {
 	if err := r.UntilUpdate(ctx, stood+2); err != nil {
 		return err
 	}
-	r.within("goes on by itself after", time.Since(at), 30*time.Second)
+	r.within("resumes automatically after", time.Since(at), 30*time.Second)
 	return nil
 }
 
@@ -132,12 +132,12 @@ func drillTwice(ctx context.Context, r *drillRun) error {
 	select {
 	case <-second.Done:
 	case <-time.After(20 * time.Second):
-		return fmt.Errorf("the second worker on a device is still there after 20 s")
+		return fmt.Errorf("the second worker on the device is still running after 20 s")
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	r.check(second.Code == localcluster.ExitBadInput, "the second ends with", second.Cause, fmt.Sprintf("exit status %d", localcluster.ExitBadInput))
-	r.check(strings.Contains(localcluster.LastLine(second.Log, second.Name), "cpu:1"), "and says", localcluster.LastLine(second.Log, second.Name), "which device is taken")
+	r.check(second.Code == localcluster.ExitBadInput, "exit status of the second worker", second.Cause, fmt.Sprintf("exit status %d", localcluster.ExitBadInput))
+	r.check(strings.Contains(localcluster.LastLine(second.Log, second.Name), "cpu:1"), "last message", localcluster.LastLine(second.Log, second.Name), "names the device in use")
 	return nil
 }
 
@@ -158,13 +158,13 @@ func drillSaving(ctx context.Context, r *drillRun) error {
 		run := filepath.Join(r.Dir, leader.ID, "runs", r.Now().GetDirectory())
 		if _, passedOver, err := checkpoint.Latest(run); err != nil || len(passedOver) > 0 {
 			broken++
-			fmt.Fprintf(r.out, "  after death %d: %v %v\n", i+1, err, passedOver)
+			fmt.Fprintf(r.out, "  after kill %d: %v %v\n", i+1, err, passedOver)
 		}
 		if err := r.more(ctx, 3); err != nil {
 			return err
 		}
 	}
-	r.check(broken == 0, "times that the newest checkpoint was not whole", fmt.Sprint(broken), "0")
+	r.check(broken == 0, "times the latest checkpoint was invalid", fmt.Sprint(broken), "0")
 	return nil
 }
 
@@ -212,7 +212,7 @@ func drillLemon(ctx context.Context, r *drillRun) error {
 		if err := r.revive(2); err != nil {
 			return err
 		}
-		if err := r.until(ctx, 20*time.Second, "it to be back", func() bool { return r.identity("worker 2") != 0 }); err != nil {
+		if err := r.until(ctx, 20*time.Second, "the worker to rejoin", func() bool { return r.identity("worker 2") != 0 }); err != nil {
 			return err
 		}
 		if err := r.more(ctx, 2); err != nil {
@@ -223,7 +223,7 @@ func drillLemon(ctx context.Context, r *drillRun) error {
 			return nil
 		}
 	}
-	r.check(false, "told", "nothing", "a quarantine after three deaths within a minute")
+	r.check(false, "told", "nothing", "a quarantine after three failures within a minute")
 	return nil
 }
 
@@ -284,9 +284,9 @@ func drillEverybody(ctx context.Context, r *drillRun) error {
 		}
 	}
 	at := time.Now()
-	if err := r.until(ctx, time.Minute, "the job to pass where it was", func() bool { return r.Now().GetUpdate() > stood && r.computing() > 0 }); err != nil {
+	if err := r.until(ctx, time.Minute, "the job to pass its previous update", func() bool { return r.Now().GetUpdate() > stood && r.computing() > 0 }); err != nil {
 		return err
 	}
-	r.within("past where it was after", time.Since(at), time.Minute)
+	r.within("previous update passed after", time.Since(at), time.Minute)
 	return nil
 }

@@ -87,11 +87,11 @@ func (r *run) readCheckpoints() error {
 
 func (c *saved) read() error {
 	if _, err := os.Stat(c.path); err != nil {
-		return errors.New("a pointer names it, but it does not exist")
+		return errors.New("a pointer file names it, but it does not exist")
 	}
 	o, err := checkpoint.Open(c.path)
 	if errors.Is(err, checkpoint.ErrFormat) {
-		return errors.New("its files are damaged, or were changed after they were written")
+		return errors.New("checksum mismatch: its files are corrupt or were modified")
 	}
 	if err != nil {
 		return err
@@ -105,7 +105,7 @@ func (c *saved) read() error {
 	named := -1
 	_, _ = fmt.Sscanf(numbers, "%d-%d", &named, &c.Replay) // most names have one number
 	if named != c.Update {
-		return fmt.Errorf("it holds the state after update %d", c.Update)
+		return fmt.Errorf("it contains the state of update %d", c.Update)
 	}
 	return json.Unmarshal(o.Meta.Job, &c.job)
 }
@@ -124,16 +124,16 @@ func (r *run) checkCheckpoints(v *report.Verdict, stretches []*stretch) {
 		case c.OptimizerSHA256 == "": // see checkBest
 			continue
 		case c.segment == nil && !slices.ContainsFunc(r.segments, c.starts):
-			problem = "it was written by a job that the run's log does not have"
+			problem = "it was written by a job that is not in the run's log"
 		case logged.SHA256 == "":
 			if !slices.ContainsFunc(stretches, func(x *stretch) bool { return x.segment == c.segment && x.has(at(c.State)) }) {
-				v.Unchecked = append(v.Unchecked, what+": its checksums are right, but the log has no digest to compare it with")
+				v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but the log has no digest to compare it with")
 			}
 			continue
 		case logged.SHA256 != c.SHA256:
-			problem = "its weights are not those that the run recorded"
+			problem = "its weights differ from those in the run's log"
 		case difference(logged.State, c.State) != "":
-			problem = "its optimizer state is not the one that the run recorded"
+			problem = "its optimizer state differs from that in the run's log"
 		}
 		v.Checks = append(v.Checks, checkOf(what, problem))
 	}
@@ -155,7 +155,7 @@ func (r *run) checkBest(ctx context.Context, v *report.Verdict, o options, scrat
 	i := slices.IndexFunc(r.checkpoints, func(c *saved) bool { return c.name == name })
 	if i < 0 {
 		if newest != nil {
-			v.Unchecked = append(v.Unchecked, fmt.Sprintf("the best checkpoint, of epoch %d: the run does not have it", newest.Epoch))
+			v.Unchecked = append(v.Unchecked, fmt.Sprintf("the best checkpoint (epoch %d) is missing", newest.Epoch))
 		}
 		return nil
 	}
@@ -171,7 +171,7 @@ func (r *run) checkBest(ctx context.Context, v *report.Verdict, o options, scrat
 	complete := slices.ContainsFunc(r.checkpoints, func(c *saved) bool { return c.segment == last && c.Epoch >= last.job.Epochs && c.OptimizerSHA256 != "" })
 	switch {
 	case said == nil && (!last.finished() || r.segments[0].begin.epoch >= c.Epoch):
-		v.Unchecked = append(v.Unchecked, what+": its checksums are right, but the log lacks its validation")
+		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but the log has no validation result for it")
 		return nil
 	case said == nil || complete && newest != nil && newest.Epoch != c.Epoch && last.continues(s, *said):
 		v.Checks = append(v.Checks, checkOf(what, "the log does not record it as the best"))
@@ -199,7 +199,7 @@ func (r *run) checkBest(ctx context.Context, v *report.Verdict, o options, scrat
 	} else if err := json.Unmarshal(out.Bytes(), &got); err != nil {
 		return fmt.Errorf("validate the best checkpoint: %w", err)
 	} else if off := math.Abs(float64(got.Loss - said.Loss)); got.Top1 != said.Top1 || got.Top5 != said.Top5 || !(off <= lossWithin*float64(said.Loss)+1e-7) {
-		problem = fmt.Sprintf("the run says top-1 %.2f %% and a loss of %.4f, measured %.2f %% and %.4f", said.Top1, said.Loss, got.Top1, got.Loss)
+		problem = fmt.Sprintf("recorded top-1 %.2f %% and loss %.4f, measured %.2f %% and %.4f", said.Top1, said.Loss, got.Top1, got.Loss)
 	}
 	check := checkOf(what, problem)
 	check.Seconds = time.Since(began).Seconds()

@@ -19,15 +19,15 @@ func compare(x *stretch, again *segment) []string {
 		}
 	}
 	if a, b := x.start, again.start; a.TrainSHA256 != b.TrainSHA256 || a.ValSHA256 != b.ValSHA256 {
-		differs("the run was trained on other images than these")
+		differs("dataset mismatch: the run was trained on different images")
 	}
 	for _, c := range x.claims {
 		switch got, found := again.logged[at(c.State)]; {
 		case !x.has(at(c.State)):
 		case !found:
-			differs("no state was computed after update %d", c.Update)
+			differs("the replay has no state for update %d", c.Update)
 		case difference(c.State, got.State) != "":
-			differs("other %s after update %d", difference(c.State, got.State), c.Update)
+			differs("different %s after update %d", difference(c.State, got.State), c.Update)
 		}
 	}
 	computed := map[string][]number{}
@@ -39,11 +39,11 @@ func compare(x *stretch, again *segment) []string {
 		name, numbers := x.numbers(e)
 		got, found := computed[name]
 		if name != "" && !found {
-			differs("the run has metrics of %s that were not computed", name)
+			differs("the run has metrics for %s, but the replay does not", name)
 		}
 		for i, n := range numbers {
 			if found && (i >= len(got) || fmt.Sprint(n.value) != fmt.Sprint(got[i].value)) { // as text, so that NaN equals NaN
-				differs("%s: the run says %s %v, computed %v", name, n.name, n.value, append(got, number{value: "none"})[min(i, len(got))].value)
+				differs("%s: recorded %s %v, replayed %v", name, n.name, n.value, append(got, number{value: "none"})[min(i, len(got))].value)
 			}
 		}
 	}
@@ -66,17 +66,17 @@ func (x *stretch) numbers(e metrics.Event) (name string, numbers []number) {
 	case !x.has(p):
 	case e.Validation != nil:
 		v := e.Validation
-		numbers = []number{{"top-1", v.Top1}, {"top-5", v.Top5}, {"a loss of", v.Loss}, {"images", v.Images}}
+		numbers = []number{{"top-1", v.Top1}, {"top-5", v.Top5}, {"loss", v.Loss}, {"images", v.Images}}
 		if v.Robust != nil {
-			numbers = append(numbers, number{"top-1 under attack", v.Robust.Top1})
+			numbers = append(numbers, number{"robust top-1", v.Robust.Top1})
 		}
 		return fmt.Sprintf("epoch %d, validation", v.Epoch), numbers
 	case e.Epoch != nil && x.undisturbed(p.update):
-		return fmt.Sprintf("epoch %d, training", e.Epoch.Epoch), []number{{"top-1", e.Epoch.Top1}, {"top-5", e.Epoch.Top5}, {"a loss of", e.Epoch.Loss}}
+		return fmt.Sprintf("epoch %d, training", e.Epoch.Epoch), []number{{"top-1", e.Epoch.Top1}, {"top-5", e.Epoch.Top5}, {"loss", e.Epoch.Loss}}
 	case e.Step != nil:
-		numbers = []number{{"a learning rate of", e.Step.LearningRate}, {"a gradient's norm of", e.Step.GradientNorm}}
+		numbers = []number{{"learning rate", e.Step.LearningRate}, {"gradient norm", e.Step.GradientNorm}}
 		if x.undisturbed(p.update) {
-			numbers = append(numbers, number{"top-1", e.Step.Top1}, number{"a loss of", e.Step.Loss})
+			numbers = append(numbers, number{"top-1", e.Step.Top1}, number{"loss", e.Step.Loss})
 		}
 		return fmt.Sprintf("update %d", p.update), numbers
 	}

@@ -55,7 +55,7 @@ func (r *run) replay(ctx context.Context, x *stretch, o options, dir string, pro
 		err = c.Start()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("train again: %w", err)
+		return nil, fmt.Errorf("replay: %w", err)
 	}
 	var failed error
 	ended := make(chan struct{})
@@ -78,7 +78,7 @@ func (r *run) replay(ctx context.Context, x *stretch, o options, dir string, pro
 			continue
 		}
 		if again = all[0]; again.start.Arithmetic != x.start.Arithmetic {
-			return nil, fmt.Errorf("%w: the run was computed on %s, and this machine has %s: verify it on one like the run's", job.ErrConfig, x.start.Arithmetic, again.start.Arithmetic)
+			return nil, fmt.Errorf("%w: the run was computed on %s, but this machine has %s; verify it on the same type of hardware", job.ErrConfig, x.start.Arithmetic, again.start.Arithmetic)
 		}
 		progress(again.end.update)
 		wait = max(look, 50*time.Since(began)) // the files of a long run take long to read
@@ -87,7 +87,7 @@ func (r *run) replay(ctx context.Context, x *stretch, o options, dir string, pro
 	if _, reached := again.logged[x.to]; reached {
 		x.result, _, err = checkpoint.Latest(dir)
 	} else if failed != nil {
-		err = fmt.Errorf("train again: %s (%w)", lastLine(stderr), failed)
+		err = fmt.Errorf("replay: %s (%w)", lastLine(stderr), failed)
 	}
 	return again, err
 }
@@ -126,7 +126,7 @@ func (r *run) jobOf(s *segment, o options) job.Spec {
 func (s *segment) child(ctx context.Context, args ...string) (c *exec.Cmd, stderr *bytes.Buffer, err error) {
 	program, err := os.Executable()
 	if err != nil {
-		return nil, nil, fmt.Errorf("find this program: %w", err)
+		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	c, stderr = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
 	c.Env, c.Stderr = append(localcluster.ChildEnv(os.Environ()), limits(s.start.Arithmetic)...), stderr
@@ -149,7 +149,7 @@ func (r *run) stage(dir string, spec job.Spec, source string) error {
 		err = os.Symlink(inputs, filepath.Join(dir, checkpoint.InputsFolder))
 	}
 	if err != nil {
-		return fmt.Errorf("make a folder to compute in: %w", err)
+		return fmt.Errorf("create a scratch directory: %w", err)
 	}
 	if source == "" {
 		return nil
@@ -179,16 +179,16 @@ func cloneFolder(from, to string) error {
 func clone(from, to string) error {
 	in, err := os.Open(from)
 	if err != nil {
-		return fmt.Errorf("copy a run's file: %w", err)
+		return fmt.Errorf("copy a run file: %w", err)
 	}
 	defer in.Close()
 	out, err := os.Create(to)
 	if err != nil {
-		return fmt.Errorf("copy a run's file: %w", err)
+		return fmt.Errorf("copy a run file: %w", err)
 	}
 	_, err = io.Copy(out, in)
 	if err = errors.Join(err, out.Close()); err != nil {
-		return fmt.Errorf("copy a run's file: %w", err)
+		return fmt.Errorf("copy a run file: %w", err)
 	}
 	return nil
 }

@@ -30,7 +30,7 @@ func read(dir string) (*run, error) {
 		return nil, fmt.Errorf("read run: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s is not a run: it has no %s", job.ErrConfig, dir, checkpoint.JobFile)
+		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s", job.ErrConfig, dir, checkpoint.JobFile)
 	}
 	r := &run{dir: dir}
 	if r.job, err = job.Resolve(job.RunFile(path, text)); err != nil {
@@ -115,10 +115,10 @@ func (r *run) link(s *segment) {
 	p := s.parent
 	switch {
 	case s.start.Arithmetic == "":
-		s.opaque = "the version that trained them recorded no digests of weights"
+		s.opaque = "the version that trained them did not record weight digests"
 	case p == nil && s.resumed():
 		if !r.hasInput(r.job.Resume) {
-			s.unlinked = "the checkpoint that the run was started from is not available"
+			s.unlinked = "the checkpoint that the run started from is not available"
 		}
 	case p == nil:
 		if init := r.initOf(s); init != "" && !r.hasInput(init) {
@@ -145,9 +145,9 @@ func (r *run) linkReleased(s *segment) {
 	case update > (s.from.epoch+1)*s.steps:
 		s.opaque = "an earlier version resumed the run with a batch size that left it without validations"
 	case !p.job.SameBatches(s.job) && (update != s.from.epoch*s.steps || s.from.replay > 0):
-		s.unlinked = "an earlier version changed the batches in the middle of an epoch, which this one would start again"
+		s.unlinked = "an earlier version changed the batches in the middle of an epoch, which this version would restart"
 	case p.job.Replays() > 1 && !kept:
-		s.unlinked = "an earlier version did not record where in a batch of free adversarial training the run was resumed"
+		s.unlinked = "an earlier version did not record the replay position at which free adversarial training was resumed"
 	case usesBest && len(p.job.MetricChanges(s.job)) > 0:
 		s.unlinked = "an earlier version kept the best result although its metric changed, and training depends on it"
 	}
@@ -204,7 +204,7 @@ func (r *run) checkLogs() (problems []string) {
 		}
 		for _, c := range s.claims {
 			if c.checkpoint == "" && c.OptimizerSHA256 != "" && s.start.Arithmetic == "" { // the same version introduced both
-				problems = append(problems, fmt.Sprintf("training that starts at update %d has digests, but does not name its processor", s.begin.update))
+				problems = append(problems, fmt.Sprintf("training that starts at update %d has digests, but does not record its processor", s.begin.update))
 				break
 			}
 			if c.checkpoint == "" && s.contradicts(c) {

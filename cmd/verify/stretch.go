@@ -108,7 +108,7 @@ func (r *run) unreachable() (notes []string) {
 		if i := slices.IndexFunc(whole, func(x *stretch) bool { return x.segment == s }); i >= 0 {
 			to = whole[i].from
 		}
-		why := "the checkpoint that they start from is gone, and cannot be recomputed"
+		why := "their starting checkpoint is missing and cannot be recomputed"
 		if s.opaque != "" {
 			why = s.opaque
 		} else if s.unlinked != "" {

@@ -36,20 +36,20 @@ type options struct {
 }
 
 // errDiffers ends mp with exit code 1.
-var errDiffers = errors.New("the run does not hold")
+var errDiffers = errors.New("verification failed")
 
 // NewCommand returns `mp verify`.
 func NewCommand(e *cli.Env) *cobra.Command {
 	var o options
 	c := &cobra.Command{
 		Use:   "verify RUN",
-		Short: "Compute parts of a run again, and compare",
-		Long: "verify trains parts of a run again and compares weights and metrics with what the run recorded: they must be the same to the last bit,\n" +
-			"with any number of workers. A part begins where the run began, or at a checkpoint, and ends at the next recorded state, usually an epoch\n" +
-			"later. Checkpoints are compared with the record, and the best network is validated once more. The verdict goes to RUN/" + checkpoint.VerdictFile + ", and `mp report` shows it.\n" +
-			"A run that was resumed with other options is replayed segment by segment, each with its own. What cannot be checked is listed.\n" +
-			"A processor that is newer than the run's is held to the same instructions. Where this machine cannot give the same bits, verify says so.\n" +
-			"Exit code 0 means that the run holds, 1 that it does not.",
+		Short: "Replay parts of a run and check that the results are bit-identical",
+		Long: "Replay parts of a run and compare the weights and metrics with those that the run recorded. They must be bit-identical, with any number\nof " +
+			"workers. Each part starts at the beginning of the run or at a checkpoint, and ends at the next recorded state, usually one epoch\nlater. " +
+			"Checkpoints are compared with the log, and the best model is validated again. The result is written to RUN/" + checkpoint.VerdictFile + " and shown by `mp report`.\nA run that was resumed " +
+			"with different options is replayed segment by segment. Anything that cannot be checked is listed.\nA newer processor is restricted to the " +
+			"run's instruction set; if this machine cannot reproduce the run exactly, verify reports that.\nThe exit code is 0 if verification passes and " +
+			"1 if it fails.",
 		Example: "  mp verify runs/20260102-030405-scenenet\n  mp verify runs/20260102-030405-scenenet --data miniplaces --all --workers 4",
 		Args:    cli.ExactArgs("RUN"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -58,11 +58,11 @@ func NewCommand(e *cli.Env) *cobra.Command {
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&o.data, "data", "", "images that the run was trained on; empty: where its job says")
-	f.BoolVar(&o.all, "all", false, "compute the whole run again")
-	f.IntVar(&o.stretches, "stretches", 0, "number of parts, drawn at random; 0: all for which there are checkpoints")
-	f.IntVar(&o.workers, "workers", 0, "workers on the CPU; 0: as many as is fastest here")
-	f.StringVar(&o.gpus, "gpus", "", "GPUs with a worker each: all, or numbers such as 0,1; empty: as mp train chooses")
+	f.StringVar(&o.data, "data", "", "dataset that the run was trained on; empty: the path in its job file")
+	f.BoolVar(&o.all, "all", false, "replay the entire run")
+	f.IntVar(&o.stretches, "stretches", 0, "number of randomly chosen parts to replay; 0: all parts that have checkpoints")
+	f.IntVar(&o.workers, "workers", 0, "number of CPU workers; 0: choose the fastest")
+	f.StringVar(&o.gpus, "gpus", "", "GPUs to use, one worker each: all, or indices such as 0,1; empty: the default of mp train")
 	return c
 }
 
@@ -78,11 +78,11 @@ func verify(ctx context.Context, e *cli.Env, dir string, o options) error {
 		return err
 	}
 	if data := cmp.Or(o.data, r.job.Data); !exists(data) {
-		return fmt.Errorf("%w: the run's images are not at %q: give their folder with --data", job.ErrConfig, data)
+		return fmt.Errorf("%w: the run's dataset was not found at %q; pass its directory with --data", job.ErrConfig, data)
 	}
 	scratch, err := os.MkdirTemp("", "mp-verify-")
 	if err != nil {
-		return fmt.Errorf("make a folder to compute in: %w", err)
+		return fmt.Errorf("create a scratch directory: %w", err)
 	}
 	defer os.RemoveAll(scratch)
 
@@ -140,7 +140,7 @@ func (r *run) checkStretch(ctx context.Context, v *report.Verdict, x *stretch, r
 		return nil
 	}
 	if x.after != nil && x.after.result == "" {
-		return skip("the updates before them were not replayed")
+		return skip("the preceding updates were not replayed")
 	}
 	began := time.Now()
 	again, err := replay(ctx)
@@ -150,9 +150,9 @@ func (r *run) checkStretch(ctx context.Context, v *report.Verdict, x *stretch, r
 	was, is := x.start, again.start
 	switch {
 	case was.TrainSHA256 != is.TrainSHA256 && was.TrainSHA256 != r.last().start.TrainSHA256:
-		return skip("they were trained on other images than the end of the run")
+		return skip("they were trained on a different dataset than the end of the run")
 	case x.source == "" && x.after == nil && was.From != nil && (is.From == nil || *is.From != *was.From):
-		return skip(fmt.Sprintf("%q is no longer the checkpoint that the run was started from", r.job.Resume))
+		return skip(fmt.Sprintf("%q is no longer the checkpoint that the run started from", r.job.Resume))
 	}
 	check := checkOf(r.name(x), compare(x, again)...)
 	check.Seconds = time.Since(began).Seconds()
@@ -175,7 +175,7 @@ func (o options) layout() []string {
 // choose returns the stretches to replay.
 func (o options) choose(r *run) ([]*stretch, error) {
 	if o.stretches < 0 || o.all && o.stretches > 0 {
-		return nil, fmt.Errorf("%w: --stretches %d: give 1 or more, or --all", job.ErrConfig, o.stretches)
+		return nil, fmt.Errorf("%w: invalid --stretches %d: pass 1 or more, or use --all instead", job.ErrConfig, o.stretches)
 	}
 	parts := r.samples()
 	if o.all {
@@ -187,7 +187,7 @@ func (o options) choose(r *run) ([]*stretch, error) {
 	for o.stretches > 0 && len(parts) > o.stretches { // the author of a run must not be able to predict them
 		i, err := rand.Int(rand.Reader, big.NewInt(int64(len(parts))))
 		if err != nil {
-			return nil, fmt.Errorf("draw parts: %w", err)
+			return nil, fmt.Errorf("choose random parts: %w", err)
 		}
 		parts = slices.Delete(parts, int(i.Int64()), int(i.Int64())+1)
 	}
@@ -204,7 +204,7 @@ func keep(v report.Verdict, dir string) error {
 		err = os.WriteFile(filepath.Join(dir, checkpoint.VerdictFile), append(text, '\n'), 0o644)
 	}
 	if err != nil {
-		return fmt.Errorf("keep the verdict: %w", err)
+		return fmt.Errorf("write the result: %w", err)
 	}
 	return nil
 }
@@ -222,15 +222,15 @@ func tell(v report.Verdict, e *cli.Env) error {
 		fmt.Fprintln(e.Human(), line)
 	}
 	fmt.Fprint(e.Human(), table.Align("  ", v.Rows(), false, true))
-	word := "holds"
+	word := "verified"
 	if !v.Holds {
-		word = "does not hold"
+		word = "FAILED verification"
 	} else if len(v.Unchecked) > 0 {
-		word = "holds as far as it can be checked"
+		word = "verified as far as it can be checked"
 	}
 	for _, note := range v.Unchecked {
 		fmt.Fprintln(e.Stderr, "not checked:", note)
 	}
-	fmt.Fprintf(e.Human(), "%s %s: %d of %d updates were computed again in %.0f s\n", v.Run, word, v.Updates, v.Recorded, v.Seconds)
+	fmt.Fprintf(e.Human(), "%s %s: replayed %d of %d updates in %.0f s\n", v.Run, word, v.Updates, v.Recorded, v.Seconds)
 	return result
 }

@@ -37,10 +37,10 @@ const (
 )
 
 var (
-	ErrBadName = errors.New("not the name of a file of a run")
-	ErrTaken   = errors.New("the checkpoint is complete already and cannot be replaced")
-	ErrOffset  = errors.New("the part does not continue what has arrived")
-	ErrSum     = errors.New("the bytes that arrived do not have the SHA-256 that was announced")
+	ErrBadName = errors.New("invalid run file name")
+	ErrTaken   = errors.New("the checkpoint is already complete and cannot be replaced")
+	ErrOffset  = errors.New("the chunk's offset does not match the bytes received")
+	ErrSum     = errors.New("checksum mismatch: the received data does not have the declared SHA-256")
 )
 
 // Store is the directories of runs of one node. Files appear in them whole and durable, or not at all. Its methods may be
@@ -182,7 +182,7 @@ func (s *Store) Digest(directory, p string) (size int64, sum string, err error) 
 	h := sha256.New()
 	n, err := io.Copy(h, f)
 	if err == nil && n != size {
-		err = fmt.Errorf("%s changed while it was read", p)
+		err = fmt.Errorf("%s changed while it was being read", p)
 	}
 	return n, hex.EncodeToString(h.Sum(nil)), err
 }

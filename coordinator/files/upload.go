@@ -80,7 +80,7 @@ func (s *Store) Begin(directory string, m Mark, offset int64) (_ *Upload, err er
 	return made, nil
 }
 
-var ErrBusy = errors.New("another upload of the file is under way")
+var ErrBusy = errors.New("another upload of this file is in progress")
 
 // taken says whether the file's checkpoint is whole already.
 func (a *Upload) taken() bool {
@@ -95,7 +95,7 @@ func (a *Upload) taken() bool {
 // Write appends.
 func (a *Upload) Write(p []byte) error {
 	if a.Have+int64(len(p)) > a.Mark.Size {
-		return fmt.Errorf("%s is longer than the %d bytes announced: %w", a.Mark.Path, a.Mark.Size, ErrOffset)
+		return fmt.Errorf("%s is longer than the declared %d bytes: %w", a.Mark.Path, a.Mark.Size, ErrOffset)
 	}
 	n, err := a.File.Write(p)
 	a.sum.Write(p[:n])

@@ -15,6 +15,6 @@ func (s *State) BeginAgain(gap uint64, from string) {
 	s.View = View{Number: s.View.Number + gap, Reason: "the cluster was restored from " + from}
 	s.First, s.Workers, s.PassKey = nil, nil, nil
 	s.Removals = nil // a new data directory does not say which were done, and a run may have been put back since
-	a.tell(Event{Topic: TopicLeader, View: s.View.Number, Warning: true, Text: fmt.Sprintf("the cluster was restored from %s: jobs go on, the next one is job-%d", from, s.JobCount+1),
-		Advice: "jobs that are missing must be handed in again"})
+	a.tell(Event{Topic: TopicLeader, View: s.View.Number, Warning: true, Text: fmt.Sprintf("the cluster was restored from %s: jobs resume, and the next ID is job-%d", from, s.JobCount+1),
+		Advice: "resubmit any jobs that are missing"})
 }

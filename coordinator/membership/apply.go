@@ -33,11 +33,11 @@ const (
 // changes nothing but Index. Entries at or below Index are ignored. It keeps what c points to, which must not change any more.
 func (s *State) Apply(index uint64, c Command) Result {
 	if index <= s.Index {
-		return fail("entry %d comes after %d: %w", index, s.Index, ErrStale)
+		return fail("entry %d is not after entry %d: %w", index, s.Index, ErrStale)
 	}
 	s.Index = index
 	if n := c.count(); n != 1 {
-		return fail("entry %d says %d things instead of one: %w", index, n, ErrCommand)
+		return fail("entry %d has %d commands, expected one: %w", index, n, ErrCommand)
 	}
 	a := &apply{State: s, time: c.Time}
 	switch {
@@ -129,7 +129,7 @@ func finite(x float64) float64 {
 
 func (a *apply) join(j *Join) Result {
 	if len(a.Workers) >= maxWorkers {
-		return fail("%d workers are in: %w", len(a.Workers), ErrState)
+		return fail("the limit of %d workers is reached: %w", len(a.Workers), ErrState)
 	}
 	h := j.Hello
 	for _, word := range []*string{&h.Version, &h.Host, &h.Machine, &h.Device, &h.DeviceUUID, &h.Address, &h.UnixSocket, &h.Name, &h.Arithmetic, &h.Processor,
@@ -148,7 +148,7 @@ func (a *apply) join(j *Join) Result {
 	a.roster++
 	text := w.name() + " joined"
 	if h.Previous != 0 {
-		text += fmt.Sprintf(" again (it was number %d)", h.Previous)
+		text += fmt.Sprintf(" again (previously worker %d)", h.Previous)
 	}
 	a.tell(Event{Topic: TopicJoin, Worker: w.ID, Text: text})
 	return Result{Worker: w.ID, Events: a.events}
@@ -160,7 +160,7 @@ func (s *State) unfit(h Hello) *Refusal {
 		return &Refusal{Kind: Configuration, Text: clip(fmt.Sprintf(format, args...), maxText), Advice: advice}
 	}
 	if h.Machine == "" || h.Device == "" || h.Address == "" {
-		return no("this is a fault of the program that says so", "a worker on host %s names no machine, device or address (%q, %q, %q)", h.Host, h.Machine, h.Device, h.Address)
+		return no("this is a bug in the worker; please report it", "a worker on host %s has an empty machine ID, device or address (%q, %q, %q)", h.Host, h.Machine, h.Device, h.Address)
 	}
 	version, data, whose := "", Dataset{}, ""
 	if j := s.Running(); j != nil {
@@ -169,11 +169,11 @@ func (s *State) unfit(h Hello) *Refusal {
 	if len(s.Workers) > 0 {
 		w := s.Workers[0]
 		if h.Protocol != w.Hello.Protocol {
-			return no("start the same version of mp everywhere", "%s on host %s speaks protocol %d, %s speaks %d", h.Device, h.Host, h.Protocol, w.short(), w.Hello.Protocol)
+			return no("run the same version of mp on all machines", "protocol mismatch: %s on host %s uses protocol %d, %s uses %d", h.Device, h.Host, h.Protocol, w.short(), w.Hello.Protocol)
 		}
 		if a, b := w.Hello.Arithmetic, h.Arithmetic; a != "" && b != "" && a != b {
-			return no("have processors of one kind in a cluster, and a coordinator of its own for each kind",
-				"%s on host %s computes on %s, %s on %s: their results differ in the last digits", h.Device, h.Host, b, w.short(), a)
+			return no("use one processor type per cluster, and a separate coordinator for each type",
+				"processor mismatch: %s on host %s uses %s, %s uses %s, so their results would not be bit-identical", h.Device, h.Host, b, w.short(), a)
 		}
 		if version == "" {
 			version = w.Hello.Version
@@ -183,11 +183,12 @@ func (s *State) unfit(h Hello) *Refusal {
 		}
 	}
 	if version != "" && h.Version != version {
-		return no("start the same version of mp everywhere; to change it, drain the job and start all workers again",
-			"%s on host %s runs version %s, the others %s", h.Device, h.Host, h.Version, version)
+		return no("run the same version of mp on all machines; to change versions, drain the job and restart all workers",
+			"version mismatch: %s on host %s runs %s, the other workers run %s", h.Device, h.Host, h.Version, version)
 	}
 	if what := data.differs(h.Data); what != "" {
-		return no("give every worker the same data set: compare mp data show on both machines", "the images of %s on host %s (%s) are not those of %s: %s", h.Device, h.Host, h.Data.Directory, whose, what)
+		return no("give every worker the same dataset; compare the output of `mp data show` on both machines", "dataset mismatch: the images of %s on host %s (%s) differ from "+
+			"those of %s: %s", h.Device, h.Host, h.Data.Directory, whose, what)
 	}
 	return nil
 }
@@ -238,10 +239,10 @@ func (w *Worker) sameProcess(h Hello) bool {
 // taken refuses a second Hello for one device. The worker itself sends one when its connection broke before the Welcome came.
 func taken(w *Worker, h Hello) *Refusal {
 	if w.sameProcess(h) {
-		return &Refusal{Kind: Fenced, Text: fmt.Sprintf("%s (process %d at %s) still has a session", w.short(), h.PID, h.Address), Advice: "say Hello again in a moment"}
+		return &Refusal{Kind: Fenced, Text: fmt.Sprintf("%s (process %d at %s) still has a session", w.short(), h.PID, h.Address), Advice: "retry shortly"}
 	}
-	return &Refusal{Kind: Configuration, Text: fmt.Sprintf("%s of host %s is taken by %s (process %d)", w.Hello.Device, w.Hello.Host, w.short(), w.Hello.PID),
-		Advice: "choose another device, or stop the worker that has it"}
+	return &Refusal{Kind: Configuration, Text: fmt.Sprintf("%s on host %s is in use by %s (process %d)", w.Hello.Device, w.Hello.Host, w.short(), w.Hello.PID),
+		Advice: "choose another device, or stop the worker that is using it"}
 }
 
 // verbs is how people hear of the causes.
@@ -252,13 +253,13 @@ func (c Cause) verb() string {
 	case Failed:
 		return "failed"
 	case Silent:
-		return "fell silent"
+		return "timed out"
 	case Stuck:
 		return "is stuck"
 	case Accused:
-		return "broke the ring again and again"
+		return "repeatedly broke the ring"
 	case Absent:
-		return "did not come back"
+		return "did not reconnect"
 	case Drained:
 		return "was drained"
 	case Finished:
@@ -271,17 +272,17 @@ func (c Cause) verb() string {
 func (c Cause) advice(w *Worker) string {
 	switch c {
 	case Vanished:
-		return "see the end of its output and the kernel's log on host " + w.Hello.Host + " (out of memory? killed?)"
+		return "check its last output and the kernel log on host " + w.Hello.Host + " (out of memory? killed?)"
 	case Failed:
-		return "its output on host " + w.Hello.Host + " ends with the same; start it again once that is mended"
+		return "check its output on host " + w.Hello.Host + ", fix the error and restart the worker"
 	case Silent:
-		return "look whether host " + w.Hello.Host + " is up, overloaded or cut off; the process may have been stopped"
+		return "check whether host " + w.Hello.Host + " is down, overloaded or unreachable, or the process is stopped"
 	case Stuck:
-		return "get the stacks of process " + fmt.Sprint(w.Hello.PID) + " on host " + w.Hello.Host + " (kill -QUIT), then start it again"
+		return "dump the stacks of process " + fmt.Sprint(w.Hello.PID) + " on host " + w.Hello.Host + " (kill -QUIT), then restart it"
 	case Accused:
-		return "check the network and the memory of host " + w.Hello.Host
+		return "check the network and memory of host " + w.Hello.Host
 	case Absent:
-		return "look whether host " + w.Hello.Host + " reaches the coordinators"
+		return "check whether host " + w.Hello.Host + " can reach the coordinators"
 	}
 	return ""
 }
@@ -331,11 +332,11 @@ func (a *apply) leave(l *Leave) Result {
 func (l *Leave) refusal(e Event) *Refusal {
 	switch l.Cause {
 	case Drained:
-		return &Refusal{Kind: RefuseDrained, Text: "its shards are with others"}
+		return &Refusal{Kind: RefuseDrained, Text: "its shards were reassigned"}
 	case Finished:
-		return &Refusal{Kind: RefuseFinished, Text: "nothing is left to do"}
+		return &Refusal{Kind: RefuseFinished, Text: "no work is left"}
 	}
-	return &Refusal{Kind: Fenced, Text: e.Text, Advice: "say Hello again for a new identity"}
+	return &Refusal{Kind: Fenced, Text: e.Text, Advice: "rejoin as a new worker"}
 }
 
 func (a *apply) note(n *Note) Result {
@@ -350,7 +351,7 @@ func (a *apply) note(n *Note) Result {
 		}
 		if n.Waits {
 			if j.State != JobQueued {
-				return fail("note why %s does not start although it is %s: %w", j.ID, j.State, ErrState)
+				return fail("record why %s is waiting: it is %s: %w", j.ID, j.State, ErrState)
 			}
 			j.Reason = clip(n.Text, maxText)
 		}

@@ -191,7 +191,7 @@ func TestReplicasAgreeOnAnyLog(t *testing.T) {
 			}
 		}
 	}
-	for _, what := range []string{"join", "leave", "setView", "progress", "submit", "steer", "start", "end", "file", "checkpoint", "quarantine", "release", "note", "passKey", "bad command", "made for another view", "not known", "not possible now", "bad job", "worker refused"} {
+	for _, what := range []string{"join", "leave", "setView", "progress", "submit", "steer", "start", "end", "file", "checkpoint", "quarantine", "release", "note", "passKey", "invalid command", "stale view", "not found", "not allowed in the current state", "invalid job", "worker rejected"} {
 		if done[what] == 0 {
 			t.Errorf("no %q happened in all rounds: %v", what, done)
 		}

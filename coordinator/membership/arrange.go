@@ -170,14 +170,14 @@ func (l *Leader) goBack(now time.Duration, s *State, j *Job) []Command {
 		}
 	}
 	if !present {
-		return l.rest(now, s, j, "workers", "no worker is left", "start some with mp worker")
+		return l.rest(now, s, j, "workers", "no workers are left", "start a worker with `mp worker`")
 	}
 	if due := l.noState + l.c.Times.StateWait; now < due {
 		l.by(due)
-		return l.rest(now, s, j, "state", fmt.Sprintf("nobody has the state after update %d: waiting %s for it to come back", j.Update, seconds(l.c.Times.StateWait.Seconds())), "")
+		return l.rest(now, s, j, "state", fmt.Sprintf("no worker has the training state of update %d; waiting %s for one to reconnect", j.Update, seconds(l.c.Times.StateWait.Seconds())), "")
 	}
 	l.noState, l.known = 0, nil
-	return []Command{{RollBack: &RollBack{Job: j.ID, View: s.View.Number, Update: target, Reason: "everybody who had the newest state is gone"}}}
+	return []Command{{RollBack: &RollBack{Job: j.ID, View: s.View.Number, Update: target, Reason: "all workers with the latest training state were lost"}}}
 }
 
 // drain saves a job and gives its place to the next one.
@@ -188,18 +188,18 @@ func (l *Leader) drain(now time.Duration, s *State, j *Job, h holding) []Command
 	saved := j.saved()
 	switch {
 	case !h.any && saved > 0:
-		return end(fmt.Sprintf("nobody has its state; it will go on from update %d", saved))
+		return end(fmt.Sprintf("no worker has its training state; it will resume from update %d", saved))
 	case !h.any:
-		return end("nothing of it is done yet")
+		return end("it has made no progress yet")
 	case h.newest <= saved && h.known && (s.View.Save || !l.members(&s.View, j)):
-		return end(fmt.Sprintf("it will go on from update %d", saved))
+		return end(fmt.Sprintf("it will resume from update %d", saved))
 	}
-	return l.save(now, s, j, j.ID+" is drained: its state is saved")
+	return l.save(now, s, j, j.ID+" is draining: saving a checkpoint")
 }
 
 // saveFirst saves the state before the last who have it leave.
 func (l *Leader) saveFirst(now time.Duration, s *State, j *Job) []Command {
-	return l.save(now, s, j, "all who have the state leave: it is saved first")
+	return l.save(now, s, j, "all workers with the training state are leaving: saving a checkpoint first")
 }
 
 // save makes a view that saves, of those who have the state, unless it is in force already.

@@ -24,14 +24,14 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 	l.keepOut(s, j, least)
 	n := len(l.candidates)
 	if n < least {
-		reason := fmt.Sprintf("%s of %d needed: waiting for %d more", plural(n, "worker"), least, least-n)
+		reason := fmt.Sprintf("%s of %d required: waiting for %d more", plural(n, "worker"), least, least-n)
 		if n == 0 {
-			reason = "no worker is left"
+			reason = "no workers are left"
 		}
 		if leaver != "" {
-			reason = leaver + " leaves; " + reason
+			reason = leaver + " is leaving; " + reason
 		}
-		return l.rest(now, s, j, "workers", reason, "start some with mp worker")
+		return l.rest(now, s, j, "workers", reason, "start a worker with `mp worker`")
 	}
 	running := l.members(v, j)
 	if fresh && !running && l.settle(now) {
@@ -135,21 +135,21 @@ func (l *Leader) settle(now time.Duration) bool {
 func (l *Leader) why(s *State, j *Job, running, again bool, leaver string) (reason, advice string) {
 	switch {
 	case leaver != "":
-		return leaver + " leaves", ""
+		return leaver + " is leaving", ""
 	case again:
-		text := "its ring broke"
+		text := "the ring failed"
 		if b := s.Worker(l.trouble.by); b != nil {
-			text = b.name() + " reports a fault"
+			text = b.name() + " reported a fault"
 		}
 		if w := s.Worker(l.trouble.what.Suspect); w != nil && w.ID != l.trouble.by {
-			text += " of " + w.name()
+			text += " in " + w.name()
 		}
-		return fmt.Sprintf("%s %s: %s (%s); all are alive: the same workers try again", text, j.at(), l.trouble.what.Text, l.trouble.what.Kind),
-			"if this comes again, look at the network between their hosts"
+		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.at(), l.trouble.what.Text, l.trouble.what.Kind),
+			"if this recurs, check the network between these hosts"
 	case !running && s.View.Job != j.ID && j.Update == 0:
-		return fmt.Sprintf("%s begins with %s", j.ID, plural(len(l.candidates), "worker")), ""
+		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(l.candidates), "worker")), ""
 	case !running:
-		return fmt.Sprintf("%s goes on with %s", j.ID, plural(len(l.candidates), "worker")), ""
+		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(l.candidates), "worker")), ""
 	}
 	var who []string
 	for i := range l.candidates {
@@ -160,7 +160,7 @@ func (l *Leader) why(s *State, j *Job, running, again bool, leaver string) (reas
 	if len(who) > 0 {
 		return list(who) + " joined", ""
 	}
-	return "all is well again", ""
+	return "recovered", ""
 }
 
 // build makes the view of these candidates. With fresh all of them begin from the same state, so all get shards.

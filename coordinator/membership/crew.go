@@ -80,7 +80,7 @@ const passKeyBytes = 16
 
 func (a *apply) passKey(k *PassKey) Result {
 	if len(k.Key) < passKeyBytes || len(k.Key) > maxWord {
-		return fail("a key of %d bytes for the workers' passes: %w", len(k.Key), ErrCommand)
+		return fail("worker credential key of %d bytes: %w", len(k.Key), ErrCommand)
 	}
 	a.PassKey = k.Key
 	return Result{}

@@ -51,7 +51,7 @@ func countShards(shards int, assignees []assignee) []int {
 		}
 	}
 	if len(q.order) == 0 {
-		panic("membership: shards and nobody to compute them")
+		panic("membership: no workers to assign shards to")
 	}
 	heap.Init(q)
 	for range shards {
@@ -70,8 +70,8 @@ type queue struct {
 
 func (q *queue) Len() int      { return len(q.order) }
 func (q *queue) Swap(i, j int) { q.order[i], q.order[j] = q.order[j], q.order[i] }
-func (q *queue) Push(any)      { panic("membership: assignees are not added while dealing") }
-func (q *queue) Pop() any      { panic("membership: assignees are not removed while dealing") }
+func (q *queue) Push(any)      { panic("membership: assignee added during shard assignment") }
+func (q *queue) Pop() any      { panic("membership: assignee removed during shard assignment") }
 
 func (q *queue) Less(i, j int) bool {
 	a, b := q.order[i], q.order[j]

@@ -18,7 +18,7 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 	l.notes = nil
 	if !l.told && l.c.Node != "" {
 		l.told = true
-		out = append(out, Command{Note: &Note{Topic: TopicLeader, Text: "coordinator " + l.c.Node + " leads"}})
+		out = append(out, Command{Note: &Note{Topic: TopicLeader, Text: "coordinator " + l.c.Node + " is the leader"}})
 	}
 	out = append(out, l.record(now, s)...)
 	going := l.removals(now, s)
@@ -209,13 +209,13 @@ func (l *Leader) jobs(now time.Duration, s *State) []Command {
 	}
 	epochs, early := j.Plan.Epochs, "" // done when the job is
 	if o := p.st.Outcome; o != nil && o.Epochs > 0 && o.Epochs < epochs {
-		epochs, early = o.Epochs, fmt.Sprintf("; it ended after epoch %d of %d", o.Epochs, epochs)
+		epochs, early = o.Epochs, fmt.Sprintf("; stopped after epoch %d of %d", o.Epochs, epochs)
 	}
 	if wait := l.finished + 5*l.c.Times.FailAfter; now < wait && (j.Update < j.steps()*uint64(epochs) || j.JobLedger.Proven < epochs) {
 		l.by(min(wait, now+l.c.Times.Heartbeat))
 		return nil // the others' last words are on their way
 	}
-	reason := "all its epochs are done"
+	reason := "all epochs completed"
 	if o := p.st.Outcome; o != nil {
 		reason = fmt.Sprintf("best top-1 %.2f %%, top-5 %.2f %% in epoch %d", finite(o.BestTop1), finite(o.BestTop5), o.BestEpoch) + early
 	}
@@ -241,7 +241,7 @@ func (l *Leader) startNext(now time.Duration, s *State) []Command {
 		return nil
 	}
 	j := s.Jobs[next]
-	why := "waits for workers: start some with mp worker"
+	why := "waiting for workers; start one with `mp worker`"
 	var ready []Hello
 	for i, w := range s.Workers {
 		p := l.roll[i]
@@ -256,7 +256,7 @@ func (l *Leader) startNext(now time.Duration, s *State) []Command {
 			}
 			continue
 		}
-		why = "waits for workers that have its images; of " + w.name() + ": " + what
+		why = "waiting for workers that have the job's dataset; " + w.name() + ": " + what
 	}
 	if len(ready) > 0 {
 		wait, whom := j.undecided(), ""

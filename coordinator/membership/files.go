@@ -14,7 +14,7 @@ func checkPath(p string) error {
 		bad = bad || part == "" || part == "." || part == ".."
 	}
 	if bad {
-		return fmt.Errorf("file %q: want a path inside the run, with slashes and without dots: %w", clip(p, maxWord), ErrCommand)
+		return fmt.Errorf("invalid file %q: expected a slash-separated path inside the run, without dot components: %w", clip(p, maxWord), ErrCommand)
 	}
 	return nil
 }
@@ -34,7 +34,7 @@ func (a *apply) file(c *File) Result {
 	i, ok := j.findFile(c.File.Path)
 	if c.Node == "" {
 		if !ok {
-			return fail("forget file %q of %s: %w", c.File.Path, j.ID, ErrUnknown)
+			return fail("remove file %q of %s: %w", c.File.Path, j.ID, ErrUnknown)
 		}
 		j.Files = slices.Delete(j.Files, i, i+1)
 		j.Checkpoints = slices.DeleteFunc(j.Checkpoints, func(s Saved) bool { return slices.Contains(s.Files, c.File.Path) })
@@ -45,7 +45,7 @@ func (a *apply) file(c *File) Result {
 	case sha == "":
 		return fail("file %q of %s without SHA-256: %w", c.File.Path, j.ID, ErrCommand)
 	case !ok && len(j.Files) >= maxFiles:
-		return fail("%s has %d files already: %w", j.ID, len(j.Files), ErrState)
+		return fail("%s already has the maximum of %d files: %w", j.ID, len(j.Files), ErrState)
 	case !ok:
 		j.Files = slices.Insert(j.Files, i, FileState{Path: c.File.Path, Size: c.File.Size, SHA256: sha, Nodes: []string{node}})
 	case j.Files[i].SHA256 != sha || j.Files[i].Size != c.File.Size:
@@ -57,7 +57,7 @@ func (a *apply) file(c *File) Result {
 		}
 	}
 	if missing := j.Missing(); len(missing) < waited && j.State == JobQueued {
-		if j.Reason = "submitted, with its files"; len(missing) > 0 {
+		if j.Reason = "submitted, all files uploaded"; len(missing) > 0 {
 			j.Reason = awaits(missing)
 		}
 	}
@@ -76,7 +76,7 @@ func (a *apply) checkpoint(c *Checkpoint) Result {
 	}
 	for _, f := range c.Files {
 		if _, ok := j.findFile(f); !ok {
-			return fail("checkpoint %s of %s: nobody has its file %q: %w", c.Name, j.ID, clip(f, maxWord), ErrUnknown)
+			return fail("checkpoint %s of %s: no coordinator has its file %q: %w", c.Name, j.ID, clip(f, maxWord), ErrUnknown)
 		}
 	}
 	j.Checkpoints = slices.DeleteFunc(j.Checkpoints, func(s Saved) bool { return s.Name == c.Name })
@@ -86,7 +86,7 @@ func (a *apply) checkpoint(c *Checkpoint) Result {
 	})
 	dropped := j.thin()
 	j.forgetFormer(c.Update)
-	a.tell(Event{Topic: TopicCheckpoint, Job: j.ID, Update: c.Update, View: a.View.Number, Text: fmt.Sprintf("checkpoint %s is whole", c.Name)})
+	a.tell(Event{Topic: TopicCheckpoint, Job: j.ID, Update: c.Update, View: a.View.Number, Text: fmt.Sprintf("checkpoint %s saved", c.Name)})
 	return Result{Events: a.events, Dropped: dropped}
 }
 
@@ -143,7 +143,7 @@ func (a *apply) quarantine(q *Quarantine) Result {
 		if len(a.Quarantines) >= maxQuarantines {
 			idle := slices.IndexFunc(a.Quarantines, func(r *Record) bool { return !r.Active })
 			if idle < 0 {
-				return fail("%d devices are in quarantine: %w", len(a.Quarantines), ErrState)
+				return fail("%d devices are already quarantined: %w", len(a.Quarantines), ErrState)
 			}
 			a.Quarantines = slices.Delete(a.Quarantines, idle, idle+1)
 			i, _ = a.findRecord(machine, device)
@@ -154,8 +154,8 @@ func (a *apply) quarantine(q *Quarantine) Result {
 	r.Level++
 	r.Active, r.Until, r.Reason = true, a.time+int64(q.Seconds*1e9), clip(q.Reason, maxText)
 	a.tell(Event{Topic: TopicQuarantine, Warning: true, View: a.View.Number,
-		Text:   fmt.Sprintf("%s: it stays out of views for %s unless it is needed", r.Reason, seconds(q.Seconds)),
-		Advice: "find out why it fails; others do its work meanwhile"})
+		Text:   fmt.Sprintf("%s: quarantined for %s, unless it is needed", r.Reason, seconds(q.Seconds)),
+		Advice: "investigate the failures; other workers take over its shards meanwhile"})
 	return Result{Events: a.events}
 }
 
@@ -170,7 +170,7 @@ func (a *apply) release(c *Release) Result {
 		a.Quarantines = slices.Delete(a.Quarantines, i, i+1)
 	}
 	if was {
-		a.tell(Event{Topic: TopicQuarantine, View: a.View.Number, Text: fmt.Sprintf("%s of machine %s may work again", r.Device, r.Machine)})
+		a.tell(Event{Topic: TopicQuarantine, View: a.View.Number, Text: fmt.Sprintf("%s on machine %s was released from quarantine", r.Device, r.Machine)})
 	}
 	return Result{Events: a.events}
 }

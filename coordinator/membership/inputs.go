@@ -15,17 +15,17 @@ func (j *Job) Missing() []FileState {
 
 // awaits is why a job does not start whose inputs are missing.
 func awaits(missing []FileState) string {
-	text := fmt.Sprintf("waits for its file %s (%d bytes)", missing[0].Path, missing[0].Size)
+	text := fmt.Sprintf("waiting for the upload of %s (%d bytes)", missing[0].Path, missing[0].Size)
 	if n := len(missing) - 1; n > 0 {
 		text += fmt.Sprintf(" and %s", plural(n, "more file"))
 	}
-	return text + ": `mp submit`, called again as before, goes on with the upload"
+	return text + ": rerun the same `mp submit` command to resume the upload"
 }
 
 // checkInputs refuses what a job cannot come with.
 func checkInputs(inputs []FileState) error {
 	if len(inputs) > maxInputs {
-		return fmt.Errorf("%d files; %d is the most: %w", len(inputs), maxInputs, ErrJob)
+		return fmt.Errorf("%d input files; the limit is %d: %w", len(inputs), maxInputs, ErrJob)
 	}
 	for i, f := range inputs {
 		if err := checkPath(f.Path); err != nil {
@@ -35,7 +35,7 @@ func checkInputs(inputs []FileState) error {
 		case f.SHA256 == "" || clip(f.SHA256, maxWord) != f.SHA256 || len(f.Nodes) > 0:
 			return fmt.Errorf("file %q without SHA-256: %w", f.Path, ErrJob)
 		case slices.ContainsFunc(inputs[:i], func(o FileState) bool { return o.Path == f.Path }):
-			return fmt.Errorf("file %q twice: %w", f.Path, ErrJob)
+			return fmt.Errorf("duplicate file %q: %w", f.Path, ErrJob)
 		}
 	}
 	return nil

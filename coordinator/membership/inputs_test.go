@@ -18,7 +18,7 @@ func TestAJobWaitsForItsFiles(t *testing.T) {
 	if running := c.s.Running(); running == nil || running.ID != "job-3" || waits.State != JobQueued {
 		t.Fatalf("%v runs, and job-2 is %s; want job-3 and queued", running, waits.State)
 	}
-	if want := "waits for its file inputs/w.pth (7 bytes): `mp submit`, called again as before, goes on with the upload"; waits.Reason != want {
+	if want := "waiting for the upload of inputs/w.pth (7 bytes): rerun the same `mp submit` command to resume the upload"; waits.Reason != want {
 		t.Errorf("job-2 %s; want: %s", waits.Reason, want)
 	}
 	c.apply(Command{Steer: &Steer{Job: "job-3", Verb: Cancel}})

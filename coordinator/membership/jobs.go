@@ -37,19 +37,19 @@ func (a *apply) submit(c *Submit) Result {
 	}
 	switch {
 	case r.Shards < 1 || r.Shards > maxShards:
-		return fail("submit: %d shards; choose 1 to 65536: %w", r.Shards, ErrJob)
+		return fail("submit: %d shards; must be 1 to 65536: %w", r.Shards, ErrJob)
 	case r.Batch < 1 || r.Batch > 1<<30:
-		return fail("submit: a batch size of %d; choose at least 1: %w", r.Batch, ErrJob)
+		return fail("submit: batch size %d; must be at least 1: %w", r.Batch, ErrJob)
 	case r.Epochs < 1 || r.Epochs > 1<<30:
-		return fail("submit: %d epochs; choose at least 1: %w", r.Epochs, ErrJob)
+		return fail("submit: %d epochs; must be at least 1: %w", r.Epochs, ErrJob)
 	case r.Keep < 0 || r.Keep > maxFiles/4:
-		return fail("submit: %d checkpoints to keep; choose 1 to %d: %w", r.Keep, maxFiles/4, ErrJob)
+		return fail("submit: %d checkpoints to keep; must be 1 to %d: %w", r.Keep, maxFiles/4, ErrJob)
 	case r.Held < 0 || r.Held > 1<<30:
-		return fail("submit: %d images to hold out of training; choose 0 or more: %w", r.Held, ErrJob)
+		return fail("submit: %d held-out images; must be 0 or more: %w", r.Held, ErrJob)
 	case len(c.Open) > maxOpen || slices.ContainsFunc(c.Open, func(name string) bool { return len(name) > maxWord }):
-		return fail("submit: %d open options; choose at most %d: %w", len(c.Open), maxOpen, ErrJob)
+		return fail("submit: %d automatic options; the limit is %d: %w", len(c.Open), maxOpen, ErrJob)
 	case c.MinWorkers > maxWorkers:
-		return fail("submit: at least %d workers; choose 0 to %d: %w", c.MinWorkers, maxWorkers, ErrJob)
+		return fail("submit: minimum of %d workers; must be 0 to %d: %w", c.MinWorkers, maxWorkers, ErrJob)
 	}
 	if err := checkInputs(c.Inputs); err != nil {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
@@ -64,7 +64,7 @@ func (a *apply) submit(c *Submit) Result {
 		}
 	}
 	if open >= maxOpenJobs {
-		return fail("submit: %d jobs wait already; cancel some: %w", open, ErrState)
+		return fail("submit: the queue is full (%d jobs); cancel some: %w", open, ErrState)
 	}
 	dir := c.Directory
 	if dir == "" {
@@ -74,7 +74,7 @@ func (a *apply) submit(c *Submit) Result {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
 	}
 	if slices.ContainsFunc(a.Jobs, func(j *Job) bool { return j.Directory == dir && !j.State.Ended() }) { // an ended one's run may go on as another job
-		return fail("submit: run directory %q is another job's; choose another name: %w", dir, ErrJob)
+		return fail("submit: run directory %q belongs to another job; choose another name: %w", dir, ErrJob)
 	}
 	a.JobCount++
 	j := &Job{ID: "job-" + strconv.FormatUint(a.JobCount, 10), State: JobQueued, Spec: bytes.Clone(spec.Bytes()), Directory: dir, Data: c.Data, MinWorkers: c.MinWorkers, Key: key, OpenShards: c.OpenShards, Open: c.Open,
@@ -113,7 +113,7 @@ func checkDirectory(dir string) error {
 	if dir == "" || len(dir) > 128 || dir[0] == '.' || strings.ContainsFunc(dir, func(c rune) bool {
 		return c != '-' && c != '_' && c != '.' && (c < '0' || c > '9') && (c < 'a' || c > 'z') && (c < 'A' || c > 'Z')
 	}) {
-		return fmt.Errorf("run directory %q; choose at most 128 letters, digits, - _ . without a dot in front: %w", clip(dir, maxWord), ErrJob)
+		return fmt.Errorf("invalid run directory %q: use at most 128 letters, digits and - _ . with no leading dot: %w", clip(dir, maxWord), ErrJob)
 	}
 	return nil
 }
@@ -160,14 +160,14 @@ func (a *apply) steer(c *Steer) Result {
 	default:
 		return fail("%s %s: it is %s: %w", c.Verb, j.ID, j.State, ErrState)
 	}
-	j.Reason = string(c.Verb) + " was asked for"
+	j.Reason = string(c.Verb) + " requested"
 	if c.By != "" {
 		j.Reason += " by " + clip(c.By, maxWord)
 	}
 	if missing := j.Missing(); len(missing) > 0 && j.State == JobQueued {
 		j.Reason = awaits(missing)
 	}
-	a.tell(Event{Topic: topic, Job: j.ID, Update: j.Update, View: a.View.Number, Text: fmt.Sprintf("%s, %s before, is %s: %s", j.ID, was, j.State, j.Reason)})
+	a.tell(Event{Topic: topic, Job: j.ID, Update: j.Update, View: a.View.Number, Text: fmt.Sprintf("%s is %s: %s (was %s)", j.ID, j.State, j.Reason, was)})
 	a.prune()
 	return Result{Job: j.ID, Events: a.events}
 }
@@ -180,9 +180,9 @@ func (a *apply) start(c *Start) Result {
 	case j.State != JobQueued:
 		return fail("start %s: it is %s: %w", j.ID, j.State, ErrState)
 	case a.Running() != nil:
-		return fail("start %s: %s has the place: %w", j.ID, a.Running().ID, ErrState)
+		return fail("start %s: %s is still running: %w", j.ID, a.Running().ID, ErrState)
 	case len(j.Missing()) > 0:
-		return fail("start %s: it %s: %w", j.ID, awaits(j.Missing()), ErrState)
+		return fail("start %s: %s: %w", j.ID, awaits(j.Missing()), ErrState)
 	case c.Data.TrainImages == 0 || c.Data.TrainImages > math.MaxInt32:
 		return fail("start %s with %d images: %w", j.ID, c.Data.TrainImages, ErrCommand)
 	}
@@ -206,9 +206,9 @@ func (a *apply) start(c *Start) Result {
 	if j.Started == 0 {
 		j.Started = a.time
 	} else {
-		text += " again after update " + strconv.FormatUint(j.Update, 10)
+		text += " again from update " + strconv.FormatUint(j.Update, 10)
 	}
-	j.Reason = "its turn"
+	j.Reason = "scheduled"
 	if c.Decided != "" {
 		j.Decided = clip(c.Decided, maxText/2)
 		j.Reason += "; " + j.Decided
@@ -226,7 +226,7 @@ func (a *apply) end(c *End) Result {
 	case !j.holds():
 		return fail("end %s: it is %s: %w", j.ID, j.State, ErrState)
 	case c.State == JobPaused && j.State != JobDraining:
-		return fail("end the draining of %s: it is %s: %w", j.ID, j.State, ErrState)
+		return fail("finish draining %s: it is %s: %w", j.ID, j.State, ErrState)
 	case c.State != JobPaused && c.State != JobDone && c.State != JobFailed:
 		return fail("end %s as %q: %w", j.ID, clip(string(c.State), maxWord), ErrCommand)
 	}

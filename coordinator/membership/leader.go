@@ -201,8 +201,8 @@ type Arrival struct {
 func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	l.look(now)
 	if l.c.Protocol != 0 && h.Protocol != l.c.Protocol {
-		return l.refuse(&Refusal{Kind: Configuration, Text: fmt.Sprintf("%s on host %s speaks protocol %d, the coordinator %d", h.Device, h.Host, h.Protocol, l.c.Protocol),
-			Advice: "start the same version of mp everywhere"})
+		return l.refuse(&Refusal{Kind: Configuration, Text: fmt.Sprintf("protocol mismatch: %s on host %s uses protocol %d, the coordinator uses %d", h.Device, h.Host, h.Protocol, l.c.Protocol),
+			Advice: "run the same version of mp on all machines"})
 	}
 	if a, final := l.arriveInUpgrade(s, h); final {
 		return a
@@ -223,7 +223,7 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 		if r := s.unfit(h); r != nil {
 			return l.refuse(r)
 		}
-		leave := &Leave{Worker: w.ID, Cause: Absent, Text: fmt.Sprintf("process %d has its device now", h.PID)}
+		leave := &Leave{Worker: w.ID, Cause: Absent, Text: fmt.Sprintf("replaced by process %d on the same device", h.PID)}
 		if p.gone != "" {
 			leave.Cause, leave.Text = p.end(w.ID)
 			leave.DetectSeconds = (now - p.goneAt).Seconds()
@@ -233,17 +233,17 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	case w.sameProcess(h): // passes by itself: nothing for the story
 		return Arrival{Refusal: taken(w, h)}
 	case now-p.heard > 3*l.beat:
-		return Arrival{Refusal: &Refusal{Kind: Fenced, Advice: "say Hello again in a moment",
-			Text: fmt.Sprintf("%s still has %s, and was last heard %s ago", w.short(), h.Device, seconds((now - p.heard).Seconds()))}}
+		return Arrival{Refusal: &Refusal{Kind: Fenced, Advice: "retry shortly",
+			Text: fmt.Sprintf("%s still owns %s; its last heartbeat was %s ago", w.short(), h.Device, seconds((now - p.heard).Seconds()))}}
 	}
 	return l.refuse(taken(w, h))
 }
 
 // refuse also has the refusal told.
 func (l *Leader) refuse(r *Refusal) Arrival {
-	what := "refused: "
+	what := "rejected: "
 	if r.Kind == Later {
-		what = "not taken in yet: "
+		what = "not admitted yet: "
 	}
 	if len(l.notes) < 100 {
 		l.notes = append(l.notes, Command{Note: &Note{Topic: TopicJoin, Text: what + r.Text, Advice: r.Advice, Warning: true}})

@@ -44,11 +44,11 @@ func (b *JobLedger) check(j *Job, entries []LedgerEntry) error {
 	for _, e := range entries {
 		start := uint64(e.Epoch) * steps
 		if e.Epoch >= j.Plan.Epochs || e.From >= e.To || e.From < start || e.To > start+steps || e.Images > maxImages {
-			return fmt.Errorf("ledger of epoch %d says updates %d to %d with %d images; the epoch has updates %d to %d: %w", e.Epoch, e.From, e.To, e.Images, start, start+steps, ErrCommand)
+			return fmt.Errorf("the ledger of epoch %d reports updates %d to %d with %d images, but the epoch has updates %d to %d: %w", e.Epoch, e.From, e.To, e.Images, start, start+steps, ErrCommand)
 		}
 	}
 	if len(entries) > maxPages || len(b.Open)+len(entries) > 2*maxPages {
-		return fmt.Errorf("ledger of %d epochs at once beside %d unproven: %w", len(entries), len(b.Open), ErrCommand)
+		return fmt.Errorf("ledger entries for %d epochs while %d are unverified: %w", len(entries), len(b.Open), ErrCommand)
 	}
 	return nil
 }

@@ -30,12 +30,12 @@ func (l *Leader) gather(now time.Duration, ready int) (wait bool, whom string) {
 		l.gathering = max(now, 1)
 	}
 	latest := l.gathering + l.c.Times.Expect
-	due, whom := min(l.newcomer+l.c.Times.Gather, latest), "waits a moment for more workers: they decide how it is computed"
+	due, whom := min(l.newcomer+l.c.Times.Gather, latest), "waiting briefly for more workers before choosing the automatic options"
 	if n := l.c.ExpectedWorkers; n > 0 {
 		if ready >= n {
 			return false, ""
 		}
-		due, whom = latest, fmt.Sprintf("waits for the %d workers that are expected, %s at most: they decide how it is computed", n, seconds(l.c.Times.Expect.Seconds()))
+		due, whom = latest, fmt.Sprintf("waiting for the %d expected workers (up to %s) before choosing the automatic options", n, seconds(l.c.Times.Expect.Seconds()))
 	}
 	if now >= due {
 		return false, ""

@@ -115,10 +115,10 @@ func (l *Leader) slowest(s *State, j *Job, update uint64) []Command {
 // slowness says how a member is slow, or "".
 func (l *Leader) slowness(p *peer, usual, first float64) string {
 	if t := finite(p.st.ShardSeconds); t > slowFactor*usual && usual > 0 {
-		return fmt.Sprintf("it takes %s a shard, others %s", seconds(t), seconds(usual))
+		return fmt.Sprintf("%s per shard, compared with %s on other workers", seconds(t), seconds(usual))
 	}
 	if wait := l.waits(p, first); wait > 0 {
-		return fmt.Sprintf("the others wait %s a step for it, more than its shards explain", seconds(wait))
+		return fmt.Sprintf("other workers wait %s per step longer than its shards explain", seconds(wait))
 	}
 	return ""
 }
@@ -138,7 +138,7 @@ func (l *Leader) sending(rank int, usual float64) string {
 	}
 	others := median.Lower(delays)
 	if d := finite(next.st.InboundDelay); d > slowFactor*others && d-others > waitShare*finite(next.st.StepSeconds) && d > 0.01 {
-		return fmt.Sprintf("what it sends arrives %s a step later than it could, what others send %s", seconds(d), seconds(others))
+		return fmt.Sprintf("its network delay is %s per step, compared with %s on other workers", seconds(d), seconds(others))
 	}
 	return ""
 }
@@ -149,8 +149,8 @@ func (p *peer) nameSlow(w *Worker, j *Job, text string) []Command {
 		return nil
 	}
 	p.slowTold = true
-	return []Command{{Note: &Note{Topic: TopicSlow, Job: j.ID, Worker: w.ID, Warning: true, Text: w.name() + " is slow: " + text + "; it gets fewer shards where that helps",
-		Advice: "look for other programs, heat or a slow network on host " + w.Hello.Host}}}
+	return []Command{{Note: &Note{Topic: TopicSlow, Job: j.ID, Worker: w.ID, Warning: true, Text: w.name() + " is slow: " + text + "; shards will be rebalanced if that helps",
+		Advice: "check for other load, thermal throttling or a slow network on host " + w.Hello.Host}}}
 }
 
 // firstDone is when the first member with shards is done with them.
@@ -284,10 +284,10 @@ func (l *Leader) deal(now time.Duration, s *State, j *Job, fresh bool, caught in
 	who := ""
 	for i := range in {
 		if caught > 0 && len(assignees[i].had) == 0 && len(assignees[i].gets) > 0 && who == "" {
-			who = in[i].w.name() + " has the whole state and computes " + plural(len(assignees[i].gets), "shard")
+			who = in[i].w.name() + " has caught up and computes " + plural(len(assignees[i].gets), "shard")
 		}
 		if caught == 0 && len(assignees[i].had) > len(assignees[i].gets) && who == "" {
-			who = fmt.Sprintf("shards follow the speeds: %s computes %d instead of %d", in[i].w.name(), len(assignees[i].gets), len(assignees[i].had))
+			who = fmt.Sprintf("rebalanced shards by speed: %s computes %d instead of %d", in[i].w.name(), len(assignees[i].gets), len(assignees[i].had))
 		}
 	}
 	if who == "" {

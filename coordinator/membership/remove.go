@@ -12,18 +12,18 @@ type Removal struct {
 func (a *apply) remove(j *Job, by string) Result {
 	switch {
 	case a.Level < 2:
-		return fail("remove %s: a coordinator is of an earlier version, or has been down since the upgrade; start all with this one: %w", j.ID, ErrState)
+		return fail("remove %s: a coordinator runs an older version or has been down since the upgrade; run this version on all coordinators: %w", j.ID, ErrState)
 	case !j.State.Ended():
 		return fail("remove %s: it is %s; cancel it first: %w", j.ID, j.State, ErrState)
 	}
 	a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j })
-	text := j.ID + " is removed"
+	text := j.ID + " was removed"
 	if !a.hasDirectory(j.Directory) {
 		a.Removals = append(a.Removals[max(0, len(a.Removals)+1-maxRemovals):], Removal{Index: a.Index, Directory: j.Directory})
 		text += " with its run " + j.Directory
 	}
 	if by != "" {
-		text += ", as " + clip(by, maxWord) + " asked"
+		text += " (requested by " + clip(by, maxWord) + ")"
 	}
 	a.tell(Event{Topic: TopicJob, Text: text}) // of no job: it would be recorded in that one's directory
 	return Result{Job: j.ID, Events: a.events}

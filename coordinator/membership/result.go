@@ -5,17 +5,17 @@ import "errors"
 // Errors of State.Apply, in Result.Err; each is wrapped with what was asked and what to do.
 var (
 	// ErrCommand is a command that makes no sense: more or less than one thing, a number out of range.
-	ErrCommand = errors.New("bad command")
+	ErrCommand = errors.New("invalid command")
 	// ErrStale is a command made for a view that is no longer in force: decide again.
-	ErrStale = errors.New("made for another view")
+	ErrStale = errors.New("stale view")
 	// ErrUnknown names a job, worker or file that is not there.
-	ErrUnknown = errors.New("not known")
+	ErrUnknown = errors.New("not found")
 	// ErrState is a wish that does not go with the state of its job.
-	ErrState = errors.New("not possible now")
+	ErrState = errors.New("not allowed in the current state")
 	// ErrJob is a specification that cannot be a job: trying again does not help.
-	ErrJob = errors.New("bad job")
+	ErrJob = errors.New("invalid job")
 	// ErrRefused is a worker that does not fit; Result.Refusal says more.
-	ErrRefused = errors.New("worker refused")
+	ErrRefused = errors.New("worker rejected")
 )
 
 // Result is what State.Apply did.

@@ -33,7 +33,7 @@ func (l *Leader) outdated(s *State) bool {
 func (l *Leader) handOver(now time.Duration, s *State, j *Job, h holding) []Command {
 	saved := j.saved()
 	if h.any && !(h.newest <= saved && h.known && (s.View.Save || !l.members(&s.View, j))) {
-		return l.save(now, s, j, fmt.Sprintf("%s is saved: its workers have version %s, and the coordinators %s", j.ID, j.Version, l.c.Version))
+		return l.save(now, s, j, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, l.c.Version))
 	}
 	if !h.any && j.Update > saved { // whoever has the state may be on its way from the leader before
 		if l.noState == 0 {
@@ -45,7 +45,7 @@ func (l *Leader) handOver(now time.Duration, s *State, j *Job, h holding) []Comm
 		}
 	}
 	l.noState = 0
-	end := &End{Job: j.ID, State: JobPaused, Reason: fmt.Sprintf("it will go on from update %d", saved)}
+	end := &End{Job: j.ID, State: JobPaused, Reason: fmt.Sprintf("it will resume from update %d", saved)}
 	out := []Command{{Steer: &Steer{Job: j.ID, Verb: Drain, By: upgradeAsks}}, {End: end}}
 	if j.State == JobRunning {
 		end.Reason = savedForUpgrade + "; " + end.Reason
@@ -78,7 +78,7 @@ func (l *Leader) arriveInUpgrade(s *State, h Hello) (a Arrival, final bool) {
 		if returns || !outdated && !others {
 			return Arrival{}, false
 		}
-		return Arrival{Refusal: &Refusal{Kind: Later, Text: "workers of the version before save the job and leave first"}}, true
+		return Arrival{Refusal: &Refusal{Kind: Later, Text: "waiting for workers of the previous version to save the job and exit"}}, true
 	}
 	if returns {
 		return Arrival{Resume: w.ID}, true
@@ -86,19 +86,19 @@ func (l *Leader) arriveInUpgrade(s *State, h Hello) (a Arrival, final bool) {
 	if outdated && h.Version == s.Running().Version { // it may have the newest state
 		return Arrival{}, false
 	}
-	text := fmt.Sprintf("%s on host %s runs version %s, the coordinator %s", h.Device, h.Host, h.Version, l.c.Version)
+	text := fmt.Sprintf("version mismatch: %s on host %s runs %s, the coordinator runs %s", h.Device, h.Host, h.Version, l.c.Version)
 	switch {
 	case !s.hadVersion(h.Version): // the coordinators' turn may still come
-		r := &Refusal{Kind: Later, Text: text, Advice: "upgrade the coordinators, or start their version here"}
+		r := &Refusal{Kind: Later, Text: text, Advice: "upgrade the coordinators, or run their version on this machine"}
 		if d := h.device(); !l.later[d] {
 			l.later[d] = true
 			return l.refuse(r), true
 		}
 		return Arrival{Refusal: r}, true
 	case h.Previous != 0: // it belonged to the cluster until now
-		return l.refuse(&Refusal{Kind: RefuseDrained, Text: text, Advice: "its job is saved"}), true
+		return l.refuse(&Refusal{Kind: RefuseDrained, Text: text, Advice: "its job was saved"}), true
 	}
-	return l.refuse(&Refusal{Kind: Configuration, Text: text, Advice: "the cluster was upgraded: install the coordinators' version here and start the worker again"}), true
+	return l.refuse(&Refusal{Kind: Configuration, Text: text, Advice: "the cluster was upgraded; install the coordinators' version on this machine and restart the worker"}), true
 }
 
 // early says whether a worker is of a version whose workers had no passes: it cannot show who it was.

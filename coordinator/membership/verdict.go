@@ -47,7 +47,7 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 		case p.st.Leaving && !l.member(p) && !(guarded && p.st.Job == l.job && p.st.CaughtUp):
 			g.leave = &Leave{Worker: w.ID, Cause: Drained}
 		case p.connected && l.isOther(w.Hello.Version) && !l.member(p) && !outdated:
-			g.leave = &Leave{Worker: w.ID, Cause: Drained, Text: "the coordinators have version " + l.c.Version}
+			g.leave = &Leave{Worker: w.ID, Cause: Drained, Text: "the coordinators run version " + l.c.Version}
 		case dismiss && !l.member(p):
 			g.leave = &Leave{Worker: w.ID, Cause: Finished}
 		}
@@ -76,7 +76,7 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 		all = append(all, g)
 	}
 	if members > 0 && hung == members && l.trouble == nil {
-		l.trouble = &trouble{at: now, what: Fault{Kind: "silence", Text: "everybody waits for the sum, and nobody moved for " + seconds(l.c.Times.StuckAfter.Seconds())}}
+		l.trouble = &trouble{at: now, what: Fault{Kind: "silence", Text: "all workers are waiting in the all-reduce, with no progress for " + seconds(l.c.Times.StuckAfter.Seconds())}}
 	}
 	slices.SortStableFunc(all, func(x, y going) int { return cmp.Or(cmp.Compare(x.at, y.at), cmp.Compare(x.order, y.order)) })
 	return all
@@ -116,34 +116,34 @@ func (l *Leader) verdict(now time.Duration, w *Worker, p *peer, s *State) going 
 		cause, text := p.end(w.ID)
 		return going{p.goneAt, p.order, &Leave{Cause: cause, Text: text, DetectSeconds: max(0, (p.goneAt - p.heard).Seconds())}}
 	case !p.connected && quiet > t.Grace:
-		return going{now, 0, &Leave{Cause: Absent, Text: "not heard for " + seconds(quiet.Seconds()) + " since this coordinator leads or let it in"}}
+		return going{now, 0, &Leave{Cause: Absent, Text: "no heartbeat for " + seconds(quiet.Seconds()) + " since the leader election or its admission"}}
 	case !p.connected && quiet > t.Election && len(l.accused[w.ID]) > 0:
-		return going{now, 0, &Leave{Cause: Absent, Text: fmt.Sprintf("not heard for %s since this coordinator leads, and %s says: %s", seconds(quiet.Seconds()), s.Name(l.trouble.by), l.trouble.what.Text)}}
+		return going{now, 0, &Leave{Cause: Absent, Text: fmt.Sprintf("no heartbeat for %s since the leader election, and %s reports: %s", seconds(quiet.Seconds()), s.Name(l.trouble.by), l.trouble.what.Text)}}
 	case !p.connected:
 		l.by(p.heard + t.Grace + 1)
 		return going{}
 	case quiet > t.FailAfter:
-		return going{p.heard + t.FailAfter, 0, &Leave{Cause: Silent, Text: "no sign of life for " + seconds(quiet.Seconds()), DetectSeconds: quiet.Seconds()}}
+		return going{p.heard + t.FailAfter, 0, &Leave{Cause: Silent, Text: "no heartbeat for " + seconds(quiet.Seconds()), DetectSeconds: quiet.Seconds()}}
 	case l.trouble != nil && p.heard <= l.trouble.at && quiet > 3*l.beat && len(l.accused[w.ID]) > 0:
 		return going{now, 0, &Leave{Cause: Silent, DetectSeconds: quiet.Seconds(),
-			Text: fmt.Sprintf("no sign of life for %s, and %s says: %s", seconds(quiet.Seconds()), s.Name(l.trouble.by), l.trouble.what.Text)}}
+			Text: fmt.Sprintf("no heartbeat for %s, and %s reports: %s", seconds(quiet.Seconds()), s.Name(l.trouble.by), l.trouble.what.Text)}}
 	}
 	l.by(p.heard + t.FailAfter + 1)
 	if len(l.suspects) > 0 {
 		if times := l.recent(now, l.suspects[w.ID]); len(times) >= faultsAreMany {
 			delete(l.suspects, w.ID)
-			return going{now, 0, &Leave{Cause: Accused, Text: fmt.Sprintf("%d faults of which others took it for the cause within %s", len(times), seconds(t.Window.Seconds()))}}
+			return going{now, 0, &Leave{Cause: Accused, Text: fmt.Sprintf("other workers blamed it for %d faults within %s", len(times), seconds(t.Window.Seconds()))}}
 		}
 	}
 	if patience := l.patience(p); patience > 0 && now-p.moved > patience {
 		still := seconds((now - p.moved).Seconds())
 		if now-p.moved > 2*patience && l.awaited(w.ID) {
-			return going{now, 0, &Leave{Cause: Stuck, DetectSeconds: (now - p.moved).Seconds(), Text: "it gives signs of life, but has not moved for " + still + " while others wait"}}
+			return going{now, 0, &Leave{Cause: Stuck, DetectSeconds: (now - p.moved).Seconds(), Text: "it sends heartbeats but has made no progress for " + still + " while other workers wait"}}
 		}
 		if !p.stuckTold {
 			p.stuckTold = true
 			l.notes = append(l.notes, Command{Note: &Note{Topic: TopicSlow, Worker: w.ID, Warning: true, Job: l.job,
-				Text: w.name() + " gives signs of life, but has not moved for " + still, Advice: Stuck.advice(w)}})
+				Text: w.name() + " sends heartbeats but has made no progress for " + still, Advice: Stuck.advice(w)}})
 			l.by(now)
 		}
 	}
@@ -228,7 +228,7 @@ func (l *Leader) quarantines(now time.Duration, s *State) []Command {
 		pause := l.c.pause(level)
 		l.held[d] = &held{until: now + pause, forget: now + pause + forgetAfter*l.c.Times.Window}
 		out = append(out, Command{Quarantine: &Quarantine{Machine: d.machine, Device: d.device, Seconds: pause.Seconds(),
-			Reason: fmt.Sprintf("%s of machine %s failed %d times within %s", d.device, d.machine, len(times), seconds(l.c.Times.Window.Seconds()))}})
+			Reason: fmt.Sprintf("%s on machine %s failed %d times within %s", d.device, d.machine, len(times), seconds(l.c.Times.Window.Seconds()))}})
 	}
 	slices.SortFunc(out, func(x, y Command) int {
 		return cmp.Or(cmp.Compare(x.Quarantine.Machine, y.Quarantine.Machine), cmp.Compare(x.Quarantine.Device, y.Quarantine.Device))

@@ -8,7 +8,7 @@ import (
 
 func (a *apply) setView(v *SetView) Result {
 	if v.Base != a.View.Number {
-		return fail("replace view %d while view %d is in force: %w", v.Base, a.View.Number, ErrStale)
+		return fail("replace view %d while view %d is current: %w", v.Base, a.View.Number, ErrStale)
 	}
 	j := a.Running()
 	if err := a.fits(v, j); err != nil {
@@ -52,11 +52,11 @@ func (a *apply) fits(v *SetView, j *Job) error {
 		return nil
 	}
 	if j == nil || j.ID != v.Job {
-		return fmt.Errorf("job %q does not run: %w", clip(v.Job, maxWord), ErrStale)
+		return fmt.Errorf("job %q is not running: %w", clip(v.Job, maxWord), ErrStale)
 	}
 	if len(v.Members) == 0 {
 		if v.Save {
-			return fmt.Errorf("nobody to save: %w", ErrCommand)
+			return fmt.Errorf("no worker to save the state: %w", ErrCommand)
 		}
 		return nil
 	}
@@ -67,18 +67,18 @@ func (a *apply) fits(v *SetView, j *Job) error {
 	computes, validates := newCover(j.Plan.Shards), newCover(j.Plan.Shards)
 	for _, m := range v.Members {
 		if a.Worker(m.Worker) == nil {
-			return fmt.Errorf("worker %d is not in: %w", m.Worker, ErrStale)
+			return fmt.Errorf("worker %d is not a member: %w", m.Worker, ErrStale)
 		}
 		if seen[m.Worker] {
 			return fmt.Errorf("worker %d has two ranks: %w", m.Worker, ErrCommand)
 		}
 		seen[m.Worker] = true
 		if !computes.add(m.Shards) || !validates.add(m.ValShards) {
-			return fmt.Errorf("worker %d: its shards are out of order, of range, or others' too: %w", m.Worker, ErrCommand)
+			return fmt.Errorf("worker %d: its shards are unsorted, out of range or also assigned to another worker: %w", m.Worker, ErrCommand)
 		}
 	}
 	if computes.left != 0 || validates.left != 0 {
-		return fmt.Errorf("%d shards and %d parts of validation are nobody's: %w", computes.left, validates.left, ErrCommand)
+		return fmt.Errorf("%d shards and %d validation parts are unassigned: %w", computes.left, validates.left, ErrCommand)
 	}
 	return nil
 }
@@ -172,7 +172,7 @@ func (a *apply) moved(v *SetView, old View) string {
 	case shards == 0:
 		return "it had no shards"
 	}
-	return fmt.Sprintf("%s %s went to %s", its, plural(shards, "shard"), list(names))
+	return fmt.Sprintf("%s %s moved to %s", its, plural(shards, "shard"), list(names))
 }
 
 // plural is "1 shard", "2 shards".
@@ -219,9 +219,9 @@ func (a *apply) progress(p *Progress) Result {
 	j := a.Running()
 	switch {
 	case p.View != a.View.Number || p.Job != a.View.Job || j == nil || j.ID != p.Job:
-		return fail("progress of job %q in view %d while view %d is in force: %w", clip(p.Job, maxWord), p.View, a.View.Number, ErrStale)
+		return fail("progress of job %q in view %d while view %d is current: %w", clip(p.Job, maxWord), p.View, a.View.Number, ErrStale)
 	case p.Update < j.Update:
-		return fail("progress of %s goes back from update %d to %d: %w", j.ID, j.Update, p.Update, ErrStale)
+		return fail("progress of %s decreases from update %d to %d: %w", j.ID, j.Update, p.Update, ErrStale)
 	case p.Update > j.Updates() || p.Validated > j.Plan.Epochs:
 		return fail("progress of %s to update %d and %d epochs of %d and %d: %w", j.ID, p.Update, p.Validated, j.Updates(), j.Plan.Epochs, ErrCommand)
 	}
@@ -253,9 +253,9 @@ func (a *apply) rollBack(r *RollBack) Result {
 	j := a.Running()
 	switch {
 	case r.View != a.View.Number || j == nil || j.ID != r.Job:
-		return fail("roll job %q back in view %d while view %d is in force: %w", clip(r.Job, maxWord), r.View, a.View.Number, ErrStale)
+		return fail("roll back job %q in view %d while view %d is current: %w", clip(r.Job, maxWord), r.View, a.View.Number, ErrStale)
 	case r.Update >= j.Update:
-		return fail("roll %s back from update %d to %d: %w", j.ID, j.Update, r.Update, ErrCommand)
+		return fail("roll back %s from update %d to %d: %w", j.ID, j.Update, r.Update, ErrCommand)
 	}
 	from := j.Update
 	j.Update = r.Update
@@ -263,15 +263,15 @@ func (a *apply) rollBack(r *RollBack) Result {
 		j.EpochsDone = min(j.EpochsDone, uint32(r.Update/steps))
 	}
 	j.JobLedger.truncate(j, r.Update)
-	whence := "the first values"
+	whence := "initial weights"
 	if r.Update > 0 {
-		whence = "a worker that was away has it"
+		whence = "state of a reconnected worker"
 	}
 	if n := j.Newest(); n != nil && n.Update == r.Update {
 		whence = "checkpoint " + n.Name
 	}
 	a.tell(Event{Topic: TopicFault, Job: j.ID, View: a.View.Number, Update: r.Update, Warning: true,
-		Text:   fmt.Sprintf("%s: %s goes back from update %d to %d (%s)", clip(r.Reason, maxText/2), j.ID, from, r.Update, whence),
-		Advice: "save more often (--checkpoint-every) or use more workers: while one of them lives nothing is done twice"})
+		Text:   fmt.Sprintf("%s: %s rolled back from update %d to %d (%s)", clip(r.Reason, maxText/2), j.ID, from, r.Update, whence),
+		Advice: "save checkpoints more often (--checkpoint-every) or add workers: no work is lost while one worker survives"})
 	return Result{Events: a.events}
 }

@@ -117,7 +117,7 @@ func (h *Server) keepPictures(ctx context.Context, leader *client.Client, j *mpp
 func upload(ctx context.Context, leader *client.Client, name *mppb.FileName, content []byte) error {
 	f, err := os.CreateTemp("", "mp-record-")
 	if err != nil {
-		return fmt.Errorf("make a temporary file: %w", err)
+		return fmt.Errorf("create a temporary file: %w", err)
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()

@@ -80,8 +80,8 @@ func SetUpCA(ctx context.Context, o *CAConfig, log *slog.Logger) (CA, error) {
 	f := CA{kept: o.Trust.Token == "" || trust.IsToken(o.Trust.Token), dataDir: o.DataDir}
 	secret := o.Trust.Token
 	if known, err := ReadSecret(filepath.Join(o.DataDir, SecretFile)); !f.kept && err == nil && known != secret {
-		return none, fmt.Errorf("%w: --token is another secret than the one that this cluster has, in %s: with it, nobody who belongs to the cluster could join any more. "+
-			"Leave --token out: the web page takes the tokens of mp token. To change the secret on purpose: mp token change-secret", job.ErrConfig, o.DataDir)
+		return none, fmt.Errorf("%w: --token differs from the cluster secret stored in %s, and would lock out all existing members. Omit --token (the web page "+
+			"accepts tokens from `mp token`), or rotate the secret with `mp token change-secret`", job.ErrConfig, o.DataDir)
 	}
 	if f.kept {
 		if secret, err = keptSecret(ctx, o, others, log); err != nil {
@@ -116,20 +116,20 @@ func keptSecret(ctx context.Context, o *CAConfig, others []string, log *slog.Log
 			return "", err
 		}
 		if len(others) == 0 {
-			return "", fmt.Errorf("%w: a coordinator's token is for one that joins others: name them with --peers", job.ErrConfig)
+			return "", fmt.Errorf("%w: a coordinator token is for joining other coordinators; list them with --peers", job.ErrConfig)
 		}
 		secret, err = trust.Joiner{
 			Token: t, Name: o.Coordinator.ID, Addresses: others, Dial: trust.DialTCP, Now: time.Now,
 			Trouble: func(err error) {
-				log.Warn("waiting for another coordinator to say the cluster's secret", "reason", err)
+				log.Warn("waiting for the cluster secret from another coordinator", "reason", err)
 			},
 		}.Secret(ctx)
 		if err != nil {
-			return "", fmt.Errorf("learn the cluster's secret: %w", err)
+			return "", fmt.Errorf("get the cluster secret: %w", err)
 		}
 	case len(others) > 0 && o.Coordinator.Peers[0].ID != o.Coordinator.ID:
-		return "", fmt.Errorf("%w: of several coordinators only the first, %s, draws a secret: give this one --token as that one prints it when it starts, "+
-			"or all the same secret with --token", job.ErrConfig, o.Coordinator.Peers[0].ID)
+		return "", fmt.Errorf("%w: only the first coordinator, %s, generates the cluster secret; pass the --token that it prints at startup, or give all "+
+			"coordinators the same secret with --token", job.ErrConfig, o.Coordinator.Peers[0].ID)
 	default:
 		secret = trust.NewSecret()
 	}
@@ -152,7 +152,7 @@ func (f CA) Invitation(c coordinator.Config, address string, terminal bool) []st
 	}
 	files := ""
 	if f.Authority == nil && c.Trust != nil {
-		files = " --tls-ca F --tls-cert F --tls-key F"
+		files = " --tls-ca FILE --tls-cert FILE --tls-key FILE"
 	}
 	lines := []string{
 		"workers: " + token(trust.Worker, PrintedFor) + "mp worker --coordinator " + address + files + " --data DIR",
@@ -166,11 +166,12 @@ func (f CA) Invitation(c coordinator.Config, address string, terminal bool) []st
 	}
 	switch {
 	case f.kept && terminal:
-		lines = append(lines, "The tokens are secrets for a day, a coordinator's for an hour; mp token makes others, and mp token revoke ends them.")
+		lines = append(lines, "Keep these tokens secret. They expire after a day (coordinator tokens: an hour). Create more with mp token; revoke them with mp "+
+			"token revoke.")
 	case f.kept:
-		lines = append(lines, "mp token makes tokens on this machine, and mp token revoke ends them.")
+		lines = append(lines, "Create tokens on this machine with mp token; revoke them with mp token revoke.")
 	case f.Authority != nil:
-		lines = append(lines, "TOKEN is the secret that this coordinator was given or, better, what mp token makes of it.")
+		lines = append(lines, "TOKEN is a token from mp token (recommended) or this coordinator's secret.")
 	}
 	return lines
 }

@@ -24,7 +24,7 @@ func OpenStore(environment func(name string) (string, bool), where string) (chec
 	rest, remote := strings.CutPrefix(where, "s3://")
 	if !remote {
 		if InStore(where) {
-			return nil, fmt.Errorf("%w: checkpoints at %q: want s3://BUCKET/PREFIX or a folder", job.ErrConfig, where)
+			return nil, fmt.Errorf("%w: invalid checkpoint destination %q: expected s3://BUCKET/PREFIX or a directory", job.ErrConfig, where)
 		}
 		return checkpoint.NewFolder(where), nil
 	}
@@ -80,20 +80,20 @@ func (h *Server) copyCheckpoints(ctx context.Context, c Config) error {
 		switch {
 		case ctx.Err() != nil && errors.Is(err, ctx.Err()):
 		case err != nil && !failing:
-			text := fmt.Sprintf("checkpoints are not copied to %s; trying on: %v", c.Copies.where, err)
+			text := fmt.Sprintf("cannot copy checkpoints to %s; retrying: %v", c.Copies.where, err)
 			if c.Copies.Trouble != nil {
 				c.Copies.Trouble(text)
 			} else {
 				c.Log.Warn(text)
 			}
 		case err == nil && failing:
-			c.Log.Info("checkpoints are copied again", "to", c.Copies.where)
+			c.Log.Info("checkpoint copying resumed", "to", c.Copies.where)
 		}
 		failing = err != nil
 		return err
 	})
 	if err != nil { // the run is whole here: whatever the reason, it is no bad input
-		return fmt.Errorf("the newest checkpoints are missing in %s; %s has them: %v", c.Copies.where, c.Coordinator.RunsDir, err)
+		return fmt.Errorf("the latest checkpoints were not copied to %s; they are in %s: %v", c.Copies.where, c.Coordinator.RunsDir, err)
 	}
 	return nil
 }

@@ -97,7 +97,7 @@ func keepsStoriesAndMetrics(t *testing.T, c server.Config) {
 	if strings.Count(all, "job-1 submitted") != 1 || strings.Count(all, "cancelled") != 1 {
 		t.Errorf("stories: got\n%s\nwant one that it was submitted and one that it is cancelled", all)
 	}
-	if !strings.Contains(strings.Join(told, "\n"), "leads") {
+	if !strings.Contains(strings.Join(told, "\n"), "is the leader") {
 		t.Errorf("told %q", told)
 	}
 }

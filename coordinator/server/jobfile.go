@@ -68,7 +68,7 @@ func (f *jobFile) write(j *mppb.Job) error {
 		return err
 	}
 	if j.Decided != "" {
-		text = append([]byte("# chosen when the job began: "+j.Decided+"\n"), text...)
+		text = append([]byte("# chosen when the job started: "+j.Decided+"\n"), text...)
 	}
 	if old != nil && j.Decided == "" && !f.open || bytes.Equal(old, text) { // it is as it was submitted
 		return nil

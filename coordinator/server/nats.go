@@ -42,7 +42,7 @@ func (a NATSAccess) Server(url string) (string, *tls.Config, error) {
 	case !ours:
 		return url, nil, nil
 	case a.Trust == nil:
-		return "", nil, errors.New("the coordinators' NATS server wants a certificate, and this process speaks no TLS")
+		return "", nil, errors.New("the coordinators' NATS server requires a certificate, but this process does not use TLS")
 	}
 	return "tls://" + rest, a.Trust.Dialing(trust.Coordinator), nil
 }

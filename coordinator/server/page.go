@@ -49,8 +49,8 @@ func (o Page) Prepare(a *trust.Authority, own *trust.Identity, more ...string) (
 		}
 	}
 	if a == nil && o.Token == "" && remote {
-		return o, fmt.Errorf("%w: --http %s is reached from other machines, and the page can cancel jobs: give --token, which it asks for, or, for a coordinator, --tls on; or serve it on "+
-			"127.0.0.1 and reach it with ssh -L 7080:127.0.0.1:7080", job.ErrConfig, o.Address)
+		return o, fmt.Errorf("%w: --http %s is reachable from other machines and the page can cancel jobs, so it needs authentication: pass --token or, for a "+
+			"coordinator, --tls on; or listen on 127.0.0.1 and use ssh -L 7080:127.0.0.1:7080", job.ErrConfig, o.Address)
 	}
 	o.keys = keys{secret: o.Token, link: trust.NewSecret(), authority: a}
 	if own != nil {
@@ -111,15 +111,15 @@ func (o Page) Validate() error {
 		return nil
 	}
 	if _, _, err := net.SplitHostPort(o.Address); err != nil {
-		return fmt.Errorf("%w: --http %q: want HOST:PORT, or none", job.ErrConfig, o.Address)
+		return fmt.Errorf("%w: invalid --http %q: expected HOST:PORT or none", job.ErrConfig, o.Address)
 	}
 	for _, name := range o.Hosts {
 		if u, err := url.Parse("http://" + name); err != nil || u.Host != name || u.Hostname() == "" {
-			return fmt.Errorf("%w: --http-host %q: want the name by which browsers know the page, such as hub.example or hub.example:8000", job.ErrConfig, name)
+			return fmt.Errorf("%w: invalid --http-host %q: expected the host name that browsers use, such as hub.example or hub.example:8000", job.ErrConfig, name)
 		}
 	}
 	if (o.Cert == "") != (o.Key == "") {
-		return fmt.Errorf("%w: of --http-cert and --http-key both are needed, or none", job.ErrConfig)
+		return fmt.Errorf("%w: --http-cert and --http-key must be given together", job.ErrConfig)
 	}
 	return nil
 }
@@ -138,7 +138,7 @@ func (o Page) Known() string {
 	if o.who == nil {
 		return ""
 	}
-	return "\n" + strings.Repeat(" ", 20) + "its certificate has SHA-256 " + o.who.Fingerprint()
+	return "\n" + strings.Repeat(" ", 20) + "certificate SHA-256 fingerprint: " + o.who.Fingerprint()
 }
 
 // Listen opens the port.
@@ -149,7 +149,7 @@ func (o Page) Listen() (net.Listener, error) {
 		return net.Listen("tcp", net.JoinHostPort(host, "0"))
 	}
 	if errors.Is(err, syscall.EADDRINUSE) {
-		return nil, fmt.Errorf("serve the web page: --http %s is taken by another program: choose another port, port 0 for a free one, or none", o.Address)
+		return nil, fmt.Errorf("serve the web page: --http %s: address already in use; choose another port, 0 for any free port, or none", o.Address)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("serve the web page: %w", err)
@@ -252,7 +252,7 @@ func steerVerbs() map[web.Verb]mppb.SteerRequest_Verb {
 func (w pageJobs) Steer(ctx context.Context, id string, v web.Verb, by string) (web.Job, error) {
 	verb, ok := steerVerbs()[v]
 	if !ok {
-		return web.Job{}, fmt.Errorf("%w: %q is nothing that can be done with a job", web.ErrRefused, v)
+		return web.Job{}, fmt.Errorf("%w: unknown job action %q", web.ErrRefused, v)
 	}
 	ctx, cancel := context.WithTimeout(ctx, client.SyncWithin)
 	defer cancel()

@@ -88,7 +88,7 @@ func TestServerServesAPage(t *testing.T) {
 			return err
 		}
 		defer r.Body.Close()
-		if body, _ := io.ReadAll(r.Body); r.StatusCode != http.StatusConflict || !strings.Contains(string(body), "it is cancelled") || strings.Contains(string(body), "refused by the cluster") {
+		if body, _ := io.ReadAll(r.Body); r.StatusCode != http.StatusConflict || !strings.Contains(string(body), "it is cancelled") || strings.Contains(string(body), "rejected by the cluster") {
 			t.Errorf("pause of what has ended: got %d %s", r.StatusCode, body)
 		}
 		return nil
@@ -102,7 +102,7 @@ func TestServerServesAPage(t *testing.T) {
 		told = append(told, lines.Text())
 	}
 	all := strings.Join(told, "\n")
-	if strings.Count(all, "job-1 submitted") != 1 || strings.Count(all, "is cancelled: cancel was asked for") != 1 || !strings.HasSuffix(strings.TrimSpace(all), "event: end\ndata: {}") {
+	if strings.Count(all, "job-1 submitted") != 1 || strings.Count(all, "is cancelled: cancel requested") != 1 || !strings.HasSuffix(strings.TrimSpace(all), "event: end\ndata: {}") {
 		t.Errorf("the stream told\n%s\nwant the whole story once, and the end", all)
 	}
 	if !strings.Contains(all, `"state":"cancelled"`) {

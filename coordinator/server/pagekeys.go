@@ -40,11 +40,11 @@ func PageAccess(r trust.Role) web.Access {
 func (k keys) visitor(text string) (web.Visitor, error) {
 	switch {
 	case k.link != "" && same(text, k.link):
-		return web.Visitor{Name: "somebody with the printed address", Control: true}, nil
+		return web.Visitor{Name: "a user with the printed URL", Control: true}, nil
 	case k.secret != "" && same(text, k.secret), k.authority != nil && k.authority.IsSecret(text):
-		return web.Visitor{Name: "somebody with the secret", Control: true}, nil
+		return web.Visitor{Name: "a user with the cluster secret", Control: true}, nil
 	case k.authority == nil || !trust.IsToken(text):
-		return web.Visitor{}, errors.New("that is not the cluster's token")
+		return web.Visitor{}, errors.New("invalid token")
 	}
 	t, err := k.authority.Check(text)
 	if err != nil {
@@ -52,7 +52,7 @@ func (k keys) visitor(text string) (web.Visitor, error) {
 	}
 	access := PageAccess(t.Role)
 	if access < web.Look {
-		return web.Visitor{}, errors.New("a worker's token does not open the page: make one with mp token --role client, or --role viewer to look only")
+		return web.Visitor{}, errors.New("a worker token cannot open the web page; create one with `mp token --role client`, or `--role viewer` for read-only access")
 	}
 	good := func() error { return k.revoked.Check(trust.Party{Role: t.Role, Token: t.ID}, time.Now()) }
 	return web.Visitor{Name: fmt.Sprintf("a %s", t.Role), Control: access == web.Control, Until: t.Expires, Good: good}, good()

@@ -27,7 +27,7 @@ func TestThePortOfThePageIsTaken(t *testing.T) {
 	}
 	defer other.Close()
 	o := server.Page{Address: other.Addr().String()}
-	if _, err := o.Listen(); err == nil || !strings.Contains(err.Error(), "is taken by another program: choose another port") {
+	if _, err := o.Listen(); err == nil || !strings.Contains(err.Error(), "address already in use; choose another port") {
 		t.Errorf("a port that was asked for: got %v", err)
 	}
 	o.GiveWay = true

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"mp/internal/shell"
 	"mp/internal/whole"
 	"mp/job"
 )
@@ -16,14 +17,14 @@ const SecretFile = "secret"
 func ReadSecret(path string) (string, error) {
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return "", fmt.Errorf("read the cluster's secret: %w", err)
+		return "", fmt.Errorf("read the cluster secret: %w", err)
 	}
 	about, err := os.Stat(path)
 	if err != nil {
-		return "", fmt.Errorf("read the cluster's secret: %w", err)
+		return "", fmt.Errorf("read the cluster secret: %w", err)
 	}
 	if about.Mode().Perm()&0o007 != 0 {
-		return "", fmt.Errorf("%w: everybody on this machine can read the cluster's secret: chmod 600 %s", job.ErrConfig, path)
+		return "", fmt.Errorf("%w: the cluster secret is readable by other users; run: chmod 600 %s", job.ErrConfig, shell.Quote(path))
 	}
 	return string(text), nil
 }
@@ -31,10 +32,10 @@ func ReadSecret(path string) (string, error) {
 // WriteSecret keeps a secret: all of it or nothing.
 func WriteSecret(path, secret string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
-		return fmt.Errorf("keep the cluster's secret: %w", err)
+		return fmt.Errorf("store the cluster secret: %w", err)
 	}
 	if err := whole.Write(path, []byte(secret), 0o600); err != nil {
-		return fmt.Errorf("keep the cluster's secret: %w", err)
+		return fmt.Errorf("store the cluster secret: %w", err)
 	}
 	return nil
 }

@@ -190,7 +190,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	}
 	if c.Copies.to != nil {
 		var missing error
-		follow := begin("copies of checkpoints", broken, func(ctx context.Context) error {
+		follow := begin("checkpoint copies", broken, func(ctx context.Context) error {
 			missing = h.copyCheckpoints(ctx, c)
 			return nil
 		})
@@ -200,30 +200,30 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 }
 
 // errBroken is why a server's context ends when a part of it breaks.
-var errBroken = errors.New("a part of the coordinator broke")
+var errBroken = errors.New("a coordinator component failed")
 
 // startNATS starts or finds the NATS server, and returns what runs it, if anything here does.
 func (h *Server) startNATS(ctx context.Context, c Config, broken func()) (*part, error) {
 	switch c.NATS {
 	case NATSNone, "":
 		if c.NATSListen != "" {
-			return nil, fmt.Errorf("%w: --nats-listen %s is for the embedded NATS server: leave it out, or --nats none", job.ErrConfig, c.NATSListen)
+			return nil, fmt.Errorf("%w: --nats-listen %s applies only to the embedded NATS server; remove it or --nats none", job.ErrConfig, c.NATSListen)
 		}
 		return nil, nil
 	case NATSEmbedded:
 	default:
 		if c.NATSListen != "" {
-			return nil, fmt.Errorf("%w: --nats-listen %s is for the embedded NATS server: leave it out, or --nats %s", job.ErrConfig, c.NATSListen, c.NATS)
+			return nil, fmt.Errorf("%w: --nats-listen %s applies only to the embedded NATS server; remove it or --nats %s", job.ErrConfig, c.NATSListen, c.NATS)
 		}
 		if !strings.Contains(c.NATS, "://") {
-			return nil, fmt.Errorf("%w: --nats %q: choose embedded, none, or a URL such as nats://host:4222", job.ErrConfig, c.NATS)
+			return nil, fmt.Errorf("%w: invalid --nats %q: expected embedded, none or a URL such as nats://host:4222", job.ErrConfig, c.NATS)
 		}
 		h.NATSURL = c.NATS
 		return nil, nil
 	}
 	host, _, err := net.SplitHostPort(c.Coordinator.Listen)
 	if err != nil {
-		return nil, fmt.Errorf("%w: --listen %q: want HOST:PORT", job.ErrConfig, c.Coordinator.Listen)
+		return nil, fmt.Errorf("%w: invalid --listen %q: expected HOST:PORT", job.ErrConfig, c.Coordinator.Listen)
 	}
 	s := nats.DefaultServerConfig(c.NATSDir)
 	if s.Listen, s.Logger = c.NATSListen, c.Log; s.Listen == "" {
@@ -291,7 +291,7 @@ func withToken(server, token string) (string, error) {
 	}
 	u, err := url.Parse(server)
 	if err != nil {
-		return "", fmt.Errorf("URL of the NATS server: %w", err)
+		return "", fmt.Errorf("NATS server URL: %w", err)
 	}
 	u.User = url.User(token)
 	return u.String(), nil

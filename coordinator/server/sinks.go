@@ -56,11 +56,11 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	}
 	run := cmp.Or(r.only, j.Directory)
 	if run == "" || !filepath.IsLocal(run) {
-		return nil, fmt.Errorf("find the run of %s: %q is no name of a directory", job, run)
+		return nil, fmt.Errorf("find the run of %s: invalid directory name %q", job, run)
 	}
 	dir := filepath.Join(r.runs, run)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return nil, fmt.Errorf("make the run's directory: %w", err)
+		return nil, fmt.Errorf("create the run directory: %w", err)
 	}
 	file := &jobFile{dir: dir, about: func() (*mppb.Job, error) { return r.About(job) }, whole: r.only != "" || j.Started != 0}
 	if err := file.write(j); err != nil {

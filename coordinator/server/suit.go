@@ -57,9 +57,9 @@ func suit(o membership.OpenJob) (options map[string]json.RawMessage, why string)
 	if slices.Contains(o.Open, openThreads) {
 		n := threadsFor(o)
 		options[openThreads] = fmt.Append(nil, n)
-		text := fmt.Sprintf("%d threads a worker", n)
+		text := fmt.Sprintf("%d threads per worker", n)
 		if n == 1 {
-			text = "1 thread a worker"
+			text = "1 thread per worker"
 		}
 		reasons = append(reasons, text)
 	}
@@ -98,7 +98,7 @@ func suitFormat(s *job.Spec, o membership.OpenJob) (why string) {
 	devices := strings.Join(kinds, " and ")
 	for _, f := range fits[1:] {
 		if f.Precision != fits[0].Precision || f.ChannelsLast != fits[0].ChannelsLast {
-			return fmt.Sprintf("%s, since workers are of several kinds (%s)", s.Precision, devices)
+			return fmt.Sprintf("%s, because the workers have different device types (%s)", s.Precision, devices)
 		}
 	}
 	s.Precision, s.ChannelsLast = fits[0].Precision, fits[0].ChannelsLast

@@ -34,7 +34,7 @@ func TestOpenOptionsFollowTheWorkers(t *testing.T) {
 	}{
 		{"GPUs", job.Spec{}, 8, slices.Repeat([]membership.Hello{gpu}, 8), "bf16 true 1", "bf16, the fastest on these devices (GPU); 1 thread"},
 		{"a GPU with whole batches", job.Spec{}, 1, []membership.Hello{gpu}, "bf16 true 64", "64 threads"},
-		{"GPUs of two generations", job.Spec{}, 4, []membership.Hello{gpu, worker("b/2", job.OldGPU, 8, 8)}, "fp32 true 1", "several kinds (GPU and GPU without bfloat16)"},
+		{"GPUs of two generations", job.Spec{}, 4, []membership.Hello{gpu, worker("b/2", job.OldGPU, 8, 8)}, "fp32 true 1", "different device types (GPU and GPU without bfloat16)"},
 		{"the course's job", job.Spec{Recipe: job.RecipeCourse, Model: job.ModelSimpleNet}, 4, []membership.Hello{gpu}, "fp32 false 1", ""},
 		{"processors that share a machine", job.Spec{}, 4, []membership.Hello{worker("a/1", job.AVX2, 16, 16), worker("b/1", job.AVX2, 16, 16)}, "fp32 true 8", "8 threads"},
 		{"containers with processors of their own", job.Spec{}, 4, []membership.Hello{worker("a/1", job.AVX512BF16, 4, 64), worker("b/1", job.AVX512BF16, 6, 64)}, "bf16 true 4", "4 threads"},
@@ -148,7 +148,7 @@ func TestJobFileHasWhatWasDecided(t *testing.T) {
 	}
 	j = &mppb.Job{Directory: "here", Spec: text, Started: 1, Decided: "8 shards for 8 workers"}
 	sink.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindStory, Story: &metrics.Story{Topic: "job", Text: "job-1 starts"}})
-	if got, content := read(); got.Shards != 8 || !strings.Contains(content, "# chosen when the job began: 8 shards for 8 workers\n") {
+	if got, content := read(); got.Shards != 8 || !strings.Contains(content, "# chosen when the job started: 8 shards for 8 workers\n") {
 		t.Errorf("after its start the run has the job file\n%s", content)
 	}
 }

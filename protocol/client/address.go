@@ -18,7 +18,7 @@ func Addresses(list string) ([]string, error) {
 	for a := range strings.SplitSeq(list, ",") {
 		a = strings.TrimSpace(a)
 		if host, port, err := net.SplitHostPort(a); err != nil || host == "" || port == "" {
-			return nil, fmt.Errorf("%w: coordinator %q: want HOST:PORT, with commas between several", job.ErrConfig, a)
+			return nil, fmt.Errorf("%w: invalid coordinator address %q: expected a comma-separated list of HOST:PORT", job.ErrConfig, a)
 		}
 		all = append(all, a)
 	}

@@ -24,7 +24,7 @@ func AskLeader(ctx context.Context, leader *Client, f func(context.Context, mppb
 
 // ErrRefused is in the chain of every error by which a cluster says that what was asked cannot be: asking again does not
 // help.
-var ErrRefused = badinput.New("refused by the cluster")
+var ErrRefused = badinput.New("rejected by the cluster")
 
 // Translate turns what gRPC makes of a coordinator's answer back into a sentence.
 func Translate(err error) error {

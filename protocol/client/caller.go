@@ -128,7 +128,7 @@ func Who(ctx context.Context) string {
 			return "user " + u.String() + " on this machine"
 		}
 	}
-	return "somebody at " + host
+	return "an unauthenticated client at " + host
 }
 
 // LocalUser returns nil if a call without TLS comes from this machine, from a process of this process's user or of root.
@@ -169,7 +169,7 @@ func (s shown) ServerHandshake(conn net.Conn) (net.Conn, credentials.AuthInfo, e
 
 // ClientHandshake is for nobody: these are a server's credentials.
 func (shown) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("a server's credentials are no client's")
+	return nil, nil, errors.New("server credentials cannot be used by a client")
 }
 
 func (shown) Info() credentials.ProtocolInfo            { return credentials.ProtocolInfo{SecurityProtocol: "mp"} }

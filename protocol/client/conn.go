@@ -85,7 +85,7 @@ func (c *clientConn) refused(err error) {
 	case errors.As(err, &lookup):
 		text = "unknown host " + lookup.Name
 	case errors.Is(err, context.DeadlineExceeded):
-		text = "no answer"
+		text = "connection timeout"
 	case errors.Is(err, context.Canceled):
 		return
 	}
@@ -93,10 +93,11 @@ func (c *clientConn) refused(err error) {
 	defer c.mu.Unlock()
 	c.dialled = text
 	if errors.Is(err, trust.ErrOtherCluster) {
-		c.saidOther = "it belongs to another cluster, or the cluster's secret was changed: start again with a token that was made since"
+		c.saidOther = "it belongs to another cluster, or the cluster secret was changed; restart with a new token from `mp token`"
 	}
 	if other, ok := errors.AsType[*localuser.OtherError](err); ok {
-		c.saidOther = other.Error() + ": start one of your own on another port (mp coordinator --listen 127.0.0.1:PORT) and name it with --coordinator, or show a token of theirs with --token"
+		c.saidOther = other.Error() + ": start your own coordinator on another port (mp coordinator --listen 127.0.0.1:PORT) and select it with --coordinator, " +
+			"or pass that user's token with --token"
 	}
 }
 
@@ -144,14 +145,14 @@ func (f *firstWords) Read(p []byte) (int, error) {
 	case len(f.said) >= frameHeader:
 		f.done, o.saidOther, o.dialled, o.ever = true, "", "", true
 	case err != nil && len(f.said) == 0 && strings.HasPrefix(err.Error(), "remote error: tls:"):
-		o.dialled = "it does not accept this side's certificate (" + err.Error() + "); its log says why"
+		o.dialled = "it rejected this process's certificate (" + err.Error() + "); see the coordinator's log"
 		if secure, ok := f.Conn.(*tls.Conn); ok {
 			if clocks := trust.Clocks(secure.ConnectionState(), time.Now()); clocks != "" {
-				o.dialled = "it does not accept this side's certificate: " + clocks
+				o.dialled = "it rejected this process's certificate: " + clocks
 			}
 		}
 	case err != nil && len(f.said) == 0:
-		o.dialled = "it accepts connections and says nothing"
+		o.dialled = "it accepts connections but does not respond"
 	}
 	return n, err
 }
@@ -160,13 +161,13 @@ func (f *firstWords) Read(p []byte) (int, error) {
 func describe(said []byte) string {
 	switch {
 	case bytes.HasPrefix(said, []byte("HTTP/1")):
-		return "it is a web server"
+		return "it is an HTTP server"
 	case said[0] == 0x15 && said[1] == 3:
-		return "it speaks TLS and this side does not: give a join token or the cluster's secret with --token, or --tls on"
+		return "it requires TLS; pass a join token or the cluster secret with --token, or use --tls on"
 	case bytes.HasPrefix(said, []byte("INFO {")):
 		return "it is a NATS server"
 	}
-	return fmt.Sprintf("it says %q", said)
+	return fmt.Sprintf("unexpected response %q", said)
 }
 
 // watchSession makes a Session's Recv fail with UNAVAILABLE when the coordinator gives no sign of life, and hides the signs.
@@ -207,7 +208,7 @@ func (w *watched) RecvMsg(m any) error {
 		if err != nil {
 			w.cancel()
 			if broken.Load() {
-				return status.Errorf(codes.Unavailable, "no sign of life from the coordinator for %s", silence.Round(time.Millisecond))
+				return status.Errorf(codes.Unavailable, "heartbeat timeout: no response from the coordinator for %s", silence.Round(time.Millisecond))
 			}
 			return err
 		}

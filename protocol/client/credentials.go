@@ -48,13 +48,13 @@ func (f Credentials) Wanted(addresses ...string) (bool, error) {
 		return true, nil
 	case TLSOff:
 		if given {
-			return false, fmt.Errorf("%w: --tls off, and a join token or certificate for TLS: leave one of them out", job.ErrConfig)
+			return false, fmt.Errorf("%w: --tls off conflicts with a join token or TLS certificate; remove one of them", job.ErrConfig)
 		}
 		return false, nil
 	case TLSAuto, "": // not from a command line
 		return given || slices.ContainsFunc(addresses, IsRemote), nil
 	}
-	return false, fmt.Errorf("%w: --tls %q: choose auto, on or off", job.ErrConfig, f.TLS)
+	return false, fmt.Errorf("%w: invalid --tls %q: expected auto, on or off", job.ErrConfig, f.TLS)
 }
 
 // IsRemote says whether an address is one that other machines reach.
@@ -102,7 +102,8 @@ func (f Credentials) Identity(ctx context.Context, name string, coordinators, al
 		}
 		return i, CheckRole(i.Party().Role, "--tls-cert", roles)
 	case f.Token == "":
-		return nil, fmt.Errorf("%w: between machines mp speaks TLS: give --token, which the coordinator at %s printed or mp token makes there", job.ErrConfig, where)
+		return nil, fmt.Errorf("%w: connections between machines require TLS: pass --token with the token that the coordinator at %s printed, or create one "+
+			"there with `mp token`", job.ErrConfig, where)
 	case trust.IsToken(f.Token):
 		t, err := trust.ParseToken(f.Token)
 		if err != nil {
@@ -129,7 +130,7 @@ func CheckRole(role trust.Role, flag string, roles []trust.Role) error {
 	if slices.Contains(roles, role) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s is for a %s, and this needs one for a %s: mp token --role %s, where a coordinator runs", job.ErrConfig, flag, role, roles[0], roles[0])
+	return fmt.Errorf("%w: %s has role %s, but this command requires role %s; run `mp token --role %s` on a coordinator's machine", job.ErrConfig, flag, role, roles[0], roles[0])
 }
 
 // Renew keeps an identity's certificate fresh until stop is called; who may be nil.
@@ -140,7 +141,7 @@ func Renew(who *trust.Identity, log *slog.Logger) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		who.Run(ctx, func(err error) { log.Warn("the certificate could not be renewed; trying on", "reason", err) })
+		who.Run(ctx, func(err error) { log.Warn("certificate renewal failed; retrying", "reason", err) })
 	})
 	return func() {
 		cancel()

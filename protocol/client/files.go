@@ -19,7 +19,7 @@ import (
 )
 
 // errDamaged is in the chain of what reading a file returns whose bytes do not have the announced checksum.
-var errDamaged = errors.New("damaged on its way")
+var errDamaged = errors.New("data corrupted in transit")
 
 // Checksum is the crc32c of a part's data.
 func Checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
@@ -103,7 +103,7 @@ func (c *Client) Download(ctx context.Context, name *mppb.FileName, to string) (
 		return Fetch(ctx, mppb.NewClusterClient(conn), &mppb.FileName{Job: name.Job, Path: name.Path, Offset: have}, Receiver{
 			Begin: func(s *mppb.FileState) error {
 				if state != nil && state.Sha256 != s.Sha256 {
-					return fmt.Errorf("%s changed while it was fetched: %w", name.Path, errDamaged)
+					return fmt.Errorf("%s changed during the download: %w", name.Path, errDamaged)
 				}
 				state = s
 				return nil
@@ -117,13 +117,13 @@ func (c *Client) Download(ctx context.Context, name *mppb.FileName, to string) (
 		})
 	})
 	if err == nil && hex.EncodeToString(h.Sum(nil)) != state.Sha256 {
-		err = fmt.Errorf("the SHA-256 of the %d bytes that arrived is not %s: %w", have, state.Sha256, errDamaged)
+		err = fmt.Errorf("checksum mismatch: the SHA-256 of the %d bytes received is not %s: %w", have, state.Sha256, errDamaged)
 	}
 	if err == nil {
 		err = f.CloseAtomicallyReplace()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("fetch %s of %s: %w", name.Path, name.Job, err)
+		return nil, fmt.Errorf("download %s of %s: %w", name.Path, name.Job, err)
 	}
 	return state, nil
 }
@@ -150,7 +150,7 @@ func Fetch(ctx context.Context, cluster mppb.ClusterClient, name *mppb.FileName,
 		part, err := stream.Recv()
 		if err == io.EOF {
 			if file == nil || at != file.Size {
-				return status.Errorf(codes.Unavailable, "%s ended after %d bytes", name.Path, at)
+				return status.Errorf(codes.Unavailable, "%s is truncated after %d bytes", name.Path, at)
 			}
 			return nil
 		}
@@ -159,14 +159,14 @@ func Fetch(ctx context.Context, cluster mppb.ClusterClient, name *mppb.FileName,
 		}
 		if file == nil {
 			if file = part.File; file == nil {
-				return fmt.Errorf("the first part of %s does not say what follows: %w", name.Path, errDamaged)
+				return fmt.Errorf("the first chunk of %s has no file metadata: %w", name.Path, errDamaged)
 			}
 			if err := to.Begin(file); err != nil {
 				return err
 			}
 		}
 		if part.Offset != at || at+uint64(len(part.Data)) > file.Size || Checksum(part.Data) != part.Crc32C {
-			return fmt.Errorf("part of %s at %d: %w", name.Path, part.Offset, errDamaged)
+			return fmt.Errorf("chunk of %s at offset %d: %w", name.Path, part.Offset, errDamaged)
 		}
 		if err := to.Write(part.Data); err != nil {
 			return err

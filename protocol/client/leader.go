@@ -24,7 +24,7 @@ import (
 
 // ErrForeign is matched (errors.Is) by Client.Do's error when what answers at every address is something else than a
 // coordinator of mp: trying again does not help.
-var ErrForeign = errors.New("not a coordinator of mp")
+var ErrForeign = errors.New("not an mp coordinator")
 
 // Keys of the metadata that a Client sends with every call, of what WithPass adds, and of what workers show each other.
 const (
@@ -57,11 +57,11 @@ type ClientConfig struct {
 // Validate returns what is wrong with the configuration, or nil.
 func (c ClientConfig) Validate() error {
 	if len(c.Addresses) == 0 {
-		return errors.New("no address of a coordinator is given: pass --coordinator HOST:PORT")
+		return errors.New("no coordinator address; pass --coordinator HOST:PORT")
 	}
 	for _, a := range c.Addresses {
 		if host, port, err := net.SplitHostPort(a); err != nil || host == "" || port == "" {
-			return fmt.Errorf("address %q of a coordinator is not HOST:PORT", a)
+			return fmt.Errorf("invalid coordinator address %q: expected HOST:PORT", a)
 		}
 	}
 	return nil
@@ -192,9 +192,9 @@ func leaderOf(err error) *mppb.Leader {
 
 // NotLeader is the error with which a coordinator that does not lead names the one that does.
 func NotLeader(l *mppb.Leader) error {
-	text := "this coordinator does not lead, and none is known to"
+	text := "this coordinator is not the leader, and no leader is elected"
 	if l.GetAddress() != "" {
-		text = fmt.Sprintf("this coordinator does not lead: ask %s at %s", l.Id, l.Address)
+		text = fmt.Sprintf("this coordinator is not the leader; the leader is %s at %s", l.Id, l.Address)
 	}
 	s, err := status.New(codes.Unavailable, text).WithDetails(l)
 	if err != nil { // a message of our own that cannot be encoded
@@ -207,10 +207,10 @@ func NotLeader(l *mppb.Leader) error {
 func clarify(address string, err error) error {
 	switch status.Code(err) {
 	case codes.Unimplemented:
-		return fmt.Errorf("%s answers gRPC but does not know this call: %w, or one of another version (%w)", address, ErrForeign, err)
+		return fmt.Errorf("the gRPC server at %s does not implement this call: %w, or a different version (%w)", address, ErrForeign, err)
 	case codes.ResourceExhausted:
 		if strings.Contains(err.Error(), "message larger than max") {
-			return fmt.Errorf("a message to or from %s is larger than %d bytes: %w", address, mppb.MaxMessageBytes, err)
+			return fmt.Errorf("a message to or from %s exceeds the limit of %d bytes: %w", address, mppb.MaxMessageBytes, err)
 		}
 	}
 	return err
@@ -229,7 +229,7 @@ func (c *Client) pick() (string, *clientConn, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.closed {
-		return "", nil, errors.New("the client of the coordinators is closed")
+		return "", nil, errors.New("coordinator client is closed")
 	}
 	address := c.leader
 	if address == "" {
@@ -239,7 +239,7 @@ func (c *Client) pick() (string, *clientConn, error) {
 	if !ok {
 		var err error
 		if conn, err = dial(c.cfg, address); err != nil {
-			return "", nil, fmt.Errorf("prepare a connection to %s: %w", address, err)
+			return "", nil, fmt.Errorf("create a connection to %s: %w", address, err)
 		}
 		c.conns[address] = conn
 	}
@@ -290,7 +290,7 @@ func (t *trial) restart() { t.pause, t.quiet = 0, time.Now() }
 
 func (t *trial) answer(address string) {
 	if t.warned {
-		t.client.cfg.Logger.Info("a coordinator answers again", "address", address, "after", time.Since(t.quiet).Round(time.Millisecond))
+		t.client.cfg.Logger.Info("reconnected to a coordinator", "address", address, "after", time.Since(t.quiet).Round(time.Millisecond))
 	}
 	t.warned, t.quiet = false, time.Now()
 }
@@ -298,7 +298,7 @@ func (t *trial) answer(address string) {
 func (t *trial) wait(ctx context.Context) error {
 	if time.Since(t.quiet) > warnAfter && !t.warned {
 		t.warned = true
-		t.client.cfg.Logger.Warn(t.story()+"; trying on", "addresses", t.client.cfg.Addresses)
+		t.client.cfg.Logger.Warn(t.story()+"; retrying", "addresses", t.client.cfg.Addresses)
 	}
 	// Leaders are found within a few hundred milliseconds or not for long: ask often first.
 	t.hops, t.pause = 0, min(max(firstPause, t.pause*3/2), lastPause)
@@ -345,18 +345,19 @@ func (t *trial) story() string {
 		}
 		switch what := conn.trouble(); {
 		case conn.foreign() != "":
-			others = append(others, fmt.Sprintf("what answers at %s is not this cluster's coordinator: %s", a, conn.foreign()))
+			others = append(others, fmt.Sprintf("the server at %s is not a coordinator of this cluster: %s", a, conn.foreign()))
 		case what != "":
 			nobody = append(nobody, fmt.Sprintf("%s (%s)", a, what))
 		case conn.GetState() == connectivity.Ready:
-			others = append(others, fmt.Sprintf("the coordinator at %s knows no leader: is a majority of the coordinators running?", a))
+			others = append(others, fmt.Sprintf("the coordinator at %s has no leader: leader election needs a quorum; check that a majority of the coordinators "+
+				"is running", a))
 		default:
-			nobody = append(nobody, a+" (the connection broke)")
+			nobody = append(nobody, a+" (connection lost)")
 		}
 	}
 	var parts []string
 	if len(nobody) > 0 {
-		parts = append(parts, fmt.Sprintf("no coordinator answers at %s; is `mp coordinator` running there?", strings.Join(nobody, " or at ")))
+		parts = append(parts, fmt.Sprintf("cannot reach a coordinator at %s; is `mp coordinator` running there?", strings.Join(nobody, " or at ")))
 	}
 	return strings.Join(append(others, parts...), "; ")
 }

@@ -155,7 +155,7 @@ func TestAMessageThatIsTooLarge(t *testing.T) {
 		return err
 	})
 	for _, err := range []error{comes, goes} {
-		if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "larger than 4194304 bytes") {
+		if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "exceeds the limit of 4194304 bytes") {
 			t.Errorf("got %v, want RESOURCE_EXHAUSTED and the limit", err)
 		}
 	}
@@ -168,7 +168,7 @@ func TestNobodyAnswers(t *testing.T) {
 	t.Parallel() // it waits until the deadline
 	a, b := testutil.FreeAddress(t), testutil.FreeAddress(t)
 	_, err := getStatus(within(t, 3*time.Second), client(t, a, b))
-	want := "no coordinator answers at " + a + " (connection refused) or at " + b + " (connection refused); is `mp coordinator` running there?"
+	want := "cannot reach a coordinator at " + a + " (connection refused) or at " + b + " (connection refused); is `mp coordinator` running there?"
 	if err == nil || err.Error() != want {
 		t.Fatalf("got  %v\nwant %s", err, want)
 	}
@@ -179,9 +179,9 @@ func TestNobodyAnswers(t *testing.T) {
 
 func TestStrangers(t *testing.T) {
 	for _, c := range []struct{ says, want string }{
-		{"HTTP/1.1 400 Bad Request\r\n\r\n", "it is a web server"},
-		{"\x15\x03\x01\x00\x02\x02\x46", "it speaks TLS"},
-		{"SSH-2.0-OpenSSH_9.2\r\n", `it says "SSH-2.0-OpenSSH_9.2\r\n"`},
+		{"HTTP/1.1 400 Bad Request\r\n\r\n", "it is an HTTP server"},
+		{"\x15\x03\x01\x00\x02\x02\x46", "it requires TLS"},
+		{"SSH-2.0-OpenSSH_9.2\r\n", `unexpected response "SSH-2.0-OpenSSH_9.2\r\n"`},
 	} {
 		l := testutil.Listen(t)
 		defer l.Close()

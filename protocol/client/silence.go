@@ -74,11 +74,11 @@ type patient struct {
 }
 
 func (p *patient) RecvMsg(m any) error {
-	return p.within("sent nothing", func() error { return p.ServerStream.RecvMsg(m) })
+	return p.within("no data received from the client", func() error { return p.ServerStream.RecvMsg(m) })
 }
 
 func (p *patient) SendMsg(m any) error {
-	return p.within("taken nothing", func() error { return p.ServerStream.SendMsg(m) })
+	return p.within("the client read no data", func() error { return p.ServerStream.SendMsg(m) })
 }
 
 // within returns what f does, or an error when that takes too long: the handler then returns it, which ends the stream and f with it.
@@ -91,7 +91,7 @@ func (p *patient) within(what string, f func() error) error {
 	case err := <-done:
 		return err
 	case <-late:
-		return status.Errorf(codes.DeadlineExceeded, "you have %s for %s", what, p.patience)
+		return status.Errorf(codes.DeadlineExceeded, "stream timeout: %s for %s", what, p.patience)
 	}
 }
 
@@ -108,7 +108,7 @@ func (c *clientConn) watch(ctx context.Context) (stop func()) {
 			_, err := healthpb.NewHealthClient(c.ClientConn).Check(asking, &healthpb.HealthCheckRequest{})
 			answered()
 			if ctx.Err() == nil && status.Code(err) == codes.DeadlineExceeded { // any other answer is one
-				c.cut(fmt.Sprintf("no sign of life for %s", c.silence*5/2))
+				c.cut(fmt.Sprintf("heartbeat timeout: no response for %s", c.silence*5/2))
 			}
 			select {
 			case <-ctx.Done():

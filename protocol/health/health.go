@@ -18,7 +18,7 @@ import (
 )
 
 // MonitorHelp is the help of --monitor, wherever it is.
-const MonitorHelp = "HOST:PORT at which a supervisor asks /healthz (its loops turn) and /readyz (it belongs to the cluster), and Prometheus asks /metrics; in TLS where other machines reach it; empty: nowhere"
+const MonitorHelp = "serve /healthz (liveness), /readyz (readiness) and /metrics (Prometheus) at this HOST:PORT; uses TLS if other machines can reach it; empty: disabled"
 
 // Monitor answers whoever looks after this process. It tells nothing that is secret, and asks for no token.
 type Monitor struct {
@@ -83,11 +83,11 @@ func Serve(ctx context.Context, o Config, log *slog.Logger, body func(context.Co
 		return body(ctx, m)
 	}
 	if _, _, err := net.SplitHostPort(o.Address); err != nil {
-		return fmt.Errorf("%w: --monitor %q: want HOST:PORT", job.ErrConfig, o.Address)
+		return fmt.Errorf("%w: invalid --monitor %q: expected HOST:PORT", job.ErrConfig, o.Address)
 	}
 	l, err := net.Listen("tcp", o.Address)
 	if err != nil {
-		return fmt.Errorf("listen for a supervisor (--monitor): %w", err)
+		return fmt.Errorf("listen on the --monitor address: %w", err)
 	}
 	if !o.Plain && client.IsRemote(o.Address) {
 		config, err := m.config()
@@ -103,7 +103,7 @@ func Serve(ctx context.Context, o Config, log *slog.Logger, body func(context.Co
 	err = body(ctx, m)
 	server.Close()
 	if e := <-served; !errors.Is(e, http.ErrServerClosed) {
-		log.Warn("health checks cannot reach this process", "address", o.Address, "reason", e)
+		log.Warn("cannot serve health checks", "address", o.Address, "reason", e)
 	}
 	return err
 }

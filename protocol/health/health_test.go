@@ -31,7 +31,7 @@ func TestMonitorSaysWhetherAProcessIsReady(t *testing.T) {
 			{"/healthz", nil, 200, "ok"},
 			{"/readyz", nil, 503, "starting"},
 			{"/readyz", func() error { return away }, 200, "ok"},
-			{"/readyz", func() error { return errors.New("no coordinator leads") }, 503, "no coordinator leads"},
+			{"/readyz", func() error { return errors.New("no leader is elected") }, 503, "no leader is elected"},
 			{"/healthz", nil, 200, "ok"},
 			{"/elsewhere", nil, 404, ""},
 		} {

@@ -28,7 +28,7 @@ func (u User) String() string {
 	if known, err := user.LookupId(number); err == nil {
 		return known.Username
 	}
-	return "number " + number
+	return "#" + number
 }
 
 // Own is the user of this process.
@@ -38,7 +38,7 @@ func Own() User { return User(os.Geteuid()) }
 func (u User) Trusted() bool { return u == 0 || u == Own() }
 
 // ErrUnknown is in the chain of an error that says that the kernel does not tell whose a connection is.
-var ErrUnknown = errors.New("the system does not tell which user connects")
+var ErrUnknown = errors.New("cannot determine the connecting user")
 
 // OtherError says that a connection is another user's.
 type OtherError struct{ User User }
@@ -161,7 +161,7 @@ func search(file io.Reader, matches func(socket) bool) (*socket, error) {
 func parse(line string) (s socket, err error) {
 	f := strings.Fields(line)
 	if len(f) < 10 {
-		return s, fmt.Errorf("a line with %d columns: %q", len(f), line)
+		return s, fmt.Errorf("unexpected line with %d columns: %q", len(f), line)
 	}
 	var errs [5]error
 	s.local, errs[0] = parseAddress(f[1])
@@ -187,7 +187,7 @@ func parseAddress(text string) (netip.AddrPort, error) {
 	}
 	address, ok := netip.AddrFromSlice(b)
 	if !ok {
-		return netip.AddrPort{}, fmt.Errorf("no address: %q", text)
+		return netip.AddrPort{}, fmt.Errorf("invalid address %q", text)
 	}
 	number, err := strconv.ParseUint(port, 16, 16)
 	return plain(netip.AddrPortFrom(address, uint16(number))), err

@@ -34,7 +34,7 @@ func (v *View) After(before *View) (*View, error) {
 		return v, nil
 	}
 	if v.Base != before.GetNumber() {
-		return nil, fmt.Errorf("view %d follows view %d, and the newest here is view %d", v.Number, v.Base, before.GetNumber())
+		return nil, fmt.Errorf("view %d is based on view %d, but the latest known view is %d", v.Number, v.Base, before.GetNumber())
 	}
 	w := &View{
 		Job: v.Job, Number: v.Number, Reason: v.Reason, Spec: v.Spec, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
@@ -50,7 +50,7 @@ func (v *View) After(before *View) (*View, error) {
 			m = known[id]
 		}
 		if m == nil {
-			return nil, fmt.Errorf("view %d does not say who worker %d is", v.Number, id)
+			return nil, fmt.Errorf("view %d does not describe worker %d", v.Number, id)
 		}
 		w.Members = append(w.Members, m)
 	}

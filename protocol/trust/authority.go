@@ -22,7 +22,7 @@ import (
 )
 
 // ErrSecret is returned by NewAuthority for a secret that somebody could guess.
-var ErrSecret = errors.New("a cluster's secret needs 16 characters or more: shorter ones could be guessed from what a coordinator answers")
+var ErrSecret = errors.New("the cluster secret must have at least 16 characters, so that it cannot be guessed")
 
 // Life is how long a certificate lasts. It is renewed from half of that on.
 const Life = 24 * time.Hour
@@ -63,14 +63,14 @@ func NewAuthority(secret string, now func() time.Time) (*Authority, error) {
 	a := &Authority{secret: secret, now: now}
 	master, err := pbkdf2.Key(sha256.New, secret, []byte("mp cluster 1"), stretching, 32)
 	if err != nil {
-		return nil, fmt.Errorf("stretch the cluster's secret: %w", err)
+		return nil, fmt.Errorf("derive a key from the cluster secret: %w", err)
 	}
 	seed, err := hkdf.Expand(sha256.New, master, "certificate authority", ed25519.SeedSize)
 	if err != nil {
-		return nil, fmt.Errorf("derive the authority's key: %w", err)
+		return nil, fmt.Errorf("derive the CA key: %w", err)
 	}
 	if a.tokenKey, err = hkdf.Expand(sha256.New, master, "join tokens", sha256.Size); err != nil {
-		return nil, fmt.Errorf("derive the key of join tokens: %w", err)
+		return nil, fmt.Errorf("derive the join token key: %w", err)
 	}
 	a.key = ed25519.NewKeyFromSeed(seed)
 	if a.pageKey, err = pageKeyOf(master); err != nil {
@@ -84,10 +84,10 @@ func NewAuthority(secret string, now func() time.Time) (*Authority, error) {
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, a.key.Public(), a.key)
 	if err != nil {
-		return nil, fmt.Errorf("sign the authority's certificate: %w", err)
+		return nil, fmt.Errorf("sign the CA certificate: %w", err)
 	}
 	if a.root, err = x509.ParseCertificate(der); err != nil {
-		return nil, fmt.Errorf("read the authority's certificate: %w", err)
+		return nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
 	return a, nil
 }
@@ -150,7 +150,7 @@ func (a *Authority) Identity(p Party) (*Identity, error) {
 		}
 		public, key, err := ed25519.GenerateKey(rand.Reader)
 		if err != nil {
-			return nil, fmt.Errorf("make a key: %w", err)
+			return nil, fmt.Errorf("generate a key: %w", err)
 		}
 		der, err := a.issue(public, p)
 		if err != nil {

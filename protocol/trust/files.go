@@ -22,7 +22,7 @@ func (f Files) Given() bool { return f != Files{} }
 // Validate reports what is missing.
 func (f Files) Validate() error {
 	if f.Given() && (f.CA == "" || f.Cert == "" || f.Key == "") {
-		return errors.New("of --tls-ca, --tls-cert and --tls-key all three are needed, or none")
+		return errors.New("--tls-ca, --tls-cert and --tls-key must be given together")
 	}
 	return nil
 }
@@ -32,11 +32,11 @@ func (f Files) Validate() error {
 func (f Files) Identity(now func() time.Time) (*Identity, error) {
 	text, err := os.ReadFile(f.CA)
 	if err != nil {
-		return nil, fmt.Errorf("read the authority's certificate: %w", err)
+		return nil, fmt.Errorf("read the CA certificate: %w", err)
 	}
 	i := &Identity{roots: x509.NewCertPool(), now: now}
 	if !i.roots.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s holds no certificate in PEM", f.CA)
+		return nil, fmt.Errorf("%s contains no PEM certificate", f.CA)
 	}
 	i.local = reloaded(f.Cert, f.Key, func(c *x509.Certificate) error {
 		_, err := partyOf(c)
@@ -54,7 +54,7 @@ func reloaded(cert, key string, check func(*x509.Certificate) error) func(*tls.C
 	return func(held *tls.Certificate) (*tls.Certificate, error) {
 		about, err := os.Stat(cert)
 		if err != nil {
-			return nil, fmt.Errorf("look for a newer certificate: %w", err)
+			return nil, fmt.Errorf("check for a newer certificate: %w", err)
 		}
 		if held != nil && about.ModTime().Equal(read) {
 			return held, nil

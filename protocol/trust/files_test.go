@@ -82,7 +82,7 @@ func TestFilesThatWillNotDo(t *testing.T) {
 		want  string
 	}{
 		"no file":           {Files{CA: dir + "/none", Cert: f.Cert, Key: f.Key}, "no such file"},
-		"no PEM":            {Files{CA: f.Key, Cert: f.Cert, Key: f.Key}, "holds no certificate"},
+		"no PEM":            {Files{CA: f.Key, Cert: f.Cert, Key: f.Key}, "contains no PEM certificate"},
 		"another's key":     {Files{CA: f.CA, Cert: nobody, Key: f.Key}, "does not match"},
 		"a key for the two": {Files{CA: f.CA, Cert: f.Key, Key: f.Key}, "certificate"},
 	} {

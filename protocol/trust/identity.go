@@ -82,7 +82,7 @@ func (i *Identity) Renew(ctx context.Context) error {
 	}
 	c, err := i.remote(ctx, held)
 	if err != nil {
-		return fmt.Errorf("renew the certificate, good until %s: %w", held.Leaf.NotAfter.UTC().Format(time.DateTime), err)
+		return fmt.Errorf("renew the certificate (valid until %s): %w", held.Leaf.NotAfter.UTC().Format(time.DateTime), err)
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -172,25 +172,25 @@ func (i *Identity) check(s tls.ConnectionState, usage x509.ExtKeyUsage, roles []
 		return err
 	}
 	if !slices.Contains(roles, p.Role) {
-		return fmt.Errorf("the certificate is that of a %s, which has no business here", p.Role)
+		return fmt.Errorf("the certificate has role %s, which is not allowed here", p.Role)
 	}
 	own, err := i.current()
 	if err != nil {
 		return err
 	}
 	if here, there := domainOf(own.Leaf), domainOf(s.PeerCertificates[0]); here != there {
-		return fmt.Errorf("the certificate is of trust domain %q, and this process's of %q: one cluster has one", there, here)
+		return fmt.Errorf("trust domain mismatch: the certificate has %q, this process has %q; use one trust domain for the whole cluster", there, here)
 	}
 	return i.Revoked.Check(p, i.now())
 }
 
 // ErrOtherCluster is in the chain of a handshake's error where the other side's certificate is of an authority that is not known here.
-var ErrOtherCluster = errors.New("the certificate is another cluster's")
+var ErrOtherCluster = errors.New("the certificate belongs to another cluster")
 
 // verified is who a chain of certificates speaks for.
 func verified(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKeyUsage, now time.Time) (Party, error) {
 	if len(chain) == 0 {
-		return Party{}, errors.New("no certificate was shown")
+		return Party{}, errors.New("no certificate was presented")
 	}
 	between := x509.NewCertPool()
 	for _, c := range chain[1:] {
@@ -201,12 +201,13 @@ func verified(chain []*x509.Certificate, roots *x509.CertPool, usage x509.ExtKey
 		var unknown x509.UnknownAuthorityError
 		switch {
 		case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
-			return Party{}, fmt.Errorf("the certificate has expired or is not good yet: it is good from %s to %s UTC, and this machine's clock says %s: set the clock that is wrong",
+			return Party{}, fmt.Errorf("the certificate has expired or is not yet valid: it is valid from %s to %s UTC, and this machine's time is %s; check for "+
+				"clock skew",
 				chain[0].NotBefore.UTC().Format(time.DateTime), chain[0].NotAfter.UTC().Format(time.DateTime), now.UTC().Format(time.DateTime))
 		case errors.As(err, &unknown):
 			return Party{}, fmt.Errorf("%w: %w", ErrOtherCluster, err)
 		}
-		return Party{}, fmt.Errorf("the certificate is no good: %w", err)
+		return Party{}, fmt.Errorf("invalid certificate: %w", err)
 	}
 	return partyOf(chain[0])
 }
@@ -223,14 +224,14 @@ func Clocks(s tls.ConnectionState, now time.Time) string {
 		return ""
 	}
 	const minutes = "2006-01-02 15:04"
-	return fmt.Sprintf("this machine's clock says %s, and the other one's said %s UTC less than %.0f hours ago: set the one that is wrong",
+	return fmt.Sprintf("clock skew: this machine's time is %s, but the peer's was %s UTC less than %.0f hours ago; synchronize the clocks",
 		now.UTC().Format(minutes), made.UTC().Format(minutes), max(1, renewed.Sub(made).Hours()))
 }
 
 // PeerOf is who is on the other side of a connection whose handshake is over and was made with an Identity's configuration.
 func PeerOf(s tls.ConnectionState) (Party, error) {
 	if len(s.PeerCertificates) == 0 {
-		return Party{}, errors.New("no certificate was shown")
+		return Party{}, errors.New("no certificate was presented")
 	}
 	return partyOf(s.PeerCertificates[0])
 }
@@ -249,7 +250,7 @@ func (i *Identity) Over(dial Dialer, roles ...Role) Dialer {
 	config := i.Dialing(roles...)
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		if c, err := i.current(); err == nil && i.now().After(c.Leaf.NotAfter) {
-			return nil, fmt.Errorf("this side's certificate has expired at %s and could not be renewed: start again with a fresh --token", c.Leaf.NotAfter.UTC().Format(time.DateTime))
+			return nil, fmt.Errorf("this process's certificate expired at %s and could not be renewed; restart with a new --token", c.Leaf.NotAfter.UTC().Format(time.DateTime))
 		}
 		return handshake(ctx, dial, address, config)
 	}
@@ -282,7 +283,7 @@ func handshake(ctx context.Context, dial Dialer, address string, config *tls.Con
 	if err := secure.HandshakeContext(ctx); err != nil {
 		conn.Close()
 		if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
-			return nil, fmt.Errorf("it speaks no TLS, which this side requires: %w", err)
+			return nil, fmt.Errorf("TLS is required, but the peer does not use it: %w", err)
 		}
 		return nil, err
 	}

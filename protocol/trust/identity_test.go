@@ -37,9 +37,9 @@ func TestOnlyTheRightCertificatesAreLetIn(t *testing.T) {
 		{"a coordinator", identity(t, a, Coordinator).Over(DialTCP, Coordinator), ""},
 		{"no certificate", bare, "didn't provide a certificate"},
 		{"an expired certificate", expired, "has expired"},
-		{"another authority's", forged.Over(DialTCP, Coordinator), "another cluster's"},
-		{"a role without business", identity(t, a, Client).Over(DialTCP, Coordinator), "certificate is that of a client"},
-		{"a viewer", identity(t, a, Viewer).Over(DialTCP, Coordinator), "certificate is that of a viewer"},
+		{"another authority's", forged.Over(DialTCP, Coordinator), "belongs to another cluster"},
+		{"a role without business", identity(t, a, Client).Over(DialTCP, Coordinator), "certificate has role client"},
+		{"a viewer", identity(t, a, Viewer).Over(DialTCP, Coordinator), "certificate has role viewer"},
 		{"no TLS", DialTCP, "first record does not look like a TLS handshake"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -110,9 +110,9 @@ func TestOnlyTheRightServersAreSpokenTo(t *testing.T) {
 		server *Identity
 		want   string
 	}{
-		{"another authority's", identity(t, other, Coordinator), "another cluster's"},
-		{"a worker for a coordinator", worker, "certificate is that of a worker"},
-		{"a client that serves", identity(t, a, Client), "certificate is no good"}, // its use is not to serve
+		{"another authority's", identity(t, other, Coordinator), "belongs to another cluster"},
+		{"a worker for a coordinator", worker, "certificate has role worker"},
+		{"a client that serves", identity(t, a, Client), "invalid certificate"}, // its use is not to serve
 	} {
 		s := serve(t, c.server.Server(Roles()...), nil)
 		if here, _ := s.hello(t, worker.Over(DialTCP, Coordinator)); here == nil || !strings.Contains(here.Error(), c.want) {
@@ -136,7 +136,7 @@ func TestAPlainServerIsNotSpokenTo(t *testing.T) {
 		c.Close()
 	}()
 	i := identity(t, authority(t, secret, newClock()), Worker)
-	if _, err := i.Over(DialTCP, Coordinator)(t.Context(), l.Addr().String()); err == nil || !strings.Contains(err.Error(), "speaks no TLS") {
+	if _, err := i.Over(DialTCP, Coordinator)(t.Context(), l.Addr().String()); err == nil || !strings.Contains(err.Error(), "TLS is required") {
 		t.Errorf("got %v, want that it speaks no TLS", err)
 	}
 }

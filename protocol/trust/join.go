@@ -42,13 +42,13 @@ const (
 
 // ErrRefused is in the chain of an error by which a Signer says that this token or certificate will not do: trying again does
 // not help.
-var ErrRefused = errors.New("refused by the coordinator")
+var ErrRefused = errors.New("rejected by the coordinator")
 
 // prove shows that somebody has a token, on one connection and for one request.
 func prove(proof [16]byte, s tls.ConnectionState, request []byte) ([]byte, error) {
 	bound, err := s.ExportKeyingMaterial("EXPORTER-mp-join", nil, 32)
 	if err != nil {
-		return nil, fmt.Errorf("bind a proof to its connection: %w", err)
+		return nil, fmt.Errorf("bind the token proof to the connection: %w", err)
 	}
 	m := hmac.New(sha256.New, proof[:])
 	m.Write(bound)
@@ -86,10 +86,10 @@ func (d *Signer) Serve(conn *tls.Conn) (Party, error) {
 	}
 	var q question
 	if err := receive(conn, &q); err != nil {
-		return Party{}, fmt.Errorf("read a join: %w", err)
+		return Party{}, fmt.Errorf("read the join request: %w", err)
 	}
 	if !d.limit.Take(host) {
-		const busy = "too many joins from this address: once more in a moment"
+		const busy = "too many join requests from this address; retry shortly"
 		return Party{}, errors.Join(errors.New(busy), send(conn, answer{Refusal: busy, Busy: true}))
 	}
 	p, a, err := d.decide(conn.ConnectionState(), q)
@@ -103,7 +103,7 @@ func (d *Signer) Serve(conn *tls.Conn) (Party, error) {
 func (d *Signer) decide(s tls.ConnectionState, q question) (p Party, a answer, err error) {
 	request, err := x509.ParseCertificateRequest(q.Request)
 	if err != nil || request.CheckSignature() != nil {
-		return p, a, errors.New("the certificate request cannot be read, or is not signed by its own key")
+		return p, a, errors.New("the certificate request is malformed or has an invalid signature")
 	}
 	if _, ok := request.PublicKey.(ed25519.PublicKey); !ok {
 		return p, a, errors.New("the certificate request's key is not Ed25519")
@@ -115,7 +115,7 @@ func (d *Signer) decide(s tls.ConnectionState, q question) (p Party, a answer, e
 		}
 	default:
 		if p, err = PeerOf(s); err != nil { // which the handshake has verified
-			return p, a, errors.New("a join needs a token, or a certificate to be renewed")
+			return p, a, errors.New("a join request needs a token or a certificate to renew")
 		}
 		if p.Token == (TokenID{}) { // the certificate is of an earlier version
 			p.Token = newTokenID(s.PeerCertificates[0].NotBefore)
@@ -146,7 +146,7 @@ func (d *Signer) holder(s tls.ConnectionState, q question) (Party, error) {
 		return Party{}, err
 	}
 	if !hmac.Equal(want, q.Proof) {
-		return Party{}, errors.New("the token is not of this cluster, or is incomplete")
+		return Party{}, errors.New("the token is incomplete or belongs to another cluster")
 	}
 	return Party{t.Role, q.Name, t.ID}, d.authority.expired(t)
 }
@@ -187,7 +187,7 @@ func (j Joiner) Enroll(ctx context.Context) (*Identity, error) {
 func (j Joiner) Secret(ctx context.Context) (string, error) {
 	_, _, secret, err := j.insist(ctx, nil)
 	if err == nil && secret == "" {
-		err = fmt.Errorf("%w: it gave a certificate and no secret", ErrRefused)
+		err = fmt.Errorf("%w: it returned a certificate instead of the cluster secret", ErrRefused)
 	}
 	return secret, err
 }
@@ -229,11 +229,11 @@ func (j Joiner) ask(ctx context.Context, address string, held *tls.Certificate) 
 	fail := func(err error) (*tls.Certificate, *x509.Certificate, string, error) { return nil, nil, "", err }
 	_, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
-		return fail(fmt.Errorf("make a key: %w", err))
+		return fail(fmt.Errorf("generate a key: %w", err))
 	}
 	request, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{}, key)
 	if err != nil {
-		return fail(fmt.Errorf("ask for a certificate: %w", err))
+		return fail(fmt.Errorf("create a certificate request: %w", err))
 	}
 	var root *x509.Certificate
 	config := &tls.Config{
@@ -279,7 +279,7 @@ func (j Joiner) ask(ctx context.Context, address string, held *tls.Certificate) 
 		return fail(err)
 	}
 	if p, err := partyOf(c.Leaf); err != nil || p.Role != j.Token.Role || c.Leaf.CheckSignatureFrom(root) != nil {
-		return fail(fmt.Errorf("%w: it gave another certificate than was asked for", ErrRefused))
+		return fail(fmt.Errorf("%w: the issued certificate does not match the request", ErrRefused))
 	}
 	return c, root, a.Secret, nil
 }
@@ -297,18 +297,18 @@ func (j Joiner) pinned(s tls.ConnectionState) (*x509.Certificate, error) {
 			return nil, err
 		}
 		if p.Role != Coordinator {
-			return nil, fmt.Errorf("%w: it is a %s and no coordinator", ErrRefused, p.Role)
+			return nil, fmt.Errorf("%w: the server has role %s, not coordinator", ErrRefused, p.Role)
 		}
 		return c, nil
 	}
-	return nil, fmt.Errorf("%w: it belongs to another cluster than the token, or another server answers in its place", ErrRefused)
+	return nil, fmt.Errorf("%w: the server and the token belong to different clusters, or another server is using this address", ErrRefused)
 }
 
 // send writes one message.
 func send(w io.Writer, message any) error {
 	text, err := json.Marshal(message)
 	if err != nil {
-		return fmt.Errorf("encode a join: %w", err)
+		return fmt.Errorf("encode the join request: %w", err)
 	}
 	_, err = w.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(text))), text...))
 	return err
@@ -322,7 +322,7 @@ func receive(r io.Reader, message any) error {
 	}
 	n := binary.BigEndian.Uint32(size)
 	if n > maxMessage {
-		return fmt.Errorf("a message of %d bytes: %d is the most", n, maxMessage)
+		return fmt.Errorf("message of %d bytes exceeds the limit of %d", n, maxMessage)
 	}
 	text := make([]byte, n)
 	if _, err := io.ReadFull(r, text); err != nil {

@@ -81,7 +81,7 @@ func TestCertificatesAreRenewedForAsLongAsItRuns(t *testing.T) {
 		t.Errorf("renewing after its end got %v, want a refusal", err)
 	}
 	<-s.got
-	if _, err := i.Over(DialTCP, Coordinator)(t.Context(), s.address); err == nil || !strings.Contains(err.Error(), "this side's certificate has expired") {
+	if _, err := i.Over(DialTCP, Coordinator)(t.Context(), s.address); err == nil || !strings.Contains(err.Error(), "this process's certificate expired") {
 		t.Errorf("an expired certificate of its own got %v", err)
 	}
 }
@@ -129,11 +129,11 @@ func TestWhatTheSignerRefuses(t *testing.T) {
 		token Token
 		want  string
 	}{
-		"a role that it was not made for": {promoted, "not of this cluster"},
-		"a longer life":                   {prolonged, "not of this cluster"},
-		"a guess":                         {guessed, "not of this cluster"},
+		"a role that it was not made for": {promoted, "incomplete or belongs to another cluster"},
+		"a longer life":                   {prolonged, "incomplete or belongs to another cluster"},
+		"a guess":                         {guessed, "incomplete or belongs to another cluster"},
 		"an expired token":                {expired, "the token expired at"},
-		"another cluster's":               {foreign, "belongs to another cluster than the token"},
+		"another cluster's":               {foreign, "belong to different clusters"},
 	} {
 		if _, err := joiner(s, c.token, now).Enroll(t.Context()); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s got %v, want %q", name, err, c.want)
@@ -142,7 +142,7 @@ func TestWhatTheSignerRefuses(t *testing.T) {
 	}
 	// Somebody in the coordinator's place with a certificate of the same authority.
 	fake := serve(t, identity(t, a, Worker).ServerWithSigner(Worker), NewSigner(a, nil))
-	if _, err := joiner(fake, good, now).Enroll(t.Context()); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "no coordinator") {
+	if _, err := joiner(fake, good, now).Enroll(t.Context()); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "not coordinator") {
 		t.Errorf("a worker that plays coordinator got %v", err)
 	}
 }
@@ -177,7 +177,7 @@ func TestAJoinCannotBeReplayed(t *testing.T) {
 		t.Fatalf("the first time got %v, %q", err, ok.Refusal)
 	}
 	second := joinConn(t, s)
-	if err := errors.Join(send(second, q), receive(second, &again)); err != nil || again.Certificate != nil || !strings.Contains(again.Refusal, "not of this cluster") {
+	if err := errors.Join(send(second, q), receive(second, &again)); err != nil || again.Certificate != nil || !strings.Contains(again.Refusal, "incomplete or belongs to another cluster") {
 		t.Errorf("the same bytes on another connection got %v, %q and %d bytes", err, again.Refusal, len(again.Certificate))
 	}
 	// And on its own connection, for another key.
@@ -212,14 +212,14 @@ func TestJoinsThatAreNone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, text := range map[string]struct{ bytes, want string }{
-		"too long":        {"\xff\xff\xff\xff", "is the most"},
+		"too long":        {"\xff\xff\xff\xff", "exceeds the limit"},
 		"no JSON":         {"\x00\x00\x00\x02no", "invalid character"},
 		"half a message":  {"\x00\x00\x00\x20{", "unexpected EOF"},
-		"no request":      {framed(question{Claim: a.Token(Worker, time.Hour, "").claim()}), "cannot be read"},
+		"no request":      {framed(question{Claim: a.Token(Worker, time.Hour, "").claim()}), "is malformed"},
 		"a weak key":      {framed(question{Request: request, Claim: a.Token(Worker, time.Hour, "").claim()}), "not Ed25519"},
-		"no proof":        {framed(question{Request: fine, Claim: a.Token(Coordinator, time.Hour, "").claim()}), "not of this cluster"},
-		"no token":        {framed(question{Request: fine}), "needs a token, or a certificate"},
-		"a strange claim": {framed(question{Request: fine, Claim: []byte("worker")}), "not one of this version"},
+		"no proof":        {framed(question{Request: fine, Claim: a.Token(Coordinator, time.Hour, "").claim()}), "incomplete or belongs to another cluster"},
+		"no token":        {framed(question{Request: fine}), "needs a token or a certificate"},
+		"a strange claim": {framed(question{Request: fine, Claim: []byte("worker")}), "incompatible version"},
 	} {
 		conn := joinConn(t, s)
 		io.WriteString(conn, text.bytes)
@@ -312,7 +312,7 @@ func TestABusySignerSaysSo(t *testing.T) {
 	refused := 0
 	j.Trouble = func(err error) {
 		refused++
-		if errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "too many joins") {
+		if errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "too many join requests") {
 			t.Errorf("got %v, want one that may pass", err)
 		}
 		now.move(time.Second)

@@ -27,13 +27,13 @@ func pageKeyOf(master []byte) (*ecdsa.PrivateKey, error) {
 	for try := range 4 { // one number in four thousand million is no key
 		seed, err := hkdf.Expand(sha256.New, master, fmt.Sprintf("authority of web pages %d", try), 32)
 		if err != nil {
-			return nil, fmt.Errorf("derive the key of web pages: %w", err)
+			return nil, fmt.Errorf("derive the web CA key: %w", err)
 		}
 		if key, err := ecdsa.ParseRawPrivateKey(elliptic.P256(), seed); err == nil {
 			return key, nil
 		}
 	}
-	panic("trust: four numbers in a row are no keys")
+	panic("trust: four consecutive candidates are invalid keys")
 }
 
 // pageRoot is the certificate of the pages' authority. With names of hosts, it is good for their certificates only: a browser that
@@ -47,7 +47,7 @@ func (a *Authority) pageRoot(hosts ...string) (*x509.Certificate, error) {
 	constrain(template, hosts)
 	der, err := x509.CreateCertificate(rand.Reader, template, template, a.pageKey.Public(), a.pageKey)
 	if err != nil {
-		return nil, fmt.Errorf("sign the certificate of web pages: %w", err)
+		return nil, fmt.Errorf("sign the web CA certificate: %w", err)
 	}
 	return x509.ParseCertificate(der)
 }
@@ -100,7 +100,7 @@ func (a *Authority) Page(hosts []string) (*Identity, error) {
 		}
 		key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 		if err != nil {
-			return nil, fmt.Errorf("make a key: %w", err)
+			return nil, fmt.Errorf("generate a key: %w", err)
 		}
 		template := &x509.Certificate{
 			SerialNumber: serialNumber(), Subject: pkix.Name{CommonName: "mp"}, NotBefore: a.now().Add(-early), NotAfter: a.now().Add(pageLife),
@@ -115,7 +115,7 @@ func (a *Authority) Page(hosts []string) (*Identity, error) {
 		}
 		der, err := x509.CreateCertificate(rand.Reader, template, root, key.Public(), a.pageKey)
 		if err != nil {
-			return nil, fmt.Errorf("sign a web page's certificate: %w", err)
+			return nil, fmt.Errorf("sign the web server certificate: %w", err)
 		}
 		c, err := certificate(der, root.Raw, key)
 		if err == nil {

@@ -65,7 +65,7 @@ func (r *Revoked) Check(p Party, now time.Time) error {
 	defer r.mu.Unlock()
 	for _, one := range r.list {
 		if one.covers(p, now) {
-			return fmt.Errorf("the token of %s was revoked at %s: ask for another", p, one.At.UTC().Format(time.DateTime))
+			return fmt.Errorf("the token of %s was revoked at %s; request a new one", p, one.At.UTC().Format(time.DateTime))
 		}
 	}
 	return nil

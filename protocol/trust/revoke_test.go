@@ -89,8 +89,8 @@ func TestShownTokensAreChecked(t *testing.T) {
 	forged := good
 	forged.Role = Client
 	for what, c := range map[string]struct{ text, want string }{
-		"another role": {forged.Text(), "another cluster's"}, "another cluster": {authority(t, secret+"!", now).Token(Client, time.Hour, "").Text(), "another cluster's"},
-		"expired": {a.Token(Client, -time.Hour, "").Text(), "expired"}, "a secret": {secret, "damaged"}, "nothing": {"", "damaged"},
+		"another role": {forged.Text(), "belongs to another cluster"}, "another cluster": {authority(t, secret+"!", now).Token(Client, time.Hour, "").Text(), "belongs to another cluster"},
+		"expired": {a.Token(Client, -time.Hour, "").Text(), "expired"}, "a secret": {secret, "corrupt or truncated"}, "nothing": {"", "corrupt or truncated"},
 	} {
 		if got, err := a.Check(c.text); err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), tokenPrefix+"A") {
 			t.Errorf("%s: got %v, %v, want an error with %q", what, got, err, c.want)
@@ -126,7 +126,7 @@ func TestTrustDomainsAreCompared(t *testing.T) {
 	if err == nil {
 		defer conn.Close()
 	}
-	if err := <-s.got; err == nil || !strings.Contains(err.Error(), `trust domain "other.example"`) {
+	if err := <-s.got; err == nil || !strings.Contains(err.Error(), `trust domain mismatch: the certificate has "other.example"`) {
 		t.Errorf("the server says %v", err)
 	}
 }

@@ -65,7 +65,7 @@ func (p Party) uri() *url.URL {
 }
 
 // errNoRole is in the chain of what partyOf returns for a certificate that names no role.
-var errNoRole = errors.New("the certificate names no role: one of its URIs must be spiffe://DOMAIN/ROLE/NAME, with coordinator, worker, client or viewer as the role")
+var errNoRole = errors.New("the certificate has no role: it needs a URI SAN spiffe://DOMAIN/ROLE/NAME, where ROLE is coordinator, worker, client or viewer")
 
 // partyOf reads who a certificate speaks for.
 func partyOf(c *x509.Certificate) (Party, error) {

@@ -17,7 +17,7 @@ import (
 const tokenPrefix = "mp1_"
 
 // ErrToken is in the chain of what ParseToken returns.
-var ErrToken = errors.New("bad join token")
+var ErrToken = errors.New("invalid join token")
 
 // Token lets whoever has it get certificates of one role until it expires. It pins the authority, so that nobody else can
 // answer in its place, and proves itself without being sent. Nothing is kept of it: every holder of the cluster's secret can
@@ -75,7 +75,7 @@ func (a *Authority) Check(text string) (Token, error) {
 	case err != nil:
 		return Token{}, err
 	case t.fingerprint != a.fingerprint() || !hmac.Equal(want[:], t.proof[:]):
-		return Token{}, fmt.Errorf("%w: it is another cluster's", ErrToken)
+		return Token{}, fmt.Errorf("%w: it belongs to another cluster", ErrToken)
 	}
 	return t, a.expired(t)
 }
@@ -83,7 +83,7 @@ func (a *Authority) Check(text string) (Token, error) {
 // expired refuses a token whose time is over.
 func (a *Authority) expired(t Token) error {
 	if now := a.now(); !now.Before(t.Expires) {
-		return fmt.Errorf("the token expired at %s: make another with mp token", t.Expires.UTC().Format(time.DateTime))
+		return fmt.Errorf("the token expired at %s; create a new one with `mp token`", t.Expires.UTC().Format(time.DateTime))
 	}
 	return nil
 }
@@ -100,7 +100,7 @@ const claimSize = 1 + 4 + 8
 // parseClaim is the reverse of claim.
 func parseClaim(b []byte) (Token, error) {
 	if len(b) != claimSize || int(b[0]) >= len(Roles()) {
-		return Token{}, fmt.Errorf("%w: it is not one of this version of mp", ErrToken)
+		return Token{}, fmt.Errorf("%w: it was created by an incompatible version of mp", ErrToken)
 	}
 	t := Token{Role: Roles()[b[0]], Expires: time.Unix(int64(binary.BigEndian.Uint32(b[1:])), 0)}
 	copy(t.ID[:], b[5:])
@@ -123,7 +123,7 @@ func (t Token) Text() string {
 
 // String hides the secret.
 func (t Token) String() string {
-	return fmt.Sprintf("a token for a %s, until %s", t.Role, t.Expires.UTC().Format(time.DateTime))
+	return fmt.Sprintf("a %s token, valid until %s", t.Role, t.Expires.UTC().Format(time.DateTime))
 }
 
 // GoString is String, so that %#v shows no secret either.
@@ -137,7 +137,7 @@ func ParseToken(text string) (Token, error) {
 	rest, ok := strings.CutPrefix(text, tokenPrefix)
 	b, err := base64.RawURLEncoding.DecodeString(rest)
 	if !ok || err != nil || len(b) != claimSize+sha256.Size+16 {
-		return Token{}, fmt.Errorf("%w: it is damaged or only a part of one: paste the complete token, which begins with %s", ErrToken, tokenPrefix)
+		return Token{}, fmt.Errorf("%w: it is corrupt or truncated; paste the complete token, which starts with %s", ErrToken, tokenPrefix)
 	}
 	t, err := parseClaim(b[:claimSize])
 	copy(t.fingerprint[:], b[claimSize:])

@@ -59,7 +59,7 @@ func (b Bars) Alt() string {
 		}
 		rows = append(rows, r.Name+": "+strings.Join(values, ", "))
 	}
-	return fmt.Sprintf("Bars. %s.", strings.Join(rows, "; "))
+	return fmt.Sprintf("Bar chart. %s.", strings.Join(rows, "; "))
 }
 
 // Draw draws the bars, with a line at 0.

@@ -10,7 +10,7 @@ import (
 )
 
 // ErrEmpty is returned by Draw where there is nothing to draw.
-var ErrEmpty = errors.New("there is nothing to draw")
+var ErrEmpty = errors.New("no data to plot")
 
 // Lines are curves over one axis. Each curve's name stands at its end.
 type Lines struct {
@@ -63,7 +63,7 @@ func (c Lines) Alt() string {
 		}
 		parts = append(parts, fmt.Sprintf("%s from %s at %s to %s at %s", l.Name, short(first[1]), short(first[0]), short(last[1]), short(last[0])))
 	}
-	return fmt.Sprintf("Curves of %s over %s: %s.", c.YLabel, c.XLabel, strings.Join(parts, "; "))
+	return fmt.Sprintf("Plot of %s against %s: %s.", c.YLabel, c.XLabel, strings.Join(parts, "; "))
 }
 
 // ends are the first and last points of a curve.

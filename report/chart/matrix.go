@@ -37,7 +37,7 @@ func (m Matrix) Alt() string {
 			right += c.Count
 		}
 	}
-	return fmt.Sprintf("Confusion matrix of %d classes, rows what is true, columns what the network says: %d of %d on the diagonal.", len(m.Names), right, all)
+	return fmt.Sprintf("Confusion matrix of %d classes, with true classes as rows and predicted classes as columns: %d of %d on the diagonal.", len(m.Names), right, all)
 }
 
 // Draw draws the matrix.
@@ -89,7 +89,7 @@ func (m Matrix) Draw(pen Pen) error {
 	corner := matrixNames + matrixSide
 	pen.Line([]Point{{matrixNames, matrixNames}, {corner, matrixNames}, {corner, corner}, {matrixNames, corner}, {matrixNames, matrixNames}}, Stroke{Ink: InkMuted, Width: .6})
 	caption := Lettering{Ink: InkText, Size: 9}
-	pen.Text(Point{0, 14}, "true, down", caption)
-	pen.Text(Point{0, 26}, "said, across", caption)
+	pen.Text(Point{0, 14}, "true class (rows)", caption)
+	pen.Text(Point{0, 26}, "predicted class (columns)", caption)
 	return nil
 }

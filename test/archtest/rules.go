@@ -56,7 +56,7 @@ func packageRules() []rule {
 		{"attack/attacktest", []string{"attack", "ops"}, []string{torch}, "the conformance suite knows the interface only, so that it fits every attack"},
 		{"cmd/doctor/devicecheck", []string{"attack", "explain", "internal/splitmix", "job", "model", "ops/..."}, []string{torch}, "a device is held to the CPU with what follows from names and seeds: no data, no files, no workers"},
 		{"report/chart", []string{"internal/fonts"}, []string{"golang.org/x/image/..."}, "a figure is of numbers: what they mean, and where the page is, is its caller's"},
-		{"report", []string{"checkpoint", "internal/fonts", "internal/median", "internal/table", "job", "metrics", "report/chart"}, []string{"codeberg.org/go-pdf/fpdf", "github.com/dustin/go-humanize", "github.com/goccy/go-yaml/...", "github.com/yuin/goldmark/...", "golang.org/x/image/..."},
+		{"report", []string{"checkpoint", "internal/fonts", "internal/median", "internal/shell", "internal/table", "job", "metrics", "report/chart"}, []string{"codeberg.org/go-pdf/fpdf", "github.com/dustin/go-humanize", "github.com/goccy/go-yaml/...", "github.com/yuin/goldmark/...", "golang.org/x/image/..."},
 			"a report is made of files: what must be computed is computed by whoever asks for it, so that any machine can make one"},
 		{"model/optim", []string{"ops/..."}, []string{torch}, "an optimizer sees flat buffers, not models"},
 		{"ops", []string{"ops/..."}, []string{torch}, "ops is the lowest package: below it is only C"},

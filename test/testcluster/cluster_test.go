@@ -173,7 +173,7 @@ func TestEverythingInTLS(t *testing.T) {
 		_, err := mppb.NewClusterClient(conn).Jobs(ctx, &mppb.JobsRequest{})
 		return err
 	})
-	if !errors.Is(err, client.ErrForeign) || !strings.Contains(err.Error(), "it speaks TLS") {
+	if !errors.Is(err, client.ErrForeign) || !strings.Contains(err.Error(), "it requires TLS") {
 		t.Errorf("in plain: got %v", err)
 	}
 }

@@ -22,12 +22,12 @@ export function trend(loss) {
 
 function learning(run) {
   const question = 'Is it learning?';
-  const best = run.best && `best top-1 ${percent(run.best.top1)} in epoch ${run.best.epoch}${run.best.robust ? `, ${percent(run.best.robust.top1)} attacked` : ''}`;
+  const best = run.best && `best top-1 ${percent(run.best.top1)} in epoch ${run.best.epoch}${run.best.robust ? `, ${percent(run.best.robust.top1)} under attack` : ''}`;
   if (run.steps.loss.length === 0) return { question, answer: 'Not yet', detail: 'no step reported yet' };
   const loss = run.steps.loss[run.steps.loss.length - 1];
-  if (loss == null) return { question, answer: 'No: it diverged', kind: 'bad', detail: 'the loss is not a number: lower --lr, or set --clip-grad' };
+  if (loss == null) return { question, answer: 'No: it diverged', kind: 'bad', detail: 'the loss is NaN or infinite: lower --lr, or set --clip-grad' };
   const overfitted = run.story.findLast(e => e.story?.topic === 'overfitting' && e.story.warning);
-  if (overfitted) return { question, answer: 'It overfitted catastrophically', kind: 'bad', detail: [overfitted.story.text, best].filter(Boolean).join('; ') };
+  if (overfitted) return { question, answer: 'Catastrophic overfitting', kind: 'bad', detail: [overfitted.story.text, best].filter(Boolean).join('; ') };
   if (run.state === 'done') return { question, answer: run.best ? percent(run.best.top1) : 'No validation', kind: 'good', detail: best ?? '' };
   const t = trend(run.steps.loss);
   const detail = [`loss ${figure(loss)}`, best].filter(Boolean).join('; ');
@@ -36,7 +36,7 @@ function learning(run) {
     case 'rises': return { question, answer: 'Loss is rising', kind: 'warn', detail };
     case 'level': return { question, answer: 'Loss is flat', detail };
   }
-  return { question, answer: `Loss ${figure(loss)}`, detail: best ?? 'too early to say' };
+  return { question, answer: `Loss ${figure(loss)}`, detail: best ?? 'too few steps for a trend' };
 }
 
 // quietFor is how many seconds a training run may report nothing before the page mentions it.
@@ -47,17 +47,17 @@ function health(run, work) {
   const faults = run.story.filter(e => e.view?.warning && !e.view.recover_seconds);
   const last = faults[faults.length - 1];
   const ago = t => (Date.now() - new Date(t)) / 1000;
-  const story = last ? `${times(run.faults, 'fault')} so far, the last ${run.state === 'running' ? `${span(ago(last.time))} ago` : `at ${moment(new Date(last.time))}`}: ${last.view.reason}` : 'no fault so far';
+  const story = last ? `${times(run.faults, 'fault')} so far, the last ${run.state === 'running' ? `${span(ago(last.time))} ago` : `at ${moment(new Date(last.time))}`}: ${last.view.reason}` : 'no faults so far';
   switch (run.state) {
     case 'failed': return { question, answer: 'Failed', kind: 'bad', detail: run.reason || story };
     case 'cancelled': return { question, answer: 'Cancelled', kind: 'bad', detail: run.reason || story };
-    case 'stopped': return { question, answer: 'Stopped', kind: 'warn', detail: 'nothing has been written for a long time; continue with mp train --resume' };
+    case 'stopped': return { question, answer: 'Stopped', kind: 'warn', detail: 'no recent output; resume with mp train --resume' };
     case 'paused': case 'draining': return { question, answer: run.state === 'paused' ? 'Paused' : 'Saving', kind: 'warn', detail: run.reason || story };
     case 'queued': case 'unknown': return { question, answer: 'Waiting', detail: run.reason || 'not started' };
     case 'done': return { question, answer: 'Done', kind: 'good', detail: story };
   }
   const quiet = ago(run.newest);
-  if (quiet > quietFor && !work) return { question, answer: `Silent for ${span(quiet)}`, kind: 'warn', detail: story };
+  if (quiet > quietFor && !work) return { question, answer: `No updates for ${span(quiet)}`, kind: 'warn', detail: story };
   const recovered = last && run.story.some(e => e.view?.recover_seconds && e.view.number >= last.view.number);
   if (last && !recovered && ago(last.time) < 60) return { question, answer: 'Recovering', kind: 'warn', detail: last.view.reason };
   const goodput = run.goodput?.step_seconds > 0 ? `goodput ${percent(100 * run.goodput.share, 0)}; ` : '';
@@ -65,16 +65,16 @@ function health(run, work) {
 }
 
 function end(run) {
-  const question = 'When is it done?';
+  const question = 'When will it finish?';
   const took = run.began && run.newest ? (new Date(run.newest) - new Date(run.began)) / 1000 : null;
   const speed = run.step ? `${figure(run.step.images_per_second)} images/s` : '';
   if (run.state === 'done') return { question, answer: 'Done', kind: 'good', detail: `after ${span(took)}, at ${moment(new Date(run.newest))}` };
   if (run.state !== 'running' || !run.step) {
-    const words = { paused: 'After it is resumed', draining: 'After it is resumed', failed: 'Never: it failed', cancelled: 'Never: cancelled', stopped: 'After it is resumed' };
-    return { question, answer: words[run.state] ?? 'Not known yet', detail: run.updates ? run.update < run.updates ? `${times(run.updates - run.update, 'update')} to go` : 'all updates are done' : '' };
+    const words = { paused: 'After it is resumed', draining: 'After it is resumed', failed: 'Failed', cancelled: 'Cancelled', stopped: 'After it is resumed' };
+    return { question, answer: words[run.state] ?? 'Unknown', detail: run.updates ? run.update < run.updates ? `${times(run.updates - run.update, 'update')} to go` : 'all updates are done' : '' };
   }
   const left = remaining(run);
-  if (run.update >= run.updates) return { question, answer: 'In a moment', detail: 'all updates are done; validating and saving' };
+  if (run.update >= run.updates) return { question, answer: 'Shortly', detail: 'all updates are done; validating and saving' };
   return { question, answer: `In ${span(left)}`, detail: `about ${moment(new Date(Date.now() + 1000 * left))}; ${speed}` };
 }
 
@@ -96,7 +96,7 @@ export function stepSeconds(run) {
 export const slowShare = 0.15;
 
 // ofStep says how much of a step a wait is.
-export const ofStep = share => share == null ? '' : share >= 1 ? ', as long as a whole step' : `, ${percent(100 * share, 0)} of a step`;
+export const ofStep = share => share == null ? '' : share >= 1 ? ', as long as a full step' : `, ${percent(100 * share, 0)} of a step`;
 
 // slowest is for whom the ring waits longest.
 export function slowest(run) {
@@ -110,8 +110,8 @@ export function slowest(run) {
 export function slow(run) {
   const question = run.state === 'running' ? 'Which worker is slow?' : 'Which worker was slow?';
   const w = slowest(run);
-  if (!w) return { question, answer: 'Not known yet', detail: 'no worker has reported' };
-  if (run.crew.length === 1) return { question, answer: 'One worker', detail: 'there is no other to wait for it' };
+  if (!w) return { question, answer: 'Unknown', detail: 'no worker has reported' };
+  if (run.crew.length === 1) return { question, answer: 'One worker', detail: 'no other worker waits for it' };
   const wait = `the ring waits ${milliseconds(w.arrival_skew)} per step for it${ofStep(w.share)}`;
   if (w.share >= slowShare) return { question, answer: worker(w.name).name, kind: 'warn', detail: wait };
   return { question, answer: 'None', kind: 'good', detail: `longest for ${worker(w.name).name}: ${wait}` };

@@ -12,7 +12,7 @@ const colour = name => getComputedStyle(document.documentElement).getPropertyVal
 // empty, what stands where there is nothing.
 export class Chart {
   constructor(box, options) {
-    this.options = { value: figure, x: v => `update ${count(v)}`, tick: v => count(v), empty: 'Nothing yet', whole: true, ...options };
+    this.options = { value: figure, x: v => `update ${count(v)}`, tick: v => count(v), empty: 'No data yet', whole: true, ...options };
     this.title = el('h3', {}, options.title);
     this.plotBox = el('div', { class: 'plot', tabindex: '0', role: 'img' });
     this.none = el('p', { class: 'empty' }, this.options.empty);
@@ -99,7 +99,7 @@ export class Chart {
     const last = this.newest();
     const words = this.options.series.map((s, i) => last[i] == null ? null : `${s.label} ${this.options.value(last[i])}`).filter(Boolean);
     const x = this.data[0];
-    this.plotBox.setAttribute('aria-label', `${this.options.title}, ${this.options.x(x[0])} to ${this.options.x(x[x.length - 1])}. Newest: ${words.join(', ')}. Arrow keys walk through the values.`);
+    this.plotBox.setAttribute('aria-label', `${this.options.title}, ${this.options.x(x[0])} to ${this.options.x(x[x.length - 1])}. Latest: ${words.join(', ')}. Use the arrow keys to read the values.`);
   }
 
   walk(e) {

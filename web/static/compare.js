@@ -11,8 +11,8 @@ const all = new Map(); // snapshots by name
 const charts = {
   accuracy: new Chart($('charts'), { title: 'Validation top-1, %', series: [], value: v => v.toFixed(1), empty: 'No validation yet' }),
   validation: new Chart($('charts'), { title: 'Validation loss', series: [], empty: 'No validation yet' }),
-  loss: new Chart($('charts'), { title: 'Training loss', series: [], empty: 'No epoch has ended yet' }),
-  rate: new Chart($('charts'), { title: 'Images a second, mean of an epoch', series: [], from: [0, 0], empty: 'No epoch has ended yet' }),
+  loss: new Chart($('charts'), { title: 'Training loss', series: [], empty: 'No completed epoch yet' }),
+  rate: new Chart($('charts'), { title: 'Images per second, epoch mean', series: [], from: [0, 0], empty: 'No completed epoch yet' }),
 };
 
 const axis = () => document.querySelector('input[name=axis]:checked').value;
@@ -84,7 +84,7 @@ function differences(shown) {
   put($('difference-head'), el('tr', {}, el('th', { scope: 'col' }, 'Option'), shown.map(s => el('th', { scope: 'col' }, swatch(names.indexOf(s.name)), s.name))));
   put($('differences'), rows.length > 0
     ? rows.map(k => el('tr', {}, el('th', { scope: 'row' }, k), shown.map(s => el('td', {}, value(s, k) || dash))))
-    : el('tr', {}, el('td', { colspan: shown.length + 1 }, shown.length > 1 ? 'Nothing: all options are the same.' : dash)));
+    : el('tr', {}, el('td', { colspan: shown.length + 1 }, shown.length > 1 ? 'All options are identical.' : dash)));
 }
 
 async function load(name) {
@@ -104,7 +104,7 @@ $('axis').addEventListener('change', () => {
 });
 if (names.length < 2) {
   notes([{ kind: 'warn', text: 'Select two or more runs in the list of all runs.' }]);
-  link('', 'nothing to follow');
+  link('', 'no runs selected');
 } else {
   await Promise.all(names.map(load));
   draw();

@@ -15,13 +15,13 @@ export class Curves {
   make(list) {
     this.steps = [];
     for (const c of list) {
-      const told = c.name === 'loss' ? 'training, as reported' : 'as reported';
+      const told = c.name === 'loss' ? 'training, raw' : 'raw';
       const series = c.noisy ? [{ label: told, colour: 'train-faint', width: 1 }, { label: 'smoothed', colour: 'train' }] : [{ label: told, colour: 'train' }];
       if (c.name === 'loss') series.push({ label: 'validation', colour: 'val', dash: [8, 4], points: true });
-      const chart = new Chart(this.box, { title: c.title, series, empty: c.measured ? 'Not measured yet' : 'No step was reported yet',
+      const chart = new Chart(this.box, { title: c.title, series, empty: c.measured ? 'Not measured yet' : 'No step reported yet',
         from: c.from_zero && [0, c.share ? 1 : 0], ...(c.share && percentAxis) });
       this.steps.push({ ...c, chart });
-      if (c.name === 'loss') this.accuracy = new Chart(this.box, { title: 'Accuracy, %', series: [], ...percentAxis, empty: 'No epoch has ended yet' });
+      if (c.name === 'loss') this.accuracy = new Chart(this.box, { title: 'Accuracy, %', series: [], ...percentAxis, empty: 'No completed epoch yet' });
     }
   }
 
@@ -31,7 +31,7 @@ export class Curves {
     const perEpoch = run.step?.steps || e[0]?.update;
     const x = u => perEpoch ? `update ${count(u)}, epoch ${(u / perEpoch).toFixed(1)}` : `update ${count(u)}`;
     for (const chart of [this.accuracy, ...this.steps.map(c => c.chart)]) chart.options.x = x;
-    text($('curves-note'), s.each > 1 ? `The run is long: each point is the mean of ${s.each} reported steps.` : '');
+    text($('curves-note'), s.each > 1 ? `Downsampled: each point is the mean of ${s.each} reported steps.` : '');
 
     for (const c of this.steps) {
       const column = c.share ? s[c.name].map(v => v && 100 * v) : s[c.name];
@@ -44,8 +44,8 @@ export class Curves {
     const lines = [
       [e, 'top1', { label: 'training top-1', colour: 'train' }], [v, 'top1', { label: 'validation top-1', colour: 'val', dash: [8, 4] }],
       [e, 'top5', { label: 'training top-5', colour: 'third' }], [v, 'top5', { label: 'validation top-5', colour: 'fourth', dash: [8, 4] }],
-      [v.filter(p => p.robust), p => p.robust.top1, { label: 'held out, attacked top-1', colour: 'run-5', dash: [2, 3] }],
-      [v.filter(p => p.robust?.clean_top1 != null), p => p.robust.clean_top1, { label: 'held out, clean top-1', colour: 'run-6', dash: [2, 3] }],
+      [v.filter(p => p.robust), p => p.robust.top1, { label: 'held-out robust top-1', colour: 'run-5', dash: [2, 3] }],
+      [v.filter(p => p.robust?.clean_top1 != null), p => p.robust.clean_top1, { label: 'held-out clean top-1', colour: 'run-6', dash: [2, 3] }],
     ].filter(l => l[0].length > 0);
     const value = (p, key) => typeof key === 'function' ? key(p) : p[key];
     this.accuracy.set(lines.length === 0 ? [[]] : join(lines.map(([list, key]) => [list.map(p => p.update), list.map(p => value(p, key))])),
@@ -56,10 +56,10 @@ export class Curves {
 
   table(run) {
     const robust = run.validations.some(v => v.robust);
-    put($('epoch-head'), el('tr', {}, el('th', { scope: 'col', class: 'num' }, 'Epoch'), ['Loss', 'Top-1', 'Top-5', 'Images/s', 'Took', 'Validation loss', 'Top-1', 'Top-5', robust && 'Attacked top-1', 'Best']
+    put($('epoch-head'), el('tr', {}, el('th', { scope: 'col', class: 'num' }, 'Epoch'), ['Loss', 'Top-1', 'Top-5', 'Images/s', 'Duration', 'Validation loss', 'Top-1', 'Top-5', robust && 'Robust top-1', 'Best']
       .filter(Boolean).map(h => el('th', { scope: 'col', class: 'num' }, h))));
     const updates = [...new Set([...run.epoch_list, ...run.validations].map(p => p.update))].sort((a, b) => a - b);
-    put($('epoch-rows'), updates.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, 'No epoch has ended yet.')) : updates.map(u => {
+    put($('epoch-rows'), updates.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, 'No completed epoch yet.')) : updates.map(u => {
       const e = run.epoch_list.find(p => p.update === u), v = run.validations.find(p => p.update === u);
       const cell = words => el('td', { class: 'num' }, words);
       return el('tr', {}, el('th', { scope: 'row', class: 'num' }, count((e ?? v).epoch)),

@@ -21,7 +21,7 @@ function show(listing) {
   runs = listing.runs;
   foot(listing.version, listing.folder);
   text($('folder'), listing.folder);
-  notes(listing.trouble ? [{ kind: 'warn', text: `The coordinator does not answer; this page shows what is in the runs' files: ${listing.trouble}` }] : []);
+  notes(listing.trouble ? [{ kind: 'warn', text: `The coordinator is unreachable; showing data from the run directories: ${listing.trouble}` }] : []);
   const now = runs.filter(active);
   $('now').hidden = now.length === 0;
   put($('now-list'), now.map(card));
@@ -46,7 +46,7 @@ function card(r) {
 function rows() {
   const body = $('rows');
   if (runs.length === 0) {
-    put(body, el('tr', {}, el('td', { colspan: 11, class: 'wrap' }, 'No run yet. Start one with ', el('code', {}, 'mp train DATA'), ' or ', el('code', {}, 'mp submit DATA'), ': it appears here.')));
+    put(body, el('tr', {}, el('td', { colspan: 11, class: 'wrap' }, 'No runs yet. Start one with ', el('code', {}, 'mp train DATA'), ' or ', el('code', {}, 'mp submit DATA'), '.')));
   } else {
     const at = document.activeElement?.dataset?.run;
     body.replaceChildren(...runs.map(row));
@@ -82,7 +82,7 @@ function hint() {
   const n = selected.size;
   $('compare-button').disabled = n < 2 || n > 6;
   text($('compare-button'), n < 2 ? 'Compare' : `Compare ${n}`);
-  text($('compare-hint'), n < 2 ? 'Select two or more' : n > 6 ? 'Six at most: more lines cannot be told apart' : '');
+  text($('compare-hint'), n < 2 ? 'Select two or more' : n > 6 ? 'Select at most six runs' : '');
 }
 
 $('compare').addEventListener('submit', e => {

@@ -55,7 +55,7 @@ export async function ask(path, options = {}) {
     await login();
     return ask(path, options);
   }
-  if (!answer.ok) throw Object.assign(new Error(body.error ?? `the server answers ${answer.status}`), { status: answer.status });
+  if (!answer.ok) throw Object.assign(new Error(body.error ?? `the server returned HTTP ${answer.status}`), { status: answer.status });
   return body;
 }
 
@@ -65,7 +65,7 @@ function login() {
   asking ??= new Promise(resolve => {
     const word = el('input', { type: 'password', name: 'token', autocomplete: 'current-password', required: true });
     const wrong = el('p', { role: 'alert' });
-    const form = el('form', {}, el('h2', {}, 'Token'), el('p', {}, 'Enter a token from mp token --role client (or viewer), or the cluster’s secret.'),
+    const form = el('form', {}, el('h2', {}, 'Token'), el('p', {}, 'Enter a token from mp token --role client (or viewer), or the cluster secret.'),
       el('label', {}, 'Token', word), wrong, el('div', { class: 'buttons' }, el('button', { type: 'submit' }, 'Open')));
     const dialog = el('dialog', { 'aria-label': 'Token' }, form);
     dialog.addEventListener('cancel', e => e.preventDefault());
@@ -96,7 +96,7 @@ export function link(state, words) {
 }
 
 // follow listens to a stream and comes back after every break: where it was, by the id of the last event. address(id) is where;
-// on names what to do by the event's name; back is called when the server answers again.
+// on names what to do by the event's name; back is called when the server returned HTTP again.
 export function follow(address, on, back = () => {}) {
   let source, last = '', ended = false, retry;
   const lost = (words, kind = 'lost') => {
@@ -119,10 +119,10 @@ export function follow(address, on, back = () => {}) {
     ended = false;
     source = new EventSource(address(last));
     source.onopen = () => link('live', 'live');
-    source.onerror = () => { if (!ended) lost('connection lost, trying again'); };
+    source.onerror = () => { if (!ended) lost('connection lost, reconnecting'); };
     source.addEventListener('end', () => {
       ended = true;
-      lost('mp has ended: this is how it was', 'ended');
+      lost('mp has exited; showing the last known state', 'ended');
     });
     for (const [name, f] of Object.entries(on)) {
       source.addEventListener(name, e => {
@@ -146,7 +146,7 @@ export function meter(share, { width = 90, slow = false } = {}) {
 
 export const stateWords = {
   running: 'training', queued: 'queued', paused: 'paused', draining: 'saving', done: 'done', failed: 'failed', cancelled: 'cancelled',
-  stopped: 'stopped', unknown: 'not begun', '': 'not begun',
+  stopped: 'stopped', unknown: 'not started', '': 'not started',
 };
 
 export const pill = state => el('span', { class: `pill ${state}` }, stateWords[state] ?? state);
@@ -164,5 +164,5 @@ export async function foot(version, folder) {
     await ask(`${root}api/logout`, { method: 'POST' });
     location.assign(root);
   });
-  $('foot').replaceChildren(words, ...(who.session ? [` You are ${who.name}. `, leave] : []));
+  $('foot').replaceChildren(words, ...(who.session ? [` Logged in as ${who.name}. `, leave] : []));
 }

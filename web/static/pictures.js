@@ -4,9 +4,9 @@ import { $, el, put, text } from './page.js';
 import { count } from './format.js';
 
 const titles = {
-  'Image/Org_Image': 'Training images, as augmented',
-  'Image/Image_Atten': 'Attention: which pixels move the decision',
-  'Image/Adv_Image': 'Adversarial pairs: as it is, and attacked',
+  'Image/Org_Image': 'Augmented training images',
+  'Image/Image_Atten': 'Saliency: pixels that influence the prediction',
+  'Image/Adv_Image': 'Adversarial pairs: clean and attacked',
 };
 
 const kinds = new Map(); // by tag: {list, at, image, caption, slider, label}
@@ -15,7 +15,7 @@ export function showPictures(run, address) {
   const box = $('pictures');
   if (run.pictures.length === 0) {
     const adversarial = run.config.find(c => c.name === 'adversarial')?.value;
-    put(box, el('p', { class: 'soft' }, 'None yet: the worker that speaks first makes them in training.', adversarial === 'none' ? ' Adversarial pairs come with --adversarial only.' : ''));
+    put(box, el('p', { class: 'soft' }, 'No images yet. They are logged during training.', adversarial === 'none' ? ' Adversarial pairs require --adversarial.' : ''));
     return;
   }
   const tags = [...new Set(run.pictures.map(p => p.tag))].sort((a, b) => order(a) - order(b) || a.localeCompare(b));
@@ -59,7 +59,7 @@ function turn(k) {
     k.image.src = source;
     k.open.href = source;
   }
-  k.image.alt = p.caption || `Picture of update ${p.update}`;
+  k.image.alt = p.caption || `Image at update ${p.update}`;
   text(k.caption, p.caption);
   text(k.when, `Epoch ${count(p.epoch)}, update ${count(p.update)}; ${k.at + 1} of ${k.list.length}`);
   k.slider.max = k.list.length - 1;

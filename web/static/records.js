@@ -6,28 +6,28 @@ import { bytes, clock, count, dash, percent, span, times } from './format.js';
 export function showGoodput(run) {
   const g = run.goodput;
   if (!g || g.wall_seconds <= 0) {
-    put($('goodput'), el('p', { class: 'soft' }, 'Nothing to measure yet: it takes some reported steps.'));
+    put($('goodput'), el('p', { class: 'soft' }, 'Not enough steps yet to measure goodput.'));
     return;
   }
   const item = (name, value, more) => el('div', {}, el('dt', {}, name), el('dd', {}, value, more && el('small', {}, more)));
   put($('goodput'), el('dl', { class: 'figures' },
-    item('Goodput', g.step_seconds > 0 ? percent(100 * g.share, 1) : dash, g.step_seconds > 0 ? 'time for committed steps, of the total time' : 'too few steps without faults to tell'),
+    item('Goodput', g.step_seconds > 0 ? percent(100 * g.share, 1) : dash, g.step_seconds > 0 ? 'fraction of the time spent on committed steps' : 'too few fault-free steps to measure'),
     item('Committed steps', count(g.committed_steps), g.step_seconds > 0 ? `${span(g.step_seconds)} each without faults` : 'each update counts once'),
-    item('Time', span(g.wall_seconds), 'without validation and pauses'),
-    item('Faults', count(g.faults), g.faults === 0 ? 'none' : g.detect_median > 0 ? `noticed after ${span(g.detect_median)}, 99 % within ${span(g.detect_p99)}` : 'noticed at once'),
-    item('Recovery', g.recover_median > 0 ? span(g.recover_median) : dash, g.recover_median > 0 ? `from the notice to the next step; 99 % within ${span(g.recover_p99)}` : 'no recovery so far')));
+    item('Time', span(g.wall_seconds), 'excluding validation and pauses'),
+    item('Faults', count(g.faults), g.faults === 0 ? 'none' : g.detect_median > 0 ? `detected after ${span(g.detect_median)}, p99 ${span(g.detect_p99)}` : 'detected immediately'),
+    item('Recovery', g.recover_median > 0 ? span(g.recover_median) : dash, g.recover_median > 0 ? `from detection to the next step; p99 ${span(g.recover_p99)}` : 'no recovery so far')));
 }
 
 export function showLedger(run) {
   const l = run.ledger, whole = l.filter(e => e.whole), proven = l.filter(e => e.proven);
   $('ledger-box').hidden = l.length === 0;
-  text($('ledger-note'), l.length > 0 ? `${count(proven.length)} of ${times(whole.length, 'whole epoch')} proven: every image was used once, none was left out or repeated${l[0].held_out > 0 ? `; ${count(l[0].held_out)} are held out of training and never used` : ''}${l[0].left_out > 0 ? `; ${times(l[0].left_out, 'file')} cannot be read and ${l[0].left_out === 1 ? 'is' : 'are'} not counted` : ''}.`
-    : run.cluster === 'knows' ? 'No step is committed yet.' : 'The ledger is stored at the coordinator that ran the job, not in the run’s directory; this page’s coordinator does not know the job.');
+  text($('ledger-note'), l.length > 0 ? `${count(proven.length)} of ${times(whole.length, 'complete epoch')} verified: every image was used exactly once${l[0].held_out > 0 ? `; ${count(l[0].held_out)} are held out of training and never used` : ''}${l[0].left_out > 0 ? `; ${times(l[0].left_out, 'file')} cannot be read and ${l[0].left_out === 1 ? 'is' : 'are'} not counted` : ''}.`
+    : run.cluster === 'knows' ? 'No committed steps yet.' : 'The ledger is stored at the coordinator that ran the job, not in the run’s directory; this page’s coordinator does not know the job.');
   put($('ledger-rows'), l.map(e => el('tr', {},
     el('th', { scope: 'row', class: 'num' }, count(e.epoch)),
     ...[e.images, e.expected_images, e.missing, e.repeated].map(n => el('td', { class: 'num' }, count(n))),
     el('td', {}, el('code', {}, e.hash)), el('td', {}, e.expected_hash ? el('code', {}, e.expected_hash) : dash),
-    el('td', {}, e.proven ? (e.held_out > 0 ? 'every image once but those held out' : 'every image once') : e.whole ? el('strong', {}, 'NOT PROVEN') : 'under way'))));
+    el('td', {}, e.proven ? (e.held_out > 0 ? 'every image once, except held-out images' : 'every image once') : e.whole ? el('strong', {}, 'NOT VERIFIED') : 'in progress'))));
 }
 
 export function showCheckpoints(run) {
@@ -35,7 +35,7 @@ export function showCheckpoints(run) {
   const told = run.story.filter(e => e.story?.topic === 'checkpoint');
   const sum = run.sha256 && el('p', { class: 'soft' }, 'SHA-256 of the final weights: ', el('code', {}, run.sha256));
   if (list.length === 0) {
-    put($('checkpoints'), told.length === 0 ? el('p', { class: 'soft' }, 'No checkpoint yet.') : el('p', {}, `${times(told.length, 'checkpoint')}; the newest: ${told[told.length - 1].story.text}.`), sum);
+    put($('checkpoints'), told.length === 0 ? el('p', { class: 'soft' }, 'No checkpoint yet.') : el('p', {}, `${times(told.length, 'checkpoint')}; latest: ${told[told.length - 1].story.text}.`), sum);
     return;
   }
   put($('checkpoints'), el('div', { class: 'scroll', tabindex: 0, role: 'region', 'aria-labelledby': 'checkpoints-title' }, el('table', { class: 'rows' },
@@ -45,5 +45,5 @@ export function showCheckpoints(run) {
 }
 
 export function showConfig(run) {
-  put($('config'), run.config.length === 0 ? el('div', {}, el('dt', {}, 'Unknown: there is no job.yaml')) : run.config.map(c => el('div', {}, el('dt', {}, c.name), el('dd', {}, c.value === '' ? dash : c.value))));
+  put($('config'), run.config.length === 0 ? el('div', {}, el('dt', {}, 'Unknown: job.yaml is missing')) : run.config.map(c => el('div', {}, el('dt', {}, c.name), el('dd', {}, c.value === '' ? dash : c.value))));
 }

@@ -42,7 +42,7 @@ function drawState() {
   document.title = `${run.updates ? `${percent(100 * run.update / run.updates, 0)} ` : ''}${state} · ${name} · mp`;
   const setting = key => run.config.find(c => c.name === key)?.value;
   text($('subtitle'), [run.model ?? setting('model'), run.recipe && `recipe ${run.recipe}`, setting('epochs') && times(+setting('epochs'), 'epoch'), setting('batch-size') && `batch ${setting('batch-size')}`,
-    setting('adversarial') && setting('adversarial') !== 'none' && `against ${setting('adversarial')}`, run.device].filter(Boolean).join(' · '));
+    setting('adversarial') && setting('adversarial') !== 'none' && `adversarial: ${setting('adversarial')}`, run.device].filter(Boolean).join(' · '));
   const share = run.updates ? 100 * run.update / run.updates : 0;
   $('done').setAttribute('width', `${share}%`);
   $('track').setAttribute('aria-valuenow', share.toFixed(0));
@@ -52,9 +52,9 @@ function drawState() {
   const validating = run.state === 'running' && work && work.title !== 'train';
   text($('work'), validating ? `${work.title}: ${count(work.done)} of ${count(work.total)}` : '');
   const list = [];
-  if (run.state === 'failed' || run.state === 'cancelled') list.push({ kind: 'bad', text: `The run is ${run.state}${run.reason ? `: ${run.reason}` : ''}.` });
+  if (run.state === 'failed' || run.state === 'cancelled') list.push({ kind: 'bad', text: `The run ${run.state === 'failed' ? 'failed' : 'was cancelled'}${run.reason ? `: ${run.reason}` : ''}.` });
   else if (run.state !== 'running' && run.state !== 'done' && run.reason) list.push({ text: `${state[0].toUpperCase()}${state.slice(1)}: ${run.reason}.` });
-  if (run.trouble) list.push({ kind: 'warn', text: `The coordinator does not answer; this page shows what is in the run's files. ${run.trouble}` });
+  if (run.trouble) list.push({ kind: 'warn', text: `The coordinator is unreachable; showing data from the run directory. ${run.trouble}` });
   for (const p of run.problems ?? []) list.push({ kind: run.state === 'queued' || run.state === 'unknown' ? '' : 'warn', text: p });
   notes(list);
   controls(run);

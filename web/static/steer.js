@@ -3,10 +3,10 @@
 import { $, ask, el, me, put, root, say } from './page.js';
 
 const verbs = {
-  pause: { word: 'Pause', title: 'Pause this job?', text: 'Its workers finish the current step and wait. They keep the training state, so the job continues at once when you resume it.' },
+  pause: { word: 'Pause', title: 'Pause this job?', text: 'Its workers finish the current step and wait. They keep the training state, so the job continues immediately when you resume it.' },
   resume: { word: 'Resume', title: 'Resume this job?', text: 'It continues where it stopped.' },
   drain: { word: 'Drain', title: 'Drain this job?', text: 'Its workers finish the current step, save a checkpoint, and are free for the next job. When you resume it, it continues from there.' },
-  cancel: { word: 'Cancel', danger: true, title: 'Cancel this job for good?', text: 'It ends and cannot be resumed. Its checkpoints are kept; a new run can start from them.' },
+  cancel: { word: 'Cancel', danger: true, title: 'Cancel this job permanently?', text: 'It cannot be resumed. Its checkpoints are kept; a new run can start from them.' },
 };
 
 const allowed = { running: ['pause', 'drain', 'cancel'], paused: ['resume', 'cancel'], draining: ['resume', 'cancel'], queued: ['pause', 'cancel'] };
@@ -31,7 +31,7 @@ export async function controls(run) {
 // for another question's.
 function question(job, v) {
   return new Promise(resolve => {
-    const no = el('button', { type: 'button', id: 'confirm-no', autofocus: true }, 'Leave it as it is');
+    const no = el('button', { type: 'button', id: 'confirm-no', autofocus: true }, 'Go back');
     const yes = el('button', { type: 'button', id: 'confirm-yes', class: v.danger ? 'danger' : null }, v.word);
     const dialog = el('dialog', { id: 'confirm', 'aria-labelledby': 'confirm-title', 'aria-describedby': 'confirm-text' },
       el('h2', { id: 'confirm-title' }, v.title), el('p', { id: 'confirm-text' }, `${job}: ${v.text}`), el('div', { class: 'buttons' }, no, yes));

@@ -26,7 +26,7 @@ export class Timeline {
     const choice = document.querySelector('input[name=story]:checked').value;
     const entries = this.run.story.map(entry).filter(e => choice === 'all' || choice === 'views' && e.view || choice === 'faults' && e.level !== '');
     const shown = this.all ? entries : entries.slice(-listed);
-    put($('story'), entries.length === 0 ? el('li', {}, el('span', { class: 'text' }, choice === 'faults' ? 'No fault and no warning.' : 'Nothing yet.')) : shown.reverse().map(e => el('li', { class: e.level || null },
+    put($('story'), entries.length === 0 ? el('li', {}, el('span', { class: 'text' }, choice === 'faults' ? 'No faults or warnings.' : 'No events yet.')) : shown.reverse().map(e => el('li', { class: e.level || null },
       el('time', { datetime: e.time, title: new Date(e.time).toLocaleString() }, clockNear(new Date(e.time), new Date(this.run.newest))), el('span', { class: 'kind' }, e.kind),
       el('span', { class: 'text' }, e.text, e.advice && el('span', { class: 'advice' }, e.advice)))));
     $('story-more').hidden = this.all || entries.length <= listed;
@@ -115,14 +115,14 @@ function entry(e) {
   if (e.view) {
     const v = e.view;
     Object.assign(out, { kind: `view ${v.number}`, view: true, advice: v.advice, level: v.warning && !v.recover_seconds ? 'bad' : '' });
-    out.text = v.recover_seconds ? `The next step was done ${span(v.recover_seconds)} after the fault was noticed.`
-      : `${(v.members ?? []).length > 0 ? `${times(v.members.length, 'worker')}: ` : ''}${v.reason}${v.detect_seconds ? ` (noticed after ${span(v.detect_seconds)})` : ''}`;
+    out.text = v.recover_seconds ? `The next step completed ${span(v.recover_seconds)} after the fault was detected.`
+      : `${(v.members ?? []).length > 0 ? `${times(v.members.length, 'worker')}: ` : ''}${v.reason}${v.detect_seconds ? ` (detected after ${span(v.detect_seconds)})` : ''}`;
   } else if (e.fault) {
     Object.assign(out, { kind: 'warning', level: 'warn', text: e.fault.text, advice: e.fault.advice });
   } else if (e.leader) {
-    Object.assign(out, { kind: 'leader', level: e.leader.previous ? 'warn' : '', text: `coordinator ${e.leader.id} leads${e.leader.previous ? ` after ${e.leader.previous}; there was no leader for ${span(e.leader.seconds)}` : ''}` });
+    Object.assign(out, { kind: 'leader', level: e.leader.previous ? 'warn' : '', text: `coordinator ${e.leader.id} is the leader${e.leader.previous ? ` after ${e.leader.previous}; leader election took ${span(e.leader.seconds)}` : ''}` });
   } else if (e.start) {
-    Object.assign(out, { kind: 'start', text: e.start.update > 0 ? `continues after update ${count(e.start.update)} on ${e.start.device}` : `starts on ${e.start.device}, ${count(e.start.updates)} updates` });
+    Object.assign(out, { kind: 'start', text: e.start.update > 0 ? `resumes from update ${count(e.start.update)} on ${e.start.device}` : `starts on ${e.start.device}, ${count(e.start.updates)} updates` });
   } else if (e.summary) {
     Object.assign(out, { kind: 'summary', text: `${e.summary.title}: ${e.summary.headline ? `${e.summary.headline}; ` : ''}${e.summary.robust ? `robust top-1 ${e.summary.robust.top1.toFixed(2)} % under ${e.summary.robust.attack ?? 'PGD-10'}, ` : ''}best top-1 ${e.summary.best_top1.toFixed(2)} % in epoch ${e.summary.best_epoch}` });
   } else if (e.story) {

@@ -9,13 +9,13 @@ export function showWorkers(run) {
   text($('slow'), run.crew.length === 0 ? '' : `${a.question} ${a.answer}: ${a.detail}.`);
   const step = stepSeconds(run), worst = slowest(run);
   const longest = Math.max(...run.crew.map(w => w.arrival_skew), 1e-9);
-  put($('worker-rows'), run.crew.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, run.state === 'running' || run.state === 'queued' ? 'No worker is in a view yet.' : 'No worker computes.'))
+  put($('worker-rows'), run.crew.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, run.state === 'running' || run.state === 'queued' ? 'No worker has joined yet.' : 'No active workers.'))
     : run.crew.map(w => row(w, step, worst, longest, run)));
   $('gpu-head').hidden = !told(run);
   text($('gpu'), run.crew.length === 0 ? '' : told(run)
-    ? 'Memory is what is allocated on the GPU, or held by the process on a CPU. GPU use is of all processes on it: the share of the last moment in which it computed, and the memory that is taken.'
-    : /^cpu/i.test(run.device ?? '') ? 'These workers compute on the CPU, so there is no GPU use. Memory is what a process holds.'
-      : 'No driver says how busy a GPU is. Memory is what is allocated on the GPU, or held by the process on a CPU.');
+    ? 'Memory is allocated GPU memory, or the resident memory of a CPU worker. GPU utilization and used memory include all processes on the GPU.'
+    : /^cpu/i.test(run.device ?? '') ? 'These workers run on the CPU. Memory is the resident memory of each process.'
+      : 'The driver does not report GPU utilization. Memory is allocated GPU memory, or the resident memory of a CPU worker.');
 }
 
 // told says whether a driver says how a GPU of the run is used.
@@ -49,6 +49,6 @@ function row(w, step, worst, longest, run) {
 function spark(values) {
   const top = Math.max(...values, 1e-9), width = 80, height = 22;
   const at = (v, i) => `${(i / (values.length - 1) * (width - 2) + 1).toFixed(1)} ${(height - 1 - v / top * (height - 2)).toFixed(1)}`;
-  return svg('svg', { class: 'spark', width, height, role: 'img', 'aria-label': `of the last ${values.length} reports between ${span(Math.min(...values))} and ${span(top)}` },
+  return svg('svg', { class: 'spark', width, height, role: 'img', 'aria-label': `the last ${values.length} reports range between ${span(Math.min(...values))} and ${span(top)}` },
     svg('path', { d: `M${values.map(at).join('L')}` }));
 }

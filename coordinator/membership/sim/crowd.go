@@ -49,7 +49,7 @@ func NewCluster(workers int) (*Cluster, error) {
 		}
 	}
 	if n := len(c.State.View.Members); n != workers || c.update == 0 {
-		return nil, fmt.Errorf("%d of %d workers came into a view, and %d updates were done", n, workers, c.update)
+		return nil, fmt.Errorf("%d of %d workers joined a view, and %d updates completed", n, workers, c.update)
 	}
 	return c, nil
 }
@@ -61,7 +61,7 @@ func (c *Cluster) join(device int) error {
 		Data: membership.Dataset{TrainSHA256: "t", ValSHA256: "v", TrainImages: uint32(c.batch * c.steps), ValImages: 1000, Classes: 100}}
 	a := c.leader.Arrive(c.now, c.State, h)
 	if a.Refusal != nil || len(a.Commands) == 0 {
-		return fmt.Errorf("worker %d is not let in: %+v", device, a)
+		return fmt.Errorf("worker %d was not admitted: %+v", device, a)
 	}
 	var r membership.Result
 	for _, command := range a.Commands {
@@ -101,7 +101,7 @@ func (c *Cluster) decide() error {
 			}
 		}
 	}
-	return fmt.Errorf("the leader does not come to rest")
+	return fmt.Errorf("the leader does not converge")
 }
 
 // work does an update.
@@ -147,7 +147,7 @@ func (c *Cluster) Lose(i int) error {
 		return err
 	}
 	if c.State.View.Number != before+1 || len(c.State.View.Members) >= len(c.members) {
-		return fmt.Errorf("view %d of %d members follows view %d after a death", c.State.View.Number, len(c.State.View.Members), before)
+		return fmt.Errorf("view %d with %d members follows view %d after a worker failure", c.State.View.Number, len(c.State.View.Members), before)
 	}
 	c.members = append(c.members[:i], c.members[i+1:]...)
 	return c.join(m.device)
