@@ -25,7 +25,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/whole"
+	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -88,7 +88,7 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 		return err
 	}
 	defer leader.Close()
-	f, err := whole.New(to, 0o600)
+	f, err := atomicfile.New(to, 0o600)
 	if err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}

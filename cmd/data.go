@@ -14,6 +14,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/archive"
+	"mp/data/layout"
+	"mp/data/synth"
 )
 
 // newDataCommand returns `mp data`.
@@ -47,7 +50,7 @@ func newDataFetch(e *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&address, "url", "", "address of the archive; empty: those of MIT, https first")
-	c.Flags().StringVar(&lists, "lists", data.ListsURL, "address of the folder of lists, or none")
+	c.Flags().StringVar(&lists, "lists", archive.ListsURL, "address of the folder of lists, or none")
 	c.Flags().StringVar(&sum, "sha256", "", "SHA-256 that the archive must have, in hexadecimal; empty: any")
 	return c
 }
@@ -56,14 +59,14 @@ func newDataFetch(e *cli.Env) *cobra.Command {
 type fetchResult struct {
 	Dir     string `json:"dir"`
 	Archive string `json:"archive"`
-	data.Fetched
+	archive.Fetched
 	Lists []string `json:"lists"` // those that were fetched or there
 }
 
 func fetchData(ctx context.Context, e *cli.Env, dir, address, lists, sum string) error {
 	addresses := []string{address}
 	if address == "" {
-		addresses = data.ArchiveURLs()
+		addresses = archive.ArchiveURLs()
 	}
 	where, err := url.Parse(addresses[0])
 	if err != nil {
@@ -77,7 +80,7 @@ func fetchData(ctx context.Context, e *cli.Env, dir, address, lists, sum string)
 		if lists == "none" || lists == "" {
 			break
 		}
-		if _, err := data.Fetch(ctx, data.FetchConfig{URLs: []string{strings.TrimRight(lists, "/") + "/" + name}, Path: filepath.Join(dir, name)}); err != nil {
+		if _, err := archive.Fetch(ctx, archive.FetchConfig{URLs: []string{strings.TrimRight(lists, "/") + "/" + name}, Path: filepath.Join(dir, name)}); err != nil {
 			return fmt.Errorf("%w; put %s into %s yourself and give --lists none to go on without it", err, name, dir)
 		}
 		result.Lists = append(result.Lists, name)
@@ -88,7 +91,7 @@ func fetchData(ctx context.Context, e *cli.Env, dir, address, lists, sum string)
 	}
 	result.Archive = filepath.Join(dir, name)
 	report, end := cli.Follow("fetch "+name, e.ByteProgress)
-	result.Fetched, err = data.Fetch(ctx, data.FetchConfig{URLs: addresses, Archive: true, Path: result.Archive, SHA256: sum, Progress: report})
+	result.Fetched, err = archive.Fetch(ctx, archive.FetchConfig{URLs: addresses, Archive: true, Path: result.Archive, SHA256: sum, Progress: report})
 	end()
 	if err != nil {
 		return err
@@ -127,26 +130,26 @@ func newDataUnpack(e *cli.Env) *cobra.Command {
 type unpackResult struct {
 	Dir      string   `json:"dir"`
 	Archives []string `json:"archives"`
-	data.Unpacked
+	layout.Unpacked
 	Lists []string `json:"lists"` // that were copied
 }
 
 func unpackData(ctx context.Context, e *cli.Env, dir string, archives []string, most int64) error {
 	named := len(archives) > 0
 	if !named {
-		if archives = data.Archives(dir); len(archives) == 0 {
+		if archives = archive.List(dir); len(archives) == 0 {
 			return fmt.Errorf("%w: unpack: no .tar.gz in %s; name the archives, or fetch one with `mp data fetch %s`", data.ErrData, dir, dir)
 		}
 	}
 	report, end := cli.Follow("unpack", e.ByteProgress)
-	done, err := data.Unpack(ctx, data.UnpackConfig{Archives: archives, Dir: dir, MaxBytes: most, Partial: named, Progress: report})
+	done, err := layout.Unpack(ctx, archive.Config{Archives: archives, Dir: dir, MaxBytes: most, Progress: report}, named)
 	end()
 	if err != nil {
 		return err
 	}
 	result := unpackResult{Dir: dir, Archives: archives, Unpacked: done, Lists: []string{}}
 	for _, a := range archives {
-		copied, err := data.CopyLists(filepath.Dir(a), dir)
+		copied, err := layout.CopyLists(filepath.Dir(a), dir)
 		if err != nil {
 			return err
 		}
@@ -156,7 +159,7 @@ func unpackData(ctx context.Context, e *cli.Env, dir string, archives []string, 
 		return e.PrintJSON(result)
 	}
 	next := "mp data pack " + dir
-	if _, err := data.OpenRootWith(ctx, dir, data.RootOptions{}); err != nil {
+	if _, err := layout.Open(ctx, dir, layout.Options{}); err != nil {
 		next = fmt.Sprintf("the lists: %v", err)
 	} else if done.Missing > 0 {
 		next = fmt.Sprintf("unpack the other archives: %d of %d listed images are missing", done.Missing, done.Listed)
@@ -166,7 +169,7 @@ func unpackData(ctx context.Context, e *cli.Env, dir string, archives []string, 
 }
 
 func newDataSynth(e *cli.Env) *cobra.Command {
-	var s data.SynthConfig
+	var s synth.Config
 	c := &cobra.Command{
 		Use:   "synth DIR",
 		Short: "Generate a synthetic data set, for machines without MiniPlaces",
@@ -198,11 +201,11 @@ type synthResult struct {
 	Seconds float64 `json:"seconds"`
 }
 
-func synthData(ctx context.Context, e *cli.Env, s data.SynthConfig) error {
+func synthData(ctx context.Context, e *cli.Env, s synth.Config) error {
 	report, end := cli.Follow("paint", e.Progress)
 	s.Progress = cli.Counted(report)
 	start := time.Now()
-	err := data.Synth(ctx, s)
+	err := synth.Generate(ctx, s)
 	end()
 	if err != nil {
 		return err

@@ -10,6 +10,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
 	"mp/internal/table"
 	"mp/job"
 )
@@ -114,7 +116,7 @@ func parseSplits(names []string) ([]data.Split, error) {
 }
 
 // trainAndVal are those of the two that the root lists.
-func trainAndVal(root *data.Root) ([]data.Split, error) {
+func trainAndVal(root *layout.Root) ([]data.Split, error) {
 	var chosen []data.Split
 	for _, s := range root.Splits() {
 		if s != data.Test {
@@ -144,8 +146,8 @@ func newDataVerify(e *cli.Env) *cobra.Command {
 }
 
 func verifyData(ctx context.Context, e *cli.Env, path string, jobs int) error {
-	findings := []data.Findings{}
-	var root *data.Root
+	findings := []pack.Findings{}
+	var root *layout.Root
 	packs := []string{path}
 	if !strings.HasSuffix(path, ".pack") {
 		var err error
@@ -158,7 +160,7 @@ func verifyData(ctx context.Context, e *cli.Env, path string, jobs int) error {
 		cli.PrintUnderstood(e, path, root)
 		bars := map[data.Split]func(done, total int64){}
 		ends := []func(){}
-		found, err := data.VerifyRoot(ctx, data.VerifyConfig{Root: root, Workers: jobs, Progress: func(split data.Split, done, total int) {
+		found, err := pack.VerifyRoot(ctx, pack.VerifyConfig{Root: root, Workers: jobs, Progress: func(split data.Split, done, total int) {
 			if bars[split] == nil {
 				report, end := cli.Follow("verify "+string(split), e.Progress)
 				bars[split], ends = report, append(ends, end)
@@ -174,7 +176,7 @@ func verifyData(ctx context.Context, e *cli.Env, path string, jobs int) error {
 	}
 	for _, p := range packs {
 		report, end := cli.Follow("verify "+filepath.Base(p), e.Progress)
-		found, err := data.VerifyPack(ctx, p, root, cli.Counted(report))
+		found, err := pack.VerifyFile(ctx, p, root, cli.Counted(report))
 		end()
 		if err != nil {
 			return err
@@ -189,15 +191,15 @@ func packsIn(dir string) []string {
 	var packs []string
 	for _, folder := range cli.PackFolders(dir) {
 		for _, split := range []data.Split{data.Train, data.Val, data.Test} {
-			packs = append(packs, data.PacksIn(folder, split)...)
+			packs = append(packs, pack.List(folder, split)...)
 		}
-		packs = append(packs, data.EvaluationPacksIn(folder)...)
+		packs = append(packs, pack.ListEvaluation(folder)...)
 	}
 	return packs
 }
 
 // printVerdict prints what was found; problems make it an error too.
-func printVerdict(e *cli.Env, path string, findings []data.Findings) error {
+func printVerdict(e *cli.Env, path string, findings []pack.Findings) error {
 	problems, first := 0, ""
 	for _, f := range findings {
 		if problems == 0 && f.Problems > 0 {

@@ -9,7 +9,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/worker/packs"
 )
@@ -61,7 +61,7 @@ func pushData(ctx context.Context, e *cli.Env, dir, to string, o cli.PackOptions
 	defer val.Close()
 	r := pushResult{To: to, Images: train.Len() + val.Len(), Bytes: train.Size() + val.Size()}
 	report, end := cli.Follow("push images", e.ByteProgress)
-	r.Sent, err = packs.Push(ctx, store, []*data.Pack{train, val}, report)
+	r.Sent, err = packs.Push(ctx, store, []*pack.Pack{train, val}, report)
 	end()
 	if err != nil {
 		return fmt.Errorf("push images to %s: %w", to, err)

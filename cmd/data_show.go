@@ -10,7 +10,10 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/augment"
 	"mp/data/input"
+	"mp/data/pack"
+	"mp/data/preview"
 )
 
 // showOptions is what `mp data show` is asked for.
@@ -48,7 +51,7 @@ func newDataShow(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&o.class, "class", "", "show images of this class; empty: of all")
 	f.IntVar(&o.step, "batch", 0, "show the batch of this step, counted from 0")
-	f.StringVar(&o.recipe, "recipe", "best", "augmentation: "+strings.Join(data.RecipeNames(), ", ")+"; with --class none where it is left out")
+	f.StringVar(&o.recipe, "recipe", "best", "augmentation: "+strings.Join(augment.RecipeNames(), ", ")+"; with --class none where it is left out")
 	f.StringVar(&o.split, "split", string(data.Train), "train, val or test")
 	f.StringVar(&o.out, "out", "sheet.png", "file to write")
 	f.IntVar(&o.images, "images", 48, "pictures at most")
@@ -81,7 +84,7 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 	if o.size < 0 || o.size > 1024 || o.columns < 1 || o.zoom < 1 || o.zoom > 8 || o.images < 1 || o.shards < 1 {
 		return fmt.Errorf("%w: choose --image-size 1 to 1024, --zoom 1 to 8, and at least 1 for --columns, --images and --shards", data.ErrData)
 	}
-	recipe, err := data.NewRecipe(o.recipe)
+	recipe, err := augment.NewRecipe(o.recipe)
 	if err != nil {
 		return err
 	}
@@ -96,21 +99,21 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 	if o.size == 0 {
 		o.size = input.SizeFor(p.Data())
 		if !o.zoomed {
-			o.zoom = data.ZoomFor(o.size)
+			o.zoom = preview.ZoomFor(o.size)
 		}
 	}
 	ids, title, err := o.choose(p)
 	if err != nil {
 		return err
 	}
-	view := data.Preview{Pack: p, IDs: ids, Recipe: recipe, Seed: o.seed, Epoch: o.epoch, Step: o.step, Size: o.size, Shards: o.shards, Draws: o.draws}
+	view := preview.Preview{Pack: p, IDs: ids, Recipe: recipe, Seed: o.seed, Epoch: o.epoch, Step: o.step, Size: o.size, Shards: o.shards, Draws: o.draws}
 	tiles, err := view.Tiles()
 	if err != nil {
 		return err
 	}
 	tiles, ids = tiles[:min(len(tiles), o.images)], ids[:min(len(ids), o.images)]
 	subtitle := fmt.Sprintf("%s   ·   %d of %d images   ·   augmentation %s   ·   seed %d, epoch %d", p.Path(), len(tiles), p.Len(), recipe.String(), o.seed, o.epoch)
-	if err := (data.Sheet{Title: title, Subtitle: subtitle, Columns: o.columns, Zoom: o.zoom, Tiles: tiles}).WriteFile(o.out); err != nil {
+	if err := (preview.Sheet{Title: title, Subtitle: subtitle, Columns: o.columns, Zoom: o.zoom, Tiles: tiles}).WriteFile(o.out); err != nil {
 		return err
 	}
 	if e.JSON {
@@ -125,7 +128,7 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 }
 
 // choose returns the images asked for and what they are.
-func (o showOptions) choose(p *data.Pack) (ids []int32, title string, err error) {
+func (o showOptions) choose(p *pack.Pack) (ids []int32, title string, err error) {
 	if o.class == "" {
 		s, err := data.NewSampler(o.seed, p.Len(), min(o.batchSize, p.Len()), true)
 		if err != nil {

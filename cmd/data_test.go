@@ -16,6 +16,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/pack"
 	"mp/localcluster"
 )
 
@@ -48,7 +49,7 @@ func TestDataSynthPackVerify(t *testing.T) {
 	if err := json.Unmarshal([]byte(out), &packed); err != nil || len(packed.Packs) != 2 || packed.Packs[0].Images != 80 || packed.Packs[1].Images != 20 {
 		t.Fatalf("got %s, %v", out, err)
 	}
-	p, err := data.OpenPack(filepath.Join(dir, "train.pack"))
+	p, err := pack.Open(filepath.Join(dir, "train.pack"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +105,7 @@ func encode(t *testing.T, img image.Image) []byte {
 
 // checkAgainstPlainDecoder compares mean grey levels with image/jpeg, whose chroma upsampling differs from
 // libjpeg-turbo's pixel by pixel.
-func checkAgainstPlainDecoder(t *testing.T, p *data.Pack, dir string) {
+func checkAgainstPlainDecoder(t *testing.T, p *pack.Pack, dir string) {
 	t.Helper()
 	for i := range 5 {
 		f, err := os.Open(filepath.Join(dir, "images", p.Name(i)))
@@ -173,7 +174,7 @@ func TestDataFetchUnpack(t *testing.T) {
 	out, _ = runData(t, localcluster.ExitDone, "verify", dir, "--json")
 	var verdict struct {
 		Problems int
-		Findings []data.Findings
+		Findings []pack.Findings
 	}
 	if err := json.Unmarshal([]byte(out), &verdict); err != nil || verdict.Problems != 0 || len(verdict.Findings) != 2 || verdict.Findings[1].Copies != 1 {
 		t.Errorf("got %s, %v", out, err)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"mp/cmd/cli"
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/model"
 	"mp/model/optim"
@@ -14,7 +14,7 @@ import (
 )
 
 // dryRun shows what a run would be. The model's memory is measured on the CPU, with tiny batches.
-func dryRun(ctx context.Context, e *cli.Env, s job.Spec, trainPack, valPack *data.Pack) error {
+func dryRun(ctx context.Context, e *cli.Env, s job.Spec, trainPack, valPack *pack.Pack) error {
 	facts, err := planFacts(ctx, s, trainPack, valPack)
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func dryRun(ctx context.Context, e *cli.Env, s job.Spec, trainPack, valPack *dat
 	return nil
 }
 
-func planFacts(ctx context.Context, s job.Spec, trainPack, valPack *data.Pack) (job.Facts, error) {
+func planFacts(ctx context.Context, s job.Spec, trainPack, valPack *pack.Pack) (job.Facts, error) {
 	f := job.Facts{ValImages: valPack.Len(), HeldOut: s.AdvWatchImages}
 	sampler, err := samplerOf(s, trainPack)
 	if err != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/data"
+	"mp/data/layout"
 	"mp/eval"
 	"mp/eval/attribution"
 	"mp/explain"
@@ -47,7 +47,7 @@ func explainCommand(e *cli.Env, how attribution.Scoring) *cobra.Command {
 				return err
 			}
 			session.Data = args
-			if o.Options = session.Options; o.Out == "" && o.Maps == "" && !o.Scores && data.IsPicture(args[0]) {
+			if o.Options = session.Options; o.Out == "" && o.Maps == "" && !o.Scores && layout.IsPicture(args[0]) {
 				o.Out = eval.Stem(args[0]) + "-explained"
 			}
 			result, err := attribution.Run(c.Context(), host, o)

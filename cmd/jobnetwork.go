@@ -14,6 +14,8 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/input"
+	"mp/data/layout"
+	"mp/data/pack"
 	"mp/job"
 	"mp/model"
 	"mp/model/network"
@@ -172,7 +174,7 @@ func canStartFrom(s job.Spec) error {
 }
 
 // canWeigh refuses weights for other classes than those of the images.
-func canWeigh(s job.Spec, root *data.Root) error {
+func canWeigh(s job.Spec, root *layout.Root) error {
 	entries, err := root.Entries(data.Train)
 	if s.ClassWeights == "" || err != nil { // there may be a pack without its images
 		return nil
@@ -186,14 +188,14 @@ func canWeigh(s job.Spec, root *data.Root) error {
 }
 
 // warnOfDuplicates counts the validation images that are also training images. Root is nil if there are only packs.
-func warnOfDuplicates(ctx context.Context, e *cli.Env, root *data.Root, train *data.Pack) error {
+func warnOfDuplicates(ctx context.Context, e *cli.Env, root *layout.Root, train *pack.Pack) error {
 	if root == nil {
 		return nil
 	}
 	val := root.Paths(data.Val)
-	n, err := data.TrainingSet{Pack: train, Files: root.Paths(data.Train)}.Duplicates(ctx, val)
+	n, err := pack.TrainingSet{Pack: train, Files: root.Paths(data.Train)}.Duplicates(ctx, val)
 	if n > 0 {
-		fmt.Fprintln(e.Stderr, "warning:", data.DuplicatesWarning(n, len(val), "validation", root.Dir()))
+		fmt.Fprintln(e.Stderr, "warning:", pack.DuplicatesWarning(n, len(val), "validation", root.Dir()))
 	}
 	return err
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
-	"mp/data"
+	"mp/data/layout"
 	"mp/eval"
 	"mp/job"
 	"mp/ops"
@@ -60,7 +60,7 @@ func (o *sessionFlags) host(e *cli.Env) (eval.Host, error) {
 			}
 			return cli.OpenDevice(word, o.threads)
 		},
-		OpenRoot: func(ctx context.Context, dir, valSplit string) (*data.Root, error) {
+		OpenRoot: func(ctx context.Context, dir, valSplit string) (*layout.Root, error) {
 			return cli.OpenRoot(ctx, e, dir, valSplit)
 		},
 		Note: func(text string) {

@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/data"
+	"mp/data/layout"
 	"mp/eval"
-	"mp/internal/whole"
+	"mp/internal/atomicfile"
 )
 
 // newPredictCommand returns `mp predict`.
@@ -52,9 +52,9 @@ func newPredictCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		lines := predictionLines(result.Images, names || slices.ContainsFunc(args, data.IsPicture))
+		lines := predictionLines(result.Images, names || slices.ContainsFunc(args, layout.IsPicture))
 		if out != "" {
-			if err := whole.Write(out, lines, 0o644); err != nil {
+			if err := atomicfile.Write(out, lines, 0o644); err != nil {
 				return fmt.Errorf("write predictions: %w", err)
 			}
 		}

@@ -24,8 +24,8 @@ import (
 	"mp/data"
 	"mp/eval"
 	"mp/eval/analysis"
+	"mp/internal/atomicfile"
 	"mp/internal/shell"
-	"mp/internal/whole"
 	"mp/job"
 	"mp/model"
 	"mp/report"
@@ -186,7 +186,7 @@ func writeTables(run *report.Run, out string, several bool) ([]string, error) {
 		if paths = append(paths, path); path == answers {
 			continue
 		}
-		if err := whole.Write(path, tables[name], 0o644); err != nil {
+		if err := atomicfile.Write(path, tables[name], 0o644); err != nil {
 			return nil, err
 		}
 	}
@@ -199,7 +199,7 @@ func writeForm(path string, form func(io.Writer) error) error {
 	if err := form(&b); err != nil {
 		return err
 	}
-	return whole.Write(path, b.Bytes(), 0o644)
+	return atomicfile.Write(path, b.Bytes(), 0o644)
 }
 
 // writeBundle writes the zip to hand in, whose report names no folder of this machine.

@@ -17,6 +17,7 @@ import (
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/job"
 	"mp/model/optim"
@@ -217,7 +218,7 @@ func isOver(dir string, s job.Spec) bool {
 }
 
 // reconfigure prepares a run for resuming with the options in r.spec, and describes what they change; empty: nothing.
-func (r *run) reconfigure(train *data.Pack) (string, error) {
+func (r *run) reconfigure(train *pack.Pack) (string, error) {
 	if err := nameSeries(r.directory, r.before, &r.spec); err != nil {
 		return "", err
 	}
@@ -247,7 +248,7 @@ func (r *run) reconfigure(train *data.Pack) (string, error) {
 }
 
 // samplerOf draws a job's batches.
-func samplerOf(s job.Spec, train *data.Pack) (*data.Sampler, error) {
+func samplerOf(s job.Spec, train *pack.Pack) (*data.Sampler, error) {
 	held, err := cli.HeldOut(s, train)
 	if err != nil {
 		return nil, err

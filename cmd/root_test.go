@@ -20,6 +20,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/localcluster"
 	"mp/ops"
@@ -140,7 +141,7 @@ func TestEveryVerbIsPresentable(t *testing.T) {
 }
 
 func TestExitCodes(t *testing.T) {
-	_, badPack := data.OpenPack(filepath.Join(t.TempDir(), "none.pack"))
+	_, badPack := pack.Open(filepath.Join(t.TempDir(), "none.pack"))
 	for _, c := range []struct {
 		err  error
 		want int

@@ -10,6 +10,7 @@ import (
 	"mp/checkpoint"
 	"mp/coordinator/server"
 	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
@@ -91,9 +92,9 @@ func single(t *testing.T, folder string) string {
 // trainAlone is what a worker without a cluster makes of a job.
 func trainAlone(t *testing.T, images string, s job.Spec) worker.Result {
 	t.Helper()
-	var packs [2]*data.Pack
+	var packs [2]*pack.Pack
 	for i, split := range []data.Split{data.Train, data.Val} {
-		p, err := data.OpenPack(data.PackPath(images, split))
+		p, err := pack.Open(pack.Path(images, split))
 		if err != nil {
 			t.Fatal(err)
 		}

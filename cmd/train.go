@@ -15,7 +15,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
@@ -289,7 +289,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 
 // canBegin refuses what no worker could begin with, before there is a run: it builds the model here, and lets it take what
 // --init or --resume names.
-func (r run) canBegin(ctx context.Context, trainPack, valPack *data.Pack) error {
+func (r run) canBegin(ctx context.Context, trainPack, valPack *pack.Pack) error {
 	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
 		return err

@@ -16,7 +16,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/data"
+	"mp/data/pack"
 	"mp/internal/limits"
 	"mp/job"
 	"mp/localcluster"
@@ -191,14 +191,14 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 }
 
 // images opens the packs.
-func (o workerOptions) images(ctx context.Context, e *cli.Env) (train, val *data.Pack, err error) {
+func (o workerOptions) images(ctx context.Context, e *cli.Env) (train, val *pack.Pack, err error) {
 	if len(o.openPacks) != 2 {
 		return cli.OpenBoth(ctx, e, o.data, o.packs)
 	}
-	if train, err = data.OpenPackFile(os.NewFile(3, o.openPacks[0])); err != nil {
+	if train, err = pack.OpenFile(os.NewFile(3, o.openPacks[0])); err != nil {
 		return nil, nil, err
 	}
-	if val, err = data.OpenPackFile(os.NewFile(4, o.openPacks[1])); err != nil {
+	if val, err = pack.OpenFile(os.NewFile(4, o.openPacks[1])); err != nil {
 		train.Close()
 		return nil, nil, err
 	}

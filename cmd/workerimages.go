@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"mp/cmd/cli"
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/worker"
 	"mp/worker/packs"
@@ -38,7 +38,7 @@ func (o cacheOptions) open() (*packs.Cache, error) {
 }
 
 // othersImages takes the images from the cluster, or from the store that --data names. release must follow once the packs are closed.
-func (o workerOptions) othersImages(ctx context.Context, e *cli.Env, c worker.ClusterConfig) (train, val *data.Pack, release func(), err error) {
+func (o workerOptions) othersImages(ctx context.Context, e *cli.Env, c worker.ClusterConfig) (train, val *pack.Pack, release func(), err error) {
 	cache, err := o.cache.open()
 	if err != nil {
 		return nil, nil, nil, err

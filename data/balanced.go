@@ -29,7 +29,7 @@ func NewBalancedSampler(images Labelled, held []int32, seed uint64, batch int) (
 	b := &balance{seed: seed, images: make([]int32, s.n), first: make([]int, len(of)+1)}
 	for class, n := range of {
 		if n == 0 {
-			return nil, badf("sample classes equally often: class %q has no training image: give it some, or leave it out of the lists", images.Classes()[class])
+			return nil, Errorf("sample classes equally often: class %q has no training image: give it some, or leave it out of the lists", images.Classes()[class])
 		}
 		b.first[class+1] = b.first[class] + n
 	}
@@ -55,7 +55,7 @@ func CountClasses(images Labelled, held []int32) ([]int, error) {
 		}
 		label := images.Label(id)
 		if label < 0 || label >= len(of) {
-			return nil, badf("the class of training image %d is unknown", id)
+			return nil, Errorf("the class of training image %d is unknown", id)
 		}
 		of[label]++
 	}
@@ -69,7 +69,7 @@ func (b *balance) shows(draw uint64) int32 {
 	of := b.images[b.first[class]:b.first[class+1]]
 	n := uint64(len(of))
 	p := keyedPermutation(int(n), []uint64{b.seed, turn / n, class, purposeClass})
-	return of[p.at(turn%n)]
+	return of[p.At(turn%n)]
 }
 
 // shown is the image that a draw of an epoch shows: without a balance, the one by which it is named.
@@ -81,9 +81,13 @@ func (s *Sampler) shown(epoch int, draw int32) int32 {
 	return s.balance.shows(uint64(epoch)*uint64(s.n) + uint64(int(draw)-held))
 }
 
-func (s *Sampler) appendShown(ids []int32, epoch int, draws []int32) []int32 {
+// AppendShown appends the image that each draw shows.
+func (s *Sampler) AppendShown(ids []int32, epoch int, draws []int32) []int32 {
 	for _, d := range draws {
 		ids = append(ids, s.shown(epoch, d))
 	}
 	return ids
 }
+
+// Balanced reports whether a draw may show another image than the one that it is named by.
+func (s *Sampler) Balanced() bool { return s.balance != nil }

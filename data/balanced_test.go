@@ -2,7 +2,6 @@ package data
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -11,10 +10,10 @@ import (
 // unbalanced is a list with so many images a class, in no order.
 func unbalanced(perClass ...int) labels {
 	l := sorted(perClass...)
-	p := newPermutation(1, 0, len(l.of))
+	p := NewPermutation(1, 0, len(l.of))
 	mixed := make([]int, len(l.of))
 	for i := range mixed {
-		mixed[i] = l.of[p.at(uint64(i))]
+		mixed[i] = l.of[p.At(uint64(i))]
 	}
 	l.of = mixed
 	return l
@@ -100,7 +99,7 @@ func TestDrawsOfBalancedEpochsAreCountedLikeImages(t *testing.T) {
 		var sum uint64
 		for step := range s.Steps() {
 			for shard := range 3 {
-				for _, d := range s.appendShard(nil, epoch, step, shard, 3) {
+				for _, d := range s.AppendShard(nil, epoch, step, shard, 3) {
 					sum += Fingerprint(d)
 				}
 			}
@@ -134,49 +133,3 @@ func TestClassesThatCannotBeBalancedAreRefused(t *testing.T) {
 		}
 	}
 }
-
-// An image that comes twice in an epoch is varied in two ways, and all shards together are the epoch.
-func TestLoaderOfABalancedSampler(t *testing.T) {
-	m := newImages(20, 3)
-	list := &relabelled{m, []int{0, 1, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 2}}
-	s, err := NewBalancedSampler(list, nil, 7, 8)
-	if err != nil {
-		t.Fatal(err)
-	}
-	l := mustLoader(t, LoaderConfig{Images: list, Sampler: s, Recipe: mustRecipe(t, "best"), Seed: 3, Shards: 2, Epochs: 1})
-	var ids, draws []int32
-	keys, warps := map[uint64]bool{}, map[string]bool{}
-	for {
-		b, err := l.Next(t.Context())
-		if err == ErrEnd {
-			break
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i, id := range b.IDs {
-			if b.Labels[i] != int64(list.of[id]) {
-				t.Errorf("image %d has label %d, want %d", id, b.Labels[i], list.of[id])
-			}
-			keys[b.Keys[i]] = true
-			warps[fmt.Sprint(b.Warps[i])] = true
-		}
-		ids, draws = append(ids, b.IDs...), append(draws, b.Draws...)
-		b.Release()
-	}
-	if !slices.Equal(ids, s.Order(0)) {
-		t.Errorf("delivered are %v, want %v", ids, s.Order(0))
-	}
-	slices.Sort(draws)
-	if len(slices.Compact(draws)) != 20 || len(keys) != 20 || len(warps) != 20 {
-		t.Errorf("%d draws, %d keys and %d ways to vary an image; want 20 of each", len(slices.Compact(draws)), len(keys), len(warps))
-	}
-}
-
-// relabelled are images with other classes.
-type relabelled struct {
-	*images
-	of []int
-}
-
-func (r *relabelled) Label(i int) int { return r.of[i] }

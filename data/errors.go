@@ -6,7 +6,7 @@ import (
 	"mp/internal/badinput"
 )
 
-// ErrData marks, for errors.Is, every error of this package that the same command would give again: a missing folder or
+// ErrData marks, for errors.Is, every error of the data packages that the same command would give again: a missing folder or
 // list, a line that cannot be read, a label out of range, an image that is no 128x128 JPEG, a damaged or foreign pack, an
 // archive that is unsafe to unpack. Errors without it, such as a full disk or a lost connection, may be worth a retry.
 var ErrData = badinput.New("bad data")
@@ -16,7 +16,7 @@ type dataError struct{ error }
 
 func (e dataError) Unwrap() []error { return []error{e.error, ErrData} }
 
-// badf is fmt.Errorf for errors that are ErrData.
-func badf(format string, args ...any) error {
+// Errorf is fmt.Errorf for errors that are ErrData.
+func Errorf(format string, args ...any) error {
 	return dataError{fmt.Errorf(format, args...)}
 }

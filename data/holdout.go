@@ -19,7 +19,7 @@ type Labelled interface {
 func HoldOut(images Labelled, n int) ([]int32, error) {
 	size := images.Len()
 	if n < 0 || n > size/2 {
-		return nil, badf("hold %d of %d training images out: at least half must be left to train on; choose at most %d", n, size, size/2)
+		return nil, Errorf("hold %d of %d training images out: at least half must be left to train on; choose at most %d", n, size, size/2)
 	}
 	if n == 0 {
 		return nil, nil
@@ -34,7 +34,7 @@ func HoldOut(images Labelled, n int) ([]int32, error) {
 	for _, id := range held {
 		if label := images.Label(int(id)); label >= 0 && label < len(classes) {
 			if gone[label]++; gone[label] == of[label] {
-				return nil, badf("hold %d of %d training images out: they are all that class %s has, %d; choose fewer, or add images to the class",
+				return nil, Errorf("hold %d of %d training images out: they are all that class %s has, %d; choose fewer, or add images to the class",
 					n, size, classes[label], of[label])
 			}
 		}

@@ -156,19 +156,3 @@ func TestSamplerLeavesOutWhatIsHeldOut(t *testing.T) {
 		t.Errorf("all held out: got %v, want ErrData", err)
 	}
 }
-
-func TestSequenceOfSomeImages(t *testing.T) {
-	s, err := NewSequenceOf([]int32{3, 5, 8}, 9, 2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := append(s.Batch(4, 0), s.Batch(4, 1)...); !slices.Equal(got, []int32{3, 5, 8}) || s.At(4, 2) != 8 || s.Steps() != 2 {
-		t.Errorf("got %v, %d at last, in %d steps", got, s.At(4, 2), s.Steps())
-	}
-	m := newImages(9, 3)
-	l := mustLoader(t, LoaderConfig{Images: m, Sampler: s, Recipe: mustRecipe(t, "none"), Epochs: 1})
-	b, err := l.Next(t.Context())
-	if err != nil || !slices.Equal(b.IDs, []int32{3, 5}) {
-		t.Errorf("the loader delivers %v, %v", b.IDs, err)
-	}
-}

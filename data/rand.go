@@ -10,10 +10,11 @@ import (
 // Purposes: the last key of a stream, so that two uses of randomness for the same sample never share draws.
 const (
 	purposeOrder   uint64 = 1 // order of samples in an epoch
-	purposeAugment uint64 = 2 // geometry and colour of one sample
-	purposeMix     uint64 = 3 // mixup and cutmix of one batch
-	purposeSynth   uint64 = 4 // look of a synthetic class or image
-	purposeClass   uint64 = 6 // order of the images of one class; 5 is in batch.go
+	PurposeAugment uint64 = 2 // geometry and colour of one sample
+	PurposeMix     uint64 = 3 // mixup and cutmix of one batch
+	PurposeSynth   uint64 = 4 // look of a synthetic class or image
+	PurposeLayers  uint64 = 5 // what layers draw for one sample, such as dropped paths
+	purposeClass   uint64 = 6 // order of the images of one class
 )
 
 // Rand is a stream of random numbers that is a pure function of its keys, such as (seed, epoch, sample, purpose): every
@@ -26,11 +27,12 @@ type Rand struct {
 
 // NewRand returns the stream with these keys. Their order and number matter.
 func NewRand(keys ...uint64) *Rand {
-	r := seeded(keys)
+	r := Seeded(keys)
 	return &r
 }
 
-func seeded(keys []uint64) Rand {
+// Seeded is NewRand without an allocation.
+func Seeded(keys []uint64) Rand {
 	a, b := uint64(len(keys)), uint64(0x6a09e667f3bcc909)
 	for _, k := range keys {
 		a = splitmix.Mix(a + k + splitmix.Gamma)

@@ -7,7 +7,7 @@ import (
 
 // The numbers must never change: a run that is resumed by a newer program has to draw what the older one would have.
 func TestRandGolden(t *testing.T) {
-	r := NewRand(1, 2, 3, purposeAugment)
+	r := NewRand(1, 2, 3, PurposeAugment)
 	for i, want := range []uint64{0xba1541fdf35fbb3d, 0x742bf32e11c67f93, 0x1beb25093df7b3ef} {
 		if got := r.Uint64(); got != want {
 			t.Errorf("word %d: got %#x, want %#x", i, got, want)
@@ -88,7 +88,7 @@ func TestRandMoments(t *testing.T) {
 func BenchmarkRand(b *testing.B) {
 	b.ReportAllocs()
 	for i := range uint64(b.N) {
-		r := NewRand(1, 2, i, purposeAugment)
+		r := NewRand(1, 2, i, PurposeAugment)
 		if r.Float64() < 0 {
 			b.Fatal("negative")
 		}

@@ -40,13 +40,13 @@ func NewSampler(seed uint64, n, batch int, dropLast bool) (*Sampler, error) {
 func NewSamplerWithout(held []int32, seed uint64, list, batch int, dropLast bool) (*Sampler, error) {
 	n := list - len(held)
 	if n < 1 || n > math.MaxInt32 {
-		return nil, badf("sample %d images: need 1 to %d", n, math.MaxInt32)
+		return nil, Errorf("sample %d images: need 1 to %d", n, math.MaxInt32)
 	}
 	if batch < 1 {
-		return nil, badf("sample batches of %d images: need at least 1", batch)
+		return nil, Errorf("sample batches of %d images: need at least 1", batch)
 	}
 	if dropLast && batch > n {
-		return nil, badf("sample batches of %d out of %d images, dropping incomplete ones: nothing is left; choose a batch size of at most %d", batch, n, n)
+		return nil, Errorf("sample batches of %d out of %d images, dropping incomplete ones: nothing is left; choose a batch size of at most %d", batch, n, n)
 	}
 	return &Sampler{seed: seed, n: n, batch: batch, dropLast: dropLast, shuffle: true, list: list, held: held}, nil
 }
@@ -106,8 +106,8 @@ func (s *Sampler) Steps() int {
 func (s *Sampler) At(epoch, i int) int32 {
 	draw := s.image(uint64(i))
 	if s.shuffle {
-		p := newPermutation(s.seed, epoch, s.n)
-		draw = s.image(p.at(uint64(i)))
+		p := NewPermutation(s.seed, epoch, s.n)
+		draw = s.image(p.At(uint64(i)))
 	}
 	return s.shown(epoch, draw)
 }
@@ -115,7 +115,7 @@ func (s *Sampler) At(epoch, i int) int32 {
 // Order returns the images of a whole epoch in their order, incomplete batch included: a permutation of those that are
 // visited, unless classes are balanced.
 func (s *Sampler) Order(epoch int) []int32 {
-	return s.appendShown(nil, epoch, s.appendSpan(nil, epoch, 0, s.n))
+	return s.AppendShown(nil, epoch, s.appendSpan(nil, epoch, 0, s.n))
 }
 
 // Batch returns the images of one step, 0 <= step < Steps().
@@ -124,7 +124,7 @@ func (s *Sampler) Batch(epoch, step int) []int32 { return s.Shard(epoch, step, 0
 // Shard returns part shard of the shards contiguous parts of a step's batch. Their sizes differ by at most one, some are
 // empty when there are more shards than images, and one after another they are the batch.
 func (s *Sampler) Shard(epoch, step, shard, shards int) []int32 {
-	return s.appendShown(nil, epoch, s.appendShard(nil, epoch, step, shard, shards))
+	return s.AppendShown(nil, epoch, s.AppendShard(nil, epoch, step, shard, shards))
 }
 
 // Size is the number of images of Shard(epoch, step, shard, shards), in any epoch.
@@ -143,8 +143,8 @@ func (s *Sampler) span(step, shard, shards int) (from, to int) {
 	return first + size*shard/shards, first + size*(shard+1)/shards
 }
 
-// appendShard appends the draws of Shard.
-func (s *Sampler) appendShard(ids []int32, epoch, step, shard, shards int) []int32 {
+// AppendShard appends the draws of Shard.
+func (s *Sampler) AppendShard(ids []int32, epoch, step, shard, shards int) []int32 {
 	from, to := s.span(step, shard, shards)
 	return s.appendSpan(ids, epoch, from, to)
 }
@@ -158,17 +158,17 @@ func (s *Sampler) appendSpan(ids []int32, epoch, from, to int) []int32 {
 		}
 		return ids
 	}
-	p := newPermutation(s.seed, epoch, s.n)
+	p := NewPermutation(s.seed, epoch, s.n)
 	for i := from; i < to; i++ {
-		ids = append(ids, s.image(p.at(uint64(i))))
+		ids = append(ids, s.image(p.At(uint64(i))))
 	}
 	return ids
 }
 
-// permutation is a keyed bijection of 0..n-1 that needs no table: a Feistel network on pairs (l, r) with l < a and
+// Permutation is a keyed bijection of 0..n-1 that needs no table: a Feistel network on pairs (l, r) with l < a and
 // r < b, where a*b is the least such product above n, walked until it falls below n (Black and Rogaway, "Ciphers with
 // arbitrary finite domains", CT-RSA 2002, sections 3 and 4). Less than 1 + 1/sqrt(n) walks are needed on average.
-type permutation struct {
+type Permutation struct {
 	n, a, b uint64
 	keys    [feistelRounds]uint64
 }
@@ -176,25 +176,27 @@ type permutation struct {
 // feistelRounds is even, so that both halves are mixed as often.
 const feistelRounds = 10
 
-func newPermutation(seed uint64, epoch, n int) permutation {
+// NewPermutation returns the order of n images in an epoch.
+func NewPermutation(seed uint64, epoch, n int) Permutation {
 	return keyedPermutation(n, []uint64{seed, uint64(epoch), purposeOrder})
 }
 
-func keyedPermutation(n int, keys []uint64) permutation {
-	p := permutation{n: uint64(n)}
+func keyedPermutation(n int, keys []uint64) Permutation {
+	p := Permutation{n: uint64(n)}
 	p.a = uint64(math.Sqrt(float64(n)))
 	for p.a*p.a < p.n {
 		p.a++
 	}
 	p.b = (p.n-1)/p.a + 1
-	r := seeded(keys)
+	r := Seeded(keys)
 	for i := range p.keys {
 		p.keys[i] = r.Uint64()
 	}
 	return p
 }
 
-func (p *permutation) at(i uint64) uint64 {
+// At maps a position to an index.
+func (p *Permutation) At(i uint64) uint64 {
 	for {
 		l, r := i/p.b, i%p.b
 		for k := 0; k < feistelRounds; k += 2 {
@@ -216,3 +218,9 @@ func below(u, n uint64) uint64 {
 	hi, _ := bits.Mul64(u, n)
 	return hi
 }
+
+// ListLen is the number of images in the split, including those that are held out.
+func (s *Sampler) ListLen() int { return s.list }
+
+// BatchSize is the number of images in a full batch.
+func (s *Sampler) BatchSize() int { return s.batch }

@@ -12,6 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mp/data"
+	"mp/data/augment"
+	"mp/data/pack"
 	"mp/job"
 )
 
@@ -35,7 +37,7 @@ func (b Batch) Image(network, i int) []byte { return Row(b.Pixels[network], len(
 
 // Read preprocesses images on all processors. It returns those that can be read, and an error for each of the others.
 func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, error) {
-	var views []data.View
+	var views []augment.View
 	for _, n := range s.Networks {
 		views = append(views, n.View)
 	}
@@ -154,7 +156,7 @@ func (s *Session) UnreadableError() error {
 
 // CheckUnreadable accepts, with a warning, as many unreadable images as training does: the run's --skip-bad, or its default.
 func (s *Session) CheckUnreadable() error {
-	allowed, err := data.ParseSkipBad(cmp.Or(s.firstJob().SkipBad, job.SkipBadShare))
+	allowed, err := pack.ParseSkipBad(cmp.Or(s.firstJob().SkipBad, job.SkipBadShare))
 	n := len(s.Unreadable)
 	switch {
 	case err != nil || n == 0:

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mp/data"
+	"mp/data/preview"
 	"mp/eval/corruption"
 	"mp/ops/pixel"
 	"mp/report"
@@ -85,16 +86,16 @@ func writeCorruptionSheet(ctx context.Context, s *Session, c Config) error {
 		return err
 	}
 	size := s.Networks[0].View.Input.Size
-	sheet := data.Sheet{Title: "Corruptions", Subtitle: b.Images[0].Name + " as the network gets it, and changed at each severity", Columns: 1 + len(c.Severities)}
+	sheet := preview.Sheet{Title: "Corruptions", Subtitle: b.Images[0].Name + " as the network gets it, and changed at each severity", Columns: 1 + len(c.Severities)}
 	for _, by := range corruptions {
 		title := strings.ReplaceAll(by.Name, "_", " ")
-		sheet.Tiles = append(sheet.Tiles, data.Tile{Pixels: b.Pixels[0], Side: size, Title: title, Note: "as it is"})
+		sheet.Tiles = append(sheet.Tiles, preview.Tile{Pixels: b.Pixels[0], Side: size, Title: title, Note: "as it is"})
 		for _, severity := range c.Severities {
 			corrupted, err := s.corruptBatch(ctx, b, by, severity, c.noiseSeed())
 			if err != nil {
 				return err
 			}
-			sheet.Tiles = append(sheet.Tiles, data.Tile{Pixels: corrupted.Pixels[0], Side: size, Title: title, Note: fmt.Sprintf("severity %d", severity)})
+			sheet.Tiles = append(sheet.Tiles, preview.Tile{Pixels: corrupted.Pixels[0], Side: size, Title: title, Note: fmt.Sprintf("severity %d", severity)})
 		}
 	}
 	return WriteSheet(filepath.Join(c.Out, "pictures.png"), sheet)

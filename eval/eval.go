@@ -18,8 +18,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mp/data"
-	"mp/internal/whole"
+	"mp/data/layout"
+	"mp/data/preview"
+	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
@@ -30,7 +31,7 @@ import (
 type Host struct {
 	Version     string // of the program
 	OpenDevice  func() (*ops.Device, error)
-	OpenRoot    func(ctx context.Context, dir, valSplit string) (*data.Root, error)
+	OpenRoot    func(ctx context.Context, dir, valSplit string) (*layout.Root, error)
 	PackFolders func(dir string) []string // where the packs of a data set may be stored
 	Progress    func(title string, total int64) *metrics.Progress
 	Note        func(text string) // shows a choice that was made for the user
@@ -70,7 +71,7 @@ func WriteFile(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return fmt.Errorf("create the folder for results: %w", err)
 	}
-	return whole.Write(path, content, 0o644)
+	return atomicfile.Write(path, content, 0o644)
 }
 
 // WriteJSON is WriteFile for a value.
@@ -92,12 +93,12 @@ func WriteChart(path string, figure chart.Figure) error {
 }
 
 // WriteSheet is WriteFile for a contact sheet. Small images are enlarged until their captions fit.
-func WriteSheet(path string, sheet data.Sheet) error {
+func WriteSheet(path string, sheet preview.Sheet) error {
 	size := 1
 	for _, t := range sheet.Tiles {
 		size = max(size, t.Side)
 	}
-	sheet.Zoom = data.ZoomFor(size)
+	sheet.Zoom = preview.ZoomFor(size)
 	picture, err := sheet.PNG()
 	if err != nil {
 		return err

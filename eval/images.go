@@ -10,7 +10,10 @@ import (
 	"slices"
 
 	"mp/data"
+	"mp/data/augment"
 	"mp/data/input"
+	"mp/data/layout"
+	"mp/data/pack"
 	"mp/job"
 	"mp/ops/pixel"
 )
@@ -22,12 +25,12 @@ type Image struct {
 	ID    int32  // position in its split, which seeds whatever is random
 	Path  string // empty for a record
 
-	pack   *data.Pack
+	pack   *pack.Pack
 	record int
 }
 
 // Read returns the image in each view, as RGB bytes [S S 3]. It is safe for concurrent use.
-func (m Image) Read(views ...data.View) ([][]byte, error) {
+func (m Image) Read(views ...augment.View) ([][]byte, error) {
 	var file []byte
 	var err error
 	if m.pack != nil {
@@ -64,7 +67,7 @@ func (m Image) digest() []byte {
 }
 
 // decode repeats the validation of a released run exactly where that resampled once: for the squares that its packs stored unchanged.
-func decode(view data.View, file []byte, id int32) ([]byte, error) {
+func decode(view augment.View, file []byte, id int32) ([]byte, error) {
 	if view.Released {
 		if m, err := pixel.DecodeFile(file); err == nil && m.W == m.H && m.W >= input.MinSize && m.W <= view.Input.Size {
 			return view.Show(m.Pix, m.W, id)
@@ -77,8 +80,8 @@ func decode(view data.View, file []byte, id int32) ([]byte, error) {
 // source is where a session's images come from.
 type source struct {
 	dir      string
-	root     *data.Root // nil: there are only packs, or unlabelled files
-	packs    []*data.Pack
+	root     *layout.Root // nil: there are only packs, or unlabelled files
+	packs    []*pack.Pack
 	classes  []string
 	numbered bool // the data assigns the class indices
 	own      bool // it is the data set that a network was trained on
@@ -99,9 +102,9 @@ func (s *Session) openImages(ctx context.Context, o Options) error {
 	switch {
 	case err != nil:
 		return Invalid("no images at %s: give a folder of images, a pack or a picture", path)
-	case len(o.Data) == 1 && !info.IsDir() && !data.IsPicture(path) && (o.Labels == Unlabelled || data.IsPack(path)):
+	case len(o.Data) == 1 && !info.IsDir() && !layout.IsPicture(path) && (o.Labels == Unlabelled || pack.IsPack(path)):
 		err = s.openPack(o)
-	case o.Labels == Unlabelled || !info.IsDir() && data.IsPicture(path):
+	case o.Labels == Unlabelled || !info.IsDir() && layout.IsPicture(path):
 		err = s.openFiles(ctx, o)
 	default:
 		err = s.openDataSet(ctx, o)
@@ -114,7 +117,7 @@ func (s *Session) openImages(ctx context.Context, o Options) error {
 }
 
 func (s *Session) openPack(o Options) error {
-	p, err := data.OpenPack(o.Data[0])
+	p, err := pack.Open(o.Data[0])
 	if err != nil {
 		return err
 	}
@@ -125,7 +128,7 @@ func (s *Session) openPack(o Options) error {
 	return s.completeInputs(o, p.Data())
 }
 
-func (s *Session) addPack(p *data.Pack) {
+func (s *Session) addPack(p *pack.Pack) {
 	s.source.packs, s.source.classes, s.source.numbered = append(s.source.packs, p), p.Classes(), p.Data().MiniPlaces
 	for i := range p.Len() {
 		s.Images = append(s.Images, Image{Name: p.Name(i), Label: p.Label(i), ID: int32(len(s.Images)), pack: p, record: i})
@@ -151,7 +154,7 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		names, err := data.Pictures(ctx, path)
+		names, err := layout.Pictures(ctx, path)
 		if err != nil {
 			return err
 		}
@@ -163,7 +166,7 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 		}
 	}
 	s.Split = string(data.All)
-	return s.completeInputs(o, data.DescribeFiles(paths))
+	return s.completeInputs(o, layout.DescribeFiles(paths))
 }
 
 // openDataSet lists a split of a folder or archive.
@@ -199,7 +202,7 @@ func (s *Session) openDataSet(ctx context.Context, o Options) error {
 	return why
 }
 
-func imagesOf(root *data.Root, entries []data.Entry) []Image {
+func imagesOf(root *layout.Root, entries []data.Entry) []Image {
 	images := make([]Image, len(entries))
 	for i, e := range entries {
 		images[i] = Image{Name: e.Name, Label: int(e.Label), ID: int32(i), Path: root.Path(e.Name)}
@@ -209,12 +212,12 @@ func imagesOf(root *data.Root, entries []data.Entry) []Image {
 
 // openPacks lists a split by the packs that are left of a data set, and reports whether there are any.
 func (s *Session) openPacks(ctx context.Context, o Options, split data.Split) (found bool, err error) {
-	packs, splits := data.Packs{Folders: s.PackFolders(s.source.dir)}, []data.Split{split}
+	packs, splits := pack.Packs{Folders: s.PackFolders(s.source.dir)}, []data.Split{split}
 	if split == data.All {
 		splits = []data.Split{data.Train, data.Val, data.Test}
 	}
 	for _, part := range splits {
-		if !slices.ContainsFunc(packs.Folders, func(folder string) bool { return len(data.PacksIn(folder, part)) > 0 }) {
+		if !slices.ContainsFunc(packs.Folders, func(folder string) bool { return len(pack.List(folder, part)) > 0 }) {
 			continue
 		}
 		d, err := packs.Data(part)

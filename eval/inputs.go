@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/data"
+	"mp/data/augment"
 	"mp/data/input"
 	"mp/job"
 )
@@ -139,7 +139,7 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 		if guessed {
 			s.Note(fmt.Sprintf("%s does not say how its images were normalised: it got them by ImageNet's mean and standard deviation; --mean and --std name others", n.Path))
 		}
-		n.View = data.View{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), Released: trained && spec.Released() && o.Size == 0}
+		n.View = augment.View{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), Released: trained && spec.Released() && o.Size == 0}
 		if o.Seed != nil {
 			n.View.Seed, n.View.Epoch = *o.Seed, 0
 		}

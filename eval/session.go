@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"mp/data"
+	"mp/data/augment"
 	"mp/data/input"
 	"mp/model/network"
 )
@@ -39,8 +40,8 @@ const (
 // Network is a network with its complete input specification.
 type Network struct {
 	network.Network
-	View   data.View // its preprocessing; View.Input is complete
-	SHA256 string    // of the weights as the file has them
+	View   augment.View // its preprocessing; View.Input is complete
+	SHA256 string       // of the weights as the file has them
 }
 
 // Session is networks and the images that they are measured on. It is not safe for concurrent use.

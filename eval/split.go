@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
 	"mp/job"
 	"mp/worker/train"
 )
@@ -61,7 +63,7 @@ func sameFile(a, b string) bool {
 
 // isCopy reports whether root is the data set of a run at another path. It compares a sample of the images or, if the original is
 // unknown or gone, the classes and the number of training images.
-func (s *Session) isCopy(ctx context.Context, root *data.Root, n Network, spec job.Spec) (same bool) {
+func (s *Session) isCopy(ctx context.Context, root *layout.Root, n Network, spec job.Spec) (same bool) {
 	const sampled = 256
 	if n.Classes != nil && !slices.Equal(n.Classes, root.Classes()) {
 		return false
@@ -77,10 +79,10 @@ func (s *Session) isCopy(ctx context.Context, root *data.Root, n Network, spec j
 	} else {
 		var epochs []train.LedgerEntry
 		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
-		pack := s.trainingPack(s.source.dir)       // only training leaves one
-		same = pack != nil && epochs == nil || slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool {
+		p := s.trainingPack(s.source.dir)       // only training leaves one
+		same = p != nil && epochs == nil || slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool {
 			trainedOn := int(e.Images) + spec.AdvWatchImages
-			return trainedOn == len(files) || pack != nil && trainedOn == pack.Len()
+			return trainedOn == len(files) || p != nil && trainedOn == p.Len()
 		})
 	}
 	if same {
@@ -90,11 +92,11 @@ func (s *Session) isCopy(ctx context.Context, root *data.Root, n Network, spec j
 }
 
 // trainingPack opens a pack of a data set's training images, if there is one. Close releases it.
-func (s *Session) trainingPack(dir string) *data.Pack {
+func (s *Session) trainingPack(dir string) *pack.Pack {
 	for _, folder := range s.PackFolders(dir) {
-		var newest *data.Pack
-		for _, path := range data.PacksIn(folder, data.Train) {
-			if p, err := data.OpenPack(path); err == nil {
+		var newest *pack.Pack
+		for _, path := range pack.List(folder, data.Train) {
+			if p, err := pack.Open(path); err == nil {
 				if s.source.packs = append(s.source.packs, p); newest == nil || p.Made().After(newest.Made()) {
 					newest = p
 				}
@@ -108,13 +110,13 @@ func (s *Session) trainingPack(dir string) *data.Pack {
 }
 
 // trainingSet finds what is left of the training images of a data set.
-func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) data.TrainingSet {
+func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) pack.TrainingSet {
 	if dir == "" {
-		return data.TrainingSet{}
+		return pack.TrainingSet{}
 	}
-	t, root := data.TrainingSet{Pack: s.trainingPack(dir)}, s.source.root
+	t, root := pack.TrainingSet{Pack: s.trainingPack(dir)}, s.source.root
 	if dir != s.source.dir {
-		if t.Pack != nil && t.Pack.Encoding() == data.Pixels {
+		if t.Pack != nil && t.Pack.Encoding() == pack.Pixels {
 			return t
 		}
 		root, _ = s.OpenRoot(ctx, dir, valSplit) // it may be gone
@@ -147,7 +149,7 @@ func (s *Session) checkDuplicates(ctx context.Context) error {
 			continue
 		}
 		checked[spec.Data] = true
-		var training data.TrainingSet
+		var training pack.TrainingSet
 		dir := spec.Data
 		if trained && !sameFile(dir, c.dir) {
 			training = s.trainingSet(ctx, dir, spec.ValSplit)
@@ -160,7 +162,7 @@ func (s *Session) checkDuplicates(ctx context.Context) error {
 			return err
 		}
 		if count > 0 {
-			s.warn("%s", data.DuplicatesWarning(count, len(files), "evaluated", dir))
+			s.warn("%s", pack.DuplicatesWarning(count, len(files), "evaluated", dir))
 		}
 	}
 	return nil

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
-	"mp/internal/whole"
+	"mp/internal/atomicfile"
 )
 
 // Tags of pictures, as people know them from TensorBoard.
@@ -83,7 +83,7 @@ func (p *Pictures) write(picture Picture) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	return whole.Write(path, picture.PNG, 0o644)
+	return atomicfile.Write(path, picture.PNG, 0o644)
 }
 
 // Err is the first error of writing, or what the next sink says.

@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"net"
 
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
@@ -16,7 +16,7 @@ import (
 // Config configures a Worker. With a Directory it is standalone and trains Spec; otherwise it joins the cluster of ClusterConfig.
 type Config struct {
 	Device     *ops.Device
-	Train, Val *data.Pack // with the same classes
+	Train, Val *pack.Pack // with the same classes
 	Version    string     // of the program; the workers of a job must agree
 
 	Spec      job.Spec

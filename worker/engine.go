@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
@@ -30,7 +30,7 @@ var (
 type engineConfig struct {
 	device      *ops.Device
 	onDevice    bool // vectors are the device's alone; so they are on a GPU
-	train, val  *data.Pack
+	train, val  *pack.Pack
 	control     control
 	ring        ring
 	sources     stateSources

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"mp/data"
+	"mp/data/loader"
 	"mp/metrics"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -149,12 +149,12 @@ func (v *viewRun) scorePass(ctx context.Context, p train.Pass) error {
 		return err
 	}
 	p.Config.Mine, p.Config.Step = parts, first
-	loader, err := train.NewImages(p.Images, p.Config)
+	l, err := train.NewImages(p.Images, p.Config)
 	if err != nil {
 		return err
 	}
-	defer loader.Close()
-	return train.Each(ctx, loader, func(b *data.Batch) error {
+	defer l.Close()
+	return train.Each(ctx, l, func(b *loader.Batch) error {
 		id := batchID{p.Held, b.Shard, b.Step}
 		if _, ok := v.scores.done[id]; ok || len(b.IDs) == 0 {
 			return nil

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/data"
+	"mp/data/loader"
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/mppb"
@@ -322,7 +322,7 @@ func (v *viewRun) supply() error {
 }
 
 // next takes the next missing shard from the feed.
-func (v *viewRun) next(ctx context.Context) (*data.Batch, error) {
+func (v *viewRun) next(ctx context.Context) (*loader.Batch, error) {
 	asked := time.Now()
 	b, err := v.feed.Next(ctx)
 	v.pace.waited += time.Since(asked)

@@ -15,6 +15,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/augment"
+	"mp/data/loader"
+	"mp/data/pack"
 	"mp/internal/median"
 	"mp/ops/pixel"
 )
@@ -222,7 +225,7 @@ func benchLoader(ctx context.Context, e *cli.Env, o benchDataOptions) error {
 		}
 		rows = append(rows, row)
 	}
-	for _, name := range data.RecipeNames() {
+	for _, name := range augment.RecipeNames() {
 		row, err := o.loader(ctx, images, name)
 		if err != nil {
 			return err
@@ -279,7 +282,7 @@ func passes() []pass {
 }
 
 // pass measures one kind of gathering over images in random order.
-func (o benchDataOptions) pass(ctx context.Context, images data.Images, p pass) (Row, error) {
+func (o benchDataOptions) pass(ctx context.Context, images loader.Images, p pass) (Row, error) {
 	calls := max(1, o.images/benchBatch)
 	dst := make([]byte, benchBatch*p.spec.Bytes())
 	from := make([]byte, len(dst))
@@ -310,8 +313,8 @@ func (o benchDataOptions) pass(ctx context.Context, images data.Images, p pass) 
 }
 
 // loader measures a whole loader of one goroutine: drawing, gathering, handing over.
-func (o benchDataOptions) loader(ctx context.Context, images data.Images, name string) (Row, error) {
-	recipe, err := data.NewRecipe(name)
+func (o benchDataOptions) loader(ctx context.Context, images loader.Images, name string) (Row, error) {
+	recipe, err := augment.NewRecipe(name)
 	if err != nil {
 		return Row{}, err
 	}
@@ -319,7 +322,7 @@ func (o benchDataOptions) loader(ctx context.Context, images data.Images, name s
 	if err != nil {
 		return Row{}, err
 	}
-	l, err := data.NewLoader(data.LoaderConfig{Images: images, Sampler: s, Recipe: recipe, Epochs: math.MaxInt32, BFloat16: true, ChannelsLast: true, Workers: 1})
+	l, err := loader.New(loader.Config{Images: images, Sampler: s, Recipe: recipe, Epochs: math.MaxInt32, BFloat16: true, ChannelsLast: true, Workers: 1})
 	if err != nil {
 		return Row{}, err
 	}
@@ -342,7 +345,7 @@ func (o benchDataOptions) loader(ctx context.Context, images data.Images, name s
 }
 
 // records opens the pack, or makes records up.
-func (o benchDataOptions) records(ctx context.Context, e *cli.Env) (images data.Images, done func(), err error) {
+func (o benchDataOptions) records(ctx context.Context, e *cli.Env) (images loader.Images, done func(), err error) {
 	if o.dir != "" {
 		p, err := cli.ShowPack(ctx, e, o.dir, data.Split(o.split))
 		if err != nil {
@@ -363,9 +366,9 @@ func (o benchDataOptions) records(ctx context.Context, e *cli.Env) (images data.
 }
 
 // inMemory are images as records of 128 pixels a side: what a pass reads. A pack of other sides, or of JPEG files, has them made first.
-func (o benchDataOptions) inMemory(images data.Images) (data.Images, error) {
-	p, ok := images.(*data.Pack)
-	if !ok || p.Side() == pixel.Side && p.Encoding() == data.Pixels {
+func (o benchDataOptions) inMemory(images loader.Images) (loader.Images, error) {
+	p, ok := images.(*pack.Pack)
+	if !ok || p.Side() == pixel.Side && p.Encoding() == pack.Pixels {
 		return images, nil
 	}
 	var all madeUp

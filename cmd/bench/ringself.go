@@ -12,7 +12,7 @@ import (
 	"mp/allreduce"
 	"mp/allreduce/rpc"
 	"mp/cmd/cli"
-	"mp/internal/whole"
+	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/ops"
 )
@@ -84,7 +84,7 @@ func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave 
 		server.Stop()
 		<-served
 	}
-	if err = whole.Write(addressFile(spec.Dir, spec.Rank), []byte(listener.Addr().String()), 0o600); err != nil {
+	if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(listener.Addr().String()), 0o600); err != nil {
 		leave()
 		return nil, nil, err
 	}

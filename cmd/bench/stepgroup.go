@@ -14,6 +14,9 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/internal/median"
 	"mp/job"
 )
@@ -128,24 +131,24 @@ func benchGroup(ctx context.Context, e *cli.Env, o benchStepOptions) error {
 // paintImages packs made-up images, whole batches of them, for both sides to train on.
 func paintImages(ctx context.Context, dir string, batch int) error {
 	n := batch * max(8, (benchClasses+batch-1)/batch)
-	if err := data.Synth(ctx, data.SynthConfig{Dir: dir, Classes: benchClasses, Train: n, Val: 1, Seed: 1}); err != nil {
+	if err := synth.Generate(ctx, synth.Config{Dir: dir, Classes: benchClasses, Train: n, Val: 1, Seed: 1}); err != nil {
 		return err
 	}
-	root, err := data.OpenRoot(dir)
+	root, err := layout.OpenMiniPlaces(dir)
 	if err != nil {
 		return err
 	}
 	for _, split := range []data.Split{data.Train, data.Val} {
-		if err := data.WritePack(ctx, data.PackConfig{Root: root, Split: split, Path: data.PackPath(dir, split)}); err != nil {
+		if err := pack.Write(ctx, pack.Config{Root: root, Split: split, Path: pack.Path(dir, split)}); err != nil {
 			return err
 		}
 	}
-	pack, err := data.OpenPack(data.PackPath(dir, data.Train))
+	p, err := pack.Open(pack.Path(dir, data.Train))
 	if err != nil {
 		return err
 	}
-	defer pack.Close()
-	return os.WriteFile(filepath.Join(dir, recordsFile), pack.Records(), 0o644)
+	defer p.Close()
+	return os.WriteFile(filepath.Join(dir, recordsFile), p.Records(), 0o644)
 }
 
 // measureGroups returns the figures of each side. The order of sides turns round.

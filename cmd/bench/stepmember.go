@@ -10,7 +10,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
-	"mp/internal/whole"
+	"mp/data/pack"
+	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/model"
 	"mp/worker"
@@ -131,11 +132,11 @@ func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leav
 	if c.Spec, err = spec.job(); err != nil {
 		return nil, nil, err
 	}
-	if c.Train, err = data.OpenPack(data.PackPath(spec.Data, data.Train)); err != nil {
+	if c.Train, err = pack.Open(pack.Path(spec.Data, data.Train)); err != nil {
 		return nil, nil, err
 	}
 	open = append(open, c.Train.Close)
-	if c.Val, err = data.OpenPack(data.PackPath(spec.Data, data.Val)); err != nil {
+	if c.Val, err = pack.Open(pack.Path(spec.Data, data.Val)); err != nil {
 		return nil, nil, err
 	}
 	open = append(open, c.Val.Close)
@@ -149,7 +150,7 @@ func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leav
 	open = append(open, func() error { stepper.Close(); return nil })
 	addresses := []string{stepper.Address()}
 	if spec.Workers > 1 {
-		if err = whole.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), 0o600); err != nil {
+		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), 0o600); err != nil {
 			return nil, nil, fmt.Errorf("tell where rank %d is: %w", spec.Rank, err)
 		}
 		if addresses, err = peerAddresses(ctx, spec.Dir, spec.Workers); err != nil {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/protocol/mppb"
 )
@@ -39,7 +40,7 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Da
 	return Describe(trainPack, valPack, s.Data), nil
 }
 
-func Describe(trainPack, valPack *data.Pack, dir string) *mppb.Dataset {
+func Describe(trainPack, valPack *pack.Pack, dir string) *mppb.Dataset {
 	return &mppb.Dataset{
 		TrainSha256: fmt.Sprintf("%x", trainPack.Hash()), ValSha256: fmt.Sprintf("%x", valPack.Hash()),
 		TrainImages: uint32(trainPack.Len()), ValImages: uint32(valPack.Len()), Classes: uint32(len(trainPack.Classes())), Directory: dir,
@@ -63,7 +64,7 @@ func HoldFewer(s *job.Spec, images data.Labelled) (note string) {
 }
 
 // HeldOut are the training images that a run does not train on. The error says why it cannot train on the others.
-func HeldOut(s job.Spec, trainPack *data.Pack) ([]int32, error) {
+func HeldOut(s job.Spec, trainPack *pack.Pack) ([]int32, error) {
 	held, err := data.HoldOut(trainPack, s.AdvWatchImages)
 	if err != nil {
 		return nil, fmt.Errorf("--adv-watch-images: %w", err)

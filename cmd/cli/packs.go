@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"mp/data"
+	"mp/data/pack"
 	"mp/internal/plain"
 	"mp/job"
 )
@@ -41,10 +42,10 @@ func PacksFor(s job.Spec) (PackOptions, error) {
 }
 
 // PacksOfJob finds a job's images, resolves what its input specification leaves to them, and returns the packs that it trains on.
-func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (data.Packs, error) {
+func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (pack.Packs, error) {
 	o, err := PacksFor(*s)
 	if err != nil {
-		return data.Packs{}, err
+		return pack.Packs{}, err
 	}
 	packs, err := PacksOf(ctx, e, s.Data, o)
 	if err != nil {
@@ -68,12 +69,12 @@ func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (data.Packs, error) {
 }
 
 // OpenPack opens the pack of a split of dir with the default options; see OpenPackWith.
-func OpenPack(ctx context.Context, e *Env, dir string, split data.Split) (*data.Pack, error) {
+func OpenPack(ctx context.Context, e *Env, dir string, split data.Split) (*pack.Pack, error) {
 	return OpenPackWith(ctx, e, dir, split, PackOptions{})
 }
 
 // OpenPackWith opens the pack of a split of dir. What is missing, or older than its images, is packed first.
-func OpenPackWith(ctx context.Context, e *Env, dir string, split data.Split, o PackOptions) (*data.Pack, error) {
+func OpenPackWith(ctx context.Context, e *Env, dir string, split data.Split, o PackOptions) (*pack.Pack, error) {
 	packs, err := PacksOf(ctx, e, dir, o)
 	if err != nil {
 		return nil, err
@@ -82,7 +83,7 @@ func OpenPackWith(ctx context.Context, e *Env, dir string, split data.Split, o P
 }
 
 // OpenBoth opens the packs of training and validation images as OpenPackWith does.
-func OpenBoth(ctx context.Context, e *Env, dir string, o PackOptions) (train, val *data.Pack, err error) {
+func OpenBoth(ctx context.Context, e *Env, dir string, o PackOptions) (train, val *pack.Pack, err error) {
 	packs, err := PacksOf(ctx, e, dir, o)
 	if err != nil {
 		return nil, nil, err
@@ -91,8 +92,8 @@ func OpenBoth(ctx context.Context, e *Env, dir string, o PackOptions) (train, va
 }
 
 // PacksOf finds the images and packs of dir, and opens none.
-func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (data.Packs, error) {
-	p := data.Packs{
+func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (pack.Packs, error) {
+	p := pack.Packs{
 		Folders: PackFolders(dir), Wanted: o.Wanted, Store: o.Store, Anew: o.Anew, Keep: o.Keep, Workers: o.Jobs,
 		Begin: func(title string) (func(done, total int), func()) {
 			report, end := Follow(title, e.Progress)
@@ -104,7 +105,7 @@ func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (data.Packs
 		p.Folders = []string{o.Out}
 	}
 	var err error
-	if p.SkipBad, err = data.ParseSkipBad(cmp.Or(o.SkipBad, job.SkipBadShare)); err != nil {
+	if p.SkipBad, err = pack.ParseSkipBad(cmp.Or(o.SkipBad, job.SkipBadShare)); err != nil {
 		return p, fmt.Errorf("--skip-bad %w", err)
 	}
 	if err := p.Validate(); err != nil {

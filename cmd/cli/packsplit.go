@@ -8,11 +8,12 @@ import (
 	"time"
 
 	"mp/data"
+	"mp/data/pack"
 	"mp/metrics"
 )
 
 // PackSplit makes the pack of a split.
-func PackSplit(ctx context.Context, packs data.Packs, split data.Split) (PackRow, error) {
+func PackSplit(ctx context.Context, packs pack.Packs, split data.Split) (PackRow, error) {
 	start := time.Now()
 	p, err := packs.Open(ctx, split)
 	if err != nil {
@@ -51,9 +52,9 @@ func Counted(report func(done, total int64)) func(done, total int) {
 }
 
 // ShowPack opens a pack by its file or by the folder it belongs to.
-func ShowPack(ctx context.Context, e *Env, path string, split data.Split) (*data.Pack, error) {
+func ShowPack(ctx context.Context, e *Env, path string, split data.Split) (*pack.Pack, error) {
 	if strings.HasSuffix(path, ".pack") {
-		return data.OpenPack(path)
+		return pack.Open(path)
 	}
 	if !slices.Contains([]data.Split{data.Train, data.Val, data.Test}, split) {
 		return nil, fmt.Errorf("%w: --split %s: choose train, val or test", data.ErrData, split)

@@ -14,6 +14,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/archive"
+	"mp/data/layout"
+	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/internal/memory"
 )
@@ -216,7 +219,7 @@ func (m Machine) checkData(ctx context.Context) []finding {
 	}
 	var all []finding
 	for _, place := range places {
-		if root, err := data.OpenRoot(place); err == nil {
+		if root, err := layout.OpenMiniPlaces(place); err == nil {
 			all = append(all, describeRoot("MiniPlaces", root))
 		}
 		all = append(all, describePacks(place)...)
@@ -230,18 +233,18 @@ func (m Machine) checkData(ctx context.Context) []finding {
 
 // namedData is what any folder, archive or pack holds, as every command understands it.
 func namedData(ctx context.Context, path string) []finding {
-	if data.IsPack(path) {
+	if pack.IsPack(path) {
 		return []finding{describePack(path)}
 	}
 	var packs []finding
 	for _, folder := range cli.PackFolders(path) {
 		packs = append(packs, describePacks(folder)...)
 	}
-	root, err := data.OpenRootWith(ctx, path, data.RootOptions{ReadOnly: true})
+	root, err := layout.Open(ctx, path, layout.Options{ReadOnly: true})
 	switch {
 	case err == nil:
 		return append([]finding{describeRoot("images", root)}, packs...)
-	case errors.Is(err, data.ErrPacked):
+	case errors.Is(err, archive.ErrPacked):
 		return []finding{{Name: "images", Mark: markOK, Found: err.Error()}}
 	case len(packs) > 0: // they do without images
 		return packs
@@ -250,7 +253,7 @@ func namedData(ctx context.Context, path string) []finding {
 }
 
 // describeRoot counts the images of a folder.
-func describeRoot(name string, root *data.Root) finding {
+func describeRoot(name string, root *layout.Root) finding {
 	f := finding{Name: name, Mark: markOK, Found: root.Dir()}
 	counts := []string{fmt.Sprintf("%d classes", len(root.Classes()))}
 	for _, split := range root.Splits() {
@@ -270,7 +273,7 @@ func describeRoot(name string, root *data.Root) finding {
 func describePacks(folder string) []finding {
 	var all []finding
 	for _, split := range []data.Split{data.Train, data.Val, data.Test} {
-		for _, path := range data.PacksIn(folder, split) {
+		for _, path := range pack.List(folder, split) {
 			all = append(all, describePack(path))
 		}
 	}
@@ -280,13 +283,13 @@ func describePacks(folder string) []finding {
 // describePack says what a pack holds, without reading its images.
 func describePack(path string) finding {
 	f := finding{Name: "pack", Mark: markOK, Found: path}
-	pack, err := data.OpenPack(path)
+	p, err := pack.Open(path)
 	if err != nil {
 		f.Mark, f.Advice = markMissing, err.Error()
 		return f
 	}
-	defer pack.Close()
-	f.Found += fmt.Sprintf(": %d classes, %d %s, %d pixels a side", len(pack.Classes()), pack.Len(), pack.Split(), pack.Side())
+	defer p.Close()
+	f.Found += fmt.Sprintf(": %d classes, %d %s, %d pixels a side", len(p.Classes()), p.Len(), p.Split(), p.Side())
 	return f
 }
 

@@ -15,6 +15,9 @@ import (
 	"mp/cmd/cli"
 	"mp/cmd/doctor/devicecheck"
 	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/job"
 	"mp/ops"
 	"mp/worker"
@@ -122,20 +125,20 @@ func rankRow(ctx context.Context, word string) (devicecheck.Row, error) {
 		return row, fmt.Errorf("make a folder for images: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	if err := data.Synth(ctx, data.SynthConfig{Dir: dir, Classes: 4, Train: 48, Val: 4, Seed: 1}); err != nil {
+	if err := synth.Generate(ctx, synth.Config{Dir: dir, Classes: 4, Train: 48, Val: 4, Seed: 1}); err != nil {
 		return row, err
 	}
-	root, err := data.OpenRoot(dir)
+	root, err := layout.OpenMiniPlaces(dir)
 	if err != nil {
 		return row, err
 	}
-	var packs [2]*data.Pack
+	var packs [2]*pack.Pack
 	for i, split := range []data.Split{data.Train, data.Val} {
-		path := data.PackPath(dir, split)
-		if err := data.WritePack(ctx, data.PackConfig{Root: root, Split: split, Path: path}); err != nil {
+		path := pack.Path(dir, split)
+		if err := pack.Write(ctx, pack.Config{Root: root, Split: split, Path: path}); err != nil {
 			return row, err
 		}
-		if packs[i], err = data.OpenPack(path); err != nil {
+		if packs[i], err = pack.Open(path); err != nil {
 			return row, err
 		}
 		defer packs[i].Close()
@@ -156,7 +159,7 @@ func rankRow(ctx context.Context, word string) (devicecheck.Row, error) {
 }
 
 // rankWeights are the SHA-256 of the weights that each of several ranks on one device has after three steps.
-func rankWeights(ctx context.Context, word, dir string, size int, packs [2]*data.Pack) ([]string, error) {
+func rankWeights(ctx context.Context, word, dir string, size int, packs [2]*pack.Pack) ([]string, error) {
 	spec, err := job.Default(job.Spec{Model: job.ModelSceneNet})
 	if err != nil {
 		return nil, err

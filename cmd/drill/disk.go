@@ -17,6 +17,7 @@ import (
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/localcluster"
 	"mp/metrics"
@@ -229,7 +230,7 @@ func drillPack(ctx context.Context, r *drillRun) error {
 	if err := copyPacks(r.Data, spoiled); err != nil {
 		return err
 	}
-	if err := flipInFile(data.PackPath(spoiled, data.Train)); err != nil {
+	if err := flipInFile(pack.Path(spoiled, data.Train)); err != nil {
 		return err
 	}
 	if _, err := r.StartWorker(1); err != nil {
@@ -270,11 +271,11 @@ func copyPacks(from, to string) error {
 	for _, split := range []data.Split{data.Train, data.Val} {
 		found := false
 		for _, folder := range cli.PackFolders(from) {
-			path := data.PackPath(folder, split)
+			path := pack.Path(folder, split)
 			if !cli.Exists(path) {
 				continue
 			}
-			if err := copyFile(path, data.PackPath(to, split)); err != nil {
+			if err := copyFile(path, pack.Path(to, split)); err != nil {
 				return fmt.Errorf("copy pack %s: %w", path, err)
 			}
 			found = true

@@ -13,7 +13,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
-	"mp/data"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -58,11 +59,11 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, le
 	if t.data == "" {
 		t.data = filepath.Join(t.dir, "images")
 		if !cli.Exists(t.data) {
-			err = data.Synth(ctx, data.SynthConfig{Dir: t.data, Classes: 8, Train: 320, Val: 64, Seed: 1})
+			err = synth.Generate(ctx, synth.Config{Dir: t.data, Classes: 8, Train: 320, Val: 64, Seed: 1})
 		}
 	}
 	if err == nil {
-		var train, val *data.Pack
+		var train, val *pack.Pack
 		if train, val, err = cli.OpenBoth(ctx, e, t.data, cli.PackOptions{}); err == nil { // packs are made once, before workers race for it
 			err = errors.Join(train.Close(), val.Close())
 		}

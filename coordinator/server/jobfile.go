@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 
 	"mp/checkpoint"
-	"mp/internal/whole"
+	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/metrics"
 	"mp/protocol/mppb"
@@ -21,7 +21,7 @@ func WriteJob(dir string, s job.Spec) error {
 	if err != nil {
 		return err
 	}
-	return whole.Write(filepath.Join(dir, checkpoint.JobFile), text, 0o644)
+	return atomicfile.Write(filepath.Join(dir, checkpoint.JobFile), text, 0o644)
 }
 
 // jobFile keeps the specification of a cluster's job in its run: as it was handed in and, once the job has started, with what the coordinator
@@ -73,5 +73,5 @@ func (f *jobFile) write(j *mppb.Job) error {
 	if old != nil && j.Decided == "" && !f.open || bytes.Equal(old, text) { // it is as it was submitted
 		return nil
 	}
-	return whole.Write(path, text, 0o644)
+	return atomicfile.Write(path, text, 0o644)
 }

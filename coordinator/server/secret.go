@@ -5,8 +5,8 @@ import (
 	"os"
 	"path/filepath"
 
+	"mp/internal/atomicfile"
 	"mp/internal/shell"
-	"mp/internal/whole"
 	"mp/job"
 )
 
@@ -34,7 +34,7 @@ func WriteSecret(path, secret string) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
-	if err := whole.Write(path, []byte(secret), 0o600); err != nil {
+	if err := atomicfile.Write(path, []byte(secret), 0o600); err != nil {
 		return fmt.Errorf("store the cluster secret: %w", err)
 	}
 	return nil

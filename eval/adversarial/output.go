@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"mp/attack"
-	"mp/data"
+	"mp/data/preview"
 	"mp/eval"
 	"mp/internal/table"
 	"mp/report"
@@ -57,9 +57,9 @@ func (r *run) write(result *Result) error {
 }
 
 // sheet shows some images: clean, adversarial with 8 bits, and the amplified perturbation.
-func (r *run) sheet(row Row, p plan, o *outcome) data.Sheet {
+func (r *run) sheet(row Row, p plan, o *outcome) preview.Sheet {
 	s, size := r.session, row.Settings.Size
-	sheet := data.Sheet{
+	sheet := preview.Sheet{
 		Title: row.Attack + ", " + row.NormText() + " eps " + EpsText(row.Eps), Columns: 6,
 		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% as pictures of 8 bits. For each: the image with the predicted class, the attacked picture with its own, the change, amplified",
 			row.Images, row.Clean1, row.Top1, PercentText(row.Rounded)),
@@ -68,9 +68,9 @@ func (r *run) sheet(row Row, p plan, o *outcome) data.Sheet {
 		clean, adversarial := o.kept(k)
 		change := attack.NewChange(clean, adversarial)
 		sheet.Tiles = append(sheet.Tiles,
-			data.Tile{Pixels: clean, Side: size, Title: s.ClassName(int(o.labels[i])), Note: "says " + s.ClassName(o.Clean[i][0])},
-			data.Tile{Pixels: r.quantised(p, o, k), Side: size, Title: "says " + s.ClassName(o.Rounded[i]), Note: filepath.Base(s.Images[i].Name)},
-			data.Tile{Pixels: change.Difference, Side: size, Title: "change", Note: change.String()})
+			preview.Tile{Pixels: clean, Side: size, Title: s.ClassName(int(o.labels[i])), Note: "says " + s.ClassName(o.Clean[i][0])},
+			preview.Tile{Pixels: r.quantised(p, o, k), Side: size, Title: "says " + s.ClassName(o.Rounded[i]), Note: filepath.Base(s.Images[i].Name)},
+			preview.Tile{Pixels: change.Difference, Side: size, Title: "change", Note: change.String()})
 	}
 	return sheet
 }

@@ -5,7 +5,7 @@ import (
 	"path"
 	"path/filepath"
 
-	"mp/data"
+	"mp/data/preview"
 	"mp/eval"
 	"mp/explain"
 )
@@ -22,7 +22,7 @@ type sheetWriter struct {
 	dir     string
 	files   []string
 
-	tiles       []data.Tile
+	tiles       []preview.Tile
 	columns     int
 	first, last string // names of images
 	legend      string // which network is which, if there are two
@@ -41,7 +41,7 @@ func (w *sheetWriter) add(b eval.Batch, found []Explanation) error {
 		if class < 0 {
 			class = int(found[0].Predicted[i])
 		}
-		w.tiles = append(w.tiles, data.Tile{Pixels: b.Image(0, i), Side: s.Networks[0].View.Input.Size, Title: s.ClassName(class), Note: path.Base(image.Name)})
+		w.tiles = append(w.tiles, preview.Tile{Pixels: b.Image(0, i), Side: s.Networks[0].View.Input.Size, Title: s.ClassName(class), Note: path.Base(image.Name)})
 		for k, f := range found {
 			verdict := fmt.Sprintf("%.0f %%", 100*f.probability[i])
 			switch predicted := int(f.Predicted[i]); {
@@ -61,8 +61,8 @@ func (w *sheetWriter) add(b eval.Batch, found []Explanation) error {
 					note = "empty: " + why
 				}
 				w.tiles = append(w.tiles,
-					data.Tile{Pixels: explain.Heat(eval.Row(m.values, len(b.Images), i)), Side: size, Title: title, Note: note},
-					data.Tile{Pixels: m.Overlay(i, b.Image(k, i)), Side: size, Title: s.ClassName(int(f.explained[i])), Note: verdict})
+					preview.Tile{Pixels: explain.Heat(eval.Row(m.values, len(b.Images), i)), Side: size, Title: title, Note: note},
+					preview.Tile{Pixels: m.Overlay(i, b.Image(k, i)), Side: size, Title: s.ClassName(int(f.explained[i])), Note: verdict})
 			}
 		}
 		if len(w.tiles) >= w.columns*sheetRows {
@@ -80,7 +80,7 @@ func (w *sheetWriter) flush() error {
 		return nil
 	}
 	file := filepath.Join(w.dir, fmt.Sprintf("sheet-%03d.png", len(w.files)+1))
-	sheet := data.Sheet{
+	sheet := preview.Sheet{
 		Title: "What the network looks at", Columns: w.columns, Tiles: w.tiles,
 		Subtitle: fmt.Sprintf("%s to %s   ·   below an image the true class where it is known, below an overlay the explained one%s", w.first, w.last, w.legend),
 	}

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/whole"
+	"mp/internal/atomicfile"
 	"mp/protocol/mppb"
 )
 
@@ -91,7 +91,7 @@ func upload(ctx context.Context, control mppb.ControlClient, want *mppb.FileStat
 // Download brings a file of a run to this machine, whole and durable under the path to, or leaves nothing there. What
 // arrived before a break within one call is not sent again.
 func (c *Client) Download(ctx context.Context, name *mppb.FileName, to string) (*mppb.FileState, error) {
-	f, err := whole.New(to, 0o644)
+	f, err := atomicfile.New(to, 0o644)
 	if err != nil {
 		return nil, err
 	}

@@ -99,6 +99,9 @@ func checkImports(f source, report reporter) {
 		report(f, "is in a package without a rule: add a row to packageRules() that says what %s may import and why", f.pkg)
 		return
 	}
+	if rank(f.pkg) < 0 {
+		report(f, "is in a top-level folder that folders() does not list")
+	}
 	r := all[i]
 	for _, p := range f.imports {
 		inside, isInside := strings.CutPrefix(p, module+"/")
@@ -110,9 +113,11 @@ func checkImports(f source, report reporter) {
 			}
 		case isInside && slices.Contains(testOnly(), inside) && !slices.Contains(testOnly(), f.pkg):
 			report(f, "imports %s, which is for tests only", p)
-		case (inside == marker || inside == globber) && f.pkg != "" && f.pkg != marker:
+		case isInside && strings.HasPrefix(inside, "internal/") && f.pkg != "" && f.pkg != marker:
 		case isInside && !matches(r.inside, inside), !isInside && strings.Contains(first, ".") && !matches(r.outside, p):
 			report(f, "imports %s: %s", p, r.why)
+		case isInside && !slices.Contains(testOnly(), f.pkg) && rank(inside) > rank(f.pkg): // although its row allows it
+			report(f, "imports %s: %s", p, whyFolders)
 		}
 		for _, where := range []string{f.name, f.pkg} {
 			if slices.Contains(pure()[where], p) {
@@ -123,6 +128,12 @@ func checkImports(f source, report reporter) {
 			report(f, "imports %s: %s", p, whyOuter)
 		}
 	}
+}
+
+// rank is the position of a package's top-level folder in folders(), -1 if it is not listed.
+func rank(pkg string) int {
+	top, _, _ := strings.Cut(pkg, "/")
+	return slices.Index(folders(), top)
 }
 
 // matches says whether a path is in a list of paths and of patterns that end in "...".

@@ -11,31 +11,31 @@ type rule struct {
 	why     string   // printed when the rule is broken
 }
 
-// packageRules is the direction of imports: they point down only. Every package may import marker and globber, which no row names.
+// packageRules is the direction of imports: they point down only. Every package may import those in internal, which no row needs to name.
 func packageRules() []rule {
 	const torch = "github.com/wangkuiyi/gotorch/..."
 	return []rule{
 		{"", []string{"cmd"}, nil, "main.go only calls cmd: whatever decides anything must be testable in process"},
 		{"cmd", []string{"..."}, []string{"..."}, ""},
-		{"cmd/cli", []string{"coordinator/membership", "coordinator/server", "data", "internal/limits", "internal/plain", "internal/table", "job", "localcluster", "metrics", "ops/...", "protocol/..."},
+		{"cmd/cli", []string{"coordinator/membership", "coordinator/server", "data/...", "internal/limits", "internal/plain", "internal/table", "job", "localcluster", "metrics", "ops/...", "protocol/..."},
 			[]string{"github.com/dustin/go-humanize", "github.com/klauspost/cpuid/v2", "github.com/spf13/...", "golang.org/x/term"}, "commands share cli, so it must not import any of them"},
-		{"cmd/drill", []string{"checkpoint", "cmd/cli", "coordinator/membership", "coordinator/server", "data", "internal/median", "internal/port", "job", "localcluster", "metrics/...", "protocol/...", "worker"},
+		{"cmd/drill", []string{"checkpoint", "cmd/cli", "coordinator/membership", "coordinator/server", "data/...", "internal/median", "internal/port", "job", "localcluster", "metrics/...", "protocol/...", "worker"},
 			[]string{"github.com/spf13/cobra", "golang.org/x/sys/...", "google.golang.org/grpc/..."}, "a drill uses a cluster as people do: through its programs and its protocol"},
 		{"cmd/bench", []string{"..."}, []string{"..."}, ""},
 		{"cmd/verify", []string{"checkpoint", "cmd/cli", "internal/table", "job", "localcluster", "metrics", "report"}, []string{"github.com/spf13/cobra"},
 			"a run is computed again as anyone would do it, by mp train, and compared by its files"},
-		{"cmd/doctor", []string{"checkpoint", "cmd/cli", "coordinator/...", "data", "cmd/doctor/devicecheck", "internal/memory", "internal/plain", "job", "ops/...", "worker"},
+		{"cmd/doctor", []string{"checkpoint", "cmd/cli", "coordinator/...", "data/...", "cmd/doctor/devicecheck", "internal/memory", "internal/plain", "job", "ops/...", "worker"},
 			[]string{"github.com/spf13/cobra", "golang.org/x/sys/..."}, "doctor looks at a machine and changes nothing"},
 		{"localcluster", []string{"checkpoint", "coordinator/...", "internal/limits", "internal/shell", "job", "metrics", "protocol/..."}, nil,
 			"a local cluster starts its workers as processes, so that a crash costs one of them: it must not compute anything itself"},
 		{"job", []string{"data/input", "internal/plain", "internal/share", "internal/table", "internal/textfile"}, []string{"github.com/dustin/go-humanize", "github.com/goccy/go-yaml/..."},
 			"a job is only said here, so that whoever plans a run and whoever computes it share it without sharing anything else"},
-		{"worker", []string{"job", "model", "model/optim", "attack", "attack/training", "explain", "data", "allreduce/...", "checkpoint", "metrics", "protocol/...", "ops/...", "worker/errand", "worker/packs", "worker/train"},
+		{"worker", []string{"job", "model", "model/optim", "attack", "attack/training", "explain", "data/...", "allreduce/...", "checkpoint", "metrics", "protocol/...", "ops/...", "worker/errand", "worker/packs", "worker/train"},
 			[]string{torch, "golang.org/x/sync/...", "google.golang.org/grpc/...", "google.golang.org/protobuf/..."},
 			"a worker meets a coordinator in mppb only, and never knows how it was started"},
 		{"worker/train", []string{"attack/...", "allreduce", "checkpoint", "data/...", "explain", "internal/...", "job", "metrics", "model/...", "ops/..."},
 			[]string{torch, "golang.org/x/sync/..."}, "one replica on one device: it knows neither other workers nor the coordinator"},
-		{"worker/packs", []string{"data", "internal/badinput", "protocol/client", "protocol/mppb"}, []string{"golang.org/x/sync/...", "golang.org/x/sys/...", "google.golang.org/grpc/..."},
+		{"worker/packs", []string{"data", "data/pack", "internal/...", "protocol/client", "protocol/mppb"}, []string{"golang.org/x/sync/...", "golang.org/x/sys/...", "google.golang.org/grpc/..."},
 			"images travel before a worker trains: nothing of the training is needed for that"},
 		{"worker/errand", []string{"attack", "data/input", "job", "model/...", "protocol/...", "ops/..."}, []string{torch, "google.golang.org/grpc/...", "google.golang.org/protobuf/..."},
 			"an errand is a client's and a device's: it knows neither the training that goes on beside it nor who leads the cluster"},
@@ -44,7 +44,7 @@ func packageRules() []rule {
 		{"explain", []string{"internal/splitmix", "ops"}, []string{torch}, "an explanation sees a network through a small interface: logits, and a probe into the layers"},
 		{"attack", []string{"internal/splitmix", "ops"}, []string{torch}, "an attack sees a network through one method: logits of images"},
 		{"model/network", []string{"checkpoint", "data/input", "internal/plain", "job", "model", "ops"}, nil, "a trained network is the same for training, evaluation and workers, so it imports none of them"},
-		{"eval", []string{"checkpoint", "data/...", "eval/corruption", "eval/smoothing", "internal/plain", "internal/whole", "job", "metrics", "model/...", "ops/...", "report/...", "worker/errand", "worker/train"},
+		{"eval", []string{"checkpoint", "data/...", "eval/corruption", "eval/smoothing", "internal/plain", "internal/atomicfile", "job", "metrics", "model/...", "ops/...", "report/...", "worker/errand", "worker/train"},
 			[]string{torch, "golang.org/x/sync/..."}, "an evaluation gets its options and its terminal from a command, and scores logits as a validation does"},
 		{"eval/adversarial", []string{"attack", "checkpoint", "data/...", "eval", "internal/table", "job", "model/...", "ops", "report/...", "worker/errand"}, nil,
 			"attacks get networks and images from an eval.Session, and reach a cluster through worker/errand"},
@@ -62,9 +62,17 @@ func packageRules() []rule {
 		{"ops", []string{"ops/..."}, []string{torch}, "ops is the lowest package: below it is only C"},
 		{"ops/nvml", nil, nil, "the driver is asked without libtorch, so that doctor can on machines that cannot train"},
 		{"ops/pixel", nil, []string{"golang.org/x/image/..."}, "pixels are decoded and warped without libtorch, so that data needs none"},
-		{"data", []string{"data/input", "internal/fonts", "internal/memory", "internal/plain", "internal/share", "internal/splitmix", "internal/textfile", "ops/pixel"},
-			[]string{"github.com/klauspost/compress/...", "github.com/ulikunitz/xz", "golang.org/x/image/...", "golang.org/x/sync/...", "golang.org/x/sys/...", "golang.org/x/text/..."},
-			"data must not need libtorch: decoding and packing work on machines that cannot train"},
+		{"data", []string{"data/input", "internal/plain", "internal/splitmix"}, []string{"golang.org/x/sync/..."}, "its subpackages share it, so it imports none of them"},
+		{"data/archive", []string{"data", "internal/..."}, []string{"github.com/klauspost/compress/...", "github.com/ulikunitz/xz", "golang.org/x/sys/...", "golang.org/x/text/..."},
+			"unpacking does not depend on how a dataset is laid out"},
+		{"data/layout", []string{"data", "data/archive", "data/input", "internal/...", "ops/pixel"}, []string{"golang.org/x/..."}, "finding images and labels does not depend on how they are stored for training"},
+		{"data/augment", []string{"data", "data/input", "ops/pixel"}, nil, "a transform is a function of the seed and the sample, wherever the image is stored"},
+		{"data/pack", []string{"data", "data/augment", "data/input", "data/layout", "internal/...", "ops/pixel"}, []string{"golang.org/x/sync/...", "golang.org/x/sys/..."},
+			"packing must not need libtorch: it works on machines that cannot train"},
+		{"data/loader", []string{"data", "data/augment", "data/input", "ops/pixel"}, []string{"golang.org/x/sys/..."}, "a loader reads images through an interface, and fills plain memory"},
+		{"data/preview", []string{"data", "data/augment", "data/pack", "internal/...", "ops/pixel"}, []string{"golang.org/x/image/..."}, "a preview must not need libtorch"},
+		{"data/synth", []string{"data", "internal/..."}, []string{"golang.org/x/sync/..."}, "it writes ordinary image files, which are then read like any others"},
+		{"data/datatest", []string{"data", "test/shared"}, nil, "the tests of data's subpackages import it, so it imports none of them"},
 		{"data/input", nil, nil, "jobs, checkpoints and loaders share the input specification, so it imports none of them"},
 		{"allreduce", nil, nil, "a sum knows nothing of what is summed"},
 		{"allreduce/rpc", []string{"allreduce"}, []string{"google.golang.org/grpc/...", "golang.org/x/sys/..."}, "a mechanism knows its interface and nothing above it; frames are bytes of its own"},
@@ -73,7 +81,7 @@ func packageRules() []rule {
 		{"checkpoint", []string{"data/input"}, nil, "checkpoints are plain bytes: whoever cannot load libtorch can still read them, and whoever writes into a run's directory takes its names from here"},
 		{"checkpoint/s3", nil, []string{"github.com/minio/minio-go/v7/...", "golang.org/x/sync/..."}, "a mechanism stores bytes under keys: what they mean is checkpoint's, and where credentials come from is cmd's"},
 		{"checkpoint/storetest", []string{"checkpoint"}, nil, "the conformance suite knows the interface only, so that it fits every store"},
-		{"metrics", []string{"checkpoint", "internal/plain", "internal/whole"}, []string{"github.com/dustin/go-humanize", "github.com/schollz/progressbar/v3", "golang.org/x/term"},
+		{"metrics", []string{"checkpoint", "internal/plain", "internal/atomicfile"}, []string{"github.com/dustin/go-humanize", "github.com/schollz/progressbar/v3", "golang.org/x/term"},
 			"metrics carries what others tell it and decides nothing about a run"},
 		{"metrics/prometheus", []string{"metrics"}, []string{"github.com/prometheus/client_golang/..."}, "numbers for Prometheus are made of events and facts that others tell"},
 		{"metrics/tensorboard", []string{"metrics"}, []string{"google.golang.org/protobuf/..."}, "files for TensorBoard are made of events, without TensorFlow"},
@@ -87,11 +95,11 @@ func packageRules() []rule {
 		{"deploy", nil, []string{"sigs.k8s.io/kustomize/...", "sigs.k8s.io/yaml"},
 			"manifests are about processes, flags and exit codes: whoever renders them needs nothing of what runs"},
 		{"protocol/mppb", nil, []string{"google.golang.org/grpc/...", "google.golang.org/protobuf/..."}, "coordinators, workers and clients share the messages, so they import none of them"},
-		{"protocol/client", []string{"internal/plain", "internal/whole", "job", "protocol/localuser", "protocol/mppb", "protocol/trust"}, []string{"google.golang.org/grpc/...", "google.golang.org/protobuf/..."}, "workers, coordinators and commands share the client, so it imports none of them"},
+		{"protocol/client", []string{"internal/plain", "internal/atomicfile", "job", "protocol/localuser", "protocol/mppb", "protocol/trust"}, []string{"google.golang.org/grpc/...", "google.golang.org/protobuf/..."}, "workers, coordinators and commands share the client, so it imports none of them"},
 		{"protocol/localuser", nil, nil, "the system is asked, and nothing else is needed to know a user"},
 		{"protocol/health", []string{"job", "protocol/client", "protocol/trust"}, nil, "every process answers whoever supervises it in the same way, whatever it does"},
 		{"coordinator/files", []string{"checkpoint"}, nil, "it keeps files whole and durable, whatever they mean and whoever sends them"},
-		{"coordinator/server", []string{"checkpoint/...", "coordinator/...", "internal/shell", "internal/whole", "job", "metrics/...", "protocol/...", "web"}, nil,
+		{"coordinator/server", []string{"checkpoint/...", "coordinator/...", "internal/shell", "internal/atomicfile", "job", "metrics/...", "protocol/...", "web"}, nil,
 			"one coordinator process: what its flags say reaches it in its Config, and it needs no libtorch"},
 		{"coordinator/server/servertest", []string{"coordinator", "coordinator/server"}, nil, "it configures a coordinator and nothing else"},
 		{"coordinator", []string{"coordinator/files", "coordinator/membership", "internal/plain", "metrics", "protocol/..."},
@@ -113,10 +121,11 @@ func packageRules() []rule {
 		{"internal/textfile", nil, []string{"golang.org/x/text/..."}, "what a text says is its reader's"},
 		{"internal/table", []string{"internal/plain"}, nil, "a table is of text"},
 		{"internal/splitmix", nil, nil, "stored runs depend on its bits, and on nothing else"},
-		{"internal/whole", nil, []string{"github.com/google/renameio/v2"}, "what is in a file is its writer's"},
+		{"internal/atomicfile", nil, []string{"github.com/google/renameio/v2", "golang.org/x/sys/..."}, "it replaces files, whatever their content"},
+		{"internal/transfer", []string{"internal/atomicfile"}, []string{"golang.org/x/sys/..."}, "it receives bytes, whatever they mean and however they travel"},
 		{"test/testcluster", []string{"..."}, []string{"..."}, ""},
 		{"test/testutil", []string{"internal/port", "metrics"}, nil, "tests of most packages import it, so it imports next to none"},
-		{"test/testjob", []string{"data", "job", "ops/pixel"}, nil, "the tests of workers import it, so it imports no worker"},
+		{"test/testjob", []string{"data/...", "job", "ops/pixel"}, nil, "the tests of workers import it, so it imports no worker"},
 		{"test/archtest", nil, nil, "nothing depends on the rules"},
 		{"test/browser", nil, []string{"github.com/chromedp/..."}, "tests look at any page with it, so it knows none"},
 		{"test/shared", nil, nil, "it finds test material and nothing else"},
@@ -124,6 +133,14 @@ func packageRules() []rule {
 		{"test/processors", nil, nil, "it runs the tests of any package again, so it knows none"},
 	}
 }
+
+// folders is the order of the top-level folders, lowest first. A package may import only its own folder and those before it.
+func folders() []string {
+	return []string{"internal", "docs", "python", "deploy", "scripts", "allreduce", "ops", "data", "job", "checkpoint", "metrics", "protocol",
+		"model", "attack", "explain", "web", "report", "coordinator", "localcluster", "worker", "eval", "cmd", "test", ""}
+}
+
+const whyFolders = "no import points upward in folders(): move what is shared down, or pass it in"
 
 // cgo are the packages that may import "C".
 func cgo() []string { return []string{"ops", "ops/nvml", "ops/pixel"} }
@@ -151,7 +168,7 @@ func outerNames() []string {
 // testOnly are packages that no code outside tests may import; they may read the environment.
 func testOnly() []string {
 	return []string{"test/testcluster", "test/testutil", "test/testjob", "coordinator/server/servertest",
-		"test/pretendgpu", "test/processors", "test/shared", "test/browser", "test/archtest", "allreduce/allreducetest", "checkpoint/storetest", "metrics/metricstest", "model/modeltest", "attack/attacktest"}
+		"test/pretendgpu", "test/processors", "test/shared", "test/browser", "test/archtest", "allreduce/allreducetest", "checkpoint/storetest", "metrics/metricstest", "model/modeltest", "attack/attacktest", "data/datatest"}
 }
 
 // pure lists files, and packages by their folder, that compute and nothing else, with what they may not import.
@@ -160,16 +177,8 @@ func pure() map[string][]string {
 	return map[string][]string{
 		"worker/errand/deal.go":   world,
 		"model/optim/schedule.go": world,
-		"data/sampler.go":         world,
-		"data/balanced.go":        world,
-		"data/holdout.go":         world,
-		"data/rand.go":            world,
-		"data/recipe.go":          world,
-		"data/augmentmix.go":      world,
-		"data/augmentcourse.go":   world,
-		"data/augmentmodern.go":   world,
-		"data/augmentcolour.go":   world,
-		"data/augmentgeometry.go": world,
+		"data":                    world,
+		"data/augment":            world,
 		"coordinator/membership":  {"os", "os/exec", "net", "net/http", "syscall", "io/ioutil", "path/filepath", "crypto/rand", "math/rand", "math/rand/v2", "log", "log/slog", "sync"},
 		"job":                     {"os", "os/exec", "net", "net/http", "syscall", "io/ioutil", "path/filepath"},
 	}

@@ -9,6 +9,8 @@ import (
 	"testing/fstest"
 
 	"mp/data"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/test/testjob"
 )
 
@@ -22,7 +24,7 @@ var images = sync.OnceValues(func() (fs.FS, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if err := testjob.WriteImages(context.Background(), data.SynthConfig{Dir: dir, Classes: 4, Train: trainImages, Val: 24, Seed: 1}); err != nil {
+	if err := testjob.WriteImages(context.Background(), synth.Config{Dir: dir, Classes: 4, Train: trainImages, Val: 24, Seed: 1}); err != nil {
 		return nil, err
 	}
 	files := fstest.MapFS{}
@@ -52,8 +54,8 @@ func (k *Cluster) paint() {
 	if err := os.CopyFS(dir, all); err != nil {
 		k.t.Fatal(err)
 	}
-	open := func(split data.Split) *data.Pack {
-		p, err := data.OpenPack(data.PackPath(dir, split))
+	open := func(split data.Split) *pack.Pack {
+		p, err := pack.Open(pack.Path(dir, split))
 		if err != nil {
 			k.t.Fatal(err)
 		}

@@ -22,7 +22,7 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/membership"
-	"mp/data"
+	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
 	"mp/ops"
@@ -63,8 +63,8 @@ type Cluster struct {
 	t      testing.TB
 	config Config
 	dir    string
-	train  *data.Pack
-	val    *data.Pack
+	train  *pack.Pack
+	val    *pack.Pack
 	nodes  []*node
 	client *client.Client
 
@@ -259,7 +259,7 @@ func (k *Cluster) Client() *client.Client { return k.client }
 func (k *Cluster) Images() string { return filepath.Dir(k.train.Path()) }
 
 // Val are the images that the workers validate on.
-func (k *Cluster) Val() *data.Pack { return k.val }
+func (k *Cluster) Val() *pack.Pack { return k.val }
 
 // Workers waits until n workers belong to the cluster.
 func (k *Cluster) Workers(n int) {

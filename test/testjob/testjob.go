@@ -8,20 +8,23 @@ import (
 	"testing"
 
 	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/job"
 )
 
 // WriteImages writes a synthetic data set and its packs of training and validation images into c.Dir.
-func WriteImages(ctx context.Context, c data.SynthConfig) error {
-	if err := data.Synth(ctx, c); err != nil {
+func WriteImages(ctx context.Context, c synth.Config) error {
+	if err := synth.Generate(ctx, c); err != nil {
 		return err
 	}
-	root, err := data.OpenRoot(c.Dir)
+	root, err := layout.OpenMiniPlaces(c.Dir)
 	if err != nil {
 		return err
 	}
 	for _, split := range []data.Split{data.Train, data.Val} {
-		if err := data.WritePack(ctx, data.PackConfig{Root: root, Split: split, Path: data.PackPath(c.Dir, split)}); err != nil {
+		if err := pack.Write(ctx, pack.Config{Root: root, Split: split, Path: pack.Path(c.Dir, split)}); err != nil {
 			return err
 		}
 	}
@@ -29,7 +32,7 @@ func WriteImages(ctx context.Context, c data.SynthConfig) error {
 }
 
 // Packs are the images of training and of validation.
-type Packs [2]*data.Pack
+type Packs [2]*pack.Pack
 
 // ValImages is the number of validation images of Images.
 const ValImages = 6
@@ -52,11 +55,11 @@ var images = sync.OnceValues(func() (p Packs, err error) {
 		return p, err
 	}
 	defer os.RemoveAll(dir)
-	if err := WriteImages(context.Background(), data.SynthConfig{Dir: dir, Classes: 4, Train: 45, Val: ValImages, Seed: 1}); err != nil {
+	if err := WriteImages(context.Background(), synth.Config{Dir: dir, Classes: 4, Train: 45, Val: ValImages, Seed: 1}); err != nil {
 		return p, err
 	}
 	for i, split := range []data.Split{data.Train, data.Val} {
-		if p[i], err = data.OpenPack(data.PackPath(dir, split)); err != nil {
+		if p[i], err = pack.Open(pack.Path(dir, split)); err != nil {
 			return p, err
 		}
 	}

@@ -61,7 +61,7 @@ func NewCrowd(c CrowdConfig) (*Crowd, error) {
 		Protocol: mppb.Protocol, Version: c.Version, Threads: uint32(c.Threads), Precision: c.Precision,
 	}}
 	for _, n := range c.Networks {
-		p, err := pack(n)
+		p, err := newParcel(n)
 		if err != nil {
 			return nil, err
 		}

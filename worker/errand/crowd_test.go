@@ -19,6 +19,8 @@ import (
 	"mp/attack"
 	"mp/data"
 	"mp/data/input"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/job"
 	"mp/model"
 	"mp/model/network"
@@ -32,7 +34,7 @@ import (
 // stage is what a test has: images, a network, and a cluster that says who its workers are.
 type stage struct {
 	t        *testing.T
-	val      *data.Pack
+	val      *pack.Pack
 	networks []network.Network
 	client   *client.Client
 	workers  atomic.Pointer[[]*mppb.WorkerInfo]
@@ -57,18 +59,18 @@ func newStage(t *testing.T) *stage {
 }
 
 // paint makes images and opens those to train on.
-func paint(t *testing.T, seed uint64) *data.Pack {
+func paint(t *testing.T, seed uint64) *pack.Pack {
 	t.Helper()
 	dir := t.TempDir()
-	if err := testjob.WriteImages(t.Context(), data.SynthConfig{Dir: dir, Classes: 4, Train: 4, Val: 5, Seed: seed}); err != nil {
+	if err := testjob.WriteImages(t.Context(), synth.Config{Dir: dir, Classes: 4, Train: 4, Val: 5, Seed: seed}); err != nil {
 		t.Fatal(err)
 	}
 	return open(t, dir, data.Val)
 }
 
-func open(t *testing.T, dir string, split data.Split) *data.Pack {
+func open(t *testing.T, dir string, split data.Split) *pack.Pack {
 	t.Helper()
-	p, err := data.OpenPack(data.PackPath(dir, split))
+	p, err := pack.Open(pack.Path(dir, split))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -474,7 +476,7 @@ func TestNetworksTravelOnce(t *testing.T) {
 			t.Errorf("errand %d brought %d networks, want %d; %v", i, asked.Load(), want, err)
 		}
 	}
-	p, err := pack(s.networks[0])
+	p, err := newParcel(s.networks[0])
 	if err != nil {
 		t.Fatal(err)
 	}

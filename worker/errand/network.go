@@ -62,7 +62,7 @@ type parcel struct {
 	text []byte
 }
 
-func pack(n network.Network) (parcel, error) {
+func newParcel(n network.Network) (parcel, error) {
 	text, err := encode(n)
 	if err != nil {
 		return parcel{}, err

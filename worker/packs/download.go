@@ -10,6 +10,9 @@ import (
 	"time"
 
 	"mp/data"
+	"mp/data/pack"
+	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 	"mp/protocol/mppb"
 )
 
@@ -47,11 +50,11 @@ func (d *download) run(ctx context.Context, path string) error {
 		if d.there(path) {
 			return nil
 		}
-		a, err := data.OpenArrival(path, int64(d.file.Size), [sha256.Size]byte(d.file.HeadSha256))
+		a, err := transfer.OpenArrival(path, int64(d.file.Size), [sha256.Size]byte(d.file.HeadSha256))
 		if err == nil {
 			return d.take(ctx, a)
 		}
-		if !data.IsBusy(err) { // another worker of this machine fetches the same
+		if !errors.Is(err, atomicfile.ErrBusy) { // another worker of this machine fetches the same
 			return err
 		}
 		select {
@@ -64,7 +67,7 @@ func (d *download) run(ctx context.Context, path string) error {
 
 // there says whether an earlier call, or another worker, has brought the pack.
 func (d *download) there(path string) bool {
-	p, err := data.OpenPack(path)
+	p, err := pack.Open(path)
 	if err != nil {
 		return false
 	}
@@ -72,7 +75,7 @@ func (d *download) there(path string) bool {
 	return p.HeadSum() == [sha256.Size]byte(d.file.HeadSha256)
 }
 
-func (d *download) take(ctx context.Context, a *data.Arrival) error {
+func (d *download) take(ctx context.Context, a *transfer.Arrival) error {
 	d.missing, d.here, d.arrival = a.Missing(), int64(d.file.Size), time.Now()
 	for _, i := range d.missing {
 		from, to := a.Bounds(i)
@@ -83,7 +86,7 @@ func (d *download) take(ctx context.Context, a *data.Arrival) error {
 		return fmt.Errorf("%w; what has arrived is kept, the same command goes on from there", err)
 	}
 	return a.Complete(func(part string) error {
-		p, err := data.OpenPack(part)
+		p, err := pack.Open(part)
 		if err != nil {
 			return err
 		}
@@ -96,7 +99,7 @@ func (d *download) take(ctx context.Context, a *data.Arrival) error {
 }
 
 // gather has several sources send pieces until none is missing. A store comes before peers, which have other work.
-func (d *download) gather(ctx context.Context, a *data.Arrival) error {
+func (d *download) gather(ctx context.Context, a *transfer.Arrival) error {
 	ctx, fail := context.WithCancelCause(ctx)
 	var all sync.WaitGroup
 	defer all.Wait()
@@ -163,14 +166,14 @@ func (d *download) willing(s source) bool {
 }
 
 // from takes pieces from one source until none is left to ask for or it fails. The error is one of this machine's disk.
-func (d *download) from(ctx context.Context, s source, a *data.Arrival) error {
+func (d *download) from(ctx context.Context, s source, a *transfer.Arrival) error {
 	read, end, err := s.open()
 	if err != nil {
 		d.rest(s, err)
 		return nil
 	}
 	defer end()
-	room := make([]byte, data.ArrivalPiece)
+	room := make([]byte, transfer.ArrivalPiece)
 	for ctx.Err() == nil {
 		piece, ok := d.next()
 		if !ok {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mp/data"
+	"mp/data/pack"
 	"mp/protocol/mppb"
 )
 
@@ -55,7 +56,7 @@ func Fetch(ctx context.Context, c Config) (folder string, release func(), err er
 	}
 	for _, split := range Splits {
 		d.split, d.file, d.resting = split, offer.files[split], map[string]time.Time{}
-		if err := d.run(ctx, data.PackPathOf(folder, split, int(d.file.Side))); err != nil {
+		if err := d.run(ctx, pack.PathOf(folder, split, int(d.file.Side))); err != nil {
 			release()
 			return "", nil, fmt.Errorf("fetch %s images: %w", split, err)
 		}

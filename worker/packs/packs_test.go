@@ -16,7 +16,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
-	"mp/data"
+	"mp/data/pack"
+	"mp/data/synth"
 	"mp/protocol/mppb"
 	"mp/test/testjob"
 )
@@ -82,15 +83,15 @@ func (c cluster) connect(address string) (*grpc.ClientConn, error) {
 }
 
 // paint makes packs of images, of which that of train has three pieces.
-func paint(t *testing.T, seed uint64) []*data.Pack {
+func paint(t *testing.T, seed uint64) []*pack.Pack {
 	t.Helper()
 	dir := t.TempDir()
-	if err := testjob.WriteImages(t.Context(), data.SynthConfig{Dir: dir, Classes: 4, Train: 400, Val: 4, Seed: seed}); err != nil {
+	if err := testjob.WriteImages(t.Context(), synth.Config{Dir: dir, Classes: 4, Train: 400, Val: 4, Seed: seed}); err != nil {
 		t.Fatal(err)
 	}
-	var all []*data.Pack
+	var all []*pack.Pack
 	for _, split := range Splits {
-		p, err := data.OpenPack(data.PackPath(dir, split))
+		p, err := pack.Open(pack.Path(dir, split))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -101,10 +102,10 @@ func paint(t *testing.T, seed uint64) []*data.Pack {
 }
 
 // fetched checks that a folder has these packs.
-func fetched(t *testing.T, folder string, want []*data.Pack) {
+func fetched(t *testing.T, folder string, want []*pack.Pack) {
 	t.Helper()
 	for _, w := range want {
-		p, err := data.OpenPack(data.PackPath(folder, w.Split()))
+		p, err := pack.Open(pack.Path(folder, w.Split()))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -197,7 +198,7 @@ func TestACacheKeepsItsLimit(t *testing.T) {
 	t.Parallel()
 	first, second := paint(t, 4), paint(t, 5)
 	size := first[0].Size() + first[1].Size()
-	fetch := func(images []*data.Pack, cache *Cache) (string, func(), error) {
+	fetch := func(images []*pack.Pack, cache *Cache) (string, func(), error) {
 		c := cluster{}
 		c.add(t, "one", NewServer(images...))
 		return Fetch(t.Context(), c.config(cache))

@@ -9,7 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/data"
+	"mp/data/pack"
+	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -17,7 +18,7 @@ import (
 // Server gives packs to workers.
 type Server struct {
 	mppb.UnimplementedImagesServer
-	packs []*data.Pack
+	packs []*pack.Pack
 	busy  chan struct{}
 }
 
@@ -25,7 +26,7 @@ type Server struct {
 const atOnce = 2
 
 // NewServer serves packs, which must stay open as long as it is asked.
-func NewServer(all ...*data.Pack) *Server {
+func NewServer(all ...*pack.Pack) *Server {
 	return &Server{packs: all, busy: make(chan struct{}, atOnce)}
 }
 
@@ -38,8 +39,8 @@ func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.Pa
 	if err := to.Send(&mppb.PackPart{File: describe(p)}); err != nil || r.Bytes == 0 {
 		return err
 	}
-	if r.From > uint64(p.Size()) || r.Bytes > uint64(p.Size())-r.From || r.Bytes > data.ArrivalPiece {
-		return status.Errorf(codes.InvalidArgument, "%d bytes from %d on, of %d: ask for %d at most", r.Bytes, r.From, p.Size(), data.ArrivalPiece)
+	if r.From > uint64(p.Size()) || r.Bytes > uint64(p.Size())-r.From || r.Bytes > transfer.ArrivalPiece {
+		return status.Errorf(codes.InvalidArgument, "%d bytes from %d on, of %d: ask for %d at most", r.Bytes, r.From, p.Size(), transfer.ArrivalPiece)
 	}
 	select {
 	case s.busy <- struct{}{}:
@@ -60,7 +61,7 @@ func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.Pa
 	return nil
 }
 
-func (s *Server) find(r *mppb.PackRequest) *data.Pack {
+func (s *Server) find(r *mppb.PackRequest) *pack.Pack {
 	for _, p := range s.packs {
 		if head := p.HeadSum(); string(p.Split()) == r.Split && (len(r.HeadSha256) == 0 || string(r.HeadSha256) == string(head[:])) {
 			return p
@@ -69,7 +70,7 @@ func (s *Server) find(r *mppb.PackRequest) *data.Pack {
 	return nil
 }
 
-func describe(p *data.Pack) *mppb.PackFile {
+func describe(p *pack.Pack) *mppb.PackFile {
 	hash, head := p.Hash(), p.HeadSum()
 	return &mppb.PackFile{Sha256: hash[:], HeadSha256: head[:], Size: uint64(p.Size()), Images: uint32(p.Len()), Side: uint32(p.Side())}
 }

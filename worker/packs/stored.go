@@ -16,6 +16,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mp/data"
+	"mp/data/pack"
+	"mp/internal/transfer"
 	"mp/protocol/mppb"
 )
 
@@ -40,7 +42,7 @@ type index struct {
 	Packs   map[data.Split]storedPack `json:"packs"`
 }
 
-// storedPack is a mppb.PackFile with the names of its pieces, each but the last of data.ArrivalPiece bytes.
+// storedPack is a mppb.PackFile with the names of its pieces, each but the last of transfer.ArrivalPiece bytes.
 type storedPack struct {
 	SHA256     []byte   `json:"sha256"`
 	HeadSHA256 []byte   `json:"head_sha256"`
@@ -53,7 +55,9 @@ func (p storedPack) file() *mppb.PackFile {
 	return &mppb.PackFile{Sha256: p.SHA256, HeadSha256: p.HeadSHA256, Size: p.Size, Side: p.Side}
 }
 
-func piecesOf(size uint64) int { return int((size + data.ArrivalPiece - 1) / data.ArrivalPiece) }
+func piecesOf(size uint64) int {
+	return int((size + transfer.ArrivalPiece - 1) / transfer.ArrivalPiece)
+}
 
 func nameOf(piece []byte) string {
 	sum := sha256.Sum256(piece)
@@ -63,7 +67,7 @@ func nameOf(piece []byte) string {
 func keyOf(name string) string { return piecesFolder + "/" + name }
 
 // Push brings packs to a store, in place of the images that it has, and returns how many bytes it had to send.
-func Push(ctx context.Context, to Store, all []*data.Pack, progress func(done, total int64)) (sent int64, err error) {
+func Push(ctx context.Context, to Store, all []*pack.Pack, progress func(done, total int64)) (sent int64, err error) {
 	there, err := to.List(ctx, piecesFolder)
 	if err != nil {
 		return 0, err
@@ -85,8 +89,8 @@ func Push(ctx context.Context, to Store, all []*data.Pack, progress func(done, t
 				if err := sending.Err(); err != nil {
 					return err
 				}
-				from := int64(i) * data.ArrivalPiece
-				size := min(data.ArrivalPiece, p.Size()-from)
+				from := int64(i) * transfer.ArrivalPiece
+				size := min(transfer.ArrivalPiece, p.Size()-from)
 				piece := make([]byte, size)
 				if _, err := p.File().ReadAt(piece, from); err != nil {
 					return fmt.Errorf("read %s: %w", p.Path(), err)
@@ -174,7 +178,7 @@ func (s *Stored) sources() (all []source) {
 }
 
 func (s *Stored) read(ctx context.Context, request *mppb.PackRequest, into []byte) error {
-	name := s.index.Packs[data.Split(request.Split)].Pieces[request.From/data.ArrivalPiece]
+	name := s.index.Packs[data.Split(request.Split)].Pieces[request.From/transfer.ArrivalPiece]
 	r, err := s.store.Get(ctx, keyOf(name))
 	if err != nil {
 		return err

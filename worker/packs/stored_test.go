@@ -11,6 +11,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/data"
+	"mp/internal/transfer"
 )
 
 func TestImagesComeFromAStore(t *testing.T) {
@@ -32,7 +33,7 @@ func TestImagesComeFromAStore(t *testing.T) {
 	if err := os.Remove(second); err != nil {
 		t.Fatal(err)
 	}
-	push(data.ArrivalPiece)
+	push(transfer.ArrivalPiece)
 	fetch := func(c Config) {
 		t.Helper()
 		c.Stored = stored
@@ -47,7 +48,7 @@ func TestImagesComeFromAStore(t *testing.T) {
 	alone.Peers = func(ctx context.Context) ([]Peer, error) { <-ctx.Done(); return nil, ctx.Err() } // no coordinator leads
 	fetch(alone)
 
-	if err := os.WriteFile(second, make([]byte, data.ArrivalPiece), 0o644); err != nil {
+	if err := os.WriteFile(second, make([]byte, transfer.ArrivalPiece), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	c := cluster{}

@@ -11,6 +11,7 @@ import (
 	"mp/attack"
 	"mp/attack/training"
 	"mp/data"
+	"mp/data/loader"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
@@ -74,7 +75,7 @@ func (a *adversary) regime() regime {
 func (g regime) isFree() bool { return g.way != nil && g.way.Strategy == training.Free }
 
 // pack returns the inputs of a shard's attack, for unpack; nothing if there is none.
-func (a *adversary) pack(b *data.Batch) ([]byte, error) {
+func (a *adversary) pack(b *loader.Batch) ([]byte, error) {
 	switch g := a.regime(); {
 	case g.isFree():
 		return a.packFree(b), nil
@@ -144,7 +145,7 @@ func (a *adversary) learn(s *ops.Scope, in inputs, attacked torch.Tensor) forwar
 }
 
 // CleanRows are the images of a batch that stay as they are, chosen by their own keys.
-func (a *adversary) CleanRows(b *data.Batch) (clean, attacked []int) {
+func (a *adversary) CleanRows(b *loader.Batch) (clean, attacked []int) {
 	for i, key := range b.Keys {
 		if share := a.r.Spec.AdvClean; share > 0 && data.NewRand(key, keyClean).Float64() < share {
 			clean = append(clean, i)

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"mp/data"
+	"mp/data/loader"
 	"mp/job"
 )
 
@@ -32,7 +33,7 @@ func (r *Replica) sample() (err error) {
 // the whole step, what torch.nn.CrossEntropyLoss(weight=...) computes of the whole batch: with labels it divides by the sum of
 // their weights, and with the distributions of mixed images by the number of images. So a shard needs the labels of all others, and
 // only those. Label smoothing is in the targets too, and not for the loss to do again: see smoothing.
-func (r *Replica) weigh(b *data.Batch) {
+func (r *Replica) weigh(b *loader.Batch) {
 	if r.classWeights == nil || len(b.IDs) == 0 {
 		return
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"math"
 
-	"mp/data"
+	"mp/data/loader"
 	"mp/model"
 	"mp/ops"
 )
 
 // Logits returns the replica's logits [N K] for a batch of validation images, row by row, on the host.
-func (r *Replica) Logits(ctx context.Context, b *data.Batch) (out []float32, err error) {
+func (r *Replica) Logits(ctx context.Context, b *loader.Batch) (out []float32, err error) {
 	err = r.Device.DoAgain(ctx, func(s *ops.Scope) error {
 		s.NoGrad(func() {
 			out = ops.Values[float32](s, s.To(r.Model.Forward(s, Images(s, b), model.Mode{}), ops.Float32))
@@ -21,10 +21,10 @@ func (r *Replica) Logits(ctx context.Context, b *data.Batch) (out []float32, err
 }
 
 // Each hands every batch of the loader to f and releases it.
-func Each(ctx context.Context, loader *data.Loader, f func(*data.Batch) error) error {
+func Each(ctx context.Context, l *loader.Loader, f func(*loader.Batch) error) error {
 	for {
-		b, err := loader.Next(ctx)
-		if err == data.ErrEnd {
+		b, err := l.Next(ctx)
+		if err == loader.ErrEnd {
 			return nil
 		}
 		if err != nil {

@@ -5,24 +5,25 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/data"
+	"mp/data/augment"
+	"mp/data/loader"
 	"mp/job"
 	"mp/ops"
 )
 
 // form is how images of a pack come to a device: with our kernel a GPU makes them itself, of records that it keeps or gets.
-func form(d *ops.Device, p data.Images) data.Form {
+func form(d *ops.Device, p loader.Images) loader.Form {
 	switch {
 	case d == nil || d.IsCPU() || !d.Gathers(): // on a CPU the loader's goroutines make them ahead
-		return data.Finished
+		return loader.Finished
 	case d.Kept(p.Records()):
-		return data.Ordered
+		return loader.Ordered
 	}
-	return data.Raw
+	return loader.Raw
 }
 
 // stage is where records wait that a GPU gets batch by batch.
-func stage(d *ops.Device) data.Stage {
+func stage(d *ops.Device) loader.Stage {
 	if d == nil || d.IsCPU() {
 		return nil
 	}
@@ -33,12 +34,12 @@ func stage(d *ops.Device) data.Stage {
 type Feed struct {
 	replica *Replica
 	mine    []int // shards of every step, in the order of delivery
-	loader  *data.Loader
+	loader  *loader.Loader
 	update  int // the one that delivery is in
 	given   int // shards of it that were delivered
 
-	held []*data.Batch // of the update under way, where several are made with a batch
-	of   int           // which that is
+	held []*loader.Batch // of the update under way, where several are made with a batch
+	of   int             // which that is
 }
 
 // NewFeed starts to prepare shards from the replica's next update on to the last of the run. Close it.
@@ -47,13 +48,13 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 	if len(mine) == 0 || r.At.Done == r.Total() {
 		return f, nil
 	}
-	recipe, err := data.NewRecipe(r.Spec.Augment)
+	recipe, err := augment.NewRecipe(r.Spec.Augment)
 	if err != nil {
 		return nil, err
 	}
 	recipe.Mixup, recipe.Cutmix = r.Spec.Mixup, r.Spec.Cutmix
 	steps := r.Steps()
-	f.loader, err = data.NewLoader(data.LoaderConfig{
+	f.loader, err = loader.New(loader.Config{
 		Images: r.Train, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,
 		FirstEpoch: r.At.Done / steps, FirstStep: r.At.Done % steps, Epochs: r.Spec.Epochs,
 		Size: r.Sizes.At, MaxSize: r.Sizes.Max(), Mean: r.InputSpec.Mean, Std: r.InputSpec.Std,
@@ -106,11 +107,11 @@ func (f *Feed) keeps() bool { return f.replica.Spec.Replays() > 1 }
 
 // holds says whether a shard of the next update is here already.
 func (f *Feed) holds(shard int) bool {
-	return f.of == f.replica.At.Done && slices.ContainsFunc(f.held, func(b *data.Batch) bool { return b.Shard == shard })
+	return f.of == f.replica.At.Done && slices.ContainsFunc(f.held, func(b *loader.Batch) bool { return b.Shard == shard })
 }
 
 // Next delivers the next shard of the replica's next update that is missing. Give it to done.
-func (f *Feed) Next(ctx context.Context) (*data.Batch, error) {
+func (f *Feed) Next(ctx context.Context) (*loader.Batch, error) {
 	if f.of != f.replica.At.Done {
 		for _, b := range f.held {
 			b.Release()
@@ -149,7 +150,7 @@ func (f *Feed) Next(ctx context.Context) (*data.Batch, error) {
 }
 
 // Done takes back what next delivered.
-func (f *Feed) Done(b *data.Batch) {
+func (f *Feed) Done(b *loader.Batch) {
 	if !f.keeps() {
 		b.Release()
 	}
@@ -162,7 +163,7 @@ func (f *Feed) Close() {
 }
 
 // NewImages delivers every image of p once, in order, the last batch perhaps smaller. Close the loader.
-func NewImages(p data.Images, c ImageConfig) (*data.Loader, error) {
+func NewImages(p loader.Images, c ImageConfig) (*loader.Loader, error) {
 	recipe, err := c.View.Recipe()
 	if err != nil {
 		return nil, err
@@ -172,7 +173,7 @@ func NewImages(p data.Images, c ImageConfig) (*data.Loader, error) {
 		return nil, err
 	}
 	size := c.View.Input.Size
-	return data.NewLoader(data.LoaderConfig{
+	return loader.New(loader.Config{
 		Size: func(int) int { return size }, MaxSize: size, Mean: c.View.Input.Mean, Std: c.View.Input.Std,
 		Images: p, Sampler: sequence, Recipe: recipe, Seed: c.View.Seed, Shards: max(c.parts, 1), Mine: c.Mine, Form: form(c.Device, p), Stage: stage(c.Device),
 		FirstEpoch: c.View.Epoch, FirstStep: c.Step, Epochs: c.View.Epoch + 1,

@@ -2,6 +2,7 @@ package train
 
 import (
 	"mp/data"
+	"mp/data/augment"
 	"mp/ops"
 )
 
@@ -13,7 +14,7 @@ func (r *Replica) Size(shard int) int {
 // ImageConfig says how images come to a network that only answers.
 type ImageConfig struct {
 	Batch        int // images at a time
-	View         data.View
+	View         augment.View
 	BFloat16     bool // float32 where false
 	ChannelsLast bool
 	Device       *ops.Device // that the images are for; nil: they come finished

@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"mp/data"
+	"mp/data/augment"
+	"mp/data/loader"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"
@@ -19,7 +21,7 @@ func TestImagesAreTheSameInEveryForm(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer device.Close()
-	recipe, err := data.NewRecipe("strong")
+	recipe, err := augment.NewRecipe("strong")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,8 +29,8 @@ func TestImagesAreTheSameInEveryForm(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	seen := func(form data.Form) []byte {
-		l, err := data.NewLoader(data.LoaderConfig{Images: p[0], Sampler: sampler, Recipe: recipe, Epochs: 1, BFloat16: true, ChannelsLast: true, Form: form})
+	seen := func(form loader.Form) []byte {
+		l, err := loader.New(loader.Config{Images: p[0], Sampler: sampler, Recipe: recipe, Epochs: 1, BFloat16: true, ChannelsLast: true, Form: form})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -51,8 +53,8 @@ func TestImagesAreTheSameInEveryForm(t *testing.T) {
 		}
 		return all
 	}
-	want := seen(data.Finished)
-	for _, form := range []data.Form{data.Raw, data.Ordered} {
+	want := seen(loader.Finished)
+	for _, form := range []loader.Form{loader.Raw, loader.Ordered} {
 		if got := seen(form); len(want) == 0 || !bytes.Equal(got, want) {
 			t.Errorf("form %d: other images than finished ones", form)
 		}

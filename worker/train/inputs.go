@@ -6,7 +6,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack/training"
-	"mp/data"
+	"mp/data/loader"
 	"mp/ops"
 )
 
@@ -22,7 +22,7 @@ type inputs struct {
 	attackSizes, attackKeys torch.Tensor // see attack.StaticBatch; only if the regime attacks
 	free                    freeInputs   // in their place, in free adversarial training
 
-	batch *data.Batch // for what cannot be captured; nil in a graph
+	batch *loader.Batch // for what cannot be captured; nil in a graph
 }
 
 // shardKind is what the kernels of a shard depend on, beside the job and the images' format.
@@ -34,7 +34,7 @@ type shardKind struct {
 	regime
 }
 
-func (r *Replica) kindOf(b *data.Batch) shardKind {
+func (r *Replica) kindOf(b *loader.Batch) shardKind {
 	n := len(b.IDs)
 	k := shardKind{n: n, classes: len(b.Soft) / n, weight: float64(n) / float64(r.Images(b.Step)), regime: r.Adversary.regime()}
 	if k.isFree() {
@@ -44,7 +44,7 @@ func (r *Replica) kindOf(b *data.Batch) shardKind {
 }
 
 // pack returns the inputs of a shard, but for its images, as bytes for one copy to the device.
-func (r *Replica) pack(b *data.Batch) ([]byte, error) {
+func (r *Replica) pack(b *loader.Batch) ([]byte, error) {
 	forAttack, err := r.Adversary.pack(b)
 	return slices.Concat(ops.BytesOf([]uint64{Fingerprints(b.Draws)}), ops.BytesOf(b.Labels), ops.BytesOf(b.Keys), forAttack, ops.BytesOf(b.Soft)), err
 }
@@ -71,7 +71,7 @@ func unpack(s *ops.Scope, k shardKind, packed torch.Tensor) inputs {
 }
 
 // Images returns the batch's images [N 3 S S] on the device, in the precision and layout that the loader was asked for.
-func Images(s *ops.Scope, b *data.Batch) torch.Tensor {
+func Images(s *ops.Scope, b *loader.Batch) torch.Tensor {
 	if b.X == nil {
 		return toChannels(s, s.Gather(b.Records, b.Index, b.Warps, b.Spec), b.Channels)
 	}

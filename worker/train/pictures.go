@@ -11,6 +11,8 @@ import (
 
 	"mp/attack"
 	"mp/data"
+	"mp/data/augment"
+	"mp/data/preview"
 	"mp/explain"
 	"mp/job"
 	"mp/metrics"
@@ -43,26 +45,26 @@ func (r *Replica) chosen(n int) []int32 {
 
 // looked is what the network has to say about some training images.
 type looked struct {
-	tiles    []data.Tile // as augmented, with their classes
-	says     []int64     // the network's choice
-	sure     []float64   // the probability it gives it
-	maps     []float32   // [N S S], saliency
-	attacked []float32   // [N' 3 S S] of 0 to 1, of the first N' images; nil where the job trains without attacks
-	fooled   []int64     // what the network takes those for
+	tiles    []preview.Tile // as augmented, with their classes
+	says     []int64        // the network's choice
+	sure     []float64      // the probability it gives it
+	maps     []float32      // [N S S], saliency
+	attacked []float32      // [N' 3 S S] of 0 to 1, of the first N' images; nil where the job trains without attacks
+	fooled   []int64        // what the network takes those for
 }
 
 // Look computes all that is shown of the epoch that ended.
 func (r *Replica) Look(ctx context.Context) (*looked, error) {
 	epoch := r.At.Validated - 1
-	recipe, err := data.NewRecipe(r.Spec.Augment)
+	recipe, err := augment.NewRecipe(r.Spec.Augment)
 	if err != nil {
 		return nil, err
 	}
 	recipe.Mixup, recipe.Cutmix = r.Spec.Mixup, r.Spec.Cutmix
 	ids := r.chosen(ShownImages)
-	preview := data.Preview{Pack: r.Train, IDs: ids, Recipe: recipe, Seed: r.Spec.Seed, Epoch: epoch, Size: r.Sizes.At(epoch)}
+	shown := preview.Preview{Pack: r.Train, IDs: ids, Recipe: recipe, Seed: r.Spec.Seed, Epoch: epoch, Size: r.Sizes.At(epoch)}
 	found := &looked{}
-	if found.tiles, err = preview.Tiles(); err != nil {
+	if found.tiles, err = shown.Tiles(); err != nil {
 		return nil, err
 	}
 	if r.InputSpec.Channels == 1 {
@@ -109,7 +111,7 @@ func (r *Replica) Look(ctx context.Context) (*looked, error) {
 }
 
 // pixels are the tiles as a tensor [N 3 S S] of 0 to 1, laid out as the network wants it.
-func (r *Replica) pixels(s *ops.Scope, tiles []data.Tile) torch.Tensor {
+func (r *Replica) pixels(s *ops.Scope, tiles []preview.Tile) torch.Tensor {
 	side := int64(tiles[0].Side)
 	var all []byte
 	for _, t := range tiles {
@@ -146,10 +148,10 @@ func (n viewed) Traits() explain.Traits { return explain.Traits{} }
 // Draw makes the sheets.
 func (l *looked) Draw(r *Replica) ([]metrics.Picture, error) {
 	var out []metrics.Picture
-	add := func(tag, what string, s data.Sheet, tilesAnImage int) error {
+	add := func(tag, what string, s preview.Sheet, tilesAnImage int) error {
 		s.Title = fmt.Sprintf("epoch %d, update %d", r.At.Validated, r.At.Done)
 		s.Subtitle = what
-		s.Zoom = data.ZoomFor(l.tiles[0].Side)
+		s.Zoom = preview.ZoomFor(l.tiles[0].Side)
 		s.Tiles = slices.Clone(s.Tiles)
 		for i, t := range s.Tiles {
 			m, err := pixel.Fit(pixel.Image{Pix: t.Pixels, W: t.Side, H: t.Side}, min(t.Side, maxTileSide))
@@ -166,40 +168,40 @@ func (l *looked) Draw(r *Replica) ([]metrics.Picture, error) {
 			File: metrics.PictureFile(r.At.Done, tag), PNG: png})
 		return nil
 	}
-	if err := add(metrics.TagImages, "training images as the network saw them in this epoch", data.Sheet{Columns: 4, Tiles: l.tiles}, 1); err != nil {
+	if err := add(metrics.TagImages, "training images as the network saw them in this epoch", preview.Sheet{Columns: 4, Tiles: l.tiles}, 1); err != nil {
 		return out, err
 	}
 	if err := add(metrics.TagSaliency, "where the network looks: red where the gradient of the loss of its own answer exceeds twice its mean; and all of it",
-		data.Sheet{Columns: 8, Tiles: l.salient(r)}, 2); err != nil || l.attacked == nil {
+		preview.Sheet{Columns: 8, Tiles: l.salient(r)}, 2); err != nil || l.attacked == nil {
 		return out, err
 	}
 	what := fmt.Sprintf("images attacked by PGD-%d within %s: as they are, attacked, and the change, amplified", WatchSteps, r.Spec.AdvEps)
-	return out, add(metrics.TagAdversarial, what, data.Sheet{Columns: 6, Tiles: l.changed(r)}, 3)
+	return out, add(metrics.TagAdversarial, what, preview.Sheet{Columns: 6, Tiles: l.changed(r)}, 3)
 }
 
 // salient are two tiles an image: the reference's overlay, and the map.
-func (l *looked) salient(r *Replica) []data.Tile {
-	var out []data.Tile
+func (l *looked) salient(r *Replica) []preview.Tile {
+	var out []preview.Tile
 	for i, t := range l.tiles {
 		m := l.maps[i*t.Side*t.Side : (i+1)*t.Side*t.Side]
 		out = append(out,
-			data.Tile{Pixels: explain.Red(t.Pixels, m), Side: t.Side, Title: t.Title, Note: fmt.Sprintf("says %s, %.0f %%", r.class(l.says[i]), 100*l.sure[i])},
-			data.Tile{Pixels: explain.Heat(m), Side: t.Side, Title: "saliency"})
+			preview.Tile{Pixels: explain.Red(t.Pixels, m), Side: t.Side, Title: t.Title, Note: fmt.Sprintf("says %s, %.0f %%", r.class(l.says[i]), 100*l.sure[i])},
+			preview.Tile{Pixels: explain.Heat(m), Side: t.Side, Title: "saliency"})
 	}
 	return out
 }
 
 // changed are three tiles an attacked image.
-func (l *looked) changed(r *Replica) []data.Tile {
-	var out []data.Tile
+func (l *looked) changed(r *Replica) []preview.Tile {
+	var out []preview.Tile
 	for i, says := range l.fooled {
 		t := l.tiles[i]
 		values := r.InputSpec.Channels * t.Side * t.Side
 		c := attack.NewChange(t.Pixels, l.attacked[i*values:(i+1)*values])
 		out = append(out,
-			data.Tile{Pixels: t.Pixels, Side: t.Side, Title: t.Title, Note: "says " + r.class(l.says[i])},
-			data.Tile{Pixels: c.After, Side: t.Side, Title: "attacked", Note: "says " + r.class(says)},
-			data.Tile{Pixels: c.Difference, Side: t.Side, Title: "change", Note: c.String()})
+			preview.Tile{Pixels: t.Pixels, Side: t.Side, Title: t.Title, Note: "says " + r.class(l.says[i])},
+			preview.Tile{Pixels: c.After, Side: t.Side, Title: "attacked", Note: "says " + r.class(says)},
+			preview.Tile{Pixels: c.Difference, Side: t.Side, Title: "change", Note: c.String()})
 	}
 	return out
 }
@@ -208,7 +210,7 @@ func (l *looked) changed(r *Replica) []data.Tile {
 func (r *Replica) class(i int64) string { return strings.ReplaceAll(r.Train.Classes()[i], "_", " ") }
 
 // Within draws a sheet of at most so many bytes: where all images take more, fewer are shown.
-func Within(s data.Sheet, tilesAnImage, bytes int) ([]byte, error) {
+func Within(s preview.Sheet, tilesAnImage, bytes int) ([]byte, error) {
 	for {
 		png, err := s.PNG()
 		images := len(s.Tiles) / tilesAnImage

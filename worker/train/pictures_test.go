@@ -9,7 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/data"
+	"mp/data/augment"
+	"mp/data/preview"
 	"mp/job"
 	"mp/metrics"
 	"mp/test/testjob"
@@ -21,9 +22,9 @@ func TestPicturesFitIntoAMessage(t *testing.T) {
 	t.Parallel()
 	noise := rand.New(rand.NewPCG(1, 2))
 	for _, c := range []struct{ side, tilesAnImage int }{{128, 3}, {256, 2}} {
-		s := data.Sheet{Title: "t", Columns: 2 * c.tilesAnImage, Zoom: 1}
+		s := preview.Sheet{Title: "t", Columns: 2 * c.tilesAnImage, Zoom: 1}
 		for range train.ShownImages * c.tilesAnImage {
-			tile := data.Tile{Pixels: make([]byte, 3*c.side*c.side), Side: c.side}
+			tile := preview.Tile{Pixels: make([]byte, 3*c.side*c.side), Side: c.side}
 			for i := range tile.Pixels {
 				tile.Pixels[i] = byte(noise.Uint32())
 			}
@@ -42,8 +43,8 @@ func TestPicturesFitIntoAMessage(t *testing.T) {
 			t.Errorf("the event of the largest picture has %d bytes, %v; NATS takes 1 MiB with its head", len(event), err)
 		}
 	}
-	tile := data.Tile{Pixels: make([]byte, 3*8*8), Side: 8}
-	if _, err := train.Within(data.Sheet{Tiles: []data.Tile{tile, tile}}, 1, 10); err == nil || !strings.Contains(err.Error(), "of one image") {
+	tile := preview.Tile{Pixels: make([]byte, 3*8*8), Side: 8}
+	if _, err := train.Within(preview.Sheet{Tiles: []preview.Tile{tile, tile}}, 1, 10); err == nil || !strings.Contains(err.Error(), "of one image") {
 		t.Errorf("no picture fits: got %v, want an error that says so", err)
 	}
 }
@@ -60,7 +61,7 @@ func BenchmarkPictures(b *testing.B) {
 			}
 			r := newReplica(b, s, p)
 			r.At.Validated = 1
-			images, err := train.NewImages(p[1], train.ImageConfig{Batch: 10, View: data.View{Input: r.InputSpec}, ChannelsLast: s.ChannelsLast})
+			images, err := train.NewImages(p[1], train.ImageConfig{Batch: 10, View: augment.View{Input: r.InputSpec}, ChannelsLast: s.ChannelsLast})
 			if err != nil {
 				b.Fatal(err)
 			}

@@ -10,7 +10,7 @@ import (
 	"mp/attack"
 	"mp/attack/training"
 	"mp/checkpoint"
-	"mp/data"
+	"mp/data/loader"
 	"mp/job"
 	"mp/ops"
 )
@@ -52,7 +52,7 @@ type freeInputs struct {
 }
 
 // packFree returns the bytes of freeInputs.
-func (a *adversary) packFree(b *data.Batch) []byte {
+func (a *adversary) packFree(b *loader.Batch) []byte {
 	r := a.r
 	from, to, _ := r.SignSpan(r.At, b.Shard)
 	first, signs := []float32{1}, make([]int32, to-from)

@@ -11,6 +11,7 @@ import (
 	"mp/checkpoint"
 	"mp/data"
 	"mp/data/input"
+	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
 	"mp/model"
@@ -23,7 +24,7 @@ type ReplicaConfig struct {
 	Spec       job.Spec
 	Device     *ops.Device
 	OnDevice   bool // vectors are the device's alone, as on a GPU
-	Train, Val *data.Pack
+	Train, Val *pack.Pack
 	Directory  string // of the run: where --resume is the run's own
 	// Input returns the path on this machine of a file that Spec.Init or Spec.Resume names. Nil: that is the path.
 	Input func(ctx context.Context, name string) (string, error)
@@ -294,7 +295,7 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 		r.Close()
 		return nil, Advise(err)
 	}
-	for _, p := range []*data.Pack{r.Train, r.Val} {
+	for _, p := range []*pack.Pack{r.Train, r.Val} {
 		if err := r.Device.Keep(ctx, p.Records()); err != nil {
 			r.Close()
 			return nil, Advise(err)

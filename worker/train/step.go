@@ -7,7 +7,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/data"
+	"mp/data/loader"
 	"mp/model"
 	"mp/model/optim"
 	"mp/ops"
@@ -22,7 +22,7 @@ func (r *Replica) BeginStep(shards int, alone bool) {
 // Shard computes one shard's gradients, running statistics and tally, weighted by its share of the step's images. They depend on the shard alone:
 // every shard starts from the state before the step, and leaves it so. On a GPU the work is only enqueued, and for a CUDA graph not before the
 // step's last shard. ready, which may be nil, signals what is final. ctx ends an attack between two of its steps, and nothing else.
-func (r *Replica) Shard(ctx context.Context, b *data.Batch, ready *Ready) error {
+func (r *Replica) Shard(ctx context.Context, b *loader.Batch, ready *Ready) error {
 	packed, err := r.pack(b)
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ type shardInfo struct {
 	hash          uint64
 }
 
-func infoOf(b *data.Batch) shardInfo { return shardInfo{b.Shard, len(b.IDs), Fingerprints(b.Draws)} }
+func infoOf(b *loader.Batch) shardInfo { return shardInfo{b.Shard, len(b.IDs), Fingerprints(b.Draws)} }
 
 // finish notes that shards are computed, or enqueued.
 func (r *Replica) finish(shards ...shardInfo) {

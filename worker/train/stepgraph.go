@@ -10,7 +10,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/data"
+	"mp/data/loader"
 	"mp/job"
 	"mp/ops"
 	"mp/ops/pixel"
@@ -68,7 +68,7 @@ func aligned(bytes int) int { return (bytes + 15) / 16 * 16 }
 
 // capturable reports whether a shard's step can be captured. An epoch's last, smaller batch and the rest of a step that a fault interrupted run
 // eagerly and leave the graph as it is.
-func (r *Replica) capturable(b *data.Batch) bool {
+func (r *Replica) capturable(b *loader.Batch) bool {
 	switch {
 	case r.Device.IsCPU():
 	case !r.Device.StepsAlone():
@@ -91,7 +91,7 @@ func (r *Replica) notCaptured(reason string) {
 }
 
 // stage puts a shard's inputs where a graph reads them. With the step's last shard it enqueues all of them.
-func (r *Replica) stage(ctx context.Context, b *data.Batch, packed []byte, ready *Ready) error {
+func (r *Replica) stage(ctx context.Context, b *loader.Batch, packed []byte, ready *Ready) error {
 	if err := pixel.Check(len(b.Records)/b.Spec.RecordBytes(), b.Index, b.Warps, b.Spec); err != nil {
 		return err
 	}

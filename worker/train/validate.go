@@ -5,7 +5,9 @@ import (
 	"fmt"
 
 	"mp/attack"
-	"mp/data"
+	"mp/data/augment"
+	"mp/data/loader"
+	"mp/data/pack"
 	"mp/job"
 	"mp/model/network"
 	"mp/ops"
@@ -21,15 +23,15 @@ type Scored struct {
 // Pass is one of the things that a validation scores: the validation images, or those held out.
 type Pass struct {
 	Held   bool
-	Images *data.Pack
+	Images *pack.Pack
 	Config ImageConfig // without what of it is whose
-	Score  func(context.Context, *data.Batch) (Scored, error)
+	Score  func(context.Context, *loader.Batch) (Scored, error)
 }
 
 // Passes are what the validation that is due consists of.
 func (r *Replica) Passes() []Pass {
 	c := ImageConfig{
-		Batch: r.Spec.ValBatch, View: data.View{Input: r.InputSpec, Seed: r.Spec.Seed, Epoch: r.At.Validated, Released: r.Spec.Released()},
+		Batch: r.Spec.ValBatch, View: augment.View{Input: r.InputSpec, Seed: r.Spec.Seed, Epoch: r.At.Validated, Released: r.Spec.Released()},
 		BFloat16: r.Spec.Precision == job.BF16, ChannelsLast: r.Spec.ChannelsLast, Device: r.Device, parts: r.Spec.Shards,
 	}
 	all := []Pass{{Images: r.Val, Config: c, Score: r.answer}}
@@ -41,7 +43,7 @@ func (r *Replica) Passes() []Pass {
 }
 
 // answer tallies how the network does on a batch of validation images.
-func (r *Replica) answer(ctx context.Context, b *data.Batch) (Scored, error) {
+func (r *Replica) answer(ctx context.Context, b *loader.Batch) (Scored, error) {
 	logits, err := r.Logits(ctx, b)
 	if err != nil {
 		return Scored{}, err

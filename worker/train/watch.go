@@ -10,7 +10,7 @@ import (
 
 	"mp/attack"
 	"mp/checkpoint"
-	"mp/data"
+	"mp/data/loader"
 	"mp/job"
 	"mp/metrics"
 	"mp/model"
@@ -61,7 +61,7 @@ func (r *Replica) watchOptions() attack.Options {
 func (r *Replica) watchdog() (attack.Attack, error) { return attack.New("pgd", r.watchOptions()) }
 
 // endure tallies how the network does on a batch of images held out, as they are and attacked.
-func (r *Replica) endure(ctx context.Context, b *data.Batch) (Scored, error) {
+func (r *Replica) endure(ctx context.Context, b *loader.Batch) (Scored, error) {
 	pgd, err := r.watchdog()
 	if err != nil {
 		return Scored{}, err

@@ -1,0 +1,47 @@
+package archive
+
+import (
+	"bufio"
+	"compress/gzip"
+	"io"
+	"os"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/ulikunitz/xz"
+)
+
+// What compressed files and zip archives begin with.
+const (
+	gzipMagic     = "\x1f\x8b"
+	xzMagic       = "\xfd7zXZ\x00"
+	zstdMagic     = "\x28\xb5\x2f\xfd"
+	zipMagic      = "PK\x03\x04"
+	emptyZipMagic = "PK\x05\x06"
+)
+
+// hasMagic says whether a file begins so; b is memory for as many bytes.
+func hasMagic(f *os.File, b []byte, magic string) bool {
+	n, _ := f.ReadAt(b, 0)
+	return string(b[:n]) == magic
+}
+
+// decompress returns what a file holds, compressed or not. The caller calls end when it has read it.
+func decompress(r *bufio.Reader) (plain io.Reader, end func(), err error) {
+	head, _ := r.Peek(len(xzMagic))
+	begins := func(magic string) bool { return len(head) >= len(magic) && string(head[:len(magic)]) == magic }
+	end = func() {}
+	switch {
+	case begins(gzipMagic):
+		plain, err = gzip.NewReader(r)
+	case begins(xzMagic):
+		plain, err = xz.NewReader(r)
+	case begins(zstdMagic):
+		var z *zstd.Decoder
+		if z, err = zstd.NewReader(r, zstd.WithDecoderMaxMemory(1<<30), zstd.WithDecoderMaxWindow(1<<30)); err == nil {
+			plain, end = z, z.Close
+		}
+	default:
+		plain = r
+	}
+	return plain, end, err
+}

@@ -1,0 +1,159 @@
+package archive
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/data"
+	"mp/internal/atomicfile"
+)
+
+// ListsURL is where the challenge's development kit has the lists of MiniPlaces.
+const ListsURL = "https://raw.githubusercontent.com/CSAILVision/miniplaces/43f337898589dc70f4cf024587ead2aa1cff4e73/data"
+
+// ArchiveURLs are where the images of MiniPlaces are published, as one archive: encrypted first, then at the address that the
+// challenge names. MIT publishes no checksum of it.
+func ArchiveURLs() []string {
+	return []string{
+		"https://6.869.csail.mit.edu/fa17/miniplaces/data.tar.gz",
+		"http://miniplaces.csail.mit.edu/data/data.tar.gz",
+		"http://6.869.csail.mit.edu/fa17/miniplaces/data.tar.gz",
+	}
+}
+
+// FetchConfig says what Fetch downloads.
+type FetchConfig struct {
+	URLs     []string                // of the same file; each is asked only if those before it have nothing
+	Archive  bool                    // the file must be a tar archive, gzipped or not: some servers answer with a page that says no
+	Path     string                  // of the file; PATH.part holds what has arrived until it is complete
+	SHA256   string                  // expected, in hexadecimal; empty means unknown
+	Client   *http.Client            // nil means one that follows the proxy settings of the environment
+	Tries    int                     // attempts in a row without any data after which Fetch gives up; 0 means 5
+	Wait     time.Duration           // before the second attempt, doubled each time; 0 means a second
+	Silence  time.Duration           // how long a connection may stay without data; 0 means a minute
+	Progress func(done, total int64) // bytes, those of earlier calls included; total is 0 when unknown; may be nil
+}
+
+// Fetched is what Fetch did.
+type Fetched struct {
+	Bytes   int64  `json:"bytes"`
+	SHA256  string `json:"sha256"`
+	Resumed int64  `json:"resumed"` // bytes that an earlier call had left
+	There   bool   `json:"there"`   // the file was complete before
+	URL     string `json:"url"`     // where it came from; empty if it was there
+	Plain   bool   `json:"plain"`   // it came without encryption and was compared with no checksum
+}
+
+// Fetch downloads a file over HTTP. It goes on where an earlier call stopped, or where the connection broke, as long as
+// the server says by ETag, date and size that its file is still the same, and starts anew otherwise. The file appears
+// under its name only when size and checksum are right. A wrong checksum and an answer such as 404 are ErrData; a lost
+// connection is not, and leaves the .part for the next call.
+func Fetch(ctx context.Context, c FetchConfig) (Fetched, error) {
+	if b, err := hex.DecodeString(c.SHA256); err != nil || len(b) != 0 && len(b) != sha256.Size {
+		return Fetched{}, data.Errorf("fetch %s: %q is no SHA-256: give its 64 hexadecimal digits with --sha256", c.Path, c.SHA256)
+	}
+	if _, err := os.Stat(c.Path); err == nil {
+		return c.there()
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		return Fetched{}, data.Errorf("fetch %s: %w", c.Path, err)
+	}
+	var failed error
+	for urls := c.addresses(); len(urls) > 0; urls = urls[1:] {
+		result, err := c.fetch(ctx, urls[0], len(urls) == 1)
+		if err == nil {
+			return result, nil
+		}
+		if failed == nil {
+			failed = err
+		} else {
+			failed = fmt.Errorf("%w; %w", failed, err)
+		}
+		if ctx.Err() != nil || errors.Is(err, errWriting) || exists(c.Path+".part") {
+			break
+		}
+	}
+	return Fetched{}, failed
+}
+
+// addresses are the URLs, beginning with the one from which an earlier call has left a part.
+func (c FetchConfig) addresses() []string {
+	var from origin
+	note, err := os.ReadFile(c.Path + noteSuffix)
+	if err != nil || json.Unmarshal(note, &from) != nil || !slices.Contains(c.URLs, from.URL) {
+		return c.URLs
+	}
+	return append([]string{from.URL}, slices.DeleteFunc(slices.Clone(c.URLs), func(url string) bool { return url == from.URL })...)
+}
+
+// fetch downloads the file from one address; last says that no other is left to try.
+func (c FetchConfig) fetch(ctx context.Context, url string, last bool) (Fetched, error) {
+	f, err := atomicfile.OpenPart(c.Path)
+	if errors.Is(err, atomicfile.ErrPath) {
+		return Fetched{}, data.Errorf("%w", err)
+	}
+	if err != nil {
+		return Fetched{}, err
+	}
+	defer atomicfile.CloseLocked(f)
+	d := &download{FetchConfig: c, url: url, last: last, f: f}
+	d.restore()
+	result := Fetched{Resumed: d.have, URL: url}
+	if err := d.run(ctx); err != nil {
+		if d.have == 0 {
+			d.forget()
+		}
+		return Fetched{}, fmt.Errorf("fetch %s: %w", url, err)
+	}
+	if result.SHA256, err = sumFile(ctx, f); err != nil {
+		return Fetched{}, fmt.Errorf("fetch %s: %w", url, err)
+	}
+	result.Bytes, result.Plain = d.have, d.plain && c.SHA256 == ""
+	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, result.SHA256) {
+		d.forget()
+		return Fetched{}, data.Errorf("fetch %s: its %d bytes have SHA-256 %s, not %s; they were thrown away: try again, name a mirror with --url, or correct --sha256", url, d.have, result.SHA256, c.SHA256)
+	}
+	if c.Archive && !isArchive(f) {
+		d.forget()
+		return Fetched{}, data.Errorf("fetch %s: what the server sends is no archive; it was thrown away%s", url, d.advice())
+	}
+	os.Remove(d.notePath())
+	return result, atomicfile.CommitPart(f, c.Path)
+}
+
+// isArchive looks at the beginning of a file.
+func isArchive(f *os.File) bool {
+	head := make([]byte, 512)
+	n, _ := f.ReadAt(head, 0)
+	return strings.HasPrefix(string(head[:n]), gzipMagic) || n == len(head) && string(head[257:262]) == "ustar"
+}
+
+// there answers for a file that is complete already.
+func (c FetchConfig) there() (Fetched, error) {
+	f, err := os.Open(c.Path)
+	if err != nil {
+		return Fetched{}, data.Errorf("fetch: %w", err)
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return Fetched{}, data.Errorf("fetch: %w", err)
+	}
+	sum, err := sumFile(context.Background(), f)
+	if err != nil {
+		return Fetched{}, fmt.Errorf("read %s: %w", c.Path, err)
+	}
+	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, sum) {
+		return Fetched{}, data.Errorf("fetch: %s is there with SHA-256 %s, not %s; delete it to fetch it again", c.Path, sum, c.SHA256)
+	}
+	return Fetched{Bytes: info.Size(), SHA256: sum, There: true}, nil
+}

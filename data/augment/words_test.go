@@ -1,0 +1,27 @@
+package augment_test
+
+import (
+	"slices"
+	"testing"
+
+	"mp/data/augment"
+	"mp/job"
+)
+
+// The words that a job may have must be those that this package knows.
+func TestWordsOfAJobAreKnown(t *testing.T) {
+	for _, o := range job.Options() {
+		switch o.Name {
+		case "augment":
+			if got := augment.RecipeNames(); !slices.Equal(got, o.Words) {
+				t.Errorf("augmentations: job has %q, data has %q", o.Words, got)
+			}
+		case "interpolation":
+			for _, w := range o.Words {
+				if _, err := augment.NewValRecipe(144, w); err != nil {
+					t.Errorf("interpolation %s: %v", w, err)
+				}
+			}
+		}
+	}
+}

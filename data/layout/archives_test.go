@@ -1,0 +1,190 @@
+package layout
+
+import (
+	"archive/tar"
+	"archive/zip"
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+	"github.com/ulikunitz/xz"
+
+	"mp/data"
+	"mp/data/datatest"
+)
+
+func zipBytes(t testing.TB, members ...datatest.Member) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	w := zip.NewWriter(&b)
+	for _, m := range members {
+		h := &zip.FileHeader{Name: m.Name, Method: zip.Deflate}
+		if m.Kind == tar.TypeSymlink {
+			h.SetMode(os.ModeSymlink | 0o777)
+		}
+		f, err := w.CreateHeader(h)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := f.Write([]byte(m.Content)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+func xzBytes(t testing.TB, b []byte) []byte {
+	t.Helper()
+	var z bytes.Buffer
+	w, err := xz.NewWriter(&z)
+	if err == nil {
+		_, err = w.Write(b)
+	}
+	if err == nil {
+		err = w.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return z.Bytes()
+}
+
+func zstdBytes(t testing.TB, b []byte) []byte {
+	t.Helper()
+	w, err := zstd.NewWriter(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return w.EncodeAll(b, nil)
+}
+
+func TestArchivesOfImages(t *testing.T) {
+	members := []datatest.Member{{Name: "pets/dog/1.jpg", Content: "d"}, {Name: "pets/cat/1.jpg", Content: "c"}, {Name: "__MACOSX/pets/cat/._1.jpg", Content: "x"}, {Name: "pets/cat/.DS_Store", Content: "x"}}
+	whole := datatest.Tar(t, append(members, datatest.Member{Name: "pets/cat/2.jpg", Kind: tar.TypeLink, Link: "pets/cat/1.jpg"}, datatest.Member{Name: "pets/cat/3.jpg", Kind: tar.TypeSymlink, Link: "/etc/passwd"})...)
+	for name, content := range map[string][]byte{
+		"pets.tar": whole, "pets.tar.gz": datatest.Gzip(t, whole), "pets.TGZ": datatest.Gzip(t, whole), "pets.tar.xz": xzBytes(t, whole), "pets.tar.zst": zstdBytes(t, whole),
+		"pets.zip": zipBytes(t, append(members, datatest.Member{Name: `pets\cat\2.jpg`, Content: "c"}, datatest.Member{Name: "pets/cat/3.jpg", Kind: tar.TypeSymlink, Content: "/etc/passwd"})...),
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			datatest.Put(t, dir, name, content)
+			for _, given := range []string{filepath.Join(dir, name), dir, dir} { // the file, the folder in which it lies alone, and that again
+				r := understand(t, given, "none")
+				wantStrings(t, given, labelled(t, r, data.Train), "cat: pets/cat/1.jpg", "cat: pets/cat/2.jpg", "dog: pets/dog/1.jpg")
+				if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "is unpacked in "+filepath.Join(dir, name+".unpacked")) {
+					t.Errorf("understood:\n%s", said)
+				}
+			}
+			datatest.WantOnly(t, dir, slices.Sorted(slices.Values([]string{name, name + ".unpacked"}))...)
+		})
+	}
+}
+
+func TestArchiveIsUnpackedOnce(t *testing.T) {
+	dir := t.TempDir()
+	archive := filepath.Join(dir, "pets.zip")
+	pets := func(dogs string) []byte {
+		return zipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/" + dogs, Content: "d"})
+	}
+	datatest.Put(t, dir, "pets.zip", pets("1.jpg"))
+	understand(t, archive, "")
+	datatest.Put(t, dir, "pets.zip.unpacked/dog/mine.jpg", []byte("x"))
+	wantStrings(t, "unpacked once", labelled(t, understand(t, archive, "none"), data.Train), "cat: cat/1.jpg", "dog: dog/1.jpg", "dog: dog/mine.jpg")
+
+	datatest.Put(t, dir, "pets.zip", pets("2.jpg")) // another archive, of which a killed process has unpacked a part
+	if err := os.Chtimes(archive, time.Time{}, time.Unix(1e9, 0)); err != nil {
+		t.Fatal(err)
+	}
+	datatest.Put(t, dir, "pets.zip.unpacked.part/dog/old.jpg", []byte("x"))
+	wantStrings(t, "another archive", labelled(t, understand(t, archive, "none"), data.Train), "cat: cat/1.jpg", "dog: dog/2.jpg")
+	datatest.WantOnly(t, dir, "pets.zip", "pets.zip.unpacked")
+
+	datatest.Put(t, dir, "own.zip", pets("1.jpg"))
+	datatest.Put(t, dir, "own.zip.unpacked/thesis.doc", []byte("x"))
+	_, err := Open(t.Context(), filepath.Join(dir, "own.zip"), Options{})
+	datatest.WantError(t, err, "own.zip.unpacked is in the way")
+}
+
+func TestSeveralArchives(t *testing.T) {
+	dir := t.TempDir()
+	datatest.Put(t, dir, "train.zip", zipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/1.jpg", Content: "d"}))
+	datatest.Put(t, dir, "val.zip", zipBytes(t, datatest.Member{Name: "cat/2.jpg", Content: "c"}))
+	r := understand(t, dir, "")
+	wantStrings(t, "training images", labelled(t, r, data.Train), "cat: train.zip.unpacked/cat/1.jpg", "dog: train.zip.unpacked/dog/1.jpg")
+	wantStrings(t, "validation images", labelled(t, r, data.Val), "cat: val.zip.unpacked/cat/2.jpg")
+	dir = t.TempDir()
+	for _, pet := range []string{"cat", "dog"} {
+		datatest.Put(t, dir, pet+".zip", zipBytes(t, datatest.Member{Name: pet + "/1.jpg", Content: pet}))
+	}
+	wantStrings(t, "an archive for each class", understand(t, dir, "").Classes(), "cat", "dog")
+}
+
+func TestListsInArchivesStayInThem(t *testing.T) {
+	outside := filepath.Join(folderOf(t, "private.jpg"), "private.jpg")
+	list := "1.jpg,cat\n2.jpg,dog\n" + outside + ",dog\n"
+	dir := folderOf(t, "1.jpg", "2.jpg")
+	datatest.Put(t, dir, "labels.csv", []byte(list))
+	wantStrings(t, "one's own list", labelled(t, understand(t, dir, "none"), data.Train), "cat: 1.jpg", "dog: 2.jpg", "dog: "+outside)
+
+	dir = t.TempDir()
+	datatest.Put(t, dir, "a.zip", zipBytes(t, datatest.Member{Name: "labels.csv", Content: list}, datatest.Member{Name: "1.jpg", Content: "1"}, datatest.Member{Name: "2.jpg", Content: "2"}))
+	r := understand(t, dir, "none")
+	entries, err := r.Entries(data.Train)
+	if err != nil || len(entries) != 3 || r.Path(entries[2].Name) == outside {
+		t.Errorf("got %v, %v; want nothing from outside the archive", entries, err)
+	}
+}
+
+func TestBadArchivesOfImages(t *testing.T) {
+	good := zipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: strings.Repeat("c", 100)})
+	locked := bytes.Clone(good)
+	locked[bytes.LastIndex(good, []byte("PK\x01\x02"))+8] |= 1
+	wrong := bytes.Clone(good)
+	wrong[bytes.LastIndex(good, []byte("PK\x01\x02"))+16] ^= 1 // its checksum
+	for name, c := range map[string]struct {
+		content []byte
+		want    string
+	}{
+		"cut":       {good[:len(good)-30], "damaged or cut short"},
+		"checksum":  {wrong, "damaged"},
+		"password":  {locked, "password"},
+		"traversal": {zipBytes(t, datatest.Member{Name: "../out.jpg", Content: "x"}), "leads out"},
+		"Windows":   {zipBytes(t, datatest.Member{Name: `..\out.jpg`, Content: "x"}), "leads out"},
+		"absolute":  {zipBytes(t, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "leads out"},
+		"no images": {zipBytes(t, datatest.Member{Name: "a.doc", Content: "x"}), "no image"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			datatest.Put(t, dir, "pets.zip", c.content)
+			_, err := Open(t.Context(), dir, Options{})
+			datatest.WantError(t, err, c.want)
+			if !errors.Is(err, data.ErrData) {
+				t.Errorf("error %v is not ErrData", err)
+			}
+		})
+	}
+}
+
+func TestArchiveInAFolderOfOthers(t *testing.T) {
+	if os.Getuid() == 0 {
+		t.Skip("root may write anywhere")
+	}
+	dir, cache := t.TempDir(), t.TempDir()
+	t.Setenv("XDG_CACHE_HOME", cache)
+	datatest.Put(t, dir, "pets.zip", zipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/1.jpg", Content: "d"}))
+	if err := os.Chmod(dir, 0o555); err != nil {
+		t.Fatal(err)
+	}
+	if r := understand(t, dir, ""); !strings.HasPrefix(r.Dir(), cache) {
+		t.Errorf("unpacked in %s, want it in %s", r.Dir(), cache)
+	}
+}

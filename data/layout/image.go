@@ -1,0 +1,47 @@
+package layout
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"slices"
+
+	"golang.org/x/sys/unix"
+
+	"mp/data"
+)
+
+// maxFile is the size limit of an image file: more than any camera writes.
+const maxFile = 512 << 20
+
+// AppendImage appends what a file holds to b; on an error it appends nothing. The error is ErrData where the file is at fault.
+func AppendImage(b []byte, path string) ([]byte, error) {
+	f, err := os.Open(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return b, data.Errorf("%s: listed, but there is no such file", path)
+	case errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ESTALE), errors.Is(err, unix.ETIMEDOUT):
+		return b, fmt.Errorf("read image: %w", err)
+	case err != nil:
+		return b, data.Errorf("read image: %w", err)
+	}
+	defer f.Close()
+	start := len(b)
+	for {
+		b = slices.Grow(b, 8<<10)
+		n, err := f.Read(b[len(b):cap(b)])
+		b = b[:len(b)+n]
+		switch {
+		case err == io.EOF && len(b) == start:
+			return b, data.Errorf("%s: the file is empty", path)
+		case err == io.EOF:
+			return b, nil
+		case err != nil:
+			return b[:start], data.Errorf("read image: %w", err)
+		case len(b)-start > maxFile:
+			return b[:start], data.Errorf("%s: more than %d bytes, which no picture has", path, maxFile)
+		}
+	}
+}

@@ -1,0 +1,147 @@
+package layout
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"mp/data"
+)
+
+// maxLine bounds a line of a list: Linux knows no longer path.
+const maxLine = 4096
+
+// scanLines calls line for each non-empty line of a list, numbered from 1, without the white space around it, or the byte
+// order mark that some editors on Windows write. It ends early with the first error of line.
+func scanLines(r io.Reader, line func(number int, text string) error) error {
+	s := bufio.NewScanner(r)
+	s.Buffer(make([]byte, 0, maxLine), maxLine)
+	number := 0
+	for s.Scan() {
+		number++
+		text := strings.TrimFunc(s.Text(), func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' })
+		if text == "" {
+			continue
+		}
+		if err := line(number, text); err != nil {
+			return err
+		}
+	}
+	if errors.Is(s.Err(), bufio.ErrTooLong) {
+		return data.Errorf("line %d is longer than %d bytes: this is no list of images", number+1, maxLine)
+	}
+	return s.Err()
+}
+
+// scanList reads a list of images. It calls entry for each good line, and bad for each line that cannot be used; entry
+// and bad end the reading by returning an error. A line is `path label`, or only `path` where labels is false.
+func scanList(r io.Reader, classes int, labels bool, entry func(data.Entry) error, bad func(error) error) error {
+	return scanLines(r, func(number int, text string) error {
+		e, err := parseEntry(text, classes, labels)
+		if err != nil {
+			return bad(data.Errorf("line %d: %w", number, err))
+		}
+		return entry(e)
+	})
+}
+
+// parseList returns the entries of a list of images, or an error about the first bad line.
+func parseList(r io.Reader, classes int, labels bool) ([]data.Entry, error) {
+	var entries []data.Entry
+	err := scanList(r, classes, labels,
+		func(e data.Entry) error { entries = append(entries, e); return nil },
+		func(err error) error { return err })
+	if err != nil {
+		return nil, err
+	}
+	return entries, nil
+}
+
+// cutNumber parts a line at its last white space, or as spreadsheets save it: at the comma or semicolon before its number.
+func cutNumber(text string) (name, number string) {
+	if i := strings.LastIndexAny(text, ",;"); i >= 0 {
+		last := strings.Trim(text[i+1:], " \t\"")
+		if _, err := strconv.Atoi(last); err == nil {
+			return strings.Trim(text[:i], " \t\""), last
+		}
+	}
+	if i := strings.LastIndexAny(text, " \t"); i >= 0 {
+		return strings.TrimRight(text[:i], " \t"), text[i+1:]
+	}
+	return text, ""
+}
+
+func parseEntry(text string, classes int, labels bool) (data.Entry, error) {
+	name, number := cutNumber(text)
+	name = strings.ReplaceAll(name, `\`, "/")
+	label := -1
+	switch {
+	case number != "":
+		var err error
+		if label, err = strconv.Atoi(number); err != nil {
+			return data.Entry{}, fmt.Errorf("want `path label`, got %q", text)
+		}
+		if label < 0 || label >= classes {
+			return data.Entry{}, fmt.Errorf("label %d of %s: categories.txt names %d classes, 0 to %d", label, name, classes, classes-1)
+		}
+	case labels:
+		return data.Entry{}, fmt.Errorf("want `path label`, got %q", text)
+	}
+	if err := data.CheckName(name); err != nil {
+		return data.Entry{}, err
+	}
+	return data.Entry{Name: name, Label: int32(label)}, nil
+}
+
+// parseCategories reads categories.txt, lines `/a/abbey 0`, and returns the name of each class as it stands there. Ids
+// may come in any order and must be 0 to n-1.
+func parseCategories(r io.Reader) ([]string, error) {
+	type category struct {
+		line, id int
+		name     string
+	}
+	var found []category
+	err := scanLines(r, func(number int, text string) error {
+		name, digits := cutNumber(text)
+		id, err := strconv.Atoi(digits)
+		if err != nil {
+			return data.Errorf("line %d: want `name id`, got %q", number, text)
+		}
+		found = append(found, category{number, id, name})
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, data.Errorf("no line: want `name id` for each class")
+	}
+	names := make([]string, len(found))
+	taken := make(map[string]bool, len(found))
+	for _, c := range found {
+		switch {
+		case c.id < 0 || c.id >= len(found):
+			return nil, data.Errorf("line %d: id %d of %s: %d classes have ids 0 to %d", c.line, c.id, c.name, len(found), len(found)-1)
+		case names[c.id] != "":
+			return nil, data.Errorf("line %d: id %d of %s is also that of %s", c.line, c.id, c.name, names[c.id])
+		case taken[c.name]:
+			return nil, data.Errorf("line %d: %s is named twice", c.line, c.name)
+		}
+		names[c.id] = c.name
+		taken[c.name] = true
+	}
+	return names, nil
+}
+
+// className is what people call a category: /a/apartment_building/outdoor is apartment_building/outdoor.
+func className(category string) string {
+	name := strings.TrimPrefix(category, "/")
+	if len(name) > 2 && name[1] == '/' {
+		return name[2:]
+	}
+	return name
+}

@@ -1,0 +1,178 @@
+package layout
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"mp/data"
+	"mp/data/archive"
+	"mp/internal/textfile"
+)
+
+// miniPlaces is the layout of the public archive: categories.txt, train.txt and val.txt, and the images they list, in images/ or
+// directly beside the lists.
+type miniPlaces struct {
+	dir     string
+	classes int
+	above   map[data.Split]string // the folder that holds the folder of a split
+}
+
+// isMiniPlaces says whether dir has MiniPlaces' lists. Without train.txt and val.txt, categories.txt may be of anything.
+func isMiniPlaces(dir string) bool {
+	has := func(name string) bool { return isFile(filepath.Join(dir, name)) }
+	return has("categories.txt") && (has("train.txt") || has("val.txt") || has("test.txt"))
+}
+
+// openMiniPlaces reads categories.txt in dir.
+func openMiniPlaces(dir string) (*Root, error) {
+	list, err := openList(filepath.Join(dir, "categories.txt"))
+	if err != nil {
+		return nil, data.Errorf("open data set: %w", err)
+	}
+	categories, err := parseCategories(list)
+	if err != nil {
+		return nil, data.Errorf("read %s: %w", filepath.Join(dir, "categories.txt"), err)
+	}
+	m := &miniPlaces{dir: dir, classes: len(categories), above: make(map[data.Split]string)}
+	r := &Root{dir: dir, layout: m, said: said{layout: "MiniPlaces: categories.txt, and a list for each part"}}
+	for _, c := range categories {
+		r.classes = append(r.classes, className(c))
+	}
+	for _, split := range []data.Split{data.Train, data.Val, data.Test} {
+		m.above[split] = filepath.Join(dir, "images")
+		if !isDir(filepath.Join(m.above[split], string(split))) && isDir(filepath.Join(dir, string(split))) {
+			m.above[split] = dir
+		}
+	}
+	if len(m.splits()) == 0 {
+		return nil, data.Errorf("open data set %s: categories.txt is there, train.txt and val.txt are not; `mp data fetch %[1]s` fetches them", dir)
+	}
+	return r, nil
+}
+
+func (m *miniPlaces) splits() []data.Split {
+	var splits []data.Split
+	for _, s := range []data.Split{data.Train, data.Val} {
+		if isFile(m.origin(s)) {
+			splits = append(splits, s)
+		}
+	}
+	if isFile(m.origin(data.Test)) || isDir(m.imageFolder(data.Test)) {
+		splits = append(splits, data.Test)
+	}
+	return splits
+}
+
+// entries reads the list of a split. Test images without a test.txt are all those of the folder test, by name, with label -1.
+func (m *miniPlaces) entries(split data.Split) ([]data.Entry, error) {
+	list := m.origin(split)
+	text, err := openList(list)
+	if errors.Is(err, fs.ErrNotExist) && split == data.Test {
+		return m.walk(split)
+	}
+	if err != nil {
+		return nil, data.Errorf("open list of %s images: %w; `mp data fetch %s` fetches the lists", split, err, m.dir)
+	}
+	entries, err := parseList(text, m.classes, split != data.Test)
+	if err != nil {
+		return nil, data.Errorf("read list %s %w", list, err)
+	}
+	if entries, err = once(entries); err != nil {
+		return nil, data.Errorf("read list %s: %w", list, err)
+	}
+	if len(entries) == 0 {
+		return nil, data.Errorf("read list %s: it is empty", list)
+	}
+	if len(entries) > data.MaxImages {
+		return nil, data.Errorf("read list %s: %d images; the most is %d", list, len(entries), data.MaxImages)
+	}
+	if folder := m.imageFolder(split); !isFile(m.path(entries[0].Name)) && !isDir(folder) {
+		hint := "unpack its archive there with `mp data unpack`"
+		if len(archive.List(m.dir)) > 0 {
+			hint = "run `mp data unpack " + m.dir + "`"
+		}
+		return nil, data.Errorf("open %s images: no folder %s; %s", split, folder, hint)
+	}
+	return entries, nil
+}
+
+// once returns the entries with each image once. One with two labels is an error.
+func once(entries []data.Entry) ([]data.Entry, error) {
+	sorted := true
+	for i := 1; i < len(entries) && sorted; i++ {
+		sorted = entries[i-1].Name < entries[i].Name
+	}
+	if sorted {
+		return entries, nil
+	}
+	labels := make(map[string]int32, len(entries))
+	kept := entries[:0]
+	for _, e := range entries {
+		old, twice := labels[e.Name]
+		if twice && old != e.Label {
+			return nil, data.Errorf("%s is listed twice, with labels %d and %d; delete the wrong line", e.Name, old, e.Label)
+		}
+		if !twice {
+			labels[e.Name] = e.Label
+			kept = append(kept, e)
+		}
+	}
+	return kept, nil
+}
+
+// openList reads a list in any encoding that editors save. In another one, only names that are not ASCII look odd.
+func openList(path string) (io.Reader, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	text, err := textfile.Decode(b)
+	if err != nil {
+		return bytes.NewReader(b), nil
+	}
+	return strings.NewReader(text), nil
+}
+
+func (m *miniPlaces) path(name string) string {
+	first, _, _ := strings.Cut(name, "/")
+	above, ok := m.above[data.Split(first)]
+	if !ok {
+		above = filepath.Join(m.dir, "images")
+	}
+	return filepath.Join(above, filepath.FromSlash(name))
+}
+
+func (m *miniPlaces) origin(split data.Split) string {
+	return filepath.Join(m.dir, string(split)+".txt")
+}
+
+// imageFolder is where the images of a split lie: images/train, or train beside the lists.
+func (m *miniPlaces) imageFolder(split data.Split) string {
+	return filepath.Join(m.above[split], string(split))
+}
+
+// walk lists the images of a split that has no list.
+func (m *miniPlaces) walk(split data.Split) ([]data.Entry, error) {
+	folder := m.imageFolder(split)
+	var entries []data.Entry
+	err := filepath.WalkDir(folder, func(p string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() || kindOf(d.Name()) != imageFile {
+			return err
+		}
+		below, err := filepath.Rel(filepath.Dir(folder), p)
+		entries = append(entries, data.Entry{Name: filepath.ToSlash(below), Label: -1})
+		return err
+	})
+	if err != nil {
+		return nil, data.Errorf("list %s images: %w", split, err)
+	}
+	if len(entries) == 0 {
+		return nil, data.Errorf("list %s images: no image in %s", split, folder)
+	}
+	return entries, nil
+}

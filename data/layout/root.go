@@ -1,0 +1,137 @@
+// Package layout reads a folder of images as a dataset: which images there are, in which split, and with which label. It also opens
+// archives of such folders. It must never import pack or anything else that stores pixels. Start reading at Root, then detect.go.
+package layout
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"mp/data"
+	"mp/data/archive"
+	"mp/internal/glob"
+	"mp/internal/share"
+)
+
+// Root is a folder of images whose layout is understood: which images there are, of which split, and what they show. It is
+// immutable.
+type Root struct {
+	dir     string
+	classes []string
+	layout  layout
+	said    said
+}
+
+// Options say how a folder of images is understood. The zero value is the default.
+type Options struct {
+	ValSplit string                  // share of each class held out for validation where the folder has no validation images: 0.2, 20% or none; empty: a tenth
+	Progress func(done, total int64) // bytes of an archive that is being unpacked; may be nil
+	ReadOnly bool                    // write nothing: an archive that was not unpacked yet is ErrPacked
+
+	unpacked bool // the folder holds what was in archives
+}
+
+// heldOut is the share that ValSplit says.
+func (o Options) heldOut() (float64, error) {
+	if o.ValSplit == "" {
+		return usualShare, nil
+	}
+	held, err := share.Parse(o.ValSplit)
+	if err != nil || held == 1 {
+		return 0, data.Errorf("hold images out for validation: %q is no share: choose 0.1, 10%% or none", o.ValSplit)
+	}
+	return held, nil
+}
+
+// Open understands a folder of images: MiniPlaces' own, one with a folder for each class, also in train and val, or one with a
+// list; or an archive of such a folder, which is unpacked once. Errors are ErrData, and say what was found and which layouts would
+// do, or those of the disk, or ctx's.
+func Open(ctx context.Context, dir string, o Options) (*Root, error) {
+	if _, err := o.heldOut(); err != nil {
+		return nil, err
+	}
+	if kindOf(filepath.Base(dir)) == archiveFile && isFile(dir) {
+		return openArchive(ctx, filepath.Clean(dir), o)
+	}
+	if err := mustBeFolder(dir); err != nil {
+		return nil, err
+	}
+	if isMiniPlaces(dir) {
+		return openMiniPlaces(dir)
+	}
+	return openFolder(ctx, filepath.Clean(dir), o)
+}
+
+// OpenMiniPlaces finds a MiniPlaces root: dir itself, or the only folder directly in dir that is one. It reads categories.txt
+// and no list of images. Errors are ErrData and say which command makes or completes a root.
+func OpenMiniPlaces(dir string) (*Root, error) {
+	if err := mustBeFolder(dir); err != nil {
+		return nil, err
+	}
+	found, err := findRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	return openMiniPlaces(found)
+}
+
+func mustBeFolder(dir string) error {
+	info, err := os.Stat(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return data.Errorf("open data set: no folder %s; name a folder of images, or make one with `mp data fetch %[1]s` or `mp data synth %[1]s`", dir)
+	case err != nil:
+		return data.Errorf("open data set: %w", err)
+	case !info.IsDir():
+		return data.Errorf("open data set: %s is a file; name the folder that holds the images, or an archive of it (.zip, .tar, .tar.gz, .tar.xz, .tar.zst)", dir)
+	}
+	return nil
+}
+
+// findRoot returns dir or the one folder in it that holds a categories.txt.
+func findRoot(dir string) (string, error) {
+	if isFile(filepath.Join(dir, "categories.txt")) {
+		return dir, nil
+	}
+	below, _ := glob.In(dir, "*/categories.txt") // an unreadable folder, such as lost+found, is not the root
+	switch {
+	case len(below) == 1:
+		return filepath.Dir(below[0]), nil
+	case len(below) > 1:
+		return "", data.Errorf("open data set %s: %d folders in it are MiniPlaces roots, such as %s; name one of them", dir, len(below), filepath.Dir(below[0]))
+	case len(archive.List(dir)) > 0:
+		return "", data.Errorf("open data set %s: no categories.txt, train.txt, val.txt, but an archive; run `mp data unpack %[1]s`", dir)
+	}
+	return "", data.Errorf("open data set %s: no categories.txt, train.txt, val.txt in it; `mp data fetch %[1]s` fetches MiniPlaces, `mp data synth %[1]s` generates synthetic images", dir)
+}
+
+// Dir is the folder of the data set; of MiniPlaces that with categories.txt.
+func (r *Root) Dir() string { return r.dir }
+
+// Layout says in a few words how the folder names its images and what they show.
+func (r *Root) Layout() string { return r.said.layout }
+
+// Classes returns the name of each class, such as abbey. The caller must not change it.
+func (r *Root) Classes() []string { return r.classes }
+
+// Splits returns the parts that this root can list.
+func (r *Root) Splits() []data.Split { return r.layout.splits() }
+
+// Entries returns the images of a split, in the order of its list, or of classes and names. The caller must not change them. Errors
+// are ErrData and name list and line.
+func (r *Root) Entries(split data.Split) ([]data.Entry, error) { return r.layout.entries(split) }
+
+// Path returns the file of an image that Entries names.
+func (r *Root) Path(name string) string { return r.layout.path(name) }
+
+func isFile(p string) bool {
+	info, err := os.Stat(p)
+	return err == nil && info.Mode().IsRegular()
+}
+
+func isDir(p string) bool {
+	info, err := os.Stat(p)
+	return err == nil && info.IsDir()
+}

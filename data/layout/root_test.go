@@ -1,0 +1,167 @@
+package layout
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"mp/data"
+	"mp/data/datatest"
+	"mp/test/shared"
+)
+
+func TestOpenRoot(t *testing.T) {
+	dir := datatest.MiniPlaces(t, 4, 3)
+	r := openTestRoot(t, dir)
+	if want := []string{"abbey", "apartment/outdoor", "beach"}; !reflect.DeepEqual(r.Classes(), want) {
+		t.Errorf("classes: got %v, want %v", r.Classes(), want)
+	}
+	if want := []data.Split{data.Train, data.Val}; !reflect.DeepEqual(r.Splits(), want) {
+		t.Errorf("splits: got %v, want %v", r.Splits(), want)
+	}
+	entries, err := r.Entries(data.Val)
+	if want := []data.Entry{{Name: "val/00000001.jpg", Label: 0}, {Name: "val/00000002.jpg", Label: 2}, {Name: "val/00000003.jpg", Label: 1}}; err != nil || !reflect.DeepEqual(entries, want) {
+		t.Errorf("val: got %v, %v, want %v", entries, err, want)
+	}
+	if got, want := r.Path("val/00000001.jpg"), filepath.Join(dir, "images", "val", "00000001.jpg"); got != want {
+		t.Errorf("path: got %s, want %s", got, want)
+	}
+}
+
+func TestOpenRootFindsOtherLayouts(t *testing.T) {
+	dir := datatest.MiniPlaces(t, 3, 2)
+	for _, split := range []string{"train", "val"} {
+		if err := os.Rename(filepath.Join(dir, "images", split), filepath.Join(dir, split)); err != nil {
+			t.Fatal(err)
+		}
+		// After the first round train lies beside the lists and val in images: both must be found.
+		r := openTestRoot(t, dir)
+		for _, s := range []data.Split{data.Train, data.Val} {
+			entries, err := r.Entries(s)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if p := r.Path(entries[1].Name); !isFile(p) {
+				t.Errorf("%s moved: no file %s", split, p)
+			}
+		}
+	}
+	above := t.TempDir()
+	if err := os.Rename(dir, filepath.Join(above, "data")); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := openTestRoot(t, above).Dir(), filepath.Join(above, "data"); got != want {
+		t.Errorf("root in a folder: got %s, want %s", got, want)
+	}
+}
+
+func TestTestImagesNeedNoList(t *testing.T) {
+	dir := datatest.MiniPlaces(t, 1, 1)
+	for _, name := range []string{"00000002.jpg", "00000001.jpg", "readme.txt"} {
+		datatest.Put(t, dir, "images/test/"+name, []byte("x"))
+	}
+	r := openTestRoot(t, dir)
+	got, err := r.Entries(data.Test)
+	if want := []data.Entry{{Name: "test/00000001.jpg", Label: -1}, {Name: "test/00000002.jpg", Label: -1}}; err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
+	}
+	datatest.Put(t, dir, "test.txt", []byte("test/00000002.jpg\n"))
+	got, err = r.Entries(data.Test)
+	if want := []data.Entry{{Name: "test/00000002.jpg", Label: -1}}; err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %v, %v, want %v", got, err, want)
+	}
+}
+
+func TestOpenRootRefuses(t *testing.T) {
+	refuse := func(dir string, parts ...string) {
+		t.Helper()
+		_, err := OpenMiniPlaces(dir)
+		datatest.WantError(t, err, parts...)
+		if !errors.Is(err, data.ErrData) {
+			t.Errorf("error %v is not ErrData", err)
+		}
+	}
+	dir := t.TempDir()
+	refuse(filepath.Join(dir, "gone"), "no folder", "mp data fetch", "mp data synth")
+	refuse(dir, "no categories.txt", "mp data fetch")
+	datatest.Put(t, dir, "data.tar.gz", nil)
+	refuse(dir, "mp data unpack "+dir)
+	refuse(filepath.Join(dir, "data.tar.gz"), "is a file")
+	datatest.Put(t, dir, "categories.txt", []byte("/a/abbey 0\n"))
+	refuse(dir, "train.txt and val.txt are not")
+	datatest.Put(t, dir, "categories.txt", []byte("/a/abbey zero\n"))
+	refuse(dir, "categories.txt", "line 1")
+
+	two := t.TempDir()
+	datatest.Put(t, two, "a/categories.txt", nil)
+	datatest.Put(t, two, "b/categories.txt", nil)
+	refuse(two, "2 folders", "name one of them")
+}
+
+// TestListsFromSpreadsheets: MiniPlaces' lists mean the same however they were saved.
+func TestListsFromSpreadsheets(t *testing.T) {
+	dir := datatest.MiniPlaces(t, 4, 1)
+	want, err := openTestRoot(t, dir).Entries(data.Train)
+	if err != nil {
+		t.Fatal(err)
+	}
+	clean := "train/a/abbey/00000001.jpg 0\ntrain/a/apartment/outdoor/00000001.jpg 1\ntrain/b/beach/00000001.jpg 2\ntrain/a/abbey/00000002.jpg 0\n"
+	for name, text := range map[string]string{
+		"clean": clean, "comma": strings.ReplaceAll(clean, " ", ","), "semicolon": strings.ReplaceAll(clean, " ", "; "), "UTF-16": utf16le(clean), "CRLF": strings.ReplaceAll(clean, "\n", "\r\n"),
+		"quotes": strings.ReplaceAll(strings.ReplaceAll(clean, " ", "\","), "train/", "\"train/"), "backslashes": strings.ReplaceAll(clean, "/", `\`), "twice": clean + clean,
+	} {
+		datatest.Put(t, dir, "train.txt", []byte(text))
+		if got, err := openTestRoot(t, dir).Entries(data.Train); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%s: got %v, %v, want %v", name, got, err, want)
+		}
+	}
+	datatest.Put(t, dir, "train.txt", []byte(clean+"train/b/beach/00000001.jpg 1\n"))
+	_, err = openTestRoot(t, dir).Entries(data.Train)
+	datatest.WantError(t, err, "train/b/beach/00000001.jpg is listed twice, with labels 2 and 1")
+}
+
+func TestEntriesRefuse(t *testing.T) {
+	dir := datatest.MiniPlaces(t, 2, 2)
+	r := openTestRoot(t, dir)
+	refuse := func(split data.Split, parts ...string) {
+		t.Helper()
+		_, err := r.Entries(split)
+		datatest.WantError(t, err, parts...)
+		if !errors.Is(err, data.ErrData) {
+			t.Errorf("error %v is not ErrData", err)
+		}
+	}
+	datatest.Put(t, dir, "train.txt", []byte("train/a/abbey/00000001.jpg 0\ntrain/a/abbey/00000002.jpg 7\n"))
+	refuse(data.Train, filepath.Join(dir, "train.txt"), "line 2", "label 7")
+	datatest.Put(t, dir, "train.txt", []byte("\n"))
+	refuse(data.Train, "train.txt", "empty")
+	refuse(data.Test, "test")
+	if err := os.RemoveAll(filepath.Join(dir, "images", "val")); err != nil {
+		t.Fatal(err)
+	}
+	refuse(data.Val, "no folder", "mp data unpack")
+	os.Remove(filepath.Join(dir, "val.txt"))
+	refuse(data.Val, "val.txt", "mp data fetch")
+}
+
+func TestRealLists(t *testing.T) {
+	dir := filepath.Join(shared.Dir(t), "data", "miniplaces-mini")
+	r := openTestRoot(t, dir)
+	if got := len(r.Classes()); got != 100 || r.Classes()[0] != "abbey" {
+		t.Errorf("got %d classes, the first %s, want 100 and abbey", got, r.Classes()[0])
+	}
+	_, err := r.Entries(data.Train) // its images are still in archives
+	datatest.WantError(t, err, "mp data unpack "+dir)
+}
+
+func openTestRoot(t testing.TB, dir string) *Root {
+	t.Helper()
+	r, err := OpenMiniPlaces(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}

@@ -1,0 +1,106 @@
+package layout
+
+import (
+	"cmp"
+	"fmt"
+	"image"
+	_ "image/gif" // DecodeConfig asks these
+	_ "image/jpeg"
+	_ "image/png"
+	"iter"
+	"os"
+	"regexp"
+	"slices"
+
+	_ "golang.org/x/image/bmp"
+	_ "golang.org/x/image/tiff"
+	_ "golang.org/x/image/webp"
+
+	"mp/data"
+	"mp/data/input"
+	"mp/ops/pixel"
+)
+
+// sampledSizes is how many images are asked for their sizes: so few take no time, whatever disk they are on.
+const sampledSizes = 32
+
+// Sizes are the widths and heights of some images that are evenly spread over a list. Those that cannot be read are left out.
+func (r *Root) Sizes(entries []data.Entry) iter.Seq[image.Point] {
+	return sampleSizes(len(entries), func(i int) string { return r.Path(entries[i].Name) })
+}
+
+func sampleSizes(files int, path func(i int) string) iter.Seq[image.Point] {
+	return func(yield func(image.Point) bool) {
+		n := min(files, sampledSizes)
+		for i := range n {
+			if size, ok := readSize(path(i * files / n)); ok && !yield(size) {
+				return
+			}
+		}
+	}
+}
+
+// describeSizes says how large the images are, by some of them; empty where none can be read.
+func (r *Root) describeSizes(entries []data.Entry) string {
+	found := slices.SortedStableFunc(r.Sizes(entries), func(a, b image.Point) int { return cmp.Compare(min(a.X, a.Y), min(b.X, b.Y)) })
+	if len(found) == 0 {
+		return ""
+	}
+	least, most := found[0], found[len(found)-1]
+	text := fmt.Sprintf("%d x %d pixels", least.X, least.Y)
+	if least != most {
+		text = fmt.Sprintf("%d x %d to %d x %d pixels", least.X, least.Y, most.X, most.Y)
+	}
+	if len(found) < len(entries) {
+		text += fmt.Sprintf(", of %d images looked at", len(found))
+	}
+	return text
+}
+
+// readSize reads the width and height of a picture.
+func readSize(path string) (size image.Point, ok bool) {
+	f, err := os.Open(path)
+	if err != nil {
+		return size, false
+	}
+	defer f.Close()
+	if c, _, err := image.DecodeConfig(f); err == nil {
+		return image.Pt(c.Width, c.Height), true
+	}
+	file, err := AppendImage(nil, path) // of a format, or with an oddity, that these packages do not know
+	if err != nil {
+		return size, false
+	}
+	m, err := pixel.DecodeFile(file)
+	return image.Pt(m.W, m.H), err == nil
+}
+
+// miniPlacesName matches the names in the lists of MiniPlaces.
+var miniPlacesName = regexp.MustCompile(`^(train/.+|val|test)/\d{8}\.jpg$`)
+
+// Data describes images for the defaults of an input specification, by a sample of their files.
+func (r *Root) Data(entries []data.Entry) input.Data {
+	d := describeSample(r.Sizes(entries))
+	d.MiniPlaces = d.Uniform && d.Side == data.ImageSize && miniPlacesName.MatchString(entries[0].Name)
+	return d
+}
+
+// DescribeFiles is Root.Data for files that belong to no data set.
+func DescribeFiles(paths []string) input.Data {
+	return describeSample(sampleSizes(len(paths), func(i int) string { return paths[i] }))
+}
+
+func describeSample(sizes iter.Seq[image.Point]) input.Data {
+	var d input.Data
+	var first image.Point
+	for size := range sizes {
+		if d.Side == 0 {
+			first, d.Uniform = size, size.X == size.Y
+		}
+		d.Side, d.Uniform = max(d.Side, min(size.X, size.Y)), d.Uniform && size == first
+	}
+	return d
+}
+
+// IsMiniPlacesName reports whether an entry is named like those of MiniPlaces.
+func IsMiniPlacesName(name string) bool { return miniPlacesName.MatchString(name) }

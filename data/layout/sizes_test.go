@@ -1,0 +1,34 @@
+package layout
+
+import (
+	"bytes"
+	"image"
+	"image/jpeg"
+	"image/png"
+	"strings"
+	"testing"
+
+	"mp/data/datatest"
+)
+
+// The first lines say how large the images are; files that are none do not count.
+func TestSizesAreSaid(t *testing.T) {
+	dir := folderOf(t, "cat/broken.jpg")
+	for name, size := range map[string]image.Point{"cat/1.png": {300, 200}, "cat/2.jpg": {640, 480}, "dog/3.png": {250, 220}} {
+		var b bytes.Buffer
+		m := image.NewRGBA(image.Rectangle{Max: size})
+		err := png.Encode(&b, m)
+		if strings.HasSuffix(name, ".jpg") {
+			b.Reset()
+			err = jpeg.Encode(&b, m, nil)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		datatest.Put(t, dir, name, b.Bytes())
+	}
+	said := strings.Join(understand(t, dir, "none").Understood(), "\n")
+	if want := "sizes       300 x 200 to 640 x 480 pixels, of 3 images looked at"; !strings.Contains(said, want) {
+		t.Errorf("understood:\n%s\nwant %q", said, want)
+	}
+}

@@ -1,0 +1,89 @@
+package layout
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"mp/data"
+)
+
+// HasValidation reports whether the data set names its validation images itself. If not, they are a sample of its training images.
+func (r *Root) HasValidation() bool {
+	l, ok := r.layout.(*listed)
+	return !ok || !l.sampledVal
+}
+
+// NumbersClasses reports whether the data set assigns the class indices. If not, they follow from sorting the names.
+func (r *Root) NumbersClasses() bool {
+	_, ok := r.layout.(*miniPlaces)
+	return ok
+}
+
+// Select is Entries for evaluation. It also takes All, which lists each image once, by class and name, and it returns test images that
+// serve for validation under both names.
+func (r *Root) Select(split data.Split) ([]data.Entry, error) {
+	if l, ok := r.layout.(*listed); ok && split == data.Test && l.testIsVal {
+		split = data.Val
+	}
+	if split != data.All {
+		return r.Entries(split)
+	}
+	var all []data.Entry
+	for _, s := range r.Splits() {
+		entries, err := r.Entries(s)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, entries...)
+	}
+	all = slices.DeleteFunc(all, func(e data.Entry) bool { return e.Label < 0 })
+	slices.SortFunc(all, func(a, b data.Entry) int { return cmp.Or(cmp.Compare(a.Label, b.Label), cmp.Compare(a.Name, b.Name)) })
+	return slices.Compact(all), nil
+}
+
+// Paths returns the files of a split, or nil if it cannot be listed.
+func (r *Root) Paths(split data.Split) []string {
+	entries, _ := r.Entries(split)
+	var paths []string
+	for _, e := range entries {
+		paths = append(paths, r.Path(e.Name))
+	}
+	return paths
+}
+
+// Origin is the list or folder that names the images of a split.
+func (r *Root) Origin(split data.Split) string { return r.layout.origin(split) }
+
+// ValidEntries is Entries for verification: it reports each invalid or repeated line of a list to problem, and returns the others.
+func (r *Root) ValidEntries(split data.Split, problem func(format string, args ...any)) ([]data.Entry, error) {
+	list := r.Origin(split)
+	if _, lists := r.layout.(*miniPlaces); !lists || split == data.Test && !isFile(list) {
+		return r.Entries(split)
+	}
+	file, err := openList(list)
+	if err != nil {
+		return nil, data.Errorf("verify list: %w", err)
+	}
+	var entries []data.Entry
+	labels := make(map[string]int32)
+	err = scanList(file, len(r.classes), split != data.Test, func(e data.Entry) error {
+		if old, twice := labels[e.Name]; twice {
+			problem("%s is listed twice, with labels %d and %d", e.Name, old, e.Label)
+			return nil
+		}
+		labels[e.Name] = e.Label
+		entries = append(entries, e)
+		return nil
+	}, func(err error) error {
+		problem("%v", err)
+		return nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("verify list %s: %w", list, err)
+	}
+	if len(entries) == 0 {
+		problem("the list names no image")
+	}
+	return entries, nil
+}

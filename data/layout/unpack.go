@@ -1,0 +1,119 @@
+package layout
+
+import (
+	"context"
+	"math"
+	"os"
+	"path/filepath"
+
+	"mp/data"
+	"mp/data/archive"
+	"mp/internal/atomicfile"
+)
+
+// Unpacked is the result of Unpack.
+type Unpacked struct {
+	archive.Result
+	Listed  int `json:"listed"`  // images in the lists; 0 without lists
+	Missing int `json:"missing"` // of these, in no archive and not in the folder either
+}
+
+// Unpack unpacks archives of MiniPlaces, and refuses them with ErrData if they do not match its lists. With partial, listed images may
+// be in other archives.
+func Unpack(ctx context.Context, c archive.Config, partial bool) (Unpacked, error) {
+	lists := listCheck{partial: partial}
+	c.Check = lists.check
+	done, err := archive.Unpack(ctx, c)
+	return Unpacked{done, lists.listed, lists.missing}, err
+}
+
+// listCheck compares archives with train.txt and val.txt.
+type listCheck struct {
+	partial         bool
+	listed, missing int
+}
+
+// CopyLists copies those of categories.txt, train.txt, val.txt and test.txt that lie in from and are missing in to. It
+// returns their names.
+func CopyLists(from, to string) ([]string, error) {
+	var copied []string
+	for _, name := range []string{"train.txt", "val.txt", "test.txt", "categories.txt"} {
+		content, err := os.ReadFile(filepath.Join(from, name))
+		if _, there := os.Stat(filepath.Join(to, name)); err != nil || there == nil {
+			continue
+		}
+		if err := atomicfile.Write(filepath.Join(to, name), content, 0o644); err != nil {
+			return copied, err
+		}
+		copied = append(copied, name)
+	}
+	return copied, nil
+}
+
+// check compares what the archives hold, which waits in staging, with the lists that it will lie beside: those of the archives,
+// of the folder, or beside the archives.
+func (l *listCheck) check(c archive.Config, staging string) error {
+	root, err := findRoot(staging)
+	if err != nil {
+		root = staging
+	}
+	beside := []string{root, c.Dir}
+	for _, a := range c.Archives {
+		beside = append(beside, filepath.Dir(a))
+	}
+	found := 0
+	for _, split := range []data.Split{data.Train, data.Val} {
+		entries, list, err := firstList(beside, split)
+		if err != nil {
+			return err
+		}
+		brought, missing, example := 0, 0, ""
+		for _, e := range entries {
+			switch {
+			case hasImage(root, e.Name):
+				brought++
+			case !hasImage(c.Dir, e.Name):
+				missing++
+				example = e.Name
+			}
+		}
+		if brought > 0 && missing > 0 && !l.partial {
+			return data.Errorf("refused: %s lists %d images, and %d of them are in no archive, such as %s; nothing was unpacked: fetch the archive again, or name those that you have (mp data unpack %s ARCHIVE...) if the rest follows",
+				list, len(entries), missing, example, c.Dir)
+		}
+		found += brought
+		l.listed += len(entries)
+		l.missing += missing
+	}
+	if l.listed > 0 && found == 0 && !isDir(filepath.Join(root, "images", string(data.Test))) && !isDir(filepath.Join(root, string(data.Test))) {
+		return data.Errorf("refused: the archives hold none of the %d images that train.txt and val.txt list; nothing was unpacked: these are archives of another data set, or its lists", l.listed)
+	}
+	return nil
+}
+
+// firstList reads the list of a split in the first of some folders that has one. Without any there are no entries.
+func firstList(folders []string, split data.Split) (entries []data.Entry, name string, err error) {
+	for _, folder := range folders {
+		f, err := os.Open(filepath.Join(folder, string(split)+".txt"))
+		if err != nil {
+			continue
+		}
+		defer f.Close()
+		entries, err = parseList(f, math.MaxInt32, false)
+		if err != nil {
+			return nil, "", data.Errorf("read list %s %w", f.Name(), err)
+		}
+		return entries, f.Name(), nil
+	}
+	return nil, "", nil
+}
+
+// hasImage says whether a root has an image of the lists, in images/ or beside them.
+func hasImage(root, name string) bool {
+	for _, above := range []string{"images", ""} {
+		if info, err := os.Stat(filepath.Join(root, above, filepath.FromSlash(name))); err == nil && info.Mode().IsRegular() && info.Size() > 0 {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,94 @@
+package pack
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"os"
+
+	"mp/data"
+	"mp/ops/pixel"
+)
+
+// TrainingSet is what a network was trained on. Either field may be missing.
+type TrainingSet struct {
+	Pack  *Pack
+	Files []string
+}
+
+// Len is the number of training images, including those that could not be packed.
+func (t TrainingSet) Len() int {
+	if t.Pack != nil {
+		return t.Pack.Len() + len(t.Pack.Skipped())
+	}
+	return len(t.Files)
+}
+
+// fingerprint identifies an image. Key is cheap to get, so that few training images have to be read for their sum.
+type fingerprint struct {
+	key uint64
+	sum [sha256.Size]byte
+}
+
+// Duplicates counts the image files that duplicate a training image. With an uncompressed pack it compares pixels, and so finds images
+// that were saved again in another format; otherwise it compares the bytes of the files. Unreadable files are not counted. The only
+// error is ctx's.
+func (t TrainingSet) Duplicates(ctx context.Context, files []string) (int, error) {
+	n, key := len(t.Files), func(i int) uint64 { return uint64(fileNow(t.Files[i]).size) }
+	content := func(i int) []byte { b, _ := os.ReadFile(t.Files[i]); return b }
+	identify := func(file []byte) fingerprint { return fingerprint{uint64(len(file)), sha256.Sum256(file)} }
+	if p := t.Pack; p != nil && p.Encoding() == Pixels {
+		n, key, content = p.Len(), func(i int) uint64 { return centreKey(p.Record(i)) }, p.Record
+		identify = func(file []byte) fingerprint {
+			record := make([]byte, data.ImageBytes(p.Side()))
+			if pixel.DecodeRecords([][]byte{file}, p.Side(), record) != nil {
+				return fingerprint{}
+			}
+			return fingerprint{centreKey(record), sha256.Sum256(record)}
+		}
+	}
+	if n == 0 {
+		return 0, nil
+	}
+	prints := make([]fingerprint, len(files))
+	err := data.Parallel(ctx, len(files), func(i int) {
+		if file, err := os.ReadFile(files[i]); err == nil {
+			prints[i] = identify(file)
+		}
+	})
+	if err != nil {
+		return 0, err
+	}
+	keys, copies := map[uint64]bool{}, map[[sha256.Size]byte]int{}
+	for _, p := range prints {
+		if p != (fingerprint{}) {
+			keys[p.key] = true
+			copies[p.sum]++
+		}
+	}
+	sums := make([]*[sha256.Size]byte, n)
+	err = data.Parallel(ctx, n, func(i int) {
+		if keys[key(i)] {
+			sums[i] = new(sha256.Sum256(content(i)))
+		}
+	})
+	count := 0
+	for _, sum := range sums {
+		if sum != nil {
+			count += copies[*sum]
+			delete(copies, *sum)
+		}
+	}
+	return count, err
+}
+
+// centreKey hashes a few hundred bytes in the middle of a record, which touches one or two pages of a mapped pack.
+func centreKey(record []byte) uint64 {
+	middle := record[len(record)/2:]
+	return uint64(packSum(middle[:min(len(middle), 384)]))
+}
+
+// DuplicatesWarning is the message for a result of Duplicates. kind describes the total images, such as "validation".
+func DuplicatesWarning(duplicates, total int, kind, trainingDir string) string {
+	return fmt.Sprintf("%d of the %d %s images duplicate training images of %s, so accuracy on them is too high", duplicates, total, kind, trainingDir)
+}

@@ -1,0 +1,208 @@
+// Package synth generates a dataset that a model can learn, with the same bytes on every machine.
+package synth
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"image/jpeg"
+	"os"
+	"path/filepath"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
+
+	"mp/data"
+	"mp/internal/atomicfile"
+)
+
+// Config says what Synth makes.
+type Config struct {
+	Dir      string                // made when missing; must not hold a data set
+	Classes  int                   // named synth_000 and so on
+	Train    int                   // images, at least one a class
+	Val      int                   // images
+	Seed     uint64                // of everything: the same seed and sizes give the same bytes on any machine
+	Workers  int                   // goroutines; 0 means one for each processor
+	Progress func(done, total int) // called by one goroutine at a time; may be nil
+}
+
+// synthStaging is the folder in Config.Dir where files wait until all are painted.
+const synthStaging = ".synth.part"
+
+// synthQuality is that of the JPEGs: 128x128 images get the 4 to 6 KB that MiniPlaces' have.
+const synthQuality = 75
+
+// Generate writes a MiniPlaces root of synthetic images that a model can learn, for machines without the data. Memory does not
+// depend on the number of images. Nothing appears in Dir before all is painted. Errors are ErrData where sizes make no sense
+// or Dir holds a data set.
+func Generate(ctx context.Context, c Config) error {
+	if err := c.check(); err != nil {
+		return err
+	}
+	_, missing := os.Stat(c.Dir)
+	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
+		return data.Errorf("make data set: %w", err)
+	}
+	unlock, err := atomicfile.LockDir(c.Dir)
+	if err != nil {
+		return err
+	}
+	defer unlock()
+	staging := filepath.Join(c.Dir, synthStaging)
+	err = c.fill(ctx, staging)
+	if err == nil {
+		// categories.txt comes last: without it the folder is no data set.
+		for _, name := range []string{"images", "train.txt", "val.txt", "categories.txt"} {
+			if err = os.Rename(filepath.Join(staging, name), filepath.Join(c.Dir, name)); err != nil {
+				break
+			}
+		}
+	}
+	os.RemoveAll(staging)
+	if err != nil {
+		if missing != nil {
+			os.Remove(c.Dir) // goes only if nothing else is in it
+		}
+		return fmt.Errorf("make data set %s: %w", c.Dir, err)
+	}
+	return atomicfile.SyncDir(c.Dir)
+}
+
+func (c Config) check() error {
+	switch {
+	case c.Classes < 2 || c.Classes > 100_000:
+		return data.Errorf("make data set: %d classes; choose 2 to 100000", c.Classes)
+	case c.Train < c.Classes:
+		return data.Errorf("make data set: %d training images for %d classes; choose at least one a class", c.Train, c.Classes)
+	case c.Val < 1:
+		return data.Errorf("make data set: %d validation images; choose at least 1", c.Val)
+	case c.Train > data.MaxImages || c.Val > data.MaxImages:
+		return data.Errorf("make data set: %d and %d images; the most is %d", c.Train, c.Val, data.MaxImages)
+	}
+	for _, name := range []string{"images", "train.txt", "val.txt", "categories.txt"} {
+		if _, err := os.Lstat(filepath.Join(c.Dir, name)); err == nil {
+			return data.Errorf("make data set: %s is there already; choose another folder or delete it", filepath.Join(c.Dir, name))
+		}
+	}
+	return nil
+}
+
+// fill writes everything into the folder dir.
+func (c Config) fill(ctx context.Context, dir string) error {
+	if err := os.RemoveAll(dir); err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Join(dir, "images", "val"), 0o755); err != nil {
+		return err
+	}
+	for class := range c.Classes {
+		if err := os.MkdirAll(filepath.Join(dir, "images", "train", filepath.FromSlash(c.category(class))), 0o755); err != nil {
+			return err
+		}
+	}
+	err := writeLines(filepath.Join(dir, "categories.txt"), c.Classes, func(i int) string {
+		return fmt.Sprintf("/%s %d\n", c.category(i), i)
+	})
+	for split, n := range map[data.Split]int{data.Train: c.Train, data.Val: c.Val} {
+		if err == nil {
+			err = writeLines(filepath.Join(dir, string(split)+".txt"), n, func(i int) string {
+				e := c.entry(split, i)
+				return fmt.Sprintf("%s %d\n", e.Name, e.Label)
+			})
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if err := c.paintAll(ctx, filepath.Join(dir, "images")); err != nil {
+		return err
+	}
+	return atomicfile.SyncFS(dir)
+}
+
+// category is the name of a class in categories.txt without the slash before it: s/synth_000.
+func (c Config) category(class int) string { return fmt.Sprintf("s/synth_%03d", class) }
+
+// entry is line i of a list: training images by class, validation images in an order that does not tell the class.
+func (c Config) entry(split data.Split, i int) data.Entry {
+	if split == data.Val {
+		p := data.NewPermutation(c.Seed, -1, c.Val)
+		return data.Entry{Name: fmt.Sprintf("val/%08d.jpg", i+1), Label: int32(p.At(uint64(i)) % uint64(c.Classes))}
+	}
+	class := i * c.Classes / c.Train
+	first := (class*c.Train + c.Classes - 1) / c.Classes
+	return data.Entry{Name: fmt.Sprintf("train/%s/%08d.jpg", c.category(class), i-first+1), Label: int32(class)}
+}
+
+// paintAll writes every image below dir.
+func (c Config) paintAll(ctx context.Context, dir string) error {
+	workers := c.Workers
+	if workers < 1 {
+		workers = runtime.GOMAXPROCS(0)
+	}
+	const batch = 16
+	total := c.Train + c.Val
+	var next atomic.Int64
+	var mu sync.Mutex
+	done := 0
+	g, ctx := errgroup.WithContext(ctx)
+	for range workers {
+		g.Go(func() error {
+			p := newPainter(c.Seed, c.Classes)
+			var b bytes.Buffer
+			for {
+				first := int(next.Add(batch)) - batch
+				if first >= total {
+					return nil
+				}
+				if err := ctx.Err(); err != nil {
+					return err
+				}
+				last := min(first+batch, total)
+				for i := first; i < last; i++ {
+					if err := c.paintOne(p, &b, dir, i); err != nil {
+						return err
+					}
+				}
+				mu.Lock()
+				if done += last - first; c.Progress != nil {
+					c.Progress(done, total)
+				}
+				mu.Unlock()
+			}
+		})
+	}
+	return g.Wait()
+}
+
+// paintOne writes one image: training images are numbered first, validation images after them.
+func (c Config) paintOne(p *painter, b *bytes.Buffer, dir string, i int) error {
+	split, key := data.Train, uint64(0)
+	if i >= c.Train {
+		split, key, i = data.Val, 1, i-c.Train
+	}
+	e := c.entry(split, i)
+	b.Reset()
+	if err := jpeg.Encode(b, p.paint(int(e.Label), key, uint64(i)), &jpeg.Options{Quality: synthQuality}); err != nil {
+		return fmt.Errorf("encode %s: %w", e.Name, err)
+	}
+	return os.WriteFile(filepath.Join(dir, filepath.FromSlash(e.Name)), b.Bytes(), 0o644)
+}
+
+// writeLines writes a list of n lines.
+func writeLines(path string, n int, line func(i int) string) error {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	w := bufio.NewWriter(f)
+	for i := range n {
+		w.WriteString(line(i))
+	}
+	return errors.Join(w.Flush(), f.Close())
+}
