@@ -223,7 +223,12 @@ func TestCoordinatorsComeAndGo(t *testing.T) {
 	}
 	c.start(second)
 	c.untilAllVote("abc")
-	list, err := remove("a")
+	var list *mppb.CoordinatorList
+	var err error
+	c.until("a majority answers", func() bool { // a new leader may not have reconnected to the restarted node yet
+		list, err = remove("a")
+		return status.Code(err) != codes.FailedPrecondition
+	})
 	if err != nil || len(list.Coordinators) != 2 {
 		t.Fatalf("remove a: %v, %v", list, err)
 	}

@@ -35,7 +35,24 @@ staticcheck() { go run "$STATICCHECK" ./... >build/obj/staticcheck.log 2>&1; }
 said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
 
 # Skipped tests are listed with their reasons. None is slow by itself: what hangs ends after half an hour. Go's rules were checked before.
-tests() { go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg ${hide:-} -- -vet=off -timeout 30m "$@"; }
+tests() { go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg -- -vet=off -timeout 30m "$@"; }
+
+# A few tests of each concurrent package; make race runs all tests of all packages.
+races() {
+	local name names=(
+		AJoinerGetsShards ASavingViewSavesAndWaits WhoIsAskedToLeaveGoes AFencedWorker ViewsReachTheEngineOnce # worker
+		Supervisor ChildDiesWithItsParent # localcluster
+		SIGTERMDrainsAWorker WatchEndsAsTheJobDoes # cmd
+		SilenceIsFenced ADiskThatHangs ASlowDisk FactsFollowTheCluster ABrokenSession ALeaderThatIsCutOff # coordinator
+		AKilledProcess ViewsThatDoNotMeet FormingEndsWithItsContext 'Conformance\b' # allreduce/rpc
+	) packages=(./cmd ./worker ./localcluster ./coordinator ./allreduce/rpc)
+	local race=(scripts/race.sh go test -vet=off -race -short -timeout 15m)
+	for name in "${names[@]}"; do
+		grep -qs "^func Test$name" $(printf '%s/*_test.go ' "${packages[@]}") || { echo "scripts/test.sh selects Test$name, which does not exist" >&2 && return 1; }
+	done
+	"${race[@]}" -run "^Test($(IFS='|' && echo "${names[*]}"))" "${packages[@]}" &&
+		"${race[@]}" ./allreduce ./allreduce/inproc ./coordinator/membership ./metrics
+}
 
 differential() {
 	if [ -x build/venv/bin/python ]; then scripts/differential.sh; else why="PyTorch is not available" && return 75; fi
@@ -71,7 +88,6 @@ why="pip cannot download the build dependencies" part "installation with pip" sc
 part "tests" tests ./worker ./test/pretendgpu ./cmd "$@" ./... # the longest first: whatever else waits fills the other core
 part "differential test against PyTorch" differential
 part "staticcheck" said $lint
-# Those that compile quickly; make race takes all packages, and every night does.
-hide="--hide-summary skipped" part "tests under the race detector" tests -race -short ./allreduce ./allreduce/inproc ./coordinator/membership ./metrics
+part "selected tests under the race detector" races
 part "known vulnerabilities" vulnerabilities
 summary
