@@ -84,7 +84,7 @@ func (c *Copies) begin(ctx context.Context, run, runDir string) error {
 		return nil
 	}
 	if err := c.store.Sweep(ctx, run); err != nil {
-		return fmt.Errorf("remove what was left half-written: %w", err)
+		return fmt.Errorf("remove partial files: %w", err)
 	}
 	text, err := os.ReadFile(filepath.Join(runDir, JobFile))
 	if err == nil {
@@ -252,7 +252,7 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 		}
 	}()
 	if _, err := os.Lstat(runDir); err == nil {
-		return "", nil, malformed("%s is there already: go on with that one, or move it away", runDir)
+		return "", nil, malformed("%s already exists; resume that run, or move it away", runDir)
 	}
 	all, pointers, err := c.list(ctx, run)
 	if err != nil {
@@ -278,7 +278,7 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 		}
 	}
 	if name == "" {
-		return "", broken, errors.Join(append([]error{malformed("no copy is whole")}, broken...)...)
+		return "", broken, errors.Join(append([]error{malformed("no valid copy was found")}, broken...)...)
 	}
 	if err := SetLatest(dir, name); err != nil {
 		return "", broken, err

@@ -74,7 +74,7 @@ func encodeTorch(w io.Writer, s *State) error {
 	p.raw("ccollections\nOrderedDict\n)R(")
 	for i, t := range s.Model {
 		if size, err := dataBytes(t.Shape, t.DType); err != nil || size != int64(len(t.Data)) {
-			return fmt.Errorf("tensor %q: shape %v of %v does not fit %d bytes (%v)", t.Name, t.Shape, t.DType, len(t.Data), err)
+			return fmt.Errorf("tensor %q: shape %v of %v does not match %d bytes (%v)", t.Name, t.Shape, t.DType, len(t.Data), err)
 		}
 		p.text(t.Name)
 		p.tensor(i, t)

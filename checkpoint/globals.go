@@ -146,7 +146,7 @@ func (u *unpickler) object(op byte) error {
 			top.state, _ = state.(*dict)
 		case *dict, tensorRef:
 		default:
-			return fmt.Errorf("attributes of %s are not read here", kind(top))
+			return fmt.Errorf("attributes of %s are not supported", kind(top))
 		}
 	case 'Q': // BINPERSID
 		id, err := u.pop()
@@ -168,7 +168,7 @@ func (u *unpickler) object(op byte) error {
 func (u *unpickler) line() (string, error) {
 	i := bytes.IndexByte(u.in[u.at:], '\n')
 	if i < 0 || i > 1000 {
-		return "", fmt.Errorf("an import name has no end")
+		return "", fmt.Errorf("unterminated import name")
 	}
 	s := string(u.in[u.at : u.at+i])
 	u.at += i + 1
@@ -178,7 +178,8 @@ func (u *unpickler) line() (string, error) {
 func (u *unpickler) pushGlobal(module, name string) error {
 	g := global{module, name}
 	if runsPrograms(g) {
-		return fmt.Errorf("the file wants %.100q from Python's %.100q, which runs programs and has no place among weights: do not open it in Python, get it from a source that you trust", name, module)
+		return fmt.Errorf("unsafe pickle: it imports %.100q from Python module %.100q, which could execute code; do not load it in Python, and get the weights "+
+			"from a source that you trust", name, module)
 	}
 	u.push(g)
 	return nil
@@ -342,7 +343,7 @@ func (t tensorRef) check() error {
 		return err
 	}
 	if len(t.shape) != len(t.stride) || t.offset < 0 || t.offset > t.storage.numel {
-		return fmt.Errorf("shape %v, strides %v, offset %d do not belong together", t.shape, t.stride, t.offset)
+		return fmt.Errorf("inconsistent shape %v, strides %v and offset %d", t.shape, t.stride, t.offset)
 	}
 	if size == 0 {
 		return nil
@@ -350,14 +351,14 @@ func (t tensorRef) check() error {
 	last := t.offset
 	for i, s := range t.shape {
 		if t.stride[i] < 0 || s > 1 && t.stride[i] > (t.storage.numel-last)/(s-1) {
-			return fmt.Errorf("strides %v of shape %v leave the storage of %d elements", t.stride, t.shape, t.storage.numel)
+			return fmt.Errorf("strides %v of shape %v exceed the storage of %d elements", t.stride, t.shape, t.storage.numel)
 		}
 		if s > 1 {
 			last += (s - 1) * t.stride[i]
 		}
 	}
 	if last >= t.storage.numel {
-		return fmt.Errorf("shape %v, strides %v, offset %d leave the storage of %d elements", t.shape, t.stride, t.offset, t.storage.numel)
+		return fmt.Errorf("shape %v, strides %v and offset %d exceed the storage of %d elements", t.shape, t.stride, t.offset, t.storage.numel)
 	}
 	return nil
 }
@@ -366,7 +367,7 @@ func (t tensorRef) check() error {
 func storageOf(id any) (any, error) {
 	t, ok := id.(*tuple)
 	if !ok || len(t.items) < 5 || t.items[0] != "storage" {
-		return storageRef{}, fmt.Errorf("a reference of kind %s is not one to a storage", kind(id))
+		return storageRef{}, fmt.Errorf("a persistent ID of kind %s does not refer to a storage", kind(id))
 	}
 	g, ok1 := t.items[1].(global)
 	key, ok2 := t.items[2].(string)
@@ -379,10 +380,10 @@ func storageOf(id any) (any, error) {
 		return &object{class: g}, nil
 	}
 	if !ok1 || !ok2 || !ok3 || !ok4 || numel < 0 {
-		return storageRef{}, fmt.Errorf("a reference to a storage of kind %s is not read here", kind(t.items[1]))
+		return storageRef{}, fmt.Errorf("storage type %s is not supported", kind(t.items[1]))
 	}
 	if len(t.items) > 5 && t.items[5] != nil {
-		return storageRef{}, fmt.Errorf("a storage that is a view of another is not read here: save the file again with a newer PyTorch")
+		return storageRef{}, fmt.Errorf("storage views are not supported; save the file again with a newer PyTorch")
 	}
 	if _, err := dataBytes([]int64{numel}, dtype); err != nil {
 		return storageRef{}, err

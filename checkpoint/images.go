@@ -72,7 +72,7 @@ func imagesOf(metadata map[string]string) (m Images, err error) {
 		return m, nil
 	}
 	if err := json.Unmarshal([]byte(text), &m); err != nil {
-		return m, malformed("%s in the file's metadata is damaged: %w", imagesKey, err)
+		return m, malformed("%s in the file's metadata is corrupt: %w", imagesKey, err)
 	}
 	return m, nil
 }

@@ -35,7 +35,7 @@ func openTorchLegacy(r io.ReaderAt, size int64) (torchFile, error) {
 		at += n
 	}
 	if parts[0] != bigInt(legacyMagic) || parts[1] != int64(1001) {
-		return torchFile{}, malformed("not a file of torch.save")
+		return torchFile{}, malformed("not a torch.save file")
 	}
 	if machine, ok := parts[2].(*dict); !ok || machine.get("little_endian") != true {
 		return torchFile{}, malformed("the file was written on a big-endian machine: save it again with a newer PyTorch")
@@ -60,7 +60,7 @@ func openTorchLegacy(r io.ReaderAt, size int64) (torchFile, error) {
 		n := int64(binary.LittleEndian.Uint64(count[:]))
 		length, err := dataBytes([]int64{n}, dtype)
 		if err != nil || length > size-from-8 {
-			return torchFile{}, malformed("storage %s: %d elements do not fit the file: it is cut short, get it again", key, n)
+			return torchFile{}, malformed("storage %s: %d elements exceed the file size; the file is truncated, download or copy it again", key, n)
 		}
 		places[key] = place{from + 8, n}
 		from += 8 + length
@@ -69,7 +69,7 @@ func openTorchLegacy(r io.ReaderAt, size int64) (torchFile, error) {
 	return torchFile{parts[3], func(ref storageRef) ([]byte, error) {
 		p, ok := places[ref.key]
 		if !ok || p.numel*int64(types[ref.key].Size()) != ref.numel*int64(ref.dtype.Size()) {
-			return nil, malformed("storage %s is not the one that the pickle describes", ref.key)
+			return nil, malformed("storage %s does not match its description in the pickle", ref.key)
 		}
 		if data, ok := cache[ref.key]; ok {
 			return data, nil

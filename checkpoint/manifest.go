@@ -62,7 +62,7 @@ func readManifest(dir string) (manifest, error) {
 	path := filepath.Join(dir, ManifestFile)
 	b, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return m, malformed("%s is missing: the folder is not a checkpoint, or was not copied completely", path)
+		return m, malformed("%s is missing: the directory is not a checkpoint, or was not copied completely", path)
 	}
 	if err != nil {
 		return m, err
@@ -74,14 +74,14 @@ func readManifest(dir string) (manifest, error) {
 func parseManifest(path string, text []byte) (manifest, error) {
 	var m manifest
 	if err := json.Unmarshal(text, &m); err != nil {
-		return m, malformed("%s is damaged: %w", path, err)
+		return m, malformed("%s is corrupt: %w", path, err)
 	}
 	if m.Version != manifestVersion {
-		return m, malformed("%s has version %d, this program reads version %d: use the mp that wrote it", path, m.Version, manifestVersion)
+		return m, malformed("%s has format version %d, but this mp reads version %d; use the version of mp that wrote it", path, m.Version, manifestVersion)
 	}
 	sum, err := m.check()
 	if err != nil || sum != m.Check {
-		return m, malformed("%s does not match its own checksum: it was changed or damaged", path)
+		return m, malformed("checksum mismatch: %s is corrupt or was modified", path)
 	}
 	if _, ok := m.Files[modelName]; !ok {
 		return m, malformed("%s lists no %s", path, modelName)
@@ -105,10 +105,10 @@ func (m manifest) compare(dir, name string, got fileMark) error {
 	want := m.Files[name]
 	path := filepath.Join(dir, name)
 	if got.Size != want.Size {
-		return malformed("%s has %d bytes, the manifest says %d: it is cut short or was overwritten", path, got.Size, want.Size)
+		return malformed("%s has %d bytes, but the manifest lists %d: it is truncated or was overwritten", path, got.Size, want.Size)
 	}
 	if got.SHA256 != want.SHA256 {
-		return malformed("%s has another SHA-256 than the manifest says: its bytes are damaged", path)
+		return malformed("checksum mismatch: the SHA-256 of %s differs from the manifest; the file is corrupt", path)
 	}
 	return nil
 }

@@ -63,7 +63,7 @@ func (u *unpickler) step(op byte) (done bool, err error) {
 	case 0x80: // PROTO
 		version, err := u.byte()
 		if err == nil && (version < 2 || version > 5) {
-			err = fmt.Errorf("pickle protocol %d is not read here (2 to 5 are)", version)
+			err = fmt.Errorf("pickle protocol %d is not supported (only 2 to 5)", version)
 		}
 		return false, err
 	case 0x95: // FRAME: the length is only a hint for buffering
@@ -144,7 +144,7 @@ func (u *unpickler) constant(op byte) (any, error) {
 	case 0x8e, 0x96: // BINBYTES8, BYTEARRAY8
 		return u.counted(8)
 	}
-	return nil, fmt.Errorf("instruction 0x%02x is not used by files of tensors and is not read here", op)
+	return nil, fmt.Errorf("unsupported pickle opcode 0x%02x", op)
 }
 
 // container builds and fills lists, tuples and dictionaries.
@@ -299,7 +299,7 @@ func (u *unpickler) pop() (any, error) {
 func (u *unpickler) popN(n int) ([]any, error) {
 	from := len(u.stack) - n
 	if from < u.floor() {
-		return nil, fmt.Errorf("the stack holds fewer than %d values", n)
+		return nil, fmt.Errorf("the stack has fewer than %d values", n)
 	}
 	items := append([]any(nil), u.stack[from:]...)
 	u.stack = u.stack[:from]
@@ -308,7 +308,7 @@ func (u *unpickler) popN(n int) ([]any, error) {
 
 func (u *unpickler) popMark() ([]any, error) {
 	if len(u.marks) == 0 {
-		return nil, fmt.Errorf("there is no mark")
+		return nil, fmt.Errorf("no mark on the stack")
 	}
 	items, err := u.popN(len(u.stack) - u.floor())
 	u.marks = u.marks[:len(u.marks)-1]
@@ -326,7 +326,7 @@ func (u *unpickler) byte() (byte, error) {
 // take returns the next n bytes of the pickle, without copying.
 func (u *unpickler) take(n uint64) ([]byte, error) {
 	if n > uint64(len(u.in)-u.at) {
-		return nil, fmt.Errorf("the pickle is cut short: %d bytes wanted, %d left", n, len(u.in)-u.at)
+		return nil, fmt.Errorf("the pickle is truncated: %d bytes needed, %d left", n, len(u.in)-u.at)
 	}
 	b := u.in[u.at : u.at+int(n)]
 	u.at += int(n)
@@ -357,7 +357,7 @@ func (u *unpickler) text(lengthBytes uint64) (string, error) {
 		return "", err
 	}
 	if !utf8.Valid(b) {
-		return "", fmt.Errorf("a text is not UTF-8")
+		return "", fmt.Errorf("a string is not valid UTF-8")
 	}
 	return string(b), nil
 }

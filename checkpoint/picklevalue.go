@@ -37,7 +37,7 @@ func (d *dict) set(key, value any) error {
 	case tensorRef:
 		key = &k // Python tells tensors apart by their identity
 	default:
-		return fmt.Errorf("a dictionary key of kind %s is not read here", kind(key))
+		return fmt.Errorf("dictionary keys of kind %s are not supported", kind(key))
 	}
 	if i, ok := d.index[key]; ok {
 		d.values[i] = value

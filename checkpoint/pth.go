@@ -30,7 +30,7 @@ func openTorchZip(r io.ReaderAt, size int64) (torchFile, error) {
 	entries := map[string]*zip.File{}
 	for _, f := range archive.File {
 		if entries[f.Name] != nil {
-			return torchFile{}, malformed("the zip archive holds %q twice", f.Name)
+			return torchFile{}, malformed("the zip archive contains %q twice", f.Name)
 		}
 		entries[f.Name] = f
 		if at, ok := strings.CutSuffix(f.Name, "data.pkl"); ok && strings.Count(f.Name, "/") == 1 {
@@ -38,7 +38,7 @@ func openTorchZip(r io.ReaderAt, size int64) (torchFile, error) {
 		}
 	}
 	if folder == "" {
-		return torchFile{}, malformed("the zip archive holds no data.pkl: it was not written by torch.save")
+		return torchFile{}, malformed("the zip archive has no data.pkl: it was not written by torch.save")
 	}
 	// Entries that are not compressed and do not overlap hold no more bytes than the file; budget enforces it.
 	// A person may have packed them again with compression, which hardly shrinks weights: more than inflated is a bomb.
@@ -53,10 +53,10 @@ func openTorchZip(r io.ReaderAt, size int64) (torchFile, error) {
 		if f.Method == zip.Deflate {
 			left = &inflated
 		} else if f.CompressedSize64 != f.UncompressedSize64 {
-			return nil, malformed("%s has two sizes: the file is damaged", f.Name)
+			return nil, malformed("%s has inconsistent sizes: the file is corrupt", f.Name)
 		}
 		if n < 0 || n > limit || n > *left {
-			return nil, malformed("%s claims %d bytes, more than can be", f.Name, f.UncompressedSize64)
+			return nil, malformed("%s declares an impossible size of %d bytes", f.Name, f.UncompressedSize64)
 		}
 		*left -= n
 		if m, ok := r.(mapping); ok && f.Method == zip.Store {
@@ -72,7 +72,7 @@ func openTorchZip(r io.ReaderAt, size int64) (torchFile, error) {
 		}
 		// The checksum is compared at the end of the entry.
 		if more, err := io.CopyN(io.Discard, in, 1); more > 0 {
-			return nil, malformed("%s is longer than it claims", f.Name)
+			return nil, malformed("%s is longer than its declared size", f.Name)
 		} else if err != io.EOF {
 			return nil, zipError(err)
 		}
@@ -110,7 +110,7 @@ func openTorchZip(r io.ReaderAt, size int64) (torchFile, error) {
 			cache[ref.key] = data
 		}
 		if int64(len(data)) != want {
-			return nil, malformed("storage %s holds %d bytes, the pickle says %d", ref.key, len(data), want)
+			return nil, malformed("storage %s has %d bytes, but the pickle declares %d", ref.key, len(data), want)
 		}
 		return data, nil
 	}}, nil
@@ -134,11 +134,11 @@ func window(m mapping, f *zip.File) ([]byte, error) {
 func zipError(err error) error {
 	switch {
 	case errors.Is(err, zip.ErrChecksum):
-		return malformed("a checksum inside does not match: the file is damaged, get it again")
+		return malformed("checksum mismatch in the zip archive: the file is corrupt; download or copy it again")
 	case errors.Is(err, zip.ErrFormat), errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
-		return malformed("the zip archive is cut short or damaged: get it again (%v)", err)
+		return malformed("the zip archive is truncated or corrupt; download or copy it again (%v)", err)
 	case errors.Is(err, zip.ErrAlgorithm):
-		return malformed("the zip archive uses a compression that torch.save never does")
+		return malformed("the zip archive uses a compression method that torch.save does not write")
 	}
 	return err
 }
@@ -177,7 +177,7 @@ func (r *tensorReader) read(name string, v tensorRef) (Tensor, error) {
 		return t, nil
 	}
 	if r.budget -= n; r.budget < 0 {
-		return Tensor{}, malformed("tensor %q: the views of the file's storages add up to many times the file", name)
+		return Tensor{}, malformed("tensor %q: the tensor views add up to many times the file size", name)
 	}
 	t.Data = make([]byte, 0, n)
 	index := make([]int64, len(v.shape))

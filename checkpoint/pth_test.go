@@ -85,8 +85,8 @@ func TestReadTorchRefusesPrograms(t *testing.T) {
 // An archive that would take more memory than its file is refused before it is read.
 func TestReadTorchRefusesBombs(t *testing.T) {
 	for want, entry := range map[string]zip.FileHeader{
-		"claims 4000000 bytes": {Method: zip.Deflate, CompressedSize64: 10, UncompressedSize64: 4_000_000},
-		"more than can":        {Method: zip.Store, CompressedSize64: maxPickle + 1, UncompressedSize64: maxPickle + 1},
+		"impossible size of 4000000 bytes": {Method: zip.Deflate, CompressedSize64: 10, UncompressedSize64: 4_000_000},
+		"impossible size":        {Method: zip.Store, CompressedSize64: maxPickle + 1, UncompressedSize64: maxPickle + 1},
 	} {
 		var b bytes.Buffer
 		w := zip.NewWriter(&b)
@@ -146,11 +146,11 @@ func TestReadForeignFiles(t *testing.T) {
 		{"empty", "empty", nil},
 		{"gzip", "unpack it first", []byte("\x1f\x8b\x08\x00rest")},
 		{"tar", "tar archive", tar},
-		{"pickle", "bare Python pickle", []byte("\x80\x04N.")},
+		{"pickle", "plain Python pickle", []byte("\x80\x04N.")},
 		{"lfs pointer", "git lfs pull", []byte("version https://git-lfs.github.com/spec/v1\n")},
-		{"text", "not a safetensors file", []byte("hello, I am a text file of some length\n")},
+		{"text", "not a safetensors or torch.save file", []byte("hello, I am a text file of some length\n")},
 		{"zip", "no data.pkl", zipOf(t, map[string]string{"a.txt": "hello"})},
-		{"zip with a list", "holds a list", zipOf(t, map[string]string{"a/data.pkl": "\x80\x02]."})},
+		{"zip with a list", "contains a list", zipOf(t, map[string]string{"a/data.pkl": "\x80\x02]."})},
 		{"zip without tensors", "no tensors", zipOf(t, map[string]string{"a/data.pkl": "\x80\x02}."})},
 		{"zip with a number", "is a int", zipOf(t, map[string]string{"a/data.pkl": "\x80\x02}X\x01\x00\x00\x00aK\x01s."})},
 	} {

@@ -75,7 +75,7 @@ func locate(path string) (string, error) {
 	}
 	dir := checkpointsDir(path)
 	if dir == path && !exists(filepath.Join(dir, LatestFile)) {
-		return "", malformed("the folder holds no %s and no %s: give a checkpoint's or a run's folder", ManifestFile, CheckpointsFolder)
+		return "", malformed("the directory has no %s and no %s; specify a checkpoint or run directory", ManifestFile, CheckpointsFolder)
 	}
 	target, err := pointed(dir, LatestFile)
 	if err != nil {
@@ -134,9 +134,9 @@ func offer(dir, except string, err error) error {
 		return err
 	}
 	if path, _ := newestWhole(dir, except); path != "" {
-		return fmt.Errorf("%w; the newest complete checkpoint beside it is %s: use that one", err, path)
+		return fmt.Errorf("%w; the latest valid checkpoint in the same run is %s: use that one", err, path)
 	}
-	return fmt.Errorf("%w; no other checkpoint is beside it: copy it again from where it came", err)
+	return fmt.Errorf("%w; there is no other checkpoint in the same directory: copy it again from its source", err)
 }
 
 // verify compares the checksums of the checkpoint in dir without loading it.
@@ -243,7 +243,7 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 	case len(head) > 262 && string(head[257:262]) == "ustar":
 		return nil, malformed("the file is a tar archive (PyTorch's format before 0.1.10, or packed files): unpack it, or save it again with torch.save")
 	case len(head) > 1 && head[0] == 0x80 && head[1] <= 5:
-		return nil, malformed("the file is a bare Python pickle, not a file of torch.save: save it again with torch.save")
+		return nil, malformed("the file is a plain Python pickle, not a torch.save file; save it again with torch.save")
 	case strings.HasPrefix(string(head), "version https://git-lfs"):
 		return nil, malformed("the file is a Git LFS pointer, not the checkpoint itself: fetch it with git lfs pull")
 	}
@@ -252,7 +252,7 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 		return nil, err
 	}
 	if len(tensors) == 0 {
-		return nil, malformed("the file holds no tensors")
+		return nil, malformed("the file contains no tensors")
 	}
 	s := &State{Model: tensors, Meta: Meta{Source: "safetensors", Network: metadata[networkKey]}}
 	if s.Meta.Images, err = imagesOf(metadata); err != nil {
@@ -267,10 +267,10 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 	}
 	if text, ok := metadata[exportMetaKey]; ok {
 		if err := json.Unmarshal([]byte(text), &s.Meta); err != nil {
-			return nil, malformed("%s in the file's metadata is damaged: %w", exportMetaKey, err)
+			return nil, malformed("%s in the file's metadata is corrupt: %w", exportMetaKey, err)
 		}
 		if want, got := metadata[exportDigestKey], Digest(tensors); want != got {
-			return nil, malformed("the weights have digest %.12s, the file says %.12s: its bytes are damaged", got, want)
+			return nil, malformed("checksum mismatch: the weights have digest %.12s, but the metadata has %.12s; the file is corrupt", got, want)
 		}
 	}
 	return s, nil

@@ -73,7 +73,7 @@ func pointed(dir, pointer string) (string, error) {
 	}
 	name := strings.TrimSuffix(string(b), "\n")
 	if !validName(name) {
-		return "", malformed("%s does not hold the name of a checkpoint", path)
+		return "", malformed("%s does not contain a checkpoint name", path)
 	}
 	return filepath.Join(dir, name), nil
 }

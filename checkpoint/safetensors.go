@@ -130,7 +130,7 @@ func decodeSafetensors(r io.Reader, size int64) ([]Tensor, map[string]string, er
 func safetensorsOf(whole io.ReaderAt, r io.Reader, size int64) ([]Tensor, map[string]string, error) {
 	var length [8]byte
 	if size < 8 {
-		return nil, nil, malformed("%d bytes are too few for a safetensors file", size)
+		return nil, nil, malformed("%d bytes is too short for a safetensors file", size)
 	}
 	if _, err := io.ReadFull(r, length[:]); err != nil {
 		return nil, nil, shortRead(err)
@@ -138,7 +138,7 @@ func safetensorsOf(whole io.ReaderAt, r io.Reader, size int64) ([]Tensor, map[st
 	n := binary.LittleEndian.Uint64(length[:])
 	if n > maxHeader || int64(n) > size-8 {
 		// The length stays unsaid: of a file of another kind, it is the first bytes.
-		return nil, nil, malformed("not a safetensors file and none of torch.save, or cut short: the header does not fit the %d bytes", size)
+		return nil, nil, malformed("not a safetensors or torch.save file, or truncated: the header does not fit in %d bytes", size)
 	}
 	head := make([]byte, n)
 	if _, err := io.ReadFull(r, head); err != nil {
@@ -155,12 +155,12 @@ func safetensorsOf(whole io.ReaderAt, r io.Reader, size int64) ([]Tensor, map[st
 	at := int64(0)
 	for _, e := range entries {
 		if e.begin != at {
-			return nil, nil, malformed("tensor %q starts at byte %d of the data, expected %d: a hole or an overlap", e.Name, e.begin, at)
+			return nil, nil, malformed("tensor %q starts at byte %d of the data, expected %d: a gap or an overlap", e.Name, e.begin, at)
 		}
 		at = e.end
 	}
 	if at != size-8-int64(n) {
-		return nil, nil, malformed("the header describes %d bytes of data, the file holds %d: it is cut short or has something appended", at, size-8-int64(n))
+		return nil, nil, malformed("the header describes %d bytes of data, but the file has %d: it is truncated or has trailing data", at, size-8-int64(n))
 	}
 	var data []byte
 	if m, ok := whole.(mapping); ok {
@@ -192,7 +192,7 @@ func malformed(format string, args ...any) error {
 // shortRead tells a file that ended early, which is the file's fault, from an error of the device.
 func shortRead(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return malformed("the file is cut short")
+		return malformed("the file is truncated")
 	}
 	return err
 }
@@ -235,7 +235,7 @@ func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 	})
 	if err == nil {
 		if _, extra := p.Token(); extra != io.EOF {
-			err = errors.New("something follows the closing brace")
+			err = errors.New("trailing data after the closing brace")
 		}
 	}
 	if err != nil {
@@ -246,7 +246,7 @@ func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 
 func shortJSON(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return errors.New("the JSON ends early")
+		return errors.New("unexpected end of JSON")
 	}
 	return err
 }
@@ -265,7 +265,7 @@ func (p headerParser) object(value func(key string) error) error {
 			return err
 		}
 		if seen[key] {
-			return fmt.Errorf("key %q comes twice", key)
+			return fmt.Errorf("duplicate key %q", key)
 		}
 		seen[key] = true
 		if err := value(key); err != nil {

@@ -28,7 +28,7 @@ type Selection struct {
 // checkpoint is returned as it is, and want must not contradict it. Errors about the input match ErrFormat.
 func Select(path, want, byDefault string) (Selection, error) {
 	if want != "" && want != WeightsBest && want != WeightsLast {
-		return Selection{}, malformed("--weights %q: choose %s or %s", want, WeightsBest, WeightsLast)
+		return Selection{}, malformed("invalid --weights %q: expected %s or %s", want, WeightsBest, WeightsLast)
 	}
 	dir := checkpointsDir(path)
 	if exists(filepath.Join(path, ManifestFile)) || dir == path && !exists(filepath.Join(dir, LatestFile)) {
@@ -68,7 +68,7 @@ func selectSingle(path, want string) (Selection, error) {
 		s = describe(dir)
 	}
 	if want != "" && want != s.Weights {
-		return Selection{}, malformed("--weights %s chooses among the checkpoints of a run, but %s is a single checkpoint: give the run's directory, or omit --weights", want, path)
+		return Selection{}, malformed("--weights %s selects among the checkpoints of a run, but %s is a single checkpoint; pass the run directory, or omit --weights", want, path)
 	}
 	return s, nil
 }

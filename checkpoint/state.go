@@ -17,7 +17,7 @@ import (
 // ErrFormat is matched (errors.Is) by every error whose cause is the file itself: it does not exist, is cut short, has
 // a wrong checksum, is not a checkpoint, or holds something that this package does not read. Trying again does not
 // help. Errors of the machine (full disk, no permission, broken device) do not match it.
-var ErrFormat = badinput.New("unusable checkpoint")
+var ErrFormat = badinput.New("invalid checkpoint")
 
 // State is everything that a run needs to go on, and everything that evaluating it needs.
 //

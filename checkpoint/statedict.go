@@ -34,7 +34,7 @@ func findWeights(root any) (weights, error) {
 		}
 	}
 	if !ok {
-		return weights{}, malformed("the file holds a %s, expected a dictionary of tensors or a checkpoint", kind(root))
+		return weights{}, malformed("the file contains a %s, expected a state_dict or a checkpoint", kind(root))
 	}
 	found := map[string]*dict{}
 	var names, best []string
@@ -65,7 +65,7 @@ func findWeights(root any) (weights, error) {
 	case len(names) == 1:
 		entry = names[0]
 	case len(names) > 1:
-		return weights{}, malformed("%d entries of the file hold weights (%.200s): save the one that you mean alone", len(names), strings.Join(names, ", "))
+		return weights{}, malformed("%d entries of the file contain weights (%.200s); save only the state_dict that you want", len(names), strings.Join(names, ", "))
 	default:
 		for _, name := range weightsKeys()[:3] {
 			if d, ok := all.get(name).(*dict); ok {
@@ -249,7 +249,7 @@ func (s *State) takeModel(states *dict, reader *tensorReader) ([]string, error) 
 		ref, tensor := states.values[i].(tensorRef)
 		if !ok || !tensor {
 			if strange == nil {
-				strange = malformed("entry %.100q of the state dictionary is a %s, expected a tensor", fmt.Sprint(key), kind(states.values[i]))
+				strange = malformed("entry %.100q of the state_dict is a %s, expected a tensor", fmt.Sprint(key), kind(states.values[i]))
 			}
 			continue
 		}
@@ -263,7 +263,7 @@ func (s *State) takeModel(states *dict, reader *tensorReader) ([]string, error) 
 	case len(s.Model) == 0 && strange != nil:
 		return nil, strange
 	case len(s.Model) == 0:
-		return nil, malformed("the file holds no tensors")
+		return nil, malformed("the file contains no tensors")
 	}
 	s.Model, s.Meta.Images.Mean, s.Meta.Images.Std = unwrap(s.Model)
 	names := make([]string, len(s.Model))

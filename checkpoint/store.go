@@ -37,7 +37,7 @@ func NewFolder(dir string) Store { return folder{dir} }
 
 func (f folder) path(key string) (string, error) {
 	if !filepath.IsLocal(key) {
-		return "", fmt.Errorf("key %q leads out of %s", key, f.dir)
+		return "", fmt.Errorf("key %q is outside %s", key, f.dir)
 	}
 	return filepath.Join(f.dir, key), nil
 }
@@ -53,7 +53,7 @@ func (f folder) Put(ctx context.Context, key string, from io.Reader, size int64)
 	err = replaceFile(createFile, path, func(w io.Writer) error {
 		n, err := io.Copy(w, whileLasts{ctx, from})
 		if err == nil && n != size {
-			err = fmt.Errorf("%d bytes came instead of %d", n, size)
+			err = fmt.Errorf("received %d bytes, expected %d", n, size)
 		}
 		return err
 	})

@@ -47,7 +47,7 @@ func writeWith(create creator, dir, name string, s *State) (path string, err err
 		}
 	}()
 	if !validName(name) {
-		return "", malformed("%q cannot name a checkpoint: choose another name", name)
+		return "", malformed("invalid checkpoint name %q", name)
 	}
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
@@ -141,7 +141,7 @@ func writeFile(create creator, path string, fill func(io.Writer) error) (mark fi
 // advise adds what to do to the error of a full disk. Everything half-written is gone by then.
 func advise(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("%w; nothing was left behind: free some space and start the same again", err)
+		return fmt.Errorf("%w; no partial files were left: free up space and run the same command again", err)
 	}
 	return err
 }

@@ -24,7 +24,7 @@ import (
 
 // ErrConfig is wrapped by errors that the same call would give again: an unknown method or layer, a network that a method
 // cannot explain, impossible settings.
-var ErrConfig = badinput.New("wrong configuration of an explanation")
+var ErrConfig = badinput.New("invalid attribution options")
 
 // Network is what is explained. It belongs to the goroutine of its device.
 type Network interface {
@@ -163,7 +163,7 @@ func Find(names []string, n Network, c Config) ([]Entry, error) {
 		}
 		i := slices.Index(all, name)
 		if i < 0 {
-			return nil, fmt.Errorf("%w: no method %q: choose from %s, or all", ErrConfig, name, strings.Join(all, ", "))
+			return nil, fmt.Errorf("%w: unknown method %q: choose from %s, or all", ErrConfig, name, strings.Join(all, ", "))
 		}
 		if err := table[i].New(c).Check(n); err != nil {
 			return nil, err

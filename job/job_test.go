@@ -256,7 +256,7 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		{func(s *Spec) { s.ValSplit = "1" }, "--val-split"},
 		{func(s *Spec) { s.StoreSize = "8" }, "--store-size \"8\": choose auto, or 16 to 1024"},
 		{func(s *Spec) { s.Store = "png" }, "--store"},
-		{func(s *Spec) { s.SkipBad = "some" }, "--skip-bad \"some\": want a number"},
+		{func(s *Spec) { s.SkipBad = "some" }, "--skip-bad invalid value \"some\": expected a count"},
 		{func(s *Spec) { s.Epochs = 0 }, "--epochs 0: choose 1 to"},
 		{func(s *Spec) { s.Momentum = 1 }, "--momentum 1: choose 0 to less than 1"},
 		{func(s *Spec) { s.LR = 0 }, "--lr 0 trains nothing"},

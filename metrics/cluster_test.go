@@ -81,16 +81,16 @@ func TestConsoleTellsTheStoryOfACluster(t *testing.T) {
 15:04:05  view 7: next step after 0.6 s
 15:04:05  worker 2 is slow: 0.9 s a shard, others 0.3 s
           is something else running there?
-15:04:05  coordinator b (b:7000) leads after a; nobody led for 0.7 s
+15:04:05  coordinator b (b:7000) is the leader after a; leader election took 0.7 s
 `
 	if got := show(Normal); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 	verbose := show(Verbose)
 	for _, want := range []string{
-		"worker 3 (host b, cuda:0): 2 shards, 0.5 s each, 187 images/s, 1.5 GiB, waited for 12 ms, sum 200 ms, 75% of it hidden",
+		"worker 3 (host b, cuda:0): 2 shards, 0.5 s each, 187 images/s, 1.5 GiB, ring wait 12 ms, all-reduce 200 ms (75% overlapped)",
 		"worker 3 vanished\n",
-		"goodput 91.2%: 1,200 steps of 0.25 s in 5m29s, 2 faults, noticed after 0.004 s (99 %: 1.1 s), next step after 0.6 s (2.5 s)",
+		"goodput 91.2%: 1,200 steps of 0.25 s in 5m29s, 2 faults, detected after 0.004 s (p99 1.1 s), next step after 0.6 s (p99 2.5 s)",
 	} {
 		if !strings.Contains(verbose, want) {
 			t.Errorf("verbose: no %q in\n%s", want, verbose)

@@ -176,11 +176,11 @@ func (c *Console) validationRow(v Validation) string {
 	text := fmt.Sprintf("%8s %11s %8s %8s %9s   top-5 %s in %s", of(v.Epoch, v.Epochs), "validate", number(v.Loss), percent(v.Top1), rate(v.ImagesPerSecond),
 		percent(v.Top5), seconds(v.Seconds))
 	if v.Robust != nil {
-		text += fmt.Sprintf(", of %d held out:", v.Robust.Images)
+		text += fmt.Sprintf(", on %d held-out images:", v.Robust.Images)
 		if clean := v.Robust.CleanTop1; clean != nil {
 			text += fmt.Sprintf(" %s,", percent(*clean))
 		}
-		text += " attacked " + percent(v.Robust.Top1)
+		text += " robust " + percent(v.Robust.Top1)
 	}
 	if v.Best {
 		return c.paint(bold, text) + c.paint(green, "  best")
@@ -216,9 +216,10 @@ func (c *Console) summaryBox(s Summary) string {
 		fmt.Sprintf("time         %s, %s images/s in training", seconds(s.Seconds), rate(s.ImagesPerSecond)),
 	}
 	if s.Adversarial != "" {
-		title = fmt.Sprintf(" %s against %s, %s ", s.Title, s.Adversarial, count(s.Epochs, "epoch"))
+		title = fmt.Sprintf(" %s, adversarial training with %s, %s ", s.Title, s.Adversarial, count(s.Epochs, "epoch"))
 		lines[0] += ", on clean validation images"
 	}
+	title = plain.Escape(title)
 	lines = append(s.robustLines(), lines...)
 	if s.Headline != "" {
 		lines = append([]string{"warning      " + s.Headline}, lines...)
@@ -230,9 +231,9 @@ func (c *Console) summaryBox(s Summary) string {
 		lines = append(lines, survivalText(*s.Goodput))
 	}
 	if s.Skipped > 0 {
-		lines = append(lines, fmt.Sprintf("left out     %s that cannot be read", count(s.Skipped, "image")))
+		lines = append(lines, fmt.Sprintf("skipped      %s that cannot be read", count(s.Skipped, "image")))
 	}
-	lines = append(lines, fmt.Sprintf("best model   %s", s.Checkpoint), fmt.Sprintf("all files    %s", s.Directory))
+	lines = append(lines, fmt.Sprintf("best model   %s", s.Checkpoint), fmt.Sprintf("run dir      %s", s.Directory))
 	if s.SHA256 != "" && c.c.Level == Verbose {
 		lines = append(lines, fmt.Sprintf("sha256       %s", s.SHA256))
 	}

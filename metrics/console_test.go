@@ -204,8 +204,8 @@ func TestFirstRowHasAHeading(t *testing.T) {
 func TestConsoleTellsWhatIsHeldOut(t *testing.T) {
 	clean := 30.0
 	for want, r := range map[string]*Robust{
-		"of 500 held out: 30.00%, attacked 12.00%": {Images: 500, Top1: 12, CleanTop1: &clean},
-		"of 500 held out: attacked 12.00%":         {Images: 500, Top1: 12},
+		"on 500 held-out images: 30.00%, robust 12.00%": {Images: 500, Top1: 12, CleanTop1: &clean},
+		"on 500 held-out images: robust 12.00%":         {Images: 500, Top1: 12},
 	} {
 		var out bytes.Buffer
 		c := NewConsole(ConsoleConfig{Out: &out, Width: 100})

@@ -37,23 +37,23 @@ func viewText(v View) string {
 }
 
 func leaderText(l Leader) string {
-	text := fmt.Sprintf("coordinator %s (%s) leads", l.ID, l.Address)
+	text := fmt.Sprintf("coordinator %s (%s) is the leader", l.ID, l.Address)
 	if l.Previous != "" && l.Previous != l.ID {
 		text += " after " + l.Previous
 	}
 	if l.Seconds > 0 {
-		text += fmt.Sprintf("; nobody led for %s", tenths(l.Seconds))
+		text += fmt.Sprintf("; leader election took %s", tenths(l.Seconds))
 	}
 	return text
 }
 
 func workerText(w Worker) string {
-	text := fmt.Sprintf("%s: %s, %s each, %s images/s, %s, waited for %.0f ms, sum %.0f ms, %.0f%% of it hidden", w.Name, count(len(w.Shards), "shard"),
+	text := fmt.Sprintf("%s: %s, %s each, %s images/s, %s, ring wait %.0f ms, all-reduce %.0f ms (%.0f%% overlapped)", w.Name, count(len(w.Shards), "shard"),
 		tenths(w.ShardSeconds), rate(w.ImagesPerSecond), memory(w.MemoryBytes), 1000*w.ArrivalSkew, 1000*w.ReduceSeconds, 100*w.ReduceHidden)
 	if g := w.GPU; g != nil {
-		text += fmt.Sprintf(", %s of %s of the GPU taken", memory(g.UsedBytes), memory(g.TotalBytes))
+		text += fmt.Sprintf(", %s of %s GPU memory used", memory(g.UsedBytes), memory(g.TotalBytes))
 		if g.Busy != nil {
-			text += fmt.Sprintf(", busy %.0f%%", 100**g.Busy)
+			text += fmt.Sprintf(", utilization %.0f%%", 100**g.Busy)
 		}
 	}
 	return text
@@ -63,7 +63,7 @@ func goodputText(g GoodputReport) string {
 	text := fmt.Sprintf("goodput %.1f%%: %s steps of %.3g s in %s, %s", 100*g.Share, humanize.Comma(int64(g.CommittedSteps)), g.StepSeconds,
 		seconds(g.WallSeconds), count(g.Faults, "fault"))
 	if g.Faults > 0 {
-		text += fmt.Sprintf(", noticed after %s (99 %%: %s), next step after %s (%s)", tenths(g.DetectMedian), tenths(g.DetectP99),
+		text += fmt.Sprintf(", detected after %s (p99 %s), next step after %s (p99 %s)", tenths(g.DetectMedian), tenths(g.DetectP99),
 			tenths(g.RecoverMedian), tenths(g.RecoverP99))
 	}
 	return text

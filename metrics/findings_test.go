@@ -24,7 +24,7 @@ func TestAdversarialSummaryLeadsWithRobustAccuracy(t *testing.T) {
 	}
 	f.Fill(&s)
 	want := `
-scenenet against pgd (linf, eps 8/255), 3 epochs
+scenenet, adversarial training with pgd (linf, eps 8/255), 3 epochs
   robust top-1 20.00% under PGD-10 (linf, eps 8/255), 500 held-out images
   warning      epoch 2, training attack: eps out of reach
   warning      epoch 3, validation: constant predictions

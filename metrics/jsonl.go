@@ -41,7 +41,7 @@ func NewJSONL(dir string) (*JSONL, error) {
 func openToAppend(path string) (*os.File, Origin, error) {
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o644)
 	if err != nil {
-		return nil, Origin{}, fmt.Errorf("open log of the run: %w", err)
+		return nil, Origin{}, fmt.Errorf("open the run log: %w", err)
 	}
 	whole, err := endOfLastLine(f)
 	if err == nil {
@@ -53,7 +53,7 @@ func openToAppend(path string) (*os.File, Origin, error) {
 	}
 	if err != nil {
 		f.Close()
-		return nil, Origin{}, fmt.Errorf("continue log %s of the run: %w", path, err)
+		return nil, Origin{}, fmt.Errorf("reopen the run log %s: %w", path, err)
 	}
 	return f, last, nil
 }
@@ -114,7 +114,7 @@ func (j *JSONL) Emit(e Event) {
 		_, err = f.Write(append(line, '\n'))
 	}
 	if err != nil {
-		j.err = fmt.Errorf("append to log of the run: %w", err)
+		j.err = fmt.Errorf("append to the run log: %w", err)
 		return
 	}
 	if e.Origin != nil {
@@ -170,7 +170,7 @@ func Scan(r io.Reader, each func(Event)) error {
 			err = json.Unmarshal(line, &e)
 		}
 		if err != nil {
-			return fmt.Errorf("read log of a run, line %d: %w", n, err)
+			return fmt.Errorf("read the run log, line %d: %w", n, err)
 		}
 		each(e)
 	}
@@ -186,7 +186,7 @@ func readLine(r *bufio.Reader) ([]byte, error) {
 		case err == nil:
 			return line[:len(line)-1], nil
 		case len(line) > maxLine:
-			return nil, fmt.Errorf("longer than %d bytes: not a log of a run", maxLine)
+			return nil, fmt.Errorf("line exceeds %d bytes: not a run log", maxLine)
 		case !errors.Is(err, bufio.ErrBufferFull):
 			return nil, err
 		}

@@ -65,7 +65,7 @@ func (p *Pictures) Emit(e Event) {
 	}
 	if e.Picture != nil && len(e.Picture.PNG) > 0 {
 		if err := p.write(*e.Picture); err != nil {
-			p.err = fmt.Errorf("write picture of the run: %w", err)
+			p.err = fmt.Errorf("write a run image: %w", err)
 			return
 		}
 		without := *e.Picture
@@ -77,7 +77,7 @@ func (p *Pictures) Emit(e Event) {
 func (p *Pictures) write(picture Picture) error {
 	name := filepath.FromSlash(picture.File)
 	if !filepath.IsLocal(name) || filepath.Dir(name) != checkpoint.PicturesFolder {
-		return fmt.Errorf("%q is no place in folder %s", picture.File, checkpoint.PicturesFolder)
+		return fmt.Errorf("%q is not a path inside %s", picture.File, checkpoint.PicturesFolder)
 	}
 	path := filepath.Join(p.dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -60,7 +60,7 @@ func TestPicturesThatCannotBeWrittenAreNotTaken(t *testing.T) {
 		e.Picture.File = file
 		p.Emit(e)
 		p.Emit(Event{Kind: KindStory, Story: &Story{}})
-		if err := p.Err(); err == nil || !strings.Contains(err.Error(), "is no place") || len(next.events) > 0 {
+		if err := p.Err(); err == nil || !strings.Contains(err.Error(), "is not a path inside") || len(next.events) > 0 {
 			t.Errorf("%q: got %v and %d events handed on, want an error and none", file, err, len(next.events))
 		}
 	}

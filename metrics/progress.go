@@ -10,6 +10,8 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/schollz/progressbar/v3"
 	"golang.org/x/term"
+
+	"mp/internal/plain"
 )
 
 // Progress shows how far a piece of work has come: a bar with an estimate of the end on a terminal, elsewhere a line
@@ -42,7 +44,7 @@ const plainEvery = 10 * time.Second
 
 func newProgress(out io.Writer, title string, total int64, bytes bool) *Progress {
 	now := time.Now()
-	p := &Progress{out: out, title: title, total: max(total, 0), bytes: bytes, start: now, said: now}
+	p := &Progress{out: out, title: plain.Escape(title), total: max(total, 0), bytes: bytes, start: now, said: now}
 	if f, ok := out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
 		p.bar = newBar(out, title, p.total, bytes)
 	}
@@ -56,7 +58,7 @@ func newBar(out io.Writer, title string, total int64, bytes bool) *progressbar.P
 	}
 	options := []progressbar.Option{
 		progressbar.OptionSetWriter(out),
-		progressbar.OptionSetDescription(title),
+		progressbar.OptionSetDescription(plain.Escape(title)),
 		progressbar.OptionFullWidth(),
 		progressbar.OptionShowCount(),
 		progressbar.OptionSetPredictTime(true),

@@ -170,7 +170,7 @@ func TestReadNamesTheBrokenLine(t *testing.T) {
 		t.Errorf("got %v, want an error naming line 2", err)
 	}
 	long := bytes.Repeat([]byte("x"), maxLine+2)
-	if _, err := Read(bytes.NewReader(long)); err == nil || !strings.Contains(err.Error(), "not a log") {
+	if _, err := Read(bytes.NewReader(long)); err == nil || !strings.Contains(err.Error(), "not a run log") {
 		t.Errorf("endless line: got %v", err)
 	}
 	if events, err := Read(strings.NewReader("")); err != nil || len(events) != 0 {
@@ -188,7 +188,7 @@ func TestJSONLKeepsItsFirstError(t *testing.T) {
 	}
 	j.metrics.Close()
 	j.Emit(Event{Kind: KindStep, Step: &Step{}})
-	if err := j.Close(); err == nil || !strings.Contains(err.Error(), "append to log of the run") {
+	if err := j.Close(); err == nil || !strings.Contains(err.Error(), "append to the run log") {
 		t.Errorf("write to a closed file: got %v", err)
 	}
 }

@@ -53,7 +53,7 @@ func take(from io.Reader, offset, size int64) (piece, error) {
 	} else {
 		text := make([]byte, size)
 		if n, err := io.ReadFull(from, text); err != nil {
-			return p, fmt.Errorf("read byte %d of it: %w", offset+int64(n), err)
+			return p, fmt.Errorf("read at byte %d: %w", offset+int64(n), err)
 		}
 		p.ReadSeeker = bytes.NewReader(text)
 	}
@@ -63,7 +63,7 @@ func take(from io.Reader, offset, size int64) (piece, error) {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {
-		return p, fmt.Errorf("read byte %d of it: %w", offset+n, err)
+		return p, fmt.Errorf("read at byte %d: %w", offset+n, err)
 	}
 	p.sum = base64.StdEncoding.EncodeToString(sum.Sum(nil))
 	_, err = p.Seek(0, io.SeekStart)

@@ -25,7 +25,7 @@ import (
 )
 
 // ErrConfig is in the chain of what Validate returns.
-var ErrConfig = badinput.New("unusable configuration of S3 storage")
+var ErrConfig = badinput.New("invalid S3 configuration")
 
 // Config says where objects are kept and who asks.
 type Config struct {
@@ -55,13 +55,13 @@ func (c Config) Validate() error {
 	case c.Endpoint != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || strings.Trim(u.Path, "/") != ""):
 		return bad("the endpoint must be http://HOST:PORT or https://HOST, without a path or user (AWS_ENDPOINT_URL)")
 	case c.Bucket == "":
-		return bad("no bucket: want s3://BUCKET/PREFIX")
+		return bad("no bucket: expected s3://BUCKET/PREFIX")
 	case s3utils.CheckValidBucketName(c.Bucket) != nil:
 		return bad("bucket %q: %v", c.Bucket, s3utils.CheckValidBucketName(c.Bucket))
 	case c.Key == "" || c.Secret == "":
 		return bad("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	case c.PartBytes != 0 && c.PartBytes < 5<<20:
-		return bad("parts of %d bytes: choose 5 MiB or more", c.PartBytes)
+		return bad("part size of %d bytes is below the minimum of 5 MiB", c.PartBytes)
 	}
 	return nil
 }
@@ -116,11 +116,11 @@ func (s *Store) say(what, key string, err error) error {
 	}
 	switch {
 	case answer.Code == "NoSuchBucket":
-		return fmt.Errorf("%s %s: %s has no bucket %s: make it first", what, key, s.cfg.Endpoint, s.cfg.Bucket)
+		return fmt.Errorf("%s %s: %s has no bucket %s; create it first", what, key, s.cfg.Endpoint, s.cfg.Bucket)
 	case answer.Code == "NoSuchKey" || answer.Code == "" && answer.StatusCode == http.StatusNotFound:
 		return fmt.Errorf("%s %s at %s: %w", what, key, s.cfg.Endpoint, fs.ErrNotExist)
 	case answer.StatusCode == http.StatusForbidden:
-		return fmt.Errorf("%s %s: %s does not let these credentials (AWS_ACCESS_KEY_ID) into bucket %s: %s: %w", what, key, s.cfg.Endpoint, s.cfg.Bucket, answer.Code, fs.ErrPermission)
+		return fmt.Errorf("%s %s: %s denied these credentials (AWS_ACCESS_KEY_ID) access to bucket %s: %s: %w", what, key, s.cfg.Endpoint, s.cfg.Bucket, answer.Code, fs.ErrPermission)
 	}
 	return fmt.Errorf("%s %s at %s: %w", what, key, s.cfg.Endpoint, err)
 }
@@ -170,7 +170,7 @@ func (s *Store) Sweep(ctx context.Context, dir string) error {
 			err = s.client.AbortMultipartUpload(ctx, s.cfg.Bucket, u.Key, u.UploadID)
 		}
 		if err != nil && minio.ToErrorResponse(err).Code != minio.NoSuchUpload { // it ended meanwhile, or there is none
-			return s.say("give up uploads below", dir, err)
+			return s.say("abort uploads under", dir, err)
 		}
 	}
 	return nil

@@ -59,7 +59,7 @@ func (m Machine) checkMachine() []finding {
 		features.Mark, features.Found = markNote, strings.TrimSpace(features.Found+" no avx2")
 		features.Advice = "expect training on this processor to be several times slower than on one with avx2"
 	case !slices.Contains(flags, "avx512_bf16") && !slices.Contains(flags, "amx_bf16"):
-		features.Found += "; none for bf16, which libtorch then computes by avx2"
+		features.Found += "; no bf16 instructions, so libtorch emulates bf16 with avx2"
 	}
 	all = append(all, features)
 
@@ -76,7 +76,7 @@ func (m Machine) checkMachine() []finding {
 		space := fs.Bavail * uint64(fs.Bsize)
 		disk = finding{Name: "disk", Mark: markOK, Found: fmt.Sprintf("%s free in %s", gibibytes(space), m.Dir)}
 		if space < littleDisk {
-			disk.Mark, disk.Advice = markNote, "the images and the pack of the whole of MiniPlaces need 8 GiB: free some space, or keep them elsewhere"
+			disk.Mark, disk.Advice = markNote, "the MiniPlaces images and pack need 8 GiB: free up space, or store them elsewhere"
 		}
 	}
 	return append(all, disk)
@@ -141,7 +141,7 @@ func (m Machine) libraryFolders() []string {
 
 // checkLibraries looks for libtorch, our C++ and libjpeg.
 func (m Machine) checkLibraries() []finding {
-	torch := m.library("libtorch_cpu.so", "run `make`, which fetches it; installed by pip: pip install torch=="+TorchVersion+"; or name an installed torch "+TorchVersion+" by LIBTORCH=DIR")
+	torch := m.library("libtorch_cpu.so", "run `make` to download it; with a pip installation, run pip install torch=="+TorchVersion+"; or select an installed torch "+TorchVersion+" with LIBTORCH=DIR")
 	torch.Name = "libtorch"
 	if torch.Mark == markOK {
 		path := strings.TrimSuffix(torch.Found, ", in use")
@@ -149,7 +149,7 @@ func (m Machine) checkLibraries() []finding {
 		torch.Found = strings.TrimSpace(version + " in " + torch.Found)
 		switch {
 		case version == "":
-			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, markNote, "mp is measured with "+TorchVersion
+			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, markNote, "mp is tested with "+TorchVersion
 		case version != TorchVersion && !strings.HasPrefix(version, TorchVersion+"+"):
 			torch.Mark, torch.Advice = markMissing, "mp needs "+TorchVersion+": run `make`"
 		}
@@ -194,13 +194,13 @@ func (m Machine) checkTools() []finding {
 	for _, t := range []struct{ program, advice string }{
 		{"go", "install Go 1.26 from https://go.dev/dl"},
 		{"g++", "apt-get install g++"},
-		{"python3", "apt-get install python3 python3-pip; it fetches libtorch and never runs mp"},
+		{"python3", "apt-get install python3 python3-pip (needed only to download libtorch)"},
 		{"make", "apt-get install make"},
 	} {
 		f := finding{Name: t.program, Mark: markOK}
 		var err error
 		if f.Found, err = m.find(t.program); err != nil {
-			f.Mark, f.Found, f.Advice = markNote, "not found", "to build mp again, "+t.advice
+			f.Mark, f.Found, f.Advice = markNote, "not found", "to rebuild mp, "+t.advice
 		}
 		all = append(all, f)
 	}
@@ -226,7 +226,7 @@ func (m Machine) checkData(ctx context.Context) []finding {
 	}
 	if len(all) == 0 {
 		all = []finding{{Name: "MiniPlaces", Mark: markMissing, Found: "not found in " + strings.Join(places[:2], ", "),
-			Advice: "fetch it with `mp data fetch DIR`, or make a stand-in with `mp data synth DIR`; --data DIR looks at any folder of images"}}
+			Advice: "download it with `mp data fetch DIR`, or generate a synthetic dataset with `mp data synth DIR`; --data DIR checks any image directory"}}
 	}
 	return all
 }
@@ -289,7 +289,7 @@ func describePack(path string) finding {
 		return f
 	}
 	defer p.Close()
-	f.Found += fmt.Sprintf(": %d classes, %d %s, %d pixels a side", len(p.Classes()), p.Len(), p.Split(), p.Side())
+	f.Found += fmt.Sprintf(": %d classes, %d %s, image size %d", len(p.Classes()), p.Len(), p.Split(), p.Side())
 	return f
 }
 

@@ -65,7 +65,7 @@ func computeChecks(ctx context.Context, e *cli.Env, word, save string) error {
 		return err
 	} else if rows = append(rows, ranks); !ranks.Good() {
 		heard(ranks)
-		failed = cmp.Or(failed, fmt.Errorf("%w: 1 and 2 ranks have other weights", devicecheck.ErrDiffers))
+		failed = cmp.Or(failed, fmt.Errorf("%w: the weights differ between 1 and 2 ranks", devicecheck.ErrDiffers))
 	}
 	if e.JSON {
 		if err := e.PrintJSON(struct {
@@ -107,7 +107,7 @@ func writeCompute(out io.Writer, rows []devicecheck.Row) error {
 		if bad > 0 {
 			verdict = fmt.Sprintf("%d differ", bad)
 		}
-		limit := "same bits"
+		limit := "bit-identical"
 		if worst.Limit > 0 {
 			limit = fmt.Sprintf("%.0e", worst.Limit)
 		}
@@ -119,10 +119,10 @@ func writeCompute(out io.Writer, rows []devicecheck.Row) error {
 
 // rankRow trains with one rank and with two that share the device, and says whether the weights are the same bits.
 func rankRow(ctx context.Context, word string) (devicecheck.Row, error) {
-	row := devicecheck.Row{Group: "same bits by 1 and 2 ranks", Name: "scenenet, 3 steps"}
+	row := devicecheck.Row{Group: "bit-identical on 1 and 2 ranks", Name: "scenenet, 3 steps"}
 	dir, err := os.MkdirTemp("", "mp-doctor-")
 	if err != nil {
-		return row, fmt.Errorf("make a folder for images: %w", err)
+		return row, fmt.Errorf("create a directory for images: %w", err)
 	}
 	defer os.RemoveAll(dir)
 	if err := synth.Generate(ctx, synth.Config{Dir: dir, Classes: 4, Train: 48, Val: 4, Seed: 1}); err != nil {

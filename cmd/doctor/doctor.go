@@ -57,11 +57,10 @@ func NewCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "doctor",
 		Short: "Check this machine's hardware, libraries and data",
-		Long: "doctor looks at the processor, memory, disk, GPUs, libraries and data of this machine and says what is missing\n" +
-			"and what to do about it. It changes nothing. Its exit code is 0 whatever it finds.\n\n" +
-			"--compute compares a device's results with the CPU's in float64: operations, gradients, networks, attacks, explanations,\n" +
-			"updates, images, and one rank with two that share the device. It takes a minute or two. Differences that are larger than\n" +
-			"rounding explains are listed, and the exit code is then 1.",
+		Long: "Check this machine's processor, memory, disk, GPUs, libraries and data, and report what is missing and how to fix it.\nNothing is modified, and " +
+			"the exit code is 0 whatever is found.\n\n--compute compares a device's results with a float64 CPU reference: operations, gradients, networks, " +
+			"attacks, explanations,\nupdates, images, and one rank against two that share the device. It takes a minute or two. Differences beyond " +
+			"rounding error\nare listed, and the exit code is then 1.",
 		Example: "  mp doctor\n  mp doctor --compute 0",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -81,10 +80,10 @@ func NewCommand(e *cli.Env) *cobra.Command {
 			return printFindings(e, m.examine(c.Context()))
 		},
 	}
-	c.Flags().DurationVar(&failAfter, "fail-after", failAfter, "show a cluster's time-outs for this value")
-	c.Flags().StringVar(&compute, "compute", "", "compare this device's results with the CPU's instead: cpu, the number of a GPU, or auto; empty: none")
-	c.Flags().StringVar(&save, "save", "", "with --compute: .safetensors file for the device's float32 results; empty: none")
-	c.Flags().StringVar(&dataDir, "data", "", "folder or archive of images, or pack, to look at; empty: look for MiniPlaces in the usual places")
+	c.Flags().DurationVar(&failAfter, "fail-after", failAfter, "show the cluster timeouts derived from this heartbeat timeout")
+	c.Flags().StringVar(&compute, "compute", "", "instead, compare this device's results with the CPU's: cpu, a GPU index, or auto")
+	c.Flags().StringVar(&save, "save", "", "with --compute: write the device's float32 results to this .safetensors file")
+	c.Flags().StringVar(&dataDir, "data", "", "image directory, archive or pack to check; empty: look for MiniPlaces in the default locations")
 	return c
 }
 
@@ -98,9 +97,9 @@ func (m Machine) examine(ctx context.Context) []finding {
 		{"Machine", m.checkMachine},
 		{"GPU", m.checkGPU},
 		{"Libraries", m.checkLibraries},
-		{"Tools to build mp", m.checkTools},
+		{"Build tools", m.checkTools},
 		{"Data", func() []finding { return m.checkData(ctx) }},
-		{"Time-outs of a cluster", m.checkTimes},
+		{"Cluster timeouts", m.checkTimes},
 	} {
 		for _, f := range group.check() {
 			f.Group = group.name

@@ -20,7 +20,7 @@ func (m Machine) checkGPU() []finding {
 	trouble, explained := errors.AsType[*ops.Trouble](err)
 	switch {
 	case errors.Is(err, ops.ErrNoGPU) && explained:
-		f := finding{Name: "NVIDIA", Mark: markOK, Found: "none; mp runs on the processor: " + trouble.Text, Advice: trouble.Advice}
+		f := finding{Name: "NVIDIA", Mark: markOK, Found: "none; mp runs on the CPU: " + trouble.Text, Advice: trouble.Advice}
 		if f.Advice != "" {
 			f.Mark = markNote
 		}
@@ -37,9 +37,9 @@ func (m Machine) checkGPU() []finding {
 	slices.Sort(names)
 	return append([]finding{
 		{Name: "NVIDIA", Mark: markOK, Found: fmt.Sprintf("%d: %s", len(names), strings.Join(slices.Compact(names), ", "))},
-		{Name: "driver", Mark: markOK, Found: "runs CUDA " + driver.CUDA},
-		m.loadable(m.library("libtorch_cuda.so", "run `make GPU=1`; installed by pip: pip install torch=="+TorchVersion)),
-		m.library("libmpcuda.so", "run `make cuda`, or install the wheel again"),
+		{Name: "driver", Mark: markOK, Found: "supports CUDA " + driver.CUDA},
+		m.loadable(m.library("libtorch_cuda.so", "run `make GPU=1`; with a pip installation, run pip install torch=="+TorchVersion)),
+		m.library("libmpcuda.so", "run `make cuda`, or reinstall the wheel"),
 	}, m.eachGPU(driver.GPUs)...)
 }
 
@@ -52,7 +52,7 @@ func (m Machine) loadable(f finding) finding {
 	if err == nil {
 		return f
 	}
-	text, advice := err.Error(), "run `make GPU=1`, or name a torch "+TorchVersion+" for CUDA 13 by LIBTORCH=DIR; installed by pip: pip install torch=="+TorchVersion
+	text, advice := err.Error(), "run `make GPU=1`, or select a torch "+TorchVersion+" for CUDA 13 with LIBTORCH=DIR; with a pip installation, run pip install torch=="+TorchVersion
 	if trouble, ok := errors.AsType[*ops.Trouble](err); ok {
 		text, advice = trouble.Text, trouble.Advice
 	}
@@ -68,21 +68,21 @@ func (m Machine) eachGPU(gpus []ops.GPU) []finding {
 		about := fmt.Sprintf("%s, compute capability %d.%d", g.Name, g.Major, g.Minor)
 		s, err := m.state(g.Place)
 		if err != nil {
-			f.Mark, f.Found = markNote, fmt.Sprintf("%s, %s; its use is unknown: %v", about, gibibytes(uint64(g.Memory)), err)
-			f.Advice = "install all of the driver's libraries: without libnvidia-ml.so.1 mp cannot show how busy a GPU is"
+			f.Mark, f.Found = markNote, fmt.Sprintf("%s, %s; utilization unknown: %v", about, gibibytes(uint64(g.Memory)), err)
+			f.Advice = "install all of the driver's libraries: mp needs libnvidia-ml.so.1 to show GPU utilization"
 			all = append(all, f)
 			continue
 		}
-		f.Found = fmt.Sprintf("%s, %s of %s taken", about, gibibytes(uint64(s.use.Used)), gibibytes(uint64(s.use.Total)))
+		f.Found = fmt.Sprintf("%s, %s of %s used", about, gibibytes(uint64(s.use.Used)), gibibytes(uint64(s.use.Total)))
 		if s.use.Busy >= 0 {
-			f.Found += fmt.Sprintf(", busy %.0f %%", 100*s.use.Busy)
+			f.Found += fmt.Sprintf(", utilization %.0f %%", 100*s.use.Busy)
 		}
 		if n := s.about.Processes; n > 0 {
 			f.Found += ", " + cli.Count(n, "process", "processes")
 		}
 		switch free := s.use.Total - s.use.Used; {
 		case s.about.Mode == nvml.Closed:
-			f.Mark, f.Advice = markMissing, fmt.Sprintf("its compute mode prohibits programs: as root, run `nvidia-smi -i %s -c DEFAULT`", g.Place)
+			f.Mark, f.Advice = markMissing, fmt.Sprintf("its compute mode is Prohibited: as root, run `nvidia-smi -i %s -c DEFAULT`", g.Place)
 		case s.about.Mode == nvml.Exclusive && s.about.Processes > 0:
 			f.Mark, f.Advice = markNote, "a process uses it exclusively: nvidia-smi shows which; wait for it, or use another --gpu"
 		case free < littleGPU:

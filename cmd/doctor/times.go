@@ -16,22 +16,22 @@ func (m Machine) checkTimes() []finding {
 		is   time.Duration
 		what string
 	}{
-		{"fail-after", t.FailAfter, "silence after which a worker or peer counts as failed; a killed process is noticed at once"},
-		{"heartbeat", t.Heartbeat, "longest time between two heartbeats of a worker; with more than 300 workers up to a third of fail-after"},
-		{"election", t.Election, "silence of the leading coordinator after which the others elect a new one"},
-		{"grace", t.Grace, "time for workers to reconnect after a change of leader"},
-		{"fault wait", t.FaultWait, "wait for news of a suspected worker before a broken view is replaced"},
+		{"fail-after", t.FailAfter, "heartbeat timeout, after which a worker or peer counts as failed; a killed process is detected immediately"},
+		{"heartbeat", t.Heartbeat, "maximum interval between a worker's heartbeats; with more than 300 workers, up to a third of fail-after"},
+		{"election", t.Election, "time without a heartbeat from the leader before a leader election starts"},
+		{"grace", t.Grace, "time for workers to reconnect after a leader change"},
+		{"fault wait", t.FaultWait, "time to wait for a suspected worker before replacing a broken view"},
 		{"settle", t.Settle, "how long a new job waits for more workers once it has enough"},
-		{"gather", t.Gather, "how long, after the last worker joined, a job waits for more if they decide its shards, precision or threads"},
-		{"expect", t.Expect, "how long such a job waits at most, also for the workers of mp coordinator --expect-workers"},
-		{"join every", t.JoinEvery, "shortest time between a view and one made only to add workers"},
-		{"deal every", t.DealEvery, "shortest time between a view and one made only to rebalance shards"},
-		{"state wait", t.StateWait, "wait, when no worker has the training state, before a checkpoint is loaded"},
-		{"stuck after", t.StuckAfter, "time without progress, despite heartbeats, after which a worker is named; after twice as long it is removed"},
-		{"pause after", t.PauseAfter, "how long workers go on without a coordinator before they pause"},
-		{"window", t.Window, "time within which the faults of one worker are counted together"},
-		{"progress", t.Progress, "shortest time between two records of progress"},
-		{"drain", t.Drain, "how long a worker that was asked to leave waits for others to take over its work"},
+		{"gather", t.Gather, "how long after the last join a job waits for more workers, if they determine its shards, precision or threads"},
+		{"expect", t.Expect, "maximum wait of such a job, including for the workers of mp coordinator --expect-workers"},
+		{"join every", t.JoinEvery, "minimum interval before a view change that only adds workers"},
+		{"deal every", t.DealEvery, "minimum interval before a view change that only rebalances shards"},
+		{"state wait", t.StateWait, "time to wait for a worker with the training state before loading a checkpoint"},
+		{"stuck after", t.StuckAfter, "time without progress, despite heartbeats, before a worker is reported; it is removed after twice as long"},
+		{"pause after", t.PauseAfter, "how long workers continue without a coordinator before they pause"},
+		{"window", t.Window, "window in which the faults of one worker are counted"},
+		{"progress", t.Progress, "minimum interval between progress records"},
+		{"drain", t.Drain, "how long a draining worker waits for others to take over its shards"},
 	} {
 		all = append(all, finding{Name: row.name, Mark: markOK, Found: fmt.Sprintf("%-6s  %s", row.is, row.what)})
 	}

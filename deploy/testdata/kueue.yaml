@@ -635,26 +635,27 @@ spec:
     rules:
     - alert: MPNoLeader
       annotations:
-        description: Workers go on stepping for a while, and nothing is decided. Fewer
-          than a majority of the coordinators run, or they do not reach each other.
-        summary: No coordinator of mp leads in {{ $labels.namespace }}
+        description: Leader election needs a quorum. Check that a majority of the
+          coordinators is running and that they can reach each other. Workers continue
+          training for a limited time.
+        summary: The mp cluster has no leader in {{ $labels.namespace }}
       expr: sum by (namespace) (mp_coordinator_leads) < 1
       for: 5s
       labels:
         severity: critical
     - alert: MPNoCoordinator
       annotations:
-        description: None runs, or Prometheus does not reach them. Workers end when
-          they have been without one for long.
-        summary: No coordinator of mp answers Prometheus
+        description: No coordinator is running, or Prometheus cannot reach them. Workers
+          exit after a long time without a coordinator.
+        summary: Prometheus cannot scrape any mp coordinator
       expr: absent(mp_coordinator_leads)
       for: 1m
       labels:
         severity: critical
     - alert: MPNoCommittedStep
       annotations:
-        description: There are fewer workers than the job needs, all of them hang,
-          or a validation takes that long. mp jobs show says which.
+        description: The job has too few workers, all workers are stuck, or validation
+          is slow. Run mp jobs show ID to see which.
         summary: No step of a running job has been committed for a minute in {{ $labels.namespace
           }}
       expr: |-
@@ -664,36 +665,38 @@ spec:
         severity: warning
     - alert: MPLowGoodput
       annotations:
-        description: The story in mp jobs show names whom and what.
-        summary: Faults take more than a tenth of the time of {{ $labels.run }} in
-          {{ $labels.namespace }}
+        description: The event log in mp jobs show ID lists the faults and the affected
+          workers.
+        summary: Goodput of {{ $labels.run }} in {{ $labels.namespace }} is below
+          90 %
       expr: min by (namespace, run) (mp_goodput_ratio) < 0.9
       for: 5m
       labels:
         severity: warning
     - alert: MPSamplesLost
       annotations:
-        description: This must not happen. Please report it with mp jobs show ID --ledger
-          --json.
-        summary: The ledger of {{ $labels.run }} in {{ $labels.namespace }} does not
-          add up
+        description: This is a bug. Please report it with the output of mp jobs show
+          ID --ledger --json.
+        summary: The ledger of {{ $labels.run }} in {{ $labels.namespace }} has lost
+          or repeated samples
       expr: max by (namespace, run) (mp_lost_samples) + max by (namespace, run) (mp_repeated_samples)
         > 0
       labels:
         severity: critical
     - alert: MPQuarantine
       annotations:
-        description: It rests for a while and comes back by itself. mp jobs show names
-          it.
-        summary: A device in {{ $labels.namespace }} fails again and again
+        description: It rejoins automatically when the quarantine ends. mp jobs show
+          ID names the device.
+        summary: A device in {{ $labels.namespace }} is quarantined after repeated
+          failures
       expr: max by (namespace) (mp_workers{state="quarantined"}) > 0
       labels:
         severity: warning
     - alert: MPCheckpointOld
       annotations:
-        description: If all workers die now, this much is lost. Shorten the way back
-          by --checkpoint-every, or look at the coordinators' disks.
-        summary: The newest checkpoint of {{ $labels.run }} in {{ $labels.namespace
+        description: If all workers fail now, the work since then is lost. Lower --checkpoint-every,
+          or check the coordinators' disks.
+        summary: The latest checkpoint of {{ $labels.run }} in {{ $labels.namespace
           }} is older than two hours
       expr: max by (namespace, run) (mp_checkpoint_age_seconds) > 7200
       labels:

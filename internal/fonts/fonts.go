@@ -88,7 +88,7 @@ func (c *chooser) advice() string {
 	for _, p := range packages {
 		examples = append(examples, string(c.missing[p]))
 	}
-	return fmt.Sprintf("names with %s are drawn as boxes, as no font here has such letters: install %s (packages of Debian and Ubuntu) and run this again",
+	return fmt.Sprintf("names with %s are drawn as boxes, because no installed font has these characters; install %s (Debian and Ubuntu packages) and run this again",
 		strings.Join(examples, ", "), strings.Join(packages, " and "))
 }
 

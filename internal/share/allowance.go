@@ -23,7 +23,7 @@ func ParseAllowance(text string) (Allowance, error) {
 	} else if n, err := strconv.Atoi(text); err == nil && n >= 0 {
 		return Allowance{Count: n}, nil
 	}
-	return Allowance{}, fmt.Errorf("%q: want a number, such as 20, or a share of all, such as 0.5%%", text)
+	return Allowance{}, fmt.Errorf("invalid value %q: expected a count, such as 20, or a percentage, such as 0.5%%", text)
 }
 
 // Of is the most of n things that may be missing. At least one must be left.

@@ -21,7 +21,7 @@ func Parse(text string) (float64, error) {
 		v /= 100
 	}
 	if err != nil || !(v >= 0 && v <= 1) {
-		return 0, fmt.Errorf("%q is no share: write it as 0.1, 10%% or none", text)
+		return 0, fmt.Errorf("invalid fraction %q: expected a value such as 0.1, 10%% or none", text)
 	}
 	return v, nil
 }

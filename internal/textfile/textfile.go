@@ -54,7 +54,7 @@ func order16(b []byte) binary.ByteOrder {
 
 func decode16(b []byte, order binary.ByteOrder) (string, error) {
 	if len(b)%2 != 0 {
-		return "", fmt.Errorf("this UTF-16 text ends within a character: the file was cut short; save it again")
+		return "", fmt.Errorf("the UTF-16 text is truncated in the middle of a character; save the file again")
 	}
 	units := make([]uint16, len(b)/2)
 	for i := range units {

@@ -25,7 +25,7 @@ func TestDecode(t *testing.T) {
 			t.Errorf("UTF-16 without a mark: got %q, %v", got, err)
 		}
 	}
-	for text, want := range map[string]string{"a\nb caf\xe9 1\nc": `line 2, "b caf\xe9 1"`, "\xff\xfea\x00b": "cut short"} {
+	for text, want := range map[string]string{"a\nb caf\xe9 1\nc": `line 2, "b caf\xe9 1"`, "\xff\xfea\x00b": "truncated"} {
 		if got, err := Decode([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: got %q, %v, want %s", text, got, err, want)
 		}

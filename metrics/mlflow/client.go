@@ -47,7 +47,7 @@ type failure struct {
 
 func (f *failure) Error() string {
 	if f.Message == "" {
-		return "it answers " + strconv.Itoa(f.status) + " " + http.StatusText(f.status)
+		return "HTTP status " + strconv.Itoa(f.status) + " " + http.StatusText(f.status)
 	}
 	return f.Message
 }
@@ -84,7 +84,7 @@ func (c *client) call(ctx context.Context, method, function, query string, quest
 	}
 	if resp.StatusCode == http.StatusOK {
 		if err := json.Unmarshal(body, answer); err != nil {
-			return fmt.Errorf("%w: what answers is no MLflow server: %w", errRefused, err)
+			return fmt.Errorf("%w: the response is not from an MLflow server: %w", errRefused, err)
 		}
 		return nil
 	}
@@ -94,7 +94,7 @@ func (c *client) call(ctx context.Context, method, function, query string, quest
 		return f
 	}
 	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
-		return fmt.Errorf("%w: it asks for another user or password: give them as http://USER:PASSWORD@HOST", errRefused)
+		return fmt.Errorf("%w: authentication failed; pass credentials as http://USER:PASSWORD@HOST", errRefused)
 	}
 	return fmt.Errorf("%w: %w", errRefused, f)
 }
@@ -119,7 +119,7 @@ func (c *client) experiment(ctx context.Context) (id string, err error) {
 		err = c.call(ctx, http.MethodGet, "experiments/get-by-name", url.Values{"experiment_name": {c.Experiment}}.Encode(), struct{}{}, &found)
 		switch {
 		case err == nil && found.Experiment.Stage == "deleted":
-			return "", fmt.Errorf("%w: experiment %q was deleted there: restore it, or choose another name", errRefused, c.Experiment)
+			return "", fmt.Errorf("%w: experiment %q was deleted on the server; restore it or choose another name", errRefused, c.Experiment)
 		case err == nil:
 			return found.Experiment.ID, nil
 		case code(err) != "RESOURCE_DOES_NOT_EXIST":

@@ -35,7 +35,7 @@ type Config struct {
 func Address(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
-		return nil, fmt.Errorf("%q is no address of an MLflow server: give one such as http://127.0.0.1:5000", text)
+		return nil, fmt.Errorf("invalid MLflow server URL %q: expected one such as http://127.0.0.1:5000", text)
 	}
 	return u, nil
 }
@@ -164,17 +164,17 @@ func (s *Sink) insist(ctx context.Context, f func() error) bool {
 		switch {
 		case err == nil:
 			if told {
-				s.c.Logger.Info("the MLflow server is there again", "server", s.server.name)
+				s.c.Logger.Info("reconnected to the MLflow server", "server", s.server.name)
 			}
 			return true
 		case ctx.Err() != nil:
-			s.c.Logger.Warn("the MLflow server has not got the end of the run", "server", s.server.name, "run", s.c.Run)
+			s.c.Logger.Warn("the end of the run was not logged to the MLflow server", "server", s.server.name, "run", s.c.Run)
 			return false
 		case errors.Is(err, errRefused):
-			s.c.Logger.Warn("the run does not go to the MLflow server", "server", s.server.name, "reason", err)
+			s.c.Logger.Warn("cannot log this run to the MLflow server", "server", s.server.name, "reason", err)
 			return false
 		case !told:
-			s.c.Logger.Warn("the MLflow server does not answer; the run goes on, and it gets everything later", "server", s.server.name, "reason", err)
+			s.c.Logger.Warn("the MLflow server is unreachable; training continues and metrics will be sent later", "server", s.server.name, "reason", err)
 			told = true
 		}
 		select {

@@ -143,7 +143,7 @@ func (a *awayLog) away(err error) {
 	defer a.mu.Unlock()
 	text := err.Error()
 	if !a.isAway || text != a.said {
-		a.log.Warn("NATS cannot be reached; metrics wait", keyError, text)
+		a.log.Warn("NATS is unreachable; buffering metrics", keyError, text)
 	}
 	a.isAway, a.said = true, text
 }
@@ -152,7 +152,7 @@ func (a *awayLog) back() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.isAway {
-		a.log.Info("NATS is back")
+		a.log.Info("reconnected to NATS")
 	}
 	a.isAway, a.said = false, ""
 }
@@ -162,7 +162,7 @@ func (a *awayLog) trouble(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if text := err.Error(); text != a.said {
-		a.log.Warn("the connection to NATS has an error", keyError, text)
+		a.log.Warn("NATS connection error", keyError, text)
 		a.said = text
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrConfig is in the chain of every error that a configuration causes: trying again as it is does not help.
-var ErrConfig = badinput.New("bad NATS configuration")
+var ErrConfig = badinput.New("invalid NATS configuration")
 
 // Credentials are what a NATS server asks for; the zero value is nothing. Nothing of them but the user's name and the
 // file's is ever printed. At most one of User, Token and File is set.
@@ -34,7 +34,7 @@ func (c Credentials) Validate() error {
 	}
 	switch {
 	case set > 1:
-		return fmt.Errorf("%w: more than one of user, token and credentials file is given", ErrConfig)
+		return fmt.Errorf("%w: specify only one of user, token and credentials file", ErrConfig)
 	case c.User == "" && c.Password != "":
 		return fmt.Errorf("%w: a password without a user", ErrConfig)
 	}
@@ -81,17 +81,17 @@ func (c Credentials) options() []client.Option {
 // checkURL refuses what is no list of NATS addresses. Its errors show no password.
 func checkURL(list string) error {
 	if strings.TrimSpace(list) == "" {
-		return fmt.Errorf("%w: no URL is given, like nats://host:4222", ErrConfig)
+		return fmt.Errorf("%w: a URL such as nats://host:4222 is required", ErrConfig)
 	}
 	for _, one := range strings.Split(list, ",") {
 		u, err := url.Parse(strings.TrimSpace(one))
 		if err != nil || u.Host == "" {
-			return fmt.Errorf("%w: %q is no URL like nats://host:4222", ErrConfig, redact(one))
+			return fmt.Errorf("%w: invalid URL %q: expected one such as nats://host:4222", ErrConfig, redact(one))
 		}
 		switch u.Scheme {
 		case "nats", "tls", "ws", "wss":
 		default:
-			return fmt.Errorf("%w: %q begins with none of nats://, tls://, ws://, wss://", ErrConfig, redact(one))
+			return fmt.Errorf("%w: invalid URL %q: the scheme must be nats://, tls://, ws:// or wss://", ErrConfig, redact(one))
 		}
 	}
 	return nil

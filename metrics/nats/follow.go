@@ -30,9 +30,9 @@ type FollowConfig struct {
 func (c FollowConfig) Validate() error {
 	switch {
 	case c.Job == "":
-		return fmt.Errorf("%w: metrics of no job", ErrConfig)
+		return fmt.Errorf("%w: the job ID is empty", ErrConfig)
 	case len(c.Kinds) == 0:
-		return fmt.Errorf("%w: no kind of event to follow", ErrConfig)
+		return fmt.Errorf("%w: no event kinds to follow", ErrConfig)
 	}
 	if err := checkURL(c.URL); err != nil {
 		return err
@@ -80,7 +80,7 @@ type reader struct {
 func (f *Follower) Run(ctx context.Context, emit func(metrics.Event), caughtUp func()) error {
 	read := &reader{}
 	c := connection{url: f.c.URL, credentials: f.c.Credentials, tls: f.c.TLS, name: "mp watch " + f.c.Job, log: f.log.With(keyJob, f.c.Job)}
-	return c.sessions(ctx, "following a job is interrupted; it goes on where it was", func(js jetstream.JetStream) error {
+	return c.sessions(ctx, "the job's event stream was interrupted; resuming", func(js jetstream.JetStream) error {
 		return f.session(ctx, js, read, emit, caughtUp)
 	})
 }
@@ -92,7 +92,7 @@ func (f *Follower) session(ctx context.Context, js jetstream.JetStream, r *reade
 	live := make(chan *client.Msg, batchSize)
 	sub, err := js.Conn().ChanSubscribe("mp."+escape(f.c.Job)+".*."+liveSuffix, live)
 	if err != nil {
-		return fmt.Errorf("listen for progress: %w", err)
+		return fmt.Errorf("subscribe to progress: %w", err)
 	}
 	defer sub.Unsubscribe()
 	consumer, err := f.open(ctx, js, r)
@@ -109,7 +109,7 @@ func (f *Follower) session(ctx context.Context, js jetstream.JetStream, r *reade
 	for arrived(); ctx.Err() == nil; {
 		batch, err := consumer.Fetch(batchSize, jetstream.FetchMaxWait(batchLasts))
 		if err != nil {
-			return fmt.Errorf("ask for events: %w", err)
+			return fmt.Errorf("request events: %w", err)
 		}
 		for open := true; open; {
 			select {
@@ -180,7 +180,7 @@ func (f *Follower) take(msg jetstream.Msg, r *reader, emit func(metrics.Event)) 
 		err = json.Unmarshal(plain.JSON(msg.Data()), &e)
 	}
 	if err != nil {
-		f.log.Warn("a message that is not an event of mp is left out", keyError, err.Error())
+		f.log.Warn("skipped a message that is not an mp event", keyError, err.Error())
 		return nil
 	}
 	e.Origin = &metrics.Origin{Worker: worker, Stream: r.created, Sequence: r.last}

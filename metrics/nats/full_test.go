@@ -41,7 +41,7 @@ func TestFullDisk(t *testing.T) {
 	for u := 2; u <= 500; u++ {
 		sink.Emit(step(u))
 	}
-	within(t, "the server notices", func() bool { return strings.Contains(log.String(), "make room on its disk") })
+	within(t, "the server notices", func() bool { return strings.Contains(log.String(), "free up space on its disk") })
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}

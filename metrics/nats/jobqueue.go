@@ -93,7 +93,7 @@ func (d *jobQueues) check(now time.Time) error {
 		}
 		k.failing = time.Time{}
 		if k.left > 0 {
-			d.log.Warn("events of a job were left out; from here on they are recorded", keyJob, job, keyCount, k.left)
+			d.log.Warn("some events of a job were dropped; recording has resumed", keyJob, job, keyCount, k.left)
 			k.left = 0
 		}
 	}
@@ -110,7 +110,7 @@ func (d *jobQueues) fail(job string, k *jobQueue, err error, now time.Time) erro
 	if full || now.Sub(k.failing) < giveUpAfter {
 		return err
 	}
-	d.log.Error("events of a job are left out for a minute", keyJob, job, keyError, err.Error())
+	d.log.Error("cannot record a job's events; dropping them for a minute", keyJob, job, keyError, err.Error())
 	k.failing, k.out = time.Time{}, now.Add(giveUpAfter)
 	k.left++
 	return nil
@@ -148,7 +148,7 @@ func (d *jobQueues) closeAll() {
 func (d *jobQueues) close(job string, k *jobQueue) {
 	if c, ok := k.sink.(io.Closer); ok {
 		if err := c.Close(); err != nil {
-			d.log.Warn("the record of a job has an error", keyJob, job, keyError, err.Error())
+			d.log.Warn("error while recording a job's events", keyJob, job, keyError, err.Error())
 		}
 	}
 	k.sink, k.known, k.last = nil, false, metrics.Origin{}

@@ -59,7 +59,7 @@ func newPublisher(ctx context.Context, s *Sink) (*publisher, error) {
 	}
 	if err != nil {
 		nc.Close()
-		return nil, fmt.Errorf("listen for answers of NATS: %w", err)
+		return nil, fmt.Errorf("subscribe to NATS acknowledgements: %w", err)
 	}
 	return p, nil
 }
@@ -146,7 +146,7 @@ func (p *publisher) window(ctx context.Context) error {
 			p.leaveOut(f)
 			continue
 		case err != nil:
-			return fmt.Errorf("publish events from %d on: %w", p.flight[0].sequence, err)
+			return fmt.Errorf("publish events starting at %d: %w", p.flight[0].sequence, err)
 		}
 		open++
 		f.refused = false
@@ -164,7 +164,7 @@ func (p *publisher) window(ctx context.Context) error {
 		case <-p.lost:
 			return client.ErrDisconnected
 		case <-late.C:
-			return fmt.Errorf("no answer to %d of %d events within %v", open, len(p.flight), answerWithin)
+			return fmt.Errorf("timeout: %d of %d events were not acknowledged within %v", open, len(p.flight), answerWithin)
 		case msg := <-p.acks:
 			sequence, ok := sequenceOf(msg.Subject, p.inbox+".")
 			i, ours := at[sequence]
@@ -189,7 +189,7 @@ func (p *publisher) window(ctx context.Context) error {
 func (p *publisher) answer(msg *client.Msg) error {
 	if len(msg.Data) == 0 {
 		p.stream = nil // gone, or JetStream is
-		return errors.New("no stream stores events: JetStream is off, or stream " + streamName + " is gone")
+		return errors.New("no stream stores events: JetStream is disabled, or stream " + streamName + " was deleted")
 	}
 	var reply struct {
 		Stream string
@@ -197,11 +197,11 @@ func (p *publisher) answer(msg *client.Msg) error {
 	}
 	switch err := json.Unmarshal(msg.Data, &reply); {
 	case err != nil:
-		return fmt.Errorf("read answer of NATS: %w", err)
+		return fmt.Errorf("read the NATS acknowledgement: %w", err)
 	case reply.Error != nil:
 		return fmt.Errorf("store event: %w", reply.Error)
 	case reply.Stream == "":
-		return fmt.Errorf("answer of NATS names no stream: %q", msg.Data)
+		return fmt.Errorf("the NATS acknowledgement names no stream: %q", msg.Data)
 	}
 	return nil
 }
@@ -215,7 +215,7 @@ func tooLarge(err error) bool {
 
 // leaveOut gives up an event that would be refused for ever.
 func (p *publisher) leaveOut(f *flying) {
-	p.sink.log.Warn("an event is larger than NATS takes and is left out", keyError, fmt.Sprintf("%d bytes of kind %s", len(f.data), f.kind))
+	p.sink.log.Warn("dropped an event that exceeds the NATS payload limit", keyError, fmt.Sprintf("%d bytes of kind %s", len(f.data), f.kind))
 	f.stored = true
 }
 

@@ -37,11 +37,11 @@ func DefaultRecorderConfig(url, durable string) RecorderConfig {
 func (c RecorderConfig) Validate() error {
 	switch {
 	case c.Durable == "":
-		return fmt.Errorf("%w: a recorder without a name", ErrConfig)
+		return fmt.Errorf("%w: the recorder name is empty", ErrConfig)
 	case escape(c.Durable) != c.Durable:
-		return fmt.Errorf("%w: a recorder of name %q: letters, digits, - and _ only", ErrConfig, c.Durable)
+		return fmt.Errorf("%w: invalid recorder name %q: use only letters, digits, - and _", ErrConfig, c.Durable)
 	case c.IdleAfter <= 0:
-		return fmt.Errorf("%w: sinks are closed after %v", ErrConfig, c.IdleAfter)
+		return fmt.Errorf("%w: invalid idle timeout %v", ErrConfig, c.IdleAfter)
 	}
 	if err := checkURL(c.URL); err != nil {
 		return err
@@ -130,7 +130,7 @@ func (r *Recorder) Run(ctx context.Context, sinkOf SinkOf) error {
 	}
 	defer queues.closeAll()
 	c := connection{url: r.c.URL, credentials: r.c.Credentials, tls: r.c.TLS, name: "mp recorder " + r.c.Durable, log: r.log}
-	return c.sessions(ctx, "recording of metrics is interrupted; it goes on where it was", func(js jetstream.JetStream) error {
+	return c.sessions(ctx, "metrics recording was interrupted; resuming", func(js jetstream.JetStream) error {
 		return r.session(ctx, js, queues)
 	})
 }
@@ -142,7 +142,7 @@ const (
 )
 
 // errGap says that the server delivered something that did not arrive.
-var errGap = errors.New("events were delivered elsewhere: does another recorder use the same name?")
+var errGap = errors.New("events were delivered elsewhere; check whether another recorder uses the same name")
 
 // session records until something goes wrong, and says what.
 func (r *Recorder) session(ctx context.Context, js jetstream.JetStream, queues *jobQueues) error {
@@ -155,14 +155,14 @@ func (r *Recorder) session(ctx context.Context, js jetstream.JetStream, queues *
 	live := make(chan *client.Msg, batchSize)
 	sub, err := js.Conn().ChanSubscribe(liveSubjects, live)
 	if err != nil {
-		return fmt.Errorf("listen for progress: %w", err)
+		return fmt.Errorf("subscribe to progress: %w", err)
 	}
 	defer sub.Unsubscribe()
 	for ctx.Err() == nil {
 		r.note(s.stream, s.done)
 		batch, err := s.consumer.Fetch(batchSize, jetstream.FetchMaxWait(batchLasts))
 		if err != nil {
-			return fmt.Errorf("ask for events: %w", err)
+			return fmt.Errorf("request events: %w", err)
 		}
 		for open := true; open; {
 			select {
@@ -237,10 +237,10 @@ func (r *Recorder) open(ctx context.Context, js jetstream.JetStream) (*session, 
 	if info.NumAckPending > 0 {
 		config.DeliverPolicy, config.OptStartSeq = jetstream.DeliverByStartSequencePolicy, info.AckFloor.Stream+1
 		if err := stream.DeleteConsumer(within, r.c.Durable); err != nil {
-			return nil, fmt.Errorf("put recorder %s back to %d: %w", r.c.Durable, info.AckFloor.Stream, err)
+			return nil, fmt.Errorf("rewind recorder %s to %d: %w", r.c.Durable, info.AckFloor.Stream, err)
 		}
 		if consumer, err = stream.CreateConsumer(within, config); err != nil {
-			return nil, fmt.Errorf("put recorder %s back to %d: %w", r.c.Durable, info.AckFloor.Stream, err)
+			return nil, fmt.Errorf("rewind recorder %s to %d: %w", r.c.Durable, info.AckFloor.Stream, err)
 		}
 	}
 	floor := info.AckFloor.Stream
@@ -264,7 +264,7 @@ func (s *session) take(msg jetstream.Msg, queues *jobQueues) error {
 		return nil
 	}
 	if gone := at.Sequence.Stream - s.last - 1; gone > 0 && s.last > 0 {
-		s.log.Warn("events grew too old or too many before they were recorded", keyCount, gone)
+		s.log.Warn("events exceeded the retention limits before they were recorded", keyCount, gone)
 	}
 	job, worker, err := parseSubject(msg.Subject())
 	var e metrics.Event
@@ -274,7 +274,7 @@ func (s *session) take(msg jetstream.Msg, queues *jobQueues) error {
 	switch {
 	case isForeign(msg.Headers(), s.cluster):
 	case err != nil:
-		s.log.Warn("a message that is not an event of mp is not recorded", keyError, err.Error())
+		s.log.Warn("skipped a message that is not an mp event", keyError, err.Error())
 	default:
 		e.Origin = &metrics.Origin{Worker: worker, Stream: s.created, Sequence: at.Sequence.Stream}
 		if err := queues.emit(job, e, time.Now()); err != nil {

@@ -184,7 +184,7 @@ func TestBrokenJobIsLeftOutAfterAMinute(t *testing.T) {
 	if got := emit(121 * time.Second); got != nil || m.len() != 1 {
 		t.Errorf("two minutes later: got %v and %d events, want it recorded", got, m.len())
 	}
-	if text := log.String(); !strings.Contains(text, "left out for a minute") || !strings.Contains(text, "events=2") {
+	if text := log.String(); !strings.Contains(text, "dropping them for a minute") || !strings.Contains(text, "events=2") {
 		t.Errorf("the log does not say what was left out:\n%s", text)
 	}
 	err = syscall.ENOSPC

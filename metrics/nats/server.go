@@ -52,17 +52,17 @@ func (c ServerConfig) Validate() error {
 	host, _, err := c.listen()
 	switch {
 	case c.StoreDir == "":
-		return fmt.Errorf("%w: no directory to keep metrics in", ErrConfig)
+		return fmt.Errorf("%w: a metrics directory is required", ErrConfig)
 	case err != nil:
 		return err
 	case c.Advertise == "" && isWildcard(host):
-		return fmt.Errorf("%w: NATS listens on every address of this machine: say by which name clients reach it", ErrConfig)
+		return fmt.Errorf("%w: NATS listens on a wildcard address; specify the host name that clients connect to", ErrConfig)
 	case c.MaxBytes < 1<<20 || c.MaxAge < time.Minute:
-		return fmt.Errorf("%w: metrics are kept up to %d bytes and %v: at least 1 MiB and a minute are needed", ErrConfig, c.MaxBytes, c.MaxAge)
+		return fmt.Errorf("%w: metrics retention of %d bytes and %v is below the minimum of 1 MiB and one minute", ErrConfig, c.MaxBytes, c.MaxAge)
 	case c.Credentials.File != "":
-		return fmt.Errorf("%w: an embedded server knows users, passwords and tokens, and no credentials files", ErrConfig)
+		return fmt.Errorf("%w: the embedded server supports users, passwords and tokens, but not credentials files", ErrConfig)
 	case c.TLS != nil && c.Credentials != (Credentials{}):
-		return fmt.Errorf("%w: clients show certificates, and something else is asked for as well: one of the two is enough", ErrConfig)
+		return fmt.Errorf("%w: both client certificates and other credentials are configured; use one", ErrConfig)
 	case c.Credentials.User != "" && c.Credentials.Password == "":
 		return fmt.Errorf("%w: user %s without a password", ErrConfig, c.Credentials.User)
 	}
@@ -82,7 +82,7 @@ func (c ServerConfig) listen() (host string, port int, err error) {
 		port = int(p)
 	}
 	if err != nil {
-		return "", 0, fmt.Errorf("%w: NATS cannot listen on %q, which is not host:port", ErrConfig, where)
+		return "", 0, fmt.Errorf("%w: invalid NATS listen address %q: expected HOST:PORT", ErrConfig, where)
 	}
 	return host, port, nil
 }
@@ -151,7 +151,7 @@ func (s *Server) Run(ctx context.Context) error {
 			return err
 		case err.Error() != said:
 			said = err.Error()
-			s.log.Error("NATS has stopped and is started again; metrics wait meanwhile", keyError, said)
+			s.log.Error("NATS stopped and is restarting; buffering metrics", keyError, said)
 		}
 		select {
 		case <-ctx.Done():
@@ -182,7 +182,7 @@ func (s *Server) watch(ctx context.Context, running *server.Server) error {
 		}
 		if text := err.Error(); text != said {
 			said = text
-			s.log.Error("NATS stores nothing; make room on its disk, metrics wait meanwhile", keyError, said)
+			s.log.Error("NATS cannot store events; free up space on its disk; buffering metrics", keyError, said)
 		}
 	}
 }
@@ -192,7 +192,7 @@ func (s *Server) room() error {
 	path := filepath.Join(s.c.StoreDir, "room")
 	defer os.Remove(path)
 	if err := os.WriteFile(path, make([]byte, 1<<20), 0o600); err != nil {
-		return fmt.Errorf("try store of metrics: %w", err)
+		return fmt.Errorf("probe the metrics store: %w", err)
 	}
 	return nil
 }
@@ -210,7 +210,7 @@ func (s *Server) start(ctx context.Context) (*server.Server, error) {
 	log := &serverLog{log: s.log}
 	running, err := server.NewServer(s.options(host, port))
 	if err != nil {
-		return nil, fmt.Errorf("make NATS server: %w", err)
+		return nil, fmt.Errorf("create the NATS server: %w", err)
 	}
 	running.SetLoggerV2(log, false, false, false)
 	running.Start()
@@ -218,7 +218,7 @@ func (s *Server) start(ctx context.Context) (*server.Server, error) {
 	if why := log.died(); why != "" {
 		err = fmt.Errorf("start NATS on %s: %s", where, why)
 	} else if !running.ReadyForConnections(listenWithin) {
-		err = fmt.Errorf("start NATS on %s: it takes no connections after %v", where, listenWithin)
+		err = fmt.Errorf("start NATS on %s: timeout, not accepting connections after %v", where, listenWithin)
 	} else {
 		s.address.Store(running.Addr().(*net.TCPAddr))
 		err = s.makeStream(ctx, running)
@@ -235,9 +235,9 @@ func (s *Server) start(ctx context.Context) (*server.Server, error) {
 		}
 		s.url = s.urlAt(host, at.Port)
 		close(s.ready)
-		s.log.Info("NATS listens", keyURL, s.url)
+		s.log.Info("NATS listening", keyURL, s.url)
 		if s.c.Credentials == (Credentials{}) && s.c.TLS == nil && !at.IP.IsLoopback() {
-			s.log.Warn("NATS takes connections from anyone who reaches it: give it a token", keyURL, s.url)
+			s.log.Warn("NATS accepts unauthenticated connections; set a token", keyURL, s.url)
 		}
 	}
 	return running, nil
@@ -277,12 +277,12 @@ func (s *Server) makeStream(ctx context.Context, running *server.Server) error {
 	defer nc.Close()
 	js, err := jetstream.New(nc)
 	if err != nil {
-		return fmt.Errorf("make stream %s: %w", streamName, err)
+		return fmt.Errorf("create stream %s: %w", streamName, err)
 	}
 	within, cancel := context.WithTimeout(ctx, listenWithin)
 	defer cancel()
 	if _, err := js.CreateOrUpdateStream(within, bounds{bytes: s.c.MaxBytes, age: s.c.MaxAge}.config()); err != nil {
-		return fmt.Errorf("make stream %s in %s: %w", streamName, s.c.StoreDir, err)
+		return fmt.Errorf("create stream %s in %s: %w", streamName, s.c.StoreDir, err)
 	}
 	return nil
 }
@@ -332,25 +332,25 @@ func (s *Server) lastPort(host string) int {
 
 func (s *Server) rememberPort(port int) {
 	if err := os.WriteFile(filepath.Join(s.c.StoreDir, PortFile), []byte(strconv.Itoa(port)+"\n"), 0o600); err != nil {
-		s.log.Warn("the port of NATS is not remembered: after a restart it has another", keyError, err.Error())
+		s.log.Warn("cannot save the NATS port; it will change after a restart", keyError, err.Error())
 	}
 }
 
 // lockStore makes the directory and keeps other servers out of it until unlockStore.
 func lockStore(dir string) (*os.File, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make directory for metrics: %w", err)
+		return nil, fmt.Errorf("create the metrics directory: %w", err)
 	}
 	f, err := os.OpenFile(filepath.Join(dir, "lock"), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
-		return nil, fmt.Errorf("lock store of metrics: %w", err)
+		return nil, fmt.Errorf("lock the metrics store: %w", err)
 	}
 	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		f.Close()
 		if errors.Is(err, syscall.EWOULDBLOCK) {
-			return nil, fmt.Errorf("store of metrics %s is in use by another process: stop it, or give this one another directory", dir)
+			return nil, fmt.Errorf("the metrics store %s is in use by another process; stop it, or use another directory", dir)
 		}
-		return nil, fmt.Errorf("lock store of metrics %s: %w", dir, err)
+		return nil, fmt.Errorf("lock the metrics store %s: %w", dir, err)
 	}
 	return f, nil
 }

@@ -33,7 +33,7 @@ func TestCredentials(t *testing.T) {
 				wrong.Credentials = Credentials{Token: secret + "x"}
 			}
 			newSink(t, wrong).Emit(story("refused"))
-			within(t, "the log says why", func() bool { return strings.Contains(log.String(), "NATS cannot be reached; metrics wait") })
+			within(t, "the log says why", func() bool { return strings.Contains(log.String(), "NATS is unreachable; buffering metrics") })
 			right := DefaultSinkConfig(server.URL(), "j", "1")
 			right.Credentials = c
 			newSink(t, right).Emit(story("taken"))

@@ -36,13 +36,13 @@ func DefaultSinkConfig(url, job, worker string) SinkConfig {
 func (c SinkConfig) Validate() error {
 	switch {
 	case c.Job == "":
-		return fmt.Errorf("%w: metrics of no job", ErrConfig)
+		return fmt.Errorf("%w: the job ID is empty", ErrConfig)
 	case c.Worker == "":
-		return fmt.Errorf("%w: metrics of no worker", ErrConfig)
+		return fmt.Errorf("%w: the worker name is empty", ErrConfig)
 	case c.MaxEvents < 1 || c.MaxBytes < 1:
-		return fmt.Errorf("%w: room for %d events and %d bytes while NATS is away: at least 1 each is needed", ErrConfig, c.MaxEvents, c.MaxBytes)
+		return fmt.Errorf("%w: invalid buffer size of %d events and %d bytes: both must be at least 1", ErrConfig, c.MaxEvents, c.MaxBytes)
 	case c.FlushWithin < 0:
-		return fmt.Errorf("%w: flush within %v", ErrConfig, c.FlushWithin)
+		return fmt.Errorf("%w: invalid flush timeout %v", ErrConfig, c.FlushWithin)
 	}
 	if err := checkURL(c.URL); err != nil {
 		return err
@@ -89,7 +89,7 @@ func NewSink(c SinkConfig) (*Sink, error) {
 func (s *Sink) Emit(e metrics.Event) {
 	data, err := json.Marshal(e)
 	if err != nil {
-		s.log.Warn("an event cannot be written as JSON and is left out", keyError, err.Error())
+		s.log.Warn("dropped an event that cannot be encoded as JSON", keyError, err.Error())
 		return
 	}
 	s.mu.Lock()
@@ -157,7 +157,7 @@ func (s *Sink) run(ctx context.Context) {
 		case ctx.Err() != nil: // said above
 		case err != nil:
 			if text := err.Error(); text != said {
-				s.log.Warn("NATS takes no metrics; they wait", keyURL, redact(s.c.URL), keyError, text)
+				s.log.Warn("NATS is not accepting metrics; buffering them", keyURL, redact(s.c.URL), keyError, text)
 				said = text
 			}
 			retry.Reset(retryEvery)
@@ -195,11 +195,11 @@ func (s *Sink) take(n int) []entry {
 func (s *Sink) reportDropped(dropped int) []byte {
 	data, err := json.Marshal(metrics.Event{Time: time.Now(), Kind: metrics.KindStory, Story: &metrics.Story{
 		Topic: "metrics", Warning: true,
-		Text: fmt.Sprintf("%d reported steps of worker %s are lost: NATS was away for long, and there is room for %d events or %d MiB",
+		Text: fmt.Sprintf("%d reported steps of worker %s were dropped: NATS was unreachable for too long, and the buffer is limited to %d events or %d MiB",
 			dropped, s.c.Worker, s.c.MaxEvents, s.c.MaxBytes>>20),
 	}})
 	if err != nil {
-		panic("nats: a story cannot be written as JSON: " + err.Error())
+		panic("nats: cannot encode an event as JSON: " + err.Error())
 	}
 	return data
 }

@@ -140,7 +140,7 @@ func TestWhatHasNoRoomIsTold(t *testing.T) {
 	}
 	steps := updates(m.all())
 	wantRun(t, steps, 1000-len(steps), 999)
-	if len(stories) != 21 || !strings.HasPrefix(stories[20], "920 reported steps of worker 7 are lost: ") {
+	if len(stories) != 21 || !strings.HasPrefix(stories[20], "920 reported steps of worker 7 were dropped: ") {
 		t.Errorf("got %d stories, the last is %q; want all 20 and that 920 steps are lost", len(stories), stories[len(stories)-1])
 	}
 }
@@ -200,7 +200,7 @@ func TestEventsThatCannotBeSentAreLeftOut(t *testing.T) {
 	sink.Emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{Job: []byte("not JSON")}})
 	sink.Emit(story("small"))
 	within(t, "the small one", func() bool { return streamState(t, server.URL()).Msgs == 1 })
-	for _, want := range []string{"larger than NATS takes", "cannot be written as JSON"} {
+	for _, want := range []string{"exceeds the NATS payload limit", "cannot be encoded as JSON"} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log does not say that an event is %s", want)
 		}

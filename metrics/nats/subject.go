@@ -79,7 +79,7 @@ func unescape(text string) (string, error) {
 			continue
 		}
 		if i+2 >= len(text) {
-			return "", fmt.Errorf("%q ends within %%XX", text)
+			return "", fmt.Errorf("%q ends inside a %%XX escape", text)
 		}
 		v, err := strconv.ParseUint(text[i+1:i+3], 16, 8)
 		if err != nil {

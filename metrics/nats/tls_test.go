@@ -60,7 +60,7 @@ func TestOnlyTheClustersOwnReachNATS(t *testing.T) {
 		c.TLS, c.Logger, c.FlushWithin = config, log.logger(), 0
 		s := newSink(t, c)
 		s.Emit(story(name))
-		within(t, name+": the log says that it cannot be reached", func() bool { return strings.Contains(log.String(), "NATS cannot be reached") })
+		within(t, name+": the log says that it cannot be reached", func() bool { return strings.Contains(log.String(), "NATS is unreachable") })
 		s.Close()
 	}
 	right := patient(server.URL(), "j", "1")

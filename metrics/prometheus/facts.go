@@ -34,20 +34,20 @@ type clusterTable struct {
 func newClusterTable() clusterTable {
 	gauge, counter := client.GaugeValue, client.CounterValue
 	return clusterTable{
-		leads:     newFact(gauge, "mp_coordinator_leads", "1 while this coordinator leads."),
-		term:      newFact(gauge, "mp_raft_term", "Term of raft."),
-		applied:   newFact(gauge, "mp_raft_applied_entries", "Entries of raft's log that this coordinator has applied."),
-		committed: newFact(gauge, "mp_raft_committed_entries", "Entries of raft's log that this coordinator knows to be committed."),
-		changes:   newFact(counter, "mp_leader_changes_total", "Changes of the leading coordinator that this one has seen."),
-		failures:  newFact(counter, "mp_failures_total", "Workers lost while this coordinator led: vanished, silent, stuck, accused, absent.", "cause"),
+		leads:     newFact(gauge, "mp_coordinator_leads", "1 if this coordinator is the raft leader."),
+		term:      newFact(gauge, "mp_raft_term", "Current raft term."),
+		applied:   newFact(gauge, "mp_raft_applied_entries", "Raft log entries that this coordinator has applied."),
+		committed: newFact(gauge, "mp_raft_committed_entries", "Raft log entries that this coordinator knows to be committed."),
+		changes:   newFact(counter, "mp_leader_changes_total", "Leader changes seen by this coordinator."),
+		failures:  newFact(counter, "mp_failures_total", "Workers lost while this coordinator was the leader, by cause: vanished, silent, stuck, accused, absent.", "cause"),
 		workers:   newFact(gauge, "mp_workers", "Workers by state: computing, copying, waiting, away; quarantined devices.", "state"),
 		jobs:      newFact(gauge, "mp_jobs", "Jobs by state.", "state"),
-		update:    newFact(gauge, "mp_job_committed_updates", "Updates of a job that every worker has.", "run"),
-		updates:   newFact(gauge, "mp_job_updates", "Updates of the whole job.", "run"),
-		epochs:    newFact(gauge, "mp_job_epochs_done", "Epochs of a job that are wholly done.", "run"),
-		lost:      newFact(gauge, "mp_lost_samples", "Training samples that committed updates should have used and did not, from the ledger: 0.", "run"),
-		repeated:  newFact(gauge, "mp_repeated_samples", "Training samples that committed updates used twice in an epoch, from the ledger: 0.", "run"),
-		age:       newFact(gauge, "mp_checkpoint_age_seconds", "Seconds since the newest whole checkpoint of a job under way.", "run"),
+		update:    newFact(gauge, "mp_job_committed_updates", "Updates of a job that every worker has applied.", "run"),
+		updates:   newFact(gauge, "mp_job_updates", "Total updates of a job.", "run"),
+		epochs:    newFact(gauge, "mp_job_epochs_done", "Completed epochs of a job.", "run"),
+		lost:      newFact(gauge, "mp_lost_samples", "Training samples that committed updates skipped, according to the ledger. Should be 0.", "run"),
+		repeated:  newFact(gauge, "mp_repeated_samples", "Training samples that committed updates used twice in an epoch, according to the ledger. Should be 0.", "run"),
+		age:       newFact(gauge, "mp_checkpoint_age_seconds", "Seconds since the latest complete checkpoint of an active job.", "run"),
 	}
 }
 
@@ -106,19 +106,19 @@ type workerTable struct {
 func newWorkerTable() workerTable {
 	gauge, counter := client.GaugeValue, client.CounterValue
 	return workerTable{
-		joined:   newFact(gauge, "mp_worker_joined", "1 while a coordinator has this worker."),
-		identity: newFact(gauge, "mp_worker_identity", "The number that the cluster gave this worker; 0: none yet."),
-		phase:    newFact(gauge, "mp_worker_phase", "1 for what this worker does now.", "phase"),
-		update:   newFact(gauge, "mp_worker_update", "Updates of its job that this worker has done."),
-		view:     newFact(gauge, "mp_worker_view", "Number of the view that this worker is in."),
-		progress: newFact(counter, "mp_worker_beats_total", "Pieces of work done: shards, steps of attacks, batches, pieces of sums."),
+		joined:   newFact(gauge, "mp_worker_joined", "1 if this worker is registered with a coordinator."),
+		identity: newFact(gauge, "mp_worker_identity", "Worker ID assigned by the cluster; 0 if none yet."),
+		phase:    newFact(gauge, "mp_worker_phase", "1 for this worker's current phase.", "phase"),
+		update:   newFact(gauge, "mp_worker_update", "Updates of the current job that this worker has completed."),
+		view:     newFact(gauge, "mp_worker_view", "Number of this worker's current view."),
+		progress: newFact(counter, "mp_worker_beats_total", "Completed units of work: shards, attack steps, batches and all-reduce chunks."),
 		memory:   newFact(gauge, "mp_worker_own_memory_bytes", "Memory of this worker: resident on a CPU, allocated on a GPU."),
 		shard:    newFact(gauge, "mp_worker_own_shard_seconds", "Seconds to compute one shard, recent mean."),
-		skew:     newFact(gauge, "mp_worker_own_arrival_skew_seconds", "Seconds that the others waited for this worker in a step, recent mean."),
+		skew:     newFact(gauge, "mp_worker_own_arrival_skew_seconds", "Seconds per step that other workers waited for this worker, recent mean."),
 		step:     newFact(gauge, "mp_worker_own_step_seconds", "Seconds between two updates, recent mean."),
-		busy:     newFact(gauge, "mp_worker_own_gpu_busy_ratio", "Share of the last fraction of a second in which this worker's GPU computed, for any process."),
-		taken:    newFact(gauge, "mp_worker_own_gpu_memory_used_bytes", "Memory of this worker's GPU that processes have."),
-		whole:    newFact(gauge, "mp_worker_own_gpu_memory_total_bytes", "Memory of this worker's GPU."),
+		busy:     newFact(gauge, "mp_worker_own_gpu_busy_ratio", "Utilization of the worker's GPU by all processes, from 0 to 1."),
+		taken:    newFact(gauge, "mp_worker_own_gpu_memory_used_bytes", "Memory used on the worker's GPU by all processes."),
+		whole:    newFact(gauge, "mp_worker_own_gpu_memory_total_bytes", "Total memory of the worker's GPU."),
 	}
 }
 

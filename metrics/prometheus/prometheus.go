@@ -30,7 +30,7 @@ type Source struct {
 // New returns the numbers of a process of this version.
 func New(version string, s Source) *Registry {
 	r := &Registry{Registry: client.NewRegistry(), run: newRunNumbers()}
-	build := client.NewGaugeVec(client.GaugeOpts{Name: "mp_build_info", Help: "1, labelled with the version of mp and of Go."}, []string{"version", "go"})
+	build := client.NewGaugeVec(client.GaugeOpts{Name: "mp_build_info", Help: "Always 1; labelled with the mp and Go versions."}, []string{"version", "go"})
 	build.WithLabelValues(version, runtime.Version()).Set(1)
 	r.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	for _, c := range r.run.all() {

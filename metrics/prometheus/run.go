@@ -39,33 +39,33 @@ func newRunNumbers() runNumbers {
 		ofSteps = append(ofSteps, g)
 	}
 	return runNumbers{
-		steps:          client.NewCounterVec(client.CounterOpts{Name: "mp_steps_total", Help: "Updates committed and told since this process began."}, run),
-		stepSeconds:    times("mp_step_seconds", "Seconds between two updates, the mean of those between two reports.", .01),
-		detectSeconds:  times("mp_detect_seconds", "Seconds from a lost worker's last sign of life to the notice.", .001),
-		recoverSeconds: times("mp_recover_seconds", "Seconds from the notice of a fault to the next committed update.", .01),
+		steps:          client.NewCounterVec(client.CounterOpts{Name: "mp_steps_total", Help: "Updates committed and reported since this process started."}, run),
+		stepSeconds:    times("mp_step_seconds", "Seconds per update, averaged between two reports.", .01),
+		detectSeconds:  times("mp_detect_seconds", "Seconds from a lost worker's last heartbeat to the detection of the fault.", .001),
+		recoverSeconds: times("mp_recover_seconds", "Seconds from the detection of a fault to the next committed update.", .01),
 
 		ofSteps: ofSteps,
 
-		accuracy:          gauge("mp_accuracy_ratio", "Share of images recognised in the last epoch: split is train, val, or robust for attacked images; top is 1 or 5.", "split", "top"),
+		accuracy:          gauge("mp_accuracy_ratio", "Accuracy in the last epoch, from 0 to 1: split is train, val, or robust for adversarial images; top is 1 or 5.", "split", "top"),
 		evaluated:         gauge("mp_loss", "Mean loss of the last epoch, by split as in mp_accuracy_ratio.", "split"),
-		epochSeconds:      gauge("mp_epoch_seconds", "Seconds that training took of the last epoch."),
-		validationSeconds: gauge("mp_validation_seconds", "Seconds that the last validation took."),
-		best:              gauge("mp_best_top1_ratio", "Share of validation images recognised by the best epoch so far."),
+		epochSeconds:      gauge("mp_epoch_seconds", "Training time of the last epoch, in seconds."),
+		validationSeconds: gauge("mp_validation_seconds", "Duration of the last validation, in seconds."),
+		best:              gauge("mp_best_top1_ratio", "Validation accuracy of the best epoch so far, from 0 to 1."),
 
-		goodput: gauge("mp_goodput_ratio", "Share of the time, validations apart, that the committed updates would have taken undisturbed."),
-		faults:  gauge("mp_faults", "Views that answered a fault, of those told here."),
-		members: gauge("mp_view_workers", "Workers of the view in force."),
-		view:    gauge("mp_view", "Number of the view in force."),
+		goodput: gauge("mp_goodput_ratio", "Time that the committed updates would take without faults, as a fraction of the elapsed time, excluding validation."),
+		faults:  gauge("mp_faults", "View changes caused by a fault, as seen by this process."),
+		members: gauge("mp_view_workers", "Workers in the current view."),
+		view:    gauge("mp_view", "Number of the current view."),
 
-		ownImages: gauge("mp_worker_images_per_second", "Training images a second of one worker.", "worker"),
+		ownImages: gauge("mp_worker_images_per_second", "Training throughput of one worker, in images per second.", "worker"),
 		ownMemory: gauge("mp_worker_memory_bytes", "Memory of one worker: resident on a CPU, allocated on a GPU.", "worker"),
-		skew:      gauge("mp_worker_arrival_skew_seconds", "Seconds that the others waited for this worker in a step, recent mean.", "worker"),
+		skew:      gauge("mp_worker_arrival_skew_seconds", "Seconds per step that other workers waited for this worker, recent mean.", "worker"),
 		shard:     gauge("mp_worker_shard_seconds", "Seconds to compute one shard, recent mean.", "worker"),
-		reduce:    gauge("mp_worker_reduce_seconds", "Seconds of a step that the sum was at work, recent mean.", "worker"),
-		hidden:    gauge("mp_worker_reduce_hidden_ratio", "Share of these seconds in which the worker computed.", "worker"),
-		busy:      gauge("mp_worker_gpu_busy_ratio", "Share of the last fraction of a second in which the worker's GPU computed, for any process.", "worker"),
-		taken:     gauge("mp_worker_gpu_memory_used_bytes", "Memory of the worker's GPU that processes have.", "worker"),
-		whole:     gauge("mp_worker_gpu_memory_total_bytes", "Memory of the worker's GPU.", "worker"),
+		reduce:    gauge("mp_worker_reduce_seconds", "Seconds per step spent in the all-reduce, recent mean.", "worker"),
+		hidden:    gauge("mp_worker_reduce_hidden_ratio", "Fraction of the all-reduce time that overlapped with computation.", "worker"),
+		busy:      gauge("mp_worker_gpu_busy_ratio", "Utilization of the worker's GPU by all processes, from 0 to 1.", "worker"),
+		taken:     gauge("mp_worker_gpu_memory_used_bytes", "Memory used on the worker's GPU by all processes.", "worker"),
+		whole:     gauge("mp_worker_gpu_memory_total_bytes", "Total memory of the worker's GPU.", "worker"),
 	}
 }
 

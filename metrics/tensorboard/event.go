@@ -138,7 +138,7 @@ func scalar(tag string, v float64) value {
 func picture(tag string, file []byte) (value, error) {
 	size, err := png.DecodeConfig(bytes.NewReader(file))
 	if err != nil {
-		return value{}, fmt.Errorf("look into picture %s: %w", tag, err)
+		return value{}, fmt.Errorf("decode image %s: %w", tag, err)
 	}
 	var b []byte
 	for _, f := range []struct {

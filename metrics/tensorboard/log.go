@@ -58,13 +58,13 @@ func openLog(dir, writer string) (*log, error) {
 	l := &log{dir: dir, writer: writer, told: map[string]int{}}
 	files, err := glob.In(dir, "events.out.tfevents.*."+glob.Quote(writer))
 	if err != nil {
-		return nil, fmt.Errorf("find files for TensorBoard: %w", err)
+		return nil, fmt.Errorf("find TensorBoard event files: %w", err)
 	}
 	slices.Sort(files)
 	for i, path := range files {
 		f, err := os.OpenFile(path, os.O_RDWR|os.O_APPEND, 0)
 		if err != nil {
-			return nil, fmt.Errorf("open file for TensorBoard: %w", err)
+			return nil, fmt.Errorf("open a TensorBoard event file: %w", err)
 		}
 		whole, err := readRecords(f, l.learn)
 		if err == nil && i == len(files)-1 {
@@ -74,7 +74,7 @@ func openLog(dir, writer string) (*log, error) {
 			}
 		}
 		if err = errors.Join(err, f.Close()); err != nil && !errors.Is(err, errDamaged) {
-			return nil, fmt.Errorf("go on with %s: %w", path, err)
+			return nil, fmt.Errorf("append to %s: %w", path, err)
 		}
 	}
 	return l, nil

@@ -20,7 +20,7 @@ const (
 )
 
 // errDamaged says that what follows in a file is no record.
-var errDamaged = errors.New("a record is damaged")
+var errDamaged = errors.New("corrupt record")
 
 func masked(b []byte) uint32 {
 	sum := crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli))

@@ -21,7 +21,7 @@ type Config struct {
 // Validate reports what is wrong with c.
 func (c Config) Validate() error {
 	if c.Dir == "" || c.Name == "" || filepath.Base(c.Name) != c.Name {
-		return fmt.Errorf("write for TensorBoard: directory %q and writer %q: want a directory and a plain name", c.Dir, c.Name)
+		return fmt.Errorf("write TensorBoard events: invalid directory %q or writer name %q", c.Dir, c.Name)
 	}
 	return nil
 }
@@ -66,7 +66,7 @@ func (s *Sink) Emit(e metrics.Event) {
 		err = s.logs[entries[i].run].write(e, entries[i])
 	}
 	if err != nil {
-		s.err = fmt.Errorf("write for TensorBoard: %w", err)
+		s.err = fmt.Errorf("write TensorBoard events: %w", err)
 	}
 }
 

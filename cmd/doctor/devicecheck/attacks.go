@@ -33,7 +33,7 @@ func (c *check) attacks(ctx context.Context) error {
 		o.Steps, o.Restarts, o.Classes, o.Leave = min(o.Steps, 8), min(o.Restarts, 2), min(o.Classes, 3), false
 		want, err := c.attacked(ctx, c.Host, ops.Float64, name, o)
 		if err != nil {
-			return fmt.Errorf("attack by %s on the CPU: %w", name, err)
+			return fmt.Errorf("attack with %s on the CPU: %w", name, err)
 		}
 		limit := .02
 		if strings.HasPrefix(name, "apgd") || name == "autoattack" { // they halve their steps where the loss, to the last bit, says so
@@ -106,7 +106,7 @@ func inBall(changed, clean []float64, name string, o attack.Options) error {
 			far = math.Sqrt(square)
 		}
 		if !(far <= o.Eps*1.0001+1e-6) {
-			return fmt.Errorf("image %d was moved by %g, beyond %g", i, far, o.Eps)
+			return fmt.Errorf("image %d was perturbed by %g, more than eps %g", i, far, o.Eps)
 		}
 	}
 	return nil
@@ -138,7 +138,7 @@ func (c *check) explanations(ctx context.Context) error {
 		method := e.New(settings)
 		want, err := explained(ctx, c.Host, arch, ops.Float64, method)
 		if err != nil {
-			return fmt.Errorf("explain by %s on the CPU: %w", e.Name, err)
+			return fmt.Errorf("explain with %s on the CPU: %w", e.Name, err)
 		}
 		err = c.hold(ctx, "explanations, float32", e.Name, 2e-2, func() (float64, error) {
 			got, err := explained(ctx, c.Device, arch, ops.Float32, method)

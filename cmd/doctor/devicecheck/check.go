@@ -19,7 +19,7 @@ import (
 )
 
 // ErrDiffers is wrapped by the error of a suite in which the device was further off than it may be.
-var ErrDiffers = errors.New("the device computes something else")
+var ErrDiffers = errors.New("the device's results differ from the reference")
 
 // Config says what is held to what.
 type Config struct {
@@ -68,7 +68,7 @@ func Run(ctx context.Context, config Config) ([]Row, error) {
 		}
 	}
 	if bad > 0 {
-		return c.rows, fmt.Errorf("%w: %d of %d things", ErrDiffers, bad, len(c.rows))
+		return c.rows, fmt.Errorf("%w: %d of %d checks", ErrDiffers, bad, len(c.rows))
 	}
 	return c.rows, nil
 }
@@ -84,7 +84,7 @@ func (c *check) hold(ctx context.Context, group, name string, limit float64, f f
 	if err != nil {
 		row.Off, row.Trouble = -1, err.Error()
 	} else if math.IsNaN(off) || math.IsInf(off, 0) { // JSON has no number for it
-		row.Off, row.Trouble = -1, "results that are no numbers"
+		row.Off, row.Trouble = -1, "results contain NaN"
 	}
 	c.rows = append(c.rows, row)
 	if c.Heard != nil {

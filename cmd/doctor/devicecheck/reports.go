@@ -29,7 +29,7 @@ func (c *check) reports(ctx context.Context) error {
 func reported(ctx context.Context, d *ops.Device) (out []float64, err error) {
 	const images, classes, limbs, elements, bits = 300, 100, 32, 9*ops.FixedBlock + 5, 29
 	if !d.StepsAlone() {
-		return nil, fmt.Errorf("%s has no kernels for it: mp's own CUDA library is missing", d)
+		return nil, fmt.Errorf("%s has no kernels for this: mp's CUDA library is missing", d)
 	}
 	err = d.Do(ctx, func(s *ops.Scope) error {
 		labels := make([]int64, images)

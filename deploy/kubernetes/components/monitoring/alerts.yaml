@@ -17,15 +17,15 @@ spec:
           for: 5s
           labels: {severity: critical}
           annotations:
-            summary: No coordinator of mp leads in {{ $labels.namespace }}
-            description: Workers go on stepping for a while, and nothing is decided. Fewer than a majority of the coordinators run, or they do not reach each other.
+            summary: The mp cluster has no leader in {{ $labels.namespace }}
+            description: Leader election needs a quorum. Check that a majority of the coordinators is running and that they can reach each other. Workers continue training for a limited time.
         - alert: MPNoCoordinator
           expr: absent(mp_coordinator_leads)
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: No coordinator of mp answers Prometheus
-            description: None runs, or Prometheus does not reach them. Workers end when they have been without one for long.
+            summary: Prometheus cannot scrape any mp coordinator
+            description: No coordinator is running, or Prometheus cannot reach them. Workers exit after a long time without a coordinator.
         - alert: MPNoCommittedStep
           expr: |-
             (max by (namespace) (mp_jobs{state="running"}) > 0)
@@ -33,29 +33,29 @@ spec:
           labels: {severity: warning}
           annotations:
             summary: No step of a running job has been committed for a minute in {{ $labels.namespace }}
-            description: There are fewer workers than the job needs, all of them hang, or a validation takes that long. mp jobs show says which.
+            description: The job has too few workers, all workers are stuck, or validation is slow. Run mp jobs show ID to see which.
         - alert: MPLowGoodput
           expr: min by (namespace, run) (mp_goodput_ratio) < 0.9
           for: 5m
           labels: {severity: warning}
           annotations:
-            summary: Faults take more than a tenth of the time of {{ $labels.run }} in {{ $labels.namespace }}
-            description: The story in mp jobs show names whom and what.
+            summary: Goodput of {{ $labels.run }} in {{ $labels.namespace }} is below 90 %
+            description: The event log in mp jobs show ID lists the faults and the affected workers.
         - alert: MPSamplesLost
           expr: max by (namespace, run) (mp_lost_samples) + max by (namespace, run) (mp_repeated_samples) > 0
           labels: {severity: critical}
           annotations:
-            summary: The ledger of {{ $labels.run }} in {{ $labels.namespace }} does not add up
-            description: This must not happen. Please report it with mp jobs show ID --ledger --json.
+            summary: The ledger of {{ $labels.run }} in {{ $labels.namespace }} has lost or repeated samples
+            description: This is a bug. Please report it with the output of mp jobs show ID --ledger --json.
         - alert: MPQuarantine
           expr: max by (namespace) (mp_workers{state="quarantined"}) > 0
           labels: {severity: warning}
           annotations:
-            summary: A device in {{ $labels.namespace }} fails again and again
-            description: It rests for a while and comes back by itself. mp jobs show names it.
+            summary: A device in {{ $labels.namespace }} is quarantined after repeated failures
+            description: It rejoins automatically when the quarantine ends. mp jobs show ID names the device.
         - alert: MPCheckpointOld
           expr: max by (namespace, run) (mp_checkpoint_age_seconds) > 7200
           labels: {severity: warning}
           annotations:
-            summary: The newest checkpoint of {{ $labels.run }} in {{ $labels.namespace }} is older than two hours
-            description: If all workers die now, this much is lost. Shorten the way back by --checkpoint-every, or look at the coordinators' disks.
+            summary: The latest checkpoint of {{ $labels.run }} in {{ $labels.namespace }} is older than two hours
+            description: If all workers fail now, the work since then is lost. Lower --checkpoint-every, or check the coordinators' disks.
