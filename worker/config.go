@@ -13,7 +13,7 @@ import (
 	"mp/protocol/trust"
 )
 
-// Config configures a Worker. With a Directory it is standalone and trains Spec; otherwise it joins the cluster of ClusterConfig.
+// Config configures a Worker. With a Spec or a Directory it is standalone and trains Spec; otherwise it joins the cluster of ClusterConfig.
 type Config struct {
 	Device     *ops.Device
 	Train, Val *pack.Pack // with the same classes
@@ -61,7 +61,8 @@ func DefaultConfig() Config {
 	return Config{ClusterConfig: ClusterConfig{Listen: ":0", DeviceName: "cpu:0"}}
 }
 
-func (c Config) standalone() bool { return c.Directory != "" }
+// A new run has no Directory yet when mp train checks that its model can be built.
+func (c Config) standalone() bool { return c.Directory != "" || c.Spec.Model != "" }
 
 // Validate reports what is missing or contradictory, as job.ErrConfig.
 func (c Config) Validate() error {
