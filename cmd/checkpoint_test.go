@@ -94,12 +94,12 @@ func TestCheckpointBadInput(t *testing.T) {
 	}{
 		{"no such file", []string{"show", filepath.Join(dir, "absent")}},
 		{"cut.pth", []string{"show", cut}},
-		{"cut short", []string{"convert", cut, filepath.Join(dir, "out.safetensors")}},
+		{"truncated", []string{"convert", cut, filepath.Join(dir, "out.safetensors")}},
 		{"posix", []string{"convert", "../checkpoint/testdata/evil.pth", filepath.Join(dir, "out")}},
 		{"exists already", []string{"convert", "../checkpoint/testdata/sgd.pth", cut}},
 		{"writes no .onnx", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
 		{"no folder", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
-		{"another name", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
+		{"invalid checkpoint name", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
 		{"want F OUT", []string{"convert", cut}},
 		{"no verb", []string{"shw", cut}},
 	} {

@@ -267,7 +267,7 @@ func TestSteeringAndRefusals(t *testing.T) {
 		t.Errorf("ended with %d, %q, asked for %v", code, stdout, c.steered)
 	}
 	code, _, stderr := callMain("jobs", "show", "9", "--coordinator", at)
-	if code != localcluster.ExitBadInput || stderr != "mp jobs show: show job-9: refused by the cluster: there is no job \"job-9\"; `mp jobs` lists them\n" {
+	if code != localcluster.ExitBadInput || stderr != "mp jobs show: show job-9: rejected by the cluster: there is no job \"job-9\"; `mp jobs` lists them\n" {
 		t.Errorf("a job that is not there: ended with %d, %q", code, stderr)
 	}
 	nobody := testutil.FreeAddress(t)

@@ -165,7 +165,7 @@ func TestReportRefuses(t *testing.T) {
 		args []string
 		want string
 	}{
-		{nil, "specify at least one run directory"},
+		{nil, "give one run directory or more"},
 		{[]string{dir}, "is not a run directory"},
 		{[]string{dir, "--images", "-1"}, "nothing negative"},
 		{[]string{dir, "--bundle", "x.tar"}, "must end in .zip"},

@@ -114,7 +114,7 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 	if code, stdout, stderr := callMain(append([]string{"jobs", "--token", made.Token}, at...)...); code != localcluster.ExitDone {
 		t.Errorf("jobs as a viewer: %d, %s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := callMain(append([]string{"jobs", "cancel", "1", "--token", made.Token}, at...)...); code == localcluster.ExitDone || !strings.Contains(stderr, "Steer is not for a viewer") {
+	if code, _, stderr := callMain(append([]string{"jobs", "cancel", "1", "--token", made.Token}, at...)...); code == localcluster.ExitDone || !strings.Contains(stderr, "not allowed for role viewer") {
 		t.Errorf("a viewer cancels: %d, %s", code, stderr)
 	}
 	_, bobs, _ := callMain("token", "--role", "client", "--name", "bob", "--data-dir", dir)

@@ -32,7 +32,7 @@ func TestWhereThePageIs(t *testing.T) {
 		{[]string{"--http", "0.0.0.0:7080"}, "secret", "16 characters"},
 		{[]string{"--http", "0.0.0.0:7080"}, "a secret that is long enough", ""},
 		{[]string{"--http-host", "hub.example,hub.example:8000"}, "", ""},
-		{[]string{"--http-host", "https://hub.example/user"}, "", "want the name"},
+		{[]string{"--http-host", "https://hub.example/user"}, "", "expected the host name"},
 		{[]string{"--http-cert", "page.pem"}, "", "must be given together"},
 		{[]string{"--http-cert", "page.pem", "--http-key", "key.pem"}, "", "no such file"},
 	} {
