@@ -16,6 +16,7 @@ import (
 	"mp/cmd/cli"
 	"mp/eval"
 	"mp/eval/adversarial"
+	"mp/internal/plain"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/trust"
@@ -37,52 +38,54 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 		lines = append(lines, fmt.Sprintf("  %-12s %s", name, about[i]))
 	}
 	c := &cobra.Command{
-		Use:   "attack DATA --checkpoint F",
-		Short: "Attack a network with adversarial examples and measure its accuracy",
-		Long: "attack changes images so slightly that people see no difference, and measures the network's accuracy on them. Attacks work\n" +
-			"on pixel values from 0 to 1, before normalisation; only course works in normalised units. Attacks, separated by commas:\n" + strings.Join(lines, "\n") +
-			"\n\nDATA is a folder or archive of images, a pack, or one picture. Of an image without a label the network's own answer is\n" +
-			"attacked. Options that are not given have the attack's own defaults; eps is 8/255 in linf. With --coordinator a cluster's workers share\n" +
-			"the batches; the results are the same as on one device of their kind with the same --threads.",
-		Example: "  mp attack photo.jpg --checkpoint runs/20260102-030405-scenenet --attack pgd --eps 1/255 --out attacked\n" +
-			"  mp attack miniplaces --checkpoint model_best.pth.tar --attack course,pgd --eps 1/255 --images 500 --out pictures\n" +
-			"  mp attack miniplaces --checkpoint robust --attack autoattack --eps 4/255 --images 200 --json\n" +
-			"  mp attack miniplaces --checkpoint robust --surrogate natural --attack mifgsm,tifgsm\n" +
-			"  mp attack miniplaces --checkpoint robust --attack autoattack --images 0 --coordinator 10.0.0.1:7070\n" +
-			"  mp attack miniplaces --checkpoint model_best.pth.tar --attack pgd --eps 1/255 --curve steps --out curves",
+		Use:   "attack DATA --checkpoint FILE",
+		Short: "Measure a model's accuracy under adversarial attacks",
+		Long: "Generate adversarial examples and measure a model's accuracy on them. DATA is a folder or archive of images, a pack, or a single image.\n\n" +
+			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
+			"\n\nFor an unlabeled image, the model's own prediction is used as the label. " +
+			"Unset options use each attack's defaults; the default eps is 8/255 in linf. " +
+			"With --coordinator, a cluster's workers share the batches; the results equal those of one device of the same type with the same --threads.",
+		Example: "  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
+			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +
+			"  mp attack photos --checkpoint RUN --surrogate OTHER --attack mifgsm,tifgsm\n" +
+			"  mp attack photos --checkpoint RUN --attack pgd --curve steps --out curves\n" +
+			"  mp attack miniplaces --checkpoint model.pth --attack course,pgd --eps 1/255\n" +
+			"  mp attack photos --checkpoint RUN --images 0 --coordinator 10.0.0.1:7070",
 		Args: cli.ExactArgs("DATA"),
 	}
 	f := c.Flags()
-	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory, checkpoint, .safetensors or PyTorch file of the network to measure; given several times: one after another; needed")
-	f.StringVar(&o.Surrogate, "surrogate", "", "attack this network instead and measure how well the attack transfers to --checkpoint's; empty: the network that is measured")
+	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory or checkpoint file (required); .safetensors and PyTorch files work; repeat the flag to attack several models in turn")
+	f.StringVar(&o.Surrogate, "surrogate", "", "generate the examples on this model and measure how they transfer to --checkpoint; default: attack --checkpoint directly")
 	session.add(f)
 	session.addFiles(f)
 	session.addSplit(f)
-	f.StringSliceVar(&attacks, "attack", []string{"course"}, "attacks, see above")
-	f.StringVar(&o.Eps, "eps", "", "largest change of a value, such as 8/255; with --norm l2 or l1 the largest norm of the whole change; empty: the attack's default")
-	f.IntVar(&steps, "steps", 0, "gradient steps; square: queries")
-	f.StringVar(&o.StepSize, "step-size", "", "size of a step, such as 2/255; cw: learning rate; empty: 2.5 eps / steps")
-	f.StringVar(&o.Norm, "norm", "", "linf, l2, or l1 for apgd, fab-t, square and autoattack; empty: the attack's default")
-	f.IntVar(&restarts, "restarts", 0, "tries from different starting points, of which the best counts; cw: searches for its constant")
-	f.StringVar(&o.Loss, "loss", "", "loss that bim, pgd and similar attacks maximise: ce, dlr; empty: the attack's default")
-	f.StringVar(&targeted, "targeted", "", "class that the attack aims at, by name or number; "+adversarial.LeastLikely+" or "+adversarial.Random+": one of its own for each image; empty: any wrong class")
-	f.StringVar(&courseTarget, "target", "least", "course: label whose loss is used, the least or the most confident: least, most")
-	f.BoolVar(&o.FixedTarget, "fixed-target", false, "course: keep the label of the clean image")
-	f.BoolVar(&o.Ascend, "ascend", false, "course: increase the loss instead of decreasing it; with the least confident label this is a common mistake")
-	f.BoolVar(&everyStep, "every-step", false, "take all steps for every image, even when it is already misclassified: needed for top-5 under attack; the accuracy is the same. So it is with --surrogate, and with --save or --json unless this is false")
-	f.BoolVar(&o.SmallestEps, "smallest-eps", false, "also search the smallest eps that suffices for each image, up to --eps: about seven times the work")
-	f.StringVar(&o.Shared, "shared", "", "one change for all images instead of one for each: "+attack.Universal+", or "+attack.Patch+", which covers the share --eps of each image; both are learnt on --steps batches of training images and left in --out, as a file that this flag puts on other images; empty: one for each")
-	f.IntVar(&o.Images, "images", 500, "number of images to attack: the first, or some of each class where these lie one after another; 0: all")
-	f.StringVar(&o.Out, "out", "", "folder for pictures, curves and attack.json, created if missing; empty: none are written")
-	f.StringVar(&o.Save, "save", "", "write the attacked images to this .safetensors file, for evaluate --on with other networks, or to this new folder, as PNG files by class; empty: none")
-	f.StringVar(&o.Curve, "curve", "", "also measure accuracy at several values of eps or steps and draw the curve to --out: eps, steps; empty: no curve")
-	f.StringVar(&o.Points, "points", "", "the values for --curve, separated by commas; default: fractions and multiples of eps, or 1 to 100 steps")
-	f.StringVar(&o.Precision, "precision", job.FP32, "number format in the network: fp32, bf16, fp64")
-	f.IntVarP(&o.Batch, "batch-size", "b", 50, "images attacked together")
+	f.StringSliceVar(&attacks, "attack", []string{"course"}, "comma-separated attacks, such as pgd or autoattack; --help lists all")
+	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm; default: the attack's own")
+	f.IntVar(&steps, "steps", 0, "number of gradient steps, or queries for square; 0 stands for the attack's default")
+	f.StringVar(&o.StepSize, "step-size", "", "step size, such as 2/255; the learning rate for cw; default: 2.5 eps / steps")
+	f.StringVar(&o.Norm, "norm", "", "linf, l2 or l1; l1 is supported by apgd, fab-t, square and autoattack; default: the attack's own")
+	f.IntVar(&restarts, "restarts", 0, "number of random restarts; for cw, binary search steps for its constant")
+	f.StringVar(&o.Loss, "loss", "", "loss maximized by bim, pgd and similar attacks: ce or dlr; default: the attack's own")
+	f.StringVar(&targeted, "targeted", "", "target class, by name or index; "+adversarial.LeastLikely+" or "+adversarial.Random+" picks one per image; default: untargeted")
+	f.StringVar(&courseTarget, "target", "least", "course attack: use the loss of the least or the most confident label: least or most")
+	f.BoolVar(&o.FixedTarget, "fixed-target", false, "course attack: keep the label chosen for the clean image")
+	f.BoolVar(&o.Ascend, "ascend", false, "course attack: increase the loss instead of decreasing it; a common mistake with the least confident label")
+	f.BoolVar(&everyStep, "every-step", false, "keep attacking images that are already misclassified; needed for top-5 under attack, and does not change top-1; always on with --surrogate, and "+
+		"on by default with --save or --json")
+	f.BoolVar(&o.SmallestEps, "smallest-eps", false, "also search for each image's smallest successful eps, up to --eps; takes about seven times as long")
+	f.StringVar(&o.Shared, "shared", "", "train one perturbation for all images: "+attack.Universal+" or "+attack.Patch+"; it is trained on --steps batches of training images and saved in --out; pass the saved file to apply it to other images; a patch covers the "+
+		"fraction --eps of an image; default: perturb each image separately")
+	f.IntVar(&o.Images, "images", 500, "number of images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")
+	f.StringVar(&o.Out, "out", "", "output directory for images, curves and attack.json; created if missing; default: write no files")
+	f.StringVar(&o.Save, "save", "", "save the adversarial images to a .safetensors file or new folder; the file is for mp evaluate --on, the folder gets PNG files by class; default: do not save")
+	f.StringVar(&o.Curve, "curve", "", "also plot accuracy against eps or steps in --out; default: no curve")
+	f.StringVar(&o.Points, "points", "", "comma-separated values for --curve; default: fractions and multiples of eps, or 1 to 100 steps")
+	f.StringVar(&o.Precision, "precision", job.FP32, "compute precision: fp32, bf16 or fp64")
+	f.IntVarP(&o.Batch, "batch-size", "b", 50, "images per batch")
 	f.Uint64Var(&o.AttackSeed, "seed", 0, "random seed")
-	f.StringVar(&cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers while they train: coordinators as HOST:PORT, separated by commas; empty: on this machine")
+	f.StringVar(&cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")
 	cli.AddTrustFlags(&cluster.Trust, f, cli.TokenHelp)
-	f.DurationVar(&cluster.Wait, "wait", 10*time.Second, "with --coordinator: how long to wait for a leader, and for workers when there are none")
+	f.DurationVar(&cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		host, err := session.host(e)
 		if err != nil {
@@ -97,7 +100,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 		}
 		if cluster.Coordinator != "" {
 			if f.Changed("device") {
-				return eval.Invalid("--device chooses a device of this machine, but with --coordinator (or MP_COORDINATOR) each worker uses its own: leave one of them out")
+				return eval.Invalid("--device cannot be used with --coordinator (or MP_COORDINATOR): each worker uses its own device")
 			}
 			o.Connect = func(ctx context.Context) (errand.CrowdConfig, func(), error) {
 				return connectCrowd(ctx, e, &cluster, session.threads)
@@ -132,7 +135,7 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	if e.JSON {
 		return e.PrintJSON(result)
 	}
-	heading := []string{"attack", "norm", ">eps", ">images", ">clean top-1", ">top-5", ">attacked top-1", ">as 8 bits", ">top-5", ">success", ">queries", ">linf x255", ">l2", ">time"}
+	heading := []string{"attack", "norm", ">eps", ">images", ">clean top-1", ">top-5", ">attacked top-1", ">8-bit top-1", ">top-5", ">success", ">queries", ">linf x255", ">l2", ">time"}
 	err := writeAttackTable(e, result.Rows, heading, func(r adversarial.Row) []string {
 		return []string{
 			r.Attack, r.NormText(), adversarial.EpsText(r.Eps), fmt.Sprint(r.Images), fmt.Sprintf("%.1f", r.Clean1), fmt.Sprintf("%.1f", r.Clean5), fmt.Sprintf("%.1f", r.Top1),
@@ -152,14 +155,14 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	}
 	for _, r := range result.Rows {
 		if r.Before != "" {
-			fmt.Fprintf(e.Stdout, "%s: %s before, %s after\n", r.Attack, r.Before, r.After)
+			fmt.Fprintf(e.Stdout, "%s: %s before, %s after\n", r.Attack, plain.Escape(r.Before), plain.Escape(r.After))
 		}
 		if r.Median != nil {
-			fmt.Fprintf(e.Stdout, "%s: an eps of %s suffices for half of the images that a change is needed for\n", r.Attack, r.MedianText())
+			fmt.Fprintf(e.Stdout, "%s: the median smallest eps is %s, over correctly classified images\n", r.Attack, r.MedianText())
 		}
 	}
 	for _, w := range result.Warnings() {
-		fmt.Fprintln(e.Stdout, "warning:", w)
+		fmt.Fprintln(e.Stdout, "warning:", plain.Escape(w))
 	}
 	if len(result.Curve) == 0 {
 		return nil
@@ -185,7 +188,7 @@ func writeAttackTable(e *cli.Env, rows []adversarial.Row, heading []string, form
 		cells = append(cells, line)
 	}
 	if rows[0].Checkpoint != "" {
-		heading = append([]string{"network"}, heading...)
+		heading = append([]string{"model"}, heading...)
 	}
 	return cli.WriteTable(e.Stdout, heading, cells)
 }

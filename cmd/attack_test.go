@@ -108,12 +108,12 @@ func TestAttackSaysWhatEpsMeasures(t *testing.T) {
 	if rows := attackRows(t, dir, "--checkpoint", weights, "--attack", "pgd", "--steps", "1", "--every-step=false"); rows[0].Top5 != nil {
 		t.Errorf("top-5 is %g although pgd stops at misclassified images", *rows[0].Top5)
 	}
-	for _, want := range []string{"deepfool runs in linf", "course works in normalised units, where 8/255 is 0.1388"} {
+	for _, want := range []string{"deepfool runs in linf", "course uses normalized units, in which 8/255 is 0.1388"} {
 		if !strings.Contains(stderr, want) {
 			t.Errorf("stderr %q, want %q", stderr, want)
 		}
 	}
-	if code, _, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "pgd,cw", "--eps", "8/255"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "cw measures the L2 norm") {
+	if code, _, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "pgd,cw", "--eps", "8/255"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "cw is an L2 attack") {
 		t.Errorf("cw with a pixel's eps: code %d, %q", code, stderr)
 	}
 }
@@ -142,7 +142,7 @@ func TestSavedAttackIsMeasuredAgain(t *testing.T) {
 	if again.Images != 6 || math.Abs(again.Top1-first.Rows[0].Top1) > 1e-9 {
 		t.Errorf("the saved set gives %+v, the attack gave %+v", again, first.Rows[0])
 	}
-	if code, _, stderr := callMain("evaluate", dir, "--checkpoint", weights, "--on", weights); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no attacked images") {
+	if code, _, stderr := callMain("evaluate", dir, "--checkpoint", weights, "--on", weights); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no adversarial images") {
 		t.Errorf("weights as a set: code %d, %q", code, stderr)
 	}
 }
@@ -207,20 +207,20 @@ func TestAttackRefusesWhatCannotBe(t *testing.T) {
 		{[]string{"--checkpoint", weights, "--eps", "-1/255"}, "positive number or a fraction"},
 		{[]string{"--checkpoint", weights, "--eps", "1/0"}, "positive number or a fraction"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--steps", "0"}, "--steps 0"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", ""}, "targeted without a target"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", "moon"}, "no such class"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", "4"}, "no such class"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", ""}, "--targeted is empty"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", "moon"}, "unknown class"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", "4"}, "unknown class"},
 		{[]string{"--checkpoint", weights, "--attack", "apgd-t", "--targeted", "1"}, "cannot be targeted"},
-		{[]string{"--checkpoint", weights, "--attack", "deepfool", "--every-step"}, "leave --every-step out"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd", "--save", "x.pt"}, "must end in .safetensors"},
+		{[]string{"--checkpoint", weights, "--attack", "deepfool", "--every-step"}, "does not support --every-step"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd", "--save", "x.pt"}, "must be a .safetensors file"},
 		{[]string{"--checkpoint", weights, "--attack", "pdg"}, "choose one of course, fgsm"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd", "--norm", "l2"}, "give --eps with --norm l2"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd", "--norm", "l2"}, "set --eps with --norm l2"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--norm", "l7"}, "choose linf, l2 or l1"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd", "--fixed-target"}, "belong to --attack course"},
-		{[]string{"--checkpoint", weights, "--curve", "eps"}, "give --out"},
-		{[]string{"--checkpoint", weights, "--attack", "pgd,bim", "--save", "x.safetensors"}, "--save takes the images of one attack"},
-		{[]string{"--checkpoint", other, "--out", out}, "the images are of 4 classes"},
-		{nil, "give --checkpoint"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd", "--fixed-target"}, "apply only to --attack course"},
+		{[]string{"--checkpoint", weights, "--curve", "eps"}, "requires --out"},
+		{[]string{"--checkpoint", weights, "--attack", "pgd,bim", "--save", "x.safetensors"}, "--save supports one attack"},
+		{[]string{"--checkpoint", other, "--out", out}, "the dataset has 4"},
+		{nil, "--checkpoint is required"},
 	} {
 		code, stdout, stderr := callMain(append([]string{"attack", dir}, c.args...)...)
 		if code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) || strings.Contains(stderr, "%!") || stdout != "" {

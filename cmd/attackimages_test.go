@@ -108,7 +108,7 @@ func TestAttackGoesOn(t *testing.T) {
 	if err := os.WriteFile(record, []byte(strings.Join(lines[:4], "")+lines[4][:20]), 0o644); err != nil { // cut off in the middle of a line
 		t.Fatal(err)
 	}
-	if code, _, stderr := callMain(append(args, "--out", out, "--seed", "3")...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "other settings (the attacks or their options)") {
+	if code, _, stderr := callMain(append(args, "--out", out, "--seed", "3")...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "different settings (the attacks or their options)") {
 		t.Errorf("another seed: code %d, %q", code, stderr)
 	}
 	code, stdout, stderr := callMain(append(args, "--out", out)...)

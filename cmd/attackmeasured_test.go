@@ -54,7 +54,7 @@ func TestAttacksForAnotherNetworkTakeEveryStep(t *testing.T) {
 	if early[0].Settings.EveryStep {
 		t.Error("--every-step=false takes every step")
 	}
-	if row := attackRows(t, dir, "--attack", "deepfool", "--steps", "1", "--images", "1", "--checkpoint", weights, "--surrogate", other)[0]; !strings.Contains(strings.Join(row.Warnings, ""), "another network seems to resist") {
+	if row := attackRows(t, dir, "--attack", "deepfool", "--steps", "1", "--images", "1", "--checkpoint", weights, "--surrogate", other)[0]; !strings.Contains(strings.Join(row.Warnings, ""), "other models appear more robust") {
 		t.Errorf("deepfool, which ends at the boundary of the attacked network, is not warned of: %q", row.Warnings)
 	}
 }

@@ -35,9 +35,9 @@ func TestSharedChangeIsPutOnOtherImages(t *testing.T) {
 		}
 	}
 	for want, args := range map[string][]string{
-		"leave --attack out":             {"--shared", "patch", "--attack", "pgd"},
-		"choose universal, patch":        {"--shared", "sticker"},
-		"holds no change for all images": {"--shared", weights},
+		"--shared and --attack cannot":       {"--shared", "patch", "--attack", "pgd"},
+		"choose universal, patch":            {"--shared", "sticker"},
+		"contains no universal perturbation": {"--shared", weights},
 	} {
 		if code, _, stderr := callMain(append([]string{"attack", dir, "--checkpoint", weights}, args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%q: code %d, %q; want %q", args, code, stderr, want)

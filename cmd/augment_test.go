@@ -23,7 +23,7 @@ func TestStrongAugmentation(t *testing.T) {
 		t.Errorf("a dry run ended with %d and does not tell of strong: %s", code, stdout)
 	}
 	_, stdout, _ = callMain("train", "--help")
-	if !strings.Contains(strings.Join(strings.Fields(stdout), " "), "strong adds TrivialAugment, erasing, mixup and cutmix") {
+	if !strings.Contains(strings.Join(strings.Fields(stdout), " "), "strong adds TrivialAugment, random erasing, mixup and CutMix") {
 		t.Errorf("help does not say what strong is: %s", stdout)
 	}
 }

@@ -44,18 +44,18 @@ func newBackupCommand(e *cli.Env) *cobra.Command {
 	var o backupOptions
 	c := &cobra.Command{
 		Use:   "backup FILE",
-		Short: "Back up a cluster's state while it runs",
-		Long: "backup writes one file atomically: a consistent snapshot of jobs, ledgers, events and quarantines, and the checkpoints of jobs\n" +
-			"that have not ended. It includes the cluster's secret only with --with-secret; without it, all other processes must join the\n" +
-			"restored cluster again. Files of ended jobs (in --runs) and metrics (in --runs and NATS) are not included. Only you can read\n" +
-			"FILE (mode 0600).",
+		Short: "Back up the state of a running cluster",
+		Long: "Write a consistent snapshot of a running cluster to FILE: jobs, ledgers, events, quarantines and the checkpoints of unfinished jobs. FILE is " +
+			"written atomically, with mode 0600.\n\n" +
+			"The cluster secret is included only with --with-secret; without it, all other processes must rejoin the restored cluster. Files of finished jobs " +
+			"(in --runs) and metrics (in --runs and NATS) are not included.",
 		Example: "  mp coordinator backup mp.backup --coordinator 10.0.0.1:7070\n  mp coordinator backup mp.backup --with-secret --data-dir /var/lib/mp",
 		Args:    cli.ExactArgs("FILE"),
 	}
 	o.cluster.Add(c)
 	f := c.Flags()
-	f.StringVar(&o.dataDir, "data-dir", coordinator.DefaultConfig().DataDir, "a coordinator's folder on this machine, from which the cluster's secret is read when --token is not given")
-	f.BoolVar(&o.withSecret, "with-secret", false, "include the cluster's secret: anyone who has the file can then join the cluster in any role")
+	f.StringVar(&o.dataDir, "data-dir", coordinator.DefaultConfig().DataDir, "local coordinator directory to read the cluster secret from, unless --token is set")
+	f.BoolVar(&o.withSecret, "with-secret", false, "include the cluster secret; anyone with the file can then join the cluster in any role")
 	c.RunE = func(c *cobra.Command, args []string) error { return backUp(c.Context(), e, o, args[0]) }
 	return c
 }
@@ -78,7 +78,7 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 		o.cluster.Trust.Token = secret
 	}
 	if o.withSecret && secret == "" {
-		return fmt.Errorf("%w: --with-secret, but no secret is known here: give it with --token, or the --data-dir of a coordinator that has it", job.ErrConfig)
+		return fmt.Errorf("%w: --with-secret: cluster secret not found: pass it with --token, or set --data-dir to a coordinator's directory", job.ErrConfig)
 	}
 	if !o.withSecret {
 		secret = ""
@@ -128,9 +128,9 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 	if e.JSON {
 		return e.PrintJSON(b)
 	}
-	with := "the cluster's secret is not in it"
+	with := "the cluster secret is not included"
 	if b.Secret {
-		with = "the cluster's secret is in it"
+		with = "the cluster secret is included"
 	}
 	_, err = fmt.Fprintf(e.Stdout, "%s: %s bytes, %d files; %s\n", to, cli.Thousands(b.Bytes), b.Files, with)
 	return err
@@ -157,7 +157,7 @@ func archiveParts(to io.Writer, secret string, recv func() (*mppb.FilePart, erro
 		}
 	}
 	again := func(name string) error {
-		return status.Errorf(codes.Unavailable, "%s was damaged or cut short on its way", name)
+		return status.Errorf(codes.Unavailable, "%s was corrupted or truncated in transit", name)
 	}
 	var file *mppb.FileState
 	var sum hash.Hash
@@ -214,19 +214,18 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 	d := coordinator.DefaultConfig()
 	c := &cobra.Command{
 		Use:   "restore FILE",
-		Short: "Restore a coordinator's folders from a backup",
-		Long: "restore checks a backup and creates the folders of a coordinator that has lost its --data-dir. Then start the coordinator as\n" +
-			"before: jobs continue from the state of surviving workers or from the checkpoints in the backup, with the same results bit for\n" +
-			"bit. With several coordinators, restore every one from the same file before you start any, and do not start what is left of the\n" +
-			"old cluster. Jobs submitted after the backup are lost.",
-		Example: "  mp coordinator restore mp.backup --data-dir /var/lib/mp --runs runs\n  mp coordinator restore mp.backup --peers a=10.0.0.1:7070,b=10.0.0.2:7070,c=10.0.0.3:7070",
+		Short: "Restore a coordinator from a backup",
+		Long: "Verify a backup and recreate the directories of a coordinator that has lost its --data-dir. Then start the coordinator as before.\n\n" +
+			"Jobs resume from the state of surviving workers or from the checkpoints in the backup, with bit-identical results. With several coordinators, " +
+			"restore all of them from the same file before starting any, and do not start any coordinator of the old cluster. Jobs submitted after the backup are lost.",
+		Example: "  mp coordinator restore mp.backup --data-dir /var/lib/mp --runs runs\n  mp coordinator restore mp.backup --peers a=h1:7070,b=h2:7070,c=h3:7070",
 		Args:    cli.ExactArgs("FILE"),
 	}
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&dataDir, "data-dir", d.DataDir, "the coordinator's --data-dir; it must not contain a raft log")
-	f.StringVar(&runs, "runs", d.RunsDir, "the coordinator's --runs; files that are already there stay")
-	f.StringVar(&peers, "peers", "", "the coordinators' --peers, if they have changed: ID=HOST:PORT, separated by commas; empty: unchanged")
+	f.StringVar(&runs, "runs", d.RunsDir, "the coordinator's --runs; existing files are kept")
+	f.StringVar(&peers, "peers", "", "new --peers of the coordinators; comma-separated ID=HOST:PORT; default: unchanged")
 	c.RunE = func(_ *cobra.Command, args []string) error {
 		list, err := parsePeers(peers)
 		if err != nil {
@@ -270,7 +269,7 @@ func restoreBackup(e *cli.Env, file, dataDir string, config coordinator.RestoreC
 	if e.JSON {
 		return e.PrintJSON(restoredFrom{dataDir, out.Jobs, out.Files, out.Secret != "", out.Nodes})
 	}
-	_, err = fmt.Fprintf(e.Stdout, "%s is ready: %d jobs go on, their %d files are in %s\nNext: restore every one of %s from this file, then start them as before\n",
+	_, err = fmt.Fprintf(e.Stdout, "restored %s: %d unfinished jobs, with %d files in %s\nNext: restore each of %s from this file, then start them as before\n",
 		dataDir, out.Jobs, out.Files, config.RunsDir, strings.Join(out.Nodes, ", "))
 	return err
 }

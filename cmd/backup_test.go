@@ -38,7 +38,7 @@ func TestABackupBringsAJobBack(t *testing.T) {
 		k.Until(id, "a checkpoint", func(d *mppb.JobDetail) bool { return len(d.Checkpoints) > 0 && d.Job.Update >= 5 })
 		dir := t.TempDir()
 		file := filepath.Join(dir, "mp.backup")
-		if code, stdout, stderr := callMain("coordinator", "backup", file, "--coordinator", k.Addresses(), "--data-dir", dir); code != localcluster.ExitDone || !strings.Contains(stdout, "secret is not in it") {
+		if code, stdout, stderr := callMain("coordinator", "backup", file, "--coordinator", k.Addresses(), "--data-dir", dir); code != localcluster.ExitDone || !strings.Contains(stdout, "secret is not included") {
 			t.Fatalf("backup: code %d, %q, %s", code, stdout, stderr)
 		}
 		if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
@@ -144,7 +144,7 @@ func TestABackupKeepsTheSecret(t *testing.T) {
 func TestBackupAsksForTheSecret(t *testing.T) {
 	t.Parallel()
 	code, _, stderr := callMain("coordinator", "backup", filepath.Join(t.TempDir(), "f"), "--with-secret", "--data-dir", t.TempDir(), "--wait", "1s")
-	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "no secret is known here") {
+	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "cluster secret not found") {
 		t.Errorf("code %d, %s", code, stderr)
 	}
 }

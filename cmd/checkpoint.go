@@ -25,30 +25,28 @@ import (
 // newCheckpointCommand returns `mp checkpoint`.
 func newCheckpointCommand(e *cli.Env) *cobra.Command {
 	show := &cobra.Command{
-		Use:   "show F",
+		Use:   "show FILE",
 		Short: "Show a checkpoint's tensors and metadata",
-		Long: "show prints every tensor of a checkpoint with its shape, type, mean, standard deviation, minimum and maximum,\n" +
-			"and what the checkpoint says about its run. F is a checkpoint's folder, a run's folder (its latest checkpoint),\n" +
-			"a .safetensors file or a PyTorch file (.pth, .pth.tar). Checksums are compared; nothing in a file is executed.\n" +
-			"With --verbose the optimizer's tensors are listed too.",
-		Example: "  mp checkpoint show runs/2026-01-31-scenenet\n  mp checkpoint show model_best.pth.tar --json",
-		Args:    cli.ExactArgs("F"),
+		Long: "Print a checkpoint's metadata, and the shape, dtype and statistics of each tensor. FILE is a checkpoint directory, a run directory (its latest " +
+			"checkpoint), a .safetensors file or a PyTorch file (.pth, .pth.tar).\n\n" +
+			"Checksums are verified, and no code in the file is executed. --verbose also lists the optimizer state.",
+		Example: "  mp checkpoint show runs/*-first\n  mp checkpoint show model_best.pth.tar --json",
+		Args:    cli.ExactArgs("FILE"),
 		RunE:    func(_ *cobra.Command, args []string) error { return showCheckpoint(e, args[0]) },
 	}
 	var weights string
 	convert := &cobra.Command{
-		Use:   "convert F OUT",
-		Short: "Write a checkpoint in another format",
-		Long: "convert reads F, which is anything that show takes, and writes OUT: a .safetensors file (loads in Python with\n" +
-			"safetensors.torch.load_file), a PyTorch file (.pth, .pt or .pth.tar; loads with torch.load), or, with any other\n" +
-			"name, a checkpoint's folder, the only format that keeps the optimizer's state. OUT must not exist.\n" +
-			"Of a run it takes the last weights; --weights best takes those that `mp evaluate` measures.",
-		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/2026-01-31-scenenet scenenet.safetensors --weights best",
-		Args:    cli.ExactArgs("F", "OUT"),
+		Use:   "convert FILE OUT",
+		Short: "Convert a checkpoint to another format",
+		Long: "Convert a checkpoint or run to the format that the name OUT implies: .safetensors (for safetensors.torch.load_file), .pth, .pt or .pth.tar (for " +
+			"torch.load), or otherwise a checkpoint directory, the only format that keeps the optimizer state. OUT must not exist.\n\n" +
+			"For a run, the last weights are converted; --weights best selects those that `mp evaluate` uses.",
+		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/*-first first.safetensors --weights best",
+		Args:    cli.ExactArgs("FILE", "OUT"),
 		RunE:    func(_ *cobra.Command, args []string) error { return convertCheckpoint(e, args[0], args[1], weights) },
 	}
-	convert.Flags().StringVar(&weights, "weights", "", "which weights of a run: best or last; empty: last")
-	return cli.NewGroup("checkpoint", "Inspect and convert checkpoints, restore them from copies", show, convert, newCheckpointFetchCommand(e))
+	convert.Flags().StringVar(&weights, "weights", "", "weights to take from a run: best or last; default: last")
+	return cli.NewGroup("checkpoint", "Inspect, convert and restore checkpoints", show, convert, newCheckpointFetchCommand(e))
 }
 
 // tensorRow is a tensor as `mp checkpoint show` prints it.
@@ -118,11 +116,11 @@ func tensorRows(tensors []checkpoint.Tensor, done func()) []tensorRow {
 }
 
 func writeTensors(out io.Writer, tensors []checkpoint.Tensor, rows []tensorRow) {
-	lines := [][]string{{"tensor", "shape", "type", "mean", "std", "min", "max", ""}}
+	lines := [][]string{{"tensor", "shape", "dtype", "mean", "std", "min", "max", ""}}
 	for i, r := range rows {
 		warning := ""
 		if r.NonFinite > 0 {
-			warning = fmt.Sprintf("%d not finite", r.NonFinite)
+			warning = fmt.Sprintf("%d NaN or Inf", r.NonFinite)
 		}
 		lines = append(lines, []string{printable(r.Name), tensors[i].ShapeString(), r.DType,
 			fmt.Sprintf("% .4g", r.Mean), fmt.Sprintf("%.4g", r.Std), fmt.Sprintf("% .4g", r.Min), fmt.Sprintf("% .4g", r.Max), warning})
@@ -150,23 +148,23 @@ func writeFacts(out io.Writer, s *checkpoint.State, sum checkpointSummary) {
 	fact(s.Entry != "", "weights", "entry %s of the file", printable(s.Entry))
 	fact(m.Arch != "", "architecture", "%s", printable(m.Arch))
 	fact(true, "tensors", "%d, %s parameters, %s bytes", len(s.Model), cli.Thousands(sum.Parameters), cli.Thousands(sum.Bytes))
-	fact(m.Epoch > 0 || m.Step > 0, "epochs done", "%d", m.Epoch)
-	fact(m.Step > 0, "steps done", "%s", cli.Thousands(m.Step))
+	fact(m.Epoch > 0 || m.Step > 0, "epochs completed", "%d", m.Epoch)
+	fact(m.Step > 0, "steps completed", "%s", cli.Thousands(m.Step))
 	fact(m.BestTop1 > 0, "best top-1", "%.2f %%", m.BestTop1)
 	fact(m.BestTop5 > 0, "best top-5", "%.2f %%", m.BestTop5)
 	fact(m.BestEpoch > 0, "best epoch", "%d", m.BestEpoch)
-	fact(m.LR > 0, "learning rate", "%.4g now, %.4g at the start of its schedule", m.LR, m.BaseLR)
+	fact(m.LR > 0, "learning rate", "%.4g (base %.4g)", m.LR, m.BaseLR)
 	fact(m.Momentum > 0, "momentum", "%g", m.Momentum)
 	fact(m.WeightDecay > 0, "weight decay", "%g", m.WeightDecay)
 	fact(m.Source == "mp", "seed", "%d", m.Seed)
 	fact(len(m.Images.Classes) > 0, "classes", "%d: %s", len(m.Images.Classes), printable(plain.Some(m.Images.Classes, 12)))
-	fact(m.Images.Side > 0, "images", "%d pixels a side, scale %s, interpolation %s", m.Images.Side, cmp.Or(m.Images.Scale, "unknown"), cmp.Or(m.Images.Interpolation, "unknown"))
-	fact(len(m.Images.Mean) > 0, "normalisation", "mean %s, std %s", input.FormatValues(m.Images.Mean), input.FormatValues(m.Images.Std))
+	fact(m.Images.Side > 0, "images", "%d px, scale %s, interpolation %s", m.Images.Side, cmp.Or(m.Images.Scale, "unknown"), cmp.Or(m.Images.Interpolation, "unknown"))
+	fact(len(m.Images.Mean) > 0, "normalization", "mean %s, std %s", input.FormatValues(m.Images.Mean), input.FormatValues(m.Images.Std))
 	fact(len(m.Job) > 0, "job", "%s", printable(compactJSON(m.Job)))
 	for _, k := range optimizerKinds(s.Optimizer) {
 		fact(true, "optimizer "+printable(k.name), "%d tensors, %s elements", k.tensors, cli.Thousands(k.elements))
 	}
-	fact(s.OptimizerNote != "", "optimizer", "left out: %s", s.OptimizerNote)
+	fact(s.OptimizerNote != "", "optimizer", "not loaded: %s", s.OptimizerNote)
 	fact(len(s.Optimizer) == 0 && s.OptimizerNote == "", "optimizer", "none in the file")
 	fact(true, "sha256 of weights", "%s", sum.SHA256)
 	io.WriteString(out, table.Align("", lines))
@@ -226,7 +224,7 @@ type convertResult struct {
 func taken(from checkpoint.Selection, s *checkpoint.State) string {
 	switch {
 	case s.Best != nil:
-		return fmt.Sprintf("the last weights; `mp evaluate` measures entry %s of the file", printable(s.Entry))
+		return fmt.Sprintf("the last weights; `mp evaluate` uses entry %s of the file", printable(s.Entry))
 	case from.Weights == "" && !from.Averaged:
 		return ""
 	}
@@ -242,7 +240,7 @@ func taken(from checkpoint.Selection, s *checkpoint.State) string {
 		text += ", not averaged"
 	}
 	if s.Meta.BestEpoch > 0 {
-		text += fmt.Sprintf("; --weights best takes those of epoch %d, which `mp evaluate` measures", s.Meta.BestEpoch)
+		text += fmt.Sprintf("; --weights best selects those of epoch %d, which `mp evaluate` uses", s.Meta.BestEpoch)
 	}
 	return text
 }
@@ -250,14 +248,14 @@ func taken(from checkpoint.Selection, s *checkpoint.State) string {
 func convertCheckpoint(e *cli.Env, from, to, weights string) error {
 	to = filepath.Clean(to)
 	if _, err := os.Lstat(to); err == nil {
-		return fmt.Errorf("%w: %s exists already: remove it or choose another name", job.ErrConfig, to)
+		return fmt.Errorf("%w: %s already exists: remove it or choose another name", job.ErrConfig, to)
 	}
 	if slices.Contains(foreignEndings(), strings.ToLower(filepath.Ext(to))) {
-		return fmt.Errorf("%w: mp writes no %s files: choose a name that ends in .safetensors, .pth, .pt or .pth.tar, or one without an ending for a checkpoint's folder; "+
-			"mp help own-networks says how PyTorch makes other formats of it", job.ErrConfig, filepath.Ext(to))
+		return fmt.Errorf("%w: unsupported output format %s: use .safetensors, .pth, .pt, .pth.tar, or no extension for a checkpoint directory; see `mp help own-networks` "+
+			"for converting to other formats with PyTorch", job.ErrConfig, filepath.Ext(to))
 	}
 	if _, err := os.Stat(filepath.Dir(to)); err != nil {
-		return fmt.Errorf("%w: no folder to write %s in: %w", job.ErrConfig, to, err)
+		return fmt.Errorf("%w: the parent directory of %s is not accessible: %w", job.ErrConfig, to, err)
 	}
 	selected, err := checkpoint.Select(from, weights, checkpoint.WeightsLast)
 	if err != nil {
@@ -283,25 +281,25 @@ func convertCheckpoint(e *cli.Env, from, to, weights string) error {
 	}
 	written, err := checkpoint.Read(to)
 	if err != nil {
-		return fmt.Errorf("read back what was written: %w", err)
+		return fmt.Errorf("verify the converted checkpoint: %w", err)
 	}
 	result := convertResult{
 		Checkpoint: to, Tensors: len(written.Model), Parameters: checkpoint.Parameters(written.Model), Optimizer: len(written.Optimizer), SHA256: checkpoint.Digest(written.Model),
 		Source: selected.Path, Weights: selected.Weights, Averaged: selected.Averaged && selected.Weights == checkpoint.WeightsBest, Epoch: s.Meta.Epoch,
 	}
 	if want := checkpoint.Digest(s.Model); result.SHA256 != want {
-		return fmt.Errorf("%s holds weights with digest %s, %s holds %s: the disk or memory is at fault", to, result.SHA256, from, want)
+		return fmt.Errorf("verification failed: %s has weights with digest %s, but %s has %s: check the disk and memory", to, result.SHA256, from, want)
 	}
 	if s.OptimizerNote != "" {
-		fmt.Fprintf(e.Stderr, "the optimizer's state was left out: %s\n", s.OptimizerNote)
+		fmt.Fprintf(e.Stderr, "the optimizer state was not converted: %s\n", s.OptimizerNote)
 	} else if result.Optimizer < len(s.Optimizer) {
-		fmt.Fprintf(e.Stderr, "the optimizer's state (%d tensors) was left out: only a checkpoint's folder keeps it\n", len(s.Optimizer))
+		fmt.Fprintf(e.Stderr, "the optimizer state (%d tensors) was not converted: only a checkpoint directory stores it\n", len(s.Optimizer))
 	}
 	if e.JSON {
 		return e.PrintJSON(result)
 	}
 	if text := taken(selected, s); text != "" {
-		fmt.Fprintln(e.Stdout, "took", text)
+		fmt.Fprintln(e.Stdout, "converted", text)
 	}
 	_, err = fmt.Fprintf(e.Stdout, "%s: %d tensors, %s parameters, %d optimizer tensors, sha256 of weights %s\n",
 		to, result.Tensors, cli.Thousands(result.Parameters), result.Optimizer, result.SHA256)

@@ -26,7 +26,7 @@ func TestCheckpointShow(t *testing.T) {
 	if code != localcluster.ExitDone || errs != "" {
 		t.Fatalf("got code %d, stderr %q", code, errs)
 	}
-	for _, want := range []string{"stem.weight", "4x3x3x3", "F32", "tiny", "epochs done", "12.50 %", "145 parameters", "optimizer momentum", "6 tensors"} {
+	for _, want := range []string{"stem.weight", "4x3x3x3", "F32", "tiny", "epochs completed", "12.50 %", "145 parameters", "optimizer momentum", "6 tensors"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output lacks %q:\n%s", want, out)
 		}
@@ -67,7 +67,7 @@ func TestCheckpointConvert(t *testing.T) {
 		if got.SHA256 != want.SHA256 || got.Parameters != 145 || got.Checkpoint != to {
 			t.Errorf("%s: got %+v, want sha256 %s", name, got, want.SHA256)
 		}
-		if kept, said := got.Optimizer == 6, strings.Contains(errs, "left out"); kept != (i == 0) || said != (i == 1) {
+		if kept, said := got.Optimizer == 6, strings.Contains(errs, "not converted"); kept != (i == 0) || said != (i == 1) {
 			t.Errorf("%s: kept the optimizer %v, said that it is left out %v", name, kept, said)
 		}
 		from = to
@@ -96,12 +96,12 @@ func TestCheckpointBadInput(t *testing.T) {
 		{"cut.pth", []string{"show", cut}},
 		{"truncated", []string{"convert", cut, filepath.Join(dir, "out.safetensors")}},
 		{"posix", []string{"convert", "../checkpoint/testdata/evil.pth", filepath.Join(dir, "out")}},
-		{"exists already", []string{"convert", "../checkpoint/testdata/sgd.pth", cut}},
-		{"writes no .onnx", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
-		{"no folder", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
+		{"already exists", []string{"convert", "../checkpoint/testdata/sgd.pth", cut}},
+		{"unsupported output format .onnx", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
+		{"parent directory", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
 		{"invalid checkpoint name", []string{"convert", "../checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
-		{"want F OUT", []string{"convert", cut}},
-		{"no verb", []string{"shw", cut}},
+		{"missing argument OUT", []string{"convert", cut}},
+		{"unknown command", []string{"shw", cut}},
 	} {
 		code, out, errs := runCheckpoint(c.args...)
 		if code != localcluster.ExitBadInput || out != "" || !strings.Contains(errs, c.want) || strings.Count(errs, "\n") != 1 {

@@ -183,7 +183,7 @@ func TestJobsAsTableAndJSON(t *testing.T) {
 	c := &fakeCluster{jobs: []*mppb.Job{someJob(t), {Id: "job-2", State: mppb.Job_QUEUED, Directory: "later"}}}
 	at := c.serve(t)
 	code, stdout, stderr := callMain("jobs", "--coordinator", at)
-	want := `id     state    run                           updates        epochs  workers  images/s  best top-1  submitted            why
+	want := `id     state    run                           updates        epochs  workers  images/s  best top-1  submitted            reason
 job-1  running  20260102-030405-scenenet  1,234/5,000  25 %    6/26        3       312              2026-01-02 03:04:05  view 7
 job-2  queued   later                               0           0/0        0
 `
@@ -208,7 +208,7 @@ func TestLedgerProvesOrNot(t *testing.T) {
 	}}}
 	at := c.serve(t)
 	code, stdout, _ := callMain("jobs", "show", "1", "--ledger", "--coordinator", at)
-	for _, want := range []string{"    1     100       100        0         0  0000000000000abc  0000000000000abc  every image once\n", "NOT PROVEN\n", "0000000000000001  -                 under way\n", "1 of 2 whole epochs proven\n"} {
+	for _, want := range []string{"    1     100       100        0         0  0000000000000abc  0000000000000abc  every image once\n", "NOT VERIFIED\n", "0000000000000001  -                 in progress\n", "1 of 2 complete epochs verified\n"} {
 		if code != 0 || !strings.Contains(stdout, want) {
 			t.Errorf("ended with %d, no %q in\n%s", code, want, stdout)
 		}
@@ -233,7 +233,7 @@ func TestLedgerTellsWhatIsHeldOut(t *testing.T) {
 	c := &fakeCluster{detail: &mppb.JobDetail{Job: j, Ledger: []*mppb.Ledger{{Images: 99_500, ExpectedImages: 99_500, Hash: 0xabc, ExpectedHash: 0xabc, Whole: true}}}}
 	at := c.serve(t)
 	code, stdout, _ := callMain("jobs", "show", "1", "--ledger", "--coordinator", at)
-	for _, want := range []string{" 99,500    99,500 ", "every image once but those held out\n", "1 of 1 whole epoch proven; 500 images are held out of training for --adv-watch-images\n"} {
+	for _, want := range []string{" 99,500    99,500 ", "every image once except held-out images\n", "1 of 1 complete epoch verified; 500 images are held out by --adv-watch-images\n"} {
 		if code != 0 || !strings.Contains(stdout, want) {
 			t.Errorf("ended with %d, no %q in\n%s", code, want, stdout)
 		}
@@ -251,7 +251,7 @@ func TestShowTellsWorkersCheckpointsAndStory(t *testing.T) {
 		Events:      []*mppb.Event{{Sequence: 3, Topic: "view", Text: "worker 3 vanished", Advice: "see its log"}},
 	}}
 	code, stdout, _ := callMain("jobs", "show", "1", "--coordinator", c.serve(t))
-	for _, want := range []string{"worker 1 (here, cpu:0)", "reducing", "0,2", "25.3 ms", "update-00001000   1,000  3.0 MiB", "best arriving", "view        worker 3 vanished\n                      see its log\n"} {
+	for _, want := range []string{"worker 1 (here, cpu:0)", "reducing", "0,2", "25.3 ms", "update-00001000   1,000  3.0 MiB", "best uploading", "view        worker 3 vanished\n                      see its log\n"} {
 		if code != 0 || !strings.Contains(stdout, want) {
 			t.Errorf("ended with %d, no %q in\n%s", code, want, stdout)
 		}
@@ -383,16 +383,16 @@ func TestFetchGoesOnWhereItBroke(t *testing.T) {
 
 func TestPeersAndWorkersWords(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
-		{"coordinator --peers a", "want ID=HOST:PORT"},
-		{"coordinator --peers a=1.2.3.4:1,b=1.2.3.4:2,c=1.2.3.4:3", "give --id"},
+		{"coordinator --peers a", "expected comma-separated ID=HOST:PORT"},
+		{"coordinator --peers a=1.2.3.4:1,b=1.2.3.4:2,c=1.2.3.4:3", "set --id"},
 		{"coordinator --peers a=1.2.3.4:1,b=1.2.3.4:2 --id a --nats none", "even number"},
 		{"coordinator --fail-after 1ms --nats none", "fail-after"},
 		{"coordinator --nats somewhere", "expected embedded, none or a URL"},
 		{"coordinator --nats none --nats-listen :4222", "applies only to the embedded NATS server"},
 		{"coordinator --nats nats://a:4222 --nats-listen :4222", "applies only to the embedded NATS server"},
 		{"coordinator --monitor 7090 --nats none", "expected HOST:PORT"},
-		{"worker --cpu --gpu 0 --data x", "contradict each other"},
-		{"worker --cpu --cache-size -1", "give gigabytes"},
+		{"worker --cpu --gpu 0 --data x", "cannot be used together"},
+		{"worker --cpu --cache-size -1", "size in gigabytes"},
 		{"worker --cpu --data x --coordinator y", "expected a comma-separated list of HOST:PORT"},
 		{"worker --cpu --data /nowhere --coordinator 127.0.0.1:1", "no folder"},
 	} {

@@ -14,8 +14,7 @@ func newCompletionCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "completion SHELL",
 		Short: "Print a completion script for bash, zsh, fish or powershell",
-		Long: "completion prints a script for a shell that completes verbs, flags and their values. Load it once to try it,\n" +
-			"or from the shell's start-up file to keep it.",
+		Long:  "Print a shell script that completes commands, flags and flag values. Source it once to try it, or from your shell's startup file to keep it.",
 		Example: "  source <(mp completion bash)\n  source <(mp completion zsh)\n  mp completion fish | source\n" +
 			"  mp completion powershell | Out-String | Invoke-Expression",
 		ValidArgs: shells,
@@ -32,7 +31,7 @@ func newCompletionCommand(e *cli.Env) *cobra.Command {
 			case "powershell":
 				return root.GenPowerShellCompletionWithDesc(e.Stdout)
 			}
-			return usageError{verb: c.CommandPath(), err: fmt.Errorf("no shell %q: choose bash, zsh, fish or powershell", args[0])}
+			return usageError{verb: c.CommandPath(), err: fmt.Errorf("unsupported shell %q: must be bash, zsh, fish or powershell", args[0])}
 		},
 	}
 }

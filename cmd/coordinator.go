@@ -46,36 +46,35 @@ func newCoordinatorCommand(e *cli.Env) *cobra.Command {
 	o := coordinatorOptions{config: coordinator.DefaultConfig()}
 	c := &cobra.Command{
 		Use:   "coordinator",
-		Short: "Run a coordinator: it assigns work and keeps jobs, logs and checkpoints",
-		Long: "Run a cluster's coordinator, alone or as one of three or five. Workers join with `mp worker`, jobs are submitted with\n" +
-			"`mp submit`. One of three coordinators may fail, or two of five; workers go on computing meanwhile. SIGTERM hands the\n" +
-			"leadership to another coordinator.",
-		Example: "  mp coordinator\n  mp coordinator --id a --listen 10.0.0.1:7070 --peers a=10.0.0.1:7070,b=10.0.0.2:7070,c=10.0.0.3:7070",
-		Args:    cobra.NoArgs,
+		Short: "Run a coordinator, which assigns work and stores jobs",
+		Long: "Run a cluster coordinator, alone or as one of three or five. It assigns work and stores jobs, logs and checkpoints. Workers join with `mp " +
+			"worker`; jobs are submitted with `mp submit`.\n\n" +
+			"The cluster tolerates the failure of one coordinator of three, or two of five, and workers keep training meanwhile. SIGTERM transfers leadership to another coordinator.",
+		Example: "  mp coordinator\n  mp coordinator --listen host1:7070\n  mp coordinator --listen h1:7070 --peers a=h1:7070,b=h2:7070,c=h3:7070",
+		Args:    cli.NoSuchVerb,
 	}
 	f, d := c.Flags(), o.config
 	f.SortFlags = false
-	f.StringVar(&o.config.ID, "id", "", "this coordinator's name; with --peers one of the names there; empty: "+d.ID+", or the name in --peers that has --listen's address")
-	f.StringVar(&o.config.Listen, "listen", d.Listen, "HOST:PORT for workers, clients and other coordinators")
-	f.StringVar(&o.config.Advertise, "advertise", "", "HOST:PORT at which others reach --listen, if it is a different one; empty: --listen")
-	f.StringVar(&o.peers, "peers", "", "all coordinators, including this one: ID=HOST:PORT, separated by commas; empty: only this one")
-	f.StringVar(&o.dataDir, "data-dir", d.DataDir, "folder for the raft log and NATS data, which must outlast restarts")
-	f.StringVar(&o.config.RunsDir, "runs", d.RunsDir, "folder for the directories of runs")
+	f.StringVar(&o.config.ID, "id", "", "this coordinator's name; must be listed in --peers, if set; default: "+d.ID+", or the --peers entry with the --listen address")
+	f.StringVar(&o.config.Listen, "listen", d.Listen, "HOST:PORT to listen on; used by workers, clients and other coordinators")
+	f.StringVar(&o.config.Advertise, "advertise", "", "HOST:PORT at which others reach this coordinator; default: --listen")
+	f.StringVar(&o.peers, "peers", "", "all coordinators as comma-separated ID=HOST:PORT; includes this one; default: a single coordinator")
+	f.StringVar(&o.dataDir, "data-dir", d.DataDir, "persistent directory for the raft log and NATS data")
+	f.StringVar(&o.config.RunsDir, "runs", d.RunsDir, "parent directory of run directories")
 	f.StringVar(&o.copies, "checkpoints", "", copiesHelp)
-	f.StringVar(&o.images, "serve-data", "", "folder or archive of images, or folder of packs, for workers that have no --data; empty: none")
+	f.StringVar(&o.images, "serve-data", "", "dataset to serve to workers that have no --data; a folder or archive of images, or a folder of packs; default: none")
 	f.StringVar(&o.nats, "nats", server.NATSEmbedded, "NATS server for metrics: embedded, none, or a URL")
-	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for a NATS server given by URL; empty: the URL contains the credentials, if any")
-	f.StringVar(&o.natsPort, "nats-listen", "", "HOST:PORT of the embedded NATS server; empty: a free port, the same after a restart if possible")
+	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for an external NATS server; default: the credentials in its URL, if any")
+	f.StringVar(&o.natsPort, "nats-listen", "", "HOST:PORT of the embedded NATS server; default: a free port, reused after a restart if possible")
 	addMLflowFlags(f, &o.track)
 	o.web.add(c)
-	f.IntVar(&o.config.MinWorkers, "min-workers", d.MinWorkers, "smallest number of workers to run a job; with fewer it waits")
-	f.IntVar(&o.config.ExpectedWorkers, "expect-workers", 0, "workers that the cluster is to have: a job that leaves its number of shards open gets one for so many; 0: for those that are there when it begins")
-	f.DurationVar(&o.config.FailAfter, "fail-after", d.FailAfter, "how long a process may be silent before it counts as failed; all other time-outs follow from it, see mp doctor")
-	f.BoolVar(&o.config.Dismiss, "dismiss", false, "stop the workers, with exit code 0, once every job has ended; otherwise they wait for the next one")
-	f.DurationVar(&o.linger, "linger", 0, "when told to stop, go on until every worker has left, at most so long: for clusters whose processes are all told at once, as by scancel")
+	f.IntVar(&o.config.MinWorkers, "min-workers", d.MinWorkers, "minimum number of workers to run a job")
+	f.IntVar(&o.config.ExpectedWorkers, "expect-workers", 0, "expected number of workers, used to choose --shards for jobs that do not set it; 0 uses the number connected when the job starts")
+	f.DurationVar(&o.config.FailAfter, "fail-after", d.FailAfter, "heartbeat timeout after which a process is considered failed; all other timeouts derive from it (see mp doctor)")
+	f.BoolVar(&o.config.Dismiss, "dismiss", false, "make workers exit with code 0 once all jobs have ended, instead of waiting for more")
+	f.DurationVar(&o.linger, "linger", 0, "on shutdown, wait up to this long for all workers to leave; for schedulers that signal all processes at once, such as scancel")
 	f.StringVar(&o.monitor, "monitor", "", health.MonitorHelp)
-	cli.AddTrustFlags(&o.trust, f, "the cluster's secret, the same on every coordinator; workers and clients use it or a join token; empty: none on this machine alone; "+
-		"with other machines one is generated and kept in --data-dir")
+	cli.AddTrustFlags(&o.trust, f, "cluster secret, the same on every coordinator; workers and clients use it or a join token; default: none for a local cluster, otherwise generated and stored in --data-dir")
 	c.RunE = func(c *cobra.Command, _ []string) error {
 		if err := o.complete(); err != nil {
 			return err
@@ -106,7 +105,7 @@ func (o *coordinatorOptions) complete() error {
 			return nil
 		}
 	}
-	return fmt.Errorf("%w: none of --peers has the address %s: give --id", job.ErrConfig, o.config.Listen)
+	return fmt.Errorf("%w: no --peers entry has the address %s: set --id", job.ErrConfig, o.config.Listen)
 }
 
 // parsePeers reads ID=HOST:PORT with commas between.
@@ -118,7 +117,7 @@ func parsePeers(list string) ([]coordinator.Peer, error) {
 	for word := range strings.SplitSeq(list, ",") {
 		id, address, ok := strings.Cut(strings.TrimSpace(word), "=")
 		if _, _, err := net.SplitHostPort(address); !ok || id == "" || err != nil {
-			return nil, fmt.Errorf("%w: --peers %q: want ID=HOST:PORT, several separated by commas", job.ErrConfig, word)
+			return nil, fmt.Errorf("%w: --peers %q: expected comma-separated ID=HOST:PORT", job.ErrConfig, word)
 		}
 		peers = append(peers, coordinator.Peer{ID: id, Address: address})
 	}
@@ -200,7 +199,7 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 				return err
 			}
 		} else {
-			fmt.Fprintf(e.Human(), "%s  %s listens on %s; runs go to %s\n", time.Now().Format(time.TimeOnly), o.config.ID, h.Coordinator.Address(), o.config.RunsDir)
+			fmt.Fprintf(e.Human(), "%s  %s listening on %s; runs are stored in %s\n", time.Now().Format(time.TimeOnly), o.config.ID, h.Coordinator.Address(), o.config.RunsDir)
 			for _, line := range base.Invitation(o.config, h.Coordinator.Address(), e.OnTerminal()) {
 				fmt.Fprintf(e.Human(), "%10s%s\n", "", line)
 			}

@@ -56,7 +56,7 @@ func TestARunGoesOnFromItsCopies(t *testing.T) {
 		t.Errorf("from the copies:\n got %+v\nwant %+v", again, want)
 	}
 	for _, c := range []struct{ want, where string }{
-		{"want s3://BUCKET/PREFIX/RUN", "s3://bucket"}, {"expected s3://BUCKET/PREFIX or a directory", "ftp://host/run"}, {"no valid copy was found", copies + "/none"}, {"already exists", copies + "/" + filepath.Base(run)},
+		{"expected s3://BUCKET/PREFIX/RUN", "s3://bucket"}, {"expected s3://BUCKET/PREFIX or a directory", "ftp://host/run"}, {"no valid copy was found", copies + "/none"}, {"already exists", copies + "/" + filepath.Base(run)},
 	} {
 		if code, _, stderr := callMain("checkpoint", "fetch", c.where, "--runs", filepath.Dir(run)); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
 			t.Errorf("%s: code %d, %s", c.where, code, stderr)

@@ -17,11 +17,12 @@ import (
 	"mp/data/archive"
 	"mp/data/layout"
 	"mp/data/synth"
+	"mp/internal/shell"
 )
 
 // newDataCommand returns `mp data`.
 func newDataCommand(e *cli.Env) *cobra.Command {
-	return cli.NewGroup("data", "Fetch, unpack, verify, pack, push, show or generate a data set",
+	return cli.NewGroup("data", "Download, check, pack, preview or generate a dataset",
 		newDataFetch(e), newDataUnpack(e), newDataVerify(e), newDataPack(e), newDataPacks(e), newDataPush(e), newDataShow(e), newDataSynth(e))
 }
 
@@ -37,21 +38,19 @@ func newDataFetch(e *cli.Env) *cobra.Command {
 	var address, lists, sum string
 	c := &cobra.Command{
 		Use:   "fetch DIR",
-		Short: "Download MiniPlaces: its public archive and lists",
-		Long: "fetch downloads the archive of MiniPlaces and the lists of the challenge's development kit into DIR. To resume an\n" +
-			"interrupted download, run the same command again; this works as long as the server's file has not changed.\n" +
-			"--url is the address of a mirror of the archive, --lists the address of the folder with categories.txt, train.txt\n" +
-			"and val.txt, or none. An archive with another SHA-256 than --sha256 is thrown away. MIT publishes none: take it from a\n" +
-			"copy that you trust. fetch prints it.",
+		Short: "Download the MiniPlaces archive and label lists",
+		Long: "Download the MiniPlaces archive and the label lists of the challenge's development kit into DIR. Run the command again to resume an interrupted " +
+			"download, provided that the remote file has not changed.\n\n" +
+			"An archive that does not match --sha256 is discarded. MIT publishes no checksum, so take it from a copy that you trust; this command prints it.",
 		Example: "  mp data fetch miniplaces\n  mp data fetch miniplaces --url https://mirror.example/data.tar.gz --lists none",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return fetchData(c.Context(), e, args[0], address, lists, sum)
 		},
 	}
-	c.Flags().StringVar(&address, "url", "", "address of the archive; empty: those of MIT, https first")
-	c.Flags().StringVar(&lists, "lists", archive.ListsURL, "address of the folder of lists, or none")
-	c.Flags().StringVar(&sum, "sha256", "", "SHA-256 that the archive must have, in hexadecimal; empty: any")
+	c.Flags().StringVar(&address, "url", "", "URL of the archive; default: MIT's servers, HTTPS first")
+	c.Flags().StringVar(&lists, "lists", archive.ListsURL, "URL of the folder with categories.txt, train.txt and val.txt, or none")
+	c.Flags().StringVar(&sum, "sha256", "", "expected SHA-256 of the archive, in hexadecimal; default: not checked")
 	return c
 }
 
@@ -81,7 +80,7 @@ func fetchData(ctx context.Context, e *cli.Env, dir, address, lists, sum string)
 			break
 		}
 		if _, err := archive.Fetch(ctx, archive.FetchConfig{URLs: []string{strings.TrimRight(lists, "/") + "/" + name}, Path: filepath.Join(dir, name)}); err != nil {
-			return fmt.Errorf("%w; put %s into %s yourself and give --lists none to go on without it", err, name, dir)
+			return fmt.Errorf("%w; copy %s into %s yourself, then use --lists none", err, name, dir)
 		}
 		result.Lists = append(result.Lists, name)
 	}
@@ -101,9 +100,9 @@ func fetchData(ctx context.Context, e *cli.Env, dir, address, lists, sum string)
 	}
 	note := ""
 	if result.Plain {
-		note = "it came without encryption from " + result.URL + ": compare its SHA-256 with that of a copy that you trust\n"
+		note = "downloaded without encryption from " + result.URL + ": compare its SHA-256 with a trusted copy\n"
 	}
-	_, err = fmt.Fprintf(e.Human(), "%s: %s, SHA-256 %s\n%snext: mp data unpack %s\n", result.Archive, gigabytes(result.Bytes), result.SHA256, note, dir)
+	_, err = fmt.Fprintf(e.Human(), "%s: %s, SHA-256 %s\n%snext: mp data unpack %s\n", result.Archive, gigabytes(result.Bytes), result.SHA256, note, shell.Path(dir))
 	return err
 }
 
@@ -111,18 +110,18 @@ func newDataUnpack(e *cli.Env) *cobra.Command {
 	var gigabytes int
 	c := &cobra.Command{
 		Use:   "unpack DIR [ARCHIVE...]",
-		Short: "Unpack the archives of MiniPlaces into a folder",
-		Long: "unpack extracts archives (.tar, .tar.gz, .tar.xz, .tar.zst, .zip) into DIR, by default those that are in DIR. Lists next to\n" +
-			"an archive are copied when DIR has none. Nothing appears in DIR until all archives have been read without errors and compared with\n" +
-			"the lists: archives of another data set are refused, and incomplete ones unless you name them as ARCHIVE.\n" +
-			"Archives with absolute paths, paths out of the folder or links are refused.",
+		Short: "Extract the MiniPlaces archives",
+		Long: "Extract archives (.tar, .tar.gz, .tar.xz, .tar.zst, .zip) into DIR; by default, the archives found in DIR. If DIR has no label lists, those next to an archive are copied.\n" +
+			"\n" +
+			"Nothing is written to DIR until all archives have been read and checked against the lists. Archives of another dataset are rejected, as are " +
+			"incomplete ones unless they are passed as ARCHIVE. Archives with absolute paths, paths that leave the folder, or links are rejected.",
 		Example: "  mp data unpack miniplaces\n  mp data unpack miniplaces ../downloads/*.tar.gz",
-		Args:    cobra.MinimumNArgs(1),
+		Args:    func(c *cobra.Command, args []string) error { return cli.ExactArgs("DIR")(c, args[:min(len(args), 1)]) },
 		RunE: func(c *cobra.Command, args []string) error {
 			return unpackData(c.Context(), e, args[0], args[1:], int64(gigabytes)<<30)
 		},
 	}
-	c.Flags().IntVar(&gigabytes, "max-gb", 16, "refuse archives that unpack to more than this many GiB")
+	c.Flags().IntVar(&gigabytes, "max-gb", 16, "maximum extracted size in GiB")
 	return c
 }
 
@@ -138,7 +137,7 @@ func unpackData(ctx context.Context, e *cli.Env, dir string, archives []string, 
 	named := len(archives) > 0
 	if !named {
 		if archives = archive.List(dir); len(archives) == 0 {
-			return fmt.Errorf("%w: unpack: no .tar.gz in %s; name the archives, or fetch one with `mp data fetch %s`", data.ErrData, dir, dir)
+			return fmt.Errorf("%w: no .tar.gz archive in %s; pass the archives as arguments, or download one with `mp data fetch %s`", data.ErrData, dir, shell.Path(dir))
 		}
 	}
 	report, end := cli.Follow("unpack", e.ByteProgress)
@@ -158,9 +157,9 @@ func unpackData(ctx context.Context, e *cli.Env, dir string, archives []string, 
 	if e.JSON {
 		return e.PrintJSON(result)
 	}
-	next := "mp data pack " + dir
+	next := "mp data pack " + shell.Path(dir)
 	if _, err := layout.Open(ctx, dir, layout.Options{}); err != nil {
-		next = fmt.Sprintf("the lists: %v", err)
+		next = fmt.Sprintf("fix the label lists: %v", err)
 	} else if done.Missing > 0 {
 		next = fmt.Sprintf("unpack the other archives: %d of %d listed images are missing", done.Missing, done.Listed)
 	}
@@ -172,11 +171,11 @@ func newDataSynth(e *cli.Env) *cobra.Command {
 	var s synth.Config
 	c := &cobra.Command{
 		Use:   "synth DIR",
-		Short: "Generate a synthetic data set, for machines without MiniPlaces",
-		Long: "synth writes synthetic images to DIR in the layout of MiniPlaces: 128x128 JPEGs, lists and categories. Each class has\n" +
-			"its own colours, textures, shapes and layout; every image varies their position, colour and light and adds noise, so\n" +
-			"that a model can learn the classes. The same sizes and seed give the same bytes on every machine.",
-		Example: "  mp data synth /tmp/synth --classes 10 --train-images 5000 --val-images 1000",
+		Short: "Generate a synthetic dataset",
+		Long: "Write synthetic 128x128 JPEG images and label lists to DIR, in the MiniPlaces layout.\n\n" +
+			"Each class has its own colors, textures, shapes and layout, and each image varies their position, color and lighting and adds noise, so that a " +
+			"model can learn the classes. The same sizes and seed give identical files on every machine.",
+		Example: "  mp data synth photos --classes 10 --train-images 5000 --val-images 1000",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			s.Dir = args[0]
@@ -187,7 +186,7 @@ func newDataSynth(e *cli.Env) *cobra.Command {
 	c.Flags().IntVar(&s.Train, "train-images", 20000, "number of training images")
 	c.Flags().IntVar(&s.Val, "val-images", 5000, "number of validation images")
 	c.Flags().Uint64Var(&s.Seed, "seed", 1, "random seed")
-	c.Flags().IntVar(&s.Workers, "jobs", 0, "images generated in parallel; 0: one per processor")
+	c.Flags().IntVar(&s.Workers, "jobs", 0, "images to generate in parallel; 0 uses one per core")
 	return c
 }
 
@@ -202,7 +201,7 @@ type synthResult struct {
 }
 
 func synthData(ctx context.Context, e *cli.Env, s synth.Config) error {
-	report, end := cli.Follow("paint", e.Progress)
+	report, end := cli.Follow("generate", e.Progress)
 	s.Progress = cli.Counted(report)
 	start := time.Now()
 	err := synth.Generate(ctx, s)
@@ -213,6 +212,6 @@ func synthData(ctx context.Context, e *cli.Env, s synth.Config) error {
 	if e.JSON {
 		return e.PrintJSON(synthResult{s.Dir, s.Classes, s.Train, s.Val, s.Seed, time.Since(start).Seconds()})
 	}
-	_, err = fmt.Fprintf(e.Human(), "%s: %d classes, %d training and %d validation images\nnext: mp data pack %s\n", s.Dir, s.Classes, s.Train, s.Val, s.Dir)
+	_, err = fmt.Fprintf(e.Human(), "%s: %d classes, %d training and %d validation images\nnext: mp data pack %s\n", s.Dir, s.Classes, s.Train, s.Val, shell.Path(s.Dir))
 	return err
 }

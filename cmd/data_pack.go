@@ -12,6 +12,8 @@ import (
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/internal/plain"
+	"mp/internal/shell"
 	"mp/internal/table"
 	"mp/job"
 )
@@ -21,20 +23,20 @@ func newDataPack(e *cli.Env) *cobra.Command {
 	o := cli.PackOptions{Anew: true}
 	c := &cobra.Command{
 		Use:   "pack DIR",
-		Short: "Decode a data set once into the packs that training reads",
-		Long: "pack decodes the images of the folder DIR into DIR/train.pack and DIR/val.pack, which training maps into memory: 49,152\n" +
-			"bytes per image, or 150,528 with --store-size 224, whose packs are called train-224.pack and val-224.pack. Where DIR cannot be\n" +
-			"written to, they go to the user's cache, ~/.cache/mp. A pack appears only when it is complete. mp train makes packs itself, and\n" +
-			"brings those up to date that are older than their images.",
-		Example: "  mp data pack miniplaces\n  mp data pack photos --store-size 224 --store jpeg\n  mp data pack miniplaces --out /fast/disk --split val",
+		Short: "Decode a dataset into the pack files that training reads",
+		Long: "Decode the images in DIR into DIR/train.pack and DIR/val.pack, which training memory-maps. `mp train` does this automatically, and rebuilds " +
+			"packs that are older than their images.\n\n" +
+			"A pack takes 49,152 bytes per image, or 150,528 with --store-size 224 (train-224.pack and val-224.pack). If DIR is read-only, packs are written " +
+			"to ~/.cache/mp. Packs are written atomically.",
+		Example: "  mp data pack photos\n  mp data pack photos --store-size 224 --store jpeg\n  mp data pack miniplaces --out /fast/disk --split val",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return packData(c.Context(), e, args[0], splits, o)
 		},
 	}
-	c.Flags().StringVar(&o.Out, "out", "", "folder for the packs, created if missing; empty: DIR")
-	c.Flags().StringSliceVar(&splits, "split", nil, "splits to pack: train, val, test; empty: those of train and val that have a list")
-	c.Flags().IntVar(&o.Jobs, "jobs", 0, "goroutines that decode; 0: one per processor")
+	c.Flags().StringVar(&o.Out, "out", "", "output directory; created if missing; default: DIR")
+	c.Flags().StringSliceVar(&splits, "split", nil, "splits to pack: train, val or test; default: train and val, where present")
+	c.Flags().IntVar(&o.Jobs, "jobs", 0, "images to decode in parallel; 0 uses one per core")
 	addStoreFlags(c, &o)
 	return c
 }
@@ -90,7 +92,7 @@ func packData(ctx context.Context, e *cli.Env, dir string, names []string, o cli
 	for _, r := range rows {
 		lines = append(lines, []string{r.Pack, fmt.Sprint(r.Images, " images"), fmt.Sprint(r.Classes, " classes"), gigabytes(r.Bytes), fmt.Sprintf("hash %.16s", r.Hash)})
 	}
-	_, err = fmt.Fprintf(e.Human(), "%snext: mp train %s\n", table.Align("", lines), nextTo(dir, o.Out))
+	_, err = fmt.Fprintf(e.Human(), "%snext: mp train %s\n", table.Align("", lines), shell.Path(nextTo(dir, o.Out)))
 	return err
 }
 
@@ -108,7 +110,7 @@ func parseSplits(names []string) ([]data.Split, error) {
 	for _, n := range names {
 		s := data.Split(n)
 		if s != data.Train && s != data.Val && s != data.Test {
-			return nil, fmt.Errorf("%w: --split %s: choose from train, val, test", data.ErrData, n)
+			return nil, fmt.Errorf("%w: --split %s: must be train, val or test", data.ErrData, n)
 		}
 		chosen = append(chosen, s)
 	}
@@ -124,7 +126,7 @@ func trainAndVal(root *layout.Root) ([]data.Split, error) {
 		}
 	}
 	if len(chosen) == 0 {
-		return nil, fmt.Errorf("%w: %s lists no training or validation images; pack its test images with --split test", data.ErrData, root.Dir())
+		return nil, fmt.Errorf("%w: %s has no training or validation images; pack its test images with --split test", data.ErrData, root.Dir())
 	}
 	return chosen, nil
 }
@@ -133,15 +135,15 @@ func newDataVerify(e *cli.Env) *cobra.Command {
 	var jobs int
 	c := &cobra.Command{
 		Use:   "verify DIR|PACK",
-		Short: "Check every list, image and pack of a data set",
-		Long: "verify says how a folder of images is understood, and tries every image: does it exist, does it decode. In MiniPlaces it\n" +
-			"checks every line of the lists too. Images that are copies of others are notes. It also verifies every bit of the packs there\n" +
-			"and in the user's cache, ~/.cache/mp, and compares them with the images. Given a .pack file, it verifies only that file.",
-		Example: "  mp data verify miniplaces\n  mp data verify miniplaces/train.pack --json",
+		Short: "Check the label lists, images and packs of a dataset",
+		Long: "Print the detected layout of a dataset, and check that every image exists and can be decoded. Given a .pack file, check only that file.\n\n" +
+			"For MiniPlaces, every line of the label lists is checked too. Duplicate images are counted, and listed with --verbose. Packs in DIR and in " +
+			"~/.cache/mp are checksummed and compared with the images.",
+		Example: "  mp data verify photos\n  mp data verify photos/train.pack --json",
 		Args:    cli.ExactArgs("DIR"),
 		RunE:    func(c *cobra.Command, args []string) error { return verifyData(c.Context(), e, args[0], jobs) },
 	}
-	c.Flags().IntVar(&jobs, "jobs", 0, "goroutines that decode; 0: one per processor")
+	c.Flags().IntVar(&jobs, "jobs", 0, "images to decode in parallel; 0 uses one per core")
 	return c
 }
 
@@ -214,13 +216,13 @@ func printVerdict(e *cli.Env, path string, findings []pack.Findings) error {
 	} else {
 		out := e.Human()
 		for _, f := range findings {
-			fmt.Fprintf(out, "%s: images %d, classes %d, problems %d, copies %d\n", f.Subject, f.Images, f.Classes, f.Problems, f.Copies)
+			fmt.Fprintf(out, "%s: images %d, classes %d, problems %d, duplicates %d\n", f.Subject, f.Images, f.Classes, f.Problems, f.Copies)
 			printSome(e, "problem", f.Listed, f.Problems)
 			if e.Verbose {
 				printSome(e, "note", f.Notes, f.Copies)
 			}
 			if len(f.Empty) > 0 {
-				fmt.Fprintf(out, "  note: %d classes have no image, such as %s\n", len(f.Empty), f.Empty[0])
+				fmt.Fprintf(out, "  note: %d classes have no images, such as %s\n", len(f.Empty), plain.Escape(f.Empty[0]))
 			}
 			if f.Hash != "" {
 				fmt.Fprintf(out, "  hash %s\n", f.Hash)
@@ -228,7 +230,7 @@ func printVerdict(e *cli.Env, path string, findings []pack.Findings) error {
 		}
 	}
 	if problems > 0 {
-		return fmt.Errorf("%w in %s: problems: %d, the first: %s", data.ErrData, path, problems, first)
+		return fmt.Errorf("%w in %s: problems found: %d; first: %s", data.ErrData, path, problems, first)
 	}
 	return nil
 }
@@ -236,7 +238,7 @@ func printVerdict(e *cli.Env, path string, findings []pack.Findings) error {
 // printSome prints the lines known of count things.
 func printSome(e *cli.Env, kind string, lines []string, count int) {
 	for _, line := range lines {
-		fmt.Fprintf(e.Human(), "  %s: %s\n", kind, line)
+		fmt.Fprintf(e.Human(), "  %s: %s\n", kind, plain.Escape(line))
 	}
 	if more := count - len(lines); more > 0 {
 		fmt.Fprintf(e.Human(), "  and %d more\n", more)

@@ -23,10 +23,9 @@ func newDataPacks(e *cli.Env) *cobra.Command {
 	var remove []string
 	var yes bool
 	c := &cobra.Command{
-		Use:   "packs",
-		Short: "List the images that workers of this machine took from others, or remove some",
-		Long: "packs lists the images that `mp worker` took from elsewhere. --remove names those that shall go, or \"unused\" for all that no\n" +
-			"worker uses. Without --yes it only says what would go.",
+		Use:     "packs",
+		Short:   "List or remove the datasets cached by workers",
+		Long:    "List the datasets that `mp worker` has downloaded to this machine, or remove them with --remove. Nothing is deleted without --yes.",
 		Example: "  mp data packs\n  mp data packs --remove unused --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(_ *cobra.Command, _ []string) error {
@@ -34,8 +33,8 @@ func newDataPacks(e *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&cache.dir, "cache", "", cacheHelp)
-	c.Flags().StringSliceVar(&remove, "remove", nil, "names of images to remove, separated by commas, or unused; empty: none")
-	c.Flags().BoolVar(&yes, "yes", false, "remove them; otherwise --remove only says what would go")
+	c.Flags().StringSliceVar(&remove, "remove", nil, "comma-separated datasets to remove, or unused for all that are not in use; default: none")
+	c.Flags().BoolVar(&yes, "yes", false, "delete without a dry run; otherwise only list what would be removed")
 	return c
 }
 
@@ -72,7 +71,7 @@ func showPacks(e *cli.Env, o cacheOptions, remove []string, yes bool) error {
 		return e.PrintJSON(r)
 	}
 	if len(all) == 0 {
-		fmt.Fprintf(e.Human(), "no fetched images in %s\n", cache.Dir)
+		fmt.Fprintf(e.Human(), "no cached datasets in %s\n", cache.Dir)
 		return nil
 	}
 	rows := [][]string{{"name", "size", "last used", ""}}

@@ -10,6 +10,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/data/pack"
+	"mp/internal/shell"
 	"mp/job"
 	"mp/worker/packs"
 )
@@ -26,10 +27,9 @@ func newDataPush(e *cli.Env) *cobra.Command {
 	var o cli.PackOptions
 	c := &cobra.Command{
 		Use:   "push DIR s3://BUCKET/PREFIX",
-		Short: "Bring images to S3 storage, from which workers take them",
-		Long: "push packs the images of DIR and uploads the packs for `mp worker --data s3://BUCKET/PREFIX`, in place of those that the prefix\n" +
-			"has. If it is interrupted, the same command goes on. AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY are the credentials;\n" +
-			"AWS_ENDPOINT_URL names another server than Amazon's.",
+		Short: "Upload a dataset to S3 for workers to download",
+		Long: "Pack the images in DIR and upload the packs for `mp worker --data s3://BUCKET/PREFIX`, replacing any under that prefix. Run the command again to resume an interrupted upload.\n" +
+			"\nCredentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. Set AWS_ENDPOINT_URL for a server other than Amazon S3.",
 		Example: "  mp data push miniplaces s3://bucket/miniplaces",
 		Args:    cli.ExactArgs("DIR", "s3://BUCKET/PREFIX"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -43,7 +43,7 @@ func newDataPush(e *cli.Env) *cobra.Command {
 // imageStore opens a prefix of a bucket.
 func imageStore(e *cli.Env, where string) (packs.Store, error) {
 	if !strings.HasPrefix(where, "s3://") {
-		return nil, fmt.Errorf("%w: images at %q: want s3://BUCKET/PREFIX", job.ErrConfig, where)
+		return nil, fmt.Errorf("%w: invalid dataset location %q: expected s3://BUCKET/PREFIX", job.ErrConfig, where)
 	}
 	return server.OpenStore(e.Lookup, where)
 }
@@ -69,6 +69,6 @@ func pushData(ctx context.Context, e *cli.Env, dir, to string, o cli.PackOptions
 	if e.JSON {
 		return e.PrintJSON(r)
 	}
-	fmt.Fprintf(e.Human(), "%s has %d images in %s; %s were sent now\nnext: mp worker --data %[1]s\n", to, r.Images, gigabytes(r.Bytes), gigabytes(r.Sent))
+	fmt.Fprintf(e.Human(), "%s: %d images, %s; uploaded %s\nnext: mp worker --data %s\n", to, r.Images, gigabytes(r.Bytes), gigabytes(r.Sent), shell.Quote(to))
 	return nil
 }

@@ -31,15 +31,14 @@ func newDataShow(e *cli.Env) *cobra.Command {
 	var o showOptions
 	c := &cobra.Command{
 		Use:   "show DIR|PACK",
-		Short: "Draw a contact sheet of a class, or of a batch as training sees it",
-		Long: "show writes a PNG of pictures with their classes. --class shows images of one class as they are; --batch shows the\n" +
-			"images of one training step as --augment, --seed and --batch-size of `mp train` make them. A folder without a pack is\n" +
-			"packed first.",
+		Short: "Preview a class or an augmented training batch",
+		Long: "Write a PNG grid of labeled images. --class shows unmodified images of one class; --batch shows one training batch, augmented as `mp train` " +
+			"would with the same --augment, --seed and --batch-size. A folder without a pack is packed first.",
 		Example: "  mp data show miniplaces --class abbey\n  mp data show miniplaces --batch 0 --recipe strong --draws --out batch.png",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.class != "" && c.Flags().Changed("batch") {
-				return usageError{verb: c.CommandPath(), err: fmt.Errorf("--class and --batch contradict each other: give one of them")}
+				return usageError{verb: c.CommandPath(), err: fmt.Errorf("--class and --batch cannot be used together")}
 			}
 			if !c.Flags().Changed("recipe") && o.class != "" {
 				o.recipe = "none"
@@ -49,20 +48,20 @@ func newDataShow(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&o.class, "class", "", "show images of this class; empty: of all")
+	f.StringVar(&o.class, "class", "", "show images of this class; default: all classes")
 	f.IntVar(&o.step, "batch", 0, "show the batch of this step, counted from 0")
-	f.StringVar(&o.recipe, "recipe", "best", "augmentation: "+strings.Join(augment.RecipeNames(), ", ")+"; with --class none where it is left out")
+	f.StringVar(&o.recipe, "recipe", "best", "augmentation: "+strings.Join(augment.RecipeNames(), ", ")+"; defaults to none with --class")
 	f.StringVar(&o.split, "split", string(data.Train), "train, val or test")
-	f.StringVar(&o.out, "out", "sheet.png", "file to write")
-	f.IntVar(&o.images, "images", 48, "pictures at most")
-	f.IntVar(&o.columns, "columns", 8, "pictures per row")
-	f.IntVar(&o.zoom, "zoom", 1, "side of an enlarged image pixel, in pixels; if neither it nor --image-size is given, more for small images")
-	f.IntVar(&o.size, "image-size", 0, "side of the pictures in pixels; 0: the default size of mp train for these images")
+	f.StringVar(&o.out, "out", "sheet.png", "output file")
+	f.IntVar(&o.images, "images", 48, "maximum number of images")
+	f.IntVar(&o.columns, "columns", 8, "images per row")
+	f.IntVar(&o.zoom, "zoom", 1, "magnification factor; small images are enlarged unless this or --image-size is set")
+	f.IntVar(&o.size, "image-size", 0, "image size in pixels; 0 uses the size that mp train would choose")
 	f.IntVar(&o.epoch, "epoch", 0, "epoch, counted from 0")
-	f.IntVar(&o.batchSize, "batch-size", 128, "images a step")
-	f.IntVar(&o.shards, "shards", 1, "shards of a step, each of which mixes only its own images")
-	f.Uint64Var(&o.seed, "seed", 0, "seed of the run")
-	f.BoolVar(&o.draws, "draws", false, "caption each picture with its random augmentation instead of its file name")
+	f.IntVar(&o.batchSize, "batch-size", 128, "images per batch")
+	f.IntVar(&o.shards, "shards", 1, "shards per batch; mixup and CutMix mix images within a shard")
+	f.Uint64Var(&o.seed, "seed", 0, "random seed of the run")
+	f.BoolVar(&o.draws, "draws", false, "caption images with their augmentation parameters instead of file names")
 	return c
 }
 
@@ -82,7 +81,7 @@ type shownAs struct {
 
 func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error {
 	if o.size < 0 || o.size > 1024 || o.columns < 1 || o.zoom < 1 || o.zoom > 8 || o.images < 1 || o.shards < 1 {
-		return fmt.Errorf("%w: choose --image-size 1 to 1024, --zoom 1 to 8, and at least 1 for --columns, --images and --shards", data.ErrData)
+		return fmt.Errorf("%w: --image-size must be 1 to 1024, --zoom 1 to 8, and --columns, --images and --shards at least 1", data.ErrData)
 	}
 	recipe, err := augment.NewRecipe(o.recipe)
 	if err != nil {
@@ -123,7 +122,7 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 		}
 		return e.PrintJSON(result)
 	}
-	_, err = fmt.Fprintf(e.Human(), "%s: %d pictures of %s\n", o.out, len(tiles), p.Path())
+	_, err = fmt.Fprintf(e.Human(), "%s: %d images from %s\n", o.out, len(tiles), p.Path())
 	return err
 }
 
@@ -135,13 +134,13 @@ func (o showOptions) choose(p *pack.Pack) (ids []int32, title string, err error)
 			return nil, "", err
 		}
 		if o.step < 0 || o.step >= s.Steps() || o.epoch < 0 {
-			return nil, "", fmt.Errorf("%w: --batch %d: an epoch has batches 0 to %d", data.ErrData, o.step, s.Steps()-1)
+			return nil, "", fmt.Errorf("%w: --batch %d: must be 0 to %d", data.ErrData, o.step, s.Steps()-1)
 		}
 		return s.Batch(o.epoch, o.step), fmt.Sprintf("Batch %d", o.step), nil
 	}
 	class := slices.Index(p.Classes(), o.class)
 	if class < 0 {
-		return nil, "", fmt.Errorf("%w: no class %q in %s; it has %s", data.ErrData, o.class, p.Path(), some(p.Classes(), o.class))
+		return nil, "", fmt.Errorf("%w: unknown class %q in %s; its classes include %s", data.ErrData, o.class, p.Path(), some(p.Classes(), o.class))
 	}
 	for i := range p.Len() {
 		if p.Label(i) == class && len(ids) < o.images {
@@ -149,7 +148,7 @@ func (o showOptions) choose(p *pack.Pack) (ids []int32, title string, err error)
 		}
 	}
 	if len(ids) == 0 {
-		return nil, "", fmt.Errorf("%w: no image of class %s in %s", data.ErrData, o.class, p.Path())
+		return nil, "", fmt.Errorf("%w: no images of class %s in %s", data.ErrData, o.class, p.Path())
 	}
 	return ids, strings.ReplaceAll(o.class, "_", " "), nil
 }

@@ -25,7 +25,7 @@ func TestDataShow(t *testing.T) {
 		}
 	}
 	out, _ = runData(t, localcluster.ExitDone, "show", dir, "--batch", "1", "--batch-size", "10", "--recipe", "strong", "--draws", "--image-size", "64", "--out", sheet)
-	wantAll(t, out, sheet+": 10 pictures of")
+	wantAll(t, out, sheet+": 10 images from")
 	f, err := os.Open(sheet)
 	if err != nil {
 		t.Fatal(err)
@@ -38,11 +38,11 @@ func TestDataShow(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--class", "synth_9"}, `no class "synth_9"`},
-		{[]string{"--class", "synth_001", "--batch", "0"}, "contradict"},
-		{[]string{"--batch", "3", "--batch-size", "10"}, "batches 0 to 2"},
+		{[]string{"--class", "synth_9"}, `unknown class "synth_9"`},
+		{[]string{"--class", "synth_001", "--batch", "0"}, "cannot be used together"},
+		{[]string{"--batch", "3", "--batch-size", "10"}, "must be 0 to 2"},
 		{[]string{"--recipe", "worst"}, `no augmentation "worst"`},
-		{[]string{"--split", "dev"}, "choose train, val or test"},
+		{[]string{"--split", "dev"}, "must be train, val or test"},
 		{[]string{"--zoom", "0"}, "--zoom 1 to 8"},
 	} {
 		_, errs := runData(t, localcluster.ExitBadInput, append([]string{"show", dir, "--out", sheet + ".none"}, bad.args...)...)

@@ -79,7 +79,7 @@ func TestDataSynthPackVerify(t *testing.T) {
 	}
 	out, errs = runData(t, localcluster.ExitBadInput, "verify", dir)
 	wantAll(t, out, "val.txt: images 20, classes 4, problems 2")
-	wantAll(t, errs, "problems: 3", "00000002.jpg")
+	wantAll(t, errs, "problems found: 3", "00000002.jpg")
 
 	raw, err := os.ReadFile(filepath.Join(dir, "val.pack"))
 	if err != nil {
@@ -166,7 +166,7 @@ func TestDataFetchUnpack(t *testing.T) {
 	_, errs := runData(t, localcluster.ExitBadInput, "fetch", dir, "--url", server.URL+"/none.tar.gz", "--lists", "none")
 	wantAll(t, errs, "none.tar.gz", "404", "--url")
 	_, errs = runData(t, localcluster.ExitBadInput, "unpack", dir)
-	wantAll(t, errs, "no .tar.gz in "+dir, "mp data fetch "+dir)
+	wantAll(t, errs, "no .tar.gz archive in "+dir, "mp data fetch "+dir)
 	out, _ := runData(t, localcluster.ExitDone, "fetch", dir, "--url", server.URL+"/m/data.tar.gz", "--lists", server.URL+"/kit/")
 	wantAll(t, out, "data.tar.gz", "SHA-256", "next: mp data unpack "+dir)
 	out, _ = runData(t, localcluster.ExitDone, "unpack", dir)
@@ -192,8 +192,8 @@ func TestDataBadArguments(t *testing.T) {
 		{"no such file", []string{"verify", filepath.Join(dir, "none.pack")}},
 		{"no image in it", []string{"pack", dir}},
 		{"choose 2 to 100000", []string{"synth", filepath.Join(dir, "x"), "--classes", "1"}},
-		{"want DIR", []string{"fetch"}},
-		{"requires at least 1 arg", []string{"unpack"}},
+		{"missing argument DIR", []string{"fetch"}},
+		{"missing argument DIR", []string{"unpack"}},
 	} {
 		_, errs := runData(t, localcluster.ExitBadInput, c.args...)
 		wantAll(t, errs, c.want)

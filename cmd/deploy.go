@@ -8,12 +8,13 @@ import (
 
 	"mp/cmd/cli"
 	"mp/deploy"
+	"mp/internal/shell"
 	"mp/job"
 )
 
 // newDeployCommand returns `mp deploy`.
 func newDeployCommand(e *cli.Env) *cobra.Command {
-	return cli.NewGroup("deploy", "Create Kubernetes manifests for a cluster", newRenderCommand(e), newSecretsCommand(e))
+	return cli.NewGroup("deploy", "Generate Kubernetes manifests for a cluster", newRenderCommand(e), newSecretsCommand(e))
 }
 
 // renderOptions is what `mp deploy render` is asked for.
@@ -32,30 +33,30 @@ func newRenderCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "render --gpus N --image IMAGE",
 		Short: "Print the Kubernetes manifests of a cluster",
-		Long: "Print manifests for `kubectl apply -f -`: coordinators, an elastic Job of workers, disruption budgets, network policies and,\n" +
-			"with --job, what submits a training job. The kustomizations are built into the program; --out writes them for you to change.\n" +
-			"Pods wait for Secrets with the cluster's secret and tokens: mp deploy secrets | kubectl create -f -",
-		Example: "  mp deploy render --gpus 8 --image registry/mp:1 --job job.yaml | kubectl apply -f -\n" +
-			"  mp deploy render --workers 2 --image mp:dev --data /srv/miniplaces   # on this machine: kind, minikube, k3s\n" +
-			"  mp deploy render --gpus 8 --image registry/mp:1 --overlay kueue --queue team-a --out deployment",
+		Long: "Print manifests for `kubectl apply -f -`: coordinators, an elastic Job of workers, disruption budgets, network policies and, with --job, a training job submission.\n" +
+			"\n" +
+			"The kustomizations are built in; --out writes them to a directory for editing. Pods wait for the Secrets that `mp deploy secrets | kubectl create -f -` creates.",
+		Example: "  mp deploy render --gpus 8 --image repo/mp:1 | kubectl apply -f -\n" +
+			"  mp deploy render --workers 2 --image mp:dev --data /srv/photos   # kind, k3s\n" +
+			"  mp deploy render --gpus 8 --image repo/mp:1 --overlay kueue --out deployment",
 		Args: cobra.NoArgs,
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.IntVar(&o.gpus, "gpus", 0, "workers with a GPU each")
-	f.IntVar(&o.workers, "workers", 0, "workers on the CPU instead, all on one machine")
-	f.StringVar(&o.config.Image, "image", "", "container image with mp, built from deploy/Dockerfile: NAME[:TAG][@DIGEST]; needed")
-	f.StringVar(&o.config.Overlay, "overlay", "", "kind of cluster: "+strings.Join(deploy.Overlays(), ", ")+"; empty: gpu with --gpus, local with --workers")
+	f.IntVar(&o.gpus, "gpus", 0, "number of workers, with one GPU each")
+	f.IntVar(&o.workers, "workers", 0, "number of CPU workers, all on one machine")
+	f.StringVar(&o.config.Image, "image", "", "container image as NAME[:TAG][@DIGEST] (required); build it from deploy/Dockerfile")
+	f.StringVar(&o.config.Overlay, "overlay", "", "cluster type: "+strings.Join(deploy.Overlays(), ", ")+"; default: gpu with --gpus, local with --workers")
 	f.StringVar(&o.config.Namespace, "namespace", d.Namespace, "namespace for all objects; the manifests create it")
-	f.IntVar(&o.config.Coordinators, "coordinators", d.Coordinators, "coordinators: 1, 3 or 5")
-	f.IntVar(&o.config.MinWorkers, "min-workers", d.MinWorkers, "smallest number of workers; with fewer a job waits, and evictions that lead there are refused")
-	f.StringVar(&o.config.Data, "data", d.Data, "images: the name of a PersistentVolumeClaim, or the path of a folder on every node")
-	f.StringVar(&o.config.Checkpoints, "checkpoints", "", "also copy checkpoints there: s3://BUCKET/PREFIX, with the AWS_* variables in the Secret mp-checkpoints, or the name of a PersistentVolumeClaim; empty: no copies")
-	f.StringVar(&o.config.Endpoint, "s3-endpoint", "", "URL of the S3 server of --checkpoints; empty: Amazon's")
-	f.StringVar(&o.config.Queue, "queue", "", "Kueue's LocalQueue, with --overlay kueue; empty: mp")
-	f.StringVar(&o.with, "with", "", "optional parts, separated by commas: "+strings.Join(deploy.Parts(), ", ")+"; empty: none")
-	f.StringVar(&o.job, "job", "", "job file to submit as soon as the cluster is up; empty: none, submit jobs with mp submit")
-	f.StringVar(&o.out, "out", "", "folder for the kustomizations, for kubectl apply -k; empty: print manifests")
+	f.IntVar(&o.config.Coordinators, "coordinators", d.Coordinators, "number of coordinators: 1, 3 or 5")
+	f.IntVar(&o.config.MinWorkers, "min-workers", d.MinWorkers, "minimum number of workers; with fewer, jobs wait, and evictions below it are refused")
+	f.StringVar(&o.config.Data, "data", d.Data, "dataset: a PersistentVolumeClaim name, or a path on every node")
+	f.StringVar(&o.config.Checkpoints, "checkpoints", "", "also copy checkpoints to s3://BUCKET/PREFIX or a PersistentVolumeClaim; S3 needs the AWS_* variables in the Secret mp-checkpoints; default: no copies")
+	f.StringVar(&o.config.Endpoint, "s3-endpoint", "", "S3 endpoint URL for --checkpoints; default: Amazon S3")
+	f.StringVar(&o.config.Queue, "queue", "", "Kueue LocalQueue, for --overlay kueue; default: mp")
+	f.StringVar(&o.with, "with", "", "comma-separated optional components: "+strings.Join(deploy.Parts(), ", ")+"; default: none")
+	f.StringVar(&o.job, "job", "", "job file to submit once the cluster is up; default: none, use mp submit")
+	f.StringVar(&o.out, "out", "", "write kustomizations to this directory, for kubectl apply -k; default: print manifests")
 	c.RunE = func(*cobra.Command, []string) error { return render(e, o) }
 	return c
 }
@@ -64,14 +65,14 @@ func newRenderCommand(e *cli.Env) *cobra.Command {
 func (o *renderOptions) complete() error {
 	switch {
 	case (o.gpus == 0) == (o.workers == 0):
-		return fmt.Errorf("%w: say how many workers: --gpus N for workers with a GPU each, or --workers N for workers on the CPU of one machine", job.ErrConfig)
+		return fmt.Errorf("%w: specify either --gpus N (workers with one GPU each) or --workers N (CPU workers on one machine)", job.ErrConfig)
 	case o.gpus != 0:
 		o.config.Workers = o.gpus
 		if o.config.Overlay == "" {
 			o.config.Overlay = deploy.GPU
 		}
 		if o.config.Overlay == deploy.Local {
-			return fmt.Errorf("%w: --overlay %s has no GPUs: give --workers, or another overlay", job.ErrConfig, deploy.Local)
+			return fmt.Errorf("%w: --overlay %s has no GPUs: use --workers, or another overlay", job.ErrConfig, deploy.Local)
 		}
 	default:
 		o.config.Workers = o.workers
@@ -79,7 +80,7 @@ func (o *renderOptions) complete() error {
 			o.config.Overlay = deploy.Local
 		}
 		if o.config.Overlay != deploy.Local {
-			return fmt.Errorf("%w: --overlay %s gives each worker a GPU: give --gpus, or --overlay %s", job.ErrConfig, o.config.Overlay, deploy.Local)
+			return fmt.Errorf("%w: --overlay %s gives each worker a GPU: use --gpus, or --overlay %s", job.ErrConfig, o.config.Overlay, deploy.Local)
 		}
 	}
 	if o.config.Overlay == deploy.Kueue && o.config.Queue == "" {
@@ -98,7 +99,7 @@ func (o *renderOptions) complete() error {
 	}
 	s, err := job.Resolve(job.File(o.job, o.config.Job), func(s *job.Spec) error { s.Data = cli.ImagesOfTheCluster; return nil })
 	if err == nil && s.ClassWeightsFile() != "" {
-		err = fmt.Errorf("%w: job file %s: class-weights %s: the cluster does not have that file: write the weights themselves, in quotes: '{\"beach\": 1.5, \"forest\": 1}'", job.ErrConfig, o.job, s.ClassWeights)
+		err = fmt.Errorf("%w: job file %s: class-weights %s: the cluster cannot read local files: write the weights inline, in quotes: '{\"beach\": 1.5, \"forest\": 1}'", job.ErrConfig, o.job, s.ClassWeights)
 	}
 	return err
 }
@@ -136,7 +137,7 @@ func render(e *cli.Env, o renderOptions) error {
 		if e.JSON {
 			return e.PrintJSON(rendered{folder})
 		}
-		_, err = fmt.Fprintf(e.Stdout, "Next: kubectl apply -k %s\n", folder)
+		_, err = fmt.Fprintf(e.Stdout, "Next: kubectl apply -k %s\n", shell.Path(folder))
 		return err
 	}
 	all, err := deploy.Render(o.config)

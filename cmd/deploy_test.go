@@ -312,14 +312,14 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ args, want string }{
-		{"--image mp --gpus 2 --job " + weighted, "class-weights w.csv: the cluster does not have that file"},
-		{"--image mp", "say how many workers"},
-		{"--image mp --gpus 2 --workers 2", "say how many workers"},
+		{"--image mp --gpus 2 --job " + weighted, "class-weights w.csv: the cluster cannot read local files"},
+		{"--image mp", "specify either --gpus N"},
+		{"--image mp --gpus 2 --workers 2", "specify either --gpus N"},
 		{"--image mp --gpus 2 --overlay local", "has no GPUs"},
 		{"--image mp --workers 2 --overlay gpu", "gives each worker a GPU"},
 		{"--gpus 2", "no image"},
 		{"--image mp --gpus 2 --with x", "no part"},
-		{"--image mp --gpus 2 --job " + filepath.Join(dir, "none"), "no job file"},
+		{"--image mp --gpus 2 --job " + filepath.Join(dir, "none"), "not found: --job"},
 		{"--image mp --gpus 2 --job ../deploy/compose.yaml", "compose.yaml"},
 	} {
 		if code, _, stderr := callMain(append([]string{"deploy", "render"}, strings.Fields(c.args)...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
@@ -365,10 +365,10 @@ func TestSecretsOfACluster(t *testing.T) {
 		}
 	}
 	for want, args := range map[string][]string{
-		"from which no others are made": {"--token", string(made["mp-worker-token"]["token"])},
-		"16 characters":                 {"--token", "short"},
-		"MP_TOKEN":                      {"--worker-token", file},
-		"no such file":                  {"--token", secret, "--worker-token", filepath.Join(dir, "none", "worker")},
+		"cannot create other tokens": {"--token", string(made["mp-worker-token"]["token"])},
+		"16 characters":              {"--token", "short"},
+		"MP_TOKEN":                   {"--worker-token", file},
+		"no such file":               {"--token", secret, "--worker-token", filepath.Join(dir, "none", "worker")},
 	} {
 		if code, out, stderr := callMain(append([]string{"deploy", "secrets"}, args...)...); code != localcluster.ExitBadInput || out != "" || !strings.Contains(stderr, want) {
 			t.Errorf("%q: ended with %d, %q, %q", want, code, out, stderr)

@@ -20,22 +20,21 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 	var namespace, secret, file string
 	c := &cobra.Command{
 		Use:   "secrets",
-		Short: "Generate a cluster's secret and the join tokens of its workers and clients",
-		Long: "Print Secrets for `kubectl create -f -`: mp-token with the cluster's secret, which only coordinators get, mp-worker-token and\n" +
-			"mp-client-token with join tokens that are valid for ten years. If the cluster has its secret already, give it in MP_TOKEN: then\n" +
-			"only the tokens are printed. With --worker-token, the workers' token goes into a file instead, for containers without Kubernetes.",
-		Example: "  mp deploy secrets | kubectl create -f -\n" +
-			"  docker run --rm registry/mp:1 deploy secrets | kubectl create -f -   # without mp on this machine",
-		Args: cobra.NoArgs,
+		Short: "Generate the cluster secret and join tokens",
+		Long: "Print Secrets for `kubectl create -f -`: mp-token with the cluster secret, which only coordinators get, and mp-worker-token and mp-client-token " +
+			"with join tokens that are valid for ten years.\n\n" +
+			"If the cluster already has a secret, pass it in MP_TOKEN to print only the tokens. For containers without Kubernetes, --worker-token writes the worker token to a file instead.",
+		Example: "  mp deploy secrets | kubectl create -f -\n  docker run --rm repo/mp:1 deploy secrets | kubectl create -f -",
+		Args:    cobra.NoArgs,
 	}
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&namespace, "namespace", deploy.DefaultConfig(deploy.GPU).Namespace, "namespace of the cluster")
-	cli.AddTokenFlags(&secret, f, "the secret that the cluster has; empty: generate one")
-	f.StringVar(&file, "worker-token", "", "file for the workers' token; empty: print Secrets")
+	cli.AddTokenFlags(&secret, f, "existing cluster secret; default: generate one")
+	f.StringVar(&file, "worker-token", "", "write the worker token to this file; default: print Secrets")
 	c.RunE = func(*cobra.Command, []string) error {
 		if file != "" && secret == "" {
-			return fmt.Errorf("%w: --worker-token needs the secret that the coordinators have: give it in MP_TOKEN", job.ErrConfig)
+			return fmt.Errorf("%w: --worker-token requires the cluster secret: pass it in MP_TOKEN", job.ErrConfig)
 		}
 		made := deploy.Credentials{}
 		if secret == "" {
@@ -68,7 +67,7 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 func writeToken(file, token string) error {
 	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.part") // for its owner alone
 	if err != nil {
-		return fmt.Errorf("%w: write the workers' token: %w", job.ErrConfig, err)
+		return fmt.Errorf("%w: write the worker token: %w", job.ErrConfig, err)
 	}
 	defer os.Remove(f.Name())
 	defer f.Close()
@@ -79,7 +78,7 @@ func writeToken(file, token string) error {
 		err = os.Rename(f.Name(), file)
 	}
 	if err != nil {
-		return fmt.Errorf("write the workers' token to %s: %w", file, err)
+		return fmt.Errorf("write the worker token to %s: %w", file, err)
 	}
 	return nil
 }

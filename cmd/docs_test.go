@@ -207,7 +207,7 @@ func TestHelpPrintsPages(t *testing.T) {
 	if _, stdout, _ := callMain("help", "failures"); !strings.HasPrefix(stdout, "Troubleshooting\n") || !strings.Contains(stdout, "85 ") || strings.Contains(stdout, "Three coordinators") {
 		t.Errorf("mp help failures prints\n%s", stdout)
 	}
-	if _, stdout, _ := callMain(); !strings.Contains(stdout, "  course       The course's exercise") {
+	if _, stdout, _ := callMain("--help"); !strings.Contains(stdout, "  course       The MiniPlaces course") {
 		t.Errorf("the help does not list its pages:\n%s", stdout)
 	}
 	if _, stdout, _ := callMain("__complete", "help", "co"); !strings.Contains(stdout, "course\t") {
@@ -220,7 +220,7 @@ func TestPagesOnATerminal(t *testing.T) {
 	got := r.render("# Title\n\nA **strong** word, `code` and a [link](x.md) that is longer than one line.\n\n- a point\n  that goes on for more than one line of it\n- another\n\n" +
 		"    mp train x    # why\n\n| a | b |\n|---|---|\n| `c` | d e f g h i j k l m n o p q r s t u v w x y z |\n![A picture](step.svg)\n")
 	want := "\x1b[1mTitle\x1b[0m\n\nA strong word, code and a link that is\nlonger than one line.\n\n- a point that goes on for more than one\n  line of it\n- another\n\n" +
-		"    mp train x\x1b[2m    # why\x1b[0m\n\na  b\nc  d e f g h i j k l m n o p q r s t u v\n   w x y z\n(picture: docs/step.svg)\n"
+		"    mp train x\x1b[2m    # why\x1b[0m\n\na  b\nc  d e f g h i j k l m n o p q r s t u v\n   w x y z\n(image: docs/step.svg)\n"
 	if got != want {
 		t.Errorf("got\n%q\nwant\n%q", got, want)
 	}
@@ -237,7 +237,7 @@ func TestManualPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	page := strings.ReplaceAll(string(text), `\`, "")
-	for _, want := range []string{".TH", "mp-train - Train a network on this machine", "--batch-size", "[MP_BATCH_SIZE]", "[MP_WORKERS]"} {
+	for _, want := range []string{".TH", "mp-train - Train a model on this machine", "--batch-size", "[MP_BATCH_SIZE]", "[MP_WORKERS]"} {
 		if !strings.Contains(page, want) {
 			t.Errorf("no %q in\n%s", want, page)
 		}

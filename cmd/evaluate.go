@@ -25,40 +25,38 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 	for _, c := range corruption.Table() {
 		note := ""
 		if c.Group == corruption.Extra {
-			note = "; not in all"
+			note = " (not included in all)"
 		}
 		fmt.Fprintf(&corruptions, "  %-18s %s%s\n", c.Name, c.Summary, note)
 	}
 	c := &cobra.Command{
-		Use:   "evaluate DATA --checkpoint F",
-		Short: "Measure top-1, top-5 and loss of one network or an ensemble",
-		Long: "Measure top-1, top-5 and loss of one network, or of an ensemble. A network sees the images as in the validation of its run,\n" +
-			"unless options say otherwise, and its classes are matched with those of DATA by name. DATA may also be a run's directory,\n" +
-			"without --checkpoint: that is its best network on the images that it was trained with. A labelled folder that has no\n" +
-			"validation split and that the run was not trained on is evaluated whole.\n\n" +
-			"--corruptions measures top-1 on images with noise, blur, bad weather and compression, each from severity 1 to 5, as ImageNet-C\n" +
-			"has them: all, or some of\n" + corruptions.String() +
-			"--smoothing certifies radii within which no attack changes the answer of the smoothed network.",
-		Example: "  mp evaluate runs/20260102-030405-scenenet\n  mp evaluate miniplaces --checkpoint runs/20260102-030405-scenenet --mirror\n" +
-			"  mp evaluate miniplaces --checkpoint model_best.pth.tar --scale 144\n" +
-			"  mp evaluate miniplaces --checkpoint model_best.pth.tar --corruptions all --images 500 --out corrupted\n" +
-			"  mp evaluate miniplaces --checkpoint model_best.pth.tar --smoothing 0.25 --images 100 --out certified",
+		Use:   "evaluate DATA --checkpoint FILE",
+		Short: "Measure top-1, top-5 and loss of a model or an ensemble",
+		Long: "Measure top-1 and top-5 accuracy and loss of a model or an ensemble. DATA is a dataset, or a run directory without --checkpoint, which evaluates " +
+			"the run's best checkpoint on its own dataset.\n\n" +
+			"Images are preprocessed as in the run's validation unless flags override that, and classes are matched by name. If DATA has no validation split " +
+			"and the model was not trained on it, all of its images are used.\n\n" +
+			"--corruptions measures top-1 under the ImageNet-C corruptions, at severities 1 to 5. It accepts all, or any of:\n" + corruptions.String() +
+			"\n--smoothing certifies L2 radii within which no attack can change the smoothed model's prediction.",
+		Example: "  mp evaluate runs/*-first\n  mp evaluate photos --checkpoint RUN --mirror\n" +
+			"  mp evaluate photos --checkpoint RUN --corruptions all --out corrupted\n" +
+			"  mp evaluate photos --checkpoint RUN --smoothing 0.25 --images 100\n  mp evaluate miniplaces --checkpoint model_best.pth.tar --scale 144",
 		Args: cli.ExactArgs("DATA"),
 	}
 	f := c.Flags()
 	o.add(f)
 	o.addSplit(f)
-	f.StringVar(&config.On, "on", "", "evaluate on the attacked images that attack --save wrote; empty: on those of DATA")
-	f.IntVar(&config.Images, "images", 0, "number of images of DATA, taken evenly from the list; 0: all")
-	f.StringSliceVar(&config.Corruptions, "corruptions", nil, "also measure on changed images: names of corruptions, separated by commas, or all; empty: none")
-	f.IntSliceVar(&config.Severities, "severity", []int{1, 2, 3, 4, 5}, "--corruptions: how strong, in the steps 1 to 5 of ImageNet-C")
+	f.StringVar(&config.On, "on", "", "evaluate the adversarial images saved by mp attack --save; default: the images of DATA")
+	f.IntVar(&config.Images, "images", 0, "number of images, or 0 for all; sampled evenly from DATA")
+	f.StringSliceVar(&config.Corruptions, "corruptions", nil, "also evaluate under ImageNet-C corruptions; comma-separated names, or all; default: none")
+	f.IntSliceVar(&config.Severities, "severity", []int{1, 2, 3, 4, 5}, "severity levels for --corruptions, 1 to 5")
 	smooth := &config.Smoothing
-	f.Float64Var(&smooth.Sigma, "smoothing", 0, "certify radii by randomised smoothing with noise of this standard deviation, for colours of 0 to 1, such as 0.25; 0: do not")
-	f.IntVar(&smooth.Choose, "smoothing-n0", smooth.Choose, "--smoothing: noisy copies of an image that choose its class")
-	f.IntVar(&smooth.Copies, "smoothing-n", smooth.Copies, "--smoothing: further copies that prove the radius; with more it is larger, the authors take 100000")
-	f.Float64Var(&smooth.Alpha, "smoothing-alpha", smooth.Alpha, "--smoothing: share of radii that may be wrong")
-	f.StringVar(&config.Out, "out", "", "folder for evaluate.json and, with --corruptions or --smoothing, a curve and pictures, created if missing; empty: none are written")
-	f.Lookup("seed").Usage = "random seed of --corruptions and --smoothing (default 0), and of --interpolation random (default the run's, with the numbers of the epoch that the network is of)"
+	f.Float64Var(&smooth.Sigma, "smoothing", 0, "certify with randomized smoothing at this noise level (sigma); a standard deviation for pixel values in [0, 1], such as 0.25; 0 disables it")
+	f.IntVar(&smooth.Choose, "smoothing-n0", smooth.Choose, "noise samples per image for selecting the class, with --smoothing")
+	f.IntVar(&smooth.Copies, "smoothing-n", smooth.Copies, "noise samples per image for certifying the radius, with --smoothing; more samples certify larger radii, and the paper uses 100000")
+	f.Float64Var(&smooth.Alpha, "smoothing-alpha", smooth.Alpha, "probability that a certificate is wrong, with --smoothing")
+	f.StringVar(&config.Out, "out", "", "output directory for evaluate.json, plots and images; created if missing; default: write no files")
+	f.Lookup("seed").Usage = "random seed for --corruptions and --smoothing, and for --interpolation random, which defaults to the run's seed and the checkpoint's epoch"
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.Data = args
 		if run := args[0]; len(o.checkpoints) == 0 && cli.Exists(filepath.Join(run, checkpoint.CheckpointsFolder)) {
@@ -91,10 +89,10 @@ func dataOf(run string) (string, error) {
 	}
 	spec, err := job.Resolve(job.RunFile(path, content))
 	if err == nil && !cli.Exists(spec.Data) {
-		err = errors.New("they are not there")
+		err = errors.New("not found")
 	}
 	if err != nil {
-		return "", fmt.Errorf("%w: find the images of %s, which its %s calls %q: %w; name them: mp evaluate DATA --checkpoint %s", job.ErrConfig, run, checkpoint.JobFile, spec.Data, err, shell.Quote(run))
+		return "", fmt.Errorf("%w: dataset of run %s (its %s has %q): %w; pass it explicitly: mp evaluate DATA --checkpoint %s", job.ErrConfig, run, checkpoint.JobFile, spec.Data, err, shell.Path(run))
 	}
 	return spec.Data, nil
 }
@@ -112,8 +110,8 @@ func printEvaluation(e *cli.Env, r *eval.Result) error {
 		for _, n := range r.Networks {
 			rows = append(rows, []string{n.Checkpoint, fmt.Sprintf("%.2f", n.Top1), fmt.Sprintf("%.2f", n.Top5), fmt.Sprintf("%.4f", n.Loss), n.WeightsText(), n.Spec.String()})
 		}
-		fmt.Fprintln(e.Stdout, "These are the networks' figures together, by the mean of their probabilities. Alone they have:")
-		if err := cli.WriteTable(e.Stdout, []string{"network", ">top-1", ">top-5", ">loss", "weights", "input"}, rows); err != nil {
+		fmt.Fprintln(e.Stdout, "These results are for the ensemble (mean of probabilities). Individual models:")
+		if err := cli.WriteTable(e.Stdout, []string{"model", ">top-1", ">top-5", ">loss", "weights", "input"}, rows); err != nil {
 			return err
 		}
 	}
@@ -127,14 +125,14 @@ func printEvaluation(e *cli.Env, r *eval.Result) error {
 		if err := cli.WriteTable(e.Stdout, heading, rows); err != nil {
 			return err
 		}
-		fmt.Fprintf(e.Human(), "Top-1 is %.1f %% on changed images and %.1f %% on the images as they are.\n", c.Top1, r.Top1)
+		fmt.Fprintf(e.Human(), "Top-1 is %.1f %% on corrupted images and %.1f %% on clean images.\n", c.Top1, r.Top1)
 	}
 	if c := r.Smoothing; c != nil {
 		fmt.Fprintln(e.Stdout)
 		if err := cli.WriteTable(e.Stdout, []string{">L2 radius", ">certified top-1"}, c.Table()); err != nil {
 			return err
 		}
-		fmt.Fprintf(e.Human(), "Smoothed with noise of %g, and %d + %d copies of each image: no class for %.1f %% of the images; a radius is wrong with a probability of at most %g.\n",
+		fmt.Fprintf(e.Human(), "Randomized smoothing with sigma %g and %d + %d samples per image: abstained on %.1f %% of the images; each radius is wrong with probability at most %g.\n",
 			c.Sigma, c.Choose, c.Copies, c.Abstained, c.Alpha)
 	}
 	return nil

@@ -86,13 +86,13 @@ func TestEvaluateRefusesBeforeItReads(t *testing.T) {
 		want string
 	}{
 		{[]string{"--corruptions", "rain"}, "choose from gaussian_noise"},
-		{[]string{"--corruptions", "fog", "--severity", "6"}, "different ones of 1 to 5"},
-		{[]string{"--corruptions", "fog", "--severity", "2,2"}, "different ones of 1 to 5"},
+		{[]string{"--corruptions", "fog", "--severity", "6"}, "distinct levels from 1 to 5"},
+		{[]string{"--corruptions", "fog", "--severity", "2,2"}, "distinct levels from 1 to 5"},
 		{[]string{"--corruptions", "fog", "--smoothing", "1"}, "one at a time"},
-		{[]string{"--corruptions", "fog", "--on", "x.safetensors"}, "leave --corruptions"},
+		{[]string{"--corruptions", "fog", "--on", "x.safetensors"}, "cannot be used with --corruptions"},
 		{[]string{"--corruptions", "fog", "--out", file}, "is a file"},
 		{[]string{"--images", "-1"}, "0 for all"},
-		{[]string{"--smoothing", "-1"}, "choose more than 0"},
+		{[]string{"--smoothing", "-1"}, "must be positive"},
 		{[]string{"--smoothing", "1", "--smoothing-alpha", "1"}, "between 0 and 1"},
 		{[]string{"--smoothing", "1", "--mirror"}, "leave it out"},
 	} {

@@ -190,12 +190,12 @@ func TestEachNetworkKeepsItsInput(t *testing.T) {
 		t.Errorf("a normalisation for each: %+v", each)
 	}
 	for want, args := range map[string][]string{
-		"could be meant for any of":       append(half, "--checkpoint", bare, "--checkpoint", other),
-		"apply to none of these networks": append(half, "--checkpoint", specified, "--checkpoint", specified),
-		"give both":                       {"--checkpoint", bare, "--mean", "0.5"},
-		"choose 16 to 1024":               {"--checkpoint", bare, "--val-size", "8"},
-		"takes only images of":            {"--checkpoint", firstValues(t, t.TempDir(), "simplevit", 2), "--val-size", "32"},
-		"a single checkpoint":             {"--checkpoint", bare, "--weights", "last"},
+		"are ambiguous for":             append(half, "--checkpoint", bare, "--checkpoint", other),
+		"apply to none of these models": append(half, "--checkpoint", specified, "--checkpoint", specified),
+		"must be used together":         {"--checkpoint", bare, "--mean", "0.5"},
+		"choose 16 to 1024":             {"--checkpoint", bare, "--val-size", "8"},
+		"supports only":                 {"--checkpoint", firstValues(t, t.TempDir(), "simplevit", 2), "--val-size", "32"},
+		"a single checkpoint":           {"--checkpoint", bare, "--weights", "last"},
 	} {
 		if code, _, stderr := callMain(append([]string{"evaluate", dir}, args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%q: code %d, %q; want %q", args, code, stderr, want)

@@ -12,6 +12,7 @@ import (
 	"mp/eval"
 	"mp/eval/attribution"
 	"mp/explain"
+	"mp/internal/plain"
 	"mp/job"
 )
 
@@ -29,17 +30,15 @@ func explainCommand(e *cli.Env, how attribution.Scoring) *cobra.Command {
 		lines = append(lines, fmt.Sprintf("  %-20s %s", m.Name, m.Summary))
 	}
 	c := &cobra.Command{
-		Use:   "explain DATA --checkpoint F",
-		Short: "Show which pixels a network's predictions depend on",
-		Long: "Draw contact sheets: each image, its attribution map, both overlaid, the predicted class and the true one. DATA is a\n" +
-			"folder or archive of images, a pack, or one picture. Each map explains the predicted class, or the one that --class names.\n" +
-			"--against shows a second network beside the first, such as one trained to resist attacks. Below a map are the smallest and the\n" +
-			"largest number that the method found, with their signs. Methods, separated by commas, or all:\n" + strings.Join(lines, "\n"),
-		Example: "  mp explain photo.jpg --checkpoint runs/20260102-030405-scenenet\n" +
-			"  mp explain miniplaces --checkpoint model_best.pth.tar --images 48 --out maps\n" +
-			"  mp explain miniplaces --checkpoint natural --against robust --method saliency,gradcam --out beside\n" +
-			"  mp explain photo.jpg --checkpoint model_best.pth.tar --class abbey --method inputxgradient,gradcam\n" +
-			"  mp explain miniplaces --checkpoint model_best.pth.tar --method all --scores --images 100 --json",
+		Use:   "explain DATA --checkpoint FILE",
+		Short: "Show which pixels a model's predictions depend on",
+		Long: "Draw attribution maps (saliency, Grad-CAM and others) for a model's predictions. DATA is a folder or archive of images, a pack, or a single image.\n" +
+			"\n" +
+			"Each sheet shows the image, its map, an overlay, and the predicted and true class. A map explains the predicted class unless --class is set; its " +
+			"caption gives the minimum and maximum attribution. --against adds a second model for comparison, such as an adversarially trained one. --method accepts all, or any of:\n" + strings.Join(lines, "\n"),
+		Example: "  mp explain photo.jpg --checkpoint runs/*-first\n  mp explain photos --checkpoint RUN --method saliency,gradcam --out maps\n" +
+			"  mp explain photos --checkpoint RUN --against OTHER --out compared\n  mp explain photo.jpg --checkpoint RUN --class abbey --method gradcam\n" +
+			"  mp explain photos --checkpoint RUN --method all --scores --images 100 --json",
 		Args: cli.ExactArgs("DATA"),
 		RunE: func(c *cobra.Command, args []string) error {
 			host, err := session.host(e)
@@ -61,26 +60,26 @@ func explainCommand(e *cli.Env, how attribution.Scoring) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory, checkpoint, .safetensors or PyTorch file; given several times: one after another; needed")
-	f.StringVar(&o.Against, "against", "", "a second network to show beside the first; empty: none")
+	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory or checkpoint file (required); .safetensors and PyTorch files work; repeat the flag to explain several models in turn")
+	f.StringVar(&o.Against, "against", "", "second model to compare with; default: none")
 	session.add(f)
 	session.addFiles(f)
 	session.addSplit(f)
-	f.StringSliceVar(&o.Methods, "method", []string{"saliency"}, "methods, see above")
-	f.StringVar(&o.Class, "class", "", "class to explain in every image and with both networks, by name or number; empty: the one that each network predicts")
-	f.IntVar(&o.Images, "images", 48, "number of images to explain: the first, or some of each class where these lie one after another; 0: all")
-	f.StringVar(&o.Method.Layer, "layer", "", "gradcam: the layer to explain; default: the last")
-	f.StringVar(&o.Out, "out", "", "folder for the contact sheets and explain.json, created if missing; empty: none are written, but for one picture PICTURE-explained")
-	f.StringVar(&o.Maps, "maps", "", "also write all attributions to this .safetensors file; they are kept in memory until the end; empty: none")
-	f.BoolVar(&o.Scores, "scores", false, "measure how faithful the maps are: deletion, insertion, infidelity, randomised weights")
-	f.IntVar(&o.Method.Samples, "samples", o.Method.Samples, "smoothgrad: noisy copies of an image")
-	f.Float64Var(&o.Method.Noise, "noise", o.Method.Noise, "smoothgrad: standard deviation of the noise, as a part of the image's range")
-	f.IntVar(&o.Method.Steps, "steps", o.Method.Steps, "integratedgradients: points between the mean colour and the image")
-	f.Int64Var(&o.Method.Window, "window", o.Method.Window, "occlusion: side of the hidden square in pixels")
-	f.Int64Var(&o.Method.Stride, "stride", o.Method.Stride, "occlusion: pixels from one square to the next")
-	f.IntVar(&o.Method.Masks, "masks", o.Method.Masks, "rise: masks of an image")
-	f.StringVar(&o.Precision, "precision", job.FP32, "numbers: fp32, fp64")
-	f.IntVarP(&o.Batch, "batch-size", "b", 32, "images explained together")
+	f.StringSliceVar(&o.Methods, "method", []string{"saliency"}, "comma-separated methods, such as gradcam, or all; --help lists them")
+	f.StringVar(&o.Class, "class", "", "class to explain, by name or index; default: each model's prediction")
+	f.IntVar(&o.Images, "images", 48, "number of images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")
+	f.StringVar(&o.Method.Layer, "layer", "", "gradcam: layer to explain; default: the last")
+	f.StringVar(&o.Out, "out", "", "output directory for sheets and explain.json; created if missing; default: IMAGE-explained for a single image, otherwise no files")
+	f.StringVar(&o.Maps, "maps", "", "also save all attributions to this .safetensors file; they are kept in memory until the end; default: do not save")
+	f.BoolVar(&o.Scores, "scores", false, "score the faithfulness of the maps; uses deletion, insertion, infidelity and weight randomization")
+	f.IntVar(&o.Method.Samples, "samples", o.Method.Samples, "smoothgrad: noise samples per image")
+	f.Float64Var(&o.Method.Noise, "noise", o.Method.Noise, "smoothgrad: standard deviation of the noise, as a fraction of the image's range")
+	f.IntVar(&o.Method.Steps, "steps", o.Method.Steps, "integratedgradients: steps from the baseline (the mean color) to the image")
+	f.Int64Var(&o.Method.Window, "window", o.Method.Window, "occlusion: window size in pixels")
+	f.Int64Var(&o.Method.Stride, "stride", o.Method.Stride, "occlusion: stride in pixels")
+	f.IntVar(&o.Method.Masks, "masks", o.Method.Masks, "rise: masks per image")
+	f.StringVar(&o.Precision, "precision", job.FP32, "compute precision: fp32 or fp64")
+	f.IntVarP(&o.Batch, "batch-size", "b", 32, "images per batch")
 	f.Uint64Var(&o.MethodSeed, "seed", 0, "random seed")
 	return c
 }
@@ -91,11 +90,11 @@ func printExplained(e *cli.Env, o attribution.Config, result *attribution.Result
 	}
 	if len(result.Answers) == 1 && len(o.Checkpoints) == 1 {
 		a := result.Answers[0]
-		fmt.Fprintf(e.Stdout, "%s: %s, %.1f %%\n", a.Image, a.Class, 100*a.Probability)
+		fmt.Fprintf(e.Stdout, "%s: %s, %.1f %%\n", plain.Escape(a.Image), plain.Escape(a.Class), 100*a.Probability)
 	}
-	heading := []string{"network", "method", ">images", ">seconds"}
+	heading := []string{"model", "method", ">images", ">seconds"}
 	if o.Scores {
-		heading = append(heading, ">deletion", ">insertion", ">infidelity", ">randomised")
+		heading = append(heading, ">deletion", ">insertion", ">infidelity", ">randomized")
 	}
 	heading = append(heading, ">completeness gap")
 	var rows [][]string
@@ -132,15 +131,15 @@ func printExplained(e *cli.Env, o attribution.Config, result *attribution.Result
 	}
 	printEmptyMaps(e, result.Maps)
 	if o.Scores {
-		fmt.Fprintln(e.Human(), "deletion: area under the label's probability as pixels are removed, lower is better; insertion: as they are added, higher is\n"+
-			"better; infidelity: squared error of the predicted effect of small noise on the logit, at the best scale, lower is better;\n"+
-			"randomised: rank correlation with the maps of the same network with random weights: near 0 is good, near 1 means that the\n"+
-			"maps do not depend on what the network has learned")
+		fmt.Fprintln(e.Human(), "deletion    area under the class probability as pixels are removed; lower is better\n"+
+			"insertion   the same as pixels are added; higher is better\n"+
+			"infidelity  squared error of the predicted effect of noise on the logit, at the best scale; lower is better\n"+
+			"randomized  rank correlation with the maps of a randomly initialized model; near 1, they ignore the weights")
 	}
 	if n := len(result.Sheets); n > 0 {
-		what := "1 picture: " + result.Sheets[0]
+		what := "1 sheet: " + result.Sheets[0]
 		if n > 1 {
-			what = fmt.Sprintf("%d pictures: %s ...", n, result.Sheets[0])
+			what = fmt.Sprintf("%d sheets: %s ...", n, result.Sheets[0])
 		}
 		fmt.Fprintln(e.Human(), what)
 	}
@@ -151,10 +150,10 @@ func printExplained(e *cli.Env, o attribution.Config, result *attribution.Result
 func printMapStats(e *cli.Env, maps []attribution.MapStats) error {
 	var rows [][]string
 	for _, m := range maps {
-		rows = append(rows, []string{m.Checkpoint, m.Method, m.Class, fmt.Sprintf("%.1f %%", 100*m.Probability), attribution.Signed(m.Least), attribution.Signed(m.Most), attribution.Signed(m.Sum)})
+		rows = append(rows, []string{m.Checkpoint, m.Method, plain.Escape(m.Class), fmt.Sprintf("%.1f %%", 100*m.Probability), attribution.Signed(m.Least), attribution.Signed(m.Most), attribution.Signed(m.Sum)})
 	}
 	fmt.Fprintln(e.Stdout)
-	return cli.WriteTable(e.Stdout, []string{"network", "method", "class explained", ">probability", ">smallest", ">largest", ">sum"}, rows)
+	return cli.WriteTable(e.Stdout, []string{"model", "method", "explained class", ">probability", ">min", ">max", ">sum"}, rows)
 }
 
 // printEmptyMaps says how many maps show nothing, and why.
@@ -164,10 +163,10 @@ func printEmptyMaps(e *cli.Env, maps []attribution.MapStats) {
 		counts[m.Empty]++
 	}
 	if n := counts[attribution.Saturated]; n > 0 {
-		fmt.Fprintf(e.Human(), "%d of %d maps are empty or only rounding: the network is so sure of the class that its loss has no gradient. Other methods, such as\n"+
-			"inputxgradient, and --precision fp64 show more, and so does another --class.\n", n, len(maps))
+		fmt.Fprintf(e.Human(), "%d of %d maps are empty or rounding noise: the softmax is saturated, so the loss has no gradient.\n"+
+			"Try another --method (such as inputxgradient), --precision fp64, or another --class.\n", n, len(maps))
 	}
 	if n := counts[attribution.AllZero]; n > 0 {
-		fmt.Fprintf(e.Human(), "%d of %d maps are zero everywhere: the method found nothing that speaks for the class.\n", n, len(maps))
+		fmt.Fprintf(e.Human(), "%d of %d maps are all zero: the method found no evidence for the class.\n", n, len(maps))
 	}
 }

@@ -155,11 +155,11 @@ func TestExplainRefuses(t *testing.T) {
 		{append(good, "--against", other), "of 3 classes"},
 		{append(good, "--precision", "fp16"), "choose fp32 or fp64"},
 		{append(good, "--method", "rise", "--masks", "0"), "choose at least 1"},
-		{append(good, "--split", "some"), "choose train, val, test or all"},
+		{append(good, "--split", "some"), "must be train, val, test or all"},
 		{append(good, "--maps", "maps.npz"), "must end in .safetensors"},
-		{[]string{"explain", images, "--out", out}, "give --checkpoint"},
-		{[]string{"explain", images, "--checkpoint", weights}, "give --out"},
-		{[]string{"explain", filepath.Join(images, "none"), "--checkpoint", weights, "--out", out}, "no images at"},
+		{[]string{"explain", images, "--out", out}, "--checkpoint is required"},
+		{[]string{"explain", images, "--checkpoint", weights}, "use --out"},
+		{[]string{"explain", filepath.Join(images, "none"), "--checkpoint", weights, "--out", out}, "not found: expected a folder of images"},
 		{[]string{"explain", images, "--checkpoint", weights, "--out", weights}, "is a file"},
 	} {
 		code, stdout, stderr := callMain(c.args...)

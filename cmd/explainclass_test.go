@@ -48,7 +48,7 @@ func TestExplainsTheNamedClass(t *testing.T) {
 			t.Errorf("%s: the classes' probabilities add up to %g", image, p)
 		}
 	}
-	if code, _, stderr := callMain("explain", images, "--checkpoint", weights, "--class", "moon", "--out", t.TempDir()); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no such class among the 3") {
+	if code, _, stderr := callMain("explain", images, "--checkpoint", weights, "--class", "moon", "--out", t.TempDir()); code != localcluster.ExitBadInput || !strings.Contains(stderr, "unknown class: use one of the model's 3") {
 		t.Errorf("--class moon: exit code %d, %s", code, stderr)
 	}
 }

@@ -34,13 +34,12 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 	out := ""
 	c := &cobra.Command{
 		Use:   "fetch ID --out DIR",
-		Short: "Copy a job's run directory from any coordinator",
-		Long: "Copy a job's run directory, or what exists of it so far, from any coordinator. Files that are already there are skipped, and\n" +
-			"an interrupted copy is resumed.",
-		Args: cli.ExactArgs("ID"),
+		Short: "Download a job's run directory",
+		Long:  "Download a job's run directory from any coordinator, also while the job runs. Files that are up to date are skipped, and interrupted downloads resume.",
+		Args:  cli.ExactArgs("ID"),
 	}
 	f.Add(c)
-	c.Flags().StringVar(&out, "out", "", "folder for the files; empty: runs/ followed by the run's name")
+	c.Flags().StringVar(&out, "out", "", "output directory; default: runs/ followed by the run's name")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		result, err := fetchRun(c.Context(), e, f, jobID(args[0]), out)
 		if err != nil {
@@ -86,7 +85,7 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 	defer bar.Finish()
 	for _, file := range list.Files {
 		if !filepath.IsLocal(filepath.FromSlash(file.Path)) {
-			return fetched{}, fmt.Errorf("the coordinator names a file %q, which would lie outside %s", file.Path, out)
+			return fetched{}, fmt.Errorf("the coordinator listed the file %q, which is outside %s", file.Path, out)
 		}
 		// If a coordinator goes away, another one takes over; the timer only ends a copy from one that answers but sends no data.
 		target := incoming{path: filepath.Join(out, filepath.FromSlash(file.Path)), want: file, bar: bar}
@@ -133,13 +132,13 @@ func (i incoming) fetch(ctx context.Context, leader *client.Client, patience tim
 	at := uint64(have)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(patience, func() { cancel(fmt.Errorf("nothing arrived for %s", patience)) })
+	timer := time.AfterFunc(patience, func() { cancel(fmt.Errorf("no data received for %s", patience)) })
 	defer timer.Stop()
 	err = client.AskLeader(ctx, leader, func(ctx context.Context, c mppb.ClusterClient) error {
 		return client.Fetch(ctx, c, &mppb.FileName{Job: i.want.Job, Path: i.want.Path, Offset: at}, client.Receiver{
 			Begin: func(now *mppb.FileState) error {
 				if now.Sha256 != i.want.Sha256 {
-					return errors.New("it has changed meanwhile: start the fetch again")
+					return errors.New("the file changed during the download: run the command again")
 				}
 				return nil
 			},
@@ -171,7 +170,7 @@ func (i incoming) finish(f *os.File, size uint64) error {
 		return err
 	}
 	if sum != i.want.Sha256 {
-		return errors.Join(fmt.Errorf("what arrived has SHA-256 %s and not %s: fetch it again", sum, i.want.Sha256), os.Remove(f.Name()))
+		return errors.Join(fmt.Errorf("checksum mismatch: got SHA-256 %s, expected %s: run the command again", sum, i.want.Sha256), os.Remove(f.Name()))
 	}
 	return os.Rename(f.Name(), i.path)
 }

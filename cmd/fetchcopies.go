@@ -15,8 +15,7 @@ import (
 )
 
 // copiesHelp is the help of --checkpoints, wherever it is.
-const copiesHelp = "also copy checkpoints there: s3://BUCKET/PREFIX, with server and credentials from the AWS_* variables, " +
-	"or a folder on another disk; empty: no copies"
+const copiesHelp = "also copy checkpoints to s3://BUCKET/PREFIX or a directory; S3 endpoint and credentials come from the AWS_* variables; default: no copies"
 
 // broughtBack is what `mp checkpoint fetch --json` prints.
 type broughtBack struct {
@@ -30,13 +29,13 @@ func newCheckpointFetchCommand(e *cli.Env) *cobra.Command {
 	var runs string
 	c := &cobra.Command{
 		Use:   "fetch COPIES/RUN [DIR]",
-		Short: "Restore a run from the copies of its checkpoints",
-		Long: "fetch restores a run's directory from the copies that --checkpoints made: the newest complete checkpoint (every checksum is\n" +
-			"verified), the best one, and the job. COPIES is the value of --checkpoints. DIR must not exist; it appears only when complete.",
+		Short: "Restore a run from its checkpoint copies",
+		Long: "Restore a run directory from the copies that --checkpoints made: the newest valid checkpoint, the best checkpoint and the job file. COPIES is the value of --checkpoints.\n" +
+			"\nAll checksums are verified. DIR must not exist, and is created atomically.",
 		Example: "  mp checkpoint fetch s3://bucket/prefix/20260102-030405-first\n  mp train --resume runs/20260102-030405-first",
 		Args:    cobra.RangeArgs(1, 2),
 	}
-	c.Flags().StringVar(&runs, "runs", "runs", "folder for the run's directory when DIR is not given")
+	c.Flags().StringVar(&runs, "runs", "runs", "parent of the run directory, if DIR is omitted")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		dir := ""
 		if len(args) > 1 {
@@ -56,7 +55,7 @@ func bringBack(ctx context.Context, e *cli.Env, where, dir, runs string) (brough
 	at := strings.LastIndex(strings.TrimRight(where, "/"), "/")
 	store, run := where[:max(at, 0)], strings.TrimRight(where[at+1:], "/")
 	if run == "" || strings.HasSuffix(store, "/") {
-		return broughtBack{}, fmt.Errorf("%w: copies at %q: want s3://BUCKET/PREFIX/RUN or FOLDER/RUN", job.ErrConfig, where)
+		return broughtBack{}, fmt.Errorf("%w: invalid location %q: expected s3://BUCKET/PREFIX/RUN or FOLDER/RUN", job.ErrConfig, where)
 	}
 	if store == "" {
 		store = "."
@@ -75,8 +74,8 @@ func bringBack(ctx context.Context, e *cli.Env, where, dir, runs string) (brough
 	f := broughtBack{Directory: dir, Checkpoint: name, PassedOver: []string{}}
 	for _, b := range broken {
 		f.PassedOver = append(f.PassedOver, b.Error())
-		fmt.Fprintln(e.Stderr, "passed over:", b)
+		fmt.Fprintln(e.Stderr, "skipped invalid checkpoint:", b)
 	}
-	fmt.Fprintf(e.Human(), "%s of %s is in %s\n", name, where, dir)
+	fmt.Fprintf(e.Human(), "restored %s from %s to %s\n", name, where, dir)
 	return f, nil
 }

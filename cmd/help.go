@@ -1,12 +1,14 @@
 package cmd
 
 import (
+	"cmp"
 	"fmt"
+	"io"
+	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
 )
@@ -14,25 +16,32 @@ import (
 // newHelpCommand returns `mp help`.
 func newHelpCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
-		Use:     "help [VERB|TOPIC]",
-		Short:   "Show help for mp, a verb or a topic",
-		Long:    "help shows the usage of mp or of a verb, or one of these pages:\n" + topicList(),
+		Use:     "help [COMMAND|TOPIC]",
+		Short:   "Show help for a command or topic",
+		Long:    "Show the full help of a command, or a page of the manual.\n\nTopics:\n" + topicList(),
 		Example: "  mp help train\n  mp help course",
 		RunE: func(c *cobra.Command, args []string) error {
+			var names []string
 			for _, t := range topics() {
 				if len(args) == 1 && args[0] == t.name {
 					return t.print(e, c)
 				}
+				names = append(names, t.name)
 			}
 			about, rest, err := c.Root().Find(args)
 			if err == nil && len(rest) > 0 {
-				err = cli.NoSuchVerb(about, rest)
+				if about.HasParent() {
+					names = nil
+				}
+				err = cli.UnknownCommand(about, rest[0], names...)
 			}
 			if err != nil {
 				return usageError{verb: about.CommandPath(), err: err}
 			}
 			about.InitDefaultHelpFlag()
-			return about.Help()
+			about.InitDefaultVersionFlag()
+			printHelp(e, about, false)
+			return nil
 		},
 		ValidArgsFunction: func(c *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
 			about, _, err := c.Root().Find(args)
@@ -62,103 +71,100 @@ func topicList() string {
 	return b.String()
 }
 
-// usage prints how to call c: its verbs grouped by purpose, its flags wrapped to the terminal and each with its
-// MP_* twin.
-func usage(e *cli.Env, c *cobra.Command) error {
-	out := c.OutOrStderr()
-	var b strings.Builder
-	b.WriteString("Usage:\n")
+// helpWriter formats the help of a command for a terminal.
+type helpWriter struct {
+	strings.Builder
+	width int
+	short bool // for -h: at most 50 lines
+}
+
+// shortExamples is the number of examples that -h shows.
+const shortExamples = 4
+
+// printHelp prints the help of c. The short form has only the first paragraph of the description, the first examples and the common flags.
+func printHelp(e *cli.Env, c *cobra.Command, short bool) {
+	out := c.OutOrStdout()
+	h := helpWriter{width: min(max(e.Width(out), 60), 120), short: short}
+	about, examples := cmp.Or(c.Long, c.Short+"."), strings.Split(strings.TrimRight(c.Example, "\n"), "\n")
+	if short {
+		about, _, _ = strings.Cut(about, "\n\n")
+		about, _, _ = strings.Cut(about, "\n  ")
+		examples = examples[:min(len(examples), shortExamples)]
+	}
+	h.writeText(about)
+	h.WriteString("\nUsage:\n")
+	if common, _ := splitFlags(c); !c.HasAvailableSubCommands() || c.HasParent() && len(common) > 0 { // without flags, it only groups commands
+		fmt.Fprintf(&h, "  %s\n", c.UseLine())
+	}
 	if c.HasAvailableSubCommands() {
-		fmt.Fprintf(&b, "  %s VERB [flags]\n", c.CommandPath())
-	} else {
-		fmt.Fprintf(&b, "  %s\n", c.UseLine())
+		fmt.Fprintf(&h, "  %s COMMAND [flags]\n", c.CommandPath())
 	}
 	if c.HasExample() {
-		fmt.Fprintf(&b, "\nExamples:\n%s\n", strings.TrimRight(c.Example, "\n"))
+		fmt.Fprintf(&h, "\nExamples:\n%s\n", strings.Join(examples, "\n"))
 	}
-	writeVerbs(&b, c)
-	width := min(max(e.Width(out), 60), 120)
-	writeFlags(&b, "Flags:", c.LocalNonPersistentFlags(), width)
-	writeFlags(&b, "Flags of every verb:", c.Root().PersistentFlags(), width)
-	if !c.HasParent() {
-		fmt.Fprintf(&b, "\nPages (mp help TOPIC):\n%s", topicList())
-		b.WriteString("\nShell completion: source <(mp completion bash), or zsh, fish, powershell.")
+	h.writeCommands(c)
+	if c.HasParent() || !short {
+		h.writeFlags(c)
 	}
+	if !c.HasParent() && !short {
+		fmt.Fprintf(&h, "\nTopics (mp help TOPIC):\n%s\nShell completion: source <(mp completion bash), or zsh, fish, powershell.\n", topicList())
+	}
+	var more []string
 	if c.HasAvailableSubCommands() {
-		fmt.Fprintf(&b, "\nMore about a verb: %s VERB --help\n", c.CommandPath())
+		more = append(more, fmt.Sprintf("Run `%s COMMAND -h` for help on a command.", c.CommandPath()))
 	}
-	_, err := out.Write([]byte(b.String()))
-	return err
+	if short {
+		more = append(more, fmt.Sprintf("Run `%s --help` for all flags and details.", c.CommandPath()))
+	}
+	if more != nil {
+		fmt.Fprintf(&h, "\n%s\n", strings.Join(more, "\n"))
+	}
+	io.WriteString(out, h.String())
 }
 
-// writeVerbs lists the commands below c, by group where c has groups.
-func writeVerbs(b *strings.Builder, c *cobra.Command) {
-	list := func(title, group string) {
-		first := true
-		for _, child := range c.Commands() {
-			if child.GroupID != group || !(child.IsAvailableCommand() || child.Name() == "help") {
-				continue
-			}
-			if first {
-				fmt.Fprintf(b, "\n%s\n", title)
-				first = false
-			}
-			fmt.Fprintf(b, "  %-12s %s\n", child.Name(), child.Short)
-		}
+// writeText reflows paragraphs. Indented lines are kept, and wrap at their second column.
+func (h *helpWriter) writeText(text string) {
+	secondColumn := regexp.MustCompile(`^ +\S+ +`)
+	text = regexp.MustCompile(`(?m)^\S.*(\n\S.*)+`).ReplaceAllStringFunc(text, func(lines string) string { return strings.ReplaceAll(lines, "\n", " ") })
+	for line := range strings.SplitSeq(strings.TrimSpace(text), "\n") {
+		head := secondColumn.FindString(line)
+		h.writeWrapped(head, line[len(head):])
 	}
-	for _, g := range c.Groups() {
-		list(g.Title, g.ID)
-	}
-	list("Verbs:", "")
 }
 
-// flagGroup is the annotation that names the heading under which the help lists a flag.
-const flagGroup = "mp_group"
+// writeWrapped writes head, then text with a hanging indent.
+func (h *helpWriter) writeWrapped(head, text string) {
+	h.WriteString(head + strings.ReplaceAll(cli.Folded(text, h.width-len(head)), "\n", "\n"+strings.Repeat(" ", len(head))) + "\n")
+}
 
-// writeFlags lists flags under a title, and those with a flagGroup under that heading, each followed by its twin in the
-// environment.
-func writeFlags(b *strings.Builder, title string, flags *pflag.FlagSet, width int) {
-	sections := map[string]*pflag.FlagSet{}
-	titles := []string{title}
-	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Hidden {
-			return
+// writeRows writes names and descriptions under a title, unless there are none. The names take at least width columns.
+func (h *helpWriter) writeRows(title string, rows [][2]string, width int) {
+	for i, row := range rows {
+		if width = max(width, len(row[0])); i == 0 {
+			fmt.Fprintf(h, "\n%s\n", title)
 		}
-		heading := title
-		if g := f.Annotations[flagGroup]; len(g) == 1 {
-			heading = g[0]
-		}
-		if !slices.Contains(titles, heading) {
-			titles = append(titles, heading)
-		}
-		if sections[heading] == nil {
-			sections[heading] = pflag.NewFlagSet("", pflag.ContinueOnError)
-			sections[heading].SortFlags = flags.SortFlags
-		}
-		shown := *f
-		shown.Usage = flagHelp(f)
-		sections[heading].AddFlag(&shown)
+	}
+	for _, row := range rows {
+		h.writeWrapped(fmt.Sprintf("  %-*s  ", width, row[0]), row[1])
+	}
+}
+
+// writeCommands lists the subcommands of c, by group if it has groups. The root lists them in the order of verbs.
+func (h *helpWriter) writeCommands(c *cobra.Command) {
+	children := slices.Clone(c.Commands())
+	slices.SortStableFunc(children, func(a, b *cobra.Command) int {
+		return strings.Compare(a.Annotations[helpOrder], b.Annotations[helpOrder])
 	})
-	for _, t := range titles {
-		if sections[t] != nil {
-			fmt.Fprintf(b, "\n%s\n%s", t, sections[t].FlagUsagesWrapped(width))
+	for _, g := range append(slices.Clone(c.Groups()), &cobra.Group{Title: "Commands:"}) {
+		var rows [][2]string
+		for _, child := range children {
+			if child.GroupID == g.ID && (child.IsAvailableCommand() || child.Name() == "help") {
+				rows = append(rows, [2]string{child.Name(), child.Short})
+			}
 		}
+		h.writeRows(g.Title, rows, len("coordinator"))
 	}
 }
 
-// withVariable is the help of a flag with its environment variable.
-func withVariable(f *pflag.Flag) string {
-	if !cli.HasVariable(f) {
-		return f.Usage
-	}
-	return f.Usage + " [" + cli.VariableOf(f.Name) + "]"
-}
-
-// flagHelp is twinned with the flag's default where that is 0: pflag shows all others.
-func flagHelp(f *pflag.Flag) string {
-	text := withVariable(f)
-	if f.DefValue == "0" || f.DefValue == "0s" {
-		text += " (default " + f.DefValue + ")"
-	}
-	return text
-}
+// helpOrder is the annotation by which the help sorts commands.
+const helpOrder = "mp_order"

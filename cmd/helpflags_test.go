@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -14,12 +15,12 @@ import (
 )
 
 // Words by which a flag's help says what it does when it is not given, where pflag shows no default.
-const saysDefault = `\b(empty: |default: |needed\b|unless given\b)`
+const saysDefault = `\b(empty: |default: |needed\b|required\b|unless given\b)`
 
 // Units of flags that are numbers.
 const saysUnit = `(?i)\b(images?|epochs?|steps?|updates?|pixels?|shares?|part|workers?|threads?|seconds?|minutes|times?|often|classes|GPU|GiB|MB|bytes|cores?|` +
 	`norm|rate|alpha|weight|pull|radii|deviation|start of|seed|masks|samples|copies|points|pictures|tries|queries|sequences|measurements?|processes|connections|goroutines|` +
-	`coordinators|checkpoints|stories|sums|norms|shards|number|process's own|as many as)\b`
+	`coordinators|checkpoints|stories|sums|norms|shards|number|process's own|fraction|factor|coefficient|probability|levels|gigabytes|noise|multiplier|as many as)\b`
 
 // Every flag of every verb says in the help what it is without being given, in which unit it counts, and its twin.
 func TestEveryFlagHasDefaultUnitAndTwin(t *testing.T) {
@@ -28,13 +29,7 @@ func TestEveryFlagHasDefaultUnitAndTwin(t *testing.T) {
 	flags := 0
 	var visit func(c *cobra.Command)
 	visit = func(c *cobra.Command) {
-		var b strings.Builder
-		c.SetOut(&b)
-		c.SetErr(&b)
-		if err := c.Usage(); err != nil {
-			t.Fatal(err)
-		}
-		help := strings.Join(strings.Fields(b.String()), " ")
+		help := strings.Join(strings.Fields(helpOf(t, c, "--help")), " ")
 		check := func(f *pflag.Flag) {
 			if !cli.HasVariable(f) || f.Hidden {
 				return
@@ -79,6 +74,83 @@ func TestZeroDefaultsAreShown(t *testing.T) {
 		_, stdout, _ := callMain("help", c.args)
 		if help := strings.Join(strings.Fields(stdout), " "); !strings.Contains(help, c.want) || strings.Contains(help, "(default 0) (default") {
 			t.Errorf("mp help %s: want %q once in\n%s", c.args, c.want, help)
+		}
+	}
+}
+
+// helpOf returns what a command prints for -h or --help.
+func helpOf(t *testing.T, c *cobra.Command, flag string) string {
+	t.Helper()
+	code, stdout, stderr := callMain(append(strings.Fields(c.CommandPath())[1:], flag)...)
+	if code != 0 || stderr != "" {
+		t.Fatalf("%s %s: exit code %d, %s", c.CommandPath(), flag, code, stderr)
+	}
+	return stdout
+}
+
+func TestShortHelpFitsAndFullHelpIsComplete(t *testing.T) {
+	root, _ := newRoot(cli.NewEnv(io.Discard, io.Discard, os.LookupEnv))
+	listed := func(help, flag string) int {
+		return len(regexp.MustCompile(`(?m)^  (-., |    )--`+flag+` `).FindAllString(help, -1))
+	}
+	unused := commonFlags()
+	for queue := []*cobra.Command{root}; len(queue) > 0; queue = append(queue[1:], queue[0].Commands()...) {
+		c, path := queue[0], queue[0].CommandPath()
+		short, full := helpOf(t, c, "-h"), helpOf(t, c, "--help")
+		rows := 0 // on a terminal of 80 columns, which wraps longer lines
+		for line := range strings.Lines(short) {
+			rows += max(1, (utf8.RuneCountInString(line)+78)/80)
+		}
+		if rows > 50 || !strings.Contains(short, "`"+path+" --help`") {
+			t.Errorf("%s -h takes %d rows, or does not point to --help:\n%s", path, rows, short)
+		}
+		if _, byName, _ := callMain(append([]string{"help"}, strings.Fields(path)[1:]...)...); byName != full {
+			t.Errorf("help %s differs from --help:\n%s", path, byName)
+		}
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			if n := listed(full, f.Name); n != 1 && !f.Hidden {
+				t.Errorf("%s --help lists --%s %d times", path, f.Name, n)
+			}
+		})
+		name := strings.TrimPrefix(path, "mp ")
+		for flag := range strings.FieldsSeq(unused[name]) {
+			if listed(short, flag) != 1 {
+				t.Errorf("%s -h does not list --%s", path, flag)
+			}
+		}
+		if common, others := splitFlags(c); len(common) > maxShortFlags || len(common) == maxShortFlags && len(others) > 0 && unused[name] == "" {
+			t.Errorf("%s: list at most %d flags in commonFlags", path, maxShortFlags)
+		}
+		delete(unused, name)
+		for _, example := range commandsOf(path, strings.ReplaceAll("\n"+c.Example, "\n", "\n  ")) {
+			if err := example.parse(); err != nil {
+				t.Errorf("example %s: %v", example.where, err)
+			}
+		}
+	}
+	if len(unused) > 0 {
+		t.Errorf("commonFlags lists unknown commands: %v", unused)
+	}
+}
+
+func TestMistypedWordsGetSuggestions(t *testing.T) {
+	for line, want := range map[string]string{
+		"trian photos --epochs 3":          `unknown command "trian" (did you mean "train"?)`,
+		"eval":                             `(did you mean "evaluate"?)`,
+		"synth":                            `(did you mean "data synth"?)`,
+		"token revok":                      `(did you mean "revoke"?)`,
+		"help instal":                      `(did you mean "install"?)`,
+		"train photos --epoch 3":           "unknown flag: --epoch (did you mean --epochs?)",
+		"train photos -epochs=3":           "(did you mean --epochs?)",
+		"train photos --batch_size 3":      "(did you mean --batch-size?)",
+		"train photos --learning-rate 0.1": "(did you mean --lr?)",
+		"predict a.png --verbsoe":          "(did you mean --verbose?)",
+		"train photos --epochs many":       `mp train: --epochs "many": expected an integer;`,
+		"train photos --workers 1.5":       `mp train: --workers "1.5": expected an integer;`,
+		"train photos --stop-after 5":      `--stop-after "5": expected a duration with a unit`,
+	} {
+		if code, _, stderr := callMain(strings.Fields(line)...); code != 64 || !strings.Contains(stderr, want) {
+			t.Errorf("mp %s: exit code %d, %q; want 64 and %q", line, code, stderr, want)
 		}
 	}
 }

@@ -45,11 +45,12 @@ func addJobFlags(c *cobra.Command) (*jobFlags, error) {
 		}
 		help := o.Help
 		if o.Words != nil {
-			help += ": " + strings.Join(o.Words, ", ")
+			first, _, _ := strings.Cut(help, ";")
+			help = first + ": " + strings.Join(o.Words, ", ") + help[len(first):]
 		}
 		f := flags.VarPF(&optionValue{option: o, spec: &j.given}, o.Name, o.Short, help)
 		f.DefValue = o.Value(defaults)
-		f.Annotations = map[string][]string{flagGroup: {strings.ToUpper(o.Group[:1]) + o.Group[1:] + ":"}}
+		f.Annotations = map[string][]string{flagGroup: {o.Group}}
 		if _, isBool := o.Field(&j.given).(*bool); isBool {
 			f.NoOptDefVal = "true"
 		}
@@ -59,9 +60,9 @@ func addJobFlags(c *cobra.Command) (*jobFlags, error) {
 			}
 		}
 	}
-	flags.IntVar(&j.gpu, "gpu", 0, "train on this GPU, counted from 0: short for --device")
-	flags.BoolVar(&j.cpu, "cpu", false, "train on the CPU: short for --device cpu")
-	flags.StringVar(&j.file, "job", "", "YAML file with these options, without the leading dashes, such as a run's job.yaml; empty: none")
+	flags.IntVar(&j.gpu, "gpu", 0, "train on this GPU index; shorthand for --device")
+	flags.BoolVar(&j.cpu, "cpu", false, "train on the CPU; shorthand for --device cpu")
+	flags.StringVar(&j.file, "job", "", "YAML file of options, such as a run's job.yaml; keys are flag names without the leading dashes; default: none")
 	return j, nil
 }
 
@@ -83,10 +84,10 @@ func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
 		return job.Spec{}, err
 	}
 	if s.Freeze != "" && s.Init == "" && s.Resume == "" {
-		return job.Spec{}, fmt.Errorf("%w: --freeze keeps weights as they are, and these would be random: give --init FILE with trained ones", job.ErrConfig)
+		return job.Spec{}, fmt.Errorf("%w: --freeze requires pretrained weights, or it would freeze random ones: add --init FILE", job.ErrConfig)
 	}
 	if j.given.Layers == job.LayersFused && !job.FindModel(s.Model).Fuses() { // a job file may have it from another --model
-		return job.Spec{}, fmt.Errorf("%w: --layers fused is for %s and networks from PyTorch: leave it out for %s", job.ErrConfig, job.ModelSimpleViT, s.Model)
+		return job.Spec{}, fmt.Errorf("%w: --layers fused applies only to %s and exported models: remove it for %s", job.ErrConfig, job.ModelSimpleViT, s.Model)
 	}
 	return s, s.Validate()
 }
@@ -99,7 +100,7 @@ func readClassWeights(s *job.Spec) error {
 	}
 	content, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: --class-weights %s: there is no such file: choose %s, or a file with a line for each class", job.ErrConfig, path, job.WeightsBalanced)
+		return fmt.Errorf("%w: --class-weights %s: no such file: must be %s, or a file with one line per class", job.ErrConfig, path, job.WeightsBalanced)
 	}
 	if err != nil {
 		return fmt.Errorf("read --class-weights: %w", err)
@@ -177,7 +178,7 @@ func (j *jobFlags) flags(data string) job.Layer {
 			s.Device = job.DeviceCPU
 		}
 		if len(devices) > 1 {
-			return fmt.Errorf("%w: %s contradict each other: give one of them", job.ErrConfig, strings.Join(devices, " and "))
+			return fmt.Errorf("%w: %s cannot be used together", job.ErrConfig, strings.Join(devices, " and "))
 		}
 		return nil
 	}
@@ -187,7 +188,7 @@ func (j *jobFlags) flags(data string) job.Layer {
 func readJobFile(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: no job file %s: give --job the path of a YAML file", job.ErrConfig, path)
+		return nil, fmt.Errorf("%w: job file %s not found: --job takes the path of a YAML file", job.ErrConfig, path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read job file: %w", err)
@@ -198,7 +199,7 @@ func readJobFile(path string) ([]byte, error) {
 		return nil, fmt.Errorf("read job file: %w", err)
 	}
 	if len(content) > maxJobFile {
-		return nil, fmt.Errorf("%w: job file %s is larger than %d bytes: it is something else", job.ErrConfig, path, maxJobFile)
+		return nil, fmt.Errorf("%w: job file %s is larger than %d bytes: expected a short YAML file", job.ErrConfig, path, maxJobFile)
 	}
 	return content, nil
 }
@@ -220,7 +221,7 @@ func (v *optionValue) Type() string {
 	case *float64:
 		return "float"
 	case *string:
-		return "word"
+		return "string"
 	}
 	return "int"
 }

@@ -83,17 +83,17 @@ func TestBadJobsAreRefused(t *testing.T) {
 		env  map[string]string
 		want string
 	}{
-		{args: []string{"d", "--gpu", "1", "--cpu"}, want: "--gpu 1 and --cpu contradict each other"},
+		{args: []string{"d", "--gpu", "1", "--cpu"}, want: "--gpu 1 and --cpu cannot be used together"},
 		{args: []string{"d", "--gpu", "-1"}, want: `--device "-1"`},
-		{args: []string{"d", "--batch-size", "many"}, want: "want a whole number"},
-		{args: []string{"d", "--model", "vgg"}, want: "choose simplenet, simplevit, resnet18, scenenet"},
+		{args: []string{"d", "--batch-size", "many"}, want: "expected an integer"},
+		{args: []string{"d", "--model", "vgg"}, want: "must be one of simplenet, simplevit, resnet18, scenenet"},
 		{args: []string{"d"}, env: map[string]string{"MP_EPOCHS": "x"}, want: "MP_EPOCHS"},
-		{args: []string{"d", "--job", "none.yaml"}, want: "no job file none.yaml"},
-		{args: []string{"d", "--class-weights", "none.csv"}, want: "--class-weights none.csv: there is no such file"},
-		{args: []string{"d", "--layers", "fused"}, want: "leave it out for scenenet"},
-		{args: []string{"d", "--freeze", "backbone"}, want: "give --init FILE with trained ones"},
-		{args: []string{"d", "--resume", "a", "--init", "b"}, want: "--resume goes on"},
-		{args: nil, want: "no data"},
+		{args: []string{"d", "--job", "none.yaml"}, want: "job file none.yaml not found"},
+		{args: []string{"d", "--class-weights", "none.csv"}, want: "--class-weights none.csv: no such file"},
+		{args: []string{"d", "--layers", "fused"}, want: "remove it for scenenet"},
+		{args: []string{"d", "--freeze", "backbone"}, want: "add --init FILE"},
+		{args: []string{"d", "--resume", "a", "--init", "b"}, want: "--resume continues"},
+		{args: nil, want: "no dataset given"},
 	} {
 		_, err := parseJob(t, c.env, c.args...)
 		if err == nil || !strings.Contains(err.Error(), c.want) {
@@ -106,14 +106,7 @@ func TestBadJobsAreRefused(t *testing.T) {
 }
 
 func TestHelpShowsEveryOption(t *testing.T) {
-	c := &cobra.Command{Use: "x"}
-	if _, err := addJobFlags(c); err != nil {
-		t.Fatal(err)
-	}
-	var b strings.Builder
-	writeFlags(&b, "Flags:", c.Flags(), 80)
-	text := b.String()
-	t.Log("\n" + text)
+	_, text, _ := callMain("train", "--help")
 	for _, o := range job.Options() {
 		if !o.Hidden && !strings.Contains(text, "--"+o.Name) {
 			t.Errorf("no --%s in the help", o.Name)

@@ -89,13 +89,13 @@ func exportedNetwork(s, said job.Spec) (path string, state *checkpoint.State, gr
 	}
 	switch {
 	case err != nil:
-		err = fmt.Errorf("read the network of %s: %w", path, err)
+		err = fmt.Errorf("read the model in %s: %w", path, err)
 	case graph != nil:
 		if err = graph.Fits(network.Arrays(state.Model)); err != nil {
 			err = fmt.Errorf("--model %s: %w", path, err)
 		}
 	case job.Exported(s.Model):
-		err = fmt.Errorf("%w: --model %s: the file has weights and no network: write it in Python by mp_trainer.export(NETWORK, %q), or give weights as --init", job.ErrConfig, path, filepath.Base(path))
+		err = fmt.Errorf("%w: --model %s: the file has weights but no model graph: export it in Python with mp_trainer.export(MODEL, %q), or load the weights with --init", job.ErrConfig, path, filepath.Base(path))
 	}
 	return path, state, graph, err
 }
@@ -131,7 +131,7 @@ func checkFixedSize(s job.Spec, graph *model.Graph, path string) error {
 	size := strconv.Itoa(graph.Side)
 	for _, o := range [][2]string{{"image-size", s.ImageSize}, {"val-size", s.ValSize}} {
 		if !graph.AnySide && o[1] != size && o[1] != job.Auto && o[1] != "" {
-			return fmt.Errorf("%w: --%s %s: %s was exported for images of %s pixels and takes no others: leave --%[2]s out, or export it with size=%[3]s", job.ErrConfig, o[0], o[1], path, size)
+			return fmt.Errorf("%w: --%s %s: %s was exported for %s px images only: remove --%[2]s, or export it with size=%[3]s", job.ErrConfig, o[0], o[1], path, size)
 		}
 	}
 	return nil

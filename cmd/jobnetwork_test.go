@@ -50,7 +50,7 @@ func TestANetworkOfOneSizeChoosesTheImages(t *testing.T) {
 	if s, err := parseJob(t, nil, "places", "--model", path, "--recipe", "course"); err != nil || s.ImageSize != "128" {
 		t.Errorf("image size %s, %v: want 128", s.ImageSize, err)
 	}
-	if _, err := parseJob(t, nil, "places", "--model", path, "--image-size", "96"); !errors.Is(err, job.ErrConfig) || !strings.Contains(err.Error(), "takes no others") {
+	if _, err := parseJob(t, nil, "places", "--model", path, "--image-size", "96"); !errors.Is(err, job.ErrConfig) || !strings.Contains(err.Error(), "px images only") {
 		t.Errorf("images of 96 pixels: %v, want a refusal", err)
 	}
 }

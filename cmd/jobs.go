@@ -18,7 +18,7 @@ func newJobsCommand(e *cli.Env) *cobra.Command {
 	var f cli.ClusterFlags
 	c := &cobra.Command{
 		Use:     "jobs",
-		Short:   "List, show, pause, resume, drain, cancel, fetch or remove a cluster's jobs",
+		Short:   "List and manage a cluster's jobs",
 		Example: "  mp jobs --coordinator 10.0.0.1:7070\n  mp jobs show 1 --ledger\n  mp jobs fetch 1 --out runs/first",
 		Args:    cli.NoSuchVerb,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -32,10 +32,10 @@ func newJobsCommand(e *cli.Env) *cobra.Command {
 		short string
 		long  string
 	}{
-		{mppb.SteerRequest_PAUSE, "Pause a job; its workers keep its state", "Pause a job after the current step. Its workers keep its state, so `mp jobs resume` continues it at once."},
+		{mppb.SteerRequest_PAUSE, "Pause a job, keeping its state on the workers", "Pause a job after the current step. Its workers keep its state in memory, so `mp jobs resume` continues immediately."},
 		{mppb.SteerRequest_RESUME, "Resume a paused or drained job", ""},
-		{mppb.SteerRequest_DRAIN, "Save a job and free its workers for the next one", "Finish the current step, save, and wait for `mp jobs resume`; the next job in the queue gets the workers."},
-		{mppb.SteerRequest_CANCEL, "Cancel a job for good", "Cancel a job for good. Its checkpoints are kept."},
+		{mppb.SteerRequest_DRAIN, "Checkpoint a job and release its workers", "Finish the current step, save a checkpoint and release the workers to the next job in the queue. Continue with `mp jobs resume`."},
+		{mppb.SteerRequest_CANCEL, "Cancel a job", "Cancel a job permanently. Its checkpoints are kept."},
 	} {
 		c.AddCommand(newSteerCommand(e, v.verb, v.short, v.long))
 	}
@@ -76,12 +76,13 @@ func newShowCommand(e *cli.Env) *cobra.Command {
 	var f cli.ClusterFlags
 	var ledger bool
 	c := &cobra.Command{
-		Use:   "show ID",
-		Short: "Show a job's workers, checkpoints and events; with --ledger the proof that every epoch used every training image once",
-		Args:  cli.ExactArgs("ID"),
+		Use:     "show ID",
+		Short:   "Show a job's workers, checkpoints and events",
+		Example: "  mp jobs show 1 --ledger --coordinator 10.0.0.1:7070",
+		Args:    cli.ExactArgs("ID"),
 	}
 	f.Add(c)
-	c.Flags().BoolVar(&ledger, "ledger", false, "show for each epoch: images, missing, repeated, and the hash of the multiset of their numbers")
+	c.Flags().BoolVar(&ledger, "ledger", false, "verify that each epoch used every training image once; shows the number of used, missing and repeated images, and a hash of their IDs")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		d, err := showJob(c.Context(), f, jobID(args[0]))
 		if err != nil {
@@ -112,7 +113,7 @@ func showJob(ctx context.Context, f cli.ClusterFlags, id string) (server.JobDeta
 func newSteerCommand(e *cli.Env, verb mppb.SteerRequest_Verb, short, long string) *cobra.Command {
 	var f cli.ClusterFlags
 	name := strings.ToLower(verb.String())
-	c := &cobra.Command{Use: name + " ID", Short: short, Long: long, Args: cli.ExactArgs("ID")}
+	c := &cobra.Command{Use: name + " ID", Short: short, Long: long, Example: "  mp jobs " + name + " 1 --coordinator 10.0.0.1:7070", Args: cli.ExactArgs("ID")}
 	f.Add(c)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		var reply *mppb.Job

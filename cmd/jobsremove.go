@@ -37,9 +37,9 @@ func newRemoveCommand(e *cli.Env) *cobra.Command {
 	var o removeOptions
 	c := &cobra.Command{
 		Use:   "remove [ID...]",
-		Short: "Remove jobs that have ended, with their runs on all coordinators",
-		Long: "remove takes jobs that have ended out of the list, and deletes their runs' directories, checkpoints included, on every coordinator.\n" +
-			"Without --yes it only says what would go. Copies in --checkpoints stay, and so does a directory that another job has too.",
+		Short: "Delete finished jobs and their run directories",
+		Long: "Delete finished jobs and their run directories, including checkpoints, on every coordinator. Nothing is deleted without --yes.\n\n" +
+			"Copies in --checkpoints are kept, as are directories that another job shares.",
 		Example: "  mp jobs remove 1 2\n  mp jobs remove --older-than 720h --yes",
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) error {
@@ -47,14 +47,14 @@ func newRemoveCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	o.cluster.Add(c)
-	c.Flags().DurationVar(&o.older, "older-than", 0, "remove all jobs that ended so long ago, such as 720h; 0: only those that are named")
-	c.Flags().BoolVar(&o.yes, "yes", false, "remove them; otherwise only say what would go")
+	c.Flags().DurationVar(&o.older, "older-than", 0, "remove all jobs that ended at least this long ago, such as 720h; 0 removes only the given IDs")
+	c.Flags().BoolVar(&o.yes, "yes", false, "delete without a dry run; otherwise only list what would be removed")
 	return c
 }
 
 func (o removeOptions) run(ctx context.Context, e *cli.Env, ids []string) error {
 	if o.older < 0 || o.older == 0 && len(ids) == 0 {
-		return fmt.Errorf("%w: name the jobs to remove, or give --older-than a time such as 720h", job.ErrConfig)
+		return fmt.Errorf("%w: specify the job IDs to remove, or --older-than with a duration such as 720h", job.ErrConfig)
 	}
 	for i := range ids {
 		ids[i] = jobID(ids[i])
@@ -82,7 +82,7 @@ func (o removeOptions) run(ctx context.Context, e *cli.Env, ids []string) error 
 		note := "would be removed: add --yes"
 		if o.yes {
 			if err := ask(j.remove); err != nil {
-				return fmt.Errorf("%d of %d jobs are removed: %w", i, len(chosen), err)
+				return fmt.Errorf("removed only %d of %d jobs: %w", i, len(chosen), err)
 			}
 			note = "removed"
 		}
@@ -110,9 +110,9 @@ func (o removeOptions) choose(ctx context.Context, c mppb.ClusterClient, ids []s
 	for _, id := range ids {
 		switch i := slices.IndexFunc(all.Jobs, func(j *mppb.Job) bool { return j.Id == id }); {
 		case i < 0:
-			return nil, fmt.Errorf("%w: no job %q: `mp jobs` lists them", job.ErrConfig, id)
+			return nil, fmt.Errorf("%w: job %q not found: list jobs with `mp jobs`", job.ErrConfig, id)
 		case client.Active(all.Jobs[i].State):
-			return nil, fmt.Errorf("%w: %s has not ended: cancel it first with `mp jobs cancel %[2]s`", job.ErrConfig, id)
+			return nil, fmt.Errorf("%w: %s is still active: cancel it first with `mp jobs cancel %[2]s`", job.ErrConfig, id)
 		}
 	}
 	chosen := []removedJob{}
@@ -139,7 +139,7 @@ func (j removedJob) remove(ctx context.Context, c mppb.ClusterClient) error {
 	case codes.NotFound: // the answer to an earlier try was lost
 		return nil
 	case codes.InvalidArgument:
-		return fmt.Errorf("%w: its coordinators cannot remove jobs: upgrade them", client.ErrRefused)
+		return fmt.Errorf("%w: this version of the coordinator cannot remove jobs: upgrade the coordinators", client.ErrRefused)
 	}
 	return err
 }

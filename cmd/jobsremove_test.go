@@ -30,7 +30,7 @@ func TestAJobOnACoordinatorsImagesIsRemoved(t *testing.T) {
 		_, stdout, _ := callMain("jobs", "--json", "--coordinator", address)
 		return strings.Contains(stdout, `"done"`)
 	})
-	says(refused, "name the jobs", "jobs", "remove", "--yes")
+	says(refused, "specify the job IDs", "jobs", "remove", "--yes")
 	says(refused, `no job "job-2"`, "jobs", "remove", "1", "2", "--yes")
 	says(done, "no job ended", "jobs", "remove", "--older-than", "1h", "--yes")
 	says(done, "would be removed", "jobs", "remove", "1")

@@ -11,26 +11,27 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/glob"
+	"mp/internal/shell"
 )
 
 // newManCommand returns `mp man`.
 func newManCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "man DIR",
-		Short:   "Write manual pages, one for each verb",
-		Long:    "man writes a manual page (section 1) for mp and for each verb into DIR, which is created if missing.",
+		Short:   "Generate man pages",
+		Long:    "Write a man page (section 1) for mp and each of its commands to DIR, which is created if missing.",
 		Example: "  mp man man1\n  man -l man1/mp-train.1",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if err := os.MkdirAll(args[0], 0o755); err != nil {
-				return fmt.Errorf("make the folder of manual pages: %w", err)
+				return fmt.Errorf("create the man page directory: %w", err)
 			}
 			root, _ := newRoot(e)
 			root.DisableAutoGenTag = true
 			document(root)
 			header := &doc.GenManHeader{Title: "MP", Section: "1", Source: "mp " + cli.Version(), Manual: "mp"}
 			if err := doc.GenManTree(root, header, args[0]); err != nil {
-				return fmt.Errorf("write manual pages: %w", err)
+				return fmt.Errorf("write man pages: %w", err)
 			}
 			pages, err := glob.In(args[0], "mp*.1")
 			if err != nil {
@@ -39,7 +40,7 @@ func newManCommand(e *cli.Env) *cobra.Command {
 			if e.JSON {
 				return e.PrintJSON(map[string]any{"directory": args[0], "pages": len(pages)})
 			}
-			_, err = fmt.Fprintf(e.Stdout, "%s in %s; read one with: man -l %s\n", cli.Count(len(pages), "page", "pages"), args[0], filepath.Join(args[0], "mp.1"))
+			_, err = fmt.Fprintf(e.Stdout, "%s in %s; read one with: man -l %s\n", cli.Count(len(pages), "page", "pages"), args[0], shell.Path(filepath.Join(args[0], "mp.1")))
 			return err
 		},
 	}
@@ -47,7 +48,11 @@ func newManCommand(e *cli.Env) *cobra.Command {
 
 // document writes the twin of every flag of a tree into its help.
 func document(c *cobra.Command) {
-	c.NonInheritedFlags().VisitAll(func(f *pflag.Flag) { f.Usage = withVariable(f) })
+	c.NonInheritedFlags().VisitAll(func(f *pflag.Flag) {
+		if cli.HasVariable(f) {
+			f.Usage += " [" + cli.VariableOf(f.Name) + "]"
+		}
+	})
 	for _, child := range c.Commands() {
 		document(child)
 	}

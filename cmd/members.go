@@ -12,6 +12,7 @@ import (
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/internal/shell"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -21,9 +22,9 @@ import (
 func newMembersCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:     "members",
-		Short:   "List the coordinators of a cluster, or add and remove some while it runs",
+		Short:   "List, add or remove a cluster's coordinators",
 		Example: "  mp coordinator members --coordinator 10.0.0.1:7070\n  mp coordinator members add d=10.0.0.4:7070\n  mp coordinator members remove c",
-		Args:    cobra.NoArgs,
+		Args:    cli.NoSuchVerb,
 	}
 	membersVerb(e, c, func(ctx context.Context, list mppb.CoordinatorsClient, _ []string) (*mppb.CoordinatorList, error) {
 		return list.List(ctx, &mppb.ListRequest{})
@@ -31,9 +32,9 @@ func newMembersCommand(e *cli.Env) *cobra.Command {
 
 	add := &cobra.Command{
 		Use:   "add ID=HOST:PORT",
-		Short: "Add a coordinator to a cluster while it runs",
-		Long: "Add a coordinator. Start it with an empty --data-dir, and --peers that name it and others of the cluster. It copies the log first, and\n" +
-			"counts for a majority once it has it. Then correct --peers of the others, which matters when they start again.",
+		Short: "Add a coordinator to a running cluster",
+		Long: "Add a coordinator to a running cluster. Start it with an empty --data-dir and with --peers that list it and existing members.\n\n" +
+			"It replicates the raft log first, and becomes a voter once it has caught up. Afterwards, update --peers of the other coordinators for their next restart.",
 		Example: "  mp coordinator members add d=10.0.0.4:7070 --coordinator 10.0.0.1:7070",
 		Args:    cli.ExactArgs("ID=HOST:PORT"),
 	}
@@ -46,10 +47,9 @@ func newMembersCommand(e *cli.Env) *cobra.Command {
 	}, trust.Coordinator)
 
 	remove := &cobra.Command{
-		Use:   "remove ID",
-		Short: "Remove a coordinator from a cluster while it runs",
-		Long: "Remove a coordinator, also one that does not run any more. The others must have a majority without it. Stop it afterwards; it cannot\n" +
-			"come back with its old --data-dir.",
+		Use:     "remove ID",
+		Short:   "Remove a coordinator from a running cluster",
+		Long:    "Remove a coordinator, whether or not it is running. The remaining coordinators must have a quorum. Stop the removed one afterwards; it cannot rejoin with its old --data-dir.",
 		Example: "  mp coordinator members remove c --coordinator 10.0.0.1:7070",
 		Args:    cli.ExactArgs("ID"),
 	}
@@ -71,14 +71,14 @@ func newRecoverCommand(e *cli.Env) *cobra.Command {
 	var dir string
 	c := &cobra.Command{
 		Use:   "recover ID",
-		Short: "Let one coordinator go on alone when a majority is lost for good",
-		Long: "Let a coordinator that is stopped go on alone, with what its --data-dir has, when the disks of a majority are lost. What only the others\n" +
-			"knew is lost: restore a newer backup instead, if there is one. Start the coordinator afterwards, and add others again. Never start what\n" +
-			"is left of the old cluster.",
+		Short: "Recover from a permanent loss of quorum",
+		Long: "Turn a stopped coordinator into a single-node cluster, using its --data-dir, after a majority of the coordinators have lost their disks.\n\n" +
+			"State that only the other coordinators had is lost, so prefer a newer backup if there is one. Afterwards, start the coordinator and add new " +
+			"members. Never start a coordinator of the old cluster again.",
 		Example: "  mp coordinator members recover a --data-dir /var/lib/mp",
 		Args:    cli.ExactArgs("ID"),
 	}
-	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, "the coordinator's folder; the log as it was is kept in it")
+	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, "the coordinator's directory; a copy of the old raft log is kept in it")
 	c.RunE = func(_ *cobra.Command, args []string) error {
 		kept, err := coordinator.Recover(filepath.Join(dir, checkpoint.RaftFolder), args[0])
 		if err != nil {
@@ -87,7 +87,7 @@ func newRecoverCommand(e *cli.Env) *cobra.Command {
 		if e.JSON {
 			return e.PrintJSON(recoveredFrom{dir, kept})
 		}
-		_, err = fmt.Fprintf(e.Stdout, "%s is ready, and its log as it was is in %s\nNext: start coordinator %s as before, then add others: mp coordinator members add ID=HOST:PORT\n", dir, kept, args[0])
+		_, err = fmt.Fprintf(e.Stdout, "recovered %s; the old raft log is in %s\nNext: start coordinator %s as before, then add others: mp coordinator members add ID=HOST:PORT\n", dir, kept, args[0])
 		return err
 	}
 	return c
@@ -107,7 +107,7 @@ func membersVerb(e *cli.Env, c *cobra.Command, ask func(context.Context, mppb.Co
 	var cluster cli.ClusterFlags
 	var dir string
 	cluster.Add(c)
-	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp+", when --token is not given")
+	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp+"; used unless --token is set")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if err := secretFrom(&cluster, dir); err != nil {
 			return err
@@ -137,14 +137,14 @@ func printMembers(e *cli.Env, all []*mppb.Coordinator) error {
 	for _, m := range all {
 		infos = append(infos, memberInfo{m.Id, m.Address, m.Leads, m.Votes, m.Answers})
 		peers = append(peers, m.Id+"="+m.Address)
-		state := "copies the log"
+		state := "catching up"
 		switch {
 		case !m.Answers:
-			state = "does not answer"
+			state = "unreachable"
 		case m.Leads:
-			state = "leads"
+			state = "leader"
 		case m.Votes:
-			state = "follows"
+			state = "follower"
 		}
 		rows = append(rows, []string{m.Id, m.Address, state})
 	}
@@ -155,10 +155,10 @@ func printMembers(e *cli.Env, all []*mppb.Coordinator) error {
 		return err
 	}
 	if len(all) > 1 {
-		fmt.Fprintf(e.Human(), "\n--peers %s\n", strings.Join(peers, ","))
+		fmt.Fprintf(e.Human(), "\n--peers %s\n", shell.Quote(strings.Join(peers, ",")))
 	}
 	if len(all)%2 == 0 {
-		fmt.Fprintf(e.Human(), "%d coordinators survive no more losses than %d: add or remove one\n", len(all), len(all)-1)
+		fmt.Fprintf(e.Human(), "%d coordinators tolerate no more failures than %d: add or remove one\n", len(all), len(all)-1)
 	}
 	return nil
 }

@@ -25,7 +25,7 @@ func TestCoordinatorsAreListedAndRemoved(t *testing.T) {
 	if code != localcluster.ExitDone || strings.Contains(stdout, "coordinator-3") || !strings.Contains(stdout, "--peers coordinator-1=") || !strings.Contains(stdout, "add or remove one") {
 		t.Errorf("remove: code %d, %q, %s", code, stdout, stderr)
 	}
-	for want, args := range map[string][]string{"unknown coordinator": {"remove", "x"}, "want ID=HOST:PORT": {"add", "x"}, "already exists at": {"add", "x=" + all[0].Address}} {
+	for want, args := range map[string][]string{"unknown coordinator": {"remove", "x"}, "expected comma-separated ID=HOST:PORT": {"add", "x"}, "already exists at": {"add", "x=" + all[0].Address}} {
 		if code, _, stderr := ask(args...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%v: code %d, %s; want %d and %q", args, code, stderr, localcluster.ExitBadInput, want)
 		}

@@ -12,8 +12,8 @@ import (
 
 // addMLflowFlags adds where runs are brought to beside their files.
 func addMLflowFlags(f *pflag.FlagSet, t *server.Tracking) {
-	f.StringVar(&t.URL, "mlflow", "", "also bring settings and curves to this MLflow server, such as http://127.0.0.1:5000; training never waits for it; empty: none")
-	f.StringVar(&t.Experiment, "mlflow-experiment", "mp", "experiment of the MLflow server to which the runs belong; made if it is not there")
+	f.StringVar(&t.URL, "mlflow", "", "log parameters and metrics to this MLflow server, such as http://127.0.0.1:5000; logging never blocks training; default: none")
+	f.StringVar(&t.Experiment, "mlflow-experiment", "mp", "MLflow experiment name; created if missing")
 }
 
 // checkTracking refuses what is no address before anything begins.

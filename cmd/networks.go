@@ -11,6 +11,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data/layout"
 	"mp/eval"
+	"mp/internal/plain"
 	"mp/job"
 	"mp/ops"
 )
@@ -24,27 +25,28 @@ type sessionFlags struct {
 
 // add declares the flags that all such commands have.
 func (o *sessionFlags) add(f *pflag.FlagSet) {
-	f.StringVar(&o.Weights, "weights", "", "which weights of a run: best or last; empty: best")
-	f.IntVar(&o.Size, "val-size", 0, "input size in pixels, with the network's crop ratio; 0: the network's own, else that of the images")
-	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, the number of a GPU, or auto")
-	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation; 0: one per core")
+	f.StringVar(&o.Weights, "weights", "", "weights to take from a run: best or last; default: best")
+	f.IntVar(&o.Size, "val-size", 0, "input size in pixels, keeping the model's crop ratio; 0 uses the model's input size, else the dataset's")
+	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, a GPU index, or auto")
+	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation; 0 uses one per core")
 }
 
 // addFiles declares the flags that complete what a file of weights specifies.
 func (o *sessionFlags) addFiles(f *pflag.FlagSet) {
-	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("architecture, for files that do not name theirs: %s, or the file that the network was exported to; empty: the file's", strings.Join(job.ModelNames(), ", ")))
-	f.Float64SliceVar(&o.Mean, "mean", nil, "mean that the network was trained with, of pixel values from 0 to 1: one number, or three for red, green and blue. Of several networks it applies to those whose files specify none; empty: the file's, else ImageNet's")
-	f.Float64SliceVar(&o.Std, "std", nil, "standard deviation that belongs to --mean; empty: the file's, else ImageNet's. Give --mean 0 --std 1 for a network that normalises by itself")
+	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("architecture, if the checkpoint does not record it; one of %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelNames(), ", ")))
+	f.Float64SliceVar(&o.Mean, "mean", nil, "normalization mean that the model was trained with, for pixel values in [0, 1]; one number, or three for RGB; with several models, applies to "+
+		"those whose checkpoints record none; default: from the checkpoint, else ImageNet's")
+	f.Float64SliceVar(&o.Std, "std", nil, "normalization standard deviation; use --mean 0 --std 1 for a model that normalizes its own input; default: from the checkpoint, else ImageNet's")
 }
 
 func (o *sessionFlags) addSplit(f *pflag.FlagSet) {
-	f.StringVar((*string)(&o.Split), "split", "", "images to use: train, val, test, all; empty: val if DATA has it or the run was trained on DATA, else all")
+	f.StringVar((*string)(&o.Split), "split", "", "split to use: train, val, test or all; default: val if DATA has one or the model was trained on DATA, else all")
 }
 
 // host checks the flags and connects an evaluation to this machine and terminal.
 func (o *sessionFlags) host(e *cli.Env) (eval.Host, error) {
 	if o.threads < 0 {
-		return eval.Host{}, eval.Invalid("--threads %d: choose nothing negative", o.threads)
+		return eval.Host{}, eval.Invalid("--threads %d: must not be negative", o.threads)
 	}
 	if o.device != job.DeviceAuto {
 		if _, err := cli.ParseDevice(o.device); err != nil {
@@ -65,10 +67,10 @@ func (o *sessionFlags) host(e *cli.Env) (eval.Host, error) {
 		},
 		Note: func(text string) {
 			if !e.Quiet {
-				fmt.Fprintln(e.Stderr, text)
+				fmt.Fprintln(e.Stderr, plain.Escape(text))
 			}
 		},
-		Warn: func(text string) { fmt.Fprintln(e.Stderr, "warning:", text) },
+		Warn: func(text string) { fmt.Fprintln(e.Stderr, "warning:", plain.Escape(text)) },
 	}, nil
 }
 
@@ -83,14 +85,14 @@ type ensembleFlags struct {
 func (o *ensembleFlags) add(f *pflag.FlagSet) {
 	o.sessionFlags.add(f)
 	o.addFiles(f)
-	f.StringArrayVar(&o.checkpoints, "checkpoint", nil, "run directory, checkpoint, .safetensors or PyTorch file; several are averaged; needed")
-	f.StringVar(&o.Conv, "conv", job.ConvLibrary, "implementation of the convolution: library, own")
-	f.BoolVar(&o.Mirror, "mirror", false, "average the logits over the image and its mirror image")
-	f.StringVar(&o.Scale, "scale", "", "short side before the centre crop in pixels, or none; empty: as in the validation of the network's run, else none")
-	f.StringVar(&o.Interpolation, "interpolation", "", "how images are resized: nearest, bilinear, bicubic, random; empty: as in that validation, else bilinear")
-	f.StringVar(&o.Precision, "precision", "", "number format in the forward pass: fp32, tf32, bf16; empty: as in that validation, else fp32")
+	f.StringArrayVar(&o.checkpoints, "checkpoint", nil, "run directory or checkpoint file (required); .safetensors and PyTorch files work; repeat the flag for an ensemble")
+	f.StringVar(&o.Conv, "conv", job.ConvLibrary, "convolution implementation: library or own")
+	f.BoolVar(&o.Mirror, "mirror", false, "average the logits over the image and its horizontal flip")
+	f.StringVar(&o.Scale, "scale", "", "resize the short side to this many pixels before the center crop, or none; default: as in the run's validation, else none")
+	f.StringVar(&o.Interpolation, "interpolation", "", "interpolation for resizing: nearest, bilinear, bicubic or random; default: as in the run's validation, else bilinear")
+	f.StringVar(&o.Precision, "precision", "", "compute precision: fp32, tf32 or bf16; default: as in the run's validation, else fp32")
 	f.IntVarP(&o.Batch, "batch-size", "b", 100, "images per batch")
-	f.Uint64Var(&o.seed, "seed", 0, "random seed of --interpolation random; default: the run's, with the numbers of the epoch that the network is of")
+	f.Uint64Var(&o.seed, "seed", 0, "random seed for --interpolation random; default: the run's seed and the checkpoint's epoch")
 }
 
 // parse checks the flags before anything is opened.
@@ -98,13 +100,13 @@ func (o *ensembleFlags) parse(e *cli.Env, f *pflag.FlagSet) (eval.Host, error) {
 	o.Seed = given(f, "seed", o.seed)
 	switch {
 	case len(o.checkpoints) == 0:
-		return eval.Host{}, eval.Invalid("no network: give --checkpoint a run directory or a file of weights")
+		return eval.Host{}, eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case !slices.Contains([]string{"", job.ConvLibrary, job.ConvOwn}, o.Conv):
-		return eval.Host{}, eval.Invalid("--conv %q: choose one of %s, %s", o.Conv, job.ConvLibrary, job.ConvOwn)
+		return eval.Host{}, eval.Invalid("--conv %q: must be %s or %s", o.Conv, job.ConvLibrary, job.ConvOwn)
 	case !slices.Contains([]string{"", job.FP32, job.TF32, job.BF16}, o.Precision):
-		return eval.Host{}, eval.Invalid("--precision %q: choose one of %s, %s, %s", o.Precision, job.FP32, job.TF32, job.BF16)
+		return eval.Host{}, eval.Invalid("--precision %q: must be %s, %s or %s", o.Precision, job.FP32, job.TF32, job.BF16)
 	case o.Batch < 1:
-		return eval.Host{}, eval.Invalid("--batch-size %d: choose a batch of at least 1", o.Batch)
+		return eval.Host{}, eval.Invalid("--batch-size %d: must be at least 1", o.Batch)
 	}
 	return o.host(e)
 }

@@ -142,7 +142,7 @@ func TestPredict(t *testing.T) {
 	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitBadInput || err != nil || len(got.Images) != 1 || len(got.Skipped) != 1 || len(got.Images[0].Labels) != 3 {
 		t.Errorf("two, as JSON: code %d, %q, %q", code, stdout, stderr)
 	}
-	if code, _, stderr := callMain("predict", good, "--checkpoint", weights, "--classes", "4"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "the network is for 3") {
+	if code, _, stderr := callMain("predict", good, "--checkpoint", weights, "--classes", "4"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "the model has 3 classes") {
 		t.Errorf("--classes 4: code %d, %q", code, stderr)
 	}
 }
@@ -184,7 +184,7 @@ func TestCheapThingsAreCheckedFirst(t *testing.T) {
 		want string
 	}{
 		{[]string{"evaluate", dir, "--checkpoint", notes}, "not a safetensors file"},
-		{[]string{"evaluate", dir, "--checkpoint", other}, "the images are of 4 classes"},
+		{[]string{"evaluate", dir, "--checkpoint", other}, "the dataset has 4"},
 		{[]string{"evaluate", dir, "--checkpoint", weights, "--device", "gpu"}, "gpu"},
 		{[]string{"train", dir, "--init", notes, "--cpu"}, "not a safetensors file"},
 		{[]string{"train", dir, "--init", notes + "2", "--cpu"}, "no such file"},

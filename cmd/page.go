@@ -153,7 +153,7 @@ func (r pageRenderer) inline(text string) string {
 	text = regexp.MustCompile(markLink).ReplaceAllStringFunc(text, func(mark string) string {
 		m := regexp.MustCompile(markLink).FindStringSubmatch(mark)
 		if strings.HasPrefix(mark, "!") {
-			return "(picture: docs/" + m[2] + ")"
+			return "(image: docs/" + m[2] + ")"
 		}
 		return m[1]
 	})

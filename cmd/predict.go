@@ -12,6 +12,7 @@ import (
 	"mp/data/layout"
 	"mp/eval"
 	"mp/internal/atomicfile"
+	"mp/internal/plain"
 )
 
 // newPredictCommand returns `mp predict`.
@@ -21,27 +22,25 @@ func newPredictCommand(e *cli.Env) *cobra.Command {
 	var names bool
 	var classes int
 	c := &cobra.Command{
-		Use:   "predict IMAGES --checkpoint F",
-		Short: "Write the five most likely classes of every image, in the challenge's format",
-		Long: "Write the five most likely classes of every image, most likely first, one line an image. IMAGES is a picture, or several, a\n" +
-			"folder of pictures, or a pack. For a folder and a pack a line has the classes' numbers, as the challenge wants them:\n" +
-			"test/00000001.jpg 5 60 3 9 10. For pictures, and with --names, it has their names and probabilities, separated by tabs.\n" +
-			"Images of other sizes than the network's are scaled at their short side and cropped in the middle. Those that cannot be read are\n" +
-			"listed at the end, with exit code 64; the others have their lines.",
-		Example: "  mp predict photo.jpg --checkpoint runs/20260102-030405-scenenet\n" +
-			"  mp predict miniplaces/images/test --checkpoint runs/20260102-030405-scenenet --mirror --out predictions.txt\n" +
-			"  mp predict miniplaces/val.pack --checkpoint model_best.pth.tar",
+		Use:   "predict IMAGES --checkpoint FILE",
+		Short: "Print the top-5 classes of each image",
+		Long: "Print the five most likely classes of each image, one line per image. IMAGES is one or more image files, a folder of images, or a pack.\n\n" +
+			"For image files, and with --names, a line has tab-separated class names and probabilities. For a folder or pack it has class indices, in the " +
+			"MiniPlaces challenge format: test/00000001.jpg 5 60 3 9 10.\n\n" +
+			"Images are resized and center-cropped to the model's input size. Unreadable images are listed at the end and make the exit code 64; all others are still classified.",
+		Example: "  mp predict photo.jpg --checkpoint runs/*-first\n  mp predict photos --checkpoint RUN --names --out predictions.txt\n" +
+			"  mp predict miniplaces/val.pack --checkpoint model_best.pth.tar --mirror",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return fmt.Errorf("want IMAGES: a picture, or several, a folder of pictures, or a pack")
+				return fmt.Errorf("expected IMAGES: one or more image files, a folder of images, or a pack")
 			}
 			return nil
 		},
 	}
 	o.add(c.Flags())
-	c.Flags().StringVar(&out, "out", "", "file to write to; default: standard output")
-	c.Flags().BoolVar(&names, "names", false, "write names and probabilities of classes instead of their numbers; always so for single pictures")
-	c.Flags().IntVar(&classes, "classes", 0, "number of classes that the networks must have; 0: as many as they have")
+	c.Flags().StringVar(&out, "out", "", "output file; default: standard output")
+	c.Flags().BoolVar(&names, "names", false, "print class names and probabilities instead of indices; always on for image files")
+	c.Flags().IntVar(&classes, "classes", 0, "fail unless the model has this number of classes; 0 accepts any")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.Data = args
 		host, err := o.parse(e, c.Flags())
@@ -73,7 +72,7 @@ func newPredictCommand(e *cli.Env) *cobra.Command {
 func predictionLines(predictions []eval.Prediction, names bool) []byte {
 	var b bytes.Buffer
 	for _, p := range predictions {
-		b.WriteString(p.Image)
+		b.WriteString(plain.Escape(p.Image))
 		for i, label := range p.Labels {
 			switch {
 			case !names:
@@ -81,7 +80,7 @@ func predictionLines(predictions []eval.Prediction, names bool) []byte {
 			case p.Classes == nil:
 				fmt.Fprintf(&b, "\tclass %d %.1f %%", label, 100*p.Probabilities[i])
 			default:
-				fmt.Fprintf(&b, "\t%s %.1f %%", p.Classes[i], 100*p.Probabilities[i])
+				fmt.Fprintf(&b, "\t%s %.1f %%", plain.Escape(p.Classes[i]), 100*p.Probabilities[i])
 			}
 		}
 		b.WriteByte('\n')

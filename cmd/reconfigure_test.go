@@ -127,7 +127,7 @@ func TestSubmitResumesWithTheRunsOptions(t *testing.T) {
 	address, _ := startSecure(t, "--data-dir", "new", "--runs", "new-runs")
 	var client tokenMade
 	resultOf(t, &client, "token", "--role", "client", "--data-dir", "new")
-	code, stdout, stderr := callMain("submit", "--resume", only(t, "runs/*-adversarial"), "--adversarial", "pgd", "--epochs", "3", "--coordinator", address, "--token", client.Token)
+	code, stdout, stderr := callMain("submit", "--verbose", "--resume", only(t, "runs/*-adversarial"), "--adversarial", "pgd", "--epochs", "3", "--coordinator", address, "--token", client.Token)
 	for _, want := range []string{`batch-size +8\b`, `adv-steps +7\b`, `adv-step-size +2/255`, `adv-watch-images +6\b`} {
 		if code != localcluster.ExitDone || !regexp.MustCompile(want).MatchString(stdout) {
 			t.Errorf("got %d, want %s in:\n%s%s", code, want, stdout, stderr)

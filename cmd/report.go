@@ -45,24 +45,24 @@ func newReportCommand(e *cli.Env) *cobra.Command {
 	var o reportOptions
 	c := &cobra.Command{
 		Use:   "report RUN...",
-		Short: "Write a report on one run or several, as HTML and PDF",
-		Long: "Write a report on runs: what was run and why, curves, tables, misclassified images, attribution maps, attacks, comparisons, and\n" +
-			"how to repeat it. The best checkpoint of each run is first evaluated on the validation images; the results are kept in RUN/report\n" +
-			"and reused until the weights change. Results of other verbs in RUN/report are included: `mp attack DATA --checkpoint RUN --out\n" +
-			"RUN/report/attack`, `mp explain ... --scores --out RUN/report/explain`, `mp bench conv --json > RUN/report/bench-conv.json`.\n" +
-			"The report lists missing parts, with the commands that create them.",
-		Example: "  mp report runs/20260102-030405-scenenet\n  mp report runs/20260102-030405-simplenet runs/20260102-040506-simplenet-own --out comparison\n" +
-			"  mp report runs/* --no-compute --bundle hand-in.zip",
-		Args: cobra.ArbitraryArgs,
-		RunE: func(c *cobra.Command, args []string) error { return writeReport(c.Context(), e, args, o) },
+		Short: "Write an HTML and PDF report on one or more runs",
+		Long: "Write a report on one or more runs: configuration, curves, tables, misclassified images, attribution maps, attacks, comparisons and the commands to reproduce them.\n" +
+			"\n" +
+			"Each run's best checkpoint is first evaluated on the validation images. The results are cached in RUN/report until the weights change. The " +
+			"report lists missing sections with the commands that create them, and includes results that other commands have written to RUN/report:\n" +
+			"  mp attack DATA --checkpoint RUN --out RUN/report/attack\n  mp explain DATA --checkpoint RUN --scores --out RUN/report/explain\n" +
+			"  mp bench conv --json > RUN/report/bench-conv.json",
+		Example: "  mp report runs/*-first\n  mp report runs/*-first runs/*-second --out comparison\n  mp report runs/* --no-compute --bundle submission.zip",
+		Args:    cobra.ArbitraryArgs,
+		RunE:    func(c *cobra.Command, args []string) error { return writeReport(c.Context(), e, args, o) },
 	}
 	f := c.Flags()
-	f.StringVar(&o.out, "out", "", "folder for report.html and report.pdf, created if missing; default: RUN/report, for several runs report-<time>")
-	f.StringVar(&o.bundle, "bundle", "", "also write this .zip to hand in: writeup/, results/ and, with --code, code/, without data, logs and models; default: none")
-	f.StringVar(&o.code, "code", "", "folder of source for --bundle, such as that of your own network; empty: this one, if it is that of a Go program")
-	f.StringVar(&o.data, "data", "", "folder of images; default: the one that each run's job names")
-	f.BoolVar(&o.noCompute, "no-compute", false, "evaluate no network: use only results that are already there")
-	f.IntVar(&o.images, "images", 0, "number of validation images to evaluate: the first, or some of each class where these lie one after another; 0: all")
+	f.StringVar(&o.out, "out", "", "output directory for report.html and report.pdf; created if missing; default: RUN/report, or report-<time> for several runs")
+	f.StringVar(&o.bundle, "bundle", "", "also write a .zip for submission; contains writeup/, results/ and, with --code, code/, but no data, logs or models; default: none")
+	f.StringVar(&o.code, "code", "", "source directory to include in --bundle; default: the current directory, if it has a go.mod")
+	f.StringVar(&o.data, "data", "", "dataset to evaluate on; default: each run's own")
+	f.BoolVar(&o.noCompute, "no-compute", false, "skip evaluation and use only cached results")
+	f.IntVar(&o.images, "images", 0, "number of validation images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")
 	f.IntVarP(&o.batch, "batch-size", "b", 100, "images per batch")
 	o.add(f)
 	o.addSplit(f)
@@ -73,17 +73,17 @@ func newReportCommand(e *cli.Env) *cobra.Command {
 func (o reportOptions) check(runs []string) error {
 	switch {
 	case len(runs) == 0:
-		return eval.Invalid("no run: give one run directory or more, such as runs/20260102-030405-scenenet")
+		return eval.Invalid("no run given: pass one or more run directories; `mp runs` lists them")
 	case o.images < 0 || o.batch < 1 || o.threads < 0:
-		return eval.Invalid("--images %d, --batch-size %d, --threads %d: choose a batch of at least 1 and nothing negative", o.images, o.batch, o.threads)
+		return eval.Invalid("--images %d, --batch-size %d, --threads %d: the batch size must be at least 1, and no value may be negative", o.images, o.batch, o.threads)
 	case o.bundle != "" && !strings.HasSuffix(o.bundle, ".zip"):
 		return eval.Invalid("--bundle %s: the name must end in .zip", o.bundle)
 	case o.bundle != "" && o.code != "" && !report.HasSource(os.DirFS(o.code)):
-		return eval.Invalid("--code %s holds no source: name the folder of your program or network, or leave it out", o.code)
+		return eval.Invalid("--code %s contains no source files: pass the directory of your program or model, or remove --code", o.code)
 	case !slices.Contains([]string{"", checkpoint.WeightsBest, checkpoint.WeightsLast}, o.Weights):
-		return eval.Invalid("--weights %q: choose %s or %s", o.Weights, checkpoint.WeightsBest, checkpoint.WeightsLast)
+		return eval.Invalid("--weights %q: must be %s or %s", o.Weights, checkpoint.WeightsBest, checkpoint.WeightsLast)
 	case o.noCompute && (o.Weights != "" || o.Size != 0 || o.Split != ""):
-		return eval.Invalid("--no-compute uses stored results: leave --weights, --val-size and --split out")
+		return eval.Invalid("--no-compute uses cached results: remove --weights, --val-size and --split")
 	}
 	return cmp.Or(o.Validate(), eval.CheckOut(o.out))
 }
@@ -139,7 +139,7 @@ func writeReport(ctx context.Context, e *cli.Env, runs []string, o reportOptions
 		out = "report-" + r.Made.Format("20060102-150405")
 	}
 	if err := os.MkdirAll(out, 0o755); err != nil {
-		return fmt.Errorf("make the report's folder: %w", err)
+		return fmt.Errorf("create the report directory: %w", err)
 	}
 	result.HTML, result.PDF, result.Bundle = filepath.Join(out, "report.html"), filepath.Join(out, "report.pdf"), o.bundle
 	if err := errors.Join(writeForm(result.HTML, document.HTML), writeForm(result.PDF, document.PDF)); err != nil {
@@ -168,7 +168,7 @@ func writeTables(run *report.Run, out string, several bool) ([]string, error) {
 	if several {
 		out = filepath.Join(out, filepath.Base(run.Directory))
 		if err := os.MkdirAll(out, 0o755); err != nil {
-			return nil, fmt.Errorf("make a folder for tables: %w", err)
+			return nil, fmt.Errorf("create the directory for tables: %w", err)
 		}
 	}
 	tables := run.Tables()
@@ -178,7 +178,7 @@ func writeTables(run *report.Run, out string, several bool) ([]string, error) {
 	case err == nil:
 		tables[report.PredictionsFile] = text
 	case !errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("read the network's answers: %w", err)
+		return nil, fmt.Errorf("read the model's predictions: %w", err)
 	}
 	var paths []string
 	for _, name := range slices.Sorted(maps.Keys(tables)) {
@@ -229,7 +229,7 @@ func (o reportOptions) describe(ctx context.Context, e *cli.Env, in *report.Inpu
 		spec, err = job.Resolve(job.RunFile(path, content))
 	}
 	if err != nil {
-		in.Remarks = append(in.Remarks, fmt.Sprintf("The network was not evaluated: %v.", err))
+		in.Remarks = append(in.Remarks, fmt.Sprintf("The model was not evaluated: %v.", err))
 		return nil
 	}
 	in.Design, in.Command = model.Design(spec.Model), trainCommand(spec)
@@ -243,20 +243,20 @@ func (o reportOptions) describe(ctx context.Context, e *cli.Env, in *report.Inpu
 	o.Data = []string{cmp.Or(o.data, spec.Data)}
 	err = analysis.Update(ctx, host, analysis.Config{Options: o.Options, Run: in.Directory, Images: o.images, Batch: o.batch})
 	if err != nil && !errors.Is(err, checkpoint.ErrFormat) && (errors.Is(err, data.ErrData) || !cli.Exists(o.Data[0])) {
-		err = fmt.Errorf("%w; --data names another folder of images", err)
+		err = fmt.Errorf("%w; use --data to specify the dataset", err)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	if err != nil {
-		in.Remarks = append(in.Remarks, fmt.Sprintf("The network was not evaluated: %v.", err))
+		in.Remarks = append(in.Remarks, fmt.Sprintf("The model was not evaluated: %v.", err))
 	}
 	return nil
 }
 
 // trainCommand is the command line that trains a job again: what its recipe does not say.
 func trainCommand(s job.Spec) string {
-	words := []string{"mp", "train", shell.Quote(s.Data)}
+	words := []string{"mp", "train", shell.Path(s.Data)}
 	plain, err1 := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})
 	chosen, err2 := job.Default(s) // its choices, with what follows from them
 	plain, chosen = plain.SizedLike(s), chosen.SizedLike(s)
@@ -302,7 +302,7 @@ func printReport(e *cli.Env, result reported) error {
 		fmt.Fprintln(e.Stderr, "note: "+r)
 	}
 	if n := len(result.Missing); n > 0 {
-		fmt.Fprintf(e.Human(), "%d parts are missing; the report's last chapter says how to make them\n", n)
+		fmt.Fprintf(e.Human(), "%d sections are missing; the report's last chapter lists the commands that create them\n", n)
 	}
 	for _, path := range []string{result.HTML, result.PDF, result.Bundle} {
 		if path != "" {

@@ -147,7 +147,7 @@ func TestReportComesAllTheSame(t *testing.T) {
 		t.Error(err)
 	}
 	got, _ = callReport(t, localcluster.ExitDone, run, "--data", filepath.Join(images, "none"))
-	if len(got.Remarks) != 2 || !strings.Contains(got.Remarks[0], "The network was not evaluated") || !strings.Contains(got.Remarks[0], "--data names another folder") {
+	if len(got.Remarks) != 2 || !strings.Contains(got.Remarks[0], "The model was not evaluated") || !strings.Contains(got.Remarks[0], "use --data to specify") {
 		t.Errorf("without images: got %+v", got)
 	}
 	if err := os.RemoveAll(filepath.Join(run, "checkpoints")); err != nil {
@@ -167,9 +167,9 @@ func TestReportRefuses(t *testing.T) {
 	}{
 		{nil, "give one run directory or more"},
 		{[]string{dir}, "is not a run directory"},
-		{[]string{dir, "--images", "-1"}, "nothing negative"},
+		{[]string{dir, "--images", "-1"}, "no value may be negative"},
 		{[]string{dir, "--bundle", "x.tar"}, "must end in .zip"},
-		{[]string{dir, "--bundle", "x.zip", "--code", dir}, "holds no source"},
+		{[]string{dir, "--bundle", "x.zip", "--code", dir}, "contains no source"},
 		{[]string{dir, "--out", "report.go"}, "is a file"},
 	} {
 		code, stdout, stderr := callMain(append([]string{"report"}, c.args...)...)

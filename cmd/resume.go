@@ -45,7 +45,7 @@ func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 	file := job.RunFile(path, content)
 	if len(bytes.Trim(content, "\x00\n")) == 0 { // the power failed
 		if file, err = jobOfCheckpoint(dir); err != nil {
-			return earlier{}, nil, fmt.Errorf("%w: %s is empty, and no checkpoint says what the job was (%w): copy the job.yaml of another run of the same job", job.ErrConfig, path, err)
+			return earlier{}, nil, fmt.Errorf("%w: %s is empty, and the job cannot be recovered from a checkpoint (%w): copy job.yaml from another run of the same job", job.ErrConfig, path, err)
 		}
 	}
 	var e earlier
@@ -66,7 +66,7 @@ func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
 			err = known(&last)
 		}
 		if err != nil {
-			return earlier{}, nil, fmt.Errorf("%w: the run's network %s is in its checkpoints, and none can be read: %w", job.ErrConfig, e.spec.Model, err)
+			return earlier{}, nil, fmt.Errorf("%w: the graph of model %s is stored only in the run's checkpoints, and none can be read: %w", job.ErrConfig, e.spec.Model, err)
 		}
 		e.spec.Graph, e.from.Graph = last.Graph, last.Graph
 	}
@@ -150,7 +150,7 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 	}
 	entries, err := os.ReadDir(runs)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("look for a run to resume: %w", err)
+		return "", fmt.Errorf("find a run to resume: %w", err)
 	}
 	newest, at := "", time.Time{}
 	for _, e := range entries {
@@ -244,7 +244,7 @@ func (r *run) reconfigure(train *pack.Pack) (string, error) {
 	if !r.before.SameBatches(now) {
 		last.Step = last.Epoch * sampler.Steps()
 	}
-	return fmt.Sprintf("%s\nthe learning rate continues at %.3g, after %.3g in the last update", text, after.Rate(last.Step*now.Replays()), last.LR), nil
+	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.Rate(last.Step*now.Replays()), last.LR), nil
 }
 
 // samplerOf draws a job's batches.

@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -53,8 +55,8 @@ type verb struct {
 // Purposes by which the help groups the verbs, in the order shown.
 const (
 	groupRun     = "run"
-	groupCluster = "cluster"
 	groupFiles   = "files"
+	groupCluster = "cluster"
 	groupMeasure = "measure"
 	groupHelp    = "help"
 )
@@ -67,6 +69,9 @@ func verbs() []verb {
 		{groupRun, newPredictCommand},
 		{groupRun, newAttackCommand},
 		{groupRun, newExplainCommand},
+		{groupFiles, newDataCommand},
+		{groupFiles, newRunsCommand},
+		{groupFiles, newCheckpointCommand},
 		{groupCluster, newCoordinatorCommand},
 		{groupCluster, newWorkerCommand},
 		{groupCluster, newSubmitCommand},
@@ -74,9 +79,6 @@ func verbs() []verb {
 		{groupCluster, newWatchCommand},
 		{groupCluster, newDeployCommand},
 		{groupCluster, newTokenCommand},
-		{groupFiles, newDataCommand},
-		{groupFiles, newRunsCommand},
-		{groupFiles, newCheckpointCommand},
 		{groupMeasure, newReportCommand},
 		{groupMeasure, verify.NewCommand},
 		{groupMeasure, bench.NewCommand},
@@ -94,8 +96,9 @@ func newRoot(e *cli.Env) (root *cobra.Command, started *bool) {
 	root = &cobra.Command{
 		Use:   "mp",
 		Short: "Train, evaluate and attack image classifiers",
-		Long: "mp trains, evaluates and attacks image classifiers.\n" +
-			"Every flag may also be given by an environment variable: MP_BATCH_SIZE=64 is --batch-size 64.",
+		Long: "mp trains, evaluates and attacks image classifiers.\n\n" +
+			"Every flag can also be set by an environment variable: MP_BATCH_SIZE=64 is the same as --batch-size 64.",
+		Example:           "  mp train photos --name first\n  mp predict photo.jpg --checkpoint runs/*-first\n  mp help quickstart",
 		Version:           cli.Version(),
 		SilenceErrors:     true,
 		SilenceUsage:      true,
@@ -106,24 +109,27 @@ func newRoot(e *cli.Env) (root *cobra.Command, started *bool) {
 	root.SetVersionTemplate("{{.Name}} {{.Version}}\n")
 	root.SetOut(e.Stdout)
 	root.SetErr(e.Stderr)
-	root.SetUsageFunc(func(c *cobra.Command) error { return usage(e, c) })
+	root.SetHelpFunc(func(c *cobra.Command, args []string) { // pflag does not record which spelling set a flag
+		printHelp(e, c, !slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "--help") }))
+	})
+	root.SetFlagErrorFunc(flagError)
 	flags := root.PersistentFlags()
-	flags.BoolVar(&e.JSON, "json", false, "print the result as one JSON object on standard output, everything else on standard error")
-	flags.BoolVarP(&e.Quiet, "quiet", "q", false, "print results and errors only")
+	flags.BoolVar(&e.JSON, "json", false, "print the result as JSON on stdout; all other output goes to stderr")
+	flags.BoolVarP(&e.Quiet, "quiet", "q", false, "print only results and errors")
 	flags.BoolVarP(&e.Verbose, "verbose", "v", false, "print more detail")
 
 	for _, g := range []cobra.Group{
 		{ID: groupRun, Title: "Train and use a model:"},
-		{ID: groupCluster, Title: "Several machines:"},
 		{ID: groupFiles, Title: "Data and checkpoints:"},
+		{ID: groupCluster, Title: "Clusters:"},
 		{ID: groupMeasure, Title: "Measure and check:"},
 		{ID: groupHelp, Title: "Help:"},
 	} {
 		root.AddGroup(&g)
 	}
-	for _, v := range verbs() {
+	for i, v := range verbs() {
 		c := v.make(e)
-		c.GroupID = v.group
+		c.GroupID, c.Annotations = v.group, map[string]string{helpOrder: fmt.Sprintf("%02d", i)}
 		root.AddCommand(c)
 	}
 	root.SetHelpCommand(newHelpCommand(e))

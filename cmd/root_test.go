@@ -41,17 +41,17 @@ func TestCommandLineErrorsAreOneLineAnd64(t *testing.T) {
 		env  map[string]string
 		want string
 	}{
-		{args: []string{"versoin"}, want: "mp: no verb \"versoin\": did you mean \"version\"?; see `mp --help`\n"},
-		{args: []string{"xyz"}, want: "mp: no verb \"xyz\"; see `mp --help`\n"},
+		{args: []string{"versoin"}, want: "mp: unknown command \"versoin\" (did you mean \"version\"?); see `mp --help`\n"},
+		{args: []string{"xyz"}, want: "mp: unknown command \"xyz\"; see `mp --help`\n"},
 		{args: []string{"version", "--frob"}, want: "mp version: unknown flag: --frob; see `mp version --help`\n"},
 		{args: []string{"version", "3"}, want: "mp version: "},
-		{args: []string{"version", "-q", "-v"}, want: "mp version: --quiet and --verbose contradict each other"},
+		{args: []string{"version", "-q", "-v"}, want: "mp version: --quiet and --verbose cannot be used together"},
 		{args: []string{"version"}, env: map[string]string{"MP_JSON": "perhaps"}, want: "mp version: environment variable MP_JSON=\"perhaps\""},
-		{args: []string{"help", "versoin"}, want: "mp help: no verb \"versoin\": did you mean \"version\"?; see `mp --help`\n"},
-		{args: []string{"help", "checkpoint", "x"}, want: "mp help: no verb \"x\"; see `mp checkpoint --help`\n"},
-		{args: []string{"completion", "csh"}, want: "mp completion: no shell \"csh\""},
-		{args: []string{"checkpoint", "shwo"}, want: "mp checkpoint: no verb \"shwo\": did you mean \"show\"?"},
-		{args: []string{"checkpoint", "show"}, want: "mp checkpoint show: want F, got 0 arguments"},
+		{args: []string{"help", "versoin"}, want: "mp help: unknown command \"versoin\" (did you mean \"version\"?); see `mp --help`\n"},
+		{args: []string{"help", "checkpoint", "x"}, want: "mp help: unknown command \"x\"; see `mp checkpoint --help`\n"},
+		{args: []string{"completion", "csh"}, want: "mp completion: unsupported shell \"csh\""},
+		{args: []string{"checkpoint", "shwo"}, want: "mp checkpoint: unknown command \"shwo\" (did you mean \"show\"?"},
+		{args: []string{"checkpoint", "show"}, want: "mp checkpoint show: missing argument FILE"},
 		{args: []string{"checkpoint", "show", filepath.Join(t.TempDir(), "none")}, want: "mp checkpoint show: "},
 	} {
 		t.Run(strings.Join(c.args, " "), func(t *testing.T) {
@@ -83,18 +83,18 @@ func TestVersionAndEnvironmentTwin(t *testing.T) {
 }
 
 func TestHelpIsGroupedAndNamesTwins(t *testing.T) {
-	for _, args := range [][]string{nil, {"help"}, {"--help"}} {
+	for _, args := range [][]string{{"help"}, {"--help"}} {
 		code, stdout, stderr := callMain(args...)
 		if code != 0 || stderr != "" {
 			t.Errorf("%v: got code %d, stderr %q", args, code, stderr)
 		}
-		for _, want := range []string{"Data and checkpoints:\n  checkpoint", "Measure and check:\n", "Help:\n", "[MP_JSON]", "source <(mp completion bash)"} {
+		for _, want := range []string{"Data and checkpoints:\n  data", "Measure and check:\n", "Help:\n", "[MP_JSON]", "source <(mp completion bash)"} {
 			if !strings.Contains(stdout, want) {
 				t.Errorf("%v: no %q in\n%s", args, want, stdout)
 			}
 		}
 	}
-	if _, stdout, _ := callMain("help", "checkpoint", "show"); !strings.Contains(stdout, "mp checkpoint show F") {
+	if _, stdout, _ := callMain("help", "checkpoint", "show"); !strings.Contains(stdout, "mp checkpoint show FILE") {
 		t.Errorf("help of a verb below a verb: got\n%s", stdout)
 	}
 }

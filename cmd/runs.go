@@ -15,6 +15,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/internal/plain"
 	"mp/internal/table"
 	"mp/job"
 	"mp/localcluster"
@@ -44,10 +45,9 @@ func newRunsCommand(e *cli.Env) *cobra.Command {
 	var older time.Duration
 	var yes bool
 	c := &cobra.Command{
-		Use:   "runs",
-		Short: "List the runs of a folder with their size, or remove some",
-		Long: "runs lists the runs below --runs. --remove names those that shall go, --older-than all that were not written to for so long. Without --yes\n" +
-			"it only says what would go. A run that trains stays.",
+		Use:     "runs",
+		Short:   "List or remove runs",
+		Long:    "List the runs in --runs with their accuracy and size, or remove them with --remove or --older-than. Nothing is deleted without --yes, and active runs are never deleted.",
 		Example: "  mp runs\n  mp runs --older-than 720h\n  mp runs --remove 20260102-030405-first --yes",
 		Args:    cobra.NoArgs,
 		RunE: func(_ *cobra.Command, _ []string) error {
@@ -56,28 +56,28 @@ func newRunsCommand(e *cli.Env) *cobra.Command {
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&runs, "runs", "runs", "folder for the directories of runs")
-	f.StringSliceVar(&remove, "remove", nil, "names of runs to remove, separated by commas; empty: none")
-	f.DurationVar(&older, "older-than", 0, "remove runs that were not written to for so long, such as 720h; 0: none")
-	f.BoolVar(&yes, "yes", false, "remove them; otherwise --remove and --older-than only say what would go")
+	f.StringVar(&runs, "runs", "runs", "parent directory of run directories")
+	f.StringSliceVar(&remove, "remove", nil, "comma-separated runs to remove; default: none")
+	f.DurationVar(&older, "older-than", 0, "remove runs not modified for this long, such as 720h; 0 removes none")
+	f.BoolVar(&yes, "yes", false, "delete without a dry run; otherwise only list what would be removed")
 	return c
 }
 
 func showRuns(e *cli.Env, dir string, remove []string, older time.Duration, yes bool) error {
-	all, err := listRuns(dir)
+	all, err := listRuns(e, dir)
 	if err != nil {
 		return err
 	}
 	for _, name := range remove {
 		if !slices.ContainsFunc(all, func(r runEntry) bool { return r.Name == strings.TrimSuffix(filepath.Base(name), "/") }) {
-			return fmt.Errorf("%w: there is no run %s in %s", job.ErrConfig, name, dir)
+			return fmt.Errorf("%w: run %s not found in %s", job.ErrConfig, name, dir)
 		}
 	}
 	result := runsResult{Dir: dir, Runs: []runEntry{}, Removed: []runEntry{}}
 	for _, r := range all {
 		named := slices.ContainsFunc(remove, func(name string) bool { return filepath.Base(name) == r.Name })
 		if named && r.InUse {
-			return fmt.Errorf("%w: run %s trains, or did a moment ago: stop it first", job.ErrConfig, r.Name)
+			return fmt.Errorf("%w: run %s is still active; stop it first", job.ErrConfig, r.Name)
 		}
 		if named || older > 0 && !r.InUse && time.Since(r.Changed) > older {
 			result.Removed = append(result.Removed, r)
@@ -99,7 +99,7 @@ func showRuns(e *cli.Env, dir string, remove []string, older time.Duration, yes 
 		fmt.Fprintf(e.Human(), "no runs in %s\n", dir)
 		return nil
 	}
-	rows := [][]string{{"run", "model", "epochs", "best top-1", "size", "last written", ""}}
+	rows := [][]string{{"run", "model", "epochs", "best top-1", "size", "last modified", ""}}
 	for _, r := range result.Runs {
 		rows = append(rows, r.row(map[bool]string{true: "in use"}[r.InUse]))
 	}
@@ -119,7 +119,7 @@ func (r runEntry) row(note string) []string {
 }
 
 // listRuns finds the runs of a folder, the newest first.
-func listRuns(dir string) ([]runEntry, error) {
+func listRuns(e *cli.Env, dir string) ([]runEntry, error) {
 	folders, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -131,7 +131,10 @@ func listRuns(dir string) ([]runEntry, error) {
 	for _, f := range folders {
 		path := filepath.Join(dir, f.Name())
 		if !cli.Exists(filepath.Join(path, checkpoint.JobFile)) {
-			continue // something else
+			if !e.Quiet {
+				fmt.Fprintf(e.Stderr, "skipped %s: not a run directory (no %s)\n", plain.Escape(path), checkpoint.JobFile)
+			}
+			continue
 		}
 		r := runEntry{Name: f.Name()}
 		if m, err := checkpoint.Newest(path); err == nil {
@@ -154,7 +157,7 @@ func listRuns(dir string) ([]runEntry, error) {
 			return nil
 		})
 		if err != nil {
-			return nil, fmt.Errorf("look into run %s: %w", f.Name(), err)
+			return nil, fmt.Errorf("read run %s: %w", f.Name(), err)
 		}
 		r.InUse = localcluster.InUse(path)
 		all = append(all, r)

@@ -15,6 +15,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/shell"
 	"mp/job"
 	"mp/protocol/mppb"
 )
@@ -35,10 +36,10 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "submit [DATA]",
 		Short: "Submit a training job to a cluster",
-		Long: "Submit a training job to a cluster; jobs run one after another. With DATA, the job trains only on workers that have the same\n" +
-			"images; without it, on the images that the cluster's workers have. What --init and --resume name is uploaded, and the\n" +
-			"job begins when it is there; the same command goes on with an upload that broke off.",
-		Example: "  mp submit miniplaces --model scenenet --coordinator 10.0.0.1:7070\n  mp watch --coordinator 10.0.0.1:7070",
+		Long: "Submit a training job to a cluster. Jobs run one at a time. With DATA, only workers that have the same dataset are used; without it, the job trains on the workers' dataset.\n" +
+			"\n" +
+			"Files given with --init or --resume are uploaded, and the job starts once the upload completes. Run the command again to resume an interrupted upload.",
+		Example: "  mp submit photos --model resnet18 --coordinator 10.0.0.1:7070\n  mp watch --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("DATA"),
 	}
 	flags, err := addJobFlags(c)
@@ -46,8 +47,8 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 		panic(err) // the table of options is wrong
 	}
 	o.cluster.Add(c)
-	c.Flags().IntVar(&o.minWorkers, "min-workers", 0, "wait while there are fewer workers; 0: the coordinator's --min-workers")
-	c.Flags().StringVar(&o.key, "key", "", "idempotency key of your choice: submitting the same job again with the same key adds no second job; empty: a new job each time")
+	c.Flags().IntVar(&o.minWorkers, "min-workers", 0, "minimum number of workers to run the job; 0 uses the coordinator's --min-workers")
+	c.Flags().StringVar(&o.key, "key", "", "idempotency key; resubmitting a job with the same key does not create another; default: always create a new job")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.openWatch = !c.Flags().Changed("adv-watch-images")
 		dir := cli.ImagesOfTheCluster
@@ -55,7 +56,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 			dir = args[0]
 		}
 		if o.minWorkers < 0 {
-			return fmt.Errorf("%w: --min-workers %d: choose 0 or more", job.ErrConfig, o.minWorkers)
+			return fmt.Errorf("%w: --min-workers %d: must not be negative", job.ErrConfig, o.minWorkers)
 		}
 		var base []job.Layer
 		if run := flags.given.Resume; run != "" && cli.Exists(filepath.Join(run, checkpoint.JobFile)) {
@@ -141,14 +142,17 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 	if e.JSON {
 		return e.PrintJSON(i)
 	}
-	fmt.Fprint(e.Human(), s.Table(e.Width(e.Stdout)))
+	if e.Verbose {
+		fmt.Fprintln(e.Human(), s.Table(e.Width(e.Stdout)))
+	}
+	fmt.Fprint(e.Human(), s.Summary(""))
 	if open := o.open; o.openShards || len(open) > 0 {
 		if o.openShards {
 			open = append([]string{"shards"}, open...)
 		}
-		fmt.Fprintf(e.Human(), "When the job begins the coordinator chooses by its workers: %s\n", strings.Join(open, ", "))
+		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(open, ", "))
 	}
-	_, err = fmt.Fprintf(e.Stdout, "%s is %s; its run is %s\nNext: mp watch %s --coordinator %s\n", i.ID, i.State, i.Directory, i.ID, o.cluster.Coordinator)
+	_, err = fmt.Fprintf(e.Stdout, "%s is %s; run directory: %s\nNext: mp watch %s --coordinator %s\n", i.ID, i.State, i.Directory, i.ID, shell.Quote(o.cluster.Coordinator))
 	return err
 }
 
@@ -171,4 +175,4 @@ func (o submitOptions) ask(ctx context.Context, request *mppb.SubmitRequest) (*m
 }
 
 // errOldCoordinator is the error for a job with files that a coordinator of an earlier version has taken without them.
-var errOldCoordinator = fmt.Errorf("%w: the coordinators are of an earlier version, which takes no files for --init and --resume: upgrade them, or use their version of mp submit", job.ErrConfig)
+var errOldCoordinator = fmt.Errorf("%w: this version of the coordinator does not accept uploads for --init and --resume: upgrade the coordinators, or submit with their version of mp", job.ErrConfig)

@@ -39,7 +39,7 @@ func takeAlong(s *job.Spec) ([]jobFile, error) {
 		return nil, nil
 	}
 	if server.InStore(*named) {
-		return nil, fmt.Errorf("%w: --%s %s: fetch it with mp checkpoint fetch first, and give that folder", job.ErrConfig, option, *named)
+		return nil, fmt.Errorf("%w: --%s %s: download it with `mp checkpoint fetch` first, and pass the local directory", job.ErrConfig, option, *named)
 	}
 	state, err := checkpoint.Open(*named)
 	if err != nil {
@@ -94,7 +94,7 @@ func shorten(s *job.Spec, from *checkpoint.State) error {
 		return err
 	}
 	if graph == nil {
-		return fmt.Errorf("%w: %s has tables of %d KiB, too long for a job, and the file to begin with has weights alone: export the network with these weights, and give that file as --model", job.ErrConfig, s.Model, len(s.Graph)>>10)
+		return fmt.Errorf("%w: the graph of %s (%d KiB) is too large to embed in a job, and the initial checkpoint has only weights: export the model with these weights, and pass that file as --model", job.ErrConfig, s.Model, len(s.Graph)>>10)
 	}
 	s.Graph = ""
 	return nil
@@ -140,7 +140,7 @@ func upload(ctx context.Context, e *cli.Env, cluster *cli.ClusterFlags, id strin
 	for _, f := range all {
 		f.to.Job = id
 		if err := f.upload(ctx, leader, bar, cluster.Wait); err != nil {
-			return fmt.Errorf("%s waits for %s: the same mp submit goes on with the upload: %w", id, f.local, client.Translate(err))
+			return fmt.Errorf("%s is waiting for the upload of %s (run the same mp submit again to resume): %w", id, f.local, client.Translate(err))
 		}
 	}
 	return nil

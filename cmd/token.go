@@ -37,27 +37,26 @@ func newTokenCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "token",
 		Short: "Create a join token for workers or clients",
-		Long: "Create a join token: until it expires, anyone who has it can get certificates for one role, which renew themselves. No\n" +
-			"coordinator is contacted: the command only needs the cluster's secret, from the --data-dir of the coordinator that generated\n" +
-			"it, or from --token.",
+		Long: "Create a join token. Until it expires, anyone who has it can obtain self-renewing certificates for one role.\n\n" +
+			"No coordinator is contacted. The command needs only the cluster secret, from a coordinator's --data-dir or from --token.",
 		Example: "  mp token --role worker\n  mp token --role viewer --valid 720h --data-dir /var/lib/mp",
-		Args:    cobra.NoArgs,
+		Args:    cli.NoSuchVerb,
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&role, "role", string(trust.Worker), "worker; client: submit and control jobs; viewer: only watch them; coordinator: receive the secret itself")
-	f.DurationVar(&valid, "valid", server.PrintedFor, "how long the token can be used; certificates that were issued for it continue to be renewed")
-	f.StringVar(&name, "name", "", "who gets it, so that mp token revoke can end it alone; empty: nobody in particular")
+	f.StringVar(&role, "role", string(trust.Worker), "worker, client, viewer or coordinator; clients submit and control jobs, viewers only watch them, coordinators receive the cluster secret")
+	f.DurationVar(&valid, "valid", server.PrintedFor, "lifetime of the token; certificates issued with it keep renewing after it expires")
+	f.StringVar(&name, "name", "", "name of the token's holder, for mp token revoke; default: unnamed")
 	f.StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp)
-	cli.AddTokenFlags(&secret, f, "the cluster's secret, instead of the one in --data-dir; empty: read it from there")
-	f.BoolVar(&ca, "ca", false, "print the CA certificate (PEM) instead, with which browsers and curl --cacert trust the cluster's web pages; it is no secret")
-	f.StringSliceVar(&hosts, "hosts", nil, "with --ca: names and addresses of the coordinators, separated by commas; it is trusted for these alone; empty: this machine's")
+	cli.AddTokenFlags(&secret, f, "cluster secret; default: read from --data-dir")
+	f.BoolVar(&ca, "ca", false, "print the CA certificate (PEM) instead of a token; it is public, and lets browsers and curl --cacert trust the cluster's web pages")
+	f.StringSliceVar(&hosts, "hosts", nil, "with --ca, the comma-separated host names and addresses that it is valid for; default: this machine's")
 	c.RunE = func(*cobra.Command, []string) error {
 		if !slices.Contains(trust.Roles(), trust.Role(role)) {
-			return fmt.Errorf("%w: --role %q: choose worker, client, viewer or coordinator", job.ErrConfig, role)
+			return fmt.Errorf("%w: --role %q: must be worker, client, viewer or coordinator", job.ErrConfig, role)
 		}
 		if valid < time.Second || valid > longestToken {
-			return fmt.Errorf("%w: --valid %s: choose from 1s to %s", job.ErrConfig, valid, longestToken)
+			return fmt.Errorf("%w: --valid %s: must be 1s to %s", job.ErrConfig, valid, longestToken)
 		}
 		a, err := authorityOf(secret, dir)
 		if err != nil {
@@ -87,17 +86,17 @@ func newTokenCommand(e *cli.Env) *cobra.Command {
 	return c
 }
 
-const secretDirHelp = "a coordinator's folder, which contains the cluster's secret"
+const secretDirHelp = "coordinator directory that contains the cluster secret"
 
 // authorityOf makes the cluster's authority of its secret or, without one, of the secret in a coordinator's folder.
 func authorityOf(secret, dir string) (*trust.Authority, error) {
 	if trust.IsToken(secret) {
-		return nil, fmt.Errorf("%w: --token is a join token, from which no others are made: it must be the cluster's secret", job.ErrConfig)
+		return nil, fmt.Errorf("%w: --token must be the cluster secret: a join token cannot create other tokens", job.ErrConfig)
 	}
 	if secret == "" {
 		var err error
 		if secret, err = server.ReadSecret(filepath.Join(dir, server.SecretFile)); errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("%w: %s holds no cluster's secret: give the --data-dir of a coordinator on this machine, or the secret with --token", job.ErrConfig, strings.TrimSuffix(dir, "/"))
+			return nil, fmt.Errorf("%w: no cluster secret in %s: set --data-dir to a local coordinator's directory, or pass the secret with --token", job.ErrConfig, strings.TrimSuffix(dir, "/"))
 		} else if err != nil {
 			return nil, err
 		}

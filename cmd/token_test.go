@@ -41,7 +41,7 @@ func startSecure(t *testing.T, args ...string) (address string, said func() stri
 		in.Buffer(nil, 1<<20)
 		for in.Scan() {
 			lines = append(lines, in.Text())
-			if _, rest, ok := strings.Cut(in.Text(), "listens on "); ok {
+			if _, rest, ok := strings.Cut(in.Text(), "listening on "); ok {
 				first <- strings.TrimSuffix(strings.Split(rest, ";")[0], ",")
 			}
 			if strings.Contains(in.Text(), "Create tokens on this machine") {
@@ -194,11 +194,11 @@ func TestTokenRefusesWhatCannotBe(t *testing.T) {
 		args []string
 		want string
 	}{
-		"no folder":    {[]string{"--data-dir", t.TempDir()}, "holds no cluster's secret"},
+		"no folder":    {[]string{"--data-dir", t.TempDir()}, "no cluster secret in"},
 		"open to all":  {[]string{"--data-dir", open}, "chmod 600"},
 		"a short one":  {[]string{"--token", "short"}, "16 characters"},
-		"a token":      {[]string{"--token", trust.Token{Role: trust.Worker}.Text()}, "from which no others are made"},
-		"another role": {[]string{"--role", "king"}, "choose worker"},
+		"a token":      {[]string{"--token", trust.Token{Role: trust.Worker}.Text()}, "cannot create other tokens"},
+		"another role": {[]string{"--role", "king"}, "must be worker"},
 		"no time":      {[]string{"--valid", "0s"}, "choose from"},
 	} {
 		if code, _, stderr := callMain(append([]string{"token"}, c.args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {

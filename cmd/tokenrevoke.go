@@ -31,20 +31,19 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 	var all bool
 	c := &cobra.Command{
 		Use:   "revoke [NAME]",
-		Short: "End tokens, and shut out who joined with them",
-		Long: "End the tokens that were made with --name NAME, or every token until now with --all. Who joined with them is disconnected within a\n" +
-			"second, and let in by no coordinator and no worker. NAME can also be the name of a worker or client; whoever has a token without a\n" +
-			"name can come back under another one, which --all prevents. Coordinators, and whoever knows the cluster's secret, stay: see\n" +
-			"mp token change-secret.",
+		Short: "Revoke join tokens and disconnect their holders",
+		Long: "Revoke the tokens created with --name NAME, or all existing tokens with --all. Their holders are disconnected within a second, and rejected by all coordinators and workers.\n" +
+			"\nNAME can also be the name of a worker or client, but the holder of an unnamed token can rejoin under another name; --all prevents that. " +
+			"Coordinators and holders of the cluster secret are not affected: see `mp token change-secret`.",
 		Example: "  mp token revoke bob\n  mp token revoke --all --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("NAME"),
 	}
 	cluster.Add(c)
-	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp+", when --token is not given")
-	c.Flags().BoolVar(&all, "all", false, "end every token that was made until now")
+	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp+"; used unless --token is set")
+	c.Flags().BoolVar(&all, "all", false, "revoke all tokens created so far")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if all == (len(args) == 1) {
-			return fmt.Errorf("%w: whose tokens? Give a NAME, or --all", job.ErrConfig)
+			return fmt.Errorf("%w: specify either NAME or --all", job.ErrConfig)
 		}
 		request := &mppb.RevokeRequest{All: all}
 		if len(args) == 1 {
@@ -71,7 +70,7 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		for _, r := range list {
 			name := r.Name
 			if name == "" {
-				name = "every token until then"
+				name = "all earlier tokens"
 			}
 			fmt.Fprintf(e.Human(), "%s  %s\n", r.Time.Local().Format(time.DateTime), name)
 		}
@@ -101,25 +100,25 @@ func newChangeSecretCommand(e *cli.Env) *cobra.Command {
 	var dir, secret string
 	c := &cobra.Command{
 		Use:   "change-secret",
-		Short: "Replace the cluster's secret in a coordinator's folder",
-		Long: "Replace the secret in --data-dir, from which all certificates and tokens follow. It takes effect when the coordinators start again:\n" +
-			"until then nothing changes, and after that everybody needs a new token. With several coordinators, give each the same new secret\n" +
-			"with --token-file.",
+		Short: "Rotate the cluster secret",
+		Long: "Replace the cluster secret in --data-dir, from which all certificates and tokens are derived. The change takes effect when the coordinators " +
+			"restart; after that, every worker and client needs a new token.\n\n" +
+			"With several coordinators, give each the same new secret with --token-file.",
 		Example: "  mp token change-secret --data-dir /var/lib/mp",
 		Args:    cobra.NoArgs,
 	}
 	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp)
-	cli.AddTokenFlags(&secret, c.Flags(), "the new secret, 16 characters or more; empty: draw one")
+	cli.AddTokenFlags(&secret, c.Flags(), "new secret, at least 16 characters; default: generate one")
 	c.RunE = func(*cobra.Command, []string) error {
 		path := filepath.Join(dir, server.SecretFile)
 		if _, err := server.ReadSecret(path); errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("%w: %s holds no cluster's secret: a cluster whose coordinators are given --token has the secret that you give them", job.ErrConfig, dir)
+			return fmt.Errorf("%w: no cluster secret in %s: if the coordinators are started with --token, change that value instead", job.ErrConfig, dir)
 		}
 		if secret == "" {
 			secret = trust.NewSecret()
 		}
 		if trust.IsToken(secret) {
-			return fmt.Errorf("%w: --token is a join token: a secret of your own must not begin like one", job.ErrConfig)
+			return fmt.Errorf("%w: --token looks like a join token: a cluster secret must not start with the same prefix", job.ErrConfig)
 		}
 		if _, err := trust.NewAuthority(secret, time.Now); err != nil {
 			return fmt.Errorf("%w: %w", job.ErrConfig, err)
@@ -127,7 +126,7 @@ func newChangeSecretCommand(e *cli.Env) *cobra.Command {
 		if err := server.WriteSecret(path, secret); err != nil {
 			return err
 		}
-		fmt.Fprintf(e.Human(), "%s has another secret. Next: restart every coordinator, then the workers, each with a new token of mp token\n", dir)
+		fmt.Fprintf(e.Human(), "replaced the secret in %s. Next: restart every coordinator, then the workers, each with a new token from mp token\n", dir)
 		return nil
 	}
 	return c

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -15,7 +16,9 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
+	"mp/data/layout"
 	"mp/data/pack"
+	"mp/internal/plain"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
@@ -45,15 +48,16 @@ func newTrainCommand(e *cli.Env) *cobra.Command {
 	var token, address string
 	c := &cobra.Command{
 		Use:   "train DATA",
-		Short: "Train a network on this machine",
-		Long: "Train a network on this machine, with one process for each worker; a worker that crashes is started again.\n" +
-			"DATA is a folder of images: a folder for each class, images with a list, MiniPlaces, or an archive of these; see `mp help images`.\n" +
-			"They are decoded once, into train.pack and val.pack beside them. A folder of packs will do too.\n" +
-			"The run's files go to a new directory under --runs. --resume DIRECTORY continues an interrupted run, and --resume auto the newest\n" +
-			"unfinished one of the same job, or begins one: the command for whatever starts mp again. The final weights are the same, bit for\n" +
-			"bit, whether or not a run was interrupted, and with any number of workers at the same --shards.",
-		Example: "  mp train miniplaces --model scenenet\n  mp train miniplaces --recipe course --model simplenet --workers 4\n  mp train miniplaces --gpus all\n" +
-			"  mp train --resume runs/20260102-030405-scenenet\n  mp train miniplaces --resume auto --stop-after 11h",
+		Short: "Train a model on this machine",
+		Long: "Train an image classifier on this machine. DATA is a folder with one subfolder per class, or another layout from `mp help images`. Checkpoints " +
+			"and logs are written to a new directory under --runs.\n\n" +
+			"DATA can also be a folder with label lists, MiniPlaces, an archive of any of these, or a folder of packs. Images are decoded once, into " +
+			"train.pack and val.pack next to them. Each worker is a process, and is restarted if it crashes.\n\n" +
+			"--resume RUN continues an interrupted run. --resume auto continues the newest unfinished run of the same job or starts one, which suits " +
+			"schedulers that restart mp. The final weights are bit-identical with or without interruptions, and for any number of workers with the same --shards.",
+		Example: "  mp train photos --name first\n  mp train photos --model resnet18 --init resnet18.pth --init-partial\n  mp train photos --gpus all\n" +
+			"  mp train --resume runs/*-first\n  mp train photos --resume auto --stop-after 11h\n" +
+			"  mp train miniplaces --recipe course --model simplenet --workers 4",
 		Args: cli.AtMostOneArg("DATA"),
 	}
 	flags, err := addJobFlags(c)
@@ -61,17 +65,17 @@ func newTrainCommand(e *cli.Env) *cobra.Command {
 		panic(err) // the table of options is wrong
 	}
 	f := c.Flags()
-	f.IntVar(&o.workers, "workers", 0, "workers on the CPU; 0: as many as is fastest here. Without --shards each batch is then split into 4, or more for more workers")
-	f.StringVar(&o.gpus, "gpus", "", "GPUs with a worker each: all, or numbers such as 0,1; empty: --workers and --device decide")
+	f.IntVar(&o.workers, "workers", 0, "number of CPU workers; 0 chooses automatically; without --shards, each batch is then split into 4 shards, or more for more workers")
+	f.StringVar(&o.gpus, "gpus", "", "GPUs to train on: all, or indices such as 0,1; one worker per GPU; default: chosen by --workers and --device")
 	f.BoolVar(&o.graphs, "cuda-graphs", true, graphsHelp)
-	f.DurationVar(&o.failAfter, "fail-after", coordinator.DefaultConfig().FailAfter, "how long a worker may be silent before the others go on without it")
-	f.DurationVar(&o.stopAfter, "stop-after", 0, "save and end with code 85 after so long, such as 11h where a machine is lent for 12; 0: never")
-	f.StringVar(&o.runs, "runs", "runs", "folder for the directories of runs")
+	f.DurationVar(&o.failAfter, "fail-after", coordinator.DefaultConfig().FailAfter, "heartbeat timeout after which training continues without a worker")
+	f.DurationVar(&o.stopAfter, "stop-after", 0, "save a checkpoint and exit with code 85 after this long, such as 11h for a 12-hour time limit; 0 means no limit")
+	f.StringVar(&o.runs, "runs", "runs", "parent directory of run directories")
 	f.StringVar(&o.copies, "checkpoints", "", copiesHelp)
 	addMLflowFlags(f, &o.track)
 	page.add(c)
-	cli.AddTokenFlags(&token, f, "secret that the web page asks for, except on this machine from you; empty: none")
-	f.BoolVar(&o.dryRun, "dry-run", false, "show configuration, layers, memory and schedule without training")
+	cli.AddTokenFlags(&token, f, "secret that the web page requires, except from your own user on this machine; default: none")
+	f.BoolVar(&o.dryRun, "dry-run", false, "print the configuration, model and schedule without training")
 	f.StringVar(&address, "monitor", "", health.MonitorHelp)
 	c.RunE = func(c *cobra.Command, args []string) error {
 		dir := ""
@@ -149,10 +153,10 @@ func resolveRun(flags *jobFlags, dir string, o trainOptions, fetch func(url stri
 		startOf(&r.spec, was.from)
 	}
 	if o.stopAfter < 0 {
-		return r, fmt.Errorf("%w: --stop-after %s: choose a time such as 11h, or 0 for none", job.ErrConfig, o.stopAfter)
+		return r, fmt.Errorf("%w: --stop-after %s: must be a duration such as 11h, or 0 for no limit", job.ErrConfig, o.stopAfter)
 	}
 	if o.workers < 0 {
-		return r, fmt.Errorf("%w: --workers %d: choose 1 or more", job.ErrConfig, o.workers)
+		return r, fmt.Errorf("%w: --workers %d: must be at least 1", job.ErrConfig, o.workers)
 	}
 	driver, noGPU := cli.AskDriver()
 	request := cli.LayoutRequest{Workers: o.workers, Gpus: o.gpus, MachineGPUs: len(driver.GPUs), NoGPU: noGPU, GPU: cli.GPUOf(driver), MachineCores: cli.Cores(), Machine: cli.ThisProcessor()}
@@ -180,17 +184,17 @@ func (r *run) resumed(flags *jobFlags, dir string, fetch func(url string) (strin
 			return "", err
 		}
 		if resume == "" {
-			r.found = "no run of this job in " + r.runs + " is unfinished: a new one begins"
+			r.found = "no unfinished run of this job in " + r.runs + ": starting a new one"
 			return "", nil
 		}
-		flags.given.Resume, r.found = resume, "the newest run of this job goes on"
+		flags.given.Resume, r.found = resume, "resuming the newest run of this job"
 	case server.InStore(resume):
 		if resume, err = fetch(resume); err != nil {
 			return "", err
 		}
 	}
 	if !cli.Exists(resume) {
-		return "", fmt.Errorf("%w: --resume %s: there is no such run or checkpoint", job.ErrConfig, resume)
+		return "", fmt.Errorf("%w: --resume %s: no such run or checkpoint; `mp runs` lists runs", job.ErrConfig, resume)
 	}
 	return resume, nil
 }
@@ -212,7 +216,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	startOf(&recorded, r.recorded)
 	r.recorded = recorded
 	if packs.Root != nil { // else there may be packs without images
-		cli.PrintUnderstood(e, r.spec.Data, packs.Root)
+		printData(e, r, packs.Root)
 		if r.directory == "" {
 			if err := canWeigh(r.spec, packs.Root); err != nil {
 				return err
@@ -253,8 +257,13 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 			return err
 		}
 	}
-	fmt.Fprint(e.Human(), r.spec.Table(e.Width(e.Stdout)))
-	fmt.Fprintf(e.Human(), "\n%s\n%s\n", r.directory, r.layout.Why)
+	if e.Verbose {
+		fmt.Fprintf(e.Human(), "%s\n", r.spec.Table(e.Width(e.Stdout)))
+	}
+	if packs.Root == nil {
+		fmt.Fprint(e.Human(), job.SummaryLine("data", fmt.Sprintf("%s: %d training and %d validation images, %d classes", r.spec.Data, trainPack.Len(), valPack.Len(), len(trainPack.Classes()))))
+	}
+	fmt.Fprint(e.Human(), r.spec.Summary(r.layout.Why), job.SummaryLine("run", r.directory))
 	if r.layout.Warning != "" {
 		fmt.Fprintln(e.Stderr, "warning:", r.layout.Warning)
 	}
@@ -285,6 +294,21 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 		return errors.Join(err, e.PrintJSON(result))
 	}
 	return err
+}
+
+// printData describes the dataset, as the first lines of the run's summary. Only --verbose and --dry-run show the images' sizes.
+func printData(e *cli.Env, r run, root *layout.Root) {
+	if e.Verbose || r.dryRun {
+		cli.PrintUnderstood(e, r.spec.Data, root)
+		return
+	}
+	for _, line := range root.Understood() {
+		if kind, ok := strings.CutPrefix(line, "layout "); ok {
+			fmt.Fprint(e.Human(), job.SummaryLine("data", r.spec.Data+": "+strings.TrimSpace(kind)))
+		} else if !strings.HasPrefix(line, "sizes ") {
+			fmt.Fprintln(e.Human(), plain.Escape(line))
+		}
+	}
 }
 
 // canBegin refuses what no worker could begin with, before there is a run: it builds the model here, and lets it take what

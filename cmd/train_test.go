@@ -34,7 +34,7 @@ func TestRunsThatCannotBegin(t *testing.T) {
 		args       []string
 	}{
 		{"weights cut short", "cut.pth", append(train, "--init", cut)},
-		{"resume from nowhere", "there is no such run", append(train, "--resume", filepath.Join(dir, "nowhere"))},
+		{"resume from nowhere", "no such run", append(train, "--resume", filepath.Join(dir, "nowhere"))},
 		{"resume of another model", "give --model simplenet", append(train, "--model", "scenenet", "--resume", other)},
 		{"copies without credentials", "AWS_ACCESS_KEY_ID", append(train, "--checkpoints", "s3://bucket/runs")},
 		{"no such folder", "no folder", []string{"train", filepath.Join(dir, "none"), "--cpu", "--runs", runs}},

@@ -13,7 +13,7 @@ import (
 func newVersionCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "version",
-		Short: "Show the versions of mp and Go, the commit and the platform",
+		Short: "Print the version of mp",
 		Args:  cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			commit := cli.Commit()

@@ -14,6 +14,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/shell"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
@@ -35,22 +36,22 @@ func newWatchCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "watch [ID]",
 		Short: "Follow a job's progress from any machine",
-		Long: "Show a job's output as its terminal does: a summary of what has happened so far, then every line as it comes, until the job ends.\n" +
-			"Without ID, watch shows the running job. Ctrl-C stops watching; the job goes on. When a coordinator restarts or another one takes\n" +
-			"the lead, watch reconnects. With --json every event is a line. The exit code is 0 when the job is done, 1 when it failed.",
+		Long: "Follow a job's output until it ends, starting with its recent history. Without ID, follow the running job. Ctrl-C stops watching but not the job.\n" +
+			"\n" +
+			"watch reconnects when a coordinator restarts or the leader changes. With --json, each event is one line. The exit code is 0 if the job succeeds and 1 if it fails.",
 		Example: "  mp watch --coordinator 10.0.0.1:7070\n  mp watch 3 --coordinator 10.0.0.1:7070,10.0.0.2:7070 --json",
 		Args:    cli.AtMostOneArg("ID"),
 	}
 	o.cluster.Add(c)
-	c.Flags().IntVar(&o.history, "history", 5, "past steps, validations and events to show first, the newest of each kind; 0: none")
-	c.Flags().StringVar(&o.natsCreds, "nats-creds", "", "credentials file for a NATS server that the coordinators use by URL; empty: the URL contains the credentials, if any")
+	c.Flags().IntVar(&o.history, "history", 5, "number of past steps, validations and events to show first, of each kind")
+	c.Flags().StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		id := ""
 		if len(args) > 0 {
 			id = jobID(args[0])
 		}
 		if o.history < 0 {
-			return fmt.Errorf("%w: --history %d: choose 0 or more", job.ErrConfig, o.history)
+			return fmt.Errorf("%w: --history %d: must not be negative", job.ErrConfig, o.history)
 		}
 		return watch(c.Context(), e, o, id)
 	}
@@ -119,7 +120,7 @@ func watch(ctx context.Context, e *cli.Env, o watchOptions, id string) error {
 	last, err := w.look(ctx, begin)
 	switch {
 	case ctx.Err() != nil:
-		fmt.Fprintf(e.Human(), "%s goes on; look again with: mp watch %s --coordinator %s\n", w.id, w.id, o.cluster.Coordinator)
+		fmt.Fprintf(e.Human(), "%s is still active; watch it again with: mp watch %s --coordinator %s\n", w.id, w.id, shell.Quote(o.cluster.Coordinator))
 		return nil
 	case err != nil:
 		return err
@@ -152,7 +153,7 @@ func (w *watcher) begin(ctx context.Context) (*mppb.Job, error) {
 	}
 	j := pickJob(reply.Jobs)
 	if j == nil {
-		return nil, fmt.Errorf("%w: no job runs or waits; `mp jobs` lists all jobs, `mp submit` submits one", client.ErrRefused)
+		return nil, fmt.Errorf("%w: no running or queued job; `mp jobs` lists all jobs, and `mp submit` submits one", client.ErrRefused)
 	}
 	w.id = j.Id
 	return j, nil
@@ -315,8 +316,8 @@ func (w *watcher) note(e metrics.Event) bool {
 func (w *watcher) summary(j *mppb.Job) metrics.Event {
 	i := server.NewJobInfo(j)
 	s := &metrics.Summary{
-		Title: i.Parsed.Model, Epochs: i.Parsed.Epochs, ImagesPerSecond: w.speed.Rate(), Directory: j.Directory + " at the coordinators",
-		Next: []string{fmt.Sprintf("mp jobs fetch %s --coordinator %s", j.Id, w.o.cluster.Coordinator), fmt.Sprintf("mp jobs show %s --ledger --coordinator %s", j.Id, w.o.cluster.Coordinator)},
+		Title: i.Parsed.Model, Epochs: i.Parsed.Epochs, ImagesPerSecond: w.speed.Rate(), Directory: j.Directory + " on the coordinators",
+		Next: []string{fmt.Sprintf("mp jobs fetch %s --coordinator %s", j.Id, shell.Quote(w.o.cluster.Coordinator)), fmt.Sprintf("mp jobs show %s --ledger --coordinator %s", j.Id, shell.Quote(w.o.cluster.Coordinator))},
 	}
 	if j.Started != 0 && j.Ended != 0 {
 		s.Seconds = time.Duration(j.Ended - j.Started).Seconds()

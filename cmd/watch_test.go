@@ -135,7 +135,7 @@ func TestWatchEndsAsTheJobDoes(t *testing.T) {
 	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "there is no job") {
 		t.Errorf("a job that is not there: ended with %d, %q", code, stderr)
 	}
-	if code, _, stderr := callMain("watch", "--coordinator", at); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no job runs or waits") {
+	if code, _, stderr := callMain("watch", "--coordinator", at); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no running or queued job") {
 		t.Errorf("no job at all: ended with %d, %q", code, stderr)
 	}
 	if code, _, stderr := callMain("watch", "1", "--history", "-1", "--coordinator", at); code != localcluster.ExitBadInput || !strings.Contains(stderr, "--history") {
@@ -163,7 +163,7 @@ func TestWatchFindsTheJobAndLeavesIt(t *testing.T) {
 	l := startWatch(t, "", c.serve(t), nil)
 	l.out.shows(t, "job-1 starts")
 	l.cancel()
-	if err := l.end(t); err != nil || !strings.Contains(l.out.String(), "job-1 goes on; look again with: mp watch job-1 --coordinator 127.") {
+	if err := l.end(t); err != nil || !strings.Contains(l.out.String(), "job-1 is still active; watch it again with: mp watch job-1 --coordinator 127.") {
 		t.Errorf("ended with %v:\n%s", err, &l.out)
 	}
 	if c.steered != nil {

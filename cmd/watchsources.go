@@ -73,7 +73,7 @@ func (w *watcher) listen(ctx context.Context, next uint64) error {
 		for {
 			e, err := stream.Recv()
 			if errors.Is(err, io.EOF) {
-				return status.Error(codes.Unavailable, "the story ended")
+				return status.Error(codes.Unavailable, "the event stream ended")
 			}
 			if err != nil {
 				return err
@@ -132,7 +132,7 @@ func (w *watcher) follow(ctx context.Context, found chan<- int) {
 			following[url] = true
 			f, err := w.follower(url)
 			if err != nil {
-				w.log.Warn("steps cannot be shown", "error", err)
+				w.log.Warn("cannot receive training metrics from NATS", "error", err)
 				continue
 			}
 			begun++
@@ -146,7 +146,7 @@ func (w *watcher) follow(ctx context.Context, found chan<- int) {
 					}
 				})
 				if err != nil {
-					w.log.Warn("steps cannot be shown", "error", err)
+					w.log.Warn("cannot receive training metrics from NATS", "error", err)
 				}
 			})
 		}

@@ -50,7 +50,7 @@ type workerOptions struct {
 	localPaths  bool
 }
 
-const graphsHelp = "capture a GPU's share of a training step as a CUDA graph, which one call launches; the weights are the same without"
+const graphsHelp = "capture training steps as CUDA graphs; does not affect the weights"
 
 // newWorkerCommand returns `mp worker`.
 func newWorkerCommand(e *cli.Env) *cobra.Command {
@@ -58,34 +58,34 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "worker --coordinator HOST:PORT[,...] [--data DIR]",
 		Short: "Run a worker on one device of this machine",
-		Long: "Run a worker on one device. It joins a cluster through any of the coordinators, copies the training state from other workers and\n" +
-			"computes its share of one job after another. Without --data it takes the images from other workers or a coordinator.\n" +
-			"On SIGTERM it hands its work to other workers and exits with code 85.",
-		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070 --data miniplaces\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data miniplaces",
+		Long: "Run a worker on one device. It joins a cluster through any coordinator, copies the training state from other workers, and computes its part of each job.\n" +
+			"\n" +
+			"Without --data, it downloads the dataset from other workers or a coordinator. On SIGTERM it hands its work over to other workers and exits with code 85.",
+		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070 --data photos\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data photos",
 		Args:    cobra.NoArgs,
 	}
 	f := c.Flags()
 	f.SortFlags = false
-	f.StringVar(&o.coordinator, "coordinator", client.DefaultCoordinator, "coordinators as HOST:PORT, separated by commas; one that answers is enough")
-	f.StringVar(&o.data, "data", "", "folder or archive of images, folder of packs, or s3://BUCKET/PREFIX of mp data push; every worker of a cluster needs the same images; empty: those of other workers or of a coordinator")
+	f.StringVar(&o.coordinator, "coordinator", client.DefaultCoordinator, "coordinator addresses as HOST:PORT, comma-separated; one reachable coordinator is enough")
+	f.StringVar(&o.data, "data", "", "dataset, the same on every worker; a folder or archive of images, a folder of packs, or s3://BUCKET/PREFIX from mp data push; default: download it from the cluster")
 	f.StringVar(&o.cache.dir, "cache", "", cacheHelp)
-	f.Float64Var(&o.cache.size, "cache-size", 0, "most gigabytes that --cache may have: images that were not used for the longest time make room; 0: no limit")
+	f.Float64Var(&o.cache.size, "cache-size", 0, "maximum size of --cache in gigabytes; least recently used datasets are evicted; 0 means no limit")
 	addStoreFlags(c, &o.packs)
-	f.IntVar(&o.gpu, "gpu", -1, "compute on this GPU, counted from 0; without --gpu and --cpu: GPU 0 if there is one")
-	f.BoolVar(&o.cpu, "cpu", false, "compute on the CPU")
-	f.IntVar(&o.slot, "slot", -1, "number that distinguishes workers on the CPU of one machine; -1: the process ID")
-	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation, unless the job sets them; 0: one per core")
+	f.IntVar(&o.gpu, "gpu", -1, "GPU index to use; without --gpu and --cpu, GPU 0 is used if available")
+	f.BoolVar(&o.cpu, "cpu", false, "use the CPU")
+	f.IntVar(&o.slot, "slot", -1, "number that distinguishes CPU workers on one machine; -1 uses the process ID")
+	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation, unless the job sets them; 0 uses one per core")
 	f.BoolVar(&o.graphs, "cuda-graphs", true, graphsHelp)
-	f.StringVar(&o.listen, "listen", "", "HOST:PORT for other workers; empty: a free port of the interface that leads to the coordinator")
-	f.StringVar(&o.advertise, "advertise", "", "HOST:PORT at which other workers reach --listen, if it is a different one; empty: --listen")
-	f.StringVar(&o.name, "name", "", "display name; empty: the machine's and the device's")
+	f.StringVar(&o.listen, "listen", "", "HOST:PORT to listen on for other workers; default: a free port on the interface that reaches the coordinator")
+	f.StringVar(&o.advertise, "advertise", "", "HOST:PORT at which other workers reach this one; default: --listen")
+	f.StringVar(&o.name, "name", "", "display name; default: host name and device")
 	cli.AddTrustFlags(&o.trust, f, cli.TokenHelp)
-	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for a NATS server that the coordinators use by URL; empty: the URL contains the credentials, if any")
-	f.StringVar(&o.scratch, "scratch", "", "folder for checkpoints in transit; empty: one in the system's temporary folder")
+	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
+	f.StringVar(&o.scratch, "scratch", "", "directory for checkpoints in transit; default: a temporary directory")
 	f.StringVar(&o.monitor, "monitor", "", health.MonitorHelp)
-	f.StringVar(&o.fault, "fault", "", "for drills: fail at an update, KIND@UPDATE: memory, exception or device; empty: none")
-	f.BoolVar(&o.localPaths, "local-paths", false, "for mp train: let its coordinator's job name files of this machine")
-	f.StringArrayVar(&o.openPacks, "open-pack", nil, "for mp train: name of a pack that is open as file 3, then 4")
+	f.StringVar(&o.fault, "fault", "", "internal, for drills: inject a fault, as KIND@UPDATE with KIND memory, exception or device")
+	f.BoolVar(&o.localPaths, "local-paths", false, "internal, for mp train: allow jobs to refer to local files")
+	f.StringArrayVar(&o.openPacks, "open-pack", nil, "internal, for mp train: name of the pack passed as file descriptor 3, then 4")
 	for _, hidden := range []string{"fault", "local-paths", "open-pack"} {
 		if err := f.MarkHidden(hidden); err != nil {
 			panic(err) // the flag was just declared
@@ -145,7 +145,7 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	}
 	if c.Scratch = o.scratch; c.Scratch == "" {
 		if c.Scratch, err = os.MkdirTemp("", "mp-worker-"); err != nil {
-			return fmt.Errorf("make a folder for temporary files: %w; name one with --scratch", err)
+			return fmt.Errorf("create a temporary directory: %w; set one with --scratch", err)
 		}
 		defer os.RemoveAll(c.Scratch)
 	}
@@ -217,9 +217,9 @@ func (o workerOptions) identity(ctx context.Context, e *cli.Env, coordinators []
 		name = client.HostName()
 	}
 	log := e.Logger(slog.LevelInfo)
-	i, err := o.trust.Identity(ctx, name, coordinators, o.reached(), func(err error) { log.Warn("no coordinator has issued a certificate yet; trying again", "reason", err) }, trust.Worker)
+	i, err := o.trust.Identity(ctx, name, coordinators, o.reached(), func(err error) { log.Warn("no coordinator has issued a certificate yet; retrying", "reason", err) }, trust.Worker)
 	if err != nil && ctx.Err() != nil {
-		return nil, fmt.Errorf("%w: leave before a coordinator gave a certificate: %w", localcluster.ErrDrained, err)
+		return nil, fmt.Errorf("%w: no coordinator had issued a certificate yet: %w", localcluster.ErrDrained, err)
 	}
 	return i, err
 }
@@ -228,7 +228,7 @@ func (o workerOptions) identity(ctx context.Context, e *cli.Env, coordinators []
 func (o workerOptions) device() (string, error) {
 	switch {
 	case o.cpu && o.gpu >= 0:
-		return "", fmt.Errorf("%w: --cpu and --gpu %d contradict each other: give one of them", job.ErrConfig, o.gpu)
+		return "", fmt.Errorf("%w: --cpu and --gpu %d cannot be used together", job.ErrConfig, o.gpu)
 	case o.cpu:
 		return job.DeviceCPU, nil
 	case o.gpu >= 0:

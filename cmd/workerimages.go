@@ -19,18 +19,18 @@ type cacheOptions struct {
 	size float64 // GB; 0: no limit
 }
 
-const cacheHelp = "folder for images that came from elsewhere; empty: one in the user's cache folder"
+const cacheHelp = "cache directory for downloaded datasets; default: mp/images in the user's cache directory"
 
 // open finds the folder.
 func (o cacheOptions) open() (*packs.Cache, error) {
 	c := &packs.Cache{Dir: o.dir, Limit: int64(o.size * 1e9)}
 	if o.size < 0 {
-		return nil, fmt.Errorf("%w: --cache-size %g: give gigabytes, or 0 for no limit", job.ErrConfig, o.size)
+		return nil, fmt.Errorf("%w: --cache-size %g: must be a size in gigabytes, or 0 for no limit", job.ErrConfig, o.size)
 	}
 	if c.Dir == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil {
-			return nil, fmt.Errorf("%w: this user has no cache folder: name one with --cache", job.ErrConfig)
+			return nil, fmt.Errorf("%w: cannot determine the user's cache directory: set --cache", job.ErrConfig)
 		}
 		c.Dir = filepath.Join(cache, "mp", "images")
 	}
@@ -50,7 +50,7 @@ func (o workerOptions) othersImages(ctx context.Context, e *cli.Env, c worker.Cl
 			return nil, nil, nil, err
 		}
 		if stored, err = packs.OpenStored(ctx, store); err != nil {
-			return nil, nil, nil, fmt.Errorf("images at %s: %w", o.data, err)
+			return nil, nil, nil, fmt.Errorf("dataset at %s: %w", o.data, err)
 		}
 	}
 	report, end := cli.Follow("fetch images", e.ByteProgress)

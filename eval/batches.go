@@ -150,7 +150,7 @@ func (s *Session) UnreadableError() error {
 	case len(s.Images) == 0:
 		return fmt.Errorf("%w: none of the images could be read:\n%w", data.ErrData, errors.Join(s.Unreadable...))
 	default:
-		return fmt.Errorf("%w: %d of %d images could not be read, the others are done:\n%w", data.ErrData, n, n+len(s.Images), errors.Join(s.Unreadable...))
+		return fmt.Errorf("%w: %d of %d images could not be read and were skipped:\n%w", data.ErrData, n, n+len(s.Images), errors.Join(s.Unreadable...))
 	}
 }
 
@@ -166,6 +166,6 @@ func (s *Session) CheckUnreadable() error {
 	case n > allowed.Of(s.Total):
 		return fmt.Errorf("%w: %d of %d images cannot be read: replace or remove them:\n%w", data.ErrData, n, n+len(s.Images), errors.Join(s.Unreadable[:min(n, 20)]...))
 	}
-	s.warn("left out %d of %d images that cannot be read, such as %v", n, n+len(s.Images), s.Unreadable[0])
+	s.warn("skipped %d of %d images that cannot be read, such as %v", n, n+len(s.Images), s.Unreadable[0])
 	return nil
 }

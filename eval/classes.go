@@ -33,11 +33,11 @@ func (s *Session) FindClass(flag, text string, outputs int) (int, error) {
 	case len(similar) == 1:
 		return similar[0], nil
 	case len(similar) > 1:
-		return 0, Invalid("--%s %s: that may be %s or %s: write it as one of them", flag, text, s.Classes[similar[0]], s.Classes[similar[1]])
+		return 0, Invalid("--%s %s is ambiguous: it matches %s and %s: use the exact name", flag, text, s.Classes[similar[0]], s.Classes[similar[1]])
 	case err != nil && s.Classes == nil:
-		return 0, Invalid("--%s %s: neither the network nor the images name their classes: give a number below %d", flag, text, outputs)
+		return 0, Invalid("--%s %s: neither the model nor the dataset has class names: use an index below %d", flag, text, outputs)
 	case err != nil || i < 0 || i >= outputs:
-		return 0, Invalid("--%s %s: no such class among the %d of the network, such as %s, nor a number below %d", flag, text, outputs, s.ClassName(0), outputs)
+		return 0, Invalid("--%s %s: unknown class: use one of the model's %d class names, such as %s, or an index below %d", flag, text, outputs, s.ClassName(0), outputs)
 	}
 	return i, nil
 }
@@ -55,7 +55,7 @@ func (s *Session) checkClassOrder() {
 	}
 	for _, n := range s.Networks {
 		if _, trained := n.Job(); n.Classes == nil && !(trained && s.source.own) {
-			s.warn("the class order is a guess: %s does not name its classes, so its outputs are taken for %s, in this order; if it was trained with another, the results are wrong",
+			s.warn("the class order is a guess: %s has no class names, so its outputs are assumed to be %s, in this order; the results are wrong if it was trained with another order",
 				n.Path, plain.Some(s.Classes, 5))
 		}
 	}

@@ -86,10 +86,10 @@ func writeCorruptionSheet(ctx context.Context, s *Session, c Config) error {
 		return err
 	}
 	size := s.Networks[0].View.Input.Size
-	sheet := preview.Sheet{Title: "Corruptions", Subtitle: b.Images[0].Name + " as the network gets it, and changed at each severity", Columns: 1 + len(c.Severities)}
+	sheet := preview.Sheet{Title: "Corruptions", Subtitle: b.Images[0].Name + " after preprocessing, clean and at each severity", Columns: 1 + len(c.Severities)}
 	for _, by := range corruptions {
 		title := strings.ReplaceAll(by.Name, "_", " ")
-		sheet.Tiles = append(sheet.Tiles, preview.Tile{Pixels: b.Pixels[0], Side: size, Title: title, Note: "as it is"})
+		sheet.Tiles = append(sheet.Tiles, preview.Tile{Pixels: b.Pixels[0], Side: size, Title: title, Note: "clean"})
 		for _, severity := range c.Severities {
 			corrupted, err := s.corruptBatch(ctx, b, by, severity, c.noiseSeed())
 			if err != nil {

@@ -50,7 +50,7 @@ func CheckOut(path string) error {
 	case err != nil:
 		return Invalid("--out %s: %v", path, err)
 	case !info.IsDir():
-		return Invalid("--out %s is a file: name a folder", path)
+		return Invalid("--out %s is a file: expected a directory", path)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func Stem(path string) string { return strings.TrimSuffix(filepath.Base(path), f
 // WriteFile writes a result atomically, creating its folder.
 func WriteFile(path string, content []byte) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-		return fmt.Errorf("create the folder for results: %w", err)
+		return fmt.Errorf("create the output directory: %w", err)
 	}
 	return atomicfile.Write(path, content, 0o644)
 }

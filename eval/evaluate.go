@@ -61,15 +61,15 @@ func (c Config) validate() error {
 	smooth := c.Smoothing.Sigma != 0
 	switch {
 	case c.Images < 0:
-		return Invalid("--images %d: choose a number of images, or 0 for all", c.Images)
+		return Invalid("--images %d: must be positive, or 0 for all", c.Images)
 	case c.On != "" && (c.Corruptions != nil || smooth):
-		return Invalid("--on evaluates images as they were saved: leave --corruptions and --smoothing out")
+		return Invalid("--on cannot be used with --corruptions or --smoothing")
 	case c.On != "" && (c.Mirror || c.Scale != "" && c.Scale != job.ScaleNone):
-		return Invalid("--on takes images as they were saved: leave --mirror and --scale out")
+		return Invalid("--on evaluates the saved images unchanged: remove --mirror and --scale")
 	case c.Corruptions != nil && smooth:
-		return Invalid("--corruptions and --smoothing measure different things: choose one at a time")
+		return Invalid("--corruptions and --smoothing cannot be used together")
 	case smooth && c.Mirror:
-		return Invalid("--smoothing certifies the network without --mirror: leave it out")
+		return Invalid("--smoothing and --mirror cannot be used together")
 	case smooth:
 		if err := c.Smoothing.Validate(); err != nil {
 			return err
@@ -77,10 +77,10 @@ func (c Config) validate() error {
 	case c.Corruptions != nil:
 		sorted := slices.Compact(slices.Sorted(slices.Values(c.Severities)))
 		if len(sorted) == 0 {
-			return Invalid("no --severity: choose some of 1 to %d", corruption.Severities)
+			return Invalid("--severity is empty: list levels from 1 to %d", corruption.Severities)
 		}
 		if len(sorted) != len(c.Severities) || sorted[0] < 1 || sorted[len(sorted)-1] > corruption.Severities {
-			return Invalid("--severity %v: choose different ones of 1 to %d", c.Severities, corruption.Severities)
+			return Invalid("--severity %v: must be distinct levels from 1 to %d", c.Severities, corruption.Severities)
 		}
 		if _, err := corruption.Find(c.Corruptions); err != nil {
 			return err
@@ -171,7 +171,7 @@ func (t tallies) result(s *Session) (*Result, error) {
 	for i, n := range s.Networks {
 		own := t.score(min(i+1, len(t)-1))
 		if math.IsNaN(own.Loss) {
-			return nil, fmt.Errorf("%w: the logits of %s are not finite: its training diverged, or its weights are damaged", checkpoint.ErrFormat, n.Path)
+			return nil, fmt.Errorf("%w: model output of %s contains NaN or Inf: training diverged (try a lower learning rate), or the checkpoint is corrupt", checkpoint.ErrFormat, n.Path)
 		}
 		if len(t) > 1 {
 			r.Networks = append(r.Networks, Member{n.Path, own, n.Info()})
@@ -189,11 +189,11 @@ func (r *Result) write(ctx context.Context, s *Session, c Config) error {
 	case r.Smoothing != nil:
 		figure := r.Smoothing.Chart()
 		figure.Title = "Certified accuracy"
-		figure.Subtitle = fmt.Sprintf("top-1 of %d images that no change within the radius can spoil, %d copies, alpha %g", r.Images, r.Smoothing.Copies, r.Smoothing.Alpha)
+		figure.Subtitle = fmt.Sprintf("certified top-1 of %d images, %d noise samples, alpha %g", r.Images, r.Smoothing.Copies, r.Smoothing.Alpha)
 		return WriteChart(filepath.Join(c.Out, "certified.png"), figure)
 	case r.Corruptions != nil:
 		figure := r.Corruptions.Chart(r.Top1)
-		figure.Title, figure.Subtitle = "Accuracy on corrupted images", fmt.Sprintf("top-1 of %d images; severity 0: as they are", r.Images)
+		figure.Title, figure.Subtitle = "Accuracy on corrupted images", fmt.Sprintf("top-1 of %d images; severity 0 is clean", r.Images)
 		if err := WriteChart(filepath.Join(c.Out, "corruptions.png"), figure); err != nil {
 			return err
 		}

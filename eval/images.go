@@ -5,15 +5,18 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/internal/plain"
 	"mp/job"
 	"mp/ops/pixel"
 )
@@ -101,7 +104,7 @@ func (s *Session) openImages(ctx context.Context, o Options) error {
 	info, err := os.Stat(path)
 	switch {
 	case err != nil:
-		return Invalid("no images at %s: give a folder of images, a pack or a picture", path)
+		return Invalid("%s not found: expected a folder of images, a pack or an image file", path)
 	case len(o.Data) == 1 && !info.IsDir() && !layout.IsPicture(path) && (o.Labels == Unlabelled || pack.IsPack(path)):
 		err = s.openPack(o)
 	case o.Labels == Unlabelled || !info.IsDir() && layout.IsPicture(path):
@@ -111,7 +114,7 @@ func (s *Session) openImages(ctx context.Context, o Options) error {
 	}
 	s.Total = len(s.Images)
 	if err == nil && o.Labels == RequireLabels && slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 }) {
-		return Invalid("the images of %s (split %s) have no labels to measure with: `mp predict` writes their classes", path, s.Split)
+		return Invalid("the images in %s (split %s) have no labels, so accuracy cannot be measured: use `mp predict` to classify them", path, s.Split)
 	}
 	return err
 }
@@ -123,7 +126,7 @@ func (s *Session) openPack(o Options) error {
 	}
 	s.addPack(p)
 	if s.Split = string(p.Split()); o.Split != "" && o.Split != data.All && o.Split != p.Split() {
-		return Invalid("--split %s: %s holds split %s: leave --split out", o.Split, p.Path(), p.Split())
+		return Invalid("--split %s: %s contains split %s: remove --split", o.Split, p.Path(), p.Split())
 	}
 	return s.completeInputs(o, p.Data())
 }
@@ -144,7 +147,7 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 	for _, path := range o.Data {
 		info, err := os.Stat(path)
 		if err != nil {
-			return Invalid("no images at %s: give a picture, a folder of pictures or a pack", path)
+			return Invalid("%s not found: expected an image file, a folder of images or a pack", path)
 		}
 		if !info.IsDir() {
 			add(filepath.ToSlash(path), path)
@@ -159,7 +162,10 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 			return err
 		}
 		if len(names) == 0 {
-			return Invalid("no picture in %s", path)
+			return Invalid("no images in %s", path)
+		}
+		if others := otherFiles(path, names); others != nil {
+			s.Warn(fmt.Sprintf("skipped files in %s that are not images, or are hidden: %s", path, plain.Some(others, 3)))
 		}
 		for _, name := range names {
 			add(filepath.Base(absolute)+"/"+name, filepath.Join(path, name))
@@ -167,6 +173,34 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 	}
 	s.Split = string(data.All)
 	return s.completeInputs(o, layout.DescribeFiles(paths))
+}
+
+// otherFiles lists the files below dir, except packs, that are not among the sorted names of its images.
+func otherFiles(dir string, images []string) (others []string) {
+	_ = fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error { // listing the images has reported errors
+		if err != nil || d.IsDir() || strings.HasSuffix(name, ".pack") {
+			return nil
+		}
+		at, found := slices.BinarySearch(images, name)
+		if linked := at < len(images) && strings.HasPrefix(images[at], name+"/"); !found && !linked {
+			others = append(others, name)
+		}
+		return nil
+	})
+	return others
+}
+
+// noteSkipped reports the files that the layout of a dataset leaves out.
+func (s *Session) noteSkipped(root *layout.Root) {
+	skipped := false
+	for _, line := range root.Understood() {
+		if label := strings.TrimSpace(line[:min(12, len(line))]); label != "" {
+			skipped = label == "left out" || label == "skipped"
+		}
+		if skipped {
+			s.Note("skipped " + line[12:])
+		}
+	}
 }
 
 // openDataSet lists a split of a folder or archive.
@@ -183,7 +217,7 @@ func (s *Session) openDataSet(ctx context.Context, o Options) error {
 		entries, why = c.root.Select(split)
 	}
 	if why == nil && len(entries) == 0 {
-		why = Invalid("%s has no labelled images", c.dir)
+		why = Invalid("%s has no labeled images", c.dir)
 	}
 	if why != nil || !exists(c.root.Path(entries[0].Name)) && !exists(c.root.Path(entries[len(entries)-1].Name)) {
 		if found, err := s.openPacks(ctx, o, split); found || err != nil {
@@ -192,6 +226,7 @@ func (s *Session) openDataSet(ctx context.Context, o Options) error {
 	}
 	if why == nil {
 		c.classes, c.numbered, s.Images = c.root.Classes(), c.root.NumbersClasses(), imagesOf(c.root, entries)
+		s.noteSkipped(c.root)
 		return s.completeInputs(o, c.root.Data(entries))
 	}
 	if info, err := os.Stat(c.dir); c.root == nil && o.Labels == PreferLabels && err == nil && info.IsDir() {

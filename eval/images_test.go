@@ -13,7 +13,7 @@ func TestClassesAreNamedAsPeopleDo(t *testing.T) {
 			t.Errorf("%s is %d, %v; want %d", text, got, err, want)
 		}
 	}
-	for text, want := range map[string]string{"BAR": "may be Bar or bar", "abbeys": "--targeted abbeys: no such class among the 4 of the network, such as abbey", "4": "below 4"} {
+	for text, want := range map[string]string{"BAR": "it matches Bar and bar", "abbeys": "--targeted abbeys: unknown class: use one of the model's 4 class names, such as abbey", "4": "below 4"} {
 		if _, err := s.FindClass("targeted", text, 4); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "%!") {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}

@@ -40,11 +40,10 @@ func (s *Session) normalise(mean, std []float64) error {
 	switch {
 	case targets == nil:
 		if matching(func(n Network) bool { return !sameNormalisation(n.Input, mean, std) }) != nil {
-			return Invalid("--mean and --std apply to none of these networks, since each has the normalisation of its run: leave them out")
+			return Invalid("--mean and --std apply to none of these models, since each uses the normalization of its run: remove them")
 		}
 	case !each && slices.ContainsFunc(targets, func(n *Network) bool { return !sameArchitecture(*n, *targets[0]) }):
-		return Invalid("--mean and --std could be meant for any of %s: give both flags once for each of them, in this order and with three numbers, "+
-			"or export the networks with mean= and std=", strings.Join(paths, ", "))
+		return Invalid("--mean and --std are ambiguous for %s: repeat both flags for each model, in this order and with three numbers each, or export the models with mean= and std=", strings.Join(paths, ", "))
 	}
 	for i, n := range targets {
 		m, d := mean, std
@@ -53,7 +52,7 @@ func (s *Session) normalise(mean, std []float64) error {
 		}
 		text := fmt.Sprintf("--mean %s --std %s", input.FormatValues(m), input.FormatValues(d))
 		if n.Input.Mean != nil && !sameNormalisation(n.Input, m, d) {
-			s.warn("%s replace the normalisation that %s specifies, mean %s and std %s", text, n.Path, input.FormatValues(n.Input.Mean), input.FormatValues(n.Input.Std))
+			s.warn("%s override the normalization recorded in %s (mean %s, std %s)", text, n.Path, input.FormatValues(n.Input.Mean), input.FormatValues(n.Input.Std))
 		} else if len(s.Networks) > 1 {
 			s.Note(fmt.Sprintf("%s apply to %s", text, n.Path))
 		}
@@ -105,17 +104,17 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 		spec, trained := n.Job()
 		switch small := s.source.classes != nil && input.SizeFor(d) < input.MiniPlacesSize; {
 		case o.Size != 0 && fixed != 0 && o.Size != fixed:
-			return Invalid("--val-size %d: %s takes only images of %d pixels: leave --val-size out", o.Size, n.Path, fixed)
+			return Invalid("--val-size %d: %s supports only %d px images: remove --val-size", o.Size, n.Path, fixed)
 		case in.Size == input.MiniPlacesSize && small && fixed == 0 && o.Size == 0 && !trained && n.Meta.Images.Channels == 0:
 			// Released versions wrote this size into exported and converted files whatever the network was for.
-			s.warn("%s specifies %d px, which may be only the default of the version that wrote it, and the images are smaller: if it was trained at their size, give --val-size %d",
+			s.warn("%s records an input size of %d px, which may just be an older version's default, and the images are smaller: if it was trained at their size, use --val-size %d",
 				n.Path, in.Size, input.SizeFor(d))
 		case in.Size != 0:
 		case (n.isCourseCheckpoint() && !small) || trained && spec.Released(): // the first release stored no size, and had one
 			in.Size = input.MiniPlacesSize
 		default:
 			if in.Size = input.SizeFor(d); o.Size == 0 {
-				s.Note(fmt.Sprintf("%s specifies no input size: using %d px, from the images; --val-size sets another", n.Path, in.Size))
+				s.Note(fmt.Sprintf("%s records no input size: using %d px, based on the images; override with --val-size", n.Path, in.Size))
 			}
 		}
 		if o.Size != 0 {
@@ -130,14 +129,14 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 		} else if o.Scale != "" {
 			var err error
 			if in.Resize, err = strconv.Atoi(o.Scale); err != nil {
-				return Invalid("--scale %q: want a number of pixels, or %s", o.Scale, job.ScaleNone)
+				return Invalid("--scale %q: expected a size in pixels, or %s", o.Scale, job.ScaleNone)
 			}
 		}
 		if err := in.Validate(); err != nil {
 			return fmt.Errorf("%s: %w", n.Path, err)
 		}
 		if guessed {
-			s.Note(fmt.Sprintf("%s does not say how its images were normalised: it got them by ImageNet's mean and standard deviation; --mean and --std name others", n.Path))
+			s.Note(fmt.Sprintf("%s records no normalization: using ImageNet's mean and standard deviation; override with --mean and --std", n.Path))
 		}
 		n.View = augment.View{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), Released: trained && spec.Released() && o.Size == 0}
 		if o.Seed != nil {

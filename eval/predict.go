@@ -47,7 +47,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	}
 	defer s.Close()
 	if c.Classes > 0 && c.Classes != s.Outputs() {
-		return nil, Invalid("--classes %d, but the network is for %d: leave --classes out", c.Classes, s.Outputs())
+		return nil, Invalid("--classes %d, but the model has %d classes: remove --classes", c.Classes, s.Outputs())
 	}
 	e, err := s.Ensemble(ctx, c.Inference)
 	if err != nil {
@@ -65,7 +65,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		for i, m := range b.Images {
 			p := Prediction{Image: m.Name}
 			if p.Labels, p.Probabilities = Top(Row(logits[0], len(b.Images), i), TopClasses); math.IsNaN(p.Probabilities[0]) {
-				return fmt.Errorf("%w: the logits of %s are not finite: the network's training diverged, or its weights are damaged", checkpoint.ErrFormat, m.Name)
+				return fmt.Errorf("%w: model output for %s contains NaN or Inf: training diverged (try a lower learning rate), or the checkpoint is corrupt", checkpoint.ErrFormat, m.Name)
 			}
 			for _, label := range p.Labels {
 				if s.Classes != nil {

@@ -76,7 +76,7 @@ func (s *Session) readSaved(path string) (*Saved, error) {
 	shape := images.Shape
 	if images.DType != checkpoint.F32 || labels.DType != checkpoint.I64 || len(shape) != 4 || !slices.Equal(labels.Shape, shape[:1]) ||
 		shape[0] == 0 || shape[1] != 1 && shape[1] != 3 || shape[2] != shape[3] || shape[2] < input.MinSize {
-		return nil, fmt.Errorf("%w: %s holds no attacked images: make some with `mp attack DATA --save FILE.safetensors`", data.ErrData, path)
+		return nil, fmt.Errorf("%w: %s contains no adversarial images: create them with `mp attack DATA --checkpoint FILE --save IMAGES.safetensors`", data.ErrData, path)
 	}
 	v := &Saved{Size: int(shape[2]), Channels: int(shape[1]), Images: images.Float32s()}
 	_ = json.Unmarshal(state.Meta.Job, &v.Meta) // another program's file has none
@@ -89,11 +89,11 @@ func (s *Session) readSaved(path string) (*Saved, error) {
 		if s.Classes != nil && label >= 0 && label < int64(len(v.Meta.Classes)) {
 			name, known := v.Meta.Classes[label], false
 			if label, known = output[name]; !known {
-				return nil, fmt.Errorf("%w: %s: image %d is of class %s, which the network does not have", data.ErrData, path, i, name)
+				return nil, fmt.Errorf("%w: %s: image %d has class %s, which the model does not have", data.ErrData, path, i, name)
 			}
 		}
 		if label < 0 || label >= int64(s.Outputs()) {
-			return nil, fmt.Errorf("%w: %s: image %d is of class %d, there are %d classes", data.ErrData, path, i, label, s.Outputs())
+			return nil, fmt.Errorf("%w: %s: image %d has label %d, but the model has %d classes", data.ErrData, path, i, label, s.Outputs())
 		}
 		v.Labels = append(v.Labels, label)
 	}
@@ -120,7 +120,7 @@ func evaluateSaved(ctx context.Context, host Host, c Config) (*Result, error) {
 	for i := range s.Networks {
 		in := &s.Networks[i].View.Input
 		if in.Resize = 0; in.Size != saved.Size {
-			s.warn("the images of %s have %d px and are resized to the %d px of %s, which weakens their perturbations", c.On, saved.Size, in.Size, s.Networks[i].Path)
+			s.warn("the images in %s are %d px and are resized to the %d px input of %s, which weakens their perturbations", c.On, saved.Size, in.Size, s.Networks[i].Path)
 		}
 	}
 	e, err := s.Ensemble(ctx, c.Inference)

@@ -124,11 +124,11 @@ func (o Options) Files(checkpoints []string) (files []network.File) {
 func (o Options) Validate() error {
 	switch {
 	case !slices.Contains([]data.Split{"", data.Train, data.Val, data.Test, data.All}, o.Split):
-		return Invalid("--split %q: choose train, val, test or all", o.Split)
+		return Invalid("--split %q: must be train, val, test or all", o.Split)
 	case o.Size != 0 && (o.Size < input.MinSize || o.Size > input.MaxSize):
-		return Invalid("--val-size %d: choose %d to %d pixels", o.Size, input.MinSize, input.MaxSize)
+		return Invalid("--val-size %d: must be %d to %d pixels", o.Size, input.MinSize, input.MaxSize)
 	case len(o.Mean) != len(o.Std) && (len(o.Mean) == 0 || len(o.Std) == 0):
-		return Invalid("--mean and --std belong together: give both, each one number or three, from 0 to 1")
+		return Invalid("--mean and --std must be used together, each with one or three numbers from 0 to 1")
 	}
 	return nil
 }
@@ -150,11 +150,11 @@ func (s *Session) Group(indices ...int) (*Session, error) {
 			return nil, err
 		}
 		if k := n.Outputs(); n.Classes == nil && len(classes) > 0 && k > 0 && k != len(classes) {
-			return nil, Invalid("%s is a network for %d classes and does not name them; the images are of %d classes", n.Path, k, len(classes))
+			return nil, Invalid("class count mismatch: %s has %d unnamed classes, but the dataset has %d", n.Path, k, len(classes))
 		}
 		for _, other := range g.Networks {
 			if n.Outputs() != other.Outputs() || n.Classes != nil && other.Classes != nil && !slices.Equal(n.Classes, other.Classes) {
-				return nil, Invalid("%s and %s are for different classes: give networks for the same ones", other.Path, n.Path)
+				return nil, Invalid("%s and %s have different classes: use models that were trained on the same classes", other.Path, n.Path)
 			}
 		}
 		if g.Networks = append(g.Networks, n); n.Classes != nil {

@@ -50,7 +50,7 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split
 	case c.own || c.root.HasValidation():
 		return data.Val, nil
 	case s.firstJob().Data == "":
-		s.Note(fmt.Sprintf("using split all of %s, which has no validation split; if the network was trained on it by mp, --split val takes those that were held out", c.dir))
+		s.Note(fmt.Sprintf("%s has no validation split: using all images; if mp trained the model on this dataset, --split val selects the held-out images", c.dir))
 	}
 	return data.All, nil
 }
@@ -79,14 +79,14 @@ func (s *Session) isCopy(ctx context.Context, root *layout.Root, n Network, spec
 	} else {
 		var epochs []train.LedgerEntry
 		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
-		p := s.trainingPack(s.source.dir)       // only training leaves one
+		p := s.trainingPack(s.source.dir)          // only training leaves one
 		same = p != nil && epochs == nil || slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool {
 			trainedOn := int(e.Images) + spec.AdvWatchImages
 			return trainedOn == len(files) || p != nil && trainedOn == p.Len()
 		})
 	}
 	if same {
-		s.Note(fmt.Sprintf("%s matches the data set that %s was trained on, and is split in the same way; --split all takes every image", s.source.dir, n.Path))
+		s.Note(fmt.Sprintf("%s matches the dataset that %s was trained on, so it is split the same way; use --split all for every image", s.source.dir, n.Path))
 	}
 	return same
 }

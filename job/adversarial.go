@@ -112,7 +112,7 @@ func ParseAmount(text string) (float64, error) {
 		v /= d
 	}
 	if err != nil || !(v > 0) || math.IsInf(v, 0) {
-		return 0, fmt.Errorf("want a positive number or a fraction such as 8/255")
+		return 0, fmt.Errorf("expected a positive number or a fraction such as 8/255")
 	}
 	return v, nil
 }
@@ -121,10 +121,10 @@ func ParseAmount(text string) (float64, error) {
 func (s Spec) checkAdversarial(report func(string, ...any)) {
 	if !s.Attacked() {
 		if s.Recipe == RecipeRobust {
-			report("--recipe robust trains against attacks: without them choose --recipe best")
+			report("--recipe robust requires adversarial training: use --recipe best to train without it")
 		}
 		if s.AdvEps != "" || s.AdvStepSize != "" || s.AdvSteps != 0 || s.AdvBeta != 0 || s.AdvStart != 0 || s.AdvWarmup != 0 || s.AdvClean != 0 || s.AdvAWP != 0 || s.AdvWatchImages != 0 || s.AdvPrecision == BF16 {
-			report("the --adv options belong to adversarial training: choose --adversarial, such as pgd, or leave them out")
+			report("the --adv-* options require adversarial training: add --adversarial (such as pgd), or remove them")
 		}
 		return
 	}
@@ -133,52 +133,52 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 		case err != nil:
 			report("--%s %q: %v", a.option, a.text, err)
 		case v > 1 && !strings.Contains(a.text, "/"):
-			report("--%s %s is more than the range of a pixel value, 0 to 1: did you mean %s/255?", a.option, a.text, a.text)
+			report("--%s %s exceeds the pixel range of 0 to 1: did you mean %s/255?", a.option, a.text, a.text)
 		case v > 1:
-			report("--%s %s is more than the range of a pixel value, 0 to 1", a.option, a.text)
+			report("--%s %s exceeds the pixel range of 0 to 1", a.option, a.text)
 		}
 	}
 	if s.AdvSteps < 1 || s.AdvSteps > 1000 {
-		report("--adv-steps %d: choose 1 to 1000; an attack without a step changes nothing", s.AdvSteps)
+		report("--adv-steps %d: must be 1 to 1000", s.AdvSteps)
 	}
 	weighs := s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART
 	switch single := s.Adversarial == AdversarialFGSMRS || s.Adversarial == AdversarialNFGSM; {
 	case single && s.AdvSteps > 1:
-		report("--adversarial %s takes one step: leave --adv-steps out, or choose pgd", s.Adversarial)
+		report("--adversarial %s is a single-step attack: remove --adv-steps, or use --adversarial pgd", s.Adversarial)
 	case weighs && s.AdvBeta == 0:
-		report("--adv-beta 0 turns off the robust term of %s: choose more than 0, or --adversarial pgd", s.Adversarial)
+		report("--adv-beta 0 disables the robust loss term of %s: use a positive value, or --adversarial pgd", s.Adversarial)
 	case !weighs && s.AdvBeta != 0:
-		report("--adv-beta belongs to --adversarial trades and mart: leave it out")
+		report("--adv-beta applies only to --adversarial trades and mart: remove it")
 	}
 	if s.Adversarial == AdversarialFree && s.AdvPrecision == BF16 {
-		report("--adv-precision bf16: free takes the gradients for its attack from its updates, which have --precision: leave it out, or choose another --adversarial")
+		report("--adv-precision bf16 does not apply to --adversarial free, which reuses the training gradients: use --precision instead")
 	}
 	switch {
 	case s.Epochs <= 0:
 	case s.AdvStart > 0 && s.Adversarial == AdversarialFree:
-		report("--adv-start: free would repeat every batch of the natural epochs too: leave it out, and give natural weights with --init")
+		report("--adv-start is not supported with --adversarial free: remove it, and start from pretrained weights with --init")
 	case s.AdvStart >= s.Epochs:
-		report("--adv-start %d leaves none of --epochs %d for attacks: lower --adv-start", s.AdvStart, s.Epochs)
+		report("--adv-start %d must be less than --epochs %d", s.AdvStart, s.Epochs)
 	case s.AdvWarmup > float64(s.Epochs-s.AdvStart):
-		report("--adv-warmup %g epochs do not end within --epochs %d: lower --adv-warmup", s.AdvWarmup, s.Epochs)
+		report("--adv-warmup %g does not end within --epochs %d: lower --adv-warmup", s.AdvWarmup, s.Epochs)
 	}
 	if s.Adversarial == AdversarialFree {
 		if eps, err := ParseAmount(s.AdvEps); err == nil {
 			if step, err := ParseAmount(s.AdvStepSize); err == nil && math.Abs(step-eps) > 1e-9 {
-				report("--adv-step-size %s: free keeps only the signs of its perturbation, so its step size is --adv-eps: leave --adv-step-size out", s.AdvStepSize)
+				report("--adv-step-size %s: the step size of --adversarial free always equals --adv-eps: remove --adv-step-size", s.AdvStepSize)
 			}
 		}
 	}
 	if s.Mixup > 0 || s.Cutmix > 0 {
-		report("--mixup and --cutmix make images of two classes, which --adversarial %s cannot attack: leave one of them out", s.Adversarial)
+		report("--mixup and --cutmix cannot be used with --adversarial %s, which needs one label per image", s.Adversarial)
 	}
 	if s.Adversarial == AdversarialMART && s.LabelSmoothing > 0 {
-		report("--label-smoothing is not defined for the loss of --adversarial mart: leave one of them out")
+		report("--label-smoothing cannot be used with --adversarial mart")
 	}
 	if s.AdvWatchImages == 0 && s.AdvWatch != WatchTell {
-		report("--adv-watch %s needs images that are held out: give --adv-watch-images above 0", s.AdvWatch)
+		report("--adv-watch %s requires held-out images: set --adv-watch-images above 0", s.AdvWatch)
 	}
 	if s.AdvWatch == WatchPGD && s.Adversarial != AdversarialFGSMRS && s.Adversarial != AdversarialNFGSM {
-		report("--adv-watch pgd switches from one attack step to several: it belongs to --adversarial fgsm-rs and nfgsm")
+		report("--adv-watch pgd applies only to the single-step methods, --adversarial fgsm-rs and nfgsm")
 	}
 }

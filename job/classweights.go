@@ -45,7 +45,7 @@ func ReadClassWeights(name string, content []byte) (string, error) {
 		return "", fmt.Errorf("%w: class weights %s: %w", ErrConfig, name, err)
 	}
 	if value.Len() > maxClassWeights {
-		return "", fmt.Errorf("%w: class weights %s: those of %d classes take %d bytes, and a job has room for %d: give --class-weights %s, or --sampling %s",
+		return "", fmt.Errorf("%w: class weights %s: the weights of %d classes take %d bytes, and the limit is %d: use --class-weights %s or --sampling %s",
 			ErrConfig, name, len(weights), value.Len(), maxClassWeights, WeightsBalanced, SamplingBalanced)
 	}
 	return strings.TrimSpace(value.String()), nil
@@ -84,10 +84,10 @@ func weightLines(text string) (map[string]float64, error) {
 			continue
 		}
 		if class == "" || err != nil {
-			return nil, fmt.Errorf("line %d, %q: want a class and its weight, such as \"beach 1.5\"", i+1, line)
+			return nil, fmt.Errorf("line %d, %q: expected a class and its weight, such as \"beach 1.5\"", i+1, line)
 		}
 		if _, twice := weights[class]; twice {
-			return nil, fmt.Errorf("line %d: class %q has a weight already", i+1, class)
+			return nil, fmt.Errorf("line %d: duplicate class %q", i+1, class)
 		}
 		if err := checkWeight(class, weight); err != nil {
 			return nil, fmt.Errorf("line %d: %w", i+1, err)
@@ -95,7 +95,7 @@ func weightLines(text string) (map[string]float64, error) {
 		weights[class] = weight
 	}
 	if len(weights) == 0 {
-		return nil, errors.New("there are none: write a line for each class, such as \"beach 1.5\"")
+		return nil, errors.New("no weights found: write one line per class, such as \"beach 1.5\"")
 	}
 	return weights, nil
 }
@@ -127,7 +127,7 @@ func unquote(field string) string {
 
 func checkWeight(class string, w float64) error {
 	if !(w >= 0) || w > math.MaxFloat32 {
-		return fmt.Errorf("class %q has a weight of %g: choose 0 or more", class, w)
+		return fmt.Errorf("class %q has weight %g: must be finite and at least 0", class, w)
 	}
 	return nil
 }
@@ -136,7 +136,7 @@ func checkWeight(class string, w float64) error {
 func parseClassWeights(value string) (map[string]float64, error) {
 	var weights map[string]float64
 	if err := json.Unmarshal([]byte(value), &weights); err != nil {
-		return nil, fmt.Errorf("want %s, a file, or an object such as {\"beach\": 1.5, \"forest\": 1}: %w", WeightsBalanced, err)
+		return nil, fmt.Errorf("expected %s, a file, or a JSON object such as {\"beach\": 1.5, \"forest\": 1}: %w", WeightsBalanced, err)
 	}
 	for _, class := range slices.Sorted(maps.Keys(weights)) {
 		if err := checkWeight(class, weights[class]); err != nil {
@@ -161,7 +161,7 @@ func (s Spec) classWeightsText() string {
 		return s.ClassWeights
 	}
 	all := slices.Sorted(maps.Values(weights))
-	return fmt.Sprintf("%g to %g, of %d classes", all[0], all[len(all)-1], len(all))
+	return fmt.Sprintf("%g to %g, %d classes", all[0], all[len(all)-1], len(all))
 }
 
 // WeightsOf returns the weight in the loss of each class, of which there are so many training images; nil where all weigh the
@@ -179,7 +179,7 @@ func (s Spec) WeightsOf(classes []string, images []int) ([]float32, error) {
 		}
 		for i, n := range images {
 			if n == 0 {
-				return nil, fmt.Errorf("%w: --class-weights %s: class %q has no training image: give it some, or leave it out of the lists", ErrConfig, WeightsBalanced, classes[i])
+				return nil, fmt.Errorf("%w: --class-weights %s: class %q has no training images: add some, or remove the class", ErrConfig, WeightsBalanced, classes[i])
 			}
 			out[i] = float32(float64(total) / (float64(len(classes)) * float64(n)))
 		}
@@ -208,13 +208,13 @@ func (s Spec) WeightsOf(classes []string, images []int) ([]float32, error) {
 	}
 	switch unknown := slices.Sorted(maps.Keys(weights)); {
 	case len(missing) > 0 && len(unknown) > 0:
-		return nil, fmt.Errorf("%w: --class-weights: no weight for %s, but for %s, which the images do not have", ErrConfig, named(missing), named(unknown))
+		return nil, fmt.Errorf("%w: --class-weights: no weight for %s, and a weight for unknown %s: check the names", ErrConfig, named(missing), named(unknown))
 	case len(missing) > 0:
 		return nil, fmt.Errorf("%w: --class-weights: no weight for %s: every class needs one", ErrConfig, named(missing))
 	case len(unknown) > 0:
-		return nil, fmt.Errorf("%w: --class-weights: a weight for %s, which the images do not have: take it out, or correct the name", ErrConfig, named(unknown))
+		return nil, fmt.Errorf("%w: --class-weights: a weight for unknown %s: remove it or correct the name", ErrConfig, named(unknown))
 	case !some:
-		return nil, fmt.Errorf("%w: --class-weights: every weight is 0: give one class at least a greater one", ErrConfig)
+		return nil, fmt.Errorf("%w: --class-weights: all weights are 0: at least one must be positive", ErrConfig)
 	}
 	return out, nil
 }

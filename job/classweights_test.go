@@ -30,15 +30,15 @@ func TestClassWeightsAreReadAsPeopleWriteThem(t *testing.T) {
 
 func TestWrongClassWeightsAreRefused(t *testing.T) {
 	for _, c := range []struct{ content, want string }{
-		{"", "there are none"},
-		{"weight\n", "there are none"},
-		{"beach 1\nforest\n", `line 2, "forest": want a class and its weight`},
-		{"beach 1\n\nbeach 2\n", `line 3: class "beach" has a weight already`},
-		{"beach -1\n", `class "beach" has a weight of -1: choose 0 or more`},
-		{"beach NaN\n", `class "beach" has a weight of NaN`},
-		{"beach 1e99\n", `class "beach" has a weight of 1e+99`},
-		{"1.5\n", `line 1, "1.5": want a class and its weight`},
-		{`{"beach": "much"}`, "want balanced, a file, or an object"},
+		{"", "no weights found"},
+		{"weight\n", "no weights found"},
+		{"beach 1\nforest\n", `line 2, "forest": expected a class and its weight`},
+		{"beach 1\n\nbeach 2\n", `line 3: duplicate class "beach"`},
+		{"beach -1\n", `class "beach" has weight -1: must be finite and at least 0`},
+		{"beach NaN\n", `class "beach" has weight NaN`},
+		{"beach 1e99\n", `class "beach" has weight 1e+99`},
+		{"1.5\n", `line 1, "1.5": expected a class and its weight`},
+		{`{"beach": "much"}`, "expected balanced, a file, or a JSON object"},
 	} {
 		if _, err := ReadClassWeights("w.txt", []byte(c.content)); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), "w.txt") {
 			t.Errorf("%q: got %v, want %q", c.content, err, c.want)
@@ -51,7 +51,7 @@ func TestClassWeightsMustFitIntoAJob(t *testing.T) {
 	for i := range 5000 {
 		fmt.Fprintf(&lines, "class %d\t1\n", i)
 	}
-	if _, err := ReadClassWeights("w.txt", []byte(lines.String())); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "those of 5000 classes take") {
+	if _, err := ReadClassWeights("w.txt", []byte(lines.String())); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "weights of 5000 classes take") {
 		t.Errorf("got %v", err)
 	}
 }
@@ -85,10 +85,10 @@ func TestClassWeightsMustFitTheClasses(t *testing.T) {
 		WeightsBalanced:                             `class "room 1" has no training image`,
 		`{"beach":1}`:                               `no weight for classes "forest", "room 1": every class needs one`,
 		`{"beach":1,"forest":1}`:                    `no weight for class "room 1"`,
-		`{"beach":1,"wood":1,"room 1":1}`:           `no weight for class "forest", but for class "wood", which the images do not have`,
-		`{"beach":1,"forest":1,"room 1":1,"sea":1}`: `a weight for class "sea", which the images do not have`,
-		`{"beach":0,"forest":0,"room 1":1}`:         "every weight is 0",
-		`{"1":1,"2":1,"3":1}`:                       `no weight for class "0", but for class "3"`,
+		`{"beach":1,"wood":1,"room 1":1}`:           `no weight for class "forest", and a weight for unknown class "wood": `,
+		`{"beach":1,"forest":1,"room 1":1,"sea":1}`: `a weight for unknown class "sea": `,
+		`{"beach":0,"forest":0,"room 1":1}`:         "all weights are 0",
+		`{"1":1,"2":1,"3":1}`:                       `no weight for class "0", and a weight for unknown class "3"`,
 		`x`:                                         "--class-weights",
 	} {
 		if _, err := (Spec{ClassWeights: value}).WeightsOf(classes, images); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want) {

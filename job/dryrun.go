@@ -71,7 +71,7 @@ func (s Spec) DryRun(f Facts, width int) string {
 		total += m.Bytes
 	}
 	rows = append(rows, []string{"total", mebibytes(total)})
-	fmt.Fprintf(&b, "Memory, estimated\n%s\n", table.Align("  ", rows, false, true))
+	fmt.Fprintf(&b, "Estimated memory\n%s\n", table.Align("  ", rows, false, true))
 
 	rows = [][]string{{"epoch", "step", "learning rate", "image"}}
 	for _, r := range f.Rates {
@@ -81,11 +81,11 @@ func (s Spec) DryRun(f Facts, width int) string {
 	if n := s.Replays(); n > 1 {
 		fmt.Fprintf(&b, " with %d updates each", n)
 	}
-	fmt.Fprintf(&b, "; %s images train, ", humanize.Comma(int64(f.TrainImages)))
+	fmt.Fprintf(&b, "; %s training images, ", humanize.Comma(int64(f.TrainImages)))
 	if f.HeldOut > 0 {
-		fmt.Fprintf(&b, "%s are held out and attacked after each epoch, ", humanize.Comma(int64(f.HeldOut)))
+		fmt.Fprintf(&b, "%s held out and attacked after each epoch, ", humanize.Comma(int64(f.HeldOut)))
 	}
-	fmt.Fprintf(&b, "%s validate\n%s", humanize.Comma(int64(f.ValImages)), table.Align("  ", rows, true, true, true, true))
+	fmt.Fprintf(&b, "%s validation images\n%s", humanize.Comma(int64(f.ValImages)), table.Align("  ", rows, true, true, true, true))
 	return b.String()
 }
 

@@ -35,9 +35,9 @@ func (s Spec) Frozen(layers []string, head string) (func(layer string) bool, err
 	}
 	switch {
 	case len(frozen) == len(layers):
-		return nil, fmt.Errorf("%w: --freeze %s leaves no layer to train: leave one out, such as %s", ErrConfig, s.Freeze, head)
+		return nil, fmt.Errorf("%w: --freeze %s freezes every layer: keep at least one trainable, such as %s", ErrConfig, s.Freeze, head)
 	case frozen[head] && s.HeadLRFactor != 1:
-		return nil, fmt.Errorf("%w: --freeze %s keeps the last layer, %s, and --head-lr-factor %g trains it: leave one of them out", ErrConfig, s.Freeze, head, s.HeadLRFactor)
+		return nil, fmt.Errorf("%w: --freeze %s freezes the last layer, %s, so --head-lr-factor %g has no effect: remove one of them", ErrConfig, s.Freeze, head, s.HeadLRFactor)
 	}
 	return func(layer string) bool { return frozen[layer] }, nil
 }

@@ -47,13 +47,13 @@ func TestFreezeSaysWhatItMayMean(t *testing.T) {
 	for freeze, want := range map[string]string{
 		"layer1.0.cov1": `m has no such layer with weights: did you mean layer1.0.conv1,`,
 		"stm":           `did you mean stem,`,
-		"*":             "leaves no layer to train: leave one out, such as fc",
+		"*":             "freezes every layer: keep at least one trainable, such as fc",
 	} {
 		if _, err := (Spec{Freeze: freeze, Model: "m", HeadLRFactor: 1}).Frozen(layers, "fc"); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("--freeze %q: got %v, want %q", freeze, err, want)
 		}
 	}
-	if _, err := (Spec{Freeze: "fc", HeadLRFactor: 10}).Frozen(layers, "fc"); err == nil || !strings.Contains(err.Error(), "--head-lr-factor 10 trains it") {
+	if _, err := (Spec{Freeze: "fc", HeadLRFactor: 10}).Frozen(layers, "fc"); err == nil || !strings.Contains(err.Error(), "--head-lr-factor 10 has no effect") {
 		t.Errorf("a frozen head with a rate: got %v", err)
 	}
 }

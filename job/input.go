@@ -142,7 +142,7 @@ func (s Spec) WrongValSize(validated int, d input.Data) string {
 	if right == 0 || right == validated {
 		return ""
 	}
-	return fmt.Sprintf("the run trains at %d px but is validated at %d px, so its accuracy is not that of its training size: --val-size %[1]d measures it correctly", right, validated)
+	return fmt.Sprintf("the run trains at %d px but validates at %d px, so the reported accuracy may be misleading: use --val-size %[1]d", right, validated)
 }
 
 // checkInput reports what is wrong with the input specification, as far as it is resolved.
@@ -156,17 +156,17 @@ func (s Spec) checkInput(report func(string, ...any)) {
 	in, only := s.Input(), FindModel(s.Model).ImageSize
 	switch {
 	case !s.Released() && !isSize(s.ValSize):
-		report("--val-size %q: choose auto, or %d to %d pixels", s.ValSize, input.MinSize, input.MaxSize)
+		report("--val-size %q: must be auto, or %d to %d pixels", s.ValSize, input.MinSize, input.MaxSize)
 	case s.Scale != ScaleNone && !isSize(s.Scale):
-		report("--scale %q: choose none, or %d to %d pixels", s.Scale, input.MinSize, input.MaxSize)
+		report("--scale %q: must be none, or %d to %d pixels", s.Scale, input.MinSize, input.MaxSize)
 	case badMean != nil:
 		report("--mean %v", badMean)
 	case badStd != nil:
 		report("--std %v", badStd)
 	case only != 0 && in.Size != 0 && in.Size != only:
-		report("--val-size %d: %s takes only images of %d pixels: leave --val-size out", in.Size, s.Model, only)
+		report("--val-size %d: %s supports only %d px images: remove --val-size", in.Size, s.Model, only)
 	case s.Channels == 1 && !Exported(s.Model):
-		report("channels 1: %s takes RGB images: export a network with channels=1 (mp help own-networks)", s.Model)
+		report("channels 1: %s requires RGB images: export a model with channels=1 (see `mp help own-networks`)", s.Model)
 	default:
 		in.Size, in.Interpolation = cmp.Or(in.Size, input.MinSize), input.Bilinear // checkWords has the interpolation
 		if err := in.Validate(); errors.Is(err, input.ErrSpec) {

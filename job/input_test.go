@@ -87,7 +87,7 @@ func TestNormalisation(t *testing.T) {
 		"mean: nan":                        "from 0 to 1",
 		"mean: half":                       "want one number or three",
 		"val-size: 8":                      "16 to 1024",
-		"model: simplevit\nval-size: 64":   "takes only images of 128",
+		"model: simplevit\nval-size: 64":   "supports only 128 px",
 	} {
 		s := resolved(t, options, half, cifar)
 		got := s.Input().String()

@@ -184,7 +184,7 @@ func (s Spec) EndedEarly(epochs, best int) string {
 	if s.EarlyStop == 0 || epochs >= s.Epochs {
 		return ""
 	}
-	return fmt.Sprintf("ended after epoch %d of %d: none has been better than epoch %d since (--early-stop %d)", epochs, s.Epochs, best, s.EarlyStop)
+	return fmt.Sprintf("stopped early after epoch %d of %d: no improvement since epoch %d (--early-stop %d)", epochs, s.Epochs, best, s.EarlyStop)
 }
 
 // RunName is the name of the run's directory: the start's time in UTC, as in a cluster, then the run's name or, without one, its model.

@@ -196,21 +196,21 @@ func TestJobFileErrorsNameTheLine(t *testing.T) {
 	for _, c := range []struct{ file, want string }{
 		{"model: simplenet\nbath-size: 3\n", `line 2: unknown key "bath-size": did you mean "batch-size"?`},
 		{"weight_decay: 3", `line 1: unknown key "weight_decay": did you mean "weight-decay"?`},
-		{"gpu-count: 3", `line 1: unknown key "gpu-count": the keys are the flags`},
-		{"model: vgg", `line 1: model "vgg": choose simplenet, simplevit, resnet18, scenenet`},
+		{"gpu-count: 3", `line 1: unknown key "gpu-count": valid keys are the flags`},
+		{"model: vgg", `line 1: model "vgg": must be one of simplenet, simplevit, resnet18, scenenet`},
 		{"epochs: 3\nepochs: 4", `line 2: mapping key "epochs" already defined`},
-		{"\n\nepochs: 1.5", `line 3: epochs "1.5": want a whole number`},
-		{"epochs: 99999999999", `want a whole number`},
-		{"seed: -1", `seed "-1": want a whole number from 0 on`},
-		{"lr: .inf", `lr ".inf": want a number`},
-		{"nesterov: maybe", `want true or false`},
-		{"epochs:", `epochs: want one value`},
-		{"epochs: [1, 2]", `epochs: want one value`},
-		{"- epochs", `line 1: want lines such as`},
-		{"epochs: 3\n---\nepochs: 4", `holds 2 documents`},
+		{"\n\nepochs: 1.5", `line 3: epochs "1.5": expected an integer`},
+		{"epochs: 99999999999", `expected an integer`},
+		{"seed: -1", `seed "-1": expected a non-negative integer`},
+		{"lr: .inf", `lr ".inf": expected a finite number`},
+		{"nesterov: maybe", `expected true or false`},
+		{"epochs:", `epochs: expected a single value`},
+		{"epochs: [1, 2]", `epochs: expected a single value`},
+		{"- epochs", `line 1: expected "key: value" lines`},
+		{"epochs: 3\n---\nepochs: 4", `contains 2 YAML documents`},
 		{"epochs: [", `line 1`},
 		{"epochs: 3\n\tlr: 2", `line 2`},
-		{"epochs: *n", `epochs: want one value`},
+		{"epochs: *n", `epochs: expected a single value`},
 		{"epochs: 3\nname: caf\xe9", `line 2, "name: caf\xe9", is neither UTF-8 nor UTF-16: save the file as UTF-8`},
 	} {
 		_, err := Resolve(File("j.yaml", []byte(c.file)))
@@ -254,36 +254,36 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		{func(s *Spec) { s.Device = "-1" }, "--device"},
 		{func(s *Spec) { s.ValSize, s.Scale = "128", "96" }, "--scale"},
 		{func(s *Spec) { s.ValSplit = "1" }, "--val-split"},
-		{func(s *Spec) { s.StoreSize = "8" }, "--store-size \"8\": choose auto, or 16 to 1024"},
+		{func(s *Spec) { s.StoreSize = "8" }, "--store-size \"8\": must be auto, or 16 to 1024"},
 		{func(s *Spec) { s.Store = "png" }, "--store"},
 		{func(s *Spec) { s.SkipBad = "some" }, "--skip-bad invalid value \"some\": expected a count"},
-		{func(s *Spec) { s.Epochs = 0 }, "--epochs 0: choose 1 to"},
-		{func(s *Spec) { s.Momentum = 1 }, "--momentum 1: choose 0 to less than 1"},
-		{func(s *Spec) { s.LR = 0 }, "--lr 0 trains nothing"},
+		{func(s *Spec) { s.Epochs = 0 }, "--epochs 0: must be 1 to"},
+		{func(s *Spec) { s.Momentum = 1 }, "--momentum 1: must be at least 0 and less than 1"},
+		{func(s *Spec) { s.LR = 0 }, "--lr 0: the learning rate must be positive"},
 		{func(s *Spec) { s.Shards = 3 }, "3 equal shards"},
-		{func(s *Spec) { s.Optimizer = AdamW; s.Momentum = 0 }, "--nesterov belongs to"},
-		{func(s *Spec) { s.Optimizer = AdamW; s.Nesterov = false }, "--momentum belongs to"},
-		{func(s *Spec) { s.Momentum = 0 }, "--nesterov needs --momentum"},
+		{func(s *Spec) { s.Optimizer = AdamW; s.Momentum = 0 }, "--nesterov requires --optimizer sgd"},
+		{func(s *Spec) { s.Optimizer = AdamW; s.Nesterov = false }, "--momentum requires --optimizer sgd"},
+		{func(s *Spec) { s.Momentum = 0 }, "--nesterov requires --momentum"},
 		{func(s *Spec) { s.Warmup = 27 }, "lower --warmup"},
-		{func(s *Spec) { s.Model, s.ImageSize, s.Conv = ModelSimpleViT, "128", ConvOwn }, "--conv own is for the CNNs"},
-		{func(s *Spec) { s.Resume, s.Init = "a", "b" }, "--resume goes on"},
-		{func(s *Spec) { s.InitPartial = true }, "--init-partial needs"},
-		{func(s *Spec) { s.Augment = "none"; s.Mixup = 0.2 }, "--augment none contradicts"},
-		{func(s *Spec) { s.ImageSize = "96:0-3" }, "leave the last range open"},
-		{func(s *Spec) { s.ImageSize = "96:0-3,128:5-" }, "begin at 4"},
+		{func(s *Spec) { s.Model, s.ImageSize, s.Conv = ModelSimpleViT, "128", ConvOwn }, "--conv own requires a convolutional model"},
+		{func(s *Spec) { s.Resume, s.Init = "a", "b" }, "--resume continues"},
+		{func(s *Spec) { s.InitPartial = true }, "--init-partial requires"},
+		{func(s *Spec) { s.Augment = "none"; s.Mixup = 0.2 }, "cannot be used with --augment none"},
+		{func(s *Spec) { s.ImageSize = "96:0-3" }, "last range must be open-ended"},
+		{func(s *Spec) { s.ImageSize = "96:0-3,128:5-" }, "must start at 4"},
 		{func(s *Spec) { s.ImageSize = "96:0-,128:5-" }, "no end"},
-		{func(s *Spec) { s.ImageSize = "96:0-26,128:27-" }, "would begin at epoch 27"},
+		{func(s *Spec) { s.ImageSize = "96:0-26,128:27-" }, "would start at epoch 27"},
 		{func(s *Spec) { s.ImageSize = "8" }, "8 pixels"},
-		{func(s *Spec) { s.ImageSize = "96:5-3" }, "begin"},
-		{func(s *Spec) { s.ImageSize = "" }, "want auto"},
-		{func(s *Spec) { s.Model = ModelSimpleViT; s.ImageSize = "96" }, "simplevit takes only images of 128 pixels"},
-		{func(s *Spec) { s.EarlyStop = -1 }, "--early-stop -1: choose 0 to"},
-		{func(s *Spec) { s.HeadLRFactor = 0 }, "--head-lr-factor 0 does not train the last layer"},
-		{func(s *Spec) { s.Sampling = "fair" }, `--sampling "fair": choose uniform, balanced`},
-		{func(s *Spec) { s.Sampling, s.ClassWeights = SamplingBalanced, WeightsBalanced }, "together favour small classes"},
-		{func(s *Spec) { s.ClassWeights = "weights.txt" }, `--class-weights "weights.txt": choose balanced, or a file`},
-		{func(s *Spec) { s.ClassWeights = `{"a":-1}` }, `class "a" has a weight of -1`},
-		{func(s *Spec) { s.Precision = "fp16" }, "choose fp32, tf32, bf16"},
+		{func(s *Spec) { s.ImageSize = "96:5-3" }, "must start at 0"},
+		{func(s *Spec) { s.ImageSize = "" }, "expected auto"},
+		{func(s *Spec) { s.Model = ModelSimpleViT; s.ImageSize = "96" }, "simplevit supports only 128 px images"},
+		{func(s *Spec) { s.EarlyStop = -1 }, "--early-stop -1: must be 0 to"},
+		{func(s *Spec) { s.HeadLRFactor = 0 }, "--head-lr-factor 0: must be positive"},
+		{func(s *Spec) { s.Sampling = "fair" }, `--sampling "fair": must be one of uniform, balanced`},
+		{func(s *Spec) { s.Sampling, s.ClassWeights = SamplingBalanced, WeightsBalanced }, "both correct for class imbalance"},
+		{func(s *Spec) { s.ClassWeights = "weights.txt" }, `--class-weights "weights.txt": must be balanced, or a file`},
+		{func(s *Spec) { s.ClassWeights = `{"a":-1}` }, `class "a" has weight -1`},
+		{func(s *Spec) { s.Precision = "fp16" }, "must be one of fp32, tf32, bf16"},
 	} {
 		s := good
 		c.change(&s)
@@ -351,7 +351,7 @@ func TestDryRun(t *testing.T) {
 		Rates:  []RateFact{{1, 0, 0, 128}, {60, 23399, 1e-8, 128}},
 	}, 80)
 	t.Log("\n" + text)
-	for _, want := range []string{"128x64x64x64", "convolution", "linear, frozen", "4,932 M", "4,939 M", "365,028", "3,072 MiB", "3,073 MiB", "23,399", "1e-08", "100,000 images train"} {
+	for _, want := range []string{"128x64x64x64", "convolution", "linear, frozen", "4,932 M", "4,939 M", "365,028", "3,072 MiB", "3,073 MiB", "23,399", "1e-08", "100,000 training images"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("no %q in\n%s", want, text)
 		}
@@ -364,14 +364,14 @@ func TestDryRunTellsWhatIsHeldOutAndReplayed(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := s.DryRun(Facts{TrainImages: 99500, HeldOut: 500, ValImages: 10000, StepsPerEpoch: 389, Rates: []RateFact{{1, 0, 0, 128}}}, 80)
-	if want := "of 389 steps with 8 updates each; 99,500 images train, 500 are held out and attacked after each epoch, 10,000 validate\n"; !strings.Contains(text, want) {
+	if want := "of 389 steps with 8 updates each; 99,500 training images, 500 held out and attacked after each epoch, 10,000 validation images\n"; !strings.Contains(text, want) {
 		t.Errorf("no %q in\n%s", want, text)
 	}
 }
 
 func TestWhyARunEndsEarly(t *testing.T) {
 	s := Spec{Epochs: 60, EarlyStop: 3}
-	if got, want := s.EndedEarly(8, 5), "ended after epoch 8 of 60: none has been better than epoch 5 since (--early-stop 3)"; got != want {
+	if got, want := s.EndedEarly(8, 5), "stopped early after epoch 8 of 60: no improvement since epoch 5 (--early-stop 3)"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 	if got := s.EndedEarly(60, 5); got != "" {

@@ -31,11 +31,11 @@ func (p Processor) Suit(s *Spec, said Spec) (why string) {
 	case said.Precision != "":
 	case p.HasBF16(), p == AVX2AMD && FindModel(s.Model).FastBF16:
 		s.Precision = BF16
-		return "; in bf16, which is faster here than --precision fp32"
+		return "; using bf16, which is faster here than --precision fp32"
 	}
 	if p == AVX2AMD && FindModel(s.Model).SlowChannelsLast && s.Precision == FP32 && !said.ChannelsLast {
 		s.ChannelsLast = false
-		return "; with --channels-last=false, which is faster here"
+		return "; using --channels-last=false, which is faster here"
 	}
 	return ""
 }

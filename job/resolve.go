@@ -54,7 +54,7 @@ func File(name string, content []byte) Layer {
 			return refuse(name, err)
 		}
 		if len(tree.Docs) > 1 {
-			return fmt.Errorf("%w: job file %s holds %d documents: keep one", ErrConfig, name, len(tree.Docs))
+			return fmt.Errorf("%w: job file %s contains %d YAML documents: expected one", ErrConfig, name, len(tree.Docs))
 		}
 		if len(tree.Docs) == 0 || tree.Docs[0].Body == nil {
 			return nil
@@ -62,7 +62,7 @@ func File(name string, content []byte) Layer {
 		body := tree.Docs[0].Body
 		mapping, ok := body.(*ast.MappingNode)
 		if !ok {
-			return fmt.Errorf("%w: job file %s line %d: want lines such as \"epochs: 12\"", ErrConfig, name, line(body))
+			return fmt.Errorf("%w: job file %s line %d: expected \"key: value\" lines, such as \"epochs: 12\"", ErrConfig, name, line(body))
 		}
 		ofRun := hasKeys(mapping, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints") // a run's job.yaml lists defaults too
 		if ofRun && !hasKeys(mapping, "val-size") {
@@ -121,14 +121,14 @@ func set(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) error 
 			text = strings.Join(strings.Fields(text), ",")
 		}
 		if !ok {
-			return fmt.Errorf("%s: want one value", key)
+			return fmt.Errorf("%s: expected a single value", key)
 		}
 		return o.Set(s, text)
 	}
 	if near := plain.Nearest(key, keys); near != "" {
 		return fmt.Errorf("unknown key %q: did you mean %q?", key, near)
 	}
-	return fmt.Errorf("unknown key %q: the keys are the flags of `mp train` without dashes in front", key)
+	return fmt.Errorf("unknown key %q: valid keys are the flags of `mp train` without the leading dashes", key)
 }
 
 // scalar is the text of a single value, as it stands in the file or, behind > or |, in the lines below. A value may have a name, &name,

@@ -74,7 +74,7 @@ func (s Spec) Reconfigured(next Spec, done int) (Spec, error) {
 	}
 	if out.Attacked() && !s.Attacked() && done > 0 {
 		if done >= out.Epochs {
-			return s, fmt.Errorf("%w: the run has completed %d epochs, so --epochs %d leaves none for adversarial training: raise --epochs", ErrConfig, done, out.Epochs)
+			return s, fmt.Errorf("%w: the run has completed %d epochs, so --epochs %d leaves none for adversarial training: increase --epochs", ErrConfig, done, out.Epochs)
 		}
 		if out.Adversarial != AdversarialFree && !out.IsGiven("adv-start") { // so that adv-warmup begins now
 			out.AdvStart = max(out.AdvStart, done)

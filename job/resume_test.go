@@ -87,7 +87,7 @@ func TestAttacksStartWhereANaturalRunIsResumed(t *testing.T) {
 	if got, err := resumed(s, "adversarial: pgd, adv-warmup: 2, epochs: 8", 4); err != nil || got.AdvStart != 4 || got.AdvWarmup != 2 {
 		t.Errorf("got adv-start %d and adv-warmup %g, %v; want 4 and 2", got.AdvStart, got.AdvWarmup, err)
 	}
-	if _, err := resumed(s, "adversarial: pgd", 4); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "raise --epochs") {
+	if _, err := resumed(s, "adversarial: pgd", 4); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), "increase --epochs") {
 		t.Errorf("with no epoch left: got %v", err)
 	}
 }

@@ -44,7 +44,7 @@ func TestRobustRecipeFollowsWhatIsChosen(t *testing.T) {
 		}
 	}
 	for options, want := range map[string]string{
-		"adv-start: 27": "lower --adv-start", "adversarial: none": "--recipe best", "adversarial: free\nadv-start: 1": "--init",
+		"adv-start: 27": "must be less than --epochs", "adversarial: none": "--recipe best", "adversarial: free\nadv-start: 1": "--init",
 	} {
 		if err := robust(t, options).Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", options, err, want)

@@ -36,7 +36,7 @@ func ParseSizes(text string) (Sizes, error) {
 			r.last, err = strconv.Atoi(to)
 		}
 		if err != nil || !hasEpochs || !isRange {
-			return nil, fmt.Errorf("image-size %q: want auto, a size such as 64, or ranges of epochs such as 64:0-15,96:16-", text)
+			return nil, fmt.Errorf("image-size %q: expected auto, a size such as 64, or a schedule such as 64:0-15,96:16-", text)
 		}
 		sizes = append(sizes, r)
 	}
@@ -49,18 +49,18 @@ func (s Sizes) checked(text string) (Sizes, error) {
 	for i, r := range s {
 		switch {
 		case r.size < input.MinSize || r.size > input.MaxSize:
-			return nil, fmt.Errorf("image-size %q: %d pixels: choose %d to %d", text, r.size, input.MinSize, input.MaxSize)
+			return nil, fmt.Errorf("image-size %q: %d pixels is out of range: must be %d to %d", text, r.size, input.MinSize, input.MaxSize)
 		case r.first != next:
-			return nil, fmt.Errorf("image-size %q: the range of %d pixels begins at epoch %d: begin at %d", text, r.size, r.first, next)
+			return nil, fmt.Errorf("image-size %q: the range for %d px starts at epoch %d, but must start at %d", text, r.size, r.first, next)
 		case r.last < r.first:
-			return nil, fmt.Errorf("image-size %q: the range of %d pixels ends before it begins", text, r.size)
+			return nil, fmt.Errorf("image-size %q: the range for %d px ends before it starts", text, r.size)
 		case r.last == math.MaxInt && i < len(s)-1:
-			return nil, fmt.Errorf("image-size %q: the range of %d pixels has no end: only the last one may be open", text, r.size)
+			return nil, fmt.Errorf("image-size %q: the range for %d px has no end: only the last range may be open-ended", text, r.size)
 		}
 		next = r.last + 1
 	}
 	if next > 0 {
-		return nil, fmt.Errorf("image-size %q: leave the last range open: %d:%d-", text, s[len(s)-1].size, s[len(s)-1].first)
+		return nil, fmt.Errorf("image-size %q: the last range must be open-ended: %d:%d-", text, s[len(s)-1].size, s[len(s)-1].first)
 	}
 	return s, nil
 }

@@ -48,7 +48,7 @@ func (s Spec) Table(width int) string {
 	b.WriteString(texts.String())
 	b.WriteString(columns(cells, width))
 	if len(changed) > 0 {
-		b.WriteString(wrap(fmt.Sprintf("* differs from recipe %s, which has: %s", s.Recipe, strings.Join(changed, ", ")), width))
+		b.WriteString(wrap(fmt.Sprintf("* changed from the defaults of recipe %s: %s", s.Recipe, strings.Join(changed, ", ")), width))
 	}
 	return b.String()
 }

@@ -32,29 +32,29 @@ func (s Spec) Validate() error {
 func (s Spec) checkWords(report func(string, ...any)) {
 	for _, o := range Options() {
 		if v := o.Value(s); !o.allows(v) {
-			report("--%s %q: choose %s", o.Name, v, o.choices())
+			report("--%s %q: must be one of %s", o.Name, v, o.choices())
 		}
 	}
 	if Exported(s.Model) && s.Graph == "" {
-		report("--model %s: the job lacks the network of that file: submit it with the file", s.Model)
+		report("--model %s: the job does not include the model's graph: submit it with the exported file", s.Model)
 	}
 	if s.Data == "" {
-		report("no data: give a folder of images or of packs; `mp data synth DIR` generates synthetic images")
+		report("no dataset given: pass a folder of images or packs as DATA; `mp data synth DIR` generates a synthetic one")
 	}
 	if !fitsFileName(s.Name) {
-		report("--name %q: use up to 64 letters, digits, dots, dashes and underscores, a letter or digit first", s.Name)
+		report("--name %q: use up to 64 letters, digits, dots, dashes and underscores, starting with a letter or digit", s.Name)
 	}
 	if n, err := strconv.Atoi(s.Device); s.Device != DeviceAuto && s.Device != DeviceCPU && (err != nil || n < 0) {
-		report("--device %q: choose auto, cpu, or the number of a GPU", s.Device)
+		report("--device %q: must be auto, cpu or a GPU index", s.Device)
 	}
 	if n, err := strconv.Atoi(s.StoreSize); s.StoreSize != StoreAuto && (err != nil || n < 16 || n > 1024) {
-		report("--store-size %q: choose auto, or 16 to 1024 pixels", s.StoreSize)
+		report("--store-size %q: must be auto, or 16 to 1024 pixels", s.StoreSize)
 	}
 	if _, err := share.ParseAllowance(s.SkipBad); err != nil {
 		report("--skip-bad %v", err)
 	}
 	if v, err := share.Parse(s.ValSplit); err != nil || v == 1 {
-		report("--val-split %q: choose a share above 0 and below 1, such as 0.1 or 10%%, or none", s.ValSplit)
+		report("--val-split %q: must be a fraction between 0 and 1, such as 0.1 or 10%%, or none", s.ValSplit)
 	}
 }
 
@@ -108,65 +108,65 @@ func (s Spec) checkNumbers(report func(string, ...any)) {
 	} {
 		switch {
 		case !(l.value >= l.low && l.value <= l.high), l.below && l.value == l.high: // not NaN either
-			to := fmt.Sprintf("%.10g", l.high)
+			format := "--%s %.10g: must be %.10g to %.10g"
 			if l.below {
-				to = "less than " + to
+				format = "--%s %.10g: must be at least %.10g and less than %.10g"
 			}
-			report("--%s %.10g: choose %.10g to %s", l.option, l.value, l.low, to)
+			report(format, l.option, l.value, l.low, l.high)
 		}
 	}
 	if s.LR == 0 {
-		report("--lr 0 trains nothing: choose a rate above 0, or use `mp evaluate`")
+		report("--lr 0: the learning rate must be positive; use `mp evaluate` to measure a model without training")
 	}
 }
 
 func (s Spec) checkContradictions(report func(string, ...any)) {
 	if s.Shards > 0 && s.BatchSize > 0 && s.BatchSize%s.Shards != 0 {
-		report("--batch-size %d cannot be split into %d equal shards: choose a --batch-size that is a multiple of --shards", s.BatchSize, s.Shards)
+		report("--batch-size %d cannot be split into %d equal shards: use a multiple of --shards", s.BatchSize, s.Shards)
 	}
 	if s.Nesterov && s.Optimizer == AdamW {
-		report("--nesterov belongs to --optimizer sgd: leave one of them out")
+		report("--nesterov requires --optimizer sgd")
 	}
 	if s.Nesterov && s.Optimizer == SGD && s.Momentum == 0 {
-		report("--nesterov needs --momentum above 0")
+		report("--nesterov requires --momentum above 0")
 	}
 	if s.Momentum > 0 && s.Optimizer == AdamW {
-		report("--momentum belongs to --optimizer sgd: leave one of them out")
+		report("--momentum requires --optimizer sgd")
 	}
 	if s.Warmup > float64(s.Epochs) && s.Epochs > 0 {
-		report("--warmup %g epochs do not end within --epochs %d: lower --warmup", s.Warmup, s.Epochs)
+		report("--warmup %g is longer than --epochs %d: lower --warmup", s.Warmup, s.Epochs)
 	}
 	if s.Conv == ConvOwn && FindModel(s.Model).Transformer {
-		report("--conv own is for the CNNs: choose --model %s", convolutional())
+		report("--conv own requires a convolutional model: use --model %s", convolutional())
 	}
 	if s.Resume != "" && s.Init != "" {
-		report("--resume goes on with a run and --init starts one: give one of them")
+		report("--resume and --init cannot be used together: --resume continues a run, --init starts a new one")
 	}
 	if s.InitPartial && s.Init == "" {
-		report("--init-partial needs --init FILE")
+		report("--init-partial requires --init FILE")
 	}
 	if s.Augment == AugmentNone && (s.Mixup > 0 || s.Cutmix > 0) {
-		report("--augment none contradicts --mixup and --cutmix: leave one of them out")
+		report("--mixup and --cutmix cannot be used with --augment none")
 	}
 }
 
 // checkBalance reports what does not go with options for unbalanced data and for fine-tuning.
 func (s Spec) checkBalance(report func(string, ...any)) {
 	if s.HeadLRFactor == 0 {
-		report("--head-lr-factor 0 does not train the last layer: choose a factor above 0")
+		report("--head-lr-factor 0: must be positive")
 	}
 	if s.ClassWeights == WeightsBalanced && s.Sampling == SamplingBalanced {
-		report("--class-weights balanced and --sampling balanced do the same, and together favour small classes: give one of them")
+		report("--class-weights balanced and --sampling balanced cannot be used together: both correct for class imbalance")
 	}
 	if file := s.ClassWeightsFile(); file != "" {
-		report("--class-weights %q: choose %s, or a file with a line for each class", file, WeightsBalanced)
+		report("--class-weights %q: must be %s, or a file with one line per class", file, WeightsBalanced)
 	} else if s.ClassWeights != "" && s.ClassWeights != WeightsBalanced {
 		if _, err := parseClassWeights(s.ClassWeights); err != nil {
 			report("--class-weights: %v", err)
 		}
 	}
 	if s.ClassWeights != "" && (s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART) {
-		report("--class-weights is not defined for the loss of --adversarial %s: leave one of them out, or choose --sampling balanced", s.Adversarial)
+		report("--class-weights cannot be used with --adversarial %s: use --sampling balanced instead", s.Adversarial)
 	}
 }
 
@@ -182,12 +182,12 @@ func (s Spec) checkSizes(report func(string, ...any)) {
 	only := FindModel(s.Model).ImageSize
 	for _, r := range sizes {
 		if only != 0 && r.size != only {
-			report("--image-size %s: %s takes only images of %d pixels: leave --image-size out", s.ImageSize, s.Model, only)
+			report("--image-size %s: %s supports only %d px images: remove --image-size", s.ImageSize, s.Model, only)
 			return
 		}
 	}
 	if last := sizes[len(sizes)-1]; s.Epochs > 0 && last.first >= s.Epochs {
-		report("--image-size %s: %d pixels would begin at epoch %d, but the last of %d epochs is %d: change --epochs or --image-size",
+		report("--image-size %s: %d px would start at epoch %d, but the last of %d epochs is %d: change --epochs or --image-size",
 			s.ImageSize, last.size, last.first, s.Epochs, s.Epochs-1)
 	}
 }

@@ -20,14 +20,14 @@ func NewRunDirectory(runs string, s job.Spec) (string, error) {
 			dir = fmt.Sprintf("%s-%d", base, i)
 		}
 		if err := os.MkdirAll(runs, 0o755); err != nil {
-			return "", fmt.Errorf("make the folder of runs: %w; name another place with --runs", err)
+			return "", fmt.Errorf("create the runs directory: %w; choose another location with --runs", err)
 		}
 		err := os.Mkdir(dir, 0o755)
 		if errors.Is(err, os.ErrExist) {
 			continue
 		}
 		if err != nil {
-			return "", fmt.Errorf("make the run's directory: %w; name another place with --runs", err)
+			return "", fmt.Errorf("create the run directory: %w; choose another location with --runs", err)
 		}
 		return dir, server.WriteJob(dir, s)
 	}

@@ -11,4 +11,4 @@ const (
 )
 
 // ErrDrained is returned by a verb that stopped on request and can go on where it stopped.
-var ErrDrained = errors.New("drained on request: start the same command again")
+var ErrDrained = errors.New("stopped on request; restart to resume")

@@ -27,7 +27,7 @@ type place struct {
 func holdPlace(dir string, spec job.Spec) (*place, error) {
 	f, err := os.Open(dir)
 	if err != nil {
-		return nil, fmt.Errorf("open the run's directory: %w", err)
+		return nil, fmt.Errorf("open the run directory: %w", err)
 	}
 	hold(f)
 	return &place{dir: dir, spec: spec, held: f}, nil
@@ -45,53 +45,53 @@ func (p *place) now() string {
 func (p *place) look() (news string, err error) {
 	held, err := p.held.Stat()
 	if err != nil {
-		return "", fmt.Errorf("look for the run's directory: %w", err)
+		return "", fmt.Errorf("locate the run directory: %w", err)
 	}
 	if there, err := os.Stat(p.dir); err == nil && os.SameFile(there, held) {
 		return "", nil
 	}
 	now, err := os.Readlink(fmt.Sprintf("/proc/self/fd/%d", p.held.Fd()))
 	if err != nil {
-		return "", fmt.Errorf("look for the run's directory: %w", err)
+		return "", fmt.Errorf("locate the run directory: %w", err)
 	}
 	if held.Sys().(*syscall.Stat_t).Nlink == 0 {
 		return p.replace()
 	}
 	if err := p.takeIn(now); err != nil {
-		return "", fmt.Errorf("bring together the run's files in %s and %s: %w", p.dir, now, err)
+		return "", fmt.Errorf("merge the run's files in %s and %s: %w", p.dir, now, err)
 	}
 	p.renamed = ""
 	if here, err := filepath.EvalSymlinks(filepath.Dir(p.dir)); err == nil {
 		if here, err = filepath.Abs(here); err == nil && here == filepath.Dir(now) {
 			name := filepath.Base(now)
 			if err := os.Symlink(name, p.dir); err != nil {
-				return "", fmt.Errorf("link the run's directory: %w", err)
+				return "", fmt.Errorf("link the run directory: %w", err)
 			}
 			p.renamed = filepath.Join(filepath.Dir(p.dir), name)
-			return fmt.Sprintf("the run's directory is called %s now: it trains on there, and %s leads there until it ends", p.renamed, p.dir), nil
+			return fmt.Sprintf("the run directory was renamed to %s; training continues there, and %s links to it until the run ends", p.renamed, p.dir), nil
 		}
 	}
 	if err := os.MkdirAll(filepath.Dir(p.dir), 0o755); err != nil {
 		return "", err
 	}
 	if err := os.Rename(now, p.dir); err != nil {
-		return "", fmt.Errorf("the run's directory went to %s while it trains, and does not come back: %w", now, err)
+		return "", fmt.Errorf("the run directory was moved to %s during training and cannot be moved back: %w", now, err)
 	}
-	return fmt.Sprintf("the run's directory went to %s while it trains: it is back as %s; move it when the run has ended", now, p.dir), nil
+	return fmt.Sprintf("the run directory was moved to %s during training and has been moved back to %s; move it after the run ends", now, p.dir), nil
 }
 
 // replace makes the directory again that somebody removed.
 func (p *place) replace() (news string, err error) {
 	if err := os.MkdirAll(p.dir, 0o755); err != nil {
-		return "", fmt.Errorf("make the run's directory again: %w", err)
+		return "", fmt.Errorf("recreate the run directory: %w", err)
 	}
 	f, err := os.Open(p.dir)
 	if err != nil {
-		return "", fmt.Errorf("open the run's directory: %w", err)
+		return "", fmt.Errorf("open the run directory: %w", err)
 	}
 	p.held.Close()
 	p.held, p.renamed = f, ""
-	return fmt.Sprintf("the run's directory %s was removed while it trains: its next checkpoint makes it again, and what was recorded before is lost; Ctrl-C ends the run", p.dir),
+	return fmt.Sprintf("the run directory %s was deleted during training: earlier logs and checkpoints are lost, and the next checkpoint recreates it; press Ctrl-C to stop", p.dir),
 		server.WriteJob(p.dir, p.spec)
 }
 

@@ -31,12 +31,12 @@ func TestARunStaysTogether(t *testing.T) {
 		between        bool   // something is written by the old name before anybody looks
 	}{
 		{"nothing", "runs/a", "", "runs/a", false},
-		{"renamed", "runs/nice", "is called", "runs/nice", false},
-		{"renamed, and written to", "runs/nice", "is called", "runs/nice", true},
-		{"moved", "elsewhere", "it is back", "runs/a", false},
-		{"moved, and written to", "elsewhere", "it is back", "runs/a", true},
-		{"the folder of runs is renamed", "old/a", "it is back", "runs/a", false},
-		{"removed", "", "was removed", "runs/a", false},
+		{"renamed", "runs/nice", "was renamed to", "runs/nice", false},
+		{"renamed, and written to", "runs/nice", "was renamed to", "runs/nice", true},
+		{"moved", "elsewhere", "has been moved back", "runs/a", false},
+		{"moved, and written to", "elsewhere", "has been moved back", "runs/a", true},
+		{"the folder of runs is renamed", "old/a", "has been moved back", "runs/a", false},
+		{"removed", "", "was deleted", "runs/a", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Chdir(t.TempDir())

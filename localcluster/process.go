@@ -105,7 +105,7 @@ func (p *Process) run(started chan<- error) {
 // why is its cause for people.
 func (p *Process) why() string {
 	if p.OutOfMemory {
-		return "the kernel killed it because memory ran out"
+		return "out of memory (killed by the kernel)"
 	}
 	return p.Cause
 }

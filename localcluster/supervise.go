@@ -163,16 +163,16 @@ func (s *Supervisor) tell(p *Process, f Decision) {
 	if s.Say == nil {
 		return
 	}
-	next := fmt.Sprintf("starting it again in %s", f.Pause)
+	next := fmt.Sprintf("restarting in %s", f.Pause)
 	switch {
 	case f.Spare:
-		next = "it is not started again, so that there is enough for the others"
+		next = "not restarting it, to leave memory for the other workers"
 	case f.Lost:
-		next = "it is not started again"
+		next = "not restarting it"
 	}
 	var lines []string
 	if f.Lost && !p.OutOfMemory || p.lived < SteadyAfter && p.Code >= 0 || p.Code == exitCrashed {
 		lines = LastLines(p.Log, lastWords)
 	}
-	s.Say(fmt.Sprintf("%s (pid %d) ended after %.1f s: %s; %s", p.Name, p.Pid, p.lived.Seconds(), p.why(), next), lines)
+	s.Say(fmt.Sprintf("%s (pid %d) exited after %.1f s: %s; %s", p.Name, p.Pid, p.lived.Seconds(), p.why(), next), lines)
 }

@@ -61,7 +61,7 @@ func TestSupervisorStartsAgainAndTellsLastWords(t *testing.T) {
 	if err != nil || lost || last.Code != ExitDone || s.Starts() != 3 {
 		t.Fatalf("ended with %+v, lost %v, %v after %d starts; want 0 after 3", last, lost, err, s.Starts())
 	}
-	if len(said) != 2 || !strings.Contains(said[0], "worker 1 (pid ") || !strings.Contains(said[0], "exit status 1; starting it again in 200ms: no luck") {
+	if len(said) != 2 || !strings.Contains(said[0], "worker 1 (pid ") || !strings.Contains(said[0], "exit status 1; restarting in 200ms: no luck") {
 		t.Errorf("said %q", said)
 	}
 	if got := LastLines(log, 9); len(got) != 0 {
@@ -130,8 +130,8 @@ func TestMemoryRunsOut(t *testing.T) {
 		starts int
 		want   string
 	}{
-		{"one of several", true, 1, "so that there is enough for the others"},
-		{"alone", false, memoryAtMost, "memory ran out; it is not started again"},
+		{"one of several", true, 1, "to leave memory for the other workers"},
+		{"alone", false, memoryAtMost, "out of memory (killed by the kernel); not restarting it"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()

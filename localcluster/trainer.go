@@ -30,7 +30,7 @@ import (
 )
 
 // ErrNotBegun is in the chain of the error of a run that ended before its first update.
-var ErrNotBegun = errors.New("the run did not begin")
+var ErrNotBegun = errors.New("the run did not start")
 
 // Config is a run of `mp train` and how it is shown.
 type Config struct {
@@ -118,7 +118,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return err
 	}
 	if err = server.Run(ctx, node, lead); errors.Is(err, coordinator.ErrDamaged) {
-		t.sayWarning(fmt.Sprintf("%v: it was moved to %s, and the run goes on from its last checkpoint", err, damagedFolder), nil)
+		t.sayWarning(fmt.Sprintf("%v: moved it to %s; resuming from the last checkpoint", err, damagedFolder), nil)
 		if err = t.setAside(); err == nil {
 			err = server.Run(ctx, node, lead)
 		}
@@ -142,7 +142,7 @@ func (t *Trainer) setAside() error {
 		}
 	}
 	if err != nil {
-		return fmt.Errorf("set the damaged state of the cluster aside: %w", err)
+		return fmt.Errorf("move the corrupt cluster state: %w", err)
 	}
 	return nil
 }
@@ -170,7 +170,7 @@ func (t *Trainer) lead(asked, ctx context.Context, h *server.Server) (Result, er
 	t.people.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindStory, Story: &metrics.Story{
 		Topic: "watch", Detail: true, Text: "from another terminal: mp watch --coordinator " + h.Coordinator.Address()}})
 	if err := t.submit(ctx); err != nil { // before there are workers: they would go on with what the coordinator remembers
-		return Result{}, fmt.Errorf("hand in the job: %w", err)
+		return Result{}, fmt.Errorf("submit the job: %w", err)
 	}
 	processes, err := t.startWorkers(h.Coordinator.Address())
 	if err != nil {
@@ -215,11 +215,11 @@ func (c *workers) spare(s *Supervisor) bool {
 func (t *Trainer) startWorkers(address string) (*workers, error) {
 	program, err := os.Executable()
 	if err != nil {
-		return nil, fmt.Errorf("find this program: %w", err)
+		return nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	folder := filepath.Join(t.Directory, checkpoint.WorkersFolder)
 	if err := os.MkdirAll(folder, 0o755); err != nil {
-		return nil, fmt.Errorf("make the workers' folder: %w", err)
+		return nil, fmt.Errorf("create the workers' directory: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &workers{cancel: cancel, alive: len(t.Devices), spared: map[*Supervisor]bool{}}
@@ -268,7 +268,7 @@ func (c *workers) ended(s *Supervisor, last *Process, lost bool, err error) {
 	c.alive--
 	switch {
 	case err == nil && lost && last.OutOfMemory:
-		c.worst = fmt.Errorf("%s: %s, again and again; a smaller --batch-size, more --shards or --precision bf16 take less, and so do fewer --workers", s.Config.Name, last.why())
+		c.worst = fmt.Errorf("%s: repeatedly %s; lower --batch-size or --workers, increase --shards, or use --precision bf16", s.Config.Name, last.why())
 	case err != nil:
 		c.worst = err
 	case lost && last.Code == ExitBadInput:
@@ -282,7 +282,7 @@ func (c *workers) ended(s *Supervisor, last *Process, lost bool, err error) {
 func LastLine(log, name string) string {
 	lines := LastLines(log, 1)
 	if len(lines) == 0 {
-		return name + " said nothing; see " + log
+		return name + " exited without output; see " + log
 	}
 	return strings.TrimPrefix(lines[0], "mp worker: ")
 }
@@ -373,7 +373,7 @@ func (t *Trainer) follow(asked, ctx context.Context, processes *workers) (*mppb.
 			if j.Update == 0 && t.Fresh {
 				why = fmt.Errorf("%w: %w", ErrNotBegun, why)
 			}
-			return nil, fmt.Errorf("no worker is left: %w", why)
+			return nil, fmt.Errorf("all workers have exited: %w", why)
 		}
 		select {
 		case <-tick.C:
@@ -400,7 +400,7 @@ func (t *Trainer) look(ctx context.Context) (*mppb.Job, error) {
 	})
 	if err == nil && t.job != nil && (j.Update > 0 || j.State == mppb.Job_DONE) {
 		if err := server.WriteJob(t.Directory, *t.job); err != nil {
-			t.sayWarning("the run's options are not recorded: "+err.Error(), nil)
+			t.sayWarning("cannot save the run's options: "+err.Error(), nil)
 		}
 		t.job = nil
 	}
@@ -416,7 +416,7 @@ func (t *Trainer) drain(processes *workers) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()
-	fmt.Fprintln(t.Out, "stopping after this step and saving; press Ctrl-C again to stop at once")
+	fmt.Fprintln(t.Out, "stopping after this step and saving a checkpoint; press Ctrl-C again to exit immediately")
 	err := client.AskLeader(ctx, t.client, func(ctx context.Context, c mppb.ClusterClient) error {
 		_, err := c.Steer(ctx, &mppb.SteerRequest{Id: t.id, Verb: mppb.SteerRequest_DRAIN})
 		return err
@@ -430,10 +430,10 @@ func (t *Trainer) drain(processes *workers) error {
 		}
 		last = j.Update
 		if j.State == mppb.Job_PAUSED || !client.Active(j.State) {
-			return fmt.Errorf("%w: mp train --resume %s", ErrDrained, shell.Quote(t.place.now()))
+			return fmt.Errorf("%w: mp train --resume %s", ErrDrained, shell.Path(t.place.now()))
 		}
 		if gone, _ := processes.gone(); gone {
-			err = errors.New("no worker is left to save")
+			err = errors.New("all workers have exited")
 			break
 		}
 		if what := t.obstacle(); what != "" {
@@ -445,7 +445,7 @@ func (t *Trainer) drain(processes *workers) error {
 		select {
 		case <-time.After(lookEvery):
 		case <-ctx.Done():
-			err = fmt.Errorf("it took longer than %s", within)
+			err = fmt.Errorf("timed out after %s", within)
 		}
 	}
 	if obstacle = cmp.Or(t.obstacle(), obstacle); obstacle != "" {
@@ -457,21 +457,21 @@ func (t *Trainer) drain(processes *workers) error {
 // obstacle is why nothing can be saved now; empty: it may be.
 func (t *Trainer) obstacle() string {
 	if free, err := freeBytes(t.Directory); err == nil && free < littleSpace {
-		return fmt.Sprintf("the disk of %s is full", t.place.now())
+		return fmt.Sprintf("no space left on the disk of %s", t.place.now())
 	}
 	return t.people.trouble()
 }
 
 // unsaved is the error of a run that could not save its last updates.
 func (t *Trainer) unsaved(last uint64, why error) error {
-	from := "its beginning"
+	from := "the start"
 	if saved, err := checkpoint.Newest(t.Directory); err == nil {
 		from = fmt.Sprintf("update %d", saved.Step)
 	}
 	if last > 0 {
-		from += fmt.Sprintf(" of the %d that it has done", last)
+		from += fmt.Sprintf(" of %d completed", last)
 	}
-	return fmt.Errorf("stopped, and not saved: %w; resume from %s with: mp train --resume %s", why, from, shell.Quote(t.place.now()))
+	return fmt.Errorf("stopped without saving a checkpoint: %w; resume from %s with: mp train --resume %s", why, from, shell.Path(t.place.now()))
 }
 
 // littleSpace is what a checkpoint of the smallest network needs, in bytes.
@@ -487,11 +487,11 @@ func freeBytes(path string) (uint64, error) {
 // conclude tells what a job that has ended amounts to.
 func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 	if j.State != mppb.Job_DONE {
-		err := fmt.Errorf("the run is %s: %s", strings.ToLower(j.State.String()), j.Reason)
+		err := fmt.Errorf("run %s: %s", strings.ToLower(j.State.String()), j.Reason)
 		if j.Update == 0 && t.Fresh {
 			return Result{}, fmt.Errorf("%w: %w", ErrNotBegun, err)
 		}
-		return Result{}, fmt.Errorf("%w; go on with: mp train --resume %s", err, shell.Quote(t.place.now()))
+		return Result{}, fmt.Errorf("%w; resume with: mp train --resume %s", err, shell.Path(t.place.now()))
 	}
 	o := j.Outcome
 	dir := t.place.now()
@@ -506,13 +506,13 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 		Seconds: took.Seconds(), ImagesPerSecond: t.people.Rate(), Directory: dir, Checkpoint: best, SHA256: o.GetSha256(), Skipped: t.Skipped,
 		Goodput: &survived,
 		Next: []string{
-			fmt.Sprintf("mp evaluate %s --checkpoint %s --mirror", shell.Quote(t.Spec.Data), shell.Quote(dir)),
-			fmt.Sprintf("mp report %s", shell.Quote(dir)),
-			fmt.Sprintf("mp checkpoint show %s", shell.Quote(best)),
+			fmt.Sprintf("mp evaluate %s --checkpoint %s --mirror", shell.Path(t.Spec.Data), shell.Path(dir)),
+			fmt.Sprintf("mp report %s", shell.Path(dir)),
+			fmt.Sprintf("mp checkpoint show %s", shell.Path(best)),
 		},
 	}
 	if t.Spec.Attacked() {
-		s.Next[0] = fmt.Sprintf("mp attack %s --checkpoint %s --attack apgd-ce --eps %s", shell.Quote(t.Spec.Data), shell.Quote(dir), shell.Quote(t.Spec.AdvEps))
+		s.Next[0] = fmt.Sprintf("mp attack %s --checkpoint %s --attack apgd-ce --eps %s", shell.Path(t.Spec.Data), shell.Path(dir), shell.Quote(t.Spec.AdvEps))
 	}
 	t.people.Findings(dir).Fill(s)
 	t.people.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s})
@@ -528,7 +528,7 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 func (t *Trainer) log() (*slog.Logger, func(), error) {
 	folder := filepath.Join(t.Directory, checkpoint.ClusterFolder)
 	if err := os.MkdirAll(folder, 0o755); err != nil {
-		return nil, nil, fmt.Errorf("make the cluster's folder: %w", err)
+		return nil, nil, fmt.Errorf("create the cluster directory: %w", err)
 	}
 	f, err := openLog(filepath.Join(folder, "coordinator.log"))
 	if err != nil {

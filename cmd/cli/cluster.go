@@ -22,9 +22,9 @@ type ClusterFlags struct {
 
 func (f *ClusterFlags) Add(c *cobra.Command) {
 	flags := c.Flags()
-	flags.StringVar(&f.Coordinator, "coordinator", client.DefaultCoordinator, "coordinators as HOST:PORT, separated by commas; one that answers is enough")
+	flags.StringVar(&f.Coordinator, "coordinator", client.DefaultCoordinator, "coordinator addresses as HOST:PORT, comma-separated; one reachable coordinator is enough")
 	AddTrustFlags(&f.Trust, flags, TokenHelp)
-	flags.DurationVar(&f.Wait, "wait", 10*time.Second, "how long to wait for a leading coordinator")
+	flags.DurationVar(&f.Wait, "wait", 10*time.Second, "how long to wait for the cluster's leader")
 }
 
 // Ask makes a call to the cluster's leader, again where the leader has changed, until it answers or --wait is over.

@@ -27,7 +27,7 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Da
 	defer trainPack.Close()
 	defer valPack.Close()
 	if files, err := packs.Data(data.Val); err == nil && files.Side > valPack.Side() && s.Input().ShortSide() != valPack.Side() {
-		fmt.Fprintf(e.Human(), "warning: workers resize validation images twice, to --store-size %d and then to %d; `mp evaluate` measures the files themselves\n", valPack.Side(), s.Input().ShortSide())
+		fmt.Fprintf(e.Human(), "warning: workers resize validation images twice, to --store-size %d and then to %d; `mp evaluate` uses the original files\n", valPack.Side(), s.Input().ShortSide())
 	}
 	if openWatch {
 		if note := HoldFewer(s, trainPack); note != "" {
@@ -57,7 +57,7 @@ func HoldFewer(s *job.Spec, images data.Labelled) (note string) {
 	for n := images.Len() / 10; n > 0; n /= 2 {
 		if _, err := data.HoldOut(images, n); err == nil {
 			s.AdvWatchImages = n
-			return fmt.Sprintf("--adv-watch-images is %d instead of %d: there are only %d training images", n, usual, images.Len())
+			return fmt.Sprintf("using --adv-watch-images %d instead of %d: there are only %d training images", n, usual, images.Len())
 		}
 	}
 	return ""

@@ -33,7 +33,7 @@ func PickDevice(word string) (string, error) {
 }
 
 // orCPU is the other thing to do where a GPU cannot be used.
-const orCPU = "; or compute on the CPU with --device cpu"
+const orCPU = "; or use the CPU with --device cpu"
 
 // AskDriver lists the GPUs that this process and its workers may use.
 func AskDriver() (ops.Driver, error) {
@@ -84,7 +84,7 @@ func ParseDevice(word string) (int, error) {
 	}
 	gpu, err := strconv.Atoi(word)
 	if err != nil {
-		return 0, fmt.Errorf("%w: --device %q: want cpu, auto or the number of a GPU", job.ErrConfig, word)
+		return 0, fmt.Errorf("%w: --device %q: must be auto, cpu or a GPU index", job.ErrConfig, word)
 	}
 	return gpu, nil
 }

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -64,7 +65,7 @@ func (e *Env) Settle(c *cobra.Command) error {
 			return
 		}
 		if err := c.Flags().Set(f.Name, value); err != nil {
-			first = fmt.Errorf("environment variable %s=%q: %w", name, value, err)
+			first = fmt.Errorf("environment variable %s=%q: %w", name, value, ValueError(f, errors.Unwrap(err)))
 		}
 		if strings.Contains(f.Name, "token") || strings.Contains(value, "@") { // secrets, also in URLs
 			value = "..."
@@ -72,7 +73,7 @@ func (e *Env) Settle(c *cobra.Command) error {
 		e.variables = append(e.variables, name+"="+strconv.Quote(value))
 	})
 	if first == nil && e.Quiet && e.Verbose {
-		first = fmt.Errorf("--quiet and --verbose contradict each other: give one of them")
+		first = fmt.Errorf("--quiet and --verbose cannot be used together")
 	}
 	if first == nil {
 		first = readTokenFile(c)

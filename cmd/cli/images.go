@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"mp/data/layout"
+	"mp/internal/plain"
 )
 
 // OpenRoot understands the folder or archive of images DATA. An archive is unpacked on its first use, behind a bar. ValSplit is the
@@ -19,6 +20,6 @@ func OpenRoot(ctx context.Context, e *Env, dir, valSplit string) (*layout.Root, 
 func PrintUnderstood(e *Env, dir string, root *layout.Root) {
 	fmt.Fprintln(e.Human(), dir)
 	for _, line := range root.Understood() {
-		fmt.Fprintln(e.Human(), "  "+line)
+		fmt.Fprintln(e.Human(), "  "+plain.Escape(line))
 	}
 }

@@ -14,7 +14,7 @@ import (
 // WriteJobs prints jobs as a table.
 func WriteJobs(out io.Writer, jobs []server.JobInfo) error {
 	if len(jobs) == 0 {
-		_, err := fmt.Fprintln(out, "no jobs; start one with `mp submit DATA`")
+		_, err := fmt.Fprintln(out, "no jobs; submit one with `mp submit DATA`")
 		return err
 	}
 	var rows [][]string
@@ -28,7 +28,7 @@ func WriteJobs(out io.Writer, jobs []server.JobInfo) error {
 			fmt.Sprint(j.Workers), figure(j.ImagesPerSecond), best, clock(j.Submitted), j.Reason,
 		})
 	}
-	return WriteTable(out, []string{"id", "state", "run", ">updates", ">", ">epochs", ">workers", ">images/s", ">best top-1", "submitted", "why"}, rows)
+	return WriteTable(out, []string{"id", "state", "run", ">updates", ">", ">epochs", ">workers", ">images/s", ">best top-1", "submitted", "reason"}, rows)
 }
 
 func progressText(done, all uint64) string {
@@ -55,7 +55,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 		return err
 	}
 	if d.Job.Decided != "" {
-		fmt.Fprintf(out, "\nchosen when it began: %s\n", d.Job.Decided)
+		fmt.Fprintf(out, "\nchosen at start: %s\n", d.Job.Decided)
 	}
 	if o := d.Job.Outcome; o != nil {
 		fmt.Fprintf(out, "\nbest      %.2f %% top-1, %.2f %% top-5 in epoch %d: %s\nsha256    %s\n", o.BestTop1, o.BestTop5, o.BestEpoch, o.Checkpoint, o.SHA256)
@@ -78,7 +78,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 				mark = "best"
 			}
 			if !c.Whole {
-				mark = strings.TrimSpace(mark + " arriving")
+				mark = strings.TrimSpace(mark + " uploading")
 			}
 			rows = append(rows, []string{c.Name, Thousands(c.Update), fmt.Sprintf("%.1f MiB", float64(c.Bytes)/(1<<20)), clock(&c.Time), mark})
 		}
@@ -87,7 +87,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 		}
 	}
 	if len(d.Events) > 0 && !withLedger {
-		fmt.Fprintln(out, "\nStory")
+		fmt.Fprintln(out, "\nEvents")
 		for _, e := range d.Events {
 			fmt.Fprintln(out, EventLine(e))
 		}
@@ -96,7 +96,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 		fmt.Fprintln(out, "\nLedger")
 		once := "every image once"
 		if d.Job.Parsed.Sampling == job.SamplingBalanced {
-			once = "every draw of an image once"
+			once = "every sample once"
 		}
 		return writeLedger(out, d.Ledger, once)
 	}
@@ -115,7 +115,7 @@ func writeWorkers(out io.Writer, workers []server.WorkerInfo) error {
 			Milliseconds(w.ShardSeconds), Milliseconds(w.ArrivalSkew), fmt.Sprintf("%d MiB", w.MemoryBytes>>20),
 		})
 	}
-	return WriteTable(out, []string{">id", "worker", "state", "phase", ">update", "shards", ">images/s", ">a shard", ">waited for", ">memory"}, rows)
+	return WriteTable(out, []string{">id", "worker", "state", "phase", ">update", "shards", ">images/s", ">shard time", ">wait time", ">memory"}, rows)
 }
 
 func Milliseconds(s float64) string {
@@ -131,10 +131,10 @@ func writeLedger(out io.Writer, ledger []server.LedgerInfo, once string) error {
 	proven, whole, held, left := 0, 0, uint64(0), uint64(0)
 	for _, l := range ledger {
 		held, left = l.HeldOut, l.LeftOut
-		verdict := "under way"
+		verdict := "in progress"
 		switch {
 		case l.Proven && held > 0:
-			verdict = once + " but those held out"
+			verdict = once + " except held-out images"
 			proven++
 			whole++
 		case l.Proven:
@@ -142,23 +142,23 @@ func writeLedger(out io.Writer, ledger []server.LedgerInfo, once string) error {
 			proven++
 			whole++
 		case l.Whole:
-			verdict = "NOT PROVEN"
+			verdict = "NOT VERIFIED"
 			whole++
 		}
 		rows = append(rows, []string{fmt.Sprint(l.Epoch), Thousands(l.Images), Thousands(l.ExpectedImages), Thousands(l.Missing), Thousands(l.Repeated),
 			l.Hash, cmp.Or(l.ExpectedHash, "-"), verdict})
 	}
-	if err := WriteTable(out, []string{">epoch", ">images", ">expected", ">missing", ">repeated", "hash of ids", "expected hash", "proof"}, rows); err != nil {
+	if err := WriteTable(out, []string{">epoch", ">images", ">expected", ">missing", ">repeated", "ID hash", "expected hash", "result"}, rows); err != nil {
 		return err
 	}
 	note := ""
 	if held > 0 {
-		note = fmt.Sprintf("; %s held out of training for --adv-watch-images", Count(int(held), "image is", "images are"))
+		note = fmt.Sprintf("; %s held out by --adv-watch-images", Count(int(held), "image is", "images are"))
 	}
 	if left > 0 {
 		note += fmt.Sprintf("; %s not counted, since %s cannot be read", Count(int(left), "image is", "images are"), map[bool]string{true: "it", false: "they"}[left == 1])
 	}
-	_, err := fmt.Fprintf(out, "%d of %s proven%s\n", proven, Count(whole, "whole epoch", "whole epochs"), note)
+	_, err := fmt.Fprintf(out, "%d of %s verified%s\n", proven, Count(whole, "complete epoch", "complete epochs"), note)
 	return err
 }
 

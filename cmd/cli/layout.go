@@ -65,7 +65,7 @@ func (r LayoutRequest) Choose(s *job.Spec) (Layout, error) {
 	}
 	switch {
 	case n > s.Shards:
-		l.Why += fmt.Sprintf("; --shards %d leaves %d without work: they stay up to date and take over when another one leaves", s.Shards, n-s.Shards)
+		l.Why += fmt.Sprintf("; --shards %d leaves %d on standby, to take over if another worker fails", s.Shards, n-s.Shards)
 	case l.Devices[0] == job.DeviceCPU && n*s.Threads < r.MachineCores && r.Workers == 0:
 		l.Why += fmt.Sprintf("; --threads %d leaves cores idle", s.Threads)
 	}
@@ -98,39 +98,39 @@ func smallShards(s job.Spec, gpus int, shardsGiven bool) string {
 func (r LayoutRequest) devices(s *job.Spec) (Layout, error) {
 	switch {
 	case r.Workers > 0 && r.Gpus != "":
-		return Layout{}, fmt.Errorf("%w: --workers %d are on the CPU and --gpus %s names GPUs: give one of them", job.ErrConfig, r.Workers, r.Gpus)
+		return Layout{}, fmt.Errorf("%w: --workers %d (CPU workers) and --gpus %s cannot be used together", job.ErrConfig, r.Workers, r.Gpus)
 	case r.Gpus != "" && s.Device != job.DeviceAuto:
-		return Layout{}, fmt.Errorf("%w: --gpus %s and --device %s contradict each other: give one of them", job.ErrConfig, r.Gpus, s.Device)
+		return Layout{}, fmt.Errorf("%w: --gpus %s and --device %s cannot be used together", job.ErrConfig, r.Gpus, s.Device)
 	case r.Gpus != "":
 		gpus, err := r.listGPUs()
-		return Layout{Devices: gpus, Why: fmt.Sprintf("%s, as --gpus asks", Count(len(gpus), "worker, on a GPU", "workers, each on a GPU"))}, err
+		return Layout{Devices: gpus, Why: fmt.Sprintf("%s (--gpus)", Count(len(gpus), "GPU worker", "GPU workers"))}, err
 	case r.Workers > 0 && s.Device != job.DeviceAuto && s.Device != job.DeviceCPU && r.Workers > 1:
-		return Layout{}, fmt.Errorf("%w: --workers %d on GPU %s: a GPU has one worker; name several with --gpus", job.ErrConfig, r.Workers, s.Device)
+		return Layout{}, fmt.Errorf("%w: --workers %d on GPU %s: each GPU runs one worker; use --gpus to select several", job.ErrConfig, r.Workers, s.Device)
 	case s.Device != job.DeviceAuto && s.Device != job.DeviceCPU:
 		return Layout{Devices: []string{s.Device}, Why: "1 worker on GPU " + s.Device}, r.has(s.Device)
 	case r.Workers > 0:
-		why := fmt.Sprintf("%s on the CPU, as --workers asks", Count(r.Workers, "worker", "workers"))
+		why := fmt.Sprintf("%s on the CPU (--workers)", Count(r.Workers, "worker", "workers"))
 		if r.MachineGPUs > 0 && s.Device == job.DeviceAuto {
-			why += "; this machine's GPUs would be used with --gpus all"
+			why += "; use --gpus all to train on this machine's GPUs"
 		}
 		return Layout{Devices: slices.Repeat([]string{job.DeviceCPU}, r.Workers), Why: why}, nil
 	case s.Device == job.DeviceAuto && r.MachineGPUs > 0:
 		n := min(r.MachineGPUs, s.Shards)
-		why := fmt.Sprintf("%s: this machine has %d, and the batch has %s", Count(n, "worker, on GPU 0", "workers, each on a GPU"), r.MachineGPUs,
+		why := fmt.Sprintf("%s (GPUs available: %d; %s per batch)", Count(n, "worker on GPU 0", "GPU workers"), r.MachineGPUs,
 			Count(s.Shards, "shard", "shards"))
 		if n < r.MachineGPUs {
-			why += "; --gpus all cuts it for all of them"
+			why += "; --gpus all uses every GPU"
 		}
 		return Layout{Devices: numbers(n), Why: why}, nil
 	case s.Device == job.DeviceAuto && r.NoGPU != nil && !errors.Is(r.NoGPU, ops.ErrNoGPU): // there is one, and the CPU would take many times as long
 		return Layout{}, fmt.Errorf("%w; or train on the CPU with --workers %d", r.NoGPU, r.MachineCores)
 	}
 	n := min(r.MachineCores, s.Shards)
-	why := fmt.Sprintf("a worker a core: %d, as many as the batch has shards or the machine cores", n)
+	why := fmt.Sprintf("%d workers on the CPU, one per core, up to --shards", n)
 	if n == 1 {
-		why = fmt.Sprintf("1 worker on the CPU: the batch is not cut (--shards 1), so all %d cores compute it together; --workers %d cuts it", r.MachineCores, r.MachineCores)
+		why = fmt.Sprintf("1 worker on the CPU, %d cores; --workers %d splits each batch across processes", r.MachineCores, r.MachineCores)
 		if r.MachineCores == 1 {
-			why = "1 worker on the CPU: this machine has one core"
+			why = "1 worker on the CPU, 1 core"
 		}
 	}
 	if trouble, ok := errors.AsType[*ops.Trouble](r.NoGPU); ok && s.Device == job.DeviceAuto {
@@ -151,13 +151,13 @@ func (r LayoutRequest) listGPUs() ([]string, error) {
 	for word := range strings.SplitSeq(r.Gpus, ",") {
 		n, err := strconv.Atoi(strings.TrimSpace(word))
 		if err != nil || n < 0 {
-			return nil, fmt.Errorf("%w: --gpus %q: choose all, or numbers such as 0,1", job.ErrConfig, r.Gpus)
+			return nil, fmt.Errorf("%w: --gpus %q: must be all, or GPU indices such as 0,1", job.ErrConfig, r.Gpus)
 		}
 		if err := r.has(strconv.Itoa(n)); err != nil {
 			return nil, fmt.Errorf("--gpus %s: %w", r.Gpus, err)
 		}
 		if slices.Contains(gpus, strconv.Itoa(n)) {
-			return nil, fmt.Errorf("%w: --gpus %s names GPU %d twice: a GPU has one worker", job.ErrConfig, r.Gpus, n)
+			return nil, fmt.Errorf("%w: --gpus %s lists GPU %d twice: each GPU runs one worker", job.ErrConfig, r.Gpus, n)
 		}
 		gpus = append(gpus, strconv.Itoa(n))
 	}
@@ -171,9 +171,9 @@ func (r LayoutRequest) has(gpu string) error {
 	case err != nil || n < r.MachineGPUs: // Validate reports what is not a number
 		return nil
 	case r.MachineGPUs == 0:
-		return fmt.Errorf("GPU %d: %w; train on the CPU with --workers %d, or see `mp doctor`", n, r.NoGPU, r.MachineCores)
+		return fmt.Errorf("GPU %d: %w; train on the CPU with --workers %d, or run `mp doctor`", n, r.NoGPU, r.MachineCores)
 	}
-	return fmt.Errorf("%w: GPU %d: this machine has %s, counted from 0; see `mp doctor`", job.ErrConfig, n, Count(r.MachineGPUs, "GPU", "GPUs"))
+	return fmt.Errorf("%w: GPU %d does not exist: this machine has %s, numbered from 0; run `mp doctor`", job.ErrConfig, n, Count(r.MachineGPUs, "GPU", "GPUs"))
 }
 
 func numbers(n int) []string {

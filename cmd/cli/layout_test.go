@@ -23,16 +23,16 @@ func TestLayout(t *testing.T) {
 		wantThreads   int
 		why           string
 	}{
-		{name: "cpu, batch in one piece", request: LayoutRequest{MachineCores: 4}, devices: "cpu", wantShards: 1, wantThreads: 4, why: "all 4 cores"},
-		{name: "cpu, batch in 8 pieces", request: LayoutRequest{MachineCores: 4, Said: job.Spec{Shards: 1}}, shards: 8, devices: "cpu cpu cpu cpu", wantShards: 8, wantThreads: 1, why: "a worker a core"},
-		{name: "one core", request: LayoutRequest{MachineCores: 1}, devices: "cpu", wantShards: 1, wantThreads: 1, why: "one core"},
-		{name: "one worker asked for", request: LayoutRequest{Workers: 1, MachineCores: 2}, devices: "cpu", wantShards: 4, wantThreads: 1, why: "as --workers asks"},
+		{name: "cpu, batch in one piece", request: LayoutRequest{MachineCores: 4}, devices: "cpu", wantShards: 1, wantThreads: 4, why: "CPU, 4 cores"},
+		{name: "cpu, batch in 8 pieces", request: LayoutRequest{MachineCores: 4, Said: job.Spec{Shards: 1}}, shards: 8, devices: "cpu cpu cpu cpu", wantShards: 8, wantThreads: 1, why: "one per core"},
+		{name: "one core", request: LayoutRequest{MachineCores: 1}, devices: "cpu", wantShards: 1, wantThreads: 1, why: "1 core"},
+		{name: "one worker asked for", request: LayoutRequest{Workers: 1, MachineCores: 2}, devices: "cpu", wantShards: 4, wantThreads: 1, why: "(--workers)"},
 		{name: "no GPU", request: LayoutRequest{MachineCores: 1, NoGPU: &ops.Trouble{Text: "the driver finds none", Is: ops.ErrNoGPU}}, devices: "cpu", wantShards: 1, wantThreads: 1, why: "no GPU: the driver finds none"},
 		{name: "CPU beside a GPU that fails", request: LayoutRequest{MachineCores: 1, NoGPU: &ops.Trouble{Text: "broken", Is: ops.ErrDevice}}, device: "cpu", devices: "cpu", wantShards: 1, wantThreads: 1, why: "1 worker"},
 		{name: "three workers", request: LayoutRequest{Workers: 3, MachineCores: 2}, devices: "cpu cpu cpu", wantShards: 4, wantThreads: 1},
 		{name: "five workers", request: LayoutRequest{Workers: 5, MachineCores: 8}, devices: "cpu cpu cpu cpu cpu", wantShards: 8, wantThreads: 1},
 		{name: "five workers, odd batch", request: LayoutRequest{Workers: 5, MachineCores: 8}, batch: 25, devices: "cpu cpu cpu cpu cpu", wantShards: 5, wantThreads: 1},
-		{name: "workers and one shard", request: LayoutRequest{Workers: 2, MachineCores: 2, Said: job.Spec{Shards: 1}}, devices: "cpu cpu", wantShards: 1, wantThreads: 2, why: "leaves 1 without work"},
+		{name: "workers and one shard", request: LayoutRequest{Workers: 2, MachineCores: 2, Said: job.Spec{Shards: 1}}, devices: "cpu cpu", wantShards: 1, wantThreads: 2, why: "leaves 1 on standby"},
 		{name: "threads given", request: LayoutRequest{Workers: 2, MachineCores: 8}, threads: 4, devices: "cpu cpu", wantShards: 4, wantThreads: 4},
 		{name: "a GPU", request: LayoutRequest{MachineCores: 4, MachineGPUs: 1}, devices: "0", wantShards: 1, wantThreads: 4},
 		{name: "two GPUs, one shard", request: LayoutRequest{MachineCores: 4, MachineGPUs: 2}, devices: "0", wantShards: 1, wantThreads: 4, why: "--gpus all"},
@@ -115,17 +115,17 @@ func TestLayoutsThatCannotBe(t *testing.T) {
 		device  string
 		want    string
 	}{
-		{LayoutRequest{Workers: 2, Gpus: "all", MachineGPUs: 2}, "auto", "give one of them"},
+		{LayoutRequest{Workers: 2, Gpus: "all", MachineGPUs: 2}, "auto", "cannot be used together"},
 		{LayoutRequest{Gpus: "all", MachineCores: 2, NoGPU: none}, "auto", "no NVIDIA GPU"},
 		{LayoutRequest{MachineCores: 2, NoGPU: old}, "auto", "install a newer one; or train on the CPU with --workers 2"},
 		{LayoutRequest{Gpus: "0,2", MachineGPUs: 2}, "auto", "this machine has 2"},
-		{LayoutRequest{MachineGPUs: 2}, "3", "GPU 3: this machine has 2 GPUs"},
-		{LayoutRequest{MachineGPUs: 1}, "1", "this machine has 1 GPU, counted from 0"},
+		{LayoutRequest{MachineGPUs: 2}, "3", "GPU 3 does not exist: this machine has 2 GPUs"},
+		{LayoutRequest{MachineGPUs: 1}, "1", "this machine has 1 GPU, numbered from 0"},
 		{LayoutRequest{MachineCores: 2, NoGPU: none}, "0", "no NVIDIA GPU"},
-		{LayoutRequest{Gpus: "0,0", MachineGPUs: 2}, "auto", "names GPU 0 twice"},
-		{LayoutRequest{Gpus: "x", MachineGPUs: 2}, "auto", "choose all"},
-		{LayoutRequest{Gpus: "0", MachineGPUs: 2}, "cpu", "contradict each other"},
-		{LayoutRequest{Workers: 2, MachineGPUs: 2}, "0", "a GPU has one worker"},
+		{LayoutRequest{Gpus: "0,0", MachineGPUs: 2}, "auto", "lists GPU 0 twice"},
+		{LayoutRequest{Gpus: "x", MachineGPUs: 2}, "auto", "must be all"},
+		{LayoutRequest{Gpus: "0", MachineGPUs: 2}, "cpu", "cannot be used together"},
+		{LayoutRequest{Workers: 2, MachineGPUs: 2}, "0", "each GPU runs one worker"},
 	} {
 		s := job.Spec{Device: c.device, Shards: 1, BatchSize: 64}
 		if _, err := c.request.Choose(&s); !errors.As(err, new(*badinput.Error)) || !strings.Contains(err.Error(), c.want) {

@@ -113,7 +113,7 @@ func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (pack.Packs
 	}
 	if o.StoreSize != "" && o.StoreSize != job.StoreAuto {
 		if p.Side, err = strconv.Atoi(o.StoreSize); err != nil || p.Side < data.MinSide || p.Side > data.MaxSide {
-			return p, fmt.Errorf("%w: --store-size %q: choose auto, or %d to %d pixels", job.ErrConfig, o.StoreSize, data.MinSide, data.MaxSide)
+			return p, fmt.Errorf("%w: --store-size %q: must be auto, or %d to %d pixels", job.ErrConfig, o.StoreSize, data.MinSide, data.MaxSide)
 		}
 	}
 	p.Root, p.NoRoot = OpenRoot(ctx, e, dir, o.ValSplit)

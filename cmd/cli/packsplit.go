@@ -57,7 +57,7 @@ func ShowPack(ctx context.Context, e *Env, path string, split data.Split) (*pack
 		return pack.Open(path)
 	}
 	if !slices.Contains([]data.Split{data.Train, data.Val, data.Test}, split) {
-		return nil, fmt.Errorf("%w: --split %s: choose train, val or test", data.ErrData, split)
+		return nil, fmt.Errorf("%w: --split %s: must be train, val or test", data.ErrData, split)
 	}
 	return OpenPack(ctx, e, path, split)
 }

@@ -13,15 +13,15 @@ import (
 )
 
 // TokenHelp is the help of --token for processes that join a cluster.
-const TokenHelp = "credential to join the cluster: a join token, which a coordinator prints or mp token creates, or the cluster's secret; empty: none"
+const TokenHelp = "join token or cluster secret; a coordinator prints a token at startup, and mp token creates more; default: none"
 
 // AddTrustFlags adds the flags by which a process shows who it is; token is the help of --token.
 func AddTrustFlags(f *client.Credentials, flags *pflag.FlagSet, token string) {
 	AddTokenFlags(&f.Token, flags, token)
-	flags.StringVar(&f.TLS, "tls", client.TLSAuto, "mutual TLS: auto, on or off; auto: on for addresses beyond this machine, with a join token or with --tls-cert")
-	flags.StringVar(&f.Files.CA, "tls-ca", "", "certificate of your own CA, instead of a token; its certificates must name spiffe://DOMAIN/ROLE/NAME, see SECURITY.md; empty: none")
-	flags.StringVar(&f.Files.Cert, "tls-cert", "", "certificate that your CA issued to this process; it is reloaded when it changes; empty: none")
-	flags.StringVar(&f.Files.Key, "tls-key", "", "private key of --tls-cert; empty: none")
+	flags.StringVar(&f.TLS, "tls", client.TLSAuto, "mutual TLS: auto, on or off; auto enables it for remote addresses, with a join token, or with --tls-cert")
+	flags.StringVar(&f.Files.CA, "tls-ca", "", "certificate of your own CA, instead of a token; the certificates it issues must contain spiffe://DOMAIN/ROLE/NAME (see SECURITY.md); default: none")
+	flags.StringVar(&f.Files.Cert, "tls-cert", "", "this process's certificate, issued by your CA; reloaded when the file changes; default: none")
+	flags.StringVar(&f.Files.Key, "tls-key", "", "private key for --tls-cert; default: none")
 }
 
 // tokenFile is the flag that names a file with the value of --token: command lines can be read by others.
@@ -30,7 +30,7 @@ const tokenFile = "token-file"
 // AddTokenFlags adds --token and --token-file; readTokenFile gives to one what is in the other's file.
 func AddTokenFlags(token *string, flags *pflag.FlagSet, help string) {
 	flags.StringVar(token, "token", "", help)
-	flags.String(tokenFile, "", "file whose first line is the --token: other users of a machine can read command lines; empty: none")
+	flags.String(tokenFile, "", "read --token from the first line of this file; this keeps it out of the process list; default: none")
 }
 
 // readTokenFile sets --token from --token-file, if that is given.
@@ -41,15 +41,15 @@ func readTokenFile(c *cobra.Command) error {
 	}
 	path := file.Value.String()
 	if c.Flags().Lookup("token").Value.String() != "" {
-		return fmt.Errorf("%w: both a token and --token-file %s: give one of them", job.ErrConfig, path)
+		return fmt.Errorf("%w: --token (or MP_TOKEN) and --token-file %s cannot be used together", job.ErrConfig, path)
 	}
 	text, err := os.ReadFile(path)
 	if err != nil {
-		return fmt.Errorf("%w: read the token: %w", job.ErrConfig, err)
+		return fmt.Errorf("%w: read --token-file: %w", job.ErrConfig, err)
 	}
 	line, _, _ := strings.Cut(string(text), "\n")
 	if line = strings.TrimSpace(line); line == "" {
-		return fmt.Errorf("%w: --token-file %s: its first line is empty", job.ErrConfig, path)
+		return fmt.Errorf("%w: --token-file %s: the first line is empty", job.ErrConfig, path)
 	}
 	return c.Flags().Set("token", line)
 }

@@ -134,7 +134,7 @@ func (r *run) estimate(ctx context.Context, l *local, remaining int) error {
 		if minutes > 90 {
 			text = fmt.Sprintf("%.1f h", minutes/60)
 		}
-		r.session.Note("this takes " + text + " at most; images that are misclassified early take less")
+		r.session.Note("estimated time: at most " + text + "; less if images are misclassified early")
 	}
 	return nil
 }

@@ -60,27 +60,27 @@ const safetensors = ".safetensors"
 func (c *Config) validate() error {
 	switch {
 	case len(c.Checkpoints) == 0:
-		return eval.Invalid("no network: give --checkpoint a run directory or a file of weights")
+		return eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case c.Attacks != nil && len(c.Attacks) == 0:
-		return eval.Invalid("no attack: give --attack one of %s", strings.Join(attack.Names(), ", "))
+		return eval.Invalid("--attack is empty: must be one of %s", strings.Join(attack.Names(), ", "))
 	case !slices.Contains([]string{job.FP32, job.BF16, errand.FP64}, c.Precision):
-		return eval.Invalid("--precision %q: choose %s, %s or %s", c.Precision, job.FP32, job.BF16, errand.FP64)
+		return eval.Invalid("--precision %q: must be %s, %s or %s", c.Precision, job.FP32, job.BF16, errand.FP64)
 	case c.Images < 0 || c.Batch < 1:
-		return eval.Invalid("--images %d, --batch-size %d: choose a batch of at least 1 and nothing negative", c.Images, c.Batch)
+		return eval.Invalid("--images %d, --batch-size %d: --images must not be negative, and --batch-size must be at least 1", c.Images, c.Batch)
 	case c.courseTarget() != "least" && c.courseTarget() != "most":
-		return eval.Invalid("--target %q: choose least or most; --targeted CLASS aims other attacks at a class", c.courseTarget())
+		return eval.Invalid("--target %q: must be least or most; use --targeted CLASS for a targeted attack", c.courseTarget())
 	case c.Targeted != nil && *c.Targeted == "":
-		return eval.Invalid("--targeted without a target: give a class by name or number, %s or %s", LeastLikely, Random)
+		return eval.Invalid("--targeted is empty: must be a class name or index, %s or %s", LeastLikely, Random)
 	case c.Curve != "" && c.Curve != CurveEps && c.Curve != CurveSteps:
-		return eval.Invalid("--curve %q: choose eps or steps", c.Curve)
+		return eval.Invalid("--curve %q: must be eps or steps", c.Curve)
 	case c.Curve != "" && c.Out == "":
-		return eval.Invalid("--curve needs a folder to draw to: give --out")
+		return eval.Invalid("--curve requires --out")
 	case c.Points != "" && c.Curve == "":
-		return eval.Invalid("--points belongs to --curve eps or --curve steps")
+		return eval.Invalid("--points requires --curve eps or --curve steps")
 	case c.Save != "" && len(c.Checkpoints) > 1:
-		return eval.Invalid("--save takes the images of one network, not of %d: give --checkpoint once", len(c.Checkpoints))
+		return eval.Invalid("--save supports one model, not %d: pass --checkpoint once", len(c.Checkpoints))
 	case c.Save != "" && len(c.Attacks) > 1:
-		return eval.Invalid("--save takes the images of one attack, not of %d: give --attack one name", len(c.Attacks))
+		return eval.Invalid("--save supports one attack, not %d: pass one name to --attack", len(c.Attacks))
 	case c.Save != "" && !strings.HasSuffix(c.Save, safetensors):
 		if err := checkImageFolder(c.Save); err != nil {
 			return err

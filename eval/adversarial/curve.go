@@ -38,16 +38,16 @@ func curveCharts(points []Row, curve string) map[string]chart.Lines {
 
 func curveChart(points []Row, curve string) chart.Lines {
 	c := chart.Lines{
-		Title: "Accuracy under attack", Subtitle: fmt.Sprintf("top-1 of %d images", points[0].Images), XLabel: "steps", YLabel: "top-1, per cent",
+		Title: "Accuracy under attack", Subtitle: fmt.Sprintf("top-1 of %d images", points[0].Images), XLabel: "steps", YLabel: "top-1 (%)",
 		LogX: curve == CurveSteps, FromZero: true, Height: 360,
 	}
 	scale := 1.
 	switch {
 	case curve == CurveSteps:
 	case points[0].Unit == unitNormalised:
-		c.XLabel = "eps, normalised units"
+		c.XLabel = "eps, normalized units"
 	case points[0].Norm != attack.Linf.String():
-		c.XLabel = "eps, " + strings.ToUpper(points[0].Norm) + " norm of the change"
+		c.XLabel = "eps, " + strings.ToUpper(points[0].Norm) + " norm of the perturbation"
 	default:
 		c.XLabel, scale = "eps x 255", 255
 	}
@@ -89,7 +89,7 @@ func smallestCharts(rows []Row, outcomes []*outcome) map[string]chart.Lines {
 	}
 	charts := curveCharts(points, CurveEps)
 	for name, c := range charts {
-		c.Title = "Images that no change up to eps fools"
+		c.Title = "Robust accuracy by perturbation budget"
 		for k := range c.Curves {
 			c.Curves[k].Dots = false
 		}

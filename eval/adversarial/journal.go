@@ -85,7 +85,7 @@ func (j *journal) read(settings []setting, parts int) error {
 	}
 	var before []setting
 	if json.Unmarshal(line, &before) != nil {
-		return eval.Invalid("%s is no record of an unfinished attack: delete it, or choose another --out", j.path)
+		return eval.Invalid("%s is not a valid attack journal: delete it, or choose another --out", j.path)
 	}
 	var changed []string
 	for _, s := range settings {
@@ -94,7 +94,7 @@ func (j *journal) read(settings []setting, parts int) error {
 		}
 	}
 	if changed != nil {
-		return eval.Invalid("%s is of an unfinished attack with other settings (%s): give the same to resume it; to start again, delete it or choose another --out", j.path, strings.Join(changed, ", "))
+		return eval.Invalid("%s belongs to an unfinished attack with different settings (%s): use the same settings to resume it, or delete it or choose another --out to start over", j.path, strings.Join(changed, ", "))
 	}
 	for {
 		j.size += int64(len(line))

@@ -61,16 +61,16 @@ func (r *run) sheet(row Row, p plan, o *outcome) preview.Sheet {
 	s, size := r.session, row.Settings.Size
 	sheet := preview.Sheet{
 		Title: row.Attack + ", " + row.NormText() + " eps " + EpsText(row.Eps), Columns: 6,
-		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% as pictures of 8 bits. For each: the image with the predicted class, the attacked picture with its own, the change, amplified",
+		Subtitle: fmt.Sprintf("%d images: top-1 %.1f %% clean, %.1f %% attacked, %s %% after rounding to 8 bits. Each triple: clean image, adversarial image, amplified perturbation",
 			row.Images, row.Clean1, row.Top1, PercentText(row.Rounded)),
 	}
 	for k, i := range o.Kept[:min(shownImages, len(o.Kept))] {
 		clean, adversarial := o.kept(k)
 		change := attack.NewChange(clean, adversarial)
 		sheet.Tiles = append(sheet.Tiles,
-			preview.Tile{Pixels: clean, Side: size, Title: s.ClassName(int(o.labels[i])), Note: "says " + s.ClassName(o.Clean[i][0])},
-			preview.Tile{Pixels: r.quantised(p, o, k), Side: size, Title: "says " + s.ClassName(o.Rounded[i]), Note: filepath.Base(s.Images[i].Name)},
-			preview.Tile{Pixels: change.Difference, Side: size, Title: "change", Note: change.String()})
+			preview.Tile{Pixels: clean, Side: size, Title: s.ClassName(int(o.labels[i])), Note: "predicted " + s.ClassName(o.Clean[i][0])},
+			preview.Tile{Pixels: r.quantised(p, o, k), Side: size, Title: "predicted " + s.ClassName(o.Rounded[i]), Note: filepath.Base(s.Images[i].Name)},
+			preview.Tile{Pixels: change.Difference, Side: size, Title: "perturbation", Note: change.String()})
 	}
 	return sheet
 }

@@ -75,7 +75,7 @@ func (c *planner) options(name string) (attack.Options, error) {
 			return a, err
 		}
 		if a.Norm != before && c.Eps == "" {
-			return a, eval.Invalid("%s: its default eps %g is one of %s: give --eps with --norm %s; usual are 0.5 in l2 and 12 in l1", name, a.Eps, before, a.Norm)
+			return a, eval.Invalid("%s: the default eps %g is for %s: set --eps with --norm %s; typical values are 0.5 for l2 and 12 for l1", name, a.Eps, before, a.Norm)
 		}
 	}
 	if c.Eps != "" {
@@ -89,7 +89,7 @@ func (c *planner) options(name string) (attack.Options, error) {
 	}
 	if c.Steps != nil {
 		if a.Steps = *c.Steps; a.Steps < 1 {
-			return a, eval.Invalid("--steps %d: an attack without a step changes nothing; give at least 1", a.Steps)
+			return a, eval.Invalid("--steps %d: must be at least 1", a.Steps)
 		}
 	}
 	if c.StepSize != "" {
@@ -99,7 +99,7 @@ func (c *planner) options(name string) (attack.Options, error) {
 	}
 	if c.Restarts != nil {
 		if a.Restarts = *c.Restarts; a.Restarts < 1 {
-			return a, eval.Invalid("--restarts %d: give at least 1", a.Restarts)
+			return a, eval.Invalid("--restarts %d: must be at least 1", a.Restarts)
 		}
 	}
 	if c.Loss != "" {
@@ -112,10 +112,10 @@ func (c *planner) options(name string) (attack.Options, error) {
 	}
 	a.Most, a.Fixed, a.Ascend = c.courseTarget() == "most", c.FixedTarget, c.Ascend
 	if (c.FixedTarget || c.Ascend || c.CourseTarget != nil) && !slices.Contains(c.Attacks, course) {
-		return a, eval.Invalid("--target, --fixed-target and --ascend belong to --attack course")
+		return a, eval.Invalid("--target, --fixed-target and --ascend apply only to --attack course")
 	}
 	if c.EveryStep != nil && *c.EveryStep && attack.SeeksSmallest(name) {
-		return a, eval.Invalid("%s looks for the smallest change and has no steps beyond it: leave --every-step out", name)
+		return a, eval.Invalid("%s is a minimum-norm attack and does not support --every-step", name)
 	}
 	a.Leave = a.Leave && !c.everyStep()
 	return a, nil
@@ -141,17 +141,17 @@ func (c *planner) setEps(name, flag, text string, a *attack.Options) error {
 	switch fraction := strings.Contains(text, "/"); {
 	case name == course && fraction:
 		v /= courseStd
-		c.note("course works in normalised units, where %s is %s", text, EpsText(v))
+		c.note("course uses normalized units, in which %s is %s", text, EpsText(v))
 	case a.Norm == attack.L2 && c.Norm == "" && (fraction || v < .1):
 		linf := *a
 		linf.Norm, linf.Eps = attack.Linf, v
 		if _, err := attack.New(name, linf); err != nil {
-			return eval.Invalid("%s measures the L2 norm of the whole change, for which %s %s is next to nothing: leave it out (%g), or give --norm l2 with it", name, flag, text, a.Eps)
+			return eval.Invalid("%s is an L2 attack, for which %s %s is negligible: remove it to use the default (%g), or confirm it with --norm l2", name, flag, text, a.Eps)
 		}
 		a.Norm = attack.Linf
-		c.note("%s runs in linf, since %s is a change of each value; --norm l2 measures the length of the whole change", name, text)
+		c.note("%s runs in linf, since %s looks like a per-pixel budget; use --norm l2 for an L2 budget", name, text)
 	case a.Norm == attack.Linf && v > 1 && !fraction:
-		return eval.Invalid("--%s %s is more than the range of a pixel value, 0 to 1: did you mean %s/255?", flag, text, text)
+		return eval.Invalid("--%s %s exceeds the pixel range of 0 to 1: did you mean %s/255?", flag, text, text)
 	}
 	a.Eps = v
 	return nil
@@ -172,7 +172,7 @@ func (c *planner) overEps(p plan) ([]plan, error) {
 			return nil, err
 		}
 		if point.Norm != p.options.Norm {
-			return nil, eval.Invalid("--points %s are changes of each value, and %s measures %s: give --norm, or --eps in the same unit", c.Points, p.name, p.options.Norm)
+			return nil, eval.Invalid("--points %s look like per-pixel budgets, but %s runs in %s: set --norm, or use the same unit as --eps", c.Points, p.name, p.options.Norm)
 		}
 		radii = append(radii, point.Eps)
 	}
@@ -202,7 +202,7 @@ func (c *planner) overSteps(p plan) ([]plan, error) {
 	for _, text := range points {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 {
-			return nil, eval.Invalid("--points %q: want whole numbers of steps of at least 1, separated by commas", c.Points)
+			return nil, eval.Invalid("--points %q: expected comma-separated positive step counts", c.Points)
 		}
 		p.options.Steps, p.point = n, true
 		out = append(out, p)

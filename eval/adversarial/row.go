@@ -183,9 +183,9 @@ func median(smallest []float64) *float64 {
 func (r Row) NormText() string {
 	switch r.Unit {
 	case unitNormalised:
-		return r.Norm + ", normalised"
+		return r.Norm + ", normalized"
 	case unitArea:
-		return r.Norm + ", share"
+		return r.Norm + ", area fraction"
 	}
 	return r.Norm
 }

@@ -15,7 +15,7 @@ func TestCaptionIsOfThePictureThatIsShown(t *testing.T) {
 	r := &run{session: &eval.Session{Images: []eval.Image{{Name: "0.jpg", Label: 2}}}}
 	o := &outcome{labels: []int64{2}, clean: make([]byte, 3*8*8), Found: errand.Found{Kept: []int{0}, Images: make([]float32, 3*8*8), Clean: [][]int{{2}}, After: [][]int{{1}}, Rounded: []int{2}}}
 	sheet := r.sheet(Row{Attack: "deepfool", Images: 1, Rounded: new(100.)}, plan{}, o)
-	if shown := sheet.Tiles[1]; shown.Title != "says class 2" || !strings.Contains(sheet.Subtitle, "100.0 % as pictures of 8 bits") {
+	if shown := sheet.Tiles[1]; shown.Title != "predicted class 2" || !strings.Contains(sheet.Subtitle, "100.0 % after rounding to 8 bits") {
 		t.Errorf("the picture says %q below %q; the network says class 1 of the floats and class 2 of the picture", shown.Title, sheet.Subtitle)
 	}
 }

@@ -158,7 +158,7 @@ func (r *run) scan(ctx context.Context) error {
 		return s.UnreadableError()
 	}
 	for _, err := range s.Unreadable {
-		s.Warn(fmt.Sprintf("left out: %v", err))
+		s.Warn(fmt.Sprintf("skipped: %v", err))
 	}
 	return nil
 }

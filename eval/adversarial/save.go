@@ -36,12 +36,12 @@ func checkImageFolder(path string) error {
 	entries, err := os.ReadDir(path)
 	switch {
 	case slices.Contains([]string{".pt", ".pth", ".npz", ".npy", ".png", ".jpg", ".zip", ".tar", ".json"}, strings.ToLower(filepath.Ext(path))):
-		return eval.Invalid("--save %s: the name must end in .safetensors, or be that of a new folder for PNG files", path)
+		return eval.Invalid("--save %s: must be a .safetensors file, or a new folder for PNG files", path)
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
-		return eval.Invalid("--save %s: name a new folder for PNG files, or a file that ends in .safetensors", path)
+		return eval.Invalid("--save %s: must be a new folder for PNG files, or a .safetensors file", path)
 	case len(entries) > 0:
-		return eval.Invalid("--save %s: the folder is not empty: name a new one", path)
+		return eval.Invalid("--save %s: the folder is not empty: choose a new one", path)
 	}
 	return nil
 }

@@ -35,23 +35,23 @@ func (c *planner) sharedPlan() (plan, error) {
 	var err error
 	switch fromFile := strings.HasSuffix(c.Shared, safetensors); {
 	case c.Attacks != nil:
-		return p, eval.Invalid("--shared is an attack of its own: leave --attack out")
+		return p, eval.Invalid("--shared and --attack cannot be used together")
 	case c.SmallestEps || c.Curve != "":
-		return p, eval.Invalid("--shared has one eps: leave --smallest-eps and --curve out")
+		return p, eval.Invalid("--shared cannot be used with --smallest-eps or --curve")
 	case c.Norm != "" && c.Norm != attack.Linf.String():
-		return p, eval.Invalid("--shared limits the change of each value: leave --norm out")
+		return p, eval.Invalid("--shared supports only linf: remove --norm")
 	case c.goal() != attack.Untargeted && c.goal() != attack.Given:
-		return p, eval.Invalid("--shared is one change for all images, with one target: give --targeted a class")
+		return p, eval.Invalid("--shared needs the same target for all images: pass a class to --targeted")
 	case fromFile && (c.Eps != "" || c.Steps != nil || c.StepSize != ""):
-		return p, eval.Invalid("--shared %s is put on images as it is: leave --eps, --steps and --step-size out", c.Shared)
+		return p, eval.Invalid("--shared %s applies a saved perturbation unchanged: remove --eps, --steps and --step-size", c.Shared)
 	case fromFile:
 		shared, err := readShared(c.Shared)
 		p.name, p.shared, p.loaded, p.options.Steps, p.options.Eps = shared.Name(), &shared, true, 1, largest(shared.Values)
 		return p, err
 	case c.Shared != attack.Universal && c.Shared != attack.Patch:
-		return p, eval.Invalid("--shared %q: choose %s, %s, or a file that one of them left in --out", c.Shared, attack.Universal, attack.Patch)
+		return p, eval.Invalid("--shared %q: must be %s, %s, or a .safetensors file that one of them saved in --out", c.Shared, attack.Universal, attack.Patch)
 	case c.Connect != nil:
-		return p, eval.Invalid("--shared %s is learnt on one machine: leave --coordinator out, then give it the file that --out gets", c.Shared)
+		return p, eval.Invalid("--shared %s cannot be trained on a cluster: train it without --coordinator, then pass the file saved in --out", c.Shared)
 	case c.Eps != "":
 		if p.options.Eps, err = parseAmount("eps", c.Eps); err != nil {
 			return p, err
@@ -60,11 +60,11 @@ func (c *planner) sharedPlan() (plan, error) {
 		p.options.Eps = patchArea
 	}
 	if p.options.Eps >= 1 {
-		return p, eval.Invalid("--eps %s: a %s changes less than all of an image: give a number below 1", c.Eps, c.Shared)
+		return p, eval.Invalid("--eps %s: must be less than 1 for --shared %s", c.Eps, c.Shared)
 	}
 	if c.Steps != nil {
 		if p.options.Steps = *c.Steps; *c.Steps < 1 {
-			return p, eval.Invalid("--steps %d: give at least 1 batch to learn from", *c.Steps)
+			return p, eval.Invalid("--steps %d: must be at least 1 training batch", *c.Steps)
 		}
 	}
 	if p.options.StepSize = universalStep * p.options.Eps; c.Shared == attack.Patch {
@@ -96,7 +96,7 @@ func (r *run) prepareShared(ctx context.Context, l *local) error {
 	images := s.TrainingImages()
 	if images == nil {
 		images = s.Images
-		s.Warn("there are no training images: the change is learnt on those that it is measured on")
+		s.Warn("no training split: the perturbation is trained on the images that it is evaluated on")
 	}
 	images = slices.DeleteFunc(slices.Clone(images), func(m eval.Image) bool { return m.Label < 0 })
 	shared, err := attack.NewShared(p.name, in.Channels, in.Size, p.options.Eps)
@@ -105,7 +105,7 @@ func (r *run) prepareShared(ctx context.Context, l *local) error {
 	}
 	p.shared = &shared
 	order, next := rand.New(rand.NewPCG(r.AttackSeed, 0)).Perm(len(images)), 0
-	bar := s.Progress("learn", int64(p.options.Steps))
+	bar := s.Progress("train", int64(p.options.Steps))
 	defer bar.Finish()
 	for step := range p.options.Steps {
 		var b eval.Batch
@@ -119,14 +119,14 @@ func (r *run) prepareShared(ctx context.Context, l *local) error {
 			}
 		}
 		if len(b.Images) == 0 {
-			return fmt.Errorf("%w: no image of %s can be read and has a label, which learning needs", data.ErrData, r.Data[0])
+			return fmt.Errorf("%w: %s has no readable labeled images to train the perturbation on", data.ErrData, r.Data[0])
 		}
 		err := l.Device.Do(ctx, func(scope *ops.Scope) (err error) {
 			shared, err = l.networks.Learn(ctx, scope, r.order(*p), batchOf(b), step)
 			return err
 		})
 		if err != nil {
-			return fmt.Errorf("learn a %s perturbation: %w", p.name, err)
+			return fmt.Errorf("train a %s perturbation: %w", p.name, err)
 		}
 		bar.Add(1)
 	}
@@ -177,5 +177,5 @@ func readShared(path string) (attack.Shared, error) {
 			return attack.Shared{Patch: kind == attack.Patch, Side: int(t.Shape[1]), Values: t.Float32s()}, nil
 		}
 	}
-	return attack.Shared{}, fmt.Errorf("%w: %s holds no change for all images: make one with `mp attack DATA --checkpoint F --shared universal --out DIR`", data.ErrData, path)
+	return attack.Shared{}, fmt.Errorf("%w: %s contains no universal perturbation or patch: create one with `mp attack DATA --checkpoint FILE --shared universal --out DIR`", data.ErrData, path)
 }

@@ -14,8 +14,8 @@ import (
 func (r *run) diagnose(row *Row, p plan, d attack.Diagnostics) {
 	row.Warnings = slices.Concat(p.options.Warnings(p.name), d.Warnings(r.session.ClassName))
 	if attack.SeeksSmallest(p.name) && (r.Surrogate != "" || r.Save != "") {
-		row.Warnings = append(row.Warnings, "no transfer: it stops at the boundary of the network that it attacks and leaves misclassified images unchanged, "+
-			"so another network seems to resist; use pgd or mifgsm")
+		row.Warnings = append(row.Warnings, "no transfer: this attack stops at the source model's decision boundary and leaves misclassified images unchanged, so other models appear more "+
+			"robust than they are; use pgd or mifgsm")
 	}
 	row.Broken = d.Broken
 	d.Broken, d.Predicted, d.Labelled = nil, nil, nil // the histograms would be as long as the list of classes

@@ -140,7 +140,7 @@ func (a analysis) evaluate(ctx context.Context) error {
 	}
 	score := total.Score()
 	if math.IsNaN(score.Loss) {
-		return fmt.Errorf("%w: the network's logits are not finite: its training diverged", checkpoint.ErrFormat)
+		return fmt.Errorf("%w: model output contains NaN or Inf: training probably diverged; retrain with a lower learning rate (--lr)", checkpoint.ErrFormat)
 	}
 	found := report.Evaluation{
 		Source: a.source, Model: e.All[0].Arch, Parameters: e.All[0].Params.Count(), Top1: score.Top1, Top5: score.Top5, Loss: score.Loss,
@@ -214,7 +214,7 @@ func (a analysis) explain(ctx context.Context) error {
 func (a analysis) writePicture(name string, rgb []byte) (string, error) {
 	var b bytes.Buffer
 	if err := jpeg.Encode(&b, eval.RGBA(rgb, a.source.Size), &jpeg.Options{Quality: jpegQuality}); err != nil {
-		return "", fmt.Errorf("encode picture: %w", err)
+		return "", fmt.Errorf("encode image: %w", err)
 	}
 	inside := path.Join(report.PicturesFolder, a.source.Digest[:folderDigits], name)
 	return inside, eval.WriteFile(a.file(filepath.FromSlash(inside)), b.Bytes())
@@ -226,7 +226,7 @@ func (a analysis) removeOldPictures() error {
 	for _, e := range entries {
 		if len(e.Name()) == folderDigits && e.Name() != a.source.Digest[:folderDigits] {
 			if err := os.RemoveAll(filepath.Join(a.file(report.PicturesFolder), e.Name())); err != nil {
-				return fmt.Errorf("remove pictures of older weights: %w", err)
+				return fmt.Errorf("remove outdated images: %w", err)
 			}
 		}
 	}

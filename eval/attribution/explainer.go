@@ -89,7 +89,7 @@ func NewExplainer(ctx context.Context, s *eval.Session, c Config) (x *Explainer,
 			n := &probed{ctx: ctx, name: filepath.Base(from.Path), model: x.All[i]}
 			x.networks = append(x.networks, n)
 			if n.findTraits(scope, from.View.Input, x.dtype); scope.Err() != nil {
-				return fmt.Errorf("try %s: %w", from.Path, scope.Err())
+				return fmt.Errorf("run a test forward pass of %s: %w", from.Path, scope.Err())
 			}
 			if c.Scores {
 				if n.random, err = newRandomiser(scope, n.model, options(from)); err != nil {
@@ -131,7 +131,7 @@ func (x *Explainer) findMethods() error {
 			}
 		}
 		if len(n.methods) == 0 {
-			return eval.Invalid("no method fits both networks")
+			return eval.Invalid("none of the requested methods supports both models: choose another --method")
 		}
 	}
 	return nil

@@ -44,17 +44,17 @@ type Config struct {
 func (c Config) validate() error {
 	switch {
 	case len(c.Checkpoints) == 0:
-		return eval.Invalid("no network: give --checkpoint a run directory or a file of weights")
+		return eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case c.Out == "" && c.Maps == "" && !c.Scores:
-		return eval.Invalid("nothing to do: give --out a folder for pictures, or ask for --scores, or --maps F.safetensors")
+		return eval.Invalid("no output requested: use --out DIR, --scores or --maps FILE.safetensors")
 	case c.Precision != job.FP32 && c.Precision != errand.FP64:
-		return eval.Invalid("--precision %q: choose %s or %s", c.Precision, job.FP32, errand.FP64)
+		return eval.Invalid("--precision %q: must be %s or %s", c.Precision, job.FP32, errand.FP64)
 	case c.Images < 0 || c.Batch < 1:
-		return eval.Invalid("--images %d, --batch-size %d: choose a batch of at least 1 and nothing negative", c.Images, c.Batch)
+		return eval.Invalid("--images %d, --batch-size %d: --images must not be negative, and --batch-size must be at least 1", c.Images, c.Batch)
 	case c.Maps != "" && !strings.HasSuffix(c.Maps, ".safetensors"):
 		return eval.Invalid("--maps %s: the name must end in .safetensors", c.Maps)
 	case c.Maps != "" && len(c.Checkpoints) > 1:
-		return eval.Invalid("--maps takes the numbers of one network, not of %d: give --checkpoint once", len(c.Checkpoints))
+		return eval.Invalid("--maps supports one model, not %d: pass --checkpoint once", len(c.Checkpoints))
 	}
 	if err := eval.CheckOut(c.Out); err != nil {
 		return err

@@ -46,9 +46,9 @@ func (w *sheetWriter) add(b eval.Batch, found []Explanation) error {
 			verdict := fmt.Sprintf("%.0f %%", 100*f.probability[i])
 			switch predicted := int(f.Predicted[i]); {
 			case f.explained[i] != f.Predicted[i]:
-				verdict += ", says " + s.ClassName(predicted)
+				verdict += ", predicted " + s.ClassName(predicted)
 			case predicted == image.Label:
-				verdict += ", right"
+				verdict += ", correct"
 			case image.Label >= 0:
 				verdict += ", wrong"
 			}
@@ -81,8 +81,8 @@ func (w *sheetWriter) flush() error {
 	}
 	file := filepath.Join(w.dir, fmt.Sprintf("sheet-%03d.png", len(w.files)+1))
 	sheet := preview.Sheet{
-		Title: "What the network looks at", Columns: w.columns, Tiles: w.tiles,
-		Subtitle: fmt.Sprintf("%s to %s   ·   below an image the true class where it is known, below an overlay the explained one%s", w.first, w.last, w.legend),
+		Title: "Attribution maps", Columns: w.columns, Tiles: w.tiles,
+		Subtitle: fmt.Sprintf("%s to %s   ·   captions: true class (if known) under images, explained class under overlays%s", w.first, w.last, w.legend),
 	}
 	w.files, w.tiles = append(w.files, file), nil
 	return eval.WriteSheet(file, sheet)

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrConfig is wrapped by errors that the same call would give again: an unknown corruption or severity.
-var ErrConfig = badinput.New("wrong choice of corruptions")
+var ErrConfig = badinput.New("invalid corruption settings")
 
 // Severities is the number of severities, counted from 1.
 const Severities = 5
@@ -43,24 +43,24 @@ const Extra = "extra"
 // Table is the table of corruptions in the paper's order.
 func Table() []Entry {
 	return []Entry{
-		{"gaussian_noise", "noise", "normal noise, as in low light", gaussianNoise},
-		{"shot_noise", "noise", "noise of single photons", shotNoise},
-		{"impulse_noise", "noise", "values that are black or white", impulseNoise},
-		{"defocus_blur", "blur", "a lens out of focus", defocusBlur},
+		{"gaussian_noise", "noise", "Gaussian noise, as in low light", gaussianNoise},
+		{"shot_noise", "noise", "Poisson (photon) noise", shotNoise},
+		{"impulse_noise", "noise", "salt-and-pepper noise", impulseNoise},
+		{"defocus_blur", "blur", "out-of-focus lens", defocusBlur},
 		{"glass_blur", "blur", "frosted glass", glassBlur},
-		{"motion_blur", "blur", "a camera that moves aside", motionBlur},
-		{"zoom_blur", "blur", "a camera that moves forward", zoomBlur},
+		{"motion_blur", "blur", "sideways camera motion", motionBlur},
+		{"zoom_blur", "blur", "forward camera motion", zoomBlur},
 		{"snow", "weather", "falling snow", snow},
 		{"frost", "weather", "ice crystals on the lens", frost},
 		{"fog", "weather", "uneven fog", fog},
-		{"brightness", "weather", "too much light", brightness},
-		{"contrast", "digital", "colours near their mean", contrast},
-		{"elastic_transform", "digital", "small areas stretched and shifted", elasticTransform},
-		{"pixelate", "digital", "a coarse image enlarged", pixelate},
+		{"brightness", "weather", "overexposure", brightness},
+		{"contrast", "digital", "reduced contrast", contrast},
+		{"elastic_transform", "digital", "local stretching and shifting", elasticTransform},
+		{"pixelate", "digital", "downsampling and upsampling", pixelate},
 		{"jpeg_compression", "digital", "strong JPEG compression", jpegCompression},
-		{"speckle_noise", Extra, "noise that grows with brightness", speckleNoise},
-		{"gaussian_blur", Extra, "a smooth blur", gaussianBlur},
-		{"saturate", Extra, "colours too pale or too strong", saturate},
+		{"speckle_noise", Extra, "multiplicative noise", speckleNoise},
+		{"gaussian_blur", Extra, "Gaussian blur", gaussianBlur},
+		{"saturate", Extra, "under- or oversaturated colors", saturate},
 	}
 }
 
@@ -89,12 +89,12 @@ func Find(names []string) ([]Entry, error) {
 			for _, e := range table {
 				all = append(all, e.Name)
 			}
-			return nil, fmt.Errorf("%w: no corruption %q: choose from %s, or all", ErrConfig, name, strings.Join(all, ", "))
+			return nil, fmt.Errorf("%w: unknown corruption %q: must be one of %s, or all", ErrConfig, name, strings.Join(all, ", "))
 		}
 		take(table[i])
 	}
 	if len(found) == 0 {
-		return nil, fmt.Errorf("%w: no corruption is named: name some, or all", ErrConfig)
+		return nil, fmt.Errorf("%w: no corruption given: list some, or use all", ErrConfig)
 	}
 	return found, nil
 }
@@ -103,10 +103,10 @@ func Find(names []string) ([]Entry, error) {
 // from Key: equal keys give equal changes, and a greater severity the same ones, only stronger. It is safe for concurrent use.
 func (e Entry) Apply(pixels []byte, side, severity int, key uint64) ([]byte, error) {
 	if severity < 1 || severity > Severities {
-		return nil, fmt.Errorf("%w: severity %d: choose 1 to %d", ErrConfig, severity, Severities)
+		return nil, fmt.Errorf("%w: severity %d: must be 1 to %d", ErrConfig, severity, Severities)
 	}
 	if side < 2 || len(pixels) != 3*side*side {
-		return nil, fmt.Errorf("%w: %d bytes are no image of %d x %[3]d pixels", ErrConfig, len(pixels), side)
+		return nil, fmt.Errorf("%w: %d bytes do not match an RGB image of %d x %[3]d pixels", ErrConfig, len(pixels), side)
 	}
 	p, err := e.change(fromBytes(pixels, side), severity-1, newStream(key, e.Name))
 	if err != nil {

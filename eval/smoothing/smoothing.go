@@ -23,7 +23,7 @@ import (
 // Legend: N copies, H height, W width, K classes.
 
 // ErrConfig is wrapped by errors that the same call would give again: impossible settings.
-var ErrConfig = badinput.New("wrong configuration of randomised smoothing")
+var ErrConfig = badinput.New("invalid randomized smoothing settings")
 
 // Network is what is smoothed. It belongs to the goroutine of its device.
 type Network interface {
@@ -47,11 +47,11 @@ func DefaultConfig() Config { return Config{Choose: 100, Copies: 1000, Alpha: .0
 func (c Config) Validate() error {
 	switch {
 	case !(c.Sigma > 0) || math.IsInf(c.Sigma, 0):
-		return fmt.Errorf("%w: noise of deviation %g: choose more than 0, such as 0.25, where colours are from 0 to 1", ErrConfig, c.Sigma)
+		return fmt.Errorf("%w: sigma %g: must be positive, such as 0.25 for pixel values in [0, 1]", ErrConfig, c.Sigma)
 	case c.Choose < 1 || c.Copies < 1 || c.Batch < 1:
-		return fmt.Errorf("%w: %d copies choose the class and %d prove it, %d at a time: choose at least 1 of each", ErrConfig, c.Choose, c.Copies, c.Batch)
+		return fmt.Errorf("%w: --smoothing-n0 %d, --smoothing-n %d, --batch-size %d: each must be at least 1", ErrConfig, c.Choose, c.Copies, c.Batch)
 	case !(c.Alpha > 0 && c.Alpha < 1):
-		return fmt.Errorf("%w: a probability of %g that a certificate is wrong: choose one between 0 and 1, such as 0.001", ErrConfig, c.Alpha)
+		return fmt.Errorf("%w: --smoothing-alpha %g: must be between 0 and 1, such as 0.001", ErrConfig, c.Alpha)
 	}
 	return nil
 }

@@ -1,0 +1,49 @@
+package job
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"mp/internal/plain"
+)
+
+// SummaryLine formats one line of the summary with which a run starts.
+func SummaryLine(label, text string) string {
+	return fmt.Sprintf("%-12s%s\n", label, plain.Escape(text))
+}
+
+// Summary describes a run in at most five lines: model, device, schedule, attack, and other options that differ from the recipe's
+// defaults. device describes the workers; empty omits that line. Table lists every option.
+func (s Spec) Summary(device string) string {
+	model := fmt.Sprintf("%s, recipe %s, image size %s", s.Model, s.Recipe, s.ImageSize)
+	if s.Init != "" {
+		model += ", initialized from " + s.Init
+	}
+	text := SummaryLine("model", model)
+	shown := []string{"data", "name", "resume", "init", "model", "recipe", "image-size", "epochs", "batch-size", "optimizer", "lr", "schedule", "warmup", groupChoice, "adv-eps"}
+	if device != "" {
+		text += SummaryLine("device", fmt.Sprintf("%s (%s, --shards %d, --threads %d)", device, s.Precision, s.Shards, s.Threads))
+		shown = append(shown, "device", "precision", "shards", "threads")
+	}
+	text += SummaryLine("schedule", fmt.Sprintf("epochs %d, batch size %d, %s, lr %g (%s, warmup %.3g)", s.Epochs, s.BatchSize, s.Optimizer, s.LR, s.Schedule, s.Warmup))
+	if s.Attacked() {
+		text += SummaryLine("attack", s.TrainingAttack())
+	}
+	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Adversarial: s.Adversarial, AdvEps: s.AdvEps, Init: s.Init, Optimizer: s.Optimizer, Epochs: s.Epochs})
+	if err != nil {
+		return text
+	}
+	d = d.SizedLike(s)
+	var changed []string
+	for _, o := range Options() {
+		if value := o.Value(s); !o.Hidden && value != o.Value(d) && !slices.Contains(shown, o.Name) {
+			if o.Name == "class-weights" {
+				value = s.classWeightsText()
+			}
+			changed = append(changed, o.Name+" "+value)
+		}
+	}
+	return text + SummaryLine("options", cmp.Or(strings.Join(changed, ", "), "defaults")+" (--verbose lists all)")
+}
