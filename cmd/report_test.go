@@ -165,7 +165,7 @@ func TestReportRefuses(t *testing.T) {
 		args []string
 		want string
 	}{
-		{nil, "give one run directory or more"},
+		{nil, "pass one or more run directories"},
 		{[]string{dir}, "is not a run directory"},
 		{[]string{dir, "--images", "-1"}, "no value may be negative"},
 		{[]string{dir, "--bundle", "x.tar"}, "must end in .zip"},

@@ -149,7 +149,7 @@ func TestSubmitToAnEarlierVersion(t *testing.T) {
 	c := &fakeCluster{}
 	file := filepath.Join("..", "checkpoint", "testdata", "bare.pth")
 	code, _, stderr := callMain("submit", "--coordinator", c.serve(t), "--model", "simplenet", "--init", file)
-	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "earlier version") || c.steered.GetVerb() != mppb.SteerRequest_CANCEL {
+	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "does not accept uploads") || c.steered.GetVerb() != mppb.SteerRequest_CANCEL {
 		t.Errorf("ended with %d, %q, asked for %v; want 64, and the job cancelled", code, stderr, c.steered)
 	}
 }
