@@ -41,7 +41,7 @@ func TestDataShow(t *testing.T) {
 		{[]string{"--class", "synth_9"}, `unknown class "synth_9"`},
 		{[]string{"--class", "synth_001", "--batch", "0"}, "cannot be used together"},
 		{[]string{"--batch", "3", "--batch-size", "10"}, "must be 0 to 2"},
-		{[]string{"--recipe", "worst"}, `no augmentation "worst"`},
+		{[]string{"--recipe", "worst"}, `unknown augmentation "worst"`},
 		{[]string{"--split", "dev"}, "must be train, val or test"},
 		{[]string{"--zoom", "0"}, "--zoom 1 to 8"},
 	} {

@@ -190,7 +190,7 @@ func TestDataBadArguments(t *testing.T) {
 		{"no folder", []string{"pack", filepath.Join(dir, "none")}},
 		{"no folder", []string{"verify", filepath.Join(dir, "none")}},
 		{"no such file", []string{"verify", filepath.Join(dir, "none.pack")}},
-		{"no image in it", []string{"pack", dir}},
+		{"no images found", []string{"pack", dir}},
 		{"choose 2 to 100000", []string{"synth", filepath.Join(dir, "x"), "--classes", "1"}},
 		{"missing argument DIR", []string{"fetch"}},
 		{"missing argument DIR", []string{"unpack"}},

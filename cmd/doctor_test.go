@@ -9,7 +9,7 @@ func TestDoctorRunsHere(t *testing.T) {
 	dir := t.TempDir()
 	t.Setenv("MP_DATA", dir)
 	code, stdout, stderr := callMain("doctor")
-	if code != 0 || stderr != "" || !strings.Contains(stdout, "processor") || !strings.Contains(stdout, "there is no image in it") {
+	if code != 0 || stderr != "" || !strings.Contains(stdout, "processor") || !strings.Contains(stdout, "no images found") {
 		t.Errorf("got code %d, stderr %q,\n%s", code, stderr, stdout)
 	}
 }

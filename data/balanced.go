@@ -24,12 +24,12 @@ func NewBalancedSampler(images Labelled, held []int32, seed uint64, batch int) (
 	}
 	of, err := CountClasses(images, held)
 	if err != nil {
-		return nil, fmt.Errorf("sample classes equally often: %w", err)
+		return nil, fmt.Errorf("balanced sampling: %w", err)
 	}
 	b := &balance{seed: seed, images: make([]int32, s.n), first: make([]int, len(of)+1)}
 	for class, n := range of {
 		if n == 0 {
-			return nil, Errorf("sample classes equally often: class %q has no training image: give it some, or leave it out of the lists", images.Classes()[class])
+			return nil, Errorf("balanced sampling: class %q has no training image: give it some, or leave it out of the lists", images.Classes()[class])
 		}
 		b.first[class+1] = b.first[class] + n
 	}

@@ -45,14 +45,14 @@ func ImageBytes(side int) int { return side * side * 3 }
 func CheckName(name string) error {
 	short := path.Clean(name)
 	if !filepath.IsLocal(name) || short == "." {
-		return fmt.Errorf("path %q leads out of the folder of images", name)
+		return fmt.Errorf("path %q is outside the image folder", name)
 	}
 	if short != name {
 		return fmt.Errorf("path %q: write it as %q", name, short)
 	}
 	for _, c := range name {
 		if c < ' ' || c == 0x7f {
-			return fmt.Errorf("path %q holds a control character", name)
+			return fmt.Errorf("path %q contains a control character", name)
 		}
 	}
 	return nil

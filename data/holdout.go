@@ -34,7 +34,7 @@ func HoldOut(images Labelled, n int) ([]int32, error) {
 	for _, id := range held {
 		if label := images.Label(int(id)); label >= 0 && label < len(classes) {
 			if gone[label]++; gone[label] == of[label] {
-				return nil, Errorf("hold %d of %d training images out: they are all that class %s has, %d; choose fewer, or add images to the class",
+				return nil, Errorf("hold %d of %d training images out: that includes every image of class %s (%d); choose fewer, or add images to the class",
 					n, size, classes[label], of[label])
 			}
 		}

@@ -101,7 +101,7 @@ func TestHoldOutRefusesTooMany(t *testing.T) {
 		{sorted(5, 5), 6, "choose at most 5"},
 		{sorted(5, 5), -1, "choose at most 5"},
 		{sorted(), 1, "choose at most 0"},
-		{sorted(98, 1, 1), 50, "all that class"},
+		{sorted(98, 1, 1), 50, "every image of class"},
 	} {
 		if _, err := HoldOut(c.of, c.n); !errors.Is(err, ErrData) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%d of %d: got %v, want ErrData with %q", c.n, c.of.Len(), err, c.want)

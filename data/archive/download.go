@@ -64,7 +64,7 @@ func (d *download) advice() string {
 	if !d.last {
 		return ""
 	}
-	return "; name a mirror with --url"
+	return "; specify a mirror with --url"
 }
 
 // restore finds what an earlier call left.
@@ -115,7 +115,7 @@ func (d *download) run(ctx context.Context) error {
 			failed++
 		}
 		if failed >= tries {
-			return d.stopped(fmt.Errorf("%d attempts in a row brought nothing, the last: %w", failed, err))
+			return d.stopped(fmt.Errorf("%d consecutive attempts failed, the last with: %w", failed, err))
 		}
 		select {
 		case <-ctx.Done():
@@ -130,11 +130,11 @@ func (d *download) run(ctx context.Context) error {
 func (d *download) stopped(err error) error {
 	switch {
 	case d.have == 0 && d.last:
-		return fmt.Errorf("%w; is the network up? a mirror may be named with --url", err)
+		return fmt.Errorf("%w; check the network, or specify a mirror with --url", err)
 	case d.have == 0:
 		return err
 	}
-	return fmt.Errorf("%w; %d bytes are kept, the same command goes on from there", err, d.have)
+	return fmt.Errorf("%w; %d bytes are kept; run the same command to resume", err, d.have)
 }
 
 // errWriting marks failures of the disk, which another request does not solve.
@@ -212,9 +212,9 @@ func (d *download) accept(resp *http.Response) (done bool, err error) {
 		}
 		return false, d.begin(origin{Size: -1}, "the server's file changed")
 	case http.StatusTooManyRequests, http.StatusRequestTimeout, http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return false, fmt.Errorf("the server answers %s", resp.Status)
+		return false, fmt.Errorf("the server returned %s", resp.Status)
 	}
-	return false, data.Errorf("the server answers %s%s", resp.Status, d.advice())
+	return false, data.Errorf("the server returned %s%s", resp.Status, d.advice())
 }
 
 // begin throws away what has arrived and starts the file o. With a reason the present answer is of no use.

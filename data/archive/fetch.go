@@ -60,7 +60,7 @@ type Fetched struct {
 // connection is not, and leaves the .part for the next call.
 func Fetch(ctx context.Context, c FetchConfig) (Fetched, error) {
 	if b, err := hex.DecodeString(c.SHA256); err != nil || len(b) != 0 && len(b) != sha256.Size {
-		return Fetched{}, data.Errorf("fetch %s: %q is no SHA-256: give its 64 hexadecimal digits with --sha256", c.Path, c.SHA256)
+		return Fetched{}, data.Errorf("fetch %s: %q is not a SHA-256 checksum: pass its 64 hexadecimal digits with --sha256", c.Path, c.SHA256)
 	}
 	if _, err := os.Stat(c.Path); err == nil {
 		return c.there()
@@ -120,11 +120,11 @@ func (c FetchConfig) fetch(ctx context.Context, url string, last bool) (Fetched,
 	result.Bytes, result.Plain = d.have, d.plain && c.SHA256 == ""
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, result.SHA256) {
 		d.forget()
-		return Fetched{}, data.Errorf("fetch %s: its %d bytes have SHA-256 %s, not %s; they were thrown away: try again, name a mirror with --url, or correct --sha256", url, d.have, result.SHA256, c.SHA256)
+		return Fetched{}, data.Errorf("fetch %s: its %d bytes have SHA-256 %s, not %s; the download was discarded: try again, specify a mirror with --url, or correct --sha256", url, d.have, result.SHA256, c.SHA256)
 	}
 	if c.Archive && !isArchive(f) {
 		d.forget()
-		return Fetched{}, data.Errorf("fetch %s: what the server sends is no archive; it was thrown away%s", url, d.advice())
+		return Fetched{}, data.Errorf("fetch %s: the response is not an archive and was discarded%s", url, d.advice())
 	}
 	os.Remove(d.notePath())
 	return result, atomicfile.CommitPart(f, c.Path)
@@ -153,7 +153,7 @@ func (c FetchConfig) there() (Fetched, error) {
 		return Fetched{}, fmt.Errorf("read %s: %w", c.Path, err)
 	}
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, sum) {
-		return Fetched{}, data.Errorf("fetch: %s is there with SHA-256 %s, not %s; delete it to fetch it again", c.Path, sum, c.SHA256)
+		return Fetched{}, data.Errorf("fetch: %s already exists with SHA-256 %s, not %s; delete it to download it again", c.Path, sum, c.SHA256)
 	}
 	return Fetched{Bytes: info.Size(), SHA256: sum, There: true}, nil
 }

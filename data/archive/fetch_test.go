@@ -151,7 +151,7 @@ func TestFetch(t *testing.T) {
 		t.Errorf("again: got %+v, %v, %d requests", got, err, m.requests.Load())
 	}
 	_, err = Fetch(context.Background(), FetchConfig{URLs: []string{url}, Path: filepath.Join(dir, "data.tar.gz"), SHA256: strings.Repeat("0", 64)})
-	datatest.WantError(t, err, "is there with SHA-256", "delete it")
+	datatest.WantError(t, err, "already exists with SHA-256", "delete it")
 }
 
 func TestFetchGoesOnAfterACut(t *testing.T) {
@@ -183,7 +183,7 @@ func stopHalfway(t *testing.T, dir, url string) {
 	if !errors.Is(err, context.Canceled) || errors.Is(err, data.ErrData) {
 		t.Fatalf("interrupted: got %v", err)
 	}
-	datatest.WantError(t, err, "the same command goes on")
+	datatest.WantError(t, err, "run the same command to resume")
 	datatest.WantOnly(t, dir, "data.tar.gz.part", "data.tar.gz.part.json")
 }
 
@@ -229,7 +229,7 @@ func TestFetchWithoutRangesOrLength(t *testing.T) {
 	}
 	m := &mirror{faults: faults{content: testContent(3), noRanges: true, cutAfter: 30_000}}
 	_, err := fetchInto(t, t.TempDir(), FetchConfig{URLs: []string{startMirror(t, m)}, Tries: 3}, m.content)
-	datatest.WantError(t, err, "3 attempts in a row")
+	datatest.WantError(t, err, "3 consecutive attempts failed")
 	if errors.Is(err, data.ErrData) {
 		t.Errorf("a lost connection is called bad data: %v", err)
 	}
@@ -262,7 +262,7 @@ func TestFetchRefuses(t *testing.T) {
 		}
 		datatest.WantOnly(t, dir)
 	}
-	refuse(FetchConfig{URLs: []string{url}, SHA256: strings.Repeat("ab", 32)}, "have SHA-256", "thrown away")
+	refuse(FetchConfig{URLs: []string{url}, SHA256: strings.Repeat("ab", 32)}, "have SHA-256", "discarded")
 	refuse(FetchConfig{URLs: []string{url}, Path: filepath.Join(dir, "none", "x")}, "no such file")
 	refuse(FetchConfig{URLs: []string{"ftp://example.com/x"}}, "http://")
 	refuse(FetchConfig{URLs: []string{"::"}}, "::")
@@ -271,7 +271,7 @@ func TestFetchRefuses(t *testing.T) {
 	refuse(FetchConfig{URLs: []string{url}}, "404", "--url")
 	m.change(func(f *faults) { f.status = http.StatusServiceUnavailable })
 	_, err := Fetch(context.Background(), FetchConfig{URLs: []string{url}, Path: filepath.Join(dir, "x"), Wait: time.Millisecond})
-	datatest.WantError(t, err, "5 attempts in a row", "503", "--url")
+	datatest.WantError(t, err, "5 consecutive attempts failed", "503", "--url")
 	if errors.Is(err, data.ErrData) {
 		t.Errorf("a busy server is called bad data: %v", err)
 	}
@@ -301,7 +301,7 @@ func TestFetchTriesEveryAddress(t *testing.T) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	_, err = fetchInto(t, t.TempDir(), FetchConfig{URLs: urls[:3], Archive: true}, nil)
-	datatest.WantError(t, err, "2 attempts in a row", "connection refused", "404", "is no archive", "--url")
+	datatest.WantError(t, err, "2 consecutive attempts failed", "connection refused", "404", "is not an archive", "--url")
 	if n := strings.Count(err.Error(), "--url"); n != 1 {
 		t.Errorf("the advice is there %d times: %v", n, err)
 	}

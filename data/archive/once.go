@@ -16,6 +16,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/plain"
 )
 
 // UnpackedSuffix is that of the folder into which an archive is unpacked, beside it: photos.zip.unpacked.
@@ -43,7 +44,7 @@ func UnpackOnce(ctx context.Context, archive string, c Config, readOnly bool) (s
 		}
 	}
 	if readOnly {
-		return "", data.Errorf("open data set %s: %w", archive, ErrPacked)
+		return "", data.Errorf("open dataset %s: %w", archive, ErrPacked)
 	}
 	c.MaxBytes = max(16<<30, 4*info.Size()) // images hardly compress: what expands more is a decompression bomb
 	for _, dir := range places {
@@ -75,8 +76,9 @@ func unpackedPlaces(archive string) ([]string, error) {
 // unpackInto makes dir of an archive: whole, or not at all.
 func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error {
 	if exists(dir) && !exists(filepath.Join(dir, stampName)) {
-		return data.Errorf("unpack %s: %s is in the way; move it elsewhere", archive, dir)
+		return data.Errorf("unpack %s: %s already exists; move or delete it", archive, dir)
 	}
+	var done Result
 	part := dir + ".part"
 	c.Archives, c.Dir = []string{archive}, part
 	for {
@@ -85,7 +87,7 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 		}
 		err := clearPart(part)
 		if err == nil {
-			_, err = Unpack(ctx, c)
+			done, err = Unpack(ctx, c)
 		}
 		if err == nil {
 			break
@@ -97,6 +99,12 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(time.Second / 2):
+		}
+	}
+	if len(done.skipped) > 0 {
+		note := plain.Escape(plain.Some(done.skipped, 3))
+		if err := atomicfile.Write(filepath.Join(part, skippedName), []byte(note), 0o644); err != nil {
+			return err
 		}
 	}
 	if err := atomicfile.Write(filepath.Join(part, stampName), []byte(stamp), 0o644); err != nil {
@@ -129,3 +137,12 @@ func clearPart(part string) error {
 
 // ErrPacked is returned for an archive that would have to be unpacked first.
 var ErrPacked = badinput.New("the archive is not unpacked yet; the first command that uses its images does that")
+
+// skippedName is the file in an unpacked folder that lists the members that were skipped.
+const skippedName = ".mp-skipped"
+
+// Skipped names the first members that UnpackOnce did not write to dir, and counts the others; empty if there are none.
+func Skipped(dir string) string {
+	note, _ := os.ReadFile(filepath.Join(dir, skippedName))
+	return string(note)
+}

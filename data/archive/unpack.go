@@ -35,6 +35,8 @@ type Config struct {
 type Result struct {
 	Files int   `json:"files"`
 	Bytes int64 `json:"bytes"`
+
+	skipped []string // names of members
 }
 
 // stagingName is the folder in Config.Dir where files wait until all archives are unpacked.
@@ -97,7 +99,7 @@ func Unpack(ctx context.Context, c Config) (done Result, err error) {
 		}
 	}
 	if u.done.Files == 0 {
-		return Result{}, data.Errorf("unpack: the archives hold no file")
+		return Result{}, data.Errorf("unpack: the archives contain no files")
 	}
 	if c.Check != nil {
 		if err := c.Check(c, staging); err != nil {
@@ -171,7 +173,7 @@ func (u *unpacking) stream(ctx context.Context, r io.Reader) error {
 		}
 		if err != nil {
 			if entries == 0 && !errors.Is(err, io.ErrUnexpectedEOF) {
-				return data.Errorf("this is not a tar archive, compressed or not (%w); delete it and fetch it again", err)
+				return data.Errorf("this is not a tar archive, compressed or not (%w); delete it and download it again", err)
 			}
 			return readError(err)
 		}
@@ -206,9 +208,9 @@ func readError(err error) error {
 		return err
 	}
 	if errors.Is(err, io.ErrUnexpectedEOF) {
-		return data.Errorf("the archive is cut short; delete it and fetch it again")
+		return data.Errorf("the archive is truncated; delete it and download it again")
 	}
-	return data.Errorf("the archive is damaged (%w); delete it and fetch it again", err)
+	return data.Errorf("the archive is corrupt (%w); delete it and download it again", err)
 }
 
 // entry unpacks one entry of an archive.
@@ -221,12 +223,13 @@ func (u *unpacking) entry(ctx context.Context, t *tar.Reader, h *tar.Header) err
 		if u.c.Links {
 			return u.link(h.Name, h.Linkname)
 		}
-		return data.Errorf("refused: %q is a link, which MiniPlaces does not have; nothing was unpacked", h.Name)
+		return data.Errorf("refused: %q is a link, which MiniPlaces archives do not contain; nothing was unpacked", h.Name)
 	case tar.TypeSymlink:
 		if u.c.Links {
+			u.done.skipped = append(u.done.skipped, h.Name)
 			return nil
 		}
-		return data.Errorf("refused: %q is a link, which MiniPlaces does not have; nothing was unpacked", h.Name)
+		return data.Errorf("refused: %q is a link, which MiniPlaces archives do not contain; nothing was unpacked", h.Name)
 	default:
 		return data.Errorf("refused: %q is neither file nor folder (type %q); nothing was unpacked", h.Name, h.Typeflag)
 	}
@@ -237,7 +240,7 @@ func (u *unpacking) entry(ctx context.Context, t *tar.Reader, h *tar.Header) err
 func (u *unpacking) place(ctx context.Context, called string, folder bool, from io.Reader) error {
 	name := path.Clean(called)
 	if path.IsAbs(called) || !filepath.IsLocal(name) {
-		return data.Errorf("refused: %q leads out of the folder; nothing was unpacked", called)
+		return data.Errorf("refused: %q is outside the target folder; nothing was unpacked", called)
 	}
 	if u.skip(name) {
 		return nil
@@ -254,13 +257,20 @@ func (u *unpacking) place(ctx context.Context, called string, folder bool, from 
 	return u.file(ctx, from, name)
 }
 
-func (u *unpacking) skip(name string) bool { return u.c.Skip != nil && u.c.Skip(name) }
+// skip reports whether a member is to be skipped, and records it if so.
+func (u *unpacking) skip(name string) bool {
+	if name == "." || u.c.Skip == nil || !u.c.Skip(name) {
+		return false
+	}
+	u.done.skipped = append(u.done.skipped, name)
+	return true
+}
 
 // link gives a file that is unpacked already a second name.
 func (u *unpacking) link(called, target string) error {
 	name, old := path.Clean(called), path.Clean(target)
 	if path.IsAbs(called) || !filepath.IsLocal(name) || path.IsAbs(target) || !filepath.IsLocal(old) {
-		return data.Errorf("refused: %q, a link to %q, leads out of the folder; nothing was unpacked", called, target)
+		return data.Errorf("refused: %q, a link to %q, is outside the target folder; nothing was unpacked", called, target)
 	}
 	if u.skip(name) {
 		return nil
@@ -308,7 +318,7 @@ func (u *unpacking) file(ctx context.Context, from io.Reader, name string) error
 	for {
 		n, err := from.Read(u.buf)
 		if u.done.Bytes += int64(n); u.done.Bytes > u.c.MaxBytes {
-			return data.Errorf("refused: it unpacks to more than %d bytes; if it is meant to, raise --max-gb; nothing was unpacked", u.c.MaxBytes)
+			return data.Errorf("refused: it unpacks to more than %d bytes; if that is expected, raise --max-gb; nothing was unpacked", u.c.MaxBytes)
 		}
 		if _, err := f.Write(u.buf[:n]); err != nil {
 			return err
@@ -326,7 +336,7 @@ func (u *unpacking) file(ctx context.Context, from io.Reader, name string) error
 }
 
 func (u *unpacking) tooMany() error {
-	return data.Errorf("refused: it holds more than %d files and folders; nothing was unpacked", u.c.MaxFiles)
+	return data.Errorf("refused: it contains more than %d files and folders; nothing was unpacked", u.c.MaxFiles)
 }
 
 // pathError explains names that contradict each other, such as a file where a folder belongs.
@@ -350,7 +360,7 @@ func merge(from, to string, move func(from, to string) error) error {
 		case err == nil && e.IsDir() && info.IsDir():
 			err = merge(source, target, move)
 		case err == nil && e.IsDir() != info.IsDir():
-			err = data.Errorf("%s is in the way; move it elsewhere", target)
+			err = data.Errorf("%s already exists; move or delete it", target)
 		default:
 			err = move(source, target)
 		}

@@ -53,9 +53,9 @@ func TestUnpackRefuses(t *testing.T) {
 		archive []byte
 		want    string
 	}{
-		"traversal":      {datatest.Tar(t, good, datatest.Member{Name: "images/../../out.jpg", Content: "x"}), "leads out"},
-		"parent":         {datatest.Tar(t, good, datatest.Member{Name: "..", Kind: tar.TypeDir}), "leads out"},
-		"absolute":       {datatest.Tar(t, good, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "leads out"},
+		"traversal":      {datatest.Tar(t, good, datatest.Member{Name: "images/../../out.jpg", Content: "x"}), "is outside the"},
+		"parent":         {datatest.Tar(t, good, datatest.Member{Name: "..", Kind: tar.TypeDir}), "is outside the"},
+		"absolute":       {datatest.Tar(t, good, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "is outside the"},
 		"symbolic link":  {datatest.Tar(t, good, datatest.Member{Name: "l", Kind: tar.TypeSymlink, Link: "/etc"}, datatest.Member{Name: "l/passwd", Content: "x"}), "is a link"},
 		"hard link":      {datatest.Tar(t, good, datatest.Member{Name: "l", Kind: tar.TypeLink, Link: "images/train/1.jpg"}), "is a link"},
 		"device":         {datatest.Tar(t, good, datatest.Member{Name: "null", Kind: tar.TypeChar}), "neither file nor folder"},
@@ -64,13 +64,13 @@ func TestUnpackRefuses(t *testing.T) {
 		"too large":      {datatest.Gzip(t, datatest.Tar(t, good, datatest.Member{Name: "zeros", Content: strings.Repeat("\x00", 300_000)})), "more than 200000 bytes"},
 		"too many":       {datatest.Tar(t, good, good, good, good, good, good, good, good, good, good), "more than 10 files"},
 		"many folders":   {datatest.Tar(t, good, datatest.Member{Name: "a/b/c/d/e/f/g/h/i/j", Kind: tar.TypeDir}), "more than 10 files"},
-		"cut":            {whole[:len(whole)-2000], "cut short"},
-		"cut in a file":  {datatest.Tar(t, datatest.Member{Name: "a.jpg", Content: noise})[:5000], "cut short"},
-		"flipped":        {flipped, "damaged"},
-		"checksum":       {wrongSum, "damaged"},
+		"cut":            {whole[:len(whole)-2000], "truncated"},
+		"cut in a file":  {datatest.Tar(t, datatest.Member{Name: "a.jpg", Content: noise})[:5000], "truncated"},
+		"flipped":        {flipped, "corrupt"},
+		"checksum":       {wrongSum, "corrupt"},
 		"tail":           {datatest.Gzip(t, append(datatest.Tar(t, good), make([]byte, 3<<20)...)), "follow its last file"},
 		"web page":       {[]byte("<html>" + strings.Repeat("not here ", 200)), "not a tar archive"},
-		"no file":        {datatest.Tar(t, datatest.Member{Name: "images", Kind: tar.TypeDir}), "hold no file"},
+		"no file":        {datatest.Tar(t, datatest.Member{Name: "images", Kind: tar.TypeDir}), "contain no files"},
 		"empty":          {nil, "no file"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -78,7 +78,7 @@ func TestUnpackRefuses(t *testing.T) {
 			to := filepath.Join(above, "new")
 			datatest.Put(t, from, "0.tar", datatest.Tar(t, datatest.Member{Name: "images/train/0.jpg", Content: "zero"}))
 			archives := List(from)
-			if strings.HasSuffix(c.want, "no file") {
+			if strings.Contains(c.want, "no file") {
 				archives = nil
 			}
 			datatest.Put(t, from, "x.tar", c.archive)
@@ -124,7 +124,7 @@ func TestUnpackStopsAndClears(t *testing.T) {
 	unlock()
 	datatest.Put(t, to, "a/in/the/way", nil)
 	_, err = Unpack(context.Background(), c)
-	datatest.WantError(t, err, "in the way")
+	datatest.WantError(t, err, "already exists")
 	datatest.WantOnly(t, to, "a") // and no b: it is found before anything moves
 }
 

@@ -4,7 +4,6 @@ import (
 	"archive/zip"
 	"context"
 	"errors"
-	"io"
 	"io/fs"
 	"os"
 	"strings"
@@ -51,44 +50,34 @@ func (u *unpacking) zipEntry(ctx context.Context, entry *zip.File) error {
 	if !utf8.ValidString(name) {
 		var err error
 		if name, err = charmap.CodePage437.NewDecoder().String(name); err != nil {
-			return data.Errorf("refused: the name %q is in no known encoding; nothing was unpacked", entry.Name)
+			return data.Errorf("refused: the name %q has an unknown encoding; nothing was unpacked", entry.Name)
 		}
 	}
 	switch mode := entry.Mode(); {
 	case mode.IsDir() || strings.HasSuffix(name, "/"):
 		return u.place(ctx, name, true, nil)
 	case mode&fs.ModeSymlink != 0 && u.c.Links:
+		u.done.skipped = append(u.done.skipped, name)
 		return nil
 	case !mode.IsRegular():
 		return data.Errorf("refused: %q is neither file nor folder; nothing was unpacked", name)
 	case entry.Flags&1 != 0:
-		return data.Errorf("%q is protected by a password; unpack the archive yourself and name the folder", name)
+		return data.Errorf("%q is password-protected; unpack the archive yourself and specify the folder", name)
 	}
 	content, err := entry.Open()
 	if errors.Is(err, zip.ErrAlgorithm) {
-		return data.Errorf("%q is compressed by method %d, which mp does not know; unpack the archive yourself and name the folder", name, entry.Method)
+		return data.Errorf("%q uses unsupported compression method %d; unpack the archive yourself and specify the folder", name, entry.Method)
 	}
 	if err != nil {
 		return zipError(err)
 	}
 	defer content.Close()
-	return u.place(ctx, name, false, zipContent{content})
-}
-
-// zipContent reads an entry and names damage as such.
-type zipContent struct{ io.Reader }
-
-func (z zipContent) Read(b []byte) (int, error) {
-	n, err := z.Reader.Read(b)
-	if errors.Is(err, zip.ErrChecksum) || errors.Is(err, zip.ErrFormat) {
-		err = zipError(err)
-	}
-	return n, err
+	return u.place(ctx, name, false, content)
 }
 
 func zipError(err error) error {
 	if errors.Is(err, zip.ErrFormat) {
-		return data.Errorf("the archive is damaged or cut short (%w); delete it and fetch it again", err)
+		return data.Errorf("the archive is corrupt or truncated (%w); delete it and download it again", err)
 	}
 	return readError(err)
 }

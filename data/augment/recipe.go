@@ -72,7 +72,7 @@ func NewRecipe(name string) (Recipe, error) {
 			return r, nil
 		}
 	}
-	return Recipe{}, data.Errorf("no augmentation %q: choose one of %s", name, strings.Join(RecipeNames(), ", "))
+	return Recipe{}, data.Errorf("unknown augmentation %q: choose one of %s", name, strings.Join(RecipeNames(), ", "))
 }
 
 // NewValRecipe returns the recipe of a validation: the short side scaled to scale pixels and the middle cut out, or
@@ -81,7 +81,7 @@ func NewRecipe(name string) (Recipe, error) {
 // torchvision's Resize does; only those of ImageSize are interpolated there too, as they always were.
 func NewValRecipe(scale int, interpolation string) (Recipe, error) {
 	if scale != 0 && (scale < 1 || scale > 1024) {
-		return Recipe{}, data.Errorf("validate at a scale of %d pixels: choose 1 to 1024, or none", scale)
+		return Recipe{}, data.Errorf("invalid validation resize of %d pixels: choose 1 to 1024, or none", scale)
 	}
 	v := validation{scale: scale}
 	switch interpolation {
@@ -94,7 +94,7 @@ func NewValRecipe(scale int, interpolation string) (Recipe, error) {
 	case "random":
 		v.random = true
 	default:
-		return Recipe{}, data.Errorf("no interpolation %q: choose nearest, bilinear, bicubic or random", interpolation)
+		return Recipe{}, data.Errorf("unknown interpolation %q: choose nearest, bilinear, bicubic or random", interpolation)
 	}
 	return Recipe{Name: "val", kind: validated, val: v}, nil
 }

@@ -38,7 +38,7 @@ func openArchive(ctx context.Context, file string, o Options) (*Root, error) {
 	if err != nil {
 		return nil, err
 	}
-	return openUnpacked(ctx, dir, fmt.Sprintf("%s is unpacked in %s", file, dir), o)
+	return openUnpacked(ctx, dir, fmt.Sprintf("%s is unpacked in %s", file, dir), o, dir)
 }
 
 // openArchives opens the folder that the only archive in dir holds, or what several hold together.
@@ -47,27 +47,33 @@ func openArchives(ctx context.Context, dir string, archives []string, o Options)
 		return openArchive(ctx, filepath.Join(dir, archives[0]), o)
 	}
 	around := ""
+	var all []string
 	for _, name := range archives {
 		unpacked, err := o.unpack(ctx, filepath.Join(dir, name))
 		if err != nil {
 			return nil, err
 		}
 		if around != "" && around != filepath.Dir(unpacked) {
-			return nil, data.Errorf("open data set %s: its %d archives are unpacked in different places, %s and %s; unpack them yourself", dir, len(archives), around, filepath.Dir(unpacked))
+			return nil, data.Errorf("open dataset %s: its %d archives are unpacked in different places, %s and %s; unpack them yourself", dir, len(archives), around, filepath.Dir(unpacked))
 		}
-		around = filepath.Dir(unpacked)
+		around, all = filepath.Dir(unpacked), append(all, unpacked)
 	}
-	return openUnpacked(ctx, around, fmt.Sprintf("%d archives are unpacked in %s", len(archives), around), o)
+	return openUnpacked(ctx, around, fmt.Sprintf("%d archives are unpacked in %s", len(archives), around), o, all...)
 }
 
 // openUnpacked opens a folder of what was unpacked. Archives in it stay packed: they may hold themselves.
-func openUnpacked(ctx context.Context, dir, note string, o Options) (*Root, error) {
+func openUnpacked(ctx context.Context, dir, note string, o Options, unpacked ...string) (*Root, error) {
 	o.unpacked = true
 	r, err := Open(ctx, dir, o)
 	if err != nil {
 		return nil, err
 	}
 	r.said.note("%s", note)
+	for _, from := range unpacked {
+		if names := archive.Skipped(from); names != "" {
+			r.said.leave("symbolic links and hidden or system items of %s: %s", strings.TrimSuffix(filepath.Base(from), archive.UnpackedSuffix), names)
+		}
+	}
 	return r, nil
 }
 

@@ -80,7 +80,7 @@ func TestArchivesOfImages(t *testing.T) {
 			for _, given := range []string{filepath.Join(dir, name), dir, dir} { // the file, the folder in which it lies alone, and that again
 				r := understand(t, given, "none")
 				wantStrings(t, given, labelled(t, r, data.Train), "cat: pets/cat/1.jpg", "cat: pets/cat/2.jpg", "dog: pets/dog/1.jpg")
-				if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "is unpacked in "+filepath.Join(dir, name+".unpacked")) {
+				if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "is unpacked in "+filepath.Join(dir, name+".unpacked")) || !strings.Contains(said, "pets/cat/.DS_Store, pets/cat/3.jpg") {
 					t.Errorf("understood:\n%s", said)
 				}
 			}
@@ -111,7 +111,7 @@ func TestArchiveIsUnpackedOnce(t *testing.T) {
 	datatest.Put(t, dir, "own.zip", pets("1.jpg"))
 	datatest.Put(t, dir, "own.zip.unpacked/thesis.doc", []byte("x"))
 	_, err := Open(t.Context(), filepath.Join(dir, "own.zip"), Options{})
-	datatest.WantError(t, err, "own.zip.unpacked is in the way")
+	datatest.WantError(t, err, "own.zip.unpacked already exists")
 }
 
 func TestSeveralArchives(t *testing.T) {
@@ -154,12 +154,12 @@ func TestBadArchivesOfImages(t *testing.T) {
 		content []byte
 		want    string
 	}{
-		"cut":       {good[:len(good)-30], "damaged or cut short"},
-		"checksum":  {wrong, "damaged"},
+		"cut":       {good[:len(good)-30], "corrupt or truncated"},
+		"checksum":  {wrong, "corrupt"},
 		"password":  {locked, "password"},
-		"traversal": {zipBytes(t, datatest.Member{Name: "../out.jpg", Content: "x"}), "leads out"},
-		"Windows":   {zipBytes(t, datatest.Member{Name: `..\out.jpg`, Content: "x"}), "leads out"},
-		"absolute":  {zipBytes(t, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "leads out"},
+		"traversal": {zipBytes(t, datatest.Member{Name: "../out.jpg", Content: "x"}), "is outside the"},
+		"Windows":   {zipBytes(t, datatest.Member{Name: `..\out.jpg`, Content: "x"}), "is outside the"},
+		"absolute":  {zipBytes(t, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "is outside the"},
 		"no images": {zipBytes(t, datatest.Member{Name: "a.doc", Content: "x"}), "no image"},
 	} {
 		t.Run(name, func(t *testing.T) {

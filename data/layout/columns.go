@@ -58,7 +58,7 @@ func (r *reading) lists(p place, sorted bool) (bool, error) {
 		if !t.separate(l.isImage) {
 			if l.ending = false; !t.separate(l.isImage) {
 				if split != "" || all {
-					r.doubt = data.Errorf("read list %s: it names no image that is there", t.name)
+					r.doubt = data.Errorf("read list %s: it lists no existing image", t.name)
 				}
 				continue
 			}
@@ -68,11 +68,11 @@ func (r *reading) lists(p place, sorted bool) (bool, error) {
 			continue
 		}
 		if !l.there() {
-			r.doubt = data.Errorf("read list %s: none of the images that it names is there", t.name)
+			r.doubt = data.Errorf("read list %s: none of the listed images exists", t.name)
 			continue
 		}
 		if l.label < 0 && split != data.Test {
-			r.doubt = data.Errorf("read list %s: it names images, and does not say what they show; add a column `label`", t.name)
+			r.doubt = data.Errorf("read list %s: it lists images without labels; add a column `label`", t.name)
 			continue
 		}
 		if western {
@@ -132,7 +132,7 @@ func choose(lists []*imageList) ([]*imageList, error) {
 	for _, split := range []data.Split{"", data.Train, data.Val, data.Test} {
 		same := of[split]
 		if len(same) > 1 {
-			return nil, data.Errorf("open data set %s: %s and %s both say what the same images show; leave the one that is right, and move the other elsewhere",
+			return nil, data.Errorf("open dataset %s: %s and %s both label the same images; keep the correct one and move the other away",
 				filepath.Dir(same[0].name), filepath.Base(same[0].name), filepath.Base(same[1].name))
 		}
 		chosen = append(chosen, same...)
@@ -186,9 +186,9 @@ func (l *imageList) columns() error {
 	case len(others) == 1:
 		l.label = others[0]
 	case len(header) > 0:
-		return data.Errorf("read list %s: it has the columns %s, and none is called label; call the one so that says what the images show", l.name, strings.Join(header, ", "))
+		return data.Errorf("read list %s: it has the columns %s, and none is named `label`; rename the class column to `label`", l.name, strings.Join(header, ", "))
 	default:
-		return data.Errorf("read list %s: it has %d columns; begin it with a line that names them, with `label` for what the images show", l.name, wide)
+		return data.Errorf("read list %s: it has %d columns; add a header line that names the class column `label`", l.name, wide)
 	}
 	return nil
 }

@@ -52,7 +52,7 @@ func TestListsInEveryForm(t *testing.T) {
 			r := understand(t, dir, "none")
 			wantStrings(t, "classes", r.Classes(), "cat", "dog")
 			wantStrings(t, "training images", labelled(t, r, data.Train), "dog: a beach.jpg", "cat: café.png", "dog: sub/3.JPG")
-			if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "1 image in no list, such as sub/not listed.jpg") {
+			if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "1 image not in any list, such as sub/not listed.jpg") {
 				t.Errorf("understood:\n%s", said)
 			}
 		})
@@ -119,23 +119,23 @@ func TestListsThatSayNoClasses(t *testing.T) {
 		}
 	}
 	refuse("two labels", "000.jpg,cat\n001.jpg,dog\n000.jpg,dog\n001.jpg,cat\n", "2 images listed with two labels", "000.jpg, which is cat in line 1 and dog in line 3")
-	refuse("sizes", "file,width,height\n000.jpg,640,480\n", "columns file, width, height", "call the one so")
-	refuse("one class", "000.jpg,cat\n001.jpg,cat\n", "all images are of one class")
-	refuse("no labels", strings.Join(many("photos", 30), ",\n"), "does not say what they show; add a column `label`")
-	refuse("other images", "x.jpg,cat\ny.jpg,dog\n", "none of the images that it names is there")
-	refuse("nothing", "file,label\n", "names no image that is there")
+	refuse("sizes", "file,width,height\n000.jpg,640,480\n", "columns file, width, height", "rename the class column")
+	refuse("one class", "000.jpg,cat\n001.jpg,cat\n", "only one class")
+	refuse("no labels", strings.Join(many("photos", 30), ",\n"), "without labels; add a column `label`")
+	refuse("other images", "x.jpg,cat\ny.jpg,dog\n", "none of the listed images exists")
+	refuse("nothing", "file,label\n", "lists no existing image")
 	var each strings.Builder
 	for i, name := range many("photos", 30) {
 		each.WriteString(name + "," + strings.Repeat("x", i+1) + "\n")
 	}
-	refuse("something else of each", each.String(), "30 different things of 30 images")
+	refuse("something else of each", each.String(), "30 distinct labels for 30 images")
 
 	dir := folderOf(t, "1.jpg", "2.jpg")
 	for _, name := range []string{"train.csv", "val.csv"} {
 		datatest.Put(t, dir, name, []byte("1.jpg,cat\n2.jpg,dog\n"))
 	}
 	_, err := Open(t.Context(), dir, Options{})
-	datatest.WantError(t, err, "train.csv and val.csv list the same images, such as 1.jpg", "leave the validation list out")
+	datatest.WantError(t, err, "train.csv and val.csv list the same images, such as 1.jpg", "remove the validation list")
 
 	dir = folderOf(t, many("photos", 3)...)
 	datatest.Put(t, dir, "labels.csv", []byte("000.jpg,cat\n001.jpg,dog\n002.jpg,dog\n002.jpg,cat\ngone.jpg,cat\n"))

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"mp/data"
+	"mp/data/archive"
 )
 
 // mostClasses is the most that a data set may have.
@@ -47,7 +48,7 @@ func (l *listed) splits() []data.Split {
 
 func (l *listed) entries(split data.Split) ([]data.Entry, error) {
 	if len(l.of[split]) == 0 {
-		return nil, data.Errorf("open data set %s: it has no %s images", l.dir, split)
+		return nil, data.Errorf("open dataset %s: it has no %s images", l.dir, split)
 	}
 	return l.of[split], nil
 }
@@ -70,8 +71,9 @@ type reading struct {
 	images   *listed
 	around   string // what the names of all images begin with
 	said     said
-	enclosed bool  // it was in an archive
-	doubt    error // why a list does not say what images show
+	used     []string // lists and class-name files that were read
+	enclosed bool     // it was in an archive
+	doubt    error    // why a list does not say what images show
 }
 
 // openFolder understands any folder of images but MiniPlaces' own.
@@ -87,7 +89,7 @@ func openFolder(ctx context.Context, dir string, o Options) (*Root, error) {
 	if inside := r.miniPlaces(); len(inside) == 1 {
 		return openMiniPlaces(inside[0])
 	} else if len(inside) > 1 {
-		return nil, data.Errorf("open data set %s: %d folders in it are MiniPlaces roots, such as %s; name one of them", dir, len(inside), inside[0])
+		return nil, data.Errorf("open dataset %s: %d folders in it are MiniPlaces roots, such as %s; specify one of them", dir, len(inside), inside[0])
 	}
 	if archives := r.tree.top.packed(); len(archives) > 0 && !o.unpacked {
 		return openArchives(ctx, dir, archives, o)
@@ -96,14 +98,32 @@ func openFolder(ctx context.Context, dir string, o Options) (*Root, error) {
 		return nil, err
 	}
 	if n := len(r.classes); n > mostClasses {
-		return nil, data.Errorf("open data set %s: %d classes; the most is %d", dir, n, mostClasses)
+		return nil, data.Errorf("open dataset %s: %d classes; the limit is %d", dir, n, mostClasses)
 	}
 	if n := len(r.images.of[data.Train]); n > data.MaxImages {
-		return nil, data.Errorf("open data set %s: %d images; the most is %d", dir, n, data.MaxImages)
+		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", dir, n, data.MaxImages)
 	}
+	r.countUnused(place{r.tree.top, ""})
 	r.said.files(r.tree.left)
 	r.said.capitals(r.classes)
 	return &Root{dir: dir, classes: r.classes, layout: r.images, said: r.said}, nil
+}
+
+// countUnused counts the text files and archives in and below p that contribute nothing to the dataset.
+func (r *reading) countUnused(p place) {
+	for _, name := range p.texts {
+		if name = path.Join(p.at, name); !slices.Contains(r.used, name) {
+			r.tree.left[textFile].add(name)
+		}
+	}
+	for _, name := range p.archives {
+		if !slices.ContainsFunc(p.folders, func(f *folder) bool { return f.name == name+archive.UnpackedSuffix }) {
+			r.tree.left[archiveFile].add(path.Join(p.at, name))
+		}
+	}
+	for _, f := range p.folders {
+		r.countUnused(p.in(f))
+	}
 }
 
 // miniPlaces are the folders directly in the data set that have MiniPlaces' lists.
@@ -177,7 +197,7 @@ func (r *reading) settle(train, val, test []data.Entry) {
 	r.images.origins[data.Val], r.images.sampledVal = r.images.origins[data.Train]+" (for validation)", true
 	if r.share == 0 {
 		_, r.images.of[data.Val] = holdBack(train, r.around, len(r.classes), usualShare)
-		r.said.validation = "images that are trained on too, since nothing is held out (--val-split none)"
+		r.said.validation = "a sample of the training images, because nothing is held out (--val-split none)"
 		return
 	}
 	r.images.of[data.Train], r.images.of[data.Val] = holdBack(train, r.around, len(r.classes), r.share)

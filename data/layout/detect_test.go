@@ -80,7 +80,7 @@ func TestFolderForEachClass(t *testing.T) {
 	wantStrings(t, "classes", r.Classes(), "Zebra", "cat", "dog")
 	wantStrings(t, "training images", labelled(t, r, data.Train), "Zebra: Zebra/1.tiff", "Zebra: Zebra/2.gif", "cat: cat/a.jpeg", "cat: cat/deep/b.webp", "dog: dog/10.png", "dog: dog/2.JPG")
 	said := strings.Join(r.Understood(), "\n")
-	for _, part := range []string{"a folder for each class", "3: Zebra, cat, dog", "6 images, 2 of each class", "1 image in no folder of a class, such as loose.bmp",
+	for _, part := range []string{"a folder for each class", "3: Zebra, cat, dog", "6 images, 2 per class", "1 image outside the class folders, such as loose.bmp",
 		"1 HEIC or AVIF photograph, such as cat/IMG_1.HEIC: save them as JPEG", "4 other files, such as "} {
 		if !strings.Contains(said, part) {
 			t.Errorf("understood:\n%s\nwant %q in it", said, part)
@@ -179,13 +179,13 @@ func TestUnclearFolders(t *testing.T) {
 		files []string
 		want  []string
 	}{
-		"images without classes": {many(".", 3), []string{"it holds 3 images, and neither folders nor a list", "cat/1.jpg", "labels.csv"}},
-		"one class":              {many("cat", 3), []string{"all images are of one class, cat (3)"}},
-		"nothing":                {nil, []string{"there is no image in it", "mp data synth"}},
+		"images without classes": {many(".", 3), []string{"found 3 images, but neither class folders nor a label file", "cat/1.jpg", "labels.csv"}},
+		"one class":              {many("cat", 3), []string{"only one class, cat (3)"}},
+		"nothing":                {nil, []string{"no images found", "mp data synth"}},
 		"only documents":         {[]string{"a.doc"}, []string{"1 other file, such as a.doc"}},
 		"only HEIC":              {[]string{"cat/a.heic", "dog/b.HEIC"}, []string{"only 2 HEIC or AVIF photographs", "heif-convert"}},
-		"another class in val":   {[]string{"train/cat/1.jpg", "train/dog/1.jpg", "val/Cat/1.jpg"}, []string{"val has 1 class that train has not: Cat"}},
-		"two folders of val":     {[]string{"train/cat/1.jpg", "train/dog/1.jpg", "val/cat/1.jpg", "valid/cat/1.jpg"}, []string{"val and valid both hold val images"}},
+		"another class in val":   {[]string{"train/cat/1.jpg", "train/dog/1.jpg", "val/Cat/1.jpg"}, []string{"val has 1 class missing from train: Cat"}},
+		"two folders of val":     {[]string{"train/cat/1.jpg", "train/dog/1.jpg", "val/cat/1.jpg", "valid/cat/1.jpg"}, []string{"val and valid both contain val images"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, err := Open(t.Context(), folderOf(t, c.files...), Options{})
@@ -223,10 +223,36 @@ func TestArchivesStayPacked(t *testing.T) {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
-	if _, err := Open(t.Context(), filepath.Join(dir, "photos.zip"), Options{ValSplit: "half"}); err == nil || !strings.Contains(err.Error(), `"half" is no share`) {
+	if _, err := Open(t.Context(), filepath.Join(dir, "photos.zip"), Options{ValSplit: "half"}); err == nil || !strings.Contains(err.Error(), `invalid validation fraction "half"`) {
 		t.Errorf("a wrong share: %v", err)
 	}
 	if names, err := os.ReadDir(dir); err != nil || len(names) != 1 {
 		t.Errorf("left %v, %v", names, err)
+	}
+}
+
+func TestEverySkippedFileIsReported(t *testing.T) {
+	dir := folderOf(t, "train/cat/1.jpg", "train/cat/.2.jpg", "train/cat/notes.txt", "train/cat/more.zip", "train/dog/1.jpg", "train/dog/\x1b[2J.jpg", ".old/1.jpg",
+		"val/cat/1.jpg", "test/cat/1.jpg", "test/bird/1.jpg", "train.pack")
+	if err := os.Symlink("gone.jpg", filepath.Join(dir, "train/dog/2.jpg")); err != nil {
+		t.Fatal(err)
+	}
+	summary := strings.Join(understand(t, dir, "").Understood(), "\n")
+	for _, want := range []string{"2 hidden or system items, such as .old", "1 unused text file, such as train/cat/notes.txt", "1 unopened archive, such as train/cat/more.zip",
+		"1 broken or circular link, such as train/dog/2.jpg", "1 image in test outside", `1 other file, such as train/dog/\x1b[2J.jpg`} {
+		if !strings.Contains(summary, want) {
+			t.Errorf("summary:\n%s\nwant %q in it", summary, want)
+		}
+	}
+}
+
+func TestSuggestedCommandsAreQuoted(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for dir, want := range map[string]string{"my photos": "'my photos'", "it's": `'it'\''s'`, "-x": "./-x"} {
+		_, err := Open(t.Context(), dir, Options{})
+		datatest.WantError(t, err, "`mp data fetch "+want+"`", "`mp data synth "+want+"`")
+		datatest.Put(t, dir, "a.doc", nil)
+		_, err = Open(t.Context(), dir, Options{})
+		datatest.WantError(t, err, "`mp data fetch "+want+"`", "`mp data synth "+want+"`")
 	}
 }

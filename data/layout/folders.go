@@ -41,7 +41,7 @@ func (r *reading) splitFolders(p place) (map[data.Split]place, error) {
 			continue
 		}
 		if first, twice := parts[split]; twice {
-			return nil, data.Errorf("open data set %s: %s and %s both hold %s images; put them into one of the two", r.dir, first.at, g.at, split)
+			return nil, data.Errorf("open dataset %s: %s and %s both contain %s images; merge the two folders", r.dir, first.at, g.at, split)
 		}
 		parts[split] = g
 	}
@@ -137,7 +137,7 @@ func (r *reading) classFolders(parts map[data.Split]place) error {
 		r.said.loose(val)
 		found := classesIn(val)
 		if strange := strangers(found, ids); len(strange) > 0 {
-			return data.Errorf("open data set %s: %s has %s that %s has not: %s; call them as there, or move them elsewhere", r.dir, val.at, count(len(strange), "class"),
+			return data.Errorf("open dataset %s: %s has %s missing from %s: %s; rename the folders to match, or remove them", r.dir, val.at, count(len(strange), "class"),
 				parts[data.Train].at, plain.Some(strange, fewNames))
 		}
 		valImages = entriesOf(found, ids)
@@ -148,6 +148,8 @@ func (r *reading) classFolders(parts map[data.Split]place) error {
 		testImages = entriesOf(known(classesIn(test), ids), ids)
 		if len(testImages) == 0 {
 			testImages = appendEntries(nil, test, -1)
+		} else if n := test.total - len(testImages); n > 0 {
+			r.said.leave("%s in %s outside the folders of training classes", count(n, "image"), test.at)
 		}
 		r.images.origins[data.Test] = r.where(test.at)
 	}

@@ -21,7 +21,7 @@ func AppendImage(b []byte, path string) ([]byte, error) {
 	f, err := os.Open(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return b, data.Errorf("%s: listed, but there is no such file", path)
+		return b, data.Errorf("%s: listed, but no such file", path)
 	case errors.Is(err, unix.EMFILE), errors.Is(err, unix.ENFILE), errors.Is(err, unix.ENOMEM), errors.Is(err, unix.ESTALE), errors.Is(err, unix.ETIMEDOUT):
 		return b, fmt.Errorf("read image: %w", err)
 	case err != nil:
@@ -41,7 +41,7 @@ func AppendImage(b []byte, path string) ([]byte, error) {
 		case err != nil:
 			return b[:start], data.Errorf("read image: %w", err)
 		case len(b)-start > maxFile:
-			return b[:start], data.Errorf("%s: more than %d bytes, which no picture has", path, maxFile)
+			return b[:start], data.Errorf("%s: larger than the limit of %d bytes for an image", path, maxFile)
 		}
 	}
 }

@@ -16,8 +16,10 @@ const (
 	phoneFile                    // HEIC or AVIF, which mp does not read
 	textFile                     // may be a list of images
 	archiveFile                  // may hold images
-	systemFile                   // nobody put it there: left out without a word
-	kindsOfFiles = int(systemFile) + 1
+	systemFile                   // hidden, or added by an operating system or by mp
+	brokenLink                   // leads nowhere, or to a folder above it
+	runFolder                    // the output of a training run
+	kindsOfFiles = int(runFolder) + 1
 )
 
 // longestEnding is that of .jpeg, .webp, .heic and others.
@@ -93,4 +95,10 @@ func isSystemPath(name string) bool {
 		}
 	}
 	return isSystemFolder(file) || kindOf(file) == systemFile
+}
+
+// isOwn reports whether mp itself wrote a file or folder next to the images.
+func isOwn(name string) bool {
+	ext := path.Ext(name)
+	return ext == ".pack" || ext == ".made" || ext == ".part" || strings.HasPrefix(name, ".mp-")
 }

@@ -68,14 +68,14 @@ func (r *reading) listed(p place, lists []*imageList) (bool, error) {
 	found := m.split()
 	train, val, test := found[data.Train], found[data.Val], found[data.Test]
 	if len(train) == 0 && m.both.n > 0 {
-		return false, data.Errorf("open data set %s: %s list the same images, such as %s, for training and for validation; leave the validation list out, and some are held out", r.dir, strings.Join(names, " and "), m.both.first)
+		return false, data.Errorf("open dataset %s: %s list the same images, such as %s, for training and for validation; remove the validation list to hold out images automatically", r.dir, strings.Join(names, " and "), m.both.first)
 	}
 	if len(train) > 20 && len(m.labels) > len(train)/2 {
-		r.doubt = data.Errorf("read list %s: it says %d different things of %s, which are no classes", lists[0].name, len(m.labels), count(len(train), "image"))
+		r.doubt = data.Errorf("read list %s: %d distinct labels for %s are too many to be classes", lists[0].name, len(m.labels), count(len(train), "image"))
 		return false, nil
 	}
 	if m.twice.n > max(1, len(train)/1000) {
-		return false, data.Errorf("read list %s: %s listed with two labels, such as %s; an image has one class", lists[0].name, count(m.twice.n, "image"), m.twice.first)
+		return false, data.Errorf("read list %s: %s listed with two labels, such as %s; each image must have one class", lists[0].name, count(m.twice.n, "image"), m.twice.first)
 	}
 	if len(val) == 0 && !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 }) {
 		val, test = test, nil
@@ -98,13 +98,14 @@ func (r *reading) listed(p place, lists []*imageList) (bool, error) {
 	}
 	for _, e := range val {
 		if !has[e.Label] {
-			return false, data.Errorf("open data set %s: %s is for validation and of class %s, of which there is no training image", r.dir, e.Name, r.classes[e.Label])
+			return false, data.Errorf("open dataset %s: %s is a validation image of class %s, which has no training images", r.dir, e.Name, r.classes[e.Label])
 		}
 	}
 	if n := len(slices.DeleteFunc(has, func(b bool) bool { return !b })); n < 2 {
-		return false, data.Errorf("open data set %s: %s says that all images are of one class; a network tells two or more apart", r.dir, names[0])
+		return false, data.Errorf("open dataset %s: %s lists only one class; training needs at least two", r.dir, names[0])
 	}
 	r.said.layout = "images listed in " + strings.Join(names, ", ")
+	r.used = append(r.used, names...)
 	r.said.marks(m)
 	r.around = m.images.prefix
 	r.settle(train, val, test)
@@ -237,7 +238,7 @@ func (r *reading) number(p place, m *marking) ([]int32, error) {
 	}
 	numbers := words.n == 0
 	if !numbers && words.n < len(m.labels)/2 {
-		r.said.note("labels are taken for names and not for numbers, because of %s", words.first)
+		r.said.note("labels are read as names, not indices, because %s is not an integer", words.first)
 	}
 	if numbers && most < 2*len(m.labels) {
 		names, file, err := classNames(r.where(p.at), p.texts, most)
@@ -245,8 +246,8 @@ func (r *reading) number(p place, m *marking) ([]int32, error) {
 			return nil, err
 		}
 		if names != nil {
-			r.said.note("classes are called as in %s", file)
-			r.classes = names
+			r.said.note("class names are from %s", file)
+			r.classes, r.used = names, append(r.used, path.Join(p.at, file))
 			return class, nil
 		}
 		r.classes = make([]string, most+1)
@@ -296,7 +297,7 @@ func classNames(dir string, texts []string, most int) (names []string, file stri
 		if names := t.classes(); len(names) > most {
 			return names, file, nil
 		} else if len(names) > 0 && !strings.HasPrefix(strings.ToLower(file), "labels") {
-			return nil, "", data.Errorf("read names of classes %s: it names %d, and the images have labels up to %d", t.name, len(names), most)
+			return nil, "", data.Errorf("read class names %s: it has %d names, but labels go up to %d", t.name, len(names), most)
 		}
 	}
 	return nil, "", nil

@@ -32,7 +32,7 @@ func scanLines(r io.Reader, line func(number int, text string) error) error {
 		}
 	}
 	if errors.Is(s.Err(), bufio.ErrTooLong) {
-		return data.Errorf("line %d is longer than %d bytes: this is no list of images", number+1, maxLine)
+		return data.Errorf("line %d is longer than %d bytes: this is not an image list", number+1, maxLine)
 	}
 	return s.Err()
 }
@@ -83,13 +83,13 @@ func parseEntry(text string, classes int, labels bool) (data.Entry, error) {
 	case number != "":
 		var err error
 		if label, err = strconv.Atoi(number); err != nil {
-			return data.Entry{}, fmt.Errorf("want `path label`, got %q", text)
+			return data.Entry{}, fmt.Errorf("expected `path label`, got %q", text)
 		}
 		if label < 0 || label >= classes {
-			return data.Entry{}, fmt.Errorf("label %d of %s: categories.txt names %d classes, 0 to %d", label, name, classes, classes-1)
+			return data.Entry{}, fmt.Errorf("label %d of %s: categories.txt has %d classes, 0 to %d", label, name, classes, classes-1)
 		}
 	case labels:
-		return data.Entry{}, fmt.Errorf("want `path label`, got %q", text)
+		return data.Entry{}, fmt.Errorf("expected `path label`, got %q", text)
 	}
 	if err := data.CheckName(name); err != nil {
 		return data.Entry{}, err
@@ -109,7 +109,7 @@ func parseCategories(r io.Reader) ([]string, error) {
 		name, digits := cutNumber(text)
 		id, err := strconv.Atoi(digits)
 		if err != nil {
-			return data.Errorf("line %d: want `name id`, got %q", number, text)
+			return data.Errorf("line %d: expected `name id`, got %q", number, text)
 		}
 		found = append(found, category{number, id, name})
 		return nil
@@ -118,7 +118,7 @@ func parseCategories(r io.Reader) ([]string, error) {
 		return nil, err
 	}
 	if len(found) == 0 {
-		return nil, data.Errorf("no line: want `name id` for each class")
+		return nil, data.Errorf("the file is empty: expected `name id` for each class")
 	}
 	names := make([]string, len(found))
 	taken := make(map[string]bool, len(found))
@@ -127,9 +127,9 @@ func parseCategories(r io.Reader) ([]string, error) {
 		case c.id < 0 || c.id >= len(found):
 			return nil, data.Errorf("line %d: id %d of %s: %d classes have ids 0 to %d", c.line, c.id, c.name, len(found), len(found)-1)
 		case names[c.id] != "":
-			return nil, data.Errorf("line %d: id %d of %s is also that of %s", c.line, c.id, c.name, names[c.id])
+			return nil, data.Errorf("line %d: id %d of %s is already used by %s", c.line, c.id, c.name, names[c.id])
 		case taken[c.name]:
-			return nil, data.Errorf("line %d: %s is named twice", c.line, c.name)
+			return nil, data.Errorf("line %d: %s is listed twice", c.line, c.name)
 		}
 		names[c.id] = c.name
 		taken[c.name] = true

@@ -28,16 +28,16 @@ func TestParseList(t *testing.T) {
 
 func TestParseListRefuses(t *testing.T) {
 	for text, want := range map[string]string{
-		"a.jpg 0\nb.jpg 3\n":               "line 2: label 3 of b.jpg: categories.txt names 3 classes, 0 to 2",
+		"a.jpg 0\nb.jpg 3\n":               "line 2: label 3 of b.jpg: categories.txt has 3 classes, 0 to 2",
 		"a.jpg -1":                         "line 1: label -1",
-		"a.jpg":                            "line 1: want `path label`",
-		"a.jpg x":                          "line 1: want `path label`",
-		"a.jpg 1.0":                        "line 1: want `path label`",
-		"a.jpg 99999999999999999999":       "line 1: want `path label`",
-		"../a.jpg 0":                       "leads out",
-		"/etc/passwd 0":                    "leads out",
-		"x/../../a.jpg 0":                  "leads out",
-		". 0":                              "leads out",
+		"a.jpg":                            "line 1: expected `path label`",
+		"a.jpg x":                          "line 1: expected `path label`",
+		"a.jpg 1.0":                        "line 1: expected `path label`",
+		"a.jpg 99999999999999999999":       "line 1: expected `path label`",
+		"../a.jpg 0":                       "is outside the",
+		"/etc/passwd 0":                    "is outside the",
+		"x/../../a.jpg 0":                  "is outside the",
+		". 0":                              "is outside the",
 		"./x//y 0":                         `write it as "x/y"`,
 		"a\x00b 0":                         "control character",
 		strings.Repeat("a", 5000) + ".jpg": "line 1 is longer",
@@ -56,8 +56,8 @@ func TestParseCategories(t *testing.T) {
 		t.Errorf("got %v, %v, want %v", got, err, want)
 	}
 	for text, want := range map[string]string{
-		"": "no line", "a": "line 1: want `name id`", "a b": "line 1: want `name id`", "a 1": "line 1: id 1 of a: 1 classes have ids 0 to 0",
-		"a 0\nb 0": "line 2: id 0 of b is also that of a", "a 0\na 1": "line 2: a is named twice", "a 0\nb -1": "line 2: id -1",
+		"": "the file is empty", "a": "line 1: expected `name id`", "a b": "line 1: expected `name id`", "a 1": "line 1: id 1 of a: 1 classes have ids 0 to 0",
+		"a 0\nb 0": "line 2: id 0 of b is already used by a", "a 0\na 1": "line 2: a is listed twice", "a 0\nb -1": "line 2: id -1",
 	} {
 		_, err := parseCategories(strings.NewReader(text))
 		datatest.WantError(t, err, want)

@@ -11,6 +11,7 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/internal/shell"
 	"mp/internal/textfile"
 )
 
@@ -32,14 +33,14 @@ func isMiniPlaces(dir string) bool {
 func openMiniPlaces(dir string) (*Root, error) {
 	list, err := openList(filepath.Join(dir, "categories.txt"))
 	if err != nil {
-		return nil, data.Errorf("open data set: %w", err)
+		return nil, data.Errorf("open dataset: %w", err)
 	}
 	categories, err := parseCategories(list)
 	if err != nil {
 		return nil, data.Errorf("read %s: %w", filepath.Join(dir, "categories.txt"), err)
 	}
 	m := &miniPlaces{dir: dir, classes: len(categories), above: make(map[data.Split]string)}
-	r := &Root{dir: dir, layout: m, said: said{layout: "MiniPlaces: categories.txt, and a list for each part"}}
+	r := &Root{dir: dir, layout: m, said: said{layout: "MiniPlaces: categories.txt, and a list for each split"}}
 	for _, c := range categories {
 		r.classes = append(r.classes, className(c))
 	}
@@ -50,7 +51,7 @@ func openMiniPlaces(dir string) (*Root, error) {
 		}
 	}
 	if len(m.splits()) == 0 {
-		return nil, data.Errorf("open data set %s: categories.txt is there, train.txt and val.txt are not; `mp data fetch %[1]s` fetches them", dir)
+		return nil, data.Errorf("open dataset %s: found categories.txt but neither train.txt nor val.txt; `mp data fetch %s` downloads them", dir, shell.Path(dir))
 	}
 	return r, nil
 }
@@ -76,7 +77,7 @@ func (m *miniPlaces) entries(split data.Split) ([]data.Entry, error) {
 		return m.walk(split)
 	}
 	if err != nil {
-		return nil, data.Errorf("open list of %s images: %w; `mp data fetch %s` fetches the lists", split, err, m.dir)
+		return nil, data.Errorf("open list of %s images: %w; `mp data fetch %s` downloads the lists", split, err, shell.Path(m.dir))
 	}
 	entries, err := parseList(text, m.classes, split != data.Test)
 	if err != nil {
@@ -89,12 +90,12 @@ func (m *miniPlaces) entries(split data.Split) ([]data.Entry, error) {
 		return nil, data.Errorf("read list %s: it is empty", list)
 	}
 	if len(entries) > data.MaxImages {
-		return nil, data.Errorf("read list %s: %d images; the most is %d", list, len(entries), data.MaxImages)
+		return nil, data.Errorf("read list %s: %d images; the limit is %d", list, len(entries), data.MaxImages)
 	}
 	if folder := m.imageFolder(split); !isFile(m.path(entries[0].Name)) && !isDir(folder) {
 		hint := "unpack its archive there with `mp data unpack`"
 		if len(archive.List(m.dir)) > 0 {
-			hint = "run `mp data unpack " + m.dir + "`"
+			hint = "run `mp data unpack " + shell.Path(m.dir) + "`"
 		}
 		return nil, data.Errorf("open %s images: no folder %s; %s", split, folder, hint)
 	}

@@ -13,6 +13,7 @@ import (
 	"mp/data/archive"
 	"mp/internal/glob"
 	"mp/internal/share"
+	"mp/internal/shell"
 )
 
 // Root is a folder of images whose layout is understood: which images there are, of which split, and what they show. It is
@@ -40,7 +41,7 @@ func (o Options) heldOut() (float64, error) {
 	}
 	held, err := share.Parse(o.ValSplit)
 	if err != nil || held == 1 {
-		return 0, data.Errorf("hold images out for validation: %q is no share: choose 0.1, 10%% or none", o.ValSplit)
+		return 0, data.Errorf("invalid validation fraction %q: use 0.1, 10%% or none", o.ValSplit)
 	}
 	return held, nil
 }
@@ -81,11 +82,11 @@ func mustBeFolder(dir string) error {
 	info, err := os.Stat(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return data.Errorf("open data set: no folder %s; name a folder of images, or make one with `mp data fetch %[1]s` or `mp data synth %[1]s`", dir)
+		return data.Errorf("open dataset: no folder %s; specify a folder of images, or create one with `mp data fetch %s` or `mp data synth %[2]s`", dir, shell.Path(dir))
 	case err != nil:
-		return data.Errorf("open data set: %w", err)
+		return data.Errorf("open dataset: %w", err)
 	case !info.IsDir():
-		return data.Errorf("open data set: %s is a file; name the folder that holds the images, or an archive of it (.zip, .tar, .tar.gz, .tar.xz, .tar.zst)", dir)
+		return data.Errorf("open dataset: %s is a file; specify the folder that contains the images, or an archive of it (.zip, .tar, .tar.gz, .tar.xz, .tar.zst)", dir)
 	}
 	return nil
 }
@@ -100,11 +101,11 @@ func findRoot(dir string) (string, error) {
 	case len(below) == 1:
 		return filepath.Dir(below[0]), nil
 	case len(below) > 1:
-		return "", data.Errorf("open data set %s: %d folders in it are MiniPlaces roots, such as %s; name one of them", dir, len(below), filepath.Dir(below[0]))
+		return "", data.Errorf("open dataset %s: %d folders in it are MiniPlaces roots, such as %s; specify one of them", dir, len(below), filepath.Dir(below[0]))
 	case len(archive.List(dir)) > 0:
-		return "", data.Errorf("open data set %s: no categories.txt, train.txt, val.txt, but an archive; run `mp data unpack %[1]s`", dir)
+		return "", data.Errorf("open dataset %s: no categories.txt, train.txt, val.txt, but an archive; run `mp data unpack %s`", dir, shell.Path(dir))
 	}
-	return "", data.Errorf("open data set %s: no categories.txt, train.txt, val.txt in it; `mp data fetch %[1]s` fetches MiniPlaces, `mp data synth %[1]s` generates synthetic images", dir)
+	return "", data.Errorf("open dataset %s: no categories.txt, train.txt, val.txt in it; `mp data fetch %s` downloads MiniPlaces, `mp data synth %[2]s` generates synthetic images", dir, shell.Path(dir))
 }
 
 // Dir is the folder of the data set; of MiniPlaces that with categories.txt.

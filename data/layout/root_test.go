@@ -91,14 +91,14 @@ func TestOpenRootRefuses(t *testing.T) {
 	refuse(dir, "mp data unpack "+dir)
 	refuse(filepath.Join(dir, "data.tar.gz"), "is a file")
 	datatest.Put(t, dir, "categories.txt", []byte("/a/abbey 0\n"))
-	refuse(dir, "train.txt and val.txt are not")
+	refuse(dir, "neither train.txt nor val.txt")
 	datatest.Put(t, dir, "categories.txt", []byte("/a/abbey zero\n"))
 	refuse(dir, "categories.txt", "line 1")
 
 	two := t.TempDir()
 	datatest.Put(t, two, "a/categories.txt", nil)
 	datatest.Put(t, two, "b/categories.txt", nil)
-	refuse(two, "2 folders", "name one of them")
+	refuse(two, "2 folders", "specify one of them")
 }
 
 // TestListsFromSpreadsheets: MiniPlaces' lists mean the same however they were saved.

@@ -52,7 +52,7 @@ func (r *Root) describeSizes(entries []data.Entry) string {
 		text = fmt.Sprintf("%d x %d to %d x %d pixels", least.X, least.Y, most.X, most.Y)
 	}
 	if len(found) < len(entries) {
-		text += fmt.Sprintf(", of %d images looked at", len(found))
+		text += fmt.Sprintf(", in a sample of %d images", len(found))
 	}
 	return text
 }

@@ -28,7 +28,7 @@ func TestSizesAreSaid(t *testing.T) {
 		datatest.Put(t, dir, name, b.Bytes())
 	}
 	said := strings.Join(understand(t, dir, "none").Understood(), "\n")
-	if want := "sizes       300 x 200 to 640 x 480 pixels, of 3 images looked at"; !strings.Contains(said, want) {
+	if want := "sizes       300 x 200 to 640 x 480 pixels, in a sample of 3 images"; !strings.Contains(said, want) {
 		t.Errorf("understood:\n%s\nwant %q", said, want)
 	}
 }

@@ -83,7 +83,7 @@ func (r *Root) ValidEntries(split data.Split, problem func(format string, args .
 		return nil, fmt.Errorf("verify list %s: %w", list, err)
 	}
 	if len(entries) == 0 {
-		problem("the list names no image")
+		problem("the list has no images")
 	}
 	return entries, nil
 }

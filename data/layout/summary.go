@@ -8,6 +8,7 @@ import (
 
 	"mp/data"
 	"mp/internal/plain"
+	"mp/internal/shell"
 )
 
 // said is what people are told of how a folder was understood.
@@ -31,7 +32,7 @@ func (s *said) leave(format string, args ...any) {
 // loose notes images that lie beside the folders of classes.
 func (s *said) loose(p place) {
 	if n := len(p.images); n > 0 {
-		s.leave("%s in no folder of a class, such as %s", count(n, "image"), p.in(&folder{name: p.images[0]}).at)
+		s.leave("%s outside the class folders, such as %s", count(n, "image"), p.in(&folder{name: p.images[0]}).at)
 	}
 }
 
@@ -41,7 +42,7 @@ func (s *said) capitals(classes []string) {
 	for _, name := range classes {
 		small := strings.Trim(folded(name), ".,;:!? ")
 		if first, twice := seen[small]; twice {
-			s.note("%s and %s are two classes; if they are the same, call them the same", first, name)
+			s.note("%s and %s are two classes; if they are one class, give them the same name", first, name)
 			return
 		}
 		seen[small] = name
@@ -57,7 +58,7 @@ func (s *said) marks(m *marking) {
 		s.leave("%s with two labels, such as %s", count(e.n, "image"), e.first)
 	}
 	if e := m.strange; e.n > 0 {
-		s.leave("%s that names no image, such as %s", count(e.n, "line"), e.first)
+		s.leave("%s without a valid image path, such as %s", count(e.n, "line"), e.first)
 	}
 	unlisted := examples{}
 	for i, k := range m.of {
@@ -66,7 +67,7 @@ func (s *said) marks(m *marking) {
 		}
 	}
 	if e := unlisted; e.n > 0 {
-		s.leave("%s in no list, such as %s", count(e.n, "image"), e.first)
+		s.leave("%s not in any list, such as %s", count(e.n, "image"), e.first)
 	}
 	if e := m.both; e.n > 0 {
 		s.note("%s, such as %s, are listed for training and for validation, and used for validation only", count(e.n, "image"), e.first)
@@ -80,6 +81,14 @@ func (s *said) files(left [kindsOfFiles]leftOut) {
 	}
 	if l := left[otherFile]; l.files > 0 {
 		s.leave("%s, such as %s", count(l.files, "other file"), l.example)
+	}
+	for _, k := range []struct {
+		kind fileKind
+		what string
+	}{{textFile, "unused text file"}, {archiveFile, "unopened archive"}, {brokenLink, "broken or circular link"}, {runFolder, "run folder"}, {systemFile, "hidden or system item"}} {
+		if l := left[k.kind]; l.files > 0 {
+			s.leave("%s, such as %s", count(l.files, k.what), l.example)
+		}
 	}
 }
 
@@ -116,6 +125,9 @@ func (r *Root) Understood() []string {
 			lines = append(lines, fmt.Sprintf("%-12s%s", more.title, line))
 		}
 	}
+	for i, line := range lines {
+		lines[i] = plain.Escape(line)
+	}
 	return lines
 }
 
@@ -131,9 +143,9 @@ func (r *Root) perClass(entries []data.Entry) string {
 	text := count(len(entries), "image")
 	least, most := counts[0], counts[len(counts)-1]
 	if least == most {
-		return fmt.Sprintf("%s, %d of each class", text, most)
+		return fmt.Sprintf("%s, %d per class", text, most)
 	}
-	return fmt.Sprintf("%s, %d to %d of a class, median %d", text, least, most, counts[len(counts)/2])
+	return fmt.Sprintf("%s, %d to %d per class, median %d", text, least, most, counts[len(counts)/2])
 }
 
 // unclear is the error for a folder that does not say what its images show. It names what was found, and the two simplest layouts.
@@ -145,33 +157,39 @@ func (r *reading) unclear(p place) error {
 	var found string
 	switch full := p.full(); {
 	case len(full) == 1 && len(p.images) == 0:
-		found = fmt.Sprintf("all images are of one class, %s (%d); a network tells two or more apart", full[0].name, full[0].total)
+		found = fmt.Sprintf("found only one class, %s (%d); training needs at least two", full[0].name, full[0].total)
 	case p.total > 0:
-		found = fmt.Sprintf("it holds %s, and neither folders nor a list that say what they show", count(p.total, "image"))
+		found = fmt.Sprintf("found %s, but neither class folders nor a label file", count(p.total, "image"))
 	case r.tree.left[phoneFile].files > 0:
 		found = fmt.Sprintf("there are only %s; %s", count(r.tree.left[phoneFile].files, "HEIC or AVIF photograph"), phoneAdvice)
 	case r.tree.left[otherFile].files > 0:
-		found = fmt.Sprintf("there is no image in it, only %s, such as %s", count(r.tree.left[otherFile].files, "other file"), r.tree.left[otherFile].example)
+		found = fmt.Sprintf("no images found, only %s, such as %s", count(r.tree.left[otherFile].files, "other file"), r.tree.left[otherFile].example)
 	default:
-		found = "there is no image in it"
+		found = "no images found"
 	}
-	return data.Errorf("open data set %s: %s\n%s", where, found, simplest(r.dir))
+	if l := r.tree.left[brokenLink]; l.files > 0 {
+		found += fmt.Sprintf("; skipped %s, such as %s", count(l.files, "broken or circular link"), l.example)
+	}
+	if l := r.tree.left[systemFile]; l.files > 0 {
+		found += fmt.Sprintf("; skipped %s, such as %s", count(l.files, "hidden or system item"), l.example)
+	}
+	return data.Errorf("open dataset %s: %s\n%s", plain.Escape(where), plain.Escape(found), simplest(r.dir))
 }
 
 // simplest shows the two simplest layouts.
 func simplest(dir string) string {
-	name := filepath.Base(dir)
+	name := plain.Escape(filepath.Base(dir))
 	if name == "." || name == ".." {
 		name = "photos"
 	}
 	rows := [][2]string{
-		{"a folder for each class:", "or a list beside them, " + name + "/labels.csv:"},
+		{"a folder for each class:", "or a label file, " + name + "/labels.csv:"},
 		{"  " + name + "/cat/1.jpg", "  1.jpg,cat"},
 		{"  " + name + "/dog/2.jpg", "  2.jpg,dog"},
 	}
-	text := "mp understands"
+	text := "supported layouts:"
 	for _, r := range rows {
 		text += fmt.Sprintf("\n  %-*s   %s", max(len(rows[0][0]), len(rows[1][0])), r[0], r[1])
 	}
-	return text + fmt.Sprintf("\n`mp data fetch %s` fetches MiniPlaces, `mp data synth %[1]s` generates synthetic images", dir)
+	return text + fmt.Sprintf("\n`mp data fetch %s` downloads MiniPlaces, `mp data synth %[1]s` generates synthetic images", shell.Path(dir))
 }

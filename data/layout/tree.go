@@ -114,11 +114,15 @@ func (s *scanner) read(ctx context.Context, path string, f *folder) error {
 		if kind == unix.DT_DIR {
 			if !isSystemFolder(name) {
 				f.folders = append(f.folders, &folder{name: name})
+			} else if !isOwn(name) {
+				s.leave(systemFile, path, name)
 			}
 			return nil
 		}
 		what := kindOf(name)
-		if kind != unix.DT_REG {
+		if kind == unix.DT_LNK {
+			what = brokenLink
+		} else if kind != unix.DT_REG {
 			what = otherFile
 		}
 		if what == phoneFile && s.all {
@@ -131,7 +135,11 @@ func (s *scanner) read(ctx context.Context, path string, f *folder) error {
 			f.texts = append(f.texts, name)
 		case archiveFile:
 			f.archives = append(f.archives, name)
-		case phoneFile, otherFile:
+		case systemFile:
+			if !isOwn(name) {
+				s.leave(what, path, name)
+			}
+		case phoneFile, otherFile, brokenLink:
 			if name == "job.yaml" || name == "metrics.jsonl" {
 				ofRun++
 			}
@@ -143,6 +151,7 @@ func (s *scanner) read(ctx context.Context, path string, f *folder) error {
 		return err
 	}
 	if ofRun == 2 { // a run among the images, as after `mp train .`: its pictures are none of them
+		s.leave(runFolder, path, "")
 		*f = folder{name: f.name}
 		return nil
 	}
@@ -165,11 +174,7 @@ func (s *scanner) read(ctx context.Context, path string, f *folder) error {
 func (s *scanner) leave(kind fileKind, path, name string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := &s.left[kind]; l.example == "" {
-		l.add(inside(s.top, filepath.Join(path, name)))
-	} else {
-		l.files++
-	}
+	s.left[kind].add(inside(s.top, filepath.Join(path, name)))
 }
 
 // inside is path as seen from dir.
@@ -180,13 +185,12 @@ func inside(dir, path string) string {
 	return path
 }
 
-// follow says what a symbolic link leads to. One that leads to a folder above it would never end: it counts as another file, as
-// does one that leads nowhere.
+// follow says what a symbolic link leads to. It returns DT_LNK for a link that is broken or leads to a folder above it.
 func (s *scanner) follow(path, name string) (kind byte, err error) {
 	at := filepath.Join(path, name)
 	info, err := os.Stat(at)
 	if err != nil {
-		return unix.DT_UNKNOWN, nil
+		return unix.DT_LNK, nil
 	}
 	if info.Mode().IsRegular() {
 		return unix.DT_REG, nil
@@ -196,15 +200,15 @@ func (s *scanner) follow(path, name string) (kind byte, err error) {
 	}
 	above, err := filepath.Abs(path)
 	if err != nil {
-		return 0, fmt.Errorf("open data set: %w", err)
+		return 0, fmt.Errorf("open dataset: %w", err)
 	}
 	for {
 		holder, err := os.Stat(above)
 		if err != nil {
-			return 0, data.Errorf("open data set: %w", err)
+			return 0, data.Errorf("open dataset: %w", err)
 		}
 		if os.SameFile(info, holder) {
-			return unix.DT_UNKNOWN, nil
+			return unix.DT_LNK, nil
 		}
 		if above == filepath.Dir(above) {
 			return unix.DT_DIR, nil
@@ -217,10 +221,10 @@ func (s *scanner) follow(path, name string) (kind byte, err error) {
 func readFolder(path string, each func(name string, kind byte) error) error {
 	d, err := os.Open(path)
 	if errors.Is(err, fs.ErrPermission) {
-		return data.Errorf("open data set: %w; allow reading it, or move it elsewhere", err)
+		return data.Errorf("open dataset: %w; grant read permission, or move it out of the dataset", err)
 	}
 	if err != nil {
-		return data.Errorf("open data set: %w", err)
+		return data.Errorf("open dataset: %w", err)
 	}
 	defer d.Close()
 	const header = 19 // of struct linux_dirent64: inode and offset (8 bytes each), size of the entry (2), type (1)

@@ -9,6 +9,7 @@ import (
 	"mp/data"
 	"mp/data/archive"
 	"mp/internal/atomicfile"
+	"mp/internal/shell"
 )
 
 // Unpacked is the result of Unpack.
@@ -78,15 +79,15 @@ func (l *listCheck) check(c archive.Config, staging string) error {
 			}
 		}
 		if brought > 0 && missing > 0 && !l.partial {
-			return data.Errorf("refused: %s lists %d images, and %d of them are in no archive, such as %s; nothing was unpacked: fetch the archive again, or name those that you have (mp data unpack %s ARCHIVE...) if the rest follows",
-				list, len(entries), missing, example, c.Dir)
+			return data.Errorf("refused: %s lists %d images, and %d of them are in no archive, such as %s; nothing was unpacked: fetch the archive again, or specify the ones that you have (mp data unpack %s ARCHIVE...) to unpack only a part",
+				list, len(entries), missing, example, shell.Path(c.Dir))
 		}
 		found += brought
 		l.listed += len(entries)
 		l.missing += missing
 	}
 	if l.listed > 0 && found == 0 && !isDir(filepath.Join(root, "images", string(data.Test))) && !isDir(filepath.Join(root, string(data.Test))) {
-		return data.Errorf("refused: the archives hold none of the %d images that train.txt and val.txt list; nothing was unpacked: these are archives of another data set, or its lists", l.listed)
+		return data.Errorf("refused: the archives contain none of the %d images that train.txt and val.txt list; nothing was unpacked: these are archives of another dataset, or the lists are", l.listed)
 	}
 	return nil
 }

@@ -160,7 +160,7 @@ func newLoader(c Config) (*Loader, error) {
 	case c.FirstEpoch < 0 || c.FirstStep < 0 || done > all:
 		return nil, data.Errorf("load images: from step %d of epoch %d, but there are %d epochs of %d steps", c.FirstStep, c.FirstEpoch, c.Epochs, l.steps)
 	case c.MaxSize < 1 || c.MaxSize > 1024:
-		return nil, data.Errorf("load images of %d pixels a side: choose 1 to 1024", c.MaxSize)
+		return nil, data.Errorf("invalid image size %d: choose 1 to 1024", c.MaxSize)
 	case c.Recipe.Name == "":
 		return nil, data.Errorf("load images: no recipe")
 	case c.Ahead < len(c.Mine):
@@ -283,7 +283,7 @@ func (l *Loader) fill(b *Batch) error {
 	b.Epoch, b.Step, b.Shard = step/l.steps, step%l.steps, c.Mine[b.seq%len(c.Mine)]
 	b.Size = c.Size(b.Epoch)
 	if b.Size < 1 || b.Size > c.MaxSize {
-		return data.Errorf("load images of epoch %d: %d pixels a side, beyond the %d allowed", b.Epoch, b.Size, c.MaxSize)
+		return data.Errorf("load images of epoch %d: image size %d exceeds the limit of %d", b.Epoch, b.Size, c.MaxSize)
 	}
 	b.Spec = l.spec(b.Size)
 	b.Draws = c.Sampler.AppendShard(b.Draws[:0], b.Epoch, b.Step, b.Shard, c.Shards)

@@ -17,6 +17,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/internal/plain"
 	"mp/ops/pixel"
 )
 
@@ -210,7 +211,7 @@ func (b *badFiles) add(index int, err error) {
 func (b *badFiles) lines() []string {
 	var lines []string
 	for _, f := range b.first {
-		lines = append(lines, f.err.Error())
+		lines = append(lines, plain.Escape(f.err.Error()))
 	}
 	return lines
 }

@@ -28,7 +28,7 @@ func (o *packOpening) encoding(folder string) (Encoding, error) {
 	}
 	var disk unix.Statfs_t
 	if err := unix.Statfs(folder, &disk); err != nil {
-		return 0, fmt.Errorf("ask for the free space of %s: %w", folder, err)
+		return 0, fmt.Errorf("query the free space of %s: %w", folder, err)
 	}
 	ram := o.Memory
 	if ram == 0 {
@@ -38,9 +38,9 @@ func (o *packOpening) encoding(folder string) (Encoding, error) {
 	what := fmt.Sprintf("%d images of %dx%d pixels take %.1f GB", len(o.entries), o.window.Side, o.window.Side, float64(need)/1e9)
 	switch {
 	case need > free:
-		o.tell("%s, and %s has %.1f GB free: the pack keeps them as JPEG files.", what, folder, float64(free)/1e9)
+		o.tell("%s, and %s has %.1f GB free: storing them as JPEG.", what, folder, float64(free)/1e9)
 	case need > ram && ram > 0:
-		o.tell("%s, and this machine has %.1f GB of memory: the pack keeps them as JPEG files. --store raw keeps pixels.", what, float64(ram)/1e9)
+		o.tell("%s, and this machine has %.1f GB of memory: storing them as JPEG. --store raw stores uncompressed pixels.", what, float64(ram)/1e9)
 	default:
 		return Pixels, nil
 	}

@@ -39,12 +39,12 @@ func (c changes) String() string {
 	add(c.added, "added")
 	add(c.removed, "removed")
 	add(c.replaced, "replaced")
-	add(c.relabelled, "with another label")
+	add(c.relabelled, "relabelled")
 	if c.classes {
-		parts = append(parts, "other classes")
+		parts = append(parts, "different classes")
 	}
 	if len(parts) == 0 {
-		return "another order"
+		return "different order"
 	}
 	return strings.Join(parts, ", ")
 }

@@ -126,7 +126,7 @@ func (h *packHeader) encode() []byte {
 func (h *packHeader) parse(raw []byte) error {
 	le := binary.LittleEndian
 	if len(raw) < packPage || string(raw[:len(packMagic)]) != packMagic {
-		return fmt.Errorf("this is not a pack; make one with `mp data pack DIR`")
+		return fmt.Errorf("this is not a pack; create one with `mp data pack DIR`")
 	}
 	b := raw[len(packMagic):packPage]
 	u32 := func() uint32 { v := le.Uint32(b); b = b[4:]; return v }
@@ -134,14 +134,14 @@ func (h *packHeader) parse(raw []byte) error {
 	// The version comes before the checksum: another version may keep its checksum elsewhere.
 	version := u32()
 	if version < 1 || version > packVersion {
-		return fmt.Errorf("it is of version %d and this program reads versions 1 to %d; make it again with `mp data pack DIR`", version, packVersion)
+		return fmt.Errorf("it has format version %d, and this program reads versions 1 to %d; rebuild it with `mp data pack DIR`", version, packVersion)
 	}
 	if got, want := packSum(raw[:packPage-4]), le.Uint32(raw[packPage-4:]); got != want {
-		return fmt.Errorf("its header is damaged (checksum %08x, not %08x); make it again with `mp data pack DIR`", got, want)
+		return fmt.Errorf("its header is damaged (checksum %08x, not %08x); rebuild it with `mp data pack DIR`", got, want)
 	}
 	h.side = u32()
 	if channels := u32(); h.side < data.MinSide || h.side > data.MaxSide || channels != packChannels {
-		return fmt.Errorf("it holds images of %dx%d with %d channels; packs hold RGB of %d to %d pixels a side", h.side, h.side, channels, data.MinSide, data.MaxSide)
+		return fmt.Errorf("it has %dx%d images with %d channels; packs store RGB images of %d to %d pixels", h.side, h.side, channels, data.MinSide, data.MaxSide)
 	}
 	h.classCount = u32()
 	h.count = u64()
@@ -158,25 +158,25 @@ func (h *packHeader) parse(raw []byte) error {
 		h.fileEnds = packSection{u64(), u64()}
 	}
 	if h.encoding > JPEGFiles || h.version() != version {
-		return fmt.Errorf("it is of version %d, which does not hold images of %dx%d in encoding %d; make it again with `mp data pack DIR`", version, h.side, h.side, h.encoding)
+		return fmt.Errorf("it has format version %d, which does not support images of %dx%d in encoding %d; rebuild it with `mp data pack DIR`", version, h.side, h.side, h.encoding)
 	}
 	return h.check(raw)
 }
 
 // check refuses a header that no writer of its version leaves, and a file that was cut.
 func (h *packHeader) check(raw []byte) error {
-	const again = "; make it again with `mp data pack DIR`"
+	const again = "; rebuild it with `mp data pack DIR`"
 	size := uint64(len(raw))
 	if h.count > data.MaxImages || h.classCount > maxClasses || h.classes.size > size || h.names.size > size || h.records.size > size && h.encoding != Pixels {
-		return fmt.Errorf("its header names %d images, %d classes, %d bytes of names: too many for this file%s", h.count, h.classCount, h.names.size, again)
+		return fmt.Errorf("its header declares %d images, %d classes, %d bytes of names: too many for this file%s", h.count, h.classCount, h.names.size, again)
 	}
 	if h.fileSize != size {
-		return fmt.Errorf("it has %d bytes instead of %d: it was cut short or written over%s", len(raw), h.fileSize, again)
+		return fmt.Errorf("it has %d bytes instead of %d: it was truncated or overwritten%s", len(raw), h.fileSize, again)
 	}
 	want := *h
 	want.layout(h.classes.size, h.names.size, h.records.size)
 	if want != *h {
-		return fmt.Errorf("its sections do not lie where version %d puts them%s", h.version(), again)
+		return fmt.Errorf("its section offsets are invalid for version %d%s", h.version(), again)
 	}
 	if got := packSum(raw[h.classes.at : h.classes.at+h.classes.size]); got != h.classesSum {
 		return fmt.Errorf("its class names are damaged (checksum %08x, not %08x)%s", got, h.classesSum, again)
@@ -195,7 +195,7 @@ func encodeClasses(classes []string) []byte {
 
 func parseClasses(b []byte, count uint32) ([]string, error) {
 	if n := bytes.Count(b, []byte{0}); n != int(count) || len(b) > 0 && b[len(b)-1] != 0 {
-		return nil, fmt.Errorf("it names %d classes instead of %d", n, count)
+		return nil, fmt.Errorf("it has %d classes instead of %d", n, count)
 	}
 	classes := make([]string, count)
 	for i := range classes {

@@ -172,7 +172,7 @@ func (p *Pack) readFiles() []packedFile {
 // writeMade writes m beside the pack.
 func writeMade(pack string, m made) error {
 	if err := atomicfile.Write(madePath(pack), m.encode(), 0o644); err != nil {
-		return fmt.Errorf("write down what %s was made of: %w", pack, err)
+		return fmt.Errorf("write the file list of %s: %w", pack, err)
 	}
 	return nil
 }

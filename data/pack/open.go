@@ -62,7 +62,7 @@ func (s Packs) Validate() error {
 	case "", StoreAuto, StoreRaw, StoreJPEG:
 		return nil
 	}
-	return data.Errorf("store images as %q: choose %s, %s or %s", s.Store, StoreAuto, StoreRaw, StoreJPEG)
+	return data.Errorf("unknown storage format %q: choose %s, %s or %s", s.Store, StoreAuto, StoreRaw, StoreJPEG)
 }
 
 // Open opens the pack of a split, after it was made or made again where that was necessary. Without images it opens the pack that is
@@ -84,7 +84,7 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 	}
 	o := packOpening{Packs: s, split: split, entries: entries, window: pixel.Square(s.storeSide(entries))}
 	if side := o.window.Side; side < data.MinSide || side > data.MaxSide {
-		return nil, data.Errorf("packs of images of %d pixels a side: choose %d to %d", side, data.MinSide, data.MaxSide)
+		return nil, data.Errorf("invalid stored image size %d: choose %d to %d", side, data.MinSide, data.MaxSide)
 	}
 	return o.open(ctx)
 }
@@ -134,11 +134,11 @@ func (s Packs) openAlone(split data.Split, why error) (*Pack, error) {
 			return p, err
 		} else {
 			p.Close()
-			return nil, data.Errorf("%s holds images of %d pixels a side, not %d, and the images to make another pack are not there: leave --store-size out", path, p.Side(), s.Side)
+			return nil, data.Errorf("%s has image size %d, not %d, and the source images are missing: omit --store-size", path, p.Side(), s.Side)
 		}
 	}
 	if why == nil {
-		why = data.Errorf("open data set: no images and no pack of %s images in %s", split, strings.Join(s.Folders, " or "))
+		why = data.Errorf("open dataset: no images and no pack of %s images in %s", split, strings.Join(s.Folders, " or "))
 	}
 	return nil, why
 }
@@ -197,10 +197,10 @@ func (o *packOpening) open(ctx context.Context) (*Pack, error) {
 			return p, err
 		}
 		if o.Keep {
-			o.tell("%s is older than its images: %s. What goes on keeps the images that it began with.", path, stale)
+			o.tell("%s is older than its images: %s. The resumed run keeps its original images.", path, stale)
 			return p, nil
 		}
-		o.tell("%s is older than its images: %s. Packing what changed.", path, stale)
+		o.tell("%s is older than its images: %s. Updating the pack.", path, stale)
 		old, folders = p, o.Folders[i:]
 		break
 	}
@@ -226,7 +226,7 @@ func (o *packOpening) look(ctx context.Context, path string) (p *Pack, stale str
 		return nil, "", err
 	}
 	if o.Store != StoreAuto && o.Store != "" && o.Store != p.Encoding().String() {
-		return p, "it keeps them as " + p.Encoding().String(), nil
+		return p, "it stores them as " + p.Encoding().String(), nil
 	}
 	if !p.sameList(o.Root.Classes(), o.entries) {
 		return p, p.compareList(o.Root.Classes(), o.entries).String(), nil
@@ -266,7 +266,7 @@ func (o *packOpening) lookBeside(ctx context.Context, p *Pack) (replaced int, er
 		select {
 		case <-late:
 			if c.replaced > 0 {
-				o.tell("%s is older than its images: %s. This run goes on with the images of the pack; the next one packs what changed.", p.path, changes{replaced: c.replaced})
+				o.tell("%s is older than its images: %s. This run continues with the existing pack; the next run updates it.", p.path, changes{replaced: c.replaced})
 			}
 		case <-beside.Done():
 		}
@@ -291,7 +291,7 @@ func (o *packOpening) lookBeside(ctx context.Context, p *Pack) (replaced int, er
 // make makes the pack in a folder, or waits for another process that does.
 func (o *packOpening) make(ctx context.Context, folder string, old *Pack) (*Pack, error) {
 	if err := os.MkdirAll(folder, 0o755); err != nil {
-		return nil, data.Errorf("make a folder for packs: %w; make them elsewhere with mp data pack --out DIR, and name DIR in the place of the images", err)
+		return nil, data.Errorf("create the pack folder: %w; pack elsewhere with `mp data pack --out DIR`, and pass DIR instead of the image folder", err)
 	}
 	path := o.path(folder)
 	f, waited, err := o.claim(ctx, path)

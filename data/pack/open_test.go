@@ -126,18 +126,18 @@ func TestPackFollowsItsImages(t *testing.T) {
 	}
 	s.Keep = true
 	datatest.Put(t, dir, "train.txt", list)
-	if kept := s.open(t, dir, "1 image removed", "keeps the images"); kept.Hash() != p.Hash() {
+	if kept := s.open(t, dir, "1 image removed", "keeps its original images"); kept.Hash() != p.Hash() {
 		t.Error("a pack that is to be kept was made again")
 	}
 	s.Keep = false
 	lines := strings.SplitAfter(string(list), "\n")
 	datatest.Put(t, dir, "train.txt", []byte(strings.Replace(strings.Join(lines[3:], ""), " 1\n", " 0\n", 1)))
-	p = s.open(t, dir, "4 images removed, 1 with another label")
+	p = s.open(t, dir, "4 images removed, 1 relabelled")
 	if p.Len() != 67 || p.Label(1) != 0 {
 		t.Errorf("%d images, label %d", p.Len(), p.Label(1))
 	}
 	datatest.Put(t, dir, "categories.txt", []byte("/a/abbey 0\n/a/apartment/outdoor 1\n/b/bog 2\n"))
-	if p = s.open(t, dir, "other classes"); p.Classes()[2] != "bog" {
+	if p = s.open(t, dir, "different classes"); p.Classes()[2] != "bog" {
 		t.Errorf("classes %v", p.Classes())
 	}
 
@@ -208,7 +208,7 @@ func TestPackWithoutImagesOpens(t *testing.T) {
 	}
 	s.Side = 64
 	_, err := s.Open(context.Background(), data.Train)
-	datatest.WantError(t, err, "128 pixels a side, not 64")
+	datatest.WantError(t, err, "image size 128, not 64")
 	s.Folders = []string{t.TempDir()}
 	_, err = s.Open(context.Background(), data.Train)
 	datatest.WantError(t, err, "no pack of train images in "+s.Folders[0])
@@ -253,7 +253,7 @@ func TestBadImagesAreLeftOut(t *testing.T) {
 	datatest.WantError(t, err, "2 of 70 files", entries[7].Name, entries[40].Name, "--skip-bad 2")
 
 	s.SkipBad = must(share.ParseAllowance("2%"))
-	p := s.open(t, dir, "Left out 2 of 70 train images", entries[7].Name, entries[40].Name)
+	p := s.open(t, dir, "Skipped 2 of 70 train images", entries[7].Name, entries[40].Name)
 	if p.Len() != 68 || len(p.Skipped()) != 2 || p.Skipped()[1].Name != entries[40].Name || p.Name(7) != entries[8].Name || p.Name(67) != entries[69].Name {
 		t.Errorf("%d images, left out %v", p.Len(), p.Skipped())
 	}
@@ -270,7 +270,7 @@ func TestBadImagesAreLeftOut(t *testing.T) {
 
 	s.SkipBad = must(share.ParseAllowance("0.1%"))
 	datatest.Put(t, dir, "images/"+entries[7].Name, datatest.JPEG(t, 7))
-	if p = s.open(t, dir, "1 image replaced", "Left out 1 of 70"); p.Len() != 69 {
+	if p = s.open(t, dir, "1 image replaced", "Skipped 1 of 70"); p.Len() != 69 {
 		t.Errorf("%d images after one was repaired", p.Len())
 	}
 }
@@ -287,7 +287,7 @@ func TestJPEGPack(t *testing.T) {
 	s.Side = 64
 	raw := s.open(t, dir)
 	s.Store = StoreJPEG
-	p := s.open(t, dir, "it keeps them as raw")
+	p := s.open(t, dir, "it stores them as raw")
 	if p.Encoding() != JPEGFiles || p.Records() != nil || p.Size() > raw.Size()/2 || p.Hash() == raw.Hash() {
 		t.Errorf("%s of %d bytes, raw %d", p.Encoding(), p.Size(), raw.Size())
 	}
@@ -333,7 +333,7 @@ func TestPixelsThatDoNotFitIntoMemory(t *testing.T) {
 		t.Fatalf("pixels that fit are kept as %s", raw.Encoding())
 	}
 	s.Anew, s.Memory = true, s.Memory-1
-	p := s.open(t, dir, "8 images of 64x64 pixels take 0.0 GB, and this machine has 0.0 GB of memory: the pack keeps them as JPEG files. --store raw keeps pixels.")
+	p := s.open(t, dir, "8 images of 64x64 pixels take 0.0 GB, and this machine has 0.0 GB of memory: storing them as JPEG. --store raw stores uncompressed pixels.")
 	if p.Encoding() != JPEGFiles || p.Len() != raw.Len() {
 		t.Fatalf("%d images as %s", p.Len(), p.Encoding())
 	}
@@ -348,7 +348,7 @@ func TestPixelsThatDoNotFitIntoMemory(t *testing.T) {
 		}
 	}
 	s.Store = "png"
-	if _, err := s.Open(t.Context(), data.Train); err == nil || !strings.Contains(err.Error(), `store images as "png": choose auto, raw or jpeg`) {
+	if _, err := s.Open(t.Context(), data.Train); err == nil || !strings.Contains(err.Error(), `unknown storage format "png": choose auto, raw or jpeg`) {
 		t.Errorf("an unknown store: %v", err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
+	"mp/internal/shell"
 	"mp/ops/pixel"
 )
 
@@ -66,7 +67,7 @@ type Pack struct {
 func Open(path string) (*Pack, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, data.Errorf("open pack %s: no such file; make it with `mp data pack %s`", path, filepath.Dir(path))
+		return nil, data.Errorf("open pack %s: no such file; create it with `mp data pack %s`", path, shell.Path(filepath.Dir(path)))
 	}
 	if err != nil {
 		return nil, data.Errorf("open pack: %w", err)
@@ -90,7 +91,7 @@ func openPack(path string, f *os.File) (*Pack, error) {
 		return nil, data.Errorf("open pack: %w", err)
 	}
 	if !info.Mode().IsRegular() || info.Size() < packPage {
-		return nil, data.Errorf("open pack %s: this is not a pack; make one with `mp data pack DIR`", path)
+		return nil, data.Errorf("open pack %s: this is not a pack; create one with `mp data pack DIR`", path)
 	}
 	raw, err := unix.Mmap(int(f.Fd()), 0, int(info.Size()), unix.PROT_READ, unix.MAP_SHARED)
 	if err != nil {
@@ -209,7 +210,7 @@ func (p *Pack) Name(i int) string {
 func (p *Pack) name(i int) ([]byte, error) {
 	from, to := between(p.section(p.h.nameEnds), i)
 	if from > to || to > p.h.names.size {
-		return nil, fmt.Errorf("its name reaches from %d to %d in %d bytes of names", from, to, p.h.names.size)
+		return nil, fmt.Errorf("its name spans bytes %d to %d of %d bytes of names", from, to, p.h.names.size)
 	}
 	return p.section(p.h.names)[from:to], nil
 }
@@ -261,7 +262,7 @@ func (p *Pack) Read(ids []int32, to []byte) error {
 	}
 	for i, err := range pixel.DecodeRecords(files, p.Side(), to[:len(ids)*size]) {
 		if err != nil {
-			return data.Errorf("pack %s: record %d (%s): %w; make the pack again with `mp data pack`", p.path, ids[i], p.Name(int(ids[i])), err)
+			return data.Errorf("pack %s: record %d (%s): %w; rebuild the pack with `mp data pack`", p.path, ids[i], p.Name(int(ids[i])), err)
 		}
 	}
 	return nil
@@ -308,7 +309,7 @@ func (p *Pack) Check(ids []int32) error {
 
 func (p *Pack) checkRecord(i int) error {
 	fail := func(why string) error {
-		return data.Errorf("pack %s is damaged: record %d (%s) %s; make the pack again with `mp data pack`", p.path, i, p.Name(i), why)
+		return data.Errorf("pack %s is damaged: record %d (%s) %s; rebuild the pack with `mp data pack`", p.path, i, p.Name(i), why)
 	}
 	name, err := p.name(i)
 	if err != nil {

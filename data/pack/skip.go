@@ -6,6 +6,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/internal/plain"
 	"mp/internal/share"
 )
 
@@ -32,7 +33,7 @@ func (p *Pack) Skipped() []Skipped { return p.made.skipped }
 
 // tooMany is the error for more bad files than may be left out.
 func (b *badFiles) tooMany(root *layout.Root, split data.Split, total int) error {
-	const advice = "replace these files, delete their lines from the list, or leave them out with --skip-bad %d"
+	const advice = "replace these files, delete their lines from the list, or skip them with --skip-bad %d"
 	return b.err(fmt.Sprintf("pack %s images of %s", split, root.Dir()), fmt.Sprintf(advice, b.count), total)
 }
 
@@ -48,9 +49,9 @@ func tooManyBad(root *layout.Root, split data.Split, skipped []Skipped, total in
 // describeSkipped names the images that were left out, the first of many.
 func describeSkipped(split data.Split, skipped []Skipped, total int) string {
 	var s strings.Builder
-	fmt.Fprintf(&s, "Left out %d of %d %s images, whose files cannot be used:", len(skipped), total, split)
+	fmt.Fprintf(&s, "Skipped %d of %d %s images whose files cannot be used:", len(skipped), total, split)
 	for _, left := range skipped[:min(len(skipped), maxListed)] {
-		s.WriteString("\n  " + left.Why)
+		s.WriteString("\n  " + plain.Escape(left.Why))
 	}
 	if more := len(skipped) - maxListed; more > 0 {
 		fmt.Fprintf(&s, "\n  and %d more", more)

@@ -15,6 +15,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/internal/plain"
 )
 
 // Findings is what a verification found. Problems make the data unusable; notes do not.
@@ -33,7 +34,7 @@ type Findings struct {
 func (f *Findings) problem(format string, args ...any) {
 	f.Problems++
 	if len(f.Listed) < maxListed {
-		f.Listed = append(f.Listed, fmt.Sprintf(format, args...))
+		f.Listed = append(f.Listed, plain.Escape(fmt.Sprintf(format, args...)))
 	}
 }
 
@@ -106,7 +107,7 @@ func verifySplit(ctx context.Context, c VerifyConfig, split data.Split, seen map
 		case first != e.Name:
 			f.Copies++
 			if len(f.Notes) < maxListed {
-				f.Notes = append(f.Notes, fmt.Sprintf("%s is a copy of %s", e.Name, first))
+				f.Notes = append(f.Notes, plain.Escape(e.Name+" is a copy of "+first))
 			}
 		}
 	}
@@ -223,7 +224,7 @@ func (p *Pack) verifyRest(f *Findings, bad int, digests []byte) {
 	for _, s := range p.h.sections() {
 		for at := end; at < s.at; at++ {
 			if p.raw[at] != 0 {
-				f.problem("pack %s is damaged: byte %d between its sections is %#02x, not 0; make the pack again with `mp data pack`", p.path, at, p.raw[at])
+				f.problem("pack %s is damaged: byte %d between its sections is %#02x, not 0; rebuild the pack with `mp data pack`", p.path, at, p.raw[at])
 			}
 		}
 		end = s.at + s.size
@@ -236,10 +237,10 @@ func (p *Pack) verifyRest(f *Findings, bad int, digests []byte) {
 		named = binary.LittleEndian.Uint64(ends[len(ends)-8:])
 	}
 	if named != p.h.names.size {
-		f.problem("pack %s is damaged: it has %d bytes of names that belong to no record; make the pack again with `mp data pack`", p.path, p.h.names.size-named)
+		f.problem("pack %s is damaged: it has %d bytes of names that belong to no record; rebuild the pack with `mp data pack`", p.path, p.h.names.size-named)
 	}
 	if hash := p.h.contentHash(p.classes, digests); hash != p.h.hash {
-		f.problem("pack %s is damaged: it holds the data with hash %x and says %x; make the pack again with `mp data pack`", p.path, hash[:8], p.h.hash[:8])
+		f.problem("pack %s is damaged: its content has hash %x, but its header has %x; rebuild the pack with `mp data pack`", p.path, hash[:8], p.h.hash[:8])
 	}
 }
 
@@ -250,9 +251,9 @@ func (p *Pack) compare(ctx context.Context, f *Findings, root *layout.Root) erro
 		return err
 	}
 	list := root.Origin(p.Split())
-	const again = "; make the pack again with `mp data pack`"
+	const again = "; rebuild the pack with `mp data pack`"
 	if !slices.Equal(root.Classes(), p.Classes()) {
-		f.problem("pack %s was made with other classes than the images have now"+again, p.path)
+		f.problem("pack %s has different classes than the dataset"+again, p.path)
 	}
 	left := make(map[string]bool, len(p.Skipped()))
 	for _, s := range p.Skipped() {
@@ -262,12 +263,12 @@ func (p *Pack) compare(ctx context.Context, f *Findings, root *layout.Root) erro
 		entries = slices.DeleteFunc(slices.Clone(entries), func(e data.Entry) bool { return left[e.Name] })
 	}
 	if len(entries) != p.Len() {
-		f.problem("pack %s holds %d images and %s lists %d"+again, p.path, p.Len(), list, len(entries))
+		f.problem("pack %s has %d images and %s lists %d"+again, p.path, p.Len(), list, len(entries))
 		return nil
 	}
 	for i, e := range entries {
 		if name, label := p.Name(i), p.Label(i); name != e.Name || label != int(e.Label) {
-			f.problem("pack %s holds %s with label %d at record %d where %s lists %s with label %d"+again, p.path, name, label, i, list, e.Name, e.Label)
+			f.problem("pack %s has %s with label %d at record %d where %s lists %s with label %d"+again, p.path, name, label, i, list, e.Name, e.Label)
 			return nil
 		}
 	}

@@ -47,7 +47,7 @@ func TestVerifyRootFindsEverything(t *testing.T) {
 	}
 	text := strings.Join(append(f.Listed, f.Notes...), "\n")
 	for _, want := range []string{
-		"00000001.jpg is listed twice, with labels 0 and 1", "line 42: label 9", "line 43: want `path label`", "gone.jpg: listed, but",
+		"00000001.jpg is listed twice, with labels 0 and 1", "line 42: label 9", "line 43: expected `path label`", "gone.jpg: listed, but",
 		"beach/00000002.jpg", "beach/00000003.jpg is a copy of train/a/abbey/00000001.jpg",
 	} {
 		if !strings.Contains(text, want) {
@@ -84,12 +84,12 @@ func TestVerifyPackComparesWithItsList(t *testing.T) {
 		t.Errorf("another label: got %+v", f)
 	}
 	datatest.Put(t, dir, "train.txt", append(list, "train/a/abbey/00000099.jpg 0\n"...))
-	if f := verify(); f.Problems != 1 || !strings.Contains(f.Listed[0], "holds 5 images and") {
+	if f := verify(); f.Problems != 1 || !strings.Contains(f.Listed[0], "has 5 images and") {
 		t.Errorf("another count: got %+v", f)
 	}
 	datatest.Put(t, dir, "train.txt", list)
 	datatest.Put(t, dir, "categories.txt", []byte("/a/abbey 0\n/a/apartment/outdoor 1\n/b/bog 2\n"))
-	if f := verify(); f.Problems != 1 || !strings.Contains(f.Listed[0], "other classes") {
+	if f := verify(); f.Problems != 1 || !strings.Contains(f.Listed[0], "different classes") {
 		t.Errorf("another class: got %+v", f)
 	}
 }

@@ -103,7 +103,7 @@ func (w *packWriter) write(ctx context.Context) error {
 		side = data.ImageSize
 	}
 	if side < data.MinSide || side > data.MaxSide {
-		return data.Errorf("pack images of %d pixels a side: choose %d to %d", side, data.MinSide, data.MaxSide)
+		return data.Errorf("invalid stored image size %d: choose %d to %d", side, data.MinSide, data.MaxSide)
 	}
 	w.began = time.Now()
 	w.h = packHeader{

@@ -46,7 +46,7 @@ func Generate(ctx context.Context, c Config) error {
 	}
 	_, missing := os.Stat(c.Dir)
 	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
-		return data.Errorf("make data set: %w", err)
+		return data.Errorf("generate dataset: %w", err)
 	}
 	unlock, err := atomicfile.LockDir(c.Dir)
 	if err != nil {
@@ -68,7 +68,7 @@ func Generate(ctx context.Context, c Config) error {
 		if missing != nil {
 			os.Remove(c.Dir) // goes only if nothing else is in it
 		}
-		return fmt.Errorf("make data set %s: %w", c.Dir, err)
+		return fmt.Errorf("generate dataset %s: %w", c.Dir, err)
 	}
 	return atomicfile.SyncDir(c.Dir)
 }
@@ -76,17 +76,17 @@ func Generate(ctx context.Context, c Config) error {
 func (c Config) check() error {
 	switch {
 	case c.Classes < 2 || c.Classes > 100_000:
-		return data.Errorf("make data set: %d classes; choose 2 to 100000", c.Classes)
+		return data.Errorf("generate dataset: %d classes; choose 2 to 100000", c.Classes)
 	case c.Train < c.Classes:
-		return data.Errorf("make data set: %d training images for %d classes; choose at least one a class", c.Train, c.Classes)
+		return data.Errorf("generate dataset: %d training images for %d classes; choose at least one per class", c.Train, c.Classes)
 	case c.Val < 1:
-		return data.Errorf("make data set: %d validation images; choose at least 1", c.Val)
+		return data.Errorf("generate dataset: %d validation images; choose at least 1", c.Val)
 	case c.Train > data.MaxImages || c.Val > data.MaxImages:
-		return data.Errorf("make data set: %d and %d images; the most is %d", c.Train, c.Val, data.MaxImages)
+		return data.Errorf("generate dataset: %d and %d images; the limit is %d", c.Train, c.Val, data.MaxImages)
 	}
 	for _, name := range []string{"images", "train.txt", "val.txt", "categories.txt"} {
 		if _, err := os.Lstat(filepath.Join(c.Dir, name)); err == nil {
-			return data.Errorf("make data set: %s is there already; choose another folder or delete it", filepath.Join(c.Dir, name))
+			return data.Errorf("generate dataset: %s already exists; choose another folder or delete it", filepath.Join(c.Dir, name))
 		}
 	}
 	return nil

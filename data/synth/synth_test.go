@@ -163,13 +163,13 @@ func TestSynthRefuses(t *testing.T) {
 	datatest.Put(t, dir, "used/train.txt", nil)
 	datatest.Put(t, dir, "file", nil)
 	for want, c := range map[string]Config{
-		"1 classes":                {Dir: filepath.Join(dir, "x"), Classes: 1, Train: 5, Val: 1},
-		"5 training images for 6":  {Dir: filepath.Join(dir, "x"), Classes: 6, Train: 5, Val: 1},
-		"0 validation images":      {Dir: filepath.Join(dir, "x"), Classes: 2, Train: 5},
-		"train.txt is there":       {Dir: filepath.Join(dir, "used"), Classes: 2, Train: 5, Val: 1},
-		"not a directory":          {Dir: filepath.Join(dir, "file"), Classes: 2, Train: 5, Val: 1},
-		"choose 2 to 100000":       {Dir: filepath.Join(dir, "x"), Classes: 1 << 20, Train: 1 << 21, Val: 1},
-		"images; the most is 2147": {Dir: filepath.Join(dir, "x"), Classes: 2, Train: 1 << 32, Val: 1},
+		"1 classes":                 {Dir: filepath.Join(dir, "x"), Classes: 1, Train: 5, Val: 1},
+		"5 training images for 6":   {Dir: filepath.Join(dir, "x"), Classes: 6, Train: 5, Val: 1},
+		"0 validation images":       {Dir: filepath.Join(dir, "x"), Classes: 2, Train: 5},
+		"train.txt already exists":  {Dir: filepath.Join(dir, "used"), Classes: 2, Train: 5, Val: 1},
+		"not a directory":           {Dir: filepath.Join(dir, "file"), Classes: 2, Train: 5, Val: 1},
+		"choose 2 to 100000":        {Dir: filepath.Join(dir, "x"), Classes: 1 << 20, Train: 1 << 21, Val: 1},
+		"images; the limit is 2147": {Dir: filepath.Join(dir, "x"), Classes: 2, Train: 1 << 32, Val: 1},
 	} {
 		err := Generate(context.Background(), c)
 		datatest.WantError(t, err, want)

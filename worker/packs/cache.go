@@ -96,10 +96,10 @@ func (c *Cache) lock(name string, how int) (free func(), err error) {
 // Remove deletes a set that nobody uses.
 func (c *Cache) Remove(name string) error {
 	if name != filepath.Base(name) || name == "." || name == ".." {
-		return fmt.Errorf("%w: %q is no name of packs", data.ErrData, name)
+		return fmt.Errorf("%w: %q is not the name of a cached dataset", data.ErrData, name)
 	}
 	if _, err := os.Stat(filepath.Join(c.Dir, name, lockName)); err != nil {
-		return fmt.Errorf("%w: there are no packs %s in %s", data.ErrData, name, c.Dir)
+		return fmt.Errorf("%w: no cached dataset %s in %s", data.ErrData, name, c.Dir)
 	}
 	free, err := c.lock(name, unix.LOCK_EX)
 	if err != nil {
@@ -118,7 +118,7 @@ func (c *Cache) reserve(o offer) (folder string, release func(), err error) {
 	name := hex.EncodeToString(o.files[data.Train].Sha256[:6]) + "-" + hex.EncodeToString(o.files[data.Val].Sha256[:6])
 	folder = filepath.Join(c.Dir, name)
 	if err := os.MkdirAll(folder, 0o755); err != nil {
-		return "", nil, fmt.Errorf("make a folder for images: %w; name another with --cache", err)
+		return "", nil, fmt.Errorf("create the dataset cache: %w; choose another folder with --cache", err)
 	}
 	if release, err = c.Use(name); err != nil {
 		return "", nil, err
@@ -178,7 +178,7 @@ func (c *Cache) shrink(name string, need int64) error {
 		sum -= e.Bytes
 	}
 	if sum > c.Limit {
-		return fmt.Errorf("%w: workers of this machine use %.1f GB of others, and --cache-size is %.1f GB", ErrTooLarge, float64(sum-need)/1e9, float64(c.Limit)/1e9)
+		return fmt.Errorf("%w: workers on this machine are using %.1f GB of other datasets, and --cache-size is %.1f GB", ErrTooLarge, float64(sum-need)/1e9, float64(c.Limit)/1e9)
 	}
 	return nil
 }

@@ -83,7 +83,7 @@ func (d *download) take(ctx context.Context, a *transfer.Arrival) error {
 	}
 	if err := d.gather(ctx, a); err != nil {
 		a.Close()
-		return fmt.Errorf("%w; what has arrived is kept, the same command goes on from there", err)
+		return fmt.Errorf("%w; the partial download is kept; run the same command to resume", err)
 	}
 	return a.Complete(func(part string) error {
 		p, err := pack.Open(part)
@@ -92,7 +92,7 @@ func (d *download) take(ctx context.Context, a *transfer.Arrival) error {
 		}
 		defer p.Close()
 		if p.Hash() != [sha256.Size]byte(d.file.Sha256) {
-			return errors.New("the pack that arrived is another one than was asked for")
+			return errors.New("the downloaded pack does not have the expected hash")
 		}
 		return p.Verify()
 	})
@@ -140,7 +140,7 @@ func (d *download) findPeers(ctx context.Context, found chan<- []source) {
 	var all []source
 	for ctx.Err() == nil {
 		if peers, err := d.Peers(ctx); err != nil {
-			d.Logger.Debug("no coordinator says who has images", "reason", err)
+			d.Logger.Debug("cannot list dataset sources", "reason", err)
 		} else {
 			all = nil
 			for _, p := range peers {
@@ -206,7 +206,7 @@ func (d *download) rest(s source, err error, piece ...int) {
 		tell, d.warned = d.Logger.Warn, time.Now()
 	}
 	d.mu.Unlock()
-	tell("images do not arrive; trying on", "from", s.name, "reason", err)
+	tell("dataset download failed; retrying", "from", s.name, "reason", err)
 }
 
 func (d *download) next() (piece int, ok bool) {

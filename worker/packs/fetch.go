@@ -98,7 +98,7 @@ func (c Config) look(ctx context.Context) (offer, error) {
 			all.Go(func() {
 				o, err := p.offer(ctx)
 				if err != nil {
-					c.Logger.Debug("a peer gives no images", "address", p.Address, "reason", err)
+					c.Logger.Debug("peer does not serve the dataset", "address", p.Address, "reason", err)
 					return
 				}
 				mu.Lock()
@@ -112,7 +112,7 @@ func (c Config) look(ctx context.Context) (offer, error) {
 			return slices.MaxFunc(slices.Collect(maps.Values(found)), func(a, b offer) int { return cmp.Or(a.from-b.from, cmp.Compare(a.key(), b.key())) }), nil
 		}
 		if time.Since(warned) >= warnEvery {
-			c.Logger.Warn("nobody has images yet; waiting: start a worker with --data DIR, or a coordinator with --serve-data DIR")
+			c.Logger.Warn("waiting for a dataset source: start a worker with --data DIR, or a coordinator with --serve-data DIR")
 			warned = time.Now()
 		}
 		select {

@@ -39,7 +39,7 @@ func (p Peer) offer(ctx context.Context) (offer, error) {
 			return o, err
 		}
 		if !possible(part.File) {
-			return o, fmt.Errorf("it describes its %s images as %v", split, part.File)
+			return o, fmt.Errorf("invalid description of the %s pack: %v", split, part.File)
 		}
 		o.files[split] = part.File
 	}
@@ -73,9 +73,9 @@ func receive(ctx context.Context, from mppb.ImagesClient, r *mppb.PackRequest, i
 		case part.File != nil:
 			continue
 		case client.Checksum(part.Data) != part.Crc32C:
-			return errors.New("bytes changed on their way")
+			return errors.New("checksum mismatch in received data")
 		case here+len(part.Data) > len(into):
-			return errors.New("it sends more than was asked for")
+			return errors.New("the peer sent more bytes than requested")
 		}
 		here += copy(into[here:], part.Data)
 	}

@@ -34,19 +34,19 @@ func NewServer(all ...*pack.Pack) *Server {
 func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.PackPart]) error {
 	p := s.find(r)
 	if p == nil {
-		return status.Errorf(codes.NotFound, "it has no such pack of %s images", r.Split)
+		return status.Errorf(codes.NotFound, "no matching pack of %s images", r.Split)
 	}
 	if err := to.Send(&mppb.PackPart{File: describe(p)}); err != nil || r.Bytes == 0 {
 		return err
 	}
 	if r.From > uint64(p.Size()) || r.Bytes > uint64(p.Size())-r.From || r.Bytes > transfer.ArrivalPiece {
-		return status.Errorf(codes.InvalidArgument, "%d bytes from %d on, of %d: ask for %d at most", r.Bytes, r.From, p.Size(), transfer.ArrivalPiece)
+		return status.Errorf(codes.InvalidArgument, "invalid range of %d bytes at offset %d of %d: request at most %d", r.Bytes, r.From, p.Size(), transfer.ArrivalPiece)
 	}
 	select {
 	case s.busy <- struct{}{}:
 		defer func() { <-s.busy }()
 	default:
-		return status.Errorf(codes.ResourceExhausted, "it serves %d others already", atOnce)
+		return status.Errorf(codes.ResourceExhausted, "already serving %d downloads", atOnce)
 	}
 	for at, end := int64(r.From), int64(r.From+r.Bytes); at < end; {
 		part := make([]byte, min(mppb.PartBytes, end-at))

@@ -113,7 +113,7 @@ func Push(ctx context.Context, to Store, all []*pack.Pack, progress func(done, t
 		}
 	}
 	if err := group.Wait(); err != nil {
-		return sent, fmt.Errorf("%w; the same command goes on from there", err)
+		return sent, fmt.Errorf("%w; run the same command to resume", err)
 	}
 	text, err := json.Marshal(x)
 	if err != nil {
@@ -132,7 +132,7 @@ type Stored struct {
 func OpenStored(ctx context.Context, store Store) (*Stored, error) {
 	r, err := store.Get(ctx, indexKey)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("%w: there is no %s: bring images there with `mp data push`", data.ErrData, indexKey)
+		return nil, fmt.Errorf("%w: %s not found: upload the dataset with `mp data push`", data.ErrData, indexKey)
 	}
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func OpenStored(ctx context.Context, store Store) (*Stored, error) {
 	}
 	for _, split := range Splits {
 		if p := s.index.Packs[split]; err != nil || !possible(p.file()) || len(p.Pieces) != piecesOf(p.Size) || slices.ContainsFunc(p.Pieces, noName) {
-			return nil, fmt.Errorf("%w: %s does not describe %s images: write it again with `mp data push`", data.ErrData, indexKey, split)
+			return nil, fmt.Errorf("%w: %s does not describe %s images: upload it again with `mp data push`", data.ErrData, indexKey, split)
 		}
 	}
 	return s, nil
@@ -188,7 +188,7 @@ func (s *Stored) read(ctx context.Context, request *mppb.PackRequest, into []byt
 		return fmt.Errorf("read %s: %w", keyOf(name), err)
 	}
 	if nameOf(into) != name {
-		return fmt.Errorf("%s is damaged: remove it from the store, and call `mp data push` again", keyOf(name))
+		return fmt.Errorf("%s is damaged: remove it from the store, and run `mp data push` again", keyOf(name))
 	}
 	return nil
 }

@@ -71,7 +71,7 @@ func TestImagesComeFromAStore(t *testing.T) {
 }
 
 func TestAStoreWithoutImagesIsRefused(t *testing.T) {
-	for text, want := range map[string]string{"": "there is no images.json", "<html>": "write it again", `{"version":1,"packs":{}}`: "write it again", `{"version":2}`: "upgrade mp"} {
+	for text, want := range map[string]string{"": "images.json not found", "<html>": "upload it again", `{"version":1,"packs":{}}`: "upload it again", `{"version":2}`: "upgrade mp"} {
 		dir := t.TempDir()
 		if text != "" {
 			if err := os.WriteFile(filepath.Join(dir, indexKey), []byte(text), 0o644); err != nil {
