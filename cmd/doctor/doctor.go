@@ -81,8 +81,8 @@ func NewCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().DurationVar(&failAfter, "fail-after", failAfter, "show the cluster timeouts derived from this heartbeat timeout")
-	c.Flags().StringVar(&compute, "compute", "", "instead, compare this device's results with the CPU's: cpu, a GPU index, or auto")
-	c.Flags().StringVar(&save, "save", "", "with --compute: write the device's float32 results to this .safetensors file")
+	c.Flags().StringVar(&compute, "compute", "", "instead, compare this device's results with the CPU's: cpu, a GPU index, or auto; default: no comparison")
+	c.Flags().StringVar(&save, "save", "", "with --compute: write the device's float32 results to this .safetensors file; default: none")
 	c.Flags().StringVar(&dataDir, "data", "", "image directory, archive or pack to check; empty: look for MiniPlaces in the default locations")
 	return c
 }

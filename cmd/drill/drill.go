@@ -50,7 +50,7 @@ func NewCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 	}
 	o.add(c)
-	c.Flags().StringVar(&o.out, "out", "", "also write the results to this file, in the format of --json")
+	c.Flags().StringVar(&o.out, "out", "", "also write the results to this file, in the format of --json; default: none")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if len(args) == 0 {
 			return listDrills(e)
