@@ -10,13 +10,7 @@ import (
 // Digest is the fingerprint of a model: the SHA-256, in hexadecimal, of its tensors in name order, each as the line
 // "LENGTH-OF-NAME NAME DTYPE SHAPE\n" (17 features.0.weight F32 [64 3 7 7]) followed by its data. Two runs ended with
 // the same bits exactly when their digests are equal, whatever file holds the weights.
-func Digest(tensors []Tensor) string { return digest(tensors, func() {}) }
-
-// Digest is that of the model.
-func (o *Opened) Digest() string { return digest(o.Model, o.Release) }
-
-// digest calls done after each tensor.
-func digest(tensors []Tensor, done func()) string {
+func Digest(tensors []Tensor) string {
 	order := make([]int, len(tensors))
 	for i := range order {
 		order[i] = i
@@ -26,8 +20,10 @@ func digest(tensors []Tensor, done func()) string {
 	for _, i := range order {
 		t := tensors[i]
 		fmt.Fprintf(h, "%d %s %v %d\n", len(t.Name), t.Name, t.DType, t.Shape)
-		h.Write(t.Data)
-		done()
+		_, _ = t.WriteTo(h) // a hash does not fail
 	}
 	return hex.EncodeToString(h.Sum(nil))
 }
+
+// Digest is that of the model.
+func (o *Opened) Digest() string { return Digest(o.Model) }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"syscall"
 )
 
@@ -18,28 +19,67 @@ func Open(path string) (*Opened, error) {
 		o.Close()
 		return nil, fmt.Errorf("read checkpoint %s: %w", path, notThere(err))
 	}
+	for _, tensors := range [][]Tensor{o.Model, o.Optimizer, o.Best} {
+		for i := range tensors {
+			tensors[i].mapped = &o.mapped
+		}
+	}
 	return o, nil
 }
 
 // Opened is a checkpoint whose tensors lie in its files.
 type Opened struct {
 	*State
-	mapped []mapping
+	mapped mappedFiles
 }
 
 // Release gives back the memory that looking at data took. It does not change them: looking again reads them again.
-func (o *Opened) Release() {
-	for _, m := range o.mapped {
+func (o *Opened) Release() { o.mapped.release() }
+
+// mappedFiles are the files that store the data of tensors.
+type mappedFiles struct{ all []mapping }
+
+func (f *mappedFiles) release() {
+	if f == nil {
+		return
+	}
+	for _, m := range f.all {
 		m.release()
 	}
 }
 
+// residentBytes is how much of a mapped file a sequential reader keeps in memory.
+const residentBytes = 4 << 20
+
+// Release drops the pages of mapped tensors from the process's memory; they are read again when needed. Call it after using their Data.
+func Release(tensors ...Tensor) {
+	var last *mappedFiles
+	for _, t := range tensors {
+		if t.mapped != nil && t.mapped != last {
+			last = t.mapped
+			last.release()
+		}
+	}
+}
+
+// WriteTo writes the tensor's data. A mapped tensor occupies only a few megabytes of memory meanwhile.
+func (t Tensor) WriteTo(w io.Writer) (written int64, err error) {
+	for piece := range slices.Chunk(t.Data, residentBytes) {
+		n, err := w.Write(piece)
+		t.mapped.release()
+		if written += int64(n); err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
 // Close gives the files up, and the tensors' data with them.
 func (o *Opened) Close() {
-	for _, m := range o.mapped {
+	for _, m := range o.mapped.all {
 		_ = syscall.Munmap(m) // it was mapped: there is nothing that could fail
 	}
-	o.mapped = nil
+	o.mapped.all = nil
 }
 
 func (o *Opened) open(path string) (content, error) {
@@ -55,7 +95,7 @@ func (o *Opened) open(path string) (content, error) {
 	if err != nil {
 		return content{}, fmt.Errorf("map %s: %w", path, err)
 	}
-	o.mapped = append(o.mapped, m)
+	o.mapped.all = append(o.mapped.all, m)
 	return content{mapping(m), size, func() error { return nil }}, nil
 }
 
@@ -95,8 +135,13 @@ func openRegular(path string) (*os.File, int64, error) {
 // mapping is a file in the address space.
 type mapping []byte
 
-// ReadAt makes it an io.ReaderAt.
-func (m mapping) ReadAt(b []byte, at int64) (int, error) { return bytes.NewReader(m).ReadAt(b, at) }
+// ReadAt makes it an io.ReaderAt. It releases pages as it goes, so that a checksum does not make the whole file resident.
+func (m mapping) ReadAt(b []byte, at int64) (int, error) {
+	if at/residentBytes != (at+int64(len(b)))/residentBytes {
+		defer m.release()
+	}
+	return bytes.NewReader(m).ReadAt(b, at)
+}
 
 func (m mapping) release() {
 	_ = syscall.Madvise(m, syscall.MADV_DONTNEED) // where the system does not, it takes the memory back when it needs it

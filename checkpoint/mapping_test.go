@@ -37,6 +37,11 @@ func TestOpenIsReadWithoutTheMemory(t *testing.T) {
 		if took := after.TotalAlloc - before.TotalAlloc; took > size/8 {
 			t.Errorf("%s of %d bytes or more takes %d bytes of memory", path, size, took)
 		}
+		for _, tensors := range [][]Tensor{opened.Model, opened.Optimizer} {
+			for i := range tensors {
+				tensors[i].mapped = nil
+			}
+		}
 		if want := mustRead(t, path); !reflect.DeepEqual(opened.State, want) {
 			t.Errorf("%s: it differs from what is read", path)
 		}

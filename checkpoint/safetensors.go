@@ -44,7 +44,7 @@ func encodeSafetensors(w io.Writer, tensors []Tensor, metadata map[string]string
 		return err
 	}
 	for _, t := range order {
-		if _, err := w.Write(t.Data); err != nil {
+		if _, err := t.WriteTo(w); err != nil {
 			return fmt.Errorf("tensor %s: %w", t.Name, err)
 		}
 	}

@@ -64,7 +64,7 @@ func TestSafetensorsRoundTrip(t *testing.T) {
 			for j := range data {
 				data[j] = byte(r.Uint32())
 			}
-			want = append(want, Tensor{names[i], d, shape, data})
+			want = append(want, Tensor{Name: names[i], DType: d, Shape: shape, Data: data})
 		}
 		metadata := map[string]string{"k": "v\"", "": "<x>"}
 		var b bytes.Buffer
@@ -137,10 +137,10 @@ func TestSafetensorsWriterRefuses(t *testing.T) {
 	ok := FromFloat32s("a", []int64{1}, []float32{1})
 	for what, tensors := range map[string][]Tensor{
 		"name twice":    {ok, ok},
-		"reserved name": {{metadataKey, U8, []int64{}, []byte{1}}},
-		"not UTF-8":     {{"\xff", U8, []int64{}, []byte{1}}},
-		"size":          {{"a", F32, []int64{2}, []byte{1}}},
-		"type":          {{"a", 0, []int64{0}, nil}},
+		"reserved name": {{Name: metadataKey, DType: U8, Shape: []int64{}, Data: []byte{1}}},
+		"not UTF-8":     {{Name: "\xff", DType: U8, Shape: []int64{}, Data: []byte{1}}},
+		"size":          {{Name: "a", DType: F32, Shape: []int64{2}, Data: []byte{1}}},
+		"type":          {{Name: "a", DType: 0, Shape: []int64{0}, Data: nil}},
 	} {
 		if err := encodeSafetensors(&bytes.Buffer{}, tensors, nil); err == nil {
 			t.Errorf("%s: got no error", what)

@@ -99,6 +99,8 @@ type Tensor struct {
 	DType DType
 	Shape []int64
 	Data  []byte
+
+	mapped *mappedFiles // the files that Data points into; nil: it is in memory
 }
 
 // Len returns the number of elements.

@@ -5,6 +5,7 @@ import "C"
 
 import (
 	"fmt"
+	"io"
 	"runtime"
 	"slices"
 	"strings"
@@ -185,6 +186,50 @@ func (f *Flat) ReadParam(p *Param) ([]byte, error) {
 		return nil, fmt.Errorf("read parameter %s: %w", p.Name, err)
 	}
 	return out, nil
+}
+
+// pieceLen is the number of elements that are copied at once where a whole copy would take too much memory: 4 MB of float32.
+const pieceLen = 1 << 20
+
+// StreamParam writes what ReadParam returns to w, piece by piece. buffer is scratch space, and is returned for the next call.
+func (f *Flat) StreamParam(s *Scope, p *Param, w io.Writer, buffer []byte) []byte {
+	n, size := Numel(p.Shape), int64(SizeOf(f.buffer.Dtype()))
+	if n == 0 {
+		return buffer
+	}
+	c := s.Child()
+	defer c.Close()
+	all, row := c.Narrow(f.buffer, 0, p.offset, n), int64(1)
+	if f.last && len(p.Shape) == 4 { // stored N H W C
+		all, row = p.view, n/p.Shape[0]
+	}
+	rows := min(max(1, pieceLen/row), n/row)
+	if int64(len(buffer)) < rows*row*size {
+		buffer = make([]byte, max(rows*row, pieceLen)*size)
+	}
+	for at := int64(0); at < n/row && c.Err() == nil; at += rows {
+		count := min(rows, n/row-at)
+		err := Read(c.Narrow(all, 0, at, count), buffer[:count*row*size])
+		if err == nil {
+			_, err = w.Write(buffer[:count*row*size])
+		}
+		if err != nil {
+			c.Fail(fmt.Errorf("read parameter %s: %w", p.Name, err))
+		}
+	}
+	return buffer
+}
+
+// Swap exchanges the values of f with those of another Flat of the same layout.
+func (f *Flat) Swap(s *Scope, other *Flat) {
+	for at := int64(0); at < f.length; at += pieceLen {
+		c, n := s.Child(), min(pieceLen, f.length-at)
+		a, b := c.Narrow(f.buffer, 0, at, n), c.Narrow(other.buffer, 0, at, n)
+		held := c.Scale(a, 1)
+		c.CopyInto(a, b)
+		c.CopyInto(b, held)
+		c.Close()
+	}
 }
 
 // WriteParam sets p from elements in C order and the buffer's dtype, little-endian.

@@ -45,7 +45,7 @@ type ClusterConfig struct {
 	LocalUser           bool            // it listens on loopback without TLS: only this process's user needs no token
 	Trust               *trust.Identity // mutual TLS in place of Token; nil: plain TCP
 
-	Scratch    string // private folder for checkpoints in transit; created if missing
+	Scratch    string // private folder for checkpoints in transit and large snapshots; created if missing
 	Fault      *Fault // for drills; nil: none
 	LocalPaths bool   // jobs may name files on this machine, as those of `mp train` do
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mp/allreduce"
+	"mp/checkpoint"
 	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
@@ -35,6 +36,7 @@ type engineConfig struct {
 	ring        ring
 	sources     stateSources
 	checkpoints checkpointStore
+	spool       checkpoint.Spool
 	// sink returns the sink for the events of a job, in the place of the one before, nil for none.
 	sink    func(job string, before metrics.Sink) metrics.Sink
 	version string
@@ -245,7 +247,7 @@ func (e *engine) prepare(ctx context.Context, v *mppb.View, spec job.Spec) error
 		}
 	}
 	r, err := train.New(ctx, train.ReplicaConfig{
-		Spec: spec, Device: e.device, OnDevice: e.onDevice || !e.device.IsCPU(), Train: e.train, Val: e.val, Directory: v.Directory, Beat: e.control.progressed,
+		Spec: spec, Device: e.device, OnDevice: e.onDevice || !e.device.IsCPU(), Train: e.train, Val: e.val, Directory: v.Directory, Spool: e.spool, Beat: e.control.progressed,
 		Input: func(ctx context.Context, name string) (string, error) { return e.checkpoints.input(ctx, v, name) },
 		Tell: func(topic, text string, warning bool) {
 			e.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: topic, Text: text, Warning: warning}})

@@ -27,6 +27,9 @@ type Result struct {
 
 // save copies the state and lets it be written.
 func (e *engine) save(view *mppb.View) error {
+	if e.replica.Spool.Dir = e.spool.Dir; e.saver.diskFull() { // a quota is not visible in advance: leave the space to the checkpoint
+		e.replica.Spool.Dir = ""
+	}
 	s, err := e.replica.Snapshot()
 	if err != nil {
 		return err

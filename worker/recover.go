@@ -152,7 +152,7 @@ func (v *viewRun) takePlace() error {
 			return fmt.Errorf("agree where the run is: this worker is at %+v, the plan says %+v", r.At, p.target)
 		}
 	case v.copying == nil || p.again[v.rank]:
-		v.copying = newStateTransfer(from, v.control.progressed)
+		v.copying = newStateTransfer(from, r.Spool, v.control.progressed)
 	}
 	wrote := v.writes
 	v.writes = p.holders[0] == v.rank
@@ -249,12 +249,7 @@ func (v *viewRun) install(ctx context.Context, err error) error {
 	}
 	v.fresh = nil
 	for _, x := range d.queue {
-		if x.sum == nil {
-			err = r.Validated(x.tally, x.watched)
-		} else {
-			_, err = r.Commit(x.sum, x.signs)
-		}
-		if err != nil {
+		if err := x.apply(r); err != nil {
 			return err
 		}
 		v.control.progressed()

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 
 	"mp/checkpoint"
 	"mp/job"
@@ -115,6 +116,16 @@ func (s *saver) flush(ctx context.Context) error {
 	}
 	return nil
 }
+
+// diskFull reports whether the last checkpoint failed for lack of space.
+func (s *saver) diskFull() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return errors.Is(s.broken, syscall.ENOSPC) || errors.Is(s.broken, syscall.EDQUOT)
+}
+
+// spoolIn returns a spool for weights of 128 MiB or more. Smaller copies cost too little memory to be worth the disk traffic.
+func spoolIn(dir string) checkpoint.Spool { return checkpoint.Spool{Dir: dir, Min: 128 << 20} }
 
 // wait blocks until what put started has ended: after the end of its context.
 func (s *saver) wait() { s.running.Wait() }

@@ -57,8 +57,8 @@ type snapshotFile struct {
 
 // chunk is what lies at an offset.
 type chunk struct {
-	at   int64
-	data []byte
+	at int64
+	checkpoint.Tensor
 }
 
 // newSnapshotFile lays a snapshot out. It shares the snapshot's memory.
@@ -73,11 +73,11 @@ func newSnapshotFile(s *train.Snapshot) (*snapshotFile, error) {
 		return nil, fmt.Errorf("describe a training state: %w", err)
 	}
 	i := &snapshotFile{}
-	i.add(binary.LittleEndian.AppendUint64(nil, uint64(len(text))))
-	i.add(text)
+	i.add(checkpoint.Tensor{Data: binary.LittleEndian.AppendUint64(nil, uint64(len(text)))})
+	i.add(checkpoint.Tensor{Data: text})
 	for _, tensors := range [][]checkpoint.Tensor{s.State.Model, s.State.Optimizer, s.Best.Weights} {
 		for _, t := range tensors {
-			i.add(t.Data)
+			i.add(t)
 		}
 	}
 	i.digest = sync.OnceValue(i.hash)
@@ -92,10 +92,10 @@ func headers(tensors []checkpoint.Tensor) []tensorHeader {
 	return out
 }
 
-func (i *snapshotFile) add(data []byte) {
+func (i *snapshotFile) add(t checkpoint.Tensor) {
 	i.size = aligned(i.size)
-	i.chunks = append(i.chunks, chunk{i.size, data})
-	i.size += int64(len(data))
+	i.chunks = append(i.chunks, chunk{i.size, t})
+	i.size += int64(len(t.Data))
 }
 
 func aligned(n int64) int64 { return (n + imageAlign - 1) / imageAlign * imageAlign }
@@ -120,15 +120,16 @@ func (i *snapshotFile) part(n int, buffer []byte) []byte {
 	clear(out)
 	to := from + int64(len(out))
 	for _, c := range i.chunks {
-		end := c.at + int64(len(c.data))
+		end := c.at + int64(len(c.Data))
 		if end <= from || c.at >= to {
 			continue
 		}
 		if c.at < from {
-			copy(out, c.data[from-c.at:])
+			copy(out, c.Data[from-c.at:])
 		} else {
-			copy(out[c.at-from:], c.data)
+			copy(out[c.at-from:], c.Data)
 		}
+		checkpoint.Release(c.Tensor)
 	}
 	return out
 }

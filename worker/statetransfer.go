@@ -8,8 +8,11 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"unsafe"
 
 	"mp/allreduce"
+	"mp/checkpoint"
+	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -27,19 +30,21 @@ type stateTransfer struct {
 	at         train.Position // of the snapshot
 	reach      train.Position // where the state will be when the queue is applied
 	queue      []commit
+	spool      checkpoint.Spool // for the snapshot and the queue
 	progressed func()
 
 	mu    sync.Mutex // guards what follows
 	sum   []byte     // SHA-256 of the snapshot; nil: nothing has arrived
-	data  []byte
+	size  uint64
+	data  *checkpoint.Buffer
 	state []partState
 	left  int // parts that have not arrived
 }
 
 // commit is one thing that moved the run on: an update's sums or, where the first is nil, a validation's tallies.
 type commit struct {
-	sum     []float32
-	signs   []int32 // of free adversarial training's perturbation; nil: it ends, or there is none
+	sum     []checkpoint.Tensor // one, in the spool
+	signs   []int32             // of free adversarial training's perturbation; nil: it ends, or there is none
 	tally   train.Tally
 	watched train.Watched
 }
@@ -55,8 +60,8 @@ const (
 // partsAtOnce is how many parts one request asks for: enough to hide a round trip, few enough to share work among sources.
 const partsAtOnce = 16
 
-func newStateTransfer(at train.Position, progressed func()) *stateTransfer {
-	return &stateTransfer{at: at, reach: at, progressed: progressed}
+func newStateTransfer(at train.Position, spool checkpoint.Spool, progressed func()) *stateTransfer {
+	return &stateTransfer{at: at, reach: at, spool: spool, progressed: progressed}
 }
 
 // maxStateBytes is more than the state of any model that this program has: a peer that claims more is not believed.
@@ -105,16 +110,21 @@ func (d *stateTransfer) fetch(ctx context.Context, from stateSources, job string
 
 // read checks and decodes what has arrived.
 func (d *stateTransfer) read() (*train.Snapshot, error) {
-	if sum := sha256.Sum256(d.data); !bytes.Equal(sum[:], d.sum) {
-		d.drop()
+	hash := sha256.New()
+	_, _ = d.data.WriteTo(hash) // a hash does not fail
+	if sum := hash.Sum(nil); !bytes.Equal(sum, d.sum) {
+		defer d.drop()
 		return nil, fmt.Errorf("copy the state after update %d: its SHA-256 is %x, not %x as the sources say, though each part was complete", d.at.Done, sum, d.sum)
 	}
-	s, err := readImage(d.data)
+	s, err := readImage(d.data.Bytes())
 	if err != nil {
 		return nil, fmt.Errorf("copy the state after update %d: %w", d.at.Done, err)
 	}
 	if s.At != d.at {
 		return nil, fmt.Errorf("copy the state after update %d: it is of update %d", d.at.Done, s.At.Done)
+	}
+	for _, tensors := range [][]checkpoint.Tensor{s.State.Model, s.State.Optimizer, s.Best.Weights} {
+		d.data.Own(tensors)
 	}
 	return s, nil
 }
@@ -186,16 +196,17 @@ func (d *stateTransfer) put(p *mppb.StatePart) (kind string, err error) {
 		if p.Size == 0 || p.Size > maxStateBytes || len(p.Sha256) != sha256.Size || uint64(p.Parts) != (p.Size+mppb.PartBytes-1)/mppb.PartBytes {
 			return allreduce.KindProtocol, fmt.Errorf("a state of %d bytes in %d parts with a hash of %d bytes cannot be", p.Size, p.Parts, len(p.Sha256))
 		}
-		d.sum, d.data, d.state, d.left = bytes.Clone(p.Sha256), make([]byte, p.Size), make([]partState, p.Parts), int(p.Parts)
+		d.sum, d.size, d.data = bytes.Clone(p.Sha256), p.Size, d.spool.NewBuffer(int64(p.Size))
+		d.state, d.left = make([]partState, p.Parts), int(p.Parts)
 	}
-	if !bytes.Equal(d.sum, p.Sha256) || p.Size != uint64(len(d.data)) {
+	if !bytes.Equal(d.sum, p.Sha256) || p.Size != d.size {
 		return allreduce.KindChecksum, fmt.Errorf("its state has SHA-256 %x, others' has %x: they should be the same", p.Sha256, d.sum)
 	}
 	at := int(p.Number) * mppb.PartBytes
-	if at >= len(d.data) || len(p.Data) != min(mppb.PartBytes, len(d.data)-at) {
+	if at >= int(d.size) || len(p.Data) != min(mppb.PartBytes, int(d.size)-at) {
 		return allreduce.KindProtocol, fmt.Errorf("part %d has %d bytes", p.Number, len(p.Data))
 	}
-	copy(d.data[at:], p.Data)
+	_, _ = d.data.WriteAt(p.Data, int64(at)) // it falls back to memory
 	if d.state[p.Number] != partHere {
 		d.state[p.Number] = partHere
 		d.left--
@@ -252,6 +263,22 @@ const maxQueueBytes = 1 << 30
 // full says whether another sum of n elements would be too many.
 func (d *stateTransfer) full(n int) bool {
 	return (len(d.queue)+1)*4*n > maxQueueBytes && len(d.queue) >= 4
+}
+
+// noteSum queues a copy of an update's sum.
+func (d *stateTransfer) noteSum(sum []float32, signs []int32, to train.Position) {
+	d.note(commit{sum: d.spool.Copy([]checkpoint.Tensor{{Data: ops.BytesOf(sum)}}), signs: signs}, to)
+}
+
+// apply replays a queued commit on r.
+func (x commit) apply(r *train.Replica) error {
+	if x.sum == nil {
+		return r.Validated(x.tally, x.watched)
+	}
+	defer checkpoint.Release(x.sum...)
+	data := x.sum[0].Data
+	_, err := r.Commit(unsafe.Slice((*float32)(unsafe.Pointer(&data[0])), len(data)/4), x.signs)
+	return err
 }
 
 // note queues what moved the run on, to a position.

@@ -146,12 +146,12 @@ func TestFaultySources(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var peer *allreduce.PeerError
-			_, err := newStateTransfer(at, func() {}).fetch(t.Context(), testSources{c.bad}, "j", 3, testSources{c.bad}.all())
+			_, err := newStateTransfer(at, checkpoint.Spool{Dir: t.TempDir()}, func() {}).fetch(t.Context(), testSources{c.bad}, "j", 3, testSources{c.bad}.all())
 			if !errors.As(err, &peer) || peer.Rank != 10 || peer.Kind != c.kind {
 				t.Errorf("as the only source: got %v, want rank 10 blamed for %q", err, c.kind)
 			}
 			g := testSources{c.bad, {state: right}}
-			got, err := newStateTransfer(at, func() {}).fetch(t.Context(), g, "j", 3, g.all())
+			got, err := newStateTransfer(at, checkpoint.Spool{Dir: t.TempDir()}, func() {}).fetch(t.Context(), g, "j", 3, g.all())
 			if err != nil || got.At != at || !bytes.Equal(bytesOfImage(t, got), bytesOfImage(t, right)) {
 				t.Errorf("beside a good one: %v", err)
 			}
@@ -159,7 +159,7 @@ func TestFaultySources(t *testing.T) {
 	}
 	t.Run("states that differ", func(t *testing.T) {
 		g := testSources{{state: right}, {state: other}}
-		d := newStateTransfer(at, func() {})
+		d := newStateTransfer(at, checkpoint.Spool{Dir: t.TempDir()}, func() {})
 		got, err := d.fetch(t.Context(), g, "j", 3, g.all())
 		if err != nil || !bytes.Equal(bytesOfImage(t, got), bytesOfImage(t, right)) {
 			t.Errorf("the first source's state does not arrive: %v", err)
@@ -169,7 +169,7 @@ func TestFaultySources(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		g := testSources{{state: right}}
 		go cancel()
-		if _, err := newStateTransfer(pos(7, 1, 0), func() {}).fetch(ctx, g, "j", 3, g.all()); !errors.Is(err, context.Canceled) {
+		if _, err := newStateTransfer(pos(7, 1, 0), checkpoint.Spool{}, func() {}).fetch(ctx, g, "j", 3, g.all()); !errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, want it to wait until the view ends", err)
 		}
 	})
@@ -186,7 +186,7 @@ func TestWhatHasArrivedIsNotAskedForAgain(t *testing.T) {
 		sent[p.Number]++
 		return nil
 	}}}
-	d := newStateTransfer(at, func() {})
+	d := newStateTransfer(at, checkpoint.Spool{Dir: t.TempDir()}, func() {})
 	if _, err := d.fetch(t.Context(), first, "j", 3, first.all()); err == nil || !strings.Contains(err.Error(), "dies") {
 		t.Fatalf("got %v, want the source's end", err)
 	}

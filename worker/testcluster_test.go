@@ -119,7 +119,12 @@ func (c *testCluster) add(at func(*testWorker, moment)) *testWorker {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	h.cancel = cancel
+	var spool checkpoint.Spool
+	if h.id%2 == 1 { // workers with and without a spool must agree
+		spool.Dir = h.scratch
+	}
 	h.engine = newEngine(ctx, engineConfig{
+		spool:  spool,
 		device: device, onDevice: c.onGPU, train: c.p[0], val: c.p[1], control: h, ring: h, sources: h, checkpoints: h, bucket: 1 << 16,
 		sink: func(string, metrics.Sink) metrics.Sink { return c.sink }, kernels: kernels(), log: slog.New(slog.NewTextHandler(testWriter{c.t}, nil)),
 	})

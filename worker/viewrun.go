@@ -137,7 +137,7 @@ func (v *viewRun) reach() train.Position {
 func (v *viewRun) update(ctx context.Context) error {
 	r := v.replica
 	if v.copying != nil {
-		sum := make([]float32, r.Layout.Length)
+		sum := r.Sum.Host
 		v.phase(mppb.Phase_COPYING)
 		terms, err := v.terms(nil)
 		if err != nil {
@@ -151,7 +151,7 @@ func (v *viewRun) update(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		v.copying.note(commit{sum: sum, signs: signs}, r.After(at))
+		v.copying.noteSum(sum, signs, r.After(at))
 		return nil
 	}
 	v.phase(mppb.Phase_COMPUTING)

@@ -9,6 +9,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"log/slog"
@@ -66,6 +67,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 func (w *Worker) startEngine(c engineConfig) {
 	c.device, c.train, c.val = w.Device, w.Train, w.Val
 	c.version, c.kernels, c.log, c.injected = w.Version, kernels(), w.Logger, w.Fault
+	c.spool = spoolIn(cmp.Or(w.Scratch, w.Directory))
 	var background context.Context
 	background, w.abort = context.WithCancel(context.Background())
 	w.engine = newEngine(background, c)

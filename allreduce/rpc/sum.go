@@ -133,7 +133,10 @@ func (g *group) SumStream(ctx context.Context, n int, s allreduce.Stream) error 
 		return err
 	}
 	defer end()
-	if g.Size() > 1 && (4*n*(g.Size()-1) > smallSum || g.piece != 0) {
+	if g.Size() == 1 {
+		return g.sumAlone(n, s)
+	}
+	if 4*n*(g.Size()-1) > smallSum || g.piece != 0 {
 		return g.sum.reduce(n, s)
 	}
 	data := make([]int32, n)
@@ -141,15 +144,29 @@ func (g *group) SumStream(ctx context.Context, n int, s allreduce.Stream) error 
 		g.fail(err)
 		return g.failed()
 	}
-	if g.Size() > 1 {
-		err = g.sum.pass(opSum, bytesOf(data), func(_ int, theirs []byte) {
-			g.Kernels.Add(data, integersOf(theirs))
-		})
-	}
+	err = g.sum.pass(opSum, bytesOf(data), func(_ int, theirs []byte) {
+		g.Kernels.Add(data, integersOf(theirs))
+	})
 	if err == nil {
 		s.Store(data, 0)
 	}
 	return err
+}
+
+// sumAlone passes a single member's vector through a small buffer, from its end, instead of allocating a copy.
+func (g *group) sumAlone(n int, s allreduce.Stream) error {
+	const piece = 256 * allreduce.Block
+	buffer := make([]int32, min(n, piece))
+	for hi := n; hi > 0; {
+		lo := (hi - 1) / piece * piece
+		if err := s.Load(buffer[:hi-lo], lo); err != nil {
+			g.fail(err)
+			return g.failed()
+		}
+		s.Store(buffer[:hi-lo], lo)
+		hi = lo
+	}
+	return nil
 }
 
 func (g *group) Max(ctx context.Context, data []byte) error {

@@ -82,24 +82,15 @@ func (a *Average) moveBuffers(s *ops.Scope, share float64) {
 // Swap exchanges the average with the model's weights and statistics, so that the model computes with the average; a second
 // Swap puts every bit back. Between the two, do not Step.
 func (a *Average) Swap(s *ops.Scope) {
-	for _, pair := range [][2]*ops.Flat{{a.params, a.liveParams}, {a.buffers, a.liveBuffers}} {
-		exchange(s, pair[0], pair[1])
-	}
-}
-
-func exchange(s *ops.Scope, a, b *ops.Flat) {
-	c := s.Child()
-	defer c.Close()
-	held := c.Scale(a.Buffer(), 1)
-	a.CopyFrom(c, b.Buffer())
-	b.CopyFrom(c, held)
+	a.params.Swap(s, a.liveParams)
+	a.buffers.Swap(s, a.liveBuffers)
 }
 
 // State returns ema.<param> and ema.<buffer> in name order.
-func (a *Average) State() ([]Tensor, error) {
+func (a *Average) State(read Reader) ([]Tensor, error) {
 	var out []Tensor
 	for _, f := range []*ops.Flat{a.params, a.buffers} {
-		part, err := dump(prefixAverage, f)
+		part, err := dump(prefixAverage, f, read)
 		if err != nil {
 			return nil, fmt.Errorf("read the average of the weights: %w", err)
 		}

@@ -178,7 +178,7 @@ func (o *Optimizer) TakeBack(n int) { o.steps -= n }
 // Reset forgets all updates: momentum and moments are zero, and the steps count from 0 again.
 func (o *Optimizer) Reset(s *ops.Scope) {
 	for _, f := range o.parts() {
-		f.CopyFrom(s, s.Zeros(ops.Float32, f.Len()))
+		f.CopyFrom(s, s.Zeros(ops.Float32, 1))
 	}
 	if s.Err() == nil {
 		o.steps = 0
@@ -195,6 +195,9 @@ type Tensor struct {
 	DType ops.DType // Float32, or Int64 for the number of steps
 	Data  []byte
 }
+
+// Reader copies one tensor to the host, as (*ops.Flat).ReadParam does.
+type Reader func(*ops.Flat, *ops.Param) ([]byte, error)
 
 const stepName = "step"
 
@@ -215,10 +218,10 @@ func (o *Optimizer) parts() map[string]*ops.Flat {
 
 // State returns what a checkpoint needs to go on, in name order: momentum.<param>, or exp_avg.<param> and
 // exp_avg_sq.<param>; and step, a scalar.
-func (o *Optimizer) State() ([]Tensor, error) {
+func (o *Optimizer) State(read Reader) ([]Tensor, error) {
 	out := []Tensor{{Name: stepName, DType: ops.Int64, Data: binary.LittleEndian.AppendUint64(nil, uint64(o.steps))}}
 	for prefix, f := range o.parts() {
-		part, err := dump(prefix, f)
+		part, err := dump(prefix, f, read)
 		if err != nil {
 			return nil, fmt.Errorf("read state of optimizer %s: %w", o.config.Kind, err)
 		}
@@ -258,10 +261,10 @@ func (o *Optimizer) Restore(s *ops.Scope, state []Tensor) error {
 }
 
 // dump reads every tensor of f under prefix + its name.
-func dump(prefix string, f *ops.Flat) ([]Tensor, error) {
+func dump(prefix string, f *ops.Flat, read Reader) ([]Tensor, error) {
 	var out []Tensor
 	for _, p := range f.Params() {
-		data, err := f.ReadParam(p)
+		data, err := read(f, p)
 		if err != nil {
 			return nil, err
 		}

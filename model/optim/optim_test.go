@@ -97,11 +97,11 @@ func TestRestoredOptimizerGoesOnBitForBit(t *testing.T) {
 			train(whole, o, a, 0, 7)
 			first, o1, a1 := make()
 			train(first, o1, a1, 0, 4)
-			state, err := o1.State()
+			state, err := o1.State((*ops.Flat).ReadParam)
 			if err != nil {
 				return err
 			}
-			averages, err := a1.State()
+			averages, err := a1.State((*ops.Flat).ReadParam)
 			if err != nil {
 				return err
 			}
@@ -141,7 +141,7 @@ func TestStateIsNamedAndShapedAsInPyTorch(t *testing.T) {
 				return err
 			}
 			o.Step(s, params.Buffer(), Update{Rate: .1, Scale: 1})
-			state, err := o.State()
+			state, err := o.State((*ops.Flat).ReadParam)
 			if err != nil {
 				return err
 			}
@@ -169,7 +169,7 @@ func TestRestoreRefusesForeignState(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		state, err := other.State()
+		state, err := other.State((*ops.Flat).ReadParam)
 		if err != nil {
 			return err
 		}
@@ -187,7 +187,7 @@ func TestRestoreRefusesForeignState(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		part, err := average.State()
+		part, err := average.State((*ops.Flat).ReadParam)
 		if err != nil {
 			return err
 		}

@@ -35,11 +35,12 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 		if err != nil {
 			return false, err
 		}
-		err = r.change(ctx, func(s *ops.Scope) error { return r.resume(s, path, state) })
+		defer state.Close()
+		err = r.change(ctx, func(s *ops.Scope) error { return r.resume(s, path, state.State) })
 		if err != nil {
 			return false, err
 		}
-		if err := r.resumeBest(state, own); err != nil {
+		if err := r.resumeBest(state.State, own); err != nil {
 			return false, fmt.Errorf("resume %s: %w", path, err)
 		}
 	case r.Spec.Init != "":
@@ -47,7 +48,8 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 		if err != nil {
 			return false, err
 		}
-		if err := r.change(ctx, func(s *ops.Scope) error { return r.initialise(s, state) }); err != nil {
+		defer state.Close()
+		if err := r.change(ctx, func(s *ops.Scope) error { return r.initialise(s, state.State) }); err != nil {
 			return false, err
 		}
 	}
@@ -64,16 +66,15 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 	return own, nil
 }
 
-// read reads a checkpoint, which the job may have named. Of a run whose newest one is damaged, or was not named as such before a kill, it
-// reads the newest that is whole.
-func (r *Replica) read(ctx context.Context, path string) (*checkpoint.State, error) {
+// read opens a checkpoint; Close it. If a run's latest checkpoint is damaged, or its pointer is missing, it opens the newest valid one.
+func (r *Replica) read(ctx context.Context, path string) (*checkpoint.Opened, error) {
 	if r.Input != nil && (path == r.Spec.Resume || path == r.Spec.Init) {
 		var err error
 		if path, err = r.Input(ctx, path); err != nil {
 			return nil, err
 		}
 	}
-	state, err := checkpoint.Read(path)
+	state, err := checkpoint.Open(path)
 	if !errors.Is(err, checkpoint.ErrFormat) {
 		return state, err
 	}
@@ -82,7 +83,7 @@ func (r *Replica) read(ctx context.Context, path string) (*checkpoint.State, err
 		return nil, err
 	}
 	r.Tell("resume", fmt.Sprintf("it goes on from %s: %v", whole, err), true)
-	return checkpoint.Read(whole)
+	return checkpoint.Open(whole)
 }
 
 // change runs what overwrites the state: until it has gone well there is none.
@@ -109,7 +110,7 @@ func (r *Replica) Beginning() (string, error) {
 		}
 		sum := crc64.New(crc64.MakeTable(crc64.ECMA)) // all members wait for the slowest: a SHA-256 would take five times as long
 		for _, t := range append(s.State.Model, s.State.Optimizer...) {
-			sum.Write(t.Data)
+			_, _ = t.WriteTo(sum) // a hash does not fail
 		}
 		r.began = fmt.Sprintf("%016x", sum.Sum64())
 	}
@@ -202,7 +203,8 @@ func (r *Replica) withoutOptimizer(state *checkpoint.State) string {
 
 // load sets weights, statistics, optimizer and average.
 func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error {
-	if _, err := r.Model.Load(s, network.Arrays(state.Model), model.Exact); err != nil {
+	defer checkpoint.Release(state.Optimizer...)
+	if err := r.loadModel(s, state.Model); err != nil {
 		return err
 	}
 	if r.average != nil {
@@ -226,7 +228,15 @@ func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error
 	if r.average == nil {
 		return s.Err()
 	}
+	checkpoint.Release(state.Optimizer...)
 	return r.average.Restore(s, tensors)
+}
+
+// loadModel sets weights and statistics.
+func (r *Replica) loadModel(s *ops.Scope, tensors []checkpoint.Tensor) error {
+	defer checkpoint.Release(tensors...)
+	_, err := r.Model.Load(s, network.Arrays(tensors), model.Exact)
+	return err
 }
 
 // network completes a job whose network lies in the file that it begins with, since it is too long for a job.
@@ -239,7 +249,8 @@ func (r *Replica) network(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	g, err := network.GraphOf(state)
+	defer state.Close()
+	g, err := network.GraphOf(state.State)
 	if err != nil || g == nil { // Validate says that it is missing
 		return err
 	}

@@ -2,8 +2,6 @@ package train
 
 import (
 	"context"
-	"encoding/binary"
-	"math"
 
 	"mp/metrics"
 	"mp/ops"
@@ -18,11 +16,7 @@ func (r *Replica) Weights(ctx context.Context) ([]metrics.Histogram, error) {
 			if err != nil {
 				return err
 			}
-			values := make([]float32, len(bytes)/4)
-			for i := range values {
-				values[i] = math.Float32frombits(binary.LittleEndian.Uint32(bytes[4*i:]))
-			}
-			out = append(out, metrics.NewHistogram(p.Name, values))
+			out = append(out, metrics.NewHistogram(p.Name, floatsOf(bytes)))
 		}
 		return nil
 	})

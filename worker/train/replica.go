@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -25,7 +26,8 @@ type ReplicaConfig struct {
 	Device     *ops.Device
 	OnDevice   bool // vectors are the device's alone, as on a GPU
 	Train, Val *pack.Pack
-	Directory  string // of the run: where --resume is the run's own
+	Directory  string           // of the run: where --resume is the run's own
+	Spool      checkpoint.Spool // for snapshots and the best weights; New sets its Reserve
 	// Input returns the path on this machine of a file that Spec.Init or Spec.Resume names. Nil: that is the path.
 	Input func(ctx context.Context, name string) (string, error)
 	// Tell is for sentences about how the run begins; beat for signs that work goes on: one a shard, and one for each turn
@@ -104,6 +106,10 @@ type Best struct {
 	Weights []checkpoint.Tensor // what was validated; nil where that is in a checkpoint this replica started from
 }
 
+// checkpointsPerWeight bounds the size of a checkpoint and a best checkpoint, in units of the weights: the model, two moments, the EMA
+// and the best weights twice.
+const checkpointsPerWeight = 6
+
 // build makes everything that lives on the device.
 func (r *Replica) build(s *ops.Scope) error {
 	s.TF32(r.Spec.Precision == job.TF32)
@@ -125,6 +131,7 @@ func (r *Replica) build(s *ops.Scope) error {
 		}
 	}
 	r.Layout = newLayout(r.Model)
+	r.Spool.Reserve = checkpointsPerWeight * 4 * (r.Model.Params.Len() + r.Model.Fixed.Len())
 	r.Before = s.Release(s.Zeros(ops.Float32, r.Model.Buffers.Len()))
 	r.allocateReport(s)
 	if r.Adversary != nil {
@@ -300,6 +307,9 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 			r.Close()
 			return nil, Advise(err)
 		}
+	}
+	if r.Spool.Min > 0 && 4*r.Model.Params.Len() >= r.Spool.Min {
+		debug.FreeOSMemory() // the initial values passed through the Go heap
 	}
 	if err := r.newSum(ctx); err != nil {
 		r.Close()

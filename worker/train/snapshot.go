@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -17,7 +18,7 @@ import (
 // varSuffix ends the name of the last buffer of a batch norm.
 const varSuffix = "running_var"
 
-// Snapshot is a state in host memory, whole and on its own: what a checkpoint is written from and what a peer is given.
+// Snapshot is a complete copy of the state, in host memory or in the spool: the source of checkpoints and of state transfers.
 type Snapshot struct {
 	At      Position
 	State   *checkpoint.State
@@ -27,7 +28,7 @@ type Snapshot struct {
 	Epochs  []LedgerEntry
 }
 
-// Snapshot copies the state as it stands.
+// Snapshot copies the current state. Training waits for it.
 func (r *Replica) Snapshot() (*Snapshot, error) {
 	if err := r.Synchronize(0); err != nil {
 		return nil, err
@@ -37,18 +38,44 @@ func (r *Replica) Snapshot() (*Snapshot, error) {
 		return nil, err
 	}
 	out := &Snapshot{At: r.At, State: &checkpoint.State{Meta: meta}, Best: r.Best, Last: r.Last, Watched: r.Watched, Epochs: slices.Clone(r.Epochs)}
-	err = r.Device.Do(context.Background(), func(*ops.Scope) error {
+	err = r.Device.Do(context.Background(), func(s *ops.Scope) error {
+		spooled := &spooler{spool: r.Spool, scope: s, buffers: map[*ops.Flat]*checkpoint.Buffer{}}
 		var err error
-		if out.State.Model, err = r.modelTensors(); err != nil {
+		if out.State.Model, err = r.modelTensors(spooled.read); err != nil {
 			return err
 		}
-		out.State.Optimizer, err = r.optimizerTensors()
+		out.State.Optimizer, err = r.optimizerTensors(spooled.read)
+		for _, b := range spooled.buffers {
+			b.Own(out.State.Model)
+			b.Own(out.State.Optimizer)
+		}
 		return err
 	})
 	if err != nil {
 		return nil, fmt.Errorf("copy the state after update %d: %w", r.At.Done, err)
 	}
 	return out, nil
+}
+
+// spooler copies tensors to the host. Each large Flat gets a file of its own, so that the best weights can outlive the rest.
+type spooler struct {
+	spool   checkpoint.Spool
+	scope   *ops.Scope
+	buffers map[*ops.Flat]*checkpoint.Buffer
+	piece   []byte
+}
+
+func (s *spooler) read(f *ops.Flat, p *ops.Param) ([]byte, error) {
+	if s.buffers[f] == nil {
+		s.buffers[f] = s.spool.NewBuffer(4 * f.Len())
+	}
+	b := s.buffers[f]
+	if !b.OnDisk() {
+		return f.ReadParam(p)
+	}
+	at, n := f.Span(p)
+	s.piece = f.StreamParam(s.scope, p, io.NewOffsetWriter(b, 4*at), s.piece)
+	return b.Bytes()[4*at:][: 4*n : 4*n], s.scope.Err()
 }
 
 // Install sets the replica's state to a snapshot's.
@@ -58,16 +85,17 @@ func (r *Replica) Install(ctx context.Context, from *Snapshot) error {
 		return err
 	}
 	r.At, r.Best, r.Last, r.Watched, r.Epochs = from.At, from.Best, from.Last, from.Watched, slices.Clone(from.Epochs)
+	r.Best.Weights = r.Spool.Copy(from.Best.Weights) // so that the rest of the snapshot is freed
 	r.Whole, r.Moved = true, true
 	return nil
 }
 
 // optimizerTensors reads the optimizer's state, the average of the weights and what adversarial training keeps, in name order.
-func (r *Replica) optimizerTensors() ([]checkpoint.Tensor, error) {
-	state, err := r.optimizer.State()
+func (r *Replica) optimizerTensors(read optim.Reader) ([]checkpoint.Tensor, error) {
+	state, err := r.optimizer.State(read)
 	if err == nil && r.average != nil {
 		var average []optim.Tensor
-		average, err = r.average.State()
+		average, err = r.average.State(read)
 		state = append(state, average...)
 	}
 	out := make([]checkpoint.Tensor, len(state))
@@ -84,11 +112,11 @@ func (r *Replica) optimizerTensors() ([]checkpoint.Tensor, error) {
 }
 
 // modelTensors reads parameters and buffers, and counts batches as PyTorch does, so that load_state_dict takes the file.
-func (r *Replica) modelTensors() ([]checkpoint.Tensor, error) {
+func (r *Replica) modelTensors(read optim.Reader) ([]checkpoint.Tensor, error) {
 	var out []checkpoint.Tensor
 	for _, f := range []*ops.Flat{r.Model.Params, r.Model.Buffers, r.Model.Fixed} {
 		for _, p := range f.Params() {
-			bytes, err := f.ReadParam(p)
+			bytes, err := read(f, p)
 			if err != nil {
 				return nil, err
 			}

@@ -14,7 +14,6 @@ import (
 	"mp/job"
 	"mp/metrics"
 	"mp/model"
-	"mp/model/network"
 	"mp/ops"
 )
 
@@ -197,7 +196,7 @@ func (r *Replica) goBack() error {
 		return nil
 	}
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
-		if _, err := r.Model.Load(s, network.Arrays(r.Best.Weights), model.Exact); err != nil {
+		if err := r.loadModel(s, r.Best.Weights); err != nil {
 			return err
 		}
 		r.optimizer.Reset(s)
@@ -222,5 +221,5 @@ func (r *Replica) keptBest(state *checkpoint.State) []checkpoint.Tensor {
 			out = append(out, t)
 		}
 	}
-	return out
+	return r.Spool.Copy(out) // the state's files are closed soon
 }
