@@ -1,10 +1,10 @@
-"""Compares what `mp doctor --compute DEVICE --save FILE` kept with PyTorch on the same kind of device, and prints a table.
+"""Compares the results of `mp doctor --compute DEVICE --save FILE` with PyTorch on the same kind of device, and prints a table.
 
     gpucheck.py FILE cuda|cpu
 
-Networks: logits and all gradients of one pass, from the same weights and images. Attacks: what fgsm, bim and mifgsm make of
-the same images. Both sides are held to PyTorch's float64; mp may be off by as much as PyTorch's own float32, times a few, since
-rounding crosses other kinks of ReLU and max-pool and flips other signs. Exit status 1: something is further off.
+Networks: logits and all gradients of one pass, from the same weights and images. Attacks: the outputs of fgsm, bim and mifgsm. The reference
+is PyTorch in float64. The error of mp may be a few times that of PyTorch's float32, because rounding changes ReLU, max-pool and sign
+decisions. Exit status 1: an error is larger.
 """
 
 import os
@@ -108,13 +108,13 @@ def main(path, device):
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.benchmark, torch.backends.cudnn.deterministic = False, True
     kept, bad = load_file(path), 0
-    print(f"{'mp beside PyTorch ' + torch.__version__ + ', ' + device:44} {'mp':>9} {'PyTorch':>9}  verdict")
+    print(f"{'error against float64, PyTorch ' + torch.__version__ + ', ' + device:52} {'mp':>9} {'PyTorch':>9}  verdict")
 
     def row(what, mp, theirs, floor):
         nonlocal bad
         good = mp <= max(FEW * theirs, floor)
         bad += not good
-        print(f"{what:44} {mp:9.1e} {theirs:9.1e}  {'ok' if good else 'FURTHER OFF'}", flush=True)
+        print(f"{what:52} {mp:9.1e} {theirs:9.1e}  {'ok' if good else 'TOO LARGE'}", flush=True)
 
     for arch in NETS:
         want, theirs = one_pass(kept, arch, torch.float64, device), one_pass(kept, arch, torch.float32, device)
@@ -124,7 +124,7 @@ def main(path, device):
     for name in ("fgsm", "bim", "mifgsm"):
         want, theirs = attacked(kept, name, torch.float64, device).cpu(), attacked(kept, name, torch.float32, device).cpu()
         share = [((x - want).abs() > 1e-5).double().mean().item() for x in (kept["attacks/" + name], theirs)]
-        row(f"{name}, share of values that differ", *share, 5e-3)
+        row(f"{name}, fraction of values that differ", *share, 5e-3)
     sys.exit(bad > 0)
 
 
