@@ -36,6 +36,7 @@ GPU
   make gpu-bundle        build/gpucheck.tgz, to run scripts/gpucheck.sh on a machine without compilers
   make gpu-pretend       build the simulated GPU that tests use, in build/pretend
   make gpu-steps         count a training step's GPU calls on the simulated GPU
+  make memory-bench      measure the memory of workers with 103 million parameters
 
 Checks against other software, which these targets download or build
   make attack-compare    mp attack against torchattacks, for hours (DATA=DIR CHECKPOINT=FILE; IMAGES=, EPS=, ATTACKS=)
@@ -115,7 +116,7 @@ GO_SRC      = $(shell find . -path ./build -prune -o -name '*.go' -print) go.mod
 JOBS       := $(shell expr $$(nproc) + 1) # one of them fetches
 Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
-.PHONY: FORCE help goldens slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
+.PHONY: FORCE help goldens memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
 
 # A step's seconds on one slow core, its name and its command. scripts/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
@@ -304,7 +305,10 @@ soak: all
 image-root: all
 	scripts/rootfs.sh $(BUILD)/image
 
-slurm-check: all
+memory-bench: all venv
+	$(BUILD)/venv/bin/python scripts/memorybench.py ./mp
+
+slurm-check: all gpu-pretend
 	scripts/slurmcheck.sh
 
 # The earlier version is built once, in a checkout of its own.

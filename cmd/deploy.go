@@ -44,6 +44,7 @@ func newRenderCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.SortFlags = false
 	f.IntVar(&o.gpus, "gpus", 0, "number of workers, with one GPU each")
+	f.IntVar(&o.config.GPUsPerPod, "gpus-per-pod", 1, "GPUs in each worker pod; only GPUs of one pod reach each other directly, so use the number of GPUs in a node")
 	f.IntVar(&o.workers, "workers", 0, "number of CPU workers, all on one machine")
 	f.StringVar(&o.config.Image, "image", "", "container image as NAME[:TAG][@DIGEST] (required); build it from deploy/Dockerfile")
 	f.StringVar(&o.config.Overlay, "overlay", "", "cluster type: "+strings.Join(deploy.Overlays(), ", ")+"; default: gpu with --gpus, local with --workers")

@@ -129,7 +129,9 @@ func TestManifestsFitTheProgram(t *testing.T) {
 			if c.Job = []byte("model: simplenet\n"); overlay == deploy.Local {
 				parts = slices.DeleteFunc(slices.Clone(parts), func(p string) bool { return p == "dra" })
 			}
-			c.With = parts
+			if c.With = parts; parts != nil && overlay != deploy.Local {
+				c.GPUsPerPod = 2
+			}
 			all, err := deploy.Render(c)
 			if err != nil {
 				t.Fatal(err)
@@ -221,8 +223,8 @@ func TestComposeFitsTheProgram(t *testing.T) {
 	if err := yaml.Unmarshal(text, &file); err != nil {
 		t.Fatal(err)
 	}
-	if len(file.Services) != 11 {
-		t.Errorf("%d services, want a coordinator, what makes tokens, a worker on the CPU and eight on GPUs", len(file.Services))
+	if len(file.Services) != 12 {
+		t.Errorf("%d services, want a coordinator, what makes tokens, a worker on the CPU, eight on GPUs and one for all GPUs", len(file.Services))
 	}
 	for name, s := range file.Services {
 		if strings.HasPrefix(name, "worker-") {
@@ -239,7 +241,7 @@ func TestComposeFitsTheProgram(t *testing.T) {
 		}
 		c := container{where: "compose.yaml: " + name, args: s.Command, env: s.Environment}
 		verb := c.take(t, "jobs")
-		if gpu := verb.Flags().Lookup("gpu"); strings.HasPrefix(name, "worker-") && name != "worker-cpu" && "worker-"+gpu.Value.String() != name {
+		if gpu := verb.Flags().Lookup("gpu"); strings.HasPrefix(name, "worker-") && name != "worker-cpu" && name != "worker-all" && "worker-"+gpu.Value.String() != name {
 			t.Errorf("%s computes on GPU %s", name, gpu.Value)
 		}
 	}
@@ -317,8 +319,8 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 		{"--image mp --gpus 2 --workers 2", "specify either --gpus N"},
 		{"--image mp --gpus 2 --overlay local", "has no GPUs"},
 		{"--image mp --workers 2 --overlay gpu", "gives each worker a GPU"},
-		{"--gpus 2", "no image"},
-		{"--image mp --gpus 2 --with x", "no part"},
+		{"--gpus 2", "--image is required"},
+		{"--image mp --gpus 2 --with x", "unknown component"},
 		{"--image mp --gpus 2 --job " + filepath.Join(dir, "none"), "not found: --job"},
 		{"--image mp --gpus 2 --job ../deploy/compose.yaml", "compose.yaml"},
 	} {

@@ -31,6 +31,7 @@ import (
 type workerOptions struct {
 	gpu         int // -1: not given
 	cpu         bool
+	allGPUs     bool
 	slot        int
 	threads     int
 	graphs      bool
@@ -72,6 +73,7 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	f.Float64Var(&o.cache.size, "cache-size", 0, "maximum size of --cache in gigabytes; least recently used datasets are evicted; 0 means no limit")
 	addStoreFlags(c, &o.packs)
 	f.IntVar(&o.gpu, "gpu", -1, "GPU index to use; without --gpu and --cpu, GPU 0 is used if available")
+	f.BoolVar(&o.allGPUs, "all-gpus", false, "run one worker process per visible GPU; the worker on GPU i adds 10*i to the ports of --listen, --advertise and --monitor")
 	f.BoolVar(&o.cpu, "cpu", false, "use the CPU")
 	f.IntVar(&o.slot, "slot", -1, "number that distinguishes CPU workers on one machine; -1 uses the process ID")
 	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation, unless the job sets them; 0 uses one per core")
@@ -81,7 +83,7 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.name, "name", "", "display name; default: host name and device")
 	cli.AddTrustFlags(&o.trust, f, cli.TokenHelp)
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
-	f.StringVar(&o.scratch, "scratch", "", "directory for checkpoints in transit; default: a temporary directory")
+	f.StringVar(&o.scratch, "scratch", "", "directory for checkpoints in transit and large snapshots; default: a temporary directory")
 	f.StringVar(&o.monitor, "monitor", "", health.MonitorHelp)
 	f.StringVar(&o.fault, "fault", "", "internal, for drills: inject a fault, as KIND@UPDATE with KIND memory, exception or device")
 	f.BoolVar(&o.localPaths, "local-paths", false, "internal, for mp train: allow jobs to refer to local files")
@@ -92,6 +94,9 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 		}
 	}
 	c.RunE = func(c *cobra.Command, _ []string) error {
+		if o.allGPUs {
+			return runWorkerGroup(c.Context(), e, o)
+		}
 		return health.Serve(c.Context(), health.Config{Address: o.monitor, Plain: o.trust.TLS == client.TLSOff}, e.Logger(slog.LevelInfo), func(ctx context.Context, m *health.Monitor) error {
 			return runWorker(ctx, e, o, m)
 		})

@@ -1,7 +1,7 @@
 # A cluster on one machine, a worker for each GPU. Another worker may start, and any may die, at any time.
 #
 #   export MP_TOKEN=$(openssl rand -hex 32) MP_DATA=/srv/miniplaces MP_IMAGE=mp:gpu
-#   docker compose -f deploy/compose.yaml --profile gpu4 up -d          gpu1, gpu2, gpu4, gpu8; or cpu
+#   docker compose -f deploy/compose.yaml --profile gpus up -d          all GPUs; or gpu1, gpu2, gpu4, gpu8, cpu
 #   docker compose -f deploy/compose.yaml exec coordinator /usr/bin/mp submit --model scenenet
 #   docker compose -f deploy/compose.yaml exec coordinator /usr/bin/mp jobs
 #
@@ -76,6 +76,9 @@ services:
     <<: *worker
     profiles: [cpu]
     environment: {<<: *token, MP_CPU: "true"}
+
+  # One container lets the GPUs reach each other directly. The services below isolate them, and use the ring.
+  worker-all: {<<: *gpu, profiles: [gpus], shm_size: 8gb, environment: {<<: *token, MP_ALL_GPUS: "true"}}
 
   worker-0: {<<: *gpu, profiles: [gpu1, gpu2, gpu4, gpu8], environment: {<<: *token, MP_GPU: "0"}}
   worker-1: {<<: *gpu, profiles: [gpu2, gpu4, gpu8], environment: {<<: *token, MP_GPU: "1"}}

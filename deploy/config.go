@@ -46,6 +46,8 @@ type Config struct {
 	Coordinators int
 	// Workers is the number of workers to begin with; it may be changed in the cluster at any time.
 	Workers int
+	// GPUsPerPod is the number of workers in each pod, and divides Workers. 0 means 1.
+	GPUsPerPod int
 	// MinWorkers is the number below which a job waits, and evictions are refused.
 	MinWorkers int
 	// Data is the name of a PersistentVolumeClaim that holds the images, or the absolute path of a folder of every node.
@@ -99,27 +101,31 @@ func (c Config) Validate() error {
 	}
 	switch {
 	case !slices.Contains(Overlays(), c.Overlay):
-		return bad("no overlay %q: choose %s", c.Overlay, strings.Join(Overlays(), ", "))
+		return bad("unknown overlay %q: choose one of %s", c.Overlay, strings.Join(Overlays(), ", "))
 	case !dnsLabel.MatchString(c.Namespace):
-		return bad("namespace %q: use up to 63 small letters, digits and dashes", c.Namespace)
+		return bad("invalid namespace %q: use up to 63 lowercase letters, digits and hyphens", c.Namespace)
 	case c.Image == "":
-		return bad("no image: name the one that was built from deploy/Dockerfile")
+		return bad("--image is required: specify an image built from deploy/Dockerfile")
 	case !imageRef.MatchString(c.Image):
-		return bad("image %q: want NAME[:TAG][@sha256:DIGEST]", c.Image)
+		return bad("invalid image %q: want NAME[:TAG][@sha256:DIGEST]", c.Image)
 	case c.Coordinators != 1 && c.Coordinators != 3 && c.Coordinators != 5:
-		return bad("%d coordinators: use 1, 3 or 5, an even number survives no more losses than one fewer", c.Coordinators)
+		return bad("--coordinators %d: use 1, 3 or 5; an even number adds no fault tolerance", c.Coordinators)
 	case c.Workers < 1 || c.Workers > maxWorkers:
-		return bad("%d workers: choose from 1 to %d", c.Workers, maxWorkers)
+		return bad("%d workers: the number must be between 1 and %d", c.Workers, maxWorkers)
+	case c.GPUsPerPod < 0 || c.GPUsPerPod > maxGPUsPerPod || c.Workers%max(c.GPUsPerPod, 1) != 0:
+		return bad("--gpus-per-pod %d must be between 1 and %d and divide the %d workers", c.GPUsPerPod, maxGPUsPerPod, c.Workers)
+	case c.GPUsPerPod > 1 && c.Overlay == Local:
+		return bad("--gpus-per-pod needs GPUs, but overlay %s has none: use --gpus", Local)
 	case c.MinWorkers < 1 || c.MinWorkers > c.Workers:
-		return bad("at least %d workers of %d: choose from 1 to %d", c.MinWorkers, c.Workers, c.Workers)
+		return bad("--min-workers %d must be between 1 and the number of workers, %d", c.MinWorkers, c.Workers)
 	case c.Queue != "" && c.Overlay != Kueue:
-		return bad("queue %q is Kueue's: use the overlay %s", c.Queue, Kueue)
+		return bad("--queue %q requires --overlay %s", c.Queue, Kueue)
 	case c.Overlay == Kueue && !dnsLabel.MatchString(c.Queue):
-		return bad("queue %q: name a LocalQueue of the namespace", c.Queue)
+		return bad("invalid --queue %q: specify a LocalQueue in the namespace", c.Queue)
 	case c.path() && (path.Clean(c.Data) != c.Data || c.Data == "/"):
-		return bad("images in %q: want the clean path of a folder", c.Data)
+		return bad("invalid --data %q: want a normalized absolute path other than /", c.Data)
 	case !c.path() && !dnsLabel.MatchString(c.Data):
-		return bad("images in %q: want the name of a PersistentVolumeClaim, or an absolute path", c.Data)
+		return bad("invalid --data %q: want the name of a PersistentVolumeClaim, or an absolute path", c.Data)
 	}
 	if err := c.checkCheckpoints(); err != nil {
 		return bad("%v", err)
@@ -127,11 +133,11 @@ func (c Config) Validate() error {
 	for i, part := range c.With {
 		switch {
 		case !slices.Contains(Parts(), part):
-			return bad("no part %q: choose of %s", part, strings.Join(Parts(), ", "))
+			return bad("unknown component %q in --with: choose from %s", part, strings.Join(Parts(), ", "))
 		case slices.Contains(c.With[:i], part):
-			return bad("part %q is named twice", part)
+			return bad("component %q is listed twice in --with", part)
 		case part == withDRA && c.Overlay == Local:
-			return bad("part %q allocates GPUs, and the overlay %s has none", part, c.Overlay)
+			return bad("component %q allocates GPUs, but overlay %s has none", part, c.Overlay)
 		}
 	}
 	return nil
@@ -142,14 +148,14 @@ func (c Config) checkCheckpoints() error {
 	bucket, remote := strings.CutPrefix(c.Checkpoints, "s3://")
 	switch {
 	case remote && (bucket == "" || bucket[0] == '/'), !remote && c.Checkpoints != "" && !dnsLabel.MatchString(c.Checkpoints):
-		return fmt.Errorf("checkpoints at %q: want s3://BUCKET/PREFIX or the name of a PersistentVolumeClaim", c.Checkpoints)
+		return fmt.Errorf("invalid --checkpoints %q: want s3://BUCKET/PREFIX or the name of a PersistentVolumeClaim", c.Checkpoints)
 	case c.Endpoint == "":
 		return nil
 	case !remote:
-		return fmt.Errorf("the S3 server %s is not used: name a bucket for checkpoints, s3://BUCKET/PREFIX", c.Endpoint)
+		return fmt.Errorf("--s3-endpoint %s requires --checkpoints s3://BUCKET/PREFIX", c.Endpoint)
 	}
 	if _, err := c.port(); err != nil {
-		return fmt.Errorf("S3 server %q: want a URL such as https://s3.example:9000", c.Endpoint)
+		return fmt.Errorf("invalid --s3-endpoint %q: want a URL such as https://s3.example:9000", c.Endpoint)
 	}
 	return nil
 }
@@ -164,7 +170,7 @@ func (c Config) port() (int, error) {
 	case err != nil:
 		return 0, err
 	case u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
-		return 0, errors.New("no URL of a server")
+		return 0, errors.New("not an HTTP or HTTPS URL")
 	case u.Port() != "":
 		return strconv.Atoi(u.Port())
 	case u.Scheme == "http":

@@ -20,7 +20,7 @@ import (
 )
 
 // ErrConfig is matched by what Validate returns: the same configuration fails again.
-var ErrConfig = badinput.New("unusable deployment")
+var ErrConfig = badinput.New("invalid deployment")
 
 //go:embed kubernetes
 var tree embed.FS

@@ -170,19 +170,21 @@ func TestTheTreeIsWhole(t *testing.T) {
 
 func TestConfigurationsThatCannotBe(t *testing.T) {
 	for want, change := range map[string]func(*Config){
-		"no overlay":            func(c *Config) { c.Overlay = "cloud" },
+		"unknown overlay":       func(c *Config) { c.Overlay = "cloud" },
 		"namespace":             func(c *Config) { c.Namespace = "Team" },
-		"no image":              func(c *Config) { c.Image = "" },
+		"--image is required":   func(c *Config) { c.Image = "" },
 		"want NAME":             func(c *Config) { c.Image = "a b" },
 		"even number":           func(c *Config) { c.Coordinators = 2 },
 		"0 workers":             func(c *Config) { c.Workers = 0 },
-		"at least 3 workers":    func(c *Config) { c.MinWorkers = 3 },
-		"is Kueue's":            func(c *Config) { c.Queue = "a" },
-		"name a LocalQueue":     func(c *Config) { c.Overlay = Kueue },
-		"clean path":            func(c *Config) { c.Data = "/a/../b" },
+		"--min-workers 3":       func(c *Config) { c.MinWorkers = 3 },
+		"requires --overlay":    func(c *Config) { c.Queue = "a" },
+		"specify a LocalQueue":  func(c *Config) { c.Overlay = Kueue },
+		"normalized":            func(c *Config) { c.Data = "/a/../b" },
 		"PersistentVolumeClaim": func(c *Config) { c.Data = "a/b" },
-		"no part":               func(c *Config) { c.With = []string{"x"} },
-		"named twice":           func(c *Config) { c.With = []string{withNATS, withNATS} },
+		"unknown component":     func(c *Config) { c.With = []string{"x"} },
+		"listed twice":          func(c *Config) { c.With = []string{withNATS, withNATS} },
+		"divide the 2 workers":  func(c *Config) { c.GPUsPerPod = 3 },
+		"needs GPUs":            func(c *Config) { c.Overlay, c.GPUsPerPod = Local, 2 },
 		"allocates GPUs":        func(c *Config) { c.Overlay, c.With = Local, []string{withDRA} },
 	} {
 		c := DefaultConfig(GPU)

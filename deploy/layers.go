@@ -52,6 +52,9 @@ func (c Config) layers(write func(name string, content []byte) error) error {
 			Options: &types.PatchArgs{AllowNameChange: true},
 		})
 	}
+	if err := c.shareGPUs(&settings, &whole); err != nil {
+		return err
+	}
 	if err := c.copies(&whole, part); err != nil {
 		return err
 	}
@@ -195,7 +198,7 @@ func (c Config) addresses() []string {
 // workers sets their number, where they find coordinators and their images.
 func (c Config) workers() object {
 	return object{"apiVersion": "batch/v1", "kind": "Job", "metadata": object{"name": "mp-worker"}, "spec": object{
-		"parallelism": c.Workers, "completions": c.Workers,
+		"parallelism": c.pods(c.Workers), "completions": c.pods(c.Workers),
 		"template": object{"spec": object{
 			"containers": []object{{"name": "worker", "env": []object{{"name": "MP_COORDINATOR", "value": strings.Join(c.addresses(), ",")}}}},
 			"volumes":    []object{c.images()},
@@ -214,7 +217,7 @@ func (c Config) images() object {
 
 // budget refuses evictions below the workers that a job needs.
 func (c Config) budget() object {
-	return object{"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": object{"name": "mp-worker"}, "spec": object{"minAvailable": c.MinWorkers}}
+	return object{"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": object{"name": "mp-worker"}, "spec": object{"minAvailable": c.pods(c.MinWorkers)}}
 }
 
 // image replaces the name that stands for mp's in the tree.

@@ -22,7 +22,7 @@ type ProcessConfig struct {
 	Args    []string   // without the program's name
 	Env     []string   // the whole environment; nil: ChildEnv of this process's
 	More    []string   // beside ChildEnv, without Env
-	Log     string     // file to which both outputs are appended
+	Log     string     // file to which both outputs are appended; empty: they are this process's
 	Files   []*os.File // open for the child too, as files 3, 4 and so on
 	stdout  io.Writer  // instead of log; nil: log
 	// Enter is called on the thread that starts the program and ends with it: in other namespaces. nil: here.
@@ -67,14 +67,18 @@ func (p *Process) run(started chan<- error) {
 		started <- err
 		return
 	}
-	log, err := openLog(p.Log)
-	if err != nil {
-		started <- err
-		return
-	}
-	defer log.Close()
 	c := exec.Command(p.Program, p.Args...)
-	c.Stdout, c.Stderr, c.Env, c.ExtraFiles = log, log, p.Env, p.Files
+	c.Stdout, c.Stderr, c.Env, c.ExtraFiles = os.Stdout, os.Stderr, p.Env, p.Files
+	log := io.Discard // arguments may include a token
+	if p.Log != "" {
+		file, err := openLog(p.Log)
+		if err != nil {
+			started <- err
+			return
+		}
+		defer file.Close()
+		log, c.Stdout, c.Stderr = file, file, file
+	}
 	if c.Env == nil {
 		c.Env = append(ChildEnv(c.Environ()), p.More...)
 	}
@@ -90,7 +94,7 @@ func (p *Process) run(started chan<- error) {
 	}
 	p.Pid, p.handle = c.Process.Pid, c.Process
 	started <- nil
-	err = c.Wait()
+	err := c.Wait()
 	p.Code, p.Cause, p.lived = c.ProcessState.ExitCode(), c.ProcessState.String(), time.Since(p.began)
 	if w, ok := c.ProcessState.Sys().(syscall.WaitStatus); ok {
 		p.killed = w.Signaled() && w.Signal() == syscall.SIGKILL

@@ -1,6 +1,7 @@
 package localcluster
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"sync"
@@ -83,6 +84,8 @@ type Supervisor struct {
 	Spare func() bool
 	// Kills counts the processes that the kernel ended because memory ran out; nil: this machine's.
 	Kills func() int
+	// Grace is the time between SIGTERM and SIGKILL; 0: StopGrace.
+	Grace time.Duration
 
 	mu      sync.Mutex
 	child   *Process
@@ -121,7 +124,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 		select {
 		case <-p.Done:
 		case <-ctx.Done():
-			p.stop(StopGrace)
+			p.stop(cmp.Or(s.Grace, StopGrace))
 		}
 		s.set(nil, 0)
 		if ctx.Err() != nil {

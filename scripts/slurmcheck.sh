@@ -1,20 +1,20 @@
 #!/usr/bin/env bash
-# Tries train.sh and cluster.sh on a real Slurm of two nodes on this machine: `make slurm-check`, as root, with Debian's slurm-wlm and munge.
-# Every job is interrupted once and must end with the weights of a run that was left alone.
+# Tests train.sh and cluster.sh on a real two-node Slurm on this machine: `make slurm-check`, as root, with Debian's slurm-wlm and munge.
+# Jobs on two simulated GPUs must use both. CPU jobs are interrupted once. All must end with the weights of an undisturbed run.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 for tool in slurmctld slurmd munged; do
 	command -v $tool >/dev/null || { echo "missing $tool; run: apt-get install -y slurm-wlm munge" >&2; exit 1; }
 done
-if [ "$(id -u)" != 0 ]; then echo "Slurm's daemons need root here" >&2; exit 1; fi
+if [ "$(id -u)" != 0 ]; then echo "run this as root: the Slurm daemons need it" >&2; exit 1; fi
 
-scripts=$PWD/deploy/slurm PATH=$PWD:$PATH
+repository=$PWD scripts=$PWD/deploy/slurm PATH=$PWD:$PATH
 dir=$(mktemp -d)
 stop() {
 	scancel --user=root 2>/dev/null || :
 	for file in "$dir"/*.pid; do kill "$(cat "$file")" 2>/dev/null || :; done
-	if [ "${held:-}" ]; then rm -rf "$dir"; else echo "logs are in $dir" >&2; fi
+	if [ "${passed:-}" ]; then rm -rf "$dir"; else echo "logs are in $dir" >&2; fi
 }
 trap stop EXIT
 chmod 755 "$dir"
@@ -44,18 +44,28 @@ ReturnToService=2
 PreemptType=preempt/partition_prio
 PreemptMode=REQUEUE
 MailProg=/bin/true
-NodeName=n[1-2] NodeHostname=$host NodeAddr=127.0.0.1 Port=[17001-17002] CPUs=4 CoresPerSocket=4 RealMemory=16000 State=UNKNOWN
+GresTypes=gpu
+NodeName=n[1-2] NodeHostname=$host NodeAddr=127.0.0.1 Port=[17001-17002] CPUs=4 CoresPerSocket=4 RealMemory=16000 Gres=gpu:2 State=UNKNOWN
 PartitionName=low Nodes=n[1-2] Default=YES State=UP PriorityTier=1 GraceTime=60
 PartitionName=high Nodes=n[1-2] State=UP PriorityTier=10 PreemptMode=OFF
 CONF
-mkdir "$dir/state" "$dir/work"
+mkdir "$dir/state" "$dir/work" "$dir/simulated"
+# Slurm needs a device file for each GPU, and never opens it.
+mknod "$dir/gpu0" c 1 3 && mknod "$dir/gpu1" c 1 5
+echo "Name=gpu File=$dir/gpu[0-1]" >"$dir/gres.conf"
+cat >"$dir/simulated/mp" <<SH
+#!/bin/sh
+echo "\$1 sees \$CUDA_VISIBLE_DEVICES" >&2
+PRETEND_GPUS=2 exec "$repository/test/pretendgpu/run.sh" "$repository/mp" "\$@"
+SH
+chmod +x "$dir/simulated/mp"
 (umask 077 && head -c 32 /dev/urandom >"$dir/munge.key")
 munged --force --key-file="$dir/munge.key" --socket="$dir/munge.socket" --pid-file="$dir/munged.pid" --log-file="$dir/munged.log" --seed-file="$dir/munge.seed" 2>/dev/null
 slurmctld
 slurmd -N n1
 slurmd -N n2
 
-until_() { # until_ WHAT SECONDS COMMAND...: it is so within that time
+until_() { # until_ WHAT SECONDS COMMAND...: waits until the command succeeds
 	local what=$1 end=$((SECONDS + $2))
 	shift 2
 	until "$@" 2>/dev/null; do
@@ -66,14 +76,14 @@ until_() { # until_ WHAT SECONDS COMMAND...: it is so within that time
 		fi
 		sleep 0.5
 	done
-	echo "held    $what, ${SECONDS} s"
+	echo "ok      $what, ${SECONDS} s"
 }
 is() { scontrol show job "$1" | grep -q "JobState=$2"; }                  # is JOB STATE
-says() { grep -q "$2" "$dir/work/slurm-$1.out"; }                         # says JOB PATTERN
+printed() { grep -q "$2" "$dir/work/slurm-$1.out"; }                         # printed JOB PATTERN
 ready() { [ "$(sinfo -h -p low -t idle -o %D)" = 2 ]; }
-again() { is "$1" PENDING && scontrol update "JobId=$1" StartTime=now; }  # Slurm waits two minutes by itself
+requeued() { is "$1" PENDING && scontrol update "JobId=$1" StartTime=now; }  # skips Slurm's two-minute delay
 checkpoint() { [ -e "$(echo "$1"/*/checkpoints/latest)" ]; }              # checkpoint RUNS
-sum() { # sum RUNS: of the weights, without what the file says of their training
+sum() { # sum RUNS: SHA-256 of the weights, without metadata
 	local run
 	run=$(echo "$1"/*)
 	python3 - "$run/checkpoints/$(cat "$run/checkpoints/latest")/model.safetensors" <<-'PY'
@@ -83,15 +93,22 @@ sum() { # sum RUNS: of the weights, without what the file says of their training
 	PY
 }
 
-# What a node's power switch does: slurmd, its steps and their processes are gone, and Slurm hears nothing of it.
+same() { [ "$(sum "$1")" = "$want" ] || { echo "FAILED  the weights in $1 differ from those of an undisturbed run" >&2; exit 1; }; } # same RUNS
+both() { # both RUNS: two workers, which cannot share a GPU, computed shards
+	[ "$(grep -h '"kind":"worker".*"shards":\[[0-9]' "$1"/*/*.jsonl | grep -o '"worker":{"worker":[0-9]*' | sort -u | wc -l)" = 2 ]
+}
+
+# Simulates a power failure: slurmd, its steps and their processes disappear without notice.
 dies() { # dies NODE
 	local pid parent all=
 	kill -9 "$(cat "$dir/$1.pid")"
+	# shellcheck disable=SC2013 # PIDs contain no spaces
 	for pid in $(grep -lsz "^SLURMD_NODENAME=$1$" /proc/[0-9]*/environ | cut -d/ -f3); do
 		parent=$(ps -o ppid= -p "$pid" 2>/dev/null || :)
 		case $(ps -o args= -p "${parent:-0}" 2>/dev/null) in slurmstepd*) all="$all $parent" ;; esac
 		all="$all $pid"
 	done
+	# shellcheck disable=SC2086 # a list
 	kill -9 $all 2>/dev/null || :
 	scontrol update "NodeName=$1" State=DOWN Reason="the check"
 }
@@ -103,7 +120,22 @@ returns() { # returns NODE
 cd "$dir/work"
 until_ "two nodes are ready" 60 ready
 mp data synth photos --classes 4 --train-images 200 --val-images 20 --quiet
-job=(photos --cpu --model simplenet --image-size 32 --batch-size 8 --shards 4 --threads 1 --epochs "${EPOCHS:-12}" --pictures=false --precision fp32)
+options=(--model simplenet --image-size 32 --shards 4 --threads 1 --pictures=false --precision fp32)
+
+job=(photos "${options[@]}" --batch-size 20 --epochs 1 --print-freq 2)
+"$dir/simulated/mp" train "${job[@]}" --gpus 0 --runs one-gpu --http none --quiet 2>/dev/null
+want=$(sum one-gpu)
+g=$(PATH=$dir/simulated:$PATH sbatch --parsable --gpus=2 --cpus-per-task=2 "$scripts/train.sh" "${job[@]}" --runs two-gpus)
+until_ "train.sh completes on a node with two GPUs" 600 is "$g" COMPLETED
+until_ "both GPUs trained" 0 both two-gpus
+same two-gpus
+g=$(PATH=$dir/simulated:$PATH sbatch --parsable --nodes=1 --ntasks-per-node=2 --cpus-per-task=1 "$scripts/cluster.sh" "${job[@]}")
+until_ "cluster.sh completes on a node with two GPUs" 600 is "$g" COMPLETED
+until_ "both GPUs trained" 0 both "cluster-$g/runs"
+until_ "each worker saw both GPUs" 0 test "$(grep -c '^worker sees 0,1$' "slurm-$g.out")" = 2
+same "cluster-$g/runs"
+
+job=(photos "${options[@]}" --cpu --batch-size 8 --epochs "${EPOCHS:-12}")
 one=(--gpus=0 --cpus-per-task=1) several=(--gpus-per-task=0 --cpus-per-task=1)
 mp train "${job[@]}" --runs alone --http none --quiet
 want=$(sum alone)
@@ -112,38 +144,38 @@ want=$(sum alone)
 a=$(sbatch --parsable "${one[@]}" "$scripts/train.sh" "${job[@]}")
 until_ "one node trains" 600 checkpoint runs
 scancel --signal=USR1 "$a"
-until_ "the time limit sends it back to the queue" 60 again "$a"
-until_ "it goes on and ends" 1200 is "$a" COMPLETED
-[ "$(sum runs)" = "$want" ] || { echo "FAILED  its weights are not those of a run that was left alone" >&2; exit 1; }
+until_ "the time limit requeues it" 60 requeued "$a"
+until_ "it resumes and completes" 1200 is "$a" COMPLETED
+same runs
 
 b=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "two nodes train" 600 checkpoint "cluster-$b/runs"
 c=$(sbatch --parsable -p high --nodes=2 --ntasks-per-node=1 --cpus-per-task=4 --wrap "sleep 1")
-until_ "preemption sends them back to the queue" 90 again "$b"
+until_ "preemption requeues them" 90 requeued "$b"
 until_ "the other job runs" 60 is "$c" COMPLETED
-until_ "they go on" 120 is "$b" RUNNING
+until_ "they resume" 120 is "$b" RUNNING
 scancel "$b"
 until_ "scancel ends them" 60 is "$b" CANCELLED
 until_ "the nodes are free" 60 ready
 d=$(CLUSTER=cluster-$b sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
-until_ "another job continues theirs and ends" 1200 is "$d" COMPLETED
-[ "$(sum "cluster-$b/runs")" = "$want" ] || { echo "FAILED  their weights are not those of a run that was left alone" >&2; exit 1; }
-says "$d" "resumes with"
+until_ "a new job resumes the run and completes" 1200 is "$d" COMPLETED
+same "cluster-$b/runs"
+printed "$d" "resumes with"
 
 e=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "two nodes train again" 600 checkpoint "cluster-$e/runs"
 dies n2
-until_ "the first node goes on without the second and ends" 1200 is "$e" COMPLETED
-[ "$(sum "cluster-$e/runs")" = "$want" ] || { echo "FAILED  its weights are not those of a run that was left alone" >&2; exit 1; }
+until_ "the first node completes without the second" 1200 is "$e" COMPLETED
+same "cluster-$e/runs"
 returns n2
 until_ "two nodes are ready again" 60 ready
 
 f=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "two nodes train once more" 600 checkpoint "cluster-$f/runs"
 dies n1
-until_ "without the first node the job goes back to the queue" 180 again "$f"
+until_ "losing the first node requeues the job" 180 requeued "$f"
 returns n1
-until_ "it goes on by itself and ends" 1200 is "$f" COMPLETED
-[ "$(sum "cluster-$f/runs")" = "$want" ] || { echo "FAILED  its weights are not those of a run that was left alone" >&2; exit 1; }
-held=1
-echo "all held: weights $want"
+until_ "it resumes and completes" 1200 is "$f" COMPLETED
+same "cluster-$f/runs"
+passed=1
+echo "all passed: weights $want"

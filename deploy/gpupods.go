@@ -1,0 +1,70 @@
+package deploy
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"sigs.k8s.io/kustomize/api/types"
+	"sigs.k8s.io/kustomize/kyaml/resid"
+)
+
+// PortStep separates the ports of the workers of `mp worker --all-gpus`: the worker on GPU i adds i*PortStep to each of its ports.
+const PortStep = 10
+
+// Ports of a pod's first worker, as in kubernetes/base/worker.yaml.
+const (
+	ringPort    = 7071
+	monitorPort = 7073
+)
+
+// maxGPUsPerPod is more than any node has.
+const maxGPUsPerPod = 64
+
+// pods is the number of pods that run so many workers.
+func (c Config) pods(workers int) int {
+	perPod := max(c.GPUsPerPod, 1)
+	return (workers + perPod - 1) / perPod
+}
+
+// shareGPUs gives each worker pod several GPUs in one container. CUDA IPC, which NCCL's peer-to-peer transport uses, needs both GPUs to
+// be visible to both processes, and a device plugin never exposes one GPU to two containers.
+func (c Config) shareGPUs(settings, whole *types.Kustomization) error {
+	n := c.GPUsPerPod
+	if n <= 1 {
+		return nil
+	}
+	var ports, ring, monitor, endpoints []object
+	for i := 1; i < n; i++ {
+		ringName, monitorName := fmt.Sprint("ring-", i), fmt.Sprint("monitor-", i)
+		ports = append(ports, object{"name": ringName, "containerPort": ringPort + i*PortStep}, object{"name": monitorName, "containerPort": monitorPort + i*PortStep})
+		ring, monitor = append(ring, object{"port": ringName, "protocol": "TCP"}), append(monitor, object{"port": monitorName, "protocol": "TCP"})
+		endpoints = append(endpoints, object{"port": monitorName, "path": "/metrics", "scheme": "https", "tlsConfig": object{"insecureSkipVerify": true}, "interval": "15s"})
+	}
+	patch := func(kind, name string, operations ...object) {
+		text, _ := json.Marshal(operations) // strings and numbers always encode
+		whole.Patches = append(whole.Patches, types.Patch{Target: &types.Selector{ResId: resid.ResId{Gvk: resid.Gvk{Kind: kind}, Name: name}}, Patch: string(text)})
+	}
+	appendTo := func(kind, name, path string, values []object) {
+		for _, v := range values {
+			patch(kind, name, object{"op": "add", "path": path + "/-", "value": v})
+		}
+	}
+	appendTo("NetworkPolicy", "mp-worker", "/spec/ingress/0/ports", ring)
+	appendTo("NetworkPolicy", "mp-worker", "/spec/egress/0/ports", ring)
+	if slices.Contains(c.With, withMonitoring) {
+		appendTo("NetworkPolicy", "mp-monitoring", "/spec/ingress/0/ports", monitor)
+		appendTo("PodMonitor", "mp-worker", "/spec/podMetricsEndpoints", endpoints)
+	}
+	if slices.Contains(c.With, withDRA) {
+		patch("ResourceClaimTemplate", "mp-gpu", object{"op": "replace", "path": "/spec/spec/devices/requests/0/exactly/count", "value": n})
+	}
+	gib := func(perGPU int) string { return fmt.Sprintf("%dGi", n*perGPU) } // a test compares these with overlays/gpu
+	return add(settings, object{"apiVersion": "batch/v1", "kind": "Job", "metadata": object{"name": "mp-worker"}, "spec": object{"template": object{"spec": object{
+		"containers": []object{{
+			"name": "worker", "ports": ports, "env": []object{{"name": "MP_GPU", "$patch": "delete"}, {"name": "MP_ALL_GPUS", "value": "true"}},
+			"resources": object{"requests": object{"cpu": fmt.Sprint(6 * n), "memory": gib(24)}, "limits": object{"memory": gib(48), "nvidia.com/gpu": n}},
+		}},
+		"volumes": []object{{"name": "shm", "emptyDir": object{"sizeLimit": gib(8)}}, {"name": "scratch", "emptyDir": object{"sizeLimit": gib(20)}}},
+	}}}})
+}
