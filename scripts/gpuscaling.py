@@ -32,10 +32,11 @@ def train_mp(o: argparse.Namespace, devices: int, pgd: int, transport: str) -> d
     where = f"--cpu --workers {devices} --threads 1" if o.device == "cpu" else "--gpus " + ",".join(o.device.split(",")[:devices])
     attack = f"--adversarial pgd --adv-steps {pgd} --adv-warmup 0 --adv-watch-images 2" if pgd else ""
     options = (
-        f"{where} {attack} --allreduce {transport} --model scenenet --epochs 1 --image-size {o.size} --batch-size {o.batch * o.devices} "
+        f"{where} {attack} --model scenenet --epochs 1 --image-size {o.size} --batch-size {o.batch * o.devices} "
         f"--shards {o.devices} --print-freq {max(1, o.steps // 8)} --pictures=false --http none --json --quiet"
     )
     command = [*shlex.split(o.mp), "train", o.data, "--runs", o.runs, "--name", "scaling", *options.split()]
+    command += ["--allreduce", transport] * (transport != "auto")
     result: dict[str, Any] = json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)
     events = [json.loads(line) for file in Path(result["directory"]).glob("*.jsonl") for line in file.read_text().splitlines()]
     result["rate"] = statistics.median([e["step"]["images_per_second"] for e in events if e["kind"] == "step"][1:])
