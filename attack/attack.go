@@ -23,7 +23,7 @@ import (
 
 // ErrConfig is wrapped by errors that the same call would give again: an unknown attack, impossible options, labels that the
 // network does not have.
-var ErrConfig = badinput.New("wrong attack configuration")
+var ErrConfig = badinput.New("invalid attack configuration")
 
 // Victim is a classifier under attack. It is called on its device's thread only.
 type Victim interface {

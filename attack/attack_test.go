@@ -347,10 +347,10 @@ func TestNewSaysWhatItCannot(t *testing.T) {
 		o    attack.Options
 		want string
 	}{
-		{"pdg", attack.Options{}, "no attack"},
+		{"pdg", attack.Options{}, "unknown attack"},
 		{"course", attack.Options{Eps: .1, Steps: 1, Norm: attack.L2}, "does not support norm l2"},
 		{"apgd-t", attack.Options{Eps: .1, Steps: 1, Goal: attack.Given}, "cannot be targeted"},
-		{"pgd", attack.Options{Eps: .1, Steps: 1, Goal: attack.Given, Loss: attack.KL}, "no target"},
+		{"pgd", attack.Options{Eps: .1, Steps: 1, Goal: attack.Given, Loss: attack.KL}, "cannot be targeted"},
 	} {
 		if _, err := attack.New(c.name, c.o); !errors.Is(err, attack.ErrConfig) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: error %v, want one about %q", c.name, err, c.want)

@@ -113,7 +113,7 @@ func classesOf(s *ops.Scope, logits torch.Tensor) int64 {
 	}
 	k := logits.Shape()[1]
 	if k < 2 {
-		s.Fail(fmt.Errorf("attack: the network knows %d class, so there is none that it could take an image for instead: %w", k, ErrConfig))
+		s.Fail(fmt.Errorf("attack: the model has %d class; an attack needs at least 2: %w", k, ErrConfig))
 	}
 	return k
 }

@@ -76,7 +76,7 @@ func table() []row {
 		{"mifgsm", "bim with momentum", Options{Eps: eps, Steps: 10, Decay: 1}, linf, any, mifgsm},
 		{"difgsm", "bim on randomly resized and shifted images", Options{Eps: eps, Steps: 10}, linf, any, difgsm},
 		{"tifgsm", "difgsm with blurred gradients", Options{Eps: eps, Steps: 10}, linf, any, tifgsm},
-		{"cw", "smallest L2 change, by Adam in tanh space (Carlini & Wagner); --restarts searches for its constant", Options{Norm: L2, Eps: 3, Steps: 100, Restarts: 5}, []Norm{L2}, any, newCW},
+		{"cw", "minimal L2 perturbation, by Adam in tanh space (Carlini & Wagner); --restarts searches for its constant", Options{Norm: L2, Eps: 3, Steps: 100, Restarts: 5}, []Norm{L2}, any, newCW},
 		{"deepfool", "shortest steps across linearised decision boundaries", Options{Norm: L2, Eps: 3, Steps: 50, Classes: 9}, both, none, newDeepFool},
 		{"apgd-ce", "Auto-PGD, which adapts its step size, on the cross-entropy", Options{Eps: eps, Steps: 100, Leave: true}, every, any, apgdCE},
 		{"apgd-dlr", "Auto-PGD on the difference of logits ratio", Options{Eps: eps, Steps: 100, Loss: DLR, Leave: true}, every, any, apgdCE},
@@ -139,7 +139,7 @@ func About() []string {
 func find(name string) (row, error) {
 	i := slices.IndexFunc(table(), func(r row) bool { return r.name == name })
 	if i < 0 {
-		return row{}, fmt.Errorf("%w: no attack %q: choose one of %s", ErrConfig, name, strings.Join(Names(), ", "))
+		return row{}, fmt.Errorf("%w: unknown attack %q: choose one of %s", ErrConfig, name, strings.Join(Names(), ", "))
 	}
 	return table()[i], nil
 }
@@ -175,11 +175,11 @@ func (r row) check(o Options) error {
 	case o.Restarts < 0 || o.EOT < 0 || o.Classes < 0:
 		return fmt.Errorf("%w: %d restarts, %d averaged gradients, %d classes: none may be negative", ErrConfig, o.Restarts, o.EOT, o.Classes)
 	case !slices.Contains(r.norms, o.Norm):
-		return fmt.Errorf("%w: it does not support norm %s", ErrConfig, o.Norm)
+		return fmt.Errorf("%w: norm %s is not supported", ErrConfig, o.Norm)
 	case !slices.Contains(r.goals, o.Goal):
-		return fmt.Errorf("%w: it cannot be %s", ErrConfig, o.Goal)
+		return fmt.Errorf("%w: goal %s is not supported", ErrConfig, o.Goal)
 	case o.Loss == KL && o.Goal != Untargeted:
-		return fmt.Errorf("%w: the loss kl has no target", ErrConfig)
+		return fmt.Errorf("%w: loss kl cannot be targeted", ErrConfig)
 	}
 	return nil
 }

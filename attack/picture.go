@@ -50,7 +50,7 @@ func NewChange(before []byte, planes []float32) Change {
 // String says how large the change is and how it is shown.
 func (c Change) String() string {
 	if c.Most == 0 {
-		return "the image is as it was"
+		return "no perturbation"
 	}
 	return fmt.Sprintf("x %.0f, at most %.2f/255", c.Times, 255*c.Most)
 }

@@ -11,7 +11,7 @@ func TestChangeIsShownAsLargeAsItFits(t *testing.T) {
 	for i, b := range before {
 		planes[i%3*2+i/3] = float32(b) / 255
 	}
-	if c := NewChange(before, planes); !bytes.Equal(c.After, before) || c.String() != "the image is as it was" || !bytes.Equal(c.Difference, bytes.Repeat([]byte{128}, 6)) {
+	if c := NewChange(before, planes); !bytes.Equal(c.After, before) || c.String() != "no perturbation" || !bytes.Equal(c.Difference, bytes.Repeat([]byte{128}, 6)) {
 		t.Errorf("no change: got %+v, %s", c, c)
 	}
 	planes[0] += 4. / 255  // red of the first

@@ -46,7 +46,7 @@ func begin(ctx context.Context, s *ops.Scope, v Victim, b Batch, g Goal) (*round
 	switch g {
 	case Given:
 		if b.Targets == nil {
-			return nil, fmt.Errorf("attack: targeted without targets: %w", ErrConfig)
+			return nil, fmt.Errorf("attack: a targeted attack needs target classes: %w", ErrConfig)
 		}
 		r.targets = b.Targets
 	case LeastLikely:
@@ -157,7 +157,7 @@ func (r *round) host(s *ops.Scope, logits torch.Tensor) [][]float64 {
 	}
 	n := len(r.labels)
 	if len(flat) == 0 || len(flat)%n != 0 {
-		s.Fail(fmt.Errorf("attack: the network gives %d logits for %d images", len(flat), n))
+		s.Fail(fmt.Errorf("attack: the model returned %d logits for %d images", len(flat), n))
 		return nil
 	}
 	k := len(flat) / n
@@ -166,12 +166,12 @@ func (r *round) host(s *ops.Scope, logits torch.Tensor) [][]float64 {
 		out[i] = flat[i*k : (i+1)*k]
 		for _, v := range out[i] {
 			if math.IsNaN(v) || math.IsInf(v, 0) {
-				s.Fail(fmt.Errorf("attack: a logit of sample %d is %v", i, v))
+				s.Fail(fmt.Errorf("attack: model output contains %[2]v for sample %[1]d", i, v))
 				return nil
 			}
 		}
 		if l := r.labels[i]; l < 0 || l >= int64(k) || r.targets != nil && (r.targets[i] < 0 || r.targets[i] >= int64(k)) {
-			s.Fail(fmt.Errorf("attack: sample %d has class %d or a target that none of the network's %d classes is: %w", i, l, k, ErrConfig))
+			s.Fail(fmt.Errorf("attack: sample %d: label %d or its target is out of range for a model with %d classes: %w", i, l, k, ErrConfig))
 			return nil
 		}
 	}

@@ -65,7 +65,7 @@ func (c Shared) put(s *ops.Scope, x, change torch.Tensor, keys []uint64) torch.T
 	}
 	if !c.Patch {
 		if h != side || w != side {
-			s.Fail(fmt.Errorf("attack: a change of %d x %d pixels for images of %d x %d: %w", side, side, w, h, ErrConfig))
+			s.Fail(fmt.Errorf("attack: a perturbation of %d x %d pixels for images of %d x %d: %w", side, side, w, h, ErrConfig))
 			return torch.Tensor{}
 		}
 		return s.Clamp(s.Add(x, change), 0, 1)
@@ -136,7 +136,7 @@ func NewShared(kind string, channels, side int, share float64) (Shared, error) {
 		c.Side = max(int(math.Round(math.Sqrt(share)*float64(side))), 1)
 	}
 	if !(share > 0 && share < 1) || kind != Patch && kind != Universal {
-		return c, fmt.Errorf("%w: a shared change %q that covers a share of %g: choose %s or %s, and a share between 0 and 1", ErrConfig, kind, share, Universal, Patch)
+		return c, fmt.Errorf("%w: shared perturbation %q with area fraction %g: choose %s or %s, and a fraction between 0 and 1", ErrConfig, kind, share, Universal, Patch)
 	}
 	c.Values = make([]float32, channels*c.Side*c.Side)
 	for i := range c.Values {

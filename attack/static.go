@@ -32,7 +32,7 @@ func NewStatic(name string, o Options) (*Static, error) {
 	}
 	a, _ := made.(ascent)
 	if name != "pgd" && name != "fgsm-rs" && name != "nfgsm" || o.Norm != Linf || o.Goal != Untargeted || o.Loss == DLR || a.leave || a.restarts > 1 || a.eot > 1 {
-		return nil, fmt.Errorf("%s: %w: it has no static form with these options", name, ErrConfig)
+		return nil, fmt.Errorf("%s: %w: these options cannot be captured in a CUDA graph", name, ErrConfig)
 	}
 	return &Static{ascent: a, start: o.Start}, nil
 }

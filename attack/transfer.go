@@ -43,7 +43,7 @@ type diversity struct {
 // black.
 func (d *diversity) seen(v Victim, keys []uint64) Victim {
 	return sees(func(s *ops.Scope, x torch.Tensor) torch.Tensor {
-		theta := make([]float64, 0, 6*len(keys))
+		var horizontal, vertical []ops.AxisMap
 		for _, key := range keys {
 			r := stream{key: key}
 			size, dx, dy := 1.0, 0.0, 0.0
@@ -51,9 +51,10 @@ func (d *diversity) seen(v Victim, keys []uint64) Victim {
 				size = d.smallest + (1-d.smallest)*r.float()
 				dx, dy = (1-size)*(2*r.float()-1), (1-size)*(2*r.float()-1)
 			}
-			theta = append(theta, 1/size, 0, -dx/size, 0, 1/size, -dy/size)
+			horizontal = append(horizontal, ops.AxisMap{Scale: 1 / size, Shift: -dx / size})
+			vertical = append(vertical, ops.AxisMap{Scale: 1 / size, Shift: -dy / size})
 		}
-		return v.Logits(s, s.Affine(x, s.To(ops.From(s, theta, int64(len(keys)), 2, 3), dtypeOf(x))))
+		return v.Logits(s, s.Affine(x, horizontal, vertical))
 	})
 }
 

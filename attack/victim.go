@@ -15,6 +15,8 @@ type Net struct {
 	// DType in which the network computes; 0 means that of the images. Images stay in their own: one unit in the last place
 	// of bfloat16 is an eps of 1/255.
 	DType ops.DType
+	// Scaling of the input gradient in float16.
+	Scaling ops.Scaling
 }
 
 // Logits is Victim's.
@@ -24,6 +26,9 @@ func (n *Net) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor {
 
 // normalised returns the logits of normalised images of any float dtype.
 func (n *Net) normalised(s *ops.Scope, z torch.Tensor) torch.Tensor {
+	if n.DType == ops.Float16 {
+		return s.InFloat16(z, n.Scaling, n.Forward)
+	}
 	if n.DType != 0 {
 		z = s.To(z, n.DType)
 	}

@@ -12,6 +12,7 @@ import (
 	"sort"
 
 	"mp/internal/badinput"
+	"mp/internal/cudalibs"
 )
 
 // ErrFormat is matched (errors.Is) by every error whose cause is the file itself: it does not exist, is cut short, has
@@ -58,6 +59,8 @@ type Meta struct {
 	Job json.RawMessage `json:"job,omitempty"`
 	// Ledger is the run's own count of the samples it has seen, as JSON; this package does not look into it.
 	Ledger json.RawMessage `json:"ledger,omitempty"`
+	// Versions are those of the GPU that wrote the checkpoint.
+	cudalibs.Versions
 	// Images says which images the network is for. It is stored apart from the rest, see imagesKey.
 	Images Images `json:"-"`
 	// Network is the graph of a network that PyTorch exported, as its file has it; this package does not look into it. A run's checkpoint has it

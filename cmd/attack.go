@@ -80,7 +80,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.Save, "save", "", "save the adversarial images to a .safetensors file or new folder; the file is for mp evaluate --on, the folder gets PNG files by class; default: do not save")
 	f.StringVar(&o.Curve, "curve", "", "also plot accuracy against eps or steps in --out; default: no curve")
 	f.StringVar(&o.Points, "points", "", "comma-separated values for --curve; default: fractions and multiples of eps, or 1 to 100 steps")
-	f.StringVar(&o.Precision, "precision", job.FP32, "compute precision: fp32, bf16 or fp64")
+	f.StringVar(&o.Precision, "precision", job.FP32, "compute precision: fp32, bf16, fp16 or fp64")
 	f.IntVarP(&o.Batch, "batch-size", "b", 50, "images per batch")
 	f.Uint64Var(&o.AttackSeed, "seed", 0, "random seed")
 	f.StringVar(&cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")

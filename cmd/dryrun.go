@@ -67,7 +67,7 @@ func planFacts(ctx context.Context, s job.Spec, trainPack, valPack *pack.Pack) (
 		}
 		f.Layers = append(f.Layers, l)
 	}
-	image := int64(ops.SizeOf(precision(s))) * 3 * int64(sizes.Max()*sizes.Max())
+	image := int64(ops.SizeOf(train.DType(s.Precision))) * 3 * int64(sizes.Max()*sizes.Max())
 	f.Memory = []job.MemoryFact{
 		{What: "weights and statistics", Bytes: u.ParamBytes + u.BufferBytes},
 		{What: "gradients", Bytes: u.GradientBytes},
@@ -99,16 +99,9 @@ func summarise(ctx context.Context, s job.Spec, options model.Options, size int)
 		}
 		defer m.Free()
 		u, err = m.Summarize(scope, model.SummaryConfig{
-			Batch: int64((s.BatchSize + s.Shards - 1) / s.Shards), Size: int64(size), DType: precision(s), Slots: slots,
+			Batch: int64((s.BatchSize + s.Shards - 1) / s.Shards), Size: int64(size), DType: train.DType(s.Precision), Slots: slots,
 		})
 		return err
 	})
 	return u, err
-}
-
-func precision(s job.Spec) ops.DType {
-	if s.Precision == job.BF16 {
-		return ops.BFloat16
-	}
-	return ops.Float32
 }

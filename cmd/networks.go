@@ -90,7 +90,7 @@ func (o *ensembleFlags) add(f *pflag.FlagSet) {
 	f.BoolVar(&o.Mirror, "mirror", false, "average the logits over the image and its horizontal flip")
 	f.StringVar(&o.Scale, "scale", "", "resize the short side to this many pixels before the center crop, or none; default: as in the run's validation, else none")
 	f.StringVar(&o.Interpolation, "interpolation", "", "interpolation for resizing: nearest, bilinear, bicubic or random; default: as in the run's validation, else bilinear")
-	f.StringVar(&o.Precision, "precision", "", "compute precision: fp32, tf32 or bf16; default: as in the run's validation, else fp32")
+	f.StringVar(&o.Precision, "precision", "", "compute precision: fp32, tf32, bf16 or fp16; default: as in the run's validation, else fp32")
 	f.IntVarP(&o.Batch, "batch-size", "b", 100, "images per batch")
 	f.Uint64Var(&o.seed, "seed", 0, "random seed for --interpolation random; default: the run's seed and the checkpoint's epoch")
 }
@@ -103,8 +103,8 @@ func (o *ensembleFlags) parse(e *cli.Env, f *pflag.FlagSet) (eval.Host, error) {
 		return eval.Host{}, eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case !slices.Contains([]string{"", job.ConvLibrary, job.ConvOwn}, o.Conv):
 		return eval.Host{}, eval.Invalid("--conv %q: must be %s or %s", o.Conv, job.ConvLibrary, job.ConvOwn)
-	case !slices.Contains([]string{"", job.FP32, job.TF32, job.BF16}, o.Precision):
-		return eval.Host{}, eval.Invalid("--precision %q: must be %s, %s or %s", o.Precision, job.FP32, job.TF32, job.BF16)
+	case !slices.Contains([]string{"", job.FP32, job.TF32, job.BF16, job.FP16}, o.Precision):
+		return eval.Host{}, eval.Invalid("--precision %q: must be %s, %s, %s or %s", o.Precision, job.FP32, job.TF32, job.BF16, job.FP16)
 	case o.Batch < 1:
 		return eval.Host{}, eval.Invalid("--batch-size %d: must be at least 1", o.Batch)
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"mp/coordinator/membership"
+	"mp/internal/cudalibs"
 	"mp/protocol/mppb"
 )
 
@@ -21,6 +22,7 @@ func toHello(h *mppb.Hello) membership.Hello {
 		Protocol: h.Protocol, Version: h.Version, Host: h.Host, Machine: h.Machine, Device: h.Device, Address: h.Address,
 		UnixSocket: h.UnixSocket, Data: toDataset(h.Data), Previous: h.Previous, PID: h.Pid, Name: h.Name, Arithmetic: h.Arithmetic,
 		Processor: h.Processor, Cores: h.Cores, MachineCores: h.MachineCores, DeviceUUID: h.DeviceUuid,
+		Versions: cudalibs.Versions{CuDNN: h.Cudnn, CuBLAS: h.Cublas},
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"mp/ops"
 	"mp/ops/pixel"
 	"mp/worker/errand"
+	"mp/worker/train"
 )
 
 // Legend: N images, C channels, S size, K classes.
@@ -62,7 +63,7 @@ func (m *Models) Close() {
 type Inference struct {
 	Batch     int
 	Conv      string // job.ConvLibrary or ConvOwn
-	Precision string // job.FP32, TF32 or BF16; empty: as in each network's validation
+	Precision string // job.FP32, TF32, BF16 or FP16; empty: as in each network's validation
 	Mirror    bool   // average the logits over the image and its mirror image
 }
 
@@ -90,9 +91,7 @@ func (e *Ensemble) precision(network int) string {
 func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
 	return e.run(ctx, func(s *ops.Scope, i int) torch.Tensor {
 		x := normalised(s, b.Pixels[i], e.networks[i].View.Input)
-		if e.precision(i) == job.BF16 {
-			x = s.To(x, ops.BFloat16)
-		}
+		x = s.To(x, train.DType(e.precision(i)))
 		logits := s.To(e.All[i].Forward(s, x, model.Mode{}), ops.Float32)
 		if e.inference.Mirror {
 			logits = s.Scale(s.Add(logits, s.To(e.All[i].Forward(s, s.Flip(x, 3), model.Mode{}), ops.Float32)), .5)

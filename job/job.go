@@ -50,6 +50,7 @@ const (
 	FP32 = "fp32"
 	TF32 = "tf32" // fp32, but GPUs round the factors of products to 10 bits; a CPU computes fp32
 	BF16 = "bf16"
+	FP16 = "fp16" // with dynamic loss scaling
 
 	DeviceAuto = "auto"
 	DeviceCPU  = "cpu"

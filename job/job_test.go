@@ -283,7 +283,7 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		{func(s *Spec) { s.Sampling, s.ClassWeights = SamplingBalanced, WeightsBalanced }, "both correct for class imbalance"},
 		{func(s *Spec) { s.ClassWeights = "weights.txt" }, `--class-weights "weights.txt": must be balanced, or a file`},
 		{func(s *Spec) { s.ClassWeights = `{"a":-1}` }, `class "a" has weight -1`},
-		{func(s *Spec) { s.Precision = "fp16" }, "must be one of fp32, tf32, bf16"},
+		{func(s *Spec) { s.Precision = "fp8" }, "must be one of fp32, tf32, bf16, fp16"},
 	} {
 		s := good
 		c.change(&s)

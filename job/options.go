@@ -109,7 +109,7 @@ func Options() []Option {
 			Words: input.Interpolations()},
 
 		{Name: "device", Group: machine, Help: "cpu, a GPU index, or auto; auto uses GPU 0 if available, else the CPU", Field: func(s *Spec) any { return &s.Device }},
-		{Name: "precision", Group: machine, Help: "compute precision; tf32 uses faster, less precise matrix products on GPUs; weights stay fp32; the recipes best and robust default to bf16 on devices where it is faster", Field: func(s *Spec) any { return &s.Precision }, Words: []string{FP32, TF32, BF16}},
+		{Name: "precision", Group: machine, Help: "compute precision; tf32 uses faster, less precise matrix products on GPUs; weights stay fp32; the recipes best and robust default to bf16 on devices where it is faster, and to fp16 with loss scaling on GPUs without bf16, such as the T4", Field: func(s *Spec) any { return &s.Precision }, Words: []string{FP32, TF32, BF16, FP16}},
 		{Name: "channels-last", Group: machine, Help: "use the channels-last (NHWC) memory format", Field: func(s *Spec) any { return &s.ChannelsLast }},
 		{Name: "layers", Group: machine, Help: "CPU implementation of linear, layer norm and attention layers; fused is faster, and the default for simplevit and exported models; the final weights depend on it", Field: func(s *Spec) any { return &s.Layers },
 			Words: []string{LayersFused, LayersLibrary}},

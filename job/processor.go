@@ -32,6 +32,9 @@ func (p Processor) Suit(s *Spec, said Spec) (why string) {
 	case p.HasBF16(), p == AVX2AMD && FindModel(s.Model).FastBF16:
 		s.Precision = BF16
 		return "; using bf16, which is faster here than --precision fp32"
+	case p == OldGPU:
+		s.Precision = FP16
+		return "; using fp16 with loss scaling, which is faster here than --precision fp32"
 	}
 	if p == AVX2AMD && FindModel(s.Model).SlowChannelsLast && s.Precision == FP32 && !said.ChannelsLast {
 		s.ChannelsLast = false

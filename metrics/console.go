@@ -38,8 +38,9 @@ type Console struct {
 	c        ConsoleConfig
 	bar      *progressbar.ProgressBar
 	barTitle string
-	rows     int // rows of numbers since the last heading
-	epoch    int // of the last step shown
+	rows     int  // rows of numbers since the last heading
+	epoch    int  // of the last step shown
+	scaled   bool // it had a loss scale
 }
 
 // headingEvery is the number of rows after which a new epoch gets a new heading.
@@ -62,6 +63,7 @@ func (c *Console) Emit(e Event) {
 	case e.Start != nil:
 		c.say(plain.Escape(startText(*e.Start)))
 	case e.Step != nil:
+		c.scaled = e.Step.LossScale != 0
 		c.row(e.Step.Epoch != c.epoch || c.rows >= 2*headingEvery, c.stepRow(e.Time, *e.Step))
 		c.epoch = e.Step.Epoch
 	case e.Epoch != nil:
@@ -140,7 +142,7 @@ func (c *Console) endBar() {
 func (c *Console) columns(text func(Number) string) string {
 	var b strings.Builder
 	for _, n := range Numbers() {
-		if n.Column == "" || n.Detail && c.c.Level != Verbose {
+		if n.Column == "" || n.Detail && c.c.Level != Verbose || n.Scaled && !c.scaled {
 			continue
 		}
 		if b.Len() > 0 {

@@ -9,6 +9,8 @@ import (
 	"math"
 	"strings"
 	"time"
+
+	"mp/internal/cudalibs"
 )
 
 // Kind says which payload an Event has.
@@ -81,6 +83,8 @@ type Start struct {
 	Arithmetic  string `json:"arithmetic,omitempty"`   // what decides how the device rounds, in words
 	TrainSHA256 string `json:"train_sha256,omitempty"` // of the images, as their packs have it
 	ValSHA256   string `json:"val_sha256,omitempty"`
+
+	cudalibs.Versions
 }
 
 // State identifies the state after an update by the SHA-256 of its tensors (checkpoint.Digest), in hexadecimal. Whoever computes the run again
@@ -112,6 +116,9 @@ type Step struct {
 	DataWait        float64 `json:"data_wait"`     // share of the time spent waiting for images, 0 to 1
 	MemoryBytes     int64   `json:"memory_bytes"`  // resident on a CPU, allocated on a GPU
 	ETASeconds      float64 `json:"eta_seconds"`   // to the end of the run
+
+	LossScale    float64 `json:"loss_scale,omitempty"`    // after this step; only in fp16
+	SkippedSteps int     `json:"skipped_steps,omitempty"` // updates of the run that were skipped because fp16 gradients overflowed
 }
 
 // Epoch is the training side of an epoch that has ended.

@@ -13,6 +13,7 @@ type Number struct {
 	Width  int               // of the column
 	Text   func(Step) string // what stands in it
 	Detail bool              // the column is for verbose mode
+	Scaled bool              // the column is for runs with loss scaling
 
 	Curve string // tag of TensorBoard
 	Gauge string // name in Prometheus
@@ -68,6 +69,16 @@ func Numbers() []Number {
 			Curve: "data/gradient_norm",
 			Gauge: "mp_gradient_norm", Help: "Norm of the last gradient before clipping, if measured.",
 			Title: "Gradient norm before clipping", FromZero: true, Noisy: true},
+		{Name: "loss_scale", Value: func(s Step) float64 { return s.LossScale }, Measured: true,
+			Column: "scale", Width: 8, Text: func(s Step) string { return fmt.Sprintf("%.0f", s.LossScale) }, Scaled: true,
+			Curve: "data/loss_scale",
+			Gauge: "mp_loss_scale", Help: "Loss scale of fp16 training.",
+			Title: "Loss scale", FromZero: true},
+		{Name: "skipped_steps", Value: func(s Step) float64 { return float64(s.SkippedSteps) }, Measured: true,
+			Column: "skipped", Width: 8, Text: func(s Step) string { return fmt.Sprint(s.SkippedSteps) }, Scaled: true,
+			Curve: "data/skipped_steps",
+			Gauge: "mp_skipped_steps", Help: "Updates skipped because fp16 gradients overflowed.",
+			Title: "Skipped updates", FromZero: true},
 		{Name: "data_wait", Value: func(s Step) float64 { return s.DataWait },
 			Column: "wait", Width: 6, Text: func(s Step) string { return fmt.Sprintf("%.1f%%", 100*s.DataWait) }, Detail: true,
 			Curve: "speed/data_wait",

@@ -13,7 +13,7 @@ import (
 func Layered(arch string, o Options) (layers []string, head string, err error) {
 	build, ok := builds(arch, o.Graph)
 	if !ok {
-		return nil, "", fmt.Errorf("list the layers of model %q: there is none of this name: %w", arch, ErrConfig)
+		return nil, "", fmt.Errorf("list the layers of model %q: unknown model: %w", arch, ErrConfig)
 	}
 	b := &builder{options: o, trace: &trace{}}
 	if build(b); b.err != nil {

@@ -87,14 +87,14 @@ func ReadGraph(text string) (*Graph, error) {
 		text = string(plain)
 	}
 	if len(text) > maxGraphBytes {
-		return fail(fmt.Errorf("it has %d bytes, the most is %d", len(text), maxGraphBytes))
+		return fail(fmt.Errorf("%d bytes exceed the limit of %d", len(text), maxGraphBytes))
 	}
 	var version struct{ Version int }
 	if err := json.Unmarshal([]byte(text), &version); err != nil {
 		return fail(err)
 	}
 	if version.Version < 1 || version.Version > graphVersion {
-		return fail(fmt.Errorf("its format has version %d, this mp reads 1 to %d: upgrade mp, or export the network again", version.Version, graphVersion))
+		return fail(fmt.Errorf("unsupported format version %d, this mp reads 1 to %d: upgrade mp, or export the network again", version.Version, graphVersion))
 	}
 	g := &Graph{Text: text}
 	d := json.NewDecoder(strings.NewReader(text))
@@ -153,10 +153,10 @@ func unpack(packed string) ([]byte, error) {
 // check reads the arguments of all values, and refuses what is not sound.
 func (g *Graph) check() error {
 	if g.Classes < 1 || g.Classes > 1<<24 || g.Side < 1 || g.Side > 1<<16 {
-		return fmt.Errorf("%d classes and images of %d pixels: it is damaged", g.Classes, g.Side)
+		return fmt.Errorf("corrupt graph: %d classes and images of %d pixels", g.Classes, g.Side)
 	}
 	if len(g.Values) > maxValues {
-		return fmt.Errorf("%d values, the most is %d", len(g.Values), maxValues)
+		return fmt.Errorf("%d values exceed the limit of %d", len(g.Values), maxValues)
 	}
 	g.known = operations()
 	total := 0
@@ -181,7 +181,7 @@ func (g *Graph) check() error {
 	at, err := readArgument(g.Result, len(g.Values))
 	result, ok := at.(ref)
 	if err != nil || !ok || g.several(result) {
-		return fmt.Errorf("result %q is no value", g.Result)
+		return fmt.Errorf("result %q is not a value of the graph", g.Result)
 	}
 	g.result, g.layers = result, map[ref]string{}
 	for name, value := range g.Layers {
@@ -190,11 +190,11 @@ func (g *Graph) check() error {
 			g.layers[r] = name
 			continue
 		}
-		return fmt.Errorf("layer %q is of %q, which is no value", name, value)
+		return fmt.Errorf("layer %q refers to undefined value %q", name, value)
 	}
 	for name, i := range g.Kept {
 		if names[name] || i < 0 || i >= len(g.Constants) {
-			return fmt.Errorf("%q is to be constant %d, of %d", name, i, len(g.Constants))
+			return fmt.Errorf("%q refers to constant %d, but there are only %d", name, i, len(g.Constants))
 		}
 	}
 	return nil
@@ -210,14 +210,14 @@ func (g *Graph) fits(n node, names map[string]bool) error {
 		return arity(n, 0)
 	case "constant":
 		if k, ok := argument[int64](n, 0); !ok || k < 0 || k >= int64(len(g.Constants)) {
-			return fmt.Errorf("it is a constant that is not there")
+			return fmt.Errorf("constant index out of range")
 		}
 		return arity(n, 1)
 	case "parameter", "buffer":
 		name, ok := argument[ops.Text](n, 0)
 		shape, err := shapeOf(n)
 		if !ok || name == "" || names[string(name)] || err != nil {
-			return fmt.Errorf("a %s %q of shape %v: want a name of its own and a shape", n.op, name, n.args[min(1, len(n.args)):])
+			return fmt.Errorf("a %s %q of shape %v: expected a unique name and a shape", n.op, name, n.args[min(1, len(n.args)):])
 		}
 		names[string(name)] = true
 		if ops.Numel(shape) > 1<<31 {
@@ -228,17 +228,17 @@ func (g *Graph) fits(n node, names map[string]bool) error {
 		from, ok1 := argument[ref](n, 0)
 		k, ok2 := argument[int64](n, 1)
 		if !ok1 || !ok2 || k < 0 || k > 255 || !g.several(from) {
-			return fmt.Errorf("it is an item of what is no list")
+			return fmt.Errorf("getitem on a value that is not a list")
 		}
 		return arity(n, 2)
 	}
 	o, ok := g.known[n.op]
 	if !ok {
-		return fmt.Errorf("operation %q is none that this mp knows: upgrade mp, or change the network", n.op)
+		return fmt.Errorf("unsupported operation %q: upgrade mp, or change the network", n.op)
 	}
 	for i, a := range n.args {
 		if i >= len(o.takes) || !g.suits(o.takes[i], a) {
-			return fmt.Errorf("operation %s has a wrong argument %d: %v", n.op, i, a)
+			return fmt.Errorf("operation %s has an invalid argument %d: %v", n.op, i, a)
 		}
 	}
 	if len(n.args) < o.needs() {
@@ -268,14 +268,14 @@ func argument[T any](n node, i int) (T, bool) {
 func shapeOf(n node) ([]int64, error) {
 	list, ok := argument[[]any](n, 1)
 	if !ok || len(list) > 8 {
-		return nil, fmt.Errorf("no shape")
+		return nil, fmt.Errorf("missing shape")
 	}
 	shape := make([]int64, len(list))
 	elements := int64(1)
 	for i, a := range list {
 		size, ok := a.(int64)
 		if !ok || size < 0 || size > 1<<31 || elements*max(size, 1) > 1<<40 {
-			return nil, fmt.Errorf("a size of %v", a)
+			return nil, fmt.Errorf("invalid size %v", a)
 		}
 		shape[i] = size
 		elements *= max(size, 1)
@@ -287,7 +287,7 @@ func shapeOf(n node) ([]int64, error) {
 func (c *Constant) read(most int) (int, error) {
 	size, ok := map[string]int64{"float32": 4, "int64": 8, "int32": 4, "uint8": 1, "bool": 1}[c.Type]
 	if !ok || len(c.Shape) > 16 {
-		return 0, fmt.Errorf("type %q and shape %v are none that it can have", c.Type, c.Shape)
+		return 0, fmt.Errorf("unsupported dtype %q or shape %v", c.Type, c.Shape)
 	}
 	for _, d := range c.Shape {
 		if d < 0 || d > int64(most) || size*max(d, 1) > int64(most) {
@@ -308,7 +308,7 @@ func (c *Constant) read(most int) (int, error) {
 		return 0, err
 	}
 	if int64(len(c.Data)) != size {
-		return 0, fmt.Errorf("its data does not fill shape %v", c.Shape)
+		return 0, fmt.Errorf("data size does not match shape %v", c.Shape)
 	}
 	return len(c.Data), nil
 }
@@ -316,11 +316,11 @@ func (c *Constant) read(most int) (int, error) {
 // readNode reads value i of a graph.
 func readNode(v []any, i int) (node, error) {
 	if len(v) == 0 {
-		return node{}, fmt.Errorf("it is empty")
+		return node{}, fmt.Errorf("empty node")
 	}
 	op, ok := v[0].(string)
 	if !ok {
-		return node{}, fmt.Errorf("%v is no operation", v[0])
+		return node{}, fmt.Errorf("%v is not an operation name", v[0])
 	}
 	n := node{op: op}
 	for _, a := range v[1:] {
@@ -342,7 +342,7 @@ func readArgument(a any, i int) (any, error) {
 		if number, ok := strings.CutPrefix(a, "%"); ok {
 			at, err := strconv.Atoi(number)
 			if err != nil || at < 0 || at >= i {
-				return nil, fmt.Errorf("%q is no value before it", a)
+				return nil, fmt.Errorf("%q is used before it is defined", a)
 			}
 			return ref(at), nil
 		}
@@ -364,18 +364,18 @@ func readArgument(a any, i int) (any, error) {
 	case map[string]any:
 		times, ok := a["batch"].(json.Number)
 		if !ok || len(a) != 1 {
-			return nil, fmt.Errorf("%v is no argument", a)
+			return nil, fmt.Errorf("invalid argument %v", a)
 		}
 		n, err := times.Int64()
 		if err != nil || n < 1 || n > 1<<31 {
-			return nil, fmt.Errorf("%v batches", times)
+			return nil, fmt.Errorf("invalid batch multiple %v", times)
 		}
 		return batches(n), nil
 	case []any:
 		list := make([]any, len(a))
 		for k, x := range a {
 			if _, ok := x.([]any); ok {
-				return nil, fmt.Errorf("a list of lists")
+				return nil, fmt.Errorf("nested lists are not supported")
 			}
 			var err error
 			if list[k], err = readArgument(x, i); err != nil {
@@ -384,5 +384,5 @@ func readArgument(a any, i int) (any, error) {
 		}
 		return list, nil
 	}
-	return nil, fmt.Errorf("%v is no argument", a)
+	return nil, fmt.Errorf("invalid argument %v", a)
 }

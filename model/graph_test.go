@@ -194,14 +194,14 @@ func TestDamagedGraphsAreRefused(t *testing.T) {
 		"no graph":            {"{", "unexpected"},
 		"later version":       {text(`"version":1`, `"version":2`), "upgrade mp"},
 		"unknown operation":   {text(`"mean.dim"`, `"from_file"`), `"from_file"`},
-		"value that is later": {text(`"%3"`, `"%4"`), "no value before it"},
-		"number for a tensor": {text(`"%3"`, `3`), "wrong argument"},
+		"value that is later": {text(`"%3"`, `"%4"`), "used before it is defined"},
+		"number for a tensor": {text(`"%3"`, `3`), "invalid argument"},
 		"too few arguments":   {text(`,"%3","%0","%1"`, ``), "arguments"},
-		"item of no list":     {text(`["mean.dim","%2",[2,3],false]`, `["item","%2",0]`), "no list"},
+		"item of no list":     {text(`["mean.dim","%2",[2,3],false]`, `["item","%2",0]`), "not a list"},
 		"huge parameter":      {text(`[4,3]`, `[4000000000,3000000000]`), "shape"},
 		"huge constant":       {text(`"constants":[]`, `"constants":[{"type":"float32","shape":[1000000000],"data":""}]`), "too large"},
 		"result that is none": {text(`"result":"%4"`, `"result":"%9"`), "result"},
-		"two of one name":     {text(`fc.bias`, `fc.weight`), "name of its own"},
+		"two of one name":     {text(`fc.bias`, `fc.weight`), "unique name"},
 	} {
 		_, err := model.ReadGraph(c.text)
 		if err == nil || !strings.Contains(err.Error(), c.want) || !errors.Is(err, model.ErrConfig) {
@@ -209,7 +209,7 @@ func TestDamagedGraphsAreRefused(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct{ text, want string }{
-		"memory without end": {text(`["mean.dim","%2",[2,3],false]`, `["repeat","%2",[1,100000,1000,1000]]`), "MiB that it may take"},
+		"memory without end": {text(`["mean.dim","%2",[2,3],false]`, `["repeat","%2",[1,100000,1000,1000]]`), "exceeds the memory limit"},
 		"other shapes":       {text(`[2,3],false`, `[1,3],false`), "linear"},
 	} {
 		g, err := model.ReadGraph(c.text)

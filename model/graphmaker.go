@@ -41,7 +41,7 @@ func (m *graphMaker) make() {
 			}
 		}
 	}
-	m.net.dead = m.lifetimes()
+	m.net.reads, m.net.dead = m.reads, m.lifetimes()
 }
 
 // findTail looks for a batch norm that the rectifier at i ends.
@@ -168,7 +168,7 @@ func (m *graphMaker) step(i ref) step {
 			if all := p.lists[from]; k < int64(len(all)) {
 				return p.Share(all[k])
 			}
-			return p.fail("it takes item %d of %d", k, len(p.lists[from]))
+			return p.fail("getitem index %d is out of range for %d items", k, len(p.lists[from]))
 		}
 	case "matmul":
 		to := v.args[1].(ref)

@@ -19,8 +19,10 @@ type graphNet struct {
 	fixed   map[ref]*fixedTensor
 	steps   []step // of each value; nil: a parameter, a constant, the images, or part of a later step
 	classes int64
-	dead    [][]ref        // values that no later step needs, by step
-	random  map[ref]uint64 // place of those that draw from the samples' keys
+	reads   [][]ref              // values that each step needs
+	casts   map[string]ops.DType // see autocast
+	dead    [][]ref              // values that no later step needs, by step
+	random  map[ref]uint64       // place of those that draw from the samples' keys
 }
 
 // step computes a value.
@@ -33,6 +35,7 @@ type graphPass struct {
 	mode   Mode
 	x      torch.Tensor // [N 3 H W]
 	n      int64
+	dtype  ops.DType // of the current step
 	values []torch.Tensor
 	lists  map[ref][]torch.Tensor
 
@@ -47,13 +50,13 @@ type fixedTensor struct {
 
 // graph declares a graph's parameters and makes its layers.
 func (b *builder) graph(g *Graph) layer {
-	n := &graphNet{graph: g, classes: int64(b.options.Classes), params: map[ref]*ops.Param{}, fixed: map[ref]*fixedTensor{}, steps: make([]step, len(g.nodes)), random: g.random()}
+	n := &graphNet{graph: g, classes: int64(b.options.Classes), params: map[ref]*ops.Param{}, fixed: map[ref]*fixedTensor{}, steps: make([]step, len(g.nodes)), random: g.random(), casts: autocast()}
 	head := g.head()
 	if head != nil {
 		b.headName = layerOf(string(head.args[0].(ops.Text)))
 	}
 	if k := b.options.Classes; k != g.Classes && head == nil {
-		b.fail(fmt.Errorf("%s tells %d classes apart and does not end with a layer that could be replaced: export it for %d classes: %w", g.Name, g.Classes, k, ErrConfig))
+		b.fail(fmt.Errorf("%s has %d classes and no replaceable classifier head: export it for %d classes: %w", g.Name, g.Classes, k, ErrConfig))
 		return n
 	}
 	roles, running := g.roles(), g.running()
@@ -198,7 +201,7 @@ func (g *Graph) uses() [][]ref {
 // forward maps images [N 3 H W] to logits [N K].
 func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 	if g := n.graph; !g.AnySide && s.Err() == nil && (x.Shape()[2] != int64(g.Side) || x.Shape()[3] != int64(g.Side)) {
-		s.Fail(fmt.Errorf("%s: images of shape %v, but it was exported for %d x %[3]d pixels and takes no others: %w", g.Name, x.Shape(), g.Side, ErrConfig))
+		s.Fail(fmt.Errorf("%s: images of shape %v, but it was exported for %d x %[3]d pixels and accepts no other size: %w", g.Name, x.Shape(), g.Side, ErrConfig))
 	}
 	return s.Run(func(c *ops.Scope) torch.Tensor {
 		if c.Err() != nil {
@@ -209,6 +212,7 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 			if step == nil {
 				continue
 			}
+			p.dtype = p.dtypeOf(i)
 			p.values[i] = step(p)
 			if c.Err() != nil {
 				return torch.Tensor{}
@@ -222,6 +226,7 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 				delete(p.lists, r)
 			}
 		}
+		p.dtype = x.Dtype()
 		y := p.tensor(n.graph.result)
 		if shape := y.Shape(); !slices.Equal(shape, []int64{p.n, n.classes}) { // as a pool of fixed size before view(-1, C) does at other sizes
 			c.Fail(fmt.Errorf("%s returns %v for %d images of %d pixels, want logits [%[3]d %[5]d]: it was exported for %[6]d pixels: use --val-size %[6]d, and train with --image-size %[6]d: %[7]w",
@@ -231,24 +236,33 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 	})
 }
 
-// tensor is an earlier value, in the network's dtype where it is a parameter or a constant.
-func (p *graphPass) tensor(r ref) torch.Tensor {
+// stored is an earlier value as it was computed.
+func (p *graphPass) stored(r ref) torch.Tensor {
 	if param := p.net.params[r]; param != nil {
-		return p.Like(param.Tensor(), p.x)
+		return param.Tensor()
 	}
 	if c := p.net.fixed[r]; c != nil {
-		if c.Type == "float32" {
-			return p.Like(c.tensor, p.x)
-		}
 		return c.tensor
 	}
 	if p.net.graph.nodes[r].op == "input" {
 		return p.x
 	}
-	if x := p.values[r]; p.classToken && ops.Defined(x) && len(x.Shape()) == 3 && x.Shape()[1] > 1 {
-		return p.Narrow(x, 1, 0, 1)
-	}
 	return p.values[r]
+}
+
+// tensor is an earlier value in the dtype of the current step.
+func (p *graphPass) tensor(r ref) torch.Tensor {
+	x := p.values[r]
+	if !ops.Defined(x) { // a parameter, a constant or the images
+		return p.cast(p.stored(r))
+	}
+	if p.classToken && len(x.Shape()) == 3 && x.Shape()[1] > 1 {
+		x = p.Narrow(x, 1, 0, 1)
+	}
+	if p.x.Dtype() == ops.Float16 {
+		return p.cast(x)
+	}
+	return x
 }
 
 // argument is an argument as ATen takes it.

@@ -32,7 +32,7 @@ func (p *graphPass) mask(i ref, x torch.Tensor, share float64) ops.Mask {
 		keys = ops.Numel(m.Keys.Shape())
 	}
 	if shape := x.Shape(); len(shape) == 0 || p.n == 0 || shape[0]%p.n != 0 || keys != p.n {
-		p.fail("it drops parts of %v, which are not rows of %d samples with %d keys", shape, p.n, keys)
+		p.fail("dropout on shape %v, whose first dimension does not match %d samples with %d keys", shape, p.n, keys)
 	}
 	return m
 }

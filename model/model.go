@@ -24,7 +24,7 @@ import (
 
 // ErrConfig is wrapped by every error that another try does not cure: an architecture that is not there, impossible
 // options, weights of another model.
-var ErrConfig = badinput.New("wrong model configuration")
+var ErrConfig = badinput.New("invalid model configuration")
 
 // Options is what an architecture's name does not say.
 type Options struct {
@@ -100,10 +100,10 @@ func builds(arch string, g *Graph) (func(b *builder) layer, bool) {
 func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	build, ok := builds(arch, o.Graph)
 	if !ok {
-		return nil, fmt.Errorf("make model %q: there is none of this name, choose one of %s: %w", arch, strings.Join(Names(), ", "), ErrConfig)
+		return nil, fmt.Errorf("create model %q: unknown model, choose one of %s: %w", arch, strings.Join(Names(), ", "), ErrConfig)
 	}
 	if o.Classes < 1 {
-		return nil, fmt.Errorf("make model %s: %d classes, want at least 1: %w", arch, o.Classes, ErrConfig)
+		return nil, fmt.Errorf("create model %s: %d classes, want at least 1: %w", arch, o.Classes, ErrConfig)
 	}
 	if o.DType == 0 {
 		o.DType = ops.Float32
@@ -111,7 +111,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	b := &builder{options: o, trace: &trace{}}
 	m := &Model{Arch: arch, net: build(b), head: b.headName, layers: b.maps, options: o, trace: b.trace, decay: map[string]bool{}, constants: b.fixed}
 	if b.err != nil {
-		return nil, fmt.Errorf("make model %s: %w", arch, b.err)
+		return nil, fmt.Errorf("create model %s: %w", arch, b.err)
 	}
 	params, fixed := b.thaw(b.params)
 	buffers, still := b.thaw(b.buffers)
@@ -121,7 +121,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	m.Fixed, errs[2] = ops.NewFlat(s, raw(slices.Concat(fixed, still)), o.DType, o.ChannelsLast, false)
 	if err := errors.Join(errs[:]...); err != nil {
 		m.Free()
-		return nil, fmt.Errorf("make model %s: %w", arch, err)
+		return nil, fmt.Errorf("create model %s: %w", arch, err)
 	}
 	m.fixed = numel(fixed)
 	for _, p := range b.params {
@@ -144,7 +144,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	}
 	if err := s.Err(); err != nil {
 		m.Free()
-		return nil, fmt.Errorf("make model %s: %w", arch, err)
+		return nil, fmt.Errorf("create model %s: %w", arch, err)
 	}
 	return m, nil
 }

@@ -55,7 +55,7 @@ func (Architectures) SimpleViT(b *builder) layer {
 // forward maps images [N 3 128 128] to logits [N K].
 func (n *simpleViT) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 	if shape := x.Shape(); shape[2] != vitImage || shape[3] != vitImage {
-		s.Fail(fmt.Errorf("simplevit: images of shape %v, but its positions are learned for [N 3 %d %d]", shape, vitImage, vitImage))
+		s.Fail(fmt.Errorf("simplevit: images of shape %v, but its position embeddings are for [N 3 %d %d]", shape, vitImage, vitImage))
 		return torch.Tensor{}
 	}
 	x = s.Run(func(c *ops.Scope) torch.Tensor {

@@ -40,7 +40,7 @@ type Summary struct {
 func (m *Model) Summarize(s *ops.Scope, c SummaryConfig) (*Summary, error) {
 	fail := func(err error) (*Summary, error) { return nil, fmt.Errorf("summarise %s: %w", m.Arch, err) }
 	if c.Batch < 1 || c.Size < 1 {
-		return fail(fmt.Errorf("batch %d of images of side %d: both must be positive: %w", c.Batch, c.Size, ErrConfig))
+		return fail(fmt.Errorf("batch size %d, image size %d: both must be positive: %w", c.Batch, c.Size, ErrConfig))
 	}
 	if !s.Device().IsCPU() {
 		return fail(fmt.Errorf("activations are measured on the CPU, not on %s", s.Device()))

@@ -43,10 +43,10 @@ func TestAttackOperationsMeanWhatTheySay(t *testing.T) {
 			return s.Div(s.Add(s.Tanh(s.Atanh(x)), s.Sqrt(s.Abs(x))), s.Sign(x))
 		}, []float64{-.25}},
 		{"affine, the identity", func(s *Scope) torch.Tensor {
-			return s.Affine(From(s, []float64{1, 2, 3, 4}, 1, 1, 2, 2), From(s, []float64{1, 0, 0, 0, 1, 0}, 1, 2, 3))
+			return s.Affine(From(s, []float64{1, 2, 3, 4}, 1, 1, 2, 2), []AxisMap{{1, 0}}, []AxisMap{{1, 0}})
 		}, []float64{1, 2, 3, 4}},
 		{"affine, one pixel to the right", func(s *Scope) torch.Tensor {
-			return s.Affine(From(s, []float64{1, 2, 3, 4}, 1, 1, 2, 2), From(s, []float64{1, 0, -1, 0, 1, 0}, 1, 2, 3))
+			return s.Affine(From(s, []float64{1, 2, 3, 4}, 1, 1, 2, 2), []AxisMap{{1, -1}}, []AxisMap{{1, 0}})
 		}, []float64{0, 1, 0, 3}},
 		{"jacobian", func(s *Scope) torch.Tensor {
 			x := s.Leaf(From(s, []float64{2, 3}, 1, 2))

@@ -19,11 +19,19 @@ func (s *Scope) Call(name string, args ...any) torch.Tensor {
 	if name == "conv2d" {
 		args = s.thinned(args)
 	}
+	if !s.device.IsCPU() {
+		if y, ok := s.rewritten(name, args); ok {
+			return y
+		}
+	}
 	return s.call(name, args...)
 }
 
 // CallAll is Call for an operation of several results, or of a list. It returns all of them, at most 256.
 func (s *Scope) CallAll(name string, args ...any) []torch.Tensor {
+	if name == "adaptive_max_pool2d" && !s.device.IsCPU() {
+		return s.gatheredMaxPool(args[0].(torch.Tensor), args[1])
+	}
 	out := s.calls(name, 256, args...)
 	n := len(out)
 	for n > 0 && !Defined(out[n-1]) {
@@ -47,9 +55,6 @@ func (s *Scope) fused(name string, inputs []torch.Tensor, call func(y *C.mp_tens
 	}
 	return s.own(adopt(made)), true
 }
-
-// Like returns a parameter in x's dtype, as layers cast theirs.
-func (s *Scope) Like(p, x torch.Tensor) torch.Tensor { return s.like(p, x) }
 
 // Share returns a second handle on t, which lives as long as the scope whatever becomes of the first.
 func (s *Scope) Share(t torch.Tensor) torch.Tensor {

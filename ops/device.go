@@ -13,6 +13,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/internal/cudalibs"
 	"mp/ops/nvml"
 )
 
@@ -43,6 +44,7 @@ type Device struct {
 	widen               bool         // layers of matrix products compute bfloat16 in float32: the CPU has no instructions for it
 	arithmetic, warning string       // see their methods
 	uuid                string
+	libraries           cudalibs.Versions
 
 	graphs     map[*Graph]bool // all that are not freed; of the device's thread
 	graphBytes atomic.Int64    // what they hold
@@ -108,7 +110,7 @@ func (d *Device) prepare() error {
 	d.now = d.config.Threads
 	if d.config.GPU == CPU {
 		var native C.int
-		err := check(C.mp_cpu_bf16(&native, &message[0]), "ask for bfloat16", &message)
+		err := check(C.mp_cpu_bf16(&native, &message[0]), "query bfloat16 support", &message)
 		d.widen = native == 0
 		d.arithmetic = "a CPU with " + C.GoString(C.mp_cpu_kind())
 		return err

@@ -122,12 +122,12 @@ func noGPU() error {
 			return &Trouble{"CUDA_VISIBLE_DEVICES hides all GPUs of this machine", ErrNoGPU, "to use them, unset it or name some: `nvidia-smi -L` lists them"}
 		}
 	}
-	return &Trouble{Text: "NVIDIA's driver finds none", Is: ErrNoGPU}
+	return &Trouble{Text: "the NVIDIA driver reports no devices", Is: ErrNoGPU}
 }
 
 // initTrouble is the error of a driver that is there and does not work.
 func initTrouble(text string) error {
-	err := diagnose("NVIDIA's driver does not start: " + text)
+	err := diagnose("the NVIDIA driver failed to initialise: " + text)
 	if _, known := errors.AsType[*Trouble](err); known {
 		return err
 	}

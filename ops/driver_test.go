@@ -21,7 +21,7 @@ func TestAsksTheDriver(t *testing.T) {
 		{13000, noDevice, 0, ErrNoGPU, ""},
 		{13000, 0, 0, ErrNoGPU, ""},
 		{13000, 803, 0, ErrDevice, "restart the machine"},
-		{13000, 999, 0, ErrDevice, "does not start: out of luck"},
+		{13000, 999, 0, ErrDevice, "failed to initialise: out of luck"},
 	} {
 		library := filepath.Join(t.TempDir(), fmt.Sprintf("libfake%d.so", i))
 		answers := []string{fmt.Sprintf("-DVERSION=%d", c.version), fmt.Sprintf("-DINIT=%d", c.init), fmt.Sprintf("-DCOUNT=%d", c.count)}

@@ -55,7 +55,7 @@ func NewFlat(s *Scope, params []*Param, d DType, channelsLast, gradients bool) (
 	slices.SortFunc(f.params, func(a, b *Param) int { return strings.Compare(a.Name, b.Name) })
 	for i, p := range f.params {
 		if i > 0 && f.params[i-1].Name == p.Name {
-			return nil, fmt.Errorf("lay out parameters: two are named %s", p.Name)
+			return nil, fmt.Errorf("lay out parameters: duplicate name %s", p.Name)
 		}
 	}
 	for _, p := range f.laid {

@@ -12,6 +12,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/internal/cudalibs"
 	"mp/ops/nvml"
 )
 
@@ -45,6 +46,9 @@ func (d *Device) prepareGPU(message *[C.MP_ERR]C.char) error {
 	if d.warning != "" {
 		d.arithmetic += ", without mp's own CUDA library"
 	}
+	var cudnn, cublas C.int64_t
+	C.mp_cuda_versions(&cudnn, &cublas)
+	d.libraries = cudalibs.Versions{CuDNN: dotted(int64(cudnn)), CuBLAS: dotted(int64(cublas))}
 	d.uuid, d.gpu = g.UUID, watchGPU(g.Place)
 	return nil
 }
@@ -57,7 +61,7 @@ func (d *Device) WarmUp(ctx context.Context) error {
 	}
 	err := d.Do(ctx, func(s *Scope) error {
 		const side, channels = 16, 8
-		for _, as := range []DType{Float32, BFloat16} {
+		for _, as := range []DType{Float32, BFloat16, Float16} {
 			x := s.Zeros(as, 1, channels, side, side)
 			w := s.Leaf(s.Zeros(as, channels, channels, 3, 3))
 			y := s.Conv2d(x, w, torch.Tensor{}, ConvGeometry{Padding: 1})
@@ -85,6 +89,17 @@ func (s *Scope) TF32(allow bool) {
 // Arithmetic says, for people too, what decides how results are rounded: two devices for which it differs do not give the same
 // bits. Of GPUs cuBLAS promises them for one architecture and number of multiprocessors.
 func (d *Device) Arithmetic() string { return d.arithmetic }
+
+// Libraries returns the versions of cuDNN and cuBLAS, such as "9.19.0", which affect rounding too; empty for a CPU.
+func (d *Device) Libraries() cudalibs.Versions { return d.libraries }
+
+// dotted formats a version of the form major*10000 + minor*100 + patch; empty for 0.
+func dotted(v int64) string {
+	if v == 0 {
+		return ""
+	}
+	return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100)
+}
 
 // UUID identifies a GPU in every process, whichever GPUs it sees; empty for a CPU.
 func (d *Device) UUID() string { return d.uuid }

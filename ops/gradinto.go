@@ -31,7 +31,12 @@ func (s *Scope) GradInto(loss torch.Tensor, f *Flat, into torch.Tensor, ready *P
 type Signals struct {
 	Progress *Progress // for goroutines: see GradInto
 	Marks    *Marks    // for a GPU's other streams; the host does not wait
+	// Overflow writes the constant of that name in place of NaN and infinity.
+	Overflow bool
 }
+
+// Overflow marks an element of a gradient as non-finite. It is finite itself and always positive, so it survives any sum of gradients.
+const Overflow = 0x1p100
 
 // GradIntoBeside is GradInto, and returns d loss / d beside too, for a leaf that is none of f's, in the same backward pass;
 // the zero Tensor for an undefined beside.
@@ -45,7 +50,7 @@ func (s *Scope) GradIntoBeside(loss torch.Tensor, f *Flat, into torch.Tensor, si
 		final = (*C.int64_t)(unsafe.Pointer(ready.from))
 		defer func() { ready.end(s.err) }()
 	}
-	s.gradInto(loss, f, into, final, signals.Marks, beside, grad)
+	s.gradInto(loss, f, into, final, signals, beside, grad)
 	if s.err != nil {
 		return torch.Tensor{}
 	}
@@ -53,7 +58,7 @@ func (s *Scope) GradIntoBeside(loss torch.Tensor, f *Flat, into torch.Tensor, si
 }
 
 // gradInto writes the gradient of beside, where that is defined, into grad.
-func (s *Scope) gradInto(loss torch.Tensor, f *Flat, into torch.Tensor, final *C.int64_t, marks *Marks, beside, grad torch.Tensor) {
+func (s *Scope) gradInto(loss torch.Tensor, f *Flat, into torch.Tensor, final *C.int64_t, signals Signals, beside, grad torch.Tensor) {
 	if s.err != nil {
 		return
 	}
@@ -71,7 +76,7 @@ func (s *Scope) gradInto(loss torch.Tensor, f *Flat, into torch.Tensor, final *C
 	for i, p := range f.laid {
 		leaves[i], offsets[i] = handle(p.leaf), C.int64_t(p.offset)
 		if leaves[i] == nil {
-			s.Fail(fmt.Errorf("gradient into a buffer: parameter %s asks for no gradient", p.Name))
+			s.Fail(fmt.Errorf("gradient into a buffer: parameter %s does not require grad", p.Name))
 			return
 		}
 	}
@@ -82,8 +87,12 @@ func (s *Scope) gradInto(loss torch.Tensor, f *Flat, into torch.Tensor, final *C
 	if Defined(beside) { // computed before the first parameter's, so that it delays no parameter
 		leaves, views, offsets = slices.Insert(leaves, 0, handle(beside)), slices.Insert(views, 0, handle(grad)), slices.Insert(offsets, 0, 0)
 	}
+	var overflow C.double
+	if signals.Overflow {
+		overflow = Overflow
+	}
 	message := s.message()
-	status := C.mp_grad_into(handle(loss), &leaves[0], &views[0], &offsets[0], C.int(len(leaves)), final, marks.handle(), &message[0])
+	status := C.mp_grad_into(handle(loss), &leaves[0], &views[0], &offsets[0], C.int(len(leaves)), final, signals.Marks.handle(), overflow, &message[0])
 	runtime.KeepAlive(loss)
 	runtime.KeepAlive(beside)
 	if status != C.MP_OK {

@@ -185,7 +185,7 @@ func TestGradIntoOfBadArguments(t *testing.T) {
 		{"vector", func(s *Scope, f *Flat) {
 			s.GradInto(s.Scale(f.Params()[0].Tensor(), 2), f, s.Zeros(Float32, f.Len()), nil)
 		}, "64 elements"},
-		{"no graph", func(s *Scope, f *Flat) { s.GradInto(s.Sum(f.Buffer()), f, s.Zeros(Float32, f.Len()), nil) }, "no graph"},
+		{"no graph", func(s *Scope, f *Flat) { s.GradInto(s.Sum(f.Buffer()), f, s.Zeros(Float32, f.Len()), nil) }, "does not require grad"},
 		{"no leaves", func(s *Scope, f *Flat) {
 			plain, err := NewFlat(s, []*Param{{Name: "mean", Shape: []int64{3}}}, Float32, false, false)
 			if err != nil {

@@ -23,7 +23,7 @@ type Graph struct {
 }
 
 // errCapturing is wrapped where a graph would need the host.
-var errCapturing = errors.New("a graph cannot take values from the host")
+var errCapturing = errors.New("host-to-device copy during CUDA graph capture")
 
 // Graphs says whether the device has graphs.
 func (d *Device) Graphs() bool { return !d.IsCPU() && !d.withoutGraphs.Load() && C.mp_graphs() != 0 }
@@ -41,7 +41,7 @@ func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 	}
 	d, message := s.device, s.message()
 	g := &Graph{device: d}
-	if err := check(C.mp_graph_begin(C.int(d.config.GPU), &g.graph, &message[0]), "begin a graph", message); err != nil {
+	if err := check(C.mp_graph_begin(C.int(d.config.GPU), &g.graph, &message[0]), "begin CUDA graph capture", message); err != nil {
 		return nil, err
 	}
 	d.capturing = true
@@ -50,7 +50,7 @@ func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 	c.Close()
 	d.capturing = false
 	var bytes C.int64_t
-	err := check(C.mp_graph_end(g.graph, &bytes, &message[0]), "end a graph", message)
+	err := check(C.mp_graph_end(g.graph, &bytes, &message[0]), "end CUDA graph capture", message)
 	if c.err != nil {
 		err = c.err // the first cause
 	}
@@ -61,7 +61,7 @@ func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 		err = check(C.mp_graph_launch(g.graph, &message[0]), "launch a graph", message)
 	}
 	if err == nil {
-		err = check(C.mp_synchronize(C.int(d.config.GPU), &message[0]), "try a graph", message)
+		err = check(C.mp_synchronize(C.int(d.config.GPU), &message[0]), "synchronize after the first CUDA graph replay", message)
 	}
 	if err != nil {
 		g.Free()
@@ -76,7 +76,7 @@ func (s *Scope) Replay(g *Graph) {
 		return
 	}
 	if !g.Alive() {
-		s.Fail(errors.New("launch a graph that is freed"))
+		s.Fail(errors.New("replay a CUDA graph that was freed"))
 		return
 	}
 	message := s.message()

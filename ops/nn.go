@@ -21,6 +21,9 @@ type ConvGeometry struct {
 // [N Co (H+2P-Kh)/S+1 (W+2P-Kw)/S+1]. On a CPU the gradient of images is our own convolution's, and kernels of 3 x 3 go by
 // Winograd's algorithm where that pays.
 func (s *Scope) Conv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
+	if s.emulatesHalf(x) {
+		return s.emulateHalf(x, w, b, func(s *Scope, x, w, b torch.Tensor) torch.Tensor { return s.Conv2d(x, w, b, g) })
+	}
 	if g.Groups <= 1 && s.slowGradient(x) {
 		return s.widened(x, func(s *Scope, x torch.Tensor) torch.Tensor { return s.ownConv2d(x, w, b, g, ownConvImages) })
 	}
@@ -61,6 +64,9 @@ func (s *Scope) slowGradient(x torch.Tensor) bool {
 
 // Linear returns x wT + b for x [... D], w [Dout D], b [Dout] (or undefined).
 func (s *Scope) Linear(x, w, b torch.Tensor) torch.Tensor {
+	if s.emulatesHalf(x) {
+		return s.emulateHalf(x, w, b, (*Scope).Linear)
+	}
 	return s.widened(x, func(s *Scope, x torch.Tensor) torch.Tensor {
 		w, b := s.like(w, x), s.like(b, x)
 		return s.viaGotorch("linear", []torch.Tensor{x, w}, func() torch.Tensor { return F.Linear(x, w, b) })
@@ -71,15 +77,23 @@ func (s *Scope) Linear(x, w, b torch.Tensor) torch.Tensor {
 // float32 and its result is rounded to bfloat16, as with such instructions, which add up in float32 too: the library's
 // bfloat16 loops for such processors take 8 to 14 times as long.
 func (s *Scope) widened(x torch.Tensor, f func(s *Scope, x torch.Tensor) torch.Tensor) torch.Tensor {
-	if s.err != nil || !s.device.widen || !Defined(x) || x.Dtype() != BFloat16 {
-		return f(s, x)
+	if s.emulatesHalf(x) || s.err == nil && s.device.widen && Defined(x) && x.Dtype() == BFloat16 {
+		return s.inFloat32(x, f)
 	}
-	return s.inFloat32(x, f)
+	return f(s, x)
 }
 
-// inFloat32 runs f on x in float32 and rounds its result to bfloat16.
+// inFloat32 runs f on x in float32 and rounds its result to x's dtype.
 func (s *Scope) inFloat32(x torch.Tensor, f func(s *Scope, x torch.Tensor) torch.Tensor) torch.Tensor {
-	return s.Run(func(c *Scope) torch.Tensor { return c.To(f(c, c.To(x, Float32)), BFloat16) })
+	return s.Run(func(c *Scope) torch.Tensor { return c.To(f(c, c.To(x, Float32)), x.Dtype()) })
+}
+
+// atLeastFloat32 returns x in float32 if it is bfloat16 or float16.
+func (s *Scope) atLeastFloat32(x torch.Tensor) torch.Tensor {
+	if s.err == nil && Defined(x) && SizeOf(x.Dtype()) == 2 {
+		return s.To(x, Float32)
+	}
+	return x
 }
 
 // like casts a parameter to x's dtype; an undefined one (no bias) stays so.
@@ -140,10 +154,7 @@ const ignoreNothing = -100
 // CrossEntropy compares logits [N K] with target, int64 labels [N] or probabilities [N K], in float32 at least. smoothing
 // in [0, 1) moves that share of the target to the uniform distribution (Szegedy et al., 2015).
 func (s *Scope) CrossEntropy(logits, target torch.Tensor, smoothing float64, r Reduction) torch.Tensor {
-	if s.err == nil && Defined(logits) && logits.Dtype() == BFloat16 {
-		logits = s.To(logits, Float32)
-	}
-	return s.call("cross_entropy_loss", logits, target, nil, int(r), ignoreNothing, smoothing)
+	return s.call("cross_entropy_loss", s.atLeastFloat32(logits), target, nil, int(r), ignoreNothing, smoothing)
 }
 
 // Unfold returns the patches of x [N C H W] as columns [N C*Kh*Kw L], L output positions (im2col).
@@ -160,9 +171,9 @@ func (s *Scope) Fold(columns torch.Tensor, size, kernel, stride, padding [2]int6
 // library's pass backward of bfloat16 takes four times as long, on a Zen 4 that multiplies it.
 func (s *Scope) Attention(q, k, v torch.Tensor) torch.Tensor {
 	attend := func(s *Scope, q torch.Tensor) torch.Tensor {
-		return s.call("scaled_dot_product_attention", q, s.like(k, q), s.like(v, q))
+		return s.Call("scaled_dot_product_attention", q, s.like(k, q), s.like(v, q))
 	}
-	if s.err == nil && Defined(q) && q.Dtype() == BFloat16 && s.device.IsCPU() {
+	if s.err == nil && Defined(q) && SizeOf(q.Dtype()) == 2 && s.device.IsCPU() {
 		return s.inFloat32(q, attend)
 	}
 	return attend(s, q)
@@ -181,5 +192,5 @@ func (s *Scope) AttentionWeights(q, k torch.Tensor) torch.Tensor {
 
 // Interpolate resizes x [N C H W] to size bilinearly, with half-pixel centres.
 func (s *Scope) Interpolate(x torch.Tensor, size [2]int64) torch.Tensor {
-	return s.call("upsample_bilinear2d", x, size[:], false)
+	return s.Call("upsample_bilinear2d", x, size[:], false)
 }

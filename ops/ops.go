@@ -34,6 +34,7 @@ const (
 	Float64  DType = torch.Double
 	Bool     DType = torch.Bool
 	BFloat16 DType = torch.BFloat16
+	Float16  DType = torch.Half
 )
 
 // SizeOf returns the bytes of one element, 0 for a type that mp does not use.
@@ -41,7 +42,7 @@ func SizeOf(d DType) int {
 	switch d {
 	case Uint8, Bool:
 		return 1
-	case BFloat16:
+	case BFloat16, Float16:
 		return 2
 	case Int32, Float32:
 		return 4

@@ -58,7 +58,7 @@ func TestEveryBadCallIsAnErrorThatNamesItself(t *testing.T) {
 		{"gradient of a constant", func(s *Scope) {
 			x := s.Leaf(s.Zeros(Float32, 2))
 			s.Grad(s.Sum(x), s.Zeros(Float32, 2))
-		}, "asks for no gradient"},
+		}, "does not require grad"},
 		{"input used nowhere", func(s *Scope) {
 			x, y := s.Leaf(s.Zeros(Float32, 2)), s.Leaf(s.Zeros(Float32, 2))
 			s.Grad(s.Sum(x), x, y)

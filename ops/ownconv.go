@@ -12,7 +12,7 @@ import (
 )
 
 // errGroups is what a grouped convolution gets from our own.
-var errGroups = errors.New("our own convolution has no groups: use the library's")
+var errGroups = errors.New("--conv own does not support grouped convolutions")
 
 // ownConv names an implementation of our own convolution; see csrc/ownconv.h.
 type ownConv int
@@ -30,6 +30,9 @@ const (
 // backward pass and nothing else: patches live in chunks, and a pointwise convolution (1x1, stride 1, no padding) has none.
 // Sums depend on the device's thread count, as the library's do.
 func (s *Scope) OwnConv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
+	if s.emulatesHalf(x) {
+		return s.emulateHalf(x, w, b, func(s *Scope, x, w, b torch.Tensor) torch.Tensor { return s.OwnConv2d(x, w, b, g) })
+	}
 	return s.ownConv2d(x, w, b, g, ownConvAuto)
 }
 

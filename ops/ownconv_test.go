@@ -316,7 +316,7 @@ func TestOwnConvolutionErrors(t *testing.T) {
 		}, "kernel 7 x 7 does not fit into the padded input 6 x 6"},
 		{"groups", func(s *Scope) {
 			s.OwnConv2d(zeros(s, 2, 4, 8, 8), zeros(s, 4, 2, 3, 3), torch.Tensor{}, ConvGeometry{Groups: 2})
-		}, "no groups"},
+		}, "grouped convolutions"},
 		{"dimensions", func(s *Scope) {
 			s.OwnConv2d(zeros(s, 3, 8, 8), zeros(s, 4, 3, 3, 3), torch.Tensor{}, ConvGeometry{})
 		}, "want [N Ci H W]"},
@@ -328,7 +328,7 @@ func TestOwnConvolutionErrors(t *testing.T) {
 		}, "not negative"},
 		{"dtype", func(s *Scope) {
 			s.OwnConv2d(s.Zeros(Int32, 1, 3, 8, 8), zeros(s, 4, 3, 3, 3), torch.Tensor{}, ConvGeometry{})
-		}, "want float32, float64 or bfloat16"},
+		}, "want float32, float64, bfloat16 or"},
 		{"undefined input", func(s *Scope) {
 			s.OwnConv2d(torch.Tensor{}, zeros(s, 4, 3, 3, 3), torch.Tensor{}, ConvGeometry{})
 		}, "undefined tensor"},

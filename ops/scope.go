@@ -245,7 +245,7 @@ func setValue(v *C.mp_value, arg any, pin *runtime.Pinner) error {
 		pin.Pin(&handles[0])
 		v.kind, v.n, v.tensors = C.MP_TENSORS, C.int32_t(len(a)), &handles[0]
 	default:
-		return fmt.Errorf("type %T is not an operation's argument", arg)
+		return fmt.Errorf("unsupported argument type %T", arg)
 	}
 	return nil
 }

@@ -16,7 +16,7 @@ type Tokens struct{ Fused bool }
 // fuses says whether our own operations may be asked.
 func (t Tokens) fuses(s *Scope, inputs ...torch.Tensor) bool {
 	for _, x := range inputs {
-		if !Defined(x) {
+		if !Defined(x) || x.Dtype() == Float16 {
 			return false
 		}
 	}

@@ -48,23 +48,23 @@ func updateDriver() string { return fmt.Sprintf("install NVIDIA's driver %d or n
 func troubles() []Trouble {
 	update := updateDriver()
 	const (
-		taken  = "another process has it to itself, or it is closed to programs: nvidia-smi shows both; wait, or take another --gpu"
+		taken  = "the GPU is in exclusive or prohibited compute mode (see nvidia-smi); wait, or use another --gpu"
 		broken = "start again; if it comes back, look at nvidia-smi -q and the kernel's log, and take another --gpu"
 	)
 	return []Trouble{
 		{"can't allocate memory", ErrOutOfMemory, ""}, // the CPU's allocator
 		{"out of memory", ErrOutOfMemory, ""},
 		{"STATUS_ALLOC_FAILED", ErrOutOfMemory, ""}, // cuBLAS and cuDNN
-		{"libtorch_cuda.so: cannot open", ErrNoDevice, "this libtorch is without CUDA: run `make GPU=1`, without LIBTORCH or with that of a torch for CUDA 13"},
-		{"cannot open shared object file", ErrNoDevice, "a library of CUDA is missing: run `make GPU=1`"},
+		{"libtorch_cuda.so: cannot open", ErrNoDevice, "this libtorch was built without CUDA: run `make GPU=1`, without LIBTORCH or with that of a torch for CUDA 13"},
+		{"cannot open shared object file", ErrNoDevice, "a CUDA library is missing: run `make GPU=1`"},
 		{"Found no NVIDIA driver", ErrNoDevice, update},
 		{"driver on your system is too old", ErrNoDevice, update},
 		{"driver version is insufficient", ErrNoDevice, update},
 		{"invalid device ordinal", ErrNoDevice, "nvidia-smi -L counts the GPUs"},
 		{"no kernel image is available", ErrNoDevice, "libtorch is not compiled for GPUs of this generation"},
-		{"driver is a stub", ErrNoDevice, "the libcuda.so.1 that is found is CUDA's for linking: take its folder out of LD_LIBRARY_PATH"},
-		{"forward compatibility was attempted", ErrNoDevice, "take the folder of cuda-compat out of LD_LIBRARY_PATH, and " + update},
-		{"unsupported display driver", ErrDevice, "the driver was updated while it ran: restart the machine"},
+		{"driver is a stub", ErrNoDevice, "libcuda.so.1 is the CUDA toolkit's stub library: remove its directory from LD_LIBRARY_PATH"},
+		{"forward compatibility was attempted", ErrNoDevice, "remove the cuda-compat directory from LD_LIBRARY_PATH, and " + update},
+		{"unsupported display driver", ErrDevice, "the driver was updated while loaded: restart the machine"},
 		{"busy or unavailable", ErrDevice, taken},
 		{"exclusive-thread device already in use", ErrDevice, taken},
 		{"system not yet initialized", ErrDevice, "start nvidia-fabricmanager, which GPUs joined by NVSwitch need"},

@@ -25,6 +25,8 @@ type Rule struct {
 	Follow    float64 // share by which the average moves towards the new weights
 	Scale     float64 // factor of the gradient
 	MaxNorm   float64 // limit of the scaled gradient's norm; only where Flats has a Norm
+	SkipNorm  float64 // nothing changes if Flats.Norm reaches this; 0: no limit
+	Assign    bool    // the weights become Grads, as running statistics do; needs neither Decay nor a state
 }
 
 // Flats are the flat float32 buffers [Len] of one step, all laid out as one Flat is.
@@ -43,11 +45,9 @@ func (s *Scope) Update(r Rule, f Flats) {
 	if s.err != nil {
 		return
 	}
-	for _, t := range []torch.Tensor{f.Weights, f.Grads, f.Decay, f.First} {
-		if !Defined(t) {
-			s.Fail(fmt.Errorf("update: %w", errUndefined))
-			return
-		}
+	if !Defined(f.Weights) || !Defined(f.Grads) || !r.Assign && (!Defined(f.Decay) || !Defined(f.First)) {
+		s.Fail(fmt.Errorf("update: %w", errUndefined))
+		return
 	}
 	if r.Adam && !Defined(f.Second) {
 		s.Fail(fmt.Errorf("update: second moment: %w", errUndefined))
@@ -55,7 +55,7 @@ func (s *Scope) Update(r Rule, f Flats) {
 	}
 	if C.mp_update_kernel(handle(f.Weights)) == 0 {
 		if Defined(f.Stopped) {
-			s.Fail(errors.New("update: this device has no kernel that looks at a report"))
+			s.Fail(errors.New("update: a device-side stop flag requires libmpcuda.so"))
 			return
 		}
 		s.composeUpdate(r, f)
@@ -65,10 +65,12 @@ func (s *Scope) Update(r Rule, f Flats) {
 		kind: C.MP_SGD, nesterov: C.int32_t(truth(r.Nesterov)), rate: C.float(r.Rate), decay_rate: C.float(r.DecayRate),
 		beta1: C.float(r.Beta1), beta2: C.float(r.Beta2), root: C.float(r.Root), eps: C.float(r.Eps),
 		rest1: C.float(1 - r.Beta1), rest2: C.float(1 - r.Beta2),
-		follow: C.float(r.Follow), scale: C.double(r.Scale), max_norm: C.double(r.MaxNorm),
+		follow: C.float(r.Follow), scale: C.double(r.Scale), max_norm: C.double(r.MaxNorm), skip_norm: C.double(r.SkipNorm),
 	}
 	if r.Adam {
 		rule.kind = C.MP_ADAMW
+	} else if r.Assign {
+		rule.kind = C.MP_ASSIGN
 	}
 	flats := C.mp_flats{
 		weights: handle(f.Weights), grads: handle(f.Grads), decay: handle(f.Decay), first: handle(f.First),
@@ -86,6 +88,16 @@ func (s *Scope) composeUpdate(r Rule, f Flats) {
 	s.NoGrad(func() {
 		c := s.Child()
 		defer c.Close()
+		if r.SkipNorm > 0 && c.Item(f.Norm) >= r.SkipNorm {
+			return
+		}
+		if Defined(f.Average) {
+			defer c.call("lerp_.Scalar", f.Average, f.Weights, r.Follow)
+		}
+		if r.Assign {
+			c.CopyInto(f.Weights, f.Grads)
+			return
+		}
 		blocks := func(t torch.Tensor) torch.Tensor { return c.Reshape(t, -1, C.MP_BLOCK) }
 		w, first, decay := blocks(f.Weights), blocks(f.First), c.Reshape(f.Decay, -1, 1)
 		g := c.Mul(blocks(f.Grads), c.gradientFactor(r, f))
@@ -104,9 +116,6 @@ func (s *Scope) composeUpdate(r Rule, f Flats) {
 				step = c.call("add.Tensor", g, first, r.Beta1)
 			}
 			c.call("add_.Tensor", w, step, -r.Rate)
-		}
-		if Defined(f.Average) {
-			c.call("lerp_.Scalar", f.Average, f.Weights, r.Follow)
 		}
 	})
 }

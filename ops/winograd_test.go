@@ -226,7 +226,7 @@ func TestWinogradErrors(t *testing.T) {
 		}, "inplace operation"},
 		{"tile", func(s *Scope) {
 			s.winogradConv2d(s.Zeros(Float32, 2, 64, 8, 8), s.Zeros(Float32, 64, 64, 3, 3), torch.Tensor{}, ConvGeometry{Padding: 1}, 3)
-		}, "tiles of 2 x 2 and of 4 x 4, not of 3"},
+		}, "tile size must be 2 or 4, got 3"},
 	} {
 		d, err := OpenDevice(DeviceConfig{GPU: CPU, Threads: 1})
 		if err != nil {

@@ -142,6 +142,7 @@ func (w *Worker) hello() *mppb.Hello {
 	return &mppb.Hello{
 		Protocol: mppb.Protocol, Version: w.Version, Host: w.Host, Machine: w.Machine, Device: w.DeviceName, DeviceUuid: w.Device.UUID(),
 		Address: w.server.address, Token: w.Token, Pid: uint32(os.Getpid()), Name: w.Name, Arithmetic: w.Device.Arithmetic(),
+		Cudnn: w.Device.Libraries().CuDNN, Cublas: w.Device.Libraries().CuBLAS,
 		Processor: string(w.Processor), Cores: uint32(w.Cores), MachineCores: uint32(w.MachineCores),
 		Data: &mppb.Dataset{
 			TrainSha256: hex.EncodeToString(train[:]), ValSha256: hex.EncodeToString(val[:]),

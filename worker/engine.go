@@ -13,6 +13,7 @@ import (
 	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
+	"mp/model/optim"
 	"mp/ops"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -167,6 +168,9 @@ func (e *engine) settle(ctx context.Context, o assignment, err error) error {
 		return nil
 	case errors.As(err, &notFinite):
 		return e.diverged(o, notFinite)
+	case errors.Is(err, optim.ErrScaleCollapsed):
+		err = fmt.Errorf("%w: %w", err, ErrDiverged)
+		fallthrough
 	case errors.Is(err, errJob):
 		e.fail(err)
 		return e.end(err)

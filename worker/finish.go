@@ -173,6 +173,6 @@ func (v *viewRun) open() {
 	v.emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{
 		Directory: v.view.Directory, Device: fmt.Sprintf("%s, %s", v.device, threads),
 		From: v.replica.From, Update: v.replica.At.Done, Updates: v.replica.Total(), Job: meta.Job, Version: v.version,
-		Arithmetic: v.device.Arithmetic(), TrainSHA256: hex.EncodeToString(train[:]), ValSHA256: hex.EncodeToString(val[:]),
+		Arithmetic: v.device.Arithmetic(), Versions: v.device.Libraries(), TrainSHA256: hex.EncodeToString(train[:]), ValSHA256: hex.EncodeToString(val[:]),
 	}})
 }

@@ -86,6 +86,7 @@ func (p *pace) reported(r *train.Replica, now time.Time) metrics.Event {
 		GradientNorm: metrics.Value(r.GradientNorm()), DataWait: p.waited.Seconds() / max(now.Sub(p.lap).Seconds(), 1e-9),
 		MemoryBytes: r.Memory(), ETASeconds: p.meter.ETA(now).Seconds(),
 	}}
+	e.Step.LossScale, e.Step.SkippedSteps = r.LossScale()
 	p.recent, p.waited, p.lap = train.Tally{}, 0, now
 	return e
 }

@@ -8,7 +8,7 @@ import (
 
 // wide returns logits in float32 if their dtype is narrower.
 func wide(s *ops.Scope, x torch.Tensor) torch.Tensor {
-	if s.Err() == nil && ops.Defined(x) && x.Dtype() == ops.BFloat16 {
+	if s.Err() == nil && ops.Defined(x) && ops.SizeOf(x.Dtype()) == 2 {
 		return s.To(x, ops.Float32)
 	}
 	return x

@@ -47,9 +47,9 @@ func New(c Config) (*Recipe, error) {
 	r := &Recipe{c}
 	switch {
 	case !(c.Beta >= 0) || math.IsInf(c.Beta, 0) || !(c.Smoothing >= 0 && c.Smoothing < 1):
-		return nil, fmt.Errorf("train by %s: a robust term of weight %g, labels smoothed by %g: %w", c.Strategy, c.Beta, c.Smoothing, attack.ErrConfig)
+		return nil, fmt.Errorf("adversarial training %s: invalid beta %g or label smoothing %g: %w", c.Strategy, c.Beta, c.Smoothing, attack.ErrConfig)
 	case !(c.Eps > 0):
-		return nil, fmt.Errorf("train by %s: eps %g: want a positive number: %w", c.Strategy, c.Eps, attack.ErrConfig)
+		return nil, fmt.Errorf("adversarial training %s: eps %g: want a positive number: %w", c.Strategy, c.Eps, attack.ErrConfig)
 	case c.Strategy == Free:
 		return r, nil
 	}
@@ -62,11 +62,11 @@ func New(c Config) (*Recipe, error) {
 func (r *Recipe) Attack(eps float64) (*attack.Static, error) {
 	name, o := r.options(eps)
 	if name == "" {
-		return nil, fmt.Errorf("train by %q: no such strategy, or one without an attack of its own: %w", r.Strategy, attack.ErrConfig)
+		return nil, fmt.Errorf("adversarial training %q: unknown strategy, or one without a separate attack: %w", r.Strategy, attack.ErrConfig)
 	}
 	a, err := attack.NewStatic(name, o)
 	if err != nil {
-		return nil, fmt.Errorf("train by %s: %w", r.Strategy, err)
+		return nil, fmt.Errorf("adversarial training %s: %w", r.Strategy, err)
 	}
 	return a, nil
 }

@@ -87,8 +87,8 @@ func TestSmallShardsOnGPUsGetAWarning(t *testing.T) {
 	}
 }
 
-func TestOldGPUsComputeInFloat32(t *testing.T) {
-	for major, want := range map[int]string{7: job.FP32, 8: job.BF16, 9: job.BF16} {
+func TestOldGPUsComputeInFloat16(t *testing.T) {
+	for major, want := range map[int]string{7: job.FP16, 8: job.BF16, 9: job.BF16} {
 		driver := ops.Driver{GPUs: []ops.GPU{{Major: major}}}
 		s := job.Spec{Recipe: job.RecipeBest, Model: job.ModelSimpleNet, Device: job.DeviceAuto, Shards: 1, BatchSize: 64, Precision: job.FP32}
 		if _, err := (LayoutRequest{MachineCores: 2, MachineGPUs: 1, GPU: GPUOf(driver)}).Choose(&s); err != nil || s.Precision != want {

@@ -80,6 +80,9 @@ func (r *run) replay(ctx context.Context, x *stretch, o options, dir string, pro
 		if again = all[0]; again.start.Arithmetic != x.start.Arithmetic {
 			return nil, fmt.Errorf("%w: the run was computed on %s, but this machine has %s; verify it on the same type of hardware", job.ErrConfig, x.start.Arithmetic, again.start.Arithmetic)
 		}
+		if d := again.start.Difference(x.start.Versions); d != "" {
+			return nil, fmt.Errorf("%w: this machine has %s, which the run used: verify it with the same versions", job.ErrConfig, d)
+		}
 		progress(again.end.update)
 		wait = max(look, 50*time.Since(began)) // the files of a long run take long to read
 	}

@@ -97,7 +97,8 @@ func started(all []*segment, start metrics.Start, spec job.Spec) []*segment {
 	if len(all) > 0 {
 		newest := all[len(all)-1]
 		was := newest.start
-		same := len(newest.job.Changes(spec)) == 0 && was.Arithmetic == start.Arithmetic && was.TrainSHA256 == start.TrainSHA256 && was.ValSHA256 == start.ValSHA256
+		same := len(newest.job.Changes(spec)) == 0 && was.Arithmetic == start.Arithmetic && was.Difference(start.Versions) == "" &&
+			was.TrainSHA256 == start.TrainSHA256 && was.ValSHA256 == start.ValSHA256
 		if same && (s.parent == newest || s.sameOrigin(newest)) {
 			newest.handoffs = append(newest.handoffs, start.Update)
 			return all

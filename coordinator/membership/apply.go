@@ -133,7 +133,7 @@ func (a *apply) join(j *Join) Result {
 	}
 	h := j.Hello
 	for _, word := range []*string{&h.Version, &h.Host, &h.Machine, &h.Device, &h.DeviceUUID, &h.Address, &h.UnixSocket, &h.Name, &h.Arithmetic, &h.Processor,
-		&h.Data.TrainSHA256, &h.Data.ValSHA256, &h.Data.Directory} {
+		&h.CuDNN, &h.CuBLAS, &h.Data.TrainSHA256, &h.Data.ValSHA256, &h.Data.Directory} {
 		*word = clip(*word, maxWord)
 	}
 	if r := a.unfit(h); r != nil {
@@ -174,6 +174,11 @@ func (s *State) unfit(h Hello) *Refusal {
 		if a, b := w.Hello.Arithmetic, h.Arithmetic; a != "" && b != "" && a != b {
 			return no("use one processor type per cluster, and a separate coordinator for each type",
 				"processor mismatch: %s on host %s uses %s, %s uses %s, so their results would not be bit-identical", h.Device, h.Host, b, w.short(), a)
+		}
+		for _, w := range s.Workers {
+			if d := h.Difference(w.Hello.Versions); d != "" {
+				return no("install the same cuDNN and cuBLAS on all machines", "%s on host %s has %s, which %s has: their results may differ", h.Device, h.Host, d, w.short())
+			}
 		}
 		if version == "" {
 			version = w.Hello.Version

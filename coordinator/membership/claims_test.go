@@ -2,8 +2,23 @@ package membership
 
 import (
 	"errors"
+	"fmt"
 	"testing"
 )
+
+func TestLibraryVersionsAreComparedWhereBothWorkersHaveThem(t *testing.T) {
+	_, apply := running(t) // its workers have none
+	for i, c := range []struct {
+		cudnn   string
+		refused bool
+	}{{"9.19.0", false}, {"", false}, {"9.19.0", false}, {"9.10.2", true}} {
+		h := hello("node", fmt.Sprint("cuda:", i))
+		h.CuDNN, h.PID = c.cudnn, uint32(100+i)
+		if r := apply(Command{Join: &Join{Hello: h}}); errors.Is(r.Err, ErrRefused) != c.refused {
+			t.Errorf("worker %d with cuDNN %q: got %v, want refused: %v", i, c.cudnn, r.Err, c.refused)
+		}
+	}
+}
 
 // Under Slurm's --gpus-per-task=1 every worker calls its GPU cuda:0.
 func TestGPUsAreClaimedByUUID(t *testing.T) {

@@ -3,6 +3,8 @@ package membership
 import (
 	"cmp"
 	"encoding/json"
+
+	"mp/internal/cudalibs"
 )
 
 // Command is one entry of the raft log: exactly one of the pointers is set. It is encoded as JSON.
@@ -53,6 +55,7 @@ type Hello struct {
 	Cores        uint32 `json:"cores,omitempty"`
 	MachineCores uint32 `json:"machineCores,omitempty"`
 	DeviceUUID   string `json:"deviceUUID,omitempty"`
+	cudalibs.Versions
 }
 
 // device is what a worker claims, and what a quarantine applies to.

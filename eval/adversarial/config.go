@@ -30,7 +30,7 @@ type Config struct {
 	Surrogate   string   // attacked in their place; empty: none
 	Images      int      // how many; 0: all
 	Batch       int
-	Precision   string // job.FP32, job.BF16 or errand.FP64
+	Precision   string // job.FP32, job.BF16, job.FP16 or errand.FP64
 	AttackSeed  uint64
 
 	Attacks         []string // nil: the course's
@@ -63,8 +63,8 @@ func (c *Config) validate() error {
 		return eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case c.Attacks != nil && len(c.Attacks) == 0:
 		return eval.Invalid("--attack is empty: must be one of %s", strings.Join(attack.Names(), ", "))
-	case !slices.Contains([]string{job.FP32, job.BF16, errand.FP64}, c.Precision):
-		return eval.Invalid("--precision %q: must be %s, %s or %s", c.Precision, job.FP32, job.BF16, errand.FP64)
+	case !slices.Contains([]string{job.FP32, job.BF16, job.FP16, errand.FP64}, c.Precision):
+		return eval.Invalid("--precision %q: must be %s, %s, %s or %s", c.Precision, job.FP32, job.BF16, job.FP16, errand.FP64)
 	case c.Images < 0 || c.Batch < 1:
 		return eval.Invalid("--images %d, --batch-size %d: --images must not be negative, and --batch-size must be at least 1", c.Images, c.Batch)
 	case c.courseTarget() != "least" && c.courseTarget() != "most":

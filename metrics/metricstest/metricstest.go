@@ -19,7 +19,7 @@ func sample() map[metrics.Kind]metrics.Event {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	return map[metrics.Kind]metrics.Event{
 		metrics.KindStep: {Time: at, Kind: metrics.KindStep, Step: &metrics.Step{Epoch: 2, Epochs: 9, Step: 3, Steps: 20, Update: 23, Loss: 2.5, Top1: 12.5, Top5: 25,
-			ImagesPerSecond: 320, LearningRate: .125, GradientNorm: 1.5, DataWait: .25, MemoryBytes: 300 << 20, ETASeconds: 600}},
+			ImagesPerSecond: 320, LearningRate: .125, GradientNorm: 1.5, DataWait: .25, MemoryBytes: 300 << 20, ETASeconds: 600, LossScale: 4096, SkippedSteps: 4}},
 		metrics.KindEpoch: {Time: at, Kind: metrics.KindEpoch, Epoch: &metrics.Epoch{Epoch: 2, Epochs: 9, Update: 40, Loss: 2.5, Top1: 12.5, Top5: 25, ImagesPerSecond: 320, Seconds: 90}},
 		metrics.KindValidation: {Time: at, Kind: metrics.KindValidation, Validation: &metrics.Validation{Epoch: 2, Epochs: 9, Update: 40, Images: 500, Loss: 2.5, Top1: 12.5, Top5: 25,
 			ImagesPerSecond: 320, Seconds: 90, Best: true, Robust: &metrics.Robust{Images: 50, Loss: 3.5, Top1: 5, Top5: 10, CleanTop1: new(20.)}}},

@@ -111,8 +111,8 @@ func (n Network) Reorder(need, prefer []string) (Network, error) {
 	}
 	head := HeadArrays(model.Head(n.Arch, n.Graph), n.Arrays)
 	if len(head) == 0 {
-		return n, fmt.Errorf("%w: the classes of %s are in another order than those of the images, and it does not end in a layer that can be reordered: "+
-			"give images with its classes, %s", job.ErrConfig, n.Path, plain.Some(n.Classes, listedClasses))
+		return n, fmt.Errorf("%w: the classes of %s are in a different order than the dataset's, and the model has no classifier head to reorder: "+
+			"use a dataset with its classes, %s", job.ErrConfig, n.Path, plain.Some(n.Classes, listedClasses))
 	}
 	n.Classes, n.Arrays = names, maps.Clone(n.Arrays)
 	for name, a := range head {

@@ -86,7 +86,7 @@ func GuessArch(state *checkpoint.State) (string, error) {
 	for _, t := range state.Model {
 		names = append(names, t.Name)
 	}
-	return "", fmt.Errorf("it names no model, and its tensors, %s, are of none that mp knows; if it is one of %s all the same, give --model: %w",
+	return "", fmt.Errorf("the file names no model, and its tensors (%s) match no built-in one; if it is one of %s, specify --model: %w",
 		plain.Some(names, 3), strings.Join(job.ModelNames(), ", "), job.ErrConfig)
 }
 
@@ -160,7 +160,7 @@ func readExported(path string) (Network, error) {
 	g, err := GraphOf(state.State)
 	switch {
 	case err == nil && g == nil:
-		err = fmt.Errorf("it has weights and no network: write it in Python by mp_trainer.export(NETWORK, %q): %w", filepath.Base(path), job.ErrConfig)
+		err = fmt.Errorf("the file has weights but no model graph: export it in Python with mp_trainer.export(NETWORK, %q): %w", filepath.Base(path), job.ErrConfig)
 	case err == nil:
 		err = g.Fits(Arrays(state.Model))
 	}

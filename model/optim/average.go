@@ -28,7 +28,7 @@ type Average struct {
 // NewAverage starts an average at the present values of params and buffers, which stay the caller's. Free it.
 func NewAverage(s *ops.Scope, c AverageConfig, params, buffers *ops.Flat) (*Average, error) {
 	if !(c.Decay >= 0 && c.Decay < 1) {
-		return nil, fmt.Errorf("average weights: decay %g is not in [0, 1): %w", c.Decay, ErrConfig)
+		return nil, fmt.Errorf("EMA: decay %g is not in [0, 1): %w", c.Decay, ErrConfig)
 	}
 	a := &Average{config: c, liveParams: params, liveBuffers: buffers}
 	var errParams, errBuffers error
@@ -36,12 +36,12 @@ func NewAverage(s *ops.Scope, c AverageConfig, params, buffers *ops.Flat) (*Aver
 	a.buffers, errBuffers = buffers.Like(s)
 	if err := errors.Join(errParams, errBuffers); err != nil {
 		a.Free()
-		return nil, fmt.Errorf("average weights: %w", err)
+		return nil, fmt.Errorf("EMA: %w", err)
 	}
 	a.Reset(s)
 	if err := s.Err(); err != nil {
 		a.Free()
-		return nil, fmt.Errorf("average weights: %w", err)
+		return nil, fmt.Errorf("EMA: %w", err)
 	}
 	return a, nil
 }
@@ -92,7 +92,7 @@ func (a *Average) State(read Reader) ([]Tensor, error) {
 	for _, f := range []*ops.Flat{a.params, a.buffers} {
 		part, err := dump(prefixAverage, f, read)
 		if err != nil {
-			return nil, fmt.Errorf("read the average of the weights: %w", err)
+			return nil, fmt.Errorf("read the EMA weights: %w", err)
 		}
 		out = append(out, part...)
 	}
@@ -110,13 +110,13 @@ func (a *Average) Restore(s *ops.Scope, state []Tensor) error {
 	}
 	for _, f := range []*ops.Flat{a.params, a.buffers} {
 		if err := fits(prefixAverage, f, byName); err != nil {
-			return fmt.Errorf("restore the average of the weights: %w", err)
+			return fmt.Errorf("restore the EMA weights: %w", err)
 		}
 	}
 	load(s, prefixAverage, a.params, byName)
 	load(s, prefixAverage, a.buffers, byName)
 	if err := s.Err(); err != nil {
-		return fmt.Errorf("restore the average of the weights: %w", err)
+		return fmt.Errorf("restore the EMA weights: %w", err)
 	}
 	return nil
 }

@@ -6,6 +6,7 @@
 package optim
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -20,7 +21,7 @@ import (
 
 // ErrConfig is wrapped by every error that another try does not cure: impossible settings, the state of another optimizer
 // or model.
-var ErrConfig = badinput.New("wrong optimizer configuration")
+var ErrConfig = badinput.New("invalid optimizer configuration")
 
 // Kinds of optimizer.
 const (
@@ -56,7 +57,7 @@ func (c Config) Validate() error {
 	case c.Kind == SGD && !share(c.Momentum):
 		return fmt.Errorf("optimizer %s: momentum %g is not in [0, 1): %w", c.Kind, c.Momentum, ErrConfig)
 	case c.Kind == SGD && c.Nesterov && c.Momentum == 0:
-		return fmt.Errorf("optimizer %s: Nesterov needs a momentum: %w", c.Kind, ErrConfig)
+		return fmt.Errorf("optimizer %s: Nesterov requires momentum above 0: %w", c.Kind, ErrConfig)
 	case c.Kind == AdamW && (!share(c.Beta1) || !share(c.Beta2)):
 		return fmt.Errorf("optimizer %s: betas %g and %g are not in [0, 1): %w", c.Kind, c.Beta1, c.Beta2, ErrConfig)
 	case c.Kind == AdamW && !(c.Eps > 0):
@@ -88,7 +89,7 @@ func New(s *ops.Scope, c Config, params *ops.Flat, decay func(name string) bool)
 	o := &Optimizer{config: c, params: params, groups: groupsOf(params, c.Factor)}
 	if err := o.allocate(s, decay); err != nil {
 		o.Free()
-		return nil, fmt.Errorf("make optimizer %s: %w", c.Kind, err)
+		return nil, fmt.Errorf("create optimizer %s: %w", c.Kind, err)
 	}
 	return o, nil
 }
@@ -128,6 +129,10 @@ type Update struct {
 	MaxNorm float64      // with a Norm: limit of the scaled gradient's norm, as torch.nn.utils.clip_grad_norm_
 	Average *Average     // moves with the weights in the same pass over memory; nil for none
 	Stopped torch.Tensor // a report by which the device may leave the parameters as they are (ops.Flats); undefined: it moves them
+	// Scaler unscales the gradient and skips the step if it overflowed; nil for none. It needs a Norm, and takes MaxNorm 0 as no clipping.
+	Scaler *Scaler
+	// Buffers, the model's running statistics, become Statistics unless the Scaler skips the step. Both may be undefined.
+	Buffers, Statistics torch.Tensor
 }
 
 // Step moves the parameters by their gradient grads [Len], laid out as they are (ops.Flat.Gather), which stays as it is.
@@ -150,18 +155,41 @@ func (o *Optimizer) Step(s *ops.Scope, grads torch.Tensor, u Update) {
 		rule.Follow = follow
 		c.Update(rule, g.of(c, flats))
 	}
-	c.Close()
-	if u.Average != nil {
-		u.Average.moveBuffers(s, follow)
+	moveStatistics(c, u, follow)
+	if u.Scaler != nil {
+		u.Scaler.update(c, u.Norm)
 	}
+	c.Close()
 	if s.Err() == nil {
 		o.steps++
+	}
+}
+
+// moveStatistics sets the running statistics and moves their average.
+func moveStatistics(s *ops.Scope, u Update, follow float64) {
+	switch {
+	case !ops.Defined(u.Buffers):
+	case u.Scaler != nil:
+		flats := ops.Flats{Weights: u.Buffers, Grads: u.Statistics, Norm: u.Norm, Stopped: u.Stopped}
+		if u.Average != nil {
+			flats.Average = u.Average.Statistics()
+		}
+		s.Update(ops.Rule{Assign: true, Follow: follow, SkipNorm: overflowNorm}, flats)
+		return
+	default:
+		s.CopyInto(u.Buffers, u.Statistics)
+	}
+	if u.Average != nil {
+		u.Average.moveBuffers(s, follow)
 	}
 }
 
 // rule is how the next step moves an element by a rate.
 func (o *Optimizer) rule(u Update, rate float64) ops.Rule {
 	r := ops.Rule{Nesterov: o.config.Nesterov, Rate: rate, Beta1: o.config.Momentum, Scale: u.Scale, MaxNorm: u.MaxNorm}
+	if u.Scaler != nil {
+		r.Scale, r.MaxNorm, r.SkipNorm = u.Scale/u.Scaler.Scale(), cmp.Or(u.MaxNorm, math.Inf(1)), overflowNorm
+	}
 	if o.config.Kind == AdamW {
 		t := float64(o.steps + 1)
 		r.Adam, r.Nesterov = true, false
@@ -172,7 +200,7 @@ func (o *Optimizer) rule(u Update, rate float64) ops.Rule {
 	return r
 }
 
-// TakeBack uncounts the last n steps, which a report has stopped.
+// TakeBack uncounts the last n steps, which the device has skipped.
 func (o *Optimizer) TakeBack(n int) { o.steps -= n }
 
 // Reset forgets all updates: momentum and moments are zero, and the steps count from 0 again.
@@ -241,7 +269,7 @@ func (o *Optimizer) Restore(s *ops.Scope, state []Tensor) error {
 	case ok && step.DType == ops.Int64 && len(step.Data) == 8:
 		steps = int(binary.LittleEndian.Uint64(step.Data))
 	case ok:
-		return fmt.Errorf("restore optimizer %s: %s is not one int64: %w", o.config.Kind, stepName, ErrConfig)
+		return fmt.Errorf("restore optimizer %s: %s is not an int64 scalar: %w", o.config.Kind, stepName, ErrConfig)
 	case o.config.Kind == AdamW:
 		return fmt.Errorf("restore optimizer %s: the state has no %s: %w", o.config.Kind, stepName, ErrConfig)
 	}

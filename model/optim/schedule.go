@@ -29,11 +29,11 @@ func NewSchedule(kind string, base, warmup float64, epochs, stepsPerEpoch int) (
 	s := Schedule{Kind: kind, Base: base, Warmup: int(math.Round(warmup * float64(stepsPerEpoch))), Total: epochs * stepsPerEpoch}
 	switch {
 	case kind != "cosine" && kind != "one-cycle" && kind != "constant":
-		return Schedule{}, fmt.Errorf("make schedule %q: choose cosine, one-cycle or constant", kind)
+		return Schedule{}, fmt.Errorf("learning rate schedule %q: choose cosine, one-cycle or constant", kind)
 	case s.Total <= 0:
-		return Schedule{}, fmt.Errorf("make schedule: %d epochs of %d updates: both must be at least 1", epochs, stepsPerEpoch)
+		return Schedule{}, fmt.Errorf("learning rate schedule: %d epochs of %d updates: both must be at least 1", epochs, stepsPerEpoch)
 	case s.Warmup < 0 || s.Warmup > s.Total:
-		return Schedule{}, fmt.Errorf("make schedule: warm-up of %d updates does not fit in %d", s.Warmup, s.Total)
+		return Schedule{}, fmt.Errorf("learning rate schedule: warm-up of %d updates does not fit in %d", s.Warmup, s.Total)
 	}
 	return s, nil
 }

@@ -41,7 +41,7 @@ int mp_sign_step(mp_tensor x, mp_tensor grad, mp_tensor x0, double alpha, double
       return t.scalar_type() == type && t.strides() == from.strides() ? t : at::empty_like(from).copy_(t);
     };
     g = like(g), start = like(start);
-    TORCH_CHECK(out.strides() == from.strides(), "the step's result lies otherwise in memory than its start");
+    TORCH_CHECK(out.strides() == from.strides(), "result and input of the sign step have different strides");
     at::parallel_for(0, from.numel(), 1 << 15, [&](int64_t begin, int64_t end) {
       if (type == at::kDouble) {
         sign_step(out.data_ptr<double>(), from.const_data_ptr<double>(), g.const_data_ptr<double>(), start.const_data_ptr<double>(), begin, end,
@@ -59,7 +59,7 @@ int mp_pullback_keep(mp_tensor y, mp_tensor dy, mp_tensor input, int keep, mp_te
   return mp::guard(err, [&] {
     TORCH_CHECK(mp::tensor(dy).sizes() == mp::tensor(y).sizes(), "the result has shape ", mp::tensor(y).sizes(),
                 ", its gradient ", mp::tensor(dy).sizes());
-    TORCH_CHECK(mp::tensor(input).requires_grad(), "the input asks for no gradient (it is no leaf)");
+    TORCH_CHECK(mp::tensor(input).requires_grad(), "the input does not require grad");
     auto grads = torch::autograd::grad({mp::tensor(y)}, {mp::tensor(input)}, {mp::tensor(dy)}, keep != 0, /*create_graph=*/false,
                                        /*allow_unused=*/true);
     TORCH_CHECK(grads[0].defined(), "the result does not depend on the input");

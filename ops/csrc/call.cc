@@ -82,10 +82,10 @@ int mp_call(const char *name, const char *overload, const mp_value *args, int na
         for (const at::Tensor &t : stack[i].toTensorVector()) made.push_back(t);
         continue;
       }
-      TORCH_CHECK(stack[i].isTensor(), "result ", i, " is no tensor");
+      TORCH_CHECK(stack[i].isTensor(), "result ", i, " is not a tensor");
       made.push_back(stack[i].toTensor());
     }
-    TORCH_CHECK(static_cast<int>(made.size()) <= max, "has ", made.size(), " results, room for ", max);
+    TORCH_CHECK(static_cast<int>(made.size()) <= max, "has ", made.size(), " results, expected at most ", max);
     *n = static_cast<int>(made.size());
     for (int i = 0; i < *n; i++) results[i] = mp::handle(std::move(made[i]));
   });
@@ -99,7 +99,7 @@ void gradients(const at::Tensor &y, const at::Tensor &dy, const mp_tensor *input
   torch::autograd::variable_list wanted, weights;
   wanted.reserve(n);
   for (int i = 0; i < n; i++) {
-    TORCH_CHECK(mp::tensor(inputs[i]).requires_grad(), "input ", i, " asks for no gradient (it is no leaf)");
+    TORCH_CHECK(mp::tensor(inputs[i]).requires_grad(), "input ", i, " does not require grad");
     wanted.push_back(mp::tensor(inputs[i]));
   }
   if (dy.defined()) weights.push_back(dy);
@@ -115,7 +115,7 @@ void gradients(const at::Tensor &y, const at::Tensor &dy, const mp_tensor *input
 
 int mp_grad(mp_tensor loss, const mp_tensor *inputs, int n, int allow_unused, mp_tensor *results, char *err) {
   return mp::guard(err, [&] {
-    TORCH_CHECK(mp::tensor(loss).numel() == 1, "the loss has ", mp::tensor(loss).numel(), " elements, not one");
+    TORCH_CHECK(mp::tensor(loss).numel() == 1, "the loss has ", mp::tensor(loss).numel(), " elements, expected a scalar");
     gradients(mp::tensor(loss), {}, inputs, n, allow_unused != 0, results);
   });
 }

@@ -46,11 +46,20 @@ int mp_open_cuda(const char *torch_cuda, const char *mp_cuda, char *err) {
     context.setBenchmarkCuDNN(false);
     context.setDeterministicCuDNN(true);
     context.setAllowTF32CuDNN(false);
-    // Attention by matrix products: the gradients of the fused kernels depend on the order in which their blocks end.
-    context.setSDPUseFlash(false);
-    context.setSDPUseMemEfficient(false);
-    context.setSDPUseCuDNN(false);
+    // Strict mode: flash and memory-efficient attention use their deterministic backward passes only if it is not warn-only.
+    context.setDeterministicAlgorithms(true, /*warn_only=*/false);
+    context.setDeterministicFillUninitializedMemory(false);
+    context.setSDPUseCuDNN(false);  // it has no deterministic backward pass
   });
+}
+
+void mp_cuda_versions(int64_t *cudnn, int64_t *cublas) {
+  const auto version = [](const char *function) {
+    auto *get = reinterpret_cast<size_t (*)()>(dlsym(RTLD_DEFAULT, function));
+    return get ? static_cast<int64_t>(get()) : 0;
+  };
+  *cudnn = version("cudnnGetVersion");
+  *cublas = version("cublasLtGetVersion");
 }
 
 int mp_try_own_cuda(int gpu, char *err) {

@@ -26,7 +26,7 @@ constexpr int64_t kStride = 16 * MP_FIXED_BLOCK;  // elements of all vectors one
 int64_t blocks(int64_t n) { return (n + MP_FIXED_BLOCK - 1) / MP_FIXED_BLOCK; }
 
 const float *elements(const at::Tensor &v, int64_t lo, int64_t hi) {
-  TORCH_CHECK(v.scalar_type() == at::kFloat && v.dim() == 1 && v.is_contiguous(), "a vector must be one-dimensional float32 without gaps");
+  TORCH_CHECK(v.scalar_type() == at::kFloat && v.dim() == 1 && v.is_contiguous(), "expected a contiguous one-dimensional float32 tensor");
   TORCH_CHECK(lo >= 0 && lo <= hi && hi <= v.numel() && lo % MP_FIXED_BLOCK == 0, "elements ", lo, " to ", hi, " of ", v.numel());
   return v.const_data_ptr<float>() + lo;
 }
@@ -171,7 +171,7 @@ int mp_fixed_returned(mp_tensor to, char *err) {
 int mp_lock(void *memory, int64_t bytes, int gpu, char *err) {
   return mp::guard(err, [&] {
     auto *lock = mp::launcher<decltype(mp_cuda_lock)>("mp_cuda_lock");
-    TORCH_CHECK(lock, "our CUDA library is not there");
+    TORCH_CHECK(lock, "libmpcuda.so is not loaded");
     mp::launched(lock(memory, bytes, gpu), "lock shared memory");
   });
 }
@@ -186,7 +186,7 @@ int mp_fixed_add_shared(mp_tensor to, const mp_reading *own, int64_t lo, int64_t
     at::Tensor &t = mp::tensor(to);
     float *out = const_cast<float *>(elements(t, lo, hi));
     const int64_t length = hi - lo;
-    TORCH_CHECK(!own || own->integers.numel() == length, "add to other elements than were asked for");
+    TORCH_CHECK(!own || own->integers.numel() == length, "the range to add differs from the quantized range");
     if (length == 0) return;
     if (t.is_cpu()) {
       std::vector<int32_t> room(std::min(length, kStride));
@@ -227,7 +227,7 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, int bits, mp_t
     at::Tensor &to = mp::tensor(sum), &stop = mp::tensor(stopped);
     float *out = const_cast<float *>(elements(to, 0, length));
     TORCH_CHECK(n > 0 && stop.scalar_type() == at::kDouble && stop.device() == to.device(), "a sum of ", n, " vectors on ", to.device(),
-                " tells a tensor on ", stop.device());
+                " has its report on ", stop.device());
     for (int i = 0; i < n; i++) TORCH_CHECK(mp::tensor(vectors[i]).device() == to.device(), "a vector is on another device");
     at::Tensor exponents = at::zeros({blocks(length)}, to.options().dtype(at::kByte));
     at::Tensor integers = at::empty({length}, to.options().dtype(at::kInt));

@@ -273,7 +273,7 @@ struct FusedNorm : torch::autograd::Function<FusedNorm> {
   }
 
   static variable_list backward(AutogradContext *ctx, variable_list dys) {
-    TORCH_CHECK(!at::GradMode::is_enabled(), "our batch norm has no second derivative");
+    TORCH_CHECK(!at::GradMode::is_enabled(), "fused batch norm does not support double backward");
     RECORD_FUNCTION("mp::fused_norm_backward", c10::ArrayRef<const c10::IValue>{});
     const auto saved = ctx->get_saved_variables();
     const at::Tensor &x = saved[0], &y = saved[2];

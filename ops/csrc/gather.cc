@@ -10,7 +10,7 @@ int mp_gather(mp_tensor records, mp_tensor orders, int64_t n, const mpp_out *out
   return mp::guard(err, [&] {
     at::Tensor &from = mp::tensor(records), &what = mp::tensor(orders), &to = mp::tensor(images);
     auto *gather = mp::launcher<decltype(mpp_cuda_gather)>("mpp_cuda_gather");
-    TORCH_CHECK(gather, "our CUDA library is not loaded");
+    TORCH_CHECK(gather, "libmpcuda.so is not loaded");
     for (const at::Tensor &t : {from, what, to}) TORCH_CHECK(t.is_cuda() && t.device() == to.device(), "a tensor is on ", t.device());
     TORCH_CHECK(what.nbytes() == n * (sizeof(int32_t) + sizeof(mpp_warp)), n, " orders in ", what.nbytes(), " bytes");
     const auto *index = static_cast<const int32_t *>(what.const_data_ptr());

@@ -115,7 +115,7 @@ template <class E, class S>
 void gemm(int64_t m, int64_t n, int64_t k, Matrix<E> a, Matrix<E> b, S beta, S *c, int64_t ldc) {
   if (m == 0 || n == 0) return;
   TORCH_CHECK(m <= INT_MAX && n <= INT_MAX && k <= INT_MAX && a.ld <= INT_MAX && b.ld <= INT_MAX && ldc <= INT_MAX,
-              "matrix product of ", m, " x ", k, " and ", k, " x ", n, ": BLAS counts in 32 bits");
+              "matrix product of ", m, " x ", k, " and ", k, " x ", n, ": too large for BLAS's 32-bit indices");
   int im = m, in = n, ik = k, ia = a.ld, ib = b.ld, ic = ldc;
   S one = 1;
   const OneThread alone;

@@ -1,4 +1,5 @@
 // Gradients written into a flat buffer as the backward pass produces them.
+#include <ATen/ops/nan_to_num.h>
 #include <c10/core/Event.h>
 #include <c10/core/impl/VirtualGuardImpl.h>
 #include <torch/csrc/autograd/autograd.h>
@@ -81,13 +82,13 @@ class Frontier {
 
 // Runs when the whole gradient of a leaf is known, and takes it away: the engine keeps no second copy until the end.
 struct Writer : ag::FunctionPreHook {
-  Writer(Frontier &frontier, int i, at::Tensor view) : frontier(frontier), i(i), view(std::move(view)) {}
+  Writer(Frontier &frontier, int i, at::Tensor view, double overflow) : frontier(frontier), i(i), view(std::move(view)), overflow(overflow) {}
   ag::variable_list operator()(const ag::variable_list &grads) override {
     if (grads.at(0).defined()) {
       TORCH_CHECK(grads[0].sizes() == view.sizes(), "the gradient of leaf ", i, " has shape ", grads[0].sizes(),
-                  ", its place has ", view.sizes());
+                  ", its destination has ", view.sizes());
       at::NoGradGuard no_grad;
-      view.copy_(grads[0]);
+      overflow == 0 ? view.copy_(grads[0]) : at::nan_to_num_out(view, grads[0], overflow, overflow, overflow);
       frontier.write(i, view.device());
     }
     return {at::Tensor()};
@@ -95,6 +96,7 @@ struct Writer : ag::FunctionPreHook {
   Frontier &frontier;
   int i;
   at::Tensor view;
+  double overflow;
 };
 
 // The leaves' hooks for as long as one backward pass lasts.
@@ -104,7 +106,7 @@ class Hooks {
     for (const at::Tensor &leaf : leaves_) ag::impl::clear_hooks(leaf);
   }
   void add(const at::Tensor &leaf, std::unique_ptr<ag::FunctionPreHook> hook) {
-    TORCH_CHECK(ag::impl::hooks(leaf).empty(), "a leaf takes part in two backward passes at once");
+    TORCH_CHECK(ag::impl::hooks(leaf).empty(), "a leaf tensor is used by two concurrent backward passes");
     leaves_.push_back(leaf);
     ag::impl::add_hook(leaf, std::move(hook));
   }
@@ -143,11 +145,11 @@ void mp_marks_free(mp_marks *marks) {
 }
 
 int mp_grad_into(mp_tensor loss, const mp_tensor *leaves, const mp_tensor *views, const int64_t *offsets, int n,
-                 int64_t *final_from, mp_marks *marks, char *err) {
+                 int64_t *final_from, mp_marks *marks, double overflow, char *err) {
   return mp::guard(err, [&] {
     const at::Tensor &y = mp::tensor(loss);
-    TORCH_CHECK(y.numel() == 1, "the loss has ", y.numel(), " elements, not one");
-    TORCH_CHECK(y.requires_grad(), "the loss has no graph");
+    TORCH_CHECK(y.numel() == 1, "the loss has ", y.numel(), " elements, expected a scalar");
+    TORCH_CHECK(y.requires_grad(), "the loss does not require grad");
     auto reached = ends(y);
     Frontier frontier(offsets, n, final_from, marks);
     auto zero = [&](int i) {
@@ -159,13 +161,13 @@ int mp_grad_into(mp_tensor loss, const mp_tensor *leaves, const mp_tensor *views
     ag::variable_list wanted;
     for (int i = n - 1; i >= 0; i--) {
       const at::Tensor &leaf = mp::tensor(leaves[i]);
-      TORCH_CHECK(leaf.requires_grad() && leaf.is_leaf(), "tensor ", i, " is no leaf that asks for a gradient");
+      TORCH_CHECK(leaf.requires_grad() && leaf.is_leaf(), "tensor ", i, " is not a leaf that requires grad");
       if (!reached.count(ag::impl::try_get_grad_accumulator(leaf).get())) {
         zero(i);
         continue;
       }
       wanted.push_back(leaf);
-      hooks.add(leaf, std::make_unique<Writer>(frontier, i, mp::tensor(views[i])));
+      hooks.add(leaf, std::make_unique<Writer>(frontier, i, mp::tensor(views[i]), overflow));
     }
     if (!wanted.empty()) {
       ag::grad({y}, wanted, {}, /*retain_graph=*/std::nullopt, /*create_graph=*/false, /*allow_unused=*/true);

@@ -32,7 +32,7 @@ c10::Stream recording(c10::Device gpu) {
 }
 
 // Throws where CUDA refuses something, without the words that stand for a GPU that fails.
-void accepted(int refused, const char *what) { TORCH_CHECK(refused == 0, "CUDA refuses to ", what, ", with code ", refused); }
+void accepted(int refused, const char *what) { TORCH_CHECK(refused == 0, "cannot ", what, ": CUDA status ", refused); }
 
 int64_t held_by(c10::Device gpu) { return c10::getDeviceAllocator(at::kCUDA)->getDeviceStats(gpu.index()).reserved_bytes[0].current; }
 
@@ -45,12 +45,12 @@ int mp_graph_begin(int gpu, mp_graph **graph, char *err) {
     const c10::impl::VirtualGuardImpl cuda(at::kCUDA);
     const c10::Device device(at::kCUDA, static_cast<c10::DeviceIndex>(gpu));
     auto *begin = mp::launcher<decltype(mp_cuda_graph_begin)>("mp_cuda_graph_begin");
-    TORCH_CHECK(begin, "our CUDA library is not loaded");
+    TORCH_CHECK(begin, "libmpcuda.so is not loaded");
     c10::DeviceAllocator *allocator = c10::getDeviceAllocator(at::kCUDA);
     cuda.synchronizeDevice(device.index());
     allocator->emptyCache();
     std::unique_ptr<mp_graph> made(new mp_graph{device, cuda.getStream(device), held_by(device)});
-    accepted(begin(allocator, gpu, recording(device).native_handle(), &made->recorded), "record");
+    accepted(begin(allocator, gpu, recording(device).native_handle(), &made->recorded), "begin stream capture");
     cuda.exchangeStream(recording(device));
     *graph = made.release();
   });
@@ -59,7 +59,7 @@ int mp_graph_begin(int gpu, mp_graph **graph, char *err) {
 int mp_graph_end(mp_graph *graph, int64_t *bytes, char *err) {
   return mp::guard(err, [&] {
     c10::impl::VirtualGuardImpl(at::kCUDA).exchangeStream(graph->before);
-    accepted(mp::launcher<decltype(mp_cuda_graph_end)>("mp_cuda_graph_end")(graph->recorded), "make a graph of what was recorded");
+    accepted(mp::launcher<decltype(mp_cuda_graph_end)>("mp_cuda_graph_end")(graph->recorded), "instantiate the captured graph");
     *bytes = held_by(graph->gpu) - graph->held;
   });
 }

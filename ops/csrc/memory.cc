@@ -76,8 +76,8 @@ class Keeper final : public c10::Allocator {
  private:
   void *take(size_t size) {
     std::lock_guard<std::mutex> lock(mu_);
-    TORCH_CHECK_WITH(OutOfMemoryError, limit_ == 0 || used_ + static_cast<int64_t>(size) <= limit_, "needs more than the ", limit_ >> 20,
-                     " MiB that it may take");
+    TORCH_CHECK_WITH(OutOfMemoryError, limit_ == 0 || used_ + static_cast<int64_t>(size) <= limit_, "exceeds the memory limit of ", limit_ >> 20,
+                     " MiB");
     void *data = nullptr;
     auto &list = free_[size];
     if (!list.empty()) {
@@ -92,7 +92,7 @@ class Keeper final : public c10::Allocator {
         data = fresh(size);
       }
       if (!data) {
-        TORCH_CHECK_WITH(OutOfMemoryError, false, "can't allocate memory: asked for ", size, " bytes, ", used_,
+        TORCH_CHECK_WITH(OutOfMemoryError, false, "can't allocate memory: requested ", size, " bytes, ", used_,
                          " in use; lower the batch size or the image size");
       }
     }

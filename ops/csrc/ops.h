@@ -46,13 +46,13 @@ int mp_grad(mp_tensor loss, const mp_tensor *inputs, int n, int allow_unused, mp
 // soon as the backward pass has it; zeros where the loss does not depend on the leaf. *final_from (any thread may load it
 // meanwhile, atomically) falls as the buffer's end fills: elements *final_from.. are written, on a GPU by work that has
 // finished. Null: nobody looks, and the call does not wait for a GPU. Frees the graph. Returns when all is written. A leaf must not take part in two such calls at once.
-// marks, or null, gets what mp_fixed_begin_exponents waits for on a GPU.
+// Unless overflow is 0, it is written in place of NaN and infinity. marks, or null, gets what mp_fixed_begin_exponents waits for on a GPU.
 typedef struct mp_marks mp_marks;
 // Marks that are captured in a graph are set by each of its launches, and must outlive it.
 mp_marks *mp_marks_new(int captured);
 void mp_marks_free(mp_marks *marks);
 int mp_grad_into(mp_tensor loss, const mp_tensor *leaves, const mp_tensor *views, const int64_t *offsets, int n,
-                 int64_t *final_from, mp_marks *marks, char *err);
+                 int64_t *final_from, mp_marks *marks, double overflow, char *err);
 
 // The pullback of dy, shaped as y: sum of dy * d y / d inputs[i], into results (new). As mp_grad otherwise.
 int mp_pullback(mp_tensor y, mp_tensor dy, const mp_tensor *inputs, int n, mp_tensor *results, char *err);
@@ -85,9 +85,10 @@ const char *mp_cpu_kind(void);
 int mp_cpu_bf16(int *yes, char *err);
 
 // dlopens libtorch_cuda.so and our own CUDA library, so that libtorch sees the GPUs. Must come before the first
-// tensor operation of the process. Convolutions compute float32 as such and, as far as the library has a choice, in an order
-// that two runs share.
+// tensor operation of the process. Turns TF32 off and PyTorch's strict deterministic mode on.
 int mp_open_cuda(const char *torch_cuda, const char *mp_cuda, char *err);
+// The versions of the loaded cuDNN and cuBLAS, as their version functions return them; 0: not loaded.
+void mp_cuda_versions(int64_t *cudnn, int64_t *cublas);
 // Tries a kernel of our own CUDA library, which the process does without from then on where that fails.
 int mp_try_own_cuda(int gpu, char *err);
 // Makes a GPU the calling thread's, and waits for it: an error says that others have it.
@@ -115,7 +116,7 @@ int mp_random(mp_tensor like, mp_tensor keys, int kind, uint64_t layer, double p
 
 // One optimizer step over flat float32 buffers [length], length a multiple of MP_BLOCK. Every formula is in update.h.
 enum { MP_BLOCK = 16 };
-enum { MP_SGD, MP_ADAMW };
+enum { MP_SGD, MP_ADAMW, MP_ASSIGN };
 typedef struct {
   int32_t kind;
   int32_t nesterov;   // SGD
@@ -127,10 +128,11 @@ typedef struct {
   float follow;       // share by which the average moves towards the weights
   double scale;       // factor of the gradient
   double max_norm;    // limit of the scaled gradient's norm; only where a norm is given
+  double skip_norm;   // nothing changes if the norm reaches this; 0: no limit
 } mp_rule;
 typedef struct {
   mp_tensor weights, grads;  // [length]
-  mp_tensor decay;           // [length / MP_BLOCK]: weight decay of a block
+  mp_tensor decay;           // [length / MP_BLOCK]: weight decay of a block; MP_ASSIGN needs neither this nor a state
   mp_tensor first, second;   // [length]: the rule's state; SGD has no second
   mp_tensor average;         // [length] or null
   mp_tensor norm;            // float64 [1], the gradient's norm before scaling, or null

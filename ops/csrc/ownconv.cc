@@ -33,8 +33,8 @@ Geometry geometry(const at::Tensor &x, const at::Tensor &w, const at::Tensor &b,
               b.defined() ? b.sizes() : at::IntArrayRef(), ", want [", w.size(0), "]");
   TORCH_CHECK(stride > 0 && padding >= 0, "stride ", stride, " must be positive and padding ", padding, " not negative");
   at::ScalarType d = x.scalar_type();
-  TORCH_CHECK(d == at::kFloat || d == at::kDouble || d == at::kBFloat16, "input is ", d,
-              ", want float32, float64 or bfloat16");
+  TORCH_CHECK(d == at::kFloat || d == at::kDouble || d == at::kBFloat16 || (d == at::kHalf && !x.is_cpu()), "input is ", d,
+              ", want float32, float64, bfloat16 or, on a GPU, float16");
   TORCH_CHECK(w.scalar_type() == d && (!b.defined() || b.scalar_type() == d), "input is ", d, ", weight ", w.scalar_type(),
               ", bias ", b.defined() ? b.scalar_type() : d, ": want one dtype");
   TORCH_CHECK(w.device() == x.device() && (!b.defined() || b.device() == x.device()), "input is on ", x.device(),
@@ -128,8 +128,8 @@ int mp_own_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t stride, int64_t
     const at::Tensor &input = mp::tensor(x);
     if (how == MP_CONV_AUTO) how = pick(input);
     TORCH_CHECK(how == MP_CONV_COMPOSED || input.is_cpu(), "input is on ", input.device(),
-                ", where only the composition runs");
-    TORCH_CHECK(how != MP_CONV_NARROW || mp::has_bf16_gemm(), "the BLAS of this libtorch multiplies no bfloat16");
+                ", which supports only the ATen implementation");
+    TORCH_CHECK(how != MP_CONV_NARROW || mp::has_bf16_gemm(), "this libtorch's BLAS has no bfloat16 GEMM");
     auto bias = b ? std::optional<at::Tensor>(mp::tensor(b)) : std::nullopt;
     // Where the library has no bfloat16, it adds up a batch's images in it, which is 1 to 2 % off.
     if (how == MP_CONV_IMAGES && input.scalar_type() == at::kBFloat16 && input.is_cpu() && !mp::cpu_bf16()) how = MP_CONV_WIDE;

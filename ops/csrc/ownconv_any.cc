@@ -28,7 +28,7 @@ at::Tensor columns_of(const at::Tensor &x, const Geometry &g) {
 }
 
 at::TensorOptions sums(const at::Tensor &t) {
-  return t.scalar_type() == at::kBFloat16 ? t.options().dtype(at::kFloat) : t.options();
+  return t.element_size() < 4 ? t.options().dtype(at::kFloat) : t.options();
 }
 
 // The transpose of columns_of: cols [m*ho*wo K] added up into [m c h w].

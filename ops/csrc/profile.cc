@@ -50,7 +50,7 @@ void leave(const at::RecordFunction &f, at::ObserverContext *) {
 int mp_profile_start(char *err) {
   return mp::guard(err, [&] {
     std::lock_guard<std::mutex> lock(mu);
-    TORCH_CHECK(handle == at::INVALID_CALLBACK_HANDLE, "somebody looks at the operations already");
+    TORCH_CHECK(handle == at::INVALID_CALLBACK_HANDLE, "the profiler is already running");
     costs.clear();
     handle = at::addGlobalCallback(
         at::RecordFunctionCallback(enter, leave).scopes({at::RecordScope::FUNCTION, at::RecordScope::BACKWARD_FUNCTION}));

@@ -51,7 +51,7 @@ int mp_copy_into(const mp_tensor *from, const mp_tensor *views, int n, char *err
     for (int i = 0; i < n; i++) {
       at::Tensor &view = mp::tensor(views[i]);
       TORCH_CHECK(mp::tensor(from[i]).sizes() == view.sizes(), "tensor ", i, " has shape ", mp::tensor(from[i]).sizes(),
-                  ", its place has ", view.sizes());
+                  ", its destination has ", view.sizes());
       view.copy_(mp::tensor(from[i]));
     }
   });

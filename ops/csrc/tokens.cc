@@ -56,7 +56,7 @@ at::Tensor sum_rows(int64_t m, int64_t n, F &&f) {
   return sum;
 }
 
-void refuse_second_derivative() { TORCH_CHECK(!at::GradMode::is_enabled(), "our layers of transformers have no second derivative"); }
+void refuse_second_derivative() { TORCH_CHECK(!at::GradMode::is_enabled(), "fused transformer layers do not support double backward"); }
 
 // It keeps GELU's derivative, which costs the forward pass one multiplication, in place of GELU's argument.
 struct Linear : torch::autograd::Function<Linear> {

@@ -113,17 +113,19 @@ int mp_update(const mp_rule *rule, const mp_flats *flats, char *err) {
     RECORD_FUNCTION("mp::update", c10::ArrayRef<const c10::IValue>{});
     at::Tensor &weights = mp::tensor(flats->weights);
     const int64_t n = weights.numel();
-    TORCH_CHECK(n % MP_BLOCK == 0, "a flat buffer has a multiple of ", MP_BLOCK, " elements, not ", n);
+    TORCH_CHECK(n % MP_BLOCK == 0, "a flat buffer must have a multiple of ", MP_BLOCK, " elements, not ", n);
     Update u{};
     u.length = n;
     u.weights = writable(flats->weights, n, weights, "weights");
     u.grads = floats(flats->grads, n, weights, "gradient");
-    u.decay = floats(flats->decay, n / MP_BLOCK, weights, "decay");
-    u.first = writable(flats->first, n, weights, "first state");
+    if (rule->kind != MP_ASSIGN) {
+      u.decay = floats(flats->decay, n / MP_BLOCK, weights, "decay");
+      u.first = writable(flats->first, n, weights, "first state");
+    }
     if (rule->kind == MP_ADAMW) u.second = writable(flats->second, n, weights, "second state");
     if (flats->stopped) {
       u.stopped = mp::tensor(flats->stopped).const_data_ptr<double>();
-      TORCH_CHECK(mp::tensor(flats->stopped).device() == weights.device(), "what stops an update must be on ", weights.device());
+      TORCH_CHECK(mp::tensor(flats->stopped).device() == weights.device(), "the update's stop flag must be on ", weights.device());
     }
     if (flats->average) u.average = writable(flats->average, n, weights, "average");
     const double *norm = flats->norm ? double_scalar(flats->norm, weights) : nullptr;
@@ -131,7 +133,11 @@ int mp_update(const mp_rule *rule, const mp_flats *flats, char *err) {
       mp::launched(mp::launcher<decltype(mp_cuda_update)>("mp_cuda_update")(rule, &u, norm, weights.get_device(), mp::stream_of(weights)), "update");
       return;
     }
-    if (u.stopped && *u.stopped != 0) return;
+    if (mp::skipped(*rule, u, norm)) return;
+    if (rule->kind == MP_ASSIGN) {
+      for (int64_t i = 0; i < n; i++) mp::assign(*rule, u, i);
+      return;
+    }
     const float factor = mp::gradient_factor(*rule, norm);
     at::parallel_for(0, n / MP_BLOCK, 1024, [&](int64_t begin, int64_t end) {
       rule->kind == MP_ADAMW ? step_adamw(*rule, u, factor, begin, end) : step_sgd(*rule, u, factor, begin, end);
@@ -145,7 +151,7 @@ int mp_norm(mp_tensor grads, mp_tensor *norm, char *err) {
     at::Tensor &g = mp::tensor(grads);
     const int64_t n = g.numel();
     const float *data = floats(grads, n, g, "gradient");
-    TORCH_CHECK(n % MP_BLOCK == 0, "a flat buffer has a multiple of ", MP_BLOCK, " elements, not ", n);
+    TORCH_CHECK(n % MP_BLOCK == 0, "a flat buffer must have a multiple of ", MP_BLOCK, " elements, not ", n);
     at::Tensor out = at::empty({1}, g.options().dtype(at::kDouble));
     if (g.is_cuda()) {
       at::Tensor partial = at::empty({(n + mp::kNormChunk - 1) / mp::kNormChunk}, out.options());

@@ -11,7 +11,7 @@ constexpr int kWide = 4;
 template <class Rule>
 __global__ void step(mp_rule r, mp::Update u, const double *norm) {
   const int64_t at = (static_cast<int64_t>(blockIdx.x) * kThreads + threadIdx.x) * kWide;
-  if (at >= u.length || (u.stopped && *u.stopped != 0)) return;
+  if (at >= u.length || mp::skipped(r, u, norm)) return;
   const float factor = mp::gradient_factor(r, norm);
   const float decay = u.decay[at / MP_BLOCK];
   union Four {
@@ -33,6 +33,11 @@ __global__ void step(mp_rule r, mp::Update u, const double *norm) {
     for (int i = 0; i < kWide; i++) a.f[i] = mp::average_next(r, a.f[i], w.f[i]);
     *reinterpret_cast<float4 *>(u.average + at) = a.v;
   }
+}
+
+__global__ void assign_all(mp_rule r, mp::Update u, const double *norm) {
+  const int64_t at = static_cast<int64_t>(blockIdx.x) * kThreads + threadIdx.x;
+  if (at < u.length && !mp::skipped(r, u, norm)) mp::assign(r, u, at);
 }
 
 // A chunk to kNormLanes threads; the lanes are halved by shuffles within them, as fold in update.cc does.
@@ -70,7 +75,9 @@ int mp_cuda_update(const mp_rule *rule, const mp::Update *u, const double *norm,
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
   auto *s = static_cast<cudaStream_t>(stream);
   const unsigned grid = blocks(u->length, kThreads * kWide);
-  if (rule->kind == MP_ADAMW) {
+  if (rule->kind == MP_ASSIGN) {
+    assign_all<<<blocks(u->length, kThreads), kThreads, 0, s>>>(*rule, *u, norm);
+  } else if (rule->kind == MP_ADAMW) {
     step<mp::AdamW><<<grid, kThreads, 0, s>>>(*rule, *u, norm);
   } else {
     step<mp::SGD><<<grid, kThreads, 0, s>>>(*rule, *u, norm);

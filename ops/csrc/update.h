@@ -29,6 +29,11 @@ MP_HOST_DEVICE inline float gradient_factor(const mp_rule &r, const double *norm
   return static_cast<float>(clip < 1 ? r.scale * clip : r.scale);
 }
 
+// Whether the update leaves everything as it is.
+MP_HOST_DEVICE inline bool skipped(const mp_rule &r, const Update &u, const double *norm) {
+  return (u.stopped && *u.stopped != 0) || (norm && r.skip_norm > 0 && *norm >= r.skip_norm);
+}
+
 // torch.optim.SGD, dampening 0: b <- mu b + g; w <- w - rate b, or w - rate (g + mu b) with Nesterov.
 struct SGD {
   static constexpr bool has_second = false;
@@ -52,6 +57,12 @@ struct AdamW {
 
 MP_HOST_DEVICE inline float average_next(const mp_rule &r, float average, float w) {
   return average + r.follow * (w - average);
+}
+
+// MP_ASSIGN, for running statistics: element i becomes that of grads.
+MP_HOST_DEVICE inline void assign(const mp_rule &r, const Update &u, int64_t i) {
+  u.weights[i] = u.grads[i];
+  if (u.average) u.average[i] = average_next(r, u.average[i], u.grads[i]);
 }
 
 // The norm is a sum of squares in float64 in an order that no thread count changes: kNormChunk elements a chunk, added up

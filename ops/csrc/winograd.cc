@@ -30,7 +30,7 @@ struct WinogradConv : torch::autograd::Function<WinogradConv> {
   }
 
   static variable_list backward(AutogradContext *ctx, variable_list dys) {
-    TORCH_CHECK(!at::GradMode::is_enabled(), "Winograd's convolution has no second derivative");
+    TORCH_CHECK(!at::GradMode::is_enabled(), "Winograd convolution does not support double backward");
     RECORD_FUNCTION("mp::winograd_backward", c10::ArrayRef<const c10::IValue>{});
     const auto saved = ctx->get_saved_variables();
     const at::Tensor dy = dys[0].contiguous(at::MemoryFormat::ChannelsLast);
@@ -82,7 +82,7 @@ int mp_winograd_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t tile, mp_t
   return mp::guard(err, [&] {
     const at::Tensor &input = mp::tensor(x), &weight = mp::tensor(w);
     *y = nullptr;
-    TORCH_CHECK(tile == 0 || tile == 2 || tile == 4, "there are tiles of 2 x 2 and of 4 x 4, not of ", tile);
+    TORCH_CHECK(tile == 0 || tile == 2 || tile == 4, "tile size must be 2 or 4, got ", tile);
     if (!covered(input, weight, b ? &mp::tensor(b) : nullptr)) return;
     const Tiles tiles = tile == 0 ? fastest(input, weight) : Tiles{tile, tile};
     if (tiles.forward == 0) return;

@@ -73,7 +73,7 @@ type Use struct {
 func (d Device) Use() (Use, error) {
 	used, total, err := d.driver.memory(d.handle)
 	if err != nil {
-		return Use{}, fmt.Errorf("ask a GPU for its memory: %w", err)
+		return Use{}, fmt.Errorf("query GPU memory: %w", err)
 	}
 	u := Use{Busy: -1, Used: used, Total: total}
 	if percent, err := d.driver.busy(d.handle); err == nil {
@@ -103,7 +103,7 @@ type About struct {
 func (d Device) About() (About, error) {
 	name, err := d.driver.name(d.handle)
 	if err != nil {
-		return About{}, fmt.Errorf("ask a GPU for its name: %w", err)
+		return About{}, fmt.Errorf("query GPU name: %w", err)
 	}
 	a := About{Name: name}
 	if mode, err := d.driver.mode(d.handle); err == nil {

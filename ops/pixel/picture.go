@@ -171,7 +171,7 @@ func damaged(name string, err error) error {
 	text := err.Error()
 	switch {
 	case errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF):
-		text = "the file is cut short"
+		text = "the file is truncated"
 	case strings.Contains(text, "unsupported"):
 		text += ": save it as PNG or JPEG"
 	}
@@ -184,7 +184,7 @@ func checkSize(name string, w, h int) error {
 	case w < 1 || h < 1:
 		return fmt.Errorf("decode %s: %w: no pixels", name, ErrData)
 	case w > MaxPixels/h:
-		return fmt.Errorf("decode %s: %w: %d x %d pixels, more than the %d megapixels that are read: make it smaller", name, ErrData, w, h, MaxPixels>>20)
+		return fmt.Errorf("decode %s: %w: %d x %d pixels, more than the limit of %d megapixels: downscale it", name, ErrData, w, h, MaxPixels>>20)
 	}
 	return nil
 }
@@ -192,26 +192,26 @@ func checkSize(name string, w, h int) error {
 // unknown says of a file that nothing here decodes what it is, where that helps to convert it.
 func unknown(file []byte) error {
 	if len(file) == 0 {
-		return fmt.Errorf("decode a picture: %w: the file is empty", ErrData)
+		return fmt.Errorf("decode image: %w: the file is empty", ErrData)
 	}
 	for _, k := range []struct {
 		what, convert string
 		is            func([]byte) bool
 	}{
-		{"an AVIF picture", `convert it, with "avifdec photo.avif photo.png" or "magick photo.avif photo.png"`, isHEIF("avif", "avis")},
+		{"an AVIF image", `convert it, with "avifdec photo.avif photo.png" or "magick photo.avif photo.png"`, isHEIF("avif", "avis")},
 		{"a HEIC photograph", `convert it, with "heif-convert photo.heic photo.jpg" or "magick photo.heic photo.jpg"`, isHEIF("heic", "heix", "hevc", "mif1")},
-		{"a JPEG XL picture", `convert it, with "djxl photo.jxl photo.png"`, begins("\xFF\x0A", "\x00\x00\x00\x0CJXL ")},
-		{"a JPEG 2000 picture", `convert it, with "magick photo.jp2 photo.png"`, begins("\x00\x00\x00\x0CjP  ", "\xFF\x4F\xFF\x51")},
+		{"a JPEG XL image", `convert it, with "djxl photo.jxl photo.png"`, begins("\xFF\x0A", "\x00\x00\x00\x0CJXL ")},
+		{"a JPEG 2000 image", `convert it, with "magick photo.jp2 photo.png"`, begins("\x00\x00\x00\x0CjP  ", "\xFF\x4F\xFF\x51")},
 		{"a Photoshop document", "export it as PNG or JPEG", begins("8BPS")},
-		{"a PDF document", "save its pictures as PNG or JPEG", begins("%PDF")},
-		{"a web page", "it was saved in place of a picture, so download that again", isMarkup("<!doctype html", "<html")},
+		{"a PDF document", "save its images as PNG or JPEG", begins("%PDF")},
+		{"a web page", "it was saved instead of the image, so download the image again", isMarkup("<!doctype html", "<html")},
 		{"an SVG drawing", "export it as PNG", isMarkup("<svg", "<?xml")},
 	} {
 		if k.is(file) {
-			return fmt.Errorf("decode a picture: %w: it is %s, which is not read here: %s", ErrData, k.what, k.convert)
+			return fmt.Errorf("decode image: %w: it is %s, which is not supported: %s", ErrData, k.what, k.convert)
 		}
 	}
-	return fmt.Errorf("decode a picture: %w: not a JPEG, PNG, WebP, BMP, TIFF or GIF file", ErrData)
+	return fmt.Errorf("decode image: %w: not a JPEG, PNG, WebP, BMP, TIFF or GIF file", ErrData)
 }
 
 // isHEIF looks for a brand in the first box of a file of ISO's base media format: its own, or one of those that it says it is compatible with.

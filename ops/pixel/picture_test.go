@@ -228,9 +228,9 @@ func TestDecodeFileRefuses(t *testing.T) {
 		"web page":   {"\n<!DOCTYPE html><html>404", "web page"},
 		"drawing":    {"<svg xmlns='http://www.w3.org/2000/svg'/>", "SVG"},
 		"odd GIF":    {"GIF89a\x01\x00\x01\x00\x00\x00\x00!\xf9\x00\x01,\x00\x00\x00\x00\x01\x00\x01\x00\x00", "GIF"},
-		"large JPEG": {string(largeJPEG), "16384 x 16384 pixels, more than the 100 megapixels"},
-		"large PNG":  {string(largePNG), "16384 x 16384 pixels, more than the 100 megapixels"},
-		"large GIF":  {"GIF89a\xff\xff\xff\xff\x00\x00\x00,\x00\x00\x00\x00\x01\x00\x01\x00\x00", "65535 x 65535 pixels, more than the 100 megapixels"},
+		"large JPEG": {string(largeJPEG), "16384 x 16384 pixels, more than the limit of 100 megapixels"},
+		"large PNG":  {string(largePNG), "16384 x 16384 pixels, more than the limit of 100 megapixels"},
+		"large GIF":  {"GIF89a\xff\xff\xff\xff\x00\x00\x00,\x00\x00\x00\x00\x01\x00\x01\x00\x00", "65535 x 65535 pixels, more than the limit of 100 megapixels"},
 	} {
 		_, err := DecodeFile([]byte(c.file))
 		if !errors.Is(err, ErrData) || !strings.Contains(err.Error(), c.want) {
@@ -244,7 +244,7 @@ func TestDecodeRecordsOfLargePhotographs(t *testing.T) {
 	for name, c := range map[string]struct {
 		frame byte
 		want  string
-	}{"rgb.jpg": {0xC0, "remature end"}, "progressive.jpg": {0xC2, "16384 x 16384 pixels, more than the 100 megapixels"}} {
+	}{"rgb.jpg": {0xC0, "remature end"}, "progressive.jpg": {0xC2, "16384 x 16384 pixels, more than the limit of 100 megapixels"}} {
 		file := bytes.Clone(pillow(t)[name])
 		binary.BigEndian.PutUint32(file[bytes.Index(file, []byte{0xFF, c.frame})+5:], 0x4000_4000)
 		errs := DecodeRecords([][]byte{file}, 16, make([]byte, 16*16*3))

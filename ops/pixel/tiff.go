@@ -82,7 +82,7 @@ func (t tiffFile) decodeInks() (Image, error) {
 	case *image.NRGBA64:
 		to.Pix = fromInks(m.Pix, 2)
 	default:
-		return Image{}, damaged("TIFF", errors.New("unsupported feature: inks and other channels"))
+		return Image{}, damaged("TIFF", errors.New("unsupported feature: CMYK with extra channels"))
 	}
 	return to, nil
 }
@@ -119,10 +119,10 @@ func (t tiffFile) decodeJPEGs() (Image, error) {
 	across := (w + tileW - 1) / tileW
 	kind := t.number(tiffPhotometric)
 	if kind == tiffInks || t.number(tiffPlanar) > 1 {
-		return Image{}, damaged("TIFF", errors.New("unsupported feature: JPEG data of inks, or with a plane for each colour"))
+		return Image{}, damaged("TIFF", errors.New("unsupported feature: CMYK or planar JPEG compression"))
 	}
 	if len(places) != across*((h+tileH-1)/tileH) || len(sizes) != len(places) {
-		return Image{}, damaged("TIFF", errors.New("its parts do not make up the picture"))
+		return Image{}, damaged("TIFF", errors.New("its strips or tiles do not cover the image"))
 	}
 	to := Image{Pix: make([]byte, 3*w*h), W: w, H: h}
 	for i, at := range places {
@@ -135,7 +135,7 @@ func (t tiffFile) decodeJPEGs() (Image, error) {
 		if pw, ph, err := jpegSize(part); err != nil {
 			return Image{}, err
 		} else if pw != tileW || ph < rows || ph > tileH {
-			return Image{}, damaged("TIFF", errors.New("a part of it has another size than it should"))
+			return Image{}, damaged("TIFF", errors.New("a strip or tile has the wrong size"))
 		}
 		m, err := DecodeAny(part)
 		if err != nil {

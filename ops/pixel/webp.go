@@ -45,7 +45,7 @@ func webpOrientation(file []byte) orientation {
 func decodeWebP(file []byte) (Image, error) {
 	var canvas image.Point
 	var m Image
-	err := fmt.Errorf("decode WebP: %w: no picture in it", ErrData)
+	err := fmt.Errorf("decode WebP: %w: no image data", ErrData)
 	whole := webpChunks(file[12:], func(name string, data []byte) bool {
 		switch {
 		case name == "VP8X" && len(data) >= 10:
@@ -74,7 +74,7 @@ func int24(b []byte) int { return int(b[0]) | int(b[1])<<8 | int(b[2])<<16 }
 func decodeWebPFrame(data []byte, canvas image.Point) (Image, error) {
 	left, top := 2*int24(data), 2*int24(data[3:])
 	m := Image{}
-	err := fmt.Errorf("decode WebP: %w: no picture in its first frame", ErrData)
+	err := fmt.Errorf("decode WebP: %w: no image data in its first frame", ErrData)
 	whole := webpChunks(data[16:], func(name string, data []byte) bool {
 		switch name {
 		case "VP8 ":

@@ -29,7 +29,7 @@ def load(path: str | os.PathLike[str]) -> Exported:
     with safe_open(os.fspath(path), "pt") as file:
         text = (file.metadata() or {}).get(METADATA)
         if text is None:
-            raise ValueError(f"{path} has weights and no network: write it with mp_trainer.export or mp checkpoint convert")
+            raise ValueError(f"{path} has weights but no model graph: write it with mp_trainer.export or mp checkpoint convert")
         return Exported(json.loads(text), {name: file.get_tensor(name) for name in file.keys()})  # noqa: SIM118
 
 
@@ -50,7 +50,7 @@ class Exported(nn.Module):
             elif op == "buffer":
                 self._put(args[0], tensors[args[0]].clone())
             elif op not in OPERATIONS and op not in ("input", "constant", "item"):
-                raise ValueError(f"the network has an operation {op}, which is none of the known ones")
+                raise ValueError(f"the network has an unsupported operation {op}")
 
     def _put(self, name: str, value: torch.Tensor) -> None:
         *path, last = name.split(".")

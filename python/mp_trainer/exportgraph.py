@@ -147,7 +147,7 @@ class Graph:
         described = {"type": str(value.dtype).removeprefix("torch."), "shape": list(value.shape), "data": base64.b64encode(zlib.compress(raw, 9)).decode()}
         if described not in self.constants:
             if len(raw) > MOST_CONSTANTS:
-                raise ExportError(f"a constant of {len(raw) >> 20} MiB, which the network computes from nothing: make it a parameter or smaller")
+                raise ExportError(f"a constant of {len(raw) >> 20} MiB, which depends on neither inputs nor parameters: make it a parameter or smaller")
             self.constants.append(described)
         return self.constants.index(described)
 
@@ -158,7 +158,7 @@ class Graph:
                 return self._sizes[a]
             value = self._where[a]
             if isinstance(value, _Drawn):
-                raise self._refuse(node, "uses random numbers in a way that would depend on who computes them: use nn.Dropout or drop path")
+                raise self._refuse(node, "uses random numbers that would differ between workers: use nn.Dropout or drop path")
             return self._constant(value) if isinstance(value, torch.Tensor) else value
         if isinstance(a, (list, tuple)):
             return [self._given(x, node, kind) for x in a]
@@ -168,7 +168,7 @@ class Graph:
             if "float" in kind or isinstance(a, float):
                 return float(a) if abs(float(a)) < float("inf") else str(float(a))
             return a
-        raise self._refuse(node, f"takes {a!r}, which has no place in the file")
+        raise self._refuse(node, f"takes {a!r}, which cannot be serialised")
 
     # Calls
 
@@ -179,7 +179,7 @@ class Graph:
         op = str(node.target).removeprefix("aten.").removesuffix(".default")
         name = op.split(".")[0]
         if not str(node.target).startswith("aten."):
-            raise self._refuse(node, f"{node.target} is no operation of ATen")
+            raise self._refuse(node, f"{node.target} is not an ATen operation")
         if name in ("sym_size", "size"):
             self._sizes[node] = self._size(node.args[0].meta["val"].shape[node.args[1]], node)
             return
@@ -226,7 +226,7 @@ class Graph:
         elif isinstance(node.meta.get("val"), (torch.SymBool, bool)) or "assert" in str(node.target):
             return  # conditions on sizes, which hold for every batch
         else:
-            raise self._refuse(node, f"{node.target} is no operation of ATen")
+            raise self._refuse(node, f"{node.target} is not an ATen operation")
 
     def _size(self, size: Any, node: Node) -> Any:
         """A size as the format has it: a number, or so many times the batch."""
@@ -236,7 +236,7 @@ class Graph:
         symbol = next(iter(expression.free_symbols))
         times = expression.subs(symbol, 1)
         if expression != times * symbol or not times.is_integer:
-            raise self._refuse(node, f"makes a size of {expression}, which is no multiple of the batch")
+            raise self._refuse(node, f"makes a size of {expression}, which is not a multiple of the batch size")
         return {"batch": int(times)}
 
     def _shape(self, val: torch.Tensor, node: Node) -> list[Any]:
@@ -251,7 +251,7 @@ class Graph:
         if op == "batch_norm":
             x, weight, bias, mean, variance, training, momentum, eps = args[:8]
             if mean is not None and not training:
-                raise self._refuse(node, "is a batch norm that stays in evaluation while the network trains: export it as usual, and train with --freeze")
+                raise self._refuse(node, "is a batch norm that stays in eval mode during training: export it as usual, and train with --freeze")
             return self._put(op, *(self._given(a, node) for a in (x, weight, bias, mean, variance)), float(momentum), float(eps))
         if op == "reshape_as":
             op, args, kinds = "reshape", [args[0], self._shape(val, node)], ["Tensor", "int[]"]
@@ -276,7 +276,7 @@ class Graph:
         if op == "reshape":
             op, args, kinds = self._regroup(args, val, node)
         if op not in OPERATIONS:
-            raise self._refuse(node, f"calls {op}, which mp does not train")
+            raise self._refuse(node, f"calls {op}, which mp does not support")
         if _changes_nothing(op, args, val):
             return self._where[args[0]]
         return self._put(op, *(self._given(a, node, kind) for a, kind in zip(args, kinds, strict=False)))
@@ -302,7 +302,7 @@ class Graph:
         number = self._where[indices[at]]
         dims = x.meta["val"].dim()
         if any(a is not None for a in indices[at + 1 :]) or not isinstance(number, torch.Tensor) or number.dtype != torch.int64 or number.dim() != 1 and at > 0:
-            raise self._refuse(node, "picks elements by a tensor of positions in a way that mp does not train")
+            raise self._refuse(node, "uses advanced indexing that mp does not support")
         number = number % x.meta["val"].shape[at]
         source = self._given(x, node)
         if at == 0 and dims == 2:
@@ -322,7 +322,7 @@ class Graph:
     def _by_sample(self, node: Node, x: Node) -> None:
         first = x.meta["val"].shape[0]
         if not isinstance(first, torch.SymInt):
-            raise self._refuse(node, "drops elements of a tensor whose first dimension is not the batch, so that they belong to no sample")
+            raise self._refuse(node, "applies dropout to a tensor whose first dimension is not the batch")
 
     def _random(self, node: Node, name: str, args: list[Any]) -> bool:
         """Follows the numbers of drop path from where they are drawn to where they are multiplied."""
@@ -330,7 +330,7 @@ class Graph:
         if name in ("bernoulli", "bernoulli_", "rand", "rand_like"):
             val = node.meta["val"]
             if not isinstance(val.shape[0], torch.SymInt) or any(s != 1 for s in val.shape[1:]):
-                raise self._refuse(node, "draws random numbers that are not one a sample: use nn.Dropout or drop path")
+                raise self._refuse(node, "draws more than one random number per sample: use nn.Dropout or drop path")
             self._where[node] = _Drawn(0.0 if name.startswith("rand") else float(args[1]))
         elif not drawn:
             return False
@@ -351,7 +351,7 @@ class Graph:
                 self._parts[node] = (x, "same", [])
                 self._write(node, self._where[node])
         else:
-            raise self._refuse(node, "uses random numbers in a way that would depend on who computes them: use nn.Dropout or drop path")
+            raise self._refuse(node, "uses random numbers that would differ between workers: use nn.Dropout or drop path")
         if name.endswith("_") and isinstance(self._where[node], _Drawn):
             self._where[args[0]] = self._where[node]
         return True
@@ -373,7 +373,7 @@ class Graph:
         if not all(isinstance(a, (int, torch.Tensor)) for a in known) or not isinstance(val, (torch.Tensor, list, tuple)):
             return False
         if torch.Tag.nondeterministic_seeded in node.target.tags:
-            raise self._refuse(node, "draws random numbers that would depend on who computes them: use nn.Dropout or drop path")
+            raise self._refuse(node, "draws random numbers that would differ between workers: use nn.Dropout or drop path")
 
         def real(a: Any) -> Any:
             if isinstance(a, Node):
@@ -408,7 +408,7 @@ class Graph:
             self._where[node] = new
             later.discard(node)
         if later:
-            raise self._refuse(node, "changes a tensor in place of which another view is used later: assign the result instead")
+            raise self._refuse(node, "modifies a tensor in place while another view of it is used later: assign the result instead")
 
     # Results
 
@@ -416,7 +416,7 @@ class Graph:
         results = [a for a in _nodes(node.args) if a.name in self._outputs]
         if len(results) != 1:
             raise ExportError(
-                f"the network returns {len(results)} tensors in training, and mp trains one of logits: switch auxiliary outputs off, or wrap the network"
+                f"the network returns {len(results)} tensors in training, but mp needs a single tensor of logits: disable auxiliary outputs, or wrap the network"
             )
         self.result = self._given(results[0], node)
 

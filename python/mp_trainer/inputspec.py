@@ -40,7 +40,7 @@ class InputSpec:
 def checked(*, size: int | None, channels: int | None, mean: Values | None, std: Values | None, resize: int | None, interpolation: str | None) -> InputSpec:
     """The arguments of export as a specification. It raises ExportError for impossible ones."""
     if size is not None and not (isinstance(size, int) and MIN_SIZE <= size <= MAX_SIZE):
-        raise ExportError(f"size={size}: give the side of the square input in pixels, {MIN_SIZE} to {MAX_SIZE}")
+        raise ExportError(f"size={size}: give the size of the square input in pixels, {MIN_SIZE} to {MAX_SIZE}")
     if channels not in (None, 1, 3):
         raise ExportError(f"channels={channels}: choose 1 or 3")
     if resize is not None and not (isinstance(resize, int) and size is not None and size <= resize <= MAX_SIZE):

@@ -5,7 +5,6 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"mp/checkpoint"
@@ -45,21 +44,6 @@ func TestAttackAndExplainGiveTheCPUsResults(t *testing.T) {
 				t.Errorf("mp %v: %s is off by %.1e", c.args, name, off)
 			}
 		}
-	}
-}
-
-// libtorch's host code knows which of its operations add floats in any order on a GPU, and refuses them. Training uses none.
-func TestTrainingGivesTheSameBitsTwice(t *testing.T) {
-	t.Parallel()
-	data := paint(t)
-	strict := []string{"PRETEND_IDLE=1", "PRETEND_STRICT=1", "CUBLAS_WORKSPACE_CONFIG=:4096:8"} // without the last it refuses cuBLAS
-	var net string
-	for _, strategy := range []string{"pgd", "trades", "mart"} {
-		net = train(t, data, strict, "--gpus", "0", "--adversarial", strategy, "--adv-watch-images", "8").Checkpoint
-	}
-	args := []string{"attack", data, "--checkpoint", net, "--attack", "difgsm", "--steps", "1", "--every-step", "--images", "1", "--device", "0"}
-	if code, _, stderr := run(t, "mp", strict, args...); code != localcluster.ExitFailed || !strings.Contains(stderr, "grid_sampler_2d_backward") {
-		t.Errorf("mp %v ended with %d, want it to be refused, or docs/attacks.md says too much:\n%s", args, code, stderr)
 	}
 }
 

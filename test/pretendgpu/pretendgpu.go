@@ -23,7 +23,7 @@
 //	PRETEND_NO_GRAPHS=1      no stream can be captured
 //	PRETEND_WRONG_GRAPHS=1   a graph leaves out the last piece of its work
 //	PRETEND_IDLE=1           kernels do nothing and results are 0: what is left is the host's part of a step, with the names of all kernels
-//	PRETEND_STRICT=1         with PRETEND_IDLE: libtorch refuses operations whose results may differ each time, as it says itself
+//	PRETEND_CUDNN=92000      the version that cuDNN reports (91900)
 //	PRETEND_LOG=FILE         every copy, wait, launch and allocation is written there; ReadLog reads it
 //	PRETEND_LOG_WAITS=1      only waits are: writing takes time
 //

@@ -19,19 +19,23 @@ import (
 // stepsTable asks for the table of `make gpu-steps`, with the host's time.
 const stepsTable = "STEPS_TABLE"
 
-// counted are the workloads whose steps are counted, each a network and perhaps an adversarial strategy: all networks for the table, else one
+// counted are the workloads whose steps are counted, each a network and perhaps an adversarial strategy and a precision: all networks for the table, else one
 // without and one with batch norm, which take a few seconds.
 func counted() [][]string {
 	models := job.ModelNames()
 	if os.Getenv(stepsTable) == "" {
 		models = []string{job.ModelSimpleNet, job.ModelSceneNet}
 	}
-	return append(slices.Collect(slices.Chunk(models, 1)), []string{job.ModelSceneNet, job.AdversarialPGD}, []string{job.ModelSceneNet, job.AdversarialTRADES})
+	return append(slices.Collect(slices.Chunk(models, 1)), []string{job.ModelSceneNet, job.AdversarialPGD}, []string{job.ModelSceneNet, job.AdversarialTRADES},
+		[]string{job.ModelSceneNet, job.AdversarialPGD, job.FP16})
 }
 
 // argsOf returns the options of a workload. Attacks have 10 steps.
 func argsOf(workload []string) []string {
-	args := []string{"--model", workload[0]}
+	args := []string{"--model", workload[0], "--precision", job.BF16}
+	if len(workload) > 2 {
+		args[3] = workload[2]
+	}
 	if len(workload) > 1 {
 		args = append(args, "--adversarial", workload[1], "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
 	}
@@ -59,7 +63,7 @@ func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 		model := strings.Join(workload, " ")
 		train := func(epochs int, graphs bool, settings ...string) {
 			train(t, data, append(settings, "PRETEND_IDLE=1"), append(argsOf(workload), fmt.Sprintf("--cuda-graphs=%t", graphs), "--epochs", fmt.Sprint(epochs), "--gpus", "0", "--shards", "1",
-				"--image-size", "128", "--batch-size", fmt.Sprint(batch), "--precision", "bf16")...)
+				"--image-size", "128", "--batch-size", fmt.Sprint(batch))...)
 		}
 		log := filepath.Join(t.TempDir(), "log")
 		train(1, true, "PRETEND_LOG="+log)

@@ -414,10 +414,10 @@ func TestACrowdOfNoUse(t *testing.T) {
 					if err := ready(stream); err != nil {
 						return err
 					}
-					return status.Error(codes.Aborted, "a logit of sample 0 is NaN")
+					return status.Error(codes.Aborted, "model output contains NaN for sample 0")
 				})
 			}
-		}, nil, nil, []string{"a logit of sample 0 is NaN"}},
+		}, nil, nil, []string{"model output contains NaN for sample 0"}},
 		{"a worker that answers nonsense", func(s *stage) {
 			s.strange(func(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
 				if err := ready(stream); err != nil {

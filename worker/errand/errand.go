@@ -46,10 +46,10 @@ const FP64 = "fp64"
 // checkPrecision refuses a word that is none.
 func checkPrecision(word string) error {
 	switch word {
-	case job.FP32, job.BF16, FP64:
+	case job.FP32, job.BF16, job.FP16, FP64:
 		return nil
 	}
-	return fmt.Errorf("%w: precision %q: choose %s", job.ErrConfig, word, strings.Join([]string{job.FP32, job.BF16, FP64}, ", "))
+	return fmt.Errorf("%w: precision %q: choose %s", job.ErrConfig, word, strings.Join([]string{job.FP32, job.BF16, job.FP16, FP64}, ", "))
 }
 
 // Pictures says which of a part's changed images are wanted.

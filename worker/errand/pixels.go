@@ -39,6 +39,8 @@ func Net(m *model.Model, in input.Spec, channels int, precision string) *attack.
 	n := &attack.Net{Mean: in.Mean, Std: in.Std}
 	if precision == job.BF16 {
 		n.DType = ops.BFloat16
+	} else if precision == job.FP16 {
+		n.DType = ops.Float16
 	}
 	if channels != in.Channels {
 		n.Mean, n.Std = in.Mean[:1], in.Std[:1]

@@ -96,9 +96,7 @@ func (r *Replica) Net(mode model.Mode) *attack.Net {
 		r.Beat()
 		return r.Model.Forward(s, z, mode)
 	}}
-	if r.Spec.Precision == job.BF16 {
-		n.DType = ops.BFloat16
-	}
+	n.DType, n.Scaling.Coupled = DType(r.Spec.Precision), mode.Train
 	return n
 }
 
@@ -128,10 +126,7 @@ func (a *adversary) forward(ctx context.Context, s *ops.Scope, in inputs) forwar
 func (a *adversary) learn(s *ops.Scope, in inputs, attacked torch.Tensor) forwardResult {
 	r := a.r
 	forward := func(x torch.Tensor) torch.Tensor {
-		if r.Spec.Precision == job.BF16 {
-			x = s.To(x, ops.BFloat16)
-		}
-		return r.Model.Forward(s, x, model.Mode{Train: true, Keys: in.keys})
+		return r.Model.Forward(s, r.cast(s, x), model.Mode{Train: true, Keys: in.keys})
 	}
 	var z training.Logits
 	if in.way.Weighs() && in.started {
@@ -186,12 +181,19 @@ func (a *adversary) attack(ctx context.Context, s *ops.Scope, in inputs) torch.T
 	if r.Spec.AdvPrecision == job.BF16 {
 		net.DType = ops.BFloat16
 	}
+	if r.scaler != nil { // as large as the logit gradient of a misclassified sample in the update
+		net.Scaling.Scale = s.Scale(r.scaler.DeviceScale(), 1/float64(r.Spec.BatchSize))
+	}
 	found, err := static.Perturb(ctx, s, net, attack.StaticBatch{X: net.Pixels(s, some(in.images)), Labels: some(in.labels), Keys: some(in.attackKeys), Sizes: in.attackSizes})
 	if err != nil {
 		s.Fail(err)
 		return torch.Tensor{}
 	}
-	a.observe(s, found.GradientPeak, n)
+	peaks := found.GradientPeak
+	if r.scaler != nil { // an attack that overflowed is weaker, so its update is skipped
+		peaks = r.scaler.Check(s, peaks, 1)
+	}
+	a.observe(s, peaks, n)
 	if mode.Train {
 		s.CopyInto(r.Model.Buffers.Buffer(), r.Before)
 	}
@@ -218,7 +220,12 @@ func (a *adversary) moveWeights(s *ops.Scope, in inputs, attacked torch.Tensor) 
 	c := s.Child()
 	defer c.Close()
 	grads := c.Zeros(ops.Float32, r.Model.Params.Len())
-	c.GradInto(a.learn(c, in, attacked).loss, r.Model.Params, grads, nil)
+	if loss := a.learn(c, in, attacked).loss; r.scaler == nil {
+		c.GradInto(loss, r.Model.Params, grads, nil)
+	} else { // only the gradient's direction is used
+		c.GradInto(c.Scale(r.scaler.Scaled(c, loss), in.weight), r.Model.Params, grads, nil)
+		grads = r.scaler.Check(c, grads, 0)
+	}
 	c.CopyInto(r.Model.Buffers.Buffer(), r.Before)
 	if !ops.Defined(r.unmoved) { // in an eager step, so it is no memory of a graph
 		r.unmoved = c.Release(c.Zeros(ops.Float32, r.Model.Params.Len()))

@@ -62,6 +62,9 @@ func (r *Replica) allocateReport(s *ops.Scope) {
 // CommitAlone enqueues the sum of the computed shards and the update, and advances the position: what Commit does with a group's sum.
 // signs, if any, take effect with Synchronize, which must then come before the next step.
 func (r *Replica) CommitAlone(signs []int32) (err error) {
+	if err := r.checkScale(); err != nil {
+		return err
+	}
 	a := &r.ahead
 	step := pendingStep{at: r.At, shards: r.computed, signs: signs, turn: a.turn}
 	if !a.summed {
@@ -126,7 +129,8 @@ func (r *Replica) Synchronize(left int) error {
 			shard.AddLoss(of[2]*float64(c.images), c.images)
 			t.Add(shard)
 		}
-		r.Norm, r.signs = report[reportNorm], step.signs
+		t, r.signs = r.unmarked(t), step.signs
+		r.observe(report[reportNorm])
 		r.enter(step.at, t)
 		a.tally.Add(t)
 		a.pending = a.pending[1:]

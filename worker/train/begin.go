@@ -88,6 +88,7 @@ func (r *Replica) read(ctx context.Context, path string) (*checkpoint.Opened, er
 
 // change runs what overwrites the state: until it has gone well there is none.
 func (r *Replica) change(ctx context.Context, f func(s *ops.Scope) error) error {
+	_ = r.settle() // so that no earlier update is observed after the change
 	r.forget()
 	r.Whole, r.Touched, r.Best, r.Last, r.Watched, r.Epochs = false, true, Best{}, Tally{}, Watched{}, nil
 	r.At.Replay, r.signs = 0, nil
@@ -156,6 +157,9 @@ func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) err
 		return fmt.Errorf("resume %s: %w", path, err)
 	}
 	meta := state.Meta
+	if d := r.Device.Libraries().Difference(meta.Versions); d != "" {
+		r.Tell("resume", fmt.Sprintf("resuming with %s: the weights may differ in the last bits from those of an uninterrupted run", d), true)
+	}
 	r.From = &metrics.State{Epoch: meta.Epoch, Update: meta.Step, Replay: replayOf(state), SHA256: checkpoint.Digest(state.Model)}
 	if len(meta.Ledger) > 0 {
 		if err := json.Unmarshal(meta.Ledger, &r.Epochs); err != nil {
@@ -210,6 +214,9 @@ func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error
 	if r.average != nil {
 		r.average.Reset(s)
 	}
+	if r.scaler != nil {
+		s.Fail(r.scaler.Restore(s, nil))
+	}
 	if note := r.withoutOptimizer(state); note != "" {
 		r.Tell("resume", fmt.Sprintf("%s: %s; the optimizer starts anew", path, note), true)
 		return s.Err()
@@ -224,6 +231,9 @@ func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error
 	}
 	if err := r.optimizer.Restore(s, tensors); err != nil {
 		return err
+	}
+	if r.scaler != nil {
+		s.Fail(r.scaler.Restore(s, tensors))
 	}
 	if r.average == nil {
 		return s.Err()

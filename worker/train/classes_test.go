@@ -59,7 +59,7 @@ func TestRunsInheritClassesByName(t *testing.T) {
 		t.Error("a class that the network does not know gets another's row, or others lose theirs")
 	}
 	spec.Init, spec.Resume = "", write(swapped)
-	if _, err := tryReplica(t, spec, packs); !errors.Is(err, job.ErrConfig) || !strings.Contains(err.Error(), "in another order") {
+	if _, err := tryReplica(t, spec, packs); !errors.Is(err, job.ErrConfig) || !strings.Contains(err.Error(), "in a different order") {
 		t.Errorf("going on with classes in another order: %v", err)
 	}
 }

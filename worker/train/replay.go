@@ -101,6 +101,9 @@ func (a *adversary) moved(s *ops.Scope, in inputs, signs, grad torch.Tensor) tor
 	if a.r.After(a.r.At).Replay == 0 && in.batch != nil {
 		return torch.Tensor{}
 	}
+	if a.r.scaler != nil { // an element that overflowed has lost its sign
+		grad = s.Mul(grad, s.Call("lt.Scalar", grad, ops.Overflow))
+	}
 	sum := s.Add(signs, s.Sign(grad)) // -2 to 2: the sign is the clipped sum
 	return training.PackSigns(s, s.Mul(sum, s.Reshape(in.free.movable, -1, 1, 1, 1)))
 }

@@ -48,6 +48,7 @@ type Replica struct {
 	Model     *model.Model
 	optimizer *optim.Optimizer
 	average   *optim.Average // of the weights, nil where the job has none
+	scaler    *optim.Scaler  // nil unless the job trains in fp16
 	Layout    layout
 
 	classWeights []float32 // in the loss, by class; nil: all the same
@@ -130,6 +131,9 @@ func (r *Replica) build(s *ops.Scope) error {
 			return err
 		}
 	}
+	if r.Spec.Precision == job.FP16 {
+		r.scaler = optim.NewScaler(s, r.optimizer)
+	}
 	r.Layout = newLayout(r.Model)
 	r.Spool.Reserve = checkpointsPerWeight * 4 * (r.Model.Params.Len() + r.Model.Fixed.Len())
 	r.Before = s.Release(s.Zeros(ops.Float32, r.Model.Buffers.Len()))
@@ -205,14 +209,9 @@ func (r *Replica) Memory() int64 {
 	return n
 }
 
-// GradientNorm is that of the last step's gradient before clipping, 0 where nothing is clipped.
+// GradientNorm is that of the last step's gradient before clipping, 0 where it is not measured.
 func (r *Replica) GradientNorm() float64 {
-	if r.norm != nil {
-		if v, err := r.norm.Values(1); err == nil { // a device that fails says so to the next that computes
-			r.Norm = v[0]
-		}
-		r.norm = nil
-	}
+	_ = r.readNorm() // a failed device reports its error to the next operation
 	return r.Norm
 }
 
@@ -245,6 +244,9 @@ func (r *Replica) Close() {
 		if r.average != nil {
 			r.average.Free()
 		}
+		if r.scaler != nil {
+			r.scaler.Free()
+		}
 		if r.optimizer != nil {
 			r.optimizer.Free()
 		}
@@ -259,7 +261,7 @@ func (r *Replica) Close() {
 // Advise says what to do about an error that a person can do something about.
 func Advise(err error) error {
 	if errors.Is(err, ops.ErrOutOfMemory) {
-		return fmt.Errorf("%w; lower --batch-size, raise --shards (a worker computes one shard at a time), or halve activations with --precision bf16", err)
+		return fmt.Errorf("%w; lower --batch-size, raise --shards (a worker computes one shard at a time), or halve activations with --precision bf16 or fp16", err)
 	}
 	return err
 }

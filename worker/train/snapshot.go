@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -30,7 +31,7 @@ type Snapshot struct {
 
 // Snapshot copies the current state. Training waits for it.
 func (r *Replica) Snapshot() (*Snapshot, error) {
-	if err := r.Synchronize(0); err != nil {
+	if err := cmp.Or(r.Synchronize(0), r.settle()); err != nil {
 		return nil, err
 	}
 	meta, err := r.Meta()
@@ -98,6 +99,9 @@ func (r *Replica) optimizerTensors(read optim.Reader) ([]checkpoint.Tensor, erro
 		average, err = r.average.State(read)
 		state = append(state, average...)
 	}
+	if r.scaler != nil {
+		state = append(state, r.scaler.State()...)
+	}
 	out := make([]checkpoint.Tensor, len(state))
 	for i, t := range state {
 		d := checkpoint.F32
@@ -157,7 +161,7 @@ func (r *Replica) Meta() (checkpoint.Meta, error) {
 		Arch: r.Spec.Model, Epoch: r.At.Validated, Step: r.At.Done, Seed: r.Spec.Seed,
 		BestTop1: r.Best.Top1, BestTop5: r.Best.Top5, BestEpoch: r.Best.Epoch,
 		LR: r.Schedule.Rate(max(r.Updates(r.At)-1, 0)), BaseLR: r.Spec.LR, Momentum: r.Spec.Momentum, WeightDecay: r.Spec.WeightDecay,
-		Job: spec, Ledger: ledger,
+		Job: spec, Ledger: ledger, Versions: r.Device.Libraries(),
 		Images: checkpoint.Images{Classes: r.Train.Classes(), Precision: r.Spec.Precision}.WithInput(r.InputSpec),
 	}, nil
 }

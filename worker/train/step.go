@@ -54,18 +54,24 @@ type output struct {
 
 // compute is the work of a shard: attack, forward pass, tally and backward pass. It returns the signs of free adversarial training: see moved.
 func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out output) (signs torch.Tensor) {
-	into, statistics := out.vector.Whole, r.Model.Buffers.Buffer()
-	s.CopyInto(r.Before, statistics)
+	into := out.vector.Whole
+	s.CopyInto(r.Before, r.Model.Buffers.Buffer())
 	r.statisticsMoved = s.Err() == nil
+	if r.scaler != nil {
+		r.scaler.Begin(s)
+	}
 	l := r.forward(ctx, s, in)
-	s.Tally(l.logits, in.labels, l.loss, in.hash, r.report, reportShards+ops.TallySize*out.place, s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs))
+	loss, statistics, objective := r.scaleLoss(s, l.loss, in.n)
+	s.Tally(l.logits, in.labels, loss, in.hash, r.report, reportShards+ops.TallySize*out.place, s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs))
 	if r.Layout.Stats > 0 {
 		s.CopyInto(s.Narrow(into, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)), s.Scale(statistics, in.weight))
 	}
 	if s.Err() != nil { // ready must not signal a tally that was not written
 		return torch.Tensor{}
 	}
-	imageGrad := s.GradIntoBeside(s.Scale(l.loss, in.weight), r.Model.Params, into, out.ready.backward(), l.images)
+	signals := out.ready.backward()
+	signals.Overflow = r.scaler != nil
+	imageGrad := s.GradIntoBeside(s.Scale(objective, in.weight), r.Model.Params, into, signals, l.images)
 	signs = r.Adversary.moved(s, in, l.signs, imageGrad)
 	r.restore(s) // not earlier: the backward pass needs the state as the forward pass left it
 	return signs
@@ -132,14 +138,17 @@ func (r *Replica) forward(ctx context.Context, s *ops.Scope, in inputs) forwardR
 	if r.Adversary != nil {
 		return r.Adversary.forward(ctx, s, in)
 	}
-	logits := r.Model.Forward(s, in.images, model.Mode{Train: true, Keys: in.keys})
+	logits := r.Model.Forward(s, r.cast(s, in.images), model.Mode{Train: true, Keys: in.keys})
 	return forwardResult{logits: logits, loss: s.CrossEntropy(logits, in.targets, r.smoothing(), ops.ReduceMean)}
 }
 
 // Commit applies a sum over all shards, and what free adversarial training keeps beside: the only thing that moves a run on.
 // It is the same wherever the sum came from.
 func (r *Replica) Commit(sum []float32, signs []int32) (Tally, error) {
-	t := ReadLimbs(sum[r.Layout.Tally:])
+	if err := r.checkScale(); err != nil {
+		return Tally{}, err
+	}
+	t := r.unmarked(ReadLimbs(sum[r.Layout.Tally:]))
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
 		r.toDevice(s, sum)
 		if norm := r.apply(s, torch.Tensor{}); ops.Defined(norm) {
@@ -167,16 +176,16 @@ func (r *Replica) enter(p Position, t Tally) {
 	}
 }
 
-// apply changes weights and statistics by what r.Sum has, and returns the gradient's norm where it clips. stopped is a report that
+// apply changes weights and statistics by what r.Sum has, and returns the gradient's norm where it clips or scales the loss. stopped is a report that
 // may keep the device from it, or undefined.
 func (r *Replica) apply(s *ops.Scope, stopped torch.Tensor) (norm torch.Tensor) {
 	grads := s.Narrow(r.Sum.Whole, 0, 0, int64(r.Layout.Grads))
-	update := optim.Update{Rate: r.Schedule.Rate(r.Updates(r.At)), Scale: 1, MaxNorm: r.Spec.ClipGrad, Average: r.average, Stopped: stopped}
-	if r.Spec.ClipGrad > 0 {
+	update := optim.Update{Rate: r.Schedule.Rate(r.Updates(r.At)), Scale: 1, MaxNorm: r.Spec.ClipGrad, Average: r.average, Stopped: stopped, Scaler: r.scaler}
+	if r.Spec.ClipGrad > 0 || r.scaler != nil {
 		update.Norm = s.Norm(grads)
 	}
 	if r.Layout.Stats > 0 {
-		r.Model.Buffers.CopyFrom(s, s.Narrow(r.Sum.Whole, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)))
+		update.Buffers, update.Statistics = r.Model.Buffers.Buffer(), s.Narrow(r.Sum.Whole, 0, int64(r.Layout.Grads), int64(r.Layout.Stats))
 	}
 	r.optimizer.Step(s, grads, update)
 	return update.Norm

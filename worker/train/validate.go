@@ -86,6 +86,10 @@ func (r *Replica) Swap(ctx context.Context) error {
 
 // Validated ends an epoch with its validation's tallies: the only thing that chooses the best.
 func (r *Replica) Validated(t Tally, g Watched) error {
+	if err := r.checkScale(); err != nil {
+		return err
+	}
+	r.warnOfSkips()
 	s := t.Score()
 	isBest := r.better(s, g.Robust)
 	r.note(g)

@@ -158,5 +158,5 @@ func (c *check) keep(s *ops.Scope, name string, t torch.Tensor) {
 
 // nameOf is a type of numbers, as PyTorch has it.
 func nameOf(d ops.DType) string {
-	return map[ops.DType]string{ops.Float64: "float64", ops.Float32: "float32", ops.BFloat16: "bfloat16"}[d]
+	return map[ops.DType]string{ops.Float64: "float64", ops.Float32: "float32", ops.BFloat16: "bfloat16", ops.Float16: "float16"}[d]
 }

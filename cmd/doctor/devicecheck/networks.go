@@ -40,6 +40,7 @@ func forms() []form {
 		{"float32 channels last", model.Options{ChannelsLast: true}, ops.Float32, 1e-4, 2e-2},
 		{"float32 own convolution", model.Options{ChannelsLast: true, OwnConv: true}, ops.Float32, 1e-4, 2e-2},
 		{"bfloat16", model.Options{ChannelsLast: true}, ops.BFloat16, 1e-1, 6e-1},
+		{"float16", model.Options{ChannelsLast: true}, ops.Float16, 2e-2, 3e-1},
 	}
 }
 

@@ -148,7 +148,9 @@ func operations() []operation {
 	add("Attention", heads, func(s sc, x xs) torch.Tensor { return s.Attention(x[0], x[1], x[2]) })
 	add("AttentionWeights", heads[:2], func(s sc, x xs) torch.Tensor { return s.AttentionWeights(x[0], x[1]) })
 	add("Interpolate", image, func(s sc, x xs) torch.Tensor { return s.Interpolate(x[0], [2]int64{16, 7}) })
-	add("Affine", [][]int64{{2, 6, 9, 11}, {2, 2, 3}}, func(s sc, x xs) torch.Tensor { return s.Affine(x[0], x[1]) })
+	add("Affine", image, func(s sc, x xs) torch.Tensor {
+		return s.Affine(x[0], []ops.AxisMap{{Scale: 1.1, Shift: -.07}, {Scale: .8}}, []ops.AxisMap{{Scale: .9, Shift: .3}, {Scale: 1.3}})
+	})
 	add("SignStep", [][]int64{{2, 40}, {2, 40}, {2, 40}}, func(s sc, x xs) torch.Tensor {
 		return s.SignStep(x[0], x[1], x[2], .03, ops.SignBall{Eps: .5, Lo: -.9, Hi: .8})
 	}).flat = true

@@ -167,7 +167,7 @@ int mpp_cut(const uint8_t *from, int32_t width, int32_t height, mpp_window windo
     for (int32_t y = 0; y < height; y++) fit.take(from + static_cast<int64_t>(y) * width * 3, y + 1 < height);
     return MPP_OK;
   } catch (const std::bad_alloc &) {
-    std::snprintf(error, MPP_ERROR_BYTES, "no memory for the rows of a picture of %d x %d pixels", width, height);
+    std::snprintf(error, MPP_ERROR_BYTES, "out of memory resizing an image of %d x %d pixels", width, height);
     return MPP_MEMORY;
   }
 }

@@ -28,19 +28,19 @@ int check(const mpp_warp &w, int64_t i, int64_t n, int size, char *error) {
     const int64_t across = static_cast<int64_t>(m[0]) * size, down = static_cast<int64_t>(m[1]) * size;
     const int64_t low = m[2] + std::min<int64_t>(across, 0) + std::min<int64_t>(down, 0);
     const int64_t high = m[2] + std::max<int64_t>(across, 0) + std::max<int64_t>(down, 0);
-    if (std::max(-low, high) + 4 * kOne > INT32_MAX) return bad(error, i, "its map leads more than 2000 pixels away");
+    if (std::max(-low, high) + 4 * kOne > INT32_MAX) return bad(error, i, "the transform moves pixels by more than 2000");
   }
-  if (w.interpolation > MPP_BICUBIC) return bad(error, i, "no such interpolation");
-  if (w.border > MPP_FILL) return bad(error, i, "no such border");
-  if (w.tone > MPP_EQUALIZE) return bad(error, i, "no such tone");
+  if (w.interpolation > MPP_BICUBIC) return bad(error, i, "unknown interpolation");
+  if (w.border > MPP_FILL) return bad(error, i, "unknown border mode");
+  if (w.tone > MPP_EQUALIZE) return bad(error, i, "unknown tone operation");
   if (w.tone == MPP_POSTERIZE && w.tone_level > 8) return bad(error, i, "posterize to more than 8 bits");
-  if (w.sharpen < -4096 || w.sharpen > 4096) return bad(error, i, "sharpen beyond 16");
-  if (w.share > 32768) return bad(error, i, "share above 1");
+  if (w.sharpen < -4096 || w.sharpen > 4096) return bad(error, i, "sharpness factor above 16");
+  if (w.share > 32768) return bad(error, i, "mixing weight above 1");
   for (int32_t m : w.matrix) {
-    if (m < -(1 << 20) || m > 1 << 20) return bad(error, i, "matrix beyond 16");
+    if (m < -(1 << 20) || m > 1 << 20) return bad(error, i, "colour matrix entry above 16");
   }
-  if (w.mix > MPP_MIX_PASTE) return bad(error, i, "no such mix");
-  if (w.mix != MPP_MIX_NONE && (w.mate < 0 || w.mate >= n)) return bad(error, i, "its mate is not in the batch");
+  if (w.mix > MPP_MIX_PASTE) return bad(error, i, "unknown mixing mode");
+  if (w.mix != MPP_MIX_NONE && (w.mate < 0 || w.mate >= n)) return bad(error, i, "the image to mix with is not in the batch");
   return MPP_OK;
 }
 
@@ -348,14 +348,14 @@ int gather(const uint8_t *records, int64_t count, const int32_t *index, const mp
   if (int status = mpp_check(count, index, warps, n, &out, error); status != MPP_OK) return status;
   std::unique_ptr<Scratch> s(new (std::nothrow) Scratch(out));
   if (!s) {
-    std::snprintf(error, MPP_ERROR_BYTES, "no memory for a row of pixels");
+    std::snprintf(error, MPP_ERROR_BYTES, "out of memory for a row of pixels");
     return MPP_MEMORY;
   }
   const int64_t bytes = record_bytes(out.from);
   auto prepare = [&](Image &image, int64_t i) { return image.prepare(records + index[i] * bytes, index[i] == count - 1, warps[i]); };
   for (int64_t i = 0; i < n; i++) {
     if (!prepare(s->own, i) || (warps[i].mix != MPP_MIX_NONE && !prepare(s->mate, warps[i].mate))) {
-      std::snprintf(error, MPP_ERROR_BYTES, "no memory for an image of %lld bytes", static_cast<long long>(bytes));
+      std::snprintf(error, MPP_ERROR_BYTES, "out of memory for an image of %lld bytes", static_cast<long long>(bytes));
       return MPP_MEMORY;
     }
     const uint8_t *after = i + 1 < n ? records + index[i + 1] * bytes : nullptr;
@@ -390,7 +390,7 @@ int mpp_gather(const uint8_t *records, int64_t count, const int32_t *index, cons
                const mpp_out *out, void *dst, char *error) {
   if (out->dtype == MPP_F32) return mpp::gather(records, count, index, warps, n, *out, static_cast<float *>(dst), error);
   if (out->dtype == MPP_BF16) return mpp::gather(records, count, index, warps, n, *out, static_cast<uint16_t *>(dst), error);
-  std::snprintf(error, MPP_ERROR_BYTES, "no such type of output");
+  std::snprintf(error, MPP_ERROR_BYTES, "unknown output dtype");
   return MPP_ARGUMENT;
 }
 

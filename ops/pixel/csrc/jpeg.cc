@@ -81,7 +81,7 @@ class Decompressor {
   Decompressor &operator=(const Decompressor &) = delete;
 
   int size(const uint8_t *jpeg, int64_t bytes, int32_t *width, int32_t *height, char *error) {
-    if (!created_) return say(error, "no memory for libjpeg"), MPP_MEMORY;
+    if (!created_) return say(error, "out of memory in libjpeg"), MPP_MEMORY;
     if (setjmp(errors_.back) != 0) return failed(error);
     read_header(jpeg, bytes);
     *width = static_cast<int32_t>(cinfo_.image_width);
@@ -93,7 +93,7 @@ class Decompressor {
   // Decodes a picture of width x height pixels or, where it has an orientation, the window of any picture, of width x width. No object with a
   // destructor may live in what libjpeg is called from: longjmp passes by.
   int decode(const uint8_t *jpeg, int64_t bytes, int32_t width, int32_t height, int32_t orientation, uint8_t *rgb, char *error, mpp_window window = {}) {
-    if (!created_) return say(error, "no memory for libjpeg"), MPP_MEMORY;
+    if (!created_) return say(error, "out of memory in libjpeg"), MPP_MEMORY;
     if (setjmp(errors_.back) != 0) return failed(error);
     const int status = start(jpeg, bytes, width, height, orientation, rgb, error, window);
     if (status == MPP_OK) {
@@ -119,7 +119,7 @@ class Decompressor {
   int failed(char *error) {
     const int code = errors_.base.msg_code;
     if (code == 0) {
-      std::snprintf(error, MPP_ERROR_BYTES, "more than %d scans, which no picture needs", kMaxScans);
+      std::snprintf(error, MPP_ERROR_BYTES, "more than %d scans in a progressive JPEG", kMaxScans);
     } else {
       char text[JMSG_LENGTH_MAX];
       errors_.base.format_message(reinterpret_cast<j_common_ptr>(&cinfo_), text);
@@ -149,7 +149,7 @@ class Decompressor {
         return MPP_DATA;
     }
     if (static_cast<int64_t>(cinfo_.image_width) * cinfo_.image_height > most) {
-      std::snprintf(error, MPP_ERROR_BYTES, "%u x %u pixels, more than the %d megapixels that are read: make it smaller", cinfo_.image_width,
+      std::snprintf(error, MPP_ERROR_BYTES, "%u x %u pixels, more than the limit of %d megapixels: downscale it", cinfo_.image_width,
                     cinfo_.image_height, most >> 20);
       return MPP_DATA;
     }
@@ -235,7 +235,7 @@ int mpp_jpeg_cut(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_win
   try {
     return mpp::Decompressor().decode(jpeg, size, window.side, window.side, orientation, rgb, error, window);
   } catch (const std::bad_alloc &) {
-    mpp::say(error, "no memory for its rows");
+    mpp::say(error, "out of memory decoding the image");
     return MPP_MEMORY;
   }
 }

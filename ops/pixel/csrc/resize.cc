@@ -147,7 +147,7 @@ int mpp_resize(const uint8_t *from, int32_t width, int32_t height, int32_t inter
     return MPP_ARGUMENT;
   }
   if (interpolation < MPP_NEAREST || interpolation > MPP_BICUBIC) {
-    std::snprintf(error, MPP_ERROR_BYTES, "no such interpolation");
+    std::snprintf(error, MPP_ERROR_BYTES, "unknown interpolation");
     return MPP_ARGUMENT;
   }
   try {
@@ -156,7 +156,7 @@ int mpp_resize(const uint8_t *from, int32_t width, int32_t height, int32_t inter
                                      : mpp::resize<4>)(from, width, height, rgb, new_width, new_height);
     return MPP_OK;
   } catch (const std::bad_alloc &) {
-    std::snprintf(error, MPP_ERROR_BYTES, "no memory for a row of %d pixels", new_width);
+    std::snprintf(error, MPP_ERROR_BYTES, "out of memory for a row of %d pixels", new_width);
     return MPP_MEMORY;
   }
 }

@@ -1,6 +1,7 @@
 // Functions of cuBLAS and cuDNN that must answer more than "done", so that libtorch goes on. Nothing is computed here.
 #include <stddef.h>
 #include <stdint.h>
+#include <stdlib.h>
 
 static int make(void **handle) { return *handle = (void *)8, 0; }
 static int zero(size_t *bytes) { return *bytes = 0; }
@@ -17,7 +18,7 @@ int cublasLtMatmulAlgoGetHeuristic(void *l, void *operation, void *a, void *b, v
   return *found = 1, 0;
 }
 
-size_t cudnnGetVersion(void) { return 91900; }
+size_t cudnnGetVersion(void) { return getenv("PRETEND_CUDNN") ? (size_t)atoi(getenv("PRETEND_CUDNN")) : 91900; }
 size_t cudnnGetCudartVersion(void) { return 13000; }
 const char *cudnnGetErrorString(int error) { return (void)error, "pretend cuDNN"; }
 int cudnnCreate(void **handle) { return make(handle); }

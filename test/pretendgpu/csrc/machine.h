@@ -20,7 +20,6 @@ inline int driver() { return static_cast<int>(setting("PRETEND_DRIVER", 13000));
 inline size_t memory() { return static_cast<size_t>(setting("PRETEND_MEMORY", 141) * (1ull << 30)); }
 inline bool idle() { return setting("PRETEND_IDLE", 0) != 0; }
 inline bool sick() { return setting("PRETEND_SICK", 0) != 0; }
-inline bool strict() { return setting("PRETEND_STRICT", 0) != 0; }
 inline bool waits() { return setting("PRETEND_NO_WAIT", 0) == 0; }
 
 }  // namespace pretend

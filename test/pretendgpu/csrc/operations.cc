@@ -208,6 +208,16 @@ bool is_native(const std::string &name) {
   return all.count(name) > 0;
 }
 
+// These keep libtorch's own host code, which throws in strict deterministic mode.
+bool is_nondeterministic(const std::string &name) {
+  static const std::set<std::string> all = {
+      "_adaptive_avg_pool2d_backward", "_adaptive_avg_pool3d_backward", "adaptive_max_pool2d_backward", "avg_pool3d_backward",         "fractional_max_pool2d_backward",
+      "grid_sampler_2d_backward",      "grid_sampler_3d_backward",      "nll_loss2d_forward",           "reflection_pad1d_backward",   "reflection_pad3d_backward",
+      "replication_pad1d_backward",    "replication_pad2d_backward",    "replication_pad3d_backward",   "upsample_bicubic2d_backward", "upsample_bilinear2d_backward",
+      "upsample_linear1d_backward",    "upsample_trilinear3d_backward", "_upsample_bicubic2d_aa_backward", "_upsample_bilinear2d_aa_backward", "put_"};
+  return all.count(name) > 0;
+}
+
 struct Silent : c10::WarningHandler {
   void process(const c10::Warning &) override {}
 };
@@ -221,10 +231,6 @@ struct Operations {
   }
 
   Operations() {
-    if (pretend::strict()) {
-      at::globalContext().setDeterministicAlgorithms(true, false);
-      at::globalContext().setDeterministicFillUninitializedMemory(false);
-    }
     if (pretend::idle()) return;
     Silent nothing;  // libtorch warns of every kernel that is replaced
     const c10::WarningUtils::WarningHandlerGuard silent(&nothing);
@@ -235,7 +241,7 @@ struct Operations {
       if (name.name.rfind("aten::", 0) != 0) continue;
       const std::string plain = name.name.substr(6);
       const auto operation = c10::Dispatcher::singleton().findOp(name);
-      if (!operation || is_native(plain)) continue;
+      if (!operation || is_native(plain) || is_nondeterministic(plain)) continue;
       const auto has = [&](c10::DispatchKey key) { return operation->hasKernelForDispatchKey(key); };
       const bool chooses = plain == "convolution" || plain == "convolution_backward";  // a library, by the device
       if (chooses || (has(c10::DispatchKey::CUDA) && (has(c10::DispatchKey::CPU) || has(c10::DispatchKey::CompositeExplicitAutograd)))) {

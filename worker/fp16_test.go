@@ -1,0 +1,90 @@
+package worker
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+	"testing"
+
+	"mp/checkpoint"
+	"mp/job"
+	"mp/model/optim"
+	"mp/test/testjob"
+)
+
+// halfJob is a short job in fp16 whose small batches overflow in the first updates.
+func halfJob(t *testing.T, model string) job.Spec {
+	s := testjob.Short(t, model, 2)
+	s.Precision, s.ImageSize, s.EMA, s.PrintFreq = job.FP16, "32", .9, 1000
+	s.Optimizer, s.LR, s.Momentum, s.Nesterov = job.AdamW, .001, 0, false // it depends on the count of steps
+	return s
+}
+
+// counter reads an int64 of the optimizer state in a run's newest checkpoint.
+func counter(t *testing.T, dir, name string) int {
+	t.Helper()
+	state, err := checkpoint.Read(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, x := range slices.Concat(state.Model, state.Optimizer) {
+		if x.DType == checkpoint.F32 && slices.ContainsFunc(x.Float32s(), func(v float32) bool { return !(math.Abs(float64(v)) < 1e12) }) {
+			t.Errorf("an overflow has reached %s", x.Name)
+		}
+	}
+	x, ok := checkpoint.Find(state.Optimizer, name)
+	if !ok {
+		t.Fatalf("the checkpoint has no %s", name)
+	}
+	return int(binary.LittleEndian.Uint64(x.Data))
+}
+
+func TestFP16SkipsTheSameStepsOnAnyWorkersAndThroughResume(t *testing.T) {
+	t.Parallel()
+	p := testjob.Images(t)
+	jobs := map[string]job.Spec{"natural": halfJob(t, job.ModelSceneNet)}
+	for _, strategy := range testjob.Strategies() {
+		if everything {
+			s := testjob.Adversarial(t, halfJob(t, job.ModelSceneNet), strategy)
+			s.AdvAWP = .005
+			jobs[strategy] = s
+		}
+	}
+	for name, s := range jobs {
+		t.Run(name, func(t *testing.T) {
+			w := want(t, s, p)
+			for workers := 1; workers <= 2; workers++ { // one runs a step ahead of its reports
+				c := newTestCluster(t, s, p)
+				c.onGPU = true
+				for range workers {
+					c.add(nil)
+				}
+				c.join()
+				c.check(w)
+			}
+			dir, again := t.TempDir(), s
+			again.PrintFreq = 1
+			if _, err := runJob(t, again, dir, p, 2); !errors.Is(err, ErrStopped) {
+				t.Fatal(err)
+			}
+			again.Resume = dir
+			if got, err := runJob(t, again, dir, p, 0); err != nil || got.SHA256 != w.SHA256 {
+				t.Errorf("resumed: weights %s, %v; want %s", got.SHA256, err, w.SHA256)
+			}
+			skipped, steps := counter(t, dir, "scaler.skipped"), counter(t, dir, "step")
+			if scale := counter(t, dir, "scaler.log2_scale"); skipped == 0 || steps == 0 || scale != 16-skipped {
+				t.Errorf("%d updates skipped, %d applied, scale 2^%d: want some of each, and the scale halved for each skip", skipped, steps, scale)
+			}
+		})
+	}
+}
+
+func TestCollapsedLossScaleEndsTheRun(t *testing.T) {
+	t.Parallel()
+	s := halfJob(t, job.ModelSimpleNet)
+	s.LR, s.Warmup, s.Epochs, s.BatchSize = 1000, 0, 1, 2
+	if _, err := runJob(t, s, t.TempDir(), testjob.Images(t), 0); !errors.Is(err, optim.ErrScaleCollapsed) || !errors.Is(err, ErrDiverged) {
+		t.Errorf("got %v, want a collapsed loss scale", err)
+	}
+}
