@@ -88,7 +88,7 @@ func TestEvaluateRefusesBeforeItReads(t *testing.T) {
 		{[]string{"--corruptions", "rain"}, "choose from gaussian_noise"},
 		{[]string{"--corruptions", "fog", "--severity", "6"}, "distinct levels from 1 to 5"},
 		{[]string{"--corruptions", "fog", "--severity", "2,2"}, "distinct levels from 1 to 5"},
-		{[]string{"--corruptions", "fog", "--smoothing", "1"}, "one at a time"},
+		{[]string{"--corruptions", "fog", "--smoothing", "1"}, "--corruptions and --smoothing cannot"},
 		{[]string{"--corruptions", "fog", "--on", "x.safetensors"}, "cannot be used with --corruptions"},
 		{[]string{"--corruptions", "fog", "--out", file}, "is a file"},
 		{[]string{"--images", "-1"}, "0 for all"},

@@ -153,7 +153,7 @@ func TestExplainRefuses(t *testing.T) {
 		{append(good, "--method", "guidedbackprop"), "no ReLUs"},
 		{append(good, "--method", "gradcam", "--layer", "features.3"), "choose one of patch_embed.proj, blocks.0"},
 		{append(good, "--against", other), "of 3 classes"},
-		{append(good, "--precision", "fp16"), "choose fp32 or fp64"},
+		{append(good, "--precision", "fp16"), "must be fp32 or fp64"},
 		{append(good, "--method", "rise", "--masks", "0"), "choose at least 1"},
 		{append(good, "--split", "some"), "must be train, val, test or all"},
 		{append(good, "--maps", "maps.npz"), "must end in .safetensors"},

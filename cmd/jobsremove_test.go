@@ -31,7 +31,7 @@ func TestAJobOnACoordinatorsImagesIsRemoved(t *testing.T) {
 		return strings.Contains(stdout, `"done"`)
 	})
 	says(refused, "specify the job IDs", "jobs", "remove", "--yes")
-	says(refused, `no job "job-2"`, "jobs", "remove", "1", "2", "--yes")
+	says(refused, `job "job-2" not found`, "jobs", "remove", "1", "2", "--yes")
 	says(done, "no job ended", "jobs", "remove", "--older-than", "1h", "--yes")
 	says(done, "would be removed", "jobs", "remove", "1")
 	if found, _ := filepath.Glob(filepath.Join(runs, "*", "checkpoints", "latest")); len(found) != 1 {

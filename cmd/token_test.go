@@ -199,7 +199,7 @@ func TestTokenRefusesWhatCannotBe(t *testing.T) {
 		"a short one":  {[]string{"--token", "short"}, "16 characters"},
 		"a token":      {[]string{"--token", trust.Token{Role: trust.Worker}.Text()}, "cannot create other tokens"},
 		"another role": {[]string{"--role", "king"}, "must be worker"},
-		"no time":      {[]string{"--valid", "0s"}, "choose from"},
+		"no time":      {[]string{"--valid", "0s"}, "must be 1s to"},
 	} {
 		if code, _, stderr := callMain(append([]string{"token"}, c.args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
 			t.Errorf("%s: %d, %s", name, code, stderr)
