@@ -85,7 +85,7 @@ func TestEvaluateRefusesBeforeItReads(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--corruptions", "rain"}, "choose from gaussian_noise"},
+		{[]string{"--corruptions", "rain"}, "must be one of gaussian_noise"},
 		{[]string{"--corruptions", "fog", "--severity", "6"}, "distinct levels from 1 to 5"},
 		{[]string{"--corruptions", "fog", "--severity", "2,2"}, "distinct levels from 1 to 5"},
 		{[]string{"--corruptions", "fog", "--smoothing", "1"}, "--corruptions and --smoothing cannot"},
@@ -94,7 +94,7 @@ func TestEvaluateRefusesBeforeItReads(t *testing.T) {
 		{[]string{"--images", "-1"}, "0 for all"},
 		{[]string{"--smoothing", "-1"}, "must be positive"},
 		{[]string{"--smoothing", "1", "--smoothing-alpha", "1"}, "between 0 and 1"},
-		{[]string{"--smoothing", "1", "--mirror"}, "leave it out"},
+		{[]string{"--smoothing", "1", "--mirror"}, "--smoothing and --mirror cannot"},
 	} {
 		code, _, stderr := callMain(append([]string{"evaluate", "nowhere", "--checkpoint", "nothing"}, c.args...)...)
 		if code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {

@@ -152,7 +152,7 @@ func TestExplainRefuses(t *testing.T) {
 		{append(good, "--method", "lime"), "choose from saliency, inputxgradient"},
 		{append(good, "--method", "guidedbackprop"), "no ReLUs"},
 		{append(good, "--method", "gradcam", "--layer", "features.3"), "choose one of patch_embed.proj, blocks.0"},
-		{append(good, "--against", other), "of 3 classes"},
+		{append(good, "--against", other), "the dataset has 3"},
 		{append(good, "--precision", "fp16"), "must be fp32 or fp64"},
 		{append(good, "--method", "rise", "--masks", "0"), "choose at least 1"},
 		{append(good, "--split", "some"), "must be train, val, test or all"},
