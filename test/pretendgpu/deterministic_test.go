@@ -156,7 +156,7 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 			if err != nil {
 				t.Errorf("%s(%s) on the CPU: %v", op, args, err)
 			}
-			computed := !idle && op != "rms_norm" // its fused CUDA kernel has no CPU twin for the simulator to run
+			computed := !idle && op != "rms_norm"                                                                             // its fused CUDA kernel has no CPU twin for the simulator to run
 			for as, limit := range map[ops.DType]float64{ops.Float32: 1e-4, ops.Float16: .5, ops.BFloat16: math.MaxFloat32} { // rounding moves maxima
 				got, err := logitsAndGradients(t, gpu, graphOf(op, args), as)
 				if off := furthest(got, want); err != nil || computed && !(off <= limit) {
