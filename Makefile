@@ -77,6 +77,7 @@ OURS       := -Wall -Wextra -Werror
 # GPUs: sm_75 is the oldest that libtorch has; sm_80 code runs on all of generation 8; from the last entry the driver compiles for newer ones than are named here.
 NVCC       := $(BUILD)/cuda/nvidia/cu13/bin/nvcc
 CUDA       := $(BUILD)/cuda/nvcc.txt
+NCCL       := $(BUILD)/cuda/nccl.txt
 GENERATIONS ?= 75 80 90a 100
 NVFLAGS    := -std=c++20 -O3 -Werror all-warnings -Xcompiler -fPIC,-Wall,-Wextra,-Werror $(foreach sm,$(GENERATIONS),-gencode arch=compute_$(sm),code=sm_$(sm)) \
               -gencode arch=compute_$(lastword $(GENERATIONS)),code=compute_$(lastword $(GENERATIONS))
@@ -93,7 +94,7 @@ ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc fusednorm.cc ownconv_cpu.cc 
 TOGETHER   := $(filter-out $(ALONE),$(OPS_SRC))
 PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)
 CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
-CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o lock.o)
+CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o collectives.o)
 HEADERS    := $(wildcard ops/csrc/*.h ops/pixel/csrc/*.h)
 LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)/libmppixel.so
 
@@ -153,7 +154,7 @@ $(LIBTORCH)/lib/libtorch_cpu.so:
 # Only a changed version downloads again: all C++ is recompiled afterwards.
 versions    = $(shell sed -n 's/^\([a-z][^ =]*\)=*\([^ ]*\).*/\1=\2/p' $1 2>/dev/null)
 outdated    = $(if $(filter-out $(call versions,$1),$(call versions,scripts/wheels/$(notdir $1))),$1)
-$(foreach list,$(SITE)/libtorch.txt $(SITE)/gpu.txt $(CUDA),$(call outdated,$(list))): FORCE
+$(foreach list,$(SITE)/libtorch.txt $(SITE)/gpu.txt $(CUDA) $(NCCL),$(call outdated,$(list))): FORCE
 $(SITE)/libtorch.txt $(SITE)/gpu.txt: $(SITE)/%.txt:
 	$(call step,40,download $*,scripts/libtorch.sh $(SITE) $*)
 	@cp scripts/wheels/$*.txt $@
@@ -218,9 +219,9 @@ tarball: wheel
 cuda: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIB)/libmpcuda.so
 
-$(CUDA):
-	$(call step,20,download nvcc,scripts/libtorch.sh $(@D) nvcc)
-	@cp scripts/wheels/nvcc.txt $@
+$(CUDA) $(NCCL): $(BUILD)/cuda/%.txt:
+	$(call step,20,download $*,scripts/libtorch.sh $(@D) $*)
+	@cp scripts/wheels/$*.txt $@
 
 $(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(HEADERS) $(CUDA)
 	@mkdir -p $(@D)
@@ -231,9 +232,9 @@ $(GPUOBJ)/pixel/%.o: ops/pixel/csrc/%.cu $(HEADERS) $(CUDA)
 	$(call step,20,compile $(notdir $<),$(NVCC) $(NVFLAGS) -c $< -o $@)
 
 # What calls CUDA's runtime and has no kernels.
-$(GPUOBJ)/ops/%.o: ops/csrc/cuda/%.cc $(HEADERS) $(CUDA) $(TORCH)
+$(GPUOBJ)/ops/%.o: ops/csrc/cuda/%.cc $(HEADERS) $(CUDA) $(NCCL) $(TORCH)
 	@mkdir -p $(@D)
-	$(call step,10,compile $(notdir $<),$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -isystem $(BUILD)/cuda/nvidia/cu13/include -Iops/csrc -c $< -o $@)
+	$(call step,10,compile $(notdir $<),$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -isystem $(BUILD)/cuda/nvidia/cu13/include -isystem $(BUILD)/cuda/nvidia/nccl/include -Iops/csrc -c $< -o $@)
 
 $(LIB)/libmpcuda.so: $(CUDA_OBJ)
 	@mkdir -p $(LIB)
@@ -282,11 +283,13 @@ gpu-check: all cuda
 gpu-bundle: libs cuda
 	scripts/gpucheck.sh pack
 
-gpu-pretend: libs $(CUDA)
+gpu-pretend: libs $(CUDA) $(NCCL)
 	@$(MAKE) --no-print-directory $(if $(V),,--silent) -j$(JOBS) -f test/pretendgpu/Makefile BUILD=$(BUILD) LIBTORCH=$(LIBTORCH)
 
-gpu-steps: gpu-pretend
-	STEPS_TABLE=1 go test -count=1 -v -run SteadySteps ./test/pretendgpu
+gpu-steps: gpu-pretend venv
+	@mkdir -p $(BUILD)/networks
+	$(BUILD)/venv/bin/python test/pretendgpu/testdata/networks.py $(BUILD)/networks
+	STEPS_TABLE=$(BUILD)/networks go test -count=1 -timeout 60m -v -run 'SteadySteps|NCCL' ./test/pretendgpu
 
 web-check: libs
 	@scripts/testtools.sh chromium

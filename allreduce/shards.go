@@ -50,16 +50,11 @@ type Terms struct {
 	// Ready blocks until the elements from lo to the end of all Vectors are final. lo falls from call to call and ends
 	// with 0. It is called from a goroutine of SumShards that ends before SumShards does. Nil: everything is final.
 	Ready func(ctx context.Context, lo int) error
-	// Shared are the integers of all members, by rank, in memory that each of them reads: of one machine. All members have it, as long as out, or
-	// none does. Source writes this member's. Nil: the group carries them.
-	Shared [][]int32
-	// Adder adds what is in Shared; nil: SumShards does.
-	Adder Adder
 	// Summed hears which elements of the result are there, each once and roughly from the end to the beginning, while others are summed; nil: nobody.
 	// It is called from one goroutine. The sum may still fail.
 	Summed func(lo, hi int)
 	// Bucket is the greatest number of elements whose exponents are agreed on in one operation, a multiple of Block and
-	// the same on every member; 0: 1 MB, and from 16 members on Size/8 MB.
+	// the same on every member; 0: 1 MB, and from 16 members on Size/8 MB, after a few smaller ones.
 	Bucket int
 	// Kernels are the loops over elements; nil functions: plain Go.
 	Kernels Kernels
@@ -85,18 +80,14 @@ func SumShards(ctx context.Context, g Group, t Terms, out []float32) error {
 	if err := t.validate(len(out)); err != nil {
 		return err
 	}
-	if len(t.Shared) > 0 && len(t.Shared) != g.Size() {
-		return fmt.Errorf("%d of %d members share their integers: want all or none", len(t.Shared), g.Size())
-	}
 	s := shardSum{Terms: t, group: g, out: out, bits: Bits(t.Total),
 		exponents: make([]byte, blocks(len(out))), known: len(out)}
 	if s.Kernels = t.Kernels.WithDefaults(); s.Source == nil {
 		s.Source = here{&s.Terms}
 	}
 	many := max(1, g.Size()/8) // a bucket's agreement takes as many messages one after another as there are members
-	s.first = firstBucket * many
-	if s.Bucket == 0 {
-		s.Bucket = defaultBucket * many
+	if s.first = s.Bucket; s.Bucket == 0 {
+		s.Bucket, s.first = defaultBucket*many, firstBucket*many
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -138,11 +129,6 @@ func (t Terms) validate(length int) error {
 		return fmt.Errorf("sum %d vectors named by %d numbers in a step of %d shards", len(t.Vectors), len(t.Shards), t.Total)
 	case t.Bucket < 0 || t.Bucket%Block != 0:
 		return fmt.Errorf("sum in buckets of %d elements: want a multiple of %d", t.Bucket, Block)
-	}
-	for rank, q := range t.Shared {
-		if len(q) != length {
-			return fmt.Errorf("rank %d shares %d integers, the result has %d: %w", rank, len(q), length, ErrLength)
-		}
 	}
 	for i, v := range t.Vectors {
 		if len(v) != length {
@@ -186,7 +172,7 @@ func (s *shardSum) buckets() int {
 	return n
 }
 
-// firstBucket is the number of elements of the first bucket where Bucket is larger, up to 15 members.
+// firstBucket is the number of elements of the first bucket by default, up to 15 members.
 const firstBucket = 1 << 16
 
 // agree finds the exponents of all buckets, the last bucket first, and sends where each bucket begins.
@@ -219,11 +205,8 @@ func (s *shardSum) agree(ctx context.Context, scaled chan<- int) error {
 // errNoExponents is why a sum ends when agree has.
 var errNoExponents = errors.New("no exponents")
 
-// sum adds up what has exponents: where all can read it, or in one operation where the group can, else bucket by bucket.
+// sum adds up what has exponents: in one operation where the group can, else bucket by bucket.
 func (s *shardSum) sum(ctx context.Context, scaled <-chan int) error {
-	if len(s.Shared) > 0 {
-		return s.sumShared(ctx, scaled)
-	}
 	wait := func(lo int) error {
 		for s.known > lo {
 			next, ok := <-scaled

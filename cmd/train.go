@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -29,6 +30,7 @@ import (
 
 // trainOptions is what `mp train` is asked for beside the job itself.
 type trainOptions struct {
+	allReduce string
 	runs      string // folder of run directories
 	dryRun    bool
 	workers   int
@@ -68,6 +70,7 @@ func newTrainCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.workers, "workers", 0, "number of CPU workers; 0 chooses automatically; without --shards, each batch is then split into 4 shards, or more for more workers")
 	f.StringVar(&o.gpus, "gpus", "", "GPUs to train on: all, or indices such as 0,1; one worker per GPU; default: chosen by --workers and --device")
 	f.BoolVar(&o.graphs, "cuda-graphs", true, graphsHelp)
+	f.StringVar(&o.allReduce, "allreduce", worker.AllReduceAuto, allReduceHelp)
 	f.DurationVar(&o.failAfter, "fail-after", coordinator.DefaultConfig().FailAfter, "heartbeat timeout after which training continues without a worker")
 	f.DurationVar(&o.stopAfter, "stop-after", 0, "save a checkpoint and exit with code 85 after this long, such as 11h for a 12-hour time limit; 0 means no limit")
 	f.StringVar(&o.runs, "runs", "runs", "parent directory of run directories")
@@ -165,6 +168,9 @@ func resolveRun(flags *jobFlags, dir string, o trainOptions, fetch func(url stri
 	}
 	r.openWatch = request.Said.AdvWatchImages == 0 && r.directory == "" || was.openWatch
 	if r.layout, err = request.Choose(&r.spec); err != nil {
+		return r, err
+	}
+	if err := checkAllReduce(o.allReduce, slices.Contains(r.layout.Devices, job.DeviceCPU)); err != nil {
 		return r, err
 	}
 	if r.recorded = r.spec; r.directory != "" {
@@ -276,7 +282,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 		return err
 	}
 	t := localcluster.Trainer{Config: localcluster.Config{
-		Spec: r.spec, Recorded: r.recorded, Data: cli.Describe(trainPack, valPack, r.spec.Data), Packs: []*os.File{trainPack.File(), valPack.File()}, Skipped: len(trainPack.Skipped()) + len(valPack.Skipped()), Devices: r.layout.Devices, NoGraphs: !r.graphs, Directory: r.directory, Fresh: r.fresh, FailAfter: r.failAfter,
+		Spec: r.spec, Recorded: r.recorded, Data: cli.Describe(trainPack, valPack, r.spec.Data), Packs: []*os.File{trainPack.File(), valPack.File()}, Skipped: len(trainPack.Skipped()) + len(valPack.Skipped()), Devices: r.layout.Devices, NoGraphs: !r.graphs, AllReduce: r.allReduce, Directory: r.directory, Fresh: r.fresh, FailAfter: r.failAfter,
 		Web: r.web, Copying: r.copying, Track: r.track, Monitor: r.monitor, Version: cli.Version(), Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Logger: e.Lines,
 	}}
 	if r.stopAfter > 0 { // as if somebody had asked for it

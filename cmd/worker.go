@@ -29,6 +29,7 @@ import (
 
 // workerOptions is what `mp worker` is asked for.
 type workerOptions struct {
+	allReduce   string
 	gpu         int // -1: not given
 	cpu         bool
 	allGPUs     bool
@@ -78,6 +79,7 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.slot, "slot", -1, "number that distinguishes CPU workers on one machine; -1 uses the process ID")
 	f.IntVar(&o.threads, "threads", 0, "CPU threads per operation, unless the job sets them; 0 uses one per core")
 	f.BoolVar(&o.graphs, "cuda-graphs", true, graphsHelp)
+	f.StringVar(&o.allReduce, "allreduce", worker.AllReduceAuto, allReduceHelp)
 	f.StringVar(&o.listen, "listen", "", "HOST:PORT to listen on for other workers; default: a free port on the interface that reaches the coordinator")
 	f.StringVar(&o.advertise, "advertise", "", "HOST:PORT at which other workers reach this one; default: --listen")
 	f.StringVar(&o.name, "name", "", "display name; default: host name and device")
@@ -110,6 +112,9 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if err != nil {
 		return err
 	}
+	if err := checkAllReduce(o.allReduce, word == job.DeviceCPU); err != nil {
+		return err
+	}
 	c := worker.DefaultConfig()
 	if c.Fault, err = worker.ParseFault(o.fault); err != nil {
 		return err
@@ -135,6 +140,13 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	defer release()
 	defer c.Train.Close()
 	defer c.Val.Close()
+	if c.Listen = o.listen; c.Listen == "" {
+		c.Listen = listenTowards(c.Coordinators)
+	}
+	c.AllReduce = worker.AllReduce{Mode: o.allReduce, Remote: o.allReduce == worker.AllReduceNCCL && client.IsRemote(c.Listen)}
+	if err := cli.SetNCCL(c.AllReduce.Remote); err != nil {
+		return err
+	}
 	if c.Device, err = cli.OpenDevice(word, o.threads); err != nil {
 		return err
 	}
@@ -153,9 +165,6 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 			return fmt.Errorf("create a temporary directory: %w; set one with --scratch", err)
 		}
 		defer os.RemoveAll(c.Scratch)
-	}
-	if c.Listen = o.listen; c.Listen == "" {
-		c.Listen = listenTowards(c.Coordinators)
 	}
 	c.Advertise, c.Version = o.advertise, cli.Version()
 	c.LocalUser = c.Trust == nil && !client.IsRemote(c.Listen)

@@ -41,6 +41,7 @@ type Config struct {
 	Skipped   int        // images that were left out of them
 	Devices   []string   // of each worker: "cpu", or the number of a GPU
 	NoGraphs  bool       // GPUs do without CUDA graphs
+	AllReduce string     // --allreduce of workers on GPUs
 	Directory string     // of the run, which is there
 	Fresh     bool       // it was made for this run
 	FailAfter time.Duration
@@ -230,7 +231,7 @@ func (t *Trainer) startWorkers(address string) (*workers, error) {
 		if device == job.DeviceCPU {
 			args = append(args, "--cpu", "--slot", strconv.Itoa(i))
 		} else {
-			args = append(args, "--gpu", device, fmt.Sprintf("--cuda-graphs=%t", !t.NoGraphs))
+			args = append(args, "--gpu", device, fmt.Sprintf("--cuda-graphs=%t", !t.NoGraphs), "--allreduce", t.AllReduce)
 		}
 		for _, f := range t.Packs { // images may change and be packed anew while the run goes on, and a worker start again
 			args = append(args, "--open-pack", f.Name())

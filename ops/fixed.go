@@ -118,22 +118,6 @@ func Locked[T element](d *Device, n int) (memory []T, free func(), err error) {
 	return unsafe.Slice((*T)(unsafe.Pointer(unsafe.SliceData(bytes))), n), free, nil
 }
 
-// LockShared lets a GPU of d read and write memory by itself that processes share, until it is freed; a CPU needs nothing.
-func LockShared(d *Device, memory []int32) (free func(), err error) {
-	if d.IsCPU() || len(memory) == 0 {
-		return func() {}, nil
-	}
-	var message [C.MP_ERR]C.char
-	at := unsafe.Pointer(unsafe.SliceData(memory))
-	if err := check(C.mp_lock(at, C.int64_t(4*len(memory)), C.int(d.config.GPU), &message[0]), "lock shared memory", &message); err != nil {
-		return nil, err
-	}
-	return func() {
-		var nobody [C.MP_ERR]C.char // a GPU that fails says so to whoever computes on it
-		C.mp_unlock(at, C.int(d.config.GPU), &nobody[0])
-	}, nil
-}
-
 // CopyLocked overwrites t [len(values)], on a GPU, with values in the memory of Locked. It does not wait for the GPU: they must stay until it has
 // done something that came later.
 func (s *Scope) CopyLocked(t torch.Tensor, values []float32) {
@@ -157,34 +141,6 @@ func (s *Scope) Return(t torch.Tensor, lo int, part []float32, marks *Marks) {
 	message := s.message()
 	status := C.mp_fixed_return(handle(t), C.int64_t(lo), first[C.float](part), C.int64_t(len(part)), marks.handle(), &message[0])
 	if err := check(status, "copy to "+s.device.String(), message); err != nil {
-		s.Fail(err)
-	}
-}
-
-// AddShared begins to set elements lo to hi of t [L], lo a multiple of FixedBlock, to the sum of this process's integers, which BeginIntegers began to read there and
-// whose reading has arrived (nil: none), and of those that others share: each others[i] begins with element lo. On a GPU that is memory of LockShared. The rest is as with
-// Return.
-func (s *Scope) AddShared(t torch.Tensor, own *Reading, lo, hi int, exponents []byte, bits int, others [][]int32, marks *Marks) {
-	if s.err != nil {
-		return
-	}
-	checkFixed(len(exponents), hi-lo, hi-lo)
-	var pinned runtime.Pinner // C gets an array of addresses
-	defer pinned.Unpin()
-	theirs := make([]*C.int32_t, len(others))
-	for i, o := range others {
-		checkFixed(len(exponents), hi-lo, len(o))
-		theirs[i] = first[C.int32_t](o)
-		pinned.Pin(theirs[i])
-	}
-	var mine *C.mp_reading
-	if own != nil {
-		mine = own.reading
-	}
-	message := s.message()
-	status := C.mp_fixed_add_shared(handle(t), mine, C.int64_t(lo), C.int64_t(hi), first[C.uint8_t](exponents), C.int(bits),
-		unsafe.SliceData(theirs), C.int(len(theirs)), marks.handle(), &message[0])
-	if err := check(status, "add on "+s.device.String(), message); err != nil {
 		s.Fail(err)
 	}
 }

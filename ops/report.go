@@ -83,13 +83,6 @@ func (r *Reading) Wait() error { return r.arrived(nil, 0) }
 
 func (r *Reading) arrived(to unsafe.Pointer, bytes int) error {
 	defer r.Free()
-	return r.arrive(to, bytes)
-}
-
-// Arrive is Wait that does not free the reading.
-func (r *Reading) Arrive() error { return r.arrive(nil, 0) }
-
-func (r *Reading) arrive(to unsafe.Pointer, bytes int) error {
 	var message [C.MP_ERR]C.char
 	return check(C.mp_read_arrived(r.reading, to, C.int64_t(bytes), &message[0]), "read", &message)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/allreduce/rpc"
 	"mp/worker/train"
 )
 
@@ -26,7 +25,7 @@ type memberState struct {
 	Began   string `json:"began,omitempty"`   // CRC-64 of the state that it began with; empty once the run has moved on
 	Rounds  string `json:"rounds,omitempty"`  // how it rounds in the job's precision, where processors of one kind differ in that
 
-	Integers *rpc.Offer `json:"integers,omitempty"` // where others may read its integers; nil: nowhere
+	Transport *transportOffer `json:"transport,omitempty"`
 }
 
 // counts is a validation's tally as it travels.

@@ -23,7 +23,7 @@ func TestADeviceStepsAloneWithTheSameBits(t *testing.T) {
 		}
 		for _, joins := range []bool{false, true} {
 			k := newTestCluster(t, s, p)
-			k.onGPU, k.machine = true, "one" // two of them read each other's integers
+			k.onGPU = true
 			h := k.add(nil)
 			if joins { // in the middle of the second step
 				var count atomic.Int64

@@ -18,6 +18,7 @@ type Config struct {
 	Device     *ops.Device
 	Train, Val *pack.Pack // with the same classes
 	Version    string     // of the program; the workers of a job must agree
+	AllReduce  AllReduce
 
 	Spec      job.Spec
 	Directory string       // of the run; checkpoints go to its folder checkpoints

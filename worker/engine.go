@@ -39,11 +39,12 @@ type engineConfig struct {
 	checkpoints checkpointStore
 	spool       checkpoint.Spool
 	// sink returns the sink for the events of a job, in the place of the one before, nil for none.
-	sink    func(job string, before metrics.Sink) metrics.Sink
-	version string
-	kernels allreduce.Kernels
-	bucket  int // elements that are summed in one operation; 0: allreduce's default
-	log     *slog.Logger
+	sink      func(job string, before metrics.Sink) metrics.Sink
+	version   string
+	allReduce AllReduce
+	kernels   allreduce.Kernels
+	bucket    int // elements that are summed in one operation; 0: allreduce's default
+	log       *slog.Logger
 	// fatal says whether a checkpoint that cannot be saved ends the run.
 	fatal    bool
 	injected *Fault // nil: none is wanted
@@ -65,6 +66,10 @@ type engine struct {
 	result  *Result        // of the job, when it is done
 	scores  scores         // of the validation under way
 	warned  []string       // kinds of the job's warnings that were announced
+
+	transportReported string        // the last message about it in this job
+	ncclRejected      string        // why this process never uses NCCL again
+	ncclClosed        chan struct{} // closed once the last communicator is aborted; nil: there was none
 
 	background context.Context    // the saver's: a checkpoint is written to its end although the view's context has ended
 	saved      train.Position     // of the last state that was handed to it
@@ -263,7 +268,7 @@ func (e *engine) prepare(ctx context.Context, v *mppb.View, spec job.Spec) error
 		}
 		return everybodys(err)
 	}
-	e.replica, e.saved, e.savedBest, e.warned = r, train.Nowhere, 0, nil
+	e.replica, e.saved, e.savedBest, e.warned, e.transportReported = r, train.Nowhere, 0, nil, ""
 	return nil
 }
 
@@ -301,6 +306,9 @@ func (e *engine) rest(o assignment) error {
 // close frees everything and waits for what goes on in the background, which ends with the context that run was given.
 func (e *engine) close() {
 	e.saver.wait()
+	if e.ncclClosed != nil {
+		<-e.ncclClosed
+	}
 	e.leaveJob()
 }
 

@@ -36,6 +36,19 @@ func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
 	return g.Group.Sum(ctx, data)
 }
 
+// vote is a Max that counts as progress but not as work, because it mostly waits for the backward pass.
+func (g *meteredGroup) vote(ctx context.Context, votes []byte) error {
+	defer g.progressed()
+	return g.Group.Max(ctx, votes)
+}
+
+// worked adds time that a GPU spent on a sum.
+func (g *meteredGroup) worked(d time.Duration) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.busy += d
+}
+
 // measure begins an operation and returns what ends it.
 func (g *meteredGroup) measure() (end func()) {
 	g.change(1)

@@ -54,10 +54,11 @@ func (v *viewRun) agree(ctx context.Context) error {
 		return fmt.Errorf("%w: this processor %s, and that of %s %s: in bf16 their results differ; have processors of one kind in a cluster, or submit jobs with --precision fp32",
 			ErrRefused, v.members[v.rank].Rounds, v.view.Members[other].Name, v.members[other].Rounds)
 	}
-	if err := v.meetNeighbours(ctx); err != nil {
+	if err := v.takePlace(); err != nil {
 		return err
 	}
-	return v.takePlace()
+	v.chooseTransport()
+	return nil
 }
 
 // describe is what this worker says of itself.
@@ -70,7 +71,7 @@ func (v *viewRun) describe(trouble string) (memberState, error) {
 	if len(v.view.Members) == 1 {
 		return s, nil // nobody to differ from
 	}
-	s.Integers = v.offerIntegers()
+	s.Transport = v.offerTransport()
 	if r.Spec.Precision == job.BF16 && r.Device.IsCPU() {
 		s.Rounds = "has instructions for bfloat16"
 		if r.Device.ImitatesBF16() {

@@ -87,10 +87,7 @@ func (h *hostReducer) before(ctx context.Context, shard int, last bool) (*train.
 	if err := ctx.Err(); err != nil || !last {
 		return nil, err
 	}
-	terms, err := v.terms(nil)
-	if err != nil {
-		return nil, err
-	}
+	terms := v.terms()
 	into, err := r.Slot(ctx, shard)
 	if err != nil {
 		return nil, err
@@ -118,11 +115,7 @@ func (h *hostReducer) wait(ctx context.Context) error {
 	if h.summed = nil; summed != nil {
 		return v.exposed(func() error { return <-summed })
 	}
-	terms, err := v.terms(nil)
-	if err != nil {
-		return err
-	}
-	return v.exposed(func() error { return v.sum(ctx, terms, v.replica.Sum.Host) })
+	return v.exposed(func() error { return v.sum(ctx, v.terms(), v.replica.Sum.Host) })
 }
 
 func (h *hostReducer) close() {
@@ -134,7 +127,7 @@ func (h *hostReducer) close() {
 	}
 }
 
-// deviceReducer sums vectors on a device. The shards are only enqueued, so the host sends what is final of them while the last backward pass runs.
+// deviceReducer sums vectors on a device, with NCCL or over the ring. The shards are only enqueued, so the sum overlaps the last backward pass.
 type deviceReducer struct {
 	groupReducer
 	ready train.Ready
@@ -155,22 +148,12 @@ func (d *deviceReducer) wait(ctx context.Context) error {
 	v, r, marks := d.v, d.v.replica, d.ready.Marks
 	if d.clock != nil {
 		d.do(d.clock.Stop)
-	} else if err := r.Device.Synchronize(ctx); err != nil { // nothing else shows that the last sum has left the host's memory
+	} else if err := r.Device.Synchronize(ctx); err != nil { // the previous sum may still be read from host memory
 		return train.Advise(err)
 	}
 	v.phase(mppb.Phase_REDUCING)
-	terms, err := v.terms(marks)
+	_, err := v.nccl.reduce(ctx, marks, func() ([]float32, error) { return r.Sum.Host, v.sumFromDevice(ctx, marks) })
 	if err != nil {
-		return err
-	}
-	if v.near != nil {
-		source := terms.Source.(*vectors)
-		source.adding = r.Adding(v.near.others(v.rank), marks)
-		terms.Adder = source
-	} else {
-		terms.Summed = r.Returning(marks).Summed
-	}
-	if err := v.sum(ctx, terms, r.Sum.Host); err != nil {
 		return err
 	}
 	var computed time.Duration
@@ -192,12 +175,12 @@ func (d *deviceReducer) close() {
 	}
 }
 
-// do runs what only measures: a device that fails reports it to the next that computes.
+// do runs a measurement. A device that fails reports it again at the next computation.
 func (d *deviceReducer) do(f func(s *ops.Scope)) {
 	_ = d.v.replica.Device.Do(context.Background(), func(s *ops.Scope) error { f(s); return s.Err() })
 }
 
-// exposed runs the part of a sum during which nothing is computed here.
+// exposed runs the part of a sum that overlaps no computation.
 func (v *viewRun) exposed(f func() error) error {
 	v.phase(mppb.Phase_REDUCING)
 	began := time.Now()
@@ -206,15 +189,33 @@ func (v *viewRun) exposed(f func() error) error {
 	return err
 }
 
-// sum adds up the vectors of all members' shards. A loss that is no number is an error, on all members the same.
-func (v *viewRun) sum(ctx context.Context, t allreduce.Terms, out []float32) error {
-	if s, ok := t.Source.(*vectors); ok {
-		defer s.end()
+// sumWithoutShards takes part in a step's sum for a member that is copying the state, and returns the result, valid until the next sum.
+func (v *viewRun) sumWithoutShards(ctx context.Context) ([]float32, error) {
+	sum := v.replica.Sum.Host
+	onDevice, err := v.nccl.reduce(ctx, nil, func() ([]float32, error) { return sum, v.sum(ctx, v.terms(), sum) })
+	if onDevice {
+		return v.replica.LastSum(ctx)
 	}
+	return sum, err
+}
+
+// sumFromDevice sums vectors on a device over the ring, into Sum.Host and back to the device.
+func (v *viewRun) sumFromDevice(ctx context.Context, marks *ops.Marks) error {
+	r, t := v.replica, v.terms()
+	room, err := r.Integers()
+	if err != nil {
+		return err
+	}
+	_, tensors := v.computedShards()
+	source := &vectors{device: r.Device, tensors: tensors, marks: marks, working: v.group.change, integers: room}
+	defer source.end()
+	t.Source, t.Summed = source, r.Returning(marks, t.Bucket).Summed
+	return v.sum(ctx, t, r.Sum.Host)
+}
+
+// sum adds the vectors of all members' shards over the ring. A non-finite loss is an error, the same on all members.
+func (v *viewRun) sum(ctx context.Context, t allreduce.Terms, out []float32) error {
 	if err := allreduce.SumShards(ctx, v.group.forSums(), t, out); err != nil {
-		if t.Adder != nil {
-			_ = v.replica.Device.Synchronize(context.Background()) // it may still read what others share; its own trouble comes with the next step
-		}
 		return err
 	}
 	if train.ReadLimbs(out[v.replica.Layout.Tally:]).Unknown > 0 {
@@ -223,33 +224,25 @@ func (v *viewRun) sum(ctx context.Context, t allreduce.Terms, out []float32) err
 	return nil
 }
 
-// terms are the vectors that this worker has computed for the next update, or that its device is computing: marks, which may be nil, say
-// what is final of the last one.
-func (v *viewRun) terms(marks *ops.Marks) (allreduce.Terms, error) {
+// terms are this member's part of a sum over the ring. Vectors on a device still need a Source.
+func (v *viewRun) terms() allreduce.Terms {
 	r := v.replica
-	t := allreduce.Terms{Total: r.Spec.Shards, Kernels: v.group.metered(v.kernels), Bucket: v.bucket}
-	var there []torch.Tensor
+	t := allreduce.Terms{Total: r.Spec.Shards, Kernels: v.group.metered(v.kernels), Bucket: v.ringBucket()}
+	if t.Shards, _ = v.computedShards(); !r.OnDevice {
+		for _, shard := range t.Shards {
+			t.Vectors = append(t.Vectors, r.Shards[shard].Host)
+		}
+	}
+	return t
+}
+
+// computedShards returns the non-empty shards that this member has computed or enqueued for the next update.
+func (v *viewRun) computedShards() (shards []int, vectors []torch.Tensor) {
+	r := v.replica
 	for _, shard := range v.mine() {
 		if v.copying == nil && r.Computed(shard) && r.Size(shard) > 0 {
-			t.Shards = append(t.Shards, shard)
-			if r.OnDevice {
-				there = append(there, r.Shards[shard].Whole)
-			} else {
-				t.Vectors = append(t.Vectors, r.Shards[shard].Host)
-			}
+			shards, vectors = append(shards, shard), append(vectors, r.Shards[shard].Whole)
 		}
 	}
-	if r.OnDevice {
-		var room []int32
-		if v.near != nil {
-			t.Shared, room = v.near.integers, v.near.integers[v.rank]
-		} else {
-			var err error
-			if room, err = r.Integers(); err != nil {
-				return t, err
-			}
-		}
-		t.Source = &vectors{device: r.Device, tensors: there, marks: marks, working: v.group.change, integers: room}
-	}
-	return t, nil
+	return shards, vectors
 }

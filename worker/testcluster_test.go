@@ -44,12 +44,12 @@ type testCluster struct {
 	newest  string // checkpoint
 	update  uint64 // of it
 	views   []string
-	strict  bool         // views are made by the test alone
-	saves   bool         // views save and do no more
-	network bool         // workers meet by gRPC
-	onGPU   bool         // those added now have vectors as on a GPU
-	machine string       // of all; empty: they share no memory
-	sink    metrics.Sink // of those added now
+	strict  bool // views are made by the test alone
+	saves   bool // views save and do no more
+	network bool // workers meet by gRPC
+	onGPU   bool // those added now have vectors as on a GPU
+
+	sink metrics.Sink // of those added now
 }
 
 // testWorker is one engine of a test cluster.
@@ -234,7 +234,7 @@ func (c *testCluster) issue(members []*testWorker, why string) {
 	}
 	v := &mppb.View{Job: c.job, Save: c.saves, Number: c.number, Spec: c.spec, Directory: "run", Reason: why, Committed: committed, Checkpoint: c.newest, CheckpointUpdate: c.update}
 	for _, h := range members {
-		m := &mppb.Member{Worker: h.id, Name: fmt.Sprintf("worker %d", h.id), Shards: h.shards, ValShards: h.shards, Machine: c.machine}
+		m := &mppb.Member{Worker: h.id, Name: fmt.Sprintf("worker %d", h.id), Shards: h.shards, ValShards: h.shards}
 		if h.peers != nil {
 			m.Address, m.Machine = h.peers.address, "m"
 			if h.id == 2 {

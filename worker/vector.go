@@ -7,28 +7,26 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/ops"
-	"mp/worker/train"
 )
 
-// vectors is the allreduce.Source of vectors that a device has. Of each bucket the exponents come down in one piece and the integers in
-// another, beside what a GPU still computes.
+// vectors is the allreduce.Source of vectors on a device. A bucket's exponents and integers are each copied to the host in one piece, while the
+// GPU still computes.
 type vectors struct {
 	device   *ops.Device
 	tensors  []torch.Tensor
-	marks    *ops.Marks    // when what of the newest vector is final; nil: all is
-	working  func(by int)  // hears of work of the sum that begins, 1, or ends, -1
-	integers []int32       // room for those of all elements, which a GPU writes by itself
-	adding   *train.Adding // how the device adds what others share; nil: it does not
+	marks    *ops.Marks   // when parts of the last vector are final; nil: after everything enqueued
+	working  func(by int) // called with 1 when work on the sum starts, and -1 when it ends
+	integers []int32      // pinned memory for all elements
 
 	mu      sync.Mutex
 	buckets []*bucket
 }
 
-// bucket is a part of the integers that was asked for.
+// bucket is a part of the integers whose copy is enqueued.
 type bucket struct {
 	lo, hi  int
 	reading *ops.Reading
-	there   bool // of vectors.mu, as what follows
+	arrived bool // guarded by vectors.mu, as is err
 	err     error
 }
 
@@ -44,7 +42,7 @@ func (v *vectors) Exponents(exponents []byte, lo, hi int) error {
 	if err != nil {
 		return err
 	}
-	return found.Exponents(exponents) // until then the device computes gradients: no work of the sum
+	return found.Exponents(exponents) // waits for the backward pass, so it does not count as work
 }
 
 func (v *vectors) Scaled(exponents []byte, lo, hi, bits int) error {
@@ -81,7 +79,7 @@ func (v *vectors) Quantize(q []int32, _ []byte, lo, _ int) error {
 	return nil
 }
 
-// wait waits for the integers of elements lo to hi, which were asked for.
+// wait waits for the integers of elements lo to hi, after Scaled.
 func (v *vectors) wait(lo, hi int) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -89,11 +87,8 @@ func (v *vectors) wait(lo, hi int) error {
 		if b.lo >= hi || lo >= b.hi {
 			continue
 		}
-		if !b.there {
-			b.err, b.there = b.reading.Arrive(), true
-			if v.adding == nil {
-				b.reading.Free()
-			}
+		if !b.arrived {
+			b.err, b.arrived = b.reading.Wait(), true
 		}
 		if b.err != nil {
 			return b.err
@@ -102,26 +97,9 @@ func (v *vectors) wait(lo, hi int) error {
 	return nil
 }
 
-// Add implements allreduce.Adder.
-func (v *vectors) Add(exponents []byte, lo, hi, bits int) error {
-	v.mu.Lock()
-	var own *ops.Reading // none without shards
-	for _, b := range v.buckets {
-		if b.lo == lo {
-			own = b.reading
-		}
-	}
-	v.mu.Unlock()
-	defer own.Free()
-	return v.adding.Add(own, exponents, lo, hi, bits)
-}
-
-// Near implements allreduce.Adder.
-func (v *vectors) Near() int { return v.adding.Near() }
-
-// end waits for what is still on its way after a sum that broke: its room is needed again.
+// end waits for the copies that a failed sum left behind, because their memory is reused.
 func (v *vectors) end() {
-	_ = v.wait(0, len(v.integers)) // the sum has said why it broke
+	_ = v.wait(0, len(v.integers)) // the sum has returned its own error
 	for _, b := range v.buckets {
 		b.reading.Free()
 	}

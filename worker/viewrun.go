@@ -24,7 +24,7 @@ type viewRun struct {
 	alone   bool // the replica's device steps without the host
 	plan    plan
 	members []memberState
-	near    *neighbours     // nil: gradients go round the ring
+	nccl    *ncclGroup      // nil: the view uses only the ring
 	copied  chan error      // delivers once, when the copy has ended
 	fresh   *train.Snapshot // what it brought
 }
@@ -38,7 +38,7 @@ func (v *viewRun) run(ctx context.Context) error {
 		return err
 	}
 	defer v.group.Close()
-	defer func() { v.near.close() }()
+	defer func() { v.nccl.close() }()
 	defer v.tellState(true)
 	if err := v.agree(ctx); err != nil {
 		return err
@@ -137,13 +137,9 @@ func (v *viewRun) reach() train.Position {
 func (v *viewRun) update(ctx context.Context) error {
 	r := v.replica
 	if v.copying != nil {
-		sum := r.Sum.Host
 		v.phase(mppb.Phase_COPYING)
-		terms, err := v.terms(nil)
+		sum, err := v.sumWithoutShards(ctx)
 		if err != nil {
-			return err
-		}
-		if err := v.sum(ctx, terms, sum); err != nil {
 			return err
 		}
 		at := v.copying.reach

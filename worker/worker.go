@@ -65,7 +65,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 // startEngine completes c with what is the same for every worker.
 func (w *Worker) startEngine(c engineConfig) {
-	c.device, c.train, c.val = w.Device, w.Train, w.Val
+	c.device, c.train, c.val, c.allReduce = w.Device, w.Train, w.Val, w.AllReduce
 	c.version, c.kernels, c.log, c.injected = w.Version, kernels(), w.Logger, w.Fault
 	c.spool = spoolIn(cmp.Or(w.Scratch, w.Directory))
 	var background context.Context
@@ -97,7 +97,7 @@ func (w *Worker) Run(ctx context.Context) (Result, error) {
 func (w *Worker) Close() {
 	if v := w.stepping; v != nil && v.group != nil {
 		_ = v.group.Close() // nothing is left to sum
-		v.near.close()
+		v.nccl.close()
 	}
 	if w.engine != nil {
 		w.abort()

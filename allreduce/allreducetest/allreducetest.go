@@ -168,23 +168,16 @@ func shards(t *testing.T, g []allreduce.Group) {
 			vectors[s][i] = float32((s*2654435761+i*40503)%100003)/float32(1+i%17) - 3000
 		}
 	}
-	shared := make([][]int32, len(g))
-	for r := range shared {
-		shared[r] = make([]int32, length)
-	}
-	sum := func(m allreduce.Group, n int, far func(allreduce.Terms, []float32, int) allreduce.Terms) ([]float32, error) {
+	sum := func(m allreduce.Group, n int) ([]float32, error) {
 		terms := allreduce.Terms{Total: total, Bucket: 4 * allreduce.Block}
 		for s := m.Rank(); s < total; s += n {
 			terms.Shards = append(terms.Shards, s)
 			terms.Vectors = append(terms.Vectors, vectors[s])
 		}
 		out := make([]float32, length)
-		if far != nil {
-			terms = far(terms, out, m.Rank())
-		}
 		return out, allreduce.SumShards(context.Background(), m, terms, out)
 	}
-	want, err := sum(alone{}, 1, nil)
+	want, err := sum(alone{}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -193,51 +186,13 @@ func shards(t *testing.T, g []allreduce.Group) {
 		"bucket by bucket": func(m allreduce.Group) allreduce.Group { return struct{ allreduce.Group }{m} },
 	} {
 		must(t, all(g, func(m allreduce.Group) error {
-			got, err := sum(way(m), len(g), nil)
+			got, err := sum(way(m), len(g))
 			if err == nil && !slices.Equal(got, want) {
 				err = fmt.Errorf("the sum over shards, %s, has other bits than that of one member", name)
 			}
 			return err
 		}))
 	}
-	for name, add := range map[string]func(allreduce.Terms, []float32, int) allreduce.Terms{
-		"in shared memory": func(t allreduce.Terms, _ []float32, _ int) allreduce.Terms {
-			t.Shared = shared
-			return t
-		},
-		"by a device": func(t allreduce.Terms, out []float32, rank int) allreduce.Terms {
-			t.Shared, t.Adder = shared, device{shared, out}
-			return t
-		},
-	} {
-		for range 3 { // members write again what others have read
-			must(t, all(g, func(m allreduce.Group) error {
-				got, err := sum(m, len(g), add)
-				if err == nil && !slices.Equal(got, want) {
-					err = fmt.Errorf("the sum over shards, %s, has other bits than that of one member", name)
-				}
-				return err
-			}))
-		}
-	}
-}
-
-// device is an Adder that wants the last blocks here, too.
-type device struct {
-	shared [][]int32
-	out    []float32
-}
-
-func (d device) Near() int { return len(d.out) / allreduce.Block * allreduce.Block }
-
-func (d device) Add(exponents []byte, lo, hi, bits int) error {
-	q := make([]int32, hi-lo)
-	k := allreduce.Kernels{}.WithDefaults()
-	for _, s := range d.shared {
-		k.Add(q, s[lo:hi])
-	}
-	k.Dequantize(d.out[lo:hi], q, exponents, bits)
-	return nil
 }
 
 // notFinite checks that all members hear whose shard has a value that is no number, and go on.

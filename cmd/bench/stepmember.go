@@ -140,6 +140,10 @@ func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leav
 		return nil, nil, err
 	}
 	open = append(open, c.Val.Close)
+	c.AllReduce.Mode = worker.AllReduceAuto
+	if err = cli.SetNCCL(false); err != nil {
+		return nil, nil, err
+	}
 	if c.Device, err = cli.OpenDevice(spec.device(), spec.Threads); err != nil {
 		return nil, nil, err
 	}

@@ -57,6 +57,20 @@ func setCUDA() error {
 	return nil
 }
 
+// SetNCCL sets NCCL's environment; call it before OpenDevice. Unless remote is true, NCCL is confined to loopback, whatever the user's variables are.
+func SetNCCL(remote bool) error {
+	for name, value := range ops.NCCLEnvironment(!remote) {
+		err := os.Unsetenv(name)
+		if value != "" {
+			err = os.Setenv(name, value)
+		}
+		if err != nil {
+			return fmt.Errorf("set %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
 // Cores is the number of intra-op threads where none is asked for: as many as this process may use, whatever else the machine has.
 func Cores() int { return limits.Here.Cores() }
 

@@ -32,9 +32,6 @@ MP_HOST_DEVICE inline int32_t integer(float x, float factor) { return static_cas
 extern "C" {
 int mp_cuda_fixed_exponents(uint8_t *exponents, const float *x, int64_t n, int gpu, void *stream);
 int mp_cuda_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add, int gpu, void *stream);
-// Sets *stopped to 1 where a result is no finite number.
+// Sets *stopped to 1 if a result is not finite. x may be the memory of q.
 int mp_cuda_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits, double *stopped, int gpu, void *stream);
-// Of cuda/lock.cc: lets a GPU read and write host memory by itself, or no longer.
-int mp_cuda_lock(void *memory, int64_t bytes, int gpu);
-int mp_cuda_unlock(void *memory, int gpu);
 }

@@ -2,6 +2,7 @@
 // fixed.cc.
 #include <ATen/Functions.h>
 #include <c10/core/StreamGuard.h>
+#include <sched.h>
 
 #include <algorithm>
 #include <cmath>
@@ -11,11 +12,14 @@
 #include <mutex>
 #include <vector>
 
+#include "collectives.h"
 #include "cuda.h"
 #include "fixed.h"
 #include "guard.h"
 #include "marks.h"
 #include "reading.h"
+
+#define MP_CUDA(name) mp::launcher<decltype(name)>(#name)
 
 namespace {
 
@@ -81,13 +85,37 @@ void bring(const at::Tensor &from, mp_reading *reading) {
   reading->arrived->record(c10::impl::VirtualGuardImpl(at::kCUDA).getStream(from.device()));
 }
 
+// Enqueues the sum of elements lo to hi on the current stream. exponents has a zero for each block of the whole vector. The integers are stored
+// in sum itself, which must be zero if n is 0. all_reduce(kind, data, count) combines the exponents, then the integers, with other GPUs'.
+template <class F>
+void enqueue_sum(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, int bits, const at::Tensor &sum, uint8_t *exponents, double *stopped, F &&all_reduce) {
+  float *out = const_cast<float *>(elements(sum, lo, hi));
+  auto *q = reinterpret_cast<int32_t *>(out);
+  uint8_t *e = exponents + lo / MP_FIXED_BLOCK;
+  const int gpu = sum.get_device();
+  void *stream = mp::stream_of(sum);
+  for (int i = 0; i < n; i++) {
+    TORCH_CHECK(mp::tensor(vectors[i]).device() == sum.device(), "a vector is on another device");
+    mp::launched(MP_CUDA(mp_cuda_fixed_exponents)(e, elements(mp::tensor(vectors[i]), lo, hi), hi - lo, gpu, stream), kWhat);
+  }
+  all_reduce(MP_NCCL_MAX_UINT8, e, blocks(hi - lo));
+  for (int i = 0; i < n; i++) {
+    mp::launched(MP_CUDA(mp_cuda_fixed_quantize)(q, elements(mp::tensor(vectors[i]), lo, hi), e, hi - lo, bits, i > 0, gpu, stream), kWhat);
+  }
+  all_reduce(MP_NCCL_SUM_INT32, q, hi - lo);
+  mp::launched(MP_CUDA(mp_cuda_fixed_dequantize)(out, q, e, hi - lo, bits, stopped, gpu, stream), kWhat);
+}
+
+// Where NCCL's buckets start, in sixteenths of a vector. Each costs five launches. The last is small, because nothing overlaps it.
+constexpr int kBucketStarts[] = {10, 4, 1, 0};
+
 }  // namespace
 
 int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const mp_marks *marks, mp_reading **exponents, char *err) {
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
-    auto *launch = mp::launcher<decltype(mp_cuda_fixed_exponents)>("mp_cuda_fixed_exponents");
+    auto *launch = MP_CUDA(mp_cuda_fixed_exponents);
     if (device.is_cpu() || !launch) {
       made->here = at::zeros({blocks(hi - lo)}, at::kByte);
       host(vectors, n, lo, hi, [&](int, const float *x) { mp_fixed_exponents(made->here.mutable_data_ptr<uint8_t>(), x, hi - lo); });
@@ -110,8 +138,8 @@ int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
-    made->here = made->integers = at::from_blob(into, {hi - lo}, at::kInt);
-    auto *launch = mp::launcher<decltype(mp_cuda_fixed_quantize)>("mp_cuda_fixed_quantize");
+    made->here = at::from_blob(into, {hi - lo}, at::kInt);
+    auto *launch = MP_CUDA(mp_cuda_fixed_quantize);
     if (device.is_cpu() || !launch) {
       for (int64_t from = lo; from < hi; from += kStride) {
         const int64_t to = std::min(hi, from + kStride);
@@ -129,7 +157,6 @@ int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t
                      kWhat);
       }
       bring(sum, made.get());
-      made->integers = sum, made->scales = scales;
     }
     *arrived = made.release();
   });
@@ -168,91 +195,96 @@ int mp_fixed_returned(mp_tensor to, char *err) {
   });
 }
 
-int mp_lock(void *memory, int64_t bytes, int gpu, char *err) {
-  return mp::guard(err, [&] {
-    auto *lock = mp::launcher<decltype(mp_cuda_lock)>("mp_cuda_lock");
-    TORCH_CHECK(lock, "libmpcuda.so is not loaded");
-    mp::launched(lock(memory, bytes, gpu), "lock shared memory");
-  });
-}
-
-int mp_unlock(void *memory, int gpu, char *err) {
-  return mp::guard(err, [&] { mp::launched(mp::launcher<decltype(mp_cuda_unlock)>("mp_cuda_unlock")(memory, gpu), "unlock shared memory"); });
-}
-
-int mp_fixed_add_shared(mp_tensor to, const mp_reading *own, int64_t lo, int64_t hi, const uint8_t *exponents, int bits, const int32_t *const *others, int shared,
-                        const mp_marks *marks, char *err) {
-  return mp::guard(err, [&] {
-    at::Tensor &t = mp::tensor(to);
-    float *out = const_cast<float *>(elements(t, lo, hi));
-    const int64_t length = hi - lo;
-    TORCH_CHECK(!own || own->integers.numel() == length, "the range to add differs from the quantized range");
-    if (length == 0) return;
-    if (t.is_cpu()) {
-      std::vector<int32_t> room(std::min(length, kStride));
-      for (int64_t from = 0; from < length; from += kStride) {
-        const int64_t part = std::min(kStride, length - from);
-        std::fill(room.begin(), room.end(), 0);
-        if (own) mp_fixed_add(room.data(), own->integers.const_data_ptr<int32_t>() + from, part);
-        for (int i = 0; i < shared; i++) mp_fixed_add(room.data(), others[i] + from, part);
-        mp_fixed_dequantize(out + from, room.data(), exponents + from / MP_FIXED_BLOCK, part, bits);
-      }
-      return;
-    }
-    const c10::impl::VirtualGuardImpl cuda(at::kCUDA);
-    const c10::Stream back = beside(t.device(), kBack);
-    wait_for(lo, marks, t.device(), kBack);
-    const c10::StreamGuard on(back);
-    at::Tensor sum, scales;
-    if (own) {
-      own->arrived->block(back);
-      sum = own->integers, scales = own->scales;
-      for (const at::Tensor &x : {sum, scales}) cuda.recordDataPtrOnStream(x.storage().data_ptr(), back);  // they are of the other stream
-    } else {
-      sum = at::zeros({length}, at::TensorOptions().dtype(at::kInt).device(t.device()));
-      scales = there(exponents, blocks(length), t.device());
-    }
-    for (int i = 0; i < shared; i++) {
-      sum.add_(at::from_blob(const_cast<int32_t *>(others[i]), {length}, at::kInt).to(t.device(), /*non_blocking=*/true));
-    }
-    const at::Tensor nobody = at::empty({1}, at::TensorOptions().dtype(at::kDouble).device(t.device()));  // the host looks at what may be too large
-    mp::launched(mp::launcher<decltype(mp_cuda_fixed_dequantize)>("mp_cuda_fixed_dequantize")(out, sum.const_data_ptr<int32_t>(), scales.const_data_ptr<uint8_t>(), length,
-                                                                                              bits, nobody.mutable_data_ptr<double>(), t.get_device(), back.native_handle()),
-                 kWhat);
-  });
-}
-
 int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, int bits, mp_tensor sum, mp_tensor stopped, char *err) {
   return mp::guard(err, [&] {
     at::Tensor &to = mp::tensor(sum), &stop = mp::tensor(stopped);
     float *out = const_cast<float *>(elements(to, 0, length));
     TORCH_CHECK(n > 0 && stop.scalar_type() == at::kDouble && stop.device() == to.device(), "a sum of ", n, " vectors on ", to.device(),
                 " has its report on ", stop.device());
-    for (int i = 0; i < n; i++) TORCH_CHECK(mp::tensor(vectors[i]).device() == to.device(), "a vector is on another device");
     at::Tensor exponents = at::zeros({blocks(length)}, to.options().dtype(at::kByte));
-    at::Tensor integers = at::empty({length}, to.options().dtype(at::kInt));
     auto *e = exponents.mutable_data_ptr<uint8_t>();
-    auto *q = integers.mutable_data_ptr<int32_t>();
-    if (to.is_cpu()) {
-      for (int i = 0; i < n; i++) mp_fixed_exponents(e, elements(mp::tensor(vectors[i]), 0, length), length);
-      if (std::find(e, e + blocks(length), kNotFinite) != e + blocks(length)) {
-        *stop.mutable_data_ptr<double>() = 1;
-        return;
-      }
-      for (int i = 0; i < n; i++) mp_fixed_quantize(q, elements(mp::tensor(vectors[i]), 0, length), e, length, bits, i > 0);
-      mp_fixed_dequantize(out, q, e, length, bits);
-      if (!std::all_of(out, out + length, [](float x) { return std::isfinite(x); })) *stop.mutable_data_ptr<double>() = 1;
+    if (!to.is_cpu()) return enqueue_sum(vectors, n, 0, length, bits, to, e, stop.mutable_data_ptr<double>(), [](int, void *, int64_t) {});
+    host(vectors, n, 0, length, [&](int, const float *x) { mp_fixed_exponents(e, x, length); });
+    if (std::find(e, e + blocks(length), kNotFinite) != e + blocks(length)) {
+      *stop.mutable_data_ptr<double>() = 1;
       return;
     }
-    const int gpu = to.get_device();
-    void *stream = mp::stream_of(to);
-    for (int i = 0; i < n; i++) {
-      mp::launched(mp::launcher<decltype(mp_cuda_fixed_exponents)>("mp_cuda_fixed_exponents")(e, elements(mp::tensor(vectors[i]), 0, length), length, gpu, stream), kWhat);
+    at::Tensor integers = at::empty({length}, to.options().dtype(at::kInt));
+    auto *q = integers.mutable_data_ptr<int32_t>();
+    host(vectors, n, 0, length, [&](int i, const float *x) { mp_fixed_quantize(q, x, e, length, bits, i > 0); });
+    mp_fixed_dequantize(out, q, e, length, bits);
+    if (!std::all_of(out, out + length, [](float x) { return std::isfinite(x); })) *stop.mutable_data_ptr<double>() = 1;
+  });
+}
+
+int mp_nccl_load(int *version, char *err) {
+  if (auto *load = MP_CUDA(mp_cuda_nccl_load)) return load(version, err);
+  mp::say(err, "libmpcuda.so is missing or does not run on this GPU");
+  return MP_FAILED;
+}
+
+int mp_nccl_id(char *id, char *err) { return MP_CUDA(mp_cuda_nccl_id)(id, err); }
+int mp_nccl_init(const char *id, int rank, int size, int gpu, mp_nccl **comm, char *err) { return MP_CUDA(mp_cuda_nccl_init)(id, rank, size, gpu, comm, err); }
+int mp_nccl_ready(mp_nccl *comm, int *ready, char *err) { return MP_CUDA(mp_cuda_nccl_ready)(comm, ready, err); }
+void mp_nccl_abort(mp_nccl *comm) { MP_CUDA(mp_cuda_nccl_abort)(comm); }
+void mp_nccl_free(mp_nccl *comm) { MP_CUDA(mp_cuda_nccl_free)(comm); }
+
+int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, int bits, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
+                mp_nccl_result *result, char *err) {
+  return mp::guard(err, [&] {
+    at::Tensor &to = mp::tensor(sum);
+    const c10::Device gpu = to.device();
+    const int64_t length = to.numel();
+    TORCH_CHECK(to.is_cuda() && tail_length <= length, "NCCL cannot sum ", length, " elements on ", gpu);
+    mp::take(gpu);
+    const c10::Stream stream = beside(gpu);
+    const auto on_stream = [&](auto &&f) {  // wait_for must see the stream that computes as the current one
+      const c10::StreamGuard on(stream);
+      f();
+    };
+    char message[MP_ERR];
+    const auto all_reduce = [&](int kind, void *data, int64_t count) {
+      TORCH_CHECK(MP_CUDA(mp_cuda_nccl_all_reduce)(comm, kind, data, count, stream.native_handle(), message) == MP_OK, message);
+    };
+    std::vector<c10::Event> times;  // the start and end of each bucket
+    const auto stamp = [&] { times.emplace_back(at::kCUDA, c10::EventFlag::BACKEND_DEFAULT).record(stream); };
+
+    // Allocations may synchronize the device, so they come before the first collective.
+    const auto pinned = at::TensorOptions().pinned_memory(true);
+    const at::Tensor host_tail = at::empty({tail_length}, pinned.dtype(at::kFloat)), host_stopped = at::empty({sizeof(double)}, pinned.dtype(at::kByte));
+    at::Tensor scratch;  // a double that is set for non-finite values, then the exponents
+    on_stream([&] { scratch = at::zeros({host_stopped.numel() + blocks(length)}, to.options().dtype(at::kByte)); });
+    auto *stopped = static_cast<double *>(scratch.mutable_data_ptr());
+    if (n == 0) {
+      wait_for(0, nullptr, gpu);
+      on_stream([&] { to.zero_(); });
     }
-    for (int i = 0; i < n; i++) {
-      mp::launched(mp::launcher<decltype(mp_cuda_fixed_quantize)>("mp_cuda_fixed_quantize")(q, elements(mp::tensor(vectors[i]), 0, length), e, length, bits, i > 0, gpu, stream),
-                   kWhat);
+    int64_t hi = length;
+    for (const int sixteenths : kBucketStarts) {
+      const int64_t lo = length * sixteenths / 16 / MP_FIXED_BLOCK * MP_FIXED_BLOCK;
+      if (lo == hi) continue;
+      wait_for(lo, marks, gpu);
+      stamp();
+      on_stream([&] { enqueue_sum(vectors, n, lo, hi, bits, to, reinterpret_cast<uint8_t *>(stopped + 1), stopped, all_reduce); });
+      stamp();
+      hi = lo;
     }
-    mp::launched(mp::launcher<decltype(mp_cuda_fixed_dequantize)>("mp_cuda_fixed_dequantize")(out, q, e, length, bits, stop.mutable_data_ptr<double>(), gpu, stream), kWhat);
+    on_stream([&] {
+      host_tail.copy_(to.slice(0, length - tail_length), /*non_blocking=*/true);
+      host_stopped.copy_(scratch.slice(0, 0, host_stopped.numel()), /*non_blocking=*/true);
+    });
+    c10::Event done(at::kCUDA);
+    done.record(stream);
+
+    // A collective with a dead peer never completes, so poll. The state is read after the event: an abort completes the event too.
+    for (bool complete = false; !complete; sched_yield()) {
+      complete = done.query();
+      int ready;
+      TORCH_CHECK(mp_nccl_ready(comm, &ready, message) == MP_OK, message);
+    }
+    done.synchronize();  // returns at once, and makes the wait visible to profilers
+    std::memcpy(tail, host_tail.const_data_ptr(), host_tail.nbytes());
+    *result = {*static_cast<const double *>(host_stopped.const_data_ptr()) == 0, 0};
+    for (size_t i = 0; i < times.size(); i += 2) result->seconds += times[i].elapsedTime(times[i + 1]) / 1e3;
   });
 }

@@ -207,13 +207,6 @@ int mp_copy_locked(mp_tensor to, const void *from, int64_t bytes, char *err);
 // that those of this step are final, or without marks all that it was asked for before. What it is asked for after mp_fixed_returned waits for these copies.
 int mp_fixed_return(mp_tensor to, int64_t lo, const float *from, int64_t n, const mp_marks *marks, char *err);
 int mp_fixed_returned(mp_tensor to, char *err);
-// Lets a GPU read and write host memory by itself that it did not allocate, until mp_unlock; that needs our CUDA library.
-int mp_lock(void *memory, int64_t bytes, int gpu, char *err);
-int mp_unlock(void *memory, int gpu, char *err);
-// Sets elements lo to hi of a vector to the sum of this process's integers, of mp_fixed_begin_integers or null for none, and of others', each from element lo on in
-// locked memory, beside what a GPU computes, as mp_fixed_return does: that memory must stay until something that was asked for after mp_fixed_returned is done.
-int mp_fixed_add_shared(mp_tensor to, const mp_reading *own, int64_t lo, int64_t hi, const uint8_t *exponents, int bits, const int32_t *const *others, int shared,
-                        const mp_marks *marks, char *err);
 
 // The first `length` elements of n vectors summed as integers, and what they stand for written into sum, without a word to the host:
 // what allreduce.SumShards gives a group of one. The first element of stopped, float64, becomes 1 where a term or the sum is no

@@ -11,5 +11,4 @@
 struct mp_reading {
   at::Tensor here;
   std::optional<c10::Event> arrived;  // none on a CPU
-  at::Tensor integers, scales;        // of fixed point: what was read, where it was made, and its exponents
 };

@@ -12,8 +12,9 @@ import (
 // Event is something that a process asked of its GPU.
 type Event struct {
 	Process, GPU int
-	What         string // copy, wait, kernel, library, allocate, set, graph, ask or context; captured: what a graph will do; signal: an event that a graph records
-	Detail       string // such as "down 1024 pageable" of a copy, the name of a kernel or of a function of cuBLAS or cuDNN, and "event 1.5" of a wait: the process's seconds on a processor
+	What         string // copy, wait, kernel, library, allocate, set, graph, ask or context; captured: what a graph will do; signal: an event that a graph records; collective: a call of NCCL;
+	// overlap: a collective starts while the default stream has so much work left; nccl: init or abort
+	Detail string // such as "down 1024 pageable" of a copy, the name of a kernel or of a function of cuBLAS or cuDNN, and "event 1.5" of a wait: the process's seconds on a processor
 }
 
 // ReadLog reads the file that PRETEND_LOG names.
@@ -47,12 +48,15 @@ type Counts struct {
 	Kernels     int
 	Libraries   int // calls of cuBLAS and cuDNN that start kernels, at least one each
 	Inside      int // copies within the GPU, and memory that is set: the host starts each
+	Collectives int // calls of NCCL
 	Graphs      int // that are launched
 	Recorded    int // kernels, calls and copies of those graphs: the host starts none of them
 }
 
 // Starts is how many pieces of work the host starts on the GPU.
-func (c Counts) Starts() int { return c.Up + c.Down + c.Kernels + c.Libraries + c.Inside + c.Graphs }
+func (c Counts) Starts() int {
+	return c.Up + c.Down + c.Kernels + c.Libraries + c.Inside + c.Graphs + c.Collectives
+}
 
 // Count adds events up.
 func Count(events []Event) (c Counts, err error) {
@@ -64,6 +68,8 @@ func Count(events []Event) (c Counts, err error) {
 			c.Kernels++
 		case "library":
 			c.Libraries++
+		case "collective":
+			c.Collectives++
 		case "set":
 			c.Inside++
 		case "allocate":

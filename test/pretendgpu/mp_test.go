@@ -26,7 +26,7 @@ import (
 
 const built = "../../build/pretend"
 
-// as says what the test binary, which is linked as mp is, does in a process of its own: mp, a comparison of GPU 0 with the CPU, or graphs.
+// as says what the test binary, which is linked as mp is, does in a process of its own: mp, a comparison of GPU 0 with the CPU, nccl or graphs.
 const as = "PRETEND_TEST_AS"
 
 func TestMain(m *testing.M) {
@@ -35,6 +35,12 @@ func TestMain(m *testing.M) {
 		os.Exit(cmd.Main(os.Args[1:], os.Stdout, os.Stderr))
 	case "comparison":
 		if err := compare(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	case "nccl":
+		if err := useRealNCCL(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -106,7 +112,7 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 	staged, shared := []string{"PRETEND_GPUS=2", "PRETEND_FREE=1000"}, ""
 	for range 3 { // on a busy machine shards move between the workers, until no two of these few steps are alike
 		shared = filepath.Join(t.TempDir(), "log")
-		if two := train(t, data, append(slices.Clone(staged), "PRETEND_LOG="+shared), "--gpus", "all"); two.SHA256 != one.SHA256 || two.OptimizerSHA256 != one.OptimizerSHA256 {
+		if two := train(t, data, append(slices.Clone(staged), "PRETEND_LOG="+shared), "--gpus", "all", "--allreduce", "ring"); two.SHA256 != one.SHA256 || two.OptimizerSHA256 != one.OptimizerSHA256 {
 			t.Errorf("weights of one GPU are %s, of two %s", one.SHA256, two.SHA256)
 		}
 		if events, err := ReadLog(shared); err == nil && len(events) > 0 {
@@ -115,17 +121,10 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 			}
 		}
 	}
-	round := filepath.Join(t.TempDir(), "log")
-	if ring := train(t, data, append(slices.Clone(staged), "PRETEND_NO_REGISTER=1", "PRETEND_LOG="+round), "--gpus", "all"); ring.SHA256 != one.SHA256 {
-		t.Errorf("weights of one GPU are %s, of two whose integers the processors add %s", one.SHA256, ring.SHA256)
-	}
-	if !adds(t, shared) || adds(t, round) {
-		t.Errorf("two GPUs add what they share: %t, and what they cannot share: %t", adds(t, shared), adds(t, round))
-	}
 	killed := filepath.Join(t.TempDir(), "log")
 	events := 0
 	go killOn(t.Context(), 1, killed, func(Event) bool { events++; return events > 300 }) // a step has about that many
-	if left := train(t, data, []string{"PRETEND_GPUS=2", "PRETEND_LOG=" + killed}, "--gpus", "all"); left.SHA256 != one.SHA256 || left.Faults == 0 {
+	if left := train(t, data, []string{"PRETEND_GPUS=2", "PRETEND_LOG=" + killed}, "--gpus", "all", "--allreduce", "ring"); left.SHA256 != one.SHA256 || left.Faults == 0 {
 		t.Errorf("weights of one GPU are %s, of two of which one is lost %s; %d faults", one.SHA256, left.SHA256, left.Faults)
 	}
 	if early := train(t, data, append(slices.Clone(staged), "PRETEND_NO_WAIT=1"), "--gpus", "0"); early.SHA256 == one.SHA256 {
@@ -133,9 +132,9 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 	}
 	// Alone: labels and orders of all shards up, one report down, and one wait for that of the step before.
 	stepCosts(t, log, Counts{Waits: 1, Up: 1, Down: 1, BytesUp: 1152, BytesDown: 112})
-	// Two: exponents and integers of each bucket down, and the gradient's norm; the images of two shards up, their labels and orders, and exponents and the other
-	// GPU's integers of each bucket. A wait for each bucket's, and one for the time that the step took. In so few steps there is still new room for images on their way.
-	const buckets, shards, sum, images = 4, 2, 1_266_000, 200_000
+	// Two on the ring: exponents and integers of each bucket down, and the gradient's norm; the images of two shards up, their labels and orders, and exponents and the
+	// sum of each bucket. A wait for each bucket's, and one for the time that the step took. In so few steps there is still new room for images on their way.
+	const buckets, shards, sum, images = 2, 2, 1_266_000, 200_000
 	stepCosts(t, shared, Counts{Waits: 2*buckets + 1, Up: shards + 1 + 2*buckets, Down: 2*buckets + 1, BytesUp: sum + images, BytesDown: sum, Allocations: 1})
 	eachHasOne(t, shared)
 
@@ -146,16 +145,6 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 	if code, _, stderr := run(t, "mp", []string{"PRETEND_MEMORY=0.01"}, evaluate...); code != localcluster.ExitFailed || !strings.Contains(stderr, "out of memory; lower --batch-size") {
 		t.Errorf("with little memory mp evaluate ended with %d:\n%s", code, stderr)
 	}
-}
-
-// adds says whether GPUs made sums of integers.
-func adds(t *testing.T, log string) bool {
-	t.Helper()
-	events, err := ReadLog(log)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return slices.ContainsFunc(events, func(e Event) bool { return e.What == "kernel" && strings.Contains(e.Detail, "dequantize") })
 }
 
 // killOn kills the worker on a GPU once its log has an event of which atWork says that it is at work. It gives up when ctx ends.
@@ -280,6 +269,8 @@ func TestGPUsThatCannotBeUsed(t *testing.T) {
 		{"an old driver", []string{"PRETEND_DRIVER=12080"}, []string{"train", data}, localcluster.ExitBadInput, "install NVIDIA's driver 580 or newer"},
 		{"a GPU beyond the last", []string{"PRETEND_GPUS=2"}, []string{"train", data, "--gpus", "2"}, localcluster.ExitBadInput, "this machine has 2 GPUs"},
 		{"one that is hidden", []string{"PRETEND_GPUS=2", "CUDA_VISIBLE_DEVICES=1"}, []string{"train", data, "--gpus", "1"}, localcluster.ExitBadInput, "this machine has 1 GPU"},
+		{"NCCL on the CPU", nil, []string{"train", data, "--device", "cpu", "--allreduce", "nccl"}, localcluster.ExitBadInput, "--allreduce nccl needs GPUs"},
+		{"an unknown transport", []string{"MP_ALLREDUCE=gloo"}, []string{"worker"}, localcluster.ExitBadInput, "choose auto, ring or nccl"},
 		{"all hidden", []string{"CUDA_VISIBLE_DEVICES="}, []string{"train", data, "--gpus", "all"}, localcluster.ExitBadInput, "CUDA_VISIBLE_DEVICES hides all"},
 	} {
 		code, _, stderr := run(t, "mp", c.settings, c.args...)

@@ -8,7 +8,7 @@
 // device code compute: the processor computes libtorch's operations.
 //
 // CUDA graphs keep CUDA's rules: a capture does nothing and changes nothing, whoever waits for the GPU meanwhile gets an error and spoils it, and a
-// launch reads what is in memory then. One stream at a time can be captured.
+// launch reads what is in memory then. One stream at a time can be captured. csrc/nccl.cc is an NCCL between processes that enforces NVIDIA's rules.
 //
 // A program gets them by its environment, which Environ makes. These variables describe the machine:
 //
@@ -19,7 +19,9 @@
 //	PRETEND_DRIVER=12080     the version of CUDA that the driver runs (13000)
 //	PRETEND_SICK=1           whoever waits for a GPU hears of an unknown error
 //	PRETEND_NO_WAIT=1        streams do not wait for events, so that results must change: this shows that a test can fail
-//	PRETEND_NO_REGISTER=1    memory that processes share cannot be page-locked
+//	PRETEND_NCCL=hang        a fault of NCCL on GPU 1: its version is too "old"; initialisation is "slow" and never completes, or it may "refuse"; sums
+//	                         are "wrong"; or, in one collective, an "error", a "hang", or a "kill" of the process (once, and only with PRETEND_LOG)
+//	PRETEND_NCCL_AT=30       the number of that collective in its communicator (12)
 //	PRETEND_NO_GRAPHS=1      no stream can be captured
 //	PRETEND_WRONG_GRAPHS=1   a graph leaves out the last piece of its work
 //	PRETEND_IDLE=1           kernels do nothing and results are 0: what is left is the host's part of a step, with the names of all kernels

@@ -1,11 +1,13 @@
 package pretendgpu
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"text/tabwriter"
@@ -16,62 +18,118 @@ import (
 	"mp/localcluster"
 )
 
-// stepsTable asks for the table of `make gpu-steps`, with the host's time.
+// stepsTable asks for the table of `make gpu-steps`, and for the other tests that take long. Its value is the folder of the networks that
+// testdata/networks.py exports.
 const stepsTable = "STEPS_TABLE"
 
-// counted are the workloads whose steps are counted, each a network and perhaps an adversarial strategy and a precision: all networks for the table, else one
-// without and one with batch norm, which take a few seconds.
-func counted() [][]string {
-	models := job.ModelNames()
-	if os.Getenv(stepsTable) == "" {
-		models = []string{job.ModelSimpleNet, job.ModelSceneNet}
-	}
-	return append(slices.Collect(slices.Chunk(models, 1)), []string{job.ModelSceneNet, job.AdversarialPGD}, []string{job.ModelSceneNet, job.AdversarialTRADES},
-		[]string{job.ModelSceneNet, job.AdversarialPGD, job.FP16})
+// workload is a training whose steps are counted, with one shard per GPU.
+type workload struct {
+	model, strategy string // the strategy may be "natural", and may be followed by a precision other than bf16
+	gpus            int
+	transport       string
 }
 
-// argsOf returns the options of a workload. Attacks have 10 steps.
-func argsOf(workload []string) []string {
-	args := []string{"--model", workload[0], "--precision", job.BF16}
-	if len(workload) > 2 {
-		args[3] = workload[2]
+// workloads are a few for `make test`, and for the table all strategies with scenenet and the exported networks.
+func workloads() []workload {
+	const natural, pgd, trades = "natural", job.AdversarialPGD, job.AdversarialTRADES
+	if os.Getenv(stepsTable) == "" {
+		const m = job.ModelSceneNet
+		return []workload{{job.ModelSimpleNet, natural, 1, "auto"}, {m, natural, 1, "auto"}, {m, pgd, 1, "auto"}, {m, trades, 1, "auto"}, {m, pgd + " fp16", 1, "auto"},
+			{job.ModelSimpleNet, natural, 8, "auto"}, {m, pgd, 2, "auto"}, {m, trades, 2, "nccl"}, {m, natural, 2, "ring"}}
 	}
-	if len(workload) > 1 {
-		args = append(args, "--adversarial", workload[1], "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
+	all := []workload{{job.ModelSceneNet, pgd + " fp16", 1, "auto"}, {job.ModelSceneNet, pgd + " fp16", 2, "nccl"}}
+	for _, m := range job.ModelNames() {
+		if m != job.ModelSceneNet {
+			all = append(all, workload{m, natural, 1, "auto"})
+		}
+	}
+	for _, m := range []string{job.ModelSceneNet, "resnet-50", "vit-s-16", "wrn-28-10"} {
+		for _, strategy := range []string{natural, pgd, trades} {
+			all = append(all, workload{m, strategy, 1, "auto"}, workload{m, strategy, 2, "nccl"})
+			if m == job.ModelSceneNet {
+				all = append(all, workload{m, strategy, 8, "nccl"})
+			}
+		}
+		all = append(all, workload{m, natural, 2, "ring"})
+	}
+	return all
+}
+
+// args are the options of mp train. Attacks have 10 steps.
+func (w workload) args() []string {
+	model, size, batch := w.model, "128", "256"
+	if !slices.Contains(job.ModelNames(), model) {
+		model = filepath.Join(os.Getenv(stepsTable), model+".safetensors")
+	}
+	if w.model == "wrn-28-10" {
+		size = "32"
+	}
+	if w.gpus > 1 { // more steps, since the first ones use the ring
+		batch = "128"
+	}
+	strategy, precision, _ := strings.Cut(w.strategy, " ")
+	args := []string{"--model", model, "--image-size", size, "--batch-size", batch, "--precision", cmp.Or(precision, job.BF16), "--gpus", "all", "--shards", fmt.Sprint(w.gpus),
+		"--allreduce", w.transport, "--fail-after", "30s"}
+	if w.strategy != "natural" {
+		args = append(args, "--adversarial", strategy, "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
 	}
 	return args
 }
 
-// A GPU that has all shards is kept busy: in a steady step nobody waits for it more than once, and little crosses the bus.
+// In a steady step the host launches little, waits once or twice, and moves almost nothing, unless the ring carries the gradients.
 func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 	t.Parallel()
-	const batch = 256
-	steps := 8
-	if os.Getenv(stepsTable) != "" { // checkpoints at an epoch's end use processors too
-		steps = 30
-	}
 	data := filepath.Join(t.TempDir(), "images")
-	for _, args := range [][]string{{"data", "synth", data, "--classes", "4", "--train-images", fmt.Sprint(steps * batch), "--val-images", "8", "-q"}, {"data", "pack", data, "-q"}} {
+	for _, args := range [][]string{{"data", "synth", data, "--classes", "4", "--train-images", "2048", "--val-images", "8", "-q"}, {"data", "pack", data, "-q"}} {
 		if code := cmd.Main(args, io.Discard, os.Stderr); code != localcluster.ExitDone {
-			t.Fatalf("mp %v ended with %d", args, code)
+			t.Fatalf("mp %v exited with %d", args, code)
 		}
 	}
 	table := tabwriter.NewWriter(t.Output(), 0, 0, 2, ' ', tabwriter.AlignRight)
-	fmt.Fprintln(table, "training\twaits\tbytes up\tbytes down\tallocations\tstarted\trecorded\thost\twithout graphs\t")
+	fmt.Fprintln(table, "network\ttraining\tGPUs\tsum\tlaunches\twaits\tbytes up\tbytes down\tin the graph\thost\twithout graphs\t")
 	defer table.Flush()
-	for _, workload := range counted() {
-		model := strings.Join(workload, " ")
-		train := func(epochs int, graphs bool, settings ...string) {
-			train(t, data, append(settings, "PRETEND_IDLE=1"), append(argsOf(workload), fmt.Sprintf("--cuda-graphs=%t", graphs), "--epochs", fmt.Sprint(epochs), "--gpus", "0", "--shards", "1",
-				"--image-size", "128", "--batch-size", fmt.Sprint(batch))...)
+	for _, w := range workloads() {
+		t.Run(fmt.Sprintf("%s,%s,%d,%s", w.model, w.strategy, w.gpus, w.transport), func(t *testing.T) {
+			train := func(log string, settings []string, args ...string) {
+				train(t, data, append(settings, "PRETEND_IDLE=1", "PRETEND_LOG="+log, fmt.Sprint("PRETEND_GPUS=", w.gpus)), append(w.args(), args...)...)
+			}
+			log := filepath.Join(t.TempDir(), "log")
+			train(log, nil)
+			c, sum := w.check(t, log), "-"
+			if w.gpus > 1 {
+				sum = map[bool]string{true: "NCCL", false: "ring"}[c.Collectives > 0]
+			}
+			host := map[bool]string{true: "-", false: "-"}
+			for graphs := range host {
+				if os.Getenv(stepsTable) != "" && w.gpus == 1 && slices.Contains(job.ModelNames(), w.model) {
+					log := filepath.Join(t.TempDir(), "log")
+					train(log, []string{"PRETEND_LOG_WAITS=1", "OMP_WAIT_POLICY=passive"}, "--epochs", "4", fmt.Sprintf("--cuda-graphs=%t", graphs))
+					host[graphs] = fmt.Sprintf("%.1f ms", hostWork(t, log).Seconds()*1000)
+				}
+			}
+			fmt.Fprintf(table, "%s\t%s\t%d\t%s\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t\n", w.model, w.strategy, w.gpus, sum, c.Starts(), c.Waits, c.BytesUp, c.BytesDown, c.Recorded, host[true], host[false])
+		})
+	}
+}
+
+// check asserts the targets for every GPU, and returns the counts of the one with the most launches.
+func (w workload) check(t *testing.T, log string) (worst Counts) {
+	t.Helper()
+	events, err := ReadLog(log)
+	if err != nil {
+		t.Fatal(err)
+	}
+	processes := map[int]bool{}
+	for _, e := range events {
+		if e.What == "graph" {
+			processes[e.Process] = true
 		}
-		log := filepath.Join(t.TempDir(), "log")
-		train(1, true, "PRETEND_LOG="+log)
-		events, err := ReadLog(log)
-		if err != nil {
-			t.Fatal(err)
-		}
-		steady, err := SteadyStep(events, events[len(events)-1].Process)
+	}
+	if len(processes) != w.gpus {
+		t.Fatalf("%d processes launched graphs, want %d", len(processes), w.gpus)
+	}
+	for process := range processes {
+		steady, err := SteadyStep(events, process)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -79,22 +137,62 @@ func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if c.Waits > 1 || c.BytesUp+c.BytesDown > 64<<10 || c.Pageable > 0 || c.Allocations > 0 {
-			t.Errorf("a steady step of %s costs %+v", model, c)
-		}
-		if c.Graphs != 1 || c.Starts() > 12 || c.Recorded < 100 {
-			t.Errorf("a steady step of %s starts %d pieces of work, %d graphs of %d among them: the host has more to do than it must", model, c.Starts(), c.Graphs, c.Recorded)
-		}
-		host := map[bool]string{true: "-", false: "-"}
-		for graphs := range host {
-			if os.Getenv(stepsTable) != "" {
-				log := filepath.Join(t.TempDir(), "log")
-				train(2, graphs, "PRETEND_LOG="+log, "PRETEND_LOG_WAITS=1", "OMP_WAIT_POLICY=passive")
-				host[graphs] = fmt.Sprintf("%.1f ms", hostWork(t, log).Seconds()*1000)
+		launches, waits, bytes := 12, 1, 64<<10
+		switch {
+		case w.gpus == 1:
+		case w.transport == "ring":
+			// The gradient crosses once in each direction, with one byte of exponents per 1,024.
+			launches, waits, bytes = 80, 17, bytes+2*(gradientBytes(events)*1025/1024)
+			if c.Collectives > 0 || !slices.ContainsFunc(steady, signalsEarly) {
+				t.Errorf("the ring calls NCCL %d times, or its graph signals no gradients before its end", c.Collectives)
+			}
+		default:
+			launches, waits = 40, 2
+			if n := overlapped(steady); n < 2 || n >= c.Collectives {
+				t.Errorf("%d of %d collectives start before the backward pass ends, want some but not the last", n, c.Collectives)
 			}
 		}
-		fmt.Fprintf(table, "%s\t%d\t%d\t%d\t%d\t%d\t%d\t%s\t%s\t\n", model, c.Waits, c.BytesUp, c.BytesDown, c.Allocations, c.Starts(), c.Recorded, host[true], host[false])
+		if c.Starts() > launches || c.Waits > waits || c.BytesUp+c.BytesDown > bytes || c.Pageable > 0 || c.Allocations > 0 || c.Graphs != 1 || c.Recorded < 100 {
+			t.Errorf("a steady step costs %d launches, %+v; want one graph and at most %d launches, %d waits and %d bytes", c.Starts(), c, launches, waits, bytes)
+		}
+		if c.Starts() > worst.Starts() {
+			worst = c
+		}
 	}
+	return worst
+}
+
+// gradientBytes is the size of a shard's vector: the largest copy to pageable memory, which checks a captured graph.
+func gradientBytes(events []Event) (largest int) {
+	for _, e := range events {
+		var bytes int
+		if _, err := fmt.Sscanf(e.Detail, "down %d pageable", &bytes); err == nil && e.What == "copy" {
+			largest = max(largest, bytes)
+		}
+	}
+	return largest
+}
+
+// signalsEarly reports whether a graph records the event with at least ten pieces of its work left.
+func signalsEarly(e Event) bool {
+	var after, of int
+	_, err := fmt.Sscanf(e.Detail, "%d of %d", &after, &of)
+	return e.What == "signal" && err == nil && after+10 <= of
+}
+
+// overlapped counts the collectives of a step that start with more computation left than the last one. Simulated streams run as late as they may.
+func overlapped(step []Event) (n int) {
+	last := -1
+	for _, e := range slices.Backward(step) {
+		if left, err := strconv.Atoi(e.Detail); e.What != "overlap" || err != nil {
+			continue
+		} else if last < 0 {
+			last = left
+		} else if left > last {
+			n++
+		}
+	}
+	return n
 }
 
 // hostWork is the time between two waits that a training process spends on processors: steps have one each, and other waits are few. A quarter of

@@ -66,7 +66,7 @@ func moved(ctx context.Context, d *ops.Device, rule ops.Rule) (out []byte, err e
 	return out, err
 }
 
-// sums quantises vectors where they are, as a sum over shards wants them, and adds integers that another one shares: the bits are the CPU's.
+// sums quantises vectors where they are, as a sum over shards wants them, and copies a sum back: the bits are the CPU's.
 func (c *check) sums(ctx context.Context) error {
 	const n, lo, bits = 40*ops.FixedBlock + 99, 3 * ops.FixedBlock, 28
 	var vectors [3][]float32
@@ -87,14 +87,11 @@ func (c *check) sums(ctx context.Context) error {
 				return err
 			}
 			defer free()
-			shared, free, err := ops.Locked[int32](d, len(q))
+			returned, free, err := ops.Locked[float32](d, len(q))
 			if err != nil {
 				return err
 			}
 			defer free()
-			for i := range shared {
-				shared[i] = int32(i*2654435761) >> 4
-			}
 			found := s.BeginExponents(there, lo, n, nil)
 			if s.Err() != nil {
 				return s.Err()
@@ -106,13 +103,13 @@ func (c *check) sums(ctx context.Context) error {
 			if s.Err() != nil {
 				return s.Err()
 			}
-			defer arrived.Free()
-			if err := arrived.Arrive(); err != nil {
+			if err := arrived.Wait(); err != nil {
 				return err
 			}
 			copy(q, room)
 			to := s.Zeros(ops.Float32, n)
-			s.AddShared(to, arrived, lo, n, exponents, bits, [][]int32{shared}, nil)
+			ops.FixedDequantize(returned, q, exponents, bits)
+			s.Return(to, lo, returned, nil)
 			s.Returned(to)
 			sum = ops.Values[float32](s, to)
 			return s.Err()

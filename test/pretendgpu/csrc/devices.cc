@@ -68,7 +68,7 @@ void pretend::log(const char *format, ...) {
   vsnprintf(line, sizeof line, format, values);
   va_end(values);
   bool captured = false;
-  for (const char *work : {"kernel ", "library ", "set ", "copy device "}) captured |= graph && std::strncmp(line, work, std::strlen(work)) == 0;
+  for (const char *work : {"kernel ", "library ", "set ", "copy device ", "collective "}) captured |= graph && std::strncmp(line, work, std::strlen(work)) == 0;
   if (captured) graph->calls++;
   if (!file) return;
   fprintf(file, "%d %d %s%s\n", getpid(), current_gpu, captured ? "captured " : "", line);
@@ -137,7 +137,7 @@ cudaError_t cudaDeviceSynchronize() {
   use_context();
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   log("wait device");
-  stream_of(nullptr).drain();
+  drain_device();
   return cudaSuccess;
 }
 

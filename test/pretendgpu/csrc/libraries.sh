@@ -2,8 +2,8 @@
 # Makes the libraries that libtorch_cuda.so asks for beside CUDA's runtime, such as cuBLAS, so that it loads. Each has the functions that libtorch
 # asks it for; those that answers.c lacks return 0.
 #
-#   libraries.sh TORCH OUT REST    TORCH is the folder of libtorch_cuda.so. The folder REST gets the sources of what it asks the driver and CUDA's
-#                                  runtime for, to complete what is written here
+#   libraries.sh TORCH OUT REST    TORCH is the folder of libtorch_cuda.so. The folder REST gets the sources of what it asks the driver, CUDA's
+#                                  runtime and NCCL for, to complete what is written here
 set -euo pipefail
 here=$(dirname "$0") torch=$1 out=$2 rest=$3
 asked=$(nm -D --undefined-only "$torch"/lib{c10_cuda,torch_cuda,torch_nvshmem}.so | awk '$1 == "U" { print $2 }' | sort -u)
@@ -25,7 +25,6 @@ library() {
 for name in libcublas.so.13 libcublasLt.so.13 libcudnn.so.9 libcufft.so.12 libcusparse.so.12; do library $name $name ""; done
 library libnvshmem_host.so.3 NVSHMEM ""
 library libcusparseLt.so.0 "" cusparseLt
-library libnccl.so.2 "" nccl
 library libcurand.so.10 "" curand
 library libcufile.so.0 "" cuFile
 rm "$out"/stubs.*
@@ -33,3 +32,4 @@ rm "$out"/stubs.*
 # The driver's functions do nothing. The runtime's answer that they are not supported: graphs, memory of other processes.
 for f in $(nm -D --undefined-only "$torch/libcaffe2_nvrtc.so" | awk '$2 ~ /^cu/ { print $2 }'); do echo "__attribute__((weak)) int $f(void) { return 0; }"; done >"$rest/driver.c"
 for f in $(sed -n 's/@libcudart.so.13$//p' <<<"$asked"); do echo "__attribute__((weak)) int $f(void) { return 801; }"; done >"$rest/runtime.c"
+grep -E '^nccl[A-Za-z0-9_]*$' <<<"$asked" | sed 's/.*/__attribute__((weak)) int &(void) { return 5; }/' >"$rest/nccl.c" # ncclInvalidUsage

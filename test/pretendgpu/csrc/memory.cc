@@ -134,19 +134,6 @@ cudaError_t cudaFreeHost(void *address) {
   return cudaSuccess;
 }
 
-cudaError_t cudaHostRegister(void *address, size_t bytes, unsigned) {
-  const Lock lock(mutex());
-  use_context();
-  if (setting("PRETEND_NO_REGISTER", 0) != 0) return failed(cudaErrorNotSupported);
-  locked_regions()[reinterpret_cast<uintptr_t>(address)] = {bytes, current()};
-  return cudaSuccess;
-}
-
-cudaError_t cudaHostUnregister(void *address) {
-  const Lock lock(mutex());
-  return locked_regions().erase(reinterpret_cast<uintptr_t>(address)) ? cudaSuccess : failed(cudaErrorHostMemoryNotRegistered);
-}
-
 cudaError_t cudaPointerGetAttributes(cudaPointerAttributes *about, const void *address) {
   const Lock lock(mutex());
   *about = {};

@@ -55,6 +55,7 @@ struct Stream {
 };
 
 Stream &stream_of(cudaStream_t handle);
+void drain_device();  // all streams of the current GPU
 
 // The GPU that the calling thread computes on. Using it makes its context, which is logged.
 int current();

@@ -27,7 +27,19 @@ struct Event {
 
 Event *event_of(cudaEvent_t handle) { return reinterpret_cast<Event *>(handle); }
 
+std::vector<Stream *> &created() {
+  static auto *all = new std::vector<Stream *>;
+  return *all;
+}
+
 }  // namespace
+
+void pretend::drain_device() {
+  stream_of(nullptr).drain();
+  for (Stream *s : created()) {
+    if (s->gpu == current()) s->drain();
+  }
+}
 
 void Stream::next() {
   const auto f = std::move(work.front());
@@ -51,7 +63,7 @@ cudaError_t cudaStreamCreateWithPriority(cudaStream_t *handle, unsigned, int) {
   const Lock lock(mutex());
   use_context();
   static int last;
-  *handle = reinterpret_cast<cudaStream_t>(new Stream{++last, current(), {}, nullptr});
+  *handle = reinterpret_cast<cudaStream_t>(created().emplace_back(new Stream{++last, current(), {}, nullptr}));
   return cudaSuccess;
 }
 

@@ -1,0 +1,126 @@
+package ops
+
+// #include "csrc/collectives.h"
+import "C"
+
+import (
+	"errors"
+	"fmt"
+	"runtime"
+	"sync"
+	"time"
+	"unsafe"
+
+	torch "github.com/wangkuiyi/gotorch"
+)
+
+// NCCLEnvironment returns the variables that a process must set before its first use of NCCL, which reads them once; an empty value
+// means unset. With loopback, NCCL opens no socket that another machine can reach.
+func NCCLEnvironment(loopback bool) map[string]string {
+	// These two would override the communicator's configuration and ID.
+	env := map[string]string{"NCCL_COMM_BLOCKING": "0", "NCCL_COMM_ID": ""}
+	if loopback {
+		env["NCCL_SOCKET_IFNAME"], env["NCCL_NET"], env["NCCL_NET_PLUGIN"] = "=lo", "Socket", "none"
+		env["NCCL_IB_DISABLE"], env["NCCL_RAS_ENABLE"] = "1", "0"
+	}
+	return env
+}
+
+// LoadNCCL loads the libnccl that came with torch and returns its version, such as "2.28.9". A GPU must be open.
+func LoadNCCL() (string, error) {
+	var message [C.MP_ERR]C.char
+	var v C.int
+	if err := ncclError(C.mp_nccl_load(&v, &message[0]), "load NCCL", &message); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%d.%d.%d", v/10000, v/100%100, v%100), nil
+}
+
+// NewCommunicatorID returns an ID that one rank makes and all ranks pass to NewCommunicator. LoadNCCL must have succeeded.
+func NewCommunicatorID() ([]byte, error) {
+	var message [C.MP_ERR]C.char
+	id := make([]byte, C.MP_NCCL_ID)
+	if err := ncclError(C.mp_nccl_id(first[C.char](id), &message[0]), "create an NCCL ID", &message); err != nil {
+		return nil, err
+	}
+	return id, nil
+}
+
+// Communicator is one rank of a non-blocking NCCL communicator. Its methods do not use the device's thread, and Close may be called
+// concurrently with the others. After an error only Close is useful.
+type Communicator struct {
+	mu   sync.RWMutex // held for reading during calls, so that Close frees nothing that is in use
+	comm *C.mp_nccl   // nil: closed
+}
+
+var errCommunicatorClosed = errors.New("the NCCL communicator is closed")
+
+// NewCommunicator starts to initialise a communicator in the background: see Ready.
+func (d *Device) NewCommunicator(id []byte, rank, size int) (*Communicator, error) {
+	if len(id) != C.MP_NCCL_ID {
+		return nil, fmt.Errorf("initialise NCCL: the ID has %d bytes, not %d", len(id), C.MP_NCCL_ID)
+	}
+	var message [C.MP_ERR]C.char
+	var comm *C.mp_nccl
+	if err := ncclError(C.mp_nccl_init(first[C.char](id), C.int(rank), C.int(size), C.int(d.config.GPU), &comm, &message[0]), "initialise NCCL", &message); err != nil {
+		return nil, err
+	}
+	return &Communicator{comm: comm}, nil
+}
+
+// Ready reports whether initialisation is complete. It does not block.
+func (c *Communicator) Ready() (bool, error) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.comm == nil {
+		return false, errCommunicatorClosed
+	}
+	var message [C.MP_ERR]C.char
+	var ready C.int
+	err := ncclError(C.mp_nccl_ready(c.comm, &ready, &message[0]), "initialise NCCL", &message)
+	return ready != 0, err
+}
+
+// CollectiveSum describes one rank's part of a sum over shards.
+type CollectiveSum struct {
+	Vectors []torch.Tensor // [L] each, possibly none; only read
+	Marks   *Marks         // when parts of the last one are final; nil: after everything that is enqueued
+	Bits    int            // of a shard's integers
+	Sum     torch.Tensor   // [L], the result
+	Tail    []float32      // receives the last elements of Sum
+}
+
+// Sum computes what allreduce.SumShards does, between the ranks' GPUs. It blocks until the result is complete on this GPU, NCCL reports an
+// error, or Close is called; busy is the GPU's time. The result is valid only if Sum succeeds on every rank, because a rank that aborts can
+// leave garbage on the others. After an error, call Close and synchronize the device before touching s.Sum.
+func (c *Communicator) Sum(s CollectiveSum) (finite bool, busy time.Duration, err error) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.comm == nil {
+		return false, 0, errCommunicatorClosed
+	}
+	var message [C.MP_ERR]C.char
+	var result C.mp_nccl_result
+	all := handles(s.Vectors)
+	status := C.mp_nccl_sum(c.comm, unsafe.SliceData(all), C.int(len(all)), C.int(s.Bits), s.Marks.handle(), handle(s.Sum),
+		first[C.float](s.Tail), C.int64_t(len(s.Tail)), &result, &message[0])
+	runtime.KeepAlive(s)
+	return result.finite != 0, time.Duration(float64(result.seconds) * float64(time.Second)), ncclError(status, "sum", &message)
+}
+
+// Close aborts the communicator, without waiting for other ranks. It may take a second. Call it once.
+func (c *Communicator) Close() {
+	C.mp_nccl_abort(c.comm)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	C.mp_nccl_free(c.comm)
+	c.comm = nil
+}
+
+// ncclError is check without a diagnosis of the device: the caller falls back to the ring, where a faulty GPU fails again.
+func ncclError(status C.int, what string, message *[C.MP_ERR]C.char) error {
+	if status == C.MP_OK {
+		return nil
+	}
+	return fmt.Errorf("%s: %s", what, C.GoString(&message[0]))
+}

@@ -1,0 +1,249 @@
+// A simulated NCCL between processes, for non-blocking communicators and ncclAllReduce of integers. The ranks share memory that the ID names.
+//
+// It does the worst that NVIDIA's documentation allows. A call that breaks a documented rule ends the process, since mp would hide an error by
+// falling back to the ring. A collective reaches its stream only when ncclCommGetAsyncError reports success. It blocks that stream for ever
+// if a peer is dead. An abort completes it with garbage, on the other ranks too and without an error there.
+#include <fcntl.h>
+#include <nccl.h>
+#include <sys/mman.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <atomic>
+#include <csignal>
+#include <cstdio>
+#include <cstring>
+#include <string>
+
+#include "machine.h"
+#include "runtime.h"
+
+using namespace pretend;
+
+namespace {
+
+constexpr size_t kLargest = 1 << 30;  // bytes of a collective; pages exist only once they are written
+
+// What must be the same on all ranks.
+struct Call {
+  size_t count;
+  ncclDataType_t type;
+  ncclRedOp_t op;
+  bool captured;
+  bool operator==(const Call &) const = default;
+  size_t bytes() const { return count * (type == ncclInt32 ? 4 : 1); }
+};
+
+// A rank in shared memory. Two buffers are enough: a rank starts collective n+2 only after all have started n+1.
+struct Rank {
+  std::atomic<int> size;  // of the communicator; 0: the rank has not joined
+  std::atomic<bool> aborted;  // or it has received garbage
+  std::atomic<long> started;  // collectives
+  char bus[32];
+  Call calls[2];
+  alignas(4096) char data[2][kLargest];
+};
+
+void require(bool rule, const char *violation) {
+  if (rule) return;
+  fprintf(stderr, "simulated NCCL: %s\n", violation);
+  abort();
+}
+
+// Whether PRETEND_NCCL names this fault. Only the process of GPU 1 has faults.
+bool faulty(const char *fault, int gpu) {
+  const char *wanted = getenv("PRETEND_NCCL");
+  return gpu == 1 && wanted && std::strcmp(wanted, fault) == 0;
+}
+
+// True once for all processes that share a log, so that a restarted worker survives.
+bool first_time() {
+  require(getenv("PRETEND_LOG"), "this PRETEND_NCCL needs PRETEND_LOG");
+  const int file = open((std::string(getenv("PRETEND_LOG")) + ".fault").c_str(), O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+  return file >= 0 && close(file) == 0;
+}
+
+}  // namespace
+
+// Never freed, so that a use after the abort is detected.
+struct ncclComm {
+  Rank *ranks;
+  int rank, size, gpu;
+  std::atomic<ncclResult_t> state{ncclInProgress};
+  std::atomic<bool> busy{false}, aborted{false};
+  std::function<void()> enqueue;                          // of the call in progress; empty during initialisation
+  int polls = 0;                                          // since that call
+  std::shared_ptr<int> graphs = std::make_shared<int>();  // shared with every graph that captured a collective
+};
+
+namespace {
+
+// One call with a communicator.
+struct Use {
+  ncclComm *c;
+  explicit Use(ncclComm *comm) : c(comm) {
+    require(c && !c->aborted, "a communicator is used after ncclCommAbort");
+    require(!c->busy.exchange(true), "two threads use a communicator at once");
+  }
+  ~Use() { c->busy = false; }
+};
+
+ncclResult_t initialised(const ncclComm &c) {
+  if (faulty("slow", c.gpu)) return ncclInProgress;
+  for (int r = 0; r < c.size; r++) {
+    if (c.ranks[r].size == 0) return ncclInProgress;
+    require(c.ranks[r].size == c.size, "ranks disagree on the size of a communicator");
+    if (r != c.rank && std::strcmp(c.ranks[r].bus, c.ranks[c.rank].bus) == 0) return ncclInvalidUsage;  // two ranks on one GPU
+  }
+  return faulty("refuse", c.gpu) ? ncclSystemError : ncclSuccess;
+}
+
+// An all-reduce as the GPU runs it.
+struct Collective {
+  ncclComm *c;
+  Call call;
+  const char *in;
+  char *out;
+  long number = 0;  // from 1; 0: not started
+
+  void start() {
+    Rank &mine = c->ranks[c->rank];
+    number = mine.started + 1;
+    if (number == static_cast<long>(setting("PRETEND_NCCL_AT", 12))) {
+      if (faulty("kill", c->gpu) && first_time()) raise(SIGKILL);
+      if (faulty("error", c->gpu)) c->state = ncclRemoteError;
+      if (faulty("error", c->gpu) || faulty("hang", c->gpu)) return;
+    }
+    log("overlap %zu", stream_of(nullptr).work.size());
+    mine.calls[number % 2] = call;
+    if (!idle()) std::memcpy(mine.data[number % 2], in, call.bytes());
+    mine.started = number;
+  }
+
+  // Returns false while it waits for a peer.
+  bool advance() {
+    std::atomic<bool> &spoilt = c->ranks[c->rank].aborted;
+    if (number == 0 && !spoilt) start();
+    bool garbage = spoilt, waiting = false;
+    for (int r = 0; r < c->size; r++) {
+      const bool aborted = c->ranks[r].aborted;
+      if (c->ranks[r].started < number) (aborted ? garbage : waiting) = true;
+    }
+    if (garbage) return spoilt = true, std::memset(out, 0x55, call.bytes()), true;
+    if (waiting) return usleep(2000), false;
+    for (int r = 0; r < c->size; r++) require(c->ranks[r].calls[number % 2] == call, "ranks differ in the order, size or capture of their collectives");
+    if (idle()) return true;
+    std::memset(out, 0, call.bytes());
+    for (int r = 0; r < c->size; r++) {
+      const char *theirs = c->ranks[r].data[number % 2];
+      if (call.type == ncclInt32) {
+        combine<uint32_t, int32_t>(theirs, r == 0);
+      } else {
+        combine<uint8_t, uint8_t>(theirs, r == 0);
+      }
+    }
+    if (faulty("wrong", c->gpu) && call.type == ncclInt32) out[2] ^= 1;
+    return true;
+  }
+
+  template <class Unsigned, class T>
+  void combine(const char *theirs, bool first) {
+    const T *x = reinterpret_cast<const T *>(theirs);
+    T *y = reinterpret_cast<T *>(out);
+    for (size_t i = 0; i < call.count; i++) {
+      y[i] = first ? x[i] : call.op == ncclMax ? std::max(x[i], y[i]) : static_cast<T>(static_cast<Unsigned>(x[i]) + static_cast<Unsigned>(y[i]));
+    }
+  }
+};
+
+// Stays at the head of its stream until it is complete.
+struct Blocking {
+  Collective collective;
+  Stream *stream;
+  void operator()() {
+    if (!collective.advance()) stream->work.push_front(*this);
+  }
+};
+
+}  // namespace
+
+ncclResult_t ncclGetVersion(int *version) { return *version = faulty("old", current()) ? NCCL_VERSION(2, 10, 3) : NCCL_VERSION_CODE, ncclSuccess; }
+const char *ncclGetErrorString(ncclResult_t result) { return result == ncclRemoteError ? "simulated remote error" : "simulated error"; }
+const char *ncclGetLastError(ncclComm_t) { return ""; }
+
+ncclResult_t ncclGetUniqueId(ncclUniqueId *id) {
+  const int file = memfd_create("nccl", MFD_CLOEXEC);
+  if (file < 0 || ftruncate(file, sizeof(Rank) * kMostGPUs) != 0) return ncclSystemError;
+  *id = {};
+  snprintf(id->internal, sizeof id->internal, "/proc/%d/fd/%d", getpid(), file);
+  return ncclSuccess;
+}
+
+ncclResult_t ncclCommInitRankConfig(ncclComm_t *comm, int size, ncclUniqueId id, int rank, ncclConfig_t *config) {
+  const ncclConfig_t plain = NCCL_CONFIG_INITIALIZER;
+  require(config && config->magic == plain.magic && config->size == plain.size, "the configuration lacks NCCL_CONFIG_INITIALIZER");
+  require(config->blocking == 0 && setting("NCCL_COMM_BLOCKING", 0) == 0, "a blocking communicator cannot be aborted safely");
+  require(rank >= 0 && rank < size && size <= kMostGPUs, "the rank is out of range");
+  const int file = open(id.internal, O_RDWR | O_CLOEXEC);
+  if (file < 0) return ncclSystemError;  // the process that made the ID is dead
+  void *shared = mmap(nullptr, sizeof(Rank) * size, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_NORESERVE, file, 0);
+  close(file);
+  if (shared == MAP_FAILED) return ncclSystemError;
+  auto *c = *comm = new ncclComm;
+  c->ranks = static_cast<Rank *>(shared), c->rank = rank, c->size = size, c->gpu = current();
+  cudaDeviceGetPCIBusId(c->ranks[rank].bus, sizeof c->ranks[rank].bus, c->gpu);
+  require(c->ranks[rank].size.exchange(size) == 0, "a rank joins twice with one ID");
+  log("nccl init %s", getenv("NCCL_SOCKET_IFNAME") ? getenv("NCCL_SOCKET_IFNAME") : "any");
+  return ncclInProgress;
+}
+
+ncclResult_t ncclCommGetAsyncError(ncclComm_t c, ncclResult_t *state) {
+  const Use use(c);
+  if (c->state == ncclInProgress && ++c->polls > 1) {
+    if (c->enqueue) {
+      c->state = ncclSuccess;
+      c->enqueue();
+    } else {
+      c->state = initialised(*c);
+    }
+  }
+  return *state = c->state, ncclSuccess;
+}
+
+ncclResult_t ncclAllReduce(const void *in, void *out, size_t count, ncclDataType_t type, ncclRedOp_t op, ncclComm_t c, cudaStream_t handle) {
+  const Use use(c);
+  require(c->state != ncclInProgress, "a communicator is used before its previous call has completed");
+  ncclResult_t healthy = ncclSuccess;
+  if (!c->state.compare_exchange_strong(healthy, ncclInProgress)) return healthy;
+  const Lock lock(mutex());
+  Stream *stream = &stream_of(handle);
+  const Call call{count, type, op, stream->capture != nullptr};
+  require((type == ncclInt32 || type == ncclUint8) && (op == ncclSum || op == ncclMax) && call.bytes() <= kLargest, "this collective is not simulated");
+  require(stream->gpu == c->gpu, "the stream belongs to another GPU than the communicator");
+  require(is_device(in, call.bytes()) && is_device(out, call.bytes()), "a buffer is not device memory");
+  log("collective %zu stream %d", call.bytes(), stream->number);
+  const Collective collective{c, call, static_cast<const char *>(host_address(in)), static_cast<char *>(host_address(out))};
+  c->polls = 0;
+  c->enqueue = [=] {
+    const Lock lock(mutex());
+    require((stream->capture != nullptr) == call.captured, "a capture starts or ends while a collective is being enqueued");
+    if (!call.captured) return stream->ask(Blocking{collective, stream});
+    stream->ask([collective, reference = c->graphs] {
+      for (Collective run = collective; !run.advance();) {
+      }
+    });
+  };
+  return ncclInProgress;
+}
+
+ncclResult_t ncclCommAbort(ncclComm_t c) {
+  if (!c) return ncclSuccess;
+  {
+    const Use use(c);
+    require(c->graphs.use_count() == 1, "ncclCommAbort blocks for ever while a graph with one of its collectives exists");
+    c->aborted = true, c->ranks[c->rank].aborted = true;
+  }
+  log("nccl abort");
+  if (faulty("slow", c->gpu)) sleep(2);  // it joins the thread that initialises
+  return ncclSuccess;
+}

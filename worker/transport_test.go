@@ -1,0 +1,38 @@
+package worker
+
+import (
+	"strings"
+	"testing"
+
+	"mp/protocol/mppb"
+)
+
+func TestWhoMayUseNCCL(t *testing.T) {
+	const (
+		local    = `{"transport":{}}`
+		remote   = `{"transport":{"remote":true}}`
+		released = `{"whole":true,"integers":{"Process":7,"File":9,"Nonce":"AAAA","Size":8192}}` // what 07b6f33 sends from a GPU
+	)
+	for _, c := range []struct {
+		name             string
+		machines, states [2]string
+		want             string // in the reason; empty: NCCL
+	}{
+		{"one machine", [2]string{"x", "x"}, [2]string{local, local}, ""},
+		{"two machines, asked", [2]string{"x", "y"}, [2]string{remote, remote}, ""},
+		{"two machines, not asked", [2]string{"x", "y"}, [2]string{local, local}, "needs --allreduce nccl"},
+		{"two machines, one asked", [2]string{"x", "y"}, [2]string{remote, local}, "which b lacks"},
+		{"unknown machines", [2]string{}, [2]string{local, local}, "needs --allreduce nccl"},
+		{"an older worker", [2]string{"x", "x"}, [2]string{remote, released}, "b runs on a CPU or an older version"},
+		{"no library", [2]string{"x", "x"}, [2]string{`{"transport":{"no_nccl":"missing"}}`, local}, "a cannot use NCCL: missing"},
+	} {
+		states, err := parse([][]byte{[]byte(c.states[0]), []byte(c.states[1])})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := whyNotNCCL([]*mppb.Member{{Name: "a", Machine: c.machines[0]}, {Name: "b", Machine: c.machines[1]}}, states)
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
