@@ -31,6 +31,9 @@ Long tests
   make drills            every fault of mp drill, 30 minutes; some need root (TLS=on)
   make soak              random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
 
+Measure
+  make benchmarks        regenerate the speed tables of docs/benchmarks.md; 15 minutes on an idle machine (ONLY=REGEXP)
+
 GPU
   make gpu-check         correctness and speed on a GPU, ten minutes (DEVICE=cpu: on the CPU, PRETEND=1: simulated GPU)
   make gpu-bundle        build/gpucheck.tgz, to run scripts/gpucheck.sh on a machine without compilers
@@ -117,7 +120,7 @@ GO_SRC      = $(shell find . -path ./build -prune -o -name '*.go' -print) go.mod
 JOBS       := $(shell expr $$(nproc) + 1) # one of them fetches
 Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
-.PHONY: FORCE help goldens memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
+.PHONY: FORCE help goldens memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios benchmarks differential nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
 
 # A step's seconds on one slow core, its name and its command. scripts/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
@@ -365,8 +368,11 @@ fuzz: libs
 		go test $${target%/*} -run '^$$' -fuzz "^$${target##*:}\$$" -fuzztime $(FUZZTIME) || exit 1; done
 
 RATIOS ?= .
-ratios: all
-	RATIOS='$(RATIOS)' go test -count=1 -timeout 60m -v -run RatiosHaveNotDropped ./cmd
+ratios: all venv
+	scripts/benchmarks.py --check '$(RATIOS)'
+
+benchmarks: all venv $(BUILD)/torchattacks/torchattacks/__init__.py
+	scripts/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
 
 CASES ?= 300
 SEED  ?= $(shell date +%Y%m%d)

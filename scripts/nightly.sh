@@ -32,7 +32,7 @@ failed=0
 	for target in "$@"; do
 		case $target in # whose tables are worth keeping
 		drills) said=$(sed -n '/^ *drill .* result /,/ passed, .* failed, /p' $logs/drills.log) ;;
-		ratios) said=$(sed -n 's/.*ratios_test.go:[0-9]*: //p' $logs/ratios.log) ;;
+		ratios) said=$(sed -n '/, documented /p; /^skipped/p' $logs/ratios.log) ;;
 		soak) said=$(sed -n '/mp drill soak /p; /^soak/,/^samples lost/p' $logs/soak.log) ;;
 		*) continue ;;
 		esac

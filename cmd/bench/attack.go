@@ -5,11 +5,8 @@ import (
 	_ "embed"
 	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,19 +29,8 @@ var torchAttack string
 // modeGroup is one process a core, channels last: how mp would use a machine for many images.
 const modeGroup = "crew"
 
-// attackSpec says what one process measures; the same JSON goes to ours and to Python's.
-type attackSpec struct {
-	Model   string  `json:"model"`
-	Mode    string  `json:"mode"`
-	Batch   int     `json:"batch"`
-	Steps   int     `json:"steps"`
-	Threads int     `json:"threads"`
-	Seconds float64 `json:"seconds"`
-	CUDA    int     `json:"cuda"`
-}
-
 type attackOptions struct {
-	attackSpec
+	stepSpec
 	models, modes []string
 	Repetitions   int
 	device        string
@@ -60,12 +46,11 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "attack",
 		Short: "Compare the speed of PGD with torchattacks, on the same libtorch",
-		Long: "attack measures PGD with every step taken for every image (mp attack skips images that are already misclassified), ours and\n" +
-			"torchattacks' in turn, each in its own process. The first rows use the same precision and layout on both sides; the last one\n" +
-			"compares one worker of ours per core, channels last, with torchattacks in fp32 as it is. `make attack-compare` fetches\n" +
-			"torchattacks.\n\n" +
-			"--training measures instead how many times as long an update of adversarial training takes as one of natural training,\n" +
-			"on a pack of synthetic images, channels last; it needs no Python.",
+		Long: "attack measures PGD with every step taken for every image (mp attack skips images that are already misclassified). mp and\n" +
+			"torchattacks alternate, each in its own process, with the same precision and memory format. The mode crew compares one mp\n" +
+			"process per core, channels last, with torchattacks in fp32. `make attack-compare` installs torchattacks.\n\n" +
+			"--training measures the time of an adversarial training step relative to a natural one instead, on synthetic images,\n" +
+			"channels last. It needs no Python.",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if training.on {
@@ -81,14 +66,14 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringSliceVar(&o.modes, "mode", []string{modeFP32, modeChannelsLast, modeBF16, modeGroup}, "precisions and layouts, separated by commas; crew is one worker per core")
+	f.StringSliceVar(&o.modes, "mode", []string{modeFP32, modeChannelsLast, modeBF16, modeGroup}, "comma-separated precisions and memory formats; crew is one worker per core")
 	f.IntVar(&o.Batch, "batch-size", 50, "images per batch")
 	f.IntVar(&o.Steps, "steps", 20, "steps of PGD")
 	f.IntVar(&o.Threads, "threads", 0, "CPU threads of both sides; 0: one per core")
 	f.Float64Var(&o.Seconds, "seconds", 5, "seconds per measurement, at least one batch after the first")
 	f.IntVar(&o.Repetitions, "repetitions", 3, "pairs of measurements")
 	f.BoolVar(&o.groupBF16, "crew-bf16", cli.ThisProcessor().HasBF16(), "with --mode crew: compute in bf16, for machines with instructions for it")
-	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, auto or the number of a GPU")
+	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, auto or a GPU index")
 	training.add(c)
 	o.peer.add(c)
 	addMeasure(c, &o.measure)
@@ -97,7 +82,7 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 
 func benchAttack(ctx context.Context, e *cli.Env, o attackOptions) error {
 	if o.Batch < 1 || o.Steps < 1 || o.Repetitions < 1 || o.Threads < 0 || !(o.Seconds >= 0) {
-		return fmt.Errorf("%w: want --batch-size, --steps and --repetitions of at least 1, --threads and --seconds not negative", job.ErrConfig)
+		return fmt.Errorf("%w: --batch-size, --steps and --repetitions must be at least 1, and --threads and --seconds not negative", job.ErrConfig)
 	}
 	for _, mode := range o.modes {
 		if !slices.Contains([]string{modeFP32, modeChannelsLast, modeBF16, modeGroup}, mode) {
@@ -110,7 +95,7 @@ func benchAttack(ctx context.Context, e *cli.Env, o attackOptions) error {
 		}
 	}
 	if o.Threads == 0 {
-		o.Threads = defaultThreads()
+		o.Threads = cli.Cores()
 	}
 	word, err := cli.PickDevice(o.device)
 	if err != nil {
@@ -119,120 +104,49 @@ func benchAttack(ctx context.Context, e *cli.Env, o attackOptions) error {
 	if o.CUDA, err = cli.ParseDevice(word); err != nil {
 		return err
 	}
-	program, err := os.Executable()
-	if err != nil {
-		return fmt.Errorf("find this program, to measure in processes of its own: %w", err)
-	}
 	if err := o.peer.find(ctx, e); err != nil {
 		return err
 	}
-	library := filepath.Join(filepath.Dir(program), "build", "torchattacks")
+	library := filepath.Join(filepath.Dir(o.peer.program), "build", "torchattacks")
 	if given, ok := e.Lookup("TORCHATTACKS"); ok && given != "" {
 		library = given
 	}
-	ours := func(s attackSpec) (float64, error) {
-		return attackRate(s, func(text string) *exec.Cmd {
-			return exec.CommandContext(ctx, program, "bench", "attack", "--measure", text)
-		})
-	}
-	theirs := func(s attackSpec) (float64, error) {
-		return attackRate(s, func(text string) *exec.Cmd {
-			c := o.peer.runs(ctx, torchNetworks+torchAttack, text)
-			c.Env = append(os.Environ(), "TORCHATTACKS="+library)
-			return c
-		})
+	theirs := o.peer.script(ctx, torchAttack, "TORCHATTACKS="+library)
+	// The processes of a crew are independent, so their rates add up.
+	seconds := func(m measurement) float64 {
+		return 1 / float64(len(m)) / m.mean(func(t timings) float64 { return 1 / median.Of(t.Seconds) })
 	}
 	var rows []Row
 	for _, o.Model = range o.models {
-		for _, mode := range o.modes {
-			here, there := o.attackSpec, o.attackSpec
-			here.Mode, there.Mode = mode, mode
-			side := ours
-			if mode == modeGroup {
-				here.Mode, there.Mode, here.Threads = modeChannelsLast, modeFP32, 1
+		for _, o.Mode = range o.modes {
+			here, there := o.stepSpec, o.stepSpec
+			if o.Mode == modeGroup {
+				here.Mode, there.Mode, here.Workers, here.Threads = modeChannelsLast, modeFP32, o.Threads, 1
 				if o.groupBF16 {
 					here.Mode = modeBF16
 				}
-				side = func(s attackSpec) (float64, error) { return groupRate(s, o.Threads, ours) }
 			}
-			row, err := compareAttacks(o.Repetitions, [2]func() (float64, error){
-				func() (float64, error) { return side(here) }, func() (float64, error) { return theirs(there) }})
+			all, err := compare(o.Repetitions, side{"mp", here, self(ctx, "attack")}, side{"torchattacks", there, theirs})
 			if err != nil {
-				return fmt.Errorf("measure pgd %s: %w", mode, err)
+				return err
 			}
-			row.Name = fmt.Sprintf("pgd-%d %s", o.Steps, mode)
+			name := fmt.Sprintf("pgd-%d %s", o.Steps, o.Mode)
 			if o.Model != job.ModelSimpleNet {
-				row.Name = o.Model + " " + row.Name
+				name = o.Model + " " + name
 			}
-			if !e.Quiet {
-				fmt.Fprintf(e.Stderr, "%-24s %8.1f images/s  %.2fx torchattacks\n", row.Name, row.Value, row.Ratio)
-			}
-			rows = append(rows, row)
+			rows = appendRows(e, rows, rateRow(name, all[0].rates(o.Batch, seconds), "torchattacks", all[1].rates(o.Batch, seconds)))
 		}
 	}
 	return printBench(e, rows)
 }
 
-// attackRate is the images a second of one measuring process.
-func attackRate(s attackSpec, process func(spec string) *exec.Cmd) (float64, error) {
-	text, err := json.Marshal(s)
-	if err != nil {
-		return 0, err
-	}
-	seconds, err := stepSeconds(process(string(text)))
-	if err != nil {
-		return 0, err
-	}
-	return float64(s.Batch) / median.Of(seconds), nil
-}
-
-// groupRate is that of several processes at once.
-func groupRate(s attackSpec, workers int, rate func(attackSpec) (float64, error)) (float64, error) {
-	rates, errs := make([]float64, workers), make([]error, workers)
-	var wait sync.WaitGroup
-	for i := range workers {
-		wait.Add(1)
-		go func() {
-			defer wait.Done()
-			rates[i], errs[i] = rate(s)
-		}()
-	}
-	wait.Wait()
-	var sum float64
-	for i := range workers {
-		if errs[i] != nil {
-			return 0, errs[i]
-		}
-		sum += rates[i]
-	}
-	return sum, nil
-}
-
-// compareAttacks measures pairs and returns the medians. The side that goes first alternates.
-func compareAttacks(pairs int, sides [2]func() (float64, error)) (Row, error) {
-	var rates [2][]float64
-	ratios := make([]float64, pairs)
-	for pair := range pairs {
-		for turn := range 2 {
-			side := (pair + turn) % 2
-			rate, err := sides[side]()
-			if err != nil {
-				return Row{}, err
-			}
-			rates[side] = append(rates[side], rate)
-		}
-		ratios[pair] = rates[0][pair] / rates[1][pair]
-	}
-	return Row{Value: median.Of(rates[0]), Unit: "images/s", Ratio: median.Of(ratios), Peer: fmt.Sprintf("torchattacks %.5g", median.Of(rates[1]))}, nil
-}
-
-// measureAttack is a child process of `mp bench attack`: it prints the seconds of each batch as one JSON list.
+// measureAttack is a child process of `mp bench attack`: it prints the timings of its batches.
 func measureAttack(ctx context.Context, e *cli.Env, text string) error {
-	var spec attackSpec
+	var spec stepSpec
 	if err := json.Unmarshal([]byte(text), &spec); err != nil {
 		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
 	}
-	device, err := cli.OpenDevice(deviceWord(spec.CUDA), spec.Threads)
+	device, err := cli.OpenDevice(spec.device(), spec.Threads)
 	if err != nil {
 		return err
 	}
@@ -303,5 +217,5 @@ func measureAttack(ctx context.Context, e *cli.Env, text string) error {
 		}
 		seconds = append(seconds, took.Seconds())
 	}
-	return tellParent(e, seconds)
+	return tellParent(e, timings{Seconds: seconds})
 }

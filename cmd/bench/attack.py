@@ -1,4 +1,4 @@
-"""One measurement of torchattacks' PGD, for `mp bench attack`. Prints the seconds of each batch as one JSON list.
+"""One measurement of torchattacks' PGD, for `mp bench attack`. Prints {"seconds": [...]}, one value per batch.
 
     cat networks.py attack.py | python - '{"model": "simplenet", "mode": "fp32", "batch": 32, "steps": 20, "threads": 2, "seconds": 3, "cuda": -1}'
 """
@@ -52,7 +52,7 @@ def main():
     seconds, end = [], time.perf_counter() + spec["seconds"]
     while not seconds or time.perf_counter() < end:
         seconds.append(step())
-    print(json.dumps(seconds))
+    print(json.dumps({"seconds": seconds}))
 
 
 if __name__ == "__main__":

@@ -25,7 +25,17 @@ func NewCommand(e *cli.Env) *cobra.Command {
 		newBenchConvCommand(e), newBenchStepCommand(e), newBenchDecodeCommand(e), newBenchLoaderCommand(e), newBenchRingCommand(e), newBenchAttackCommand(e), newBenchControlCommand(e))
 }
 
-// printBench prints the figures of one `mp bench` verb, as a table or, with --json, as a list in one object.
+// appendRows appends rows, and prints them as progress.
+func appendRows(e *cli.Env, rows []Row, more ...Row) []Row {
+	for _, r := range more {
+		if !e.Quiet {
+			fmt.Fprintf(e.Stderr, "%-44s %8.4g %s  %s\n", r.Name, r.Value, r.Unit, r.Peer)
+		}
+	}
+	return append(rows, more...)
+}
+
+// printBench prints the figures of one `mp bench` command, as a table or, with --json, as a list in one object.
 func printBench(e *cli.Env, rows []Row) error {
 	if e.JSON {
 		return e.PrintJSON(map[string][]Row{"rows": rows})

@@ -30,7 +30,7 @@ func newBenchControlCommand(e *cli.Env) *cobra.Command {
 	var live liveOptions
 	c := &cobra.Command{
 		Use:   "control",
-		Short: "Simulate faults of a cluster, and measure the coordinator's load with a thousand workers",
+		Short: "Simulate cluster faults, and measure the coordinator's load with a thousand workers",
 		Long: "control simulates sequences of faults (workers and leaders killed, stopped, cut off, slow; messages lost, late, twice) against\n" +
 			"the membership rules in virtual time, on one core. After every event it checks that no sample is lost or repeated, no two views\n" +
 			"are active at once, every step has one result, and training continues when the faults are over. A sequence that fails is printed\n" +
@@ -49,9 +49,9 @@ func newBenchControlCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	c.Flags().IntVar(&o.sequences, "sequences", 300_000, "sequences of faults")
-	c.Flags().Uint64Var(&o.seed, "seed", 0, "seed of the first one")
+	c.Flags().Uint64Var(&o.seed, "seed", 0, "seed of the first sequence")
 	c.Flags().IntVar(&o.workers, "workers", 1000, "workers in the measurement")
-	c.Flags().IntVar(&o.repetitions, "repetitions", 9, "measurements, of which the median counts")
+	c.Flags().IntVar(&o.repetitions, "repetitions", 9, "measurements; the median is reported")
 	c.Flags().IntVar(&live.workers, "live", 0, "measure a real coordinator with this number of workers instead, over this machine's network")
 	c.Flags().IntVar(&live.rounds, "rounds", 20, "with --live: how often some workers are killed and replaced")
 	c.Flags().DurationVar(&live.rest, "rest", 10*time.Second, "with --live: how long to measure steps without faults")
@@ -87,7 +87,7 @@ func playFaults(ctx context.Context, o benchControlOptions) ([]Row, error) {
 			c.Replay = i%100 == 0
 			r := sim.Run(o.seed+uint64(i), c)
 			if r.Violation != "" {
-				return fmt.Errorf("sequence %d: %s; this is a fault of mp, please report it with its replay: mp bench control --sequences 1 --seed %d", r.Seed, r.Violation, r.Seed)
+				return fmt.Errorf("sequence %d: %s; this is a bug in mp, please report it with its replay: mp bench control --sequences 1 --seed %d", r.Seed, r.Violation, r.Seed)
 			}
 			for k, n := range r.Faults {
 				all.Faults[k] += n

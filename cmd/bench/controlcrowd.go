@@ -74,7 +74,7 @@ func (c *fakeWorkers) until(ctx context.Context, what string, so func() bool) er
 		done, changed, lost := so(), c.changed, len(c.lost)
 		story := fmt.Sprintf("view %d, %d members, %d without it, %d alive, update %d", c.view.Number, len(c.members), len(c.lacking), len(c.all), c.update)
 		if lost > 0 {
-			story += fmt.Sprintf("; %d sessions ended by themselves, the first: %s", lost, c.lost[0])
+			story += fmt.Sprintf("; %d sessions ended unexpectedly, the first: %s", lost, c.lost[0])
 		}
 		c.mu.Unlock()
 		if done {

@@ -43,7 +43,7 @@ func benchControlLive(ctx context.Context, e *cli.Env, o liveOptions) (err error
 	defer os.RemoveAll(dir)
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find this program: %w", err)
+		return fmt.Errorf("find the mp executable: %w", err)
 	}
 	f, err := drill.NewTestCluster(ctx, drill.TestClusterConfig{Program: program, Dir: dir, Coordinators: 1, FailAfter: o.failAfter, NATS: server.NATSNone})
 	if err != nil {
@@ -114,7 +114,7 @@ func (b *liveBench) begin(ctx context.Context) error {
 	if err := b.fakes.add(ctx, b.workers, b.group); err != nil {
 		return err
 	}
-	if err := b.fakes.until(ctx, "wait for all to be in one view", func() bool { return b.fakes.settled() && len(b.fakes.all) == b.workers }); err != nil {
+	if err := b.fakes.until(ctx, "wait for all workers to join one view", func() bool { return b.fakes.settled() && len(b.fakes.all) == b.workers }); err != nil {
 		return err
 	}
 	took := time.Since(start)
@@ -141,7 +141,7 @@ func (b *liveBench) usage(ctx context.Context) (u spent, err error) {
 		s, err = c.Status(ctx, &mppb.StatusRequest{})
 		return err
 	}); err != nil {
-		return u, fmt.Errorf("ask the coordinator how it is: %w", err)
+		return u, fmt.Errorf("query the coordinator status: %w", err)
 	}
 	var t unix.Timespec
 	const schedClock = 2 // clock_getcpuclockid(3): the low bits of a process's clock
@@ -209,10 +209,10 @@ func (b *liveBench) steady(ctx context.Context) error {
 		return err
 	}
 	seconds := to.at.Sub(from.at).Seconds()
-	b.say("%.1f s of steps: %d updates, %s of processor", seconds, to.update-from.update, (to.cpu - from.cpu).Round(time.Millisecond))
+	b.say("%.1f s of steps: %d updates, %s of CPU time", seconds, to.update-from.update, (to.cpu - from.cpu).Round(time.Millisecond))
 	b.add("steady: updates", float64(to.update-from.update)/seconds, "1/s")
 	if to.views != from.views {
-		b.say("the view changed meanwhile: other programs use this machine")
+		b.say("the view changed during the measurement: the machine is not idle")
 	}
 	share := (to.cpu - from.cpu).Seconds() / seconds
 	b.against(1, "steady: coordinator's processor in a step of 100 ms", 100*share, "% of a core")
@@ -238,7 +238,7 @@ func (b *liveBench) faults(ctx context.Context) error {
 			deaths = max(2, b.workers/100)
 		}
 		at := c.kill(deaths)
-		if err := c.until(ctx, "wait for a view without the dead", c.whole); err != nil {
+		if err := c.until(ctx, "wait for a view without the killed workers", c.whole); err != nil {
 			return err
 		}
 		c.mu.Lock()
@@ -254,11 +254,11 @@ func (b *liveBench) faults(ctx context.Context) error {
 		if err := c.add(ctx, deaths, b.group); err != nil {
 			return err
 		}
-		if err := c.until(ctx, "wait for a view with those who joined", func() bool { return c.whole() && len(c.members) == len(c.all) }); err != nil {
+		if err := c.until(ctx, "wait for a view with the new workers", func() bool { return c.whole() && len(c.members) == len(c.all) }); err != nil {
 			return err
 		}
 		joins = append(joins, time.Since(at).Seconds())
-		if err := c.until(ctx, "wait for shards for those who joined", c.settled); err != nil {
+		if err := c.until(ctx, "wait for shards for the new workers", c.settled); err != nil {
 			return err
 		}
 		b.say("round %d: %d died, the first had the next view after %.3f s, all after %.3f s", round+1, deaths, sooner, later)
@@ -323,7 +323,7 @@ func (b *liveBench) look(ctx context.Context) error {
 		d, err = c.Show(ctx, &mppb.JobName{Id: b.job.Id})
 		return err
 	}); err != nil {
-		return fmt.Errorf("ask for the ledger: %w", err)
+		return fmt.Errorf("query the ledger: %w", err)
 	}
 	proven := 0
 	for _, l := range d.Ledger {
@@ -331,7 +331,7 @@ func (b *liveBench) look(ctx context.Context) error {
 		case i.Proven:
 			proven++
 		case i.Whole || i.Missing > 0 || i.Repeated > 0:
-			return fmt.Errorf("the ledger of epoch %d misses %d images and repeats %d; this is a fault of mp, please report it", i.Epoch, i.Missing, i.Repeated)
+			return fmt.Errorf("the ledger of epoch %d misses %d images and repeats %d; this is a bug in mp, please report it", i.Epoch, i.Missing, i.Repeated)
 		}
 	}
 	b.add("epochs proven by the ledger", float64(proven), "epochs")

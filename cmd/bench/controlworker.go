@@ -146,7 +146,7 @@ func (u *fakeWorker) runSession(ctx context.Context) error {
 	}
 	w := m.GetWelcome()
 	if w == nil {
-		return fmt.Errorf("instead of a welcome came %s", m)
+		return fmt.Errorf("expected a welcome, got %s", m)
 	}
 	u.all.welcome(u, w)
 	ended := make(chan error, 1)

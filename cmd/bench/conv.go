@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"time"
 
@@ -75,17 +74,15 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "conv",
 		Short: "Compare mp's convolutions with PyTorch's, for each layer of SimpleNet",
-		Long: "conv measures forward and backward passes of SimpleNet's convolutions at 128 x 128: by --conv own, by libtorch's\n" +
-			"convolution, which is PyTorch's, and for kernels of 3 x 3 by Winograd's algorithm, the default. The gradients are those of\n" +
-			"input, weight and bias, in the first layer without the input's, as in training. Times are medians, ratios medians over the\n" +
-			"rounds of one run. Memory of a layer is the most that its tensors take (inputs and results included; what libtorch\n" +
-			"allocates for itself is not seen). A whole training step with --conv own is measured beside one with the default, in\n" +
-			"processes of their own: its time, the most resident memory, and that less what the process held before its tensors.",
+		Long: "conv measures the forward and backward passes of SimpleNet's convolutions at 128 x 128 with --conv own, with libtorch, and\n" +
+			"for 3 x 3 kernels with Winograd's algorithm, the default. As in training, the first layer computes no input gradient. Times and\n" +
+			"ratios are medians over the rounds. A layer's memory is the peak of its tensors, without libtorch's workspace. The last rows\n" +
+			"compare a complete training step with --conv own and with the default: time, peak RSS, and peak RSS above the idle process.",
 		Example: "  mp bench conv\n  mp bench conv --layout contiguous --batch-size 16 --threads 1",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if o.measure != "" {
-				return measureConvStep(c.Context(), e, o.measure)
+				return measureStep(c.Context(), e, o.measure)
 			}
 			return benchConv(c.Context(), e, o)
 		},
@@ -102,7 +99,7 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 
 func (o *convOptions) check() error {
 	if o.Batch < 1 || o.Repetitions < 1 || o.Threads < 0 {
-		return fmt.Errorf("%w: want --batch-size and --repetitions of at least 1 and --threads not negative", job.ErrConfig)
+		return fmt.Errorf("%w: --batch-size and --repetitions must be at least 1, and --threads not negative", job.ErrConfig)
 	}
 	if !slices.Contains([]string{layoutContiguous, layoutChannelsLast}, o.Layout) {
 		return fmt.Errorf("%w: --layout %q: choose %s or %s", job.ErrConfig, o.Layout, layoutChannelsLast, layoutContiguous)
@@ -111,7 +108,7 @@ func (o *convOptions) check() error {
 		return fmt.Errorf("%w: --precision %q: choose %s or %s", job.ErrConfig, o.Precision, job.FP32, job.BF16)
 	}
 	if o.Precision == job.BF16 && o.Layout == layoutContiguous {
-		return fmt.Errorf("%w: --precision %s is measured channels last, as it trains", job.ErrConfig, job.BF16)
+		return fmt.Errorf("%w: --precision %s requires channels last, as in training", job.ErrConfig, job.BF16)
 	}
 	if o.Threads == 0 {
 		o.Threads = cli.Cores()
@@ -128,10 +125,6 @@ type convMeasure struct {
 func benchConv(ctx context.Context, e *cli.Env, o convOptions) error {
 	if err := o.check(); err != nil {
 		return err
-	}
-	program, err := os.Executable()
-	if err != nil {
-		return fmt.Errorf("find this program, to measure in processes of its own: %w", err)
 	}
 	var rows []Row
 	var all, largest convTotals
@@ -160,7 +153,7 @@ func benchConv(ctx context.Context, e *cli.Env, o convOptions) error {
 	}
 	rows = append(rows, all.row(sideOwn, "all convolutions", "ms", 1e3), all.row(sideDefault, "all convolutions, Winograd", "ms", 1e3),
 		largest.row(sideOwn, "largest layer's tensors", "MB", 1e-6))
-	steps, err := compareConvSteps(ctx, program, o)
+	steps, err := compareConvSteps(ctx, o)
 	if err != nil {
 		return err
 	}
@@ -195,11 +188,7 @@ func (t *convTotals) row(side int, name, unit string, scale float64) Row {
 
 // pairRow is the row of a figure that was measured in turns with a peer's: medians, and the median of the turns' ratios.
 func pairRow(name, unit string, scale float64, v []float64, peer string, p []float64) Row {
-	ratios := make([]float64, len(v))
-	for i := range ratios {
-		ratios[i] = v[i] / p[i]
-	}
-	return Row{Name: name, Value: median.Of(v) * scale, Unit: unit, Ratio: median.Of(ratios), Peer: fmt.Sprintf("%s %.4g", peer, median.Of(p)*scale)}
+	return Row{Name: name, Value: median.Of(v) * scale, Unit: unit, Ratio: ratio(v, p), Peer: fmt.Sprintf("%s %.4g", peer, median.Of(p)*scale)}
 }
 
 // measureLayer measures rounds of passes, each side once; another goes first each time. A round before them warms up.

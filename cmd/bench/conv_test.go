@@ -1,13 +1,9 @@
 package bench
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"os"
 	"testing"
 
-	"mp/cmd/cli"
 	"mp/job"
 	"mp/ops"
 )
@@ -46,19 +42,8 @@ func TestBenchConvMeasuresPairs(t *testing.T) {
 }
 
 func TestBenchConvChildMeasuresSteps(t *testing.T) {
-	spec, err := json.Marshal(stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 1, Size: 128, Threads: 1, CUDA: ops.CPU, Own: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var out bytes.Buffer
-	if err := measureConvStep(context.Background(), cli.NewEnv(&out, os.Stderr, os.LookupEnv), string(spec)); err != nil {
-		t.Fatal(err)
-	}
-	var got convStep
-	if err := json.Unmarshal(out.Bytes(), &got); err != nil {
-		t.Fatalf("%v: %s", err, out.String())
-	}
-	if len(got.Seconds) != convSteps || got.Tensors <= 0 || got.Before <= 0 || got.Peak <= got.Before {
-		t.Errorf("got %+v, want %d steps and memory that grows", got, convSteps)
+	got := measured(t, withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 1, Size: 128, Threads: 1, CUDA: ops.CPU, Own: true}))
+	if len(got.Seconds) == 0 || got.Tensors <= 0 || got.Before <= 0 || got.Peak <= got.Before {
+		t.Errorf("got %+v, want steps and memory that grows", got)
 	}
 }

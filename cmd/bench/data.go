@@ -33,13 +33,13 @@ func cpuSeconds(all bool, f func() error) (float64, error) {
 	defer runtime.UnlockOSThread()
 	var from, to unix.Timespec
 	if err := unix.ClockGettime(clock, &from); err != nil {
-		return 0, fmt.Errorf("read the processor's clock: %w", err)
+		return 0, fmt.Errorf("read the CPU clock: %w", err)
 	}
 	if err := f(); err != nil {
 		return 0, err
 	}
 	if err := unix.ClockGettime(clock, &to); err != nil {
-		return 0, fmt.Errorf("read the processor's clock: %w", err)
+		return 0, fmt.Errorf("read the CPU clock: %w", err)
 	}
 	return float64(to.Nano()-from.Nano()) / 1e9, nil
 }
@@ -78,7 +78,7 @@ type benchDataOptions struct {
 func (o *benchDataOptions) flags(c *cobra.Command, images int) {
 	c.Flags().StringVar(&o.split, "split", string(data.Val), "train or val")
 	c.Flags().IntVar(&o.images, "images", images, "images per measurement")
-	c.Flags().IntVar(&o.repetitions, "repetitions", 9, "measurements, of which the median counts")
+	c.Flags().IntVar(&o.repetitions, "repetitions", 9, "measurements; the median is reported")
 }
 
 func (o *benchDataOptions) check() error {
@@ -97,8 +97,8 @@ func newBenchDecodeCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "decode [DIR]",
 		Short: "Measure how many images one core decodes per second",
-		Long: "decode decodes images of the folder or archive DIR as packing does, to 128 pixels a side, or without DIR synthetic JPEGs of\n" +
-			"that size. Rates are per second of one core's processor time.",
+		Long: "decode decodes images of the folder or archive DIR as packing does, to 128 x 128 pixels, or without DIR synthetic JPEGs of\n" +
+			"that size. Rates are per second of CPU time.",
 		Example: "  mp bench decode photos\n  mp bench decode --json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -189,7 +189,7 @@ func newBenchLoaderCommand(e *cli.Env) *cobra.Command {
 		Long: "loader measures the pass that turns a pack's records into a network's input (gather, warp, normalise), for each kind of warp,\n" +
 			"precision and layout, and whole loaders for each recipe. Records come from the pack of DIR,\n" +
 			"which is any folder or archive of images, or are synthetic. Rates are per second\n" +
-			"of one core's processor time. Each pass is compared with a plain copy of as many bytes as it writes, measured in turns.",
+			"of CPU time. Each pass is compared with a plain copy of as many bytes as it writes, measured in turns.",
 		Example: "  mp bench loader miniplaces --split train\n  mp bench loader --json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {

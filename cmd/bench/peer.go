@@ -18,34 +18,34 @@ import (
 
 // benchPeer is the Python whose torch is measured beside us.
 type benchPeer struct {
-	python string
-	venv   bool
+	python  string
+	venv    bool
+	program string // mp's path, set by find
 }
 
 func (p *benchPeer) add(c *cobra.Command) {
-	c.Flags().StringVar(&p.python, "python", "", "Python interpreter with torch; empty: the one in build/venv beside mp")
+	c.Flags().StringVar(&p.python, "python", "", "Python interpreter with torch; empty: the one in build/venv next to mp")
 	c.Flags().BoolVar(&p.venv, "venv", false, "create build/venv first if it is missing; downloads 30 MB")
 }
 
 // find settles which Python it is: the given one or build/venv's beside this program, which it makes first if asked.
-func (p *benchPeer) find(ctx context.Context, e *cli.Env) error {
+func (p *benchPeer) find(ctx context.Context, e *cli.Env) (err error) {
+	if p.program, err = os.Executable(); err != nil {
+		return fmt.Errorf("find the mp executable: %w", err)
+	}
 	if p.python == "" {
-		program, err := os.Executable()
-		if err != nil {
-			return fmt.Errorf("find this program: %w", err)
-		}
-		root := filepath.Dir(program)
+		root := filepath.Dir(p.program)
 		p.python = filepath.Join(root, "build", "venv", "bin", "python")
 		if p.venv {
 			c := exec.CommandContext(ctx, "make", "--no-print-directory", "-C", root, "venv")
 			c.Stdout, c.Stderr = e.Human(), e.Stderr
 			if err := c.Run(); err != nil {
-				return fmt.Errorf("make a Python with torch: %w", err)
+				return fmt.Errorf("create a Python environment with torch: %w", err)
 			}
 		}
 	}
 	if !cli.Exists(p.python) {
-		return fmt.Errorf("%w: no Python at %s to compare with: add --venv to create one (30 MB, needs the network), or give one that has torch with --python", job.ErrConfig, p.python)
+		return fmt.Errorf("%w: no Python at %s to compare with: add --venv to create one (30 MB, needs the network), or specify one that has torch with --python", job.ErrConfig, p.python)
 	}
 	return nil
 }
@@ -55,9 +55,18 @@ func (p *benchPeer) runs(ctx context.Context, script, argument string) *exec.Cmd
 	return exec.CommandContext(ctx, p.python, "-c", script, argument)
 }
 
+// script returns the command that measures with a script, which may use networks.py. env is added to the environment.
+func (p *benchPeer) script(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
+	return func(spec string) *exec.Cmd {
+		c := p.runs(ctx, torchNetworks+text, spec)
+		c.Env = append(os.Environ(), env...)
+		return c
+	}
+}
+
 // addMeasure adds the hidden flag by which a benchmark measures in processes of its own.
 func addMeasure(c *cobra.Command, spec *string) {
-	c.Flags().StringVar(spec, "measure", "", "one measurement, as JSON: what the parent process asks of its children")
+	c.Flags().StringVar(spec, "measure", "", "internal: the measurement of a child process, as JSON")
 	if err := c.Flags().MarkHidden("measure"); err != nil {
 		panic(err) // the flag was just declared
 	}

@@ -63,13 +63,10 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "ring",
 		Short: "Compare the all-reduce between processes with gloo's",
-		Long: "ring sums vectors over processes of this machine and does the same with PyTorch's gloo, which needs a Python with torch:\n" +
-			"--venv creates one. Ours and gloo's alternate, so that a busy machine affects both alike; the ratio is the median over\n" +
-			"the pairs. Bandwidth is the bus bandwidth as NCCL's tests define it: 2(N-1)/N bytes of the vector per second.\n" +
-			"--machines N treats the processes as if they were on N machines: what goes from one to another goes through TCP, the rest\n" +
-			"through shared memory.\n" +
-			"sum adds integers; shards is the sum of a training step: float32 values, with the same result for any grouping, one shard\n" +
-			"per process.",
+		Long: "ring all-reduces vectors between processes on this machine, with mp and with PyTorch's gloo. It needs a Python with torch;\n" +
+			"--venv creates one. The two alternate, and the ratio is the median over the pairs. Bandwidth is bus bandwidth as in nccl-tests:\n" +
+			"2(N-1)/N times the vector's bytes per second. --machines N simulates N machines, with TCP between them and shared memory within.\n" +
+			"sum adds integers; shards is a training step's order-independent float32 sum, with one shard per process.",
 		Example: "  mp bench ring\n  mp bench ring --workers 4 --size 44 --what sum --machines 2",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
@@ -80,16 +77,16 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.IntSliceVar(&o.workers, "workers", []int{2, 4}, "numbers of processes, separated by commas")
-	f.Float64SliceVar(&o.sizes, "size", []float64{1.4, 8, 44, 87}, "sizes of the vector in MB, separated by commas")
-	f.StringSliceVar(&o.what, "what", []string{ringSum, ringShards}, "sums, separated by commas")
+	f.IntSliceVar(&o.workers, "workers", []int{2, 4}, "numbers of processes, comma-separated")
+	f.Float64SliceVar(&o.sizes, "size", []float64{1.4, 8, 44, 87}, "sizes of the vector in MB, comma-separated")
+	f.StringSliceVar(&o.what, "what", []string{ringSum, ringShards}, "sums, comma-separated")
 	f.IntVar(&o.Rounds, "rounds", 15, "sums per measurement")
 	f.IntVar(&o.repetitions, "repetitions", 5, "pairs of measurements")
-	f.IntVar(&o.Machines, "machines", 1, "machines on which the processes are supposed to be")
-	f.BoolVar(&o.tcp, "tcp", false, "as if each process were on a machine of its own")
+	f.IntVar(&o.Machines, "machines", 1, "number of simulated machines")
+	f.BoolVar(&o.tcp, "tcp", false, "simulate one machine per process")
 	f.BoolVar(&o.inline, "inline", false, "the same as --tcp")
-	f.IntVar(&o.connections, "connections", 1, "connections between two neighbours: no effect any more, there is one")
-	f.IntVar(&o.piece, "piece", 0, "bytes of a message: no effect any more, the size of the vector decides")
+	f.IntVar(&o.connections, "connections", 1, "ignored: neighbours have one connection")
+	f.IntVar(&o.piece, "piece", 0, "ignored: the message size follows from the vector size")
 	o.peer.add(c)
 	addMeasure(c, &o.measure)
 	return c
@@ -145,13 +142,13 @@ func (o *benchRingOptions) prepare(ctx context.Context, e *cli.Env) (program str
 	few := func(n int) bool { return n < 2 || n > 64 }
 	small := func(mb float64) bool { return !(mb > 0 && mb <= 1000) }
 	if o.Rounds < 1 || o.repetitions < 1 || o.connections < 1 || o.Machines < 1 || slices.ContainsFunc(o.workers, few) || slices.ContainsFunc(o.sizes, small) {
-		return "", fmt.Errorf("%w: want --workers of 2 to 64, --size of at most 1000 MB, --rounds, --repetitions, --machines and --connections of at least 1", job.ErrConfig)
+		return "", fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions, --machines and --connections at least 1", job.ErrConfig)
 	}
 	if o.connections != 1 || o.piece != 0 {
 		fmt.Fprintln(e.Stderr, "--connections and --piece have no effect any more")
 	}
 	if program, err = os.Executable(); err != nil {
-		return "", fmt.Errorf("find this program, to measure in processes of its own: %w", err)
+		return "", fmt.Errorf("find the mp executable: %w", err)
 	}
 	return program, o.peer.find(ctx, e)
 }
@@ -193,7 +190,7 @@ func ringSeconds(spec ringSpec, command func(spec string) *exec.Cmd) ([][]float6
 	}
 	var seconds [][]float64
 	if err := json.Unmarshal(printed[0], &seconds); err != nil || len(seconds) != len(spec.Lengths) || slices.ContainsFunc(seconds, func(s []float64) bool { return len(s) == 0 }) {
-		return nil, fmt.Errorf("rank 0 prints no lists of seconds: %.100q", printed[0])
+		return nil, fmt.Errorf("rank 0 printed no timings: %.100q", printed[0])
 	}
 	return seconds, nil
 }

@@ -1,5 +1,5 @@
 """One measurement of PyTorch's own training step, for `mp bench step`: forward, loss, backward, clip, update of one batch in
-memory, as a training script written with care does it. Prints seconds, one step a line, as one JSON list.
+memory, as a training script written with care does it. Prints {"seconds": [...], "cpu": s}, per step.
 
     cat networks.py step.py | python - '{"model": "simplenet", "mode": "fp32", "batch": 32, "size": 128, "threads": 2, "seconds": 3, "cuda": -1}'
 
@@ -22,7 +22,7 @@ import torch.nn.functional as F
 RECORD, MARGIN = 128, 8  # side of an image in the file, and how far a crop may go beyond it
 
 
-def loader(path, n, size, form):
+def loader(path, n, size, form, channels):
     """A function that draws n images, crops, flips and normalises them: the leanest data path that PyTorch has, which reads no
     JPEG and starts no process."""
     records = torch.from_file(path, size=os.path.getsize(path), dtype=torch.uint8).view(-1, RECORD, RECORD, 3)
@@ -40,7 +40,7 @@ def loader(path, n, size, form):
             part = canvas[i, y:y + size, x:x + size]
             crop[i] = part.flip(1) if flip else part
         x = crop.float().sub_(mean).div_(std)  # [N H W C]
-        return x.permute(0, 3, 1, 2).contiguous(memory_format=form)
+        return x[..., :channels].permute(0, 3, 1, 2).contiguous(memory_format=form)
 
     return draw
 
@@ -67,9 +67,9 @@ def make(spec):
     form = torch.contiguous_format if spec["mode"] == "fp32" else torch.channels_last
     net = net.to(memory_format=form)
     if spec.get("load"):
-        images = loader(os.path.join(spec["data"], "records"), batch, spec["size"], form)
+        images = loader(os.path.join(spec["data"], "records"), batch, spec["size"], form, spec.get("channels", 3))
     else:
-        x = torch.randn(batch, 3, spec["size"], spec["size"], device=device).contiguous(memory_format=form)
+        x = torch.randn(batch, spec.get("channels", 3), spec["size"], spec["size"], device=device).contiguous(memory_format=form)
         images = lambda: x  # noqa: E731
     labels = torch.randint(classes, (batch,), device=device)
     precision = contextlib.nullcontext
@@ -95,10 +95,10 @@ def stepper(net, images, labels, optimizer, precision, backward=lambda loss: los
     return step
 
 
-def timed(step, clock=time.perf_counter):
-    start = clock()
+def timed(step):
+    start = time.perf_counter()
     step()
-    return clock() - start
+    return time.perf_counter() - start
 
 
 def union(spans):
@@ -172,8 +172,8 @@ def main(spec):
     cpu = time.process_time()
     seconds, end = [], time.perf_counter() + spec["seconds"]
     while not seconds or time.perf_counter() < end:
-        seconds.append(timed(step, time.process_time if spec.get("by_cpu") else time.perf_counter))
-    print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - cpu) / len(seconds)} if "workers" in spec else seconds))
+        seconds.append(timed(step))
+    print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - cpu) / len(seconds)}))
 
 
 if __name__ == "__main__":

@@ -5,16 +5,40 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
-
-	"golang.org/x/sync/errgroup"
 
 	"mp/cmd/cli"
 	"mp/job"
 )
+
+// withImages returns the spec with its images and a folder for its ranks.
+func withImages(t *testing.T, spec stepSpec) stepSpec {
+	t.Helper()
+	if err := spec.synthesize(t.Context(), benchClasses); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(spec.Data) })
+	spec.Dir = t.TempDir()
+	return spec
+}
+
+// measured runs mp's side in this process.
+func measured(t *testing.T, spec stepSpec) (got timings) {
+	var out bytes.Buffer
+	text, err := json.Marshal(spec)
+	if err == nil {
+		err = measureStep(t.Context(), cli.NewEnv(&out, io.Discard, nil), string(text))
+	}
+	if err = errors.Join(err, json.Unmarshal(out.Bytes(), &got)); err != nil {
+		t.Errorf("measure %s: %v", text, err)
+	}
+	return got
+}
 
 func TestEveryNetworkHasItsLikeInPyTorch(t *testing.T) {
 	for _, name := range job.ModelNames() {
@@ -26,19 +50,18 @@ func TestEveryNetworkHasItsLikeInPyTorch(t *testing.T) {
 
 func TestStepsAreComparedInTurn(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "order")
-	side := func(name, seconds string) func(string) *exec.Cmd {
-		return func(spec string) *exec.Cmd {
-			return exec.Command("sh", "-c", `echo "$0" >> "$1"; echo "$2"`, name, log, seconds)
-		}
+	prints := func(name, seconds string) *exec.Cmd {
+		return exec.Command("sh", "-c", `echo "$0" >> "$1"; echo "$2"`, name, log, `{"cpu": 4, "seconds": `+seconds+`}`)
 	}
-	compiled := func(spec string) *exec.Cmd {
-		if !strings.Contains(spec, `"compile":true`) {
-			t.Errorf("a side that compiles is told %s", spec)
+	ours := func(string) *exec.Cmd { return prints("ours", "[0.25, 0.5, 9]") }
+	torch := func(spec string) *exec.Cmd {
+		if strings.Contains(spec, `"compile":true`) {
+			return prints("compiled", "[0.5]")
 		}
-		return side("compiled", "[0.5]")(spec)
+		return prints("torch", "[1]")
 	}
-	sides := []stepSide{{"mp", false, side("ours", "[0.25, 0.5, 9]")}, {"PyTorch", false, side("torch", "[1]")}, {"torch.compile", true, compiled}}
-	rows, err := compareSteps(stepSpec{Model: "m", Mode: "fp32", Batch: 8}, 2, sides)
+	o, spec := benchStepOptions{repetitions: 2, compiled: true}, stepSpec{Model: "m", Mode: "fp32", Batch: 8}
+	rows, err := o.compareProcess(spec, ours, torch)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,14 +77,18 @@ func TestStepsAreComparedInTurn(t *testing.T) {
 	if got, want := strings.Join(strings.Fields(string(order)), " "), "ours torch compiled torch compiled ours"; got != want {
 		t.Errorf("processes ran as %s, want %s", got, want)
 	}
+	o.byCPU = true
+	if rows, err := o.compareProcess(spec, ours, torch); err != nil || rows[0] != (Row{"m fp32", 2, "images/s", 1, "PyTorch 2"}) {
+		t.Errorf("by CPU time: got %+v, %v", rows, err)
+	}
 }
 
 func TestAMeasurementThatFailsIsTold(t *testing.T) {
 	for text, script := range map[string]string{
 		"ModuleNotFoundError: No module named 'torch'": `echo trace >&2; echo "ModuleNotFoundError: No module named 'torch'" >&2; exit 1`,
-		"no list of seconds":                           "echo hello",
+		"printed no timings":                           "echo hello",
 	} {
-		if _, err := stepSeconds(exec.Command("sh", "-c", script)); err == nil || !strings.Contains(err.Error(), text) {
+		if _, err := (side{command: func(string) *exec.Cmd { return exec.Command("sh", "-c", script) }}).measure(); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%s gives error %v, want one with %q", script, err, text)
 		}
 	}
@@ -69,20 +96,15 @@ func TestAMeasurementThatFailsIsTold(t *testing.T) {
 
 func TestBothSidesMeasureAStep(t *testing.T) {
 	t.Parallel()
-	spec := `{"model": "simplenet", "mode": "channels_last", "batch": 2, "size": 32, "threads": 1, "seconds": 0, "cuda": -1}`
-	var out bytes.Buffer
-	if err := measureStep(t.Context(), cli.NewEnv(&out, io.Discard, nil), spec); err != nil {
-		t.Fatalf("our side: %v", err)
-	}
-	var seconds []float64
-	if err := json.Unmarshal(out.Bytes(), &seconds); err != nil || len(seconds) != 1 || seconds[0] <= 0 {
-		t.Errorf("our side prints %q, want a list of one number", out.String())
+	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 2, Size: 32, Threads: 1, CUDA: -1})
+	if got := measured(t, spec); len(got.Seconds) != 1 || got.Seconds[0] <= 0 {
+		t.Errorf("mp's side: got %+v, want one step", got)
 	}
 	python := filepath.Join("..", "..", "build", "venv", "bin", "python")
 	if !cli.Exists(python) {
 		t.Skip("PyTorch's side needs `make venv`")
 	}
-	if _, err := stepSeconds(exec.Command(python, "-c", torchNetworks+torchStep, spec)); err != nil {
+	if _, err := (side{"PyTorch", spec, (&benchPeer{python: python}).script(t.Context(), torchStep)}).measure(); err != nil {
 		t.Errorf("PyTorch's side: %v", err)
 	}
 }
@@ -103,33 +125,24 @@ func TestARankThatCannotJoinSaysWhy(t *testing.T) {
 // Two ranks train together, on both sides, and each says where its time went.
 func TestBothSidesMeasureSeveralWorkers(t *testing.T) {
 	t.Parallel()
-	images := t.TempDir()
-	if err := paintImages(t.Context(), images, 4); err != nil {
-		t.Fatal(err)
-	}
-	spec := stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 4, Size: 32, Threads: 1, CUDA: -1, Workers: 2, Shards: 2, Data: images, Dir: t.TempDir()}
-	prints := make([]bytes.Buffer, spec.Workers)
-	var ranks errgroup.Group
-	for rank := range prints {
+	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 4, Size: 32, Threads: 1, CUDA: -1, Workers: 2, Shards: 2})
+	var ranks sync.WaitGroup
+	for rank := range spec.Workers {
 		s := spec
 		s.Rank, s.Load = rank, true
-		ranks.Go(func() error { return measureMember(t.Context(), cli.NewEnv(&prints[rank], io.Discard, nil), s) })
+		ranks.Go(func() {
+			if got := measured(t, s); len(got.Seconds) == 0 || got.Working <= 0 || got.Waited < 0 {
+				t.Errorf("mp's rank %d: got %+v", rank, got)
+			}
+		})
 	}
-	if err := ranks.Wait(); err != nil {
-		t.Fatal(err)
-	}
-	for rank := range prints {
-		var times groupTimes
-		if err := json.Unmarshal(prints[rank].Bytes(), &times); err != nil || len(times.Seconds) == 0 || times.Working <= 0 || times.Waited < 0 {
-			t.Errorf("rank %d of ours prints %q: %v", rank, prints[rank].String(), err)
-		}
-	}
+	ranks.Wait()
 	python := filepath.Join("..", "..", "build", "venv", "bin", "python")
 	if !cli.Exists(python) {
 		t.Skip("PyTorch's side needs `make venv`")
 	}
 	spec.Dir = ""
-	times, err := measureGroup(spec, func(text string) *exec.Cmd {
+	times, err := side{"DDP", spec, func(text string) *exec.Cmd {
 		var s stepSpec
 		if err := json.Unmarshal([]byte(text), &s); err != nil {
 			t.Error(err)
@@ -140,7 +153,7 @@ func TestBothSidesMeasureSeveralWorkers(t *testing.T) {
 			t.Error(err)
 		}
 		return exec.Command(python, "-c", torchNetworks+torchStep, string(own))
-	})
+	}}.measure()
 	if err != nil {
 		t.Fatalf("PyTorch's side: %v", err)
 	}

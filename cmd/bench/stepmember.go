@@ -2,34 +2,42 @@ package bench
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"math"
+	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"mp/cmd/cli"
 	"mp/data"
+	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/model"
+	"mp/ops"
 	"mp/worker"
 )
 
-// job is the training that a rank of `bench step --workers` takes steps of: step.py's on ours.
+// job is mp's equivalent of the training in step.py.
 func (s stepSpec) job() (job.Spec, error) {
 	j, err := job.Default(job.Spec{Model: s.Model, Recipe: job.RecipeBest, Augment: job.AugmentNone, Epochs: 100_000})
 	if err != nil {
 		return job.Spec{}, err
 	}
-	j.Data, j.BatchSize, j.Shards, j.ImageSize, j.Device, j.Threads = s.Data, s.Batch, s.Shards, strconv.Itoa(s.Size), job.DeviceCPU, s.Threads
+	j.Data, j.BatchSize, j.Shards, j.ImageSize, j.Device, j.Threads = s.Data, s.Batch, max(s.Shards, 1), strconv.Itoa(s.Size), job.DeviceCPU, s.Threads
 	j.Augment, j.LabelSmoothing, j.EMA, j.Nesterov = job.AugmentNone, 0, 0, false
 	j.Schedule, j.Warmup, j.LR, j.ClipGrad, j.Seed = job.ScheduleConstant, 0, 1e-3, 1, 1
 	if j.Optimizer == job.SGD {
 		j.Momentum, j.WeightDecay = .9, 1e-4
 	}
 	j.ChannelsLast = s.Mode != modeFP32
+	if s.Own {
+		j.Conv = job.ConvOwn
+	}
 	if s.Load {
 		j.Augment = job.AugmentBest
 	}
@@ -41,6 +49,9 @@ func (s stepSpec) job() (job.Spec, error) {
 		return j, err
 	}
 	if g != nil {
+		if err := job.ForModel(input.Spec{Channels: s.Channels}, j)(&j); err != nil {
+			return j, err
+		}
 		if j.Graph, err = model.PackGraph(g.Text); err != nil {
 			return j, err
 		}
@@ -60,27 +71,35 @@ func (s stepSpec) job() (job.Spec, error) {
 	return j, j.Validate()
 }
 
-// measureMember is a child process of `mp bench step --workers`: one rank, which prints its GroupTimes.
-func measureMember(ctx context.Context, e *cli.Env, spec stepSpec) error {
-	stepper, leave, err := joinGroup(ctx, spec)
+// measureStep is a child process: one worker, which prints its timings.
+func measureStep(ctx context.Context, e *cli.Env, text string) error {
+	var spec stepSpec
+	if err := json.Unmarshal([]byte(text), &spec); err != nil {
+		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
+	}
+	before, err := resident("VmRSS")
+	if err != nil {
+		return err
+	}
+	w, leave, err := joinGroup(ctx, spec)
 	if err != nil {
 		return err
 	}
 	defer leave()
-	j, err := spec.job()
+	ops.ResetPeak()
+	t, err := timeSteps(ctx, w, spec)
 	if err != nil {
 		return err
 	}
-	times, err := memberTimes(ctx, stepper, spec.Seconds, uint32(j.Replays()))
-	if err != nil {
+	t.Before, t.Tensors = before, ops.HostMemory().Peak
+	if t.Peak, err = resident("VmHWM"); err != nil {
 		return err
 	}
-	return tellParent(e, times)
+	return tellParent(e, t)
 }
 
-// memberTimes takes steps for about so many seconds, the same number on every rank. Each batch is good for replays of them.
-func memberTimes(ctx context.Context, stepper *worker.Worker, seconds float64, replays uint32) (groupTimes, error) {
-	var t groupTimes
+// timeSteps takes steps for about spec.Seconds, the same number on every rank.
+func timeSteps(ctx context.Context, stepper *worker.Worker, spec stepSpec) (t timings, err error) {
 	var working, waited time.Duration
 	take := func(n int) error {
 		t.Seconds, working, waited = t.Seconds[:0], 0, 0
@@ -98,24 +117,30 @@ func memberTimes(ctx context.Context, stepper *worker.Worker, seconds float64, r
 	if err := take(3); err != nil { // the first two plan, allocate and read images for the first time
 		return t, err
 	}
-	steps, err := stepper.Agree(ctx, uint32(math.Ceil(max(1, min(seconds/t.Seconds[2], 1e6)))))
+	steps, err := stepper.Agree(ctx, uint32(math.Ceil(max(1, min(spec.Seconds/t.Seconds[2], 1e6)))))
 	if err != nil {
 		return t, err
 	}
+	replays := uint32(stepper.Spec.Replays())
 	if rest := steps % replays; rest > 0 { // whole batches
 		steps += replays - rest
 	}
-	cpu, err := cpuSeconds(true, func() error { return take(int(steps)) })
+	run := func() error { return take(int(steps)) }
+	if spec.Profile {
+		t.Costs, err = profile(run, int(steps))
+		return t, err
+	}
+	cpu, err := cpuSeconds(true, run)
 	if err != nil {
 		return t, err
 	}
 	t.CPU = cpu / float64(steps)
 	t.Working, t.Waited = working.Seconds()/float64(steps), waited.Seconds()/float64(steps)
-	_, err = stepper.Agree(ctx, 0) // so that nobody leaves too early
+	_, err = stepper.Agree(ctx, 0) // a barrier, so that no rank exits early
 	return t, err
 }
 
-// joinGroup makes one rank's stepper and lets it meet the others in spec.Dir.
+// joinGroup creates one rank's worker and connects it to the others through spec.Dir.
 func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leave func(), err error) {
 	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
 	var open []func() error
@@ -155,11 +180,29 @@ func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leav
 	addresses := []string{stepper.Address()}
 	if spec.Workers > 1 {
 		if err = atomicfile.Write(addressFile(spec.Dir, spec.Rank), []byte(stepper.Address()), 0o600); err != nil {
-			return nil, nil, fmt.Errorf("tell where rank %d is: %w", spec.Rank, err)
+			return nil, nil, fmt.Errorf("publish the address of rank %d: %w", spec.Rank, err)
 		}
 		if addresses, err = peerAddresses(ctx, spec.Dir, spec.Workers); err != nil {
 			return nil, nil, err
 		}
 	}
 	return stepper, closeAll, stepper.Join(ctx, addresses)
+}
+
+// resident reads a size of this process, in bytes, from the system: VmRSS now, VmHWM at most.
+func resident(field string) (int64, error) {
+	text, err := os.ReadFile("/proc/self/status")
+	if err != nil {
+		return 0, fmt.Errorf("resident memory: %w", err)
+	}
+	for line := range strings.Lines(string(text)) {
+		if rest, ok := strings.CutPrefix(line, field+":"); ok {
+			kib, err := strconv.ParseInt(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(rest), "kB")), 10, 64)
+			if err != nil {
+				return 0, fmt.Errorf("resident memory: %s: %w", strings.TrimSpace(line), err)
+			}
+			return kib << 10, nil
+		}
+	}
+	return 0, fmt.Errorf("resident memory: /proc/self/status has no %s", field)
 }

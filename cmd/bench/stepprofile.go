@@ -1,21 +1,14 @@
 package bench
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"os"
-	"os/exec"
 	"strings"
 	"time"
 
 	"mp/cmd/cli"
 	"mp/ops"
 )
-
-// profileSteps is how many steps a profile is the mean of.
-const profileSteps = 5
 
 // StepProfile is where the time of a step goes.
 type StepProfile struct {
@@ -32,69 +25,43 @@ type operatorRow struct {
 	Seconds float64 `json:"seconds"` // a step
 }
 
-// profile is measureStep with --profile: it prints a StepProfile as JSON.
-func (b *stepBench) profile(ctx context.Context, e *cli.Env, spec stepSpec) error {
+// profile returns the cost of each operation per step, and last the time outside them.
+func profile(run func() error, steps int) ([]operatorRow, error) {
 	began := time.Now()
-	costs, err := ops.Profile(func() error {
-		for range profileSteps {
-			if err := b.step(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return err
-	}
-	p := StepProfile{Model: spec.Model, Mode: spec.Mode, Seconds: time.Since(began).Seconds() / profileSteps}
-	rest := p.Seconds
+	costs, err := ops.Profile(run)
+	n := float64(steps)
+	rest := time.Since(began).Seconds() / n
+	var rows []operatorRow
 	for _, c := range costs {
-		row := operatorRow{c.Name, float64(c.Calls) / profileSteps, c.Self.Seconds() / profileSteps}
-		rest -= row.Seconds
-		p.Costs = append(p.Costs, row)
+		rows = append(rows, operatorRow{c.Name, float64(c.Calls) / n, c.Self.Seconds() / n})
+		rest -= c.Self.Seconds() / n
 	}
-	p.Costs = append(p.Costs, operatorRow{"outside of operations", 1, max(rest, 0)})
-	return tellParent(e, p)
+	return append(rows, operatorRow{"outside of operations", 1, max(rest, 0)}), err
 }
 
-// benchProfile shows where the time of a step goes, for every model and mode.
-func benchProfile(ctx context.Context, e *cli.Env, o benchStepOptions, program string) error {
+// benchProfile prints the profile of every model and mode.
+func benchProfile(ctx context.Context, e *cli.Env, o benchStepOptions) error {
 	var all []StepProfile
-	for _, model := range o.models {
-		for _, mode := range o.modes {
-			spec := o.stepSpec
-			spec.Model, spec.Mode, spec.Profile, spec.Size = model, mode, true, cmp.Or(o.sizes[model], o.Size)
-			text, err := json.Marshal(spec)
-			if err != nil {
-				return err
-			}
-			c := exec.CommandContext(ctx, program, "bench", "step", "--measure", string(text))
-			c.Stderr = os.Stderr
-			out, err := c.Output()
-			if err != nil {
-				return fmt.Errorf("measure %s %s: %w", model, mode, err)
-			}
-			var p StepProfile
-			if err := json.Unmarshal(out, &p); err != nil {
-				return fmt.Errorf("measure %s %s: it prints no profile: %w", model, mode, err)
-			}
-			if all = append(all, p); e.JSON {
-				continue
-			}
-			if err := p.write(e); err != nil {
-				return err
-			}
+	err := o.each(ctx, func(spec stepSpec) error {
+		m, err := side{"mp", spec, self(ctx, "step")}.measure()
+		if err != nil {
+			return err
 		}
+		p := StepProfile{Model: spec.Model, Mode: spec.Mode, Seconds: m.meanStep(), Costs: m[0].Costs}
+		if all = append(all, p); e.JSON {
+			return nil
+		}
+		return p.write(e)
+	})
+	if err != nil || !e.JSON {
+		return err
 	}
-	if e.JSON {
-		return e.PrintJSON(all)
-	}
-	return nil
+	return e.PrintJSON(all)
 }
 
 // write prints a profile as a table with bars, down to a hundredth of the step.
 func (p StepProfile) write(e *cli.Env) error {
-	fmt.Fprintf(e.Stdout, "%s %s: %.1f ms a step\n", p.Model, p.Mode, p.Seconds*1e3)
+	fmt.Fprintf(e.Stdout, "%s %s: %.1f ms per step\n", p.Model, p.Mode, p.Seconds*1e3)
 	var rows [][]string
 	var small operatorRow
 	for _, c := range p.Costs {
@@ -105,7 +72,7 @@ func (p StepProfile) write(e *cli.Env) error {
 		}
 		rows = append(rows, c.cells(p.Seconds))
 	}
-	small.Name = "smaller ones together"
+	small.Name = "other operations"
 	rows = append(rows, small.cells(p.Seconds))
 	if err := cli.WriteTable(e.Stdout, []string{"operation", ">calls", ">ms", ">share", ""}, rows); err != nil {
 		return err

@@ -4,13 +4,11 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"os/exec"
 	"slices"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/internal/median"
 	"mp/job"
 	"mp/ops"
 )
@@ -26,30 +24,12 @@ type trainingOptions struct {
 func (o *trainingOptions) add(c *cobra.Command) {
 	f := c.Flags()
 	f.BoolVar(&o.on, "training", false, "compare the time of adversarial training with natural training instead")
-	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "networks, separated by commas; without --training simplenet alone, unless others are given")
+	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "comma-separated models; without --training the default is simplenet")
 	f.StringSliceVar(&o.Strategies, "strategy", []string{job.AdversarialPGD, job.AdversarialFGSMRS, job.AdversarialNFGSM, job.AdversarialFree},
-		"with --training: strategies, separated by commas, with their default steps; free counts every pass, including replays")
-	f.StringVar(&o.precision, "adv-precision", job.AdvSame, "with --training: number format in the network during the attacks of pgd, fgsm-rs and nfgsm: same, bf16")
-	f.IntVar(&o.Size, "image-size", 64, "with --training: side of the images in pixels")
+		"with --training: strategies, comma-separated, with their default steps; free counts every pass, including replays")
+	f.StringVar(&o.precision, "adv-precision", job.AdvSame, "with --training: precision of the attacks of pgd, fgsm-rs and nfgsm: same, bf16")
+	f.IntVar(&o.Size, "image-size", 64, "with --training: image size in pixels")
 	f.IntVar(&o.Workers, "workers", 0, "with --training: workers to compare with a single one, each with --threads (1 unless given); 0: one per core, 1: no comparison")
-}
-
-// trainingTimes is what a measurement says of one update.
-type trainingTimes struct{ seconds, cpu float64 }
-
-// measureUpdates takes updates in as many processes as the spec has workers.
-func measureUpdates(spec stepSpec, command func(string) *exec.Cmd) (t trainingTimes, err error) {
-	ranks, err := measureGroup(spec, command)
-	if err != nil {
-		return t, err
-	}
-	for _, s := range ranks[0].Seconds { // of free training's replays some are longer: the mean
-		t.seconds += s / float64(len(ranks[0].Seconds))
-	}
-	for _, r := range ranks {
-		t.cpu += r.CPU
-	}
-	return t, nil
 }
 
 // run measures natural training and every strategy in turn, by one worker and by several, and compares within each turn.
@@ -58,79 +38,39 @@ func (o *trainingOptions) run(ctx context.Context, e *cli.Env, a attackOptions) 
 	if err != nil {
 		return err
 	}
-	program, err := os.Executable()
-	if err != nil {
-		return fmt.Errorf("find this program, to measure in processes of its own: %w", err)
-	}
-	images, err := os.MkdirTemp("", "mp-bench-training-")
-	if err != nil {
-		return fmt.Errorf("make a folder for images: %w", err)
-	}
-	defer os.RemoveAll(images)
-	if err := paintImages(ctx, images, a.Batch); err != nil {
+	if err := base.synthesize(ctx, benchClasses); err != nil {
 		return err
 	}
-	base.Data = images
-	ours := func(spec string) *exec.Cmd {
-		return exec.CommandContext(ctx, program, "bench", "step", "--measure", spec)
-	}
+	defer os.RemoveAll(base.Data)
 	var rows []Row
-	for _, model := range o.Models {
-		base.Model = model
-		figures := make([]trainingFigures, len(o.Strategies)+1) // natural training first
-		for range a.Repetitions {
-			var natural trainingTimes
-			for i, strategy := range append([]string{job.AdversarialNone}, o.Strategies...) {
-				base.Strategy, base.Workers = strategy, 1
-				one, err := measureUpdates(base, ours)
-				if err != nil {
-					return fmt.Errorf("measure %s %s: %w", model, strategy, err)
-				}
-				if i == 0 {
-					natural = one
-				}
-				f := &figures[i]
-				f.clock, f.cpu = append(f.clock, one.seconds/natural.seconds), append(f.cpu, one.cpu/natural.cpu)
-				if o.Workers == 1 {
-					continue
-				}
-				base.Workers = o.Workers
-				many, err := measureUpdates(base, ours)
-				if err != nil {
-					return fmt.Errorf("measure %s %s by %d workers: %w", model, strategy, o.Workers, err)
-				}
-				f.scaling = append(f.scaling, one.seconds/many.seconds)
+	for _, base.Model = range o.Models {
+		var sides []side // for natural training and each strategy: one worker, and if it is compared, all
+		counts := slices.Compact([]int{1, o.Workers})
+		for _, base.Strategy = range append([]string{job.AdversarialNone}, o.Strategies...) {
+			for _, base.Workers = range counts {
+				sides = append(sides, side{base.Strategy, base, self(ctx, "step")})
 			}
 		}
-		for i, f := range figures {
-			strategy := "natural"
+		all, err := compare(a.Repetitions, sides...)
+		if err != nil {
+			return err
+		}
+		over := func(i, j int, of func(measurement) float64) float64 {
+			return ratio(all[i].values(of), all[j].values(of))
+		}
+		for i := 0; i < len(sides); i += len(counts) {
+			name := base.Model + " natural"
 			if i > 0 {
-				strategy = o.Strategies[i-1]
+				name = base.Model + " " + sides[i].name
+				rows = appendRows(e, rows, Row{Name: name, Value: over(i, 0, measurement.meanStep), Unit: "times natural training, by the clock"},
+					Row{Name: name, Value: over(i, 0, measurement.cpu), Unit: "times natural training, by processor time"})
 			}
-			more := f.rows(model+" "+strategy, o.Workers, i > 0)
-			for _, r := range more {
-				if !e.Quiet {
-					fmt.Fprintf(e.Stderr, "%-32s %.3g %s\n", r.Name, r.Value, r.Unit)
-				}
+			if o.Workers > 1 {
+				rows = appendRows(e, rows, Row{Name: fmt.Sprintf("%s, %d workers", name, o.Workers), Value: over(i, i+1, measurement.meanStep), Unit: "times as fast as 1 worker"})
 			}
-			rows = append(rows, more...)
 		}
 	}
 	return printBench(e, rows)
-}
-
-// trainingFigures are those of one strategy, a value a repetition.
-type trainingFigures struct{ clock, cpu, scaling []float64 }
-
-func (f trainingFigures) rows(name string, workers int, attacked bool) (rows []Row) {
-	if attacked {
-		rows = append(rows, Row{Name: name, Value: median.Of(f.clock), Unit: "times natural training, by the clock"},
-			Row{Name: name, Value: median.Of(f.cpu), Unit: "times natural training, by processor time"})
-	}
-	if len(f.scaling) > 0 {
-		rows = append(rows, Row{Name: fmt.Sprintf("%s, %d workers", name, workers), Value: median.Of(f.scaling), Unit: "times as fast as 1 worker"})
-	}
-	return rows
 }
 
 // Base is what all measurements have in common. Everything that is asked for is checked before the first.
@@ -140,19 +80,19 @@ func (o *trainingOptions) Base(a attackOptions) (stepSpec, error) {
 		s.Mode = modeBF16
 	}
 	if a.Batch < 1 || a.Repetitions < 1 || a.Threads < 0 || !(a.Seconds >= 0) || o.Size < 32 || o.Size > 256 || o.Workers < 0 || o.Workers > 64 {
-		return s, fmt.Errorf("%w: want --batch-size and --repetitions of at least 1, --image-size of 32 to 256, --workers up to 64, --threads and --seconds not negative", job.ErrConfig)
+		return s, fmt.Errorf("%w: --batch-size and --repetitions must be at least 1, --image-size 32 to 256, --workers at most 64, and --threads and --seconds not negative", job.ErrConfig)
 	}
 	if o.Workers == 0 {
 		o.Workers = cli.Cores()
 	}
 	if s.Shards = o.Workers; a.Batch%s.Shards != 0 { // the same shards by one worker and by all: the same work
-		return s, fmt.Errorf("%w: --batch-size %d must be cut evenly by --workers %d", job.ErrConfig, a.Batch, o.Workers)
+		return s, fmt.Errorf("%w: --batch-size %d must be divisible by --workers %d", job.ErrConfig, a.Batch, o.Workers)
 	}
 	s.Data = "painted" // once everything else is known to be right
 	for _, s.Model = range o.Models {
 		for _, s.Strategy = range o.Strategies {
 			if s.Strategy == job.AdversarialNone {
-				return s, fmt.Errorf("%w: --strategy none is what the others are compared with: leave it out", job.ErrConfig)
+				return s, fmt.Errorf("%w: --strategy none is the baseline: leave it out", job.ErrConfig)
 			}
 			if _, err := s.job(); err != nil {
 				return s, err

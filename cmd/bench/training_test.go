@@ -1,36 +1,20 @@
 package bench
 
 import (
-	"bytes"
-	"encoding/json"
-	"io"
 	"testing"
 
-	"mp/cmd/cli"
 	"mp/job"
 )
 
 func TestTrainingAgainstAttacksIsMeasured(t *testing.T) {
 	t.Parallel()
-	images := t.TempDir()
-	if err := paintImages(t.Context(), images, 4); err != nil {
-		t.Fatal(err)
-	}
-	base := stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, CUDA: -1, Batch: 4, Size: 32, Threads: 1, Workers: 1, Shards: 2, Data: images,
-		AdvPrecision: job.BF16} // of the strategies that have one
+	base := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, CUDA: -1, Batch: 4, Size: 32, Threads: 1, Workers: 1, Shards: 2,
+		AdvPrecision: job.BF16}) // of the strategies that have one
 	for _, base.Strategy = range []string{job.AdversarialNone, job.AdversarialPGD, job.AdversarialFree} {
 		base.Dir = t.TempDir()
-		spec, err := json.Marshal(base)
-		if err != nil {
-			t.Fatal(err)
-		}
-		var out bytes.Buffer
-		if err := measureStep(t.Context(), cli.NewEnv(&out, io.Discard, nil), string(spec)); err != nil {
-			t.Fatalf("%s: %v", base.Strategy, err)
-		}
-		var times groupTimes
-		if err := json.Unmarshal(out.Bytes(), &times); err != nil || len(times.Seconds) == 0 || times.CPU <= 0 {
-			t.Errorf("%s prints %q, want seconds and processor time", base.Strategy, out.String())
+		times := measured(t, base)
+		if len(times.Seconds) == 0 || times.CPU <= 0 {
+			t.Errorf("%s: got %+v, want seconds and CPU time", base.Strategy, times)
 		}
 		if n := len(times.Seconds); base.Strategy == job.AdversarialFree && n%8 != 0 {
 			t.Errorf("free training took %d updates, want whole batches of 8", n)
@@ -40,7 +24,7 @@ func TestTrainingAgainstAttacksIsMeasured(t *testing.T) {
 
 func TestBenchTrainingMeasuresTheSameShardsByAnyWorkers(t *testing.T) {
 	o := trainingOptions{Models: []string{job.ModelSimpleNet}, Strategies: []string{job.AdversarialPGD}, Size: 64, Workers: 2}
-	s, err := o.Base(attackOptions{attackSpec: attackSpec{Batch: 50, Seconds: 1}, Repetitions: 1})
+	s, err := o.Base(attackOptions{stepSpec: stepSpec{Batch: 50, Seconds: 1}, Repetitions: 1})
 	if err != nil || s.Shards != 2 || s.Threads != 1 {
 		t.Errorf("got %+v and error %v, want 2 shards and 1 thread", s, err)
 	}
