@@ -11,7 +11,7 @@ import (
 )
 
 // ErrNotFinite is wrapped by SumShards when a shard has NaN or Inf, or the sum does not fit float32; the group stays whole.
-var ErrNotFinite = errors.New("a value is no finite number")
+var ErrNotFinite = errors.New("a value is NaN or infinite")
 
 // NotFiniteError says where the first value was that is no number: the same on every member. It wraps ErrNotFinite.
 type NotFiniteError struct {
@@ -24,7 +24,7 @@ func (e *NotFiniteError) Error() string {
 	if e.Rank < 0 {
 		return fmt.Sprintf("element %d of the sum over shards exceeds float32", e.Element)
 	}
-	return fmt.Sprintf("rank %d's shard %d has a value that is no number (element %d)", e.Rank, e.Shard, e.Element)
+	return fmt.Sprintf("rank %d's shard %d contains NaN or infinity (element %d)", e.Rank, e.Shard, e.Element)
 }
 
 func (e *NotFiniteError) Unwrap() error { return ErrNotFinite }
@@ -277,7 +277,7 @@ func (s *shardSum) finite(ctx context.Context) error {
 		v, err := s.Source.Vector(i)
 		if err != nil {
 			s.group.Close()
-			return fmt.Errorf("find what is no number: %w", err)
+			return fmt.Errorf("locate the non-finite value: %w", err)
 		}
 		for j, x := range v {
 			at := where{element: uint64(j), shard: uint64(shard)}
@@ -298,7 +298,7 @@ func (s *shardSum) finite(ctx context.Context) error {
 		w, ok := parseWhere(m)
 		if !ok {
 			s.group.Close()
-			return fmt.Errorf("%w: %w", ErrBroken, &PeerError{Rank: r, Kind: KindProtocol, Err: errors.New("a report of a value that is no number has the wrong length")})
+			return fmt.Errorf("%w: %w", ErrBroken, &PeerError{Rank: r, Kind: KindProtocol, Err: errors.New("the report of a non-finite value has the wrong length")})
 		}
 		if w.before(first) {
 			first, rank = w, r

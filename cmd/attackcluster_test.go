@@ -79,7 +79,7 @@ func TestAttackOverACluster(t *testing.T) {
 	k.Workers(2)
 	same("two workers")
 	var third atomic.Pointer[testcluster.Worker]
-	crash := &whenLogged{Handler: slog.DiscardHandler, text: "an errand begins", call: func() {
+	crash := &whenLogged{Handler: slog.DiscardHandler, text: "remote attack started", call: func() {
 		if w := third.Load(); w != nil {
 			w.Crash()
 		}
@@ -127,7 +127,7 @@ func TestAttackOverAClusterRefuses(t *testing.T) {
 			break
 		}
 	}
-	if code != localcluster.ExitFailed || !strings.Contains(stderr, "no worker belongs to the cluster") {
+	if code != localcluster.ExitFailed || !strings.Contains(stderr, "the cluster has no workers") {
 		t.Errorf("no worker: code %d, %q", code, stderr)
 	}
 	if cli.Exists(out) {

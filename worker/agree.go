@@ -48,7 +48,7 @@ func parse(said [][]byte) ([]memberState, error) {
 	out := make([]memberState, len(said))
 	for i, b := range said {
 		if err := json.Unmarshal(b, &out[i]); err != nil {
-			return nil, fmt.Errorf("rank %d says what it has: %w", i, err)
+			return nil, fmt.Errorf("decode the state of rank %d: %w", i, err)
 		}
 	}
 	return out, nil

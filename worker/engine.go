@@ -24,8 +24,8 @@ var ErrDiverged = errors.New("training diverged")
 
 // Causes with which the context of a view ends.
 var (
-	errNewView = errors.New("a newer view has come")
-	errLeft    = errors.New("the membership has ended")
+	errNewView = errors.New("superseded by a newer view")
+	errLeft    = errors.New("the worker has left the cluster")
 )
 
 // engineConfig is what an engine works with.
@@ -187,7 +187,7 @@ func (e *engine) settle(ctx context.Context, o assignment, err error) error {
 }
 
 // errJob is wrapped by errors that would meet every worker: the job cannot go on.
-var errJob = errors.New("the job cannot go on")
+var errJob = errors.New("job failed")
 
 // end makes an error end an engine that nobody could give another job.
 func (e *engine) end(err error) error {
@@ -207,7 +207,7 @@ func (e *engine) diverged(o assignment, n *allreduce.NotFiniteError) error {
 			who = fmt.Sprintf("shard %d, computed by %s,", n.Shard, name)
 		}
 	}
-	err := fmt.Errorf("epoch %d, step %d: the loss or gradient of %s is no finite number; lower --lr or lengthen --warmup, and go on with --resume: %w",
+	err := fmt.Errorf("epoch %d, step %d: the loss or gradient of %s is NaN or infinite; lower --lr or lengthen --warmup, and continue with --resume: %w",
 		r.At.Done/r.Steps()+1, r.At.Done%r.Steps()+1, who, ErrDiverged)
 	e.fail(err)
 	return e.end(err)
@@ -216,7 +216,7 @@ func (e *engine) diverged(o assignment, n *allreduce.NotFiniteError) error {
 // fail tells the coordinator that the job cannot go on.
 func (e *engine) fail(err error) {
 	e.control.post(func(s *mppb.Status) { s.Failure, s.Phase = err.Error(), mppb.Phase_READY })
-	e.log.Warn("the job cannot go on", "job", e.job, "reason", err)
+	e.log.Warn("job failed", "job", e.job, "reason", err)
 }
 
 // fault tells the coordinator that the view cannot go on.
@@ -230,7 +230,7 @@ func (e *engine) fault(o assignment, err error) {
 		}
 	}
 	e.control.post(func(s *mppb.Status) { s.Fault, s.Phase = f, mppb.Phase_READY })
-	e.log.Info("the view broke", "view", o.view.Number, "kind", f.Kind, "suspect", f.Suspect, "reason", err)
+	e.log.Info("the view failed", "view", o.view.Number, "kind", f.Kind, "suspect", f.Suspect, "reason", err)
 }
 
 // turnTo prepares for the job of a view, if it is another than before.

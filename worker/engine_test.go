@@ -123,7 +123,7 @@ func TestWorkersBeginWithTheSameFileOrNotAtAll(t *testing.T) {
 	c := with(one, other)
 	c.await("the failure of the job", func() bool { return c.workers[0].status.Failure != "" && c.workers[1].status.Failure != "" })
 	c.mu.Lock()
-	if text := c.workers[0].status.Failure; !strings.Contains(text, "worker 1 and worker 2 begin with different states (after update 2") || !strings.Contains(text, "--resume") {
+	if text := c.workers[0].status.Failure; !strings.Contains(text, "worker 1 and worker 2 start from different states (after update 2") || !strings.Contains(text, "--resume") {
 		t.Errorf("another file: worker 1 says %q, want both workers named and what to do", text)
 	}
 	c.mu.Unlock()

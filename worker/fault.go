@@ -30,7 +30,7 @@ const (
 )
 
 // errBadAccess is what libtorch says of a kernel that CUDA has stopped.
-var errBadAccess = errors.New("CUDA error: an illegal memory access was encountered (made up by --fault)")
+var errBadAccess = errors.New("CUDA error: an illegal memory access was encountered (injected by --fault)")
 
 // ParseFault reads KIND@UPDATE; nothing is no fault. The error is job.ErrConfig.
 func ParseFault(text string) (*Fault, error) {

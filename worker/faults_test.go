@@ -195,7 +195,7 @@ func aFlippedBit(t *testing.T, o undisturbed) {
 	c.check(o.result)
 	found := false
 	for _, v := range c.views {
-		found = found || strings.Contains(v, "rank 0: checksum: copy state from worker 1: part 0 has checksum")
+		found = found || strings.Contains(v, "rank 0: checksum: copy state from worker 1: checksum mismatch: part 0 has")
 	}
 	if !found {
 		t.Errorf("no view names the flipped bit: %v", c.views)

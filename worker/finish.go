@@ -44,7 +44,7 @@ func (e *engine) save(view *mppb.View) error {
 func (v *viewRun) saveBest() {
 	meta, err := v.replica.Meta()
 	if err != nil {
-		v.log.Warn("the best checkpoint is not written", "reason", err)
+		v.log.Warn("the best checkpoint was not written", "reason", err)
 		return
 	}
 	b := v.replica.Best
@@ -85,7 +85,7 @@ func (v *viewRun) store(ctx context.Context) error {
 		if text := err.Error(); text != said {
 			said = text
 			v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{
-				Topic: "checkpoint", Warning: true, Text: "the last checkpoint could not be saved: " + text, Advice: "it is tried again until it is"}})
+				Topic: "checkpoint", Warning: true, Text: "the last checkpoint could not be saved: " + text, Advice: "retrying until it is saved"}})
 		}
 		v.saved, v.savedBest = train.Nowhere, 0
 		select {
@@ -140,7 +140,7 @@ func (v *viewRun) finish(ctx context.Context) error {
 func (v *viewRun) compare(ctx context.Context, mine last) error {
 	text, err := json.Marshal(mine)
 	if err != nil {
-		return fmt.Errorf("say how the run ended: %w", err)
+		return fmt.Errorf("encode the final hashes: %w", err)
 	}
 	said, err := v.group.Exchange(ctx, text)
 	if err != nil {
@@ -149,10 +149,10 @@ func (v *viewRun) compare(ctx context.Context, mine last) error {
 	for rank, b := range said {
 		var other last
 		if err := json.Unmarshal(b, &other); err != nil {
-			return fmt.Errorf("rank %d says how the run ended: %w", rank, err)
+			return fmt.Errorf("decode the final hashes of rank %d: %w", rank, err)
 		}
 		if other != mine {
-			return fmt.Errorf("%s and %s ended with different bits (%s and %s): one of them computes wrongly, or another processor rounds in its own way: %w",
+			return fmt.Errorf("%s and %s ended with different bits (%s and %s): one has a hardware fault, or their processors round differently: %w",
 				v.view.Members[rank].Name, v.me().Name, other.Weights, mine.Weights, errJob)
 		}
 	}

@@ -69,7 +69,7 @@ func (p *stallDetector) check(now activity, phase mppb.Phase, at time.Time) erro
 		return nil
 	}
 	if still := at.Sub(p.at); still > stillAfter {
-		return fmt.Errorf("no sign of work for %s while %s", still.Round(time.Second), phaseName(phase))
+		return fmt.Errorf("no progress for %s while %s", still.Round(time.Second), phaseName(phase))
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func TestAWorkerWithoutASignOfWorkIsNotWell(t *testing.T) {
 		at = at.Add(c.after)
 		if err := p.check(c.sign, c.phase, at); (err == nil) != c.well {
 			t.Errorf("%+v: got %v", c, err)
-		} else if err != nil && !strings.Contains(err.Error(), "no sign of work for 3m0s while") {
+		} else if err != nil && !strings.Contains(err.Error(), "no progress for 3m0s while") {
 			t.Errorf("%+v: got %q, want for how long and at what", c, err)
 		}
 	}

@@ -19,7 +19,7 @@ func (v *viewRun) histograms(ctx context.Context) {
 	if h.Weights, err = r.Weights(ctx); err != nil {
 		if ctx.Err() == nil {
 			v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "histograms", Warning: true,
-				Text: fmt.Sprintf("no histograms of epoch %d: %v", r.At.Validated, err), Advice: "training goes on; --histograms 0 leaves them out"}})
+				Text: fmt.Sprintf("no histograms of epoch %d: %v", r.At.Validated, err), Advice: "training continues; --histograms 0 turns them off"}})
 		}
 		return
 	}

@@ -83,7 +83,7 @@ func (w *Worker) Agree(ctx context.Context, n uint32) (uint32, error) {
 	}
 	for rank, b := range all {
 		if len(b) != 4 {
-			return 0, fmt.Errorf("rank %d brings %d bytes for a number: %w", rank, len(b), allreduce.ErrBroken)
+			return 0, fmt.Errorf("rank %d sent %d bytes for a number: %w", rank, len(b), allreduce.ErrBroken)
 		}
 		n = max(n, binary.LittleEndian.Uint32(b))
 	}

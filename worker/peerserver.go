@@ -61,11 +61,11 @@ func listen(c ClusterConfig) (*peerServer, error) {
 		}
 	}
 	if err := os.MkdirAll(c.Scratch, 0o700); err != nil {
-		return nil, fmt.Errorf("make the scratch folder: %w; name another place with --scratch", err)
+		return nil, fmt.Errorf("create the scratch folder: %w; choose another with --scratch", err)
 	}
 	l, err := client.Listen(c.Listen, clientSilence)
 	if err != nil {
-		return nil, fmt.Errorf("listen for other workers at %s: %w; give another --listen: %w", c.Listen, err, job.ErrConfig)
+		return nil, fmt.Errorf("listen for other workers at %s: %w; choose another --listen: %w", c.Listen, err, job.ErrConfig)
 	}
 	if d.address = c.Advertise; d.address == "" {
 		d.address = advertised(l.Addr(), c.Host)
@@ -129,7 +129,7 @@ func callers() []trust.Role {
 func (d *peerServer) admit(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	// Without TLS nobody has a role.
 	if p := client.CallerOf(stream.Context()); p != (trust.Party{}) && p.Role != Permissions()[info.FullMethod] {
-		return status.Errorf(codes.PermissionDenied, "%s is not for a %s", info.FullMethod, p.Role)
+		return status.Errorf(codes.PermissionDenied, "%s is not permitted for a %s", info.FullMethod, p.Role)
 	}
 	if Permissions()[info.FullMethod] == trust.Worker && same(stream.Context(), client.PeerKey, d.peerKey()) {
 		return handler(srv, stream)
@@ -153,13 +153,13 @@ func (d *peerServer) checkToken(ctx context.Context) error {
 		return nil
 	case d.local:
 		if err := client.LocalUser(ctx); err != nil {
-			return fmt.Errorf("this worker is user %s's, and %w: show its --token", localuser.Own(), err)
+			return fmt.Errorf("this worker runs as user %s, and %w: pass its --token", localuser.Own(), err)
 		}
 		return nil
 	case d.token == "":
 		return nil
 	}
-	return errors.New("the token is missing or wrong: pass --token as the coordinators have it")
+	return errors.New("missing or invalid token: pass the coordinators' token with --token")
 }
 
 // dial returns a client of a member's Peer service.

@@ -76,8 +76,8 @@ func TestTheRingAsksForTheToken(t *testing.T) {
 	}
 	a := enter(0, "secret")
 	for _, token := range []string{"", "guess"} {
-		if err := form(enter(1, token), 1); err == nil || !strings.Contains(err.Error(), "the token is missing or wrong") {
-			t.Errorf("a ring with token %q: %v, want that the token is missing or wrong", token, err)
+		if err := form(enter(1, token), 1); err == nil || !strings.Contains(err.Error(), "missing or invalid token") {
+			t.Errorf("a ring with token %q: %v, want that missing or invalid token", token, err)
 		}
 	}
 	b, formed := enter(1, "secret"), make(chan error)
@@ -109,8 +109,8 @@ func TestTheRingKnowsWhoBelongsToTheCluster(t *testing.T) {
 	}
 	a := enter(0, "secret", "of the cluster")
 	for _, key := range []string{"", "of another"} {
-		if err := form(enter(1, "", key), 1); err == nil || !strings.Contains(err.Error(), "the token is missing or wrong") {
-			t.Errorf("a ring with the key %q: %v, want that the token is missing or wrong", key, err)
+		if err := form(enter(1, "", key), 1); err == nil || !strings.Contains(err.Error(), "missing or invalid token") {
+			t.Errorf("a ring with the key %q: %v, want that missing or invalid token", key, err)
 		}
 	}
 	b, formed := enter(1, "", "of the cluster"), make(chan error)

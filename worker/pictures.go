@@ -34,7 +34,7 @@ func (v *viewRun) picture(ctx context.Context) error {
 	}
 	if err != nil && ctx.Err() == nil {
 		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "picture", Warning: true,
-			Text: fmt.Sprintf("no pictures of epoch %d: %v", r.At.Validated, err), Advice: "training goes on; --pictures=false leaves them out"}})
+			Text: fmt.Sprintf("no pictures of epoch %d: %v", r.At.Validated, err), Advice: "training continues; --pictures=false turns them off"}})
 	}
 	for _, p := range all {
 		v.emit(metrics.Event{Kind: metrics.KindPicture, Picture: &p})

@@ -40,7 +40,7 @@ func (v *viewRun) agree(ctx context.Context) error {
 				return ctx.Err()
 			}
 			trouble = err.Error()
-			v.log.Warn("this worker cannot begin the job", "job", v.job, "reason", err)
+			v.log.Warn("this worker cannot start the job", "job", v.job, "reason", err)
 		}
 	}
 	began := v.plan.target
@@ -51,7 +51,7 @@ func (v *viewRun) agree(ctx context.Context) error {
 		return v.beganApart(one, other)
 	}
 	if other := v.plan.unlike(v.members, v.rank); other >= 0 {
-		return fmt.Errorf("%w: this processor %s, and that of %s %s: in bf16 their results differ; have processors of one kind in a cluster, or submit jobs with --precision fp32",
+		return fmt.Errorf("%w: this processor %s, and that of %s %s: in bf16 their results differ; use one CPU type in a cluster, or submit jobs with --precision fp32",
 			ErrRefused, v.members[v.rank].Rounds, v.view.Members[other].Name, v.members[other].Rounds)
 	}
 	if err := v.takePlace(); err != nil {
@@ -117,22 +117,22 @@ func (v *viewRun) nobodyBegan() error {
 			why = append(why, fmt.Sprintf("%s: %s", v.view.Members[rank].Name, m.Trouble))
 		}
 	}
-	return fmt.Errorf("no worker can begin: %s: %w", strings.Join(why, "; "), errJob)
+	return fmt.Errorf("no worker can start: %s: %w", strings.Join(why, "; "), errJob)
 }
 
 // beganApart is the error of a job that two members begin with different bits: nobody can say who of them is right.
 func (v *viewRun) beganApart(one, other int) error {
-	file := "a processor or library of one of them computes the first values in its own way"
+	file := "their CPUs or libraries compute different initial values"
 	switch spec := v.replica.Spec; {
 	case v.view.Checkpoint != "":
 		file = "checkpoint " + v.view.Checkpoint + " is not the same on both"
 	case spec.Resume != "":
-		file = "--resume " + spec.Resume + " is another file on one of their machines: put the same one on all"
+		file = "--resume " + spec.Resume + " differs between their machines: copy the same file to all of them"
 	case spec.Init != "":
-		file = "--init " + spec.Init + " is another file on one of their machines: put the same one on all"
+		file = "--init " + spec.Init + " differs between their machines: copy the same file to all of them"
 	}
 	a, b := v.members[one], v.members[other]
-	return fmt.Errorf("%s and %s begin with different states (after update %d, CRC-64 %s, and after update %d, CRC-64 %s): %s: %w",
+	return fmt.Errorf("%s and %s start from different states (after update %d, CRC-64 %s, and after update %d, CRC-64 %s): %s: %w",
 		v.view.Members[one].Name, v.view.Members[other].Name, a.At.Done, a.Began, b.At.Done, b.Began, file, errJob)
 }
 
@@ -150,7 +150,7 @@ func (v *viewRun) takePlace() error {
 	case from == train.Nowhere:
 		v.copying = nil
 		if r.At != p.target {
-			return fmt.Errorf("agree where the run is: this worker is at %+v, the plan says %+v", r.At, p.target)
+			return fmt.Errorf("agree on the run's position: this worker is at %+v, the plan at %+v", r.At, p.target)
 		}
 	case v.copying == nil || p.again[v.rank]:
 		v.copying = newStateTransfer(from, r.Spool, v.control.progressed)
@@ -256,7 +256,7 @@ func (v *viewRun) install(ctx context.Context, err error) error {
 		v.control.progressed()
 	}
 	if r.At != d.reach {
-		return errors.New("copy state: the queue does not lead to where the group is")
+		return errors.New("copy state: the queued updates do not reach the group's position")
 	}
 	v.copying = nil
 	v.pace = newPace(r.Updates(r.At), r.Total()*r.Spec.Replays(), time.Now())

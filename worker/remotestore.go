@@ -36,7 +36,7 @@ func (d remoteStore) keep(ctx context.Context, k kept) error {
 	name := filepath.Base(k.path)
 	entries, err := os.ReadDir(k.path)
 	if err != nil {
-		return fmt.Errorf("bring checkpoint %s to the coordinators: %w", name, err)
+		return fmt.Errorf("upload checkpoint %s: %w", name, err)
 	}
 	files := make([]string, 0, len(entries))
 	for _, e := range entries {
@@ -75,7 +75,7 @@ func (d remoteStore) keep(ctx context.Context, k kept) error {
 func (d remoteStore) put(ctx context.Context, what *mppb.FileState, local string) error {
 	f, err := os.Open(local)
 	if err != nil {
-		return fmt.Errorf("bring %s to the coordinators: %w", what.Path, err)
+		return fmt.Errorf("upload %s: %w", what.Path, err)
 	}
 	defer f.Close()
 	ctx = client.WithPass(ctx, d.pass(what.Job))
@@ -123,7 +123,7 @@ func (d remoteStore) input(ctx context.Context, v *mppb.View, name string) (stri
 		if d.local {
 			return name, nil
 		}
-		return "", fmt.Errorf("the job names %s, which did not come with it: submit it again with mp submit of this version, which uploads the file: %w", name, job.ErrConfig)
+		return "", fmt.Errorf("the job names %s, which was not uploaded with it: submit it again with mp submit of this version, which uploads the file: %w", name, job.ErrConfig)
 	case path.Base(name) == checkpoint.ManifestFile:
 		return d.fetchFolder(ctx, v.Job, path.Dir(name))
 	}

@@ -23,7 +23,7 @@ import (
 )
 
 // errFenced ends one session of several: the worker was taken out of the cluster and may come again.
-var errFenced = errors.New("taken out of the cluster")
+var errFenced = errors.New("removed from the cluster")
 
 // errLater ends the session of a worker that the cluster does not take in yet, because it is being upgraded.
 var errLater = errors.New("waiting for the cluster's upgrade")
@@ -132,7 +132,7 @@ func (s *session) steady(ctx context.Context) error {
 	if lost.IsZero() || time.Since(lost) < time.Duration(welcome.GetPauseAfterMs())*time.Millisecond {
 		return ctx.Err()
 	}
-	s.log.Warn("no coordinator answers: paused until one does", "for", time.Since(lost).Round(time.Millisecond))
+	s.log.Warn("no coordinator is reachable: training is paused", "for", time.Since(lost).Round(time.Millisecond))
 	var before mppb.Phase
 	s.post(func(st *mppb.Status) { before, st.Phase = st.Phase, mppb.Phase_PAUSED })
 	defer s.post(func(st *mppb.Status) { st.Phase = before })
@@ -187,7 +187,7 @@ func (s *session) run(ctx context.Context) error {
 			}
 		case errors.Is(err, errFenced):
 			fencedAs = s.me()
-			s.log.Warn("taken out of the cluster; coming back as another", "reason", err)
+			s.log.Warn("removed from the cluster; rejoining with a new ID", "reason", err)
 		case err != nil:
 			return err
 		}
@@ -269,7 +269,7 @@ func (s *session) open(w *mppb.Welcome) {
 	s.heartbeat = time.Duration(max(w.HeartbeatMs, 1)) * time.Millisecond
 	close(s.connected)
 	s.mu.Unlock()
-	s.log.Info("belongs to the cluster", "worker", w.Worker, "leader", w.Leader)
+	s.log.Info("joined the cluster", "worker", w.Worker, "leader", w.Leader)
 }
 
 // belongs says whether a session is open.

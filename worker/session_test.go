@@ -188,7 +188,7 @@ func TestAFailureIsConfessed(t *testing.T) {
 		}
 		return err
 	})
-	testutil.Until(t, "the worker belongs to the cluster", s.belongs)
+	testutil.Until(t, "the worker joined the cluster", s.belongs)
 	confessed := make(chan struct{})
 	go func() {
 		defer close(confessed)
@@ -378,7 +378,7 @@ func TestNoCoordinatorForTooLongIsAPause(t *testing.T) {
 	})
 	ctx := t.Context()
 	s.post(func(st *mppb.Status) { st.Phase = mppb.Phase_COMPUTING })
-	testutil.Until(t, "the worker belongs to the cluster", s.belongs)
+	testutil.Until(t, "the worker joined the cluster", s.belongs)
 	if err := s.steady(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -175,7 +175,7 @@ func readImage(b []byte) (*train.Snapshot, error) {
 		}
 	}
 	if at != int64(len(b)) {
-		return nil, fmt.Errorf("%d bytes follow its end: %w", int64(len(b))-at, errImage)
+		return nil, fmt.Errorf("%d trailing bytes: %w", int64(len(b))-at, errImage)
 	}
 	return s, nil
 }

@@ -114,7 +114,7 @@ func (d *stateTransfer) read() (*train.Snapshot, error) {
 	_, _ = d.data.WriteTo(hash) // a hash does not fail
 	if sum := hash.Sum(nil); !bytes.Equal(sum, d.sum) {
 		defer d.drop()
-		return nil, fmt.Errorf("copy the state after update %d: its SHA-256 is %x, not %x as the sources say, though each part was complete", d.at.Done, sum, d.sum)
+		return nil, fmt.Errorf("copy the state after update %d: checksum mismatch: its SHA-256 is %x, not %x", d.at.Done, sum, d.sum)
 	}
 	s, err := readImage(d.data.Bytes())
 	if err != nil {
@@ -176,10 +176,10 @@ func (d *stateTransfer) fetchRange(ctx context.Context, peer mppb.PeerClient, r 
 			return allreduce.KindConnection, fmt.Errorf("part %d: %w", next, err)
 		}
 		if p.Number != next || next >= r.Last {
-			return allreduce.KindProtocol, fmt.Errorf("part %d came where %d was asked for", p.Number, next)
+			return allreduce.KindProtocol, fmt.Errorf("received part %d instead of %d", p.Number, next)
 		}
 		if got := client.Checksum(p.Data); got != p.Crc32C {
-			return allreduce.KindChecksum, fmt.Errorf("part %d has checksum %08x, not %08x: its bytes changed on their way", next, got, p.Crc32C)
+			return allreduce.KindChecksum, fmt.Errorf("checksum mismatch: part %d has %08x, not %08x", next, got, p.Crc32C)
 		}
 		if kind, err := d.put(p); err != nil {
 			return kind, err
@@ -194,13 +194,13 @@ func (d *stateTransfer) put(p *mppb.StatePart) (kind string, err error) {
 	defer d.mu.Unlock()
 	if d.sum == nil {
 		if p.Size == 0 || p.Size > maxStateBytes || len(p.Sha256) != sha256.Size || uint64(p.Parts) != (p.Size+mppb.PartBytes-1)/mppb.PartBytes {
-			return allreduce.KindProtocol, fmt.Errorf("a state of %d bytes in %d parts with a hash of %d bytes cannot be", p.Size, p.Parts, len(p.Sha256))
+			return allreduce.KindProtocol, fmt.Errorf("invalid state: %d bytes in %d parts with a hash of %d bytes", p.Size, p.Parts, len(p.Sha256))
 		}
 		d.sum, d.size, d.data = bytes.Clone(p.Sha256), p.Size, d.spool.NewBuffer(int64(p.Size))
 		d.state, d.left = make([]partState, p.Parts), int(p.Parts)
 	}
 	if !bytes.Equal(d.sum, p.Sha256) || p.Size != d.size {
-		return allreduce.KindChecksum, fmt.Errorf("its state has SHA-256 %x, others' has %x: they should be the same", p.Sha256, d.sum)
+		return allreduce.KindChecksum, fmt.Errorf("its state has SHA-256 %x, but other workers' has %x", p.Sha256, d.sum)
 	}
 	at := int(p.Number) * mppb.PartBytes
 	if at >= int(d.size) || len(p.Data) != min(mppb.PartBytes, int(d.size)-at) {

@@ -119,7 +119,7 @@ func (v *viewRun) pause(ctx context.Context) error {
 			return err
 		}
 		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "checkpoint", Warning: true,
-			Text: "a checkpoint could not be saved: " + err.Error(), Advice: "training goes on; the next one is tried at its time"}})
+			Text: "a checkpoint could not be saved: " + err.Error(), Advice: "training continues, and the next checkpoint is written as scheduled"}})
 	default:
 	}
 	return v.control.steady(ctx)
@@ -246,7 +246,7 @@ func (v *viewRun) trim() {
 	ops.TrimMemory()
 	if v.writes {
 		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{
-			Topic: "size", Text: fmt.Sprintf("images are %d pixels wide from epoch %d on", r.Sizes.At(epoch), epoch+1)}})
+			Topic: "size", Text: fmt.Sprintf("image size is %d pixels from epoch %d", r.Sizes.At(epoch), epoch+1)}})
 	}
 }
 
@@ -274,7 +274,7 @@ func (v *viewRun) tellWhere() {
 func (v *viewRun) exchange(ctx context.Context, s memberState) error {
 	text, err := json.Marshal(s)
 	if err != nil {
-		return fmt.Errorf("say what this worker has: %w", err)
+		return fmt.Errorf("encode this worker's state: %w", err)
 	}
 	said, err := v.group.Exchange(ctx, text)
 	if err != nil {

@@ -23,21 +23,21 @@ func (v *viewRun) tellCollapse() {
 	n := len(r.Epochs)
 	now := r.Epochs[n-1]
 	story := &metrics.Story{Topic: metrics.TopicOverfitting, Warning: true, Text: fmt.Sprintf(
-		"epoch %d overfitted catastrophically: PGD-%d leaves %.1f %% of %d images held out right, which were %.1f %% before it, while in training %.1f %% are right under its own attack",
+		"catastrophic overfitting in epoch %d: PGD-%d accuracy is %.1f %% on %d held-out images, down from %.1f %%, while accuracy under the training attack is %.1f %%",
 		r.At.Validated, train.WatchSteps, 100*now.Robustness(), now.Watched, 100*train.Share(now.Clean, now.Watched), 100*train.Share(now.Top1, now.Images))}
 	switch best := fmt.Sprintf("the best weights, of epoch %d", r.Best.Epoch); {
 	case r.Best.Epoch == 0 && (r.Spec.AdvWatch == job.WatchRollback || r.Spec.AdvWatch == job.WatchStop):
 		story.Advice = "eps has not reached its final value, so there are no best weights yet: train with nfgsm or pgd, or a smaller --adv-eps"
 	case r.Spec.AdvWatch == job.WatchRollback && r.Best.Weights == nil:
-		story.Advice = best + ", are not here to go back to: training goes on"
+		story.Advice = best + ", are not available to restore: training continues"
 	case r.Spec.AdvWatch == job.WatchRollback:
-		story.Advice = "training goes on from " + best
+		story.Advice = "training continues from " + best
 	case r.Spec.AdvWatch == job.WatchPGD:
-		story.Advice = "training goes on with pgd"
+		story.Advice = "training continues with pgd"
 	case r.Spec.AdvWatch == job.WatchStop:
-		story.Advice = "the run stops; kept are " + best
+		story.Advice = "the run stops and keeps " + best
 	default:
-		story.Advice = "train with nfgsm or pgd, a smaller --adv-eps or a longer --adv-warmup; --adv-watch pgd changes over by itself"
+		story.Advice = "train with nfgsm or pgd, a smaller --adv-eps or a longer --adv-warmup; --adv-watch pgd switches automatically"
 	}
 	v.emit(metrics.Event{Kind: metrics.KindStory, Story: story})
 }
@@ -52,7 +52,7 @@ func (v *viewRun) collapsed(ctx context.Context) error {
 	if r.Best.Epoch > 0 {
 		keep = fmt.Sprintf(", or keep the best checkpoint, of epoch %d", r.Best.Epoch)
 	}
-	return v.stop(ctx, fmt.Errorf("epoch %d overfitted catastrophically; use --resume with another --adv-watch%s: %w", r.At.Validated, keep, errJob))
+	return v.stop(ctx, fmt.Errorf("catastrophic overfitting in epoch %d; use --resume with another --adv-watch%s: %w", r.At.Validated, keep, errJob))
 }
 
 // stop saves the state and returns why, once all members are here.

@@ -54,14 +54,14 @@ func TestACollapseIsToldAndActedOn(t *testing.T) {
 			got, err := d.worker.Run(t.Context())
 			r := d.worker.engine.replica
 			told := slices.IndexFunc(d.stories, func(s metrics.Story) bool { return s.Topic == "overfitting" })
-			if told < 0 || !strings.Contains(d.stories[told].Text, "epoch 2 overfitted catastrophically: PGD-10 leaves") || d.stories[told].Advice == "" {
+			if told < 0 || !strings.Contains(d.stories[told].Text, "catastrophic overfitting in epoch 2: PGD-10 accuracy") || d.stories[told].Advice == "" {
 				t.Errorf("stories are %+v, want one of epoch 2 with what follows", d.stories)
 			}
 			if len(d.robust) < 2 || d.robust[0].Images != 6 {
 				t.Errorf("validations tell %+v of robustness, want it of 6 images in each", d.robust)
 			}
 			if watch == job.WatchStop {
-				if err == nil || !strings.Contains(err.Error(), "epoch 2 overfitted catastrophically") || r.At.Validated != 2 || d.worker.engine.saved != r.At {
+				if err == nil || !strings.Contains(err.Error(), "catastrophic overfitting in epoch 2") || r.At.Validated != 2 || d.worker.engine.saved != r.At {
 					t.Errorf("got %v at %+v, saved at %+v; want the end after epoch 2, saved", err, r.At, d.worker.engine.saved)
 				}
 				return

@@ -114,7 +114,7 @@ func (g *group) unformed(cause error) error {
 	defer g.mu.Unlock()
 	var waited []string
 	if c := g.asked; c != nil {
-		waited = append(waited, fmt.Sprintf("rank %d at %s does not answer as a ring does (%s)", c.rank, g.Members[c.rank].Address, cmp.Or(g.refusal, "it says nothing")))
+		waited = append(waited, fmt.Sprintf("rank %d at %s does not speak the ring protocol (%s)", c.rank, g.Members[c.rank].Address, cmp.Or(g.refusal, "no response")))
 	}
 	for _, c := range []*control{g.left, g.home.from} {
 		if c != nil && slices.Contains(slices.Collect(maps.Values(g.missing)), c) {
@@ -130,7 +130,7 @@ func (g *group) unformed(cause error) error {
 func encode(kind byte, body any) *outgoing {
 	text, err := json.Marshal(body)
 	if err != nil {
-		panic(fmt.Sprintf("a frame's body is no JSON: %v", err))
+		panic(fmt.Sprintf("a frame's body is not valid JSON: %v", err))
 	}
 	return &outgoing{header: header{kind: kind, length: uint32(len(text))}, body: mem.SliceBuffer(text)}
 }
@@ -171,7 +171,7 @@ func (g *group) carry(client *grpc.ClientConn, l *ringStream, name string) error
 		if box, err = newSlots(g, 2*min(2*(g.Size()-1), allreduce.MostUnderWay)); err == nil {
 			h.Outbox = box.offer()
 		} else if g.Logger != nil {
-			g.Logger.Debug("ring goes without shared memory", "why", err)
+			g.Logger.Debug("shared memory is unavailable; the ring uses TCP", "why", err)
 		}
 	}
 	s, answer, err := g.patiently(client, l.to, h)
@@ -200,7 +200,7 @@ func (g *group) patiently(client *grpc.ClientConn, to *control, h hello) (grpc.C
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, 100*time.Millisecond) {
 		s, answer, err := g.open(client, h)
 		if away, tries := g.unreached(since); err != nil && away > 2*g.FailAfter && tries > 1 && !g.broken() {
-			return fail(&allreduce.PeerError{Rank: to.rank, Kind: allreduce.KindConnection, Err: fmt.Errorf("not reached for %.1f s: %s", away.Seconds(), status.Convert(err).Message())})
+			return fail(&allreduce.PeerError{Rank: to.rank, Kind: allreduce.KindConnection, Err: fmt.Errorf("unreachable for %.1f s: %s", away.Seconds(), status.Convert(err).Message())})
 		}
 		switch code := status.Code(err); {
 		case err == nil:

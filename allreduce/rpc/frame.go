@@ -167,7 +167,7 @@ func (codec) Unmarshal(data mem.BufferSlice, v any) error {
 		inline = int(f.length)
 	}
 	if data.Len() != headerSize+inline {
-		return fmt.Errorf("frame of %d bytes says it has %d: %w", data.Len(), headerSize+inline, errFrame)
+		return fmt.Errorf("frame of %d bytes declares %d: %w", data.Len(), headerSize+inline, errFrame)
 	}
 	data.Ref()
 	f.data = data

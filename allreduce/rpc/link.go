@@ -95,7 +95,7 @@ func (g *group) wordOf(err error) broken {
 	case errors.As(err, &peer):
 		return broken{Rank: peer.Rank, Kind: peer.Kind, Text: peer.Err.Error()}
 	default:
-		return broken{Rank: g.Rank(), Kind: allreduce.KindConnection, Text: "it gave up: " + err.Error()}
+		return broken{Rank: g.Rank(), Kind: allreduce.KindConnection, Text: "it aborted: " + err.Error()}
 	}
 }
 
@@ -128,7 +128,7 @@ func (c *control) read() {
 		switch {
 		case kind == frameAlive:
 		case kind != frameBye && kind != frameBroken:
-			g.fail(&allreduce.PeerError{Rank: c.rank, Kind: allreduce.KindProtocol, Err: fmt.Errorf("frame of kind %q where signs of life are expected", kind)})
+			g.fail(&allreduce.PeerError{Rank: c.rank, Kind: allreduce.KindProtocol, Err: fmt.Errorf("frame of kind %q where a heartbeat is expected", kind)})
 		case c.spoke():
 		case json.Unmarshal(text, &word) != nil:
 			g.fail(&allreduce.PeerError{Rank: c.rank, Kind: allreduce.KindProtocol, Err: fmt.Errorf("its last message cannot be read: %.100q", text)})
@@ -156,7 +156,7 @@ func (c *control) gone(err error) *allreduce.PeerError {
 	e := &allreduce.PeerError{Rank: c.rank, Kind: allreduce.KindConnection}
 	switch s := status.Convert(err); {
 	case errors.Is(err, io.EOF):
-		e.Err = errors.New("it ended its stream without a word")
+		e.Err = errors.New("it closed its stream unexpectedly")
 	case s.Code() == codes.Internal || s.Code() == codes.ResourceExhausted || s.Code() == codes.Unimplemented:
 		e.Kind, e.Err = allreduce.KindProtocol, errors.New(s.Message())
 	case s.Code() == codes.Canceled:
@@ -214,7 +214,7 @@ func (g *group) watch() {
 		last = time.Now()
 		for _, c := range []*control{g.left, g.right} {
 			if s := c.silence(); s > g.FailAfter {
-				g.fail(&allreduce.PeerError{Rank: c.rank, Kind: allreduce.KindSilence, Err: fmt.Errorf("no sign of life for %.1f s", s.Seconds())})
+				g.fail(&allreduce.PeerError{Rank: c.rank, Kind: allreduce.KindSilence, Err: fmt.Errorf("no heartbeat for %.1f s", s.Seconds())})
 			}
 		}
 	}

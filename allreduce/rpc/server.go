@@ -176,7 +176,7 @@ func (g *group) admit(h hello, l *ringStream, stream grpc.ServerStream) error {
 	if h.Outbox != nil && l != nil {
 		theirs, err := h.Outbox.open(unix.O_RDONLY, unix.PROT_READ)
 		if err != nil && g.Logger != nil {
-			g.Logger.Debug("ring goes without shared memory", "why", err)
+			g.Logger.Debug("shared memory is unavailable; the ring uses TCP", "why", err)
 		}
 		l.theirs, answer.Shared = theirs, err == nil
 	}

@@ -129,7 +129,7 @@ func (s *slots) release(n uint64) bool {
 // open maps what another process offers. Unmap it with unix.Munmap.
 func (f *offer) open(access, protection int) ([]byte, error) {
 	if f.Size <= slotsOffset || len(f.Nonce) != nonceSize {
-		return nil, errors.New("an offer of shared memory makes no sense")
+		return nil, errors.New("invalid shared memory offer")
 	}
 	path := fmt.Sprintf("/proc/%d/fd/%d", f.Process, f.File)
 	file, err := unix.Open(path, access|unix.O_CLOEXEC|unix.O_NONBLOCK, 0) // a pipe would wait for its writer

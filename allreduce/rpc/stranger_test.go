@@ -53,7 +53,7 @@ func TestAnAddressThatIsNoRing(t *testing.T) {
 		kind    string // of the PeerError; none: it is waited for
 		says    string
 	}{
-		"one that hangs up": {func(t *testing.T) string { return listen(t, func(net.Conn) {}) }, "", "does not answer as a ring does"},
+		"one that hangs up": {func(t *testing.T) string { return listen(t, func(net.Conn) {}) }, "", "does not speak the ring protocol"},
 		"a web server of old": {func(t *testing.T) string {
 			return listen(t, func(c net.Conn) {
 				io.WriteString(c, "HTTP/1.1 400 Bad Request\r\n\r\n")
@@ -62,7 +62,7 @@ func TestAnAddressThatIsNoRing(t *testing.T) {
 		}, "", "HTTP/1.1"},
 		"one that is silent": {func(t *testing.T) string {
 			return listen(t, func(c net.Conn) { io.Copy(io.Discard, c) })
-		}, "", "it says nothing"},
+		}, "", "no response"},
 		"another gRPC service": {func(t *testing.T) string {
 			l, err := net.Listen("tcp", "127.0.0.1:0")
 			if err != nil {
@@ -110,7 +110,7 @@ func TestWhatNobodyShouldSend(t *testing.T) {
 		body   []byte
 		kind   string
 	}{
-		"a wrong checksum":           {func(h *header) { h.crc ^= 4 }, payload, allreduce.KindChecksum},
+		"checksum mismatch":           {func(h *header) { h.crc ^= 4 }, payload, allreduce.KindChecksum},
 		"a changed place":            {func(h *header) { h.offset, h.crc = 4, h.crc^4 }, payload, allreduce.KindChecksum},
 		"another operation":          {func(h *header) { h.seq = 9 }, payload, allreduce.KindProtocol},
 		"another kind of operation":  {func(h *header) { h.op = opExchange }, payload, allreduce.KindProtocol},

@@ -160,7 +160,7 @@ func (l *ringStream) protocol(format string, args ...any) error {
 	return &allreduce.PeerError{Rank: l.from.rank, Kind: allreduce.KindProtocol, Err: fmt.Errorf(format, args...)}
 }
 
-var errChecksum = errors.New("a piece arrived with a wrong checksum")
+var errChecksum = errors.New("checksum mismatch in a received chunk")
 
 // damaged says that what came has changed on its way.
 func (l *ringStream) damaged() error {

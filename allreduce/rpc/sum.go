@@ -108,7 +108,7 @@ func (w *work) fits(l *ringStream, got *header, want header) error {
 	case got.kind != frameData || got.op != want.op || got.seq != want.seq:
 		return l.protocol("frame %q of operation %d %q where %d %q is under way", got.kind, got.seq, got.op, want.seq, want.op)
 	case got.total != want.total:
-		return fmt.Errorf("rank %d brings %d bytes, rank %d has %d: %w", l.from.rank, got.total, l.group.Rank(), want.total, allreduce.ErrLength)
+		return fmt.Errorf("rank %d has %d bytes, rank %d has %d: %w", l.from.rank, got.total, l.group.Rank(), want.total, allreduce.ErrLength)
 	case *got != want:
 		return l.protocol("piece of %d bytes at %d in step %d, expected %d at %d in step %d", got.length, got.offset, got.step, want.length, want.offset, want.step)
 	case got.shared && (got.slot > uint64(len(l.theirs)) || uint64(got.length) > uint64(len(l.theirs))-got.slot):

@@ -49,7 +49,7 @@ type Crowd struct {
 // NewCrowd checks the configuration. It connects to nobody yet.
 func NewCrowd(c CrowdConfig) (*Crowd, error) {
 	if c.Client == nil || len(c.Networks) < 1 || len(c.Networks) > 2 || c.Threads < 1 {
-		return nil, fmt.Errorf("%w: an errand needs a cluster, one or two networks and at least one thread", job.ErrConfig)
+		return nil, fmt.Errorf("%w: a remote attack needs a cluster, one or two networks and at least one thread", job.ErrConfig)
 	}
 	if err := checkPrecision(c.Precision); err != nil {
 		return nil, err
@@ -145,7 +145,7 @@ func (w *Crowd) scout(ctx context.Context, rosters chan<- *mppb.WorkersReply) er
 		case what == verdictRefused:
 			return fmt.Errorf("%w: %s", ErrRefused, why)
 		default:
-			return fmt.Errorf("ask who computes: %w", err)
+			return fmt.Errorf("list the workers: %w", err)
 		}
 		select {
 		case rosters <- roster:
@@ -206,7 +206,7 @@ func (r *run) enlist(roster *mppb.WorkersReply) []*hand {
 	}
 	if len(kinds) > 1 && !r.mixed {
 		r.mixed = true
-		r.c.Logger.Warn("the workers compute on devices of different kinds: an image's last bits depend on who attacks it")
+		r.c.Logger.Warn("the workers have different device types, so an image's result can depend on which worker attacks it")
 	}
 	return made
 }
@@ -307,9 +307,9 @@ func (r *run) lose(h *hand, err error) error {
 	}
 	x.what, x.why, x.times = what, why, x.times+1
 	part, ends := r.deal.leave(id)
-	r.c.Logger.Warn("a worker computes no more of this attack; others do its part", "worker", x.name, "reason", why)
+	r.c.Logger.Warn("a worker left this attack; its part is reassigned", "worker", x.name, "reason", why)
 	if ends >= maxEnds {
-		return fmt.Errorf("part %d of %d has ended %d workers, of %s the last: %s", part+1, r.Parts, ends, x.name, why)
+		return fmt.Errorf("part %d of %d failed on %d workers, last on %s: %s", part+1, r.Parts, ends, x.name, why)
 	}
 	return r.hand()
 }

@@ -346,8 +346,8 @@ func TestSilenceAndStandstill(t *testing.T) {
 		says func(i int) *mppb.FromErrand // nil: nothing
 		want string                       // empty: it goes on
 	}{
-		{"silence", 1, nil, "no sign of life for 80ms"},
-		{"standstill", 1, func(int) *mppb.FromErrand { return &mppb.FromErrand{Progress: 7} }, "its work has stood still for 240ms"},
+		{"silence", 1, nil, "no heartbeat for 80ms"},
+		{"standstill", 1, func(int) *mppb.FromErrand { return &mppb.FromErrand{Progress: 7} }, "has made no progress for 240ms"},
 		{"work", 1, func(i int) *mppb.FromErrand { return &mppb.FromErrand{Progress: uint64(i)} }, ""},
 		{"idleness", 0, func(int) *mppb.FromErrand { return &mppb.FromErrand{Progress: 7} }, ""},
 	} {
@@ -403,11 +403,11 @@ func TestACrowdOfNoUse(t *testing.T) {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { c.Client.Close() })
-		}, ErrRefused, []string{"refused by the cluster: the token is wrong"}},
+		}, ErrRefused, []string{"rejected by the cluster: the token is wrong"}},
 		{"another version", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Version = "newer" }, ErrRefused, []string{"worker 1: this worker is mp test", "you are mp newer"}},
 		{"a network that nobody knows", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Networks = []network.Network{{Arch: "alexnet"}} }, ErrRefused, []string{`"alexnet"`}},
-		{"a worker without errands", func(s *stage) { s.join(serve(t, grpc.NewServer())) }, nil, ErrRefused, []string{"it knows no errands"}},
-		{"nobody at the address", func(s *stage) { s.join("127.0.0.1:1") }, nil, ErrNobody, []string{"0 of 6 parts", "worker 1: it cannot be reached at 127.0.0.1:1"}},
+		{"a worker without errands", func(s *stage) { s.join(serve(t, grpc.NewServer())) }, nil, ErrRefused, []string{"it does not support remote attacks"}},
+		{"nobody at the address", func(s *stage) { s.join("127.0.0.1:1") }, nil, ErrNobody, []string{"0 of 6 parts", "worker 1: unreachable at 127.0.0.1:1"}},
 		{"a part that no worker survives", func(s *stage) {
 			for range 3 {
 				s.strange(func(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
@@ -425,7 +425,7 @@ func TestACrowdOfNoUse(t *testing.T) {
 				}
 				return stream.Send(&mppb.FromErrand{Message: &mppb.FromErrand_Found{Found: &mppb.AttackFound{Clean: []int32{1}}}})
 			})
-		}, nil, ErrNobody, []string{"of 2 images come 1 and 0 classes"}},
+		}, nil, ErrNobody, []string{"the result for 2 images has 1 and 0 classes"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s.workers.Store(&[]*mppb.WorkerInfo{})

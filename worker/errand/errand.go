@@ -22,7 +22,7 @@ import (
 
 // ErrRefused is wrapped when every worker, or the coordinator, says that it cannot take an errand as it is:
 // another version, a network that it cannot build, a wrong token. Asking again does not help; the text has their reasons.
-var ErrRefused = badinput.New("refused by the cluster")
+var ErrRefused = badinput.New("rejected by the cluster")
 
 // ErrNobody is wrapped when no worker is left, or none was there, and the last one did not refuse.
 var ErrNobody = errors.New("no worker is left")

@@ -72,7 +72,7 @@ func (h *hand) run(ctx context.Context) error {
 	}
 	stream, err := mppb.NewErrandsClient(conn).Attack(ctx)
 	if err != nil { // there is no connection yet: what the worker says comes from Recv
-		return status.Errorf(codes.Unavailable, "it cannot be reached at %s: %s", h.worker.Address, status.Convert(err).Message())
+		return status.Errorf(codes.Unavailable, "unreachable at %s: %s", h.worker.Address, status.Convert(err).Message())
 	}
 	said := make(chan *mppb.ToErrand) // its reader may be held up by the worker
 	all.Go(func() {
@@ -161,13 +161,13 @@ func (t *talk) loop(said chan<- *mppb.ToErrand, heard <-chan *mppb.FromErrand, b
 				t.queue = append(t.queue, &mppb.ToErrand{}) // a sign of life
 			}
 			if silent++; silent > ticks {
-				return status.Errorf(codes.Unavailable, "no sign of life for %s", t.pace.silence)
+				return status.Errorf(codes.Unavailable, "no heartbeat for %s", t.pace.silence)
 			}
 			if len(t.held) == 0 && t.ready {
 				still = 0
 			}
 			if still++; time.Duration(still)*t.pace.silence/ticks > t.pace.stuck {
-				return status.Errorf(codes.Unavailable, "it gives signs of life, but its work has stood still for %s", t.pace.stuck)
+				return status.Errorf(codes.Unavailable, "it sends heartbeats but has made no progress for %s", t.pace.stuck)
 			}
 		case <-t.ctx.Done():
 			return t.ctx.Err()
@@ -183,7 +183,7 @@ func (t *talk) hear(m *mppb.FromErrand) error {
 		for _, sum := range m.GetReady().Lacks {
 			p, ok := t.crowd.parcels[sum]
 			if !ok {
-				return strange(fmt.Errorf("it asks for a network %.12s that nobody named", sum))
+				return strange(fmt.Errorf("it requested an unknown network %.12s", sum))
 			}
 			for _, piece := range p.pieces() {
 				t.queue = append(t.queue, &mppb.ToErrand{Message: &mppb.ToErrand_Network{Network: piece}})
@@ -195,7 +195,7 @@ func (t *talk) hear(m *mppb.FromErrand) error {
 	case m.GetFound() != nil:
 		f := m.GetFound()
 		if len(t.held) == 0 || f.Number != uint32(t.held[0].number) || t.size != 0 {
-			return strange(fmt.Errorf("it has found something of part %d, which it does not have", f.Number))
+			return strange(fmt.Errorf("it returned a result for part %d, which is not assigned to it", f.Number))
 		}
 		var err error
 		if t.found, err = foundOf(f, t.held[0].part); err != nil {
@@ -250,7 +250,7 @@ func judge(err error) (verdict, string) {
 	}
 	switch s.Code() {
 	case codes.Unimplemented:
-		return verdictRefused, "it knows no errands: use the same mp on both sides"
+		return verdictRefused, "it does not support remote attacks: use the same version of mp on both sides"
 	case codes.FailedPrecondition, codes.InvalidArgument, codes.Unauthenticated, codes.PermissionDenied:
 		return verdictRefused, s.Message()
 	case codes.Aborted, codes.ResourceExhausted, codes.Internal, codes.Unknown:
@@ -260,4 +260,4 @@ func judge(err error) (verdict, string) {
 }
 
 // errAlone is the cause where no worker belongs to the cluster at all.
-var errAlone = errors.New("no worker belongs to the cluster: start some with `mp worker`")
+var errAlone = errors.New("the cluster has no workers: start some with `mp worker`")

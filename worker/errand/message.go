@@ -42,7 +42,7 @@ func partOf(m *mppb.AttackPart, networks int) (p Part, size uint64, err error) {
 		return p, 0, fmt.Errorf("a part of %d images with %d labels", len(p.IDs), len(p.Labels))
 	}
 	if err := json.Unmarshal(m.Order, &p.Order); err != nil {
-		return p, 0, fmt.Errorf("read what is to be done: %w", err)
+		return p, 0, fmt.Errorf("decode the attack request: %w", err)
 	}
 	if len(p.Order.Inputs) != networks {
 		return p, 0, fmt.Errorf("%d input specifications for %d networks", len(p.Order.Inputs), networks)
@@ -63,7 +63,7 @@ func partOf(m *mppb.AttackPart, networks int) (p Part, size uint64, err error) {
 func (f Found) messages(number uint32) ([]*mppb.FromErrand, error) {
 	facts, err := json.Marshal(report{f.Diagnostics, f.Rounded, f.Targets, f.L1, f.Smallest})
 	if err != nil {
-		return nil, fmt.Errorf("encode what was found: %w", err)
+		return nil, fmt.Errorf("encode the attack result: %w", err)
 	}
 	head := &mppb.AttackFound{
 		Number: number, Clean: flat(f.Clean), After: flat(f.After), Linf: f.Linf, L2: f.L2, Queries: uint64(f.Queries), Facts: facts, Seconds: f.Seconds,
@@ -92,25 +92,25 @@ func foundOf(m *mppb.AttackFound, p Part) (Found, error) {
 	f := Found{Linf: m.Linf, L2: m.L2, Queries: int(m.Queries), Seconds: m.Seconds}
 	k := len(m.Clean) / n
 	if k == 0 || len(m.Clean) != n*k || len(m.After) != n*k || len(f.Linf) != n || len(f.L2) != n {
-		return f, fmt.Errorf("of %d images come %d and %d classes, %d and %d distances", n, len(m.Clean), len(m.After), len(f.Linf), len(f.L2))
+		return f, fmt.Errorf("the result for %d images has %d and %d classes, %d and %d distances", n, len(m.Clean), len(m.After), len(f.Linf), len(f.L2))
 	}
 	f.Clean, f.After = rows(m.Clean, k), rows(m.After, k)
 	for _, i := range m.Kept {
 		if i < 0 || int(i) >= n {
-			return f, fmt.Errorf("a picture of image %d of %d is announced", i, n)
+			return f, fmt.Errorf("the result has a picture of image %d of %d", i, n)
 		}
 		f.Kept = append(f.Kept, int(i))
 	}
 	if m.ImageBytes != uint64(4*len(f.Kept)*in.Channels*in.Size*in.Size) {
-		return f, fmt.Errorf("%d pictures of %d bytes are announced", len(f.Kept), m.ImageBytes)
+		return f, fmt.Errorf("the result declares %d pictures of %d bytes", len(f.Kept), m.ImageBytes)
 	}
 	var r report
 	if err := json.Unmarshal(m.Facts, &r); err != nil {
-		return f, fmt.Errorf("read what was found: %w", err)
+		return f, fmt.Errorf("decode the attack result: %w", err)
 	}
 	all := func(length int) bool { return length == n || length == 0 }
 	if len(r.L1) != n || !all(len(r.Rounded)) || !all(len(r.Targets)) || !all(len(r.Smallest)) {
-		return f, fmt.Errorf("of %d images come %d lengths, %d answers to pictures, %d targets and %d radii", n, len(r.L1), len(r.Rounded), len(r.Targets), len(r.Smallest))
+		return f, fmt.Errorf("the result for %d images has %d norms, %d predictions, %d targets and %d radii", n, len(r.L1), len(r.Rounded), len(r.Targets), len(r.Smallest))
 	}
 	f.Diagnostics, f.Rounded, f.Targets, f.L1, f.Smallest = r.Diagnostics, r.Rounded, r.Targets, r.L1, r.Smallest
 	return f, nil

@@ -96,11 +96,11 @@ func pieces(text []byte) []*mppb.FilePart {
 func gather(have []byte, p *mppb.FilePart, size uint64) ([]byte, error) {
 	switch {
 	case p == nil:
-		return nil, fmt.Errorf("a message of another kind came after %d of %d bytes", len(have), size)
+		return nil, fmt.Errorf("unexpected message after %d of %d bytes", len(have), size)
 	case p.Offset != uint64(len(have)) || p.Offset+uint64(len(p.Data)) > size:
-		return nil, fmt.Errorf("%d bytes for offset %d came where %d of %d bytes were there", len(p.Data), p.Offset, len(have), size)
+		return nil, fmt.Errorf("received %d bytes for offset %d after %d of %d bytes", len(p.Data), p.Offset, len(have), size)
 	case client.Checksum(p.Data) != p.Crc32C:
-		return nil, fmt.Errorf("%d bytes at %d have checksum %08x, not %08x: they changed on their way", len(p.Data), p.Offset, client.Checksum(p.Data), p.Crc32C)
+		return nil, fmt.Errorf("checksum mismatch: %d bytes at offset %d have %08x, not %08x", len(p.Data), p.Offset, client.Checksum(p.Data), p.Crc32C)
 	}
 	return append(have, p.Data...), nil
 }

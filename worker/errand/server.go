@@ -88,7 +88,7 @@ func (s *Server) Attack(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.From
 	}
 	e := &visit{Server: s, stream: stream, errand: first.GetErrand()}
 	if err := e.admit(); err != nil {
-		s.c.Logger.Warn("an errand is refused", "reason", err)
+		s.c.Logger.Warn("remote attack rejected", "reason", err)
 		return status.Error(codes.FailedPrecondition, err.Error())
 	}
 	ctx, cancel := context.WithCancel(stream.Context())
@@ -115,13 +115,13 @@ type visit struct {
 func (e *visit) admit() error {
 	r, c := e.errand, e.c
 	if r == nil {
-		return errors.New("the call did not begin with an errand: use the same mp on both sides")
+		return errors.New("the call did not start with an attack request: use the same version of mp on both sides")
 	}
 	if r.Protocol != mppb.Protocol || r.Version != c.Version {
 		return fmt.Errorf("this worker is mp %s (protocol %d) and you are mp %s (protocol %d): use the same on both sides", c.Version, mppb.Protocol, r.Version, r.Protocol)
 	}
 	if n := len(r.Networks); n < 1 || n > 2 || r.Threads < 1 || r.Threads > 4096 {
-		return fmt.Errorf("an errand has one or two networks and at least one thread, not %d and %d", n, r.Threads)
+		return fmt.Errorf("a remote attack needs one or two networks and at least one thread, not %d and %d", n, r.Threads)
 	}
 	return checkPrecision(r.Precision)
 }
@@ -170,9 +170,9 @@ func (e *visit) serve(ctx context.Context) error {
 	if err := e.send(&mppb.FromErrand{Message: &mppb.FromErrand_Ready{Ready: &mppb.ErrandReady{}}}); err != nil {
 		return err
 	}
-	e.c.Logger.Info("an errand begins", "networks", len(texts), "threads", e.errand.Threads, "precision", e.errand.Precision)
+	e.c.Logger.Info("remote attack started", "networks", len(texts), "threads", e.errand.Threads, "precision", e.errand.Precision)
 	parts := 0
-	defer func() { e.c.Logger.Info("an errand ends", "parts", parts) }()
+	defer func() { e.c.Logger.Info("remote attack finished", "parts", parts) }()
 	for {
 		m, err := e.hear()
 		if err != nil {

@@ -76,14 +76,14 @@ type arrival struct {
 func (a *arrival) take(p *mppb.FilePart) (whole bool, err error) {
 	if len(a.text) == 0 {
 		if f := p.GetFile(); f.GetSha256() != a.name.Sha256 || f.GetSize() != a.name.Size || a.name.Size > maxNetworkBytes {
-			return false, fmt.Errorf("a network of %d bytes with SHA-256 %.12s comes where one of %d bytes with %.12s was announced", f.GetSize(), f.GetSha256(), a.name.Size, a.name.Sha256)
+			return false, fmt.Errorf("received a network of %d bytes with SHA-256 %.12s, expected %d bytes with %.12s", f.GetSize(), f.GetSha256(), a.name.Size, a.name.Sha256)
 		}
 	}
 	if a.text, err = gather(a.text, p, a.name.Size); err != nil || uint64(len(a.text)) < a.name.Size {
 		return false, err
 	}
 	if got := hexSum(a.text); got != a.name.Sha256 {
-		return false, fmt.Errorf("the network that came has SHA-256 %.12s, not %.12s, though each part of it was whole", got, a.name.Sha256)
+		return false, fmt.Errorf("checksum mismatch: the received network has SHA-256 %.12s, not %.12s", got, a.name.Sha256)
 	}
 	return true, nil
 }

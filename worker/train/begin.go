@@ -54,7 +54,7 @@ func (r *Replica) Begin(ctx context.Context, path string) (own bool, err error) 
 		}
 	}
 	if stored, wanted := r.Train.Side(), r.Sizes.Max(); stored < wanted {
-		r.Tell("images", fmt.Sprintf("images stored at %d pixels are enlarged to %d; if their files are larger, give workers --store-size %[2]d", stored, wanted), true)
+		r.Tell("images", fmt.Sprintf("images stored at %d pixels are enlarged to %d; if their files are larger, start workers with --store-size %[2]d", stored, wanted), true)
 	}
 	if r.sizedHere {
 		r.Tell("input", fmt.Sprintf("input %s; image-size %s", r.InputSpec, r.Spec.ImageSize), false)
@@ -82,7 +82,7 @@ func (r *Replica) read(ctx context.Context, path string) (*checkpoint.Opened, er
 	if none != nil {
 		return nil, err
 	}
-	r.Tell("resume", fmt.Sprintf("it goes on from %s: %v", whole, err), true)
+	r.Tell("resume", fmt.Sprintf("resuming from %s: %v", whole, err), true)
 	return checkpoint.Open(whole)
 }
 
@@ -131,7 +131,7 @@ func (r *Replica) initialise(s *ops.Scope, state *checkpoint.State) error {
 	}
 	left, err := r.Model.Load(s, weights, fit)
 	if err != nil {
-		return fmt.Errorf("start from %s: %w; take what fits with --init-partial", r.Spec.Init, err)
+		return fmt.Errorf("start from %s: %w; use --init-partial to load the tensors that match", r.Spec.Init, err)
 	}
 	if note != "" {
 		r.Tell("init", note, false)
@@ -148,7 +148,7 @@ func (r *Replica) initialise(s *ops.Scope, state *checkpoint.State) error {
 // resume goes on from a checkpoint, ours or PyTorch's.
 func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) error {
 	if arch, _ := network.GuessArch(state); arch != "" && arch != r.Spec.Model && !(job.Exported(arch) && job.Exported(r.Spec.Model)) {
-		return fmt.Errorf("resume %s: it is of model %s, the run's is %s; give --model %s: %w", path, arch, r.Spec.Model, arch, job.ErrConfig)
+		return fmt.Errorf("resume %s: its model is %s, but the run's is %s; specify --model %s: %w", path, arch, r.Spec.Model, arch, job.ErrConfig)
 	}
 	if err := sameClasses(state.Meta.Images.Classes, r.Train.Classes()); err != nil {
 		return fmt.Errorf("resume %s: %w", path, err)
@@ -175,10 +175,10 @@ func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) err
 	}
 	done := r.At.Done
 	if done > r.Total() {
-		return fmt.Errorf("resume %s: it is %d updates old, the run has %d; raise --epochs: %w", path, done, r.Total(), job.ErrConfig)
+		return fmt.Errorf("resume %s: it is at update %d, but the run has only %d; raise --epochs: %w", path, done, r.Total(), job.ErrConfig)
 	}
 	if done < meta.Epoch*r.Steps() || done > (meta.Epoch+1)*r.Steps() {
-		return fmt.Errorf("resume %s: it has %d epochs in %d updates, but %d images in batches of %d make %d updates an epoch; give the data that it was trained with, or start from its weights with --init: %w",
+		return fmt.Errorf("resume %s: it has %d epochs in %d updates, but %d images in batches of %d make %d updates an epoch; use the dataset that it was trained with, or start from its weights with --init: %w",
 			path, meta.Epoch, done, r.Sampler.Images(), r.Spec.BatchSize, r.Steps(), job.ErrConfig)
 	}
 	if err := r.HeldOutBefore(); err != nil {
@@ -218,7 +218,7 @@ func (r *Replica) load(s *ops.Scope, path string, state *checkpoint.State) error
 		s.Fail(r.scaler.Restore(s, nil))
 	}
 	if note := r.withoutOptimizer(state); note != "" {
-		r.Tell("resume", fmt.Sprintf("%s: %s; the optimizer starts anew", path, note), true)
+		r.Tell("resume", fmt.Sprintf("%s: %s; the optimizer state is reset", path, note), true)
 		return s.Err()
 	}
 	tensors := make([]optim.Tensor, len(state.Optimizer))

@@ -33,7 +33,7 @@ func sameClasses(before, now []string) error {
 		}
 		text = strings.Join(parts, ", ")
 	}
-	return fmt.Errorf("it was trained on %d classes and the images have %d now: %s; give the images that it was trained on, or begin a new run with --init: %w", len(before), len(now), text, job.ErrConfig)
+	return fmt.Errorf("it was trained on %d classes and the images have %d now: %s; use the dataset that it was trained on, or start a new run with --init: %w", len(before), len(now), text, job.ErrConfig)
 }
 
 // without are the names of a that b lacks.
@@ -82,9 +82,9 @@ func (r *Replica) inheritHead(state *checkpoint.State, from map[string]model.Arr
 	}
 	switch fresh := without(now, known); {
 	case len(fresh) == len(now):
-		return fmt.Sprintf("%s knows other classes than the images have: the last layer starts at random", r.Spec.Init), nil
+		return fmt.Sprintf("%s has different classes from the dataset: the last layer is initialised randomly", r.Spec.Init), nil
 	case len(fresh) > 0:
-		return fmt.Sprintf("%s knows %d of the %d classes by name; the others start at random: %s", r.Spec.Init, len(now)-len(fresh), len(now), plain.Some(fresh, fewNames)), nil
+		return fmt.Sprintf("%s has %d of the %d classes; the others are initialised randomly: %s", r.Spec.Init, len(now)-len(fresh), len(now), plain.Some(fresh, fewNames)), nil
 	}
-	return fmt.Sprintf("the classes of %s are put into the order of the images' by name", r.Spec.Init), nil
+	return fmt.Sprintf("the classes of %s are reordered by name to match the dataset", r.Spec.Init), nil
 }

@@ -168,14 +168,14 @@ func (l *looked) Draw(r *Replica) ([]metrics.Picture, error) {
 			File: metrics.PictureFile(r.At.Done, tag), PNG: png})
 		return nil
 	}
-	if err := add(metrics.TagImages, "training images as the network saw them in this epoch", preview.Sheet{Columns: 4, Tiles: l.tiles}, 1); err != nil {
+	if err := add(metrics.TagImages, "augmented training images of this epoch", preview.Sheet{Columns: 4, Tiles: l.tiles}, 1); err != nil {
 		return out, err
 	}
-	if err := add(metrics.TagSaliency, "where the network looks: red where the gradient of the loss of its own answer exceeds twice its mean; and all of it",
+	if err := add(metrics.TagSaliency, "saliency of the predicted class: red where the input gradient exceeds twice its mean, and the complete map",
 		preview.Sheet{Columns: 8, Tiles: l.salient(r)}, 2); err != nil || l.attacked == nil {
 		return out, err
 	}
-	what := fmt.Sprintf("images attacked by PGD-%d within %s: as they are, attacked, and the change, amplified", WatchSteps, r.Spec.AdvEps)
+	what := fmt.Sprintf("images attacked by PGD-%d within %s: original, adversarial, and the amplified perturbation", WatchSteps, r.Spec.AdvEps)
 	return out, add(metrics.TagAdversarial, what, preview.Sheet{Columns: 6, Tiles: l.changed(r)}, 3)
 }
 
@@ -185,7 +185,7 @@ func (l *looked) salient(r *Replica) []preview.Tile {
 	for i, t := range l.tiles {
 		m := l.maps[i*t.Side*t.Side : (i+1)*t.Side*t.Side]
 		out = append(out,
-			preview.Tile{Pixels: explain.Red(t.Pixels, m), Side: t.Side, Title: t.Title, Note: fmt.Sprintf("says %s, %.0f %%", r.class(l.says[i]), 100*l.sure[i])},
+			preview.Tile{Pixels: explain.Red(t.Pixels, m), Side: t.Side, Title: t.Title, Note: fmt.Sprintf("predicts %s, %.0f %%", r.class(l.says[i]), 100*l.sure[i])},
 			preview.Tile{Pixels: explain.Heat(m), Side: t.Side, Title: "saliency"})
 	}
 	return out

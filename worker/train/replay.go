@@ -152,7 +152,7 @@ func (r *Replica) resumeReplay(state *checkpoint.State) error {
 	}
 	signs, ok := checkpoint.Find(state.Optimizer, signsName)
 	if _, _, total := r.SignSpan(at, 0); !ok || at.Replay < 1 || at.Replay >= r.Spec.Replays() || len(signs.Data) != 4*total {
-		return fmt.Errorf("it stands in the middle of a batch of free adversarial training that this job does not have; give the --batch-size, --shards, --image-size and --adv-steps that it was trained with: %w", job.ErrConfig)
+		return fmt.Errorf("it was saved during the replays of a batch of free adversarial training; specify the --batch-size, --shards, --image-size and --adv-steps that it was trained with: %w", job.ErrConfig)
 	}
 	r.At = at
 	r.signs = wordsOf(signs.Data)

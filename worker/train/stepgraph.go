@@ -242,7 +242,7 @@ func (r *Replica) capture(s *ops.Scope, vectors []*Vector) {
 		r.notCaptured(withoutAdvice(err))
 		return
 	}
-	r.Tell("graph", "a training step that was captured as a CUDA graph gave other bits than the step itself, so the graph is not used; training continues without it", true)
+	r.Tell("graph", "a training step that was captured as a CUDA graph gave a different result from eager execution, so the graph is not used; training continues without it", true)
 }
 
 // saved copies tensors, of which some may be undefined, and returns a function that writes the copies back.

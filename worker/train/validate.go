@@ -79,7 +79,7 @@ func (r *Replica) Swap(ctx context.Context) error {
 		return s.Err()
 	})
 	if err != nil {
-		return fmt.Errorf("put the average of the weights in their place: %w", err)
+		return fmt.Errorf("load the EMA weights: %w", err)
 	}
 	return nil
 }

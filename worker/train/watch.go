@@ -98,7 +98,7 @@ func (r *Replica) HeldOutBefore() error {
 	n, whole := uint64(r.Sampler.Images()), r.Sampler.Hash()
 	for _, e := range r.Epochs {
 		if e.Images > n || e.Images == n && e.Hash != whole {
-			return fmt.Errorf("in epoch %d it was trained on images that --adv-watch-images %d holds out; give what it was trained with (--adv-watch-images 0: nothing was held out), or start from its weights with --init: %w",
+			return fmt.Errorf("in epoch %d it was trained on images that --adv-watch-images %d holds out; specify the value that it was trained with (--adv-watch-images 0: nothing was held out), or start from its weights with --init: %w",
 				e.Epoch+1, r.Spec.AdvWatchImages, job.ErrConfig)
 		}
 	}
@@ -207,7 +207,7 @@ func (r *Replica) goBack() error {
 	})
 	if err != nil {
 		r.Whole = false
-		return fmt.Errorf("go back to the weights of epoch %d: %w", r.Best.Epoch, err)
+		return fmt.Errorf("restore the weights of epoch %d: %w", r.Best.Epoch, err)
 	}
 	return nil
 }
