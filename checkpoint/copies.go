@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"mp/internal/atomicfile"
 )
 
 // Copies keep what a run can be resumed from in a Store, laid out as in the run's directory:
@@ -301,10 +303,10 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", broken, err
 	}
-	if err := errors.Join(os.Chmod(temporary, 0o755), syncDir(temporary), os.Rename(temporary, runDir)); err != nil {
+	if err := errors.Join(os.Chmod(temporary, 0o755), atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
 		return "", broken, err
 	}
-	return name, broken, syncDir(filepath.Dir(runDir))
+	return name, broken, nil
 }
 
 // fetch brings one checkpoint into the folder dir, whole or not at all.
@@ -340,5 +342,5 @@ func (c *Copies) fetch(ctx context.Context, run string, o stored, dir string) (e
 			return err
 		}
 	}
-	return errors.Join(verify(to), syncDir(to))
+	return errors.Join(verify(to), atomicfile.SyncDir(to))
 }

@@ -11,6 +11,8 @@ import (
 	"math"
 	"path/filepath"
 	"strings"
+
+	"mp/internal/atomicfile"
 )
 
 // Keys of Export's metadata in a .safetensors file.
@@ -46,7 +48,7 @@ func Export(path string, s *State) error {
 	default:
 		return fmt.Errorf("export %s: %w: the name must end in .safetensors, .pth, .pt or .pth.tar", path, ErrFormat)
 	}
-	if err := replaceFile(createFile, path, fill); err != nil {
+	if err := atomicfile.Replace(path, 0o644, fill); err != nil {
 		return fmt.Errorf("export %s: %w", path, advise(err))
 	}
 	return nil

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"sort"
 	"strings"
+
+	"mp/internal/atomicfile"
 )
 
 // Names in a run's directory.
@@ -42,16 +44,16 @@ const (
 )
 
 // SetLatest makes dir/latest name the checkpoint called name, in one durable step.
-func SetLatest(dir, name string) error { return setPointer(createFile, dir, LatestFile, name) }
+func SetLatest(dir, name string) error { return setPointer(dir, LatestFile, name) }
 
 // SetBest makes dir/best name the checkpoint called name, in one durable step.
-func SetBest(dir, name string) error { return setPointer(createFile, dir, BestFile, name) }
+func SetBest(dir, name string) error { return setPointer(dir, BestFile, name) }
 
-func setPointer(create creator, dir, pointer, name string) error {
+func setPointer(dir, pointer, name string) error {
 	if !validName(name) {
 		return fmt.Errorf("point %s at %q: not the name of a checkpoint", filepath.Join(dir, pointer), name)
 	}
-	err := replaceFile(create, filepath.Join(dir, pointer), func(w io.Writer) error {
+	err := atomicfile.Replace(filepath.Join(dir, pointer), 0o644, func(w io.Writer) error {
 		_, err := io.WriteString(w, name+"\n")
 		return err
 	})

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"mp/internal/atomicfile"
 )
 
 // Store keeps objects under keys (words with slashes between) apart from the machines that train: NewFolder makes one of a
@@ -50,7 +52,7 @@ func (f folder) Put(ctx context.Context, key string, from io.Reader, size int64)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	err = replaceFile(createFile, path, func(w io.Writer) error {
+	err = atomicfile.Replace(path, 0o644, func(w io.Writer) error {
 		n, err := io.Copy(w, whileLasts{ctx, from})
 		if err == nil && n != size {
 			err = fmt.Errorf("received %d bytes, expected %d", n, size)
@@ -59,7 +61,7 @@ func (f folder) Put(ctx context.Context, key string, from io.Reader, size int64)
 	})
 	for dir := filepath.Dir(path); err == nil && dir != filepath.Clean(f.dir); { // the names of folders that were made
 		dir = filepath.Dir(dir)
-		err = syncDir(dir)
+		err = atomicfile.SyncDir(dir)
 	}
 	return err
 }

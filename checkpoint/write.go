@@ -11,11 +11,13 @@ import (
 	"path/filepath"
 	"strings"
 	"syscall"
+
+	"mp/internal/atomicfile"
 )
 
 // Names of entries that are being written or removed start so; Prune removes what a killed process left of them.
 const (
-	temporaryPrefix = ".writing-"
+	temporaryPrefix = atomicfile.TempPrefix
 	doomedPrefix    = ".removing-"
 )
 
@@ -98,14 +100,14 @@ func writeWith(create creator, dir, name string, s *State) (path string, err err
 	if err != nil {
 		return "", err
 	}
-	if err := syncDir(temporary); err != nil {
+	if err := atomicfile.SyncDir(temporary); err != nil {
 		return "", err
 	}
 	path = freeName(dir, name)
 	if err := os.Rename(temporary, path); err != nil {
 		return "", err
 	}
-	if err := syncDir(dir); err != nil {
+	if err := atomicfile.SyncDir(dir); err != nil {
 		os.RemoveAll(path)
 		return "", err
 	}
@@ -155,41 +157,6 @@ func (c *counter) Write(p []byte) (int, error) {
 	n, err := c.w.Write(p)
 	c.n += int64(n)
 	return n, err
-}
-
-// replaceFile puts a file at path in one step: whoever opens it sees the old bytes or the new ones, also after a crash.
-func replaceFile(create creator, path string, fill func(io.Writer) error) (err error) {
-	dir, base := filepath.Split(path)
-	if dir == "" {
-		dir = "."
-	}
-	temporary := filepath.Join(dir, fmt.Sprintf("%s%s-%d", temporaryPrefix, base, os.Getpid()))
-	os.Remove(temporary)
-	if _, err := writeFile(create, temporary, fill); err != nil {
-		os.Remove(temporary)
-		return err
-	}
-	if err := os.Rename(temporary, path); err != nil {
-		os.Remove(temporary)
-		return err
-	}
-	return syncDir(dir)
-}
-
-// syncDir makes the names in a directory durable. Some file systems cannot and say EINVAL: there is nothing to do then.
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	err = d.Sync()
-	if pe, ok := err.(*os.PathError); ok && pe.Err == syscall.EINVAL {
-		err = nil
-	}
-	if closing := d.Close(); err == nil {
-		err = closing
-	}
-	return err
 }
 
 // validName keeps names inside their folder and apart from the pointers and from temporary entries.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"mp/internal/atomicfile"
 )
 
 func mustWrite(t *testing.T, dir, name string, s *State) string {
@@ -162,13 +164,20 @@ func TestWriteOnFullDisk(t *testing.T) {
 	disk := &fullDisk{limit: 1 << 20, sync: syscall.EIO}
 	_, err := writeWith(disk.create, dir, "new", sample(2))
 	check("sync", err)
-	check("pointer", setPointer(disk.create, dir, LatestFile, "new"))
+	if err := os.Mkdir(filepath.Join(dir, BestFile), 0o755); err != nil { // no file can replace a directory
+		t.Fatal(err)
+	}
+	err = SetBest(dir, "old")
+	os.Remove(filepath.Join(dir, BestFile))
+	check("pointer", err)
 	device := func(path string) (file, error) { return os.OpenFile("/dev/full", os.O_WRONLY, 0) }
 	if exists("/dev/full") {
 		_, err = writeWith(device, dir, "new", sample(2))
 		check("/dev/full", err)
 	}
-	check("export", replaceFile((&fullDisk{limit: 10}).create, filepath.Join(dir, "out.pth"), func(w io.Writer) error { return encodeTorch(w, sample(1)) }))
+	check("export", atomicfile.Replace(filepath.Join(dir, "out.pth"), 0o644, func(w io.Writer) error {
+		return errors.Join(encodeTorch(w, sample(1)), syscall.ENOSPC)
+	}))
 }
 
 // A damaged checkpoint is one error naming the file and the newest whole one; Latest falls back to that.

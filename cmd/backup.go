@@ -122,7 +122,7 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 	if b.Bytes, err = f.Seek(0, io.SeekCurrent); err != nil {
 		return err
 	}
-	if err := f.CloseAtomicallyReplace(); err != nil {
+	if err := f.Commit(); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
 	if e.JSON {

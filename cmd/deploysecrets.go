@@ -3,14 +3,13 @@ package cmd
 import (
 	"crypto/rand"
 	"fmt"
-	"os"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
 	"mp/cmd/cli"
 	"mp/deploy"
+	"mp/internal/atomicfile"
 	"mp/job"
 	"mp/protocol/trust"
 )
@@ -65,17 +64,13 @@ func newSecretsCommand(e *cli.Env) *cobra.Command {
 
 // writeToken replaces a token's file. Workers that start meanwhile read the old token or the new one.
 func writeToken(file, token string) error {
-	f, err := os.CreateTemp(filepath.Dir(file), filepath.Base(file)+".*.part") // for its owner alone
+	f, err := atomicfile.New(file, 0o600)
 	if err != nil {
 		return fmt.Errorf("%w: write the worker token: %w", job.ErrConfig, err)
 	}
-	defer os.Remove(f.Name())
-	defer f.Close()
+	defer f.Cleanup()
 	if _, err = fmt.Fprintln(f, token); err == nil {
-		err = f.Sync()
-	}
-	if err == nil {
-		err = os.Rename(f.Name(), file)
+		err = f.Commit()
 	}
 	if err != nil {
 		return fmt.Errorf("write the worker token to %s: %w", file, err)

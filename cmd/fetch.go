@@ -15,6 +15,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/atomicfile"
 	"mp/metrics"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -172,7 +173,7 @@ func (i incoming) finish(f *os.File, size uint64) error {
 	if sum != i.want.Sha256 {
 		return errors.Join(fmt.Errorf("checksum mismatch: got SHA-256 %s, expected %s: run the command again", sum, i.want.Sha256), os.Remove(f.Name()))
 	}
-	return os.Rename(f.Name(), i.path)
+	return atomicfile.Rename(f.Name(), i.path)
 }
 
 // hashFile is the SHA-256 of a file in hexadecimal.

@@ -18,6 +18,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/atomicfile"
 	"mp/protocol/mppb"
 )
 
@@ -271,13 +272,5 @@ func beginLog(c RestoreConfig, state []byte, index, term uint64) (err error) {
 	if err := os.Remove(c.DataDir); err != nil && !errors.Is(err, os.ErrNotExist) { // it is empty
 		return err
 	}
-	if err := os.Rename(dir, c.DataDir); err != nil {
-		return err
-	}
-	d, err := os.Open(parent)
-	if err != nil {
-		return err
-	}
-	defer d.Close()
-	return d.Sync()
+	return atomicfile.Rename(dir, c.DataDir)
 }

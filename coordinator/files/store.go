@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	"mp/checkpoint"
+	"mp/internal/atomicfile"
 )
 
 // Names in a run's directory while something is incomplete; they begin with a dot.
@@ -125,7 +126,7 @@ func (s *Store) root(directory string, create bool) (*os.Root, error) {
 	defer runs.Close()
 	if create {
 		if err := runs.Mkdir(directory, 0o755); err == nil {
-			if err := s.syncDir(runs, "."); err != nil {
+			if err := s.durable(runs).SyncDir("."); err != nil {
 				return nil, err
 			}
 		} else if !errors.Is(err, fs.ErrExist) {
@@ -135,14 +136,7 @@ func (s *Store) root(directory string, create bool) (*os.Root, error) {
 	return runs.OpenRoot(directory)
 }
 
-func (s *Store) syncDir(r *os.Root, dir string) error {
-	f, err := r.Open(dir)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return s.Sync(f)
-}
+func (s *Store) durable(r *os.Root) atomicfile.Dir { return atomicfile.Dir{Root: r, Sync: s.Sync} }
 
 // Open returns a whole file, and its size.
 func (s *Store) Open(directory, p string) (*os.File, int64, error) {

@@ -155,18 +155,9 @@ func (a *Upload) Commit() (err error) {
 	if err := a.root.MkdirAll(path.Dir(to), 0o755); err != nil {
 		return err
 	}
-	if err := a.root.Rename(partName(p), to); err != nil {
+	dir := a.store.durable(a.root)
+	if err := dir.Rename(partName(p), to); err != nil || !IsManifest(p) {
 		return err
 	}
-	if err := a.store.syncDir(a.root, path.Dir(to)); err != nil {
-		return err
-	}
-	if !IsManifest(p) {
-		return nil
-	}
-	name := CheckpointOf(p)
-	if err := a.root.Rename(path.Join(checkpoint.CheckpointsFolder, stagePrefix+name), path.Join(checkpoint.CheckpointsFolder, name)); err != nil {
-		return err
-	}
-	return a.store.syncDir(a.root, checkpoint.CheckpointsFolder)
+	return dir.Rename(path.Dir(to), path.Dir(p))
 }

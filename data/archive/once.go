@@ -113,10 +113,10 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 	if err := os.RemoveAll(dir); err != nil { // of an older archive
 		return fmt.Errorf("unpack %s: %w", archive, err)
 	}
-	if err := os.Rename(part, dir); err != nil {
+	if err := atomicfile.Rename(part, dir); err != nil {
 		return fmt.Errorf("unpack %s: %w", archive, err)
 	}
-	return atomicfile.SyncDir(filepath.Dir(dir))
+	return nil
 }
 
 // clearPart removes what a killed process left. The error is atomicfile.ErrBusy while a living one is at work there.

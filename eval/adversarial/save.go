@@ -14,6 +14,7 @@ import (
 
 	"mp/data"
 	"mp/eval"
+	"mp/internal/atomicfile"
 	"mp/worker/errand"
 )
 
@@ -81,7 +82,7 @@ func (r *run) savePNGs() (err error) {
 		return err
 	}
 	_ = os.Remove(path) // an empty folder
-	return os.Rename(work, path)
+	return atomicfile.Rename(work, path)
 }
 
 // encodePNG encodes RGB bytes [S S 3], in greyscale for one channel.

@@ -1,34 +1,121 @@
-// Package atomicfile replaces files atomically: readers see the old content or the new, never a part.
-//
-// It owns how a file gets its name, and nothing of what is in it. It must never import anything of mp.
+// Package atomicfile replaces files atomically and durably: readers see the old content or the new, also after a crash.
+// The file is fsynced before the rename and its directory after it.
 package atomicfile
 
 import (
+	"bufio"
+	"crypto/rand"
+	"errors"
 	"fmt"
+	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
-
-	"github.com/google/renameio/v2"
+	"syscall"
 )
 
-// Write writes a file, durably: whoever reads it sees all of it or what was there before. mode is subject to the umask.
+// TempPrefix starts the names of temporary files, so that what a killed process left can be found and removed.
+const TempPrefix = ".writing-"
+
+// Write replaces path with content. mode is subject to the umask.
 func Write(path string, content []byte, mode os.FileMode) error {
-	f, err := New(path, mode)
-	if err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	defer f.Cleanup()
-	_, err = f.Write(content)
-	if err == nil {
-		err = f.CloseAtomicallyReplace()
-	}
+	err := Replace(path, mode, func(w io.Writer) error {
+		_, err := w.Write(content)
+		return err
+	})
 	if err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
 	return nil
 }
 
-// New begins such a file beside its place, where a rename is always possible.
-func New(path string, mode os.FileMode) (*renameio.PendingFile, error) {
-	return renameio.NewPendingFile(path, renameio.WithTempDir(filepath.Dir(path)), renameio.WithPermissions(mode))
+// Replace replaces path with what fill writes. The writer is buffered.
+func Replace(path string, mode os.FileMode, fill func(io.Writer) error) error {
+	f, err := New(path, mode)
+	if err != nil {
+		return err
+	}
+	defer f.Cleanup()
+	w := bufio.NewWriterSize(f, 1<<16)
+	if err := fill(w); err != nil {
+		return err
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	return f.Commit()
+}
+
+// File is a temporary file that Commit renames to its final path.
+type File struct {
+	*os.File
+	path string
+}
+
+// New creates a temporary file in the directory of path. Defer Cleanup.
+func New(path string, mode os.FileMode) (*File, error) {
+	f, err := os.OpenFile(filepath.Join(filepath.Dir(path), TempPrefix+rand.Text()), os.O_RDWR|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return nil, err
+	}
+	return &File{f, path}, nil
+}
+
+// Commit closes the file and publishes it.
+func (f *File) Commit() error {
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	return Rename(f.Name(), f.path)
+}
+
+// Cleanup removes the file unless it was committed.
+func (f *File) Cleanup() {
+	f.Close()
+	os.Remove(f.Name())
+}
+
+// Rename publishes a file or directory whose content is already durable, and makes the new name durable.
+func Rename(from, to string) error { return Dir{host{}, (*os.File).Sync}.Rename(from, to) }
+
+// SyncDir makes the names in dir durable.
+func SyncDir(dir string) error { return Dir{host{}, (*os.File).Sync}.SyncDir(dir) }
+
+// Dir has Rename and SyncDir for names confined to an os.Root.
+type Dir struct {
+	Root interface {
+		Open(name string) (*os.File, error)
+		Rename(from, to string) error
+	}
+	Sync func(*os.File) error // (*os.File).Sync, or a failing disk in tests
+}
+
+type host struct{}
+
+func (host) Open(name string) (*os.File, error) { return os.Open(name) }
+func (host) Rename(from, to string) error       { return os.Rename(from, to) }
+
+// Rename is the function Rename within d.
+func (d Dir) Rename(from, to string) error {
+	if err := d.Root.Rename(from, to); err != nil {
+		return err
+	}
+	return d.SyncDir(filepath.Dir(filepath.Clean(to)))
+}
+
+// SyncDir is the function SyncDir within d. It succeeds where fsync is impossible: in write-only directories, and on
+// file systems that return EINVAL.
+func (d Dir) SyncDir(dir string) error {
+	f, err := d.Root.Open(dir)
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := d.Sync(f); !errors.Is(err, syscall.EINVAL) {
+		return err
+	}
+	return nil
 }

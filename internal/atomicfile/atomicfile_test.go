@@ -3,6 +3,7 @@ package atomicfile
 import (
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 )
 
@@ -21,9 +22,11 @@ func TestWriteReplacesAllOrNothing(t *testing.T) {
 	if _, err := f.WriteString("half of the thi"); err != nil {
 		t.Fatal(err)
 	}
-	if err := f.Cleanup(); err != nil {
-		t.Fatal(err)
+	f.Close() // makes fsync fail
+	if err := f.Commit(); err == nil {
+		t.Error("a file was published although fsync failed")
 	}
+	f.Cleanup()
 	text, err := os.ReadFile(path)
 	about, _ := os.Stat(path)
 	left, _ := os.ReadDir(dir)
@@ -32,5 +35,25 @@ func TestWriteReplacesAllOrNothing(t *testing.T) {
 	}
 	if err := Write(filepath.Join(dir, "nowhere", "file"), nil, 0o600); err == nil {
 		t.Error("a file was written into a folder that is not there")
+	}
+}
+
+func TestRenameSyncsTheDirectory(t *testing.T) {
+	for result, want := range map[error]error{nil: nil, syscall.EINVAL: nil, syscall.EIO: syscall.EIO} {
+		dir := t.TempDir()
+		from, to := filepath.Join(dir, "a"), filepath.Join(dir, "b")
+		if err := Write(from, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		synced := ""
+		err := Dir{host{}, func(f *os.File) error {
+			if _, err := os.Stat(to); err == nil {
+				synced = f.Name()
+			}
+			return result
+		}}.Rename(from, to)
+		if err != want || synced != dir {
+			t.Errorf("fsync returns %v: got %v and synced %q after the rename, want %v and %q", result, err, synced, want, dir)
+		}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path/filepath"
 
 	"golang.org/x/sys/unix"
 
@@ -56,37 +55,20 @@ func CloseLocked(f *os.File) error {
 
 // CommitPart makes f, opened by OpenPart, durable under its final name and closes it.
 func CommitPart(f *os.File, path string) error {
-	if err := f.Sync(); err != nil {
-		CloseLocked(f)
+	err := f.Sync()
+	if err == nil {
+		err = Rename(f.Name(), path) // under the lock, so that no other process resumes it
+	}
+	if err = errors.Join(err, CloseLocked(f)); err != nil {
 		return fmt.Errorf("write %s: %w", path, err)
 	}
-	if err := os.Rename(f.Name(), path); err != nil {
-		CloseLocked(f)
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if err := CloseLocked(f); err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	return SyncDir(filepath.Dir(path))
+	return nil
 }
 
 // DropPart removes f, opened by OpenPart, after a failure.
 func DropPart(f *os.File) {
 	os.Remove(f.Name())
 	CloseLocked(f)
-}
-
-// SyncDir makes renames in dir durable.
-func SyncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("sync folder: %w", err)
-	}
-	defer d.Close()
-	if err := d.Sync(); err != nil {
-		return fmt.Errorf("sync folder %s: %w", dir, err)
-	}
-	return nil
 }
 
 // LockDir keeps other writers out of dir until release is called.

@@ -120,7 +120,7 @@ func (c *Client) Download(ctx context.Context, name *mppb.FileName, to string) (
 		err = fmt.Errorf("checksum mismatch: the SHA-256 of the %d bytes received is not %s: %w", have, state.Sha256, errDamaged)
 	}
 	if err == nil {
-		err = f.CloseAtomicallyReplace()
+		err = f.Commit()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("download %s of %s: %w", name.Path, name.Job, err)

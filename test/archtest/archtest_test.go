@@ -58,6 +58,7 @@ func TestEveryRuleCanBreak(t *testing.T) {
 		{"report/r.go", "package report\nimport \"path/filepath\"\nvar x, _ = filepath.Glob(\"a\")", "use glob.In"},
 		{"report/r.go", "package report\nimport \"io/fs\"\nvar x, _ = fs.Glob(nil, \"a\")", "use glob.In"},
 		{"cmd/c.go", "package cmd\nimport _ \"mp/test/new\"", "no import points upward"},
+		{"report/r.go", "package report\nimport \"os\"\nvar x = os.Rename(\"a\", \"b\")", "use internal/atomicfile"},
 		{"util/u.go", "package util", "a package without a rule"},
 		{"metrics/m.go", "package metrics\nimport \"errors\"\nvar ErrConfig = errors.New(\"x\")", "exit code 64"},
 		{"internal/badinput/b.go", "package badinput\nimport _ \"mp/job\"", "it imports none of them"},

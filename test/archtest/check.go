@@ -165,6 +165,8 @@ func checkOuter(f source, report reporter) {
 			report(f, "uses rand.%s: %s", name, whySeeded)
 		case name == "Glob" && (x.Name == "filepath" || x.Name == "fs"):
 			report(f, "uses %s.Glob: %s", x.Name, whyGlob)
+		case x.Name == "os" && name == "Rename" && !slices.Contains(renamers(), f.name):
+			report(f, "uses os.Rename: %s", whyRename)
 		case x.Name != "os" || !slices.Contains(outerNames(), name):
 		case slices.Contains(programs(), f.pkg) || slices.Contains(testOnly(), f.pkg) || f.name == "main.go" && name == "Args":
 		default:

@@ -122,7 +122,7 @@ func packageRules() []rule {
 		{"internal/textfile", nil, []string{"golang.org/x/text/..."}, "what a text says is its reader's"},
 		{"internal/table", []string{"internal/plain"}, nil, "a table is of text"},
 		{"internal/splitmix", nil, nil, "stored runs depend on its bits, and on nothing else"},
-		{"internal/atomicfile", nil, []string{"github.com/google/renameio/v2", "golang.org/x/sys/..."}, "it replaces files, whatever their content"},
+		{"internal/atomicfile", nil, []string{"golang.org/x/sys/..."}, "it replaces files, whatever their content"},
 		{"internal/transfer", []string{"internal/atomicfile"}, []string{"golang.org/x/sys/..."}, "it receives bytes, whatever they mean and however they travel"},
 		{"test/testcluster", []string{"..."}, []string{"..."}, ""},
 		{"test/testutil", []string{"internal/port", "metrics"}, nil, "tests of most packages import it, so it imports next to none"},
@@ -191,6 +191,14 @@ const whyPure = "it is pure: the same on every worker and in every resumed run, 
 const globber = "internal/glob"
 
 const whyGlob = "it takes brackets and asterisks in a user's path for a pattern and hides I/O errors: use glob.In of " + globber
+
+// renamers may call os.Rename: atomicfile, and files that move existing entries or handle a failed directory fsync themselves.
+func renamers() []string {
+	return []string{"internal/atomicfile/atomicfile.go", "checkpoint/rundir.go", "checkpoint/write.go", "coordinator/files/store.go", "coordinator/recover.go",
+		"data/archive/unpack.go", "data/synth/synth.go", "localcluster/place.go", "localcluster/process.go", "localcluster/trainer.go"}
+}
+
+const whyRename = "a rename without fsync can be lost in a crash: use internal/atomicfile"
 
 const whyInit = "no init() functions: what runs before main cannot be chosen, tested or refused; use a plain table"
 
