@@ -347,7 +347,7 @@ func TestFetchGoesOnWhereItBroke(t *testing.T) {
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(out, "job.yaml"+partSuffix), []byte("epo"), 0o644); err != nil { // of an earlier fetch
+	if err := os.WriteFile(filepath.Join(out, "job.yaml.part"), []byte("epo"), 0o644); err != nil { // of an earlier fetch
 		t.Fatal(err)
 	}
 	for range 2 { // the second finds everything there
@@ -361,7 +361,7 @@ func TestFetchGoesOnWhereItBroke(t *testing.T) {
 			t.Errorf("%s: %d bytes, %v; want %d", path, len(got), err, len(want))
 		}
 	}
-	if left, _ := filepath.Glob(filepath.Join(out, "*"+partSuffix)); len(left) > 0 {
+	if left, _ := filepath.Glob(filepath.Join(out, "*.part")); len(left) > 0 {
 		t.Errorf("left %q behind", left)
 	}
 	c.files = map[string][]byte{

@@ -2,11 +2,8 @@ package cmd
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -15,7 +12,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 	"mp/metrics"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -89,103 +86,50 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 			return fetched{}, fmt.Errorf("the coordinator listed the file %q, which is outside %s", file.Path, out)
 		}
 		// If a coordinator goes away, another one takes over; the timer only ends a copy from one that answers but sends no data.
-		target := incoming{path: filepath.Join(out, filepath.FromSlash(file.Path)), want: file, bar: bar}
-		if err := target.fetch(ctx, leader, f.Wait); err != nil {
+		if err := fetchFile(ctx, leader, file, filepath.Join(out, filepath.FromSlash(file.Path)), bar, f.Wait); err != nil {
 			return fetched{}, fmt.Errorf("%s: %w", file.Path, err)
 		}
 	}
 	return result, server.Assemble(out)
 }
 
-// incoming is a file on its way.
-type incoming struct {
-	path string
-	want *mppb.FileState
-	bar  *metrics.Progress
-}
-
-// partSuffix marks a file that has not arrived as a whole.
-const partSuffix = ".part"
-
-// fetch copies the file unless it is there, from where an earlier attempt broke off. Patience is how long it may make no
-// headway.
-func (i incoming) fetch(ctx context.Context, leader *client.Client, patience time.Duration) error {
-	if sum, err := hashFile(i.path); err == nil && sum == i.want.Sha256 {
-		i.bar.Add(int64(i.want.Size))
+// fetchFile downloads want to path unless it is up to date, resuming an earlier attempt. It fails after idle without data.
+func fetchFile(ctx context.Context, leader *client.Client, want *mppb.FileState, path string, bar *metrics.Progress, idle time.Duration) error {
+	if _, sum, err := transfer.SumFile(ctx, path); err == nil && sum == want.Sha256 {
+		bar.Add(int64(want.Size))
 		return nil
 	}
-	if err := os.MkdirAll(filepath.Dir(i.path), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(i.path+partSuffix, os.O_RDWR|os.O_CREATE, 0o644)
+	part, err := transfer.Open(path)
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	have, err := f.Seek(0, io.SeekEnd)
-	if err != nil {
+	defer part.Close()
+	if uint64(part.Offset()) > want.Size {
+		if err := part.Reset(); err != nil {
+			return err
+		}
+	}
+	bar.Add(part.Offset())
+	if _, err := part.Sum(ctx); err != nil { // hashing a large resumed file must not count as idle time
 		return err
 	}
-	if uint64(have) > i.want.Size {
-		have = 0
-	}
-	i.bar.Add(have)
-	at := uint64(have)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	timer := time.AfterFunc(patience, func() { cancel(fmt.Errorf("no data received for %s", patience)) })
+	timer := time.AfterFunc(idle, func() { cancel(fmt.Errorf("no data received for %s", idle)) })
 	defer timer.Stop()
-	err = client.AskLeader(ctx, leader, func(ctx context.Context, c mppb.ClusterClient) error {
-		return client.Fetch(ctx, c, &mppb.FileName{Job: i.want.Job, Path: i.want.Path, Offset: at}, client.Receiver{
-			Begin: func(now *mppb.FileState) error {
-				if now.Sha256 != i.want.Sha256 {
-					return errors.New("the file changed during the download: run the command again")
-				}
-				return nil
-			},
-			Write: func(data []byte) error {
-				n, err := f.WriteAt(data, int64(at))
-				at += uint64(n)
-				i.bar.Add(int64(n))
-				timer.Reset(patience)
-				return err
-			},
-		})
+	_, err = leader.Receive(ctx, want, part, func(n int) {
+		bar.Add(int64(n))
+		timer.Reset(idle)
 	})
+	if errors.Is(err, transfer.ErrChecksum) {
+		part.Discard()
+		return fmt.Errorf("%w: run the command again", err)
+	}
 	if err != nil {
-		return err
+		return client.Translate(err)
 	}
-	return i.finish(f, at)
-}
-
-// finish gives a file that is whole its name.
-func (i incoming) finish(f *os.File, size uint64) error {
-	if err := f.Truncate(int64(size)); err != nil {
-		return err
-	}
-	if err := f.Sync(); err != nil {
-		return err
-	}
-	sum, err := hashFile(f.Name())
-	if err != nil {
-		return err
-	}
-	if sum != i.want.Sha256 {
-		return errors.Join(fmt.Errorf("checksum mismatch: got SHA-256 %s, expected %s: run the command again", sum, i.want.Sha256), os.Remove(f.Name()))
-	}
-	return atomicfile.Rename(f.Name(), i.path)
-}
-
-// hashFile is the SHA-256 of a file in hexadecimal.
-func hashFile(path string) (string, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return "", err
-	}
-	defer f.Close()
-	h := sha256.New()
-	if _, err := io.Copy(h, f); err != nil {
-		return "", err
-	}
-	return hex.EncodeToString(h.Sum(nil)), nil
+	return part.Commit()
 }

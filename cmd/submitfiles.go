@@ -15,6 +15,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/plain"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/metrics"
 	"mp/model/network"
@@ -66,7 +67,7 @@ func takeAlong(s *job.Spec) ([]jobFile, error) {
 			return nil, fmt.Errorf("--%s: %w", option, err)
 		}
 		f.to.Size = uint64(info.Size())
-		if f.to.Sha256, err = hashFile(p); err != nil {
+		if _, f.to.Sha256, err = transfer.SumFile(context.Background(), p); err != nil {
 			return nil, fmt.Errorf("--%s: %w", option, err)
 		}
 		all = append(all, f)

@@ -17,6 +17,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -34,7 +35,7 @@ func (c *Coordinator) fileError(p string, err error) error {
 		code = codes.AlreadyExists
 	case errors.Is(err, files.ErrOffset):
 		code = codes.OutOfRange
-	case errors.Is(err, files.ErrSum):
+	case errors.Is(err, transfer.ErrChecksum):
 		code = codes.DataLoss
 	case errors.Is(err, files.ErrBusy):
 		code = codes.Unavailable // an earlier call that has not noticed its end yet: ask again
@@ -193,7 +194,7 @@ func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m 
 	}
 	for {
 		switch {
-		case int64(part.Offset) != a.Have:
+		case int64(part.Offset) != a.Part.Offset():
 			a.Keep()
 			return nil, c.fileError(m.Path, files.ErrOffset)
 		case len(part.Data) > mppb.PartBytes:
@@ -214,9 +215,9 @@ func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m 
 			return nil, err
 		}
 	}
-	if a.Have < m.Size {
+	if a.Part.Offset() < m.Size {
 		a.Keep()
-		return nil, status.Errorf(codes.OutOfRange, "%s is truncated after %d of %d bytes", m.Path, a.Have, m.Size)
+		return nil, status.Errorf(codes.OutOfRange, "%s is truncated after %d of %d bytes", m.Path, a.Part.Offset(), m.Size)
 	}
 	return a, nil
 }
@@ -226,7 +227,7 @@ func isPointer(p string) bool { return p == files.LatestPointer || p == files.Be
 // recordCheckpoint makes a checkpoint one that a run can start from, before the pointer that a moves to it.
 func (c *control) recordCheckpoint(ctx context.Context, r *leaderLoop, job, directory string, pointer *files.Upload) error {
 	text := make([]byte, files.MaxPointerBytes)
-	n, err := pointer.File.ReadAt(text, 0)
+	n, err := pointer.Part.File.ReadAt(text, 0)
 	if err != nil && err != io.EOF {
 		return c.fileError(pointer.Mark.Path, err)
 	}

@@ -1,12 +1,12 @@
 package files
 
 import (
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -15,6 +15,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 )
 
 // Names in a run's directory while something is incomplete; they begin with a dot.
@@ -41,7 +42,6 @@ var (
 	ErrBadName = errors.New("invalid run file name")
 	ErrTaken   = errors.New("the checkpoint is already complete and cannot be replaced")
 	ErrOffset  = errors.New("the chunk's offset does not match the bytes received")
-	ErrSum     = errors.New("checksum mismatch: the received data does not have the declared SHA-256")
 )
 
 // Store is the directories of runs of one node. Files appear in them whole and durable, or not at all. Its methods may be
@@ -173,12 +173,11 @@ func (s *Store) Digest(directory, p string) (size int64, sum string, err error) 
 		return 0, "", err
 	}
 	defer f.Close()
-	h := sha256.New()
-	n, err := io.Copy(h, f)
+	n, sum, err := transfer.Sum(context.Background(), f)
 	if err == nil && n != size {
 		err = fmt.Errorf("%s changed while it was being read", p)
 	}
-	return n, hex.EncodeToString(h.Sum(nil)), err
+	return n, sum, err
 }
 
 // CompleteCheckpoint says whether a checkpoint lies there complete.

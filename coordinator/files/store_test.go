@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"mp/checkpoint"
+	"mp/internal/transfer"
 	"mp/test/testutil"
 )
 
@@ -104,7 +105,7 @@ func TestAWrongSumLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.Write([]byte("wrong"))
-	if err := a.Commit(); !errors.Is(err, ErrSum) {
+	if err := a.Commit(); !errors.Is(err, transfer.ErrChecksum) {
 		t.Fatalf("got %v, want errSum", err)
 	}
 	if got := testutil.Files(t, s.dir); len(got) > 0 {

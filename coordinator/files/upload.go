@@ -1,17 +1,15 @@
 package files
 
 import (
-	"crypto/sha256"
-	"encoding/hex"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"hash"
-	"io"
 	"os"
 	"path"
 
 	"mp/checkpoint"
+	"mp/internal/transfer"
 )
 
 // Upload is a file on its way. One goroutine uses it. It ends with commit, keep or drop.
@@ -20,9 +18,7 @@ type Upload struct {
 	directory string
 	Mark      Mark
 	root      *os.Root
-	File      *os.File
-	Have      int64
-	sum       hash.Hash
+	Part      *transfer.Partial
 }
 
 // Begin opens a file to be written from offset on: 0, or as far as it has arrived before.
@@ -41,7 +37,7 @@ func (s *Store) Begin(directory string, m Mark, offset int64) (_ *Upload, err er
 	}
 	s.busy[key] = true
 	s.mu.Unlock()
-	made := &Upload{store: s, directory: directory, Mark: m, sum: sha256.New()}
+	made := &Upload{store: s, directory: directory, Mark: m}
 	defer func() {
 		if err != nil {
 			made.release()
@@ -71,10 +67,14 @@ func (s *Store) Begin(directory string, m Mark, offset int64) (_ *Upload, err er
 			return nil, err
 		}
 	}
-	if made.File, err = made.root.OpenFile(partName(m.Path), os.O_RDWR|os.O_CREATE, 0o644); err != nil {
+	f, err := made.root.OpenFile(partName(m.Path), os.O_RDWR|os.O_CREATE, 0o644)
+	if err != nil {
 		return nil, err
 	}
-	if made.Have, err = io.Copy(made.sum, made.File); err != nil { // a resumed file is read again for its checksum
+	if made.Part, err = transfer.Resume(f); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	if _, err := made.Part.Sum(context.Background()); err != nil { // now, because commits are serialised
 		return nil, err
 	}
 	return made, nil
@@ -94,12 +94,10 @@ func (a *Upload) taken() bool {
 
 // Write appends.
 func (a *Upload) Write(p []byte) error {
-	if a.Have+int64(len(p)) > a.Mark.Size {
+	if a.Part.Offset()+int64(len(p)) > a.Mark.Size {
 		return fmt.Errorf("%s is longer than the declared %d bytes: %w", a.Mark.Path, a.Mark.Size, ErrOffset)
 	}
-	n, err := a.File.Write(p)
-	a.sum.Write(p[:n])
-	a.Have += int64(n)
+	_, err := a.Part.Write(p)
 	return err
 }
 
@@ -118,8 +116,8 @@ func (a *Upload) removeParts() {
 }
 
 func (a *Upload) release() {
-	if a.File != nil {
-		a.File.Close()
+	if a.Part != nil {
+		a.Part.File.Close()
 	}
 	if a.root != nil {
 		a.root.Close()
@@ -141,13 +139,13 @@ func (a *Upload) Commit() (err error) {
 			a.release()
 		}
 	}()
-	if a.Have != a.Mark.Size || hex.EncodeToString(a.sum.Sum(nil)) != a.Mark.SHA256 {
-		return ErrSum
+	if err := a.Part.Verify(context.Background(), a.Mark.Size, a.Mark.SHA256); err != nil {
+		return err
 	}
 	if a.taken() {
 		return ErrTaken
 	}
-	if err := a.store.Sync(a.File); err != nil {
+	if err := a.store.Sync(a.Part.File); err != nil {
 		return err
 	}
 	p := a.Mark.Path

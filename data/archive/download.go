@@ -2,8 +2,6 @@ package archive
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -19,6 +17,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 )
 
 // origin is what is known of the file that a .part is a part of; it lies beside it, so that a later call can tell
@@ -48,10 +47,9 @@ type download struct {
 	FetchConfig
 	url   string
 	last  bool // no other address is left
-	f     *os.File
+	part  *transfer.Partial
 	from  origin
-	have  int64 // bytes of f that count
-	plain bool  // the server's last answer came without encryption
+	plain bool // the server's last answer came without encryption
 }
 
 // noteSuffix follows the path of a file whose .part has its origin there.
@@ -67,22 +65,29 @@ func (d *download) advice() string {
 	return "; specify a mirror with --url"
 }
 
-// restore finds what an earlier call left.
-func (d *download) restore() {
+// restore discards what an earlier call left, unless the server can be asked whether it is of the same file.
+func (d *download) restore() error {
 	d.from = origin{Size: -1}
 	note, err := os.ReadFile(d.notePath())
-	info, err2 := d.f.Stat()
-	if err != nil || err2 != nil || json.Unmarshal(note, &d.from) != nil || d.from.URL != d.url || d.from.validator() == "" && d.from.Size < 0 {
-		d.from = origin{Size: -1}
-		return
+	if err != nil || json.Unmarshal(note, &d.from) != nil || d.from.URL != d.url || d.from.validator() == "" && d.from.Size < 0 {
+		return d.reset(origin{Size: -1})
 	}
-	d.have = info.Size()
+	return nil
+}
+
+// reset discards the bytes received and starts the file o.
+func (d *download) reset(o origin) error {
+	d.from = o
+	if err := d.part.Reset(); err != nil {
+		return fmt.Errorf("%w %s: %w", errWriting, d.part.File.Name(), err)
+	}
+	return nil
 }
 
 // forget removes the .part and its note.
 func (d *download) forget() {
 	os.Remove(d.notePath())
-	os.Remove(d.f.Name())
+	d.part.Discard()
 }
 
 // run asks until the file is complete.
@@ -100,7 +105,7 @@ func (d *download) run(ctx context.Context) error {
 	}
 	pause := wait
 	for failed := 0; ; {
-		before := d.have
+		before := d.part.Offset()
 		err := d.ask(ctx)
 		switch {
 		case err == nil:
@@ -109,7 +114,7 @@ func (d *download) run(ctx context.Context) error {
 			return err
 		case ctx.Err() != nil:
 			return d.stopped(ctx.Err())
-		case d.have > before:
+		case d.part.Offset() > before:
 			failed, pause = 0, wait
 		default:
 			failed++
@@ -129,12 +134,12 @@ func (d *download) run(ctx context.Context) error {
 // stopped explains what the next call can build on.
 func (d *download) stopped(err error) error {
 	switch {
-	case d.have == 0 && d.last:
+	case d.part.Offset() == 0 && d.last:
 		return fmt.Errorf("%w; check the network, or specify a mirror with --url", err)
-	case d.have == 0:
+	case d.part.Offset() == 0:
 		return err
 	}
-	return fmt.Errorf("%w; %d bytes are kept; run the same command to resume", err, d.have)
+	return fmt.Errorf("%w; %d bytes are kept; run the same command to resume", err, d.part.Offset())
 }
 
 // errWriting marks failures of the disk, which another request does not solve.
@@ -168,8 +173,8 @@ func (d *download) exchange(ctx context.Context, alive func()) error {
 		return data.Errorf("the address must begin with http:// or https://")
 	}
 	req.Header.Set("Accept-Encoding", "identity") // sizes and ranges are those of the file itself
-	if d.have > 0 {
-		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.have))
+	if d.part.Offset() > 0 {
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.part.Offset()))
 		if v := d.from.validator(); v != "" {
 			req.Header.Set("If-Range", v)
 		}
@@ -198,7 +203,7 @@ func (d *download) accept(resp *http.Response) (done bool, err error) {
 	case http.StatusPartialContent:
 		from, total, ok := parseContentRange(resp.Header.Get("Content-Range"))
 		o.Size = total
-		if !ok || from != d.have || !d.from.same(o) {
+		if !ok || from != d.part.Offset() || !d.from.same(o) {
 			return false, d.begin(origin{Size: -1}, "the server's file changed")
 		}
 		return false, nil
@@ -207,7 +212,7 @@ func (d *download) accept(resp *http.Response) (done bool, err error) {
 		return false, d.begin(o, "")
 	case http.StatusRequestedRangeNotSatisfiable:
 		_, total, _ := parseContentRange(resp.Header.Get("Content-Range"))
-		if total == d.have && total == d.from.Size {
+		if total == d.part.Offset() && total == d.from.Size {
 			return true, nil
 		}
 		return false, d.begin(origin{Size: -1}, "the server's file changed")
@@ -219,9 +224,8 @@ func (d *download) accept(resp *http.Response) (done bool, err error) {
 
 // begin throws away what has arrived and starts the file o. With a reason the present answer is of no use.
 func (d *download) begin(o origin, reason string) error {
-	d.have, d.from = 0, o
-	if err := d.f.Truncate(0); err != nil {
-		return fmt.Errorf("%w %s: %w", errWriting, d.f.Name(), err)
+	if err := d.reset(o); err != nil {
+		return err
 	}
 	if reason != "" {
 		return fmt.Errorf("%s: starting again", reason)
@@ -258,20 +262,18 @@ func (d *download) copy(body io.Reader, alive func()) error {
 		n, err := body.Read(buf)
 		if n > 0 {
 			alive()
-			if _, err := d.f.WriteAt(buf[:n], d.have); err != nil {
-				return fmt.Errorf("%w %s: %w", errWriting, d.f.Name(), err)
+			if _, err := d.part.Write(buf[:n]); err != nil {
+				return fmt.Errorf("%w %s: %w", errWriting, d.part.File.Name(), err)
 			}
-			d.have += int64(n)
 			if d.Progress != nil {
-				d.Progress(d.have, max(d.from.Size, 0))
+				d.Progress(d.part.Offset(), max(d.from.Size, 0))
 			}
 		}
 		switch {
-		case err == io.EOF && d.from.Size >= 0 && d.have < d.from.Size:
-			return fmt.Errorf("the connection ended after %d of %d bytes", d.have, d.from.Size)
-		case err == io.EOF && d.from.Size >= 0 && d.have > d.from.Size:
-			d.have = 0 // nothing of this can be trusted
-			return fmt.Errorf("the server sent more than its %d bytes", d.from.Size)
+		case err == io.EOF && d.from.Size >= 0 && d.part.Offset() < d.from.Size:
+			return fmt.Errorf("the connection ended after %d of %d bytes", d.part.Offset(), d.from.Size)
+		case err == io.EOF && d.from.Size >= 0 && d.part.Offset() > d.from.Size:
+			return errors.Join(fmt.Errorf("the server sent more than its %d bytes", d.from.Size), d.reset(d.from))
 		case err == io.EOF:
 			return nil
 		case err != nil:
@@ -294,26 +296,4 @@ func parseContentRange(s string) (from, total int64, ok bool) {
 	first, _, _ := strings.Cut(span, "-")
 	from, err = strconv.ParseInt(first, 10, 64)
 	return from, total, err == nil
-}
-
-// sumFile returns the SHA-256 of a whole file in hexadecimal.
-func sumFile(ctx context.Context, f *os.File) (string, error) {
-	if _, err := f.Seek(0, io.SeekStart); err != nil {
-		return "", err
-	}
-	h := sha256.New()
-	buf := make([]byte, 1<<20)
-	for {
-		n, err := f.Read(buf)
-		h.Write(buf[:n])
-		if err == io.EOF {
-			return hex.EncodeToString(h.Sum(nil)), nil
-		}
-		if err == nil {
-			err = ctx.Err()
-		}
-		if err != nil {
-			return "", err
-		}
-	}
 }

@@ -16,6 +16,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 )
 
 // ListsURL is where the challenge's development kit has the lists of MiniPlaces.
@@ -63,7 +64,7 @@ func Fetch(ctx context.Context, c FetchConfig) (Fetched, error) {
 		return Fetched{}, data.Errorf("fetch %s: %q is not a SHA-256 checksum: pass its 64 hexadecimal digits with --sha256", c.Path, c.SHA256)
 	}
 	if _, err := os.Stat(c.Path); err == nil {
-		return c.there()
+		return c.there(ctx)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return Fetched{}, data.Errorf("fetch %s: %w", c.Path, err)
 	}
@@ -97,37 +98,39 @@ func (c FetchConfig) addresses() []string {
 
 // fetch downloads the file from one address; last says that no other is left to try.
 func (c FetchConfig) fetch(ctx context.Context, url string, last bool) (Fetched, error) {
-	f, err := atomicfile.OpenPart(c.Path)
+	part, err := transfer.Open(c.Path)
 	if errors.Is(err, atomicfile.ErrPath) {
 		return Fetched{}, data.Errorf("%w", err)
 	}
 	if err != nil {
 		return Fetched{}, err
 	}
-	defer atomicfile.CloseLocked(f)
-	d := &download{FetchConfig: c, url: url, last: last, f: f}
-	d.restore()
-	result := Fetched{Resumed: d.have, URL: url}
+	defer part.Close()
+	d := &download{FetchConfig: c, url: url, last: last, part: part}
+	if err := d.restore(); err != nil {
+		return Fetched{}, err
+	}
+	result := Fetched{Resumed: part.Offset(), URL: url}
 	if err := d.run(ctx); err != nil {
-		if d.have == 0 {
+		if part.Offset() == 0 {
 			d.forget()
 		}
 		return Fetched{}, fmt.Errorf("fetch %s: %w", url, err)
 	}
-	if result.SHA256, err = sumFile(ctx, f); err != nil {
+	if result.SHA256, err = part.Sum(ctx); err != nil {
 		return Fetched{}, fmt.Errorf("fetch %s: %w", url, err)
 	}
-	result.Bytes, result.Plain = d.have, d.plain && c.SHA256 == ""
+	result.Bytes, result.Plain = part.Offset(), d.plain && c.SHA256 == ""
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, result.SHA256) {
 		d.forget()
-		return Fetched{}, data.Errorf("fetch %s: its %d bytes have SHA-256 %s, not %s; the download was discarded: try again, specify a mirror with --url, or correct --sha256", url, d.have, result.SHA256, c.SHA256)
+		return Fetched{}, data.Errorf("fetch %s: its %d bytes have SHA-256 %s, not %s; the download was discarded: try again, specify a mirror with --url, or correct --sha256", url, part.Offset(), result.SHA256, c.SHA256)
 	}
-	if c.Archive && !isArchive(f) {
+	if c.Archive && !isArchive(part.File) {
 		d.forget()
 		return Fetched{}, data.Errorf("fetch %s: the response is not an archive and was discarded%s", url, d.advice())
 	}
 	os.Remove(d.notePath())
-	return result, atomicfile.CommitPart(f, c.Path)
+	return result, part.Commit()
 }
 
 // isArchive looks at the beginning of a file.
@@ -138,22 +141,18 @@ func isArchive(f *os.File) bool {
 }
 
 // there answers for a file that is complete already.
-func (c FetchConfig) there() (Fetched, error) {
+func (c FetchConfig) there(ctx context.Context) (Fetched, error) {
 	f, err := os.Open(c.Path)
 	if err != nil {
 		return Fetched{}, data.Errorf("fetch: %w", err)
 	}
 	defer f.Close()
-	info, err := f.Stat()
-	if err != nil {
-		return Fetched{}, data.Errorf("fetch: %w", err)
-	}
-	sum, err := sumFile(context.Background(), f)
+	size, sum, err := transfer.Sum(ctx, f)
 	if err != nil {
 		return Fetched{}, fmt.Errorf("read %s: %w", c.Path, err)
 	}
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, sum) {
 		return Fetched{}, data.Errorf("fetch: %s already exists with SHA-256 %s, not %s; delete it to download it again", c.Path, sum, c.SHA256)
 	}
-	return Fetched{Bytes: info.Size(), SHA256: sum, There: true}, nil
+	return Fetched{Bytes: size, SHA256: sum, There: true}, nil
 }

@@ -1,4 +1,3 @@
-// Package transfer receives files so that an interrupted transfer can resume.
 package transfer
 
 import (
@@ -12,8 +11,6 @@ import (
 	"sync"
 
 	"golang.org/x/sys/unix"
-
-	"mp/internal/atomicfile"
 )
 
 // ArrivalPiece is the number of bytes of a piece of an Arrival; the last one may have fewer.
@@ -24,7 +21,7 @@ const ArrivalPiece = 8 << 20
 type Arrival struct {
 	path  string
 	size  int64
-	f     *os.File // PATH.part
+	part  *Partial // written by piece, so its offset and checksum are not used
 	notes *os.File // PATH.part.pieces: what file it is, then noteBytes for each piece
 
 	mu   sync.Mutex // guards what follows
@@ -39,14 +36,14 @@ const (
 
 // OpenArrival begins to take a file in, or goes on with what is here of the same one. id says which file it is. Call Close or Complete.
 func OpenArrival(path string, size int64, id [sha256.Size]byte) (*Arrival, error) {
-	f, err := atomicfile.OpenPart(path)
+	part, err := Open(path)
 	if err != nil {
 		return nil, err
 	}
-	a := &Arrival{path: path, size: size, f: f, here: make([]bool, (size+ArrivalPiece-1)/ArrivalPiece)}
+	a := &Arrival{path: path, size: size, part: part, here: make([]bool, (size+ArrivalPiece-1)/ArrivalPiece)}
 	a.left = len(a.here)
 	if a.notes, err = os.OpenFile(path+".part.pieces", os.O_RDWR|os.O_CREATE, 0o644); err != nil {
-		atomicfile.CloseLocked(f)
+		part.Close()
 		return nil, fmt.Errorf("write %s: %w", path, err)
 	}
 	if err := a.begin(id); err != nil {
@@ -71,7 +68,7 @@ func (a *Arrival) begin(id [sha256.Size]byte) error {
 		}
 		from, to := a.Bounds(i)
 		b := room[:to-from]
-		if n, _ := a.f.ReadAt(b, from); n == len(b) && crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) == binary.LittleEndian.Uint32(note) {
+		if n, _ := a.part.File.ReadAt(b, from); n == len(b) && crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) == binary.LittleEndian.Uint32(note) {
 			a.here[i] = true
 			a.left--
 		}
@@ -81,10 +78,8 @@ func (a *Arrival) begin(id [sha256.Size]byte) error {
 
 // anew forgets what there is.
 func (a *Arrival) anew(head []byte) error {
-	for _, f := range []*os.File{a.notes, a.f} {
-		if err := f.Truncate(0); err != nil {
-			return err
-		}
+	if err := errors.Join(a.notes.Truncate(0), a.part.Reset()); err != nil {
+		return err
 	}
 	if err := a.reserve(); err != nil {
 		return err
@@ -98,9 +93,9 @@ func (a *Arrival) anew(head []byte) error {
 
 // reserve takes the whole file's space, so that a full disk is found at once.
 func (a *Arrival) reserve() error {
-	err := unix.Fallocate(int(a.f.Fd()), 0, 0, a.size)
+	err := unix.Fallocate(int(a.part.File.Fd()), 0, 0, a.size)
 	if errors.Is(err, unix.EOPNOTSUPP) {
-		return a.f.Truncate(a.size)
+		return a.part.File.Truncate(a.size)
 	}
 	return err
 }
@@ -130,7 +125,7 @@ func (a *Arrival) Put(piece int, b []byte) error {
 	if int64(len(b)) != to-from {
 		return fmt.Errorf("piece %d of %s has %d bytes, not %d", piece, a.path, len(b), to-from)
 	}
-	if _, err := a.f.WriteAt(b, from); err != nil {
+	if _, err := a.part.File.WriteAt(b, from); err != nil {
 		return fmt.Errorf("write %s: %w", a.path, err)
 	}
 	note := binary.LittleEndian.AppendUint32(nil, crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)))
@@ -152,17 +147,17 @@ func (a *Arrival) Complete(right func(path string) error) error {
 		a.Close()
 		return fmt.Errorf("write %s: %d of %d pieces are missing", a.path, len(missing), len(a.here))
 	}
-	err := right(a.f.Name())
+	err := right(a.part.File.Name())
 	a.notes.Close()
 	os.Remove(a.notes.Name())
 	if err != nil {
-		atomicfile.DropPart(a.f)
+		a.part.Discard()
 		return err
 	}
-	return atomicfile.CommitPart(a.f, a.path)
+	return a.part.Commit()
 }
 
 // Close keeps what has arrived.
 func (a *Arrival) Close() error {
-	return errors.Join(a.notes.Close(), atomicfile.CloseLocked(a.f))
+	return errors.Join(a.notes.Close(), a.part.Close())
 }

@@ -2,8 +2,6 @@ package client
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -15,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 	"mp/protocol/mppb"
 )
 
@@ -28,12 +27,11 @@ func Checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(
 // as many of them as it takes not to lose it with one. What has arrived before a break is not sent again. From is read from
 // its beginning and must not change meanwhile. Like Do it goes on until ctx ends, or the leader says that it never can be.
 func (c *Client) Upload(ctx context.Context, name *mppb.FileName, from *os.File) (*mppb.FileState, error) {
-	h := sha256.New()
-	size, err := io.Copy(h, io.NewSectionReader(from, 0, 1<<62))
+	size, sum, err := transfer.Sum(ctx, io.NewSectionReader(from, 0, 1<<62))
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", from.Name(), err)
 	}
-	return c.UploadKnown(ctx, &mppb.FileState{Job: name.Job, Path: name.Path, Size: uint64(size), Sha256: hex.EncodeToString(h.Sum(nil))}, from)
+	return c.UploadKnown(ctx, &mppb.FileState{Job: name.Job, Path: name.Path, Size: uint64(size), Sha256: sum}, from)
 }
 
 // UploadKnown is Upload for a file whose size and SHA-256 the caller knows already. Where they are not those of from's bytes the
@@ -96,29 +94,11 @@ func (c *Client) Download(ctx context.Context, name *mppb.FileName, to string) (
 		return nil, err
 	}
 	defer f.Cleanup()
-	var state *mppb.FileState
-	have := uint64(0)
-	h := sha256.New()
-	err = c.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
-		return Fetch(ctx, mppb.NewClusterClient(conn), &mppb.FileName{Job: name.Job, Path: name.Path, Offset: have}, Receiver{
-			Begin: func(s *mppb.FileState) error {
-				if state != nil && state.Sha256 != s.Sha256 {
-					return fmt.Errorf("%s changed during the download: %w", name.Path, errDamaged)
-				}
-				state = s
-				return nil
-			},
-			Write: func(data []byte) error {
-				n, err := f.Write(data)
-				h.Write(data[:n])
-				have += uint64(n)
-				return err
-			},
-		})
-	})
-	if err == nil && hex.EncodeToString(h.Sum(nil)) != state.Sha256 {
-		err = fmt.Errorf("checksum mismatch: the SHA-256 of the %d bytes received is not %s: %w", have, state.Sha256, errDamaged)
+	part, err := transfer.Resume(f.File)
+	if err != nil {
+		return nil, err
 	}
+	state, err := c.Receive(ctx, &mppb.FileState{Job: name.Job, Path: name.Path}, part, func(int) {})
 	if err == nil {
 		err = f.Commit()
 	}
@@ -126,6 +106,34 @@ func (c *Client) Download(ctx context.Context, name *mppb.FileName, to string) (
 		return nil, fmt.Errorf("download %s of %s: %w", name.Path, name.Job, err)
 	}
 	return state, nil
+}
+
+// Receive appends the rest of a run's file to part, resuming across leader changes, and verifies it. If want has no SHA-256, the
+// version that the first response announces is expected. progress is called with the size of every chunk.
+func (c *Client) Receive(ctx context.Context, want *mppb.FileState, part *transfer.Partial, progress func(bytes int)) (*mppb.FileState, error) {
+	job, path := want.Job, want.Path
+	err := c.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		return Fetch(ctx, mppb.NewClusterClient(conn), &mppb.FileName{Job: job, Path: path, Offset: uint64(part.Offset())}, Receiver{
+			Begin: func(s *mppb.FileState) error {
+				if want.Sha256 == "" {
+					want = s
+				}
+				if want.Sha256 != s.Sha256 {
+					return errors.New("the file changed during the download: run the command again")
+				}
+				return nil
+			},
+			Write: func(data []byte) error {
+				n, err := part.Write(data)
+				progress(n)
+				return err
+			},
+		})
+	})
+	if err != nil {
+		return nil, err
+	}
+	return want, part.Verify(ctx, int64(want.Size), want.Sha256)
 }
 
 // Receiver takes a file in. Its functions are called from one goroutine: Begin once, then Write for every part in order.

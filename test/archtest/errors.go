@@ -15,8 +15,8 @@ const whyMarked = "what is wrong with the input must end mp with exit code 64: m
 func unmarked() map[string][]string {
 	return map[string][]string{
 		"its callers wrap it together with job.ErrConfig": {"protocol/trust.ErrToken", "protocol/trust.ErrSecret", "protocol/trust.ErrRefused"},
-		"another try may succeed":                         {"internal/atomicfile.ErrBusy"},
-		"it answers a request, and ends no process": {"coordinator/files.ErrBadName", "coordinator/files.ErrTaken", "coordinator/files.ErrOffset", "coordinator/files.ErrSum", "coordinator/files.ErrBusy", "web.ErrRefused",
+		"another try may succeed":                         {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
+		"it answers a request, and ends no process": {"coordinator/files.ErrBadName", "coordinator/files.ErrTaken", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "web.ErrRefused",
 			"coordinator/membership.ErrCommand", "coordinator/membership.ErrStale", "coordinator/membership.ErrUnknown", "coordinator/membership.ErrState", "coordinator/membership.ErrJob", "coordinator/membership.ErrRefused"},
 		"the program caused it, not who started it":                {"web.ErrConfig", "allreduce/rpc.ErrConfig", "ops/pixel.ErrArgument", "allreduce.ErrLength", "allreduce.ErrTooLong"},
 		"the machine, the network or other processes caused it":    {"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "protocol/client.ErrForeign", "protocol/localuser.ErrUnknown", "protocol/trust.ErrOtherCluster", "worker/errand.ErrNobody", "localcluster.ErrNotBegun", "cmd/doctor/devicecheck.ErrDiffers"},
