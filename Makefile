@@ -33,13 +33,13 @@ Long tests
 
 Measure
   make benchmarks        regenerate the speed tables of docs/benchmarks.md; 15 minutes on an idle machine (ONLY=REGEXP)
+  make memory-bench      measure the memory of workers with 103 million parameters
 
 GPU
   make gpu-check         correctness and speed on a GPU, ten minutes (DEVICE=cpu: on the CPU, PRETEND=1: simulated GPU)
   make gpu-bundle        build/gpucheck.tgz, to run scripts/gpucheck.sh on a machine without compilers
   make gpu-pretend       build the simulated GPU that tests use, in build/pretend
   make gpu-steps         count a training step's GPU calls on the simulated GPU
-  make memory-bench      measure the memory of workers with 103 million parameters
 
 Checks against other software, which these targets download or build
   make attack-compare    mp attack against torchattacks, for hours (DATA=DIR CHECKPOINT=FILE; IMAGES=, EPS=, ATTACKS=)
