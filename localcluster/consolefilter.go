@@ -1,7 +1,6 @@
 package localcluster
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"os"
@@ -109,10 +108,10 @@ func scanEvents(path, word string, visit func(metrics.Event)) {
 		return
 	}
 	defer f.Close()
-	for lines := bufio.NewReader(f); err == nil; {
-		var line []byte
+	lines := metrics.NewLines(f)
+	for line, _ := lines.Next(); line != nil; line, _ = lines.Next() {
 		var e metrics.Event
-		if line, err = lines.ReadBytes('\n'); bytes.Contains(line, []byte(word)) && json.Unmarshal(line, &e) == nil {
+		if bytes.Contains(line, []byte(word)) && json.Unmarshal(line, &e) == nil {
 			visit(e)
 		}
 	}

@@ -1,7 +1,6 @@
 package metrics
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"errors"
@@ -130,15 +129,20 @@ func (j *JSONL) Close() error {
 	return errors.Join(j.err, j.metrics.Sync(), j.events.Sync(), j.metrics.Close(), j.events.Close())
 }
 
-// maxLine bounds a line that Read takes, in bytes: a summary or a whole job is far below it.
-const maxLine = 16 << 20
-
 // Read returns the events of one file that JSONL wrote. A run that was killed and resumed repeats steps; of metrics of the same
 // kind, place in the run and worker, and of pictures of the same tag, only the newest is kept, in the place of the first.
-func Read(r io.Reader) ([]Event, error) {
+func Read(r io.Reader) ([]Event, error) { return read(r, nil) }
+
+// Salvage is Read for a file that may be damaged: it skips invalid lines.
+func Salvage(r io.Reader) (events []Event, damage Damage, err error) {
+	events, err = read(r, &damage)
+	return events, damage, err
+}
+
+func read(r io.Reader, damage *Damage) ([]Event, error) {
 	var events []Event
 	seen := map[place]int{}
-	err := Scan(r, func(e Event) {
+	err := scan(r, func(e Event) {
 		p, repeats := e.place()
 		at, again := seen[p]
 		switch {
@@ -150,47 +154,11 @@ func Read(r io.Reader) ([]Event, error) {
 		default:
 			events = append(events, e)
 		}
-	})
+	}, damage)
 	if err != nil {
 		return nil, err
 	}
 	return events, nil
-}
-
-// Scan calls each with every event of a file that JSONL wrote, in order. A last line cut short is left out.
-func Scan(r io.Reader, each func(Event)) error {
-	lines := bufio.NewReaderSize(r, 1<<16)
-	for n := 1; ; n++ {
-		line, err := readLine(lines)
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		var e Event
-		if err == nil {
-			err = json.Unmarshal(line, &e)
-		}
-		if err != nil {
-			return fmt.Errorf("read the run log, line %d: %w", n, err)
-		}
-		each(e)
-	}
-}
-
-// readLine returns a complete line without its end; io.EOF for what has no end.
-func readLine(r *bufio.Reader) ([]byte, error) {
-	var line []byte
-	for {
-		part, err := r.ReadSlice('\n')
-		line = append(line, part...)
-		switch {
-		case err == nil:
-			return line[:len(line)-1], nil
-		case len(line) > maxLine:
-			return nil, fmt.Errorf("line exceeds %d bytes: not a run log", maxLine)
-		case !errors.Is(err, bufio.ErrBufferFull):
-			return nil, err
-		}
-	}
 }
 
 // place identifies an event that a resumed run repeats. The update alone does not: it is renumbered when the batch size changes.

@@ -169,9 +169,13 @@ func TestReadNamesTheBrokenLine(t *testing.T) {
 	if _, err := Read(strings.NewReader("{\"kind\":\"step\"}\nnot json\n{}\n")); err == nil || !strings.Contains(err.Error(), "line 2") {
 		t.Errorf("got %v, want an error naming line 2", err)
 	}
-	long := bytes.Repeat([]byte("x"), maxLine+2)
+	long := bytes.Repeat([]byte("x"), MaxLine+2)
 	if _, err := Read(bytes.NewReader(long)); err == nil || !strings.Contains(err.Error(), "not a run log") {
 		t.Errorf("endless line: got %v", err)
+	}
+	damaged := "{}\nnot json\n" + string(long) + "\n{}\r\n{}"
+	if events, damage, err := Salvage(strings.NewReader(damaged)); err != nil || len(events) != 2 || damage != (Damage{Invalid: 2, First: 2, Torn: true}) {
+		t.Errorf("salvaged %d events with %+v, %v", len(events), damage, err)
 	}
 	if events, err := Read(strings.NewReader("")); err != nil || len(events) != 0 {
 		t.Errorf("empty: got %v, %v", events, err)

@@ -1,7 +1,6 @@
 package report
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -107,7 +106,7 @@ func (r *Run) readJob() {
 
 // readEvents reads the events of a file, without lines that cannot be read: a program that is killed leaves a last line cut short.
 func (r *Run) readEvents(name string) []metrics.Event {
-	text, err := os.ReadFile(filepath.Join(r.Directory, name))
+	f, err := os.Open(filepath.Join(r.Directory, name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -115,26 +114,14 @@ func (r *Run) readEvents(name string) []metrics.Event {
 		r.remark("`%s` cannot be read (%v).", name, err)
 		return nil
 	}
-	var whole bytes.Buffer
-	lines := bytes.SplitAfter(text, []byte("\n"))
-	bad, first := 0, 0
-	for i, line := range lines {
-		switch {
-		case len(line) == 0:
-		case line[len(line)-1] != '\n':
-			r.remark("Skipped the last line of `%s`, which is truncated: the run was interrupted while writing it.", name)
-		case json.Unmarshal(line, &metrics.Event{}) != nil:
-			if bad++; bad == 1 {
-				first = i + 1
-			}
-		default:
-			whole.Write(line)
-		}
+	defer f.Close()
+	events, damage, err := metrics.Salvage(f)
+	if damage.Torn {
+		r.remark("Skipped the last line of `%s`, which is truncated: the run was interrupted while writing it.", name)
 	}
-	if bad > 0 {
-		r.remark("Skipped %s of `%s` that cannot be parsed, starting at line %d.", count(bad, "line"), name, first)
+	if damage.Invalid > 0 {
+		r.remark("Skipped %s of `%s` that cannot be parsed, starting at line %d.", count(damage.Invalid, "line"), name, damage.First)
 	}
-	events, err := metrics.Read(&whole)
 	if err != nil {
 		r.remark("`%s` cannot be read (%v).", name, err)
 	}

@@ -1,8 +1,6 @@
 package web
 
 import (
-	"bufio"
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +10,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/metrics"
 )
 
 // cursor is a place in a run's two files: everything before has been read.
@@ -35,14 +34,10 @@ func parseCursor(word string) (cursor, error) {
 	return cursor{a, b}, nil
 }
 
-// maxLine bounds a line in bytes: a summary or a whole job is far below it. A longer one is skipped.
-const maxLine = 1 << 20
-
 // tail reads complete lines of a file from an offset on.
 type tail struct {
+	*metrics.Lines
 	file *os.File // nil: there is none yet
-	r    *bufio.Reader
-	at   int64 // behind the last line returned
 }
 
 // openTail opens a file of a run at an offset. A file that is missing has no lines. short is true when the file ends before
@@ -50,7 +45,7 @@ type tail struct {
 func openTail(dir *os.Root, name string, at int64) (t *tail, short bool, err error) {
 	f, err := dir.Open(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return &tail{at: at}, at > 0, nil
+		return newTail(strings.NewReader(""), nil, at), at > 0, nil
 	}
 	if err != nil {
 		return nil, false, err
@@ -69,36 +64,13 @@ func openTail(dir *os.Root, name string, at int64) (t *tail, short bool, err err
 		f.Close()
 		return nil, false, err
 	}
-	return &tail{file: f, r: bufio.NewReaderSize(f, 1<<16), at: at}, false, nil
+	return newTail(f, f, at), false, nil
 }
 
-// next returns a complete line without its end, nil where there is none yet. What has no end is left for another time.
-// Lines longer than maxLine come as empty ones.
-func (t *tail) next() ([]byte, error) {
-	if t.file == nil {
-		return nil, nil
-	}
-	var line []byte
-	long := int64(0)
-	for {
-		part, err := t.r.ReadSlice('\n')
-		long += int64(len(part))
-		if long <= maxLine {
-			line = append(line, part...)
-		}
-		switch {
-		case err == nil:
-			t.at += long
-			if long > maxLine {
-				return []byte{}, nil
-			}
-			return bytes.TrimRight(line, "\r\n"), nil
-		case errors.Is(err, io.EOF):
-			return nil, nil
-		case !errors.Is(err, bufio.ErrBufferFull):
-			return nil, err
-		}
-	}
+func newTail(r io.Reader, file *os.File, at int64) *tail {
+	t := &tail{metrics.NewLines(r), file}
+	t.Offset = at
+	return t
 }
 
 func (t *tail) close() {
@@ -129,7 +101,7 @@ func openPair(dir *os.Root, at cursor) (p pair, moved bool, err error) {
 	return p, false, nil
 }
 
-func (p pair) cursor() cursor { return cursor{p.metrics.at, p.events.at} }
+func (p pair) cursor() cursor { return cursor{p.metrics.Offset, p.events.Offset} }
 
 func (p pair) close() {
 	p.metrics.close()

@@ -179,7 +179,7 @@ func (b *runSummary) read(p pair) error {
 	for _, t := range []*tail{p.events, p.metrics} {
 		var last []byte
 		for {
-			line, err := t.next()
+			line, err := t.Next()
 			if err != nil {
 				return err
 			}

@@ -125,7 +125,7 @@ func problems(p pair, damaged int) []string {
 func (b *runView) read(p pair) error {
 	take := func(t *tail) (*metrics.Event, error) {
 		for {
-			line, err := t.next()
+			line, err := t.Next()
 			if line == nil || err != nil {
 				return nil, err
 			}

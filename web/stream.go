@@ -173,7 +173,7 @@ func (f *follower) once(ctx context.Context, last bool) (more bool, err error) {
 	defer p.close()
 	for _, t := range []*tail{p.events, p.metrics} {
 		for f.out.text.Len() < maxBatch {
-			line, err := t.next()
+			line, err := t.Next()
 			if err != nil {
 				return false, f.failed(err)
 			}

@@ -226,7 +226,7 @@ func TestRunsThatAreNotWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, filepath.Join(runs, "fresh", checkpoint.JobFile), "model: scenenet\nimage-size: \"32\"\n")
-	for name, tail := range map[string]string{checkpoint.MetricsFile: "not JSON\n" + strings.Repeat("x", maxLine+9) + "\n" + `{"time":"2026-01-02T03:05:00Z","kind":"step","step":{"upd`, checkpoint.EventsFile: "\n"} {
+	for name, tail := range map[string]string{checkpoint.MetricsFile: "not JSON\n" + strings.Repeat("x", metrics.MaxLine+9) + "\n" + `{"time":"2026-01-02T03:05:00Z","kind":"step","step":{"upd`, checkpoint.EventsFile: "\n"} {
 		f, err := os.OpenFile(filepath.Join(dir, name), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
 			t.Fatal(err)

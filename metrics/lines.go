@@ -1,0 +1,92 @@
+package metrics
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// MaxLine is the longest line of a run log in bytes, including its line feed. A summary or a whole job is far below it.
+const MaxLine = 16 << 20
+
+// Lines reads the complete lines of a run log. A last line without a line feed is never returned: its writer was
+// killed, or is still writing it.
+type Lines struct {
+	Offset int64 // bytes of the lines returned so far
+
+	r      *bufio.Reader
+	length int64 // of the last line read
+	torn   bool  // the last line read has no line feed
+}
+
+// NewLines reads r from its current position.
+func NewLines(r io.Reader) *Lines { return &Lines{r: bufio.NewReaderSize(r, 1<<16)} }
+
+// Next returns the next line without its ending, or nil if there is none. A line longer than MaxLine is returned empty.
+func (l *Lines) Next() ([]byte, error) {
+	if l.torn {
+		return nil, nil
+	}
+	line := []byte{}
+	for l.length = 0; ; {
+		part, err := l.r.ReadSlice('\n')
+		if l.length += int64(len(part)); l.length <= MaxLine {
+			line = append(line, part...)
+		} else {
+			line = line[:0]
+		}
+		switch {
+		case err == nil:
+			l.Offset += l.length
+			return bytes.TrimRight(line, "\r\n"), nil
+		case errors.Is(err, io.EOF):
+			l.torn = l.length > 0
+			return nil, nil
+		case !errors.Is(err, bufio.ErrBufferFull):
+			return nil, err
+		}
+	}
+}
+
+// Damage describes the lines that Salvage skipped.
+type Damage struct {
+	Invalid, First int  // the number of complete lines that are not events, and the line number of the first
+	Torn           bool // the last line is incomplete
+}
+
+// Scan calls each with every event of a file that JSONL wrote, in order. An incomplete last line is ignored; any other
+// invalid line is an error.
+func Scan(r io.Reader, each func(Event)) error { return scan(r, each, nil) }
+
+// scan is Scan, except that with a Damage it counts invalid lines there and continues.
+func scan(r io.Reader, each func(Event), damage *Damage) error {
+	lines := NewLines(r)
+	for n := 1; ; n++ {
+		line, err := lines.Next()
+		var e Event
+		switch {
+		case err != nil:
+		case damage == nil && lines.length > MaxLine:
+			err = fmt.Errorf("line exceeds %d bytes: not a run log", MaxLine)
+		case line == nil:
+			if damage != nil {
+				damage.Torn = lines.torn
+			}
+			return nil
+		default:
+			if err = json.Unmarshal(line, &e); err != nil && damage != nil {
+				if damage.Invalid++; damage.Invalid == 1 {
+					damage.First = n
+				}
+				continue
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("read the run log, line %d: %w", n, err)
+		}
+		each(e)
+	}
+}
