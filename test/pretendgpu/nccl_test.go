@@ -92,11 +92,16 @@ func TestNCCLFindsWhatIsNotFinite(t *testing.T) {
 	data, net := paint(t), withDropoutNet(t)
 	var failures []string
 	for _, mode := range []string{"nccl", "ring"} {
-		code, _, stderr := run(t, "mp", []string{"PRETEND_GPUS=2"}, append([]string{"train", data}, append(slices.Clone(net), "--gpus", "all", "--shards", "2", "--allreduce", mode, "--image-size", "32", "--batch-size", "4",
-			"--precision", "fp32", "--lr", "3", "--weight-decay", "1.5", "--warmup", "0", "--clip-grad", "0", "--epochs", "10", "--pictures=false", "--http", "none", "--fail-after", "30s", "--runs", t.TempDir())...)...)
+		log := filepath.Join(t.TempDir(), "log")
+		code, _, stderr := run(t, "mp", []string{"PRETEND_GPUS=2", "PRETEND_LOG=" + log}, append([]string{"train", data}, append(slices.Clone(net), "--gpus", "all", "--shards", "2", "--allreduce", mode, "--image-size", "32", "--batch-size", "4",
+			"--precision", "fp32", "--lr", "2.5", "--weight-decay", "1", "--warmup", "0", "--clip-grad", "0", "--epochs", "10", "--pictures=false", "--http", "none", "--fail-after", "30s", "--runs", t.TempDir())...)...)
 		_, failure, _ := strings.Cut(stderr[max(0, strings.LastIndex(stderr, "epoch ")):], "epoch ")
 		failure, _, found := strings.Cut(failure, "finite")
-		if code != localcluster.ExitFailed || !found || strings.Contains(stderr, "summed with NCCL") != (mode == "nccl") {
+		events, err := ReadLog(log)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if code != localcluster.ExitFailed || !found || slices.ContainsFunc(events, func(e Event) bool { return e.What == "collective" }) != (mode == "nccl") {
 			t.Fatalf("with %s mp train exited with %d:\n%s", mode, code, stderr)
 		}
 		failures = append(failures, failure)

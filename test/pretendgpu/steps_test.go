@@ -69,7 +69,10 @@ func (w workload) args() []string {
 	}
 	strategy, precision, _ := strings.Cut(w.strategy, " ")
 	args := []string{"--model", model, "--image-size", size, "--batch-size", batch, "--precision", cmp.Or(precision, job.BF16), "--gpus", "all", "--shards", fmt.Sprint(w.gpus),
-		"--allreduce", w.transport, "--fail-after", "30s"}
+		"--allreduce", w.transport}
+	if w.gpus > 2 { // not much longer: an idle run ends only after several such timeouts
+		args = append(args, "--fail-after", "3s")
+	}
 	if w.strategy != "natural" {
 		args = append(args, "--adversarial", strategy, "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
 	}
