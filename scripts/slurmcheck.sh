@@ -11,16 +11,20 @@ if [ "$(id -u)" != 0 ]; then echo "run this as root: the Slurm daemons need it" 
 
 repository=$PWD scripts=$PWD/deploy/slurm PATH=$PWD:$PATH
 dir=$(mktemp -d)
+export SLURM_CONF=$dir/slurm.conf # before the trap, whose scancel must not reach another Slurm
 stop() {
+	local file pid
 	scancel --user=root 2>/dev/null || :
-	for file in "$dir"/*.pid; do kill "$(cat "$file")" 2>/dev/null || :; done
+	for _ in {1..60}; do if [ "$(squeue -h 2>/dev/null)" ]; then sleep 1; else break; fi; done # jobs need the daemons to end
+	for file in "$dir"/{n1,n2,slurmctld,munged}.pid; do
+		if pid=$(cat "$file" 2>/dev/null) && kill "$pid" 2>/dev/null; then timeout 10 tail --pid="$pid" -s 0.1 -f /dev/null || :; fi
+	done
 	if [ "${passed:-}" ]; then rm -rf "$dir"; else echo "logs are in $dir" >&2; fi
 }
 trap stop EXIT
 chmod 755 "$dir"
 
 host=$(hostname -s)
-export SLURM_CONF=$dir/slurm.conf
 cat >"$SLURM_CONF" <<CONF
 ClusterName=check
 SlurmctldHost=$host(127.0.0.1)

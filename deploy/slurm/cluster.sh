@@ -45,14 +45,13 @@ mp submit "$@" --key "$cluster"
 
 export SRUN_CPUS_PER_TASK=${SLURM_CPUS_PER_TASK:-1} # srun does not inherit it since Slurm 22.05
 code=0
-# --gpus-per-task confines each task to its GPU, which disables NVLink and PCIe peer-to-peer transfers. Without that binding every task
-# sees the job's GPUs on its node, and selects one by its local rank.
-unbound=()
-if [ "${SLURM_GPUS_ON_NODE:-0}" != 0 ]; then unbound=(--gpu-bind=none); fi
+# --gpus-per-task confines each task to its GPU, which disables NVLink and PCIe peer-to-peer transfers. If srun does not inherit it, every
+# task sees the job's GPUs on its node, and selects one by its local rank. --gpu-bind=none would unset CUDA_VISIBLE_DEVICES in Slurm 22.05.
+unset SLURM_GPUS_PER_TASK SLURM_TRES_PER_TASK SLURM_TRES_BIND
 # A task restarts its worker after a crash and leaves signals to mp. It requeues the job if the first node is unreachable for a minute;
 # Slurm would otherwise wait for the time limit.
 # shellcheck disable=SC2016 # expanded by the task
-srun "${unbound[@]}" --no-kill --kill-on-bad-exit=0 bash -c 'trap : TERM USR1
+srun --no-kill --kill-on-bad-exit=0 bash -c 'trap : TERM USR1
 IFS=, read -ra gpus <<<"${SLURM_GPUS_ON_NODE:+${CUDA_VISIBLE_DEVICES:-}}"
 silent=0
 while sleep 15; do
