@@ -57,7 +57,7 @@ finding() {
 	machine) sed -nE "s/.* GPU $device +([^,]*),.*/\1/p" "$output" ;;
 	compute) sed -nE 's/.* +([0-9]+) +[0-9.]+e[-+][0-9]+ .*/\1/p' "$output" | awk '{ n += $1 } END { print n + 0, "results match the CPU" }' ;;
 	pytorch) awk '$NF == "ok" { n++ } END { print n + 0, "results match PyTorch" }' "$output" ;;
-	speed) grep -oE '^[a-z].* images/s +[0-9.]+x .*|^[a-z0-9_ ]+: [0-9.]+ ms a step' "$output" | tr -s ' ' | paste -sd ';' | sed 's/;/; /g' ;;
+	speed) grep -oE '^[a-z].* images/s +[0-9.]+x .*|^[a-z0-9_ ]+: [0-9.]+ ms per step' "$output" | tr -s ' ' | paste -sd ';' | sed 's/;/; /g' ;;
 	training) grep -oE '[0-9.,]+ images/s in training' "$output" | paste -sd ';' | sed 's/;/; /g' ;;
 	scaling) awk '$NF == "ok" || $NF == "DIFFERS" { printf "%s%s on %s (%s): %s of DDP, SHA-256 %s", n++ ? "; " : "", $1, $2, $3, $8, $NF }' "$output" ;;
 	esac
