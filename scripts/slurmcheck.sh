@@ -57,10 +57,11 @@ mkdir "$dir/state" "$dir/work" "$dir/simulated"
 # Slurm needs a device file for each GPU, and never opens it.
 mknod "$dir/gpu0" c 1 3 && mknod "$dir/gpu1" c 1 5
 echo "Name=gpu File=$dir/gpu[0-1]" >"$dir/gres.conf"
+# A simulated GPU computes on the CPU, so its rounding depends on the number of threads that the worker starts with.
 cat >"$dir/simulated/mp" <<SH
 #!/bin/sh
 echo "\$1 sees \$CUDA_VISIBLE_DEVICES" >&2
-PRETEND_GPUS=2 exec "$repository/test/pretendgpu/run.sh" "$repository/mp" "\$@"
+MP_THREADS=1 PRETEND_GPUS=2 exec "$repository/test/pretendgpu/run.sh" "$repository/mp" "\$@"
 SH
 chmod +x "$dir/simulated/mp"
 (umask 077 && head -c 32 /dev/urandom >"$dir/munge.key")
@@ -127,7 +128,7 @@ mp data synth photos --classes 4 --train-images 200 --val-images 20 --quiet
 options=(--model simplenet --image-size 32 --shards 4 --threads 1 --pictures=false --precision fp32)
 
 job=(photos "${options[@]}" --batch-size 20 --epochs 1 --print-freq 2)
-"$dir/simulated/mp" train "${job[@]}" --gpus 0 --runs one-gpu --http none --quiet 2>/dev/null
+"$dir/simulated/mp" train "${job[@]}" --gpus 0 --runs one-gpu --http none --quiet >/dev/null 2>&1
 want=$(sum one-gpu)
 g=$(PATH=$dir/simulated:$PATH sbatch --parsable --gpus=2 --cpus-per-task=2 "$scripts/train.sh" "${job[@]}" --runs two-gpus)
 until_ "train.sh completes on a node with two GPUs" 600 is "$g" COMPLETED
@@ -141,7 +142,7 @@ same "cluster-$g/runs"
 
 job=(photos "${options[@]}" --cpu --batch-size 8 --epochs "${EPOCHS:-12}")
 one=(--gpus=0 --cpus-per-task=1) several=(--gpus-per-task=0 --cpus-per-task=1)
-mp train "${job[@]}" --runs alone --http none --quiet
+mp train "${job[@]}" --runs alone --http none --quiet >/dev/null
 want=$(sum alone)
 
 # The time limit's signal is sent by hand: the shortest limit is a minute.
