@@ -190,7 +190,7 @@ func TestAttackLeavesUnreadableImagesOut(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, stdout, stderr := callMain("attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--threads", "1", "--json")
-	if code != localcluster.ExitDone || !strings.Contains(stderr, "left out: ") || !strings.Contains(stderr, "00000003.jpg") || !strings.Contains(stdout, `"images":5`) {
+	if code != localcluster.ExitDone || !strings.Contains(stderr, "skipped: ") || !strings.Contains(stderr, "00000003.jpg") || !strings.Contains(stdout, `"images":5`) {
 		t.Errorf("code %d, stdout %q, stderr %q", code, stdout, stderr)
 	}
 }

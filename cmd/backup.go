@@ -269,7 +269,7 @@ func restoreBackup(e *cli.Env, file, dataDir string, config coordinator.RestoreC
 	if e.JSON {
 		return e.PrintJSON(restoredFrom{dataDir, out.Jobs, out.Files, out.Secret != "", out.Nodes})
 	}
-	_, err = fmt.Fprintf(e.Stdout, "restored %s: %d unfinished jobs, with %d files in %s\nNext: restore each of %s from this file, then start them as before\n",
-		dataDir, out.Jobs, out.Files, config.RunsDir, strings.Join(out.Nodes, ", "))
+	_, err = fmt.Fprintf(e.Stdout, "restored %s: %s, with %s in %s\nNext: restore each of %s from this file, then start them as before\n",
+		dataDir, cli.Count(out.Jobs, "unfinished job", "unfinished jobs"), cli.Count(out.Files, "file", "files"), config.RunsDir, strings.Join(out.Nodes, ", "))
 	return err
 }

@@ -71,7 +71,7 @@ func TestABackupBringsAJobBack(t *testing.T) {
 				t.Errorf("%s: something was restored", what)
 			}
 		}
-		if code, stdout, stderr := callMain(append([]string{"coordinator", "restore", file}, restore...)...); code != localcluster.ExitDone || !strings.Contains(stdout, "1 jobs go on") {
+		if code, stdout, stderr := callMain(append([]string{"coordinator", "restore", file}, restore...)...); code != localcluster.ExitDone || !strings.Contains(stdout, ": 1 unfinished job,") {
 			t.Fatalf("restore: code %d, %q, %s", code, stdout, stderr)
 		}
 		if code, _, stderr := callMain(append([]string{"coordinator", "restore", file}, restore...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "move it away") {

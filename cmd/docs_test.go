@@ -72,7 +72,7 @@ func (c command) parse() error {
 		return err
 	}
 	if verb == root {
-		return fmt.Errorf("no verb %q", c.args[0])
+		return fmt.Errorf("unknown command %q", c.args[0])
 	}
 	if verb.Name() == "help" {
 		return helpFinds(root, rest)

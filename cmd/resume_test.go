@@ -199,7 +199,7 @@ func TestARunIsRenamedWhileItTrains(t *testing.T) {
 			t.Error(err)
 		}
 	}, func(p *localcluster.Process) bool {
-		return strings.Contains(strings.Join(localcluster.LastLines(p.Log, 100), " "), "is called")
+		return strings.Contains(strings.Join(localcluster.LastLines(p.Log, 100), " "), "was renamed to")
 	})
 	if last, err := checkpoint.Newest(renamed); err != nil || last.Epoch != want.Epochs {
 		t.Errorf("its newest checkpoint is of epoch %d, %v", last.Epoch, err)

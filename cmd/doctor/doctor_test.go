@@ -201,7 +201,7 @@ func TestDoctorLooksAtAnyImages(t *testing.T) {
 	for _, c := range []struct{ name, mark, found, advice string }{
 		{"photos", markOK, "photos: 2 classes, 2 train, 1 val; a folder for each class", ""},
 		{"photos.zip", markOK, "not unpacked yet", ""},
-		{"loose", markMissing, "loose", "neither folders nor a list"},
+		{"loose", markMissing, "loose", "neither class folders nor a label file"},
 		{"nowhere", markMissing, "nowhere", "no folder"},
 	} {
 		m := Machine{data: filepath.Join(dir, c.name)}

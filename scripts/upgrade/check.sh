@@ -96,7 +96,7 @@ finish() {
 	has 'j["state"] == "running"' || { echo "FAILED  the job finished before the upgrade: increase EPOCHS" >&2; exit 1; }
 	until_ "the job finishes" 1800 has 'j["state"] == "done"'
 	if [ "$(sum)" != "$want" ]; then echo "FAILED  the weights differ from those of an uninterrupted run" >&2; exit 1; fi
-	if "$new" jobs show 1 --ledger | grep "NOT PROVEN"; then exit 1; fi
+	if "$new" jobs show 1 --ledger | grep -E "NOT (PROVEN|VERIFIED)"; then exit 1; fi
 	for pid in "${running[@]}"; do kill "$pid" 2>/dev/null || :; done
 	wait
 	running=()
