@@ -210,7 +210,7 @@ func TestAttackRefusesWhatCannotBe(t *testing.T) {
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", ""}, "--targeted is empty"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", "moon"}, "unknown class"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--targeted", "4"}, "unknown class"},
-		{[]string{"--checkpoint", weights, "--attack", "apgd-t", "--targeted", "1"}, "cannot be targeted"},
+		{[]string{"--checkpoint", weights, "--attack", "apgd-t", "--targeted", "1"}, "goal targeted is not supported"},
 		{[]string{"--checkpoint", weights, "--attack", "deepfool", "--every-step"}, "does not support --every-step"},
 		{[]string{"--checkpoint", weights, "--attack", "pgd", "--save", "x.pt"}, "must be a .safetensors file"},
 		{[]string{"--checkpoint", weights, "--attack", "pdg"}, "choose one of course, fgsm"},

@@ -96,7 +96,7 @@ func TestBenchRingRefusesWhatCannotBe(t *testing.T) {
 
 func TestBenchTrainingRefusesWhatCannotBe(t *testing.T) {
 	for _, c := range []struct{ flag, value, want string }{
-		{"--image-size", "8", "--image-size"}, {"--strategy", "magic", "magic"}, {"--strategy", "none", "compared with"}, {"--model", "magic", "magic"}, {"--repetitions", "0", "--repetitions"}, {"--workers", "3", "evenly"}} {
+		{"--image-size", "8", "--image-size"}, {"--strategy", "magic", "magic"}, {"--strategy", "none", "is the baseline"}, {"--model", "magic", "magic"}, {"--repetitions", "0", "--repetitions"}, {"--workers", "3", "must be divisible by --workers 3"}} {
 		var out, complaint bytes.Buffer
 		code := Main([]string{"bench", "attack", "--training", c.flag, c.value}, &out, &complaint)
 		if code != localcluster.ExitBadInput || !strings.Contains(complaint.String(), c.want) {

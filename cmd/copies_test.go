@@ -49,7 +49,7 @@ func TestARunGoesOnFromItsCopies(t *testing.T) {
 	}
 	code, stdout, stderr := callMain("checkpoint", "fetch", copies+"/"+filepath.Base(run), run, "--json")
 	var got broughtBack
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.PassedOver) != 1 || !strings.Contains(stderr, "passed over") {
+	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.PassedOver) != 1 || !strings.Contains(stderr, "skipped invalid checkpoint") {
 		t.Fatalf("fetch: code %d, %q, %s", code, stdout, stderr)
 	}
 	if again := trainIn(t, "train", "--resume", run, "--workers", "1", "--json"); again.SHA256 != want.SHA256 || again.OptimizerSHA256 != want.OptimizerSHA256 {

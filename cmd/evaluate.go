@@ -65,6 +65,8 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			o.Data, o.checkpoints = []string{dir}, []string{run}
+		} else if len(o.checkpoints) == 0 && !cli.Exists(run) {
+			return eval.Invalid("%s: no such run or dataset; `mp runs` lists runs", run)
 		}
 		host, err := o.parse(e, f)
 		if err != nil {

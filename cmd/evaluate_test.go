@@ -101,4 +101,7 @@ func TestEvaluateRefusesBeforeItReads(t *testing.T) {
 			t.Errorf("%q: exit code %d, %s; want %q", c.args, code, stderr, c.want)
 		}
 	}
+	if code, _, stderr := callMain("evaluate", "runs/*-typo"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "runs/*-typo: no such run or dataset") {
+		t.Errorf("a missing run: exit code %d, %s", code, stderr)
+	}
 }

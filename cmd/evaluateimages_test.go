@@ -193,7 +193,7 @@ func TestEachNetworkKeepsItsInput(t *testing.T) {
 		"are ambiguous for":             append(half, "--checkpoint", bare, "--checkpoint", other),
 		"apply to none of these models": append(half, "--checkpoint", specified, "--checkpoint", specified),
 		"must be used together":         {"--checkpoint", bare, "--mean", "0.5"},
-		"choose 16 to 1024":             {"--checkpoint", bare, "--val-size", "8"},
+		"must be 16 to 1024":            {"--checkpoint", bare, "--val-size", "8"},
 		"supports only":                 {"--checkpoint", firstValues(t, t.TempDir(), "simplevit", 2), "--val-size", "32"},
 		"a single checkpoint":           {"--checkpoint", bare, "--weights", "last"},
 	} {

@@ -32,7 +32,7 @@ func parseJob(t *testing.T, env map[string]string, args ...string) (job.Spec, er
 		s, err = flags.resolve(strings.Join(args, ""))
 		return err
 	}
-	c.SetArgs(args)
+	c.SetArgs(append([]string{}, args...)) // given nil, cobra parses os.Args
 	return s, c.Execute()
 }
 

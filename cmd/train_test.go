@@ -35,7 +35,7 @@ func TestRunsThatCannotBegin(t *testing.T) {
 	}{
 		{"weights cut short", "cut.pth", append(train, "--init", cut)},
 		{"resume from nowhere", "no such run", append(train, "--resume", filepath.Join(dir, "nowhere"))},
-		{"resume of another model", "give --model simplenet", append(train, "--model", "scenenet", "--resume", other)},
+		{"resume of another model", "specify --model simplenet", append(train, "--model", "scenenet", "--resume", other)},
 		{"copies without credentials", "AWS_ACCESS_KEY_ID", append(train, "--checkpoints", "s3://bucket/runs")},
 		{"no such folder", "no folder", []string{"train", filepath.Join(dir, "none"), "--cpu", "--runs", runs}},
 	} {

@@ -30,7 +30,7 @@ func runWorkerGroup(ctx context.Context, e *cli.Env, o workerOptions) error {
 	}
 	driver, err := cli.AskDriver()
 	if err != nil {
-		return err
+		return fmt.Errorf("--all-gpus: %w; use --cpu instead, or run `mp doctor`", err)
 	}
 	program, err := os.Executable()
 	if err != nil {

@@ -34,7 +34,7 @@ x-worker: &worker
   depends_on:
     coordinator: {condition: service_started}
     tokens: {condition: service_completed_successfully}
-  shm_size: 1gb
+  shm_size: 8gb # a limit, not a reservation; NCCL needs it in worker-all
   volumes:
     - ${MP_DATA:-/srv/miniplaces}:/data:ro
     - /scratch
@@ -78,7 +78,7 @@ services:
     environment: {<<: *token, MP_CPU: "true"}
 
   # One container lets the GPUs reach each other directly. The services below isolate them, and use the ring.
-  worker-all: {<<: *gpu, profiles: [gpus], shm_size: 8gb, environment: {<<: *token, MP_ALL_GPUS: "true"}}
+  worker-all: {<<: *gpu, profiles: [gpus], environment: {<<: *token, MP_ALL_GPUS: "true"}}
 
   worker-0: {<<: *gpu, profiles: [gpu1, gpu2, gpu4, gpu8], environment: {<<: *token, MP_GPU: "0"}}
   worker-1: {<<: *gpu, profiles: [gpu2, gpu4, gpu8], environment: {<<: *token, MP_GPU: "1"}}

@@ -18,7 +18,8 @@ func curveCharts(points []Row, curve string) map[string]chart.Lines {
 	for _, p := range points {
 		key := ""
 		if curve == CurveEps {
-			key = p.NormText()
+			// Scripts rely on these file names, so they do not follow the wording of NormText.
+			key = p.Norm + map[string]string{unitNormalised: "-normalised", unitArea: "-share"}[p.Unit]
 		}
 		if groups[key] == nil {
 			order = append(order, key)
@@ -29,7 +30,7 @@ func curveCharts(points []Row, curve string) map[string]chart.Lines {
 	for i, key := range order {
 		name := curve
 		if i != max(slices.Index(order, attack.Linf.String()), 0) {
-			name += "-" + strings.ReplaceAll(key, ", ", "-")
+			name += "-" + key
 		}
 		charts[name] = curveChart(groups[key], curve)
 	}

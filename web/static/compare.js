@@ -80,7 +80,8 @@ function result(s) {
 function differences(shown) {
   const keys = [...new Set(shown.flatMap(s => s.config.map(c => c.name)))];
   const value = (s, k) => s.config.find(c => c.name === k)?.value;
-  const rows = keys.filter(k => new Set(shown.map(s => value(s, k))).size > 1);
+  // 'given' lists the options that the user set; it is not an option itself.
+  const rows = keys.filter(k => k !== 'given' && new Set(shown.map(s => value(s, k))).size > 1);
   put($('difference-head'), el('tr', {}, el('th', { scope: 'col' }, 'Option'), shown.map(s => el('th', { scope: 'col' }, swatch(names.indexOf(s.name)), s.name))));
   put($('differences'), rows.length > 0
     ? rows.map(k => el('tr', {}, el('th', { scope: 'row' }, k), shown.map(s => el('td', {}, value(s, k) || dash))))
