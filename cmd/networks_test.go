@@ -183,10 +183,10 @@ func TestCheapThingsAreCheckedFirst(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"evaluate", dir, "--checkpoint", notes}, "not a safetensors file"},
+		{[]string{"evaluate", dir, "--checkpoint", notes}, "not a safetensors or torch.save file"},
 		{[]string{"evaluate", dir, "--checkpoint", other}, "the dataset has 4"},
 		{[]string{"evaluate", dir, "--checkpoint", weights, "--device", "gpu"}, "gpu"},
-		{[]string{"train", dir, "--init", notes, "--cpu"}, "not a safetensors file"},
+		{[]string{"train", dir, "--init", notes, "--cpu"}, "not a safetensors or torch.save file"},
 		{[]string{"train", dir, "--init", notes + "2", "--cpu"}, "no such file"},
 		{[]string{"train", dir, "--class-weights", counts, "--cpu"}, "a weight for unknown class"},
 		{[]string{"data", "pack", dir, "--store", "png"}, "choose auto, raw or jpeg"},

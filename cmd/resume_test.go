@@ -237,7 +237,7 @@ func TestAFullDiskIsNoSavedRun(t *testing.T) {
 	ballast.Close()
 	p.Signal(syscall.SIGTERM)
 	<-p.Done
-	if said := strings.Join(localcluster.LastLines(p.Log, 100), "\n"); p.Code != localcluster.ExitFailed || !strings.Contains(said, "without saving a checkpoint: no space left on the disk of "+run+" is full") {
+	if said := strings.Join(localcluster.LastLines(p.Log, 100), "\n"); p.Code != localcluster.ExitFailed || !strings.Contains(said, "without saving a checkpoint: no space left on the disk of "+run+"; resume from update") {
 		t.Errorf("it ended with %d:\n%s", p.Code, said)
 	}
 }
