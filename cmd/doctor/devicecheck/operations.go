@@ -154,6 +154,13 @@ func operations() []operation {
 	add("SignStep", [][]int64{{2, 40}, {2, 40}, {2, 40}}, func(s sc, x xs) torch.Tensor {
 		return s.SignStep(x[0], x[1], x[2], .03, ops.SignBall{Eps: .5, Lo: -.9, Hi: .8})
 	}).flat = true
+	add("InFloat16", [][]int64{{3, 4, 1, 1}}, func(s sc, x xs) torch.Tensor {
+		// Small integers and powers of two are exact in float16. Without scaling, the gradient would underflow to 0.
+		z := s.Leaf(s.Round(s.Scale(x[0], 7)))
+		y := s.InFloat16(z, ops.Scaling{}, func(s sc, z torch.Tensor) torch.Tensor { return s.Reshape(s.Mul(z, z), 3, 4) })
+		grads := s.Pullback(y, s.Offset(s.Zeros(x[0].Dtype(), 3, 4), 0x1p-30), z)
+		return s.Add(y, s.Reshape(s.Scale(grads[0], 0x1p30), 3, 4))
+	}).flat = true
 	add("Norm", [][]int64{{4096}}, func(s sc, x xs) torch.Tensor { return s.Norm(s.To(x[0], ops.Float32)) }).flat = true
 	return all
 }
