@@ -36,7 +36,7 @@ func TestSharedChangeIsPutOnOtherImages(t *testing.T) {
 	}
 	for want, args := range map[string][]string{
 		"--shared and --attack cannot":       {"--shared", "patch", "--attack", "pgd"},
-		"must be universal, patch":            {"--shared", "sticker"},
+		"must be universal, patch":           {"--shared", "sticker"},
 		"contains no universal perturbation": {"--shared", weights},
 	} {
 		if code, _, stderr := callMain(append([]string{"attack", dir, "--checkpoint", weights}, args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
