@@ -348,8 +348,8 @@ func TestNewSaysWhatItCannot(t *testing.T) {
 		want string
 	}{
 		{"pdg", attack.Options{}, "unknown attack"},
-		{"course", attack.Options{Eps: .1, Steps: 1, Norm: attack.L2}, "does not support norm l2"},
-		{"apgd-t", attack.Options{Eps: .1, Steps: 1, Goal: attack.Given}, "cannot be targeted"},
+		{"course", attack.Options{Eps: .1, Steps: 1, Norm: attack.L2}, "norm l2 is not supported"},
+		{"apgd-t", attack.Options{Eps: .1, Steps: 1, Goal: attack.Given}, "goal targeted is not supported"},
 		{"pgd", attack.Options{Eps: .1, Steps: 1, Goal: attack.Given, Loss: attack.KL}, "cannot be targeted"},
 	} {
 		if _, err := attack.New(c.name, c.o); !errors.Is(err, attack.ErrConfig) || !strings.Contains(err.Error(), c.want) {

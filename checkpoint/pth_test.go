@@ -86,7 +86,7 @@ func TestReadTorchRefusesPrograms(t *testing.T) {
 func TestReadTorchRefusesBombs(t *testing.T) {
 	for want, entry := range map[string]zip.FileHeader{
 		"impossible size of 4000000 bytes": {Method: zip.Deflate, CompressedSize64: 10, UncompressedSize64: 4_000_000},
-		"impossible size":        {Method: zip.Store, CompressedSize64: maxPickle + 1, UncompressedSize64: maxPickle + 1},
+		"impossible size":                  {Method: zip.Store, CompressedSize64: maxPickle + 1, UncompressedSize64: maxPickle + 1},
 	} {
 		var b bytes.Buffer
 		w := zip.NewWriter(&b)

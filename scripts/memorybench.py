@@ -19,7 +19,7 @@ from pathlib import Path
 from torch import nn
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "python"))
-from mp_trainer import export  # noqa: E402
+from mp_trainer import export
 
 WIDTH, STEPS = 7168, 20  # of the hidden layers; per epoch
 STEPPING, PEAK = 7.5, 9.0

@@ -110,7 +110,7 @@ func TestWhatNobodyShouldSend(t *testing.T) {
 		body   []byte
 		kind   string
 	}{
-		"checksum mismatch":           {func(h *header) { h.crc ^= 4 }, payload, allreduce.KindChecksum},
+		"checksum mismatch":          {func(h *header) { h.crc ^= 4 }, payload, allreduce.KindChecksum},
 		"a changed place":            {func(h *header) { h.offset, h.crc = 4, h.crc^4 }, payload, allreduce.KindChecksum},
 		"another operation":          {func(h *header) { h.seq = 9 }, payload, allreduce.KindProtocol},
 		"another kind of operation":  {func(h *header) { h.op = opExchange }, payload, allreduce.KindProtocol},
