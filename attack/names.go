@@ -177,7 +177,7 @@ func (r row) check(o Options) error {
 	case !slices.Contains(r.norms, o.Norm):
 		return fmt.Errorf("%w: norm %s is not supported", ErrConfig, o.Norm)
 	case !slices.Contains(r.goals, o.Goal):
-		return fmt.Errorf("%w: goal %s is not supported", ErrConfig, o.Goal)
+		return fmt.Errorf("%w: goal %s is not supported: the attack cannot be targeted", ErrConfig, o.Goal)
 	case o.Loss == KL && o.Goal != Untargeted:
 		return fmt.Errorf("%w: loss kl cannot be targeted", ErrConfig)
 	}

@@ -85,8 +85,8 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Machines, "machines", 1, "number of simulated machines")
 	f.BoolVar(&o.tcp, "tcp", false, "simulate one machine per process")
 	f.BoolVar(&o.inline, "inline", false, "the same as --tcp")
-	f.IntVar(&o.connections, "connections", 1, "ignored: neighbours have one connection")
-	f.IntVar(&o.piece, "piece", 0, "ignored: the message size follows from the vector size")
+	f.IntVar(&o.connections, "connections", 1, "number of connections to a neighbour (ignored: always one)")
+	f.IntVar(&o.piece, "piece", 0, "message size in bytes (ignored: it follows from the vector size)")
 	o.peer.add(c)
 	addMeasure(c, &o.measure)
 	return c
