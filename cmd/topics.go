@@ -27,6 +27,7 @@ func topics() []topic {
 		{"own-networks", "Train your own PyTorch model", "own-networks.md"},
 		{"fine-tuning", "Pretrained weights, class imbalance and early stopping", "fine-tuning.md"},
 		{"attacks", "Adversarial attacks and adversarial training", "attacks.md"},
+		{"precision", "bf16, fp16 with loss scaling, and determinism on GPUs", "precision.md"},
 		{"robustness", "Common corruptions and certified robustness", "robustness.md"},
 		{"cluster", "Multi-machine training: coordinators, workers and jobs", "cluster.md"},
 		{"monitoring", "Web page, terminal, TensorBoard, Prometheus and Grafana", "monitoring.md"},
