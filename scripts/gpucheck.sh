@@ -42,10 +42,10 @@ if [ -n "$pretend" ]; then mp="test/pretendgpu/run.sh $mp" && export PRETEND_GPU
 on=cuda precision=bf16
 if [ "$device" = cpu ]; then on=cpu precision=fp32; fi
 if [ "$device" = cpu ] || [ -n "$pretend" ]; then
-	models=simplenet,scenenet modes=channels_last batch=8 size=32 seconds=0.5 repetitions=1 images=256 epochs=1 pixels=32
+	models=simplenet,scenenet modes=channels_last batch=8 size=32 seconds=0.5 repetitions=1 images=24 classes=4 epochs=1 pixels=32
 	scaling=(--torch-cpu --batch 4 --steps 3 --pgd 2)
 else
-	models=simplenet,resnet18 modes=channels_last,bf16 batch=256 size=128 seconds=2 repetitions=1 images=20000 epochs=3 pixels=128
+	models=simplenet,resnet18 modes=channels_last,bf16 batch=256 size=128 seconds=2 repetitions=1 images=20000 classes=20 epochs=3 pixels=128
 	scaling=(--batch 128 --steps 64 --pgd 10)
 fi
 
@@ -78,11 +78,11 @@ part() {
 train() {
 	local data how
 	data=$(mktemp -d)
-	$mp data synth "$data" --classes 20 --train-images $images --val-images $((images / 10)) --quiet
+	$mp data synth "$data" --classes $classes --train-images $images --val-images $((images / 10 + classes)) --quiet
 	$mp data pack "$data" --quiet
-	for how in "--epochs $epochs" "--epochs 1 --adversarial pgd --adv-watch-images $((images / 40))"; do
+	for how in "--epochs $epochs" "--epochs 1 --adversarial pgd --adv-watch-images $((images / 40 + 2))"; do
 		# shellcheck disable=SC2086 # several options
-		$mp train "$data" --device "$device" --model scenenet $how --image-size $pixels --batch-size $((batch < 64 ? 64 : batch)) \
+		$mp train "$data" --device "$device" --model scenenet $how --image-size $pixels --batch-size $batch \
 			--precision $precision --runs "$out/runs" --name gpucheck || return
 	done
 	rm -rf "$data"
