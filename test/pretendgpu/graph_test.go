@@ -31,7 +31,7 @@ func TestGraphsChangeNoWeights(t *testing.T) {
 		{name: "a worker that is killed", setting: "PRETEND_GPUS=1", killed: true, recorded: 1},
 		{name: "little memory", setting: "PRETEND_MEMORY=0.0425", recorded: 2},
 		{name: "a GPU without graphs", setting: "PRETEND_NO_GRAPHS=1", says: "are not captured as a CUDA graph"},
-		{name: "graphs that are wrong", setting: "PRETEND_WRONG_GRAPHS=1", says: "as a CUDA graph gave other bits", recorded: 1},
+		{name: "graphs that are wrong", setting: "PRETEND_WRONG_GRAPHS=1", says: "as a CUDA graph gave a different result", recorded: 1},
 	} {
 		log := filepath.Join(t.TempDir(), "log")
 		if c.killed {

@@ -151,6 +151,9 @@ func (w workload) check(t *testing.T, log string) (worst Counts) {
 			}
 		default:
 			launches, waits = 40, 2
+			if strings.HasSuffix(w.strategy, job.FP16) {
+				waits++ // for the previous update's gradient norm, which decides the loss scale
+			}
 			if n := overlapped(steady); n < 2 || n >= c.Collectives {
 				t.Errorf("%d of %d collectives start before the backward pass ends, want some but not the last", n, c.Collectives)
 			}
