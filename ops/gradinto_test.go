@@ -194,7 +194,7 @@ func TestGradIntoOfBadArguments(t *testing.T) {
 			}
 			defer plain.Free()
 			s.GradInto(chain(s, f, 2, nil), plain, s.Zeros(Float32, plain.Len()), nil)
-		}, "mean asks for no gradient"},
+		}, "mean does not require grad"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d, err := OpenDevice(DeviceConfig{GPU: CPU, Threads: 1})

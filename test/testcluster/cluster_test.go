@@ -269,7 +269,7 @@ func TestBelowTheMinimumTheJobWaits(t *testing.T) {
 	id := k.Submit(s)
 	k.Ended(two)
 	d := k.Until(id, "the job to wait", func(d *mppb.JobDetail) bool { return d.Job.View > 0 && d.Job.Workers == 0 })
-	if !strings.Contains(story(d), "needed") {
+	if !strings.Contains(story(d), "1 worker of 2 required") {
 		t.Errorf("nobody says that workers are missing:\n%s", story(d))
 	}
 	k.Start("2")

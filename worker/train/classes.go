@@ -22,7 +22,7 @@ func sameClasses(before, now []string) error {
 		return nil
 	}
 	gone, fresh := without(before, now), without(now, before)
-	text := "the same, but in another order"
+	text := "the same, but in a different order"
 	if len(gone)+len(fresh) > 0 {
 		var parts []string
 		if len(gone) > 0 {
