@@ -149,7 +149,7 @@ func (h *helpWriter) writeRows(title string, rows [][2]string, width int) {
 	}
 }
 
-// writeCommands lists the subcommands of c, by group if it has groups. The root lists them in the order of verbs.
+// writeCommands lists the subcommands of c, by group if it has groups. The root keeps the order of verbs().
 func (h *helpWriter) writeCommands(c *cobra.Command) {
 	children := slices.Clone(c.Commands())
 	slices.SortStableFunc(children, func(a, b *cobra.Command) int {

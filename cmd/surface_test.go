@@ -36,7 +36,7 @@ func TestNothingThatWasOfferedIsGone(t *testing.T) {
 	offered, now := strings.Split(strings.TrimSpace(string(text)), "\n"), surface(t)
 	for _, line := range offered {
 		if !slices.Contains(now, line) {
-			t.Errorf("gone: %s\nThat breaks a promise to whoever uses it (docs/architecture.md): bring it back, beside what is to replace it.", line)
+			t.Errorf("gone: %s\nRemoving it breaks compatibility (docs/architecture.md): keep it alongside its replacement.", line)
 		}
 	}
 	var added []string

@@ -34,7 +34,7 @@ type listCheck struct {
 	listed, missing int
 }
 
-// CopyLists copies those of categories.txt, train.txt, val.txt and test.txt that lie in from and are missing in to. It
+// CopyLists copies those of categories.txt, train.txt, val.txt and test.txt that exist in from and are missing in to. It
 // returns their names.
 func CopyLists(from, to string) ([]string, error) {
 	var copied []string

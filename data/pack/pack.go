@@ -119,7 +119,7 @@ func IsPack(path string) bool {
 	return err == nil && string(begin) == packMagic
 }
 
-// Path is where the pack of a split lies in a folder.
+// Path returns the path of a split's pack in a folder.
 func Path(dir string, split data.Split) string { return PathOf(dir, split, data.ImageSize) }
 
 // PathOf is the same for images of side x side pixels: train.pack, or beside it train-224.pack.

@@ -36,7 +36,7 @@ func OpenPart(path string) (*os.File, error) {
 			}
 			return nil, fmt.Errorf("write %s: lock it: %w", path, err)
 		}
-		// Whoever held the lock may have renamed the file to its final name between our open and our lock.
+		// The previous lock holder may have renamed the file to its final name between our open and our lock.
 		mine, err1 := f.Stat()
 		there, err2 := os.Stat(part)
 		if err1 == nil && err2 == nil && os.SameFile(mine, there) {
