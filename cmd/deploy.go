@@ -1,12 +1,15 @@
 package cmd
 
 import (
+	"encoding/json"
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/coordinator/server"
 	"mp/deploy"
 	"mp/internal/shell"
 	"mp/job"
@@ -98,9 +101,38 @@ func (o *renderOptions) complete() error {
 	if o.config.Job, err = readJobFile(o.job); err != nil {
 		return err
 	}
-	s, err := job.Resolve(job.File(o.job, o.config.Job), func(s *job.Spec) error { s.Data = cli.ImagesOfTheCluster; return nil })
-	if err == nil && s.ClassWeightsFile() != "" {
-		err = fmt.Errorf("%w: job file %s: class-weights %s: the cluster cannot read local files: write the weights inline, in quotes: '{\"beach\": 1.5, \"forest\": 1}'", job.ErrConfig, o.job, s.ClassWeights)
+	return checkJobFile(o.job, o.config.Job)
+}
+
+// checkJobFile rejects what `mp submit` would reject in its pod, which has only this file.
+func checkJobFile(path string, content []byte) error {
+	s, err := job.Resolve(job.File(path, content))
+	if err != nil {
+		return err
+	}
+	if s.ClassWeightsFile() != "" {
+		return fmt.Errorf("%w: job file %s: class-weights %s: the cluster cannot read local files: write the weights inline, in quotes: '{\"beach\": 1.5, \"forest\": 1}'", job.ErrConfig, path, s.ClassWeights)
+	}
+	files := []string{s.Init, s.Resume}
+	if job.Exported(s.Model) {
+		files = append(files, s.Model)
+	}
+	for _, file := range files {
+		if file != "" && !filepath.IsAbs(file) && !server.InStore(file) {
+			return fmt.Errorf("%w: job file %s: %s: the cluster cannot read local files: use its absolute path in the image, or run `mp submit` instead of --job", job.ErrConfig, path, file)
+		}
+	}
+	flags, err := addJobFlags(new(cobra.Command))
+	if err != nil {
+		return err
+	}
+	flags.file = path
+	if s, err = flags.resolve(cli.ImagesOfTheCluster); err != nil {
+		return fmt.Errorf("job file %s: %w", path, err)
+	}
+	text, err := json.Marshal(s)
+	if len(text) > longestJob && (s.Graph == "" || s.Init+s.Resume == "") { // otherwise the graph is read from the checkpoint
+		return fmt.Errorf("%w: job file %s: the job has %d bytes, and the limit is %d: shorten class-weights, or use a smaller exported model", job.ErrConfig, path, len(text), longestJob)
 	}
 	return err
 }

@@ -218,6 +218,10 @@ func TestComposeFitsTheProgram(t *testing.T) {
 			Command     []string          `yaml:"command"`
 			Environment map[string]string `yaml:"environment"`
 			Volumes     []string          `yaml:"volumes"`
+			Profiles    []string          `yaml:"profiles"`
+			Build       *struct {
+				Args map[string]string `yaml:"args"`
+			} `yaml:"build"`
 		} `yaml:"services"`
 	}
 	if err := yaml.Unmarshal(text, &file); err != nil {
@@ -226,7 +230,13 @@ func TestComposeFitsTheProgram(t *testing.T) {
 	if len(file.Services) != 12 {
 		t.Errorf("%d services, want a coordinator, what makes tokens, a worker on the CPU, eight on GPUs and one for all GPUs", len(file.Services))
 	}
+	if s := file.Services["coordinator"]; s.Build == nil || len(s.Profiles) > 0 || s.Build.Args["GPU"] != "${MP_IMAGE:+1}" {
+		t.Errorf("the coordinator must build the image in every profile, with CUDA if MP_IMAGE names it: %+v", s)
+	}
 	for name, s := range file.Services {
+		if s.Build != nil && name != "coordinator" {
+			t.Errorf("%s builds the image too: concurrent builds of one tag collide", name)
+		}
 		if strings.HasPrefix(name, "worker-") {
 			if said := fmt.Sprint(s); strings.Contains(said, "${MP_TOKEN") || strings.Contains(said, "state:") {
 				t.Errorf("%s gets the cluster's secret, with which it could be a coordinator: %s", name, said)
@@ -309,12 +319,25 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 	if folder := filepath.Join(out, "cluster"); code != 0 || text != "Next: kubectl apply -k "+folder+"\n" || !cli.Exists(filepath.Join(folder, "kustomization.yaml")) {
 		t.Errorf("ended with %d, %q, %q", code, text, stderr)
 	}
-	weighted := filepath.Join(dir, "weighted.yaml")
-	if err := os.WriteFile(weighted, []byte("class-weights: w.csv\n"), 0o644); err != nil {
-		t.Fatal(err)
+	files := 0
+	withJob := func(text string) string {
+		files++
+		path := filepath.Join(dir, fmt.Sprint(files, ".yaml"))
+		if err := os.WriteFile(path, []byte(text), 0o644); err != nil {
+			t.Fatal(err)
+		}
+		return "--image mp --gpus 2 --job " + path
+	}
+	var weights []string
+	for i := range 3000 {
+		weights = append(weights, fmt.Sprintf(`"class number %06d": 1.25`, i))
 	}
 	for _, c := range []struct{ args, want string }{
-		{"--image mp --gpus 2 --job " + weighted, "class-weights w.csv: the cluster cannot read local files"},
+		{withJob("class-weights: w.csv"), "class-weights w.csv: the cluster cannot read local files"},
+		{withJob("init: w.pth"), "w.pth: the cluster cannot read local files"},
+		{withJob("epochs: -3"), "--epochs"},
+		{withJob("name: my run"), "--name"},
+		{withJob("class-weights: '{" + strings.Join(weights, ", ") + "}'"), "class-weights"},
 		{"--image mp", "specify either --gpus N"},
 		{"--image mp --gpus 2 --workers 2", "specify either --gpus N"},
 		{"--image mp --gpus 2 --overlay local", "has no GPUs"},

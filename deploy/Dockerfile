@@ -28,5 +28,7 @@ RUN SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0) scripts/r
 FROM scratch
 COPY --from=build /rootfs /
 ENV NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility
+# GKE mounts the driver here, and does not register it with the dynamic loader.
+ENV LD_LIBRARY_PATH=/usr/local/nvidia/lib64
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/mp"]

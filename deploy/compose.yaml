@@ -5,14 +5,12 @@
 #   docker compose -f deploy/compose.yaml exec coordinator /usr/bin/mp submit --model scenenet
 #   docker compose -f deploy/compose.yaml exec coordinator /usr/bin/mp jobs
 #
+# If the image is missing, it is built: with CUDA if MP_IMAGE is set, and otherwise as mp:cpu, which serves only the cpu profile.
 # The web page is https://127.0.0.1:7080. With MP_EXPECT_WORKERS=4 a job waits for four workers, 30 s at most, and its batches are split for them.
 name: mp
 
 x-mp: &mp
   image: ${MP_IMAGE:-mp:cpu}
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
   init: false # mp is process 1 and takes its own signals
   restart: on-failure:20
   stop_grace_period: 60s
@@ -52,6 +50,10 @@ x-gpu: &gpu
 services:
   coordinator:
     <<: *mp
+    build: # for all services: concurrent builds of one tag collide
+      context: ..
+      dockerfile: deploy/Dockerfile
+      args: {GPU: "${MP_IMAGE:+1}"}
     command:
       - coordinator
       - --listen=0.0.0.0:7070
