@@ -150,7 +150,7 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 	if err := o.config.Validate(); err != nil { // before others are asked for the secret
 		return err
 	}
-	if err := checkTracking(o.track); err != nil {
+	if err := completeTracking(e, &o.track); err != nil {
 		return err
 	}
 	copies, err := server.NewCopying(e.Lookup, o.copies)

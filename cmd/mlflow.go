@@ -2,9 +2,11 @@ package cmd
 
 import (
 	"fmt"
+	"strings"
 
 	"github.com/spf13/pflag"
 
+	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/job"
 	"mp/metrics/mlflow"
@@ -16,13 +18,18 @@ func addMLflowFlags(f *pflag.FlagSet, t *server.Tracking) {
 	f.StringVar(&t.Experiment, "mlflow-experiment", "mp", "MLflow experiment name; created if missing")
 }
 
-// checkTracking refuses what is no address before anything begins.
-func checkTracking(t server.Tracking) error {
+// completeTracking validates the server's URL and reads its credentials from the environment.
+func completeTracking(e *cli.Env, t *server.Tracking) error {
 	if t.URL == "" {
 		return nil
 	}
 	if _, err := mlflow.Address(t.URL); err != nil {
 		return fmt.Errorf("%w: --mlflow: %w", job.ErrConfig, err)
 	}
+	get := func(name string) string {
+		value, _ := e.Lookup("MLFLOW_TRACKING_" + name)
+		return strings.TrimRight(value, "\r\n") // of a mounted secret
+	}
+	t.Auth = mlflow.Auth{Username: get("USERNAME"), Password: get("PASSWORD"), Token: get("TOKEN")}
 	return nil
 }

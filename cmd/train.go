@@ -85,7 +85,7 @@ func newTrainCommand(e *cli.Env) *cobra.Command {
 		if len(args) > 0 {
 			dir = args[0]
 		}
-		err := checkTracking(o.track)
+		err := completeTracking(e, &o.track)
 		if err != nil {
 			return err
 		}

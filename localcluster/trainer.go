@@ -108,6 +108,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	}
 	defer closeLog()
 	t.Copying.Last, t.Copying.Trouble = saveWithin, func(text string) { t.sayWarning(text, nil) }
+	t.Track.Warn = t.Copying.Trouble
 	var result Result
 	node := server.Config{
 		Coordinator: c, NATS: server.NATSEmbedded, NATSDir: filepath.Join(t.Directory, checkpoint.ClusterFolder, checkpoint.NATSFolder), Log: log, Console: t.people,

@@ -16,6 +16,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/mlflow"
 	"mp/metrics/nats"
 	"mp/metrics/prometheus"
 	"mp/protocol/client"
@@ -54,6 +55,8 @@ type Config struct {
 type Tracking struct {
 	URL        string // empty: none
 	Experiment string
+	Auth       mlflow.Auth
+	Warn       func(text string) // also gets the warnings, for a terminal; may be nil
 }
 
 // Server is a running Config.

@@ -77,7 +77,7 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	}
 	all = append(all, curves)
 	if r.track.URL != "" {
-		tracked, err := mlflow.New(mlflow.Config{URL: r.track.URL, Experiment: r.track.Experiment, Run: run, Logger: r.log, Ended: func() string { return r.ended(job) }}, history(dir))
+		tracked, err := mlflow.New(mlflow.Config{URL: r.track.URL, Experiment: r.track.Experiment, Auth: r.track.Auth, Warn: r.track.Warn, Run: run, Logger: r.log, Ended: func() string { return r.ended(job) }}, history(dir))
 		if err != nil {
 			return nil, errors.Join(err, all.Close())
 		}

@@ -58,9 +58,12 @@ func (c *client) ask(ctx context.Context, function string, question, answer any)
 }
 
 func (c *client) call(ctx context.Context, method, function, query string, question, answer any) error {
-	text, err := json.Marshal(question)
-	if err != nil {
-		return fmt.Errorf("%w: %w", errRefused, err)
+	var text []byte // gateways reject a GET with a body
+	if question != nil {
+		var err error
+		if text, err = json.Marshal(question); err != nil {
+			return fmt.Errorf("%w: %w", errRefused, err)
+		}
 	}
 	address := c.at.JoinPath("api/2.0/mlflow", function)
 	address.User, address.RawQuery = nil, query
@@ -68,11 +71,10 @@ func (c *client) call(ctx context.Context, method, function, query string, quest
 	if err != nil {
 		return fmt.Errorf("%w: %w", errRefused, err)
 	}
-	r.Header.Set("Content-Type", "application/json")
-	if u := c.at.User; u != nil {
-		password, _ := u.Password()
-		r.SetBasicAuth(u.Username(), password)
+	if question != nil {
+		r.Header.Set("Content-Type", "application/json")
 	}
+	advice := c.authorize(r)
 	resp, err := c.Client.Do(r)
 	if err != nil {
 		return err
@@ -94,9 +96,26 @@ func (c *client) call(ctx context.Context, method, function, query string, quest
 		return f
 	}
 	if resp.StatusCode == http.StatusUnauthorized || resp.StatusCode == http.StatusForbidden {
-		return fmt.Errorf("%w: authentication failed; pass credentials as http://USER:PASSWORD@HOST", errRefused)
+		return fmt.Errorf("%w: %w; %s", errRefused, f, advice)
 	}
 	return fmt.Errorf("%w: %w", errRefused, f)
+}
+
+// authorize adds the credentials to a request, and returns the advice in case they are rejected.
+func (c *client) authorize(r *http.Request) (advice string) {
+	switch a := c.Auth; {
+	case c.at.User != nil:
+		password, _ := c.at.User.Password()
+		r.SetBasicAuth(c.at.User.Username(), password)
+		return "check the user name and password in the URL"
+	case a.Username != "" && a.Password != "":
+		r.SetBasicAuth(a.Username, a.Password)
+		return "check MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD"
+	case a.Token != "":
+		r.Header.Set("Authorization", "Bearer "+a.Token)
+		return "check MLFLOW_TRACKING_TOKEN"
+	}
+	return "set MLFLOW_TRACKING_TOKEN, or both MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD"
 }
 
 // code is the kind of a refusal.
@@ -116,7 +135,7 @@ func (c *client) experiment(ctx context.Context) (id string, err error) {
 				Stage string `json:"lifecycle_stage"`
 			} `json:"experiment"`
 		}
-		err = c.call(ctx, http.MethodGet, "experiments/get-by-name", url.Values{"experiment_name": {c.Experiment}}.Encode(), struct{}{}, &found)
+		err = c.call(ctx, http.MethodGet, "experiments/get-by-name", url.Values{"experiment_name": {c.Experiment}}.Encode(), nil, &found)
 		switch {
 		case err == nil && found.Experiment.Stage == "deleted":
 			return "", fmt.Errorf("%w: experiment %q was deleted on the server; restore it or choose another name", errRefused, c.Experiment)

@@ -25,11 +25,16 @@ type Config struct {
 	Run        string       // name of the run, by which another process finds it again
 	Client     *http.Client // nil: one with a time limit
 	Logger     *slog.Logger
+	Auth       Auth
+	Warn       func(text string) // also gets the warnings, for a terminal; may be nil
 	// Ended says how the run came to its end when the sink is closed: one of MLflow's FINISHED, FAILED and KILLED; empty: it goes on. Nil: it goes on.
 	Ended func() string
 
 	patience time.Duration // of Close; 0: lastMoment
 }
+
+// Auth is the credentials of MLFLOW_TRACKING_*. As in MLflow's client, a user name with a password takes precedence over a token.
+type Auth struct{ Username, Password, Token string }
 
 // Address checks a server's URL.
 func Address(text string) (*url.URL, error) {
@@ -156,6 +161,14 @@ func (s *Sink) run(ctx context.Context) {
 	}
 }
 
+func (s *Sink) warn(what string, err error) {
+	text := fmt.Sprintf("%s %s: %v", what, s.server.name, err)
+	s.c.Logger.Warn(text, "run", s.c.Run)
+	if s.c.Warn != nil {
+		s.c.Warn(text)
+	}
+}
+
 // insist tries until the server takes it. A server that refuses for good ends the sink: false.
 func (s *Sink) insist(ctx context.Context, f func() error) bool {
 	told := false
@@ -168,13 +181,13 @@ func (s *Sink) insist(ctx context.Context, f func() error) bool {
 			}
 			return true
 		case ctx.Err() != nil:
-			s.c.Logger.Warn("the end of the run was not logged to the MLflow server", "server", s.server.name, "run", s.c.Run)
+			s.warn("the end of the run was not logged to the MLflow server", err)
 			return false
 		case errors.Is(err, errRefused):
-			s.c.Logger.Warn("cannot log this run to the MLflow server", "server", s.server.name, "reason", err)
+			s.warn("cannot log this run to the MLflow server", err)
 			return false
 		case !told:
-			s.c.Logger.Warn("the MLflow server is unreachable; training continues and metrics will be sent later", "server", s.server.name, "reason", err)
+			s.warn("training continues and metrics will be sent later: cannot reach the MLflow server", err)
 			told = true
 		}
 		select {

@@ -65,7 +65,11 @@ func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Tags    []pair   `json:"tags"`
 	}
 	text, err := io.ReadAll(r.Body)
-	if err == nil {
+	if r.Method == http.MethodGet && (len(text) > 0 || r.Header.Get("Content-Type") != "") { // as gateways do
+		fail(http.StatusForbidden, "")
+		return
+	}
+	if err == nil && r.Method != http.MethodGet {
 		err = json.Unmarshal(text, &q)
 	}
 	if err != nil {
@@ -216,6 +220,37 @@ func TestARunGoesOnWithoutTheServer(t *testing.T) {
 	for _, bad := range []string{"127.0.0.1:5000", "ftp://host", "http://", "mlflow"} {
 		if _, err := New(Config{URL: bad}, nil); err == nil {
 			t.Errorf("%q is taken for an address", bad)
+		}
+	}
+}
+
+func TestCredentialsAreSentAndRejectionsShown(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		user           string // in the URL
+		auth           Auth
+		header, advice string
+	}{
+		{"", Auth{}, "", "set MLFLOW_TRACKING_TOKEN"},
+		{"", Auth{Token: "sesame"}, "Bearer sesame", "check MLFLOW_TRACKING_TOKEN"},
+		{"", Auth{Username: "me", Token: "sesame"}, "Bearer sesame", "check MLFLOW_TRACKING_TOKEN"},
+		{"", Auth{Username: "me", Password: "sesame", Token: "t"}, "Basic bWU6c2VzYW1l", "check MLFLOW_TRACKING_USERNAME"},
+		{"me:sesame@", Auth{Username: "you", Password: "p"}, "Basic bWU6c2VzYW1l", "in the URL"},
+	} {
+		var header, warning string
+		at := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			header = r.Header.Get("Authorization")
+			w.WriteHeader(http.StatusUnauthorized)
+		}))
+		s, err := New(Config{URL: strings.Replace(at.URL, "//", "//"+c.user, 1), Auth: c.auth, Logger: slog.New(slog.DiscardHandler),
+			Warn: func(text string) { warning = text }, patience: time.Minute}, story("1", 1))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Close()
+		at.Close()
+		if header != c.header || !strings.Contains(warning, "401") || !strings.Contains(warning, c.advice) || strings.Contains(warning, "sesame") {
+			t.Errorf("%s %+v: sent %q and warned %q; want %q and %q", c.user, c.auth, header, warning, c.header, c.advice)
 		}
 	}
 }
