@@ -85,9 +85,7 @@ func (c *Copies) begin(ctx context.Context, run, runDir string) error {
 	if _, begun := c.moved[run]; begun {
 		return nil
 	}
-	if err := c.store.Sweep(ctx, run); err != nil {
-		return fmt.Errorf("remove partial files: %w", err)
-	}
+	_ = c.store.Sweep(ctx, run) // optional: partial uploads only take space, and common S3 policies do not allow listing them
 	text, err := os.ReadFile(filepath.Join(runDir, JobFile))
 	if err == nil {
 		err = c.write(ctx, path.Join(run, JobFile), text)

@@ -30,6 +30,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(asMP) != "" && !(len(os.Args) > 1 && strings.HasPrefix(os.Args[1], "-test.")) {
 		os.Exit(Main(os.Args[1:], os.Stdout, os.Stderr))
 	}
+	testutil.WithoutAWS()
 	if err := os.Setenv(asMP, "1"); err != nil { // here, since tests that run beside others cannot
 		panic(err)
 	}
@@ -80,7 +81,8 @@ func startTraining(t *testing.T, args ...string) (p *localcluster.Process, run s
 // startTrainingIn is startTraining with the run in a folder.
 func startTrainingIn(t *testing.T, runs string, args ...string) (p *localcluster.Process, run string) {
 	t.Helper()
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp train", Program: os.Args[0], Args: append(args, "--runs", runs), Log: filepath.Join(t.TempDir(), "train.log")})
+	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp train", Program: os.Args[0], Args: append(args, "--runs", runs), Log: filepath.Join(t.TempDir(), "train.log"),
+		More: slices.DeleteFunc(os.Environ(), func(v string) bool { return !strings.HasPrefix(v, "AWS_") })})
 	if err != nil {
 		t.Fatal(err)
 	}

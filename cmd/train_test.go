@@ -14,7 +14,6 @@ import (
 
 // A run that cannot begin ends with 64, one line that says why, and leaves nothing behind.
 func TestRunsThatCannotBegin(t *testing.T) {
-	t.Setenv("AWS_ACCESS_KEY_ID", "")
 	dir := t.TempDir()
 	images, runs, cut := filepath.Join(dir, "images"), filepath.Join(dir, "runs"), filepath.Join(dir, "cut.pth")
 	if code := Main([]string{"data", "synth", images, "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"}, io.Discard, io.Discard); code != localcluster.ExitDone {

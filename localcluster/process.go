@@ -178,12 +178,12 @@ func LastLines(path string, n int) []string {
 	return lines[max(0, len(lines)-n):]
 }
 
-// ChildEnv is an environment without the twins of flags, because what was meant for this verb is not meant for its children, and
-// without the credentials of a store of checkpoints, which workers have no business with.
+// ChildEnv removes what is not meant for a command's children from an environment: the variables of flags, and access to S3 (also through
+// the instance role) and MLflow.
 func ChildEnv(environ []string) []string {
-	return slices.DeleteFunc(slices.Clone(environ), func(s string) bool {
-		return strings.HasPrefix(s, EnvironmentPrefix) || strings.HasPrefix(s, "AWS_")
-	})
+	return append(slices.DeleteFunc(slices.Clone(environ), func(s string) bool {
+		return strings.HasPrefix(s, EnvironmentPrefix) || strings.HasPrefix(s, "AWS_") || strings.HasPrefix(s, "MLFLOW_TRACKING_")
+	}), "AWS_EC2_METADATA_DISABLED=true")
 }
 
 // EnvironmentPrefix begins every environment variable that stands for a flag.

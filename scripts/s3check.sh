@@ -6,6 +6,7 @@
 #   scripts/s3check.sh DIR
 set -euo pipefail
 dir=$1
+export AWS_EC2_METADATA_DISABLED=true
 port=$((20000 + RANDOM % 20000))
 
 if [ -z "${S3_ENDPOINT:-}" ]; then

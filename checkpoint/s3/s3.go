@@ -1,5 +1,5 @@
 // Package s3 implements checkpoint.Store on storage with an S3 API (Amazon's, MinIO, Ceph, Garage, a gateway). It transfers
-// objects and does not interpret them. It must never read the environment, and credentials never reach a log or an error.
+// objects and does not interpret them. Only Config.Configure uses the environment, and credentials never reach a log or an error.
 //
 // Large objects are uploaded in parts, three at a time (put.go), each with its CRC-32C, which the server compares; an object appears
 // when its last part has arrived. Start reading at Config, then at Store.
@@ -31,14 +31,15 @@ var ErrConfig = badinput.New("invalid S3 configuration")
 type Config struct {
 	// Endpoint is the server, http://HOST:PORT or https://HOST. Empty: Amazon's.
 	Endpoint string
-	// Region as the server knows it; empty: us-east-1, which most servers other than Amazon's take for any.
+	// Region as the server knows it; empty: the bucket's own at Amazon, otherwise us-east-1, which most servers accept.
 	Region string
 	// Bucket must exist.
 	Bucket string
 	// Prefix stands before every key, with a slash between; empty: none.
 	Prefix string
-	// Key, Secret and Session are the credentials; Session is empty where they are not for a while only.
-	Key, Secret, Session string
+	// Credentials sign requests and refresh themselves. Source names their origin in errors.
+	Credentials *credentials.Credentials
+	Source      string
 	// PartBytes is the size of a part, from 5 MiB; 0: 16 MiB.
 	PartBytes uint64
 	// NoChecksums leaves the CRC-32C out, for servers that refuse it. Google's never get one.
@@ -58,8 +59,6 @@ func (c Config) Validate() error {
 		return bad("no bucket: expected s3://BUCKET/PREFIX")
 	case s3utils.CheckValidBucketName(c.Bucket) != nil:
 		return bad("bucket %q: %v", c.Bucket, s3utils.CheckValidBucketName(c.Bucket))
-	case c.Key == "" || c.Secret == "":
-		return bad("no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	case c.PartBytes != 0 && c.PartBytes < 5<<20:
 		return bad("part size of %d bytes is below the minimum of 5 MiB", c.PartBytes)
 	}
@@ -81,14 +80,13 @@ func New(c Config) (*Store, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
-	if c.Region == "" {
-		c.Region = "us-east-1"
-	}
 	if c.PartBytes == 0 {
 		c.PartBytes = 16 << 20
 	}
 	if c.Endpoint == "" {
-		c.Endpoint = "https://s3." + c.Region + ".amazonaws.com"
+		c.Endpoint = "https://" + strings.TrimSuffix("s3."+c.Region, ".") + ".amazonaws.com"
+	} else if c.Region == "" {
+		c.Region = "us-east-1"
 	}
 	c.Prefix = strings.Trim(c.Prefix, "/")
 	u, err := url.Parse(c.Endpoint)
@@ -98,7 +96,7 @@ func New(c Config) (*Store, error) {
 	google := s3utils.IsGoogleEndpoint(*u)
 	c.NoChecksums = c.NoChecksums || google
 	client, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: credentials.NewStaticV4(c.Key, c.Secret, c.Session), Secure: u.Scheme == "https", Region: c.Region, TrailingHeaders: !c.NoChecksums, MaxRetries: tries,
+		Creds: c.Credentials, Secure: u.Scheme == "https", Region: c.Region, TrailingHeaders: !c.NoChecksums, MaxRetries: tries,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
@@ -120,7 +118,7 @@ func (s *Store) say(what, key string, err error) error {
 	case answer.Code == "NoSuchKey" || answer.Code == "" && answer.StatusCode == http.StatusNotFound:
 		return fmt.Errorf("%s %s at %s: %w", what, key, s.cfg.Endpoint, fs.ErrNotExist)
 	case answer.StatusCode == http.StatusForbidden:
-		return fmt.Errorf("%s %s: %s denied these credentials (AWS_ACCESS_KEY_ID) access to bucket %s: %s: %w", what, key, s.cfg.Endpoint, s.cfg.Bucket, answer.Code, fs.ErrPermission)
+		return fmt.Errorf("%s %s: %s denied the credentials from %s access to bucket %s: %s: %w", what, key, s.cfg.Endpoint, s.cfg.Source, s.cfg.Bucket, answer.Code, fs.ErrPermission)
 	}
 	return fmt.Errorf("%s %s at %s: %w", what, key, s.cfg.Endpoint, err)
 }

@@ -19,6 +19,7 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"mp/checkpoint"
 	"mp/checkpoint/storetest"
@@ -38,7 +39,7 @@ func TestStore(t *testing.T) {
 
 func open(t testing.TB, c Config) *Store {
 	t.Helper()
-	c.Key, c.Secret, c.PartBytes = "key", "very-secret", 5<<20
+	c.Credentials, c.Source, c.PartBytes = credentials.NewStaticV4("key", "very-secret", ""), "AWS_ACCESS_KEY_ID", 5<<20
 	s, err := New(c)
 	if err != nil {
 		t.Fatal(err)
@@ -47,17 +48,16 @@ func open(t testing.TB, c Config) *Store {
 }
 
 func TestConfigIsChecked(t *testing.T) {
-	good := Config{Endpoint: "http://127.0.0.1:9000", Bucket: "bucket", Key: "k", Secret: "s"}
+	good := Config{Endpoint: "http://127.0.0.1:9000", Bucket: "bucket"}
 	if err := good.Validate(); err != nil {
 		t.Error(err)
 	}
 	for want, change := range map[string]func(*Config){
-		"no bucket":             func(c *Config) { c.Bucket = "" },
-		"shorter than 3":        func(c *Config) { c.Bucket = "b" },
-		"AWS_SECRET_ACCESS_KEY": func(c *Config) { c.Secret = "" },
-		"AWS_ENDPOINT_URL":      func(c *Config) { c.Endpoint = "127.0.0.1:9000" },
-		"without a path":        func(c *Config) { c.Endpoint = "http://user:word@host/" },
-		"5 MiB":                 func(c *Config) { c.PartBytes = 1 },
+		"no bucket":        func(c *Config) { c.Bucket = "" },
+		"shorter than 3":   func(c *Config) { c.Bucket = "b" },
+		"AWS_ENDPOINT_URL": func(c *Config) { c.Endpoint = "127.0.0.1:9000" },
+		"without a path":   func(c *Config) { c.Endpoint = "http://user:word@host/" },
+		"5 MiB":            func(c *Config) { c.PartBytes = 1 },
 	} {
 		c := good
 		change(&c)

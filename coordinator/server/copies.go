@@ -28,20 +28,11 @@ func OpenStore(environment func(name string) (string, bool), where string) (chec
 		}
 		return checkpoint.NewFolder(where), nil
 	}
-	first := func(names ...string) string {
-		for _, name := range names {
-			if value, ok := environment(name); ok && value != "" {
-				return value
-			}
-		}
-		return ""
-	}
-	c := s3.Config{
-		Endpoint: first("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"), Region: first("AWS_REGION", "AWS_DEFAULT_REGION"),
-		Key: first("AWS_ACCESS_KEY_ID"), Secret: first("AWS_SECRET_ACCESS_KEY"), Session: first("AWS_SESSION_TOKEN"),
-	}
+	var c s3.Config
 	c.Bucket, c.Prefix, _ = strings.Cut(rest, "/")
-	c.NoChecksums = strings.EqualFold(first("AWS_REQUEST_CHECKSUM_CALCULATION"), "when_required") // as Amazon's own clients take it
+	if err := c.Configure(func(name string) string { value, _ := environment(name); return value }); err != nil {
+		return nil, fmt.Errorf("%s: %w", where, err)
+	}
 	s, err := s3.New(c)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", where, err)

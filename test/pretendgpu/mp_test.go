@@ -22,6 +22,7 @@ import (
 	"mp/job"
 	"mp/localcluster"
 	"mp/ops"
+	"mp/test/testutil"
 )
 
 const built = "../../build/pretend"
@@ -52,6 +53,7 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(0)
 	}
+	testutil.WithoutAWS()
 	os.Exit(m.Run())
 }
 

@@ -1,4 +1,4 @@
-# Coordinators copy checkpoints to S3, with the credentials that are in the Secret mp-checkpoints.
+# Coordinators copy checkpoints to S3, with the credentials that are in the Secret mp-checkpoints, or else a web identity.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:
@@ -20,11 +20,13 @@ patches:
                       secretKeyRef:
                         name: mp-checkpoints
                         key: AWS_ACCESS_KEY_ID
+                        optional: true
                   - name: AWS_SECRET_ACCESS_KEY
                     valueFrom:
                       secretKeyRef:
                         name: mp-checkpoints
                         key: AWS_SECRET_ACCESS_KEY
+                        optional: true
                   - name: AWS_REGION
                     valueFrom:
                       secretKeyRef:
