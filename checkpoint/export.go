@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/pickle"
 )
 
 // Keys of Export's metadata in a .safetensors file.
@@ -167,7 +168,7 @@ func (p *pickler) tensor(key int, t Tensor) {
 // torchStorage is the inverse of storageType.
 func torchStorage(d DType) string {
 	for _, name := range []string{"DoubleStorage", "FloatStorage", "HalfStorage", "BFloat16Storage", "LongStorage", "IntStorage", "ByteStorage", "BoolStorage", "CharStorage", "ShortStorage", "ComplexFloatStorage"} {
-		if got, _ := storageType(global{"torch", name}); got == d {
+		if got, _ := storageType(pickle.Global{Module: "torch", Name: name}); got == d {
 			return name
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"mp/data/input"
+	"mp/internal/pickle"
 )
 
 // imagesKey is where a .safetensors file of ours has its Images, as JSON. It is in the file's own metadata and not in the manifest,
@@ -117,24 +118,24 @@ func (m Images) pickle(p *pickler) {
 }
 
 // imagesIn reads what pickle wrote, and the names of classes as other programs store them: a list, or torchvision's class_to_idx.
-func imagesIn(root *dict, reader *tensorReader) Images {
+func imagesIn(root *pickle.Dict, reader *tensorReader) Images {
 	var m Images
 	for _, key := range []string{"classes", "class_names"} {
 		if m.Classes == nil {
-			m.Classes = valuesOf[string](root.get(key))
+			m.Classes = valuesOf[string](root.Get(key))
 		}
 	}
-	if numbers, ok := root.get("class_to_idx").(*dict); ok && m.Classes == nil {
+	if numbers, ok := root.Get("class_to_idx").(*pickle.Dict); ok && m.Classes == nil {
 		m.Classes = inOrderOf(numbers)
 	}
-	m.Side = int(finite(root.get("image_size"), reader))
-	if n := finite(root.get("channels"), reader); m.Side > 0 && (n == 1 || n == 3) {
+	m.Side = int(finite(root.Get("image_size"), reader))
+	if n := finite(root.Get("channels"), reader); m.Side > 0 && (n == 1 || n == 3) {
 		m.Channels = int(n)
 	}
-	m.Mean, m.Std = valuesOf[float64](root.get("mean")), valuesOf[float64](root.get("std"))
-	m.Scale, _ = root.get("scale").(string)
-	m.Interpolation, _ = root.get("interpolation").(string)
-	m.Precision, _ = root.get("precision").(string)
+	m.Mean, m.Std = valuesOf[float64](root.Get("mean")), valuesOf[float64](root.Get("std"))
+	m.Scale, _ = root.Get("scale").(string)
+	m.Interpolation, _ = root.Get("interpolation").(string)
+	m.Precision, _ = root.Get("precision").(string)
 	return m
 }
 
@@ -142,10 +143,10 @@ func imagesIn(root *dict, reader *tensorReader) Images {
 func valuesOf[T any](v any) []T {
 	var items []any
 	switch v := v.(type) {
-	case *list:
-		items = v.items
-	case *tuple:
-		items = v.items
+	case *pickle.List:
+		items = v.Items
+	case *pickle.Tuple:
+		items = v.Items
 	}
 	var out []T
 	for _, item := range items {
@@ -159,11 +160,11 @@ func valuesOf[T any](v any) []T {
 }
 
 // inOrderOf returns names by their numbers, which must be 0, 1, 2 and so on; else nil.
-func inOrderOf(numbers *dict) []string {
-	out := make([]string, len(numbers.keys))
-	for i, key := range numbers.keys {
+func inOrderOf(numbers *pickle.Dict) []string {
+	out := make([]string, len(numbers.Keys))
+	for i, key := range numbers.Keys {
 		name, ok := key.(string)
-		at, whole := numbers.values[i].(int64)
+		at, whole := numbers.Values[i].(int64)
 		if !ok || !whole || name == "" || at < 0 || at >= int64(len(out)) || out[at] != "" {
 			return nil
 		}

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"reflect"
 	"testing"
+
+	"mp/internal/pickle"
 )
 
 func knownImages() Images {
@@ -86,10 +88,10 @@ func TestVersion1(t *testing.T) {
 
 // Other programs name classes in their own ways.
 func TestClassesOfOtherPrograms(t *testing.T) {
-	numbers := func(pairs ...any) *dict {
-		d := &dict{}
+	numbers := func(pairs ...any) *pickle.Dict {
+		d := &pickle.Dict{}
 		for i := 0; i < len(pairs); i += 2 {
-			if err := d.set(pairs[i], pairs[i+1]); err != nil {
+			if err := d.Set(pairs[i], pairs[i+1]); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -100,12 +102,12 @@ func TestClassesOfOtherPrograms(t *testing.T) {
 		value any
 		want  []string
 	}{
-		{"classes", &tuple{[]any{"a", "b"}}, []string{"a", "b"}},
-		{"class_names", &list{[]any{"a", "b"}}, []string{"a", "b"}},
+		{"classes", &pickle.Tuple{Items: []any{"a", "b"}}, []string{"a", "b"}},
+		{"class_names", &pickle.List{Items: []any{"a", "b"}}, []string{"a", "b"}},
 		{"class_to_idx", numbers("b", int64(1), "a", int64(0)), []string{"a", "b"}},
 		{"class_to_idx", numbers("b", int64(2), "a", int64(0)), nil},
 		{"class_to_idx", numbers("b", int64(0), "a", int64(0)), nil},
-		{"classes", &list{[]any{"a", int64(1)}}, nil},
+		{"classes", &pickle.List{Items: []any{"a", int64(1)}}, nil},
 		{"classes", int64(2), nil},
 	} {
 		if got := imagesIn(numbers(c.key, c.value), &tensorReader{}).Classes; !reflect.DeepEqual(got, c.want) {

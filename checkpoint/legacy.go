@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
+
+	"mp/internal/pickle"
 )
 
 // legacyMagic is the integer 0x1950a86a20f9469cfc6c that starts files of torch.save before PyTorch 1.6.
@@ -34,20 +36,20 @@ func openTorchLegacy(r io.ReaderAt, size int64) (torchFile, error) {
 		parts[i] = v
 		at += n
 	}
-	if parts[0] != bigInt(legacyMagic) || parts[1] != int64(1001) {
+	if parts[0] != pickle.BigInt(legacyMagic) || parts[1] != int64(1001) {
 		return torchFile{}, malformed("not a torch.save file")
 	}
-	if machine, ok := parts[2].(*dict); !ok || machine.get("little_endian") != true {
+	if machine, ok := parts[2].(*pickle.Dict); !ok || machine.Get("little_endian") != true {
 		return torchFile{}, malformed("the file was written on a big-endian machine: save it again with a newer PyTorch")
 	}
-	keys, ok := parts[4].(*list)
+	keys, ok := parts[4].(*pickle.List)
 	if !ok {
 		return torchFile{}, malformed("the list of storages is missing")
 	}
 	type place struct{ from, numel int64 }
 	places := map[string]place{}
 	from := int64(at)
-	for _, k := range keys.items {
+	for _, k := range keys.Items {
 		key, ok := k.(string)
 		dtype, known := types[key]
 		if !ok || !known {

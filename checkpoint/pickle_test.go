@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"mp/internal/pickle"
 )
 
 func TestUnpickleValues(t *testing.T) {
@@ -13,23 +15,23 @@ func TestUnpickleValues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := v.(*dict)
-	l := d.get("a").(*list)
-	if n != len(program) || len(d.keys) != 3 || d.get("self") != any(l) || d.get(int64(7)) != int64(1<<40) {
+	d := v.(*pickle.Dict)
+	l := d.Get("a").(*pickle.List)
+	if n != len(program) || len(d.Keys) != 3 || d.Get("self") != any(l) || d.Get(int64(7)) != int64(1<<40) {
 		t.Errorf("got %d bytes, %v", n, d)
 	}
 	want := []any{int64(1), int64(-2), 2.5, nil, true}
 	for i, w := range want {
-		if l.items[i] != w {
-			t.Errorf("item %d: got %v, want %v", i, l.items[i], w)
+		if l.Items[i] != w {
+			t.Errorf("item %d: got %v, want %v", i, l.Items[i], w)
 		}
 	}
-	if string(l.items[5].([]byte)) != "xy" || l.items[6].(*tuple).items[0] != int64(3) {
-		t.Errorf("got %v", l.items[5:])
+	if string(l.Items[5].([]byte)) != "xy" || l.Items[6].(*pickle.Tuple).Items[0] != int64(3) {
+		t.Errorf("got %v", l.Items[5:])
 	}
 	for text, want := range map[string]any{
 		"\x8a\x01\xff.": int64(-1), "\x8a\x00.": int64(0), "\x8a\x02\x00\x80.": int64(-32768), "\x8a\x08\xff\xff\xff\xff\xff\xff\xff\x7f.": int64(1<<63 - 1),
-		"\x8b\x09\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01.": bigInt("\x00\x00\x00\x00\x00\x00\x00\x00\x01"),
+		"\x8b\x09\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01.": pickle.BigInt("\x00\x00\x00\x00\x00\x00\x00\x00\x01"),
 		"M\x00\xff.": int64(0xff00), "U\x01x.": "x", "]0N.": nil,
 	} {
 		if got, _, err := unpickle([]byte("\x80\x02" + text)); err != nil || got != want {
@@ -68,7 +70,7 @@ func TestUnpickleRefuses(t *testing.T) {
 		{"text of 2^63", "truncated", "\x8d\xff\xff\xff\xff\xff\xff\xff\xffa"},
 		{"not UTF-8", "UTF-8", "X\x01\x00\x00\x00\xff."},
 		{"wide integer", "65 bytes", "\x8a\x41" + strings.Repeat("a", 65) + "."},
-		{"deep", "nested", strings.Repeat("(", maxNested+1)},
+		{"deep", "nested", strings.Repeat("(", 1001)},
 		{"outside", "exceed the storage", tensor("K\x00K\x05\x85K\x01\x85")},
 		{"outside by offset", "exceed the storage", tensor("K\x01K\x04\x85K\x01\x85")},
 		{"outside by stride", "exceed the storage", tensor("K\x00K\x02\x85K\x04\x85")},
@@ -119,8 +121,8 @@ func TestUnpickleKeepsUnknownObjects(t *testing.T) {
 		"(X\x07\x00\x00\x00storagectorch\nQInt8Storage\nX\x01\x00\x00\x000X\x03\x00\x00\x00cpuK\x04tQ.": "torch.QInt8Storage",
 	} {
 		got, _, err := unpickle([]byte("\x80\x02" + text))
-		if _, ok := got.(*object); err != nil || !ok || kind(got) != want {
-			t.Errorf("%q: got %s, %v, want an object %s", text, kind(got), err, want)
+		if _, ok := got.(*pickle.Object); err != nil || !ok || pickle.Kind(got) != want {
+			t.Errorf("%q: got %s, %v, want an object %s", text, pickle.Kind(got), err, want)
 		}
 	}
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"mp/internal/pickle"
 )
 
 // weightsKeys are the names under which training scripts store weights, the most usual first. The first three were always read.
@@ -15,35 +17,35 @@ func weightsKeys() []string {
 
 // weights are the state dictionaries that a file holds.
 type weights struct {
-	states *dict  // that training goes on with
-	entry  string // where it lies; empty: it is all that there is
-	best   *dict  // what the file calls its best beside them; nil: nothing
+	states *pickle.Dict // that training goes on with
+	entry  string       // where it lies; empty: it is all that there is
+	best   *pickle.Dict // what the file calls its best beside them; nil: nothing
 	bestAt string
-	around *dict // the dictionary with these entries, or nil
+	around *pickle.Dict // the dictionary with these entries, or nil
 }
 
 // findWeights finds the state dictionaries in what a file holds.
 func findWeights(root any) (weights, error) {
-	search := &search{visits: 1 << 16, letters: 16 << 20, done: map[any]*dict{}}
-	all, ok := root.(*dict)
-	if o, is := root.(*object); is {
-		if all, ok = o.items, o.items != nil; !ok {
-			if states := search.module(o); len(states.keys) > 0 {
+	search := &search{visits: 1 << 16, letters: 16 << 20, done: map[any]*pickle.Dict{}}
+	all, ok := root.(*pickle.Dict)
+	if o, is := root.(*pickle.Object); is {
+		if all, ok = o.Items, o.Items != nil; !ok {
+			if states := search.module(o); len(states.Keys) > 0 {
 				return weights{states: states}, nil
 			}
 		}
 	}
 	if !ok {
-		return weights{}, malformed("the file contains a %s, expected a state_dict or a checkpoint", kind(root))
+		return weights{}, malformed("the file contains a %s, expected a state_dict or a checkpoint", pickle.Kind(root))
 	}
-	found := map[string]*dict{}
+	found := map[string]*pickle.Dict{}
 	var names, best []string
-	for i, key := range all.keys {
+	for i, key := range all.Keys {
 		name, ok := key.(string)
 		if !ok || strings.HasSuffix(name, "_extra_state") {
 			continue
 		}
-		if d := search.stateDict(all.values[i]); d != nil {
+		if d := search.stateDict(all.Values[i]); d != nil {
 			found[name] = d
 			names = append(names, name)
 			if strings.Contains(strings.ToLower(name), "best") {
@@ -68,7 +70,7 @@ func findWeights(root any) (weights, error) {
 		return weights{}, malformed("%d entries of the file contain weights (%.200s); save only the state_dict that you want", len(names), strings.Join(names, ", "))
 	default:
 		for _, name := range weightsKeys()[:3] {
-			if d, ok := all.get(name).(*dict); ok {
+			if d, ok := all.Get(name).(*pickle.Dict); ok {
 				return weights{states: d, entry: name, around: all}, nil
 			}
 		}
@@ -83,15 +85,15 @@ func findWeights(root any) (weights, error) {
 
 // search bounds the work on files whose values contain themselves or each other many times.
 type search struct {
-	visits, letters int           // modules that may still be entered, and letters of names made
-	done            map[any]*dict // what stateDict returned for a value
+	visits, letters int                  // modules that may still be entered, and letters of names made
+	done            map[any]*pickle.Dict // what stateDict returned for a value
 }
 
 // stateDict returns v as a state dictionary if it is one, or a whole module; else nil. A table of measurements is none: weights have
 // two dimensions somewhere.
-func (s *search) stateDict(v any) *dict {
-	d, _ := v.(*dict)
-	o, _ := v.(*object)
+func (s *search) stateDict(v any) *pickle.Dict {
+	d, _ := v.(*pickle.Dict)
+	o, _ := v.(*pickle.Object)
 	if d == nil && o == nil {
 		return nil
 	}
@@ -100,13 +102,13 @@ func (s *search) stateDict(v any) *dict {
 	}
 	s.done[v] = nil
 	if o != nil {
-		if d = o.items; d == nil {
+		if d = o.Items; d == nil {
 			d = s.module(o)
 		}
 	}
-	for i, x := range d.values {
+	for i, x := range d.Values {
 		if t, ok := x.(tensorRef); ok && len(t.shape) > 1 {
-			if _, named := d.keys[i].(string); named {
+			if _, named := d.Keys[i].(string); named {
 				s.done[v] = d
 				return d
 			}
@@ -116,18 +118,18 @@ func (s *search) stateDict(v any) *dict {
 }
 
 // module returns what state_dict() of a pickled torch.nn.Module or a TorchScript module would: its tensors by name, in order.
-func (s *search) module(o *object) *dict {
-	out := &dict{}
-	var walk func(prefix string, o *object, depth int)
-	walk = func(prefix string, o *object, depth int) {
-		if s.visits--; o.state == nil || depth > 50 || s.visits < 0 {
+func (s *search) module(o *pickle.Object) *pickle.Dict {
+	out := &pickle.Dict{}
+	var walk func(prefix string, o *pickle.Object, depth int)
+	walk = func(prefix string, o *pickle.Object, depth int) {
+		if s.visits--; o.State == nil || depth > 50 || s.visits < 0 {
 			return
 		}
-		each := func(d *dict) {
+		each := func(d *pickle.Dict) {
 			if d == nil {
 				return
 			}
-			for i, key := range d.keys {
+			for i, key := range d.Keys {
 				name, ok := key.(string)
 				if s.letters -= len(prefix) + len(name) + 1; s.letters < 0 {
 					return
@@ -135,20 +137,20 @@ func (s *search) module(o *object) *dict {
 				if !ok {
 					continue
 				}
-				switch v := d.values[i].(type) {
+				switch v := d.Values[i].(type) {
 				case tensorRef:
-					_ = out.set(prefix+name, v) // a text is always a key
-				case *object:
+					_ = out.Set(prefix+name, v) // a text is always a key
+				case *pickle.Object:
 					walk(prefix+name+".", v, depth+1)
 				}
 			}
 		}
-		if strings.HasPrefix(o.class.module, "__torch__") {
-			each(o.state)
+		if strings.HasPrefix(o.Class.Module, "__torch__") {
+			each(o.State)
 			return
 		}
 		for _, part := range []string{"_parameters", "_buffers", "_modules"} {
-			d, _ := o.state.get(part).(*dict)
+			d, _ := o.State.Get(part).(*pickle.Dict)
 			each(d)
 		}
 	}
@@ -242,14 +244,14 @@ func (s *State) unwrapped(name string) string {
 
 // takeModel reads a state dictionary and returns its names in the file's order, which is that of the modules. Entries that are no
 // tensors (None, extra state) are left out.
-func (s *State) takeModel(states *dict, reader *tensorReader) ([]string, error) {
+func (s *State) takeModel(states *pickle.Dict, reader *tensorReader) ([]string, error) {
 	var strange error
-	for i, key := range states.keys {
+	for i, key := range states.Keys {
 		name, ok := key.(string)
-		ref, tensor := states.values[i].(tensorRef)
+		ref, tensor := states.Values[i].(tensorRef)
 		if !ok || !tensor {
 			if strange == nil {
-				strange = malformed("entry %.100q of the state_dict is a %s, expected a tensor", fmt.Sprint(key), kind(states.values[i]))
+				strange = malformed("entry %.100q of the state_dict is a %s, expected a tensor", fmt.Sprint(key), pickle.Kind(states.Values[i]))
 			}
 			continue
 		}

@@ -6,6 +6,8 @@ import (
 	"io"
 	"math"
 	"strings"
+
+	"mp/internal/pickle"
 )
 
 // decodeTorch reads a PyTorch checkpoint: a state dictionary alone, or the dictionary that training scripts write
@@ -43,7 +45,7 @@ func decodeTorch(r io.ReaderAt, size int64) (*State, error) {
 	if root := w.around; root != nil {
 		s.takeMeta(root, reader)
 		for _, key := range []string{"optimizer", "optimizer_state_dict"} {
-			if optimizer, ok := root.get(key).(*dict); ok {
+			if optimizer, ok := root.Get(key).(*pickle.Dict); ok {
 				if err := s.takeOptimizer(optimizer, names, reader); err != nil {
 					return nil, err
 				}
@@ -55,15 +57,15 @@ func decodeTorch(r io.ReaderAt, size int64) (*State, error) {
 	return s, nil
 }
 
-func (s *State) takeMeta(root *dict, reader *tensorReader) {
+func (s *State) takeMeta(root *pickle.Dict, reader *tensorReader) {
 	for _, key := range []string{"model_arch", "arch"} {
-		if name, ok := root.get(key).(string); ok {
+		if name, ok := root.Get(key).(string); ok {
 			s.Meta.Arch = name
 			break
 		}
 	}
-	s.Meta.Epoch = int(finite(root.get("epoch"), reader))
-	s.Meta.BestTop1 = finite(root.get("best_acc1"), reader)
+	s.Meta.Epoch = int(finite(root.Get("epoch"), reader))
+	s.Meta.BestTop1 = finite(root.Get("best_acc1"), reader)
 	inside := s.Meta.Images // a normalisation in the network is what it was trained with
 	s.Meta.Images = imagesIn(root, reader)
 	if inside.Mean != nil {
@@ -93,21 +95,21 @@ func finite(v any, reader *tensorReader) float64 {
 // takeOptimizer names the state of torch.optim.SGD or AdamW after the parameters. The file numbers parameters in the
 // order of the parameter groups; with one group that is the order of the modules, which the state dictionary has too.
 // What cannot be named for certain is left out with a note; damage is an error.
-func (s *State) takeOptimizer(optimizer *dict, names []string, reader *tensorReader) error {
-	groups, _ := optimizer.get("param_groups").(*list)
-	state, _ := optimizer.get("state").(*dict)
-	if groups == nil || state == nil || len(groups.items) == 0 {
+func (s *State) takeOptimizer(optimizer *pickle.Dict, names []string, reader *tensorReader) error {
+	groups, _ := optimizer.Get("param_groups").(*pickle.List)
+	state, _ := optimizer.Get("state").(*pickle.Dict)
+	if groups == nil || state == nil || len(groups.Items) == 0 {
 		s.OptimizerNote = "the optimizer entry has no state and param_groups"
 		return nil
 	}
-	first, _ := groups.items[0].(*dict)
+	first, _ := groups.Items[0].(*pickle.Dict)
 	if first == nil {
-		return malformed("optimizer: a parameter group is a %s", kind(groups.items[0]))
+		return malformed("optimizer: a parameter group is a %s", pickle.Kind(groups.Items[0]))
 	}
-	s.Meta.LR = finite(first.get("lr"), reader)
-	s.Meta.BaseLR = finite(first.get("initial_lr"), reader)
-	s.Meta.Momentum = finite(first.get("momentum"), reader)
-	s.Meta.WeightDecay = finite(first.get("weight_decay"), reader)
+	s.Meta.LR = finite(first.Get("lr"), reader)
+	s.Meta.BaseLR = finite(first.Get("initial_lr"), reader)
+	s.Meta.Momentum = finite(first.Get("momentum"), reader)
+	s.Meta.WeightDecay = finite(first.Get("weight_decay"), reader)
 
 	ids, named, note := s.numbering(groups, names)
 	if note != "" {
@@ -116,13 +118,13 @@ func (s *State) takeOptimizer(optimizer *dict, names []string, reader *tensorRea
 	}
 	steps := int64(-1)
 	for i, id := range ids {
-		entry, _ := state.get(id).(*dict)
+		entry, _ := state.Get(id).(*pickle.Dict)
 		if entry == nil {
 			continue
 		}
 		param, _ := Find(s.Model, named[i])
 		for _, key := range []string{"momentum_buffer", "exp_avg", "exp_avg_sq"} {
-			ref, ok := entry.get(key).(tensorRef)
+			ref, ok := entry.Get(key).(tensorRef)
 			if !ok {
 				continue
 			}
@@ -135,7 +137,7 @@ func (s *State) takeOptimizer(optimizer *dict, names []string, reader *tensorRea
 			}
 			s.Optimizer = append(s.Optimizer, t)
 		}
-		if v := entry.get("step"); v != nil {
+		if v := entry.Get("step"); v != nil {
 			n := int64(finite(v, reader))
 			if steps >= 0 && n != steps {
 				s.Optimizer = nil
@@ -155,31 +157,31 @@ func (s *State) takeOptimizer(optimizer *dict, names []string, reader *tensorRea
 
 // numbering returns the optimizer's parameter numbers and the parameter's name of each, or a note saying why the names
 // are not known.
-func (s *State) numbering(groups *list, names []string) (ids []int64, named []string, note string) {
-	for _, g := range groups.items {
-		group, _ := g.(*dict)
+func (s *State) numbering(groups *pickle.List, names []string) (ids []int64, named []string, note string) {
+	for _, g := range groups.Items {
+		group, _ := g.(*pickle.Dict)
 		if group == nil {
 			return nil, nil, "a parameter group is not a dictionary"
 		}
-		params, _ := group.get("params").(*list)
+		params, _ := group.Get("params").(*pickle.List)
 		if params == nil {
 			return nil, nil, "a parameter group lists no parameters"
 		}
-		known, _ := group.get("param_names").(*list)
-		if known == nil && len(groups.items) > 1 {
+		known, _ := group.Get("param_names").(*pickle.List)
+		if known == nil && len(groups.Items) > 1 {
 			return nil, nil, "it has several parameter groups without names"
 		}
-		for i, p := range params.items {
+		for i, p := range params.Items {
 			id, ok := p.(int64)
 			if !ok {
 				return nil, nil, "a parameter group lists parameters that are not numbers"
 			}
 			ids = append(ids, id)
 			if known != nil {
-				if i >= len(known.items) {
+				if i >= len(known.Items) {
 					return nil, nil, "a parameter group has fewer names than parameters"
 				}
-				name, _ := known.items[i].(string)
+				name, _ := known.Items[i].(string)
 				name = s.unwrapped(name)
 				if _, ok := Find(s.Model, name); !ok {
 					return nil, nil, fmt.Sprintf("it names the parameter %.100q, which the model lacks", name)

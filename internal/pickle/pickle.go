@@ -1,4 +1,6 @@
-package checkpoint
+// Package pickle reads Python pickles of protocols 2 to 5 without executing anything: imported names stay names, and calling one only
+// builds inert data. Memory and time are linear in the size of the pickle, which the caller limits. Start reading at Load.
+package pickle
 
 import (
 	"encoding/binary"
@@ -7,36 +9,31 @@ import (
 	"unicode/utf8"
 )
 
-// A pickle is a program for a stack machine. unpickle runs the subset (protocols 2 to 5) that files of tensors use:
-// its values are inert Go data, names that the file imports stay names, and calling one only builds
-// such data. Memory and time are linear in the size of the pickle.
-
 // Bounds. A checkpoint of a model with a thousand tensors and its optimizer stays below a hundredth of each.
 const (
-	maxPickle = 8 << 20 // bytes
 	maxStack  = 1 << 20 // values on the stack, and memo entries
 	maxNested = 1000    // open marks: the nesting of containers under construction
 )
 
+// Hooks let a file format define its own values. The zero value defines none.
+type Hooks struct {
+	Call       func(g Global, args []any) (any, error) // the value of a call; nil: an Object
+	Persistent func(id any) (any, error)               // the value of a persistent ID; nil: an error
+}
+
 type unpickler struct {
+	Hooks
 	in    []byte
 	at    int
 	stack []any
 	marks []int // positions of open marks in stack
 	memo  map[uint64]any
-	types map[string]DType // of every storage that the pickle refers to; nil: not noted
-	pairs int              // items that OrderedDict may still be given as lists, which can be shared: this keeps time linear
+	pairs int // items that OrderedDict may still be given as lists, which can be shared: this keeps time linear
 }
 
-// unpickle runs the pickle at the start of in and returns its value and the bytes it took. Errors match ErrFormat.
-func unpickle(in []byte) (value any, size int, err error) { return unpickleNoting(in, nil) }
-
-// unpickleNoting also notes the element type of every storage: the data of the old format does not repeat it.
-func unpickleNoting(in []byte, types map[string]DType) (value any, size int, err error) {
-	u := unpickler{in: in, memo: map[uint64]any{}, types: types, pairs: len(in)}
-	if len(in) > maxPickle {
-		return nil, 0, malformed("a pickle of %d bytes exceeds %d", len(in), maxPickle)
-	}
+// Load returns the value of the pickle at the start of in, and its size in bytes. Values of type []byte share in's memory.
+func Load(in []byte, h Hooks) (value any, size int, err error) {
+	u := unpickler{Hooks: h, in: in, memo: map[uint64]any{}, pairs: len(in)}
 	for {
 		start := u.at
 		op, err := u.byte()
@@ -45,13 +42,13 @@ func unpickleNoting(in []byte, types map[string]DType) (value any, size int, err
 			done, err = u.step(op)
 		}
 		if err != nil {
-			return nil, 0, malformed("pickle, byte %d: %w", start, err)
+			return nil, 0, fmt.Errorf("pickle, byte %d: %w", start, err)
 		}
 		if done {
 			return u.stack[0], u.at, nil
 		}
 		if len(u.stack) > maxStack || len(u.memo) > maxStack || len(u.marks) > maxNested {
-			return nil, 0, malformed("pickle, byte %d: more than %d values or %d nested containers", start, maxStack, maxNested)
+			return nil, 0, fmt.Errorf("pickle, byte %d: more than %d values or %d nested containers", start, maxStack, maxNested)
 		}
 	}
 }
@@ -134,9 +131,9 @@ func (u *unpickler) constant(op byte) (any, error) {
 	case 0x8d: // BINUNICODE8
 		return u.text(8)
 	case 'U': // SHORT_BINSTRING, which Python 2 wrote for str
-		return u.text(1)
+		return u.oldText(1)
 	case 'T': // BINSTRING
-		return u.text(4)
+		return u.oldText(4)
 	case 'C': // SHORT_BINBYTES
 		return u.counted(1)
 	case 'B': // BINBYTES
@@ -151,19 +148,19 @@ func (u *unpickler) constant(op byte) (any, error) {
 func (u *unpickler) container(op byte) error {
 	switch op {
 	case ']': // EMPTY_LIST
-		u.push(&list{})
+		u.push(&List{})
 	case '}': // EMPTY_DICT
-		u.push(&dict{})
+		u.push(&Dict{})
 	case 0x8f: // EMPTY_SET
-		u.push(&object{class: global{"builtins", "set"}})
+		u.push(&Object{Class: Global{"builtins", "set"}})
 	case ')': // EMPTY_TUPLE
-		u.push(&tuple{})
+		u.push(&Tuple{})
 	case 0x85, 0x86, 0x87: // TUPLE1, TUPLE2, TUPLE3
 		items, err := u.popN(int(op - 0x84))
 		if err != nil {
 			return err
 		}
-		u.push(&tuple{items})
+		u.push(&Tuple{items})
 	case 'a': // APPEND
 		items, err := u.popN(1)
 		if err != nil {
@@ -183,14 +180,14 @@ func (u *unpickler) container(op byte) error {
 		}
 		switch op {
 		case 'l':
-			u.push(&list{items})
+			u.push(&List{items})
 		case 't':
-			u.push(&tuple{items})
+			u.push(&Tuple{items})
 		case 'd':
-			u.push(&dict{})
+			u.push(&Dict{})
 			return u.setItems(items)
 		case 0x91:
-			u.push(&object{class: global{"builtins", "frozenset"}, list: items})
+			u.push(&Object{Class: Global{"builtins", "frozenset"}, List: items})
 		case 'e', 0x90:
 			return u.extend(items)
 		default:
@@ -205,15 +202,15 @@ func (u *unpickler) extend(items []any) error {
 	if err != nil {
 		return err
 	}
-	if o, ok := top.(*object); ok {
-		o.list = append(o.list, items...)
+	if o, ok := top.(*Object); ok {
+		o.List = append(o.List, items...)
 		return nil
 	}
-	l, ok := top.(*list)
+	l, ok := top.(*List)
 	if !ok {
-		return fmt.Errorf("append to %s", kind(top))
+		return fmt.Errorf("append to %s", Kind(top))
 	}
-	l.items = append(l.items, items...)
+	l.Items = append(l.Items, items...)
 	return nil
 }
 
@@ -222,18 +219,18 @@ func (u *unpickler) setItems(items []any) error {
 	if err != nil {
 		return err
 	}
-	d, ok := top.(*dict)
-	if o, is := top.(*object); is {
-		if o.items == nil {
-			o.items = &dict{}
+	d, ok := top.(*Dict)
+	if o, is := top.(*Object); is {
+		if o.Items == nil {
+			o.Items = &Dict{}
 		}
-		d, ok = o.items, true
+		d, ok = o.Items, true
 	}
 	if !ok || len(items)%2 != 0 {
-		return fmt.Errorf("set %d keys and values in %s", len(items), kind(top))
+		return fmt.Errorf("set %d keys and values in %s", len(items), Kind(top))
 	}
 	for i := 0; i < len(items); i += 2 {
-		if err := d.set(items[i], items[i+1]); err != nil {
+		if err := d.Set(items[i], items[i+1]); err != nil {
 			return err
 		}
 	}
@@ -362,6 +359,15 @@ func (u *unpickler) text(lengthBytes uint64) (string, error) {
 	return string(b), nil
 }
 
+// oldText reads a str of Python 2, which is either text or bytes.
+func (u *unpickler) oldText(lengthBytes uint64) (any, error) {
+	b, err := u.counted(lengthBytes)
+	if !utf8.Valid(b) {
+		return b, err
+	}
+	return string(b), err
+}
+
 // long reads a little-endian two's complement number.
 func (u *unpickler) long(lengthBytes uint64) (any, error) {
 	b, err := u.counted(lengthBytes)
@@ -372,7 +378,7 @@ func (u *unpickler) long(lengthBytes uint64) (any, error) {
 		return nil, fmt.Errorf("an integer of %d bytes", len(b))
 	}
 	if len(b) > 8 {
-		return bigInt(b), nil
+		return BigInt(b), nil
 	}
 	var n uint64
 	for i, x := range b {

@@ -1,0 +1,97 @@
+package pickle
+
+import "fmt"
+
+// A value is nil, bool, int64, float64, string, []byte, or one of these.
+type (
+	// List is a Python list.
+	List struct{ Items []any }
+	// Tuple is a Python tuple.
+	Tuple struct{ Items []any }
+	// Global is an imported name. Nothing is imported.
+	Global struct{ Module, Name string }
+	// BigInt is an integer of more than 64 bits, little-endian two's complement.
+	BigInt string
+	// BytesKey is bytes as a dictionary's key.
+	BytesKey string
+	// Object is an instance of an unknown class: a name and inert data.
+	Object struct {
+		Class    Global
+		Args     []any
+		Items    *Dict // of a class derived from dict
+		List     []any // of a set, or a class derived from list
+		State    *Dict // attributes
+		RawState any   // the argument of __setstate__
+	}
+	// Custom is a value that Hooks returned.
+	Custom interface{ Kind() string }
+)
+
+// Dict keeps insertion order, as Python's does.
+type Dict struct {
+	Keys   []any
+	Values []any
+	index  map[any]int
+}
+
+// Set adds or replaces an entry.
+func (d *Dict) Set(key, value any) error {
+	switch k := key.(type) {
+	case nil, bool, int64, float64, string, BigInt, Global, *Tuple, *Object:
+	case []byte:
+		key = BytesKey(k)
+	case Custom:
+		key = &k // compared by identity, as tensors are
+	default:
+		return fmt.Errorf("dictionary keys of kind %s are not supported", Kind(key))
+	}
+	if i, ok := d.index[key]; ok {
+		d.Values[i] = value
+		return nil
+	}
+	if d.index == nil {
+		d.index = map[any]int{}
+	}
+	d.index[key] = len(d.Keys)
+	d.Keys, d.Values = append(d.Keys, key), append(d.Values, value)
+	return nil
+}
+
+// Get returns the value of key, nil when it is absent or None.
+func (d *Dict) Get(key any) any {
+	if i, ok := d.index[key]; ok {
+		return d.Values[i]
+	}
+	return nil
+}
+
+// Kind names a value's type as Python would, for messages.
+func Kind(v any) string {
+	switch v := v.(type) {
+	case nil:
+		return "None"
+	case bool:
+		return "bool"
+	case int64, BigInt:
+		return "int"
+	case float64:
+		return "float"
+	case string:
+		return "str"
+	case []byte:
+		return "bytes"
+	case *List:
+		return "list"
+	case *Tuple:
+		return "tuple"
+	case *Dict:
+		return "dict"
+	case *Object:
+		return v.Class.Module + "." + v.Class.Name
+	case Global:
+		return v.Module + "." + v.Name
+	case Custom:
+		return v.Kind()
+	}
+	return fmt.Sprintf("%T", v)
+}
