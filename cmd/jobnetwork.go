@@ -192,8 +192,8 @@ func warnOfDuplicates(ctx context.Context, e *cli.Env, root *layout.Root, train 
 	if root == nil {
 		return nil
 	}
-	val := root.Paths(data.Val)
-	n, err := pack.TrainingSet{Pack: train, Files: root.Paths(data.Train)}.Duplicates(ctx, val)
+	val := root.Sources(data.Val)
+	n, err := pack.TrainingSet{Pack: train, Files: root.Sources(data.Train)}.Duplicates(ctx, val)
 	if n > 0 {
 		fmt.Fprintln(e.Stderr, "warning:", pack.DuplicatesWarning(n, len(val), "validation", root.Dir()))
 	}

@@ -23,10 +23,10 @@ import (
 
 // Image is an image file, or a record of a pack where the files are gone.
 type Image struct {
-	Name  string
-	Label int    // -1: unknown
-	ID    int32  // position in its split, which seeds whatever is random
-	Path  string // empty for a record
+	Name          string
+	Label         int   // -1: unknown
+	ID            int32 // position in its split, which seeds whatever is random
+	layout.Source       // zero for a record
 
 	pack   *pack.Pack
 	record int
@@ -39,7 +39,7 @@ func (m Image) Read(views ...augment.View) ([][]byte, error) {
 	if m.pack != nil {
 		err = m.pack.Check([]int32{int32(m.record)})
 	} else {
-		file, err = os.ReadFile(m.Path)
+		file, err = m.Source.Read()
 	}
 	out := make([][]byte, len(views))
 	for i := 0; i < len(views) && err == nil; i++ {
@@ -60,7 +60,7 @@ func (m Image) digest() []byte {
 	var original pixel.Image
 	if m.pack != nil {
 		original = pixel.Image{Pix: m.pack.Record(m.record), W: m.pack.Side(), H: m.pack.Side()}
-	} else if file, err := os.ReadFile(m.Path); err == nil { // Read reports errors
+	} else if file, err := m.Source.Read(); err == nil { // Read reports errors
 		original, _ = pixel.DecodeFile(file)
 	}
 	h := sha256.New()
@@ -142,7 +142,7 @@ func (s *Session) addPack(p *pack.Pack) {
 func (s *Session) openFiles(ctx context.Context, o Options) error {
 	var paths []string
 	add := func(name, path string) {
-		s.Images, paths = append(s.Images, Image{Name: name, Label: -1, ID: int32(len(s.Images)), Path: path}), append(paths, path)
+		s.Images, paths = append(s.Images, Image{Name: name, Label: -1, ID: int32(len(s.Images)), Source: layout.Source{Path: path}}), append(paths, path)
 	}
 	for _, path := range o.Data {
 		info, err := os.Stat(path)
@@ -219,7 +219,7 @@ func (s *Session) openDataSet(ctx context.Context, o Options) error {
 	if why == nil && len(entries) == 0 {
 		why = Invalid("%s has no labeled images", c.dir)
 	}
-	if why != nil || !exists(c.root.Path(entries[0].Name)) && !exists(c.root.Path(entries[len(entries)-1].Name)) {
+	if why != nil || !exists(c.root.Source(entries[0].Name).File()) && !exists(c.root.Source(entries[len(entries)-1].Name).File()) {
 		if found, err := s.openPacks(ctx, o, split); found || err != nil {
 			return err
 		}
@@ -240,7 +240,7 @@ func (s *Session) openDataSet(ctx context.Context, o Options) error {
 func imagesOf(root *layout.Root, entries []data.Entry) []Image {
 	images := make([]Image, len(entries))
 	for i, e := range entries {
-		images[i] = Image{Name: e.Name, Label: int(e.Label), ID: int32(i), Path: root.Path(e.Name)}
+		images[i] = Image{Name: e.Name, Label: int(e.Label), ID: int32(i), Source: root.Source(e.Name)}
 	}
 	return images
 }

@@ -68,9 +68,9 @@ func (s *Session) isCopy(ctx context.Context, root *layout.Root, n Network, spec
 	if n.Classes != nil && !slices.Equal(n.Classes, root.Classes()) {
 		return false
 	}
-	files := root.Paths(data.Train)
+	files := root.Sources(data.Train)
 	if original := s.trainingSet(ctx, spec.Data, spec.ValSplit); original.Len() > 0 {
-		sample := make([]string, min(sampled, len(files)))
+		sample := make([]layout.Source, min(sampled, len(files)))
 		for i := range sample {
 			sample[i] = files[i*len(files)/len(sample)]
 		}
@@ -122,7 +122,7 @@ func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) pack.Tr
 		root, _ = s.OpenRoot(ctx, dir, valSplit) // it may be gone
 	}
 	if root != nil {
-		t.Files = root.Paths(data.Train)
+		t.Files = root.Sources(data.Train)
 	}
 	// A pack that was made for another --val-split holds other images than the run trained on.
 	if t.Pack != nil && t.Files != nil && t.Len() != len(t.Files) {
@@ -138,9 +138,9 @@ func (s *Session) checkDuplicates(ctx context.Context) error {
 	if c.root == nil || s.Split == string(data.Train) && c.own {
 		return nil
 	}
-	var files []string
+	var files []layout.Source
 	for _, m := range s.Images {
-		files = append(files, m.Path)
+		files = append(files, m.Source)
 	}
 	checked := map[string]bool{}
 	for _, n := range s.Networks {

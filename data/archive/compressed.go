@@ -25,8 +25,8 @@ func hasMagic(f *os.File, b []byte, magic string) bool {
 	return string(b[:n]) == magic
 }
 
-// decompress returns what a file holds, compressed or not. The caller calls end when it has read it.
-func decompress(r *bufio.Reader) (plain io.Reader, end func(), err error) {
+// Decompress returns what a file holds, compressed or not. The caller calls end when it has read it.
+func Decompress(r *bufio.Reader) (plain io.Reader, end func(), err error) {
 	head, _ := r.Peek(len(xzMagic))
 	begins := func(magic string) bool { return len(head) >= len(magic) && string(head[:len(magic)]) == magic }
 	end = func() {}

@@ -159,7 +159,7 @@ func (u *unpacking) archive(ctx context.Context, name string) error {
 
 // stream unpacks what one file holds.
 func (u *unpacking) stream(ctx context.Context, r io.Reader) error {
-	plain, end, err := decompress(bufio.NewReaderSize(r, 256<<10))
+	plain, end, err := Decompress(bufio.NewReaderSize(r, 256<<10))
 	if err != nil {
 		return readError(err)
 	}

@@ -57,7 +57,7 @@ func kindOfEnding(name string) fileKind {
 		}
 	}
 	switch string(lower[:n]) {
-	case ".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".webp", ".bmp", ".tif", ".tiff", ".gif":
+	case ".jpg", ".jpeg", ".jpe", ".jfif", ".png", ".webp", ".bmp", ".tif", ".tiff", ".gif", ".ppm", ".pgm", ".pnm", ".pam":
 		return imageFile
 	case ".heic", ".heif", ".hif", ".avif":
 		return phoneFile

@@ -11,6 +11,7 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/data/container"
 	"mp/internal/glob"
 	"mp/internal/share"
 	"mp/internal/shell"
@@ -23,6 +24,8 @@ type Root struct {
 	classes []string
 	layout  layout
 	said    said
+
+	containers *container.Dataset // nil: the images are files
 }
 
 // Options say how a folder of images is understood. The zero value is the default.
@@ -52,6 +55,9 @@ func (o Options) heldOut() (float64, error) {
 func Open(ctx context.Context, dir string, o Options) (*Root, error) {
 	if _, err := o.heldOut(); err != nil {
 		return nil, err
+	}
+	if r, err := openContainers(ctx, dir, o); r != nil || err != nil {
+		return r, err
 	}
 	if kindOf(filepath.Base(dir)) == archiveFile && isFile(dir) {
 		return openArchive(ctx, filepath.Clean(dir), o)

@@ -26,14 +26,14 @@ const sampledSizes = 32
 
 // Sizes are the widths and heights of some images that are evenly spread over a list. Those that cannot be read are left out.
 func (r *Root) Sizes(entries []data.Entry) iter.Seq[image.Point] {
-	return sampleSizes(len(entries), func(i int) string { return r.Path(entries[i].Name) })
+	return sampleSizes(len(entries), func(i int) Source { return r.Source(entries[i].Name) })
 }
 
-func sampleSizes(files int, path func(i int) string) iter.Seq[image.Point] {
+func sampleSizes(files int, source func(i int) Source) iter.Seq[image.Point] {
 	return func(yield func(image.Point) bool) {
 		n := min(files, sampledSizes)
 		for i := range n {
-			if size, ok := readSize(path(i * files / n)); ok && !yield(size) {
+			if size, ok := readSize(source(i * files / n)); ok && !yield(size) {
 				return
 			}
 		}
@@ -58,16 +58,17 @@ func (r *Root) describeSizes(entries []data.Entry) string {
 }
 
 // readSize reads the width and height of a picture.
-func readSize(path string) (size image.Point, ok bool) {
-	f, err := os.Open(path)
-	if err != nil {
-		return size, false
+func readSize(s Source) (size image.Point, ok bool) {
+	if s.in != nil && s.in.Size != size {
+		return s.in.Size, true
 	}
-	defer f.Close()
-	if c, _, err := image.DecodeConfig(f); err == nil {
-		return image.Pt(c.Width, c.Height), true
+	if f, err := os.Open(s.Path); err == nil {
+		defer f.Close()
+		if c, _, err := image.DecodeConfig(f); err == nil {
+			return image.Pt(c.Width, c.Height), true
+		}
 	}
-	file, err := AppendImage(nil, path) // of a format, or with an oddity, that these packages do not know
+	file, err := s.Append(nil) // in a container, or of a format or with an oddity that these packages do not know
 	if err != nil {
 		return size, false
 	}
@@ -87,7 +88,7 @@ func (r *Root) Data(entries []data.Entry) input.Data {
 
 // DescribeFiles is Root.Data for files that belong to no data set.
 func DescribeFiles(paths []string) input.Data {
-	return describeSample(sampleSizes(len(paths), func(i int) string { return paths[i] }))
+	return describeSample(sampleSizes(len(paths), func(i int) Source { return Source{Path: paths[i]} }))
 }
 
 func describeSample(sizes iter.Seq[image.Point]) input.Data {

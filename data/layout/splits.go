@@ -42,16 +42,6 @@ func (r *Root) Select(split data.Split) ([]data.Entry, error) {
 	return slices.Compact(all), nil
 }
 
-// Paths returns the files of a split, or nil if it cannot be listed.
-func (r *Root) Paths(split data.Split) []string {
-	entries, _ := r.Entries(split)
-	var paths []string
-	for _, e := range entries {
-		paths = append(paths, r.Path(e.Name))
-	}
-	return paths
-}
-
 // Origin is the list or folder that names the images of a split.
 func (r *Root) Origin(split data.Split) string { return r.layout.origin(split) }
 

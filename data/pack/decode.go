@@ -138,7 +138,7 @@ func (d *decoding) read(b *decoded, from int) (next int, err error) {
 			b.known[next] = true
 		} else {
 			start := len(b.files)
-			b.files, b.errs[next] = layout.AppendImage(b.files, d.root.Path(d.entries[at].Name))
+			b.files, b.errs[next] = d.root.Source(d.entries[at].Name).Append(b.files)
 			if err := b.errs[next]; err != nil && !errors.Is(err, data.ErrData) {
 				return next, err
 			}

@@ -4,16 +4,16 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
-	"os"
 
 	"mp/data"
+	"mp/data/layout"
 	"mp/ops/pixel"
 )
 
 // TrainingSet is what a network was trained on. Either field may be missing.
 type TrainingSet struct {
 	Pack  *Pack
-	Files []string
+	Files []layout.Source
 }
 
 // Len is the number of training images, including those that could not be packed.
@@ -33,9 +33,12 @@ type fingerprint struct {
 // Duplicates counts the image files that duplicate a training image. With an uncompressed pack it compares pixels, and so finds images
 // that were saved again in another format; otherwise it compares the bytes of the files. Unreadable files are not counted. The only
 // error is ctx's.
-func (t TrainingSet) Duplicates(ctx context.Context, files []string) (int, error) {
-	n, key := len(t.Files), func(i int) uint64 { return uint64(fileNow(t.Files[i]).size) }
-	content := func(i int) []byte { b, _ := os.ReadFile(t.Files[i]); return b }
+func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int, error) {
+	n, key := len(t.Files), func(i int) uint64 { return uint64(fileNow(t.Files[i].Path).size) }
+	content := func(i int) []byte { b, _ := t.Files[i].Append(nil); return b }
+	if n > 0 && t.Files[0].File() != t.Files[0].Path { // in containers
+		key = func(i int) uint64 { return uint64(len(content(i))) }
+	}
 	identify := func(file []byte) fingerprint { return fingerprint{uint64(len(file)), sha256.Sum256(file)} }
 	if p := t.Pack; p != nil && p.Encoding() == Pixels {
 		n, key, content = p.Len(), func(i int) uint64 { return centreKey(p.Record(i)) }, p.Record
@@ -52,7 +55,7 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []string) (int, error
 	}
 	prints := make([]fingerprint, len(files))
 	err := data.Parallel(ctx, len(files), func(i int) {
-		if file, err := os.ReadFile(files[i]); err == nil {
+		if file, err := files[i].Append(nil); err == nil {
 			prints[i] = identify(file)
 		}
 	})

@@ -120,15 +120,15 @@ func (p *Pack) compareFiles(ctx context.Context, root *layout.Root) (fileCheck, 
 	var next, replaced atomic.Int64
 	var moved atomic.Bool
 	// compare returns the file as it is to be written down.
-	compare := func(path string, was packedFile, known bool) packedFile {
-		f := fileNow(path)
+	compare := func(source layout.Source, was packedFile, known bool) packedFile {
+		f := fileNow(source.File())
 		switch {
 		case f.size < 0:
 			return was
 		case !known && f.time <= since, known && f.size == was.size && f.time == was.time:
 			f.sum = was.sum
 			return f
-		case known && f.size == was.size && sumOf(path) == was.sum:
+		case known && f.size == was.size && sumOf(source) == was.sum:
 			moved.Store(true)
 			f.sum = was.sum
 			return f
@@ -150,14 +150,14 @@ func (p *Pack) compareFiles(ctx context.Context, root *layout.Root) (fileCheck, 
 					if before != nil {
 						was = before[i]
 					}
-					c.now.files[i] = compare(root.Path(p.Name(i)), was, before != nil)
+					c.now.files[i] = compare(root.Source(p.Name(i)), was, before != nil)
 				}
 			}
 		})
 	}
 	all.Wait()
 	for i, s := range c.now.skipped {
-		c.now.skipped[i].file = compare(root.Path(s.Name), s.file, true)
+		c.now.skipped[i].file = compare(root.Source(s.Name), s.file, true)
 	}
 	c.replaced, c.moved = int(replaced.Load()), moved.Load()
 	c.now.changed = uint32(c.replaced)
@@ -165,8 +165,8 @@ func (p *Pack) compareFiles(ctx context.Context, root *layout.Root) (fileCheck, 
 }
 
 // sumOf is the sum of a file's content, 0 where it cannot be read.
-func sumOf(path string) uint64 {
-	b, err := layout.AppendImage(nil, path)
+func sumOf(source layout.Source) uint64 {
+	b, err := source.Append(nil)
 	if err != nil {
 		return 0
 	}

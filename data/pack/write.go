@@ -144,7 +144,7 @@ func (w *packWriter) progress(done, total int) {
 // known notes size and time of entry i's file before it is read, and says whether the older pack has its record.
 func (w *packWriter) known(i int, file []byte) bool {
 	if file == nil {
-		w.files[i] = fileNow(w.c.Root.Path(w.entries[i].Name))
+		w.files[i] = fileNow(w.c.Root.Source(w.entries[i].Name).File())
 	} else {
 		w.files[i].sum = contentSum(file)
 	}

@@ -16,10 +16,24 @@ import (
 type Window struct {
 	Resize, Side, Crop int // pixels; Crop <= Side <= Resize
 	Interpolation      Interpolation
+	Aspect             Aspect
+	Conversion         Conversion // of decoding
 }
 
+// Aspect is how a window makes an image square.
+type Aspect int
+
+// The aspects.
+const (
+	Crop   Aspect = C.MPP_CROP   // keep the centre
+	Pad    Aspect = C.MPP_PAD    // first extend the short side with black; an odd pixel goes to the right or bottom
+	Squash Aspect = C.MPP_SQUASH // scale both sides to Resize
+)
+
 // Square is the window of the whole short side, scaled bilinearly.
-func Square(side int) Window { return Window{side, side, side, Bilinear} }
+func Square(side int) Window {
+	return Window{Resize: side, Side: side, Crop: side, Interpolation: Bilinear}
+}
 
 // Fit returns Square(side) of m.
 func Fit(m Image, side int) (Image, error) { return Square(side).Of(m) }
@@ -46,7 +60,7 @@ func (w Window) valid() bool {
 func (w Window) keeps(m Image) bool { return m.W == w.Side && m.H == w.Side && w.Resize == w.Side }
 
 func (w Window) c() C.mpp_window {
-	return C.mpp_window{resize: C.int32_t(w.Resize), side: C.int32_t(w.Side), crop: C.int32_t(w.Crop), interpolation: C.int32_t(w.Interpolation)}
+	return C.mpp_window{resize: C.int32_t(w.Resize), side: C.int32_t(w.Side), crop: C.int32_t(w.Crop), interpolation: C.int16_t(w.Interpolation), aspect: C.int16_t(w.Aspect)}
 }
 
 // cut writes what Of returns to dst.

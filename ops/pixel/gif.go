@@ -4,12 +4,13 @@ import (
 	"bytes"
 	"encoding/binary"
 	"image"
+	"image/color"
 	"image/gif"
 	"io"
 )
 
 // decodeGIF decodes the first picture and paints it on the file's canvas.
-func decodeGIF(file []byte) (Image, error) {
+func (t Conversion) decodeGIF(file []byte) (Image, error) {
 	h, err := readGIFHead(file)
 	if err != nil {
 		return Image{}, err
@@ -22,8 +23,12 @@ func decodeGIF(file []byte) (Image, error) {
 		return Image{}, damaged("GIF", err)
 	}
 	first, ok := m.(*image.Paletted)
+	if ok && h.transparent && int(h.behind) < len(first.Palette) {
+		c := plainColour(first.Palette[h.behind])
+		first.Palette[h.behind] = color.NRGBA{R: c[0], G: c[1], B: c[2]}
+	}
 	if !ok || first.Rect == image.Rect(0, 0, h.canvas.X, h.canvas.Y) {
-		return toRGB(m), nil
+		return t.toRGB(m), nil
 	}
 	canvas := image.NewPaletted(image.Rectangle{Max: h.canvas}, first.Palette)
 	for i := range canvas.Pix {
@@ -32,7 +37,7 @@ func decodeGIF(file []byte) (Image, error) {
 	for y := first.Rect.Min.Y; y < first.Rect.Max.Y; y++ {
 		copy(canvas.Pix[canvas.PixOffset(first.Rect.Min.X, y):], first.Pix[first.PixOffset(first.Rect.Min.X, y):][:first.Rect.Dx()])
 	}
-	return toRGB(canvas), nil
+	return t.toRGB(canvas), nil
 }
 
 // gifHead is what stands before the first picture's pixels.
@@ -42,6 +47,8 @@ type gifHead struct {
 	head   []byte
 	canvas image.Point
 	behind byte // the colour of the canvas around the picture
+
+	transparent bool // behind is
 }
 
 func readGIFHead(file []byte) (gifHead, error) {
@@ -55,7 +62,7 @@ func readGIFHead(file []byte) (gifHead, error) {
 	at := screen + gifTable(file[10])
 	for at < len(file) && file[at] == extension {
 		if at+8 <= len(file) && file[at+1] == control && file[at+2] == controls && file[at+3]&1 != 0 {
-			transparent, h.behind = at+3, file[at+6]
+			transparent, h.behind, h.transparent = at+3, file[at+6], true
 		}
 		for at += 2; at < len(file) && file[at] != 0; at += 1 + int(file[at]) { // blocks, each with its length before it
 		}

@@ -28,18 +28,19 @@ const MaxPixels = C.MPP_MAX_PIXELS
 type format struct {
 	name        string
 	is          func(file []byte) bool
-	decode      func(file []byte) (Image, error)
+	decode      func(t Conversion, file []byte) (Image, error)
 	orientation func(file []byte) orientation // nil: the format has none
 }
 
 func formats() []format {
 	return []format{
-		{"JPEG", isJPEG, DecodeAny, jpegOrientation},
-		{"PNG", begins("\x89PNG\r\n\x1a\n"), decodePNG, pngOrientation},
-		{"WebP", isWebP, decodeWebP, webpOrientation},
-		{"GIF", begins("GIF87a", "GIF89a"), decodeGIF, nil},
-		{"BMP", begins("BM"), decodeBMP, nil},
-		{"TIFF", begins("II*\x00", "MM\x00*"), decodeTIFF, exifOrientation},
+		{"JPEG", isJPEG, func(_ Conversion, file []byte) (Image, error) { return DecodeAny(file) }, jpegOrientation},
+		{"PNG", isPNG, Conversion.decodePNG, pngOrientation},
+		{"WebP", isWebP, Conversion.decodeWebP, webpOrientation},
+		{"GIF", begins("GIF87a", "GIF89a"), Conversion.decodeGIF, nil},
+		{"BMP", begins("BM"), Conversion.decodeBMP, nil},
+		{"TIFF", begins("II*\x00", "MM\x00*"), Conversion.decodeTIFF, exifOrientation},
+		{"PPM", isNetpbm, Conversion.decodeNetpbm, nil},
 	}
 }
 
@@ -54,21 +55,26 @@ func begins(with ...string) func([]byte) bool {
 	}
 }
 
+func isPNG(file []byte) bool { return bytes.HasPrefix(file, []byte("\x89PNG\r\n\x1a\n")) }
+
 func isJPEG(file []byte) bool {
 	return len(file) >= 3 && file[0] == 0xFF && file[1] == 0xD8 && file[2] == 0xFF
 }
 
-// DecodeFile returns the picture in a JPEG, PNG, WebP, BMP, TIFF or GIF file (the first of several), upright whichever way the camera was
+// DecodeFile returns the picture in a JPEG, PNG, WebP, BMP, TIFF, PPM or GIF file (the first of several), upright whichever way the camera was
 // held. Its content says what it is, not its name. Colours are those of Pillow's convert("RGB"), with which torchvision's ImageFolder reads
 // pictures: transparency is dropped, not painted over, CMYK is converted without a profile, and of 16 bits the higher 8 are kept (of grey
 // ones too, which Pillow turns white). ErrData is in the chain of the error where the file is cut short, damaged, of another format, or a
 // picture of more than MaxPixels.
-func DecodeFile(file []byte) (Image, error) {
+func DecodeFile(file []byte) (Image, error) { return Conversion{}.Decode(file) }
+
+// Decode is DecodeFile with another treatment of transparency and 16 bits.
+func (t Conversion) Decode(file []byte) (Image, error) {
 	for _, f := range formats() {
 		if !f.is(file) {
 			continue
 		}
-		m, err := f.decode(file)
+		m, err := f.decode(t, file)
 		if err != nil {
 			return Image{}, err
 		}
@@ -111,7 +117,7 @@ func decodeRecord(file []byte, w Window, dst []byte) error {
 	if isJPEG(file) {
 		return decodeJPEGRecord(file, w, dst)
 	}
-	m, err := DecodeFile(file)
+	m, err := w.Conversion.Decode(file)
 	if err != nil {
 		return err
 	}
@@ -138,20 +144,20 @@ func decodeJPEGRecord(file []byte, w Window, dst []byte) error {
 	return nil
 }
 
-func decodePNG(file []byte) (Image, error) {
-	return decodeGo("PNG", file, png.DecodeConfig, png.Decode)
+func (t Conversion) decodePNG(file []byte) (Image, error) {
+	return t.decodeGo("PNG", file, png.DecodeConfig, png.Decode)
 }
 
-func decodeBMP(file []byte) (Image, error) {
+func (t Conversion) decodeBMP(file []byte) (Image, error) {
 	// Nothing is compressed, so damage to the size is known before there is memory for it.
 	if c, err := bmp.DecodeConfig(bytes.NewReader(file)); err == nil && c.Width*c.Height/8*int(binary.LittleEndian.Uint16(file[28:])) > len(file) {
 		return Image{}, damaged("BMP", io.ErrUnexpectedEOF)
 	}
-	return decodeGo("BMP", file, bmp.DecodeConfig, bmp.Decode)
+	return t.decodeGo("BMP", file, bmp.DecodeConfig, bmp.Decode)
 }
 
 // decodeGo decodes a file with a package like those of the standard library.
-func decodeGo(name string, file []byte, config func(io.Reader) (image.Config, error), decode func(io.Reader) (image.Image, error)) (Image, error) {
+func (t Conversion) decodeGo(name string, file []byte, config func(io.Reader) (image.Config, error), decode func(io.Reader) (image.Image, error)) (Image, error) {
 	c, err := config(bytes.NewReader(file))
 	if err != nil {
 		return Image{}, damaged(name, err)
@@ -163,7 +169,7 @@ func decodeGo(name string, file []byte, config func(io.Reader) (image.Config, er
 	if err != nil {
 		return Image{}, damaged(name, err)
 	}
-	return toRGB(m), nil
+	return t.toRGB(m), nil
 }
 
 // damaged says in a few words what a decoder of Go's says of a file.
@@ -211,7 +217,7 @@ func unknown(file []byte) error {
 			return fmt.Errorf("decode image: %w: it is %s, which is not supported: %s", ErrData, k.what, k.convert)
 		}
 	}
-	return fmt.Errorf("decode image: %w: not a JPEG, PNG, WebP, BMP, TIFF or GIF file", ErrData)
+	return fmt.Errorf("decode image: %w: not a JPEG, PNG, WebP, BMP, TIFF, PPM or GIF file", ErrData)
 }
 
 // isHEIF looks for a brand in the first box of a file of ISO's base media format: its own, or one of those that it says it is compatible with.

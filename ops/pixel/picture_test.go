@@ -221,7 +221,7 @@ func TestDecodeFileRefuses(t *testing.T) {
 	binary.BigEndian.PutUint32(largeJPEG[bytes.Index(largeJPEG, []byte{0xFF, 0xC0})+5:], 0x4000_4000)
 	for name, c := range map[string]struct{ file, want string }{
 		"nothing":    {"", "empty"},
-		"text":       {"a picture, I promise", "not a JPEG, PNG, WebP, BMP, TIFF or GIF"},
+		"text":       {"a picture, I promise", "not a JPEG, PNG, WebP, BMP, TIFF, PPM or GIF"},
 		"HEIC":       {"\x00\x00\x00\x18ftypheic\x00\x00\x00\x00mif1heic", "heif-convert"},
 		"HEIC, late": {"\x00\x00\x00\x18ftypmif1\x00\x00\x00\x00mif1heic", "heif-convert"},
 		"AVIF":       {"\x00\x00\x00\x1cftypmif1\x00\x00\x00\x00mif1avifmiaf", "avifdec"},

@@ -42,7 +42,7 @@ const (
 )
 
 // decodeTIFF decodes the first page.
-func decodeTIFF(file []byte) (Image, error) {
+func (conversion Conversion) decodeTIFF(file []byte) (Image, error) {
 	t := openTIFF(file)
 	switch {
 	case t.number(tiffCompression) == tiffJPEG:
@@ -50,7 +50,7 @@ func decodeTIFF(file []byte) (Image, error) {
 	case t.number(tiffPhotometric) == tiffInks:
 		return t.decodeInks()
 	}
-	m, err := decodeGo("TIFF", file, tiff.DecodeConfig, tiff.Decode)
+	m, err := conversion.decodeGo("TIFF", file, tiff.DecodeConfig, tiff.Decode)
 	// Faxes are runs of zeros and ones. The package takes them for white and black also where the file says that zero is black.
 	if c := t.number(tiffCompression); err == nil && (c == tiffFax3 || c == tiffFax4) && t.number(tiffPhotometric) == tiffBlackIsZero {
 		for i, v := range m.Pix {

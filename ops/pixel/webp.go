@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/image/vp8"
 	"golang.org/x/image/vp8l"
+	"golang.org/x/image/webp"
 )
 
 func isWebP(file []byte) bool {
@@ -41,23 +42,28 @@ func webpOrientation(file []byte) orientation {
 	return o
 }
 
-// decodeWebP decodes a picture, or the first of an animation. The file's transparency is not looked at, nor are pictures after the first.
-func decodeWebP(file []byte) (Image, error) {
+// decodeWebP decodes a picture, or the first of an animation. A lossy animation's alpha is ignored.
+func (t Conversion) decodeWebP(file []byte) (Image, error) {
 	var canvas image.Point
 	var m Image
+	alpha := false
 	err := fmt.Errorf("decode WebP: %w: no image data", ErrData)
 	whole := webpChunks(file[12:], func(name string, data []byte) bool {
 		switch {
 		case name == "VP8X" && len(data) >= 10:
 			canvas = image.Pt(1+int24(data[4:]), 1+int24(data[7:]))
 		case name == "VP8 ":
-			m, err = decodeVP8(data)
+			if m, err = decodeVP8(data); err == nil && alpha && canvas == image.Pt(m.W, m.H) && (t.Composite || t.seen != nil) {
+				err = t.blendWebP(file, m)
+			}
 			return true
+		case name == "ALPH":
+			alpha = true
 		case name == "VP8L":
-			m, err = decodeVP8L(data)
+			m, err = t.decodeVP8L(data)
 			return true
 		case name == "ANMF" && len(data) >= 16:
-			m, err = decodeWebPFrame(data, canvas)
+			m, err = t.decodeWebPFrame(data, canvas)
 			return true
 		}
 		return false
@@ -68,10 +74,24 @@ func decodeWebP(file []byte) (Image, error) {
 	return m, err
 }
 
+// blendWebP applies a lossy file's separate alpha plane to its pixels m.
+func (t Conversion) blendWebP(file []byte, m Image) error {
+	decoded, err := webp.Decode(bytes.NewReader(file))
+	if err != nil {
+		return damaged("WebP", err)
+	}
+	if planes, ok := decoded.(*image.NYCbCrA); ok {
+		for i := range m.W * m.H {
+			t.blend(m.Pix[3*i:], planes.A[i/m.W*planes.AStride+i%m.W])
+		}
+	}
+	return nil
+}
+
 func int24(b []byte) int { return int(b[0]) | int(b[1])<<8 | int(b[2])<<16 }
 
 // decodeWebPFrame decodes a picture of an animation and paints it on the black canvas.
-func decodeWebPFrame(data []byte, canvas image.Point) (Image, error) {
+func (t Conversion) decodeWebPFrame(data []byte, canvas image.Point) (Image, error) {
 	left, top := 2*int24(data), 2*int24(data[3:])
 	m := Image{}
 	err := fmt.Errorf("decode WebP: %w: no image data in its first frame", ErrData)
@@ -80,7 +100,7 @@ func decodeWebPFrame(data []byte, canvas image.Point) (Image, error) {
 		case "VP8 ":
 			m, err = decodeVP8(data)
 		case "VP8L":
-			m, err = decodeVP8L(data)
+			m, err = t.decodeVP8L(data)
 		default:
 			return false
 		}
@@ -105,8 +125,8 @@ func decodeWebPFrame(data []byte, canvas image.Point) (Image, error) {
 	return to, nil
 }
 
-func decodeVP8L(data []byte) (Image, error) {
-	return decodeGo("WebP", data, vp8l.DecodeConfig, vp8l.Decode)
+func (t Conversion) decodeVP8L(data []byte) (Image, error) {
+	return t.decodeGo("WebP", data, vp8l.DecodeConfig, vp8l.Decode)
 }
 
 func decodeVP8(data []byte) (Image, error) {

@@ -61,9 +61,6 @@ MP_INLINE void down_loop(Ring ring, const int32_t *weights, uint8_t *to) {
 // Room for n pixels and for the vectors that write them.
 int64_t room(int n) { return (3 * static_cast<int64_t>(n) + 1 + kColumns - 1) / kColumns * kColumns; }
 
-// Size of an axis when a picture's short side has been scaled to side; other is its other axis.
-int64_t scaled(int size, int other, int side) { return size <= other ? side : static_cast<int64_t>(side) * size / other; }
-
 // The weight of a pixel at distance x: a triangle, or Keys' cubic with a = -1/2.
 double kernel(bool cubic, double x) {
   x = std::abs(x);
@@ -73,7 +70,9 @@ double kernel(bool cubic, double x) {
 
 }  // namespace
 
-FitAxis::FitAxis(int size, int64_t scaled, mpp_window window, bool mirrored) {
+FitAxis::FitAxis(int length, int other, mpp_window window, bool mirrored) {
+  const int size = window.aspect == MPP_PAD ? std::max(length, other) : length, lead = (size - length) / 2;
+  const int64_t scaled = window.aspect != MPP_CROP || length <= other ? window.resize : static_cast<int64_t>(window.resize) * length / other;
   const bool cubic = window.interpolation == MPP_BICUBIC;
   const double scale = static_cast<double>(size) / static_cast<double>(scaled), stretch = std::max(scale, 1.0);
   const double reach = cubic ? 2 * stretch : stretch, part = 1.0 / stretch;
@@ -93,8 +92,14 @@ FitAxis::FitAxis(int size, int64_t scaled, mpp_window window, bool mirrored) {
       for (int at = first; at < end; at++) real.push_back(kernel(cubic, (at - centre + 0.5) * part));
     }
     const double sum = std::accumulate(real.begin(), real.end(), 0.0);
+    // Padding is black, so it counts only in the sum of the weights.
+    const int from = std::clamp(lead, first, end), to = std::clamp(lead + length, from, end);
+    real.resize(static_cast<size_t>(to - first));
+    real.erase(real.begin(), real.begin() + (from - first));
+    first = from - lead;
+    end = to - lead;
     if (mirrored) std::reverse(real.begin(), real.end());
-    spans.push_back({mirrored ? size - end : first, end - first, static_cast<int>(weights.size())});
+    spans.push_back({first == end ? 0 : mirrored ? length - end : first, end - first, static_cast<int>(weights.size())});
     longest = std::max(longest, end - first);
     for (double w : real) weights.push_back(static_cast<int32_t>((w < 0 ? -0.5 : 0.5) + w / sum * (1 << kBits)));
   }
@@ -115,8 +120,8 @@ Lie Lie::of(int orientation) {
 }
 
 Fit::Fit(int width, int height, Lie lie, mpp_window window, uint8_t *rgb)
-    : width_(width), side_(window.side), sideways_(lie.sideways), rgb_(rgb), across_(width, scaled(width, height, window.resize), window, lie.across),
-      down_(height, scaled(height, width, window.resize), window, lie.down), stride_(room(lie.sideways ? width : window.side)),
+    : width_(width), side_(window.side), sideways_(lie.sideways), rgb_(rgb), across_(width, height, window, lie.across),
+      down_(height, width, window, lie.down), stride_(room(lie.sideways ? width : window.side)),
       held_(static_cast<size_t>((down_.longest + 1) * stride_)) {}
 
 void Fit::take(const uint8_t *row, bool beyond) {

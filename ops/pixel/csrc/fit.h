@@ -16,10 +16,10 @@ struct Span {
 struct FitAxis {
   std::vector<Span> spans;
   std::vector<int32_t> weights;
-  int longest = 0;  // span
+  int longest = 1;  // span
 
-  // size becomes scaled pixels, of which the window is wanted. mirrored: for an axis that runs the other way.
-  FitAxis(int size, int64_t scaled, mpp_window window, bool mirrored);
+  // length is the size of this axis, and other that of the other one. mirrored: for an axis that runs the other way.
+  FitAxis(int length, int other, mpp_window window, bool mirrored);
 };
 
 // How a picture lies in its file: sideways with its width along the file's height, and mirrored along either axis of the file.

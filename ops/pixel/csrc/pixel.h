@@ -29,9 +29,12 @@ int mpp_jpeg_decode(const uint8_t *const *jpegs, const int64_t *sizes, int64_t c
 int mpp_jpeg_size(const uint8_t *jpeg, int64_t size, int32_t *width, int32_t *height, char *error);
 
 // A square window of a picture whose short side is scaled to resize pixels, as Pillow's resize does with that interpolation. The window has side
-// pixels and is placed so that its centre crop of crop pixels is that of the scaled picture. crop <= side <= resize.
+// pixels and is placed so that its centre crop of crop pixels is that of the scaled picture. crop <= side <= resize. MPP_PAD first centres the picture
+// on a black square, and MPP_SQUASH scales both sides to resize.
+enum { MPP_CROP = 0, MPP_PAD = 1, MPP_SQUASH = 2 };
 typedef struct {
-  int32_t resize, side, crop, interpolation;
+  int32_t resize, side, crop;
+  int16_t interpolation, aspect;
 } mpp_window;
 
 // Decodes a JPEG of any size and does mpp_cut to the picture that is upright by this orientation of Exif's (1 to 8), without the whole picture in

@@ -1,0 +1,222 @@
+package container
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/internal/pickle"
+)
+
+const (
+	cifarImage  = 3 * 32 * 32 // bytes, channels first
+	maxBatch    = 512 << 20   // bytes of a pickled batch, which is kept in memory; CIFAR-100's has 155 MB
+	maxNameFile = 1 << 20
+)
+
+// isBatch tells a batch from a list that is named train.
+func isBatch(name string) bool {
+	f, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	first, _ := appendAt(nil, f, 0, 1)
+	return string(first) == "\x80" || filepath.Base(name) != "train" && filepath.Base(name) != "test"
+}
+
+// readCIFAR reads the Python and binary versions of CIFAR-10 and CIFAR-100. As in torchvision, CIFAR-100 has its fine labels by default.
+func readCIFAR(ctx context.Context, d *Dataset, files []string) (parts []*part, err error) {
+	var arrays []*array
+	for _, name := range files {
+		p := &part{name: name, file: filepath.Join(d.Dir, name), title: title{split: data.Train, family: path.Dir(name) + path.Ext(name)}}
+		if strings.HasPrefix(path.Base(name), "test") {
+			p.split = data.Test
+		}
+		a := &array{name: name, kind: 'u', width: 1}
+		read := d.readPickledBatch
+		if path.Ext(name) == ".bin" {
+			read = d.readBinaryBatch
+		}
+		if err := read(p, a); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		a.shape = []int{p.count, 3, 32, 32}
+		parts, arrays = append(parts, p), append(arrays, a)
+	}
+	if n := len(slices.DeleteFunc(slices.Clone(files), func(name string) bool { return !strings.Contains(name, "data_batch") })); n > 0 && n < 5 {
+		d.Notes = append(d.Notes, fmt.Sprintf("found only %d of the 5 training batches of CIFAR-10", n))
+	}
+	return parts, d.readPixels(ctx, arrays, parts)
+}
+
+// cifarLabels returns the key of the labels, and the prefix of the key or file with their names.
+func (d *Dataset) cifarLabels(hundred bool) (key, prefix string, err error) {
+	all := []string{"labels"}
+	if hundred {
+		all = []string{"fine_labels", "coarse_labels"}
+	}
+	if i := slices.IndexFunc(all, func(key string) bool { return strings.HasPrefix(key, d.LabelColumn) }); i >= 0 {
+		return all[i], strings.TrimSuffix(all[i], "labels"), nil
+	}
+	_, err = d.chooseLabels(all, nil)
+	return "", "", err
+}
+
+// readBinaryBatch reads records of a label (CIFAR-100: a coarse and a fine one) and an image.
+func (d *Dataset) readBinaryBatch(p *part, a *array) error {
+	hundred := !strings.Contains(path.Base(p.name), "batch")
+	key, prefix, err := d.cifarLabels(hundred)
+	if err != nil {
+		return err
+	}
+	names, classes := "batches.meta.txt", map[string]byte{"": 10, "fine_": 100, "coarse_": 20}[prefix]
+	if a.gap = 1; hundred {
+		a.gap, names = 2, prefix+"label_names.txt"
+	}
+	f, size, err := d.open(p.name)
+	if err != nil {
+		return err
+	}
+	record := int64(a.gap + cifarImage)
+	if size == 0 || size%record != 0 || size/record > maxImages {
+		return corrupt(fmt.Errorf("%d bytes are not 1 to %d records of %d bytes", size, maxImages, record))
+	}
+	a.direct, p.count, p.column = f, int(size/record), key
+	label := make([]byte, a.gap)
+	for i := range int64(p.count) {
+		if _, err := f.ReadAt(label, i*record); err != nil {
+			return corrupt(err)
+		}
+		v := label[0]
+		if prefix == "fine_" {
+			v = label[1]
+		}
+		if v >= classes {
+			return corrupt(fmt.Errorf("record %d has label %d of %d classes", i, v, classes))
+		}
+		p.numbers = append(p.numbers, int32(v))
+	}
+	text, err := d.readFile(path.Join(path.Dir(p.name), names), maxNameFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	for line := range strings.Lines(strings.TrimSpace(string(text))) {
+		p.classes = append(p.classes, strings.TrimSpace(line))
+	}
+	return err
+}
+
+// readPickledBatch reads a dictionary with a uint8 array [N 3072] and lists of labels.
+func (d *Dataset) readPickledBatch(p *part, a *array) error {
+	batch, err := d.readPickle(p.name, maxBatch)
+	if err != nil {
+		return err
+	}
+	key, prefix, err := d.cifarLabels(batch("fine_labels") != nil)
+	if err != nil {
+		return err
+	}
+	labels, _ := batch(key).(*pickle.List)
+	pixels := pickledPixels(batch("data"))
+	if labels == nil || len(pixels) == 0 || len(pixels) != len(labels.Items)*cifarImage {
+		return fmt.Errorf("not a CIFAR batch: expected a list %q and a uint8 array \"data\" with a row of %d values for each label", key, cifarImage)
+	}
+	a.direct, p.count, p.column = bytes.NewReader(pixels), len(labels.Items), key
+	for i, item := range labels.Items {
+		n, ok := item.(int64)
+		label, err := classIndex(float64(n), i)
+		if !ok || err != nil {
+			return cmp.Or(err, fmt.Errorf("label %d is a %s, not an int", i, pickle.Kind(item)))
+		}
+		p.numbers = append(p.numbers, label)
+	}
+	name := path.Join(path.Dir(p.name), "batches.meta")
+	if prefix != "" {
+		name = path.Join(path.Dir(p.name), "meta")
+	}
+	meta, err := d.readPickle(name, maxNameFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if names, ok := meta(prefix + "label_names").(*pickle.List); ok {
+		for _, name := range names.Items {
+			p.classes = append(p.classes, string(bytesOf(name)))
+		}
+	}
+	return nil
+}
+
+// pickledPixels returns the elements of a pickled uint8 array [N 3072] in C order, or nil.
+func pickledPixels(v any) []byte {
+	o, _ := v.(*pickle.Object)
+	if o == nil {
+		return nil
+	}
+	var shape, dtype, elements any
+	if state, ok := o.RawState.(*pickle.Tuple); ok && len(state.Items) == 5 && state.Items[3] != true { // version, shape, dtype, Fortran order, data
+		shape, dtype, elements = state.Items[1], state.Items[2], state.Items[4]
+	} else if o.Class.Name == "_frombuffer" && len(o.Args) == 4 && o.Args[3] == "C" { // protocol 5
+		shape, dtype, elements = o.Args[2], o.Args[1], o.Args[0]
+	}
+	dims, _ := shape.(*pickle.Tuple)
+	t, _ := dtype.(*pickle.Object)
+	if dims == nil || len(dims.Items) != 2 || dims.Items[1] != int64(cifarImage) || t == nil || len(t.Args) == 0 || string(bytesOf(t.Args[0])) != "u1" {
+		return nil
+	}
+	return bytesOf(elements)
+}
+
+// bytesOf returns str or bytes, which Python 2 did not distinguish.
+func bytesOf(v any) []byte {
+	if s, ok := v.(string); ok {
+		return []byte(s)
+	}
+	b, _ := v.([]byte)
+	return b
+}
+
+// readPickle reads a pickled dictionary, and returns its lookup function.
+func (d *Dataset) readPickle(name string, limit int64) (func(key string) any, error) {
+	content, err := d.readFile(name, limit)
+	if err != nil {
+		return nil, err
+	}
+	v, _, err := pickle.Load(content, pickle.Hooks{})
+	if err != nil {
+		return nil, err
+	}
+	dict, ok := v.(*pickle.Dict)
+	if !ok {
+		return nil, fmt.Errorf("it contains a %s, not a dict", pickle.Kind(v))
+	}
+	return func(key string) any {
+		if v := dict.Get(key); v != nil {
+			return v
+		}
+		return dict.Get(pickle.BytesKey(key))
+	}, nil
+}
+
+func (d *Dataset) readFile(name string, limit int64) ([]byte, error) {
+	f, size, err := d.open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if size > limit {
+		return nil, fmt.Errorf("%s has %d bytes; the limit is %d MiB", path.Base(name), size, limit>>20)
+	}
+	return appendAt(nil, f, 0, size)
+}

@@ -1,0 +1,284 @@
+// Package container reads datasets whose images are stored inside larger files: CIFAR batches, idx and NumPy arrays, Parquet and
+// WebDataset shards. It lists labels and splits, and returns each image as the content of an image file. It must never import layout
+// or pack. Start reading at Open.
+package container
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"image"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/data"
+	"mp/internal/badinput"
+	"mp/internal/plain"
+	"mp/internal/shell"
+)
+
+// ErrCorrupt is returned by Append for a damaged container. Unlike data.ErrData it concerns all images, so they must not be skipped.
+var ErrCorrupt = badinput.New("the file is truncated or corrupt; download it again")
+
+// Limits, checked before anything is allocated.
+const (
+	maxImages  = 100_000_000 // in one file
+	maxClasses = 100_000
+	maxImage   = 512 << 20 // bytes
+)
+
+// Options select among the readings of a container. The zero value is the default.
+type Options struct {
+	LabelColumn string // the column, array or key with the labels; empty: the only one
+	Unpacked    bool   // also search the folders of unpacked archives
+}
+
+// Dataset is the content of one or more containers. Its methods are safe for concurrent use, and its fields must not be changed.
+type Dataset struct {
+	Dir      string // entry names are relative to it
+	Summary  string // the format, and the columns that are used
+	Classes  []string
+	Numbered bool // the files assign the class indices
+	Entries  map[data.Split][]data.Entry
+	Origins  map[data.Split][]string // the files or arrays of a split
+	Notes    []string
+	Size     image.Point // of every image; zero if they are encoded files
+	Plain    bool        // all images are known to be opaque, with 8 bits per channel
+
+	Options
+	parts  map[string]*part // by name
+	files  []*os.File       // closed by the garbage collector
+	spools spools
+}
+
+// part is a sequence of images of one split in one file. Image i is named name/i, or name/keys[i].
+type part struct {
+	name, file string
+	title
+	labels
+	keys  map[string]int // nil: images are numbered
+	names []string       // the inverse of keys
+	read  func(b []byte, i int) ([]byte, error)
+}
+
+// labels are a part's labels: numbers with optional class names, or texts. Both are nil if there are none.
+type labels struct {
+	count   int
+	column  string
+	numbers []int32
+	texts   []string
+	classes []string
+}
+
+// Open reads the labels of a container file, or of those in a folder. It returns nil if there are none, or if the folder is one of
+// image files. Errors are data.ErrData, or ctx's.
+func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
+	found, err := find(path, o.Unpacked)
+	if err != nil || len(found.files) == 0 {
+		return nil, err
+	}
+	d := &Dataset{Dir: found.dir, Options: o, parts: map[string]*part{}, Entries: map[data.Split][]data.Entry{}, Origins: map[data.Split][]string{}}
+	d.spools.dir = d.Dir
+	parts, err := found.format.read(ctx, d, found.files)
+	if err == nil {
+		err = d.join(found.format.name, parts)
+	}
+	// A few image files next to a container are illustrations. A container next to many is a by-product, such as their embeddings.
+	if found.images > 0 && len(d.Entries[data.Train])+len(d.Entries[data.Val])+len(d.Entries[data.Test]) <= 10*found.images && (err == nil || found.format.generic) {
+		return nil, ctx.Err()
+	}
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), data.Errorf("open dataset %s: %s", plain.Escape(path), plain.EscapeLines(err.Error())))
+	}
+	if found.images > 0 {
+		d.Notes = append(d.Notes, fmt.Sprintf("image files outside the containers are not used (%d)", found.images))
+	}
+	return d, nil
+}
+
+// join checks that parts form one dataset, and lists its images.
+func (d *Dataset) join(format string, parts []*part) error {
+	var texts []string
+	named, classes := parts[0], 0
+	for _, p := range parts {
+		if p.split != "" {
+			named = p
+		}
+		if p.classes != nil && d.Classes != nil && !slices.Equal(p.classes, d.Classes) {
+			return fmt.Errorf("%s has different class names than the files before it", p.name)
+		} else if p.classes != nil {
+			d.Classes = p.classes
+		}
+		if len(p.numbers) > 0 {
+			classes = max(classes, int(slices.Max(p.numbers))+1)
+		}
+		texts = append(texts, p.texts...)
+		if p.column != "" {
+			d.Summary = format + ", labels from " + p.column
+		}
+	}
+	d.Numbered = texts == nil
+	switch slices.Sort(texts); {
+	case texts != nil && classes > 0:
+		return errors.New("some labels are numbers and others are names")
+	case texts != nil:
+		d.Classes = slices.Clone(slices.Compact(texts))
+	case d.Classes == nil:
+		for i := range classes {
+			d.Classes = append(d.Classes, strconv.Itoa(i))
+		}
+	}
+	for _, p := range parts {
+		switch {
+		case p.split == "" && named.split != "":
+			return fmt.Errorf("cannot tell the split of %s, unlike that of %s; put train, val or test in its name, or move it away", p.name, named.name)
+		case p.family != named.family || d.parts[p.name] != nil:
+			return d.severalError(parts)
+		}
+		if err := d.add(p); err != nil {
+			return fmt.Errorf("%s: %w", p.name, err)
+		}
+	}
+	if n := len(d.Classes); n < 2 || n > maxClasses {
+		return fmt.Errorf("its labels have %d classes; a dataset needs 2 to %d", n, maxClasses)
+	}
+	return nil
+}
+
+func (d *Dataset) severalError(parts []*part) error {
+	var choices []string
+	seen := map[string]bool{}
+	for _, p := range parts {
+		choice := p.file
+		if dir := filepath.Dir(choice); !slices.ContainsFunc(parts, func(o *part) bool { return o.family != p.family && filepath.Dir(o.file) == dir }) {
+			choice = dir
+		}
+		if !seen[p.family] {
+			seen[p.family], choices = true, append(choices, shell.Path(choice))
+		}
+	}
+	if len(slices.Compact(choices)) == 1 {
+		return fmt.Errorf("both %s and %s may be the images; keep only one of them", parts[0].name, parts[1].name)
+	}
+	return fmt.Errorf("it contains several datasets; specify one of them instead:\n  %s", strings.Join(choices, "\n  "))
+}
+
+// add lists the images of a part. Only test images may be unlabelled, which Hugging Face marks with -1.
+func (d *Dataset) add(p *part) error {
+	split := cmp.Or(p.split, data.Train)
+	entries := slices.Grow(d.Entries[split], p.count)
+	for i := range p.count {
+		e := data.Entry{Name: p.name + "/" + strconv.Itoa(i), Label: -1}
+		if p.names != nil {
+			e.Name = p.name + "/" + p.names[i]
+		}
+		if p.numbers != nil {
+			e.Label = p.numbers[i]
+		} else if p.texts != nil {
+			at, _ := slices.BinarySearch(d.Classes, p.texts[i])
+			e.Label = int32(at)
+		}
+		if e.Label < 0 && split != data.Test {
+			return fmt.Errorf("image %d has no label, or the label -1; only test images may be unlabelled", i)
+		} else if int(e.Label) >= len(d.Classes) {
+			return fmt.Errorf("image %d has label %d, but only %d classes are named", i, e.Label, len(d.Classes))
+		}
+		entries = append(entries, e)
+	}
+	d.Entries[split], d.Origins[split], d.parts[p.name] = entries, append(d.Origins[split], p.name), p
+	p.numbers, p.texts, p.names = nil, nil, nil
+	return nil
+}
+
+// classIndex checks a numeric label.
+func classIndex(v float64, row int) (int32, error) {
+	if v < -1 || v >= maxClasses || v != float64(int32(v)) {
+		return 0, fmt.Errorf("image %d has label %v; labels must be class indices from 0 to %d", row, v, maxClasses-1)
+	}
+	return int32(v), nil
+}
+
+// chooseLabels returns the column that the user chose or else the only likely one; "" if none is likely.
+func (d *Dataset) chooseLabels(all, likely []string) (string, error) {
+	switch {
+	case d.LabelColumn != "" && !slices.Contains(all, d.LabelColumn):
+		return "", fmt.Errorf("--label-column %s: choose one of %s", d.LabelColumn, strings.Join(all, ", "))
+	case d.LabelColumn != "":
+		return d.LabelColumn, nil
+	case len(likely) == 1:
+		return likely[0], nil
+	case len(likely) > 1:
+		all = likely
+	case len(all) == 0:
+		return "", nil
+	}
+	text := "cannot tell which column has the labels; add one of:"
+	for _, name := range all {
+		text += "\n  --label-column " + shell.Quote(name)
+	}
+	return "", errors.New(text)
+}
+
+// open opens a file below Dir for the lifetime of the dataset.
+func (d *Dataset) open(name string) (*os.File, int64, error) {
+	f, err := os.Open(filepath.Join(d.Dir, name))
+	if err != nil {
+		return nil, 0, err
+	}
+	d.files = append(d.files, f)
+	info, err := f.Stat()
+	if err != nil {
+		return nil, 0, err
+	}
+	return f, info.Size(), nil
+}
+
+func (d *Dataset) locate(name string) (*part, int) {
+	for end := len(name); end > 0; {
+		end = max(strings.LastIndexByte(name[:end], '/'), 0)
+		if p := d.parts[name[:end]]; p != nil {
+			i, ok := p.keys[name[end+1:]]
+			if p.keys == nil {
+				n, err := strconv.Atoi(name[end+1:])
+				i, ok = n, err == nil && n >= 0 && n < p.count
+			}
+			if ok {
+				return p, i
+			}
+		}
+	}
+	return nil, 0
+}
+
+// File returns the path of the container of an image; "" for an unknown name.
+func (d *Dataset) File(name string) string {
+	if p, _ := d.locate(name); p != nil {
+		return p.file
+	}
+	return ""
+}
+
+// Append appends an image to b as an image file; arrays become Netpbm files. On an error it appends nothing.
+func (d *Dataset) Append(b []byte, name string) ([]byte, error) {
+	p, i := d.locate(name)
+	if p == nil {
+		return b, data.Errorf("%s: no such image in %s", name, d.Dir)
+	}
+	longer, err := p.read(b, i)
+	if err != nil {
+		return b, fmt.Errorf("read %s: %w", p.file, err)
+	}
+	return longer, nil
+}
+
+// corrupt marks an error of a decoder as ErrCorrupt. Errors of the file system stay as they are.
+func corrupt(err error) error {
+	if _, system := errors.AsType[*os.PathError](err); err == nil || system || errors.Is(err, ErrCorrupt) {
+		return err
+	}
+	return fmt.Errorf("%w (%v)", ErrCorrupt, err)
+}

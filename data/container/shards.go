@@ -1,0 +1,198 @@
+package container
+
+import (
+	"archive/tar"
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/data"
+	"mp/data/archive"
+)
+
+const maxSidecar = 1 << 20 // bytes of a sample's .cls or .json
+
+var numberedTar = regexp.MustCompile(`\d\.t[a-z.]+$`)
+
+// member is a file in a shard. Those with the same key form a sample.
+type member struct {
+	io.Reader
+	name, key, extension string
+	offset, size         int64 // the offset is -1 in a compressed shard
+}
+
+// eachMember visits the files of a tar archive. It skips the content that visit does not read.
+func eachMember(f *os.File, size int64, visit func(member) error) error {
+	file := io.NewSectionReader(f, 0, size)
+	var r io.Reader = file
+	if magic, _ := appendAt(nil, f, 257, 5); string(magic) != "ustar" {
+		plain, end, err := archive.Decompress(bufio.NewReaderSize(file, 64<<10))
+		if err != nil {
+			return corrupt(err)
+		}
+		defer end()
+		r = io.LimitReader(plain, max(16<<30, 4*size))
+	}
+	for t := tar.NewReader(r); ; {
+		h, err := t.Next()
+		if err == io.EOF {
+			_, err = io.Copy(io.Discard, r) // up to the checksum
+			return corrupt(err)
+		} else if err != nil {
+			return corrupt(err)
+		}
+		m := member{Reader: t, name: path.Clean(h.Name), offset: -1, size: h.Size}
+		dir, base := path.Split(m.name)
+		if h.Typeflag != tar.TypeReg || strings.HasPrefix(base, ".") {
+			continue
+		}
+		base, m.extension, _ = strings.Cut(base, ".")
+		m.key, m.extension = dir+base, strings.ToLower(path.Ext("."+m.extension))
+		if r == io.Reader(file) {
+			m.offset, _ = file.Seek(0, io.SeekCurrent)
+		}
+		if err := visit(m); err != nil {
+			return err
+		}
+	}
+}
+
+// isShard reports whether a tar archive starts with WebDataset samples. JSON files also accompany images in ordinary archives, so
+// they count only in a numbered one.
+func isShard(name string) (found bool) {
+	f, err := os.Open(name)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	size, _ := f.Seek(0, io.SeekEnd)
+	seen := map[string]bool{}
+	_ = eachMember(f, size, func(m member) error {
+		seen[m.key+m.extension], seen[m.key] = true, seen[m.key] || imageFile.MatchString(m.extension)
+		found = seen[m.key] && (seen[m.key+".cls"] || seen[m.key+".json"] && numberedTar.MatchString(name))
+		if found || len(seen) > 64 {
+			return io.EOF
+		}
+		return nil
+	})
+	return found
+}
+
+// readShards reads WebDataset shards: tar archives in which a sample is an image and a .cls or .json file of the same name.
+func readShards(ctx context.Context, d *Dataset, files []string) (parts []*part, err error) {
+	for _, name := range files {
+		p := &part{name: name, file: filepath.Join(d.Dir, name), title: parseTitle(name, true), keys: map[string]int{}}
+		if err := d.readShard(ctx, p); err != nil {
+			return nil, fmt.Errorf("%s: %w", name, err)
+		}
+		parts = append(parts, p)
+	}
+	return parts, nil
+}
+
+func (d *Dataset) readShard(ctx context.Context, p *part) error {
+	f, size, err := d.open(p.name)
+	if err != nil {
+		return err
+	}
+	var images []member
+	fields := map[string]map[string]string{} // by column and key
+	seen := map[string]bool{}
+	set := func(column, key, value string) {
+		if fields[column] == nil {
+			fields[column] = map[string]string{}
+		}
+		fields[column][key] = value
+	}
+	err = eachMember(f, size, func(m member) error {
+		switch isImage := imageFile.MatchString(m.extension); {
+		case isImage && seen[m.key]:
+			return fmt.Errorf("sample %s has several images", m.key)
+		case isImage && (m.size > maxImage || len(images) == maxImages):
+			return fmt.Errorf("%s exceeds the limit of %d images of %d MiB", m.name, maxImages, maxImage>>20)
+		case isImage:
+			m.Reader, seen[m.key], p.keys[m.name] = nil, true, len(images)
+			images, p.names = append(images, m), append(p.names, m.name)
+			return data.CheckName(m.name)
+		case m.extension != ".cls" && m.extension != ".json":
+			return ctx.Err()
+		case m.size > maxSidecar:
+			return fmt.Errorf("%s exceeds the limit of %d MiB", m.name, maxSidecar>>20)
+		}
+		text, err := io.ReadAll(m)
+		if err != nil || m.extension == ".cls" {
+			set("cls", m.key, strings.TrimSpace(string(text)))
+			return corrupt(err)
+		}
+		var object map[string]any
+		if err := json.Unmarshal(text, &object); err != nil {
+			return fmt.Errorf("%s: %w", m.name, err)
+		}
+		for column, v := range object {
+			switch v.(type) {
+			case string, float64:
+				set(column, m.key, fmt.Sprint(v))
+			}
+		}
+		return ctx.Err()
+	})
+	if err != nil {
+		return err
+	}
+	p.count = len(images)
+	// A tar file that is cut between two members differs only in the missing end marker.
+	if end, _ := appendAt(nil, f, max(size-1024, 0), 1024); p.count > 0 && images[0].offset >= 0 && strings.Trim(string(end), "\x00") != "" {
+		return corrupt(errors.New("its end marker is missing"))
+	}
+	p.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, images[i].offset, images[i].size) }
+	if p.count > 0 && images[0].offset < 0 {
+		p.read = d.spools.reader(p.count, func(emit func([]byte) error) error {
+			return eachMember(f, size, func(m member) error {
+				if !imageFile.MatchString(m.extension) {
+					return nil
+				}
+				image, err := io.ReadAll(m)
+				return errors.Join(err, emit(image))
+			})
+		})
+	}
+	if len(fields) == 0 {
+		return nil
+	}
+	all, likely := slices.Sorted(maps.Keys(fields)), []string{"cls"}
+	if fields["cls"] == nil {
+		likely = slices.DeleteFunc(slices.Clone(all), func(column string) bool { return parseTitle(column, false).role != "labels" })
+	}
+	if p.column, err = d.chooseLabels(all, likely); err != nil {
+		return err
+	}
+	for i, m := range images {
+		text := fields[p.column][m.key]
+		if v, err := strconv.ParseFloat(text, 64); err == nil {
+			label, err := classIndex(v, i)
+			if p.numbers = append(p.numbers, label); err != nil {
+				return err
+			}
+		} else if p.texts = append(p.texts, text); text == "" {
+			return fmt.Errorf("sample %s has no label (%s)", m.key, p.column)
+		}
+	}
+	if p.numbers != nil && p.texts != nil {
+		return fmt.Errorf("some labels are numbers and others are names, such as %q", p.texts[0])
+	}
+	if len(fields[p.column]) > p.count {
+		return fmt.Errorf("it has %d labels for %d images", len(fields[p.column]), p.count)
+	}
+	return nil
+}
