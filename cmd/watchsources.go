@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -125,18 +124,19 @@ func (w *watcher) follow(ctx context.Context, found chan<- int) {
 	defer tick.Stop()
 	for first := true; ; first = false {
 		begun := 0
-		for _, url := range w.servers(ctx) {
+		for url, through := range w.servers(ctx) {
 			if following[url] {
 				continue
 			}
 			following[url] = true
-			f, err := w.follower(url)
+			f, node, err := w.follower(url, through)
 			if err != nil {
 				w.log.Warn("cannot receive training metrics from NATS", "error", err)
 				continue
 			}
 			begun++
 			all.Go(func() {
+				defer node.Close()
 				old := true
 				err := f.Run(ctx, func(e metrics.Event) { w.send(ctx, heard{e, old}) }, func() {
 					old = false
@@ -161,22 +161,28 @@ func (w *watcher) follow(ctx context.Context, found chan<- int) {
 	}
 }
 
-func (w *watcher) follower(url string) (*nats.Follower, error) {
+// follower reads from a NATS server through its coordinator, whose client the caller closes.
+func (w *watcher) follower(url string, through []string) (*nats.Follower, *client.Client, error) {
 	kinds := []metrics.Kind{metrics.KindStart, metrics.KindStep, metrics.KindEpoch, metrics.KindValidation, metrics.KindStory, metrics.KindView}
 	if w.env.Verbose || w.env.JSON {
 		kinds = append(kinds, metrics.KindWorker, metrics.KindGoodput)
 	}
 	c := nats.FollowConfig{Credentials: nats.Credentials{File: w.nats.File}, Job: w.id, Kinds: kinds, Logger: w.log}
-	var err error
-	if c.URL, c.TLS, err = w.nats.Server(url); err != nil {
-		return nil, err
+	node, err := client.NewClient(client.ClientConfig{Addresses: through, Token: w.at.Token, Dial: w.at.Dial})
+	if err == nil {
+		c.Dial = server.NATSAccess{Dial: node.Tunnel}.Dialer(url)
+		c.URL, c.TLS, err = w.nats.Server(url)
 	}
-	return nats.NewFollower(c)
+	if err != nil {
+		return nil, nil, err
+	}
+	f, err := nats.NewFollower(c)
+	return f, node, err
 }
 
-// servers are the NATS servers of all coordinators that answer.
-func (w *watcher) servers(ctx context.Context) []string {
-	urls := map[string]bool{}
+// servers maps the URL of each responding coordinator's NATS server to that coordinator's addresses.
+func (w *watcher) servers(ctx context.Context) map[string][]string {
+	urls := map[string][]string{}
 	ctx, cancel := context.WithTimeout(ctx, searchEvery)
 	defer cancel()
 	var lead *mppb.ClusterStatus
@@ -188,18 +194,23 @@ func (w *watcher) servers(ctx context.Context) []string {
 	if err != nil {
 		return nil // there is another time
 	}
-	if lead.NatsUrl != "" {
-		urls[lead.NatsUrl] = true
-	}
 	if len(lead.Nodes) < 2 {
-		return slices.Sorted(maps.Keys(urls))
-	}
-	for _, node := range lead.Nodes {
-		if url := w.natsOf(ctx, node); url != "" {
-			urls[url] = true
+		urls[lead.NatsUrl] = w.at.Addresses // it may be behind a forwarded port
+	} else {
+		var mu sync.Mutex
+		var all sync.WaitGroup
+		for _, node := range lead.Nodes { // concurrently: one that is down takes a second
+			all.Go(func() {
+				url := w.natsOf(ctx, node)
+				mu.Lock()
+				defer mu.Unlock()
+				urls[url] = []string{node}
+			})
 		}
+		all.Wait()
 	}
-	return slices.Sorted(maps.Keys(urls))
+	delete(urls, "")
+	return urls
 }
 
 // natsOf is the NATS server that one coordinator names; empty where none answers or has one.

@@ -183,8 +183,9 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 			c.Processor = cli.GPUOf(driver)
 		}
 	}
-	c.Name, c.Sinks = o.name, natsSinks(server.NATSAccess{File: o.natsCreds, Trust: c.Trust}, c.Logger)
 	pages := newWorkerPages()
+	tunnel := func(ctx context.Context, address string) (net.Conn, error) { return pages.node.DialNATS(ctx, address) }
+	c.Name, c.Sinks = o.name, natsSinks(server.NATSAccess{File: o.natsCreds, Trust: c.Trust, Dial: tunnel}, c.Logger)
 	if o.monitor != "" {
 		c.Sinks = pages.sinks(c.Sinks)
 	}

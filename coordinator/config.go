@@ -50,6 +50,8 @@ type Config struct {
 	NATSURL string
 	// NATSOf is NATSURL with the name of this cluster, where others may use the same server. Nil: they do not.
 	NATSOf func(cluster string) string
+	// DialNATS connects to the embedded NATS server, whatever the address. Nil: there is none.
+	DialNATS trust.Dialer
 	// Token is what workers, clients and other coordinators must know. Empty: nobody is asked.
 	Token string
 	// LocalUser lets in whoever connects from this machine as this process's user, or as root, without the token, and nobody else

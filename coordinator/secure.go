@@ -92,6 +92,8 @@ func Permissions() map[string][]trust.Role {
 		mppb.Control_HasFile_FullMethodName:      bring,
 		mppb.Cluster_Backup_FullMethodName:       nil, // it is everything
 		mppb.Cluster_Revoke_FullMethodName:       nil,
+		mppb.Cluster_FollowLog_FullMethodName:    nil,
+		mppb.Cluster_Tunnel_FullMethodName:       trust.Roles(), // NATS decides who may publish
 		mppb.Coordinators_Compare_FullMethodName: nil,
 		mppb.Coordinators_Join_FullMethodName:    nil,
 		mppb.Coordinators_Add_FullMethodName:     nil,

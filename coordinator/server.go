@@ -57,7 +57,7 @@ func (c *Coordinator) newServer() *grpc.Server {
 			return handler(ctx, req)
 		}),
 		// Whether a session is silent is for membership to say.
-		grpc.ChainStreamInterceptor(client.Patience(10*second, mppb.Control_Session_FullMethodName), func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
+		grpc.ChainStreamInterceptor(client.Patience(10*second, mppb.Control_Session_FullMethodName, mppb.Cluster_Tunnel_FullMethodName), func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 			if info.FullMethod != mppb.Control_Session_FullMethodName || c.cfg.Trust != nil { // which is refused in its own words
 				if err := c.admitCall(stream.Context(), info.FullMethod); err != nil {
 					c.logRefusal(stream.Context(), info.FullMethod, err)
@@ -73,6 +73,26 @@ func (c *Coordinator) newServer() *grpc.Server {
 	mppb.RegisterImagesServer(s, cmp.Or[mppb.ImagesServer](c.cfg.Images, mppb.UnimplementedImagesServer{}))
 	healthpb.RegisterHealthServer(s, health.NewServer())
 	return s
+}
+
+// Tunnel connects the caller to the embedded NATS server, which checks its token or its certificate's role again.
+func (c *cluster) Tunnel(stream mppb.Cluster_TunnelServer) error {
+	if c.cfg.DialNATS == nil {
+		return status.Error(codes.Unimplemented, "this coordinator has no embedded NATS server")
+	}
+	conn, err := c.cfg.DialNATS(stream.Context(), "")
+	if err != nil {
+		return status.Errorf(codes.Unavailable, "connect to the NATS server of coordinator %s: %v", c.cfg.ID, err)
+	}
+	go func() {
+		select {
+		case <-c.stopping:
+		case <-stream.Context().Done():
+		}
+		conn.Close()
+	}()
+	client.Splice(conn, stream)
+	return nil
 }
 
 // logRefusal tells whoever runs this coordinator who was refused. One address cannot fill the log.

@@ -33,6 +33,15 @@ func (t Tee) Err() error {
 	return errors.Join(errs...)
 }
 
+// Flush waits for the sinks that deliver events in the background and have a method Flush.
+func (t Tee) Flush() {
+	for _, s := range t {
+		if s, ok := s.(interface{ Flush() }); ok {
+			s.Flush()
+		}
+	}
+}
+
 // Close closes the sinks that can be closed, in reverse order, and returns their errors.
 func (t Tee) Close() error {
 	var errs []error

@@ -125,6 +125,7 @@ func (v *viewRun) finish(ctx context.Context) error {
 	}
 	v.tellWhere()
 	v.tellState(true)
+	metrics.Tee{v.sinks}.Flush() // a job that is done has its metrics
 	ledger := recent(r.Epochs, true)
 	v.control.post(func(s *mppb.Status) {
 		s.Phase, s.Finished, s.Ledger = mppb.Phase_READY, true, ledger

@@ -47,6 +47,7 @@ type session struct {
 
 	views    chan assignment
 	progress atomic.Uint64
+	tunnel   atomic.Pointer[tunnel]
 	wake     chan struct{} // the status has changed
 
 	mu        sync.Mutex // guards what follows
@@ -231,6 +232,7 @@ func (s *session) serve(ctx context.Context, conn grpc.ClientConnInterface) erro
 	if m.GetWelcome() == nil {
 		return s.receive(m)
 	}
+	s.moveTunnel(ctx, conn)
 	s.open(m.GetWelcome())
 	defer s.close()
 	ended := make(chan error, 1)

@@ -22,12 +22,21 @@ func NATSPublishers() []trust.Role { return []trust.Role{trust.Coordinator, trus
 type NATSAccess struct {
 	File  string          // credentials; empty: the URL has what the server asks for
 	Trust *trust.Identity // for a coordinator's own server; nil: plain TCP
+	Dial  nats.Dialer     // reaches a coordinator's own server; nil: at its URL
+}
+
+// Dialer is the dialer for a URL; nil for an external server.
+func (a NATSAccess) Dialer(url string) nats.Dialer {
+	if nats.IsShared(url) {
+		return nil
+	}
+	return a.Dial
 }
 
 // Sink makes the sink of somebody's events of a job, at the URL that coordinators tell their workers.
 func (a NATSAccess) Sink(url, job, worker string, log *slog.Logger) (metrics.Sink, error) {
 	c := nats.DefaultSinkConfig(url, job, worker)
-	c.Credentials.File, c.Logger = a.File, log
+	c.Credentials.File, c.Logger, c.Dial = a.File, log, a.Dialer(url)
 	var err error
 	if c.URL, c.TLS, err = a.Server(url); err != nil {
 		return nil, err

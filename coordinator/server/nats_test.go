@@ -2,6 +2,8 @@ package server_test
 
 import (
 	"context"
+	"errors"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -10,12 +12,24 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
+	"mp/protocol/client"
 	"mp/protocol/trust"
+	"mp/test/testutil"
 )
 
 // Clients and viewers can neither publish metrics nor change what is stored.
 func TestClientsAndViewersOnlyReadNATS(t *testing.T) {
 	t.Parallel()
+	t.Run("native port", func(t *testing.T) { onlyReadNATS(t, false) })
+	t.Run("tunnel", func(t *testing.T) { onlyReadNATS(t, true) })
+}
+
+// dialer is a nats.CustomDialer.
+type dialer trust.Dialer
+
+func (d dialer) Dial(_, address string) (net.Conn, error) { return d(context.Background(), address) }
+
+func onlyReadNATS(t *testing.T, tunnel bool) {
 	a, err := trust.NewAuthority("the secret of this server", time.Now)
 	if err != nil {
 		t.Fatal(err)
@@ -40,7 +54,20 @@ func TestClientsAndViewersOnlyReadNATS(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			conn, err := nats.Connect(url, nats.Secure(config), nats.Timeout(time.Minute), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
+			dial := dialer(trust.DialTCP)
+			if tunnel {
+				node, err := client.NewClient(client.ClientConfig{Addresses: []string{h.Coordinator.Address()}, Dial: client.Dialer(who(role), trust.Coordinator)})
+				if err != nil {
+					return err
+				}
+				defer node.Close()
+				url, dial = "tls://"+testutil.FreeAddress(t), node.Tunnel // nothing listens there
+				if plain, err := nats.Connect("nats://"+testutil.FreeAddress(t), nats.SetCustomDialer(dial)); err == nil {
+					plain.Close()
+					t.Errorf("a %s was let into NATS without its certificate, and so without its role", role)
+				}
+			}
+			conn, err := nats.Connect(url, nats.SetCustomDialer(dial), nats.Secure(config), nats.Timeout(time.Minute), nats.ErrorHandler(func(*nats.Conn, *nats.Subscription, error) {}))
 			if err != nil {
 				return err
 			}
@@ -59,6 +86,37 @@ func TestClientsAndViewersOnlyReadNATS(t *testing.T) {
 			}
 		}
 		return nil
+	})
+	if err != nil {
+		t.Error(err)
+	}
+}
+
+// The tunnel asks for the token, and a coordinator without a tunnel, as released ones are, is bypassed.
+func TestTunnelNeedsTheTokenAndFallsBack(t *testing.T) {
+	t.Parallel()
+	connect := func(h *server.Server, token, url string) error {
+		node, err := h.Client(token)
+		if err != nil {
+			return err
+		}
+		defer node.Close()
+		conn, err := nats.Connect(url, nats.SetCustomDialer(dialer(node.Tunnel)), nats.Timeout(time.Minute))
+		conn.Close()
+		return err
+	}
+	c := servertest.Config(t.TempDir())
+	c.Coordinator.Token = "secret"
+	err := server.Run(t.Context(), c, func(ctx context.Context, h *server.Server) error {
+		blocked := "nats://secret@" + testutil.FreeAddress(t)
+		if err := connect(h, "wrong", blocked); err == nil || !strings.Contains(err.Error(), "invalid token") {
+			t.Errorf("with a wrong token: got %v, want it rejected", err)
+		}
+		without := servertest.Config(t.TempDir())
+		without.NATS = server.NATSNone
+		return errors.Join(connect(h, "secret", blocked), server.Run(ctx, without, func(_ context.Context, old *server.Server) error {
+			return connect(old, "", h.NATSURL)
+		}))
 	})
 	if err != nil {
 		t.Error(err)

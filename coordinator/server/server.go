@@ -113,7 +113,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	broken := func() { cancel(errBroken) }
 	var server, node, publishing, record, page *part
 	var port net.Listener // the page's
-	h := &Server{id: c.Coordinator.ID, NATS: NATSAccess{c.NATSFile, c.Coordinator.Trust}, trust: c.Coordinator.Trust, saved: make(checkpointNews, 1)}
+	h := &Server{id: c.Coordinator.ID, NATS: NATSAccess{File: c.NATSFile, Trust: c.Coordinator.Trust}, trust: c.Coordinator.Trust, saved: make(checkpointNews, 1)}
 	// The reverse of the start: the coordinator may tell of its end, that is recorded and shown, and NATS goes last.
 	defer func() {
 		var told error
@@ -147,7 +147,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	h.Numbers = prometheus.New(c.Coordinator.Version, prometheus.Source{Cluster: func() metrics.ClusterFacts { return h.Coordinator.Facts() }})
 	h.Runs.numbers = h.Numbers.Sink
 	publisher := &eventPublisher{server: h, story: c.Story, token: c.Coordinator.Token, log: c.Log}
-	c.Coordinator.NATSURL, c.Coordinator.Logger = h.NATSURL, c.Log
+	c.Coordinator.NATSURL, c.Coordinator.DialNATS, c.Coordinator.Logger = h.NATSURL, h.NATS.Dial, c.Log
 	if h.NATSURL != "" && c.NATS != NATSEmbedded {
 		c.Coordinator.NATSOf = func(cluster string) string { return nats.WithCluster(h.NATSURL, cluster) }
 	}
@@ -170,7 +170,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	node = begin("coordinator", broken, h.Coordinator.Run)
 	if h.NATSURL != "" {
 		r := nats.DefaultRecorderConfig(h.NATSURL, "mp-"+c.Coordinator.ID)
-		r.Credentials.File, r.Logger = c.NATSFile, c.Log
+		r.Credentials.File, r.Dial, r.Logger = c.NATSFile, h.NATS.Dial, c.Log
 		if c.Coordinator.NATSOf != nil {
 			r.Cluster = h.Coordinator.ClusterName
 		}
@@ -261,6 +261,7 @@ func (h *Server) startNATS(ctx context.Context, c Config, broken func()) (*part,
 	case <-ctx.Done():
 		return p, ctx.Err()
 	}
+	h.NATS.Dial = server.Dial
 	if rest, ok := strings.CutPrefix(server.URL(), "tls://"); ok {
 		h.NATSURL = ownNATS + rest
 		return p, nil

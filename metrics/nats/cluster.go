@@ -14,6 +14,9 @@ const clusterHeader = "Mp-Cluster"
 // leave out those of others.
 func WithCluster(url, cluster string) string { return url + "#" + cluster }
 
+// IsShared reports whether a URL is from WithCluster.
+func IsShared(url string) bool { return strings.Contains(url, "#") }
+
 // splitCluster undoes WithCluster.
 func splitCluster(url string) (server, cluster string) {
 	server, cluster, _ = strings.Cut(url, "#")

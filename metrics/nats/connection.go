@@ -37,6 +37,7 @@ type connection struct {
 	url         string
 	credentials Credentials
 	tls         *tls.Config // nil: what the URL says, with the system's authorities
+	dial        Dialer      // nil: TCP
 	name        string      // for people who look at the server
 	log         *slog.Logger
 	changed     chan<- struct{} // told, without blocking, when the connection comes or goes
@@ -54,7 +55,7 @@ func (c connection) connect(ctx context.Context) (*client.Conn, error) {
 		}
 	}
 	options := []client.Option{
-		client.Name(c.name), client.Timeout(dialTimeout), client.SetCustomDialer(dialer{ctx}),
+		client.Name(c.name), client.Timeout(dialTimeout), client.SetCustomDialer(dialer{ctx, c.dial}),
 		client.RetryOnFailedConnect(true), client.MaxReconnects(-1), client.IgnoreAuthErrorAbort(),
 		client.ReconnectWait(reconnectEvery), client.ReconnectJitter(reconnectJitter, reconnectJitter),
 		client.PingInterval(pingEvery), client.MaxPingsOutstanding(pingsLost), client.FlusherTimeout(writeTimeout),
@@ -72,6 +73,9 @@ func (c connection) connect(ctx context.Context) (*client.Conn, error) {
 	}
 	if c.tls != nil {
 		options = append(options, client.Secure(c.tls))
+	}
+	if c.dial != nil {
+		options = append(options, client.SkipHostLookup())
 	}
 	if c.inProcess != nil {
 		options = append(options, client.InProcessServer(c.inProcess))
@@ -119,13 +123,22 @@ func (c connection) sessions(ctx context.Context, interruption string, session f
 	return nil
 }
 
+// Dialer replaces TCP to the address in a URL. It may reach another server each time.
+type Dialer = func(ctx context.Context, address string) (net.Conn, error)
+
 // dialer dials until its context ends.
-type dialer struct{ ctx context.Context }
+type dialer struct {
+	ctx  context.Context
+	dial Dialer
+}
 
 // Dial connects to address.
 func (d dialer) Dial(network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(d.ctx, dialTimeout)
 	defer cancel()
+	if d.dial != nil {
+		return d.dial(ctx, address)
+	}
 	return (&net.Dialer{}).DialContext(ctx, network, address)
 }
 

@@ -21,6 +21,7 @@ type FollowConfig struct {
 	URL         string // of one server, or of several of a cluster with commas between
 	Credentials Credentials
 	TLS         *tls.Config    // to a server that is one of ours; nil: what the URL says, with the system's authorities
+	Dial        Dialer         // nil: TCP
 	Job         string         // identity of the job
 	Kinds       []metrics.Kind // stored kinds to hand on; progress comes besides
 	Logger      *slog.Logger   // nil: nothing is logged
@@ -79,7 +80,7 @@ type reader struct {
 // emitted; both from the goroutine of Run. It blocks until ctx ends and returns nil then. Call it once.
 func (f *Follower) Run(ctx context.Context, emit func(metrics.Event), caughtUp func()) error {
 	read := &reader{}
-	c := connection{url: f.c.URL, credentials: f.c.Credentials, tls: f.c.TLS, name: "mp watch " + f.c.Job, log: f.log.With(keyJob, f.c.Job)}
+	c := connection{url: f.c.URL, credentials: f.c.Credentials, tls: f.c.TLS, dial: f.c.Dial, name: "mp watch " + f.c.Job, log: f.log.With(keyJob, f.c.Job)}
 	return c.sessions(ctx, "the job's event stream was interrupted; resuming", func(js jetstream.JetStream) error {
 		return f.session(ctx, js, read, emit, caughtUp)
 	})

@@ -18,7 +18,8 @@ import (
 const (
 	windowSize   = 256
 	answerWithin = 5 * time.Second
-	findWithin   = 2 * time.Second // a request that a dying server did not answer ends only so
+	findWithin   = 2 * time.Second  // a request that a dying server did not answer ends only so
+	resendFor    = 10 * time.Second // the events that a lost server may not have replicated yet
 )
 
 // flying is an event that is sent or about to be.
@@ -39,13 +40,15 @@ type publisher struct {
 	inbox  string // answers come to inbox.SEQUENCE
 	prefix string // of our messages' identities
 	flight []flying
+	server string   // ID of the last server
+	recent []flying // what it stored last, if Dial may lead to another
 
 	stream jetstream.Stream // nil: not known
 }
 
 func newPublisher(ctx context.Context, s *Sink) (*publisher, error) {
 	nc, err := connection{
-		url: s.c.URL, credentials: s.c.Credentials, tls: s.c.TLS, name: "mp " + s.c.Job + " " + s.c.Worker, log: s.log, changed: s.wake,
+		url: s.c.URL, credentials: s.c.Credentials, tls: s.c.TLS, dial: s.c.Dial, name: "mp " + s.c.Job + " " + s.c.Worker, log: s.log, changed: s.wake,
 	}.connect(ctx)
 	if err != nil {
 		return nil, err
@@ -83,6 +86,10 @@ func (p *publisher) publish(ctx context.Context) error {
 		}
 	}
 	for {
+		if id := p.nc.ConnectedServerId(); id != p.server && id != "" {
+			p.server, p.flight, p.recent = id, append(p.recent, p.flight...), nil
+			p.sink.flying(len(p.flight))
+		}
 		for _, e := range p.sink.take(windowSize - len(p.flight)) {
 			p.flight = append(p.flight, flying{entry: e})
 		}
@@ -172,6 +179,7 @@ func (p *publisher) window(ctx context.Context) error {
 				continue
 			}
 			open--
+			late.Reset(answerWithin)
 			switch err := p.answer(msg); {
 			case tooLarge(err):
 				p.leaveOut(&p.flight[i])
@@ -179,6 +187,7 @@ func (p *publisher) window(ctx context.Context) error {
 				p.flight[i].refused, refusal = true, err
 			default:
 				p.flight[i].stored = true
+				p.sink.acknowledged.Add(1)
 			}
 		}
 	}
@@ -225,8 +234,14 @@ func (p *publisher) land() {
 	for _, f := range p.flight {
 		if !f.stored {
 			left = append(left, f)
+		} else if f.stored = false; p.sink.c.Dial != nil {
+			p.recent = append(p.recent, f)
 		}
 	}
+	for n := len(p.recent); n > 0 && (n > windowSize || p.recent[n-1].sent.Sub(p.recent[0].sent) > resendFor); n-- {
+		p.recent = p.recent[1:]
+	}
+	p.sink.flying(len(left))
 	clear(p.flight[len(left):])
 	p.flight = left
 }

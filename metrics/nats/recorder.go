@@ -22,6 +22,7 @@ type RecorderConfig struct {
 	URL         string // of one server, or of several of a cluster with commas between
 	Credentials Credentials
 	TLS         *tls.Config   // to a server that is one of ours; nil: what the URL says, with the system's authorities
+	Dial        Dialer        // nil: TCP
 	Durable     string        // name under which NATS remembers what it has recorded; one running recorder a name
 	Cluster     func() string // whose events are recorded, where others use the server; empty while it is not known yet. Nil: there are no others
 	IdleAfter   time.Duration // a job's sink without events for so long is closed, and made again when one comes
@@ -129,7 +130,7 @@ func (r *Recorder) Run(ctx context.Context, sinkOf SinkOf) error {
 		r.c.Durable += "-" + r.cluster // others have a recorder of that name, too
 	}
 	defer queues.closeAll()
-	c := connection{url: r.c.URL, credentials: r.c.Credentials, tls: r.c.TLS, name: "mp recorder " + r.c.Durable, log: r.log}
+	c := connection{url: r.c.URL, credentials: r.c.Credentials, tls: r.c.TLS, dial: r.c.Dial, name: "mp recorder " + r.c.Durable, log: r.log}
 	return c.sessions(ctx, "metrics recording was interrupted; resuming", func(js jetstream.JetStream) error {
 		return r.session(ctx, js, queues)
 	})

@@ -121,6 +121,11 @@ func (s *Server) URL() string {
 	}
 }
 
+// Dial is a Dialer to this server, after Ready. It works even if the advertised address is behind NAT or a firewall.
+func (s *Server) Dial(ctx context.Context, _ string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", s.address.Load().String())
+}
+
 // How Run looks after the server.
 const (
 	restartAfter = 500 * time.Millisecond

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/nats-io/nuid"
@@ -19,11 +20,12 @@ type SinkConfig struct {
 	URL         string        // of one server, or of several of a cluster with commas between
 	Credentials Credentials   // zero: none
 	TLS         *tls.Config   // to a server that is one of ours; nil: what the URL says, with the system's authorities
+	Dial        Dialer        // nil: TCP
 	Job         string        // identity of the job
 	Worker      string        // identity of whoever emits: a worker's number, "coordinator"; one running Sink each
 	MaxEvents   int           // waiting while NATS is away
 	MaxBytes    int           // of memory for them
-	FlushWithin time.Duration // how long Close waits for the last ones
+	FlushWithin time.Duration // how long Flush and Close wait without an acknowledgement
 	Logger      *slog.Logger  // nil: nothing is logged
 }
 
@@ -60,13 +62,17 @@ type Sink struct {
 	session string        // tells this life of the worker from others in identities of messages
 	wake    chan struct{} // holds a value when run has something to look at
 	stop    context.CancelFunc
+	stopped <-chan struct{}
 	running sync.WaitGroup
+
+	acknowledged atomic.Uint64
 
 	mu       sync.Mutex
 	queue    queue
 	sequence uint64 // of the last event
 	progress []byte // the newest, not published yet; nil: none
 	closed   bool
+	inFlight int // taken from queue, and not stored yet
 }
 
 // NewSink starts to connect and returns at once, whether NATS is there or not. An error is an ErrConfig.
@@ -78,7 +84,7 @@ func NewSink(c SinkConfig) (*Sink, error) {
 	var cluster string
 	c.URL, cluster = splitCluster(c.URL)
 	s := &Sink{
-		cluster: cluster, c: c, log: logger(c.Logger).With(keyJob, c.Job), session: nuid.Next(), wake: make(chan struct{}, 1), stop: stop,
+		cluster: cluster, c: c, log: logger(c.Logger).With(keyJob, c.Job), session: nuid.Next(), wake: make(chan struct{}, 1), stop: stop, stopped: ctx.Done(),
 		queue: queue{maxEvents: c.MaxEvents, maxBytes: c.MaxBytes},
 	}
 	s.running.Go(func() { s.run(ctx) })
@@ -105,17 +111,30 @@ func (s *Sink) Emit(e metrics.Event) {
 	s.signal()
 }
 
-// Close sends what waits, for up to FlushWithin, and ends the connection. It always returns nil: a run does not fail with
+// Flush blocks until every event is stored, or none was acknowledged for FlushWithin.
+func (s *Sink) Flush() {
+	count, since := s.acknowledged.Load(), time.Now()
+	for s.waiting() > 0 && time.Since(since) < s.c.FlushWithin {
+		select {
+		case <-time.After(5 * time.Millisecond):
+		case <-s.stopped:
+			return
+		}
+		if n := s.acknowledged.Load(); n != count {
+			count, since = n, time.Now()
+		}
+	}
+}
+
+// Close flushes and ends the connection. It always returns nil: a run does not fail with
 // its metrics; what could not be sent is logged.
 func (s *Sink) Close() error {
 	s.mu.Lock()
 	s.closed = true
 	s.mu.Unlock()
-	s.signal()
-	late := time.AfterFunc(s.c.FlushWithin, s.stop)
-	s.running.Wait()
-	late.Stop()
+	s.Flush()
 	s.stop()
+	s.running.Wait()
 	return nil
 }
 
@@ -130,7 +149,7 @@ func (s *Sink) signal() {
 // retryEvery is the pause after NATS has refused something.
 const retryEvery = 500 * time.Millisecond
 
-// run publishes until the Sink is closed and empty, or ctx ends.
+// run publishes until ctx ends.
 func (s *Sink) run(ctx context.Context) {
 	p, err := newPublisher(ctx, s)
 	if err != nil { // the configuration is checked: this is a kind of it that Validate does not know
@@ -143,7 +162,7 @@ func (s *Sink) run(ctx context.Context) {
 	for said := ""; ; {
 		select {
 		case <-ctx.Done():
-			if n := s.waiting() + len(p.flight); n > 0 {
+			if n := s.waiting(); n > 0 {
 				s.log.Warn("the last events did not reach NATS", keyURL, redact(s.c.URL), keyCount, n)
 			}
 			return
@@ -151,9 +170,7 @@ func (s *Sink) run(ctx context.Context) {
 		case <-retry.C:
 		}
 		err := p.publish(ctx)
-		switch empty := s.waiting()+len(p.flight) == 0; {
-		case s.isClosed() && empty:
-			return
+		switch {
 		case ctx.Err() != nil: // said above
 		case err != nil:
 			if text := err.Error(); text != said {
@@ -162,7 +179,7 @@ func (s *Sink) run(ctx context.Context) {
 			}
 			retry.Reset(retryEvery)
 		case p.away(): // wake tells when it is back
-		case !empty:
+		case s.waiting() > 0:
 			retry.Reset(retryEvery)
 		default:
 			said = ""
@@ -182,7 +199,7 @@ func (s *Sink) take(n int) []entry {
 		}
 		taken = append(taken, e)
 	}
-	if len(taken) > 0 { // there is room for it now
+	if s.inFlight += len(taken); len(taken) > 0 { // there is room for it now
 		if dropped := s.queue.takeDropped(); dropped > 0 {
 			s.sequence++
 			s.queue.push(entry{sequence: s.sequence, kind: metrics.KindStory, data: s.reportDropped(dropped)})
@@ -216,11 +233,12 @@ func (s *Sink) takeProgress() []byte {
 func (s *Sink) waiting() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.queue.len()
+	return s.queue.len() + s.inFlight
 }
 
-func (s *Sink) isClosed() bool {
+// flying notes how many events the publisher has that are not stored.
+func (s *Sink) flying(n int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.closed
+	s.inFlight = n
 }

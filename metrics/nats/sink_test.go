@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -297,4 +299,31 @@ func BenchmarkEmit(b *testing.B) {
 		<-server.Ready()
 		to(b, server.URL())
 	})
+}
+
+// A server that is lost may not have replicated what it confirmed last, so the next one gets that again.
+func TestSinkResendsToAnotherServer(t *testing.T) {
+	t.Parallel()
+	first, stop := startServer(t, DefaultServerConfig(t.TempDir()))
+	second, _ := startServer(t, DefaultServerConfig(t.TempDir()))
+	var current atomic.Pointer[Server]
+	current.Store(first)
+	c := patient("nats://coordinator.invalid:1", "job-1", "3")
+	c.Dial = func(ctx context.Context, address string) (net.Conn, error) { return current.Load().Dial(ctx, address) }
+	sink := newSink(t, c)
+	for update := 1; update <= 300; update++ {
+		sink.Emit(step(update))
+	}
+	sink.Flush()
+	if n := streamState(t, first.URL()).Msgs; n != 300 {
+		t.Fatalf("after Flush the server has %d events, want 300", n)
+	}
+	current.Store(second)
+	stop()
+	var got memory
+	startRecorder(t, DefaultRecorderConfig(second.URL(), "test"), func(string) (metrics.Sink, error) { return &got, nil })
+	within(t, "the last events are sent again", func() bool { return got.len() == windowSize })
+	sink.Emit(step(301))
+	within(t, "the next one follows", func() bool { return got.len() == windowSize+1 })
+	wantRun(t, updates(got.all()), 301-windowSize, 301)
 }

@@ -139,9 +139,9 @@ func (c *clientConn) watchCall(ctx context.Context, method string, req, reply an
 	return invoker(ctx, method, req, reply, cc, opts...)
 }
 
-// watchStream leaves sessions alone, which have signs of life of their own (watchSession).
+// watchStream leaves sessions alone, which have signs of life of their own (watchSession), and tunnels, in which NATS sends its own.
 func (c *clientConn) watchStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	if method == mppb.Control_Session_FullMethodName {
+	if method == mppb.Control_Session_FullMethodName || method == mppb.Cluster_Tunnel_FullMethodName {
 		return streamer(ctx, desc, cc, method, opts...)
 	}
 	stop := c.watch(ctx)

@@ -146,7 +146,7 @@ func (x Refusal_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Refusal_Kind.Descriptor instead.
 func (Refusal_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{6, 0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{7, 0}
 }
 
 type Job_State int32
@@ -207,7 +207,7 @@ func (x Job_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Job_State.Descriptor instead.
 func (Job_State) EnumDescriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{17, 0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{18, 0}
 }
 
 type SteerRequest_Verb int32
@@ -265,7 +265,51 @@ func (x SteerRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SteerRequest_Verb.Descriptor instead.
 func (SteerRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{21, 0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{22, 0}
+}
+
+type Chunk struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Chunk) Reset() {
+	*x = Chunk{}
+	mi := &file_mppb_mp_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Chunk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Chunk) ProtoMessage() {}
+
+func (x *Chunk) ProtoReflect() protoreflect.Message {
+	mi := &file_mppb_mp_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Chunk.ProtoReflect.Descriptor instead.
+func (*Chunk) Descriptor() ([]byte, []int) {
+	return file_mppb_mp_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *Chunk) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
 }
 
 // Leader is the detail of an UNAVAILABLE status: whom to ask instead.
@@ -279,7 +323,7 @@ type Leader struct {
 
 func (x *Leader) Reset() {
 	*x = Leader{}
-	mi := &file_mppb_mp_proto_msgTypes[0]
+	mi := &file_mppb_mp_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -291,7 +335,7 @@ func (x *Leader) String() string {
 func (*Leader) ProtoMessage() {}
 
 func (x *Leader) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[0]
+	mi := &file_mppb_mp_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -304,7 +348,7 @@ func (x *Leader) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Leader.ProtoReflect.Descriptor instead.
 func (*Leader) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Leader) GetId() string {
@@ -334,7 +378,7 @@ type FromWorker struct {
 
 func (x *FromWorker) Reset() {
 	*x = FromWorker{}
-	mi := &file_mppb_mp_proto_msgTypes[1]
+	mi := &file_mppb_mp_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -346,7 +390,7 @@ func (x *FromWorker) String() string {
 func (*FromWorker) ProtoMessage() {}
 
 func (x *FromWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[1]
+	mi := &file_mppb_mp_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -359,7 +403,7 @@ func (x *FromWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromWorker.ProtoReflect.Descriptor instead.
 func (*FromWorker) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{1}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *FromWorker) GetMessage() isFromWorker_Message {
@@ -420,7 +464,7 @@ type ToWorker struct {
 
 func (x *ToWorker) Reset() {
 	*x = ToWorker{}
-	mi := &file_mppb_mp_proto_msgTypes[2]
+	mi := &file_mppb_mp_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -432,7 +476,7 @@ func (x *ToWorker) String() string {
 func (*ToWorker) ProtoMessage() {}
 
 func (x *ToWorker) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[2]
+	mi := &file_mppb_mp_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -445,7 +489,7 @@ func (x *ToWorker) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToWorker.ProtoReflect.Descriptor instead.
 func (*ToWorker) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{2}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ToWorker) GetMessage() isToWorker_Message {
@@ -550,7 +594,7 @@ type Hello struct {
 
 func (x *Hello) Reset() {
 	*x = Hello{}
-	mi := &file_mppb_mp_proto_msgTypes[3]
+	mi := &file_mppb_mp_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -562,7 +606,7 @@ func (x *Hello) String() string {
 func (*Hello) ProtoMessage() {}
 
 func (x *Hello) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[3]
+	mi := &file_mppb_mp_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -575,7 +619,7 @@ func (x *Hello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Hello.ProtoReflect.Descriptor instead.
 func (*Hello) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{3}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Hello) GetProtocol() uint32 {
@@ -734,7 +778,7 @@ type Dataset struct {
 
 func (x *Dataset) Reset() {
 	*x = Dataset{}
-	mi := &file_mppb_mp_proto_msgTypes[4]
+	mi := &file_mppb_mp_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -746,7 +790,7 @@ func (x *Dataset) String() string {
 func (*Dataset) ProtoMessage() {}
 
 func (x *Dataset) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[4]
+	mi := &file_mppb_mp_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -759,7 +803,7 @@ func (x *Dataset) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Dataset.ProtoReflect.Descriptor instead.
 func (*Dataset) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{4}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Dataset) GetTrainSha256() string {
@@ -827,7 +871,7 @@ type Welcome struct {
 
 func (x *Welcome) Reset() {
 	*x = Welcome{}
-	mi := &file_mppb_mp_proto_msgTypes[5]
+	mi := &file_mppb_mp_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -839,7 +883,7 @@ func (x *Welcome) String() string {
 func (*Welcome) ProtoMessage() {}
 
 func (x *Welcome) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[5]
+	mi := &file_mppb_mp_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -852,7 +896,7 @@ func (x *Welcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Welcome.ProtoReflect.Descriptor instead.
 func (*Welcome) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{5}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Welcome) GetWorker() uint64 {
@@ -917,13 +961,14 @@ type Refusal struct {
 	Kind          Refusal_Kind           `protobuf:"varint,1,opt,name=kind,proto3,enum=mp.v1.Refusal_Kind" json:"kind,omitempty"`
 	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`
 	Advice        string                 `protobuf:"bytes,3,opt,name=advice,proto3" json:"advice,omitempty"`
+	Unsaved       bool                   `protobuf:"varint,60,opt,name=unsaved,proto3" json:"unsaved,omitempty"` // with DRAINED: no other worker has your training state, and saving it has stalled (exit 1)
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Refusal) Reset() {
 	*x = Refusal{}
-	mi := &file_mppb_mp_proto_msgTypes[6]
+	mi := &file_mppb_mp_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -935,7 +980,7 @@ func (x *Refusal) String() string {
 func (*Refusal) ProtoMessage() {}
 
 func (x *Refusal) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[6]
+	mi := &file_mppb_mp_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -948,7 +993,7 @@ func (x *Refusal) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Refusal.ProtoReflect.Descriptor instead.
 func (*Refusal) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{6}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Refusal) GetKind() Refusal_Kind {
@@ -970,6 +1015,13 @@ func (x *Refusal) GetAdvice() string {
 		return x.Advice
 	}
 	return ""
+}
+
+func (x *Refusal) GetUnsaved() bool {
+	if x != nil {
+		return x.Unsaved
+	}
+	return false
 }
 
 // View is a numbered list of workers with the shards each computes, committed by raft.
@@ -998,7 +1050,7 @@ type View struct {
 
 func (x *View) Reset() {
 	*x = View{}
-	mi := &file_mppb_mp_proto_msgTypes[7]
+	mi := &file_mppb_mp_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1010,7 +1062,7 @@ func (x *View) String() string {
 func (*View) ProtoMessage() {}
 
 func (x *View) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[7]
+	mi := &file_mppb_mp_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1023,7 +1075,7 @@ func (x *View) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use View.ProtoReflect.Descriptor instead.
 func (*View) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{7}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *View) GetJob() string {
@@ -1132,7 +1184,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_mppb_mp_proto_msgTypes[8]
+	mi := &file_mppb_mp_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1144,7 +1196,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[8]
+	mi := &file_mppb_mp_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1157,7 +1209,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{8}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Member) GetWorker() uint64 {
@@ -1236,7 +1288,7 @@ type Status struct {
 
 func (x *Status) Reset() {
 	*x = Status{}
-	mi := &file_mppb_mp_proto_msgTypes[9]
+	mi := &file_mppb_mp_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1248,7 +1300,7 @@ func (x *Status) String() string {
 func (*Status) ProtoMessage() {}
 
 func (x *Status) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[9]
+	mi := &file_mppb_mp_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1261,7 +1313,7 @@ func (x *Status) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Status.ProtoReflect.Descriptor instead.
 func (*Status) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{9}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Status) GetJob() string {
@@ -1410,7 +1462,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_mppb_mp_proto_msgTypes[10]
+	mi := &file_mppb_mp_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1422,7 +1474,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[10]
+	mi := &file_mppb_mp_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1435,7 +1487,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{10}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Fault) GetView() uint64 {
@@ -1481,7 +1533,7 @@ type LedgerEntry struct {
 
 func (x *LedgerEntry) Reset() {
 	*x = LedgerEntry{}
-	mi := &file_mppb_mp_proto_msgTypes[11]
+	mi := &file_mppb_mp_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1493,7 +1545,7 @@ func (x *LedgerEntry) String() string {
 func (*LedgerEntry) ProtoMessage() {}
 
 func (x *LedgerEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[11]
+	mi := &file_mppb_mp_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1506,7 +1558,7 @@ func (x *LedgerEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerEntry.ProtoReflect.Descriptor instead.
 func (*LedgerEntry) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{11}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *LedgerEntry) GetEpoch() uint32 {
@@ -1559,7 +1611,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_mppb_mp_proto_msgTypes[12]
+	mi := &file_mppb_mp_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1571,7 +1623,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[12]
+	mi := &file_mppb_mp_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1584,7 +1636,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{12}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Outcome) GetBestTop1() float64 {
@@ -1658,7 +1710,7 @@ type SubmitRequest struct {
 
 func (x *SubmitRequest) Reset() {
 	*x = SubmitRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[13]
+	mi := &file_mppb_mp_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1670,7 +1722,7 @@ func (x *SubmitRequest) String() string {
 func (*SubmitRequest) ProtoMessage() {}
 
 func (x *SubmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[13]
+	mi := &file_mppb_mp_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1683,7 +1735,7 @@ func (x *SubmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitRequest.ProtoReflect.Descriptor instead.
 func (*SubmitRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{13}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *SubmitRequest) GetSpec() []byte {
@@ -1751,13 +1803,14 @@ func (x *SubmitRequest) GetOpen() []string {
 
 type JobsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Page          uint64                 `protobuf:"varint,60,opt,name=page,proto3" json:"page,omitempty"` // 0: active and recent jobs; otherwise older ones, as named by JobsReply.next_page
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobsRequest) Reset() {
 	*x = JobsRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[14]
+	mi := &file_mppb_mp_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1769,7 +1822,7 @@ func (x *JobsRequest) String() string {
 func (*JobsRequest) ProtoMessage() {}
 
 func (x *JobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[14]
+	mi := &file_mppb_mp_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1782,19 +1835,27 @@ func (x *JobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsRequest.ProtoReflect.Descriptor instead.
 func (*JobsRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{14}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *JobsRequest) GetPage() uint64 {
+	if x != nil {
+		return x.Page
+	}
+	return 0
 }
 
 type JobsReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Jobs          []*Job                 `protobuf:"bytes,1,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	NextPage      uint64                 `protobuf:"varint,60,opt,name=next_page,json=nextPage,proto3" json:"next_page,omitempty"` // 0: there are no older jobs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *JobsReply) Reset() {
 	*x = JobsReply{}
-	mi := &file_mppb_mp_proto_msgTypes[15]
+	mi := &file_mppb_mp_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1806,7 +1867,7 @@ func (x *JobsReply) String() string {
 func (*JobsReply) ProtoMessage() {}
 
 func (x *JobsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[15]
+	mi := &file_mppb_mp_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1819,7 +1880,7 @@ func (x *JobsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsReply.ProtoReflect.Descriptor instead.
 func (*JobsReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{15}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *JobsReply) GetJobs() []*Job {
@@ -1827,6 +1888,13 @@ func (x *JobsReply) GetJobs() []*Job {
 		return x.Jobs
 	}
 	return nil
+}
+
+func (x *JobsReply) GetNextPage() uint64 {
+	if x != nil {
+		return x.NextPage
+	}
+	return 0
 }
 
 type JobName struct {
@@ -1838,7 +1906,7 @@ type JobName struct {
 
 func (x *JobName) Reset() {
 	*x = JobName{}
-	mi := &file_mppb_mp_proto_msgTypes[16]
+	mi := &file_mppb_mp_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1850,7 +1918,7 @@ func (x *JobName) String() string {
 func (*JobName) ProtoMessage() {}
 
 func (x *JobName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[16]
+	mi := &file_mppb_mp_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1863,7 +1931,7 @@ func (x *JobName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobName.ProtoReflect.Descriptor instead.
 func (*JobName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{16}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *JobName) GetId() string {
@@ -1898,7 +1966,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_mppb_mp_proto_msgTypes[17]
+	mi := &file_mppb_mp_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1910,7 +1978,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[17]
+	mi := &file_mppb_mp_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1923,7 +1991,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{17}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Job) GetId() string {
@@ -2058,7 +2126,7 @@ type JobDetail struct {
 
 func (x *JobDetail) Reset() {
 	*x = JobDetail{}
-	mi := &file_mppb_mp_proto_msgTypes[18]
+	mi := &file_mppb_mp_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2070,7 +2138,7 @@ func (x *JobDetail) String() string {
 func (*JobDetail) ProtoMessage() {}
 
 func (x *JobDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[18]
+	mi := &file_mppb_mp_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2083,7 +2151,7 @@ func (x *JobDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobDetail.ProtoReflect.Descriptor instead.
 func (*JobDetail) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{18}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobDetail) GetJob() *Job {
@@ -2139,7 +2207,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_mppb_mp_proto_msgTypes[19]
+	mi := &file_mppb_mp_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2151,7 +2219,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[19]
+	mi := &file_mppb_mp_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2164,7 +2232,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{19}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Ledger) GetEpoch() uint32 {
@@ -2243,7 +2311,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_mppb_mp_proto_msgTypes[20]
+	mi := &file_mppb_mp_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2255,7 +2323,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[20]
+	mi := &file_mppb_mp_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2268,7 +2336,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{20}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Checkpoint) GetName() string {
@@ -2317,7 +2385,7 @@ type SteerRequest struct {
 
 func (x *SteerRequest) Reset() {
 	*x = SteerRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[21]
+	mi := &file_mppb_mp_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2329,7 +2397,7 @@ func (x *SteerRequest) String() string {
 func (*SteerRequest) ProtoMessage() {}
 
 func (x *SteerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[21]
+	mi := &file_mppb_mp_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2342,7 +2410,7 @@ func (x *SteerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SteerRequest.ProtoReflect.Descriptor instead.
 func (*SteerRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{21}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *SteerRequest) GetId() string {
@@ -2389,7 +2457,7 @@ type WorkerInfo struct {
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_mppb_mp_proto_msgTypes[22]
+	mi := &file_mppb_mp_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2401,7 +2469,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[22]
+	mi := &file_mppb_mp_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2414,7 +2482,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{22}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *WorkerInfo) GetWorker() uint64 {
@@ -2530,7 +2598,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[23]
+	mi := &file_mppb_mp_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2542,7 +2610,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[23]
+	mi := &file_mppb_mp_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2555,7 +2623,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{23}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{24}
 }
 
 type WorkersReply struct {
@@ -2568,7 +2636,7 @@ type WorkersReply struct {
 
 func (x *WorkersReply) Reset() {
 	*x = WorkersReply{}
-	mi := &file_mppb_mp_proto_msgTypes[24]
+	mi := &file_mppb_mp_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2580,7 +2648,7 @@ func (x *WorkersReply) String() string {
 func (*WorkersReply) ProtoMessage() {}
 
 func (x *WorkersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[24]
+	mi := &file_mppb_mp_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2593,7 +2661,7 @@ func (x *WorkersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersReply.ProtoReflect.Descriptor instead.
 func (*WorkersReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{24}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *WorkersReply) GetWorkers() []*WorkerInfo {
@@ -2619,7 +2687,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[25]
+	mi := &file_mppb_mp_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2631,7 +2699,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[25]
+	mi := &file_mppb_mp_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2644,7 +2712,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{25}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StatusRequest) GetOwn() bool {
@@ -2666,7 +2734,7 @@ type ClusterStatus struct {
 
 func (x *ClusterStatus) Reset() {
 	*x = ClusterStatus{}
-	mi := &file_mppb_mp_proto_msgTypes[26]
+	mi := &file_mppb_mp_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2678,7 +2746,7 @@ func (x *ClusterStatus) String() string {
 func (*ClusterStatus) ProtoMessage() {}
 
 func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[26]
+	mi := &file_mppb_mp_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2691,7 +2759,7 @@ func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatus.ProtoReflect.Descriptor instead.
 func (*ClusterStatus) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{26}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ClusterStatus) GetLeader() string {
@@ -2733,7 +2801,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[27]
+	mi := &file_mppb_mp_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2745,7 +2813,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[27]
+	mi := &file_mppb_mp_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2758,7 +2826,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{27}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *EventsRequest) GetFrom() uint64 {
@@ -2803,7 +2871,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_mppb_mp_proto_msgTypes[28]
+	mi := &file_mppb_mp_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2815,7 +2883,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[28]
+	mi := &file_mppb_mp_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2828,7 +2896,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{28}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Event) GetSequence() uint64 {
@@ -2926,7 +2994,7 @@ type FileName struct {
 
 func (x *FileName) Reset() {
 	*x = FileName{}
-	mi := &file_mppb_mp_proto_msgTypes[29]
+	mi := &file_mppb_mp_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2938,7 +3006,7 @@ func (x *FileName) String() string {
 func (*FileName) ProtoMessage() {}
 
 func (x *FileName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[29]
+	mi := &file_mppb_mp_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2951,7 +3019,7 @@ func (x *FileName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileName.ProtoReflect.Descriptor instead.
 func (*FileName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{29}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *FileName) GetJob() string {
@@ -2989,7 +3057,7 @@ type FileState struct {
 
 func (x *FileState) Reset() {
 	*x = FileState{}
-	mi := &file_mppb_mp_proto_msgTypes[30]
+	mi := &file_mppb_mp_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3001,7 +3069,7 @@ func (x *FileState) String() string {
 func (*FileState) ProtoMessage() {}
 
 func (x *FileState) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[30]
+	mi := &file_mppb_mp_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3014,7 +3082,7 @@ func (x *FileState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileState.ProtoReflect.Descriptor instead.
 func (*FileState) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{30}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *FileState) GetJob() string {
@@ -3067,7 +3135,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[31]
+	mi := &file_mppb_mp_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3079,7 +3147,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[31]
+	mi := &file_mppb_mp_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3092,7 +3160,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{31}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{32}
 }
 
 type RevokeRequest struct {
@@ -3105,7 +3173,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[32]
+	mi := &file_mppb_mp_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3117,7 +3185,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[32]
+	mi := &file_mppb_mp_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3130,7 +3198,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{32}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *RevokeRequest) GetName() string {
@@ -3156,7 +3224,7 @@ type RevokeReply struct {
 
 func (x *RevokeReply) Reset() {
 	*x = RevokeReply{}
-	mi := &file_mppb_mp_proto_msgTypes[33]
+	mi := &file_mppb_mp_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +3236,7 @@ func (x *RevokeReply) String() string {
 func (*RevokeReply) ProtoMessage() {}
 
 func (x *RevokeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[33]
+	mi := &file_mppb_mp_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +3249,7 @@ func (x *RevokeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeReply.ProtoReflect.Descriptor instead.
 func (*RevokeReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{33}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *RevokeReply) GetRevoked() []*Revocation {
@@ -3203,7 +3271,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_mppb_mp_proto_msgTypes[34]
+	mi := &file_mppb_mp_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3215,7 +3283,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[34]
+	mi := &file_mppb_mp_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3228,7 +3296,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{34}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Revocation) GetName() string {
@@ -3264,7 +3332,7 @@ type FilePart struct {
 
 func (x *FilePart) Reset() {
 	*x = FilePart{}
-	mi := &file_mppb_mp_proto_msgTypes[35]
+	mi := &file_mppb_mp_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3276,7 +3344,7 @@ func (x *FilePart) String() string {
 func (*FilePart) ProtoMessage() {}
 
 func (x *FilePart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[35]
+	mi := &file_mppb_mp_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3289,7 +3357,7 @@ func (x *FilePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilePart.ProtoReflect.Descriptor instead.
 func (*FilePart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{35}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *FilePart) GetFile() *FileState {
@@ -3329,7 +3397,7 @@ type FileList struct {
 
 func (x *FileList) Reset() {
 	*x = FileList{}
-	mi := &file_mppb_mp_proto_msgTypes[36]
+	mi := &file_mppb_mp_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3341,7 +3409,7 @@ func (x *FileList) String() string {
 func (*FileList) ProtoMessage() {}
 
 func (x *FileList) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[36]
+	mi := &file_mppb_mp_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3354,7 +3422,7 @@ func (x *FileList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileList.ProtoReflect.Descriptor instead.
 func (*FileList) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{36}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *FileList) GetFiles() []*FileState {
@@ -3379,7 +3447,7 @@ type StateRequest struct {
 
 func (x *StateRequest) Reset() {
 	*x = StateRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[37]
+	mi := &file_mppb_mp_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3391,7 +3459,7 @@ func (x *StateRequest) String() string {
 func (*StateRequest) ProtoMessage() {}
 
 func (x *StateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[37]
+	mi := &file_mppb_mp_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3404,7 +3472,7 @@ func (x *StateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateRequest.ProtoReflect.Descriptor instead.
 func (*StateRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{37}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *StateRequest) GetJob() string {
@@ -3470,7 +3538,7 @@ type StatePart struct {
 
 func (x *StatePart) Reset() {
 	*x = StatePart{}
-	mi := &file_mppb_mp_proto_msgTypes[38]
+	mi := &file_mppb_mp_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3550,7 @@ func (x *StatePart) String() string {
 func (*StatePart) ProtoMessage() {}
 
 func (x *StatePart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[38]
+	mi := &file_mppb_mp_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3563,7 @@ func (x *StatePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatePart.ProtoReflect.Descriptor instead.
 func (*StatePart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{38}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *StatePart) GetNumber() uint32 {
@@ -3556,7 +3624,7 @@ type ToErrand struct {
 
 func (x *ToErrand) Reset() {
 	*x = ToErrand{}
-	mi := &file_mppb_mp_proto_msgTypes[39]
+	mi := &file_mppb_mp_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3568,7 +3636,7 @@ func (x *ToErrand) String() string {
 func (*ToErrand) ProtoMessage() {}
 
 func (x *ToErrand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[39]
+	mi := &file_mppb_mp_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3581,7 +3649,7 @@ func (x *ToErrand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToErrand.ProtoReflect.Descriptor instead.
 func (*ToErrand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *ToErrand) GetMessage() isToErrand_Message {
@@ -3671,7 +3739,7 @@ type FromErrand struct {
 
 func (x *FromErrand) Reset() {
 	*x = FromErrand{}
-	mi := &file_mppb_mp_proto_msgTypes[40]
+	mi := &file_mppb_mp_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3683,7 +3751,7 @@ func (x *FromErrand) String() string {
 func (*FromErrand) ProtoMessage() {}
 
 func (x *FromErrand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[40]
+	mi := &file_mppb_mp_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3696,7 +3764,7 @@ func (x *FromErrand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromErrand.ProtoReflect.Descriptor instead.
 func (*FromErrand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{40}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *FromErrand) GetMessage() isFromErrand_Message {
@@ -3776,7 +3844,7 @@ type Errand struct {
 
 func (x *Errand) Reset() {
 	*x = Errand{}
-	mi := &file_mppb_mp_proto_msgTypes[41]
+	mi := &file_mppb_mp_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3856,7 @@ func (x *Errand) String() string {
 func (*Errand) ProtoMessage() {}
 
 func (x *Errand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[41]
+	mi := &file_mppb_mp_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3869,7 @@ func (x *Errand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Errand.ProtoReflect.Descriptor instead.
 func (*Errand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{41}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Errand) GetProtocol() uint32 {
@@ -3850,7 +3918,7 @@ type NetworkName struct {
 
 func (x *NetworkName) Reset() {
 	*x = NetworkName{}
-	mi := &file_mppb_mp_proto_msgTypes[42]
+	mi := &file_mppb_mp_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +3930,7 @@ func (x *NetworkName) String() string {
 func (*NetworkName) ProtoMessage() {}
 
 func (x *NetworkName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[42]
+	mi := &file_mppb_mp_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3943,7 @@ func (x *NetworkName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkName.ProtoReflect.Descriptor instead.
 func (*NetworkName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{42}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NetworkName) GetSha256() string {
@@ -3903,7 +3971,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_mppb_mp_proto_msgTypes[43]
+	mi := &file_mppb_mp_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3915,7 +3983,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[43]
+	mi := &file_mppb_mp_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3928,7 +3996,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{43}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Network) GetArch() string {
@@ -3956,7 +4024,7 @@ type NetworkArray struct {
 
 func (x *NetworkArray) Reset() {
 	*x = NetworkArray{}
-	mi := &file_mppb_mp_proto_msgTypes[44]
+	mi := &file_mppb_mp_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3968,7 +4036,7 @@ func (x *NetworkArray) String() string {
 func (*NetworkArray) ProtoMessage() {}
 
 func (x *NetworkArray) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[44]
+	mi := &file_mppb_mp_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3981,7 +4049,7 @@ func (x *NetworkArray) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkArray.ProtoReflect.Descriptor instead.
 func (*NetworkArray) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{44}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *NetworkArray) GetName() string {
@@ -4014,7 +4082,7 @@ type ErrandReady struct {
 
 func (x *ErrandReady) Reset() {
 	*x = ErrandReady{}
-	mi := &file_mppb_mp_proto_msgTypes[45]
+	mi := &file_mppb_mp_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4026,7 +4094,7 @@ func (x *ErrandReady) String() string {
 func (*ErrandReady) ProtoMessage() {}
 
 func (x *ErrandReady) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[45]
+	mi := &file_mppb_mp_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4039,7 +4107,7 @@ func (x *ErrandReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrandReady.ProtoReflect.Descriptor instead.
 func (*ErrandReady) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{45}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *ErrandReady) GetLacks() []string {
@@ -4063,7 +4131,7 @@ type AttackPart struct {
 
 func (x *AttackPart) Reset() {
 	*x = AttackPart{}
-	mi := &file_mppb_mp_proto_msgTypes[46]
+	mi := &file_mppb_mp_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4075,7 +4143,7 @@ func (x *AttackPart) String() string {
 func (*AttackPart) ProtoMessage() {}
 
 func (x *AttackPart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[46]
+	mi := &file_mppb_mp_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4088,7 +4156,7 @@ func (x *AttackPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackPart.ProtoReflect.Descriptor instead.
 func (*AttackPart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{46}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *AttackPart) GetNumber() uint32 {
@@ -4152,7 +4220,7 @@ type AttackFound struct {
 
 func (x *AttackFound) Reset() {
 	*x = AttackFound{}
-	mi := &file_mppb_mp_proto_msgTypes[47]
+	mi := &file_mppb_mp_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4164,7 +4232,7 @@ func (x *AttackFound) String() string {
 func (*AttackFound) ProtoMessage() {}
 
 func (x *AttackFound) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[47]
+	mi := &file_mppb_mp_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4177,7 +4245,7 @@ func (x *AttackFound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackFound.ProtoReflect.Descriptor instead.
 func (*AttackFound) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{47}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *AttackFound) GetNumber() uint32 {
@@ -4254,7 +4322,9 @@ var File_mppb_mp_proto protoreflect.FileDescriptor
 
 const file_mppb_mp_proto_rawDesc = "" +
 	"\n" +
-	"\rmppb/mp.proto\x12\x05mp.v1\"2\n" +
+	"\rmppb/mp.proto\x12\x05mp.v1\"\x1b\n" +
+	"\x05Chunk\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\"2\n" +
 	"\x06Leader\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\"f\n" +
@@ -4313,11 +4383,12 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\bnats_url\x18\x05 \x01(\tR\anatsUrl\x12\x16\n" +
 	"\x06leader\x18\x06 \x01(\tR\x06leader\x12\x12\n" +
 	"\x04pass\x18\a \x01(\tR\x04pass\x12\x19\n" +
-	"\bpeer_key\x18\b \x01(\tR\apeerKey\"\xb8\x01\n" +
+	"\bpeer_key\x18\b \x01(\tR\apeerKey\"\xd2\x01\n" +
 	"\aRefusal\x12'\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x13.mp.v1.Refusal.KindR\x04kind\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x16\n" +
-	"\x06advice\x18\x03 \x01(\tR\x06advice\"X\n" +
+	"\x06advice\x18\x03 \x01(\tR\x06advice\x12\x18\n" +
+	"\aunsaved\x18< \x01(\bR\aunsaved\"X\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\x11\n" +
 	"\rCONFIGURATION\x10\x01\x12\n" +
@@ -4407,11 +4478,13 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"openShards\x12&\n" +
 	"\x05files\x18\x06 \x03(\v2\x10.mp.v1.FileStateR\x05files\x12\x1a\n" +
 	"\bcontinue\x18\b \x01(\bR\bcontinue\x12\x12\n" +
-	"\x04open\x18\t \x03(\tR\x04open\"\r\n" +
-	"\vJobsRequest\"+\n" +
+	"\x04open\x18\t \x03(\tR\x04open\"!\n" +
+	"\vJobsRequest\x12\x12\n" +
+	"\x04page\x18< \x01(\x04R\x04page\"H\n" +
 	"\tJobsReply\x12\x1e\n" +
 	"\x04jobs\x18\x01 \x03(\v2\n" +
-	".mp.v1.JobR\x04jobs\"\x19\n" +
+	".mp.v1.JobR\x04jobs\x12\x1b\n" +
+	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\"\xd5\x04\n" +
 	"\x03Job\x12\x0e\n" +
@@ -4645,7 +4718,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\aControl\x121\n" +
 	"\aSession\x12\x11.mp.v1.FromWorker\x1a\x0f.mp.v1.ToWorker(\x010\x01\x12.\n" +
 	"\aPutFile\x12\x0f.mp.v1.FilePart\x1a\x10.mp.v1.FileState(\x01\x12,\n" +
-	"\aHasFile\x12\x0f.mp.v1.FileName\x1a\x10.mp.v1.FileState2\x98\x04\n" +
+	"\aHasFile\x12\x0f.mp.v1.FileName\x1a\x10.mp.v1.FileState2\xef\x04\n" +
 	"\aCluster\x12*\n" +
 	"\x06Submit\x12\x14.mp.v1.SubmitRequest\x1a\n" +
 	".mp.v1.Job\x12,\n" +
@@ -4659,7 +4732,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\tListFiles\x12\x0e.mp.v1.JobName\x1a\x0f.mp.v1.FileList\x12-\n" +
 	"\aGetFile\x12\x0f.mp.v1.FileName\x1a\x0f.mp.v1.FilePart0\x01\x121\n" +
 	"\x06Backup\x12\x14.mp.v1.BackupRequest\x1a\x0f.mp.v1.FilePart0\x01\x122\n" +
-	"\x06Revoke\x12\x14.mp.v1.RevokeRequest\x1a\x12.mp.v1.RevokeReply28\n" +
+	"\x06Revoke\x12\x14.mp.v1.RevokeRequest\x1a\x12.mp.v1.RevokeReply\x12(\n" +
+	"\x06Tunnel\x12\f.mp.v1.Chunk\x1a\f.mp.v1.Chunk(\x010\x01\x12+\n" +
+	"\tFollowLog\x12\x0e.mp.v1.JobName\x1a\f.mp.v1.Chunk0\x0128\n" +
 	"\x04Peer\x120\n" +
 	"\x05State\x12\x13.mp.v1.StateRequest\x1a\x10.mp.v1.StatePart0\x012;\n" +
 	"\aErrands\x120\n" +
@@ -4678,136 +4753,141 @@ func file_mppb_mp_proto_rawDescGZIP() []byte {
 }
 
 var file_mppb_mp_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 48)
+var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
 var file_mppb_mp_proto_goTypes = []any{
 	(Phase)(0),             // 0: mp.v1.Phase
 	(Refusal_Kind)(0),      // 1: mp.v1.Refusal.Kind
 	(Job_State)(0),         // 2: mp.v1.Job.State
 	(SteerRequest_Verb)(0), // 3: mp.v1.SteerRequest.Verb
-	(*Leader)(nil),         // 4: mp.v1.Leader
-	(*FromWorker)(nil),     // 5: mp.v1.FromWorker
-	(*ToWorker)(nil),       // 6: mp.v1.ToWorker
-	(*Hello)(nil),          // 7: mp.v1.Hello
-	(*Dataset)(nil),        // 8: mp.v1.Dataset
-	(*Welcome)(nil),        // 9: mp.v1.Welcome
-	(*Refusal)(nil),        // 10: mp.v1.Refusal
-	(*View)(nil),           // 11: mp.v1.View
-	(*Member)(nil),         // 12: mp.v1.Member
-	(*Status)(nil),         // 13: mp.v1.Status
-	(*Fault)(nil),          // 14: mp.v1.Fault
-	(*LedgerEntry)(nil),    // 15: mp.v1.LedgerEntry
-	(*Outcome)(nil),        // 16: mp.v1.Outcome
-	(*SubmitRequest)(nil),  // 17: mp.v1.SubmitRequest
-	(*JobsRequest)(nil),    // 18: mp.v1.JobsRequest
-	(*JobsReply)(nil),      // 19: mp.v1.JobsReply
-	(*JobName)(nil),        // 20: mp.v1.JobName
-	(*Job)(nil),            // 21: mp.v1.Job
-	(*JobDetail)(nil),      // 22: mp.v1.JobDetail
-	(*Ledger)(nil),         // 23: mp.v1.Ledger
-	(*Checkpoint)(nil),     // 24: mp.v1.Checkpoint
-	(*SteerRequest)(nil),   // 25: mp.v1.SteerRequest
-	(*WorkerInfo)(nil),     // 26: mp.v1.WorkerInfo
-	(*WorkersRequest)(nil), // 27: mp.v1.WorkersRequest
-	(*WorkersReply)(nil),   // 28: mp.v1.WorkersReply
-	(*StatusRequest)(nil),  // 29: mp.v1.StatusRequest
-	(*ClusterStatus)(nil),  // 30: mp.v1.ClusterStatus
-	(*EventsRequest)(nil),  // 31: mp.v1.EventsRequest
-	(*Event)(nil),          // 32: mp.v1.Event
-	(*FileName)(nil),       // 33: mp.v1.FileName
-	(*FileState)(nil),      // 34: mp.v1.FileState
-	(*BackupRequest)(nil),  // 35: mp.v1.BackupRequest
-	(*RevokeRequest)(nil),  // 36: mp.v1.RevokeRequest
-	(*RevokeReply)(nil),    // 37: mp.v1.RevokeReply
-	(*Revocation)(nil),     // 38: mp.v1.Revocation
-	(*FilePart)(nil),       // 39: mp.v1.FilePart
-	(*FileList)(nil),       // 40: mp.v1.FileList
-	(*StateRequest)(nil),   // 41: mp.v1.StateRequest
-	(*StatePart)(nil),      // 42: mp.v1.StatePart
-	(*ToErrand)(nil),       // 43: mp.v1.ToErrand
-	(*FromErrand)(nil),     // 44: mp.v1.FromErrand
-	(*Errand)(nil),         // 45: mp.v1.Errand
-	(*NetworkName)(nil),    // 46: mp.v1.NetworkName
-	(*Network)(nil),        // 47: mp.v1.Network
-	(*NetworkArray)(nil),   // 48: mp.v1.NetworkArray
-	(*ErrandReady)(nil),    // 49: mp.v1.ErrandReady
-	(*AttackPart)(nil),     // 50: mp.v1.AttackPart
-	(*AttackFound)(nil),    // 51: mp.v1.AttackFound
+	(*Chunk)(nil),          // 4: mp.v1.Chunk
+	(*Leader)(nil),         // 5: mp.v1.Leader
+	(*FromWorker)(nil),     // 6: mp.v1.FromWorker
+	(*ToWorker)(nil),       // 7: mp.v1.ToWorker
+	(*Hello)(nil),          // 8: mp.v1.Hello
+	(*Dataset)(nil),        // 9: mp.v1.Dataset
+	(*Welcome)(nil),        // 10: mp.v1.Welcome
+	(*Refusal)(nil),        // 11: mp.v1.Refusal
+	(*View)(nil),           // 12: mp.v1.View
+	(*Member)(nil),         // 13: mp.v1.Member
+	(*Status)(nil),         // 14: mp.v1.Status
+	(*Fault)(nil),          // 15: mp.v1.Fault
+	(*LedgerEntry)(nil),    // 16: mp.v1.LedgerEntry
+	(*Outcome)(nil),        // 17: mp.v1.Outcome
+	(*SubmitRequest)(nil),  // 18: mp.v1.SubmitRequest
+	(*JobsRequest)(nil),    // 19: mp.v1.JobsRequest
+	(*JobsReply)(nil),      // 20: mp.v1.JobsReply
+	(*JobName)(nil),        // 21: mp.v1.JobName
+	(*Job)(nil),            // 22: mp.v1.Job
+	(*JobDetail)(nil),      // 23: mp.v1.JobDetail
+	(*Ledger)(nil),         // 24: mp.v1.Ledger
+	(*Checkpoint)(nil),     // 25: mp.v1.Checkpoint
+	(*SteerRequest)(nil),   // 26: mp.v1.SteerRequest
+	(*WorkerInfo)(nil),     // 27: mp.v1.WorkerInfo
+	(*WorkersRequest)(nil), // 28: mp.v1.WorkersRequest
+	(*WorkersReply)(nil),   // 29: mp.v1.WorkersReply
+	(*StatusRequest)(nil),  // 30: mp.v1.StatusRequest
+	(*ClusterStatus)(nil),  // 31: mp.v1.ClusterStatus
+	(*EventsRequest)(nil),  // 32: mp.v1.EventsRequest
+	(*Event)(nil),          // 33: mp.v1.Event
+	(*FileName)(nil),       // 34: mp.v1.FileName
+	(*FileState)(nil),      // 35: mp.v1.FileState
+	(*BackupRequest)(nil),  // 36: mp.v1.BackupRequest
+	(*RevokeRequest)(nil),  // 37: mp.v1.RevokeRequest
+	(*RevokeReply)(nil),    // 38: mp.v1.RevokeReply
+	(*Revocation)(nil),     // 39: mp.v1.Revocation
+	(*FilePart)(nil),       // 40: mp.v1.FilePart
+	(*FileList)(nil),       // 41: mp.v1.FileList
+	(*StateRequest)(nil),   // 42: mp.v1.StateRequest
+	(*StatePart)(nil),      // 43: mp.v1.StatePart
+	(*ToErrand)(nil),       // 44: mp.v1.ToErrand
+	(*FromErrand)(nil),     // 45: mp.v1.FromErrand
+	(*Errand)(nil),         // 46: mp.v1.Errand
+	(*NetworkName)(nil),    // 47: mp.v1.NetworkName
+	(*Network)(nil),        // 48: mp.v1.Network
+	(*NetworkArray)(nil),   // 49: mp.v1.NetworkArray
+	(*ErrandReady)(nil),    // 50: mp.v1.ErrandReady
+	(*AttackPart)(nil),     // 51: mp.v1.AttackPart
+	(*AttackFound)(nil),    // 52: mp.v1.AttackFound
 }
 var file_mppb_mp_proto_depIdxs = []int32{
-	7,  // 0: mp.v1.FromWorker.hello:type_name -> mp.v1.Hello
-	13, // 1: mp.v1.FromWorker.status:type_name -> mp.v1.Status
-	9,  // 2: mp.v1.ToWorker.welcome:type_name -> mp.v1.Welcome
-	11, // 3: mp.v1.ToWorker.view:type_name -> mp.v1.View
-	10, // 4: mp.v1.ToWorker.refusal:type_name -> mp.v1.Refusal
-	37, // 5: mp.v1.ToWorker.revoked:type_name -> mp.v1.RevokeReply
-	8,  // 6: mp.v1.Hello.data:type_name -> mp.v1.Dataset
+	8,  // 0: mp.v1.FromWorker.hello:type_name -> mp.v1.Hello
+	14, // 1: mp.v1.FromWorker.status:type_name -> mp.v1.Status
+	10, // 2: mp.v1.ToWorker.welcome:type_name -> mp.v1.Welcome
+	12, // 3: mp.v1.ToWorker.view:type_name -> mp.v1.View
+	11, // 4: mp.v1.ToWorker.refusal:type_name -> mp.v1.Refusal
+	38, // 5: mp.v1.ToWorker.revoked:type_name -> mp.v1.RevokeReply
+	9,  // 6: mp.v1.Hello.data:type_name -> mp.v1.Dataset
 	1,  // 7: mp.v1.Refusal.kind:type_name -> mp.v1.Refusal.Kind
-	12, // 8: mp.v1.View.members:type_name -> mp.v1.Member
+	13, // 8: mp.v1.View.members:type_name -> mp.v1.Member
 	0,  // 9: mp.v1.Status.phase:type_name -> mp.v1.Phase
-	15, // 10: mp.v1.Status.ledger:type_name -> mp.v1.LedgerEntry
-	14, // 11: mp.v1.Status.fault:type_name -> mp.v1.Fault
-	16, // 12: mp.v1.Status.outcome:type_name -> mp.v1.Outcome
-	8,  // 13: mp.v1.SubmitRequest.data:type_name -> mp.v1.Dataset
-	34, // 14: mp.v1.SubmitRequest.files:type_name -> mp.v1.FileState
-	21, // 15: mp.v1.JobsReply.jobs:type_name -> mp.v1.Job
+	16, // 10: mp.v1.Status.ledger:type_name -> mp.v1.LedgerEntry
+	15, // 11: mp.v1.Status.fault:type_name -> mp.v1.Fault
+	17, // 12: mp.v1.Status.outcome:type_name -> mp.v1.Outcome
+	9,  // 13: mp.v1.SubmitRequest.data:type_name -> mp.v1.Dataset
+	35, // 14: mp.v1.SubmitRequest.files:type_name -> mp.v1.FileState
+	22, // 15: mp.v1.JobsReply.jobs:type_name -> mp.v1.Job
 	2,  // 16: mp.v1.Job.state:type_name -> mp.v1.Job.State
-	16, // 17: mp.v1.Job.outcome:type_name -> mp.v1.Outcome
-	34, // 18: mp.v1.Job.files:type_name -> mp.v1.FileState
-	21, // 19: mp.v1.JobDetail.job:type_name -> mp.v1.Job
-	26, // 20: mp.v1.JobDetail.workers:type_name -> mp.v1.WorkerInfo
-	23, // 21: mp.v1.JobDetail.ledger:type_name -> mp.v1.Ledger
-	32, // 22: mp.v1.JobDetail.events:type_name -> mp.v1.Event
-	24, // 23: mp.v1.JobDetail.checkpoints:type_name -> mp.v1.Checkpoint
-	34, // 24: mp.v1.Checkpoint.files:type_name -> mp.v1.FileState
+	17, // 17: mp.v1.Job.outcome:type_name -> mp.v1.Outcome
+	35, // 18: mp.v1.Job.files:type_name -> mp.v1.FileState
+	22, // 19: mp.v1.JobDetail.job:type_name -> mp.v1.Job
+	27, // 20: mp.v1.JobDetail.workers:type_name -> mp.v1.WorkerInfo
+	24, // 21: mp.v1.JobDetail.ledger:type_name -> mp.v1.Ledger
+	33, // 22: mp.v1.JobDetail.events:type_name -> mp.v1.Event
+	25, // 23: mp.v1.JobDetail.checkpoints:type_name -> mp.v1.Checkpoint
+	35, // 24: mp.v1.Checkpoint.files:type_name -> mp.v1.FileState
 	3,  // 25: mp.v1.SteerRequest.verb:type_name -> mp.v1.SteerRequest.Verb
 	0,  // 26: mp.v1.WorkerInfo.phase:type_name -> mp.v1.Phase
-	26, // 27: mp.v1.WorkersReply.workers:type_name -> mp.v1.WorkerInfo
-	38, // 28: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
-	34, // 29: mp.v1.FilePart.file:type_name -> mp.v1.FileState
-	34, // 30: mp.v1.FileList.files:type_name -> mp.v1.FileState
-	45, // 31: mp.v1.ToErrand.errand:type_name -> mp.v1.Errand
-	39, // 32: mp.v1.ToErrand.network:type_name -> mp.v1.FilePart
-	50, // 33: mp.v1.ToErrand.part:type_name -> mp.v1.AttackPart
-	39, // 34: mp.v1.ToErrand.pixels:type_name -> mp.v1.FilePart
-	49, // 35: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
-	51, // 36: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
-	39, // 37: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
-	46, // 38: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
-	48, // 39: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
-	5,  // 40: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
-	39, // 41: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
-	33, // 42: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
-	17, // 43: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
-	18, // 44: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
-	20, // 45: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
-	25, // 46: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
-	29, // 47: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
-	27, // 48: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
-	31, // 49: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
-	20, // 50: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
-	33, // 51: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
-	35, // 52: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
-	36, // 53: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
-	41, // 54: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	43, // 55: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
-	6,  // 56: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	34, // 57: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	34, // 58: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	21, // 59: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	19, // 60: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	22, // 61: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	21, // 62: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	30, // 63: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	28, // 64: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	32, // 65: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	40, // 66: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	39, // 67: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	39, // 68: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	37, // 69: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	42, // 70: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	44, // 71: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
-	56, // [56:72] is the sub-list for method output_type
-	40, // [40:56] is the sub-list for method input_type
+	27, // 27: mp.v1.WorkersReply.workers:type_name -> mp.v1.WorkerInfo
+	39, // 28: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
+	35, // 29: mp.v1.FilePart.file:type_name -> mp.v1.FileState
+	35, // 30: mp.v1.FileList.files:type_name -> mp.v1.FileState
+	46, // 31: mp.v1.ToErrand.errand:type_name -> mp.v1.Errand
+	40, // 32: mp.v1.ToErrand.network:type_name -> mp.v1.FilePart
+	51, // 33: mp.v1.ToErrand.part:type_name -> mp.v1.AttackPart
+	40, // 34: mp.v1.ToErrand.pixels:type_name -> mp.v1.FilePart
+	50, // 35: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
+	52, // 36: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
+	40, // 37: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
+	47, // 38: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
+	49, // 39: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
+	6,  // 40: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
+	40, // 41: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
+	34, // 42: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
+	18, // 43: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
+	19, // 44: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
+	21, // 45: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
+	26, // 46: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
+	30, // 47: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
+	28, // 48: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
+	32, // 49: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
+	21, // 50: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
+	34, // 51: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
+	36, // 52: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
+	37, // 53: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
+	4,  // 54: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
+	21, // 55: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
+	42, // 56: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	44, // 57: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
+	7,  // 58: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	35, // 59: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	35, // 60: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	22, // 61: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	20, // 62: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	23, // 63: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	22, // 64: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	31, // 65: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	29, // 66: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	33, // 67: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	41, // 68: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	40, // 69: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	40, // 70: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	38, // 71: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	4,  // 72: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
+	4,  // 73: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
+	43, // 74: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	45, // 75: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
+	58, // [58:76] is the sub-list for method output_type
+	40, // [40:58] is the sub-list for method input_type
 	40, // [40:40] is the sub-list for extension type_name
 	40, // [40:40] is the sub-list for extension extendee
 	0,  // [0:40] is the sub-list for field type_name
@@ -4818,23 +4898,23 @@ func file_mppb_mp_proto_init() {
 	if File_mppb_mp_proto != nil {
 		return
 	}
-	file_mppb_mp_proto_msgTypes[1].OneofWrappers = []any{
+	file_mppb_mp_proto_msgTypes[2].OneofWrappers = []any{
 		(*FromWorker_Hello)(nil),
 		(*FromWorker_Status)(nil),
 	}
-	file_mppb_mp_proto_msgTypes[2].OneofWrappers = []any{
+	file_mppb_mp_proto_msgTypes[3].OneofWrappers = []any{
 		(*ToWorker_Welcome)(nil),
 		(*ToWorker_View)(nil),
 		(*ToWorker_Refusal)(nil),
 		(*ToWorker_Revoked)(nil),
 	}
-	file_mppb_mp_proto_msgTypes[39].OneofWrappers = []any{
+	file_mppb_mp_proto_msgTypes[40].OneofWrappers = []any{
 		(*ToErrand_Errand)(nil),
 		(*ToErrand_Network)(nil),
 		(*ToErrand_Part)(nil),
 		(*ToErrand_Pixels)(nil),
 	}
-	file_mppb_mp_proto_msgTypes[40].OneofWrappers = []any{
+	file_mppb_mp_proto_msgTypes[41].OneofWrappers = []any{
 		(*FromErrand_Ready)(nil),
 		(*FromErrand_Found)(nil),
 		(*FromErrand_Images)(nil),
@@ -4845,7 +4925,7 @@ func file_mppb_mp_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mppb_mp_proto_rawDesc), len(file_mppb_mp_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   48,
+			NumMessages:   49,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

@@ -213,6 +213,8 @@ const (
 	Cluster_GetFile_FullMethodName   = "/mp.v1.Cluster/GetFile"
 	Cluster_Backup_FullMethodName    = "/mp.v1.Cluster/Backup"
 	Cluster_Revoke_FullMethodName    = "/mp.v1.Cluster/Revoke"
+	Cluster_Tunnel_FullMethodName    = "/mp.v1.Cluster/Tunnel"
+	Cluster_FollowLog_FullMethodName = "/mp.v1.Cluster/FollowLog"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -237,6 +239,10 @@ type ClusterClient interface {
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePart], error)
 	// Revoke shuts out who joined with tokens of a name, or all but coordinators. Only coordinators may ask.
 	Revoke(ctx context.Context, in *RevokeRequest, opts ...grpc.CallOption) (*RevokeReply, error)
+	// Tunnel is a connection to this node's embedded NATS server, which authenticates it like any other. UNIMPLEMENTED: it has none.
+	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Chunk, Chunk], error)
+	// FollowLog streams this node's copy of a run's logs from the start, one event in JSON per chunk. Only coordinators may ask.
+	FollowLog(ctx context.Context, in *JobName, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error)
 }
 
 type clusterClient struct {
@@ -384,6 +390,38 @@ func (c *clusterClient) Revoke(ctx context.Context, in *RevokeRequest, opts ...g
 	return out, nil
 }
 
+func (c *clusterClient) Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Chunk, Chunk], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[3], Cluster_Tunnel_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[Chunk, Chunk]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_TunnelClient = grpc.BidiStreamingClient[Chunk, Chunk]
+
+func (c *clusterClient) FollowLog(ctx context.Context, in *JobName, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[4], Cluster_FollowLog_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[JobName, Chunk]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_FollowLogClient = grpc.ServerStreamingClient[Chunk]
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -406,6 +444,10 @@ type ClusterServer interface {
 	Backup(*BackupRequest, grpc.ServerStreamingServer[FilePart]) error
 	// Revoke shuts out who joined with tokens of a name, or all but coordinators. Only coordinators may ask.
 	Revoke(context.Context, *RevokeRequest) (*RevokeReply, error)
+	// Tunnel is a connection to this node's embedded NATS server, which authenticates it like any other. UNIMPLEMENTED: it has none.
+	Tunnel(grpc.BidiStreamingServer[Chunk, Chunk]) error
+	// FollowLog streams this node's copy of a run's logs from the start, one event in JSON per chunk. Only coordinators may ask.
+	FollowLog(*JobName, grpc.ServerStreamingServer[Chunk]) error
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -448,6 +490,12 @@ func (UnimplementedClusterServer) Backup(*BackupRequest, grpc.ServerStreamingSer
 }
 func (UnimplementedClusterServer) Revoke(context.Context, *RevokeRequest) (*RevokeReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Revoke not implemented")
+}
+func (UnimplementedClusterServer) Tunnel(grpc.BidiStreamingServer[Chunk, Chunk]) error {
+	return status.Error(codes.Unimplemented, "method Tunnel not implemented")
+}
+func (UnimplementedClusterServer) FollowLog(*JobName, grpc.ServerStreamingServer[Chunk]) error {
+	return status.Error(codes.Unimplemented, "method FollowLog not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -647,6 +695,24 @@ func _Cluster_Revoke_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Tunnel_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ClusterServer).Tunnel(&grpc.GenericServerStream[Chunk, Chunk]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_TunnelServer = grpc.BidiStreamingServer[Chunk, Chunk]
+
+func _Cluster_FollowLog_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(JobName)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(ClusterServer).FollowLog(m, &grpc.GenericServerStream[JobName, Chunk]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_FollowLogServer = grpc.ServerStreamingServer[Chunk]
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -701,6 +767,17 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Backup",
 			Handler:       _Cluster_Backup_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Tunnel",
+			Handler:       _Cluster_Tunnel_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "FollowLog",
+			Handler:       _Cluster_FollowLog_Handler,
 			ServerStreams: true,
 		},
 	},
