@@ -9,7 +9,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/coordinator/server"
 	"mp/deploy"
 	"mp/internal/shell"
 	"mp/job"
@@ -104,7 +103,7 @@ func (o *renderOptions) complete() error {
 	return checkJobFile(o.job, o.config.Job)
 }
 
-// checkJobFile rejects what `mp submit` would reject in its pod, which has only this file.
+// checkJobFile rejects what `mp submit` would reject in its pod, which has only this file and the dataset's volume.
 func checkJobFile(path string, content []byte) error {
 	s, err := job.Resolve(job.File(path, content))
 	if err != nil {
@@ -118,9 +117,13 @@ func checkJobFile(path string, content []byte) error {
 		files = append(files, s.Model)
 	}
 	for _, file := range files {
-		if file != "" && !filepath.IsAbs(file) && !server.InStore(file) {
-			return fmt.Errorf("%w: job file %s: %s: the cluster cannot read local files: use its absolute path in the image, or run `mp submit` instead of --job", job.ErrConfig, path, file)
+		if file != "" && !filepath.IsAbs(file) {
+			return fmt.Errorf("%w: job file %s: %s: the cluster cannot read local files or URLs: put it in the dataset's volume and write /data/NAME, or run `mp submit` instead of --job", job.ErrConfig, path, file)
 		}
+	}
+	if job.Exported(s.Model) && !cli.Exists(s.Model) { // only the pod can read it
+		s.Data, s.Graph = cli.ImagesOfTheCluster, "{}"
+		return s.Validate()
 	}
 	flags, err := addJobFlags(new(cobra.Command))
 	if err != nil {
