@@ -10,10 +10,7 @@ import (
 // compute decides who computes a job that runs.
 func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Command {
 	v, t := &s.View, l.c.Times
-	least := max(l.c.MinWorkers, 1)
-	if j.MinWorkers > 0 {
-		least = int(j.MinWorkers)
-	}
+	least := l.minWorkers(j)
 	leaver := ""
 	for i := range l.candidates {
 		if c := &l.candidates[i]; c.leaving && c.member && leaver == "" {

@@ -185,8 +185,8 @@ func (l *Leader) jobs(now time.Duration, s *State) []Command {
 	if j == nil {
 		return l.startNext(now, s)
 	}
-	if words := l.hopeless(j.ID); words != "" {
-		return []Command{{End: &End{Job: j.ID, State: JobFailed, Reason: fmt.Sprintf("the same step failed %d times: %s", recursAtMost, words)}}}
+	if end := l.failRecurring(now, j); end != nil {
+		return end
 	}
 	for i, w := range s.Workers {
 		p := l.roll[i]

@@ -207,6 +207,9 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	if a, final := l.arriveInUpgrade(s, h); final {
 		return a
 	}
+	if w := l.recurs.last; w != nil && h.Previous == w.ID && w.sameProcess(h) { // only its connection had failed
+		l.recurs.attempts = 0
+	}
 	join := Command{Join: &Join{Hello: h}}
 	w := s.claimant(h)
 	if w == nil {

@@ -1,44 +1,97 @@
 package membership
 
 import (
-	"slices"
-	"strings"
+	"fmt"
+	"time"
 )
 
-// recursAtMost is in how many views the same error may meet the same step. Then it is the job's, not a worker's: others would fail as
-// these did, for ever.
-const recursAtMost = 3
+// Attempts at one step after which the job is blamed instead of its workers, which would be restarted and lost for ever. A worker that
+// vanishes may have been killed for an unrelated reason, so that takes more evidence than a reported error.
+const (
+	maxFailedAttempts   = 3
+	maxVanishedAttempts = 5
+)
 
-// recurrence is the error with which a step failed last.
+// recurrence counts the consecutive attempts of the running job that were lost at one step. An attempt is lost when too few of the workers
+// that took part in it are left, so a worker with less memory than the others does not fail the job.
 type recurrence struct {
-	job    string
-	update uint64 // updates done before
-	text   string // without digits: those of addresses and of free memory differ from time to time
-	words  string // as the last worker said it
-	views  []uint64
+	open   bool   // a worker of the current attempt was lost, but not enough of them
+	newest uint64 // highest worker ID in that attempt; a restarted worker has a higher one
+	text   string // the last error reported in it; empty: its workers vanished
+
+	attempts int
+	update   uint64  // updates done before the step
+	last     *Worker // the worker that ended the last attempt
+	devices  map[device]bool
+	verdict  string // why the job fails; empty: it does not
 }
 
-// recur takes in the last words of a member.
-func (l *Leader) recur(st Status, words string) {
-	text := strings.Map(func(c rune) rune {
-		if '0' <= c && c <= '9' {
-			return -1
+// recur records that a member failed or vanished.
+func (l *Leader) recur(s *State, w *Worker, leave *Leave) {
+	r, j := &l.recurs, s.Running()
+	if j == nil || leave.Cause != Failed && leave.Cause != Vanished {
+		return
+	}
+	if r.devices == nil {
+		r.devices = map[device]bool{}
+	}
+	r.devices[w.Hello.device()] = true
+	begins := !r.open && w.ID > r.newest
+	if begins {
+		r.open, r.text = true, ""
+	}
+	if leave.Cause == Failed {
+		r.text = leave.Text
+	}
+	update, survivors := uint64(0), 0
+	for _, p := range l.roll {
+		if !l.member(p) && p.st.Job != j.ID {
+			continue
 		}
-		return c
-	}, words)
-	if r := &l.recurs; r.job != st.Job || r.update != st.Update || r.text != text {
-		*r = recurrence{job: st.Job, update: st.Update, text: text}
+		if begins {
+			r.newest = max(r.newest, p.w.ID)
+		}
+		if p.st.Job == j.ID {
+			update = max(update, p.st.Update)
+		}
+		if p.connected && p.w.ID <= r.newest {
+			survivors++
+		}
 	}
-	l.recurs.words = words
-	if !slices.Contains(l.recurs.views, st.View) { // else several failed at once
-		l.recurs.views = append(l.recurs.views, st.View)
+	if !r.open || survivors >= l.minWorkers(j) {
+		return
+	}
+	if update > r.update || update < r.update && r.text == "" { // where memory is nearly enough, allocations fail at varying steps
+		r.attempts, r.update = 0, update
+	}
+	r.open, r.last = false, w
+	switch r.attempts++; {
+	case r.text != "" && r.attempts >= maxFailedAttempts:
+		r.verdict = fmt.Sprintf("the same step failed %d times: %s", r.attempts, r.text)
+	case r.attempts >= maxVanishedAttempts:
+		r.verdict = fmt.Sprintf("the workers were killed or crashed %d times in the same step, probably because they ran out of memory; "+
+			"lower --batch-size, raise --shards or use --precision bf16, and check the workers' output and the kernel log", r.attempts)
 	}
 }
 
-// hopeless returns the words of an error that ends a job; empty: there is none.
-func (l *Leader) hopeless(job string) string {
-	if l.recurs.job != job || len(l.recurs.views) < recursAtMost {
-		return ""
+// failRecurring ends a job whose step keeps failing, and clears the records of the devices that it ran on for the next job.
+func (l *Leader) failRecurring(now time.Duration, j *Job) []Command {
+	if l.recurs.verdict == "" {
+		return nil
 	}
-	return l.recurs.words
+	for d := range l.recurs.devices {
+		delete(l.failures, d)
+		if h := l.held[d]; h != nil {
+			h.forget = now
+		}
+	}
+	return []Command{{End: &End{Job: j.ID, State: JobFailed, Reason: l.recurs.verdict}}}
+}
+
+// minWorkers is the number of workers below which a job waits.
+func (l *Leader) minWorkers(j *Job) int {
+	if j.MinWorkers > 0 {
+		return int(j.MinWorkers)
+	}
+	return max(l.c.MinWorkers, 1)
 }

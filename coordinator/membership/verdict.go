@@ -63,8 +63,8 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 		g.leave.Worker = w.ID
 		if g.leave.Cause.Fault() {
 			l.failed(now, w, g.leave.Cause)
-			if g.leave.Cause == Failed && l.member(p) {
-				l.recur(p.st, g.leave.Text)
+			if l.member(p) {
+				l.recur(s, w, g.leave)
 			}
 			if l.member(p) && s.View.Job == l.job && l.job != "" && l.faultAt == 0 {
 				l.faultAt = max(g.at, 1)
