@@ -20,6 +20,11 @@ type usageError struct {
 func (u usageError) Error() string { return fmt.Sprintf("%v; see `%s --help`", u.err, u.verb) }
 func (u usageError) Unwrap() error { return u.err }
 
+// childExit is the exit code of a child process that has already printed its error.
+type childExit int
+
+func (c childExit) Error() string { return fmt.Sprint("exit status ", int(c)) }
+
 // isBadInput says whether what was asked for or handed in is wrong: the package that an error is from marks it so.
 func isBadInput(err error) bool {
 	return errors.As(err, &usageError{}) || errors.As(err, new(*badinput.Error))
@@ -29,6 +34,9 @@ func isBadInput(err error) bool {
 func exitCode(err error) int {
 	if err == nil {
 		return localcluster.ExitDone
+	}
+	if code, ok := errors.AsType[childExit](err); ok {
+		return int(code)
 	}
 	if errors.Is(err, localcluster.ErrDrained) {
 		return localcluster.ExitDrained

@@ -5,6 +5,7 @@ package cmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -30,6 +31,7 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	defer free()
 
 	e := cli.NewEnv(stdout, stderr, os.LookupEnv)
+	e.Args = args
 	root, started := newRoot(e)
 	root.SetArgs(args)
 	verb, err := root.ExecuteContextC(ctx)
@@ -42,7 +44,9 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	if !*started {
 		err = usageError{verb: verb.CommandPath(), err: err}
 	}
-	fmt.Fprintf(e.Stderr, "%s: %s\n", verb.CommandPath(), message(ctx, err))
+	if !errors.As(err, new(childExit)) {
+		fmt.Fprintf(e.Stderr, "%s: %s\n", verb.CommandPath(), message(ctx, err))
+	}
 	return exitCode(err)
 }
 

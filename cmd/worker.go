@@ -50,6 +50,9 @@ type workerOptions struct {
 	monitor     string
 	fault       string
 	localPaths  bool
+	restart     bool
+	supervised  bool // file 3 is a pipe to the supervisor
+	watchdog    watchdog
 }
 
 const graphsHelp = "capture training steps as CUDA graphs; does not affect the weights"
@@ -62,7 +65,9 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 		Short: "Run a worker on one device of this machine",
 		Long: "Run a worker on one device. It joins a cluster through any coordinator, copies the training state from other workers, and computes its part of each job.\n" +
 			"\n" +
-			"Without --data, it downloads the dataset from other workers or a coordinator. On SIGTERM it hands its work over to other workers and exits with code 85.",
+			"Without --data, it downloads the dataset from other workers or a coordinator. On SIGTERM it hands its work over to other workers and exits with code 85.\n" +
+			"\n" +
+			"The worker runs in a child process, which is restarted if it crashes or runs out of memory.",
 		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070 --data photos\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data photos",
 		Args:    cobra.NoArgs,
 	}
@@ -87,20 +92,32 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
 	f.StringVar(&o.scratch, "scratch", "", "directory for checkpoints in transit and large snapshots; default: a temporary directory")
 	f.StringVar(&o.monitor, "monitor", "", health.MonitorHelp)
+	f.BoolVar(&o.restart, "restart", true, "run the worker in a child process and restart it after a failure; with false, a failure ends this process")
+	f.DurationVar(&o.watchdog.timeout, "coordinator-timeout", 0, "exit with code 1 if no coordinator accepts a connection for this long, such as 60s; 0 waits indefinitely")
+	f.StringVar(&o.watchdog.command, "on-coordinator-timeout", "", "shell command to run before that exit, such as one that requeues a batch job; default: none")
+	f.BoolVar(&o.supervised, "supervised", false, "internal, for --restart: write to file descriptor 3 after joining the cluster")
 	f.StringVar(&o.fault, "fault", "", "internal, for drills: inject a fault, as KIND@UPDATE with KIND memory, exception or device")
 	f.BoolVar(&o.localPaths, "local-paths", false, "internal, for mp train: allow jobs to refer to local files")
 	f.StringArrayVar(&o.openPacks, "open-pack", nil, "internal, for mp train: name of the pack passed as file descriptor 3, then 4")
-	for _, hidden := range []string{"fault", "local-paths", "open-pack"} {
+	for _, hidden := range []string{"supervised", "fault", "local-paths", "open-pack"} {
 		if err := f.MarkHidden(hidden); err != nil {
 			panic(err) // the flag was just declared
 		}
 	}
-	c.RunE = func(c *cobra.Command, _ []string) error {
-		if o.allGPUs {
-			return runWorkerGroup(c.Context(), e, o)
+	c.RunE = func(c *cobra.Command, _ []string) (err error) {
+		if o.scratch == "" { // here, so that the supervisor removes it after a crash
+			if o.scratch, err = os.MkdirTemp("", "mp-worker-"); err != nil {
+				return fmt.Errorf("create a temporary directory: %w; set one with --scratch", err)
+			}
+			defer os.RemoveAll(o.scratch)
 		}
-		return health.Serve(c.Context(), health.Config{Address: o.monitor, Plain: o.trust.TLS == client.TLSOff}, e.Logger(slog.LevelInfo), func(ctx context.Context, m *health.Monitor) error {
-			return runWorker(ctx, e, o, m)
+		return o.watchdog.guard(c.Context(), e, o.coordinator, func(ctx context.Context) error {
+			if o.restart || o.allGPUs {
+				return superviseWorkers(ctx, e, o)
+			}
+			return health.Serve(ctx, health.Config{Address: o.monitor, Plain: o.trust.TLS == client.TLSOff}, e.Logger(slog.LevelInfo), func(ctx context.Context, m *health.Monitor) error {
+				return runWorker(ctx, e, o, m)
+			})
 		})
 	}
 	return c
@@ -160,11 +177,8 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if text := c.Device.Warning(); text != "" {
 		e.Logger(slog.LevelInfo).Warn(text, "device", c.Device)
 	}
-	if c.Scratch = o.scratch; c.Scratch == "" {
-		if c.Scratch, err = os.MkdirTemp("", "mp-worker-"); err != nil {
-			return fmt.Errorf("create a temporary directory: %w; set one with --scratch", err)
-		}
-		defer os.RemoveAll(c.Scratch)
+	if c.Scratch = o.scratch; o.supervised {
+		c.OnJoin = reportJoin
 	}
 	c.Advertise, c.Version = o.advertise, cli.Version()
 	c.LocalUser = c.Trust == nil && !client.IsRemote(c.Listen)

@@ -2,6 +2,7 @@ package localcluster
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -24,7 +25,8 @@ type ProcessConfig struct {
 	More    []string   // beside ChildEnv, without Env
 	Log     string     // file to which both outputs are appended; empty: they are this process's
 	Files   []*os.File // open for the child too, as files 3, 4 and so on
-	stdout  io.Writer  // instead of log; nil: log
+	// Stdout and Stderr replace this process's outputs; nil: they do not.
+	Stdout, Stderr io.Writer
 	// Enter is called on the thread that starts the program and ends with it: in other namespaces. nil: here.
 	Enter func() error
 }
@@ -40,7 +42,7 @@ type Process struct {
 	Cause string        // "exit code 1", "signal: killed"
 	// OutOfMemory is set by a Supervisor: the kernel killed it because memory ran out.
 	OutOfMemory bool
-	killed      bool // by signal 9
+	KilledBy    syscall.Signal // 0: it exited
 	lived       time.Duration
 
 	handle *os.Process
@@ -68,7 +70,7 @@ func (p *Process) run(started chan<- error) {
 		return
 	}
 	c := exec.Command(p.Program, p.Args...)
-	c.Stdout, c.Stderr, c.Env, c.ExtraFiles = os.Stdout, os.Stderr, p.Env, p.Files
+	c.Stdout, c.Stderr, c.Env, c.ExtraFiles = cmp.Or[io.Writer](p.Stdout, os.Stdout), cmp.Or[io.Writer](p.Stderr, os.Stderr), p.Env, p.Files
 	log := io.Discard // arguments may include a token
 	if p.Log != "" {
 		file, err := openLog(p.Log)
@@ -82,9 +84,6 @@ func (p *Process) run(started chan<- error) {
 	if c.Env == nil {
 		c.Env = append(ChildEnv(c.Environ()), p.More...)
 	}
-	if p.stdout != nil {
-		c.Stdout = p.stdout
-	}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 	p.began = time.Now()
 	fmt.Fprintf(log, "-- %s %s\n", p.began.Format(time.DateTime), strings.Join(append([]string{filepath.Base(p.Program)}, p.Args...), " "))
@@ -96,8 +95,8 @@ func (p *Process) run(started chan<- error) {
 	started <- nil
 	err := c.Wait()
 	p.Code, p.Cause, p.lived = c.ProcessState.ExitCode(), c.ProcessState.String(), time.Since(p.began)
-	if w, ok := c.ProcessState.Sys().(syscall.WaitStatus); ok {
-		p.killed = w.Signaled() && w.Signal() == syscall.SIGKILL
+	if w, ok := c.ProcessState.Sys().(syscall.WaitStatus); ok && w.Signaled() {
+		p.KilledBy = w.Signal()
 	}
 	if exit := (&exec.ExitError{}); err != nil && !errors.As(err, &exit) {
 		p.Code, p.Cause = -1, err.Error()

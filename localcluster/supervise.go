@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"sync"
+	"syscall"
 	"time"
 
 	"mp/internal/limits"
@@ -86,6 +87,9 @@ type Supervisor struct {
 	Kills func() int
 	// Grace is the time between SIGTERM and SIGKILL; 0: StopGrace.
 	Grace time.Duration
+	// Joined reports whether the child that has just exited had joined a cluster. Such a child is always restarted at once: the coordinator
+	// quarantines a bad device and fails a bad job. An error before the first join is final. nil: only lifetimes count.
+	Joined func() bool
 
 	mu      sync.Mutex
 	child   *Process
@@ -107,9 +111,10 @@ func (s *Supervisor) Starts() int {
 }
 
 // Run starts the child again whenever it crashes, until it ends for good or ctx ends, which stops it. It returns how the
-// child ended last; lost says that it ended badly and is not started again.
+// child ended last, or nil if ctx ended before a restart; lost says that it ended badly and is not started again.
 func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err error) {
 	var count Crashes
+	joined := false
 	kills := s.Kills
 	if kills == nil {
 		kills = limits.Here.Kills
@@ -131,9 +136,16 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 			return p, false, nil
 		}
 		var f Decision
-		if p.OutOfMemory = p.killed && kills() > before; p.OutOfMemory {
+		p.OutOfMemory = p.KilledBy == syscall.SIGKILL && kills() > before
+		switch {
+		case s.Joined != nil && s.Joined():
+			joined, count = true, Crashes{}
+			f = count.Ended(p.Code, 0)
+		case s.Joined != nil && !joined && (p.Code == ExitFailed || p.Code == ExitBadInput):
+			return p, true, nil
+		case p.OutOfMemory:
 			f = count.OutOfMemory(p.lived, s.Spare != nil && s.Spare())
-		} else {
+		default:
 			f = count.Ended(p.Code, p.lived)
 		}
 		if p.Code != ExitDone && p.Code != ExitDrained {
@@ -147,7 +159,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 		case <-timer.C:
 		case <-ctx.Done():
 			timer.Stop()
-			return p, false, nil
+			return nil, false, nil
 		}
 	}
 }

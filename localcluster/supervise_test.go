@@ -69,6 +69,21 @@ func TestSupervisorStartsAgainAndTellsLastWords(t *testing.T) {
 	}
 }
 
+func TestChildThatJoinedIsAlwaysRestarted(t *testing.T) {
+	for _, c := range []struct{ joins, starts int }{{0, 1}, {giveUpAfter + 1, giveUpAfter + 2}} {
+		s := Supervisor{Config: ProcessConfig{Name: "w", Program: "/bin/sh", Args: []string{"-c", "exit 1"}}}
+		s.Joined = func() bool {
+			if s.Starts() == c.joins {
+				s.Config.Args = []string{"-c", "exit 64"}
+			}
+			return s.Starts() <= c.joins
+		}
+		if _, lost, err := s.Run(t.Context()); err != nil || !lost || s.Starts() != c.starts {
+			t.Errorf("after %d joins: %d starts, lost %v, %v; want %d starts", c.joins, s.Starts(), lost, err, c.starts)
+		}
+	}
+}
+
 func TestSupervisorStopsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	s := Supervisor{Config: ProcessConfig{Name: "w", Program: "/bin/sh", Args: []string{"-c", "trap 'exit 85' TERM; echo ready; while :; do sleep 0.01; done"}, Log: filepath.Join(t.TempDir(), "log")}}

@@ -227,7 +227,7 @@ func (t *Trainer) startWorkers(address string) (*workers, error) {
 	c := &workers{cancel: cancel, alive: len(t.Devices), spared: map[*Supervisor]bool{}}
 	for i, device := range t.Devices {
 		number := strconv.Itoa(i + 1)
-		args := []string{"worker", "--local-paths", "--coordinator", address, "--data", t.Spec.Data, "--listen", "127.0.0.1:0", "--name", "worker " + number,
+		args := []string{"worker", "--restart=false", "--local-paths", "--coordinator", address, "--data", t.Spec.Data, "--listen", "127.0.0.1:0", "--name", "worker " + number,
 			"--threads", strconv.Itoa(t.Spec.Threads), "--scratch", filepath.Join(folder, number)}
 		if device == job.DeviceCPU {
 			args = append(args, "--cpu", "--slot", strconv.Itoa(i))

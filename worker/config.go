@@ -55,6 +55,7 @@ type ClusterConfig struct {
 	Sinks func(natsURL, job string, worker uint64) (metrics.Sink, error)
 
 	Logger *slog.Logger // nil: nothing is logged
+	OnJoin func()       // called once, when a coordinator first admits the worker; may be nil
 }
 
 // DefaultConfig listens on a free port of every interface. Coordinators, Device, packs and Scratch must still be set.

@@ -87,6 +87,15 @@ func (w *Worker) Run(ctx context.Context) (Result, error) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	defer cancel()
+	if joined := w.session.connected; w.OnJoin != nil {
+		running.Go(func() {
+			select {
+			case <-joined:
+				w.OnJoin()
+			case <-ctx.Done():
+			}
+		})
+	}
 	trained, left := make(chan error, 1), make(chan error, 1)
 	running.Go(func() { trained <- w.engine.run(ctx) })
 	running.Go(func() { left <- w.session.run(ctx) })

@@ -23,6 +23,7 @@ import (
 type Env struct {
 	Stdout, Stderr io.Writer                        // they escape control characters: see Raw
 	Lookup         func(name string) (string, bool) // the process environment
+	Args           []string                         // the command line, without the program's name
 
 	JSON    bool // the result is one JSON object on stdout
 	Quiet   bool // only results and errors

@@ -238,7 +238,7 @@ func (f *TestCluster) startWorkerIn(number int, environ []string, more ...string
 			return nil, err
 		}
 	}
-	args := append([]string{"worker", "--cpu", "--slot", strconv.Itoa(number), "--threads", "1", "--coordinator", f.addresses(), "--data", f.Data, "--name", name,
+	args := append([]string{"worker", "--restart=false", "--cpu", "--slot", strconv.Itoa(number), "--threads", "1", "--coordinator", f.addresses(), "--data", f.Data, "--name", name,
 		"--listen", listen, "--scratch", filepath.Join(f.Dir, "scratch-"+strconv.Itoa(number))}, more...)
 	p, err := f.start(name, args, environ...)
 	if err != nil {
