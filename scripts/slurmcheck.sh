@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Tests train.sh and cluster.sh on a real two-node Slurm on this machine: `make slurm-check`, as root, with Debian's slurm-wlm and munge.
 # Jobs on two simulated GPUs must use both. CPU jobs are interrupted once. All must end with the weights of an undisturbed run.
+# Slurm's default process tracking, which signals only a task, needs cgroups; PROCTRACK=linuxproc does not.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -31,7 +32,7 @@ SlurmctldHost=$host(127.0.0.1)
 SlurmctldPort=16817
 AuthType=auth/munge
 AuthInfo=socket=$dir/munge.socket
-ProctrackType=proctrack/linuxproc
+ProctrackType=proctrack/${PROCTRACK:-cgroup}
 TaskPlugin=task/none
 SelectType=select/cons_tres
 SelectTypeParameters=CR_Core
@@ -53,6 +54,7 @@ NodeName=n[1-2] NodeHostname=$host NodeAddr=127.0.0.1 Port=[17001-17002] CPUs=4 
 PartitionName=low Nodes=n[1-2] Default=YES State=UP PriorityTier=1 GraceTime=60
 PartitionName=high Nodes=n[1-2] State=UP PriorityTier=10 PreemptMode=OFF
 CONF
+echo CgroupMountpoint=/sys/fs/cgroup >"$dir/cgroup.conf"
 mkdir "$dir/state" "$dir/work" "$dir/simulated"
 # Slurm needs a device file for each GPU, and never opens it.
 mknod "$dir/gpu0" c 1 3 && mknod "$dir/gpu1" c 1 5
@@ -130,20 +132,29 @@ options=(--model simplenet --image-size 32 --shards 4 --threads 1 --pictures=fal
 job=(photos "${options[@]}" --batch-size 20 --epochs 1 --print-freq 2)
 "$dir/simulated/mp" train "${job[@]}" --gpus 0 --runs one-gpu --http none --quiet >/dev/null 2>&1
 want=$(sum one-gpu)
-g=$(PATH=$dir/simulated:$PATH sbatch --parsable --gpus=2 --cpus-per-task=2 "$scripts/train.sh" "${job[@]}" --runs two-gpus)
-until_ "train.sh completes on a node with two GPUs" 600 is "$g" COMPLETED
-until_ "both GPUs trained" 0 both two-gpus
-same two-gpus
-g=$(PATH=$dir/simulated:$PATH sbatch --parsable --nodes=1 --ntasks-per-node=2 --cpus-per-task=1 "$scripts/cluster.sh" "${job[@]}")
-until_ "cluster.sh completes on a node with two GPUs" 600 is "$g" COMPLETED
-until_ "both GPUs trained" 0 both "cluster-$g/runs"
-until_ "each worker saw both GPUs" 0 test "$(grep -c '^worker sees 0,1$' "slurm-$g.out")" = 2
-same "cluster-$g/runs"
+for gpus in --gpus=2 --gres=gpu:2 --gpus-per-node=2; do
+	g=$(PATH=$dir/simulated:$PATH sbatch --parsable "$gpus" --cpus-per-task=2 "$scripts/train.sh" "${job[@]}" --runs "runs$gpus")
+	until_ "train.sh completes with $gpus" 600 is "$g" COMPLETED
+	until_ "both GPUs trained" 0 both "runs$gpus"
+	same "runs$gpus"
+done
+for gpus in "--ntasks-per-node=2 --gpus-per-task=1" --gres=gpu:2 --gpus-per-node=2; do
+	# shellcheck disable=SC2086 # several options
+	g=$(PATH=$dir/simulated:$PATH sbatch --parsable --nodes=1 $gpus --cpus-per-task=1 "$scripts/cluster.sh" "${job[@]}")
+	until_ "cluster.sh completes with $gpus" 600 is "$g" COMPLETED
+	until_ "both GPUs trained" 0 both "cluster-$g/runs"
+	until_ "each worker saw both GPUs" 0 test "$(grep '^worker sees' "slurm-$g.out" | sort -u)" = "worker sees 0,1"
+	same "cluster-$g/runs"
+done
 
 job=(photos "${options[@]}" --cpu --batch-size 8 --epochs "${EPOCHS:-12}")
-one=(--gpus=0 --cpus-per-task=1) several=(--gpus-per-task=0 --cpus-per-task=1)
+one=(--cpus-per-task=1) several=(--gpus-per-task=0 --cpus-per-task=1)
 mp train "${job[@]}" --runs alone --http none --quiet >/dev/null
 want=$(sum alone)
+
+a=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}" --lr 1000 --weight-decay 1 --warmup 0)
+until_ "a job that diverges fails" 600 is "$a" FAILED
+until_ "its output has the reason" 0 printed "$a" "NaN or infinite"
 
 # The time limit's signal is sent by hand: the shortest limit is a minute.
 a=$(sbatch --parsable "${one[@]}" "$scripts/train.sh" "${job[@]}")
@@ -155,6 +166,9 @@ same runs
 
 b=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "two nodes train" 600 checkpoint "cluster-$b/runs"
+scancel --signal=USR1 "$b"
+until_ "the time limit requeues them" 60 requeued "$b"
+until_ "they resume after the time limit" 600 printed "$b" "resumes with"
 c=$(sbatch --parsable -p high --nodes=2 --ntasks-per-node=1 --cpus-per-task=4 --wrap "sleep 1")
 until_ "preemption requeues them" 90 requeued "$b"
 until_ "the other job runs" 60 is "$c" COMPLETED
