@@ -86,7 +86,7 @@ func summarise(ctx context.Context, s job.Spec, options model.Options, size int)
 	}
 	defer device.Close()
 	slots := int64(1)
-	if s.Optimizer == job.AdamW {
+	if s.Optimizer != job.SGD {
 		slots = 2
 	}
 	if s.EMA > 0 {

@@ -37,8 +37,10 @@ const (
 
 	SGD   = "sgd"
 	AdamW = "adamw"
+	Muon  = "muon"
 
 	ScheduleCosine   = "cosine"
+	ScheduleLinear   = "linear"
 	ScheduleOneCycle = "one-cycle"
 	ScheduleConstant = "constant"
 
@@ -99,6 +101,9 @@ type Spec struct {
 	DecayAll    bool    `yaml:"decay-all" json:"decay-all"`
 	ClipGrad    float64 `yaml:"clip-grad" json:"clip-grad"`
 	EMA         float64 `yaml:"ema" json:"ema"`
+
+	NSSteps     int     `yaml:"ns-steps,omitempty" json:"ns-steps,omitempty"` // this and the next are 0 without Muon
+	AuxLRFactor float64 `yaml:"aux-lr-factor,omitempty" json:"aux-lr-factor,omitempty"`
 
 	Freeze       string  `yaml:"freeze" json:"freeze"`
 	HeadLRFactor float64 `yaml:"head-lr-factor" json:"head-lr-factor"`

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
 
 	"mp/data/input"
@@ -78,8 +79,13 @@ func Default(s Spec) (Spec, error) {
 		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = AdamW, 0.002, 0, 0.05
 	case s.Optimizer == SGD && r.optimizer != SGD:
 		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = SGD, 0.1, 0.9, 1e-4
+	case s.Optimizer == Muon && r.optimizer != Muon:
+		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = Muon, 0.02, 0.9, 0.02
 	}
-	d.Nesterov = d.Nesterov && d.Optimizer == SGD
+	if d.Optimizer == Muon {
+		d.NSSteps, d.AuxLRFactor = cmp.Or(d.NSSteps, 5), 2
+	}
+	d.Nesterov = d.Nesterov && d.Optimizer != AdamW
 	if s.Augment == AugmentStrong {
 		d.Mixup, d.Cutmix = 0.2, 1
 	}

@@ -93,7 +93,9 @@ func (s Spec) takes(o Option) bool {
 	case groupChoice:
 		return true
 	case "momentum", "nesterov":
-		return s.Optimizer == SGD
+		return s.Optimizer != AdamW
+	case "ns-steps", "aux-lr-factor":
+		return s.Optimizer == Muon
 	case "adv-beta":
 		return s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART
 	case "adv-steps":

@@ -125,13 +125,22 @@ func (s Spec) checkContradictions(report func(string, ...any)) {
 		report("--batch-size %d cannot be split into %d equal shards: use a multiple of --shards", s.BatchSize, s.Shards)
 	}
 	if s.Nesterov && s.Optimizer == AdamW {
-		report("--nesterov requires --optimizer sgd")
+		report("--nesterov requires --optimizer sgd or muon")
 	}
-	if s.Nesterov && s.Optimizer == SGD && s.Momentum == 0 {
+	if s.Nesterov && s.Optimizer != AdamW && s.Momentum == 0 {
 		report("--nesterov requires --momentum above 0")
 	}
 	if s.Momentum > 0 && s.Optimizer == AdamW {
-		report("--momentum requires --optimizer sgd")
+		report("--momentum requires --optimizer sgd or muon")
+	}
+	switch {
+	case s.Optimizer != Muon && (s.NSSteps != 0 || s.AuxLRFactor != 0):
+		report("--ns-steps and --aux-lr-factor require --optimizer muon")
+	case s.Optimizer != Muon:
+	case s.NSSteps < 1 || s.NSSteps > 99:
+		report("--ns-steps %d: must be 1 to 99", s.NSSteps)
+	case !(s.AuxLRFactor >= 1e-6 && s.AuxLRFactor <= 1e6):
+		report("--aux-lr-factor %g: must be 1e-06 to 1e+06", s.AuxLRFactor)
 	}
 	if s.Warmup > float64(s.Epochs) && s.Epochs > 0 {
 		report("--warmup %g is longer than --epochs %d: lower --warmup", s.Warmup, s.Epochs)

@@ -49,6 +49,7 @@ type Device struct {
 	graphs     map[*Graph]bool // all that are not freed; of the device's thread
 	graphBytes atomic.Int64    // what they hold
 	capturing  bool            // a graph, on the device's thread
+	tf32       bool            // see Scope.TF32
 
 	withoutGraphs atomic.Bool
 

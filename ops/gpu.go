@@ -79,11 +79,14 @@ func (d *Device) WarmUp(ctx context.Context) error {
 }
 
 // TF32 says whether a GPU may round the factors of float32's products to 10 bits, as TF32 does. It is so for the whole process.
-func (s *Scope) TF32(allow bool) {
+// It returns the previous setting.
+func (s *Scope) TF32(allow bool) (before bool) {
+	before, s.device.tf32 = s.device.tf32, allow
 	message := s.message()
 	if s.err == nil && !s.device.IsCPU() {
 		s.Fail(check(C.mp_tf32(C.int(truth(allow)), &message[0]), "allow TF32", message))
 	}
+	return before
 }
 
 // Arithmetic says, for people too, what decides how results are rounded: two devices for which it differs do not give the same

@@ -27,6 +27,7 @@ type Rule struct {
 	MaxNorm   float64 // limit of the scaled gradient's norm; only where Flats has a Norm
 	SkipNorm  float64 // nothing changes if Flats.Norm reaches this; 0: no limit
 	Assign    bool    // the weights become Grads, as running statistics do; needs neither Decay nor a state
+	Direction bool    // SGD leaves the weights, and writes the direction of its step, without weight decay, to Second
 }
 
 // Flats are the flat float32 buffers [Len] of one step, all laid out as one Flat is.
@@ -49,7 +50,7 @@ func (s *Scope) Update(r Rule, f Flats) {
 		s.Fail(fmt.Errorf("update: %w", errUndefined))
 		return
 	}
-	if r.Adam && !Defined(f.Second) {
+	if (r.Adam || r.Direction) && !Defined(f.Second) {
 		s.Fail(fmt.Errorf("update: second moment: %w", errUndefined))
 		return
 	}
@@ -71,6 +72,8 @@ func (s *Scope) Update(r Rule, f Flats) {
 		rule.kind = C.MP_ADAMW
 	} else if r.Assign {
 		rule.kind = C.MP_ASSIGN
+	} else if r.Direction {
+		rule.kind = C.MP_DIRECTION
 	}
 	flats := C.mp_flats{
 		weights: handle(f.Weights), grads: handle(f.Grads), decay: handle(f.Decay), first: handle(f.First),
@@ -109,11 +112,17 @@ func (s *Scope) composeUpdate(r Rule, f Flats) {
 			spread := c.call("add_.Scalar", c.call("div_.Scalar", c.call("sqrt", second), r.Root), r.Eps)
 			c.call("addcdiv_", w, first, spread, -r.Rate)
 		} else {
-			c.call("addcmul_", g, w, decay)
+			if !r.Direction {
+				c.call("addcmul_", g, w, decay)
+			}
 			c.call("add_.Tensor", c.call("mul_.Scalar", first, r.Beta1), g)
 			step := first
 			if r.Nesterov {
 				step = c.call("add.Tensor", g, first, r.Beta1)
+			}
+			if r.Direction {
+				c.CopyInto(blocks(f.Second), step)
+				return
 			}
 			c.call("add_.Tensor", w, step, -r.Rate)
 		}

@@ -15,7 +15,7 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	echo "$tools" >"$dir/tools.txt"
 fi
 sources=(scripts/{benchmarks,gpuscaling,memorybench}.py)
-tests=({model,test/pretendgpu}/testdata/networks.py model/optim/testdata/scaler.py eval/testdata/differential)
+tests=({model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py eval/testdata/differential)
 "$dir/bin/ruff" check --quiet python "${sources[@]}" "${tests[@]}"
 "$dir/bin/ruff" format --check --quiet python "${sources[@]}" "${tests[@]}"
 "$dir/bin/mypy" --no-error-summary python/mp_trainer python/*.py "${sources[@]}"

@@ -35,7 +35,14 @@ func optionRuns(t *testing.T, p testjob.Packs) map[string]job.Spec {
 	}
 	tuned := first
 	tuned.Shards, tuned.Init, tuned.Freeze, tuned.HeadLRFactor, tuned.Seed = 4, dir, "stem,layer[123]", 10, 9
-	return map[string]job.Spec{"class weights": weighted, "balanced sampling": balanced, "class weights and mixup": mixed, "class weights under attack": attacked, "frozen layers": tuned}
+	muon := withMuon(tuned)
+	muon.Freeze = "stem,layer[34]"
+	return map[string]job.Spec{"muon with frozen layers": muon, "muon under attack": withMuon(attacked), "class weights": weighted, "balanced sampling": balanced, "class weights and mixup": mixed, "class weights under attack": attacked, "frozen layers": tuned}
+}
+
+func withMuon(s job.Spec) job.Spec {
+	s.Optimizer, s.LR, s.Momentum, s.NSSteps, s.AuxLRFactor, s.EMA = job.Muon, .02, .8, 3, 2, .9
+	return s
 }
 
 func TestOptionsGiveTheSameBitsOnAnyNumberOfWorkers(t *testing.T) {

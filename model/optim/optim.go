@@ -1,4 +1,4 @@
-// Package optim updates the weights: SGD and AdamW on flat buffers, the average of the weights, and the schedule of the
+// Package optim updates the weights: SGD, AdamW and Muon on flat buffers, the average of the weights, and the schedule of the
 // learning rate. It imports ops and nothing else of the module; it must never know models, data or other workers. The
 // arithmetic of one element is in ops/csrc/update.h.
 //
@@ -27,17 +27,24 @@ var ErrConfig = badinput.New("invalid optimizer configuration")
 const (
 	SGD   = "sgd"
 	AdamW = "adamw"
+	Muon  = "muon"
 )
 
 // Config says how weights move. The learning rate is not in it: every step is given its own.
 type Config struct {
-	Kind        string  // SGD or AdamW
-	Momentum    float64 // SGD: share of the last step that the next one keeps, in [0, 1)
-	Nesterov    bool    // SGD: look ahead along the momentum (Sutskever et al., 2013)
+	Kind        string  // SGD, AdamW or Muon
+	Momentum    float64 // SGD, Muon: share of the last step that the next one keeps, in [0, 1)
+	Nesterov    bool    // SGD, Muon: look ahead along the momentum (Sutskever et al., 2013)
 	Beta1       float64 // AdamW: memory of the first moment, in [0, 1)
 	Beta2       float64 // AdamW: memory of the second moment, in [0, 1)
 	Eps         float64 // AdamW: added to the root of the second moment, above 0
-	WeightDecay float64 // SGD: added to the gradient as WeightDecay * weight; AdamW: taken from the weight, times the rate
+	WeightDecay float64 // SGD: added to the gradient as WeightDecay * weight; AdamW, Muon: taken from the weight, times the rate
+
+	// Muon orthogonalises the steps of the parameters that Matrix selects, if they have at least two rows and columns. The others use SGD
+	// with AuxFactor times the learning rate.
+	Matrix     func(name string) bool
+	Iterations int // of Newton-Schulz
+	AuxFactor  float64
 
 	// Factor is by what a step's learning rate is multiplied for a parameter; nil: 1 for all.
 	Factor func(name string) float64
@@ -45,18 +52,20 @@ type Config struct {
 
 // DefaultConfig returns PyTorch's defaults for AdamW, and for SGD the reference's momentum 0.9; no weight decay.
 func DefaultConfig(kind string) Config {
-	return Config{Kind: kind, Momentum: .9, Beta1: .9, Beta2: .999, Eps: 1e-8}
+	return Config{Kind: kind, Momentum: .9, Beta1: .9, Beta2: .999, Eps: 1e-8, Iterations: 5, AuxFactor: 1}
 }
 
 // Validate reports the first setting that cannot be.
 func (c Config) Validate() error {
 	share := func(x float64) bool { return x >= 0 && x < 1 }
 	switch {
-	case c.Kind != SGD && c.Kind != AdamW:
-		return fmt.Errorf("optimizer %q: choose %s or %s: %w", c.Kind, SGD, AdamW, ErrConfig)
-	case c.Kind == SGD && !share(c.Momentum):
+	case c.Kind != SGD && c.Kind != AdamW && c.Kind != Muon:
+		return fmt.Errorf("optimizer %q: choose %s, %s or %s: %w", c.Kind, SGD, AdamW, Muon, ErrConfig)
+	case c.Kind == Muon && (c.Iterations < 1 || !(c.AuxFactor > 0)):
+		return fmt.Errorf("optimizer %s: iterations %d and factor %g must be positive: %w", c.Kind, c.Iterations, c.AuxFactor, ErrConfig)
+	case c.Kind != AdamW && !share(c.Momentum):
 		return fmt.Errorf("optimizer %s: momentum %g is not in [0, 1): %w", c.Kind, c.Momentum, ErrConfig)
-	case c.Kind == SGD && c.Nesterov && c.Momentum == 0:
+	case c.Kind != AdamW && c.Nesterov && c.Momentum == 0:
 		return fmt.Errorf("optimizer %s: Nesterov requires momentum above 0: %w", c.Kind, ErrConfig)
 	case c.Kind == AdamW && (!share(c.Beta1) || !share(c.Beta2)):
 		return fmt.Errorf("optimizer %s: betas %g and %g are not in [0, 1): %w", c.Kind, c.Beta1, c.Beta2, ErrConfig)
@@ -68,14 +77,15 @@ func (c Config) Validate() error {
 	return nil
 }
 
-// Optimizer moves the parameters of one model as torch.optim.SGD (dampening 0) and torch.optim.AdamW do. It belongs to the
+// Optimizer moves the parameters of one model as torch.optim.SGD (dampening 0), AdamW and Muon do. It belongs to the
 // goroutine of its device.
 type Optimizer struct {
 	config Config
 	params *ops.Flat
 	decay  torch.Tensor // [Len/16], the weight decay of each parameter
-	first  *ops.Flat    // SGD: momentum; AdamW: first moment
+	first  *ops.Flat    // SGD, Muon: momentum; AdamW: first moment
 	second *ops.Flat    // AdamW: second moment; else nil
+	muon   *muon        // nil for the other kinds
 	groups []group      // parameters by their rate
 	steps  int          // updates done
 }
@@ -95,9 +105,15 @@ func New(s *ops.Scope, c Config, params *ops.Flat, decay func(name string) bool)
 }
 
 func (o *Optimizer) allocate(s *ops.Scope, decay func(name string) bool) (err error) {
+	if o.config.Kind == Muon {
+		o.muon = newMuon(s, o.config, o.params)
+	}
 	o.decay = s.Release(o.params.Spread(s, func(name string) float64 {
-		if decay != nil && !decay(name) {
+		switch {
+		case decay != nil && !decay(name):
 			return 0
+		case o.muon != nil: // its rate includes the factor
+			return o.config.WeightDecay / o.config.AuxFactor
 		}
 		return o.config.WeightDecay
 	}))
@@ -113,7 +129,8 @@ func (o *Optimizer) allocate(s *ops.Scope, decay func(name string) bool) (err er
 // Free releases the optimizer's buffers.
 func (o *Optimizer) Free() {
 	ops.Free(o.decay)
-	o.decay = torch.Tensor{}
+	o.muon.free()
+	o.decay, o.muon = torch.Tensor{}, nil
 	for _, f := range []*ops.Flat{o.first, o.second} {
 		if f != nil {
 			f.Free()
@@ -150,8 +167,14 @@ func (o *Optimizer) Step(s *ops.Scope, grads torch.Tensor, u Update) {
 		flats.Average = u.Average.params.Buffer()
 	}
 	c := s.Child()
+	if o.muon != nil {
+		flats = o.muon.direct(c, o.rule(u, 0), flats)
+	}
 	for _, g := range o.groups {
 		rule := o.rule(u, u.Rate*g.factor)
+		if o.muon != nil { // plain gradient descent along the direction
+			rule = ops.Rule{Rate: rule.Rate * o.config.AuxFactor, Scale: 1, MaxNorm: math.Inf(1), SkipNorm: rule.SkipNorm}
+		}
 		rule.Follow = follow
 		c.Update(rule, g.of(c, flats))
 	}
@@ -260,7 +283,7 @@ func (o *Optimizer) State(read Reader) ([]Tensor, error) {
 }
 
 // Restore sets the state from State's result, or from a PyTorch checkpoint's under the same names, in any order. Other names
-// are left alone. step may be missing for SGD, which does not depend on it; then it counts from 0. On an error the optimizer
+// are left alone. step may be missing for SGD and Muon, which do not depend on it; then it counts from 0. On an error the optimizer
 // is as it was, or unusable if s failed.
 func (o *Optimizer) Restore(s *ops.Scope, state []Tensor) error {
 	byName := index(state)

@@ -69,7 +69,9 @@ func read(t *testing.T, f *ops.Flat) []byte {
 func configs() []Config {
 	sgd, adamw := DefaultConfig(SGD), DefaultConfig(AdamW)
 	sgd.WeightDecay, sgd.Nesterov, adamw.WeightDecay = 1e-2, true, .05
-	return []Config{sgd, adamw}
+	muon := DefaultConfig(Muon)
+	muon.WeightDecay, muon.Nesterov, muon.AuxFactor = .05, true, 2
+	return []Config{sgd, adamw, muon}
 }
 
 func TestRestoredOptimizerGoesOnBitForBit(t *testing.T) {
@@ -131,6 +133,7 @@ func TestRestoredOptimizerGoesOnBitForBit(t *testing.T) {
 func TestStateIsNamedAndShapedAsInPyTorch(t *testing.T) {
 	want := map[string]string{
 		SGD:   "momentum.conv.bias momentum.conv.weight step",
+		Muon:  "momentum.conv.bias momentum.conv.weight step",
 		AdamW: "exp_avg.conv.bias exp_avg.conv.weight exp_avg_sq.conv.bias exp_avg_sq.conv.weight step",
 	}
 	for _, c := range configs() {

@@ -8,7 +8,7 @@ import (
 // Schedule is the learning rate before each update of a run. It is pure arithmetic: the same on every worker, and a
 // resumed run asks for any step.
 type Schedule struct {
-	Kind   string  // "cosine", "one-cycle" or "constant", after warm-up
+	Kind   string  // "cosine", "linear", "one-cycle" or "constant", after warm-up
 	Base   float64 // the highest rate
 	Warmup int     // updates of warm-up, W
 	Total  int     // updates of the run, T
@@ -28,8 +28,8 @@ const (
 func NewSchedule(kind string, base, warmup float64, epochs, stepsPerEpoch int) (Schedule, error) {
 	s := Schedule{Kind: kind, Base: base, Warmup: int(math.Round(warmup * float64(stepsPerEpoch))), Total: epochs * stepsPerEpoch}
 	switch {
-	case kind != "cosine" && kind != "one-cycle" && kind != "constant":
-		return Schedule{}, fmt.Errorf("learning rate schedule %q: choose cosine, one-cycle or constant", kind)
+	case kind != "cosine" && kind != "linear" && kind != "one-cycle" && kind != "constant":
+		return Schedule{}, fmt.Errorf("learning rate schedule %q: choose cosine, linear, one-cycle or constant", kind)
 	case s.Total <= 0:
 		return Schedule{}, fmt.Errorf("learning rate schedule: %d epochs of %d updates: both must be at least 1", epochs, stepsPerEpoch)
 	case s.Warmup < 0 || s.Warmup > s.Total:
@@ -42,7 +42,7 @@ func NewSchedule(kind string, base, warmup float64, epochs, stepsPerEpoch int) (
 //
 // cosine is the reference's table: t*Base/(W-1) for t < W, so that the first update has rate 0 and the last of warm-up
 // Base; from W on, 1e-8 + (Base-1e-8)*(1+cos(pi*(t-W)/(T-W)))/2, which reaches 1e-8 at T, the end of the last epoch.
-// constant has the same warm-up and then Base. one-cycle is PyTorch's OneCycleLR with cosine annealing: up from Base/25
+// After the same warm-up, constant stays at Base and linear falls to 0 at T. one-cycle is PyTorch's OneCycleLR with cosine annealing: up from Base/25
 // within the warm-up, down to Base/250,000 at the last update.
 func (s Schedule) Rate(t int) float64 {
 	if s.Kind == "one-cycle" {
@@ -55,6 +55,8 @@ func (s Schedule) Rate(t int) float64 {
 		return s.Base * float64(t) / float64(s.Warmup-1)
 	case s.Kind == "constant":
 		return s.Base
+	case s.Kind == "linear":
+		return s.Base * float64(s.Total-t) / float64(s.Total-s.Warmup)
 	}
 	return anneal(s.Base, finalRate, float64(t-s.Warmup)/float64(s.Total-s.Warmup))
 }

@@ -63,6 +63,7 @@ func TestGoldenRates(t *testing.T) {
 		{Schedule{"one-cycle", 0.4, 250, 1000}, map[int]float64{1: 0.016015281518908686, 124: 0.20678879158885172, 600: 0.2200730626808711, 999: 1.6e-06}},
 		{Schedule{"one-cycle", 0.4, 0, 2}, map[int]float64{0: 0.4, 1: 1.6e-06}},
 		{Schedule{"one-cycle", 0.4, 1, 1}, map[int]float64{0: 0.4}},
+		{Schedule{"linear", 0.4, 5, 25}, map[int]float64{0: 0, 1: 0.1, 4: 0.4, 5: 0.4, 15: 0.2, 24: 0.02}},
 		{Schedule{"constant", 0.4, 5, 20}, map[int]float64{0: 0, 1: 0.1, 4: 0.4, 5: 0.4, 19: 0.4}},
 	} {
 		for step, want := range c.want {
@@ -80,7 +81,7 @@ func TestScheduleRefusesWhatCannotBe(t *testing.T) {
 		epochs, steps int
 		want          string
 	}{
-		{"linear", 0, 1, 1, "choose cosine"},
+		{"cubic", 0, 1, 1, "choose cosine"},
 		{"cosine", 0, 0, 1, "at least 1"},
 		{"cosine", 3, 2, 10, "does not fit"},
 		{"cosine", -1, 2, 10, "does not fit"},

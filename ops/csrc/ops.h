@@ -116,7 +116,7 @@ int mp_random(mp_tensor like, mp_tensor keys, int kind, uint64_t layer, double p
 
 // One optimizer step over flat float32 buffers [length], length a multiple of MP_BLOCK. Every formula is in update.h.
 enum { MP_BLOCK = 16 };
-enum { MP_SGD, MP_ADAMW, MP_ASSIGN };
+enum { MP_SGD, MP_ADAMW, MP_ASSIGN, MP_DIRECTION };
 typedef struct {
   int32_t kind;
   int32_t nesterov;   // SGD

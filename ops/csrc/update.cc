@@ -39,15 +39,12 @@ template <class Rule>
   }
 }
 
-MP_INLINE void step_sgd_loop(const mp_rule &r, const Update &u, float factor, int64_t begin, int64_t end) {
+MP_INLINE void step_any_loop(const mp_rule &r, const Update &u, float factor, int64_t begin, int64_t end) {
+  if (r.kind == MP_ADAMW) return step<mp::AdamW>(r, u, factor, begin, end);
+  if (r.kind == MP_DIRECTION) return step<mp::Direction>(r, u, factor, begin, end);
   step<mp::SGD>(r, u, factor, begin, end);
 }
-constexpr mp::Clones<step_sgd_loop> step_sgd;
-
-MP_INLINE void step_adamw_loop(const mp_rule &r, const Update &u, float factor, int64_t begin, int64_t end) {
-  step<mp::AdamW>(r, u, factor, begin, end);
-}
-constexpr mp::Clones<step_adamw_loop> step_adamw;
+constexpr mp::Clones<step_any_loop> step_any;
 
 // Halves the lanes until one is left.
 double fold(double *lanes, int n) {
@@ -122,7 +119,7 @@ int mp_update(const mp_rule *rule, const mp_flats *flats, char *err) {
       u.decay = floats(flats->decay, n / MP_BLOCK, weights, "decay");
       u.first = writable(flats->first, n, weights, "first state");
     }
-    if (rule->kind == MP_ADAMW) u.second = writable(flats->second, n, weights, "second state");
+    if (rule->kind == MP_ADAMW || rule->kind == MP_DIRECTION) u.second = writable(flats->second, n, weights, "second state");
     if (flats->stopped) {
       u.stopped = mp::tensor(flats->stopped).const_data_ptr<double>();
       TORCH_CHECK(mp::tensor(flats->stopped).device() == weights.device(), "the update's stop flag must be on ", weights.device());
@@ -139,9 +136,7 @@ int mp_update(const mp_rule *rule, const mp_flats *flats, char *err) {
       return;
     }
     const float factor = mp::gradient_factor(*rule, norm);
-    at::parallel_for(0, n / MP_BLOCK, 1024, [&](int64_t begin, int64_t end) {
-      rule->kind == MP_ADAMW ? step_adamw(*rule, u, factor, begin, end) : step_sgd(*rule, u, factor, begin, end);
-    });
+    at::parallel_for(0, n / MP_BLOCK, 1024, [&](int64_t begin, int64_t end) { step_any(*rule, u, factor, begin, end); });
   });
 }
 

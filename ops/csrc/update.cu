@@ -79,6 +79,8 @@ int mp_cuda_update(const mp_rule *rule, const mp::Update *u, const double *norm,
     assign_all<<<blocks(u->length, kThreads), kThreads, 0, s>>>(*rule, *u, norm);
   } else if (rule->kind == MP_ADAMW) {
     step<mp::AdamW><<<grid, kThreads, 0, s>>>(*rule, *u, norm);
+  } else if (rule->kind == MP_DIRECTION) {
+    step<mp::Direction><<<grid, kThreads, 0, s>>>(*rule, *u, norm);
   } else {
     step<mp::SGD><<<grid, kThreads, 0, s>>>(*rule, *u, norm);
   }

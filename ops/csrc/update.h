@@ -44,6 +44,16 @@ struct SGD {
   }
 };
 
+// The first half of Muon: the weights stay, and the direction of SGD's step without weight decay goes to the second state.
+struct Direction {
+  static constexpr bool has_second = true;
+  static MP_HOST_DEVICE inline float next(const mp_rule &r, float w, float g, float, float &b, float &direction) {
+    b = r.beta1 * b + g;
+    direction = r.nesterov ? g + r.beta1 * b : b;
+    return w;
+  }
+};
+
 // torch.optim.AdamW (Loshchilov & Hutter, 2019); rule.rate is lr / (1 - beta1^t), rule.root is sqrt(1 - beta2^t).
 struct AdamW {
   static constexpr bool has_second = true;

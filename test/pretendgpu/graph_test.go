@@ -93,9 +93,9 @@ func TestAdversarialStepsAreCaptured(t *testing.T) {
 		{args: "pgd --adv-steps 2 --adv-awp 0.01 --adv-batch-norm train", gpus: 2},
 		{args: "trades --adv-steps 2", gpus: 1},
 		{args: "mart --adv-steps 1", gpus: 1},
-		{args: "nfgsm", gpus: 1},
+		{args: "nfgsm --optimizer muon", gpus: 1},
 		{args: "free --adv-steps 3", gpus: 1},
-		{args: "free --adv-steps 2 --adv-clean 0.5", gpus: 2},
+		{args: "free --adv-steps 2 --adv-clean 0.5 --optimizer muon", gpus: 2},
 		{args: "fgsm-rs --adv-clean 0.5", gpus: 1, reason: "--adv-clean"},
 	} {
 		args := slices.Concat(net, strings.Fields("--shards 2 --batch-size 4 --adv-watch-images 4 --adv-start 0 --adv-warmup 1 --adversarial "+c.args))

@@ -167,6 +167,8 @@ func (r *Replica) optimizerConfig() optim.Config {
 	s := r.Spec
 	c := optim.DefaultConfig(s.Optimizer)
 	c.Momentum, c.Nesterov, c.WeightDecay = s.Momentum, s.Nesterov, s.WeightDecay
+	c.Iterations, c.AuxFactor = s.NSSteps, s.AuxLRFactor
+	c.Matrix = func(name string) bool { return !r.Model.NoDecay(name) && !r.Model.InHead(name) }
 	if s.HeadLRFactor != 1 {
 		c.Factor = func(name string) float64 {
 			if r.Model.InHead(name) {

@@ -17,6 +17,7 @@ import (
 func (c *check) updates(ctx context.Context) error {
 	for name, rule := range map[string]ops.Rule{
 		"sgd":   {Nesterov: true, Rate: .05, Beta1: .9, Follow: .1, Scale: .5, MaxNorm: 1},
+		"muon":  {Direction: true, Nesterov: true, Beta1: .8, Scale: .5, MaxNorm: 1},
 		"adamw": {Adam: true, Rate: .01, DecayRate: .001, Beta1: .9, Beta2: .999, Root: .0316, Eps: 1e-8, Follow: .1, Scale: 1, MaxNorm: 2},
 	} {
 		want, err := moved(ctx, c.Host, rule)
@@ -43,7 +44,7 @@ func moved(ctx context.Context, d *ops.Device, rule ops.Rule) (out []byte, err e
 	err = d.Do(ctx, func(s *ops.Scope) error {
 		buffer := func(name string) torch.Tensor { return tensor(s, name, ops.Float32, n) }
 		f := ops.Flats{Weights: buffer("weights"), Decay: s.Abs(tensor(s, "decay", ops.Float32, n/16)), First: s.Zeros(ops.Float32, n), Average: buffer("average")}
-		if rule.Adam {
+		if rule.Adam || rule.Direction {
 			f.Second = s.Zeros(ops.Float32, n)
 		}
 		for step := range 3 {

@@ -1,0 +1,150 @@
+package optim
+
+import (
+	"math"
+	"slices"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/ops"
+)
+
+// Legend: B matrices of one shape, M rows, N columns.
+
+// The coefficients of the quintic Newton-Schulz iteration (Jordan et al., "Muon", 2024), and the least norm, as in torch.optim.Muon.
+const (
+	nsA, nsB, nsC = 3.4445, -4.775, 2.0315
+	nsEps         = 1e-7
+)
+
+// gramIterations is the number of iterations after which the Gram matrix is computed again. Each one multiplies its rounding errors
+// by nsA^2, which float32 tolerates five times, and TF32 or bfloat16 hardly at all.
+const gramIterations = 5
+
+// captureAfter is the number of eager updates before the capture: cuBLAS loads and chooses its kernels in the first.
+const captureAfter = 2
+
+// muon turns gradients into the directions of Muon's steps. It keeps nothing from one step to the next: the state is SGD's momentum.
+type muon struct {
+	config    Config
+	direction torch.Tensor // [Len]
+	batches   []matrices
+
+	graph *ops.Graph // of orthogonalise; nil: none
+	eager int        // updates since there is no graph
+}
+
+// matrices are the parameters of one shape, flattened to [M N]. Channels last only permutes the columns, which does not change the result.
+type matrices struct {
+	rows, columns int64
+	offsets       []int64 // in the flat buffer
+}
+
+func newMuon(s *ops.Scope, c Config, params *ops.Flat) *muon {
+	m := &muon{config: c, direction: s.Release(s.Zeros(ops.Float32, params.Len()))}
+	for _, p := range params.Params() {
+		offset, length := params.Span(p)
+		if len(p.Shape) < 2 || p.Shape[0] < 2 || length/p.Shape[0] < 2 || c.Matrix != nil && !c.Matrix(p.Name) {
+			continue
+		}
+		rows, columns := p.Shape[0], length/p.Shape[0]
+		i := slices.IndexFunc(m.batches, func(b matrices) bool { return b.rows == rows && b.columns == columns })
+		if i < 0 {
+			i, m.batches = len(m.batches), append(m.batches, matrices{rows: rows, columns: columns})
+		}
+		m.batches[i].offsets = append(m.batches[i].offsets, offset)
+	}
+	return m
+}
+
+func (m *muon) free() {
+	if m != nil {
+		m.graph.Free()
+		ops.Free(m.direction)
+	}
+}
+
+// direct updates the momentum, and returns f with the direction of the step in place of the gradient and the momentum.
+func (m *muon) direct(s *ops.Scope, r ops.Rule, f ops.Flats) ops.Flats {
+	first := f
+	r.Direction, first.Second, first.Average = true, m.direction, torch.Tensor{}
+	s.Update(r, first)
+	switch {
+	case m.graph.Alive():
+		s.Replay(m.graph)
+	case m.graph != nil: // it was freed for its memory
+		m.graph, m.eager = nil, 0
+		fallthrough
+	default:
+		if m.eager++; m.eager == captureAfter && s.Device().Graphs() {
+			m.capture(s)
+		} else {
+			m.orthogonalise(s)
+		}
+	}
+	f.Grads, f.First = m.direction, m.direction
+	return f
+}
+
+// capture does what orthogonalise does, and keeps it as a CUDA graph if that gives the same bits.
+func (m *muon) capture(s *ops.Scope) {
+	before := s.Scale(m.direction, 1)
+	m.orthogonalise(s)
+	want := s.Scale(m.direction, 1)
+	s.CopyInto(m.direction, before)
+	graph, err := s.Capture(m.orthogonalise)
+	if err == nil && s.Item(s.Call("count_nonzero", s.Call("ne.Tensor", m.direction, want))) == 0 {
+		m.graph = graph
+		return
+	}
+	graph.Free()
+	s.CopyInto(m.direction, want)
+}
+
+// orthogonalise replaces the direction of each matrix by its approximate polar factor, scaled so that its rows have a norm of about 1.
+// It also divides by AuxFactor, which the learning rate includes.
+func (m *muon) orthogonalise(s *ops.Scope) {
+	defer s.TF32(s.TF32(false)) // see gramIterations
+	for _, b := range m.batches {
+		c := s.Child()
+		var views []torch.Tensor
+		for _, offset := range b.offsets {
+			view := c.Reshape(c.Narrow(m.direction, 0, offset, b.rows*b.columns), b.rows, b.columns)
+			if b.rows > b.columns {
+				view = c.Permute(view, 1, 0)
+			}
+			views = append(views, view)
+		}
+		x := c.Call("stack", views)
+		c.Call("div_.Tensor", x, c.Call("clamp_min", c.Call("linalg_vector_norm", x, 2.0, []int64{1, 2}, true), nsEps))
+		left := m.config.Iterations
+		for ; left > gramIterations; left -= gramIterations {
+			x = newtonSchulz(c, x, gramIterations, 1)
+		}
+		x = newtonSchulz(c, x, left, math.Sqrt(max(1, float64(b.rows)/float64(b.columns)))/m.config.AuxFactor)
+		for i, view := range views {
+			c.CopyInto(view, c.Call("select.int", x, 0, i))
+		}
+		c.Close()
+	}
+}
+
+// newtonSchulz returns scale times the result of the iteration X <- (aI + bG + cG^2) X with G = X X^T, for x [B M N], M <= N.
+// All factors are polynomials in the first G, so it multiplies them as [M M] matrices and applies them once: half the work for
+// a 3x3 convolution.
+func newtonSchulz(s *ops.Scope, x torch.Tensor, iterations int, scale float64) torch.Tensor {
+	gram := s.Call("bmm", x, s.Permute(x, 0, 2, 1))
+	var product torch.Tensor
+	for i := range iterations {
+		factor := s.Call("baddbmm", gram, gram, gram, nsB, nsC)
+		s.Call("add_.Scalar", s.Call("diagonal", factor, 0, 1, 2), nsA)
+		if i < iterations-1 {
+			gram = s.Call("bmm", s.Call("bmm", factor, gram), factor)
+		}
+		if i > 0 {
+			factor = s.Call("bmm", factor, product)
+		}
+		product = factor
+	}
+	return s.Call("bmm", s.Scale(product, scale), x)
+}
