@@ -372,7 +372,7 @@ func TestFetchGoesOnWhereItBroke(t *testing.T) {
 		t.Errorf("records of two coordinators: ended with %d, %q", code, stderr)
 	}
 	got, err := os.ReadFile(filepath.Join(out, "metrics.jsonl"))
-	if want := "{\"time\":\"2026-01-02T03:04:05Z\"}\n{\"time\":\"2026-01-02T03:04:06Z\"}\n{\"time\":\"2026-01-02T03:04:07Z\"}\n"; string(got) != want || cli.Exists(filepath.Join(out, server.ToldFolder)) {
+	if want := "{\"time\":\"2026-01-02T03:04:05Z\"}\n{\"time\":\"2026-01-02T03:04:06Z\"}\n{\"time\":\"2026-01-02T03:04:07Z\"}\n"; string(got) != want || cli.Exists(filepath.Join(out, "told")) {
 		t.Errorf("records of two coordinators put together are %q, %v; want %q", got, err, want)
 	}
 	c.files = map[string][]byte{"../outside": []byte("x")}

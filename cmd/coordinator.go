@@ -183,7 +183,7 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 		ctx = lasting
 	}
 	return server.Run(ctx, server.Config{
-		Coordinator: o.config, NATS: o.nats, NATSFile: o.natsCreds, NATSDir: filepath.Join(o.dataDir, checkpoint.NATSFolder), NATSListen: o.natsPort, Log: log, Archive: true,
+		Coordinator: o.config, NATS: o.nats, NATSFile: o.natsCreds, NATSDir: filepath.Join(o.dataDir, checkpoint.NATSFolder), NATSListen: o.natsPort, Log: log, Replicate: true,
 		Web: o.page, Copies: copies, Track: o.track,
 		Story: func(event *mppb.Event) {
 			if event.Topic == "leave" && event.Job != "" {

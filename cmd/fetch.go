@@ -75,7 +75,9 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 		return fetched{}, err
 	}
 	result := fetched{Job: id, Directory: out}
+	var paths []string
 	for _, file := range list.Files {
+		paths = append(paths, file.Path)
 		result.Files++
 		result.Bytes += file.Size
 	}
@@ -90,7 +92,7 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 			return fetched{}, fmt.Errorf("%s: %w", file.Path, err)
 		}
 	}
-	return result, server.Assemble(out)
+	return result, server.Assemble(out, paths)
 }
 
 // fetchFile downloads want to path unless it is up to date, resuming an earlier attempt. It fails after idle without data.

@@ -77,6 +77,8 @@ func TestVerifyFindsWhatWasChanged(t *testing.T) {
 		"a better validation": {change("better", checkpoint.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: recorded top-1 99, replayed"},
 		"other weights": {change("weights", checkpoint.MetricsFile, `("state":\{"epoch":2,.*"sha256":")[0-9a-f]{64}`, "${1}"+strings.Repeat("0", 64)), nil,
 			"its weights differ from those in the run's log"},
+		"a lost epoch": {change("lost", checkpoint.MetricsFile, `.*"epoch":1,.*\n`, ""), nil, "the metrics of epoch 1 are missing"},
+		"a lost end":   {change("end", checkpoint.MetricsFile, `.*"epoch":2,.*\n`, ""), nil, "the metrics of epoch 2 are missing"},
 		"other images": {run, []string{"--data", others}, "dataset mismatch: the run was trained on different images"},
 	} {
 		code, v, stderr := ask(c.dir, c.args...)

@@ -3,35 +3,102 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
 
-// ListFiles names the recorded files of a job.
-func (c *cluster) ListFiles(_ context.Context, name *mppb.JobName) (*mppb.FileList, error) {
-	list := &mppb.FileList{}
-	known := false
+// LogParts is the folder of the parts that a client merges into a run's logs. Released versions stored one for each coordinator there.
+const LogParts = "told"
+
+// snapshotPath names the first bytes of a log. Logs only grow, so the name keeps its meaning, and released clients can fetch it too.
+const snapshotPath = LogParts + "/first-%d/%s"
+
+// isLive reports whether a file is served from this node's disk before it is recorded.
+func isLive(p string) bool {
+	return p == checkpoint.JobFile || isLog(p) || path.Dir(p) == checkpoint.PicturesFolder
+}
+
+// ListFiles names the recorded files of a job, and what else this node has of its logs and pictures.
+func (c *cluster) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.FileList, error) {
+	var all []membership.FileState
+	directory := ""
 	c.fsm.read(func(s *membership.State) {
-		j := s.Job(name.Id)
-		if known = j != nil; known {
-			for _, f := range j.Files {
-				list.Files = append(list.Files, fromFile(j.ID, f))
-			}
+		if j := s.Job(name.Id); j != nil {
+			directory, all = j.Directory, slices.Clone(j.Files)
 		}
 	})
-	if !known {
+	if directory == "" {
 		return nil, status.Errorf(codes.NotFound, "unknown job %q; list jobs with `mp jobs`", name.Id)
 	}
+	here, _ := c.files.List(directory) // the recorded ones can still be fetched
+	for _, p := range here {
+		i := slices.IndexFunc(all, func(f membership.FileState) bool { return f.Path == p })
+		if !isLive(p) || i >= 0 && !isLog(p) {
+			continue
+		}
+		file, state, err := c.openLive(ctx, directory, p)
+		if err != nil {
+			continue
+		}
+		if file.Close(); i >= 0 && state.Size <= all[i].Size {
+			continue
+		}
+		if err := c.preferLeader(ctx); err != nil {
+			return nil, err
+		}
+		if isLog(p) {
+			state.Path = fmt.Sprintf(snapshotPath, state.Size, p)
+		}
+		if all = append(all, state); i >= 0 {
+			all = slices.Delete(all, i, i+1)
+		}
+	}
+	list := &mppb.FileList{}
+	for _, f := range all {
+		list.Files = append(list.Files, fromFile(name.Id, f))
+	}
 	return list, nil
+}
+
+// preferLeader sends a client to the leader, if there is one: unrecorded files differ between nodes, and the leader's are the newest.
+func (c *Coordinator) preferLeader(ctx context.Context) error {
+	if id, _ := c.Leader(); id == "" || id == c.cfg.ID || fromNode(ctx) {
+		return nil
+	}
+	return c.notLeader()
+}
+
+// openLive opens and hashes an unrecorded file, or the snapshot of a log.
+func (c *Coordinator) openLive(ctx context.Context, directory, p string) (*os.File, membership.FileState, error) {
+	name, limit := p, int64(files.MaxFileBytes)
+	if fmt.Sscanf(p, snapshotPath, &limit, &name); !isLive(name) { // other paths leave both as they are
+		return nil, membership.FileState{}, fs.ErrNotExist
+	}
+	file, size, err := c.files.Open(directory, name)
+	if err != nil {
+		return nil, membership.FileState{}, err
+	}
+	size, sum, err := transfer.Sum(ctx, io.LimitReader(file, min(size, limit)))
+	if err != nil {
+		file.Close()
+	}
+	return file, membership.FileState{Path: p, Size: uint64(size), SHA256: sum}, err
 }
 
 // GetFile sends a file of a run. A node that lacks it gets it from another first.
@@ -42,7 +109,15 @@ func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer
 		return err
 	}
 	if f.record.Path == "" {
-		return status.Errorf(codes.NotFound, "%s has no file %s", name.Job, name.Path)
+		if err := c.preferLeader(ctx); err != nil {
+			return err
+		}
+		file, state, err := c.openLive(ctx, f.directory, name.Path)
+		if err != nil {
+			return status.Errorf(codes.NotFound, "%s has no file %s", name.Job, name.Path)
+		}
+		defer file.Close()
+		return c.sendParts(stream, fromFile(name.Job, state), file, int64(min(name.Offset, state.Size)))
 	}
 	if !c.mirror.has(f.directory, f.record) {
 		if fromNode(ctx) {
@@ -61,7 +136,8 @@ func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer
 		return c.fileError(name.Path, err)
 	}
 	defer file.Close()
-	if uint64(size) != f.record.Size {
+	grows := isLog(name.Path) || strings.HasPrefix(name.Path, checkpoint.TensorBoardFolder+"/")
+	if uint64(size) < f.record.Size || uint64(size) > f.record.Size && !grows {
 		c.mirror.forget(f.directory, name.Path)
 		return status.Errorf(codes.Unavailable, "%s has changed on coordinator %s", name.Path, c.cfg.ID)
 	}

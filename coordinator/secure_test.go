@@ -85,7 +85,7 @@ func TestEveryCallHasItsRoles(t *testing.T) {
 	t.Parallel()
 	c := newSecureCluster(t, 1, nil)
 	known := Permissions()
-	alone := []string{mppb.Cluster_Backup_FullMethodName, mppb.Cluster_Revoke_FullMethodName, mppb.Coordinators_Compare_FullMethodName,
+	alone := []string{mppb.Cluster_Backup_FullMethodName, mppb.Cluster_FollowLog_FullMethodName, mppb.Cluster_Revoke_FullMethodName, mppb.Coordinators_Compare_FullMethodName,
 		mppb.Coordinators_Join_FullMethodName, mppb.Coordinators_Add_FullMethodName, mppb.Coordinators_Remove_FullMethodName}
 	for _, method := range alone {
 		if roles := known[method]; len(roles) > 0 {

@@ -1,11 +1,13 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/metrics"
 	"mp/protocol/mppb"
 )
 
@@ -14,8 +16,8 @@ import (
 
 // spread works until ctx ends.
 func (r *leaderLoop) spread(ctx context.Context) {
-	lastLook := map[string]time.Time{} // of ended jobs
-	missed := map[string]time.Time{}   // peers that did not answer: not before
+	looks := map[string]look{}       // at ended jobs
+	missed := map[string]time.Time{} // peers that did not answer: not before
 	tick := time.NewTicker(max(r.c.times.Heartbeat, 20*time.Millisecond))
 	defer tick.Stop()
 	if trouble := r.c.logs.past(); trouble != "" {
@@ -25,7 +27,7 @@ func (r *leaderLoop) spread(ctx context.Context) {
 	}
 	for {
 		r.countCopies(ctx, missed)
-		r.sweep(ctx, lastLook)
+		r.sweep(ctx, looks)
 		select {
 		case <-tick.C:
 		case <-ctx.Done():
@@ -98,10 +100,14 @@ func (r *leaderLoop) record(ctx context.Context, job, node string, f membership.
 const (
 	sweepFor   = time.Minute
 	sweepEvery = 2 * time.Second
+	settleFor  = 5 * time.Second // before its logs are recorded, which ends their replication line by line
 )
 
+// look is when a leader swept a job's directory.
+type look struct{ first, last time.Time }
+
 // sweep records files that lie in the directory of a job that ended not long ago.
-func (r *leaderLoop) sweep(ctx context.Context, last map[string]time.Time) {
+func (r *leaderLoop) sweep(ctx context.Context, looks map[string]look) {
 	type ended struct {
 		id, directory string
 		files         map[string]membership.FileState
@@ -110,9 +116,9 @@ func (r *leaderLoop) sweep(ctx context.Context, last map[string]time.Time) {
 	now := time.Now()
 	r.c.fsm.read(func(s *membership.State) {
 		for _, j := range s.Jobs {
-			seen, again := last[j.ID]
-			recent := now.Sub(time.Unix(0, j.Ended)) < sweepFor
-			if !j.State.Ended() || again && (!recent || now.Sub(seen) < sweepEvery) {
+			seen, again := looks[j.ID]
+			recent := now.Sub(time.Unix(0, j.Ended)) < sweepFor || now.Sub(seen.first) < sweepFor && hasOpenLogs(j)
+			if !j.State.Ended() || again && (!recent || now.Sub(seen.last) < sweepEvery) {
 				continue
 			}
 			e := ended{j.ID, j.Directory, map[string]membership.FileState{}}
@@ -123,7 +129,8 @@ func (r *leaderLoop) sweep(ctx context.Context, last map[string]time.Time) {
 		}
 	})
 	for _, j := range jobs {
-		last[j.id] = now
+		first := cmp.Or(looks[j.id].first, now)
+		looks[j.id] = look{first, now}
 		paths, err := r.c.files.List(j.directory)
 		if err != nil {
 			r.c.log.Debug("cannot list a run", "job", j.id, "error", err)
@@ -134,6 +141,9 @@ func (r *leaderLoop) sweep(ctx context.Context, last map[string]time.Time) {
 				return
 			}
 			old, recorded := j.files[p]
+			if !recorded && (isLog(p) && now.Sub(first) < settleFor || !isLog(p) && len(j.files) >= files.MaxFilesPerJob-len(metrics.LogFiles())) {
+				continue
+			}
 			if recorded && (files.CheckpointOf(p) != "" || isPointer(p) || files.IsInput(p)) {
 				continue
 			}
@@ -145,6 +155,7 @@ func (r *leaderLoop) sweep(ctx context.Context, last map[string]time.Time) {
 				continue
 			}
 			f := membership.FileState{Path: p, Size: uint64(size), SHA256: sum}
+			j.files[p] = f
 			r.c.mirror.replace(ctx, func() error {
 				r.c.mirror.learn(j.directory, f)
 				r.record(ctx, j.id, r.c.cfg.ID, f)

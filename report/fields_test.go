@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"os"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"testing"
 
 	"mp/metrics"
@@ -42,10 +44,28 @@ func TestAReportHasEveryField(t *testing.T) {
 		}
 		return htmlOf(t, documentOf(t, dir))
 	}, map[string]string{
-		"step.epoch": axis, "step.epochs": axis, "step.step": axis, "step.steps": axis, "epoch.epochs": axis, "epoch.update": axis, "validation.update": axis,
+		"step.epochs": axis, "step.step": axis, "step.steps": axis, "epoch.epochs": axis, "epoch.update": axis, "validation.update": axis,
 		"step.top1": byEpoch, "step.top5": byEpoch, "step.images_per_second": byEpoch, "step.eta_seconds": "the run has ended",
 		"step.loss_scale": detail, "step.skipped_steps": detail, "step.gradient_norm": detail, "validation.images_per_second": detail, "validation.seconds": detail,
 		"validation.robust.loss": detail, "validation.robust.top5": detail,
 		"validation.robust.clean_top1": "it is in the comparison with a run without adversarial training",
 	})
+}
+
+func TestAReportNamesGaps(t *testing.T) {
+	dir := copied(t)
+	if html := htmlOf(t, documentOf(t, dir)); strings.Contains(html, "are missing from") {
+		t.Error("a complete run has gaps")
+	}
+	path := filepath.Join(dir, "metrics.jsonl")
+	text, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(path, regexp.MustCompile(`.*"epoch":1,.*\n`).ReplaceAll(text, nil), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if want := "The metrics of epoch 1 are missing from"; !strings.Contains(htmlOf(t, documentOf(t, dir)), want) {
+		t.Errorf("the report lacks %q", want)
+	}
 }

@@ -74,10 +74,19 @@ func readRun(in Input) (*Run, error) {
 		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s, %s or %s", ErrConfig, in.Directory, checkpoint.JobFile, checkpoint.MetricsFile, checkpoint.EventsFile)
 	}
 	r.readJob()
+	var coverage metrics.Coverage
+	saved, _ := checkpoint.Newest(in.Directory) // before the logs, which may be growing; there may be none
 	for _, name := range []string{checkpoint.MetricsFile, checkpoint.EventsFile} {
 		for _, e := range r.readEvents(name) {
 			r.take(e)
+			coverage.Add(e)
 		}
+	}
+	if epochs := coverage.Missing(max(coverage.Done(), saved.Epoch)); epochs != "" {
+		r.remark("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, checkpoint.MetricsFile)
+	}
+	if epochs := coverage.Incomplete(); epochs != "" {
+		r.remark("The metrics of some steps of %s are missing from `%s`.", epochs, checkpoint.MetricsFile)
 	}
 	r.readComputed()
 	return r, nil

@@ -60,7 +60,7 @@ func (b *builder) verified() {
 		}
 		word := "Replaying parts of the run gave bit-identical weights and metrics"
 		if !v.Holds {
-			word = "Verification failed: replaying parts of the run gave different results"
+			word = "Verification failed: the run's files are incomplete, or replaying parts of it gave different results"
 		}
 		b.add(prose("%s%s. %d of %d updates were replayed by `mp verify` on %s.", word, b.of(r), v.Updates, v.Recorded, v.Time.UTC().Format("2006-01-02")))
 		b.add(Table{Caption: "Verification checks" + b.of(r) + ".", Columns: []Column{{"check", false}, {"time", true}, {"result", false}}, Rows: v.Rows()})

@@ -19,6 +19,7 @@ import (
 	"mp/cmd/cli"
 	"mp/job"
 	"mp/localcluster"
+	"mp/metrics"
 )
 
 // limits are the variables that hold this machine's CPU to the instructions of an older one, by what decides how a run was rounded.
@@ -70,7 +71,7 @@ func (r *run) replay(ctx context.Context, x *stretch, o options, dir string, pro
 		case <-time.After(wait):
 		}
 		began := time.Now()
-		all, err := readSegments(dir)
+		all, err := readSegments(dir, func(metrics.Event) {})
 		if err != nil || ctx.Err() != nil {
 			return nil, cmp.Or(ctx.Err(), err)
 		}

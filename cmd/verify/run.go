@@ -20,6 +20,7 @@ type run struct {
 	job         job.Spec   // of job.yaml
 	segments    []*segment // in the order in which they were trained
 	checkpoints []*saved
+	coverage    metrics.Coverage
 }
 
 // read reads a run's job, logs and checkpoints.
@@ -36,7 +37,7 @@ func read(dir string) (*run, error) {
 	if r.job, err = job.Resolve(job.RunFile(path, text)); err != nil {
 		return nil, err
 	}
-	if r.segments, err = readSegments(dir); err != nil {
+	if r.segments, err = readSegments(dir, r.coverage.Add); err != nil {
 		return nil, err
 	}
 	if err := r.readCheckpoints(); err != nil {
@@ -48,17 +49,17 @@ func read(dir string) (*run, error) {
 	return r, nil
 }
 
-// readSegments divides a run's logs into segments.
-func readSegments(dir string) ([]*segment, error) {
-	story, err1 := readLog(filepath.Join(dir, checkpoint.EventsFile))
-	numbers, err2 := readLog(filepath.Join(dir, checkpoint.MetricsFile))
+// readSegments divides a run's logs into segments, and passes every event to each.
+func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
+	story, err1 := readLog(filepath.Join(dir, checkpoint.EventsFile), each)
+	numbers, err2 := readLog(filepath.Join(dir, checkpoint.MetricsFile), each)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
 	var all []*segment
 	for len(story)+len(numbers) > 0 {
 		from := &numbers
-		if len(story) > 0 && (len(numbers) == 0 || len(all) == 0 || !precedes(numbers[0], story[0])) {
+		if len(story) > 0 && (len(numbers) == 0 || len(all) == 0 || !numbers[0].Precedes(story[0])) {
 			from = &story
 		}
 		e := (*from)[0]
@@ -81,16 +82,8 @@ func readSegments(dir string) ([]*segment, error) {
 	return all, nil
 }
 
-// precedes orders events of the two logs. Sequence numbers, unlike clocks, never go back.
-func precedes(a, b metrics.Event) bool {
-	if a.Origin != nil && b.Origin != nil && a.Origin.Stream.Equal(b.Origin.Stream) {
-		return a.Origin.Sequence < b.Origin.Sequence
-	}
-	return a.Time.Before(b.Time)
-}
-
 // readLog returns the events of a log that verification uses; none if it does not exist.
-func readLog(path string) (events []metrics.Event, err error) {
+func readLog(path string, each func(metrics.Event)) (events []metrics.Event, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -100,6 +93,7 @@ func readLog(path string) (events []metrics.Event, err error) {
 	}
 	defer f.Close()
 	err = metrics.Scan(f, func(e metrics.Event) {
+		each(e)
 		if _, ok := positionOf(e); ok || e.Start != nil || e.View != nil {
 			events = append(events, e)
 		}
@@ -143,7 +137,7 @@ func (r *run) linkReleased(s *segment) {
 	usesBest := s.job.EarlyStop > 0 || s.job.AdvWatch != job.WatchTell
 	switch {
 	case update > (s.from.epoch+1)*s.steps:
-		s.opaque = "an earlier version resumed the run with a batch size that left it without validations"
+		s.opaque = withoutValidations
 	case !p.job.SameBatches(s.job) && (update != s.from.epoch*s.steps || s.from.replay > 0):
 		s.unlinked = "an earlier version changed the batches in the middle of an epoch, which this version would restart"
 	case p.job.Replays() > 1 && !kept:
@@ -181,8 +175,26 @@ func (r *run) last() *segment {
 	return r.segments[len(r.segments)-1]
 }
 
-// checkLogs returns what contradicts itself in job.yaml and the logs.
+// gaps names the epochs that were completed, according to the logs or the checkpoints, but whose results are not in the logs.
+func (r *run) gaps() []string {
+	done := r.coverage.Done()
+	for _, c := range r.checkpoints {
+		if c.broken == nil {
+			done = max(done, c.Epoch)
+		}
+	}
+	missing := r.coverage.Missing(done)
+	if missing == "" || slices.ContainsFunc(r.segments, func(s *segment) bool { return s.opaque == withoutValidations }) {
+		return nil
+	}
+	return []string{"the metrics of " + missing + " are missing"}
+}
+
+const withoutValidations = "an earlier version resumed the run with a batch size that left it without validations"
+
+// checkLogs returns what is missing or contradicts itself in job.yaml and the logs.
 func (r *run) checkLogs() (problems []string) {
+	problems = r.gaps()
 	last := r.last()
 	first := slices.Index(r.segments, last)
 	if !last.finished() { // job.yaml is written after the first update, which a kill may prevent

@@ -94,6 +94,9 @@ func verify(ctx context.Context, e *cli.Env, dir string, o options) error {
 			v.Segments = append(v.Segments, fmt.Sprintf("segment %d resumes after update %d with %s", i+1, s.from.update, changes))
 		}
 	}
+	if epochs := r.coverage.Incomplete(); epochs != "" {
+		v.Unchecked = append(v.Unchecked, "some steps of "+epochs+": their metrics are missing")
+	}
 	if problems := r.checkLogs(); len(problems) > 0 {
 		v.Checks = append(v.Checks, checkOf("job and logs", problems...))
 	}
@@ -182,7 +185,7 @@ func (o options) choose(r *run) ([]*stretch, error) {
 		parts = r.whole()
 	}
 	if len(r.segments) == 0 || len(parts) == 0 && len(r.checkLogs()) == 0 {
-		return nil, cannotVerify(r, r.unreachable())
+		return nil, cannotVerify(r, append(r.gaps(), r.unreachable()...))
 	}
 	for o.stretches > 0 && len(parts) > o.stretches { // the author of a run must not be able to predict them
 		i, err := rand.Int(rand.Reader, big.NewInt(int64(len(parts))))

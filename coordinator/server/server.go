@@ -42,13 +42,13 @@ type Config struct {
 	NATSListen  string // the embedded server's; empty: a free port where the coordinator listens
 	Log         *slog.Logger
 
-	Run     string            // the directory to which all jobs belong, whatever its name was when they were submitted; empty: each has its own
-	Archive bool              // bring what was recorded of a job that has ended to all coordinators
-	Story   func(*mppb.Event) // told of every event of the cluster since the start; nil: nobody is
-	Console metrics.Sink      // gets every job's events since the start, beside the job's files; nil: nobody does
-	Web     Page              // where the web page is served
-	Copies  Copying           // where checkpoints are copied to
-	Track   Tracking          // where runs are brought to beside their files
+	Run       string            // the directory to which all jobs belong, whatever its name was when they were submitted; empty: each has its own
+	Replicate bool              // copy the logs of runs from the other coordinators, and warn of missing metrics
+	Story     func(*mppb.Event) // told of every event of the cluster since the start; nil: nobody is
+	Console   metrics.Sink      // gets every job's events since the start, beside the job's files; nil: nobody does
+	Web       Page              // where the web page is served
+	Copies    Copying           // where checkpoints are copied to
+	Track     Tracking          // where runs are brought to beside their files
 }
 
 // Tracking is an MLflow server.
@@ -61,7 +61,6 @@ type Tracking struct {
 
 // Server is a running Config.
 type Server struct {
-	id          string // of the node
 	Coordinator *coordinator.Coordinator
 	NATSURL     string // empty: no NATS
 	NATS        NATSAccess
@@ -113,7 +112,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	broken := func() { cancel(errBroken) }
 	var server, node, publishing, record, page *part
 	var port net.Listener // the page's
-	h := &Server{id: c.Coordinator.ID, NATS: NATSAccess{File: c.NATSFile, Trust: c.Coordinator.Trust}, trust: c.Coordinator.Trust, saved: make(checkpointNews, 1)}
+	h := &Server{NATS: NATSAccess{File: c.NATSFile, Trust: c.Coordinator.Trust}, trust: c.Coordinator.Trust, saved: make(checkpointNews, 1)}
 	// The reverse of the start: the coordinator may tell of its end, that is recorded and shown, and NATS goes last.
 	defer func() {
 		var told error
@@ -182,14 +181,8 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		}
 		record = begin("recorder", broken, func(ctx context.Context) error { return h.recorder.Run(ctx, h.Runs.sink) })
 	}
-	if c.Archive {
-		leader, err := h.Client(c.Coordinator.Token)
-		if err != nil {
-			return err
-		}
-		defer leader.Close()
-		keep := begin("archive", broken, func(ctx context.Context) error { return h.archive(ctx, leader) })
-		defer keep.end()
+	if c.Replicate {
+		defer begin("log replication", broken, h.replicate).end()
 	}
 	if c.Copies.to != nil {
 		var missing error

@@ -5,15 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"mp/checkpoint"
+	"mp/coordinator"
 	"mp/metrics"
 	"mp/metrics/mlflow"
 	"mp/metrics/tensorboard"
@@ -22,12 +21,10 @@ import (
 )
 
 // runSinks hands out what keeps the events of jobs: the files of their run directories and, for what happens while this
-// process runs, the console. A job has one writer at a time: the recorder or, without NATS, the event publisher. It is safe for
-// concurrent use.
+// process runs, the console. It is safe for concurrent use.
 type runSinks struct {
 	runs    string // folder of run directories
 	only    string // Config.Run
-	writer  string // who writes, in names of files
 	About   func(job string) (*mppb.Job, error)
 	console metrics.Sink                  // nil: none
 	live    func(run string) metrics.Sink // of the web page; nil: there is none
@@ -36,17 +33,40 @@ type runSinks struct {
 	track   Tracking
 	log     *slog.Logger
 
-	mu    sync.Mutex
-	known map[string]bool // jobs of which something was written
+	opening sync.Mutex
+	logs    sync.Map // the *runLog of each job that has one open
 }
 
 func newRunSinks(c Config) *runSinks {
-	return &runSinks{runs: c.Coordinator.RunsDir, only: c.Run, writer: plainName(c.Coordinator.ID), console: c.Console, began: time.Now(), track: c.Track, log: c.Log, known: map[string]bool{}}
+	return &runSinks{runs: c.Coordinator.RunsDir, only: c.Run, console: c.Console, began: time.Now(), track: c.Track, log: c.Log}
 }
 
-// sink returns the sink of a job; it is what a recorder wants: an event is in the files when Emit returns, or Err says why
-// not. The first use makes the run's directory.
+// sink returns the sink for the events of a job that arrive at this node: an event is in the files when Emit returns, or Err says why
+// not. Copies from other nodes go only to the files, so that MLflow and Prometheus count each event once.
 func (r *runSinks) sink(job string) (metrics.Sink, error) {
+	log, err := r.open(job)
+	if err != nil || log == nil {
+		return nil, err
+	}
+	all := metrics.Tee{log}
+	if r.track.URL != "" {
+		tracked, err := mlflow.New(mlflow.Config{URL: r.track.URL, Experiment: r.track.Experiment, Auth: r.track.Auth, Warn: r.track.Warn, Run: log.run, Logger: r.log, Ended: func() string { return r.ended(job) }}, history(log.tail.Dir))
+		if err != nil {
+			return nil, errors.Join(err, all.Close())
+		}
+		all = append(all, tracked)
+	}
+	if r.numbers != nil {
+		all = append(all, r.numbers(job))
+	}
+	if r.console != nil {
+		all = append(all, newest{sink: r.console, since: r.began})
+	}
+	return all, nil
+}
+
+// open returns the files of a job's run, which the caller closes; nil for an unknown job. The first use makes the run's directory.
+func (r *runSinks) open(job string) (*runLog, error) {
 	j, err := r.About(job)
 	if errors.Is(err, client.ErrRefused) { // a job of a cluster that is no more: nobody will ask for its run
 		return nil, nil
@@ -57,6 +77,11 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	run := cmp.Or(r.only, j.Directory)
 	if run == "" || !filepath.IsLocal(run) {
 		return nil, fmt.Errorf("find the run of %s: invalid directory name %q", job, run)
+	}
+	r.opening.Lock()
+	defer r.opening.Unlock()
+	if l, ok := r.logs.Load(job); ok && l.(*runLog).share() {
+		return l.(*runLog), nil
 	}
 	dir := filepath.Join(r.runs, run)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -71,31 +96,20 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 		return nil, err
 	}
 	all := metrics.Tee{metrics.NewPictures(dir, files), file}
-	curves, err := tensorboard.New(tensorboard.Config{Dir: filepath.Join(dir, checkpoint.TensorBoardFolder), Name: r.writer}, history(dir))
+	// Every node writes under one name, so that the copy recorded at the end replaces the others.
+	curves, err := tensorboard.New(tensorboard.Config{Dir: filepath.Join(dir, checkpoint.TensorBoardFolder), Name: coordinator.DefaultConfig().ID}, history(dir))
 	if err != nil {
 		return nil, errors.Join(err, all.Close())
 	}
 	all = append(all, curves)
-	if r.track.URL != "" {
-		tracked, err := mlflow.New(mlflow.Config{URL: r.track.URL, Experiment: r.track.Experiment, Auth: r.track.Auth, Warn: r.track.Warn, Run: run, Logger: r.log, Ended: func() string { return r.ended(job) }}, history(dir))
-		if err != nil {
-			return nil, errors.Join(err, all.Close())
-		}
-		all = append(all, tracked)
-	}
 	if r.live != nil {
 		all = append(all, r.live(run)) // after the files, which it makes the page read
 	}
-	if r.numbers != nil {
-		all = append(all, r.numbers(job))
-	}
-	if r.console != nil {
-		all = append(all, newest{sink: r.console, since: r.began})
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.known[job] = true
-	return all, nil
+	l := &runLog{run: run, files: all, tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, users: 1}
+	l.catchUp()
+	l.release = func() { r.logs.CompareAndDelete(job, l) }
+	r.logs.Store(job, l)
+	return l, nil
 }
 
 // ended is how a job came to its end, in MLflow's words; empty: it has not.
@@ -107,21 +121,11 @@ func (r *runSinks) ended(job string) string {
 	return map[mppb.Job_State]string{mppb.Job_DONE: "FINISHED", mppb.Job_FAILED: "FAILED", mppb.Job_CANCELLED: "KILLED"}[j.State]
 }
 
-// plainName is an identity that may stand in a file's name.
-func plainName(id string) string {
-	return strings.Map(func(c rune) rune {
-		if c == '-' || c == '_' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' {
-			return c
-		}
-		return '-'
-	}, id)
-}
-
 // history is what has been told of a run so far, in the order of time. What cannot be read is no reason not to go on: then
 // the run's goodput counts from now on.
 func history(dir string) []metrics.Event {
 	var all []metrics.Event
-	for _, name := range recordedFiles() {
+	for _, name := range metrics.LogFiles() {
 		f, err := os.Open(filepath.Join(dir, name))
 		if err != nil {
 			continue
@@ -134,20 +138,6 @@ func history(dir string) []metrics.Event {
 	}
 	slices.SortStableFunc(all, func(a, b metrics.Event) int { return a.Time.Compare(b.Time) })
 	return all
-}
-
-// touched lists the jobs of which something was written and that were not forgotten.
-func (r *runSinks) touched() []string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Sorted(maps.Keys(r.known))
-}
-
-// forget says that a job will not be written to.
-func (r *runSinks) forget(job string) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	delete(r.known, job)
 }
 
 // newest passes on what is not older than since.

@@ -104,7 +104,7 @@ func packageRules() []rule {
 		{"coordinator/server", []string{"checkpoint/...", "coordinator/...", "internal/shell", "internal/atomicfile", "job", "metrics/...", "protocol/...", "web"}, nil,
 			"one coordinator process: what its flags say reaches it in its Config, and it needs no libtorch"},
 		{"coordinator/server/servertest", []string{"coordinator", "coordinator/server"}, nil, "it configures a coordinator and nothing else"},
-		{"coordinator", []string{"coordinator/files", "coordinator/membership", "internal/plain", "metrics", "protocol/...", "internal/cudalibs"},
+		{"coordinator", []string{"checkpoint", "coordinator/files", "coordinator/membership", "internal/plain", "metrics", "protocol/...", "internal/cudalibs"},
 			[]string{"github.com/hashicorp/...", "go.etcd.io/bbolt/...", "google.golang.org/grpc/...", "google.golang.org/protobuf/...", "golang.org/x/sync/..."},
 			"a coordinator meets workers in mppb only, and needs no libtorch"},
 		{"web", []string{"checkpoint", "internal/table", "metrics", "protocol/localuser"}, nil, "the page shows what files and an interface tell: it cannot reach into a cluster, and needs nothing from other hosts"},

@@ -1,0 +1,131 @@
+package coordinator
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"mp/checkpoint"
+	"mp/coordinator/membership"
+	"mp/metrics"
+	"mp/protocol/mppb"
+)
+
+// While a run's logs grow, every node follows every other node's copy and appends what it lacks. Soon after the job ends, the leader
+// records its copy like any other file (see sweep).
+
+// tailEvery is how often a log is checked for new lines.
+const tailEvery = 100 * time.Millisecond
+
+func isLog(p string) bool { return slices.Contains(metrics.LogFiles(), p) }
+
+// hasOpenLogs reports whether a job's logs are replicated line by line.
+func hasOpenLogs(j *membership.Job) bool {
+	return (j.Started != 0 || j.State.Ended()) && !slices.ContainsFunc(j.Files, func(f membership.FileState) bool { return f.Path == checkpoint.EventsFile })
+}
+
+// OpenLogs lists the jobs whose logs may still grow. It is empty while the raft log is replayed, which brings removed jobs back.
+func (c *Coordinator) OpenLogs() (jobs []string) {
+	k := c.raftNode.Load()
+	c.fsm.read(func(s *membership.State) {
+		for _, j := range s.Jobs {
+			if k != nil && s.Index >= k.replay && hasOpenLogs(j) {
+				jobs = append(jobs, j.ID)
+			}
+		}
+	})
+	return jobs
+}
+
+// JobEvents returns the events of a job after a sequence number.
+func (c *Coordinator) JobEvents(job string, after uint64) (events []*mppb.Event) {
+	c.fsm.read(func(s *membership.State) {
+		first, _ := slices.BinarySearchFunc(s.Events, after+1, func(e membership.Event, n uint64) int { return cmp.Compare(e.Sequence, n) })
+		for _, e := range s.Events[first:] {
+			if e.Job == job {
+				events = append(events, fromEvent(e))
+			}
+		}
+	})
+	return events
+}
+
+// Warn adds a warning about metrics to a job's events, and reports whether it could: only the leader can.
+func (c *Coordinator) Warn(ctx context.Context, job, text, advice string) bool {
+	r := c.leading.Load()
+	if r == nil {
+		return false
+	}
+	_, err := r.propose(ctx, membership.Command{Note: &membership.Note{Topic: "metrics", Job: job, Text: text, Advice: advice, Warning: true}})
+	return err == nil
+}
+
+// FollowLog is the RPC. Pictures are sent with their bytes, as workers send them.
+func (c *cluster) FollowLog(name *mppb.JobName, stream mppb.Cluster_FollowLogServer) error {
+	f, err := c.find(name.Id, checkpoint.EventsFile)
+	for tail := (metrics.Tail{Dir: filepath.Join(c.cfg.RunsDir, f.directory)}); err == nil; {
+		err = tail.Read(func(e metrics.Event) error {
+			if e.Picture != nil {
+				if png, _, err := c.files.Open(f.directory, e.Picture.File); err == nil {
+					e.Picture.PNG, _ = io.ReadAll(io.LimitReader(png, metrics.MaxPictureBytes)) // the event matters more than its picture
+					png.Close()
+				}
+			}
+			text, err := json.Marshal(e)
+			if err != nil || len(text) > mppb.MaxMessageBytes/2 { // no recorder wrote it
+				return nil
+			}
+			return stream.Send(&mppb.Chunk{Data: text})
+		})
+		select {
+		case <-time.After(tailEvery):
+		case <-stream.Context().Done():
+			return stream.Context().Err()
+		case <-c.stopping:
+			return nil
+		}
+	}
+	return err
+}
+
+// FollowPeers calls emit with the events in the other nodes' logs of a job until ctx ends: concurrently, and often more than once.
+func (c *Coordinator) FollowPeers(ctx context.Context, job string, emit func(metrics.Event)) {
+	var all sync.WaitGroup
+	defer all.Wait()
+	var following sync.Map
+	for ctx.Err() == nil {
+		for _, p := range c.others() {
+			if _, busy := following.LoadOrStore(p, true); !busy {
+				all.Go(func() {
+					defer following.Delete(p)
+					c.followPeer(ctx, p, job, emit)
+				})
+			}
+		}
+		select {
+		case <-time.After(5 * tailEvery):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// followPeer returns when the peer is down, does not know the job yet, or runs a version without FollowLog.
+func (c *Coordinator) followPeer(ctx context.Context, p Peer, job string, emit func(metrics.Event)) {
+	conn, err := c.peerConn(p)
+	if err != nil {
+		return
+	}
+	stream, err := mppb.NewClusterClient(conn).FollowLog(c.asNode(ctx), &mppb.JobName{Id: job})
+	for err == nil {
+		var chunk *mppb.Chunk
+		var e metrics.Event
+		if chunk, err = stream.Recv(); err == nil && json.Unmarshal(chunk.Data, &e) == nil {
+			emit(e)
+		}
+	}
+}

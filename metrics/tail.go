@@ -1,0 +1,90 @@
+package metrics
+
+import (
+	"encoding/json"
+	"errors"
+	"hash/fnv"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"mp/checkpoint"
+)
+
+// LogFiles are the files that JSONL writes.
+func LogFiles() []string { return []string{checkpoint.EventsFile, checkpoint.MetricsFile} }
+
+// Precedes orders events of a run's two logs. Sequence numbers, unlike clocks, never go back.
+func (e Event) Precedes(o Event) bool {
+	if e.Origin != nil && o.Origin != nil && e.Origin.Stream.Equal(o.Origin.Stream) {
+		return e.Origin.Sequence < o.Origin.Sequence
+	}
+	return e.Time.Before(o.Time)
+}
+
+// Identity is a hash that is the same for every copy of an event, whichever NATS server and coordinator it passed through.
+func (e Event) Identity() uint64 {
+	e.Time, e.Origin = e.Time.UTC(), nil
+	if e.View != nil { // its members are looked up on the way
+		view := *e.View
+		view.Members, e.View = nil, &view
+	}
+	if e.Picture != nil {
+		e.Picture = &Picture{File: e.Picture.File}
+	}
+	h := fnv.New64a()
+	_ = json.NewEncoder(h).Encode(e) // an event that cannot be encoded is not stored either
+	return h.Sum64()
+}
+
+// Tail reads the logs of a run directory as they grow.
+type Tail struct {
+	Dir     string
+	offsets [2]int64
+}
+
+// Read calls each with the events that are new since the last call, in the order in which they were recorded. It skips invalid lines.
+func (t *Tail) Read(each func(Event) error) error {
+	var lines [2]*Lines
+	for i, name := range LogFiles() {
+		f, err := os.Open(filepath.Join(t.Dir, name))
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		if info, err := f.Stat(); err == nil && info.Size() > t.offsets[i] {
+			lines[i] = NewLines(io.NewSectionReader(f, t.offsets[i], info.Size()-t.offsets[i]))
+			defer func() { t.offsets[i] += lines[i].Offset }()
+		}
+	}
+	for next := [2]*Event{}; ; {
+		for i, l := range lines {
+			for l != nil && next[i] == nil {
+				line, err := l.Next()
+				if err != nil {
+					return err
+				}
+				if e := new(Event); line == nil {
+					break
+				} else if json.Unmarshal(line, e) == nil {
+					next[i] = e
+				}
+			}
+		}
+		first := 0
+		if next[0] == nil || next[1] != nil && next[1].Precedes(*next[0]) {
+			first = 1
+		}
+		if next[first] == nil {
+			return nil
+		}
+		if err := each(*next[first]); err != nil {
+			return err
+		}
+		next[first] = nil
+	}
+}
