@@ -54,7 +54,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 		Args: cli.ExactArgs("DATA"),
 	}
 	f := c.Flags()
-	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory or checkpoint file (required); .safetensors and PyTorch files work; repeat the flag to attack several models in turn")
+	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory or checkpoint file (required without --model); .safetensors and PyTorch files work; repeat the flag to attack several models in turn")
 	f.StringVar(&o.Surrogate, "surrogate", "", "generate the examples on this model and measure how they transfer to --checkpoint; default: attack --checkpoint directly")
 	session.add(f)
 	session.addFiles(f)
@@ -87,7 +87,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 	cli.AddTrustFlags(&cluster.Trust, f, cli.TokenHelp)
 	f.DurationVar(&cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		host, err := session.host(e)
+		host, err := session.open(c.Context(), e, &o.Checkpoints)
 		if err != nil {
 			return err
 		}

@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -43,7 +44,9 @@ func newCheckpointCommand(e *cli.Env) *cobra.Command {
 			"For a run, the last weights are converted; --weights best selects those that `mp evaluate` uses.",
 		Example: "  mp checkpoint convert checkpoint.pth.tar imported\n  mp checkpoint convert runs/*-first first.safetensors --weights best",
 		Args:    cli.ExactArgs("FILE", "OUT"),
-		RunE:    func(_ *cobra.Command, args []string) error { return convertCheckpoint(e, args[0], args[1], weights) },
+		RunE: func(c *cobra.Command, args []string) error {
+			return convertCheckpoint(c.Context(), e, args[0], args[1], weights)
+		},
 	}
 	convert.Flags().StringVar(&weights, "weights", "", "weights to take from a run: best or last; default: last")
 	return cli.NewGroup("checkpoint", "Inspect, convert and restore checkpoints", show, convert, newCheckpointFetchCommand(e))
@@ -245,14 +248,14 @@ func taken(from checkpoint.Selection, s *checkpoint.State) string {
 	return text
 }
 
-func convertCheckpoint(e *cli.Env, from, to, weights string) error {
+func convertCheckpoint(ctx context.Context, e *cli.Env, from, to, weights string) error {
 	to = filepath.Clean(to)
 	if _, err := os.Lstat(to); err == nil {
 		return fmt.Errorf("%w: %s already exists: remove it or choose another name", job.ErrConfig, to)
 	}
 	if slices.Contains(foreignEndings(), strings.ToLower(filepath.Ext(to))) {
-		return fmt.Errorf("%w: unsupported output format %s: use .safetensors, .pth, .pt, .pth.tar, or no extension for a checkpoint directory; see `mp help own-networks` "+
-			"for converting to other formats with PyTorch", job.ErrConfig, filepath.Ext(to))
+		return fmt.Errorf("%w: unsupported output format %s: use .safetensors, .pth, .pt, .pth.tar, or no extension for a checkpoint directory; "+
+			"`mp export` writes .onnx and .pt2", job.ErrConfig, filepath.Ext(to))
 	}
 	if _, err := os.Stat(filepath.Dir(to)); err != nil {
 		return fmt.Errorf("%w: the parent directory of %s is not accessible: %w", job.ErrConfig, to, err)
@@ -271,6 +274,10 @@ func convertCheckpoint(e *cli.Env, from, to, weights string) error {
 	}
 	if graph != nil { // so that the file needs no run beside it
 		s.Meta.Network = graph.Text
+	} else if slices.Contains(job.ModelNames(), s.Meta.Arch) && strings.HasSuffix(to, ".safetensors") {
+		if graph, err = traceOf(ctx, network.Network{Arch: s.Meta.Arch, Arrays: network.Arrays(s.Model), Input: s.Meta.Images.Input()}); err == nil { // any weights convert
+			s.Meta.Network = graph.Text
+		}
 	}
 	if strings.HasSuffix(to, ".safetensors") || checkpoint.TorchName(to) {
 		if err := checkpoint.Export(to, s); err != nil {

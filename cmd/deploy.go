@@ -121,11 +121,11 @@ func checkJobFile(path string, content []byte) error {
 			return fmt.Errorf("%w: job file %s: %s: the cluster cannot read local files or URLs: put it in the dataset's volume and write /data/NAME, or run `mp submit` instead of --job", job.ErrConfig, path, file)
 		}
 	}
-	if job.Exported(s.Model) && !cli.Exists(s.Model) { // only the pod can read it
+	if job.Exported(s.Model) && !cli.Exists(s.Model) || job.FromHub(s.Model) || s.Pretrained != "" { // only the pod reads it
 		s.Data, s.Graph = cli.ImagesOfTheCluster, "{}"
 		return s.Validate()
 	}
-	flags, err := addJobFlags(new(cobra.Command))
+	flags, err := addJobFlags(nil, new(cobra.Command))
 	if err != nil {
 		return err
 	}

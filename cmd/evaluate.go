@@ -68,7 +68,7 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 		} else if len(o.checkpoints) == 0 && !cli.Exists(run) {
 			return eval.Invalid("%s: no such run or dataset; `mp runs` lists runs", run)
 		}
-		host, err := o.parse(e, f)
+		host, err := o.parse(c.Context(), e, f)
 		if err != nil {
 			return err
 		}

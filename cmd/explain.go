@@ -41,7 +41,7 @@ func explainCommand(e *cli.Env, how attribution.Scoring) *cobra.Command {
 			"  mp explain photos --checkpoint RUN --method all --scores --images 100 --json",
 		Args: cli.ExactArgs("DATA"),
 		RunE: func(c *cobra.Command, args []string) error {
-			host, err := session.host(e)
+			host, err := session.open(c.Context(), e, &o.Checkpoints)
 			if err != nil {
 				return err
 			}
@@ -60,7 +60,7 @@ func explainCommand(e *cli.Env, how attribution.Scoring) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory or checkpoint file (required); .safetensors and PyTorch files work; repeat the flag to explain several models in turn")
+	f.Var((*several)(&o.Checkpoints), "checkpoint", "run directory or checkpoint file (required without --model); .safetensors and PyTorch files work; repeat the flag to explain several models in turn")
 	f.StringVar(&o.Against, "against", "", "second model to compare with; default: none")
 	session.add(f)
 	session.addFiles(f)

@@ -20,7 +20,7 @@ func commonFlags() map[string]string {
 		"train":         "model epochs batch-size lr image-size recipe init resume gpus workers name dry-run",
 		"submit":        "coordinator token model epochs batch-size lr image-size recipe init resume name job",
 		"evaluate":      "checkpoint split images weights mirror corruptions smoothing out batch-size device",
-		"predict":       "checkpoint names out weights mirror batch-size device",
+		"predict":       "checkpoint model names out weights mirror batch-size device",
 		"attack":        "checkpoint attack eps norm steps targeted images surrogate out save batch-size device",
 		"explain":       "checkpoint method class against images scores out batch-size device",
 		"report":        "out data no-compute images bundle device",

@@ -20,6 +20,7 @@ import (
 // jobFlags are the flags of a verb that starts a run: one for each of job.Options, the job file, and two short ways to
 // name a device. A flag (or its MP_* variable) overrides the job file, and the job file the recipe's defaults.
 type jobFlags struct {
+	env     *cli.Env // for hub models
 	command *cobra.Command
 	given   job.Spec // what the flags say; only fields whose flag has changed count
 	file    string
@@ -31,12 +32,12 @@ type jobFlags struct {
 const maxJobFile = 1 << 20
 
 // addJobFlags gives c the flags of a run. The defaults that the help shows are those of the default model and recipe.
-func addJobFlags(c *cobra.Command) (*jobFlags, error) {
+func addJobFlags(e *cli.Env, c *cobra.Command) (*jobFlags, error) {
 	defaults, err := job.Default(job.Spec{})
 	if err != nil {
 		return nil, err
 	}
-	j := &jobFlags{command: c}
+	j := &jobFlags{env: e, command: c}
 	flags := c.Flags()
 	flags.SortFlags = false
 	for _, o := range job.Options() {
@@ -51,7 +52,7 @@ func addJobFlags(c *cobra.Command) (*jobFlags, error) {
 		f := flags.VarPF(&optionValue{option: o, spec: &j.given}, o.Name, o.Short, help)
 		f.DefValue = o.Value(defaults)
 		f.Annotations = map[string][]string{flagGroup: {o.Group}}
-		if _, isBool := o.Field(&j.given).(*bool); isBool {
+		if _, isBool := o.Field(&j.given).(*bool); isBool || o.Name == "pretrained" {
 			f.NoOptDefVal = "true"
 		}
 		if o.Words != nil {
@@ -70,6 +71,9 @@ func addJobFlags(c *cobra.Command) (*jobFlags, error) {
 // empty when the job file names it. The run is valid.
 func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
 	layers, err := j.layers(data, base)
+	if err == nil {
+		layers, err = j.withPretrained(layers)
+	}
 	if err != nil {
 		return job.Spec{}, err
 	}
@@ -151,7 +155,7 @@ func (j *jobFlags) flags(data string) job.Layer {
 	return func(s *job.Spec) error {
 		changed := j.command.Flags().Changed
 		for _, o := range job.Options() {
-			if o.Hidden || !changed(o.Name) {
+			if o.Hidden || !changed(o.Name) || o.Name == "pretrained" && j.given.Resume != "" { // a run keeps its commit
 				continue
 			}
 			if o.Name == "model" { // a file may have changed under its name
@@ -210,8 +214,14 @@ type optionValue struct {
 	spec   *job.Spec
 }
 
-func (v *optionValue) Set(text string) error { return v.option.Set(v.spec, text) }
-func (v *optionValue) String() string        { return v.option.Value(*v.spec) }
+func (v *optionValue) Set(text string) error {
+	if v.option.Name == "model" {
+		text = cli.ModelFolder(text)
+	}
+	return v.option.Set(v.spec, text)
+}
+
+func (v *optionValue) String() string { return v.option.Value(*v.spec) }
 
 // Type is the word that stands for a value in the help; "bool" lets pflag leave it out.
 func (v *optionValue) Type() string {
@@ -221,6 +231,9 @@ func (v *optionValue) Type() string {
 	case *float64:
 		return "float"
 	case *string:
+		if v.option.Name == "pretrained" { // its value is optional
+			return "bool"
+		}
 		return "string"
 	}
 	return "int"

@@ -20,7 +20,7 @@ func parseJob(t *testing.T, env map[string]string, args ...string) (job.Spec, er
 	e := cli.NewEnv(io.Discard, io.Discard, func(name string) (string, bool) { v, ok := env[name]; return v, ok })
 	var s job.Spec
 	c := &cobra.Command{Use: "x DATA", Args: cobra.MaximumNArgs(1), SilenceErrors: true, SilenceUsage: true}
-	flags, err := addJobFlags(c)
+	flags, err := addJobFlags(e, c)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,17 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 	}
 	if graph == nil {
 		in.Resize, in.Interpolation = 0, "" // for built-in models these are the recipe's
-		return job.Resolve(append([]job.Layer{job.ForModel(in, said)}, layers...)...)
+		if s.Pretrained != "" {
+			in.Size = 0 // the course fine-tunes at the size of its images
+		}
+		named := func(s *job.Spec) error {
+			if state != nil { // of --init, without --model
+				arch, _ := network.GuessArch(state) // if there is none, loading the weights reports what does not fit
+				s.Model = cmp.Or(arch, s.Model)
+			}
+			return nil
+		}
+		return job.Resolve(append([]job.Layer{named, job.ForModel(in, said)}, layers...)...)
 	}
 	if in = in.Or(inputOf(state)); !graph.AnySide {
 		in = in.WithSize(graph.Side)
@@ -63,7 +73,13 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 		}
 		return nil
 	}
-	if s, err = job.Resolve(slices.Concat([]job.Layer{job.ForModel(in, said)}, layers, []job.Layer{exported})...); err != nil {
+	frozen := func(s *job.Spec) error {
+		if state.Meta.Job == nil {
+			s.Freeze = strings.Join(graph.Frozen, ",")
+		}
+		return nil
+	}
+	if s, err = job.Resolve(slices.Concat([]job.Layer{frozen, job.ForModel(in, said)}, layers, []job.Layer{exported})...); err != nil {
 		return s, err
 	}
 	return s, checkFixedSize(s, graph, path)

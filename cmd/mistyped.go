@@ -17,7 +17,7 @@ import (
 // flagSynonyms maps the names that other training scripts use to mp's flags.
 func flagSynonyms() map[string]string {
 	return map[string]string{
-		"learning-rate": "lr", "arch": "model", "output": "out", "output-dir": "out", "pretrained": "init", "amp": "precision", "wd": "weight-decay",
+		"learning-rate": "lr", "arch": "model", "output": "out", "output-dir": "out", "amp": "precision", "wd": "weight-decay",
 		"epsilon": "eps", "ckpt": "checkpoint", "config": "job", "img-size": "image-size", "input-size": "image-size",
 	}
 }

@@ -21,6 +21,8 @@ type sessionFlags struct {
 	eval.Options
 	device  string
 	threads int
+
+	pretrained bool
 }
 
 // add declares the flags that all such commands have.
@@ -33,7 +35,9 @@ func (o *sessionFlags) add(f *pflag.FlagSet) {
 
 // addFiles declares the flags that complete what a file of weights specifies.
 func (o *sessionFlags) addFiles(f *pflag.FlagSet) {
-	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("architecture, if the checkpoint does not record it; one of %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelNames(), ", ")))
+	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("pretrained Hugging Face model to use instead of --checkpoint, as OWNER/NAME[@REVISION] or a folder; with --checkpoint, "+
+		"the architecture if the file does not record it, which may also be %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelNames(), ", ")))
+	f.BoolVar(&o.pretrained, "pretrained", false, "use resnet18 with ImageNet weights instead of --checkpoint")
 	f.Float64SliceVar(&o.Mean, "mean", nil, "normalization mean that the model was trained with, for pixel values in [0, 1]; one number, or three for RGB; with several models, applies to "+
 		"those whose checkpoints record none; default: from the checkpoint, else ImageNet's")
 	f.Float64SliceVar(&o.Std, "std", nil, "normalization standard deviation; use --mean 0 --std 1 for a model that normalizes its own input; default: from the checkpoint, else ImageNet's")
@@ -85,7 +89,7 @@ type ensembleFlags struct {
 func (o *ensembleFlags) add(f *pflag.FlagSet) {
 	o.sessionFlags.add(f)
 	o.addFiles(f)
-	f.StringArrayVar(&o.checkpoints, "checkpoint", nil, "run directory or checkpoint file (required); .safetensors and PyTorch files work; repeat the flag for an ensemble")
+	f.StringArrayVar(&o.checkpoints, "checkpoint", nil, "run directory or checkpoint file (required without --model); .safetensors and PyTorch files work; repeat the flag for an ensemble")
 	f.StringVar(&o.Conv, "conv", job.ConvLibrary, "convolution implementation: library or own")
 	f.BoolVar(&o.Mirror, "mirror", false, "average the logits over the image and its horizontal flip")
 	f.StringVar(&o.Scale, "scale", "", "resize the short side to this many pixels before the center crop, or none; default: as in the run's validation, else none")
@@ -96,11 +100,9 @@ func (o *ensembleFlags) add(f *pflag.FlagSet) {
 }
 
 // parse checks the flags before anything is opened.
-func (o *ensembleFlags) parse(e *cli.Env, f *pflag.FlagSet) (eval.Host, error) {
+func (o *ensembleFlags) parse(ctx context.Context, e *cli.Env, f *pflag.FlagSet) (eval.Host, error) {
 	o.Seed = given(f, "seed", o.seed)
 	switch {
-	case len(o.checkpoints) == 0:
-		return eval.Host{}, eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case !slices.Contains([]string{"", job.ConvLibrary, job.ConvOwn}, o.Conv):
 		return eval.Host{}, eval.Invalid("--conv %q: must be %s or %s", o.Conv, job.ConvLibrary, job.ConvOwn)
 	case !slices.Contains([]string{"", job.FP32, job.TF32, job.BF16, job.FP16}, o.Precision):
@@ -108,7 +110,7 @@ func (o *ensembleFlags) parse(e *cli.Env, f *pflag.FlagSet) (eval.Host, error) {
 	case o.Batch < 1:
 		return eval.Host{}, eval.Invalid("--batch-size %d: must be at least 1", o.Batch)
 	}
-	return o.host(e)
+	return o.open(ctx, e, &o.checkpoints)
 }
 
 // given returns the value of a flag that the command line or the environment sets, else nil.

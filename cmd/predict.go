@@ -18,7 +18,7 @@ import (
 // newPredictCommand returns `mp predict`.
 func newPredictCommand(e *cli.Env) *cobra.Command {
 	var o ensembleFlags
-	var out string
+	var out, embeddings string
 	var names bool
 	var classes int
 	c := &cobra.Command{
@@ -28,7 +28,7 @@ func newPredictCommand(e *cli.Env) *cobra.Command {
 			"For image files, and with --names, a line has tab-separated class names and probabilities. For a folder or pack it has class indices, in the " +
 			"MiniPlaces challenge format: test/00000001.jpg 5 60 3 9 10.\n\n" +
 			"Images are resized and center-cropped to the model's input size. Unreadable images are listed at the end and make the exit code 64; all others are still classified.",
-		Example: "  mp predict photo.jpg --checkpoint runs/*-first\n  mp predict photos --checkpoint RUN --names --out predictions.txt\n" +
+		Example: "  mp predict photo.jpg --checkpoint runs/*-first\n  mp predict photo.jpg --model timm/resnet18.a1_in1k\n  mp predict photos --checkpoint RUN --names --out predictions.txt\n" +
 			"  mp predict miniplaces/val.pack --checkpoint model_best.pth.tar --mirror",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
@@ -39,15 +39,16 @@ func newPredictCommand(e *cli.Env) *cobra.Command {
 	}
 	o.add(c.Flags())
 	c.Flags().StringVar(&out, "out", "", "output file; default: standard output")
+	c.Flags().StringVar(&embeddings, "embeddings", "", "write the features before the classifier head to this .npy file, one row per output line; default: none")
 	c.Flags().BoolVar(&names, "names", false, "print class names and probabilities instead of indices; always on for image files")
 	c.Flags().IntVar(&classes, "classes", 0, "fail unless the model has this number of classes; 0 accepts any")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.Data = args
-		host, err := o.parse(e, c.Flags())
+		host, err := o.parse(c.Context(), e, c.Flags())
 		if err != nil {
 			return err
 		}
-		result, err := eval.Predict(c.Context(), host, eval.PredictConfig{Options: o.Options, Inference: o.Inference, Checkpoints: o.checkpoints, Classes: classes})
+		result, err := eval.Predict(c.Context(), host, eval.PredictConfig{Options: o.Options, Inference: o.Inference, Checkpoints: o.checkpoints, Classes: classes, Embeddings: embeddings})
 		if err != nil {
 			return err
 		}

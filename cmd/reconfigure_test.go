@@ -151,7 +151,7 @@ func TestResumeAutoComparesWhatWasGiven(t *testing.T) {
 	}
 	for flags, want := range map[string]string{"": "run", "--image-size=32": "run--image-size=32", "--val-size=40": "run--val-size=40", "--mean=0.5": "run--mean=0.5", "--image-size=48": "."} {
 		c := &cobra.Command{}
-		j, err := addJobFlags(c)
+		j, err := addJobFlags(nil, c)
 		c.FParseErrWhitelist.UnknownFlags = true
 		if err == nil {
 			err = c.ParseFlags(append(args[2:], strings.Fields(flags)...))

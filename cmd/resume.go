@@ -134,7 +134,7 @@ func jobOfCheckpoint(dir string) (job.Layer, error) {
 
 // startOf makes a job begin as another one did.
 func startOf(s *job.Spec, other job.Spec) {
-	s.Init, s.InitPartial, s.Resume = other.Init, other.InitPartial, other.Resume
+	s.Init, s.InitPartial, s.Resume, s.Pretrained = other.Init, other.InitPartial, other.Resume, other.Pretrained
 }
 
 // unfinished finds, in a folder of runs, the one that was begun or resumed last of those that compute the job that the flags describe and have

@@ -170,7 +170,7 @@ func TestAResumedRunStretches(t *testing.T) {
 			t.Fatal(err)
 		}
 		command := &cobra.Command{}
-		flags, err := addJobFlags(command)
+		flags, err := addJobFlags(nil, command)
 		if err == nil {
 			err = command.ParseFlags([]string{"--resume", dir, "--epochs", c.epochs})
 		}

@@ -73,6 +73,7 @@ func verbs() []verb {
 		{groupRun, newPredictCommand},
 		{groupRun, newAttackCommand},
 		{groupRun, newExplainCommand},
+		{groupRun, newExportCommand},
 		{groupFiles, newDataCommand},
 		{groupFiles, newRunsCommand},
 		{groupFiles, newCheckpointCommand},

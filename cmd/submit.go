@@ -42,7 +42,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 		Example: "  mp submit photos --model resnet18 --coordinator 10.0.0.1:7070\n  mp watch --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("DATA"),
 	}
-	flags, err := addJobFlags(c)
+	flags, err := addJobFlags(e, c)
 	if err != nil {
 		panic(err) // the table of options is wrong
 	}

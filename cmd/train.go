@@ -62,7 +62,7 @@ func newTrainCommand(e *cli.Env) *cobra.Command {
 			"  mp train miniplaces --recipe course --model simplenet --workers 4",
 		Args: cli.AtMostOneArg("DATA"),
 	}
-	flags, err := addJobFlags(c)
+	flags, err := addJobFlags(e, c)
 	if err != nil {
 		panic(err) // the table of options is wrong
 	}

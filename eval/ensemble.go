@@ -72,6 +72,9 @@ type Ensemble struct {
 	*Models
 	networks  []Network
 	inference Inference
+
+	embed    bool      // Logits also sets features
+	features []float32 // [N D], of the last batch
 }
 
 // Ensemble loads the networks for inference. The caller closes the result.
@@ -80,7 +83,7 @@ func (s *Session) Ensemble(ctx context.Context, c Inference) (*Ensemble, error) 
 		spec, _ := n.Job() // its validation is repeated to the bit
 		return model.Options{OwnConv: c.Conv == job.ConvOwn, ChannelsLast: true, LibraryLayers: spec.Layers == job.LayersLibrary}
 	})
-	return &Ensemble{models, s.Networks, c}, err
+	return &Ensemble{Models: models, networks: s.Networks, inference: c}, err
 }
 
 func (e *Ensemble) precision(network int) string {
@@ -92,7 +95,15 @@ func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
 	return e.run(ctx, func(s *ops.Scope, i int) torch.Tensor {
 		x := normalised(s, b.Pixels[i], e.networks[i].View.Input)
 		x = s.To(x, train.DType(e.precision(i)))
-		logits := s.To(e.All[i].Forward(s, x, model.Mode{}), ops.Float32)
+		var logits torch.Tensor
+		if e.embed {
+			var features torch.Tensor
+			features, logits = e.All[i].Features(s, x)
+			e.features = ops.Values[float32](s, s.Contiguous(features))
+		} else {
+			logits = e.All[i].Forward(s, x, model.Mode{})
+		}
+		logits = s.To(logits, ops.Float32)
 		if e.inference.Mirror {
 			logits = s.Scale(s.Add(logits, s.To(e.All[i].Forward(s, s.Flip(x, 3), model.Mode{}), ops.Float32)), .5)
 		}

@@ -5,9 +5,13 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"os"
+	"path/filepath"
 	"slices"
 
 	"mp/checkpoint"
+	"mp/internal/atomicfile"
+	"mp/ops"
 )
 
 // TopClasses is how many classes a prediction lists, as in the MiniPlaces challenge.
@@ -19,6 +23,7 @@ type PredictConfig struct {
 	Inference
 	Checkpoints []string // several are an ensemble
 	Classes     int      // that the networks must have; 0: any number
+	Embeddings  string   // path of a .npy file for the features before the head, a row for each readable image; empty: none
 }
 
 // Prediction is the most likely classes of an image, the most likely first.
@@ -40,7 +45,14 @@ type Predictions struct {
 
 // Predict classifies every image.
 func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, error) {
-	c.Labels = Unlabelled
+	if c.Labels, c.Headless = Unlabelled, c.Embeddings != ""; c.Headless {
+		if len(c.Checkpoints) > 1 || c.Mirror {
+			return nil, Invalid("--embeddings takes one model, and no --mirror")
+		}
+		if info, err := os.Stat(filepath.Dir(c.Embeddings)); err != nil || !info.IsDir() || filepath.Ext(c.Embeddings) != ".npy" {
+			return nil, Invalid("--embeddings %s: expected a name that ends in .npy, in an existing folder", c.Embeddings)
+		}
+	}
 	s, err := openEnsemble(ctx, host, c.Options, c.Checkpoints)
 	if err != nil {
 		return nil, err
@@ -54,6 +66,8 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		return nil, err
 	}
 	defer e.Close()
+	e.embed = c.Embeddings != ""
+	var features []float32
 	found := []Prediction{}
 	bar := s.Progress("predict", int64(len(s.Images)))
 	defer bar.Finish()
@@ -62,10 +76,14 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		if err != nil {
 			return err
 		}
+		features = append(features, e.features...)
 		for i, m := range b.Images {
 			p := Prediction{Image: m.Name}
 			if p.Labels, p.Probabilities = Top(Row(logits[0], len(b.Images), i), TopClasses); math.IsNaN(p.Probabilities[0]) {
 				return fmt.Errorf("%w: model output for %s contains NaN or Inf: training diverged (try a lower learning rate), or the checkpoint is corrupt", checkpoint.ErrFormat, m.Name)
+			}
+			if s.Networks[0].headless() {
+				p.Labels, p.Probabilities = []int{}, []float64{}
 			}
 			for _, label := range p.Labels {
 				if s.Classes != nil {
@@ -77,7 +95,17 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		bar.Add(int64(len(b.Images)))
 		return nil
 	})
+	if err == nil && len(features) > 0 {
+		err = writeNPY(c.Embeddings, features, len(found))
+	}
 	return &Predictions{found, s.Skipped(), s.Measurement(), s.UnreadableError()}, err
+}
+
+// writeNPY writes a matrix in version 1.0 of NumPy's format.
+func writeNPY(path string, values []float32, rows int) error {
+	const length = 118 // of the header, so that the data starts at byte 128
+	header := fmt.Sprintf("{'descr': '<f4', 'fortran_order': False, 'shape': (%d, %d)}", rows, len(values)/rows)
+	return atomicfile.Write(path, append(fmt.Appendf(nil, "\x93NUMPY\x01\x00%c\x00%-*s\n", length, length-1, header), ops.BytesOf(values)...), 0o644)
 }
 
 // Top returns the classes of the k largest logits, the largest first and ties by index, with their probabilities.

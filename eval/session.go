@@ -3,6 +3,7 @@ package eval
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -19,6 +20,8 @@ type Options struct {
 	Labels  Labels
 	Arch    string // for files that do not name their architecture
 	Weights string // of runs: checkpoint.WeightsBest or WeightsLast
+
+	Headless bool // feature extractors are accepted
 
 	Size          int       // of the networks' input in pixels; the crop ratio is kept
 	Scale         string    // short side before the centre crop in pixels, or job.ScaleNone
@@ -43,6 +46,9 @@ type Network struct {
 	View   augment.View // its preprocessing; View.Input is complete
 	SHA256 string       // of the weights as the file has them
 }
+
+// headless reports whether the network is a feature extractor, whose head is a placeholder.
+func (n Network) headless() bool { return n.Graph != nil && n.Outputs() == 1 && n.Meta.Job == nil }
 
 // Session is networks and the images that they are measured on. It is not safe for concurrent use.
 type Session struct {
@@ -74,6 +80,9 @@ func Open(ctx context.Context, host Host, o Options, files []network.File) (*Ses
 		if err != nil {
 			return nil, err
 		}
+		if (Network{Network: n}).headless() && !o.Headless {
+			return nil, Invalid("%s has no classifier head: fine-tune it with mp train, or write its features with mp predict --embeddings", filepath.Base(n.Path))
+		}
 		if n.Selected.Warning != "" {
 			s.warn("%s", n.Selected.Warning)
 		}
@@ -88,6 +97,32 @@ func Open(ctx context.Context, host Host, o Options, files []network.File) (*Ses
 		return nil, err
 	}
 	return s, nil
+}
+
+// ReadNetwork reads a network without images. Its input specification is that of an evaluation at a size, or at its own for 0, except
+// that random interpolation becomes bilinear. warn is told what was assumed.
+func ReadNetwork(f network.File, size int, warn func(string)) (Network, error) {
+	o := Options{Size: size}
+	if err := o.Validate(); err != nil {
+		return Network{}, err
+	}
+	n, err := network.Read(f)
+	if err != nil {
+		return Network{}, err
+	}
+	if n.Selected.Warning != "" {
+		warn(n.Selected.Warning)
+	}
+	s := &Session{Host: Host{Note: warn, Warn: warn}, source: &source{}, Networks: []Network{{Network: n}}}
+	if n.Input.Size == 0 && size == 0 && s.Networks[0].fixedSize() == 0 && !s.Networks[0].isCourseCheckpoint() && n.Meta.Job == nil {
+		return Network{}, Invalid("%s records no input size: specify --val-size", n.Path)
+	}
+	if n.Input.Interpolation == input.Random {
+		o.Interpolation = input.Bilinear
+		warn("the run validated with random interpolation: the exported model specifies bilinear")
+	}
+	err = s.completeInputs(o, input.Data{MiniPlaces: true, Side: input.MiniPlacesSize, Uniform: true})
+	return s.Networks[0], err
 }
 
 // holdMessages delays notes and warnings until the first images are read, so that a rejected command shows only its error.

@@ -154,6 +154,7 @@ type Spec struct {
 	Resume      string `yaml:"resume" json:"resume"`
 	Init        string `yaml:"init" json:"init"`
 	InitPartial bool   `yaml:"init-partial" json:"init-partial"`
+	Pretrained  string `yaml:"pretrained,omitempty" json:"pretrained,omitempty"` // the hub model that Init was converted from, with its commit
 
 	Given  string `yaml:"given,omitempty" json:"given,omitempty"`   // see Give
 	Series int    `yaml:"series,omitempty" json:"series,omitempty"` // part of checkpoint names once a resumed run repeats update numbers

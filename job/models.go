@@ -81,9 +81,12 @@ func Models() []Model {
 // Exported says whether a network's name is that of a file which PyTorch exported.
 func Exported(name string) bool { return strings.HasSuffix(name, ".safetensors") }
 
+// FromHub reports whether a value of --model is a Hugging Face name or the path of a model's folder. Commands convert it to a file.
+func FromHub(name string) bool { return strings.Contains(name, "/") && !Exported(name) }
+
 // FindModel returns the network of that name, or the zero Model where there is none. A file's has the recipes of resnet18.
 func FindModel(name string) Model {
-	if Exported(name) {
+	if Exported(name) || FromHub(name) {
 		m := FindModel(ModelResNet18)
 		return Model{Name: name, Origin: OriginOwn, course: m.course, best: m.best}
 	}

@@ -38,7 +38,7 @@ func Options() []Option {
 	return []Option{
 		{Name: "data", Group: what, Hidden: true, Help: "dataset directory, archive or pack", Field: func(s *Spec) any { return &s.Data }},
 		{Name: "name", Group: what, Help: "run name, appended to the run directory's timestamp; default: the model name", Field: func(s *Spec) any { return &s.Name }},
-		{Name: "model", Group: what, Help: "model architecture; also accepts a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelNames(), Or: Exported},
+		{Name: "model", Group: what, Help: "model architecture; also accepts a pretrained Hugging Face model as OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelNames(), Or: func(name string) bool { return Exported(name) || FromHub(name) }},
 		{Name: "graph", Group: what, Hidden: true, Help: "graph of an exported model", Field: func(s *Spec) any { return &s.Graph }},
 		{Name: "conv", Group: what, Help: "convolution implementation", Field: func(s *Spec) any { return &s.Conv },
 			Words: []string{ConvLibrary, ConvOwn}},
@@ -118,8 +118,9 @@ func Options() []Option {
 		{Name: "threads", Group: machine, Help: "CPU threads per operation; the final weights depend on it; 0 uses one per core", Field: func(s *Spec) any { return &s.Threads }},
 
 		{Name: "resume", Group: start, Help: "run directory or checkpoint to resume, or auto; auto resumes the newest unfinished run of the same job, or starts one; PyTorch checkpoints work too; auto and remote copies (s3://BUCKET/PREFIX/RUN) require mp train; default: start a new run", Field: func(s *Spec) any { return &s.Resume }},
-		{Name: "init", Group: start, Help: "checkpoint with pretrained weights to start from; default: random initialization", Field: func(s *Spec) any { return &s.Init }},
+		{Name: "init", Group: start, Help: "checkpoint with pretrained weights to start from; without --model, it also selects the architecture; default: random initialization", Field: func(s *Spec) any { return &s.Init }},
 		{Name: "init-partial", Group: start, Help: "load only the --init weights whose names and shapes match, and initialize the rest randomly", Field: func(s *Spec) any { return &s.InitPartial }},
+		{Name: "pretrained", Group: start, Help: "start resnet18 from ImageNet weights; --pretrained=OWNER/NAME selects other Hugging Face weights than timm/resnet18.a1_in1k", Field: func(s *Spec) any { return &s.Pretrained }},
 		{Name: "given", Group: start, Hidden: true, Help: "options that the user set", Field: func(s *Spec) any { return &s.Given }},
 		{Name: "series", Group: start, Hidden: true, Help: "number of times that step numbers were reused", Field: func(s *Spec) any { return &s.Series }},
 		{Name: "replay", Group: start, Hidden: true, Help: "positions that mp verify compares", Field: func(s *Spec) any { return &s.Replay }},
@@ -140,7 +141,7 @@ func (o Option) allows(value string) bool {
 // choices are the values that the option may have, for people.
 func (o Option) choices() string {
 	if o.Or != nil {
-		return strings.Join(o.Words, ", ") + ", or a .safetensors file written by mp_trainer.export (see `mp help own-networks`)"
+		return strings.Join(o.Words, ", ") + ", a Hugging Face model such as timm/resnet50.a1_in1k, or a .safetensors file written by mp_trainer.export (see `mp help own-networks`)"
 	}
 	return strings.Join(o.Words, ", ")
 }

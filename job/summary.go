@@ -19,10 +19,10 @@ func SummaryLine(label, text string) string {
 func (s Spec) Summary(device string) string {
 	model := fmt.Sprintf("%s, recipe %s, image size %s", s.Model, s.Recipe, s.ImageSize)
 	if s.Init != "" {
-		model += ", initialized from " + s.Init
+		model += ", initialized from " + cmp.Or(s.Pretrained, s.Init)
 	}
 	text := SummaryLine("model", model)
-	shown := []string{"data", "name", "resume", "init", "model", "recipe", "image-size", "epochs", "batch-size", "optimizer", "lr", "schedule", "warmup", groupChoice, "adv-eps"}
+	shown := []string{"data", "name", "resume", "init", "pretrained", "model", "recipe", "image-size", "epochs", "batch-size", "optimizer", "lr", "schedule", "warmup", groupChoice, "adv-eps"}
 	if device != "" {
 		text += SummaryLine("device", fmt.Sprintf("%s (%s, --shards %d, --threads %d)", device, s.Precision, s.Shards, s.Threads))
 		shown = append(shown, "device", "precision", "shards", "threads")

@@ -115,6 +115,7 @@ func (b *builder) conv(name string, c conv2d) *conv {
 
 // forward maps x [N Ci H W] to [N Co H' W'].
 func (l *conv) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
+	m.enter(s, l.name, x)
 	convolve := l.tokens.Conv2d
 	if l.own {
 		convolve = (*ops.Scope).OwnConv2d
@@ -156,7 +157,8 @@ func (b *builder) head(l *linear) *linear {
 }
 
 // forward maps x [... D] to [... Dout].
-func (l *linear) forward(s *ops.Scope, x torch.Tensor, _ Mode) torch.Tensor {
+func (l *linear) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
+	m.enter(s, l.name, x)
 	return l.apply(s, x, false)
 }
 

@@ -26,6 +26,8 @@ type Graph struct {
 	Gray    bool              `json:"gray"`     // takes one channel instead of three
 	Layers  map[string]string `json:"layers"`   // values [N C H W] by the module that returns them
 	Kept    map[string]int    `json:"kept"`     // constants that the state dict has, by name
+	Frozen  []string          `json:"frozen"`   // modules that were frozen in PyTorch: the default of --freeze
+	Hub     map[string]any    `json:"hub"`      // config.json of a hub model, without its classes
 
 	Constants []Constant `json:"constants"`
 	Result    string     `json:"result"`
@@ -56,7 +58,7 @@ type Constant struct {
 	Data []byte `json:"-"`
 }
 
-// node is one value of a graph: an operation and its arguments, each a ref, batches, int64, float64, bool, ops.Text, nil or a []any of these.
+// node is one value of a graph: an operation and its arguments, each a ref, batches, patches, int64, float64, bool, ops.Text, nil or a []any of these.
 type node struct {
 	op   string
 	args []any
@@ -65,11 +67,12 @@ type node struct {
 type (
 	ref     int   // an earlier value
 	batches int64 // so many times N
+	patches int64 // the number of patches of this size along the images' side
 )
 
 // The versions and sizes of graphs that are read.
 const (
-	graphVersion  = 1
+	graphVersion  = 2
 	maxGraphBytes = 64 << 20 // of text, and of constants
 	maxValues     = 100_000
 )
@@ -363,12 +366,18 @@ func readArgument(a any, i int) (any, error) {
 		return f, err
 	case map[string]any:
 		times, ok := a["batch"].(json.Number)
+		if !ok {
+			times, ok = a["patch"].(json.Number)
+		}
 		if !ok || len(a) != 1 {
 			return nil, fmt.Errorf("invalid argument %v", a)
 		}
 		n, err := times.Int64()
 		if err != nil || n < 1 || n > 1<<31 {
 			return nil, fmt.Errorf("invalid batch multiple %v", times)
+		}
+		if a["patch"] != nil {
+			return patches(n), nil
 		}
 		return batches(n), nil
 	case []any:

@@ -3,6 +3,7 @@ package model
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -43,14 +44,22 @@ func (m *Model) try(s *ops.Scope) {
 	})
 }
 
+// Shapes returns the shapes of the graph's parameters and buffers by name.
+func (g *Graph) Shapes() map[string][]int64 {
+	all := map[string][]int64{}
+	for _, v := range g.nodes {
+		if v.op == "parameter" || v.op == "buffer" {
+			all[string(v.args[0].(ops.Text))], _ = shapeOf(v) // ReadGraph has seen it
+		}
+	}
+	return all
+}
+
 // Fits refuses a graph whose parameters are not those of the weights beside it, which a file's size bounds.
 func (g *Graph) Fits(arrays map[string]Array) error {
-	for _, v := range g.nodes {
-		if v.op != "parameter" && v.op != "buffer" {
-			continue
-		}
-		name := string(v.args[0].(ops.Text))
-		want, _ := shapeOf(v) // ReadGraph has seen it
+	shapes := g.Shapes()
+	for _, name := range slices.Sorted(maps.Keys(shapes)) {
+		want := shapes[name]
 		a, ok := arrays[name]
 		if !ok || len(a.Shape) != len(want) || len(want) > 0 && !slices.Equal(a.Shape[1:], want[1:]) { // the last layer may know other classes by now
 			return fmt.Errorf("the network needs %s of shape %v, the file has %v: %w", name, want, a.Shape, ErrConfig)
@@ -93,16 +102,8 @@ func (g *Graph) For(classes int) (*Graph, error) {
 	return ReadGraph(string(text))
 }
 
-// Kept are the constants that a network's state dict has under these names, so that PyTorch's load_state_dict finds them.
-func (m *Model) Kept() map[string]Constant {
-	all := map[string]Constant{}
-	if g := m.options.Graph; g != nil {
-		for name, i := range g.Kept {
-			all[name] = g.Constants[i]
-		}
-	}
-	return all
-}
+// Graph is nil for a built-in network.
+func (m *Model) Graph() *Graph { return m.options.Graph }
 
 func (m *Model) keeps(name string) bool {
 	if m.options.Graph == nil {

@@ -272,6 +272,8 @@ func (p *graphPass) argument(a any, kind string) any {
 		return p.tensor(a)
 	case batches:
 		return int64(a) * p.n
+	case patches:
+		return p.x.Shape()[3] / int64(a)
 	case []any:
 		if kind[0] == 'L' {
 			list := make([]torch.Tensor, len(a))

@@ -130,7 +130,8 @@ func (g *Graph) suits(t string, a any) bool {
 	case 'i':
 		_, whole := a.(int64)
 		_, times := a.(batches)
-		return whole || times
+		_, grid := a.(patches)
+		return whole || times || grid
 	case 's':
 		_, whole := a.(int64)
 		_, ok := a.(float64)

@@ -46,6 +46,9 @@ type Mode struct {
 	Train bool         // use the batch's statistics and move the running ones; drop paths
 	Keys  torch.Tensor // when training: the samples' random keys [N], see ops.Scope.Keys
 	Probe *Probe       // looks into the pass; nil for none
+
+	head     string                             // see Model.Features
+	features func(s *ops.Scope, x torch.Tensor) // is given the input of that layer
 }
 
 // layer maps a tensor to a tensor. Its result belongs to s; it may overwrite what it made itself, never x.

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"fmt"
 	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -63,4 +64,27 @@ func (m Mode) attention(s *ops.Scope, name string, qkv torch.Tensor) {
 	defer c.Close()
 	parts := c.Unbind(qkv, 2)
 	m.Probe.Attention(c, name, c.AttentionWeights(parts[0], parts[1]))
+}
+
+// Features returns the input [N D] of the head in evaluation mode, averaged over any positions, and the logits [N K] of images x.
+func (m *Model) Features(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
+	logits = m.Forward(s, x, Mode{head: m.head, features: func(c *ops.Scope, y torch.Tensor) {
+		if y = c.To(y, ops.Float32); c.Err() == nil && len(y.Shape()) == 4 {
+			y = c.GlobalAvgPool(y)
+		}
+		if c.Err() == nil {
+			features = s.Share(c.Reshape(y, x.Shape()[0], -1))
+		}
+	}})
+	if !ops.Defined(features) {
+		s.Fail(fmt.Errorf("%s does not end with a linear layer or convolution, so it has no features before a head: %w", m.Arch, ErrConfig))
+	}
+	return features, logits
+}
+
+// enter shows a layer's input to Model.Features.
+func (m Mode) enter(s *ops.Scope, layer string, x torch.Tensor) {
+	if m.features != nil && layer == m.head {
+		m.features(s, x)
+	}
 }

@@ -65,7 +65,7 @@ func oneValue(shape []int64) bool { return len(shape) == 4 && shape[0]*shape[2]*
 func (s *Scope) libraryBatchNorm(x torch.Tensor, n Norm, training bool) torch.Tensor {
 	return s.viaGotorch("batch_norm", []torch.Tensor{x, n.Weight, n.Bias, n.Mean, n.Var}, func() torch.Tensor {
 		return F.BatchNorm(x, n.Mean, n.Var, n.Weight, n.Bias, training, n.constants().Momentum, n.constants().Eps)
-	})
+	}, n.constants().Momentum, n.constants().Eps)
 }
 
 // fusedNorm is our own batch norm with what follows it. ok is false where it leaves the work to others.

@@ -42,6 +42,9 @@ func (s *Scope) CallAll(name string, args ...any) []torch.Tensor {
 
 // fused runs one of our own operations. ok is false where that leaves the work to the library.
 func (s *Scope) fused(name string, inputs []torch.Tensor, call func(y *C.mp_tensor, message *C.char) C.int) (y torch.Tensor, ok bool) {
+	if s.device.recorder != nil {
+		return torch.Tensor{}, false
+	}
 	message := s.message()
 	var made C.mp_tensor
 	status := call(&made, &message[0])
@@ -61,7 +64,7 @@ func (s *Scope) Share(t torch.Tensor) torch.Tensor {
 	if s.err != nil || !Defined(t) {
 		return torch.Tensor{}
 	}
-	return s.own(adopt(C.mp_tensor_share(handle(t))))
+	return s.record(s.own(adopt(C.mp_tensor_share(handle(t)))), "alias", t)
 }
 
 // Drop frees a tensor that the scope owns before the scope ends; any other is left alone.

@@ -53,6 +53,8 @@ type Device struct {
 
 	withoutGraphs atomic.Bool
 
+	recorder Recorder // of the device's thread; nil outside Scope.Record
+
 	message [C.MP_ERR]C.char // of the device's thread
 }
 

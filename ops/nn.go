@@ -47,7 +47,7 @@ func (s *Scope) LibraryConv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor
 		w, b := s.like(w, x), s.like(b, x)
 		return s.viaGotorch("conv2d", []torch.Tensor{x, w}, func() torch.Tensor {
 			return F.Conv2d(x, w, b, []int64{stride, stride}, []int64{g.Padding, g.Padding}, []int64{1, 1}, groups)
-		})
+		}, b, []int64{stride, stride}, []int64{g.Padding, g.Padding}, []int64{1, 1}, groups)
 	})
 }
 
@@ -69,7 +69,7 @@ func (s *Scope) Linear(x, w, b torch.Tensor) torch.Tensor {
 	}
 	return s.widened(x, func(s *Scope, x torch.Tensor) torch.Tensor {
 		w, b := s.like(w, x), s.like(b, x)
-		return s.viaGotorch("linear", []torch.Tensor{x, w}, func() torch.Tensor { return F.Linear(x, w, b) })
+		return s.viaGotorch("linear", []torch.Tensor{x, w}, func() torch.Tensor { return F.Linear(x, w, b) }, b)
 	})
 }
 
@@ -108,7 +108,7 @@ func (s *Scope) like(p, x torch.Tensor) torch.Tensor {
 func (s *Scope) MaxPool2d(x torch.Tensor, kernel, stride, padding int64) torch.Tensor {
 	return s.viaGotorch("max_pool2d", []torch.Tensor{x}, func() torch.Tensor {
 		return F.MaxPool2d(x, []int64{kernel, kernel}, []int64{stride, stride}, []int64{padding, padding}, []int64{1, 1}, false)
-	})
+	}, []int64{kernel, kernel}, []int64{stride, stride}, []int64{padding, padding})
 }
 
 // AvgPool2d returns the mean over windows of x [N C H W]; windows that stick out at the far edges average what is there.
@@ -136,7 +136,7 @@ func (s *Scope) Softmax(x torch.Tensor, dim int64) torch.Tensor {
 
 // LogSoftmax over dimension dim.
 func (s *Scope) LogSoftmax(x torch.Tensor, dim int64) torch.Tensor {
-	return s.viaGotorch("log_softmax", []torch.Tensor{x}, func() torch.Tensor { return x.LogSoftmax(dim) })
+	return s.viaGotorch("log_softmax", []torch.Tensor{x}, func() torch.Tensor { return x.LogSoftmax(dim) }, dim)
 }
 
 // Reductions of a loss over the batch (ATen/core/Reduction.h).

@@ -79,7 +79,7 @@ func (s *Scope) Release(t torch.Tensor) torch.Tensor {
 			return t
 		}
 	}
-	return adopt(C.mp_tensor_share(handle(t)))
+	return s.record(adopt(C.mp_tensor_share(handle(t))), "alias", t)
 }
 
 // Tidy frees everything that the scope owns but keep.
@@ -117,7 +117,8 @@ func (s *Scope) own(t torch.Tensor) torch.Tensor {
 }
 
 // viaGotorch runs an operation that gotorch has. gotorch panics where libtorch throws, and hangs finalizers on results.
-func (s *Scope) viaGotorch(op string, inputs []torch.Tensor, f func() torch.Tensor) (out torch.Tensor) {
+// rest are the arguments after inputs, for a Recorder.
+func (s *Scope) viaGotorch(op string, inputs []torch.Tensor, f func() torch.Tensor, rest ...any) (out torch.Tensor) {
 	if s.err != nil {
 		return torch.Tensor{}
 	}
@@ -136,6 +137,13 @@ func (s *Scope) viaGotorch(op string, inputs []torch.Tensor, f func() torch.Tens
 	out = f()
 	runtime.SetFinalizer(out.T, nil)
 	runtime.KeepAlive(inputs)
+	if s.device.recorder != nil {
+		var args []any
+		for _, t := range inputs {
+			args = append(args, t)
+		}
+		s.record(out, op, append(args, rest...)...)
+	}
 	return s.own(out)
 }
 
@@ -145,7 +153,7 @@ func (s *Scope) viaGotorch(op string, inputs []torch.Tensor, f func() torch.Tens
 // call runs the ATen operation name ("conv2d" or "sum.dim_IntList") and returns its first result.
 func (s *Scope) call(name string, args ...any) torch.Tensor {
 	out := s.calls(name, 1, args...)
-	return out[0]
+	return s.record(out[0], name, args...)
 }
 
 // calls runs an ATen operation and returns its first n results.

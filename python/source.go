@@ -1,10 +1,9 @@
-// Package python embeds the modules of mp_trainer that compute a network from PyTorch, so that mp can let PyTorch train one beside it. It
-// must never import anything of the module.
+// Package python embeds mp_trainer, so that mp can run PyTorch's tools in any interpreter that has torch. It must never import anything of the module.
 package python
 
 import "embed"
 
-// Network are the modules that mp_trainer.exported needs, in the folder mp_trainer.
+// Modules is the folder mp_trainer.
 //
-//go:embed mp_trainer/exported.py mp_trainer/exportgraph.py
-var Network embed.FS
+//go:embed mp_trainer/*.py
+var Modules embed.FS

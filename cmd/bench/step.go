@@ -73,7 +73,7 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 				}
 			}
 			defer func() { os.RemoveAll(o.Package) }()
-			if err := o.prepareNetworks(c.Flags().Changed("image-size")); err != nil {
+			if err := o.prepareNetworks(c.Context(), e, c.Flags().Changed("image-size")); err != nil {
 				return err
 			}
 			if err := o.check(); err != nil {

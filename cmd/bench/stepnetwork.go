@@ -1,9 +1,11 @@
 package bench
 
 import (
+	"context"
 	"fmt"
 	"os"
 
+	"mp/cmd/cli"
 	"mp/job"
 	"mp/model"
 	"mp/model/network"
@@ -22,9 +24,16 @@ func (s stepSpec) graph() (*model.Graph, error) {
 type shape struct{ size, channels, classes int }
 
 // prepareNetworks checks the models, finds their shapes, and writes the Python modules that load exported ones. The caller removes o.Package.
-func (o *benchStepOptions) prepareNetworks(sized bool) (err error) {
+func (o *benchStepOptions) prepareNetworks(ctx context.Context, e *cli.Env, sized bool) (err error) {
 	o.shapes = map[string]shape{}
-	for _, name := range o.models {
+	for i, name := range o.models {
+		if job.FromHub(cli.ModelFolder(name)) {
+			m, err := e.Pretrained(ctx, name)
+			if err != nil {
+				return err
+			}
+			name, o.models[i] = m.Path, m.Path
+		}
 		s := shape{o.Size, 3, benchClasses}
 		g, err := stepSpec{Model: name}.graph()
 		switch {
@@ -47,7 +56,7 @@ func (o *benchStepOptions) prepareNetworks(sized bool) (err error) {
 			continue
 		}
 		if o.Package, err = os.MkdirTemp("", "mp-bench-python-"); err == nil {
-			err = os.CopyFS(o.Package, python.Network)
+			err = os.CopyFS(o.Package, python.Modules)
 		}
 		if err != nil {
 			return fmt.Errorf("write the Python modules: %w", err)

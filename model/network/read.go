@@ -130,7 +130,7 @@ func GraphOf(state *checkpoint.State) (*model.Graph, error) {
 	if text == "" && json.Unmarshal(state.Meta.Job, &spec) == nil {
 		text = spec.Graph
 	}
-	if text == "" {
+	if text == "" || slices.Contains(job.ModelNames(), state.Meta.Arch) { // the traced graph of a built-in model is for Python
 		return nil, nil
 	}
 	g, err := model.ReadGraph(text)
@@ -168,4 +168,17 @@ func readExported(path string) (Network, error) {
 		return Network{}, fmt.Errorf("load %s: %w", path, err)
 	}
 	return Network{Graph: g, Input: state.Meta.Images.Input()}, nil
+}
+
+// Kept returns the constants that a graph's state dict has, so that PyTorch's load_state_dict finds them. g may be nil.
+func Kept(g *model.Graph) (out []checkpoint.Tensor) {
+	if g == nil {
+		return nil
+	}
+	dtypes := map[string]checkpoint.DType{"float32": checkpoint.F32, "int64": checkpoint.I64, "int32": checkpoint.I32, "uint8": checkpoint.U8, "bool": checkpoint.Bool}
+	for name, i := range g.Kept {
+		c := g.Constants[i]
+		out = append(out, checkpoint.Tensor{Name: name, DType: dtypes[c.Type], Shape: c.Shape, Data: c.Data})
+	}
+	return out
 }

@@ -1,10 +1,9 @@
-"""mp trains image classifiers on one machine or on many. This package brings its program:
+"""mp trains image classifiers on one machine or on many. This package has its program and a Python interface:
 
-    subprocess.run([mp_trainer.program(), "train", "images"])
+    run = mp_trainer.train("photos", "facebook/dinov2-small")
+    net = mp_trainer.load(run)
 
-and what makes a network written in PyTorch a file for it:
-
-    mp_trainer.export(MyNet(classes=5), "mynet.safetensors")
+export writes a PyTorch module as a file for `mp train --model`.
 """
 
 from __future__ import annotations
@@ -14,12 +13,13 @@ from importlib import import_module
 from types import ModuleType
 from typing import TYPE_CHECKING, Any
 
+from .api import Error, attack, evaluate, load, predict, train
 from .launch import main, program
 
 if TYPE_CHECKING:
     from .export import export  # noqa: TC004 - _Package imports it when it is used
 
-__all__ = ["export", "main", "program"]
+__all__ = ["Error", "attack", "evaluate", "export", "load", "main", "predict", "program", "train"]
 
 
 class _Package(ModuleType):

@@ -19,16 +19,18 @@ import logging
 import os
 import traceback
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
+from typing import Any
 
 import torch
 from safetensors.torch import save
 from torch import nn
 
+from .adapt import Classifier
 from .exported import Exported
-from .exportgraph import FORMAT, METADATA, ExportError, Graph
-from .inputspec import Values, checked, with_pretrained_cfg
+from .exportgraph import METADATA, ExportError, Graph
+from .inputspec import Values, checked, pretrained_cfg, with_pretrained_cfg
 
 __all__ = ["ExportError", "export"]
 
@@ -54,35 +56,71 @@ def export(
 
     size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1. For evaluation an
     image's short side is resized to resize (default: size) with that interpolation, and its centre is cropped. What is not given comes
-    from timm's pretrained_cfg. Otherwise channels are detected, and mp uses the size of the data and ImageNet's mean and std.
+    from timm's pretrained_cfg or the image processor of a transformers model. Otherwise channels are detected, and mp uses the size of the
+    data and ImageNet's mean and std. A feature extractor gets a classifier head, and frozen modules become the default of --freeze.
 
     It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
     """
     path = os.fspath(path)
-    name = type(net).__name__
     if not path.endswith(".safetensors"):
         raise ExportError(f"{path}: the file's name must end in .safetensors")
     given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
-    net = copy.deepcopy(net).cpu().float()
-    size = with_pretrained_cfg(given, net).size or _DEFAULT_SIZE
-    images, expected = _example(net, name, size, channels)
-    spec = with_pretrained_cfg(replace(given, channels=images.shape[1]), net)
-    graph = Graph(_trace(net, name, images), net)
-    described = {"version": FORMAT, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
-    if spec.channels == 1:
-        described["gray"] = True
-    tensors = graph.tensors()
-    _compare(Exported(described, tensors), expected, name, images)
-    described["any_side"] = _takes_others(net, Exported(described, tensors), images)
+    cfg = pretrained_cfg(net)
+    size = with_pretrained_cfg(given, cfg).size or _DEFAULT_SIZE
+    described, tensors, classes = describe(net, size, channels)
+    spec = with_pretrained_cfg(replace(given, channels=1 if described.get("gray") else 3), cfg)
     if not described["any_side"]:
         spec = replace(spec, size=size)
-    if expected.min() >= 0 and torch.allclose(expected.sum(1), torch.ones(len(expected))):
-        warnings.warn(f"{name} returns probabilities, and mp's losses and attacks need logits: remove its final softmax", stacklevel=2)
-    metadata = {"format": "pt", METADATA: json.dumps(described, separators=(",", ":")), "mp.images": json.dumps(spec.metadata())}
+    write(path, described, tensors, spec.metadata() | ({"classes": classes} if classes else {}))
+
+
+def write(path: str, described: Mapping[str, Any], tensors: dict[str, torch.Tensor], images: Mapping[str, Any]) -> None:
+    metadata = {"format": "pt", METADATA: json.dumps(described, separators=(",", ":")), "mp.images": json.dumps(images)}
     unfinished = path + ".part"
     with open(unfinished, "wb") as file:
         file.write(save(tensors, metadata))
     os.replace(unfinished, path)
+
+
+def describe(module: nn.Module, size: int, channels: int | None) -> tuple[dict[str, Any], dict[str, torch.Tensor], list[str] | None]:
+    """Traces a copy of a network and checks the result against it. Returns the graph, the weights and the class names, if known."""
+    name = type(module).__name__
+    net = Classifier(copy.deepcopy(module).cpu().float())
+    images, expected = _example(net, name, size, channels)
+    if net.add_head(expected.shape[1]):
+        expected = _logits(net, name, images)
+    frozen, classes = net.frozen(), net.classes()
+    graph = Graph(_trace(net, name, images), net)
+    described = {"version": 1, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
+    described |= ({"gray": True} if images.shape[1] == 1 else {}) | ({"frozen": frozen} if frozen else {})
+    described, tensors = renamed(described, graph.tensors(), lambda n: n.removeprefix("net."))
+    _compare(Exported(described, tensors), expected, name, images)
+    resizable = _by_patches(described)
+    described["any_side"] = _takes_others(net, Exported(resizable, tensors), images)
+    if described["any_side"]:
+        described = resizable | {"any_side": True}
+    if expected.min() >= 0 and torch.allclose(expected.sum(1), torch.ones(len(expected))):
+        warnings.warn(f"{name} returns probabilities, and mp's losses and attacks need logits: remove its final softmax", stacklevel=3)
+    return described, tensors, classes if classes and len(classes) == expected.shape[1] else None
+
+
+def renamed(described: dict[str, Any], tensors: dict[str, torch.Tensor], new: Callable[[str], str]) -> tuple[dict[str, Any], dict[str, torch.Tensor]]:
+    """A graph and its weights with other names of tensors and layers."""
+    values = [[op, new(args[0]), *args[1:]] if op in ("parameter", "buffer") else [op, *args] for op, *args in described["values"]]
+    tables = {key: {new(n): v for n, v in described[key].items() if n != "net"} for key in ("layers", "kept")}
+    return described | tables | {"values": values}, {new(n): t for n, t in tensors.items()}
+
+
+def _by_patches(described: dict[str, Any]) -> dict[str, Any]:
+    """A vision transformer that interpolates its position embeddings to the grid of patches, with that grid following the images' size."""
+    values = described["values"]
+    first = next((v for v in values if v[0] == "conv2d" and len(v) > 4), None)
+    patch = first[4][0] if first else 1
+    grid = [described["side"] // patch] * 2
+    resizing = [v for v in values if v[0].startswith("upsample_") and v[2] == grid]
+    if not resizing:
+        return described
+    return described | {"version": 2, "values": [[*v[:2], [{"patch": patch}] * 2, *v[3:]] if v in resizing else v for v in values]}
 
 
 def _images(channels: int, size: int) -> torch.Tensor:

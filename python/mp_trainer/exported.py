@@ -10,6 +10,7 @@ It does what mp does, by the same operations, and needs no source of the network
 from __future__ import annotations
 
 import base64
+import functools
 import json
 import os
 import zlib
@@ -22,25 +23,34 @@ from safetensors import safe_open
 from torch import nn
 
 from .exportgraph import FORMAT, METADATA, OPERATIONS
+from .transform import Transform
 
 
 def load(path: str | os.PathLike[str]) -> Exported:
     """The network of a file, with its weights."""
     with safe_open(os.fspath(path), "pt") as file:
-        text = (file.metadata() or {}).get(METADATA)
-        if text is None:
-            raise ValueError(f"{path} has weights but no model graph: write it with mp_trainer.export or mp checkpoint convert")
-        return Exported(json.loads(text), {name: file.get_tensor(name) for name in file.keys()})  # noqa: SIM118
+        metadata = file.metadata() or {}
+        if METADATA not in metadata:
+            raise ValueError(f"{path} has weights but no model graph: load it with mp_trainer.load")
+        tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
+        return Exported(json.loads(metadata[METADATA]), tensors, json.loads(metadata.get("mp.images", "{}")))
 
 
 class Exported(nn.Module):
-    """The network that a file describes. Its state_dict has the names of the network that was exported."""
+    """The network that a file describes. Its state_dict has the names of the network that was exported.
 
-    def __init__(self, described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]) -> None:
+    classes are the names of its outputs, or None. transform maps a Pillow image to its input.
+    """
+
+    classes: list[str] | None
+    transform: Transform
+
+    def __init__(self, described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor], images: Mapping[str, Any] | None = None) -> None:
         super().__init__()
         if described["version"] > FORMAT:
             raise ValueError(f"the network has format {described['version']}, this version of mp_trainer reads up to {FORMAT}: upgrade it")
         self.described = described
+        self.classes, self.transform = (images or {}).get("classes"), Transform(images or {}, described["side"])
         self.constants = [_constant(c) for c in described["constants"]]
         self._dead = _lifetimes(described)
         self._free = _overwritten(described)
@@ -56,9 +66,9 @@ class Exported(nn.Module):
         *path, last = name.split(".")
         at: nn.Module = self
         for part in path:
-            if part not in at._modules:
-                at.add_module(part, nn.Module())
-            at = at.get_submodule(part)
+            if part not in at._modules:  # add_module would refuse a layer called transform
+                at._modules[part] = nn.Module()
+            at = at._modules[part]
         if isinstance(value, nn.Parameter):
             at.register_parameter(last, value)
         else:
@@ -75,7 +85,7 @@ class Exported(nn.Module):
             if isinstance(a, list):
                 return [given(x) for x in a]
             if isinstance(a, dict):
-                return len(images) * a["batch"]
+                return images.shape[0] * a["batch"] if "batch" in a else images.shape[-1] // a["patch"]
             return a
 
         for i, (op, *args) in enumerate(self.described["values"]):
@@ -84,8 +94,8 @@ class Exported(nn.Module):
             elif op == "constant":
                 values.append(self.constants[args[0]].to(images.device))
             elif op in ("parameter", "buffer"):
-                path, _, name = args[0].rpartition(".")
-                values.append(getattr(self.get_submodule(path), name))
+                *path, name = args[0].split(".")
+                values.append(getattr(functools.reduce(lambda at, part: at._modules[part], path, self), name))
             else:
                 given_now = [given(a) for a in args]
                 if i in self._free and (op != "add.Tensor" or given_now[0].shape == given_now[1].shape):

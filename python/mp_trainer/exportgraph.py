@@ -17,7 +17,7 @@ import torch
 from torch import nn
 from torch.fx import Node
 
-FORMAT = 1  # the format's version: what is written now is read by all later versions
+FORMAT = 2  # the newest version of the format; a graph has the oldest that can express it
 METADATA = "mp.network"  # where a .safetensors file has it
 MOST_CONSTANTS = 64 << 20  # bytes
 
@@ -84,7 +84,11 @@ class Graph:
         signature = program.graph_signature
         self._outputs = signature.user_outputs
         constants = {**program.constants}
-        for node in program.graph.nodes:
+        unused: set[Node] = set()  # may be unsupported, as the parts of an attention mask that transformers discards
+        for node in reversed(program.graph.nodes):
+            if isinstance(node.target, torch._ops.OpOverload) and not node.target._schema.is_mutable and unused >= set(node.users):
+                unused.add(node)
+        for node in (n for n in program.graph.nodes if n not in unused):
             if node.op == "placeholder":
                 self._placeholder(node, signature, constants)
             elif node.op == "call_function":
@@ -271,6 +275,8 @@ class Graph:
         elif op in ("mean", "mean.dim", "sum", "sum.dim_IntList", "softmax.int", "log_softmax.int", "linalg_vector_norm"):
             args = args[:-1]  # the type, which is the network's
         else:
+            if op == "scaled_dot_product_attention":
+                args = self._plain_attention(args)
             while len(args) > 1 and formal[len(args) - 1].default_value == args[-1] and formal[len(args) - 1].has_default_value():
                 args.pop()
         if op == "reshape":
@@ -280,6 +286,18 @@ class Graph:
         if _changes_nothing(op, args, val):
             return self._where[args[0]]
         return self._put(op, *(self._given(a, node, kind) for a, kind in zip(args, kinds, strict=False)))
+
+    def _plain_attention(self, args: list[Any]) -> list[Any]:
+        """Removes a mask that hides nothing and a scale that is the default, which transformers passes."""
+        mask = args[3]
+        while isinstance(mask, Node) and mask.target is torch.ops.aten.expand.default:
+            mask = mask.args[0]
+        known = self._where.get(mask)
+        if isinstance(known, torch.Tensor) and (known.all() if known.dtype == torch.bool else not known.any()):
+            args[3] = None
+        if args[6] == args[0].meta["val"].shape[-1] ** -0.5:
+            args[6] = None
+        return args
 
     def _regroup(self, args: list[Any], val: torch.Tensor, node: Node) -> tuple[str, list[Any], list[str]]:
         """A change of shape that names only the dimensions that it changes: it then holds for images of other sizes too."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -63,10 +64,31 @@ def _values(name: str, given: Any, least: float) -> list[float] | None:
     return values
 
 
-def with_pretrained_cfg(spec: InputSpec, net: object) -> InputSpec:
-    """Fills what spec leaves out from the network's pretrained_cfg. Its crop ratio and interpolation apply to its own size only."""
-    found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None) or {}
-    cfg: Mapping[str, Any] = found if isinstance(found, Mapping) else vars(found)
+def pretrained_cfg(net: object) -> Mapping[str, Any]:
+    """timm's pretrained_cfg, or the same for a transformers model, from the image processor that was published with it."""
+    found = getattr(net, "pretrained_cfg", None) or getattr(net, "default_cfg", None)
+    if found or not hasattr(net, "name_or_path"):
+        return vars(found) if found and not isinstance(found, Mapping) else found or {}
+    from transformers import AutoImageProcessor
+
+    try:
+        p = AutoImageProcessor.from_pretrained(net.name_or_path, trust_remote_code=False).to_dict()
+    except (OSError, ValueError, ImportError) as error:
+        if net.name_or_path:
+            warnings.warn(f"cannot read the image processor of {net.name_or_path}, so give size, mean and std: {error}", stacklevel=3)
+        size = getattr(getattr(net, "config", None), "image_size", None)
+        return {"input_size": [size, size]} if isinstance(size, int) else {}
+    short = p["size"].get("shortest_edge") or p["size"]["height"]
+    size = p["crop_size"]["height"] if p.get("do_center_crop") else short
+    crop = p["crop_pct"] if p.get("crop_pct") and short < 384 else size / (short + 0.5)  # rounded down again
+    squash = "height" in p["size"] or p.get("crop_pct") and short >= 384
+    cfg = {"input_size": [size, size], "crop_pct": crop, "crop_mode": "squash" if squash else "center", "mean": [0], "std": [1]}
+    cfg["interpolation"] = {0: "nearest", 2: "bilinear", 3: "bicubic"}.get(p["resample"], "bicubic")
+    return cfg | ({"mean": p["image_mean"], "std": p["image_std"]} if p.get("do_normalize") else {})
+
+
+def with_pretrained_cfg(spec: InputSpec, cfg: Mapping[str, Any]) -> InputSpec:
+    """Fills what spec leaves out from a pretrained_cfg. Its crop ratio and interpolation apply to its own size only."""
     size, resize, interpolation, mean, std = spec.size, spec.resize, spec.interpolation, spec.mean, spec.std
     if cfg.get("input_size"):
         height, width = cfg["input_size"][-2:]

@@ -43,4 +43,5 @@ def main() -> NoReturn:
     # Processes that mp starts inherit it. torch itself finds its libraries in another way, so that those of another version stay apart.
     others = os.environ.get("LD_LIBRARY_PATH")
     os.environ["LD_LIBRARY_PATH"] = folder + (":" + others if others else "")
+    os.environ["MPTRAINER_PYTHON"] = sys.executable  # for mp export, also where the environment is not activated
     os.execv(binary, ["mp", *sys.argv[1:]])

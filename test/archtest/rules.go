@@ -17,7 +17,7 @@ func packageRules() []rule {
 	return []rule{
 		{"", []string{"cmd"}, nil, "main.go only calls cmd: whatever decides anything must be testable in process"},
 		{"cmd", []string{"..."}, []string{"..."}, ""},
-		{"cmd/cli", []string{"coordinator/membership", "coordinator/server", "data/...", "internal/limits", "internal/plain", "internal/table", "job", "localcluster", "metrics", "ops/...", "protocol/..."},
+		{"cmd/cli", []string{"coordinator/membership", "coordinator/server", "data/...", "internal/limits", "internal/plain", "internal/table", "job", "localcluster", "metrics", "model/hub", "ops/...", "protocol/...", "python"},
 			[]string{"github.com/dustin/go-humanize", "github.com/klauspost/cpuid/v2", "github.com/spf13/...", "golang.org/x/term"}, "commands share cli, so it must not import any of them"},
 		{"cmd/drill", []string{"checkpoint", "cmd/cli", "coordinator/membership", "coordinator/server", "data/...", "internal/median", "internal/port", "job", "localcluster", "metrics/...", "protocol/...", "worker"},
 			[]string{"github.com/spf13/cobra", "golang.org/x/sys/...", "google.golang.org/grpc/..."}, "a drill uses a cluster as people do: through its programs and its protocol"},
@@ -43,6 +43,7 @@ func packageRules() []rule {
 		{"model/modeltest", []string{"model", "ops/...", "test/shared", "internal/splitmix"}, []string{torch}, "goldens of whole networks, for the tests of models and optimizers"},
 		{"explain", []string{"internal/splitmix", "ops"}, []string{torch}, "an explanation sees a network through a small interface: logits, and a probe into the layers"},
 		{"attack", []string{"internal/splitmix", "ops"}, []string{torch}, "an attack sees a network through one method: logits of images"},
+		{"model/hub", []string{"checkpoint", "data/input", "job", "metrics", "model", "model/network"}, nil, "only commands fetch models: workers need no access to the hub"},
 		{"model/network", []string{"checkpoint", "data/input", "internal/plain", "job", "model", "ops"}, nil, "a trained network is the same for training, evaluation and workers, so it imports none of them"},
 		{"eval", []string{"checkpoint", "data/...", "eval/corruption", "eval/smoothing", "internal/plain", "internal/atomicfile", "job", "metrics", "model/...", "ops/...", "report/...", "worker/errand", "worker/train"},
 			[]string{torch, "golang.org/x/sync/..."}, "an evaluation gets its options and its terminal from a command, and scores logits as a validation does"},

@@ -134,10 +134,7 @@ func (r *Replica) modelTensors(read optim.Reader) ([]checkpoint.Tensor, error) {
 			}
 		}
 	}
-	for name, c := range r.Model.Kept() {
-		d := map[string]checkpoint.DType{"float32": checkpoint.F32, "int64": checkpoint.I64, "int32": checkpoint.I32, "uint8": checkpoint.U8, "bool": checkpoint.Bool}[c.Type]
-		out = append(out, checkpoint.Tensor{Name: name, DType: d, Shape: c.Shape, Data: c.Data})
-	}
+	out = append(out, network.Kept(r.Model.Graph())...)
 	sortTensors(out)
 	return out, nil
 }

@@ -1,0 +1,88 @@
+package cmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"mp/cmd/cli"
+	"mp/eval"
+	"mp/job"
+)
+
+// imageNetResNet18 is what --pretrained loads into resnet18, which has the same tensors.
+const imageNetResNet18 = "timm/resnet18.a1_in1k"
+
+// withPretrained completes the layers of a job that names a hub model by --model or --pretrained: the job gets the converted file, and
+// records the commit. The job file of such a run works on any machine, since the file is fetched again.
+func (j *jobFlags) withPretrained(layers []job.Layer) ([]job.Layer, error) {
+	var said job.Spec
+	for _, lay := range layers {
+		if err := lay(&said); err != nil {
+			return nil, err
+		}
+	}
+	with := func(change func(s *job.Spec)) ([]job.Layer, error) {
+		return append(slices.Clone(layers), func(s *job.Spec) error { change(s); return nil }), nil
+	}
+	name := said.Pretrained
+	switch {
+	case job.FromHub(said.Model):
+		name = said.Model
+	case name == "" || said.Resume != "":
+		return layers, nil
+	case name == "false" || j.given.Init != "" && j.given.Pretrained == "":
+		return with(func(s *job.Spec) { s.Pretrained = "" })
+	case j.given.Init != "" || name == "true" && cmp.Or(said.Model, job.ModelResNet18) != job.ModelResNet18:
+		return nil, fmt.Errorf("%w: --pretrained requires --model %s and no --init: name other pretrained models as in --model timm/resnet50.a1_in1k", job.ErrConfig, job.ModelResNet18)
+	case name == "true":
+		name = imageNetResNet18
+	}
+	m, err := j.env.Pretrained(j.command.Context(), name)
+	if err != nil {
+		return nil, err
+	}
+	return with(func(s *job.Spec) {
+		if s.Model = cmp.Or(said.Model, job.ModelResNet18); job.FromHub(said.Model) {
+			s.Model = m.Path
+		}
+		switch {
+		case said.Resume != "":
+		case job.FromHub(said.Model) && said.Init != "" && (said.Pretrained == "" || j.given.Init != ""): // only the architecture is the hub's
+			s.Pretrained = ""
+		default:
+			s.Init, s.Pretrained = m.Path, m.Pinned
+		}
+	})
+}
+
+// open is host for a command that needs checkpoints. It fetches a hub model that --model names, which is the checkpoint if there is no other.
+func (o *sessionFlags) open(ctx context.Context, e *cli.Env, checkpoints *[]string) (eval.Host, error) {
+	host, err := o.host(e)
+	if err != nil {
+		return host, err
+	}
+	name := cli.ModelFolder(o.Arch)
+	if o.pretrained && !job.FromHub(name) {
+		if cmp.Or(name, job.ModelResNet18) != job.ModelResNet18 || len(*checkpoints) > 0 {
+			return host, eval.Invalid("--pretrained requires --model %s and no --checkpoint", job.ModelResNet18)
+		}
+		name = imageNetResNet18
+	}
+	if job.FromHub(name) {
+		m, err := e.Pretrained(ctx, name)
+		if err != nil {
+			return host, err
+		}
+		o.Arch = m.Path
+	}
+	switch {
+	case len(*checkpoints) > 0:
+	case job.Exported(o.Arch):
+		*checkpoints, o.Arch = []string{o.Arch}, ""
+	default:
+		err = eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file, or name a pretrained model, as in --model %s", imageNetResNet18)
+	}
+	return host, err
+}

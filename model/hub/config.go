@@ -1,0 +1,218 @@
+package hub
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/checkpoint"
+	"mp/data/input"
+)
+
+// The libraries whose configurations are read.
+const (
+	timm         = "timm"
+	transformers = "transformers"
+)
+
+// source is a model's files.
+type source struct {
+	library string
+	config  map[string]any
+	weights string // path
+	images  checkpoint.Images
+}
+
+// labelKeys are the entries of a configuration that describe its classes.
+func labelKeys() []string {
+	return []string{"id2label", "label2id", "num_labels", "label_names", "label_descriptions"}
+}
+
+// timmInput is timm's pretrained_cfg.
+type timmInput struct {
+	InputSize     []int     `json:"input_size"`
+	CropPct       float64   `json:"crop_pct"`
+	CropMode      string    `json:"crop_mode"`
+	Interpolation string    `json:"interpolation"`
+	Mean          []float64 `json:"mean"`
+	Std           []float64 `json:"std"`
+}
+
+// processor is the configuration of an image processor of transformers.
+type processor struct {
+	Type          string    `json:"image_processor_type"`
+	OldType       string    `json:"feature_extractor_type,omitempty"`
+	Size          extent    `json:"size"`
+	CropSize      extent    `json:"crop_size"`
+	CropPct       float64   `json:"crop_pct,omitempty"`
+	Resample      int       `json:"resample"` // index of resamplings
+	DoCenterCrop  bool      `json:"do_center_crop"`
+	DoNormalize   bool      `json:"do_normalize"`
+	DoRescale     bool      `json:"do_rescale"`
+	RescaleFactor float64   `json:"rescale_factor"`
+	Mean          []float64 `json:"image_mean"`
+	Std           []float64 `json:"image_std"`
+}
+
+// extent is a size in pixels: a number, whose meaning depends on the processor, or an object.
+type extent struct {
+	Height   int `json:"height,omitempty"`
+	Width    int `json:"width,omitempty"`
+	Shortest int `json:"shortest_edge,omitempty"`
+	number   int
+}
+
+func (e *extent) UnmarshalJSON(text []byte) error {
+	type fields extent
+	if *e = (extent{}); json.Unmarshal(text, &e.number) == nil {
+		return nil
+	}
+	return json.Unmarshal(text, (*fields)(e))
+}
+
+// resamplings are Pillow's filters by their numbers.
+func resamplings() []string { return []string{input.Nearest, "lanczos", input.Bilinear, input.Bicubic} }
+
+func readJSON(path string, into ...any) error {
+	text, err := os.ReadFile(path)
+	for _, v := range into {
+		if err == nil {
+			err = json.Unmarshal(text, v)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("%w: read %s: %w", ErrModel, path, err)
+	}
+	return nil
+}
+
+// readSource reads a model's configuration. find returns the path of the first file that exists. The weights are fetched last, so that an
+// unsupported model fails early.
+func readSource(find func(names ...string) (string, error)) (s source, err error) {
+	path, err := find(ConfigFile)
+	if err != nil {
+		return s, err
+	}
+	var config struct {
+		Architecture string
+		ModelType    string            `json:"model_type"`
+		AutoMap      map[string]any    `json:"auto_map"`
+		ID2Label     map[string]string `json:"id2label"`
+		LabelNames   []string          `json:"label_names"`
+		Input        *timmInput        `json:"pretrained_cfg"`
+	}
+	if err := readJSON(path, &s.config, &config); err != nil {
+		return s, err
+	}
+	var in input.Spec
+	switch {
+	case config.AutoMap != nil:
+		return s, fmt.Errorf("%w: it needs code from its repository, which mp never runs: load it in Python and call mp_trainer.export", ErrModel)
+	case config.Architecture != "":
+		if s.library = timm; config.Input == nil { // the first format
+			err = readJSON(path, &config.Input)
+		}
+		if err == nil {
+			in, err = config.Input.spec()
+		}
+	case config.ModelType != "":
+		s.library = transformers
+		if path, err = find(processorFile); err != nil {
+			return s, fmt.Errorf("%w (mp loads image models only)", err)
+		}
+		in, err = readProcessor(path, config.ModelType)
+		for i := range len(config.ID2Label) {
+			config.LabelNames = append(config.LabelNames, config.ID2Label[strconv.Itoa(i)])
+		}
+	default:
+		err = fmt.Errorf("%w: %s is neither timm's nor transformers': load the model in Python and call mp_trainer.export", ErrModel, ConfigFile)
+	}
+	if err != nil {
+		return s, err
+	}
+	if in = in.Or(input.Default(0)); in.Resize == in.Size {
+		in.Resize = 0
+	}
+	if err := in.Validate(); err != nil {
+		return s, fmt.Errorf("%w: its preprocessing is not supported (%v): export it with mp_trainer.export and other arguments", ErrModel, err)
+	}
+	s.images = checkpoint.Images{Classes: distinct(config.LabelNames)}.WithInput(in)
+	s.weights, err = find(weightsFile, pickleFile)
+	return s, err
+}
+
+// distinct appends the index to repeated names, such as ImageNet's two cranes. It returns nil for placeholders.
+func distinct(names []string) []string {
+	seen := map[string]bool{}
+	for i, name := range names {
+		if name == "" || strings.HasPrefix(name, "LABEL_") {
+			return nil
+		}
+		if seen[name] {
+			names[i] = fmt.Sprintf("%s (%d)", name, i)
+		}
+		seen[name] = true
+	}
+	return names
+}
+
+func (c timmInput) spec() (input.Spec, error) {
+	if len(c.InputSize) != 3 || c.InputSize[1] != c.InputSize[2] {
+		return input.Spec{}, fmt.Errorf("%w: input_size is %v, but mp needs square images", ErrModel, c.InputSize)
+	}
+	in := input.Spec{Size: c.InputSize[1], Channels: c.InputSize[0], Mean: c.Mean, Std: c.Std, Interpolation: cmp.Or(c.Interpolation, input.Bicubic)}
+	in.Resize = int(float64(in.Size) / cmp.Or(c.CropPct, 0.875))
+	if c.CropMode != "" && c.CropMode != "center" {
+		return in, fmt.Errorf("%w: crop_mode %q is not supported", ErrModel, c.CropMode)
+	}
+	return in, nil
+}
+
+// readProcessor applies a processor's file to the defaults of its class.
+func readProcessor(path, modelType string) (in input.Spec, err error) {
+	var named processor
+	if err := readJSON(path, &named); err != nil {
+		return in, err
+	}
+	half := []float64{0.5, 0.5, 0.5}
+	p := processor{Resample: 3, DoNormalize: true, DoRescale: true, RescaleFactor: 1. / 255, Mean: half, Std: slices.Clone(half)}
+	class := cmp.Or(named.Type, named.OldType, map[string]string{"resnet": "ConvNext", "regnet": "ConvNext", "dinov2": "Bit"}[modelType], modelType)
+	is := func(classes ...string) bool {
+		base := strings.NewReplacer("ImageProcessor", "", "FeatureExtractor", "", "Fast", "", "Pil", "").Replace(class)
+		return slices.Contains(classes, strings.ToLower(base))
+	}
+	switch {
+	case is("vit", "swin"):
+		p.Resample = 2
+	case is("convnext"):
+		p.CropPct = 0.875
+	case is("bit", "clip", "deit", "beit"):
+		p.DoCenterCrop = true
+	case !is("siglip", "mobilenetv1", "mobilenetv2"): // others have steps of their own, such as reordered channels
+		return in, fmt.Errorf("%w: the preprocessing of %s is not supported: export the model with mp_trainer.export, giving size, mean and std", ErrModel, class)
+	}
+	if err := readJSON(path, &p); err != nil {
+		return in, err
+	}
+	in.Resize = cmp.Or(p.Size.Shortest, p.Size.Height, p.Size.number)
+	squash := p.Size.Shortest == 0 && (p.Size.Height != 0 || is("vit", "swin", "deit", "beit", "siglip"))
+	switch in.Size = in.Resize; {
+	case p.Size.Height != p.Size.Width || p.CropSize.Height != p.CropSize.Width || p.Resample < 0 || p.Resample > 3 || !p.DoRescale || float32(255*p.RescaleFactor) != 1:
+		return in, fmt.Errorf("%w: %s needs images that are not square, or an unsupported filter or pixel range", ErrModel, processorFile)
+	case is("convnext") && in.Size < 384:
+		in.Resize = int(float64(in.Size) / p.CropPct)
+	case is("convnext"):
+		squash = true
+	case p.DoCenterCrop:
+		in.Size = cmp.Or(p.CropSize.Height, p.CropSize.number, 224)
+	}
+	_ = squash
+	if in.Mean, in.Std, in.Interpolation = p.Mean, p.Std, resamplings()[p.Resample]; !p.DoNormalize {
+		in.Mean, in.Std = []float64{0}, []float64{1}
+	}
+	return in, nil
+}

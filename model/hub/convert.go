@@ -1,0 +1,146 @@
+package hub
+
+import (
+	"compress/gzip"
+	"context"
+	"embed"
+	"encoding/json"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/checkpoint"
+	"mp/model"
+	"mp/model/network"
+)
+
+// graphs are written by scripts/hubgraphs.py.
+//
+//go:embed graphs/*.json.gz
+var graphs embed.FS
+
+const imageNetFile = "graphs/imagenet.json.gz"
+
+// architecture is an embedded graph with the configurations that it computes.
+type architecture struct {
+	Config   map[string]any // every key that affects the graph
+	Required []string       // those whose value is not the library's default
+	Prefix   string         // of the backbone's tensors, which the file of a headless transformers model omits
+	Graph    json.RawMessage
+}
+
+func readEmbedded(name string, into any) error {
+	f, err := graphs.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	text, err := gzip.NewReader(f)
+	if err != nil {
+		return err
+	}
+	return json.NewDecoder(text).Decode(into)
+}
+
+func (a architecture) computes(config map[string]any) bool {
+	for key, want := range a.Config {
+		if got, ok := config[key]; ok && !reflect.DeepEqual(got, want) || !ok && slices.Contains(a.Required, key) {
+			return false
+		}
+	}
+	return true
+}
+
+// convert combines a model's weights with an embedded graph, or else with one that PyTorch exports now.
+func (c Client) convert(ctx context.Context, s source) (*checkpoint.State, error) {
+	state, err := checkpoint.Read(s.weights)
+	if err != nil {
+		return nil, err
+	}
+	names, _ := fs.Glob(graphs, "graphs/*") // the pattern is valid
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == imageNetFile }) {
+		var a architecture
+		if err := readEmbedded(name, &a); err != nil {
+			return nil, err
+		}
+		if a.computes(s.config) {
+			if converted, err := s.combine(a.Graph, a.Prefix, state.Model); err == nil {
+				return converted, nil
+			}
+		}
+	}
+	dir, err := os.MkdirTemp("", "mp-hub-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(dir)
+	c.Note("mp has no built-in graph for this architecture: exporting it with " + s.library + ", once")
+	out := filepath.Join(dir, weightsFile)
+	if err := c.Python(ctx, []string{"torch", "safetensors", s.library}, "hub", filepath.Dir(s.weights), strconv.Itoa(s.images.Side), out); err != nil {
+		return nil, err
+	}
+	if state, err = checkpoint.Read(out); err != nil {
+		return nil, err
+	}
+	return s.combine(json.RawMessage(state.Meta.Network), "", state.Model)
+}
+
+// combine fails unless the weights are exactly those of the graph. A missing head becomes one with a single output, as in mp_trainer.export.
+func (s source) combine(graph json.RawMessage, prefix string, weights []checkpoint.Tensor) (*checkpoint.State, error) {
+	var fields map[string]any
+	decoder := json.NewDecoder(strings.NewReader(string(graph)))
+	decoder.UseNumber() // 1.0 and 1 are different arguments
+	if err := decoder.Decode(&fields); err != nil {
+		return nil, err
+	}
+	config := maps.Clone(s.config)
+	for _, key := range labelKeys() {
+		delete(config, key)
+	}
+	fields["hub"] = config
+	text, err := json.Marshal(fields)
+	if err != nil {
+		return nil, err
+	}
+	g, err := model.ReadGraph(string(text))
+	if err != nil {
+		return nil, err
+	}
+	head := model.Head("", g)
+	if _, ok := checkpoint.Find(weights, head+".weight"); !ok && head != "" {
+		weights = slices.DeleteFunc(slices.Clone(weights), func(t checkpoint.Tensor) bool { return strings.HasPrefix(t.Name, "pooler.") })
+		for i := range weights {
+			weights[i].Name = prefix + strings.TrimPrefix(weights[i].Name, prefix)
+		}
+		features := g.Shapes()[head+".weight"][1]
+		weights = append(weights, checkpoint.FromFloat32s(head+".weight", []int64{1, features}, make([]float32, features)),
+			checkpoint.FromFloat32s(head+".bias", []int64{1}, []float32{0}))
+	}
+	n := network.Network{Graph: g, Arrays: network.Arrays(weights)}
+	if g, err = g.For(n.Outputs()); err != nil {
+		return nil, err
+	}
+	shapes := map[string][]int64{}
+	for name, a := range n.Arrays {
+		if _, kept := g.Kept[name]; !kept {
+			shapes[name] = a.Shape
+		}
+	}
+	if !maps.EqualFunc(shapes, g.Shapes(), slices.Equal) || !g.AnySide && g.Side != s.images.Side {
+		return nil, fmt.Errorf("%w: its weights do not match the architecture in %s", ErrModel, ConfigFile)
+	}
+	images := s.images
+	if images.Channels = g.Channels(); len(images.Classes) != g.Classes {
+		images.Classes = nil
+	}
+	if images.Classes == nil && g.Classes == 1000 && s.library == timm { // timm assumes the same
+		err = readEmbedded(imageNetFile, &images.Classes)
+	}
+	return &checkpoint.State{Model: weights, Meta: checkpoint.Meta{Network: g.Text, Images: images}}, err
+}

@@ -1,0 +1,171 @@
+package hub
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"mp/checkpoint"
+	"mp/model"
+)
+
+const (
+	timmConfig   = `{"architecture": "mobilenetv3_large_100", "num_classes": 1000, "pretrained_cfg": {"input_size": [3, 224, 224], "crop_pct": 0.95, "interpolation": "bicubic"}}`
+	resNetConfig = `{"model_type": "resnet", "depths": [2, 2, 2, 2], "hidden_sizes": [64, 128, 256, 512], "layer_type": "basic", "id2label": {"0": "a", "1": "b", "2": "a"}}`
+)
+
+var errPython = errors.New("Python was needed")
+
+func folderOf(t *testing.T, config, processor string) string {
+	dir := t.TempDir()
+	for name, content := range map[string]string{ConfigFile: config, processorFile: processor} {
+		if err := writeFile(filepath.Join(dir, name), content); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return dir
+}
+
+// writeWeights writes zeros for an embedded graph. rename returns "" to omit a tensor.
+func writeWeights(t *testing.T, dir, graph string, classes int, rename func(string) string) {
+	var a architecture
+	if err := readEmbedded("graphs/"+graph+".json.gz", &a); err != nil {
+		t.Fatal(err)
+	}
+	g, err := model.ReadGraph(string(a.Graph))
+	if err == nil {
+		g, err = g.For(classes)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	var state checkpoint.State
+	for name, shape := range g.Shapes() {
+		size := int64(4)
+		for _, n := range shape {
+			size *= n
+		}
+		if name = rename(name); name != "" {
+			state.Model = append(state.Model, checkpoint.Tensor{Name: name, DType: checkpoint.F32, Shape: shape, Data: make([]byte, size)})
+		}
+	}
+	if err := checkpoint.Export(filepath.Join(dir, weightsFile), &state); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func convertFolder(t *testing.T, dir string) (*checkpoint.State, error) {
+	c := Client{Converted: t.TempDir(), Note: func(string) {}, Python: func(context.Context, []string, string, ...string) error { return errPython }}
+	m, err := c.Get(t.Context(), dir)
+	if err != nil {
+		return nil, err
+	}
+	return checkpoint.Read(m.Path)
+}
+
+func TestEmbeddedGraphsAreValidAndHaveAHead(t *testing.T) {
+	names, _ := fs.Glob(graphs, "graphs/*")
+	if len(names) < 13 {
+		t.Fatalf("only %v", names)
+	}
+	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == imageNetFile }) {
+		var a architecture
+		if err := readEmbedded(name, &a); err != nil {
+			t.Fatal(err)
+		}
+		if g, err := model.ReadGraph(string(a.Graph)); err != nil || model.Head("", g) == "" || g.AnySide == strings.Contains(name, "vit_") {
+			t.Errorf("%s: %v, no head, or any_side is wrong", name, err)
+		}
+	}
+}
+
+func TestOnlyTheSameArchitectureUsesAnEmbeddedGraph(t *testing.T) {
+	dir := folderOf(t, timmConfig, "")
+	writeWeights(t, dir, "mobilenetv3_large_100", 1000, strings.Clone)
+	state, err := convertFolder(t, dir)
+	if err != nil || state.Meta.Images.Classes[281] != "tabby" {
+		t.Fatalf("%v, or no ImageNet names", err)
+	}
+	for _, other := range []string{`"global_pool": "max"`, `"model_args": {"act_layer": "relu"}`} {
+		if err := writeFile(filepath.Join(dir, ConfigFile), "{"+other+","+timmConfig[1:]); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := convertFolder(t, dir); !errors.Is(err, errPython) {
+			t.Errorf("with %s: %v", other, err)
+		}
+	}
+	dir = folderOf(t, timmConfig, "")
+	writeWeights(t, dir, "mobilenetv3_large_100", 1000, func(name string) string { return strings.Replace(name, "conv_stem", "stem", 1) })
+	if _, err := convertFolder(t, dir); !errors.Is(err, errPython) {
+		t.Errorf("with other tensors: %v", err)
+	}
+}
+
+func TestAFolderIsWrittenAsItIsRead(t *testing.T) {
+	dir := folderOf(t, resNetConfig, `{"size": 224}`)
+	writeWeights(t, dir, "resnet-18", 3, strings.Clone)
+	want, err := convertFolder(t, dir)
+	if err != nil || !slices.Equal(want.Meta.Images.Classes, []string{"a", "b", "a (2)"}) {
+		t.Fatalf("%v, or the classes are not distinct", err)
+	}
+	out := filepath.Join(t.TempDir(), "out")
+	if _, err := WriteFolder(out, want); err != nil {
+		t.Fatal(err)
+	}
+	got, err := convertFolder(t, out)
+	if err != nil || got.Meta.Images.Input().String() != want.Meta.Images.Input().String() || !slices.Equal(got.Meta.Images.Classes, want.Meta.Images.Classes) {
+		t.Errorf("got %+v, %v; want %+v", got.Meta.Images, err, want.Meta.Images)
+	}
+}
+
+func TestAHeadlessModelGetsAHead(t *testing.T) {
+	dir := folderOf(t, resNetConfig, `{"size": 224}`)
+	writeWeights(t, dir, "resnet-18", 3, func(name string) string {
+		_, inBackbone, _ := strings.Cut(name, "resnet.")
+		return inBackbone
+	})
+	state, err := convertFolder(t, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if head, _ := checkpoint.Find(state.Model, "classifier.1.weight"); !slices.Equal(head.Shape, []int64{1, 512}) || state.Meta.Images.Classes != nil {
+		t.Errorf("head %v, classes %v", head.Shape, state.Meta.Images.Classes)
+	}
+}
+
+func TestPreprocessingComesFromTheConfiguration(t *testing.T) {
+	vit := `{"model_type": "vit"}`
+	for _, c := range []struct{ config, processor, want string }{
+		{timmConfig, "", "224x224 RGB (resize to 235, bicubic, centre crop), mean 0.485"},
+		{`{"architecture": "x", "input_size": [3, 64, 64], "crop_pct": 1, "mean": [0.1, 0.2, 0.3], "std": [1, 1, 1]}`, "", "64x64 RGB (resize bicubic), mean 0.1,0.2,0.3"},
+		{resNetConfig, `{"feature_extractor_type": "ConvNextFeatureExtractor", "size": 224, "crop_pct": 0.875}`, "224x224 RGB (resize to 256, bicubic"},
+		{vit, `{"size": 224}`, "bilinear"},
+		{vit, `{"size": {"height": 384, "width": 384}, "do_normalize": false}`, "mean 0,0,0, std 1,1,1"},
+		{`{"model_type": "dinov2"}`, `{"size": {"shortest_edge": 256}, "crop_size": {"height": 224, "width": 224}}`, "224x224 RGB (resize to 256, bicubic"},
+		{vit, `{"size": {"height": 224, "width": 112}}`, "not square"},
+		{vit, `{"size": 224, "do_rescale": false}`, "pixel range"},
+		{vit, `{"size": 224, "resample": 1}`, "lanczos"},
+		{vit, `{"image_processor_type": "MobileViTImageProcessor", "size": 224}`, "MobileViTImageProcessor is not supported"},
+		{`{"model_type": "vit", "auto_map": {"AutoModel": "code.Model"}}`, "", "never runs"},
+		{`{"name": "x"}`, "", "neither timm's nor transformers'"},
+		{`<html>`, "", "invalid character"},
+	} {
+		dir := folderOf(t, c.config, c.processor)
+		s, err := readSource(func(names ...string) (string, error) { return filepath.Join(dir, names[0]), nil })
+		got := s.images.Input().String()
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, c.want) || err != nil && !errors.Is(err, ErrModel) {
+			t.Errorf("%s %s: got %q, want %q", c.config, c.processor, got, c.want)
+		}
+	}
+	if _, err := convertFolder(t, os.TempDir()); !errors.Is(err, ErrModel) {
+		t.Errorf("a folder without a model: %v", err)
+	}
+}

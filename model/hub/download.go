@@ -1,0 +1,266 @@
+package hub
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha1"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"time"
+
+	"mp/internal/atomicfile"
+)
+
+const (
+	attempts   = 4                // of a download that makes no progress
+	stallLimit = 60 * time.Second // without a response or a byte
+	lockPoll   = 200 * time.Millisecond
+)
+
+// errUnreachable marks failures of the network or the server, for which the cache may stand in.
+var errUnreachable = errors.New("cannot reach the model hub")
+
+// repo is a revision of a repository in huggingface_hub's cache: files are blobs/ETAG, linked from snapshots/COMMIT/NAME, and refs/REVISION
+// names a commit.
+type repo struct {
+	Client
+	name, revision string
+	dir            string
+	commit         string // empty until a file or the cache resolves the revision
+}
+
+func isHex(text string, digits int) bool {
+	return len(text) == digits && strings.Trim(text, "0123456789abcdef") == ""
+}
+
+func (c Client) repo(name string) (*repo, error) {
+	match := regexp.MustCompile(`^(\w[\w.-]*/\w[\w.-]*)(?:@(\w[\w./-]*))?$`).FindStringSubmatch(name)
+	if match == nil || strings.Contains(name, "..") {
+		return nil, fmt.Errorf("%w: no such folder, and not a Hugging Face name of the form OWNER/NAME or OWNER/NAME@REVISION", ErrModel)
+	}
+	r := &repo{Client: c, name: match[1], revision: cmp.Or(match[2], "main"), dir: filepath.Join(c.Cache, "models--"+strings.ReplaceAll(match[1], "/", "--"))}
+	if isHex(r.revision, 40) {
+		r.commit = r.revision
+	}
+	return r, nil
+}
+
+// file returns the path of a file in the cache, and downloads it if necessary. The error matches fs.ErrNotExist if the repository has none.
+func (r *repo) file(ctx context.Context, name string) (string, error) {
+	ref := filepath.Join(r.dir, "refs", r.revision)
+	if text, _ := os.ReadFile(ref); r.commit == "" && r.Offline && isHex(strings.TrimSpace(string(text)), 40) {
+		r.commit = strings.TrimSpace(string(text))
+	}
+	if path := filepath.Join(r.dir, "snapshots", r.commit, name); r.commit != "" && exists(path) {
+		return path, nil
+	}
+	if r.Offline || r.commit != "" && exists(filepath.Join(r.dir, ".no_exist", r.commit, name)) {
+		return "", fs.ErrNotExist
+	}
+	address := fmt.Sprintf("%s/%s/resolve/%s/%s", strings.TrimRight(r.Endpoint, "/"), r.name, url.PathEscape(cmp.Or(r.commit, r.revision)), name)
+	head, err := r.request(ctx, http.MethodHead, address, 0)
+	if errors.Is(err, errUnreachable) && ctx.Err() == nil && (r.commit != "" || exists(ref)) {
+		r.Note(fmt.Sprintf("using the cached copy of %s: %v", r.name, err))
+		r.Offline = true
+		return r.file(ctx, name)
+	}
+	if errors.Is(err, fs.ErrNotExist) && r.commit != "" {
+		_ = writeFile(filepath.Join(r.dir, ".no_exist", r.commit, name), "") // only saves a request
+	}
+	if err != nil {
+		return "", err
+	}
+	head.Body.Close()
+	etag := strings.Trim(strings.TrimPrefix(cmp.Or(head.Header.Get("X-Linked-Etag"), head.Header.Get("Etag")), "W/"), `"`)
+	commit := cmp.Or(r.commit, head.Header.Get("X-Repo-Commit"))
+	if !isHex(commit, 40) || !isHex(etag, 40) && !isHex(etag, 64) {
+		return "", fmt.Errorf("%w: %s returned no commit or checksum for %s: check that HF_ENDPOINT is a Hugging Face hub or mirror", ErrModel, head.Request.URL.Host, name)
+	}
+	if err := r.blob(ctx, address, name, etag); err != nil {
+		return "", fmt.Errorf("download %s: %w", name, err)
+	}
+	path := filepath.Join(r.dir, "snapshots", commit, name)
+	if err = os.MkdirAll(filepath.Dir(path), 0o777); err == nil {
+		err = os.Symlink(filepath.Join("..", "..", "blobs", etag), path)
+	}
+	if err != nil && !exists(path) {
+		return "", err
+	}
+	if was, _ := os.ReadFile(ref); r.commit == "" && string(was) != commit {
+		if err := writeFile(ref, commit); err != nil {
+			return "", err
+		}
+	}
+	r.commit = commit
+	return path, nil
+}
+
+// request follows redirects, and sends the token to the hub only. HEAD stops at a redirect that describes the file.
+func (r *repo) request(ctx context.Context, method, address string, offset int64) (*http.Response, error) {
+	request, err := http.NewRequestWithContext(ctx, method, address, nil)
+	if err != nil || request.URL.Host == "" {
+		return nil, fmt.Errorf("%w: HF_ENDPOINT must be a URL such as https://huggingface.co", ErrModel)
+	}
+	request.Header.Set("Accept-Encoding", "identity")
+	if r.Token != "" {
+		request.Header.Set("Authorization", "Bearer "+r.Token)
+	}
+	if offset > 0 {
+		request.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
+	}
+	client := http.Client{CheckRedirect: func(next *http.Request, via []*http.Request) error {
+		if next.URL.Host != request.URL.Host || next.URL.Scheme != request.URL.Scheme {
+			next.Header.Del("Authorization")
+		}
+		if len(via) > 10 || method == http.MethodHead && next.Response.Header.Get("X-Linked-Etag") != "" {
+			return http.ErrUseLastResponse
+		}
+		return nil
+	}}
+	if method == http.MethodHead {
+		client.Timeout = stallLimit
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		return nil, fmt.Errorf("%w at %s: %w", errUnreachable, request.URL.Host, errors.Unwrap(err))
+	}
+	status, code := response.StatusCode, response.Header.Get("X-Error-Code")
+	if status < http.StatusBadRequest || status == http.StatusRequestedRangeNotSatisfiable {
+		return response, nil
+	}
+	response.Body.Close()
+	switch {
+	case status >= http.StatusInternalServerError || status == http.StatusTooManyRequests:
+		return nil, fmt.Errorf("%w at %s: %s", errUnreachable, request.URL.Host, response.Status)
+	case code == "RevisionNotFound":
+		return nil, fmt.Errorf("%w: the repository has no revision %s", ErrModel, r.revision)
+	case status == http.StatusNotFound && code != "RepoNotFound":
+		return nil, fs.ErrNotExist
+	}
+	return nil, fmt.Errorf("%w: %s returned %s: check the name; for a private or gated model, set HF_TOKEN to a token with access to it", ErrModel, request.URL.Host, response.Status)
+}
+
+// blob downloads a file unless the cache has it. An interrupted download resumes, in this call or a later one.
+func (r *repo) blob(ctx context.Context, address, name, etag string) error {
+	path := filepath.Join(r.dir, "blobs", etag)
+	if exists(path) {
+		return nil
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+		return fmt.Errorf("%w: %w: set HF_HOME to a writable folder", ErrModel, err)
+	}
+	part, err := atomicfile.OpenPart(path)
+	for ; errors.Is(err, atomicfile.ErrBusy) && ctx.Err() == nil; part, err = atomicfile.OpenPart(path) {
+		time.Sleep(lockPoll)
+	}
+	if err != nil {
+		return cmp.Or(ctx.Err(), err)
+	}
+	if exists(path) { // another process was faster
+		atomicfile.DropPart(part)
+		return nil
+	}
+	for failures := 0; ; {
+		n, err := r.resume(ctx, address, name, part)
+		if err == nil {
+			break
+		}
+		if n == 0 {
+			failures++
+		}
+		if failures == attempts || !errors.Is(err, errUnreachable) || ctx.Err() != nil {
+			return errors.Join(fmt.Errorf("%w; run the command again to resume", cmp.Or(ctx.Err(), err)), atomicfile.CloseLocked(part))
+		}
+		time.Sleep(time.Duration(failures) * lockPoll)
+	}
+	if err := verify(part, etag); err != nil {
+		atomicfile.DropPart(part)
+		return err
+	}
+	return atomicfile.CommitPart(part, path)
+}
+
+// resume appends the rest of a file to part, and returns by how many bytes that grew.
+func (r *repo) resume(ctx context.Context, address, name string, part *os.File) (int64, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stalled := time.AfterFunc(stallLimit, cancel)
+	defer stalled.Stop()
+	had, err := part.Seek(0, io.SeekEnd)
+	if err != nil {
+		return 0, err
+	}
+	response, err := r.request(ctx, http.MethodGet, address, had)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	at := had
+	switch response.StatusCode {
+	case http.StatusRequestedRangeNotSatisfiable: // it is complete, or the checksum will differ
+		return 0, nil
+	case http.StatusOK: // the server ignores ranges
+		at = 0
+	}
+	add := func(int64) {}
+	if response.ContentLength > 1<<20 {
+		bar := r.Progress("download "+r.name+"/"+name, at+response.ContentLength)
+		defer bar.Finish()
+		add = bar.Add
+	}
+	add(at)
+	for buffer := make([]byte, 1<<18); ; stalled.Reset(stallLimit) {
+		n, readErr := response.Body.Read(buffer)
+		if _, err := part.WriteAt(buffer[:n], at); err != nil {
+			return 0, err
+		}
+		at += int64(n)
+		add(int64(n))
+		if readErr == io.EOF {
+			return 0, part.Truncate(at)
+		} else if readErr != nil {
+			return max(at-had, 0), fmt.Errorf("%w: the connection broke after %d bytes: %v", errUnreachable, at, readErr)
+		}
+	}
+}
+
+// verify compares a file with its ETag: the SHA-256 of a large file, or Git's object ID of a small one.
+func verify(f *os.File, etag string) error {
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return err
+	}
+	sum := sha256.New()
+	if len(etag) == 40 {
+		sum = sha1.New()
+		fmt.Fprintf(sum, "blob %d\x00", size)
+	}
+	if _, err := io.Copy(sum, io.NewSectionReader(f, 0, size)); err != nil {
+		return err
+	}
+	if got := fmt.Sprintf("%x", sum.Sum(nil)); got != etag {
+		return fmt.Errorf("checksum mismatch: the hub lists %.12s, but the download has %.12s and was discarded; run the command again", etag, got)
+	}
+	return nil
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}
+
+func writeFile(path, content string) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+		return err
+	}
+	return atomicfile.Write(path, []byte(content), 0o666)
+}

@@ -1,0 +1,192 @@
+package hub
+
+import (
+	"bytes"
+	"crypto/sha1"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"mp/metrics"
+)
+
+const (
+	commitA = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa"
+	commitB = "bbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb"
+)
+
+// mockHub serves owner/model as the hub does: JSON files itself, and weights by a redirect to another host.
+type mockHub struct {
+	*httptest.Server
+	files map[string][]byte
+
+	mu      sync.Mutex
+	commit  string
+	token   string   // that the hub requires
+	cut     int      // bytes after which each download breaks; 0: none
+	down    bool     // the storage answers 503 to requests for a range
+	corrupt bool     // the storage flips a bit
+	log     []string // of the storage: each request's Range and Authorization
+}
+
+func newMockHub(t *testing.T) (*mockHub, Client) {
+	h := &mockHub{commit: commitA, files: map[string][]byte{ConfigFile: []byte("{}"), weightsFile: bytes.Repeat([]byte("0123456789"), 100)}}
+	storage := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		h.log = append(h.log, r.Header.Get("Range")+r.Header.Get("Authorization"))
+		content := bytes.Clone(h.files[r.URL.Path[1:]])
+		if h.corrupt {
+			content[500] ^= 1
+		}
+		if h.down && r.Header.Get("Range") != "" {
+			w.WriteHeader(http.StatusServiceUnavailable)
+			return
+		}
+		if h.cut > 0 {
+			w = &cutWriter{w, h.cut}
+		}
+		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(content))
+	}))
+	t.Cleanup(storage.Close)
+	h.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		rest, ok := strings.CutPrefix(r.URL.Path, "/owner/model/resolve/")
+		revision, name, _ := strings.Cut(rest, "/")
+		content, found := h.files[name]
+		if w.Header().Set("X-Repo-Commit", h.commit); isHex(revision, 40) {
+			w.Header().Set("X-Repo-Commit", revision)
+		}
+		switch {
+		case !ok || h.token != "" && r.Header.Get("Authorization") != "Bearer "+h.token:
+			w.WriteHeader(http.StatusUnauthorized)
+		case revision != "main" && !isHex(revision, 40):
+			w.Header().Set("X-Error-Code", "RevisionNotFound")
+			w.WriteHeader(http.StatusNotFound)
+		case !found:
+			w.WriteHeader(http.StatusNotFound)
+		case name == weightsFile:
+			w.Header().Set("X-Linked-Etag", fmt.Sprintf(`"%x"`, sha256.Sum256(content)))
+			http.Redirect(w, r, storage.URL+"/"+name, http.StatusFound)
+		default:
+			w.Header().Set("Etag", fmt.Sprintf(`W/"%x"`, sha1.Sum(fmt.Appendf(nil, "blob %d\x00%s", len(content), content))))
+			w.Write(content)
+		}
+	}))
+	t.Cleanup(h.Close)
+	return h, Client{Endpoint: h.URL + "/", Cache: t.TempDir(), Converted: t.TempDir(), Note: func(string) {},
+		Progress: func(title string, n int64) *metrics.Progress { return metrics.NewByteProgress(io.Discard, title, n) }}
+}
+
+func (h *mockHub) set(change func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	change()
+}
+
+type cutWriter struct {
+	http.ResponseWriter
+	left int
+}
+
+func (w *cutWriter) Write(p []byte) (int, error) {
+	n, _ := w.ResponseWriter.Write(p[:min(len(p), w.left)])
+	if w.left -= n; n < len(p) {
+		return n, io.ErrShortWrite
+	}
+	return n, nil
+}
+
+func fetch(t *testing.T, c Client, name, file string) (path string, err error) {
+	t.Helper()
+	r, err := c.repo(name)
+	if err != nil {
+		return "", err
+	}
+	return r.file(t.Context(), file)
+}
+
+func (h *mockHub) wantFile(t *testing.T, c Client, name, file, commit string) {
+	t.Helper()
+	path, err := fetch(t, c, name, file)
+	got, _ := os.ReadFile(path)
+	if want := filepath.Join(c.Cache, "models--owner--model", "snapshots", commit, file); err != nil || path != want || !bytes.Equal(got, h.files[file]) {
+		t.Fatalf("%s of %s: %d bytes in %q, %v; want %d in %s", file, name, len(got), path, err, len(h.files[file]), want)
+	}
+}
+
+func TestTheTokenGoesToTheHubOnly(t *testing.T) {
+	h, c := newMockHub(t)
+	h.set(func() { h.token = "secret" })
+	if _, err := fetch(t, c, "owner/model", weightsFile); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), "HF_TOKEN") {
+		t.Errorf("without a token: %v", err)
+	}
+	c.Token = "secret"
+	h.wantFile(t, c, "owner/model", weightsFile, commitA)
+	if got := fmt.Sprintf("%q", h.log); got != `[""]` {
+		t.Errorf("the storage saw %s, want one request without a token", got)
+	}
+}
+
+func TestADownloadResumes(t *testing.T) {
+	h, c := newMockHub(t)
+	h.set(func() { h.cut, h.down = 400, true })
+	if _, err := fetch(t, c, "owner/model", weightsFile); !errors.Is(err, errUnreachable) || !strings.Contains(err.Error(), "again to resume") {
+		t.Fatalf("with the storage down: %v", err)
+	}
+	h.set(func() { h.down, h.log = false, nil })
+	h.wantFile(t, c, "owner/model", weightsFile, commitA)
+	if got := strings.Join(h.log, " "); got != "bytes=400- bytes=800-" {
+		t.Errorf("the second call requested %q", got)
+	}
+}
+
+func TestACorruptDownloadIsDiscarded(t *testing.T) {
+	h, c := newMockHub(t)
+	h.set(func() { h.corrupt = true })
+	_, err := fetch(t, c, "owner/model", weightsFile)
+	if left, _ := os.ReadDir(filepath.Join(c.Cache, "models--owner--model", "blobs")); err == nil || !strings.Contains(err.Error(), "checksum mismatch") || len(left) > 0 {
+		t.Fatalf("got %v, and the cache has %v", err, left)
+	}
+	h.set(func() { h.corrupt = false })
+	h.wantFile(t, c, "owner/model", weightsFile, commitA)
+}
+
+func TestRevisionsAndTheCache(t *testing.T) {
+	h, c := newMockHub(t)
+	offline := c
+	offline.Offline = true
+	if _, err := offline.Get(t.Context(), "owner/model"); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), "HF_HUB_OFFLINE") {
+		t.Errorf("offline with an empty cache: %v", err)
+	}
+	h.wantFile(t, c, "owner/model", ConfigFile, commitA)
+	h.set(func() { h.commit = commitB })
+	h.wantFile(t, offline, "owner/model", ConfigFile, commitA)
+	h.wantFile(t, c, "owner/model", ConfigFile, commitB)
+	h.wantFile(t, c, "owner/model@"+commitA, weightsFile, commitA)
+	h.wantFile(t, offline, "owner/model@main", ConfigFile, commitB)
+	if _, err := fetch(t, c, "owner/model", pickleFile); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("a missing file: %v", err)
+	}
+	for name, want := range map[string]string{"owner/model@v9": "no revision v9", "owner/other": "check the name", "owner/model@../x": "OWNER/NAME", "a/b/c": "OWNER/NAME"} {
+		if _, err := c.Get(t.Context(), name); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", name, err, want)
+		}
+	}
+	h.Close()
+	h.wantFile(t, c, "owner/model", ConfigFile, commitB)
+	if _, err := c.Get(t.Context(), "owner/other"); !errors.Is(err, errUnreachable) {
+		t.Errorf("a model that is not cached, without the hub: %v", err)
+	}
+}

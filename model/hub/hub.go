@@ -1,0 +1,119 @@
+// Package hub turns a model of the Hugging Face hub, or a local folder with the same layout, into a file such as mp_trainer.export writes,
+// and writes trained models back in that layout. It reads configurations and weights only, never code. It must not import workers or commands:
+// a job contains everything that its workers need.
+//
+// Start reading at Client.Get. download.go is the hub's protocol and cache, config.go the formats of timm and transformers.
+package hub
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"mp/checkpoint"
+	"mp/internal/badinput"
+	"mp/metrics"
+)
+
+// ErrModel is wrapped by errors about a model that does not exist, is not accessible or is not supported.
+var ErrModel = badinput.New("cannot load the model")
+
+// The files of a model.
+const (
+	ConfigFile    = "config.json"
+	processorFile = "preprocessor_config.json"
+	weightsFile   = "model.safetensors"
+	pickleFile    = "pytorch_model.bin"
+)
+
+// conversion is part of the name of converted files. Increase it when the same model converts to a different file.
+const conversion = 1
+
+// Client finds models. All fields but Token and Offline are required.
+type Client struct {
+	Endpoint  string // URL of the hub
+	Token     string
+	Offline   bool   // use only the cache
+	Cache     string // huggingface_hub's folder of downloads
+	Converted string // folder of converted models
+
+	// Python runs a module of mp_trainer that needs some packages, and blocks until it exits.
+	Python   func(ctx context.Context, packages []string, module string, args ...string) error
+	Progress func(title string, bytes int64) *metrics.Progress
+	Note     func(text string)
+}
+
+// Model is a converted model.
+type Model struct {
+	Path   string // .safetensors file with weights, graph, class names and input specification
+	Pinned string // OWNER/NAME@COMMIT, or the absolute path of a folder
+}
+
+// Get converts the model in a folder, or else the one that OWNER/NAME[@REVISION] names. Downloads and conversions are cached.
+func (c Client) Get(ctx context.Context, name string) (Model, error) {
+	m, err := c.get(ctx, name)
+	if err != nil {
+		return m, fmt.Errorf("%s: %w", name, err)
+	}
+	return m, nil
+}
+
+func (c Client) get(ctx context.Context, name string) (m Model, err error) {
+	var remote *repo
+	file := func(_ context.Context, base string) (string, error) {
+		_, err := os.Stat(filepath.Join(m.Pinned, base))
+		return filepath.Join(m.Pinned, base), err
+	}
+	if info, err := os.Stat(name); err == nil && !info.IsDir() {
+		return m, fmt.Errorf("%w: expected a folder or a Hugging Face name; load a file of weights with --init or --checkpoint", ErrModel)
+	} else if err == nil {
+		m.Pinned, err = filepath.Abs(name)
+		name = m.Pinned
+	} else if remote, err = c.repo(name); err != nil {
+		return m, err
+	} else {
+		file, name = remote.file, remote.name
+	}
+	find := func(names ...string) (path string, err error) {
+		for _, base := range names {
+			if path, err = file(ctx, base); !errors.Is(err, fs.ErrNotExist) {
+				return path, err
+			}
+		}
+		switch {
+		case remote == nil:
+			return "", fmt.Errorf("%w: the folder has no %s; for a run or checkpoint, use --init or --checkpoint", ErrModel, names[0])
+		case c.Offline:
+			return "", fmt.Errorf("%w: %s is not in %s, and HF_HUB_OFFLINE is set: unset it to download the model", ErrModel, names[0], c.Cache)
+		case remote.Offline:
+			return "", fmt.Errorf("%w, and %s is not in %s", errUnreachable, names[0], c.Cache)
+		}
+		return "", fmt.Errorf("%w: the hub has no %s for it: check the name and revision", ErrModel, names[0])
+	}
+	s, err := readSource(find)
+	if err != nil {
+		return m, err
+	}
+	key := sha256.New()
+	if remote != nil {
+		m.Pinned = remote.name + "@" + remote.commit
+	} else if info, err := os.Stat(s.weights); err == nil {
+		fmt.Fprint(key, s.config, s.images, info.Size(), info.ModTime().UnixNano())
+	}
+	fmt.Fprint(key, conversion, m.Pinned)
+	if m.Path = filepath.Join(c.Converted, fmt.Sprintf("%.8x", key.Sum(nil)), filepath.Base(name)+".safetensors"); exists(m.Path) {
+		return m, nil
+	}
+	state, err := c.convert(ctx, s)
+	if err != nil {
+		return m, err
+	}
+	if err := os.MkdirAll(filepath.Dir(m.Path), 0o777); err != nil {
+		return m, fmt.Errorf("%w: set XDG_CACHE_HOME to a writable folder", err)
+	}
+	return m, checkpoint.Export(m.Path, state)
+}

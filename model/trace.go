@@ -1,0 +1,113 @@
+package model
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"reflect"
+	"strconv"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/ops"
+)
+
+// Trace returns the graph of a built-in network in evaluation mode, for images of a size, by recording its calls on a CPU. A new network
+// therefore needs no second definition to be exported.
+func Trace(ctx context.Context, d *ops.Device, arch string, classes, size int) (*Graph, error) {
+	trace := func(n int64, size int) (values []any, err error) {
+		err = d.Do(ctx, func(s *ops.Scope) error {
+			m, err := New(s, arch, Options{Classes: classes, LibraryLayers: true, Blank: true})
+			if err != nil {
+				return err
+			}
+			defer m.Free()
+			values = m.record(s, s.Zeros(ops.Float32, n, m.Channels(), int64(size), int64(size)))
+			return s.Err()
+		})
+		return values, err
+	}
+	// A size that differs for another batch is a multiple of it, and a graph that is the same for larger images takes any.
+	values, err := trace(1, size)
+	twice, err2 := trace(2, size)
+	larger, fixed := trace(1, 2*size)
+	if err = cmp.Or(err, err2); err != nil {
+		return nil, fmt.Errorf("trace %s: %w", arch, err)
+	}
+	text, err := json.Marshal(map[string]any{
+		"version": 1, "name": arch, "classes": classes, "side": size, "any_side": fixed == nil && reflect.DeepEqual(values, larger),
+		"constants": []any{}, "result": "%" + strconv.Itoa(len(values)-1), "values": perBatch(values, twice),
+	})
+	if err != nil {
+		return nil, err
+	}
+	return ReadGraph(string(text))
+}
+
+// perBatch returns the values of one image, with {"batch": k} for each size k that differs for two.
+func perBatch(one, two any) any {
+	a, isList := one.([]any)
+	b, _ := two.([]any)
+	if !isList || len(a) != len(b) {
+		if k, ok := one.(int64); ok && one != two {
+			return map[string]int64{"batch": k}
+		}
+		return one
+	}
+	out := make([]any, len(a))
+	for i := range a {
+		out[i] = perBatch(a[i], b[i])
+	}
+	return out
+}
+
+// record returns the values of a forward pass in the graph's format. The last one is the logits.
+func (m *Model) record(s *ops.Scope, x torch.Tensor) (values []any) {
+	refs := map[any]string{}
+	put := func(t torch.Tensor, value ...any) {
+		refs[t.T], values = "%"+strconv.Itoa(len(values)), append(values, value)
+	}
+	var encode func(a any) any
+	encode = func(a any) any {
+		switch a := a.(type) {
+		case torch.Tensor:
+			if ref, ok := refs[a.T]; ok {
+				return ref
+			} else if ops.Defined(a) {
+				s.Fail(fmt.Errorf("a tensor of shape %v is not the result of a recorded call", a.Shape()))
+			}
+			return nil
+		case []torch.Tensor, []int64, []any:
+			list := []any{}
+			for _, item := range reflect.ValueOf(a).Seq2() {
+				list = append(list, encode(item.Interface()))
+			}
+			return list
+		case int:
+			return int64(a)
+		case float64:
+			return json.Number(strconv.FormatFloat(a, 'e', -1, 64)) // 1 would be an integer
+		}
+		return a
+	}
+	for kind, flat := range m.flats() {
+		for _, p := range flat.Params() {
+			put(p.Tensor(), []string{"parameter", "buffer", "buffer"}[kind], p.Name, encode(p.Shape))
+		}
+	}
+	put(x, "input")
+	// A graph has no in-place operations, and names overloads.
+	renamed := map[string]string{"relu_": "relu", "add_.Tensor": "add.Tensor", "add": "add.Tensor", "sub": "sub.Tensor", "mul": "mul.Tensor", "log_softmax": "log_softmax.int"}
+	s.Record(func(name string, args []any, y torch.Tensor) {
+		if name == "alias" || name == "contiguous" {
+			refs[y.T] = refs[args[0].(torch.Tensor).T]
+			return
+		}
+		for args[len(args)-1] == nil { // a dtype
+			args = args[:len(args)-1]
+		}
+		put(y, append([]any{cmp.Or(renamed[name], name)}, encode(args).([]any)...)...)
+	}, func() { s.NoGrad(func() { m.Forward(s, x, Mode{}) }) })
+	return values
+}

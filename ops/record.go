@@ -1,0 +1,20 @@
+package ops
+
+import torch "github.com/wangkuiyi/gotorch"
+
+// Recorder is told of an ATen call that succeeded, with arguments as Call takes them. A second handle on a tensor is reported as "alias".
+type Recorder func(name string, args []any, result torch.Tensor)
+
+// Record runs f and reports its calls. Meanwhile the library computes what our fused kernels would.
+func (s *Scope) Record(r Recorder, f func()) {
+	s.device.recorder = r
+	defer func() { s.device.recorder = nil }()
+	f()
+}
+
+func (s *Scope) record(result torch.Tensor, name string, args ...any) torch.Tensor {
+	if s.device.recorder != nil && s.err == nil {
+		s.device.recorder(name, args, result)
+	}
+	return result
+}

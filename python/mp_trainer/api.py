@@ -1,0 +1,140 @@
+"""mp's commands as functions. Keyword arguments are flags: batch_size=64 is --batch-size 64. Results are the commands' JSON output."""
+
+from __future__ import annotations
+
+import collections
+import hashlib
+import json
+import os
+import pathlib
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypedDict
+
+from .launch import program
+
+if TYPE_CHECKING:
+    from torch import nn
+
+    from .exported import Exported
+
+Path = str | os.PathLike[str]
+Option = Path | int | float | bool | Sequence[str | float] | None
+
+# The types name the main fields of each result. Accuracies are percentages.
+Run = TypedDict("Run", {"directory": str, "checkpoint": str, "best_top1": float, "best_top5": float, "epochs": int, "seconds": float, "sha256": str})  # noqa: UP013
+Evaluation = TypedDict("Evaluation", {"top1": float, "top5": float, "loss": float, "images": int, "split": str})  # noqa: UP013
+Prediction = TypedDict("Prediction", {"image": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})  # noqa: UP013
+Attack = TypedDict("Attack", {"attack": str, "norm": str, "eps": float, "images": int, "clean_top1": float, "top1": float, "success": float})  # noqa: UP013
+
+
+class Error(RuntimeError):
+    """A command failed with this message. exit_code is 64 for bad input, 85 for a run that was stopped and can be resumed, and otherwise 1."""
+
+    def __init__(self, message: str, exit_code: int = 1) -> None:
+        super().__init__(message)
+        self.exit_code = exit_code
+
+
+def train(data: Path | None, model: Path | nn.Module | None = None, **options: Option) -> Run:
+    """Trains a built-in model, a Hugging Face model or a copy of a module, and prints progress. load returns the trained module.
+
+    On KeyboardInterrupt the run saves a checkpoint before the exception propagates; train(None, resume=DIRECTORY) continues it.
+    """
+    if model is not None and not isinstance(model, (str, os.PathLike)):
+        model = _exported(model, options)
+    result: Run = _run("train", [] if data is None else [data], {"model": model, **options})
+    return result
+
+
+def evaluate(model: Run | Path, data: Path | None = None, **options: Option) -> Evaluation:
+    """Measures the accuracy of a run, a checkpoint or a Hugging Face model. Without data, a run is evaluated on its own dataset."""
+    result: Evaluation = _run("evaluate", [_path(model)], options) if data is None else _run("evaluate", [data], _naming(model) | options)
+    return result
+
+
+def predict(model: Run | Path, images: Path | Sequence[Path], **options: Option) -> list[Prediction]:
+    """Returns the five most likely classes of each image file, or of each image in a folder."""
+    return list(_run("predict", [images] if isinstance(images, (str, os.PathLike)) else images, _naming(model) | options)["images"])
+
+
+def attack(model: Run | Path, data: Path, attack: str | Sequence[str] | None = None, **options: Option) -> list[Attack]:
+    """Measures robust accuracy, and returns a row for each attack and eps."""
+    return list(_run("attack", [data], _naming(model) | {"attack": attack, **options})["rows"])
+
+
+def load(model: Run | Path, **options: Option) -> Exported:
+    """Returns a run's best weights as a module in eval mode, with its class names as .classes and its preprocessing as .transform."""
+    from . import exported
+
+    with tempfile.TemporaryDirectory() as folder:
+        _run("export", [_path(model), f"{folder}/model.safetensors"], options)
+        return exported.load(f"{folder}/model.safetensors").eval()
+
+
+def _path(model: Run | Path) -> Path:
+    return model["directory"] if isinstance(model, Mapping) else model
+
+
+def _naming(model: Run | Path) -> dict[str, Option]:
+    path = pathlib.Path(_path(model))
+    from_hub = (path / "config.json").exists() or len(path.parts) > 1 and not path.exists() and not os.path.exists(path.parts[0])
+    return {"model" if from_hub else "checkpoint": _path(model)}
+
+
+def _exported(net: nn.Module, options: Mapping[str, Any]) -> Path:
+    """Exports a module next to the runs, where it stays as their initial weights."""
+    from .export import export
+
+    folder = pathlib.Path(options.get("runs") or os.environ.get("MP_RUNS") or "runs", ".modules")
+    folder.mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(dir=folder) as scratch:
+        written, size = pathlib.Path(scratch, type(net).__name__ + ".safetensors"), options.get("image_size")
+        export(net, written, size if isinstance(size, int) else None)
+        folder /= hashlib.sha256(written.read_bytes()).hexdigest()[:16]
+        folder.mkdir(exist_ok=True)
+        return written.replace(folder / written.name)
+
+
+def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option]) -> Any:
+    try:
+        words = [program()]
+    except FileNotFoundError:  # a checkout
+        words = [shutil.which("mp") or program()]
+    words += [command, "--json"]
+    for name, value in options.items():
+        if isinstance(value, Sequence) and not isinstance(value, str):
+            value = ",".join(map(str, value))
+        if value is not None:
+            words.append(f"--{name.replace('_', '-')}={str(value).lower() if isinstance(value, bool) else value}")
+    lines: collections.deque[str] = collections.deque(maxlen=100)
+    interrupted = None
+    environment = {**os.environ, "MPTRAINER_PYTHON": sys.executable}
+    with tempfile.TemporaryFile() as out:
+        # In its own session mp gets only the signals that are sent here: a second one would stop it before it has saved.
+        words += ["--", *map(os.fspath, arguments)]
+        with subprocess.Popen(words, stdout=out, stderr=subprocess.PIPE, text=True, errors="replace", env=environment, start_new_session=True) as process:
+            while process.returncode is None:
+                try:
+                    for line in process.stderr or ():
+                        if not lines and not line.startswith(f"mp {command}: "):
+                            print(line, end="", flush=True)
+                        else:
+                            lines.append(line)
+                    process.wait()
+                except KeyboardInterrupt as error:  # noqa: PERF203
+                    interrupted = error
+                    process.send_signal(signal.SIGINT)
+        message = "".join(lines).strip()
+        if interrupted or not process.returncode:
+            print(message, end="\n" if message else "")
+        if interrupted:
+            raise interrupted
+        if process.returncode:
+            raise Error(message or f"mp {command} exited with status {process.returncode}", process.returncode)
+        out.seek(0)
+        return json.load(out)

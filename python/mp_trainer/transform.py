@@ -1,0 +1,45 @@
+"""The preprocessing of mp's evaluation, for Pillow images."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+import torch
+
+if TYPE_CHECKING:
+    from PIL import Image
+
+
+class Transform:
+    """Maps a Pillow image to a model's input [channels size size]. spec has the steps' parameters, for other programs."""
+
+    def __init__(self, images: Mapping[str, Any], size: int) -> None:
+        """images is a file's mp.images, and size its default size."""
+        size, channels = images.get("side", size), images.get("channels", 3)
+        mean, std = ([0.485, 0.456, 0.406], [0.229, 0.224, 0.225]) if channels == 3 else ([0.449], [0.226])
+        scale, interpolation = images.get("scale", "none"), images.get("interpolation", "bilinear")
+        self.spec: dict[str, Any] = {
+            "size": size,
+            "channels": channels,
+            "resize": size if scale == "none" else int(scale),
+            "interpolation": "bilinear" if interpolation == "random" else interpolation,
+            "mean": images.get("mean", mean),
+            "std": images.get("std", std),
+        }
+
+    def __call__(self, image: Image.Image) -> torch.Tensor:
+        from PIL import Image, ImageOps
+
+        size, short = self.spec["size"], self.spec["resize"]
+        image = ImageOps.exif_transpose(image).convert("RGB")
+        width, height = (short * side // min(image.size) for side in image.size)
+        image = image.resize((width, height), Image.Resampling[self.spec["interpolation"].upper()])
+        left, top = round((width - size) / 2), round((height - size) / 2)
+        image = image.crop((left, top, left + size, top + size)).convert("L" if self.spec["channels"] == 1 else "RGB")
+        pixels = torch.from_numpy(np.atleast_3d(np.array(image))).permute(2, 0, 1) / 255
+        return (pixels - torch.tensor(self.spec["mean"]).view(-1, 1, 1)) / torch.tensor(self.spec["std"]).view(-1, 1, 1)
+
+    def __repr__(self) -> str:
+        return f"Transform({self.spec})"
