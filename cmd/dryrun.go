@@ -47,6 +47,7 @@ func planFacts(ctx context.Context, s job.Spec, trainPack, valPack *pack.Pack) (
 	if err != nil {
 		return f, err
 	}
+	schedule = schedule.After(s.ProbeSteps(f.StepsPerEpoch) * s.Replays())
 	for epoch := range s.Epochs {
 		step := epoch * f.StepsPerEpoch
 		f.Rates = append(f.Rates, job.RateFact{Epoch: epoch + 1, Step: step, Rate: schedule.Rate(step * s.Replays()), Size: sizes.At(epoch)})

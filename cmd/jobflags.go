@@ -90,6 +90,9 @@ func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
 	if s.Freeze != "" && s.Init == "" && s.Resume == "" {
 		return job.Spec{}, fmt.Errorf("%w: --freeze requires pretrained weights, or it would freeze random ones: add --init FILE", job.ErrConfig)
 	}
+	if s.Recipe == job.RecipeFinetune && s.Init == "" && s.Resume == "" {
+		return job.Spec{}, fmt.Errorf("%w: --recipe finetune requires pretrained weights: add --init FILE, or a model such as --model %s", job.ErrConfig, imageNetResNet18)
+	}
 	if j.given.Layers == job.LayersFused && !job.FindModel(s.Model).Fuses() { // a job file may have it from another --model
 		return job.Spec{}, fmt.Errorf("%w: --layers fused applies only to %s and exported models: remove it for %s", job.ErrConfig, job.ModelSimpleViT, s.Model)
 	}

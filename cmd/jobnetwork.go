@@ -55,7 +55,11 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 			}
 			return nil
 		}
-		return job.Resolve(append([]job.Layer{named, job.ForModel(in, said)}, layers...)...)
+		layers = append([]job.Layer{named, job.ForModel(in, said)}, layers...)
+		if s, err = job.Resolve(layers...); err != nil || s.Recipe != job.RecipeFinetune || model.HasBatchNorm(s.Model, nil) {
+			return s, err
+		}
+		return job.Resolve(append([]job.Layer{job.WithoutBatchNorm(s)}, layers...)...)
 	}
 	if in = in.Or(inputOf(state)); !graph.AnySide {
 		in = in.WithSize(graph.Side)
@@ -72,6 +76,9 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 			s.Init = path
 		}
 		return nil
+	}
+	if !model.HasBatchNorm("", graph) {
+		layers = append([]job.Layer{job.WithoutBatchNorm(s)}, layers...)
 	}
 	frozen := func(s *job.Spec) error {
 		if state.Meta.Job == nil {

@@ -15,7 +15,7 @@ import (
 const imageNetResNet18 = "timm/resnet18.a1_in1k"
 
 // withPretrained completes the layers of a job that names a hub model by --model or --pretrained: the job gets the converted file, and
-// records the commit. The job file of such a run works on any machine, since the file is fetched again.
+// records the commit. Its default recipe is finetune. The job file of such a run works on any machine, since the file is fetched again.
 func (j *jobFlags) withPretrained(layers []job.Layer) ([]job.Layer, error) {
 	var said job.Spec
 	for _, lay := range layers {
@@ -46,6 +46,9 @@ func (j *jobFlags) withPretrained(layers []job.Layer) ([]job.Layer, error) {
 	return with(func(s *job.Spec) {
 		if s.Model = cmp.Or(said.Model, job.ModelResNet18); job.FromHub(said.Model) {
 			s.Model = m.Path
+		}
+		if said.Recipe == "" {
+			s.Recipe = job.RecipeFinetune
 		}
 		switch {
 		case said.Resume != "":

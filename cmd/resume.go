@@ -180,6 +180,7 @@ func sameJob(was, wanted, said job.Spec) bool {
 		switch {
 		case slices.Contains(machine, o.Name) && o.Value(said) == o.Value(job.Spec{}):
 		case slices.Contains(input, o.Name) && (o.Value(said) == o.Value(job.Spec{}) || o.Value(said) == job.Auto) && defaulted(was, o):
+		case o.Name == "batch-size" && was.Recipe == job.RecipeFinetune && said.BatchSize == 0 && !was.IsGiven(o.Name): // see SuitBatch
 		case o.Hidden && o.Name != "data" && o.Name != "graph":
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began
 		case o.Name == "data", o.Name == "init":
@@ -244,7 +245,7 @@ func (r *run) reconfigure(train *pack.Pack) (string, error) {
 	if !r.before.SameBatches(now) {
 		last.Step = last.Epoch * sampler.Steps()
 	}
-	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.Rate(last.Step*now.Replays()), last.LR), nil
+	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.After(now.ProbeSteps(sampler.Steps())*now.Replays()).Rate(last.Step*now.Replays()), last.LR), nil
 }
 
 // samplerOf draws a job's batches.

@@ -235,6 +235,8 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	}
 	defer trainPack.Close()
 	defer valPack.Close()
+	r.spec.SuitBatch(trainPack.Len())
+	r.recorded.BatchSize = r.spec.BatchSize
 	fewer := ""
 	if r.openWatch {
 		fewer = cli.HoldFewer(&r.spec, trainPack)
@@ -273,7 +275,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	if r.layout.Warning != "" {
 		fmt.Fprintln(e.Stderr, "warning:", r.layout.Warning)
 	}
-	for _, note := range []string{e.FromEnvironment(), r.found, changed, fewer} {
+	for _, note := range []string{e.FromEnvironment(), r.found, changed, fewer, r.spec.FinetuneAdvice(trainPack.Len())} {
 		if note != "" {
 			fmt.Fprintln(e.Human(), note)
 		}

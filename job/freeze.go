@@ -36,6 +36,8 @@ func (s Spec) Frozen(layers []string, head string) (func(layer string) bool, err
 	switch {
 	case len(frozen) == len(layers):
 		return nil, fmt.Errorf("%w: --freeze %s freezes every layer: keep at least one trainable, such as %s", ErrConfig, s.Freeze, head)
+	case frozen[head] && s.LinearProbe:
+		return nil, fmt.Errorf("%w: --freeze %s freezes the last layer, %s, which the linear probe fits: add --linear-probe=false", ErrConfig, s.Freeze, head)
 	case frozen[head] && s.HeadLRFactor != 1:
 		return nil, fmt.Errorf("%w: --freeze %s freezes the last layer, %s, so --head-lr-factor %g has no effect: remove one of them", ErrConfig, s.Freeze, head, s.HeadLRFactor)
 	}

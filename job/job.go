@@ -35,6 +35,8 @@ const (
 	RecipeBest   = "best"
 	RecipeRobust = "robust"
 
+	RecipeFinetune = "finetune"
+
 	SGD   = "sgd"
 	AdamW = "adamw"
 	Muon  = "muon"
@@ -107,6 +109,10 @@ type Spec struct {
 
 	Freeze       string  `yaml:"freeze" json:"freeze"`
 	HeadLRFactor float64 `yaml:"head-lr-factor" json:"head-lr-factor"`
+
+	LinearProbe bool    `yaml:"linear-probe" json:"linear-probe,omitempty"`
+	FreezeStats bool    `yaml:"freeze-stats" json:"freeze-stats,omitempty"`
+	LayerDecay  float64 `yaml:"layer-decay" json:"layer-decay,omitempty"`
 
 	Sampling     string `yaml:"sampling" json:"sampling"`
 	ClassWeights string `yaml:"class-weights" json:"class-weights"` // as ReadClassWeights returns them

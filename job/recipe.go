@@ -60,6 +60,8 @@ func Default(s Spec) (Spec, error) {
 	case RecipeRobust:
 		robustChoices(&s)
 		d, r = robustSettings(m)
+	case RecipeFinetune:
+		d, r = finetuneSettings(s.Optimizer)
 	case RecipeCourse:
 		d, r = courseBase(), m.course
 		if s.Conv == ConvOwn && m.ownConvEpochs > 0 {
@@ -81,6 +83,9 @@ func Default(s Spec) (Spec, error) {
 		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = SGD, 0.1, 0.9, 1e-4
 	case s.Optimizer == Muon && r.optimizer != Muon:
 		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = Muon, 0.02, 0.9, 0.02
+	}
+	if d.Optimizer == AdamW && d.Recipe != RecipeFinetune && d.Recipe != RecipeCourse && s.startsTrained() {
+		d.LR = 1e-4 // the learning rate for random weights would destroy these
 	}
 	if d.Optimizer == Muon {
 		d.NSSteps, d.AuxLRFactor = cmp.Or(d.NSSteps, 5), 2

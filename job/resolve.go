@@ -182,6 +182,11 @@ func (s Spec) YAML() ([]byte, error) {
 	if s.Recipe != RecipeRobust {
 		out = bytes.Replace(out, []byte("\nadv-start: 0\n"), []byte("\n"), 1)
 	}
+	for _, line := range []string{"linear-probe: false", "freeze-stats: false", "layer-decay: 0.0"} {
+		if s.Recipe != RecipeFinetune {
+			out = bytes.Replace(out, []byte("\n"+line+"\n"), []byte("\n"), 1)
+		}
+	}
 	if !FindModel(s.Model).Fuses() {
 		out = bytes.Replace(out, []byte("\nlayers: library\n"), []byte("\n"), 1)
 	}

@@ -31,7 +31,7 @@ func (s Spec) Summary(device string) string {
 	if s.Attacked() {
 		text += SummaryLine("attack", s.TrainingAttack())
 	}
-	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Adversarial: s.Adversarial, AdvEps: s.AdvEps, Init: s.Init, Optimizer: s.Optimizer, Epochs: s.Epochs})
+	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Adversarial: s.Adversarial, AdvEps: s.AdvEps, Init: s.Init, Pretrained: s.Pretrained, Optimizer: s.Optimizer, Epochs: s.Epochs})
 	if err != nil {
 		return text
 	}

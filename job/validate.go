@@ -90,6 +90,7 @@ func (s Spec) checkNumbers(report func(string, ...any)) {
 		{option: "clip-grad", value: s.ClipGrad, low: 0, high: 1e9},
 		{option: "ema", value: s.EMA, low: 0, high: 1, below: true},
 		{option: "head-lr-factor", value: s.HeadLRFactor, low: 0, high: 1e6},
+		{option: "layer-decay", value: s.LayerDecay, low: 0, high: 1},
 		{option: "label-smoothing", value: s.LabelSmoothing, low: 0, high: 1, below: true},
 		{option: "mixup", value: s.Mixup, low: 0, high: 100},
 		{option: "cutmix", value: s.Cutmix, low: 0, high: 100},

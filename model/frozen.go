@@ -36,7 +36,10 @@ func layerOf(tensor string) string {
 }
 
 // frozen says whether a tensor never changes.
-func (o Options) frozen(tensor string) bool { return o.Frozen != nil && o.Frozen(layerOf(tensor)) }
+func (o Options) frozen(tensor string) bool {
+	statistic := strings.HasSuffix(tensor, ".running_mean") || strings.HasSuffix(tensor, ".running_var")
+	return o.FrozenStats && statistic || o.Frozen != nil && o.Frozen(layerOf(tensor))
+}
 
 // thaw divides tensors into those that training changes and those of frozen layers, in their order.
 func (b *builder) thaw(all []*declared) (free, fixed []*declared) {
@@ -52,6 +55,15 @@ func (b *builder) thaw(all []*declared) (free, fixed []*declared) {
 
 // Head names the last layer, whose outputs are the classes.
 func (m *Model) Head() string { return m.head }
+
+// Depth returns how many groups of layers lie between a tensor and the head, plus one; 0 for the head. The layers before the head, in the
+// order of their declaration, form so many groups of equal count: with 12, those of a ViT-B are about its blocks.
+func (m *Model) Depth(tensor string, groups int) int {
+	if m.InHead(tensor) {
+		return 0
+	}
+	return groups - groups*slices.Index(m.backbone, layerOf(tensor))/len(m.backbone)
+}
 
 // InHead says whether a tensor is of the last layer.
 func (m *Model) InHead(tensor string) bool { return layerOf(tensor) == m.head }

@@ -192,7 +192,7 @@ func text(changes ...string) string {
 func TestDamagedGraphsAreRefused(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"no graph":            {"{", "unexpected"},
-		"later version":       {text(`"version":1`, `"version":2`), "upgrade mp"},
+		"later version":       {text(`"version":1`, `"version":3`), "upgrade mp"},
 		"unknown operation":   {text(`"mean.dim"`, `"from_file"`), `"from_file"`},
 		"value that is later": {text(`"%3"`, `"%4"`), "used before it is defined"},
 		"number for a tensor": {text(`"%3"`, `3`), "invalid argument"},

@@ -39,6 +39,8 @@ type Options struct {
 	LibraryLayers bool // compose the layers of transformers of the library's operations: see ops.Tokens
 
 	Frozen func(layer string) bool // layers that training leaves as they are; nil: none. See Layered
+
+	FrozenStats bool // batch norms use their running statistics in training too, and leave them as they are
 }
 
 // Mode is what a forward pass does besides computing.
@@ -79,13 +81,14 @@ type Model struct {
 	Buffers *ops.Flat // batch norm's running statistics; may be empty
 	Fixed   *ops.Flat // all tensors of frozen layers, which ask for no gradient and never change; may be empty
 
-	net     layer
-	head    string // the name of the last linear layer
-	layers  []string
-	options Options
-	decay   map[string]bool
-	fixed   int64 // learnable elements of frozen layers
-	trace   *trace
+	net      layer
+	head     string // the name of the last linear layer
+	layers   []string
+	backbone []string // layers with parameters, in order, without the head
+	options  Options
+	decay    map[string]bool
+	fixed    int64 // learnable elements of frozen layers
+	trace    *trace
 
 	constants []*fixedTensor // of a graph
 }
@@ -129,6 +132,9 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	m.fixed = numel(fixed)
 	for _, p := range b.params {
 		m.decay[p.Name] = p.decay
+		if l := layerOf(p.Name); l != m.head && !slices.Contains(m.backbone, l) {
+			m.backbone = append(m.backbone, l)
+		}
 	}
 	if !o.Blank {
 		for _, p := range params {
@@ -193,14 +199,22 @@ func (m *Model) NoDecay(name string) bool { return !m.decay[name] }
 
 // Head names the last layer of a network, whose outputs are the classes; empty: there is no such architecture, or the graph does not end with one.
 func Head(arch string, g *Graph) string {
-	build, ok := builds(arch, g)
-	if !ok {
-		return ""
-	}
+	return declare(arch, g).headName
+}
+
+// HasBatchNorm reports whether a network has running statistics.
+func HasBatchNorm(arch string, g *Graph) bool {
+	return slices.ContainsFunc(declare(arch, g).buffers, func(d *declared) bool { return !d.still })
+}
+
+// declare makes a network's layers without their tensors; none for an unknown architecture.
+func declare(arch string, g *Graph) *builder {
 	b := &builder{options: Options{Classes: 1}, trace: &trace{}}
 	if g != nil {
 		b.options.Classes = g.Classes
 	}
-	build(b)
-	return b.headName
+	if build, ok := builds(arch, g); ok {
+		build(b)
+	}
+	return b
 }

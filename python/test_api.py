@@ -27,7 +27,7 @@ class Interface(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         cls.addClassCleanup(folder.cleanup)
         os.chdir(folder.name)
-        subprocess.check_call("mp data synth data --classes 3 --train-images 12 --val-images 6 -q".split())
+        subprocess.check_call(["mp", "data", "synth", "data", "--classes", "3", "--train-images", "12", "--val-images", "6", "-q"])
         cls.pixels = torch.randint(256, (32, 32, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
         header = b"BM" + np.array([54 + 3072, 0, 54, 40, 32, 32, 1 | 24 << 16, 0, 0, 0, 0, 0, 0], "<i4").tobytes()
         pathlib.Path("image.bmp").write_bytes(header + cls.pixels.flip(0, 2).numpy().tobytes())

@@ -1,6 +1,6 @@
 """Writes the graphs that mp embeds for common hub architectures, and ImageNet's class names. Needs timm, torchvision and transformers; downloads nothing.
 
-    PYTHONPATH=python python scripts/hubgraphs.py model/hub/graphs [NAME...]
+PYTHONPATH=python python scripts/hubgraphs.py model/hub/graphs [NAME...]
 """
 
 import gzip

@@ -14,8 +14,8 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	"$dir/bin/python" python/fetch.py pip install --quiet $tools 2>/dev/null || exit 75
 	echo "$tools" >"$dir/tools.txt"
 fi
-sources=(scripts/{benchmarks,gpuscaling,memorybench}.py)
-tests=({model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py eval/testdata/differential)
+sources=(examples/search.py scripts/{benchmarks,gpuscaling,hubgraphs,memorybench}.py)
+tests=(model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py eval/testdata/differential)
 "$dir/bin/ruff" check --quiet python "${sources[@]}" "${tests[@]}"
 "$dir/bin/ruff" format --check --quiet python "${sources[@]}" "${tests[@]}"
 "$dir/bin/mypy" --no-error-summary python/mp_trainer python/*.py "${sources[@]}"

@@ -221,7 +221,7 @@ func (v *viewRun) catchUp(ctx context.Context) error {
 	if d == nil {
 		return nil
 	}
-	needed := len(v.me().Shards) > 0 || len(v.me().ValShards) > 0 || d.full(r.Layout.Length) || r.Finished(d.reach) || r.MayEnd(d.reach)
+	needed := len(v.me().Shards) > 0 || len(v.me().ValShards) > 0 || d.full(r.Layout.Length) || r.Finished(d.reach) || r.MayEnd(d.reach) || r.ProbeDue(d.reach)
 	if needed {
 		v.phase(mppb.Phase_COPYING)
 		select {

@@ -99,6 +99,10 @@ func (v *viewRun) advance(ctx context.Context) error {
 		switch {
 		case r.Finished(at):
 			return v.finish(ctx)
+		case r.ProbeDue(at):
+			if err := v.probe(ctx); err != nil {
+				return fmt.Errorf("linear probe: %w", err)
+			}
 		case r.ValidationDue(at):
 			if err := v.validate(ctx); err != nil {
 				return fmt.Errorf("validate epoch %d: %w", at.Validated+1, err)

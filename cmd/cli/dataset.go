@@ -29,6 +29,7 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Da
 	if files, err := packs.Data(data.Val); err == nil && files.Side > valPack.Side() && s.Input().ShortSide() != valPack.Side() {
 		fmt.Fprintf(e.Human(), "warning: workers resize validation images twice, to --store-size %d and then to %d; `mp evaluate` uses the original files\n", valPack.Side(), s.Input().ShortSide())
 	}
+	s.SuitBatch(trainPack.Len())
 	if openWatch {
 		if note := HoldFewer(s, trainPack); note != "" {
 			fmt.Fprintln(e.Human(), note)

@@ -6,7 +6,6 @@ import (
 	"embed"
 	"encoding/json"
 	"fmt"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
@@ -33,6 +32,16 @@ type architecture struct {
 	Required []string       // those whose value is not the library's default
 	Prefix   string         // of the backbone's tensors, which the file of a headless transformers model omits
 	Graph    json.RawMessage
+}
+
+func architectures() (paths []string) {
+	entries, _ := graphs.ReadDir("graphs") // it is embedded
+	for _, entry := range entries {
+		if path := "graphs/" + entry.Name(); path != imageNetFile {
+			paths = append(paths, path)
+		}
+	}
+	return paths
 }
 
 func readEmbedded(name string, into any) error {
@@ -63,8 +72,7 @@ func (c Client) convert(ctx context.Context, s source) (*checkpoint.State, error
 	if err != nil {
 		return nil, err
 	}
-	names, _ := fs.Glob(graphs, "graphs/*") // the pattern is valid
-	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == imageNetFile }) {
+	for _, name := range architectures() {
 		var a architecture
 		if err := readEmbedded(name, &a); err != nil {
 			return nil, err

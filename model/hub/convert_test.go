@@ -3,7 +3,6 @@ package hub
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -69,11 +68,11 @@ func convertFolder(t *testing.T, dir string) (*checkpoint.State, error) {
 }
 
 func TestEmbeddedGraphsAreValidAndHaveAHead(t *testing.T) {
-	names, _ := fs.Glob(graphs, "graphs/*")
-	if len(names) < 13 {
+	names := architectures()
+	if len(names) < 12 {
 		t.Fatalf("only %v", names)
 	}
-	for _, name := range slices.DeleteFunc(names, func(name string) bool { return name == imageNetFile }) {
+	for _, name := range names {
 		var a architecture
 		if err := readEmbedded(name, &a); err != nil {
 			t.Fatal(err)

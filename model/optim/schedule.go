@@ -12,6 +12,7 @@ type Schedule struct {
 	Base   float64 // the highest rate
 	Warmup int     // updates of warm-up, W
 	Total  int     // updates of the run, T
+	Start  int     // updates before the schedule, see After
 }
 
 // finalRate is where the cosine ends (the reference's).
@@ -38,6 +39,12 @@ func NewSchedule(kind string, base, warmup float64, epochs, stepsPerEpoch int) (
 	return s, nil
 }
 
+// After returns the schedule compressed into the updates that follow the first n, which have rate 0.
+func (s Schedule) After(n int) Schedule {
+	s.Start, s.Total, s.Warmup = n, s.Total-n, min(s.Warmup, s.Total-n)
+	return s
+}
+
 // Rate is the learning rate of update t, counted from 0 over the whole run, t < Total.
 //
 // cosine is the reference's table: t*Base/(W-1) for t < W, so that the first update has rate 0 and the last of warm-up
@@ -45,6 +52,9 @@ func NewSchedule(kind string, base, warmup float64, epochs, stepsPerEpoch int) (
 // After the same warm-up, constant stays at Base and linear falls to 0 at T. one-cycle is PyTorch's OneCycleLR with cosine annealing: up from Base/25
 // within the warm-up, down to Base/250,000 at the last update.
 func (s Schedule) Rate(t int) float64 {
+	if t -= s.Start; s.Start > 0 && (t < 0 || s.Total == 0) {
+		return 0
+	}
 	if s.Kind == "one-cycle" {
 		return s.cycle(float64(t))
 	}

@@ -7,7 +7,6 @@ import hashlib
 import json
 import os
 import pathlib
-import shutil
 import signal
 import subprocess
 import sys
@@ -26,10 +25,10 @@ Path = str | os.PathLike[str]
 Option = Path | int | float | bool | Sequence[str | float] | None
 
 # The types name the main fields of each result. Accuracies are percentages.
-Run = TypedDict("Run", {"directory": str, "checkpoint": str, "best_top1": float, "best_top5": float, "epochs": int, "seconds": float, "sha256": str})  # noqa: UP013
-Evaluation = TypedDict("Evaluation", {"top1": float, "top5": float, "loss": float, "images": int, "split": str})  # noqa: UP013
-Prediction = TypedDict("Prediction", {"image": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})  # noqa: UP013
-Attack = TypedDict("Attack", {"attack": str, "norm": str, "eps": float, "images": int, "clean_top1": float, "top1": float, "success": float})  # noqa: UP013
+Run = TypedDict("Run", {"directory": str, "checkpoint": str, "best_top1": float, "best_top5": float, "epochs": int, "seconds": float, "sha256": str})
+Evaluation = TypedDict("Evaluation", {"top1": float, "top5": float, "loss": float, "images": int, "split": str})
+Prediction = TypedDict("Prediction", {"image": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})
+Attack = TypedDict("Attack", {"attack": str, "norm": str, "eps": float, "images": int, "clean_top1": float, "top1": float, "success": float})
 
 
 class Error(RuntimeError):
@@ -101,11 +100,7 @@ def _exported(net: nn.Module, options: Mapping[str, Any]) -> Path:
 
 
 def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option]) -> Any:
-    try:
-        words = [program()]
-    except FileNotFoundError:  # a checkout
-        words = [shutil.which("mp") or program()]
-    words += [command, "--json"]
+    words = [program(), command, "--json"]
     for name, value in options.items():
         if isinstance(value, Sequence) and not isinstance(value, str):
             value = ",".join(map(str, value))
@@ -126,7 +121,7 @@ def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option])
                         else:
                             lines.append(line)
                     process.wait()
-                except KeyboardInterrupt as error:  # noqa: PERF203
+                except KeyboardInterrupt as error:
                     interrupted = error
                     process.send_signal(signal.SIGINT)
         message = "".join(lines).strip()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import sys
 from typing import NoReturn
 
@@ -19,6 +20,7 @@ def program() -> str:
         files = []
     commands = [os.path.realpath(str(f.locate())) for f in files if f.parts[-2:] == ("bin", "mp") and "mp_trainer" not in f.parts]
     commands.append(os.path.join(os.path.dirname(HERE), "bin", "mp"))  # pip install --target
+    commands.append(shutil.which("mp") or "")  # a checkout
     for command in commands:
         if os.access(command, os.X_OK):
             return command

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash/crc64"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/checkpoint"
@@ -132,6 +133,9 @@ func (r *Replica) initialise(s *ops.Scope, state *checkpoint.State) error {
 	left, err := r.Model.Load(s, weights, fit)
 	if err != nil {
 		return fmt.Errorf("start from %s: %w; use --init-partial to load the tensors that match", r.Spec.Init, err)
+	}
+	if r.Spec.LinearProbe { // which replaces the head
+		note, left = "", slices.DeleteFunc(left, func(line string) bool { return strings.HasPrefix(line, r.Model.Head()+".") })
 	}
 	if note != "" {
 		r.Tell("init", note, false)

@@ -63,11 +63,10 @@ func (r *Replica) inheritHead(state *checkpoint.State, from map[string]model.Arr
 		place[name] = i
 	}
 	for name, a := range head {
-		at := slices.IndexFunc(r.Model.Params.Params(), func(p *ops.Param) bool { return p.Name == name })
-		if at < 0 || !slices.Equal(r.Model.Params.Params()[at].Shape[1:], a.Shape[1:]) || int64(len(a.Data)) != 4*ops.Numel(a.Shape) {
+		p := r.param(name)
+		if p == nil || !slices.Equal(p.Shape[1:], a.Shape[1:]) || int64(len(a.Data)) != 4*ops.Numel(a.Shape) {
 			return "", nil // another layer than the model's: Load says so
 		}
-		p := r.Model.Params.Params()[at]
 		first, err := r.Model.Params.ReadParam(p)
 		if err != nil {
 			return "", err

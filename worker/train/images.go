@@ -19,6 +19,8 @@ type ImageConfig struct {
 	ChannelsLast bool
 	Device       *ops.Device // that the images are for; nil: they come finished
 
+	sampler *data.Sampler // the order and batches of training; nil: all images in order, Batch at a time
+
 	only  []int32 // images to deliver, in this order; nil: all
 	parts int     // into how many parts a validation is cut: a batch is of Batch*parts images; 0: one
 	Mine  []int   // those delivered; nil: all
@@ -27,6 +29,9 @@ type ImageConfig struct {
 
 // Sequence is how n images are cut into batches of all parts.
 func (c ImageConfig) Sequence(n int) (*data.Sampler, error) {
+	if c.sampler != nil {
+		return c.sampler, nil
+	}
 	batch := c.Batch * max(c.parts, 1)
 	if c.only == nil {
 		return data.NewSequence(n, batch)

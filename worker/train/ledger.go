@@ -12,6 +12,8 @@ type LedgerEntry struct {
 	Watched uint64 `json:",omitempty"` // images held out, which the watchdog attacked after the epoch
 	Clean   uint64 `json:",omitempty"` // of them, those that were right unattacked
 	Robust  uint64 `json:",omitempty"` // and those that stayed right
+
+	ValLoss float64 `json:",omitempty"` // mean validation loss after the epoch, where that selects the best checkpoint
 }
 
 // record enters one update into a ledger whose last entry may be of its epoch.

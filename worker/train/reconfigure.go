@@ -58,7 +58,7 @@ func (r *Replica) resumeBest(state *checkpoint.State, own bool) error {
 		return nil
 	}
 	for i := range r.Epochs {
-		r.Epochs[i].Watched, r.Epochs[i].Clean, r.Epochs[i].Robust = 0, 0, 0
+		r.Epochs[i].Watched, r.Epochs[i].Clean, r.Epochs[i].Robust, r.Epochs[i].ValLoss = 0, 0, 0, 0
 	}
 	switch {
 	case !own || meta.BestEpoch == 0:

@@ -1,9 +1,11 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"runtime/debug"
 	"slices"
 
@@ -52,6 +54,8 @@ type Replica struct {
 	Layout    layout
 
 	classWeights []float32 // in the loss, by class; nil: all the same
+
+	features map[int][]float32 // of the linear probe's shards that are computed, by their first row
 
 	Adversary *adversary   // nil: images are not attacked
 	signs     []int32      // of the perturbation of the batch under way: see replay.go
@@ -146,7 +150,7 @@ func (r *Replica) build(s *ops.Scope) error {
 
 // ModelOptions is how a job's network is made for so many classes.
 func ModelOptions(s job.Spec, classes int) (model.Options, error) {
-	o := model.Options{Classes: classes, OwnConv: s.Conv == job.ConvOwn, ChannelsLast: s.ChannelsLast, LibraryLayers: s.Layers != job.LayersFused, Seed: s.Seed}
+	o := model.Options{Classes: classes, OwnConv: s.Conv == job.ConvOwn, ChannelsLast: s.ChannelsLast, LibraryLayers: s.Layers != job.LayersFused, Seed: s.Seed, FrozenStats: s.FreezeStats}
 	if s.Graph != "" {
 		var err error
 		if o.Graph, err = model.ReadGraph(s.Graph); err != nil {
@@ -163,18 +167,21 @@ func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 	return o, err
 }
 
+// decayGroups is the number of learning rates below the head's, with --layer-decay.
+const decayGroups = 12
+
 func (r *Replica) optimizerConfig() optim.Config {
 	s := r.Spec
 	c := optim.DefaultConfig(s.Optimizer)
 	c.Momentum, c.Nesterov, c.WeightDecay = s.Momentum, s.Nesterov, s.WeightDecay
 	c.Iterations, c.AuxFactor = s.NSSteps, s.AuxLRFactor
 	c.Matrix = func(name string) bool { return !r.Model.NoDecay(name) && !r.Model.InHead(name) }
-	if s.HeadLRFactor != 1 {
+	if s.HeadLRFactor != 1 || s.LayerDecay != 0 {
 		c.Factor = func(name string) float64 {
 			if r.Model.InHead(name) {
 				return s.HeadLRFactor
 			}
-			return 1
+			return math.Pow(cmp.Or(s.LayerDecay, 1), float64(r.Model.Depth(name, decayGroups)))
 		}
 	}
 	return c
@@ -299,6 +306,7 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if r.Schedule, err = optim.NewSchedule(r.Spec.Schedule, r.Spec.LR, r.Spec.Warmup, r.Spec.Epochs, r.Sampler.Steps()*r.Spec.Replays()); err != nil {
 		return nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
+	r.Schedule = r.Schedule.After(r.probeSteps() * r.Spec.Replays())
 	if r.Adversary, err = newAdversary(r); err != nil {
 		return nil, err
 	}

@@ -92,7 +92,7 @@ func (r *Replica) Validated(t Tally, g Watched) error {
 	r.warnOfSkips()
 	s := t.Score()
 	isBest := r.better(s, g.Robust)
-	r.note(g)
+	r.note(s, g)
 	r.Last, r.Watched = t, g
 	r.At.Validated++
 	r.Moved = true

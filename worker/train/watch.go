@@ -135,13 +135,16 @@ func EverCollapsed(epochs []LedgerEntry) bool {
 	return false
 }
 
-// note writes what the watchdog found into the ledger of the epoch that ends, and starts the next epoch's diagnostics.
-func (r *Replica) note(g Watched) {
+// note writes what selects the best checkpoint into the ledger of the epoch that ends, and starts the next epoch's diagnostics.
+func (r *Replica) note(s Score, g Watched) {
 	if r.Adversary != nil {
 		r.Adversary.gradients = attack.Diagnostics{}
 	}
 	if n := len(r.Epochs); n > 0 && r.Epochs[n-1].Epoch == r.At.Validated {
 		r.Epochs[n-1].Watched, r.Epochs[n-1].Clean, r.Epochs[n-1].Robust = g.Robust.Images, g.Clean.Top1, g.Robust.Top1
+		if r.selectsByLoss(s) && !math.IsNaN(s.Loss) {
+			r.Epochs[n-1].ValLoss = max(s.Loss, lossUnit)
+		}
 	}
 }
 
@@ -180,7 +183,25 @@ func (r *Replica) better(s Score, robust Tally) bool {
 			}
 		}
 	}
+	if r.selectsByLoss(s) {
+		least := math.Inf(1)
+		for _, e := range r.Epochs {
+			if e.ValLoss > 0 && r.mayBeBest(e.Epoch+1) {
+				least = min(least, e.ValLoss)
+			}
+		}
+		// Later epochs are usually better, so one is rejected only if its loss is clearly above the lowest.
+		return s.Loss <= least*(1+lossTolerance/math.Sqrt(float64(s.Images)))
+	}
 	return s.Top1 > r.Best.Top1
+}
+
+// lossTolerance is about the relative standard error, for one image, of the difference between two epochs' losses.
+const lossTolerance = 0.5
+
+// selectsByLoss reports whether there are too few validation images for top-1 to tell the epochs of a fine-tuning apart.
+func (r *Replica) selectsByLoss(s Score) bool {
+	return r.Spec.Recipe == job.RecipeFinetune && s.Images < job.FewValidationImages
 }
 
 // AtCollapse says whether the replica stands right after the validation of an epoch that collapsed.

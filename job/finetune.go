@@ -1,0 +1,77 @@
+package job
+
+// This file is the recipe finetune: a linear probe, then fine-tuning of all layers (Kumar et al., "Fine-tuning can distort pretrained
+// features and underperform out-of-distribution", 2022). model/DESIGN.md has the comparisons.
+
+const (
+	finetuneBatch = 32
+	// Learning rates with AdamW. Networks with batch norm are invariant to the scale of their weights, which are often large.
+	finetuneLR          = 3e-5
+	finetuneBatchNormLR = 5e-4
+
+	probeImages = 1 << 15 // the most whose features are kept
+
+	// SmallDataset is the number of training images below which training from scratch is much worse than fine-tuning.
+	SmallDataset = 2000
+	// FewValidationImages is the number below which the recipe selects the best checkpoint by loss instead of top-1.
+	FewValidationImages = 1000
+)
+
+func finetuneSettings(optimizer string) (Spec, settings) {
+	d, r := bestBase(), settings{6, AdamW, finetuneBatchNormLR, 0, 0.01, 1, 0}
+	d.Recipe, d.BatchSize, d.Warmup = RecipeFinetune, finetuneBatch, 1
+	d.LinearProbe, d.FreezeStats, d.LayerDecay = true, true, 0.85
+	switch optimizer {
+	case SGD:
+		r.optimizer, r.lr, r.momentum, r.weightDecay = SGD, 0.005, 0.9, 1e-4
+	case Muon:
+		r.optimizer, r.lr, r.momentum = Muon, 0.001, 0.9
+	}
+	return d, r
+}
+
+// WithoutBatchNorm is the layer of a network without batch norm, such as a transformer. It goes below all others; s is the job without it.
+func WithoutBatchNorm(s Spec) Layer {
+	return func(to *Spec) error {
+		if s.Recipe == RecipeFinetune && s.Optimizer == AdamW {
+			to.LR = finetuneLR
+		}
+		return nil
+	}
+}
+
+// startsTrained reports whether the initial weights are known to be trained. Those of an exported file may be random.
+func (s Spec) startsTrained() bool {
+	return s.Pretrained != "" || s.Init != "" && !(Exported(s.Model) && Exported(s.Init))
+}
+
+// SuitBatch adapts the default batch size of a new fine-tuning job to the number of training images, so that epochs have enough steps.
+func (s *Spec) SuitBatch(images int) {
+	size := finetuneBatch / 2
+	for size < 2*finetuneBatch && images >= 64*size {
+		size *= 2
+	}
+	if s.Recipe == RecipeFinetune && s.Resume == "" && s.BatchSize == finetuneBatch && !s.IsGiven("batch-size") && size%max(s.Shards, 1) == 0 {
+		s.BatchSize = size
+	}
+}
+
+// ProbeSteps is the number of steps, at the start of the first epoch, whose images fit the linear probe instead of updating the weights.
+func (s Spec) ProbeSteps(perEpoch int) int {
+	if !s.LinearProbe {
+		return 0
+	}
+	return min(perEpoch, max(probeImages/s.BatchSize, 1))
+}
+
+// FinetuneAdvice suggests the recipe for a new run that would gain from it; else it is empty.
+func (s Spec) FinetuneAdvice(images int) string {
+	switch {
+	case s.Recipe != RecipeBest || s.Resume != "":
+	case s.Init != "":
+		return "tip: if the initial weights are pretrained, --recipe finetune preserves them better (see `mp help fine-tuning`)"
+	case images < SmallDataset:
+		return "tip: with so few images, a pretrained model is usually far more accurate: try --model timm/resnet18.a1_in1k, which uses --recipe finetune"
+	}
+	return ""
+}
