@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 )
 
 // Copies keep what a run can be resumed from in a Store, laid out as in the run's directory:
@@ -126,7 +127,7 @@ func (c *Copies) copy(ctx context.Context, run, from string) (news bool, err err
 		if err != nil {
 			return false, err
 		}
-		err = c.store.Put(ctx, path.Join(to, name), f, size)
+		err = c.store.Put(ctx, path.Join(to, name), transfer.Watch(ctx, f), size)
 		f.Close()
 		if err != nil {
 			return false, fmt.Errorf("%s: %w", path.Join(to, name), err)

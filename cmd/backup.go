@@ -26,6 +26,7 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -93,10 +94,8 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 		return fmt.Errorf("write the backup: %w", err)
 	}
 	defer f.Cleanup()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	quiet := time.AfterFunc(o.cluster.Wait, func() { cancel(context.DeadlineExceeded) })
-	defer quiet.Stop()
+	ctx, cancel := transfer.WithIdleTimeout(ctx, o.cluster.Wait)
+	defer cancel()
 	b := backedUp{File: to, Secret: secret != ""}
 	err = leader.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		if _, err := f.Seek(0, io.SeekStart); err != nil {
@@ -110,9 +109,8 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 			return err
 		}
 		b.Files, err = archiveParts(f, secret, func() (*mppb.FilePart, error) {
-			part, err := stream.Recv()
-			quiet.Reset(o.cluster.Wait)
-			return part, err
+			defer transfer.Progressed(ctx)
+			return stream.Recv()
 		})
 		return err
 	})

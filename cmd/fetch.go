@@ -118,14 +118,9 @@ func fetchFile(ctx context.Context, leader *client.Client, want *mppb.FileState,
 	if _, err := part.Sum(ctx); err != nil { // hashing a large resumed file must not count as idle time
 		return err
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	timer := time.AfterFunc(idle, func() { cancel(fmt.Errorf("no data received for %s", idle)) })
-	defer timer.Stop()
-	_, err = leader.Receive(ctx, want, part, func(n int) {
-		bar.Add(int64(n))
-		timer.Reset(idle)
-	})
+	ctx, cancel := transfer.WithIdleTimeout(ctx, idle)
+	defer cancel()
+	_, err = leader.Receive(ctx, want, part, func(n int) { bar.Add(int64(n)) })
 	if errors.Is(err, transfer.ErrChecksum) {
 		part.Discard()
 		return fmt.Errorf("%w: run the command again", err)

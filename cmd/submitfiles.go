@@ -147,9 +147,6 @@ func upload(ctx context.Context, e *cli.Env, cluster *cli.ClusterFlags, id strin
 	return nil
 }
 
-// storePerSecond is how many bytes a slow coordinator stores and copies to the others in a second, at least.
-const storePerSecond = 4 << 20
-
 // upload brings one file. Patience is how long it may make no headway.
 func (f jobFile) upload(ctx context.Context, leader *client.Client, bar *metrics.Progress, patience time.Duration) error {
 	file, err := os.Open(f.local)
@@ -157,19 +154,14 @@ func (f jobFile) upload(ctx context.Context, leader *client.Client, bar *metrics
 		return err
 	}
 	defer file.Close()
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := transfer.WithIdleTimeout(ctx, patience)
 	defer cancel()
-	stuck := time.AfterFunc(patience, cancel)
-	defer stuck.Stop()
 	size, sent := int64(f.to.Size), int64(0)
 	_, err = leader.UploadKnown(ctx, f.to, readerAt(func(b []byte, at int64) (int, error) {
 		n, err := file.ReadAt(b, at)
 		if end := at + int64(n); end > sent { // what is sent again counts once
 			bar.Add(end - sent)
 			sent = end
-		}
-		if stuck.Reset(patience); sent == size {
-			stuck.Reset(patience + time.Duration(size/storePerSecond)*time.Second)
 		}
 		return n, err
 	}))

@@ -54,6 +54,7 @@ type Coordinator struct {
 
 	raftNode   atomic.Pointer[raftNode]   // nil: before Run, or while the disk is full
 	leading    atomic.Pointer[leaderLoop] // nil: another leads, or none
+	storing    atomic.Int64               // elapsed time until which files count as being stored: see transferred
 	stopping   chan struct{}
 	background sync.WaitGroup // what ends by itself once raft and the server have stopped
 

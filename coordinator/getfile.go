@@ -151,7 +151,7 @@ func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer
 func (c *Coordinator) sendParts(stream grpc.ServerStreamingServer[mppb.FilePart], file *mppb.FileState, from io.ReaderAt, at int64) error {
 	// A fresh buffer a part: gRPC may still be sending the last one.
 	for size, first := int64(file.Size), true; first || at < size; first = false {
-		buffer := make([]byte, min(mppb.PartBytes, size-at))
+		buffer := make([]byte, min(mppb.FileChunkBytes, size-at))
 		n, err := from.ReadAt(buffer, at)
 		if err != nil && (err != io.EOF || n < len(buffer)) {
 			return c.fileError(file.Path, err)

@@ -16,6 +16,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -285,10 +286,8 @@ func (m *mirror) fetch(ctx context.Context, from Peer, job, directory string, f 
 		return m.c.fileError(f.Path, err)
 	}
 	// A node that has died without a word must not hold up the others; one that sends slowly may.
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := transfer.WithIdleTimeout(ctx, 5*m.c.cfg.FailAfter)
 	defer cancel()
-	quiet := time.AfterFunc(5*m.c.cfg.FailAfter, cancel)
-	defer quiet.Stop()
 	err = client.Fetch(m.c.asNode(ctx), mppb.NewClusterClient(conn), &mppb.FileName{Job: job, Path: f.Path, Offset: uint64(offset)}, client.Receiver{
 		Begin: func(s *mppb.FileState) error {
 			if s.Sha256 != f.SHA256 {
@@ -296,10 +295,7 @@ func (m *mirror) fetch(ctx context.Context, from Peer, job, directory string, f 
 			}
 			return nil
 		},
-		Write: func(data []byte) error {
-			quiet.Reset(5 * m.c.cfg.FailAfter)
-			return a.Write(data)
-		},
+		Write: a.Write,
 	})
 	switch {
 	case err == nil:

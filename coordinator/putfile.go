@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/peer"
@@ -208,6 +209,7 @@ func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m 
 			a.Drop() // frees the space for what matters more: the log
 			return nil, c.fileError(m.Path, err)
 		}
+		c.transferred(uint64(a.Part.Offset()))
 		if part, err = stream.Recv(); err == io.EOF {
 			break
 		} else if err != nil {
@@ -220,6 +222,19 @@ func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m 
 		return nil, status.Errorf(codes.OutOfRange, "%s is truncated after %d of %d bytes", m.Path, a.Part.Offset(), m.Size)
 	}
 	return a, nil
+}
+
+// syncPerSecond is how many bytes a slow disk verifies and syncs in a second, during which nothing shows progress.
+const syncPerSecond = 16 << 20
+
+// transferred notes that a file of this size has moved towards this node or one of its peers.
+func (c *Coordinator) transferred(size uint64) {
+	c.storing.Store(max(c.storing.Load(), int64(c.elapsed()+time.Duration(size/syncPerSecond)*time.Second)))
+}
+
+// Stalled is how long no file has made progress on its way to this node or, on the leader, to a peer.
+func (c *Coordinator) Stalled() time.Duration {
+	return max(0, c.elapsed()-time.Duration(c.storing.Load()))
 }
 
 func isPointer(p string) bool { return p == files.LatestPointer || p == files.BestPointer }
@@ -257,6 +272,11 @@ func (c *control) recordCheckpoint(ctx context.Context, r *leaderLoop, job, dire
 			}
 		}
 	})
+	for _, p := range checkpoint.Files { // an upload that was repeated after a break did not wait for them
+		if err := c.awaitCopies(ctx, r, job, p); err != nil {
+			return err
+		}
+	}
 	result, err := r.propose(ctx, membership.Command{Checkpoint: checkpoint})
 	return c.grpcError(result, err)
 }
@@ -298,9 +318,9 @@ func (c *Coordinator) manifestUpdate(directory, name string) (uint64, error) {
 	return *manifest.Meta.Step, nil
 }
 
-// awaitCopies returns when a majority of the coordinators has the file.
+// awaitCopies returns when a majority of the coordinators has the file, or copying has stalled.
 func (c *Coordinator) awaitCopies(ctx context.Context, r *leaderLoop, job, p string) error {
-	for {
+	for began := time.Now(); ; {
 		changed := c.fsm.wait()
 		f, err := c.find(job, p)
 		if err != nil {
@@ -311,8 +331,12 @@ func (c *Coordinator) awaitCopies(ctx context.Context, r *leaderLoop, job, p str
 		if len(have) > len(all)/2 || f.record.Path == "" { // without a record: pruned meanwhile
 			return nil
 		}
+		if min(time.Since(began), c.Stalled()) > c.times.Window {
+			return status.Errorf(codes.DeadlineExceeded, "%s is on only %d of %d coordinators, and copying has stalled for %s; check their logs", p, len(have), len(all), c.times.Window)
+		}
 		select {
 		case <-changed:
+		case <-time.After(c.times.FailAfter):
 		case <-r.ended:
 			return c.notLeader()
 		case <-ctx.Done():

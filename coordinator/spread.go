@@ -18,6 +18,7 @@ import (
 func (r *leaderLoop) spread(ctx context.Context) {
 	looks := map[string]look{}       // at ended jobs
 	missed := map[string]time.Time{} // peers that did not answer: not before
+	arrived := map[string]uint64{}   // most bytes seen of each copy under way
 	tick := time.NewTicker(max(r.c.times.Heartbeat, 20*time.Millisecond))
 	defer tick.Stop()
 	if trouble := r.c.logs.past(); trouble != "" {
@@ -26,7 +27,7 @@ func (r *leaderLoop) spread(ctx context.Context) {
 		}})
 	}
 	for {
-		r.countCopies(ctx, missed)
+		r.countCopies(ctx, missed, arrived)
 		r.sweep(ctx, looks)
 		select {
 		case <-tick.C:
@@ -40,7 +41,7 @@ func (r *leaderLoop) spread(ctx context.Context) {
 const copiesAtOnce = 64
 
 // countCopies asks the other coordinators for files that they are not recorded to have.
-func (r *leaderLoop) countCopies(ctx context.Context, missed map[string]time.Time) {
+func (r *leaderLoop) countCopies(ctx context.Context, missed map[string]time.Time, arrived map[string]uint64) {
 	for _, p := range r.c.peers() {
 		if p.ID == r.c.cfg.ID || time.Now().Before(missed[p.ID]) {
 			continue
@@ -73,8 +74,12 @@ func (r *leaderLoop) countCopies(ctx context.Context, missed map[string]time.Tim
 				missed[p.ID] = time.Now().Add(time.Since(asked) + r.c.times.Heartbeat)
 				break
 			}
-			if state.Whole && state.Sha256 == w.file.SHA256 {
+			if key := p.ID + "/" + w.directory + "/" + w.file.Path; state.Whole && state.Sha256 == w.file.SHA256 {
+				delete(arrived, key)
 				r.record(ctx, w.job, p.ID, w.file)
+			} else if state.Have > arrived[key] {
+				arrived[key] = state.Have
+				r.c.transferred(w.file.Size)
 			}
 		}
 	}

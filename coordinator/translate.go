@@ -62,7 +62,7 @@ func fromRefusal(r *membership.Refusal) *mppb.Refusal {
 		membership.RefuseDrained: mppb.Refusal_DRAINED, membership.RefuseFinished: mppb.Refusal_FINISHED,
 		membership.Later: mppb.Refusal_LATER,
 	}
-	return &mppb.Refusal{Kind: kinds[r.Kind], Text: r.Text, Advice: r.Advice}
+	return &mppb.Refusal{Kind: kinds[r.Kind], Text: r.Text, Advice: r.Advice, Unsaved: r.Unsaved}
 }
 
 // fromView is the message for the view in force.

@@ -166,9 +166,10 @@ type Spec struct {
 	Series int    `yaml:"series,omitempty" json:"series,omitempty"` // part of checkpoint names once a resumed run repeats update numbers
 	Replay string `yaml:"replay,omitempty" json:"replay,omitempty"` // of mp verify: positions at which the state is recorded; the last ends the job
 
-	PrintFreq       int `yaml:"print-freq" json:"print-freq"`
-	CheckpointEvery int `yaml:"checkpoint-every" json:"checkpoint-every"`
-	KeepCheckpoints int `yaml:"keep-checkpoints" json:"keep-checkpoints"`
+	PrintFreq          int    `yaml:"print-freq" json:"print-freq"`
+	CheckpointEvery    int    `yaml:"checkpoint-every" json:"checkpoint-every"`
+	CheckpointInterval string `yaml:"checkpoint-interval,omitempty" json:"checkpoint-interval,omitempty"` // see SaveInterval
+	KeepCheckpoints    int    `yaml:"keep-checkpoints" json:"keep-checkpoints"`
 
 	Pictures   bool `yaml:"pictures" json:"pictures"`
 	Histograms int  `yaml:"histograms" json:"histograms"`
@@ -190,6 +191,15 @@ func (s *Spec) UnmarshalJSON(text []byte) error {
 	}
 	*s = Spec(f)
 	return nil
+}
+
+// SaveInterval is the longest time between two checkpoints that each take cost; 0: there is no limit. The default is five minutes, or
+// longer if that would cost more than 2 % of the time.
+func (s Spec) SaveInterval(cost time.Duration) time.Duration {
+	if d, err := time.ParseDuration(s.CheckpointInterval); err == nil {
+		return d
+	}
+	return max(5*time.Minute, 50*cost)
 }
 
 // EndedEarly says why a run is over that has done so many epochs, the best of them given; empty: all its epochs are done.

@@ -129,7 +129,8 @@ func Options() []Option {
 		{Name: "replay", Group: start, Hidden: true, Help: "positions that mp verify compares", Field: func(s *Spec) any { return &s.Replay }},
 
 		{Name: "print-freq", Short: "p", Group: report, Help: "steps between progress lines", Field: func(s *Spec) any { return &s.PrintFreq }},
-		{Name: "checkpoint-every", Group: report, Help: "steps between checkpoints within an epoch; 0 saves only at the end of each epoch", Field: func(s *Spec) any { return &s.CheckpointEvery }},
+		{Name: "checkpoint-every", Group: report, Help: "steps between checkpoints within an epoch; 0 saves only after each epoch and by --checkpoint-interval", Field: func(s *Spec) any { return &s.CheckpointEvery }},
+		{Name: "checkpoint-interval", Group: report, Help: "longest time between checkpoints, such as 90s or 1h; 0 means no limit; default: 5m, or longer if saving would take more than 2% of the time", Field: func(s *Spec) any { return &s.CheckpointInterval }},
 		{Name: "keep-checkpoints", Group: report, Help: "number of recent checkpoints to keep, in addition to the best", Field: func(s *Spec) any { return &s.KeepCheckpoints }},
 		{Name: "pictures", Group: report, Help: "after each validation, save sample training images with their saliency maps and adversarial examples", Field: func(s *Spec) any { return &s.Pictures }},
 		{Name: "histograms", Group: report, Help: "epochs between TensorBoard histograms of weights and gradients; 0 disables them", Field: func(s *Spec) any { return &s.Histograms }},

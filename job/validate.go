@@ -1,9 +1,11 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"mp/internal/share"
 )
@@ -115,6 +117,9 @@ func (s Spec) checkNumbers(report func(string, ...any)) {
 			}
 			report(format, l.option, l.value, l.low, l.high)
 		}
+	}
+	if d, err := time.ParseDuration(cmp.Or(s.CheckpointInterval, "0")); err != nil || d < 0 {
+		report("--checkpoint-interval %q: expected a duration such as 90s or 1h, or 0 for no limit", s.CheckpointInterval)
 	}
 	if s.LR == 0 {
 		report("--lr 0: the learning rate must be positive; use `mp evaluate` to measure a model without training")

@@ -21,6 +21,7 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/internal/shell"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/metrics"
 	"mp/protocol/client"
@@ -182,7 +183,7 @@ func (t *Trainer) lead(asked, ctx context.Context, h *server.Server) (Result, er
 		return Result{}, err
 	}
 	defer processes.dismiss()
-	last, err := t.follow(asked, ctx, processes)
+	last, err := t.follow(asked, ctx, h, processes)
 	if err != nil {
 		return Result{}, err
 	}
@@ -357,7 +358,7 @@ const (
 )
 
 // follow waits for the job's end, or, when a person asks, until it is saved.
-func (t *Trainer) follow(asked, ctx context.Context, processes *workers) (*mppb.Job, error) {
+func (t *Trainer) follow(asked, ctx context.Context, h *server.Server, processes *workers) (*mppb.Job, error) {
 	tick := time.NewTicker(lookEvery)
 	defer tick.Stop()
 	for {
@@ -367,7 +368,7 @@ func (t *Trainer) follow(asked, ctx context.Context, processes *workers) (*mppb.
 		}
 		switch {
 		case asked.Err() != nil:
-			return nil, t.drain(processes)
+			return nil, t.drain(h, processes)
 		case !client.Active(j.State):
 			return j, nil
 		}
@@ -410,13 +411,13 @@ func (t *Trainer) look(ctx context.Context) (*mppb.Job, error) {
 }
 
 // drain lets the workers finish their step and save, and returns how to go on.
-func (t *Trainer) drain(processes *workers) error {
+func (t *Trainer) drain(h *server.Server, processes *workers) error {
 	within := saveWithin
 	t.people.trouble() // what there was before is over
 	if t.obstacle() != "" {
 		within = troubleWithin
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+	ctx, cancel := transfer.WithIdleTimeout(context.Background(), within)
 	defer cancel()
 	fmt.Fprintln(t.Out, "stopping after this step and saving a checkpoint; press Ctrl-C again to exit immediately")
 	err := client.AskLeader(ctx, t.client, func(ctx context.Context, c mppb.ClusterClient) error {
@@ -430,7 +431,9 @@ func (t *Trainer) drain(processes *workers) error {
 		if j, err = t.look(ctx); err != nil {
 			break
 		}
-		last = j.Update
+		if last = j.Update; obstacle == "" && h.Coordinator.Stalled() < time.Second {
+			transfer.Progressed(ctx)
+		}
 		if j.State == mppb.Job_PAUSED || !client.Active(j.State) {
 			return fmt.Errorf("%w: mp train --resume %s", ErrDrained, shell.Path(t.place.now()))
 		}

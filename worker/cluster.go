@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"mp/internal/badinput"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/metrics"
 	"mp/protocol/client"
@@ -22,16 +24,18 @@ import (
 // ErrDrained is returned by Run after Drain: the worker's shards were reassigned, or the state was saved.
 var ErrDrained = errors.New("drained")
 
+// errUnsaved is returned instead if the training state could be neither handed over nor saved.
+var errUnsaved = errors.New("stopped without saving a checkpoint; the job resumes from its previous one, unless other workers have its state")
+
 // ErrRefused is wrapped by Run's error when the coordinator rejects the worker for its dataset, version or device. A retry does not help; the
 // text says what to change.
 var ErrRefused = badinput.New("refused by the coordinator")
 
 // Timeouts of a draining worker, which exits within ten seconds unless the cluster is saving the job.
 const (
-	drainPatience = 8 * time.Second  // to be released, and for a checkpoint upload
-	lastMoment    = time.Second      // the least that an upload gets
-	awayPatience  = 5 * time.Second  // without a coordinator: NATS may be down too, and the last metrics also have a timeout
-	savePatience  = 45 * time.Second // while the job is saved because all its workers leave: less than schedulers allow
+	drainPatience = 8 * time.Second // to be released, and for progress of a checkpoint upload
+	lastMoment    = time.Second     // to report a failure
+	awayPatience  = 5 * time.Second // without a coordinator: NATS may be down too, and the last metrics also have a timeout
 )
 
 // setUpCluster builds the session and the engine, and starts serving peers.
@@ -80,7 +84,7 @@ func (w *Worker) supervise(ctx context.Context, trained, left <-chan error) erro
 		select {
 		case err := <-left:
 			if errors.Is(err, ErrDrained) {
-				w.finishUpload(ctx, max(w.patience-time.Since(since), lastMoment))
+				w.finishUpload(ctx)
 			}
 			return exitReason(ctx, err)
 		case err := <-trained:
@@ -103,19 +107,27 @@ func (w *Worker) supervise(ctx context.Context, trained, left <-chan error) erro
 				w.patience = min(w.patience, awayPatience)
 			}
 			s.post(func(st *mppb.Status) { st.Leaving = true })
-			timeout = time.After(w.patience)
+			timeout = time.After(w.patience / 8)
 		case <-timeout:
-			if !s.saves() || time.Since(since) >= savePatience {
+			failure := w.engine.saver.failure()
+			if s.saves() && failure == nil { // the leader releases this worker if saving stalls
+				since = time.Now()
+			}
+			switch {
+			case time.Since(since) < w.patience:
+			case !s.unsaved():
 				return fmt.Errorf("no coordinator released this worker within %s: %w", w.patience, ErrDrained)
+			default:
+				return fmt.Errorf("%w: %w", cmp.Or(failure, fmt.Errorf("no coordinator released this worker within %s", w.patience)), errUnsaved)
 			}
 			timeout = time.After(w.patience / 8)
 		}
 	}
 }
 
-// finishUpload waits for a checkpoint in transit, since no other worker may have the state.
-func (w *Worker) finishUpload(ctx context.Context, within time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, within)
+// finishUpload waits for a checkpoint in transit for as long as it makes progress.
+func (w *Worker) finishUpload(ctx context.Context) {
+	ctx, cancel := transfer.WithIdleTimeout(ctx, w.patience)
 	defer cancel()
 	if err := w.engine.saver.flush(ctx); err != nil {
 		w.Logger.Warn("left before a checkpoint was uploaded", "reason", err)
@@ -127,7 +139,7 @@ func exitReason(ctx context.Context, err error) error {
 	switch {
 	case errors.Is(err, errFinished):
 		return nil
-	case errors.Is(err, ErrDrained), errors.Is(err, ErrRefused):
+	case errors.Is(err, ErrDrained), errors.Is(err, errUnsaved), errors.Is(err, ErrRefused):
 		return err
 	case errors.Is(err, client.ErrForeign):
 		return fmt.Errorf("%w: %w", job.ErrConfig, err)

@@ -109,3 +109,47 @@ func TestWhoIsAskedToLeaveGoes(t *testing.T) {
 		})
 	}
 }
+
+// ErrDrained, which is exit code 85, promises that the state is in a checkpoint or with other workers.
+func TestLeavingWithUnsavedUpdatesIsAnError(t *testing.T) {
+	for name, c := range map[string]struct {
+		saved   uint64
+		release *mppb.Refusal
+		want    error
+	}{
+		"released after a stall":        {2, &mppb.Refusal{Kind: mppb.Refusal_DRAINED, Unsaved: true}, errUnsaved},
+		"released after the checkpoint": {2, &mppb.Refusal{Kind: mppb.Refusal_DRAINED}, ErrDrained},
+		"never released":                {2, nil, errUnsaved},
+		"never released, but saved":     {3, nil, ErrDrained},
+	} {
+		t.Run(name, func(t *testing.T) {
+			assigned := make(chan struct{})
+			n := aNode(t, func(o *call) error {
+				err := errors.Join(o.welcome(5), o.view(&mppb.View{Job: "j", Number: 7, CheckpointUpdate: c.saved}))
+				if err == nil {
+					_, err = o.until(func(s *mppb.Status) bool { return s.GetView() == 7 })
+				}
+				close(assigned)
+				if _, err := o.until(func(s *mppb.Status) bool { return s.GetLeaving() }); err == nil && c.release != nil {
+					return o.Send(&mppb.ToWorker{Message: &mppb.ToWorker_Refusal{Refusal: c.release}})
+				}
+				<-o.Context().Done()
+				return err
+			})
+			if c.release == nil {
+				n.patience = 100 * time.Millisecond
+			}
+			ended := make(chan error, 1)
+			go func() {
+				_, err := n.Run(t.Context())
+				ended <- err
+			}()
+			<-assigned
+			n.session.post(func(s *mppb.Status) { s.Job, s.Update, s.CaughtUp = "j", 3, true })
+			n.Drain()
+			if err := end(t, ended); !errors.Is(err, c.want) || errors.Is(err, ErrDrained) != (c.want == ErrDrained) {
+				t.Errorf("got %v, want %v", err, c.want)
+			}
+		})
+	}
+}

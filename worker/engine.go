@@ -71,11 +71,13 @@ type engine struct {
 	ncclRejected      string        // why this process never uses NCCL again
 	ncclClosed        chan struct{} // closed once the last communicator is aborted; nil: there was none
 
-	background context.Context    // the saver's: a checkpoint is written to its end although the view's context has ended
-	saved      train.Position     // of the last state that was handed to it
-	savedBest  int                // update of the last best that was
-	lost       chan error         // a checkpoint that could not be saved
-	recorded   chan metrics.State // delivers what tellState tells next; nil: nothing
+	background   context.Context    // the saver's: a checkpoint is written to its end although the view's context has ended
+	saved        train.Position     // of the last state that was handed to it
+	savedTime    time.Time          // when, or when the job began here
+	snapshotCost time.Duration      // how long training paused for it
+	savedBest    int                // update of the last best that was
+	lost         chan error         // a checkpoint that could not be saved
+	recorded     chan metrics.State // delivers what tellState tells next; nil: nothing
 }
 
 // newEngine returns an engine whose checkpoints are written until ctx ends.
@@ -269,6 +271,8 @@ func (e *engine) prepare(ctx context.Context, v *mppb.View, spec job.Spec) error
 		return everybodys(err)
 	}
 	e.replica, e.saved, e.savedBest, e.warned, e.transportReported = r, train.Nowhere, 0, nil, ""
+	e.savedTime, e.snapshotCost = time.Now(), 0
+	e.saver.cost.Store(0)
 	return nil
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/internal/transfer"
 	"mp/metrics"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -30,14 +31,22 @@ func (e *engine) save(view *mppb.View) error {
 	if e.replica.Spool.Dir = e.spool.Dir; e.saver.diskFull() { // a quota is not visible in advance: leave the space to the checkpoint
 		e.replica.Spool.Dir = ""
 	}
+	began := time.Now()
 	s, err := e.replica.Snapshot()
 	if err != nil {
 		return err
 	}
-	e.saved = s.At
+	e.saved, e.savedTime, e.snapshotCost = s.At, time.Now(), time.Since(began)
 	e.record(s)
 	e.saver.put(e.background, saving{view: view, name: checkpointName(e.replica.Spec, s.At, e.replica.ValidationDue(s.At)), state: s.State})
 	return nil
+}
+
+// intervalOver reports whether a checkpoint is due by time. An upload that is still under way postpones it.
+func (e *engine) intervalOver() bool {
+	// Hashing for the run's log, in record, costs about as much as writing.
+	interval := e.replica.Spec.SaveInterval(e.snapshotCost + 2*time.Duration(e.saver.cost.Load()))
+	return interval > 0 && time.Since(e.savedTime) >= interval && e.saver.isIdle()
 }
 
 // saveBest lets the weights of the best validation be written.
@@ -78,7 +87,7 @@ func (v *viewRun) store(ctx context.Context) error {
 				return err
 			}
 		}
-		err := v.saver.flush(ctx)
+		err := v.saver.flush(transfer.WithProgress(ctx, v.control.progressed))
 		if err == nil || v.fatal || ctx.Err() != nil {
 			return err
 		}

@@ -8,9 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
+	"time"
 
 	"mp/checkpoint"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -27,7 +30,9 @@ type kept struct {
 // meanwhile. Its methods may be called from any goroutine.
 type saver struct {
 	store  checkpointStore
-	failed func(error) // hears of a checkpoint that could not be saved; the next one may
+	failed func(error)   // hears of a checkpoint that could not be saved; the next one may
+	moved  chan struct{} // has a value if saving made progress since flush looked
+	cost   atomic.Int64  // nanoseconds that writing the last resumable checkpoint took
 
 	mu      sync.Mutex // guards what follows
 	waiting []saving
@@ -46,7 +51,7 @@ type saving struct {
 }
 
 func newSaver(l checkpointStore, failed func(error)) *saver {
-	s := &saver{store: l, failed: failed, idle: make(chan struct{})}
+	s := &saver{store: l, failed: failed, moved: make(chan struct{}, 1), idle: make(chan struct{})}
 	close(s.idle)
 	return s
 }
@@ -89,22 +94,37 @@ func (s *saver) run(ctx context.Context) {
 
 // save writes one checkpoint.
 func (s *saver) save(ctx context.Context, x saving) error {
+	ctx = transfer.WithProgress(ctx, func() {
+		select {
+		case s.moved <- struct{}{}:
+		default:
+		}
+	})
+	began, stop := time.Now(), transfer.Busy(ctx)
 	path, err := checkpoint.Write(s.store.folder(x.view), x.name, x.state)
-	if err != nil {
+	if stop(); err != nil {
 		return err
+	}
+	if !x.best {
+		s.cost.Store(int64(time.Since(began)))
 	}
 	return s.store.keep(ctx, kept{view: x.view, path: path, best: x.best})
 }
 
-// flush blocks until nothing is left to save or ctx ends, and returns why the newest could not be saved.
+// flush blocks until nothing is left to save or ctx ends, and returns why the newest could not be saved. It reports progress to ctx.
 func (s *saver) flush(ctx context.Context) error {
 	s.mu.Lock()
 	idle := s.idle
 	s.mu.Unlock()
-	select {
-	case <-idle:
-	case <-ctx.Done():
-		return ctx.Err()
+	for waiting := true; waiting; {
+		select {
+		case <-idle:
+			waiting = false
+		case <-s.moved:
+			transfer.Progressed(ctx)
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -117,11 +137,23 @@ func (s *saver) flush(ctx context.Context) error {
 	return nil
 }
 
-// diskFull reports whether the last checkpoint failed for lack of space.
-func (s *saver) diskFull() bool {
+// failure is why the last checkpoint could not be saved, or nil.
+func (s *saver) failure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return errors.Is(s.broken, syscall.ENOSPC) || errors.Is(s.broken, syscall.EDQUOT)
+	return s.broken
+}
+
+// diskFull reports whether the last checkpoint failed for lack of space.
+func (s *saver) diskFull() bool {
+	return errors.Is(s.failure(), syscall.ENOSPC) || errors.Is(s.failure(), syscall.EDQUOT)
+}
+
+// isIdle reports whether no checkpoint is being saved.
+func (s *saver) isIdle() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return !s.busy
 }
 
 // spoolIn returns a spool for weights of 128 MiB or more. Smaller copies cost too little memory to be worth the disk traffic.

@@ -59,6 +59,7 @@ type session struct {
 	passes    map[string]string            // by job: of the identity with which this worker was in its newest view
 	seen      uint64                       // number of the newest view
 	newest    *mppb.View                   // that this session brought
+	assigned  *mppb.View                   // the newest of any session
 	heartbeat time.Duration                // longest pause between two words
 	welcome   *mppb.Welcome                // of the last session
 	lost      time.Time                    // when the last session broke; zero: one is open
@@ -201,7 +202,7 @@ func passing(err error) error {
 	case codes.OK, codes.Unavailable, codes.Unimplemented, codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated:
 		return err
 	}
-	for _, final := range []error{errFenced, errLater, errFailed, errFinished, ErrDrained, ErrRefused} {
+	for _, final := range []error{errFenced, errLater, errFailed, errFinished, errUnsaved, ErrDrained, ErrRefused} {
 		if errors.Is(err, final) {
 			return err
 		}
@@ -286,6 +287,14 @@ func (s *session) saves() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lost.IsZero() && s.newest.GetSave()
+}
+
+// unsaved reports whether this worker has updates of the current job that, as far as it knows, are in no checkpoint.
+func (s *session) unsaved() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	st := s.status
+	return st.CaughtUp && !st.Finished && st.Job == s.assigned.GetJob() && st.Update > s.assigned.GetCheckpointUpdate()
 }
 
 // me is this worker's identity, 0 before it has one.
@@ -417,7 +426,7 @@ func (s *session) complete(v *mppb.View) (*mppb.View, error) {
 func (s *session) receiveView(v *mppb.View) {
 	s.mu.Lock()
 	known := v.Number <= s.seen
-	s.seen = max(s.seen, v.Number)
+	s.seen, s.assigned = max(s.seen, v.Number), v
 	if v.HeartbeatMs > 0 {
 		s.heartbeat = time.Duration(v.HeartbeatMs) * time.Millisecond
 	}
@@ -457,6 +466,9 @@ func refused(r *mppb.Refusal) error {
 	case mppb.Refusal_FENCED:
 		return fmt.Errorf("%s: %w", text, errFenced)
 	case mppb.Refusal_DRAINED:
+		if r.Unsaved {
+			return fmt.Errorf("%s: %w", text, errUnsaved)
+		}
 		return fmt.Errorf("%s: %w", text, ErrDrained)
 	case mppb.Refusal_FINISHED:
 		return fmt.Errorf("%s: %w", text, errFinished)

@@ -22,6 +22,7 @@ type viewRun struct {
 	assignment
 	group   *meteredGroup
 	alone   bool // the replica's device steps without the host
+	overdue bool // a checkpoint is due by time after this step
 	plan    plan
 	members []memberState
 	nccl    *ncclGroup      // nil: the view uses only the ring
@@ -155,6 +156,7 @@ func (v *viewRun) update(ctx context.Context) error {
 		return nil
 	}
 	v.phase(mppb.Phase_COMPUTING)
+	v.overdue = v.intervalOver() // decided once a step: a GPU is synchronized only if a checkpoint is due
 	t, err := v.step(ctx)
 	if err != nil {
 		return err
@@ -188,7 +190,7 @@ func (v *viewRun) update(ctx context.Context) error {
 func (v *viewRun) checkpointDue() bool {
 	r := v.replica
 	every, step := r.Spec.CheckpointEvery, r.At.Done%r.Steps()
-	return v.writes && every > 0 && step%every == 0 && step != 0
+	return v.writes && step != 0 && (every > 0 && step%every == 0 || v.overdue)
 }
 
 // reportDue says whether the last update is one that is told of: every few, and the last of an epoch.

@@ -31,7 +31,7 @@ func (m Machine) checkTimes() []finding {
 		{"pause after", t.PauseAfter, "how long workers continue without a coordinator before they pause"},
 		{"window", t.Window, "window in which the faults of one worker are counted"},
 		{"progress", t.Progress, "minimum interval between progress records"},
-		{"drain", t.Drain, "how long a draining worker waits for others to take over its shards"},
+		{"drain", t.Drain, "how long a draining worker waits for others to take over its shards, or for progress in saving the job"},
 	} {
 		all = append(all, finding{Name: row.name, Mark: markOK, Found: fmt.Sprintf("%-6s  %s", row.is, row.what)})
 	}

@@ -302,8 +302,8 @@ func (a *apply) leave(l *Leave) Result {
 	}
 	w := a.Workers[i]
 	m := a.View.member(w.ID)
-	e := Event{Topic: TopicLeave, Worker: w.ID, Text: w.name() + " " + l.Cause.verb(), View: a.View.Number, DetectSeconds: finite(l.DetectSeconds), Warning: l.Cause.Fault()}
-	if j := a.Running(); j != nil && m != nil {
+	e := Event{Topic: TopicLeave, Worker: w.ID, Text: w.name() + " " + l.Cause.verb(), View: a.View.Number, DetectSeconds: finite(l.DetectSeconds), Warning: l.Cause.Fault() || l.Unsaved}
+	if j := a.Running(); j != nil && (m != nil || l.Unsaved) {
 		e.Job, e.Update = j.ID, j.Update
 		if l.Cause != Failed { // whose last words say where
 			e.Text += " " + j.at()
@@ -337,6 +337,9 @@ func (a *apply) leave(l *Leave) Result {
 func (l *Leave) refusal(e Event) *Refusal {
 	switch l.Cause {
 	case Drained:
+		if l.Unsaved {
+			return &Refusal{Kind: RefuseDrained, Text: l.Text, Unsaved: true}
+		}
 		return &Refusal{Kind: RefuseDrained, Text: "its shards were reassigned"}
 	case Finished:
 		return &Refusal{Kind: RefuseFinished, Text: "no work is left"}

@@ -47,7 +47,7 @@ func (l *Leader) arrange(now time.Duration, s *State, going []going) []Command {
 		return l.drain(now, s, j, h)
 	case l.isOther(j.Version):
 		return l.handOver(now, s, j, h)
-	case l.unsaved(now, j, h):
+	case h.unsaved(j) && !l.late(now):
 		return l.saveFirst(now, s, j)
 	case j.State == JobPaused:
 		return l.rest(now, s, j, "paused", j.ID+" is paused", "mp jobs resume "+j.ID)
@@ -78,10 +78,8 @@ func (l *Leader) holders() holding {
 	return h
 }
 
-// unsaved says whether all who have the state leave, and it can still be saved before they go.
-func (l *Leader) unsaved(now time.Duration, j *Job, h holding) bool {
-	return h.any && !h.staying && h.newest > j.saved() && !l.late(now)
-}
+// unsaved reports whether all workers with the state are leaving, and no checkpoint has it.
+func (h holding) unsaved(j *Job) bool { return h.any && !h.staying && h.newest > j.saved() }
 
 // members says whether the view in force is the job's and computes.
 func (l *Leader) members(v *View, j *Job) bool { return v.Job == j.ID && len(v.Members) > 0 }
@@ -228,18 +226,16 @@ func (l *Leader) outdone() bool {
 	return outside > inside
 }
 
-// late says whether somebody who waits for leave cannot wait any longer.
+// late reports whether none of the leaving workers with the state has made progress for so long that saving has stalled.
 func (l *Leader) late(now time.Duration) bool {
 	for i := range l.candidates {
-		if c := &l.candidates[i]; c.leaving && c.holder {
-			due := c.p.leaving + l.c.Times.Drain - 2*l.c.Times.FailAfter
-			if now >= due {
-				return true
-			}
+		c := &l.candidates[i]
+		if due := c.p.leaving + l.c.Times.Drain - 2*l.c.Times.FailAfter; c.leaving && c.holder && now < due {
 			l.by(due)
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 // lost says whether members of the view in force cannot be in the next one.

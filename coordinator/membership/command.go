@@ -96,6 +96,7 @@ type Leave struct {
 	Cause         Cause   `json:"cause"`
 	Text          string  `json:"text"` // "connection reset", "no sign of life for 1.0 s"
 	DetectSeconds float64 `json:"detectSeconds,omitempty"`
+	Unsaved       bool    `json:"unsaved,omitempty"` // with Drained: the job's newest state leaves with it
 }
 
 // SetView replaces the view. It is refused with ErrStale unless Base is the number of the view in force.

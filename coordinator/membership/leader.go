@@ -157,7 +157,7 @@ type peer struct {
 	viewSaid  uint64 // that view
 	slow      int    // how often in a row it was found slow
 	slowTold  bool
-	leaving   time.Duration // when it asked to leave
+	leaving   time.Duration // when it asked to leave, or last made progress since
 	idleSince time.Duration // since when it has the state and no shards because it is slow; 0: it does not
 	idleTimes int           // how often that happened
 
@@ -311,7 +311,7 @@ func (l *Leader) Heard(now time.Duration, worker uint64, st Status) (urgent bool
 			l.remember(e)
 		}
 	}
-	if st.Leaving && !was.Leaving {
+	if st.Leaving && (!was.Leaving || st.Progress != was.Progress) {
 		p.leaving = now
 	}
 	p.heard, p.spoke, p.st = now, true, st

@@ -191,3 +191,41 @@ func TestTimeoutsKeepTheirPromises(t *testing.T) {
 		t.Errorf("%+v: promised are a new leader within 2 s, a broken ring within 0.2 s, a drain within 10 s", x)
 	}
 }
+
+// The last workers with the state stay for as long as saving it makes progress, and are told if they leave without a checkpoint.
+func TestASlowSaveIsAwaitedAndAStalledOneIsNot(t *testing.T) {
+	for _, stalls := range []bool{false, true} {
+		c, _ := newLeaderTest(t)
+		status := Status{CaughtUp: true, Update: 3, Phase: Saving, Leaving: true}
+		var left []*Leave
+		run := func(d time.Duration, progress uint64) {
+			for end := c.now + d; c.now < end; c.now += 100 * time.Millisecond {
+				c.say(11, Status{CaughtUp: true, Update: 3, Phase: Ready, Leaving: true}) // it waits for the writer
+				status.Progress += progress
+				c.say(10, status)
+				for commands := c.l.Decide(c.now, c.s); len(commands) > 0; commands = c.l.Decide(c.now, c.s) {
+					for _, command := range commands {
+						if c.apply(command); command.Leave != nil {
+							left = append(left, command.Leave)
+						}
+					}
+				}
+			}
+		}
+		if run(2*time.Minute, 1); len(left) > 0 || !c.s.View.Save {
+			t.Fatalf("during a slow upload %d workers were released, and the view is %+v", len(left), c.s.View)
+		}
+		if !stalls {
+			c.apply(Command{File: &File{Job: "job-1", Node: "a", File: FileState{Path: "u", SHA256: "x"}}})
+			c.apply(Command{Checkpoint: &Checkpoint{Job: "job-1", Name: "update-00000003", Update: 3, Files: []string{"u"}}})
+		}
+		if run(8*time.Second, 0); len(left) != 2 {
+			t.Fatalf("stalled %t: %d workers were released, want both", stalls, len(left))
+		}
+		for _, l := range left {
+			if r := l.refusal(Event{}); r.Kind != RefuseDrained || r.Unsaved != stalls {
+				t.Errorf("stalled %t: got %+v", stalls, r)
+			}
+		}
+	}
+}

@@ -43,9 +43,10 @@ const (
 
 // Refusal ends a session.
 type Refusal struct {
-	Kind   RefusalKind
-	Text   string
-	Advice string
+	Kind    RefusalKind
+	Text    string
+	Advice  string
+	Unsaved bool // see Leave
 }
 
 // Topics of events.

@@ -19,7 +19,7 @@ type Times struct {
 	PauseAfter time.Duration // how long workers go on stepping without a coordinator
 	Window     time.Duration // faults of one suspect within it are counted together
 	Progress   time.Duration // least pause between two records of progress
-	Drain      time.Duration // how long a worker that asked to leave waits for leave
+	Drain      time.Duration // how long a worker that asked to leave waits for leave, unless saving makes progress
 }
 
 // Timeouts derives all of them. At FailAfter = 1 s a killed worker is noticed at once, a silent one after 1.0 to 1.1 s.

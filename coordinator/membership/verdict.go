@@ -38,7 +38,8 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 	dismiss := l.c.Dismiss && s.JobCount > 0 && !open
 	var all []going
 	hung, members := 0, 0
-	guarded, outdated := l.guarded(now, s), l.outdated(s)
+	unsaved, outdated := l.unsaved(s), l.outdated(s)
+	guarded := unsaved && !l.late(now)
 	for i, w := range s.Workers {
 		p := l.roll[i]
 		g := l.verdict(now, w, p, s)
@@ -46,6 +47,9 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 		case g.leave != nil:
 		case p.st.Leaving && !l.member(p) && !(guarded && p.st.Job == l.job && p.st.CaughtUp):
 			g.leave = &Leave{Worker: w.ID, Cause: Drained}
+			if unsaved && p.st.Job == l.job && p.st.CaughtUp {
+				g.leave.Unsaved, g.leave.Text = true, fmt.Sprintf("saving has stalled, so update %d is in no checkpoint", p.st.Update)
+			}
 		case p.connected && l.isOther(w.Hello.Version) && !l.member(p) && !outdated:
 			g.leave = &Leave{Worker: w.ID, Cause: Drained, Text: "the coordinators run version " + l.c.Version}
 		case dismiss && !l.member(p):
@@ -82,8 +86,8 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 	return all
 }
 
-// guarded says whether those who ask to leave are the last to have the state, and it is not saved yet.
-func (l *Leader) guarded(now time.Duration, s *State) bool {
+// unsaved says whether those who ask to leave are the last to have the state, and it is not saved yet.
+func (l *Leader) unsaved(s *State) bool {
 	j := s.Running()
 	if j == nil {
 		return false
@@ -91,7 +95,7 @@ func (l *Leader) guarded(now time.Duration, s *State) bool {
 	for _, p := range l.roll {
 		if p.st.Leaving {
 			l.collect(s, j, nil)
-			return l.unsaved(now, j, l.holders())
+			return l.holders().unsaved(j)
 		}
 	}
 	return false

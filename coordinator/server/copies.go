@@ -11,6 +11,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/checkpoint/s3"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -100,7 +101,7 @@ func (n checkpointNews) tell() {
 	}
 }
 
-// Follow looks at the start, at news and every copyEvery until ctx ends, and then until a look succeeds, for as long as last. It returns the
+// Follow looks at the start, at news and every copyEvery until ctx ends, and then until a look succeeds, for as long as last; one that makes progress may take longer. It returns the
 // error of the last look after that.
 func (n checkpointNews) Follow(ctx context.Context, last time.Duration, look func(context.Context) error) error {
 	tick := time.NewTicker(copyEvery)
@@ -116,11 +117,11 @@ func (n checkpointNews) Follow(ctx context.Context, last time.Duration, look fun
 	if last <= 0 {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), last)
+	ctx, cancel := transfer.WithIdleTimeout(context.WithoutCancel(ctx), last)
 	defer cancel()
-	for {
+	for began := time.Now(); ; {
 		err := look(ctx)
-		if err == nil || errors.Is(err, fs.ErrPermission) {
+		if err == nil || errors.Is(err, fs.ErrPermission) || time.Since(began) > last {
 			return err
 		}
 		select {

@@ -64,7 +64,7 @@ func upload(ctx context.Context, control mppb.ControlClient, want *mppb.FileStat
 	if err != nil {
 		return nil, err
 	}
-	buffer := make([]byte, mppb.PartBytes)
+	buffer := make([]byte, mppb.FileChunkBytes)
 	for first := true; first || offset < want.Size; first = false {
 		part := &mppb.FilePart{Offset: offset}
 		if first {
@@ -82,7 +82,11 @@ func upload(ctx context.Context, control mppb.ControlClient, want *mppb.FileStat
 			return nil, err
 		}
 		offset += uint64(n)
+		transfer.Progressed(ctx)
 	}
+	// The leader now copies the file to the others. It reports a stall, and watchStream notices if it is gone.
+	stop := transfer.Busy(ctx)
+	defer stop()
 	return stream.CloseAndRecv()
 }
 
@@ -180,5 +184,6 @@ func Fetch(ctx context.Context, cluster mppb.ClusterClient, name *mppb.FileName,
 			return err
 		}
 		at += uint64(len(part.Data))
+		transfer.Progressed(ctx)
 	}
 }

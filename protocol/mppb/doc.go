@@ -8,6 +8,9 @@ const Protocol = 1
 // PartBytes is the largest data field of a FilePart or StatePart.
 const PartBytes = 1 << 20
 
+// FileChunkBytes is how much of a run's file is sent at once. Progress is measured in chunks, so they must be short on slow links too.
+const FileChunkBytes = PartBytes / 4
+
 // MaxMessageBytes is the largest message that anyone accepts.
 const MaxMessageBytes = 4 << 20
 

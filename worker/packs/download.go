@@ -180,7 +180,7 @@ func (d *download) from(ctx context.Context, s source, a *transfer.Arrival) erro
 			return nil
 		}
 		from, to := a.Bounds(piece)
-		reading, cancel := context.WithTimeout(ctx, pieceWithin)
+		reading, cancel := transfer.WithIdleTimeout(ctx, pieceWithin)
 		err := read(reading, &mppb.PackRequest{Split: string(d.split), HeadSha256: d.file.HeadSha256, From: uint64(from), Bytes: uint64(to - from)}, room[:to-from])
 		cancel()
 		if err != nil {

@@ -35,7 +35,7 @@ var Splits = []data.Split{data.Train, data.Val}
 const (
 	askEvery    = 2 * time.Second  // who has images
 	askWithin   = 5 * time.Second  // one answer to that
-	pieceWithin = time.Minute      // a piece's way
+	pieceWithin = time.Minute      // without data
 	warnEvery   = 30 * time.Second // while nothing arrives
 	restAfter   = 5 * time.Second  // a failure of a source
 )

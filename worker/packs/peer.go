@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/data"
+	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -78,5 +79,6 @@ func receive(ctx context.Context, from mppb.ImagesClient, r *mppb.PackRequest, i
 			return errors.New("the peer sent more bytes than requested")
 		}
 		here += copy(into[here:], part.Data)
+		transfer.Progressed(ctx)
 	}
 }

@@ -184,7 +184,7 @@ func (s *Stored) read(ctx context.Context, request *mppb.PackRequest, into []byt
 		return err
 	}
 	defer r.Close()
-	if _, err := io.ReadFull(r, into); err != nil {
+	if _, err := io.ReadFull(transfer.Watch(ctx, r), into); err != nil {
 		return fmt.Errorf("read %s: %w", keyOf(name), err)
 	}
 	if nameOf(into) != name {

@@ -1,0 +1,31 @@
+package transfer
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestIdleTimeoutCountsFromTheLastProgress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		outer, cancel := WithIdleTimeout(t.Context(), time.Minute)
+		defer cancel()
+		reads := 0
+		r := Watch(WithProgress(outer, func() { reads++ }), strings.NewReader(strings.Repeat("x", 100)))
+		for range 100 {
+			time.Sleep(59 * time.Second)
+			r.Read(make([]byte, 1))
+		}
+		if outer.Err() != nil || reads != 100 {
+			t.Fatalf("a slow transfer ended with %v after %d reads", outer.Err(), reads)
+		}
+		stalled := time.Now()
+		<-outer.Done()
+		if took := time.Since(stalled); took != time.Minute || !errors.Is(context.Cause(outer), context.DeadlineExceeded) {
+			t.Errorf("a stalled transfer ended after %s with %v", took, context.Cause(outer))
+		}
+	})
+}
