@@ -46,7 +46,7 @@ func newTokenCommand(e *cli.Env) *cobra.Command {
 	f.SortFlags = false
 	f.StringVar(&role, "role", string(trust.Worker), "worker, client, viewer or coordinator; clients submit and control jobs, viewers only watch them, coordinators receive the cluster secret")
 	f.DurationVar(&valid, "valid", server.PrintedFor, "lifetime of the token; certificates issued with it keep renewing after it expires")
-	f.StringVar(&name, "name", "", "name of the token's holder, for mp token revoke; default: unnamed")
+	f.StringVar(&name, "name", "", "name of the token's holder, for events and mp token revoke; default: unnamed")
 	f.StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, secretDirHelp)
 	cli.AddTokenFlags(&secret, f, "cluster secret; default: read from --data-dir")
 	f.BoolVar(&ca, "ca", false, "print the CA certificate (PEM) instead of a token; it is public, and lets browsers and curl --cacert trust the cluster's web pages")

@@ -4,7 +4,6 @@ import (
 	"crypto/hmac"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"time"
 
 	"mp/protocol/trust"
@@ -54,8 +53,9 @@ func (k keys) visitor(text string) (web.Visitor, error) {
 	if access < web.Look {
 		return web.Visitor{}, errors.New("a worker token cannot open the web page; create one with `mp token --role client`, or `--role viewer` for read-only access")
 	}
-	good := func() error { return k.revoked.Check(trust.Party{Role: t.Role, Token: t.ID}, time.Now()) }
-	return web.Visitor{Name: fmt.Sprintf("a %s", t.Role), Control: access == web.Control, Until: t.Expires, Good: good}, good()
+	who := trust.Party{Role: t.Role, Token: t.ID, Holder: t.Holder}
+	good := func() error { return k.revoked.Check(who, time.Now()) }
+	return web.Visitor{Name: who.String(), Control: access == web.Control, Until: t.Expires, Good: good}, good()
 }
 
 // same compares in a time that tells nothing.

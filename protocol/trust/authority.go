@@ -124,6 +124,9 @@ func (a *Authority) issue(public crypto.PublicKey, p Party) ([]byte, error) {
 	if p.Token != (TokenID{}) {
 		template.Subject.SerialNumber = hex.EncodeToString(p.Token[:])
 	}
+	if p.Holder != "" {
+		template.Subject.Organization = []string{p.Holder}
+	}
 	if p.Role.serves() {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	}

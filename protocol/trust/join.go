@@ -24,6 +24,7 @@ type question struct {
 	Request []byte // a certificate request, DER
 	Name    string
 	Claim   []byte `json:",omitempty"` // of a token
+	Holder  string `json:",omitempty"` // likewise
 	Proof   []byte `json:",omitempty"`
 }
 
@@ -148,7 +149,8 @@ func (d *Signer) holder(s tls.ConnectionState, q question) (Party, error) {
 	if !hmac.Equal(want, q.Proof) {
 		return Party{}, errors.New("the token is incomplete or belongs to another cluster")
 	}
-	return Party{t.Role, q.Name, t.ID}, d.authority.expired(t)
+	t.Holder = q.Holder
+	return Party{t.Role, q.Name, t.ID, t.Holder}, d.authority.usable(t)
 }
 
 // Joiner is how a process gets a certificate for its token.
@@ -256,7 +258,7 @@ func (j Joiner) ask(ctx context.Context, address string, held *tls.Certificate) 
 	defer context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })()
 	q := question{Request: request, Name: j.Name}
 	if held == nil {
-		q.Claim = j.Token.claim()
+		q.Claim, q.Holder = j.Token.claim(), j.Token.Holder
 		if q.Proof, err = prove(j.Token.proof, conn.ConnectionState(), request); err != nil {
 			return fail(err)
 		}

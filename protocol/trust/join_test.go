@@ -40,11 +40,48 @@ func TestATokenBecomesACertificate(t *testing.T) {
 	if err := <-s.got; err != nil {
 		t.Fatal(err)
 	}
-	if p := i.Party(); p != (Party{Worker, "joiner", token.ID}) {
+	if p := i.Party(); p != (Party{Worker, "joiner", token.ID, ""}) {
 		t.Errorf("got a certificate for %v", p)
 	}
 	if here, there := s.hello(t, i.Over(DialTCP, Coordinator)); here != nil || there != nil {
 		t.Errorf("got %v here and %v there", here, there)
+	}
+}
+
+func TestACertificateNamesTheTokensHolder(t *testing.T) {
+	now := newClock()
+	a, s := cluster(t, now)
+	const name = "Zoë O'Neil. $(x)"
+	text := a.Token(Worker, time.Hour, name).Text()
+	token, err := a.Check(text)
+	if err != nil || token.Holder != name || strings.ContainsAny(text, " '$(") {
+		t.Fatalf("%s: holder %q, %v", text, token.Holder, err)
+	}
+	i, err := joiner(s, token, now).Enroll(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	<-s.got
+	now.move(Life * 3 / 4)
+	if err := i.Renew(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	<-s.got
+	if p := i.Party(); p.String() != `worker "Zoë O'Neil. $(x)" (named token)` || p.Name != "joiner" {
+		t.Errorf("after a renewal: %v, named %q", p, p.Name)
+	}
+
+	// Earlier versions wrote the same token without the name. Nobody can put another name there.
+	earlier, _, _ := strings.Cut(a.Token(Worker, time.Hour, name).Text(), ".")
+	if token, err := a.Check(earlier); err != nil || token.Holder != "" {
+		t.Errorf("a token of an earlier version: holder %q, %v", token.Holder, err)
+	}
+	token, err = a.Check(earlier + ".alice")
+	if err == nil {
+		t.Error("the web page accepts a changed name")
+	}
+	if _, err := joiner(s, token, now).Enroll(t.Context()); !errors.Is(err, ErrRefused) {
+		t.Errorf("joining with a changed name: %v", err)
 	}
 }
 
@@ -69,7 +106,7 @@ func TestCertificatesAreRenewedForAsLongAsItRuns(t *testing.T) {
 		if err := <-s.got; err != nil {
 			t.Fatal(err)
 		}
-		if after, _ := i.current(); after.Leaf.SerialNumber.Cmp(before.Leaf.SerialNumber) == 0 || i.Party() != (Party{Worker, "joiner", token.ID}) {
+		if after, _ := i.current(); after.Leaf.SerialNumber.Cmp(before.Leaf.SerialNumber) == 0 || i.Party() != (Party{Worker, "joiner", token.ID, ""}) {
 			t.Fatalf("the same certificate, or another party (%v)", i.Party())
 		}
 		if here, there := s.hello(t, i.Over(DialTCP, Coordinator)); here != nil || there != nil {

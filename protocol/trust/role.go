@@ -32,9 +32,14 @@ type Party struct {
 	Role  Role
 	Name  string  // for people
 	Token TokenID // by which it joined; zero: with the secret, or with a certificate of another authority
+	// Holder is the name that the token was created with. Unlike Name, the party cannot choose it. Empty: the token has none.
+	Holder string
 }
 
 func (p Party) String() string {
+	if p.Holder != "" {
+		return fmt.Sprintf("%s %q (named token)", p.Role, p.Holder)
+	}
 	if p.Name == "" {
 		return "a " + string(p.Role)
 	}
@@ -74,7 +79,7 @@ func partyOf(c *x509.Certificate) (Party, error) {
 		if u.Scheme == "spiffe" && slices.Contains(Roles(), Role(role)) {
 			p := Party{Role: Role(role), Name: name}
 			if id, err := hex.DecodeString(c.Subject.SerialNumber); err == nil && len(id) == len(p.Token) {
-				p.Token = TokenID(id)
+				p.Token, p.Holder = TokenID(id), strings.Join(c.Subject.Organization, "")
 			}
 			return p.clean(), nil
 		}

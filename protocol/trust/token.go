@@ -8,9 +8,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 )
 
 // tokenPrefix begins every join token, and no secret that is taken for one.
@@ -25,6 +27,7 @@ var ErrToken = errors.New("invalid join token")
 type Token struct {
 	Role    Role
 	Expires time.Time // whole seconds
+	Holder  string    // its name, which the mark in ID confirms; empty: none, or an earlier version created it
 
 	ID          TokenID
 	fingerprint [sha256.Size]byte // of the authority's certificate
@@ -62,6 +65,9 @@ func (a *Authority) Token(role Role, validFor time.Duration, name string) Token 
 	t := Token{Role: role, Expires: time.Unix(a.now().Add(validFor).Unix(), 0), ID: newTokenID(a.now()), fingerprint: a.fingerprint()}
 	if mark := a.MarkOf(name); name != "" {
 		copy(t.ID[4:], mark[:])
+		if len(name) <= maxName && utf8.ValidString(name) { // a certificate can store it
+			t.Holder = name
+		}
 	}
 	t.proof = a.proofOf(t)
 	return t
@@ -77,11 +83,14 @@ func (a *Authority) Check(text string) (Token, error) {
 	case t.fingerprint != a.fingerprint() || !hmac.Equal(want[:], t.proof[:]):
 		return Token{}, fmt.Errorf("%w: it belongs to another cluster", ErrToken)
 	}
-	return t, a.expired(t)
+	return t, a.usable(t)
 }
 
-// expired refuses a token whose time is over.
-func (a *Authority) expired(t Token) error {
+// usable refuses a genuine token that has expired or whose name was changed.
+func (a *Authority) usable(t Token) error {
+	if t.Holder != "" && a.MarkOf(t.Holder) != t.ID.mark() {
+		return errors.New("the name at the end of the token is not the one it was created with; paste the complete token")
+	}
 	if now := a.now(); !now.Before(t.Expires) {
 		return fmt.Errorf("the token expired at %s; create a new one with `mp token`", t.Expires.UTC().Format(time.DateTime))
 	}
@@ -118,7 +127,11 @@ func (a *Authority) proofOf(t Token) (p [16]byte) {
 // Text is what a person pastes. It is a secret until the token expires.
 func (t Token) Text() string {
 	b := append(t.claim(), t.fingerprint[:]...)
-	return tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, t.proof[:]...))
+	text := tokenPrefix + base64.RawURLEncoding.EncodeToString(append(b, t.proof[:]...))
+	if t.Holder != "" {
+		text += "." + url.QueryEscape(t.Holder)
+	}
+	return text
 }
 
 // String hides the secret.
@@ -135,11 +148,14 @@ func IsToken(text string) bool { return strings.HasPrefix(text, tokenPrefix) }
 // ParseToken reads Text. Its error, an ErrToken, does not repeat it.
 func ParseToken(text string) (Token, error) {
 	rest, ok := strings.CutPrefix(text, tokenPrefix)
+	rest, holder, _ := strings.Cut(rest, ".")
+	holder, malformed := url.QueryUnescape(holder)
 	b, err := base64.RawURLEncoding.DecodeString(rest)
-	if !ok || err != nil || len(b) != claimSize+sha256.Size+16 {
+	if !ok || err != nil || malformed != nil || len(b) != claimSize+sha256.Size+16 {
 		return Token{}, fmt.Errorf("%w: it is corrupt or truncated; paste the complete token, which starts with %s", ErrToken, tokenPrefix)
 	}
 	t, err := parseClaim(b[:claimSize])
+	t.Holder = holder
 	copy(t.fingerprint[:], b[claimSize:])
 	copy(t.proof[:], b[claimSize+sha256.Size:])
 	return t, err
