@@ -246,12 +246,13 @@ func TestLedgerTellsWhatIsHeldOut(t *testing.T) {
 
 func TestShowTellsWorkersCheckpointsAndStory(t *testing.T) {
 	c := &fakeCluster{detail: &mppb.JobDetail{Job: someJob(t),
-		Workers:     []*mppb.WorkerInfo{{Worker: 12, Name: "worker 1 (here, cpu:0)", State: "in view 7", Phase: mppb.Phase_REDUCING, Update: 1234, Shards: []uint32{0, 2}, ShardSeconds: 0.0253}},
+		Workers: []*mppb.WorkerInfo{{Worker: 12, Name: "worker 1 (here, cpu:0)", State: "in view 7", Phase: mppb.Phase_REDUCING, Update: 1234, Shards: []uint32{0, 2}, ShardSeconds: 0.0253,
+			StepTime: &mppb.StepTime{Data: 0.002, Compute: 0.4, Communication: 3.9, Stragglers: 0.098}}, {Worker: 13, State: "standby", Standby: "far is on standby: too slow"}},
 		Checkpoints: []*mppb.Checkpoint{{Name: "update-00001000", Update: 1000, Files: []*mppb.FileState{{Size: 3 << 20, Whole: true}}}, {Name: "best-00001000", Update: 1000, Best: true, Files: []*mppb.FileState{{}}}},
 		Events:      []*mppb.Event{{Sequence: 3, Topic: "view", Text: "worker 3 vanished", Advice: "see its log"}},
 	}}
 	code, stdout, _ := callMain("jobs", "show", "1", "--coordinator", c.serve(t))
-	for _, want := range []string{"worker 1 (here, cpu:0)", "reducing", "0,2", "25.3 ms", "update-00001000   1,000  3.0 MiB", "best uploading", "view        worker 3 vanished\n                      see its log\n"} {
+	for _, want := range []string{"worker 1 (here, cpu:0)", "reducing", "0,2", "25.3 ms", "4400.0   2.0    400.0         3900.0        98.0\n", "\nfar is on standby: too slow\n", "update-00001000   1,000  3.0 MiB", "best uploading", "view        worker 3 vanished\n                      see its log\n"} {
 		if code != 0 || !strings.Contains(stdout, want) {
 			t.Errorf("ended with %d, no %q in\n%s", code, want, stdout)
 		}

@@ -70,6 +70,7 @@ func newCoordinatorCommand(e *cli.Env) *cobra.Command {
 	o.web.add(c)
 	f.IntVar(&o.config.MinWorkers, "min-workers", d.MinWorkers, "minimum number of workers to run a job")
 	f.IntVar(&o.config.ExpectedWorkers, "expect-workers", 0, "expected number of workers, used to choose --shards for jobs that do not set it; 0 uses the number connected when the job starts")
+	f.DurationVar(&o.config.StandbyAfter, "standby-after", 10*time.Second, "how long a job must be slower with a worker than without it before the worker is put on standby; 0 disables standby")
 	f.DurationVar(&o.config.FailAfter, "fail-after", d.FailAfter, "heartbeat timeout after which a process is considered failed; all other timeouts derive from it (see mp doctor)")
 	f.BoolVar(&o.config.Dismiss, "dismiss", false, "make workers exit with code 0 once all jobs have ended, instead of waiting for more")
 	f.DurationVar(&o.linger, "linger", 0, "on shutdown, wait up to this long for all workers to leave; for schedulers that signal all processes at once, such as scancel")

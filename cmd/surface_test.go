@@ -150,7 +150,7 @@ func scraped(t *testing.T) (all []string) {
 			{Start: &metrics.Start{}}, {Step: &metrics.Step{Epoch: 1, Update: 1}}, {Step: &metrics.Step{Epoch: 1, Update: 2, GradientNorm: 1, LossScale: 1024, SkippedSteps: 1}},
 			{Epoch: &metrics.Epoch{Update: 2}}, {Validation: &metrics.Validation{Best: true}},
 			{View: &metrics.View{Members: make([]metrics.ViewMember, 1), Warning: true, DetectSeconds: 1}}, {View: &metrics.View{RecoverSeconds: 1}},
-			{Worker: &metrics.Worker{GPU: worker.GPU}},
+			{Worker: &metrics.Worker{GPU: worker.GPU, StepTime: &metrics.StepTime{}}},
 		} {
 			at = at.Add(time.Second)
 			e.Time = at

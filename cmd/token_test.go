@@ -126,6 +126,17 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 	if code, _, stderr := callMain(bob...); code != localcluster.ExitDone {
 		t.Errorf("jobs with bob's token from a file: %d, %s", code, stderr)
 	}
+	for _, args := range [][]string{{"submit", "--model", "simplenet"}, {"jobs", "cancel", "1"}} {
+		if code, _, stderr := callMain(append(args, bob[1:]...)...); code != localcluster.ExitDone {
+			t.Errorf("bob's %v: %d, %s", args, code, stderr)
+		}
+	}
+	_, shown, _ := callMain(append([]string{"jobs", "show", "1"}, bob[1:]...)...)
+	for _, want := range []string{`simplenet, by client "bob" (named token) at 127.0.0.1`, `cancel requested by client "bob" (named token) at 127.0.0.1`} {
+		if !strings.Contains(shown, want) {
+			t.Errorf("no %q in\n%s", want, shown)
+		}
+	}
 	if code, _, stderr := callMain(append([]string{"token", "revoke", "bob", "--data-dir", dir}, at...)...); code != localcluster.ExitDone {
 		t.Errorf("revoke bob: %d, %s", code, stderr)
 	}

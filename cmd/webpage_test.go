@@ -52,6 +52,7 @@ func TestPageOfARealRun(t *testing.T) {
 	}
 	page.Until("the death is told", "document.querySelector('#story li.bad')?.innerText.includes('vanished')")
 	page.Until("three work again", "document.querySelectorAll('#worker-rows tr').length === 3 && !document.getElementById('worker-rows').innerText.includes('joining')")
+	page.Until("their step times are shown", "!document.getElementById('step-time').hidden && document.querySelectorAll('#step-rows .meter').length === 3 * 4")
 	steer := func(button int) {
 		browser.Eval[any](page, fmt.Sprintf("document.querySelectorAll('#controls button')[%d].focus() ?? null", button))
 		page.Press(kb.Enter)

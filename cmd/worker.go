@@ -158,7 +158,7 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	defer c.Train.Close()
 	defer c.Val.Close()
 	if c.Listen = o.listen; c.Listen == "" {
-		c.Listen = listenTowards(c.Coordinators)
+		c.Listen = listenTowards(routedCoordinators(ctx, c.ClusterConfig))
 	}
 	c.AllReduce = worker.AllReduce{Mode: o.allReduce, Remote: o.allReduce == worker.AllReduceNCCL && client.IsRemote(c.Listen)}
 	if err := cli.SetNCCL(c.AllReduce.Remote); err != nil {

@@ -45,6 +45,9 @@ func (c *cluster) Submit(ctx context.Context, req *mppb.SubmitRequest) (*mppb.Jo
 		return nil, err
 	}
 	submit := &membership.Submit{Spec: req.Spec, Directory: req.Directory, Data: toDataset(req.Data), MinWorkers: req.MinWorkers, Key: req.Key, OpenShards: req.OpenShards, Open: req.Open, Inputs: inputs}
+	if c.cfg.Trust != nil {
+		submit.By = client.Who(ctx)
+	}
 	var same *mppb.Job
 	c.fsm.read(func(s *membership.State) {
 		for _, j := range s.Jobs {
@@ -132,6 +135,11 @@ func (c *cluster) Show(ctx context.Context, name *mppb.JobName) (*mppb.JobDetail
 			for _, m := range s.View.Members {
 				if w := s.Worker(m.Worker); w != nil {
 					detail.Workers = append(detail.Workers, fromWorker(s, w, seen(w.ID)))
+				}
+			}
+			for _, w := range s.Workers {
+				if known := seen(w.ID); known.Standby != "" {
+					detail.Workers = append(detail.Workers, fromWorker(s, w, known))
 				}
 			}
 		}

@@ -44,6 +44,8 @@ type Config struct {
 	Times *membership.Times
 	// MinWorkers is the number of workers below which a job waits, when the job itself says nothing; at least 1.
 	MinWorkers int
+	// StandbyAfter is how long a job must be slower with a worker before that is put on standby. 0: never.
+	StandbyAfter time.Duration
 	// Version is the program's; workers of another are refused. Empty: not compared.
 	Version string
 	// NATSURL is where workers shall send metrics; empty: nowhere.
@@ -115,6 +117,8 @@ func (c Config) Validate() error {
 		return bad("fail-after is %s; it must be between 100ms and 10m", c.FailAfter)
 	case c.ExpectedWorkers < 0:
 		return bad("the expected number of workers is %d; it must be 1 or more, or 0 if unknown", c.ExpectedWorkers)
+	case c.StandbyAfter < 0 || c.StandbyAfter > 24*time.Hour:
+		return bad("standby-after is %s; it must be between 0 and 24h", c.StandbyAfter)
 	case c.MinWorkers < 1:
 		return bad("the minimum number of workers is %d; it must be at least 1", c.MinWorkers)
 	case c.Trust != nil && c.Token != "":

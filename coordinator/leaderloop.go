@@ -34,6 +34,7 @@ type leaderLoop struct {
 	busy     bool                // proposals are on their way
 	due      bool                // decide as soon as not busy
 	clock    time.Duration       // the latest time that the decider was told
+	probes   uint64              // requests so far
 	latest   *prepared           // the newest view that was sent to anybody
 }
 
@@ -155,6 +156,7 @@ func (r *leaderLoop) run(ctx context.Context) {
 	r.c.fsm.read(func(s *membership.State) {
 		r.decider = membership.NewLeader(membership.LeaderConfig{
 			Times: r.c.times, MinWorkers: cfg.MinWorkers, Protocol: mppb.Protocol, Version: cfg.Version, Node: cfg.ID, Dismiss: cfg.Dismiss, ExpectedWorkers: cfg.ExpectedWorkers, Suit: cfg.Suit,
+			StandbyAfter: cfg.StandbyAfter,
 		}, s, r.now())
 	})
 	r.c.leading.Store(r)

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -46,6 +47,18 @@ func TestRevokedWhileItRuns(t *testing.T) {
 		defer w.mu.Unlock()
 		return w.refusal != nil && strings.Contains(w.refusal.Text, "was revoked")
 	})
+	var left membership.Event
+	c.until("the worker's departure is logged", func() bool {
+		c.nodes[0].fsm.read(func(s *membership.State) {
+			if i := slices.IndexFunc(s.Events, func(e membership.Event) bool { return e.Topic == membership.TopicLeave }); i >= 0 {
+				left = s.Events[i]
+			}
+		})
+		return left.Text != ""
+	})
+	if !strings.HasSuffix(left.Text, ": its token was revoked") || left.Warning || left.Advice != "" {
+		t.Errorf("it is logged as %+v", left)
+	}
 	for _, n := range c.nodes {
 		c.until("the node refuses it", func() bool {
 			return n.cfg.Trust.Revoked.Check(trust.Party{Role: trust.Worker, Name: "test"}, time.Now()) != nil

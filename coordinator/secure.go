@@ -101,9 +101,10 @@ func Permissions() map[string][]trust.Role {
 		mppb.Coordinators_List_FullMethodName:    look,
 		mppb.Cluster_Submit_FullMethodName:       change,
 		mppb.Cluster_Steer_FullMethodName:        change,
+		mppb.Cluster_Probe_FullMethodName:        change, // it loads the network
 		mppb.Cluster_Jobs_FullMethodName:         look,
 		mppb.Cluster_Show_FullMethodName:         look,
-		mppb.Cluster_Status_FullMethodName:       look,
+		mppb.Cluster_Status_FullMethodName:       append(look, trust.Worker), // to choose an interface
 		mppb.Cluster_Workers_FullMethodName:      append(look, trust.Worker), // to take images from
 		mppb.Cluster_Events_FullMethodName:       look,
 		mppb.Cluster_ListFiles_FullMethodName:    look,

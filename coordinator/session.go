@@ -25,6 +25,8 @@ type session struct {
 	hello membership.Hello
 	pass  string // of hello.Previous
 
+	probes sync.Map // channels for the worker's replies, by request ID
+
 	// Of the loop.
 	worker uint64 // 0: not welcome yet
 	number uint64 // of the session, as membership counts
@@ -180,8 +182,15 @@ func (c *control) receive(ctx context.Context, r *leaderLoop, stream mppb.Contro
 			err = checkStatus(m)
 		}
 		if err != nil {
-			r.post(context.Background(), gone{s, at, whyGone(err)}) // the loop takes it, or has ended
+			why := whyGone(err)
+			if c.shutOut(client.CallerOf(ctx)) != nil {
+				why = membership.TokenRevoked
+			}
+			r.post(context.Background(), gone{s, at, why}) // the loop takes it, or has ended
 			return err
+		}
+		if replies, ok := s.probes.LoadAndDelete(m.GetProbed().GetId()); ok {
+			replies.(chan *mppb.ProbeReply) <- m.GetProbed()
 		}
 		st := m.GetStatus()
 		if st == nil {
@@ -251,6 +260,11 @@ func checkStatus(m *mppb.FromWorker) error {
 	// What cannot be written in JSON cannot go through the log.
 	for _, x := range []*float64{&st.ShardSeconds, &st.StepSeconds, &st.ImagesPerSecond, &st.ArrivalSkew, &st.InboundDelay} {
 		finite(x)
+	}
+	if t := st.StepTime; t != nil {
+		for _, x := range []*float64{&t.Data, &t.Compute, &t.Communication, &t.Stragglers} {
+			finite(x)
+		}
 	}
 	if o := st.Outcome; o != nil {
 		finite(&o.BestTop1)

@@ -33,6 +33,9 @@ func toStatus(s *mppb.Status) membership.Status {
 		Validated: s.Validated, Leaving: s.Leaving, Finished: s.Finished, Failure: s.Failure, ArrivalSkew: s.ArrivalSkew, InboundDelay: s.InboundDelay,
 		Outcome: toOutcome(s.Outcome),
 	}
+	if t := s.StepTime; t != nil {
+		st.StepTime = membership.StepTime{Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}
+	}
 	for _, e := range s.Ledger {
 		st.Ledger = append(st.Ledger, membership.LedgerEntry{Epoch: e.Epoch, From: e.From, To: e.To, Images: e.Images, Hash: e.Hash})
 	}
@@ -108,6 +111,9 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	}
 	if s.View.Job == j.ID {
 		m.View, m.Workers = s.View.Number, uint32(len(s.View.Members))
+		if j.State == membership.JobRunning && s.View.Waiting == "workers" {
+			m.Reason = s.View.Reason
+		}
 	}
 	missing := j.Missing()
 	for _, f := range j.Inputs {
@@ -154,7 +160,10 @@ func fromWorker(s *membership.State, w *membership.Worker, seen membership.Seen)
 	m := &mppb.WorkerInfo{
 		Worker: w.ID, Name: s.Name(w.ID), Host: w.Hello.Host, Device: w.Hello.Device, Address: w.Hello.Address, Joined: w.Joined,
 		Phase: mppb.Phase(st.Phase), Update: st.Update, ShardSeconds: st.ShardSeconds, ImagesPerSecond: st.ImagesPerSecond,
-		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: seen.State,
+		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: seen.State, Standby: seen.Standby, Machine: w.Hello.Machine,
+	}
+	if t := st.StepTime; t.Compute > 0 {
+		m.StepTime = &mppb.StepTime{Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}
 	}
 	for _, member := range s.View.Members {
 		if member.Worker == w.ID {

@@ -14,6 +14,22 @@ type Worker struct {
 	ReduceSeconds   float64 `json:"reduce_seconds"` // of a step, spent summing
 	ReduceHidden    float64 `json:"reduce_hidden"`  // share of ReduceSeconds that ran while shards were computed, 0 to 1
 	GPU             *GPU    `json:"gpu,omitempty"`  // nil: it has none, or its driver does not say
+
+	StepTime *StepTime `json:"step_time,omitempty"` // nil in runs of earlier versions
+}
+
+// StepTime splits a worker's mean step in the current view. The four parts add up to Step.
+type StepTime struct {
+	Step          float64 `json:"step_seconds"`
+	Data          float64 `json:"data_seconds"`          // waiting for the loader
+	Compute       float64 `json:"compute_seconds"`       // forward and backward passes, attack and optimizer
+	Communication float64 `json:"communication_seconds"` // all-reduce after the last worker has finished its gradients
+	Stragglers    float64 `json:"straggler_seconds"`     // waiting for that worker
+}
+
+// Parts returns the four parts by name.
+func (t StepTime) Parts() map[string]float64 {
+	return map[string]float64{"data": t.Data, "compute": t.Compute, "communication": t.Communication, "stragglers": t.Stragglers}
 }
 
 // GPU is how a worker's GPU is used by all processes together, as its driver says.

@@ -59,12 +59,13 @@ type (
 	}
 	// Member is a worker as the cluster knows it.
 	Member struct {
-		Worker uint64
-		Name   string
-		Host   string
-		Device string
-		State  string // in words
-		Phase  string // one word
+		Worker  uint64
+		Name    string
+		Host    string
+		Device  string
+		State   string // in words
+		Phase   string // one word
+		Standby string // why the job runs without it
 	}
 	// Ledger is the proof of one epoch.
 	Ledger struct {

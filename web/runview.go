@@ -69,13 +69,15 @@ type Worker struct {
 	ReduceHidden    float64    `json:"reduce_hidden"`
 	Skews           []float64  `json:"skews"` // of the newest reports, the oldest first
 
-	GPU *metrics.GPU `json:"gpu,omitempty"` // likewise; nil: it has none, or its driver does not say
+	GPU      *metrics.GPU      `json:"gpu,omitempty"` // likewise; nil: it has none, or its driver does not say
+	StepTime *metrics.StepTime `json:"step_time,omitempty"`
 
 	// Of the cluster, where one knows the job.
-	Host   string `json:"host,omitempty"`
-	Device string `json:"device,omitempty"`
-	State  string `json:"state,omitempty"`
-	Phase  string `json:"phase,omitempty"`
+	Host    string `json:"host,omitempty"`
+	Device  string `json:"device,omitempty"`
+	State   string `json:"state,omitempty"`
+	Phase   string `json:"phase,omitempty"`
+	Standby string `json:"standby,omitempty"`
 }
 
 func newRunView(name string) *runView { return &runView{name: name, told: nothing(name)} }
@@ -261,7 +263,7 @@ func (b *runView) worker(w metrics.Worker, at time.Time) {
 	skews := newest(append(k.Skews, w.ArrivalSkew), skewCount)
 	*k = Worker{Worker: w.Worker, Name: w.Name, Shards: slices.Clone(w.Shards), Reported: &at, Update: w.Update, ShardSeconds: w.ShardSeconds,
 		ImagesPerSecond: w.ImagesPerSecond, MemoryBytes: w.MemoryBytes, ArrivalSkew: w.ArrivalSkew, ReduceSeconds: w.ReduceSeconds,
-		ReduceHidden: w.ReduceHidden, Skews: skews, GPU: w.GPU}
+		ReduceHidden: w.ReduceHidden, Skews: skews, GPU: w.GPU, StepTime: w.StepTime}
 }
 
 // workerRows is the workers of the newest view in rank order, with what the cluster adds.
@@ -285,7 +287,7 @@ func (b *runView) workerRows(d Detail) []Worker {
 			all = append(all, Worker{Worker: m.Worker, Name: m.Name, Shards: []int{}, Skews: []float64{}})
 			i = len(all) - 1
 		}
-		all[i].Host, all[i].Device, all[i].State, all[i].Phase = m.Host, m.Device, m.State, m.Phase
+		all[i].Host, all[i].Device, all[i].State, all[i].Phase, all[i].Standby = m.Host, m.Device, m.State, m.Phase, m.Standby
 	}
 	return all
 }

@@ -51,7 +51,7 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	if who := w.Trust; who != nil {
 		s.shutOut = func(r *mppb.RevokeReply) { who.Revoked.Set(client.Revocations(r)) }
 	}
-	w.session, w.server.peerKey = s, s.peerKey
+	w.session, w.server.peerKey, s.probe = s, s.peerKey, w.serveProbe
 	w.startEngine(engineConfig{
 		control: s, ring: rings{w.server, s.failAfter}, sources: w.server, checkpoints: remoteStore{w.leader, w.Scratch, s.passOf, w.LocalPaths}, sink: w.nextSink,
 	})

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"mp/allreduce"
@@ -66,6 +67,8 @@ type engine struct {
 	result  *Result        // of the job, when it is done
 	scores  scores         // of the validation under way
 	warned  []string       // kinds of the job's warnings that were announced
+
+	workload atomic.Pointer[workload] // of the last job, for probes
 
 	transportReported string        // the last message about it in this job
 	ncclRejected      string        // why this process never uses NCCL again
@@ -154,6 +157,7 @@ func (e *engine) run(ctx context.Context) error {
 func (e *engine) serve(ctx context.Context, o assignment) error {
 	e.control.post(func(s *mppb.Status) {
 		s.View, s.Fault, s.Phase = o.view.Number, nil, mppb.Phase_READY
+		s.StepTime, s.InboundDelay, s.ArrivalSkew, s.ImagesPerSecond = nil, 0, 0, 0
 	})
 	if o.rank < 0 || len(o.view.Members) == 0 {
 		return e.rest(o)

@@ -67,11 +67,11 @@ func (w *Worker) Step(ctx context.Context) (StepTimes, error) {
 		r.At.Validated++
 		v.pace.start(time.Now())
 	}
-	v.pace.exposed, v.pace.summing = 0, 0 // the mean of one value is that value
+	v.pace.exposed, v.pace.summing = mean{}, mean{} // the mean of one value is that value
 	if err := v.update(ctx); err != nil {
 		return StepTimes{}, err
 	}
-	seconds := func(m mean) time.Duration { return time.Duration(float64(m) * float64(time.Second)) }
+	seconds := func(m mean) time.Duration { return time.Duration(m.seconds * float64(time.Second)) }
 	return StepTimes{Working: seconds(v.pace.summing), Waited: seconds(v.pace.exposed)}, nil
 }
 

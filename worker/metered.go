@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,11 +25,21 @@ type meteredGroup struct {
 
 	was    time.Duration // Behind at the last step
 	behind mean          // seconds a step by which what comes from the left neighbour is slow
+
+	own, shortest waitCode // exposed all-reduce time of the previous step: this member's, and the shortest of all members
+}
+
+// max is Group.Max, and also finds shortest.
+func (g *meteredGroup) max(ctx context.Context, data []byte) error {
+	both := slices.Concat(data, g.own[:])
+	err := g.Group.Max(ctx, both)
+	copy(g.shortest[:], both[copy(data, both):])
+	return err
 }
 
 func (g *meteredGroup) Max(ctx context.Context, data []byte) error {
 	defer g.measure()()
-	return g.Group.Max(ctx, data)
+	return g.max(ctx, data)
 }
 
 func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
@@ -39,7 +50,7 @@ func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
 // vote is a Max that counts as progress but not as work, because it mostly waits for the backward pass.
 func (g *meteredGroup) vote(ctx context.Context, votes []byte) error {
 	defer g.progressed()
-	return g.Group.Max(ctx, votes)
+	return g.max(ctx, votes)
 }
 
 // worked adds time that a GPU spent on a sum.

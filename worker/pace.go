@@ -30,14 +30,12 @@ func newPace(done, total int, now time.Time) *pace {
 	return &pace{meter: metrics.NewMeter(done, total, now), began: now, lap: now, epochBegan: now}
 }
 
-// mean forgets: each value counts an eighth, the ones before the rest.
-type mean float64
+// mean is the mean of the first eight values, so that a slow first step does not dominate, and then their exponential moving average.
+type mean struct{ n, seconds float64 }
 
 func (m *mean) add(d time.Duration) {
-	if *m == 0 {
-		*m = mean(d.Seconds())
-	}
-	*m += (mean(d.Seconds()) - *m) / 8
+	m.n = min(m.n+1, 8)
+	m.seconds += (d.Seconds() - m.seconds) / m.n
 }
 
 // start begins an epoch, or the rest of one.
@@ -66,10 +64,10 @@ func (p *pace) did(t train.Tally, now time.Time) {
 
 // hidden is the share of communication during which this worker computed, from 0 to 1.
 func (p *pace) hidden() float64 {
-	if p.summing == 0 {
+	if p.summing.seconds == 0 {
 		return 0
 	}
-	return max(0, 1-float64(p.exposed/p.summing))
+	return max(0, 1-p.exposed.seconds/p.summing.seconds)
 }
 
 // rate is images a second in training, over all epochs of this process.

@@ -115,6 +115,7 @@ func Permissions() map[string]trust.Role {
 	return map[string]trust.Role{
 		rpc.LinkMethod:                     trust.Worker,
 		mppb.Peer_State_FullMethodName:     trust.Worker,
+		mppb.Peer_Fill_FullMethodName:      trust.Worker,
 		mppb.Images_Pack_FullMethodName:    trust.Worker,
 		mppb.Errands_Attack_FullMethodName: trust.Client,
 	}

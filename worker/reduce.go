@@ -27,11 +27,11 @@ type reducer interface {
 
 // newReducer returns the reducer of a step in which this member computes so many shards.
 func (v *viewRun) newReducer(shards int) reducer {
-	switch group := (groupReducer{v: v, shards: shards, began: time.Now()}); {
+	switch group := (groupReducer{v: v, shards: shards}); {
 	case v.alone:
 		return aloneReducer{v}
 	case v.replica.OnDevice:
-		return &deviceReducer{groupReducer: group}
+		return &deviceReducer{groupReducer: group, began: time.Now()}
 	default:
 		return &hostReducer{groupReducer: group}
 	}
@@ -57,7 +57,7 @@ func (a aloneReducer) commit(signs []int32) (train.Tally, error) {
 	if signs != nil || v.reportDue() || v.checkpointDue() {
 		pending = 0
 	}
-	v.pace.shard = v.pace.step / mean(max(1, len(v.me().Shards))) // the host does not see when a shard ends
+	v.pace.shard = mean{v.pace.step.n, v.pace.step.seconds / float64(max(1, len(v.me().Shards)))} // the host does not see when a shard ends
 	return train.Tally{}, v.replica.Synchronize(pending)
 }
 
@@ -65,7 +65,6 @@ func (a aloneReducer) commit(signs []int32) (train.Tally, error) {
 type groupReducer struct {
 	v      *viewRun
 	shards int
-	began  time.Time
 }
 
 func (g *groupReducer) commit(signs []int32) (train.Tally, error) {
@@ -130,6 +129,7 @@ func (h *hostReducer) close() {
 // deviceReducer sums vectors on a device, with NCCL or over the ring. The shards are only enqueued, so the sum overlaps the last backward pass.
 type deviceReducer struct {
 	groupReducer
+	began time.Time // after the first shard was loaded
 	ready train.Ready
 	clock *ops.Clock // of the shards on the device; nil: not running
 }
@@ -137,6 +137,7 @@ type deviceReducer struct {
 func (d *deviceReducer) before(ctx context.Context, _ int, last bool) (*train.Ready, error) {
 	if d.clock == nil {
 		d.do(func(s *ops.Scope) { d.clock = s.StartClock() })
+		d.began = time.Now()
 	}
 	if !last {
 		return nil, ctx.Err()
@@ -164,7 +165,7 @@ func (d *deviceReducer) wait(ctx context.Context) error {
 		}
 		v.pace.shard.add(computed / time.Duration(d.shards))
 	}
-	v.pace.exposed.add(max(0, time.Since(d.began)-computed))
+	v.addExposed(max(0, time.Since(d.began)-computed))
 	return nil
 }
 
@@ -185,8 +186,13 @@ func (v *viewRun) exposed(f func() error) error {
 	v.phase(mppb.Phase_REDUCING)
 	began := time.Now()
 	err := f()
-	v.pace.exposed.add(time.Since(began))
+	v.addExposed(time.Since(began))
 	return err
+}
+
+func (v *viewRun) addExposed(d time.Duration) {
+	v.pace.exposed.add(d)
+	v.timer.exposed += d
 }
 
 // sumWithoutShards takes part in a step's sum for a member that is copying the state, and returns the result, valid until the next sum.

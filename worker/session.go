@@ -44,6 +44,8 @@ type session struct {
 	hello   *mppb.Hello // without the identity before
 	log     *slog.Logger
 	shutOut func(*mppb.RevokeReply) // told whom peers must not let in; nil: nobody is
+	probe   func(context.Context, *mppb.ProbeRequest) *mppb.ProbeReply
+	probing sync.WaitGroup
 
 	views    chan assignment
 	progress atomic.Uint64
@@ -171,6 +173,7 @@ func (s *session) reportFailure(ctx context.Context, why error) {
 // run belongs to the cluster until it is refused (ErrRefused), drained (ErrDrained), not needed any more (errFinished), or
 // ctx ends. Views end with it.
 func (s *session) run(ctx context.Context) error {
+	defer s.probing.Wait()
 	defer close(s.views)
 	attend := func(ctx context.Context, conn grpc.ClientConnInterface) error { return passing(s.serve(ctx, conn)) }
 	waitsFor, fencedAs := "", uint64(0)
@@ -236,11 +239,18 @@ func (s *session) serve(ctx context.Context, conn grpc.ClientConnInterface) erro
 	s.moveTunnel(ctx, conn)
 	s.open(m.GetWelcome())
 	defer s.close()
-	ended := make(chan error, 1)
+	ended, probed := make(chan error, 1), make(chan *mppb.ProbeReply)
 	go func() {
 		for {
 			m, err := stream.Recv()
-			if err == nil {
+			if request := m.GetProbe(); request != nil {
+				s.probing.Go(func() {
+					select {
+					case probed <- s.probe(ctx, request):
+					case <-ctx.Done():
+					}
+				})
+			} else if err == nil {
 				err = s.receive(m)
 			}
 			if err != nil {
@@ -249,7 +259,7 @@ func (s *session) serve(ctx context.Context, conn grpc.ClientConnInterface) erro
 			}
 		}
 	}()
-	switch err = s.send(stream, ended); err {
+	switch err = s.send(stream, ended, probed); err {
 	case nil:
 		return <-ended
 	case errFailed:
@@ -341,7 +351,7 @@ func (s *session) close() {
 
 // send sends the status at every change and at least once a heartbeat, until the stream breaks (the error of sending), nothing
 // more is heard (nil), or a failure has been reported (errFailed).
-func (s *session) send(stream mppb.Control_SessionClient, ended chan error) error {
+func (s *session) send(stream mppb.Control_SessionClient, ended chan error, probed <-chan *mppb.ProbeReply) error {
 	interval := s.heartbeatInterval()
 	every := time.NewTicker(interval)
 	defer every.Stop()
@@ -364,6 +374,10 @@ func (s *session) send(stream mppb.Control_SessionClient, ended chan error) erro
 		select {
 		case <-s.wake:
 		case <-every.C:
+		case reply := <-probed:
+			if err := stream.Send(&mppb.FromWorker{Message: &mppb.FromWorker_Probed{Probed: reply}}); err != nil {
+				return err
+			}
 		case err := <-ended:
 			ended <- err
 			return nil

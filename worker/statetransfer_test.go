@@ -99,10 +99,11 @@ func (g testSources) dial(m *mppb.Member) (mppb.PeerClient, func() error, error)
 	if err := d.give("j", one.state); err != nil {
 		return nil, nil, err
 	}
-	return servedBy{d, one.change}, func() error { return nil }, nil
+	return servedBy{server: d, change: one.change}, func() error { return nil }, nil
 }
 
 type servedBy struct {
+	mppb.PeerClient
 	server *stateServer
 	change func(*mppb.StatePart) error
 }

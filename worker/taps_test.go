@@ -122,14 +122,17 @@ func (h *testWorker) dial(m *mppb.Member) (mppb.PeerClient, func() error, error)
 	defer c.mu.Unlock()
 	for _, o := range c.workers {
 		if o.id == m.Worker {
-			return local{o}, func() error { return nil }, nil
+			return local{worker: o}, func() error { return nil }, nil
 		}
 	}
 	return nil, nil, fmt.Errorf("no worker %d", m.Worker)
 }
 
 // local is a Peer in this process.
-type local struct{ worker *testWorker }
+type local struct {
+	mppb.PeerClient
+	worker *testWorker
+}
 
 func (l local) State(ctx context.Context, r *mppb.StateRequest, _ ...grpc.CallOption) (grpc.ServerStreamingClient[mppb.StatePart], error) {
 	s := &pipe{ctx: ctx, worker: l.worker, parts: make(chan *mppb.StatePart), end: make(chan error, 1)}

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -21,6 +22,7 @@ type viewRun struct {
 	*engine
 	assignment
 	group   *meteredGroup
+	timer   stepTimer
 	alone   bool // the replica's device steps without the host
 	overdue bool // a checkpoint is due by time after this step
 	plan    plan
@@ -153,10 +155,12 @@ func (v *viewRun) update(ctx context.Context) error {
 			return err
 		}
 		v.copying.noteSum(sum, signs, r.After(at))
+		v.timer.exposed = 0
 		return nil
 	}
 	v.phase(mppb.Phase_COMPUTING)
 	v.overdue = v.intervalOver() // decided once a step: a GPU is synchronized only if a checkpoint is due
+	began, waited := cmp.Or(v.pace.done, time.Now()), v.pace.waited
 	t, err := v.step(ctx)
 	if err != nil {
 		return err
@@ -165,6 +169,10 @@ func (v *viewRun) update(ctx context.Context) error {
 	now := time.Now()
 	v.pace.did(t, now)
 	v.pace.summing.add(v.group.stepped())
+	v.timer.stepped(v.group, now.Sub(began), v.pace.waited-waited)
+	if shard := v.pace.shard.seconds; shard > 0 {
+		v.workload.Store(&workload{v.job, int64(r.Layout.Length), shard * float64(r.Spec.Shards) / float64(r.Images(0))})
+	}
 	v.tellWhere()
 	if r.At.Replay > 0 {
 		return nil
@@ -226,20 +234,20 @@ func (v *viewRun) worker() metrics.Event {
 	for _, s := range v.me().Shards {
 		w.Shards = append(w.Shards, int(s))
 	}
-	w.ShardSeconds, w.ReduceSeconds, w.ReduceHidden = float64(p.shard), float64(p.summing), p.hidden()
-	w.ImagesPerSecond, w.MemoryBytes, w.ArrivalSkew = v.ownRate(), v.replica.Memory(), float64(v.group.late)
-	w.GPU = gpuOf(v.device)
+	w.ShardSeconds, w.ReduceSeconds, w.ReduceHidden = p.shard.seconds, p.summing.seconds, p.hidden()
+	w.ImagesPerSecond, w.MemoryBytes, w.ArrivalSkew = v.ownRate(), v.replica.Memory(), v.group.late.seconds
+	w.GPU, w.StepTime = gpuOf(v.device), v.timer.split()
 	return metrics.Event{Kind: metrics.KindWorker, Worker: w}
 }
 
 // ownRate is how many images a second this worker computes.
 func (v *viewRun) ownRate() float64 {
-	if v.pace.step == 0 {
+	if v.pace.step.seconds == 0 {
 		return 0
 	}
 	r := v.replica
 	share := float64(len(v.me().Shards)) / float64(r.Spec.Shards)
-	return share * float64(r.Images(0)) / float64(v.pace.step)
+	return share * float64(r.Images(0)) / v.pace.step.seconds
 }
 
 // trim gives memory of blocks of the last size back when images change theirs, and says so.
@@ -263,15 +271,16 @@ func (v *viewRun) phase(p mppb.Phase) { v.control.post(func(s *mppb.Status) { s.
 func (v *viewRun) tellWhere() {
 	r, p := v.replica, v.pace
 	at, whole, ledger := r.Sure(), v.copying == nil, recent(r.Epochs, false)
-	skew, behind, rate, memory := float64(v.group.late), float64(v.group.behind), v.ownRate(), uint64(r.Memory())
+	skew, behind, rate, memory := v.group.late.seconds, v.group.behind.seconds, v.ownRate(), uint64(r.Memory())
+	split := v.timer.status()
 	v.control.post(func(s *mppb.Status) {
 		s.CaughtUp = whole
 		if !whole {
 			return
 		}
 		s.Update, s.Validated, s.Ledger = uint64(at.Done), uint32(at.Validated), ledger
-		s.ShardSeconds, s.StepSeconds, s.ArrivalSkew, s.ImagesPerSecond = float64(p.shard), float64(p.step), skew, rate
-		s.InboundDelay = behind
+		s.ShardSeconds, s.StepSeconds, s.ArrivalSkew, s.ImagesPerSecond = p.shard.seconds, p.step.seconds, skew, rate
+		s.InboundDelay, s.StepTime = behind, split
 		s.MemoryBytes = memory
 	})
 }

@@ -104,8 +104,19 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 }
 
 func writeWorkers(out io.Writer, workers []server.WorkerInfo) error {
-	var rows [][]string
+	var rows, times [][]string
+	standby := ""
 	for _, w := range workers {
+		if t := w.StepTime; t != nil {
+			row := []string{fmt.Sprint(w.Worker), w.Name}
+			for _, s := range []float64{t.Step, t.Data, t.Compute, t.Communication, t.Stragglers} {
+				row = append(row, fmt.Sprintf("%.1f", 1000*s))
+			}
+			times = append(times, row)
+		}
+		if w.Standby != "" {
+			standby += w.Standby + "\n"
+		}
 		shards := make([]string, len(w.Shards))
 		for i, s := range w.Shards {
 			shards[i] = fmt.Sprint(s)
@@ -115,12 +126,20 @@ func writeWorkers(out io.Writer, workers []server.WorkerInfo) error {
 			Milliseconds(w.ShardSeconds), Milliseconds(w.ArrivalSkew), fmt.Sprintf("%d MiB", w.MemoryBytes>>20),
 		})
 	}
-	return WriteTable(out, []string{">id", "worker", "state", "phase", ">update", "shards", ">images/s", ">shard time", ">wait time", ">memory"}, rows)
+	err := WriteTable(out, []string{">id", "worker", "state", "phase", ">update", "shards", ">images/s", ">shard time", ">wait time", ">memory"}, rows)
+	if fmt.Fprint(out, standby); err != nil || len(times) == 0 {
+		return err
+	}
+	fmt.Fprintln(out, "\nStep time (ms)")
+	return WriteTable(out, []string{">id", "worker", ">step", ">data", ">compute", ">communication", ">stragglers"}, times)
 }
 
 func Milliseconds(s float64) string {
 	if s == 0 {
 		return ""
+	}
+	if s >= 0.9995 { // %g would print an exponent
+		return fmt.Sprintf("%.0f ms", 1000*s)
 	}
 	return fmt.Sprintf("%.3g ms", 1000*s)
 }

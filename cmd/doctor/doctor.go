@@ -53,6 +53,8 @@ type Machine struct {
 // NewCommand returns `mp doctor`.
 func NewCommand(e *cli.Env) *cobra.Command {
 	var dataDir, compute, save string
+	var cluster bool
+	var access cli.ClusterFlags
 	failAfter := coordinator.DefaultConfig().FailAfter
 	c := &cobra.Command{
 		Use:   "doctor",
@@ -60,12 +62,20 @@ func NewCommand(e *cli.Env) *cobra.Command {
 		Long: "Check this machine's processor, memory, disk, GPUs, libraries and data, and report what is missing and how to fix it.\nNothing is modified, and " +
 			"the exit code is 0 whatever is found.\n\n--compute compares a device's results with a float64 CPU reference: operations, gradients, networks, " +
 			"attacks, explanations,\nupdates, images, and one rank against two that share the device. It takes a minute or two. Differences beyond " +
-			"rounding error\nare listed, and the exit code is then 1.",
-		Example: "  mp doctor\n  mp doctor --compute 0",
+			"rounding error\nare listed, and the exit code is then 1.\n\n--cluster checks that the workers of a cluster reach each other, measures the bandwidth " +
+			"between their machines,\nand estimates the batch size from which more machines pay off.",
+		Example: "  mp doctor\n  mp doctor --compute 0\n  mp doctor --cluster --coordinator 10.0.0.1:7070",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if compute != "" {
 				return computeChecks(c.Context(), e, compute, save)
+			}
+			if cluster {
+				all, err := examineCluster(c.Context(), access)
+				if err != nil {
+					return err
+				}
+				return printFindings(e, all)
 			}
 			m := Machine{root: "/", data: dataDir, find: exec.LookPath, driver: cli.AskDriver, state: askState, load: cli.LoadCUDA, failAfter: failAfter}
 			var err error
@@ -84,6 +94,9 @@ func NewCommand(e *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&compute, "compute", "", "instead, compare this device's results with the CPU's: cpu, a GPU index, or auto; default: no comparison")
 	c.Flags().StringVar(&save, "save", "", "with --compute: write the device's float32 results to this .safetensors file; default: none")
 	c.Flags().StringVar(&dataDir, "data", "", "image directory, archive or pack to check; empty: look for MiniPlaces in the default locations")
+	c.Flags().BoolVar(&cluster, "cluster", false, "instead, check the network between the workers of --coordinator")
+	c.MarkFlagsMutuallyExclusive("cluster", "compute")
+	access.Add(c)
 	return c
 }
 

@@ -188,7 +188,8 @@ func (f *TestCluster) start(name string, args []string, environ ...string) (*loc
 func (f *TestCluster) startNode(n *Node) error {
 	folder := filepath.Join(f.Dir, n.ID)
 	args := []string{"coordinator", "--id", n.ID, "--listen", n.Address, "--data-dir", filepath.Join(folder, "data"), "--runs", filepath.Join(folder, "runs"),
-		"--nats", f.NATS, "--http", server.HTTPNone, "--min-workers", strconv.Itoa(max(f.minWorkers, 1)), "--fail-after", f.FailAfter.String()}
+		"--nats", f.NATS, "--http", server.HTTPNone, "--min-workers", strconv.Itoa(max(f.minWorkers, 1)), "--fail-after", f.FailAfter.String(),
+		"--standby-after", "0"} // a drill needs every worker in the ring, also on a slow link
 	if len(f.Nodes) > 1 {
 		var peers []string
 		for _, p := range f.Nodes {

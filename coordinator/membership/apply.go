@@ -267,6 +267,8 @@ func (c Cause) verb() string {
 		return "did not reconnect"
 	case Drained:
 		return "was drained"
+	case Expelled:
+		return "was removed"
 	case Finished:
 		return "finished"
 	}
@@ -318,7 +320,7 @@ func (a *apply) leave(l *Leave) Result {
 	}
 	if m != nil {
 		switch {
-		case a.First == nil && l.Cause.Fault():
+		case a.First == nil && (l.Cause.Fault() || l.Cause == Expelled):
 			a.First = &Cut{Worker: w.ID, Text: e.Text, Advice: e.Advice, DetectSeconds: e.DetectSeconds, Count: 1}
 		case a.First != nil:
 			a.First.Count++

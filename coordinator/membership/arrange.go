@@ -46,7 +46,7 @@ func (l *Leader) arrange(now time.Duration, s *State, going []going) []Command {
 	case j.State == JobDraining:
 		return l.drain(now, s, j, h)
 	case l.isOther(j.Version):
-		return l.handOver(now, s, j, h)
+		return l.handOver(now, s, j, h, theUpgrade, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, l.c.Version))
 	case h.unsaved(j) && !l.late(now):
 		return l.saveFirst(now, s, j)
 	case j.State == JobPaused:

@@ -84,11 +84,12 @@ const (
 	Accused  Cause = "accused"  // broke the view again and again: fault
 	Absent   Cause = "absent"   // did not come back after a change of leader: fault
 	Drained  Cause = "drained"  // asked to leave, and its shards are with others
+	Expelled Cause = "revoked"  // its token was revoked
 	Finished Cause = "finished" // nothing is left to do
 )
 
 // Fault says whether leaving for this cause is somebody's misfortune.
-func (c Cause) Fault() bool { return c != Drained && c != Finished }
+func (c Cause) Fault() bool { return c != Drained && c != Finished && c != Expelled }
 
 // Leave ends a worker's membership. The coordinator that has its session answers with Refusal (see Cause.Refusal).
 type Leave struct {
@@ -148,6 +149,7 @@ type Submit struct {
 	OpenShards bool            `json:"openShards,omitempty"` // their number in Spec is replaced when the job starts: see Start
 	Open       []string        `json:"open,omitempty"`       // options of which the same is true
 	Inputs     []FileState     `json:"inputs,omitempty"`     // files that the specification names; the job waits for them
+	By         string          `json:"by,omitempty"`         // who submitted it, if a certificate shows that
 }
 
 // Verb is what a person asks of a job.

@@ -18,10 +18,14 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 		}
 	}
 	l.candidates = slices.DeleteFunc(l.candidates, func(c candidate) bool { return c.leaving })
+	l.skipStandby(now, least)
 	l.keepOut(s, j, least)
 	n := len(l.candidates)
 	if n < least {
-		reason := fmt.Sprintf("%s of %d required: waiting for %d more", plural(n, "worker"), least, least-n)
+		reason := shortage(n, least)
+		if l.short = cmp.Or(l.short, max(now, 1)); l.startable && now > l.short+t.Window {
+			return l.handOver(now, s, j, l.holders(), theQueue, "saving "+j.ID+" so that the next job can run: "+reason)
+		}
 		if n == 0 {
 			reason = "no workers are left"
 		}
@@ -30,6 +34,7 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 		}
 		return l.rest(now, s, j, "workers", reason, "start a worker with `mp worker`")
 	}
+	l.short = 0
 	running := l.members(v, j)
 	if fresh && !running && l.settle(now) {
 		return nil
@@ -53,6 +58,7 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 	}
 	if must || joiners > 0 {
 		next := l.build(s, j, l.candidates, fresh)
+		l.review.since = 0
 		alive := again && !l.lost(v)
 		next.Reason, next.Advice = l.why(s, j, running, alive, leaver)
 		if alive {
@@ -62,6 +68,9 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 			}
 		}
 		return set(l.stamp(next))
+	}
+	if out := l.reviewStandby(now, s, j, least); out != nil {
+		return out
 	}
 	return l.deal(now, s, j, fresh, caught)
 }
@@ -149,13 +158,16 @@ func (l *Leader) why(s *State, j *Job, running, again bool, leaver string) (reas
 		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(l.candidates), "worker")), ""
 	}
 	var who []string
+	how := " returned from standby"
 	for i := range l.candidates {
-		if !l.candidates[i].member {
-			who = append(who, l.candidates[i].w.name())
+		if c := &l.candidates[i]; !c.member {
+			if who = append(who, c.w.name()); c.p.standbys == 0 {
+				how = " joined"
+			}
 		}
 	}
 	if len(who) > 0 {
-		return list(who) + " joined", ""
+		return list(who) + how, ""
 	}
 	return "recovered", ""
 }

@@ -26,10 +26,14 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 		out = append(out, Command{Leave: g.leave})
 	}
 	out = append(out, l.quarantines(now, s)...)
-	if next := l.jobs(now, s); len(next) > 0 {
-		return append(out, next...) // who computes what is decided when that is done
+	next := l.jobs(now, s)
+	if len(next) == 0 {
+		next = l.arrange(now, s, going)
 	}
-	return append(out, l.arrange(now, s, going)...)
+	if len(next) == 0 && s.Running() != nil && now >= l.queued+l.c.Times.FailAfter {
+		l.queued, next = now, l.queue(now, s)
+	}
+	return append(out, next...)
 }
 
 // follow notices what the log changed since the last time.
@@ -38,6 +42,10 @@ func (l *Leader) follow(now time.Duration, s *State) {
 	if id := idOf(j); id != l.job {
 		l.job, l.known, l.faultAt, l.again, l.noState, l.finished, l.settling = id, nil, 0, 0, 0, 0, 0
 		l.recurs = recurrence{} // a job that comes back after a drain has another chance
+		l.review, l.short = review{}, 0
+		for _, p := range l.peers {
+			p.standby, p.standbys = standby{}, 0
+		}
 	}
 	l.proven = 0
 	if j != nil {
@@ -183,7 +191,7 @@ func (l *Leader) fills(b *JobLedger, update uint64) bool {
 func (l *Leader) jobs(now time.Duration, s *State) []Command {
 	j := s.Running()
 	if j == nil {
-		return l.startNext(now, s)
+		return l.queue(now, s)
 	}
 	if end := l.failRecurring(now, j); end != nil {
 		return end
@@ -230,48 +238,4 @@ func clean(o *Outcome) *Outcome {
 	c := *o
 	c.BestTop1, c.BestTop5 = finite(c.BestTop1), finite(c.BestTop5)
 	return &c
-}
-
-func (l *Leader) startNext(now time.Duration, s *State) []Command {
-	if c := l.resumeUpgraded(s); c != nil {
-		return c
-	}
-	next := slices.IndexFunc(s.Jobs, func(j *Job) bool { return j.State == JobQueued && len(j.Missing()) == 0 })
-	if next < 0 {
-		return nil
-	}
-	j := s.Jobs[next]
-	why := "waiting for workers; start one with `mp worker`"
-	var ready []Hello
-	for i, w := range s.Workers {
-		p := l.roll[i]
-		if !p.connected || !p.spoke || p.st.Phase == Loading || p.st.Leaving || l.isOther(w.Hello.Version) {
-			continue
-		}
-		what := j.Data.differs(w.Hello.Data)
-		if what == "" && w.Hello.Data.TrainImages > 0 {
-			ready = append(ready, w.Hello)
-			if !j.undecided() {
-				break
-			}
-			continue
-		}
-		why = "waiting for workers that have the job's dataset; " + w.name() + ": " + what
-	}
-	if len(ready) > 0 {
-		wait, whom := j.undecided(), ""
-		if wait {
-			wait, whom = l.gather(now, len(ready))
-		}
-		if !wait {
-			return []Command{{Start: l.start(s, j, ready)}}
-		}
-		why = whom
-	} else {
-		l.gathering = 0
-	}
-	if j.Reason == clip(why, maxText) {
-		return nil
-	}
-	return []Command{{Note: &Note{Topic: TopicJob, Job: j.ID, Text: why, Waits: true}}}
 }

@@ -87,7 +87,11 @@ func (a *apply) submit(c *Submit) Result {
 		*word = clip(*word, maxWord)
 	}
 	a.Jobs = append(a.Jobs, j)
-	a.tell(Event{Topic: TopicJob, Job: j.ID, Text: j.ID + " submitted: " + dir})
+	text := j.ID + " submitted: " + dir
+	if c.By != "" {
+		text += ", by " + clip(c.By, maxWord)
+	}
+	a.tell(Event{Topic: TopicJob, Job: j.ID, Text: text})
 	return Result{Job: j.ID, Events: a.events}
 }
 

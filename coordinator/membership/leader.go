@@ -1,8 +1,11 @@
 package membership
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"net/netip"
+	"strings"
 	"time"
 )
 
@@ -15,6 +18,8 @@ type LeaderConfig struct {
 	Node            string // this coordinator's name, for the story
 	Dismiss         bool   // let the workers go once no job is left (mp train)
 	ExpectedWorkers int    // once so many are ready, a job begins without waiting for more; 0: nobody knows how many come
+
+	StandbyAfter time.Duration // how long a job must be slower with a worker before that is put on standby; 0: never
 
 	// Suit chooses the options that a job leaves open, beside the number of shards, as is best for its workers, and says why. Nil: they stay
 	// as the specification has them.
@@ -58,7 +63,11 @@ type Status struct {
 	Failure         string
 	ArrivalSkew     float64
 	InboundDelay    float64
+	StepTime        StepTime // zero until a step of View is done
 }
+
+// StepTime splits a worker's mean step, in seconds; see mppb.StepTime.
+type StepTime struct{ Data, Compute, Communication, Stragglers float64 }
 
 // Fault is a worker's word that its view cannot go on; see mppb.Fault.
 type Fault struct {
@@ -101,9 +110,13 @@ type Leader struct {
 	looked   uint64        // update at which speeds were looked at last
 	dealt    time.Duration // when a better deal was last looked for
 	followed following     // how well it served
+	review   review
+	short    time.Duration // since when it has fewer workers than its minimum; 0: it has enough
 	newcomer time.Duration // when a worker last became ready
 	settling time.Duration // since when there are enough workers for the first view; 0: there are not
 
+	queued    time.Duration   // when the queue was last examined while a job runs
+	startable bool            // a queued job had enough workers then
 	gathering time.Duration   // since when there are workers for the next job, which waits for more; 0: it does not
 	later     map[device]bool // who was told to come back when the cluster has its version
 	noState   time.Duration   // since when nobody has the job's state; 0: somebody has
@@ -160,6 +173,8 @@ type peer struct {
 	leaving   time.Duration // when it asked to leave, or last made progress since
 	idleSince time.Duration // since when it has the state and no shards because it is slow; 0: it does not
 	idleTimes int           // how often that happened
+	standby   standby
+	standbys  int // in this job
 
 	w   *Worker // who it is; nil before the first Decide
 	in  uint64  // the view of which it is a member
@@ -178,10 +193,11 @@ func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
 		}
 		l.held[device{r.Machine, r.Device}] = h
 	}
+	l.enroll(now, s)
 	if j := s.Running(); j != nil {
 		l.job, l.formed, l.looked = j.ID, j.Update, j.Update
+		l.restoreStandby(now, s, j)
 	}
-	l.enroll(now, s)
 	for i, p := range l.ranks {
 		if p != nil {
 			p.in, p.has = s.View.Number, &s.View.Members[i]
@@ -213,7 +229,7 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	join := Command{Join: &Join{Hello: h}}
 	w := s.claimant(h)
 	if w == nil {
-		if r := s.unfit(h); r != nil {
+		if r := cmp.Or(s.unfit(h), s.unreachable(h)); r != nil {
 			return l.refuse(r)
 		}
 		return Arrival{Commands: []Command{join}}
@@ -223,12 +239,12 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	case h.Previous == w.ID && w.sameProcess(h):
 		return Arrival{Resume: w.ID}
 	case !p.connected:
-		if r := s.unfit(h); r != nil {
+		if r := cmp.Or(s.unfit(h), s.unreachable(h)); r != nil {
 			return l.refuse(r)
 		}
 		leave := &Leave{Worker: w.ID, Cause: Absent, Text: fmt.Sprintf("replaced by process %d on the same device", h.PID)}
 		if p.gone != "" {
-			leave.Cause, leave.Text = p.end(w.ID)
+			leave.Cause, leave.Text = p.end(s, w.ID)
 			leave.DetectSeconds = (now - p.goneAt).Seconds()
 		}
 		l.failed(now, w, leave.Cause)
@@ -240,6 +256,27 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 			Text: fmt.Sprintf("%s still owns %s; its last heartbeat was %s ago", w.short(), h.Device, seconds((now - p.heard).Seconds()))}}
 	}
 	return l.refuse(taken(w, h))
+}
+
+// unreachable refuses a worker if it would form a ring between two machines, one of which listens on loopback only. It is not part of unfit,
+// because the logs of earlier versions contain such joins.
+func (s *State) unreachable(h Hello) *Refusal {
+	for _, w := range s.Workers {
+		if local := w.Hello; local.Machine != h.Machine && local.loopback() != h.loopback() {
+			who, remote := w.name(), h
+			if h.loopback() {
+				who, local, remote = h.Device+" on host "+h.Host, h, local
+			}
+			return &Refusal{Kind: Configuration, Text: fmt.Sprintf("%s listens on %s, which workers on host %s cannot reach", who, local.Address, remote.Host),
+				Advice: "restart the workers on host " + local.Host + " with --listen ADDRESS:PORT, using an address that other machines reach"}
+		}
+	}
+	return nil
+}
+
+func (h *Hello) loopback() bool {
+	a, err := netip.ParseAddrPort(h.Address)
+	return err == nil && a.Addr().IsLoopback() || strings.HasPrefix(h.Address, "localhost:")
 }
 
 // refuse also has the refusal told.
@@ -365,8 +402,17 @@ func (l *Leader) Disconnected(now time.Duration, worker, session uint64, reason 
 	p.connected, p.gone, p.goneAt, p.order = false, reason, now, l.ended
 }
 
+// TokenRevoked is the reason to pass to Disconnected for a worker whose token was revoked.
+const TokenRevoked = "its token was revoked"
+
 // end is why worker id's session ended: by its own last words, where it blamed itself.
-func (p *peer) end(id uint64) (Cause, string) {
+func (p *peer) end(s *State, id uint64) (Cause, string) {
+	switch {
+	case p.gone == TokenRevoked && s.Level >= 3:
+		return Expelled, p.gone
+	case p.gone == TokenRevoked: // older coordinators would reject the cause
+		return Drained, p.gone
+	}
 	if f := p.st.Fault; f != nil && f.Suspect == id && f.Kind == kindLocal {
 		return Failed, f.Text
 	}
@@ -385,6 +431,7 @@ type Seen struct {
 	LastHeard time.Duration
 	Status    Status
 	State     string // "in view 7", "ready", "loading", "leaving", "quarantined until 12:00:03 UTC", "away"
+	Standby   string // why the job runs without it; empty: it is not on standby
 }
 
 // Seen returns what is known of a worker that is in.
@@ -402,6 +449,8 @@ func (l *Leader) Seen(s *State, worker uint64) Seen {
 		seen.State = "leaving"
 	case s.View.member(worker) != nil:
 		seen.State = fmt.Sprintf("in view %d", s.View.Number)
+	case p.standby.until != 0:
+		seen.State, seen.Standby = "standby", p.standby.reason
 	case r != nil && r.Active:
 		seen.State = "quarantined until " + time.Unix(0, r.Until).UTC().Format("15:04:05 UTC")
 	case p.st.Phase == Loading:

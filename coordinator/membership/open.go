@@ -9,9 +9,9 @@ import (
 // This file decides what a job left open: the number of shards, and options that depend on the devices. They are part of the job's result.
 // So they are decided once, when it starts, and the log has what was decided.
 
-// Level is what this version can apply and earlier ones cannot; 1: what Start decides beside the job's images; 2: Remove. A leader uses it once
+// Level is what this version can apply and earlier ones cannot; 1: what Start decides beside the job's images; 2: Remove; 3: the cause Expelled. A leader uses it once
 // State says that every coordinator can: the others would ignore it, and have another state.
-const Level = 2
+const Level = 3
 
 // OpenJob is a job that starts and leaves options open.
 type OpenJob struct {
@@ -24,24 +24,24 @@ type OpenJob struct {
 // undecided says whether the job leaves something open.
 func (j *Job) undecided() bool { return j.OpenShards || len(j.Open) > 0 }
 
-// gather says whether a job that leaves something open should wait for more workers, by whom it is decided, and for which.
-func (l *Leader) gather(now time.Duration, ready int) (wait bool, whom string) {
+// gather returns why a job that could start waits for more workers, ending with purpose; empty: it does not wait.
+func (l *Leader) gather(now time.Duration, ready int, purpose string) string {
 	if l.gathering == 0 {
 		l.gathering = max(now, 1)
 	}
 	latest := l.gathering + l.c.Times.Expect
-	due, whom := min(l.newcomer+l.c.Times.Gather, latest), "waiting briefly for more workers before choosing the automatic options"
+	due, whom := min(l.newcomer+l.c.Times.Gather, latest), "waiting briefly for more workers "
 	if n := l.c.ExpectedWorkers; n > 0 {
 		if ready >= n {
-			return false, ""
+			return ""
 		}
-		due, whom = latest, fmt.Sprintf("waiting for the %d expected workers (up to %s) before choosing the automatic options", n, seconds(l.c.Times.Expect.Seconds()))
+		due, whom = latest, fmt.Sprintf("waiting for the %d expected workers (up to %s) ", n, seconds(l.c.Times.Expect.Seconds()))
 	}
 	if now >= due {
-		return false, ""
+		return ""
 	}
 	l.by(due)
-	return true, whom
+	return whom + purpose
 }
 
 // start begins a job with workers that are ready, and decides what it leaves open.
@@ -51,7 +51,7 @@ func (l *Leader) start(s *State, j *Job, ready []Hello) *Start {
 	if !j.undecided() || s.Level < 1 {
 		return start
 	}
-	shards, many := int(j.Plan.Shards), max(len(ready), int(j.MinWorkers), l.c.ExpectedWorkers)
+	shards, many := int(j.Plan.Shards), max(len(ready), l.c.ExpectedWorkers)
 	if j.OpenShards {
 		shards = ShardsFor(many, int(j.Plan.Batch))
 		start.Shards = uint32(shards)

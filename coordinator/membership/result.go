@@ -60,6 +60,7 @@ const (
 	TopicLeader     = "leader"
 	TopicJob        = "job"
 	TopicSlow       = "slow"
+	TopicStandby    = "standby"
 	TopicQuarantine = "quarantine"
 	TopicRevoke     = "revoke"
 )

@@ -100,8 +100,9 @@ func (s *testCluster) do(args []string) error {
 		s.lead("")
 	}
 	switch verb {
-	case "cluster": // [min=N] [dismiss=yes] [crew=N] [version=V] [early=EPOCHS] [level=N]
+	case "cluster": // [min=N] [dismiss=yes] [crew=N] [version=V] [early=EPOCHS] [level=N] [standby=SECONDS]
 		s.c.MinWorkers, s.c.Dismiss, s.c.ExpectedWorkers, s.c.Version = atoi(o["min"], 1), o["dismiss"] != "", atoi(o["crew"], 0), o["version"]
+		s.c.StandbyAfter = time.Duration(atoi(o["standby"], 0)) * time.Second
 		s.early = uint32(atoi(o["early"], 0))
 		if level := atoi(o["level"], 0); level > 0 {
 			s.apply(Command{SetLevel: &SetLevel{Level: uint32(level)}})
@@ -131,6 +132,19 @@ func (s *testCluster) do(args []string) error {
 			s.leader.Disconnected(s.now, a.id, a.session, "connection reset")
 		}
 		s.settle()
+	case "revoke": // NAME
+		a := s.testWorker(words[0])
+		a.alive = false
+		s.leader.Disconnected(s.now, a.id, a.session, TokenRevoked)
+		s.settle()
+	case "link": // NAME SECONDS
+		s.testWorker(words[0]).link = atof(words[1])
+	case "pace": // DURATION: runs, and prints the throughput
+		from := s.state.Running().Update
+		if err := s.do([]string{"run", words[0]}); err != nil {
+			return err
+		}
+		s.print("%d updates", s.state.Running().Update-from)
 	case "fail": // NAME TEXT...: its step fails; it says why, and ends
 		a := s.testWorker(words[0])
 		st := a.st

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"encoding/json"
+	"fmt"
 	"testing"
 	"time"
 )
@@ -40,9 +41,16 @@ func TestOpenShardsAreDecidedWhenAJobStarts(t *testing.T) {
 			if j := l.s.Job(id); c.submit.OpenShards && j.State != JobQueued {
 				t.Errorf("it is %s, and more workers may come", j.State)
 			}
+			workers := []uint64{10, 11}
+			for len(workers) < int(c.submit.MinWorkers) {
+				h := l.s.Worker(10).Hello
+				h.Device = fmt.Sprint("late:", len(workers))
+				workers = append(workers, l.apply(Command{Join: &Join{Hello: h}}).Worker)
+				l.l.Connected(l.now, workers[len(workers)-1])
+			}
 			for range 51 {
 				l.now += 100 * time.Millisecond
-				for _, id := range []uint64{10, 11} {
+				for _, id := range workers {
 					l.l.Heard(l.now, id, Status{Phase: Ready})
 				}
 				l.settle()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -43,6 +44,7 @@ type testWorker struct {
 	waits           time.Duration // says Hello again then: the cluster is upgraded; 0: it does not wait
 	saved           bool
 	skew, inbound   float64
+	link            float64 // seconds that the gradient takes over its machine's link
 	stuck           bool
 	pretendsToBreak string // reports this fault in every view
 }
@@ -81,7 +83,7 @@ func (s *testCluster) start(name string, o map[string]string) {
 	}
 	a := s.workers[i]
 	pid, id, hello := a.pid, a.id, a.hello
-	*a = testWorker{name: name, alive: true, pid: pid + 100, shardSeconds: max(atof(o["speed"]), usualShard)}
+	*a = testWorker{name: name, alive: true, pid: pid + 100, shardSeconds: max(atof(o["speed"]), usualShard), link: atof(o["link"])}
 	or := func(key, otherwise string) string {
 		if v := o[key]; v != "" {
 			return v
@@ -89,7 +91,7 @@ func (s *testCluster) start(name string, o map[string]string) {
 		return otherwise
 	}
 	a.hello = Hello{Protocol: uint32(atoi(o["protocol"], 1)), Version: or("version", "1.0"), Host: or("host", or("host", hello.Host)), Device: or("device", or("device", hello.Device)),
-		Address: "host:" + name, PID: a.pid, Name: "worker " + name, Previous: id,
+		Address: or("address", "host:"+name), PID: a.pid, Name: "worker " + name, Previous: id,
 		Data: Dataset{TrainSHA256: or("train", "aaaa"), ValSHA256: "bbbb", TrainImages: uint32(atoi(o["images"], 100)), ValImages: 50, Classes: uint32(atoi(o["classes"], 100)), Directory: "/data"}}
 	if a.hello.Host == "" {
 		a.hello.Host = "a"
@@ -260,7 +262,8 @@ func (s *testCluster) step() {
 		m := v.member(a.id)
 		a.st.Fault = nil
 		if a.st.View != v.Number {
-			a.st.View, a.st.Phase, a.saved = v.Number, Computing, false
+			a.st.View, a.st.Phase, a.saved, a.st.StepTime = v.Number, Computing, false, StepTime{}
+			a.st.Finished = a.st.Finished && a.st.Job == v.Job
 			switch {
 			case !found && a.st.Job != v.Job || !found:
 				a.st.Job, a.st.CaughtUp, a.st.Update = v.Job, true, v.CheckpointUpdate
@@ -306,8 +309,12 @@ func (s *testCluster) step() {
 		epochs = job.Plan.Epochs
 	}
 	stepped := s.owed <= 0
+	communication := s.network(in)
 	if s.owed--; whole && stepped {
 		s.owed = over / (2 * usualShard)
+		if s.c.StandbyAfter > 0 { // steps take as long as the workers report
+			s.owed = math.Round((step+communication)/tick.Seconds()) - 1
+		}
 	}
 	for _, a := range in {
 		switch {
@@ -335,6 +342,10 @@ func (s *testCluster) step() {
 		if len(v.member(a.id).Shards) > 0 {
 			a.st.ShardSeconds = a.shardSeconds
 		}
+		if s.c.StandbyAfter > 0 && stepped && a.st.CaughtUp {
+			compute := a.shardSeconds * float64(len(v.member(a.id).Shards))
+			a.st.StepTime = StepTime{Compute: compute + 0.001, Communication: communication, Stragglers: step - compute}
+		}
 	}
 	for _, a := range s.workers {
 		if !a.alive || a.stopped || a.refused != "" || a.id == 0 {
@@ -349,6 +360,22 @@ func (s *testCluster) step() {
 		s.leader.Heard(s.now, a.id, a.st)
 	}
 	s.settle()
+}
+
+// network returns the time that a ring of these workers spends on its links, or waiting for one without shards.
+func (s *testCluster) network(ring []*testWorker) float64 {
+	if s.c.StandbyAfter == 0 {
+		return 0
+	}
+	machines, slowest, late := 0.0, 0.0, 0.0
+	for i, a := range ring {
+		a.inbound, late = 0, max(late, a.skew)
+		if left := ring[(i+len(ring)-1)%len(ring)]; left.hello.Machine != a.hello.Machine {
+			a.inbound = max(a.link, left.link)
+			machines, slowest = machines+1, max(slowest, a.inbound)
+		}
+	}
+	return late + slowest*2*(machines-1)/max(machines, 1)
 }
 
 // ledgerOf is what a worker reports that has done so many updates: the epoch under way and the one before.

@@ -12,11 +12,12 @@ import (
 // if they had asked to leave: whoever started them starts what is installed now. The job goes on with the first workers of this coordinator's
 // version. All of it is said in commands that earlier versions know: coordinators are upgraded one after another.
 
-// upgradeAsks is who steers a job for that, as people read it.
-const upgradeAsks = "the upgrade of mp"
-
-// savedForUpgrade begins the reason of a job that is saved for that: it goes back into the queue by itself, whoever leads then.
-const savedForUpgrade = "saved for the upgrade of mp"
+// What a job is handed over for. Any leader requeues a drained job whose reason starts with savedFor and one of them.
+const (
+	savedFor   = "saved for "
+	theUpgrade = "the upgrade of mp"
+	theQueue   = "the next job"
+)
 
 // isOther says whether a version is another than this coordinator's.
 func (l *Leader) isOther(version string) bool {
@@ -29,11 +30,11 @@ func (l *Leader) outdated(s *State) bool {
 	return j != nil && l.isOther(j.Version)
 }
 
-// handOver saves a job whose workers have another version and gives it back to the queue.
-func (l *Leader) handOver(now time.Duration, s *State, j *Job, h holding) []Command {
+// handOver saves a job that cannot continue with these workers, and returns it to the queue.
+func (l *Leader) handOver(now time.Duration, s *State, j *Job, h holding, purpose, reason string) []Command {
 	saved := j.saved()
 	if h.any && !(h.newest <= saved && h.known && (s.View.Save || !l.members(&s.View, j))) {
-		return l.save(now, s, j, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, l.c.Version))
+		return l.save(now, s, j, reason)
 	}
 	if !h.any && j.Update > saved { // whoever has the state may be on its way from the leader before
 		if l.noState == 0 {
@@ -46,23 +47,20 @@ func (l *Leader) handOver(now time.Duration, s *State, j *Job, h holding) []Comm
 	}
 	l.noState = 0
 	end := &End{Job: j.ID, State: JobPaused, Reason: fmt.Sprintf("it will resume from update %d", saved)}
-	out := []Command{{Steer: &Steer{Job: j.ID, Verb: Drain, By: upgradeAsks}}, {End: end}}
+	out := []Command{{Steer: &Steer{Job: j.ID, Verb: Drain, By: purpose}}, {End: end}}
 	if j.State == JobRunning {
-		end.Reason = savedForUpgrade + "; " + end.Reason
-		out = append(out, resumeUpgraded(j))
+		end.Reason = savedFor + purpose + "; " + end.Reason
+		out = append(out, Command{Steer: &Steer{Job: j.ID, Verb: Resume, By: purpose}})
 	}
 	return out
 }
 
-func resumeUpgraded(j *Job) Command {
-	return Command{Steer: &Steer{Job: j.ID, Verb: Resume, By: upgradeAsks}}
-}
-
-// resumeUpgraded puts a job back into the queue where the leader before had no time to.
-func (l *Leader) resumeUpgraded(s *State) []Command {
+// requeue puts a job back into the queue where the leader before had no time to.
+func (l *Leader) requeue(s *State) []Command {
 	for _, j := range s.Jobs {
-		if j.State == JobPaused && j.Parked && strings.HasPrefix(j.Reason, savedForUpgrade) {
-			return []Command{resumeUpgraded(j)}
+		if rest, ok := strings.CutPrefix(j.Reason, savedFor); ok && j.State == JobPaused && j.Parked {
+			purpose, _, _ := strings.Cut(rest, ";")
+			return []Command{{Steer: &Steer{Job: j.ID, Verb: Resume, By: purpose}}}
 		}
 	}
 	return nil

@@ -117,7 +117,7 @@ func (l *Leader) verdict(now time.Duration, w *Worker, p *peer, s *State) going 
 	quiet := now - p.heard
 	switch {
 	case !p.connected && p.gone != "":
-		cause, text := p.end(w.ID)
+		cause, text := p.end(s, w.ID)
 		return going{p.goneAt, p.order, &Leave{Cause: cause, Text: text, DetectSeconds: max(0, (p.goneAt - p.heard).Seconds())}}
 	case !p.connected && quiet > t.Grace:
 		return going{now, 0, &Leave{Cause: Absent, Text: "no heartbeat for " + seconds(quiet.Seconds()) + " since the leader election or its admission"}}
@@ -189,7 +189,7 @@ func (l *Leader) recent(now time.Duration, times []time.Duration) []time.Duratio
 
 // failed counts a fault of a device.
 func (l *Leader) failed(now time.Duration, w *Worker, c Cause) {
-	if c == Absent {
+	if c == Absent || !c.Fault() {
 		return
 	}
 	d := w.Hello.device()

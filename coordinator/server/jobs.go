@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"mp/job"
+	"mp/metrics"
 	"mp/protocol/mppb"
 	"mp/web"
 )
@@ -59,6 +60,9 @@ type (
 		ArrivalSkew     float64   `json:"arrival_skew"` // seconds the ring waits for it in a step
 		MemoryBytes     uint64    `json:"memory_bytes"`
 		Joined          time.Time `json:"joined"`
+
+		StepTime *metrics.StepTime `json:"step_time,omitempty"`
+		Standby  string            `json:"standby,omitempty"` // why the job runs without it
 	}
 	LedgerInfo     = web.Ledger
 	checkpointInfo = web.Checkpoint
@@ -107,11 +111,15 @@ func moment(ns int64) *time.Time {
 }
 
 func newWorkerInfo(w *mppb.WorkerInfo) WorkerInfo {
-	return WorkerInfo{
+	i := WorkerInfo{
 		Worker: w.Worker, Name: w.Name, Host: w.Host, Device: w.Device, Address: w.Address, State: w.State, Phase: strings.ToLower(w.Phase.String()),
 		View: w.View, Update: w.Update, Shards: append([]uint32{}, w.Shards...), ShardSeconds: w.ShardSeconds, ImagesPerSecond: w.ImagesPerSecond,
-		ArrivalSkew: w.ArrivalSkew, MemoryBytes: w.MemoryBytes, Joined: time.Unix(0, w.Joined),
+		ArrivalSkew: w.ArrivalSkew, MemoryBytes: w.MemoryBytes, Joined: time.Unix(0, w.Joined), Standby: w.Standby,
 	}
+	if t := w.StepTime; t != nil {
+		i.StepTime = &metrics.StepTime{Step: t.Data + t.Compute + t.Communication + t.Stragglers, Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}
+	}
+	return i
 }
 
 func NewLedgerInfo(l *mppb.Ledger) LedgerInfo {

@@ -235,7 +235,7 @@ func (w pageJobs) Show(ctx context.Context, id string) (web.Detail, error) {
 	d := web.Detail{Job: webJob(reply.Job)}
 	for _, m := range reply.Workers {
 		i := newWorkerInfo(m)
-		d.Workers = append(d.Workers, web.Member{Worker: i.Worker, Name: i.Name, Host: i.Host, Device: i.Device, State: i.State, Phase: i.Phase})
+		d.Workers = append(d.Workers, web.Member{Worker: i.Worker, Name: i.Name, Host: i.Host, Device: i.Device, State: i.State, Phase: i.Phase, Standby: i.Standby})
 	}
 	all := NewJobDetail(reply)
 	d.Ledger, d.Checkpoints = all.Ledger, all.Checkpoints

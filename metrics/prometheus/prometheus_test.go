@@ -52,7 +52,7 @@ func tell(sink metrics.Sink) {
 	emit(time.Second, metrics.Event{View: &metrics.View{Number: 4, RecoverSeconds: 1}})
 	emit(time.Second, metrics.Event{Step: &metrics.Step{Epoch: 2, Epochs: 9, Update: 110, Loss: 4}})
 	emit(0, metrics.Event{Worker: &metrics.Worker{Worker: 8, GPU: &metrics.GPU{Busy: new(.75), UsedBytes: 3, TotalBytes: 8}}})
-	emit(0, metrics.Event{Worker: &metrics.Worker{Worker: 9, GPU: &metrics.GPU{UsedBytes: 4, TotalBytes: 8}}})
+	emit(0, metrics.Event{Worker: &metrics.Worker{Worker: 9, StepTime: &metrics.StepTime{Step: 10, Data: 1, Compute: 2, Communication: 3, Stragglers: 4}, GPU: &metrics.GPU{UsedBytes: 4, TotalBytes: 8}}})
 }
 
 // scrape is the answer to a GET.
@@ -86,6 +86,8 @@ func TestACoordinatorsNumbers(t *testing.T) {
 		`mp_view{run="job-2"} 4`, `mp_view_workers{run="job-2"} 1`, `mp_worker_shard_seconds{run="job-2",worker="worker 8"} 0`,
 		`mp_worker_gpu_busy_ratio{run="job-2",worker="worker 8"} 0.75`, `mp_worker_gpu_memory_used_bytes{run="job-2",worker="worker 9"} 4`,
 		`mp_worker_gpu_memory_total_bytes{run="job-2",worker="worker 8"} 8`,
+		`mp_worker_step_part_seconds{part="data",run="job-2",worker="worker 9"} 1`, `mp_worker_step_part_seconds{part="compute",run="job-2",worker="worker 9"} 2`,
+		`mp_worker_step_part_seconds{part="communication",run="job-2",worker="worker 9"} 3`, `mp_worker_step_part_seconds{part="stragglers",run="job-2",worker="worker 9"} 4`,
 		`mp_failures_total{cause="vanished"} 4`, `mp_failures_total{cause="silent"} 0`, `mp_leader_changes_total 2`, `mp_coordinator_leads 1`, `mp_raft_term 3`,
 		`mp_workers{state="computing"} 2`, `mp_workers{state="waiting"} 1`, `mp_workers{state="away"} 0`, `mp_jobs{state="running"} 1`, `mp_jobs{state="failed"} 0`,
 		`mp_lost_samples{run="job-1"} 0`, `mp_lost_samples{run="job-2"} 0`, `mp_job_committed_updates{run="job-2"} 7`, `mp_job_updates{run="job-2"} 70`,

@@ -17,6 +17,7 @@ type runNumbers struct {
 	accuracy, evaluated                        *client.GaugeVec   // and split, top
 	goodput, faults, members, view             *client.GaugeVec
 	ownImages, ownMemory, skew, shard          *client.GaugeVec // and worker
+	parts                                      *client.GaugeVec // and worker, part
 	reduce, hidden                             *client.GaugeVec // likewise
 	busy, taken, whole                         *client.GaugeVec // likewise, of its GPU
 	validationSeconds, epochSeconds, best      *client.GaugeVec
@@ -61,6 +62,7 @@ func newRunNumbers() runNumbers {
 		ownMemory: gauge("mp_worker_memory_bytes", "Memory of one worker: resident on a CPU, allocated on a GPU.", "worker"),
 		skew:      gauge("mp_worker_arrival_skew_seconds", "Seconds per step that other workers waited for this worker, recent mean.", "worker"),
 		shard:     gauge("mp_worker_shard_seconds", "Seconds to compute one shard, recent mean.", "worker"),
+		parts:     gauge("mp_worker_step_part_seconds", "Seconds per step by part, recent mean: data, compute, communication and stragglers add up to the step.", "worker", "part"),
 		reduce:    gauge("mp_worker_reduce_seconds", "Seconds per step spent in the all-reduce, recent mean.", "worker"),
 		hidden:    gauge("mp_worker_reduce_hidden_ratio", "Fraction of the all-reduce time that overlapped with computation.", "worker"),
 		busy:      gauge("mp_worker_gpu_busy_ratio", "Utilization of the worker's GPU by all processes, from 0 to 1.", "worker"),
@@ -76,7 +78,7 @@ type vector interface {
 }
 
 func (n runNumbers) ofWorkers() []vector {
-	return []vector{n.ownImages, n.ownMemory, n.skew, n.shard, n.reduce, n.hidden, n.busy, n.taken, n.whole}
+	return []vector{n.ownImages, n.ownMemory, n.skew, n.shard, n.parts, n.reduce, n.hidden, n.busy, n.taken, n.whole}
 }
 
 func (n runNumbers) all() []vector {
@@ -163,6 +165,11 @@ func (r *run) Emit(e metrics.Event) {
 		set(r.n.shard, w.ShardSeconds, name)
 		set(r.n.reduce, w.ReduceSeconds, name)
 		set(r.n.hidden, w.ReduceHidden, name)
+		if t := w.StepTime; t != nil {
+			for part, seconds := range t.Parts() {
+				set(r.n.parts, seconds, name, part)
+			}
+		}
 		if g := w.GPU; g != nil {
 			set(r.n.taken, float64(g.UsedBytes), name)
 			set(r.n.whole, float64(g.TotalBytes), name)

@@ -207,7 +207,7 @@ func (x Job_State) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Job_State.Descriptor instead.
 func (Job_State) EnumDescriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{18, 0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{21, 0}
 }
 
 type SteerRequest_Verb int32
@@ -265,7 +265,7 @@ func (x SteerRequest_Verb) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SteerRequest_Verb.Descriptor instead.
 func (SteerRequest_Verb) EnumDescriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{22, 0}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{25, 0}
 }
 
 type Chunk struct {
@@ -371,6 +371,7 @@ type FromWorker struct {
 	//
 	//	*FromWorker_Hello
 	//	*FromWorker_Status
+	//	*FromWorker_Probed
 	Message       isFromWorker_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -431,6 +432,15 @@ func (x *FromWorker) GetStatus() *Status {
 	return nil
 }
 
+func (x *FromWorker) GetProbed() *ProbeReply {
+	if x != nil {
+		if x, ok := x.Message.(*FromWorker_Probed); ok {
+			return x.Probed
+		}
+	}
+	return nil
+}
+
 type isFromWorker_Message interface {
 	isFromWorker_Message()
 }
@@ -443,9 +453,15 @@ type FromWorker_Status struct {
 	Status *Status `protobuf:"bytes,2,opt,name=status,proto3,oneof"`
 }
 
+type FromWorker_Probed struct {
+	Probed *ProbeReply `protobuf:"bytes,70,opt,name=probed,proto3,oneof"`
+}
+
 func (*FromWorker_Hello) isFromWorker_Message() {}
 
 func (*FromWorker_Status) isFromWorker_Message() {}
+
+func (*FromWorker_Probed) isFromWorker_Message() {}
 
 // ToWorker with nothing in it is a sign of life: the coordinator sends one whenever it has said nothing for a heartbeat. A
 // mppb.Client looks at the silence and swallows these, so that workers see messages only.
@@ -457,6 +473,7 @@ type ToWorker struct {
 	//	*ToWorker_View
 	//	*ToWorker_Refusal
 	//	*ToWorker_Revoked
+	//	*ToWorker_Probe
 	Message       isToWorker_Message `protobuf_oneof:"message"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -535,6 +552,15 @@ func (x *ToWorker) GetRevoked() *RevokeReply {
 	return nil
 }
 
+func (x *ToWorker) GetProbe() *ProbeRequest {
+	if x != nil {
+		if x, ok := x.Message.(*ToWorker_Probe); ok {
+			return x.Probe
+		}
+	}
+	return nil
+}
+
 type isToWorker_Message interface {
 	isToWorker_Message()
 }
@@ -555,6 +581,10 @@ type ToWorker_Revoked struct {
 	Revoked *RevokeReply `protobuf:"bytes,5,opt,name=revoked,proto3,oneof"` // whom this worker must not let in any more, whenever that changes
 }
 
+type ToWorker_Probe struct {
+	Probe *ProbeRequest `protobuf:"bytes,70,opt,name=probe,proto3,oneof"`
+}
+
 func (*ToWorker_Welcome) isToWorker_Message() {}
 
 func (*ToWorker_View) isToWorker_Message() {}
@@ -562,6 +592,8 @@ func (*ToWorker_View) isToWorker_Message() {}
 func (*ToWorker_Refusal) isToWorker_Message() {}
 
 func (*ToWorker_Revoked) isToWorker_Message() {}
+
+func (*ToWorker_Probe) isToWorker_Message() {}
 
 type Hello struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1282,6 +1314,7 @@ type Status struct {
 	Failure         string                 `protobuf:"bytes,17,opt,name=failure,proto3" json:"failure,omitempty"`                                 // the job cannot go on (diverged, bad data): text for people
 	ArrivalSkew     float64                `protobuf:"fixed64,18,opt,name=arrival_skew,json=arrivalSkew,proto3" json:"arrival_skew,omitempty"`    // seconds that the ring waited for this worker in a step, recent mean
 	InboundDelay    float64                `protobuf:"fixed64,19,opt,name=inbound_delay,json=inboundDelay,proto3" json:"inbound_delay,omitempty"` // seconds a step by which what the member before it in the ring sends arrives later than it could, recent mean
+	StepTime        *StepTime              `protobuf:"bytes,70,opt,name=step_time,json=stepTime,proto3" json:"step_time,omitempty"`               // unset until a step of this view is done
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1449,6 +1482,252 @@ func (x *Status) GetInboundDelay() float64 {
 	return 0
 }
 
+func (x *Status) GetStepTime() *StepTime {
+	if x != nil {
+		return x.StepTime
+	}
+	return nil
+}
+
+// StepTime splits a worker's mean step, in seconds: see metrics.StepTime.
+type StepTime struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          float64                `protobuf:"fixed64,1,opt,name=data,proto3" json:"data,omitempty"`
+	Compute       float64                `protobuf:"fixed64,2,opt,name=compute,proto3" json:"compute,omitempty"`
+	Communication float64                `protobuf:"fixed64,3,opt,name=communication,proto3" json:"communication,omitempty"`
+	Stragglers    float64                `protobuf:"fixed64,4,opt,name=stragglers,proto3" json:"stragglers,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StepTime) Reset() {
+	*x = StepTime{}
+	mi := &file_mppb_mp_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StepTime) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StepTime) ProtoMessage() {}
+
+func (x *StepTime) ProtoReflect() protoreflect.Message {
+	mi := &file_mppb_mp_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StepTime.ProtoReflect.Descriptor instead.
+func (*StepTime) Descriptor() ([]byte, []int) {
+	return file_mppb_mp_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *StepTime) GetData() float64 {
+	if x != nil {
+		return x.Data
+	}
+	return 0
+}
+
+func (x *StepTime) GetCompute() float64 {
+	if x != nil {
+		return x.Compute
+	}
+	return 0
+}
+
+func (x *StepTime) GetCommunication() float64 {
+	if x != nil {
+		return x.Communication
+	}
+	return 0
+}
+
+func (x *StepTime) GetStragglers() float64 {
+	if x != nil {
+		return x.Stragglers
+	}
+	return 0
+}
+
+type ProbeRequest struct {
+	state        protoimpl.MessageState `protogen:"open.v1"`
+	Worker       uint64                 `protobuf:"varint,1,opt,name=worker,proto3" json:"worker,omitempty"`             // that measures
+	Peer         uint64                 `protobuf:"varint,2,opt,name=peer,proto3" json:"peer,omitempty"`                 // that it receives from; 0: it reports its own speed
+	Milliseconds uint32                 `protobuf:"varint,3,opt,name=milliseconds,proto3" json:"milliseconds,omitempty"` // for measuring the bandwidth; 0: only the round trip
+	// Set by the coordinator.
+	Id            uint64 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
+	Address       string `protobuf:"bytes,5,opt,name=address,proto3" json:"address,omitempty"` // of peer
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeRequest) Reset() {
+	*x = ProbeRequest{}
+	mi := &file_mppb_mp_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeRequest) ProtoMessage() {}
+
+func (x *ProbeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_mppb_mp_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeRequest.ProtoReflect.Descriptor instead.
+func (*ProbeRequest) Descriptor() ([]byte, []int) {
+	return file_mppb_mp_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ProbeRequest) GetWorker() uint64 {
+	if x != nil {
+		return x.Worker
+	}
+	return 0
+}
+
+func (x *ProbeRequest) GetPeer() uint64 {
+	if x != nil {
+		return x.Peer
+	}
+	return 0
+}
+
+func (x *ProbeRequest) GetMilliseconds() uint32 {
+	if x != nil {
+		return x.Milliseconds
+	}
+	return 0
+}
+
+func (x *ProbeRequest) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ProbeRequest) GetAddress() string {
+	if x != nil {
+		return x.Address
+	}
+	return ""
+}
+
+type ProbeReply struct {
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Error            string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	RoundTripSeconds float64                `protobuf:"fixed64,3,opt,name=round_trip_seconds,json=roundTripSeconds,proto3" json:"round_trip_seconds,omitempty"`
+	BytesPerSecond   float64                `protobuf:"fixed64,4,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"`
+	// Without a peer: of the worker's last job, or of a reference model if it has had none.
+	Workload      string  `protobuf:"bytes,5,opt,name=workload,proto3" json:"workload,omitempty"` // for display
+	GradientBytes uint64  `protobuf:"varint,6,opt,name=gradient_bytes,json=gradientBytes,proto3" json:"gradient_bytes,omitempty"`
+	ImageSeconds  float64 `protobuf:"fixed64,7,opt,name=image_seconds,json=imageSeconds,proto3" json:"image_seconds,omitempty"` // forward and backward pass
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ProbeReply) Reset() {
+	*x = ProbeReply{}
+	mi := &file_mppb_mp_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ProbeReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ProbeReply) ProtoMessage() {}
+
+func (x *ProbeReply) ProtoReflect() protoreflect.Message {
+	mi := &file_mppb_mp_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ProbeReply.ProtoReflect.Descriptor instead.
+func (*ProbeReply) Descriptor() ([]byte, []int) {
+	return file_mppb_mp_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ProbeReply) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *ProbeReply) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *ProbeReply) GetRoundTripSeconds() float64 {
+	if x != nil {
+		return x.RoundTripSeconds
+	}
+	return 0
+}
+
+func (x *ProbeReply) GetBytesPerSecond() float64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *ProbeReply) GetWorkload() string {
+	if x != nil {
+		return x.Workload
+	}
+	return ""
+}
+
+func (x *ProbeReply) GetGradientBytes() uint64 {
+	if x != nil {
+		return x.GradientBytes
+	}
+	return 0
+}
+
+func (x *ProbeReply) GetImageSeconds() float64 {
+	if x != nil {
+		return x.ImageSeconds
+	}
+	return 0
+}
+
 // Fault is a worker's word that its view cannot go on.
 type Fault struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1462,7 +1741,7 @@ type Fault struct {
 
 func (x *Fault) Reset() {
 	*x = Fault{}
-	mi := &file_mppb_mp_proto_msgTypes[11]
+	mi := &file_mppb_mp_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1474,7 +1753,7 @@ func (x *Fault) String() string {
 func (*Fault) ProtoMessage() {}
 
 func (x *Fault) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[11]
+	mi := &file_mppb_mp_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1487,7 +1766,7 @@ func (x *Fault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fault.ProtoReflect.Descriptor instead.
 func (*Fault) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{11}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Fault) GetView() uint64 {
@@ -1533,7 +1812,7 @@ type LedgerEntry struct {
 
 func (x *LedgerEntry) Reset() {
 	*x = LedgerEntry{}
-	mi := &file_mppb_mp_proto_msgTypes[12]
+	mi := &file_mppb_mp_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1545,7 +1824,7 @@ func (x *LedgerEntry) String() string {
 func (*LedgerEntry) ProtoMessage() {}
 
 func (x *LedgerEntry) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[12]
+	mi := &file_mppb_mp_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1558,7 +1837,7 @@ func (x *LedgerEntry) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LedgerEntry.ProtoReflect.Descriptor instead.
 func (*LedgerEntry) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{12}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *LedgerEntry) GetEpoch() uint32 {
@@ -1611,7 +1890,7 @@ type Outcome struct {
 
 func (x *Outcome) Reset() {
 	*x = Outcome{}
-	mi := &file_mppb_mp_proto_msgTypes[13]
+	mi := &file_mppb_mp_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1623,7 +1902,7 @@ func (x *Outcome) String() string {
 func (*Outcome) ProtoMessage() {}
 
 func (x *Outcome) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[13]
+	mi := &file_mppb_mp_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1636,7 +1915,7 @@ func (x *Outcome) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Outcome.ProtoReflect.Descriptor instead.
 func (*Outcome) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{13}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Outcome) GetBestTop1() float64 {
@@ -1710,7 +1989,7 @@ type SubmitRequest struct {
 
 func (x *SubmitRequest) Reset() {
 	*x = SubmitRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[14]
+	mi := &file_mppb_mp_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1722,7 +2001,7 @@ func (x *SubmitRequest) String() string {
 func (*SubmitRequest) ProtoMessage() {}
 
 func (x *SubmitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[14]
+	mi := &file_mppb_mp_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1735,7 +2014,7 @@ func (x *SubmitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SubmitRequest.ProtoReflect.Descriptor instead.
 func (*SubmitRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{14}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SubmitRequest) GetSpec() []byte {
@@ -1810,7 +2089,7 @@ type JobsRequest struct {
 
 func (x *JobsRequest) Reset() {
 	*x = JobsRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[15]
+	mi := &file_mppb_mp_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1822,7 +2101,7 @@ func (x *JobsRequest) String() string {
 func (*JobsRequest) ProtoMessage() {}
 
 func (x *JobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[15]
+	mi := &file_mppb_mp_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1835,7 +2114,7 @@ func (x *JobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsRequest.ProtoReflect.Descriptor instead.
 func (*JobsRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{15}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *JobsRequest) GetPage() uint64 {
@@ -1855,7 +2134,7 @@ type JobsReply struct {
 
 func (x *JobsReply) Reset() {
 	*x = JobsReply{}
-	mi := &file_mppb_mp_proto_msgTypes[16]
+	mi := &file_mppb_mp_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1867,7 +2146,7 @@ func (x *JobsReply) String() string {
 func (*JobsReply) ProtoMessage() {}
 
 func (x *JobsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[16]
+	mi := &file_mppb_mp_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1880,7 +2159,7 @@ func (x *JobsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobsReply.ProtoReflect.Descriptor instead.
 func (*JobsReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{16}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *JobsReply) GetJobs() []*Job {
@@ -1906,7 +2185,7 @@ type JobName struct {
 
 func (x *JobName) Reset() {
 	*x = JobName{}
-	mi := &file_mppb_mp_proto_msgTypes[17]
+	mi := &file_mppb_mp_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1918,7 +2197,7 @@ func (x *JobName) String() string {
 func (*JobName) ProtoMessage() {}
 
 func (x *JobName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[17]
+	mi := &file_mppb_mp_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1931,7 +2210,7 @@ func (x *JobName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobName.ProtoReflect.Descriptor instead.
 func (*JobName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{17}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *JobName) GetId() string {
@@ -1966,7 +2245,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_mppb_mp_proto_msgTypes[18]
+	mi := &file_mppb_mp_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1978,7 +2257,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[18]
+	mi := &file_mppb_mp_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1991,7 +2270,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{18}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Job) GetId() string {
@@ -2126,7 +2405,7 @@ type JobDetail struct {
 
 func (x *JobDetail) Reset() {
 	*x = JobDetail{}
-	mi := &file_mppb_mp_proto_msgTypes[19]
+	mi := &file_mppb_mp_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2138,7 +2417,7 @@ func (x *JobDetail) String() string {
 func (*JobDetail) ProtoMessage() {}
 
 func (x *JobDetail) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[19]
+	mi := &file_mppb_mp_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2151,7 +2430,7 @@ func (x *JobDetail) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JobDetail.ProtoReflect.Descriptor instead.
 func (*JobDetail) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{19}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *JobDetail) GetJob() *Job {
@@ -2207,7 +2486,7 @@ type Ledger struct {
 
 func (x *Ledger) Reset() {
 	*x = Ledger{}
-	mi := &file_mppb_mp_proto_msgTypes[20]
+	mi := &file_mppb_mp_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2219,7 +2498,7 @@ func (x *Ledger) String() string {
 func (*Ledger) ProtoMessage() {}
 
 func (x *Ledger) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[20]
+	mi := &file_mppb_mp_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2232,7 +2511,7 @@ func (x *Ledger) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ledger.ProtoReflect.Descriptor instead.
 func (*Ledger) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{20}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *Ledger) GetEpoch() uint32 {
@@ -2311,7 +2590,7 @@ type Checkpoint struct {
 
 func (x *Checkpoint) Reset() {
 	*x = Checkpoint{}
-	mi := &file_mppb_mp_proto_msgTypes[21]
+	mi := &file_mppb_mp_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2323,7 +2602,7 @@ func (x *Checkpoint) String() string {
 func (*Checkpoint) ProtoMessage() {}
 
 func (x *Checkpoint) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[21]
+	mi := &file_mppb_mp_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2336,7 +2615,7 @@ func (x *Checkpoint) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Checkpoint.ProtoReflect.Descriptor instead.
 func (*Checkpoint) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{21}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Checkpoint) GetName() string {
@@ -2385,7 +2664,7 @@ type SteerRequest struct {
 
 func (x *SteerRequest) Reset() {
 	*x = SteerRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[22]
+	mi := &file_mppb_mp_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2397,7 +2676,7 @@ func (x *SteerRequest) String() string {
 func (*SteerRequest) ProtoMessage() {}
 
 func (x *SteerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[22]
+	mi := &file_mppb_mp_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2410,7 +2689,7 @@ func (x *SteerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SteerRequest.ProtoReflect.Descriptor instead.
 func (*SteerRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{22}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *SteerRequest) GetId() string {
@@ -2451,13 +2730,16 @@ type WorkerInfo struct {
 	ArrivalSkew     float64                `protobuf:"fixed64,13,opt,name=arrival_skew,json=arrivalSkew,proto3" json:"arrival_skew,omitempty"`
 	Joined          int64                  `protobuf:"varint,14,opt,name=joined,proto3" json:"joined,omitempty"`
 	State           string                 `protobuf:"bytes,15,opt,name=state,proto3" json:"state,omitempty"` // "ready", "in view 7", "quarantined until 12:00:03", ...
+	StepTime        *StepTime              `protobuf:"bytes,70,opt,name=step_time,json=stepTime,proto3" json:"step_time,omitempty"`
+	Standby         string                 `protobuf:"bytes,71,opt,name=standby,proto3" json:"standby,omitempty"` // why it is on standby; empty: it is not
+	Machine         string                 `protobuf:"bytes,72,opt,name=machine,proto3" json:"machine,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *WorkerInfo) Reset() {
 	*x = WorkerInfo{}
-	mi := &file_mppb_mp_proto_msgTypes[23]
+	mi := &file_mppb_mp_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2469,7 +2751,7 @@ func (x *WorkerInfo) String() string {
 func (*WorkerInfo) ProtoMessage() {}
 
 func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[23]
+	mi := &file_mppb_mp_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2482,7 +2764,7 @@ func (x *WorkerInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkerInfo.ProtoReflect.Descriptor instead.
 func (*WorkerInfo) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{23}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *WorkerInfo) GetWorker() uint64 {
@@ -2590,6 +2872,27 @@ func (x *WorkerInfo) GetState() string {
 	return ""
 }
 
+func (x *WorkerInfo) GetStepTime() *StepTime {
+	if x != nil {
+		return x.StepTime
+	}
+	return nil
+}
+
+func (x *WorkerInfo) GetStandby() string {
+	if x != nil {
+		return x.Standby
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetMachine() string {
+	if x != nil {
+		return x.Machine
+	}
+	return ""
+}
+
 type WorkersRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -2598,7 +2901,7 @@ type WorkersRequest struct {
 
 func (x *WorkersRequest) Reset() {
 	*x = WorkersRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[24]
+	mi := &file_mppb_mp_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2610,7 +2913,7 @@ func (x *WorkersRequest) String() string {
 func (*WorkersRequest) ProtoMessage() {}
 
 func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[24]
+	mi := &file_mppb_mp_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2623,7 +2926,7 @@ func (x *WorkersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersRequest.ProtoReflect.Descriptor instead.
 func (*WorkersRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{24}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{27}
 }
 
 type WorkersReply struct {
@@ -2636,7 +2939,7 @@ type WorkersReply struct {
 
 func (x *WorkersReply) Reset() {
 	*x = WorkersReply{}
-	mi := &file_mppb_mp_proto_msgTypes[25]
+	mi := &file_mppb_mp_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2648,7 +2951,7 @@ func (x *WorkersReply) String() string {
 func (*WorkersReply) ProtoMessage() {}
 
 func (x *WorkersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[25]
+	mi := &file_mppb_mp_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2661,7 +2964,7 @@ func (x *WorkersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WorkersReply.ProtoReflect.Descriptor instead.
 func (*WorkersReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{25}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *WorkersReply) GetWorkers() []*WorkerInfo {
@@ -2687,7 +2990,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[26]
+	mi := &file_mppb_mp_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2699,7 +3002,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[26]
+	mi := &file_mppb_mp_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2712,7 +3015,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{26}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StatusRequest) GetOwn() bool {
@@ -2734,7 +3037,7 @@ type ClusterStatus struct {
 
 func (x *ClusterStatus) Reset() {
 	*x = ClusterStatus{}
-	mi := &file_mppb_mp_proto_msgTypes[27]
+	mi := &file_mppb_mp_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2746,7 +3049,7 @@ func (x *ClusterStatus) String() string {
 func (*ClusterStatus) ProtoMessage() {}
 
 func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[27]
+	mi := &file_mppb_mp_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2759,7 +3062,7 @@ func (x *ClusterStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatus.ProtoReflect.Descriptor instead.
 func (*ClusterStatus) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{27}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ClusterStatus) GetLeader() string {
@@ -2801,7 +3104,7 @@ type EventsRequest struct {
 
 func (x *EventsRequest) Reset() {
 	*x = EventsRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[28]
+	mi := &file_mppb_mp_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2813,7 +3116,7 @@ func (x *EventsRequest) String() string {
 func (*EventsRequest) ProtoMessage() {}
 
 func (x *EventsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[28]
+	mi := &file_mppb_mp_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2826,7 +3129,7 @@ func (x *EventsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EventsRequest.ProtoReflect.Descriptor instead.
 func (*EventsRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{28}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *EventsRequest) GetFrom() uint64 {
@@ -2871,7 +3174,7 @@ type Event struct {
 
 func (x *Event) Reset() {
 	*x = Event{}
-	mi := &file_mppb_mp_proto_msgTypes[29]
+	mi := &file_mppb_mp_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2883,7 +3186,7 @@ func (x *Event) String() string {
 func (*Event) ProtoMessage() {}
 
 func (x *Event) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[29]
+	mi := &file_mppb_mp_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2896,7 +3199,7 @@ func (x *Event) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Event.ProtoReflect.Descriptor instead.
 func (*Event) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{29}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Event) GetSequence() uint64 {
@@ -2994,7 +3297,7 @@ type FileName struct {
 
 func (x *FileName) Reset() {
 	*x = FileName{}
-	mi := &file_mppb_mp_proto_msgTypes[30]
+	mi := &file_mppb_mp_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3006,7 +3309,7 @@ func (x *FileName) String() string {
 func (*FileName) ProtoMessage() {}
 
 func (x *FileName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[30]
+	mi := &file_mppb_mp_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3019,7 +3322,7 @@ func (x *FileName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileName.ProtoReflect.Descriptor instead.
 func (*FileName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{30}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *FileName) GetJob() string {
@@ -3057,7 +3360,7 @@ type FileState struct {
 
 func (x *FileState) Reset() {
 	*x = FileState{}
-	mi := &file_mppb_mp_proto_msgTypes[31]
+	mi := &file_mppb_mp_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3069,7 +3372,7 @@ func (x *FileState) String() string {
 func (*FileState) ProtoMessage() {}
 
 func (x *FileState) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[31]
+	mi := &file_mppb_mp_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3082,7 +3385,7 @@ func (x *FileState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileState.ProtoReflect.Descriptor instead.
 func (*FileState) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{31}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *FileState) GetJob() string {
@@ -3135,7 +3438,7 @@ type BackupRequest struct {
 
 func (x *BackupRequest) Reset() {
 	*x = BackupRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[32]
+	mi := &file_mppb_mp_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3147,7 +3450,7 @@ func (x *BackupRequest) String() string {
 func (*BackupRequest) ProtoMessage() {}
 
 func (x *BackupRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[32]
+	mi := &file_mppb_mp_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3160,7 +3463,7 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{32}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{35}
 }
 
 type RevokeRequest struct {
@@ -3173,7 +3476,7 @@ type RevokeRequest struct {
 
 func (x *RevokeRequest) Reset() {
 	*x = RevokeRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[33]
+	mi := &file_mppb_mp_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3185,7 +3488,7 @@ func (x *RevokeRequest) String() string {
 func (*RevokeRequest) ProtoMessage() {}
 
 func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[33]
+	mi := &file_mppb_mp_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3198,7 +3501,7 @@ func (x *RevokeRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeRequest.ProtoReflect.Descriptor instead.
 func (*RevokeRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{33}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *RevokeRequest) GetName() string {
@@ -3224,7 +3527,7 @@ type RevokeReply struct {
 
 func (x *RevokeReply) Reset() {
 	*x = RevokeReply{}
-	mi := &file_mppb_mp_proto_msgTypes[34]
+	mi := &file_mppb_mp_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3236,7 +3539,7 @@ func (x *RevokeReply) String() string {
 func (*RevokeReply) ProtoMessage() {}
 
 func (x *RevokeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[34]
+	mi := &file_mppb_mp_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3249,7 +3552,7 @@ func (x *RevokeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RevokeReply.ProtoReflect.Descriptor instead.
 func (*RevokeReply) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{34}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *RevokeReply) GetRevoked() []*Revocation {
@@ -3271,7 +3574,7 @@ type Revocation struct {
 
 func (x *Revocation) Reset() {
 	*x = Revocation{}
-	mi := &file_mppb_mp_proto_msgTypes[35]
+	mi := &file_mppb_mp_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3283,7 +3586,7 @@ func (x *Revocation) String() string {
 func (*Revocation) ProtoMessage() {}
 
 func (x *Revocation) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[35]
+	mi := &file_mppb_mp_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3296,7 +3599,7 @@ func (x *Revocation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Revocation.ProtoReflect.Descriptor instead.
 func (*Revocation) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{35}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Revocation) GetName() string {
@@ -3332,7 +3635,7 @@ type FilePart struct {
 
 func (x *FilePart) Reset() {
 	*x = FilePart{}
-	mi := &file_mppb_mp_proto_msgTypes[36]
+	mi := &file_mppb_mp_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3344,7 +3647,7 @@ func (x *FilePart) String() string {
 func (*FilePart) ProtoMessage() {}
 
 func (x *FilePart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[36]
+	mi := &file_mppb_mp_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3357,7 +3660,7 @@ func (x *FilePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FilePart.ProtoReflect.Descriptor instead.
 func (*FilePart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{36}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *FilePart) GetFile() *FileState {
@@ -3397,7 +3700,7 @@ type FileList struct {
 
 func (x *FileList) Reset() {
 	*x = FileList{}
-	mi := &file_mppb_mp_proto_msgTypes[37]
+	mi := &file_mppb_mp_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3712,7 @@ func (x *FileList) String() string {
 func (*FileList) ProtoMessage() {}
 
 func (x *FileList) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[37]
+	mi := &file_mppb_mp_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3725,7 @@ func (x *FileList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileList.ProtoReflect.Descriptor instead.
 func (*FileList) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{37}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *FileList) GetFiles() []*FileState {
@@ -3447,7 +3750,7 @@ type StateRequest struct {
 
 func (x *StateRequest) Reset() {
 	*x = StateRequest{}
-	mi := &file_mppb_mp_proto_msgTypes[38]
+	mi := &file_mppb_mp_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3459,7 +3762,7 @@ func (x *StateRequest) String() string {
 func (*StateRequest) ProtoMessage() {}
 
 func (x *StateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[38]
+	mi := &file_mppb_mp_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3472,7 +3775,7 @@ func (x *StateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StateRequest.ProtoReflect.Descriptor instead.
 func (*StateRequest) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{38}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *StateRequest) GetJob() string {
@@ -3538,7 +3841,7 @@ type StatePart struct {
 
 func (x *StatePart) Reset() {
 	*x = StatePart{}
-	mi := &file_mppb_mp_proto_msgTypes[39]
+	mi := &file_mppb_mp_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3550,7 +3853,7 @@ func (x *StatePart) String() string {
 func (*StatePart) ProtoMessage() {}
 
 func (x *StatePart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[39]
+	mi := &file_mppb_mp_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3563,7 +3866,7 @@ func (x *StatePart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatePart.ProtoReflect.Descriptor instead.
 func (*StatePart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *StatePart) GetNumber() uint32 {
@@ -3624,7 +3927,7 @@ type ToErrand struct {
 
 func (x *ToErrand) Reset() {
 	*x = ToErrand{}
-	mi := &file_mppb_mp_proto_msgTypes[40]
+	mi := &file_mppb_mp_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3636,7 +3939,7 @@ func (x *ToErrand) String() string {
 func (*ToErrand) ProtoMessage() {}
 
 func (x *ToErrand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[40]
+	mi := &file_mppb_mp_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3649,7 +3952,7 @@ func (x *ToErrand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ToErrand.ProtoReflect.Descriptor instead.
 func (*ToErrand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{40}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *ToErrand) GetMessage() isToErrand_Message {
@@ -3739,7 +4042,7 @@ type FromErrand struct {
 
 func (x *FromErrand) Reset() {
 	*x = FromErrand{}
-	mi := &file_mppb_mp_proto_msgTypes[41]
+	mi := &file_mppb_mp_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3751,7 +4054,7 @@ func (x *FromErrand) String() string {
 func (*FromErrand) ProtoMessage() {}
 
 func (x *FromErrand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[41]
+	mi := &file_mppb_mp_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3764,7 +4067,7 @@ func (x *FromErrand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FromErrand.ProtoReflect.Descriptor instead.
 func (*FromErrand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{41}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *FromErrand) GetMessage() isFromErrand_Message {
@@ -3844,7 +4147,7 @@ type Errand struct {
 
 func (x *Errand) Reset() {
 	*x = Errand{}
-	mi := &file_mppb_mp_proto_msgTypes[42]
+	mi := &file_mppb_mp_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3856,7 +4159,7 @@ func (x *Errand) String() string {
 func (*Errand) ProtoMessage() {}
 
 func (x *Errand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[42]
+	mi := &file_mppb_mp_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3869,7 +4172,7 @@ func (x *Errand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Errand.ProtoReflect.Descriptor instead.
 func (*Errand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{42}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Errand) GetProtocol() uint32 {
@@ -3918,7 +4221,7 @@ type NetworkName struct {
 
 func (x *NetworkName) Reset() {
 	*x = NetworkName{}
-	mi := &file_mppb_mp_proto_msgTypes[43]
+	mi := &file_mppb_mp_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3930,7 +4233,7 @@ func (x *NetworkName) String() string {
 func (*NetworkName) ProtoMessage() {}
 
 func (x *NetworkName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[43]
+	mi := &file_mppb_mp_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3943,7 +4246,7 @@ func (x *NetworkName) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkName.ProtoReflect.Descriptor instead.
 func (*NetworkName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{43}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *NetworkName) GetSha256() string {
@@ -3971,7 +4274,7 @@ type Network struct {
 
 func (x *Network) Reset() {
 	*x = Network{}
-	mi := &file_mppb_mp_proto_msgTypes[44]
+	mi := &file_mppb_mp_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3983,7 +4286,7 @@ func (x *Network) String() string {
 func (*Network) ProtoMessage() {}
 
 func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[44]
+	mi := &file_mppb_mp_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3996,7 +4299,7 @@ func (x *Network) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Network.ProtoReflect.Descriptor instead.
 func (*Network) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{44}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Network) GetArch() string {
@@ -4024,7 +4327,7 @@ type NetworkArray struct {
 
 func (x *NetworkArray) Reset() {
 	*x = NetworkArray{}
-	mi := &file_mppb_mp_proto_msgTypes[45]
+	mi := &file_mppb_mp_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4036,7 +4339,7 @@ func (x *NetworkArray) String() string {
 func (*NetworkArray) ProtoMessage() {}
 
 func (x *NetworkArray) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[45]
+	mi := &file_mppb_mp_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4049,7 +4352,7 @@ func (x *NetworkArray) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NetworkArray.ProtoReflect.Descriptor instead.
 func (*NetworkArray) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{45}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *NetworkArray) GetName() string {
@@ -4082,7 +4385,7 @@ type ErrandReady struct {
 
 func (x *ErrandReady) Reset() {
 	*x = ErrandReady{}
-	mi := &file_mppb_mp_proto_msgTypes[46]
+	mi := &file_mppb_mp_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4094,7 +4397,7 @@ func (x *ErrandReady) String() string {
 func (*ErrandReady) ProtoMessage() {}
 
 func (x *ErrandReady) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[46]
+	mi := &file_mppb_mp_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4107,7 +4410,7 @@ func (x *ErrandReady) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrandReady.ProtoReflect.Descriptor instead.
 func (*ErrandReady) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{46}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *ErrandReady) GetLacks() []string {
@@ -4131,7 +4434,7 @@ type AttackPart struct {
 
 func (x *AttackPart) Reset() {
 	*x = AttackPart{}
-	mi := &file_mppb_mp_proto_msgTypes[47]
+	mi := &file_mppb_mp_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4143,7 +4446,7 @@ func (x *AttackPart) String() string {
 func (*AttackPart) ProtoMessage() {}
 
 func (x *AttackPart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[47]
+	mi := &file_mppb_mp_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4156,7 +4459,7 @@ func (x *AttackPart) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackPart.ProtoReflect.Descriptor instead.
 func (*AttackPart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{47}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *AttackPart) GetNumber() uint32 {
@@ -4220,7 +4523,7 @@ type AttackFound struct {
 
 func (x *AttackFound) Reset() {
 	*x = AttackFound{}
-	mi := &file_mppb_mp_proto_msgTypes[48]
+	mi := &file_mppb_mp_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4232,7 +4535,7 @@ func (x *AttackFound) String() string {
 func (*AttackFound) ProtoMessage() {}
 
 func (x *AttackFound) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[48]
+	mi := &file_mppb_mp_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4245,7 +4548,7 @@ func (x *AttackFound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AttackFound.ProtoReflect.Descriptor instead.
 func (*AttackFound) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{48}
+	return file_mppb_mp_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AttackFound) GetNumber() uint32 {
@@ -4327,17 +4630,19 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\"2\n" +
 	"\x06Leader\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
-	"\aaddress\x18\x02 \x01(\tR\aaddress\"f\n" +
+	"\aaddress\x18\x02 \x01(\tR\aaddress\"\x93\x01\n" +
 	"\n" +
 	"FromWorker\x12$\n" +
 	"\x05hello\x18\x01 \x01(\v2\f.mp.v1.HelloH\x00R\x05hello\x12'\n" +
-	"\x06status\x18\x02 \x01(\v2\r.mp.v1.StatusH\x00R\x06statusB\t\n" +
-	"\amessage\"\xc6\x01\n" +
+	"\x06status\x18\x02 \x01(\v2\r.mp.v1.StatusH\x00R\x06status\x12+\n" +
+	"\x06probed\x18F \x01(\v2\x11.mp.v1.ProbeReplyH\x00R\x06probedB\t\n" +
+	"\amessage\"\xf3\x01\n" +
 	"\bToWorker\x12*\n" +
 	"\awelcome\x18\x01 \x01(\v2\x0e.mp.v1.WelcomeH\x00R\awelcome\x12!\n" +
 	"\x04view\x18\x02 \x01(\v2\v.mp.v1.ViewH\x00R\x04view\x12*\n" +
 	"\arefusal\x18\x03 \x01(\v2\x0e.mp.v1.RefusalH\x00R\arefusal\x12.\n" +
-	"\arevoked\x18\x05 \x01(\v2\x12.mp.v1.RevokeReplyH\x00R\arevokedB\t\n" +
+	"\arevoked\x18\x05 \x01(\v2\x12.mp.v1.RevokeReplyH\x00R\arevoked\x12+\n" +
+	"\x05probe\x18F \x01(\v2\x13.mp.v1.ProbeRequestH\x00R\x05probeB\t\n" +
 	"\amessageJ\x04\b\x04\x10\x05\"\x96\x04\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
@@ -4423,7 +4728,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"unixSocket\x12\x16\n" +
 	"\x06shards\x18\x06 \x03(\rR\x06shards\x12\x1d\n" +
 	"\n" +
-	"val_shards\x18\a \x03(\rR\tvalShards\"\xea\x04\n" +
+	"val_shards\x18\a \x03(\rR\tvalShards\"\x98\x05\n" +
 	"\x06Status\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04view\x18\x02 \x01(\x04R\x04view\x12\"\n" +
@@ -4444,7 +4749,30 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\aoutcome\x18\x10 \x01(\v2\x0e.mp.v1.OutcomeR\aoutcome\x12\x18\n" +
 	"\afailure\x18\x11 \x01(\tR\afailure\x12!\n" +
 	"\farrival_skew\x18\x12 \x01(\x01R\varrivalSkew\x12#\n" +
-	"\rinbound_delay\x18\x13 \x01(\x01R\finboundDelay\"]\n" +
+	"\rinbound_delay\x18\x13 \x01(\x01R\finboundDelay\x12,\n" +
+	"\tstep_time\x18F \x01(\v2\x0f.mp.v1.StepTimeR\bstepTime\"~\n" +
+	"\bStepTime\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\x01R\x04data\x12\x18\n" +
+	"\acompute\x18\x02 \x01(\x01R\acompute\x12$\n" +
+	"\rcommunication\x18\x03 \x01(\x01R\rcommunication\x12\x1e\n" +
+	"\n" +
+	"stragglers\x18\x04 \x01(\x01R\n" +
+	"stragglers\"\x88\x01\n" +
+	"\fProbeRequest\x12\x16\n" +
+	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +
+	"\x04peer\x18\x02 \x01(\x04R\x04peer\x12\"\n" +
+	"\fmilliseconds\x18\x03 \x01(\rR\fmilliseconds\x12\x0e\n" +
+	"\x02id\x18\x04 \x01(\x04R\x02id\x12\x18\n" +
+	"\aaddress\x18\x05 \x01(\tR\aaddress\"\xf2\x01\n" +
+	"\n" +
+	"ProbeReply\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x14\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12,\n" +
+	"\x12round_trip_seconds\x18\x03 \x01(\x01R\x10roundTripSeconds\x12(\n" +
+	"\x10bytes_per_second\x18\x04 \x01(\x01R\x0ebytesPerSecond\x12\x1a\n" +
+	"\bworkload\x18\x05 \x01(\tR\bworkload\x12%\n" +
+	"\x0egradient_bytes\x18\x06 \x01(\x04R\rgradientBytes\x12#\n" +
+	"\rimage_seconds\x18\a \x01(\x01R\fimageSeconds\"]\n" +
 	"\x05Fault\x12\x12\n" +
 	"\x04view\x18\x01 \x01(\x04R\x04view\x12\x18\n" +
 	"\asuspect\x18\x02 \x01(\x04R\asuspect\x12\x12\n" +
@@ -4555,7 +4883,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\n" +
 	"\x06CANCEL\x10\x04\x12\n" +
 	"\n" +
-	"\x06REMOVE\x10\x05\"\xab\x03\n" +
+	"\x06REMOVE\x10\x05\"\x8d\x04\n" +
 	"\n" +
 	"WorkerInfo\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +
@@ -4573,7 +4901,10 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\fmemory_bytes\x18\f \x01(\x04R\vmemoryBytes\x12!\n" +
 	"\farrival_skew\x18\r \x01(\x01R\varrivalSkew\x12\x16\n" +
 	"\x06joined\x18\x0e \x01(\x03R\x06joined\x12\x14\n" +
-	"\x05state\x18\x0f \x01(\tR\x05state\"\x10\n" +
+	"\x05state\x18\x0f \x01(\tR\x05state\x12,\n" +
+	"\tstep_time\x18F \x01(\v2\x0f.mp.v1.StepTimeR\bstepTime\x12\x18\n" +
+	"\astandby\x18G \x01(\tR\astandby\x12\x18\n" +
+	"\amachine\x18H \x01(\tR\amachine\"\x10\n" +
 	"\x0eWorkersRequest\"_\n" +
 	"\fWorkersReply\x12+\n" +
 	"\aworkers\x18\x01 \x03(\v2\x11.mp.v1.WorkerInfoR\aworkers\x12\"\n" +
@@ -4718,7 +5049,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\aControl\x121\n" +
 	"\aSession\x12\x11.mp.v1.FromWorker\x1a\x0f.mp.v1.ToWorker(\x010\x01\x12.\n" +
 	"\aPutFile\x12\x0f.mp.v1.FilePart\x1a\x10.mp.v1.FileState(\x01\x12,\n" +
-	"\aHasFile\x12\x0f.mp.v1.FileName\x1a\x10.mp.v1.FileState2\xef\x04\n" +
+	"\aHasFile\x12\x0f.mp.v1.FileName\x1a\x10.mp.v1.FileState2\xa0\x05\n" +
 	"\aCluster\x12*\n" +
 	"\x06Submit\x12\x14.mp.v1.SubmitRequest\x1a\n" +
 	".mp.v1.Job\x12,\n" +
@@ -4727,16 +5058,18 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x05Steer\x12\x13.mp.v1.SteerRequest\x1a\n" +
 	".mp.v1.Job\x124\n" +
 	"\x06Status\x12\x14.mp.v1.StatusRequest\x1a\x14.mp.v1.ClusterStatus\x125\n" +
-	"\aWorkers\x12\x15.mp.v1.WorkersRequest\x1a\x13.mp.v1.WorkersReply\x12.\n" +
+	"\aWorkers\x12\x15.mp.v1.WorkersRequest\x1a\x13.mp.v1.WorkersReply\x12/\n" +
+	"\x05Probe\x12\x13.mp.v1.ProbeRequest\x1a\x11.mp.v1.ProbeReply\x12.\n" +
 	"\x06Events\x12\x14.mp.v1.EventsRequest\x1a\f.mp.v1.Event0\x01\x12,\n" +
 	"\tListFiles\x12\x0e.mp.v1.JobName\x1a\x0f.mp.v1.FileList\x12-\n" +
 	"\aGetFile\x12\x0f.mp.v1.FileName\x1a\x0f.mp.v1.FilePart0\x01\x121\n" +
 	"\x06Backup\x12\x14.mp.v1.BackupRequest\x1a\x0f.mp.v1.FilePart0\x01\x122\n" +
 	"\x06Revoke\x12\x14.mp.v1.RevokeRequest\x1a\x12.mp.v1.RevokeReply\x12(\n" +
 	"\x06Tunnel\x12\f.mp.v1.Chunk\x1a\f.mp.v1.Chunk(\x010\x01\x12+\n" +
-	"\tFollowLog\x12\x0e.mp.v1.JobName\x1a\f.mp.v1.Chunk0\x0128\n" +
+	"\tFollowLog\x12\x0e.mp.v1.JobName\x1a\f.mp.v1.Chunk0\x012h\n" +
 	"\x04Peer\x120\n" +
-	"\x05State\x12\x13.mp.v1.StateRequest\x1a\x10.mp.v1.StatePart0\x012;\n" +
+	"\x05State\x12\x13.mp.v1.StateRequest\x1a\x10.mp.v1.StatePart0\x01\x12.\n" +
+	"\x04Fill\x12\x13.mp.v1.ProbeRequest\x1a\x0f.mp.v1.FilePart0\x012;\n" +
 	"\aErrands\x120\n" +
 	"\x06Attack\x12\x0f.mp.v1.ToErrand\x1a\x11.mp.v1.FromErrand(\x010\x01B\x12Z\x10mp/protocol/mppbb\x06proto3"
 
@@ -4753,7 +5086,7 @@ func file_mppb_mp_proto_rawDescGZIP() []byte {
 }
 
 var file_mppb_mp_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 49)
+var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 52)
 var file_mppb_mp_proto_goTypes = []any{
 	(Phase)(0),             // 0: mp.v1.Phase
 	(Refusal_Kind)(0),      // 1: mp.v1.Refusal.Kind
@@ -4770,127 +5103,138 @@ var file_mppb_mp_proto_goTypes = []any{
 	(*View)(nil),           // 12: mp.v1.View
 	(*Member)(nil),         // 13: mp.v1.Member
 	(*Status)(nil),         // 14: mp.v1.Status
-	(*Fault)(nil),          // 15: mp.v1.Fault
-	(*LedgerEntry)(nil),    // 16: mp.v1.LedgerEntry
-	(*Outcome)(nil),        // 17: mp.v1.Outcome
-	(*SubmitRequest)(nil),  // 18: mp.v1.SubmitRequest
-	(*JobsRequest)(nil),    // 19: mp.v1.JobsRequest
-	(*JobsReply)(nil),      // 20: mp.v1.JobsReply
-	(*JobName)(nil),        // 21: mp.v1.JobName
-	(*Job)(nil),            // 22: mp.v1.Job
-	(*JobDetail)(nil),      // 23: mp.v1.JobDetail
-	(*Ledger)(nil),         // 24: mp.v1.Ledger
-	(*Checkpoint)(nil),     // 25: mp.v1.Checkpoint
-	(*SteerRequest)(nil),   // 26: mp.v1.SteerRequest
-	(*WorkerInfo)(nil),     // 27: mp.v1.WorkerInfo
-	(*WorkersRequest)(nil), // 28: mp.v1.WorkersRequest
-	(*WorkersReply)(nil),   // 29: mp.v1.WorkersReply
-	(*StatusRequest)(nil),  // 30: mp.v1.StatusRequest
-	(*ClusterStatus)(nil),  // 31: mp.v1.ClusterStatus
-	(*EventsRequest)(nil),  // 32: mp.v1.EventsRequest
-	(*Event)(nil),          // 33: mp.v1.Event
-	(*FileName)(nil),       // 34: mp.v1.FileName
-	(*FileState)(nil),      // 35: mp.v1.FileState
-	(*BackupRequest)(nil),  // 36: mp.v1.BackupRequest
-	(*RevokeRequest)(nil),  // 37: mp.v1.RevokeRequest
-	(*RevokeReply)(nil),    // 38: mp.v1.RevokeReply
-	(*Revocation)(nil),     // 39: mp.v1.Revocation
-	(*FilePart)(nil),       // 40: mp.v1.FilePart
-	(*FileList)(nil),       // 41: mp.v1.FileList
-	(*StateRequest)(nil),   // 42: mp.v1.StateRequest
-	(*StatePart)(nil),      // 43: mp.v1.StatePart
-	(*ToErrand)(nil),       // 44: mp.v1.ToErrand
-	(*FromErrand)(nil),     // 45: mp.v1.FromErrand
-	(*Errand)(nil),         // 46: mp.v1.Errand
-	(*NetworkName)(nil),    // 47: mp.v1.NetworkName
-	(*Network)(nil),        // 48: mp.v1.Network
-	(*NetworkArray)(nil),   // 49: mp.v1.NetworkArray
-	(*ErrandReady)(nil),    // 50: mp.v1.ErrandReady
-	(*AttackPart)(nil),     // 51: mp.v1.AttackPart
-	(*AttackFound)(nil),    // 52: mp.v1.AttackFound
+	(*StepTime)(nil),       // 15: mp.v1.StepTime
+	(*ProbeRequest)(nil),   // 16: mp.v1.ProbeRequest
+	(*ProbeReply)(nil),     // 17: mp.v1.ProbeReply
+	(*Fault)(nil),          // 18: mp.v1.Fault
+	(*LedgerEntry)(nil),    // 19: mp.v1.LedgerEntry
+	(*Outcome)(nil),        // 20: mp.v1.Outcome
+	(*SubmitRequest)(nil),  // 21: mp.v1.SubmitRequest
+	(*JobsRequest)(nil),    // 22: mp.v1.JobsRequest
+	(*JobsReply)(nil),      // 23: mp.v1.JobsReply
+	(*JobName)(nil),        // 24: mp.v1.JobName
+	(*Job)(nil),            // 25: mp.v1.Job
+	(*JobDetail)(nil),      // 26: mp.v1.JobDetail
+	(*Ledger)(nil),         // 27: mp.v1.Ledger
+	(*Checkpoint)(nil),     // 28: mp.v1.Checkpoint
+	(*SteerRequest)(nil),   // 29: mp.v1.SteerRequest
+	(*WorkerInfo)(nil),     // 30: mp.v1.WorkerInfo
+	(*WorkersRequest)(nil), // 31: mp.v1.WorkersRequest
+	(*WorkersReply)(nil),   // 32: mp.v1.WorkersReply
+	(*StatusRequest)(nil),  // 33: mp.v1.StatusRequest
+	(*ClusterStatus)(nil),  // 34: mp.v1.ClusterStatus
+	(*EventsRequest)(nil),  // 35: mp.v1.EventsRequest
+	(*Event)(nil),          // 36: mp.v1.Event
+	(*FileName)(nil),       // 37: mp.v1.FileName
+	(*FileState)(nil),      // 38: mp.v1.FileState
+	(*BackupRequest)(nil),  // 39: mp.v1.BackupRequest
+	(*RevokeRequest)(nil),  // 40: mp.v1.RevokeRequest
+	(*RevokeReply)(nil),    // 41: mp.v1.RevokeReply
+	(*Revocation)(nil),     // 42: mp.v1.Revocation
+	(*FilePart)(nil),       // 43: mp.v1.FilePart
+	(*FileList)(nil),       // 44: mp.v1.FileList
+	(*StateRequest)(nil),   // 45: mp.v1.StateRequest
+	(*StatePart)(nil),      // 46: mp.v1.StatePart
+	(*ToErrand)(nil),       // 47: mp.v1.ToErrand
+	(*FromErrand)(nil),     // 48: mp.v1.FromErrand
+	(*Errand)(nil),         // 49: mp.v1.Errand
+	(*NetworkName)(nil),    // 50: mp.v1.NetworkName
+	(*Network)(nil),        // 51: mp.v1.Network
+	(*NetworkArray)(nil),   // 52: mp.v1.NetworkArray
+	(*ErrandReady)(nil),    // 53: mp.v1.ErrandReady
+	(*AttackPart)(nil),     // 54: mp.v1.AttackPart
+	(*AttackFound)(nil),    // 55: mp.v1.AttackFound
 }
 var file_mppb_mp_proto_depIdxs = []int32{
 	8,  // 0: mp.v1.FromWorker.hello:type_name -> mp.v1.Hello
 	14, // 1: mp.v1.FromWorker.status:type_name -> mp.v1.Status
-	10, // 2: mp.v1.ToWorker.welcome:type_name -> mp.v1.Welcome
-	12, // 3: mp.v1.ToWorker.view:type_name -> mp.v1.View
-	11, // 4: mp.v1.ToWorker.refusal:type_name -> mp.v1.Refusal
-	38, // 5: mp.v1.ToWorker.revoked:type_name -> mp.v1.RevokeReply
-	9,  // 6: mp.v1.Hello.data:type_name -> mp.v1.Dataset
-	1,  // 7: mp.v1.Refusal.kind:type_name -> mp.v1.Refusal.Kind
-	13, // 8: mp.v1.View.members:type_name -> mp.v1.Member
-	0,  // 9: mp.v1.Status.phase:type_name -> mp.v1.Phase
-	16, // 10: mp.v1.Status.ledger:type_name -> mp.v1.LedgerEntry
-	15, // 11: mp.v1.Status.fault:type_name -> mp.v1.Fault
-	17, // 12: mp.v1.Status.outcome:type_name -> mp.v1.Outcome
-	9,  // 13: mp.v1.SubmitRequest.data:type_name -> mp.v1.Dataset
-	35, // 14: mp.v1.SubmitRequest.files:type_name -> mp.v1.FileState
-	22, // 15: mp.v1.JobsReply.jobs:type_name -> mp.v1.Job
-	2,  // 16: mp.v1.Job.state:type_name -> mp.v1.Job.State
-	17, // 17: mp.v1.Job.outcome:type_name -> mp.v1.Outcome
-	35, // 18: mp.v1.Job.files:type_name -> mp.v1.FileState
-	22, // 19: mp.v1.JobDetail.job:type_name -> mp.v1.Job
-	27, // 20: mp.v1.JobDetail.workers:type_name -> mp.v1.WorkerInfo
-	24, // 21: mp.v1.JobDetail.ledger:type_name -> mp.v1.Ledger
-	33, // 22: mp.v1.JobDetail.events:type_name -> mp.v1.Event
-	25, // 23: mp.v1.JobDetail.checkpoints:type_name -> mp.v1.Checkpoint
-	35, // 24: mp.v1.Checkpoint.files:type_name -> mp.v1.FileState
-	3,  // 25: mp.v1.SteerRequest.verb:type_name -> mp.v1.SteerRequest.Verb
-	0,  // 26: mp.v1.WorkerInfo.phase:type_name -> mp.v1.Phase
-	27, // 27: mp.v1.WorkersReply.workers:type_name -> mp.v1.WorkerInfo
-	39, // 28: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
-	35, // 29: mp.v1.FilePart.file:type_name -> mp.v1.FileState
-	35, // 30: mp.v1.FileList.files:type_name -> mp.v1.FileState
-	46, // 31: mp.v1.ToErrand.errand:type_name -> mp.v1.Errand
-	40, // 32: mp.v1.ToErrand.network:type_name -> mp.v1.FilePart
-	51, // 33: mp.v1.ToErrand.part:type_name -> mp.v1.AttackPart
-	40, // 34: mp.v1.ToErrand.pixels:type_name -> mp.v1.FilePart
-	50, // 35: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
-	52, // 36: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
-	40, // 37: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
-	47, // 38: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
-	49, // 39: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
-	6,  // 40: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
-	40, // 41: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
-	34, // 42: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
-	18, // 43: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
-	19, // 44: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
-	21, // 45: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
-	26, // 46: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
-	30, // 47: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
-	28, // 48: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
-	32, // 49: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
-	21, // 50: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
-	34, // 51: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
-	36, // 52: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
-	37, // 53: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
-	4,  // 54: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
-	21, // 55: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
-	42, // 56: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	44, // 57: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
-	7,  // 58: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	35, // 59: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	35, // 60: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	22, // 61: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	20, // 62: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	23, // 63: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	22, // 64: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	31, // 65: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	29, // 66: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	33, // 67: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	41, // 68: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	40, // 69: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	40, // 70: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	38, // 71: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	4,  // 72: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
-	4,  // 73: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
-	43, // 74: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	45, // 75: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
-	58, // [58:76] is the sub-list for method output_type
-	40, // [40:58] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	17, // 2: mp.v1.FromWorker.probed:type_name -> mp.v1.ProbeReply
+	10, // 3: mp.v1.ToWorker.welcome:type_name -> mp.v1.Welcome
+	12, // 4: mp.v1.ToWorker.view:type_name -> mp.v1.View
+	11, // 5: mp.v1.ToWorker.refusal:type_name -> mp.v1.Refusal
+	41, // 6: mp.v1.ToWorker.revoked:type_name -> mp.v1.RevokeReply
+	16, // 7: mp.v1.ToWorker.probe:type_name -> mp.v1.ProbeRequest
+	9,  // 8: mp.v1.Hello.data:type_name -> mp.v1.Dataset
+	1,  // 9: mp.v1.Refusal.kind:type_name -> mp.v1.Refusal.Kind
+	13, // 10: mp.v1.View.members:type_name -> mp.v1.Member
+	0,  // 11: mp.v1.Status.phase:type_name -> mp.v1.Phase
+	19, // 12: mp.v1.Status.ledger:type_name -> mp.v1.LedgerEntry
+	18, // 13: mp.v1.Status.fault:type_name -> mp.v1.Fault
+	20, // 14: mp.v1.Status.outcome:type_name -> mp.v1.Outcome
+	15, // 15: mp.v1.Status.step_time:type_name -> mp.v1.StepTime
+	9,  // 16: mp.v1.SubmitRequest.data:type_name -> mp.v1.Dataset
+	38, // 17: mp.v1.SubmitRequest.files:type_name -> mp.v1.FileState
+	25, // 18: mp.v1.JobsReply.jobs:type_name -> mp.v1.Job
+	2,  // 19: mp.v1.Job.state:type_name -> mp.v1.Job.State
+	20, // 20: mp.v1.Job.outcome:type_name -> mp.v1.Outcome
+	38, // 21: mp.v1.Job.files:type_name -> mp.v1.FileState
+	25, // 22: mp.v1.JobDetail.job:type_name -> mp.v1.Job
+	30, // 23: mp.v1.JobDetail.workers:type_name -> mp.v1.WorkerInfo
+	27, // 24: mp.v1.JobDetail.ledger:type_name -> mp.v1.Ledger
+	36, // 25: mp.v1.JobDetail.events:type_name -> mp.v1.Event
+	28, // 26: mp.v1.JobDetail.checkpoints:type_name -> mp.v1.Checkpoint
+	38, // 27: mp.v1.Checkpoint.files:type_name -> mp.v1.FileState
+	3,  // 28: mp.v1.SteerRequest.verb:type_name -> mp.v1.SteerRequest.Verb
+	0,  // 29: mp.v1.WorkerInfo.phase:type_name -> mp.v1.Phase
+	15, // 30: mp.v1.WorkerInfo.step_time:type_name -> mp.v1.StepTime
+	30, // 31: mp.v1.WorkersReply.workers:type_name -> mp.v1.WorkerInfo
+	42, // 32: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
+	38, // 33: mp.v1.FilePart.file:type_name -> mp.v1.FileState
+	38, // 34: mp.v1.FileList.files:type_name -> mp.v1.FileState
+	49, // 35: mp.v1.ToErrand.errand:type_name -> mp.v1.Errand
+	43, // 36: mp.v1.ToErrand.network:type_name -> mp.v1.FilePart
+	54, // 37: mp.v1.ToErrand.part:type_name -> mp.v1.AttackPart
+	43, // 38: mp.v1.ToErrand.pixels:type_name -> mp.v1.FilePart
+	53, // 39: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
+	55, // 40: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
+	43, // 41: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
+	50, // 42: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
+	52, // 43: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
+	6,  // 44: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
+	43, // 45: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
+	37, // 46: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
+	21, // 47: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
+	22, // 48: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
+	24, // 49: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
+	29, // 50: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
+	33, // 51: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
+	31, // 52: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
+	16, // 53: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
+	35, // 54: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
+	24, // 55: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
+	37, // 56: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
+	39, // 57: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
+	40, // 58: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
+	4,  // 59: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
+	24, // 60: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
+	45, // 61: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	16, // 62: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
+	47, // 63: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
+	7,  // 64: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	38, // 65: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	38, // 66: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	25, // 67: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	23, // 68: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	26, // 69: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	25, // 70: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	34, // 71: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	32, // 72: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	17, // 73: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
+	36, // 74: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	44, // 75: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	43, // 76: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	43, // 77: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	41, // 78: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	4,  // 79: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
+	4,  // 80: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
+	46, // 81: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	43, // 82: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
+	48, // 83: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
+	64, // [64:84] is the sub-list for method output_type
+	44, // [44:64] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_mppb_mp_proto_init() }
@@ -4901,20 +5245,22 @@ func file_mppb_mp_proto_init() {
 	file_mppb_mp_proto_msgTypes[2].OneofWrappers = []any{
 		(*FromWorker_Hello)(nil),
 		(*FromWorker_Status)(nil),
+		(*FromWorker_Probed)(nil),
 	}
 	file_mppb_mp_proto_msgTypes[3].OneofWrappers = []any{
 		(*ToWorker_Welcome)(nil),
 		(*ToWorker_View)(nil),
 		(*ToWorker_Refusal)(nil),
 		(*ToWorker_Revoked)(nil),
+		(*ToWorker_Probe)(nil),
 	}
-	file_mppb_mp_proto_msgTypes[40].OneofWrappers = []any{
+	file_mppb_mp_proto_msgTypes[43].OneofWrappers = []any{
 		(*ToErrand_Errand)(nil),
 		(*ToErrand_Network)(nil),
 		(*ToErrand_Part)(nil),
 		(*ToErrand_Pixels)(nil),
 	}
-	file_mppb_mp_proto_msgTypes[41].OneofWrappers = []any{
+	file_mppb_mp_proto_msgTypes[44].OneofWrappers = []any{
 		(*FromErrand_Ready)(nil),
 		(*FromErrand_Found)(nil),
 		(*FromErrand_Images)(nil),
@@ -4925,7 +5271,7 @@ func file_mppb_mp_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mppb_mp_proto_rawDesc), len(file_mppb_mp_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   49,
+			NumMessages:   52,
 			NumExtensions: 0,
 			NumServices:   4,
 		},

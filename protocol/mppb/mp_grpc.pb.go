@@ -208,6 +208,7 @@ const (
 	Cluster_Steer_FullMethodName     = "/mp.v1.Cluster/Steer"
 	Cluster_Status_FullMethodName    = "/mp.v1.Cluster/Status"
 	Cluster_Workers_FullMethodName   = "/mp.v1.Cluster/Workers"
+	Cluster_Probe_FullMethodName     = "/mp.v1.Cluster/Probe"
 	Cluster_Events_FullMethodName    = "/mp.v1.Cluster/Events"
 	Cluster_ListFiles_FullMethodName = "/mp.v1.Cluster/ListFiles"
 	Cluster_GetFile_FullMethodName   = "/mp.v1.Cluster/GetFile"
@@ -230,6 +231,8 @@ type ClusterClient interface {
 	Status(ctx context.Context, in *StatusRequest, opts ...grpc.CallOption) (*ClusterStatus, error)
 	// Workers are those who belong to the cluster now, whether a job needs them or not.
 	Workers(ctx context.Context, in *WorkersRequest, opts ...grpc.CallOption) (*WorkersReply, error)
+	// Probe has a worker measure its link to another one, or its own speed. The request goes through the worker's session.
+	Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error)
 	// Events streams the event log from a sequence number on, and goes on as new ones come.
 	Events(ctx context.Context, in *EventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	ListFiles(ctx context.Context, in *JobName, opts ...grpc.CallOption) (*FileList, error)
@@ -307,6 +310,16 @@ func (c *clusterClient) Workers(ctx context.Context, in *WorkersRequest, opts ..
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(WorkersReply)
 	err := c.cc.Invoke(ctx, Cluster_Workers_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) Probe(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (*ProbeReply, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ProbeReply)
+	err := c.cc.Invoke(ctx, Cluster_Probe_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -435,6 +448,8 @@ type ClusterServer interface {
 	Status(context.Context, *StatusRequest) (*ClusterStatus, error)
 	// Workers are those who belong to the cluster now, whether a job needs them or not.
 	Workers(context.Context, *WorkersRequest) (*WorkersReply, error)
+	// Probe has a worker measure its link to another one, or its own speed. The request goes through the worker's session.
+	Probe(context.Context, *ProbeRequest) (*ProbeReply, error)
 	// Events streams the event log from a sequence number on, and goes on as new ones come.
 	Events(*EventsRequest, grpc.ServerStreamingServer[Event]) error
 	ListFiles(context.Context, *JobName) (*FileList, error)
@@ -475,6 +490,9 @@ func (UnimplementedClusterServer) Status(context.Context, *StatusRequest) (*Clus
 }
 func (UnimplementedClusterServer) Workers(context.Context, *WorkersRequest) (*WorkersReply, error) {
 	return nil, status.Error(codes.Unimplemented, "method Workers not implemented")
+}
+func (UnimplementedClusterServer) Probe(context.Context, *ProbeRequest) (*ProbeReply, error) {
+	return nil, status.Error(codes.Unimplemented, "method Probe not implemented")
 }
 func (UnimplementedClusterServer) Events(*EventsRequest, grpc.ServerStreamingServer[Event]) error {
 	return status.Error(codes.Unimplemented, "method Events not implemented")
@@ -626,6 +644,24 @@ func _Cluster_Workers_Handler(srv interface{}, ctx context.Context, dec func(int
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_Probe_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ProbeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).Probe(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_Probe_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).Probe(ctx, req.(*ProbeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_Events_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(EventsRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -745,6 +781,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Cluster_Workers_Handler,
 		},
 		{
+			MethodName: "Probe",
+			Handler:    _Cluster_Probe_Handler,
+		},
+		{
 			MethodName: "ListFiles",
 			Handler:    _Cluster_ListFiles_Handler,
 		},
@@ -786,6 +826,7 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 
 const (
 	Peer_State_FullMethodName = "/mp.v1.Peer/State"
+	Peer_Fill_FullMethodName  = "/mp.v1.Peer/Fill"
 )
 
 // PeerClient is the client API for Peer service.
@@ -796,6 +837,8 @@ const (
 type PeerClient interface {
 	// State streams parts of a training state as it stands after `update` updates.
 	State(ctx context.Context, in *StateRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[StatePart], error)
+	// Fill streams zeros for the request's duration, and at least one message.
+	Fill(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePart], error)
 }
 
 type peerClient struct {
@@ -825,6 +868,25 @@ func (c *peerClient) State(ctx context.Context, in *StateRequest, opts ...grpc.C
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Peer_StateClient = grpc.ServerStreamingClient[StatePart]
 
+func (c *peerClient) Fill(ctx context.Context, in *ProbeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePart], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Peer_ServiceDesc.Streams[1], Peer_Fill_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[ProbeRequest, FilePart]{ClientStream: stream}
+	if err := x.ClientStream.SendMsg(in); err != nil {
+		return nil, err
+	}
+	if err := x.ClientStream.CloseSend(); err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Peer_FillClient = grpc.ServerStreamingClient[FilePart]
+
 // PeerServer is the server API for Peer service.
 // All implementations must embed UnimplementedPeerServer
 // for forward compatibility.
@@ -833,6 +895,8 @@ type Peer_StateClient = grpc.ServerStreamingClient[StatePart]
 type PeerServer interface {
 	// State streams parts of a training state as it stands after `update` updates.
 	State(*StateRequest, grpc.ServerStreamingServer[StatePart]) error
+	// Fill streams zeros for the request's duration, and at least one message.
+	Fill(*ProbeRequest, grpc.ServerStreamingServer[FilePart]) error
 	mustEmbedUnimplementedPeerServer()
 }
 
@@ -845,6 +909,9 @@ type UnimplementedPeerServer struct{}
 
 func (UnimplementedPeerServer) State(*StateRequest, grpc.ServerStreamingServer[StatePart]) error {
 	return status.Error(codes.Unimplemented, "method State not implemented")
+}
+func (UnimplementedPeerServer) Fill(*ProbeRequest, grpc.ServerStreamingServer[FilePart]) error {
+	return status.Error(codes.Unimplemented, "method Fill not implemented")
 }
 func (UnimplementedPeerServer) mustEmbedUnimplementedPeerServer() {}
 func (UnimplementedPeerServer) testEmbeddedByValue()              {}
@@ -878,6 +945,17 @@ func _Peer_State_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Peer_StateServer = grpc.ServerStreamingServer[StatePart]
 
+func _Peer_Fill_Handler(srv interface{}, stream grpc.ServerStream) error {
+	m := new(ProbeRequest)
+	if err := stream.RecvMsg(m); err != nil {
+		return err
+	}
+	return srv.(PeerServer).Fill(m, &grpc.GenericServerStream[ProbeRequest, FilePart]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Peer_FillServer = grpc.ServerStreamingServer[FilePart]
+
 // Peer_ServiceDesc is the grpc.ServiceDesc for Peer service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -889,6 +967,11 @@ var Peer_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "State",
 			Handler:       _Peer_State_Handler,
+			ServerStreams: true,
+		},
+		{
+			StreamName:    "Fill",
+			Handler:       _Peer_Fill_Handler,
 			ServerStreams: true,
 		},
 	},

@@ -11,6 +11,10 @@ export function showWorkers(run) {
   const longest = Math.max(...run.crew.map(w => w.arrival_skew), 1e-9);
   put($('worker-rows'), run.crew.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, run.state === 'running' || run.state === 'queued' ? 'No worker has joined yet.' : 'No active workers.'))
     : run.crew.map(w => row(w, step, worst, longest, run)));
+  text($('standby'), run.crew.filter(w => w.standby).map(w => `${w.standby}.`).join(' '));
+  const timed = run.crew.filter(w => w.step_time);
+  $('step-time').hidden = timed.length === 0;
+  put($('step-rows'), timed.map(stepRow));
   $('gpu-head').hidden = !told(run);
   text($('gpu'), run.crew.length === 0 ? '' : told(run)
     ? 'Memory is allocated GPU memory, or the resident memory of a CPU worker. GPU utilization and used memory include all processes on the GPU.'
@@ -43,6 +47,12 @@ function row(w, step, worst, longest, run) {
     el('td', { class: 'num' }, known(`${milliseconds(w.reduce_seconds)}, ${percent(100 * w.reduce_hidden, 0)}`)),
     el('td', { class: 'num' }, known(bytes(w.memory_bytes))),
     told(run) && el('td', { class: 'num' }, w.gpu ? use(w.gpu) : dash));
+}
+
+function stepRow({ name, step_time: t }) {
+  const part = seconds => el('td', {}, el('span', { class: 'meter' }, meter(seconds / t.step_seconds), milliseconds(seconds)));
+  return el('tr', {}, el('th', { scope: 'row' }, worker(name).name), el('td', { class: 'num' }, milliseconds(t.step_seconds)),
+    part(t.data_seconds), part(t.compute_seconds), part(t.communication_seconds), part(t.straggler_seconds));
 }
 
 // spark is the last waits as a line, from 0 to the longest.

@@ -83,6 +83,9 @@ func (w *world) afterApply(c *membership.Command, r *membership.Result) {
 		if len(v.Members) == 0 {
 			return
 		}
+		if j := s.Job(v.Job); len(v.Members) < int(j.MinWorkers) && !v.Save {
+			w.fail("view %d has %d workers, and %s needs %d", v.Number, len(v.Members), j.ID, j.MinWorkers)
+		}
 		l := w.expected(v.Job)
 		seen := uint64(0)
 		for _, m := range v.Members {
@@ -114,6 +117,8 @@ func (w *world) afterApply(c *membership.Command, r *membership.Result) {
 			}
 		}
 		w.proof(j)
+	case c.Note != nil && c.Note.Topic == membership.TopicStandby:
+		w.result.Standbys++
 	case c.RollBack != nil:
 		w.result.RollBacks++
 		w.moved = w.now

@@ -26,7 +26,7 @@ func (w *world) elect() {
 	w.pending = nil
 	w.term++
 	w.result.Leaders++
-	w.leader = &leaderLoop{term: w.term, decider: membership.NewLeader(membership.LeaderConfig{Times: w.t, MinWorkers: 1, Protocol: 1}, w.state, time.Duration(w.now)),
+	w.leader = &leaderLoop{term: w.term, decider: membership.NewLeader(membership.LeaderConfig{Times: w.t, MinWorkers: 1, Protocol: 1, StandbyAfter: 200 * time.Millisecond}, w.state, time.Duration(w.now)),
 		sessions: map[uint64]*session{}, byConn: map[uint64]*session{}}
 	w.leader.due = true
 	w.step()

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"mp/coordinator/membership"
 )
 
@@ -176,9 +178,21 @@ func (w *world) arrive(k *worker, g *group) {
 	w.recovered(g.view)
 	for _, slot := range g.joined {
 		m := w.workers[slot]
-		w.at(w.dice.between(0, 5), event{kind: atReduced, w: slot, token: m.task, x: w.send(message{sum: g.sum})})
+		w.at(w.dice.between(0, 5)+w.linkTime(g), event{kind: atReduced, w: slot, token: m.task, x: w.send(message{sum: g.sum})})
 	}
 	g.arrived, g.sum = 0, sum{}
+}
+
+// linkTime is what a slow link adds to each step of a ring.
+func (w *world) linkTime(g *group) int64 {
+	if g == nil || !g.formed {
+		return 0
+	}
+	far := func(slot int16) bool { return slot/2 == w.farHost }
+	if slices.ContainsFunc(g.joined, far) && slices.ContainsFunc(g.joined, func(slot int16) bool { return !far(slot) }) {
+		return 80 * ms
+	}
+	return 0
 }
 
 // stray is a step of an older view after a newer one completed some. It can only be one of workers that were taken for dead

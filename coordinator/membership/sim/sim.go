@@ -80,6 +80,7 @@ type Result struct {
 	Views     int           // committed
 	Leaders   int           // leader loops
 	RollBacks int           // everybody who had the state was gone
+	Standbys  int           // workers put on standby
 	Strays    int           // steps of a view after a newer one had completed some, by workers that the newer one did not have
 	Events    int           // of the simulation
 	Virtual   time.Duration // that went by
@@ -130,6 +131,7 @@ type world struct {
 	commitAt  int64       // of the newest proposal
 	slowDisk  int64       // until when the disk is slow
 	flaky     bool        // no session lasts longer than two seconds, until the faults are over
+	farHost   int16       // every ring between it and another host takes linkTime
 	disorder  int64       // until when messages are late, come twice, out of order
 
 	workers  []*worker
@@ -191,6 +193,7 @@ func newWorld(seed uint64, c Config) *world {
 	w.q.heap = make([]event, 0, 256)
 	w.faultsLeft = 3 + w.dice.below(10)
 	w.flaky = w.dice.chance(15)
+	w.farHost = int16(seed % 8) // at most four hosts exist
 	for i := range 2 {
 		l := newExpectedRun(w, i)
 		w.jobs = append(w.jobs, l)

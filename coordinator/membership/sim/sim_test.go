@@ -23,11 +23,15 @@ func TestNoSequenceOfFaultsDoesHarm(t *testing.T) {
 		}
 		all.Steps += r.Steps
 		all.RollBacks += r.RollBacks
+		all.Standbys += r.Standbys
 	}
 	for k, n := range all.Faults {
 		if n == 0 {
 			t.Errorf("%s never happened", FaultKind(k))
 		}
+	}
+	if all.Standbys < int(sequences)/20 {
+		t.Errorf("%d sequences put only %d workers on standby", sequences, all.Standbys)
 	}
 	if all.RollBacks == 0 || all.Steps < int(sequences)*10 {
 		t.Errorf("%d sequences had %d steps and %d times nobody had the state: they test too little", sequences, all.Steps, all.RollBacks)

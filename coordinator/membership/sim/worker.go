@@ -211,6 +211,7 @@ func (w *world) say(k *worker) {
 	st := membership.Status{Job: k.job, View: k.view.Number, Phase: k.phase, Progress: k.moves, CaughtUp: k.has, ShardSeconds: float64(k.perShard*k.slow) / 1e9,
 		StepSeconds: 0.05, Fault: k.fault, Leaving: k.leaving, Finished: k.finished}
 	if k.has {
+		st.StepTime = membership.StepTime{Compute: 0.001 + st.ShardSeconds*float64(len(k.mine)), Communication: float64(w.linkTime(k.group)) / 1e9}
 		st.Update, st.Validated = k.record.update, uint32(k.record.update/uint64(k.expected.steps))
 		first := max(0, k.record.epochs-2)
 		if k.finished {

@@ -1,0 +1,150 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"mp/cmd/cli"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+)
+
+// clusterCheck examines a cluster through its leader.
+type clusterCheck struct {
+	workers  []*mppb.WorkerInfo
+	machines []*mppb.WorkerInfo // the first worker of each
+	probe    func(*mppb.ProbeRequest) (*mppb.ProbeReply, error)
+}
+
+// examineCluster makes the checks of --cluster.
+func examineCluster(ctx context.Context, f cli.ClusterFlags) ([]finding, error) {
+	leader, err := f.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer leader.Close()
+	var c clusterCheck
+	ask := func(within time.Duration, call func(context.Context, mppb.ClusterClient) error) error {
+		ctx, cancel := context.WithTimeout(ctx, within)
+		defer cancel()
+		return client.AskLeader(ctx, leader, call)
+	}
+	err = ask(f.Wait, func(ctx context.Context, cluster mppb.ClusterClient) error {
+		reply, err := cluster.Workers(ctx, &mppb.WorkersRequest{})
+		c.workers = reply.GetWorkers()
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("list the workers: %w", err)
+	}
+	if len(c.workers) > 0 && c.workers[0].Machine == "" {
+		return nil, fmt.Errorf("%w: its coordinator is too old for --cluster; upgrade it", client.ErrRefused)
+	}
+	c.probe = func(r *mppb.ProbeRequest) (reply *mppb.ProbeReply, failed error) {
+		err := ask(f.Wait+time.Minute, func(ctx context.Context, cluster mppb.ClusterClient) (err error) {
+			reply, err = cluster.Probe(ctx, r)
+			return err
+		})
+		if reply.GetError() != "" {
+			failed = errors.New(reply.Error)
+		}
+		return reply, cmp.Or(err, failed)
+	}
+	all := c.examine()
+	return all, ctx.Err()
+}
+
+func (c clusterCheck) examine() []finding {
+	if len(c.workers) == 0 {
+		return []finding{{"Reachability", "workers", markMissing, "none has joined", "start one with `mp worker`"}}
+	}
+	for _, w := range c.workers {
+		if !slices.ContainsFunc(c.machines, func(m *mppb.WorkerInfo) bool { return m.Machine == w.Machine }) {
+			c.machines = append(c.machines, w)
+		}
+	}
+	all := c.reachability()
+	if len(c.machines) == 1 {
+		return append(all, finding{"Scaling", "machines", markNote, "all workers are on one machine", "start a worker on a second machine to measure the network"})
+	}
+	links, slowest := c.bandwidth()
+	if all = append(all, links...); slowest > 0 {
+		all = append(all, c.breakEven(slowest))
+	}
+	return all
+}
+
+// reachability connects from every machine to every worker: any two can become neighbours in the ring.
+func (c clusterCheck) reachability() []finding {
+	all := make([]finding, len(c.workers))
+	var group errgroup.Group
+	group.SetLimit(32)
+	for i, to := range c.workers {
+		group.Go(func() error {
+			all[i] = finding{"Reachability", to.Name, markOK, "reachable at " + to.Address, ""}
+			for _, from := range c.machines {
+				if from == to && len(c.machines) > 1 { // its advertised address need not work from inside
+					continue
+				}
+				if _, err := c.probe(&mppb.ProbeRequest{Worker: from.Worker, Peer: to.Worker}); err != nil {
+					all[i].Mark, all[i].Found = markMissing, fmt.Sprintf("%s cannot reach it at %s: %v", from.Name, to.Address, err)
+					all[i].Advice = "open its port in the firewall, or set an address that other machines reach with `mp worker --listen` or --advertise"
+					break
+				}
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // failures are findings
+	return all
+}
+
+// bandwidth measures the links of a ring over the machines, one at a time. It returns the lowest rate in bytes/s, or 0 if one is unknown.
+func (c clusterCheck) bandwidth() (all []finding, slowest float64) {
+	slowest = math.Inf(1)
+	for i, from := range c.machines {
+		to := c.machines[(i+1)%len(c.machines)]
+		r, err := c.probe(&mppb.ProbeRequest{Worker: to.Worker, Peer: from.Worker, Milliseconds: 2000})
+		f := finding{"Bandwidth", from.Host + " to " + to.Host, markOK, fmt.Sprintf("%s Mbit/s, round trip %s", mbits(r.GetBytesPerSecond()), cli.Milliseconds(r.GetRoundTripSeconds())), ""}
+		if err != nil {
+			f.Mark, f.Found, slowest = markMissing, "not measured: "+err.Error(), 0
+		} else if from.View != 0 && to.View != 0 {
+			f.Mark, f.Advice = markNote, "the running job also uses this link; pause it for an exact figure"
+		}
+		all, slowest = append(all, f), min(slowest, r.GetBytesPerSecond())
+	}
+	return all, slowest
+}
+
+func mbits(bytesPerSecond float64) string {
+	if x := bytesPerSecond * 8e-6; x < 10 {
+		return fmt.Sprintf("%.1f", x)
+	}
+	return cli.Thousands(uint64(math.Round(bytesPerSecond * 8e-6)))
+}
+
+// breakEven finds the batch size from which M machines beat one. They save (M-1)/M of its compute time, and each sends 2(M-1)/M of the
+// gradient, so M cancels. Overlap with the backward pass is ignored, which errs towards larger batches.
+func (c clusterCheck) breakEven(bytesPerSecond float64) finding {
+	w := c.workers[max(0, slices.IndexFunc(c.workers, func(w *mppb.WorkerInfo) bool { return len(w.Shards) > 0 }))]
+	r, err := c.probe(&mppb.ProbeRequest{Worker: w.Worker})
+	if err != nil {
+		return finding{"Scaling", "batch size", markNote, fmt.Sprintf("the speed of %s is unknown: %v", w.Name, err), "run the command again"}
+	}
+	rate := 0.0 // of one machine
+	for _, other := range c.workers {
+		if other.Machine == w.Machine {
+			rate += 1 / r.ImageSeconds
+		}
+	}
+	batch := uint64(math.Ceil(rate * 2 * float64(r.GradientBytes) / bytesPerSecond))
+	return finding{"Scaling", "batch size", markOK, fmt.Sprintf("more machines pay off from a batch size of about %s for %s: %.1f MB of gradients at %s Mbit/s, %.0f images/s on one machine",
+		cli.Thousands(batch), r.Workload, float64(r.GradientBytes)/1e6, mbits(bytesPerSecond), rate), ""}
+}

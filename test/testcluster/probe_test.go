@@ -1,0 +1,50 @@
+package testcluster
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"mp/job"
+	"mp/protocol/mppb"
+)
+
+// Workers measure for mp doctor --cluster, before and after a job, and report the parts of its steps.
+func TestProbesAndStepTimes(t *testing.T) {
+	t.Parallel()
+	s, want := alone(t, job.ModelSimpleNet)
+	k := New(t, Config{MinWorkers: 2, Secure: true})
+	k.Start("1")
+	k.Start("2")
+	k.Workers(2)
+	var workers []*mppb.WorkerInfo
+	k.ask(func(ctx context.Context, c mppb.ClusterClient) error {
+		reply, err := c.Workers(ctx, &mppb.WorkersRequest{})
+		workers = reply.GetWorkers()
+		return err
+	})
+	probe := func(r *mppb.ProbeRequest) (reply *mppb.ProbeReply) {
+		r.Worker = workers[0].Worker
+		k.ask(func(ctx context.Context, c mppb.ClusterClient) (err error) {
+			reply, err = c.Probe(ctx, r)
+			return err
+		})
+		return reply
+	}
+	// The client's address is ignored.
+	if r := probe(&mppb.ProbeRequest{Peer: workers[1].Worker, Milliseconds: 200, Address: k.Addresses()}); r.Error != "" || r.BytesPerSecond <= 0 || r.RoundTripSeconds <= 0 {
+		t.Errorf("the link: %v", r)
+	}
+	// torchvision's ResNet-18 has 11,176,512 parameters below its head.
+	if r := probe(&mppb.ProbeRequest{}); !strings.HasPrefix(r.Workload, "resnet18") || r.GradientBytes/4/100_000 != 111 || r.ImageSeconds <= 0 {
+		t.Errorf("the speed before any job: %v", r)
+	}
+	id := k.Submit(s)
+	k.Until(id, "step times", func(d *mppb.JobDetail) bool {
+		return len(d.Workers) == 2 && d.Workers[0].StepTime.GetCompute() > 0 && d.Workers[1].StepTime.GetCommunication() > 0
+	})
+	SameBits(t, "probes", k.Finish(id), want)
+	if r := probe(&mppb.ProbeRequest{}); r.Workload != id || r.GradientBytes == 0 || r.ImageSeconds <= 0 {
+		t.Errorf("the speed after a job: %v", r)
+	}
+}

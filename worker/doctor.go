@@ -1,0 +1,123 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
+
+	"mp/job"
+	"mp/model"
+	"mp/ops"
+	"mp/protocol/mppb"
+)
+
+// probeTimeout is how long a probe may take to connect and receive a first message.
+const probeTimeout = 5 * time.Second
+
+func probeDuration(r *mppb.ProbeRequest) time.Duration {
+	return min(time.Duration(r.Milliseconds)*time.Millisecond, 10*time.Second)
+}
+
+// serveProbe measures for `mp doctor --cluster`.
+func (w *Worker) serveProbe(ctx context.Context, r *mppb.ProbeRequest) *mppb.ProbeReply {
+	reply, measure := &mppb.ProbeReply{Id: r.Id}, w.probeLink
+	if r.Peer == 0 {
+		measure = w.probeSpeed
+	}
+	if err := measure(ctx, r, reply); err != nil {
+		reply.Error = status.Convert(err).Message()
+	}
+	return reply
+}
+
+// probeLink receives from a peer over a connection like the ring's.
+func (w *Worker) probeLink(ctx context.Context, r *mppb.ProbeRequest, reply *mppb.ProbeReply) error {
+	peer, hangUp, err := w.server.dial(&mppb.Member{Address: r.Address})
+	if err != nil {
+		return err
+	}
+	defer hangUp()
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout+probeDuration(r))
+	defer cancel()
+	var stream grpc.ServerStreamingClient[mppb.FilePart]
+	for _, request := range []*mppb.ProbeRequest{{}, r} { // the first call includes the handshake
+		sent := time.Now()
+		if stream, err = peer.Fill(ctx, request); err == nil {
+			_, err = stream.Recv()
+		}
+		if err != nil {
+			return err
+		}
+		reply.RoundTripSeconds = time.Since(sent).Seconds()
+	}
+	began := time.Now()
+	for from, bytes := began, 0; time.Since(began) < probeDuration(r); {
+		part, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			break
+		} else if err != nil {
+			return err
+		}
+		bytes += len(part.Data)
+		reply.BytesPerSecond = float64(bytes) / time.Since(from).Seconds()
+		if time.Since(began) < probeDuration(r)/3 { // skips slow start and a rate limiter's burst
+			from, bytes = time.Now(), 0
+		}
+	}
+	return nil
+}
+
+// Fill implements the RPC. Messages grow with the bytes sent, so that slow links deliver many and fast ones are saturated.
+func (*stateServer) Fill(r *mppb.ProbeRequest, stream mppb.Peer_FillServer) error {
+	zeros, end := make([]byte, 256<<10), time.Now().Add(probeDuration(r))
+	for sent, n := 0, 0; ; sent, n = sent+n, min(4096+sent/64, len(zeros)) {
+		if err := stream.Send(&mppb.FilePart{Data: zeros[:n]}); err != nil || !time.Now().Before(end) {
+			return err
+		}
+	}
+}
+
+// workload is the cost of a job on this worker.
+type workload struct {
+	job          string
+	gradients    int64 // float32 elements
+	imageSeconds float64
+}
+
+// probeSpeed reports the last job's speed. A worker that has had no job times ResNet-18 at the size of its images.
+func (w *Worker) probeSpeed(ctx context.Context, _ *mppb.ProbeRequest, reply *mppb.ProbeReply) (err error) {
+	load := w.engine.workload.Load()
+	if load == nil {
+		if id := w.Facts().Job; id != "" {
+			return fmt.Errorf("it has not computed a step of %s yet", id)
+		}
+		side, batch := int64(w.Train.Side()), int64(64)
+		if w.Device.IsCPU() {
+			batch = 8
+		}
+		load = &workload{job: fmt.Sprintf("%s in fp32 at %d px", job.ModelResNet18, side)}
+		err = w.Device.Do(ctx, func(s *ops.Scope) error {
+			m, err := model.New(s, job.ModelResNet18, model.Options{Classes: len(w.Train.Classes()), Blank: true})
+			if err != nil {
+				return err
+			}
+			defer m.Free()
+			for range 2 { // the first pass selects kernels
+				began := time.Now()
+				logits := m.Forward(s, s.Zeros(ops.Float32, batch, 3, side, side), model.Mode{Train: true})
+				for _, g := range s.Grad(s.Sum(logits), m.Params.Leaves()...) {
+					s.Item(s.Sum(g))
+				}
+				load.gradients, load.imageSeconds = m.Params.Len(), time.Since(began).Seconds()/float64(batch)
+			}
+			return s.Err()
+		})
+	}
+	reply.Workload, reply.GradientBytes, reply.ImageSeconds = load.job, 4*uint64(load.gradients), load.imageSeconds
+	return err
+}
