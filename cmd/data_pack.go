@@ -50,7 +50,8 @@ func addStoreFlags(c *cobra.Command, o *cli.PackOptions) {
 	for _, of := range []struct {
 		name  string
 		value *string
-	}{{"store-size", &o.StoreSize}, {"store", &o.Store}, {"skip-bad", &o.SkipBad}, {"val-split", &o.ValSplit}} {
+	}{{"store-size", &o.StoreSize}, {"store", &o.Store}, {"skip-bad", &o.SkipBad}, {"val-split", &o.ValSplit},
+		{"fit", &o.Fit}, {"background", &o.Background}, {"pixel-range", &o.PixelRange}} {
 		for _, option := range job.Options() {
 			if option.Name == of.name {
 				c.Flags().StringVar(of.value, of.name, option.Value(defaults), option.Help)

@@ -18,6 +18,8 @@ import (
 
 // showOptions is what `mp data show` is asked for.
 type showOptions struct {
+	packs                     cli.PackOptions
+	flip                      bool
 	split, class, recipe, out string
 	step, epoch, images       int
 	size, columns, zoom       int
@@ -61,6 +63,8 @@ func newDataShow(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.batchSize, "batch-size", 128, "images per batch")
 	f.IntVar(&o.shards, "shards", 1, "shards per batch; mixup and CutMix mix images within a shard")
 	f.Uint64Var(&o.seed, "seed", 0, "random seed of the run")
+	f.BoolVar(&o.flip, "flip", true, "let the augmentation mirror images")
+	addStoreFlags(c, &o.packs)
 	f.BoolVar(&o.draws, "draws", false, "caption images with their augmentation parameters instead of file names")
 	return c
 }
@@ -87,10 +91,11 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 	if err != nil {
 		return err
 	}
-	if root, err := cli.OpenRoot(ctx, e, dir, ""); err == nil { // else it is a pack, or ShowPack says what is wrong
+	recipe.NoFlip = !o.flip
+	if root, err := cli.OpenRoot(ctx, e, dir, o.packs.ValSplit); err == nil { // else it is a pack, or ShowPack says what is wrong
 		cli.PrintUnderstood(e, dir, root)
 	}
-	p, err := cli.ShowPack(ctx, e, dir, data.Split(o.split))
+	p, err := cli.ShowPack(ctx, e, dir, data.Split(o.split), o.packs)
 	if err != nil {
 		return err
 	}

@@ -38,6 +38,9 @@ func (o *sessionFlags) addFiles(f *pflag.FlagSet) {
 	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("pretrained Hugging Face model to use instead of --checkpoint, as OWNER/NAME[@REVISION] or a folder; with --checkpoint, "+
 		"the architecture if the file does not record it, which may also be %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelNames(), ", ")))
 	f.BoolVar(&o.pretrained, "pretrained", false, "use resnet18 with ImageNet weights instead of --checkpoint")
+	f.StringVar(&o.Fit, "fit", "", "how images become square: crop, pad or squash; default: from the checkpoint, else crop")
+	f.StringVar(&o.Background, "background", "", "color behind transparent pixels, such as white, or none; default: from the checkpoint, else none")
+	f.StringVar(&o.PixelRange, "pixel-range", "", "values of 16-bit images that become black and white, such as 0,4095, or none; default: from the checkpoint, else none")
 	f.Float64SliceVar(&o.Mean, "mean", nil, "normalization mean that the model was trained with, for pixel values in [0, 1]; one number, or three for RGB; with several models, applies to "+
 		"those whose checkpoints record none; default: from the checkpoint, else ImageNet's")
 	f.Float64SliceVar(&o.Std, "std", nil, "normalization standard deviation; use --mean 0 --std 1 for a model that normalizes its own input; default: from the checkpoint, else ImageNet's")

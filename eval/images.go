@@ -71,7 +71,7 @@ func (m Image) digest() []byte {
 
 // decode repeats the validation of a released run exactly where that resampled once: for the squares that its packs stored unchanged.
 func decode(view augment.View, file []byte, id int32) ([]byte, error) {
-	if view.Released {
+	if view.Released && view.Input.Conversion == (input.Conversion{}) {
 		if m, err := pixel.DecodeFile(file); err == nil && m.W == m.H && m.W >= input.MinSize && m.W <= view.Input.Size {
 			return view.Show(m.Pix, m.W, id)
 		}
@@ -112,7 +112,9 @@ func (s *Session) openImages(ctx context.Context, o Options) error {
 	default:
 		err = s.openDataSet(ctx, o)
 	}
-	s.Total = len(s.Images)
+	if s.Total = len(s.Images); err == nil {
+		err = s.checkContent()
+	}
 	if err == nil && o.Labels == RequireLabels && slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 }) {
 		return Invalid("the images in %s (split %s) have no labels, so accuracy cannot be measured: use `mp predict` to classify them", path, s.Split)
 	}

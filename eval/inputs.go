@@ -10,6 +10,7 @@ import (
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/job"
+	"mp/ops/pixel"
 )
 
 // This file completes each network's input specification: options first, then its file, then the data.
@@ -95,6 +96,31 @@ func (n Network) fixedSize() int {
 	return n.Graph.Side
 }
 
+// checkContent compares the networks' conversions with the packs, or with a sample of the files.
+func (s *Session) checkContent() error {
+	const sampled = 8
+	var found pixel.Content
+	for i := 0; i < len(s.Images); i += len(s.Images)/sampled + 1 {
+		file, _ := s.Images[i].Append(nil) // reading the image reports errors
+		found = found.Merge(pixel.Survey(file))
+	}
+	for _, n := range s.Networks {
+		c := n.View.Input.Conversion
+		for _, p := range s.source.packs {
+			if conflict := c.Or(input.Conversion{Fit: input.Crop}).Conflict(p.Conversion()); conflict != "" {
+				return Invalid("%s was packed with %s as %s needs: use the image files, or pack them again", p.Path(), conflict, n.Path)
+			}
+		}
+		if found.Transparent && c.Background == "" {
+			s.warn("%s records no background, so the images' transparency is ignored; --background white composites them", n.Path)
+		}
+		if found.Deep && found.High < 1<<14 && c.PixelRange == "" {
+			s.warn("%s records no pixel range, so 16-bit values up to %d become almost black; scale them with --pixel-range", n.Path, found.High)
+		}
+	}
+	return nil
+}
+
 // completeInputs sets every network's View for images that d describes.
 func (s *Session) completeInputs(o Options, d input.Data) error {
 	for i := range s.Networks {
@@ -123,7 +149,7 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 			s.warn("%s: %s", n.Path, text)
 		}
 		guessed := in.Mean == nil && !trained
-		in.Interpolation = cmp.Or(o.Interpolation, in.Interpolation)
+		in.Interpolation, in.Conversion = cmp.Or(o.Interpolation, in.Interpolation), o.Conversion.Or(in.Conversion)
 		if in = in.Or(input.Default(in.Size)); o.Scale == job.ScaleNone {
 			in.Resize = 0
 		} else if o.Scale != "" {
@@ -134,6 +160,9 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 		}
 		if err := in.Validate(); err != nil {
 			return fmt.Errorf("%s: %w", n.Path, err)
+		}
+		if in.PixelRange == input.Auto {
+			return Invalid("--pixel-range auto applies to training: give two values, such as 0,4095")
 		}
 		if guessed {
 			s.Note(fmt.Sprintf("%s records no normalization: using ImageNet's mean and standard deviation; override with --mean and --std", n.Path))

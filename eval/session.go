@@ -27,7 +27,8 @@ type Options struct {
 	Scale         string    // short side before the centre crop in pixels, or job.ScaleNone
 	Interpolation string    // one of input.Interpolations
 	Mean, Std     []float64 // see normalise for the networks that they apply to
-	Seed          *uint64   // of random interpolation; default: as in the validation of the checkpoint's epoch
+	input.Conversion
+	Seed *uint64 // of random interpolation; default: as in the validation of the checkpoint's epoch
 }
 
 // Labels says what a command does with the labels of images.

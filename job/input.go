@@ -17,12 +17,37 @@ func courseInput() input.Spec { return input.Spec{Size: input.MiniPlacesSize, Re
 
 // Input is the specification with which the job validates. Its Size is 0 while val-size is auto, and in a released job.
 func (s Spec) Input() input.Spec {
-	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation}
+	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation, Conversion: s.Conversion().Canonical()}
 	in.Size, _ = strconv.Atoi(s.ValSize) // Validate reports these errors
 	in.Resize, _ = strconv.Atoi(s.Scale)
 	in.Mean, _ = input.ParseValues(s.Mean)
 	in.Std, _ = input.ParseValues(s.Std)
 	return in.Or(input.Default(0))
+}
+
+// Conversion is how the job turns image files into squares of 8-bit RGB.
+func (s Spec) Conversion() input.Conversion {
+	return input.Conversion{Fit: s.Fit, Background: s.Background, PixelRange: s.PixelRange}
+}
+
+// ForPack returns the job for images that are already converted. The pack replaces defaults; other differences are ErrConfig.
+func (s Spec) ForPack(packed input.Conversion) (Spec, error) {
+	wanted := s.Conversion()
+	if wanted.Fit == input.Crop && !s.IsGiven("fit") {
+		wanted.Fit = ""
+	}
+	if wanted.Background == input.White && !s.IsGiven("background") {
+		wanted.Background = ""
+	}
+	if conflict := wanted.Conflict(packed); conflict != "" {
+		return s, fmt.Errorf("%w: the images were packed with %s: pass the same option to `mp data pack` or `mp worker`, or remove it", ErrConfig, conflict)
+	}
+	if s.PixelRange == Auto {
+		s.PixelRange = ""
+	}
+	c := packed.Or(s.Conversion())
+	s.Fit, s.Background, s.PixelRange = c.Fit, c.Background, c.PixelRange
+	return s, nil
 }
 
 func (s *Spec) setNormalisation(in input.Spec) {
@@ -34,6 +59,7 @@ func ForModel(in input.Spec, said Spec) Layer {
 	return func(s *Spec) error {
 		s.setNormalisation(in.Or(input.Default(0)))
 		s.Interpolation = cmp.Or(in.Interpolation, s.Interpolation)
+		s.Fit, s.Background = cmp.Or(in.Fit, s.Fit), cmp.Or(in.Background, s.Background) // the pixel range belongs to a dataset
 		if in.Size == 0 {
 			return nil
 		}
@@ -105,6 +131,12 @@ func (s Spec) recipeSizes(size int) string {
 
 // SizedLike resolves a recipe's defaults for the size at which another job validates, so that the two can be compared.
 func (s Spec) SizedLike(other Spec) Spec {
+	if other.Background == "" {
+		s.Background = ""
+	}
+	if !other.IsGiven("pixel-range") {
+		s.PixelRange = other.PixelRange
+	}
 	if other.ImageSize == Auto {
 		return s
 	}
@@ -169,6 +201,7 @@ func (s Spec) checkInput(report func(string, ...any)) {
 		report("channels 1: %s requires RGB images: export a model with channels=1 (see `mp help own-networks`)", s.Model)
 	default:
 		in.Size, in.Interpolation = cmp.Or(in.Size, input.MinSize), input.Bilinear // checkWords has the interpolation
+		in.Conversion = input.Conversion{Background: s.Background, PixelRange: s.PixelRange}
 		if err := in.Validate(); errors.Is(err, input.ErrSpec) {
 			report("%s", strings.TrimPrefix(err.Error(), input.ErrSpec.Error()+": "))
 		}

@@ -121,11 +121,16 @@ type Spec struct {
 	Mean     string `yaml:"mean" json:"mean"`
 	Std      string `yaml:"std" json:"std"`
 
+	Fit        string `yaml:"fit" json:"fit"`
+	Background string `yaml:"background,omitempty" json:"background,omitempty"`   // empty in jobs from before this option, which drop alpha
+	PixelRange string `yaml:"pixel-range,omitempty" json:"pixel-range,omitempty"` // empty once auto finds nothing to scale
+
 	StoreSize string `yaml:"store-size" json:"store-size"`
 	Store     string `yaml:"store" json:"store"`
 	SkipBad   string `yaml:"skip-bad" json:"skip-bad"`
 
 	Augment        string  `yaml:"augment" json:"augment"`
+	Flip           bool    `yaml:"flip" json:"flip"`
 	LabelSmoothing float64 `yaml:"label-smoothing" json:"label-smoothing"`
 	Mixup          float64 `yaml:"mixup" json:"mixup"`
 	Cutmix         float64 `yaml:"cutmix" json:"cutmix"`
@@ -185,7 +190,7 @@ func (s *Spec) UnmarshalJSON(text []byte) error {
 	if f.Channels == 0 {
 		(*Spec)(&f).setNormalisation(input.Default(0))
 	}
-	f.ValFrom = cmp.Or(f.ValFrom, ValFromPack)
+	f.ValFrom, f.Fit, f.Flip = cmp.Or(f.ValFrom, ValFromPack), cmp.Or(f.Fit, input.Crop), true
 	if err := json.Unmarshal(text, &f); err != nil {
 		return err
 	}

@@ -68,7 +68,8 @@ func Default(s Spec) (Spec, error) {
 			r.epochs = m.ownConvEpochs
 		}
 	}
-	d.ValSize, d.ValFrom = Auto, ValFromFiles
+	d.ValSize, d.ValFrom, d.Flip = Auto, ValFromFiles, true
+	d.Fit, d.Background, d.PixelRange = input.Crop, input.White, Auto
 	d.setNormalisation(input.Default(0))
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, r.epochs
 	if d.Layers = LayersLibrary; m.Fuses() {

@@ -65,6 +65,9 @@ func File(name string, content []byte) Layer {
 			return fmt.Errorf("%w: job file %s line %d: expected \"key: value\" lines, such as \"epochs: 12\"", ErrConfig, name, line(body))
 		}
 		ofRun := hasKeys(mapping, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints") // a run's job.yaml lists defaults too
+		if ofRun {                                                                                                       // for these, a missing key means what earlier versions did
+			s.Fit, s.Background, s.PixelRange, s.Flip = input.Crop, "", "", true
+		}
 		if ofRun && !hasKeys(mapping, "val-size") {
 			s.release()
 		}
@@ -114,7 +117,7 @@ func set(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) error 
 			continue
 		}
 		text, ok := scalar(entry.Value, anchors)
-		if list, isList := entry.Value.(*ast.SequenceNode); isList && (key == "mean" || key == "std") {
+		if list, isList := entry.Value.(*ast.SequenceNode); isList && (key == "mean" || key == "std" || key == "pixel-range" || key == "background") {
 			for _, item := range list.Values {
 				text, ok = text+" "+item.GetToken().Value, true
 			}
@@ -186,6 +189,9 @@ func (s Spec) YAML() ([]byte, error) {
 		if s.Recipe != RecipeFinetune {
 			out = bytes.Replace(out, []byte("\n"+line+"\n"), []byte("\n"), 1)
 		}
+	}
+	for _, line := range []string{"\nfit: crop\n", "\nflip: true\n"} {
+		out = bytes.Replace(out, []byte(line), []byte("\n"), 1)
 	}
 	if !FindModel(s.Model).Fuses() {
 		out = bytes.Replace(out, []byte("\nlayers: library\n"), []byte("\n"), 1)

@@ -142,6 +142,8 @@ func (s Spec) MetricChanges(next Spec) []string {
 func (s Spec) metric() Spec {
 	m := Spec{ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, AdvWatchImages: s.AdvWatchImages}
 	m.setNormalisation(s.Input())
+	c := s.Input().Conversion
+	m.Fit, m.Background, m.PixelRange = c.Fit, c.Background, c.PixelRange
 	if eps, err := ParseAmount(s.AdvEps); err == nil {
 		m.AdvEps = fmt.Sprintf("%.5g/255", eps*255)
 	}

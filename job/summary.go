@@ -14,7 +14,27 @@ func SummaryLine(label, text string) string {
 	return fmt.Sprintf("%-12s%s\n", label, plain.Escape(text))
 }
 
-// Summary describes a run in at most five lines: model, device, schedule, attack, and other options that differ from the recipe's
+// augmentations lists what training does to images.
+func (s Spec) augmentations() string {
+	const flip = "horizontal flip (--flip=false disables it)"
+	steps := map[string][]string{
+		"flip":        {"shift", flip},
+		"light":       {"shift", flip},
+		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
+		AugmentBest:   {"random resized crop", "color jitter", flip},
+		AugmentStrong: {"random resized crop", "color jitter", "TrivialAugment", "random erasing", flip},
+	}[s.Augment]
+	steps = slices.DeleteFunc(steps, func(step string) bool { return step == flip && !s.Flip })
+	if s.Mixup > 0 {
+		steps = append(steps, "mixup")
+	}
+	if s.Cutmix > 0 {
+		steps = append(steps, "CutMix")
+	}
+	return cmp.Or(strings.Join(steps, ", "), AugmentNone)
+}
+
+// Summary describes a run in at most six lines: model, device, schedule, augmentation, attack, and other options that differ from the recipe's
 // defaults. device describes the workers; empty omits that line. Table lists every option.
 func (s Spec) Summary(device string) string {
 	model := fmt.Sprintf("%s, recipe %s, image size %s", s.Model, s.Recipe, s.ImageSize)
@@ -28,6 +48,7 @@ func (s Spec) Summary(device string) string {
 		shown = append(shown, "device", "precision", "shards", "threads")
 	}
 	text += SummaryLine("schedule", fmt.Sprintf("epochs %d, batch size %d, %s, lr %g (%s, warmup %.3g)", s.Epochs, s.BatchSize, s.Optimizer, s.LR, s.Schedule, s.Warmup))
+	text += SummaryLine("augment", s.augmentations())
 	if s.Attacked() {
 		text += SummaryLine("attack", s.TrainingAttack())
 	}

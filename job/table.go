@@ -63,7 +63,7 @@ func (s Spec) tabled() []Option {
 // isText says whether an option holds a path or a free name. These are printed on lines of their own, if they are given.
 func isText(option string) bool {
 	switch option {
-	case "data", "name", "resume", "init", "freeze", "class-weights", "mean", "std":
+	case "data", "name", "resume", "init", "freeze", "class-weights", "mean", "std", "background", "pixel-range":
 		return true
 	}
 	return false

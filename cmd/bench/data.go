@@ -163,7 +163,7 @@ func (o benchDataOptions) files(ctx context.Context, e *cli.Env) ([][]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	entries, err := root.Entries(data.Split(o.split))
+	entries, err := root.Entries(data.Split(o.split), cli.PackOptions{})
 	if err != nil {
 		return nil, err
 	}
@@ -347,7 +347,7 @@ func (o benchDataOptions) loader(ctx context.Context, images loader.Images, name
 // records opens the pack, or makes records up.
 func (o benchDataOptions) records(ctx context.Context, e *cli.Env) (images loader.Images, done func(), err error) {
 	if o.dir != "" {
-		p, err := cli.ShowPack(ctx, e, o.dir, data.Split(o.split))
+		p, err := cli.ShowPack(ctx, e, o.dir, data.Split(o.split), cli.PackOptions{})
 		if err != nil {
 			return nil, nil, err
 		}

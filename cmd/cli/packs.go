@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"mp/data"
+	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/plain"
 	"mp/job"
@@ -23,6 +24,7 @@ type PackOptions struct {
 	Store     string
 	SkipBad   string
 	ValSplit  string
+	input.Conversion
 
 	Out  string // folder for the packs; empty: that of the images, or where it cannot be written to one in the user's cache
 	Anew bool   // make packs even where there are some
@@ -32,7 +34,8 @@ type PackOptions struct {
 
 // PacksFor are the options of a job. Without an image size they suit the recipes.
 func PacksFor(s job.Spec) (PackOptions, error) {
-	o := PackOptions{StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit}
+	o := PackOptions{StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit, Conversion: s.Conversion()}
+	o.Background, o.PixelRange = cmp.Or(o.Background, input.None), cmp.Or(o.PixelRange, input.None)
 	if s.ImageSize == "" || s.ImageSize == job.Auto {
 		return o, nil
 	}
@@ -51,6 +54,22 @@ func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (pack.Packs, error) {
 	if err != nil {
 		return packs, err
 	}
+	if packs.Conversion, err = packs.Resolve(ctx); err != nil {
+		return packs, err
+	}
+	if packs.Root == nil {
+		p, err := packs.Open(ctx, data.Train)
+		if err != nil {
+			return packs, err
+		}
+		defer p.Close()
+		if *s, err = s.ForPack(p.Conversion()); err != nil {
+			return packs, err
+		}
+		packs.Conversion = s.Conversion()
+	} else if s.PixelRange == job.Auto {
+		s.PixelRange = packs.Conversion.PixelRange
+	}
 	d, err := packs.Data(data.Train)
 	if err != nil {
 		return packs, err
@@ -66,11 +85,6 @@ func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (pack.Packs, error) {
 		packs.Val = s.Input()
 	}
 	return packs, s.Validate()
-}
-
-// OpenPack opens the pack of a split of dir with the default options; see OpenPackWith.
-func OpenPack(ctx context.Context, e *Env, dir string, split data.Split) (*pack.Pack, error) {
-	return OpenPackWith(ctx, e, dir, split, PackOptions{})
 }
 
 // OpenPackWith opens the pack of a split of dir. What is missing, or older than its images, is packed first.
@@ -95,6 +109,7 @@ func OpenBoth(ctx context.Context, e *Env, dir string, o PackOptions) (train, va
 func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (pack.Packs, error) {
 	p := pack.Packs{
 		Folders: PackFolders(dir), Wanted: o.Wanted, Store: o.Store, Anew: o.Anew, Keep: o.Keep, Workers: o.Jobs,
+		Conversion: o.Or(input.Conversion{Fit: input.Crop, Background: input.White, PixelRange: input.Auto}),
 		Begin: func(title string) (func(done, total int), func()) {
 			report, end := Follow(title, e.Progress)
 			return Counted(report), end
@@ -107,6 +122,9 @@ func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (pack.Packs
 	var err error
 	if p.SkipBad, err = pack.ParseSkipBad(cmp.Or(o.SkipBad, job.SkipBadShare)); err != nil {
 		return p, fmt.Errorf("--skip-bad %w", err)
+	}
+	if err := p.Conversion.Validate(); err != nil {
+		return p, err
 	}
 	if err := p.Validate(); err != nil {
 		return p, fmt.Errorf("--store: %w", err)

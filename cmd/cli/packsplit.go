@@ -52,14 +52,14 @@ func Counted(report func(done, total int64)) func(done, total int) {
 }
 
 // ShowPack opens a pack by its file or by the folder it belongs to.
-func ShowPack(ctx context.Context, e *Env, path string, split data.Split) (*pack.Pack, error) {
+func ShowPack(ctx context.Context, e *Env, path string, split data.Split, o PackOptions) (*pack.Pack, error) {
 	if strings.HasSuffix(path, ".pack") {
 		return pack.Open(path)
 	}
 	if !slices.Contains([]data.Split{data.Train, data.Val, data.Test}, split) {
 		return nil, fmt.Errorf("%w: --split %s: must be train, val or test", data.ErrData, split)
 	}
-	return OpenPack(ctx, e, path, split)
+	return OpenPackWith(ctx, e, path, split, o)
 }
 
 // PackRow is one pack that `mp data pack` wrote.

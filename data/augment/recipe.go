@@ -20,6 +20,7 @@ type Recipe struct {
 	// Mixup and Cutmix are the parameter alpha of the Beta(alpha, alpha) from which shares are drawn (Zhang et al.,
 	// "mixup", 2018; Yun et al., "CutMix", 2019); 0: never. With both, each batch takes one of them.
 	Mixup, Cutmix float64
+	NoFlip        bool // never mirror; all other draws stay the same
 
 	kind kind
 	vary variation  // of kind varied
@@ -101,6 +102,14 @@ func NewValRecipe(scale int, interpolation string) (Recipe, error) {
 
 // Draw returns what happens to image sample in an epoch, for an output of size x size pixels, but for its mixing.
 func (p *Recipe) Draw(seed uint64, epoch int, sample int32, size int) pixel.Warp {
+	w := p.draw(seed, epoch, sample, size)
+	if m := &w.Map; p.NoFlip && int64(m[0])*int64(m[4]) < int64(m[1])*int64(m[3]) { // mirror the record back
+		m[0], m[1], m[2] = -m[0], -m[1], int32(p.recordSide()-1)*pixel.One-m[2]
+	}
+	return w
+}
+
+func (p *Recipe) draw(seed uint64, epoch int, sample int32, size int) pixel.Warp {
 	r := data.Seeded([]uint64{seed, uint64(epoch), uint64(sample), data.PurposeAugment})
 	from := p.recordSide()
 	switch p.kind {

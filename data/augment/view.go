@@ -55,13 +55,14 @@ func (v View) Decode(file []byte, id int32) ([]byte, error) {
 		return nil, err
 	}
 	size := v.Input.Size
+	window := Converted(recipe.val.window(size), v.Input.Conversion)
 	if recipe.val.isCourse(data.ImageSize, size) {
-		if m, err := pixel.DecodeFile(file); err == nil && m.W == data.ImageSize && m.H == data.ImageSize {
+		if m, err := window.Conversion.Decode(file); err == nil && m.W == data.ImageSize && m.H == data.ImageSize {
 			return v.Show(m.Pix, data.ImageSize, id)
 		}
 	}
 	to := make([]byte, data.ImageBytes(size))
-	if errs := recipe.val.window(size).Decode([][]byte{file}, to); errs != nil {
+	if errs := window.Decode([][]byte{file}, to); errs != nil {
 		return nil, errs[0]
 	}
 	if recipe.val.gray {
@@ -70,7 +71,15 @@ func (v View) Decode(file []byte, id int32) ([]byte, error) {
 	return to, nil
 }
 
-// Window returns the resize and centre crop that the view applies to an image file.
+// Converted returns a window with a conversion.
+func Converted(w pixel.Window, c input.Conversion) pixel.Window {
+	w.Aspect = map[string]pixel.Aspect{input.Pad: pixel.Pad, input.Squash: pixel.Squash}[c.Fit]
+	w.Conversion.Background, w.Conversion.Composite = c.Colour()
+	w.Conversion.Low, w.Conversion.High = c.Range()
+	return w
+}
+
+// Window returns the resize and centre crop that the view applies to an image file, without its conversion.
 func (v View) Window() (pixel.Window, error) {
 	recipe, err := v.Recipe()
 	return recipe.val.window(v.Input.Size), err

@@ -41,6 +41,7 @@ type Spec struct {
 	Std           []float64 `json:"std"`              // likewise
 	Resize        int       `json:"resize,omitempty"` // short side before the centre crop in pixels; 0: Size
 	Interpolation string    `json:"interpolation"`
+	Conversion              // applied first
 }
 
 // Default is RGB at a size, resized bilinearly and normalised with ImageNet's statistics.
@@ -53,6 +54,7 @@ func Default(size int) Spec {
 func (s Spec) Or(d Spec) Spec {
 	s.Size, s.Channels = cmp.Or(s.Size, d.Size), cmp.Or(s.Channels, d.Channels)
 	s.Resize, s.Interpolation = cmp.Or(s.Resize, d.WithSize(s.Size).Resize), cmp.Or(s.Interpolation, d.Interpolation)
+	s.Conversion = s.Conversion.Or(d.Conversion)
 	s.Mean, s.Std = perChannel(s.Mean, d.Mean, s.Channels), perChannel(s.Std, d.Std, s.Channels)
 	return s
 }
@@ -99,7 +101,7 @@ func (s Spec) Validate() error {
 	case !within(s.Mean, 0) || !within(s.Std, 1e-6):
 		problem = fmt.Sprintf("--mean %s --std %s: give numbers from 0 to 1 (divide pixel values by 255), and a --std above 0", FormatValues(s.Mean), FormatValues(s.Std))
 	default:
-		return nil
+		return s.Conversion.Validate()
 	}
 	return fmt.Errorf("%w: %s", ErrSpec, problem)
 }
@@ -116,6 +118,12 @@ func (s Spec) String() string {
 	}
 	if s.ShortSide() != s.Size {
 		resize = fmt.Sprintf("to %d, %s, centre crop", s.Resize, s.Interpolation)
+	}
+	c := s.Canonical()
+	for _, field := range [][2]string{{"fit", c.Fit}, {"background", c.Background}, {"pixel range", c.PixelRange}} {
+		if field[1] != "" && field[1] != White {
+			resize += ", " + field[0] + " " + field[1]
+		}
 	}
 	return fmt.Sprintf("%dx%[1]d %s (resize %s), mean %s, std %s", s.Size, colour, resize, FormatValues(s.Mean), FormatValues(s.Std))
 }

@@ -9,7 +9,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
-	"mp/data/layout"
 	"mp/internal/memory"
 )
 
@@ -25,6 +24,9 @@ func (o *packOpening) encoding(folder string) (Encoding, error) {
 		return Pixels, nil
 	case StoreJPEG:
 		return JPEGFiles, nil
+	}
+	if o.smallAndLossless() {
+		return Pixels, nil
 	}
 	var disk unix.Statfs_t
 	if err := unix.Statfs(folder, &disk); err != nil {
@@ -45,6 +47,15 @@ func (o *packOpening) encoding(folder string) (Encoding, error) {
 		return Pixels, nil
 	}
 	return JPEGFiles, nil
+}
+
+// smallAndLossless reports whether JPEG would be the first loss of images in which every pixel counts.
+func (o *packOpening) smallAndLossless() bool {
+	if len(o.entries) == 0 || o.imageSide(o.entries, data.MaxSide) > data.ImageSize {
+		return false
+	}
+	file, err := o.Root.Source(o.entries[0].Name).Append(nil)
+	return err == nil && !bytes.HasPrefix(file, []byte("\xff\xd8"))
 }
 
 // encodeRecord returns side x side RGB pixels as a JPEG file. The encoder computes with integers: it gives the same bytes on every
@@ -74,9 +85,12 @@ func isJPEG(file []byte, side int) bool {
 
 // imageSide returns the side of the records for images that are used at a side of wanted pixels: that, or where all images that it looks
 // at are smaller, the longest of their short sides. More pixels than the images have would only take space.
-func imageSide(root *layout.Root, entries []data.Entry, wanted int) int {
+func (s Packs) imageSide(entries []data.Entry, wanted int) int {
 	largest := 0
-	for size := range root.Sizes(entries) {
+	for size := range s.Root.Sizes(entries) {
+		if s.Conversion.Canonical().Fit != "" { // the long side is kept
+			largest = max(largest, size.X, size.Y)
+		}
 		if largest = max(largest, min(size.X, size.Y)); largest >= wanted {
 			return min(wanted, data.MaxSide)
 		}

@@ -15,7 +15,7 @@ import (
 	"mp/ops/pixel"
 )
 
-var evaluationPackName = regexp.MustCompile(`^(train|val|test)-\d+-[a-z]+-\d+\.pack$`)
+var evaluationPackName = regexp.MustCompile(`^(train|val|test)-\d+-[a-z]+-\d+(\.[-\w]+)*\.pack$`)
 
 // Data is Root.Data where the records stand for the files.
 func (p *Pack) Data() input.Data {
@@ -29,6 +29,9 @@ func (s Packs) Data(split data.Split) (input.Data, error) {
 		entries, err := s.Root.Entries(split)
 		if why = err; err == nil {
 			if d := s.Root.Data(entries); d.Side > 0 {
+				if s.Conversion.Canonical().Fit != "" {
+					d.Side = s.imageSide(entries, data.MaxSide)
+				}
 				return d, nil
 			}
 		}
@@ -52,6 +55,7 @@ func (s Packs) OpenFor(ctx context.Context, split data.Split, in input.Spec) (*P
 	if err != nil {
 		return nil, err
 	}
+	s.Conversion = in.Conversion
 	o := packOpening{Packs: s, split: split, window: window}
 	o.window.Side = o.window.Resize
 	if s.Root != nil {
@@ -60,8 +64,11 @@ func (s Packs) OpenFor(ctx context.Context, split data.Split, in input.Spec) (*P
 	if s.Root == nil || err != nil {
 		for _, folder := range s.Folders {
 			for _, o.aside = range []bool{true, false} {
-				if IsPack(o.path(folder)) {
-					return Open(o.path(folder))
+				c := in.Canonical() // the images may have needed only a part of it
+				for _, o.Conversion = range []input.Conversion{c, {Fit: c.Fit, Background: c.Background}, {Fit: c.Fit, PixelRange: c.PixelRange}, {Fit: c.Fit}} {
+					if IsPack(o.path(folder)) {
+						return Open(o.path(folder))
+					}
 				}
 			}
 		}
@@ -69,6 +76,9 @@ func (s Packs) OpenFor(ctx context.Context, split data.Split, in input.Spec) (*P
 	}
 	if d := s.Root.Data(o.entries); d.Uniform && d.Side >= data.MinSide && d.Side <= max(o.window.Resize, data.ImageSize) {
 		o.window = pixel.Square(d.Side)
+	}
+	if err := o.convert(ctx); err != nil {
+		return nil, err
 	}
 	if o.Store == StoreJPEG {
 		o.Store = StoreAuto
@@ -99,8 +109,8 @@ func ListEvaluation(folder string) (paths []string) {
 func (o *packOpening) path(folder string) string {
 	w := o.window
 	if w == pixel.Square(w.Side) && !o.aside {
-		return PathOf(folder, o.split, w.Side)
+		return converted(PathOf(folder, o.split, w.Side), o.Conversion)
 	}
 	how := map[pixel.Interpolation]string{pixel.Nearest: input.Nearest, pixel.Bilinear: input.Bilinear, pixel.Bicubic: input.Bicubic}[w.Interpolation]
-	return filepath.Join(folder, fmt.Sprintf("%s-%d-%s-%d.pack", o.split, w.Resize, how, w.Crop))
+	return converted(filepath.Join(folder, fmt.Sprintf("%s-%d-%s-%d.pack", o.split, w.Resize, how, w.Crop)), o.Conversion)
 }

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"fmt"
 	"hash/crc32"
 
 	"mp/data"
+	"mp/data/input"
 )
 
 // A pack is one file, little-endian:
@@ -24,6 +26,7 @@ import (
 // The header is: magic, version, side, channels, number of classes (uint32 each but magic), number of images (uint64), split
 // (16 bytes), offset and size of the six sections of version 1 (uint64 each), size of the file (uint64), CRC-32C of classes
 // (uint32), hash (32 bytes); of version 2 also the encoding (uint32), and offset and size of the file ends (uint64 each); zeros.
+// From byte 1024 it has the conversion as JSON, unless that is the zero value; it is not part of the hash, and older readers ignore it.
 // Bytes between sections are zero.
 //
 // Version 1 is what every mp reads: pixels of 128x128. It stays the format of these, so that their packs keep their hash.
@@ -32,6 +35,7 @@ const (
 	packVersion  = 2 // the newest
 	packChannels = 3
 	packPage     = 4096
+	conversionAt = 1024
 	maxClasses   = 1 << 20
 )
 
@@ -50,6 +54,7 @@ type packHeader struct {
 	fileSize   uint64
 	classesSum uint32
 	hash       [sha256.Size]byte
+	conversion input.Conversion
 }
 
 // version is the oldest that can say what h says.
@@ -118,6 +123,10 @@ func (h *packHeader) encode() []byte {
 		b = le.AppendUint32(b, uint32(h.encoding))
 		b = le.AppendUint64(le.AppendUint64(b, h.fileEnds.at), h.fileEnds.size)
 	}
+	if h.conversion != (input.Conversion{}) {
+		text, _ := json.Marshal(h.conversion)
+		b = append(b[:conversionAt], text...)
+	}
 	b = append(b, make([]byte, packPage-4-len(b))...)
 	return le.AppendUint32(b, packSum(b))
 }
@@ -159,6 +168,9 @@ func (h *packHeader) parse(raw []byte) error {
 	}
 	if h.encoding > JPEGFiles || h.version() != version {
 		return fmt.Errorf("it has format version %d, which does not support images of %dx%d in encoding %d; rebuild it with `mp data pack DIR`", version, h.side, h.side, h.encoding)
+	}
+	if text := bytes.TrimRight(raw[conversionAt:packPage-4], "\x00"); len(text) > 0 && (json.Unmarshal(text, &h.conversion) != nil || h.conversion.Validate() != nil) {
+		return fmt.Errorf("its conversion is unknown to this version; rebuild it with `mp data pack DIR`")
 	}
 	return h.check(raw)
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
+	"mp/data/augment"
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/internal/atomicfile"
@@ -32,17 +33,18 @@ const (
 
 // Packs are those of a data set: where they lie, and how they are made where there are none, or some that are older than the images.
 type Packs struct {
-	Root    *layout.Root    // nil: there are only packs
-	NoRoot  error           // why there is no Root
-	Folders []string        // where they may lie; a new one goes to the first that can be written to
-	Side    int             // of their images in pixels; 0: Wanted, or what the images have where that is less
-	Wanted  int             // the largest side at which the images are used; 0, and everything below: 128
-	Val     input.Spec      // OpenBoth opens the validation images for it: see OpenFor. Zero: they are stored like the training images
-	Store   string          // raw, jpeg, or auto, also for the empty word
-	SkipBad share.Allowance // images that may be left out
-	Anew    bool            // make packs even where there are some
-	Keep    bool            // use the packs that there are, even if they are older than their images
-	Memory  uint64          // of this machine in bytes, by which auto decides; 0: as much as the system says
+	Root       *layout.Root     // nil: there are only packs
+	NoRoot     error            // why there is no Root
+	Folders    []string         // where they may lie; a new one goes to the first that can be written to
+	Side       int              // of their images in pixels; 0: Wanted, or what the images have where that is less
+	Wanted     int              // the largest side at which the images are used; 0, and everything below: 128
+	Val        input.Spec       // OpenBoth opens the validation images for it: see OpenFor. Zero: they are stored like the training images
+	Conversion input.Conversion // of the image files; its pixel range may be auto
+	Store      string           // raw, jpeg, or auto, also for the empty word
+	SkipBad    share.Allowance  // images that may be left out
+	Anew       bool             // make packs even where there are some
+	Keep       bool             // use the packs that there are, even if they are older than their images
+	Memory     uint64           // of this machine in bytes, by which auto decides; 0: as much as the system says
 
 	Workers int // goroutines that read and decode; 0 means one for each processor
 	// Begin is called when work of that title begins; it returns who is told how far it is, and that it has ended. Nil: nobody.
@@ -60,7 +62,7 @@ const patience = 2 * time.Second
 func (s Packs) Validate() error {
 	switch s.Store {
 	case "", StoreAuto, StoreRaw, StoreJPEG:
-		return nil
+		return s.Conversion.Validate()
 	}
 	return data.Errorf("unknown storage format %q: choose %s, %s or %s", s.Store, StoreAuto, StoreRaw, StoreJPEG)
 }
@@ -86,6 +88,9 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 	if side := o.window.Side; side < data.MinSide || side > data.MaxSide {
 		return nil, data.Errorf("invalid stored image size %d: choose %d to %d", side, data.MinSide, data.MaxSide)
 	}
+	if err := o.convert(ctx); err != nil {
+		return nil, err
+	}
 	return o.open(ctx)
 }
 
@@ -94,7 +99,7 @@ func (s Packs) storeSide(entries []data.Entry) int {
 	if s.Side != 0 {
 		return s.Side
 	}
-	return imageSide(s.Root, entries, max(s.Wanted, data.ImageSize))
+	return s.imageSide(entries, max(s.Wanted, data.ImageSize))
 }
 
 // OpenBoth opens the packs of training and validation images.
@@ -126,9 +131,14 @@ func (s Packs) openAlone(split data.Split, why error) (*Pack, error) {
 		if len(paths) == 0 {
 			continue
 		}
-		path := PathOf(folder, split, wanted)
-		if !slices.Contains(paths, path) {
-			path = paths[len(paths)-1]
+		if fitting := slices.DeleteFunc(slices.Clone(paths), s.conflicts); len(fitting) > 0 {
+			paths = fitting
+		}
+		path := paths[len(paths)-1]
+		if i := slices.IndexFunc(paths, func(p string) bool {
+			return strings.HasPrefix(p, strings.TrimSuffix(PathOf(folder, split, wanted), "pack"))
+		}); i >= 0 {
+			path = paths[i]
 		}
 		if p, err := Open(path); err != nil || s.Side == 0 || p.Side() == s.Side {
 			return p, err
@@ -141,6 +151,16 @@ func (s Packs) openAlone(split data.Split, why error) (*Pack, error) {
 		why = data.Errorf("open dataset: no images and no pack of %s images in %s", split, strings.Join(s.Folders, " or "))
 	}
 	return nil, why
+}
+
+// conflicts reports whether a pack was converted otherwise than is wanted.
+func (s Packs) conflicts(path string) bool {
+	p, err := Open(path)
+	if err != nil {
+		return false // the caller reports it
+	}
+	defer p.Close()
+	return s.Conversion.Conflict(p.Conversion()) != ""
 }
 
 // List lists the packs of a split directly in a folder, by side.
@@ -158,7 +178,7 @@ func List(folder string, split data.Split) []string {
 			continue
 		}
 		side := data.ImageSize
-		if between != "" {
+		if between = conversionWords.ReplaceAllString(between, ""); between != "" {
 			if side, err = strconv.Atoi(strings.TrimPrefix(between, "-")); err != nil || between != fmt.Sprintf("-%d", side) {
 				continue
 			}
@@ -166,7 +186,7 @@ func List(folder string, split data.Split) []string {
 		path := filepath.Join(folder, n.Name())
 		sides[path], paths = side, append(paths, path)
 	}
-	slices.SortFunc(paths, func(a, b string) int { return sides[a] - sides[b] })
+	slices.SortStableFunc(paths, func(a, b string) int { return cmp.Or(sides[a]-sides[b], len(b)-len(a)) }) // converted ones first
 	return paths
 }
 
@@ -227,6 +247,9 @@ func (o *packOpening) look(ctx context.Context, path string) (p *Pack, stale str
 	}
 	if o.Store != StoreAuto && o.Store != "" && o.Store != p.Encoding().String() {
 		return p, "it stores them as " + p.Encoding().String(), nil
+	}
+	if p.Conversion() != o.Conversion {
+		return p, "it has another --fit, --background or --pixel-range", nil
 	}
 	if !p.sameList(o.Root.Classes(), o.entries) {
 		return p, p.compareList(o.Root.Classes(), o.entries).String(), nil
@@ -313,7 +336,7 @@ func (o *packOpening) make(ctx context.Context, folder string, old *Pack) (*Pack
 	}
 	report, end := o.begin("pack " + string(o.split))
 	defer end()
-	c := Config{Root: o.Root, Split: o.split, Path: path, Side: o.window.Side, Decoder: ownDecoder{o.window}, SkipBad: o.SkipBad, Workers: o.Workers, Progress: report, old: old}
+	c := Config{Root: o.Root, Split: o.split, Path: path, Side: o.window.Side, Decoder: ownDecoder{augment.Converted(o.window, o.Conversion)}, conversion: o.Conversion, SkipBad: o.SkipBad, Workers: o.Workers, Progress: report, old: old}
 	if c.Encoding, err = o.encoding(folder); err != nil {
 		atomicfile.DropPart(f)
 		return nil, err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
+	"mp/data/input"
 	"mp/data/layout"
 	"mp/internal/atomicfile"
 	"mp/internal/share"
@@ -33,7 +34,8 @@ type Config struct {
 	// Progress is called by one goroutine at a time as images are done; it may be nil.
 	Progress func(done, total int)
 
-	old *Pack // of the same data set: what has not changed since is taken from it
+	conversion input.Conversion // that of Decoder
+	old        *Pack            // of the same data set: what has not changed since is taken from it
 }
 
 // Write decodes every image of a split into a pack. The pack appears under its name only when it is complete and
@@ -108,6 +110,7 @@ func (w *packWriter) write(ctx context.Context) error {
 	w.began = time.Now()
 	w.h = packHeader{
 		side: uint32(side), encoding: w.c.Encoding, classCount: uint32(len(w.c.Root.Classes())), count: uint64(n), split: w.c.Split, classesSum: packSum(classes),
+		conversion: w.c.conversion,
 	}
 	_, _, names := encodeEntries(w.entries)
 	w.h.layout(uint64(len(classes)), uint64(len(names)), 0)
@@ -295,7 +298,7 @@ type older struct {
 // newOlder returns nil where p keeps images otherwise than a pack with header h.
 func newOlder(p *Pack, h *packHeader) *older {
 	known := p.made.at != 0
-	if p.h.side != h.side || p.h.encoding != h.encoding || known && p.made.decoder != decoderVersion {
+	if p.h.side != h.side || p.h.encoding != h.encoding || p.h.conversion != h.conversion || known && p.made.decoder != decoderVersion {
 		return nil
 	}
 	o := &older{pack: p, at: make(map[string]int32, p.Len()), files: p.readFiles(), until: p.Made().UnixNano()}

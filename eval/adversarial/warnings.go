@@ -7,6 +7,7 @@ import (
 
 	"mp/attack"
 	"mp/data"
+	"mp/data/input"
 	"mp/job"
 )
 
@@ -64,6 +65,6 @@ func (r *run) deviations(row Row) []string {
 	note(r.Restarts != nil, "--restarts was given, which AutoAttack ignores")
 	note(r.StepSize != "", "--step-size was given, which AutoAttack ignores")
 	note(r.Loss != "", "--loss was given, which AutoAttack ignores")
-	note(r.Size != 0 || r.Scale != "" || r.Interpolation != "" || len(r.Mean) > 0, "preprocessing set on the command line: %s", row.Settings.Spec)
+	note(r.Size != 0 || r.Scale != "" || r.Interpolation != "" || len(r.Mean) > 0 || r.Conversion != (input.Conversion{}), "preprocessing set on the command line: %s", row.Settings.Spec)
 	return out
 }

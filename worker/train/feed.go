@@ -52,7 +52,7 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
-	recipe.Mixup, recipe.Cutmix = r.Spec.Mixup, r.Spec.Cutmix
+	recipe.Mixup, recipe.Cutmix, recipe.NoFlip = r.Spec.Mixup, r.Spec.Cutmix, !r.Spec.Flip
 	steps := r.Steps()
 	f.loader, err = loader.New(loader.Config{
 		Images: r.Train, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,

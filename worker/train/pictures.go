@@ -60,7 +60,7 @@ func (r *Replica) Look(ctx context.Context) (*looked, error) {
 	if err != nil {
 		return nil, err
 	}
-	recipe.Mixup, recipe.Cutmix = r.Spec.Mixup, r.Spec.Cutmix
+	recipe.Mixup, recipe.Cutmix, recipe.NoFlip = r.Spec.Mixup, r.Spec.Cutmix, !r.Spec.Flip
 	ids := r.chosen(ShownImages)
 	shown := preview.Preview{Pack: r.Train, IDs: ids, Recipe: recipe, Seed: r.Spec.Seed, Epoch: epoch, Size: r.Sizes.At(epoch)}
 	found := &looked{}

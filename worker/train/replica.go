@@ -297,7 +297,11 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if r.Sizes, err = job.ParseSizes(r.Spec.ImageSize); err != nil {
 		return nil, err
 	}
-	if r.InputSpec = r.Spec.Input(); r.Spec.Released() {
+	packed, err := r.Spec.ForPack(c.Train.Conversion().Or(c.Val.Conversion()))
+	if err != nil {
+		return nil, err
+	}
+	if r.InputSpec = packed.Input(); r.Spec.Released() {
 		r.InputSpec.Size = r.Sizes.ReleasedValSize(r.Val.Side())
 	}
 	if err = r.sample(); err != nil {

@@ -1,0 +1,118 @@
+package input
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The values of Fit, and the words of the other fields of a Conversion.
+const (
+	Crop   = "crop"   // keep the centre square
+	Pad    = "pad"    // extend the short side with black
+	Squash = "squash" // scale the sides separately
+
+	White = "white"
+	None  = "none" // the same as empty
+	Auto  = "auto" // of PixelRange, until the dataset is known
+)
+
+// Fits lists the values of Fit.
+func Fits() []string { return []string{Crop, Pad, Squash} }
+
+// Conversion is how an image file becomes a square of 8-bit RGB pixels. The zero value is what versions without these options did, so
+// it is also the conversion of their checkpoints and packs.
+type Conversion struct {
+	Fit        string `json:"fit,omitempty"`         // empty: Crop
+	Background string `json:"background,omitempty"`  // behind transparent pixels: a name, #rrggbb or R,G,B; empty: alpha is dropped
+	PixelRange string `json:"pixel_range,omitempty"` // LOW,HIGH: the 16-bit values that become 0 and 255; empty: the high byte is kept
+}
+
+// Or returns c with its empty fields taken from d.
+func (c Conversion) Or(d Conversion) Conversion {
+	return Conversion{cmp.Or(c.Fit, d.Fit), cmp.Or(c.Background, d.Background), cmp.Or(c.PixelRange, d.PixelRange)}
+}
+
+var hexColour = regexp.MustCompile(`^#?([0-9a-f]{2})([0-9a-f]{2})([0-9a-f]{2})$`)
+
+// Colour returns the background; false if there is none.
+func (c Conversion) Colour() (rgb [3]byte, ok bool) {
+	text := strings.ToLower(c.Background)
+	if gray, named := map[string]byte{White: 255, "black": 0, "gray": 128, "grey": 128}[text]; named {
+		return [3]byte{gray, gray, gray}, true
+	}
+	if m := hexColour.FindStringSubmatch(text); m != nil {
+		text = "0x" + strings.Join(m[1:], ",0x")
+	}
+	values := integers(text, 8)
+	if len(values) != 3 {
+		return rgb, false
+	}
+	return [3]byte{byte(values[0]), byte(values[1]), byte(values[2])}, true
+}
+
+// Range returns the pixel range; zeros if there is none.
+func (c Conversion) Range() (low, high int) {
+	if values := integers(c.PixelRange, 16); len(values) == 2 && values[0] < values[1] {
+		return values[0], values[1]
+	}
+	return 0, 0
+}
+
+// integers reads unsigned numbers between commas; nil if one is invalid.
+func integers(text string, bits int) (values []int) {
+	for word := range strings.SplitSeq(text, ",") {
+		word, hex := strings.CutPrefix(strings.TrimSpace(word), "0x")
+		v, err := strconv.ParseUint(word, map[bool]int{false: 10, true: 16}[hex], bits)
+		if err != nil {
+			return nil
+		}
+		values = append(values, int(v))
+	}
+	return values
+}
+
+// Canonical returns the one spelling of a valid conversion, in which defaults and an unresolved range are empty.
+func (c Conversion) Canonical() (out Conversion) {
+	if c.Fit != Crop {
+		out.Fit = c.Fit
+	}
+	if rgb, ok := c.Colour(); ok {
+		out.Background = cmp.Or(map[[3]byte]string{{255, 255, 255}: White, {}: "black"}[rgb], fmt.Sprintf("#%x", rgb))
+	}
+	if low, high := c.Range(); high > 0 {
+		out.PixelRange = fmt.Sprintf("%d,%d", low, high)
+	}
+	return out
+}
+
+// Validate reports the first invalid field by the name of its flag.
+func (c Conversion) Validate() error {
+	switch valid := c.Canonical(); {
+	case c.Fit != "" && !slices.Contains(Fits(), c.Fit):
+		return fmt.Errorf("%w: --fit %q: choose %s", ErrSpec, c.Fit, strings.Join(Fits(), ", "))
+	case valid.Background == "" && c.Background != "" && c.Background != None:
+		return fmt.Errorf("%w: --background %q: choose white, black, gray, a color such as '#ff8000' or 255,128,0, or none", ErrSpec, c.Background)
+	case valid.PixelRange == "" && !slices.Contains([]string{"", None, Auto}, c.PixelRange):
+		return fmt.Errorf("%w: --pixel-range %q: choose auto, none, or two rising values from 0 to 65535, such as 0,4095", ErrSpec, c.PixelRange)
+	}
+	return nil
+}
+
+// Conflict returns what a pack's conversion is instead of c, such as "--fit crop, not pad"; "" if nothing is. An empty field of c accepts
+// anything. A pack has no background or range if its images need none.
+func (c Conversion) Conflict(packed Conversion) string {
+	want := c.Canonical()
+	switch {
+	case c.Fit != "" && want.Fit != packed.Fit:
+		return fmt.Sprintf("--fit %s, not %s", cmp.Or(packed.Fit, Crop), c.Fit)
+	case c.Background != "" && packed.Background != "" && want.Background != packed.Background:
+		return fmt.Sprintf("--background %s, not %s", packed.Background, c.Background)
+	case c.PixelRange != "" && c.PixelRange != Auto && packed.PixelRange != "" && want.PixelRange != packed.PixelRange:
+		return fmt.Sprintf("--pixel-range %s, not %s", packed.PixelRange, c.PixelRange)
+	}
+	return ""
+}
