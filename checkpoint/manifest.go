@@ -6,8 +6,9 @@ import (
 	"encoding/json"
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
+
+	"mp/internal/bounded"
 )
 
 // Names inside a checkpoint's directory.
@@ -60,7 +61,7 @@ func (m manifest) encode() ([]byte, error) {
 func readManifest(dir string) (manifest, error) {
 	var m manifest
 	path := filepath.Join(dir, ManifestFile)
-	b, err := os.ReadFile(path)
+	b, err := bounded.ReadFile(path, maxManifest)
 	if errors.Is(err, fs.ErrNotExist) {
 		return m, malformed("%s is missing: the directory is not a checkpoint, or was not copied completely", path)
 	}

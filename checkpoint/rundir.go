@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/bounded"
 )
 
 // Names in a run's directory.
@@ -66,7 +67,7 @@ func setPointer(dir, pointer, name string) error {
 // pointed returns the path of the checkpoint that dir/pointer names.
 func pointed(dir, pointer string) (string, error) {
 	path := filepath.Join(dir, pointer)
-	b, err := os.ReadFile(path)
+	b, err := bounded.ReadFile(path, 4096)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", malformed("%s is missing: no checkpoint was completed in this run", path)
 	}

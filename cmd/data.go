@@ -35,22 +35,26 @@ func gigabytes(n int64) string {
 }
 
 func newDataFetch(e *cli.Env) *cobra.Command {
-	var address, lists, sum string
+	var address, lists, sum, dataset string
 	c := &cobra.Command{
 		Use:   "fetch DIR",
-		Short: "Download the MiniPlaces archive and label lists",
-		Long: "Download the MiniPlaces archive and the label lists of the challenge's development kit into DIR. Run the command again to resume an interrupted " +
+		Short: "Download MiniPlaces, CIFAR-10, CIFAR-100 or MNIST",
+		Long: "Download a dataset into DIR; by default the MiniPlaces archive and the label lists of the challenge's development kit. Run the command again to resume an interrupted " +
 			"download, provided that the remote file has not changed.\n\n" +
-			"An archive that does not match --sha256 is discarded. MIT publishes no checksum, so take it from a copy that you trust; this command prints it.",
-		Example: "  mp data fetch miniplaces\n  mp data fetch miniplaces --url https://mirror.example/data.tar.gz --lists none",
+			"A file that does not match its published checksum, or --sha256, is discarded. MIT publishes no checksum of MiniPlaces, so take it from a copy that you trust; this command prints it.",
+		Example: "  mp data fetch cifar10 --dataset cifar10\n  mp data fetch miniplaces\n  mp data fetch miniplaces --url https://mirror.example/data.tar.gz --lists none",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
+			if dataset != miniPlacesDataset {
+				return fetchPublished(c.Context(), e, args[0], dataset, address, sum)
+			}
 			return fetchData(c.Context(), e, args[0], address, lists, sum)
 		},
 	}
-	c.Flags().StringVar(&address, "url", "", "URL of the archive; default: MIT's servers, HTTPS first")
+	c.Flags().StringVar(&dataset, "dataset", miniPlacesDataset, "dataset to download: miniplaces, cifar10, cifar100 or mnist")
+	c.Flags().StringVar(&address, "url", "", "URL of the archive or, for CIFAR and MNIST, of the folder with the files; default: the publisher's servers, HTTPS first")
 	c.Flags().StringVar(&lists, "lists", archive.ListsURL, "URL of the folder with categories.txt, train.txt and val.txt, or none")
-	c.Flags().StringVar(&sum, "sha256", "", "expected SHA-256 of the archive, in hexadecimal; default: not checked")
+	c.Flags().StringVar(&sum, "sha256", "", "expected SHA-256 of the archive, in hexadecimal; default: the published checksum, if there is one")
 	return c
 }
 
@@ -59,7 +63,8 @@ type fetchResult struct {
 	Dir     string `json:"dir"`
 	Archive string `json:"archive"`
 	archive.Fetched
-	Lists []string `json:"lists"` // those that were fetched or there
+	Lists []string      `json:"lists"`           // those that were fetched or there
+	Files []fetchedFile `json:"files,omitempty"` // of --dataset; Archive is the last
 }
 
 func fetchData(ctx context.Context, e *cli.Env, dir, address, lists, sum string) error {

@@ -3,7 +3,6 @@ package cmd
 import (
 	"errors"
 	"fmt"
-	"io"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +13,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/internal/bounded"
 	"mp/job"
 )
 
@@ -29,7 +29,7 @@ type jobFlags struct {
 }
 
 // maxJobFile bounds a job file in bytes; a run's own is about 1 kB, with the weights of many classes up to 64.
-const maxJobFile = 1 << 20
+const maxJobFile = bounded.YAMLBytes
 
 // addJobFlags gives c the flags of a run. The defaults that the help shows are those of the default model and recipe.
 func addJobFlags(e *cli.Env, c *cobra.Command) (*jobFlags, error) {
@@ -105,7 +105,7 @@ func readClassWeights(s *job.Spec) error {
 	if path == "" {
 		return nil
 	}
-	content, err := os.ReadFile(path)
+	content, err := bounded.ReadFile(path, 16<<20)
 	if errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("%w: --class-weights %s: no such file: must be %s, or a file with one line per class", job.ErrConfig, path, job.WeightsBalanced)
 	}
@@ -193,20 +193,12 @@ func (j *jobFlags) flags(data string) job.Layer {
 
 // readJobFile returns the content of a job file.
 func readJobFile(path string) ([]byte, error) {
-	f, err := os.Open(path)
+	content, err := bounded.ReadFile(path, maxJobFile)
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, fmt.Errorf("%w: job file %s not found: --job takes the path of a YAML file", job.ErrConfig, path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read job file: %w", err)
-	}
-	defer f.Close()
-	content, err := io.ReadAll(io.LimitReader(f, maxJobFile+1))
-	if err != nil {
-		return nil, fmt.Errorf("read job file: %w", err)
-	}
-	if len(content) > maxJobFile {
-		return nil, fmt.Errorf("%w: job file %s is larger than %d bytes: expected a short YAML file", job.ErrConfig, path, maxJobFile)
 	}
 	return content, nil
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/goccy/go-yaml/parser"
 
 	"mp/data/input"
+	"mp/internal/bounded"
 	"mp/internal/plain"
 	"mp/internal/textfile"
 )
@@ -49,6 +50,9 @@ func File(name string, content []byte) Layer {
 			return fmt.Errorf("%w: job file %s: %w", ErrConfig, name, err)
 		}
 		text = strings.ReplaceAll(text, "\u00a0", " ") // copied from a web page
+		if err := bounded.YAML(text); err != nil {
+			return fmt.Errorf("%w: job file %s: %w", ErrConfig, name, err)
+		}
 		tree, err := parser.ParseBytes([]byte(text), 0)
 		if err != nil {
 			return refuse(name, err)

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/internal/bounded"
 	"mp/internal/glob"
 )
 
@@ -210,7 +211,10 @@ func (r *Run) readComputed() {
 
 // image reads a picture of the run, all of it, so that a damaged one is noticed here and not by whoever looks at the report.
 func (r *Run) image(path, alt string) (Image, bool) {
-	text, err := os.ReadFile(path)
+	text, err := bounded.ReadFile(path, 64<<20)
+	if c, _, bad := image.DecodeConfig(bytes.NewReader(text)); bad == nil && c.Width > (100<<20)/max(c.Height, 1) {
+		err = fmt.Errorf("%w: more than 100 megapixels", bounded.ErrLimit)
+	}
 	if err == nil {
 		var m image.Image
 		var kind string

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 
 	"mp/checkpoint"
+	"mp/internal/bounded"
 )
 
 // Files of checkpoint.ReportFolder that hold what only the network can tell. Whoever computes them writes them; Digest says of
@@ -230,7 +230,7 @@ func described(err error, file string) error {
 
 // readJSON reads a file into v; false where it is not there.
 func readJSON(path string, v any) (bool, error) {
-	text, err := os.ReadFile(path)
+	text, err := bounded.ReadFile(path, 1<<30)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/goccy/go-yaml"
 
 	"mp/checkpoint"
+	"mp/internal/bounded"
 	"mp/internal/median"
 	"mp/metrics"
 )
@@ -98,13 +99,13 @@ func (r *Run) remark(format string, args ...any) {
 }
 
 func (r *Run) readJob() {
-	text, err := os.ReadFile(filepath.Join(r.Directory, checkpoint.JobFile))
+	text, err := bounded.ReadFile(filepath.Join(r.Directory, checkpoint.JobFile), bounded.YAMLBytes)
 	if errors.Is(err, fs.ErrNotExist) {
 		r.remark("There is no `%s`; options are taken from the event log.", checkpoint.JobFile)
 		return
 	}
 	if err == nil {
-		err = yaml.UnmarshalWithOptions(text, &r.options, yaml.UseOrderedMap())
+		err = r.parseOptions(text)
 	}
 	if err != nil {
 		first, _, _ := strings.Cut(err.Error(), "\n")
@@ -183,10 +184,17 @@ func (r *Run) take(e metrics.Event) {
 	}
 }
 
+func (r *Run) parseOptions(text []byte) error {
+	if err := bounded.YAML(string(text)); err != nil {
+		return err
+	}
+	return yaml.UnmarshalWithOptions(text, &r.options, yaml.UseOrderedMap())
+}
+
 // optionsOf takes the options that a start says, in place of the job's file.
 func (r *Run) optionsOf(job json.RawMessage) {
 	if len(job) > 0 {
-		if err := yaml.UnmarshalWithOptions(job, &r.options, yaml.UseOrderedMap()); err != nil {
+		if err := r.parseOptions(job); err != nil {
 			r.remark("The options in `%s` cannot be read (%v).", checkpoint.EventsFile, err)
 		}
 	}

@@ -163,7 +163,7 @@ func (o benchDataOptions) files(ctx context.Context, e *cli.Env) ([][]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	entries, err := root.Entries(data.Split(o.split), cli.PackOptions{})
+	entries, err := root.Entries(data.Split(o.split))
 	if err != nil {
 		return nil, err
 	}

@@ -2,12 +2,12 @@ package cli
 
 import (
 	"fmt"
-	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/internal/bounded"
 	"mp/job"
 	"mp/protocol/client"
 )
@@ -43,7 +43,7 @@ func readTokenFile(c *cobra.Command) error {
 	if c.Flags().Lookup("token").Value.String() != "" {
 		return fmt.Errorf("%w: --token (or MP_TOKEN) and --token-file %s cannot be used together", job.ErrConfig, path)
 	}
-	text, err := os.ReadFile(path)
+	text, err := bounded.ReadFile(path, 1<<20)
 	if err != nil {
 		return fmt.Errorf("%w: read --token-file: %w", job.ErrConfig, err)
 	}

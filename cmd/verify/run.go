@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"mp/checkpoint"
+	"mp/internal/bounded"
 	"mp/job"
 	"mp/metrics"
 )
@@ -26,7 +27,7 @@ type run struct {
 // read reads a run's job, logs and checkpoints.
 func read(dir string) (*run, error) {
 	path := filepath.Join(dir, checkpoint.JobFile)
-	text, err := os.ReadFile(path)
+	text, err := bounded.ReadFile(path, bounded.YAMLBytes)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, fmt.Errorf("read run: %w", err)
 	}

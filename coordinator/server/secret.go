@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"mp/internal/atomicfile"
+	"mp/internal/bounded"
 	"mp/internal/shell"
 	"mp/job"
 )
@@ -15,7 +16,7 @@ const SecretFile = "secret"
 
 // ReadSecret reads the file of a secret.
 func ReadSecret(path string) (string, error) {
-	text, err := os.ReadFile(path)
+	text, err := bounded.ReadFile(path, 1<<20)
 	if err != nil {
 		return "", fmt.Errorf("read the cluster secret: %w", err)
 	}

@@ -2,12 +2,15 @@ package archive
 
 import (
 	"context"
+	"crypto/md5"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
+	"math"
 	"net/http"
 	"os"
 	"slices"
@@ -38,6 +41,7 @@ type FetchConfig struct {
 	Archive  bool                    // the file must be a tar archive, gzipped or not: some servers answer with a page that says no
 	Path     string                  // of the file; PATH.part holds what has arrived until it is complete
 	SHA256   string                  // expected, in hexadecimal; empty means unknown
+	MD5      string                  // likewise, for files that are published with no other checksum
 	Client   *http.Client            // nil means one that follows the proxy settings of the environment
 	Tries    int                     // attempts in a row without any data after which Fetch gives up; 0 means 5
 	Wait     time.Duration           // before the second attempt, doubled each time; 0 means a second
@@ -120,10 +124,14 @@ func (c FetchConfig) fetch(ctx context.Context, url string, last bool) (Fetched,
 	if result.SHA256, err = part.Sum(ctx); err != nil {
 		return Fetched{}, fmt.Errorf("fetch %s: %w", url, err)
 	}
-	result.Bytes, result.Plain = part.Offset(), d.plain && c.SHA256 == ""
+	result.Bytes, result.Plain = part.Offset(), d.plain && c.SHA256 == "" && c.MD5 == ""
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, result.SHA256) {
 		d.forget()
 		return Fetched{}, data.Errorf("fetch %s: its %d bytes have SHA-256 %s, not %s; the download was discarded: try again, specify a mirror with --url, or correct --sha256", url, part.Offset(), result.SHA256, c.SHA256)
+	}
+	if err := c.checkMD5(part.File, "the download was discarded: try again, or specify a mirror with --url"); err != nil {
+		d.forget()
+		return Fetched{}, fmt.Errorf("fetch %s: %w", url, err)
 	}
 	if c.Archive && !isArchive(part.File) {
 		d.forget()
@@ -131,6 +139,18 @@ func (c FetchConfig) fetch(ctx context.Context, url string, last bool) (Fetched,
 	}
 	os.Remove(d.notePath())
 	return result, part.Commit()
+}
+
+func (c FetchConfig) checkMD5(f *os.File, advice string) error {
+	if c.MD5 == "" {
+		return nil
+	}
+	h := md5.New()
+	n, err := io.Copy(h, io.NewSectionReader(f, 0, math.MaxInt64))
+	if sum := hex.EncodeToString(h.Sum(nil)); err == nil && sum != c.MD5 {
+		return data.Errorf("its %d bytes have the MD5 checksum %s, not the published %s; %s", n, sum, c.MD5, advice)
+	}
+	return err
 }
 
 // isArchive looks at the beginning of a file.
@@ -153,6 +173,9 @@ func (c FetchConfig) there(ctx context.Context) (Fetched, error) {
 	}
 	if c.SHA256 != "" && !strings.EqualFold(c.SHA256, sum) {
 		return Fetched{}, data.Errorf("fetch: %s already exists with SHA-256 %s, not %s; delete it to download it again", c.Path, sum, c.SHA256)
+	}
+	if err := c.checkMD5(f, "delete it to download it again"); err != nil {
+		return Fetched{}, fmt.Errorf("fetch: %s already exists: %w", c.Path, err)
 	}
 	return Fetched{Bytes: size, SHA256: sum, There: true}, nil
 }

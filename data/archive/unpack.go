@@ -239,6 +239,9 @@ func (u *unpacking) entry(ctx context.Context, t *tar.Reader, h *tar.Header) err
 // place makes the folder, or the file with what from holds, that an archive calls so.
 func (u *unpacking) place(ctx context.Context, called string, folder bool, from io.Reader) error {
 	name := path.Clean(called)
+	if len(name) > unix.PathMax {
+		return data.Errorf("refused: the path %.60q... exceeds the limit of %d bytes; nothing was unpacked", name, unix.PathMax)
+	}
 	if path.IsAbs(called) || !filepath.IsLocal(name) {
 		return data.Errorf("refused: %q is outside the target folder; nothing was unpacked", called)
 	}

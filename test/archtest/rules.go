@@ -120,6 +120,7 @@ func packageRules() []rule {
 		{"internal/median", nil, nil, "a median is of numbers"},
 		{"internal/limits", nil, nil, "what the system grants is the same for everybody who asks"},
 		{"internal/plain", nil, nil, "what people are shown is made plain wherever it comes from"},
+		{"internal/bounded", nil, []string{"github.com/goccy/go-yaml/..."}, "limits are checked before any format is parsed"},
 		{"internal/pickle", nil, nil, "checkpoints and datasets share it, so it imports neither"},
 		{"internal/port", nil, nil, "a port is reserved whatever is served there"},
 		{"internal/share", nil, nil, "a share is a number"},

@@ -1,0 +1,77 @@
+// Package bounded checks the size and nesting of input before it is parsed. docs/file-formats.md lists the limits.
+package bounded
+
+import (
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/goccy/go-yaml/lexer"
+	"github.com/goccy/go-yaml/token"
+
+	"mp/internal/badinput"
+)
+
+// ErrLimit is wrapped by the errors about input that exceeds a limit.
+var ErrLimit = badinput.New("limit exceeded")
+
+// ReadFile is os.ReadFile for a file, pipe or device of at most limit bytes.
+func ReadFile(path string, limit int64) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	if info, err := f.Stat(); err != nil || info.Size() <= limit {
+		if content, err := io.ReadAll(io.LimitReader(f, limit+1)); err != nil || int64(len(content)) <= limit {
+			return content, err
+		}
+	}
+	return nil, fmt.Errorf("%w: %s is larger than %d bytes", ErrLimit, path, limit)
+}
+
+// Limits of a YAML document.
+const (
+	YAMLBytes = 1 << 20
+
+	maxNesting = 32
+	maxKey     = 1024 // bytes, as in the YAML specification
+	maxAliases = 16   // each may double the document
+)
+
+// YAML checks a document before it is parsed. The parser stores the path of every node, so its memory is the number of nodes times
+// their depth times the length of the keys.
+func YAML(text string) error {
+	if len(text) > YAMLBytes {
+		return fmt.Errorf("%w: it is larger than %d bytes", ErrLimit, YAMLBytes)
+	}
+	var columns []int // of the open block collections
+	brackets, aliases := 0, 0
+	for _, t := range lexer.Tokenize(text) {
+		at := t
+		switch t.Type {
+		case token.SequenceStartType, token.MappingStartType:
+			brackets++
+		case token.SequenceEndType, token.MappingEndType:
+			brackets = max(brackets-1, 0)
+		case token.AliasType:
+			aliases++
+		case token.MappingValueType:
+			if t.Prev != nil {
+				at = t.Prev
+			}
+			fallthrough
+		case token.SequenceEntryType, token.MappingKeyType:
+			for len(columns) > 0 && columns[len(columns)-1] >= at.Position.Column {
+				columns = columns[:len(columns)-1]
+			}
+			if brackets == 0 {
+				columns = append(columns, at.Position.Column)
+			}
+		}
+		if brackets+len(columns) > maxNesting || aliases > maxAliases || at != t && len(at.Value) > maxKey {
+			return fmt.Errorf("%w in line %d: at most %d levels of nesting, %d aliases and keys of %d bytes are supported", ErrLimit, t.Position.Line, maxNesting, maxAliases, maxKey)
+		}
+	}
+	return nil
+}
