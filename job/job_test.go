@@ -67,6 +67,7 @@ func TestCourseRecipeIsTheReference(t *testing.T) {
 			want.Layers = "fused"
 		}
 		want.ValSize, want.ValFrom, want.Channels, want.Mean, want.Std = "128", "files", 3, "0.485,0.456,0.406", "0.229,0.224,0.225"
+		want.Fit, want.Background, want.PixelRange, want.Flip = "crop", "white", "auto", true
 		if got = got.ForData(miniPlaces); got != want {
 			t.Errorf("course %s %s:\n got %+v\nwant %+v", c.model, c.conv, got, want)
 		}
