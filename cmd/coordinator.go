@@ -25,6 +25,7 @@ import (
 
 // coordinatorOptions is what `mp coordinator` is asked for.
 type coordinatorOptions struct {
+	packs     cli.PackOptions // of --serve-data
 	config    coordinator.Config
 	dataDir   string
 	peers     string
@@ -63,6 +64,7 @@ func newCoordinatorCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.config.RunsDir, "runs", d.RunsDir, "parent directory of run directories")
 	f.StringVar(&o.copies, "checkpoints", "", copiesHelp)
 	f.StringVar(&o.images, "serve-data", "", "dataset to serve to workers that have no --data; a folder or archive of images, or a folder of packs; default: none")
+	cli.AddDatasetFlags(f, &o.packs.Choices)
 	f.StringVar(&o.nats, "nats", server.NATSEmbedded, "NATS server for metrics: embedded, none, or a URL")
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for an external NATS server; default: the credentials in its URL, if any")
 	f.StringVar(&o.natsPort, "nats-listen", "", "HOST:PORT of the embedded NATS server; default: a free port, reused after a restart if possible")
@@ -159,7 +161,7 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 		return err
 	}
 	if o.images != "" {
-		train, val, err := cli.OpenBoth(ctx, e, o.images, cli.PackOptions{})
+		train, val, err := cli.OpenBoth(ctx, e, o.images, o.packs)
 		if err != nil {
 			return fmt.Errorf("--serve-data: %w", err)
 		}

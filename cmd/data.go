@@ -23,7 +23,7 @@ import (
 // newDataCommand returns `mp data`.
 func newDataCommand(e *cli.Env) *cobra.Command {
 	return cli.NewGroup("data", "Download, check, pack, preview or generate a dataset",
-		newDataFetch(e), newDataUnpack(e), newDataVerify(e), newDataPack(e), newDataPacks(e), newDataPush(e), newDataShow(e), newDataSynth(e))
+		newDataFetch(e), newDataUnpack(e), newDataDescribe(e), newDataVerify(e), newDataPack(e), newDataPacks(e), newDataPush(e), newDataShow(e), newDataSynth(e))
 }
 
 // gigabytes prints a size as people say it.

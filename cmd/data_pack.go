@@ -2,6 +2,7 @@ package cmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -43,6 +44,7 @@ func newDataPack(e *cli.Env) *cobra.Command {
 
 // addStoreFlags adds the flags that say how images are packed, which are options of jobs too.
 func addStoreFlags(c *cobra.Command, o *cli.PackOptions) {
+	cli.AddDatasetFlags(c.Flags(), &o.Choices)
 	defaults, err := job.Default(job.Spec{})
 	if err != nil {
 		panic(err) // the table of recipes is wrong
@@ -93,16 +95,16 @@ func packData(ctx context.Context, e *cli.Env, dir string, names []string, o cli
 	for _, r := range rows {
 		lines = append(lines, []string{r.Pack, fmt.Sprint(r.Images, " images"), fmt.Sprint(r.Classes, " classes"), gigabytes(r.Bytes), fmt.Sprintf("hash %.16s", r.Hash)})
 	}
-	_, err = fmt.Fprintf(e.Human(), "%snext: mp train %s\n", table.Align("", lines), shell.Path(nextTo(dir, o.Out)))
+	_, err = fmt.Fprintf(e.Human(), "%snext: mp train %s\n", table.Align("", lines), nextTo(dir, o))
 	return err
 }
 
 // nextTo is the folder to train on: that of the packs, where they are elsewhere than the images.
-func nextTo(dir, out string) string {
-	if out != "" {
-		return out
+func nextTo(dir string, o cli.PackOptions) string {
+	if o.Out != "" {
+		return shell.Path(o.Out)
 	}
-	return dir
+	return cli.DatasetArgs(dir, o.Choices)
 }
 
 // parseSplits reads --split.
@@ -134,6 +136,7 @@ func trainAndVal(root *layout.Root) ([]data.Split, error) {
 
 func newDataVerify(e *cli.Env) *cobra.Command {
 	var jobs int
+	var o layout.Options
 	c := &cobra.Command{
 		Use:   "verify DIR|PACK",
 		Short: "Check the label lists, images and packs of a dataset",
@@ -142,20 +145,21 @@ func newDataVerify(e *cli.Env) *cobra.Command {
 			"~/.cache/mp are checksummed and compared with the images.",
 		Example: "  mp data verify photos\n  mp data verify photos/train.pack --json",
 		Args:    cli.ExactArgs("DIR"),
-		RunE:    func(c *cobra.Command, args []string) error { return verifyData(c.Context(), e, args[0], jobs) },
+		RunE:    func(c *cobra.Command, args []string) error { return verifyData(c.Context(), e, args[0], o, jobs) },
 	}
+	cli.AddDatasetFlags(c.Flags(), &o.Choices)
 	c.Flags().IntVar(&jobs, "jobs", 0, "images to decode in parallel; 0 uses one per core")
 	return c
 }
 
-func verifyData(ctx context.Context, e *cli.Env, path string, jobs int) error {
+func verifyData(ctx context.Context, e *cli.Env, path string, o layout.Options, jobs int) error {
 	findings := []pack.Findings{}
 	var root *layout.Root
 	packs := []string{path}
 	if !strings.HasSuffix(path, ".pack") {
 		var err error
-		root, err = cli.OpenRoot(ctx, e, path, "")
-		if packs = packsIn(path); err != nil && len(packs) == 0 {
+		root, err = cli.OpenRoot(ctx, e, path, o)
+		if packs = packsIn(path); err != nil && len(packs) == 0 || errors.Is(err, layout.ErrLabels) {
 			return err // neither a root nor a folder of packs
 		}
 	}

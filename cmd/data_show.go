@@ -12,6 +12,7 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/input"
+	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/preview"
 )
@@ -92,7 +93,7 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 		return err
 	}
 	recipe.NoFlip = !o.flip
-	if root, err := cli.OpenRoot(ctx, e, dir, o.packs.ValSplit); err == nil { // else it is a pack, or ShowPack says what is wrong
+	if root, err := cli.OpenRoot(ctx, e, dir, layout.Options{ValSplit: o.packs.ValSplit, Choices: o.packs.Choices}); err == nil { // else it is a pack, or ShowPack says what is wrong
 		cli.PrintUnderstood(e, dir, root)
 	}
 	p, err := cli.ShowPack(ctx, e, dir, data.Split(o.split), o.packs)

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
+	"mp/job"
 )
 
 // maxShortFlags is the number of flags up to which -h lists all flags of a command that has no entry in commonFlags.
@@ -26,6 +27,7 @@ func commonFlags() map[string]string {
 		"report":        "out data no-compute images bundle device",
 		"coordinator":   "listen id peers data-dir runs serve-data checkpoints http token",
 		"worker":        "coordinator token data gpu cpu threads listen name",
+		"data pack":     "out split store-size store val-split val-data labels label-column",
 		"data show":     "class batch recipe split images image-size draws out",
 		"deploy render": "gpus workers image data job coordinators overlay namespace checkpoints out",
 		"bench attack":  "model device batch-size image-size threads steps training repetitions python",
@@ -34,9 +36,6 @@ func commonFlags() map[string]string {
 		"drill soak":    "minutes workers coordinators faults every model data seed keep",
 	}
 }
-
-// flagGroup is the annotation with the job.Option group of a flag.
-const flagGroup = "mp_group"
 
 // flagSection is a heading of --help, with the flags of one job.Option group and other flags by name.
 type flagSection struct{ title, group, names string }
@@ -47,6 +46,7 @@ func flagSections() []flagSection {
 		{"Run:", "run", "runs job stop-after"},
 		{"Training:", "length", ""},
 		{"Optimizer:", "update", ""},
+		{"Labels and splits:", job.GroupDataset, ""},
 		{"Data and augmentation:", "images", ""},
 		{"Fine-tuning:", "start", ""},
 		{"Options:", "", ""}, // what no other section has
@@ -63,7 +63,7 @@ func flagSections() []flagSection {
 
 // sectionOf returns the title under which --help lists a flag that is not a common one.
 func sectionOf(f *pflag.Flag) string {
-	group := f.Annotations[flagGroup]
+	group := f.Annotations[cli.FlagGroup]
 	for _, s := range flagSections() {
 		if slices.Contains(group, s.group) || group == nil && slices.Contains(strings.Fields(s.names), f.Name) {
 			return s.title

@@ -13,6 +13,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/data/layout"
 	"mp/internal/bounded"
 	"mp/job"
 )
@@ -51,7 +52,7 @@ func addJobFlags(e *cli.Env, c *cobra.Command) (*jobFlags, error) {
 		}
 		f := flags.VarPF(&optionValue{option: o, spec: &j.given}, o.Name, o.Short, help)
 		f.DefValue = o.Value(defaults)
-		f.Annotations = map[string][]string{flagGroup: {o.Group}}
+		f.Annotations = map[string][]string{cli.FlagGroup: {o.Group}}
 		if _, isBool := o.Field(&j.given).(*bool); isBool || o.Name == "pretrained" {
 			f.NoOptDefVal = "true"
 		}
@@ -84,6 +85,7 @@ func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
 	if err != nil {
 		return job.Spec{}, err
 	}
+	s.Reading = job.Reading(layout.Choices(s.Reading).RelativeTo(s.Data))
 	if err := readClassWeights(&s); err != nil {
 		return job.Spec{}, err
 	}
@@ -157,6 +159,7 @@ func (j *jobFlags) said(base ...job.Layer) (said job.Spec, err error) {
 func (j *jobFlags) flags(data string) job.Layer {
 	return func(s *job.Spec) error {
 		changed := j.command.Flags().Changed
+		j.given.Reading = job.Reading(layout.Choices(j.given.Reading).FromHere())
 		for _, o := range job.Options() {
 			if o.Hidden || !changed(o.Name) || o.Name == "pretrained" && j.given.Resume != "" { // a run keeps its commit
 				continue

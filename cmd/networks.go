@@ -47,6 +47,7 @@ func (o *sessionFlags) addFiles(f *pflag.FlagSet) {
 }
 
 func (o *sessionFlags) addSplit(f *pflag.FlagSet) {
+	cli.AddDatasetFlags(f, &o.Choices)
 	f.StringVar((*string)(&o.Split), "split", "", "split to use: train, val, test or all; default: val if DATA has one or the model was trained on DATA, else all")
 }
 
@@ -69,8 +70,8 @@ func (o *sessionFlags) host(e *cli.Env) (eval.Host, error) {
 			}
 			return cli.OpenDevice(word, o.threads)
 		},
-		OpenRoot: func(ctx context.Context, dir, valSplit string) (*layout.Root, error) {
-			return cli.OpenRoot(ctx, e, dir, valSplit)
+		OpenRoot: func(ctx context.Context, dir string, o layout.Options) (*layout.Root, error) {
+			return cli.OpenRoot(ctx, e, dir, o)
 		},
 		Note: func(text string) {
 			if !e.Quiet {

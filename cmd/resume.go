@@ -248,6 +248,13 @@ func (r *run) reconfigure(train *pack.Pack) (string, error) {
 	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.After(now.ProbeSteps(sampler.Steps())*now.Replays()).Rate(last.Step*now.Replays()), last.LR), nil
 }
 
+// usedPack reports whether the run trained or validated on a pack, as far as its log records that. Another run may have replaced the
+// pack, with other labels for example.
+func (r run) usedPack(p *pack.Pack) bool {
+	log, _ := os.ReadFile(filepath.Join(r.directory, checkpoint.MetricsFile)) // without a log, any pack is assumed to be the run's
+	return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", p.Hash()))
+}
+
 // samplerOf draws a job's batches.
 func samplerOf(s job.Spec, train *pack.Pack) (*data.Sampler, error) {
 	held, err := cli.HeldOut(s, train)

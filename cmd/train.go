@@ -217,7 +217,9 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	if err != nil {
 		return err
 	}
-	packs.Keep = r.directory != "" // its images are those that it began with
+	if r.directory != "" && r.before.Reading == r.spec.Reading {
+		packs.Keep = r.usedPack
+	}
 	recorded := r.spec
 	startOf(&recorded, r.recorded)
 	r.recorded = recorded

@@ -31,7 +31,7 @@ import (
 type Host struct {
 	Version     string // of the program
 	OpenDevice  func() (*ops.Device, error)
-	OpenRoot    func(ctx context.Context, dir, valSplit string) (*layout.Root, error)
+	OpenRoot    func(ctx context.Context, dir string, o layout.Options) (*layout.Root, error)
 	PackFolders func(dir string) []string // where the packs of a data set may be stored
 	Progress    func(title string, total int64) *metrics.Progress
 	Note        func(text string) // shows a choice that was made for the user

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -209,9 +210,9 @@ func (s *Session) noteSkipped(root *layout.Root) {
 func (s *Session) openDataSet(ctx context.Context, o Options) error {
 	c := s.source
 	c.dir = o.Data[0]
-	split, why := s.chooseSplit(ctx, o.Split)
-	if ctx.Err() != nil {
-		return ctx.Err()
+	split, why := s.chooseSplit(ctx, o.Split, o.Choices)
+	if ctx.Err() != nil || errors.Is(why, layout.ErrLabels) {
+		return cmp.Or(ctx.Err(), why)
 	}
 	s.Split = string(split)
 	var entries []data.Entry

@@ -10,13 +10,15 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/input"
+	"mp/data/layout"
 	"mp/model/network"
 )
 
 // Options say which images are used, and override how the networks preprocess them. The zero value of a field keeps the default.
 type Options struct {
-	Data    []string   // a data set, a pack or one image; with Unlabelled also several images and folders
-	Split   data.Split // default: see Session.chooseSplit
+	Data    []string       // a data set, a pack or one image; with Unlabelled also several images and folders
+	Split   data.Split     // default: see Session.chooseSplit
+	Choices layout.Choices // how Data is read; default: as by the run of the first network
 	Labels  Labels
 	Arch    string // for files that do not name their architecture
 	Weights string // of runs: checkpoint.WeightsBest or WeightsLast

@@ -19,10 +19,10 @@ import (
 
 // chooseSplit opens the data set and resolves the default split. That is val if the data set has one of its own, or if a network was
 // trained on it, in which case the images are held out as they were for that run. Any other data set is evaluated whole.
-func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split, error) {
+func (s *Session) chooseSplit(ctx context.Context, split data.Split, given layout.Choices) (data.Split, error) {
 	c, valSplit := s.source, s.firstJob().ValSplit
 	var err error
-	if c.root, err = s.OpenRoot(ctx, c.dir, valSplit); err != nil {
+	if c.root, err = s.openLike(ctx, s.firstJob(), given); err != nil {
 		return cmp.Or(split, data.Val), err
 	}
 	for _, n := range s.Networks {
@@ -35,8 +35,8 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split
 			continue
 		}
 		root := c.root
-		if spec.ValSplit != valSplit {
-			if root, err = s.OpenRoot(ctx, c.dir, spec.ValSplit); err != nil {
+		if spec.ValSplit != valSplit || spec.Reading != s.firstJob().Reading {
+			if root, err = s.openLike(ctx, spec, given); err != nil {
 				return split, err
 			}
 		}
@@ -55,6 +55,23 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split) (data.Split
 	return data.All, nil
 }
 
+// openLike opens the session's dataset with the given choices, completed by those of a job as far as they apply to this dataset.
+func (s *Session) openLike(ctx context.Context, spec job.Spec, given layout.Choices) (root *layout.Root, err error) {
+	tries := []layout.Choices{layout.Choices(spec.Reading)}
+	if !sameFile(spec.Data, s.source.dir) && spec.Reading != (job.Reading{}) {
+		tries = tries[0].Portable()
+	}
+	for _, c := range tries {
+		root, other := s.OpenRoot(ctx, s.source.dir, layout.Options{ValSplit: spec.ValSplit, Choices: given.Or(c)})
+		if other == nil {
+			return root, nil
+		} else if err == nil || c == (layout.Choices{}) {
+			err = other
+		}
+	}
+	return nil, err
+}
+
 func sameFile(a, b string) bool {
 	x, err1 := os.Stat(a)
 	y, err2 := os.Stat(b)
@@ -69,7 +86,7 @@ func (s *Session) isCopy(ctx context.Context, root *layout.Root, n Network, spec
 		return false
 	}
 	files := root.Sources(data.Train)
-	if original := s.trainingSet(ctx, spec.Data, spec.ValSplit); original.Len() > 0 {
+	if original := s.trainingSet(ctx, spec); original.Len() > 0 {
 		sample := make([]layout.Source, min(sampled, len(files)))
 		for i := range sample {
 			sample[i] = files[i*len(files)/len(sample)]
@@ -110,7 +127,8 @@ func (s *Session) trainingPack(dir string) *pack.Pack {
 }
 
 // trainingSet finds what is left of the training images of a data set.
-func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) pack.TrainingSet {
+func (s *Session) trainingSet(ctx context.Context, spec job.Spec) pack.TrainingSet {
+	dir := spec.Data
 	if dir == "" {
 		return pack.TrainingSet{}
 	}
@@ -119,7 +137,7 @@ func (s *Session) trainingSet(ctx context.Context, dir, valSplit string) pack.Tr
 		if t.Pack != nil && t.Pack.Encoding() == pack.Pixels {
 			return t
 		}
-		root, _ = s.OpenRoot(ctx, dir, valSplit) // it may be gone
+		root, _ = s.OpenRoot(ctx, dir, layout.Options{ValSplit: spec.ValSplit, Choices: layout.Choices(spec.Reading)}) // it may be gone
 	}
 	if root != nil {
 		t.Files = root.Sources(data.Train)
@@ -152,10 +170,10 @@ func (s *Session) checkDuplicates(ctx context.Context) error {
 		var training pack.TrainingSet
 		dir := spec.Data
 		if trained && !sameFile(dir, c.dir) {
-			training = s.trainingSet(ctx, dir, spec.ValSplit)
+			training = s.trainingSet(ctx, spec)
 		}
 		if training.Len() == 0 && (c.own || s.Split == string(data.Val) || s.Split == string(data.Test)) {
-			dir, training = c.dir, s.trainingSet(ctx, c.dir, "")
+			dir, training = c.dir, s.trainingSet(ctx, job.Spec{Data: c.dir})
 		}
 		count, err := training.Duplicates(ctx, files)
 		if err != nil {

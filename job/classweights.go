@@ -2,11 +2,13 @@ package job
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"math"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -22,8 +24,8 @@ const WeightsBalanced = "balanced"
 const maxClassWeights = 48 << 10
 
 // ReadClassWeights reads a file of class weights and returns the value of Spec.ClassWeights that says the same, so that the
-// job needs the file no more. A line has a class, by its name or its number from 0, and its weight, with a tab, semicolon, comma,
-// colon or spaces between them; a heading, comments, empty lines and a byte-order mark are skipped. The same value is accepted
+// job needs the file no more. A line has a class, by its name or its number, and its weight, with a tab, semicolon, comma,
+// colon or spaces between them; a header, other columns, comments, empty lines and a byte-order mark are skipped. The same value is accepted
 // too. Name is used in messages only.
 func ReadClassWeights(name string, content []byte) (string, error) {
 	text, _, err := textfile.DecodeAny(content)
@@ -59,59 +61,74 @@ func weightLines(text string) (map[string]float64, error) {
 			lines[i] = ""
 		}
 	}
-	weights, between, heading := map[string]float64{}, separator(lines), true // heading: no line has been read yet
-	numbered := false                                                         // a table's first column has no heading: it counts its lines
-	for i, line := range lines {
-		if strings.TrimSpace(line) == "" {
-			continue
+	weights, between := map[string]float64{}, separator(lines)
+	var header []string
+	err := textfile.Rows(strings.Join(lines, "\n"), between, func(line int, cells []string) error {
+		for len(cells) > max(len(header), 2) && cells[len(cells)-1] == "" {
+			cells = cells[:len(cells)-1]
 		}
-		if heading {
-			numbered = len(between) == 1 && strings.HasPrefix(line, between) && strings.Count(line, between) > 1
-		}
-		if numbered {
-			_, line, _ = strings.Cut(line, between)
-		}
-		line = strings.TrimSpace(line)
-		at := strings.LastIndexAny(line, between)
-		class, number := unquote(line[:max(at, 0)]), unquote(line[at+1:])
-		if between == ";" || between == "\t" {
+		class, number := weightCells(header, cells, between)
+		if between != "," {
 			number = strings.Replace(number, ",", ".", 1) // as spreadsheets write it in many countries
 		}
-		weight, err := strconv.ParseFloat(number, 64)
-		isHeading := heading && err != nil
-		heading = false
-		if isHeading {
-			continue
+		weight, err := strconv.ParseFloat(unquote(number), 64)
+		if class = unquote(class); err != nil && len(weights) == 0 && (len(header) < 2 || header[1] == "" || !slices.ContainsFunc(header, weightTitle.MatchString)) {
+			header = slices.Clone(cells) // or a title above it
+			return nil
 		}
 		if class == "" || err != nil {
-			return nil, fmt.Errorf("line %d, %q: expected a class and its weight, such as \"beach 1.5\"", i+1, line)
+			return fmt.Errorf("line %d, %q: expected a class and its weight, such as \"beach 1.5\"", line, strings.TrimSpace(lines[line-1]))
 		}
 		if _, twice := weights[class]; twice {
-			return nil, fmt.Errorf("line %d: duplicate class %q", i+1, class)
+			return fmt.Errorf("line %d: duplicate class %q", line, class)
 		}
 		if err := checkWeight(class, weight); err != nil {
-			return nil, fmt.Errorf("line %d: %w", i+1, err)
+			return fmt.Errorf("line %d: %w", line, err)
 		}
 		weights[class] = weight
+		return nil
+	})
+	if err == nil && len(weights) == 0 {
+		err = errors.New("no weights found: write one line per class, such as \"beach 1.5\"")
 	}
-	if len(weights) == 0 {
-		return nil, errors.New("no weights found: write one line per class, such as \"beach 1.5\"")
-	}
-	return weights, nil
+	return weights, err
 }
 
-// separator is what stands between class and weight: the first that every line has, since names may have spaces and commas.
-func separator(lines []string) string {
-	for _, s := range []string{"\t", ";", ",", ":"} {
-		lacks := func(line string) bool {
-			line = strings.TrimSpace(line)
-			return line != "" && !strings.Contains(line, s)
+var (
+	weightTitle = regexp.MustCompile(`(?i)weight|^w$`)
+	classTitles = []*regexp.Regexp{regexp.MustCompile(`(?i)^((class|label|category)[_ ]?)?name$`), regexp.MustCompile(`(?i)^(class|label|category)$`), regexp.MustCompile(`(?i)class|label|id$|index`), regexp.MustCompile(`.`)}
+)
+
+// weightCells returns the class and the weight in a row. Unless titles identify them, the weight is the last cell and the class is all
+// before it, except for a row number.
+func weightCells(header, cells []string, between string) (class, weight string) {
+	if at := slices.IndexFunc(header, weightTitle.MatchString); at >= 0 && len(header) == len(cells) {
+		for _, title := range classTitles {
+			for i := range header {
+				if i != at && title.MatchString(header[i]) {
+					return cells[i], cells[at]
+				}
+			}
 		}
-		if !slices.ContainsFunc(lines, lacks) {
+	} else if at >= 0 && len(header) > 2 {
+		return "", ""
+	}
+	if _, numbered := textfile.Index(cells[0]); numbered && len(cells) > 2 {
+		cells = cells[1:]
+	}
+	return strings.Join(cells[:len(cells)-1], between+" "), cells[len(cells)-1]
+}
+
+// separator returns the delimiter: the first that every line but a title has, since names may contain spaces and commas.
+func separator(lines []string) string {
+	lines = slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return strings.TrimSpace(line) == "" })
+	for _, s := range []string{"\t", ";", "|", ",", ":", "="} {
+		lacking := slices.DeleteFunc(slices.Clone(lines), func(line string) bool { return strings.Contains(strings.TrimSpace(line), s) })
+		if len(lacking) == 0 || len(lacking) == 1 && len(lines) > 2 && lacking[0] == lines[0] && !strings.ContainsAny(lines[0][len(lines[0])-1:], "0123456789") {
 			return s
 		}
 	}
-	return " \t"
+	return textfile.LastSpace
 }
 
 // unquote is a field without the spaces around it and the quotes that spreadsheets write.
@@ -190,19 +207,13 @@ func (s Spec) WeightsOf(classes []string, images []int) ([]float32, error) {
 		return nil, fmt.Errorf("%w: --class-weights: %w", ErrConfig, err)
 	}
 	var missing []string
-	some, names := false, classes
-	if byNumber(weights, classes) {
-		names = make([]string, len(classes))
-		for i := range names {
-			names[i] = strconv.Itoa(i)
+	some := false
+	for i, key := range weightKeys(weights, classes) {
+		w, ok := weights[key]
+		if !ok && (images[i] > 0 || classes[i] != "0") { // labels that start at 1 leave class 0 empty
+			missing = append(missing, key)
 		}
-	}
-	for i, class := range names {
-		w, ok := weights[class]
-		if !ok {
-			missing = append(missing, class)
-		}
-		delete(weights, class)
+		delete(weights, key)
 		out[i] = float32(w)
 		some = some || w > 0 && images[i] > 0
 	}
@@ -219,14 +230,33 @@ func (s Spec) WeightsOf(classes []string, images []int) ([]float32, error) {
 	return out, nil
 }
 
-// byNumber says whether weights name classes by their numbers, from 0.
-func byNumber(weights map[string]float64, classes []string) bool {
-	for class := range weights {
-		if _, err := strconv.ParseUint(class, 10, 31); err != nil || slices.Contains(classes, class) {
-			return false
+// weightKeys returns the key of each class in weights: its name, regardless of letter case and Unicode normalisation unless these
+// distinguish classes, or else its number from 0 or 1.
+func weightKeys(weights map[string]float64, classes []string) []string {
+	keys, spelled, named, numbers := slices.Clone(classes), map[string]string{}, 0, map[int]string{}
+	for _, key := range slices.Sorted(maps.Keys(weights)) {
+		if n, ok := textfile.Index(key); ok {
+			numbers[n] = key
+		}
+		if slices.Contains(classes, key) {
+			named++
+		} else {
+			spelled[textfile.Fold(key)] = key
 		}
 	}
-	return true
+	first := 0
+	if numbers[0] == "" && numbers[len(classes)] != "" {
+		first = 1
+	}
+	byNumber := len(numbers) == len(weights) && (named == 0 || named < len(classes) && len(numbers) == len(classes) && numbers[first] != "" && numbers[first+len(classes)-1] != "")
+	for i, class := range classes {
+		if _, exact := weights[class]; byNumber {
+			keys[i] = cmp.Or(numbers[first+i], strconv.Itoa(first+i))
+		} else if !exact {
+			keys[i] = cmp.Or(spelled[textfile.Fold(class)], class)
+		}
+	}
+	return keys
 }
 
 // named lists classes, the first ten of many.

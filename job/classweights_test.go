@@ -10,16 +10,18 @@ import (
 
 func TestClassWeightsAreReadAsPeopleWriteThem(t *testing.T) {
 	for name, content := range map[string]string{
-		"spaces":      "living room 1.5\nroom 1 2\nbeach  0\n",
-		"tabs":        "\ufeffliving room\t1.5\r\nroom 1\t2\r\nbeach\t0\r\n",
-		"commas":      "class,weight\nliving room,1.5\nroom 1, 2\n\n\"beach\",0",
-		"semicolons":  "class;weight\nliving room;1,5\nroom 1;2\nbeach;0\n",
-		"YAML":        "---\n# rooms count more\nliving room: 1.5\n'room 1': 2\n\"beach\": 0\n",
-		"a table":     ",class,weight\n0,living room,1.5\n1,room 1,2\n2,beach,0\n",
-		"UTF-16":      "\xff\xfel\x00i\x00v\x00i\x00n\x00g\x00 \x00r\x00o\x00o\x00m\x00\t\x001\x00.\x005\x00\n\x00r\x00o\x00o\x00m\x00 \x001\x00\t\x002\x00\n\x00b\x00e\x00a\x00c\x00h\x00\t\x000\x00",
-		"Latin-1":     "# caf\xe9\nliving room 1.5\nroom 1 2\nbeach 0\n",
-		"an object":   ` {"living room": 1.5, "room 1": 2, "beach": 0}`,
-		"what it has": `{"beach":0,"living room":1.5,"room 1":2}`,
+		"spaces":       "living room 1.5\nroom 1 2\nbeach  0\n",
+		"tabs":         "\ufeffliving room\t1.5\r\nroom 1\t2\r\nbeach\t0\r\n",
+		"commas":       "class,weight\nliving room,1.5\nroom 1, 2\n\n\"beach\",0",
+		"semicolons":   "class;weight\nliving room;1,5\nroom 1;2\nbeach;0\n",
+		"YAML":         "---\n# rooms count more\nliving room: 1.5\n'room 1': 2\n\"beach\": 0\n",
+		"a table":      ",class,weight\n0,living room,1.5\n1,room 1,2\n2,beach,0\n",
+		"more columns": "Weights of June\nid,weight,Class Name,images\n1,1.5,living room,10\n2,2,room 1,7\n3,0,beach,9\n",
+		"empty cells":  "living room;1,5;;\n;;;\nroom 1;2;;\nbeach;0;;\n",
+		"UTF-16":       "\xff\xfel\x00i\x00v\x00i\x00n\x00g\x00 \x00r\x00o\x00o\x00m\x00\t\x001\x00.\x005\x00\n\x00r\x00o\x00o\x00m\x00 \x001\x00\t\x002\x00\n\x00b\x00e\x00a\x00c\x00h\x00\t\x000\x00",
+		"Latin-1":      "# caf\xe9\nliving room 1.5\nroom 1 2\nbeach 0\n",
+		"an object":    ` {"living room": 1.5, "room 1": 2, "beach": 0}`,
+		"what it has":  `{"beach":0,"living room":1.5,"room 1":2}`,
 	} {
 		got, err := ReadClassWeights("w.txt", []byte(content))
 		if want := `{"beach":0,"living room":1.5,"room 1":2}`; err != nil || got != want {
@@ -78,6 +80,14 @@ func TestClassWeightsMustFitTheClasses(t *testing.T) {
 	if got, err := (Spec{ClassWeights: `{"2":3,"0":1,"1":2}`}).WeightsOf(classes, images); err != nil || got[0] != 1 || got[2] != 3 {
 		t.Errorf("by number: got %v, %v; want 1, 2, 3", got, err)
 	}
+	for _, c := range []struct{ value, classes string }{
+		{`{"1":1,"2":2,"3":3}`, "c b a"}, {`{"1":1,"2.0":2,"3":3}`, "0 1 2"}, {`{"0":1,"1":2,"2":3}`, "1 2 3"}, {`{"2":1,"0":2,"1":3}`, "2 0 1"},
+		{`{"BEACH":1,"cafe\u0301":2,"Sea":3}`, "beach café sea"}, {`{"a":1,"A":2,"B":3}`, "a A b"},
+	} {
+		if got, err := (Spec{ClassWeights: c.value}).WeightsOf(strings.Fields(c.classes), images); err != nil || fmt.Sprint(got) != "[1 2 3]" {
+			t.Errorf("%s for %s: got %v, %v; want 1, 2, 3", c.value, c.classes, got, err)
+		}
+	}
 	if got, err := (Spec{}).WeightsOf(classes, images); got != nil || err != nil {
 		t.Errorf("without weights: got %v, %v", got, err)
 	}
@@ -88,7 +98,7 @@ func TestClassWeightsMustFitTheClasses(t *testing.T) {
 		`{"beach":1,"wood":1,"room 1":1}`:           `no weight for class "forest", and a weight for unknown class "wood": `,
 		`{"beach":1,"forest":1,"room 1":1,"sea":1}`: `a weight for unknown class "sea": `,
 		`{"beach":0,"forest":0,"room 1":1}`:         "all weights are 0",
-		`{"1":1,"2":1,"3":1}`:                       `no weight for class "0", and a weight for unknown class "3"`,
+		`{"1":1,"2":1,"4":1}`:                       `no weight for class "0", and a weight for unknown class "4"`,
 		`x`:                                         "--class-weights",
 	} {
 		if _, err := (Spec{ClassWeights: value}).WeightsOf(classes, images); !errors.Is(err, ErrConfig) || !strings.Contains(err.Error(), want) {

@@ -117,6 +117,8 @@ type Spec struct {
 	Sampling     string `yaml:"sampling" json:"sampling"`
 	ClassWeights string `yaml:"class-weights" json:"class-weights"` // as ReadClassWeights returns them
 
+	Reading `yaml:",inline"`
+
 	Channels int    `yaml:"channels" json:"channels"`
 	Mean     string `yaml:"mean" json:"mean"`
 	Std      string `yaml:"std" json:"std"`
@@ -178,6 +180,16 @@ type Spec struct {
 
 	Pictures   bool `yaml:"pictures" json:"pictures"`
 	Histograms int  `yaml:"histograms" json:"histograms"`
+}
+
+// Reading overrides how a job's dataset is read; it converts to layout.Choices.
+type Reading struct {
+	ValData     string `yaml:"val-data,omitempty" json:"val-data,omitempty"`
+	Labels      string `yaml:"labels,omitempty" json:"labels,omitempty"`
+	LabelColumn string `yaml:"label-column,omitempty" json:"label-column,omitempty"`
+	ImageColumn string `yaml:"image-column,omitempty" json:"image-column,omitempty"`
+	SplitColumn string `yaml:"split-column,omitempty" json:"split-column,omitempty"`
+	GroupColumn string `yaml:"group-column,omitempty" json:"group-column,omitempty"`
 }
 
 // UnmarshalJSON reads a run. What an earlier version did not write yet has the value with which nothing changes.

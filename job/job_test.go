@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,7 +13,7 @@ import (
 
 func TestOptionsNameEveryFieldOnce(t *testing.T) {
 	var s Spec
-	fields := reflect.TypeOf(s)
+	fields := slices.DeleteFunc(reflect.VisibleFields(reflect.TypeOf(s)), func(f reflect.StructField) bool { return f.Anonymous })
 	byPointer := map[any]string{}
 	for _, o := range Options() {
 		p := o.Field(&s)
@@ -24,15 +25,15 @@ func TestOptionsNameEveryFieldOnce(t *testing.T) {
 			t.Errorf("option %s has no help or no group", o.Name)
 		}
 	}
-	if got, want := len(byPointer), fields.NumField(); got != want {
+	if got, want := len(byPointer), len(fields); got != want {
 		t.Fatalf("got %d options, want one for each of %d fields", got, want)
 	}
 	v := reflect.ValueOf(&s).Elem()
-	for i := range fields.NumField() {
-		name := byPointer[v.Field(i).Addr().Interface()]
+	for _, f := range fields {
+		name := byPointer[v.FieldByIndex(f.Index).Addr().Interface()]
 		for _, tag := range []string{"yaml", "json"} {
-			if got := strings.TrimSuffix(fields.Field(i).Tag.Get(tag), ",omitempty"); got != name {
-				t.Errorf("field %s: %s tag is %q, want %q", fields.Field(i).Name, tag, got, name)
+			if got := strings.TrimSuffix(f.Tag.Get(tag), ",omitempty"); got != name {
+				t.Errorf("field %s: %s tag is %q, want %q", f.Name, tag, got, name)
 			}
 		}
 	}

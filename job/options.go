@@ -32,6 +32,9 @@ const (
 	groupChoice      = "adversarial"
 )
 
+// GroupDataset is the heading of the options in Reading.
+const GroupDataset = "dataset"
+
 // Options lists every option of a run, in the order of printed configurations.
 func Options() []Option {
 	const what, length, update, images, adversarial, val, machine, start, report = "run", "length", "update", "images", groupAdversarial, "validation", "machine", "start", "report"
@@ -45,6 +48,13 @@ func Options() []Option {
 		{Name: "recipe", Group: what, Help: "preset for all other options; course uses the exact settings of the MiniPlaces course, robust adds adversarial training; finetune is for pretrained weights, and the default with Hugging Face models", Field: func(s *Spec) any { return &s.Recipe },
 			Words: []string{RecipeCourse, RecipeBest, RecipeRobust, RecipeFinetune}},
 		{Name: "seed", Group: what, Help: "random seed", Field: func(s *Spec) any { return &s.Seed }},
+
+		{Name: "val-data", Group: GroupDataset, Help: "validation images: a folder, an archive or a label file; none holds them out of the training images; default: detected", Field: func(s *Spec) any { return &s.ValData }},
+		{Name: "labels", Group: GroupDataset, Help: "source of the labels: a CSV, text or JSON file, folders, parent (each image's own folder), or a regular expression for file names such as '^(cat|dog)'; default: detected", Field: func(s *Spec) any { return &s.Labels }},
+		{Name: "label-column", Group: GroupDataset, Help: "column with the labels, by title or position from 1; separate one-hot columns with commas; default: detected", Field: func(s *Spec) any { return &s.LabelColumn }},
+		{Name: "image-column", Group: GroupDataset, Help: "column that names the images; default: detected", Field: func(s *Spec) any { return &s.ImageColumn }},
+		{Name: "split-column", Group: GroupDataset, Help: "column that assigns train, val and test, or none; default: detected", Field: func(s *Spec) any { return &s.SplitColumn }},
+		{Name: "group-column", Group: GroupDataset, Help: "column whose images are held out for validation together, such as a patient ID; default: none", Field: func(s *Spec) any { return &s.GroupColumn }},
 
 		{Name: "epochs", Group: length, Help: "number of epochs; images held out by --adv-watch-images are not part of an epoch", Field: func(s *Spec) any { return &s.Epochs }},
 		{Name: "batch-size", Short: "b", Group: length, Help: "images per batch, in total over all workers", Field: func(s *Spec) any { return &s.BatchSize }},

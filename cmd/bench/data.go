@@ -16,6 +16,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/augment"
+	"mp/data/layout"
 	"mp/data/loader"
 	"mp/data/pack"
 	"mp/internal/median"
@@ -71,11 +72,13 @@ func contest(ctx context.Context, repetitions int, things float64, all bool, fs 
 
 // benchDataOptions is what `mp bench decode` and `mp bench loader` are asked for.
 type benchDataOptions struct {
+	choices             layout.Choices
 	dir, split          string
 	images, repetitions int
 }
 
 func (o *benchDataOptions) flags(c *cobra.Command, images int) {
+	cli.AddDatasetFlags(c.Flags(), &o.choices)
 	c.Flags().StringVar(&o.split, "split", string(data.Val), "train or val")
 	c.Flags().IntVar(&o.images, "images", images, "images per measurement")
 	c.Flags().IntVar(&o.repetitions, "repetitions", 9, "measurements; the median is reported")
@@ -159,7 +162,7 @@ func (o benchDataOptions) files(ctx context.Context, e *cli.Env) ([][]byte, erro
 		}
 		return files, nil
 	}
-	root, err := cli.OpenRoot(ctx, e, o.dir, "")
+	root, err := cli.OpenRoot(ctx, e, o.dir, layout.Options{Choices: o.choices})
 	if err != nil {
 		return nil, err
 	}
@@ -347,7 +350,7 @@ func (o benchDataOptions) loader(ctx context.Context, images loader.Images, name
 // records opens the pack, or makes records up.
 func (o benchDataOptions) records(ctx context.Context, e *cli.Env) (images loader.Images, done func(), err error) {
 	if o.dir != "" {
-		p, err := cli.ShowPack(ctx, e, o.dir, data.Split(o.split), cli.PackOptions{})
+		p, err := cli.ShowPack(ctx, e, o.dir, data.Split(o.split), cli.PackOptions{Choices: o.choices})
 		if err != nil {
 			return nil, nil, err
 		}

@@ -8,12 +8,12 @@ import (
 	"mp/internal/plain"
 )
 
-// OpenRoot understands the folder or archive of images DATA. An archive is unpacked on its first use, behind a bar. ValSplit is the
-// option of a job; empty: its default.
-func OpenRoot(ctx context.Context, e *Env, dir, valSplit string) (*layout.Root, error) {
+// OpenRoot understands the folder or archive of images DATA. An archive is unpacked on its first use, behind a bar.
+func OpenRoot(ctx context.Context, e *Env, dir string, o layout.Options) (*layout.Root, error) {
 	report, end := Follow("unpack "+dir, e.ByteProgress)
 	defer end()
-	return layout.Open(ctx, dir, layout.Options{ValSplit: valSplit, Progress: report})
+	o.Progress = report
+	return layout.Open(ctx, dir, o)
 }
 
 // PrintUnderstood prints how the images at dir are understood.

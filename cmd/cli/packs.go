@@ -12,6 +12,7 @@ import (
 
 	"mp/data"
 	"mp/data/input"
+	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/plain"
 	"mp/job"
@@ -25,16 +26,16 @@ type PackOptions struct {
 	SkipBad   string
 	ValSplit  string
 	input.Conversion
+	Choices layout.Choices
 
 	Out  string // folder for the packs; empty: that of the images, or where it cannot be written to one in the user's cache
 	Anew bool   // make packs even where there are some
-	Keep bool   // use the packs that there are, even if they are older than their images
 	Jobs int    // goroutines that decode; 0: one for each processor
 }
 
 // PacksFor are the options of a job. Without an image size they suit the recipes.
 func PacksFor(s job.Spec) (PackOptions, error) {
-	o := PackOptions{StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit, Conversion: s.Conversion()}
+	o := PackOptions{StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit, Choices: layout.Choices(s.Reading), Conversion: s.Conversion()}
 	o.Background, o.PixelRange = cmp.Or(o.Background, input.None), cmp.Or(o.PixelRange, input.None)
 	if s.ImageSize == "" || s.ImageSize == job.Auto {
 		return o, nil
@@ -87,8 +88,8 @@ func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (pack.Packs, error) {
 	return packs, s.Validate()
 }
 
-// OpenPackWith opens the pack of a split of dir. What is missing, or older than its images, is packed first.
-func OpenPackWith(ctx context.Context, e *Env, dir string, split data.Split, o PackOptions) (*pack.Pack, error) {
+// OpenPack opens the pack of a split of dir. What is missing, or older than its images, is packed first.
+func OpenPack(ctx context.Context, e *Env, dir string, split data.Split, o PackOptions) (*pack.Pack, error) {
 	packs, err := PacksOf(ctx, e, dir, o)
 	if err != nil {
 		return nil, err
@@ -96,7 +97,7 @@ func OpenPackWith(ctx context.Context, e *Env, dir string, split data.Split, o P
 	return packs.Open(ctx, split)
 }
 
-// OpenBoth opens the packs of training and validation images as OpenPackWith does.
+// OpenBoth opens the packs of training and validation images as OpenPack does.
 func OpenBoth(ctx context.Context, e *Env, dir string, o PackOptions) (train, val *pack.Pack, err error) {
 	packs, err := PacksOf(ctx, e, dir, o)
 	if err != nil {
@@ -108,7 +109,7 @@ func OpenBoth(ctx context.Context, e *Env, dir string, o PackOptions) (train, va
 // PacksOf finds the images and packs of dir, and opens none.
 func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (pack.Packs, error) {
 	p := pack.Packs{
-		Folders: PackFolders(dir), Wanted: o.Wanted, Store: o.Store, Anew: o.Anew, Keep: o.Keep, Workers: o.Jobs,
+		Folders: PackFolders(dir), Wanted: o.Wanted, Store: o.Store, Anew: o.Anew, Workers: o.Jobs,
 		Conversion: o.Or(input.Conversion{Fit: input.Crop, Background: input.White, PixelRange: input.Auto}),
 		Begin: func(title string) (func(done, total int), func()) {
 			report, end := Follow(title, e.Progress)
@@ -134,7 +135,7 @@ func PacksOf(ctx context.Context, e *Env, dir string, o PackOptions) (pack.Packs
 			return p, fmt.Errorf("%w: --store-size %q: must be auto, or %d to %d pixels", job.ErrConfig, o.StoreSize, data.MinSide, data.MaxSide)
 		}
 	}
-	p.Root, p.NoRoot = OpenRoot(ctx, e, dir, o.ValSplit)
+	p.Root, p.NoRoot = OpenRoot(ctx, e, dir, layout.Options{ValSplit: o.ValSplit, Choices: o.Choices})
 	return p, ctx.Err()
 }
 

@@ -59,7 +59,7 @@ func ShowPack(ctx context.Context, e *Env, path string, split data.Split, o Pack
 	if !slices.Contains([]data.Split{data.Train, data.Val, data.Test}, split) {
 		return nil, fmt.Errorf("%w: --split %s: must be train, val or test", data.ErrData, split)
 	}
-	return OpenPackWith(ctx, e, path, split, o)
+	return OpenPack(ctx, e, path, split, o)
 }
 
 // PackRow is one pack that `mp data pack` wrote.

@@ -35,6 +35,9 @@ const (
 type Options struct {
 	LabelColumn string // the column, array or key with the labels; empty: the only one
 	Unpacked    bool   // also search the folders of unpacked archives
+
+	// Assign returns the split of a file or array, or "" to leave that to its name, and whether to use it. It may be nil.
+	Assign func(file, name string) (data.Split, bool)
 }
 
 // Dataset is the content of one or more containers. Its methods are safe for concurrent use, and its fields must not be changed.
@@ -84,7 +87,19 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 	d := &Dataset{Dir: found.dir, Options: o, parts: map[string]*part{}, Entries: map[data.Split][]data.Entry{}, Origins: map[data.Split][]string{}}
 	d.spools.dir = d.Dir
 	parts, err := found.format.read(ctx, d, found.files)
-	if err == nil {
+	parts = slices.DeleteFunc(parts, func(p *part) bool {
+		use := true
+		if o.Assign != nil {
+			var split data.Split
+			if split, use = o.Assign(p.file, p.name); split != "" {
+				p.split, p.family = split, ""
+			}
+		}
+		return !use
+	})
+	if err == nil && len(parts) == 0 {
+		return nil, nil
+	} else if err == nil {
 		err = d.join(found.format.name, parts)
 	}
 	// A few image files next to a container are illustrations. A container next to many is a by-product, such as their embeddings.

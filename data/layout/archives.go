@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/data"
@@ -42,8 +43,10 @@ func openArchive(ctx context.Context, file string, o Options) (*Root, error) {
 }
 
 // openArchives opens the folder that the only archive in dir holds, or what several hold together.
-func openArchives(ctx context.Context, dir string, archives []string, o Options) (*Root, error) {
-	if len(archives) == 1 {
+func openArchives(ctx context.Context, p place, archives []string, o Options) (*Root, error) {
+	dir := p.name
+	tabled := isTable(o.Labels) || slices.ContainsFunc(p.texts, func(name string) bool { return name == DescriptionFile || namesImages(name) && !isSheet(name) })
+	if len(archives) == 1 && !tabled {
 		return openArchive(ctx, filepath.Join(dir, archives[0]), o)
 	}
 	around := ""
@@ -58,7 +61,7 @@ func openArchives(ctx context.Context, dir string, archives []string, o Options)
 		}
 		around, all = filepath.Dir(unpacked), append(all, unpacked)
 	}
-	return openUnpacked(ctx, around, fmt.Sprintf("%d archives are unpacked in %s", len(archives), around), o, all...)
+	return openUnpacked(ctx, around, fmt.Sprintf("%s unpacked in %s", count(len(archives), "archive"), around), o, all...)
 }
 
 // openUnpacked opens a folder of what was unpacked. Archives in it stay packed: they may hold themselves.

@@ -1,246 +1,471 @@
 package layout
 
 import (
-	"path"
-	"path/filepath"
+	"cmp"
+	"fmt"
+	"regexp"
 	"slices"
+	"strconv"
 	"strings"
-	"unicode"
 
 	"mp/data"
+	"mp/internal/plain"
+	"mp/internal/textfile"
 )
 
-// imageList is a list that says what images show.
-type imageList struct {
-	*listTable
-	split  data.Split // that it lists; empty: it lists all images
-	find   *finder
-	ending bool // it names images with their endings
+// Titles of columns, as imageTable.title returns them.
+var (
+	fileTitle  = regexp.MustCompile(`^(image|img|file|path|photo|picture|fname|filename|filepath|imagename|imagepath|imageid)(_?(name|path|file|id))?$`)
+	idTitle    = regexp.MustCompile(`^(.*_)?(id|name|key|code)$`)
+	indexTitle = regexp.MustCompile(`^(|index|unnamed.*|level_0)$`) // row numbers, as pandas writes them
+	splitTitle = regexp.MustCompile(`^(split|subset|partition|usage|data_?set|set|phase|is_(val|valid|validation|test|train|training))$`)
+	groupTitle = regexp.MustCompile(`^(patient|subject|lesion|person|group)_?(id)?$`)
+)
 
-	image, label, part int    // columns; -1: there is none
-	title              string // of the column with the split
-	start              int    // line of the first image
-	loose              bool   // it does not know in which folders the images lie
+// labelTitles are the usual titles of the label column, the clearest first.
+func labelTitles() []string {
+	return []string{"label", "labels", "class", "class_name", "classname", "category", "category_name", "target", "species", "breed", "variety", "diagnosis",
+		"class_id", "label_id", "category_id", "y"}
 }
 
-// rolesOf says of what a text file is the list by its name: a split, all images, or neither.
-func rolesOf(name string) (split data.Split, all bool) {
-	words := strings.FieldsFunc(strings.ToLower(strings.TrimSuffix(name, path.Ext(name))), func(c rune) bool { return !unicode.IsLetter(c) })
-	for _, w := range words {
-		if s, ok := splitOf(w); ok {
-			return s, false
-		}
-		all = all || slices.Contains([]string{"label", "labels", "annotation", "annotations", "list", "images", "metadata", "data"}, w)
+func normalTitle(title string) string {
+	return strings.NewReplacer(" ", "_", "-", "_").Replace(textfile.Fold(strings.TrimLeft(title, "# ")))
+}
+
+// title returns the normalised title of a column, or "" if it has none.
+func (t *imageTable) title(i int) string { return normalTitle(cell(t.header, i)) }
+
+func cell(cells []string, i int) string {
+	if i < 0 || i >= len(cells) {
+		return ""
 	}
-	return "", all
+	return cells[i]
 }
 
-// lists understands the lists in p that say what the images in it show. It returns false where there are none. Where folders say so too,
-// only lists count that are called like one.
-func (r *reading) lists(p place, sorted bool) (bool, error) {
-	var found []*imageList
-	var images *finder
-	for _, name := range p.texts {
-		split, all := rolesOf(name)
-		if split == "" && !all && sorted {
-			continue
+// columnName returns the name by which a description refers to a column.
+func (t *imageTable) columnName(i int) string {
+	if title := cell(t.header, i); title != "" && t.column(title) == i {
+		return title
+	}
+	return strconv.Itoa(i + 1)
+}
+
+// column returns the index of the column with a title or a position from 1, or -1.
+func (t *imageTable) column(name string) int {
+	if name == "" || name == none {
+		return -1
+	}
+	if i := slices.Index(t.header, name); i >= 0 {
+		return i
+	}
+	if i := slices.IndexFunc(t.header, func(title string) bool { return normalTitle(title) == normalTitle(name) }); i >= 0 {
+		return i
+	}
+	if n, err := strconv.Atoi(name); err == nil && n >= 1 && n <= t.columns() {
+		return n - 1
+	}
+	return -1
+}
+
+func (t *imageTable) columns() int { return max(t.width, len(t.header)) }
+
+// values counts the distinct values of a column in the sample.
+func (t *imageTable) values(i int) map[string]int {
+	counts := map[string]int{}
+	for _, row := range t.sample {
+		if c := cell(row, i); !isMissing(c) {
+			counts[c]++
 		}
-		t, western, err := readTable(filepath.Join(r.where(p.at), name))
-		if err != nil {
-			r.doubt = err
-			continue
+	}
+	return counts
+}
+
+// inspect samples the rows, and finds the header and the columns that may name images.
+func (t *imageTable) inspect(r *reading) error {
+	var above [][]string // rows above the first image
+	var lines []int
+	stride, n := 1, 0
+	err := t.each(func(line int, cells []string) error {
+		if t.start == 0 && t.delimiter != "json" && (isHeader(cells) || !slices.ContainsFunc(cells, func(c string) bool { return t.score(r, c) > 0 })) {
+			above, lines = append(above, slices.Clone(cells)), append(lines, line)
+			return nil
 		}
-		if images == nil {
-			images = newFinder(p)
-			images.enclosed = r.enclosed
+		if t.start = cmp.Or(t.start, line); n%stride == 0 && !isComment(cells) {
+			t.sample = append(t.sample, slices.Clone(cells))
 		}
-		l := &imageList{listTable: t, split: split, find: images, ending: true}
-		if !t.separate(l.isImage) {
-			if l.ending = false; !t.separate(l.isImage) {
-				if split != "" || all {
-					r.doubt = data.Errorf("read list %s: it lists no existing image", t.name)
-				}
-				continue
+		if n++; len(t.sample) == 2*sampled || len(t.sample) > 20 && len(t.sample)*t.width > 1e6 {
+			for i := range len(t.sample) / 2 {
+				t.sample[i] = t.sample[2*i+i%2] // alternate, because labels often do
 			}
+			t.sample, stride = t.sample[:len(t.sample)/2], 2*stride+1
 		}
-		if err := l.columns(); err != nil {
-			r.doubt = err
-			continue
-		}
-		if !l.there() {
-			r.doubt = data.Errorf("read list %s: none of the listed images exists", t.name)
-			continue
-		}
-		if l.label < 0 && split != data.Test {
-			r.doubt = data.Errorf("read list %s: it lists images without labels; add a column `label`", t.name)
-			continue
-		}
-		if western {
-			r.said.note("%s is read as Windows-1252, since it is not UTF-8: save it as UTF-8 if names look wrong", name)
-		}
-		found = append(found, l)
+		return nil
+	})
+	if err != nil || len(t.sample) == 0 {
+		return err
 	}
-	found, err := choose(found)
-	if err != nil || len(found) == 0 {
-		return false, err
+	t.findImageColumns(r)
+	// The header is the last row with a known title, or else the last one above those that share a value with the data.
+	h := len(above) - 1
+	for h >= 0 && !isHeader(above[h]) {
+		h--
 	}
-	return r.listed(p, found)
+	if h < 0 {
+		h = len(above) - 1
+		if i := slices.IndexFunc(above, t.resemblesData); i >= 0 {
+			h, t.start = i-1, lines[i]
+		}
+	} else if h+1 < len(above) {
+		t.start = lines[h+1]
+	}
+	if h < 0 || len(above[h]) < min(2, t.width) || len(above[h]) < t.width-1 && !isHeader(above[h]) { // a title
+		return nil
+	}
+	t.header = above[h]
+	for len(t.header) > t.width && t.header[len(t.header)-1] == "" {
+		t.header = t.header[:len(t.header)-1]
+	}
+	if len(t.header) == t.width-1 && len(t.values(t.width-1)) > 0 && !slices.ContainsFunc(t.images, func(i int) bool { return fileTitle.MatchString(t.title(i)) || idTitle.MatchString(t.title(i)) }) {
+		t.header = slices.Insert(t.header, 0, "") // R omits the title of the row names
+	}
+	return nil
 }
 
-// there says whether any of the first images of the list are there. Where they are only by their names, without regard to folders, all
-// of the list is read so; where some lie where it says, an image of the same name elsewhere is another one.
-func (l *imageList) there() bool {
-	defer func() { l.find.loose = false }()
-	for _, l.loose = range []bool{false, true} {
-		l.find.loose = l.loose
-		found := false
-		l.each(sampled, func(line int, cells []string) error {
-			if line < l.start || l.image >= len(cells) || l.find.find(cells[l.image], l.split) < 0 && !l.find.isElsewhere(cells[l.image]) {
-				return nil
-			}
-			found = true
-			return errEnough
-		})
-		if found {
+func isHeader(cells []string) bool {
+	return !slices.ContainsFunc(cells, isImageName) && slices.ContainsFunc(cells, func(c string) bool {
+		c = normalTitle(c)
+		return fileTitle.MatchString(c) || c == "id" || c == "label"
+	})
+}
+
+func isComment(cells []string) bool {
+	return strings.HasPrefix(cells[0], "#") && !slices.ContainsFunc(cells, isImageName)
+}
+
+func (t *imageTable) resemblesData(cells []string) bool {
+	if len(cells) != t.width || isComment(cells) || len(cells) > 1 && cells[len(cells)-1] == strconv.Itoa(len(cells)-1) && cells[0] == "0" { // pandas' default titles
+		return false
+	}
+	for i, c := range cells {
+		if t.values(i)[c] > 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// isImage says whether a cell names an image.
-func (l *imageList) isImage(cell string) bool {
-	if l.ending {
-		return cell != "" && kindOf(path.Base(plainPath(cell))) == imageFile
+// findImageColumns keeps the columns that name images most convincingly: existing ones, by their extension, and each only once.
+func (t *imageTable) findImageColumns(r *reading) {
+	var best [2]int
+	distinct := map[int]int{}
+	for i := range min(t.width, maxColumns) {
+		values := t.values(i)
+		var counts [2]int // existing images; extensions
+		for c := range values {
+			counts[0] += t.score(r, c) / 2
+			if isImageName(c) {
+				counts[1]++
+			}
+		}
+		rank := [2]int{min(counts[0], 1), min(counts[1], 1)}
+		if order := slices.Compare(rank[:], best[:]); order > 0 {
+			best, t.images = rank, []int{i}
+		} else if order == 0 && rank != [2]int{} {
+			t.images = append(t.images, i)
+		}
+		distinct[i] = len(values) + counts[0]
 	}
-	return l.find.find(cell, l.split) >= 0
+	most := 0
+	for _, i := range t.images {
+		most = max(most, distinct[i])
+	}
+	t.images = slices.DeleteFunc(t.images, func(i int) bool { return distinct[i]*2 <= most })
 }
 
-// choose leaves one list for each split, of those that say what images show.
-func choose(lists []*imageList) ([]*imageList, error) {
-	of := make(map[data.Split][]*imageList)
-	for _, l := range lists {
-		of[l.split] = append(of[l.split], l)
-	}
-	if len(of[data.Train]) > 0 {
-		delete(of, "")
-	}
-	if len(of[data.Train])+len(of[""]) == 0 {
-		return nil, nil
-	}
-	var chosen []*imageList
-	for _, split := range []data.Split{"", data.Train, data.Val, data.Test} {
-		same := of[split]
-		if len(same) > 1 {
-			return nil, data.Errorf("open dataset %s: %s and %s both label the same images; keep the correct one and move the other away",
-				filepath.Dir(same[0].name), filepath.Base(same[0].name), filepath.Base(same[1].name))
+// imageColumns returns the plausible image columns: by their titles if these differ, and never row numbers if there is another one.
+func (t *imageTable) imageColumns() []int {
+	for _, keep := range []func(title string) bool{fileTitle.MatchString, idTitle.MatchString, func(title string) bool { return !indexTitle.MatchString(title) }} {
+		if kept := slices.DeleteFunc(slices.Clone(t.images), func(i int) bool { return !keep(t.title(i)) }); len(kept) > 0 {
+			return t.distinctColumns(kept)
 		}
-		chosen = append(chosen, same...)
 	}
-	return chosen, nil
+	return t.images
 }
 
-// labelTitles are what people call the column with the classes, the clearest first.
-func labelTitles() []string {
-	return []string{"label", "labels", "class", "class_name", "classname", "class name", "category", "category_name", "target", "species", "breed", "variety", "diagnosis",
-		"class_id", "label_id", "category_id", "y"}
+// distinctColumns drops the image columns that name the same files as the first one, such as a path next to a file name.
+func (t *imageTable) distinctColumns(columns []int) []int {
+	slices.SortStableFunc(columns, func(a, b int) int {
+		return strings.Count(cell(t.sample[0], b), "/") - strings.Count(cell(t.sample[0], a), "/")
+	})
+	first := columns[0]
+	return slices.DeleteFunc(columns, func(i int) bool {
+		return i != first && !slices.ContainsFunc(t.sample, func(row []string) bool { return !strings.HasSuffix(cell(row, first), cell(row, i)) })
+	})
 }
 
-// columns finds out which column names the images, which one says what they show, and whether one says of which split they are.
-func (l *imageList) columns() error {
-	header, rows, err := l.sample()
-	if err != nil {
-		return err
+// splitValue interprets a cell of a split column. It returns "" for an unknown value.
+func splitValue(value, title string, given map[string]string) data.Split {
+	if s, ok := given[value]; ok {
+		value = s
 	}
-	wide := 0
-	for _, r := range rows {
-		wide = max(wide, len(r))
+	split, _ := splitOf(value)
+	if name, ok := strings.CutPrefix(title, "is_"); ok && split == "" {
+		named, _ := splitOf(name)
+		switch yes, ok := truth(value); {
+		case ok && yes:
+			split = named
+		case ok && named == data.Train:
+			split = data.Test
+		case ok:
+			split = data.Train
+		}
 	}
-	title := func(i int) string {
-		if i < len(header) {
-			return strings.ToLower(header[i])
-		}
-		return ""
+	if value == none || given[string(split)] == none {
+		return none
 	}
-	l.image, l.label, l.part = l.imageColumn(rows, wide), -1, -1
-	titles := labelTitles()
-	best := len(titles)
-	var others []int
-	for i := range wide {
-		number := title(i) == "" && len(header) > 2 || strings.HasPrefix(title(i), "unnamed") // of the row, as pandas writes it
-		if i == l.image || number || column(rows, i, func(c string) bool { return c == "" }) {
-			continue
-		}
-		rank := slices.Index(titles, title(i))
-		if rank < 0 && wide > 2 && column(rows, i, func(c string) bool { _, ok := partOf(c, title(i)); return ok }) {
-			l.part, l.title = i, title(i)
-			continue
-		}
-		if rank >= 0 && rank < best {
-			best, l.label = rank, i
-		}
-		others = append(others, i)
+	return split
+}
+
+func truth(value string) (yes, ok bool) {
+	switch strings.ToLower(value) {
+	case "1", "1.0", "1,0", "true", "yes":
+		return true, true
+	case "0", "0.0", "0,0", "false", "no":
+		return false, true
 	}
-	switch {
-	case l.label >= 0 || len(others) == 0:
-	case len(others) == 1:
-		l.label = others[0]
-	case len(header) > 0:
-		return data.Errorf("read list %s: it has the columns %s, and none is named `label`; rename the class column to `label`", l.name, strings.Join(header, ", "))
-	default:
-		return data.Errorf("read list %s: it has %d columns; add a header line that names the class column `label`", l.name, wide)
+	return false, false
+}
+
+// splitColumns returns the columns that are titled like a split column, or mostly contain the names of splits.
+func (t *imageTable) splitColumns() (columns []int) {
+	for i := range min(t.columns(), maxColumns) {
+		values, named, kinds := t.values(i), 0, map[data.Split]bool{}
+		for value, n := range values {
+			if split := splitValue(value, t.title(i), nil); split != "" {
+				named, kinds[split] = named+n, true
+			}
+		}
+		title := t.title(i)
+		titled := splitTitle.MatchString(title) && (named > 0 || (title == "split" || title == "partition") && len(values) > 1)
+		if !slices.Contains(t.images, i) && !slices.Contains(labelTitles(), title) && (titled || 2*named > len(t.sample) && (len(kinds) > 1 || len(values) == 1 && t.width > 2)) {
+			columns = append(columns, i)
+		}
+	}
+	return columns
+}
+
+// otherColumns returns the non-empty columns that name neither images, rows nor splits.
+func (t *imageTable) otherColumns(s *source) (columns []int) {
+	taken := append(t.splitColumns(), t.column(s.groupColumn))
+	if s.imageColumn != "" {
+		taken = append(taken, t.column(s.imageColumn))
+	} else {
+		taken = append(taken, t.imageColumns()...)
+	}
+	if s.splitColumn != "" && s.list == "" {
+		taken = append(taken, t.column(s.splitColumn))
+	}
+	for i := range t.columns() {
+		if !slices.Contains(taken, i) && !(len(t.header) > 2 && indexTitle.MatchString(t.title(i))) && len(t.values(i)) > 0 {
+			columns = append(columns, i)
+		}
+	}
+	return columns
+}
+
+// labelColumns returns the plausible label columns; each is one column, or a one-hot set. Titled means that titles or the one-hot form identify them.
+func (t *imageTable) labelColumns(s *source) (choices [][]int, titled bool) {
+	others := t.otherColumns(s)
+	for _, title := range labelTitles() {
+		for _, i := range others {
+			if t.title(i) == title && (choices == nil || t.title(choices[0][0]) != "label" && !t.equivalent(choices[0][0], func(row []string) string { return cell(row, i) })) {
+				choices = append(choices, []int{i})
+			}
+		}
+	}
+	binary := slices.DeleteFunc(slices.Clone(others), func(i int) bool {
+		return 10*len(t.rows(func(row []string) bool { _, ok := truth(cell(row, i)); return !ok })) > len(t.sample)+9
+	})
+	single := t.rows(func(row []string) bool { _, err := oneHot(row, binary); return err == nil })
+	if t.header != nil && len(binary) > 1 && 4*len(single) >= 3*len(t.sample) && (choices == nil || slices.Contains(binary, choices[0][0])) {
+		return [][]int{binary}, true
+	}
+	if choices != nil {
+		return choices, true
+	}
+	for _, i := range others {
+		choices = append(choices, []int{i})
+	}
+	return choices, false
+}
+
+func (t *imageTable) rows(keep func(row []string) bool) [][]string {
+	return slices.DeleteFunc(slices.Clone(t.sample), func(row []string) bool { return !keep(row) })
+}
+
+// equivalent reports whether the values of a column correspond one to one to those of other, in the rows of the sample that have both.
+func (t *imageTable) equivalent(i int, other func(row []string) string) bool {
+	to, from := map[string]string{}, map[string]string{}
+	for _, row := range t.sample {
+		if a, b := cell(row, i), other(row); !isMissing(a) && b != "" {
+			to[a], from[b] = cmp.Or(to[a], b), cmp.Or(from[b], a)
+			if to[a] != b || from[b] != a {
+				return false
+			}
+		}
+	}
+	return len(to) > 0
+}
+
+// oneHot returns the one of some columns that is set in a row.
+func oneHot(cells []string, columns []int) (set int, err error) {
+	n := 0
+	for _, i := range columns {
+		yes, ok := truth(cell(cells, i))
+		if !ok {
+			return 0, fmt.Errorf("%q in a one-hot column is neither 0 nor 1", cell(cells, i))
+		}
+		if yes {
+			set, n = i, n+1
+		}
+	}
+	if n != 1 {
+		return 0, fmt.Errorf("%d of the one-hot columns are set; each image must have one class", n)
+	}
+	return set, nil
+}
+
+// tooManyLabels returns an error if most rows have a value of their own in a column, which then contains captions or measurements.
+func (t *imageTable) tooManyLabels(i int) error {
+	if 2*len(t.values(i)) <= len(t.sample) {
+		return nil
+	}
+	values, rows := map[string]bool{}, 0
+	_ = t.each(func(line int, cells []string) error { // inspect has reported errors
+		if line >= t.start {
+			values[cell(cells, i)], rows = true, rows+1
+		}
+		return nil
+	})
+	if rows > 20 && len(values) > rows/2 {
+		return data.Errorf("read %s: %d distinct labels for %s are too many to be classes; if they are, pass --label-column %s", t.file, len(values), count(rows, "image"), t.columnName(i))
 	}
 	return nil
 }
 
-// sample returns the first rows with images, and the one above them, which names the columns where it has as many cells.
-func (l *imageList) sample() (header []string, rows [][]string, err error) {
-	err = l.each(sampled, func(line int, cells []string) error {
-		switch {
-		case l.start > 0:
-		case slices.ContainsFunc(cells, l.isImage):
-			l.start = line
-		default:
-			header = slices.Clone(cells)
-			return nil
-		}
-		rows = append(rows, slices.Clone(cells))
-		return nil
+// options returns a reading for each choice of columns, with some of its values.
+func (t *imageTable) options(flag string, choices [][]int) (readings []option) {
+	slices.SortStableFunc(choices, func(a, b []int) int {
+		return min(1, 2*len(t.values(a[0]))/(len(t.sample)+1)) - min(1, 2*len(t.values(b[0]))/(len(t.sample)+1))
 	})
-	if len(rows) > 0 && len(header) < 2 && len(rows[0]) > 1 {
-		header = nil // a title
+	for _, columns := range choices {
+		var values []string
+		for _, row := range t.sample {
+			if c := cell(row, columns[0]); len(values) <= 3 && !slices.Contains(values, c) {
+				values = append(values, c)
+			}
+		}
+		text := fmt.Sprintf("%s, such as %.60s", count(len(t.values(columns[0])), "value"), strings.Join(values[:min(3, len(values))], ", "))
+		readings = append(readings, option{flag, strings.Join(t.names(columns), ","), text})
 	}
-	return header, rows, err
+	return readings
 }
 
-// imageColumn is the column in which most rows name an image.
-func (l *imageList) imageColumn(rows [][]string, wide int) int {
-	counts := make([]int, wide)
-	for _, r := range rows {
-		for i, c := range r {
-			if l.isImage(c) {
-				counts[i]++
+func (t *imageTable) names(columns []int) (names []string) {
+	for _, i := range columns {
+		names = append(names, t.columnName(i))
+	}
+	return names
+}
+
+// complete fills in the columns that a source leaves open, or asks for them. The columns of the training split, like, are preferred.
+func (r *reading) complete(s, like *source) error {
+	if s.columnsFile() == "" {
+		return nil
+	}
+	t, err := r.listOfImages(s.columnsFile(), s)
+	if err != nil {
+		return err
+	}
+	if r.knownAs != "" && r.given.groupColumn == "" && t.column(s.groupColumn) < 0 { // mirrors may omit it
+		s.groupColumn = ""
+	}
+	has := func(names ...string) bool {
+		return len(names) > 0 && !slices.ContainsFunc(names, func(name string) bool { return t.column(name) < 0 })
+	}
+	if s.imageColumn == "" {
+		switch found := t.imageColumns(); {
+		case len(found) == 1:
+			s.imageColumn = t.columnName(found[0])
+		case has(like.imageColumn):
+			s.imageColumn = like.imageColumn
+		default:
+			return r.ask(fmt.Sprintf("several columns of %s may name the images", t.name), t.options("image-column", slices.Collect(slices.Chunk(found, 1))))
+		}
+	}
+	rows, err := r.listOfImages(s.rowsFile(), s)
+	if err != nil {
+		return err
+	}
+	if found := rows.splitColumns(); s.splitColumn == "" && len(found) > 1 {
+		return r.ask(fmt.Sprintf("several columns of %s may assign the splits", rows.name), rows.options("split-column", slices.Collect(slices.Chunk(found, 1))))
+	} else if s.splitColumn == "" && len(found) == 1 && !slices.Contains(s.labelColumn, rows.columnName(found[0])) {
+		s.splitColumn = rows.columnName(found[0])
+	}
+	if isTable(s.labels) && s.labelColumn == nil {
+		switch choices, _ := t.labelColumns(s); {
+		case len(choices) == 1 && len(choices[0]) > 1:
+			s.labelColumn = t.names(choices[0])
+		case has(like.labelColumn...) && (t.header != nil || len(choices) > 1):
+			s.labelColumn = like.labelColumn
+		case len(choices) == 0:
+			return data.Errorf("read %s: it lists images without labels; add a column `label`", t.file)
+		case len(choices) > 1:
+			return r.ask(fmt.Sprintf("several columns of %s may contain the labels", t.name), t.options("label-column", choices))
+		default:
+			if s.labelColumn = t.names(choices[0]); s == like {
+				return t.tooManyLabels(choices[0][0])
 			}
 		}
 	}
-	return slices.Index(counts, slices.Max(counts))
+	return nil
 }
 
-// column says whether all cells of a column are so.
-func column(rows [][]string, i int, so func(cell string) bool) bool {
-	return !slices.ContainsFunc(rows, func(r []string) bool { return i < len(r) && !so(r[i]) })
+// listOfImages is openTable for a table that must list existing images.
+func (r *reading) listOfImages(name string, s *source) (*imageTable, error) {
+	t, err := r.openTable(name, s)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(t.images) == 0:
+		return nil, data.Errorf("read %s: it lists no existing image", t.file)
+	case !t.exists:
+		return nil, data.Errorf("read %s: none of the listed images exists, such as %s", t.file, cell(t.sample[0], t.images[0]))
+	}
+	return t, nil
 }
 
-// partOf reads a cell that says of which split an image is: train, or False under is_valid.
-func partOf(cell, title string) (data.Split, bool) {
-	if title != "is_valid" {
-		return splitOf(cell)
+// mustColumns returns the indices of columns; -1 for an empty name.
+func (t *imageTable) mustColumns(names ...string) (columns []int, err error) {
+	for _, name := range names {
+		i := t.column(name)
+		if i < 0 && name != "" && name != none {
+			all := make([]int, t.columns())
+			for i := range all {
+				all[i] = i
+			}
+			return nil, data.Errorf("read %s: it has no column %q, only %s", t.file, name, plain.Some(t.names(all), 20))
+		}
+		columns = append(columns, i)
 	}
-	switch strings.ToLower(cell) {
-	case "true", "1":
-		return data.Val, true
-	case "false", "0":
-		return data.Train, true
+	return columns, nil
+}
+
+// isMissing recognises what programs write for a missing value.
+func isMissing(label string) bool {
+	switch strings.ToLower(label) {
+	case "", "nan", "n/a", "null", "<na>", "#n/a", "#ref!", "#div/0!", "#value!", "#name?", "#null!", "#num!":
+		return true
 	}
-	return "", false
+	return false
 }

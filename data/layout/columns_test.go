@@ -119,7 +119,7 @@ func TestListsThatSayNoClasses(t *testing.T) {
 		}
 	}
 	refuse("two labels", "000.jpg,cat\n001.jpg,dog\n000.jpg,dog\n001.jpg,cat\n", "2 images listed with two labels", "000.jpg, which is cat in line 1 and dog in line 3")
-	refuse("sizes", "file,width,height\n000.jpg,640,480\n", "columns file, width, height", "rename the class column")
+	refuse("sizes", "file,width,height\n000.jpg,640,480\n", "several columns of labels.csv", "--label-column width", "--label-column height")
 	refuse("one class", "000.jpg,cat\n001.jpg,cat\n", "only one class")
 	refuse("no labels", strings.Join(many("photos", 30), ",\n"), "without labels; add a column `label`")
 	refuse("other images", "x.jpg,cat\ny.jpg,dog\n", "none of the listed images exists")
@@ -140,7 +140,7 @@ func TestListsThatSayNoClasses(t *testing.T) {
 	dir = folderOf(t, many("photos", 3)...)
 	datatest.Put(t, dir, "labels.csv", []byte("000.jpg,cat\n001.jpg,dog\n002.jpg,dog\n002.jpg,cat\ngone.jpg,cat\n"))
 	r := understand(t, dir, "none")
-	if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "1 image with two labels, such as 002.jpg, which is dog in line 3 and cat in line 4 of labels.csv") {
+	if said := strings.Join(r.Understood(), "\n"); !strings.Contains(said, "1 image with two labels, such as photos/002.jpg, which is dog in line 3 and cat in line 4 of labels.csv") {
 		t.Errorf("understood:\n%s", said)
 	}
 	entries, err := r.Entries(data.Train)

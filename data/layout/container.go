@@ -1,8 +1,11 @@
 package layout
 
 import (
+	"cmp"
 	"context"
 	"os"
+	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -12,29 +15,98 @@ import (
 )
 
 // openContainers opens a dataset whose images are stored in containers, such as CIFAR batches or Parquet. It returns nil for any other.
-func openContainers(ctx context.Context, path string, o Options) (*Root, error) {
-	c, err := container.Open(ctx, path, container.Options{Unpacked: o.unpacked})
-	if c == nil {
-		return nil, err
+func openContainers(ctx context.Context, dir string, o Options) (*Root, error) {
+	d, common, err := readDescription(filepath.Join(dir, DescriptionFile))
+	train := d.primary()
+	if err != nil || cmp.Or(o.Labels, common.labels, embedded) != embedded || train != nil && cmp.Or(train.labels, embedded) != embedded {
+		return nil, nil // it describes image files, and their reader reports errors
 	}
-	r := &reading{dir: c.Dir, images: &listed{dir: c.Dir, of: make(map[data.Split][]data.Entry), origins: make(map[data.Split]string)}}
-	if r.share, err = o.heldOut(); err != nil {
-		return nil, err
+	if val := d.splits[data.Val]; val != nil && !filepath.IsLocal(val.images[0]) {
+		o.ValData = cmp.Or(o.ValData, val.images[0])
 	}
+	column := cmp.Or(o.LabelColumn, strings.Join(cmp.Or(train, &common).labelColumn, ","))
+	c, err := container.Open(ctx, dir, container.Options{Unpacked: o.unpacked, LabelColumn: column, Assign: func(file, name string) (data.Split, bool) {
+		if strings.HasPrefix(inside(dir, file)+"/", o.ValData+"/") {
+			return "", false
+		}
+		for _, s := range splitNames() {
+			if from := d.splits[s]; from != nil && slices.ContainsFunc(from.images, func(pattern string) bool {
+				return pattern == "." || isBelow(name, pattern) || isBelow(inside(dir, file), pattern)
+			}) {
+				return s, true
+			}
+		}
+		return "", train == nil
+	}})
+	switch {
+	case err != nil:
+		return nil, labelsError{err}
+	case c == nil:
+		return nil, nil
+	case o.ImageColumn+o.SplitColumn+o.GroupColumn != "" || cmp.Or(train, &common).splitColumn+cmp.Or(train, &common).groupColumn != "":
+		return nil, labelsError{data.Errorf("open dataset %s: image, split and group columns are not supported for %s", dir, c.Summary)}
+	}
+	l := &listed{mounts: mounts{dir: c.Dir}, of: c.Entries, origins: map[data.Split]string{}}
+	r := &Root{dir: strings.TrimSuffix(dir, "/"), layout: l, said: said{layout: c.Summary, notes: c.Notes}, containers: c}
 	for _, name := range c.Classes {
 		r.classes = append(r.classes, plainName(name))
 	}
+	described := description{splits: map[data.Split]*source{}}
 	for split, files := range c.Origins {
-		r.images.origins[split] = r.where(plain.Some(files, 2))
+		l.origins[split] = l.path(plain.Some(files, 2))
+		described.splits[split] = &source{images: files, labels: embedded, labelColumn: strings.FieldsFunc(column, func(c rune) bool { return c == ',' })}
 	}
-	val, test := c.Entries[data.Val], c.Entries[data.Test]
-	if val == nil && test != nil && !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 }) {
-		val, test, r.images.testIsVal, r.images.origins[data.Val] = test, nil, true, r.images.origins[data.Test]
+	if len(d.classes) > 1 && len(d.classes) == len(r.classes) {
+		r.classes, described.classes = d.classes, d.classes
+	} else if d.classes != nil {
+		return nil, labelsError{data.Errorf("open dataset %s: classes in %s must list %d names", dir, DescriptionFile, len(r.classes))}
 	}
-	r.said.layout, r.said.notes = c.Summary, c.Notes
-	r.settle(c.Entries[data.Train], val, test)
-	c.Entries = nil // a second copy of a million entries is 24 MB
-	return &Root{dir: strings.TrimSuffix(path, "/"), classes: r.classes, layout: r.images, said: r.said, containers: c}, nil
+	if o.ValData != "" {
+		delete(l.of, data.Val)
+		delete(described.splits, data.Val)
+	}
+	if o.ValData != "" && o.ValData != none {
+		described.splits[data.Val] = &source{images: []string{(&mounts{dir: dir}).path(o.ValData)}, labels: embedded}
+		err = r.addValidation(ctx, fromHere(described.splits[data.Val].images[0]), Options{Choices: Choices{LabelColumn: column}, ValSplit: none, Progress: o.Progress})
+	}
+	if err != nil {
+		return nil, labelsError{err}
+	}
+	share, _ := o.heldOut() // Open has checked it
+	l.promoteTest(o)
+	r.said.validation = l.holdOut(share, func(share float64) (_, _ []data.Entry) { return holdBack(l.of[data.Train], "", len(r.classes), share) })
+	r.description = described.String()
+	return r, nil
+}
+
+// isBelow reports whether a pattern matches a path or one of its folders.
+func isBelow(name, pattern string) bool {
+	ok, _ := path.Match(pattern, name)
+	return ok || name == pattern || strings.Contains(name, "/") && isBelow(name[:strings.LastIndexByte(name, '/')], pattern)
+}
+
+// otherPrefix starts the names of images that addValidation takes from another dataset.
+const otherPrefix = "val-data/"
+
+// addValidation validates on another dataset: on its validation split, or else on all of it.
+func (r *Root) addValidation(ctx context.Context, dir string, o Options) (err error) {
+	if r.validation, err = Open(ctx, dir, o); err != nil {
+		return err
+	}
+	entries, err := r.validation.Entries(map[bool]data.Split{true: data.Val, false: data.Train}[r.validation.HasValidation()])
+	l, classes := r.layout.(*listed), map[string]int32{}
+	for i, name := range r.classes {
+		classes[name] = int32(i)
+	}
+	for _, e := range entries {
+		class, ok := classes[r.validation.classes[e.Label]]
+		if !ok {
+			return data.Errorf("open dataset %s: the validation class %s in %s has no training images", r.dir, r.validation.classes[e.Label], dir)
+		}
+		l.of[data.Val] = append(l.of[data.Val], data.Entry{Name: otherPrefix + e.Name, Label: class})
+	}
+	l.origins[data.Val] = dir
+	return err
 }
 
 // Source is where an image is stored: in a file of its own, or in a container.
@@ -46,7 +118,12 @@ type Source struct {
 }
 
 // Source returns the source of an image that Entries names.
-func (r *Root) Source(name string) Source { return Source{r.Path(name), r.containers, name} }
+func (r *Root) Source(name string) Source {
+	if other, ok := strings.CutPrefix(name, otherPrefix); ok && r.validation != nil {
+		return r.validation.Source(other)
+	}
+	return Source{r.Path(name), r.containers, name}
+}
 
 // Sources returns those of a split, or nil if it cannot be listed.
 func (r *Root) Sources(split data.Split) []Source {
@@ -84,4 +161,6 @@ func (s Source) Read() ([]byte, error) {
 }
 
 // Plain reports whether the images are known to be opaque, with 8 bits per channel.
-func (r *Root) Plain() bool { return r.containers != nil && r.containers.Plain }
+func (r *Root) Plain() bool {
+	return r.containers != nil && r.containers.Plain && (r.validation == nil || r.validation.Plain())
+}

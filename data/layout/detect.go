@@ -1,211 +1,360 @@
 package layout
 
 import (
+	"cmp"
 	"context"
-	"os"
+	"fmt"
+	"maps"
 	"path"
 	"path/filepath"
+	"regexp"
 	"slices"
 
 	"mp/data"
-	"mp/data/archive"
+	"mp/internal/plain"
 )
 
-// mostClasses is the most that a data set may have.
-const mostClasses = 100_000
-
-// layout is how a folder says which images there are and what they show.
-type layout interface {
-	// splits are the parts that it has images of.
-	splits() []data.Split
-	// entries are the images of a split. The caller must not change them.
-	entries(split data.Split) ([]data.Entry, error)
-	// path is the file of an image.
-	path(name string) string
-	// origin is the list or folder that names the images of a split.
-	origin(split data.Split) string
+// detection proposes a description for a dataset that has none. Where several are plausible it asks instead.
+type detection struct {
+	*reading
+	root   place                        // the innermost folder that encloses all images
+	parts  map[data.Split]place         // the folders of splits
+	byRole map[data.Split][]*imageTable // the tables of each split; "": those of all images
 }
 
-// listed are the images of a folder that was gone over when it was opened.
-type listed struct {
-	dir     string
-	of      map[data.Split][]data.Entry
-	origins map[data.Split]string
-
-	sampledVal bool // the validation images are taken from the training images
-	testIsVal  bool // the test images serve for validation
+// enclosing returns the dataset's folder and those in it that enclose all of its images, outermost first. A split's folder does not count.
+func (r *reading) enclosing() []place {
+	chain := []place{r.top()}
+	for {
+		p := chain[len(chain)-1]
+		full := p.full()
+		if len(full) != 1 || len(p.images) > 0 {
+			return chain
+		}
+		if split, rest := splitIn(full[0].title()); split != "" && split != data.Test && rest == "" {
+			if inner, _, _ := r.splitFolders(full[0]); len(inner) < 2 {
+				return chain
+			}
+		}
+		chain = append(chain, full[0])
+	}
 }
 
-func (l *listed) splits() []data.Split {
-	var splits []data.Split
-	for _, s := range []data.Split{data.Train, data.Val, data.Test} {
-		if len(l.of[s]) > 0 {
-			splits = append(splits, s)
+// detect proposes a description for the images in the last folder of chain.
+func (r *reading) detect(chain []place) (description, error) {
+	g := &detection{reading: r, root: chain[len(chain)-1], byRole: map[data.Split][]*imageTable{}}
+	d := description{splits: map[data.Split]*source{}}
+	if g.root.total == 0 {
+		return d, r.unclear(g.root)
+	}
+	parts, others, err := r.splitFolders(g.root)
+	if err != nil {
+		return d, err
+	}
+	g.parts = parts
+	if at := r.options.ValData; at != "" { // a folder of the dataset is not a class if it is the validation data
+		others = slices.DeleteFunc(others, func(p place) bool {
+			if p.at == at {
+				parts[data.Val] = p
+			}
+			return p.at == at
+		})
+	}
+	if err := g.findTables(chain, others); err != nil {
+		return d, err
+	}
+	if err := g.resolveFolders(others); err != nil {
+		return d, err
+	}
+	if nested := g.splitsInClasses(); nested != nil {
+		return description{splits: nested}, nil
+	}
+	for _, split := range splitNames() {
+		if split == data.Val && r.options.ValData != "" && len(d.splits) > 0 {
+			continue
+		}
+		s, err := g.propose(split, d.splits[data.Train])
+		if err != nil {
+			return d, err
+		}
+		if s != nil {
+			d.splits[split] = s
+		}
+	}
+	if len(d.splits) == 0 {
+		return d, r.unclear(g.root)
+	}
+	return d, nil
+}
+
+// resolveFolders decides whether folders that are named like splits are splits, given the other folders next to them.
+func (g *detection) resolveFolders(others []place) error {
+	train, hasTrain := g.parts[data.Train]
+	tabled := len(g.byRole[""])+len(g.byRole[data.Train]) > 0
+	switch _, rest := splitIn(cmp.Or(train.folder, &folder{}).title()); {
+	case hasTrain && (len(g.parts) > 1 || len(others) == 0):
+		if len(g.parts) > 1 && g.options.ValData == "" && g.parts[data.Val].folder == nil && g.source(g.parts[data.Test], train).labels == none {
+			return g.askValidation(train, others, false)
+		}
+	case hasTrain && tabled && rest == "" && slices.ContainsFunc(slices.Concat(g.byRole[""], g.byRole[data.Train]), func(t *imageTable) bool { return t.within(g.reading, train) }):
+	case hasTrain && len(train.full()) > 1 && len(train.images) == 0 && g.given.labels == "" && g.options.ValData == "" && !tabled:
+		return g.askValidation(train, others, len(others) < 4)
+	case hasTrain && len(train.full()) > 1 && (g.options.ValData != "" || g.given.labels != "" && g.given.labels != byFolders):
+	case len(others) > 0 || len(g.root.images) > 0:
+		delete(g.parts, data.Train) // a class: of vehicles, for example
+		for split, p := range g.parts {
+			if !tabled && len(p.full()) == 0 && len(g.byRole[split]) == 0 && p.at != g.options.ValData && g.given.labels == "" || g.given.labels == byFolders && len(p.full()) == 0 {
+				delete(g.parts, split)
+			}
+		}
+	}
+	return nil
+}
+
+// askValidation asks whether a folder next to the training folder contains validation images. Unless always is set, it asks only about
+// folders that have the same classes.
+func (g *detection) askValidation(train place, others []place, always bool) error {
+	var options []option
+	for _, p := range others {
+		if g.source(p, train).labels == byFolders {
+			options = append(options, option{"val-data", p.at, fmt.Sprintf("train on %s and validate on %s", train.at, p.at)})
+		}
+	}
+	if options == nil && !always {
+		if len(g.parts) == 1 {
+			delete(g.parts, data.Train)
+		}
+		return nil
+	}
+	options = append(options, option{"val-data", none, fmt.Sprintf("use only %s, and hold out some of it for validation", train.at)})
+	if len(g.parts) == 1 {
+		options = append(options, option{"labels", byFolders, "the classes are " + plain.Some(classNames(classesIn(g.root)), fewNames)})
+	}
+	return g.ask(fmt.Sprintf("the purpose of %s next to %s is unclear", others[0].at, train.at), options)
+}
+
+// source returns a source for p that is labelled by folders if it has a class folder of train, and else unlabelled.
+func (g *detection) source(p, train place) *source {
+	if p.folder == nil {
+		return &source{labels: none}
+	}
+	names := classNames(classesIn(train.unwrapped(func(string) bool { return false })))
+	isClass := func(name string) bool { _, ok := slices.BinarySearch(names, name); return ok }
+	inner := p.unwrapped(isClass)
+	if slices.ContainsFunc(classesIn(inner), func(c class) bool { return isClass(c.name) }) {
+		return &source{images: []string{g.spell(inner.at)}, labels: byFolders}
+	}
+	return &source{images: []string{g.spell(p.at)}, labels: none}
+}
+
+// splitsInClasses describes cat/train, cat/val, dog/train and so on. It returns nil for other layouts.
+func (g *detection) splitsInClasses() map[data.Split]*source {
+	if len(g.parts) > 0 || len(g.byRole) > 0 || g.given.labels != "" || len(g.root.full()) < 2 {
+		return nil
+	}
+	splits := map[data.Split]*source{}
+	for _, class := range g.root.full() {
+		parts, others, _ := g.splitFolders(class)
+		if parts[data.Train].folder == nil || len(parts) < 2 || len(others)+len(class.images) > 0 || len(parts[data.Train].full()) > 0 {
+			return nil
+		}
+		for split, p := range parts {
+			splits[split] = cmp.Or(splits[split], &source{labels: `([^/]+)/[^/]+/[^/]+$`})
+			if name := path.Join(g.root.at, "*", p.name); !slices.Contains(splits[split].images, name) {
+				splits[split].images = append(splits[split].images, name)
+			}
 		}
 	}
 	return splits
 }
 
-func (l *listed) entries(split data.Split) ([]data.Entry, error) {
-	if len(l.of[split]) == 0 {
-		return nil, data.Errorf("open dataset %s: it has no %s images", l.dir, split)
-	}
-	return l.of[split], nil
-}
-
-func (l *listed) path(name string) string {
-	if filepath.IsAbs(name) { // a list names an image elsewhere
-		return name
-	}
-	return l.dir + string(os.PathSeparator) + name
-}
-
-func (l *listed) origin(split data.Split) string { return l.origins[split] }
-
-// reading is the work of understanding one folder.
-type reading struct {
-	dir      string
-	tree     *tree
-	share    float64 // of each class that is held out for validation
-	classes  []string
-	images   *listed
-	around   string // what the names of all images begin with
-	said     said
-	used     []string // lists and class-name files that were read
-	enclosed bool     // it was in an archive
-	doubt    error    // why a list does not say what images show
-}
-
-// openFolder understands any folder of images but MiniPlaces' own.
-func openFolder(ctx context.Context, dir string, o Options) (*Root, error) {
-	r := &reading{dir: dir, enclosed: o.unpacked, images: &listed{dir: dir, of: make(map[data.Split][]data.Entry), origins: make(map[data.Split]string)}}
-	var err error
-	if r.share, err = o.heldOut(); err != nil {
-		return nil, err
-	}
-	if r.tree, err = scanTree(ctx, dir); err != nil {
-		return nil, err
-	}
-	if inside := r.miniPlaces(); len(inside) == 1 {
-		return openMiniPlaces(inside[0])
-	} else if len(inside) > 1 {
-		return nil, data.Errorf("open dataset %s: %d folders in it are MiniPlaces roots, such as %s; specify one of them", dir, len(inside), inside[0])
-	}
-	if archives := r.tree.top.packed(); len(archives) > 0 && !o.unpacked {
-		return openArchives(ctx, dir, archives, o)
-	}
-	if err := r.understand(place{r.tree.top, ""}); err != nil {
-		return nil, err
-	}
-	if n := len(r.classes); n > mostClasses {
-		return nil, data.Errorf("open dataset %s: %d classes; the limit is %d", dir, n, mostClasses)
-	}
-	if n := len(r.images.of[data.Train]); n > data.MaxImages {
-		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", dir, n, data.MaxImages)
-	}
-	r.countUnused(place{r.tree.top, ""})
-	r.said.files(r.tree.left)
-	r.said.capitals(r.classes)
-	return &Root{dir: dir, classes: r.classes, layout: r.images, said: r.said}, nil
-}
-
-// countUnused counts the text files and archives in and below p that contribute nothing to the dataset.
-func (r *reading) countUnused(p place) {
-	for _, name := range p.texts {
-		if name = path.Join(p.at, name); !slices.Contains(r.used, name) {
-			r.tree.left[textFile].add(name)
+// propose returns the source of a split, or nil if the dataset lacks it. Train is the source of the training split, if that is known.
+func (g *detection) propose(split data.Split, train *source) (*source, error) {
+	p, hasFolder := g.parts[split]
+	if !hasFolder {
+		if p = g.root; len(g.byRole[split]) == 0 && (split != data.Train || g.root.total == g.inParts()) {
+			return nil, nil
 		}
 	}
-	for _, name := range p.archives {
-		if !slices.ContainsFunc(p.folders, func(f *folder) bool { return f.name == name+archive.UnpackedSuffix }) {
-			r.tree.left[archiveFile].add(path.Join(p.at, name))
-		}
-	}
-	for _, f := range p.folders {
-		r.countUnused(p.in(f))
-	}
-}
-
-// miniPlaces are the folders directly in the data set that have MiniPlaces' lists.
-func (r *reading) miniPlaces() []string {
-	var found []string
-	for _, f := range r.tree.top.folders {
-		if dir := r.where(f.name); slices.Contains(f.texts, "categories.txt") && isMiniPlaces(dir) {
-			found = append(found, dir)
-		}
-	}
-	return found
-}
-
-// where is the folder that lies at a place below the data set.
-func (r *reading) where(at string) string { return filepath.Join(r.dir, filepath.FromSlash(at)) }
-
-// place is a folder and where it lies below the data set: "" for the data set itself.
-type place struct {
-	*folder
-	at string
-}
-
-// in is a folder directly in p.
-func (p place) in(f *folder) place { return place{f, path.Join(p.at, f.name)} }
-
-// understand finds out how the folder at, or the only one in it, says what its images show.
-func (r *reading) understand(p place) error {
-	parts, err := r.splitFolders(p)
+	s := &source{images: []string{g.spell(p.at)}}
+	labels, list, err := g.tablesOf(split, p, train)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	full := p.full()
-	sorted := parts != nil && len(parts[data.Train].full()) > 1 || parts == nil && len(full) > 1
-	if len(p.texts) > 0 {
-		if ok, err := r.lists(p, sorted); ok || err != nil {
-			return err
+	for _, t := range []*imageTable{labels, list} {
+		if t != nil && hasFolder && g.root.has(p.first) && (len(t.splitColumns()) > 0 && g.given.splitColumn != none && t.role == "" || t.role == split && !t.within(g.reading, p)) {
+			p, s.images = g.root, []string{g.spell(g.root.at)} // the table decides, wherever the images are
 		}
 	}
-	switch {
-	case parts != nil:
-		return r.classFolders(parts)
-	case len(full) > 1:
-		return r.classFolders(map[data.Split]place{data.Train: p})
-	case len(full) == 1 && len(p.images) == 0 && isValidation(full[0]) && len(full[0].full()) > 0:
-		return r.validationAlone(full[0])
-	case len(full) == 1 && len(p.images) == 0 && (len(full[0].full()) > 0 || len(full[0].texts) > 0):
-		return r.understand(full[0])
+	if list != nil {
+		s.list = list.name
 	}
-	return r.unclear(p)
-}
-
-// full are the folders in p that have images.
-func (p place) full() []place {
-	var full []place
-	for _, f := range p.folders {
-		if f.total > 0 {
-			full = append(full, p.in(f))
+	if labels != nil {
+		if s.labels = labels.name; labels.role != split && train != nil && train.images[0] == g.spell(g.root.at) && len(labels.splitColumns()) > 0 && s.labels == train.labels {
+			return nil, nil // the split column covers it
+		}
+		return s, nil
+	}
+	if train == nil {
+		if p == g.root && hasFolder && list != nil { // a table assigns the splits of train/cat and val/cat
+			s.labels = byParent
+			return s, nil
+		}
+		return s, g.labelByPath(s, p, split)
+	}
+	if !isTable(train.labels) && (train.labels != byFolders || !hasFolder) {
+		s.labels = train.labels
+		if !hasFolder {
+			s.images = slices.Clone(train.images)
+		}
+		if hasFolder && split == data.Test && s.labels == byParent && len(p.full()) == 0 {
+			s.labels = none
+		}
+		return s, nil
+	}
+	if s.labels = none; hasFolder {
+		inner := p.unwrapped(func(string) bool { return false })
+		if found := g.source(p, cmp.Or(g.parts[data.Train], g.root)); found.labels == byFolders {
+			s.images, s.labels = found.images, byFolders
+		} else if n := len(inner.full()); n > 1 && (split == data.Val || isTable(train.labels)) || n == 1 && split == data.Val && !structural.MatchString(inner.full()[0].name) {
+			s.images, s.labels = []string{g.spell(inner.at)}, byFolders
 		}
 	}
-	return full
+	if s.labels == none && split == data.Val {
+		return nil, g.ask(fmt.Sprintf("the validation images in %s have neither class folders nor a label file", cmp.Or(s.list, g.spell(p.at))), []option{
+			{"val-data", "FILE", "a table of their labels"}, {"val-data", none, "ignore them, and hold out training images for validation"}})
+	}
+	return s, nil
 }
 
-// settle takes the images of the splits as they were found. Without images for validation some of each class are held out.
-func (r *reading) settle(train, val, test []data.Entry) {
-	r.images.of[data.Test] = test
-	r.images.of[data.Train], r.images.of[data.Val] = train, val
-	if len(val) > 0 {
-		r.said.validation = "from " + inside(r.dir, r.images.origins[data.Val])
-		return
+func (g *detection) inParts() (images int) {
+	for _, p := range g.parts {
+		images += p.total
 	}
-	r.images.origins[data.Val], r.images.sampledVal = r.images.origins[data.Train]+" (for validation)", true
-	if r.share == 0 {
-		_, r.images.of[data.Val] = holdBack(train, r.around, len(r.classes), usualShare)
-		r.said.validation = "a sample of the training images, because nothing is held out (--val-split none)"
-		return
-	}
-	r.images.of[data.Train], r.images.of[data.Val] = holdBack(train, r.around, len(r.classes), r.share)
-	r.said.validation = "held out of the training images"
+	return images
 }
 
-// sortedUnique sorts names and takes away those that are there twice.
-func sortedUnique(names []string) []string {
-	slices.Sort(names)
-	return slices.Compact(names)
+// labelByPath labels the first split by its class folders, unless they seem to be something else.
+func (g *detection) labelByPath(s *source, p place, split data.Split) error {
+	if s.labels = g.given.labels; s.labels != "" && s.labels != byFolders {
+		return nil
+	}
+	if p != g.root {
+		p = p.unwrapped(func(string) bool { return false })
+	}
+	classes := g.classesIn(p)
+	if len(classes) == 0 || len(classes) == 1 && split == data.Train {
+		if s.labels = g.knownPattern(p); s.labels != "" {
+			return nil
+		}
+		return g.unclear(p)
+	}
+	s.images, s.labels = []string{g.spell(p.at)}, byFolders
+	names := classNames(classes)
+	if g.given.labels != "" {
+		return nil
+	}
+	options := []option{{"labels", byFolders, "the classes are " + plain.Some(names, fewNames)}}
+	inner := classNames(classesIn(classes[0].place))
+	repeated := len(classes) > 1 && len(inner) > 1 && !slices.ContainsFunc(classes, func(c class) bool { return len(c.images) > 0 || !slices.Equal(classNames(classesIn(c.place)), inner) })
+	if !g.areParts(classes) && (!repeated || areSerial(inner) && !areSerial(names)) {
+		return nil
+	}
+	if len(inner) > 0 {
+		options = append(options, option{"labels", byParent, "the classes are the folders that contain the images, such as " + plain.Some(inner, fewNames)})
+	}
+	return g.ask(fmt.Sprintf("the folders %s may be parts of the dataset rather than classes", plain.Some(names, fewNames)), append(append(options, g.patterns(p)...), option{"labels", "FILE", "a table of images and labels"}))
+}
+
+// classesIn returns the folders in p that are not splits.
+func (g *detection) classesIn(p place) []class {
+	return slices.DeleteFunc(classesIn(p), func(c class) bool { return slices.Contains(slices.Collect(maps.Values(g.parts)), c.place) })
+}
+
+// areParts reports whether folders are named like the parts of a dataset.
+func (g *detection) areParts(classes []class) bool {
+	splits := 0
+	for _, c := range classes {
+		if split, _ := splitIn(c.name); split != "" {
+			splits++
+		}
+	}
+	return splits > 1 && splits >= len(classes)-1 && len(classes) <= 4 || len(classes) < 100 && slices.ContainsFunc(classes, func(c class) bool { return structural.MatchString(c.name) })
+}
+
+// patterns suggests a label pattern if the images in p are named like cat.1.jpg or hot_dog_12.jpg.
+func (r *reading) patterns(p place) []option {
+	const pattern = `^(.*\pL)[._ -]*\(?\d+\)?\.`
+	re, labels := regexp.MustCompile(pattern), map[string]bool{}
+	for _, e := range r.finder.images[p.first : p.first+p.total] {
+		label, _ := extract(re, path.Base(e.Name))
+		if labels[label] = true; label == "" || len(labels) > p.total/2 {
+			return nil
+		}
+	}
+	if len(labels) < 2 {
+		return nil
+	}
+	return []option{{"labels", pattern, "the classes are in the file names: " + plain.Some(slices.Sorted(maps.Keys(labels)), fewNames)}}
+}
+
+// detectValidation proposes the source of --val-data, which is a folder, an archive or a table.
+func (r *reading) detectValidation(ctx context.Context, train *source) (*source, error) {
+	name := r.options.ValData
+	g := &detection{reading: r, root: r.top(), parts: map[data.Split]place{}, byRole: map[data.Split][]*imageTable{}}
+	trained, err := r.locate(ctx, train.images[0])
+	if err != nil {
+		return nil, err
+	}
+	g.parts[data.Train] = trained[0]
+	var own *imageTable
+	if kindOfEnding(name) == textFile {
+		if own, err = r.openTable(name, &source{}); err != nil {
+			return nil, err
+		}
+		// A table elsewhere usually lists the images next to it.
+		beside := len(own.images) > 0 && isFile(filepath.Join(filepath.Dir(own.file), cell(own.sample[0], own.images[0])))
+		if name = filepath.Dir(name); filepath.IsLocal(name) || own.exists && !beside {
+			name = ""
+		}
+	}
+	if name != "" {
+		found, err := r.locate(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		p := found[0]
+		for len(p.images) == 0 && len(p.full()) == 1 && len(p.full()[0].full()) > 1 {
+			p = p.full()[0]
+		}
+		parts, _, _ := r.splitFolders(p)
+		if p = cmp.Or(parts[data.Val], parts[data.Test]); p.folder == nil || len(p.full())+len(p.texts) == 0 && own == nil {
+			p = found[0]
+		}
+		g.parts[data.Val] = p
+		clear(r.tables) // they were inspected without these images
+		if own == nil {
+			err = g.collect(found[0], data.Val, 2)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if own != nil {
+		if own, err = r.listOfImages(r.options.ValData, &source{}); err != nil {
+			return nil, err
+		}
+		own.role, g.byRole[data.Val] = data.Val, []*imageTable{own}
+		if parts, _, _ := r.splitFolders(r.enclosing()[len(r.enclosing())-1]); name == "" && parts[data.Val].folder != nil {
+			g.parts[data.Val] = parts[data.Val]
+		}
+	}
+	s, err := g.propose(data.Val, train)
+	if s == nil && err == nil {
+		s = &source{images: []string{g.spell(g.parts[data.Val].at)}, labels: train.labels, splitColumn: none}
+	}
+	if s != nil && s.rowsFile() != "" {
+		s.splitColumn = none // all of it is validation data
+	}
+	return s, err
 }

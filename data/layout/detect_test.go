@@ -81,7 +81,7 @@ func TestFolderForEachClass(t *testing.T) {
 	wantStrings(t, "training images", labelled(t, r, data.Train), "Zebra: Zebra/1.tiff", "Zebra: Zebra/2.gif", "cat: cat/a.jpeg", "cat: cat/deep/b.webp", "dog: dog/10.png", "dog: dog/2.JPG")
 	said := strings.Join(r.Understood(), "\n")
 	for _, part := range []string{"a folder for each class", "3: Zebra, cat, dog", "6 images, 2 per class", "1 image outside the class folders, such as loose.bmp",
-		"1 HEIC or AVIF photograph, such as cat/IMG_1.HEIC: save them as JPEG", "4 other files, such as "} {
+		"1 HEIC or AVIF photograph, such as cat/IMG_1.HEIC: save them as JPEG", "3 other files, such as ", "1 run folder", "examples    Zebra/1.tiff: Zebra"} {
 		if !strings.Contains(said, part) {
 			t.Errorf("understood:\n%s\nwant %q in it", said, part)
 		}

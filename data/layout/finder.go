@@ -2,47 +2,59 @@ package layout
 
 import (
 	"path"
+	"path/filepath"
 	"strings"
 	"unicode/utf8"
 
-	"golang.org/x/text/unicode/norm"
-
 	"mp/data"
 	"mp/internal/splitmix"
+	"mp/internal/textfile"
 )
 
-// finder finds the files that a list means, however it writes their paths: from the root of another machine's disk, with
-// backslashes, without the folder that they lie in, without the ending, in other upper and lower case, or with accents of their own.
+// Results of finder.find other than an index.
+const (
+	missing   = -1 - iota
+	outside   // the image exists, but not in the query's scope
+	ambiguous // several images match equally well
+)
+
+// finder resolves the paths in tables. They may be absolute paths of another machine, use backslashes, omit folders or the extension, or
+// differ in letter case and Unicode normalisation. A lookup takes constant time unless it is ambiguous.
 type finder struct {
-	images   []data.Entry // by path
-	next     int          // the image behind the one found last: lists are mostly in the order of names
-	prefix   string       // what the paths of images begin with, and lists leave out
-	loose    bool         // the list was made where the images lay in other folders: their names must do
-	enclosed bool         // the list is from an archive: what it names is in it
-
-	first map[uint64]int32 // by hash of the stem, for whatever is listed in another order or way than it is called
-	more  []int32          // the next image with the same stem, -1 behind the last
+	images  []data.Entry       // all of the dataset, in tree order
+	indexes map[int]*pathIndex // by the number of trailing path components in the key; 0: the whole path
 }
 
-func newFinder(p place) *finder {
-	f := &finder{images: appendEntries(nil, p, -1)}
-	if p.at != "" {
-		f.prefix = p.at + "/"
-	}
-	return f
+// pathIndex is a chained hash table, which is several times faster to build than a map. Links are an image's index plus 1; 0 ends a chain.
+type pathIndex struct {
+	first []int32 // by key modulo the length
+	links []pathLink
 }
 
-// stemHash is that of a file's name without folders and ending, in small letters.
-func stemHash(name string) uint64 {
-	name = name[strings.LastIndexByte(name, '/')+1:]
-	if dot := strings.LastIndexByte(name, '.'); dot > 0 && kindOf(name) == imageFile {
-		name = name[:dot]
+type pathLink struct {
+	key  uint64
+	next int32
+}
+
+// query is the context of a lookup.
+type query struct {
+	base  string           // the table's folder, to which paths are preferably relative
+	scope func(i int) bool // the eligible images; nil: all
+	split data.Split       // images in a folder of this split are preferred
+	loose bool             // the table was written for other folders, so the longest common suffix decides
+}
+
+// pathKey hashes the last n components of a path, or all if n is 0, without the extension.
+func pathKey(name string, n int) uint64 {
+	name = lastComponents(name, n)
+	if kindOfEnding(name) == imageFile {
+		name = name[:strings.LastIndexByte(name, '.')]
 	}
 	h := fnvStart
 	for i := range len(name) {
 		c := name[i]
 		if c >= utf8.RuneSelf {
-			return nameHash(folded(name))
+			return nameHash(textfile.Fold(name))
 		}
 		if c >= 'A' && c <= 'Z' {
 			c += 'a' - 'A'
@@ -52,110 +64,117 @@ func stemHash(name string) uint64 {
 	return splitmix.Mix(h)
 }
 
-// folded is a name without what people and programs write differently: capital letters, accents and letters in several forms, and
-// no-break spaces.
-func folded(name string) string { return strings.ToLower(norm.NFKC.String(name)) }
+func lastComponents(name string, n int) string {
+	at := len(name)
+	for ; n > 0 && at >= 0; n-- {
+		at = strings.LastIndexByte(name[:at], '/')
+	}
+	if at == len(name) {
+		return name
+	}
+	return name[at+1:]
+}
 
-// plainPath writes a path of a list as the images' are written.
+// plainPath writes a path from a table with forward slashes and without a leading "./" or "/".
 func plainPath(text string) string {
-	if strings.IndexByte(text, '\\') >= 0 {
-		text = strings.ReplaceAll(text, `\`, "/")
+	text = strings.ReplaceAll(text, `\`, "/")
+	if strings.Contains(text, "//") || strings.Contains(text, "./") {
+		text = path.Clean(text)
 	}
-	return strings.TrimPrefix(text, "./")
+	return strings.TrimLeft(text, "/")
 }
 
-// find returns the image that a list calls so, -1 where there is none or where it may be several. Of those with the same name in
-// folders of several splits, it is the one in the folder of split.
-func (f *finder) find(text string, split data.Split) int {
-	if text == "" {
-		return -1
+// maxComponents bounds the suffixes that are indexed.
+const maxComponents = 16
+
+// find returns the index of the image that text names, or missing, outside or ambiguous. One of the two paths must end in the other.
+func (f *finder) find(text string, q query) int {
+	if text = plainPath(text); text == "" {
+		return missing
 	}
-	text = plainPath(text)
-	if f.next < len(f.images) && f.images[f.next].Name[len(f.prefix):] == text {
-		f.next++
-		return f.next - 1
-	}
-	if f.first == nil {
-		f.index()
-	}
-	best, most, same := -1, 0, 0
-	at, ok := f.first[stemHash(text)]
-	for ; ok && at >= 0; at = f.more[at] {
-		n := likeness(f.images[at].Name, text, split, f.loose)
-		switch {
-		case n > most:
-			best, most, same = int(at), n, 1
-		case n == most && n > 0:
-			same++
+	n := min(strings.Count(text, "/")+1, maxComponents)
+	found := f.best(n, n, text, q)
+	for n--; n > 0 && found == missing; n-- {
+		if q.loose {
+			found = f.best(n, n, text, q)
+		} else {
+			found = f.best(0, n, text, q)
 		}
 	}
-	if same > 1 {
-		return -1
-	}
-	if best >= 0 {
-		f.next = best + 1
-	}
-	return best
+	return found
 }
 
-func (f *finder) index() {
-	f.first = make(map[uint64]int32, len(f.images))
-	f.more = make([]int32, len(f.images))
-	for i := len(f.images) - 1; i >= 0; i-- {
-		key := stemHash(f.images[i].Name)
-		next, ok := f.first[key]
-		if !ok {
-			next = -1
+// best looks up the last n components of text in the index of a depth.
+func (f *finder) best(depth, n int, text string, q query) int {
+	index := f.index(depth)
+	found, most := missing, 0
+	extension := ""
+	if kindOfEnding(text) == imageFile {
+		extension = path.Ext(text)
+	}
+	key := pathKey(text, n)
+	for at := index.first[key%uint64(len(index.first))] - 1; at >= 0; at = index.links[at].next - 1 {
+		if index.links[at].key != key {
+			continue
 		}
-		f.more[i], f.first[key] = next, int32(i)
-	}
-}
-
-// likeness says how well a path of a list fits an image: 0 where it means another one. One of the two must end in the other, but for
-// upper and lower case, and the ending of the file where the list has none. Loose, the same file's name is enough.
-func likeness(image, text string, split data.Split, loose bool) int {
-	folders := image
-	if kindOf(path.Base(text)) != imageFile {
-		image = strings.TrimSuffix(image, path.Ext(image))
-	}
-	long, short := image, text
-	if len(long) < len(short) {
-		long, short = short, long
-	}
-	points := 0
-	switch {
-	case strings.HasSuffix(long, short) && (len(long) == len(short) || long[len(long)-len(short)-1] == '/'):
-		points = 4*strings.Count(short, "/") + 5
-	default:
-		n := sameEnd(image, text, loose)
-		if n == 0 {
-			return 0
+		name := f.images[at].Name
+		if extension == "" {
+			name = strings.TrimSuffix(name, path.Ext(name))
+		} else if !strings.EqualFold(extension, path.Ext(name)) {
+			continue
 		}
-		points = 4 * n
-	}
-	if split == "" {
-		return points
-	}
-	for _, folder := range strings.Split(path.Dir(folders), "/") {
-		if s, ok := splitOf(folder); ok && s == split {
-			return points + 2
-		}
-	}
-	return points
-}
-
-// sameEnd is how many folders and files two paths have in common from their ends on, but for upper and lower case and the way in which
-// accents are written: 0 unless that is all of one of the two, or loose.
-func sameEnd(image, text string, loose bool) int {
-	a, b := strings.Split(image, "/"), strings.Split(text, "/")
-	n := min(len(a), len(b))
-	for i := 1; i <= n; i++ {
-		if folded(a[len(a)-i]) != folded(b[len(b)-i]) {
-			if loose {
-				return i - 1
+		if q.scope != nil && !q.scope(int(at)) {
+			if found == missing {
+				found = outside
 			}
-			return 0
+			continue
+		}
+		points := 1
+		if folder, exact := strings.CutSuffix(name, lastComponents(text, n)); exact && strings.TrimSuffix(folder, "/") == q.base {
+			points += 6
+		} else if exact {
+			points += 2
+		}
+		if q.split != "" && (most > 0 || index.links[at].next > 0) && splitOfPath(name) == q.split {
+			points++
+		}
+		if points > most {
+			found, most = int(at), points
+		} else if points == most {
+			found = ambiguous
 		}
 	}
-	return n
+	return found
+}
+
+func (f *finder) index(depth int) *pathIndex {
+	if index := f.indexes[depth]; index != nil && len(index.links) == len(f.images) {
+		return index
+	}
+	index := &pathIndex{make([]int32, len(f.images)+1), make([]pathLink, len(f.images))}
+	for i, e := range f.images {
+		index.links[i].key = pathKey(e.Name, depth)
+	}
+	for i := range index.links {
+		first := &index.first[index.links[i].key%uint64(len(index.first))]
+		index.links[i].next, *first = *first, int32(i+1)
+	}
+	f.indexes[depth] = index
+	return index
+}
+
+// isElsewhere reports whether a table names a file by an absolute path that exists. A table from an archive must not.
+func (r *reading) isElsewhere(name string) bool {
+	return !r.options.unpacked && filepath.IsAbs(name) && isFile(name)
+}
+
+// lostName names a listed image that is not below the dataset. Packing reports it, unless it exists elsewhere.
+func (r *reading) lostName(name string) string {
+	if r.isElsewhere(name) {
+		return filepath.Clean(name)
+	}
+	if name = path.Clean(plainPath(name)); !filepath.IsLocal(name) {
+		name = path.Base(name)
+	}
+	return strings.Clone(name)
 }

@@ -1,6 +1,9 @@
 package layout
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
@@ -77,4 +80,42 @@ func nameHash(name string) uint64 {
 		h = (h ^ uint64(name[i])) * fnvPrime
 	}
 	return splitmix.Mix(h)
+}
+
+// holdBackGroups is holdBack for images in groups, which are never divided. The hash of a group decides; an image without one is a group of
+// its own. Groups change sides only so that every class has training images and, if possible, validation images.
+func holdBackGroups(images []data.Entry, groups []uint64, classes int, share float64) (train, val []data.Entry) {
+	members := map[uint64][]int32{} // the labels of each group's images
+	for i, e := range images {
+		groups[i] = cmp.Or(groups[i], nameHash(e.Name))
+		members[groups[i]] = append(members[groups[i]], e.Label)
+	}
+	trained, validated := make([]int, classes), make([]bool, classes)
+	for _, e := range images {
+		trained[e.Label]++
+	}
+	held := map[uint64]bool{}
+	for _, g := range slices.Sorted(maps.Keys(members)) {
+		labels := members[g]
+		if g >= uint64(share*0x1p64) && !slices.ContainsFunc(labels, func(c int32) bool { return !validated[c] }) {
+			continue
+		}
+		for _, c := range labels {
+			trained[c]--
+		}
+		held[g] = !slices.ContainsFunc(labels, func(c int32) bool { return trained[c] == 0 })
+		for _, c := range labels {
+			if validated[c] = validated[c] || held[g]; !held[g] {
+				trained[c]++
+			}
+		}
+	}
+	for i, e := range images {
+		if held[groups[i]] {
+			val = append(val, e)
+		} else {
+			train = append(train, e)
+		}
+	}
+	return train, val
 }

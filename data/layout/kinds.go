@@ -2,6 +2,7 @@ package layout
 
 import (
 	"path"
+	"slices"
 	"strings"
 
 	"mp/data/archive"
@@ -22,8 +23,8 @@ const (
 	kindsOfFiles = int(runFolder) + 1
 )
 
-// longestEnding is that of .jpeg, .webp, .heic and others.
-const longestEnding = 5
+// longestEnding is that of .jsonl.
+const longestEnding = 6
 
 // kindOf tells by its ending, in any case, what a file is.
 func kindOf(name string) fileKind {
@@ -61,8 +62,12 @@ func kindOfEnding(name string) fileKind {
 		return imageFile
 	case ".heic", ".heif", ".hif", ".avif":
 		return phoneFile
-	case ".csv", ".tsv", ".txt", ".lst":
+	case ".csv", ".tsv", ".txt", ".lst", ".tab", ".json", ".jsonl", ".xlsx", ".xls", ".ods", ".mat":
 		return textFile
+	case ".yaml":
+		if name == DescriptionFile {
+			return textFile
+		}
 	case ".tar", ".tgz", ".txz", ".tzst", ".zip", ".gz", ".xz", ".zst":
 		if archive.IsName(name) {
 			return archiveFile
@@ -74,6 +79,11 @@ func kindOfEnding(name string) fileKind {
 		return systemFile
 	}
 	return otherFile
+}
+
+// isSheet reports whether a file is a table in a binary format, which mp cannot read.
+func isSheet(name string) bool {
+	return slices.Contains([]string{".xlsx", ".xls", ".ods", ".mat"}, strings.ToLower(path.Ext(name)))
 }
 
 // isSystemFolder says whether a folder is a program's and not a person's: hidden ones, and those that systems add to disks and

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 
 	"mp/data"
@@ -29,6 +30,18 @@ func isMiniPlaces(dir string) bool {
 	return has("categories.txt") && (has("train.txt") || has("val.txt") || has("test.txt"))
 }
 
+// readsAsMiniPlaces reports whether the MiniPlaces reader applies: dir has its lists, and the user describes nothing else.
+func (o Options) readsAsMiniPlaces(dir string) bool {
+	if !isMiniPlaces(dir) || o.Choices != (Choices{}) {
+		return false
+	}
+	d, common, err := readDescription(filepath.Join(dir, DescriptionFile)) // if it is invalid, the general reader reports it
+	categories, _, _ := readText(filepath.Join(dir, "categories.txt"), maxTable)
+	first, _, _ := strings.Cut(strings.TrimSpace(categories), "\n")
+	_, number := cutNumber(strings.TrimSpace(first))
+	return err == nil && (d.String() == miniPlacesDescription || d.String() == "" && reflect.ValueOf(common).IsZero()) && (first == "" || first[0] == '/' || indices([]string{number}) != nil)
+}
+
 // openMiniPlaces reads categories.txt in dir.
 func openMiniPlaces(dir string) (*Root, error) {
 	list, err := openList(filepath.Join(dir, "categories.txt"))
@@ -40,7 +53,7 @@ func openMiniPlaces(dir string) (*Root, error) {
 		return nil, data.Errorf("read %s: %w", filepath.Join(dir, "categories.txt"), err)
 	}
 	m := &miniPlaces{dir: dir, classes: len(categories), above: make(map[data.Split]string)}
-	r := &Root{dir: dir, layout: m, said: said{layout: "MiniPlaces: categories.txt, and a list for each split"}}
+	r := &Root{dir: dir, layout: m, description: miniPlacesDescription, said: said{layout: "MiniPlaces: categories.txt, and a list for each split"}}
 	for _, c := range categories {
 		r.classes = append(r.classes, className(c))
 	}
@@ -128,6 +141,9 @@ func once(entries []data.Entry) ([]data.Entry, error) {
 
 // openList reads a list in any encoding that editors save. In another one, only names that are not ASCII look odd.
 func openList(path string) (io.Reader, error) {
+	if info, err := os.Stat(path); err == nil && info.Size() > maxTable {
+		return nil, data.Errorf("%s has %d bytes, and the limit is %d", path, info.Size(), maxTable)
+	}
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err

@@ -1,5 +1,5 @@
 // Package layout reads a folder of images as a dataset: which images there are, in which split, and with which label. It also opens
-// archives of such folders. It must never import pack or anything else that stores pixels. Start reading at Root, then detect.go.
+// archives of such folders. It must never import pack or anything else that stores pixels. Start reading at Root, then describe.go.
 package layout
 
 import (
@@ -25,11 +25,14 @@ type Root struct {
 	layout  layout
 	said    said
 
-	containers *container.Dataset // nil: the images are files
+	description string
+	containers  *container.Dataset // nil: the images are files
+	validation  *Root              // provides the images whose names start with otherPrefix; may be nil
 }
 
 // Options say how a folder of images is understood. The zero value is the default.
 type Options struct {
+	Choices
 	ValSplit string                  // share of each class held out for validation where the folder has no validation images: 0.2, 20% or none; empty: a tenth
 	Progress func(done, total int64) // bytes of an archive that is being unpacked; may be nil
 	ReadOnly bool                    // write nothing: an archive that was not unpacked yet is ErrPacked
@@ -56,6 +59,7 @@ func Open(ctx context.Context, dir string, o Options) (*Root, error) {
 	if _, err := o.heldOut(); err != nil {
 		return nil, err
 	}
+	o.Choices = o.RelativeTo(dir)
 	if r, err := openContainers(ctx, dir, o); r != nil || err != nil {
 		return r, err
 	}
@@ -65,7 +69,7 @@ func Open(ctx context.Context, dir string, o Options) (*Root, error) {
 	if err := mustBeFolder(dir); err != nil {
 		return nil, err
 	}
-	if isMiniPlaces(dir) {
+	if o.readsAsMiniPlaces(dir) {
 		return openMiniPlaces(dir)
 	}
 	return openFolder(ctx, filepath.Clean(dir), o)
@@ -119,6 +123,9 @@ func (r *Root) Dir() string { return r.dir }
 
 // Layout says in a few words how the folder names its images and what they show.
 func (r *Root) Layout() string { return r.said.layout }
+
+// Description returns the dataset.yaml that specifies how the dataset was read.
+func (r *Root) Description() string { return r.description }
 
 // Classes returns the name of each class, such as abbey. The caller must not change it.
 func (r *Root) Classes() []string { return r.classes }

@@ -1,160 +1,312 @@
 package layout
 
 import (
-	"encoding/csv"
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"path"
+	"slices"
 	"strings"
-	"unicode"
 
 	"mp/data"
 	"mp/internal/textfile"
 )
 
-// listTable is a list of images as a table: from a spreadsheet, a script or an editor.
-type listTable struct {
-	name  string // of the file
-	text  string
-	comma rune // between cells; blank: the last white space of a line; 0: a line is one cell
-}
-
+// Limits of tables.
 const (
-	blank   = ' '
-	sampled = 200     // rows by which a table is judged
-	maxList = 1 << 30 // bytes: no list of images is larger
+	maxTable   = 1 << 30 // bytes
+	maxJSON    = 256 << 20
+	maxColumns = 1000 // of JSON records
+	sniffed    = 200  // leading rows that determine the delimiter and the header
+	sampled    = 1000 // rows, spread over the file, that determine the columns
 )
 
-// readTable reads a text file. Western says that it is in neither UTF-8 nor UTF-16 and was taken for Windows-1252.
-func readTable(path string) (t *listTable, western bool, err error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, false, data.Errorf("read list: %w", err)
-	}
-	defer f.Close()
-	b, err := io.ReadAll(io.LimitReader(f, maxList+1))
-	if err != nil {
-		return nil, false, fmt.Errorf("read list: %w", err)
-	}
-	if len(b) > maxList {
-		return nil, false, data.Errorf("read list %s: it is larger than %d bytes", path, maxList)
-	}
-	t = &listTable{name: path}
-	if t.text, western, err = textfile.DecodeAny(b); err != nil {
-		return nil, false, data.Errorf("read list %s: %w", path, err)
-	}
-	return t, western, nil
+// afterImage is the delimiter of lists such as "a beach.jpg hot dog": the space after the extension, or else the last one.
+const afterImage = "after-image"
+
+// imageTable is a text file with a row per image.
+type imageTable struct {
+	name      string // in the description
+	file      string
+	text      string
+	western   bool   // the encoding was assumed to be Windows-1252
+	delimiter string // for textfile.Rows, afterImage or "json"
+	query     query
+	role      data.Split        // the split that detection attributes it to; empty: all
+	ids       map[string]string // image paths by identifier
+
+	header []string   // nil if there is none
+	start  int        // line of the first row
+	width  int        // cells in most rows
+	sample [][]string // padded to the width
+	images []int      // columns that may name the images
+	exists bool       // some of its images exist
 }
 
-// separate finds out what parts the cells: whatever gives the most rows with an image in one of several cells. It returns false where no row
-// has an image.
-func (t *listTable) separate(isImage func(cell string) bool) bool {
-	rows, chosen := 0, rune(0)
-	for _, comma := range []rune{'\t', ';', ',', '|', blank, 0} {
-		t.comma = comma
-		images, wide := 0, 0
-		t.each(sampled, func(_ int, cells []string) error {
-			for _, c := range cells {
-				if isImage(c) {
-					images++
-					if len(cells) > 1 {
-						wide++
-					}
-					break
+// readText reads a text file of at most limit bytes in any common encoding.
+func readText(file string, limit int64) (text string, western bool, err error) {
+	info, err := os.Stat(file)
+	switch {
+	case err != nil:
+		return "", false, data.Errorf("read %s: %w", file, errors.Unwrap(err))
+	case !info.Mode().IsRegular():
+		return "", false, data.Errorf("read %s: not a regular file", file)
+	case isSheet(file):
+		return "", false, data.Errorf("read %s: Excel, OpenDocument and MATLAB files are not supported; save the table as CSV", file)
+	case info.Size() > limit:
+		return "", false, data.Errorf("read %s: it has %d bytes, and the limit is %d", file, info.Size(), limit)
+	}
+	b, err := os.ReadFile(file)
+	if err == nil {
+		text, western, err = textfile.DecodeAny(b)
+	}
+	if err != nil {
+		return "", false, data.Errorf("read %s: %w", file, err)
+	}
+	return text, western, nil
+}
+
+// readTable reads the file that a description names, without inspecting it.
+func (r *reading) readTable(name string) (*imageTable, error) {
+	file, err := r.external(name)
+	if err != nil {
+		return nil, err
+	}
+	t := &imageTable{name: name, file: file}
+	if file == "" {
+		if found := r.match(name); len(found) == 1 {
+			name = found[0].at
+		}
+		t.file, t.query.base = r.path(name), strings.TrimPrefix(path.Dir("/"+name), "/")
+	}
+	limit := int64(maxTable)
+	if ext := strings.ToLower(path.Ext(name)); ext == ".json" {
+		t.delimiter, limit = "json", maxJSON
+	} else if ext == ".jsonl" {
+		t.delimiter = "json"
+	}
+	t.text, t.western, err = readText(t.file, limit)
+	return t, err
+}
+
+// each calls row for every non-empty row, including the header. The cells are reused.
+func (t *imageTable) each(row func(line int, cells []string) error) (err error) {
+	switch t.delimiter {
+	case "json":
+		err = t.eachJSON(row)
+	case afterImage:
+		pair := make([]string, 2)
+		err = textfile.Rows(t.text, textfile.Lines, func(line int, cells []string) error {
+			text, cut := cells[0], -1
+			for i := 0; i < len(text) && (cut < 0 || !isImageName(text[:cut])); i++ {
+				if text[i] == ' ' || text[i] == '\t' {
+					cut = i
 				}
 			}
-			return nil
-		})
-		if comma != 0 {
-			images = wide
-		}
-		if images > rows {
-			rows, chosen = images, comma
-		}
-	}
-	t.comma = chosen
-	return rows > 0
-}
-
-// errEnough ends the reading of a table early.
-var errEnough = errors.New("enough")
-
-// each calls row for every line that is not empty, with its number from 1; most is how many, 0 for all. The cells are overwritten
-// after it returns.
-func (t *listTable) each(most int, row func(line int, cells []string) error) error {
-	seen := 0
-	next := func(line int, cells []string) error {
-		empty := true
-		for i, c := range cells {
-			cells[i] = trim(c)
-			empty = empty && cells[i] == ""
-		}
-		if empty {
-			return nil
-		}
-		if seen++; most > 0 && seen > most {
-			return errEnough
-		}
-		return row(line, cells)
-	}
-	var err error
-	if t.comma == blank || t.comma == 0 {
-		err = t.lines(next)
-	} else {
-		err = t.cells(next)
-	}
-	if errors.Is(err, errEnough) {
-		return nil
-	}
-	return err
-}
-
-func trim(cell string) string {
-	if cell == "" || cell[0] > ' ' && cell[0] < 0x7f && cell[len(cell)-1] > ' ' && cell[len(cell)-1] < 0x7f {
-		return cell
-	}
-	return strings.TrimFunc(cell, func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' || c == 0 })
-}
-
-// lines reads lines such as `a beach.jpg 3`: the last white space parts them, or none.
-func (t *listTable) lines(row func(line int, cells []string) error) error {
-	cells := make([]string, 0, 2)
-	number := 0
-	for line := range strings.Lines(t.text) {
-		number++
-		line = trim(line)
-		cells = append(cells[:0], line)
-		if i := strings.LastIndexAny(line, " \t"); t.comma == blank && i >= 0 {
-			cells = append(cells[:0], line[:i], line[i+1:])
-		}
-		for i, c := range cells {
-			if c = trim(c); len(c) > 1 && c[0] == '"' && c[len(c)-1] == '"' {
-				cells[i] = c[1 : len(c)-1]
+			if cut < 0 {
+				return row(line, cells)
 			}
-		}
-		if err := row(number, cells); err != nil {
-			return err
-		}
+			pair[0], pair[1] = strings.Trim(textfile.Trim(text[:cut]), `"`), strings.Trim(textfile.Trim(text[cut:]), `"`)
+			return row(line, pair)
+		})
+	default:
+		err = textfile.Rows(t.text, t.delimiter, row)
+	}
+	if err != nil && !errors.Is(err, textfile.ErrStop) {
+		return data.Errorf("read %s: %w", t.file, err)
 	}
 	return nil
 }
 
-// cells reads lines as spreadsheets write them, where a cell in quotes may hold what parts cells elsewhere.
-func (t *listTable) cells(row func(line int, cells []string) error) error {
-	r := csv.NewReader(strings.NewReader(t.text))
-	r.Comma, r.LazyQuotes, r.FieldsPerRecord, r.ReuseRecord, r.TrimLeadingSpace = t.comma, true, -1, true, t.comma != '\t'
-	for {
-		cells, err := r.Read()
-		if err == io.EOF {
-			return nil
+// eachJSON reads JSON Lines, an array or an object as rows. An object's key is the first cell of a row for its value, or of one for each
+// item if that is an array. The keys of records become the header.
+func (t *imageTable) eachJSON(row func(line int, cells []string) error) error {
+	d := json.NewDecoder(strings.NewReader(t.text))
+	d.UseNumber()
+	var open json.Token
+	if !strings.EqualFold(path.Ext(t.file), ".jsonl") {
+		open, _ = d.Token() // an error recurs below
+	}
+	line, counted := 1, 0
+	for d.More() {
+		next := len(t.text) - len(strings.TrimLeft(t.text[d.InputOffset():], ", \t\n"))
+		line, counted = line+strings.Count(t.text[counted:next], "\n"), next
+		var lead []string
+		if open == json.Delim('{') {
+			key, _ := d.Token()
+			lead = []string{fmt.Sprint(key)}
 		}
-		if err != nil {
-			return data.Errorf("read list %s: %w", t.name, err)
+		var value any
+		if err := d.Decode(&value); err != nil {
+			return fmt.Errorf("line %d: invalid JSON: %w", line, err)
 		}
-		line, _ := r.FieldPos(0)
-		if err := row(line, cells); err != nil {
-			return err
+		records, isArray := value.([]any)
+		if !isArray || lead == nil {
+			records = []any{value}
+		}
+		for _, record := range records {
+			if err := row(line, t.jsonCells(slices.Clone(lead), record)); err != nil {
+				return err
+			}
 		}
 	}
+	if end, err := d.Token(); (open == nil) != (err == io.EOF) || open != nil && end == nil {
+		return fmt.Errorf("line %d: invalid or truncated JSON", line)
+	}
+	return nil
+}
+
+func (t *imageTable) jsonCells(cells []string, record any) []string {
+	values, isArray := record.([]any)
+	if object, ok := record.(map[string]any); ok {
+		if t.header == nil {
+			t.header = make([]string, len(cells))
+		}
+		for _, key := range slices.Sorted(maps.Keys(object)) {
+			if len(t.header) < maxColumns && !slices.Contains(t.header, key) {
+				t.header = append(t.header, key)
+			}
+		}
+		for _, key := range t.header[len(cells):] {
+			values = append(values, object[key])
+		}
+	} else if !isArray {
+		values = []any{record}
+	}
+	for _, v := range values {
+		if one, ok := v.([]any); ok && len(one) == 1 {
+			v = one[0]
+		}
+		switch v.(type) {
+		case nil:
+			cells = append(cells, "")
+		case []any, map[string]any:
+			cells = append(cells, nested)
+		default:
+			cells = append(cells, textfile.Trim(fmt.Sprint(v)))
+		}
+	}
+	return cells
+}
+
+// nested stands for a JSON value that is an array or an object. Like a cell with a line break, it is not a valid label.
+const nested = "[\n]"
+
+func isImageName(cell string) bool { return kindOfEnding(cell) == imageFile }
+
+// find resolves a cell of the table.
+func (t *imageTable) find(r *reading, cell string, q query) int {
+	if t.ids != nil {
+		cell = t.ids[cell]
+	}
+	q.base, q.loose = t.query.base, t.query.loose
+	return r.finder.find(cell, q)
+}
+
+// openTable reads a table of a source and finds its delimiter, its header and the columns that may name images.
+func (r *reading) openTable(name string, s *source) (*imageTable, error) {
+	key := [3]string{name, s.delimiter, s.ids}
+	if t := r.tables[key]; t != nil {
+		return t, nil
+	}
+	t, err := r.readTable(name)
+	if err == nil && s.ids != "" {
+		t.ids, err = r.readIDs(s.ids)
+	}
+	if err != nil {
+		return nil, err
+	}
+	delimiters := []string{"\t", ";", ",", "|", textfile.Spaces, afterImage, textfile.FirstSpace, textfile.Lines}
+	if given := cmp.Or(t.delimiter, s.delimiter); given != "" {
+		if given != "json" && !slices.Contains(delimiters, given) && given != textfile.LastSpace {
+			return nil, data.Errorf("read %s: invalid delimiter %q: use ',', ';', '|', \"\\t\", spaces, first-space, last-space or none", t.file, given)
+		}
+		delimiters = []string{given}
+	}
+	var best *imageTable
+	most := 0
+	for _, loose := range []bool{false, true} {
+		for _, delimiter := range delimiters {
+			if best != nil && best.exists && loose && !best.query.loose {
+				break
+			}
+			try := *t
+			try.delimiter, try.query.loose = delimiter, loose
+			points, invalid := try.sniff(r, len(delimiters) > 1)
+			if points > most {
+				best, most = &try, points
+			}
+			if delimiter == "," || len(delimiters) == 1 {
+				err = invalid // explains why no image is found
+			}
+		}
+	}
+	if best != nil {
+		t = best
+		err = t.inspect(r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.tables[key] = t
+	return t, nil
+}
+
+// score is 2 for a cell that names an existing image, 1 for another one with an image extension, and else 0.
+func (t *imageTable) score(r *reading, cell string) int {
+	switch {
+	case t.find(r, cell, query{}) != missing || isImageName(cell) && r.isElsewhere(cell):
+		return 2
+	case isImageName(cell):
+		return 1
+	}
+	return 0
+}
+
+// sniff rates the table's delimiter by the images in its leading rows, and sets its width. Strict requires that the delimiter splits rows.
+func (t *imageTable) sniff(r *reading, strict bool) (points int, err error) {
+	widths := map[int]int{}
+	rows, listed := 0, 0
+	err = t.each(func(_ int, cells []string) error {
+		score := 0
+		for i := 0; i < min(len(cells), maxColumns) && score < 2; i++ {
+			score = max(score, t.score(r, cells[i]))
+		}
+		if score > 0 && (len(cells) > 1 || !strict || t.delimiter == textfile.Lines) {
+			points, listed, t.exists = points+score, listed+1, t.exists || score == 2
+			if widths[len(cells)]++; widths[len(cells)] > widths[t.width] {
+				t.width = len(cells)
+			}
+		}
+		if rows++; rows == sniffed {
+			return textfile.ErrStop
+		}
+		return nil
+	})
+	if strict && t.delimiter == textfile.Spaces && (t.width < 3 || widths[t.width]*5 < listed*4) { // names or labels contain spaces
+		return 0, err
+	}
+	return points, err
+}
+
+// readIDs reads a table of identifiers and image paths.
+func (r *reading) readIDs(name string) (map[string]string, error) {
+	t, err := r.readTable(name)
+	if err != nil {
+		return nil, err
+	}
+	t.delimiter = cmp.Or(t.delimiter, map[string]string{".csv": ",", ".tsv": "\t"}[strings.ToLower(path.Ext(name))], textfile.FirstSpace)
+	ids := map[string]string{}
+	r.use(t)
+	return ids, t.each(func(line int, cells []string) error {
+		if _, twice := ids[cells[0]]; twice || len(cells) != 2 {
+			return fmt.Errorf("line %d: expected a unique identifier and an image", line)
+		}
+		ids[cells[0]] = cells[1]
+		return nil
+	})
 }

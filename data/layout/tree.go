@@ -27,6 +27,7 @@ type folder struct {
 	archives []string
 	folders  []*folder
 	total    int // images here and below
+	first    int // index of the first of them in the finder
 }
 
 // leftOut counts the files of a kind that are no part of a data set.
@@ -70,7 +71,7 @@ func Pictures(ctx context.Context, dir string) ([]string, error) {
 		return nil, err
 	}
 	var names []string
-	for _, e := range appendEntries(nil, place{t.top, ""}, -1) {
+	for _, e := range appendEntries(nil, place{t.top, ""}) {
 		names = append(names, e.Name)
 	}
 	slices.Sort(names)
@@ -128,6 +129,9 @@ func (s *scanner) read(ctx context.Context, path string, f *folder) error {
 		if what == phoneFile && s.all {
 			what = imageFile
 		}
+		if name == "job.yaml" || name == "metrics.jsonl" {
+			ofRun++
+		}
 		switch what {
 		case imageFile:
 			f.images = append(f.images, name)
@@ -140,9 +144,6 @@ func (s *scanner) read(ctx context.Context, path string, f *folder) error {
 				s.leave(what, path, name)
 			}
 		case phoneFile, otherFile, brokenLink:
-			if name == "job.yaml" || name == "metrics.jsonl" {
-				ofRun++
-			}
 			s.leave(what, path, name)
 		}
 		return nil

@@ -43,7 +43,7 @@ type Packs struct {
 	Store      string           // raw, jpeg, or auto, also for the empty word
 	SkipBad    share.Allowance  // images that may be left out
 	Anew       bool             // make packs even where there are some
-	Keep       bool             // use the packs that there are, even if they are older than their images
+	Keep       func(*Pack) bool // selects the packs to use even if they are older than their images; nil: none
 	Memory     uint64           // of this machine in bytes, by which auto decides; 0: as much as the system says
 
 	Workers int // goroutines that read and decode; 0 means one for each processor
@@ -74,7 +74,12 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 		return nil, err
 	}
 	if s.Root == nil {
-		return s.openAlone(split, s.NoRoot)
+		p, err := s.openAlone(split, s.NoRoot)
+		if err == nil && errors.Is(s.NoRoot, layout.ErrLabels) && (s.Keep == nil || !s.Keep(p)) { // it may have been made with other labels
+			p.Close()
+			return nil, s.NoRoot
+		}
+		return p, err
 	}
 	entries, err := s.Root.Entries(split)
 	if err != nil {
@@ -216,7 +221,7 @@ func (o *packOpening) open(ctx context.Context) (*Pack, error) {
 		if err != nil || stale == "" {
 			return p, err
 		}
-		if o.Keep {
+		if o.Keep != nil && o.Keep(p) {
 			o.tell("%s is older than its images: %s. The resumed run keeps its original images.", path, stale)
 			return p, nil
 		}

@@ -124,12 +124,12 @@ func TestPackFollowsItsImages(t *testing.T) {
 	if p.Len() != 71 || p.Name(70) != "train/b/beach/new.jpg" {
 		t.Errorf("%d images, the last %s", p.Len(), p.Name(p.Len()-1))
 	}
-	s.Keep = true
+	s.Keep = func(*Pack) bool { return true }
 	datatest.Put(t, dir, "train.txt", list)
 	if kept := s.open(t, dir, "1 image removed", "keeps its original images"); kept.Hash() != p.Hash() {
 		t.Error("a pack that is to be kept was made again")
 	}
-	s.Keep = false
+	s.Keep = nil
 	lines := strings.SplitAfter(string(list), "\n")
 	datatest.Put(t, dir, "train.txt", []byte(strings.Replace(strings.Join(lines[3:], ""), " 1\n", " 0\n", 1)))
 	p = s.open(t, dir, "4 images removed, 1 relabelled")

@@ -15,6 +15,7 @@ const whyMarked = "what is wrong with the input must end mp with exit code 64: m
 func unmarked() map[string][]string {
 	return map[string][]string{
 		"its callers wrap it together with job.ErrConfig": {"protocol/trust.ErrToken", "protocol/trust.ErrSecret", "protocol/trust.ErrRefused"},
+		"it ends a loop, and is never returned":           {"internal/textfile.ErrStop"},
 		"another try may succeed":                         {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
 		"it answers a request, and ends no process": {"coordinator/files.ErrBadName", "coordinator/files.ErrTaken", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "web.ErrRefused",
 			"coordinator/membership.ErrCommand", "coordinator/membership.ErrStale", "coordinator/membership.ErrUnknown", "coordinator/membership.ErrState", "coordinator/membership.ErrJob", "coordinator/membership.ErrRefused"},

@@ -17,7 +17,7 @@ func packageRules() []rule {
 	return []rule{
 		{"", []string{"cmd"}, nil, "main.go only calls cmd: whatever decides anything must be testable in process"},
 		{"cmd", []string{"..."}, []string{"..."}, ""},
-		{"cmd/cli", []string{"coordinator/membership", "coordinator/server", "data/...", "internal/limits", "internal/plain", "internal/table", "job", "localcluster", "metrics", "model/hub", "ops/...", "protocol/...", "python"},
+		{"cmd/cli", []string{"coordinator/membership", "coordinator/server", "data/...", "internal/limits", "internal/plain", "internal/shell", "internal/table", "job", "localcluster", "metrics", "model/hub", "ops/...", "protocol/...", "python"},
 			[]string{"github.com/dustin/go-humanize", "github.com/klauspost/cpuid/v2", "github.com/spf13/...", "golang.org/x/term"}, "commands share cli, so it must not import any of them"},
 		{"cmd/drill", []string{"checkpoint", "cmd/cli", "coordinator/membership", "coordinator/server", "data/...", "internal/median", "internal/port", "job", "localcluster", "metrics/...", "protocol/...", "worker"},
 			[]string{"github.com/spf13/cobra", "golang.org/x/sys/...", "google.golang.org/grpc/..."}, "a drill uses a cluster as people do: through its programs and its protocol"},
@@ -68,7 +68,7 @@ func packageRules() []rule {
 			"unpacking does not depend on how a dataset is laid out"},
 		{"data/container", []string{"data", "data/archive"}, []string{"github.com/klauspost/compress/...", "github.com/parquet-go/parquet-go"},
 			"a container lists its own labels and returns image files: it needs neither layouts nor decoders"},
-		{"data/layout", []string{"data", "data/archive", "data/container", "data/input", "internal/...", "ops/pixel"}, []string{"golang.org/x/..."}, "finding images and labels does not depend on how they are stored for training"},
+		{"data/layout", []string{"data", "data/archive", "data/container", "data/input", "internal/...", "ops/pixel"}, []string{"github.com/goccy/go-yaml/...", "golang.org/x/..."}, "finding images and labels does not depend on how they are stored for training"},
 		{"data/augment", []string{"data", "data/input", "ops/pixel"}, nil, "a transform is a function of the seed and the sample, wherever the image is stored"},
 		{"data/pack", []string{"data", "data/augment", "data/input", "data/layout", "internal/...", "ops/pixel"}, []string{"golang.org/x/sync/...", "golang.org/x/sys/..."},
 			"packing must not need libtorch: it works on machines that cannot train"},

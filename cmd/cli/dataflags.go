@@ -1,0 +1,51 @@
+package cli
+
+import (
+	"path/filepath"
+
+	"github.com/spf13/pflag"
+
+	"mp/data/layout"
+	"mp/internal/shell"
+	"mp/job"
+)
+
+// AddDatasetFlags declares the job options that say how a dataset is read, for a command that starts no job.
+func AddDatasetFlags(f *pflag.FlagSet, c *layout.Choices) {
+	var s job.Spec
+	for _, o := range job.Options() {
+		if o.Group == job.GroupDataset {
+			f.Var(&datasetFlag{o, &s, c}, o.Name, o.Help)
+			f.Lookup(o.Name).Annotations = map[string][]string{FlagGroup: {o.Group}}
+		}
+	}
+}
+
+// FlagGroup is the annotation with the job.Option group of a flag.
+const FlagGroup = "mp_group"
+
+type datasetFlag struct {
+	option  job.Option
+	spec    *job.Spec
+	choices *layout.Choices
+}
+
+func (f *datasetFlag) String() string { return f.option.Value(*f.spec) }
+func (f *datasetFlag) Type() string   { return "string" }
+
+func (f *datasetFlag) Set(text string) error {
+	err := f.option.Set(f.spec, text)
+	*f.choices = layout.Choices(f.spec.Reading).FromHere()
+	return err
+}
+
+// DatasetArgs returns DATA and the flags that select a reading of it, quoted for a suggested command.
+func DatasetArgs(dir string, c layout.Choices) string {
+	text, s := shell.Path(dir), job.Spec{Reading: job.Reading(c.RelativeTo(filepath.Clean(dir)))}
+	for _, o := range job.Options() {
+		if value := o.Value(s); o.Group == job.GroupDataset && value != "" {
+			text += " --" + o.Name + " " + shell.Quote(value)
+		}
+	}
+	return text
+}

@@ -1,0 +1,77 @@
+package layout
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+)
+
+// Choices are the flags that override a dataset's description. Paths are relative to the dataset, or absolute.
+type Choices struct {
+	ValData     string // a folder, archive or table of validation images, or none
+	Labels      string // folders, parent, a table, or a regular expression for file names
+	LabelColumn string // a title or a position from 1; several one-hot columns are separated by commas
+	ImageColumn string
+	SplitColumn string // none ignores it
+	GroupColumn string
+}
+
+// Or returns c with its empty fields taken from other.
+func (c Choices) Or(other Choices) Choices {
+	return Choices{cmp.Or(c.ValData, other.ValData), cmp.Or(c.Labels, other.Labels), cmp.Or(c.LabelColumn, other.LabelColumn),
+		cmp.Or(c.ImageColumn, other.ImageColumn), cmp.Or(c.SplitColumn, other.SplitColumn), cmp.Or(c.GroupColumn, other.GroupColumn)}
+}
+
+func (c Choices) withPaths(change func(path string) string) Choices {
+	if c.ValData != "" && c.ValData != none {
+		c.ValData = change(c.ValData)
+	}
+	if isTable(c.Labels) {
+		c.Labels = change(c.Labels)
+	}
+	return c
+}
+
+// FromHere makes the paths absolute that exist in the working directory, as those of a command line usually do.
+func (c Choices) FromHere() Choices { return c.withPaths(fromHere) }
+
+func fromHere(path string) string {
+	if absolute, err := filepath.Abs(path); err == nil && exists(path) {
+		return absolute
+	}
+	return path
+}
+
+// RelativeTo makes the paths inside a dataset relative to it, so that they stay valid when it moves. A relative path that the dataset
+// lacks is taken from the working directory.
+func (c Choices) RelativeTo(dir string) Choices {
+	return c.withPaths(func(path string) string {
+		if !exists(filepath.Join(dir, path)) {
+			path = fromHere(path)
+		}
+		if relative, err := filepath.Rel(fromHere(dir), path); err == nil && filepath.IsLocal(relative) {
+			return relative
+		}
+		return filepath.Clean(path)
+	})
+}
+
+// Portable returns the readings that a run's choices suggest for another dataset, to be tried in order. They omit the files outside the
+// run's dataset, and prefer that dataset's own labels to a rule that would fit any folder.
+func (c Choices) Portable() []Choices {
+	c = c.withPaths(func(path string) string {
+		if filepath.IsLocal(path) {
+			return path
+		}
+		return ""
+	})
+	if c.Labels != "" && !isTable(c.Labels) {
+		return []Choices{{}, c}
+	}
+	return []Choices{c, {}}
+}
+
+func exists(path string) bool {
+	_, err := os.Stat(path)
+	return err == nil
+}

@@ -1,0 +1,155 @@
+package layout
+
+import (
+	"path"
+	"regexp"
+	"slices"
+
+	"mp/data"
+)
+
+// knownDataset is a public dataset whose layout detection cannot infer, or would have to ask about.
+type knownDataset struct {
+	name        string
+	marker      string // a regular expression for the start of its training table, if the paths do not identify it
+	description string // one without splits is a label pattern for images that have no other labels
+}
+
+// knownDatasets is tried in order. docs/data.md lists it, with the datasets that need no row.
+func knownDatasets() []knownDataset {
+	return []knownDataset{
+		{"Dogs vs. Cats", "", `labels: '^(cat|dog)\.\d+\.'`},
+		{"Oxford-IIIT Pet", `^\S+_\d+ \d+ \d+ \d+\s`, `
+labels: '^(.+)_\d+\.'
+train: {images: images, list: annotations/trainval.txt, image-column: 1}
+test: {images: images, list: annotations/test.txt, image-column: 1}`},
+		{"HAM10000", "", `
+train: {images: ['HAM10000_images*', images], labels: 'HAM10000_metadata*', image-column: image_id, label-column: dx, group-column: lesion_id}`},
+		{"CUB-200-2011 or NABirds", "", `
+train: {images: images, labels: folders, list: train_test_split.txt, ids: images.txt, image-column: 1, split-column: 2, split-values: {1: train, 0: test}}`},
+		{"ImageNet from Kaggle", "", `
+train: {images: ILSVRC/Data/CLS-LOC/train, labels: folders}
+val: {images: ILSVRC/Data/CLS-LOC/val, labels: LOC_val_solution.csv, image-column: ImageId, label-column: PredictionString, label-pattern: '^(\S+)'}
+test: {images: ILSVRC/Data/CLS-LOC/test, labels: none}`},
+		{"GTSRB from Kaggle", `^.*ClassId,Path\n`, `
+image-column: Path
+label-column: ClassId
+train: {images: Train, labels: Train.csv}
+test: {images: Test, labels: Test.csv}`},
+		{"GTSRB", "", `
+train: {images: [GTSRB/Final_Training/Images, GTSRB/Training], labels: folders}
+test: {images: GTSRB/Final_Test/Images, labels: GT-final_test.csv, image-column: Filename, label-column: ClassId}`},
+		{"Tiny ImageNet", "", `
+train: {images: train, labels: folders}
+val: {images: val, labels: val/val_annotations.txt, image-column: 1, label-column: 2}
+test: {images: test, labels: none}`},
+		{"Places365", "", `
+train: {images: 'data*', labels: places365_train_standard.txt}
+val: {images: 'val*', labels: places365_val.txt}
+test: {images: 'test*', labels: none}
+classes: categories_places365.txt`},
+		{"DTD, partition 1", "", `
+images: images
+labels: folders
+train: {list: labels/train1.txt}
+val: {list: labels/val1.txt}
+test: {list: labels/test1.txt}`},
+		{"FGVC-Aircraft, variants", "", `
+images: images
+delimiter: first-space
+image-column: 1
+train: {labels: images_variant_train.txt}
+val: {labels: images_variant_val.txt}
+test: {labels: images_variant_test.txt}`},
+		{"MIT Indoor 67", "", `
+images: [Images, indoorCVPR_09/Images]
+labels: folders
+train: {list: TrainImages.txt}
+test: {list: TestImages.txt}`},
+		{"CelebA", "", `
+train: {images: img_align_celeba, labels: 'list_attr_celeba.*', list: 'list_eval_partition.*', split-column: 2, split-values: {0: train, 1: val, 2: test}}`},
+	}
+}
+
+// miniPlacesDescription describes what the MiniPlaces reader reads without scanning the images.
+const miniPlacesDescription = "train:\n  images: .\n  labels: train.txt\nval:\n  images: .\n  labels: val.txt\nclasses: categories.txt\n"
+
+func (k knownDataset) parse() (description, source) {
+	d, common, err := parseDescription(k.description)
+	if err != nil {
+		panic("invalid description of " + k.name + ": " + err.Error())
+	}
+	return d, common
+}
+
+// known returns the description of the known dataset in p, without the splits that were not downloaded. At least one of its tables must exist.
+func (r *reading) known(p place) description {
+	for _, k := range knownDatasets() {
+		d, _ := k.parse()
+		d.rebase(p.at)
+		train := d.splits[data.Train]
+		if train == nil || !r.narrow(train) {
+			continue
+		}
+		if k.marker != "" {
+			if text, _, _ := readText(r.path(train.rowsFile()), maxTable); !regexp.MustCompile(k.marker).MatchString(text) {
+				continue
+			}
+		}
+		tabled, notes := train.rowsFile() != "", r.said.notes
+		for _, split := range []data.Split{data.Val, data.Test} {
+			if s := d.splits[split]; s != nil && r.narrow(s) {
+				tabled = tabled || s.rowsFile() != ""
+			} else if delete(d.splits, split); s != nil && s.labels != none {
+				r.said.note("the official %s split is not used: it needs %s and the images in %s", split, s.rowsFile(), s.images[0])
+			}
+		}
+		if tabled {
+			r.knownAs = k.name
+			return d
+		}
+		r.said.notes = notes
+	}
+	return description{}
+}
+
+// knownPattern returns the label pattern of the known dataset whose images are in p, or "".
+func (r *reading) knownPattern(p place) string {
+	for _, k := range knownDatasets() {
+		if d, common := k.parse(); len(d.splits) == 0 {
+			re := regexp.MustCompile(common.labels)
+			if !slices.ContainsFunc(r.finder.images[p.first:p.first+p.total], func(e data.Entry) bool { return !re.MatchString(path.Base(e.Name)) }) {
+				r.knownAs = k.name
+				return common.labels
+			}
+		}
+	}
+	return ""
+}
+
+// narrow replaces the paths of a source with those that exist, and reports whether it is complete.
+func (r *reading) narrow(s *source) bool {
+	narrowed := *s
+	narrowed.images = nil
+	for _, pattern := range s.images {
+		for _, p := range r.match(pattern) {
+			if p.folder != nil && p.total > 0 {
+				narrowed.images = append(narrowed.images, p.at)
+			}
+		}
+	}
+	for _, name := range []*string{&narrowed.labels, &narrowed.list, &narrowed.ids} {
+		if !isTable(*name) {
+			continue
+		}
+		files := slices.DeleteFunc(r.match(*name), func(p place) bool { return p.folder != nil })
+		if len(files) == 0 {
+			return false
+		}
+		*name = files[0].at
+	}
+	if narrowed.images != nil {
+		*s = narrowed
+	}
+	return narrowed.images != nil
+}

@@ -1,0 +1,128 @@
+package textfile
+
+import (
+	"encoding/csv"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+
+	"golang.org/x/text/unicode/norm"
+)
+
+// Delimiters of Rows other than a single character.
+const (
+	Spaces     = "spaces"      // every run of white space
+	FirstSpace = "first-space" // two cells
+	LastSpace  = "last-space"  // two cells
+	Lines      = "none"        // one cell per line
+)
+
+// ErrStop ends Rows early without an error.
+var ErrStop = errors.New("stop")
+
+// Rows calls row with the trimmed cells of each non-empty row and its line number, counted from 1. Single-character delimiters follow the
+// quoting rules of CSV. The slice is reused.
+func Rows(text, delimiter string, row func(line int, cells []string) error) error {
+	emit := func(line int, cells []string) error {
+		for i := range cells {
+			cells[i] = Trim(cells[i])
+		}
+		if !slices.ContainsFunc(cells, func(c string) bool { return c != "" }) {
+			return nil
+		}
+		return row(line, cells)
+	}
+	read := spacedRows
+	if len(delimiter) == 1 {
+		read = csvRows
+	}
+	if err := read(text, delimiter, emit); !errors.Is(err, ErrStop) {
+		return err
+	}
+	return nil
+}
+
+func spacedRows(text, delimiter string, row func(int, []string) error) error {
+	var cells []string
+	number := 0
+	for line := range strings.Lines(text) {
+		number++
+		line = Trim(line)
+		cells = append(cells[:0], line)
+		at := -1
+		switch delimiter {
+		case Spaces:
+			cells = slices.AppendSeq(cells[:0], strings.FieldsSeq(line))
+		case FirstSpace:
+			at = strings.IndexAny(line, " \t")
+		case LastSpace:
+			at = strings.LastIndexAny(line, " \t")
+		}
+		if at >= 0 {
+			cells = append(cells[:0], line[:at], line[at+1:])
+		}
+		for i, c := range cells {
+			if c = Trim(c); len(c) > 1 && c[0] == '"' && c[len(c)-1] == '"' {
+				cells[i] = c[1 : len(c)-1]
+			}
+		}
+		if err := row(number, cells); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func csvRows(text, delimiter string, row func(int, []string) error) error {
+	reader := func(text string, lazy bool) *csv.Reader {
+		r := csv.NewReader(strings.NewReader(text))
+		r.Comma, r.LazyQuotes, r.FieldsPerRecord, r.ReuseRecord, r.TrimLeadingSpace = rune(delimiter[0]), lazy, -1, true, delimiter != "\t"
+		return r
+	}
+	for r := reader(text, true); ; {
+		start := r.InputOffset()
+		cells, err := r.Read()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		line, _ := r.FieldPos(0)
+		// Stray quotes are tolerated, unless they swallow the following rows.
+		if slices.ContainsFunc(cells, func(c string) bool { return strings.Contains(c, "\n") }) {
+			if _, err := reader(text[start:r.InputOffset()], false).Read(); err != nil {
+				return fmt.Errorf("line %d: a quote is not closed", line)
+			}
+		}
+		if err := row(line, cells); err != nil {
+			return err
+		}
+	}
+}
+
+// Trim removes white space, byte-order marks and NUL from both ends of a cell.
+func Trim(cell string) string {
+	if cell == "" || cell[0] > ' ' && cell[0] < 0x7f && cell[len(cell)-1] > ' ' && cell[len(cell)-1] < 0x7f {
+		return cell
+	}
+	return strings.TrimFunc(cell, func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' || c == 0 })
+}
+
+// Fold returns the form in which names are compared regardless of letter case and Unicode normalisation.
+func Fold(name string) string { return strings.ToLower(norm.NFKC.String(name)) }
+
+// Index parses a non-negative integer, which spreadsheets may write as 3.0 or 3,0.
+func Index(text string) (int, bool) {
+	text = norm.NFKC.String(text)
+	if whole, zeros, ok := strings.Cut(strings.Replace(text, ",", ".", 1), "."); ok && strings.Trim(zeros, "0") == "" {
+		text = whole
+	}
+	n, err := strconv.Atoi(text)
+	return n, err == nil && n >= 0 && n < math.MaxInt32
+}
