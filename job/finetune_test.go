@@ -1,0 +1,46 @@
+package job
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestFinetuneOptionsSurviveTheJobFile(t *testing.T) {
+	s, _ := Default(Spec{Recipe: RecipeFinetune, Model: ModelResNet18})
+	s.LinearProbe, s.FreezeStats, s.LayerDecay = false, false, 0
+	text, _ := s.YAML()
+	if got, err := Resolve(File("job.yaml", text)); err != nil || len(s.Changes(got)) > 0 {
+		t.Errorf("%v, %v", s.Changes(got), err)
+	}
+	s, _ = Default(Spec{})
+	text, _ = s.YAML()
+	for _, key := range []string{"linear-probe", "freeze-stats", "layer-decay", "pretrained"} {
+		if strings.Contains(string(text), key) {
+			t.Errorf("the default job has %s, which earlier versions refuse", key)
+		}
+	}
+}
+
+func TestTheBatchSizeSuitsTheDataset(t *testing.T) {
+	for _, c := range []struct {
+		given                string
+		shards, images, want int
+	}{{"", 4, 300, 16}, {"", 4, 1024, 32}, {"", 4, 1e6, 64}, {"batch-size", 4, 300, 32}, {"", 32, 300, 32}} {
+		s, _ := Default(Spec{Recipe: RecipeFinetune})
+		s.Given, s.Shards = c.given, c.shards
+		if s.SuitBatch(c.images); s.BatchSize != c.want {
+			t.Errorf("%+v: got %d", c, s.BatchSize)
+		}
+	}
+}
+
+func TestTrainedWeightsGetALowLearningRate(t *testing.T) {
+	for s, want := range map[Spec]float64{
+		{Model: ModelResNet18}: 0.002, {Model: ModelResNet18, Init: "a.pth"}: 1e-4, {Model: "own.safetensors", Init: "own.safetensors"}: 0.002,
+	} {
+		s.Optimizer = AdamW
+		if got, err := Default(s); err != nil || got.LR != want {
+			t.Errorf("%s from %q: lr %g, %v; want %g", s.Model, s.Init, got.LR, err, want)
+		}
+	}
+}
