@@ -26,12 +26,13 @@ type Images struct {
 	Scale         string `json:"scale,omitempty"`
 	Interpolation string `json:"interpolation,omitempty"`
 	Precision     string `json:"precision,omitempty"`
+	Preprocessor  string `json:"preprocessor,omitempty"`
 	input.Conversion
 }
 
 // Input is the input specification as far as the file has it. A mean and standard deviation of values up to 255 are scaled to 1.
 func (m Images) Input() input.Spec {
-	in := input.Spec{Channels: m.Channels, Interpolation: m.Interpolation, Conversion: m.Conversion}
+	in := input.Spec{Channels: m.Channels, Interpolation: m.Interpolation, Preprocessor: m.Preprocessor, Conversion: m.Conversion}
 	if m.Side >= input.MinSize && m.Side <= input.MaxSize {
 		in.Size = m.Side
 	}
@@ -52,7 +53,7 @@ func (m Images) Input() input.Spec {
 // WithInput is Input's inverse.
 func (m Images) WithInput(in input.Spec) Images {
 	m.Side, m.Channels, m.Mean, m.Std, m.Scale, m.Interpolation = in.Size, in.Channels, in.Mean, in.Std, "none", in.Interpolation
-	m.Conversion = in.Conversion
+	m.Conversion, m.Preprocessor = in.Conversion, in.Preprocessor
 	if in.Resize != 0 {
 		m.Scale = strconv.Itoa(in.Resize)
 	}
@@ -112,7 +113,7 @@ func (m Images) pickle(p *pickler) {
 		}
 	}
 	for _, v := range [][2]string{{"scale", m.Scale}, {"interpolation", m.Interpolation}, {"precision", m.Precision},
-		{"fit", m.Fit}, {"background", m.Background}, {"pixel_range", m.PixelRange}} {
+		{"preprocessor", m.Preprocessor}, {"fit", m.Fit}, {"background", m.Background}, {"pixel_range", m.PixelRange}} {
 		if v[1] != "" {
 			p.text(v[0])
 			p.text(v[1])
@@ -139,6 +140,7 @@ func imagesIn(root *pickle.Dict, reader *tensorReader) Images {
 	m.Scale, _ = root.Get("scale").(string)
 	m.Interpolation, _ = root.Get("interpolation").(string)
 	m.Precision, _ = root.Get("precision").(string)
+	m.Preprocessor, _ = root.Get("preprocessor").(string)
 	m.Fit, _ = root.Get("fit").(string)
 	m.Background, _ = root.Get("background").(string)
 	m.PixelRange, _ = root.Get("pixel_range").(string)

@@ -16,6 +16,7 @@ import (
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/internal/median"
 	"mp/job"
 	"mp/model"
 	"mp/model/network"
@@ -44,7 +45,7 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 		return s, err
 	}
 	if graph == nil {
-		in.Resize, in.Interpolation = 0, "" // for built-in models these are the recipe's
+		in.Resize, in.Interpolation, in.Preprocessor = 0, "", "" // for built-in models these are the recipe's
 		if s.Pretrained != "" {
 			in.Size = 0 // the course fine-tunes at the size of its images
 		}
@@ -55,11 +56,7 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 			}
 			return nil
 		}
-		layers = append([]job.Layer{named, job.ForModel(in, said)}, layers...)
-		if s, err = job.Resolve(layers...); err != nil || s.Recipe != job.RecipeFinetune || model.HasBatchNorm(s.Model, nil) {
-			return s, err
-		}
-		return job.Resolve(append([]job.Layer{job.WithoutBatchNorm(s)}, layers...)...)
+		return resolveFor(nil, append([]job.Layer{named, job.ForModel(in, said)}, layers...))
 	}
 	if in = in.Or(inputOf(state)); !graph.AnySide {
 		in = in.WithSize(graph.Side)
@@ -77,19 +74,36 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 		}
 		return nil
 	}
-	if !model.HasBatchNorm("", graph) {
-		layers = append([]job.Layer{job.WithoutBatchNorm(s)}, layers...)
-	}
 	frozen := func(s *job.Spec) error {
 		if state.Meta.Job == nil {
 			s.Freeze = strings.Join(graph.Frozen, ",")
 		}
 		return nil
 	}
-	if s, err = job.Resolve(slices.Concat([]job.Layer{frozen, job.ForModel(in, said)}, layers, []job.Layer{exported})...); err != nil {
+	if s, err = resolveFor(graph, slices.Concat([]job.Layer{frozen, job.ForModel(in, said)}, layers, []job.Layer{exported})); err != nil {
 		return s, err
 	}
 	return s, checkFixedSize(s, graph, path)
+}
+
+// resolveFor is job.Resolve with the learning rate of fine-tuning, which depends on the initial weights. graph is nil for a built-in model.
+func resolveFor(graph *model.Graph, layers []job.Layer) (job.Spec, error) {
+	s, err := job.Resolve(layers...)
+	if err != nil || s.Recipe != job.RecipeFinetune || s.Optimizer != job.AdamW || s.Init == "" {
+		return s, err
+	}
+	state, err := checkpoint.Open(s.Init)
+	if err != nil {
+		return s, err
+	}
+	defer state.Close()
+	deviations := []float64{}
+	for _, t := range state.Model {
+		if len(t.Shape) > 1 {
+			deviations = append(deviations, t.Stats().Std)
+		}
+	}
+	return job.Resolve(append([]job.Layer{job.ForWeights(model.HasBatchNorm(s.Model, graph), median.Of(deviations))}, layers...)...)
 }
 
 // exportedNetwork reads the exported network that a job names by --model, or without it by --init. The graph is nil for a built-in model.

@@ -1,13 +1,16 @@
 package job
 
+import (
+	"fmt"
+	"strconv"
+)
+
 // This file is the recipe finetune: a linear probe, then fine-tuning of all layers (Kumar et al., "Fine-tuning can distort pretrained
 // features and underperform out-of-distribution", 2022). model/DESIGN.md has the comparisons.
 
 const (
 	finetuneBatch = 32
-	// Learning rates with AdamW. Networks with batch norm are invariant to the scale of their weights, which are often large.
-	finetuneLR          = 3e-5
-	finetuneBatchNormLR = 5e-4
+	finetuneLR    = 3e-5 // with AdamW and without batch norm: see ForWeights
 
 	probeImages = 1 << 15 // the most whose features are kept
 
@@ -18,8 +21,8 @@ const (
 )
 
 func finetuneSettings(optimizer string) (Spec, settings) {
-	d, r := bestBase(), settings{6, AdamW, finetuneBatchNormLR, 0, 0.01, 1, 0}
-	d.Recipe, d.BatchSize, d.Warmup = RecipeFinetune, finetuneBatch, 1
+	d, r := bestBase(), settings{6, AdamW, finetuneLR, 0, 0.01, 1, 0.99}
+	d.Recipe, d.BatchSize, d.Warmup, d.Augment = RecipeFinetune, finetuneBatch, 1, "flip"
 	d.LinearProbe, d.FreezeStats, d.LayerDecay = true, true, 0.85
 	switch optimizer {
 	case SGD:
@@ -30,13 +33,14 @@ func finetuneSettings(optimizer string) (Spec, settings) {
 	return d, r
 }
 
-// WithoutBatchNorm is the layer of a network without batch norm, such as a transformer. It goes below all others; s is the job without it.
-func WithoutBatchNorm(s Spec) Layer {
-	return func(to *Spec) error {
-		if s.Recipe == RecipeFinetune && s.Optimizer == AdamW {
-			to.LR = finetuneLR
+// ForWeights is the layer of AdamW's learning rate for a network, given the median standard deviation of its weight matrices. AdamW's steps
+// are absolute, but batch norm leaves the scale of the weights to the pretraining: timm's are seven times torchvision's.
+func ForWeights(batchNorm bool, std float64) Layer {
+	return func(s *Spec) (err error) {
+		if s.LR = finetuneLR; batchNorm {
+			s.LR, err = strconv.ParseFloat(fmt.Sprintf("%.0e", min(max(0.008*std, finetuneLR), 0.003)), 64)
 		}
-		return nil
+		return err
 	}
 }
 

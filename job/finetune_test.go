@@ -44,3 +44,15 @@ func TestTrainedWeightsGetALowLearningRate(t *testing.T) {
 		}
 	}
 }
+
+func TestTheLearningRateFollowsTheScaleOfTheWeights(t *testing.T) {
+	for _, c := range []struct {
+		batchNorm bool
+		std, want float64
+	}{{true, 0.247, 0.002}, {true, 0.034, 0.0003}, {true, 0, 3e-5}, {false, 0.247, 3e-5}} {
+		var s Spec
+		if err := ForWeights(c.batchNorm, c.std)(&s); err != nil || s.LR != c.want {
+			t.Errorf("%+v: got %g, %v", c, s.LR, err)
+		}
+	}
+}

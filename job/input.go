@@ -17,7 +17,7 @@ func courseInput() input.Spec { return input.Spec{Size: input.MiniPlacesSize, Re
 
 // Input is the specification with which the job validates. Its Size is 0 while val-size is auto, and in a released job.
 func (s Spec) Input() input.Spec {
-	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation, Conversion: s.Conversion().Canonical()}
+	in := input.Spec{Channels: s.Channels, Interpolation: s.Interpolation, Preprocessor: s.Preprocessor, Conversion: s.Conversion().Canonical()}
 	in.Size, _ = strconv.Atoi(s.ValSize) // Validate reports these errors
 	in.Resize, _ = strconv.Atoi(s.Scale)
 	in.Mean, _ = input.ParseValues(s.Mean)
@@ -58,7 +58,7 @@ func (s *Spec) setNormalisation(in input.Spec) {
 func ForModel(in input.Spec, said Spec) Layer {
 	return func(s *Spec) error {
 		s.setNormalisation(in.Or(input.Default(0)))
-		s.Interpolation = cmp.Or(in.Interpolation, s.Interpolation)
+		s.Interpolation, s.Preprocessor = cmp.Or(in.Interpolation, s.Interpolation), in.Preprocessor
 		s.Fit, s.Background = cmp.Or(in.Fit, s.Fit), cmp.Or(in.Background, s.Background) // the pixel range belongs to a dataset
 		if in.Size == 0 {
 			return nil

@@ -157,6 +157,7 @@ type Spec struct {
 	ValFrom       string `yaml:"val-from,omitempty" json:"val-from,omitempty"`
 	Scale         string `yaml:"scale" json:"scale"`
 	Interpolation string `yaml:"interpolation" json:"interpolation"`
+	Preprocessor  string `yaml:"preprocessor,omitempty" json:"preprocessor,omitempty"`
 
 	Device       string `yaml:"device" json:"device"`
 	Precision    string `yaml:"precision" json:"precision"`

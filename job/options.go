@@ -123,6 +123,7 @@ func Options() []Option {
 		{Name: "val-batch", Group: val, Help: "images per validation batch", Field: func(s *Spec) any { return &s.ValBatch }},
 		{Name: "val-size", Group: val, Help: "validation image size in pixels; auto uses the size that the model is trained for (see mp help images)", Field: func(s *Spec) any { return &s.ValSize }},
 		{Name: "val-from", Group: val, Hidden: true, Help: "source from which validation images are resized", Field: func(s *Spec) any { return &s.ValFrom }, Words: []string{ValFromFiles, ValFromPack}},
+		{Name: "preprocessor", Group: val, Hidden: true, Help: "library whose resize and crop are matched", Field: func(s *Spec) any { return &s.Preprocessor }},
 		{Name: "scale", Group: val, Help: "resize the short side of validation images to this many pixels before the center crop, or none; auto is 9/8 of --val-size, as in the course", Field: func(s *Spec) any { return &s.Scale }},
 		{Name: "interpolation", Group: val, Help: "interpolation for resizing validation images; random picks a method per MiniPlaces image, as in the course", Field: func(s *Spec) any { return &s.Interpolation },
 			Words: input.Interpolations()},

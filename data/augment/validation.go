@@ -15,16 +15,18 @@ type validation struct {
 	random bool
 	pillow bool // resize as torchvision does; else as released versions did
 	gray   bool
+	hub    bool // a hub model's, which is never the course's
+	aspect pixel.Aspect
 }
 
 // isCourse says whether this is the course's transform of MiniPlaces, whose published figures depend on OpenCV's interpolation.
 func (v validation) isCourse(from, size int) bool {
-	return from == data.ImageSize && size == data.ImageSize && v.scale > data.ImageSize
+	return !v.hub && from == data.ImageSize && size == data.ImageSize && v.scale > data.ImageSize
 }
 
 // window is the transform as torchvision computes it.
 func (v validation) window(size int) pixel.Window {
-	w := pixel.Window{Resize: cmp.Or(v.scale, size), Side: size, Crop: size, Interpolation: v.how}
+	w := pixel.Window{Resize: cmp.Or(v.scale, size), Side: size, Crop: size, Interpolation: v.how, Aspect: v.aspect}
 	if v.random {
 		w.Interpolation = pixel.Bilinear
 	}

@@ -1,6 +1,7 @@
 package augment
 
 import (
+	"cmp"
 	"fmt"
 
 	"mp/data"
@@ -25,6 +26,9 @@ func (v View) Recipe() (Recipe, error) {
 	}
 	r, err := NewValRecipe(v.Input.Resize, v.Input.Interpolation)
 	r.val.pillow, r.val.gray = !v.Released, v.Input.Channels == 1
+	if r.val.hub = v.Input.Preprocessor != ""; v.Input.Preprocessor == input.Transformers && v.Input.Canonical().Fit == "" {
+		r.val.aspect = pixel.CropFloor
+	}
 	return r, err
 }
 
@@ -73,7 +77,7 @@ func (v View) Decode(file []byte, id int32) ([]byte, error) {
 
 // Converted returns a window with a conversion.
 func Converted(w pixel.Window, c input.Conversion) pixel.Window {
-	w.Aspect = map[string]pixel.Aspect{input.Pad: pixel.Pad, input.Squash: pixel.Squash}[c.Fit]
+	w.Aspect = cmp.Or(map[string]pixel.Aspect{input.Pad: pixel.Pad, input.Squash: pixel.Squash}[c.Fit], w.Aspect)
 	w.Conversion.Background, w.Conversion.Composite = c.Colour()
 	w.Conversion.Low, w.Conversion.High = c.Range()
 	return w

@@ -29,6 +29,12 @@ const (
 	Random   = "random" // the course's: one of the three per image and epoch. It applies to MiniPlaces-sized images; others get Bilinear
 )
 
+// The values of Preprocessor. Both resize as Pillow does, also where the course would use OpenCV.
+const (
+	Timm         = "timm"
+	Transformers = "transformers" // rounds the offset of the centre crop down
+)
+
 // Interpolations lists the values of Interpolation.
 func Interpolations() []string { return []string{Random, Nearest, Bilinear, Bicubic} }
 
@@ -41,6 +47,7 @@ type Spec struct {
 	Std           []float64 `json:"std"`              // likewise
 	Resize        int       `json:"resize,omitempty"` // short side before the centre crop in pixels; 0: Size
 	Interpolation string    `json:"interpolation"`
+	Preprocessor  string    `json:"preprocessor,omitempty"` // the library whose preprocessing is matched; empty: torchvision
 	Conversion              // applied first
 }
 
@@ -54,7 +61,7 @@ func Default(size int) Spec {
 func (s Spec) Or(d Spec) Spec {
 	s.Size, s.Channels = cmp.Or(s.Size, d.Size), cmp.Or(s.Channels, d.Channels)
 	s.Resize, s.Interpolation = cmp.Or(s.Resize, d.WithSize(s.Size).Resize), cmp.Or(s.Interpolation, d.Interpolation)
-	s.Conversion = s.Conversion.Or(d.Conversion)
+	s.Conversion, s.Preprocessor = s.Conversion.Or(d.Conversion), cmp.Or(s.Preprocessor, d.Preprocessor)
 	s.Mean, s.Std = perChannel(s.Mean, d.Mean, s.Channels), perChannel(s.Std, d.Std, s.Channels)
 	return s
 }

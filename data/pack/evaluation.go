@@ -112,5 +112,8 @@ func (o *packOpening) path(folder string) string {
 		return converted(PathOf(folder, o.split, w.Side), o.Conversion)
 	}
 	how := map[pixel.Interpolation]string{pixel.Nearest: input.Nearest, pixel.Bilinear: input.Bilinear, pixel.Bicubic: input.Bicubic}[w.Interpolation]
+	if w.Aspect == pixel.CropFloor {
+		how += "floor"
+	}
 	return converted(filepath.Join(folder, fmt.Sprintf("%s-%d-%s-%d.pack", o.split, w.Resize, how, w.Crop)), o.Conversion)
 }

@@ -13,12 +13,6 @@ import (
 	"mp/data/input"
 )
 
-// The libraries whose configurations are read.
-const (
-	timm         = "timm"
-	transformers = "transformers"
-)
-
 // source is a model's files.
 type source struct {
 	library string
@@ -113,14 +107,14 @@ func readSource(find func(names ...string) (string, error)) (s source, err error
 	case config.AutoMap != nil:
 		return s, fmt.Errorf("%w: it needs code from its repository, which mp never runs: load it in Python and call mp_trainer.export", ErrModel)
 	case config.Architecture != "":
-		if s.library = timm; config.Input == nil { // the first format
+		if s.library = input.Timm; config.Input == nil { // the first format
 			err = readJSON(path, &config.Input)
 		}
 		if err == nil {
 			in, err = config.Input.spec()
 		}
 	case config.ModelType != "":
-		s.library = transformers
+		s.library = input.Transformers
 		if path, err = find(processorFile); err != nil {
 			return s, fmt.Errorf("%w (mp loads image models only)", err)
 		}
@@ -134,6 +128,7 @@ func readSource(find func(names ...string) (string, error)) (s source, err error
 	if err != nil {
 		return s, err
 	}
+	in.Preprocessor = s.library
 	if in = in.Or(input.Default(0)); in.Resize == in.Size {
 		in.Resize = 0
 	}
@@ -166,7 +161,9 @@ func (c timmInput) spec() (input.Spec, error) {
 	}
 	in := input.Spec{Size: c.InputSize[1], Channels: c.InputSize[0], Mean: c.Mean, Std: c.Std, Interpolation: cmp.Or(c.Interpolation, input.Bicubic)}
 	in.Resize = int(float64(in.Size) / cmp.Or(c.CropPct, 0.875))
-	if c.CropMode != "" && c.CropMode != "center" {
+	if c.CropMode == input.Squash {
+		in.Fit = input.Squash
+	} else if c.CropMode != "" && c.CropMode != "center" {
 		return in, fmt.Errorf("%w: crop_mode %q is not supported", ErrModel, c.CropMode)
 	}
 	return in, nil
@@ -210,7 +207,9 @@ func readProcessor(path, modelType string) (in input.Spec, err error) {
 	case p.DoCenterCrop:
 		in.Size = cmp.Or(p.CropSize.Height, p.CropSize.number, 224)
 	}
-	_ = squash
+	if squash {
+		in.Fit = input.Squash
+	}
 	if in.Mean, in.Std, in.Interpolation = p.Mean, p.Std, resamplings()[p.Resample]; !p.DoNormalize {
 		in.Mean, in.Std = []float64{0}, []float64{1}
 	}

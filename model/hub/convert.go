@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/data/input"
 	"mp/model"
 	"mp/model/network"
 )
@@ -147,7 +148,7 @@ func (s source) combine(graph json.RawMessage, prefix string, weights []checkpoi
 	if images.Channels = g.Channels(); len(images.Classes) != g.Classes {
 		images.Classes = nil
 	}
-	if images.Classes == nil && g.Classes == 1000 && s.library == timm { // timm assumes the same
+	if images.Classes == nil && g.Classes == 1000 && s.library == input.Timm { // timm assumes the same
 		err = readEmbedded(imageNetFile, &images.Classes)
 	}
 	return &checkpoint.State{Model: weights, Meta: checkpoint.Meta{Network: g.Text, Images: images}}, err

@@ -143,7 +143,7 @@ func TestPreprocessingComesFromTheConfiguration(t *testing.T) {
 		{timmConfig, "", "224x224 RGB (resize to 235, bicubic, centre crop), mean 0.485"},
 		{`{"architecture": "x", "input_size": [3, 64, 64], "crop_pct": 1, "mean": [0.1, 0.2, 0.3], "std": [1, 1, 1]}`, "", "64x64 RGB (resize bicubic), mean 0.1,0.2,0.3"},
 		{resNetConfig, `{"feature_extractor_type": "ConvNextFeatureExtractor", "size": 224, "crop_pct": 0.875}`, "224x224 RGB (resize to 256, bicubic"},
-		{vit, `{"size": 224}`, "bilinear"},
+		{vit, `{"size": 224}`, "224x224 RGB (resize bilinear, fit squash), mean 0.5"},
 		{vit, `{"size": {"height": 384, "width": 384}, "do_normalize": false}`, "mean 0,0,0, std 1,1,1"},
 		{`{"model_type": "dinov2"}`, `{"size": {"shortest_edge": 256}, "crop_size": {"height": 224, "width": 224}}`, "224x224 RGB (resize to 256, bicubic"},
 		{vit, `{"size": {"height": 224, "width": 112}}`, "not square"},

@@ -27,7 +27,13 @@ func WriteFolder(dir string, s *checkpoint.State) (load string, err error) {
 		config = map[string]any{"architecture": job.ModelResNet18}
 	}
 	files := map[string]any{ConfigFile: config}
+	size, mode := extent{Shortest: in.ShortSide()}, "center"
+	if in.Fit == input.Squash {
+		size, mode = extent{Height: in.ShortSide(), Width: in.ShortSide()}, input.Squash
+	}
 	switch {
+	case in.Fit == input.Pad || in.PixelRange != "":
+		return "", fmt.Errorf("%w: timm and transformers cannot express --fit pad or --pixel-range: use a name that ends in .onnx, .pt2 or .safetensors", job.ErrConfig)
 	case config == nil:
 		return "", fmt.Errorf("%w: only a model from Hugging Face can be written as a folder: use a name that ends in .onnx, .pt2 or .safetensors", job.ErrConfig)
 	case config["architecture"] != nil:
@@ -35,7 +41,7 @@ func WriteFolder(dir string, s *checkpoint.State) (load string, err error) {
 		cfg, _ := config["pretrained_cfg"].(map[string]any)
 		cfg = maps.Collect(maps.All(cfg))
 		maps.Copy(cfg, map[string]any{"num_classes": g.Classes, "input_size": []int{in.Channels, in.Size, in.Size}, "mean": in.Mean, "std": in.Std,
-			"interpolation": in.Interpolation, "crop_pct": cropPct(in), "crop_mode": "center", "test_input_size": nil, "test_crop_pct": nil})
+			"interpolation": in.Interpolation, "crop_pct": cropPct(in), "crop_mode": mode, "test_input_size": nil, "test_crop_pct": nil})
 		config["pretrained_cfg"], config["num_classes"], config["label_names"] = cfg, g.Classes, classes
 	default:
 		load = fmt.Sprintf("transformers.AutoModelForImageClassification.from_pretrained(%q)", dir)
@@ -48,7 +54,7 @@ func WriteFolder(dir string, s *checkpoint.State) (load string, err error) {
 			labels[strconv.Itoa(i)], ids[name] = name, i
 		}
 		config["architectures"], config["id2label"], config["label2id"] = []string{g.Name}, labels, ids
-		files[processorFile] = processor{Type: "BitImageProcessor", Size: extent{Shortest: in.ShortSide()}, CropSize: extent{Height: in.Size, Width: in.Size},
+		files[processorFile] = processor{Type: "BitImageProcessor", Size: size, CropSize: extent{Height: in.Size, Width: in.Size},
 			Resample: slices.Index(resamplings(), in.Interpolation), DoCenterCrop: true, DoNormalize: true, DoRescale: true, RescaleFactor: 1. / 255, Mean: in.Mean, Std: in.Std}
 	}
 	if err := os.Mkdir(dir, 0o777); err != nil {

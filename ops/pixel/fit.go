@@ -28,6 +28,8 @@ const (
 	Crop   Aspect = C.MPP_CROP   // keep the centre
 	Pad    Aspect = C.MPP_PAD    // first extend the short side with black; an odd pixel goes to the right or bottom
 	Squash Aspect = C.MPP_SQUASH // scale both sides to Resize
+
+	CropFloor Aspect = -1 // Crop with an offset of half a pixel rounded down, as transformers does, instead of to even
 )
 
 // Square is the window of the whole short side, scaled bilinearly.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 import warnings
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from .exportgraph import ExportError
@@ -26,10 +26,13 @@ class InputSpec:
     std: list[float] | None
     resize: int | None
     interpolation: str | None
+    fit: str | None = None
+    preprocessor: str | None = None
 
     def metadata(self) -> dict[str, Any]:
         """The value of mp.images, for a specification whose channels are known."""
         out: dict[str, Any] = {"side": self.size, "channels": self.channels, "interpolation": self.interpolation}
+        out |= {"fit": self.fit, "preprocessor": self.preprocessor}
         out["scale"] = None if self.resize is None else str(self.resize)
         for name, values in ("mean", self.mean), ("std", self.std):
             if values is not None and len(values) not in (1, self.channels):
@@ -83,6 +86,7 @@ def pretrained_cfg(net: object) -> Mapping[str, Any]:
     crop = p["crop_pct"] if p.get("crop_pct") and short < 384 else size / (short + 0.5)  # rounded down again
     squash = "height" in p["size"] or p.get("crop_pct") and short >= 384
     cfg = {"input_size": [size, size], "crop_pct": crop, "crop_mode": "squash" if squash else "center", "mean": [0], "std": [1]}
+    cfg["preprocessor"] = "transformers"
     cfg["interpolation"] = {0: "nearest", 2: "bilinear", 3: "bicubic"}.get(p["resample"], "bicubic")
     return cfg | ({"mean": p["image_mean"], "std": p["image_std"]} if p.get("do_normalize") else {})
 
@@ -96,7 +100,7 @@ def with_pretrained_cfg(spec: InputSpec, cfg: Mapping[str, Any]) -> InputSpec:
             raise ExportError(f"pretrained_cfg has an input of {height}x{width} pixels, and mp's are square: give size")
         size = size or int(height)
         if size == height:
-            if resize is None and cfg.get("crop_mode", "center") not in (None, "center"):
+            if resize is None and cfg.get("crop_mode", "center") not in (None, "center", "squash"):
                 raise ExportError(f"pretrained_cfg has crop_mode={cfg['crop_mode']!r}, and mp crops the centre: give size and resize to accept that")
             resize = resize or min(max(math.floor(size / (cfg.get("crop_pct") or 1)), size), MAX_SIZE)
             interpolation = interpolation or cfg.get("interpolation")
@@ -104,4 +108,5 @@ def with_pretrained_cfg(spec: InputSpec, cfg: Mapping[str, Any]) -> InputSpec:
         mean, std = list(cfg["mean"]), list(cfg["std"])
         if spec.channels == 1:
             mean, std = [round(sum(mean) / len(mean), 6)], [round(sum(std) / len(std), 6)]
-    return checked(size=size, channels=spec.channels, mean=mean, std=std, resize=None if resize == size else resize, interpolation=interpolation)
+    spec = checked(size=size, channels=spec.channels, mean=mean, std=std, resize=None if resize == size else resize, interpolation=interpolation)
+    return replace(spec, fit="squash" if cfg.get("crop_mode") == "squash" else None, preprocessor=cfg.get("preprocessor"))

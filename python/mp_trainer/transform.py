@@ -27,16 +27,30 @@ class Transform:
             "interpolation": "bilinear" if interpolation == "random" else interpolation,
             "mean": images.get("mean", mean),
             "std": images.get("std", std),
-        }
+            "fit": images.get("fit", "crop"),
+        } | {key: images[key] for key in ("preprocessor", "background", "pixel_range") if key in images}
 
     def __call__(self, image: Image.Image) -> torch.Tensor:
         from PIL import Image, ImageOps
 
         size, short = self.spec["size"], self.spec["resize"]
-        image = ImageOps.exif_transpose(image).convert("RGB")
-        width, height = (short * side // min(image.size) for side in image.size)
+        image, fit = ImageOps.exif_transpose(image), self.spec["fit"]
+        if image.mode.startswith("I"):  # 16 bits
+            values = np.array(image).astype(np.int64)
+            low, high = map(int, self.spec.get("pixel_range", "0,0").split(","))
+            values = ((values.clip(low, high) - low) * 255 + (high - low) // 2) // (high - low) if high else values >> 8
+            image = Image.fromarray(values.astype(np.uint8))
+        if "background" in self.spec:
+            image = Image.alpha_composite(Image.new("RGBA", image.size, self.spec["background"]), image.convert("RGBA"))
+        image = image.convert("RGB")
+        if fit == "pad":  # a crop beyond the edges is black
+            side = max(image.size)
+            left, top = (-((side - length) // 2) for length in image.size)
+            image = image.crop((left, top, left + side, top + side))
+        width, height = (short * length // min(image.size) if fit == "crop" else short for length in image.size)
         image = image.resize((width, height), Image.Resampling[self.spec["interpolation"].upper()])
-        left, top = round((width - size) / 2), round((height - size) / 2)
+        floor = fit == "crop" and self.spec.get("preprocessor") == "transformers"
+        left, top = ((length - size) // 2 if floor else round((length - size) / 2) for length in image.size)
         image = image.crop((left, top, left + size, top + size)).convert("L" if self.spec["channels"] == 1 else "RGB")
         pixels = torch.from_numpy(np.atleast_3d(np.array(image))).permute(2, 0, 1) / 255
         return (pixels - torch.tensor(self.spec["mean"]).view(-1, 1, 1)) / torch.tensor(self.spec["std"]).view(-1, 1, 1)

@@ -171,7 +171,9 @@ func logisticRegression(s *ops.Scope, p regression, beat func()) (weight, bias t
 	if p.bias {
 		mean, constant = s.Mean(p.x, 0), probeBias
 	}
-	norm := func(t torch.Tensor) float64 { return math.Sqrt(s.Item(s.Sum(s.To(s.Sum(s.Mul(t, t), 1), ops.Float64)))) }
+	norm := func(t torch.Tensor) float64 {
+		return math.Sqrt(s.Item(s.Sum(s.To(s.Sum(s.Mul(t, t), 1), ops.Float64))))
+	}
 	x := s.Sub(p.x, mean)
 	scale := math.Sqrt(float64(n)) / max(norm(x), 1e-12)
 	x = s.Call("constant_pad_nd", s.Scale(x, scale), []int64{0, 1}, constant)

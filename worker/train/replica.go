@@ -129,8 +129,8 @@ func (r *Replica) build(s *ops.Scope) error {
 	if r.optimizer, err = optim.New(s, r.optimizerConfig(), r.Model.Params, decays); err != nil {
 		return err
 	}
-	if r.Spec.EMA > 0 {
-		r.average, err = optim.NewAverage(s, optim.AverageConfig{Decay: r.Spec.EMA, Warmup: true}, r.Model.Params, r.Model.Buffers)
+	if r.Spec.EMA > 0 { // without warm-up, a short fine-tuning ends between the probe's weights and its own
+		r.average, err = optim.NewAverage(s, optim.AverageConfig{Decay: r.Spec.EMA, Warmup: !r.Spec.LinearProbe}, r.Model.Params, r.Model.Buffers)
 		if err != nil {
 			return err
 		}

@@ -15,10 +15,10 @@ namespace {
 constexpr int kBits = 22, kHalf = 1 << (kBits - 1);
 constexpr int kColumns = 32;  // bytes of a row that are summed down at a time
 
-// Where the middle begins: half of what is left over, the even one of two that are equally near.
-int64_t middle(int64_t scaled, int side) {
+// Where the middle begins: half of what is left over. Of two that are equally near it is the even one, or with floor the lower.
+int64_t middle(int64_t scaled, int side, bool floor) {
   const int64_t over = scaled - side;
-  return over / 2 + (over % 4 == 3);
+  return over / 2 + (!floor && over % 4 == 3);
 }
 
 MP_INLINE void across_loop(const uint8_t *row, const Span *spans, const int32_t *weights, int n, uint8_t *to) {
@@ -72,11 +72,12 @@ double kernel(bool cubic, double x) {
 
 FitAxis::FitAxis(int length, int other, mpp_window window, bool mirrored) {
   const int size = window.aspect == MPP_PAD ? std::max(length, other) : length, lead = (size - length) / 2;
-  const int64_t scaled = window.aspect != MPP_CROP || length <= other ? window.resize : static_cast<int64_t>(window.resize) * length / other;
+  const bool floor = window.aspect < 0;  // pixel.CropFloor
+  const int64_t scaled = window.aspect > MPP_CROP || length <= other ? window.resize : static_cast<int64_t>(window.resize) * length / other;
   const bool cubic = window.interpolation == MPP_BICUBIC;
   const double scale = static_cast<double>(size) / static_cast<double>(scaled), stretch = std::max(scale, 1.0);
   const double reach = cubic ? 2 * stretch : stretch, part = 1.0 / stretch;
-  const int64_t cut = middle(scaled, window.crop) - middle(window.side, window.crop);
+  const int64_t cut = middle(scaled, window.crop, floor) - middle(window.side, window.crop, floor);
   double nearest = scale * 0.5;  // accumulated, since Pillow's rounding errors decide between two pixels
   for (int64_t i = 0; i < cut && window.interpolation == MPP_NEAREST; i++) nearest += scale;
   std::vector<double> real;
