@@ -12,12 +12,12 @@ type pace struct {
 	meter *metrics.Meter
 	began time.Time
 
-	recent, whole train.Tally   // since the last report, since the epoch began (in this process)
-	waited        time.Duration // for images, since the last report
-	lap           time.Time     // of the last report
-	epochBegan    time.Time
-	training      time.Duration // in all epochs
-	images        float64
+	whole      train.Tally   // since the epoch began, in this process
+	waited     time.Duration // for images, since the last report
+	lap        time.Time     // of the last report
+	epochBegan time.Time
+	training   time.Duration // in all epochs
+	images     float64
 
 	shard   mean      // seconds to compute a shard
 	step    mean      // seconds between two updates
@@ -40,7 +40,7 @@ func (m *mean) add(d time.Duration) {
 
 // start begins an epoch, or the rest of one.
 func (p *pace) start(now time.Time) {
-	p.recent, p.whole, p.waited = train.Tally{}, train.Tally{}, 0
+	p.whole, p.waited = train.Tally{}, 0
 	p.lap, p.epochBegan, p.done = now, now, time.Time{}
 	p.meter.Pause(now)
 }
@@ -53,7 +53,6 @@ func (p *pace) pause(now time.Time) {
 
 // did notes one update.
 func (p *pace) did(t train.Tally, now time.Time) {
-	p.recent.Add(t)
 	p.whole.Add(t)
 	p.meter.Update(int(t.Images), now)
 	if !p.done.IsZero() {
@@ -75,7 +74,7 @@ func (p *pace) rate() float64 { return p.images / max(p.training.Seconds(), 1e-9
 
 // reported returns the event of a step and starts the next report. Epoch and step count from 0.
 func (p *pace) reported(r *train.Replica, now time.Time) metrics.Event {
-	s := p.recent.Score()
+	s := r.Running().Report.Score()
 	update := r.At.Done - 1
 	steps := r.Steps()
 	e := metrics.Event{Time: now, Kind: metrics.KindStep, Step: &metrics.Step{
@@ -85,7 +84,7 @@ func (p *pace) reported(r *train.Replica, now time.Time) metrics.Event {
 		MemoryBytes: r.Memory(), ETASeconds: p.meter.ETA(now).Seconds(),
 	}}
 	e.Step.LossScale, e.Step.SkippedSteps = r.LossScale()
-	p.recent, p.waited, p.lap = train.Tally{}, 0, now
+	p.waited, p.lap = 0, now
 	return e
 }
 
@@ -94,7 +93,7 @@ func (p *pace) epoch(r *train.Replica, now time.Time) metrics.Event {
 	took := now.Sub(p.epochBegan)
 	p.training += took
 	p.images += float64(p.whole.Images)
-	s := p.whole.Score()
+	s := r.Running().Epoch.Score()
 	return metrics.Event{Time: now, Kind: metrics.KindEpoch, Epoch: &metrics.Epoch{
 		Epoch: r.At.Validated + 1, Epochs: r.Spec.Epochs, Update: r.At.Done, Loss: metrics.Value(s.Loss), Top1: s.Top1, Top5: s.Top5,
 		ImagesPerSecond: float64(p.whole.Images) / max(took.Seconds(), 1e-9), Seconds: took.Seconds(),

@@ -215,11 +215,11 @@ func (v *viewRun) report(now time.Time) {
 	if v.writes {
 		v.emit(metrics.Event{Kind: metrics.KindProgress, Progress: &metrics.Progressed{Title: "train", Done: int64(step), Total: int64(r.Steps())}})
 	}
+	v.tellState(false)
 	if !v.reportDue() {
 		return
 	}
 	event := v.pace.reported(r, now)
-	v.tellState(false)
 	if v.writes {
 		v.emit(event)
 	}

@@ -14,17 +14,43 @@ type LedgerEntry struct {
 	Robust  uint64 `json:",omitempty"` // and those that stayed right
 
 	ValLoss float64 `json:",omitempty"` // mean validation loss after the epoch, where that selects the best checkpoint
+
+	Running Running `json:",omitzero"` // only in the last entry
 }
 
-// record enters one update into a ledger whose last entry may be of its epoch.
-func record(ledger []LedgerEntry, epoch, update int, t Tally) []LedgerEntry {
-	if n := len(ledger); n == 0 || ledger[n-1].Epoch != epoch {
-		ledger = append(ledger, LedgerEntry{Epoch: epoch, From: update, To: update})
+// Running is the training tallies that are reported. They are part of the state, so that a worker that joins or resumes in the middle of an
+// epoch reports the same means.
+type Running struct {
+	Epoch  Tally // since the epoch began
+	Report Tally // since the last reported step
+}
+
+// Running returns the tallies up to the last update that the host has read.
+func (r *Replica) Running() Running {
+	if len(r.Epochs) == 0 {
+		return Running{}
 	}
-	e := &ledger[len(ledger)-1]
-	e.To++
-	e.Images += t.Images
-	e.Hash += t.Hash
-	e.Top1 += t.Top1
-	return ledger
+	return r.Epochs[len(r.Epochs)-1].Running
+}
+
+// enter adds the tally of the update at p to the ledger. Of several updates with a batch, the last one counts its images.
+func (r *Replica) enter(p Position, t Tally) {
+	if epoch, n := p.Done/r.Steps(), len(r.Epochs); n == 0 || r.Epochs[n-1].Epoch != epoch {
+		if n > 0 {
+			r.Epochs[n-1].Running = Running{}
+		}
+		r.Epochs = append(r.Epochs, LedgerEntry{Epoch: epoch, From: p.Done, To: p.Done})
+	}
+	e := &r.Epochs[len(r.Epochs)-1]
+	if p.Replay == 0 && p.Done%r.Steps()%r.Spec.PrintFreq == 0 {
+		e.Running.Report = Tally{}
+	}
+	e.Running.Epoch.Add(t)
+	e.Running.Report.Add(t)
+	if r.After(p).Replay == 0 {
+		e.To++
+		e.Images += t.Images
+		e.Hash += t.Hash
+		e.Top1 += t.Top1
+	}
 }

@@ -169,13 +169,6 @@ func (r *Replica) Commit(sum []float32, signs []int32) (Tally, error) {
 	return t, nil
 }
 
-// enter adds the tally of the update at p to the ledger. Of several updates with a batch the last one counts its images.
-func (r *Replica) enter(p Position, t Tally) {
-	if r.After(p).Replay == 0 {
-		r.Epochs = record(r.Epochs, p.Done/r.Steps(), p.Done, t)
-	}
-}
-
 // apply changes weights and statistics by what r.Sum has, and returns the gradient's norm where it clips or scales the loss. stopped is a report that
 // may keep the device from it, or undefined.
 func (r *Replica) apply(s *ops.Scope, stopped torch.Tensor) (norm torch.Tensor) {
