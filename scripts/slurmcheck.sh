@@ -20,6 +20,7 @@ stop() {
 	for file in "$dir"/{n1,n2,slurmctld,munged}.pid; do
 		if pid=$(cat "$file" 2>/dev/null) && kill "$pid" 2>/dev/null; then timeout 10 tail --pid="$pid" -s 0.1 -f /dev/null || :; fi
 	done
+	find /sys/fs/cgroup/freezer/slurm_n[12] -depth -type d -delete 2>/dev/null || : # left by the nodes that were killed
 	if [ "${passed:-}" ]; then rm -rf "$dir"; else echo "logs are in $dir" >&2; fi
 }
 trap stop EXIT
