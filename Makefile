@@ -303,6 +303,7 @@ TLS ?= off
 drills: all
 	go test -tags long -timeout 60m ./worker ./test/testcluster
 	./mp drill all --tls $(TLS) --out $(BUILD)/drills.json
+	if [ $$(id -u) = 0 ]; then ./mp drill kill term leader --network 100 --tls $(TLS) --out $(BUILD)/drills-network.json; else echo 'skipped --network: it needs root'; fi
 
 MINUTES ?= 30
 soak: all

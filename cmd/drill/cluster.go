@@ -36,11 +36,12 @@ type TestClusterConfig struct {
 	called       string // what their names begin with; empty: coordinator
 	minWorkers   int
 	FailAfter    time.Duration
-	NATS         string // as --nats
-	hosts        bool   // each process on a host of its own; else all on this one
-	secret       string // of a cluster that uses TLS; empty: it does not
-	small        string // folder of each coordinator that is a small disk of its own: data or runs; empty: none
-	seed         uint64 // of what the network does
+	NATS         string  // as --nats
+	hosts        bool    // each process on a host of its own; else all on this one
+	mbit         float64 // with hosts: the rate of every link, and each host has a firewall; 0: neither
+	secret       string  // of a cluster that uses TLS; empty: it does not
+	small        string  // folder of each coordinator that is a small disk of its own: data or runs; empty: none
+	seed         uint64  // of what the network does
 }
 
 // TestCluster is a running cluster of processes. Its methods are for one goroutine; what it watches is gathered by others.
@@ -88,7 +89,7 @@ func NewTestCluster(ctx context.Context, c TestClusterConfig) (*TestCluster, err
 
 func (f *TestCluster) begin(ctx context.Context) (err error) {
 	if f.hosts {
-		if f.machines, err = newHosts(f.seed); err != nil {
+		if f.machines, err = newHosts(f.seed, f.mbit); err != nil {
 			return err
 		}
 	}
@@ -137,6 +138,9 @@ func (f *TestCluster) place(name string, number uint16) (string, error) {
 	h, err := f.machines.at(name)
 	if err != nil {
 		return "", err
+	}
+	if f.mbit > 0 {
+		f.machines.network.firewall(h, number)
 	}
 	return h.address(number), nil
 }

@@ -23,7 +23,8 @@ type drillOptions struct {
 	failAfter time.Duration
 	keep      string // folder that stays; empty: a temporary one that goes
 	TLS       string
-	out       string // file for the verdicts; empty: none
+	mbit      float64 // of --network
+	out       string  // file for the verdicts; empty: none
 }
 
 func (o *drillOptions) add(c *cobra.Command) {
@@ -46,12 +47,17 @@ func NewCommand(e *cli.Env) *cobra.Command {
 			"sample is lost or used twice, and that the final weights are bit-identical to those of a run without faults.\nWithout NAME, list the drills " +
 			"and their approximate durations. Network faults use network namespaces, and disk faults use small\ndedicated file systems. Both need root; " +
 			"without it these drills are reported as skipped.",
-		Example: "  mp drill kill\n  mp drill cut loss delay\n  mp drill all --out drills.json\n  mp drill all --tls on\n  mp drill soak --minutes 30 --every 15s",
+		Example: "  mp drill kill\n  mp drill cut loss delay\n  mp drill all --out drills.json\n  mp drill kill term leader --network 100\n  mp drill all --tls on\n  mp drill soak --minutes 30 --every 15s",
 		Args:    cobra.ArbitraryArgs,
 	}
 	o.add(c)
 	c.Flags().StringVar(&o.out, "out", "", "also write the results to this file, in the format of --json; default: none")
+	c.Flags().Float64Var(&o.mbit, "network", 0, "run each process in its own network namespace, behind a firewall, on links of this many megabits per second, and also compare "+
+		"metrics and events; needs root, and makes "+job.ModelSimpleNet+" the default model; 0 uses loopback")
 	c.RunE = func(c *cobra.Command, args []string) error {
+		if o.mbit > 0 && !c.Flags().Changed("model") {
+			o.model = job.ModelSimpleNet
+		}
 		if len(args) == 0 {
 			return listDrills(e)
 		}
@@ -71,6 +77,12 @@ func NewCommand(e *cli.Env) *cobra.Command {
 func (o drillOptions) check() error {
 	if o.TLS != client.TLSOn && o.TLS != client.TLSOff {
 		return fmt.Errorf("%w: invalid --tls %q: expected on or off", job.ErrConfig, o.TLS)
+	}
+	if o.mbit != 0 && !(o.mbit >= 1) {
+		return fmt.Errorf("%w: --network %g: must be at least 1 Mbit/s, or 0 for loopback", job.ErrConfig, o.mbit)
+	}
+	if err := (Drill{hosts: o.mbit > 0}).possible(""); err != nil {
+		return fmt.Errorf("%w: --network: %w", job.ErrConfig, err)
 	}
 	return nil
 }

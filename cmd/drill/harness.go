@@ -16,6 +16,7 @@ import (
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/job"
+	"mp/metrics"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
@@ -27,14 +28,31 @@ type harness struct {
 	env     *cli.Env
 	program string
 	dir     string
-	secret  string                     // of clusters that speak TLS; empty: they do not
-	calm    map[job.Spec]*mppb.Outcome // by specification: what an undisturbed run ends with
-	epoch   map[string]time.Duration   // by model, of one epoch by one worker
+	secret  string // of clusters that speak TLS; empty: they do not
+	calm    map[job.Spec]reference
+	epoch   map[string]time.Duration // by model, of one epoch by one worker
 }
+
+// reference is the result of an undisturbed run.
+type reference struct {
+	*mppb.Outcome
+	records records // only with --network
+}
+
+// nats is the coordinators' --nats: metrics are recorded only if they are compared.
+func (t *harness) nats() string {
+	if t.mbit > 0 {
+		return server.NATSEmbedded
+	}
+	return server.NATSNone
+}
+
+// errOwnNATS skips a drill whose NATS server has no place on the simulated network.
+var errOwnNATS = errors.New("this drill has a separate NATS server, which --network does not support")
 
 // newHarness prepares images and a folder. leave removes the folder unless something there may be of use.
 func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, leave func(keep bool), err error) {
-	t = &harness{drillOptions: o, env: e, calm: map[job.Spec]*mppb.Outcome{}, epoch: map[string]time.Duration{}}
+	t = &harness{drillOptions: o, env: e, calm: map[job.Spec]reference{}, epoch: map[string]time.Duration{}}
 	if o.TLS == client.TLSOn {
 		t.secret = trust.NewSecret()
 	}
@@ -79,6 +97,9 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, le
 // another: batch norm, averages, augmentation.
 func (t *harness) spec(ctx context.Context, model string, lasts time.Duration) (job.Spec, error) {
 	const calibration, least = 2, 8 // epochs, the latter on a machine that is very busy
+	if t.mbit > 0 { // the links bound the speed, so one worker's is no guide
+		return t.specOf(model, least*max(1, int(lasts/(40*time.Second))))
+	}
 	if t.epoch[model] == 0 {
 		s, err := t.specOf(model, calibration)
 		if err != nil {
@@ -106,41 +127,53 @@ func (t *harness) specOf(model string, epochs int) (job.Spec, error) {
 }
 
 // undisturbed is what a run of the specification by one worker ends with.
-func (t *harness) undisturbed(ctx context.Context, s job.Spec) (*mppb.Outcome, error) {
+func (t *harness) undisturbed(ctx context.Context, s job.Spec) (reference, error) {
 	key := s
-	key.CheckpointEvery = 0
-	if o := t.calm[key]; o != nil {
+	if t.mbit == 0 { // it changes only the records
+		key.CheckpointEvery = 0
+	}
+	if o, ok := t.calm[key]; ok {
 		return o, nil
 	}
 	fmt.Fprintf(t.env.Human(), "reference run without faults: %d epochs of %s on one worker\n", s.Epochs, s.Model)
 	dir, err := os.MkdirTemp(t.dir, "undisturbed-")
 	if err != nil {
-		return nil, err
+		return reference{}, err
 	}
-	f, err := NewTestCluster(ctx, TestClusterConfig{Program: t.program, Dir: dir, Data: t.data, Coordinators: 1, FailAfter: t.failAfter, NATS: server.NATSNone})
+	f, err := NewTestCluster(ctx, TestClusterConfig{Program: t.program, Dir: dir, Data: t.data, Coordinators: 1, FailAfter: t.failAfter, NATS: t.nats()})
 	if err != nil {
-		return nil, err
+		return reference{}, err
 	}
 	defer f.Close()
 	if _, err := f.StartWorker(1); err != nil {
-		return nil, err
+		return reference{}, err
 	}
 	if err := f.Submit(ctx, s); err != nil {
-		return nil, err
+		return reference{}, err
 	}
 	if err := f.UntilUpdate(ctx, 1); err != nil {
-		return nil, f.errLines(fmt.Errorf("reference run: %w", err))
+		return reference{}, f.errLines(fmt.Errorf("reference run: %w", err))
 	}
 	began := time.Now()
 	j, err := f.untilEnd(ctx, time.Hour)
 	if err != nil {
-		return nil, f.errLines(fmt.Errorf("reference run: %w", err))
+		return reference{}, f.errLines(fmt.Errorf("reference run: %w", err))
 	}
 	if t.epoch[s.Model] == 0 {
 		t.epoch[s.Model] = time.Since(began) / time.Duration(s.Epochs)
 	}
-	t.calm[key] = j.Outcome
-	return j.Outcome, nil
+	calm := reference{Outcome: j.Outcome}
+	if t.mbit > 0 {
+		last := "state " + metrics.State{Epoch: s.Epochs, Update: int(j.Updates)}.Position()
+		complete := func(r records) bool {
+			return r[jobDone] != "" && r[last] != "" && r[fmt.Sprint("validation ", s.Epochs)] != ""
+		}
+		if calm.records = f.recordsOf(ctx, f.Nodes[0], complete); !complete(calm.records) {
+			return calm, f.errLines(errors.New("reference run: its last metrics were not recorded"))
+		}
+	}
+	t.calm[key] = calm
+	return calm, nil
 }
 
 // drillRun is one drill under way.
@@ -190,7 +223,7 @@ func (t *harness) runDrill(ctx context.Context, d Drill) drilled {
 		v.Held = v.Held && c.Held
 	}
 	switch {
-	case errors.Is(err, errNoHosts), errors.Is(err, errNoDisk), errors.Is(err, errNoClock):
+	case errors.Is(err, errNoHosts), errors.Is(err, errNoDisk), errors.Is(err, errNoClock), errors.Is(err, errOwnNATS):
 		v.NotRun = err.Error()
 	case err != nil:
 		v.Error = err.Error()
@@ -204,7 +237,7 @@ func (t *harness) runDrill(ctx context.Context, d Drill) drilled {
 // possible says why this process cannot make the hosts and disks of a drill, before anything is trained for it.
 func (d Drill) possible(dir string) error {
 	if d.hosts {
-		h, err := newHosts(0)
+		h, err := newHosts(0, 0)
 		if err != nil {
 			return err
 		}
@@ -223,11 +256,14 @@ func (t *harness) stage(ctx context.Context, d Drill) (*drillRun, error) {
 	if err != nil {
 		return nil, err
 	}
+	if d.nats && t.mbit > 0 {
+		return nil, errOwnNATS
+	}
 	if err := d.possible(dir); err != nil {
 		return nil, err
 	}
 	c := TestClusterConfig{Program: t.program, Dir: dir, Data: t.data, Coordinators: max(d.coordinators, 1), minWorkers: d.minWorkers, FailAfter: t.failAfter,
-		NATS: server.NATSNone, hosts: d.hosts, secret: t.secret, small: d.small, seed: t.seed}
+		NATS: t.nats(), hosts: d.hosts || t.mbit > 0, mbit: t.mbit, secret: t.secret, small: d.small, seed: t.seed}
 	if d.failAfter > 0 {
 		c.FailAfter = d.failAfter
 	}
@@ -266,7 +302,10 @@ func (t *harness) stage(ctx context.Context, d Drill) (*drillRun, error) {
 	if err != nil {
 		return r, f.errLines(err)
 	}
-	return r, r.verify(ctx, j, calm)
+	if t.mbit > 0 {
+		r.verifyRecords(ctx, calm.records)
+	}
+	return r, r.verify(ctx, j, calm.Outcome)
 }
 
 // verify checks what must hold after every drill: no sample lost or repeated, and the bits of the undisturbed run.

@@ -35,9 +35,10 @@ const observer = "observer"
 // errNoHosts is wrapped where this process may not make hosts.
 var errNoHosts = errors.New("network namespaces need root (CAP_NET_ADMIN, CAP_SYS_ADMIN) and /dev/net/tun")
 
-// newHosts begins a network on which only the observer is. Close it.
-func newHosts(seed uint64) (*hosts, error) {
+// newHosts begins a network on which only the observer is, with links of mbit Mbit/s (0: unlimited). Close it.
+func newHosts(seed uint64, mbit float64) (*hosts, error) {
 	h := &hosts{network: newNetwork(seed), all: map[string]*host{}}
+	h.network.rate = mbit * 1e6 / 8
 	if _, err := h.at(observer); err != nil {
 		h.close()
 		return nil, err

@@ -154,7 +154,11 @@ func (r *drillRun) hit(ctx context.Context, s syscall.Signal, times int) error {
 			return err
 		}
 	}
-	r.within("detection time, maximum", slices.Max(noticed), 200*time.Millisecond)
+	limit := 200 * time.Millisecond
+	if r.mbit > 0 { // the end of a connection queues behind an upload, of at most the kernel's 4 MiB send buffer
+		limit += seconds(8 * (4 << 20) / (r.mbit * 1e6))
+	}
+	r.within("detection time, maximum", slices.Max(noticed), limit)
 	r.within("next step, median", median.Lower(next), 2*time.Second)
 	r.within("next step, maximum", slices.Max(next), 5*time.Second)
 	r.check(named == times, "the root cause names the worker", fmt.Sprint(named), fmt.Sprint(times))

@@ -42,6 +42,7 @@ type drillCheck struct {
 type drillReport struct {
 	Time    time.Time `json:"time"`
 	TLS     bool      `json:"tls"`
+	Network float64   `json:"network_mbit,omitempty"` // of --network
 	Cores   int       `json:"cores"`
 	Load    float64   `json:"load"` // the greatest of the averages over a minute, of all that the machine did
 	Held    int       `json:"held"`
@@ -52,7 +53,7 @@ type drillReport struct {
 }
 
 func newDrillReport(o drillOptions) *drillReport {
-	return &drillReport{Time: time.Now(), TLS: o.TLS == client.TLSOn, Cores: runtime.NumCPU(), Load: load(), Drills: []drilled{}}
+	return &drillReport{Time: time.Now(), TLS: o.TLS == client.TLSOn, Network: o.mbit, Cores: runtime.NumCPU(), Load: load(), Drills: []drilled{}}
 }
 
 // load is the machine's load average over the last minute, 0 where it is not known.

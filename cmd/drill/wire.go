@@ -1,6 +1,7 @@
 package drill
 
 import (
+	"cmp"
 	"encoding/binary"
 	"io"
 	"math/rand/v2"
@@ -28,6 +29,8 @@ type network struct {
 	ends   []io.ReadWriter
 	links  map[[2]int]link
 	queues map[[2]int]*packetQueue
+	rate   float64        // of links that have none of their own
+	open   map[int]uint16 // the only port on which a host accepts connections; a host that is not listed has no firewall
 }
 
 // packetQueue holds the packets of a link that are on their way.
@@ -46,7 +49,7 @@ type delayedPacket struct {
 const queueRoom = 2000
 
 func newNetwork(seed uint64) *network {
-	return &network{done: make(chan struct{}), random: rand.New(rand.NewPCG(seed, 1)), links: map[[2]int]link{}, queues: map[[2]int]*packetQueue{}}
+	return &network{done: make(chan struct{}), random: rand.New(rand.NewPCG(seed, 1)), links: map[[2]int]link{}, queues: map[[2]int]*packetQueue{}, open: map[int]uint16{}}
 }
 
 // plug adds the next host: reading gives the packets that it sends.
@@ -80,6 +83,25 @@ func (w *network) setOneWay(from, to *host, l link) {
 	w.links[[2]int{from.index, to.index}] = l
 }
 
+// firewall drops every packet to a host except those of its own TCP connections, and of connections to one port.
+func (w *network) firewall(h *host, port uint16) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.open[h.index] = port
+}
+
+const protocolTCP = 6
+
+// admitted reports whether a packet is TCP, and not a connection request for another port.
+func admitted(packet []byte, port uint16) bool {
+	const syn, ack = 0x02, 0x10
+	ip := int(packet[0]&15) * 4
+	if packet[9] != protocolTCP || len(packet) < ip+20 {
+		return false
+	}
+	return packet[ip+13]&(syn|ack) != syn || binary.BigEndian.Uint16(packet[ip+2:]) == port
+}
+
 // carry takes a packet to the host that it is for, or not. The packet is the caller's afterwards.
 func (w *network) carry(from int, packet []byte) {
 	if len(packet) < 20 || packet[0]>>4 != 4 {
@@ -91,6 +113,9 @@ func (w *network) carry(from int, packet []byte) {
 	if to < 0 || to >= len(w.ends) || to == from {
 		return
 	}
+	if port, firewall := w.open[to]; firewall && !admitted(packet, port) {
+		return
+	}
 	key := [2]int{from, to}
 	l := w.links[key]
 	if l.loss > 0 && w.random.Float64() < l.loss {
@@ -100,6 +125,7 @@ func (w *network) carry(from int, packet []byte) {
 		l.touch = nil
 		w.links[key] = l
 	}
+	l.rate = cmp.Or(l.rate, w.rate)
 	way := w.queues[key]
 	if way == nil && l.delay == 0 && l.rate == 0 {
 		_, _ = w.ends[to].Write(packet) // a host that takes nothing loses it
@@ -152,7 +178,7 @@ func (w *network) close() {
 // TCP does not see it: as faulty memory on the way does. told hears that it happened.
 func flip(fromPort, toPort uint16, after int, told func()) func([]byte) bool {
 	return func(packet []byte) bool {
-		const protocolTCP, full = 6, 1200
+		const full = 1200
 		ip := int(packet[0]&15) * 4
 		if packet[9] != protocolTCP || len(packet) < max(full, ip+20) {
 			return false

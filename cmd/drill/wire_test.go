@@ -1,9 +1,12 @@
 package drill
 
 import (
+	"context"
 	"encoding/binary"
 	"io"
+	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -149,4 +152,62 @@ func TestAFlippedBitKeepsTheChecksum(t *testing.T) {
 	if flips != 1 {
 		t.Errorf("told of %d flips, want 1", flips)
 	}
+}
+
+// The kernel's TCP on both sides: a host behind the firewall accepts connections on its one port, although it listens on two.
+func TestFirewallAdmitsOnePort(t *testing.T) {
+	machines, err := newHosts(1, 100)
+	if err != nil {
+		t.Skip(err)
+	}
+	defer machines.close()
+	f := &TestCluster{TestClusterConfig: TestClusterConfig{mbit: 100}, machines: machines}
+	open, err := f.place("server", coordinatorPort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	h := machines.all["server"]
+	for address, reachable := range map[string]bool{open: true, h.address(4222): false} {
+		var l net.Listener
+		err := elsewhere(func() (err error) {
+			if err = h.enter(); err == nil {
+				l, err = net.Listen("tcp", address)
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		patience := 300 * time.Millisecond
+		if reachable {
+			patience = time.Minute
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		conn, err := machines.dial(ctx, address)
+		if (err == nil) != reachable {
+			t.Errorf("dial %s: %v, want reachable: %t", address, err, reachable)
+		}
+		if err == nil {
+			conn.Close()
+		}
+	}
+}
+
+func TestEveryLinkHasTheNetworksRate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, ends, _ := wired(t, 2)
+		w.rate = 100e6 / 8
+		began := time.Now()
+		for range 1000 {
+			ends[0].sends <- segment(1, workerPort, 1210)
+		}
+		for range 1000 {
+			<-ends[1].gets
+		}
+		if took := time.Since(began).Round(time.Millisecond); took != 100*time.Millisecond {
+			t.Errorf("10 Mbit took %v at 100 Mbit/s", took)
+		}
+	})
 }

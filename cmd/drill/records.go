@@ -1,0 +1,100 @@
+package drill
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/checkpoint"
+	"mp/metrics"
+)
+
+// records are a run's metrics and events that must not depend on faults: each value, without timings, by what it describes.
+type records map[string]string
+
+// jobDone is the key of the last event of a job.
+const jobDone = "job done"
+
+// readRecords reads a run directory. Unreadable files count as missing records.
+func readRecords(dir string) records {
+	all := records{}
+	for _, name := range []string{checkpoint.MetricsFile, checkpoint.EventsFile} {
+		f, err := os.Open(filepath.Join(dir, name))
+		if err != nil {
+			continue
+		}
+		events, _ := metrics.Read(f)
+		f.Close()
+		for _, e := range events {
+			all.add(e)
+		}
+	}
+	return all
+}
+
+func (r records) add(e metrics.Event) {
+	var key string
+	var value any
+	switch s := e.Story; {
+	case e.Start != nil && e.Start.Update == 0:
+		key, value = "start", e.Start.Updates
+	case e.Step != nil:
+		key, value = fmt.Sprint("step ", e.Step.Update), []any{e.Step.Loss, e.Step.Top1, e.Step.Top5, e.Step.LearningRate, e.Step.GradientNorm}
+	case e.Epoch != nil:
+		key, value = fmt.Sprint("epoch ", e.Epoch.Epoch), []any{e.Epoch.Update, e.Epoch.Loss, e.Epoch.Top1, e.Epoch.Top5}
+	case e.Validation != nil:
+		v := *e.Validation
+		v.Seconds, v.ImagesPerSecond = 0, 0
+		key, value = fmt.Sprint("validation ", v.Epoch), v
+	case e.State != nil:
+		key, value = "state "+e.State.Position(), e.State
+	case s != nil && s.Topic == "job" && strings.Contains(s.Text, " submitted"):
+		key = "job submitted"
+	case s != nil && s.Topic == "job" && strings.Contains(s.Text, " is done"):
+		key, value = jobDone, s.Text
+	default:
+		return
+	}
+	text, _ := json.Marshal(value)
+	if before, ok := r[key]; ok && before != string(text) { // a rollback repeats records, which must agree
+		text = []byte(before + " and " + string(text))
+	}
+	r[key] = string(text)
+}
+
+// differences lists the records of want that r lacks or has with another value.
+func (r records) differences(want records) (all []string) {
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		if got, ok := r[key]; !ok {
+			all = append(all, key+" is missing")
+		} else if got != want[key] {
+			all = append(all, fmt.Sprintf("%s is %s instead of %s", key, got, want[key]))
+		}
+	}
+	return all
+}
+
+// recordsOf reads the job's records on a coordinator until they are complete, or for ten seconds.
+func (f *TestCluster) recordsOf(ctx context.Context, n *Node, complete func(records) bool) records {
+	for deadline := time.Now().Add(10 * time.Second); ; {
+		r := readRecords(filepath.Join(f.Dir, n.ID, "runs", f.Now().GetDirectory()))
+		if complete(r) || time.Now().After(deadline) || rest(ctx, 250*time.Millisecond) != nil {
+			return r
+		}
+	}
+}
+
+// verifyRecords checks that every coordinator has the records of the undisturbed run.
+func (r *drillRun) verifyRecords(ctx context.Context, want records) {
+	for _, n := range r.Nodes {
+		wrong := r.recordsOf(ctx, n, func(got records) bool { return len(got.differences(want)) == 0 }).differences(want)
+		got := strings.Join(append([]string{fmt.Sprint(len(want) - len(wrong))}, wrong[:min(len(wrong), 5)]...), "; ")
+		r.check(len(wrong) == 0, "metrics and events on "+n.ID+" that match the undisturbed run", got, fmt.Sprint(len(want)))
+	}
+}
