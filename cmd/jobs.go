@@ -52,17 +52,17 @@ func jobID(word string) string {
 }
 
 func listJobs(ctx context.Context, e *cli.Env, f cli.ClusterFlags) error {
-	var reply *mppb.JobsReply
-	err := f.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
-		var err error
-		reply, err = c.Jobs(ctx, &mppb.JobsRequest{})
-		return err
-	})
+	leader, err := f.Client(ctx)
+	if err != nil {
+		return fmt.Errorf("list jobs: %w", err)
+	}
+	defer leader.Close()
+	all, err := f.Jobs(ctx, leader)
 	if err != nil {
 		return fmt.Errorf("list jobs: %w", err)
 	}
 	jobs := []server.JobInfo{}
-	for _, j := range reply.Jobs {
+	for _, j := range all {
 		jobs = append(jobs, server.NewJobInfo(j))
 	}
 	if e.JSON {

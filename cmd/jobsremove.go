@@ -70,10 +70,13 @@ func (o removeOptions) run(ctx context.Context, e *cli.Env, ids []string) error 
 		return client.AskLeader(ctx, leader, call)
 	}
 	var chosen []removedJob
-	err = ask(func(ctx context.Context, c mppb.ClusterClient) (err error) {
-		chosen, err = o.choose(ctx, c, ids)
-		return err
-	})
+	all, err := o.cluster.Jobs(ctx, leader)
+	if err == nil {
+		chosen, err = o.choose(all, ids)
+	}
+	for i := 0; err == nil && i < len(chosen); i++ {
+		err = ask(chosen[i].measure)
+	}
 	if err != nil {
 		return fmt.Errorf("remove jobs: %w", err)
 	}
@@ -102,35 +105,35 @@ func (o removeOptions) run(ctx context.Context, e *cli.Env, ids []string) error 
 }
 
 // choose finds what is to go. If one of those that are named cannot, none does.
-func (o removeOptions) choose(ctx context.Context, c mppb.ClusterClient, ids []string) ([]removedJob, error) {
-	all, err := c.Jobs(ctx, &mppb.JobsRequest{})
-	if err != nil {
-		return nil, err
-	}
+func (o removeOptions) choose(all []*mppb.Job, ids []string) ([]removedJob, error) {
 	for _, id := range ids {
-		switch i := slices.IndexFunc(all.Jobs, func(j *mppb.Job) bool { return j.Id == id }); {
+		switch i := slices.IndexFunc(all, func(j *mppb.Job) bool { return j.Id == id }); {
 		case i < 0:
 			return nil, fmt.Errorf("%w: job %q not found: list jobs with `mp jobs`", job.ErrConfig, id)
-		case client.Active(all.Jobs[i].State):
+		case client.Active(all[i].State):
 			return nil, fmt.Errorf("%w: %s is still active: cancel it first with `mp jobs cancel %[2]s`", job.ErrConfig, id)
 		}
 	}
 	chosen := []removedJob{}
-	for _, j := range all.Jobs {
+	for _, j := range all {
 		r := removedJob{ID: j.Id, State: strings.ToLower(j.State.String()), Directory: j.Directory, Ended: time.Unix(0, j.Ended)}
 		if old := o.older > 0 && !client.Active(j.State) && time.Since(r.Ended) > o.older; !old && !slices.Contains(ids, j.Id) {
 			continue
 		}
-		files, err := c.ListFiles(ctx, &mppb.JobName{Id: j.Id})
-		if err != nil {
-			return nil, err
-		}
-		for _, f := range files.Files {
-			r.Bytes += int64(f.Size)
-		}
 		chosen = append(chosen, r)
 	}
 	return chosen, nil
+}
+
+func (j *removedJob) measure(ctx context.Context, c mppb.ClusterClient) error {
+	files, err := c.ListFiles(ctx, &mppb.JobName{Id: j.ID})
+	if status.Code(err) == codes.FailedPrecondition { // its run directory was deleted by hand
+		return nil
+	}
+	for _, f := range files.GetFiles() {
+		j.Bytes += int64(f.Size)
+	}
+	return err
 }
 
 func (j removedJob) remove(ctx context.Context, c mppb.ClusterClient) error {

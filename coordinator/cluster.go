@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"math"
 	"net/url"
 	"strings"
 
@@ -75,17 +76,9 @@ func sameJSON(a, b []byte) bool {
 
 // Job is what this node knows of a job, a NotFound if nothing. A node that does not lead may be behind, and answers also when
 // no other coordinator does.
-func (c *Coordinator) Job(id string) (*mppb.Job, error) {
-	var job *mppb.Job
-	c.fsm.read(func(s *membership.State) {
-		if j := s.Job(id); j != nil {
-			job = fromJob(s, j)
-		}
-	})
-	if job == nil {
-		return nil, status.Errorf(codes.NotFound, "unknown job %q; list jobs with `mp jobs`", id)
-	}
-	return job, nil
+func (c *Coordinator) Job(id string) (job *mppb.Job, err error) {
+	err = c.lookUp(id, func(s *membership.State, j *membership.Job) { job = fromJob(s, j) })
+	return job, err
 }
 
 // elsewhere is the error that sends a client to the leader: another node's state may be old, and would not say so.
@@ -96,14 +89,23 @@ func (c *Coordinator) elsewhere() error {
 	return c.notLeader()
 }
 
-func (c *cluster) Jobs(context.Context, *mppb.JobsRequest) (*mppb.JobsReply, error) {
+func (c *cluster) Jobs(_ context.Context, req *mppb.JobsRequest) (*mppb.JobsReply, error) {
 	if err := c.elsewhere(); err != nil {
 		return nil, err
 	}
-	return &mppb.JobsReply{Jobs: c.Coordinator.Jobs()}, nil
+	if req.Page != 0 {
+		return c.archivePage(req.Page), nil
+	}
+	reply := &mppb.JobsReply{Jobs: c.Coordinator.Jobs()}
+	c.fsm.read(func(s *membership.State) {
+		if len(s.Archive) > 0 {
+			reply.NextPage = math.MaxUint64
+		}
+	})
+	return reply, nil
 }
 
-// Jobs are those that this node knows, in the order in which they came. A node that does not lead may be behind.
+// Jobs are those that this node knows and has not archived, in the order in which they came. A node that does not lead may be behind.
 func (c *Coordinator) Jobs() []*mppb.Job {
 	var all []*mppb.Job
 	c.fsm.read(func(s *membership.State) {
@@ -114,24 +116,23 @@ func (c *Coordinator) Jobs() []*mppb.Job {
 	return all
 }
 
-// shownEvents is how many of a job's events Show gives.
-const shownEvents = 100
-
 func (c *cluster) Show(ctx context.Context, name *mppb.JobName) (*mppb.JobDetail, error) {
 	if err := c.elsewhere(); err != nil {
 		return nil, err
 	}
-	if _, err := c.Job(name.Id); err != nil {
-		return nil, err
-	}
 	detail := &mppb.JobDetail{}
+	describe := func(s *membership.State, j *membership.Job) {
+		detail.Job, detail.Ledger, detail.Checkpoints = fromJob(s, j), fromLedger(j), fromCheckpoints(j)
+		for _, e := range s.LastEvents(j.ID) {
+			detail.Events = append(detail.Events, fromEvent(e))
+		}
+	}
 	err := c.withSeen(ctx, func(s *membership.State, seen func(uint64) membership.Seen) {
 		j := s.Job(name.Id)
 		if j == nil {
 			return
 		}
-		detail.Job, detail.Ledger, detail.Checkpoints = fromJob(s, j), fromLedger(j), fromCheckpoints(j)
-		if s.View.Job == j.ID {
+		if describe(s, j); s.View.Job == j.ID {
 			for _, m := range s.View.Members {
 				if w := s.Worker(m.Worker); w != nil {
 					detail.Workers = append(detail.Workers, fromWorker(s, w, seen(w.ID)))
@@ -143,14 +144,9 @@ func (c *cluster) Show(ctx context.Context, name *mppb.JobName) (*mppb.JobDetail
 				}
 			}
 		}
-		for i := len(s.Events) - 1; i >= 0 && len(detail.Events) < shownEvents; i-- {
-			if s.Events[i].Job == j.ID {
-				detail.Events = append(detail.Events, fromEvent(s.Events[i]))
-			}
-		}
 	})
-	for i, j := 0, len(detail.Events)-1; i < j; i, j = i+1, j-1 {
-		detail.Events[i], detail.Events[j] = detail.Events[j], detail.Events[i]
+	if err == nil && detail.Job == nil { // outside the leader loop, which must not wait for a disk
+		err = c.lookUp(name.Id, describe)
 	}
 	return detail, err
 }

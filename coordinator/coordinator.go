@@ -153,7 +153,11 @@ func (c *Coordinator) applied(a applied) {
 	if len(a.result.Dropped) > 0 {
 		c.mirror.drop(a.job, a.result.Dropped)
 	}
-	if k := c.raftNode.Load(); k != nil && a.index > k.replay && k.raft.State() == raft.Leader {
+	k := c.raftNode.Load()
+	for _, r := range a.result.Archived {
+		c.archive(r, k == nil || a.index <= k.replay)
+	}
+	if k != nil && a.index > k.replay && k.raft.State() == raft.Leader {
 		for _, e := range a.result.Events {
 			c.told <- e
 		}
@@ -199,6 +203,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	parts.Go(func() { report("accept connections", c.mux.run(inner)) })
 	parts.Go(func() { report("serve", server.Serve(c.mux.grpc)) })
 	parts.Go(func() { c.mirror.run(inner) })
+	parts.Go(func() { c.mirrorArchive(inner) })
 	parts.Go(func() { c.followRevocations(inner) })
 	var events sync.WaitGroup
 	events.Go(c.tell)

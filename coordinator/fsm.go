@@ -14,7 +14,8 @@ import (
 // fsm is what raft keeps the same on every coordinator: a membership.State behind a lock, and nothing else. Entries of the
 // log are Commands in JSON, a snapshot is the State in JSON.
 type fsm struct {
-	applied func(applied) // called after each entry, from raft's goroutine, without the lock
+	applied  func(applied) // called after each entry, from raft's goroutine, without the lock
+	applying sync.Mutex    // held until applied has returned
 
 	mu      sync.RWMutex
 	state   *membership.State
@@ -39,6 +40,8 @@ func (f *fsm) Apply(l *raft.Log) any {
 	if err := json.Unmarshal(l.Data, &c); err != nil {
 		return membership.Result{Err: fmt.Errorf("decode raft log entry %d: %w", l.Index, err)}
 	}
+	f.applying.Lock()
+	defer f.applying.Unlock()
 	f.mu.Lock()
 	r := f.state.Apply(l.Index, c)
 	close(f.changed)

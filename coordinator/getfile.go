@@ -38,27 +38,20 @@ func isLive(p string) bool {
 func (c *cluster) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.FileList, error) {
 	var all []membership.FileState
 	directory := ""
-	c.fsm.read(func(s *membership.State) {
-		if j := s.Job(name.Id); j != nil {
-			directory, all = j.Directory, slices.Clone(j.Files)
-		}
-	})
-	if directory == "" {
-		return nil, status.Errorf(codes.NotFound, "unknown job %q; list jobs with `mp jobs`", name.Id)
+	if err := c.lookUp(name.Id, func(_ *membership.State, j *membership.Job) { directory, all = j.Directory, slices.Clone(j.Files) }); err != nil {
+		return nil, err
 	}
 	here, _ := c.files.List(directory) // the recorded ones can still be fetched
 	for _, p := range here {
 		i := slices.IndexFunc(all, func(f membership.FileState) bool { return f.Path == p })
-		if !isLive(p) || i >= 0 && !isLog(p) {
+		if !isLive(p) || i >= 0 && (!isLog(p) || !c.hasAtLeast(directory, membership.FileState{Path: p, Size: all[i].Size + 1})) { // it has not grown
 			continue
 		}
 		file, state, err := c.openLive(ctx, directory, p)
 		if err != nil {
 			continue
 		}
-		if file.Close(); i >= 0 && state.Size <= all[i].Size {
-			continue
-		}
+		file.Close()
 		if err := c.preferLeader(ctx); err != nil {
 			return nil, err
 		}
@@ -87,7 +80,7 @@ func (c *Coordinator) preferLeader(ctx context.Context) error {
 // openLive opens and hashes an unrecorded file, or the snapshot of a log.
 func (c *Coordinator) openLive(ctx context.Context, directory, p string) (*os.File, membership.FileState, error) {
 	name, limit := p, int64(files.MaxFileBytes)
-	if fmt.Sscanf(p, snapshotPath, &limit, &name); !isLive(name) { // other paths leave both as they are
+	if fmt.Sscanf(p, snapshotPath, &limit, &name); !isLive(name) && !(fromNode(ctx) && strings.HasPrefix(name, "job-")) { // other paths leave both as they are
 		return nil, membership.FileState{}, fs.ErrNotExist
 	}
 	file, size, err := c.files.Open(directory, name)
@@ -104,9 +97,17 @@ func (c *Coordinator) openLive(ctx context.Context, directory, p string) (*os.Fi
 // GetFile sends a file of a run. A node that lacks it gets it from another first.
 func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer) error {
 	ctx := stream.Context()
-	f, err := c.find(name.Job, name.Path)
-	if err != nil {
-		return err
+	var f found
+	var err error
+	c.fsm.read(func(s *membership.State) {
+		if j := s.ArchivedJob(name.Job); j != nil && name.Path == recordPath(j.ID) && fromNode(ctx) { // find would ask the caller for it
+			f.directory = j.Directory
+		}
+	})
+	if f.directory == "" {
+		if f, err = c.find(name.Job, name.Path); err != nil {
+			return err
+		}
 	}
 	if f.record.Path == "" {
 		if err := c.preferLeader(ctx); err != nil {
@@ -119,7 +120,7 @@ func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer
 		defer file.Close()
 		return c.sendParts(stream, fromFile(name.Job, state), file, int64(min(name.Offset, state.Size)))
 	}
-	if !c.mirror.has(f.directory, f.record) {
+	if !c.mirror.has(f.directory, f.record) && !(f.archived && c.hasAtLeast(f.directory, f.record)) {
 		if fromNode(ctx) {
 			return status.Errorf(codes.NotFound, "%s is not on coordinator %s", name.Path, c.cfg.ID)
 		}

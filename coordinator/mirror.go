@@ -67,6 +67,12 @@ func (m *mirror) forget(directory, path string) {
 	delete(m.known, directory+"/"+path)
 }
 
+func (m *mirror) forgetRun(directory string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.known, func(path, _ string) bool { return strings.HasPrefix(path, directory+"/") })
+}
+
 // has says whether a recorded file lies here whole.
 func (m *mirror) has(directory string, f membership.FileState) bool {
 	m.mu.Lock()
@@ -208,9 +214,7 @@ func (m *mirror) removeRuns(ctx context.Context) (failed error) {
 	m.c.fsm.read(func(s *membership.State) { due = s.RemovedAfter(done) })
 	for _, r := range due {
 		err := m.replace(ctx, func() error {
-			m.mu.Lock()
-			maps.DeleteFunc(m.known, func(path, _ string) bool { return strings.HasPrefix(path, r.Directory+"/") })
-			m.mu.Unlock()
+			m.forgetRun(r.Directory)
 			failed = errors.Join(failed, m.c.files.RemoveRun(r.Directory))
 			return m.c.logs.SetUint64([]byte(removedKey), r.Index)
 		})

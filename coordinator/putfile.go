@@ -55,16 +55,13 @@ type found struct {
 	directory string
 	record    membership.FileState // zero: not recorded
 	files     int
+	archived  bool
 }
 
 func (c *Coordinator) find(job, p string) (found, error) {
 	var f found
-	var known bool
-	c.fsm.read(func(s *membership.State) {
-		j := s.Job(job)
-		if known = j != nil; !known {
-			return
-		}
+	err := c.lookUp(job, func(s *membership.State, j *membership.Job) {
+		f.archived = s.Job(job) == nil
 		f.directory, f.files = j.Directory, len(j.Files)
 		for _, r := range j.Files {
 			if r.Path == p {
@@ -73,8 +70,8 @@ func (c *Coordinator) find(job, p string) (found, error) {
 		}
 	})
 	switch {
-	case !known:
-		return f, status.Errorf(codes.NotFound, "unknown job %q", job)
+	case err != nil:
+		return f, err
 	case files.CheckPath(p) != nil:
 		return f, c.fileError(p, files.CheckPath(p))
 	case files.CheckElement(f.directory) != nil:

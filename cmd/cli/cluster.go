@@ -1,8 +1,10 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -46,6 +48,23 @@ func (f *ClusterFlags) AskAs(ctx context.Context, role trust.Role, call func(con
 	ctx, cancel := context.WithTimeout(ctx, f.Wait)
 	defer cancel()
 	return client.AskLeader(ctx, leader, call)
+}
+
+// Jobs lists all jobs of the cluster in the order of their submission. --wait applies to each page.
+func (f *ClusterFlags) Jobs(ctx context.Context, leader *client.Client) (all []*mppb.Job, err error) {
+	for page, first := uint64(0), true; err == nil && (first || page != 0); first = false {
+		ctx, cancel := context.WithTimeout(ctx, f.Wait)
+		err = client.AskLeader(ctx, leader, func(ctx context.Context, c mppb.ClusterClient) error {
+			reply, err := c.Jobs(ctx, &mppb.JobsRequest{Page: page})
+			if err == nil {
+				all, page = append(all, reply.Jobs...), reply.NextPage
+			}
+			return err
+		})
+		cancel()
+	}
+	slices.SortStableFunc(all, func(a, b *mppb.Job) int { return cmp.Or(len(a.Id)-len(b.Id), cmp.Compare(a.Id, b.Id)) })
+	return slices.CompactFunc(all, func(a, b *mppb.Job) bool { return a.Id == b.Id }), err // one may have been archived between two pages
 }
 
 // Client returns a client of the cluster; the caller closes it.

@@ -2,6 +2,7 @@ package files
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -78,6 +79,19 @@ func (s *Store) Begin(directory string, m Mark, offset int64) (_ *Upload, err er
 		return nil, err
 	}
 	return made, nil
+}
+
+// Put stores a small file.
+func (s *Store) Put(directory, p string, content []byte) error {
+	a, err := s.Begin(directory, Mark{Path: p, Size: int64(len(content)), SHA256: fmt.Sprintf("%x", sha256.Sum256(content))}, 0)
+	if err != nil {
+		return err
+	}
+	if err := a.Write(content); err != nil {
+		a.Drop()
+		return err
+	}
+	return a.Commit()
 }
 
 var ErrBusy = errors.New("another upload of this file is in progress")

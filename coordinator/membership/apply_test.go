@@ -422,3 +422,36 @@ func TestManySpeakLessOften(t *testing.T) {
 		}
 	}
 }
+
+func TestTenThousandJobsAreKnownAndTheStateIsSmall(t *testing.T) {
+	s := New()
+	apply := func(c Command) Result {
+		c.Time = 1.8e18 + int64(s.Index)
+		return s.Apply(s.Index+1, c)
+	}
+	submit := Command{Submit: &Submit{Spec: json.RawMessage(`{"shards":1,"batch-size":1,"epochs":1,"model":"resnet18","padding":"` + strings.Repeat("x", 1500) + `"}`)}}
+	apply(Command{SetLevel: &SetLevel{Level: Level}})
+	first, records := apply(submit).Job, 0
+	for i := range 9_999 {
+		submit.Submit.Directory = fmt.Sprintf("20260102-%06d-resnet18", i)
+		records += len(apply(Command{Steer: &Steer{Job: apply(submit).Job, Verb: Cancel}}).Archived)
+	}
+	if r := apply(Command{Steer: &Steer{Job: first, Verb: Cancel}}); len(r.Archived) != 1 || s.Job(first) == nil {
+		t.Errorf("the job that ended last was archived at once: %+v", r.Archived)
+	}
+	if records != 9_899 || len(s.Jobs) != maxEndedJobs || len(s.Archive) != 9_900 {
+		t.Errorf("%d records, %d jobs and %d archived", records, len(s.Jobs), len(s.Archive))
+	}
+	if text, _ := json.Marshal(s.Archive); len(text) > 100*len(s.Archive) {
+		t.Errorf("the archive takes %d bytes, want at most 100 a job", len(text))
+	}
+	if r := apply(Command{Steer: &Steer{Job: "job-2", Verb: Resume}}); !errors.Is(r.Err, ErrState) {
+		t.Errorf("resume an archived job: %v", r.Err)
+	}
+	if s.ArchivedJob("2") != nil || s.ArchivedJob("job-02") != nil {
+		t.Error("a job has several IDs")
+	}
+	if r := apply(Command{Steer: &Steer{Job: "job-2", Verb: Remove}}); r.Err != nil || s.ArchivedJob("job-2") != nil || s.ArchivedJob("job-3") == nil || len(s.RemovedAfter(0)) != 1 {
+		t.Errorf("remove an archived job: %v, removals %v", r.Err, s.Removals)
+	}
+}

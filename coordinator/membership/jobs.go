@@ -2,6 +2,7 @@ package membership
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"math"
@@ -123,7 +124,8 @@ func checkDirectory(dir string) error {
 }
 
 func (s *State) hasDirectory(dir string) bool {
-	return slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Directory == dir })
+	return slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Directory == dir }) ||
+		slices.ContainsFunc(s.Archive, func(a Archived) bool { return a.Directory == dir })
 }
 
 // free is dir, with a number where it is taken.
@@ -137,7 +139,7 @@ func (a *apply) free(dir string) string {
 }
 
 func (a *apply) steer(c *Steer) Result {
-	j := a.Job(c.Job)
+	j := cmp.Or(a.Job(c.Job), a.ArchivedJob(c.Job))
 	if j == nil {
 		return fail("%s job %q: %w", c.Verb, clip(c.Job, maxWord), ErrUnknown)
 	}
@@ -172,8 +174,7 @@ func (a *apply) steer(c *Steer) Result {
 		j.Reason = awaits(missing)
 	}
 	a.tell(Event{Topic: topic, Job: j.ID, Update: j.Update, View: a.View.Number, Text: fmt.Sprintf("%s is %s: %s (was %s)", j.ID, j.State, j.Reason, was)})
-	a.prune()
-	return Result{Job: j.ID, Events: a.events}
+	return Result{Job: j.ID, Events: a.events, Archived: a.prune()}
 }
 
 func (a *apply) start(c *Start) Result {
@@ -257,27 +258,5 @@ func (a *apply) end(c *End) Result {
 		j.Outcome = &o
 	}
 	a.tell(e)
-	a.prune()
-	return Result{Job: j.ID, Events: a.events}
-}
-
-// prune forgets the oldest jobs that ended.
-func (a *apply) prune() {
-	a.forgetCrews()
-	ended := 0
-	for _, j := range a.Jobs {
-		if j.State.Ended() {
-			ended++
-		}
-	}
-	if ended <= maxEndedJobs {
-		return
-	}
-	a.Jobs = slices.DeleteFunc(a.Jobs, func(j *Job) bool {
-		if ended > maxEndedJobs && j.State.Ended() {
-			ended--
-			return true
-		}
-		return false
-	})
+	return Result{Job: j.ID, Events: a.events, Archived: a.prune()}
 }

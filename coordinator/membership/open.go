@@ -9,9 +9,9 @@ import (
 // This file decides what a job left open: the number of shards, and options that depend on the devices. They are part of the job's result.
 // So they are decided once, when it starts, and the log has what was decided.
 
-// Level is what this version can apply and earlier ones cannot; 1: what Start decides beside the job's images; 2: Remove; 3: the cause Expelled. A leader uses it once
-// State says that every coordinator can: the others would ignore it, and have another state.
-const Level = 3
+// Level is what this version can apply and earlier ones cannot; 1: what Start decides beside the job's images; 2: Remove; 3: the cause Expelled;
+// 4: Archive. A leader uses it once State says that every coordinator can: the others would ignore it, and have another state.
+const Level = 4
 
 // OpenJob is a job that starts and leaves options open.
 type OpenJob struct {

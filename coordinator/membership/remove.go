@@ -17,6 +17,7 @@ func (a *apply) remove(j *Job, by string) Result {
 		return fail("remove %s: it is %s; cancel it first: %w", j.ID, j.State, ErrState)
 	}
 	a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j })
+	a.Archive = slices.DeleteFunc(a.Archive, func(other Archived) bool { return other.Number == jobNumber(j.ID) })
 	text := j.ID + " was removed"
 	if !a.hasDirectory(j.Directory) {
 		a.Removals = append(a.Removals[max(0, len(a.Removals)+1-maxRemovals):], Removal{Index: a.Index, Directory: j.Directory})

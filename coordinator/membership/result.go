@@ -20,13 +20,14 @@ var (
 
 // Result is what State.Apply did.
 type Result struct {
-	Err     error    // nothing has changed, except that State.Index grew
-	Worker  uint64   // of Join
-	Job     string   // of Submit
-	Refusal *Refusal // of Join with ErrRefused, and of Leave: what to tell the worker before its session ends
-	View    bool     // the view changed: send State.View to its members and to those of the view before
-	Events  []Event  // what it added to the story, in order; not to be changed
-	Dropped []string // of Checkpoint: files of the job (paths inside its run) that are not needed any more
+	Err      error       // nothing has changed, except that State.Index grew
+	Worker   uint64      // of Join
+	Job      string      // of Submit
+	Refusal  *Refusal    // of Join with ErrRefused, and of Leave: what to tell the worker before its session ends
+	View     bool        // the view changed: send State.View to its members and to those of the view before
+	Events   []Event     // what it added to the story, in order; not to be changed
+	Archived []JobRecord // of Steer and End: jobs that moved to State.Archive
+	Dropped  []string    // of Checkpoint: files of the job (paths inside its run) that are not needed any more
 }
 
 // RefusalKind says what a worker should do after its session ended.

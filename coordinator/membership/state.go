@@ -11,16 +11,17 @@ import (
 // State is what the coordinators replicate. Apply changes it and nothing else may; it is encoded as JSON for snapshots, and
 // decoding gives the same State again. Not safe for concurrent use: the owner locks it, or reads it between two Applies.
 type State struct {
-	Index       uint64    `json:"index"`   // of the raft entry applied last
-	Workers     []*Worker `json:"workers"` // who is in, by ID
-	View        View      `json:"view"`
-	Jobs        []*Job    `json:"jobs"` // in order of submission; of those that ended, the newest 100
-	JobCount    uint64    `json:"jobCount"`
-	Events      []Event   `json:"events"`   // the newest 10,000
-	Sequence    uint64    `json:"sequence"` // of the newest event
-	Quarantines []*Record `json:"quarantines"`
-	Revoked     []Revoked `json:"revoked,omitempty"`
-	Removals    []Removal `json:"removals,omitempty"` // the newest 1,000
+	Index       uint64     `json:"index"`   // of the raft entry applied last
+	Workers     []*Worker  `json:"workers"` // who is in, by ID
+	View        View       `json:"view"`
+	Jobs        []*Job     `json:"jobs"`              // in order of submission; of those that ended, the newest 100
+	Archive     []Archived `json:"archive,omitempty"` // the others that were not removed, by number
+	JobCount    uint64     `json:"jobCount"`
+	Events      []Event    `json:"events"`   // the newest 10,000
+	Sequence    uint64     `json:"sequence"` // of the newest event
+	Quarantines []*Record  `json:"quarantines"`
+	Revoked     []Revoked  `json:"revoked,omitempty"`
+	Removals    []Removal  `json:"removals,omitempty"` // the newest 1,000
 	// First is what broke the view in force, if anything did: by the log's order the first cause.
 	First *Cut `json:"first,omitempty"`
 	// Level is what every coordinator can apply: see the constant.

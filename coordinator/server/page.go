@@ -207,14 +207,17 @@ func serveHTTP(s *http.Server, l net.Listener, who *trust.Identity) error {
 }
 
 // pageJobs is the cluster as the page sees it.
-type pageJobs struct{ client *client.Client }
+type pageJobs struct {
+	client  *client.Client
+	archive func() []*mppb.Job
+}
 
 func (w pageJobs) List(ctx context.Context) ([]web.Job, error) {
 	var all []web.Job
 	err := client.AskLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) error {
 		reply, err := c.Jobs(ctx, &mppb.JobsRequest{})
 		all = nil
-		for _, j := range reply.GetJobs() {
+		for _, j := range append(w.archive(), reply.GetJobs()...) {
 			all = append(all, webJob(j))
 		}
 		return err

@@ -269,7 +269,7 @@ func (h *Server) startWeb(c Config, port net.Listener, broken func()) (*part, er
 	if err != nil {
 		return nil, err
 	}
-	h.web, err = web.New(web.Config{Runs: c.Coordinator.RunsDir, Jobs: pageJobs{leader}, Visitor: c.Web.Visitor, Hosts: c.Web.Hosts,
+	h.web, err = web.New(web.Config{Runs: c.Coordinator.RunsDir, Jobs: pageJobs{leader, h.Coordinator.Archive}, Visitor: c.Web.Visitor, Hosts: c.Web.Hosts,
 		Guesses: trust.NewLimiter(guessBurst, guessPerSecond, time.Now), Version: c.Coordinator.Version, Logger: c.Log})
 	if err != nil {
 		return nil, errors.Join(err, leader.Close())

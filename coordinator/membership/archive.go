@@ -1,0 +1,79 @@
+package membership
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// archiveLevel is the Level from which old jobs are archived. Earlier versions forgot them.
+const archiveLevel = 4
+
+// Archived is all that State keeps of a job that ended long ago. The rest is a JobRecord in its run directory.
+type Archived struct {
+	Number    uint64   `json:"n"`
+	State     JobState `json:"s"`
+	Directory string   `json:"d"`
+	Ended     int64    `json:"e"` // Unix seconds
+}
+
+// JobRecord is an archived job with its last events.
+type JobRecord struct {
+	Job    *Job    `json:"job"`
+	Events []Event `json:"events"`
+}
+
+// Job returns a job that has only these fields.
+func (a Archived) Job() *Job {
+	return &Job{ID: "job-" + strconv.FormatUint(a.Number, 10), State: a.State, Directory: a.Directory, Ended: a.Ended * 1e9, Plan: Plan{Batch: 1}}
+}
+
+func jobNumber(id string) uint64 {
+	n, _ := strconv.ParseUint(strings.TrimPrefix(id, "job-"), 10, 64)
+	return n
+}
+
+// ArchiveIndex is the position of a job's number in Archive, or where it would be.
+func (s *State) ArchiveIndex(number uint64) (int, bool) {
+	return slices.BinarySearchFunc(s.Archive, number, func(a Archived, n uint64) int { return cmp.Compare(a.Number, n) })
+}
+
+// ArchivedJob returns Archived.Job for an ID, or nil.
+func (s *State) ArchivedJob(id string) *Job {
+	if i, ok := s.ArchiveIndex(jobNumber(id)); ok && s.Archive[i].Job().ID == id {
+		return s.Archive[i].Job()
+	}
+	return nil
+}
+
+// prune takes the jobs that ended first out of Jobs, and returns the records that must be stored.
+func (a *apply) prune() (records []JobRecord) {
+	a.forgetCrews()
+	ended := slices.DeleteFunc(slices.Clone(a.Jobs), func(j *Job) bool { return !j.State.Ended() })
+	if a.Level >= archiveLevel { // an old job that has just ended may still get files
+		slices.SortStableFunc(ended, func(x, y *Job) int { return cmp.Compare(x.Ended, y.Ended) })
+	}
+	for _, j := range ended[:max(0, len(ended)-maxEndedJobs)] {
+		if a.Jobs = slices.DeleteFunc(a.Jobs, func(other *Job) bool { return other == j }); a.Level < archiveLevel {
+			continue
+		}
+		i, _ := a.ArchiveIndex(jobNumber(j.ID))
+		a.Archive = slices.Insert(a.Archive, i, Archived{jobNumber(j.ID), j.State, j.Directory, j.Ended / 1e9})
+		records = append(records, JobRecord{j, a.LastEvents(j.ID)})
+	}
+	return records
+}
+
+// LastEvents returns the newest hundred events of a job, in order.
+func (s *State) LastEvents(job string) (events []Event) {
+	for i := len(s.Events) - 1; i >= 0 && len(events) < 100; i-- {
+		if s.Events[i].Job == job {
+			if events = append(events, s.Events[i]); strings.HasPrefix(s.Events[i].Text, job+" submitted") { // its first
+				break
+			}
+		}
+	}
+	slices.Reverse(events)
+	return events
+}
