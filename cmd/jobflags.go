@@ -34,7 +34,7 @@ const maxJobFile = bounded.YAMLBytes
 
 // addJobFlags gives c the flags of a run. The defaults that the help shows are those of the default model and recipe.
 func addJobFlags(e *cli.Env, c *cobra.Command) (*jobFlags, error) {
-	defaults, err := job.Default(job.Spec{})
+	defaults, err := job.Default(job.Spec{Recipe: job.RecipeFast})
 	if err != nil {
 		return nil, err
 	}
@@ -71,6 +71,9 @@ func addJobFlags(e *cli.Env, c *cobra.Command) (*jobFlags, error) {
 // resolve returns the run that the flags, the job file and, below both, base describe; data is the argument DATA, or
 // empty when the job file names it. The run is valid.
 func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
+	if said, err := j.said(); err == nil && len(base) == 0 && j.file == "" && job.PrefersFast(said) { // job files and runs keep their meaning
+		base = []job.Layer{func(s *job.Spec) error { s.Recipe = job.RecipeFast; return nil }}
+	}
 	layers, err := j.layers(data, base)
 	if err == nil {
 		layers, err = j.withPretrained(layers)

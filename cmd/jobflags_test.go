@@ -118,3 +118,19 @@ func TestHelpShowsEveryOption(t *testing.T) {
 		}
 	}
 }
+
+func TestFastIsTheDefaultOnlyOnTheCommandLine(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "job.yaml")
+	if err := os.WriteFile(file, []byte("epochs: 3\n"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	for args, want := range map[string]string{
+		"": "fast", "--epochs 3 -b 32 --adversarial nfgsm": "fast", "--model smallnet": "fast", "--ns-steps 4": "fast",
+		"--lr 0.05": "best", "--optimizer muon": "best", "--weight-decay 0": "best", "--model resnet18": "best", "--init w": "best",
+		"--job " + file: "best", "--recipe best": "best", "--recipe fast --lr 0.05": "fast",
+	} {
+		if s, err := parseJob(t, nil, append(strings.Fields(args), "d")...); err != nil || s.Recipe != want {
+			t.Errorf("%q: recipe %q (%v), want %s", args, s.Recipe, err, want)
+		}
+	}
+}

@@ -144,6 +144,10 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	released, err := j.resolve(dataDir, func(*job.Spec) error { return nil }) // the same command before fast was a default
+	if err != nil {
+		released = wanted
+	}
 	said, err := j.said()
 	if err != nil {
 		return "", err
@@ -163,7 +167,8 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 		if err != nil {
 			continue
 		}
-		if was, err := job.Resolve(job.RunFile(dir, content)); err == nil && sameJob(was, wanted, said) && !isOver(dir, was) {
+		was, err := job.Resolve(job.RunFile(dir, content))
+		if err == nil && (sameJob(was, wanted, said) || sameJob(was, released, said)) && !isOver(dir, was) {
 			newest, at = dir, info.ModTime()
 		}
 	}
@@ -180,7 +185,7 @@ func sameJob(was, wanted, said job.Spec) bool {
 		switch {
 		case slices.Contains(machine, o.Name) && o.Value(said) == o.Value(job.Spec{}):
 		case slices.Contains(input, o.Name) && (o.Value(said) == o.Value(job.Spec{}) || o.Value(said) == job.Auto) && defaulted(was, o):
-		case o.Name == "batch-size" && was.Recipe == job.RecipeFinetune && said.BatchSize == 0 && !was.IsGiven(o.Name): // see SuitBatch
+		case o.Name == "batch-size" && (was.Recipe == job.RecipeFinetune || was.Recipe == job.RecipeFast) && said.BatchSize == 0 && !was.IsGiven(o.Name): // see SuitBatch
 		case o.Hidden && o.Name != "data" && o.Name != "graph":
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began
 		case o.Name == "data", o.Name == "init":

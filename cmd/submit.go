@@ -22,7 +22,7 @@ import (
 
 // submitOptions is what `mp submit` is asked for beside the job itself.
 type submitOptions struct {
-	openWatch  bool // nobody has said how many images are held out
+	unset      cli.Unset
 	cluster    cli.ClusterFlags
 	minWorkers int
 	key        string
@@ -50,7 +50,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	c.Flags().IntVar(&o.minWorkers, "min-workers", 0, "minimum number of workers to run the job; 0 uses the coordinator's --min-workers")
 	c.Flags().StringVar(&o.key, "key", "", "idempotency key; resubmitting a job with the same key does not create another; default: always create a new job")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		o.openWatch = !c.Flags().Changed("adv-watch-images")
+		o.unset.WatchImages = !c.Flags().Changed("adv-watch-images")
 		dir := cli.ImagesOfTheCluster
 		if len(args) > 0 {
 			dir = args[0]
@@ -64,7 +64,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			base, o.openWatch = layers, was.openWatch
+			base, o.unset.WatchImages = layers, was.openWatch
 		}
 		spec, err := flags.resolve(dir, base...)
 		if err != nil {
@@ -74,6 +74,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		o.unset.BatchSize = said.BatchSize == 0
 		o.openShards, o.open = said.Shards == 0, server.OpenOptions(spec, said)
 		return submit(c.Context(), e, o, completeForCluster(spec, said), len(args) > 0)
 	}
@@ -117,7 +118,7 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 		request.Files = append(request.Files, f.to)
 	}
 	if withData {
-		if request.Data, err = cli.Dataset(ctx, e, &s, o.openWatch); err != nil {
+		if request.Data, err = cli.Dataset(ctx, e, &s, o.unset); err != nil {
 			return err
 		}
 	}

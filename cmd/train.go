@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -118,7 +119,7 @@ type run struct {
 	recorded  job.Spec // the same with the run's own beginning, as its directory has it
 	before    job.Spec // of the run that goes on, as it was
 	layout    cli.Layout
-	openWatch bool   // nobody has said how many images are held out
+	unset     cli.Unset
 	directory string // of the run that goes on; empty: a new one
 	found     string // what --resume auto has found, for people
 	fresh     bool   // its directory was made by this call
@@ -166,7 +167,7 @@ func resolveRun(flags *jobFlags, dir string, o trainOptions, fetch func(url stri
 	if request.Said, err = flags.said(base...); err != nil {
 		return r, err
 	}
-	r.openWatch = request.Said.AdvWatchImages == 0 && r.directory == "" || was.openWatch
+	r.unset = cli.Unset{BatchSize: request.Said.BatchSize == 0, WatchImages: request.Said.AdvWatchImages == 0 && r.directory == "" || was.openWatch}
 	if r.layout, err = request.Choose(&r.spec); err != nil {
 		return r, err
 	}
@@ -237,13 +238,8 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	}
 	defer trainPack.Close()
 	defer valPack.Close()
-	r.spec.SuitBatch(trainPack.Len())
-	r.recorded.BatchSize = r.spec.BatchSize
-	fewer := ""
-	if r.openWatch {
-		fewer = cli.HoldFewer(&r.spec, trainPack)
-		r.recorded.AdvWatchImages = r.spec.AdvWatchImages
-	}
+	fewer := r.unset.Fit(&r.spec, trainPack)
+	r.recorded.BatchSize, r.recorded.AdvWatchImages = r.spec.BatchSize, r.spec.AdvWatchImages
 	if err := warnOfDuplicates(ctx, e, packs.Root, trainPack); err != nil {
 		return err
 	}
@@ -277,7 +273,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	if r.layout.Warning != "" {
 		fmt.Fprintln(e.Stderr, "warning:", r.layout.Warning)
 	}
-	for _, note := range []string{e.FromEnvironment(), r.found, changed, fewer, r.spec.FinetuneAdvice(trainPack.Len())} {
+	for _, note := range []string{e.FromEnvironment(), r.found, changed, fewer, cmp.Or(r.spec.SmallImageAdvice(), r.spec.FinetuneAdvice(trainPack.Len()))} {
 		if note != "" {
 			fmt.Fprintln(e.Human(), note)
 		}

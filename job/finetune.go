@@ -49,15 +49,13 @@ func (s Spec) startsTrained() bool {
 	return s.Pretrained != "" || s.Init != "" && !(Exported(s.Model) && Exported(s.Init))
 }
 
-// SuitBatch adapts the default batch size of a new fine-tuning job to the number of training images, so that epochs have enough steps.
-func (s *Spec) SuitBatch(images int) {
+// finetuneBatchFor is the batch size for so many training images, with which epochs have enough steps.
+func finetuneBatchFor(images int) int {
 	size := finetuneBatch / 2
 	for size < 2*finetuneBatch && images >= 64*size {
 		size *= 2
 	}
-	if s.Recipe == RecipeFinetune && s.Resume == "" && s.BatchSize == finetuneBatch && !s.IsGiven("batch-size") && size%max(s.Shards, 1) == 0 {
-		s.BatchSize = size
-	}
+	return size
 }
 
 // ProbeSteps is the number of steps, at the start of the first epoch, whose images fit the linear probe instead of updating the weights.
@@ -71,7 +69,7 @@ func (s Spec) ProbeSteps(perEpoch int) int {
 // FinetuneAdvice suggests the recipe for a new run that would gain from it; else it is empty.
 func (s Spec) FinetuneAdvice(images int) string {
 	switch {
-	case s.Recipe != RecipeBest || s.Resume != "":
+	case s.Recipe != RecipeBest && s.Recipe != RecipeFast || s.Resume != "":
 	case s.Init != "":
 		return "tip: if the initial weights are pretrained, --recipe finetune preserves them better (see `mp help fine-tuning`)"
 	case images < SmallDataset:

@@ -92,7 +92,9 @@ func (s Spec) ForData(d input.Data) Spec {
 		}
 	}
 	if sizes, err := ParseSizes(s.ImageSize); err == nil && s.ValSize == Auto {
-		s.ValSize = strconv.Itoa(sizes.valSize(d.MiniPlaces))
+		if s.ValSize = strconv.Itoa(sizes.valSize(d.MiniPlaces)); s.Recipe == RecipeFast {
+			s.ValSize = strconv.Itoa(s.fastValSize(sizes, d))
+		}
 	}
 	size := cmp.Or(s.Input().Size, input.MiniPlacesSize)
 	if s.Scale == Auto {
@@ -120,7 +122,7 @@ func (s Spec) recipeSizes(size int) string {
 		return strconv.Itoa(size)
 	}
 	small := s.Epochs * 3 / 5
-	if s.Recipe == RecipeRobust {
+	if s.Recipe == RecipeRobust || s.Recipe == RecipeFast {
 		small = s.Epochs * 3 / 4
 	}
 	if small == 0 {

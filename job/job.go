@@ -23,6 +23,7 @@ const (
 	ModelSimpleNet = "simplenet"
 	ModelSimpleViT = "simplevit"
 	ModelResNet18  = "resnet18"
+	ModelSmallNet  = "smallnet"
 	ModelSceneNet  = "scenenet"
 
 	ConvLibrary = "library"
@@ -32,6 +33,7 @@ const (
 	LayersLibrary = "library"
 
 	RecipeCourse = "course"
+	RecipeFast   = "fast"
 	RecipeBest   = "best"
 	RecipeRobust = "robust"
 
@@ -47,6 +49,8 @@ const (
 	ScheduleConstant = "constant"
 
 	AugmentNone   = "none"
+	AugmentFlip   = "flip"
+	AugmentLight  = "light"
 	AugmentCourse = "course"
 	AugmentBest   = "best"
 	AugmentStrong = "strong"

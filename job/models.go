@@ -33,6 +33,7 @@ type Model struct {
 	ownConvEpochs int // the course's epochs with --conv own; 0: as many as with the library's
 	best          settings
 	grows         bool // our recipe trains it on small images first
+	fast          bool // the recipe fast is tuned for it, and beats best
 }
 
 // Fuses says whether the network may have layers that --layers fused is for.
@@ -73,7 +74,13 @@ func Models() []Model {
 			Name: ModelSceneNet, Origin: OriginOwn, Tensor: "stem.3.weight",
 			course: settings{60, SGD, 0.1, 0.9, 1e-4, 0, 0},
 			best:   settings{26, SGD, 0.1, 0.9, 5e-4, 0, 0.998},
-			grows:  true,
+			grows:  true, fast: true,
+		},
+		{
+			Name: ModelSmallNet, Origin: OriginOwn, Tensor: "stage3.conv2.weight",
+			course: settings{60, SGD, 0.1, 0.9, 1e-4, 0, 0},
+			best:   settings{26, SGD, 0.1, 0.9, 5e-4, 0, 0.998},
+			fast:   true,
 		},
 	}
 }
@@ -116,4 +123,12 @@ func convolutional() string {
 	}
 	last := len(names) - 1
 	return strings.Join(names[:last], ", ") + " or " + names[last]
+}
+
+// SmallImageAdvice suggests smallnet for a new run of scenenet whose images are too small for it; else it is empty.
+func (s Spec) SmallImageAdvice() string {
+	if size := s.Input().Size; s.Model != ModelSceneNet || s.Init+s.Resume != "" || size == 0 || size > 40 || s.IsGiven("image-size") {
+		return ""
+	}
+	return "tip: scenenet's stem discards most of so small an image: --model smallnet is more accurate"
 }

@@ -7,6 +7,9 @@ import (
 	"mp/data/input"
 )
 
+// muonLR is Muon's learning rate where no recipe is tuned for it, as in its reference implementation.
+const muonLR = 0.02
+
 // courseBase has the settings of the course that are the same for every model.
 func courseBase() Spec {
 	return Spec{
@@ -60,6 +63,8 @@ func Default(s Spec) (Spec, error) {
 	case RecipeRobust:
 		robustChoices(&s)
 		d, r = robustSettings(m)
+	case RecipeFast:
+		d, r = fastSettings(m, s)
 	case RecipeFinetune:
 		d, r = finetuneSettings(s.Optimizer)
 	case RecipeCourse:
@@ -83,13 +88,13 @@ func Default(s Spec) (Spec, error) {
 	case s.Optimizer == SGD && r.optimizer != SGD:
 		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = SGD, 0.1, 0.9, 1e-4
 	case s.Optimizer == Muon && r.optimizer != Muon:
-		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = Muon, 0.02, 0.9, 0.02
+		d.Optimizer, d.LR, d.Momentum, d.WeightDecay = Muon, muonLR, 0.9, 0.02
 	}
 	if d.Optimizer == AdamW && d.Recipe != RecipeFinetune && d.Recipe != RecipeCourse && s.startsTrained() {
 		d.LR = 1e-4 // the learning rate for random weights would destroy these
 	}
 	if d.Optimizer == Muon {
-		d.NSSteps, d.AuxLRFactor = cmp.Or(d.NSSteps, 5), 2
+		d.NSSteps, d.AuxLRFactor = cmp.Or(d.NSSteps, 5), cmp.Or(d.AuxLRFactor, 2)
 	}
 	d.Nesterov = d.Nesterov && d.Optimizer != AdamW
 	if s.Augment == AugmentStrong {
@@ -106,4 +111,12 @@ func Default(s Spec) (Spec, error) {
 		robustSchedule(&d, s)
 	}
 	return d, nil
+}
+
+// SuitBatch adapts the default batch size of a new job to the number of training images.
+func (s *Spec) SuitBatch(images int) {
+	size := map[string]int{RecipeFast: fastBatchFor(images), RecipeFinetune: finetuneBatchFor(images)}[s.Recipe]
+	if size > 0 && s.Resume == "" && size%max(s.Shards, 1) == 0 {
+		s.BatchSize = size
+	}
 }

@@ -18,8 +18,8 @@ func SummaryLine(label, text string) string {
 func (s Spec) augmentations() string {
 	const flip = "horizontal flip (--flip=false disables it)"
 	steps := map[string][]string{
-		"flip":        {"shift", flip},
-		"light":       {"shift", flip},
+		AugmentFlip:   {"shift", flip},
+		AugmentLight:  {"shift or random resized crop", flip},
 		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
 		AugmentBest:   {"random resized crop", "color jitter", flip},
 		AugmentStrong: {"random resized crop", "color jitter", "TrivialAugment", "random erasing", flip},

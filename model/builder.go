@@ -31,7 +31,7 @@ type declared struct {
 	*ops.Param
 	init  initialiser
 	decay bool
-	still bool // a buffer that no layer changes
+	still bool // never changes: a buffer that no layer updates, or a fixed weight
 }
 
 func (d *declared) first(seed uint64) []float32 {

@@ -13,9 +13,22 @@ import (
 // ImagesOfTheCluster stands for DATA in the specification of a job that takes the images that the workers have.
 const ImagesOfTheCluster = "(the workers')"
 
-// Dataset says by content which images a job's folder holds, if the job can be trained with them. openWatch: nobody has said how many of them
-// are held out.
-func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Dataset, error) {
+// Unset lists the options that the user left to the dataset's size.
+type Unset struct{ BatchSize, WatchImages bool }
+
+// Fit sets them, and returns a note for the user, or "".
+func (u Unset) Fit(s *job.Spec, images data.Labelled) (note string) {
+	if u.BatchSize {
+		s.SuitBatch(images.Len())
+	}
+	if u.WatchImages {
+		return holdFewer(s, images)
+	}
+	return ""
+}
+
+// Dataset says by content which images a job's folder holds, if the job can be trained with them.
+func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (*mppb.Dataset, error) {
 	packs, err := PacksOfJob(ctx, e, s)
 	if err != nil {
 		return nil, err
@@ -29,11 +42,8 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, openWatch bool) (*mppb.Da
 	if files, err := packs.Data(data.Val); err == nil && files.Side > valPack.Side() && s.Input().ShortSide() != valPack.Side() {
 		fmt.Fprintf(e.Human(), "warning: workers resize validation images twice, to --store-size %d and then to %d; `mp evaluate` uses the original files\n", valPack.Side(), s.Input().ShortSide())
 	}
-	s.SuitBatch(trainPack.Len())
-	if openWatch {
-		if note := HoldFewer(s, trainPack); note != "" {
-			fmt.Fprintln(e.Human(), note)
-		}
+	if note := unset.Fit(s, trainPack); note != "" {
+		fmt.Fprintln(e.Human(), note)
 	}
 	if _, err := HeldOut(*s, trainPack); err != nil {
 		return nil, err
@@ -49,8 +59,8 @@ func Describe(trainPack, valPack *pack.Pack, dir string) *mppb.Dataset {
 	}
 }
 
-// HoldFewer lets a job whose usual number of images cannot be held out hold a tenth of them out, or as many as there can be, and says so.
-func HoldFewer(s *job.Spec, images data.Labelled) (note string) {
+// holdFewer lets a job whose usual number of images cannot be held out hold a tenth of them out, or as many as there can be, and says so.
+func holdFewer(s *job.Spec, images data.Labelled) (note string) {
 	usual := s.AdvWatchImages
 	if _, err := data.HoldOut(images, usual); err == nil {
 		return ""

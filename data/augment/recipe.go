@@ -34,6 +34,7 @@ const (
 	unknown kind = iota
 	unchanged
 	flipped
+	lightened
 	coursed
 	varied
 	validated
@@ -44,6 +45,7 @@ func recipes() []Recipe {
 	return []Recipe{
 		{Name: "none", kind: unchanged},
 		{Name: "flip", kind: flipped},
+		{Name: "light", kind: lightened},
 		{Name: "course", kind: coursed},
 		{Name: "best", kind: varied, vary: bestVariation()},
 		{Name: "strong", kind: varied, vary: strongVariation(), Mixup: 0.2, Cutmix: 1},
@@ -62,6 +64,7 @@ func RecipeNames() []string {
 // NewRecipe returns the training recipe of a name:
 //   - none: the image as it is;
 //   - flip: mirrored half the time, shifted by up to a sixteenth of the side;
+//   - light: mirrored in every other epoch, and cropped or shifted a little, for short runs;
 //   - course: the reference's, to the number;
 //   - best: random resized crop, flip, colour jitter;
 //   - strong: the same with TrivialAugment, random erasing, mixup and cutmix, for long runs.
@@ -115,6 +118,8 @@ func (p *Recipe) draw(seed uint64, epoch int, sample int32, size int) pixel.Warp
 	switch p.kind {
 	case flipped:
 		return drawFlip(&r, from, size)
+	case lightened:
+		return drawLight(&r, from, size, mirrored(seed, epoch, sample))
 	case coursed:
 		return drawCourse(&r, from, size)
 	case varied:

@@ -94,7 +94,7 @@ func (g *Golden) New(s *ops.Scope, o model.Options) (*model.Model, error) {
 	}
 	if g.start == nil {
 		g.start = map[string]model.Array{}
-		for _, flat := range []*ops.Flat{m.Params, m.Buffers} {
+		for _, flat := range []*ops.Flat{m.Params, m.Buffers, m.Fixed} {
 			for _, p := range flat.Params() {
 				g.start[p.Name] = startValue(p.Name, p.Shape)
 			}

@@ -1,0 +1,61 @@
+package job
+
+import (
+	"cmp"
+	"slices"
+
+	"mp/data/input"
+)
+
+// This file is the recipe fast: the shortest time to a given accuracy. model/DESIGN.md has the ablations.
+
+const (
+	fastBatch  = 128
+	fastEpochs = 12 // also the most with light augmentation: longer runs overfit it
+)
+
+// fastSettings follow from the length and the optimizer that s chooses.
+func fastSettings(m Model, s Spec) (Spec, settings) {
+	d, r := bestBase(), settings{fastEpochs, Muon, 0.1, 0.8, 0.03, m.best.clipGrad, 0}
+	epochs := cmp.Or(s.Epochs, r.epochs)
+	d.Recipe, d.BatchSize, d.Schedule, d.Warmup = RecipeFast, fastBatch, ScheduleLinear, float64(epochs)/25
+	if epochs <= fastEpochs {
+		d.Augment = AugmentLight
+	}
+	switch {
+	case cmp.Or(s.Optimizer, Muon) != Muon:
+	case m.fast: // batch norm learns ten times as fast as the head
+		d.NSSteps, d.AuxLRFactor, d.HeadLRFactor = 3, 20, 0.1
+	default: // not tuned, and perhaps without batch norm, which makes the scale of the weights irrelevant
+		d.NSSteps, r.lr = 3, muonLR
+	}
+	return d, r
+}
+
+// fastBatchFor is the batch size for so many training images. Muon's cost per update is fixed, so large batches are cheaper per image.
+func fastBatchFor(images int) int {
+	switch {
+	case images >= 40_000:
+		return 2 * fastBatch
+	case images < 2_000:
+		return fastBatch / 2
+	}
+	return fastBatch
+}
+
+// PrefersFast reports whether fast is the default recipe of a command line that specifies said. Values of the optimizer's options are
+// tuned for the recipe best, and trained weights need a lower learning rate.
+func PrefersFast(said Spec) bool {
+	tuning := []string{"optimizer", "lr", "schedule", "warmup", "momentum", "nesterov", "weight-decay", "decay-all", "clip-grad", "head-lr-factor", "layer-decay"}
+	return said.Recipe == "" && said.Init+said.Resume+said.Pretrained == "" && FindModel(cmp.Or(said.Model, ModelSceneNet)).fast &&
+		!slices.ContainsFunc(tuning, said.IsGiven)
+}
+
+// fastValSize is the size at which objects appear as large as in the crops of training (Touvron et al., "FixRes", 2019).
+func (s Spec) fastValSize(sizes Sizes, d input.Data) int {
+	size := sizes.Max()
+	if s.Augment == AugmentNone || s.Augment == AugmentFlip || d.Side <= input.SmallSize {
+		return size
+	}
+	return max(size, min(d.Side, size*9/8))
+}

@@ -1,0 +1,60 @@
+package job
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"mp/data/input"
+)
+
+func TestFastAdaptsToLengthAndData(t *testing.T) {
+	places, cifar := input.Data{Side: 128, Uniform: true, MiniPlaces: true}, input.Data{Side: 32, Uniform: true}
+	for _, c := range []struct {
+		file   string
+		data   input.Data
+		images int
+		want   string
+	}{
+		{"", places, 20_000, "12 epochs, muon 0.1, batch 128, light, 64:0-8,96:9- px, validated at 128"},
+		{"epochs: 20", places, 100_000, "20 epochs, muon 0.1, batch 256, best, 64:0-14,96:15- px, validated at 128"},
+		{"image-size: 64", places, 300, "12 epochs, muon 0.1, batch 64, light, 64 px, validated at 72"},
+		{"image-size: 64\naugment: flip", places, 5000, "12 epochs, muon 0.1, batch 128, flip, 64 px, validated at 64"},
+		{"image-size: 128\nshards: 128", places, 300, "12 epochs, muon 0.1, batch 128, light, 128 px, validated at 128"},
+		{"model: smallnet", cifar, 50_000, "12 epochs, muon 0.1, batch 256, light, 32 px, validated at 32"},
+		{"model: simplenet", places, 5000, "12 epochs, muon 0.02, batch 128, light, 128 px, validated at 128"},
+		{"optimizer: sgd", cifar, 5000, "12 epochs, sgd 0.1, batch 128, light, 32 px, validated at 32"},
+	} {
+		s, err := Resolve(File("job", []byte("data: d\nrecipe: fast\n"+c.file)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = s.ForData(c.data)
+		s.SuitBatch(c.images)
+		got := fmt.Sprintf("%d epochs, %s %g, batch %d, %s, %s px, validated at %s", s.Epochs, s.Optimizer, s.LR, s.BatchSize, s.Augment, s.ImageSize, s.ValSize)
+		if err := s.Validate(); err != nil || got != c.want {
+			t.Errorf("%q: %s (%v), want %s", c.file, got, err, c.want)
+		}
+		if tip := s.SmallImageAdvice(); strings.Contains(tip, "smallnet") != (c.data == cifar && s.Model == ModelSceneNet) {
+			t.Errorf("%q: the tip is %q", c.file, tip)
+		}
+	}
+}
+
+func TestMuonOptionsAreChecked(t *testing.T) {
+	for file, want := range map[string]string{
+		"ns-steps: 3":                       "require --optimizer muon",
+		"aux-lr-factor: 2":                  "require --optimizer muon",
+		"optimizer: muon\nns-steps: 0":      "--ns-steps 0: must be 1 to 99",
+		"optimizer: muon\naux-lr-factor: 0": "--aux-lr-factor 0: must be",
+		"optimizer: muon\nmomentum: 0":      "--nesterov requires --momentum above 0",
+	} {
+		s, err := Resolve(File("job", []byte("data: d\n"+file)))
+		if err == nil {
+			err = s.Validate()
+		}
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: got %v, want %q", file, err, want)
+		}
+	}
+}
