@@ -70,7 +70,7 @@ func TestEveryFlagHasDefaultUnitAndTwin(t *testing.T) {
 }
 
 func TestZeroDefaultsAreShown(t *testing.T) {
-	for _, c := range []struct{ args, want string }{{"train", "[MP_WORKERS] (default 0)"}, {"evaluate", "[MP_THREADS] (default 0)"}, {"train", "[MP_EPOCHS] (default 26)"}} {
+	for _, c := range []struct{ args, want string }{{"train", "[MP_WORKERS] (default 0)"}, {"evaluate", "[MP_THREADS] (default 0)"}, {"train", "[MP_EPOCHS] (default 12)"}} {
 		_, stdout, _ := callMain("help", c.args)
 		if help := strings.Join(strings.Fields(stdout), " "); !strings.Contains(help, c.want) || strings.Contains(help, "(default 0) (default") {
 			t.Errorf("mp help %s: want %q once in\n%s", c.args, c.want, help)
