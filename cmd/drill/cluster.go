@@ -35,6 +35,7 @@ type TestClusterConfig struct {
 	Coordinators int
 	called       string // what their names begin with; empty: coordinator
 	minWorkers   int
+	standby      bool
 	FailAfter    time.Duration
 	NATS         string  // as --nats
 	hosts        bool    // each process on a host of its own; else all on this one
@@ -192,8 +193,10 @@ func (f *TestCluster) start(name string, args []string, environ ...string) (*loc
 func (f *TestCluster) startNode(n *Node) error {
 	folder := filepath.Join(f.Dir, n.ID)
 	args := []string{"coordinator", "--id", n.ID, "--listen", n.Address, "--data-dir", filepath.Join(folder, "data"), "--runs", filepath.Join(folder, "runs"),
-		"--nats", f.NATS, "--http", server.HTTPNone, "--min-workers", strconv.Itoa(max(f.minWorkers, 1)), "--fail-after", f.FailAfter.String(),
-		"--standby-after", "0"} // a drill needs every worker in the ring, also on a slow link
+		"--nats", f.NATS, "--http", server.HTTPNone, "--min-workers", strconv.Itoa(max(f.minWorkers, 1)), "--fail-after", f.FailAfter.String()}
+	if !f.standby { // other drills need every worker in the ring, also on a slow link or a busy machine
+		args = append(args, "--standby-after", "0")
+	}
 	if len(f.Nodes) > 1 {
 		var peers []string
 		for _, p := range f.Nodes {

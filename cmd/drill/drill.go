@@ -126,6 +126,7 @@ type Drill struct {
 	What         string
 	coordinators int // 0: one
 	minWorkers   int
+	standby      bool          // slow workers may be put on standby
 	nats         bool          // with a NATS server of its own
 	hosts        bool          // with a host for each process
 	small        string        // folder of the coordinators that is a small disk: data or runs; empty: none

@@ -262,7 +262,7 @@ func (t *harness) stage(ctx context.Context, d Drill) (*drillRun, error) {
 	if err := d.possible(dir); err != nil {
 		return nil, err
 	}
-	c := TestClusterConfig{Program: t.program, Dir: dir, Data: t.data, Coordinators: max(d.coordinators, 1), minWorkers: d.minWorkers, FailAfter: t.failAfter,
+	c := TestClusterConfig{Program: t.program, Dir: dir, Data: t.data, Coordinators: max(d.coordinators, 1), minWorkers: d.minWorkers, standby: d.standby, FailAfter: t.failAfter,
 		NATS: t.nats(), hosts: d.hosts || t.mbit > 0, mbit: t.mbit, secret: t.secret, small: d.small, seed: t.seed}
 	if d.failAfter > 0 {
 		c.FailAfter = d.failAfter

@@ -42,6 +42,7 @@ func drills() []Drill {
 		{Number: 8, Name: "delay", What: "100 ms latency on every link", hosts: true, model: small, run: drillDelay},
 		{Number: 8, Name: "half-open", What: "a host loses power, leaving half-open connections on all other hosts", hosts: true, model: small, run: drillHalfOpen},
 		{Number: 9, Name: "sender", What: "a worker's bandwidth is limited to 2 MiB/s", hosts: true, model: small, run: drillSender},
+		{Number: 9, Name: "standby", What: "a second worker joins over a link of 4 Mbit/s", hosts: true, standby: true, model: small, lasts: long, run: drillStandby},
 		{Number: 10, Name: "moments", What: "workers die at random moments of a step, twelve times", lasts: long, run: drillMoments},
 		{Number: 11, Name: "joiner", What: "a joining worker dies during the state transfer; then its source worker dies", lasts: long, run: drillJoiner},
 		{Number: 12, Name: "last", What: "all workers but one die at once", run: drillLast},

@@ -43,6 +43,7 @@ func describe(ctx context.Context, api kubernetes.Interface, pod *corev1.Pod, ip
 		d.Env = append(d.Env, e.Name+"="+values[e.Name])
 	}
 	d.Env = append(d.Env, "PATH=/usr/bin", "HOSTNAME="+d.Hostname)
+	d.Env = append(d.Env, "MP_STANDBY_AFTER=0") // pods share this machine's cores, so more workers may be slower, and the checks count them
 	for _, a := range k.Args {
 		d.Args = append(d.Args, expand(a, values))
 	}
