@@ -97,7 +97,7 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, le
 // another: batch norm, averages, augmentation.
 func (t *harness) spec(ctx context.Context, model string, lasts time.Duration) (job.Spec, error) {
 	const calibration, least = 2, 8 // epochs, the latter on a machine that is very busy
-	if t.mbit > 0 { // the links bound the speed, so one worker's is no guide
+	if t.mbit > 0 {                 // the links bound the speed, so one worker's is no guide
 		return t.specOf(model, least*max(1, int(lasts/(40*time.Second))))
 	}
 	if t.epoch[model] == 0 {
