@@ -124,7 +124,7 @@ func TestPagesAreFitForPeople(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, filepath.Join(runs, "fresh", checkpoint.JobFile), "model: scenenet\n")
-	jobs := &fakeJobs{jobs: []Job{{ID: "job-2", State: "running", Directory: "fresh"}}}
+	jobs := &fakeJobs{jobs: []Job{{ID: "job-2", State: "running", Directory: "fresh"}}, detail: Detail{Workers: []Member{{Worker: 9, Name: "far", State: "standby", Standby: "<b>far</b> is on standby"}}}}
 	_, h := serve(t, Config{Runs: runs, Jobs: jobs, Version: "1.2.3"})
 
 	p := browser.Visit(t, b, h.URL+"/", browser.Desktop(false))
@@ -140,9 +140,11 @@ func TestPagesAreFitForPeople(t *testing.T) {
 	p = browser.Visit(t, b, h.URL+"/runs/run", browser.Desktop(false))
 	isLive(p)
 	p.Until("the pictures are there", "document.querySelectorAll('#pictures img').length === 3 && [...document.querySelectorAll('#pictures img')].every(i => i.naturalWidth > 0)")
+	p.Until("step times are shown", `/500 ms\s+10(\.0)? ms\s+100 ms\s+300 ms\s+90(\.0)? ms/.test(document.getElementById('step-time').innerText)`)
 	fit(t, p, "fixture-run")
 	p = browser.Visit(t, b, h.URL+"/runs/fresh", browser.Desktop(false))
 	isLive(p)
+	p.Until("standby is explained", "document.getElementById('standby').innerText === '<b>far</b> is on standby.' && document.getElementById('step-time').hidden")
 	fit(t, p, "fixture-fresh")
 	p = browser.Visit(t, b, h.URL+"/runs/none", browser.Desktop(false))
 	p.Until("it says that there is no such run", "document.getElementById('notes').innerText.includes('run not found')")

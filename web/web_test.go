@@ -82,7 +82,8 @@ func story() []metrics.Event {
 		epoch := 1 + (u-1)/10
 		add(metrics.Event{Kind: metrics.KindStep, Step: &metrics.Step{Epoch: epoch, Epochs: 2, Step: u - 10*(epoch-1), Steps: 10, Update: u, Loss: metrics.Value(3 - float64(u)/20), Top1: float64(u), ImagesPerSecond: 128, ETASeconds: float64(20 - u)}})
 		for w := range 2 {
-			add(metrics.Event{Kind: metrics.KindWorker, Worker: &metrics.Worker{Worker: uint64(7 + w), Name: "a", View: 2, Update: u, Shards: []int{w}, ArrivalSkew: float64(w) / 10, MemoryBytes: 1 << 20, GPU: &metrics.GPU{Busy: new(float64(w) / 4), TotalBytes: 1 << 30}}})
+			add(metrics.Event{Kind: metrics.KindWorker, Worker: &metrics.Worker{Worker: uint64(7 + w), Name: "a", View: 2, Update: u, Shards: []int{w}, ArrivalSkew: float64(w) / 10, MemoryBytes: 1 << 20, GPU: &metrics.GPU{Busy: new(float64(w) / 4), TotalBytes: 1 << 30},
+				StepTime: &metrics.StepTime{Step: .5, Data: .01, Compute: .1, Communication: .3, Stragglers: .09}}})
 		}
 		if u%10 == 0 {
 			add(metrics.Event{Kind: metrics.KindEpoch, Epoch: &metrics.Epoch{Epoch: epoch, Epochs: 2, Update: u, Loss: 2.5, Top1: 11, Seconds: 5, ImagesPerSecond: 128}})
