@@ -2,10 +2,10 @@ package archive
 
 import (
 	"bufio"
-	"compress/gzip"
 	"io"
 	"os"
 
+	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
 	"github.com/ulikunitz/xz"
 )

@@ -117,7 +117,7 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 
 // join checks that parts form one dataset, and lists its images.
 func (d *Dataset) join(format string, parts []*part) error {
-	var texts []string
+	var texts, columns []string
 	named, classes := parts[0], 0
 	for _, p := range parts {
 		if p.split != "" {
@@ -132,10 +132,11 @@ func (d *Dataset) join(format string, parts []*part) error {
 			classes = max(classes, int(slices.Max(p.numbers))+1)
 		}
 		texts = append(texts, p.texts...)
-		if p.column != "" {
-			d.Summary = format + ", labels from " + p.column
+		if p.column != "" && !slices.Contains(columns, strconv.Quote(p.column)) {
+			columns = append(columns, strconv.Quote(p.column))
 		}
 	}
+	d.Summary = format + ", labels in " + plain.Some(columns, 3)
 	d.Numbered = texts == nil
 	switch slices.Sort(texts); {
 	case texts != nil && classes > 0:

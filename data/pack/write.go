@@ -112,8 +112,7 @@ func (w *packWriter) write(ctx context.Context) error {
 		side: uint32(side), encoding: w.c.Encoding, classCount: uint32(len(w.c.Root.Classes())), count: uint64(n), split: w.c.Split, classesSum: packSum(classes),
 		conversion: w.c.conversion,
 	}
-	_, _, names := encodeEntries(w.entries)
-	w.h.layout(uint64(len(classes)), uint64(len(names)), 0)
+	w.h.layout(uint64(len(classes)), uint64(nameBytes(w.entries)), 0)
 	if err := reserve(w.f, int64(w.h.fileSize)); err != nil {
 		return err
 	}
@@ -359,8 +358,16 @@ func moveDown(f *os.File, from, to, size int64) error {
 	return nil
 }
 
+func nameBytes(entries []data.Entry) (n int) {
+	for _, e := range entries {
+		n += len(e.Name)
+	}
+	return n
+}
+
 // encodeEntries returns the sections labels, name ends and names.
 func encodeEntries(entries []data.Entry) (labels, ends, names []byte) {
+	labels, ends, names = make([]byte, 0, 4*len(entries)), make([]byte, 0, 8*len(entries)), make([]byte, 0, nameBytes(entries))
 	for _, e := range entries {
 		labels = binary.LittleEndian.AppendUint32(labels, uint32(e.Label))
 		names = append(names, e.Name...)

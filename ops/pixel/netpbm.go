@@ -74,7 +74,8 @@ func readNetpbm(file []byte) (netpbm, error) {
 	return h, checkSize("PPM", h.width, h.height)
 }
 
-// decodeNetpbm scales values up to 255 by the file's maximum, as Pillow does. Larger ones are 16-bit values.
+// decodeNetpbm scales values up to 255 by the file's maximum, as Pillow does. Larger ones are 16-bit values. The result may share
+// the memory of file.
 func (t Conversion) decodeNetpbm(file []byte) (Image, error) {
 	h, err := readNetpbm(file)
 	if err != nil {
@@ -85,7 +86,7 @@ func (t Conversion) decodeNetpbm(file []byte) (Image, error) {
 		return Image{}, damaged("PPM", io.ErrUnexpectedEOF)
 	}
 	if !text && h.maxValue == 255 && h.depth == 3 {
-		return Image{Pix: bytes.Clone(h.rest[:3*n]), W: h.width, H: h.height}, nil
+		return Image{Pix: h.rest[: 3*n : 3*n], W: h.width, H: h.height}, nil
 	} else if !text && h.maxValue == 255 && h.depth == 1 {
 		return fromGrey(h.rest, h.width, image.Pt(h.width, h.height), 1), nil
 	}
