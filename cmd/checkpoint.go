@@ -162,6 +162,8 @@ func writeFacts(out io.Writer, s *checkpoint.State, sum checkpointSummary) {
 	fact(m.Source == "mp", "seed", "%d", m.Seed)
 	fact(len(m.Images.Classes) > 0, "classes", "%d: %s", len(m.Images.Classes), printable(plain.Some(m.Images.Classes, 12)))
 	fact(m.Images.Side > 0, "images", "%d px, scale %s, interpolation %s", m.Images.Side, cmp.Or(m.Images.Scale, "unknown"), cmp.Or(m.Images.Interpolation, "unknown"))
+	fact(m.Images.Conversion != input.Conversion{}, "conversion", "fit %s, background %s, pixel range %s", printable(cmp.Or(m.Images.Fit, input.Crop)),
+		printable(cmp.Or(m.Images.Background, input.None)), printable(cmp.Or(m.Images.PixelRange, input.None)))
 	fact(len(m.Images.Mean) > 0, "normalization", "mean %s, std %s", input.FormatValues(m.Images.Mean), input.FormatValues(m.Images.Std))
 	fact(len(m.Job) > 0, "job", "%s", printable(compactJSON(m.Job)))
 	for _, k := range optimizerKinds(s.Optimizer) {

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"mp/data/datatest"
@@ -60,7 +61,7 @@ func TestConversionIsStoredWithTheModel(t *testing.T) {
 	}
 	run := trainIn(t, append([]string{"train", packs, "--flip=false"}, common...)...)
 	exported := filepath.Join(t.TempDir(), "model.pth")
-	if code, _, stderr := callMain("checkpoint", "convert", run.Directory, exported); code != 0 {
+	if code, _, stderr := callMain("checkpoint", "convert", run.Directory, exported, "--weights", "best"); code != 0 {
 		t.Fatal(stderr)
 	}
 	var want, got eval.Result
@@ -69,6 +70,9 @@ func TestConversionIsStoredWithTheModel(t *testing.T) {
 		if resultOf(t, &got, "evaluate", dir, "--checkpoint", checkpoint); got.Loss != want.Loss {
 			t.Errorf("%s: the files give loss %g, the pack %g", checkpoint, got.Loss, want.Loss)
 		}
+	}
+	if code, stdout, stderr := callMain("predict", "../data/container/testdata/parquet", "--checkpoint", run.Directory); code != 0 || strings.Count(stdout, "test-0000") != 2 {
+		t.Errorf("predict of containers: got code %d, %q, %q", code, stdout, stderr)
 	}
 	for _, flag := range []string{"--fit=crop", "--background=none", "--pixel-range=none"} {
 		if resultOf(t, &got, "evaluate", dir, "--checkpoint", run.Directory, flag); got.Loss == want.Loss {

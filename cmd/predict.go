@@ -24,7 +24,7 @@ func newPredictCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "predict IMAGES --checkpoint FILE",
 		Short: "Print the top-5 classes of each image",
-		Long: "Print the five most likely classes of each image, one line per image. IMAGES is one or more image files, a folder of images, or a pack.\n\n" +
+		Long: "Print the five most likely classes of each image, one line per image. IMAGES is one or more image files, a folder of images, a pack, or containers such as Parquet, of which the test split is used if there is one.\n\n" +
 			"For image files, and with --names, a line has tab-separated class names and probabilities. For a folder or pack it has class indices, in the " +
 			"MiniPlaces challenge format: test/00000001.jpg 5 60 3 9 10.\n\n" +
 			"Images are resized and center-cropped to the model's input size. Unreadable images are listed at the end and make the exit code 64; all others are still classified.",

@@ -14,6 +14,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
+	"mp/data/container"
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/pack"
@@ -106,6 +107,8 @@ func (s *Session) openImages(ctx context.Context, o Options) error {
 	switch {
 	case err != nil:
 		return Invalid("%s not found: expected a folder of images, a pack or an image file", path)
+	case len(o.Data) == 1 && o.Labels == Unlabelled && container.Exists(path):
+		err = s.openContainers(ctx, o)
 	case len(o.Data) == 1 && !info.IsDir() && !layout.IsPicture(path) && (o.Labels == Unlabelled || pack.IsPack(path)):
 		err = s.openPack(o)
 	case o.Labels == Unlabelled || !info.IsDir() && layout.IsPicture(path):
@@ -139,6 +142,30 @@ func (s *Session) addPack(p *pack.Pack) {
 	for i := range p.Len() {
 		s.Images = append(s.Images, Image{Name: p.Name(i), Label: p.Label(i), ID: int32(len(s.Images)), pack: p, record: i})
 	}
+}
+
+// openContainers lists the test images in containers without their labels; all images if there is no test split.
+func (s *Session) openContainers(ctx context.Context, o Options) error {
+	s.source.dir = o.Data[0]
+	root, err := s.openLike(ctx, job.Spec{}, o.Choices)
+	if err != nil {
+		return err
+	}
+	s.Split = string(data.Test)
+	entries, err := root.Select(data.Test)
+	if err != nil {
+		s.Split = string(data.All)
+		entries, err = root.Select(data.All)
+	}
+	if err != nil {
+		return err
+	}
+	s.Note(fmt.Sprintf("%s: using split %s", o.Data[0], s.Split))
+	s.Images = imagesOf(root, entries)
+	for i := range s.Images {
+		s.Images[i].Label = -1
+	}
+	return s.completeInputs(o, root.Data(entries))
 }
 
 // openFiles lists unlabelled images. The names of those in a folder begin with the folder's own, as in test/00000001.jpg.

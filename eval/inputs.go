@@ -106,7 +106,8 @@ func (s *Session) checkContent() error {
 	}
 	for _, n := range s.Networks {
 		c := n.View.Input.Conversion
-		for _, p := range s.source.packs {
+		if len(s.Images) > 0 && s.Images[0].pack != nil {
+			p := s.Images[0].pack
 			if conflict := c.Or(input.Conversion{Fit: input.Crop}).Conflict(p.Conversion()); conflict != "" {
 				return Invalid("%s was packed with %s as %s needs: use the image files, or pack them again", p.Path(), conflict, n.Path)
 			}

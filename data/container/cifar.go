@@ -15,6 +15,7 @@ import (
 
 	"mp/data"
 	"mp/internal/pickle"
+	"mp/internal/textfile"
 )
 
 const (
@@ -110,10 +111,12 @@ func (d *Dataset) readBinaryBatch(p *part, a *array) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	for line := range strings.Lines(strings.TrimSpace(string(text))) {
-		p.classes = append(p.classes, strings.TrimSpace(line))
+	lines, bad := textfile.Decode(text)
+	p.classes = strings.Fields(lines) // CIFAR's names have underscores for spaces
+	if len(p.classes) > int(classes) {
+		return fmt.Errorf("%s has more than %d names", names, classes)
 	}
-	return err
+	return cmp.Or(err, bad)
 }
 
 // readPickledBatch reads a dictionary with a uint8 array [N 3072] and lists of labels.

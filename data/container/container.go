@@ -42,15 +42,15 @@ type Options struct {
 
 // Dataset is the content of one or more containers. Its methods are safe for concurrent use, and its fields must not be changed.
 type Dataset struct {
-	Dir      string // entry names are relative to it
-	Summary  string // the format, and the columns that are used
-	Classes  []string
-	Numbered bool // the files assign the class indices
-	Entries  map[data.Split][]data.Entry
-	Origins  map[data.Split][]string // the files or arrays of a split
-	Notes    []string
-	Size     image.Point // of every image; zero if they are encoded files
-	Plain    bool        // all images are known to be opaque, with 8 bits per channel
+	Dir     string // entry names are relative to it
+	Summary string // the format, and the columns that are used
+	Classes []string
+	Unnamed bool // the classes are only numbers
+	Entries map[data.Split][]data.Entry
+	Origins map[data.Split][]string // the files or arrays of a split
+	Notes   []string
+	Size    image.Point // of every image; zero if they are encoded files
+	Plain   bool        // all images are known to be opaque, with 8 bits per channel
 
 	Options
 	parts  map[string]*part // by name
@@ -137,7 +137,7 @@ func (d *Dataset) join(format string, parts []*part) error {
 		}
 	}
 	d.Summary = format + ", labels in " + plain.Some(columns, 3)
-	d.Numbered = texts == nil
+	d.Unnamed = texts == nil && d.Classes == nil
 	switch slices.Sort(texts); {
 	case texts != nil && classes > 0:
 		return errors.New("some labels are numbers and others are names")

@@ -57,6 +57,12 @@ type found struct {
 	images int // image files next to them
 }
 
+// Exists reports whether a path is a container, or a folder with containers and no image files.
+func Exists(path string) bool {
+	f, _ := find(path, false)
+	return len(f.files) > 0 && f.images == 0
+}
+
 // find lists the containers in a folder. For a file it lists the files that belong to it, such as the labels of an idx file.
 func find(root string, unpacked bool) (found, error) {
 	f, given, depth := found{dir: filepath.Clean(root)}, "", maxDepth

@@ -58,6 +58,11 @@ func openContainers(ctx context.Context, dir string, o Options) (*Root, error) {
 	}
 	if len(d.classes) > 1 && len(d.classes) == len(r.classes) {
 		r.classes, described.classes = d.classes, d.classes
+	} else if file := slices.Concat(d.classes, []string{"classes.txt"})[0]; len(d.classes) < 2 && c.Unnamed && isFile(filepath.Join(dir, file)) {
+		if err := r.nameClasses(dir, file, o); err != nil {
+			return nil, labelsError{err}
+		}
+		described.classes = []string{file}
 	} else if d.classes != nil {
 		return nil, labelsError{data.Errorf("open dataset %s: classes in %s must list %d names", dir, DescriptionFile, len(r.classes))}
 	}
@@ -77,6 +82,31 @@ func openContainers(ctx context.Context, dir string, o Options) (*Root, error) {
 	r.said.validation = l.holdOut(share, func(share float64) (_, _ []data.Entry) { return holdBack(l.of[data.Train], "", len(r.classes), share) })
 	r.description = described.String()
 	return r, nil
+}
+
+// nameClasses names the numeric labels of containers by a file.
+func (r *Root) nameClasses(dir, file string, o Options) error {
+	t, err := (&reading{mounts: mounts{dir: dir}, options: o}).readTable(file)
+	if err != nil {
+		return err
+	}
+	labels := []int{len(r.classes) - 1, len(r.classes) - 1} // the lowest and the highest
+	for _, entries := range r.containers.Entries {
+		for _, e := range entries {
+			if e.Label >= 0 {
+				labels[0] = min(labels[0], int(e.Label))
+			}
+		}
+	}
+	named, err := t.classNames(labels)
+	if err != nil {
+		return data.Errorf("read class names %s: %w", t.file, err)
+	}
+	for i := range r.classes {
+		r.classes[i] = cmp.Or(plainName(named[i]), r.classes[i])
+	}
+	r.said.note("class names are from %s", file)
+	return nil
 }
 
 // isBelow reports whether a pattern matches a path or one of its folders.

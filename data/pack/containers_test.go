@@ -18,7 +18,7 @@ func writeNPZ(t testing.TB, n int) string {
 	dir := t.TempDir()
 	f := must(os.Create(filepath.Join(dir, "data.npz")))
 	defer f.Close()
-	z, image := zip.NewWriter(f), datatest.Noise(3072, 1)
+	z, image := zip.NewWriter(f), datatest.Noise(1, 1)[:3072]
 	for _, a := range [][2]string{{"x", "32, 32, 3"}, {"y", ""}} {
 		w := must(z.CreateHeader(&zip.FileHeader{Name: a[0] + ".npy"}))
 		fmt.Fprintf(w, "\x93NUMPY\x01\x00\x76\x00%-118s", fmt.Sprintf("{'descr': '|u1', 'fortran_order': False, 'shape': (%d, %s)}", n, a[1]))
@@ -47,6 +47,14 @@ func TestSmallLosslessImagesAreJPEGOnlyOnRequest(t *testing.T) {
 	}
 }
 
+func TestClassFileNamesTheLabelsOfContainers(t *testing.T) {
+	dir := writeNPZ(t, 40)
+	datatest.Put(t, dir, "classes.txt", []byte("a\nb\nc\nd\ne\nf\ng\nh\ni\nstage 1\n"))
+	if got := must(layout.Open(t.Context(), dir, layout.Options{})).Classes(); len(got) != 10 || got[0] != "a" || got[9] != "stage 1" {
+		t.Errorf("got %q", got)
+	}
+}
+
 func benchmarkPacking(b *testing.B, dir string) {
 	for b.Loop() {
 		train, val, err := Packs{Root: must(layout.Open(b.Context(), dir, layout.Options{})), Folders: []string{dir}, Anew: true}.OpenBoth(b.Context())
@@ -66,7 +74,7 @@ func BenchmarkContainerMillionFromNPZ(b *testing.B) { benchmarkPacking(b, writeN
 
 // BenchmarkContainerCIFAR10 packs noise in the size and binary format of CIFAR-10.
 func BenchmarkContainerCIFAR10(b *testing.B) {
-	dir, batch := b.TempDir(), datatest.Noise(10_000*3073, 1)
+	dir, batch := b.TempDir(), datatest.Noise(626, 1)[:10_000*3073]
 	for i := range 10_000 {
 		batch[i*3073] = byte(i % 10)
 	}
