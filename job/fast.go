@@ -3,15 +3,15 @@ package job
 import (
 	"cmp"
 	"slices"
-
-	"mp/data/input"
 )
 
 // This file is the recipe fast: the shortest time to a given accuracy. model/DESIGN.md has the ablations.
 
 const (
 	fastBatch  = 128
-	fastEpochs = 12 // also the most with light augmentation: longer runs overfit it
+	fastEpochs = 12
+	// Runs of up to so many epochs underfit, so random crops cost accuracy. On small images they also blur, which only long runs outweigh.
+	briefEpochs, briefSmallEpochs = 6, 30
 )
 
 // fastSettings follow from the length and the optimizer that s chooses.
@@ -19,7 +19,7 @@ func fastSettings(m Model, s Spec) (Spec, settings) {
 	d, r := bestBase(), settings{fastEpochs, Muon, 0.1, 0.8, 0.03, m.best.clipGrad, 0}
 	epochs := cmp.Or(s.Epochs, r.epochs)
 	d.Recipe, d.BatchSize, d.Schedule, d.Warmup = RecipeFast, fastBatch, ScheduleLinear, float64(epochs)/25
-	if epochs <= fastEpochs {
+	if epochs <= briefEpochs || m.Name == ModelSmallNet && epochs <= briefSmallEpochs {
 		d.Augment = AugmentLight
 	}
 	switch {
@@ -51,11 +51,7 @@ func PrefersFast(said Spec) bool {
 		!slices.ContainsFunc(tuning, said.IsGiven)
 }
 
-// fastValSize is the size at which objects appear as large as in the crops of training (Touvron et al., "FixRes", 2019).
-func (s Spec) fastValSize(sizes Sizes, d input.Data) int {
-	size := sizes.Max()
-	if s.Augment == AugmentNone || s.Augment == AugmentFlip || d.Side <= input.SmallSize {
-		return size
-	}
-	return max(size, min(d.Side, size*9/8))
+// brief reports whether a run of the recipe fast is too short to gain from large images.
+func (s Spec) brief() bool {
+	return s.Recipe == RecipeFast && s.Init == "" && s.Epochs <= briefEpochs
 }

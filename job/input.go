@@ -87,14 +87,12 @@ func (s Spec) ForData(d input.Data) Spec {
 	open := s.ValSize == Auto
 	if s.ImageSize == Auto {
 		size := cmp.Or(FindModel(s.Model).ImageSize, input.SizeFor(d))
-		if s.ImageSize = s.recipeSizes(size); open {
+		if s.ImageSize = s.recipeSizes(size); open && !s.brief() {
 			s.ValSize = strconv.Itoa(size)
 		}
 	}
 	if sizes, err := ParseSizes(s.ImageSize); err == nil && s.ValSize == Auto {
-		if s.ValSize = strconv.Itoa(sizes.valSize(d.MiniPlaces)); s.Recipe == RecipeFast {
-			s.ValSize = strconv.Itoa(s.fastValSize(sizes, d))
-		}
+		s.ValSize = strconv.Itoa(sizes.valSize(d.MiniPlaces && s.Recipe != RecipeFast))
 	}
 	size := cmp.Or(s.Input().Size, input.MiniPlacesSize)
 	if s.Scale == Auto {
@@ -120,6 +118,9 @@ func (s Sizes) valSize(miniPlaces bool) int {
 func (s Spec) recipeSizes(size int) string {
 	if size != input.MiniPlacesSize || s.Recipe == RecipeCourse || !FindModel(s.Model).grows {
 		return strconv.Itoa(size)
+	}
+	if s.brief() {
+		return "64"
 	}
 	small := s.Epochs * 3 / 5
 	if s.Recipe == RecipeRobust || s.Recipe == RecipeFast {

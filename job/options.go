@@ -94,7 +94,7 @@ func Options() []Option {
 		{Name: "skip-bad", Group: images, Help: "maximum number or percentage of unreadable images to skip, such as 10 or 0.1%; exceeding it is an error that lists them", Field: func(s *Spec) any { return &s.SkipBad }},
 		{Name: "sampling", Group: images, Help: "sampling strategy; uniform uses every image once per epoch, balanced oversamples small classes so that all are equally frequent", Field: func(s *Spec) any { return &s.Sampling },
 			Words: []string{SamplingUniform, SamplingBalanced}},
-		{Name: "augment", Group: images, Help: "data augmentation; flip also shifts, light also crops images above 64 px, best also varies color; strong adds TrivialAugment, random erasing, mixup and CutMix to best", Field: func(s *Spec) any { return &s.Augment },
+		{Name: "augment", Group: images, Help: "data augmentation; flip also shifts, light is flip in alternate epochs, best crops and varies color; strong adds TrivialAugment, random erasing, mixup and CutMix to best", Field: func(s *Spec) any { return &s.Augment },
 			Words: []string{AugmentNone, AugmentFlip, AugmentLight, AugmentCourse, AugmentBest, AugmentStrong}},
 		{Name: "flip", Group: images, Help: "let the augmentation mirror images; use --flip=false for text, digits, arrows or other images whose class depends on direction", Field: func(s *Spec) any { return &s.Flip }},
 		{Name: "label-smoothing", Group: images, Help: "label smoothing factor", Field: func(s *Spec) any { return &s.LabelSmoothing }},

@@ -116,7 +116,7 @@ func Default(s Spec) (Spec, error) {
 // SuitBatch adapts the default batch size of a new job to the number of training images.
 func (s *Spec) SuitBatch(images int) {
 	size := map[string]int{RecipeFast: fastBatchFor(images), RecipeFinetune: finetuneBatchFor(images)}[s.Recipe]
-	if size > 0 && s.Resume == "" && size%max(s.Shards, 1) == 0 {
+	if size > 0 && s.Resume == "" && !s.IsGiven("batch-size") && size%max(s.Shards, 1) == 0 {
 		s.BatchSize = size
 	}
 }

@@ -7,7 +7,7 @@ import (
 	"mp/ops/pixel"
 )
 
-func TestLightAlternatesFlipsAndKeepsSmallImagesSharp(t *testing.T) {
+func TestLightAlternatesFlipsAndOnlyShifts(t *testing.T) {
 	for _, side := range []int{32, 128} {
 		r, err := NewRecipe("light")
 		if err != nil {
@@ -24,7 +24,7 @@ func TestLightAlternatesFlipsAndKeepsSmallImagesSharp(t *testing.T) {
 				first++
 			}
 			area := math.Abs(float64(m[0]) * float64(m[4]) / pixel.One / pixel.One)
-			if side == 32 && (area != 1 || m[2]%pixel.One != 0 || m[5]%pixel.One != 0) || area < .499 || area > 1 {
+			if area != 1 || m[2]%pixel.One != 0 || m[5]%pixel.One != 0 {
 				t.Fatalf("%d px: sample %d has the map %v", side, sample, m)
 			}
 		}

@@ -3,9 +3,6 @@ package input
 // MiniPlacesSize is the size of MiniPlaces' images in pixels. The recipes are tuned for it.
 const MiniPlacesSize = 128
 
-// SmallSize is the size in pixels up to which images count as small, as those of CIFAR and Tiny ImageNet do.
-const SmallSize = 64
-
 // maxNativeSize is the largest size that a dataset is used at by default: beyond it, training gets too slow for a default.
 const maxNativeSize = 224
 
