@@ -28,6 +28,7 @@ func commonFlags() map[string]string {
 		"coordinator":   "listen id peers data-dir runs serve-data checkpoints http token",
 		"worker":        "coordinator token data gpu cpu threads listen name",
 		"data pack":     "out split store-size store val-split val-data labels label-column",
+		"data push":     "store-size store val-split val-data labels label-column",
 		"data show":     "class batch recipe split images image-size draws out",
 		"deploy render": "gpus workers image data job coordinators overlay namespace checkpoints out",
 		"bench attack":  "model device batch-size image-size threads steps training repetitions python",

@@ -256,7 +256,7 @@ func (r *run) reconfigure(train *pack.Pack) (string, error) {
 // usedPack reports whether the run trained or validated on a pack, as far as its log records that. Another run may have replaced the
 // pack, with other labels for example.
 func (r run) usedPack(p *pack.Pack) bool {
-	log, _ := os.ReadFile(filepath.Join(r.directory, checkpoint.MetricsFile)) // without a log, any pack is assumed to be the run's
+	log, _ := os.ReadFile(filepath.Join(r.directory, checkpoint.EventsFile)) // without a log, any pack is assumed to be the run's
 	return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", p.Hash()))
 }
 

@@ -169,7 +169,16 @@ func (g *detection) tablesOf(split data.Split, p place, train *source) (labels, 
 		if only, both, _ := t.coverage(g.reading, p); p != g.root && (only > 0 || both > 0 && len(t.splitColumns()) > 0) || p == g.root && lists != nil && (split == data.Val || t.covers(g.reading, lists[0])) {
 			shared = append(shared, t)
 		}
-	} else if labelled == nil {
+	}
+	if train == nil && labelled != nil && len(g.byRole[data.Val])+len(g.byRole[data.Test]) == 0 { // a table of all images is a rival
+		for _, t := range g.byRole[""] {
+			if _, titled := t.labelColumns(&source{}); titled || hasWord(stem(t.name), "labels") {
+				if only, _, _ := t.coverage(g.reading, p); only > 0 {
+					labelled = append(labelled, t)
+				}
+			}
+		}
+	} else if labelled == nil && shared == nil {
 		for _, t := range g.byRole[""] {
 			if only, both, _ := t.coverage(g.reading, p); only == 0 && (both == 0 || train != nil) || train != nil && p == g.root {
 				continue
@@ -245,7 +254,10 @@ func (g *detection) labels(t *imageTable, p place, train *source) (bool, error) 
 	if len(choices) == 0 || g.given.labels != "" && (train == nil || !isTable(g.given.labels) && len(p.full()) > 0) {
 		return false, nil
 	}
-	if t.role == data.Test && (t.header != nil && !titled && !g.hasLabelTitle(t, train) || len(choices[0]) == 1 && len(t.values(choices[0][0])) < 2 && len(t.sample) > 3) {
+	if train != nil && t.name == g.options.ValData {
+		return true, nil
+	}
+	if t.role == data.Test && (t.header != nil && !titled && !g.hasLabelTitle(t, train) || len(choices) == 1 && len(choices[0]) == 1 && len(t.values(choices[0][0])) < 2 && len(t.sample) > 3) {
 		return false, nil // features, or placeholders
 	}
 	if p != g.root {
@@ -282,7 +294,11 @@ func (g *detection) labels(t *imageTable, p place, train *source) (bool, error) 
 	numbered := indices(names) != nil // such folders may be shards or count from another base
 	switch {
 	case train != nil:
-		return isTable(train.labels) || train.labels == byFolders && titled && (len(conflicts) > 0 && !numbered), nil
+		if len(conflicts) > 0 && certain && !numbered && !isTable(train.labels) && t.role != "" {
+			return false, g.ask(fmt.Sprintf("%s contradicts the class folders, for example on %s", t.name, cell(conflicts[0], t.imageColumns()[0])),
+				[]option{{"val-data", t.name, "validate with the labels in this file"}, {"labels", byFolders, "take all labels from the folders"}})
+		}
+		return isTable(train.labels), nil
 	case len(choices) == 1 && len(choices[0]) == 1 && t.tooManyLabels(choices[0][0]) != nil, agrees && (!certain || !namesImages(t.name)):
 		return false, nil
 	case certain && namesImages(t.name) && (len(conflicts) == 0 || numbered) && (constant || areSerial(names)):

@@ -228,12 +228,13 @@ func splitValue(value, title string, given map[string]string) data.Split {
 
 func truth(value string) (yes, ok bool) {
 	switch strings.ToLower(value) {
-	case "1", "1.0", "1,0", "true", "yes":
+	case "true", "yes":
 		return true, true
-	case "0", "0.0", "0,0", "false", "no":
+	case "false", "no":
 		return false, true
 	}
-	return false, false
+	n, err := strconv.ParseFloat(strings.Replace(value, ",", ".", 1), 64)
+	return n == 1, err == nil && (n == 0 || n == 1)
 }
 
 // splitColumns returns the columns that are titled like a split column, or mostly contain the names of splits.
@@ -290,7 +291,7 @@ func (t *imageTable) labelColumns(s *source) (choices [][]int, titled bool) {
 	if t.header != nil && len(binary) > 1 && 4*len(single) >= 3*len(t.sample) && (choices == nil || slices.Contains(binary, choices[0][0])) {
 		return [][]int{binary}, true
 	}
-	if choices != nil {
+	if i := t.column("label"); choices != nil || i >= 0 && len(t.values(i)) == 0 { // no other column stands in for an empty one
 		return choices, true
 	}
 	for _, i := range others {
@@ -413,7 +414,17 @@ func (r *reading) complete(s, like *source) error {
 		s.splitColumn = rows.columnName(found[0])
 	}
 	if isTable(s.labels) && s.labelColumn == nil {
-		switch choices, _ := t.labelColumns(s); {
+		choices, _ := t.labelColumns(s)
+		if like.labels == byFolders { // prefer a column that names the training folders
+			names := classNames(classesIn(r.located(like)[0]))
+			named := slices.DeleteFunc(slices.Clone(choices), func(c []int) bool {
+				return len(t.rows(func(row []string) bool { _, ok := slices.BinarySearch(names, cell(row, c[0])); return !ok })) > 0
+			})
+			if len(named) == 1 {
+				choices = named
+			}
+		}
+		switch {
 		case len(choices) == 1 && len(choices[0]) > 1:
 			s.labelColumn = t.names(choices[0])
 		case has(like.labelColumn...) && (t.header != nil || len(choices) > 1):

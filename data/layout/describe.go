@@ -197,11 +197,14 @@ func (r *reading) apply(ctx context.Context, d *description) error {
 	if given.labels != "" && given.labels != train.labels && !isTable(given.labels) && train.list == "" && train.splitColumn != "" {
 		train.list = train.labels // it still assigns the splits
 	}
-	before := train.labels
+	before, labelled := train.labels, ""
 	for _, s := range d.splits {
 		if s != train && s.labels != before {
-			if given.labelColumn != nil {
+			if given.labelColumn != nil && isTable(s.labels) {
 				s.labelColumn = nil // complete prefers that of the training split
+				if !isTable(before) && given.labels == "" {
+					s.labelColumn, labelled = given.labelColumn, s.labels
+				}
 			}
 			continue
 		}
@@ -213,9 +216,12 @@ func (r *reading) apply(ctx context.Context, d *description) error {
 		}
 		s.override(given)
 	}
-	for _, c := range [][3]string{{"label-column", strings.Join(given.labelColumn, ","), train.labels}, {"image-column", given.imageColumn, train.columnsFile()},
+	if !isTable(train.labels) {
+		train.labelColumn = nil
+	}
+	for _, c := range [][3]string{{"label-column", strings.Join(given.labelColumn, ","), cmp.Or(labelled, train.labels)}, {"image-column", given.imageColumn, train.columnsFile()},
 		{"split-column", strings.TrimSuffix(given.splitColumn, none), train.rowsFile()}, {"group-column", given.groupColumn, train.columnsFile()}} {
-		if c[1] != "" && !isTable(c[2]) {
+		if c[1] != "" && !isTable(c[2]) && (c[0] != "label-column" || r.options.ValData == "") {
 			return data.Errorf("open dataset %s: --%s %s: no table with this column was found; specify one with --labels FILE", r.dir, c[0], c[1])
 		}
 	}
@@ -238,7 +244,9 @@ func (r *reading) apply(ctx context.Context, d *description) error {
 		return nil
 	}
 	val, err := r.detectValidation(ctx, train)
-	d.splits[data.Val] = val
+	if d.splits[data.Val] = val; err == nil && isTable(val.labels) && !isTable(train.labels) {
+		val.labelColumn = given.labelColumn
+	}
 	return err
 }
 

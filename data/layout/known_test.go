@@ -388,6 +388,33 @@ func TestOwnLayouts(t *testing.T) {
 			m.image("any", s.class, "%s/%d.jpg", s.class, s.i)
 			m.files[DescriptionFile] = "train: images\nnames: [cat, dog, ox]\n"
 		}},
+		"a test table next to class folders": {"", func(m *miniature, s sample) {
+			m.image("train", s.class, "Train/%s/%d.png", s.class, s.i)
+			m.image("val", s.class, "Test/%d.png", s.i)
+			m.row("Test.csv", "Width,ClassId,Path", "32,%s,Test/%d.png", s.class, s.i)
+		}},
+		"indices among several columns": {"--label-column kind", func(m *miniature, s sample) {
+			m.choices.LabelColumn = "kind"
+			m.image("train", s.class, "train/%s/%d.png", s.class, s.i)
+			m.image("val", s.class, "val/%d.png", s.i)
+			m.row("val.csv", "file,sex,kind", "%d.png,%d,%d", s.i, s.i%2, s.c)
+		}},
+		"a validation table against folders": {"--val-data val.csv", func(m *miniature, s sample) {
+			m.choices.ValData = "val.csv"
+			m.image("train", s.class, "train/%s/%d.png", s.class, s.i)
+			m.image("val", "cat", "val/%s/%d.png", s.class, s.i)
+			m.row("val.csv", "file,label", "%d.png,cat", s.i)
+		}},
+		"a second table of labels": {"--labels labels.csv", func(m *miniature, s sample) {
+			m.choices.Labels = "labels.csv"
+			m.image("any", s.class, "%d.png", s.i)
+			m.row("labels.csv", "file,label", "%d.png,%s", s.i, s.class)
+			m.row("train.csv", "file,label", "%d.png,%d", s.i, s.cat)
+		}},
+		"one-hot columns from NumPy": {"", func(m *miniature, s sample) {
+			m.image("any", s.class, "%d.png", s.i)
+			m.row("labels.csv", "id,cat,dog,ox", "%d.0,%e,%e,%e", s.i, float64(s.cat), float64(s.dog), float64(s.ox))
+		}},
 		"several label columns": {"--label-column dx", func(m *miniature, s sample) {
 			m.choices.LabelColumn = "DX"
 			m.image("any", s.class, "part_%d/p%d.jpg", s.i%2, s.i)
@@ -689,4 +716,38 @@ func BenchmarkPlacesList(b *testing.B) {
 			b.Fatalf("got %d images, %v", len(entries), err)
 		}
 	}
+}
+
+// Containers take the same flags and descriptions as image files.
+func TestDescribedContainers(t *testing.T) {
+	put := func(dir, name string, labels ...byte) {
+		n := byte(len(labels))
+		datatest.Put(t, dir, name+"-images-idx3-ubyte", append([]byte{0, 0, 8, 3, 0, 0, 0, n, 0, 0, 0, 16, 0, 0, 0, 16}, make([]byte, 256*len(labels))...))
+		datatest.Put(t, dir, name+"-labels-idx1-ubyte", append([]byte{0, 0, 8, 1, 0, 0, 0, n}, labels...))
+	}
+	dir, other := t.TempDir(), t.TempDir()
+	put(dir, "train", 0, 1, 0, 1)
+	put(dir, "t10k", 1, 0)
+	put(other, "more", 1, 1, 0)
+	check := func(c Choices, train, val int, classes ...string) *Root {
+		t.Helper()
+		r, err := Open(t.Context(), dir, Options{Choices: c})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if wantStrings(t, "classes", r.Classes(), classes...); len(r.Sources(data.Train)) != train || len(r.Sources(data.Val)) != val {
+			t.Fatalf("%+v: %q; want %d training and %d validation images", c, r.Understood(), train, val)
+		}
+		if _, err := r.Sources(data.Val)[val-1].Read(); err != nil {
+			t.Error(err)
+		}
+		return r
+	}
+	detected, elsewhere := check(Choices{}, 4, 2, "0", "1"), check(Choices{ValData: other}, 4, 3, "0", "1")
+	for val, text := range map[int]string{2: detected.Description(), 3: elsewhere.Description()} {
+		datatest.Put(t, dir, DescriptionFile, []byte(text))
+		check(Choices{}, 4, val, "0", "1")
+	}
+	datatest.Put(t, dir, DescriptionFile, []byte("train: 't10k*'\nval: 'train*'\nclasses: [zero, one]"))
+	check(Choices{}, 2, 4, "zero", "one")
 }

@@ -160,6 +160,9 @@ func (r *reading) locate(ctx context.Context, name string) ([]place, error) {
 			return nil, err
 		}
 	}
+	if !isDir(dir) {
+		return nil, data.Errorf("open dataset %s: %s is not a folder or archive of image files", r.dir, name)
+	}
 	for _, m := range r.outside {
 		if rest, ok := strings.CutPrefix(dir+"/", m.dir+"/"); ok {
 			if found := m.match(strings.FieldsFunc(rest, func(c rune) bool { return c == '/' })); found != nil && found[0].folder != nil {

@@ -204,7 +204,11 @@ func (t *imageTable) find(r *reading, cell string, q query) int {
 		cell = t.ids[cell]
 	}
 	q.base, q.loose = t.query.base, t.query.loose
-	return r.finder.find(cell, q)
+	at := r.finder.find(cell, q)
+	if id, isFloat := strings.CutSuffix(cell, ".0"); at == missing && isFloat { // as pandas writes a column with gaps
+		return r.finder.find(id, q)
+	}
+	return at
 }
 
 // openTable reads a table of a source and finds its delimiter, its header and the columns that may name images.
