@@ -73,7 +73,7 @@ type watcher struct {
 	news   chan struct{} // the job may have changed its state
 	out    metrics.Sink
 
-	read    map[int64]uint64 // newest event taken of each stream of NATS
+	seen    map[uint64]bool // by Event.Identity
 	members map[uint64][]metrics.ViewMember
 	account metrics.Account            // of faults
 	speed   localcluster.ConsoleFilter // of training
@@ -94,7 +94,7 @@ func watch(ctx context.Context, e *cli.Env, o watchOptions, id string) error {
 		return err
 	}
 	w := &watcher{env: e, o: o, id: id, log: e.Logger(slog.LevelInfo), events: make(chan heard, 256), caught: make(chan struct{}, 16), news: make(chan struct{}, 1),
-		read: map[int64]uint64{}, members: map[uint64][]metrics.ViewMember{}, speed: localcluster.ConsoleFilter{Sink: metrics.Tee(nil)}}
+		seen: map[uint64]bool{}, members: map[uint64][]metrics.ViewMember{}, speed: localcluster.ConsoleFilter{Sink: metrics.Tee(nil)}}
 	who, err := o.cluster.Identity(ctx, trust.Client, trust.Viewer)
 	if err != nil {
 		return err
@@ -295,10 +295,11 @@ func (w *watcher) note(e metrics.Event) bool {
 	if e.Origin == nil {
 		return true
 	}
-	if e.Origin.Sequence <= w.read[e.Origin.Stream.UnixNano()] { // the same stream, found at another address
+	id := e.Identity()
+	if w.seen[id] { // the same stream at another address, or a worker's repetition for a new leader
 		return false
 	}
-	w.read[e.Origin.Stream.UnixNano()] = e.Origin.Sequence
+	w.seen[id] = true
 	if e.Origin.Worker != server.EventSource {
 		w.account.Add(e)
 		w.speed.Emit(e)

@@ -258,7 +258,7 @@ func TestWatchGoesOnBehindARestartOfTheCoordinator(t *testing.T) {
 
 func TestHistoryIsShort(t *testing.T) {
 	var out bytes.Buffer
-	w := &watcher{env: cli.NewEnv(&out, io.Discard, os.LookupEnv), o: watchOptions{history: 2}, read: map[int64]uint64{}, members: map[uint64][]metrics.ViewMember{}}
+	w := &watcher{env: cli.NewEnv(&out, io.Discard, os.LookupEnv), o: watchOptions{history: 2}, seen: map[uint64]bool{}, members: map[uint64][]metrics.ViewMember{}}
 	w.speed.Sink = metrics.Tee(nil)
 	w.out = &lineSink{w.env}
 	at, stream := time.Unix(100, 0), time.Unix(50, 0)
@@ -280,7 +280,9 @@ func TestHistoryIsShort(t *testing.T) {
 	}
 	add(server.EventSource, metrics.Event{Kind: metrics.KindView, View: &metrics.View{Number: 4, Members: make([]metrics.ViewMember, 3), Reason: "as NATS has it"}})
 	add("", metrics.Event{Kind: metrics.KindView, View: &metrics.View{Number: 4, Reason: "as the coordinator tells it"}})
-	w.recall(append(past, past[2])) // found at two addresses
+	repeated := past[len(past)-5] // the last step, sent again to a new leader
+	repeated.Origin = &metrics.Origin{Worker: "3", Stream: time.Unix(60, 0), Sequence: 1}
+	w.recall(append(past, past[2], repeated)) // the former was found at two addresses
 	want := `"directory":"second"
 "update":4
 "update":4
