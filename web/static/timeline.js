@@ -77,7 +77,7 @@ export class Timeline {
       svg('text', { x: (left + width) / 2, y: height - 6, 'text-anchor': 'middle' }, span((end - begin) / 1000)));
     const words = `${times(names.length, 'worker')} over ${span((end - begin) / 1000)}, ${times(views.length, 'view')}, ${times(faults.length, 'fault')}. The list below has the details.`;
     put(box, el('div', { class: 'lanes' }, svg('svg', { viewBox: `0 0 ${width} ${height}`, height, role: 'img', 'aria-label': words }, parts)),
-      el('p', { class: 'key', 'aria-hidden': 'true' }, el('span', {}, 'bar: computing, darker with more shards'), el('span', {}, 'outline: standby, without shards'), el('span', {}, '✕ lost'), el('span', {}, 'grey: validation'), lanes.size > names.length && `${lanes.size - names.length} more workers`));
+      el('p', { class: 'key', 'aria-hidden': 'true' }, el('span', {}, 'bar: computing, darker with more shards'), el('span', {}, 'outline: in the ring, without shards'), el('span', {}, '✕ lost'), el('span', {}, 'grey: validation'), lanes.size > names.length && `${lanes.size - names.length} more workers`));
   }
 
   // validated is when a validation ended: its event has no place in the story, but the step after it does.
