@@ -65,7 +65,7 @@ func (r LayoutRequest) Choose(s *job.Spec) (Layout, error) {
 	}
 	switch {
 	case n > s.Shards:
-		l.Why += fmt.Sprintf("; --shards %d leaves %d on standby, to take over if another worker fails", s.Shards, n-s.Shards)
+		l.Why += fmt.Sprintf("; --shards %d leaves %d spare, to take over if another worker fails", s.Shards, n-s.Shards)
 	case l.Devices[0] == job.DeviceCPU && n*s.Threads < r.MachineCores && r.Workers == 0:
 		l.Why += fmt.Sprintf("; --threads %d leaves cores idle", s.Threads)
 	}

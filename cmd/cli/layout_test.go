@@ -32,7 +32,7 @@ func TestLayout(t *testing.T) {
 		{name: "three workers", request: LayoutRequest{Workers: 3, MachineCores: 2}, devices: "cpu cpu cpu", wantShards: 4, wantThreads: 1},
 		{name: "five workers", request: LayoutRequest{Workers: 5, MachineCores: 8}, devices: "cpu cpu cpu cpu cpu", wantShards: 8, wantThreads: 1},
 		{name: "five workers, odd batch", request: LayoutRequest{Workers: 5, MachineCores: 8}, batch: 25, devices: "cpu cpu cpu cpu cpu", wantShards: 5, wantThreads: 1},
-		{name: "workers and one shard", request: LayoutRequest{Workers: 2, MachineCores: 2, Said: job.Spec{Shards: 1}}, devices: "cpu cpu", wantShards: 1, wantThreads: 2, why: "leaves 1 on standby"},
+		{name: "workers and one shard", request: LayoutRequest{Workers: 2, MachineCores: 2, Said: job.Spec{Shards: 1}}, devices: "cpu cpu", wantShards: 1, wantThreads: 2, why: "leaves 1 spare"},
 		{name: "threads given", request: LayoutRequest{Workers: 2, MachineCores: 8}, threads: 4, devices: "cpu cpu", wantShards: 4, wantThreads: 4},
 		{name: "a GPU", request: LayoutRequest{MachineCores: 4, MachineGPUs: 1}, devices: "0", wantShards: 1, wantThreads: 4},
 		{name: "two GPUs, one shard", request: LayoutRequest{MachineCores: 4, MachineGPUs: 2}, devices: "0", wantShards: 1, wantThreads: 4, why: "--gpus all"},
