@@ -58,8 +58,8 @@ func openContainers(ctx context.Context, dir string, o Options) (*Root, error) {
 	}
 	if len(d.classes) > 1 && len(d.classes) == len(r.classes) {
 		r.classes, described.classes = d.classes, d.classes
-	} else if file := slices.Concat(d.classes, []string{"classes.txt"})[0]; len(d.classes) < 2 && c.Unnamed && isFile(filepath.Join(dir, file)) {
-		if err := r.nameClasses(dir, file, o); err != nil {
+	} else if file := slices.Concat(d.classes, []string{"classes.txt"})[0]; len(d.classes) < 2 && c.Unnamed && filepath.IsLocal(file) && isFile(filepath.Join(dir, file)) {
+		if err := r.nameClasses(dir, file); err != nil {
 			return nil, labelsError{err}
 		}
 		described.classes = []string{file}
@@ -85,9 +85,12 @@ func openContainers(ctx context.Context, dir string, o Options) (*Root, error) {
 }
 
 // nameClasses names the numeric labels of containers by a file.
-func (r *Root) nameClasses(dir, file string, o Options) error {
-	t, err := (&reading{mounts: mounts{dir: dir}, options: o}).readTable(file)
-	if err != nil {
+func (r *Root) nameClasses(dir, file string) (err error) {
+	t := &imageTable{name: file, file: filepath.Join(dir, file)}
+	if filepath.Ext(file) == ".json" {
+		t.delimiter = "json"
+	}
+	if t.text, _, err = readText(t.file, maxJSON); err != nil {
 		return err
 	}
 	labels := []int{len(r.classes) - 1, len(r.classes) - 1} // the lowest and the highest
