@@ -20,7 +20,7 @@ func fastSettings(m Model, s Spec) (Spec, settings) {
 	epochs := cmp.Or(s.Epochs, r.epochs)
 	d.Recipe, d.BatchSize, d.Schedule, d.Warmup = RecipeFast, fastBatch, ScheduleLinear, float64(epochs)/25
 	if epochs <= briefEpochs || m.Name == ModelSmallNet && epochs <= briefSmallEpochs {
-		d.Augment = AugmentLight
+		d.Augment = AugmentFlip
 	}
 	switch {
 	case cmp.Or(s.Optimizer, Muon) != Muon:

@@ -50,7 +50,6 @@ const (
 
 	AugmentNone   = "none"
 	AugmentFlip   = "flip"
-	AugmentLight  = "light"
 	AugmentCourse = "course"
 	AugmentBest   = "best"
 	AugmentStrong = "strong"

@@ -19,7 +19,6 @@ func (s Spec) augmentations() string {
 	const flip = "horizontal flip (--flip=false disables it)"
 	steps := map[string][]string{
 		AugmentFlip:   {"shift", flip},
-		AugmentLight:  {"shift", flip},
 		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
 		AugmentBest:   {"random resized crop", "color jitter", flip},
 		AugmentStrong: {"random resized crop", "color jitter", "TrivialAugment", "random erasing", flip},

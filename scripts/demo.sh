@@ -45,13 +45,13 @@ if [ -z "$epochs" ] && [ -e "$data/categories.txt" ] && [ -e "$data/train.txt" ]
 	./mp train build/demo --model scenenet --epochs 1 --image-size 64 --print-freq 4 --pictures=false --http none --runs build/demo/runs --quiet "${layout[@]}" >/dev/null
 	speed=$(cat build/demo/runs/*/metrics.jsonl | sed -n 's/.*"kind":"step".*"images_per_second":\([0-9]*\).*/\1/p' | tail -n 1)
 	images=$((speed * 120)) # that it sees in two minutes; the rest is for validation, evaluation and the report
-	# Ten classes at least and five epochs; a faster machine takes more classes, then more epochs, up to the recipe's 26.
+	# Ten classes at least and five epochs; a faster machine takes more classes, then more epochs, up to the recipe's 12.
 	read -r classes each < <(awk '{ n[$2]++ } END { for (c in n) { k++; if (n[c] > most) most = n[c] } print k, most }' "$data/train.txt")
 	take=$((images / 5 / each)) epochs=5
 	if [ $take -lt 10 ]; then take=10; fi
 	if [ $take -ge "$classes" ]; then
 		epochs=$((images / classes / each))
-		if [ $epochs -gt 26 ]; then epochs=26; elif [ $epochs -lt 5 ]; then epochs=5; fi
+		if [ $epochs -gt 12 ]; then epochs=12; elif [ $epochs -lt 5 ]; then epochs=5; fi
 		take=$classes
 	fi
 	if [ $((take * each * epochs)) -gt "$images" ]; then each=$((images / take / epochs)); fi

@@ -82,7 +82,7 @@ train() {
 	$mp data pack "$data" --quiet
 	for how in "--epochs $epochs" "--epochs 1 --adversarial pgd --adv-watch-images $((images / 40 + 2))"; do
 		# shellcheck disable=SC2086 # several options
-		$mp train "$data" --device "$device" --model scenenet $how --image-size $pixels --batch-size $batch \
+		$mp train "$data" --device "$device" --model scenenet --recipe best $how --image-size $pixels --batch-size $batch \
 			--precision $precision --runs "$out/runs" --name gpucheck || return
 	done
 	rm -rf "$data"

@@ -11,11 +11,11 @@ import (
 const courseSide = 144
 
 // drawFlip mirrors half the time and shifts by up to a sixteenth of the side each way; what comes in at the edge repeats it.
-func drawFlip(r *data.Rand, from, size int, mirrored func() bool) pixel.Warp {
+func drawFlip(r *data.Rand, from, size int) pixel.Warp {
 	w := pixel.IdentityOf(from, size)
 	reach, side := from/16, float64(from)
 	m := window{float64(r.IntN(2*reach+1) - reach), float64(r.IntN(2*reach+1) - reach), side, side}.zoom(size)
-	if mirrored() {
+	if r.Float64() < 0.5 {
 		m = m.Then(pixel.Mirror(from))
 	}
 	w.Map = m.Fixed()

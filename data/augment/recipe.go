@@ -34,7 +34,6 @@ const (
 	unknown kind = iota
 	unchanged
 	flipped
-	alternated
 	coursed
 	varied
 	validated
@@ -45,7 +44,6 @@ func recipes() []Recipe {
 	return []Recipe{
 		{Name: "none", kind: unchanged},
 		{Name: "flip", kind: flipped},
-		{Name: "light", kind: alternated},
 		{Name: "course", kind: coursed},
 		{Name: "best", kind: varied, vary: bestVariation()},
 		{Name: "strong", kind: varied, vary: strongVariation(), Mixup: 0.2, Cutmix: 1},
@@ -64,7 +62,6 @@ func RecipeNames() []string {
 // NewRecipe returns the training recipe of a name:
 //   - none: the image as it is;
 //   - flip: mirrored half the time, shifted by up to a sixteenth of the side;
-//   - light: the same, but mirrored in every other epoch, for short runs;
 //   - course: the reference's, to the number;
 //   - best: random resized crop, flip, colour jitter;
 //   - strong: the same with TrivialAugment, random erasing, mixup and cutmix, for long runs.
@@ -117,10 +114,7 @@ func (p *Recipe) draw(seed uint64, epoch int, sample int32, size int) pixel.Warp
 	from := p.recordSide()
 	switch p.kind {
 	case flipped:
-		return drawFlip(&r, from, size, func() bool { return r.Float64() < 0.5 })
-	case alternated: // any two epochs in a row show both forms of an image (Jordan, "94% on CIFAR-10 in 3.29 seconds on a single GPU", 2024)
-		first := data.Seeded([]uint64{seed, uint64(sample), data.PurposeAugment})
-		return drawFlip(&r, from, size, func() bool { return (first.IntN(2)+epoch)%2 == 1 })
+		return drawFlip(&r, from, size)
 	case coursed:
 		return drawCourse(&r, from, size)
 	case varied:
