@@ -235,7 +235,7 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 		return nil, shortRead(err)
 	}
 	switch {
-	case len(head) > 8 && string(head[4:9]) == "\x00\x00\x00\x00{": // safetensors, whose header length may look like another signature
+	case len(head) > 8 && string(head[4:8]) == "\x00\x00\x00\x00" && opensObject(head[8:]): // safetensors, whose header length may look like another signature
 	case strings.HasPrefix(string(head), "PK\x03\x04"), isLegacy(head):
 		return decodeTorch(r, size)
 	case strings.HasPrefix(string(head), "\x1f\x8b"):

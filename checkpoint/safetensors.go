@@ -209,7 +209,7 @@ func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 	if !utf8.Valid(head) {
 		return nil, nil, malformed("the header is not UTF-8")
 	}
-	if len(head) == 0 || head[0] != '{' {
+	if !opensObject(head) {
 		return nil, nil, malformed("the header does not start with {: not a safetensors file")
 	}
 	p := headerParser{json.NewDecoder(bytes.NewReader(head))}
@@ -218,6 +218,11 @@ func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 	var metadata map[string]string
 	err := p.object(func(name string) error {
 		if name == metadataKey {
+			var raw json.RawMessage
+			if err := p.Decode(&raw); err != nil || string(raw) == "null" {
+				return err
+			}
+			p := headerParser{json.NewDecoder(bytes.NewReader(raw))}
 			metadata = map[string]string{}
 			return p.object(func(key string) error {
 				var err error
@@ -242,6 +247,10 @@ func parseHeader(head []byte) ([]headerEntry, map[string]string, error) {
 		return nil, nil, malformed("header: %w", shortJSON(err))
 	}
 	return entries, metadata, nil
+}
+
+func opensObject(text []byte) bool {
+	return bytes.HasPrefix(bytes.TrimLeft(text, " \t\r\n"), []byte("{"))
 }
 
 func shortJSON(err error) error {
@@ -339,8 +348,8 @@ func (p headerParser) entry() (headerEntry, error) {
 			e.Shape, err = p.integers(maxDims)
 		case "data_offsets":
 			offsets, err = p.integers(2)
-		default:
-			err = fmt.Errorf("unknown key %q", key)
+		default: // the safetensors library ignores it too
+			err = p.Decode(new(json.RawMessage))
 		}
 		return err
 	})

@@ -107,7 +107,6 @@ func TestSafetensorsRefuses(t *testing.T) {
 		{"backward offsets", "span", `{"a":{"dtype":"F32","shape":[2],"data_offsets":[8,0]}}`, "12345678"},
 		{"three offsets", "more than 2", `{"a":{"dtype":"F32","shape":[2],"data_offsets":[0,8,8]}}`, "12345678"},
 		{"no dtype", "missing", `{"a":{"shape":[8],"data_offsets":[0,8]}}`, "12345678"},
-		{"unknown key", "unknown key", `{"a":{"dtype":"U8","shape":[8],"data_offsets":[0,8],"x":1}}`, "12345678"},
 		{"array", "does not start with {", `[]`, ""},
 		{"early end", "unexpected end", `{"a":{"dtype":"F32"`, ""},
 		{"rest", "closing brace", `{} {}`, ""},
@@ -192,6 +191,16 @@ func TestHeaderLengthIsNoSignature(t *testing.T) {
 		file := append(binary.LittleEndian.AppendUint64(nil, uint64(length)), header+"\x07"...)
 		if s, err := decodeFile(bytes.NewReader(file), int64(len(file))); err != nil || s.Model[0].Data[0] != 7 {
 			t.Errorf("a header of %d bytes: %v", length, err)
+		}
+	}
+}
+
+func TestHeadersThatTheLibraryAcceptsAreRead(t *testing.T) {
+	const entry = `"a":{"dtype":"U8","shape":[8],"data_offsets":[0,8]`
+	for _, header := range []string{" {" + entry + "}}", "\n{" + entry + "}}", `{"__metadata__":null,` + entry + "}}", "{" + entry + `,"x":[1,{}]}}`} {
+		file := "\x80\x00\x00\x00\x00\x00\x00\x00" + header + strings.Repeat(" ", 0x80-len(header)) + "12345678"
+		if s, err := decodeFile(strings.NewReader(file), int64(len(file))); err != nil || string(s.Model[0].Data) != "12345678" {
+			t.Errorf("%q: %v", header, err)
 		}
 	}
 }

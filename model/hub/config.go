@@ -17,7 +17,8 @@ import (
 type source struct {
 	library string
 	config  map[string]any
-	weights string // path
+	text    map[string]json.RawMessage // config as it is written: transformers rejects 1 for 1.0
+	weights string                     // path
 	images  checkpoint.Images
 }
 
@@ -99,7 +100,7 @@ func readSource(find func(names ...string) (string, error)) (s source, err error
 		LabelNames   []string          `json:"label_names"`
 		Input        *timmInput        `json:"pretrained_cfg"`
 	}
-	if err := readJSON(path, &s.config, &config); err != nil {
+	if err := readJSON(path, &s.config, &s.text, &config); err != nil {
 		return s, err
 	}
 	var in input.Spec

@@ -108,7 +108,7 @@ func (s source) combine(graph json.RawMessage, prefix string, weights []checkpoi
 	if err := decoder.Decode(&fields); err != nil {
 		return nil, err
 	}
-	config := maps.Clone(s.config)
+	config := maps.Clone(s.text)
 	for _, key := range labelKeys() {
 		delete(config, key)
 	}

@@ -15,7 +15,7 @@ import (
 
 const (
 	timmConfig   = `{"architecture": "mobilenetv3_large_100", "num_classes": 1000, "pretrained_cfg": {"input_size": [3, 224, 224], "crop_pct": 0.95, "interpolation": "bicubic"}}`
-	resNetConfig = `{"model_type": "resnet", "depths": [2, 2, 2, 2], "hidden_sizes": [64, 128, 256, 512], "layer_type": "basic", "id2label": {"0": "a", "1": "b", "2": "a"}}`
+	resNetConfig = `{"model_type": "resnet", "depths": [2, 2, 2, 2], "hidden_sizes": [64, 128, 256, 512], "layer_type": "basic", "initializer_range": 1.0, "id2label": {"0": "a", "1": "b", "2": "a"}}`
 )
 
 var errPython = errors.New("Python was needed")
@@ -115,6 +115,9 @@ func TestAFolderIsWrittenAsItIsRead(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	if _, err := WriteFolder(out, want); err != nil {
 		t.Fatal(err)
+	}
+	if text, _ := os.ReadFile(filepath.Join(out, ConfigFile)); !strings.Contains(string(text), `"initializer_range": 1.0`) {
+		t.Errorf("a float became an integer:\n%s", text)
 	}
 	got, err := convertFolder(t, out)
 	if err != nil || got.Meta.Images.Input().String() != want.Meta.Images.Input().String() || !slices.Equal(got.Meta.Images.Classes, want.Meta.Images.Classes) {

@@ -31,7 +31,7 @@ const (
 )
 
 // conversion is part of the name of converted files. Increase it when the same model converts to a different file.
-const conversion = 2
+const conversion = 3
 
 // Client finds models. All fields but Token and Offline are required.
 type Client struct {

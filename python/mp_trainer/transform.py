@@ -48,7 +48,8 @@ class Transform:
             left, top = (-((side - length) // 2) for length in image.size)
             image = image.crop((left, top, left + side, top + side))
         width, height = (short * length // min(image.size) if fit == "crop" else short for length in image.size)
-        image = image.resize((width, height), Image.Resampling[self.spec["interpolation"].upper()])
+        for step in (width, image.height), (width, height):  # Pillow 13 may choose the other order, which rounds differently
+            image = image.resize(step, Image.Resampling[self.spec["interpolation"].upper()])
         floor = fit == "crop" and self.spec.get("preprocessor") == "transformers"
         left, top = ((length - size) // 2 if floor else round((length - size) / 2) for length in image.size)
         image = image.crop((left, top, left + size, top + size)).convert("L" if self.spec["channels"] == 1 else "RGB")
