@@ -668,6 +668,8 @@ func FuzzDescription(f *testing.F) {
 	f.Add("train: {images: [a, .], labels: t.json, label-column: [x, y]}\ntest: a", "id,name\n1,a", `[{"f": "1.jpg", "x": 1, "y": 0}, {"f": "2.jpg", "x": 0, "y": 1}]`)
 	f.Add("labels: '^(\\d)'\nlist: t.json\nsplit-values: {a: val}", "a\nb\nc\nd", `{"train": [["1.jpg", 1], ["2", 2]], "val": [["a/3.jpg", 1]]}`)
 	f.Add("val: a\nlabels: parent\nids: classes.txt\ndelimiter: spaces", "x 1.jpg", `[[`)
+	f.Add("labels: t.json\nclasses: t.json", "1,id", `[[], {}, ["1.jpg", 0], ["2.jpg", 1]]`)
+	f.Add("", "1,id", "")
 	dir := folderOf(f, "1.jpg", "2.jpg", "a/3.jpg")
 	f.Fuzz(func(t *testing.T, text, names, table string) {
 		d, common, _ := parseDescription(text)

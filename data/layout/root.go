@@ -52,9 +52,8 @@ func (o Options) heldOut() (float64, error) {
 	return held, nil
 }
 
-// Open understands a folder of images: MiniPlaces' own, one with a folder for each class, also in train and val, or one with a
-// list; or an archive of such a folder, which is unpacked once. Errors are ErrData, and say what was found and which layouts would
-// do, or those of the disk, or ctx's.
+// Open reads a dataset: a folder, an archive of one, which is unpacked once, or containers. Errors about the dataset are ErrData, and
+// also ErrLabels if it has images whose labels are ambiguous or invalid.
 func Open(ctx context.Context, dir string, o Options) (*Root, error) {
 	if _, err := o.heldOut(); err != nil {
 		return nil, err

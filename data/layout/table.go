@@ -149,8 +149,10 @@ func (t *imageTable) eachJSON(row func(line int, cells []string) error) error {
 			records = []any{value}
 		}
 		for _, record := range records {
-			if err := row(line, t.jsonCells(slices.Clone(lead), record)); err != nil {
-				return err
+			if cells := t.jsonCells(slices.Clone(lead), record); len(cells) > 0 {
+				if err := row(line, cells); err != nil {
+					return err
+				}
 			}
 		}
 	}
@@ -252,6 +254,7 @@ func (r *reading) openTable(name string, s *source) (*imageTable, error) {
 	if best != nil {
 		t = best
 		err = t.inspect(r)
+		t.exists = t.exists && len(t.images) > 0
 	}
 	if err != nil {
 		return nil, err

@@ -1,4 +1,4 @@
-// Package textfile decodes text files as editors and spreadsheets save them. It owns encodings and ends of lines, and knows
+// Package textfile decodes text files as editors and spreadsheets save them. It owns encodings, lines and cells, and knows
 // nothing of what the text says; it must never import anything of mp. Start reading at Decode.
 package textfile
 
