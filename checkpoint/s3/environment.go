@@ -36,7 +36,7 @@ func (c *Config) Configure(getenv func(string) string) error {
 
 // profileOf returns the selected profile's settings in the AWS config file; nil if there are none.
 func profileOf(getenv func(string) string) map[string]string {
-	file, err := ini.LoadSources(ini.LoadOptions{AllowNestedValues: true}, cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(getenv("HOME"), ".aws", "config")))
+	file, err := ini.LoadSources(ini.LoadOptions{AllowNestedValues: true, InsensitiveKeys: true}, cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(getenv("HOME"), ".aws", "config")))
 	if err != nil {
 		return nil // the profile provider reports a malformed file
 	}

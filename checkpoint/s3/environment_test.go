@@ -118,7 +118,7 @@ func TestStaticCredentials(t *testing.T) {
 		"key us-east-1":   {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "very-secret", "AWS_SHARED_CREDENTIALS_FILE": profiles},
 		"usual eu-west-1": {"AWS_SHARED_CREDENTIALS_FILE": profiles, "AWS_REGION": "eu-west-1", "AWS_CONFIG_FILE": "[default]\nregion = eu-west-2\n"},
 		"lab eu-west-3": {"AWS_SHARED_CREDENTIALS_FILE": "\ufeff" + strings.ReplaceAll(profiles, "\n", "\r\n"), "AWS_PROFILE": "lab", "AWS_ENDPOINT_URL_S3": "",
-			"AWS_CONFIG_FILE": "[profile lab]\r\ns3 =\r\n  addressing_style = path\r\nregion = eu-west-3\r\nendpoint_url = URL\r\n"},
+			"AWS_CONFIG_FILE": "[profile lab]\r\ns3 =\r\n  addressing_style = path\r\nRegion = eu-west-3\r\nendpoint_url = URL\r\n"},
 	} {
 		t.Run(want, func(t *testing.T) {
 			c := newCloud(t, variables)
