@@ -111,7 +111,7 @@ def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option])
     environment = {**os.environ, "MPTRAINER_PYTHON": sys.executable}
     with tempfile.TemporaryFile() as out:
         # In its own session mp gets only the signals that are sent here: a second one would stop it before it has saved.
-        words += ["--", *map(os.fspath, arguments)]
+        words += ["--", *(os.fspath(a) for a in arguments)]
         with subprocess.Popen(words, stdout=out, stderr=subprocess.PIPE, text=True, errors="replace", env=environment, start_new_session=True) as process:
             while process.returncode is None:
                 try:
