@@ -123,11 +123,10 @@ func SteadyStep(events []Event, process int) ([]Event, error) {
 		if err != nil {
 			return nil, err
 		}
-		if c.Kernels > 0 {
+		if c.Up > 0 { // else it is the rest of an update with Muon or parameter groups, which counts towards the next step
 			alike[c]++
-			steps = append(steps, step)
+			steps, step = append(steps, step), nil
 		}
-		step = nil
 	}
 	var steady []Event
 	most := 1

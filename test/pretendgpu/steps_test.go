@@ -24,7 +24,7 @@ const stepsTable = "STEPS_TABLE"
 
 // workload is a training whose steps are counted, with one shard per GPU.
 type workload struct {
-	model, strategy string // the strategy may be "natural", and may be followed by a precision other than bf16
+	model, strategy string // the strategy may be "natural", or "muon" for that with the recipe fast, and may be followed by a precision other than bf16
 	gpus            int
 	transport       string
 }
@@ -35,9 +35,9 @@ func workloads() []workload {
 	if os.Getenv(stepsTable) == "" {
 		const m = job.ModelSceneNet
 		return []workload{{job.ModelSimpleNet, natural, 1, "auto"}, {m, natural, 1, "auto"}, {m, pgd, 1, "auto"}, {m, trades, 1, "auto"}, {m, pgd + " fp16", 1, "auto"},
-			{job.ModelSimpleNet, natural, 8, "auto"}, {m, pgd, 2, "auto"}, {m, trades, 2, "nccl"}, {m, natural, 2, "ring"}}
+			{job.ModelSimpleNet, natural, 8, "auto"}, {m, pgd, 2, "auto"}, {m, trades, 2, "nccl"}, {m, natural, 2, "ring"}, {m, job.Muon, 1, "auto"}}
 	}
-	all := []workload{{job.ModelSceneNet, pgd + " fp16", 1, "auto"}, {job.ModelSceneNet, pgd + " fp16", 2, "nccl"}}
+	all := []workload{{job.ModelSceneNet, pgd + " fp16", 1, "auto"}, {job.ModelSceneNet, pgd + " fp16", 2, "nccl"}, {job.ModelSceneNet, job.Muon, 1, "auto"}}
 	for _, m := range job.ModelNames() {
 		if m != job.ModelSceneNet {
 			all = append(all, workload{m, natural, 1, "auto"})
@@ -73,7 +73,10 @@ func (w workload) args() []string {
 	if w.gpus > 2 { // not much longer: an idle run ends only after several such timeouts
 		args = append(args, "--fail-after", "3s")
 	}
-	if w.strategy != "natural" {
+	if w.strategy == job.Muon {
+		return append(args, "--recipe", job.RecipeFast)
+	}
+	if args = append(args, "--recipe", job.RecipeBest); w.strategy != "natural" {
 		args = append(args, "--adversarial", strategy, "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
 	}
 	return args
@@ -140,7 +143,10 @@ func (w workload) check(t *testing.T, log string) (worst Counts) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		launches, waits, bytes := 12, 1, 64<<10
+		launches, waits, bytes, graphs := 12, 1, 64<<10, 1
+		if w.strategy == job.Muon {
+			graphs++
+		}
 		switch {
 		case w.gpus == 1:
 		case w.transport == "ring":
@@ -158,8 +164,8 @@ func (w workload) check(t *testing.T, log string) (worst Counts) {
 				t.Errorf("%d of %d collectives start before the backward pass ends, want some but not the last", n, c.Collectives)
 			}
 		}
-		if c.Starts() > launches || c.Waits > waits || c.BytesUp+c.BytesDown > bytes || c.Pageable > 0 || c.Allocations > 0 || c.Graphs != 1 || c.Recorded < 100 {
-			t.Errorf("a steady step costs %d launches, %+v; want one graph and at most %d launches, %d waits and %d bytes", c.Starts(), c, launches, waits, bytes)
+		if c.Starts() > launches || c.Waits > waits || c.BytesUp+c.BytesDown > bytes || c.Pageable > 0 || c.Allocations > 0 || c.Graphs != graphs || c.Recorded < 100 {
+			t.Errorf("a steady step costs %d launches, %+v; want %d graphs and at most %d launches, %d waits and %d bytes", c.Starts(), c, graphs, launches, waits, bytes)
 		}
 		if c.Starts() > worst.Starts() {
 			worst = c
