@@ -6,6 +6,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/job"
+	"mp/ops"
 	"mp/test/testjob"
 )
 
@@ -63,5 +64,29 @@ func TestFinetuningKeepsStatisticsAndTheBetterEpoch(t *testing.T) {
 	scale, _ := checkpoint.Find(last.Model, "stem.1.weight")
 	if variance.Float32s()[0] != 1 || scale.Float32s()[0] == 1 {
 		t.Errorf("running variance %v and weight %v: want only the weight to change from 1", variance.Float32s()[0], scale.Float32s()[0])
+	}
+}
+
+// The probe's epoch has no steps, but is reported like any other.
+func TestTheProbesEpochHasALossAndAnAccuracy(t *testing.T) {
+	t.Parallel()
+	p := testjob.Images(t)
+	s := finetuning(testjob.Short(t, job.ModelSceneNet, 1))
+	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer device.Close()
+	s.Epochs, s.Warmup = 1, 0
+	w, err := New(t.Context(), Config{Spec: s, Train: p[0], Val: p[1], Directory: t.TempDir(), Device: device, Sink: stopAt{}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer w.Close()
+	if _, err := w.Run(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if got := w.engine.replica.Running().Epoch.Score(); !(got.Loss > 0) || got.Top1 < 25 {
+		t.Errorf("the probe's epoch scores %+v", got)
 	}
 }

@@ -148,7 +148,7 @@ func (r *Replica) FitHead(features []int32) (Tally, error) {
 	}
 	t.Hash = hash
 	r.At.Done, r.Whole, r.Moved, r.Touched, r.features = r.probeSteps(), true, true, true, nil
-	r.Epochs = []LedgerEntry{{To: r.At.Done, Images: t.Images, Hash: t.Hash}}
+	r.Epochs = []LedgerEntry{{To: r.At.Done, Images: t.Images, Hash: t.Hash, Running: Running{Epoch: t}}}
 	return t, nil
 }
 
