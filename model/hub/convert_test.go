@@ -18,7 +18,7 @@ const (
 	resNetConfig = `{"model_type": "resnet", "depths": [2, 2, 2, 2], "hidden_sizes": [64, 128, 256, 512], "layer_type": "basic", "initializer_range": 1.0, "id2label": {"0": "a", "1": "b", "2": "a"}}`
 )
 
-var errPython = errors.New("Python was needed")
+var errPython = errors.New("the conversion needed Python")
 
 func folderOf(t *testing.T, config, processor string) string {
 	dir := t.TempDir()

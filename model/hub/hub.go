@@ -71,7 +71,9 @@ func (c Client) get(ctx context.Context, name string) (m Model, err error) {
 	if info, err := os.Stat(name); err == nil && !info.IsDir() {
 		return m, fmt.Errorf("%w: expected a folder or a Hugging Face name; load a file of weights with --init or --checkpoint", ErrModel)
 	} else if err == nil {
-		m.Pinned, err = filepath.Abs(name)
+		if m.Pinned, err = filepath.Abs(name); err != nil {
+			return m, err
+		}
 		name = m.Pinned
 	} else if remote, err = c.repo(name); err != nil {
 		return m, err
