@@ -164,12 +164,12 @@ func parseTitle(name string, sharded bool) (t title) {
 	name = joinedWords.ReplaceAllString(strings.ReplaceAll(strings.ToLower(name), "_", " "), "$1$3 $2$4")
 	name = classNames.ReplaceAllString(name, "classes")
 	for _, word := range strings.FieldsFunc(name, func(c rune) bool { return !unicode.IsLetter(c) && !unicode.IsDigit(c) }) {
+		if split, _ := data.SplitOf(word); split != "" {
+			t.split = split
+			continue
+		}
 		switch word {
-		case "train", "training", "trainset":
-			t.split = data.Train
-		case "val", "valid", "validation", "dev", "eval":
-			t.split = data.Val
-		case "test", "testing", "testset", "t10k":
+		case "t10k":
 			t.split = data.Test
 		case "x", "image", "images", "img", "imgs", "data", "inputs":
 			t.role = "images"

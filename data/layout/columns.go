@@ -207,9 +207,9 @@ func splitValue(value, title string, given map[string]string) data.Split {
 	if s, ok := given[value]; ok {
 		value = s
 	}
-	split, _ := splitOf(value)
+	split, _ := data.SplitOf(value)
 	if name, ok := strings.CutPrefix(title, "is_"); ok && split == "" {
-		named, _ := splitOf(name)
+		named, _ := data.SplitOf(name)
 		switch yes, ok := truth(value); {
 		case ok && yes:
 			split = named

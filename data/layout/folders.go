@@ -32,30 +32,11 @@ func hasWord(name string, some ...string) bool {
 	return slices.ContainsFunc(words(name), func(w string) bool { return slices.Contains(some, w) })
 }
 
-// splitOf returns the split that a word stands for, or "". The second result is false for the less common synonyms.
-func splitOf(word string) (split data.Split, common bool) {
-	switch strings.TrimRight(strings.TrimSuffix(strings.ToLower(word), "set"), "_- ") {
-	case "train", "training":
-		return data.Train, true
-	case "val", "valid", "validation", "dev":
-		return data.Val, true
-	case "test", "testing":
-		return data.Test, true
-	case "trainval":
-		return data.Train, false
-	case "eval", "evaluation", "validate":
-		return data.Val, false
-	case "holdout", "heldout", "held-out", "hold-out":
-		return data.Test, false
-	}
-	return "", false
-}
-
 // splitIn returns the split that a name such as seg_train or test1 mentions, and its other distinctive words. It returns "" for a name
 // that mentions none or several.
 func splitIn(name string) (split data.Split, rest string) {
 	for _, w := range words(name) {
-		s, _ := splitOf(w)
+		s, _ := data.SplitOf(w)
 		switch {
 		case s != "" && split != "" && s != split:
 			return "", ""
@@ -71,7 +52,7 @@ func splitIn(name string) (split data.Split, rest string) {
 // splitOfPath returns the split of the innermost folder of a path that is named like one.
 func splitOfPath(name string) data.Split {
 	for _, folder := range slices.Backward(strings.Split(path.Dir(name), "/")) {
-		if split, _ := splitOf(folder); split != "" {
+		if split, _ := data.SplitOf(folder); split != "" {
 			return split
 		}
 	}
@@ -88,7 +69,7 @@ func (r *reading) splitFolders(p place) (parts map[data.Split]place, others []pl
 		found := map[data.Split][]place{}
 		for _, f := range others {
 			split, rest := splitIn(f.title())
-			_, common := splitOf(f.title())
+			_, common := data.SplitOf(f.title())
 			matches := map[string]bool{"common": common, "plain": rest == "", "train": split == data.Train && len(others) <= 4, "prefixed": rest == prefix}
 			if split != "" && parts[split].folder == nil && matches[tier] {
 				found[split] = append(found[split], f)

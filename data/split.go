@@ -1,0 +1,22 @@
+package data
+
+import "strings"
+
+// SplitOf returns the split that a word stands for, or "". The second result is false for the less common synonyms.
+func SplitOf(word string) (split Split, common bool) {
+	switch strings.TrimRight(strings.TrimSuffix(strings.ToLower(word), "set"), "_- ") {
+	case "train", "training":
+		return Train, true
+	case "val", "valid", "validation", "dev":
+		return Val, true
+	case "test", "testing":
+		return Test, true
+	case "trainval":
+		return Train, false
+	case "eval", "evaluation", "validate":
+		return Val, false
+	case "holdout", "heldout", "held-out", "hold-out":
+		return Test, false
+	}
+	return "", false
+}
