@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"mp/internal/atomicfile"
+	"mp/internal/transfer"
 )
 
 const (
@@ -191,10 +192,8 @@ func (r *repo) blob(ctx context.Context, address, name, etag string) error {
 
 // resume appends the rest of a file to part, and returns by how many bytes that grew.
 func (r *repo) resume(ctx context.Context, address, name string, part *os.File) (int64, error) {
-	ctx, cancel := context.WithCancel(ctx)
+	ctx, cancel := transfer.WithIdleTimeout(ctx, stallLimit)
 	defer cancel()
-	stalled := time.AfterFunc(stallLimit, cancel)
-	defer stalled.Stop()
 	had, err := part.Seek(0, io.SeekEnd)
 	if err != nil {
 		return 0, err
@@ -218,7 +217,7 @@ func (r *repo) resume(ctx context.Context, address, name string, part *os.File) 
 		add = bar.Add
 	}
 	add(at)
-	for buffer := make([]byte, 1<<18); ; stalled.Reset(stallLimit) {
+	for buffer := make([]byte, 1<<18); ; transfer.Progressed(ctx) {
 		n, readErr := response.Body.Read(buffer)
 		if _, err := part.WriteAt(buffer[:n], at); err != nil {
 			return 0, err
