@@ -10,8 +10,8 @@ import (
 const (
 	fastBatch  = 128
 	fastEpochs = 12
-	// Runs of up to so many epochs underfit, so random crops cost accuracy. On small images they also blur, which only long runs outweigh.
-	briefEpochs, briefSmallEpochs = 6, 30
+	// briefEpochs is the length up to which a run is assumed to underfit, so that random crops and large images do not pay off.
+	briefEpochs = 6
 )
 
 // fastSettings follow from the length and the optimizer that s chooses.
@@ -19,7 +19,7 @@ func fastSettings(m Model, s Spec) (Spec, settings) {
 	d, r := bestBase(), settings{fastEpochs, Muon, 0.1, 0.8, 0.03, m.best.clipGrad, 0}
 	epochs := cmp.Or(s.Epochs, r.epochs)
 	d.Recipe, d.BatchSize, d.Schedule, d.Warmup = RecipeFast, fastBatch, ScheduleLinear, float64(epochs)/25
-	if epochs <= briefEpochs || m.Name == ModelSmallNet && epochs <= briefSmallEpochs {
+	if epochs <= max(briefEpochs, m.flipEpochs) {
 		d.Augment = AugmentFlip
 	}
 	switch {

@@ -34,6 +34,7 @@ type Model struct {
 	best          settings
 	grows         bool // our recipe trains it on small images first
 	fast          bool // the recipe fast is tuned for it, and beats best
+	flipEpochs    int  // the recipe fast uses no random crops up to this length; 0: briefEpochs
 }
 
 // Fuses says whether the network may have layers that --layers fused is for.
@@ -80,7 +81,7 @@ func Models() []Model {
 			Name: ModelSmallNet, Origin: OriginOwn, Tensor: "stage3.conv2.weight",
 			course: settings{60, SGD, 0.1, 0.9, 1e-4, 0, 0},
 			best:   settings{26, SGD, 0.1, 0.9, 5e-4, 0, 0.998},
-			fast:   true,
+			fast:   true, flipEpochs: 30,
 		},
 	}
 }
