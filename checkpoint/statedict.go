@@ -17,7 +17,7 @@ func weightsKeys() []string {
 
 // weights are the state dictionaries that a file holds.
 type weights struct {
-	states *pickle.Dict // that training goes on with
+	states *pickle.Dict // the weights from which training resumes
 	entry  string       // where it lies; empty: it is all that there is
 	best   *pickle.Dict // what the file calls its best beside them; nil: nothing
 	bestAt string

@@ -86,7 +86,7 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 	return all
 }
 
-// unsaved says whether those who ask to leave are the last to have the state, and it is not saved yet.
+// unsaved reports whether only departing workers have the state, and it is not saved yet.
 func (l *Leader) unsaved(s *State) bool {
 	j := s.Running()
 	if j == nil {

@@ -25,7 +25,7 @@ func hasMagic(f *os.File, b []byte, magic string) bool {
 	return string(b[:n]) == magic
 }
 
-// Decompress returns what a file holds, compressed or not. The caller calls end when it has read it.
+// Decompress returns a file's content, decompressed if necessary. The caller must call end after reading it.
 func Decompress(r *bufio.Reader) (plain io.Reader, end func(), err error) {
 	head, _ := r.Peek(len(xzMagic))
 	begins := func(magic string) bool { return len(head) >= len(magic) && string(head[:len(magic)]) == magic }

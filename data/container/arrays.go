@@ -129,7 +129,7 @@ func (a *array) geometry() (g geometry, err error) {
 	case len(s) == 3 && channels(s[0]) && !channels(s[2]):
 		return geometry{s[1], s[2], s[0], true}, nil
 	}
-	return g, fmt.Errorf("cannot tell the height, width and channels of shape %v; reshape it to (N, H, W), (N, H, W, C) or (N, C, H, W) with 1, 3 or 4 channels", a.shape)
+	return g, fmt.Errorf("cannot determine the height, width and channels of shape %v; reshape it to (N, H, W), (N, H, W, C) or (N, C, H, W) with 1, 3 or 4 channels", a.shape)
 }
 
 // pixelScale returns the factor from elements to pixel values, and the largest pixel value. All splits share them.

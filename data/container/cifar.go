@@ -24,7 +24,7 @@ const (
 	maxNameFile = 1 << 20
 )
 
-// isBatch tells a batch from a list that is named train.
+// isBatch distinguishes a batch from a list that is named train.
 func isBatch(name string) bool {
 	f, err := os.Open(name)
 	if err != nil {

@@ -151,7 +151,7 @@ func (d *Dataset) join(format string, parts []*part) error {
 	for _, p := range parts {
 		switch {
 		case p.split == "" && named.split != "":
-			return fmt.Errorf("cannot tell the split of %s, unlike that of %s; put train, val or test in its name, or move it away", p.name, named.name)
+			return fmt.Errorf("cannot determine the split of %s, although %s has one; put train, val or test in its name, or move it away", p.name, named.name)
 		case p.family != named.family || d.parts[p.name] != nil:
 			return d.severalError(parts)
 		}
@@ -232,7 +232,7 @@ func (d *Dataset) chooseLabels(all, likely []string) (string, error) {
 	case len(all) == 0:
 		return "", nil
 	}
-	text := "cannot tell which column has the labels; add one of:"
+	text := "cannot determine which column has the labels; add one of:"
 	for _, name := range all {
 		text += "\n  --label-column " + shell.Quote(name)
 	}
