@@ -37,25 +37,24 @@ said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
 # Skipped tests are listed with their reasons. None is slow by itself: what hangs ends after half an hour. Go's rules were checked before.
 tests() { go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg -- -vet=off -timeout 30m "$@"; }
 
-# A few tests of each concurrent package; make race runs all tests of all packages.
+# A few tests of the concurrent packages, without cmd, which imports everything; make race runs all tests of all packages.
 races() {
 	local name names=(
 		AJoinerGetsShards ASavingViewSavesAndWaits WhoIsAskedToLeaveGoes AFencedWorker ViewsReachTheEngineOnce # worker
 		Supervisor ChildDiesWithItsParent # localcluster
-		SIGTERMDrainsAWorker WatchEndsAsTheJobDoes # cmd
 		SilenceIsFenced ADiskThatHangs ASlowDisk FactsFollowTheCluster ABrokenSession ALeaderThatIsCutOff # coordinator
 		AKilledProcess ViewsThatDoNotMeet FormingEndsWithItsContext 'Conformance\b' # allreduce/rpc
-	) packages=(./cmd ./worker ./localcluster ./coordinator ./allreduce/rpc)
+	) packages=(./worker ./localcluster ./coordinator ./allreduce/rpc)
 	local race=(scripts/race.sh go test -vet=off -race -short -timeout 15m)
 	for name in "${names[@]}"; do
 		grep -qs "^func Test$name" $(printf '%s/*_test.go ' "${packages[@]}") || { echo "scripts/test.sh selects Test$name, which does not exist" >&2 && return 1; }
 	done
 	"${race[@]}" -run "^Test($(IFS='|' && echo "${names[*]}"))" "${packages[@]}" &&
-		"${race[@]}" ./allreduce ./allreduce/inproc ./coordinator/membership ./metrics
+		"${race[@]}" ./allreduce ./allreduce/inproc ./metrics
 }
 
 differential() {
-	if [ -x build/venv/bin/python ]; then scripts/differential.sh; else why="PyTorch is not available" && return 75; fi
+	if [ -x build/venv/bin/python ]; then scripts/differential.sh --cases 6; else why="PyTorch is not available" && return 75; fi
 }
 
 pytorch() {

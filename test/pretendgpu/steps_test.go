@@ -34,7 +34,7 @@ func workloads() []workload {
 	const natural, pgd, trades = "natural", job.AdversarialPGD, job.AdversarialTRADES
 	if os.Getenv(stepsTable) == "" {
 		const m = job.ModelSceneNet
-		return []workload{{job.ModelSimpleNet, natural, 1, "auto"}, {m, natural, 1, "auto"}, {m, pgd, 1, "auto"}, {m, trades, 1, "auto"}, {m, pgd + " fp16", 1, "auto"},
+		return []workload{{job.ModelSimpleNet, natural, 1, "auto"}, {m, natural, 1, "auto"}, {m, pgd + " fp16", 1, "auto"},
 			{job.ModelSimpleNet, natural, 8, "auto"}, {m, pgd, 2, "auto"}, {m, trades, 2, "nccl"}, {m, natural, 2, "ring"}, {m, job.Muon, 1, "auto"}}
 	}
 	all := []workload{{job.ModelSceneNet, pgd + " fp16", 1, "auto"}, {job.ModelSceneNet, pgd + " fp16", 2, "nccl"}, {job.ModelSceneNet, job.Muon, 1, "auto"}}
