@@ -24,7 +24,7 @@ func (c *candidate) shards() []uint32 {
 }
 
 // arrange decides which view follows the one in force.
-func (l *Leader) arrange(now time.Duration, s *State, going []going) []Command {
+func (jc *controller) arrange(now time.Duration, s *State, going []going) []Command {
 	j, v := s.Running(), &s.View
 	if j == nil {
 		if v.Job == "" {
@@ -36,25 +36,25 @@ func (l *Leader) arrange(now time.Duration, s *State, going []going) []Command {
 		}
 		return set(&SetView{Base: v.Number, Waiting: "idle", Reason: reason})
 	}
-	l.collect(s, j, going)
-	h := l.holders()
+	jc.collect(s, j, going)
+	h := jc.holders()
 	if h.any {
-		l.noState = 0
+		jc.noState = 0
 	}
 	saved := j.saved()
 	switch {
 	case j.State == JobDraining:
-		return l.drain(now, s, j, h)
-	case l.isOther(j.Version):
-		return l.handOver(now, s, j, h, theUpgrade, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, l.c.Version))
-	case h.unsaved(j) && !l.late(now):
-		return l.saveFirst(now, s, j)
+		return jc.drain(now, s, j, h)
+	case jc.isOther(j.Version):
+		return jc.handOver(now, s, j, h, theUpgrade, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, jc.c.Version))
+	case h.unsaved(j) && !jc.late(now):
+		return jc.saveFirst(now, s, j)
 	case j.State == JobPaused:
-		return l.rest(now, s, j, "paused", j.ID+" is paused", "mp jobs resume "+j.ID)
+		return jc.rest(now, s, j, "paused", j.ID+" is paused", "mp jobs resume "+j.ID)
 	case !h.staying && j.Update > saved:
-		return l.goBack(now, s, j)
+		return jc.goBack(now, s, j)
 	}
-	return l.compute(now, s, j, !h.staying)
+	return jc.compute(now, s, j, !h.staying)
 }
 
 // holding is what is known of those who have the whole state.
@@ -65,14 +65,14 @@ type holding struct {
 	known   bool   // what every one of them has is known, now that the view in force does no steps or as far as it has got
 }
 
-func (l *Leader) holders() holding {
+func (jc *controller) holders() holding {
 	h := holding{known: true}
-	for i := range l.candidates {
-		if c := &l.candidates[i]; c.holder {
+	for i := range jc.candidates {
+		if c := &jc.candidates[i]; c.holder {
 			h.any = true
 			h.staying = h.staying || !c.leaving
 			h.newest = max(h.newest, c.update)
-			h.known = h.known && c.p.connected && (!c.member || c.p.st.View == l.view)
+			h.known = h.known && c.p.connected && (!c.member || c.p.st.View == jc.view)
 		}
 	}
 	return h
@@ -82,17 +82,17 @@ func (l *Leader) holders() holding {
 func (h holding) unsaved(j *Job) bool { return h.any && !h.staying && h.newest > j.saved() }
 
 // members says whether the view in force is the job's and computes.
-func (l *Leader) members(v *View, j *Job) bool { return v.Job == j.ID && len(v.Members) > 0 }
+func (jc *controller) members(v *View, j *Job) bool { return v.Job == j.ID && len(v.Members) > 0 }
 
 // collect lists who could be in the next view, members of the one in force first, then by age.
-func (l *Leader) collect(s *State, j *Job, going []going) {
-	l.candidates = l.candidates[:0]
+func (jc *controller) collect(s *State, j *Job, going []going) {
+	jc.candidates = jc.candidates[:0]
 	same := s.View.Job == j.ID
 	add := func(w *Worker, p *peer) {
 		if len(going) > 0 && isGoing(going, w.ID) {
 			return
 		}
-		c := candidate{w: w, p: p, member: same && l.member(p), leaving: p.st.Leaving}
+		c := candidate{w: w, p: p, member: same && jc.member(p), leaving: p.st.Leaving}
 		switch {
 		case !p.connected: // it has time to come back
 			if !c.member {
@@ -111,17 +111,17 @@ func (l *Leader) collect(s *State, j *Job, going []going) {
 		default:
 			c.holder, c.update = p.st.Job == j.ID && p.st.CaughtUp && p.st.Update >= j.Update, p.st.Update
 		}
-		l.candidates = append(l.candidates, c)
+		jc.candidates = append(jc.candidates, c)
 	}
 	if same {
-		for _, p := range l.ranks {
+		for _, p := range jc.ranks {
 			if p != nil {
 				add(p.w, p)
 			}
 		}
 	}
-	for _, p := range l.roll {
-		if !(same && l.member(p)) {
+	for _, p := range jc.roll {
+		if !(same && jc.member(p)) {
 			add(p.w, p)
 		}
 	}
@@ -137,17 +137,17 @@ func sameImages(a, b *Dataset) bool {
 func set(v *SetView) []Command { return []Command{{SetView: v}} }
 
 // rest makes a view in which nobody computes, unless that is so already for the same cause.
-func (l *Leader) rest(now time.Duration, s *State, j *Job, waiting, reason, advice string) []Command {
+func (jc *controller) rest(now time.Duration, s *State, j *Job, waiting, reason, advice string) []Command {
 	if s.View.Job == j.ID && len(s.View.Members) == 0 && s.View.Waiting == waiting && s.First == nil {
 		return nil
 	}
-	l.settling = 0
-	return set(l.stamp(&SetView{Base: s.View.Number, Job: j.ID, Waiting: waiting, Reason: reason, Advice: advice}))
+	jc.settling = 0
+	return set(jc.stamp(&SetView{Base: s.View.Number, Job: j.ID, Waiting: waiting, Reason: reason, Advice: advice}))
 }
 
 // stamp says whether a view answers a fault.
-func (l *Leader) stamp(v *SetView) *SetView {
-	if l.faultAt != 0 {
+func (jc *controller) stamp(v *SetView) *SetView {
+	if jc.faultAt != 0 {
 		v.Fault = true
 	}
 	return v
@@ -155,31 +155,31 @@ func (l *Leader) stamp(v *SetView) *SetView {
 
 // goBack goes back to the newest state that there is, mostly a checkpoint, when nobody comes back with the newest. It waits a moment: whoever was only cut off
 // for a short time saves everybody's work.
-func (l *Leader) goBack(now time.Duration, s *State, j *Job) []Command {
-	if l.noState == 0 {
-		l.noState = now
+func (jc *controller) goBack(now time.Duration, s *State, j *Job) []Command {
+	if jc.noState == 0 {
+		jc.noState = now
 	}
 	present, target := false, j.saved()
-	for i := range l.candidates {
-		c := &l.candidates[i]
+	for i := range jc.candidates {
+		c := &jc.candidates[i]
 		present = present || !c.leaving
 		if c.p.connected && c.p.st.Job == j.ID && c.p.st.CaughtUp && !c.leaving {
 			target = max(target, c.p.st.Update) // it was away, and has more than the checkpoint
 		}
 	}
 	if !present {
-		return l.rest(now, s, j, "workers", "no workers are left", "start a worker with `mp worker`")
+		return jc.rest(now, s, j, "workers", "no workers are left", "start a worker with `mp worker`")
 	}
-	if due := l.noState + l.c.Times.StateWait; now < due {
-		l.by(due)
-		return l.rest(now, s, j, "state", fmt.Sprintf("no worker has the training state of update %d; waiting %s for one to reconnect", j.Update, seconds(l.c.Times.StateWait.Seconds())), "")
+	if due := jc.noState + jc.c.Times.StateWait; now < due {
+		jc.by(due)
+		return jc.rest(now, s, j, "state", fmt.Sprintf("no worker has the training state of update %d; waiting %s for one to reconnect", j.Update, seconds(jc.c.Times.StateWait.Seconds())), "")
 	}
-	l.noState, l.known = 0, nil
+	jc.noState, jc.known = 0, nil
 	return []Command{{RollBack: &RollBack{Job: j.ID, View: s.View.Number, Update: target, Reason: "all workers with the latest training state were lost"}}}
 }
 
 // drain saves a job and gives its place to the next one.
-func (l *Leader) drain(now time.Duration, s *State, j *Job, h holding) []Command {
+func (jc *controller) drain(now time.Duration, s *State, j *Job, h holding) []Command {
 	end := func(reason string) []Command {
 		return []Command{{End: &End{Job: j.ID, State: JobPaused, Reason: reason}}}
 	}
@@ -189,34 +189,34 @@ func (l *Leader) drain(now time.Duration, s *State, j *Job, h holding) []Command
 		return end(fmt.Sprintf("no worker has its training state; it will resume from update %d", saved))
 	case !h.any:
 		return end("it has made no progress yet")
-	case h.newest <= saved && h.known && (s.View.Save || !l.members(&s.View, j)):
+	case h.newest <= saved && h.known && (s.View.Save || !jc.members(&s.View, j)):
 		return end(fmt.Sprintf("it will resume from update %d", saved))
 	}
-	return l.save(now, s, j, j.ID+" is draining: saving a checkpoint")
+	return jc.save(now, s, j, j.ID+" is draining: saving a checkpoint")
 }
 
 // saveFirst saves the state before the last who have it leave.
-func (l *Leader) saveFirst(now time.Duration, s *State, j *Job) []Command {
-	return l.save(now, s, j, "all workers with the training state are leaving: saving a checkpoint first")
+func (jc *controller) saveFirst(now time.Duration, s *State, j *Job) []Command {
+	return jc.save(now, s, j, "all workers with the training state are leaving: saving a checkpoint first")
 }
 
 // save makes a view that saves, of those who have the state, unless it is in force already.
-func (l *Leader) save(now time.Duration, s *State, j *Job, reason string) []Command {
-	if s.View.Save && l.members(&s.View, j) && !l.lost(&s.View) && !l.broken(now, s) && !l.outdone() {
+func (jc *controller) save(now time.Duration, s *State, j *Job, reason string) []Command {
+	if s.View.Save && jc.members(&s.View, j) && !jc.lost(&s.View) && !jc.broken(now, s) && !jc.outdone() {
 		return nil
 	}
-	l.candidates = slices.DeleteFunc(l.candidates, func(c candidate) bool { return !c.holder })
-	v := l.build(s, j, l.candidates, false)
+	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return !c.holder })
+	v := jc.build(s, j, jc.candidates, false)
 	v.Save, v.Reason = true, reason
-	return set(l.stamp(v))
+	return set(jc.stamp(v))
 }
 
 // outdone says whether somebody outside the view in force has a newer state than all its members: it had not said so yet when
 // the view was made.
-func (l *Leader) outdone() bool {
+func (jc *controller) outdone() bool {
 	inside, outside := uint64(0), uint64(0)
-	for i := range l.candidates {
-		switch c := &l.candidates[i]; {
+	for i := range jc.candidates {
+		switch c := &jc.candidates[i]; {
 		case c.holder && c.member:
 			inside = max(inside, c.update)
 		case c.holder:
@@ -227,11 +227,11 @@ func (l *Leader) outdone() bool {
 }
 
 // late reports whether none of the leaving workers with the state has made progress for so long that saving has stalled.
-func (l *Leader) late(now time.Duration) bool {
-	for i := range l.candidates {
-		c := &l.candidates[i]
-		if due := c.p.leaving + l.c.Times.Drain - 2*l.c.Times.FailAfter; c.leaving && c.holder && now < due {
-			l.by(due)
+func (jc *controller) late(now time.Duration) bool {
+	for i := range jc.candidates {
+		c := &jc.candidates[i]
+		if due := c.p.leaving + jc.c.Times.Drain - 2*jc.c.Times.FailAfter; c.leaving && c.holder && now < due {
+			jc.by(due)
 			return false
 		}
 	}
@@ -239,12 +239,37 @@ func (l *Leader) late(now time.Duration) bool {
 }
 
 // lost says whether members of the view in force cannot be in the next one.
-func (l *Leader) lost(v *View) bool {
+func (jc *controller) lost(v *View) bool {
 	n := 0
-	for i := range l.candidates {
-		if l.candidates[i].member {
+	for i := range jc.candidates {
+		if jc.candidates[i].member {
 			n++
 		}
 	}
 	return n != len(v.Members)
+}
+
+// handOver saves a job that cannot continue with these workers, and returns it to the queue.
+func (jc *controller) handOver(now time.Duration, s *State, j *Job, h holding, purpose, reason string) []Command {
+	saved := j.saved()
+	if h.any && !(h.newest <= saved && h.known && (s.View.Save || !jc.members(&s.View, j))) {
+		return jc.save(now, s, j, reason)
+	}
+	if !h.any && j.Update > saved { // whoever has the state may be on its way from the leader before
+		if jc.noState == 0 {
+			jc.noState = now
+		}
+		if due := jc.noState + jc.c.Times.StateWait; now < due {
+			jc.by(due)
+			return nil
+		}
+	}
+	jc.noState = 0
+	end := &End{Job: j.ID, State: JobPaused, Reason: fmt.Sprintf("it will resume from update %d", saved)}
+	out := []Command{{Steer: &Steer{Job: j.ID, Verb: Drain, By: purpose}}, {End: end}}
+	if j.State == JobRunning {
+		end.Reason = savedFor + purpose + "; " + end.Reason
+		out = append(out, Command{Steer: &Steer{Job: j.ID, Verb: Resume, By: purpose}})
+	}
+	return out
 }

@@ -8,23 +8,23 @@ import (
 )
 
 // compute decides who computes a job that runs.
-func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Command {
-	v, t := &s.View, l.c.Times
-	least := l.minWorkers(j)
+func (jc *controller) compute(now time.Duration, s *State, j *Job, fresh bool) []Command {
+	v, t := &s.View, jc.c.Times
+	least := jc.minWorkers(j)
 	leaver := ""
-	for i := range l.candidates {
-		if c := &l.candidates[i]; c.leaving && c.member && leaver == "" {
+	for i := range jc.candidates {
+		if c := &jc.candidates[i]; c.leaving && c.member && leaver == "" {
 			leaver = c.w.name()
 		}
 	}
-	l.candidates = slices.DeleteFunc(l.candidates, func(c candidate) bool { return c.leaving })
-	l.skipStandby(now, least)
-	l.keepOut(s, j, least)
-	n := len(l.candidates)
+	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return c.leaving })
+	jc.skipStandby(now, least)
+	jc.keepOut(s, j, least)
+	n := len(jc.candidates)
 	if n < least {
 		reason := shortage(n, least)
-		if l.short = cmp.Or(l.short, max(now, 1)); l.startable && now > l.short+t.Window {
-			return l.handOver(now, s, j, l.holders(), theQueue, "saving "+j.ID+" so that the next job can run: "+reason)
+		if jc.short = cmp.Or(jc.short, max(now, 1)); jc.startable && now > jc.short+t.Window {
+			return jc.handOver(now, s, j, jc.holders(), theQueue, "saving "+j.ID+" so that the next job can run: "+reason)
 		}
 		if n == 0 {
 			reason = "no workers are left"
@@ -32,18 +32,18 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 		if leaver != "" {
 			reason = leaver + " is leaving; " + reason
 		}
-		return l.rest(now, s, j, "workers", reason, "start a worker with `mp worker`")
+		return jc.rest(now, s, j, "workers", reason, "start a worker with `mp worker`")
 	}
-	l.short = 0
-	running := l.members(v, j)
-	if fresh && !running && l.settle(now) {
+	jc.short = 0
+	running := jc.members(v, j)
+	if fresh && !running && jc.settle(now) {
 		return nil
 	}
-	again := l.broken(now, s)
-	must := !running || v.Save || l.lost(v) || again
+	again := jc.broken(now, s)
+	must := !running || v.Save || jc.lost(v) || again
 	joiners, caught := 0, 0
-	for i := range l.candidates {
-		switch c := &l.candidates[i]; {
+	for i := range jc.candidates {
+		switch c := &jc.candidates[i]; {
 		case !c.member:
 			joiners++
 		case c.holder && !fresh && c.p.idleSince == 0 && len(c.p.has.Shards) == 0:
@@ -51,34 +51,34 @@ func (l *Leader) compute(now time.Duration, s *State, j *Job, fresh bool) []Comm
 		}
 	}
 	if !must && joiners+caught > 0 {
-		if due := l.viewAt + t.JoinEvery; now < due {
-			l.by(due)
+		if due := jc.viewAt + t.JoinEvery; now < due {
+			jc.by(due)
 			joiners, caught = 0, 0
 		}
 	}
 	if must || joiners > 0 {
-		next := l.build(s, j, l.candidates, fresh)
-		l.review.since = 0
-		alive := again && !l.lost(v)
-		next.Reason, next.Advice = l.why(s, j, running, alive, leaver)
+		next := jc.build(s, j, jc.candidates, fresh)
+		jc.review.since = 0
+		alive := again && !jc.lost(v)
+		next.Reason, next.Advice = jc.why(s, j, running, alive, leaver)
 		if alive {
-			l.again++
-			if l.faultAt == 0 {
-				l.faultAt = max(l.trouble.at, 1)
+			jc.again++
+			if jc.faultAt == 0 {
+				jc.faultAt = max(jc.trouble.at, 1)
 			}
 		}
-		return set(l.stamp(next))
+		return set(jc.stamp(next))
 	}
-	if out := l.reviewStandby(now, s, j, least); out != nil {
+	if out := jc.reviewStandby(now, s, j, least); out != nil {
 		return out
 	}
-	return l.deal(now, s, j, fresh, caught)
+	return jc.deal(now, s, j, fresh, caught)
 }
 
 // keepOut takes those out of the candidates who are in quarantine and not needed, and those for whom there is nothing to do.
-func (l *Leader) keepOut(s *State, j *Job, least int) {
+func (jc *controller) keepOut(s *State, j *Job, least int) {
 	limit := int(j.Plan.Shards) + max(1, int(j.Plan.Shards)/8) // a few more than shards, who take over at once
-	if len(s.Quarantines) == 0 && len(l.candidates) <= limit {
+	if len(s.Quarantines) == 0 && len(jc.candidates) <= limit {
 		return
 	}
 	level := func(c *candidate) uint32 {
@@ -88,7 +88,7 @@ func (l *Leader) keepOut(s *State, j *Job, least int) {
 		return 0
 	}
 	// Members, then those without a record, then those who failed least.
-	slices.SortStableFunc(l.candidates, func(x, y candidate) int {
+	slices.SortStableFunc(jc.candidates, func(x, y candidate) int {
 		if x.member != y.member {
 			if x.member {
 				return -1
@@ -98,10 +98,10 @@ func (l *Leader) keepOut(s *State, j *Job, least int) {
 		return cmp.Compare(level(&x), level(&y))
 	})
 	n, state := 0, -1 // state: who is kept out and has the state; needed if nobody else has it
-	for i := range l.candidates {
-		c := l.candidates[i]
+	for i := range jc.candidates {
+		c := jc.candidates[i]
 		if c.member || n < least || level(&c) == 0 && n < limit {
-			l.candidates[n], l.candidates[i] = c, l.candidates[n]
+			jc.candidates[n], jc.candidates[i] = c, jc.candidates[n]
 			n++
 			if c.holder {
 				state = -2
@@ -111,56 +111,56 @@ func (l *Leader) keepOut(s *State, j *Job, least int) {
 		}
 	}
 	if state >= 0 {
-		l.candidates[n], l.candidates[state] = l.candidates[state], l.candidates[n]
+		jc.candidates[n], jc.candidates[state] = jc.candidates[state], jc.candidates[n]
 		n++
 	}
-	l.candidates = l.candidates[:n]
+	jc.candidates = jc.candidates[:n]
 }
 
 // settle says whether a job that begins should wait a little for more workers.
-func (l *Leader) settle(now time.Duration) bool {
-	if l.c.ExpectedWorkers > 0 && len(l.candidates) >= l.c.ExpectedWorkers {
+func (jc *controller) settle(now time.Duration) bool {
+	if jc.c.ExpectedWorkers > 0 && len(jc.candidates) >= jc.c.ExpectedWorkers {
 		return false
 	}
-	t := l.c.Times
-	if l.settling == 0 {
-		l.settling = max(now, 1)
+	t := jc.c.Times
+	if jc.settling == 0 {
+		jc.settling = max(now, 1)
 	}
-	due := l.newcomer + t.Settle
-	for _, p := range l.roll {
+	due := jc.newcomer + t.Settle
+	for _, p := range jc.roll {
 		if p.connected && (!p.spoke || p.st.Phase == Loading) && !p.st.Leaving {
 			due = now + t.Heartbeat
 		}
 	}
-	due = min(due, l.settling+4*t.FailAfter)
-	l.by(due)
+	due = min(due, jc.settling+4*t.FailAfter)
+	jc.by(due)
 	return now < due
 }
 
 // why is the reason for a view after which no worker is missed.
-func (l *Leader) why(s *State, j *Job, running, again bool, leaver string) (reason, advice string) {
+func (jc *controller) why(s *State, j *Job, running, again bool, leaver string) (reason, advice string) {
 	switch {
 	case leaver != "":
 		return leaver + " is leaving", ""
 	case again:
 		text := "the ring failed"
-		if b := s.Worker(l.trouble.by); b != nil {
+		if b := s.Worker(jc.trouble.by); b != nil {
 			text = b.name() + " reported a fault"
 		}
-		if w := s.Worker(l.trouble.what.Suspect); w != nil && w.ID != l.trouble.by {
+		if w := s.Worker(jc.trouble.what.Suspect); w != nil && w.ID != jc.trouble.by {
 			text += " in " + w.name()
 		}
-		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.at(), l.trouble.what.Text, l.trouble.what.Kind),
+		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.at(), jc.trouble.what.Text, jc.trouble.what.Kind),
 			"if this recurs, check the network between these hosts"
 	case !running && s.View.Job != j.ID && j.Update == 0:
-		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(l.candidates), "worker")), ""
+		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")), ""
 	case !running:
-		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(l.candidates), "worker")), ""
+		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(jc.candidates), "worker")), ""
 	}
 	var who []string
 	how := " returned from standby"
-	for i := range l.candidates {
-		if c := &l.candidates[i]; !c.member {
+	for i := range jc.candidates {
+		if c := &jc.candidates[i]; !c.member {
 			if who = append(who, c.w.name()); c.p.standbys == 0 {
 				how = " joined"
 			}
@@ -173,9 +173,9 @@ func (l *Leader) why(s *State, j *Job, running, again bool, leaver string) (reas
 }
 
 // build makes the view of these candidates. With fresh all of them begin from the same state, so all get shards.
-func (l *Leader) build(s *State, j *Job, in []candidate, fresh bool) *SetView {
+func (jc *controller) build(s *State, j *Job, in []candidate, fresh bool) *SetView {
 	slices.SortStableFunc(in, func(x, y candidate) int { return cmp.Compare(x.w.ID, y.w.ID) })
-	l.rank(in, fresh)
+	jc.rank(in, fresh)
 	v := &SetView{Base: s.View.Number, Job: j.ID, Members: make([]Member, len(in))}
 	assignees := make([]assignee, len(in))
 	total, same := 0, true // same: whoever has shards keeps them, and nobody waits for some
@@ -186,7 +186,7 @@ func (l *Leader) build(s *State, j *Job, in []candidate, fresh bool) *SetView {
 		assignees[i] = h
 	}
 	if !same || total != int(j.Plan.Shards) {
-		l.speeds(in, assignees)
+		jc.speeds(in, assignees)
 		dealShards(int(j.Plan.Shards), assignees)
 	} else {
 		for i := range assignees {
@@ -195,14 +195,14 @@ func (l *Leader) build(s *State, j *Job, in []candidate, fresh bool) *SetView {
 	}
 	for i := range in {
 		v.Members[i] = Member{Worker: in[i].w.ID, Shards: assignees[i].gets, ValShards: assignees[i].gets}
-		l.idles(&in[i], assignees[i])
+		jc.idles(&in[i], assignees[i])
 	}
 	return v
 }
 
 // rank puts candidates in ring order: the oldest who has the state first, those of one machine side by side, so that the
 // ring crosses between two machines as seldom as it can.
-func (l *Leader) rank(in []candidate, fresh bool) {
+func (jc *controller) rank(in []candidate, fresh bool) {
 	first := make(map[string]int, 4) // machine -> place of its oldest, holders before others
 	place := func(c *candidate, i int) int {
 		if fresh || c.holder {

@@ -63,9 +63,9 @@ func (f *following) time(now, every time.Duration, update uint64) {
 }
 
 // usual is the median of what members take for a shard; 0: nobody knows.
-func (l *Leader) usual() float64 {
-	known := make([]float64, 0, len(l.ranks))
-	for _, p := range l.ranks {
+func (jc *controller) usual() float64 {
+	known := make([]float64, 0, len(jc.ranks))
+	for _, p := range jc.ranks {
 		if p != nil && finite(p.st.ShardSeconds) > 0 {
 			known = append(known, p.st.ShardSeconds)
 		}
@@ -74,26 +74,26 @@ func (l *Leader) usual() float64 {
 }
 
 // slowest names who is slow, every slowSteps updates.
-func (l *Leader) slowest(s *State, j *Job, update uint64) []Command {
-	if update < l.looked {
-		l.looked = update
+func (jc *controller) slowest(s *State, j *Job, update uint64) []Command {
+	if update < jc.looked {
+		jc.looked = update
 	}
-	if update < l.looked+slowSteps {
+	if update < jc.looked+slowSteps {
 		return nil
 	}
-	l.looked = update
-	usual := l.usual()
-	first := l.firstDone(s)
+	jc.looked = update
+	usual := jc.usual()
+	first := jc.firstDone(s)
 	var out []Command
 	for i := range s.View.Members {
 		m := &s.View.Members[i]
-		p := l.ranks[i]
-		if p == nil || len(m.Shards) == 0 || p.st.View != l.view {
+		p := jc.ranks[i]
+		if p == nil || len(m.Shards) == 0 || p.st.View != jc.view {
 			continue
 		}
-		text := l.slowness(p, usual, first)
+		text := jc.slowness(p, usual, first)
 		if text == "" {
-			text = l.sending(i, usual)
+			text = jc.sending(i, usual)
 		}
 		switch {
 		case text == "":
@@ -113,11 +113,11 @@ func (l *Leader) slowest(s *State, j *Job, update uint64) []Command {
 }
 
 // slowness says how a member is slow, or "".
-func (l *Leader) slowness(p *peer, usual, first float64) string {
+func (jc *controller) slowness(p *peer, usual, first float64) string {
 	if t := finite(p.st.ShardSeconds); t > slowFactor*usual && usual > 0 {
 		return fmt.Sprintf("%s per shard, compared with %s on other workers", seconds(t), seconds(usual))
 	}
-	if wait := l.waits(p, first); wait > 0 {
+	if wait := jc.waits(p, first); wait > 0 {
 		return fmt.Sprintf("other workers wait %s per step longer than its shards explain", seconds(wait))
 	}
 	return ""
@@ -125,13 +125,13 @@ func (l *Leader) slowness(p *peer, usual, first float64) string {
 
 // sending says how slow the way out of the member of a rank is, as the next one in the ring sees it, or "". One that is slow itself
 // takes late what comes, and sees nothing.
-func (l *Leader) sending(rank int, usual float64) string {
-	next := l.ranks[(rank+1)%len(l.ranks)]
-	if next == nil || next.st.View != l.view || next.st.Update < next.viewSteps+slowSteps || finite(next.st.ShardSeconds) > slowFactor*usual {
+func (jc *controller) sending(rank int, usual float64) string {
+	next := jc.ranks[(rank+1)%len(jc.ranks)]
+	if next == nil || next.st.View != jc.view || next.st.Update < next.viewSteps+slowSteps || finite(next.st.ShardSeconds) > slowFactor*usual {
 		return ""
 	}
-	delays := make([]float64, 0, len(l.ranks))
-	for _, p := range l.ranks {
+	delays := make([]float64, 0, len(jc.ranks))
+	for _, p := range jc.ranks {
 		if p != nil {
 			delays = append(delays, finite(p.st.InboundDelay))
 		}
@@ -154,11 +154,11 @@ func (p *peer) nameSlow(w *Worker, j *Job, text string) []Command {
 }
 
 // firstDone is when the first member with shards is done with them.
-func (l *Leader) firstDone(s *State) float64 {
+func (jc *controller) firstDone(s *State) float64 {
 	first := math.Inf(1)
 	for i := range s.View.Members {
 		m := &s.View.Members[i]
-		if p := l.ranks[i]; p != nil && len(m.Shards) > 0 && finite(p.st.ShardSeconds) > 0 {
+		if p := jc.ranks[i]; p != nil && len(m.Shards) > 0 && finite(p.st.ShardSeconds) > 0 {
 			first = min(first, p.st.ShardSeconds*float64(len(m.Shards)))
 		}
 	}
@@ -166,9 +166,9 @@ func (l *Leader) firstDone(s *State) float64 {
 }
 
 // waits is for how many seconds a step others wait for a worker beyond what its shards explain; 0: not worth telling.
-func (l *Leader) waits(p *peer, first float64) float64 {
+func (jc *controller) waits(p *peer, first float64) float64 {
 	st := &p.st
-	if !l.member(p) || st.View != l.view || st.Update < p.viewSteps+slowSteps {
+	if !jc.member(p) || st.View != jc.view || st.Update < p.viewSteps+slowSteps {
 		return 0
 	}
 	explained := max(0, finite(st.ShardSeconds)*float64(len(p.has.Shards))-first)
@@ -179,7 +179,7 @@ func (l *Leader) waits(p *peer, first float64) float64 {
 }
 
 // speeds fills in what each takes for a shard.
-func (l *Leader) speeds(in []candidate, assignees []assignee) {
+func (jc *controller) speeds(in []candidate, assignees []assignee) {
 	var known []float64
 	first := math.Inf(1)
 	for i := range in {
@@ -204,12 +204,12 @@ func (l *Leader) speeds(in []candidate, assignees []assignee) {
 			t = usual
 		}
 		if n := len(in[i].shards()); n > 0 {
-			t += l.waits(p, finite(first)) / float64(n)
+			t += jc.waits(p, finite(first)) / float64(n)
 		}
 		if p.idleSince != 0 && t > usual {
 			// It was too slow to get shards, and so is not measured any more. It is believed to be as slow ever less, until it
 			// is tried again; each time that fails the belief lives twice as long.
-			halves := float64(l.last-p.idleSince) / float64(idleTimes*l.c.Times.FailAfter<<min(p.idleTimes-1, 6))
+			halves := float64(jc.last-p.idleSince) / float64(idleTimes*jc.c.Times.FailAfter<<min(p.idleTimes-1, 6))
 			t = usual + (t-usual)*math.Exp2(-halves)
 		}
 		assignees[i].seconds = t
@@ -225,30 +225,30 @@ func (l *Leader) speeds(in []candidate, assignees []assignee) {
 }
 
 // idles remembers who has the state and gets no shards because it is slow.
-func (l *Leader) idles(c *candidate, h assignee) {
+func (jc *controller) idles(c *candidate, h assignee) {
 	switch {
 	case len(h.gets) > 0 || !h.may:
 		c.p.idleSince = 0
 	case c.p.idleSince == 0:
-		c.p.idleSince = max(l.last, 1)
+		c.p.idleSince = max(jc.last, 1)
 		c.p.idleTimes++
 	}
 }
 
 // deal looks for a better deal among the members of the view in force: shards for those who have caught up at once, shards
 // that follow the speeds when that gains enough, ever less often while it turns out that it gained nothing.
-func (l *Leader) deal(now time.Duration, s *State, j *Job, fresh bool, caught int) []Command {
+func (jc *controller) deal(now time.Duration, s *State, j *Job, fresh bool, caught int) []Command {
 	if fresh {
 		return nil
 	}
 	if caught == 0 {
-		l.followed.time(now, l.c.Times.DealEvery, j.Update)
-		if due := max(l.viewAt+l.c.Times.DealEvery<<l.followed.vain, l.dealt+l.c.Times.FailAfter); now < due || l.followed.due {
+		jc.followed.time(now, jc.c.Times.DealEvery, j.Update)
+		if due := max(jc.viewAt+jc.c.Times.DealEvery<<jc.followed.vain, jc.dealt+jc.c.Times.FailAfter); now < due || jc.followed.due {
 			return nil
 		}
-		l.dealt = now
+		jc.dealt = now
 	}
-	in := l.candidates
+	in := jc.candidates
 	assignees := make([]assignee, len(in))
 	step, measured := 0.0, 0
 	for i := range in {
@@ -264,7 +264,7 @@ func (l *Leader) deal(now time.Duration, s *State, j *Job, fresh bool, caught in
 	if caught == 0 && measured == 0 {
 		return nil
 	}
-	l.speeds(in, assignees)
+	jc.speeds(in, assignees)
 	dealShards(int(j.Plan.Shards), assignees)
 	moves := false
 	for i := range in {
@@ -272,7 +272,7 @@ func (l *Leader) deal(now time.Duration, s *State, j *Job, fresh bool, caught in
 	}
 	if !moves {
 		for i := range in {
-			l.idles(&in[i], assignees[i])
+			jc.idles(&in[i], assignees[i])
 		}
 		return nil
 	}
@@ -297,17 +297,17 @@ func (l *Leader) deal(now time.Duration, s *State, j *Job, fresh bool, caught in
 		who += fmt.Sprintf("; %d more have caught up", caught-1)
 	}
 	var out []Command
-	usual, first := l.usual(), l.firstDone(s)
+	usual, first := jc.usual(), jc.firstDone(s)
 	for i := range in {
 		if len(assignees[i].had) > len(assignees[i].gets) && caught == 0 {
-			out = append(out, in[i].p.nameSlow(in[i].w, j, l.slowness(in[i].p, usual, first))...)
+			out = append(out, in[i].p.nameSlow(in[i].w, j, jc.slowness(in[i].p, usual, first))...)
 		}
 	}
 	v := &SetView{Base: s.View.Number, Job: j.ID, Reason: who, Members: make([]Member, len(in))}
 	slot := make(map[uint64]int, len(in))
 	for i := range in {
 		slot[in[i].w.ID] = i
-		l.idles(&in[i], assignees[i])
+		jc.idles(&in[i], assignees[i])
 	}
 	for r, m := range s.View.Members { // ranks stay
 		i, ok := slot[m.Worker]
@@ -317,7 +317,7 @@ func (l *Leader) deal(now time.Duration, s *State, j *Job, fresh bool, caught in
 		v.Members[r] = Member{Worker: m.Worker, Shards: assignees[i].gets, ValShards: assignees[i].gets}
 	}
 	if caught == 0 {
-		l.followed = following{view: v.Base + 1, vain: l.followed.vain, due: l.followed.last > 0, usual: l.followed.last}
+		jc.followed = following{view: v.Base + 1, vain: jc.followed.vain, due: jc.followed.last > 0, usual: jc.followed.last}
 	}
 	return append(out, Command{SetView: v})
 }

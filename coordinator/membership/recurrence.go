@@ -27,8 +27,8 @@ type recurrence struct {
 }
 
 // recur records that a member failed or vanished.
-func (l *Leader) recur(s *State, w *Worker, leave *Leave) {
-	r, j := &l.recurs, s.Running()
+func (jc *controller) recur(s *State, w *Worker, leave *Leave) {
+	r, j := &jc.recurs, s.Running()
 	if j == nil || leave.Cause != Failed && leave.Cause != Vanished {
 		return
 	}
@@ -44,8 +44,8 @@ func (l *Leader) recur(s *State, w *Worker, leave *Leave) {
 		r.text = leave.Text
 	}
 	update, survivors := uint64(0), 0
-	for _, p := range l.roll {
-		if !l.member(p) && p.st.Job != j.ID {
+	for _, p := range jc.roll {
+		if !jc.member(p) && p.st.Job != j.ID {
 			continue
 		}
 		if begins {
@@ -58,7 +58,7 @@ func (l *Leader) recur(s *State, w *Worker, leave *Leave) {
 			survivors++
 		}
 	}
-	if !r.open || survivors >= l.minWorkers(j) {
+	if !r.open || survivors >= jc.minWorkers(j) {
 		return
 	}
 	if update > r.update || update < r.update && r.text == "" { // where memory is nearly enough, allocations fail at varying steps
@@ -75,23 +75,15 @@ func (l *Leader) recur(s *State, w *Worker, leave *Leave) {
 }
 
 // failRecurring ends a job whose step keeps failing, and clears the records of the devices that it ran on for the next job.
-func (l *Leader) failRecurring(now time.Duration, j *Job) []Command {
-	if l.recurs.verdict == "" {
+func (jc *controller) failRecurring(now time.Duration, j *Job) []Command {
+	if jc.recurs.verdict == "" {
 		return nil
 	}
-	for d := range l.recurs.devices {
-		delete(l.failures, d)
-		if h := l.held[d]; h != nil {
+	for d := range jc.recurs.devices {
+		delete(jc.failures, d)
+		if h := jc.held[d]; h != nil {
 			h.forget = now
 		}
 	}
-	return []Command{{End: &End{Job: j.ID, State: JobFailed, Reason: l.recurs.verdict}}}
-}
-
-// minWorkers is the number of workers below which a job waits.
-func (l *Leader) minWorkers(j *Job) int {
-	if j.MinWorkers > 0 {
-		return int(j.MinWorkers)
-	}
-	return max(l.c.MinWorkers, 1)
+	return []Command{{End: &End{Job: j.ID, State: JobFailed, Reason: jc.recurs.verdict}}}
 }

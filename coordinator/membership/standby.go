@@ -26,30 +26,30 @@ type review struct {
 	warned  bool          // that the minimum number of workers prevents one
 }
 
-func (l *Leader) standBy(now time.Duration, p *peer, reason string, step float64) {
-	p.standby = standby{reason, now + standbyTimes*l.c.StandbyAfter<<min(p.standbys, 6), step}
+func (jc *controller) standBy(now time.Duration, p *peer, reason string, step float64) {
+	p.standby = standby{reason, now + standbyTimes*jc.c.StandbyAfter<<min(p.standbys, 6), step}
 	p.standbys++
 	p.idleSince = 0
 }
 
 // restoreStandby reads earlier leaders' decisions from the event log, which coordinators of every version replicate.
-func (l *Leader) restoreStandby(now time.Duration, s *State, j *Job) {
+func (jc *controller) restoreStandby(now time.Duration, s *State, j *Job) {
 	for i := range s.Events {
-		if e := &s.Events[i]; e.Topic == TopicStandby && e.Job == j.ID && l.peers[e.Worker] != nil && !slices.Contains(s.members(j), e.Worker) {
-			l.standBy(now, l.peers[e.Worker], e.Text, 0)
+		if e := &s.Events[i]; e.Topic == TopicStandby && e.Job == j.ID && jc.peers[e.Worker] != nil && !slices.Contains(s.members(j), e.Worker) {
+			jc.standBy(now, jc.peers[e.Worker], e.Text, 0)
 		}
 	}
 }
 
 // skipStandby removes workers on standby from the candidates. All of them return if the others are too few or lack the state.
-func (l *Leader) skipStandby(now time.Duration, least int) {
+func (jc *controller) skipStandby(now time.Duration, least int) {
 	active, state := 0, false
-	for i := range l.candidates {
-		if c := &l.candidates[i]; c.member || now >= c.p.standby.until {
+	for i := range jc.candidates {
+		if c := &jc.candidates[i]; c.member || now >= c.p.standby.until {
 			c.p.standby, active, state = standby{}, active+1, state || c.holder
 		}
 	}
-	l.candidates = slices.DeleteFunc(l.candidates, func(c candidate) bool {
+	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool {
 		if active < least || !state {
 			c.p.standby = standby{}
 		}
@@ -59,20 +59,20 @@ func (l *Leader) skipStandby(now time.Duration, least int) {
 
 // reviewStandby puts workers on standby once the job has been slower with them for StandbyAfter, and recalls those without which it
 // has been slower for as long.
-func (l *Leader) reviewStandby(now time.Duration, s *State, j *Job, least int) []Command {
-	r := &l.review
-	if l.c.StandbyAfter == 0 || now < r.next || len(l.candidates) != len(s.View.Members) {
+func (jc *controller) reviewStandby(now time.Duration, s *State, j *Job, least int) []Command {
+	r := &jc.review
+	if jc.c.StandbyAfter == 0 || now < r.next || len(jc.candidates) != len(s.View.Members) {
 		return nil
 	}
-	r.next = now + l.c.StandbyAfter/10
-	l.collect(s, j, nil) // restores the ring order
-	l.candidates = l.candidates[:len(s.View.Members)]
-	m := l.stepModel(j)
+	r.next = now + jc.c.StandbyAfter/10
+	jc.collect(s, j, nil) // restores the ring order
+	jc.candidates = jc.candidates[:len(s.View.Members)]
+	m := jc.stepModel(j)
 	if m == nil {
 		return nil
 	}
 	missed := func(p *peer) bool { return p.standby.step > 0 && m.step > p.standby.step*(1+gainNeeded/2) }
-	recall := slices.ContainsFunc(l.roll, missed)
+	recall := slices.ContainsFunc(jc.roll, missed)
 	keep, without := m.best(least)
 	allowed := keep != nil
 	if !allowed && !r.warned && least > 1 {
@@ -85,13 +85,13 @@ func (l *Leader) reviewStandby(now time.Duration, s *State, j *Job, least int) [
 	case r.since == 0:
 		r.since, r.from = max(now, 1), j.Update
 	}
-	if now < r.since+l.c.StandbyAfter<<(2*min(r.recalls, mostVain)) || j.Update < r.from+slowLooks {
+	if now < r.since+jc.c.StandbyAfter<<(2*min(r.recalls, mostVain)) || j.Update < r.from+slowLooks {
 		return nil
 	}
 	r.since = 0
 	if recall {
 		r.recalls++
-		for _, p := range l.roll {
+		for _, p := range jc.roll {
 			if missed(p) {
 				p.standby = standby{}
 			}
@@ -101,7 +101,7 @@ func (l *Leader) reviewStandby(now time.Duration, s *State, j *Job, least int) [
 	var out []Command
 	var kept []candidate
 	var names []string
-	for i, c := range l.candidates {
+	for i, c := range jc.candidates {
 		if keep[i] {
 			kept = append(kept, c)
 			continue
@@ -110,7 +110,7 @@ func (l *Leader) reviewStandby(now time.Duration, s *State, j *Job, least int) [
 		why := fmt.Sprintf("a step takes %s with it, of which %s is communication and waiting, and about %s without it", seconds(m.step), seconds(m.wait), seconds(without))
 		if allowed {
 			n.Text = c.w.name() + " is on standby: " + why
-			l.standBy(now, c.p, n.Text, m.step-m.transient)
+			jc.standBy(now, c.p, n.Text, m.step-m.transient)
 		} else {
 			n.Topic, n.Text = TopicSlow, fmt.Sprintf("%s slows the job down, but --min-workers is %d: %s", c.w.name(), least, why)
 		}
@@ -119,7 +119,7 @@ func (l *Leader) reviewStandby(now time.Duration, s *State, j *Job, least int) [
 	if r.warned = !allowed; r.warned {
 		return out
 	}
-	v := l.build(s, j, kept, false)
+	v := jc.build(s, j, kept, false)
 	v.Reason = "the job is faster with " + list(names) + " on standby"
 	return append(out, Command{SetView: v})
 }
@@ -140,12 +140,12 @@ type stepModel struct {
 }
 
 // stepModel returns nil until every member with shards has timed a step of the view.
-func (l *Leader) stepModel(j *Job) *stepModel {
-	m := &stepModel{in: l.candidates, shards: int(j.Plan.Shards)}
-	usual := l.usual()
+func (jc *controller) stepModel(j *Job) *stepModel {
+	m := &stepModel{in: jc.candidates, shards: int(j.Plan.Shards)}
+	usual := jc.usual()
 	for i, c := range m.in {
 		t, n := c.p.st.StepTime, float64(len(c.shards()))
-		if n > 0 && (c.p.st.View != l.view || t.Compute == 0) {
+		if n > 0 && (c.p.st.View != jc.view || t.Compute == 0) {
 			return nil
 		}
 		if wait := t.Communication + t.Stragglers; n > 0 && (m.step == 0 || wait < m.wait) {
@@ -159,7 +159,7 @@ func (l *Leader) stepModel(j *Job) *stepModel {
 		if n > 0 {
 			a.seconds += t.Data / n
 		} else if c.holder {
-			late = l.waits(c.p, 0)
+			late = jc.waits(c.p, 0)
 		}
 		m.assignees, m.machine, m.late = append(m.assignees, a), append(m.machine, len(m.inbound)-1), append(m.late, late)
 	}

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"time"
 )
 
 // This file is how a cluster that has work changes to another version of the program. Workers of two versions may not compute one job, so a
@@ -19,40 +18,10 @@ const (
 	theQueue   = "the next job"
 )
 
-// isOther says whether a version is another than this coordinator's.
-func (l *Leader) isOther(version string) bool {
-	return l.c.Version != "" && version != "" && version != l.c.Version
-}
-
 // outdated says whether the running job is one of workers of another version.
 func (l *Leader) outdated(s *State) bool {
 	j := s.Running()
 	return j != nil && l.isOther(j.Version)
-}
-
-// handOver saves a job that cannot continue with these workers, and returns it to the queue.
-func (l *Leader) handOver(now time.Duration, s *State, j *Job, h holding, purpose, reason string) []Command {
-	saved := j.saved()
-	if h.any && !(h.newest <= saved && h.known && (s.View.Save || !l.members(&s.View, j))) {
-		return l.save(now, s, j, reason)
-	}
-	if !h.any && j.Update > saved { // whoever has the state may be on its way from the leader before
-		if l.noState == 0 {
-			l.noState = now
-		}
-		if due := l.noState + l.c.Times.StateWait; now < due {
-			l.by(due)
-			return nil
-		}
-	}
-	l.noState = 0
-	end := &End{Job: j.ID, State: JobPaused, Reason: fmt.Sprintf("it will resume from update %d", saved)}
-	out := []Command{{Steer: &Steer{Job: j.ID, Verb: Drain, By: purpose}}, {End: end}}
-	if j.State == JobRunning {
-		end.Reason = savedFor + purpose + "; " + end.Reason
-		out = append(out, Command{Steer: &Steer{Job: j.ID, Verb: Resume, By: purpose}})
-	}
-	return out
 }
 
 // requeue puts a job back into the queue where the leader before had no time to.

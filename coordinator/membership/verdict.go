@@ -86,31 +86,6 @@ func (l *Leader) removals(now time.Duration, s *State) []going {
 	return all
 }
 
-// unsaved reports whether only departing workers have the state, and it is not saved yet.
-func (l *Leader) unsaved(s *State) bool {
-	j := s.Running()
-	if j == nil {
-		return false
-	}
-	for _, p := range l.roll {
-		if p.st.Leaving {
-			l.collect(s, j, nil)
-			return l.holders().unsaved(j)
-		}
-	}
-	return false
-}
-
-// allThere says whether every member of the view in force has just been heard.
-func (l *Leader) allThere(now time.Duration) bool {
-	for _, p := range l.ranks {
-		if p == nil || !p.connected || now-p.heard > 3*l.beat {
-			return false
-		}
-	}
-	return true
-}
-
 // verdict says whether a worker has failed.
 func (l *Leader) verdict(now time.Duration, w *Worker, p *peer, s *State) going {
 	t := l.c.Times
@@ -154,33 +129,8 @@ func (l *Leader) verdict(now time.Duration, w *Worker, p *peer, s *State) going 
 	return going{}
 }
 
-// patience is how long a member's progress may stand still before that is told; twice that, and it is removed if others wait.
-// 0: it may for ever, as it waits itself.
-func (l *Leader) patience(p *peer) time.Duration {
-	t := l.c.Times.StuckAfter
-	switch {
-	case !l.member(p) || !p.spoke:
-		return 0
-	case p.st.View != l.view || p.st.Phase == Computing || p.st.Phase == Validating:
-		return t
-	case p.st.Phase == Reducing || p.st.Phase == Ready || p.st.Phase == Paused:
-		return 0
-	}
-	return 2 * t // reading, copying or saving may take long in one piece
-}
-
-// awaited says whether another member waits for the worker.
-func (l *Leader) awaited(worker uint64) bool {
-	for _, p := range l.ranks {
-		if p != nil && p.w.ID != worker && p.st.View == l.view && (p.st.Phase == Reducing || p.st.Phase == Forming) {
-			return true
-		}
-	}
-	return false
-}
-
 // recent drops the times that are too long ago to be counted together.
-func (l *Leader) recent(now time.Duration, times []time.Duration) []time.Duration {
+func (l *liveness) recent(now time.Duration, times []time.Duration) []time.Duration {
 	for len(times) > 0 && now-times[0] > l.c.Times.Window {
 		times = times[1:]
 	}
@@ -188,7 +138,7 @@ func (l *Leader) recent(now time.Duration, times []time.Duration) []time.Duratio
 }
 
 // failed counts a fault of a device.
-func (l *Leader) failed(now time.Duration, w *Worker, c Cause) {
+func (l *liveness) failed(now time.Duration, w *Worker, c Cause) {
 	if c == Absent || !c.Fault() {
 		return
 	}
@@ -209,7 +159,7 @@ func (c LeaderConfig) pause(level uint32) time.Duration {
 }
 
 // quarantines says which devices stay out for a while, and which may come back.
-func (l *Leader) quarantines(now time.Duration, s *State) []Command {
+func (l *liveness) quarantines(now time.Duration, s *State) []Command {
 	if len(l.failures) == 0 && len(s.Quarantines) == 0 {
 		return nil
 	}
@@ -253,40 +203,4 @@ func (l *Leader) quarantines(now time.Duration, s *State) []Command {
 		}
 	}
 	return out
-}
-
-// broken says whether a fault was reported long enough ago: the view must be made again, although all are alive.
-func (l *Leader) broken(now time.Duration, s *State) bool {
-	t := l.trouble
-	if t == nil {
-		return false
-	}
-	// A view that breaks again and again without an update in between is made again ever more slowly.
-	due := t.at + min(l.c.Times.FaultWait<<min(l.again, 10), l.c.Times.FailAfter)
-	if now < due {
-		l.by(due)
-		return false
-	}
-	// Whoever is suspected and has not spoken since may be dead: that is decided first, and soon.
-	if p := l.peers[t.what.Suspect]; p != nil && l.member(p) && p.connected && p.heard <= t.at {
-		l.by(p.heard + 3*l.beat + 1)
-		return false
-	}
-	return true
-}
-
-// suspect counts an accusation of those whom most others took for the cause of the trouble, once.
-func (l *Leader) suspect(now time.Duration) {
-	l.trouble.counted = true
-	most := 0
-	for id, by := range l.accused {
-		if id != 0 {
-			most = max(most, len(by))
-		}
-	}
-	for id, by := range l.accused {
-		if id != 0 && len(by) == most { // where two accuse each other, both count until one of them is gone
-			l.suspects[id] = append(l.recent(now, l.suspects[id]), now)
-		}
-	}
 }
