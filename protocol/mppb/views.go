@@ -12,10 +12,10 @@ import (
 func (v *View) Since(before *View) *View {
 	d := &View{
 		Base: before.Number, Job: v.Job, Number: v.Number, Reason: v.Reason, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
-		CheckpointUpdate: v.CheckpointUpdate, Save: v.Save, HeartbeatMs: v.HeartbeatMs,
+		CheckpointUpdate: v.CheckpointUpdate, Save: v.Save, HeartbeatMs: v.HeartbeatMs, MixedDevices: v.MixedDevices,
 	}
 	if v.Job != before.Job {
-		d.Spec = v.Spec
+		d.Spec, d.Data = v.Spec, v.Data
 	}
 	known := membersOf(before)
 	for _, m := range v.Members {
@@ -37,11 +37,11 @@ func (v *View) After(before *View) (*View, error) {
 		return nil, fmt.Errorf("view %d is based on view %d, but the latest known view is %d", v.Number, v.Base, before.GetNumber())
 	}
 	w := &View{
-		Job: v.Job, Number: v.Number, Reason: v.Reason, Spec: v.Spec, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
-		CheckpointUpdate: v.CheckpointUpdate, Save: v.Save, HeartbeatMs: v.HeartbeatMs,
+		Job: v.Job, Number: v.Number, Reason: v.Reason, Spec: v.Spec, Data: v.Data, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
+		CheckpointUpdate: v.CheckpointUpdate, Save: v.Save, HeartbeatMs: v.HeartbeatMs, MixedDevices: v.MixedDevices,
 	}
 	if v.Job == before.Job {
-		w.Spec = before.Spec
+		w.Spec, w.Data = before.Spec, before.Data
 	}
 	known, changed := membersOf(before), membersOf(v)
 	for _, id := range v.Ranks {
