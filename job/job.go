@@ -48,11 +48,34 @@ const (
 	ScheduleOneCycle = "one-cycle"
 	ScheduleConstant = "constant"
 
+	ScheduleStep       = "step"
+	ScheduleTriangular = "triangular"
+
+	EMARamp    = "ramp" // of ema-warmup, as are EMANone and EMACopy
+	EMANone    = "none"
+	EMACopy    = "copy"
+	EMAAverage = "average" // of ema-stats, as is EMACopy
+
+	PadZeros   = "zeros"
+	PadReflect = "reflect"
+
+	AdversarialAPGD = "apgd"
+	NormUpdate      = "update" // of adv-batch-norm
+	AdvLinf         = "linf"
+	AdvL2           = "l2"
+	InitNone        = "none" // of adv-init
+	InitUniform     = "uniform"
+	InitNormal      = "normal"
+	KeepLast        = "last" // of adv-keep
+	KeepBest        = "best"
+
 	AugmentNone   = "none"
 	AugmentFlip   = "flip"
 	AugmentCourse = "course"
 	AugmentBest   = "best"
 	AugmentStrong = "strong"
+
+	AugmentCrop = "crop"
 
 	FP32 = "fp32"
 	TF32 = "tf32" // fp32, but GPUs round the factors of products to 10 bits; a CPU computes fp32
@@ -90,6 +113,8 @@ type Spec struct {
 	Recipe string `yaml:"recipe" json:"recipe"`
 	Seed   uint64 `yaml:"seed" json:"seed"`
 
+	BNMomentum float64 `yaml:"bn-momentum,omitempty" json:"bn-momentum,omitempty"` // 0: the model's own
+
 	Epochs    int    `yaml:"epochs" json:"epochs"`
 	BatchSize int    `yaml:"batch-size" json:"batch-size"`
 	Shards    int    `yaml:"shards" json:"shards"`
@@ -106,6 +131,13 @@ type Spec struct {
 	DecayAll    bool    `yaml:"decay-all" json:"decay-all"`
 	ClipGrad    float64 `yaml:"clip-grad" json:"clip-grad"`
 	EMA         float64 `yaml:"ema" json:"ema"`
+
+	Milestones  string  `yaml:"milestones,omitempty" json:"milestones,omitempty"` // see ParseMilestones
+	StepFactor  float64 `yaml:"step-factor,omitempty" json:"step-factor,omitempty"`
+	MinMomentum float64 `yaml:"min-momentum,omitempty" json:"min-momentum,omitempty"`
+	Betas       string  `yaml:"betas,omitempty" json:"betas,omitempty"`
+	EMAWarmup   string  `yaml:"ema-warmup,omitempty" json:"ema-warmup,omitempty"`
+	EMAStats    string  `yaml:"ema-stats,omitempty" json:"ema-stats,omitempty"`
 
 	NSSteps     int     `yaml:"ns-steps,omitempty" json:"ns-steps,omitempty"` // this and the next are 0 without Muon
 	AuxLRFactor float64 `yaml:"aux-lr-factor,omitempty" json:"aux-lr-factor,omitempty"`
@@ -140,6 +172,16 @@ type Spec struct {
 	Mixup          float64 `yaml:"mixup" json:"mixup"`
 	Cutmix         float64 `yaml:"cutmix" json:"cutmix"`
 
+	PadCrop     int     `yaml:"pad-crop,omitempty" json:"pad-crop,omitempty"`
+	PadMode     string  `yaml:"pad-mode,omitempty" json:"pad-mode,omitempty"` // empty: PadZeros
+	CropScale   float64 `yaml:"crop-scale,omitempty" json:"crop-scale,omitempty"`
+	RandAugment float64 `yaml:"rand-augment,omitempty" json:"rand-augment,omitempty"`
+	Erase       float64 `yaml:"erase,omitempty" json:"erase,omitempty"`
+	Noise       float64 `yaml:"noise,omitempty" json:"noise,omitempty"`
+
+	ExtraData     string  `yaml:"extra-data,omitempty" json:"extra-data,omitempty"`
+	ExtraFraction float64 `yaml:"extra-fraction,omitempty" json:"extra-fraction,omitempty"`
+
 	Adversarial    string  `yaml:"adversarial" json:"adversarial"`
 	AdvEps         string  `yaml:"adv-eps" json:"adv-eps"`
 	AdvStepSize    string  `yaml:"adv-step-size" json:"adv-step-size"`
@@ -153,6 +195,11 @@ type Spec struct {
 	AdvPrecision   string  `yaml:"adv-precision" json:"adv-precision"`
 	AdvWatch       string  `yaml:"adv-watch" json:"adv-watch"`
 	AdvWatchImages int     `yaml:"adv-watch-images" json:"adv-watch-images"`
+
+	AdvNorm     string `yaml:"adv-norm,omitempty" json:"adv-norm,omitempty"` // empty: AdvLinf
+	AdvInit     string `yaml:"adv-init,omitempty" json:"adv-init,omitempty"` // empty: the method's own
+	AdvKeep     string `yaml:"adv-keep,omitempty" json:"adv-keep,omitempty"` // empty: the method's own
+	AdvAWPStart int    `yaml:"adv-awp-start,omitempty" json:"adv-awp-start,omitempty"`
 
 	ValSplit      string `yaml:"val-split" json:"val-split"`
 	ValBatch      int    `yaml:"val-batch" json:"val-batch"`

@@ -20,6 +20,9 @@ type Option struct {
 	Words  []string // the values it may have; nil: whatever its type may hold
 	Hidden bool     // an argument of the command, not a flag
 
+	// Optional options are left out of job files and printed configurations while they have the zero value, which is always allowed.
+	Optional bool
+
 	Or func(value string) bool // whether a value may stand beside Words; nil: none
 
 	// Field points to the option's value in s: a *string, *int, *uint64, *float64 or *bool.
@@ -41,8 +44,9 @@ func Options() []Option {
 	return []Option{
 		{Name: "data", Group: what, Hidden: true, Help: "dataset directory, archive or pack", Field: func(s *Spec) any { return &s.Data }},
 		{Name: "name", Group: what, Help: "run name, appended to the run directory's timestamp; default: the model name", Field: func(s *Spec) any { return &s.Name }},
-		{Name: "model", Group: what, Help: "model architecture; also accepts a pretrained Hugging Face model as OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelNames(), Or: func(name string) bool { return Exported(name) || FromHub(name) }},
+		{Name: "model", Group: what, Help: "model architecture; also accepts a wide ResNet as wrn-DEPTH-WIDTH, a pretrained Hugging Face model as OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelNames(), Or: func(name string) bool { return FindModel(name).Name != "" }},
 		{Name: "graph", Group: what, Hidden: true, Help: "graph of an exported model", Field: func(s *Spec) any { return &s.Graph }},
+		{Name: "bn-momentum", Group: what, Optional: true, Help: "momentum of batch norm's running statistics, as in PyTorch; 0 uses the model's, usually 0.1", Field: func(s *Spec) any { return &s.BNMomentum }},
 		{Name: "conv", Group: what, Help: "convolution implementation", Field: func(s *Spec) any { return &s.Conv },
 			Words: []string{ConvLibrary, ConvOwn}},
 		{Name: "recipe", Group: what, Help: "preset for all other options; fast uses Muon, and is the default for scenenet and smallnet without --job, --init or an option of the optimizer; best uses SGD; course uses the exact settings of the MiniPlaces course; robust adds adversarial training; finetune is for pretrained weights, and the default with Hugging Face models", Field: func(s *Spec) any { return &s.Recipe },
@@ -65,9 +69,13 @@ func Options() []Option {
 		{Name: "optimizer", Group: update, Help: "optimizer; muon orthogonalizes the updates of convolution and linear weights, and uses SGD for the rest", Field: func(s *Spec) any { return &s.Optimizer }, Words: []string{SGD, AdamW, Muon}},
 		{Name: "lr", Group: update, Help: "peak learning rate", Field: func(s *Spec) any { return &s.LR }},
 		{Name: "schedule", Group: update, Help: "learning rate schedule after warmup", Field: func(s *Spec) any { return &s.Schedule },
-			Words: []string{ScheduleCosine, ScheduleLinear, ScheduleOneCycle, ScheduleConstant}},
+			Words: []string{ScheduleCosine, ScheduleLinear, ScheduleOneCycle, ScheduleConstant, ScheduleStep, ScheduleTriangular}},
+		{Name: "milestones", Group: update, Optional: true, Help: "epochs after which --schedule step lowers the learning rate, such as 100,150; default: after 50% and 75% of --epochs", Field: func(s *Spec) any { return &s.Milestones }},
+		{Name: "step-factor", Group: update, Optional: true, Help: "learning rate multiplier at each of --milestones; 0 uses 0.1", Field: func(s *Spec) any { return &s.StepFactor }},
 		{Name: "warmup", Group: update, Help: "learning rate warmup, in epochs", Field: func(s *Spec) any { return &s.Warmup }},
 		{Name: "momentum", Group: update, Help: "momentum factor of SGD and Muon", Field: func(s *Spec) any { return &s.Momentum }},
+		{Name: "min-momentum", Group: update, Optional: true, Help: "momentum at the peak learning rate of --schedule triangular or one-cycle; it cycles from --momentum to this and back; 0 keeps it constant", Field: func(s *Spec) any { return &s.MinMomentum }},
+		{Name: "betas", Group: update, Optional: true, Help: "decay rates of AdamW's two moments; default: 0.9,0.999", Field: func(s *Spec) any { return &s.Betas }},
 		{Name: "nesterov", Group: update, Help: "use Nesterov momentum with SGD or Muon", Field: func(s *Spec) any { return &s.Nesterov }},
 		{Name: "ns-steps", Group: update, Help: "Newton-Schulz iterations per Muon update; recipes other than fast use 5", Field: func(s *Spec) any { return &s.NSSteps }},
 		{Name: "aux-lr-factor", Group: update, Help: "learning rate multiplier for the parameters that Muon leaves to SGD, which are biases, norms, embeddings and the last layer; other recipes and models use 2", Field: func(s *Spec) any { return &s.AuxLRFactor }},
@@ -75,6 +83,8 @@ func Options() []Option {
 		{Name: "decay-all", Group: update, Help: "also apply weight decay to normalization layers and biases", Field: func(s *Spec) any { return &s.DecayAll }},
 		{Name: "clip-grad", Group: update, Help: "maximum gradient norm; 0 disables gradient clipping", Field: func(s *Spec) any { return &s.ClipGrad }},
 		{Name: "ema", Group: update, Help: "decay rate per step of the exponential moving average (EMA) of the weights, which validation uses; 0 disables EMA", Field: func(s *Spec) any { return &s.EMA }},
+		{Name: "ema-warmup", Group: update, Optional: true, Help: "how the EMA starts; ramp raises its decay from 0.1, none uses --ema from the first step, copy follows the weights until --warmup ends; default: ramp, or none with --linear-probe", Field: func(s *Spec) any { return &s.EMAWarmup }, Words: []string{EMARamp, EMANone, EMACopy}},
+		{Name: "ema-stats", Group: update, Optional: true, Help: "batch norm statistics of the EMA; copy uses those of the current weights; default: average", Field: func(s *Spec) any { return &s.EMAStats }, Words: []string{EMAAverage, EMACopy}},
 		{Name: "freeze", Group: update, Help: "comma-separated layers to freeze, including their batch norm statistics, such as stem,layer1; backbone freezes all but the last layer; default: none", Field: func(s *Spec) any { return &s.Freeze }},
 		{Name: "head-lr-factor", Group: update, Help: "learning rate multiplier for the last layer; useful for a new head on pretrained --init weights", Field: func(s *Spec) any { return &s.HeadLRFactor }},
 		{Name: "layer-decay", Group: update, Help: "layer-wise learning rate decay; the layers before the head form 12 groups, each with this factor times the learning rate of the next; 0 disables it", Field: func(s *Spec) any { return &s.LayerDecay }},
@@ -94,25 +104,37 @@ func Options() []Option {
 		{Name: "skip-bad", Group: images, Help: "maximum number or percentage of unreadable images to skip, such as 10 or 0.1%; exceeding it is an error that lists them", Field: func(s *Spec) any { return &s.SkipBad }},
 		{Name: "sampling", Group: images, Help: "sampling strategy; uniform uses every image once per epoch, balanced oversamples small classes so that all are equally frequent", Field: func(s *Spec) any { return &s.Sampling },
 			Words: []string{SamplingUniform, SamplingBalanced}},
-		{Name: "augment", Group: images, Help: "data augmentation; flip also shifts, best crops and varies color; strong adds TrivialAugment, random erasing, mixup and CutMix to best", Field: func(s *Spec) any { return &s.Augment },
-			Words: []string{AugmentNone, AugmentFlip, AugmentCourse, AugmentBest, AugmentStrong}},
+		{Name: "extra-data", Group: images, Optional: true, Help: "second source of training images with the same classes, such as generated ones; it does not lengthen an epoch; default: none", Field: func(s *Spec) any { return &s.ExtraData }},
+		{Name: "extra-fraction", Group: images, Optional: true, Help: "fraction of each batch that comes from --extra-data, such as 0.7", Field: func(s *Spec) any { return &s.ExtraFraction }},
+		{Name: "augment", Group: images, Help: "data augmentation; flip also shifts, best crops and varies color; strong adds TrivialAugment, random erasing, mixup and CutMix to best; crop is ImageNet's random resized crop and flip", Field: func(s *Spec) any { return &s.Augment },
+			Words: []string{AugmentNone, AugmentFlip, AugmentCourse, AugmentBest, AugmentStrong, AugmentCrop}},
 		{Name: "flip", Group: images, Help: "let the augmentation mirror images; use --flip=false for text, digits, arrows or other images whose class depends on direction", Field: func(s *Spec) any { return &s.Flip }},
+		{Name: "pad-crop", Group: images, Optional: true, Help: "pad images by this many pixels and crop them at random, in place of the shift of --augment flip; 0 disables it", Field: func(s *Spec) any { return &s.PadCrop }},
+		{Name: "pad-mode", Group: images, Optional: true, Help: "padding of --pad-crop; default: zeros", Field: func(s *Spec) any { return &s.PadMode }, Words: []string{PadZeros, PadReflect}},
+		{Name: "crop-scale", Group: images, Optional: true, Help: "minimum area of a random resized crop, as a fraction of the image, such as 0.08; 0 uses that of --augment", Field: func(s *Spec) any { return &s.CropScale }},
+		{Name: "rand-augment", Group: images, Optional: true, Help: "magnitude of RandAugment, up to 10; 0 disables it", Field: func(s *Spec) any { return &s.RandAugment }},
+		{Name: "erase", Group: images, Optional: true, Help: "probability of random erasing; 0 uses that of --augment", Field: func(s *Spec) any { return &s.Erase }},
+		{Name: "noise", Group: images, Optional: true, Help: "standard deviation of Gaussian noise added to pixel values in [0, 1], for randomized smoothing; 0 disables it", Field: func(s *Spec) any { return &s.Noise }},
 		{Name: "label-smoothing", Group: images, Help: "label smoothing factor", Field: func(s *Spec) any { return &s.LabelSmoothing }},
 		{Name: "mixup", Group: images, Help: "mixup alpha; 0 disables mixup", Field: func(s *Spec) any { return &s.Mixup }},
 		{Name: "cutmix", Group: images, Help: "CutMix alpha; 0 disables CutMix", Field: func(s *Spec) any { return &s.Cutmix }},
 
 		{Name: groupChoice, Group: adversarial, Help: "adversarial training method; free replays each batch --adv-steps times, so divide the paper's epochs by that number", Field: func(s *Spec) any { return &s.Adversarial },
-			Words: []string{AdversarialNone, AdversarialPGD, AdversarialFGSMRS, AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART}},
-		{Name: "adv-eps", Group: adversarial, Help: "maximum L-infinity perturbation, for pixel values in [0, 1]; default: 8/255, or 3/255 with --recipe robust", Field: func(s *Spec) any { return &s.AdvEps }},
+			Words: []string{AdversarialNone, AdversarialPGD, AdversarialAPGD, AdversarialFGSMRS, AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART}},
+		{Name: "adv-eps", Group: adversarial, Help: "maximum perturbation, for pixel values in [0, 1]; default: 8/255, or 3/255 with --recipe robust", Field: func(s *Spec) any { return &s.AdvEps }},
+		{Name: "adv-norm", Group: adversarial, Optional: true, Help: "norm in which --adv-eps and --adv-step-size are measured; default: linf", Field: func(s *Spec) any { return &s.AdvNorm }, Words: []string{AdvLinf, AdvL2}},
 		{Name: "adv-step-size", Group: adversarial, Help: "attack step size; default: as in the method's paper, scaled by --adv-eps", Field: func(s *Spec) any { return &s.AdvStepSize }},
 		{Name: "adv-steps", Group: adversarial, Help: "attack steps, or replays per batch with free; default: as in the method's paper", Field: func(s *Spec) any { return &s.AdvSteps }},
+		{Name: "adv-init", Group: adversarial, Optional: true, Help: "random start of the attack; default: as in the method's paper", Field: func(s *Spec) any { return &s.AdvInit }, Words: []string{InitNone, InitUniform, InitNormal}},
+		{Name: "adv-keep", Group: adversarial, Optional: true, Help: "attack step to train on; best has the highest loss; default: last, or best with apgd", Field: func(s *Spec) any { return &s.AdvKeep }, Words: []string{KeepLast, KeepBest}},
 		{Name: "adv-beta", Group: adversarial, Help: "weight of the robust loss term; default: 6 for trades, 5 for mart", Field: func(s *Spec) any { return &s.AdvBeta }},
 		{Name: "adv-start", Group: adversarial, Help: "epochs of standard training before adversarial training starts", Field: func(s *Spec) any { return &s.AdvStart }},
 		{Name: "adv-warmup", Group: adversarial, Help: "epochs after --adv-start over which eps ramps up from 0", Field: func(s *Spec) any { return &s.AdvWarmup }},
 		{Name: "adv-clean", Group: adversarial, Help: "fraction of images that are not attacked, chosen at random", Field: func(s *Spec) any { return &s.AdvClean }},
 		{Name: "adv-awp", Group: adversarial, Help: "size of the adversarial weight perturbation (AWP), relative to the weight norm, such as 0.005; 0 disables AWP", Field: func(s *Spec) any { return &s.AdvAWP }},
-		{Name: "adv-batch-norm", Group: adversarial, Help: "batch norm mode during the attack; eval uses running statistics, train uses batch statistics", Field: func(s *Spec) any { return &s.AdvBatchNorm },
-			Words: []string{NormEval, NormTrain}},
+		{Name: "adv-awp-start", Group: adversarial, Optional: true, Help: "epochs before AWP starts; 0 starts it with the attacks", Field: func(s *Spec) any { return &s.AdvAWPStart }},
+		{Name: "adv-batch-norm", Group: adversarial, Help: "batch norm mode during the attack; eval uses running statistics, train uses batch statistics, update also updates the running statistics with them", Field: func(s *Spec) any { return &s.AdvBatchNorm },
+			Words: []string{NormEval, NormTrain, NormUpdate}},
 		{Name: "adv-precision", Group: adversarial, Help: "precision of the attack; same follows --precision; mp bench attack --training --adv-precision bf16 measures whether bf16 is faster on this device", Field: func(s *Spec) any { return &s.AdvPrecision },
 			Words: []string{AdvSame, BF16}},
 		{Name: "adv-watch", Group: adversarial, Help: "action on catastrophic overfitting; tell only warns, stop ends the run, rollback restores the best weights, pgd switches to --adversarial pgd", Field: func(s *Spec) any { return &s.AdvWatch },
@@ -154,13 +176,13 @@ func Options() []Option {
 
 // allows says whether a value is one of Words, or may stand beside them.
 func (o Option) allows(value string) bool {
-	return o.Words == nil || slices.Contains(o.Words, value) || o.Or != nil && o.Or(value)
+	return o.Words == nil || o.Optional && value == "" || slices.Contains(o.Words, value) || o.Or != nil && o.Or(value)
 }
 
 // choices are the values that the option may have, for people.
 func (o Option) choices() string {
 	if o.Or != nil {
-		return strings.Join(o.Words, ", ") + ", a Hugging Face model such as timm/resnet50.a1_in1k, or a .safetensors file written by mp_trainer.export (see `mp help own-networks`)"
+		return strings.Join(o.Words, ", ") + ", a wide ResNet such as wrn-28-10, a Hugging Face model such as timm/resnet50.a1_in1k, or a .safetensors file written by mp_trainer.export (see `mp help own-networks`)"
 	}
 	return strings.Join(o.Words, ", ")
 }

@@ -14,25 +14,6 @@ func SummaryLine(label, text string) string {
 	return fmt.Sprintf("%-12s%s\n", label, plain.Escape(text))
 }
 
-// augmentations lists what training does to images.
-func (s Spec) augmentations() string {
-	const flip = "horizontal flip (--flip=false disables it)"
-	steps := map[string][]string{
-		AugmentFlip:   {"shift", flip},
-		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
-		AugmentBest:   {"random resized crop", "color jitter", flip},
-		AugmentStrong: {"random resized crop", "color jitter", "TrivialAugment", "random erasing", flip},
-	}[s.Augment]
-	steps = slices.DeleteFunc(steps, func(step string) bool { return step == flip && !s.Flip })
-	if s.Mixup > 0 {
-		steps = append(steps, "mixup")
-	}
-	if s.Cutmix > 0 {
-		steps = append(steps, "CutMix")
-	}
-	return cmp.Or(strings.Join(steps, ", "), AugmentNone)
-}
-
 // Summary describes a run in at most six lines: model, device, schedule, augmentation, attack, and other options that differ from the recipe's
 // defaults. device describes the workers; empty omits that line. Table lists every option.
 func (s Spec) Summary(device string) string {

@@ -56,14 +56,14 @@ func (s Spec) Table(width int) string {
 // tabled returns the options that apply to s.
 func (s Spec) tabled() []Option {
 	return slices.DeleteFunc(Options(), func(o Option) bool {
-		return o.Hidden && o.Name != "data" || s.Input().Size != 0 && (o.Name == "mean" || o.Name == "std") || o.Group == groupAdversarial && o.Name != groupChoice && !s.Attacked()
+		return o.Hidden && o.Name != "data" || o.Optional && o.Value(s) == o.Value(Spec{}) || s.Input().Size != 0 && (o.Name == "mean" || o.Name == "std") || o.Group == groupAdversarial && o.Name != groupChoice && !s.Attacked()
 	})
 }
 
 // isText says whether an option holds a path or a free name. These are printed on lines of their own, if they are given.
 func isText(option string) bool {
 	switch option {
-	case "data", "name", "resume", "init", "freeze", "class-weights", "mean", "std", "background", "pixel-range":
+	case "data", "extra-data", "milestones", "betas", "name", "resume", "init", "freeze", "class-weights", "mean", "std", "background", "pixel-range":
 		return true
 	}
 	return false

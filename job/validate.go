@@ -21,6 +21,7 @@ func (s Spec) Validate() error {
 	s.checkSizes(report)
 	s.checkInput(report)
 	s.checkBalance(report)
+	s.checkAugmentation(report)
 	s.checkAdversarial(report)
 	switch len(found) {
 	case 0:
@@ -96,6 +97,16 @@ func (s Spec) checkNumbers(report func(string, ...any)) {
 		{option: "label-smoothing", value: s.LabelSmoothing, low: 0, high: 1, below: true},
 		{option: "mixup", value: s.Mixup, low: 0, high: 100},
 		{option: "cutmix", value: s.Cutmix, low: 0, high: 100},
+		{option: "bn-momentum", value: s.BNMomentum, low: 0, high: 1},
+		{option: "step-factor", value: s.StepFactor, low: 0, high: 1, below: true},
+		{option: "min-momentum", value: s.MinMomentum, low: 0, high: 1, below: true},
+		{option: "pad-crop", value: float64(s.PadCrop), low: 0, high: 512},
+		{option: "crop-scale", value: s.CropScale, low: 0, high: 1},
+		{option: "rand-augment", value: s.RandAugment, low: 0, high: 10},
+		{option: "erase", value: s.Erase, low: 0, high: 1},
+		{option: "noise", value: s.Noise, low: 0, high: 10},
+		{option: "extra-fraction", value: s.ExtraFraction, low: 0, high: 1, below: true},
+		{option: "adv-awp-start", value: float64(s.AdvAWPStart), low: 0, high: 100_000},
 		{option: "adv-beta", value: s.AdvBeta, low: 0, high: 1000},
 		{option: "adv-start", value: float64(s.AdvStart), low: 0, high: 100_000},
 		{option: "adv-warmup", value: s.AdvWarmup, low: 0, high: 100_000},
@@ -159,9 +170,6 @@ func (s Spec) checkContradictions(report func(string, ...any)) {
 	}
 	if s.InitPartial && s.Init == "" {
 		report("--init-partial requires --init FILE")
-	}
-	if s.Augment == AugmentNone && (s.Mixup > 0 || s.Cutmix > 0) {
-		report("--mixup and --cutmix cannot be used with --augment none")
 	}
 }
 

@@ -28,6 +28,7 @@ type ReplicaConfig struct {
 	Device     *ops.Device
 	OnDevice   bool // vectors are the device's alone, as on a GPU
 	Train, Val *pack.Pack
+	Extra      *pack.Pack       // of --extra-data; nil: none
 	Directory  string           // of the run: where --resume is the run's own
 	Spool      checkpoint.Spool // for snapshots and the best weights; New sets its Reserve
 	// Input returns the path on this machine of a file that Spec.Init or Spec.Resume names. Nil: that is the path.
