@@ -43,7 +43,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 		Long: "Generate adversarial examples and measure a model's accuracy on them. DATA is a folder or archive of images, a pack, or a single image.\n\n" +
 			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
 			"\n\nFor an unlabeled image, the model's own prediction is used as the label. " +
-			"Unset options use each attack's defaults; the default eps is 8/255 in linf. " +
+			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
 			"With --coordinator, a cluster's workers share the batches; the results equal those of one device of the same type with the same --threads.",
 		Example: "  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
 			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +
@@ -60,10 +60,10 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 	session.addFiles(f)
 	session.addSplit(f)
 	f.StringSliceVar(&attacks, "attack", []string{"course"}, "comma-separated attacks, such as pgd or autoattack; --help lists all")
-	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm; default: the attack's own")
+	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm; default: as in the run's training, or the attack's own")
 	f.IntVar(&steps, "steps", 0, "number of gradient steps, or queries for square; 0 stands for the attack's default")
 	f.StringVar(&o.StepSize, "step-size", "", "step size, such as 2/255; the learning rate for cw; default: 2.5 eps / steps")
-	f.StringVar(&o.Norm, "norm", "", "linf, l2 or l1; l1 is supported by apgd, fab-t, square and autoattack; default: the attack's own")
+	f.StringVar(&o.Norm, "norm", "", "linf, l2 or l1; l1 is supported by apgd, fab-t, square and autoattack; default: as in the run's training, or the attack's own")
 	f.IntVar(&restarts, "restarts", 0, "number of random restarts; for cw, binary search steps for its constant")
 	f.StringVar(&o.Loss, "loss", "", "loss maximized by bim, pgd and similar attacks: ce or dlr; default: the attack's own")
 	f.StringVar(&targeted, "targeted", "", "target class, by name or index; "+adversarial.LeastLikely+" or "+adversarial.Random+" picks one per image; default: untargeted")

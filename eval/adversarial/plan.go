@@ -26,7 +26,8 @@ type plan struct {
 // planner turns a Config into plans.
 type planner struct {
 	*Config
-	notes []string // how ambiguous amounts were read
+	trained []threat // of the measured networks
+	notes   []string // how ambiguous amounts were read
 }
 
 // plans returns the attacks, followed by the points of their curves.
@@ -69,7 +70,11 @@ func (c *planner) options(name string) (attack.Options, error) {
 	if err != nil {
 		return a, err
 	}
-	if c.Norm != "" {
+	if trained, err := c.asTrained(name, a); err != nil {
+		return a, err
+	} else if trained != nil {
+		a = *trained
+	} else if c.Norm != "" {
 		before := a.Norm
 		if a.Norm, err = attack.ParseNorm(c.Norm); err != nil {
 			return a, err
@@ -138,11 +143,12 @@ func (c *planner) setEps(name, flag, text string, a *attack.Options) error {
 	if err != nil {
 		return err
 	}
+	trainedL2 := len(c.trained) > 0 && c.trained[0].norm == attack.L2 // 128/255 is a usual L2 budget
 	switch fraction := strings.Contains(text, "/"); {
 	case name == course && fraction:
 		v /= courseStd
 		c.note("course uses normalized units, in which %s is %s", text, EpsText(v))
-	case a.Norm == attack.L2 && c.Norm == "" && (fraction || v < .1):
+	case a.Norm == attack.L2 && c.Norm == "" && (fraction && !trainedL2 || v < .1):
 		linf := *a
 		linf.Norm, linf.Eps = attack.Linf, v
 		if _, err := attack.New(name, linf); err != nil {

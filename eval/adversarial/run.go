@@ -24,14 +24,6 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	if err := c.validate(); err != nil {
 		return nil, err
 	}
-	p := planner{Config: &c}
-	plans, err := p.plans()
-	if err != nil {
-		return nil, err
-	}
-	for _, note := range p.notes {
-		host.Note(note)
-	}
 	files := c.Files(c.Checkpoints)
 	if c.Surrogate != "" {
 		files = append(files, network.File{Path: c.Surrogate, Arch: c.Arch})
@@ -41,6 +33,14 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 		return nil, err
 	}
 	defer s.Close()
+	p := planner{Config: &c, trained: threatsOf(s.Networks[:len(c.Checkpoints)])}
+	plans, err := p.plans()
+	if err != nil {
+		return nil, err
+	}
+	for _, note := range p.notes {
+		host.Note(note)
+	}
 	s.Limit(c.Images)
 	var runs []*run
 	for i := range c.Checkpoints {
