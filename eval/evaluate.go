@@ -29,7 +29,8 @@ type Config struct {
 	Corruptions []string // names, or all
 	Smoothing   smoothing.Config
 
-	Severities []int // of Corruptions
+	Severities      []int  // of Corruptions
+	CorruptionsFrom string // a folder with the published .npy files of Corruptions; empty: they are computed
 }
 
 // Score is accuracy in per cent, and the mean cross-entropy.
