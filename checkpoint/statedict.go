@@ -202,9 +202,13 @@ func unwrap(tensors []Tensor) (rest []Tensor, mean, std []float64) {
 			break
 		}
 	}
+	prefixes := wrappers()
+	if slices.ContainsFunc(tensors, func(t Tensor) bool { return strings.HasPrefix(t.Name, "module.0.") }) {
+		prefixes = append(prefixes, "0.") // DataParallel(Sequential(network)), as in DM-Improves-AT
+	}
 	for again := true; again; {
 		again = false
-		for _, w := range wrappers() {
+		for _, w := range prefixes {
 			if len(tensors) > 0 && !slices.ContainsFunc(tensors, func(t Tensor) bool { return !strings.HasPrefix(t.Name, w) || t.Name == w }) {
 				tensors, again = slices.Clone(tensors), true
 				for i := range tensors {

@@ -276,7 +276,7 @@ func convertCheckpoint(ctx context.Context, e *cli.Env, from, to, weights string
 	}
 	if graph != nil { // so that the file needs no run beside it
 		s.Meta.Network = graph.Text
-	} else if slices.Contains(job.ModelNames(), s.Meta.Arch) && strings.HasSuffix(to, ".safetensors") {
+	} else if job.BuiltIn(s.Meta.Arch) && strings.HasSuffix(to, ".safetensors") {
 		if graph, err = traceOf(ctx, network.Network{Arch: s.Meta.Arch, Arrays: network.Arrays(s.Model), Input: s.Meta.Images.Input()}); err == nil { // any weights convert
 			s.Meta.Network = graph.Text
 		}

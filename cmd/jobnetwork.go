@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -51,12 +52,19 @@ func withNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 		}
 		named := func(s *job.Spec) error {
 			if state != nil { // of --init, without --model
-				arch, _ := network.GuessArch(state) // if there is none, loading the weights reports what does not fit
+				arch, err := network.GuessArch(state) // if there is none, loading the weights reports what does not fit
+				if errors.Is(err, network.ErrAmbiguous) {
+					return fmt.Errorf("--init %s: %w", path, err)
+				}
 				s.Model = cmp.Or(arch, s.Model)
 			}
 			return nil
 		}
-		return resolveFor(nil, append([]job.Layer{named, job.ForModel(in, said)}, layers...))
+		s, err = resolveFor(nil, append([]job.Layer{named, job.ForModel(in, said)}, layers...))
+		if start := cmp.Or(s.Init, s.Resume); err == nil && cli.Exists(start) && said.Mean == "" && slices.Equal(s.Input().Mean, input.Default(0).Mean) {
+			err = network.CheckNormalisation(start, s.Model, in)
+		}
+		return s, err
 	}
 	if in = in.Or(inputOf(state)); !graph.AnySide {
 		in = in.WithSize(graph.Side)

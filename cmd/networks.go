@@ -36,7 +36,7 @@ func (o *sessionFlags) add(f *pflag.FlagSet) {
 // addFiles declares the flags that complete what a file of weights specifies.
 func (o *sessionFlags) addFiles(f *pflag.FlagSet) {
 	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("pretrained Hugging Face model to use instead of --checkpoint, as OWNER/NAME[@REVISION] or a folder; with --checkpoint, "+
-		"the architecture if the file does not record it, which may also be %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelNames(), ", ")))
+		"the architecture if the file does not record it, which may also be %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelChoices(), ", ")))
 	f.BoolVar(&o.pretrained, "pretrained", false, "use resnet18 with ImageNet weights instead of --checkpoint")
 	f.StringVar(&o.Fit, "fit", "", "how images become square: crop, pad or squash; default: from the checkpoint, else crop")
 	f.StringVar(&o.Background, "background", "", "color behind transparent pixels, such as white, or none; default: from the checkpoint, else none")

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"mp/data/input"
+	"mp/internal/arch"
 )
 
 // Origin is where the design of a network is from. Reports compare networks by it.
@@ -94,6 +95,13 @@ func FromHub(name string) bool { return strings.Contains(name, "/") && !Exported
 
 // FindModel returns the network of that name, or the zero Model where there is none. A file's has the recipes of resnet18.
 func FindModel(name string) Model {
+	if _, ok := arch.Parse(name); ok {
+		m := FindModel(ModelResNet18)
+		if arch.ForCIFAR(name) {
+			m = FindModel(ModelSmallNet)
+		}
+		return Model{Name: name, Origin: OriginPublished, course: m.course, best: m.best}
+	}
 	if Exported(name) || FromHub(name) {
 		m := FindModel(ModelResNet18)
 		return Model{Name: name, Origin: OriginOwn, course: m.course, best: m.best}
@@ -112,6 +120,14 @@ func ModelNames() []string {
 		names = append(names, m.Name)
 	}
 	return names
+}
+
+// ModelChoices is ModelNames with a common name of each family of package arch.
+func ModelChoices() []string { return append(ModelNames(), arch.Examples()...) }
+
+// BuiltIn reports whether name is a network that needs no file.
+func BuiltIn(name string) bool {
+	return FindModel(name).Name != "" && !Exported(name) && !FromHub(name)
 }
 
 // convolutional names the networks that --conv own is for, as "a, b or c".

@@ -44,7 +44,7 @@ func Options() []Option {
 	return []Option{
 		{Name: "data", Group: what, Hidden: true, Help: "dataset directory, archive or pack", Field: func(s *Spec) any { return &s.Data }},
 		{Name: "name", Group: what, Help: "run name, appended to the run directory's timestamp; default: the model name", Field: func(s *Spec) any { return &s.Name }},
-		{Name: "model", Group: what, Help: "model architecture; also accepts a wide ResNet as wrn-DEPTH-WIDTH, a pretrained Hugging Face model as OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelNames(), Or: func(name string) bool { return FindModel(name).Name != "" }},
+		{Name: "model", Group: what, Help: "model architecture; also accepts a wide ResNet as wrn-DEPTH-WIDTH, a pretrained Hugging Face model as OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelChoices(), Or: func(name string) bool { return FindModel(name).Name != "" }},
 		{Name: "graph", Group: what, Hidden: true, Help: "graph of an exported model", Field: func(s *Spec) any { return &s.Graph }},
 		{Name: "bn-momentum", Group: what, Optional: true, Help: "momentum of batch norm's running statistics, as in PyTorch; 0 uses the model's, usually 0.1", Field: func(s *Spec) any { return &s.BNMomentum }},
 		{Name: "conv", Group: what, Help: "convolution implementation", Field: func(s *Spec) any { return &s.Conv },

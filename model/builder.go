@@ -16,6 +16,7 @@ type builder struct {
 	maps            []string // layers whose results are maps [N C H W], as constructed
 	trace           *trace
 	fixed           []*fixedTensor // constants that New makes
+	silu            bool           // the activation is SiLU, not ReLU
 	err             error          // why the network cannot be made
 }
 
@@ -183,7 +184,7 @@ type batchNorm struct {
 // NAME.running_mean and NAME.running_var.
 func (b *builder) batchNorm(name string, channels int64, gamma float32) *batchNorm {
 	b.maps = append(b.maps, name)
-	return &batchNorm{
+	l := &batchNorm{
 		name:   name,
 		weight: b.vector(name+".weight", constant(gamma), channels),
 		bias:   b.vector(name+".bias", constant(0), channels),
@@ -192,6 +193,10 @@ func (b *builder) batchNorm(name string, channels int64, gamma float32) *batchNo
 		frozen: b.options.frozen(name + ".running_var"),
 		trace:  b.trace,
 	}
+	if b.options.NormMomentum != 0 {
+		l.constants = &ops.NormConstants{Momentum: b.options.NormMomentum, Eps: 1e-5}
+	}
+	return l
 }
 
 // forward normalises x [N C H W].
@@ -204,7 +209,7 @@ func (l *batchNorm) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 // join is forward, plus residual [N C H W] where it is defined, through a rectifier: by one operation unless a probe looks in
 // between.
 func (l *batchNorm) join(s *ops.Scope, x, residual torch.Tensor, out relu, m Mode) torch.Tensor {
-	if m.watched() {
+	if m.watched() || out.silu {
 		y := l.forward(s, x, m)
 		if ops.Defined(residual) {
 			y = s.AddInPlace(y, residual)
@@ -221,16 +226,19 @@ func (l *batchNorm) state() ops.Norm {
 }
 
 // rectifiedNorm is a batch norm and the rectifier after it.
-type rectifiedNorm struct{ norm *batchNorm }
+type rectifiedNorm struct {
+	norm *batchNorm
+	out  relu
+}
 
 // rectifiedNorm declares what batchNorm does, with weights that start as 1.
 func (b *builder) rectifiedNorm(name string, channels int64) rectifiedNorm {
-	return rectifiedNorm{b.batchNorm(name, channels, 1)}
+	return rectifiedNorm{b.batchNorm(name, channels, 1), relu{silu: b.silu}}
 }
 
 // forward maps x [N C H W] to what has its shape.
 func (l rectifiedNorm) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
-	return l.norm.join(s, x, torch.Tensor{}, relu{}, m)
+	return l.norm.join(s, x, torch.Tensor{}, l.out, m)
 }
 
 type layerNorm struct {
@@ -290,15 +298,21 @@ func (l *maxPool) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 
 // relu overwrites its input, which must be the result of a layer that does not need it for its own gradient: a
 // convolution, a linear layer, a norm or a sum.
-type relu struct{ name string } // "": no probe sees its result by itself
+type relu struct {
+	name string // "": no probe sees its result by itself
+	silu bool   // x sigmoid(x) instead of max(x, 0)
+}
 
 // relu names a rectifier for a probe.
 func (b *builder) relu(name string) relu {
 	b.maps = append(b.maps, name)
-	return relu{name}
+	return relu{name, b.silu}
 }
 
 func (l relu) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
+	if l.silu {
+		return m.layer(s, l.name, s.Call("silu", x))
+	}
 	return m.layer(s, l.name, m.relu(s, x))
 }
 

@@ -1,6 +1,7 @@
 package model
 
 import (
+	"cmp"
 	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -248,7 +249,7 @@ func (m *graphMaker) norm(i ref) *batchNorm {
 		return nil
 	}
 	l.name, l.frozen = layerOf(l.weight.Name), m.options.frozen(l.vari.Name)
-	l.constants = &ops.NormConstants{Momentum: v.args[5].(float64), Eps: v.args[6].(float64)}
+	l.constants = &ops.NormConstants{Momentum: cmp.Or(m.options.NormMomentum, v.args[5].(float64)), Eps: v.args[6].(float64)}
 	return l
 }
 
@@ -257,6 +258,7 @@ func (m *graphMaker) otherNorm(i ref) step {
 	v := m.net.graph.nodes[i]
 	mean := m.param(v, 3)
 	frozen := mean != nil && m.options.frozen(mean.Name)
+	momentum := cmp.Or(m.options.NormMomentum, v.args[5].(float64))
 	return func(p *graphPass) torch.Tensor {
 		args := p.arguments(i)
 		for k := 1; k < 5; k++ {
@@ -264,7 +266,7 @@ func (m *graphMaker) otherNorm(i ref) step {
 				args[k] = w.Tensor()
 			}
 		}
-		return p.Call("batch_norm", args[0], args[1], args[2], args[3], args[4], mean == nil || p.mode.Train && !frozen, args[5], args[6], true)
+		return p.Call("batch_norm", args[0], args[1], args[2], args[3], args[4], mean == nil || p.mode.Train && !frozen, momentum, args[6], true)
 	}
 }
 

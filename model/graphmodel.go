@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 
 	"mp/ops"
 )
@@ -106,8 +107,8 @@ func (g *Graph) For(classes int) (*Graph, error) {
 func (m *Model) Graph() *Graph { return m.options.Graph }
 
 func (m *Model) keeps(name string) bool {
-	if m.options.Graph == nil {
-		return false
+	if m.options.Graph == nil { // the wide ResNet of TRADES declares a copy of its first stage and never calls it
+		return strings.HasPrefix(m.Arch, "wrn-") && strings.HasPrefix(name, "sub_block1.")
 	}
 	_, ok := m.options.Graph.Kept[name]
 	return ok

@@ -16,6 +16,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/internal/arch"
 	"mp/internal/badinput"
 	"mp/ops"
 )
@@ -41,6 +42,8 @@ type Options struct {
 	Frozen func(layer string) bool // layers that training leaves as they are; nil: none. See Layered
 
 	FrozenStats bool // batch norms use their running statistics in training too, and leave them as they are
+
+	NormMomentum float64 // weight of a batch in batch norm's running statistics; 0: 0.1, or what the graph specifies
 }
 
 // Mode is what a forward pass does besides computing.
@@ -71,7 +74,7 @@ func architectures() map[string]func(b *builder) layer {
 	return made
 }
 
-// Names returns the architectures that New knows, in order.
+// Names returns the architectures that New knows besides those of package arch, in order.
 func Names() []string { return slices.Sorted(maps.Keys(architectures())) }
 
 // Model is a network with its parameters. It belongs to the goroutine of its device.
@@ -94,11 +97,14 @@ type Model struct {
 }
 
 // builds returns what makes the layers of a network.
-func builds(arch string, g *Graph) (func(b *builder) layer, bool) {
+func builds(name string, g *Graph) (func(b *builder) layer, bool) {
 	if g != nil {
 		return func(b *builder) layer { return b.graph(g) }, true
 	}
-	build, ok := architectures()[arch]
+	if a, ok := arch.Parse(name); ok {
+		return func(b *builder) layer { return b.residual(a) }, true
+	}
+	build, ok := architectures()[name]
 	return build, ok
 }
 

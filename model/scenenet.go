@@ -10,16 +10,10 @@ import (
 
 // Legend: N samples, C channels, H height, W width, K classes. Shapes in comments are those of 128 x 128 images.
 
-// sceneNet is our own design: a residual network that reaches 32 x 32 by two strided 3x3 convolutions and spends most of its
+// SceneNet is our own design: a residual network that reaches 32 x 32 by two strided 3x3 convolutions and spends most of its
 // work at 16 x 16 and 8 x 8. 4.77 million parameters with 100 classes, 328 million multiply-adds. DESIGN.md says why.
-type sceneNet struct {
-	stem   sequence
-	blocks sequence
-	fc     *linear
-}
-
 func (Architectures) SceneNet(b *builder) layer {
-	n := &sceneNet{stem: sequence{
+	n := &resNet{stem: sequence{
 		resConv(b, "stem.0", conv2d{In: 3, Out: 32, Kernel: 3, Stride: 2, Padding: 1}), // [N 32 64 64]
 		b.rectifiedNorm("stem.1", 32),
 		resConv(b, "stem.3", conv2d{In: 32, Out: 64, Kernel: 3, Stride: 2, Padding: 1}), // [N 64 32 32]
@@ -39,14 +33,6 @@ func (Architectures) SceneNet(b *builder) layer {
 	}
 	n.fc = b.head(b.linearFrom("fc", [2]int64{in, int64(b.options.Classes)}, truncNormal(.01), constant(0)))
 	return n
-}
-
-// forward maps images [N 3 H W] of any size to logits [N K].
-func (n *sceneNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
-	x = n.stem.forward(s, x, m)
-	x = n.blocks.forward(s, x, m)
-	x = s.GlobalAvgPool(x) // [N 384]
-	return n.fc.forward(s, x, m)
 }
 
 // newSceneBlock is a basic block whose branch starts as nothing (its last norm's weight is 0: Goyal et al., 2017) and whose

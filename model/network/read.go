@@ -10,6 +10,9 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/data/input"
+	"mp/internal/arch"
+	"mp/internal/badinput"
 	"mp/internal/plain"
 	"mp/job"
 	"mp/model"
@@ -21,11 +24,16 @@ const (
 	BatchesSuffix = "num_batches_tracked" // the update counter of PyTorch's batch norm
 )
 
+// ErrAmbiguous is wrapped by GuessArch's error for tensors that fit several architectures.
+var ErrAmbiguous = badinput.New("two architectures have the file's tensors")
+
 // File names a network to read.
 type File struct {
 	Path    string // a run directory, or anything that checkpoint.Read takes
 	Arch    string // a built-in architecture or an exported network; empty: the file's own
 	Weights string // of a run: checkpoint.WeightsBest or WeightsLast; empty: best
+
+	Normalisation input.Spec // its Mean and Std, if any, replace the file's
 }
 
 // Read reads a network with the weights that validation uses. The optimizer's state stays on disk.
@@ -40,6 +48,10 @@ func Read(f File) (Network, error) {
 	}
 	defer state.Close()
 	n := Network{Arch: f.Arch, Arrays: Arrays(Validated(state.State)), Path: f.Path, Selected: selected, Meta: state.Meta, Input: state.Meta.Images.Input()}
+	if f.Normalisation.Mean != nil {
+		n.Input.Mean, n.Input.Std = f.Normalisation.Mean, f.Normalisation.Std
+	}
+	_, published := arch.Parse(f.Arch)
 	switch {
 	case job.Exported(f.Arch):
 		var exported Network
@@ -52,6 +64,15 @@ func Read(f File) (Network, error) {
 		} else if err == nil {
 			n.Arch, err = GuessArch(state.State)
 		}
+		if a, ok := arch.Parse(n.Arch); ok && n.Arch != state.Meta.Arch && n.Graph == nil {
+			other := n.Arch + "-silu"
+			if a.SiLU {
+				other = strings.TrimSuffix(n.Arch, "-silu")
+			}
+			n.Selected.Warning = fmt.Sprintf("the tensors of %s do not tell ReLU from SiLU: assuming --model %s, not --model %s", f.Path, n.Arch, other)
+		}
+	case published && state.Meta.Job != nil && job.BuiltIn(state.Meta.Arch) && f.Arch != state.Meta.Arch: // variants have the same tensors
+		err = fmt.Errorf("it was trained as %s: remove --model %s: %w", state.Meta.Arch, f.Arch, job.ErrConfig)
 	}
 	if err != nil {
 		return Network{}, fmt.Errorf("load %s: %w", f.Path, err)
@@ -67,10 +88,23 @@ func Read(f File) (Network, error) {
 	return n, nil
 }
 
-// GuessArch identifies a built-in architecture by its name in any case, or by a tensor that only it has.
+// GuessArch identifies a built-in architecture by its name in any case, or by its tensors.
 func GuessArch(state *checkpoint.State) (string, error) {
-	if job.Exported(state.Meta.Arch) {
-		return state.Meta.Arch, nil
+	recorded := state.Meta.Arch
+	found := arch.Detect(func(name string) []int64 {
+		t, _ := checkpoint.Find(state.Model, name)
+		return t.Shape
+	})
+	switch {
+	case job.Exported(recorded), slices.Contains(found, strings.TrimSuffix(recorded, "-silu")), len(found) == 0 && job.BuiltIn(recorded):
+		return recorded, nil
+	case len(found) > 1:
+		return "", fmt.Errorf("%w: specify --model %s if the shortcuts take the activated input (Rice 2020, AWP), or --model %s if they take the block's input (Wong 2020)",
+			ErrAmbiguous, found[0], found[1])
+	case len(found) == 1 && strings.HasPrefix(found[0], "dm-"): // as all published ones
+		return found[0] + "-silu", nil
+	case len(found) == 1:
+		return found[0], nil
 	}
 	for _, m := range job.Models() {
 		if strings.EqualFold(m.Name, state.Meta.Arch) {
@@ -87,7 +121,7 @@ func GuessArch(state *checkpoint.State) (string, error) {
 		names = append(names, t.Name)
 	}
 	return "", fmt.Errorf("the file names no model, and its tensors (%s) match no built-in one; if it is one of %s, specify --model: %w",
-		plain.Some(names, 3), strings.Join(job.ModelNames(), ", "), job.ErrConfig)
+		plain.Some(names, 3), strings.Join(job.ModelChoices(), ", "), job.ErrConfig)
 }
 
 // Validated returns the tensors that validation uses: the best weights of a PyTorch file that has them, else the EMA if there is one.
@@ -130,7 +164,7 @@ func GraphOf(state *checkpoint.State) (*model.Graph, error) {
 	if text == "" && json.Unmarshal(state.Meta.Job, &spec) == nil {
 		text = spec.Graph
 	}
-	if text == "" || slices.Contains(job.ModelNames(), state.Meta.Arch) { // the traced graph of a built-in model is for Python
+	if text == "" || job.BuiltIn(state.Meta.Arch) { // the traced graph of a built-in model is for Python
 		return nil, nil
 	}
 	g, err := model.ReadGraph(text)
@@ -181,4 +215,13 @@ func Kept(g *model.Graph) (out []checkpoint.Tensor) {
 		out = append(out, checkpoint.Tensor{Name: name, DType: dtypes[c.Type], Shape: c.Shape, Data: c.Data})
 	}
 	return out
+}
+
+// CheckNormalisation refuses to guess the normalisation of a CIFAR network from elsewhere, for which ImageNet's is hardly ever right.
+func CheckNormalisation(path, name string, in input.Spec) error {
+	if in.Mean != nil || !arch.ForCIFAR(name) {
+		return nil
+	}
+	return fmt.Errorf("%w: %s records no normalization: specify the authors'. On CIFAR-10 that is --mean 0 --std 1 for TRADES, MART and TRADES-AWP; otherwise --mean 0.4914,0.4822,0.4465, "+
+		"with --std 0.2471,0.2435,0.2616 for Rice, Wong, AT-AWP and the dm- models, or --std 0.2023,0.1994,0.2010 for Cohen", job.ErrConfig, path)
 }

@@ -1,0 +1,106 @@
+// Package arch parses the names of the published residual networks, and recognises them in a state dict. A name determines the logits
+// completely, so checkpoints need record nothing else. Package model builds the layers; jobs use this package without libtorch.
+package arch
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// The families. Those with the prefix dm are DeepMind's, with other parameter names and TensorFlow's SAME padding.
+const (
+	WRN         = "wrn"
+	DMWRN       = "dm-wrn"
+	PreAct      = "preactresnet"
+	DMPreAct    = "dm-preactresnet"
+	ResNet      = "resnet"
+	CIFARResNet = "cifar-resnet"
+)
+
+// The limits of a wide ResNet. The largest published ones are WRN-106-16 and WRN-34-20.
+const maxDepth, maxWidth = 124, 20
+
+// Syntax describes the names that Parse accepts.
+const Syntax = "wrn-DEPTH-WIDTH and dm-wrn-DEPTH-WIDTH (depth 10, 16, 22 ... 124; width 1 to 20), preactresnet18[-rawskip][-nobn], dm-preactresnet18, " +
+	"cifar-resnet18, resnet50, resnet110 (also 8, 20, 32, 44, 56), each with an optional -silu"
+
+// Examples returns a common name of each family.
+func Examples() []string {
+	return []string{"resnet50", "resnet110", "cifar-resnet18", "preactresnet18", "wrn-28-10", "dm-wrn-28-10-silu"}
+}
+
+// Net is a parsed name.
+type Net struct {
+	Family       string
+	Depth, Width int64 // Width is 0 except in wide ResNets
+	RawSkip      bool  // a projection shortcut takes the block's input, not its activation
+	NoBN         bool  // no batch norm and activation before the pooling
+	SiLU         bool  // instead of ReLU
+}
+
+var name = regexp.MustCompile(`^(?:((?:dm-)?wrn)-([1-9]\d*)-([1-9]\d*)|((?:dm-preact|preact|cifar-|)resnet)([1-9]\d*))(-rawskip)?(-nobn)?(-silu)?$`)
+
+// Parse reports whether text names a network, and which.
+func Parse(text string) (Net, bool) {
+	m := name.FindStringSubmatch(text)
+	if m == nil {
+		return Net{}, false
+	}
+	n := Net{Family: m[1] + m[4], RawSkip: m[6] != "", NoBN: m[7] != "", SiLU: m[8] != ""}
+	n.Depth, _ = strconv.ParseInt(m[2]+m[5], 10, 64) // saturates
+	n.Width, _ = strconv.ParseInt(m[3], 10, 64)
+	ok := n.Depth == 18
+	switch n.Family {
+	case WRN, DMWRN:
+		ok = n.Depth%6 == 4 && n.Depth >= 10 && n.Depth <= maxDepth && n.Width <= maxWidth
+	case ResNet:
+		ok = slices.Contains([]int64{8, 20, 32, 44, 50, 56, 110}, n.Depth)
+	}
+	return n, ok && (n.Family == PreAct || !n.RawSkip && !n.NoBN)
+}
+
+// ForCIFAR reports whether text names a network whose stem keeps the resolution, as for images of 32 pixels.
+func ForCIFAR(text string) bool {
+	n, ok := Parse(text)
+	return ok && (n.Family != ResNet || n.Depth != 50)
+}
+
+// Detect returns the ReLU networks that have the tensors of a state dict: none, one, or two that the tensors cannot tell apart. shape
+// returns nil for a missing tensor. Only a few tensors are examined; loading checks the rest.
+func Detect(shape func(tensor string) []int64) []string {
+	has := func(tensor string) bool { return len(shape(tensor+".weight")) > 0 }
+	blocks := func(format string) (n int) {
+		for has(fmt.Sprintf(format, n)) {
+			n++
+		}
+		return n
+	}
+	wide := func(family, conv string) string {
+		return fmt.Sprintf("%s-%d-%d", family, 6*blocks(conv)+4, shape(fmt.Sprintf(conv, 0) + ".weight")[0]/16)
+	}
+	var found string
+	switch {
+	case has("block1.layer.0.conv1"):
+		found = wide(WRN, "block1.layer.%d.conv1")
+	case has("layer.0.block.0.conv_0"):
+		found = wide(DMWRN, "layer.0.block.%d.conv_0")
+	case has("layer1.0.conv3"):
+		if has("layer4.0.downsample.0") && blocks("layer3.%d.conv3") == 6 {
+			found = "resnet50"
+		}
+	case blocks("layer_3.%d.conv_2d_1") == 2:
+		found = "dm-preactresnet18"
+	case blocks("layer4.%d.conv1") == 2 && has("layer4.0.shortcut.1"):
+		found = "cifar-resnet18"
+	case blocks("layer4.%d.conv1") == 2 && has("layer4.0.shortcut.0"):
+		if found = "preactresnet18 preactresnet18-rawskip"; !has("bn") {
+			found = "preactresnet18-nobn preactresnet18-rawskip-nobn"
+		}
+	case has("layer3.0.downsample.0") && slices.Equal(shape("conv1.weight"), []int64{16, 3, 3, 3}):
+		found = fmt.Sprintf("resnet%d", 6*blocks("layer1.%d.conv1")+2)
+	}
+	return slices.DeleteFunc(strings.Fields(found), func(text string) bool { _, ok := Parse(text); return !ok })
+}
