@@ -10,10 +10,10 @@ import (
 // courseSide is what the reference scales the short side, of ImageSize pixels, to before everything else.
 const courseSide = 144
 
-// drawFlip mirrors half the time and shifts by up to a sixteenth of the side each way; what comes in at the edge repeats it.
-func drawFlip(r *data.Rand, from, size int) pixel.Warp {
+// drawFlip mirrors half the time and shifts by up to reach pixels each way; what comes in at the edge repeats it.
+func drawFlip(r *data.Rand, from, size, reach int) pixel.Warp {
 	w := pixel.IdentityOf(from, size)
-	reach, side := from/16, float64(from)
+	side := float64(from)
 	m := window{float64(r.IntN(2*reach+1) - reach), float64(r.IntN(2*reach+1) - reach), side, side}.zoom(size)
 	if r.Float64() < 0.5 {
 		m = m.Then(pixel.Mirror(from))

@@ -11,8 +11,7 @@ import (
 type variation struct {
 	leastArea, ratio float64 // of random resized crops
 	jitter           jitter
-	trivial          bool    // TrivialAugment
-	erase            float64 // probability of random erasing
+	trivial          bool // TrivialAugment
 }
 
 // bestVariation is for runs of any length: it varies scale and light, and shows nothing from outside the image.
@@ -22,7 +21,7 @@ func bestVariation() variation {
 
 // strongVariation is for runs long enough to overfit that.
 func strongVariation() variation {
-	return variation{leastArea: 0.25, ratio: 4. / 3, jitter: jitter{0.2, 0.2, 0.2, 0.02}, trivial: true, erase: 0.25}
+	return variation{leastArea: 0.25, ratio: 4. / 3, jitter: jitter{0.2, 0.2, 0.2, 0.02}, trivial: true}
 }
 
 // meanRGB fills areas without pixels: it is the mean that the reference normalises with, so they are 0 in the network's
@@ -41,9 +40,6 @@ func (v variation) draw(r *data.Rand, from, size int) pixel.Warp {
 	}
 	w.Map = m.Fixed()
 	light.apply(&w)
-	if v.erase > 0 && r.Float64() < v.erase {
-		erase(r, size, &w)
-	}
 	return w
 }
 
@@ -63,49 +59,72 @@ func erase(r *data.Rand, size int, w *pixel.Warp) {
 	w.EraseRGB = meanRGB()
 }
 
-// trivial draws one of fourteen operations and how strongly it is done (Müller and Hutter, "TrivialAugment", 2021, with the
-// ranges of its table for RandAugment). Those of geometry are returned as a map from the output to the cropped image; areas
-// from outside the record are grey. Those of colour are left in light or w.
+// operation is one of TrivialAugment and RandAugment. The order is that of TrivialAugment's draws.
+type operation int
+
+const (
+	invert operation = iota // in TrivialAugment: no change
+	shearX
+	shearY
+	translateX
+	translateY
+	rotate
+	brightness
+	contrast
+	saturation
+	sharpness
+	posterize
+	solarize
+	autocontrast
+	equalize
+	solarizeAdd // only in RandAugment
+	operations
+)
+
+// trivial draws one of fourteen operations and its strength (Müller and Hutter, "TrivialAugment", 2021, with the ranges of its table
+// for RandAugment).
 func trivial(r *data.Rand, size int, w *pixel.Warp, light *light) pixel.Affine {
-	same := pixel.Affine{A: 1, E: 1}
-	side := float64(size)
-	centre := (side - 1) / 2
-	op, strength := r.IntN(14), 2*r.Float64()-1
-	enhance := 1 + 0.9*strength
+	op, strength := operation(r.IntN(int(solarizeAdd))), 2*r.Float64()-1
 	switch op {
-	case 0: // as it is
-	case 1:
+	case posterize:
+		w.Tone, w.ToneLevel = pixel.Posterize, uint8(4+r.IntN(5))
+	case solarize:
+		w.Tone, w.ToneLevel = pixel.Solarize, uint8(r.IntN(256))
+	}
+	return op.apply(strength, float64(size-1)/2, size, w, light)
+}
+
+// apply does the operations that both methods define alike, with a strength of -1 to 1. Geometry is returned as a map from the output to the
+// cropped image, with grey outside the record; a shear leaves row or column centre in place. Colour is left in light or w.
+func (op operation) apply(strength, centre float64, size int, w *pixel.Warp, light *light) pixel.Affine {
+	side, enhance := float64(size), 1+0.9*strength
+	if op >= shearX && op <= rotate {
 		w.Border, w.Fill = pixel.Fill, meanRGB()
+	}
+	switch op {
+	case shearX:
 		return pixel.Affine{A: 1, B: 0.3 * strength, C: -0.3 * strength * centre, E: 1}
-	case 2:
-		w.Border, w.Fill = pixel.Fill, meanRGB()
+	case shearY:
 		return pixel.Affine{A: 1, D: 0.3 * strength, F: -0.3 * strength * centre, E: 1}
-	case 3:
-		w.Border, w.Fill = pixel.Fill, meanRGB()
+	case translateX:
 		return pixel.Shift(0.25*strength*side, 0)
-	case 4:
-		w.Border, w.Fill = pixel.Fill, meanRGB()
+	case translateY:
 		return pixel.Shift(0, 0.25*strength*side)
-	case 5:
-		w.Border, w.Fill = pixel.Fill, meanRGB()
+	case rotate:
 		return pixel.Rotate(strength*math.Pi/6, size, size)
-	case 6:
+	case brightness:
 		light.brightness *= enhance
-	case 7:
+	case contrast:
 		light.contrast *= enhance
-	case 8:
+	case saturation:
 		light.saturation *= enhance
-	case 9:
+	case sharpness:
 		w.Steps |= pixel.Sharpen
 		w.Sharpness = int32(math.RoundToEven(enhance * pixel.SharpenOne))
-	case 10:
-		w.Tone, w.ToneLevel = pixel.Posterize, uint8(4+r.IntN(5))
-	case 11:
-		w.Tone, w.ToneLevel = pixel.Solarize, uint8(r.IntN(256))
-	case 12:
+	case autocontrast:
 		w.Tone = pixel.Autocontrast
-	case 13:
+	case equalize:
 		w.Tone = pixel.Equalize
 	}
-	return same
+	return pixel.Affine{A: 1, E: 1}
 }

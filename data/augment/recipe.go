@@ -3,6 +3,7 @@
 package augment
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -21,6 +22,13 @@ type Recipe struct {
 	// "mixup", 2018; Yun et al., "CutMix", 2019); 0: never. With both, each batch takes one of them.
 	Mixup, Cutmix float64
 	NoFlip        bool // never mirror; all other draws stay the same
+
+	PadCrop     int     // pixels of padding around the output before a random crop; replaces the shift of flip
+	Reflect     bool    // pad by reflection instead of zeros
+	CropScale   float64 // minimum area of a random resized crop; 0: the recipe's own
+	Bicubic     bool    // interpolate crops and RandAugment's geometry bicubically
+	RandAugment float64 // magnitude, up to 10; 0: none
+	Erase       float64 // probability of random erasing
 
 	kind kind
 	vary variation  // of kind varied
@@ -45,8 +53,9 @@ func recipes() []Recipe {
 		{Name: "none", kind: unchanged},
 		{Name: "flip", kind: flipped},
 		{Name: "course", kind: coursed},
+		{Name: "crop", kind: varied, vary: variation{leastArea: 0.08, ratio: 4. / 3}},
 		{Name: "best", kind: varied, vary: bestVariation()},
-		{Name: "strong", kind: varied, vary: strongVariation(), Mixup: 0.2, Cutmix: 1},
+		{Name: "strong", kind: varied, vary: strongVariation(), Erase: 0.25, Mixup: 0.2, Cutmix: 1},
 	}
 }
 
@@ -63,7 +72,8 @@ func RecipeNames() []string {
 //   - none: the image as it is;
 //   - flip: mirrored half the time, shifted by up to a sixteenth of the side;
 //   - course: the reference's, to the number;
-//   - best: random resized crop, flip, colour jitter;
+//   - crop: random resized crop and flip, as for ImageNet;
+//   - best: larger crops, flip, colour jitter;
 //   - strong: the same with TrivialAugment, random erasing, mixup and cutmix, for long runs.
 //
 // An unknown name is ErrData.
@@ -102,25 +112,36 @@ func NewValRecipe(scale int, interpolation string) (Recipe, error) {
 
 // Draw returns what happens to image sample in an epoch, for an output of size x size pixels, but for its mixing.
 func (p *Recipe) Draw(seed uint64, epoch int, sample int32, size int) pixel.Warp {
-	w := p.draw(seed, epoch, sample, size)
+	r := data.Seeded([]uint64{seed, uint64(epoch), uint64(sample), data.PurposeAugment})
+	w := p.draw(&r, size)
+	if p.Erase > 0 && r.Float64() < p.Erase {
+		erase(&r, size, &w)
+	}
+	if p.Bicubic {
+		w.Interpolation = pixel.Bicubic
+	}
 	if m := &w.Map; p.NoFlip && int64(m[0])*int64(m[4]) < int64(m[1])*int64(m[3]) { // mirror the record back
 		m[0], m[1], m[2] = -m[0], -m[1], int32(p.recordSide()-1)*pixel.One-m[2]
 	}
 	return w
 }
 
-func (p *Recipe) draw(seed uint64, epoch int, sample int32, size int) pixel.Warp {
-	r := data.Seeded([]uint64{seed, uint64(epoch), uint64(sample), data.PurposeAugment})
+func (p *Recipe) draw(r *data.Rand, size int) pixel.Warp {
 	from := p.recordSide()
 	switch p.kind {
 	case flipped:
-		return drawFlip(&r, from, size)
+		if p.PadCrop > 0 {
+			return drawFlip(r, from, size, 0)
+		}
+		return drawFlip(r, from, size, from/16)
 	case coursed:
-		return drawCourse(&r, from, size)
+		return drawCourse(r, from, size)
 	case varied:
-		return p.vary.draw(&r, from, size)
+		v := p.vary
+		v.leastArea = cmp.Or(p.CropScale, v.leastArea)
+		return v.draw(r, from, size)
 	case validated:
-		return p.val.draw(&r, from, size)
+		return p.val.draw(r, from, size)
 	}
 	return pixel.IdentityOf(from, size)
 }

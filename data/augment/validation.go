@@ -70,9 +70,9 @@ func (p *Recipe) ScalesFirst(size int) bool {
 	return size <= scale
 }
 
-// Room is what an image needs in a batch of such images that is not finished: its record, or what ScaleFirst makes of it.
+// Room is what an image needs in a batch of such images that is not finished: its record, or what ScaleFirst or Render makes of it.
 func (p *Recipe) Room(size int) int {
-	if p.ScalesFirst(size) {
+	if p.ScalesFirst(size) || p.Renders() {
 		return max(p.recordBytes(), size*size*3)
 	}
 	return p.recordBytes()

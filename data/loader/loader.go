@@ -76,7 +76,7 @@ type Config struct {
 
 // Loader prepares batches ahead of their use and delivers them in order: step by step, and in a step shard by shard. What it
 // delivers does not depend on the number of goroutines. After each slot of its ring was used once, nothing is allocated,
-// except by a validation that scales.
+// except by a validation that scales or a recipe that renders.
 type Loader struct {
 	c     Config
 	steps int // of an epoch
@@ -139,6 +139,9 @@ func newLoader(c Config) (*Loader, error) {
 	}
 	if s, ok := c.Images.(Sized); ok {
 		c.Recipe.From = s.Side()
+	}
+	if c.Form == Ordered && c.Recipe.Renders() { // the device's copy of the pack is of no use
+		c.Form = Raw
 	}
 	if c.Stage == nil || c.Form != Raw {
 		c.Stage = ownMemory{}
@@ -320,6 +323,13 @@ func (l *Loader) fill(b *Batch) error {
 	switch {
 	case c.Recipe.ScalesFirst(b.Size):
 		if err := b.scaled(&c.Recipe); err != nil {
+			return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
+		}
+	case c.Recipe.Renders():
+		shard := augment.Shard{Seed: c.Seed, Epoch: b.Epoch, Size: b.Size, Records: b.Records, Index: b.Index, Draws: b.Draws, Warps: b.Warps}
+		b.Spec.From = b.Size
+		b.gathered()
+		if err := c.Recipe.Render(b.Records, shard); err != nil {
 			return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
 		}
 	case c.Form == Raw && !made:

@@ -4,6 +4,7 @@ package preview
 import (
 	"fmt"
 	"path"
+	"slices"
 	"strings"
 
 	"mp/data"
@@ -47,16 +48,25 @@ func (p Preview) Tiles() ([]Tile, error) {
 	bytes := p.Size * p.Size * 3
 	pixels := make([]byte, n*bytes)
 	records, index := p.Pack.Records(), p.IDs
+	dense := make([]int32, n)
+	for i := range dense {
+		dense[i] = int32(i)
+	}
 	if records == nil {
-		records, index = make([]byte, n*data.ImageBytes(p.Pack.Side())), make([]int32, n)
-		for i := range index {
-			index[i] = int32(i)
-		}
+		records, index = make([]byte, n*data.ImageBytes(p.Pack.Side())), dense
 		if err := p.Pack.Read(p.IDs, records); err != nil {
 			return nil, err
 		}
 	}
-	if err := pixel.GatherBytes(pixels, records, index, warps, pixel.OutSpec{From: p.Pack.Side(), Size: p.Size}); err != nil {
+	rest, from := slices.Clone(warps), p.Pack.Side()
+	if p.Recipe.Renders() {
+		shard := augment.Shard{Seed: p.Seed, Epoch: p.Epoch, Size: p.Size, Records: records, Index: index, Draws: p.IDs, Warps: rest}
+		records, index, from = make([]byte, n*bytes), dense, p.Size
+		if err := p.Recipe.Render(records, shard); err != nil {
+			return nil, err
+		}
+	}
+	if err := pixel.GatherBytes(pixels, records, index, rest, pixel.OutSpec{From: from, Size: p.Size}); err != nil {
 		return nil, err
 	}
 	tiles := make([]Tile, n)

@@ -1,6 +1,7 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
@@ -30,6 +31,15 @@ func stage(d *ops.Device) loader.Stage {
 	return d.Stage()
 }
 
+// augmentation is how a job varies its training images.
+func augmentation(s job.Spec) (augment.Recipe, error) {
+	p, err := augment.NewRecipe(s.Augment)
+	p.Mixup, p.Cutmix, p.NoFlip = s.Mixup, s.Cutmix, !s.Flip
+	p.PadCrop, p.Reflect, p.CropScale, p.RandAugment, p.Erase = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale, s.RandAugment, cmp.Or(s.Erase, p.Erase)
+	p.Bicubic = p.Name == "crop" && s.Interpolation == "bicubic"
+	return p, err
+}
+
 // Feed delivers a member's shards, update after update. It outlives a view whose successor gives the member the same shards.
 type Feed struct {
 	replica *Replica
@@ -48,11 +58,10 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 	if len(mine) == 0 || r.At.Done == r.Total() {
 		return f, nil
 	}
-	recipe, err := augment.NewRecipe(r.Spec.Augment)
+	recipe, err := augmentation(r.Spec)
 	if err != nil {
 		return nil, err
 	}
-	recipe.Mixup, recipe.Cutmix, recipe.NoFlip = r.Spec.Mixup, r.Spec.Cutmix, !r.Spec.Flip
 	steps := r.Steps()
 	f.loader, err = loader.New(loader.Config{
 		Images: r.Train, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,

@@ -11,7 +11,6 @@ import (
 
 	"mp/attack"
 	"mp/data"
-	"mp/data/augment"
 	"mp/data/preview"
 	"mp/explain"
 	"mp/job"
@@ -56,11 +55,10 @@ type looked struct {
 // Look computes all that is shown of the epoch that ended.
 func (r *Replica) Look(ctx context.Context) (*looked, error) {
 	epoch := r.At.Validated - 1
-	recipe, err := augment.NewRecipe(r.Spec.Augment)
+	recipe, err := augmentation(r.Spec)
 	if err != nil {
 		return nil, err
 	}
-	recipe.Mixup, recipe.Cutmix, recipe.NoFlip = r.Spec.Mixup, r.Spec.Cutmix, !r.Spec.Flip
 	ids := r.chosen(ShownImages)
 	shown := preview.Preview{Pack: r.Train, IDs: ids, Recipe: recipe, Seed: r.Spec.Seed, Epoch: epoch, Size: r.Sizes.At(epoch)}
 	found := &looked{}
