@@ -72,12 +72,15 @@ func (b *balance) shows(draw uint64) int32 {
 	return of[p.At(turn%n)]
 }
 
-// shown is the image that a draw of an epoch shows: without a balance, the one by which it is named.
+// shown is the image that a draw of an epoch shows: with one source and no balance, the one by which it is named.
 func (s *Sampler) shown(epoch int, draw int32) int32 {
-	if s.balance == nil {
+	if s.balance == nil && s.extra == nil {
 		return draw
 	}
 	held, _ := slices.BinarySearch(s.held, draw) // as many are held out below it
+	if s.extra != nil {
+		return s.mixed(epoch, int(draw)-held)
+	}
 	return s.balance.shows(uint64(epoch)*uint64(s.n) + uint64(int(draw)-held))
 }
 
@@ -88,6 +91,3 @@ func (s *Sampler) AppendShown(ids []int32, epoch int, draws []int32) []int32 {
 	}
 	return ids
 }
-
-// Balanced reports whether a draw may show another image than the one that it is named by.
-func (s *Sampler) Balanced() bool { return s.balance != nil }

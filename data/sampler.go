@@ -14,7 +14,7 @@ import (
 // from any number of goroutines. Its memory grows with the number of images that are held out and, where classes are
 // balanced, of all.
 //
-// An epoch consists of draws, each made once. A draw is named by an image, and shows that image unless classes are balanced.
+// An epoch consists of draws, each made once. A draw is named by an image, and shows that image unless classes are balanced or there is a second source.
 type Sampler struct {
 	seed     uint64
 	n, batch int
@@ -26,6 +26,7 @@ type Sampler struct {
 	only []int32 // all that are visited, in their order; nil: see held
 
 	balance *balance // nil: every image once
+	extra *mixture // nil: one source
 }
 
 // NewSampler returns the sampler that visits n images in another order each epoch, batch at a time. The last batch of an
@@ -219,8 +220,13 @@ func below(u, n uint64) uint64 {
 	return hi
 }
 
-// ListLen is the number of images in the split, including those that are held out.
-func (s *Sampler) ListLen() int { return s.list }
+// ListLen is the number of images in the split, including those that are held out, and in a second source.
+func (s *Sampler) ListLen() int {
+	if s.extra != nil {
+		return s.list + s.extra.images
+	}
+	return s.list
+}
 
 // BatchSize is the number of images in a full batch.
 func (s *Sampler) BatchSize() int { return s.batch }

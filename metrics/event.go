@@ -83,6 +83,7 @@ type Start struct {
 	Arithmetic  string `json:"arithmetic,omitempty"`   // what decides how the device rounds, in words
 	TrainSHA256 string `json:"train_sha256,omitempty"` // of the images, as their packs have it
 	ValSHA256   string `json:"val_sha256,omitempty"`
+	ExtraSHA256 string `json:"extra_sha256,omitempty"` // of --extra-data
 
 	cudalibs.Versions
 }

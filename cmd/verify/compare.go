@@ -18,7 +18,7 @@ func compare(x *stretch, again *segment) []string {
 			out = append(out, text)
 		}
 	}
-	if a, b := x.start, again.start; a.TrainSHA256 != b.TrainSHA256 || a.ValSHA256 != b.ValSHA256 {
+	if a, b := x.start, again.start; a.TrainSHA256 != b.TrainSHA256 || a.ValSHA256 != b.ValSHA256 || a.ExtraSHA256 != b.ExtraSHA256 {
 		differs("dataset mismatch: the run was trained on different images")
 	}
 	for _, c := range x.claims {

@@ -120,6 +120,9 @@ func (r *run) jobOf(s *segment, o options) job.Spec {
 	if s.start.TrainSHA256 == r.last().start.TrainSHA256 || !exists(spec.Data) {
 		spec.Data = r.job.Data
 	}
+	if spec.ExtraData != "" && s.start.ExtraSHA256 == r.last().start.ExtraSHA256 {
+		spec.ExtraData = cmp.Or(o.extraData, r.job.ExtraData)
+	}
 	if o.data != "" {
 		spec.Data = o.data
 	}

@@ -98,7 +98,7 @@ func started(all []*segment, start metrics.Start, spec job.Spec) []*segment {
 		newest := all[len(all)-1]
 		was := newest.start
 		same := len(newest.job.Changes(spec)) == 0 && was.Arithmetic == start.Arithmetic && was.Difference(start.Versions) == "" &&
-			was.TrainSHA256 == start.TrainSHA256 && was.ValSHA256 == start.ValSHA256
+			was.TrainSHA256 == start.TrainSHA256 && was.ValSHA256 == start.ValSHA256 && was.ExtraSHA256 == start.ExtraSHA256
 		if same && (s.parent == newest || s.sameOrigin(newest)) {
 			newest.handoffs = append(newest.handoffs, start.Update)
 			return all

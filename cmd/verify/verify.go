@@ -29,6 +29,7 @@ import (
 
 type options struct {
 	data      string
+	extraData string
 	all       bool
 	stretches int
 	workers   int
@@ -59,6 +60,7 @@ func NewCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.data, "data", "", "dataset that the run was trained on; empty: the path in its job file")
+	f.StringVar(&o.extraData, "extra-data", "", "the run's --extra-data; empty: the path in its job file")
 	f.BoolVar(&o.all, "all", false, "replay the entire run")
 	f.IntVar(&o.stretches, "stretches", 0, "number of randomly chosen parts to replay; 0: all parts that have checkpoints")
 	f.IntVar(&o.workers, "workers", 0, "number of CPU workers; 0: choose the fastest")
@@ -79,6 +81,12 @@ func verify(ctx context.Context, e *cli.Env, dir string, o options) error {
 	}
 	if data := cmp.Or(o.data, r.job.Data); !exists(data) {
 		return fmt.Errorf("%w: the run's dataset was not found at %q; pass its directory with --data", job.ErrConfig, data)
+	}
+	switch extra := cmp.Or(o.extraData, r.job.ExtraData); {
+	case extra != "" && r.job.ExtraData == "":
+		return fmt.Errorf("%w: --extra-data: the run has no extra data", job.ErrConfig)
+	case extra != "" && !exists(extra):
+		return fmt.Errorf("%w: the run's extra data was not found at %q; pass its path with --extra-data", job.ErrConfig, extra)
 	}
 	scratch, err := os.MkdirTemp("", "mp-verify-")
 	if err != nil {
@@ -152,7 +160,8 @@ func (r *run) checkStretch(ctx context.Context, v *report.Verdict, x *stretch, r
 	}
 	was, is := x.start, again.start
 	switch {
-	case was.TrainSHA256 != is.TrainSHA256 && was.TrainSHA256 != r.last().start.TrainSHA256:
+	case was.TrainSHA256 != is.TrainSHA256 && was.TrainSHA256 != r.last().start.TrainSHA256,
+		was.ExtraSHA256 != is.ExtraSHA256 && was.ExtraSHA256 != r.last().start.ExtraSHA256:
 		return skip("they were trained on a different dataset than the end of the run")
 	case x.source == "" && x.after == nil && was.From != nil && (is.From == nil || *is.From != *was.From):
 		return skip(fmt.Sprintf("%q is no longer the checkpoint that the run started from", r.job.Resume))

@@ -60,13 +60,12 @@ type Batch struct {
 	Warps   []pixel.Warp
 	Spec    pixel.OutSpec
 	IDs     []int32   // N: which images of the pack
-	Draws   []int32   // N: which draws of the epoch show them; IDs, unless classes are balanced
+	Draws   []int32   // N: which draws of the epoch show them; IDs, unless classes are balanced or there is a second source
 	Labels  []int64   // N: their classes, -1 where unknown
 	Soft    []float32 // N x classes: targets, where the recipe mixes images; else nil
 	Keys    []uint64  // N: for the random decisions of layers about a sample
 
 	soft []float32 // room for Soft
-	ids  []int32   // room for IDs that are not Draws
 	room []byte    // for X or Raw records
 	free func()    // frees room
 

@@ -190,10 +190,7 @@ func (l *Loader) newSlot(n int) (*Batch, error) {
 		return nil, fmt.Errorf("allocate a batch of %d images, %d bytes: %w", n, bytes, err)
 	}
 	b.Draws, b.Labels, b.Keys = make([]int32, 0, n), make([]int64, 0, n), make([]uint64, 0, n)
-	if l.c.Sampler.Balanced() {
-		b.ids = make([]int32, 0, n)
-	}
-	b.Warps = make([]pixel.Warp, 0, n)
+	b.IDs, b.Warps = make([]int32, 0, n), make([]pixel.Warp, 0, n)
 	if l.c.Form != Finished {
 		b.dense = b.room
 	}
@@ -290,9 +287,7 @@ func (l *Loader) fill(b *Batch) error {
 	}
 	b.Spec = l.spec(b.Size)
 	b.Draws = c.Sampler.AppendShard(b.Draws[:0], b.Epoch, b.Step, b.Shard, c.Shards)
-	if b.IDs = b.Draws; c.Sampler.Balanced() {
-		b.IDs = c.Sampler.AppendShown(b.ids, b.Epoch, b.Draws)
-	}
+	b.IDs = c.Sampler.AppendShown(b.IDs[:0], b.Epoch, b.Draws)
 	if err := c.Images.Check(b.IDs); err != nil {
 		return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
 	}

@@ -18,6 +18,12 @@ func (r *Replica) sample() (err error) {
 	} else {
 		r.Sampler, err = data.NewSamplerWithout(r.Held, r.Spec.Seed, r.Train.Len(), r.Spec.BatchSize, false)
 	}
+	if err == nil && r.Spec.ExtraData != "" {
+		if r.Extra == nil {
+			return fmt.Errorf("%w: --extra-data %s: the job was submitted without these images; pass DATA to mp submit", job.ErrConfig, r.Spec.ExtraData)
+		}
+		r.Sampler, err = r.Sampler.WithExtra(r.Extra.Len(), r.Spec.ExtraFraction)
+	}
 	if err != nil || r.Spec.ClassWeights == "" {
 		return err
 	}

@@ -13,7 +13,11 @@ import (
 func (r *Replica) Logits(ctx context.Context, b *loader.Batch) (out []float32, err error) {
 	err = r.Device.DoAgain(ctx, func(s *ops.Scope) error {
 		s.NoGrad(func() {
-			out = ops.Values[float32](s, s.To(r.Model.Forward(s, r.cast(s, Images(s, b)), model.Mode{}), ops.Float32))
+			x := Images(s, b)
+			if r.Spec.Noise > 0 {
+				x = r.noisy(s, x, s.Keys(b.Keys))
+			}
+			out = ops.Values[float32](s, s.To(r.Model.Forward(s, r.cast(s, x), model.Mode{}), ops.Float32))
 		})
 		return nil
 	})

@@ -8,6 +8,7 @@ import (
 
 	"mp/data/augment"
 	"mp/data/loader"
+	"mp/data/pack"
 	"mp/job"
 	"mp/ops"
 )
@@ -62,12 +63,18 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
+	var images loader.Images = r.Train
+	if r.Spec.ExtraData != "" {
+		if images, err = pack.Join(r.Train, r.Extra); err != nil {
+			return nil, err
+		}
+	}
 	steps := r.Steps()
 	f.loader, err = loader.New(loader.Config{
-		Images: r.Train, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,
+		Images: images, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,
 		FirstEpoch: r.At.Done / steps, FirstStep: r.At.Done % steps, Epochs: r.Spec.Epochs,
 		Size: r.Sizes.At, MaxSize: r.Sizes.Max(), Mean: r.InputSpec.Mean, Std: r.InputSpec.Std,
-		Form: form(r.Device, r.Train), Stage: stage(r.Device), BFloat16: r.Spec.Precision == job.BF16 && r.Adversary == nil, ChannelsLast: r.Spec.ChannelsLast,
+		Form: form(r.Device, images), Stage: stage(r.Device), BFloat16: r.Spec.Precision == job.BF16 && r.Adversary == nil, ChannelsLast: r.Spec.ChannelsLast,
 	})
 	if err != nil {
 		return nil, err

@@ -60,6 +60,7 @@ func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out outp
 	if r.scaler != nil {
 		r.scaler.Begin(s)
 	}
+	in.images = r.noisy(s, in.images, in.keys)
 	l := r.forward(ctx, s, in)
 	loss, statistics, objective := r.scaleLoss(s, l.loss, in.n)
 	s.Tally(l.logits, in.labels, loss, in.hash, r.report, reportShards+ops.TallySize*out.place, s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs))

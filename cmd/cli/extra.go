@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/job"
+)
+
+// extraFolder keeps the packs of extra data apart from those of the same images as a dataset, which lack its validation split.
+const extraFolder = ".mp-extra"
+
+// OpenExtra opens the pack of a job's --extra-data, after making it if necessary; nil if the job has none. keep is pack.Packs.Keep.
+func OpenExtra(ctx context.Context, e *Env, s job.Spec, train *pack.Pack, keep func(*pack.Pack) bool) (*pack.Pack, error) {
+	if s.ExtraData == "" {
+		return nil, nil
+	}
+	extra, err := packExtra(ctx, e, s, train.Side(), keep)
+	if err != nil {
+		return nil, fmt.Errorf("--extra-data: %w", err)
+	}
+	joined, err := pack.Join(train, extra)
+	var sampler *data.Sampler
+	if err == nil {
+		sampler, err = data.NewSampler(s.Seed, train.Len()-s.AdvWatchImages, s.BatchSize, false)
+	}
+	if err == nil {
+		_, err = sampler.WithExtra(extra.Len(), s.ExtraFraction)
+	}
+	if err != nil {
+		extra.Close()
+		return nil, err
+	}
+	text := fmt.Sprintf("%s: %d images, %.4g%% of each batch", s.ExtraData, extra.Len(), 100*s.ExtraFraction)
+	if names := train.Classes(); joined.ByIndex {
+		text += fmt.Sprintf("; label 0 is %s, %d is %s", names[0], len(names)-1, names[len(names)-1])
+	}
+	fmt.Fprint(e.Human(), job.SummaryLine("extra data", text))
+	return extra, nil
+}
+
+func packExtra(ctx context.Context, e *Env, s job.Spec, side int, keep func(*pack.Pack) bool) (*pack.Pack, error) {
+	source, err := os.Stat(s.ExtraData)
+	if err != nil {
+		return nil, data.Errorf("%w", err)
+	}
+	if own, err := os.Stat(s.Data); err == nil && os.SameFile(source, own) {
+		return nil, data.Errorf("%s is the dataset itself", s.ExtraData)
+	}
+	if pack.IsPack(s.ExtraData) {
+		return pack.Open(s.ExtraData)
+	}
+	o, err := PacksFor(s)
+	if err != nil {
+		return nil, err
+	}
+	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(side), pack.StoreRaw, "none", layout.Choices{}
+	packs, err := PacksOf(ctx, e, s.ExtraData, o)
+	if err != nil {
+		return nil, err
+	}
+	if packs.Keep = keep; packs.Root != nil {
+		for i, folder := range packs.Folders {
+			packs.Folders[i] = filepath.Join(folder, extraFolder)
+		}
+	}
+	return packs.Open(ctx, data.Train)
+}
