@@ -26,7 +26,7 @@ type Sampler struct {
 	only []int32 // all that are visited, in their order; nil: see held
 
 	balance *balance // nil: every image once
-	extra *mixture // nil: one source
+	extra   *mixture // nil: one source
 }
 
 // NewSampler returns the sampler that visits n images in another order each epoch, batch at a time. The last batch of an
