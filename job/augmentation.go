@@ -2,6 +2,7 @@ package job
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -12,10 +13,23 @@ func (s Spec) augmentations() string {
 	steps := map[string][]string{
 		AugmentFlip:   {"shift", flip},
 		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
+		AugmentCrop:   {"random resized crop", flip},
 		AugmentBest:   {"random resized crop", "color jitter", flip},
 		AugmentStrong: {"random resized crop", "color jitter", "TrivialAugment", "random erasing", flip},
 	}[s.Augment]
 	steps = slices.DeleteFunc(steps, func(step string) bool { return step == flip && !s.Flip })
+	if s.PadCrop > 0 && s.Augment == AugmentFlip {
+		steps[0] = fmt.Sprintf("pad by %d (%s) and crop", s.PadCrop, cmp.Or(s.PadMode, PadZeros))
+	}
+	if s.RandAugment > 0 {
+		steps = append(steps, fmt.Sprintf("RandAugment %g", s.RandAugment))
+	}
+	if s.Erase > 0 && s.Augment != AugmentStrong {
+		steps = append(steps, "random erasing")
+	}
+	if s.Noise > 0 {
+		steps = append(steps, fmt.Sprintf("Gaussian noise %g (in validation too)", s.Noise))
+	}
 	if s.Mixup > 0 {
 		steps = append(steps, "mixup")
 	}
@@ -27,7 +41,31 @@ func (s Spec) augmentations() string {
 
 // checkAugmentation reports options of the augmentation and of extra data that contradict each other.
 func (s Spec) checkAugmentation(report func(string, ...any)) {
-	if s.Augment == AugmentNone && (s.Mixup > 0 || s.Cutmix > 0) {
-		report("--mixup and --cutmix cannot be used with --augment none")
+	among := func(names ...string) bool { return slices.Contains(names, s.Augment) }
+	sizes, _ := ParseSizes(s.ImageSize) // none if they are auto or invalid
+	extra := s.ExtraData != ""
+	for _, c := range []struct {
+		wrong bool
+		text  string
+	}{
+		{among(AugmentNone) && (s.Mixup > 0 || s.Cutmix > 0), "--mixup and --cutmix cannot be used with --augment none"},
+		{among(AugmentNone) && s.Erase > 0, "--erase cannot be used with --augment none"},
+		{s.PadCrop > 0 && !among(AugmentFlip), "--pad-crop requires --augment flip; --pad-crop 0 disables it"},
+		{s.PadMode != "" && s.PadCrop == 0 && s.IsGiven("pad-mode"), "--pad-mode requires --pad-crop"},
+		{s.CropScale > 0 && !among(AugmentCrop, AugmentBest, AugmentStrong), "--crop-scale requires --augment crop, best or strong"},
+		{s.RandAugment > 0 && among(AugmentNone, AugmentStrong), "--rand-augment requires --augment flip, course, crop or best"},
+		{s.Noise > 0 && s.Attacked(), "--noise cannot be used with --adversarial, whose attacks clip the noise"},
+		{extra && s.ExtraFraction == 0, "--extra-data requires --extra-fraction, such as 0.7"},
+		{!extra && s.ExtraFraction > 0, "--extra-fraction requires --extra-data PATH; --extra-fraction 0 trains without extra data"},
+		{extra && (s.Sampling == SamplingBalanced || s.ClassWeights != "" || s.LinearProbe), "--extra-data cannot be used with --sampling balanced, --class-weights or --linear-probe"},
+	} {
+		if c.wrong {
+			report("%s", c.text)
+		}
+	}
+	for _, r := range sizes {
+		if s.PadCrop >= r.size {
+			report("--pad-crop %d: must be less than the image size, %d", s.PadCrop, r.size)
+		}
 	}
 }

@@ -53,9 +53,9 @@ func recipes() []Recipe {
 		{Name: "none", kind: unchanged},
 		{Name: "flip", kind: flipped},
 		{Name: "course", kind: coursed},
-		{Name: "crop", kind: varied, vary: variation{leastArea: 0.08, ratio: 4. / 3}},
 		{Name: "best", kind: varied, vary: bestVariation()},
 		{Name: "strong", kind: varied, vary: strongVariation(), Erase: 0.25, Mixup: 0.2, Cutmix: 1},
+		{Name: "crop", kind: varied, vary: variation{leastArea: 0.08, ratio: 4. / 3}},
 	}
 }
 

@@ -19,7 +19,7 @@ func goldenTiles(t *testing.T) [][]byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m, err := pixel.DecodeAny(file)
+	m, err := pixel.Conversion{}.Decode(file)
 	if err != nil {
 		t.Fatal(err)
 	}

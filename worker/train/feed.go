@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"mp/data/augment"
+	"mp/data/input"
 	"mp/data/loader"
 	"mp/data/pack"
 	"mp/job"
@@ -37,7 +38,7 @@ func augmentation(s job.Spec) (augment.Recipe, error) {
 	p, err := augment.NewRecipe(s.Augment)
 	p.Mixup, p.Cutmix, p.NoFlip = s.Mixup, s.Cutmix, !s.Flip
 	p.PadCrop, p.Reflect, p.CropScale, p.RandAugment, p.Erase = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale, s.RandAugment, cmp.Or(s.Erase, p.Erase)
-	p.Bicubic = p.Name == "crop" && s.Interpolation == "bicubic"
+	p.Bicubic = s.Augment == job.AugmentCrop && s.Interpolation == input.Bicubic
 	return p, err
 }
 
