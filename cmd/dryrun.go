@@ -8,7 +8,6 @@ import (
 	"mp/data/pack"
 	"mp/job"
 	"mp/model"
-	"mp/model/optim"
 	"mp/ops"
 	"mp/worker/train"
 )
@@ -43,11 +42,10 @@ func planFacts(ctx context.Context, s job.Spec, trainPack, valPack *pack.Pack) (
 	if err != nil {
 		return f, err
 	}
-	schedule, err := optim.NewSchedule(s.Schedule, s.LR, s.Warmup, s.Epochs, f.StepsPerEpoch*s.Replays())
+	schedule, err := train.ScheduleOf(s, f.StepsPerEpoch)
 	if err != nil {
 		return f, err
 	}
-	schedule = schedule.After(s.ProbeSteps(f.StepsPerEpoch) * s.Replays())
 	for epoch := range s.Epochs {
 		step := epoch * f.StepsPerEpoch
 		f.Rates = append(f.Rates, job.RateFact{Epoch: epoch + 1, Step: step, Rate: schedule.Rate(step * s.Replays()), Size: sizes.At(epoch)})

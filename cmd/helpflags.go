@@ -57,7 +57,7 @@ func flagSections() []flagSection {
 		{"Logging and checkpoints:", "report", "checkpoints"},
 		{"Adversarial training:", "adversarial training", ""},
 		{"Monitoring:", "", "http http-host http-cert http-key mlflow mlflow-experiment monitor nats nats-creds nats-listen"},
-		{"Cluster:", "", "coordinator wait key min-workers expect-workers standby-after fail-after"},
+		{"Cluster:", "", "coordinator wait key min-workers max-workers priority mixed-devices upload expect-workers standby-after fail-after"},
 		{"Authentication and TLS:", "", "token token-file tls tls-ca tls-cert tls-key"},
 	}
 }

@@ -20,7 +20,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/job"
-	"mp/model/optim"
+	"mp/worker/train"
 )
 
 // resumeAuto is the word of --resume for the newest unfinished run of the same job.
@@ -224,7 +224,7 @@ func isOver(dir string, s job.Spec) bool {
 }
 
 // reconfigure prepares a run for resuming with the options in r.spec, and describes what they change; empty: nothing.
-func (r *run) reconfigure(train *pack.Pack) (string, error) {
+func (r *run) reconfigure(trainPack *pack.Pack) (string, error) {
 	if err := nameSeries(r.directory, r.before, &r.spec); err != nil {
 		return "", err
 	}
@@ -239,18 +239,18 @@ func (r *run) reconfigure(train *pack.Pack) (string, error) {
 	if err != nil || last.Epoch >= now.Epochs {
 		return text, nil // it starts again, or has nothing to do
 	}
-	sampler, err := samplerOf(now, train)
+	sampler, err := samplerOf(now, trainPack)
 	if err != nil {
 		return "", err
 	}
-	after, err := optim.NewSchedule(now.Schedule, now.LR, now.Warmup, now.Epochs, sampler.Steps()*now.Replays())
+	after, err := train.ScheduleOf(now, sampler.Steps())
 	if err != nil {
 		return "", err
 	}
 	if !r.before.SameBatches(now) {
 		last.Step = last.Epoch * sampler.Steps()
 	}
-	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.After(now.ProbeSteps(sampler.Steps())*now.Replays()).Rate(last.Step*now.Replays()), last.LR), nil
+	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.Rate(last.Step*now.Replays()), last.LR), nil
 }
 
 // usedPack reports whether the run trained or validated on a pack, as far as its log records that. Another run may have replaced the

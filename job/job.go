@@ -51,6 +51,11 @@ const (
 	ScheduleStep       = "step"
 	ScheduleTriangular = "triangular"
 
+	ClockStep         = "step" // of schedule-clock
+	ClockAhead        = "ahead"
+	ClockEpoch        = "epoch"
+	ClockInterpolated = "interpolated"
+
 	EMARamp    = "ramp" // of ema-warmup, as are EMANone and EMACopy
 	EMANone    = "none"
 	EMACopy    = "copy"
@@ -132,12 +137,15 @@ type Spec struct {
 	ClipGrad    float64 `yaml:"clip-grad" json:"clip-grad"`
 	EMA         float64 `yaml:"ema" json:"ema"`
 
-	Milestones  string  `yaml:"milestones,omitempty" json:"milestones,omitempty"` // see ParseMilestones
-	StepFactor  float64 `yaml:"step-factor,omitempty" json:"step-factor,omitempty"`
-	MinMomentum float64 `yaml:"min-momentum,omitempty" json:"min-momentum,omitempty"`
-	Betas       string  `yaml:"betas,omitempty" json:"betas,omitempty"`
-	EMAWarmup   string  `yaml:"ema-warmup,omitempty" json:"ema-warmup,omitempty"`
-	EMAStats    string  `yaml:"ema-stats,omitempty" json:"ema-stats,omitempty"`
+	Milestones    string  `yaml:"milestones,omitempty" json:"milestones,omitempty"` // see Drops
+	StepFactor    float64 `yaml:"step-factor,omitempty" json:"step-factor,omitempty"`
+	ScheduleClock string  `yaml:"schedule-clock,omitempty" json:"schedule-clock,omitempty"`
+	WarmupLR      float64 `yaml:"warmup-lr,omitempty" json:"warmup-lr,omitempty"`
+	MinLR         float64 `yaml:"min-lr,omitempty" json:"min-lr,omitempty"`
+	MinMomentum   float64 `yaml:"min-momentum,omitempty" json:"min-momentum,omitempty"`
+	Betas         string  `yaml:"betas,omitempty" json:"betas,omitempty"`
+	EMAWarmup     string  `yaml:"ema-warmup,omitempty" json:"ema-warmup,omitempty"`
+	EMAStats      string  `yaml:"ema-stats,omitempty" json:"ema-stats,omitempty"`
 
 	NSSteps     int     `yaml:"ns-steps,omitempty" json:"ns-steps,omitempty"` // this and the next are 0 without Muon
 	AuxLRFactor float64 `yaml:"aux-lr-factor,omitempty" json:"aux-lr-factor,omitempty"`

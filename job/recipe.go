@@ -107,6 +107,9 @@ func Default(s Spec) (Spec, error) {
 	if d.Recipe != RecipeCourse {
 		d.Warmup = min(d.Warmup, float64(d.Epochs)/5) // a longer warm-up would take too much of a short run
 	}
+	if s.Schedule == ScheduleTriangular {
+		d.Warmup = float64(d.Epochs) / 2
+	}
 	if d.Recipe == RecipeRobust {
 		robustSchedule(&d, s)
 	}

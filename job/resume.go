@@ -87,7 +87,7 @@ func (s Spec) Reconfigured(next Spec, done int) (Spec, error) {
 	return out, nil
 }
 
-// takes reports whether the job's optimizer and adversarial strategy have an option.
+// takes reports whether the job's optimizer, schedule and adversarial strategy have an option.
 func (s Spec) takes(o Option) bool {
 	switch o.Name {
 	case groupChoice:
@@ -96,6 +96,18 @@ func (s Spec) takes(o Option) bool {
 		return s.Optimizer != AdamW
 	case "ns-steps", "aux-lr-factor":
 		return s.Optimizer == Muon
+	case "milestones", "step-factor":
+		return s.Schedule == ScheduleStep
+	case "min-momentum":
+		return s.Optimizer == SGD && s.cycles()
+	case "min-lr":
+		return s.Schedule == ScheduleCosine
+	case "warmup-lr":
+		return s.Warmup > 0 && !s.cycles()
+	case "betas":
+		return s.Optimizer == AdamW
+	case "ema-warmup", "ema-stats":
+		return s.EMA > 0
 	case "adv-beta":
 		return s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART
 	case "adv-steps":

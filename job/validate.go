@@ -18,6 +18,7 @@ func (s Spec) Validate() error {
 	s.checkWords(report)
 	s.checkNumbers(report)
 	s.checkContradictions(report)
+	s.checkSchedule(report)
 	s.checkSizes(report)
 	s.checkInput(report)
 	s.checkBalance(report)
@@ -87,6 +88,8 @@ func (s Spec) checkNumbers(report func(string, ...any)) {
 		{option: "shards", value: float64(s.Shards), low: 1, high: 65_536},
 		{option: "early-stop", value: float64(s.EarlyStop), low: 0, high: 100_000},
 		{option: "lr", value: s.LR, low: 0, high: 1000},
+		{option: "warmup-lr", value: s.WarmupLR, low: 0, high: 1000},
+		{option: "min-lr", value: s.MinLR, low: 0, high: 1000},
 		{option: "warmup", value: s.Warmup, low: 0, high: 100_000},
 		{option: "momentum", value: s.Momentum, low: 0, high: 1, below: true},
 		{option: "weight-decay", value: s.WeightDecay, low: 0, high: 1},

@@ -14,7 +14,9 @@ type AverageConfig struct {
 	Decay float64 // share that one step keeps of the average, in [0, 1)
 	// Warmup starts with a short memory: step t, from 0, keeps min(Decay, (1+t)/(10+t)), as TensorFlow's
 	// ExponentialMovingAverage does.
-	Warmup bool
+	Warmup         bool
+	Start          int  // steps in which the average is a copy of the weights; t counts from there
+	CopyStatistics bool // the running statistics are not averaged
 }
 
 // Average is the exponential moving average of a model's weights and running statistics (Polyak & Juditsky, 1992): a
@@ -63,6 +65,9 @@ func (a *Average) Reset(s *ops.Scope) {
 
 // follow is the share by which step t, from 0, moves the average towards the weights.
 func (a *Average) follow(t int) float64 {
+	if t -= a.config.Start; t < 0 {
+		return 1
+	}
 	keep := a.config.Decay
 	if a.config.Warmup {
 		keep = min(keep, (1+float64(t))/(10+float64(t)))

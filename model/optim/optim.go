@@ -140,12 +140,13 @@ func (o *Optimizer) Free() {
 
 // Update is one step.
 type Update struct {
-	Rate    float64      // learning rate
-	Scale   float64      // factor of the gradient: 1/n where it is a sum of n means
-	Norm    torch.Tensor // the gradient's norm before scaling, from Scope.Norm; undefined: no clipping
-	MaxNorm float64      // with a Norm: limit of the scaled gradient's norm, as torch.nn.utils.clip_grad_norm_
-	Average *Average     // moves with the weights in the same pass over memory; nil for none
-	Stopped torch.Tensor // a report by which the device may leave the parameters as they are (ops.Flats); undefined: it moves them
+	Rate     float64      // learning rate
+	Momentum float64      // SGD: in place of the configuration's; 0: that
+	Scale    float64      // factor of the gradient: 1/n where it is a sum of n means
+	Norm     torch.Tensor // the gradient's norm before scaling, from Scope.Norm; undefined: no clipping
+	MaxNorm  float64      // with a Norm: limit of the scaled gradient's norm, as torch.nn.utils.clip_grad_norm_
+	Average  *Average     // moves with the weights in the same pass over memory; nil for none
+	Stopped  torch.Tensor // a report by which the device may leave the parameters as they are (ops.Flats); undefined: it moves them
 	// Scaler unscales the gradient and skips the step if it overflowed; nil for none. It needs a Norm, and takes MaxNorm 0 as no clipping.
 	Scaler *Scaler
 	// Buffers, the model's running statistics, become Statistics unless the Scaler skips the step. Both may be undefined.
@@ -190,6 +191,9 @@ func (o *Optimizer) Step(s *ops.Scope, grads torch.Tensor, u Update) {
 
 // moveStatistics sets the running statistics and moves their average.
 func moveStatistics(s *ops.Scope, u Update, follow float64) {
+	if u.Average != nil && u.Average.config.CopyStatistics {
+		follow = 1
+	}
 	switch {
 	case !ops.Defined(u.Buffers):
 	case u.Scaler != nil:
@@ -209,7 +213,7 @@ func moveStatistics(s *ops.Scope, u Update, follow float64) {
 
 // rule is how the next step moves an element by a rate.
 func (o *Optimizer) rule(u Update, rate float64) ops.Rule {
-	r := ops.Rule{Nesterov: o.config.Nesterov, Rate: rate, Beta1: o.config.Momentum, Scale: u.Scale, MaxNorm: u.MaxNorm}
+	r := ops.Rule{Nesterov: o.config.Nesterov, Rate: rate, Beta1: cmp.Or(u.Momentum, o.config.Momentum), Scale: u.Scale, MaxNorm: u.MaxNorm}
 	if u.Scaler != nil {
 		r.Scale, r.MaxNorm, r.SkipNorm = u.Scale/u.Scaler.Scale(), cmp.Or(u.MaxNorm, math.Inf(1)), overflowNorm
 	}

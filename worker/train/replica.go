@@ -1,11 +1,9 @@
 package train
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"runtime/debug"
 	"slices"
 
@@ -130,8 +128,8 @@ func (r *Replica) build(s *ops.Scope) error {
 	if r.optimizer, err = optim.New(s, r.optimizerConfig(), r.Model.Params, decays); err != nil {
 		return err
 	}
-	if r.Spec.EMA > 0 { // without warm-up, a short fine-tuning ends between the probe's weights and its own
-		r.average, err = optim.NewAverage(s, optim.AverageConfig{Decay: r.Spec.EMA, Warmup: !r.Spec.LinearProbe}, r.Model.Params, r.Model.Buffers)
+	if r.Spec.EMA > 0 {
+		r.average, err = optim.NewAverage(s, r.averageConfig(), r.Model.Params, r.Model.Buffers)
 		if err != nil {
 			return err
 		}
@@ -166,26 +164,6 @@ func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 		o.Frozen, err = s.Frozen(layers, head)
 	}
 	return o, err
-}
-
-// decayGroups is the number of learning rates below the head's, with --layer-decay.
-const decayGroups = 12
-
-func (r *Replica) optimizerConfig() optim.Config {
-	s := r.Spec
-	c := optim.DefaultConfig(s.Optimizer)
-	c.Momentum, c.Nesterov, c.WeightDecay = s.Momentum, s.Nesterov, s.WeightDecay
-	c.Iterations, c.AuxFactor = s.NSSteps, s.AuxLRFactor
-	c.Matrix = func(name string) bool { return !r.Model.NoDecay(name) && !r.Model.InHead(name) }
-	if s.HeadLRFactor != 1 || s.LayerDecay != 0 {
-		c.Factor = func(name string) float64 {
-			if r.Model.InHead(name) {
-				return s.HeadLRFactor
-			}
-			return math.Pow(cmp.Or(s.LayerDecay, 1), float64(r.Model.Depth(name, decayGroups)))
-		}
-	}
-	return c
 }
 
 // Steps is the number of batches of an epoch; total of the run.
@@ -308,10 +286,9 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if err = r.sample(); err != nil {
 		return nil, err
 	}
-	if r.Schedule, err = optim.NewSchedule(r.Spec.Schedule, r.Spec.LR, r.Spec.Warmup, r.Spec.Epochs, r.Sampler.Steps()*r.Spec.Replays()); err != nil {
-		return nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
+	if r.Schedule, err = ScheduleOf(r.Spec, r.Steps()); err != nil {
+		return nil, err
 	}
-	r.Schedule = r.Schedule.After(r.probeSteps() * r.Spec.Replays())
 	if r.Adversary, err = newAdversary(r); err != nil {
 		return nil, err
 	}

@@ -174,7 +174,7 @@ func (r *Replica) Commit(sum []float32, signs []int32) (Tally, error) {
 // may keep the device from it, or undefined.
 func (r *Replica) apply(s *ops.Scope, stopped torch.Tensor) (norm torch.Tensor) {
 	grads := s.Narrow(r.Sum.Whole, 0, 0, int64(r.Layout.Grads))
-	update := optim.Update{Rate: r.Schedule.Rate(r.Updates(r.At)), Scale: 1, MaxNorm: r.Spec.ClipGrad, Average: r.average, Stopped: stopped, Scaler: r.scaler}
+	update := optim.Update{Rate: r.Schedule.Rate(r.Updates(r.At)), Momentum: r.Schedule.Momentum(r.Updates(r.At)), Scale: 1, MaxNorm: r.Spec.ClipGrad, Average: r.average, Stopped: stopped, Scaler: r.scaler}
 	if r.Spec.ClipGrad > 0 || r.scaler != nil {
 		update.Norm = s.Norm(grads)
 	}
