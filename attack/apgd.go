@@ -17,7 +17,6 @@ type apgd struct {
 	steps    int
 	restarts int
 	eot      int
-	rho      float64 // share of steps that must improve the loss for the step size to stay
 	goal     Goal
 	loss     Loss
 	rivals   int // how many classes to try as targets of the untargeted attack; 0 goes away from the label
@@ -28,10 +27,21 @@ type apgd struct {
 const (
 	apgdMomentum = .75 // share of the new step
 	apgdFirst    = 2.  // first step, in radii
+	apgdRho      = .75 // fraction of steps that must improve the loss for the step size to stay
 )
 
+// firstPeriod and nextPeriod are the numbers of steps between reviews of the step size, in a run of so many steps.
+func firstPeriod(steps int) int { return max(22*steps/100, 1) }
+
+func nextPeriod(period, steps int) int { return max(period-max(3*steps/100, 1), 6*steps/100, 1) }
+
+// withMomentum returns x moved by share of the step to next, and by the rest of the step that came from old.
+func withMomentum(s *ops.Scope, old, x, next torch.Tensor, share float64) torch.Tensor {
+	return s.Add(x, s.Add(s.Scale(s.Sub(next, x), share), s.Scale(s.Sub(x, old), 1-share)))
+}
+
 func apgdOf(o Options) apgd {
-	return apgd{ball: ball{o.Norm, o.Eps}, steps: o.Steps, restarts: max(o.Restarts, 1), eot: max(o.EOT, 1), rho: .75, goal: o.Goal, loss: o.Loss, leave: o.Leave}
+	return apgd{ball: ball{o.Norm, o.Eps}, steps: o.Steps, restarts: max(o.Restarts, 1), eot: max(o.EOT, 1), goal: o.Goal, loss: o.Loss, leave: o.Leave}
 }
 
 // apgdCE climbs the cross-entropy, or with o.Loss the DLR.
@@ -160,13 +170,12 @@ func (a apgd) climb(s *ops.Scope, r *round, restart int) (torch.Tensor, []bool, 
 	k := &apgdClimb{apgd: a, all: r, r: r, at: all(n), fooled: make([]bool, n), final: make([]float64, n)}
 	defer k.free()
 	k.begin(c, restart)
-	period, least, fewer := max(22*a.steps/100, 1), max(6*a.steps/100, 1), max(3*a.steps/100, 1)
-	since := 0
+	period, since := firstPeriod(a.steps), 0
 	for i := 0; i < a.steps && len(k.at) > 0 && c.Err() == nil; i++ {
 		k.advance(c, i)
 		if since++; since == period && len(k.at) > 0 && c.Err() == nil {
 			k.review(c, i, period)
-			period, since = max(period-fewer, least), 0
+			period, since = nextPeriod(period, a.steps), 0
 		}
 	}
 	for i, at := range k.at {
@@ -331,15 +340,8 @@ func (k *apgdClimb) advance(c *ops.Scope, i int) {
 		share = 1
 	}
 	step := perImage(d, k.step, dtypeOf(x))
-	var way torch.Tensor
-	if k.ball.norm == Linf {
-		way = d.Sign(k.grad.t)
-	} else {
-		way = unit(d, k.grad.t)
-	}
-	next := k.ball.project(d, d.Add(x, d.Mul(way, step)), x0)
-	moved := d.Add(d.Scale(d.Sub(next, x), share), d.Scale(d.Sub(x, k.old.t), 1-share))
-	next = k.ball.project(d, d.Add(x, moved), x0)
+	next := k.ball.project(d, d.Add(x, d.Mul(k.ball.steepest(d, k.grad.t), step)), x0)
+	next = k.ball.project(d, withMomentum(d, k.old.t, x, next, share), x0)
 	k.old.set(d, x)
 	k.x.set(d, next)
 	loss := k.look(d)
@@ -377,7 +379,7 @@ func (k *apgdClimb) review(c *ops.Scope, i, period int) {
 	defer d.Close()
 	var back []int
 	for j := range k.at {
-		halve := !grows(k.history[j], i, period, k.rho) || !k.reduced[j] && k.checked[j] >= k.best[j]
+		halve := !grows(k.history[j], i, period) || !k.reduced[j] && k.checked[j] >= k.best[j]
 		k.reduced[j], k.checked[j] = halve, k.best[j]
 		if halve {
 			k.step[j] /= 2
@@ -388,9 +390,9 @@ func (k *apgdClimb) review(c *ops.Scope, i, period int) {
 	k.adopt(d, &k.grad, k.bestGrad.t, back)
 }
 
-// grows says whether more than a share rho of the last period losses are greater than the one before; before the first lies
+// grows says whether more than a fraction apgdRho of the last period losses are greater than the one before; before the first lies
 // 0, as in the authors' program.
-func grows(history []float64, i, period int, rho float64) bool {
+func grows(history []float64, i, period int) bool {
 	rises := 0
 	for j := i; j > i-period; j-- {
 		before := 0.0
@@ -401,5 +403,5 @@ func grows(history []float64, i, period int, rho float64) bool {
 			rises++
 		}
 	}
-	return float64(rises) > rho*float64(period)
+	return float64(rises) > apgdRho*float64(period)
 }

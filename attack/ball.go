@@ -43,6 +43,14 @@ func (b ball) step(s *ops.Scope, x, grad, x0 torch.Tensor, alpha float64) torch.
 	return b.project(s, s.Add(x, s.Scale(unit(s, grad), alpha)), x0)
 }
 
+// steepest returns the direction of steepest ascent, of size 1 in l-infinity or l2.
+func (b ball) steepest(s *ops.Scope, grad torch.Tensor) torch.Tensor {
+	if b.norm == Linf {
+		return s.Sign(grad)
+	}
+	return unit(s, grad)
+}
+
 // project returns the point of the ball around x0 that x is moved to.
 func (b ball) project(s *ops.Scope, x, x0 torch.Tensor) torch.Tensor {
 	if b.norm == L1 {

@@ -20,6 +20,14 @@ func (h *slot) set(s *ops.Scope, t torch.Tensor) {
 	h.t = next
 }
 
+// setWhere is set for the elements that mask selects; for all if it is undefined.
+func (h *slot) setWhere(s *ops.Scope, mask, t torch.Tensor) {
+	if ops.Defined(mask) {
+		t = s.Where(mask, t, h.t)
+	}
+	h.set(s, t)
+}
+
 // narrow keeps the rows alone.
 func (h *slot) narrow(s *ops.Scope, rows []int) {
 	if ops.Defined(h.t) {

@@ -1,6 +1,7 @@
 package job
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
@@ -34,22 +35,27 @@ type adversarialRow struct {
 	steps    int
 	step     float64 // of eps; 0: the strategy has no step of its own
 	beta     float64 // weight of the robust term
+	init     string  // the attack's start
 }
 
 // adversarialRows are the authors' settings for eps 8/255 on CIFAR-10. Steps go with eps where that is given.
 func adversarialRows() []adversarialRow {
 	return []adversarialRow{
-		{AdversarialPGD, 7, .25, 0},     // Madry et al., "Towards Deep Learning Models Resistant to Adversarial Attacks", 2018, section 5: 7 steps of 2/255
-		{AdversarialFGSMRS, 1, 1.25, 0}, // Wong et al., "Fast is better than free", 2020, section 4: 1.25 eps from a uniform start
-		{AdversarialNFGSM, 1, 1, 0},     // de Jorge et al., "Make Some Noise", 2022, section 4: eps from noise of 2 eps
-		{AdversarialFree, 8, 1, 0},      // Shafahi et al., "Adversarial Training for Free!", 2019, section 5: 8 replays, steps of eps
-		{AdversarialTRADES, 10, .25, 6}, // Zhang et al., "Theoretically Principled Trade-off between Robustness and Accuracy", 2019, section 5: 1/lambda 6, steps of .007
-		{AdversarialMART, 10, .25, 5},   // Wang et al., "Improving Adversarial Robustness Requires Revisiting Misclassified Examples", 2020, section 4: lambda 5, steps of .007
+		{AdversarialPGD, 7, .25, 0, InitUniform},     // Madry et al., "Towards Deep Learning Models Resistant to Adversarial Attacks", 2018, section 5: 7 steps of 2/255
+		{AdversarialAPGD, 2, 2, 0, InitNone},         // Singh et al., "Revisiting Adversarial Training for ImageNet", 2023: 2 steps, the first of 2 eps
+		{AdversarialFGSMRS, 1, 1.25, 0, InitUniform}, // Wong et al., "Fast is better than free", 2020, section 4: 1.25 eps from a uniform start
+		{AdversarialNFGSM, 1, 1, 0, InitUniform},     // de Jorge et al., "Make Some Noise", 2022, section 4: eps from noise of 2 eps
+		{AdversarialFree, 8, 1, 0, ""},               // Shafahi et al., "Adversarial Training for Free!", 2019, section 5: 8 replays, steps of eps
+		{AdversarialTRADES, 10, .25, 6, InitNormal},  // Zhang et al., "Theoretically Principled Trade-off between Robustness and Accuracy", 2019, section 5: 1/lambda 6, steps of .007
+		{AdversarialMART, 10, .25, 5, InitNormal},    // Wang et al., "Improving Adversarial Robustness Requires Revisiting Misclassified Examples", 2020, section 4: lambda 5, steps of .007
 	}
 }
 
-// defaultEps is the usual radius for images.
-const defaultEps = "8/255"
+// The usual radii for small images.
+const (
+	defaultEps   = "8/255"
+	defaultEpsL2 = "128/255"
+)
 
 // watchImages is the default number of training images that are held out for the watchdog.
 const watchImages = 500
@@ -62,9 +68,10 @@ func adversarialDefaults(d *Spec, s Spec) {
 			continue
 		}
 		d.Adversarial, d.AdvEps, d.AdvSteps, d.AdvBeta, d.AdvWatchImages = r.strategy, defaultEps, r.steps, r.beta, watchImages
-		if s.AdvEps != "" {
-			d.AdvEps = s.AdvEps
+		if s.AdvNorm == AdvL2 {
+			d.AdvEps = defaultEpsL2
 		}
+		d.AdvEps = cmp.Or(s.AdvEps, d.AdvEps)
 		if eps, err := ParseAmount(d.AdvEps); err == nil {
 			d.AdvStepSize = strconv.FormatFloat(math.Round(eps*255*r.step*1e9)/1e9, 'g', -1, 64) + "/255"
 		}
@@ -94,12 +101,35 @@ func (s Spec) Replays() int {
 // Attacked says whether the run trains on attacked images.
 func (s Spec) Attacked() bool { return s.Adversarial != AdversarialNone && s.Adversarial != "" }
 
+// AttackNorm is the norm of the training attack.
+func (s Spec) AttackNorm() string { return cmp.Or(s.AdvNorm, AdvLinf) }
+
+// AttackInit is the start of the training attack; empty if there is none.
+func (s Spec) AttackInit() string {
+	for _, r := range adversarialRows() {
+		if r.strategy == s.Adversarial {
+			return cmp.Or(s.AdvInit, r.init)
+		}
+	}
+	return ""
+}
+
+// KeepsBest reports whether the run trains on the attack's iterate of highest loss instead of its last.
+func (s Spec) KeepsBest() bool {
+	return s.AdvKeep == KeepBest || s.AdvKeep == "" && s.Adversarial == AdversarialAPGD
+}
+
+// iterates reports whether the run has a multi-step attack, whose norm, start and kept iterate are options.
+func (s Spec) iterates() bool {
+	return s.Attacked() && s.Adversarial != AdversarialFGSMRS && s.Adversarial != AdversarialNFGSM && s.Adversarial != AdversarialFree
+}
+
 // TrainingAttack names the attack that the run trains against, with its norm and eps; empty in natural training.
 func (s Spec) TrainingAttack() string {
 	if !s.Attacked() {
 		return ""
 	}
-	return fmt.Sprintf("%s (linf, eps %s)", s.Adversarial, s.AdvEps)
+	return fmt.Sprintf("%s (%s, eps %s)", s.Adversarial, s.AttackNorm(), s.AdvEps)
 }
 
 // ParseAmount reads a distance between images whose values go from 0 to 1: a number, or a fraction such as 8/255.
@@ -123,7 +153,8 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 		if s.Recipe == RecipeRobust {
 			report("--recipe robust requires adversarial training: use --recipe best to train without it")
 		}
-		if s.AdvEps != "" || s.AdvStepSize != "" || s.AdvSteps != 0 || s.AdvBeta != 0 || s.AdvStart != 0 || s.AdvWarmup != 0 || s.AdvClean != 0 || s.AdvAWP != 0 || s.AdvWatchImages != 0 || s.AdvPrecision == BF16 {
+		if s.AdvEps != "" || s.AdvStepSize != "" || s.AdvSteps != 0 || s.AdvBeta != 0 || s.AdvStart != 0 || s.AdvWarmup != 0 || s.AdvClean != 0 || s.AdvAWP != 0 || s.AdvWatchImages != 0 || s.AdvPrecision == BF16 ||
+			s.AdvNorm != "" || s.AdvInit != "" || s.AdvKeep != "" || s.AdvAWPStart != 0 {
 			report("the --adv-* options require adversarial training: add --adversarial (such as pgd), or remove them")
 		}
 		return
@@ -132,6 +163,7 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 		switch v, err := ParseAmount(a.text); {
 		case err != nil:
 			report("--%s %q: %v", a.option, a.text, err)
+		case s.AdvNorm == AdvL2: // a length, which the pixel range does not bound
 		case v > 1 && !strings.Contains(a.text, "/"):
 			report("--%s %s exceeds the pixel range of 0 to 1: did you mean %s/255?", a.option, a.text, a.text)
 		case v > 1:
@@ -169,8 +201,9 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 			}
 		}
 	}
-	if s.Mixup > 0 || s.Cutmix > 0 {
-		report("--mixup and --cutmix cannot be used with --adversarial %s, which needs one label per image", s.Adversarial)
+	s.checkAttack(report)
+	if s.Adversarial == AdversarialMART && (s.Mixup > 0 || s.Cutmix > 0) {
+		report("--mixup and --cutmix cannot be used with --adversarial mart, which needs one label per image")
 	}
 	if s.Adversarial == AdversarialMART && s.LabelSmoothing > 0 {
 		report("--label-smoothing cannot be used with --adversarial mart")
@@ -180,5 +213,27 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 	}
 	if s.AdvWatch == WatchPGD && s.Adversarial != AdversarialFGSMRS && s.Adversarial != AdversarialNFGSM {
 		report("--adv-watch pgd applies only to the single-step methods, --adversarial fgsm-rs and nfgsm")
+	}
+}
+
+// checkAttack reports options of the attack and of AWP that would have no effect, or not the intended one.
+func (s Spec) checkAttack(report func(string, ...any)) {
+	if !s.iterates() && (s.AdvNorm == AdvL2 || s.KeepsBest() || s.AdvInit != "" && s.AdvInit != (Spec{Adversarial: s.Adversarial}).AttackInit()) {
+		report("--adversarial %s has a fixed --adv-norm, --adv-init and --adv-keep: remove them, or use --adversarial pgd --adv-steps 1", s.Adversarial)
+	}
+	if s.Adversarial == AdversarialFree && s.AdvBatchNorm == NormUpdate && s.IsGiven("adv-batch-norm") {
+		report("--adv-batch-norm update does not apply to --adversarial free, which has no separate attack: remove it")
+	}
+	if s.Adversarial == AdversarialTRADES && s.AttackInit() == InitNone {
+		report("--adv-init none cannot be used with --adversarial trades, whose attack has no gradient at the clean image")
+	}
+	if s.AdvNorm == AdvL2 && s.IsGiven("adv-norm") && !s.IsGiven("adv-eps") && s.AdvEps != defaultEpsL2 {
+		report("--adv-norm l2 would reuse --adv-eps %s, which is meant for linf: specify --adv-eps and --adv-step-size, such as 128/255 and 15/255", s.AdvEps)
+	}
+	switch {
+	case s.AdvAWPStart > 0 && s.AdvAWP == 0:
+		report("--adv-awp-start requires --adv-awp")
+	case s.Epochs > 0 && s.AdvAWPStart >= s.Epochs:
+		report("--adv-awp-start %d must be less than --epochs %d", s.AdvAWPStart, s.Epochs)
 	}
 }

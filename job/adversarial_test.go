@@ -7,7 +7,7 @@ import (
 )
 
 func strategies() []string {
-	return []string{AdversarialPGD, AdversarialFGSMRS, AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART}
+	return []string{AdversarialPGD, AdversarialAPGD, AdversarialFGSMRS, AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART}
 }
 
 func TestStrategiesHaveTheirAuthorsSettings(t *testing.T) {
@@ -17,7 +17,7 @@ func TestStrategiesHaveTheirAuthorsSettings(t *testing.T) {
 		beta      float64
 	}{
 		"pgd": {"8/255", "2/255", 7, 0}, "fgsm-rs": {"8/255", "10/255", 1, 0}, "nfgsm": {"8/255", "8/255", 1, 0},
-		"free": {"8/255", "8/255", 8, 0}, "trades": {"8/255", "2/255", 10, 6}, "mart": {"8/255", "2/255", 10, 5},
+		"apgd": {"8/255", "16/255", 2, 0}, "free": {"8/255", "8/255", 8, 0}, "trades": {"8/255", "2/255", 10, 6}, "mart": {"8/255", "2/255", 10, 5},
 	} {
 		for _, recipe := range []string{RecipeCourse, RecipeBest} {
 			for _, model := range ModelNames() {
@@ -52,6 +52,19 @@ func TestStrategiesHaveTheirAuthorsSettings(t *testing.T) {
 	}
 }
 
+func TestL2HasItsOwnRadius(t *testing.T) {
+	for eps, want := range map[string][2]string{"": {"128/255", "32/255"}, "3": {"3", "191.25/255"}} {
+		s, err := Default(Spec{Adversarial: AdversarialPGD, AdvNorm: AdvL2, AdvEps: eps})
+		s.Data, s.AdvNorm = "d", AdvL2
+		if err := errors.Join(err, s.Validate()); err != nil || [2]string{s.AdvEps, s.AdvStepSize} != want {
+			t.Errorf("--adv-eps %q: eps %s, step %s, %v; want %v", eps, s.AdvEps, s.AdvStepSize, err, want)
+		}
+		if got := s.TrainingAttack(); got != "pgd (l2, eps "+want[0]+")" {
+			t.Errorf("the attack is named %s", got)
+		}
+	}
+}
+
 func TestImpossibleAdversarialTrainingIsRefused(t *testing.T) {
 	for _, c := range []struct {
 		strategy string
@@ -70,7 +83,16 @@ func TestImpossibleAdversarialTrainingIsRefused(t *testing.T) {
 		{"pgd", func(s *Spec) { s.AdvWarmup = 1000 }, "lower --adv-warmup"},
 		{"pgd", func(s *Spec) { s.AdvClean = 1 }, "--adv-clean 1: must be at least 0 and less than 1"},
 		{"free", func(s *Spec) { s.AdvStepSize = "2/255" }, "always equals --adv-eps"},
-		{"pgd", func(s *Spec) { s.Mixup = .2 }, "needs one label per image"},
+		{"mart", func(s *Spec) { s.Mixup = .2 }, "needs one label per image"},
+		{"nfgsm", func(s *Spec) { s.AdvNorm = AdvL2 }, "has a fixed --adv-norm"},
+		{"fgsm-rs", func(s *Spec) { s.AdvInit = InitNone }, "has a fixed --adv-norm"},
+		{"free", func(s *Spec) { s.AdvKeep = KeepBest }, "has a fixed --adv-norm"},
+		{"free", func(s *Spec) { s.AdvBatchNorm, s.Given = NormUpdate, "adv-batch-norm" }, "has no separate attack"},
+		{"trades", func(s *Spec) { s.AdvInit = InitNone }, "no gradient at the clean image"},
+		{"pgd", func(s *Spec) { s.AdvNorm, s.Given = AdvL2, "adv-norm" }, "would reuse --adv-eps 8/255"},
+		{"pgd", func(s *Spec) { s.AdvAWPStart = 1 }, "--adv-awp-start requires --adv-awp"},
+		{"pgd", func(s *Spec) { s.AdvAWP, s.AdvAWPStart = .01, s.Epochs }, "must be less than --epochs"},
+		{"none", func(s *Spec) { s.AdvNorm = AdvL2 }, "the --adv-* options require adversarial training"},
 		{"mart", func(s *Spec) { s.LabelSmoothing = .1 }, "cannot be used with --adversarial mart"},
 		{"trades", func(s *Spec) { s.ClassWeights = WeightsBalanced }, "--class-weights cannot be used with --adversarial trades"},
 		{"pgd", func(s *Spec) { s.AdvWatch, s.AdvWatchImages = WatchStop, 0 }, "requires held-out images: set --adv-watch-images above 0"},

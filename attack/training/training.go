@@ -21,6 +21,7 @@ import (
 // Strategies that New knows.
 const (
 	PGD    = "pgd"     // Madry et al., "Towards Deep Learning Models Resistant to Adversarial Attacks", 2018
+	APGD   = "apgd"    // Singh et al., "Revisiting Adversarial Training for ImageNet", 2023
 	FGSMRS = "fgsm-rs" // Wong et al., "Fast is better than free", 2020
 	NFGSM  = "nfgsm"   // de Jorge et al., "Make Some Noise", 2022
 	Free   = "free"    // Shafahi et al., "Adversarial Training for Free!", 2019: its attack is the caller's loop
@@ -31,7 +32,10 @@ const (
 // Config is a way to train.
 type Config struct {
 	Strategy  string
-	Eps       float64 // radius in l-infinity, of values in [0, 1]
+	Norm      attack.Norm
+	Start     attack.Start
+	KeepBest  bool    // see attack.Static
+	Eps       float64 // radius, of values in [0, 1]
 	StepSize  float64 // of the attack at that radius
 	Steps     int     // of the attack
 	Beta      float64 // weight of the robust term of TRADES and MART
@@ -68,20 +72,21 @@ func (r *Recipe) Attack(eps float64) (*attack.Static, error) {
 	if err != nil {
 		return nil, fmt.Errorf("adversarial training %s: %w", r.Strategy, err)
 	}
+	a.KeepBest = r.KeepBest
 	return a, nil
 }
 
 // options returns the name and options of the attack for radius eps; no name if the strategy has no attack.
 func (r *Recipe) options(eps float64) (name string, o attack.Options) {
-	o = attack.Options{Eps: eps, Steps: r.Steps, StepSize: r.StepSize * eps / r.Eps, Start: attack.StartUniform, PlainLoss: r.PlainLoss}
+	o = attack.Options{Norm: r.Norm, Eps: eps, Steps: r.Steps, StepSize: r.StepSize * eps / r.Eps, Start: r.Start, PlainLoss: r.PlainLoss}
 	switch r.Strategy {
-	case PGD:
+	case PGD, MART:
+	case APGD:
+		return "apgd-ce", o
 	case FGSMRS, NFGSM:
 		return r.Strategy, o
 	case TRADES:
-		o.Loss, o.Start = attack.KL, attack.StartNormal
-	case MART:
-		o.Start = attack.StartNormal
+		o.Loss = attack.KL
 	default:
 		return "", o
 	}
@@ -103,7 +108,7 @@ type Logits struct {
 	Attacked torch.Tensor
 }
 
-// Loss returns the mean loss of a batch, a scalar in float32 at least. classes are int64 [N].
+// Loss returns the mean loss of a batch, a scalar in float32 at least. classes are int64 [N] or, except for MART, soft targets [N K].
 func (r *Recipe) Loss(s *ops.Scope, z Logits, classes torch.Tensor) torch.Tensor {
 	switch r.Strategy {
 	case TRADES:

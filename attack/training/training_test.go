@@ -215,7 +215,11 @@ func (flat) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor {
 func TestAttacksGoAsFarAsTheyMay(t *testing.T) {
 	const eps = 4. / 255
 	for strategy, reach := range map[string]float64{PGD: eps, FGSMRS: eps, NFGSM: 3 * eps, TRADES: eps, MART: eps} {
-		r, err := New(Config{Strategy: strategy, Eps: 2 * eps, StepSize: eps, Steps: 4, Beta: 1})
+		start := attack.StartUniform
+		if strategy == TRADES || strategy == MART {
+			start = attack.StartNormal
+		}
+		r, err := New(Config{Strategy: strategy, Eps: 2 * eps, StepSize: eps, Steps: 4, Beta: 1, Start: start})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -262,5 +266,40 @@ func TestWrongRecipesAreRefused(t *testing.T) {
 		if _, err := New(c); !errors.Is(err, attack.ErrConfig) {
 			t.Errorf("%+v: got %v, want attack.ErrConfig", c, err)
 		}
+	}
+}
+
+// In l2 the static attack has its own projection and start, so it agrees with the general one only up to rounding, and without a start.
+func TestL2AttacksStayInTheBall(t *testing.T) {
+	const eps = .3
+	for _, c := range []Config{
+		{Strategy: PGD}, {Strategy: PGD, Start: attack.StartUniform}, {Strategy: TRADES, Start: attack.StartNormal}, {Strategy: APGD, KeepBest: true},
+	} {
+		c.Norm, c.Eps, c.StepSize, c.Steps = attack.L2, eps, eps/2, 5
+		r, err := New(c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		a, _ := r.Attack(eps)
+		general, _ := attack.New(r.options(eps))
+		on(t, func(s *ops.Scope) error {
+			x := s.Offset(s.Zeros(ops.Float64, 2, 3, 4, 4), .5)
+			b := attack.Batch{X: x, Labels: []int64{0, 1}, Keys: []uint64{1, 2}}
+			got, err := a.Perturb(t.Context(), s, flat{}, attack.StaticBatch{X: x, Labels: ops.From(s, b.Labels, 2), Keys: s.Keys(b.Keys), Sizes: ops.From(s, a.Sizes(), 2)})
+			want, wantErr := general.Perturb(t.Context(), s, flat{}, b)
+			if err := errors.Join(err, wantErr); err != nil {
+				return err
+			}
+			apart := func(a, b torch.Tensor) []float64 {
+				return ops.Values[float64](s, s.Sqrt(s.SumKeep(s.Mul(s.Sub(a, b), s.Sub(a, b)), 1, 2, 3)))
+			}
+			if d := apart(got.X, x); slices.Max(d) > eps+1e-12 || slices.Min(d) < eps-1e-9 {
+				t.Errorf("%+v: distances %v, want %g", c, d, eps)
+			}
+			if d := apart(got.X, want.X); c.Strategy == PGD && c.Start == attack.StartClean && slices.Max(d) > 1e-12 {
+				t.Errorf("the static attack is %v from the general one", d)
+			}
+			return nil
+		})
 	}
 }

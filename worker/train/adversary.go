@@ -63,13 +63,15 @@ type regime struct {
 	way     *training.Recipe
 	started bool // the natural epochs are over
 	attacks bool // eps is above 0
+	awp     bool // the weights are perturbed too
 }
 
 func (a *adversary) regime() regime {
 	if a == nil {
 		return regime{}
 	}
-	return regime{way: a.way(), started: a.sinceStart() >= 0, attacks: a.eps() > 0}
+	r, started := a.r, a.sinceStart() >= 0
+	return regime{way: a.way(), started: started, attacks: a.eps() > 0, awp: started && r.Spec.AdvAWP > 0 && r.At.Done >= r.Spec.AdvAWPStart*r.Steps()}
 }
 
 func (g regime) isFree() bool { return g.way != nil && g.way.Strategy == training.Free }
@@ -114,7 +116,7 @@ func (a *adversary) forward(ctx context.Context, s *ops.Scope, in inputs) forwar
 	case in.attacks:
 		attacked = s.Run(func(c *ops.Scope) torch.Tensor { return a.attack(ctx, c, in) })
 	}
-	if a.r.Spec.AdvAWP > 0 && in.started {
+	if in.awp {
 		a.moveWeights(s, in, attacked)
 	}
 	l := a.learn(s, in, attacked)
@@ -133,10 +135,10 @@ func (a *adversary) learn(s *ops.Scope, in inputs, attacked torch.Tensor) forwar
 		z.Clean = forward(in.images)
 	}
 	z.Attacked = forward(attacked)
-	if !in.started || in.classes > 0 { // soft targets are of weighted classes, which no strategy that weighs has
+	if !in.started || !in.way.Weighs() {
 		return forwardResult{logits: z.Attacked, loss: s.CrossEntropy(z.Attacked, in.targets, r.smoothing(), ops.ReduceMean)}
 	}
-	return forwardResult{logits: z.Attacked, loss: in.way.Loss(s, z, in.labels)}
+	return forwardResult{logits: z.Attacked, loss: in.way.Loss(s, z, in.targets)}
 }
 
 // CleanRows are the images of a batch that stay as they are, chosen by their own keys.
@@ -151,8 +153,8 @@ func (a *adversary) CleanRows(b *loader.Batch) (clean, attacked []int) {
 	return clean, attacked
 }
 
-// attack returns the images [N 3 S S] with all but the clean ones attacked. The network is in the mode that the job says, and its
-// running statistics are left as they were.
+// attack returns the images [N 3 S S] with all but the clean ones attacked. The job specifies the network's mode, and whether
+// its running statistics keep what the attack's passes add.
 func (a *adversary) attack(ctx context.Context, s *ops.Scope, in inputs) torch.Tensor {
 	r, n := a.r, in.n
 	static, err := in.way.Attack(a.eps())
@@ -176,7 +178,7 @@ func (a *adversary) attack(ctx context.Context, s *ops.Scope, in inputs) torch.T
 		}
 		return t
 	}
-	mode := model.Mode{Train: r.Spec.AdvBatchNorm == job.NormTrain, Keys: some(in.keys)}
+	mode := model.Mode{Train: r.Spec.AdvBatchNorm != job.NormEval, Keys: some(in.keys)}
 	net := r.Net(mode)
 	if r.Spec.AdvPrecision == job.BF16 {
 		net.DType = ops.BFloat16
@@ -184,7 +186,11 @@ func (a *adversary) attack(ctx context.Context, s *ops.Scope, in inputs) torch.T
 	if r.scaler != nil { // as large as the logit gradient of a misclassified sample in the update
 		net.Scaling.Scale = s.Scale(r.scaler.DeviceScale(), 1/float64(r.Spec.BatchSize))
 	}
-	found, err := static.Perturb(ctx, s, net, attack.StaticBatch{X: net.Pixels(s, some(in.images)), Labels: some(in.labels), Keys: some(in.attackKeys), Sizes: in.attackSizes})
+	batch := attack.StaticBatch{X: net.Pixels(s, some(in.images)), Labels: some(in.labels), Keys: some(in.attackKeys), Sizes: in.attackSizes}
+	if in.classes > 0 && (r.Spec.Mixup > 0 || r.Spec.Cutmix > 0) { // with class weights alone, an image still has one label
+		batch.Soft, batch.Smoothing = some(in.targets), r.smoothing()
+	}
+	found, err := static.Perturb(ctx, s, net, batch)
 	if err != nil {
 		s.Fail(err)
 		return torch.Tensor{}
@@ -194,7 +200,7 @@ func (a *adversary) attack(ctx context.Context, s *ops.Scope, in inputs) torch.T
 		peaks = r.scaler.Check(s, peaks, 1)
 	}
 	a.observe(s, peaks, n)
-	if mode.Train {
+	if r.Spec.AdvBatchNorm == job.NormTrain {
 		s.CopyInto(r.Model.Buffers.Buffer(), r.Before)
 	}
 	moved := net.Normalise(s, found.X)
@@ -219,16 +225,19 @@ func (a *adversary) moveWeights(s *ops.Scope, in inputs, attacked torch.Tensor) 
 	r := a.r
 	c := s.Child()
 	defer c.Close()
-	grads := c.Zeros(ops.Float32, r.Model.Params.Len())
+	grads, statistics := c.Call("zeros_like", r.Model.Params.Buffer()), r.Before
+	if r.Spec.AdvBatchNorm == job.NormUpdate {
+		statistics = c.Scale(r.Model.Buffers.Buffer(), 1)
+	}
 	if loss := a.learn(c, in, attacked).loss; r.scaler == nil {
 		c.GradInto(loss, r.Model.Params, grads, nil)
 	} else { // only the gradient's direction is used
 		c.GradInto(c.Scale(r.scaler.Scaled(c, loss), in.weight), r.Model.Params, grads, nil)
 		grads = r.scaler.Check(c, grads, 0)
 	}
-	c.CopyInto(r.Model.Buffers.Buffer(), r.Before)
+	c.CopyInto(r.Model.Buffers.Buffer(), statistics)
 	if !ops.Defined(r.unmoved) { // in an eager step, so it is no memory of a graph
-		r.unmoved = c.Release(c.Zeros(ops.Float32, r.Model.Params.Len()))
+		r.unmoved = c.Release(c.Call("zeros_like", r.Model.Params.Buffer()))
 	}
 	c.CopyInto(r.unmoved, r.Model.Params.Buffer())
 	r.weightsMoved = c.Err() == nil
@@ -243,6 +252,11 @@ func newAdversary(r *Replica) (*adversary, error) {
 		return nil, nil
 	}
 	c := training.Config{Strategy: spec.Adversarial, Steps: spec.AdvSteps, Beta: spec.AdvBeta, Smoothing: spec.LabelSmoothing, PlainLoss: spec.Released()}
+	c.KeepBest = spec.KeepsBest()
+	c.Start = map[string]attack.Start{job.InitUniform: attack.StartUniform, job.InitNormal: attack.StartNormal}[spec.AttackInit()]
+	if spec.AdvNorm == job.AdvL2 {
+		c.Norm = attack.L2
+	}
 	var err, stepErr error
 	c.Eps, err = job.ParseAmount(spec.AdvEps)
 	c.StepSize, stepErr = job.ParseAmount(spec.AdvStepSize)

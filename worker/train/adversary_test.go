@@ -112,6 +112,36 @@ func TestAttacksLeaveStatisticsAndWeightsAlone(t *testing.T) {
 	}
 }
 
+func TestUpdatedStatisticsLeaveTheGradientsAlone(t *testing.T) {
+	p := testjob.Images(t)
+	s := testjob.Short(t, job.ModelSceneNet, 2)
+	s.ImageSize = "32"
+	s = testjob.Adversarial(t, s, job.AdversarialFGSMRS)
+	grads := newReplica(t, s, p).Layout.Grads
+	for _, s.AdvAWP = range []float64{0, .01} {
+		s.AdvBatchNorm = job.NormTrain
+		stay := shardOf(t, s, p, 1)
+		s.AdvBatchNorm = job.NormUpdate
+		move := shardOf(t, s, p, 1)
+		if g, stats := slices.Equal(stay[:grads], move[:grads]), slices.Equal(stay[grads:], move[grads:]); !g || stats {
+			t.Errorf("--adv-awp %g: same gradients %t, same statistics %t; want only the gradients", s.AdvAWP, g, stats)
+		}
+	}
+}
+
+func TestAWPStartsAtItsEpoch(t *testing.T) {
+	p := testjob.Images(t)
+	plain := testjob.Adversarial(t, testjob.Cheap(t), job.AdversarialFGSMRS)
+	plain.AdvWatchImages = 0
+	steps, s := newReplica(t, plain, p).Steps(), plain
+	s.AdvAWP, s.AdvAWPStart = .01, 1
+	for update, want := range map[int]bool{steps - 1: true, steps: false} {
+		if same := slices.Equal(shardOf(t, s, p, update), shardOf(t, plain, p, update)); same != want {
+			t.Errorf("update %d, of %d in an epoch, is without AWP: %t", update, steps, same)
+		}
+	}
+}
+
 func TestCleanImagesStayAsTheyAre(t *testing.T) {
 	p := testjob.Images(t)
 	s := testjob.Adversarial(t, testjob.Cheap(t), job.AdversarialPGD)

@@ -233,7 +233,7 @@ func (r *Replica) capture(s *ops.Scope, vectors []*Vector) {
 		return
 	}
 	g.failed = true
-	r.weightsMoved = ops.Defined(r.unmoved)
+	r.weightsMoved = g.kind.awp
 	r.restore(s)
 	rewind()
 	r.computeStaged(context.Background(), s, vectors, nil)

@@ -33,7 +33,7 @@ func (r *Replica) Robustness(g Watched) *metrics.Robust {
 	if under.Images == 0 {
 		return nil
 	}
-	return &metrics.Robust{Attack: watchName, Norm: attack.Linf.String(), Eps: r.Spec.AdvEps,
+	return &metrics.Robust{Attack: watchName, Norm: r.Spec.AttackNorm(), Eps: r.Spec.AdvEps,
 		Images: under.Images, Top1: under.Top1, Top5: under.Top5, Loss: metrics.Value(under.Loss), CleanTop1: &clean.Top1}
 }
 
@@ -53,7 +53,7 @@ func (r *Replica) watchBatch() int {
 // watchOptions are those of the watchdog's PGD.
 func (r *Replica) watchOptions() attack.Options {
 	way := r.Adversary.ways[0]
-	return attack.Options{Eps: way.Eps, Steps: WatchSteps, StepSize: watchStride * way.Eps / WatchSteps, Start: attack.StartUniform, Leave: true, PlainLoss: way.PlainLoss}
+	return attack.Options{Norm: way.Norm, Eps: way.Eps, Steps: WatchSteps, StepSize: watchStride * way.Eps / WatchSteps, Start: attack.StartUniform, Leave: true, PlainLoss: way.PlainLoss}
 }
 
 // watchdog is the attack of the watchdog.
