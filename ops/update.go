@@ -54,7 +54,7 @@ func (s *Scope) Update(r Rule, f Flats) {
 		s.Fail(fmt.Errorf("update: second moment: %w", errUndefined))
 		return
 	}
-	if C.mp_update_kernel(handle(f.Weights)) == 0 {
+	if C.mp_update_kernel(handle(f.Weights)) == 0 || f.Weights.Dtype() == Float64 {
 		if Defined(f.Stopped) {
 			s.Fail(errors.New("update: a device-side stop flag requires libmpcuda.so"))
 			return
@@ -86,7 +86,7 @@ func (s *Scope) Update(r Rule, f Flats) {
 	runtime.KeepAlive(f)
 }
 
-// composeUpdate is Update from ATen operations: the form for devices without a kernel.
+// composeUpdate is Update from ATen operations: the form for devices without a kernel, and for float64.
 func (s *Scope) composeUpdate(r Rule, f Flats) {
 	s.NoGrad(func() {
 		c := s.Child()

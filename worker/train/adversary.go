@@ -98,7 +98,7 @@ func (r *Replica) Net(mode model.Mode) *attack.Net {
 		r.Beat()
 		return r.Model.Forward(s, z, mode)
 	}}
-	n.DType, n.Scaling.Coupled = DType(r.Spec.Precision), mode.Train
+	n.DType, n.Scaling.Coupled = r.dtype(), mode.Train
 	return n
 }
 

@@ -20,9 +20,17 @@ func DType(precision string) ops.DType {
 	return ops.Float32
 }
 
+// dtype is that of the replica's activations.
+func (r *Replica) dtype() ops.DType {
+	if r.Float64 {
+		return ops.Float64
+	}
+	return DType(r.Spec.Precision)
+}
+
 // cast returns images in the job's precision.
 func (r *Replica) cast(s *ops.Scope, images torch.Tensor) torch.Tensor {
-	return s.To(images, DType(r.Spec.Precision))
+	return s.To(images, r.dtype())
 }
 
 // In fp16 a non-finite value is no error but a reason to skip the update (optim.Scaler), so none may reach a shard's vector: the sum, its

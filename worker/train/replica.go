@@ -25,6 +25,7 @@ type ReplicaConfig struct {
 	Spec       job.Spec
 	Device     *ops.Device
 	OnDevice   bool // vectors are the device's alone, as on a GPU
+	Float64    bool // for comparisons with PyTorch; such a replica has no Shard, Commit or Snapshot
 	Train, Val *pack.Pack
 	Extra      *pack.Pack       // of --extra-data; nil: none
 	Directory  string           // of the run: where --resume is the run's own
@@ -121,6 +122,9 @@ func (r *Replica) build(s *ops.Scope) error {
 	if err != nil {
 		return err
 	}
+	if r.Float64 {
+		options.DType = ops.Float64
+	}
 	if r.Model, err = model.New(s, r.Spec.Model, options); err != nil {
 		return err
 	}
@@ -139,7 +143,7 @@ func (r *Replica) build(s *ops.Scope) error {
 	}
 	r.Layout = newLayout(r.Model)
 	r.Spool.Reserve = checkpointsPerWeight * 4 * (r.Model.Params.Len() + r.Model.Fixed.Len())
-	r.Before = s.Release(s.Zeros(ops.Float32, r.Model.Buffers.Len()))
+	r.Before = s.Release(s.Call("zeros_like", r.Model.Buffers.Buffer()))
 	r.allocateReport(s)
 	if r.Adversary != nil {
 		r.Adversary.counts = s.Release(s.Zeros(ops.Float64, 3))

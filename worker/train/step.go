@@ -63,7 +63,8 @@ func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out outp
 	in.images = r.noisy(s, in.images, in.keys)
 	l := r.forward(ctx, s, in)
 	loss, statistics, objective := r.scaleLoss(s, l.loss, in.n)
-	s.Tally(l.logits, in.labels, loss, in.hash, r.report, reportShards+ops.TallySize*out.place, s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs))
+	limbs := s.To(s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs), ops.Float32) // a view, except with Float64
+	s.Tally(l.logits, in.labels, loss, in.hash, r.report, reportShards+ops.TallySize*out.place, limbs)
 	if r.Layout.Stats > 0 {
 		s.CopyInto(s.Narrow(into, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)), s.Scale(statistics, in.weight))
 	}
