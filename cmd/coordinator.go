@@ -14,6 +14,7 @@ import (
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/coordinator/files"
 	"mp/coordinator/server"
 	"mp/job"
 	"mp/metrics"
@@ -26,6 +27,7 @@ import (
 // coordinatorOptions is what `mp coordinator` is asked for.
 type coordinatorOptions struct {
 	packs     cli.PackOptions // of --serve-data
+	cache     cacheOptions
 	config    coordinator.Config
 	dataDir   string
 	peers     string
@@ -65,6 +67,7 @@ func newCoordinatorCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.copies, "checkpoints", "", copiesHelp)
 	f.StringVar(&o.images, "serve-data", "", "dataset to serve to workers that have no --data; a folder or archive of images, or a folder of packs; default: none")
 	cli.AddDatasetFlags(f, &o.packs.Choices)
+	f.Float64Var(&o.cache.size, "cache-size", 0, "maximum size of the datasets uploaded with jobs, in gigabytes; those of finished jobs are evicted first; 0 means no limit")
 	f.StringVar(&o.nats, "nats", server.NATSEmbedded, "NATS server for metrics: embedded, none, or a URL")
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for an external NATS server; default: the credentials in its URL, if any")
 	f.StringVar(&o.natsPort, "nats-listen", "", "HOST:PORT of the embedded NATS server; default: a free port, reused after a restart if possible")
@@ -160,6 +163,10 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 	if err != nil {
 		return err
 	}
+	if o.config.DatasetBytes, err = o.cache.bytes(); err != nil {
+		return err
+	}
+	images := packs.NewServer()
 	if o.images != "" {
 		train, val, err := cli.OpenBoth(ctx, e, o.images, o.packs)
 		if err != nil {
@@ -167,8 +174,9 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 		}
 		defer train.Close()
 		defer val.Close()
-		o.config.Images = packs.NewServer(train, val)
+		images = packs.NewServer(train, val)
 	}
+	images.Dir, o.config.Images = files.DatasetsDir(o.config.RunsDir), images
 	base, err := server.SetUpCA(ctx, &server.CAConfig{Coordinator: &o.config, DataDir: o.dataDir, NATSListen: o.natsPort, Trust: o.trust}, log)
 	if err != nil {
 		return err

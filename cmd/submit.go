@@ -1,12 +1,14 @@
 package cmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -15,8 +17,10 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/data/pack"
 	"mp/internal/shell"
 	"mp/job"
+	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
 
@@ -25,6 +29,10 @@ type submitOptions struct {
 	unset      cli.Unset
 	cluster    cli.ClusterFlags
 	minWorkers int
+	maxWorkers int
+	priority   int32
+	mixed      bool
+	upload     bool
 	key        string
 	openShards bool     // nobody has said into how many shards a batch is split
 	open       []string // nor what these options are
@@ -36,9 +44,11 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "submit [DATA]",
 		Short: "Submit a training job to a cluster",
-		Long: "Submit a training job to a cluster. Jobs run one at a time. With DATA, only workers that have the same dataset are used; without it, the job trains on the workers' dataset.\n" +
+		Long: "Submit a training job to a cluster. DATA is uploaded, unless the coordinators already have it; without DATA, the job trains on the dataset of its first worker.\n" +
 			"\n" +
-			"Files given with --init or --resume are uploaded, and the job starts once the upload completes. Run the command again to resume an interrupted upload.",
+			"Files given with --init or --resume are uploaded too, and the job starts once the upload completes. Run the command again to resume an interrupted upload.\n" +
+			"\n" +
+			"Jobs get workers by --priority, then in order of submission. Workers that a job cannot use go to the next one.",
 		Example: "  mp submit photos --model resnet18 --coordinator 10.0.0.1:7070\n  mp watch --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("DATA"),
 	}
@@ -48,6 +58,10 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	}
 	o.cluster.Add(c)
 	c.Flags().IntVar(&o.minWorkers, "min-workers", 0, "minimum number of workers to run the job; 0 uses the coordinator's --min-workers")
+	c.Flags().IntVar(&o.maxWorkers, "max-workers", 0, "maximum number of workers for the job, which leaves the others to other jobs; 0 means as many as it can use")
+	c.Flags().Int32Var(&o.priority, "priority", 0, "a job takes workers from running jobs with a lower priority; may be negative")
+	c.Flags().BoolVar(&o.mixed, "mixed-devices", false, "train on GPUs of different types together; the run is then not reproducible bit for bit")
+	c.Flags().BoolVar(&o.upload, "upload", true, "upload DATA to the coordinators; with false, a worker's --data or a coordinator's --serve-data must provide it")
 	c.Flags().StringVar(&o.key, "key", "", "idempotency key; resubmitting a job with the same key does not create another; default: always create a new job")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.unset.WatchImages = !c.Flags().Changed("adv-watch-images")
@@ -55,8 +69,8 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 		if len(args) > 0 {
 			dir = args[0]
 		}
-		if o.minWorkers < 0 {
-			return fmt.Errorf("%w: --min-workers %d: must not be negative", job.ErrConfig, o.minWorkers)
+		if len(args) == 0 && c.Flags().Changed("upload") {
+			return fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
 		}
 		var base []job.Layer
 		if run := flags.given.Resume; run != "" && cli.Exists(filepath.Join(run, checkpoint.JobFile)) {
@@ -102,36 +116,76 @@ func completeForCluster(s, said job.Spec) job.Spec {
 	return s
 }
 
+// validate checks the scheduling options.
+func (o submitOptions) validate(s job.Spec) error {
+	const most = 1 << 20
+	switch {
+	case o.minWorkers < 0 || o.minWorkers > most:
+		return fmt.Errorf("%w: --min-workers %d: must not be negative or above %d", job.ErrConfig, o.minWorkers, most)
+	case o.maxWorkers < 0 || o.maxWorkers > most:
+		return fmt.Errorf("%w: --max-workers %d: must not be negative or above %d", job.ErrConfig, o.maxWorkers, most)
+	case o.maxWorkers > 0 && o.maxWorkers < o.minWorkers:
+		return fmt.Errorf("%w: --max-workers %d is below --min-workers %d", job.ErrConfig, o.maxWorkers, o.minWorkers)
+	case o.mixed && s.Optimizer == job.Muon:
+		return fmt.Errorf("%w: --mixed-devices cannot be used with Muon, whose matrix products would make the replicas differ; choose another --optimizer", job.ErrConfig)
+	case o.mixed && s.LinearProbe:
+		return fmt.Errorf("%w: --mixed-devices cannot be used with a linear probe, which every replica fits on its own GPU; add --linear-probe=false", job.ErrConfig)
+	case o.mixed && s.Device == job.DeviceCPU:
+		return fmt.Errorf("%w: --mixed-devices is for GPUs; CPUs of different types work together without it", job.ErrConfig)
+	}
+	return nil
+}
+
 func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withData bool) error {
-	if err := s.Validate(); err != nil {
+	if err := cmp.Or(o.validate(s), s.Validate()); err != nil {
 		return err
+	}
+	if s.ExtraData != "" && !withData {
+		return fmt.Errorf("%w: --extra-data needs DATA, whose classes it must have", job.ErrConfig)
 	}
 	files, err := takeAlong(&s)
 	if err != nil {
 		return err
 	}
-	request := &mppb.SubmitRequest{MinWorkers: uint32(o.minWorkers), Key: o.key, OpenShards: o.openShards, Open: o.open, Continue: o.key == ""}
+	request := &mppb.SubmitRequest{
+		MinWorkers: uint32(o.minWorkers), MaxWorkers: uint32(o.maxWorkers), Priority: o.priority, MixedDevices: o.mixed,
+		Key: o.key, OpenShards: o.openShards, Open: o.open, Continue: o.key == "",
+	}
 	if o.key == "" {
 		request.Key = rand.Text() // one job, however often a lost answer is asked for again
 	}
-	for _, f := range files {
-		request.Files = append(request.Files, f.to)
-	}
+	var dataset []jobFile
 	if withData {
-		if request.Data, err = cli.Dataset(ctx, e, &s, o.unset); err != nil {
+		var packs []*pack.Pack
+		if request.Data, packs, err = cli.Dataset(ctx, e, &s, o.unset); err != nil {
 			return err
+		}
+		for _, p := range packs {
+			defer p.Close()
+		}
+		if o.upload {
+			if dataset, err = packFiles(ctx, e, packs); err != nil {
+				return err
+			}
 		}
 	}
 	if request.Spec, err = json.Marshal(s); err != nil {
 		return fmt.Errorf("write job as JSON: %w", err)
 	}
-	reply, err := o.ask(ctx, request)
+	reply, err := o.ask(ctx, request, files, dataset)
+	if len(dataset) > 0 && err != nil && strings.HasSuffix(err.Error(), " with inputs/") { // how released versions reject the path of a pack
+		fmt.Fprintln(e.Human(), "warning: this version of the coordinator does not store datasets, so the workers need this one as --data")
+		reply, err = o.ask(ctx, request, files, nil)
+	}
 	if err != nil {
 		return err
 	}
 	i := server.NewJobInfo(reply)
-	if len(files) > 0 {
-		if err := upload(ctx, e, &o.cluster, i.ID, files); err != nil {
+	all := slices.DeleteFunc(slices.Concat(files, dataset), func(f jobFile) bool { // with --key, the job may be an earlier one
+		return !slices.ContainsFunc(reply.Files, func(known *mppb.FileState) bool { return known.Path == f.to.Path })
+	})
+	if len(all) > 0 && client.Active(reply.State) {
+		if err := upload(ctx, e, &o.cluster, i.ID, all); err != nil {
 			return err
 		}
 		detail, err := showJob(ctx, o.cluster, i.ID)
@@ -158,22 +212,37 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 }
 
 // ask submits the job.
-func (o submitOptions) ask(ctx context.Context, request *mppb.SubmitRequest) (*mppb.Job, error) {
+func (o submitOptions) ask(ctx context.Context, request *mppb.SubmitRequest, files, dataset []jobFile) (*mppb.Job, error) {
+	request.Files = nil
+	for _, f := range slices.Concat(files, dataset) {
+		request.Files = append(request.Files, f.to)
+	}
 	var reply *mppb.Job
 	err := o.cluster.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
 		var err error
 		reply, err = c.Submit(ctx, request)
-		if err == nil && len(reply.Files) < len(request.Files) {
-			_, err = c.Steer(ctx, &mppb.SteerRequest{Id: reply.Id, Verb: mppb.SteerRequest_CANCEL})
-			return errors.Join(errOldCoordinator, err)
+		switch {
+		case err != nil:
+			return err
+		case len(reply.Files) < len(files):
+			err = errOldCoordinator
+		case reply.MaxWorkers != request.MaxWorkers || reply.Priority != request.Priority || reply.MixedDevices != request.MixedDevices:
+			if err = errOldScheduler; o.key != "" { // it may be an earlier job, which must not be cancelled
+				return fmt.Errorf("%w: %s has --key %s, but not this --max-workers, --priority or --mixed-devices", job.ErrConfig, reply.Id, o.key)
+			}
+		default:
+			return nil
 		}
-		return err
+		_, failed := c.Steer(ctx, &mppb.SteerRequest{Id: reply.Id, Verb: mppb.SteerRequest_CANCEL})
+		return errors.Join(err, failed)
 	})
 	if err != nil {
 		return nil, fmt.Errorf("submit job: %w", err)
 	}
 	return reply, nil
 }
+
+var errOldScheduler = fmt.Errorf("%w: this version of the coordinator does not support --max-workers, --priority and --mixed-devices: upgrade the coordinators", job.ErrConfig)
 
 // errOldCoordinator is the error for a job with files that a coordinator of an earlier version has taken without them.
 var errOldCoordinator = fmt.Errorf("%w: this version of the coordinator does not accept uploads for --init and --resume: upgrade the coordinators, or submit with their version of mp", job.ErrConfig)

@@ -5,15 +5,19 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/coordinator/files"
 	"mp/coordinator/server"
+	"mp/data/pack"
 	"mp/internal/plain"
 	"mp/internal/transfer"
 	"mp/job"
@@ -26,6 +30,7 @@ import (
 // jobFile is a file of this machine that a job needs.
 type jobFile struct {
 	local string
+	file  *os.File        // of a pack, which stays the same if the folder is packed again; nil: local is opened
 	to    *mppb.FileState // what it is among the files of the run
 }
 
@@ -73,6 +78,29 @@ func takeAlong(s *job.Spec) ([]jobFile, error) {
 		all = append(all, f)
 	}
 	*named = all[len(all)-1].to.Path
+	return all, nil
+}
+
+// packFiles names the packs of a job by the SHA-256 of their files.
+func packFiles(ctx context.Context, e *cli.Env, packs []*pack.Pack) (all []jobFile, err error) {
+	total := int64(0)
+	for _, p := range packs {
+		total += p.Size()
+	}
+	bar := e.ByteProgress("hash", total)
+	defer bar.Finish()
+	for _, p := range packs {
+		_, sum, err := transfer.Sum(ctx, io.NewSectionReader(readerAt(func(b []byte, at int64) (int, error) {
+			bar.Add(int64(len(b)))
+			return p.File().ReadAt(b, at)
+		}), 0, p.Size()))
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", p.Path(), err)
+		}
+		if !slices.ContainsFunc(all, func(f jobFile) bool { return f.to.Sha256 == sum }) {
+			all = append(all, jobFile{p.Path(), p.File(), &mppb.FileState{Path: files.DatasetPath(sum), Size: uint64(p.Size()), Sha256: sum}})
+		}
+	}
 	return all, nil
 }
 
@@ -148,12 +176,14 @@ func upload(ctx context.Context, e *cli.Env, cluster *cli.ClusterFlags, id strin
 }
 
 // upload brings one file. Patience is how long it may make no headway.
-func (f jobFile) upload(ctx context.Context, leader *client.Client, bar *metrics.Progress, patience time.Duration) error {
-	file, err := os.Open(f.local)
-	if err != nil {
-		return err
+func (f jobFile) upload(ctx context.Context, leader *client.Client, bar *metrics.Progress, patience time.Duration) (err error) {
+	file := f.file
+	if file == nil {
+		if file, err = os.Open(f.local); err != nil {
+			return err
+		}
+		defer file.Close()
 	}
-	defer file.Close()
 	ctx, cancel := transfer.WithIdleTimeout(ctx, patience)
 	defer cancel()
 	size, sent := int64(f.to.Size), int64(0)

@@ -40,7 +40,7 @@ type workerOptions struct {
 	data        string
 	packs       cli.PackOptions
 	cache       cacheOptions
-	openPacks   []string // names of the packs that are open as files 3 and 4: those of this folder may be newer
+	openPacks   []string // names of the packs that are open as files 3, 4 and, for --extra-data, 5: those of this folder may be newer
 	listen      string
 	advertise   string
 	name        string
@@ -53,28 +53,31 @@ type workerOptions struct {
 	restart     bool
 	supervised  bool // file 3 is a pipe to the supervisor
 	watchdog    watchdog
+
+	switched     *arithmetics
+	switchedJSON string // of the process before it re-executed itself; empty: it did not
 }
 
 const graphsHelp = "capture training steps as CUDA graphs; does not affect the weights"
 
 // newWorkerCommand returns `mp worker`.
 func newWorkerCommand(e *cli.Env) *cobra.Command {
-	var o workerOptions
+	o := workerOptions{switched: &arithmetics{}}
 	c := &cobra.Command{
 		Use:   "worker --coordinator HOST:PORT[,...] [--data DIR]",
 		Short: "Run a worker on one device of this machine",
 		Long: "Run a worker on one device. It joins a cluster through any coordinator, copies the training state from other workers, and computes its part of each job.\n" +
 			"\n" +
-			"Without --data, it downloads the dataset from other workers or a coordinator. On SIGTERM it hands its work over to other workers and exits with code 85.\n" +
+			"It downloads the dataset of each job from a coordinator or other workers, unless --data is that dataset. On SIGTERM it hands its work over to other workers and exits with code 85.\n" +
 			"\n" +
 			"The worker runs in a child process, which is restarted if it crashes or runs out of memory.",
-		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070 --data photos\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data photos",
+		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data photos",
 		Args:    cobra.NoArgs,
 	}
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&o.coordinator, "coordinator", client.DefaultCoordinator, "coordinator addresses as HOST:PORT, comma-separated; one reachable coordinator is enough")
-	f.StringVar(&o.data, "data", "", "dataset, the same on every worker; a folder or archive of images, a folder of packs, or s3://BUCKET/PREFIX from mp data push; default: download it from the cluster")
+	f.StringVar(&o.data, "data", "", "local dataset, for jobs that have the same or none; a folder or archive of images, a folder of packs, or s3://BUCKET/PREFIX from mp data push; default: none")
 	f.StringVar(&o.cache.dir, "cache", "", cacheHelp)
 	f.Float64Var(&o.cache.size, "cache-size", 0, "maximum size of --cache in gigabytes; least recently used datasets are evicted; 0 means no limit")
 	addStoreFlags(c, &o.packs)
@@ -98,13 +101,20 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	f.BoolVar(&o.supervised, "supervised", false, "internal, for --restart: write to file descriptor 3 after joining the cluster")
 	f.StringVar(&o.fault, "fault", "", "internal, for drills: inject a fault, as KIND@UPDATE with KIND memory, exception or device")
 	f.BoolVar(&o.localPaths, "local-paths", false, "internal, for mp train: allow jobs to refer to local files")
-	f.StringArrayVar(&o.openPacks, "open-pack", nil, "internal, for mp train: name of the pack passed as file descriptor 3, then 4")
-	for _, hidden := range []string{"supervised", "fault", "local-paths", "open-pack"} {
+	f.StringArrayVar(&o.openPacks, "open-pack", nil, "internal, for mp train: name of the pack passed as file descriptor 3, then 4 and 5")
+	f.StringVar(&o.switchedJSON, "switched", "", "internal: the state of a worker that re-executed itself with another instruction set")
+	for _, hidden := range []string{"supervised", "fault", "local-paths", "open-pack", "switched"} {
 		if err := f.MarkHidden(hidden); err != nil {
 			panic(err) // the flag was just declared
 		}
 	}
 	c.RunE = func(c *cobra.Command, _ []string) (err error) {
+		defer func() { // last: nothing deferred runs after it
+			if to := (*worker.Switch)(nil); errors.As(err, &to) && c.Context().Err() == nil {
+				e.Logger(slog.LevelInfo).Info("restarting with another instruction set", "as", to.Arithmetic)
+				err = o.reexecute(e, to.Arithmetic)
+			}
+		}()
 		if o.scratch == "" { // here, so that the supervisor removes it after a crash
 			if o.scratch, err = os.MkdirTemp("", "mp-worker-"); err != nil {
 				return fmt.Errorf("create a temporary directory: %w; set one with --scratch", err)
@@ -145,18 +155,14 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	m.Identify(c.Trust)
 	defer client.Renew(c.Trust, e.Logger(slog.LevelInfo))()
 	c.Token, c.Logger = o.trust.Secret(c.Trust), e.Logger(slog.LevelInfo)
-	release := func() {}
-	if (o.data == "" || server.InStore(o.data)) && len(o.openPacks) == 0 {
-		c.Train, c.Val, release, err = o.othersImages(ctx, e, c.ClusterConfig)
-	} else {
-		c.Train, c.Val, err = o.images(ctx, e)
+	if c.Cache, err = o.cache.open(); err != nil && o.cache != (cacheOptions{}) { // without a home directory, the cache is in --scratch
+		return err
 	}
+	closePacks, err := o.openImages(ctx, e, &c)
+	defer closePacks()
 	if err != nil {
 		return err
 	}
-	defer release()
-	defer c.Train.Close()
-	defer c.Val.Close()
 	if c.Listen = o.listen; c.Listen == "" {
 		c.Listen = listenTowards(routedCoordinators(ctx, c.ClusterConfig))
 	}
@@ -177,7 +183,12 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if text := c.Device.Warning(); text != "" {
 		e.Logger(slog.LevelInfo).Warn(text, "device", c.Device)
 	}
-	if c.Scratch = o.scratch; o.supervised {
+	if c.Device.IsCPU() && !o.localPaths { // the workers of mp train are all alike
+		if err := o.arithmetics(ctx, &c); err != nil {
+			return err
+		}
+	}
+	if c.Scratch = o.scratch; o.supervised && o.switchedJSON == "" {
 		c.OnJoin = reportJoin
 	}
 	c.Advertise, c.Version = o.advertise, cli.Version()
@@ -219,19 +230,29 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	return err
 }
 
-// images opens the packs.
-func (o workerOptions) images(ctx context.Context, e *cli.Env) (train, val *pack.Pack, err error) {
-	if len(o.openPacks) != 2 {
-		return cli.OpenBoth(ctx, e, o.data, o.packs)
+// openImages opens the worker's own packs, if it has any. Call closePacks also after an error.
+func (o workerOptions) openImages(ctx context.Context, e *cli.Env, c *worker.Config) (closePacks func(), err error) {
+	all, release := []**pack.Pack{&c.Train, &c.Val, &c.Extra}, func() {}
+	switch {
+	case len(o.openPacks) > 0:
+		for i := 0; i < min(len(o.openPacks), len(all)) && err == nil; i++ {
+			*all[i], err = pack.OpenFile(os.NewFile(uintptr(3+i), o.openPacks[i]))
+		}
+	case server.InStore(o.data):
+		if c.Train, c.Val, release, err = o.storedImages(ctx, e, c.ClusterConfig); err != nil {
+			release = func() {}
+		}
+	case o.data != "":
+		c.Train, c.Val, err = cli.OpenBoth(ctx, e, o.data, o.packs)
 	}
-	if train, err = pack.OpenFile(os.NewFile(3, o.openPacks[0])); err != nil {
-		return nil, nil, err
-	}
-	if val, err = pack.OpenFile(os.NewFile(4, o.openPacks[1])); err != nil {
-		train.Close()
-		return nil, nil, err
-	}
-	return train, val, nil
+	return func() {
+		for _, p := range all {
+			if *p != nil {
+				(*p).Close()
+			}
+		}
+		release()
+	}, err
 }
 
 // reached are the addresses at which others reach this worker.

@@ -3,6 +3,7 @@ package cmd
 import (
 	"context"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 
@@ -21,12 +22,20 @@ type cacheOptions struct {
 
 const cacheHelp = "cache directory for downloaded datasets; default: mp/images in the user's cache directory"
 
+func (o cacheOptions) bytes() (int64, error) {
+	if !(o.size >= 0 && o.size < 1e9) {
+		return 0, fmt.Errorf("%w: --cache-size %g: must be a size in gigabytes, or 0 for no limit", job.ErrConfig, o.size)
+	}
+	return int64(math.Ceil(o.size * 1e9)), nil
+}
+
 // open finds the folder.
 func (o cacheOptions) open() (*packs.Cache, error) {
-	c := &packs.Cache{Dir: o.dir, Limit: int64(o.size * 1e9)}
-	if o.size < 0 {
-		return nil, fmt.Errorf("%w: --cache-size %g: must be a size in gigabytes, or 0 for no limit", job.ErrConfig, o.size)
+	limit, err := o.bytes()
+	if err != nil {
+		return nil, err
 	}
+	c := &packs.Cache{Dir: o.dir, Limit: limit}
 	if c.Dir == "" {
 		cache, err := os.UserCacheDir()
 		if err != nil {
@@ -37,24 +46,22 @@ func (o cacheOptions) open() (*packs.Cache, error) {
 	return c, nil
 }
 
-// othersImages takes the images from the cluster, or from the store that --data names. release must follow once the packs are closed.
-func (o workerOptions) othersImages(ctx context.Context, e *cli.Env, c worker.ClusterConfig) (train, val *pack.Pack, release func(), err error) {
+// storedImages downloads the dataset from the store that --data names. release must follow once the packs are closed.
+func (o workerOptions) storedImages(ctx context.Context, e *cli.Env, c worker.ClusterConfig) (train, val *pack.Pack, release func(), err error) {
 	cache, err := o.cache.open()
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	var stored *packs.Stored
-	if o.data != "" {
-		store, err := imageStore(e, o.data)
-		if err != nil {
-			return nil, nil, nil, err
-		}
-		if stored, err = packs.OpenStored(ctx, store); err != nil {
-			return nil, nil, nil, fmt.Errorf("dataset at %s: %w", o.data, err)
-		}
+	store, err := imageStore(e, o.data)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	stored, err := packs.OpenStored(ctx, store)
+	if err != nil {
+		return nil, nil, nil, fmt.Errorf("dataset at %s: %w", o.data, err)
 	}
 	report, end := cli.Follow("fetch images", e.ByteProgress)
-	folder, release, err := worker.FetchImages(ctx, c, packs.Config{Stored: stored, Cache: cache, Progress: report})
+	folder, release, err := worker.FetchStored(ctx, c, packs.Config{Stored: stored, Cache: cache, Progress: report})
 	end()
 	if err != nil {
 		return nil, nil, nil, err

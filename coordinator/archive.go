@@ -173,7 +173,7 @@ func (c *Coordinator) mirrorRun(ctx context.Context, j *membership.Job) error {
 	err := c.lookUp(j.ID, func(_ *membership.State, j *membership.Job) { all = j.Files })
 	slices.SortStableFunc(all, func(a, b membership.FileState) int { return cmp.Compare(uploadOrder(a.Path), uploadOrder(b.Path)) })
 	for _, f := range all {
-		if !c.hasAtLeast(j.Directory, f) {
+		if replicated(j, f) && !c.hasAtLeast(j.Directory, f) {
 			err = errors.Join(err, c.mirror.ensure(ctx, j.ID, j.Directory, f))
 		}
 	}

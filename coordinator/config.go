@@ -79,6 +79,8 @@ type Config struct {
 	LocalPaths []string
 	// Images gives packs to workers that have none. Nil: this node has none either.
 	Images mppb.ImagesServer
+	// DatasetBytes limits the packs that jobs have uploaded. 0: only the disk does.
+	DatasetBytes int64
 
 	hooks hooks
 }

@@ -58,6 +58,8 @@ type Coordinator struct {
 	stopping   chan struct{}
 	background sync.WaitGroup // what ends by itself once raft and the server have stopped
 
+	evicting sync.Mutex // held from reading which packs are in use until the others are removed
+
 	connsMu sync.Mutex
 	conns   map[Peer]*grpc.ClientConn // to other coordinators
 }

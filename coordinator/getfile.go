@@ -41,6 +41,7 @@ func (c *cluster) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.File
 	if err := c.lookUp(name.Id, func(_ *membership.State, j *membership.Job) { directory, all = j.Directory, slices.Clone(j.Files) }); err != nil {
 		return nil, err
 	}
+	all = slices.DeleteFunc(all, func(f membership.FileState) bool { return files.IsDataset(f.Path) })
 	here, _ := c.files.List(directory) // the recorded ones can still be fetched
 	for _, p := range here {
 		i := slices.IndexFunc(all, func(f membership.FileState) bool { return f.Path == p })
@@ -97,6 +98,9 @@ func (c *Coordinator) openLive(ctx context.Context, directory, p string) (*os.Fi
 // GetFile sends a file of a run. A node that lacks it gets it from another first.
 func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer) error {
 	ctx := stream.Context()
+	if files.IsDataset(name.Path) && !fromNode(ctx) { // reading a run does not include its images
+		return status.Errorf(codes.PermissionDenied, "%s is a dataset, which only workers download", name.Path)
+	}
 	var f found
 	var err error
 	c.fsm.read(func(s *membership.State) {

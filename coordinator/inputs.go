@@ -18,8 +18,8 @@ func (c *Coordinator) inputsOf(req *mppb.SubmitRequest) ([]membership.FileState,
 	var inputs []membership.FileState
 	for _, f := range req.Files {
 		switch {
-		case files.CheckPath(f.Path) != nil || !files.IsInput(f.Path):
-			return nil, status.Errorf(codes.InvalidArgument, "invalid job input file %q: the path must be clean and start with inputs/", f.Path)
+		case files.CheckPath(f.Path) != nil || !files.IsInput(f.Path) || files.IsDataset(f.Path) && f.Path != files.DatasetPath(f.Sha256):
+			return nil, status.Errorf(codes.InvalidArgument, "invalid job input file %q: the path must be clean and start with inputs/, or be datasets/SHA256.pack", f.Path)
 		case len(f.Sha256) != 64 || f.Size > files.MaxFileBytes:
 			return nil, status.Errorf(codes.InvalidArgument, "invalid input file %s (%d bytes, SHA-256 %q): it needs a valid SHA-256 and at most %d bytes", f.Path, f.Size, f.Sha256, int64(files.MaxFileBytes))
 		}
@@ -39,7 +39,7 @@ func (c *Coordinator) inputsOf(req *mppb.SubmitRequest) ([]membership.FileState,
 				"mp as the coordinators", option, path)
 		}
 	}
-	return inputs, nil
+	return inputs, c.makeRoom(inputs...)
 }
 
 // waitsFor says whether a job waits for the files of what is submitted now, and is otherwise the same. Their specifications are.

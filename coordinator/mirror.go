@@ -26,10 +26,11 @@ import (
 type mirror struct {
 	c *Coordinator
 
-	turn chan struct{} // one fetch at a time: capacity 1
+	// One fetch at a time: capacity 1. Packs have their own turn, so that a large one delays no checkpoint.
+	runsTurn, packsTurn chan struct{}
 
 	mu      sync.Mutex
-	known   map[string]string // directory/path -> SHA-256 of what lies here whole
+	known   map[string]string // files.Key -> SHA-256 of what lies here whole
 	dropped []dropped
 	retry   map[string]time.Time // not before
 }
@@ -40,21 +41,33 @@ type dropped struct{ job, path string }
 const lookEvery = 100 * time.Millisecond
 
 func newMirror(c *Coordinator) *mirror {
-	return &mirror{c: c, turn: make(chan struct{}, 1), known: map[string]string{}, retry: map[string]time.Time{}}
+	return &mirror{c: c, runsTurn: make(chan struct{}, 1), packsTurn: make(chan struct{}, 1), known: map[string]string{}, retry: map[string]time.Time{}}
+}
+
+func (m *mirror) turn(path string) chan struct{} {
+	if files.IsDataset(path) {
+		return m.packsTurn
+	}
+	return m.runsTurn
+}
+
+// replicated reports whether every node should have a recorded file. The packs of a job that has ended may be evicted.
+func replicated(j *membership.Job, f membership.FileState) bool {
+	return !files.IsDataset(f.Path) || !j.State.Ended()
 }
 
 func (m *mirror) learn(directory string, f membership.FileState) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.known[directory+"/"+f.Path] = f.SHA256
-	delete(m.retry, directory+"/"+f.Path)
+	m.known[files.Key(directory, f.Path)] = f.SHA256
+	delete(m.retry, files.Key(directory, f.Path))
 }
 
 // replace runs change, which replaces a file here and has the new one recorded, while nothing is fetched.
-func (m *mirror) replace(ctx context.Context, change func() error) error {
+func (m *mirror) replace(ctx context.Context, path string, change func() error) error {
 	select {
-	case m.turn <- struct{}{}:
-		defer func() { <-m.turn }()
+	case m.turn(path) <- struct{}{}:
+		defer func() { <-m.turn(path) }()
 		return change()
 	case <-ctx.Done():
 		return ctx.Err()
@@ -64,7 +77,7 @@ func (m *mirror) replace(ctx context.Context, change func() error) error {
 func (m *mirror) forget(directory, path string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	delete(m.known, directory+"/"+path)
+	delete(m.known, files.Key(directory, path))
 }
 
 func (m *mirror) forgetRun(directory string) {
@@ -77,7 +90,7 @@ func (m *mirror) forgetRun(directory string) {
 func (m *mirror) has(directory string, f membership.FileState) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return f.Path != "" && m.known[directory+"/"+f.Path] == f.SHA256
+	return f.Path != "" && m.known[files.Key(directory, f.Path)] == f.SHA256
 }
 
 // drop removes files, later. It is called by the state machine.
@@ -97,18 +110,31 @@ type wanted struct {
 
 // run works until ctx ends.
 func (m *mirror) run(ctx context.Context) {
-	pause := time.NewTimer(0)
-	defer pause.Stop()
-	for {
-		changed := m.c.fsm.wait()
+	var packs sync.WaitGroup
+	packs.Go(func() { m.follow(ctx, m.packsTurn, func() {}) })
+	m.follow(ctx, m.runsTurn, func() {
 		m.remove()
 		if err := m.removeRuns(ctx); err != nil && ctx.Err() == nil {
 			m.c.log.Warn("cannot delete the run directory of a removed job; delete it manually", "error", err)
 		}
+	})
+	packs.Wait()
+}
+
+// follow calls clean and fetches the missing files of a turn whenever the state changes.
+func (m *mirror) follow(ctx context.Context, turn chan struct{}, clean func()) {
+	pause := time.NewTimer(0)
+	defer pause.Stop()
+	for {
+		changed := m.c.fsm.wait()
+		clean()
 		next := time.Hour
 		for _, w := range m.missing() {
 			if ctx.Err() != nil {
 				return
+			}
+			if m.turn(w.file.Path) != turn {
+				continue
 			}
 			if err := m.ensure(ctx, w.job, w.directory, w.file); err != nil && ctx.Err() == nil {
 				m.later(w, err)
@@ -134,7 +160,7 @@ func (m *mirror) run(ctx context.Context) {
 func (m *mirror) later(w wanted, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	key := w.directory + "/" + w.file.Path
+	key := files.Key(w.directory, w.file.Path)
 	level := m.c.log.Debug
 	if _, again := m.retry[key]; !again {
 		level = m.c.log.Warn
@@ -151,9 +177,9 @@ func (m *mirror) missing() []wanted {
 		defer m.mu.Unlock()
 		for _, j := range s.Jobs {
 			for _, f := range j.Files {
-				key := j.Directory + "/" + f.Path
+				key := files.Key(j.Directory, f.Path)
 				switch {
-				case len(f.Nodes) == 0 || m.known[key] == f.SHA256 || time.Now().Before(m.retry[key]):
+				case len(f.Nodes) == 0 || !replicated(j, f) || m.known[key] == f.SHA256 || time.Now().Before(m.retry[key]):
 				case isPointer(f.Path):
 					pointers = append(pointers, wanted{j.ID, j.Directory, f})
 				default:
@@ -213,7 +239,7 @@ func (m *mirror) removeRuns(ctx context.Context) (failed error) {
 	var due []membership.Removal
 	m.c.fsm.read(func(s *membership.State) { due = s.RemovedAfter(done) })
 	for _, r := range due {
-		err := m.replace(ctx, func() error {
+		err := m.replace(ctx, "", func() error {
 			m.forgetRun(r.Directory)
 			failed = errors.Join(failed, m.c.files.RemoveRun(r.Directory))
 			return m.c.logs.SetUint64([]byte(removedKey), r.Index)
@@ -227,12 +253,10 @@ func (m *mirror) removeRuns(ctx context.Context) (failed error) {
 
 // ensure returns when the recorded file lies here whole: it was there, or it was fetched from a node that has it.
 func (m *mirror) ensure(ctx context.Context, job, directory string, f membership.FileState) error {
-	select {
-	case m.turn <- struct{}{}:
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	defer func() { <-m.turn }()
+	return m.replace(ctx, f.Path, func() error { return m.ensureInTurn(ctx, job, directory, f) })
+}
+
+func (m *mirror) ensureInTurn(ctx context.Context, job, directory string, f membership.FileState) error {
 	// The list may be old, and a file that is replaced is so under this turn, until its record is applied.
 	now, err := m.c.find(job, f.Path)
 	if err != nil || now.record.SHA256 != f.SHA256 || m.has(directory, f) {
@@ -246,7 +270,7 @@ func (m *mirror) ensure(ctx context.Context, job, directory string, f membership
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return m.c.fileError(f.Path, err)
 	}
-	if err == nil && contains(f.Nodes, m.c.cfg.ID) && files.CheckpointOf(f.Path) == "" && !isPointer(f.Path) {
+	if err == nil && contains(f.Nodes, m.c.cfg.ID) && files.CheckpointOf(f.Path) == "" && !isPointer(f.Path) && !files.IsDataset(f.Path) {
 		// Somebody on this machine has gone on writing it (metrics): what lies here is newer. The leader records it again.
 		return status.Errorf(codes.Unavailable, "%s has changed on coordinator %s", f.Path, m.c.cfg.ID)
 	}
@@ -284,6 +308,9 @@ func (m *mirror) fetch(ctx context.Context, from Peer, job, directory string, f 
 		if err := m.c.files.RemoveCheckpoint(directory, name); err != nil {
 			return err
 		}
+	}
+	if err := m.c.makeRoom(f); err != nil {
+		return err
 	}
 	a, err := m.c.files.Begin(directory, want, offset)
 	if err != nil {

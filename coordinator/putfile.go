@@ -54,6 +54,7 @@ func (c *Coordinator) fileError(p string, err error) error {
 type found struct {
 	directory string
 	record    membership.FileState // zero: not recorded
+	input     membership.FileState // as it was announced; zero: the job did not come with it
 	files     int
 	archived  bool
 }
@@ -67,6 +68,9 @@ func (c *Coordinator) find(job, p string) (found, error) {
 			if r.Path == p {
 				f.record = r
 			}
+		}
+		if i := slices.IndexFunc(j.Inputs, func(r membership.FileState) bool { return r.Path == p }); i >= 0 {
+			f.input = j.Inputs[i]
 		}
 	})
 	switch {
@@ -91,6 +95,9 @@ func (c *control) HasFile(ctx context.Context, name *mppb.FileName) (*mppb.FileS
 	}
 	if c.mirror.has(f.directory, f.record) {
 		return fromFile(name.Job, f.record), nil
+	}
+	if f.input.Path != "" && c.hasDataset(name.Path) { // of another job: PutFile records it without any data
+		return &mppb.FileState{Job: name.Job, Path: name.Path, Size: f.input.Size, Sha256: f.input.SHA256, Have: f.input.Size}, nil
 	}
 	m, have := c.files.Partial(f.directory, name.Path)
 	return &mppb.FileState{Job: name.Job, Path: name.Path, Size: uint64(m.Size), Sha256: m.SHA256, Have: uint64(have)}, nil
@@ -123,6 +130,8 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 	switch {
 	case len(m.SHA256) != 64:
 		return status.Errorf(codes.InvalidArgument, "%s was sent without a SHA-256", p)
+	case files.IsDataset(p) && f.input.Path == "":
+		return status.Errorf(codes.InvalidArgument, "%s was not submitted with %s", job, p)
 	case f.record.Path == "" && f.files >= files.MaxFilesPerJob:
 		return status.Errorf(codes.ResourceExhausted, "%s already has the maximum of %d files", job, f.files)
 	case isPointer(p) && m.Size > files.MaxPointerBytes:
@@ -148,7 +157,7 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 		}
 	}
 	state := membership.FileState{Path: p, Size: uint64(m.Size), SHA256: m.SHA256}
-	err = c.mirror.replace(ctx, func() error {
+	err = c.mirror.replace(ctx, p, func() error {
 		if a != nil {
 			if err := a.Commit(); err != nil && !(errors.Is(err, files.ErrTaken) && c.holds(f, m)) {
 				return c.fileError(p, err)
@@ -168,12 +177,18 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 
 // holds says whether exactly this file lies here whole; a checkpoint that nobody recorded and that is another gives way.
 func (c *Coordinator) holds(f found, m files.Mark) bool {
+	if c.hasDataset(m.Path) && c.mirror.has(f.directory, f.input) {
+		return true
+	}
 	size, sum, err := c.files.Digest(f.directory, m.Path)
 	if err != nil {
 		return false
 	}
 	if size == m.Size && sum == m.SHA256 {
 		return true
+	}
+	if files.IsDataset(m.Path) { // damaged on disk: the next attempt uploads it again
+		c.log.Warn("removing a damaged pack", "path", m.Path, "error", c.files.RemoveDataset(m.Path))
 	}
 	if name := files.CheckpointOf(m.Path); name != "" && f.record.Path == "" && c.files.CompleteCheckpoint(f.directory, name) {
 		// What is left of an upload whose record never reached the log.
@@ -186,7 +201,13 @@ func (c *Coordinator) holds(f found, m files.Mark) bool {
 
 // receiveFile reads the parts of a file. What has come is kept for a later call, unless it is of no use.
 func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m files.Mark, part *mppb.FilePart) (*files.Upload, error) {
+	if err := c.makeRoom(f.input); err != nil {
+		return nil, err
+	}
 	a, err := c.files.Begin(f.directory, m, int64(part.Offset))
+	if files.IsDataset(m.Path) && errors.Is(err, files.ErrOffset) { // another job's upload of the pack has moved on: ask HasFile again
+		err = files.ErrBusy
+	}
 	if err != nil {
 		return nil, c.fileError(m.Path, err)
 	}

@@ -50,7 +50,7 @@ func (r *leaderLoop) countCopies(ctx context.Context, missed map[string]time.Tim
 		r.c.fsm.read(func(s *membership.State) {
 			for i := len(s.Jobs) - 1; i >= 0; i-- {
 				for _, f := range s.Jobs[i].Files {
-					if !contains(f.Nodes, p.ID) && len(ask) < copiesAtOnce {
+					if !contains(f.Nodes, p.ID) && replicated(s.Jobs[i], f) && len(ask) < copiesAtOnce {
 						ask = append(ask, wanted{s.Jobs[i].ID, s.Jobs[i].Directory, f})
 					}
 				}
@@ -161,7 +161,7 @@ func (r *leaderLoop) sweep(ctx context.Context, looks map[string]look) {
 			}
 			f := membership.FileState{Path: p, Size: uint64(size), SHA256: sum}
 			j.files[p] = f
-			r.c.mirror.replace(ctx, func() error {
+			r.c.mirror.replace(ctx, p, func() error {
 				r.c.mirror.learn(j.directory, f)
 				r.record(ctx, j.id, r.c.cfg.ID, f)
 				return nil

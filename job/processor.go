@@ -15,6 +15,9 @@ const (
 	AMX        Processor = "AMX"
 )
 
+// MixedArithmetic is the arithmetic that a run of `mp submit --mixed-devices` records.
+const MixedArithmetic = "GPUs of any type (--mixed-devices)"
+
 // IsGPU says whether the kind is of GPUs.
 func (p Processor) IsGPU() bool { return p == GPU || p == OldGPU }
 

@@ -38,7 +38,7 @@ type Config struct {
 	Spec      job.Spec
 	Recorded  job.Spec // the same for the run's directory: with what it began from, and with a network that is too long for a cluster's job
 	Data      *mppb.Dataset
-	Packs     []*os.File // of training and validation images
+	Packs     []*os.File // of training and validation images, then that of --extra-data, if any
 	Skipped   int        // images that were left out of them
 	Devices   []string   // of each worker: "cpu", or the number of a GPU
 	NoGraphs  bool       // GPUs do without CUDA graphs
@@ -518,6 +518,9 @@ func (t *Trainer) conclude(j *mppb.Job) (Result, error) {
 	}
 	if t.Spec.Attacked() {
 		s.Next[0] = fmt.Sprintf("mp attack %s --checkpoint %s --attack apgd-ce --eps %s", shell.Path(t.Spec.Data), shell.Path(dir), shell.Quote(t.Spec.AdvEps))
+		if t.Spec.AdvNorm == job.AdvL2 {
+			s.Next[0] += " --norm l2"
+		}
 	}
 	t.people.Findings(dir).Fill(s)
 	t.people.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindSummary, Summary: s})

@@ -3,7 +3,6 @@ package worker
 import (
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"os"
@@ -27,7 +26,7 @@ var ErrDrained = errors.New("drained")
 // errUnsaved is returned instead if the training state could be neither handed over nor saved.
 var errUnsaved = errors.New("stopped without saving a checkpoint; the job resumes from its previous one, unless other workers have its state")
 
-// ErrRefused is wrapped by Run's error when the coordinator rejects the worker for its dataset, version or device. A retry does not help; the
+// ErrRefused is wrapped by Run's error when the coordinator rejects the worker for its version or device. A retry does not help; the
 // text says what to change.
 var ErrRefused = badinput.New("refused by the coordinator")
 
@@ -52,11 +51,16 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 		s.shutOut = func(r *mppb.RevokeReply) { who.Revoked.Set(client.Revocations(r)) }
 	}
 	w.session, w.server.peerKey, s.probe = s, s.peerKey, w.serveProbe
+	cache := cmp.Or(w.Cache, &packs.Cache{Dir: filepath.Join(w.Scratch, "datasets")})
+	w.library = packs.NewLibrary(packs.Config{Peers: w.packPeers(w.leader, w.server), Cache: cache, Logger: w.Logger}, packs.Dataset{Train: w.Train, Val: w.Val, Extra: w.Extra}, w.prepared)
+	s.need, s.switchTo = w.need, w.switchTo
 	w.startEngine(engineConfig{
-		control: s, ring: rings{w.server, s.failAfter}, sources: w.server, checkpoints: remoteStore{w.leader, w.Scratch, s.passOf, w.LocalPaths}, sink: w.nextSink,
+		library: w.library, control: s, ring: rings{w.server, s.failAfter}, sources: w.server, checkpoints: remoteStore{w.leader, w.Scratch, s.passOf, w.LocalPaths}, sink: w.nextSink,
 	})
 	w.errands = errand.NewServer(errand.ServerConfig{Device: w.Device, Version: w.Version, FailAfter: s.failAfter, Progress: s.progress.Load, Logger: w.Logger})
-	mppb.RegisterImagesServer(w.server.server, packs.NewServer(w.Train, w.Val))
+	images := packs.NewServer(w.Train, w.Val, w.Extra)
+	images.Dir = cache.Dir
+	mppb.RegisterImagesServer(w.server.server, images)
 	w.server.serve(w.engine.states, w.errands)
 	return nil
 }
@@ -150,17 +154,12 @@ func exitReason(ctx context.Context, err error) error {
 }
 
 func (w *Worker) hello() *mppb.Hello {
-	train, val := w.Train.Hash(), w.Val.Hash()
 	return &mppb.Hello{
 		Protocol: mppb.Protocol, Version: w.Version, Host: w.Host, Machine: w.Machine, Device: w.DeviceName, DeviceUuid: w.Device.UUID(),
 		Address: w.server.address, Token: w.Token, Pid: uint32(os.Getpid()), Name: w.Name, Arithmetic: w.Device.Arithmetic(),
 		Cudnn: w.Device.Libraries().CuDNN, Cublas: w.Device.Libraries().CuBLAS,
 		Processor: string(w.Processor), Cores: uint32(w.Cores), MachineCores: uint32(w.MachineCores),
-		Data: &mppb.Dataset{
-			TrainSha256: hex.EncodeToString(train[:]), ValSha256: hex.EncodeToString(val[:]),
-			TrainImages: uint32(w.Train.Len()), ValImages: uint32(w.Val.Len()), Classes: uint32(len(w.Train.Classes())),
-			Directory: filepath.Dir(w.Train.Path()), LeftOut: uint32(len(w.Train.Skipped())),
-		},
+		Data: (&packs.Dataset{Train: w.Train, Val: w.Val, Extra: w.Extra}).Describe(), Prepares: true, Arithmetics: w.Arithmetics, TestVector: w.TestVectors[w.Device.Arithmetic()],
 	}
 }
 

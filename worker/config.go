@@ -11,12 +11,14 @@ import (
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/trust"
+	"mp/worker/packs"
 )
 
 // Config configures a Worker. With a Spec or a Directory it is standalone and trains Spec; otherwise it joins the cluster of ClusterConfig.
 type Config struct {
 	Device     *ops.Device
-	Train, Val *pack.Pack // with the same classes
+	Train, Val *pack.Pack // with the same classes; in a cluster they are optional, and used for jobs that have this dataset
+	Extra      *pack.Pack // of --extra-data; may be nil
 	Version    string     // of the program; the workers of a job must agree
 	AllReduce  AllReduce
 
@@ -43,12 +45,15 @@ type ClusterConfig struct {
 	// A coordinator resolves a job's automatic options from the device type and the cores of this process and machine.
 	Processor           job.Processor
 	Cores, MachineCores int
-	LocalUser           bool            // it listens on loopback without TLS: only this process's user needs no token
-	Trust               *trust.Identity // mutual TLS in place of Token; nil: plain TCP
+	Arithmetics         []string          // that the process can switch to, best first: see Switch
+	TestVectors         map[string]string // by arithmetic, where they are known
+	LocalUser           bool              // it listens on loopback without TLS: only this process's user needs no token
+	Trust               *trust.Identity   // mutual TLS in place of Token; nil: plain TCP
 
-	Scratch    string // private folder for checkpoints in transit and large snapshots; created if missing
-	Fault      *Fault // for drills; nil: none
-	LocalPaths bool   // jobs may name files on this machine, as those of `mp train` do
+	Scratch    string       // private folder for checkpoints in transit and large snapshots; created if missing
+	Cache      *packs.Cache // for the datasets of jobs; nil: in Scratch
+	Fault      *Fault       // for drills; nil: none
+	LocalPaths bool         // jobs may name files on this machine, as those of `mp train` do
 
 	// Sinks returns the sink for a job's events, which is closed at the next job if it is an io.Closer. natsURL may be empty. nil: events are
 	// discarded.
@@ -58,7 +63,7 @@ type ClusterConfig struct {
 	OnJoin func()       // called once, when a coordinator first admits the worker; may be nil
 }
 
-// DefaultConfig listens on a free port of every interface. Coordinators, Device, packs and Scratch must still be set.
+// DefaultConfig listens on a free port of every interface. Coordinators, Device and Scratch must still be set.
 func DefaultConfig() Config {
 	return Config{ClusterConfig: ClusterConfig{Listen: ":0", DeviceName: "cpu:0"}}
 }
@@ -72,9 +77,9 @@ func (c Config) Validate() error {
 		return fmt.Errorf("configure worker: %s: %w", fmt.Sprintf(format, args...), job.ErrConfig)
 	}
 	switch {
-	case c.Device == nil || c.Train == nil || c.Val == nil:
+	case c.Device == nil || (c.Train == nil) != (c.Val == nil) || c.Train == nil && c.standalone():
 		return bad("device or dataset is missing")
-	case len(c.Train.Classes()) != len(c.Val.Classes()):
+	case c.Train != nil && len(c.Train.Classes()) != len(c.Val.Classes()):
 		return bad("%s has %d classes and %s has %d; pack both from the same folder",
 			c.Train.Path(), len(c.Train.Classes()), c.Val.Path(), len(c.Val.Classes()))
 	case c.Rank < 0 || c.Rank >= max(c.Size, 1) || c.Size > max(c.Spec.Shards, 1):

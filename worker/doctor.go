@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/status"
 
+	"mp/data"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
@@ -89,20 +90,23 @@ type workload struct {
 	imageSeconds float64
 }
 
-// probeSpeed reports the last job's speed. A worker that has had no job times ResNet-18 at the size of its images.
+// probeSpeed reports the last job's speed. A worker that has had no job times ResNet-18 at the size of its own images, if any.
 func (w *Worker) probeSpeed(ctx context.Context, _ *mppb.ProbeRequest, reply *mppb.ProbeReply) (err error) {
 	load := w.engine.workload.Load()
 	if load == nil {
 		if id := w.Facts().Job; id != "" {
 			return fmt.Errorf("it has not computed a step of %s yet", id)
 		}
-		side, batch := int64(w.Train.Side()), int64(64)
+		side, classes, batch := int64(data.ImageSize), 100, int64(64)
+		if w.Train != nil {
+			side, classes = int64(w.Train.Side()), len(w.Train.Classes())
+		}
 		if w.Device.IsCPU() {
 			batch = 8
 		}
 		load = &workload{job: fmt.Sprintf("%s in fp32 at %d px", job.ModelResNet18, side)}
 		err = w.Device.Do(ctx, func(s *ops.Scope) error {
-			m, err := model.New(s, job.ModelResNet18, model.Options{Classes: len(w.Train.Classes()), Blank: true})
+			m, err := model.New(s, job.ModelResNet18, model.Options{Classes: classes, Blank: true})
 			if err != nil {
 				return err
 			}

@@ -17,6 +17,7 @@ import (
 	"mp/model/optim"
 	"mp/ops"
 	"mp/protocol/mppb"
+	"mp/worker/packs"
 	"mp/worker/train"
 )
 
@@ -31,14 +32,15 @@ var (
 
 // engineConfig is what an engine works with.
 type engineConfig struct {
-	device      *ops.Device
-	onDevice    bool // vectors are the device's alone; so they are on a GPU
-	train, val  *pack.Pack
-	control     control
-	ring        ring
-	sources     stateSources
-	checkpoints checkpointStore
-	spool       checkpoint.Spool
+	device            *ops.Device
+	onDevice          bool           // vectors are the device's alone; so they are on a GPU
+	train, val, extra *pack.Pack     // of the job
+	library           *packs.Library // provides them; nil: they are fixed
+	control           control
+	ring              ring
+	sources           stateSources
+	checkpoints       checkpointStore
+	spool             checkpoint.Spool
 	// sink returns the sink for the events of a job, in the place of the one before, nil for none.
 	sink      func(job string, before metrics.Sink) metrics.Sink
 	version   string
@@ -61,6 +63,7 @@ type engine struct {
 	job     string
 	replica *train.Replica // of the job; nil before the first
 	feed    *train.Feed
+	lease   *packs.Lease // of the job's dataset; nil: none
 	pace    *pace
 	copying *stateTransfer // nil: nothing is copied
 	writes  bool           // this worker wrote the last view's checkpoints
@@ -74,21 +77,26 @@ type engine struct {
 	ncclRejected      string        // why this process never uses NCCL again
 	ncclClosed        chan struct{} // closed once the last communicator is aborted; nil: there was none
 
-	background   context.Context    // the saver's: a checkpoint is written to its end although the view's context has ended
-	saved        train.Position     // of the last state that was handed to it
-	savedTime    time.Time          // when, or when the job began here
-	snapshotCost time.Duration      // how long training paused for it
-	savedBest    int                // update of the last best that was
-	lost         chan error         // a checkpoint that could not be saved
-	recorded     chan metrics.State // delivers what tellState tells next; nil: nothing
+	background   context.Context     // the saver's: a checkpoint is written to its end although the view's context has ended
+	saved        train.Position      // of the last state that was handed to it
+	savedTime    time.Time           // when, or when the job began here
+	snapshotCost time.Duration       // how long training paused for it
+	savedBest    int                 // update of the last best that was
+	lost         chan lostCheckpoint // a checkpoint that could not be saved
+	recorded     chan metrics.State  // delivers what tellState tells next; nil: nothing
+}
+
+type lostCheckpoint struct {
+	job string
+	err error
 }
 
 // newEngine returns an engine whose checkpoints are written until ctx ends.
 func newEngine(ctx context.Context, c engineConfig) *engine {
-	e := &engine{engineConfig: c, states: newStateServer(), background: ctx, lost: make(chan error, 1)}
-	e.saver = newSaver(c.checkpoints, func(err error) {
+	e := &engine{engineConfig: c, states: newStateServer(), background: ctx, lost: make(chan lostCheckpoint, 1)}
+	e.saver = newSaver(c.checkpoints, func(job string, err error) {
 		select {
-		case e.lost <- err:
+		case e.lost <- lostCheckpoint{job, err}:
 		default:
 		}
 	})
@@ -130,12 +138,8 @@ func (e *engine) run(ctx context.Context) error {
 		}()
 		err := e.serve(within, now)
 		err = e.settle(within, now, err)
-		stay := err == nil
-		if stay {
-			select { // the view is done with; what comes next is for the coordinator to say
-			case <-within.Done():
-			case <-ctx.Done():
-			}
+		if err == nil { // the view is done with; what comes next is for the coordinator to say
+			e.await(within, now)
 		}
 		cause := context.Cause(within)
 		end(nil)
@@ -153,8 +157,26 @@ func (e *engine) run(ctx context.Context) error {
 	}
 }
 
+// await blocks until ctx ends. A worker that is in no view keeps its replica meanwhile, unless the job ends or its dataset must be evicted.
+func (e *engine) await(ctx context.Context, o assignment) {
+	if e.lease != nil && o.rank < 0 {
+		select {
+		case <-e.lease.Unwanted:
+			e.leaveJob()
+		case <-ctx.Done():
+		}
+	}
+	<-ctx.Done()
+}
+
 // serve does what one view says and returns when that is done, or cannot be done, or ctx ends.
 func (e *engine) serve(ctx context.Context, o assignment) error {
+	if e.library != nil {
+		e.library.SetIdle(o.rank < 0)
+	}
+	if o.rank >= 0 && e.job != o.view.Job { // first, so that no status has this view and another job's progress
+		e.leaveJob()
+	}
 	e.control.post(func(s *mppb.Status) {
 		s.View, s.Fault, s.Phase = o.view.Number, nil, mppb.Phase_READY
 		s.StepTime, s.InboundDelay, s.ArrivalSkew, s.ImagesPerSecond = nil, 0, 0, 0
@@ -244,8 +266,15 @@ func (e *engine) turnTo(ctx context.Context, o assignment) error {
 	if e.replica != nil && e.job == o.view.Job {
 		return nil
 	}
-	e.leaveJob()
+	e.leaveReplica()
 	e.control.post(func(s *mppb.Status) { s.Job = o.view.Job })
+	if e.library != nil {
+		var err error
+		if e.lease, err = e.library.Acquire(ctx, o.view.Job, o.view.Data); err != nil {
+			return err
+		}
+		e.train, e.val, e.extra = e.lease.Train, e.lease.Val, e.lease.Extra
+	}
 	var spec job.Spec
 	if err := json.Unmarshal(o.view.Spec, &spec); err != nil {
 		return fmt.Errorf("read the job's specification: %w: %w", errJob, err)
@@ -262,7 +291,7 @@ func (e *engine) prepare(ctx context.Context, v *mppb.View, spec job.Spec) error
 		}
 	}
 	r, err := train.New(ctx, train.ReplicaConfig{
-		Spec: spec, Device: e.device, OnDevice: e.onDevice || !e.device.IsCPU(), Train: e.train, Val: e.val, Directory: v.Directory, Spool: e.spool, Beat: e.control.progressed,
+		Spec: spec, Device: e.device, OnDevice: e.onDevice || !e.device.IsCPU(), Train: e.train, Val: e.val, Extra: e.extra, Directory: v.Directory, Spool: e.spool, Beat: e.control.progressed,
 		Input: func(ctx context.Context, name string) (string, error) { return e.checkpoints.input(ctx, v, name) },
 		Tell: func(topic, text string, warning bool) {
 			e.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: topic, Text: text, Warning: warning}})
@@ -290,6 +319,22 @@ func everybodys(err error) error {
 
 // leaveJob frees what belongs to a job.
 func (e *engine) leaveJob() {
+	had := e.replica != nil
+	e.leaveReplica()
+	if e.lease != nil {
+		e.library.Release()
+		e.lease, e.train, e.val, e.extra = nil, nil, nil, nil
+	}
+	if had { // the next job's blocks have other sizes
+		ops.TrimMemory()
+	}
+}
+
+// leaveReplica frees a job's training state.
+func (e *engine) leaveReplica() {
+	if !e.fatal { // or it would go to the next job's log
+		e.tellState(true)
+	}
 	e.feed.Close()
 	if e.replica != nil {
 		e.replica.Close()
@@ -298,6 +343,7 @@ func (e *engine) leaveJob() {
 	e.states.keep("", func(train.Position) bool { return false })
 	e.control.post(func(s *mppb.Status) {
 		s.Job, s.Update, s.CaughtUp, s.Validated, s.Ledger, s.Finished, s.Outcome, s.Failure = "", 0, false, 0, nil, false, nil, ""
+		s.ShardSeconds, s.StepSeconds, s.MemoryBytes, s.Replica = 0, 0, 0, nil
 	})
 }
 

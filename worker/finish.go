@@ -9,6 +9,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/internal/transfer"
+	"mp/job"
 	"mp/metrics"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -179,10 +180,18 @@ func (v *viewRun) open() {
 	if n := v.device.Threads(); n > 1 {
 		threads = fmt.Sprintf("%d threads", n)
 	}
-	train, val := v.train.Hash(), v.val.Hash()
+	train, val, arithmetic := v.train.Hash(), v.val.Hash(), v.device.Arithmetic()
+	extra := ""
+	if v.extra != nil {
+		extra = fmt.Sprintf("%x", v.extra.Hash())
+	}
+	if v.view.MixedDevices {
+		arithmetic = job.MixedArithmetic
+		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "devices", Text: "with --mixed-devices, this run is not reproducible bit for bit"}})
+	}
 	v.emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{
 		Directory: v.view.Directory, Device: fmt.Sprintf("%s, %s", v.device, threads),
 		From: v.replica.From, Update: v.replica.At.Done, Updates: v.replica.Total(), Job: meta.Job, Version: v.version,
-		Arithmetic: v.device.Arithmetic(), Versions: v.device.Libraries(), TrainSHA256: hex.EncodeToString(train[:]), ValSHA256: hex.EncodeToString(val[:]),
+		Arithmetic: arithmetic, Versions: v.device.Libraries(), TrainSHA256: hex.EncodeToString(train[:]), ValSHA256: hex.EncodeToString(val[:]), ExtraSHA256: extra,
 	}})
 }

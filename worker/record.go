@@ -2,9 +2,11 @@ package worker
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"mp/checkpoint"
 	"mp/metrics"
+	"mp/protocol/mppb"
 	"mp/worker/train"
 	"slices"
 	"strings"
@@ -18,6 +20,26 @@ func (v *viewRun) recordDue() bool {
 	r := v.replica
 	step := r.At.Done % r.Steps()
 	return v.writes && step%recordEvery == 0 && step != 0
+}
+
+// reportReplica lets the coordinator compare the states of unlike GPUs, at the positions at which every member knows that one is recorded.
+func (v *viewRun) reportReplica() error {
+	r := v.replica
+	if !v.view.MixedDevices || len(v.members) == 1 || v.copying != nil || r.At.Replay > 0 || r.ValidationDue(r.At) || r.ProbeDue(r.At) {
+		return nil
+	}
+	if every, step := r.Spec.CheckpointEvery, r.At.Done%r.Steps(); step%recordEvery != 0 && (every == 0 || step%every != 0) {
+		return nil
+	}
+	s, err := r.Snapshot()
+	if err != nil {
+		return err
+	}
+	sum := sha256.Sum256([]byte(checkpoint.Digest(s.State.Model) + checkpoint.Digest(s.State.Optimizer)))
+	v.control.post(func(st *mppb.Status) {
+		st.Replica = &mppb.Replica{Update: uint64(s.At.Done), Sha256: fmt.Sprintf("%x", sum)}
+	})
+	return nil
 }
 
 // replayed records the state at the positions that mp verify compares. At the last one it saves a checkpoint and ends the job.

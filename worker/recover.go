@@ -95,7 +95,7 @@ func (v *viewRun) begin(ctx context.Context) error {
 		}
 	} else if v.replica.Touched {
 		spec := v.replica.Spec
-		v.leaveJob()
+		v.leaveReplica()
 		v.control.post(func(s *mppb.Status) { s.Job = v.view.Job })
 		if err := v.prepare(ctx, v.view, spec); err != nil {
 			return err

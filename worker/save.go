@@ -30,9 +30,9 @@ type kept struct {
 // meanwhile. Its methods may be called from any goroutine.
 type saver struct {
 	store  checkpointStore
-	failed func(error)   // hears of a checkpoint that could not be saved; the next one may
-	moved  chan struct{} // has a value if saving made progress since flush looked
-	cost   atomic.Int64  // nanoseconds that writing the last resumable checkpoint took
+	failed func(job string, err error) // hears of a checkpoint that could not be saved; the next one may
+	moved  chan struct{}               // has a value if saving made progress since flush looked
+	cost   atomic.Int64                // nanoseconds that writing the last resumable checkpoint took
 
 	mu      sync.Mutex // guards what follows
 	waiting []saving
@@ -50,7 +50,7 @@ type saving struct {
 	best  bool
 }
 
-func newSaver(l checkpointStore, failed func(error)) *saver {
+func newSaver(l checkpointStore, failed func(string, error)) *saver {
 	s := &saver{store: l, failed: failed, moved: make(chan struct{}, 1), idle: make(chan struct{})}
 	close(s.idle)
 	return s
@@ -87,7 +87,7 @@ func (s *saver) run(ctx context.Context) {
 		s.broken = err
 		s.mu.Unlock()
 		if err != nil && ctx.Err() == nil {
-			s.failed(err)
+			s.failed(next.view.Job, err)
 		}
 	}
 }

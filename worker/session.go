@@ -40,12 +40,14 @@ var errFinished = errors.New("nothing is left to do")
 // session is the control of a worker that belongs to a cluster. Whatever becomes of the connection, the engine goes on:
 // its views stay in force until others come, for as long as steady allows. Safe for concurrent use.
 type session struct {
-	client  *client.Client
-	hello   *mppb.Hello // without the identity before
-	log     *slog.Logger
-	shutOut func(*mppb.RevokeReply) // told whom peers must not let in; nil: nobody is
-	probe   func(context.Context, *mppb.ProbeRequest) *mppb.ProbeReply
-	probing sync.WaitGroup
+	client   *client.Client
+	hello    *mppb.Hello // without the identity before
+	log      *slog.Logger
+	shutOut  func(*mppb.RevokeReply) // told whom peers must not let in; nil: nobody is
+	probe    func(context.Context, *mppb.ProbeRequest) *mppb.ProbeReply
+	need     func([]*mppb.Need)
+	switchTo func(arithmetic string)
+	probing  sync.WaitGroup
 
 	views    chan assignment
 	progress atomic.Uint64
@@ -113,6 +115,7 @@ type news struct {
 	broken, caughtUp, moved bool
 	leaving, finished       bool
 	validated               uint32
+	prepared, replica       string
 }
 
 // news is of the status as it is. s.mu is held.
@@ -122,7 +125,12 @@ func (s *session) news() news {
 	if phase == mppb.Phase_REDUCING { // a step is both
 		phase = mppb.Phase_COMPUTING
 	}
+	prepared := ""
+	for _, p := range st.Prepared {
+		prepared += p.Job + p.Waiting + p.Data.GetTrainSha256()
+	}
 	return news{
+		prepared: prepared, replica: st.Replica.GetSha256(),
 		job: st.Job, failure: st.Failure, view: st.View, phase: phase, broken: st.Fault != nil, caughtUp: st.CaughtUp,
 		moved: st.Update != s.base, leaving: st.Leaving, finished: st.Finished, validated: st.Validated,
 	}
@@ -417,6 +425,10 @@ func (s *session) receive(m *mppb.ToWorker) error {
 			return status.Error(codes.Unavailable, err.Error()) // another session begins with a whole one
 		}
 		s.receiveView(v)
+	case m.GetNeeds() != nil && s.need != nil:
+		s.need(m.GetNeeds().Jobs)
+	case m.GetSwitchTo() != "" && s.switchTo != nil:
+		s.switchTo(m.GetSwitchTo())
 	case m.GetRefusal() != nil:
 		return refused(m.GetRefusal())
 	case m.GetRevoked() != nil && s.shutOut != nil:

@@ -96,6 +96,9 @@ func (v *viewRun) advance(ctx context.Context) error {
 		if err := v.replayed(ctx); err != nil {
 			return err
 		}
+		if err := v.reportReplica(); err != nil {
+			return err
+		}
 		if err := v.collapsed(ctx); err != nil {
 			return err
 		}
@@ -121,9 +124,14 @@ func (v *viewRun) advance(ctx context.Context) error {
 // pause waits where training must: no coordinator has answered for too long.
 func (v *viewRun) pause(ctx context.Context) error {
 	select {
-	case err := <-v.lost:
+	case lost := <-v.lost:
+		err := lost.err
 		if v.fatal {
 			return err
+		}
+		if lost.job != v.job {
+			v.log.Warn("a checkpoint of the previous job could not be saved", "job", lost.job, "reason", err)
+			break
 		}
 		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "checkpoint", Warning: true,
 			Text: "a checkpoint could not be saved: " + err.Error(), Advice: "training continues, and the next checkpoint is written as scheduled"}})

@@ -11,16 +11,20 @@ package worker
 import (
 	"cmp"
 	"context"
+	"errors"
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mp/allreduce"
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/client"
+	"mp/protocol/mppb"
 	"mp/worker/errand"
+	"mp/worker/packs"
 )
 
 // Worker trains on one device. Its views come from a coordinator (cluster.go), or it has one fixed view (standalone.go); the weights are the
@@ -31,13 +35,17 @@ type Worker struct {
 	abort  context.CancelFunc // stops the engine's background writes
 	server *peerServer        // nil: it has no peers
 
-	leader   *client.Client // nil if standalone, as are the next two
+	leader   *client.Client // nil if standalone, as are the next three
 	session  *session
+	library  *packs.Library
 	errands  *errand.Server
 	patience time.Duration // how long a draining worker waits to be released
 	drain    chan struct{} // closed by Drain
 	once     sync.Once
 	stalls   stallDetector
+
+	declined  atomic.Pointer[[]*mppb.Prepared] // jobs whose test vector it does not reproduce
+	switching atomic.Pointer[Switch]           // why it drains; nil: it was asked to
 
 	fixed    *fixedView // nil in a cluster
 	stepping *viewRun   // nil before Join
@@ -65,7 +73,7 @@ func New(ctx context.Context, c Config) (*Worker, error) {
 
 // startEngine completes c with what is the same for every worker.
 func (w *Worker) startEngine(c engineConfig) {
-	c.device, c.train, c.val, c.allReduce = w.Device, w.Train, w.Val, w.AllReduce
+	c.device, c.train, c.val, c.extra, c.allReduce = w.Device, w.Train, w.Val, w.Extra, w.AllReduce
 	c.version, c.kernels, c.log, c.injected = w.Version, kernels(), w.Logger, w.Fault
 	c.spool = spoolIn(cmp.Or(w.Scratch, w.Directory))
 	var background context.Context
@@ -76,8 +84,8 @@ func (w *Worker) startEngine(c engineConfig) {
 // Run trains until there is nothing left to do. Call it once.
 //
 // A standalone worker returns its job's result; if ctx ends first, it saves the state between two steps and returns ErrStopped. In a cluster the
-// coordinator gets the results; Run returns ErrDrained after Drain and ErrRefused if the worker is rejected, and if ctx ends it stops at once, as
-// if it had been killed.
+// coordinator gets the results; Run returns ErrDrained after Drain, ErrRefused if the worker is rejected, or a *Switch, and if ctx ends it stops at
+// once, as if it had been killed.
 func (w *Worker) Run(ctx context.Context) (Result, error) {
 	if w.standalone() {
 		return w.conclude(ctx, w.engine.run(ctx))
@@ -99,7 +107,12 @@ func (w *Worker) Run(ctx context.Context) (Result, error) {
 	trained, left := make(chan error, 1), make(chan error, 1)
 	running.Go(func() { trained <- w.engine.run(ctx) })
 	running.Go(func() { left <- w.session.run(ctx) })
-	return Result{}, w.supervise(ctx, trained, left)
+	running.Go(func() { w.library.Run(ctx) })
+	err := w.supervise(ctx, trained, left)
+	if to := w.switching.Load(); to != nil && errors.Is(err, ErrDrained) {
+		err = errors.Join(to, err)
+	}
+	return Result{}, err
 }
 
 // Close frees the worker's tensors and closes its port. The device and the packs are the caller's.
@@ -120,6 +133,9 @@ func (w *Worker) Close() {
 	}
 	if w.errands != nil { // after the server, so that no attack can start
 		w.errands.Close()
+	}
+	if w.library != nil {
+		w.library.Close()
 	}
 	if w.leader != nil {
 		w.leader.Close()

@@ -27,18 +27,22 @@ func (u Unset) Fit(s *job.Spec, images data.Labelled) (note string) {
 	return ""
 }
 
-// Dataset says by content which images a job's folder holds, if the job can be trained with them.
-func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (*mppb.Dataset, error) {
+// Dataset opens the packs of a job, if it can be trained with them, and identifies them by content. Close them.
+func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (_ *mppb.Dataset, _ []*pack.Pack, err error) {
 	packs, err := PacksOfJob(ctx, e, s)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	trainPack, valPack, err := packs.OpenBoth(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	defer trainPack.Close()
-	defer valPack.Close()
+	defer func() {
+		if err != nil {
+			trainPack.Close()
+			valPack.Close()
+		}
+	}()
 	if files, err := packs.Data(data.Val); err == nil && files.Side > valPack.Side() && s.Input().ShortSide() != valPack.Side() {
 		fmt.Fprintf(e.Human(), "warning: workers resize validation images twice, to --store-size %d and then to %d; `mp evaluate` uses the original files\n", valPack.Side(), s.Input().ShortSide())
 	}
@@ -46,17 +50,29 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (*mppb.Datas
 		fmt.Fprintln(e.Human(), note)
 	}
 	if _, err := HeldOut(*s, trainPack); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return Describe(trainPack, valPack, s.Data), nil
+	all := []*pack.Pack{trainPack, valPack}
+	extra, err := OpenExtra(ctx, e, *s, trainPack, nil)
+	if err != nil {
+		return nil, nil, err
+	} else if extra != nil {
+		all = append(all, extra)
+	}
+	return Describe(trainPack, valPack, s.Data, extra), all, nil
 }
 
-func Describe(trainPack, valPack *pack.Pack, dir string) *mppb.Dataset {
-	return &mppb.Dataset{
+// Describe identifies a job's packs by content. extra is that of --extra-data, and may be nil.
+func Describe(trainPack, valPack *pack.Pack, dir string, extra ...*pack.Pack) *mppb.Dataset {
+	d := &mppb.Dataset{
 		TrainSha256: fmt.Sprintf("%x", trainPack.Hash()), ValSha256: fmt.Sprintf("%x", valPack.Hash()),
 		TrainImages: uint32(trainPack.Len()), ValImages: uint32(valPack.Len()), Classes: uint32(len(trainPack.Classes())), Directory: dir,
 		LeftOut: uint32(len(trainPack.Skipped())),
 	}
+	if len(extra) > 0 && extra[0] != nil {
+		d.ExtraSha256, d.ExtraImages = fmt.Sprintf("%x", extra[0].Hash()), uint32(extra[0].Len())
+	}
+	return d
 }
 
 // holdFewer lets a job whose usual number of images cannot be held out hold a tenth of them out, or as many as there can be, and says so.

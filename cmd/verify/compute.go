@@ -22,20 +22,6 @@ import (
 	"mp/metrics"
 )
 
-// limits are the variables that hold this machine's CPU to the instructions of an older one, by what decides how a run was rounded.
-func limits(arithmetic string) []string {
-	if p := cli.ThisProcessor(); arithmetic == "a CPU with AVX2" && (p == job.AVX2 || p == job.AVX2AMD) {
-		return nil // it is no newer: some have more than AVX2 for bfloat16, which the run used
-	}
-	switch arithmetic {
-	case "a CPU with AVX2":
-		return []string{"ATEN_CPU_CAPABILITY=avx2", "ONEDNN_MAX_CPU_ISA=AVX2", "MKL_ENABLE_INSTRUCTIONS=AVX2"}
-	case "a CPU with DEFAULT":
-		return []string{"ATEN_CPU_CAPABILITY=default", "ONEDNN_MAX_CPU_ISA=SSE41", "MKL_ENABLE_INSTRUCTIONS=SSE4_2"}
-	}
-	return nil
-}
-
 // look is how often the files of the computing are read, at most.
 const look = 200 * time.Millisecond
 
@@ -136,7 +122,7 @@ func (s *segment) child(ctx context.Context, args ...string) (c *exec.Cmd, stder
 		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	c, stderr = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
-	c.Env, c.Stderr = append(localcluster.ChildEnv(os.Environ()), limits(s.start.Arithmetic)...), stderr
+	c.Env, c.Stderr = append(localcluster.ChildEnv(os.Environ()), cli.InstructionLimits(s.start.Arithmetic)...), stderr
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // it ends its workers
 	return c, stderr, nil
 }

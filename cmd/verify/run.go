@@ -111,6 +111,8 @@ func (r *run) link(s *segment) {
 	switch {
 	case s.start.Arithmetic == "":
 		s.opaque = "the version that trained them did not record weight digests"
+	case s.start.Arithmetic == job.MixedArithmetic:
+		s.opaque = "they were trained with --mixed-devices, which is not reproducible bit for bit"
 	case p == nil && s.resumed():
 		if !r.hasInput(r.job.Resume) {
 			s.unlinked = "the checkpoint that the run started from is not available"

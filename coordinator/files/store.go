@@ -33,7 +33,7 @@ const (
 
 // Bounds of what a run may bring.
 const (
-	MaxFileBytes    = 64 << 30
+	MaxFileBytes    = 4 << 40 // a pack of a large dataset
 	MaxPointerBytes = 256
 	MaxFilesPerJob  = 2000
 )
@@ -98,7 +98,7 @@ func ManifestOf(name string) string {
 }
 
 // IsInput says whether a path is of something that came with the job.
-func IsInput(p string) bool { return strings.HasPrefix(p, checkpoint.InputsFolder+"/") }
+func IsInput(p string) bool { return strings.HasPrefix(p, checkpoint.InputsFolder+"/") || IsDataset(p) }
 
 // IsManifest says whether a path is the manifest of a checkpoint.
 func IsManifest(p string) bool {
@@ -119,6 +119,10 @@ func (s *Store) root(directory string, create bool) (*os.Root, error) {
 	if err := CheckElement(directory); err != nil {
 		return nil, err
 	}
+	return s.openRoot(directory, create)
+}
+
+func (s *Store) openRoot(directory string, create bool) (*os.Root, error) {
 	runs, err := os.OpenRoot(s.dir)
 	if err != nil {
 		return nil, err
@@ -143,7 +147,7 @@ func (s *Store) Open(directory, p string) (*os.File, int64, error) {
 	if err := CheckPath(p); err != nil {
 		return nil, 0, err
 	}
-	r, err := s.root(directory, false)
+	r, err := s.rootOf(directory, p, false)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -208,7 +212,7 @@ func (s *Store) Partial(directory, p string) (m Mark, have int64) {
 	if CheckPath(p) != nil {
 		return Mark{}, 0
 	}
-	r, err := s.root(directory, false)
+	r, err := s.rootOf(directory, p, false)
 	if err != nil {
 		return Mark{}, 0
 	}

@@ -30,7 +30,10 @@ func (s *Store) Begin(directory string, m Mark, offset int64) (_ *Upload, err er
 	if m.Size < 0 || m.Size > MaxFileBytes {
 		return nil, fmt.Errorf("%s has %d bytes: %w", m.Path, m.Size, ErrBadName)
 	}
-	key := directory + "/" + m.Path
+	if IsDataset(m.Path) && m.Path != DatasetPath(m.SHA256) { // it would replace another job's pack
+		return nil, fmt.Errorf("%s does not have the name of its SHA-256: %w", m.Path, ErrBadName)
+	}
+	key := Key(directory, m.Path)
 	s.mu.Lock()
 	if s.busy[key] {
 		s.mu.Unlock()
@@ -44,7 +47,7 @@ func (s *Store) Begin(directory string, m Mark, offset int64) (_ *Upload, err er
 			made.release()
 		}
 	}()
-	if made.root, err = s.root(directory, true); err != nil {
+	if made.root, err = s.rootOf(directory, m.Path, true); err != nil {
 		return nil, err
 	}
 	if made.taken() {
@@ -138,7 +141,7 @@ func (a *Upload) release() {
 	}
 	s := a.store
 	s.mu.Lock()
-	delete(s.busy, a.directory+"/"+a.Mark.Path)
+	delete(s.busy, Key(a.directory, a.Mark.Path))
 	s.mu.Unlock()
 }
 

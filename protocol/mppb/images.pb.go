@@ -26,7 +26,8 @@ type PackRequest struct {
 	Split         string                 `protobuf:"bytes,1,opt,name=split,proto3" json:"split,omitempty"`                             // "train" or "val"
 	HeadSha256    []byte                 `protobuf:"bytes,2,opt,name=head_sha256,json=headSha256,proto3" json:"head_sha256,omitempty"` // of the PackFile that is meant; empty: whichever there is
 	From          uint64                 `protobuf:"varint,3,opt,name=from,proto3" json:"from,omitempty"`
-	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"` // 0: none, the first part is wanted alone
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`  // 0: none, the first part is wanted alone
+	Sha256        []byte                 `protobuf:"bytes,5,opt,name=sha256,proto3" json:"sha256,omitempty"` // of what the pack holds; empty, with no head_sha256: the server's own dataset
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -87,6 +88,13 @@ func (x *PackRequest) GetBytes() uint64 {
 		return x.Bytes
 	}
 	return 0
+}
+
+func (x *PackRequest) GetSha256() []byte {
+	if x != nil {
+		return x.Sha256
+	}
+	return nil
 }
 
 type PackPart struct {
@@ -230,13 +238,14 @@ var File_mppb_images_proto protoreflect.FileDescriptor
 
 const file_mppb_images_proto_rawDesc = "" +
 	"\n" +
-	"\x11mppb/images.proto\x12\x05mp.v1\"n\n" +
+	"\x11mppb/images.proto\x12\x05mp.v1\"\x86\x01\n" +
 	"\vPackRequest\x12\x14\n" +
 	"\x05split\x18\x01 \x01(\tR\x05split\x12\x1f\n" +
 	"\vhead_sha256\x18\x02 \x01(\fR\n" +
 	"headSha256\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x04R\x04from\x12\x14\n" +
-	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\"[\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x16\n" +
+	"\x06sha256\x18\x05 \x01(\fR\x06sha256\"[\n" +
 	"\bPackPart\x12#\n" +
 	"\x04file\x18\x01 \x01(\v2\x0f.mp.v1.PackFileR\x04file\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 
 	"mp/data"
 	"mp/internal/badinput"
+	"mp/internal/transfer"
 )
 
 // Cache is a folder of packs that came from others: a folder for each set of images, named by what they are.
@@ -24,18 +26,15 @@ type Cache struct {
 	Limit int64 // bytes of all packs together; 0: as many as the disk has
 }
 
-// Entry is one set of images in a cache.
-type Entry struct {
-	Name  string    `json:"name"`
-	Bytes int64     `json:"bytes"`
-	Used  time.Time `json:"used"`
-	InUse bool      `json:"in_use"` // by a worker of this machine
-}
+// Entry is one set of images in a cache. It is in use while a worker of this machine has it open or downloads it.
+type Entry = transfer.Cached
 
 // ErrTooLarge is wrapped where images do not fit into a cache.
 var ErrTooLarge = badinput.New("too large for the cache")
 
-// lockName is a file in each set's folder, which its users lock together.
+var errNeverFits = fmt.Errorf("%w", ErrTooLarge) // whatever is evicted
+
+// lockName is a file in each set's folder, which its users lock together. It contains the set's size, which a download has not reached yet.
 const lockName = "in-use"
 
 // List returns the sets, the one that was used last first.
@@ -59,7 +58,7 @@ func (c *Cache) List() ([]Entry, error) {
 			return nil, fmt.Errorf("list packs: %w", err)
 		}
 		for _, file := range files {
-			if info, err := file.Info(); err == nil {
+			if info, err := file.Info(); err == nil && file.Name() != lockName {
 				e.Bytes += info.Size()
 			}
 		}
@@ -112,73 +111,83 @@ func (c *Cache) Remove(name string) error {
 	return nil
 }
 
-// reserve makes room for a set, removing those that were not used for the longest time where the limit asks for it, and returns its folder. release
-// must follow.
+// nameOfSet is the name of the folder of some packs.
+func nameOfSet(h Hashes) string {
+	var parts []string
+	for _, split := range Splits {
+		if hash := h[split]; len(hash) >= 6 {
+			parts = append(parts, hex.EncodeToString(hash[:6]))
+		}
+	}
+	return strings.Join(parts, "-")
+}
+
+// reserve makes room for a set by evicting the least recently used ones, and returns its folder. release must follow.
 func (c *Cache) reserve(o offer) (folder string, release func(), err error) {
-	name := hex.EncodeToString(o.files[data.Train].Sha256[:6]) + "-" + hex.EncodeToString(o.files[data.Val].Sha256[:6])
+	hashes, size := Hashes{}, int64(0)
+	for split, f := range o.files {
+		hashes[split], size = f.Sha256, size+int64(f.Size)
+	}
+	name := nameOfSet(hashes)
 	folder = filepath.Join(c.Dir, name)
-	if err := os.MkdirAll(folder, 0o755); err != nil {
+	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
 		return "", nil, fmt.Errorf("create the dataset cache: %w; choose another folder with --cache", err)
 	}
-	if release, err = c.Use(name); err != nil {
+	if dir, err := os.Open(c.Dir); err == nil { // workers of a machine reserve one at a time, where the file system can lock a folder
+		defer dir.Close()
+		_ = unix.Flock(int(dir.Fd()), unix.LOCK_EX)
+		defer unix.Flock(int(dir.Fd()), unix.LOCK_UN)
+	}
+	if err := c.shrink(name, size); err != nil {
 		return "", nil, err
 	}
-	var need int64
-	for _, f := range o.files {
-		need += int64(f.Size)
+	if err := errors.Join(os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, lockName), fmt.Append(nil, size), 0o644)); err != nil {
+		return "", nil, fmt.Errorf("write to the dataset cache: %w; choose another folder with --cache", err)
 	}
-	if err := c.shrink(name, need); err != nil {
-		release()
-		return "", nil, err
-	}
-	return folder, release, nil
+	release, err = c.use(name)
+	return folder, release, err
 }
 
-// Use keeps a set from being removed until release.
-func (c *Cache) Use(name string) (release func(), err error) {
-	if release, err = c.lock(name, unix.LOCK_SH); err != nil {
-		return nil, err
+// use keeps a set from being removed until release.
+func (c *Cache) use(name string) (release func(), err error) {
+	release, err = c.lock(name, unix.LOCK_SH)
+	for try := 0; errors.Is(err, unix.EWOULDBLOCK) && try < 10; try++ { // List locks it for an instant
+		time.Sleep(10 * time.Millisecond)
+		release, err = c.lock(name, unix.LOCK_SH)
 	}
-	now := time.Now()
-	if err := os.Chtimes(filepath.Join(c.Dir, name, lockName), now, now); err != nil {
-		release()
-		return nil, fmt.Errorf("use packs: %w", err)
+	if err == nil {
+		_ = os.Chtimes(filepath.Join(c.Dir, name, lockName), time.Time{}, time.Now()) // only the order of eviction depends on it
 	}
-	return release, nil
+	return release, err
 }
 
-// shrink removes sets until need bytes of one fit.
-func (c *Cache) shrink(name string, need int64) error {
-	if c.Limit == 0 {
-		return nil
-	}
-	if need > c.Limit {
-		return fmt.Errorf("%w: these images take %.1f GB and --cache-size is %.1f GB", ErrTooLarge, float64(need)/1e9, float64(c.Limit)/1e9)
+// shrink removes other sets until one of this size fits.
+func (c *Cache) shrink(name string, size int64) error {
+	if _, short := transfer.Evict(c.Dir, nil, size, c.Limit); c.Limit > 0 && size > c.Limit {
+		return fmt.Errorf("%w: %s", errNeverFits, short)
 	}
 	all, err := c.List()
 	if err != nil {
 		return err
 	}
-	sum := need
-	for _, e := range all {
-		if e.Name != name {
-			sum += e.Bytes
+	need := size
+	for i, e := range all {
+		if e.Name == name {
+			all[i].InUse, need = true, need-e.Bytes
+		} else if e.InUse {
+			text, _ := os.ReadFile(filepath.Join(c.Dir, e.Name, lockName)) // empty in the caches of released versions
+			reserved, _ := strconv.ParseInt(string(text), 10, 64)
+			need += max(0, reserved-e.Bytes)
 		}
 	}
-	for _, e := range slices.Backward(all) {
-		if sum <= c.Limit {
-			return nil
-		}
-		if e.Name == name || e.InUse {
-			continue
-		}
+	victims, short := transfer.Evict(c.Dir, all, need, c.Limit)
+	if short != "" {
+		return fmt.Errorf("%w: %s", ErrTooLarge, short)
+	}
+	for _, e := range victims {
 		if err := c.Remove(e.Name); err != nil {
 			return err
 		}
-		sum -= e.Bytes
-	}
-	if sum > c.Limit {
-		return fmt.Errorf("%w: workers on this machine are using %.1f GB of other datasets, and --cache-size is %.1f GB", ErrTooLarge, float64(sum-need)/1e9, float64(c.Limit)/1e9)
 	}
 	return nil
 }

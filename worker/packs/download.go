@@ -83,7 +83,7 @@ func (d *download) take(ctx context.Context, a *transfer.Arrival) error {
 	}
 	if err := d.gather(ctx, a); err != nil {
 		a.Close()
-		return fmt.Errorf("%w; the partial download is kept; run the same command to resume", err)
+		return fmt.Errorf("%w; the partial download is kept and will be resumed", err)
 	}
 	return a.Complete(func(part string) error {
 		p, err := pack.Open(part)
@@ -130,6 +130,12 @@ func (d *download) gather(ctx context.Context, a *transfer.Arrival) error {
 			delete(busy, name)
 		case peers = <-found:
 		case <-time.After(restAfter):
+		}
+		d.mu.Lock()
+		stalled := len(busy) == 0 && d.Stored == nil && time.Since(d.arrival) > stallAfter
+		d.mu.Unlock()
+		if stalled {
+			return errNoSource
 		}
 	}
 	return nil

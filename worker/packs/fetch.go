@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -20,13 +21,20 @@ import (
 type Config struct {
 	// Peers returns the workers and coordinators that may have images, those first that should be asked first.
 	Peers func(ctx context.Context) ([]Peer, error)
-	// Stored are the images that are wanted; peers that have the same ones help. Nil: those that most peers have.
+	// Stored or Want are the images that are wanted; peers that have the same ones help. Neither: the own dataset of most peers.
 	Stored *Stored
+	Want   Hashes
 
 	Cache    *Cache
 	Progress func(done, total int64) // bytes, those of earlier tries included; nil: nobody asks
 	Logger   *slog.Logger
 }
+
+// Hashes identify packs by content.
+type Hashes map[data.Split][]byte
+
+// errNoSource is returned by Fetch when no peer has the images.
+var errNoSource = errors.New("no worker or coordinator serves it; start a worker with --data DIR, or submit the job with its dataset")
 
 // Splits are those that a worker needs.
 var Splits = []data.Split{data.Train, data.Val}
@@ -37,11 +45,12 @@ const (
 	askWithin   = 5 * time.Second  // one answer to that
 	pieceWithin = time.Minute      // without data
 	warnEvery   = 30 * time.Second // while nothing arrives
+	stallAfter  = 2 * time.Minute  // without a piece from any peer
 	restAfter   = 5 * time.Second  // a failure of a source
 )
 
-// Fetch takes the packs of train and val images from several sources at once, and returns their folder, which the cache keeps until release. It
-// waits until a source has images, and goes on where an earlier call stopped. It gives up when ctx ends, and when the images cannot be kept.
+// Fetch downloads packs from several sources at once, and returns their folder, which the cache keeps until release. It resumes where an earlier
+// call stopped. It gives up when ctx ends, when the packs do not fit, and, unless they are Stored, when no peer sends them.
 func Fetch(ctx context.Context, c Config) (folder string, release func(), err error) {
 	offer, err := c.look(ctx)
 	if err != nil {
@@ -54,7 +63,7 @@ func Fetch(ctx context.Context, c Config) (folder string, release func(), err er
 	for _, f := range offer.files {
 		d.total += int64(f.Size)
 	}
-	for _, split := range Splits {
+	for _, split := range slices.Sorted(maps.Keys(offer.files)) {
 		d.split, d.file, d.resting = split, offer.files[split], map[string]time.Time{}
 		if err := d.run(ctx, pack.PathOf(folder, split, int(d.file.Side))); err != nil {
 			release()
@@ -80,45 +89,41 @@ func possible(f *mppb.PackFile) bool {
 	return len(f.GetSha256()) == sha256.Size && len(f.HeadSha256) == sha256.Size && f.Size > 0 && f.Size < 1<<50 && f.Side >= data.MinSide && f.Side <= data.MaxSide
 }
 
-// look waits until somebody has images. All workers of a job have the same; of several kinds most decide.
+// look asks the peers what they have.
 func (c Config) look(ctx context.Context) (offer, error) {
 	if c.Stored != nil {
 		return c.Stored.offer(), nil
 	}
-	warned := time.Now().Add(askEvery - warnEvery) // soon
-	for {
-		peers, err := c.Peers(ctx)
-		if err != nil {
-			return offer{}, err
-		}
-		found := map[string]offer{}
-		var mu sync.Mutex
-		var all sync.WaitGroup
-		for _, p := range peers {
-			all.Go(func() {
-				o, err := p.offer(ctx)
-				if err != nil {
-					c.Logger.Debug("peer does not serve the dataset", "address", p.Address, "reason", err)
-					return
-				}
-				mu.Lock()
-				defer mu.Unlock()
-				o.from = found[o.key()].from + 1
-				found[o.key()] = o
-			})
-		}
-		all.Wait()
-		if len(found) > 0 {
-			return slices.MaxFunc(slices.Collect(maps.Values(found)), func(a, b offer) int { return cmp.Or(a.from-b.from, cmp.Compare(a.key(), b.key())) }), nil
-		}
-		if time.Since(warned) >= warnEvery {
-			c.Logger.Warn("waiting for a dataset source: start a worker with --data DIR, or a coordinator with --serve-data DIR")
-			warned = time.Now()
-		}
-		select {
-		case <-time.After(askEvery):
-		case <-ctx.Done():
-			return offer{}, ctx.Err()
-		}
+	peers, err := c.Peers(ctx)
+	if err != nil {
+		return offer{}, err
 	}
+	want := c.Want
+	if want == nil {
+		want = Hashes{data.Train: nil, data.Val: nil}
+	}
+	asking, enough := context.WithCancel(ctx)
+	defer enough()
+	found := map[string]offer{}
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	for _, p := range peers {
+		all.Go(func() {
+			o, err := p.offer(asking, want)
+			if err != nil {
+				c.Logger.Debug("peer does not serve the dataset", "address", p.Address, "reason", err)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			o.from = found[o.key()].from + 1
+			if found[o.key()] = o; c.Want != nil {
+				enough()
+			}
+		})
+	}
+	if all.Wait(); len(found) == 0 {
+		return offer{}, cmp.Or(ctx.Err(), errNoSource)
+	}
+	return slices.MaxFunc(slices.Collect(maps.Values(found)), func(a, b offer) int { return cmp.Or(a.from-b.from, cmp.Compare(a.key(), b.key())) }), nil
 }

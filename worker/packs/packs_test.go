@@ -208,7 +208,7 @@ func TestACacheKeepsItsLimit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := fetch(second, cache); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "workers on this machine are using") {
+	if _, _, err := fetch(second, cache); !errors.Is(err, ErrTooLarge) || !strings.Contains(err.Error(), "in use") {
 		t.Errorf("beside images in use, as large ones give %v", err)
 	}
 	release()

@@ -1,6 +1,7 @@
 package packs
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -21,7 +22,7 @@ type Peer struct {
 }
 
 // offer asks what the peer has.
-func (p Peer) offer(ctx context.Context) (offer, error) {
+func (p Peer) offer(ctx context.Context, want Hashes) (offer, error) {
 	ctx, cancel := context.WithTimeout(ctx, askWithin)
 	defer cancel()
 	conn, err := p.Connect(p.Address)
@@ -30,8 +31,8 @@ func (p Peer) offer(ctx context.Context) (offer, error) {
 	}
 	defer conn.Close()
 	o := offer{files: map[data.Split]*mppb.PackFile{}}
-	for _, split := range Splits {
-		stream, err := mppb.NewImagesClient(conn).Pack(ctx, &mppb.PackRequest{Split: string(split)})
+	for split, hash := range want {
+		stream, err := mppb.NewImagesClient(conn).Pack(ctx, &mppb.PackRequest{Split: string(split), Sha256: hash})
 		if err != nil {
 			return o, err
 		}
@@ -39,7 +40,7 @@ func (p Peer) offer(ctx context.Context) (offer, error) {
 		if err != nil {
 			return o, err
 		}
-		if !possible(part.File) {
+		if !possible(part.File) || hash != nil && !bytes.Equal(hash, part.File.Sha256) { // released versions ignore the hash
 			return o, fmt.Errorf("invalid description of the %s pack: %v", split, part.File)
 		}
 		o.files[split] = part.File

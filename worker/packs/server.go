@@ -1,15 +1,18 @@
-// Package packs brings packs of images to workers that have none: from other workers, a coordinator, or a store.
+// Package packs provides workers with the datasets of their jobs: from local packs, a cache, other workers, a coordinator, or a store.
 //
-// A Server is part of a worker that trains, or of a coordinator; Fetch runs before a worker has images, and so before it belongs to the cluster. Neither knows the training.
-// Start reading at Fetch.
+// A Server is part of a worker or a coordinator. A Library keeps a worker's datasets ready, and downloads them with Fetch. None of them knows
+// the training. Start reading at Library.
 package packs
 
 import (
+	"bytes"
+
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"mp/data/pack"
+	"mp/internal/glob"
 	"mp/internal/transfer"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -18,6 +21,7 @@ import (
 // Server gives packs to workers.
 type Server struct {
 	mppb.UnimplementedImagesServer
+	Dir   string // its packs, and those of its subfolders, are served by hash; empty: none
 	packs []*pack.Pack
 	busy  chan struct{}
 }
@@ -34,7 +38,10 @@ func NewServer(all ...*pack.Pack) *Server {
 func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.PackPart]) error {
 	p := s.find(r)
 	if p == nil {
-		return status.Errorf(codes.NotFound, "no matching pack of %s images", r.Split)
+		if p = s.open(r); p == nil {
+			return status.Errorf(codes.NotFound, "no matching pack of %s images", r.Split)
+		}
+		defer p.Close()
 	}
 	if err := to.Send(&mppb.PackPart{File: describe(p)}); err != nil || r.Bytes == 0 {
 		return err
@@ -63,11 +70,42 @@ func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.Pa
 
 func (s *Server) find(r *mppb.PackRequest) *pack.Pack {
 	for _, p := range s.packs {
-		if head := p.HeadSum(); string(p.Split()) == r.Split && (len(r.HeadSha256) == 0 || string(r.HeadSha256) == string(head[:])) {
+		if matches(p, r) {
 			return p
 		}
 	}
 	return nil
+}
+
+// open looks in Dir. Close the pack.
+func (s *Server) open(r *mppb.PackRequest) *pack.Pack {
+	if s.Dir == "" || len(r.Sha256)+len(r.HeadSha256) == 0 {
+		return nil
+	}
+	return search(s.Dir, r)
+}
+
+// search opens the requested pack in dir or a subfolder; nil: there is none.
+func search(dir string, r *mppb.PackRequest) *pack.Pack {
+	for _, pattern := range []string{"*.pack", "*/*.pack"} {
+		names, _ := glob.In(dir, pattern) // what cannot be read is fetched elsewhere
+		for _, name := range names {
+			if p, err := pack.Open(name); err == nil && matches(p, r) {
+				return p
+			} else if err == nil {
+				p.Close()
+			}
+		}
+	}
+	return nil
+}
+
+func matches(p *pack.Pack, r *mppb.PackRequest) bool {
+	if p == nil {
+		return false
+	}
+	hash, head := p.Hash(), p.HeadSum()
+	return string(p.Split()) == r.Split && (len(r.Sha256) == 0 || bytes.Equal(r.Sha256, hash[:])) && (len(r.HeadSha256) == 0 || bytes.Equal(r.HeadSha256, head[:]))
 }
 
 func describe(p *pack.Pack) *mppb.PackFile {

@@ -1,0 +1,56 @@
+package transfer
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Cached is an entry of a cache on disk.
+type Cached struct {
+	Name  string    `json:"name"`
+	Bytes int64     `json:"bytes"`
+	Used  time.Time `json:"used"`
+	InUse bool      `json:"in_use"`
+}
+
+// diskReserve is the space that a cache leaves to checkpoints and logs. Unused entries also give way to a tenth of the disk.
+const diskReserve = 256 << 20
+
+// Evict selects the least recently used entries to remove so that need more bytes fit the limit (0: none) and the disk of dir. If they
+// cannot fit, it selects nothing and short describes why.
+func Evict(dir string, all []Cached, need, limit int64) (victims []Cached, short string) {
+	free, spare := int64(math.MaxInt64/2), int64(0)
+	if disk := (unix.Statfs_t{}); unix.Statfs(dir, &disk) == nil && disk.Blocks > 0 {
+		free, spare = int64(disk.Bavail)*disk.Bsize-diskReserve, int64(disk.Blocks)*disk.Bsize/10
+	}
+	var used, unused int64
+	for _, e := range all {
+		if e.InUse {
+			used += e.Bytes
+		} else {
+			victims, unused = append(victims, e), unused+e.Bytes
+		}
+	}
+	switch {
+	case need <= 0:
+		return nil, ""
+	case limit > 0 && used+need > limit:
+		return nil, fmt.Sprintf("%.3g GB are needed besides %.3g GB in use, and --cache-size is %.3g GB", float64(need)/1e9, float64(used)/1e9, float64(limit)/1e9)
+	case need > free+unused:
+		return nil, fmt.Sprintf("%.3g GB are needed, and the disk of %s has room for %.3g GB", float64(need)/1e9, dir, float64(max(0, free+unused))/1e9)
+	}
+	excess := need + spare - free
+	if limit > 0 {
+		excess = max(excess, used+unused+need-limit)
+	}
+	slices.SortStableFunc(victims, func(a, b Cached) int { return a.Used.Compare(b.Used) })
+	n := 0
+	for ; n < len(victims) && excess > 0; n++ {
+		excess -= victims[n].Bytes
+	}
+	return victims[:n], ""
+}

@@ -1,0 +1,86 @@
+package worker
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/ops"
+	"mp/protocol/mppb"
+)
+
+// Switch is Run's error when a job needs another arithmetic. The worker has been drained; the process must start again with it.
+type Switch struct{ Arithmetic string }
+
+func (s *Switch) Error() string { return "a job needs " + s.Arithmetic }
+
+// TestVector hashes a fixed forward and backward pass through the kernels that libraries choose by CPU. CPUs with the same instruction set and
+// different hashes would not compute the same weights.
+func TestVector(ctx context.Context, d *ops.Device) (string, error) {
+	threads := d.Threads()
+	if err := d.SetThreads(ctx, 1); err != nil {
+		return "", err
+	}
+	hash, seed := sha256.New(), uint32(1)
+	err := d.Do(ctx, func(s *ops.Scope) error {
+		random := func(as ops.DType, shape ...int64) torch.Tensor {
+			values := make([]float32, ops.Numel(shape))
+			for i := range values {
+				seed = seed*1664525 + 1013904223
+				values[i] = float32(int32(seed)>>8) / (1 << 25)
+			}
+			return s.To(ops.From(s, values, shape...), as)
+		}
+		const n, c, side, k = 8, 32, 8, 48 // samples, channels, resolution, classes
+		for _, as := range []ops.DType{ops.Float32, ops.BFloat16} {
+			for _, layout := range []func(torch.Tensor) torch.Tensor{s.ChannelsLast, func(x torch.Tensor) torch.Tensor { return x }} {
+				x, filters, head := s.Leaf(layout(random(as, n, c, side, side))), s.Leaf(layout(random(as, c, c, 3, 3))), s.Leaf(random(as, k, c*side*side))
+				y := s.GELU(s.Conv2d(x, filters, torch.Tensor{}, ops.ConvGeometry{Padding: 1}))
+				y = s.LogSoftmax(s.Linear(s.Reshape(y, n, -1), head, torch.Tensor{}), 1)
+				for _, t := range append(s.Grad(s.Sum(s.Mul(y, y)), x, filters, head), y) {
+					fmt.Fprint(hash, ops.Values[float32](s, s.To(s.Reshape(t, -1), ops.Float32))[:n*k])
+				}
+			}
+		}
+		return s.Err()
+	})
+	if err != nil {
+		return "", fmt.Errorf("compute the test vector: %w", err)
+	}
+	return hex.EncodeToString(hash.Sum(nil)[:16]), d.SetThreads(ctx, threads)
+}
+
+// need passes the jobs whose arithmetic this worker may reproduce on to the library, and declines the others.
+func (w *Worker) need(all []*mppb.Need) {
+	var declined []*mppb.Prepared
+	all = slices.DeleteFunc(all, func(n *mppb.Need) bool {
+		mine := w.TestVectors[n.Arithmetic]
+		differs := mine != "" && n.TestVector != "" && mine != n.TestVector
+		if differs {
+			declined = append(declined, &mppb.Prepared{Job: n.Job, Waiting: "its CPU does not reproduce the job's test vector as " + n.Arithmetic})
+		}
+		return differs
+	})
+	w.declined.Store(&declined)
+	w.library.Need(all)
+}
+
+// prepared reports the answers to the newest Needs.
+func (w *Worker) prepared(all []*mppb.Prepared) {
+	if declined := w.declined.Load(); declined != nil {
+		all = append(all, *declined...)
+	}
+	w.session.post(func(s *mppb.Status) { s.Prepared = all })
+}
+
+// switchTo drains the worker, unless it has the arithmetic or cannot have it.
+func (w *Worker) switchTo(arithmetic string) {
+	if arithmetic != w.Device.Arithmetic() && slices.Contains(w.Arithmetics, arithmetic) {
+		w.switching.Store(&Switch{arithmetic})
+		w.Drain()
+	}
+}
