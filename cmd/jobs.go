@@ -68,7 +68,10 @@ func listJobs(ctx context.Context, e *cli.Env, f cli.ClusterFlags) error {
 	if e.JSON {
 		return e.PrintJSON(map[string][]server.JobInfo{"jobs": jobs})
 	}
-	return cli.WriteJobs(e.Stdout, jobs)
+	if err := cli.WriteJobs(e.Stdout, jobs); err != nil {
+		return err
+	}
+	return cli.WriteAllocation(e.Stdout, jobs)
 }
 
 // newShowCommand returns `mp jobs show`.

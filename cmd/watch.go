@@ -159,12 +159,12 @@ func (w *watcher) begin(ctx context.Context) (*mppb.Job, error) {
 	return j, nil
 }
 
-// pickJob is the job that runs or, if none does, the one that has waited longest; nil when all have ended.
+// pickJob is the oldest training job that runs or, if none does, the one that has waited longest; nil when all have ended.
 func pickJob(jobs []*mppb.Job) *mppb.Job {
 	var first *mppb.Job
 	for _, j := range jobs {
 		switch {
-		case !client.Active(j.State):
+		case !client.Active(j.State), j.Kind != "":
 		case j.State == mppb.Job_RUNNING:
 			return j
 		case first == nil:

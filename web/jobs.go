@@ -46,6 +46,11 @@ type Job struct {
 	Update    uint64 `json:"update"`
 	Updates   uint64 `json:"updates"` // of the whole job; 0: not known yet
 	SHA256    string `json:"sha256,omitempty"`
+
+	Kind     string   `json:"kind,omitempty"` // "attack", which has no run; empty: training
+	Priority int32    `json:"priority"`
+	Workers  []string `json:"workers,omitempty"` // their names
+	Waiting  string   `json:"waiting,omitempty"` // why it has no workers
 }
 
 // The rest of what a cluster tells of a job.

@@ -230,6 +230,22 @@ func TestPageAsksForTheToken(t *testing.T) {
 }
 
 // Behind a proxy that serves it below a path, as JupyterHub's does, the page is all there.
+func TestPageListsTheWorkersOfEachJob(t *testing.T) {
+	b := browser.Open(t)
+	jobs := &fakeJobs{jobs: []Job{
+		{ID: "job-1", State: "done", Directory: "old"},
+		{ID: "job-2", State: "running", Directory: "urgent", Priority: 5, Workers: []string{"<b>a</b>", "b"}},
+		{ID: "job-3", State: "queued", Directory: "later", Waiting: "no worker has its dataset"},
+		{ID: "job-4", State: "running", Kind: "attack", Workers: []string{"c"}},
+	}}
+	_, h := serve(t, Config{Runs: t.TempDir(), Jobs: jobs})
+	p := browser.Visit(t, b, h.URL+"/", browser.Desktop(false))
+	isLive(p)
+	fit(t, p, "fixture-jobs")
+	p.Until("each unfinished job has a row", `[...document.querySelectorAll('#job-rows tr')].map(r => [0, 1, 3, 4].map(i => r.cells[i].textContent)).join('|') ===
+		'job-2,urgent,5,<b>a</b>; b|job-3,later,0,no worker has its dataset|job-4,attack,0,c'`)
+}
+
 func TestPageBehindAProxy(t *testing.T) {
 	b := browser.Open(t)
 	runs := t.TempDir()

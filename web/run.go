@@ -2,6 +2,7 @@ package web
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"strconv"
 	"strings"
@@ -150,7 +151,7 @@ func (r *Run) settle(j Job, known bool, now time.Time) {
 	r.State, r.Reason, r.Job = r.told, "", ""
 	switch {
 	case known:
-		r.State, r.Reason, r.Job = j.State, j.Reason, j.ID
+		r.State, r.Reason, r.Job = j.State, cmp.Or(j.Waiting, j.Reason), j.ID
 		if !ended(j.State) && ended(r.told) {
 			r.State, r.Reason = r.told, ""
 		}

@@ -242,6 +242,7 @@ func (s *Server) ask(ctx context.Context, run string) cluster {
 // listing is what /api/runs says.
 type listing struct {
 	Runs    []Run  `json:"runs"`
+	Jobs    []Job  `json:"jobs,omitempty"` // the cluster's unfinished jobs
 	Version string `json:"version"`
 	Folder  string `json:"folder"`
 	Trouble string `json:"trouble,omitempty"` // why the cluster says nothing
@@ -253,6 +254,8 @@ func (s *Server) listing(ctx context.Context) (listing, error) {
 		return listing{}, err
 	}
 	l := listing{Runs: runs, Version: s.cfg.Version, Folder: s.cfg.Runs}
+	jobs, _ := s.jobs.all(ctx) // the error is reported with the runs
+	l.Jobs = slices.DeleteFunc(slices.Clone(jobs), func(j Job) bool { return ended(j.State) })
 	for i := range l.Runs {
 		j, known, err := s.jobs.of(ctx, l.Runs[i].Name)
 		if err != nil {

@@ -24,11 +24,39 @@ func WriteJobs(out io.Writer, jobs []server.JobInfo) error {
 			best = fmt.Sprintf("%.2f %%", j.Outcome.BestTop1)
 		}
 		rows = append(rows, []string{
-			j.ID, j.State, j.Directory, progressText(j.Update, j.Updates), percentOf(j.Update, j.Updates), fmt.Sprintf("%d/%d", j.EpochsDone, j.Epochs),
-			fmt.Sprint(j.Workers), figure(j.ImagesPerSecond), best, clock(j.Submitted), j.Reason,
+			j.ID, j.State, cmp.Or(j.Directory, j.Kind), progressText(j.Update, j.Updates), percentOf(j.Update, j.Updates), fmt.Sprintf("%d/%d", j.EpochsDone, j.Epochs),
+			fmt.Sprint(j.Workers), figure(j.ImagesPerSecond), best, clock(j.Submitted), cmp.Or(j.Waiting, j.Reason),
 		})
 	}
 	return WriteTable(out, []string{"id", "state", "run", ">updates", ">", ">epochs", ">workers", ">images/s", ">best top-1", "submitted", "reason"}, rows)
+}
+
+// WriteAllocation prints which workers each job has, and the options that decide it. It prints nothing if no job has a worker or waits for one.
+func WriteAllocation(out io.Writer, jobs []server.JobInfo) error {
+	const most = 8
+	var rows [][]string
+	for _, j := range jobs {
+		names := strings.Join(j.WorkerNames[:min(len(j.WorkerNames), most)], "; ")
+		if more := len(j.WorkerNames) - most; more > 0 {
+			names += fmt.Sprintf(" and %d more", more)
+		}
+		if names+j.Waiting == "" {
+			continue
+		}
+		limit, device := "", j.Arithmetic
+		if j.MaxWorkers > 0 {
+			limit = fmt.Sprint(j.MaxWorkers)
+		}
+		if j.MixedDevices {
+			device = "mixed GPUs"
+		}
+		rows = append(rows, []string{j.ID, fmt.Sprint(j.Priority), limit, device, cmp.Or(names, "none")})
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+	fmt.Fprintln(out)
+	return WriteTable(out, []string{"id", ">priority", ">max workers", "device type", "workers"}, rows)
 }
 
 func progressText(done, all uint64) string {
@@ -52,6 +80,9 @@ func clock(t *time.Time) string {
 // WriteJobDetail prints one job with its workers, checkpoints and newest events and, where it is asked for, the ledger.
 func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 	if err := WriteJobs(out, []server.JobInfo{d.Job}); err != nil {
+		return err
+	}
+	if err := WriteAllocation(out, []server.JobInfo{d.Job}); err != nil {
 		return err
 	}
 	if d.Job.Decided != "" {

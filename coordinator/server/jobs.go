@@ -33,6 +33,15 @@ type (
 		Spec            json.RawMessage `json:"spec,omitempty"`
 		Decided         string          `json:"decided,omitempty"` // options that the coordinator chose when the job began, and why
 
+		Kind         string   `json:"kind,omitempty"` // "attack"; empty: training
+		Priority     int32    `json:"priority"`
+		MinWorkers   uint32   `json:"min_workers"` // 0: the coordinator's
+		MaxWorkers   uint32   `json:"max_workers"` // 0: no limit
+		MixedDevices bool     `json:"mixed_devices,omitempty"`
+		Arithmetic   string   `json:"arithmetic,omitempty"`   // the device type that it is bound to
+		WorkerNames  []string `json:"worker_names,omitempty"` // in rank order
+		Waiting      string   `json:"waiting,omitempty"`      // why it has no workers
+
 		Parsed job.Spec `json:"-"` // Spec as the job's options
 	}
 	outcomeInfo struct {
@@ -90,6 +99,8 @@ func NewJobInfo(j *mppb.Job) JobInfo {
 		ID: j.Id, State: strings.ToLower(j.State.String()), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
 		EpochsDone: j.EpochsDone, Workers: j.Workers, View: j.View, ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided,
 		Submitted: moment(j.Submitted), Started: moment(j.Started), Ended: moment(j.Ended),
+		Kind: j.Kind, Priority: j.Priority, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, MixedDevices: j.MixedDevices,
+		Arithmetic: j.Arithmetic, WorkerNames: j.WorkerNames, Waiting: j.Waiting,
 	}
 	if json.Unmarshal(j.Spec, &i.Parsed) == nil {
 		i.Spec, i.Epochs = j.Spec, i.Parsed.Epochs

@@ -276,7 +276,7 @@ func (w pageJobs) Steer(ctx context.Context, id string, v web.Verb, by string) (
 
 func webJob(j *mppb.Job) web.Job {
 	return web.Job{ID: j.Id, State: strings.ToLower(j.State.String()), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
-		SHA256: j.GetOutcome().GetSha256()}
+		SHA256: j.GetOutcome().GetSha256(), Kind: j.Kind, Priority: j.Priority, Workers: j.WorkerNames, Waiting: j.Waiting}
 }
 
 // Words of --http beside HOST:PORT, and where the page is when nobody says otherwise.

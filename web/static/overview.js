@@ -25,6 +25,9 @@ function show(listing) {
   const now = runs.filter(active);
   $('now').hidden = now.length === 0;
   put($('now-list'), now.map(card));
+  const jobs = listing.jobs ?? [];
+  $('jobs').hidden = jobs.length < 2 && !jobs.some(j => j.waiting || j.kind); // a lone run's page lists its workers
+  put($('job-rows'), jobs.map(jobRow));
   for (const name of selected) if (!runs.some(r => r.name === name)) selected.delete(name);
   rows();
 }
@@ -41,6 +44,17 @@ function card(r) {
       r.best && el('span', {}, `best top-1 ${percent(r.best.top1)}`),
       r.state === 'running' && el('span', {}, times(r.workers, 'worker'))),
     r.reason && r.state !== 'running' && el('p', { class: 'soft small' }, r.reason));
+}
+
+function jobRow(j) {
+  const most = 12, names = j.workers ?? [];
+  const workers = names.slice(0, most).join('; ') + (names.length > most ? ` and ${count(names.length - most)} more` : '');
+  return el('tr', {},
+    el('th', { scope: 'row' }, j.id),
+    el('td', {}, j.kind ?? j.directory),
+    el('td', {}, pill(j.state)),
+    el('td', { class: 'num' }, String(j.priority)),
+    el('td', { class: 'wrap' }, workers || el('span', { class: 'soft' }, j.waiting ?? j.reason ?? dash)));
 }
 
 function rows() {
