@@ -98,6 +98,9 @@ func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
 	if s.Recipe == job.RecipeFinetune && s.Init == "" && s.Resume == "" {
 		return job.Spec{}, fmt.Errorf("%w: --recipe finetune requires pretrained weights: add --init FILE, or a model such as --model %s", job.ErrConfig, imageNetResNet18)
 	}
+	if s.ExtraFraction > 0 && s.ExtraData == "" && !s.IsGiven("extra-fraction") {
+		return job.Spec{}, fmt.Errorf("%w: recipe %s takes %.3g%% of each batch from a second source: add --extra-data PATH, or --extra-fraction 0 to train without one", job.ErrConfig, s.Recipe, 100*s.ExtraFraction)
+	}
 	if j.given.Layers == job.LayersFused && !job.FindModel(s.Model).Fuses() { // a job file may have it from another --model
 		return job.Spec{}, fmt.Errorf("%w: --layers fused applies only to %s and exported models: remove it for %s", job.ErrConfig, job.ModelSimpleViT, s.Model)
 	}

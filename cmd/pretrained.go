@@ -26,6 +26,9 @@ func (j *jobFlags) withPretrained(layers []job.Layer) ([]job.Layer, error) {
 	with := func(change func(s *job.Spec)) ([]job.Layer, error) {
 		return append(slices.Clone(layers), func(s *job.Spec) error { change(s); return nil }), nil
 	}
+	if said.Model+said.Init+said.Pretrained == "" && job.FromHub(job.FindRecipe(said.Recipe).Model()) {
+		said.Model = job.FindRecipe(said.Recipe).Model()
+	}
 	name := said.Pretrained
 	switch {
 	case job.FromHub(said.Model):

@@ -69,6 +69,7 @@ const (
 func verbs() []verb {
 	return []verb{
 		{groupRun, newTrainCommand},
+		{groupRun, newRecipesCommand},
 		{groupRun, newEvaluateCommand},
 		{groupRun, newPredictCommand},
 		{groupRun, newAttackCommand},

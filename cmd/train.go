@@ -243,6 +243,11 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	if err := warnOfDuplicates(ctx, e, packs.Root, trainPack); err != nil {
 		return err
 	}
+	for _, warning := range []string{r.spec.DataWarning(trainPack.Data(), len(trainPack.Classes())), r.spec.ShardWarning(r.spec.Shards)} {
+		if warning != "" {
+			fmt.Fprintln(e.Stderr, "warning:", warning)
+		}
+	}
 	if r.dryRun {
 		return dryRun(ctx, e, r.spec, trainPack, valPack)
 	}

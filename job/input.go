@@ -57,7 +57,7 @@ func (s *Spec) setNormalisation(in input.Spec) {
 // ForModel is the layer of what a model's file specifies. It goes below all others; said is what those specify.
 func ForModel(in input.Spec, said Spec) Layer {
 	return func(s *Spec) error {
-		s.setNormalisation(in.Or(input.Default(0)))
+		s.setNormalisation(in.Or(s.Input()))
 		s.Interpolation, s.Preprocessor = cmp.Or(in.Interpolation, s.Interpolation), in.Preprocessor
 		s.Fit, s.Background = cmp.Or(in.Fit, s.Fit), cmp.Or(in.Background, s.Background) // the pixel range belongs to a dataset
 		if in.Size == 0 {

@@ -43,14 +43,14 @@ func Options() []Option {
 	const what, length, update, images, adversarial, val, machine, start, report = "run", "length", "update", "images", groupAdversarial, "validation", "machine", "start", "report"
 	return []Option{
 		{Name: "data", Group: what, Hidden: true, Help: "dataset directory, archive or pack", Field: func(s *Spec) any { return &s.Data }},
-		{Name: "name", Group: what, Help: "run name, appended to the run directory's timestamp; default: the model name", Field: func(s *Spec) any { return &s.Name }},
+		{Name: "name", Group: what, Help: "run name, appended to the run directory's timestamp; default: the name of a published recipe, else of the model", Field: func(s *Spec) any { return &s.Name }},
 		{Name: "model", Group: what, Help: "model architecture; also accepts a wide ResNet as wrn-DEPTH-WIDTH, a pretrained Hugging Face model as OWNER/NAME[@REVISION] or a folder (see mp help fine-tuning), or a .safetensors file exported from PyTorch (see mp help own-networks)", Field: func(s *Spec) any { return &s.Model }, Words: ModelChoices(), Or: func(name string) bool { return FindModel(name).Name != "" }},
 		{Name: "graph", Group: what, Hidden: true, Help: "graph of an exported model", Field: func(s *Spec) any { return &s.Graph }},
 		{Name: "bn-momentum", Group: what, Optional: true, Help: "momentum of batch norm's running statistics, as in PyTorch; 0 uses the model's, usually 0.1", Field: func(s *Spec) any { return &s.BNMomentum }},
 		{Name: "conv", Group: what, Help: "convolution implementation", Field: func(s *Spec) any { return &s.Conv },
 			Words: []string{ConvLibrary, ConvOwn}},
-		{Name: "recipe", Group: what, Help: "preset for all other options; fast uses Muon, and is the default for scenenet and smallnet without --job, --init or an option of the optimizer; best uses SGD; course uses the exact settings of the MiniPlaces course; robust adds adversarial training; finetune is for pretrained weights, and the default with Hugging Face models", Field: func(s *Spec) any { return &s.Recipe },
-			Words: []string{RecipeCourse, RecipeFast, RecipeBest, RecipeRobust, RecipeFinetune}},
+		{Name: "recipe", Group: what, Help: "preset for all other options; fast uses Muon, and is the default for scenenet and smallnet without --job, --init or an option of the optimizer; best uses SGD; course uses the exact settings of the MiniPlaces course; robust adds adversarial training; finetune is for pretrained weights, and the default with Hugging Face models; the others are published recipes (see mp recipes)", Field: func(s *Spec) any { return &s.Recipe },
+			Words: RecipeNames()},
 		{Name: "seed", Group: what, Help: "random seed", Field: func(s *Spec) any { return &s.Seed }},
 
 		{Name: "val-data", Group: GroupDataset, Help: "validation images: a folder, an archive or a label file; none holds them out of the training images; default: detected", Field: func(s *Spec) any { return &s.ValData }},
@@ -124,7 +124,7 @@ func Options() []Option {
 
 		{Name: groupChoice, Group: adversarial, Help: "adversarial training method; free replays each batch --adv-steps times, so divide the paper's epochs by that number", Field: func(s *Spec) any { return &s.Adversarial },
 			Words: []string{AdversarialNone, AdversarialPGD, AdversarialAPGD, AdversarialFGSMRS, AdversarialNFGSM, AdversarialFree, AdversarialTRADES, AdversarialMART}},
-		{Name: "adv-eps", Group: adversarial, Help: "maximum perturbation, for pixel values in [0, 1]; default: 8/255, or 3/255 with --recipe robust", Field: func(s *Spec) any { return &s.AdvEps }},
+		{Name: "adv-eps", Group: adversarial, Help: "maximum perturbation, for pixel values in [0, 1]; default: 8/255, 128/255 with --adv-norm l2, or 3/255 with --recipe robust", Field: func(s *Spec) any { return &s.AdvEps }},
 		{Name: "adv-norm", Group: adversarial, Optional: true, Help: "norm in which --adv-eps and --adv-step-size are measured; default: linf", Field: func(s *Spec) any { return &s.AdvNorm }, Words: []string{AdvLinf, AdvL2}},
 		{Name: "adv-step-size", Group: adversarial, Help: "attack step size; default: as in the method's paper, scaled by --adv-eps", Field: func(s *Spec) any { return &s.AdvStepSize }},
 		{Name: "adv-steps", Group: adversarial, Help: "attack steps, or replays per batch with free; default: as in the method's paper", Field: func(s *Spec) any { return &s.AdvSteps }},

@@ -44,9 +44,8 @@ func Default(s Spec) (Spec, error) {
 	if s.Recipe == "" {
 		s.Recipe = RecipeBest
 	}
-	if s.Model == "" {
-		s.Model = ModelSceneNet
-	}
+	info := FindRecipe(s.Recipe)
+	s.Model = cmp.Or(s.Model, info.Model(), ModelSceneNet)
 	if s.Conv == "" {
 		s.Conv = ConvLibrary
 	}
@@ -72,6 +71,9 @@ func Default(s Spec) (Spec, error) {
 		if s.Conv == ConvOwn && m.ownConvEpochs > 0 {
 			r.epochs = m.ownConvEpochs
 		}
+	}
+	if info.isPublished() {
+		d, r = info.choose(&s)
 	}
 	d.ValSize, d.ValFrom, d.Flip = Auto, ValFromFiles, true
 	d.Fit, d.Background, d.PixelRange = input.Crop, input.White, Auto
@@ -112,6 +114,9 @@ func Default(s Spec) (Spec, error) {
 	}
 	if d.Recipe == RecipeRobust {
 		robustSchedule(&d, s)
+	}
+	if info.isPublished() {
+		info.apply(&d, s)
 	}
 	return d, nil
 }

@@ -71,6 +71,11 @@ func File(name string, content []byte) Layer {
 		ofRun := hasKeys(mapping, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints") // a run's job.yaml lists defaults too
 		if ofRun {                                                                                                       // for these, a missing key means what earlier versions did
 			s.Fit, s.Background, s.PixelRange, s.Flip = input.Crop, "", "", true
+			for _, o := range Options() {
+				if o.Optional { // a missing key means off, not the recipe's value
+					o.copy(s, Spec{})
+				}
+			}
 		}
 		if ofRun && !hasKeys(mapping, "val-size") {
 			s.release()

@@ -110,6 +110,8 @@ func (s Spec) takes(o Option) bool {
 		return s.EMA > 0
 	case "adv-beta":
 		return s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART
+	case "adv-norm", "adv-init", "adv-keep":
+		return s.iterates()
 	case "adv-steps":
 		return s.Attacked() && s.Adversarial != AdversarialFGSMRS && s.Adversarial != AdversarialNFGSM
 	case "adv-step-size", "adv-start":
@@ -152,7 +154,7 @@ func (s Spec) MetricChanges(next Spec) []string {
 
 // metric keeps the options that define validation and the attack on held-out images, in a canonical form.
 func (s Spec) metric() Spec {
-	m := Spec{Reading: s.Reading, ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, AdvWatchImages: s.AdvWatchImages}
+	m := Spec{Reading: s.Reading, ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, AdvWatchImages: s.AdvWatchImages, AdvNorm: s.AttackNorm()}
 	m.setNormalisation(s.Input())
 	c := s.Input().Conversion
 	m.Fit, m.Background, m.PixelRange = c.Fit, c.Background, c.PixelRange

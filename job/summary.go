@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/data/input"
 	"mp/internal/plain"
 )
 
@@ -22,17 +23,21 @@ func (s Spec) Summary(device string) string {
 		model += ", initialized from " + cmp.Or(s.Pretrained, s.Init)
 	}
 	text := SummaryLine("model", model)
-	shown := []string{"data", "name", "resume", "init", "pretrained", "model", "recipe", "image-size", "epochs", "batch-size", "optimizer", "lr", "schedule", "warmup", groupChoice, "adv-eps"}
+	shown := []string{"data", "name", "resume", "init", "pretrained", "model", "recipe", "image-size", "epochs", "batch-size", "optimizer", "lr", "schedule", "milestones", "warmup", groupChoice, "adv-eps", "adv-norm"}
 	if device != "" {
 		text += SummaryLine("device", fmt.Sprintf("%s (%s, --shards %d, --threads %d)", device, s.Precision, s.Shards, s.Threads))
 		shown = append(shown, "device", "precision", "shards", "threads")
 	}
-	text += SummaryLine("schedule", fmt.Sprintf("epochs %d, batch size %d, %s, lr %g (%s, warmup %.3g)", s.Epochs, s.BatchSize, s.Optimizer, s.LR, s.Schedule, s.Warmup))
+	schedule := s.Schedule
+	if drops, err := s.Drops(); err == nil && s.Schedule == ScheduleStep {
+		schedule += " at " + input.FormatValues(drops)
+	}
+	text += SummaryLine("schedule", fmt.Sprintf("epochs %d, batch size %d, %s, lr %g (%s, warmup %.3g)", s.Epochs, s.BatchSize, s.Optimizer, s.LR, schedule, s.Warmup))
 	text += SummaryLine("augment", s.augmentations())
 	if s.Attacked() {
 		text += SummaryLine("attack", s.TrainingAttack())
 	}
-	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Adversarial: s.Adversarial, AdvEps: s.AdvEps, Init: s.Init, Pretrained: s.Pretrained, Optimizer: s.Optimizer, Epochs: s.Epochs})
+	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Adversarial: s.Adversarial, AdvEps: s.AdvEps, AdvNorm: s.AdvNorm, Init: s.Init, Pretrained: s.Pretrained, Optimizer: s.Optimizer, Epochs: s.Epochs})
 	if err != nil {
 		return text
 	}

@@ -1,0 +1,38 @@
+# summary: N-FGSM, one step from strong noise (de Jorge et al., 2022)
+# source: https://github.com/pdejorge/N-FGSM
+# dataset: CIFAR-10
+# classes: 10
+# published: 80.58 clean, 48.12 PGD-50
+# cost: 8 PFLOP
+# gpu-batch: 128
+# unchecked: The published result is attributed to the paper and was not checked against it; the repository has none.
+# differences:
+#   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
+#     accuracy.
+#   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
+recipe: nfgsm2022
+model: preactresnet18-rawskip
+epochs: 30
+batch-size: 128
+
+optimizer: sgd
+lr: 0.2
+momentum: 0.9
+nesterov: false
+weight-decay: 5e-4
+decay-all: true
+schedule: triangular
+warmup: 15
+min-momentum: 0.8
+
+image-size: 32
+mean: 0.4914,0.4822,0.4465
+std: 0.2471,0.2435,0.2616
+augment: flip
+pad-crop: 4
+
+adversarial: nfgsm
+adv-eps: 8/255
+adv-step-size: 8/255
+adv-batch-norm: update
+adv-watch-images: 0
