@@ -45,7 +45,12 @@ func (c *cluster) Submit(ctx context.Context, req *mppb.SubmitRequest) (*mppb.Jo
 	if err != nil {
 		return nil, err
 	}
-	submit := &membership.Submit{Spec: req.Spec, Directory: req.Directory, Data: toDataset(req.Data), MinWorkers: req.MinWorkers, Key: req.Key, OpenShards: req.OpenShards, Open: req.Open, Inputs: inputs}
+	submit := &membership.Submit{Spec: req.Spec, Directory: req.Directory, Data: toDataset(req.Data), MinWorkers: req.MinWorkers, Key: req.Key, OpenShards: req.OpenShards, Open: req.Open, Inputs: inputs,
+		Sharing: membership.Sharing{MaxWorkers: req.MaxWorkers, Priority: req.Priority, MixedDevices: req.MixedDevices}}
+	if (submit.Sharing != membership.Sharing{} || submit.Data.ExtraSHA256 != "") && !c.awaitLevel(ctx) {
+		return nil, status.Error(codes.FailedPrecondition, "--max-workers, --priority, --mixed-devices and --extra-data need this version on every coordinator; "+
+			"one runs an older version or has been down since the upgrade")
+	}
 	if c.cfg.Trust != nil {
 		submit.By = client.Who(ctx)
 	}
@@ -132,14 +137,15 @@ func (c *cluster) Show(ctx context.Context, name *mppb.JobName) (*mppb.JobDetail
 		if j == nil {
 			return
 		}
-		if describe(s, j); s.View.Job == j.ID {
-			for _, m := range s.View.Members {
+		describe(s, j)
+		if v := s.ViewOf(j.ID); v != nil {
+			for _, m := range v.Members {
 				if w := s.Worker(m.Worker); w != nil {
 					detail.Workers = append(detail.Workers, fromWorker(s, w, seen(w.ID)))
 				}
 			}
 			for _, w := range s.Workers {
-				if known := seen(w.ID); known.Standby != "" {
+				if known := seen(w.ID); known.StandbyOf == j.ID {
 					detail.Workers = append(detail.Workers, fromWorker(s, w, known))
 				}
 			}

@@ -90,8 +90,10 @@ func (c *Coordinator) Facts() metrics.ClusterFacts {
 // workersByState counts who is in.
 func workersByState(s *membership.State, connected func(uint64) bool) map[string]int {
 	shards := map[uint64]int{}
-	for _, m := range s.View.Members {
-		shards[m.Worker] = 1 + len(m.Shards)
+	for v := range s.Views() {
+		for _, m := range v.Members {
+			shards[m.Worker] = 1 + len(m.Shards)
+		}
 	}
 	out := map[string]int{}
 	for _, w := range s.Workers {

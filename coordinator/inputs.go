@@ -44,7 +44,7 @@ func (c *Coordinator) inputsOf(req *mppb.SubmitRequest) ([]membership.FileState,
 
 // waitsFor says whether a job waits for the files of what is submitted now, and is otherwise the same. Their specifications are.
 func waitsFor(j *membership.Job, s *membership.Submit) bool {
-	return len(j.Missing()) > 0 && j.OpenShards == s.OpenShards && slices.Equal(j.Open, s.Open) && j.MinWorkers == s.MinWorkers && j.Data == s.Data && (s.Directory == "" || j.Directory == s.Directory) &&
+	return len(j.Missing()) > 0 && j.OpenShards == s.OpenShards && slices.Equal(j.Open, s.Open) && j.MinWorkers == s.MinWorkers && j.Sharing == s.Sharing && j.Data == s.Data && (s.Directory == "" || j.Directory == s.Directory) &&
 		slices.EqualFunc(j.Inputs, s.Inputs, func(a, b membership.FileState) bool {
 			return a.Path == b.Path && a.Size == b.Size && a.SHA256 == b.SHA256
 		})

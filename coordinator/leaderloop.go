@@ -29,13 +29,13 @@ type leaderLoop struct {
 	ended   chan struct{}      // closed when the loop has ended
 
 	// Of the loop.
-	sessions map[uint64]*session // by worker
-	hellos   []*session          // said Hello, not answered yet
-	busy     bool                // proposals are on their way
-	due      bool                // decide as soon as not busy
-	clock    time.Duration       // the latest time that the decider was told
-	probes   uint64              // requests so far
-	latest   *prepared           // the newest view that was sent to anybody
+	sessions map[uint64]*session  // by worker
+	hellos   []*session           // said Hello, not answered yet
+	busy     bool                 // proposals are on their way
+	due      bool                 // decide as soon as not busy
+	clock    time.Duration        // the latest time that the decider was told
+	probes   uint64               // requests so far
+	latest   map[string]*prepared // by job: the newest view that was sent to anybody
 }
 
 // What the inbox carries, beside *session (a Hello) and func() (a question of a client, answered between two events).
@@ -70,7 +70,7 @@ type outcome struct {
 const inboxSize = 4096
 
 func newLeaderLoop(c *Coordinator, leads *raft.Raft) *leaderLoop {
-	return &leaderLoop{c: c, raft: leads, inbox: make(chan any, inboxSize), ended: make(chan struct{}), sessions: map[uint64]*session{}}
+	return &leaderLoop{c: c, raft: leads, inbox: make(chan any, inboxSize), ended: make(chan struct{}), sessions: map[uint64]*session{}, latest: map[string]*prepared{}}
 }
 
 // errEnded says that this node leads no more.
@@ -151,6 +151,9 @@ func (r *leaderLoop) run(ctx context.Context) {
 	}
 	if r.drawPassKey(ctx) != nil { // this node does not lead any more
 		return
+	}
+	if len(r.c.others()) == 0 { // so that its first worker and job find the level raised
+		r.raiseLevel(ctx)
 	}
 	cfg := r.c.cfg
 	r.c.fsm.read(func(s *membership.State) {
@@ -285,6 +288,7 @@ func (r *leaderLoop) step(ctx context.Context, arrived chan<- proposals) {
 			for _, c := range r.decider.Decide(now, s) {
 				batch = append(batch, proposal{command: c})
 			}
+			r.instruct()
 		}
 	})
 	if len(batch) == 0 {
@@ -351,6 +355,7 @@ func (r *leaderLoop) welcome(state *membership.State, s *session, worker uint64)
 	}
 	s.worker = worker
 	s.number = r.decider.Connected(r.now(), worker)
+	r.decider.Offered(worker, s.offer)
 	r.sessions[worker] = s
 	cfg := r.c.cfg
 	s.send(&mppb.ToWorker{Message: &mppb.ToWorker_Welcome{Welcome: &mppb.Welcome{

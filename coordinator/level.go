@@ -39,3 +39,20 @@ func (r *leaderLoop) allCanApply(ctx context.Context) bool {
 	}
 	return true
 }
+
+// awaitLevel reports whether the cluster has this version's level. It waits briefly, because a new leader is still raising it.
+func (c *Coordinator) awaitLevel(ctx context.Context) (reached bool) {
+	ctx, cancel := context.WithTimeout(ctx, min(3*c.times.FailAfter, 3*time.Second))
+	defer cancel()
+	for {
+		changed := c.fsm.wait()
+		if c.fsm.read(func(s *membership.State) { reached = s.Level >= membership.Level }); reached {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}

@@ -23,6 +23,7 @@ import (
 // own, sends what the loop put in the outbox. The loop waits for neither.
 type session struct {
 	hello membership.Hello
+	offer membership.Offer
 	pass  string // of hello.Previous
 
 	probes sync.Map // channels for the worker's replies, by request ID
@@ -31,7 +32,11 @@ type session struct {
 	worker uint64 // 0: not welcome yet
 	number uint64 // of the session, as membership counts
 	view   uint64 // number of the view it was sent last
+	job    string // of that view
 	lost   string // why the stream ended, once it has
+
+	needs    []membership.Need // that it was sent last; nil: none were
+	switchTo string
 
 	mu     sync.Mutex
 	orders []any // messages to send, in order; at most a handful
@@ -166,7 +171,7 @@ func (c *control) receive(ctx context.Context, r *leaderLoop, stream mppb.Contro
 		return status.Error(codes.InvalidArgument, "the session did not start with a Hello message")
 	}
 	s := newSession(toHello(h))
-	s.pass = h.Pass
+	s.pass, s.offer = h.Pass, membership.Offer{Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector}
 	hello <- s
 	if refusal := c.checkHello(ctx, h); refusal != nil {
 		s.refuse(refusal)
@@ -238,7 +243,7 @@ func (c *control) checkHello(ctx context.Context, h *mppb.Hello) *membership.Ref
 		return &membership.Refusal{Kind: membership.Configuration, Text: text, Advice: advice}
 	}
 	d := h.Data
-	for _, text := range []string{h.Version, h.Host, h.Machine, h.Device, h.Address, h.UnixSocket, h.Name, h.Processor, d.GetTrainSha256(), d.GetValSha256(), d.GetDirectory()} {
+	for _, text := range []string{h.Version, h.Host, h.Machine, h.Device, h.Address, h.UnixSocket, h.Name, h.Processor, h.TestVector, strings.Join(h.Arithmetics, ","), d.GetExtraSha256(), d.GetTrainSha256(), d.GetValSha256(), d.GetDirectory()} {
 		if len(text) > maxHelloText {
 			return &membership.Refusal{Kind: membership.Configuration, Text: fmt.Sprintf("the Hello message has a field of %d bytes; the limit is %d", len(text), maxHelloText), Advice: "run the same version of mp on all machines"}
 		}
@@ -254,6 +259,8 @@ func checkStatus(m *mppb.FromWorker) error {
 		return status.Error(codes.InvalidArgument, "duplicate Hello message")
 	case len(st.GetLedger()) > maxLedger:
 		return status.Errorf(codes.InvalidArgument, "too many ledger entries in one status: %d", len(st.Ledger))
+	case len(st.GetPrepared()) > maxLedger:
+		return status.Errorf(codes.InvalidArgument, "too many prepared jobs in one status: %d", len(st.Prepared))
 	case st == nil:
 		return nil
 	}

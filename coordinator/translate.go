@@ -14,7 +14,24 @@ func toDataset(d *mppb.Dataset) membership.Dataset {
 	if d == nil {
 		return membership.Dataset{}
 	}
-	return membership.Dataset{TrainSHA256: d.TrainSha256, ValSHA256: d.ValSha256, TrainImages: d.TrainImages, ValImages: d.ValImages, Classes: d.Classes, Directory: d.Directory, LeftOut: d.LeftOut}
+	return membership.Dataset{TrainSHA256: d.TrainSha256, ValSHA256: d.ValSha256, TrainImages: d.TrainImages, ValImages: d.ValImages, Classes: d.Classes, Directory: d.Directory, LeftOut: d.LeftOut,
+		ExtraSHA256: d.ExtraSha256, ExtraImages: d.ExtraImages}
+}
+
+func fromDataset(d membership.Dataset) *mppb.Dataset {
+	if d == (membership.Dataset{}) {
+		return nil
+	}
+	return &mppb.Dataset{TrainSha256: d.TrainSHA256, ValSha256: d.ValSHA256, TrainImages: d.TrainImages, ValImages: d.ValImages, Classes: d.Classes, Directory: d.Directory, LeftOut: d.LeftOut,
+		ExtraSha256: d.ExtraSHA256, ExtraImages: d.ExtraImages}
+}
+
+func fromNeeds(needs []membership.Need) *mppb.Needs {
+	m := &mppb.Needs{}
+	for _, n := range needs {
+		m.Jobs = append(m.Jobs, &mppb.Need{Job: n.Job, Data: fromDataset(n.Data), Arithmetic: n.Binding.Arithmetic, TestVector: n.Binding.TestVector})
+	}
+	return m
 }
 
 func toHello(h *mppb.Hello) membership.Hello {
@@ -31,7 +48,10 @@ func toStatus(s *mppb.Status) membership.Status {
 		Job: s.Job, View: s.View, Phase: membership.Phase(s.Phase), Update: s.Update, Progress: s.Progress, CaughtUp: s.CaughtUp,
 		ShardSeconds: s.ShardSeconds, StepSeconds: s.StepSeconds, ImagesPerSecond: s.ImagesPerSecond, MemoryBytes: s.MemoryBytes,
 		Validated: s.Validated, Leaving: s.Leaving, Finished: s.Finished, Failure: s.Failure, ArrivalSkew: s.ArrivalSkew, InboundDelay: s.InboundDelay,
-		Outcome: toOutcome(s.Outcome),
+		Outcome: toOutcome(s.Outcome), Replica: membership.Replica{Update: s.Replica.GetUpdate(), SHA256: s.Replica.GetSha256()},
+	}
+	for _, p := range s.Prepared {
+		st.Prepared = append(st.Prepared, membership.Prepared{Job: p.Job, Data: toDataset(p.Data), Waiting: p.Waiting})
 	}
 	if t := s.StepTime; t != nil {
 		st.StepTime = membership.StepTime{Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}
@@ -68,15 +88,14 @@ func fromRefusal(r *membership.Refusal) *mppb.Refusal {
 	return &mppb.Refusal{Kind: kinds[r.Kind], Text: r.Text, Advice: r.Advice, Unsaved: r.Unsaved}
 }
 
-// fromView is the message for the view in force.
-func fromView(s *membership.State, t membership.Times) *mppb.View {
-	v := &s.View
+// fromView is the message for a current view.
+func fromView(s *membership.State, v *membership.View, t membership.Times) *mppb.View {
 	m := &mppb.View{
 		Job: v.Job, Number: v.Number, Reason: v.Reason, Committed: v.Committed, Checkpoint: v.Checkpoint, CheckpointUpdate: v.CheckpointUpdate,
 		Save: v.Save, HeartbeatMs: milliseconds(t.Beat(len(s.Workers))),
 	}
 	if j := s.Job(v.Job); j != nil {
-		m.Spec, m.Directory = j.Spec, j.Directory
+		m.Spec, m.Directory, m.Data, m.MixedDevices = j.Spec, j.Directory, fromDataset(j.Data), j.MixedDevices
 	}
 	for _, member := range v.Members {
 		w := s.Worker(member.Worker)
@@ -107,12 +126,16 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	m := &mppb.Job{
 		Id: j.ID, State: states[j.State], Spec: j.Spec, Directory: j.Directory, Update: j.Update, Updates: j.Updates(), EpochsDone: j.EpochsDone,
 		Submitted: j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
-		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided,
+		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, Priority: j.Priority,
+		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
 	}
-	if s.View.Job == j.ID {
-		m.View, m.Workers = s.View.Number, uint32(len(s.View.Members))
-		if j.State == membership.JobRunning && s.View.Waiting == "workers" {
-			m.Reason = s.View.Reason
+	if v := s.ViewOf(j.ID); v != nil {
+		m.View, m.Workers = v.Number, uint32(len(v.Members))
+		if j.State == membership.JobRunning && v.Waiting == "workers" {
+			m.Reason = v.Reason
+		}
+		for _, member := range v.Members {
+			m.WorkerIds, m.WorkerNames = append(m.WorkerIds, member.Worker), append(m.WorkerNames, s.Name(member.Worker))
 		}
 	}
 	missing := j.Missing()
@@ -160,15 +183,14 @@ func fromWorker(s *membership.State, w *membership.Worker, seen membership.Seen)
 	m := &mppb.WorkerInfo{
 		Worker: w.ID, Name: s.Name(w.ID), Host: w.Hello.Host, Device: w.Hello.Device, Address: w.Hello.Address, Joined: w.Joined,
 		Phase: mppb.Phase(st.Phase), Update: st.Update, ShardSeconds: st.ShardSeconds, ImagesPerSecond: st.ImagesPerSecond,
-		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: seen.State, Standby: seen.Standby, Machine: w.Hello.Machine,
+		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: seen.State, Standby: seen.Standby, Machine: w.Hello.Machine, Arithmetic: w.Hello.Arithmetic,
 	}
 	if t := st.StepTime; t.Compute > 0 {
 		m.StepTime = &mppb.StepTime{Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}
 	}
-	for _, member := range s.View.Members {
-		if member.Worker == w.ID {
-			m.View, m.Shards = s.View.Number, member.Shards
-		}
+	if v := s.ViewWith(w.ID); v != nil {
+		rank := slices.IndexFunc(v.Members, func(member membership.Member) bool { return member.Worker == w.ID })
+		m.Job, m.View, m.Shards = v.Job, v.Number, v.Members[rank].Shards
 	}
 	return m
 }

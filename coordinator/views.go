@@ -1,6 +1,9 @@
 package coordinator
 
 import (
+	"cmp"
+	"maps"
+	"slices"
 	"sync"
 
 	"google.golang.org/grpc"
@@ -9,43 +12,60 @@ import (
 	"mp/protocol/mppb"
 )
 
-// publish sends the view in force to whoever does not have it.
+// publish sends every worker its current view, unless it has it.
 func (r *leaderLoop) publish() {
-	var view *mppb.View
 	var outside []uint64
 	r.c.fsm.read(func(s *membership.State) {
+		in := map[uint64]*membership.View{}
+		for v := range s.Views() {
+			for _, m := range v.Members {
+				in[m.Worker] = v
+			}
+		}
 		for worker, session := range r.sessions {
-			switch {
-			case s.Worker(worker) == nil:
+			if s.Worker(worker) == nil {
 				if !r.busy { // else its Leave is on its way back from the log, with what to tell it
 					outside = append(outside, worker)
 				}
-			case session.view == s.View.Number || view != nil:
-			case r.latest != nil && r.latest.view.Number == s.View.Number:
-				view = r.latest.view
-			default:
-				view = fromView(s, r.c.times)
+				continue
 			}
+			v := cmp.Or(in[worker], s.Latest(session.job))
+			if session.view == v.Number {
+				continue
+			}
+			p := r.latest[v.Job]
+			if p == nil {
+				p = &prepared{}
+			}
+			if p.view.GetNumber() != v.Number {
+				p = prepare(fromView(s, v, r.c.times), p.view)
+				r.latest[v.Job] = p
+			}
+			session.view, session.job = v.Number, v.Job
+			session.sendView(p)
 		}
+		maps.DeleteFunc(r.latest, func(job string, _ *prepared) bool { return job != "" && s.ViewOf(job) == nil })
 	})
 	for _, worker := range outside {
 		r.dismiss(worker, nil)
 	}
-	if view == nil {
-		return
-	}
-	if r.latest == nil || r.latest.view.Number != view.Number {
-		var before *mppb.View
-		if r.latest != nil {
-			before = r.latest.view
+}
+
+// instruct sends the workers what the last decision asks of them, if that has changed.
+func (r *leaderLoop) instruct() {
+	for worker, s := range r.sessions {
+		if !s.offer.Prepares {
+			continue
 		}
-		r.latest = prepare(view, before)
-	}
-	for _, s := range r.sessions {
-		if s.view != view.Number {
-			s.view = view.Number
-			s.sendView(r.latest)
+		needs, switchTo := r.decider.Orders(worker)
+		if s.needs == nil || !slices.Equal(needs, s.needs) {
+			s.needs = append([]membership.Need{}, needs...)
+			s.send(&mppb.ToWorker{Message: &mppb.ToWorker_Needs{Needs: fromNeeds(needs)}})
 		}
+		if switchTo != "" && switchTo != s.switchTo {
+			s.send(&mppb.ToWorker{Message: &mppb.ToWorker_SwitchTo{SwitchTo: switchTo}})
+		}
+		s.switchTo = switchTo
 	}
 }
 

@@ -19,20 +19,22 @@ type Arrival struct {
 func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	l.look(now)
 	if l.c.Protocol != 0 && h.Protocol != l.c.Protocol {
-		return l.refuse(&Refusal{Kind: Configuration, Text: fmt.Sprintf("protocol mismatch: %s on host %s uses protocol %d, the coordinator uses %d", h.Device, h.Host, h.Protocol, l.c.Protocol),
+		return l.refuse(h, &Refusal{Kind: Configuration, Text: fmt.Sprintf("protocol mismatch: %s on host %s uses protocol %d, the coordinator uses %d", h.Device, h.Host, h.Protocol, l.c.Protocol),
 			Advice: "run the same version of mp on all machines"})
 	}
 	if a, final := l.arriveInUpgrade(s, h); final {
 		return a
 	}
-	if w := l.recurs.last; w != nil && h.Previous == w.ID && w.sameProcess(h) { // only its connection had failed
-		l.recurs.attempts = 0
+	for _, jc := range l.controllers {
+		if w := jc.recurs.last; w != nil && h.Previous == w.ID && w.sameProcess(h) { // only its connection had failed
+			jc.recurs.attempts = 0
+		}
 	}
 	join := Command{Join: &Join{Hello: h}}
 	w := s.claimant(h)
 	if w == nil {
 		if r := cmp.Or(s.unfit(h), s.unreachable(h)); r != nil {
-			return l.refuse(r)
+			return l.refuse(h, r)
 		}
 		return Arrival{Commands: []Command{join}}
 	}
@@ -42,7 +44,7 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 		return Arrival{Resume: w.ID}
 	case !p.connected:
 		if r := cmp.Or(s.unfit(h), s.unreachable(h)); r != nil {
-			return l.refuse(r)
+			return l.refuse(h, r)
 		}
 		leave := &Leave{Worker: w.ID, Cause: Absent, Text: fmt.Sprintf("replaced by process %d on the same device", h.PID)}
 		if p.gone != "" {
@@ -57,7 +59,7 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 		return Arrival{Refusal: &Refusal{Kind: Fenced, Advice: "retry shortly",
 			Text: fmt.Sprintf("%s still owns %s; its last heartbeat was %s ago", w.short(), h.Device, seconds((now - p.heard).Seconds()))}}
 	}
-	return l.refuse(taken(w, h))
+	return l.refuse(h, taken(w, h))
 }
 
 // unreachable refuses a worker if it would form a ring between two machines, one of which listens on loopback only. It is not part of unfit,
@@ -82,10 +84,13 @@ func (h *Hello) loopback() bool {
 }
 
 // refuse also has the refusal told.
-func (l *Leader) refuse(r *Refusal) Arrival {
+func (l *Leader) refuse(h Hello, r *Refusal) Arrival {
 	what := "rejected: "
 	if r.Kind == Later {
-		what = "not admitted yet: "
+		if l.later[h.device()] { // it asks every second
+			return Arrival{Refusal: r}
+		}
+		what, l.later[h.device()] = "not admitted yet: ", true
 	}
 	if len(l.notes) < 100 {
 		l.notes = append(l.notes, Command{Note: &Note{Topic: TopicJoin, Text: what + r.Text, Advice: r.Advice, Warning: true}})

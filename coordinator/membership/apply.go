@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -40,6 +41,9 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return fail("entry %d has %d commands, expected one: %w", index, n, ErrCommand)
 	}
 	a := &apply{State: s, time: c.Time}
+	if s.Level < concurrentLevel {
+		c.downgrade()
+	}
 	switch {
 	case c.Progress != nil:
 		return a.progress(c.Progress)
@@ -76,6 +80,24 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return Result{}
 	default:
 		return a.note(c.Note)
+	}
+}
+
+// downgrade drops the fields that coordinators below concurrentLevel do not decode, so that all have the same state.
+func (c *Command) downgrade() {
+	switch {
+	case c.Join != nil:
+		c.Join = new(*c.Join)
+		c.Join.Hello.Data.ExtraSHA256, c.Join.Hello.Data.ExtraImages = "", 0
+	case c.Submit != nil:
+		c.Submit = new(*c.Submit)
+		c.Submit.Data.ExtraSHA256, c.Submit.Data.ExtraImages, c.Submit.Sharing = "", 0, Sharing{}
+	case c.Start != nil:
+		c.Start = new(*c.Start)
+		c.Start.Data.ExtraSHA256, c.Start.Data.ExtraImages, c.Start.Binding = "", 0, Binding{}
+	case c.SetView != nil:
+		c.SetView = new(*c.SetView)
+		c.SetView.Binding = Binding{}
 	}
 }
 
@@ -133,7 +155,7 @@ func (a *apply) join(j *Join) Result {
 	}
 	h := j.Hello
 	for _, word := range []*string{&h.Version, &h.Host, &h.Machine, &h.Device, &h.DeviceUUID, &h.Address, &h.UnixSocket, &h.Name, &h.Arithmetic, &h.Processor,
-		&h.CuDNN, &h.CuBLAS, &h.Data.TrainSHA256, &h.Data.ValSHA256, &h.Data.Directory} {
+		&h.CuDNN, &h.CuBLAS, &h.Data.TrainSHA256, &h.Data.ValSHA256, &h.Data.ExtraSHA256, &h.Data.Directory} {
 		*word = clip(*word, maxWord)
 	}
 	if r := a.unfit(h); r != nil {
@@ -162,40 +184,51 @@ func (s *State) unfit(h Hello) *Refusal {
 	if h.Machine == "" || h.Device == "" || h.Address == "" {
 		return no("this is a bug in the worker; please report it", "a worker on host %s has an empty machine ID, device or address (%q, %q, %q)", h.Host, h.Machine, h.Device, h.Address)
 	}
-	version, data, whose := "", Dataset{}, ""
+	version := ""
 	if j := s.Running(); j != nil {
-		version, data, whose = j.Version, j.Data, j.ID
+		version = j.Version
 	}
 	if len(s.Workers) > 0 {
 		w := s.Workers[0]
 		if h.Protocol != w.Hello.Protocol {
 			return no("run the same version of mp on all machines", "protocol mismatch: %s on host %s uses protocol %d, %s uses %d", h.Device, h.Host, h.Protocol, w.short(), w.Hello.Protocol)
 		}
-		if a, b := w.Hello.Arithmetic, h.Arithmetic; a != "" && b != "" && a != b {
-			return no("use one processor type per cluster, and a separate coordinator for each type",
-				"processor mismatch: %s on host %s uses %s, %s uses %s, so their results would not be bit-identical", h.Device, h.Host, b, w.short(), a)
-		}
-		for _, w := range s.Workers {
-			if d := h.Difference(w.Hello.Versions); d != "" {
-				return no("install the same cuDNN and cuBLAS on all machines", "%s on host %s has %s, which %s has: their results may differ", h.Device, h.Host, d, w.short())
-			}
-		}
-		if version == "" {
-			version = w.Hello.Version
-		}
-		if data == (Dataset{}) {
-			data, whose = w.Hello.Data, w.short()
-		}
+		version = cmp.Or(version, w.Hello.Version)
 	}
 	if version != "" && h.Version != version {
 		return no("run the same version of mp on all machines; to change versions, drain the job and restart all workers",
 			"version mismatch: %s on host %s runs %s, the other workers run %s", h.Device, h.Host, h.Version, version)
 	}
-	if what := data.differs(h.Data); what != "" {
-		return no("give every worker the same dataset; compare the output of `mp data show` on both machines", "dataset mismatch: the images of %s on host %s (%s) differ from "+
-			"those of %s: %s", h.Device, h.Host, h.Data.Directory, whose, what)
+	if s.Level >= concurrentLevel {
+		return nil
+	}
+	if text := s.unlike(h); text != "" {
+		return &Refusal{Kind: Later, Text: clip(text, maxText), Advice: "such workers can join once every coordinator is upgraded and running"}
 	}
 	return nil
+}
+
+// unlike describes how a worker's device or dataset differs from the cluster's, which has only one of each below concurrentLevel.
+func (s *State) unlike(h Hello) string {
+	data, whose := Dataset{}, ""
+	if j := s.Running(); j != nil {
+		data, whose = j.Data, j.ID
+	}
+	for i, w := range s.Workers {
+		if a, b := w.Hello.Arithmetic, h.Arithmetic; i == 0 && a != "" && b != "" && a != b {
+			return fmt.Sprintf("processor mismatch: %s on host %s uses %s, %s uses %s", h.Device, h.Host, b, w.short(), a)
+		}
+		if d := h.Difference(w.Hello.Versions); d != "" {
+			return fmt.Sprintf("%s on host %s has %s, which %s has", h.Device, h.Host, d, w.short())
+		}
+		if i == 0 && data == (Dataset{}) {
+			data, whose = w.Hello.Data, w.short()
+		}
+	}
+	if what := data.differs(h.Data); what != "" {
+		return fmt.Sprintf("dataset mismatch: the images of %s on host %s (%s) differ from those of %s: %s", h.Device, h.Host, h.Data.Directory, whose, what)
+	}
+	return ""
 }
 
 // differs says how other is not the same images, or "". What one of them does not say is not compared.
@@ -218,6 +251,7 @@ func (d Dataset) differs(other Dataset) string {
 		number("validation images", d.ValImages, other.ValImages),
 		hash("training images", d.TrainSHA256, other.TrainSHA256),
 		hash("validation images", d.ValSHA256, other.ValSHA256),
+		hash("extra images", d.ExtraSHA256, other.ExtraSHA256),
 	} {
 		if s != "" {
 			return s
@@ -303,9 +337,16 @@ func (a *apply) leave(l *Leave) Result {
 		return fail("remove worker %d for cause %q: %w", l.Worker, l.Cause, ErrCommand)
 	}
 	w := a.Workers[i]
-	m := a.View.member(w.ID)
-	e := Event{Topic: TopicLeave, Worker: w.ID, Text: w.name() + " " + l.Cause.verb(), View: a.View.Number, DetectSeconds: finite(l.DetectSeconds), Warning: l.Cause.Fault() || l.Unsaved}
-	if j := a.Running(); j != nil && (m != nil || l.Unsaved) {
+	in := a.current(func(v *View) bool { return v.member(w.ID) != nil })
+	j, view := a.holding(l.Job), a.Latest(l.Job)
+	if in != nil {
+		j, view = a.holding(in.View.Job), &in.View
+	}
+	if a.Level < concurrentLevel {
+		j = a.Running()
+	}
+	e := Event{Topic: TopicLeave, Worker: w.ID, Text: w.name() + " " + l.Cause.verb(), View: view.Number, DetectSeconds: finite(l.DetectSeconds), Warning: l.Cause.Fault() || l.Unsaved}
+	if j != nil && (in != nil || l.Unsaved) {
 		e.Job, e.Update = j.ID, j.Update
 		if l.Cause != Failed { // whose last words say where
 			e.Text += " " + j.at()
@@ -318,14 +359,14 @@ func (a *apply) leave(l *Leave) Result {
 	if l.Cause.Fault() {
 		e.Advice = l.Cause.advice(w)
 	}
-	if m != nil {
+	if in != nil {
 		switch {
-		case a.First == nil && (l.Cause.Fault() || l.Cause == Expelled):
-			a.First = &Cut{Worker: w.ID, Text: e.Text, Advice: e.Advice, DetectSeconds: e.DetectSeconds, Count: 1}
-		case a.First != nil:
-			a.First.Count++
-			if len(a.First.More) < 3 {
-				a.First.More = append(a.First.More, w.short()+" "+l.Cause.verb())
+		case in.First == nil && (l.Cause.Fault() || l.Cause == Expelled):
+			in.First = &Cut{Worker: w.ID, Text: e.Text, Advice: e.Advice, DetectSeconds: e.DetectSeconds, Count: 1}
+		case in.First != nil:
+			in.First.Count++
+			if len(in.First.More) < 3 {
+				in.First.More = append(in.First.More, w.short()+" "+l.Cause.verb())
 			}
 		}
 	}
@@ -353,7 +394,7 @@ func (a *apply) note(n *Note) Result {
 	if n.Topic == "" || n.Text == "" {
 		return fail("note without topic or text: %w", ErrCommand)
 	}
-	e := Event{Topic: clip(n.Topic, maxWord), Text: n.Text, Advice: n.Advice, Warning: n.Warning, Worker: n.Worker, View: a.View.Number}
+	e := Event{Topic: clip(n.Topic, maxWord), Text: n.Text, Advice: n.Advice, Warning: n.Warning, Worker: n.Worker, View: a.Latest(n.Job).Number}
 	if n.Job != "" {
 		j := a.Job(n.Job)
 		if j == nil {

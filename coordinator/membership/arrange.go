@@ -23,38 +23,41 @@ func (c *candidate) shards() []uint32 {
 	return nil
 }
 
-// arrange decides which view follows the one in force.
-func (jc *controller) arrange(now time.Duration, s *State, going []going) []Command {
-	j, v := s.Running(), &s.View
-	if j == nil {
-		if v.Job == "" {
-			return nil
-		}
-		reason := v.Job + " has ended"
-		if old := s.Job(v.Job); old != nil {
-			reason = fmt.Sprintf("%s has ended (%s): %s", old.ID, old.State, old.Reason)
-		}
-		return set(&SetView{Base: v.Number, Waiting: "idle", Reason: reason})
-	}
-	jc.collect(s, j, going)
+// arrange decides which view follows the job's current one.
+func (jc *controller) arrange(now time.Duration, s *State, j *Job, going []going) []Command {
+	jc.collect(j, going)
 	h := jc.holders()
 	if h.any {
 		jc.noState = 0
 	}
-	saved := j.saved()
 	switch {
 	case j.State == JobDraining:
-		return jc.drain(now, s, j, h)
+		return jc.drain(now, j, h)
 	case jc.isOther(j.Version):
-		return jc.handOver(now, s, j, h, theUpgrade, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, jc.c.Version))
-	case h.unsaved(j) && !jc.late(now):
-		return jc.saveFirst(now, s, j)
+		return jc.handOver(now, j, h, theUpgrade, fmt.Sprintf("saving %s for an upgrade: its workers run version %s, the coordinators run %s", j.ID, j.Version, jc.c.Version))
+	case jc.displaced(j):
+		h.any = h.any && !jc.abandoned
+		return jc.handOver(now, j, h, jc.yieldsTo, "saving "+j.ID+": "+jc.yieldsTo+" needs its workers")
+	case jc.unsaved(j, h) && !jc.late(now):
+		return jc.saveFirst(now, j)
 	case j.State == JobPaused:
-		return jc.rest(now, s, j, "paused", j.ID+" is paused", "mp jobs resume "+j.ID)
-	case !h.staying && j.Update > saved:
-		return jc.goBack(now, s, j)
+		return jc.rest(j, "paused", j.ID+" is paused", "mp jobs resume "+j.ID)
+	case !h.staying && j.Update > j.saved():
+		return jc.goBack(now, j)
 	}
 	return jc.compute(now, s, j, !h.staying)
+}
+
+// displaced reports whether other jobs leave the job fewer workers than it needs.
+func (jc *controller) displaced(j *Job) bool {
+	staying, least := 0, 1
+	if j.State == JobRunning {
+		staying, least = jc.pending, jc.minWorkers(j)
+	}
+	for i := range jc.candidates {
+		staying += one(!jc.candidates[i].leaving)
+	}
+	return jc.yieldsTo != "" && staying < least
 }
 
 // holding is what is known of those who have the whole state.
@@ -72,90 +75,88 @@ func (jc *controller) holders() holding {
 			h.any = true
 			h.staying = h.staying || !c.leaving
 			h.newest = max(h.newest, c.update)
-			h.known = h.known && c.p.connected && (!c.member || c.p.st.View == jc.view)
+			h.known = h.known && c.p.connected && (!c.member || c.p.st.View == jc.v.Number)
 		}
 	}
 	return h
 }
 
-// unsaved reports whether all workers with the state are leaving, and no checkpoint has it.
-func (h holding) unsaved(j *Job) bool { return h.any && !h.staying && h.newest > j.saved() }
+// unsaved reports whether all workers with the state are leaving, and no checkpoint has it. A member that yields may be in a step that
+// it has not reported yet, so it is stopped first.
+func (jc *controller) unsaved(j *Job, h holding) bool {
+	return h.any && !h.staying && (h.newest > j.saved() || !jc.stopped(h) && slices.ContainsFunc(jc.candidates, func(c candidate) bool { return c.member && c.holder && c.p.yields }))
+}
 
-// members says whether the view in force is the job's and computes.
-func (jc *controller) members(v *View, j *Job) bool { return v.Job == j.ID && len(v.Members) > 0 }
+// stopped reports whether no further step can happen, so that h.newest is final.
+func (jc *controller) stopped(h holding) bool { return h.known && (jc.v.Save || !jc.computes()) }
+
+// guard decides whether departing workers must stay until the state is saved. A save that has stalled for a Window is abandoned, so that
+// it does not block other jobs.
+func (jc *controller) guard(now time.Duration, j *Job) {
+	jc.guarded, jc.losing = false, false
+	progress := uint64(0)
+	for _, p := range jc.ranks {
+		if p != nil {
+			progress += p.st.Progress
+		}
+	}
+	if !jc.v.Save || progress != jc.progress {
+		jc.progress, jc.savingAt = progress, now
+	}
+	jc.abandoned = jc.yieldsTo != "" && (jc.abandoned || now > jc.savingAt+jc.c.Times.Window)
+	if slices.ContainsFunc(jc.roll, func(p *peer) bool { return p.home == jc && (p.st.Leaving || p.yields) }) {
+		jc.collect(j, nil)
+		jc.losing = jc.unsaved(j, jc.holders())
+		jc.guarded = jc.losing && !jc.late(now)
+	}
+}
+
+// computes says whether the job's view has members.
+func (jc *controller) computes() bool { return len(jc.v.Members) > 0 }
 
 // collect lists who could be in the next view, members of the one in force first, then by age.
-func (jc *controller) collect(s *State, j *Job, going []going) {
+func (jc *controller) collect(j *Job, going []going) {
 	jc.candidates = jc.candidates[:0]
-	same := s.View.Job == j.ID
-	add := func(w *Worker, p *peer) {
-		if len(going) > 0 && isGoing(going, w.ID) {
+	add := func(p *peer) {
+		if len(going) > 0 && isGoing(going, p.w.ID) {
 			return
 		}
-		c := candidate{w: w, p: p, member: same && jc.member(p), leaving: p.st.Leaving}
-		switch {
-		case !p.connected: // it has time to come back
-			if !c.member {
-				return
-			}
+		c := candidate{w: p.w, p: p, member: jc.member(p), leaving: p.st.Leaving || p.yields, holder: p.holds(j), update: p.st.Update}
+		if c.member && (!p.connected || !p.spoke) { // it has time to come back
 			c.holder, c.update = len(p.has.Shards) > 0, j.Update
-		case !p.spoke:
-			if !c.member {
-				return
-			}
-			c.holder, c.update = len(p.has.Shards) > 0, j.Update
-		case p.st.Phase == Loading && !c.member:
-			return
-		case !sameImages(&j.Data, &w.Hello.Data):
-			return
-		default:
-			c.holder, c.update = p.st.Job == j.ID && p.st.CaughtUp && p.st.Update >= j.Update, p.st.Update
 		}
 		jc.candidates = append(jc.candidates, c)
 	}
-	if same {
-		for _, p := range jc.ranks {
-			if p != nil {
-				add(p.w, p)
-			}
+	for _, p := range jc.ranks {
+		if p != nil {
+			add(p)
 		}
 	}
 	for _, p := range jc.roll {
-		if !(same && jc.member(p)) {
-			add(p.w, p)
+		if p.job == jc && !jc.member(p) {
+			add(p)
 		}
 	}
 }
 
-// sameImages is Dataset.differs without words.
-func sameImages(a, b *Dataset) bool {
-	return (a.Classes == b.Classes || a.Classes == 0 || b.Classes == 0) && (a.TrainImages == b.TrainImages || a.TrainImages == 0 || b.TrainImages == 0) &&
-		(a.ValImages == b.ValImages || a.ValImages == 0 || b.ValImages == 0) &&
-		(a.TrainSHA256 == b.TrainSHA256 || a.TrainSHA256 == "" || b.TrainSHA256 == "") && (a.ValSHA256 == b.ValSHA256 || a.ValSHA256 == "" || b.ValSHA256 == "")
-}
-
-func set(v *SetView) []Command { return []Command{{SetView: v}} }
-
 // rest makes a view in which nobody computes, unless that is so already for the same cause.
-func (jc *controller) rest(now time.Duration, s *State, j *Job, waiting, reason, advice string) []Command {
-	if s.View.Job == j.ID && len(s.View.Members) == 0 && s.View.Waiting == waiting && s.First == nil {
+func (jc *controller) rest(j *Job, waiting, reason, advice string) []Command {
+	if jc.v.Job == j.ID && len(jc.v.Members) == 0 && jc.v.Waiting == waiting && !jc.cut {
 		return nil
 	}
 	jc.settling = 0
-	return set(jc.stamp(&SetView{Base: s.View.Number, Job: j.ID, Waiting: waiting, Reason: reason, Advice: advice}))
+	return jc.set(&SetView{Base: jc.v.Number, Job: j.ID, Waiting: waiting, Reason: reason, Advice: advice})
 }
 
-// stamp says whether a view answers a fault.
-func (jc *controller) stamp(v *SetView) *SetView {
-	if jc.faultAt != 0 {
-		v.Fault = true
-	}
-	return v
+// set proposes a view, and marks it if it answers a fault.
+func (jc *controller) set(v *SetView) []Command {
+	v.Fault = jc.faultAt != 0
+	return []Command{{SetView: v}}
 }
 
 // goBack goes back to the newest state that there is, mostly a checkpoint, when nobody comes back with the newest. It waits a moment: whoever was only cut off
 // for a short time saves everybody's work.
-func (jc *controller) goBack(now time.Duration, s *State, j *Job) []Command {
+func (jc *controller) goBack(now time.Duration, j *Job) []Command {
 	if jc.noState == 0 {
 		jc.noState = now
 	}
@@ -168,18 +169,18 @@ func (jc *controller) goBack(now time.Duration, s *State, j *Job) []Command {
 		}
 	}
 	if !present {
-		return jc.rest(now, s, j, "workers", "no workers are left", "start a worker with `mp worker`")
+		return jc.rest(j, "workers", "no workers are left", "start a worker with `mp worker`")
 	}
 	if due := jc.noState + jc.c.Times.StateWait; now < due {
 		jc.by(due)
-		return jc.rest(now, s, j, "state", fmt.Sprintf("no worker has the training state of update %d; waiting %s for one to reconnect", j.Update, seconds(jc.c.Times.StateWait.Seconds())), "")
+		return jc.rest(j, "state", fmt.Sprintf("no worker has the training state of update %d; waiting %s for one to reconnect", j.Update, seconds(jc.c.Times.StateWait.Seconds())), "")
 	}
 	jc.noState, jc.known = 0, nil
-	return []Command{{RollBack: &RollBack{Job: j.ID, View: s.View.Number, Update: target, Reason: "all workers with the latest training state were lost"}}}
+	return []Command{{RollBack: &RollBack{Job: j.ID, View: jc.v.Number, Update: target, Reason: "all workers with the latest training state were lost"}}}
 }
 
 // drain saves a job and gives its place to the next one.
-func (jc *controller) drain(now time.Duration, s *State, j *Job, h holding) []Command {
+func (jc *controller) drain(now time.Duration, j *Job, h holding) []Command {
 	end := func(reason string) []Command {
 		return []Command{{End: &End{Job: j.ID, State: JobPaused, Reason: reason}}}
 	}
@@ -189,26 +190,26 @@ func (jc *controller) drain(now time.Duration, s *State, j *Job, h holding) []Co
 		return end(fmt.Sprintf("no worker has its training state; it will resume from update %d", saved))
 	case !h.any:
 		return end("it has made no progress yet")
-	case h.newest <= saved && h.known && (s.View.Save || !jc.members(&s.View, j)):
+	case h.newest <= saved && jc.stopped(h):
 		return end(fmt.Sprintf("it will resume from update %d", saved))
 	}
-	return jc.save(now, s, j, j.ID+" is draining: saving a checkpoint")
+	return jc.save(now, j, j.ID+" is draining: saving a checkpoint")
 }
 
 // saveFirst saves the state before the last who have it leave.
-func (jc *controller) saveFirst(now time.Duration, s *State, j *Job) []Command {
-	return jc.save(now, s, j, "all workers with the training state are leaving: saving a checkpoint first")
+func (jc *controller) saveFirst(now time.Duration, j *Job) []Command {
+	return jc.save(now, j, "all workers with the training state are leaving: saving a checkpoint first")
 }
 
 // save makes a view that saves, of those who have the state, unless it is in force already.
-func (jc *controller) save(now time.Duration, s *State, j *Job, reason string) []Command {
-	if s.View.Save && jc.members(&s.View, j) && !jc.lost(&s.View) && !jc.broken(now, s) && !jc.outdone() {
+func (jc *controller) save(now time.Duration, j *Job, reason string) []Command {
+	if jc.v.Save && jc.computes() && !jc.lost() && !jc.broken(now) && !jc.outdone() {
 		return nil
 	}
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return !c.holder })
-	v := jc.build(s, j, jc.candidates, false)
+	v := jc.build(j, jc.candidates, false)
 	v.Save, v.Reason = true, reason
-	return set(jc.stamp(v))
+	return jc.set(v)
 }
 
 // outdone says whether somebody outside the view in force has a newer state than all its members: it had not said so yet when
@@ -230,7 +231,10 @@ func (jc *controller) outdone() bool {
 func (jc *controller) late(now time.Duration) bool {
 	for i := range jc.candidates {
 		c := &jc.candidates[i]
-		if due := c.p.leaving + jc.c.Times.Drain - 2*jc.c.Times.FailAfter; c.leaving && c.holder && now < due {
+		if c.holder && c.p.yields && !jc.abandoned {
+			return false
+		}
+		if due := c.p.leaving + jc.c.Times.Drain - 2*jc.c.Times.FailAfter; c.p.st.Leaving && c.holder && now < due {
 			jc.by(due)
 			return false
 		}
@@ -239,23 +243,23 @@ func (jc *controller) late(now time.Duration) bool {
 }
 
 // lost says whether members of the view in force cannot be in the next one.
-func (jc *controller) lost(v *View) bool {
+func (jc *controller) lost() bool {
 	n := 0
 	for i := range jc.candidates {
 		if jc.candidates[i].member {
 			n++
 		}
 	}
-	return n != len(v.Members)
+	return n != len(jc.v.Members)
 }
 
 // handOver saves a job that cannot continue with these workers, and returns it to the queue.
-func (jc *controller) handOver(now time.Duration, s *State, j *Job, h holding, purpose, reason string) []Command {
+func (jc *controller) handOver(now time.Duration, j *Job, h holding, purpose, reason string) []Command {
 	saved := j.saved()
-	if h.any && !(h.newest <= saved && h.known && (s.View.Save || !jc.members(&s.View, j))) {
-		return jc.save(now, s, j, reason)
+	if h.any && !(h.newest <= saved && jc.stopped(h)) {
+		return jc.save(now, j, reason)
 	}
-	if !h.any && j.Update > saved { // whoever has the state may be on its way from the leader before
+	if !h.any && j.Update > saved && !jc.abandoned { // whoever has the state may be on its way from the leader before
 		if jc.noState == 0 {
 			jc.noState = now
 		}

@@ -70,6 +70,15 @@ type Dataset struct {
 	Classes     uint32 `json:"classes,omitempty"`
 	Directory   string `json:"directory,omitempty"`
 	LeftOut     uint32 `json:"leftOut,omitempty"`
+	ExtraSHA256 string `json:"extraSHA256,omitempty"`
+	ExtraImages uint32 `json:"extraImages,omitempty"`
+}
+
+// Sharing is how a job shares the cluster with others; see mppb.SubmitRequest.
+type Sharing struct {
+	MaxWorkers   uint32 `json:"maxWorkers,omitempty"` // 0: no limit
+	Priority     int32  `json:"priority,omitempty"`
+	MixedDevices bool   `json:"mixedDevices,omitempty"`
 }
 
 // Cause says why a worker left.
@@ -98,9 +107,11 @@ type Leave struct {
 	Text          string  `json:"text"` // "connection reset", "no sign of life for 1.0 s"
 	DetectSeconds float64 `json:"detectSeconds,omitempty"`
 	Unsaved       bool    `json:"unsaved,omitempty"` // with Drained: the job's newest state leaves with it
+	Job           string  `json:"job,omitempty"`     // with Unsaved
 }
 
-// SetView replaces the view. It is refused with ErrStale unless Base is the number of the view in force.
+// SetView replaces the current view whose number is Base, and is refused with ErrStale if there is none. From concurrentLevel on, Base is 0
+// for a job that has no view.
 type SetView struct {
 	Base    uint64   `json:"base"`
 	Job     string   `json:"job,omitempty"` // empty: of no job, with no members
@@ -110,6 +121,7 @@ type SetView struct {
 	Fault   bool     `json:"fault,omitempty"`   // it answers a fault
 	Save    bool     `json:"save,omitempty"`    // see View.Save
 	Waiting string   `json:"waiting,omitempty"` // without members: what it waits for, one word ("workers", "state", "paused", "idle")
+	Binding Binding  `json:"binding,omitzero"`  // replaces the job's, which its members complete; zero: unchanged
 }
 
 // Member is a worker of a view; its rank is its place.
@@ -150,6 +162,7 @@ type Submit struct {
 	Open       []string        `json:"open,omitempty"`       // options of which the same is true
 	Inputs     []FileState     `json:"inputs,omitempty"`     // files that the specification names; the job waits for them
 	By         string          `json:"by,omitempty"`         // who submitted it, if a certificate shows that
+	Sharing
 }
 
 // Verb is what a person asks of a job.
@@ -178,11 +191,12 @@ type Revoke struct {
 	By   string `json:"by,omitempty"`
 }
 
-// Start makes a queued job the running one.
+// Start makes a queued job a running one.
 type Start struct {
 	Job     string  `json:"job"`
 	Data    Dataset `json:"data"`    // of its first workers
 	Version string  `json:"version"` // of its first workers
+	Binding Binding `json:"binding,omitzero"`
 
 	// What the job left open, decided by its first workers.
 	Shards  uint32                     `json:"shards,omitempty"`

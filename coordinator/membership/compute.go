@@ -9,38 +9,36 @@ import (
 
 // compute decides who computes a job that runs.
 func (jc *controller) compute(now time.Duration, s *State, j *Job, fresh bool) []Command {
-	v, t := &s.View, jc.c.Times
+	v, t := &jc.v, jc.c.Times
 	least := jc.minWorkers(j)
-	leaver := ""
-	for i := range jc.candidates {
-		if c := &jc.candidates[i]; c.leaving && c.member && leaver == "" {
-			leaver = c.w.name()
-		}
-	}
+	leaver := jc.departure()
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return c.leaving })
 	jc.skipStandby(now, least)
 	jc.keepOut(s, j, least)
 	n := len(jc.candidates)
 	if n < least {
+		if n+jc.pending >= least && jc.v.Job == "" {
+			return nil
+		}
 		reason := shortage(n, least)
 		if jc.short = cmp.Or(jc.short, max(now, 1)); jc.startable && now > jc.short+t.Window {
-			return jc.handOver(now, s, j, jc.holders(), theQueue, "saving "+j.ID+" so that the next job can run: "+reason)
+			return jc.handOver(now, j, jc.holders(), theQueue, "saving "+j.ID+" so that the next job can run: "+reason)
 		}
 		if n == 0 {
 			reason = "no workers are left"
 		}
 		if leaver != "" {
-			reason = leaver + " is leaving; " + reason
+			reason = leaver + "; " + reason
 		}
-		return jc.rest(now, s, j, "workers", reason, "start a worker with `mp worker`")
+		return jc.rest(j, "workers", reason, "start a worker with `mp worker`")
 	}
 	jc.short = 0
-	running := jc.members(v, j)
-	if fresh && !running && jc.settle(now) {
+	running := jc.computes()
+	if fresh && !running && jc.settle(now, j) {
 		return nil
 	}
-	again := jc.broken(now, s)
-	must := !running || v.Save || jc.lost(v) || again
+	again := jc.broken(now)
+	must := !running || v.Save || jc.lost() || again
 	joiners, caught := 0, 0
 	for i := range jc.candidates {
 		switch c := &jc.candidates[i]; {
@@ -57,9 +55,9 @@ func (jc *controller) compute(now time.Duration, s *State, j *Job, fresh bool) [
 		}
 	}
 	if must || joiners > 0 {
-		next := jc.build(s, j, jc.candidates, fresh)
+		next := jc.build(j, jc.candidates, fresh)
 		jc.review.since = 0
-		alive := again && !jc.lost(v)
+		alive := again && !jc.lost()
 		next.Reason, next.Advice = jc.why(s, j, running, alive, leaver)
 		if alive {
 			jc.again++
@@ -67,26 +65,39 @@ func (jc *controller) compute(now time.Duration, s *State, j *Job, fresh bool) [
 				jc.faultAt = max(jc.trouble.at, 1)
 			}
 		}
-		return set(jc.stamp(next))
+		return jc.set(next)
 	}
-	if out := jc.reviewStandby(now, s, j, least); out != nil {
+	if out := jc.reviewStandby(now, j, least); out != nil {
 		return out
 	}
-	return jc.deal(now, s, j, fresh, caught)
+	return jc.deal(now, j, fresh, caught)
+}
+
+// departure describes the members that leave the view, or returns "".
+func (jc *controller) departure() string {
+	var moving []string
+	for _, c := range jc.candidates {
+		switch {
+		case c.member && c.p.yields && jc.yieldsTo != "":
+			moving = append(moving, c.w.short())
+		case c.member && c.leaving:
+			return c.w.name() + " is leaving"
+		}
+	}
+	if moving == nil {
+		return ""
+	}
+	return jc.yieldsTo + " takes " + list(moving)
 }
 
 // keepOut takes those out of the candidates who are in quarantine and not needed, and those for whom there is nothing to do.
 func (jc *controller) keepOut(s *State, j *Job, least int) {
 	limit := int(j.Plan.Shards) + max(1, int(j.Plan.Shards)/8) // a few more than shards, who take over at once
+	limit = min(limit, int(cmp.Or(j.MaxWorkers, maxWorkers)))
 	if len(s.Quarantines) == 0 && len(jc.candidates) <= limit {
 		return
 	}
-	level := func(c *candidate) uint32 {
-		if r := s.record(c.w.Hello.Machine, c.w.Hello.device().device); r != nil && r.Active {
-			return r.Level
-		}
-		return 0
-	}
+	level := func(c *candidate) uint32 { return s.quarantined(c.w) }
 	// Members, then those without a record, then those who failed least.
 	slices.SortStableFunc(jc.candidates, func(x, y candidate) int {
 		if x.member != y.member {
@@ -118,8 +129,8 @@ func (jc *controller) keepOut(s *State, j *Job, least int) {
 }
 
 // settle says whether a job that begins should wait a little for more workers.
-func (jc *controller) settle(now time.Duration) bool {
-	if jc.c.ExpectedWorkers > 0 && len(jc.candidates) >= jc.c.ExpectedWorkers {
+func (jc *controller) settle(now time.Duration, j *Job) bool {
+	if n := cmp.Or(int(j.MaxWorkers), jc.c.ExpectedWorkers); n > 0 && len(jc.candidates) >= n {
 		return false
 	}
 	t := jc.c.Times
@@ -132,6 +143,9 @@ func (jc *controller) settle(now time.Duration) bool {
 			due = now + t.Heartbeat
 		}
 	}
+	if jc.pending > 0 {
+		due = max(due, jc.settling+t.FailAfter)
+	}
 	due = min(due, jc.settling+4*t.FailAfter)
 	jc.by(due)
 	return now < due
@@ -141,7 +155,7 @@ func (jc *controller) settle(now time.Duration) bool {
 func (jc *controller) why(s *State, j *Job, running, again bool, leaver string) (reason, advice string) {
 	switch {
 	case leaver != "":
-		return leaver + " is leaving", ""
+		return leaver, ""
 	case again:
 		text := "the ring failed"
 		if b := s.Worker(jc.trouble.by); b != nil {
@@ -152,7 +166,7 @@ func (jc *controller) why(s *State, j *Job, running, again bool, leaver string) 
 		}
 		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.at(), jc.trouble.what.Text, jc.trouble.what.Kind),
 			"if this recurs, check the network between these hosts"
-	case !running && s.View.Job != j.ID && j.Update == 0:
+	case !running && jc.v.Job != j.ID && j.Update == 0:
 		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")), ""
 	case !running:
 		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(jc.candidates), "worker")), ""
@@ -161,7 +175,7 @@ func (jc *controller) why(s *State, j *Job, running, again bool, leaver string) 
 	how := " returned from standby"
 	for i := range jc.candidates {
 		if c := &jc.candidates[i]; !c.member {
-			if who = append(who, c.w.name()); c.p.standbys == 0 {
+			if who = append(who, c.w.name()); jc.standbys[c.w.ID].times == 0 {
 				how = " joined"
 			}
 		}
@@ -173,10 +187,13 @@ func (jc *controller) why(s *State, j *Job, running, again bool, leaver string) 
 }
 
 // build makes the view of these candidates. With fresh all of them begin from the same state, so all get shards.
-func (jc *controller) build(s *State, j *Job, in []candidate, fresh bool) *SetView {
+func (jc *controller) build(j *Job, in []candidate, fresh bool) *SetView {
 	slices.SortStableFunc(in, func(x, y candidate) int { return cmp.Compare(x.w.ID, y.w.ID) })
 	jc.rank(in, fresh)
-	v := &SetView{Base: s.View.Number, Job: j.ID, Members: make([]Member, len(in))}
+	v := &SetView{Base: jc.v.Number, Job: j.ID, Members: make([]Member, len(in))}
+	if jc.binding != j.Binding {
+		v.Binding = jc.binding
+	}
 	assignees := make([]assignee, len(in))
 	total, same := 0, true // same: whoever has shards keeps them, and nobody waits for some
 	for i := range in {

@@ -14,13 +14,15 @@ type controller struct {
 	job string
 
 	// Of the job's current view.
-	view    uint64
-	viewAt  time.Duration // when this leader first saw it
-	asked   time.Duration // Times.Beat, as members are told with it
-	formed  uint64        // the newest update that anybody had when it was made
-	ranks   []*peer       // of its members, in their order; nil: it is not in any more
-	trouble *trouble
-	accused map[uint64][]uint64 // suspect -> who says so
+	v        View
+	cut      bool          // a member was lost
+	reported bool          // every member is connected and has reported to this leader
+	viewAt   time.Duration // when this leader first saw it
+	asked    time.Duration // Times.Beat, as members are told with it
+	formed   uint64        // the newest update that anybody had when it was made
+	ranks    []*peer       // of its members, in their order; nil: it is not in any more
+	trouble  *trouble
+	accused  map[uint64][]uint64 // suspect -> who says so
 
 	faultAt  time.Duration // when the fault was noticed after which there was no update yet; 0: none, or another leader knows
 	again    int           // views in a row made because of faults without an update in between
@@ -28,41 +30,28 @@ type controller struct {
 	dealt    time.Duration // when a better deal was last looked for
 	followed following     // how well it served
 	review   review
+	standbys map[uint64]standby // by worker
 	recurs   recurrence
 	short    time.Duration // since when it has fewer workers than its minimum; 0: it has enough
 	settling time.Duration // since when there are enough workers for the first view; 0: there are not
 	noState  time.Duration // since when nobody has the job's state; 0: somebody has
 	recorded time.Duration // when progress was last proposed
 	finished time.Duration // since when rank 0 says that the job is finished; 0: it does not
+	progress uint64        // sum of its members' Status.Progress
+	savingAt time.Duration // when saving began or last made progress
 	known    []LedgerEntry // of epochs that the state does not have yet
 	proven   uint32        // epochs that it has
 
-	startable  bool        // another job could use its workers
+	// Set by the scheduler.
+	binding   Binding // of its candidates
+	pending   int     // workers that are granted but not candidates yet
+	yieldsTo  string  // a job that takes some of its workers; empty: none does
+	startable bool    // another job could use its workers
+	losing    bool    // only departing workers have its newest state
+	guarded   bool    // they must stay until it is saved
+	abandoned bool    // saving it for another job has stalled
+
 	candidates []candidate // see collect
-}
-
-// trouble is the first fault that was reported of the view in force.
-type trouble struct {
-	at   time.Duration
-	by   uint64
-	what Fault
-
-	counted bool // among the suspect's
-}
-
-// blame takes in a fault; true if it is news.
-func (jc *controller) blame(now time.Duration, by uint64, f Fault) bool {
-	for _, b := range jc.accused[f.Suspect] {
-		if b == by {
-			return false
-		}
-	}
-	jc.accused[f.Suspect] = append(jc.accused[f.Suspect], by)
-	if jc.trouble != nil {
-		return false
-	}
-	jc.trouble = &trouble{at: now, by: by, what: f}
-	return true
 }
 
 // remember keeps what is known of the newest epochs: a worker stops speaking of one before anybody may have recorded it.
@@ -83,24 +72,70 @@ func (jc *controller) remember(e LedgerEntry) {
 	}
 }
 
-// member says whether the peer is in the view in force.
-func (jc *controller) member(p *peer) bool { return p.in == jc.view && jc.view != 0 }
+// follow notices a change of the job's view, or with roster, of the cluster's workers.
+func (jc *controller) follow(now time.Duration, s *State, j *Job, roster bool) {
+	c := s.current(func(v *View) bool { return v.Job == j.ID })
+	if c == nil {
+		if c = (&Current{}); s.Level < concurrentLevel { // its first view replaces the only one
+			c.View.Number = s.View.Number
+		}
+	}
+	before := jc.v.Number
+	jc.v, jc.cut, jc.proven = c.View, c.First != nil, j.JobLedger.Proven
+	if roster || before != jc.v.Number {
+		jc.release()
+		for i := range jc.v.Members {
+			p := jc.peers[jc.v.Members[i].Worker]
+			if jc.ranks = append(jc.ranks, p); p != nil {
+				p.view, p.has = jc, &jc.v.Members[i]
+			}
+		}
+	}
+	jc.reported = !slices.ContainsFunc(jc.ranks, func(p *peer) bool { return p == nil || !p.connected || !p.spoke })
+	if before == jc.v.Number {
+		return
+	}
+	jc.viewAt, jc.trouble, jc.formed, jc.asked = now, nil, j.Update, jc.c.Times.Beat(len(s.Workers))
+	clear(jc.accused)
+	if before != jc.followed.view {
+		jc.followed = following{}
+	}
+	for _, p := range jc.ranks {
+		if p == nil {
+			continue
+		}
+		if p.slow, p.stuckTold, p.moved = 0, false, now; p.st.Job == j.ID {
+			jc.formed = max(jc.formed, p.st.Update)
+		} else {
+			p.idleSince, p.idleTimes = 0, 0
+		}
+	}
+}
+
+// release forgets the members of the view.
+func (jc *controller) release() {
+	for _, p := range jc.ranks {
+		if p != nil && p.view == jc {
+			p.view = nil
+		}
+	}
+	jc.ranks = jc.ranks[:0]
+}
+
+// member says whether the peer is in the job's view.
+func (jc *controller) member(p *peer) bool { return p.view == jc }
 
 // record proposes progress: what every member has done that has the state, so that no single one's death takes it back.
-func (jc *controller) record(now time.Duration, s *State) []Command {
-	j := s.Running()
-	if j == nil || s.View.Job != j.ID || len(s.View.Members) == 0 {
-		return nil
-	}
+func (jc *controller) record(now time.Duration, j *Job) []Command {
 	update, validated := uint64(math.MaxUint64), uint32(math.MaxUint32)
 	var slowest *peer
-	for i := range s.View.Members {
+	for i := range jc.v.Members {
 		p := jc.ranks[i]
 		if p == nil || p.gone != "" {
 			continue // it counts no more
 		}
 		if !p.connected || !p.spoke || p.st.Job != j.ID || !p.st.CaughtUp {
-			if len(s.View.Members[i].Shards) > 0 {
+			if len(jc.v.Members[i].Shards) > 0 {
 				return nil
 			}
 			continue
@@ -118,7 +153,7 @@ func (jc *controller) record(now time.Duration, s *State) []Command {
 		jc.by(due)
 		return nil
 	}
-	p := &Progress{Job: j.ID, View: s.View.Number, Update: update, Validated: min(validated, j.Plan.Epochs)}
+	p := &Progress{Job: j.ID, View: jc.v.Number, Update: update, Validated: min(validated, j.Plan.Epochs)}
 	if slowest.st.StepSeconds > 0 {
 		p.ImagesPerSecond = float64(j.Plan.Batch) / slowest.st.StepSeconds
 	}
@@ -146,7 +181,7 @@ func (jc *controller) record(now time.Duration, s *State) []Command {
 		jc.faultAt = 0
 	}
 	jc.recorded = now
-	return append([]Command{{Progress: p}}, jc.slowest(s, j, update)...)
+	return append([]Command{{Progress: p}}, jc.slowest(j, update)...)
 }
 
 // fills says whether something is known of the updates done that a job's ledger lacks.
@@ -157,92 +192,6 @@ func (jc *controller) fills(b *JobLedger, update uint64) bool {
 		}
 	}
 	return false
-}
-
-// unsaved reports whether only departing workers have the state, and it is not saved yet.
-func (jc *controller) unsaved(s *State) bool {
-	j := s.Running()
-	if j == nil {
-		return false
-	}
-	for _, p := range jc.roll {
-		if p.st.Leaving {
-			jc.collect(s, j, nil)
-			return jc.holders().unsaved(j)
-		}
-	}
-	return false
-}
-
-// allThere says whether every member of the view in force has just been heard.
-func (jc *controller) allThere(now time.Duration) bool {
-	for _, p := range jc.ranks {
-		if p == nil || !p.connected || now-p.heard > 3*jc.beat {
-			return false
-		}
-	}
-	return true
-}
-
-// patience is how long a member's progress may stand still before that is told; twice that, and it is removed if others wait.
-// 0: it may for ever, as it waits itself.
-func (jc *controller) patience(p *peer) time.Duration {
-	t := jc.c.Times.StuckAfter
-	switch {
-	case !jc.member(p) || !p.spoke:
-		return 0
-	case p.st.View != jc.view || p.st.Phase == Computing || p.st.Phase == Validating:
-		return t
-	case p.st.Phase == Reducing || p.st.Phase == Ready || p.st.Phase == Paused:
-		return 0
-	}
-	return 2 * t // reading, copying or saving may take long in one piece
-}
-
-// awaited says whether another member waits for the worker.
-func (jc *controller) awaited(worker uint64) bool {
-	for _, p := range jc.ranks {
-		if p != nil && p.w.ID != worker && p.st.View == jc.view && (p.st.Phase == Reducing || p.st.Phase == Forming) {
-			return true
-		}
-	}
-	return false
-}
-
-// broken says whether a fault was reported long enough ago: the view must be made again, although all are alive.
-func (jc *controller) broken(now time.Duration, s *State) bool {
-	t := jc.trouble
-	if t == nil {
-		return false
-	}
-	// A view that breaks again and again without an update in between is made again ever more slowly.
-	due := t.at + min(jc.c.Times.FaultWait<<min(jc.again, 10), jc.c.Times.FailAfter)
-	if now < due {
-		jc.by(due)
-		return false
-	}
-	// Whoever is suspected and has not spoken since may be dead: that is decided first, and soon.
-	if p := jc.peers[t.what.Suspect]; p != nil && jc.member(p) && p.connected && p.heard <= t.at {
-		jc.by(p.heard + 3*jc.beat + 1)
-		return false
-	}
-	return true
-}
-
-// suspect counts an accusation of those whom most others took for the cause of the trouble, once.
-func (jc *controller) suspect(now time.Duration) {
-	jc.trouble.counted = true
-	most := 0
-	for id, by := range jc.accused {
-		if id != 0 {
-			most = max(most, len(by))
-		}
-	}
-	for id, by := range jc.accused {
-		if id != 0 && len(by) == most { // where two accuse each other, both count until one of them is gone
-			jc.suspects[id] = append(jc.recent(now, jc.suspects[id]), now)
-		}
-	}
 }
 
 // conclude ends the job if it has failed or is done.
@@ -256,13 +205,16 @@ func (jc *controller) conclude(now time.Duration, s *State, j *Job) []Command {
 			return []Command{{End: &End{Job: j.ID, State: JobFailed, Worker: w.ID, Reason: w.name() + ": " + p.st.Failure}}}
 		}
 	}
+	if why := jc.diverged(j); why != "" {
+		return []Command{{End: &End{Job: j.ID, State: JobFailed, Reason: why, Advice: "submit it without --mixed-devices, and check the memory of these GPUs"}}}
+	}
 	var p *peer
 	first := uint64(0)
-	if jc.members(&s.View, j) {
-		first = s.View.Members[0].Worker
+	if jc.computes() {
+		first = jc.v.Members[0].Worker
 		p = jc.ranks[0]
 	}
-	if p == nil || !p.connected || p.st.Job != j.ID || p.st.View != jc.view || !p.st.Finished {
+	if p == nil || !p.connected || p.st.Job != j.ID || p.st.View != jc.v.Number || !p.st.Finished {
 		jc.finished = 0
 		return nil
 	}
@@ -273,7 +225,8 @@ func (jc *controller) conclude(now time.Duration, s *State, j *Job) []Command {
 	if o := p.st.Outcome; o != nil && o.Epochs > 0 && o.Epochs < epochs {
 		epochs, early = o.Epochs, fmt.Sprintf("; stopped after epoch %d of %d", o.Epochs, epochs)
 	}
-	if wait := jc.finished + 5*jc.c.Times.FailAfter; now < wait && (j.Update < j.steps()*uint64(epochs) || j.JobLedger.Proven < epochs) {
+	unchecked := j.MixedDevices && slices.ContainsFunc(jc.ranks, func(o *peer) bool { return o != nil && o.st.CaughtUp && o.st.Replica.Update < p.st.Replica.Update })
+	if wait := jc.finished + 5*jc.c.Times.FailAfter; now < wait && (unchecked || j.Update < j.steps()*uint64(epochs) || j.JobLedger.Proven < epochs) {
 		jc.by(min(wait, now+jc.c.Times.Heartbeat))
 		return nil // the others' last words are on their way
 	}
@@ -292,4 +245,26 @@ func clean(o *Outcome) *Outcome {
 	c := *o
 	c.BestTop1, c.BestTop5 = finite(c.BestTop1), finite(c.BestTop5)
 	return &c
+}
+
+// diverged describes two members whose replicas differ at the same update, or returns "".
+func (jc *controller) diverged(j *Job) string {
+	if !j.MixedDevices {
+		return ""
+	}
+	first := map[uint64]*peer{}
+	for _, p := range jc.ranks {
+		if p == nil || p.st.View != jc.v.Number || !p.holds(j) {
+			continue
+		}
+		r := p.st.Replica
+		if r.SHA256 == "" || r.Update < jc.formed || r.Update > p.st.Update { // it may be from before a rollback
+			continue
+		}
+		if o := first[r.Update]; o != nil && o.st.Replica != r {
+			return fmt.Sprintf("the replicas of %s and %s differ after update %d", o.w.name(), p.w.name(), r.Update)
+		}
+		first[r.Update] = p
+	}
+	return ""
 }

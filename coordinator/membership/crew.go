@@ -26,10 +26,10 @@ func (s *State) MayBring(j *Job, worker uint64) bool {
 
 // members are those of the job's newest view. The state of an earlier version knows them from the view in force only.
 func (s *State) members(j *Job) []uint64 {
-	if len(j.Crew.Members) > 0 || s.View.Job != j.ID {
-		return j.Crew.Members
+	if v := s.ViewOf(j.ID); len(j.Crew.Members) == 0 && v != nil {
+		return workersOf(v.Members)
 	}
-	return workersOf(s.View.Members)
+	return j.Crew.Members
 }
 
 func workersOf(members []Member) []uint64 {

@@ -1,6 +1,12 @@
 package membership
 
-import "time"
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+)
 
 // Decide returns what to propose next, in this order. Every command must have been applied, or be known not to be, before
 // Decide is called again; after commands were applied, call it again at once: it returns none when all is as it should be.
@@ -14,77 +20,99 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 		l.told = true
 		out = append(out, Command{Note: &Note{Topic: TopicLeader, Text: "coordinator " + l.c.Node + " is the leader"}})
 	}
-	out = append(out, l.record(now, s)...)
+	if closed := l.closeViews(s); closed != nil {
+		return append(out, closed...)
+	}
+	scheduled := l.schedule(now, s)
+	for j, jc := range l.running() {
+		out = append(out, jc.record(now, j)...)
+		jc.examine(now)
+	}
 	going := l.removals(now, s)
 	for _, g := range going {
 		out = append(out, Command{Leave: g.leave})
 	}
 	out = append(out, l.quarantines(now, s)...)
-	var next []Command
-	if j := s.Running(); j != nil {
-		next = l.conclude(now, s, j)
-	} else {
-		next = l.queue(now, s)
+	for j, jc := range l.running() {
+		next := jc.conclude(now, s, j)
+		if len(next) == 0 {
+			next = jc.arrange(now, s, j, going)
+		}
+		out = append(out, next...)
 	}
-	if len(next) == 0 {
-		next = l.arrange(now, s, going)
-	}
-	if len(next) == 0 && s.Running() != nil && now >= l.queued+l.c.Times.FailAfter {
-		l.queued, next = now, l.queue(now, s)
-	}
-	return append(out, next...)
+	return append(out, scheduled...)
 }
 
-// follow notices what the log changed since the last time.
-func (l *Leader) follow(now time.Duration, s *State) {
-	j := s.Running()
-	if id := idOf(j); id != l.job {
-		l.job, l.known, l.faultAt, l.again, l.noState, l.finished, l.settling = id, nil, 0, 0, 0, 0, 0
-		l.recurs = recurrence{} // a job that comes back after a drain has another chance
-		l.review, l.short = review{}, 0
-		for _, p := range l.peers {
-			p.standby, p.standbys = standby{}, 0
-		}
-	}
-	l.proven = 0
-	if j != nil {
-		l.proven = j.JobLedger.Proven
-	}
-	if now > l.viewAt+l.c.Times.FailAfter { // everybody has the view, and beats as it says
-		l.beat = l.asked
-	}
-	if l.view == s.View.Number && l.roster == s.roster {
-		return
-	}
-	l.enroll(now, s)
-	if l.view == s.View.Number {
-		return
-	}
-	l.view, l.viewAt, l.trouble = s.View.Number, now, nil
-	l.asked = l.c.Times.Beat(len(s.Workers))
-	l.beat = max(l.beat, l.asked)
-	clear(l.accused)
-	if l.view != l.followed.view {
-		l.followed = following{}
-	}
-	l.formed = 0
-	if j != nil {
-		l.formed = j.Update
-	}
-	for i, p := range l.ranks {
-		if p != nil {
-			p.in, p.has, p.slow, p.stuckTold, p.moved = l.view, &s.View.Members[i], 0, false, now
-			if p.st.Job == l.job {
-				l.formed = max(l.formed, p.st.Update)
+// running yields the jobs that have a controller, by priority.
+func (l *Leader) running() iter.Seq2[*Job, *controller] {
+	return func(yield func(*Job, *controller) bool) {
+		for _, j := range l.order {
+			if j.holds() && !yield(j, l.controllers[j.ID]) {
+				return
 			}
 		}
 	}
 }
 
-// enroll looks up who is in, and who is in the view.
+// closeViews frees the workers of jobs that have ended or were drained.
+func (l *Leader) closeViews(s *State) (out []Command) {
+	for v := range s.Views() {
+		if v.Job == "" || l.controllers[v.Job] != nil {
+			continue
+		}
+		reason := v.Job + " has ended"
+		if old := s.Job(v.Job); old != nil {
+			reason = fmt.Sprintf("%s has ended (%s): %s", old.ID, old.State, old.Reason)
+		}
+		out = append(out, Command{SetView: &SetView{Base: v.Number, Waiting: "idle", Reason: reason}})
+	}
+	return out
+}
+
+// follow notices what the log changed since the last time.
+func (l *Leader) follow(now time.Duration, s *State) {
+	roster := l.roster != s.roster
+	if roster {
+		l.enroll(now, s)
+	}
+	for id, jc := range l.controllers {
+		if s.holding(id) == nil {
+			jc.release()
+			delete(l.controllers, id)
+		}
+	}
+	l.order = l.order[:0]
+	beat := l.c.Times.Beat(len(s.Workers))
+	for _, j := range s.Jobs {
+		if j.holds() || j.State == JobQueued && len(j.Missing()) == 0 {
+			l.order = append(l.order, j)
+		}
+		if !j.holds() {
+			continue
+		}
+		jc := l.controllers[j.ID]
+		if jc == nil {
+			jc = &controller{liveness: l.liveness, job: j.ID, looked: j.Update, accused: map[uint64][]uint64{}, standbys: map[uint64]standby{}}
+			l.controllers[j.ID] = jc
+		}
+		jc.follow(now, s, j, roster)
+		beat = max(beat, jc.asked)
+	}
+	// Below concurrentLevel the running job comes first, and all priorities are equal.
+	slices.SortStableFunc(l.order, func(x, y *Job) int {
+		return cmp.Or(cmp.Compare(y.Priority, x.Priority), one(s.Level < concurrentLevel)*(one(y.holds())-one(x.holds())))
+	})
+	if l.view != s.View.Number {
+		l.view, l.viewAt = s.View.Number, now
+	}
+	if beat > l.beat || now > l.viewAt+l.c.Times.FailAfter { // everybody has its view, and beats as that says
+		l.beat = beat
+	}
+}
+
+// enroll looks up who is in.
 func (l *Leader) enroll(now time.Duration, s *State) {
-	l.roster = s.roster
-	l.roll, l.ranks = l.roll[:0], l.ranks[:0]
+	l.roster, l.roll = s.roster, l.roll[:0]
 	for _, w := range s.Workers {
 		p := l.peer(now, w.ID)
 		p.w = w
@@ -98,14 +126,4 @@ func (l *Leader) enroll(now time.Duration, s *State) {
 			}
 		}
 	}
-	for i := range s.View.Members {
-		l.ranks = append(l.ranks, l.peers[s.View.Members[i].Worker])
-	}
-}
-
-func idOf(j *Job) string {
-	if j == nil {
-		return ""
-	}
-	return j.ID
 }

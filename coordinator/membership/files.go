@@ -86,7 +86,7 @@ func (a *apply) checkpoint(c *Checkpoint) Result {
 	})
 	dropped := j.thin()
 	j.forgetFormer(c.Update)
-	a.tell(Event{Topic: TopicCheckpoint, Job: j.ID, Update: c.Update, View: a.View.Number, Text: fmt.Sprintf("checkpoint %s saved", c.Name)})
+	a.tell(Event{Topic: TopicCheckpoint, Job: j.ID, Update: c.Update, View: a.Latest(j.ID).Number, Text: fmt.Sprintf("checkpoint %s saved", c.Name)})
 	return Result{Events: a.events, Dropped: dropped}
 }
 
@@ -131,6 +131,14 @@ func (s *State) record(machine, device string) *Record {
 		return s.Quarantines[i]
 	}
 	return nil
+}
+
+// quarantined returns how often a worker's device was quarantined if it is now, or else 0.
+func (s *State) quarantined(w *Worker) uint32 {
+	if r := s.record(w.Hello.Machine, w.Hello.device().device); r != nil && r.Active {
+		return r.Level
+	}
+	return 0
 }
 
 func (a *apply) quarantine(q *Quarantine) Result {

@@ -51,6 +51,8 @@ func (a *apply) submit(c *Submit) Result {
 		return fail("submit: %d automatic options; the limit is %d: %w", len(c.Open), maxOpen, ErrJob)
 	case c.MinWorkers > maxWorkers:
 		return fail("submit: minimum of %d workers; must be 0 to %d: %w", c.MinWorkers, maxWorkers, ErrJob)
+	case c.MaxWorkers > maxWorkers || c.MaxWorkers != 0 && c.MaxWorkers < c.MinWorkers:
+		return fail("submit: maximum of %d workers; must be %d to %d: %w", c.MaxWorkers, max(1, c.MinWorkers), maxWorkers, ErrJob)
 	}
 	if err := checkInputs(c.Inputs); err != nil {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
@@ -80,11 +82,11 @@ func (a *apply) submit(c *Submit) Result {
 	a.JobCount++
 	j := &Job{ID: "job-" + strconv.FormatUint(a.JobCount, 10), State: JobQueued, Spec: bytes.Clone(spec.Bytes()), Directory: dir, Data: c.Data, MinWorkers: c.MinWorkers, Key: key, OpenShards: c.OpenShards, Open: c.Open,
 		Plan:      Plan{Shards: uint32(r.Shards), Batch: uint32(r.Batch), Epochs: uint32(r.Epochs), Keep: uint32(max(r.Keep, 1)), Held: uint32(r.Held), Resumes: r.Resume != ""},
-		Submitted: a.time, Reason: "submitted", Inputs: c.Inputs}
+		Submitted: a.time, Reason: "submitted", Inputs: c.Inputs, Sharing: c.Sharing}
 	if missing := j.Missing(); len(missing) > 0 {
 		j.Reason = awaits(missing)
 	}
-	for _, word := range []*string{&j.Data.TrainSHA256, &j.Data.ValSHA256, &j.Data.Directory} {
+	for _, word := range []*string{&j.Data.TrainSHA256, &j.Data.ValSHA256, &j.Data.ExtraSHA256, &j.Data.Directory} {
 		*word = clip(*word, maxWord)
 	}
 	a.Jobs = append(a.Jobs, j)
@@ -173,7 +175,7 @@ func (a *apply) steer(c *Steer) Result {
 	if missing := j.Missing(); len(missing) > 0 && j.State == JobQueued {
 		j.Reason = awaits(missing)
 	}
-	a.tell(Event{Topic: topic, Job: j.ID, Update: j.Update, View: a.View.Number, Text: fmt.Sprintf("%s is %s: %s (was %s)", j.ID, j.State, j.Reason, was)})
+	a.tell(Event{Topic: topic, Job: j.ID, Update: j.Update, View: a.Latest(j.ID).Number, Text: fmt.Sprintf("%s is %s: %s (was %s)", j.ID, j.State, j.Reason, was)})
 	return Result{Job: j.ID, Events: a.events, Archived: a.prune()}
 }
 
@@ -184,7 +186,7 @@ func (a *apply) start(c *Start) Result {
 		return fail("start job %q: %w", clip(c.Job, maxWord), ErrUnknown)
 	case j.State != JobQueued:
 		return fail("start %s: it is %s: %w", j.ID, j.State, ErrState)
-	case a.Running() != nil:
+	case a.Level < concurrentLevel && a.Running() != nil:
 		return fail("start %s: %s is still running: %w", j.ID, a.Running().ID, ErrState)
 	case len(j.Missing()) > 0:
 		return fail("start %s: %s: %w", j.ID, awaits(j.Missing()), ErrState)
@@ -206,12 +208,15 @@ func (a *apply) start(c *Start) Result {
 		}
 		j.Version = version
 	}
-	j.Data, j.State = c.Data, JobRunning
+	j.Data, j.Binding, j.State = c.Data, c.Binding, JobRunning
 	text := j.ID + " starts"
 	if j.Started == 0 {
 		j.Started = a.time
 	} else {
 		text += " again from update " + strconv.FormatUint(j.Update, 10)
+	}
+	if j.MixedDevices {
+		text += " on mixed devices, so it cannot be reproduced bit for bit"
 	}
 	j.Reason = "scheduled"
 	if c.Decided != "" {
@@ -235,7 +240,7 @@ func (a *apply) end(c *End) Result {
 	case c.State != JobPaused && c.State != JobDone && c.State != JobFailed:
 		return fail("end %s as %q: %w", j.ID, clip(string(c.State), maxWord), ErrCommand)
 	}
-	e := Event{Topic: TopicJob, Job: j.ID, Update: j.Update, View: a.View.Number, Worker: c.Worker, Advice: c.Advice}
+	e := Event{Topic: TopicJob, Job: j.ID, Update: j.Update, View: a.Latest(j.ID).Number, Worker: c.Worker, Advice: c.Advice}
 	j.State, j.Reason = c.State, clip(c.Reason, maxText/2)
 	switch c.State {
 	case JobPaused:

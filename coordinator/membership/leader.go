@@ -3,6 +3,7 @@ package membership
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -28,20 +29,29 @@ type LeaderConfig struct {
 // one monotonic clock of this process, in every call the same or later.
 type Leader struct {
 	*liveness
-	*controller
+	controllers map[string]*controller // of the jobs that are running, paused or draining
+	order       []*Job                 // these and the queued ones that have their inputs, by priority and submission
 
-	told      bool            // that this node leads
-	roster    uint64          // State's that roll and ranks are of
-	queued    time.Duration   // when the queue was last examined while a job runs
+	told     bool            // that this node leads
+	roster   uint64          // State's that roll is of
+	view     uint64          // number of the newest view
+	viewAt   time.Duration   // when this leader first saw it
+	later    map[device]bool // who was told to come back after an upgrade
+	restarts map[device]restart
+
+	// Of the last examination of the queue.
+	queued    time.Duration
+	sequence  uint64          // State's
+	stirred   bool            // something has changed since
+	short     map[string]bool // jobs for which the cluster has too few workers
 	gathering time.Duration   // since when there are workers for the next job, which waits for more; 0: it does not
-	later     map[device]bool // who was told to come back when the cluster has its version
 }
 
 // NewLeader returns a leader that knows nothing but the state. Workers that are in have Times.Grace to come back.
 func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
-	l := &Leader{later: map[device]bool{}, liveness: &liveness{c: c, peers: map[uint64]*peer{}, last: now, wake: now, beat: c.Times.Beat(len(s.Workers)), newcomer: now,
-		failures: map[device][]time.Duration{}, suspects: map[uint64][]time.Duration{}, held: map[device]*held{}}}
-	l.controller = &controller{liveness: l.liveness, view: s.View.Number, viewAt: now, asked: l.beat, accused: map[uint64][]uint64{}}
+	l := &Leader{controllers: map[string]*controller{}, later: map[device]bool{}, restarts: map[device]restart{}, short: map[string]bool{}}
+	l.liveness = &liveness{c: c, peers: map[uint64]*peer{}, last: now, wake: now, beat: c.Times.Beat(len(s.Workers)), newcomer: now,
+		failures: map[device][]time.Duration{}, suspects: map[uint64][]time.Duration{}, held: map[device]*held{}}
 	for _, r := range s.Quarantines {
 		h := &held{until: now, forget: now + forgetAfter*c.Times.Window}
 		if r.Active {
@@ -51,14 +61,9 @@ func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
 		l.held[device{r.Machine, r.Device}] = h
 	}
 	l.enroll(now, s)
-	if j := s.Running(); j != nil {
-		l.job, l.formed, l.looked = j.ID, j.Update, j.Update
-		l.restoreStandby(now, s, j)
-	}
-	for i, p := range l.ranks {
-		if p != nil {
-			p.in, p.has = s.View.Number, &s.View.Members[i]
-		}
+	l.follow(now, s)
+	for j, jc := range l.running() {
+		jc.restoreStandby(now, s, j)
 	}
 	return l
 }
@@ -73,22 +78,23 @@ func (l *Leader) Heard(now time.Duration, worker uint64, st Status) (urgent bool
 	}
 	was := &p.st
 	urgent = !p.spoke || st.Phase == Ready && was.Phase == Loading || st.CaughtUp && !was.CaughtUp || st.Leaving && !was.Leaving ||
-		st.Finished && !was.Finished || st.Failure != "" && was.Failure == ""
+		st.Finished && !was.Finished || st.Failure != "" && was.Failure == "" || !slices.Equal(st.Prepared, was.Prepared) || st.Replica != was.Replica
+	l.stirred = l.stirred || urgent
 	if st.Progress != was.Progress || st.Phase != was.Phase || !p.spoke || st.View != was.View {
 		p.moved, p.stuckTold = now, false
 	}
 	if st.Phase != Loading && (!p.spoke || was.Phase == Loading) {
 		l.newcomer = now
 	}
-	if f := st.Fault; f != nil && f.View == l.view && st.View == l.view {
-		urgent = l.blame(now, worker, *f) || urgent
+	if f := st.Fault; f != nil && p.view != nil && f.View == p.view.v.Number && st.View == f.View {
+		urgent = p.view.blame(now, worker, *f) || urgent
 	}
 	if st.View != p.viewSaid {
 		p.viewSaid, p.viewSteps = st.View, st.Update
 	}
-	if st.Job == l.job {
+	if jc := l.controllers[st.Job]; jc != nil {
 		for _, e := range st.Ledger {
-			l.remember(e)
+			jc.remember(e)
 		}
 	}
 	if st.Leaving && (!was.Leaving || st.Progress != was.Progress) {
@@ -105,6 +111,7 @@ type Seen struct {
 	Status    Status
 	State     string // "in view 7", "ready", "loading", "leaving", "quarantined until 12:00:03 UTC", "away"
 	Standby   string // why the job runs without it; empty: it is not on standby
+	StandbyOf string // that job
 }
 
 // Seen returns what is known of a worker that is in.
@@ -115,15 +122,15 @@ func (l *Leader) Seen(s *State, worker uint64) Seen {
 	}
 	seen := Seen{Connected: p.connected, LastHeard: p.heard, Status: p.st}
 	r := s.record(w.Hello.Machine, w.Hello.device().device)
-	switch {
+	switch v := s.ViewWith(worker); {
 	case !p.connected:
 		seen.State = "away"
 	case p.st.Leaving:
 		seen.State = "leaving"
-	case s.View.member(worker) != nil:
-		seen.State = fmt.Sprintf("in view %d", s.View.Number)
-	case p.standby.until != 0:
-		seen.State, seen.Standby = "standby", p.standby.reason
+	case v != nil:
+		seen.State = fmt.Sprintf("in view %d", v.Number)
+	case p.job != nil && p.job.onStandby(l.last, p):
+		seen.State, seen.Standby, seen.StandbyOf = "standby", p.job.standbys[worker].reason, p.job.job
 	case r != nil && r.Active:
 		seen.State = "quarantined until " + time.Unix(0, r.Until).UTC().Format("15:04:05 UTC")
 	case p.st.Phase == Loading:

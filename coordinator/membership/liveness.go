@@ -1,6 +1,9 @@
 package membership
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // liveness tracks the workers, whatever job they have: sessions, heartbeats, and devices that keep failing.
 type liveness struct {
@@ -48,12 +51,20 @@ type peer struct {
 	leaving   time.Duration // when it asked to leave, or last made progress since
 	idleSince time.Duration // since when it has the state and no shards because it is slow; 0: it does not
 	idleTimes int           // how often that happened
-	standby   standby
-	standbys  int // in this job
 
-	w   *Worker // who it is; nil before the first Decide
-	in  uint64  // the view of which it is a member
-	has *Member // there
+	offer    Offer
+	needs    []Need
+	needsAt  time.Duration // when they last changed
+	switchTo string        // the arithmetic that it was told to restart with
+
+	w    *Worker     // who it is; nil before the first Decide
+	view *controller // of whose view it is a member; nil: none
+	has  *Member     // there
+
+	// Of the Decide under way.
+	home   *controller // see findHomes
+	job    *controller // that may put it in a view
+	yields bool        // that job must give it up
 }
 
 func (l *liveness) peer(now time.Duration, worker uint64) *peer {
@@ -127,7 +138,7 @@ func (l *liveness) minWorkers(j *Job) int {
 	if j.MinWorkers > 0 {
 		return int(j.MinWorkers)
 	}
-	return max(l.c.MinWorkers, 1)
+	return min(max(l.c.MinWorkers, 1), int(cmp.Or(j.MaxWorkers, maxWorkers)))
 }
 
 // isOther says whether a version is another than this coordinator's.

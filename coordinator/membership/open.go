@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"time"
@@ -10,8 +11,11 @@ import (
 // So they are decided once, when it starts, and the log has what was decided.
 
 // Level is what this version can apply and earlier ones cannot; 1: what Start decides beside the job's images; 2: Remove; 3: the cause Expelled;
-// 4: Archive. A leader uses it once State says that every coordinator can: the others would ignore it, and have another state.
-const Level = 4
+// 4: Archive; 5: concurrentLevel. A leader uses it once State says that every coordinator can: the others would ignore it, and have another state.
+const Level = 5
+
+// concurrentLevel is the Level from which several jobs run, each with its own dataset and arithmetic.
+const concurrentLevel = 5
 
 // OpenJob is a job that starts and leaves options open.
 type OpenJob struct {
@@ -44,14 +48,25 @@ func (l *Leader) gather(now time.Duration, ready int, purpose string) string {
 	return whom + purpose
 }
 
-// start begins a job with workers that are ready, and decides what it leaves open.
-func (l *Leader) start(s *State, j *Job, ready []Hello) *Start {
+// start begins a job, binds it, and decides what it leaves open by all the workers that it may grow to.
+func (l *Leader) start(s *State, r request, o *option, g grant) *Start {
 	l.gathering = 0
-	start := &Start{Job: j.ID, Data: ready[0].Data, Version: ready[0].Version}
+	j, first := r.job, l.roll[g.workers[0]]
+	start := &Start{Job: j.ID, Data: r.data, Version: first.w.Hello.Version, Binding: r.bindings[g.option]}
+	start.Data.LeftOut = max(r.data.LeftOut, first.data(j).LeftOut)
 	if !j.undecided() || s.Level < 1 {
 		return start
 	}
-	shards, many := int(j.Plan.Shards), max(len(ready), l.c.ExpectedWorkers)
+	var ready []Hello
+	for i, p := range l.roll {
+		if h := p.w.Hello; o.fits[i] != unfit {
+			if p.deviceFit(j, start.Binding) == switching { // its processor's fast formats may not be part of that instruction set
+				h.Processor = start.Binding.Arithmetic
+			}
+			ready = append(ready, h)
+		}
+	}
+	shards, many := int(j.Plan.Shards), min(max(len(ready), l.c.ExpectedWorkers), int(cmp.Or(j.MaxWorkers, maxWorkers)))
 	if j.OpenShards {
 		shards = ShardsFor(many, int(j.Plan.Batch))
 		start.Shards = uint32(shards)

@@ -23,7 +23,7 @@ const (
 // following is how well shards that follow the speeds have served the members of the view in force. Where more workers than
 // cores share a machine, whoever has to wait for a core looks slow, and after each new deal it is somebody else.
 type following struct {
-	view uint64 // the newest that was made for it; 0: none
+	view uint64 // the one that the newest deal replaced; 0: none
 	vain int    // how many in a row did not make steps shorter
 
 	from  uint64        // update since which steps are timed
@@ -74,7 +74,7 @@ func (jc *controller) usual() float64 {
 }
 
 // slowest names who is slow, every slowSteps updates.
-func (jc *controller) slowest(s *State, j *Job, update uint64) []Command {
+func (jc *controller) slowest(j *Job, update uint64) []Command {
 	if update < jc.looked {
 		jc.looked = update
 	}
@@ -83,12 +83,12 @@ func (jc *controller) slowest(s *State, j *Job, update uint64) []Command {
 	}
 	jc.looked = update
 	usual := jc.usual()
-	first := jc.firstDone(s)
+	first := jc.firstDone()
 	var out []Command
-	for i := range s.View.Members {
-		m := &s.View.Members[i]
+	for i := range jc.v.Members {
+		m := &jc.v.Members[i]
 		p := jc.ranks[i]
-		if p == nil || len(m.Shards) == 0 || p.st.View != jc.view {
+		if p == nil || len(m.Shards) == 0 || p.st.View != jc.v.Number {
 			continue
 		}
 		text := jc.slowness(p, usual, first)
@@ -127,7 +127,7 @@ func (jc *controller) slowness(p *peer, usual, first float64) string {
 // takes late what comes, and sees nothing.
 func (jc *controller) sending(rank int, usual float64) string {
 	next := jc.ranks[(rank+1)%len(jc.ranks)]
-	if next == nil || next.st.View != jc.view || next.st.Update < next.viewSteps+slowSteps || finite(next.st.ShardSeconds) > slowFactor*usual {
+	if next == nil || next.st.View != jc.v.Number || next.st.Update < next.viewSteps+slowSteps || finite(next.st.ShardSeconds) > slowFactor*usual {
 		return ""
 	}
 	delays := make([]float64, 0, len(jc.ranks))
@@ -154,10 +154,10 @@ func (p *peer) nameSlow(w *Worker, j *Job, text string) []Command {
 }
 
 // firstDone is when the first member with shards is done with them.
-func (jc *controller) firstDone(s *State) float64 {
+func (jc *controller) firstDone() float64 {
 	first := math.Inf(1)
-	for i := range s.View.Members {
-		m := &s.View.Members[i]
+	for i := range jc.v.Members {
+		m := &jc.v.Members[i]
 		if p := jc.ranks[i]; p != nil && len(m.Shards) > 0 && finite(p.st.ShardSeconds) > 0 {
 			first = min(first, p.st.ShardSeconds*float64(len(m.Shards)))
 		}
@@ -168,7 +168,7 @@ func (jc *controller) firstDone(s *State) float64 {
 // waits is for how many seconds a step others wait for a worker beyond what its shards explain; 0: not worth telling.
 func (jc *controller) waits(p *peer, first float64) float64 {
 	st := &p.st
-	if !jc.member(p) || st.View != jc.view || st.Update < p.viewSteps+slowSteps {
+	if !jc.member(p) || st.View != jc.v.Number || st.Update < p.viewSteps+slowSteps {
 		return 0
 	}
 	explained := max(0, finite(st.ShardSeconds)*float64(len(p.has.Shards))-first)
@@ -237,7 +237,7 @@ func (jc *controller) idles(c *candidate, h assignee) {
 
 // deal looks for a better deal among the members of the view in force: shards for those who have caught up at once, shards
 // that follow the speeds when that gains enough, ever less often while it turns out that it gained nothing.
-func (jc *controller) deal(now time.Duration, s *State, j *Job, fresh bool, caught int) []Command {
+func (jc *controller) deal(now time.Duration, j *Job, fresh bool, caught int) []Command {
 	if fresh {
 		return nil
 	}
@@ -297,19 +297,19 @@ func (jc *controller) deal(now time.Duration, s *State, j *Job, fresh bool, caug
 		who += fmt.Sprintf("; %d more have caught up", caught-1)
 	}
 	var out []Command
-	usual, first := jc.usual(), jc.firstDone(s)
+	usual, first := jc.usual(), jc.firstDone()
 	for i := range in {
 		if len(assignees[i].had) > len(assignees[i].gets) && caught == 0 {
 			out = append(out, in[i].p.nameSlow(in[i].w, j, jc.slowness(in[i].p, usual, first))...)
 		}
 	}
-	v := &SetView{Base: s.View.Number, Job: j.ID, Reason: who, Members: make([]Member, len(in))}
+	v := &SetView{Base: jc.v.Number, Job: j.ID, Reason: who, Members: make([]Member, len(in))}
 	slot := make(map[uint64]int, len(in))
 	for i := range in {
 		slot[in[i].w.ID] = i
 		jc.idles(&in[i], assignees[i])
 	}
-	for r, m := range s.View.Members { // ranks stay
+	for r, m := range jc.v.Members { // ranks stay
 		i, ok := slot[m.Worker]
 		if !ok {
 			return nil
@@ -317,7 +317,7 @@ func (jc *controller) deal(now time.Duration, s *State, j *Job, fresh bool, caug
 		v.Members[r] = Member{Worker: m.Worker, Shards: assignees[i].gets, ValShards: assignees[i].gets}
 	}
 	if caught == 0 {
-		jc.followed = following{view: v.Base + 1, vain: jc.followed.vain, due: jc.followed.last > 0, usual: jc.followed.last}
+		jc.followed = following{view: v.Base, vain: jc.followed.vain, due: jc.followed.last > 0, usual: jc.followed.last}
 	}
 	return append(out, Command{SetView: v})
 }

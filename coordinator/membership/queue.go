@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -10,73 +11,101 @@ import (
 // shortOfWorkers is part of the reason of every job that has fewer workers than its minimum.
 const shortOfWorkers = " required: waiting for "
 
+// busy is the reason of a job that could start if other jobs did not have the workers.
+const busy = "waiting for workers that other jobs use"
+
 func shortage(workers, least int) string {
 	return fmt.Sprintf("%s of %d%s%d more", plural(workers, "worker"), least, shortOfWorkers, least-workers)
 }
 
-// queue starts the first queued job that can start, unless one is running, and records why those before it cannot.
-func (l *Leader) queue(now time.Duration, s *State) (out []Command) {
-	running, passed := s.Running(), false
-	if c := l.requeue(s); running == nil && c != nil {
+func isWait(reason string) bool {
+	return strings.HasPrefix(reason, "waiting ") || strings.Contains(reason, shortOfWorkers)
+}
+
+// queue starts the first queued job that has been granted enough workers, and records why others cannot start.
+func (l *Leader) queue(now time.Duration, s *State, requests []request, demands []demand, grants []grant) (out []Command) {
+	if c := l.requeue(s); c != nil {
 		return c
 	}
-	l.startable = false
-	for _, j := range s.Jobs {
-		if j.State != JobQueued || len(j.Missing()) > 0 {
-			continue
+	clear(l.short)
+	var starved []string // jobs that could run with other jobs' workers
+	passed, held, gathers := false, s.Level < concurrentLevel && len(l.controllers) > 0, false
+	for i, r := range requests {
+		j, d, g := r.job, &demands[i], grants[i]
+		o := &d.options[g.option]
+		capable, why := o.capable(), ""
+		if capable >= d.min && (len(g.workers) < d.min || held && !d.running) {
+			starved = append(starved, j.ID)
 		}
-		ready, why := l.readyFor(s, j)
-		short := why != ""
-		l.startable = l.startable || !short
-		wasShort := strings.Contains(j.Reason, shortOfWorkers) || strings.HasPrefix(j.Reason, "waiting for workers")
 		switch {
-		case running != nil && (short && l.minWorkers(j) > 1 || wasShort):
-			why = cmp.Or(why, "waiting for "+running.ID+" to end")
-		case running != nil:
+		case d.running:
 			continue
-		case short:
-			passed = true
+		case capable == 0:
+			why = l.mismatch(j, r.bindings[g.option])
+		case capable < d.min:
+			why = shortage(capable, d.min) + " (--min-workers)"
+		case held || len(g.workers) < d.min:
+			if isWait(j.Reason) && len(l.controllers) > 0 {
+				why = busy
+			}
+		case slices.ContainsFunc(g.workers, func(w int) bool { return o.fits[w] == pending }):
+			held, l.stirred = true, true
 		default:
-			if j.undecided() {
-				why = l.gather(now, len(ready), "before choosing the automatic options")
+			if j.undecided() && (j.MaxWorkers == 0 || capable < d.max) {
+				why = l.gather(now, capable, "before choosing the automatic options")
 			} else if passed { // a cluster that is still starting keeps the order of its jobs
-				why = l.gather(now, len(ready), "before passing earlier jobs")
+				why = l.gather(now, capable, "before passing earlier jobs")
 			}
 			if why == "" {
-				return append(out, Command{Start: l.start(s, j, ready)})
+				return append(out, Command{Start: l.start(s, r, o, g)})
 			}
+			held, gathers, l.stirred = true, true, true
 		}
-		if j.Reason != clip(why, maxText) {
+		if capable < d.min {
+			l.short[j.ID], passed = true, true
+		}
+		if why != "" && j.Reason != clip(why, maxText) {
 			out = append(out, Command{Note: &Note{Topic: TopicJob, Job: j.ID, Text: why, Waits: true}})
 		}
-		if running == nil && !short {
-			return out
-		}
 	}
-	l.gathering = 0
+	if !gathers {
+		l.gathering = 0
+	}
+	for id, jc := range l.controllers {
+		jc.startable = slices.ContainsFunc(starved, func(other string) bool { return other != id })
+	}
 	return out
 }
 
-// readyFor returns workers that can start a job, and the reason if they are too few.
-func (l *Leader) readyFor(s *State, j *Job) (ready []Hello, why string) {
-	least := l.minWorkers(j)
-	why = "waiting for workers; start one with `mp worker`"
-	for i, w := range s.Workers {
-		p := l.roll[i]
-		if !p.connected || !p.spoke || p.st.Phase == Loading || p.st.Leaving || l.isOther(w.Hello.Version) {
-			continue
-		}
-		if what := j.Data.differs(w.Hello.Data); what != "" || w.Hello.Data.TrainImages == 0 {
-			why = "waiting for workers that have the job's dataset; " + w.name() + ": " + what
-		} else if ready = append(ready, w.Hello); len(ready) >= least && (!j.undecided() && l.c.ExpectedWorkers == 0 || s.Running() != nil) {
-			break
+// Waiting explains why a queued or running job has no workers. It is empty for any other job.
+func (s *State) Waiting(j *Job) string {
+	switch v := s.ViewOf(j.ID); {
+	case j.State == JobRunning && v == nil:
+		return "waiting for its workers to open the dataset, restart or leave other jobs"
+	case j.State == JobRunning && v.Waiting == "workers" && j.Binding.Arithmetic != "":
+		return v.Reason + "; it needs workers with " + j.Binding.Arithmetic
+	case j.State == JobRunning && len(v.Members) == 0:
+		return v.Reason
+	case j.State != JobQueued:
+		return ""
+	case j.Reason != busy && isWait(j.Reason):
+		return j.Reason
+	}
+	var ahead []string
+	for v := range s.Views() {
+		if other := s.Job(v.Job); other != nil && other.holds() && other.Priority >= j.Priority {
+			ahead = append(ahead, other.ID)
 		}
 	}
-	switch {
-	case len(ready) >= least:
-		why = ""
-	case len(ready) > 0:
-		why = shortage(len(ready), least) + " (--min-workers)"
+	if len(ahead) == 0 {
+		return "waiting to be scheduled"
 	}
-	return ready, why
+	slices.SortFunc(ahead, func(x, y string) int { return cmp.Compare(jobNumber(x), jobNumber(y)) })
+	if len(ahead) > 6 {
+		ahead = []string{plural(len(ahead), "job")}
+	}
+	if s.Level < concurrentLevel {
+		return "waiting for " + list(ahead) + " to end; jobs run concurrently once every coordinator is upgraded"
+	}
+	return "waiting for the workers of " + list(ahead)
 }

@@ -12,7 +12,7 @@ const (
 	maxVanishedAttempts = 5
 )
 
-// recurrence counts the consecutive attempts of the running job that were lost at one step. An attempt is lost when too few of the workers
+// recurrence counts the consecutive attempts of a job that were lost at one step. An attempt is lost when too few of the workers
 // that took part in it are left, so a worker with less memory than the others does not fail the job.
 type recurrence struct {
 	open   bool   // a worker of the current attempt was lost, but not enough of them
@@ -27,9 +27,9 @@ type recurrence struct {
 }
 
 // recur records that a member failed or vanished.
-func (jc *controller) recur(s *State, w *Worker, leave *Leave) {
-	r, j := &jc.recurs, s.Running()
-	if j == nil || leave.Cause != Failed && leave.Cause != Vanished {
+func (jc *controller) recur(j *Job, w *Worker, leave *Leave) {
+	r := &jc.recurs
+	if leave.Cause != Failed && leave.Cause != Vanished {
 		return
 	}
 	if r.devices == nil {

@@ -24,7 +24,7 @@ type Result struct {
 	Worker   uint64      // of Join
 	Job      string      // of Submit
 	Refusal  *Refusal    // of Join with ErrRefused, and of Leave: what to tell the worker before its session ends
-	View     bool        // the view changed: send State.View to its members and to those of the view before
+	View     bool        // State.View is new: send it to its members and to those of the view that it replaced
 	Events   []Event     // what it added to the story, in order; not to be changed
 	Archived []JobRecord // of Steer and End: jobs that moved to State.Archive
 	Dropped  []string    // of Checkpoint: files of the job (paths inside its run) that are not needed any more

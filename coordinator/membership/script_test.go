@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"flag"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"strconv"
@@ -120,7 +121,7 @@ func (s *testCluster) do(args []string) error {
 			}
 		}
 		s.settle()
-	case "worker": // NAME... [host=] [device=] [images=] [classes=] [speed=seconds] ...: start, or start again
+	case "worker": // NAME... [host=] [device=] [images=] [classes=] [speed=seconds] [arith=] [offers=A,B] [vector=] [lacks=hash] [replica=hash] [unsaving=yes] ...: start, or start again
 		for _, name := range words {
 			s.start(name, o)
 		}
@@ -170,9 +171,13 @@ func (s *testCluster) do(args []string) error {
 		for _, a := range s.workers {
 			a.skew = 0
 		}
-	case "submit": // [shards=] [batch=] [epochs=] [min=] [name=] [train=hash] [open=yes]
+	case "submit": // [shards=] [batch=] [epochs=] [min=] [name=] [train=hash] [open=yes] [max=] [priority=] [mixed=yes] [device=]
 		spec := fmt.Sprintf(`{"shards":%d,"batch-size":%d,"epochs":%d,"name":%q,"keep-checkpoints":2}`, atoi(o["shards"], 4), atoi(o["batch"], 10), atoi(o["epochs"], 2), o["name"])
+		if o["device"] != "" {
+			spec = `{"device":"` + o["device"] + `",` + spec[1:]
+		}
 		submit := &Submit{Spec: json.RawMessage(spec), MinWorkers: uint32(atoi(o["min"], 0)), Data: Dataset{TrainSHA256: o["train"]}}
+		submit.Sharing = Sharing{MaxWorkers: uint32(atoi(o["max"], 0)), Priority: int32(atoi(o["priority"], 0)), MixedDevices: o["mixed"] != ""}
 		if o["open"] != "" {
 			submit.OpenShards, submit.Open = true, []string{"precision"}
 		}
@@ -197,6 +202,17 @@ func (s *testCluster) do(args []string) error {
 		for _, j := range s.state.Jobs {
 			s.print("%s %s%s update %d of %d, %d epochs done: %s", j.ID, j.State, map[bool]string{true: " (parked)"}[j.Parked], j.Update, j.Updates(), j.EpochsDone, j.Reason)
 		}
+	case "level": // N
+		s.apply(Command{SetLevel: &SetLevel{Level: uint32(atoi(words[0], 0))}})
+		s.settle()
+	case "waiting":
+		for _, j := range s.state.Jobs {
+			if why := s.state.Waiting(j); why != "" {
+				s.print("%s: %s", j.ID, why)
+			}
+		}
+	case "option": // NAME key=value: changes an option of worker
+		maps.Copy(s.testWorker(words[0]).options, o)
 	case "spec": // JOB
 		s.print("%s", s.state.Job(words[0]).Spec)
 	case "ledger": // JOB

@@ -15,6 +15,7 @@ type standby struct {
 	reason string
 	until  time.Duration
 	step   float64 // seconds with the worker; 0: another leader measured it
+	times  int     // in this job; it outlasts the standby
 }
 
 // review is the state of the decisions about standby.
@@ -27,9 +28,20 @@ type review struct {
 }
 
 func (jc *controller) standBy(now time.Duration, p *peer, reason string, step float64) {
-	p.standby = standby{reason, now + standbyTimes*jc.c.StandbyAfter<<min(p.standbys, 6), step}
-	p.standbys++
+	times := jc.standbys[p.w.ID].times
+	jc.standbys[p.w.ID] = standby{reason, now + standbyTimes*jc.c.StandbyAfter<<min(times, 6), step, times + 1}
 	p.idleSince = 0
+}
+
+// recall ends a worker's standby, if it has one.
+func (jc *controller) recall(p *peer) {
+	if s, ok := jc.standbys[p.w.ID]; ok {
+		jc.standbys[p.w.ID] = standby{times: s.times}
+	}
+}
+
+func (jc *controller) onStandby(now time.Duration, p *peer) bool {
+	return now < jc.standbys[p.w.ID].until
 }
 
 // restoreStandby reads earlier leaders' decisions from the event log, which coordinators of every version replicate.
@@ -45,33 +57,37 @@ func (jc *controller) restoreStandby(now time.Duration, s *State, j *Job) {
 func (jc *controller) skipStandby(now time.Duration, least int) {
 	active, state := 0, false
 	for i := range jc.candidates {
-		if c := &jc.candidates[i]; c.member || now >= c.p.standby.until {
-			c.p.standby, active, state = standby{}, active+1, state || c.holder
+		if c := &jc.candidates[i]; c.member || !jc.onStandby(now, c.p) {
+			jc.recall(c.p)
+			active, state = active+1, state || c.holder
 		}
 	}
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool {
 		if active < least || !state {
-			c.p.standby = standby{}
+			jc.recall(c.p)
 		}
-		return c.p.standby.until != 0
+		return jc.onStandby(now, c.p)
 	})
 }
 
 // reviewStandby puts workers on standby once the job has been slower with them for StandbyAfter, and recalls those without which it
 // has been slower for as long.
-func (jc *controller) reviewStandby(now time.Duration, s *State, j *Job, least int) []Command {
+func (jc *controller) reviewStandby(now time.Duration, j *Job, least int) []Command {
 	r := &jc.review
-	if jc.c.StandbyAfter == 0 || now < r.next || len(jc.candidates) != len(s.View.Members) {
+	if jc.c.StandbyAfter == 0 || now < r.next || len(jc.candidates) != len(jc.v.Members) {
 		return nil
 	}
 	r.next = now + jc.c.StandbyAfter/10
-	jc.collect(s, j, nil) // restores the ring order
-	jc.candidates = jc.candidates[:len(s.View.Members)]
+	jc.collect(j, nil) // restores the ring order
+	jc.candidates = jc.candidates[:len(jc.v.Members)]
 	m := jc.stepModel(j)
 	if m == nil {
 		return nil
 	}
-	missed := func(p *peer) bool { return p.standby.step > 0 && m.step > p.standby.step*(1+gainNeeded/2) }
+	missed := func(p *peer) bool {
+		step := jc.standbys[p.w.ID].step
+		return step > 0 && m.step > step*(1+gainNeeded/2)
+	}
 	recall := slices.ContainsFunc(jc.roll, missed)
 	keep, without := m.best(least)
 	allowed := keep != nil
@@ -93,7 +109,7 @@ func (jc *controller) reviewStandby(now time.Duration, s *State, j *Job, least i
 		r.recalls++
 		for _, p := range jc.roll {
 			if missed(p) {
-				p.standby = standby{}
+				jc.recall(p)
 			}
 		}
 		return nil
@@ -119,7 +135,7 @@ func (jc *controller) reviewStandby(now time.Duration, s *State, j *Job, least i
 	if r.warned = !allowed; r.warned {
 		return out
 	}
-	v := jc.build(s, j, kept, false)
+	v := jc.build(j, kept, false)
 	v.Reason = "the job is faster with " + list(names) + " on standby"
 	return append(out, Command{SetView: v})
 }
@@ -145,7 +161,7 @@ func (jc *controller) stepModel(j *Job) *stepModel {
 	usual := jc.usual()
 	for i, c := range m.in {
 		t, n := c.p.st.StepTime, float64(len(c.shards()))
-		if n > 0 && (c.p.st.View != jc.view || t.Compute == 0) {
+		if n > 0 && (c.p.st.View != jc.v.Number || t.Compute == 0) {
 			return nil
 		}
 		if wait := t.Communication + t.Stragglers; n > 0 && (m.step == 0 || wait < m.wait) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"slices"
 	"strconv"
 )
@@ -13,7 +14,8 @@ import (
 type State struct {
 	Index       uint64     `json:"index"`   // of the raft entry applied last
 	Workers     []*Worker  `json:"workers"` // who is in, by ID
-	View        View       `json:"view"`
+	Current                // the newest view, which is the only one below concurrentLevel
+	Others      []Current  `json:"others,omitempty"`  // the current views of other jobs, by number
 	Jobs        []*Job     `json:"jobs"`              // in order of submission; of those that ended, the newest 100
 	Archive     []Archived `json:"archive,omitempty"` // the others that were not removed, by number
 	JobCount    uint64     `json:"jobCount"`
@@ -22,14 +24,19 @@ type State struct {
 	Quarantines []*Record  `json:"quarantines"`
 	Revoked     []Revoked  `json:"revoked,omitempty"`
 	Removals    []Removal  `json:"removals,omitempty"` // the newest 1,000
-	// First is what broke the view in force, if anything did: by the log's order the first cause.
-	First *Cut `json:"first,omitempty"`
 	// Level is what every coordinator can apply: see the constant.
 	Level uint32 `json:"level,omitempty"`
 	// PassKey is random: under it, every coordinator knows the passes that another one gave to workers. Empty: not drawn yet.
 	PassKey []byte `json:"passKey,omitempty"`
 
 	roster uint64 // changes of Workers since this value was made; for whoever caches them
+}
+
+// Current is a view that has not been replaced.
+type Current struct {
+	View View `json:"view"`
+	// First is what broke the view, if anything did: by the log's order the first cause.
+	First *Cut `json:"first,omitempty"`
 }
 
 // Worker is somebody who is in.
@@ -90,6 +97,9 @@ type Job struct {
 	Decided    string          `json:"decided,omitempty"`    // what was decided then, and why
 	Former     []string        `json:"former,omitempty"`     // versions of the workers that it had before Version
 	Hash       uint64          `json:"hash,omitempty"`       // sum of the fingerprints of all images that it trains on, from its start on
+
+	Sharing
+	Binding Binding `json:"binding,omitzero"` // of its workers, from its start on
 
 	Update          uint64  `json:"update"` // updates known to be done
 	EpochsDone      uint32  `json:"epochsDone"`
@@ -199,7 +209,7 @@ func (s *State) Job(id string) *Job {
 	return nil
 }
 
-// Running returns the job whose place it is, running, paused or draining, or nil.
+// Running returns the first job that is running, paused or draining, or nil. Below concurrentLevel it is the only one.
 func (s *State) Running() *Job {
 	for _, j := range s.Jobs {
 		if j.holds() {
@@ -208,6 +218,51 @@ func (s *State) Running() *Job {
 	}
 	return nil
 }
+
+// holding returns the job with the ID if it is running, paused or draining, or else nil.
+func (s *State) holding(id string) *Job {
+	if j := s.Job(id); j != nil && j.holds() {
+		return j
+	}
+	return nil
+}
+
+// current returns the first current view that matches, or nil.
+func (s *State) current(match func(*View) bool) *Current {
+	for i := range s.Others {
+		if match(&s.Others[i].View) {
+			return &s.Others[i]
+		}
+	}
+	if match(&s.View) {
+		return &s.Current
+	}
+	return nil
+}
+
+// Views yields the current views, oldest first. No worker is in two of them, and no job has two.
+func (s *State) Views() iter.Seq[*View] {
+	return func(yield func(*View) bool) { s.current(func(v *View) bool { return !yield(v) }) }
+}
+
+// ViewOf returns a job's current view, or nil.
+func (s *State) ViewOf(job string) *View {
+	if c := s.current(func(v *View) bool { return v.Job == job }); c != nil && job != "" {
+		return &c.View
+	}
+	return nil
+}
+
+// ViewWith returns the view of which a worker is a member, or nil.
+func (s *State) ViewWith(worker uint64) *View {
+	if c := s.current(func(v *View) bool { return v.member(worker) != nil }); c != nil {
+		return &c.View
+	}
+	return nil
+}
+
+// Latest returns a job's current view, or else the newest one. For a worker that is in no view, it succeeds the last view that it was sent.
+func (s *State) Latest(job string) *View { return cmp.Or(s.ViewOf(job), &s.View) }
 
 func (j *Job) holds() bool {
 	return j.State == JobRunning || j.State == JobDraining || j.State == JobPaused && !j.Parked

@@ -38,6 +38,14 @@ type Status struct {
 	ArrivalSkew     float64
 	InboundDelay    float64
 	StepTime        StepTime // zero until a step of View is done
+	Prepared        []Prepared
+	Replica         Replica
+}
+
+// Replica identifies a worker's training state; see mppb.Replica.
+type Replica struct {
+	Update uint64
+	SHA256 string
 }
 
 // StepTime splits a worker's mean step, in seconds; see mppb.StepTime.

@@ -2,8 +2,10 @@ package membership
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -21,9 +23,9 @@ type testCluster struct {
 	index    uint64
 	now      time.Duration
 	workers  []*testWorker
-	owed     float64 // ticks more that the step under way takes because somebody is slow
-	early    uint32  // epochs after which the workers end a job that has more; 0: all
-	coreWait float64 // seconds a step for which the first of those with most shards waits for a core
+	owed     map[string]float64 // by job: ticks more that the step under way takes because somebody is slow
+	early    uint32             // epochs after which the workers end a job that has more; 0: all
+	coreWait float64            // seconds a step for which the first of those with most shards waits for a core
 	out      bytes.Buffer
 }
 
@@ -46,6 +48,8 @@ type testWorker struct {
 	skew, inbound   float64
 	link            float64 // seconds that the gradient takes over its machine's link
 	stuck           bool
+	options         map[string]string
+	switchTo        string
 	pretendsToBreak string // reports this fault in every view
 }
 
@@ -57,7 +61,7 @@ func suitTest(o OpenJob) (map[string]json.RawMessage, string) {
 const tick = 100 * time.Millisecond
 
 func newTestCluster(t *testing.T) *testCluster {
-	return &testCluster{t: t, c: LeaderConfig{Times: Timeouts(time.Second), MinWorkers: 1, Protocol: 1, Suit: suitTest}, state: New(), twin: New()}
+	return &testCluster{t: t, c: LeaderConfig{Times: Timeouts(time.Second), MinWorkers: 1, Protocol: 1, Suit: suitTest}, state: New(), twin: New(), owed: map[string]float64{}}
 }
 
 func (s *testCluster) lead(node string) {
@@ -83,7 +87,7 @@ func (s *testCluster) start(name string, o map[string]string) {
 	}
 	a := s.workers[i]
 	pid, id, hello := a.pid, a.id, a.hello
-	*a = testWorker{name: name, alive: true, pid: pid + 100, shardSeconds: max(atof(o["speed"]), usualShard), link: atof(o["link"])}
+	*a = testWorker{name: name, options: maps.Clone(o), alive: true, pid: pid + 100, shardSeconds: max(atof(o["speed"]), usualShard), link: atof(o["link"])}
 	or := func(key, otherwise string) string {
 		if v := o[key]; v != "" {
 			return v
@@ -91,7 +95,7 @@ func (s *testCluster) start(name string, o map[string]string) {
 		return otherwise
 	}
 	a.hello = Hello{Protocol: uint32(atoi(o["protocol"], 1)), Version: or("version", "1.0"), Host: or("host", or("host", hello.Host)), Device: or("device", or("device", hello.Device)),
-		Address: or("address", "host:"+name), PID: a.pid, Name: "worker " + name, Previous: id,
+		Address: or("address", "host:"+name), PID: a.pid, Name: "worker " + name, Previous: id, Arithmetic: o["arith"],
 		Data: Dataset{TrainSHA256: or("train", "aaaa"), ValSHA256: "bbbb", TrainImages: uint32(atoi(o["images"], 100)), ValImages: 50, Classes: uint32(atoi(o["classes"], 100)), Directory: "/data"}}
 	if a.hello.Host == "" {
 		a.hello.Host = "a"
@@ -130,6 +134,9 @@ func (s *testCluster) arrive(a *testWorker) {
 		}
 	}
 	a.session = s.leader.Connected(s.now, a.id)
+	if offers := a.options["offers"]; offers != "" {
+		s.leader.Offered(a.id, Offer{Prepares: true, Arithmetics: strings.Split(offers, ","), TestVector: a.options["vector"]})
+	}
 	a.st.View = 0
 	if a.st.Phase == Loading {
 		a.st.Phase = Ready
@@ -224,8 +231,6 @@ func (s *testCluster) compare() {
 // step lets a tick go by.
 func (s *testCluster) step() {
 	s.now += tick
-	v := &s.state.View
-	job := s.state.Job(v.Job)
 	for _, a := range s.workers {
 		if !a.alive || a.stopped {
 			continue
@@ -240,8 +245,54 @@ func (s *testCluster) step() {
 		case "drained", "finished":
 			s.print("%6.1f worker %s exits: %s", s.now.Seconds(), a.name, a.refused)
 			a.alive = false
+			if a.switchTo != "" {
+				a.options["arith"] = a.switchTo
+				s.start(a.name, a.options)
+			}
 		}
 	}
+	var views []View
+	for v := range s.state.Views() {
+		views = append(views, *v)
+	}
+	for i := range views {
+		s.train(&views[i])
+	}
+	for _, a := range s.workers {
+		if !a.alive || a.stopped || a.refused != "" || a.id == 0 {
+			continue
+		}
+		if s.state.ViewWith(a.id) == nil {
+			a.st.Phase, a.st.View = Ready, s.state.Latest(a.st.Job).Number
+			if s.state.ViewOf(a.st.Job) == nil {
+				a.st = Status{Phase: Ready, View: a.st.View, Leaving: a.st.Leaving}
+			}
+		}
+		s.obey(a)
+		s.leader.Heard(s.now, a.id, a.st)
+	}
+	s.settle()
+}
+
+// obey answers the leader's orders.
+func (s *testCluster) obey(a *testWorker) {
+	var needs []Need
+	if needs, a.switchTo = s.leader.Orders(a.id); a.switchTo != "" {
+		a.st.Leaving = true
+	}
+	a.st.Prepared = nil
+	for _, n := range needs {
+		p := Prepared{Job: n.Job, Data: a.hello.Data}
+		if p.Data.TrainSHA256 = cmp.Or(n.Data.TrainSHA256, p.Data.TrainSHA256); p.Data.TrainSHA256 == a.options["lacks"] {
+			p.Waiting = fmt.Sprintf("downloading the dataset: %d%%", s.now/time.Second)
+		}
+		a.st.Prepared = append(a.st.Prepared, p)
+	}
+}
+
+// train lets the members of a view work for a tick.
+func (s *testCluster) train(v *View) {
+	job := s.state.Job(v.Job)
 	whole := job != nil && len(v.Members) > 0
 	var in []*testWorker
 	target := uint64(0)
@@ -263,7 +314,9 @@ func (s *testCluster) step() {
 		a.st.Fault = nil
 		if a.st.View != v.Number {
 			a.st.View, a.st.Phase, a.saved, a.st.StepTime = v.Number, Computing, false, StepTime{}
-			a.st.Finished = a.st.Finished && a.st.Job == v.Job
+			if a.st.Job != v.Job {
+				a.st.Finished, a.st.Failure = false, ""
+			}
 			switch {
 			case !found && a.st.Job != v.Job || !found:
 				a.st.Job, a.st.CaughtUp, a.st.Update = v.Job, true, v.CheckpointUpdate
@@ -284,7 +337,7 @@ func (s *testCluster) step() {
 		whole = whole && (a.st.CaughtUp || len(m.Shards) == 0) && !a.stuck
 	}
 	if whole && v.Save {
-		if !in[0].saved {
+		if !in[0].saved && in[0].options["unsaving"] == "" {
 			in[0].saved = true
 			s.save(job)
 		}
@@ -308,12 +361,12 @@ func (s *testCluster) step() {
 	if job != nil && (epochs == 0 || epochs > job.Plan.Epochs) {
 		epochs = job.Plan.Epochs
 	}
-	stepped := s.owed <= 0
+	stepped := s.owed[v.Job] <= 0
 	communication := s.network(in)
-	if s.owed--; whole && stepped {
-		s.owed = over / (2 * usualShard)
+	if s.owed[v.Job]--; whole && stepped {
+		s.owed[v.Job] = over / (2 * usualShard)
 		if s.c.StandbyAfter > 0 { // steps take as long as the workers report
-			s.owed = math.Round((step+communication)/tick.Seconds()) - 1
+			s.owed[v.Job] = math.Round((step+communication)/tick.Seconds()) - 1
 		}
 	}
 	for _, a := range in {
@@ -335,6 +388,7 @@ func (s *testCluster) step() {
 			a.st.Progress++
 		}
 		if steps := job.steps(); steps > 0 && a.st.CaughtUp {
+			a.st.Replica = Replica{a.st.Update / steps * steps, a.options["replica"]}
 			a.st.Validated = uint32(a.st.Update / steps)
 			a.st.Ledger = ledgerOf(job, a.st.Update)
 		}
@@ -347,19 +401,6 @@ func (s *testCluster) step() {
 			a.st.StepTime = StepTime{Compute: compute + 0.001, Communication: communication, Stragglers: step - compute}
 		}
 	}
-	for _, a := range s.workers {
-		if !a.alive || a.stopped || a.refused != "" || a.id == 0 {
-			continue
-		}
-		if v.member(a.id) == nil {
-			a.st.Phase, a.st.View = Ready, v.Number
-			if v.Job != a.st.Job {
-				a.st = Status{Phase: Ready, View: v.Number, Leaving: a.st.Leaving}
-			}
-		}
-		s.leader.Heard(s.now, a.id, a.st)
-	}
-	s.settle()
 }
 
 // network returns the time that a ring of these workers spends on its links, or waiting for one without shards.

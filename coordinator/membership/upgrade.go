@@ -11,17 +11,19 @@ import (
 // if they had asked to leave: whoever started them starts what is installed now. The job goes on with the first workers of this coordinator's
 // version. All of it is said in commands that earlier versions know: coordinators are upgraded one after another.
 
-// What a job is handed over for. Any leader requeues a drained job whose reason starts with savedFor and one of them.
+// What a job is handed over for. Any leader requeues a drained job whose reason starts with savedFor and one of them, or another job.
 const (
 	savedFor   = "saved for "
 	theUpgrade = "the upgrade of mp"
 	theQueue   = "the next job"
 )
 
-// outdated says whether the running job is one of workers of another version.
-func (l *Leader) outdated(s *State) bool {
-	j := s.Running()
-	return j != nil && l.isOther(j.Version)
+// outdated returns a running job whose workers have another version, or nil.
+func (l *Leader) outdated(s *State) *Job {
+	if i := slices.IndexFunc(s.Jobs, func(j *Job) bool { return j.holds() && l.isOther(j.Version) }); i >= 0 {
+		return s.Jobs[i]
+	}
+	return nil
 }
 
 // requeue puts a job back into the queue where the leader before had no time to.
@@ -42,7 +44,7 @@ func (l *Leader) arriveInUpgrade(s *State, h Hello) (a Arrival, final bool) {
 	outdated := l.outdated(s)
 	if !l.isOther(h.Version) {
 		others := slices.ContainsFunc(s.Workers, func(w *Worker) bool { return l.isOther(w.Hello.Version) })
-		if returns || !outdated && !others {
+		if returns || outdated == nil && !others {
 			return Arrival{}, false
 		}
 		return Arrival{Refusal: &Refusal{Kind: Later, Text: "waiting for workers of the previous version to save the job and exit"}}, true
@@ -50,22 +52,17 @@ func (l *Leader) arriveInUpgrade(s *State, h Hello) (a Arrival, final bool) {
 	if returns {
 		return Arrival{Resume: w.ID}, true
 	}
-	if outdated && h.Version == s.Running().Version { // it may have the newest state
+	if outdated != nil && h.Version == outdated.Version { // it may have the newest state
 		return Arrival{}, false
 	}
 	text := fmt.Sprintf("version mismatch: %s on host %s runs %s, the coordinator runs %s", h.Device, h.Host, h.Version, l.c.Version)
 	switch {
 	case !s.hadVersion(h.Version): // the coordinators' turn may still come
-		r := &Refusal{Kind: Later, Text: text, Advice: "upgrade the coordinators, or run their version on this machine"}
-		if d := h.device(); !l.later[d] {
-			l.later[d] = true
-			return l.refuse(r), true
-		}
-		return Arrival{Refusal: r}, true
+		return l.refuse(h, &Refusal{Kind: Later, Text: text, Advice: "upgrade the coordinators, or run their version on this machine"}), true
 	case h.Previous != 0: // it belonged to the cluster until now
-		return l.refuse(&Refusal{Kind: RefuseDrained, Text: text, Advice: "its job was saved"}), true
+		return l.refuse(h, &Refusal{Kind: RefuseDrained, Text: text, Advice: "its job was saved"}), true
 	}
-	return l.refuse(&Refusal{Kind: Configuration, Text: text, Advice: "the cluster was upgraded; install the coordinators' version on this machine and restart the worker"}), true
+	return l.refuse(h, &Refusal{Kind: Configuration, Text: text, Advice: "the cluster was upgraded; install the coordinators' version on this machine and restart the worker"}), true
 }
 
 // early says whether a worker is of a version whose workers had no passes: it cannot show who it was.

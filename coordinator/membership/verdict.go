@@ -31,81 +31,61 @@ func isGoing(all []going, worker uint64) bool {
 
 // removals says who is in no more, the first cause first.
 func (l *Leader) removals(now time.Duration, s *State) []going {
-	if t := l.trouble; t != nil && !t.counted && l.broken(now, s) && l.allThere(now) {
-		l.suspect(now)
-	}
 	open := slices.ContainsFunc(s.Jobs, func(j *Job) bool { return !j.State.Ended() })
-	dismiss := l.c.Dismiss && s.JobCount > 0 && !open
+	dismiss, outdated := l.c.Dismiss && s.JobCount > 0 && !open, l.outdated(s)
 	var all []going
-	hung, members := 0, 0
-	unsaved, outdated := l.unsaved(s), l.outdated(s)
-	guarded := unsaved && !l.late(now)
-	for i, w := range s.Workers {
-		p := l.roll[i]
+	for _, p := range l.roll {
+		w := p.w
 		g := l.verdict(now, w, p, s)
 		switch {
-		case g.leave != nil:
-		case p.st.Leaving && !l.member(p) && !(guarded && p.st.Job == l.job && p.st.CaughtUp):
-			g.leave = &Leave{Worker: w.ID, Cause: Drained}
-			if unsaved && p.st.Job == l.job && p.st.CaughtUp {
-				g.leave.Unsaved, g.leave.Text = true, fmt.Sprintf("saving has stalled, so update %d is in no checkpoint", p.st.Update)
+		case g.leave != nil || p.view != nil:
+		case p.st.Leaving && (p.home == nil || !p.home.guarded):
+			g.leave = &Leave{Cause: Drained}
+			if p.home != nil && p.home.losing {
+				g.leave.Unsaved, g.leave.Job, g.leave.Text = true, p.home.job, fmt.Sprintf("saving has stalled, so update %d is in no checkpoint", p.st.Update)
 			}
-		case p.connected && l.isOther(w.Hello.Version) && !l.member(p) && !outdated:
-			g.leave = &Leave{Worker: w.ID, Cause: Drained, Text: "the coordinators run version " + l.c.Version}
-		case dismiss && !l.member(p):
-			g.leave = &Leave{Worker: w.ID, Cause: Finished}
-		}
-		if l.member(p) {
-			members++
-			if p.st.View == l.view && p.st.Phase == Reducing && now-p.moved > l.c.Times.StuckAfter {
-				hung++
-			}
+		case p.connected && l.isOther(w.Hello.Version) && outdated == nil:
+			g.leave = &Leave{Cause: Drained, Text: "the coordinators run version " + l.c.Version}
+		case dismiss:
+			g.leave = &Leave{Cause: Finished}
 		}
 		if g.leave == nil {
 			continue
 		}
 		g.leave.Worker = w.ID
-		if g.leave.Cause.Fault() {
-			l.failed(now, w, g.leave.Cause)
-			if l.member(p) {
-				l.recur(s, w, g.leave)
-			}
-			if l.member(p) && s.View.Job == l.job && l.job != "" && l.faultAt == 0 {
-				l.faultAt = max(g.at, 1)
-				if t := l.trouble; t != nil {
-					l.faultAt = max(min(l.faultAt, t.at), 1) // others noticed first
-				}
-			}
+		if l.failed(now, w, g.leave.Cause); g.leave.Cause.Fault() && p.view != nil {
+			p.view.lose(s.Job(p.view.job), w, g)
 		}
 		all = append(all, g)
-	}
-	if members > 0 && hung == members && l.trouble == nil {
-		l.trouble = &trouble{at: now, what: Fault{Kind: "silence", Text: "all workers are waiting in the all-reduce, with no progress for " + seconds(l.c.Times.StuckAfter.Seconds())}}
 	}
 	slices.SortStableFunc(all, func(x, y going) int { return cmp.Or(cmp.Compare(x.at, y.at), cmp.Compare(x.order, y.order)) })
 	return all
 }
 
 // verdict says whether a worker has failed.
-func (l *Leader) verdict(now time.Duration, w *Worker, p *peer, s *State) going {
+func (l *liveness) verdict(now time.Duration, w *Worker, p *peer, s *State) going {
 	t := l.c.Times
 	quiet := now - p.heard
+	var reported *trouble // the fault of its view, if others blame it
+	if p.view != nil && len(p.view.accused[w.ID]) > 0 {
+		reported = p.view.trouble
+	}
 	switch {
 	case !p.connected && p.gone != "":
 		cause, text := p.end(s, w.ID)
 		return going{p.goneAt, p.order, &Leave{Cause: cause, Text: text, DetectSeconds: max(0, (p.goneAt - p.heard).Seconds())}}
 	case !p.connected && quiet > t.Grace:
 		return going{now, 0, &Leave{Cause: Absent, Text: "no heartbeat for " + seconds(quiet.Seconds()) + " since the leader election or its admission"}}
-	case !p.connected && quiet > t.Election && len(l.accused[w.ID]) > 0:
-		return going{now, 0, &Leave{Cause: Absent, Text: fmt.Sprintf("no heartbeat for %s since the leader election, and %s reports: %s", seconds(quiet.Seconds()), s.Name(l.trouble.by), l.trouble.what.Text)}}
+	case !p.connected && quiet > t.Election && reported != nil:
+		return going{now, 0, &Leave{Cause: Absent, Text: fmt.Sprintf("no heartbeat for %s since the leader election, and %s reports: %s", seconds(quiet.Seconds()), s.Name(reported.by), reported.what.Text)}}
 	case !p.connected:
 		l.by(p.heard + t.Grace + 1)
 		return going{}
 	case quiet > t.FailAfter:
 		return going{p.heard + t.FailAfter, 0, &Leave{Cause: Silent, Text: "no heartbeat for " + seconds(quiet.Seconds()), DetectSeconds: quiet.Seconds()}}
-	case l.trouble != nil && p.heard <= l.trouble.at && quiet > 3*l.beat && len(l.accused[w.ID]) > 0:
+	case reported != nil && p.heard <= reported.at && quiet > 3*l.beat:
 		return going{now, 0, &Leave{Cause: Silent, DetectSeconds: quiet.Seconds(),
-			Text: fmt.Sprintf("no heartbeat for %s, and %s reports: %s", seconds(quiet.Seconds()), s.Name(l.trouble.by), l.trouble.what.Text)}}
+			Text: fmt.Sprintf("no heartbeat for %s, and %s reports: %s", seconds(quiet.Seconds()), s.Name(reported.by), reported.what.Text)}}
 	}
 	l.by(p.heard + t.FailAfter + 1)
 	if len(l.suspects) > 0 {
@@ -114,17 +94,8 @@ func (l *Leader) verdict(now time.Duration, w *Worker, p *peer, s *State) going 
 			return going{now, 0, &Leave{Cause: Accused, Text: fmt.Sprintf("other workers blamed it for %d faults within %s", len(times), seconds(t.Window.Seconds()))}}
 		}
 	}
-	if patience := l.patience(p); patience > 0 && now-p.moved > patience {
-		still := seconds((now - p.moved).Seconds())
-		if now-p.moved > 2*patience && l.awaited(w.ID) {
-			return going{now, 0, &Leave{Cause: Stuck, DetectSeconds: (now - p.moved).Seconds(), Text: "it sends heartbeats but has made no progress for " + still + " while other workers wait"}}
-		}
-		if !p.stuckTold {
-			p.stuckTold = true
-			l.notes = append(l.notes, Command{Note: &Note{Topic: TopicSlow, Worker: w.ID, Warning: true, Job: l.job,
-				Text: w.name() + " sends heartbeats but has made no progress for " + still, Advice: Stuck.advice(w)}})
-			l.by(now)
-		}
+	if p.view != nil {
+		return p.view.stuck(now, p)
 	}
 	return going{}
 }

@@ -1,32 +1,38 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 )
 
 func (a *apply) setView(v *SetView) Result {
-	if v.Base != a.View.Number {
-		return fail("replace view %d while view %d is current: %w", v.Base, a.View.Number, ErrStale)
+	replaced := a.current(func(c *View) bool { return c.Number == v.Base })
+	if replaced == nil && v.Base == 0 && v.Job != "" && a.Level >= concurrentLevel {
+		replaced = &Current{}
 	}
-	j := a.Running()
+	if replaced == nil || a.ViewOf(v.Job) != nil && v.Job != replaced.View.Job || v.Job != "" && v.Job != replaced.View.Job && a.holding(replaced.View.Job) != nil {
+		return fail("replace view %d while view %d is current: %w", v.Base, a.Latest(v.Job).Number, ErrStale)
+	}
+	j, old, first := a.holding(v.Job), replaced.View, replaced.First
 	if err := a.fits(v, j); err != nil {
-		return Result{Err: fmt.Errorf("view %d: %w", v.Base+1, err)}
+		return Result{Err: fmt.Errorf("view %d: %w", a.View.Number+1, err)}
 	}
-	old := a.View
-	next := View{Number: old.Number + 1, Job: v.Job, Members: v.Members, Advice: clip(v.Advice, maxText), Fault: v.Fault || a.First != nil,
+	next := View{Number: a.View.Number + 1, Job: v.Job, Members: v.Members, Advice: clip(v.Advice, maxText), Fault: v.Fault || first != nil,
 		Waiting: clip(v.Waiting, maxWord), Save: v.Save}
-	next.Reason = a.reason(v, old)
+	next.Reason = a.reason(v, old, first)
 	e := Event{Topic: TopicView, Job: v.Job, View: next.Number, Text: next.Reason, Advice: next.Advice,
-		Warning: a.First != nil || v.Fault && len(old.Members) > 0}
-	if a.First != nil {
+		Warning: first != nil || v.Fault && len(old.Members) > 0}
+	if first != nil {
 		if next.Advice == "" {
-			next.Advice = a.First.Advice
+			next.Advice = first.Advice
 		}
-		e.Worker, e.DetectSeconds, e.Advice = a.First.Worker, a.First.DetectSeconds, next.Advice
+		e.Worker, e.DetectSeconds, e.Advice = first.Worker, first.DetectSeconds, next.Advice
 	}
-	if j != nil && v.Job != "" {
+	if j != nil {
+		j.Binding = cmp.Or(v.Binding, j.Binding)
 		e.Update, next.Committed = j.Update, j.Update
 		if n := j.Newest(); n != nil {
 			next.Checkpoint, next.CheckpointUpdate = n.Name, n.Update
@@ -35,8 +41,9 @@ func (a *apply) setView(v *SetView) Result {
 	if len(v.Members) > 0 {
 		a.relieve(j, v.Members)
 	}
-	idle := v.Job == "" && a.First == nil // the end of the job has been told
-	a.View, a.First = next, nil
+	idle := v.Job == "" && first == nil // the end of the job has been told
+	a.Others = slices.DeleteFunc(append(a.Others, a.Current), func(c Current) bool { return c.View.Number == v.Base || c.View.Job == "" })
+	a.Current = Current{View: next}
 	if !idle {
 		a.tell(e)
 	}
@@ -51,7 +58,7 @@ func (a *apply) fits(v *SetView, j *Job) error {
 		}
 		return nil
 	}
-	if j == nil || j.ID != v.Job {
+	if j == nil {
 		return fmt.Errorf("job %q is not running: %w", clip(v.Job, maxWord), ErrStale)
 	}
 	if len(v.Members) == 0 {
@@ -75,6 +82,11 @@ func (a *apply) fits(v *SetView, j *Job) error {
 		seen[m.Worker] = true
 		if !computes.add(m.Shards) || !validates.add(m.ValShards) {
 			return fmt.Errorf("worker %d: its shards are unsorted, out of range or also assigned to another worker: %w", m.Worker, ErrCommand)
+		}
+	}
+	for other := range a.Views() {
+		if other.Number != v.Base && slices.ContainsFunc(other.Members, func(m Member) bool { return seen[m.Worker] }) {
+			return fmt.Errorf("a worker is still in view %d of %s: %w", other.Number, other.Job, ErrStale)
 		}
 	}
 	if computes.left != 0 || validates.left != 0 {
@@ -103,8 +115,8 @@ func (c *cover) add(shards []uint32) bool {
 }
 
 // reason is the line that people read: the first cause by the log's order if workers were lost, and where their shards went.
-func (a *apply) reason(v *SetView, old View) string {
-	if a.First == nil {
+func (a *apply) reason(v *SetView, old View, first *Cut) string {
+	if first == nil {
 		text := v.Reason
 		if v.Job == old.Job {
 			if moved := a.moved(v, old); moved != "" {
@@ -113,10 +125,10 @@ func (a *apply) reason(v *SetView, old View) string {
 		}
 		return clip(text, maxText)
 	}
-	text := a.First.Text
-	if n := a.First.Count - 1; n > 0 {
-		text += ", then " + strings.Join(a.First.More, ", ")
-		if more := n - len(a.First.More); more > 0 {
+	text := first.Text
+	if n := first.Count - 1; n > 0 {
+		text += ", then " + strings.Join(first.More, ", ")
+		if more := n - len(first.More); more > 0 {
 			text += fmt.Sprintf(" and %d more", more)
 		}
 	}
@@ -216,10 +228,10 @@ func all(names []string, f func(string) bool) bool {
 }
 
 func (a *apply) progress(p *Progress) Result {
-	j := a.Running()
+	j, v := a.holding(p.Job), a.Latest(p.Job)
 	switch {
-	case p.View != a.View.Number || p.Job != a.View.Job || j == nil || j.ID != p.Job:
-		return fail("progress of job %q in view %d while view %d is current: %w", clip(p.Job, maxWord), p.View, a.View.Number, ErrStale)
+	case p.View != v.Number || p.Job != v.Job || j == nil:
+		return fail("progress of job %q in view %d while view %d is current: %w", clip(p.Job, maxWord), p.View, v.Number, ErrStale)
 	case p.Update < j.Update:
 		return fail("progress of %s decreases from update %d to %d: %w", j.ID, j.Update, p.Update, ErrStale)
 	case p.Update > j.Updates() || p.Validated > j.Plan.Epochs:
@@ -250,10 +262,10 @@ func seconds(s float64) string {
 }
 
 func (a *apply) rollBack(r *RollBack) Result {
-	j := a.Running()
+	j, v := a.holding(r.Job), a.Latest(r.Job)
 	switch {
-	case r.View != a.View.Number || j == nil || j.ID != r.Job:
-		return fail("roll back job %q in view %d while view %d is current: %w", clip(r.Job, maxWord), r.View, a.View.Number, ErrStale)
+	case r.View != v.Number || j == nil:
+		return fail("roll back job %q in view %d while view %d is current: %w", clip(r.Job, maxWord), r.View, v.Number, ErrStale)
 	case r.Update >= j.Update:
 		return fail("roll back %s from update %d to %d: %w", j.ID, j.Update, r.Update, ErrCommand)
 	}
@@ -270,7 +282,7 @@ func (a *apply) rollBack(r *RollBack) Result {
 	if n := j.Newest(); n != nil && n.Update == r.Update {
 		whence = "checkpoint " + n.Name
 	}
-	a.tell(Event{Topic: TopicFault, Job: j.ID, View: a.View.Number, Update: r.Update, Warning: true,
+	a.tell(Event{Topic: TopicFault, Job: j.ID, View: v.Number, Update: r.Update, Warning: true,
 		Text:   fmt.Sprintf("%s: %s rolled back from update %d to %d (%s)", clip(r.Reason, maxText/2), j.ID, from, r.Update, whence),
 		Advice: "save checkpoints more often (--checkpoint-every) or add workers: no work is lost while one worker survives"})
 	return Result{Events: a.events}

@@ -29,8 +29,8 @@ type eventPublisher struct {
 	sinks map[string]metrics.Sink // by job; of run alone
 }
 
-// openStories bounds how many jobs' sinks are kept open: one runs, others may be queued.
-const openStories = 4
+// openStories bounds how many jobs' sinks are kept open.
+const openStories = 32
 
 // hear queues an event. It never blocks.
 func (t *eventPublisher) add(e *mppb.Event) {

@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"encoding/json"
+	"slices"
 
 	"mp/coordinator/membership"
 )
@@ -24,6 +25,7 @@ func (w *world) check() {
 			w.ask(membership.Command{Steer: &membership.Steer{Job: j.ID, Verb: membership.Resume}})
 		}
 	}
+	w.starving()
 	limit := int64(patience)
 	if w.result.Faults[StuckWorker] > 0 {
 		limit = longPatience
@@ -43,14 +45,12 @@ func (w *world) sessionOf(k *worker) bool {
 	return k.alive && w.leader != nil && k.conn != 0 && w.leader.byConn[k.conn] != nil
 }
 
-// stuckAlone says whether the only worker of the view in force is stuck.
+// stuckAlone says whether the only worker of a view is stuck.
 func (w *world) stuckAlone() bool {
-	v := &w.state.View
-	if len(v.Members) != 1 {
-		return false
-	}
-	k := w.byID(v.Members[0].Worker)
-	return k != nil && k.stuck
+	return slices.ContainsFunc(w.workers, func(k *worker) bool {
+		v := w.state.ViewWith(k.id)
+		return k.stuck && v != nil && len(v.Members) == 1
+	})
 }
 
 // judge looks at what the leader decides.
@@ -86,7 +86,21 @@ func (w *world) afterApply(c *membership.Command, r *membership.Result) {
 		if j := s.Job(v.Job); len(v.Members) < int(j.MinWorkers) && !v.Save {
 			w.fail("view %d has %d workers, and %s needs %d", v.Number, len(v.Members), j.ID, j.MinWorkers)
 		}
-		l := w.expected(v.Job)
+		l, computing := w.expected(v.Job), 0
+		if l.MaxWorkers != 0 && len(v.Members) > int(l.MaxWorkers) && !v.Save {
+			w.fail("view %d has %d workers, and %s allows %d", v.Number, len(v.Members), v.Job, l.MaxWorkers)
+		}
+		for other := range s.Views() {
+			computing += min(1, len(other.Members))
+			for _, m := range other.Members {
+				if other != v && (other.Job == v.Job || slices.ContainsFunc(v.Members, func(o membership.Member) bool { return o.Worker == m.Worker })) {
+					w.fail("views %d and %d share a job or worker %d", other.Number, v.Number, m.Worker)
+				}
+			}
+		}
+		if w.result.Concurrent = max(w.result.Concurrent, computing); computing > 1 && s.Level < membership.Level {
+			w.fail("%d jobs run before every coordinator is upgraded", computing)
+		}
 		seen := uint64(0)
 		for _, m := range v.Members {
 			if s.Worker(m.Worker) == nil {
@@ -108,8 +122,8 @@ func (w *world) afterApply(c *membership.Command, r *membership.Result) {
 		if l := w.expected(j.ID); j.Update > l.most {
 			w.fail("update %d of %s is recorded, and nobody has done more than %d", j.Update, j.ID, l.most)
 		}
-		if c.Progress.View != s.View.Number {
-			w.fail("view %d records progress while view %d is in force", c.Progress.View, s.View.Number)
+		if v := s.Latest(j.ID); c.Progress.View != v.Number {
+			w.fail("view %d records progress while view %d is in force", c.Progress.View, v.Number)
 		}
 		for _, k := range w.workers { // no single one's death may take a recorded update back
 			if w.sessionOf(k) && k.has && k.view.Number == c.Progress.View && len(k.mine) > 0 && k.record.update < j.Update {
@@ -120,9 +134,12 @@ func (w *world) afterApply(c *membership.Command, r *membership.Result) {
 	case c.Note != nil && c.Note.Topic == membership.TopicStandby:
 		w.result.Standbys++
 	case c.RollBack != nil:
-		w.result.RollBacks++
+		if w.result.RollBacks++; w.lastStrike == 0 && !w.flaky {
+			w.fail("%s rolls back without any fault", c.RollBack.Job)
+		}
 		w.moved = w.now
 	case c.Join != nil:
+		w.lastJoin = w.now
 		for i, a := range s.Workers {
 			for _, b := range s.Workers[:i] {
 				if a.Hello.Machine == b.Hello.Machine && a.Hello.Device == b.Hello.Device {
@@ -156,6 +173,9 @@ func (w *world) proof(j *membership.Job) {
 // last checks what must hold at the end.
 func (w *world) last() {
 	for _, j := range w.state.Jobs {
+		if w.expected(j.ID).dataset == unobtainable && j.Started == 0 {
+			continue
+		}
 		if j.State != membership.JobDone {
 			w.fail("%s is %s at the end: %s", j.ID, j.State, j.Reason)
 			return

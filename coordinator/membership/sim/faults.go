@@ -38,7 +38,7 @@ func (w *world) ended() bool {
 		return false
 	}
 	for _, j := range w.state.Jobs {
-		if !j.State.Ended() {
+		if !j.State.Ended() && w.expected(j.ID).dataset != unobtainable {
 			return false
 		}
 	}
@@ -67,13 +67,13 @@ func (w *world) someone() *worker {
 // hurt says that a fault stopped the ring, if the worker is in one.
 func (w *world) hurt(k *worker, kind FaultKind) {
 	if k.group != nil && !k.group.closed && k.group.formed && k.group.size > 1 && w.faultAt == 0 {
-		w.faultAt, w.faultKind, w.faultView = w.now, kind, k.group.view
+		w.faultAt, w.faultKind, w.faultView, w.faultJob = w.now, kind, k.group.view, k.expected
 	}
 }
 
 // recovered says that the ring of a view completed a step.
-func (w *world) recovered(view uint64) {
-	if w.faultAt != 0 && view > w.faultView {
+func (w *world) recovered(g *group) {
+	if w.faultAt != 0 && g.job == w.faultJob && g.view > w.faultView {
 		w.result.Recover = append(w.result.Recover, Recovery{w.faultKind, time.Duration(w.now - w.faultAt), !w.mixed})
 		w.faultAt = 0
 	}
@@ -207,12 +207,12 @@ func (w *world) wellAgain(k *worker) {
 	}
 }
 
-// steer pauses or drains the job that runs, and resumes it a little later.
+// steer pauses or drains a job; check resumes it.
 func (w *world) steer() {
-	j := w.state.Running()
-	if j == nil {
+	if len(w.state.Jobs) == 0 {
 		return
 	}
+	j := w.state.Jobs[w.dice.below(len(w.state.Jobs))]
 	verb := membership.Pause
 	if w.dice.chance(50) {
 		verb = membership.Drain

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"time"
 
 	"mp/coordinator/membership"
@@ -31,8 +32,8 @@ type session struct {
 	conn   uint64
 	slot   int16
 	worker uint64
-	number uint64 // the decider's
-	sent   uint64 // view
+	number uint64           // the decider's
+	sent   *membership.View // the last one
 }
 
 // message is what is on its way.
@@ -44,6 +45,10 @@ type message struct {
 	view    *membership.View
 	refusal membership.RefusalKind
 	sum     sum
+
+	orders   bool
+	needs    []membership.Need
+	switchTo string
 }
 
 func (w *world) send(m message) uint64 {
@@ -107,9 +112,10 @@ func (w *world) leads(e event) {
 			if r.decider.Heard(now, s.worker, m.status) {
 				r.due = true
 			}
-			if m.status.View < w.state.View.Number && s.sent == w.state.View.Number && w.dice.chance(30) {
-				w.tell(s, message{view: w.view()}) // it may be that it never came
+			if m.status.View < s.sent.Number && w.dice.chance(30) {
+				w.tell(s, message{view: s.sent}) // it may be that it never came
 			}
+			w.instruct(s)
 		}
 		w.release(e.x)
 	case atReset:
@@ -198,8 +204,11 @@ func (w *world) welcome(h hello, worker uint64) {
 		delete(r.byConn, old.conn)
 		w.at(w.delay(), event{kind: atLost, w: old.slot, x: old.conn}) // the older session is ended
 	}
-	s := &session{conn: h.conn, slot: h.slot, worker: worker}
+	s := &session{conn: h.conn, slot: h.slot, worker: worker, sent: &membership.View{}}
 	s.number = r.decider.Connected(time.Duration(w.now), worker)
+	if c := w.hardwareOf(w.workers[h.slot]); !c.released {
+		r.decider.Offered(worker, membership.Offer{Prepares: true, Arithmetics: c.arithmetics, TestVector: h.what.Arithmetic})
+	}
 	r.sessions[worker], r.byConn[h.conn] = s, s
 	r.due = true
 	w.tell(s, message{welcome: worker})
@@ -207,10 +216,7 @@ func (w *world) welcome(h hello, worker uint64) {
 		w.at(w.delay(), event{kind: atReset, x: h.conn})
 		return
 	}
-	if w.state.View.Number > 0 {
-		s.sent = w.state.View.Number
-		w.tell(s, message{view: w.view()})
-	}
+	w.sendView(s)
 }
 
 func (w *world) dismiss(worker uint64, why *membership.Refusal) {
@@ -226,16 +232,17 @@ func (w *world) dismiss(worker uint64, why *membership.Refusal) {
 	}
 }
 
-// view is a copy of the view in force for the network.
-func (w *world) view() *membership.View {
-	v := w.state.View
-	return &v
+// sendView sends a worker its view, unless it has been sent.
+func (w *world) sendView(s *session) {
+	if v := cmp.Or(w.state.ViewWith(s.worker), w.state.Latest(s.sent.Job)); v.Number != s.sent.Number {
+		s.sent = new(*v)
+		w.tell(s, message{view: s.sent})
+	}
 }
 
 // publish sends the view in force to who does not have it, and ends sessions of who is in no more.
 func (w *world) publish() {
 	r := w.leader
-	var v *membership.View
 	for _, k := range w.workers { // in a fixed order, as a map has none
 		s := r.byConn[k.conn]
 		if s == nil || s.worker == 0 {
@@ -245,13 +252,7 @@ func (w *world) publish() {
 			w.dismiss(s.worker, nil)
 			continue
 		}
-		if s.sent != w.state.View.Number {
-			s.sent = w.state.View.Number
-			if v == nil {
-				v = w.view()
-			}
-			w.tell(s, message{view: v})
-		}
+		w.sendView(s)
 	}
 }
 

@@ -15,6 +15,7 @@ type sum struct {
 
 // group is the ring of one view.
 type group struct {
+	job     *expectedRun
 	view    uint64
 	size    int
 	ids     []uint64 // by rank
@@ -34,7 +35,7 @@ func (w *world) join(k *worker) {
 	v := &k.view
 	g := w.groups[v.Number]
 	if g == nil {
-		g = &group{view: v.Number, size: len(v.Members)}
+		g = &group{job: k.expected, view: v.Number, size: len(v.Members)}
 		for i := range v.Members {
 			g.ids = append(g.ids, v.Members[i].Worker)
 		}
@@ -171,11 +172,11 @@ func (w *world) arrive(k *worker, g *group) {
 		}
 	}
 	w.result.Steps++
-	if g.view < w.newestDone {
+	if g.view < g.job.newestDone {
 		w.stray(g)
 	}
-	w.newestDone = max(w.newestDone, g.view)
-	w.recovered(g.view)
+	g.job.newestDone = max(g.job.newestDone, g.view)
+	w.recovered(g)
 	for _, slot := range g.joined {
 		m := w.workers[slot]
 		w.at(w.dice.between(0, 5)+w.linkTime(g), event{kind: atReduced, w: slot, token: m.task, x: w.send(message{sum: g.sum})})
@@ -199,11 +200,11 @@ func (w *world) linkTime(g *group) int64 {
 // and that the newer view does not have: two rings must never share a worker.
 func (w *world) stray(g *group) {
 	w.result.Strays++
-	newer := w.groups[w.newestDone]
+	newer := w.groups[g.job.newestDone]
 	for _, slot := range g.joined {
 		for _, other := range newer.joined {
 			if slot == other && w.workers[slot].group != newer && !newer.closed {
-				w.fail("view %d completes a step after view %d did, and they share worker %d", g.view, w.newestDone, w.workers[slot].id)
+				w.fail("view %d completes a step after view %d did, and they share worker %d", g.view, g.job.newestDone, w.workers[slot].id)
 			}
 		}
 	}

@@ -19,12 +19,13 @@ const (
 	eagerRecord                  // progress is recorded as soon as one worker has it
 	doubleShards                 // who gets a new view computes its old shards as well
 	noDetection                  // the leader is not told when a session breaks or a ring does
+	noPriority                   // priorities are ignored
 	mutations                    // how many there are
 )
 
 // String names the mutation.
 func (m mutation) String() string {
-	return [...]string{"sound", "no fencing", "state claimed before it is there", "progress recorded too early", "old shards computed as well", "broken sessions unnoticed"}[m]
+	return [...]string{"sound", "no fencing", "state claimed before it is there", "progress recorded too early", "old shards computed as well", "broken sessions unnoticed", "priorities ignored"}[m]
 }
 
 // Config says what is simulated.
@@ -73,18 +74,21 @@ func (k FaultKind) String() string {
 
 // Result is what came of one sequence of faults.
 type Result struct {
-	Seed      uint64
-	Violation string // what did not hold; empty: all did
-	Faults    [FaultKinds]int
-	Steps     int           // updates that a ring completed
-	Views     int           // committed
-	Leaders   int           // leader loops
-	RollBacks int           // everybody who had the state was gone
-	Standbys  int           // workers put on standby
-	Strays    int           // steps of a view after a newer one had completed some, by workers that the newer one did not have
-	Events    int           // of the simulation
-	Virtual   time.Duration // that went by
-	Recover   []Recovery    // faults that stopped a ring of several, and when one next completed a step
+	Seed       uint64
+	Violation  string // what did not hold; empty: all did
+	Faults     [FaultKinds]int
+	Steps      int           // updates that a ring completed
+	Views      int           // committed
+	Leaders    int           // leader loops
+	RollBacks  int           // everybody who had the state was gone
+	Standbys   int           // workers put on standby
+	Concurrent int           // most jobs that had workers at once
+	Moves      int           // workers that left an unfinished job for another
+	Switches   int           // workers that restarted with another arithmetic
+	Strays     int           // steps of a view after a newer one had completed some, by workers that the newer one did not have
+	Events     int           // of the simulation
+	Virtual    time.Duration // that went by
+	Recover    []Recovery    // faults that stopped a ring of several, and when one next completed a step
 }
 
 // Recovery is how long nothing was done after a fault.
@@ -140,6 +144,9 @@ type world struct {
 	conns    uint64
 	groups   map[uint64]*group
 
+	shared     bool // see lab.go
+	images     int  // of dataset 0
+	lastJoin   int64
 	jobs       []*expectedRun
 	faultsLeft int
 	calm       int64 // when the last fault was over; 0: there are some to come
@@ -147,10 +154,10 @@ type world struct {
 	faultAt    int64 // of the fault that stopped the ring; 0: none did
 	faultKind  FaultKind
 	faultView  uint64
-	mixed      bool   // there was another shortly before or since
-	lastStrike int64  // when the last fault was
-	newestDone uint64 // view of the newest ring that completed a step
-	moved      int64  // when anything was last recorded
+	faultJob   *expectedRun
+	mixed      bool  // there was another shortly before or since
+	lastStrike int64 // when the last fault was
+	moved      int64 // when anything was last recorded
 }
 
 type logged struct {
@@ -160,16 +167,21 @@ type logged struct {
 
 // expectedRun is what a job must come to.
 type expectedRun struct {
-	name   string // of its directory
-	shards int
-	batch  int
-	images int
-	steps  int // of an epoch
-	epochs int
-	states []uint64 // by updates done: the hash of the state
-	prefix []uint64 // sums of fingerprints of images 0..i-1
-	saves  map[uint64]record
-	most   uint64 // updates that any worker did
+	membership.Submit
+	dataset int
+	shards  int
+	batch   int
+	images  int
+	steps   int // of an epoch
+	epochs  int
+	states  []uint64 // by updates done: the hash of the state
+	prefix  []uint64 // sums of fingerprints of images 0..i-1
+	saves   map[uint64]record
+	most    uint64 // updates that any worker did
+
+	newestDone uint64 // view of the newest ring that completed a step
+	arithmetic string // of its first worker
+	starved    int    // consecutive checks at which it could have had workers
 }
 
 // record is a worker's state of training.
@@ -194,28 +206,31 @@ func newWorld(seed uint64, c Config) *world {
 	w.faultsLeft = 3 + w.dice.below(10)
 	w.flaky = w.dice.chance(15)
 	w.farHost = int16(seed % 8) // at most four hosts exist
-	for i := range 2 {
-		l := newExpectedRun(w, i)
-		w.jobs = append(w.jobs, l)
+	w.shared, w.images = seed%3 != 0, 20+w.dice.below(60)
+	level := []membership.Command{{SetLevel: &membership.SetLevel{Level: membership.Level}}}
+	workers := 1 + w.dice.below(5)
+	if w.shared {
+		w.apply(&proposal{commands: level})
+		if workers += 3; w.dice.chance(20) {
+			w.faultsLeft, w.flaky = 0, false
+		}
+	} else if w.dice.chance(50) { // the last coordinator is upgraded while a job runs
+		p := &proposal{commands: level}
+		w.number(p)
+		w.at(w.dice.between(0, 5000), event{kind: atClient, x: p.number})
 	}
 	w.elect()
-	for range 1 + w.dice.below(5) {
+	for range workers {
 		w.addWorker()
 	}
-	for _, l := range w.jobs {
-		w.ask(membership.Command{Submit: &membership.Submit{Spec: fmt.Appendf(nil, `{"shards":%d,"batch-size":%d,"epochs":%d}`, l.shards, l.batch, l.epochs),
-			Directory: l.name, MinWorkers: uint32(1 + w.dice.below(3)/2)}})
-	}
+	w.submit()
 	w.at(w.dice.between(300, 1500), event{kind: atFault})
 	w.at(1000*ms, event{kind: atCheck})
 	return w
 }
 
-func newExpectedRun(w *world, i int) *expectedRun {
-	l := &expectedRun{name: fmt.Sprintf("run-%d", i+1), shards: 1 + w.dice.below(8), batch: 4 + w.dice.below(13), images: 20 + w.dice.below(60), epochs: 1 + w.dice.below(maxEpochs), saves: map[uint64]record{}}
-	if i > 0 {
-		l.images = w.jobs[0].images // the workers have one set
-	}
+func newExpectedRun(w *world, s *membership.Submit, dataset int) *expectedRun {
+	l := &expectedRun{Submit: *s, dataset: dataset, shards: 1 + w.dice.below(8), batch: 4 + w.dice.below(13), images: int(w.dataset(dataset).TrainImages), epochs: 1 + w.dice.below(maxEpochs), saves: map[uint64]record{}}
 	l.steps = (l.images-1)/l.batch + 1
 	l.prefix = make([]uint64, l.images+1)
 	for id := range l.images {
@@ -249,7 +264,7 @@ func (l *expectedRun) span(update uint64, shard int) (from, to int) {
 func (w *world) expected(id string) *expectedRun {
 	j := w.state.Job(id)
 	for _, l := range w.jobs {
-		if j != nil && l.name == j.Directory {
+		if j != nil && l.Directory == j.Directory {
 			return l
 		}
 	}

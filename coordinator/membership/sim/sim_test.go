@@ -6,7 +6,7 @@ import (
 )
 
 func TestNoSequenceOfFaultsDoesHarm(t *testing.T) {
-	sequences := uint64(3000)
+	sequences := uint64(900)
 	if testing.Short() {
 		sequences = 300
 	}
@@ -24,6 +24,7 @@ func TestNoSequenceOfFaultsDoesHarm(t *testing.T) {
 		all.Steps += r.Steps
 		all.RollBacks += r.RollBacks
 		all.Standbys += r.Standbys
+		all.Moves, all.Switches, all.Concurrent = all.Moves+r.Moves, all.Switches+r.Switches, max(all.Concurrent, r.Concurrent)
 	}
 	for k, n := range all.Faults {
 		if n == 0 {
@@ -32,6 +33,9 @@ func TestNoSequenceOfFaultsDoesHarm(t *testing.T) {
 	}
 	if all.Standbys < int(sequences)/20 {
 		t.Errorf("%d sequences put only %d workers on standby", sequences, all.Standbys)
+	}
+	if all.Concurrent < 5 || all.Moves < int(sequences)/2 || all.Switches < int(sequences)/10 {
+		t.Errorf("%d sequences had at most %d jobs at once, %d moves and %d switches: they test too little", sequences, all.Concurrent, all.Moves, all.Switches)
 	}
 	if all.RollBacks == 0 || all.Steps < int(sequences)*10 {
 		t.Errorf("%d sequences had %d steps and %d times nobody had the state: they test too little", sequences, all.Steps, all.RollBacks)

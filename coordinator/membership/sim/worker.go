@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"math/bits"
 
 	"mp/coordinator/membership"
@@ -20,6 +21,11 @@ type worker struct {
 	conn    uint64 // 0: none
 	welcome int64  // since when the session is open; 0: it is not
 	leaving bool
+
+	arithmetic string
+	next       string // arithmetic of the next process; empty: the device's best
+	needs      []membership.Need
+	cached     [datasets + 1]int64 // when each download ends; 0: it has not begun
 
 	// Its view.
 	view  membership.View
@@ -65,7 +71,7 @@ func (w *world) addWorker() {
 
 func (w *world) restart(k *worker) {
 	k.life++
-	k.alive = true
+	k.alive, k.arithmetic, k.next = true, cmp.Or(k.next, w.hardwareOf(k).arithmetics[0]), ""
 	w.at(w.dice.between(50, 500), event{kind: atDial, w: k.slot, token: k.life})
 	w.at(w.dice.between(0, 100), event{kind: atHeartbeat, w: k.slot, token: k.life})
 }
@@ -89,12 +95,12 @@ func (w *world) end(k *worker, reset bool) {
 	if k.stopped || k.slow > 1 || k.stuck {
 		w.troubles-- // it is over with the process
 	}
-	*k = worker{slot: k.slot, life: life, task: task, copy: copies, trouble: trouble, slow: 1, perShard: k.perShard, cutOff: k.cutOff, lossy: k.lossy}
+	*k = worker{slot: k.slot, life: life, task: task, copy: copies, trouble: trouble, slow: 1, perShard: k.perShard, cutOff: k.cutOff, lossy: k.lossy, next: k.next, cached: k.cached}
 }
 
 // dial tries to reach the leader.
 func (w *world) dial(k *worker) {
-	if k.conn != 0 {
+	if k.conn != 0 || !k.alive {
 		return
 	}
 	if w.leader == nil || w.now < k.cutOff || w.now < w.leader.frozen {
@@ -105,7 +111,10 @@ func (w *world) dial(k *worker) {
 	k.conn, k.welcome = w.conns, 0
 	host := string(rune('a' + k.slot/2))
 	h := membership.Hello{Protocol: 1, Version: "1", Host: host, Machine: host, Device: "cpu:" + string(rune('0'+k.slot)), Address: host, PID: k.life, Previous: k.id,
-		Data: membership.Dataset{TrainSHA256: "t", TrainImages: uint32(w.jobs[0].images), Classes: 10}}
+		Data: w.dataset(0), Arithmetic: k.arithmetic}
+	if w.hardwareOf(k).gpu {
+		h.Device = "cuda" + h.Device[3:]
+	}
 	w.at(w.delay(), event{kind: atHello, w: k.slot, x: w.send(message{conn: k.conn, hello: h})})
 	w.at(2*int64(w.c.FailAfter), event{kind: atLost, w: k.slot, x: k.conn, token: helloTimeout})
 }
@@ -139,6 +148,8 @@ func (w *world) told(k *worker, x uint64) {
 			k.id, k.view, k.mine, k.phase, k.fault = m.welcome, membership.View{}, nil, membership.Ready, nil
 		}
 		w.say(k)
+	case m.orders:
+		w.obey(k, m)
 	case m.view != nil:
 		if k.welcome != 0 && m.view.Number > k.view.Number {
 			w.adopt(k, m.view)
@@ -165,7 +176,11 @@ func (w *world) adopt(k *worker, v *membership.View) {
 		w.leave(k)
 	}
 	k.view, k.fault, k.mine = *v, nil, nil
-	if v.Job != k.job {
+	if k.rank() >= 0 {
+		w.suits(k, w.expected(v.Job))
+	}
+	if k.rank() >= 0 && v.Job != k.job {
+		w.abandons(k)
 		k.job, k.expected = v.Job, w.expected(v.Job)
 		k.has, k.copying, k.finished, k.kept, k.uploads = false, false, false, 0, ""
 		k.copy++
@@ -209,7 +224,7 @@ func (w *world) say(k *worker) {
 		return
 	}
 	st := membership.Status{Job: k.job, View: k.view.Number, Phase: k.phase, Progress: k.moves, CaughtUp: k.has, ShardSeconds: float64(k.perShard*k.slow) / 1e9,
-		StepSeconds: 0.05, Fault: k.fault, Leaving: k.leaving, Finished: k.finished}
+		StepSeconds: 0.05, Fault: k.fault, Leaving: k.leaving, Finished: k.finished, Prepared: w.prepared(k)}
 	if k.has {
 		st.StepTime = membership.StepTime{Compute: 0.001 + st.ShardSeconds*float64(len(k.mine)), Communication: float64(w.linkTime(k.group)) / 1e9}
 		st.Update, st.Validated = k.record.update, uint32(k.record.update/uint64(k.expected.steps))

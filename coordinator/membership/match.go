@@ -1,0 +1,283 @@
+package membership
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/internal/cudalibs"
+)
+
+// This file decides which workers suit a job: they must have its dataset and round as its other workers do.
+
+// Binding is what decides how a worker rounds. All workers of a job agree in it. An empty field is unknown and matches anything.
+type Binding struct {
+	Arithmetic string `json:"arithmetic,omitempty"`
+	TestVector string `json:"testVector,omitempty"`
+	cudalibs.Versions
+}
+
+func (b Binding) matches(o Binding) bool {
+	same := func(x, y string) bool { return x == y || x == "" || y == "" }
+	return same(b.Arithmetic, o.Arithmetic) && same(b.TestVector, o.TestVector) && same(b.CuDNN, o.CuDNN) && same(b.CuBLAS, o.CuBLAS)
+}
+
+// or fills the unknown fields of b from o.
+func (b Binding) or(o Binding) Binding {
+	return Binding{cmp.Or(b.Arithmetic, o.Arithmetic), cmp.Or(b.TestVector, o.TestVector), cudalibs.Versions{CuDNN: cmp.Or(b.CuDNN, o.CuDNN), CuBLAS: cmp.Or(b.CuBLAS, o.CuBLAS)}}
+}
+
+// Offer is the part of a worker's Hello that is not logged, because older coordinators would drop it; see mppb.Hello.
+type Offer struct {
+	Prepares    bool
+	Arithmetics []string
+	TestVector  string
+}
+
+// Need is a job that a worker should prepare for; see mppb.Need.
+type Need struct {
+	Job     string
+	Data    Dataset
+	Binding Binding
+}
+
+// Prepared is a worker's answer to a Need; see mppb.Prepared.
+type Prepared struct {
+	Job     string
+	Data    Dataset
+	Waiting string
+}
+
+// maxNeeds bounds the queued jobs that a worker prepares for, not counting those that cannot start.
+const maxNeeds = 16
+
+// Offered records what a worker offers. Call it after Connected.
+func (l *Leader) Offered(worker uint64, o Offer) { l.peers[worker].offer = o }
+
+// Orders returns, as of the last Decide, what a worker should prepare for, and the arithmetic that it should switch to, if any.
+func (l *Leader) Orders(worker uint64) (needs []Need, switchTo string) {
+	if p := l.peers[worker]; p != nil {
+		return p.needs, p.switchTo
+	}
+	return nil, ""
+}
+
+func (p *peer) binding() Binding {
+	return Binding{p.w.Hello.Arithmetic, p.offer.TestVector, p.w.Hello.Versions}
+}
+
+func (p *peer) gpu() bool { return strings.HasPrefix(p.w.Hello.Device, "cuda") }
+
+// available reports whether the worker could be put in a view.
+func (p *peer) available() bool {
+	return p.connected && p.spoke && p.st.Phase != Loading && !p.st.Leaving && p.switchTo == ""
+}
+
+// bound is the binding that a job must keep.
+func (l *Leader) bound(j *Job) Binding {
+	switch {
+	case l.c.Dismiss: // `mp train` resumes with the machine's own workers
+		return Binding{}
+	case l.isOther(j.Version): // the next version may come with other libraries
+		return Binding{Arithmetic: j.Binding.Arithmetic}
+	}
+	return j.Binding
+}
+
+// deviceFit compares a worker's device with a job's binding.
+func (p *peer) deviceFit(j *Job, b Binding) fit {
+	switch {
+	case j.MixedDevices && (!p.gpu() || !p.offer.Prepares):
+		return unfit
+	case b.matches(p.binding()):
+		return ready
+	case b.Arithmetic != p.w.Hello.Arithmetic && slices.Contains(p.offer.Arithmetics, b.Arithmetic):
+		return switching
+	}
+	return unfit
+}
+
+// prepared returns the worker's answer for a job, or nil.
+func (p *peer) prepared(j *Job) *Prepared {
+	if i := slices.IndexFunc(p.st.Prepared, func(x Prepared) bool { return x.Job == j.ID }); i >= 0 {
+		return &p.st.Prepared[i]
+	}
+	return nil
+}
+
+// data returns the dataset with which the worker would train a job, or nil if it has none.
+func (p *peer) data(j *Job) *Dataset {
+	d := &p.w.Hello.Data
+	if p.offer.Prepares {
+		x := p.prepared(j)
+		if x == nil || x.Waiting != "" {
+			return nil
+		}
+		d = &x.Data
+	}
+	if d.TrainImages == 0 {
+		return nil
+	}
+	return d
+}
+
+// dataFit reports whether a worker has a job's dataset.
+func (l *Leader) dataFit(now time.Duration, p *peer, j *Job, want *Dataset) fit {
+	switch d := p.data(j); {
+	case d != nil && sameImages(want, d):
+		return ready
+	case !p.offer.Prepares || p.prepared(j) != nil:
+		return unfit
+	case !slices.ContainsFunc(p.needs, func(n Need) bool { return n.Job == j.ID }):
+		return unasked
+	case now < p.needsAt+l.c.Times.Gather:
+		return pending
+	}
+	return unfit
+}
+
+// sameImages is Dataset.differs without words. A job's extra pack is required.
+func sameImages(job, b *Dataset) bool {
+	return (job.Classes == b.Classes || job.Classes == 0 || b.Classes == 0) && (job.TrainImages == b.TrainImages || job.TrainImages == 0 || b.TrainImages == 0) &&
+		(job.ValImages == b.ValImages || job.ValImages == 0 || b.ValImages == 0) && (job.ExtraSHA256 == b.ExtraSHA256 || job.ExtraSHA256 == "") &&
+		(job.TrainSHA256 == b.TrainSHA256 || job.TrainSHA256 == "" || b.TrainSHA256 == "") && (job.ValSHA256 == b.ValSHA256 || job.ValSHA256 == "" || b.ValSHA256 == "")
+}
+
+// ask updates the Needs of the workers.
+func (l *Leader) ask(now time.Duration) {
+	var needs []Need
+	for _, p := range l.roll {
+		if !p.offer.Prepares {
+			continue
+		}
+		needs = needs[:0]
+		queued := 0
+		for _, j := range l.order {
+			b := l.bound(j)
+			if j.State == JobQueued && queued >= maxNeeds || p.deviceFit(j, b) == unfit && p.st.Job != j.ID {
+				continue
+			}
+			if x := p.prepared(j); j.State == JobQueued && !l.short[j.ID] && (x == nil || x.Waiting == "") {
+				queued++
+			}
+			needs = append(needs, Need{j.ID, j.Data, b})
+		}
+		if !slices.Equal(needs, p.needs) {
+			p.needs, p.needsAt = slices.Clone(needs), now
+		}
+	}
+}
+
+// request is a job's demand with what the allocator need not know.
+type request struct {
+	job      *Job
+	data     Dataset
+	bindings []Binding // by option
+}
+
+// match lists the arithmetics that a job could use, with the workers that suit each.
+func (l *Leader) match(now time.Duration, s *State, j *Job) (r request, options []option) {
+	r = request{job: j, data: j.Data}
+	jc, fits := l.controllers[j.ID], make([]fit, len(l.roll))
+	for i, p := range l.roll {
+		if !p.available() || l.isOther(p.w.Hello.Version) && jc == nil {
+			continue
+		}
+		if fits[i] = l.dataFit(now, p, j, &r.data); fits[i] == ready && !r.data.complete() {
+			r.data = *p.data(j)
+		}
+	}
+	r.bindings = l.bindings(s, j, fits)
+	for _, b := range r.bindings {
+		o := option{fits: make([]fit, len(fits))}
+		for i, p := range l.roll {
+			if fits[i] == unfit {
+				continue
+			}
+			f := min(fits[i], p.deviceFit(j, b))
+			if f == ready && (s.quarantined(p.w) > 0 || jc != nil && jc.onStandby(now, p)) {
+				f = reluctant
+			}
+			o.fits[i], o.gpu = f, o.gpu || f != unfit && p.gpu()
+		}
+		options = append(options, o)
+	}
+	return r, options
+}
+
+// complete reports whether d identifies a dataset.
+func (d *Dataset) complete() bool {
+	return d.TrainImages != 0 && d.TrainSHA256 != "" && d.ValSHA256 != ""
+}
+
+// bindings lists the bindings that a job can still choose among the workers with its data, best instruction set first. There is at least one.
+func (l *Leader) bindings(s *State, j *Job, fits []fit) []Binding {
+	bound := l.bound(j)
+	if j.MixedDevices {
+		return []Binding{{}}
+	}
+	if jc := l.controllers[j.ID]; jc != nil {
+		if i := slices.IndexFunc(l.roll, func(p *peer) bool { return p.home == jc }); i >= 0 {
+			return []Binding{bound.or(l.roll[i].binding())}
+		}
+	}
+	var spec struct{ Device string }
+	cpu := false // --device cpu counts only where it is a choice
+	if bound.Arithmetic == "" && slices.ContainsFunc(l.roll, (*peer).gpu) && slices.ContainsFunc(l.roll, func(p *peer) bool { return !p.gpu() }) {
+		cpu = json.Unmarshal(j.Spec, &spec) == nil && spec.Device == "cpu"
+	}
+	var all []Binding
+	generation := map[string]int{}
+	for i, p := range l.roll {
+		if b := bound.or(p.binding()); fits[i] != unfit && !(cpu && p.gpu()) && bound.matches(p.binding()) && !slices.Contains(all, b) {
+			all = append(all, b)
+		}
+	}
+	for i, p := range l.roll {
+		for k, name := range p.offer.Arithmetics {
+			generation[name] = max(generation[name], len(p.offer.Arithmetics)-k)
+			if fits[i] != unfit && !(cpu && p.gpu()) && s.Level >= concurrentLevel && bound.Arithmetic == "" && !slices.ContainsFunc(all, func(b Binding) bool { return b.Arithmetic == name }) {
+				all = append(all, Binding{Arithmetic: name})
+			}
+		}
+	}
+	if len(all) == 0 && cpu { // no CPU has the data yet
+		bound.Arithmetic = l.roll[slices.IndexFunc(l.roll, func(p *peer) bool { return !p.gpu() })].w.Hello.Arithmetic
+	}
+	if len(all) == 0 {
+		return []Binding{bound}
+	}
+	slices.SortStableFunc(all, func(x, y Binding) int { return generation[y.Arithmetic] - generation[x.Arithmetic] })
+	return all
+}
+
+// mismatch explains why no worker suits a job.
+func (l *Leader) mismatch(j *Job, b Binding) string {
+	why := "waiting for workers; start one with `mp worker`"
+	for _, p := range l.roll {
+		x, h := p.prepared(j), &p.w.Hello
+		switch {
+		case !p.available() || l.isOther(h.Version):
+		case p.deviceFit(j, b) != unfit && x != nil && x.Waiting != "":
+			text := x.Waiting
+			if i := strings.LastIndex(text, ": "); i > 0 && strings.HasSuffix(text, "%") { // progress would flood the log
+				text = text[:i]
+			}
+			return "waiting for workers that can train it; " + p.w.name() + ": " + text
+		case p.deviceFit(j, b) != unfit:
+			return "waiting for workers that have the job's dataset; " + p.w.name() + ": " + cmp.Or(j.Data.differs(h.Data), "it has not opened the dataset")
+		case j.MixedDevices:
+			why = "waiting for workers with a GPU (--mixed-devices)"
+		default:
+			why = "waiting for workers with " + b.Arithmetic + ", which the job is bound to; " + p.w.name() + " has "
+			if b.Arithmetic != h.Arithmetic {
+				why += h.Arithmetic
+			} else {
+				why += cmp.Or(h.Difference(b.Versions), "another result for the test vector")
+			}
+		}
+	}
+	return why
+}
