@@ -17,6 +17,7 @@ type builder struct {
 	trace           *trace
 	fixed           []*fixedTensor // constants that New makes
 	silu            bool           // the activation is SiLU, not ReLU
+	largeTiles      bool           // see ops.ConvGeometry
 	err             error          // why the network cannot be made
 }
 
@@ -106,7 +107,7 @@ func (b *builder) conv(name string, c conv2d) *conv {
 	}
 	b.maps = append(b.maps, name)
 	l := &conv{name: name, own: b.options.OwnConv, tokens: b.tokens(), trace: b.trace}
-	l.geometry = ops.ConvGeometry{Stride: max(c.Stride, 1), Padding: c.Padding, Groups: groups}
+	l.geometry = ops.ConvGeometry{Stride: max(c.Stride, 1), Padding: c.Padding, Groups: groups, LargeTiles: b.largeTiles}
 	l.weight = b.weight(name+".weight", c.Init, c.Out, c.In/groups, c.Kernel, c.Kernel)
 	if !c.NoBias {
 		l.bias = b.vector(name+".bias", kaimingUniform(fanIn), c.Out)
@@ -209,14 +210,19 @@ func (l *batchNorm) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 // join is forward, plus residual [N C H W] where it is defined, through a rectifier: by one operation unless a probe looks in
 // between.
 func (l *batchNorm) join(s *ops.Scope, x, residual torch.Tensor, out relu, m Mode) torch.Tensor {
-	if m.watched() || out.silu {
+	if m.watched() || out.silu && ops.Defined(residual) {
 		y := l.forward(s, x, m)
 		if ops.Defined(residual) {
 			y = s.AddInPlace(y, residual)
 		}
 		return out.forward(s, y, m)
 	}
-	y := s.BatchNormReLU(x, l.state(), residual, m.Train && !l.frozen)
+	var y torch.Tensor
+	if training := m.Train && !l.frozen; out.silu {
+		y = s.BatchNormSiLU(x, l.state(), training)
+	} else {
+		y = s.BatchNormReLU(x, l.state(), residual, training)
+	}
 	l.trace.layer(l.name, "batch norm", y, nil, l.weight, l.bias)
 	return y
 }

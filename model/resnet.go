@@ -33,7 +33,7 @@ func (Architectures) ResNet18(b *builder) layer {
 // initialisation; depths 6n+2 are the paper's CIFAR networks with projection shortcuts, as in locuslab/smoothing; cifar-resnet18 is
 // ResNet-18 without downsampling in the stem, as in YisenWang/MART.
 func (b *builder) residual(a arch.Net) layer {
-	b.silu = a.SiLU
+	b.silu, b.largeTiles = a.SiLU, a != arch.Net{Family: arch.ResNet, Depth: 18}
 	widths, counts := []int64{64, 128, 256, 512}, []int64{2, 2, 2, 2}
 	style, head := blockStyle{resConv, ".downsample", a.Depth == 50}, "fc"
 	switch n := (a.Depth - 2) / 6; {

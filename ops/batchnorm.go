@@ -33,7 +33,7 @@ func (n Norm) constants() NormConstants {
 // statistics and moves the running ones in place, else the running ones. Where a channel has a single value, which PyTorch refuses, that is
 // its own mean: what is left is the bias, and the running statistics stay.
 func (s *Scope) BatchNorm(x torch.Tensor, n Norm, training bool) torch.Tensor {
-	if y, ok := s.fusedNorm(x, n, torch.Tensor{}, training, false); ok {
+	if y, ok := s.fusedNorm(x, n, torch.Tensor{}, training, 0); ok {
 		return y
 	}
 	if training && s.err == nil && Defined(x) && oneValue(x.Shape()) {
@@ -49,7 +49,7 @@ func (s *Scope) BatchNorm(x torch.Tensor, n Norm, training bool) torch.Tensor {
 // BatchNormReLU returns max(BatchNorm(x) + residual, 0), or max(BatchNorm(x), 0) where residual is not defined. On a CPU and
 // for float32 that lies N H W C it is one operation, whose numbers are those of the three, bit for bit.
 func (s *Scope) BatchNormReLU(x torch.Tensor, n Norm, residual torch.Tensor, training bool) torch.Tensor {
-	if y, ok := s.fusedNorm(x, n, residual, training, true); ok {
+	if y, ok := s.fusedNorm(x, n, residual, training, tailReLU); ok {
 		return y
 	}
 	y := s.BatchNorm(x, n, training)
@@ -58,6 +58,17 @@ func (s *Scope) BatchNormReLU(x torch.Tensor, n Norm, residual torch.Tensor, tra
 	}
 	return s.ReLUInPlace(y)
 }
+
+// BatchNormSiLU returns v sigmoid(v) of v = BatchNorm(x). It is one operation where BatchNormReLU is, and then rounds differently.
+func (s *Scope) BatchNormSiLU(x torch.Tensor, n Norm, training bool) torch.Tensor {
+	if y, ok := s.fusedNorm(x, n, torch.Tensor{}, training, tailSiLU); ok {
+		return y
+	}
+	return s.Call("silu", s.BatchNorm(x, n, training))
+}
+
+// The values of mp_norm_rule's rectify.
+const tailReLU, tailSiLU = 1, 2
 
 // oneValue says whether the channels of a shape [N C H W] have one value each.
 func oneValue(shape []int64) bool { return len(shape) == 4 && shape[0]*shape[2]*shape[3] == 1 }
@@ -69,7 +80,7 @@ func (s *Scope) libraryBatchNorm(x torch.Tensor, n Norm, training bool) torch.Te
 }
 
 // fusedNorm is our own batch norm with what follows it. ok is false where it leaves the work to others.
-func (s *Scope) fusedNorm(x torch.Tensor, n Norm, residual torch.Tensor, training, rectify bool) (y torch.Tensor, ok bool) {
+func (s *Scope) fusedNorm(x torch.Tensor, n Norm, residual torch.Tensor, training bool, tail C.int32_t) (y torch.Tensor, ok bool) {
 	inputs := []torch.Tensor{x, n.Weight, n.Bias, n.Mean, n.Var}
 	if s.err != nil || !s.device.IsCPU() {
 		return torch.Tensor{}, false
@@ -81,7 +92,7 @@ func (s *Scope) fusedNorm(x torch.Tensor, n Norm, residual torch.Tensor, trainin
 	}
 	rule := C.mp_norm_rule{
 		weight: handle(n.Weight), bias: handle(n.Bias), mean: handle(n.Mean), variance: handle(n.Var),
-		momentum: C.double(n.constants().Momentum), eps: C.double(n.constants().Eps), training: C.int32_t(truth(training)), rectify: C.int32_t(truth(rectify)),
+		momentum: C.double(n.constants().Momentum), eps: C.double(n.constants().Eps), training: C.int32_t(truth(training)), rectify: tail,
 	}
 	return s.fused("batch norm", append(inputs, residual), func(y *C.mp_tensor, message *C.char) C.int {
 		return C.mp_fused_norm(handle(x), &rule, handle(residual), y, message)

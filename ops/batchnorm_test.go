@@ -164,6 +164,26 @@ func TestFusedNormIsTheComposition(t *testing.T) {
 	t.Logf("largest differences from float64: %v", worst)
 }
 
+func TestFusedSiLUIsTheComposition(t *testing.T) {
+	for _, c := range normCases() {
+		if c.rectified {
+			continue
+		}
+		for _, gain := range []float64{1, 100} { // beyond the range of the exponential
+			way := func(s *Scope, x torch.Tensor, n Norm, _ torch.Tensor, training bool) torch.Tensor {
+				n.Bias = s.Scale(n.Bias, gain)
+				return s.BatchNormSiLU(x, n, training) // float64 is composed
+			}
+			want, got, again := c.run(t, 1, Float64, way), c.run(t, 2, Float32, way), c.run(t, 1, Float32, way)
+			for name := range want {
+				if off := far(got[name], want[name]); !(off <= 1e-5*gain) || !slices.Equal(got[name], again[name]) {
+					t.Errorf("%v, bias times %g: %s is off by %.3g, or depends on the threads", c, gain, name, off)
+				}
+			}
+		}
+	}
+}
+
 func TestFusedNormIsItsStepsBitForBit(t *testing.T) {
 	for _, c := range normCases() {
 		want := c.run(t, 1, Float32, c.steps)

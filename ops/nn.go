@@ -15,6 +15,10 @@ import (
 // ConvGeometry is what a convolution's weight [Co Ci/Groups Kh Kw] does not say. Zero Stride and Groups mean 1.
 type ConvGeometry struct {
 	Stride, Padding, Groups int64
+
+	// LargeTiles lets Conv2d use Winograd's 4 x 4 tiles also for 16 channels and for more than 400. That is faster but rounds differently,
+	// so it is off for networks that were released without it.
+	LargeTiles bool
 }
 
 // Conv2d returns the cross-correlation of x [N Ci H W] with w [Co Ci/G Kh Kw], plus b [Co] where it is defined:

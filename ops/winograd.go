@@ -16,6 +16,10 @@ func (s *Scope) winogradConv2d(x, w, b torch.Tensor, g ConvGeometry, tile int) (
 	if s.err != nil || !s.device.IsCPU() || !Defined(x) || !Defined(w) || x.Dtype() == Float64 || g.Stride > 1 || g.Padding != 1 || g.Groups > 1 {
 		return torch.Tensor{}, false
 	}
+	if in, kernel := x.Shape(), w.Shape(); g.LargeTiles && x.Dtype() == Float32 && len(in) == 4 && len(kernel) == 4 &&
+		min(kernel[0], kernel[1]) >= 16 && (in[2]|in[3])%4 == 0 && in[0]*in[2]*in[3] >= 64*16 {
+		tile = 4
+	}
 	if w = s.To(w, Float32); Defined(b) {
 		b = s.To(b, Float32)
 	}

@@ -33,6 +33,7 @@ func winogradCases(rng *rand.Rand) []convCase {
 		{n: 3, ci: 16, co: 8, h: 5, w: 4},
 		{n: 2, ci: 64, co: 64, h: 3, w: 3},
 		{n: 1, ci: 190, co: 64, h: 9, w: 6},
+		{n: 1, ci: 250, co: 267, h: 3, w: 2, threads: 2}, // panels, the last one narrower
 		{n: 9, ci: 100, co: 120, h: 13, w: 12, threads: 2},
 		{n: 20, ci: 7, co: 24, h: 17, w: 15, threads: 2}, // several blocks, the last not full
 		{n: 9, ci: 24, co: 16, h: 32, w: 29, threads: 3}, // several parts of the sum over tiles
@@ -108,6 +109,7 @@ func TestWinogradRepeatsItsBits(t *testing.T) {
 		{n: 2, ci: 64, co: 64, h: 9, w: 7},
 		{n: 10, ci: 20, co: 24, h: 33, w: 29},
 		{n: 11, ci: 32, co: 16, h: 33, w: 29},
+		{n: 1, ci: 272, co: 256, h: 4, w: 4}, // panels
 	} {
 		c.kh, c.kw, c.stride, c.padding, c.last = 3, 3, 1, 1, true
 		v := c.draw(rng)

@@ -6,6 +6,8 @@
 //   dbias = sum g,  dweight = sum g (x - mean) / sigma
 //   dx = scale (g - mean of g - (x - mean) mean of g (x - mean) / sigma^2);  of running statistics dx = scale g
 //
+// With SiLU, y = v s and g = dy s (1 + v (1 - s)), where s = sigmoid(v).
+//
 // Rows m are all pixels of all samples. They are cut into blocks whose size depends on C alone; a block's sums are float32,
 // the blocks' sums are added up in float64 in their order, so no bit depends on the number of threads. Without fused
 // multiply-adds (Makefile) v is the same bits whenever it is computed: the backward pass computes it again instead of reading y.
@@ -34,7 +36,7 @@ constexpr int64_t kBlock = 8192;  // elements of a block: what is read twice is 
 constexpr int64_t kGrain = 4;     // blocks that are worth a thread
 
 // What follows the norm.
-enum class Tail { bare, rectified, joined };  // joined: with a residual, and rectified
+enum class Tail { bare, rectified, joined, silu };  // joined: with a residual, and rectified
 
 struct Shape {
   int64_t m, c, rows;  // rows of a block
@@ -121,11 +123,45 @@ MP_INLINE void result(const float *__restrict x, const float *__restrict residua
   }
 }
 
+// 1 / (1 + e^-v), with e^x = 2^n e^r and Taylor's series of e^r. v counts as 60 at most, so that later products are not subnormal.
+template <class V>
+MP_INLINE void sigmoid(V &s, const V &v) {
+  constexpr float kRound = 0x1.8p23f;  // adding it leaves the nearest integer in the lowest bits
+  V x = v > 60.f ? V{} - 60.f : -v;
+  x = x > 60.f ? V{} + 60.f : x;
+  V power = x * 1.44269504f + kRound;
+  const V n = power - kRound, r = x - n * 0.693359375f + n * 2.12194440e-4f, r2 = r * r;  // ln 2 in two parts
+  mp::Words<V> bits;
+  std::memcpy(&bits, &power, sizeof bits);
+  bits = (bits + 127) << 23;
+  std::memcpy(&power, &bits, sizeof bits);
+  const V high = r2 * (1.f / 720) + (r * (1.f / 120) + 1.f / 24);
+  s = 1.f / (((high * r2 + (r * (1.f / 6) + .5f)) * r2 + (r + 1.f)) * power + 1.f);
+}
+
+// y of a block with SiLU, or g if there is a dy.
+MP_INLINE void block_silu_loop(const float *x, const float *dy, const Channels &a, int64_t rows, int64_t c, float *to) {
+  const float *scales = a.scale, *shifts = a.shift;
+  for (int64_t at = 0; at < rows * c; at += c) {
+    mp::lanes(c, [&]<class V>(int64_t i) __attribute__((always_inline)) {
+      V v, scale, shift, s, d;
+      load(v, x + at + i), load(scale, scales + i), load(shift, shifts + i);
+      v = v * scale + shift;
+      sigmoid(s, v);
+      if (!dy) return store(to + at + i, V(v * s));
+      load(d, dy + at + i);
+      store(to + at + i, V(d * s * (1.f + v * (1.f - s))));
+    });
+  }
+}
+constexpr mp::Clones<block_silu_loop> block_silu;
+
 MP_INLINE void block_result_loop(Tail tail, const float *x, const float *residual, const Channels &a, int64_t rows, int64_t c, float *y) {
   switch (tail) {
     case Tail::bare: return result<Tail::bare>(x, residual, a.scale, a.shift, rows, c, y);
     case Tail::rectified: return result<Tail::rectified>(x, residual, a.scale, a.shift, rows, c, y);
     case Tail::joined: return result<Tail::joined>(x, residual, a.scale, a.shift, rows, c, y);
+    case Tail::silu: return block_silu(x, nullptr, a, rows, c, y);
   }
 }
 constexpr mp::Clones<block_result_loop> block_result;
@@ -257,7 +293,7 @@ struct FusedNorm : torch::autograd::Function<FusedNorm> {
                             const std::optional<at::Tensor> &residual, const mp_norm_rule *r) {
     RECORD_FUNCTION("mp::fused_norm", c10::ArrayRef<const c10::IValue>{});
     const Shape s(x);
-    const Tail tail = residual ? Tail::joined : r->rectify ? Tail::rectified : Tail::bare;
+    const Tail tail = residual ? Tail::joined : r->rectify == 2 ? Tail::silu : r->rectify ? Tail::rectified : Tail::bare;
     at::Tensor constants = at::empty({Channels::kRows, s.c}, x.options(), at::MemoryFormat::Contiguous);
     const Channels a(constants);
     prepare(x, *r, a);
@@ -278,24 +314,24 @@ struct FusedNorm : torch::autograd::Function<FusedNorm> {
     const auto saved = ctx->get_saved_variables();
     const at::Tensor &x = saved[0], &y = saved[2];
     const auto tail = static_cast<Tail>(ctx->saved_data["tail"].toInt());
-    const bool training = ctx->saved_data["training"].toBool(), joined = tail == Tail::joined;
+    const bool training = ctx->saved_data["training"].toBool(), joined = tail == Tail::joined, silu = tail == Tail::silu;
     const bool of_x = ctx->needs_input_grad(0), of_weight = ctx->needs_input_grad(1), of_bias = ctx->needs_input_grad(2);
     const bool summed = of_weight || of_bias || (of_x && training);
     const Shape s(x);
     const Channels a(saved[1]);
     const at::Tensor dy = dys[0].contiguous(at::MemoryFormat::ChannelsLast);
-    at::Tensor g = joined ? at::empty_like(x) : dy, partial, dx, dweight, dbias;
+    at::Tensor g = joined || silu ? at::empty_like(x) : dy, partial, dx, dweight, dbias;
     const float *in = x.const_data_ptr<float>(), *slopes = g.const_data_ptr<float>();
     float *sums = nullptr;
     if (summed) {
       partial = at::empty({s.blocks(), 2, s.c}, x.options(), at::MemoryFormat::Contiguous);
       sums = partial.data_ptr<float>();
     }
-    if (joined) {
-      const float *out = y.const_data_ptr<float>(), *back = dy.const_data_ptr<float>();
+    if (joined || silu) {
+      const float *out = silu ? nullptr : y.const_data_ptr<float>(), *back = dy.const_data_ptr<float>();
       float *to = g.data_ptr<float>();
       s.each([&](int64_t at, int64_t rows, int64_t b) {
-        block_mask(out + at, back + at, rows * s.c, to + at);
+        silu ? block_silu(in + at, back + at, a, rows, s.c, to + at) : block_mask(out + at, back + at, rows * s.c, to + at);
         if (summed) block_sums(false, in + at, to + at, a, rows, s.c, sums + 2 * b * s.c, sums + (2 * b + 1) * s.c);
       });
     } else if (summed) {
@@ -334,7 +370,7 @@ bool covered(const at::Tensor &x, const mp_norm_rule &r, const at::Tensor *resid
     const at::Tensor &v = mp::tensor(t);
     if (!mp::plain(v) || v.dim() != 1 || v.size(0) != x.size(1) || !v.is_contiguous()) return false;
   }
-  return !residual || (r.rectify && mp::plain_images(*residual) && residual->sizes() == x.sizes());
+  return !residual || (r.rectify == 1 && mp::plain_images(*residual) && residual->sizes() == x.sizes());
 }
 
 }  // namespace

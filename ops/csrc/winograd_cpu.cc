@@ -29,6 +29,8 @@ constexpr int64_t kGap = 16;           // elements between matrices, which would
 constexpr int64_t kGrain = 16;         // tiles that are worth a thread
 constexpr int64_t kPart = 4096;        // pixels of a part of a sum, and
 constexpr int64_t kParts = 4;          // the most parts
+constexpr int64_t kLarge = 256 * 256;  // weights of a point from which they are stored in panels, and
+constexpr int64_t kPanel = 32;         // the columns of a panel
 
 using c10::BFloat16;
 struct Pair {
@@ -321,10 +323,19 @@ MP_INLINE void pair_rows_loop(const BFloat16 *from, int64_t rows, int64_t n, BFl
 }
 constexpr Clones<pair_rows_loop> pair_rows;
 
-// c [m n] = a [m k] b [k n], row by row. The library's small kernels need no copies of their operands.
+bool small_kernels() { return at::globalContext().userEnabledMkldnn() && has_small_products<float>(); }
+
+// Columns of a panel. Large float32 weights [k n] are stored as panels [k columns], one after the other: the small kernels do not block
+// for the cache. Each element's sum keeps its order.
+int64_t panel(int64_t k, int64_t n) { return k * n >= kLarge && may_use_avx2() && small_kernels() ? std::min(n, kPanel) : n; }
+
+// c [m n] = a [m k] b [k n], row by row, b in panels. The library's small kernels need no copies of their operands.
 void product(int64_t m, int64_t n, int64_t k, const float *a, const float *b, float *c) {
-  if (at::globalContext().userEnabledMkldnn() && has_small_products<float>()) {
-    at::native::cpublas::brgemm(m, n, k, k, n, n, false, a, b, c, false);
+  if (small_kernels()) {
+    for (int64_t j = 0, most = panel(k, n); j < n; j += most) {
+      const int64_t columns = std::min(most, n - j);
+      at::native::cpublas::brgemm(m, columns, k, k, columns, n, false, a, b + j * k, c + j, false);
+    }
   } else {
     gemm<float, float>(n, m, k, {b, n}, {a, k}, 0, c, n);
   }
@@ -350,7 +361,8 @@ struct Space {
 template <class E>
 at::Tensor correlate(const at::Tensor &images, const Grid &g, const at::Tensor &transformed, int64_t o, const float *bias) {
   const int64_t c = images.size(1), tiles = g.tiles(), points = g.points();
-  const int64_t length = g.block(points * (c * sizeof(E) + o * sizeof(float)), 32, tiles), blocks = (tiles + length - 1) / length;
+  const int64_t least = std::is_same_v<E, float> && panel(c, o) < o ? 128 : 32;  // each block reads all weights
+  const int64_t length = g.block(points * (c * sizeof(E) + o * sizeof(float)), least, tiles), blocks = (tiles + length - 1) / length;
   const int64_t in = gapped(length * c), out = gapped(length * o), weights = gapped(c * o);
   at::Tensor y = at::empty({g.n, o, g.h, g.w}, images.options(), at::MemoryFormat::ChannelsLast);
   at::Tensor nothing = at::zeros({c}, images.options());
@@ -393,21 +405,27 @@ at::Tensor transform(const Grid &g, const float *from, int64_t rows, int64_t row
   const int64_t step = gapped(rows * c);
   at::Tensor out = scratch<E>(g.points() * step);
   E *to = out.mutable_data_ptr<E>();
-  auto row_of = [&](int64_t r, float *to, int64_t step) {
+  auto row_of = [&](int64_t r, int64_t j, int64_t columns, float *to, int64_t step) {
     const float *taps[9];
-    for (int i = 0; i < 9; i++) taps[i] = from + r * row + (flipped ? 8 - i : i) * tap;
-    transform_weights(g.tile, taps, c, to, step);
+    for (int i = 0; i < 9; i++) taps[i] = from + r * row + (flipped ? 8 - i : i) * tap + j;
+    transform_weights(g.tile, taps, columns, to, step);
   };
   if constexpr (std::is_same_v<E, float>) {
     at::parallel_for(0, rows, kGrain, [&](int64_t begin, int64_t end) {
-      for (int64_t r = begin; r < end; r++) row_of(r, to + r * c, step);
+      const int64_t most = panel(rows, c), band = 16;  // rows whose taps stay in the cache
+      for (int64_t first = begin; first < end; first += band) {
+        for (int64_t j = 0; j < c; j += most) {
+          const int64_t columns = std::min(most, c - j);
+          for (int64_t r = first; r < std::min(end, first + band); r++) row_of(r, j, columns, to + j * rows + r * columns, step);
+        }
+      }
     });
   } else {
     at::parallel_for(0, rows / 2, kGrain / 2, [&](int64_t begin, int64_t end) {
       at::Tensor two = scratch<float>(2 * g.points() * c);
       float *first = two.mutable_data_ptr<float>(), *second = first + c;
       for (int64_t r = begin; r < end; r++) {
-        row_of(2 * r, first, 2 * c), row_of(2 * r + 1, second, 2 * c);
+        row_of(2 * r, 0, c, first, 2 * c), row_of(2 * r + 1, 0, c, second, 2 * c);
         for (int64_t i = 0; i < g.points(); i++) pair_weights(first + 2 * i * c, second + 2 * i * c, c, to + i * step + 2 * r * c);
       }
     });

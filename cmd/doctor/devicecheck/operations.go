@@ -123,6 +123,9 @@ func operations() []operation {
 		add(fmt.Sprintf("BatchNorm training=%v", training), norm[:3], func(s sc, x xs) torch.Tensor {
 			return running(s, x, func(n ops.Norm) torch.Tensor { return s.BatchNorm(x[0], n, training) })
 		})
+		add(fmt.Sprintf("BatchNormSiLU training=%v", training), norm[:3], func(s sc, x xs) torch.Tensor {
+			return running(s, x, func(n ops.Norm) torch.Tensor { return s.BatchNormSiLU(s.ChannelsLast(x[0]), n, training) })
+		})
 		add(fmt.Sprintf("BatchNormReLU training=%v", training), append(norm[:3:3], norm[0]), func(s sc, x xs) torch.Tensor {
 			return running(s, x, func(n ops.Norm) torch.Tensor {
 				return s.BatchNormReLU(s.ChannelsLast(x[0]), n, s.ChannelsLast(x[3]), training)
