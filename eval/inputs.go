@@ -9,7 +9,9 @@ import (
 
 	"mp/data/augment"
 	"mp/data/input"
+	"mp/internal/arch"
 	"mp/job"
+	"mp/model/network"
 	"mp/ops/pixel"
 )
 
@@ -82,7 +84,7 @@ func sameArchitecture(a, b Network) bool {
 const miniPlacesClasses = 100
 
 func (n Network) isCourseCheckpoint() bool {
-	return n.Graph == nil && n.Classes == nil && n.Outputs() == miniPlacesClasses
+	return n.Graph == nil && n.Classes == nil && n.Outputs() == miniPlacesClasses && !arch.ForCIFAR(n.Arch)
 }
 
 // fixedSize returns the only size that the network takes, or 0.
@@ -150,6 +152,9 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 			s.warn("%s: %s", n.Path, text)
 		}
 		guessed := in.Mean == nil && !trained
+		if err := network.CheckNormalisation(n.Path, n.Arch, in); guessed && err != nil {
+			return err
+		}
 		in.Interpolation, in.Conversion = cmp.Or(o.Interpolation, in.Interpolation), o.Conversion.Or(in.Conversion)
 		if in = in.Or(input.Default(in.Size)); o.Scale == job.ScaleNone {
 			in.Resize = 0
