@@ -50,7 +50,7 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 			"torchattacks alternate, each in its own process, with the same precision and memory format. The mode crew compares one mp\n" +
 			"process per core, channels last, with torchattacks in fp32. `make attack-compare` installs torchattacks.\n\n" +
 			"--training measures the time of an adversarial training step relative to a natural one instead, on synthetic images,\n" +
-			"channels last. It needs no Python.",
+			"channels last. With --pytorch it compares the step with the same one in the faster of PyTorch's memory formats.",
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if training.on {

@@ -1,5 +1,7 @@
 """mp's networks in PyTorch. `mp bench` puts this text before that of step.py and attack.py."""
 
+import re
+
 import torch
 import torch.nn as nn
 import torch.nn.functional as F
@@ -119,6 +121,41 @@ def smallnet() -> nn.Module:
         layers += [nn.Conv2d(cin, cout, 3, padding=1, bias=False), nn.MaxPool2d(2), nn.BatchNorm2d(cout), nn.ReLU(True)]
         layers += [nn.Conv2d(cout, cout, 3, padding=1, bias=False), nn.BatchNorm2d(cout), nn.ReLU(True)]
         cin = cout
+    return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(cin, CLASSES))
+
+
+class PreActBlock(nn.Module):
+    def __init__(self, cin: int, cout: int, stride: int, act: nn.Module, same: bool) -> None:
+        super().__init__()
+        pad = same and stride == 2
+        self.norm = nn.Sequential(nn.BatchNorm2d(cin), act)
+        self.branch = nn.Sequential(nn.ZeroPad2d((0, 1, 0, 1)) if pad else nn.Identity(), nn.Conv2d(cin, cout, 3, stride, int(not pad), bias=False),
+                                    nn.BatchNorm2d(cout), act, nn.Conv2d(cout, cout, 3, 1, 1, bias=False))
+        self.skip = nn.Conv2d(cin, cout, 1, stride, bias=False) if cin != cout else None
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        a = self.norm(x)
+        return self.branch(a).add_(x if self.skip is None else self.skip(a))
+
+
+def network(name: str) -> nn.Module:
+    """One of NETWORKS, or a common CIFAR network by its name."""
+    if name in NETWORKS:
+        return NETWORKS[name]()
+    match = re.fullmatch(r"(dm-)?wrn-(\d+)-(\d+)(?:-silu)?|preactresnet18(?:-silu)?|cifar-resnet18|resnet(8|20|32|44|56|110)", name)
+    if not match:
+        raise SystemExit(f"{name} has no PyTorch definition to compare with: write it to a .safetensors file with mp export, and measure that")
+    act, pre = nn.SiLU(True) if name.endswith("-silu") else nn.ReLU(True), "wrn" in name or "preact" in name
+    cin, widths, count = 64, [64, 128, 256, 512], 2
+    if depth := match[2] or match[4]:
+        cin, widths, count = 16, [w * int(match[3] or 1) for w in (16, 32, 64)], (int(depth) - 2) // 6
+    layers = [nn.Conv2d(3, cin, 3, 1, 1, bias=False)]
+    for i, cout in enumerate(widths):
+        for j in range(count):
+            stride = 2 if i and not j else 1
+            layers.append(PreActBlock(cin, cout, stride, act, bool(match[1])) if pre else BasicBlock(cin, cout, stride))
+            cin = cout
+    layers.insert(len(layers) if pre else 1, nn.Sequential(nn.BatchNorm2d(cin if pre else widths[0]), act))
     return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(cin, CLASSES))
 
 

@@ -14,6 +14,7 @@ import math
 import os
 import sys
 import time
+from collections.abc import Callable
 
 import torch
 import torch.nn as nn
@@ -45,6 +46,24 @@ def loader(path, n, size, form, channels):
     return draw
 
 
+def attacked(net: nn.Module, images: Callable, labels: torch.Tensor, precision: Callable, steps: int) -> Callable:
+    """A function that draws images and runs PGD on them, with running statistics as mp's default does."""
+
+    def draw() -> torch.Tensor:
+        clean, eps = images(), 8 / 255
+        x = clean + torch.empty_like(clean).uniform_(-eps, eps)
+        net.eval()
+        for _ in range(steps):
+            with precision():
+                loss = F.cross_entropy(net(x.requires_grad_()), labels)
+            (gradient,) = torch.autograd.grad(loss, x)
+            x = x.detach().add_(gradient.sign_(), alpha=eps / 4).clamp_(clean - eps, clean + eps)
+        net.train()
+        return x
+
+    return draw
+
+
 def make(spec):
     """Model, a function that returns images, labels, optimizer and precision of one process."""
     torch.set_num_threads(spec["threads"])
@@ -60,7 +79,7 @@ def make(spec):
         net = load(spec["model"]).to(device).train()
         classes = net.described["classes"]
     else:
-        net = NETWORKS[spec["model"]]().to(device).train()
+        net = network(spec["model"]).to(device).train()
     batch = spec["batch"] // max(spec.get("workers", 0), 1)
     if spec.get("compile"):
         net.compile()
@@ -75,6 +94,8 @@ def make(spec):
     precision = contextlib.nullcontext
     if spec["mode"] == "bf16":
         precision = lambda: torch.autocast(device.type, dtype=torch.bfloat16)  # noqa: E731
+    if spec.get("steps"):
+        images = attacked(net, images, labels, precision, spec["steps"])
     if spec["model"] == "simplevit":
         optimizer = torch.optim.AdamW(net.parameters(), 1e-3, weight_decay=0.05)
     else:
@@ -84,8 +105,9 @@ def make(spec):
 
 def stepper(net, images, labels, optimizer, precision, backward=lambda loss: loss.backward()):
     def step():
+        x = images()
         with precision():
-            loss = F.cross_entropy(net(images()), labels)
+            loss = F.cross_entropy(net(x), labels)
         optimizer.zero_grad(set_to_none=True)
         backward(loss)
         nn.utils.clip_grad_norm_(net.parameters(), 1.0)

@@ -40,7 +40,7 @@ func (o *benchStepOptions) prepareNetworks(ctx context.Context, e *cli.Env, size
 		case err != nil:
 			return err
 		case g == nil && job.FindModel(name).Name == "":
-			return fmt.Errorf("%w: --model %q: choose from %v, or specify a network exported from PyTorch", job.ErrConfig, name, job.ModelNames())
+			return fmt.Errorf("%w: --model %q: choose from %v, or specify a network exported from PyTorch", job.ErrConfig, name, job.ModelChoices())
 		case g == nil:
 			o.shapes[name] = s
 			continue
