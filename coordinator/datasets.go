@@ -11,11 +11,13 @@ import (
 	"mp/internal/transfer"
 )
 
-// makeRoom evicts unused packs until those among inputs fit, together with all packs of unfinished jobs. It runs only when a pack is about to
-// arrive: while the log is replayed, the state does not show yet which packs are in use.
+// makeRoom evicts unused packs until those among inputs fit, together with all packs of unfinished jobs.
 func (c *Coordinator) makeRoom(inputs ...membership.FileState) error {
 	if !slices.ContainsFunc(inputs, func(f membership.FileState) bool { return files.IsDataset(f.Path) }) {
 		return nil
+	}
+	if k := c.raftNode.Load(); !c.Leads() && (k == nil || c.Ready() != nil || k.raft.Stats()["fsm_pending"] != "0") { // an old state has other packs in use
+		return status.Errorf(codes.Unavailable, "coordinator %s is still applying the log", c.cfg.ID)
 	}
 	c.evicting.Lock()
 	defer c.evicting.Unlock()
