@@ -88,6 +88,9 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
+		if warning := spec.ShardWarning(said.Shards); warning != "" {
+			fmt.Fprintln(e.Stderr, "warning:", warning)
+		}
 		o.unset.BatchSize = said.BatchSize == 0
 		o.openShards, o.open = said.Shards == 0, server.OpenOptions(spec, said)
 		return submit(c.Context(), e, o, completeForCluster(spec, said), len(args) > 0)
