@@ -1,0 +1,47 @@
+package attack_test
+
+import (
+	"math"
+	"slices"
+	"testing"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/attack"
+	"mp/ops"
+)
+
+// scripted is a victim of one pixel. Its wrong logit follows a script, with a gradient that always points up.
+type scripted struct{ logits, seen []float64 }
+
+func (v *scripted) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor {
+	v.seen = append(v.seen, s.Item(x))
+	wrong := s.Offset(s.Scale(s.Reshape(x, 1, 1), 1e-9), v.logits[len(v.seen)-1])
+	return s.Pad(wrong, 1, 0)
+}
+
+// A loss that rises but stays below its best halves the step at the second review, and the attack returns to its best point, the start.
+func TestStaticAPGDBacksOffWhenItStalls(t *testing.T) {
+	a, err := attack.NewStatic("apgd-ce", attack.Options{Eps: .4, Steps: 3, StepSize: .01})
+	if err != nil {
+		t.Fatal(err)
+	}
+	a.KeepBest = true
+	d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	v := &scripted{logits: []float64{5, 1, 2, 3}}
+	err = d.Do(t.Context(), func(s *ops.Scope) error {
+		found, err := a.Perturb(t.Context(), s, v, attack.StaticBatch{
+			X: ops.From(s, []float64{.5}, 1, 1, 1, 1), Labels: ops.From(s, []int64{0}, 1), Sizes: ops.From(s, a.Sizes(), 2),
+		})
+		v.seen = append(v.seen, s.Item(found.X))
+		return err
+	})
+	want := []float64{.5, .51, .52, .5 + .75*.005 + .25*(.5-.51), .5}
+	if err != nil || !slices.EqualFunc(v.seen, want, func(a, b float64) bool { return math.Abs(a-b) < 1e-12 }) {
+		t.Errorf("iterates and result %v, %v; want %v", v.seen, err, want)
+	}
+}

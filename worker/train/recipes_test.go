@@ -1,0 +1,224 @@
+package train_test
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"mp/data"
+	"mp/data/pack"
+	"mp/data/synth"
+	"mp/job"
+	"mp/ops"
+	"mp/test/testjob"
+	"mp/worker/train"
+)
+
+// A recipeCase is a recipe with some options overridden, as lines of a job file.
+type recipeCase struct{ recipe, options string }
+
+// run is what mp computes in the ten updates of a case. The exported fields are the input of testdata/recipes.py.
+type run struct {
+	State    map[string]train.Array   `json:"state"` // before them
+	Batches  []map[string]train.Array `json:"batches"`
+	Steps    int                      `json:"steps"`    // of an epoch
+	Schedule bool                     `json:"schedule"` // asks for the full-size schedule too
+
+	result map[string]train.Array // the losses and the final state
+}
+
+// reference is PyTorch's result of a case.
+type reference struct {
+	Model   string                 `json:"model"`
+	Images  int                    `json:"images"` // of the recipe's dataset
+	Tensors map[string]train.Array `json:"tensors"`
+}
+
+// Each recipe file, through the training step in float64, agrees with an independent script: in the losses of ten updates of a narrow network, in the
+// state after them, and in the learning rate and momentum of every update of the full-size run. With a wrong setting, it does not.
+func TestRecipesMatchPyTorch(t *testing.T) {
+	const python = "../../build/venv/bin/python"
+	if _, err := os.Stat(python); err != nil {
+		t.Skip("needs PyTorch: make venv")
+	}
+	cases := map[string]recipeCase{
+		"trades-l2-awp": {"trades2019", "adv-norm: l2; adv-eps: 0.5; adv-steps: 3; adv-step-size: 0.3; adv-awp: 0.005; adv-awp-start: 1"},
+	}
+	spoils := map[recipeCase]string{{"wong2020", "adv-step-size: 10.01/255"}: "loss", {"cohen2019", "milestones: 30,61"}: "lr"}
+	if allRecipeCases {
+		maps.Copy(cases, map[string]recipeCase{
+			"pgd-l2":        {"rice2020", "adv-norm: l2; adv-eps: 128/255; adv-steps: 3; adv-step-size: 60/255"},
+			"pgd-best":      {"salman2020", "adv-step-size: 8/255"},
+			"trades-cutmix": {"wang2023", "cutmix: 1; label-smoothing: 0; adv-steps: 2"},
+			"apgd-14":       {"singh2023", "adv-steps: 14"},
+			"apgd-l2":       {"singh2023", "adv-steps: 5; adv-norm: l2; adv-eps: 2; adv-step-size: 4"},
+		})
+		maps.Copy(spoils, map[recipeCase]string{
+			{"wong2020", "weight-decay: 5.1e-4"}: "state", {"wong2020", "adv-batch-norm: train"}: "state", {"wong2020", "min-momentum: 0.81"}: "momentum",
+			{"wong2020", "std: 0.25,0.25,0.25"}: "loss", {"salman2020", "adv-init: uniform"}: "loss",
+			{"singh2023", "betas: 0.9,0.999"}: "loss", {"singh2023", "adv-keep: last"}: "loss",
+		})
+	}
+	for _, name := range job.RecipeNames() {
+		if job.FindRecipe(name).Source != "" {
+			cases[name] = recipeCase{recipe: name}
+		}
+	}
+	packs, runs := tenClasses(t), map[string]run{}
+	for name, c := range cases {
+		runs[name] = c.run(t, packs)
+	}
+	input, err := json.Marshal(runs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	script := exec.CommandContext(t.Context(), python, "testdata/recipes.py")
+	script.Stdin, script.Stderr = bytes.NewReader(input), os.Stderr
+	output, err := script.Output()
+	var want map[string]reference
+	if err == nil {
+		err = json.Unmarshal(output, &want)
+	}
+	if err != nil {
+		t.Fatalf("testdata/recipes.py, which needs a function for each recipe: %v", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(cases)) {
+		if model := cases[name].spec(t, "").Model; model != want[name].Model {
+			t.Errorf("%s: the model is %s, want %s", name, model, want[name].Model)
+		}
+		worst, wrong := cases[name].compare(t, runs[name], want[name])
+		t.Logf("%-13s largest differences: loss %.0e, state %.0e, lr %.0e, momentum %.0e", name, worst["loss"], worst["state"], worst["lr"], worst["momentum"])
+		for _, line := range wrong {
+			t.Errorf("%s: %s", name, line)
+		}
+	}
+	for c, kind := range spoils {
+		_, wrong := c.compare(t, c.run(t, packs), want[c.recipe])
+		if !slices.ContainsFunc(wrong, func(line string) bool { return strings.HasPrefix(line, kind) }) {
+			t.Errorf("%s with %s: the %s still agrees with PyTorch's", c.recipe, c.options, kind)
+		}
+	}
+}
+
+// tenClasses has 11 training images: in batches of two, ten updates include a smaller batch and the start of an epoch.
+func tenClasses(t *testing.T) (p testjob.Packs) {
+	dir := t.TempDir()
+	err := testjob.WriteImages(t.Context(), synth.Config{Dir: dir, Classes: 10, Train: 11, Val: 10, Seed: 1})
+	for i, split := range []data.Split{data.Train, data.Val} {
+		if err == nil {
+			p[i], err = pack.Open(pack.Path(dir, split))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { p[i].Close() })
+	}
+	return p
+}
+
+func (c recipeCase) spec(t *testing.T, more string) job.Spec {
+	t.Helper()
+	lines := func(text string) job.Layer { return job.File("test", []byte(strings.ReplaceAll(text, "; ", "\n"))) }
+	s, err := job.Resolve(lines("data: d; recipe: "+c.recipe), lines(c.options), lines(more))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func (c recipeCase) run(t *testing.T, p testjob.Packs) run {
+	t.Helper()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatalf("%v: %v", c, err)
+		}
+	}
+	narrow := "wrn-10-1"
+	if strings.HasPrefix(c.spec(t, "").Model, "dm-") {
+		narrow = "dm-wrn-10-1-silu"
+	}
+	spec := c.spec(t, "model: "+narrow+"; image-size: 16; batch-size: 2; shards: 1; precision: fp32; adv-watch-images: 0; extra-fraction: 0")
+	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+	check(err)
+	defer device.Close()
+	r, err := train.New(t.Context(), train.ReplicaConfig{Spec: spec, Device: device, Train: p[0], Val: p[1], Float64: true, Tell: func(string, string, bool) {}, Beat: func() {}})
+	check(err)
+	defer r.Close()
+	feed, err := train.NewFeed(r, []int{0})
+	check(err)
+	defer feed.Close()
+	out := run{Steps: r.Steps(), Schedule: c.options == ""}
+	out.State, err = r.Float64State(t.Context(), false)
+	check(err)
+	var losses []float64
+	for range 10 {
+		b, err := feed.Next(t.Context())
+		check(err)
+		loss, batch, err := r.Float64Update(t.Context(), b)
+		check(err)
+		feed.Done(b)
+		losses, out.Batches = append(losses, loss), append(out.Batches, batch)
+	}
+	out.result, err = r.Float64State(t.Context(), true)
+	check(err)
+	out.result["loss"] = train.Array{Data: ops.BytesOf(losses)}
+	return out
+}
+
+// schedule returns the learning rate and the momentum of every update on so many images.
+func (c recipeCase) schedule(t *testing.T, images int) (lr, momentum train.Array) {
+	t.Helper()
+	spec := c.spec(t, "")
+	steps := (images + spec.BatchSize - 1) / spec.BatchSize
+	schedule, err := train.ScheduleOf(spec, steps)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var rates, momenta []float64
+	for update := range spec.Epochs * steps {
+		rates, momenta = append(rates, schedule.Rate(update)), append(momenta, schedule.Momentum(update))
+	}
+	return train.Array{Data: ops.BytesOf(rates)}, train.Array{Data: ops.BytesOf(momenta)}
+}
+
+// compare returns the largest difference of each kind of result, and a line for each kind that is beyond its tolerance.
+func (c recipeCase) compare(t *testing.T, r run, want reference) (worst map[string]float64, wrong []string) {
+	t.Helper()
+	got := maps.Clone(r.result)
+	if _, ok := want.Tensors["lr"]; ok {
+		got["lr"], got["momentum"] = c.schedule(t, want.Images)
+	}
+	// The step reports its loss in float32, and holds weight decay in float32.
+	tolerance := map[string]float64{"loss": 1e-6, "state": 1e-7, "lr": 1e-12, "momentum": 1e-12}
+	worst, where := map[string]float64{}, map[string]string{}
+	if len(got) != len(want.Tensors) {
+		wrong = append(wrong, fmt.Sprintf("state: %d tensors, PyTorch has %d", len(got), len(want.Tensors)))
+	}
+	for name, theirs := range want.Tensors {
+		kind, ours := name, got[name].Data
+		if tolerance[kind] == 0 {
+			kind = "state"
+		}
+		if len(ours) != len(theirs.Data) {
+			wrong = append(wrong, fmt.Sprintf("%s: %s has %d values, PyTorch's %d", kind, name, len(ours)/8, len(theirs.Data)/8))
+			continue
+		}
+		for i := 0; i < len(ours); i += 8 {
+			a, b := math.Float64frombits(binary.LittleEndian.Uint64(ours[i:])), math.Float64frombits(binary.LittleEndian.Uint64(theirs.Data[i:]))
+			d := math.Abs(a - b)
+			if worst[kind] = max(worst[kind], d); !(d <= tolerance[kind]) && where[kind] == "" {
+				where[kind] = fmt.Sprintf("%s: %s[%d] is %.12g, PyTorch's %.12g", kind, name, i/8, a, b)
+			}
+		}
+	}
+	return worst, append(wrong, slices.Sorted(maps.Values(where))...)
+}
