@@ -2,7 +2,7 @@
 # source: https://github.com/YisenWang/MART
 # dataset: CIFAR-10
 # classes: 10
-# published: 83.07 clean, 55.57 PGD-20 (eps 0.031)
+# published: 83.07 clean, 55.57 PGD-20 (eps 0.031; unchecked)
 # cost: 170 PFLOP
 # gpu-batch: 128
 # unchecked: The published result is attributed to the paper and was not checked against it; the repository has none.

@@ -2,7 +2,7 @@
 # source: https://github.com/pdejorge/N-FGSM
 # dataset: CIFAR-10
 # classes: 10
-# published: 80.58 clean, 48.12 PGD-50
+# published: 80.58 clean, 48.12 PGD-50 (unchecked)
 # cost: 8 PFLOP
 # gpu-batch: 128
 # unchecked: The published result is attributed to the paper and was not checked against it; the repository has none.

@@ -2,7 +2,7 @@
 # source: https://github.com/wzekai99/DM-Improves-AT
 # dataset: CIFAR-10
 # classes: 10
-# published: 91.12 clean, 63.35 AutoAttack (1 million generated images)
+# published: 91.12 clean, 63.35 AutoAttack (1 million generated images; unchecked)
 # cost: 5,600 PFLOP
 # gpu-batch: 512
 # unchecked: The published result is attributed to the paper and was not checked against it; the repository has only
