@@ -127,6 +127,12 @@ func TestResumingWithMoreEpochsMovesTheRecipesMilestones(t *testing.T) {
 	}
 }
 
+func TestSummaryLeavesOutOptionsOfAReplacedChoice(t *testing.T) {
+	if text := recipeWith(t, "rice2020", "schedule=constant").Summary(""); !strings.Contains(text, "defaults (--verbose") {
+		t.Errorf("got\n%s", text)
+	}
+}
+
 func TestRecipeWarnings(t *testing.T) {
 	rice, salman, best := recipeWith(t, "rice2020", ""), recipeWith(t, "salman2020", ""), recipeWith(t, "best", "")
 	for i, c := range []struct{ got, want string }{

@@ -44,7 +44,7 @@ func (s Spec) Summary(device string) string {
 	d = d.SizedLike(s)
 	var changed []string
 	for _, o := range Options() {
-		if value := o.Value(s); !o.Hidden && value != o.Value(d) && !slices.Contains(shown, o.Name) {
+		if value := o.Value(s); !o.Hidden && value != o.Value(d) && !(o.Optional && value == "") && !slices.Contains(shown, o.Name) {
 			if o.Name == "class-weights" {
 				value = s.classWeightsText()
 			}
