@@ -146,6 +146,9 @@ func (r RecipeInfo) scaled(epochs int, s Spec) Spec {
 	}
 	p.Milestones, p.Warmup, p.AdvWarmup = input.FormatValues(drops), scale(p.Warmup), scale(p.AdvWarmup)
 	p.AdvStart, p.AdvAWPStart = int(scale(float64(p.AdvStart))), int(scale(float64(p.AdvAWPStart)))
+	if epochs < p.Epochs && p.Warmup > 0 && p.Warmup <= 1 { // a schedule of whole epochs would miss the warm-up, or the peak
+		p.ScheduleClock = ""
+	}
 	own, _ := ParseAmount(p.AdvEps)
 	step, _ := ParseAmount(p.AdvStepSize)
 	if eps, err := ParseAmount(s.AdvEps); err == nil && step > 0 && eps != own {

@@ -72,7 +72,8 @@ func TestOptionsOverrideARecipe(t *testing.T) {
 		{"wang2023", "epochs=40 ema=0", "warmup=1 ema-warmup= ema-stats="},
 		{"wang2023", "adversarial=mart", "label-smoothing=0 adv-init="},
 		{"salman2020", "image-size=112", "scale=128"},
-		{"singh2023", "epochs=30", "warmup=2 lr=0.001"},
+		{"singh2023", "epochs=30", "warmup=2 lr=0.001 schedule-clock=interpolated"},
+		{"singh2023", "epochs=3", "warmup=0.2 schedule-clock="},
 		{"singh2023", "warmup=0", "warmup-lr=0"},
 	} {
 		s := recipeWith(t, c.recipe, c.options)
