@@ -171,6 +171,14 @@ func (f *TestCluster) dialer() (func(context.Context, string) (net.Conn, error),
 
 // start starts a process of the cluster, on its host and with the cluster's secret, which no argument shows.
 func (f *TestCluster) start(name string, args []string, environ ...string) (*localcluster.Process, error) {
+	c, err := f.process(name, args, environ)
+	if err != nil {
+		return nil, err
+	}
+	return localcluster.StartProcess(c)
+}
+
+func (f *TestCluster) process(name string, args, environ []string) (localcluster.ProcessConfig, error) {
 	tls := client.TLSOff
 	c := localcluster.ProcessConfig{Name: name, Program: f.Program, Log: filepath.Join(f.Dir, strings.ReplaceAll(name, " ", "-")+".log")}
 	c.Env = append(localcluster.ChildEnv(os.Environ()), environ...)
@@ -182,11 +190,11 @@ func (f *TestCluster) start(name string, args []string, environ ...string) (*loc
 	if f.machines != nil {
 		h, err := f.machines.at(name)
 		if err != nil {
-			return nil, err
+			return c, err
 		}
 		c.Enter = h.enter
 	}
-	return localcluster.StartProcess(c)
+	return c, nil
 }
 
 // startNode starts a coordinator, for the first time or again.
