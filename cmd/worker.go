@@ -205,6 +205,8 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	c.Cores, c.MachineCores, c.Processor = cmp.Or(o.threads, cli.Cores()), limits.Here.MachineCores(), cli.ThisProcessor()
 	if !c.Device.IsCPU() {
 		if driver, err := cli.AskDriver(); err == nil {
+			gpu, _ := cli.ParseDevice(word)                        // it was opened
+			driver.GPUs = driver.GPUs[min(gpu, len(driver.GPUs)):] // those of one machine may differ
 			c.Processor = cli.GPUOf(driver)
 		}
 	}

@@ -46,6 +46,7 @@ type testCluster struct {
 	views   []string
 	strict  bool // views are made by the test alone
 	saves   bool // views save and do no more
+	mixed   bool // views are of --mixed-devices
 	network bool // workers meet by gRPC
 	onGPU   bool // those added now have vectors as on a GPU
 
@@ -232,7 +233,7 @@ func (c *testCluster) issue(members []*testWorker, why string) {
 			committed = max(committed, min(h.status.Update, c.least(members)))
 		}
 	}
-	v := &mppb.View{Job: c.job, Save: c.saves, Number: c.number, Spec: c.spec, Directory: "run", Reason: why, Committed: committed, Checkpoint: c.newest, CheckpointUpdate: c.update}
+	v := &mppb.View{Job: c.job, Save: c.saves, MixedDevices: c.mixed, Number: c.number, Spec: c.spec, Directory: "run", Reason: why, Committed: committed, Checkpoint: c.newest, CheckpointUpdate: c.update}
 	for _, h := range members {
 		m := &mppb.Member{Worker: h.id, Name: fmt.Sprintf("worker %d", h.id), Shards: h.shards, ValShards: h.shards}
 		if h.peers != nil {

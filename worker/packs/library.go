@@ -240,7 +240,7 @@ func (l *Library) download(ctx context.Context, s *shelf) func() {
 		d, err := c.open(ctx, l.local, s.data)
 		l.change(func() {
 			if err == nil {
-				c.Logger.Info("downloaded a dataset", "directory", d.Describe().Directory)
+				c.Logger.Info("downloaded a dataset", "cache", c.Cache.Dir)
 			} else if ctx.Err() == nil {
 				l.failed(s, err)
 			}
