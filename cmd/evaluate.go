@@ -36,7 +36,7 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 			"the run's best checkpoint on its own dataset.\n\n" +
 			"Images are preprocessed as in the run's validation unless flags override that, and classes are matched by name. If DATA has no validation split " +
 			"and the model was not trained on it, all of its images are used.\n\n" +
-			"--corruptions measures top-1 under the ImageNet-C corruptions, at severities 1 to 5. It accepts all, or any of:\n" + corruptions.String() +
+			"--corruptions measures top-1 under the ImageNet-C corruptions, or those of CIFAR-10-C at 32 pixels, at severities 1 to 5. It accepts all, or any of:\n" + corruptions.String() +
 			"\n--smoothing certifies L2 radii within which no attack can change the smoothed model's prediction.",
 		Example: "  mp evaluate runs/*-first\n  mp evaluate photos --checkpoint RUN --mirror\n" +
 			"  mp evaluate photos --checkpoint RUN --corruptions all --out corrupted\n" +
@@ -49,6 +49,7 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&config.On, "on", "", "evaluate the adversarial images saved by mp attack --save; default: the images of DATA")
 	f.IntVar(&config.Images, "images", 0, "number of images, or 0 for all; sampled evenly from DATA")
 	f.StringSliceVar(&config.Corruptions, "corruptions", nil, "also evaluate under ImageNet-C corruptions; comma-separated names, or all; default: none")
+	f.StringVar(&config.CorruptionsFrom, "corruptions-from", "", "directory with the .npy files of CIFAR-10-C or CIFAR-100-C, for --corruptions; default: compute the corruptions")
 	f.IntSliceVar(&config.Severities, "severity", []int{1, 2, 3, 4, 5}, "severity levels for --corruptions, 1 to 5")
 	smooth := &config.Smoothing
 	f.Float64Var(&smooth.Sigma, "smoothing", 0, "certify with randomized smoothing at this noise level (sigma); a standard deviation for pixel values in [0, 1], such as 0.25; 0 disables it")
@@ -67,6 +68,9 @@ func newEvaluateCommand(e *cli.Env) *cobra.Command {
 			o.Data, o.checkpoints = []string{dir}, []string{run}
 		} else if len(o.checkpoints) == 0 && !cli.Exists(run) {
 			return eval.Invalid("%s: no such run or dataset; `mp runs` lists runs", run)
+		}
+		if config.CorruptionsFrom != "" && config.Corruptions == nil {
+			return eval.Invalid("--corruptions-from requires --corruptions, such as --corruptions all")
 		}
 		host, err := o.parse(c.Context(), e, f)
 		if err != nil {
@@ -127,6 +131,7 @@ func printEvaluation(e *cli.Env, r *eval.Result) error {
 		if err := cli.WriteTable(e.Stdout, heading, rows); err != nil {
 			return err
 		}
+		fmt.Fprintf(e.Stdout, "Corruptions were %s.\n", c.Origin())
 		fmt.Fprintf(e.Human(), "Top-1 is %.1f %% on corrupted images and %.1f %% on clean images.\n", c.Top1, r.Top1)
 	}
 	if c := r.Smoothing; c != nil {

@@ -5,9 +5,11 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/data"
+	"mp/data/container"
 	"mp/data/preview"
 	"mp/eval/corruption"
 	"mp/ops/pixel"
@@ -20,6 +22,10 @@ func corrupt(ctx context.Context, s *Session, e *Ensemble, c Config) (*report.Co
 	if err != nil {
 		return nil, err
 	}
+	files, err := s.openPublished(ctx, c.CorruptionsFrom, corruptions)
+	if err != nil {
+		return nil, err
+	}
 	totals := make([]tallies, len(corruptions)*len(c.Severities))
 	row := func(i int) (corruption.Entry, int) {
 		return corruptions[i/len(c.Severities)], c.Severities[i%len(c.Severities)]
@@ -29,15 +35,20 @@ func corrupt(ctx context.Context, s *Session, e *Ensemble, c Config) (*report.Co
 	err = s.Batches(ctx, c.Batch, func(b Batch) error {
 		for i := range totals {
 			by, severity := row(i)
-			corrupted, err := s.corruptBatch(ctx, b, by, severity, c.noiseSeed())
+			var corrupted Batch
 			var logits [][]float32
+			if files != nil {
+				corrupted, err = s.readPublished(ctx, b, files[by.Name], severity)
+			} else {
+				corrupted, err = s.corruptBatch(ctx, b, by, severity, c.noiseSeed())
+			}
 			if err == nil {
 				logits, err = e.Logits(ctx, corrupted)
 			}
 			if err != nil {
 				return fmt.Errorf("%s, severity %d: %w", by.Name, severity, err)
 			}
-			totals[i].add(logits[:1], b.Labels())
+			totals[i].add(logits[:1], corrupted.Labels())
 			bar.Add(int64(len(b.Images)))
 		}
 		return nil
@@ -45,7 +56,14 @@ func corrupt(ctx context.Context, s *Session, e *Ensemble, c Config) (*report.Co
 	if err != nil {
 		return nil, err
 	}
-	out := &report.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256}
+	out := &report.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256, Constants: report.PublishedFiles}
+	if files == nil {
+		var names []string
+		for _, n := range s.Networks {
+			names = append(names, corruption.Constants(n.View.Input.Size))
+		}
+		out.Constants = strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), " and ")
+	}
 	for i, t := range totals {
 		by, severity := row(i)
 		score := t.score(0)
@@ -75,10 +93,55 @@ func (s *Session) corruptBatch(ctx context.Context, b Batch, by corruption.Entry
 	return out, nil
 }
 
+// openPublished opens the files of corruptions in the format of CIFAR-10-C, by name; nil without a folder. Each has the whole split at
+// every severity, one after another.
+func (s *Session) openPublished(ctx context.Context, dir string, corruptions []corruption.Entry) (map[string]*container.Dataset, error) {
+	if dir == "" {
+		return nil, nil
+	}
+	files := map[string]*container.Dataset{}
+	for _, by := range corruptions {
+		d, err := container.OpenPair(ctx, dir, by.Name+".npy", "labels.npy")
+		if err != nil {
+			return nil, fmt.Errorf("--corruptions-from: %w", err)
+		}
+		rows := d.Entries[data.Train]
+		if len(rows) != corruption.Severities*s.Total || len(d.Classes) != len(s.source.classes) {
+			return nil, Invalid("--corruptions-from: %s.npy has %d images of %d classes, but split %s has %d of %d: DATA must be the clean images, and the file %d severities of them",
+				by.Name, len(rows), len(d.Classes), s.Split, s.Total, len(s.source.classes), corruption.Severities)
+		}
+		if !slices.EqualFunc(rows[s.Total:], rows[:len(rows)-s.Total], func(a, b data.Entry) bool { return a.Label == b.Label }) {
+			return nil, Invalid("--corruptions-from: labels.npy must repeat the same %d labels for each severity", s.Total)
+		}
+		files[by.Name] = d
+	}
+	return files, nil
+}
+
+// readPublished returns the images of a file at the positions of b's. They have their own labels, since DATA may be in another order.
+func (s *Session) readPublished(ctx context.Context, b Batch, d *container.Dataset, severity int) (Batch, error) {
+	out, errs := Batch{Images: slices.Clone(b.Images)}, make([]error, len(b.Images))
+	for _, pixels := range b.Pixels {
+		out.Pixels = append(out.Pixels, make([]byte, len(pixels)))
+	}
+	err := data.Parallel(ctx, len(b.Images), func(i int) {
+		m := &out.Images[i]
+		row := d.Entries[data.Train][(severity-1)*s.Total+int(m.ID)]
+		file, err := d.Append(nil, row.Name)
+		for k := 0; k < len(s.Networks) && err == nil; k++ {
+			var pixels []byte
+			pixels, err = s.Networks[k].View.Decode(file, m.ID)
+			copy(out.Image(k, i), pixels)
+		}
+		m.Label, errs[i] = int(row.Label), err
+	})
+	return out, cmp.Or(append(errs, err)...)
+}
+
 // writeCorruptionSheet shows the first image under every corruption and severity.
 func writeCorruptionSheet(ctx context.Context, s *Session, c Config) error {
 	corruptions, err := corruption.Find(c.Corruptions)
-	if err != nil {
+	if err != nil || c.CorruptionsFrom != "" { // their first image need not be DATA's
 		return err
 	}
 	b, unreadable, err := s.Read(ctx, s.Images[:1])

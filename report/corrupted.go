@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -15,6 +16,19 @@ type Corrupted struct {
 	Seed uint64         `json:"seed"`
 	Data string         `json:"images_sha256"` // of the images' names and labels
 	Rows []CorruptedRow `json:"rows"`
+
+	Constants string `json:"constants,omitempty"` // the benchmark whose constants were used, or PublishedFiles; empty: ImageNet-C
+}
+
+// PublishedFiles is Corrupted.Constants for images that were read instead of computed.
+const PublishedFiles = "files"
+
+// Origin states where the corrupted images came from.
+func (c Corrupted) Origin() string {
+	if c.Constants == PublishedFiles {
+		return "read from .npy files"
+	}
+	return "computed with the constants of " + cmp.Or(c.Constants, "ImageNet-C")
 }
 
 // CorruptedRow is a corruption at a severity.
@@ -131,7 +145,7 @@ func (c Corrupted) alike(other Corrupted) bool {
 		}
 		return out
 	}
-	return c.Seed == other.Seed && c.Data == other.Data && reflect.DeepEqual(changes(c), changes(other))
+	return c.Seed == other.Seed && c.Origin() == other.Origin() && c.Data == other.Data && reflect.DeepEqual(changes(c), changes(other))
 }
 
 // corrupted is the chapter on corrupted images, where a run has results of some.

@@ -3,7 +3,7 @@ package corruption
 import "math"
 
 func gaussianBlur(p picture, level int, _ *stream) (picture, error) {
-	return p.smooth([...]float64{1, 2, 3, 4, 6}[level] * p.unit()), nil
+	return p.smooth([...]float64{1, 2, 3, 4, 6, .4, .6, .7, .8, 1}[level] * p.unit()), nil
 }
 
 // smooth blurs colours normally.
@@ -13,21 +13,21 @@ func (p picture) smooth(sigma float64) picture {
 
 func defocusBlur(p picture, level int, _ *stream) (picture, error) {
 	c := [...]struct {
-		radius int
+		radius float64
 		soft   float64 // deviation by which the disc's rim is blurred
-	}{{3, .1}, {4, .5}, {6, .5}, {8, .5}, {10, .5}}[level]
+	}{{3, .1}, {4, .5}, {6, .5}, {8, .5}, {10, .5}, {.3, .4}, {.4, .5}, {.5, .6}, {1, .2}, {1.5, .1}}[level]
 	return p.convolved(disc(c.radius, c.soft, p.unit()), mirror), nil
 }
 
 // disc is what a lens out of focus makes of a point, in pixels of a unit.
-func disc(radius int, soft, unit float64) []tap {
-	reach, rim := max(radius, 8), 1
+func disc(radius, soft, unit float64) []tap {
+	reach, rim := max(int(radius), 8), 1
 	if radius > 8 {
 		rim = 2
 	}
 	k := blank(2*reach+1, 1)
 	for i := range k.v {
-		if y, x := i/k.side-reach, i%k.side-reach; x*x+y*y <= radius*radius {
+		if y, x := i/k.side-reach, i%k.side-reach; float64(x*x+y*y) <= radius*radius {
 			k.v[i] = 1
 		}
 	}
@@ -54,7 +54,7 @@ func glassBlur(p picture, level int, r *stream) (picture, error) {
 		sigma float64
 		far   float64
 		times int
-	}{{.7, 1, 2}, {.9, 2, 1}, {1, 2, 3}, {1.1, 3, 2}, {1.5, 4, 2}}[level]
+	}{{.7, 1, 2}, {.9, 2, 1}, {1, 2, 3}, {1.1, 3, 2}, {1.5, 4, 2}, {.05, 1, 1}, {.25, 1, 1}, {.4, 1, 1}, {.25, 1, 2}, {.4, 1, 2}}[level]
 	p = p.smooth(c.sigma * p.unit())
 	far := max(int(math.Round(c.far*p.unit())), 1)
 	for range c.times {
@@ -69,7 +69,7 @@ func glassBlur(p picture, level int, r *stream) (picture, error) {
 }
 
 func motionBlur(p picture, level int, r *stream) (picture, error) {
-	c := [...][2]float64{{10, 3}, {15, 5}, {15, 8}, {15, 12}, {20, 15}}[level]
+	c := [...][2]float64{{10, 3}, {15, 5}, {15, 8}, {15, 12}, {20, 15}, {6, 1}, {6, 1.5}, {6, 2}, {8, 2}, {9, 2.5}}[level]
 	return p.moved(c[0], c[1], r.between(-45, 45)), nil
 }
 
@@ -92,10 +92,11 @@ func (p picture) moved(radius, sigma, angle float64) picture {
 
 // zoomBlur is the mean of the picture and more and more enlarged copies of it.
 func zoomBlur(p picture, level int, _ *stream) (picture, error) {
+	const step = float64(1.01) - 1 // as in numpy.arange; its last bit decides how 32.5 pixels are rounded
 	c := [...]struct {
 		step  float64
 		times int
-	}{{.01, 12}, {.01, 16}, {.02, 11}, {.02, 13}, {.03, 11}}[level]
+	}{{.01, 12}, {.01, 16}, {.02, 11}, {.02, 13}, {.03, 11}, {step, 7}, {step, 12}, {step, 16}, {step, 21}, {step, 26}}[level]
 	out := blank(p.side, p.channels)
 	copy(out.v, p.v)
 	for i := range c.times {

@@ -2,7 +2,7 @@ package corruption
 
 // brightness adds to the value of hue, saturation and value: the colours keep their ratios.
 func brightness(p picture, level int, _ *stream) (picture, error) {
-	more := [...]float64{.1, .2, .3, .4, .5}[level]
+	more := [...]float64{.1, .2, .3, .4, .5, .05, .1, .15, .2, .3}[level]
 	for i := 0; i < len(p.v); i += 3 {
 		c := p.v[i : i+3]
 		value := max(c[0], c[1], c[2])
@@ -19,7 +19,7 @@ func brightness(p picture, level int, _ *stream) (picture, error) {
 
 // saturate changes the saturation of hue, saturation and value.
 func saturate(p picture, level int, _ *stream) (picture, error) {
-	c := [...][2]float64{{.3, 0}, {.1, 0}, {2, 0}, {5, .1}, {20, .2}}[level]
+	c := [...][2]float64{{.3, 0}, {.1, 0}, {2, 0}, {5, .1}, {20, .2}, {.3, 0}, {.1, 0}, {1.5, 0}, {2, .1}, {2.5, .2}}[level]
 	for i := 0; i < len(p.v); i += 3 {
 		rgb := p.v[i : i+3]
 		value := max(rgb[0], rgb[1], rgb[2])
@@ -41,7 +41,7 @@ func saturate(p picture, level int, _ *stream) (picture, error) {
 }
 
 func contrast(p picture, level int, _ *stream) (picture, error) {
-	less := [...]float64{.4, .3, .2, .1, .05}[level]
+	less := [...]float64{.4, .3, .2, .1, .05, .75, .5, .4, .3, .15}[level]
 	var mean [3]float64
 	for i, v := range p.v {
 		mean[i%3] += v / float64(len(p.v)/3)

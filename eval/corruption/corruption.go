@@ -5,7 +5,7 @@
 // so that an image is changed in the same way whatever else is changed beside it.
 //
 // ImageNet-C is made of images of 224 pixels a side. Constants that are lengths in pixels are scaled with the side of other images;
-// shares of the side, colours and the noise of a pixel are not.
+// shares of the side, colours and the noise of a pixel are not. Images of 32 pixels get the milder constants of CIFAR-10-C.
 //
 // Start reading at Table, then picture.go.
 package corruption
@@ -24,8 +24,16 @@ var ErrConfig = badinput.New("invalid corruption settings")
 // Severities is the number of severities, counted from 1.
 const Severities = 5
 
-// reference is the side of the images for which the constants were chosen.
-const reference = 224
+// The image sizes for which the constants of ImageNet-C and CIFAR-10-C were chosen.
+const reference, cifarSide = 224, 32
+
+// Constants names the benchmark whose constants are used at an image size.
+func Constants(side int) string {
+	if side == cifarSide {
+		return "CIFAR-10-C"
+	}
+	return "ImageNet-C"
+}
 
 // Entry is a row of the table of corruptions.
 type Entry struct {
@@ -33,7 +41,7 @@ type Entry struct {
 	Group   string // noise, blur, weather, digital; extra: not part of the benchmark's mean
 	Summary string // for people
 
-	// change returns the changed picture; level is the severity less 1, and p the function's to overwrite.
+	// change returns the changed picture; p may be overwritten. level is 0 to 4 for ImageNet-C's severities, 5 to 9 for CIFAR-10-C's.
 	change func(p picture, level int, r *stream) (picture, error)
 }
 
@@ -108,7 +116,11 @@ func (e Entry) Apply(pixels []byte, side, severity int, key uint64) ([]byte, err
 	if side < 2 || len(pixels) != 3*side*side {
 		return nil, fmt.Errorf("%w: %d bytes do not match an RGB image of %d x %[3]d pixels", ErrConfig, len(pixels), side)
 	}
-	p, err := e.change(fromBytes(pixels, side), severity-1, newStream(key, e.Name))
+	level := severity - 1
+	if side == cifarSide {
+		level += Severities
+	}
+	p, err := e.change(fromBytes(pixels, side), level, newStream(key, e.Name))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", e.Name, err)
 	}

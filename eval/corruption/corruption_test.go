@@ -41,7 +41,7 @@ func TestAgreesWithReference(t *testing.T) {
 		t.Fatal(err)
 	}
 	key := corruption.Key(7, "drawn")
-	for k, row := range [][2]int{{64, 1}, {64, 2}, {64, 3}, {64, 4}, {64, 5}, {224, 4}} {
+	for k, row := range [][2]int{{64, 1}, {64, 2}, {64, 3}, {64, 4}, {64, 5}, {224, 4}, {32, 1}, {32, 2}, {32, 3}, {32, 4}, {32, 5}} {
 		side, severity := row[0], row[1]
 		for column, c := range corruption.Table() {
 			got, err := c.Apply(drawn(side), side, severity, key)

@@ -10,13 +10,13 @@ import (
 
 // pixelate makes the picture smaller and large again, both by boxes.
 func pixelate(p picture, level int, _ *stream) (picture, error) {
-	share := [...]float64{.6, .5, .4, .3, .25}[level]
+	share := [...]float64{.6, .5, .4, .3, .25, .95, .9, .85, .75, .65}[level]
 	small := max(int(float64(p.side)*share), 1)
 	return p.along(boxes(p.side, small)).along(boxes(small, p.side)), nil
 }
 
 func jpegCompression(p picture, level int, _ *stream) (picture, error) {
-	quality := [...]int{25, 18, 15, 10, 7}[level]
+	quality := [...]int{25, 18, 15, 10, 7, 80, 65, 58, 50, 40}[level]
 	m := image.NewRGBA(image.Rect(0, 0, p.side, p.side))
 	for i, b := range p.bytes() {
 		m.Pix[i/3*4+i%3] = b
@@ -36,6 +36,7 @@ func jpegCompression(p picture, level int, _ *stream) (picture, error) {
 func elasticTransform(p picture, level int, r *stream) (picture, error) {
 	c := [...]struct{ far, smooth, corners float64 }{
 		{488, 170.8, 24.4}, {488, 19.52, 48.8}, {12.2, 2.44, 4.88}, {17.08, 2.44, 4.88}, {29.28, 2.44, 4.88},
+		{0, 1, 2.56}, {1.6, 6.4, 2.24}, {2.56, 1.92, 1.92}, {3.2, 1.28, 1.6}, {3.2, .96, .96},
 	}[level]
 	middle, third := float64(p.side/2), float64(p.side/3)
 	from := [3][2]float64{{middle + third, middle + third}, {middle + third, middle - third}, {middle - third, middle - third}} // x and y

@@ -4,7 +4,7 @@ import "math"
 
 // frost lays ice over the picture. ImageNet-C takes photographs of frozen windows; here it is drawn, about as bright and uneven as those.
 func frost(p picture, level int, r *stream) (picture, error) {
-	c := [...][2]float64{{1, .4}, {.8, .6}, {.7, .7}, {.65, .7}, {.6, .75}}[level]
+	c := [...][2]float64{{1, .4}, {.8, .6}, {.7, .7}, {.65, .7}, {.6, .75}, {1, .2}, {1, .3}, {.9, .4}, {.85, .4}, {.75, .45}}[level]
 	for i, v := range ice(p.side, r).v {
 		for k, tint := range [3]float64{.87, 1, 1.07} {
 			p.v[3*i+k] = c[0]*p.v[3*i+k] + c[1]*clip(tint*v)
@@ -42,7 +42,7 @@ func ice(side int, r *stream) picture {
 func (p picture) needle(line [4]float64, bright float64) {
 	n := float64(p.side)
 	y0, x0, y1, x1 := line[0]*n, line[1]*n, line[2]*n, line[3]*n
-	width := max(1.8*p.unit(), 1)
+	width := max(1.8*(n/reference), 1)
 	dy, dx := y1-y0, x1-x0
 	square := max(dy*dy+dx*dx, 1e-9)
 	for y := max(int(math.Floor(min(y0, y1)-width)), 0); y < p.side && float64(y) < max(y0, y1)+width; y++ {

@@ -6,7 +6,7 @@ import (
 )
 
 func gaussianNoise(p picture, level int, r *stream) (picture, error) {
-	deviation := [...]float64{.08, .12, .18, .26, .38}[level]
+	deviation := [...]float64{.08, .12, .18, .26, .38, .04, .06, .08, .09, .1}[level]
 	for i := range p.v {
 		p.v[i] += deviation * r.normal()
 	}
@@ -15,7 +15,7 @@ func gaussianNoise(p picture, level int, r *stream) (picture, error) {
 
 // speckleNoise is normal noise in proportion to the value.
 func speckleNoise(p picture, level int, r *stream) (picture, error) {
-	deviation := [...]float64{.15, .2, .35, .45, .6}[level]
+	deviation := [...]float64{.15, .2, .35, .45, .6, .06, .1, .12, .16, .2}[level]
 	for i, v := range p.v {
 		p.v[i] += v * deviation * r.normal()
 	}
@@ -24,8 +24,8 @@ func speckleNoise(p picture, level int, r *stream) (picture, error) {
 
 // shotNoise counts photons, a Poisson number of them.
 func shotNoise(p picture, level int, r *stream) (picture, error) {
-	photons := [...]float64{60, 25, 12, 5, 3}[level] // of a white value
-	sums := map[float64][]float64{}                  // by value, of which there are 256: probabilities of at most 0, 1, 2 ... photons
+	photons := [...]float64{60, 25, 12, 5, 3, 500, 250, 100, 75, 50}[level] // of a white value
+	sums := map[float64][]float64{}                                         // by value, of which there are 256: probabilities of at most 0, 1, 2 ... photons
 	for i, v := range p.v {
 		at, ok := sums[v]
 		if !ok {
@@ -51,7 +51,7 @@ func poisson(expected float64) []float64 {
 }
 
 func impulseNoise(p picture, level int, r *stream) (picture, error) {
-	share := [...]float64{.03, .06, .09, .17, .27}[level]
+	share := [...]float64{.03, .06, .09, .17, .27, .01, .02, .03, .05, .07}[level]
 	for i := range p.v {
 		switch u := r.float(); {
 		case u < share/2:

@@ -32,7 +32,12 @@ func (p picture) bytes() []byte {
 }
 
 // unit is the length of a pixel of the images for which the constants were chosen.
-func (p picture) unit() float64 { return float64(p.side) / reference }
+func (p picture) unit() float64 {
+	if p.side == cifarSide {
+		return 1
+	}
+	return float64(p.side) / reference
+}
 
 func clip(v float64) float64 { return min(max(v, 0), 1) }
 

@@ -10,6 +10,7 @@ func snow(p picture, level int, r *stream) (picture, error) {
 		clear           float64 // share of the picture that is not whitened
 	}{
 		{.1, .3, 3, .5, 10, 4, .8}, {.2, .3, 2, .5, 12, 4, .7}, {.55, .3, 4, .9, 12, 8, .7}, {.55, .3, 4.5, .85, 12, 8, .65}, {.55, .3, 2.5, .85, 12, 12, .55},
+		{.1, .2, 1, .6, 8, 3, .95}, {.1, .2, 1, .5, 10, 4, .9}, {.15, .3, 1.75, .55, 10, 4, .9}, {.25, .3, 2.25, .6, 12, 6, .85}, {.3, .3, 1.25, .65, 14, 12, .8},
 	}[level]
 	flakes := blank(p.side, 1)
 	for i := range flakes.v {
@@ -34,7 +35,7 @@ func snow(p picture, level int, r *stream) (picture, error) {
 }
 
 func fog(p picture, level int, r *stream) (picture, error) {
-	c := [...][2]float64{{1.5, 2}, {2, 2}, {2.5, 1.7}, {2.5, 1.5}, {3, 1.4}}[level]
+	c := [...][2]float64{{1.5, 2}, {2, 2}, {2.5, 1.7}, {2.5, 1.5}, {3, 1.4}, {.2, 3}, {.5, 3}, {.75, 2.5}, {1, 2}, {1.5, 1.75}}[level]
 	thick, brightest := plasma(p.side, c[1], r), slices.Max(p.v)
 	for i := range p.v {
 		p.v[i] = (p.v[i] + c[0]*thick.v[i/3]) * brightest / (brightest + c[0])

@@ -81,29 +81,29 @@ def motion(x, radius, sigma, angle):
 
 
 def gaussian_noise(x, s, r, f):
-    return x + [0.08, 0.12, 0.18, 0.26, 0.38][s] * r.normal(x.shape)
+    return x + [0.08, 0.12, 0.18, 0.26, 0.38, 0.04, 0.06, 0.08, 0.09, 0.1][s] * r.normal(x.shape)
 
 
 def speckle_noise(x, s, r, f):
-    return x + x * [0.15, 0.2, 0.35, 0.45, 0.6][s] * r.normal(x.shape)
+    return x + x * [0.15, 0.2, 0.35, 0.45, 0.6, 0.06, 0.1, 0.12, 0.16, 0.2][s] * r.normal(x.shape)
 
 
 def shot_noise(x, s, r, f):
-    c = [60, 25, 12, 5, 3][s]
+    c = [60, 25, 12, 5, 3, 500, 250, 100, 75, 50][s]
     return stats.poisson.ppf(r.uniform(shape=x.shape), x * c) / c * (x > 0)
 
 
 def impulse_noise(x, s, r, f):
-    c, u = [0.03, 0.06, 0.09, 0.17, 0.27][s], r.uniform(shape=x.shape)
+    c, u = [0.03, 0.06, 0.09, 0.17, 0.27, 0.01, 0.02, 0.03, 0.05, 0.07][s], r.uniform(shape=x.shape)
     return np.where(u < c / 2, 0, np.where(u < c, 1, x))
 
 
 def gaussian_blur(x, s, r, f):
-    return blur(x, [1, 2, 3, 4, 6][s] * f)
+    return blur(x, [1, 2, 3, 4, 6, 0.4, 0.6, 0.7, 0.8, 1][s] * f)
 
 
 def defocus_blur(x, s, r, f):
-    radius, soft = [(3, 0.1), (4, 0.5), (6, 0.5), (8, 0.5), (10, 0.5)][s]
+    radius, soft = [(3, 0.1), (4, 0.5), (6, 0.5), (8, 0.5), (10, 0.5), (0.3, 0.4), (0.4, 0.5), (0.5, 0.6), (1, 0.2), (1.5, 0.1)][s]
     reach = max(radius, 8)
     place = np.arange(-reach, reach + 1)
     disc = (place[:, None] ** 2 + place**2 <= radius**2).astype(float)
@@ -117,7 +117,8 @@ def defocus_blur(x, s, r, f):
 
 
 def glass_blur(x, s, r, f):
-    sigma, far, times = [(0.7, 1, 2), (0.9, 2, 1), (1, 2, 3), (1.1, 3, 2), (1.5, 4, 2)][s]
+    sigma, far, times = [(0.7, 1, 2), (0.9, 2, 1), (1, 2, 3), (1.1, 3, 2), (1.5, 4, 2),
+                         (0.05, 1, 1), (0.25, 1, 1), (0.4, 1, 1), (0.25, 1, 2), (0.4, 1, 2)][s]  # fmt: skip
     x, n, far = blur(x, sigma * f), len(x), max(math.floor(far * f + 0.5), 1)
     for _ in range(times):
         steps = np.floor(r.uniform(shape=(n - 2 * far, n - 2 * far, 2)) * 2 * far).astype(int) - far
@@ -129,12 +130,13 @@ def glass_blur(x, s, r, f):
 
 
 def motion_blur(x, s, r, f):
-    radius, sigma = [(10, 3), (15, 5), (15, 8), (15, 12), (20, 15)][s]
+    radius, sigma = [(10, 3), (15, 5), (15, 8), (15, 12), (20, 15), (6, 1), (6, 1.5), (6, 2), (8, 2), (9, 2.5)][s]
     return motion(x, radius * f, sigma * f, r.uniform(-45, 45))
 
 
 def zoom_blur(x, s, r, f):
-    factors = [np.arange(1, 1.11, 0.01), np.arange(1, 1.16, 0.01), np.arange(1, 1.21, 0.02), np.arange(1, 1.26, 0.02), np.arange(1, 1.31, 0.03)][s]
+    factors = [np.arange(1, 1.11, 0.01), np.arange(1, 1.16, 0.01), np.arange(1, 1.21, 0.02), np.arange(1, 1.26, 0.02), np.arange(1, 1.31, 0.03)]
+    factors = (factors + [np.arange(1, end, 0.01) for end in (1.06, 1.11, 1.16, 1.21, 1.26)])[s]
     return (x + sum(zoom(x, z) for z in factors)) / (len(factors) + 1)
 
 
@@ -145,6 +147,11 @@ def snow(x, s, r, f):
         (0.55, 0.3, 4, 0.9, 12, 8, 0.7),
         (0.55, 0.3, 4.5, 0.85, 12, 8, 0.65),
         (0.55, 0.3, 2.5, 0.85, 12, 12, 0.55),
+        (0.1, 0.2, 1, 0.6, 8, 3, 0.95),
+        (0.1, 0.2, 1, 0.5, 10, 4, 0.9),
+        (0.15, 0.3, 1.75, 0.55, 10, 4, 0.9),
+        (0.25, 0.3, 2.25, 0.6, 12, 6, 0.85),
+        (0.3, 0.3, 1.25, 0.65, 14, 12, 0.8),
     ][s]
     flakes = zoom(mean + deviation * r.normal(x.shape[:2]), max(flake * f, 1))
     flakes = np.clip(np.where(flakes < least, 0, flakes), 0, 1)
@@ -173,14 +180,14 @@ def plasma(n, smoothness, r):
 
 
 def fog(x, s, r, f):
-    thick, smoothness = [(1.5, 2), (2, 2), (2.5, 1.7), (2.5, 1.5), (3, 1.4)][s]
+    thick, smoothness = [(1.5, 2), (2, 2), (2.5, 1.7), (2.5, 1.5), (3, 1.4), (0.2, 3), (0.5, 3), (0.75, 2.5), (1, 2), (1.5, 1.75)][s]
     most = x.max()
     return (x + thick * plasma(len(x), smoothness, r)[..., None]) * most / (most + thick)
 
 
-def needle(ice, line, bright, f):
+def needle(ice, line, bright):
     """A line between two points that fades over its width."""
-    n, width = len(ice), max(1.8 * f, 1)
+    n, width = len(ice), max(1.8 * (len(ice) / 224), 1)
     (y0, x0), (y1, x1) = np.array(line) * n
     y, x = np.mgrid[:n, :n]
     t = np.clip(((y - y0) * (y1 - y0) + (x - x0) * (x1 - x0)) / max((y1 - y0) ** 2 + (x1 - x0) ** 2, 1e-9), 0, 1)
@@ -189,30 +196,30 @@ def needle(ice, line, bright, f):
 
 
 def frost(x, s, r, f):
-    ours, theirs = [(1, 0.4), (0.8, 0.6), (0.7, 0.7), (0.65, 0.7), (0.6, 0.75)][s]
+    ours, theirs = [(1, 0.4), (0.8, 0.6), (0.7, 0.7), (0.65, 0.7), (0.6, 0.75), (1, 0.2), (1, 0.3), (0.9, 0.4), (0.85, 0.4), (0.75, 0.45)][s]
     thick, ice, layer = r.uniform(0.35, 0.75), np.zeros(x.shape[:2]), plasma(len(x), 1.5, r)
     for _ in range(24):
         y, x0, angle, long, bright = r.uniform(), r.uniform(), r.uniform(0, 2 * math.pi), r.uniform(0.15, 0.45), r.uniform(0.4, 1)
         start, way = np.array([y, x0]), long * np.array([math.sin(angle), math.cos(angle)])
-        needle(ice, (start, start + way), bright, f)
+        needle(ice, (start, start + way), bright)
         for i in range(10):
             at = (i + 0.5) / 10
             for turn in (-math.pi / 3, math.pi / 3):
                 branch = 0.5 * long * (1 - at) * r.uniform(0.5, 1)
                 end = start + at * way + branch * np.array([math.sin(angle + turn), math.cos(angle + turn)])
-                needle(ice, (start + at * way, end), bright * r.uniform(0.5, 1), f)
+                needle(ice, (start + at * way, end), bright * r.uniform(0.5, 1))
     ice = thick + 0.4 * (layer - 0.5) + 0.4 * ice
     return ours * x + theirs * np.clip(ice[..., None] * [0.87, 1, 1.07], 0, 1)
 
 
 def brightness(x, s, r, f):
     value = x.max(2, keepdims=True)
-    more = np.clip(value + [0.1, 0.2, 0.3, 0.4, 0.5][s], 0, 1)
+    more = np.clip(value + [0.1, 0.2, 0.3, 0.4, 0.5, 0.05, 0.1, 0.15, 0.2, 0.3][s], 0, 1)
     return np.where(value > 0, x / np.where(value > 0, value, 1), 1) * more
 
 
 def saturate(x, s, r, f):
-    times, more = [(0.3, 0), (0.1, 0), (2, 0), (5, 0.1), (20, 0.2)][s]
+    times, more = [(0.3, 0), (0.1, 0), (2, 0), (5, 0.1), (20, 0.2), (0.3, 0), (0.1, 0), (1.5, 0), (2, 0.1), (2.5, 0.2)][s]
     value, least = x.max(2, keepdims=True), x.min(2, keepdims=True)
     pale = value == least
     before = np.where(pale, 0, 1 - least / np.where(value > 0, value, 1))
@@ -223,11 +230,12 @@ def saturate(x, s, r, f):
 
 def contrast(x, s, r, f):
     mean = x.mean((0, 1))
-    return (x - mean) * [0.4, 0.3, 0.2, 0.1, 0.05][s] + mean
+    return (x - mean) * [0.4, 0.3, 0.2, 0.1, 0.05, 0.75, 0.5, 0.4, 0.3, 0.15][s] + mean
 
 
 def elastic_transform(x, s, r, f):
-    far, smooth, corners = [(488, 170.8, 24.4), (488, 19.52, 48.8), (12.2, 2.44, 4.88), (17.08, 2.44, 4.88), (29.28, 2.44, 4.88)][s]
+    far, smooth, corners = [(488, 170.8, 24.4), (488, 19.52, 48.8), (12.2, 2.44, 4.88), (17.08, 2.44, 4.88), (29.28, 2.44, 4.88),
+                            (0, 0, 2.56), (1.6, 6.4, 2.24), (2.56, 1.92, 1.92), (3.2, 1.28, 1.6), (3.2, 0.96, 0.96)][s]  # fmt: skip
     n = len(x)
     middle, third = n // 2, n // 3
     points = np.array([[middle + third, middle + third], [middle + third, middle - third], [middle - third, middle - third]], float)
@@ -242,13 +250,13 @@ def elastic_transform(x, s, r, f):
 
 def pixelate(x, s, r, f):
     n = len(x)
-    small = int(n * [0.6, 0.5, 0.4, 0.3, 0.25][s])
+    small = int(n * [0.6, 0.5, 0.4, 0.3, 0.25, 0.95, 0.9, 0.85, 0.75, 0.65][s])
     return np.array(picture(x).resize((small, small), Image.Resampling.BOX).resize((n, n), Image.Resampling.BOX)) / 255
 
 
 def jpeg_compression(x, s, r, f):
     file = io.BytesIO()
-    picture(x).save(file, "JPEG", quality=[25, 18, 15, 10, 7][s])
+    picture(x).save(file, "JPEG", quality=[25, 18, 15, 10, 7, 80, 65, 58, 50, 40][s])
     return np.array(Image.open(file)) / 255
 
 
@@ -264,7 +272,8 @@ def picture(x):
 
 def apply(change, pixels, severity, key):
     """A changed copy of pixels [H H 3], 8 bits, at a severity from 1."""
-    return np.array(picture(change(pixels / 255, severity - 1, Stream(key, change.__name__), len(pixels) / 224)))
+    level, unit = (severity + 4, 1) if len(pixels) == 32 else (severity - 1, len(pixels) / 224)  # CIFAR-10-C's constants follow ImageNet-C's
+    return np.array(picture(change(pixels / 255, level, Stream(key, change.__name__), unit)))
 
 
 def drawn(n):
@@ -277,9 +286,9 @@ def drawn(n):
 
 
 def golden(path):
-    """Eight by eight pixels of each result: a column for each corruption, a row for each severity of 64 pixels, and one of 224."""
+    """Eight by eight pixels of each result: a column for each corruption, a row for each severity of 64 pixels, one of 224, and each of 32."""
     rows = []
-    for n, severity in [(64, 1), (64, 2), (64, 3), (64, 4), (64, 5), (224, 4)]:
+    for n, severity in [(64, 1), (64, 2), (64, 3), (64, 4), (64, 5), (224, 4), (32, 1), (32, 2), (32, 3), (32, 4), (32, 5)]:
         at = np.arange(8) * n // 8 + n // 16
         rows.append(np.hstack([apply(c, drawn(n), severity, key_of(7, "drawn"))[at][:, at] for c in CORRUPTIONS]))
     Image.fromarray(np.vstack(rows)).save(path)

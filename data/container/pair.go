@@ -1,0 +1,39 @@
+package container
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+
+	"mp/data"
+	"mp/internal/plain"
+)
+
+// OpenPair reads two .npy files of a folder as images and their numeric labels, whatever their names. All entries are of data.Train.
+// Errors are data.ErrData.
+func OpenPair(ctx context.Context, dir, images, labels string) (*Dataset, error) {
+	d := &Dataset{Dir: dir, parts: map[string]*part{}, Entries: map[data.Split][]data.Entry{}, Origins: map[data.Split][]string{}}
+	if err := d.readPair(ctx, images, labels); err != nil {
+		return nil, data.Errorf("read %s with %s: %s", plain.Escape(filepath.Join(dir, images)), labels, plain.Escape(err.Error()))
+	}
+	return d, nil
+}
+
+func (d *Dataset) readPair(ctx context.Context, images, labels string) error {
+	x, errImages := d.loadArrays(images)
+	y, err := d.loadArrays(labels)
+	if err = errors.Join(errImages, err); err != nil {
+		return err
+	}
+	p := &part{name: images, file: filepath.Join(d.Dir, images)}
+	if p.labels, err = y[0].labels(); err != nil {
+		return err
+	}
+	if len(x[0].shape) < 3 || x[0].shape[0] != p.count || p.numbers == nil {
+		return errors.New("expected an array of images and one class index for each")
+	}
+	if err := d.readPixels(ctx, x, []*part{p}); err != nil {
+		return err
+	}
+	return d.join("NumPy arrays", []*part{p})
+}
