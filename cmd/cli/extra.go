@@ -2,12 +2,15 @@ package cli
 
 import (
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 
 	"mp/data"
+	"mp/data/container"
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/job"
@@ -61,6 +64,12 @@ func packExtra(ctx context.Context, e *Env, s job.Spec, side int, keep func(*pac
 		return nil, err
 	}
 	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(side), pack.StoreRaw, "none", layout.Choices{}
+	// Listing an .npz takes time and memory for every image, so a stamp remembers its pack.
+	stamp := npzStamp(s.ExtraData, o)
+	if p := stampedPack(stamp); p != nil {
+		return p, nil
+	}
+	o.Anew = stamp != "" && keep == nil
 	packs, err := PacksOf(ctx, e, s.ExtraData, o)
 	if err != nil {
 		return nil, err
@@ -70,5 +79,43 @@ func packExtra(ctx context.Context, e *Env, s job.Spec, side int, keep func(*pac
 			packs.Folders[i] = filepath.Join(folder, extraFolder)
 		}
 	}
-	return packs.Open(ctx, data.Train)
+	p, err := packs.Open(ctx, data.Train)
+	if err == nil && o.Anew {
+		_ = os.WriteFile(stamp, fmt.Appendf(nil, "%x %s", p.Hash(), filepath.Base(p.Path())), 0o644) // without it, the next run packs again
+	}
+	return p, err
+}
+
+// npzStamp returns a path next to the packs of an .npz that changes with the options and with the files that it is read
+// from. It is empty for other sources.
+func npzStamp(path string, o PackOptions) string {
+	folders := PackFolders(path)
+	if filepath.Ext(path) != ".npz" || len(folders) < 2 {
+		return ""
+	}
+	h := sha256.New()
+	fmt.Fprintln(h, o.StoreSize, o.SkipBad, o.Conversion)
+	files, err := os.ReadDir(filepath.Dir(path))
+	if err != nil {
+		return ""
+	}
+	for _, f := range files {
+		name := filepath.Join(filepath.Dir(path), f.Name())
+		if info, err := os.Stat(name); err == nil && container.BelongsTo(f.Name(), filepath.Base(path)) {
+			fmt.Fprintln(h, f.Name(), info.Size(), info.ModTime().UnixNano())
+		}
+	}
+	return filepath.Join(folders[1], extraFolder, fmt.Sprintf("%.8x.stamp", h.Sum(nil)))
+}
+
+// stampedPack opens the pack that a stamp names, unless it was replaced since; else it returns nil.
+func stampedPack(stamp string) *pack.Pack {
+	text, _ := os.ReadFile(stamp)
+	hash, name, _ := strings.Cut(string(text), " ")
+	p, err := pack.Open(filepath.Join(filepath.Dir(stamp), name))
+	if err == nil && fmt.Sprintf("%x", p.Hash()) != hash {
+		p.Close()
+		return nil
+	}
+	return p
 }

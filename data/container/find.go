@@ -73,7 +73,7 @@ func find(root string, unpacked bool) (found, error) {
 	}
 	all := f.walk("", depth, unpacked, given == "")
 	if given != "" {
-		f.images, all = 0, slices.DeleteFunc(all, func(name string) bool { return !belongsTo(name, given) })
+		f.images, all = 0, slices.DeleteFunc(all, func(name string) bool { return !BelongsTo(name, given) })
 	} else if f.images > maxLooseFiles {
 		return found{}, nil
 	}
@@ -136,8 +136,8 @@ func (f *found) walk(at string, depth int, unpacked, stop bool) (files []string)
 	return files
 }
 
-// belongsTo reports whether a file is needed to read the given one.
-func belongsTo(name, given string) bool {
+// BelongsTo reports whether a file is needed to read the given one.
+func BelongsTo(name, given string) bool {
 	a, b := parseTitle(name, false), parseTitle(given, false)
 	both := func(kind *regexp.Regexp) bool { return kind.MatchString(name) && kind.MatchString(given) }
 	return name == given || both(cifarFile) || (both(idxFile) || both(numpyFile)) && a.family == b.family && a.role != "" && b.role != ""
