@@ -15,7 +15,7 @@ const (
 	PurposeSynth   uint64 = 4 // look of a synthetic class or image
 	PurposeLayers  uint64 = 5 // what layers draw for one sample, such as dropped paths
 	purposeClass   uint64 = 6 // order of the images of one class
-	PurposeRender  uint64 = 7 // padded crop and RandAugment of one sample
+	PurposeRender  uint64 = 7 // RandAugment of one sample
 	purposeSource  uint64 = 8 // order of the images of one of two sources
 )
 

@@ -10,15 +10,28 @@ import (
 // courseSide is what the reference scales the short side, of ImageSize pixels, to before everything else.
 const courseSide = 144
 
-// drawFlip mirrors half the time and shifts by up to reach pixels each way; what comes in at the edge repeats it.
-func drawFlip(r *data.Rand, from, size, reach int) pixel.Warp {
+// drawFlip mirrors half the time and shifts by up to a sixteenth of the side each way; what comes in at the edge repeats it.
+func drawFlip(r *data.Rand, from, size int) pixel.Warp {
 	w := pixel.IdentityOf(from, size)
-	side := float64(from)
+	reach, side := from/16, float64(from)
 	m := window{float64(r.IntN(2*reach+1) - reach), float64(r.IntN(2*reach+1) - reach), side, side}.zoom(size)
 	if r.Float64() < 0.5 {
 		m = m.Then(pixel.Mirror(from))
 	}
 	w.Map = m.Fixed()
+	return w
+}
+
+// padCrop is the crop at (dx, dy) output pixels from the centre of the padded image, which may have been mirrored.
+func padCrop(from, size, dx, dy int, mirror, reflect bool) pixel.Warp {
+	w := pixel.IdentityOf(from, size)
+	m := pixel.Shift(float64(dx), float64(dy)).Then(pixel.Scale(from, from, size, size))
+	if mirror {
+		m = m.Then(pixel.Mirror(from))
+	}
+	if w.Map, w.Border = m.Fixed(), pixel.Fill; reflect {
+		w.Border = pixel.Reflect
+	}
 	return w
 }
 

@@ -130,10 +130,10 @@ func (p *Recipe) draw(r *data.Rand, size int) pixel.Warp {
 	from := p.recordSide()
 	switch p.kind {
 	case flipped:
-		if p.PadCrop > 0 {
-			return drawFlip(r, from, size, 0)
+		if pad := p.PadCrop; pad > 0 {
+			return padCrop(from, size, r.IntN(2*pad+1)-pad, r.IntN(2*pad+1)-pad, r.Float64() < 0.5, p.Reflect)
 		}
-		return drawFlip(r, from, size, from/16)
+		return drawFlip(r, from, size)
 	case coursed:
 		return drawCourse(r, from, size)
 	case varied:

@@ -20,15 +20,12 @@ type Shard struct {
 }
 
 // Renders reports whether the recipe has steps that a warp cannot express, so that Render must precede pixel.Gather.
-func (p *Recipe) Renders() bool { return p.PadCrop > 0 || p.RandAugment > 0 }
+func (p *Recipe) Renders() bool { return p.RandAugment > 0 }
 
-// Render applies the warps, the padded crop and RandAugment, and writes the images one after another into to. It leaves only erasing and
+// Render applies the warps and RandAugment, and writes the images one after another into to. It leaves only erasing and
 // mixing in the warps. to may be s.Records if s.Index counts up from 0.
 func (p *Recipe) Render(to []byte, s Shard) error {
 	from, bytes := p.recordSide(), data.ImageBytes(s.Size)
-	if p.PadCrop >= s.Size {
-		return data.Errorf("--pad-crop %d: must be less than the image size, %d", p.PadCrop, s.Size)
-	}
 	c := canvas{size: s.Size, image: make([]byte, bytes), spare: make([]byte, bytes)}
 	for i := range s.Index {
 		if s.Size > from { // backwards, so that no image overwrites a record that is still needed
@@ -42,10 +39,7 @@ func (p *Recipe) Render(to []byte, s Shard) error {
 		c.err = pixel.GatherBytes(c.image, s.Records, s.Index[i:i+1], []pixel.Warp{w}, pixel.OutSpec{From: from, Size: s.Size})
 
 		r := data.Seeded([]uint64{s.Seed, uint64(s.Epoch), uint64(s.Draws[i]), data.PurposeRender})
-		if pad := p.PadCrop; pad > 0 {
-			c.shift(r.IntN(2*pad+1)-pad, r.IntN(2*pad+1)-pad, p.Reflect)
-		}
-		for k := 0; k < 2 && p.RandAugment > 0; k++ {
+		for range 2 {
 			if op := operation(r.IntN(int(operations))); r.Float64() < 0.5 {
 				level := min(max(p.RandAugment+0.5*normal(&r), 0), 10) / 10
 				c.operate(op, math.Copysign(level, r.Float64()-0.5), w.Interpolation)
@@ -64,21 +58,6 @@ type canvas struct {
 	size         int
 	image, spare []byte
 	err          error
-}
-
-// shift crops the padded image at (dx, dy) from its centre. Reflection does not repeat the edge, as in NumPy and PyTorch.
-func (c *canvas) shift(dx, dy int, reflect bool) {
-	last := c.size - 1
-	reflected := func(v int) int { return min(max(v, -v), 2*last-v) }
-	clear(c.spare)
-	for y := range c.size {
-		for x := range c.size {
-			if u, v := reflected(x+dx), reflected(y+dy); reflect || u == x+dx && v == y+dy {
-				*(*[3]byte)(c.spare[3*(y*c.size+x):]) = [3]byte(c.image[3*(v*c.size+u):])
-			}
-		}
-	}
-	c.image, c.spare = c.spare, c.image
 }
 
 // operate applies one operation of RandAugment (Cubuk et al., 2020) as timm's rand-inc1 defines it. strength is -1 to 1: a tenth of the

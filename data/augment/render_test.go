@@ -30,11 +30,20 @@ func canvasOf(source []byte) *canvas {
 	return &canvas{size: tileSize, image: slices.Clone(source), spare: bytes.Repeat([]byte{9}, len(source))}
 }
 
+func warped(t *testing.T, source []byte, w pixel.Warp) string {
+	t.Helper()
+	out := make([]byte, len(source))
+	if err := pixel.GatherBytes(out, source, []int32{0}, []pixel.Warp{w}, pixel.OutSpec{From: tileSize, Size: tileSize}); err != nil {
+		t.Fatal(err)
+	}
+	return string(out)
+}
+
 func TestPadCropEqualsTorchvision(t *testing.T) {
 	tiles := goldenTiles(t)
 	for i := range 8 {
-		at, c := [][2]int{{0, 0}, {8, 8}, {1, 7}, {4, 4}}[i%4], canvasOf(tiles[0])
-		if c.shift(at[0]-4, at[1]-4, i >= 4); !bytes.Equal(c.image, tiles[1+i]) {
+		at := [][2]int{{0, 0}, {8, 8}, {1, 7}, {4, 4}}[i%4]
+		if warped(t, tiles[0], padCrop(tileSize, tileSize, at[0]-4, at[1]-4, false, i >= 4)) != string(tiles[1+i]) {
 			t.Errorf("offset %v, reflect %v: differs from torchvision", at, i >= 4)
 		}
 	}
@@ -82,11 +91,10 @@ func TestPadCropDrawsEveryOffsetAndFlipEqually(t *testing.T) {
 	source := goldenTiles(t)[0]
 	for _, flips := range []int{1, 2} {
 		p := mustRecipe(t, "flip")
-		p.PadCrop, p.Reflect, p.NoFlip = 2, true, flips == 1
+		p.From, p.PadCrop, p.Reflect, p.NoFlip = tileSize, 2, true, flips == 1
 		counts := map[string]int{}
 		for i := range 25 {
-			c := canvasOf(source)
-			c.shift(i%5-2, i/5-2, true)
+			c := canvasOf([]byte(warped(t, source, padCrop(tileSize, tileSize, i%5-2, i/5-2, false, true))))
 			for range flips {
 				counts[string(c.image)] = 0
 				for row := range slices.Chunk(c.image, 3*tileSize) {
@@ -97,8 +105,8 @@ func TestPadCropDrawsEveryOffsetAndFlipEqually(t *testing.T) {
 				}
 			}
 		}
-		for _, image := range rendered(t, p, source, 2500*flips) {
-			counts[string(image)]++
+		for i := range int32(2500 * flips) {
+			counts[warped(t, source, p.Draw(1, 0, i, tileSize))]++
 		}
 		for _, n := range counts {
 			if len(counts) != 25*flips || n < 60 || n > 140 {

@@ -24,7 +24,7 @@ func recordsOf(side, n int) []byte {
 func anyWarp(r *rand.Rand, side, size, n int) Warp {
 	w := IdentityOf(side, size)
 	w.Interpolation = Interpolation(r.IntN(3))
-	w.Border = Border(r.IntN(2))
+	w.Border = Border(r.IntN(3))
 	w.Fill = [3]uint8{uint8(r.IntN(256)), uint8(r.IntN(256)), uint8(r.IntN(256))}
 	switch r.IntN(4) {
 	case 0: // any map
@@ -151,7 +151,7 @@ func TestGatherCrops(t *testing.T) {
 		if r.IntN(2) == 0 {
 			m = m.Then(Mirror(Side))
 		}
-		w.Map, w.Border, w.Fill = m.Fixed(), Border(r.IntN(2)), [3]uint8{1, 20, 255}
+		w.Map, w.Border, w.Fill = m.Fixed(), Border(r.IntN(3)), [3]uint8{1, 20, 255}
 		index, warps := []int32{int32(round % n)}, []Warp{w}
 		dst := make([]byte, spec.Bytes())
 		if err := Gather(dst, recs, index, warps, spec); err != nil {
@@ -271,7 +271,7 @@ func TestGatherRefuses(t *testing.T) {
 		{"room", func(bytes *int, _ []int32, _ []Warp, _ *OutSpec) { *bytes-- }},
 		{"map", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Map[2] = math.MaxInt32 }},
 		{"interpolation", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Interpolation = 3 }},
-		{"border", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Border = 2 }},
+		{"border", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Border = 3 }},
 		{"tone", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Tone = 9 }},
 		{"bits", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Tone, w[1].ToneLevel = Posterize, 9 }},
 		{"matrix", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[0].Matrix[7] = 1 << 21 }},

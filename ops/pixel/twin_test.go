@@ -29,6 +29,9 @@ func (t *twin) source(x, y int) [3]int {
 	if (x < 0 || x >= t.side || y < 0 || y >= t.side) && t.w.Border == Fill {
 		return [3]int{int(t.w.Fill[0]), int(t.w.Fill[1]), int(t.w.Fill[2])}
 	}
+	if last := t.side - 1; t.w.Border == Reflect {
+		x, y = min(max(x, -x), 2*last-x), min(max(y, -y), 2*last-y)
+	}
 	x, y = min(max(x, 0), t.side-1), min(max(y, 0), t.side-1)
 	at := func(x, y, c int) int { return int(t.record[(y*t.side+x)*3+c]) }
 	var v [3]int

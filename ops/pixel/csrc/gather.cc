@@ -31,7 +31,7 @@ int check(const mpp_warp &w, int64_t i, int64_t n, int size, char *error) {
     if (std::max(-low, high) + 4 * kOne > INT32_MAX) return bad(error, i, "the transform moves pixels by more than 2000");
   }
   if (w.interpolation > MPP_BICUBIC) return bad(error, i, "unknown interpolation");
-  if (w.border > MPP_FILL) return bad(error, i, "unknown border mode");
+  if (w.border > kReflect) return bad(error, i, "unknown border mode");
   if (w.tone > MPP_EQUALIZE) return bad(error, i, "unknown tone operation");
   if (w.tone == MPP_POSTERIZE && w.tone_level > 8) return bad(error, i, "posterize to more than 8 bits");
   if (w.sharpen < -4096 || w.sharpen > 4096) return bad(error, i, "sharpness factor above 16");
@@ -88,7 +88,7 @@ class Image {
       p_.record = copy_.get();
     }
     const int32_t *m = warp_.map;
-    straight_ = m[1] == 0 && m[3] == 0 && std::abs(m[0]) == kOne && std::abs(m[4]) == kOne &&
+    straight_ = warp_.border != kReflect && m[1] == 0 && m[3] == 0 && std::abs(m[0]) == kOne && std::abs(m[4]) == kOne &&
                 (warp_.interpolation == MPP_NEAREST || ((m[2] | m[5]) & (kOne - 1)) == 0);
     return true;
   }
