@@ -83,15 +83,15 @@ func TestTrainsWithExtraData(t *testing.T) {
 	} else {
 		wantAll(t, problems, "different images")
 	}
-	fails(localcluster.ExitConfig, "has changed", append(resume, "--epochs", "3")...) // verification has replaced the pack
+	fails(localcluster.ExitBadInput, "has changed", append(resume, "--epochs", "3")...) // verification has replaced the pack
 	writeGenerated(t, npz, 2, 100, 102, 104, 101, 103, 105)
 	if code, _, problems := verdictOf(t, run, "--all"); code != localcluster.ExitDone {
 		t.Errorf("verify exited with %d: %s", code, problems)
 	}
 
 	writeGenerated(t, npz, 3, 100, 101, 102)
-	fails(localcluster.ExitConfig, "it has 3 classes", args("refused", npz)...)
-	fails(localcluster.ExitConfig, "is the dataset itself", args("refused", filepath.Join(dir, "real"))...)
+	fails(localcluster.ExitBadInput, "it has 3 classes", args("refused", npz)...)
+	fails(localcluster.ExitBadInput, "is the dataset itself", args("refused", filepath.Join(dir, "real"))...)
 }
 
 func TestEvaluatesPublishedCorruptions(t *testing.T) {
@@ -123,7 +123,7 @@ func TestEvaluatesPublishedCorruptions(t *testing.T) {
 	refused := func(want string, more ...string) {
 		t.Helper()
 		code, _, stderr := callMain(args(0, append(more, "--corruptions-from", files)...)...)
-		if wantAll(t, stderr, want); code != localcluster.ExitConfig {
+		if wantAll(t, stderr, want); code != localcluster.ExitBadInput {
 			t.Errorf("%v exited with %d", more, code)
 		}
 	}

@@ -3,6 +3,7 @@ package cmd
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -188,7 +189,7 @@ func sameJob(was, wanted, said job.Spec) bool {
 		case o.Name == "batch-size" && (was.Recipe == job.RecipeFinetune || was.Recipe == job.RecipeFast) && said.BatchSize == 0 && !was.IsGiven(o.Name): // see SuitBatch
 		case o.Hidden && o.Name != "data" && o.Name != "graph":
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began
-		case o.Name == "data", o.Name == "init":
+		case o.Name == "data", o.Name == "extra-data", o.Name == "init":
 			if !samePath(a, b) {
 				return false
 			}
@@ -258,6 +259,19 @@ func (r *run) reconfigure(trainPack *pack.Pack) (string, error) {
 func (r run) usedPack(p *pack.Pack) bool {
 	log, _ := os.ReadFile(filepath.Join(r.directory, checkpoint.EventsFile)) // without a log, any pack is assumed to be the run's
 	return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", p.Hash()))
+}
+
+// openExtra opens the run's extra data, if any. A resumed run needs the images that it had, unless it is given another path.
+func (r run) openExtra(ctx context.Context, e *cli.Env, train *pack.Pack) (*pack.Pack, error) {
+	if r.directory == "" || r.spec.ExtraData == "" || !samePath(r.before.ExtraData, r.spec.ExtraData) {
+		return cli.OpenExtra(ctx, e, r.spec, train, nil)
+	}
+	p, err := cli.OpenExtra(ctx, e, r.spec, train, r.usedPack)
+	if err == nil && !r.usedPack(p) {
+		p.Close()
+		return nil, data.Errorf("--extra-data %s has changed since the run used it: restore it, or pass the new images under another path", r.spec.ExtraData)
+	}
+	return p, err
 }
 
 // samplerOf draws a job's batches.

@@ -248,13 +248,22 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 			fmt.Fprintln(e.Stderr, "warning:", warning)
 		}
 	}
+	extraPack, err := r.openExtra(ctx, e, trainPack)
+	if err != nil {
+		return err
+	}
+	files := []*os.File{trainPack.File(), valPack.File()}
+	if extraPack != nil {
+		defer extraPack.Close()
+		files = append(files, extraPack.File())
+	}
 	if r.dryRun {
 		return dryRun(ctx, e, r.spec, trainPack, valPack)
 	}
 	if r.copying, err = server.NewCopying(e.Lookup, r.copies); err != nil {
 		return err
 	}
-	if err := r.canBegin(ctx, trainPack, valPack); err != nil {
+	if err := r.canBegin(ctx, trainPack, valPack, extraPack); err != nil {
 		return err
 	}
 	changed := ""
@@ -287,7 +296,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 		return err
 	}
 	t := localcluster.Trainer{Config: localcluster.Config{
-		Spec: r.spec, Recorded: r.recorded, Data: cli.Describe(trainPack, valPack, r.spec.Data), Packs: []*os.File{trainPack.File(), valPack.File()}, Skipped: len(trainPack.Skipped()) + len(valPack.Skipped()), Devices: r.layout.Devices, NoGraphs: !r.graphs, AllReduce: r.allReduce, Directory: r.directory, Fresh: r.fresh, FailAfter: r.failAfter,
+		Spec: r.spec, Recorded: r.recorded, Data: cli.Describe(trainPack, valPack, r.spec.Data, extraPack), Packs: files, Skipped: len(trainPack.Skipped()) + len(valPack.Skipped()), Devices: r.layout.Devices, NoGraphs: !r.graphs, AllReduce: r.allReduce, Directory: r.directory, Fresh: r.fresh, FailAfter: r.failAfter,
 		Web: r.web, Copying: r.copying, Track: r.track, Monitor: r.monitor, Version: cli.Version(), Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Logger: e.Lines,
 	}}
 	if r.stopAfter > 0 { // as if somebody had asked for it
@@ -324,14 +333,14 @@ func printData(e *cli.Env, r run, root *layout.Root) {
 
 // canBegin refuses what no worker could begin with, before there is a run: it builds the model here, and lets it take what
 // --init or --resume names.
-func (r run) canBegin(ctx context.Context, trainPack, valPack *pack.Pack) error {
+func (r run) canBegin(ctx context.Context, trainPack, valPack, extraPack *pack.Pack) error {
 	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
 		return err
 	}
 	defer device.Close()
 	w, err := worker.New(ctx, worker.Config{
-		Spec: r.spec, Train: trainPack, Val: valPack, Directory: r.directory, Device: device, Sink: metrics.Tee(nil), Version: cli.Version(),
+		Spec: r.spec, Train: trainPack, Val: valPack, Extra: extraPack, Directory: r.directory, Device: device, Sink: metrics.Tee(nil), Version: cli.Version(),
 	})
 	if err != nil {
 		return err

@@ -154,7 +154,7 @@ func (s Spec) MetricChanges(next Spec) []string {
 
 // metric keeps the options that define validation and the attack on held-out images, in a canonical form.
 func (s Spec) metric() Spec {
-	m := Spec{Reading: s.Reading, ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, AdvWatchImages: s.AdvWatchImages, AdvNorm: s.AttackNorm()}
+	m := Spec{Reading: s.Reading, ValSize: s.ValSize, ValFrom: s.ValFrom, ValSplit: s.ValSplit, Scale: s.Scale, Interpolation: s.Interpolation, Noise: s.Noise, AdvWatchImages: s.AdvWatchImages, AdvNorm: s.AttackNorm()}
 	m.setNormalisation(s.Input())
 	c := s.Input().Conversion
 	m.Fit, m.Background, m.PixelRange = c.Fit, c.Background, c.PixelRange

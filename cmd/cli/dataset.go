@@ -49,6 +49,9 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (_ *mppb.Dat
 	if note := unset.Fit(s, trainPack); note != "" {
 		fmt.Fprintln(e.Human(), note)
 	}
+	if warning := s.DataWarning(trainPack.Data(), len(trainPack.Classes())); warning != "" {
+		fmt.Fprintln(e.Stderr, "warning:", warning)
+	}
 	if _, err := HeldOut(*s, trainPack); err != nil {
 		return nil, nil, err
 	}
@@ -63,14 +66,14 @@ func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (_ *mppb.Dat
 }
 
 // Describe identifies a job's packs by content. extra is that of --extra-data, and may be nil.
-func Describe(trainPack, valPack *pack.Pack, dir string, extra ...*pack.Pack) *mppb.Dataset {
+func Describe(trainPack, valPack *pack.Pack, dir string, extra *pack.Pack) *mppb.Dataset {
 	d := &mppb.Dataset{
 		TrainSha256: fmt.Sprintf("%x", trainPack.Hash()), ValSha256: fmt.Sprintf("%x", valPack.Hash()),
 		TrainImages: uint32(trainPack.Len()), ValImages: uint32(valPack.Len()), Classes: uint32(len(trainPack.Classes())), Directory: dir,
 		LeftOut: uint32(len(trainPack.Skipped())),
 	}
-	if len(extra) > 0 && extra[0] != nil {
-		d.ExtraSha256, d.ExtraImages = fmt.Sprintf("%x", extra[0].Hash()), uint32(extra[0].Len())
+	if extra != nil {
+		d.ExtraSha256, d.ExtraImages = fmt.Sprintf("%x", extra.Hash()), uint32(extra.Len())
 	}
 	return d
 }

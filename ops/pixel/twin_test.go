@@ -29,9 +29,6 @@ func (t *twin) source(x, y int) [3]int {
 	if (x < 0 || x >= t.side || y < 0 || y >= t.side) && t.w.Border == Fill {
 		return [3]int{int(t.w.Fill[0]), int(t.w.Fill[1]), int(t.w.Fill[2])}
 	}
-	if last := t.side - 1; t.w.Border == Reflect {
-		x, y = min(max(x, -x), 2*last-x), min(max(y, -y), 2*last-y)
-	}
 	x, y = min(max(x, 0), t.side-1), min(max(y, 0), t.side-1)
 	at := func(x, y, c int) int { return int(t.record[(y*t.side+x)*3+c]) }
 	var v [3]int
@@ -76,6 +73,15 @@ func weights(how Interpolation, f int) (first int, w []int) {
 }
 
 func (t *twin) sample(u, v int) [3]int {
+	if last := (t.side - 1) * One; t.w.Border == Reflect {
+		mirror := func(u int) int {
+			if u < 0 {
+				return -u
+			}
+			return min(u, 2*last-u)
+		}
+		u, v = mirror(u), mirror(v)
+	}
 	if t.w.Interpolation == Nearest {
 		return t.source((u+One/2)>>20, (v+One/2)>>20)
 	}

@@ -15,6 +15,7 @@ namespace mpp {
 namespace {
 
 constexpr int32_t kOne = 1 << kCoordBits, kHalfPixel = kOne / 2;
+constexpr int kReflect = MPP_FILL + 1;  // pixel.Reflect
 
 int bad(char *error, int64_t i, const char *what) {
   std::snprintf(error, MPP_ERROR_BYTES, "warp %lld: %s", static_cast<long long>(i), what);
@@ -185,10 +186,16 @@ class Image {
     with_side(side_, [&](auto side) {
       for (int x = 0; x < size; x++) {
         int v[3];
-        sample(p_, side, mapped(line.du, x, 0, 0, line.u), mapped(line.dv, x, 0, 0, line.v), v);
+        sample(p_, side, reflected(mapped(line.du, x, 0, 0, line.u)), reflected(mapped(line.dv, x, 0, 0, line.v)), v);
         for (int c = 0; c < 3; c++) rgb[3 * x + c] = static_cast<uint8_t>(v[c]);
       }
     });
+  }
+
+  // A coordinate, mirrored at the outermost pixels if the border reflects. gather.cu does the same.
+  int32_t reflected(int32_t u) const {
+    const int32_t last = (side_ - 1) * kOne;
+    return warp_.border != kReflect ? u : u < 0 ? -u : u > last ? last - (u - last) : u;
   }
 
   // Whether all taps of a row are in the record: both ends are, so all between.

@@ -15,8 +15,6 @@
 namespace mpp {
 
 constexpr int kCoordBits = 20, kWeightBits = 11, kWeightOne = 1 << kWeightBits;
-// The third border mode: the record mirrored at its outermost pixels, as NumPy pads.
-constexpr int kReflect = MPP_FILL + 1;
 
 // One image, with what has to be known of its whole record.
 struct Prepared {
@@ -27,8 +25,6 @@ struct Prepared {
 };
 
 MPP_FN int clamp(int v, int low, int high) { return v < low ? low : v > high ? high : v; }
-
-MPP_FN int reflected(int v, int last) { return v < 0 ? -v : v > last ? 2 * last - v : v; }
 
 // The side of most records, as a type: where it takes the place of a number, compilers know it.
 struct UsualSide {
@@ -57,10 +53,6 @@ MPP_FN void source(const Prepared &p, Side side, int x, int y, int *rgb) {
   if (!inside && w.border == MPP_FILL) {
     for (int c = 0; c < 3; c++) rgb[c] = w.fill[c];
     return;
-  }
-  if (w.border == kReflect) {
-    x = reflected(x, side - 1);
-    y = reflected(y, side - 1);
   }
   x = clamp(x, 0, side - 1);
   y = clamp(y, 0, side - 1);
