@@ -55,7 +55,7 @@ func TestTrainsWithExtraData(t *testing.T) {
 	folder, npz := noiseFolder(t, filepath.Join(dir, "generated"), 100, 106, png.NoCompression), filepath.Join(dir, "1m.npz")
 	writeGenerated(t, npz, 2, 100, 102, 104, 101, 103, 105) // in the folder's order
 	args := func(name, extra string, more ...string) []string {
-		return append([]string{"train", filepath.Join(dir, "real"), "--cpu", "--model", "smallnet", "--batch-size", "8", "--shards", "2", "--threads", "1", "--workers", "1",
+		return append([]string{"train", filepath.Join(dir, "real"), "--cpu", "--recipe", "best", "--model", "smallnet", "--batch-size", "8", "--shards", "2", "--threads", "1", "--workers", "1",
 			"--epochs", "2", "--augment", "flip", "--pad-crop", "4", "--noise", "0.1", "--pictures=false", "--http", "none", "--json",
 			"--runs", filepath.Join(dir, name), "--extra-data", extra, "--extra-fraction", "0.7"}, more...)
 	}
@@ -78,16 +78,14 @@ func TestTrainsWithExtraData(t *testing.T) {
 	if got := trainIn(t, resume...); got.SHA256 != want.SHA256 {
 		t.Errorf("resumed with the original pack, the weights are %s, want %s", got.SHA256, want.SHA256)
 	}
-	if code, _, problems := verdictOf(t, run, "--all"); code == localcluster.ExitDone {
-		t.Error("the run verifies with other extra data")
-	} else {
-		wantAll(t, problems, "different images")
-	}
-	fails(localcluster.ExitBadInput, "has changed", append(resume, "--epochs", "3")...) // verification has replaced the pack
-	writeGenerated(t, npz, 2, 100, 102, 104, 101, 103, 105)
 	if code, _, problems := verdictOf(t, run, "--all"); code != localcluster.ExitDone {
 		t.Errorf("verify exited with %d: %s", code, problems)
 	}
+	if err := os.RemoveAll(filepath.Join(dir, "mp")); err != nil { // the original pack
+		t.Fatal(err)
+	}
+	fails(localcluster.ExitBadInput, "has changed", append(resume, "--epochs", "3")...)
+	fails(localcluster.ExitFailed, "different images", "verify", run, "--workers", "1")
 
 	writeGenerated(t, npz, 3, 100, 101, 102)
 	fails(localcluster.ExitBadInput, "it has 3 classes", args("refused", npz)...)

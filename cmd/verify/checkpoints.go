@@ -176,6 +176,9 @@ func (r *run) checkBest(ctx context.Context, v *report.Verdict, o options, scrat
 	case said == nil || complete && newest != nil && newest.Epoch != c.Epoch && last.continues(s, *said):
 		v.Checks = append(v.Checks, checkOf(what, "the log does not record it as the best"))
 		return nil
+	case c.job.Noise > 0: // mp evaluate measures clean images
+		v.Unchecked = append(v.Unchecked, what+": its checksums are valid, but only a replay of its epoch repeats a validation with --noise")
+		return nil
 	}
 	dir := filepath.Join(scratch, "best")
 	if err := r.stage(dir, r.jobOf(s, o), c.path); err != nil {
