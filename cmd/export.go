@@ -55,8 +55,8 @@ func newExportCommand(e *cli.Env) *cobra.Command {
 	}
 	c.Flags().StringVar(&o.Weights, "weights", "", "weights to take from a run: best or last; default: best")
 	c.Flags().StringVar(&o.Arch, "model", "", "architecture, if the checkpoint does not record it; default: from the checkpoint")
-	c.Flags().Float64SliceVar(&o.Normalisation.Mean, "mean", nil, "normalization mean that the model was trained with; default: from the checkpoint")
-	c.Flags().Float64SliceVar(&o.Normalisation.Std, "std", nil, "normalization standard deviation; default: from the checkpoint")
+	c.Flags().Float64SliceVar(&o.Normalisation.Mean, "mean", nil, "normalization mean that the model was trained with, for pixel values in [0, 1]; default: from the checkpoint")
+	c.Flags().Float64SliceVar(&o.Normalisation.Std, "std", nil, "normalization standard deviation, for pixel values in [0, 1]; default: from the checkpoint")
 	c.MarkFlagsRequiredTogether("mean", "std")
 	c.Flags().IntVar(&o.size, "val-size", 0, "input size in pixels, keeping the model's crop ratio; 0 uses the model's input size")
 	c.Flags().StringVar(&o.python, "python", "", "Python interpreter with torch; default: the one that mp is installed in, else python3")

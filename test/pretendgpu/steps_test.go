@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"mp/cmd"
+	"mp/internal/arch"
 	"mp/job"
 	"mp/localcluster"
 )
@@ -38,6 +39,7 @@ func workloads() []workload {
 			{job.ModelSimpleNet, natural, 8, "auto"}, {m, pgd, 2, "auto"}, {m, trades, 2, "nccl"}, {m, natural, 2, "ring"}, {m, job.Muon, 1, "auto"}}
 	}
 	all := []workload{{job.ModelSceneNet, pgd + " fp16", 1, "auto"}, {job.ModelSceneNet, pgd + " fp16", 2, "nccl"}, {job.ModelSceneNet, job.Muon, 1, "auto"}}
+	all = append(all, workload{"preactresnet18", pgd + " fp16", 1, "auto"}, workload{"resnet110", natural, 1, "auto"}, workload{"dm-wrn-16-2-silu", trades, 2, "nccl"})
 	for _, m := range job.ModelNames() {
 		if m != job.ModelSceneNet {
 			all = append(all, workload{m, natural, 1, "auto"})
@@ -58,10 +60,10 @@ func workloads() []workload {
 // args are the options of mp train. Attacks have 10 steps.
 func (w workload) args() []string {
 	model, size, batch := w.model, "128", "256"
-	if !slices.Contains(job.ModelNames(), model) {
+	if !job.BuiltIn(model) || model == "wrn-28-10" { // the exported one has dropout
 		model = filepath.Join(os.Getenv(stepsTable), model+".safetensors")
 	}
-	if w.model == "wrn-28-10" {
+	if arch.ForCIFAR(w.model) {
 		size = "32"
 	}
 	if w.gpus > 1 { // more steps, since the first ones use the ring
