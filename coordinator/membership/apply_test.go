@@ -53,7 +53,7 @@ func (r chooser) data() Dataset {
 
 func (r chooser) view() uint64 {
 	if r.IntN(5) > 0 {
-		return r.s.View.Number
+		return r.s.Latest(r.job()).Number
 	}
 	return r.number()
 }
@@ -147,6 +147,9 @@ func TestReplicasAgreeOnAnyLog(t *testing.T) {
 	done := map[string]int{}
 	for seed := range rounds {
 		s, twin := New(), New()
+		if seed%2 == 1 {
+			s.Level, twin.Level = Level, Level
+		}
 		before := dump(t, s)
 		r := chooser{rand.New(rand.NewPCG(uint64(seed), 7)), s}
 		for i := range length {

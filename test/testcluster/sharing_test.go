@@ -1,0 +1,84 @@
+package testcluster
+
+import (
+	"context"
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"mp/data"
+	"mp/data/pack"
+	"mp/data/synth"
+	"mp/job"
+	"mp/protocol/mppb"
+	"mp/test/testjob"
+	"mp/worker"
+)
+
+// otherImages returns a worker's option for a second dataset.
+func otherImages(t *testing.T) func(*worker.Config) {
+	dir := t.TempDir()
+	if err := testjob.WriteImages(t.Context(), synth.Config{Dir: dir, Classes: 3, Train: 30, Val: 12, Seed: 2}); err != nil {
+		t.Fatal(err)
+	}
+	open := func(split data.Split) *pack.Pack {
+		p, err := pack.Open(pack.Path(dir, split))
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { p.Close() })
+		return p
+	}
+	train, val := open(data.Train), open(data.Val)
+	return func(c *worker.Config) { c.Train, c.Val = train, val }
+}
+
+func (k *Cluster) submitWith(s job.Spec, r *mppb.SubmitRequest) (id string) {
+	k.t.Helper()
+	var err error
+	if r.Spec, err = json.Marshal(s); err != nil {
+		k.t.Fatal(err)
+	}
+	k.ask(func(ctx context.Context, c mppb.ClusterClient) error {
+		j, err := c.Submit(ctx, r)
+		id = j.GetId()
+		return err
+	})
+	return id
+}
+
+// One job shrinks for a second one, is displaced by a third and resumes, while a job on another dataset runs beside them.
+func TestConcurrentJobsEndAsTheyDoAlone(t *testing.T) {
+	t.Parallel()
+	s, want := alone(t, job.ModelSceneNet)
+	other := otherImages(t)
+	k := New(t, Config{})
+	k.Start("3", other)
+	wantOther := k.Finish(k.Submit(s))
+	if wantOther.Sha256 == want.Sha256 {
+		t.Fatal("both datasets give the same weights")
+	}
+	k.Start("1")
+	k.Start("2")
+	k.Workers(3)
+	first, second := &mppb.Dataset{TrainImages: trainImages}, &mppb.Dataset{TrainImages: 30}
+
+	fast := k.Slowly(2)
+	defer fast()
+	long := k.submitWith(s, &mppb.SubmitRequest{Data: first, MaxWorkers: 2})
+	k.Until(long, "two workers", func(d *mppb.JobDetail) bool { return d.Job.Workers == 2 && d.Job.Update > 0 })
+	beside := k.submitWith(s, &mppb.SubmitRequest{Data: second, MaxWorkers: 1, Priority: 2})
+	urgent := k.submitWith(s, &mppb.SubmitRequest{Data: first, MaxWorkers: 1, Priority: 1})
+	k.Until(long, "one worker", func(d *mppb.JobDetail) bool { return d.Job.Workers == 1 })
+	last := k.submitWith(s, &mppb.SubmitRequest{Data: first, MaxWorkers: 1, Priority: 1})
+	k.Until(long, "its checkpoint", func(d *mppb.JobDetail) bool { return strings.Contains(story(d), "saving "+long) })
+	fast()
+
+	for _, id := range []string{long, urgent, last} {
+		SameBits(t, id, k.Finish(id), want)
+	}
+	SameBits(t, beside, k.Finish(beside), wantOther)
+	if text := k.Story(long); !strings.Contains(text, "starts again from update") || strings.Contains(text, "rolled back") {
+		t.Errorf("%s should resume from its checkpoint without a rollback:\n%s", long, text)
+	}
+}
