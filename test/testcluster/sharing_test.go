@@ -50,18 +50,19 @@ func (k *Cluster) submitWith(s job.Spec, r *mppb.SubmitRequest) (id string) {
 // One job shrinks for a second one, is displaced by a third and resumes, while a job on another dataset runs beside them.
 func TestConcurrentJobsEndAsTheyDoAlone(t *testing.T) {
 	t.Parallel()
-	s, want := alone(t, job.ModelSceneNet)
-	other := otherImages(t)
+	s := Spec(t, job.ModelSimpleNet, 2)
+	s.ImageSize, s.ValSize, s.Shards, s.Pictures = "32", "32", 2, false
+	first, second := &mppb.Dataset{TrainImages: trainImages}, &mppb.Dataset{TrainImages: 30}
 	k := New(t, Config{})
-	k.Start("3", other)
+	k.Start("3", otherImages(t))
 	wantOther := k.Finish(k.Submit(s))
-	if wantOther.Sha256 == want.Sha256 {
-		t.Fatal("both datasets give the same weights")
-	}
 	k.Start("1")
 	k.Start("2")
 	k.Workers(3)
-	first, second := &mppb.Dataset{TrainImages: trainImages}, &mppb.Dataset{TrainImages: 30}
+	want := k.Finish(k.submitWith(s, &mppb.SubmitRequest{Data: first, MaxWorkers: 1}))
+	if wantOther.Sha256 == want.Sha256 {
+		t.Fatal("both datasets give the same weights")
+	}
 
 	fast := k.Slowly(2)
 	defer fast()
