@@ -200,7 +200,11 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 			if event.Topic == "leave" && event.Job != "" {
 				return // the view that follows from it says it again, and what became of the work
 			}
-			fmt.Fprintln(e.Human(), cli.EventLine(server.NewEventInfo(event)))
+			info := server.NewEventInfo(event)
+			if !strings.Contains(info.Text, event.Job) { // several jobs share this console
+				info.Text = event.Job + ": " + info.Text
+			}
+			fmt.Fprintln(e.Human(), cli.EventLine(info))
 		},
 	}, func(ctx context.Context, h *server.Server) error {
 		m.Show(h.Coordinator.Alive, h.Numbers.Handler())

@@ -7,7 +7,7 @@ type fit uint8
 
 const (
 	unfit     fit = iota
-	unasked       // its device suits, but the job is too far back in the queue to be among its Needs
+	eventual      // its device suits, but it is downloading the dataset, or the job is not among its Needs yet
 	reluctant     // it is quarantined or on standby, so it is used only to reach the minimum
 	pending       // it has not answered the job's Need yet
 	switching     // it must restart with another arithmetic

@@ -131,7 +131,7 @@ func (l *Leader) dataFit(now time.Duration, p *peer, j *Job, want *Dataset) fit 
 	case !p.offer.Prepares || p.prepared(j) != nil:
 		return unfit
 	case !slices.ContainsFunc(p.needs, func(n Need) bool { return n.Job == j.ID }):
-		return unasked
+		return eventual
 	case now < p.needsAt+l.c.Times.Gather:
 		return pending
 	}
@@ -187,6 +187,14 @@ func (l *Leader) match(now time.Duration, s *State, j *Job) (r request, options 
 		}
 		if fits[i] = l.dataFit(now, p, j, &r.data); fits[i] == ready && !r.data.complete() {
 			r.data = *p.data(j)
+		}
+	}
+	// Once the job could start, workers that are downloading its dataset count for its shards and its arithmetic.
+	if len(slices.DeleteFunc(slices.Clone(fits), func(f fit) bool { return f != ready })) >= l.minWorkers(j) {
+		for i, p := range l.roll {
+			if x := p.prepared(j); x != nil && p.available() && strings.HasPrefix(x.Waiting, "downloading") {
+				fits[i] = eventual
+			}
 		}
 	}
 	r.bindings = l.bindings(s, j, fits)

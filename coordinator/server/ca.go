@@ -155,8 +155,8 @@ func (f CA) Invitation(c coordinator.Config, address string, terminal bool) []st
 		files = " --tls-ca FILE --tls-cert FILE --tls-key FILE"
 	}
 	lines := []string{
-		"workers: " + token(trust.Worker, PrintedFor) + "mp worker --coordinator " + address + files + " --data DIR",
-		"jobs: " + token(trust.Client, PrintedFor) + "mp submit --coordinator " + address + files,
+		"workers: " + token(trust.Worker, PrintedFor) + "mp worker --coordinator " + address + files,
+		"jobs: " + token(trust.Client, PrintedFor) + "mp submit --coordinator " + address + files + " DATA",
 	}
 	if c.Trust == nil {
 		return []string{strings.Join(lines, "; ")}

@@ -49,6 +49,9 @@ func (f *jobFile) Emit(e metrics.Event) {
 }
 
 func (f *jobFile) write(j *mppb.Job) error {
+	if j.Kind != "" { // an attack has no job file
+		return nil
+	}
 	path := filepath.Join(f.dir, checkpoint.JobFile)
 	old, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"mp/coordinator/membership"
 )
@@ -51,11 +52,14 @@ func (w *world) submit() {
 		s := &membership.Submit{Directory: fmt.Sprintf("run-%d", i+1), MinWorkers: uint32(1 + w.dice.below(3)/2)}
 		dataset, delay := 0, int64(0)
 		if w.shared {
-			if dataset, delay = w.dice.below(datasets), w.dice.between(0, 1500*int64(i)); i == 1 {
-				dataset = unobtainable
+			dataset, delay = w.dice.below(datasets), w.dice.between(700, 1000)*int64(i)
+			s.Priority, s.MixedDevices = int32(w.dice.below(i+1)), w.dice.chance(15) // later jobs tend to preempt earlier ones
+			if i == jobs-1 {
+				dataset, s.Priority = unobtainable, int32(w.dice.below(3))
 			}
-			s.Data, s.Priority, s.MixedDevices = w.dataset(dataset), int32(w.dice.below(3)), w.dice.chance(15)
-			if w.dice.chance(60) {
+			if s.Data = w.dataset(dataset); len(w.workers) == 8 { // room for all five
+				s.MinWorkers, s.MaxWorkers, delay = 1, 1+uint32(w.dice.below(4)/3), delay/4
+			} else if w.dice.chance(50) {
 				s.MaxWorkers = s.MinWorkers + uint32(w.dice.below(2))
 			}
 		}
@@ -146,6 +150,9 @@ func (w *world) abandons(k *worker) {
 
 // starving checks that no job goes without workers while enough suitable ones are idle or train jobs of lower priority.
 func (w *world) starving() {
+	settled := w.shared && w.quiet() && w.now > w.lastJoin+1000*ms &&
+		!slices.ContainsFunc(w.workers, func(k *worker) bool { return !w.sessionOf(k) || k.leaving }) &&
+		!slices.ContainsFunc(w.state.Jobs, func(j *membership.Job) bool { return strings.HasPrefix(w.state.Waiting(j), "waiting briefly") })
 	behind := map[int32]bool{} // priorities at which an earlier job waits
 	for _, j := range w.state.Jobs {
 		l, v := w.expected(j.ID), w.state.ViewOf(j.ID)
@@ -172,7 +179,7 @@ func (w *world) starving() {
 		for _, n := range free {
 			could = could || n >= int(l.MinWorkers)
 		}
-		if l.starved++; !waits || !could || behind[l.Priority] || !w.shared || !w.quiet() || w.now < w.lastJoin+6000*ms {
+		if l.starved++; !waits || !could || behind[l.Priority] || !settled {
 			l.starved = 0
 		}
 		if l.starved > 2 {

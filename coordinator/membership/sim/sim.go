@@ -231,6 +231,9 @@ func newWorld(seed uint64, c Config) *world {
 
 func newExpectedRun(w *world, s *membership.Submit, dataset int) *expectedRun {
 	l := &expectedRun{Submit: *s, dataset: dataset, shards: 1 + w.dice.below(8), batch: 4 + w.dice.below(13), images: int(w.dataset(dataset).TrainImages), epochs: 1 + w.dice.below(maxEpochs), saves: map[uint64]record{}}
+	if w.shared { // long enough to overlap
+		l.batch, l.epochs = 4+l.batch%4, max(l.epochs, 3)
+	}
 	l.steps = (l.images-1)/l.batch + 1
 	l.prefix = make([]uint64, l.images+1)
 	for id := range l.images {
