@@ -34,8 +34,8 @@ const (
 	BackupSums   = "SHA256SUMS" // of all the others; it comes last and makes the backup whole
 )
 
-// backupFormat is the version of all that.
-const backupFormat = 1
+// backupFormat is the version of all that. Format 1 has no concurrent jobs; its readers would misread them.
+const backupFormat = 2
 
 // about is what a backup says of itself.
 type about struct {

@@ -147,7 +147,7 @@ func checkBackup(from io.ReadSeeker) (*backup, error) {
 		return nil, noBackup("it is truncated before %s", BackupSums)
 	case b.state == nil || b.about.Format == 0:
 		return nil, noBackup("it is missing %s or %s", backupState, backupAbout)
-	case b.about.Format != backupFormat || b.about.Protocol != mppb.Protocol:
+	case b.about.Format < 1 || b.about.Format > backupFormat || b.about.Protocol != mppb.Protocol:
 		return nil, fmt.Errorf("%w: the backup has format %d and protocol %d, but this mp reads %d and %d; restore it with the version that wrote it (%s)",
 			ErrConfig, b.about.Format, b.about.Protocol, backupFormat, mppb.Protocol, b.about.Version)
 	}
