@@ -88,7 +88,7 @@ func accesses(t *testing.T, p *program) (all []access) {
 		add(monitorPort, "anyone", "`%s`", route)
 	}
 
-	for _, file := range []protoreflect.FileDescriptor{mppb.File_mppb_mp_proto, mppb.File_mppb_coordinators_proto} {
+	for _, file := range []protoreflect.FileDescriptor{mppb.File_mppb_mp_proto, mppb.File_mppb_attack_proto, mppb.File_mppb_coordinators_proto} {
 		services := file.Services()
 		for i := range services.Len() {
 			for m := range methodsOf(services.Get(i)) {

@@ -44,7 +44,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 			"Attacks use pixel values in [0, 1], before normalization; only course uses normalized units. Available attacks:\n" + strings.Join(lines, "\n") +
 			"\n\nFor an unlabeled image, the model's own prediction is used as the label. " +
 			"Unset options use each attack's defaults; norm and eps default to those of training for a run with a published recipe or --adv-norm, and otherwise to 8/255 in linf. " +
-			"With --coordinator, a cluster's workers share the batches; the results equal those of one device of the same type with the same --threads.",
+			"With --coordinator, the attack is a job of the cluster, whose workers share the batches; the results equal those of one device of the same type with the same --threads.",
 		Example: "  mp attack photo.jpg --checkpoint RUN --attack pgd --eps 1/255 --out attacked\n" +
 			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +
 			"  mp attack photos --checkpoint RUN --surrogate OTHER --attack mifgsm,tifgsm\n" +
@@ -102,8 +102,8 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 			if f.Changed("device") {
 				return eval.Invalid("--device cannot be used with --coordinator (or MP_COORDINATOR): each worker uses its own device")
 			}
-			o.Connect = func(ctx context.Context) (errand.CrowdConfig, func(), error) {
-				return connectCrowd(ctx, e, &cluster, session.threads)
+			o.Connect = func(ctx context.Context) (errand.Cluster, func(), error) {
+				return connectAttack(ctx, e, &cluster, session.threads)
 			}
 		}
 		result, err := adversarial.Run(c.Context(), host, o)
@@ -115,13 +115,13 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 	return c
 }
 
-// connectCrowd connects to a cluster whose workers compute an attack.
-func connectCrowd(ctx context.Context, e *cli.Env, flags *cli.ClusterFlags, threads int) (c errand.CrowdConfig, disconnect func(), err error) {
+// connectAttack connects to a cluster whose workers compute an attack.
+func connectAttack(ctx context.Context, e *cli.Env, flags *cli.ClusterFlags, threads int) (c errand.Cluster, disconnect func(), err error) {
 	who, err := flags.Identity(ctx, trust.Client, trust.Viewer)
 	if err != nil {
 		return c, nil, err
 	}
-	c = errand.CrowdConfig{
+	c = errand.Cluster{
 		Token: flags.Trust.Secret(who), Dial: client.Dialer(who, trust.Worker), Threads: cmp.Or(threads, cli.Cores()), Wait: flags.Wait, Logger: e.Logger(slog.LevelWarn),
 	}
 	if c.Client, err = flags.ClientOf(who); err != nil {

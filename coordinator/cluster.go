@@ -138,16 +138,14 @@ func (c *cluster) Show(ctx context.Context, name *mppb.JobName) (*mppb.JobDetail
 			return
 		}
 		describe(s, j)
-		if v := s.ViewOf(j.ID); v != nil {
-			for _, m := range v.Members {
-				if w := s.Worker(m.Worker); w != nil {
-					detail.Workers = append(detail.Workers, fromWorker(s, w, seen(w.ID)))
-				}
+		for _, id := range detail.Job.WorkerIds {
+			if w := s.Worker(id); w != nil {
+				detail.Workers = append(detail.Workers, fromWorker(s, w, seen(id)))
 			}
-			for _, w := range s.Workers {
-				if known := seen(w.ID); known.StandbyOf == j.ID {
-					detail.Workers = append(detail.Workers, fromWorker(s, w, known))
-				}
+		}
+		for _, w := range s.Workers {
+			if known := seen(w.ID); known.StandbyOf == j.ID && detail.Job.View != 0 {
+				detail.Workers = append(detail.Workers, fromWorker(s, w, known))
 			}
 		}
 	})

@@ -100,6 +100,7 @@ func Permissions() map[string][]trust.Role {
 		mppb.Coordinators_Remove_FullMethodName:  nil,
 		mppb.Coordinators_List_FullMethodName:    look,
 		mppb.Cluster_Submit_FullMethodName:       change,
+		mppb.Attacks_Attend_FullMethodName:       change,
 		mppb.Cluster_Steer_FullMethodName:        change,
 		mppb.Cluster_Probe_FullMethodName:        change, // it loads the network
 		mppb.Cluster_Jobs_FullMethodName:         look,

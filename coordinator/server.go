@@ -69,6 +69,7 @@ func (c *Coordinator) newServer() *grpc.Server {
 	)
 	mppb.RegisterControlServer(s, &control{Coordinator: c})
 	mppb.RegisterClusterServer(s, &cluster{Coordinator: c})
+	mppb.RegisterAttacksServer(s, &attacks{Coordinator: c})
 	mppb.RegisterCoordinatorsServer(s, &members{Coordinator: c})
 	mppb.RegisterImagesServer(s, cmp.Or[mppb.ImagesServer](c.cfg.Images, mppb.UnimplementedImagesServer{}))
 	healthpb.RegisterHealthServer(s, health.NewServer())

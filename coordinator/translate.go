@@ -130,13 +130,18 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
 	}
 	if v := s.ViewOf(j.ID); v != nil {
-		m.View, m.Workers = v.Number, uint32(len(v.Members))
+		m.View = v.Number
 		if j.State == membership.JobRunning && v.Waiting == "workers" {
 			m.Reason = v.Reason
 		}
 		for _, member := range v.Members {
-			m.WorkerIds, m.WorkerNames = append(m.WorkerIds, member.Worker), append(m.WorkerNames, s.Name(member.Worker))
+			m.WorkerIds = append(m.WorkerIds, member.Worker)
 		}
+	} else if j.Attack != nil {
+		m.Kind, m.WorkerIds = "attack", s.Attackers(j)
+	}
+	for _, id := range m.WorkerIds {
+		m.Workers, m.WorkerNames = m.Workers+1, append(m.WorkerNames, s.Name(id))
 	}
 	missing := j.Missing()
 	for _, f := range j.Inputs {
@@ -191,6 +196,8 @@ func fromWorker(s *membership.State, w *membership.Worker, seen membership.Seen)
 	if v := s.ViewWith(w.ID); v != nil {
 		rank := slices.IndexFunc(v.Members, func(member membership.Member) bool { return member.Worker == w.ID })
 		m.Job, m.View, m.Shards = v.Job, v.Number, v.Members[rank].Shards
+	} else if j := s.AttackWith(w.ID); j != nil {
+		m.Job, m.State = j.ID, "attacking"
 	}
 	return m
 }

@@ -113,11 +113,11 @@ func (d *peerServer) close() {
 // Permissions say which role may make a call to a worker. A call that is not here, nobody may.
 func Permissions() map[string]trust.Role {
 	return map[string]trust.Role{
-		rpc.LinkMethod:                     trust.Worker,
-		mppb.Peer_State_FullMethodName:     trust.Worker,
-		mppb.Peer_Fill_FullMethodName:      trust.Worker,
-		mppb.Images_Pack_FullMethodName:    trust.Worker,
-		mppb.Errands_Attack_FullMethodName: trust.Client,
+		rpc.LinkMethod:                      trust.Worker,
+		mppb.Peer_State_FullMethodName:      trust.Worker,
+		mppb.Peer_Fill_FullMethodName:       trust.Worker,
+		mppb.Images_Pack_FullMethodName:     trust.Worker,
+		mppb.Errands_Compute_FullMethodName: trust.Client,
 	}
 }
 

@@ -38,7 +38,7 @@ func TestThePeerServerAsksForTheToken(t *testing.T) {
 		if token != "" {
 			ctx = metadata.AppendToOutgoingContext(ctx, client.TokenKey, token)
 		}
-		errand, err := mppb.NewErrandsClient(conn).Attack(ctx)
+		errand, err := mppb.NewErrandsClient(conn).Compute(ctx)
 		if err == nil {
 			_, err = errand.Recv()
 		}

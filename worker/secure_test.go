@@ -63,7 +63,7 @@ func TestThePeerServerChecksRoles(t *testing.T) {
 		if status.Code(err) != c.state {
 			t.Errorf("%s asks for a state: %v, want %s", c.name, err, c.state)
 		}
-		attack, err := mppb.NewErrandsClient(conn).Attack(t.Context())
+		attack, err := mppb.NewErrandsClient(conn).Compute(t.Context())
 		if err == nil {
 			_, err = attack.Recv()
 		}

@@ -75,6 +75,8 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return a.revoke(c.Revoke)
 	case c.PassKey != nil:
 		return a.passKey(c.PassKey)
+	case c.SetAttack != nil:
+		return a.setAttack(c.SetAttack)
 	case c.SetLevel != nil:
 		a.Level = max(a.Level, c.SetLevel.Level)
 		return Result{}
@@ -104,7 +106,7 @@ func (c *Command) downgrade() {
 func (c *Command) count() int {
 	n := 0
 	for _, set := range []bool{c.Join != nil, c.Leave != nil, c.SetView != nil, c.Progress != nil, c.Submit != nil, c.Steer != nil, c.Start != nil,
-		c.End != nil, c.RollBack != nil, c.File != nil, c.Checkpoint != nil, c.Quarantine != nil, c.Release != nil, c.Note != nil, c.Revoke != nil, c.PassKey != nil, c.SetLevel != nil} {
+		c.End != nil, c.RollBack != nil, c.File != nil, c.Checkpoint != nil, c.Quarantine != nil, c.Release != nil, c.Note != nil, c.Revoke != nil, c.PassKey != nil, c.SetLevel != nil, c.SetAttack != nil} {
 		if set {
 			n++
 		}

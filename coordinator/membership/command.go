@@ -29,6 +29,7 @@ type Command struct {
 	Revoke     *Revoke     `json:"revoke,omitempty"`
 	PassKey    *PassKey    `json:"passKey,omitempty"`
 	SetLevel   *SetLevel   `json:"setLevel,omitempty"`
+	SetAttack  *SetAttack  `json:"setAttack,omitempty"`
 }
 
 // Join makes a worker a member of the cluster; Result.Worker is its identity. Refused with a Refusal when it does not fit.
@@ -162,6 +163,7 @@ type Submit struct {
 	Open       []string        `json:"open,omitempty"`       // options of which the same is true
 	Inputs     []FileState     `json:"inputs,omitempty"`     // files that the specification names; the job waits for them
 	By         string          `json:"by,omitempty"`         // who submitted it, if a certificate shows that
+	Attack     *Attack         `json:"attack,omitempty"`     // of an attack job, from concurrentLevel on
 	Sharing
 }
 

@@ -84,7 +84,7 @@ func (l *Leader) follow(now time.Duration, s *State) {
 	l.order = l.order[:0]
 	beat := l.c.Times.Beat(len(s.Workers))
 	for _, j := range s.Jobs {
-		if j.holds() || j.State == JobQueued && len(j.Missing()) == 0 {
+		if j.holds() || j.State == JobQueued && j.Attack == nil && len(j.Missing()) == 0 {
 			l.order = append(l.order, j)
 		}
 		if !j.holds() {

@@ -36,6 +36,9 @@ func (a *apply) submit(c *Submit) Result {
 	if err := json.Compact(&spec, c.Spec); err != nil {
 		return fail("submit: read specification: %w: %w", ErrJob, err)
 	}
+	if c.Attack != nil {
+		r.Shards, r.Epochs = 1, 1
+	}
 	switch {
 	case r.Shards < 1 || r.Shards > maxShards:
 		return fail("submit: %d shards; must be 1 to 65536: %w", r.Shards, ErrJob)
@@ -83,6 +86,9 @@ func (a *apply) submit(c *Submit) Result {
 	j := &Job{ID: "job-" + strconv.FormatUint(a.JobCount, 10), State: JobQueued, Spec: bytes.Clone(spec.Bytes()), Directory: dir, Data: c.Data, MinWorkers: c.MinWorkers, Key: key, OpenShards: c.OpenShards, Open: c.Open,
 		Plan:      Plan{Shards: uint32(r.Shards), Batch: uint32(r.Batch), Epochs: uint32(r.Epochs), Keep: uint32(max(r.Keep, 1)), Held: uint32(r.Held), Resumes: r.Resume != ""},
 		Submitted: a.time, Reason: "submitted", Inputs: c.Inputs, Sharing: c.Sharing}
+	if c.Attack != nil {
+		j.Attack = &Attack{Parts: c.Attack.Parts}
+	}
 	if missing := j.Missing(); len(missing) > 0 {
 		j.Reason = awaits(missing)
 	}
@@ -153,6 +159,8 @@ func (a *apply) steer(c *Steer) Result {
 		return fail("%s %s: it is %s: %w", c.Verb, j.ID, j.State, ErrState)
 	case c.Verb == Cancel:
 		j.State, j.Parked, j.Ended = JobCancelled, false, a.time
+	case j.Attack != nil:
+		return fail("%s %s: an attack can only be cancelled: %w", clip(string(c.Verb), maxWord), j.ID, ErrState)
 	case c.Verb == Pause && j.State == JobRunning:
 		j.State = JobPaused
 	case (c.Verb == Pause || c.Verb == Drain) && j.State == JobQueued:
@@ -184,7 +192,7 @@ func (a *apply) start(c *Start) Result {
 	switch {
 	case j == nil:
 		return fail("start job %q: %w", clip(c.Job, maxWord), ErrUnknown)
-	case j.State != JobQueued:
+	case j.State != JobQueued || j.Attack != nil:
 		return fail("start %s: it is %s: %w", j.ID, j.State, ErrState)
 	case a.Level < concurrentLevel && a.Running() != nil:
 		return fail("start %s: %s is still running: %w", j.ID, a.Running().ID, ErrState)
@@ -213,7 +221,11 @@ func (a *apply) start(c *Start) Result {
 	if j.Started == 0 {
 		j.Started = a.time
 	} else {
-		text += " again from update " + strconv.FormatUint(j.Update, 10)
+		from := j.Update
+		if a.Level >= concurrentLevel { // events are state, and older coordinators name j.Update
+			from = max(from, j.saved())
+		}
+		text += " again from update " + strconv.FormatUint(from, 10)
 	}
 	if j.MixedDevices {
 		text += " on mixed devices, so it cannot be reproduced bit for bit"

@@ -38,6 +38,7 @@ type Leader struct {
 	viewAt   time.Duration   // when this leader first saw it
 	later    map[device]bool // who was told to come back after an upgrade
 	restarts map[device]restart
+	leases   map[string]*lease // of attack jobs
 
 	// Of the last examination of the queue.
 	queued    time.Duration
@@ -49,7 +50,7 @@ type Leader struct {
 
 // NewLeader returns a leader that knows nothing but the state. Workers that are in have Times.Grace to come back.
 func NewLeader(c LeaderConfig, s *State, now time.Duration) *Leader {
-	l := &Leader{controllers: map[string]*controller{}, later: map[device]bool{}, restarts: map[device]restart{}, short: map[string]bool{}}
+	l := &Leader{controllers: map[string]*controller{}, later: map[device]bool{}, restarts: map[device]restart{}, leases: map[string]*lease{}, short: map[string]bool{}}
 	l.liveness = &liveness{c: c, peers: map[uint64]*peer{}, last: now, wake: now, beat: c.Times.Beat(len(s.Workers)), newcomer: now,
 		failures: map[device][]time.Duration{}, suspects: map[uint64][]time.Duration{}, held: map[device]*held{}}
 	for _, r := range s.Quarantines {

@@ -80,6 +80,10 @@ func (l *Leader) queue(now time.Duration, s *State, requests []request, demands 
 // Waiting explains why a queued or running job has no workers. It is empty for any other job.
 func (s *State) Waiting(j *Job) string {
 	switch v := s.ViewOf(j.ID); {
+	case j.Attack != nil && j.State == JobQueued:
+		return j.Reason
+	case j.Attack != nil:
+		return ""
 	case j.State == JobRunning && v == nil:
 		return "waiting for its workers to open the dataset, restart or leave other jobs"
 	case j.State == JobRunning && v.Waiting == "workers" && j.Binding.Arithmetic != "":

@@ -33,7 +33,8 @@ func (l *Leader) schedule(now time.Duration, s *State) []Command {
 		}
 	}
 	grants := allocate(len(l.roll), demands)
-	out := l.move(now, requests, demands, grants)
+	out := l.attacks(now, s, demands, grants)
+	out = append(out, l.move(now, requests, demands, grants)...)
 	if examine {
 		l.stirred, l.sequence, l.queued = false, s.Sequence, now
 		out = append(out, l.queue(now, s, requests, demands, grants)...)

@@ -98,6 +98,7 @@ type Job struct {
 	Former     []string        `json:"former,omitempty"`     // versions of the workers that it had before Version
 	Hash       uint64          `json:"hash,omitempty"`       // sum of the fingerprints of all images that it trains on, from its start on
 
+	Attack *Attack `json:"attack,omitempty"` // nil: it trains
 	Sharing
 	Binding Binding `json:"binding,omitzero"` // of its workers, from its start on
 
@@ -265,7 +266,7 @@ func (s *State) ViewWith(worker uint64) *View {
 func (s *State) Latest(job string) *View { return cmp.Or(s.ViewOf(job), &s.View) }
 
 func (j *Job) holds() bool {
-	return j.State == JobRunning || j.State == JobDraining || j.State == JobPaused && !j.Parked
+	return j.State == JobRunning && j.Attack == nil || j.State == JobDraining || j.State == JobPaused && !j.Parked
 }
 
 // member returns the view's member with the ID, or nil.
@@ -289,7 +290,12 @@ func (j *Job) steps() uint64 {
 }
 
 // Updates is the number of updates of the whole job; 0 before its images are known.
-func (j *Job) Updates() uint64 { return j.steps() * uint64(j.Plan.Epochs) }
+func (j *Job) Updates() uint64 {
+	if j.Attack != nil {
+		return j.Attack.Parts
+	}
+	return j.steps() * uint64(j.Plan.Epochs)
+}
 
 // Newest returns the newest checkpoint from which training can go on, or nil. The best ones hold parameters only.
 func (j *Job) Newest() *Saved {

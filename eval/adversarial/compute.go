@@ -2,7 +2,9 @@ package adversarial
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
+	"strings"
 	"time"
 
 	"mp/attack"
@@ -73,11 +75,15 @@ func (r *run) attackOnCluster(ctx context.Context) error {
 	for _, n := range r.session.Networks {
 		c.Networks = append(c.Networks, n.Network)
 	}
-	crowd, err := errand.NewCrowd(c)
-	if err != nil {
-		return err
+	var names []string
+	for _, p := range r.plans {
+		names = append(names, p.name)
 	}
-	err = crowd.Run(ctx, errand.Task{
+	spec, _ := json.Marshal(map[string]any{ // strings and a number
+		"name": "attack", "model": c.Networks[0].Arch, "data": r.Data[0], "batch-size": r.Batch, "attack": strings.Join(names[:max(len(r.Attacks), 1)], ","),
+	})
+	err = c.Run(ctx, errand.Task{
+		Spec:  spec,
 		Parts: r.parts() - known,
 		Part:  func(i int) (errand.Part, error) { return r.part(ctx, known+i) },
 		Came:  func(i int) { r.progress(int64(len(r.imagesOf(known + i)))) },

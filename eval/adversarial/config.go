@@ -51,7 +51,7 @@ type Config struct {
 	Save          string // .safetensors file or new folder for the adversarial images; empty: none
 
 	// Connect returns the cluster that computes, without its networks and precision. Nil: the host's device computes.
-	Connect func(context.Context) (c errand.CrowdConfig, disconnect func(), err error)
+	Connect func(context.Context) (c errand.Cluster, disconnect func(), err error)
 }
 
 // safetensors is the extension of saved images and perturbations.

@@ -4364,716 +4364,6 @@ func (x *StatePart) GetCrc32C() uint32 {
 	return 0
 }
 
-// ToErrand with nothing in message is a sign of life.
-type ToErrand struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Message:
-	//
-	//	*ToErrand_Errand
-	//	*ToErrand_Network
-	//	*ToErrand_Part
-	//	*ToErrand_Pixels
-	Message       isToErrand_Message `protobuf_oneof:"message"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ToErrand) Reset() {
-	*x = ToErrand{}
-	mi := &file_mppb_mp_proto_msgTypes[47]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ToErrand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ToErrand) ProtoMessage() {}
-
-func (x *ToErrand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[47]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ToErrand.ProtoReflect.Descriptor instead.
-func (*ToErrand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{47}
-}
-
-func (x *ToErrand) GetMessage() isToErrand_Message {
-	if x != nil {
-		return x.Message
-	}
-	return nil
-}
-
-func (x *ToErrand) GetErrand() *Errand {
-	if x != nil {
-		if x, ok := x.Message.(*ToErrand_Errand); ok {
-			return x.Errand
-		}
-	}
-	return nil
-}
-
-func (x *ToErrand) GetNetwork() *FilePart {
-	if x != nil {
-		if x, ok := x.Message.(*ToErrand_Network); ok {
-			return x.Network
-		}
-	}
-	return nil
-}
-
-func (x *ToErrand) GetPart() *AttackPart {
-	if x != nil {
-		if x, ok := x.Message.(*ToErrand_Part); ok {
-			return x.Part
-		}
-	}
-	return nil
-}
-
-func (x *ToErrand) GetPixels() *FilePart {
-	if x != nil {
-		if x, ok := x.Message.(*ToErrand_Pixels); ok {
-			return x.Pixels
-		}
-	}
-	return nil
-}
-
-type isToErrand_Message interface {
-	isToErrand_Message()
-}
-
-type ToErrand_Errand struct {
-	Errand *Errand `protobuf:"bytes,1,opt,name=errand,proto3,oneof"`
-}
-
-type ToErrand_Network struct {
-	Network *FilePart `protobuf:"bytes,2,opt,name=network,proto3,oneof"` // file in the first part of each: its sha256 and size
-}
-
-type ToErrand_Part struct {
-	Part *AttackPart `protobuf:"bytes,3,opt,name=part,proto3,oneof"`
-}
-
-type ToErrand_Pixels struct {
-	Pixels *FilePart `protobuf:"bytes,4,opt,name=pixels,proto3,oneof"` // after part, until its images are complete: RGB bytes, [N size size 3]
-}
-
-func (*ToErrand_Errand) isToErrand_Message() {}
-
-func (*ToErrand_Network) isToErrand_Message() {}
-
-func (*ToErrand_Part) isToErrand_Message() {}
-
-func (*ToErrand_Pixels) isToErrand_Message() {}
-
-// FromErrand with nothing in message is a sign of life.
-type FromErrand struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// Types that are valid to be assigned to Message:
-	//
-	//	*FromErrand_Ready
-	//	*FromErrand_Found
-	//	*FromErrand_Images
-	Message       isFromErrand_Message `protobuf_oneof:"message"`
-	Progress      uint64               `protobuf:"varint,4,opt,name=progress,proto3" json:"progress,omitempty"` // grows with every piece of work of the worker, inside an attack too
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *FromErrand) Reset() {
-	*x = FromErrand{}
-	mi := &file_mppb_mp_proto_msgTypes[48]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *FromErrand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*FromErrand) ProtoMessage() {}
-
-func (x *FromErrand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[48]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use FromErrand.ProtoReflect.Descriptor instead.
-func (*FromErrand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{48}
-}
-
-func (x *FromErrand) GetMessage() isFromErrand_Message {
-	if x != nil {
-		return x.Message
-	}
-	return nil
-}
-
-func (x *FromErrand) GetReady() *ErrandReady {
-	if x != nil {
-		if x, ok := x.Message.(*FromErrand_Ready); ok {
-			return x.Ready
-		}
-	}
-	return nil
-}
-
-func (x *FromErrand) GetFound() *AttackFound {
-	if x != nil {
-		if x, ok := x.Message.(*FromErrand_Found); ok {
-			return x.Found
-		}
-	}
-	return nil
-}
-
-func (x *FromErrand) GetImages() *FilePart {
-	if x != nil {
-		if x, ok := x.Message.(*FromErrand_Images); ok {
-			return x.Images
-		}
-	}
-	return nil
-}
-
-func (x *FromErrand) GetProgress() uint64 {
-	if x != nil {
-		return x.Progress
-	}
-	return 0
-}
-
-type isFromErrand_Message interface {
-	isFromErrand_Message()
-}
-
-type FromErrand_Ready struct {
-	Ready *ErrandReady `protobuf:"bytes,1,opt,name=ready,proto3,oneof"`
-}
-
-type FromErrand_Found struct {
-	Found *AttackFound `protobuf:"bytes,2,opt,name=found,proto3,oneof"`
-}
-
-type FromErrand_Images struct {
-	Images *FilePart `protobuf:"bytes,3,opt,name=images,proto3,oneof"` // after found, until all of its image_bytes have come
-}
-
-func (*FromErrand_Ready) isFromErrand_Message() {}
-
-func (*FromErrand_Found) isFromErrand_Message() {}
-
-func (*FromErrand_Images) isFromErrand_Message() {}
-
-// Errand says what parts will be computed with: all that the numbers depend on, but for the parts themselves.
-type Errand struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Protocol      uint32                 `protobuf:"varint,1,opt,name=protocol,proto3" json:"protocol,omitempty"` // mppb.Protocol
-	Version       string                 `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`    // of the program; worker and client must agree
-	Threads       uint32                 `protobuf:"varint,8,opt,name=threads,proto3" json:"threads,omitempty"`   // of one operation on the CPU
-	Precision     string                 `protobuf:"bytes,9,opt,name=precision,proto3" json:"precision,omitempty"`
-	Networks      []*NetworkName         `protobuf:"bytes,10,rep,name=networks,proto3" json:"networks,omitempty"` // the one that is measured; the one that is attacked where it is another
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Errand) Reset() {
-	*x = Errand{}
-	mi := &file_mppb_mp_proto_msgTypes[49]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Errand) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Errand) ProtoMessage() {}
-
-func (x *Errand) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[49]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Errand.ProtoReflect.Descriptor instead.
-func (*Errand) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{49}
-}
-
-func (x *Errand) GetProtocol() uint32 {
-	if x != nil {
-		return x.Protocol
-	}
-	return 0
-}
-
-func (x *Errand) GetVersion() string {
-	if x != nil {
-		return x.Version
-	}
-	return ""
-}
-
-func (x *Errand) GetThreads() uint32 {
-	if x != nil {
-		return x.Threads
-	}
-	return 0
-}
-
-func (x *Errand) GetPrecision() string {
-	if x != nil {
-		return x.Precision
-	}
-	return ""
-}
-
-func (x *Errand) GetNetworks() []*NetworkName {
-	if x != nil {
-		return x.Networks
-	}
-	return nil
-}
-
-// NetworkName identifies a Network by content.
-type NetworkName struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Sha256        string                 `protobuf:"bytes,1,opt,name=sha256,proto3" json:"sha256,omitempty"` // of the encoded Network
-	Size          uint64                 `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *NetworkName) Reset() {
-	*x = NetworkName{}
-	mi := &file_mppb_mp_proto_msgTypes[50]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *NetworkName) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*NetworkName) ProtoMessage() {}
-
-func (x *NetworkName) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[50]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use NetworkName.ProtoReflect.Descriptor instead.
-func (*NetworkName) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{50}
-}
-
-func (x *NetworkName) GetSha256() string {
-	if x != nil {
-		return x.Sha256
-	}
-	return ""
-}
-
-func (x *NetworkName) GetSize() uint64 {
-	if x != nil {
-		return x.Size
-	}
-	return 0
-}
-
-// Network is weights as they travel: float32, by PyTorch's names, in the names' order.
-type Network struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Arch          string                 `protobuf:"bytes,1,opt,name=arch,proto3" json:"arch,omitempty"`
-	Arrays        []*NetworkArray        `protobuf:"bytes,2,rep,name=arrays,proto3" json:"arrays,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Network) Reset() {
-	*x = Network{}
-	mi := &file_mppb_mp_proto_msgTypes[51]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Network) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Network) ProtoMessage() {}
-
-func (x *Network) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[51]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Network.ProtoReflect.Descriptor instead.
-func (*Network) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{51}
-}
-
-func (x *Network) GetArch() string {
-	if x != nil {
-		return x.Arch
-	}
-	return ""
-}
-
-func (x *Network) GetArrays() []*NetworkArray {
-	if x != nil {
-		return x.Arrays
-	}
-	return nil
-}
-
-type NetworkArray struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Name          string                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	Shape         []int64                `protobuf:"varint,2,rep,packed,name=shape,proto3" json:"shape,omitempty"`
-	Data          []byte                 `protobuf:"bytes,3,opt,name=data,proto3" json:"data,omitempty"` // little endian
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *NetworkArray) Reset() {
-	*x = NetworkArray{}
-	mi := &file_mppb_mp_proto_msgTypes[52]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *NetworkArray) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*NetworkArray) ProtoMessage() {}
-
-func (x *NetworkArray) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[52]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use NetworkArray.ProtoReflect.Descriptor instead.
-func (*NetworkArray) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{52}
-}
-
-func (x *NetworkArray) GetName() string {
-	if x != nil {
-		return x.Name
-	}
-	return ""
-}
-
-func (x *NetworkArray) GetShape() []int64 {
-	if x != nil {
-		return x.Shape
-	}
-	return nil
-}
-
-func (x *NetworkArray) GetData() []byte {
-	if x != nil {
-		return x.Data
-	}
-	return nil
-}
-
-type ErrandReady struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Lacks         []string               `protobuf:"bytes,1,rep,name=lacks,proto3" json:"lacks,omitempty"` // SHA-256 of networks, to be brought in this order; empty: parts may come
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *ErrandReady) Reset() {
-	*x = ErrandReady{}
-	mi := &file_mppb_mp_proto_msgTypes[53]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *ErrandReady) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*ErrandReady) ProtoMessage() {}
-
-func (x *ErrandReady) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[53]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use ErrandReady.ProtoReflect.Descriptor instead.
-func (*ErrandReady) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{53}
-}
-
-func (x *ErrandReady) GetLacks() []string {
-	if x != nil {
-		return x.Lacks
-	}
-	return nil
-}
-
-type AttackPart struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Order         []byte                 `protobuf:"bytes,2,opt,name=order,proto3" json:"order,omitempty"`        // JSON of errand.Order
-	Ids           []int32                `protobuf:"varint,3,rep,packed,name=ids,proto3" json:"ids,omitempty"`    // positions of the images in their split, which seed the attack
-	Pictures      uint32                 `protobuf:"varint,4,opt,name=pictures,proto3" json:"pictures,omitempty"` // how many of the changed images are wanted, of the first that are recognised before the attack
-	AllPictures   bool                   `protobuf:"varint,5,opt,name=all_pictures,json=allPictures,proto3" json:"all_pictures,omitempty"`
-	Labels        []int64                `protobuf:"varint,6,rep,packed,name=labels,proto3" json:"labels,omitempty"` // -1: unknown
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AttackPart) Reset() {
-	*x = AttackPart{}
-	mi := &file_mppb_mp_proto_msgTypes[54]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AttackPart) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AttackPart) ProtoMessage() {}
-
-func (x *AttackPart) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[54]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AttackPart.ProtoReflect.Descriptor instead.
-func (*AttackPart) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{54}
-}
-
-func (x *AttackPart) GetNumber() uint32 {
-	if x != nil {
-		return x.Number
-	}
-	return 0
-}
-
-func (x *AttackPart) GetOrder() []byte {
-	if x != nil {
-		return x.Order
-	}
-	return nil
-}
-
-func (x *AttackPart) GetIds() []int32 {
-	if x != nil {
-		return x.Ids
-	}
-	return nil
-}
-
-func (x *AttackPart) GetPictures() uint32 {
-	if x != nil {
-		return x.Pictures
-	}
-	return 0
-}
-
-func (x *AttackPart) GetAllPictures() bool {
-	if x != nil {
-		return x.AllPictures
-	}
-	return false
-}
-
-func (x *AttackPart) GetLabels() []int64 {
-	if x != nil {
-		return x.Labels
-	}
-	return nil
-}
-
-// AttackFound is what became of a part. Lists of images are in the part's order.
-type AttackFound struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Number        uint32                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
-	Clean         []int32                `protobuf:"varint,2,rep,packed,name=clean,proto3" json:"clean,omitempty"` // the likeliest classes of each image before, all images' one after another
-	After         []int32                `protobuf:"varint,3,rep,packed,name=after,proto3" json:"after,omitempty"`
-	Linf          []float64              `protobuf:"fixed64,4,rep,packed,name=linf,proto3" json:"linf,omitempty"`
-	L2            []float64              `protobuf:"fixed64,5,rep,packed,name=l2,proto3" json:"l2,omitempty"`
-	Queries       uint64                 `protobuf:"varint,6,opt,name=queries,proto3" json:"queries,omitempty"`
-	Facts         []byte                 `protobuf:"bytes,7,opt,name=facts,proto3" json:"facts,omitempty"`                               // JSON of attack.Facts
-	Seconds       float64                `protobuf:"fixed64,8,opt,name=seconds,proto3" json:"seconds,omitempty"`                         // of the device
-	Kept          []int32                `protobuf:"varint,9,rep,packed,name=kept,proto3" json:"kept,omitempty"`                         // positions of the images that follow
-	ImageBytes    uint64                 `protobuf:"varint,10,opt,name=image_bytes,json=imageBytes,proto3" json:"image_bytes,omitempty"` // of these: float32, little endian
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *AttackFound) Reset() {
-	*x = AttackFound{}
-	mi := &file_mppb_mp_proto_msgTypes[55]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *AttackFound) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*AttackFound) ProtoMessage() {}
-
-func (x *AttackFound) ProtoReflect() protoreflect.Message {
-	mi := &file_mppb_mp_proto_msgTypes[55]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use AttackFound.ProtoReflect.Descriptor instead.
-func (*AttackFound) Descriptor() ([]byte, []int) {
-	return file_mppb_mp_proto_rawDescGZIP(), []int{55}
-}
-
-func (x *AttackFound) GetNumber() uint32 {
-	if x != nil {
-		return x.Number
-	}
-	return 0
-}
-
-func (x *AttackFound) GetClean() []int32 {
-	if x != nil {
-		return x.Clean
-	}
-	return nil
-}
-
-func (x *AttackFound) GetAfter() []int32 {
-	if x != nil {
-		return x.After
-	}
-	return nil
-}
-
-func (x *AttackFound) GetLinf() []float64 {
-	if x != nil {
-		return x.Linf
-	}
-	return nil
-}
-
-func (x *AttackFound) GetL2() []float64 {
-	if x != nil {
-		return x.L2
-	}
-	return nil
-}
-
-func (x *AttackFound) GetQueries() uint64 {
-	if x != nil {
-		return x.Queries
-	}
-	return 0
-}
-
-func (x *AttackFound) GetFacts() []byte {
-	if x != nil {
-		return x.Facts
-	}
-	return nil
-}
-
-func (x *AttackFound) GetSeconds() float64 {
-	if x != nil {
-		return x.Seconds
-	}
-	return 0
-}
-
-func (x *AttackFound) GetKept() []int32 {
-	if x != nil {
-		return x.Kept
-	}
-	return nil
-}
-
-func (x *AttackFound) GetImageBytes() uint64 {
-	if x != nil {
-		return x.ImageBytes
-	}
-	return 0
-}
-
 var File_mppb_mp_proto protoreflect.FileDescriptor
 
 const file_mppb_mp_proto_rawDesc = "" +
@@ -5485,60 +4775,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\fR\x06sha256\x12\x12\n" +
 	"\x04data\x18\x05 \x01(\fR\x04data\x12\x16\n" +
-	"\x06crc32c\x18\x06 \x01(\aR\x06crc32c\"\xbf\x01\n" +
-	"\bToErrand\x12'\n" +
-	"\x06errand\x18\x01 \x01(\v2\r.mp.v1.ErrandH\x00R\x06errand\x12+\n" +
-	"\anetwork\x18\x02 \x01(\v2\x0f.mp.v1.FilePartH\x00R\anetwork\x12'\n" +
-	"\x04part\x18\x03 \x01(\v2\x11.mp.v1.AttackPartH\x00R\x04part\x12)\n" +
-	"\x06pixels\x18\x04 \x01(\v2\x0f.mp.v1.FilePartH\x00R\x06pixelsB\t\n" +
-	"\amessage\"\xb6\x01\n" +
-	"\n" +
-	"FromErrand\x12*\n" +
-	"\x05ready\x18\x01 \x01(\v2\x12.mp.v1.ErrandReadyH\x00R\x05ready\x12*\n" +
-	"\x05found\x18\x02 \x01(\v2\x12.mp.v1.AttackFoundH\x00R\x05found\x12)\n" +
-	"\x06images\x18\x03 \x01(\v2\x0f.mp.v1.FilePartH\x00R\x06images\x12\x1a\n" +
-	"\bprogress\x18\x04 \x01(\x04R\bprogressB\t\n" +
-	"\amessage\"\xac\x01\n" +
-	"\x06Errand\x12\x1a\n" +
-	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\tR\aversion\x12\x18\n" +
-	"\athreads\x18\b \x01(\rR\athreads\x12\x1c\n" +
-	"\tprecision\x18\t \x01(\tR\tprecision\x12.\n" +
-	"\bnetworks\x18\n" +
-	" \x03(\v2\x12.mp.v1.NetworkNameR\bnetworksJ\x04\b\x03\x10\b\"9\n" +
-	"\vNetworkName\x12\x16\n" +
-	"\x06sha256\x18\x01 \x01(\tR\x06sha256\x12\x12\n" +
-	"\x04size\x18\x02 \x01(\x04R\x04size\"J\n" +
-	"\aNetwork\x12\x12\n" +
-	"\x04arch\x18\x01 \x01(\tR\x04arch\x12+\n" +
-	"\x06arrays\x18\x02 \x03(\v2\x13.mp.v1.NetworkArrayR\x06arrays\"L\n" +
-	"\fNetworkArray\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05shape\x18\x02 \x03(\x03R\x05shape\x12\x12\n" +
-	"\x04data\x18\x03 \x01(\fR\x04data\"#\n" +
-	"\vErrandReady\x12\x14\n" +
-	"\x05lacks\x18\x01 \x03(\tR\x05lacks\"\xa3\x01\n" +
-	"\n" +
-	"AttackPart\x12\x16\n" +
-	"\x06number\x18\x01 \x01(\rR\x06number\x12\x14\n" +
-	"\x05order\x18\x02 \x01(\fR\x05order\x12\x10\n" +
-	"\x03ids\x18\x03 \x03(\x05R\x03ids\x12\x1a\n" +
-	"\bpictures\x18\x04 \x01(\rR\bpictures\x12!\n" +
-	"\fall_pictures\x18\x05 \x01(\bR\vallPictures\x12\x16\n" +
-	"\x06labels\x18\x06 \x03(\x03R\x06labels\"\xf4\x01\n" +
-	"\vAttackFound\x12\x16\n" +
-	"\x06number\x18\x01 \x01(\rR\x06number\x12\x14\n" +
-	"\x05clean\x18\x02 \x03(\x05R\x05clean\x12\x14\n" +
-	"\x05after\x18\x03 \x03(\x05R\x05after\x12\x12\n" +
-	"\x04linf\x18\x04 \x03(\x01R\x04linf\x12\x0e\n" +
-	"\x02l2\x18\x05 \x03(\x01R\x02l2\x12\x18\n" +
-	"\aqueries\x18\x06 \x01(\x04R\aqueries\x12\x14\n" +
-	"\x05facts\x18\a \x01(\fR\x05facts\x12\x18\n" +
-	"\aseconds\x18\b \x01(\x01R\aseconds\x12\x12\n" +
-	"\x04kept\x18\t \x03(\x05R\x04kept\x12\x1f\n" +
-	"\vimage_bytes\x18\n" +
-	" \x01(\x04R\n" +
-	"imageBytes*~\n" +
+	"\x06crc32c\x18\x06 \x01(\aR\x06crc32c*~\n" +
 	"\x05Phase\x12\v\n" +
 	"\aLOADING\x10\x00\x12\t\n" +
 	"\x05READY\x10\x01\x12\v\n" +
@@ -5575,9 +4812,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\tFollowLog\x12\x0e.mp.v1.JobName\x1a\f.mp.v1.Chunk0\x012h\n" +
 	"\x04Peer\x120\n" +
 	"\x05State\x12\x13.mp.v1.StateRequest\x1a\x10.mp.v1.StatePart0\x01\x12.\n" +
-	"\x04Fill\x12\x13.mp.v1.ProbeRequest\x1a\x0f.mp.v1.FilePart0\x012;\n" +
-	"\aErrands\x120\n" +
-	"\x06Attack\x12\x0f.mp.v1.ToErrand\x1a\x11.mp.v1.FromErrand(\x010\x01B\x12Z\x10mp/protocol/mppbb\x06proto3"
+	"\x04Fill\x12\x13.mp.v1.ProbeRequest\x1a\x0f.mp.v1.FilePart0\x01B\x12Z\x10mp/protocol/mppbb\x06proto3"
 
 var (
 	file_mppb_mp_proto_rawDescOnce sync.Once
@@ -5592,7 +4827,7 @@ func file_mppb_mp_proto_rawDescGZIP() []byte {
 }
 
 var file_mppb_mp_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 56)
+var file_mppb_mp_proto_msgTypes = make([]protoimpl.MessageInfo, 47)
 var file_mppb_mp_proto_goTypes = []any{
 	(Phase)(0),             // 0: mp.v1.Phase
 	(Refusal_Kind)(0),      // 1: mp.v1.Refusal.Kind
@@ -5645,15 +4880,6 @@ var file_mppb_mp_proto_goTypes = []any{
 	(*FileList)(nil),       // 48: mp.v1.FileList
 	(*StateRequest)(nil),   // 49: mp.v1.StateRequest
 	(*StatePart)(nil),      // 50: mp.v1.StatePart
-	(*ToErrand)(nil),       // 51: mp.v1.ToErrand
-	(*FromErrand)(nil),     // 52: mp.v1.FromErrand
-	(*Errand)(nil),         // 53: mp.v1.Errand
-	(*NetworkName)(nil),    // 54: mp.v1.NetworkName
-	(*Network)(nil),        // 55: mp.v1.Network
-	(*NetworkArray)(nil),   // 56: mp.v1.NetworkArray
-	(*ErrandReady)(nil),    // 57: mp.v1.ErrandReady
-	(*AttackPart)(nil),     // 58: mp.v1.AttackPart
-	(*AttackFound)(nil),    // 59: mp.v1.AttackFound
 }
 var file_mppb_mp_proto_depIdxs = []int32{
 	11, // 0: mp.v1.FromWorker.hello:type_name -> mp.v1.Hello
@@ -5699,60 +4925,49 @@ var file_mppb_mp_proto_depIdxs = []int32{
 	46, // 40: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
 	42, // 41: mp.v1.FilePart.file:type_name -> mp.v1.FileState
 	42, // 42: mp.v1.FileList.files:type_name -> mp.v1.FileState
-	53, // 43: mp.v1.ToErrand.errand:type_name -> mp.v1.Errand
-	47, // 44: mp.v1.ToErrand.network:type_name -> mp.v1.FilePart
-	58, // 45: mp.v1.ToErrand.part:type_name -> mp.v1.AttackPart
-	47, // 46: mp.v1.ToErrand.pixels:type_name -> mp.v1.FilePart
-	57, // 47: mp.v1.FromErrand.ready:type_name -> mp.v1.ErrandReady
-	59, // 48: mp.v1.FromErrand.found:type_name -> mp.v1.AttackFound
-	47, // 49: mp.v1.FromErrand.images:type_name -> mp.v1.FilePart
-	54, // 50: mp.v1.Errand.networks:type_name -> mp.v1.NetworkName
-	56, // 51: mp.v1.Network.arrays:type_name -> mp.v1.NetworkArray
-	6,  // 52: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
-	47, // 53: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
-	41, // 54: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
-	25, // 55: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
-	26, // 56: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
-	28, // 57: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
-	33, // 58: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
-	37, // 59: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
-	35, // 60: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
-	20, // 61: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
-	39, // 62: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
-	28, // 63: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
-	41, // 64: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
-	43, // 65: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
-	44, // 66: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
-	4,  // 67: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
-	28, // 68: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
-	49, // 69: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	20, // 70: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
-	51, // 71: mp.v1.Errands.Attack:input_type -> mp.v1.ToErrand
-	7,  // 72: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	42, // 73: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	42, // 74: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	29, // 75: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	27, // 76: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	30, // 77: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	29, // 78: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	38, // 79: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	36, // 80: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	21, // 81: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
-	40, // 82: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	48, // 83: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	47, // 84: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	47, // 85: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	45, // 86: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	4,  // 87: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
-	4,  // 88: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
-	50, // 89: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	47, // 90: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
-	52, // 91: mp.v1.Errands.Attack:output_type -> mp.v1.FromErrand
-	72, // [72:92] is the sub-list for method output_type
-	52, // [52:72] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	6,  // 43: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
+	47, // 44: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
+	41, // 45: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
+	25, // 46: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
+	26, // 47: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
+	28, // 48: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
+	33, // 49: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
+	37, // 50: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
+	35, // 51: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
+	20, // 52: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
+	39, // 53: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
+	28, // 54: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
+	41, // 55: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
+	43, // 56: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
+	44, // 57: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
+	4,  // 58: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
+	28, // 59: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
+	49, // 60: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	20, // 61: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
+	7,  // 62: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	42, // 63: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	42, // 64: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	29, // 65: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	27, // 66: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	30, // 67: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	29, // 68: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	38, // 69: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	36, // 70: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	21, // 71: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
+	40, // 72: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	48, // 73: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	47, // 74: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	47, // 75: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	45, // 76: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	4,  // 77: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
+	4,  // 78: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
+	50, // 79: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	47, // 80: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
+	62, // [62:81] is the sub-list for method output_type
+	43, // [43:62] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_mppb_mp_proto_init() }
@@ -5774,26 +4989,15 @@ func file_mppb_mp_proto_init() {
 		(*ToWorker_SwitchTo)(nil),
 		(*ToWorker_Probe)(nil),
 	}
-	file_mppb_mp_proto_msgTypes[47].OneofWrappers = []any{
-		(*ToErrand_Errand)(nil),
-		(*ToErrand_Network)(nil),
-		(*ToErrand_Part)(nil),
-		(*ToErrand_Pixels)(nil),
-	}
-	file_mppb_mp_proto_msgTypes[48].OneofWrappers = []any{
-		(*FromErrand_Ready)(nil),
-		(*FromErrand_Found)(nil),
-		(*FromErrand_Images)(nil),
-	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mppb_mp_proto_rawDesc), len(file_mppb_mp_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   56,
+			NumMessages:   47,
 			NumExtensions: 0,
-			NumServices:   4,
+			NumServices:   3,
 		},
 		GoTypes:           file_mppb_mp_proto_goTypes,
 		DependencyIndexes: file_mppb_mp_proto_depIdxs,

@@ -2,9 +2,13 @@ package testcluster
 
 import (
 	"context"
+	"errors"
+	"net"
 	"reflect"
+	"strings"
 	"testing"
-	"time"
+
+	"google.golang.org/grpc"
 
 	"mp/attack"
 	"mp/data/input"
@@ -16,64 +20,126 @@ import (
 	"mp/worker/errand"
 )
 
-// A job beside which errands run ends as one that has the cluster for itself, and the errands find what they find elsewhere.
-func TestErrandsBesideTrainingChangeNoBit(t *testing.T) {
+// attacker runs attack jobs of four parts.
+type attacker struct {
+	k       *Cluster
+	cluster errand.Cluster
+}
+
+func newAttacker(t *testing.T, k *Cluster) attacker {
+	return attacker{k, errand.Cluster{
+		Client: k.Client(), Version: "test", Networks: []network.Network{untrained(t)}, Precision: job.FP32, Threads: 1, Wait: patience, Logger: k.logger("client"),
+	}}
+}
+
+// run calls between, if it is not nil, with the job's ID before it takes each result.
+func (a attacker) run(between func(part int, id string) error) (found []errand.Found, id string, err error) {
+	options, _ := attack.Defaults("bim")
+	options.Steps, options.Leave = 2, false
+	ctx, cancel := context.WithTimeout(a.k.t.Context(), patience)
+	defer cancel()
+	val := a.k.Val()
+	err = a.cluster.Run(ctx, errand.Task{
+		Spec: []byte(`{"name":"attack","batch-size":1}`), Parts: 4, Came: func(int) {},
+		Part: func(i int) (errand.Part, error) {
+			return errand.Part{
+				Order: errand.Order{Attack: "bim", Options: options, Inputs: []input.Spec{input.Default(val.Side())}},
+				Batch: errand.Batch{IDs: []int32{int32(i)}, Labels: []int64{int64(val.Label(i))}, Pixels: val.Record(i)},
+			}, nil
+		},
+		Take: func(i int, f errand.Found) error {
+			f.Seconds = 0
+			found = append(found, f)
+			a.k.ask(func(ctx context.Context, c mppb.ClusterClient) error {
+				reply, err := c.Jobs(ctx, &mppb.JobsRequest{})
+				for _, j := range reply.GetJobs() {
+					if j.Kind == "attack" {
+						id = j.Id
+					}
+				}
+				return err
+			})
+			if between == nil {
+				return nil
+			}
+			return between(i, id)
+		},
+	})
+	return found, id, err
+}
+
+// An attack alternates with training where the job needs every worker, and otherwise borrows one. No bit of either changes.
+func TestAttacksDuringTrainingChangeNoBit(t *testing.T) {
 	t.Parallel()
 	s, want := alone(t, job.ModelSimpleNet)
-	k := New(t, Config{MinWorkers: 2})
-	k.Start("1")
-	k.Start("2")
-	k.Workers(2)
-	crowd, err := errand.NewCrowd(errand.CrowdConfig{
-		Client: k.Client(), Version: "test", Networks: []network.Network{untrained(t)}, Precision: job.FP32, Threads: 1, Wait: 10 * time.Second,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	options, err := attack.Defaults("bim")
-	if err != nil {
-		t.Fatal(err)
-	}
-	options.Steps, options.Leave = 3, false
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	attacked := func() []errand.Found {
-		var out []errand.Found
-		err := crowd.Run(ctx, errand.Task{
-			Parts: 4, Came: func(int) {},
-			Part: func(i int) (errand.Part, error) {
-				p := errand.Part{Order: errand.Order{Attack: "bim", Options: options, Inputs: []input.Spec{input.Default(k.Val().Side())}}}
-				for id := 2 * i; id < 2*i+2; id++ {
-					p.IDs, p.Labels, p.Pixels = append(p.IDs, int32(id)), append(p.Labels, int64(k.Val().Label(id))), append(p.Pixels, k.Val().Record(id)...)
+	for name, c := range map[string]struct{ minimum, attacking, training int }{"alternating": {2, 2, 2}, "borrowing": {1, 1, 1}} {
+		t.Run(name, func(t *testing.T) {
+			k := New(t, Config{MinWorkers: c.minimum})
+			k.pair()
+			a := newAttacker(t, k)
+			idle, _, err := a.run(nil)
+			if err != nil {
+				t.Fatal(err)
+			}
+			over := k.Slowly(1)
+			training := k.Submit(s)
+			k.Until(training, "some updates", func(d *mppb.JobDetail) bool { return d.Job.Update >= 1 })
+			got, id, err := a.run(func(part int, id string) error {
+				if part == 0 {
+					d := k.Until(training, "its share of the workers", func(d *mppb.JobDetail) bool { return int(d.Job.Workers) == c.training || !goesOn(d) })
+					if n := len(k.Show(id).Workers); n != c.attacking && goesOn(k.Show(training)) {
+						t.Errorf("the attack has %d workers, want %d:\n%s", n, c.attacking, k.Story(id))
+					}
+					over()
+					k.Until(training, "an update during the attack", func(now *mppb.JobDetail) bool { return now.Job.Update > d.Job.Update || !goesOn(now) })
 				}
-				return p, nil
-			},
-			Take: func(_ int, f errand.Found) error {
-				f.Seconds = 0
-				out = append(out, f)
 				return nil
-			},
+			})
+			if err != nil || !reflect.DeepEqual(got, idle) {
+				t.Errorf("during training the attack has other results; %v", err)
+			}
+			if j := k.Show(id).Job; j.State != mppb.Job_DONE || j.Update != 4 || j.Updates != 4 || j.Workers != 0 {
+				t.Errorf("the attack ends as %v", j)
+			}
+			SameBits(t, "with an attack", k.Finish(training), want)
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
-		return out
 	}
-	idle := attacked()
-	over := k.Slowly(1)
-	id := k.Submit(s)
-	k.Until(id, "some updates", func(d *mppb.JobDetail) bool { return d.Job.Update >= 1 })
-	beside := 0
-	for goesOn(k.Show(id)) {
-		if got := attacked(); !reflect.DeepEqual(got, idle) {
-			t.Fatal("beside training the errand finds something else")
-		}
-		beside++
-		over()
+}
+
+func TestAnAttackJobThroughFaults(t *testing.T) {
+	t.Parallel()
+	k := New(t, Config{Coordinators: 3})
+	one, _ := k.pair()
+	a := newAttacker(t, k)
+	want, _, err := a.run(nil)
+	if err != nil {
+		t.Fatal(err)
 	}
-	SameBits(t, "with errands beside it", k.Finish(id), want)
-	if text := k.Story(id); beside == 0 {
-		t.Errorf("no errand ran beside the job:\n%s", text)
+	got, id, err := a.run(func(part int, id string) error {
+		if part == 0 {
+			one.Kill()
+			k.KillCoordinator(k.Leader())
+			k.Leader()
+		}
+		return nil
+	})
+	if err != nil || !reflect.DeepEqual(got, want) || k.Show(id).Job.State != mppb.Job_DONE {
+		t.Errorf("after the loss of a worker and the leader: %v, or other results:\n%s", err, k.Story(id))
+	}
+	if _, id, err = a.run(func(int, string) error { return errors.New("disk full") }); err == nil || k.Show(id).Job.State != mppb.Job_FAILED || k.Show(id).Job.Reason != "disk full" {
+		t.Errorf("a client's error: %v, and the job is %v", err, k.Show(id).Job)
+	}
+	a.cluster.Dial = func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() } // the job cannot finish
+	ended := make(chan error)
+	go func() { _, _, err := a.run(nil); ended <- err }()
+	k.Eventually("a fourth job", func() bool {
+		return k.Client().Do(t.Context(), func(ctx context.Context, conn grpc.ClientConnInterface) error {
+			_, err := mppb.NewClusterClient(conn).Steer(ctx, &mppb.SteerRequest{Id: "job-4", Verb: mppb.SteerRequest_CANCEL})
+			return err
+		}) == nil
+	})
+	if err := <-ended; err == nil || !strings.Contains(err.Error(), "job-4 is cancelled") {
+		t.Errorf("a cancelled attack returns %v", err)
 	}
 }
 

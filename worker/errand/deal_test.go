@@ -2,90 +2,73 @@ package errand
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"strings"
 	"testing"
 )
 
-// Every line is a script of what happens and what the deal answers.
+// In a script, ?W asks for a part for worker W, !W finishes it, -W fails on it, and <W returns the worker to the scheduler.
 func TestWhoGetsWhichPart(t *testing.T) {
-	for _, c := range []struct{ name, parts, script, want string }{
-		{"one worker has two at a time, in order", "4", "+1 ?1 ?1 ?1 !1/0 ?1 !1/1 ?1 !1/2 ?1 !1/3 ?1", "0 1 - first 2 first - first 3 first - left 0"},
-		{"two share, and leave the last ones to whoever is free", "5", "+1 +2 ?1 ?2 ?1 ?2 !1/0 ?1", "0 1 2 - first - left 4"},
-		{"a stranger gets nothing", "2", "?7", "- left 2"},
-		{"who dies gives its parts back", "4", "+1 +2 ?1 ?1 ?2 -1 !2/2 ?2 ?2", "0 1 2 ends 1 of 0 first 0 1 left 3"},
-		{"who is idle takes what another still has", "2", "+1 +2 ?1 ?2 !2/1 ?2 ?2 !2/0 ?2 !1/0", "0 1 first 0 - first - late left 0"},
-		{"a third one does not", "1", "+1 +2 +3 ?1 ?2 ?3", "0 0 - left 1"},
-		{"a part that ends worker after worker is known by that", "2", "+1 ?1 -1 +2 ?2 -2 +3 ?3 -3", "0 ends 1 of 0 0 ends 2 of 0 0 ends 3 of 0 left 2"},
-		{"one worker that ends again and again is one", "1", "+1 ?1 -1 +1 ?1 -1", "0 ends 1 of 0 0 ends 1 of 0 left 1"},
-		{"who dies idle ends with nothing", "1", "+1 -1", "idle left 1"},
+	for _, c := range []struct {
+		name         string
+		parts        int
+		script, want string
+	}{
+		{"one worker gets them in order", 3, "?1 !1 ?1 !1 ?1 !1 ?1", "0 first 1 first 2 first -"},
+		{"the next part goes to the first idle worker", 5, "?1 ?2 !2 ?2 !1 ?1", "0 1 first 2 first 3"},
+		{"a failed worker's part goes first", 4, "?1 ?2 -1 !2 ?2", "0 1 failures:1 first 0"},
+		{"an idle worker duplicates a part", 2, "?1 ?2 !2 ?2 !2 ?2 !1", "0 1 first 0 first - late"},
+		{"a third one does not", 1, "?1 ?2 ?3", "0 0 -"},
+		{"failures are counted by part", 2, "?1 -1 ?2 -2 ?3 -3", "0 failures:1 0 failures:2 0 failures:3"},
+		{"one worker counts once", 1, "?1 -1 ?1 -1", "0 failures:1 0 failures:1"},
+		{"a returned worker is no failure", 1, "?1 <1 ?2", "0 failures:0 0"},
+		{"nor is one that fails on a finished part", 1, "?1 ?2 !1 -2", "0 0 first failures:0"},
 	} {
-		var parts int
-		fmt.Sscan(c.parts, &parts)
-		d := newDeal(parts)
+		d, has := make(deal, c.parts), map[uint64]int{}
 		var got []string
 		for _, word := range strings.Fields(c.script) {
-			var worker uint64
-			var part int
-			fmt.Sscanf(word[1:], "%d/%d", &worker, &part)
-			switch word[0] {
-			case '+':
-				d.join(worker)
+			switch worker := uint64(word[1] - '0'); word[0] {
 			case '?':
-				if i, ok := d.next(worker); ok {
-					got = append(got, fmt.Sprint(i))
-				} else {
-					got = append(got, "-")
-				}
+				i, ok := d.next()
+				has[worker], got = i, append(got, map[bool]string{true: fmt.Sprint(i), false: "-"}[ok])
 			case '!':
-				got = append(got, map[bool]string{true: "first", false: "late"}[d.done(worker, part)])
-			case '-':
-				if i, ends := d.leave(worker); i >= 0 {
-					got = append(got, fmt.Sprintf("ends %d of %d", ends, i))
-				} else {
-					got = append(got, "idle")
-				}
+				got = append(got, map[bool]string{true: "first", false: "late"}[d.finish(has[worker])])
+			default:
+				got = append(got, fmt.Sprint("failures:", d.release(has[worker], worker, word[0] == '-')))
 			}
 		}
-		got = append(got, fmt.Sprintf("left %d", d.todo))
 		if text := strings.Join(got, " "); text != c.want {
 			t.Errorf("%s:\n got %s\nwant %s", c.name, text, c.want)
 		}
 	}
 }
 
-// Whatever workers do, every part is done in the end, and none is with more than two.
+// Whatever workers do, every part is finished once, and none is with more than two.
 func TestEveryPartIsDone(t *testing.T) {
 	const parts, workers = 37, 5
 	for seed := range uint64(50) {
-		d, done := newDeal(parts), 0
-		for w := range uint64(workers) {
-			d.join(w)
-		}
-		for step := uint64(0); d.todo > 0; step++ {
+		d, has, finished, random := make(deal, parts), map[uint64]int{}, map[int]int{}, rand.New(rand.NewPCG(seed, 0))
+		for step := 0; len(finished) < parts; step++ {
 			if step > 10000 {
-				t.Fatalf("seed %d: %d parts are left", seed, d.todo)
+				t.Fatalf("seed %d: only %d parts are done", seed, len(finished))
 			}
-			lot := (step + seed*1009) * 0x9e3779b97f4a7c15 >> 33
-			w := lot % workers
-			switch has := d.hands[w]; {
-			case lot/workers%11 == 0:
-				d.leave(w)
-				d.join(w)
-			case len(has) > 0 && lot/workers%3 == 0:
-				if d.done(w, has[0]) {
-					done++
+			w := random.Uint64N(workers)
+			part, busy := has[w]
+			switch delete(has, w); {
+			case !busy:
+				if i, ok := d.next(); ok {
+					has[w] = i
 				}
-			default:
-				d.next(w)
+			case random.IntN(4) == 0:
+				d.release(part, w, true)
+			case d.finish(part):
+				finished[part]++
 			}
-			for i, p := range d.parts {
-				if p.holders < 0 || p.holders > 2 {
-					t.Fatalf("seed %d: part %d is with %d workers", seed, i, p.holders)
+			for i, p := range d {
+				if p.holders < 0 || p.holders > 2 || finished[i] > 1 {
+					t.Fatalf("seed %d: part %d is with %d workers, and was finished %d times", seed, i, p.holders, finished[i])
 				}
 			}
-		}
-		if done != parts {
-			t.Errorf("seed %d: %d parts were done first, want %d", seed, done, parts)
 		}
 	}
 }

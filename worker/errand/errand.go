@@ -1,11 +1,8 @@
-// Package errand is what a cluster's workers do for clients beside their training: attacks on the images that these send.
+// Package errand attacks one batch of images, on a local device or on the workers of an attack job.
 //
-// It owns the computing of one part of an attack, which is the same code for a lone device and for a worker, the service that
-// a worker offers, and the crowd of workers that a client hands parts to. It must never import the worker or the coordinator:
-// a worker lends it device and door, and a client knows the coordinators by mppb alone.
+// The coordinators decide which workers a job has. This package must never import them or the worker: a worker lends it a device and a port.
 //
-// Start reading at Order and Networks.Attack (attack.go), then server.go for the worker's side and crowd.go for the client's;
-// deal.go, which is pure, says who gets which part. worker/DESIGN.md says why.
+// Start reading at Networks.Attack (attack.go), then Cluster.Run (cluster.go) for the client's side and server.go for the worker's.
 package errand
 
 import (
@@ -63,6 +60,13 @@ type Batch struct {
 	IDs    []int32
 	Labels []int64 // Unknown: what the measured network says of the image before the attack
 	Pixels []byte  // preprocessed for the measured network: RGB, [N S S 3]
+}
+
+// Part is one attack on one batch.
+type Part struct {
+	Order Order
+	Batch
+	Pictures Pictures
 }
 
 // Unknown is the label of an image without one.

@@ -22,7 +22,7 @@ func TestNetConvertsToItsOwnInput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := weights(t, 4, 3)
+	w := untrained(t, 4, 3)
 	onDevice(t, func(s *ops.Scope) error {
 		m, err := w.Build(s, ModelOptions(job.FP32))
 		if err != nil {

@@ -10,9 +10,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// Work that others ask for runs between a guest's steps, as if the guest were not: with the device's threads, and with graphs
-// recorded even where the guest records none.
-func TestAGuestGivesWay(t *testing.T) {
+// Work that others ask for runs between a long task's steps, as if the long task were not: with the device's threads, and with graphs
+// recorded even where the long task records none.
+func TestALongTaskYields(t *testing.T) {
 	d, err := OpenDevice(DeviceConfig{GPU: CPU, Threads: 2})
 	if err != nil {
 		t.Fatal(err)
@@ -21,20 +21,24 @@ func TestAGuestGivesWay(t *testing.T) {
 	ctx := t.Context()
 	asked, done := make(chan struct{}), make(chan error, 1)
 	var within, threads, ran atomic.Int64
-	err = d.DoBeside(ctx, 1, func(s *Scope, g *Guest) error {
-		if d.now != 1 {
-			t.Errorf("the guest computes with %d threads, want 1", d.now)
+	_ = d.Do(ctx, func(s *Scope) error { s.TF32(true); return nil }) // as training with --precision tf32 does
+	err = d.DoYielding(ctx, 1, func(s *Scope, yield func()) error {
+		if d.now != 1 || d.tf32 {
+			t.Errorf("the long task computes with %d threads and TF32 %t, want 1 and false", d.now, d.tf32)
 		}
-		g.GiveWay(ctx) // nobody waits
+		yield() // nobody waits
 		within.Store(1)
 		go func() {
 			close(asked)
 			err := d.Do(ctx, func(s *Scope) error {
 				ran.Store(within.Load())
 				threads.Store(int64(d.now))
+				if !d.tf32 {
+					t.Error("other work has lost TF32")
+				}
 				x := s.Leaf(From(s, []float32{3}, 1))
 				if got := Values[float32](s, s.Grad(s.Sum(s.Mul(x, x)), x)[0]); len(got) != 1 || got[0] != 6 {
-					t.Errorf("beside a guest the gradient is %v, want 6", got)
+					t.Errorf("beside a long task the gradient is %v, want 6", got)
 				}
 				return s.Err()
 			})
@@ -46,15 +50,15 @@ func TestAGuestGivesWay(t *testing.T) {
 		<-asked
 		s.NoGrad(func() {
 			for len(done) == 0 { // the other one asks whenever its goroutine runs
-				g.GiveWay(ctx)
+				yield()
 			}
 			x := s.Leaf(From(s, []float32{3}, 1))
 			if y := s.Mul(x, x); Defined(y) && requiresGrad(s, y) {
-				t.Error("after others had the device, the guest records a graph where it wants none")
+				t.Error("after others had the device, the long task records a graph where it wants none")
 			}
 		})
-		if d.now != 1 {
-			t.Errorf("after others had the device the guest computes with %d threads, want 1", d.now)
+		if d.now != 1 || d.tf32 {
+			t.Errorf("after yielding, the long task computes with %d threads and TF32 %t, want 1 and false", d.now, d.tf32)
 		}
 		within.Store(2)
 		return nil
@@ -63,9 +67,9 @@ func TestAGuestGivesWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	if ran.Load() != 1 || threads.Load() != 2 {
-		t.Errorf("the other work ran at %d with %d threads, want at 1, within the guest's, with 2", ran.Load(), threads.Load())
+		t.Errorf("the other work ran at %d with %d threads, want at 1, within the long task's, with 2", ran.Load(), threads.Load())
 	}
-	if err := d.Do(ctx, func(*Scope) error { threads.Store(int64(d.now)); return nil }); err != nil || threads.Load() != 3 || d.Threads() != 3 {
+	if err := d.Do(ctx, func(*Scope) error { threads.Store(int64(d.now)); return nil }); err != nil || threads.Load() != 3 || d.Threads() != 3 || !d.tf32 {
 		t.Errorf("afterwards there are %d threads, want 3, as was asked for meanwhile; %v", threads.Load(), err)
 	}
 }
@@ -80,8 +84,8 @@ func requiresGrad(s *Scope, y torch.Tensor) bool {
 	return !failed
 }
 
-// While others use the device, they have it for as long as the guest's step took, not for one call alone.
-func TestAGuestSharesEvenly(t *testing.T) {
+// While others use the device, they have it for as long as the long task's step took, not for one call alone.
+func TestALongTaskSharesEvenly(t *testing.T) {
 	d, err := OpenDevice(DeviceConfig{GPU: CPU, Threads: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -95,14 +99,14 @@ func TestAGuestSharesEvenly(t *testing.T) {
 		}
 	}()
 	before, after := 0, 0
-	err = d.DoBeside(ctx, 1, func(_ *Scope, g *Guest) error {
+	err = d.DoYielding(ctx, 1, func(_ *Scope, yield func()) error {
 		for calls == before { // until the other one is there
-			g.GiveWay(ctx)
+			yield()
 		}
 		before = calls
 		for after = calls; after == before; after = calls { // it may not have asked again yet
-			g.since = time.Now().Add(-20 * time.Millisecond) // a step of that length
-			g.GiveWay(ctx)
+			time.Sleep(20 * time.Millisecond) // a step of that length
+			yield()
 		}
 		return nil
 	})

@@ -1,19 +1,21 @@
 package errand
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"mp/attack"
@@ -38,6 +40,7 @@ type stage struct {
 	networks []network.Network
 	client   *client.Client
 	workers  atomic.Pointer[[]*mppb.WorkerInfo]
+	last     atomic.Pointer[mppb.AttendRequest]
 	short    bool // two parts are enough
 }
 
@@ -45,10 +48,10 @@ func newStage(t *testing.T) *stage {
 	t.Helper()
 	s := &stage{t: t}
 	s.val = paint(t, 1)
-	s.networks = []network.Network{weights(t, 4, 3), weights(t, 4, 8)}
+	s.networks = []network.Network{untrained(t, 4, 3), untrained(t, 4, 8)}
 	s.workers.Store(&[]*mppb.WorkerInfo{})
 	server := grpc.NewServer()
-	mppb.RegisterClusterServer(server, roster{stage: s})
+	mppb.RegisterAttacksServer(server, scheduler{stage: s})
 	address := serve(t, server)
 	var err error
 	if s.client, err = client.NewClient(client.ClientConfig{Addresses: []string{address}}); err != nil {
@@ -78,8 +81,8 @@ func open(t *testing.T, dir string, split data.Split) *pack.Pack {
 	return p
 }
 
-// weights is an untrained network.
-func weights(t *testing.T, classes int, seed uint64) network.Network {
+// untrained is an untrained network.
+func untrained(t *testing.T, classes int, seed uint64) network.Network {
 	t.Helper()
 	n := network.Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
 	onDevice(t, func(s *ops.Scope) error {
@@ -120,14 +123,17 @@ func onDevice(t *testing.T, f func(*ops.Scope) error) {
 	}
 }
 
-// roster is a coordinator that says who is there.
-type roster struct {
-	mppb.UnimplementedClusterServer
+// scheduler is a coordinator that gives a job every worker that is fit.
+type scheduler struct {
+	mppb.UnimplementedAttacksServer
 	*stage
 }
 
-func (r roster) Workers(context.Context, *mppb.WorkersRequest) (*mppb.WorkersReply, error) {
-	return &mppb.WorkersReply{Workers: *r.workers.Load(), FailAfterMs: 2000}, nil
+func (s scheduler) Attend(_ context.Context, r *mppb.AttendRequest) (*mppb.AttendReply, error) {
+	s.last.Store(r)
+	all := *s.workers.Load()
+	fit := slices.DeleteFunc(slices.Clone(all), func(w *mppb.WorkerInfo) bool { return slices.Contains(r.Unfit, w.Worker) })
+	return &mppb.AttendReply{Job: &mppb.Job{Id: "job-1"}, Workers: fit, Present: uint32(len(all)), Usable: uint32(len(fit)), FailAfterMs: 2000}, nil
 }
 
 // serve starts a server and returns its address.
@@ -151,7 +157,7 @@ func (s *stage) join(address string) {
 // worker starts a worker as it should be, changed before.
 func (s *stage) worker(change ...func(*ServerConfig)) *grpc.Server {
 	s.t.Helper()
-	c := ServerConfig{Device: device(s.t), Version: "test", FailAfter: func() time.Duration { return 2 * time.Second }, Progress: func() uint64 { return 0 }}
+	c := ServerConfig{Device: device(s.t), Version: "test", FailAfter: func() time.Duration { return 2 * time.Second }, Progress: func() uint64 { return 0 }, Logger: slog.New(slog.DiscardHandler)}
 	for _, f := range change {
 		f(&c)
 	}
@@ -167,7 +173,7 @@ func (s *stage) worker(change ...func(*ServerConfig)) *grpc.Server {
 }
 
 // strange starts a worker that does what f says.
-func (s *stage) strange(f func(grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error) {
+func (s *stage) strange(f func(mppb.Errands_ComputeServer) error) {
 	server := grpc.NewServer()
 	mppb.RegisterErrandsServer(server, odd{attack: f})
 	s.join(serve(s.t, server))
@@ -175,31 +181,25 @@ func (s *stage) strange(f func(grpc.BidiStreamingServer[mppb.ToErrand, mppb.From
 
 type odd struct {
 	mppb.UnimplementedErrandsServer
-	attack func(grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error
+	attack func(mppb.Errands_ComputeServer) error
 }
 
-func (o odd) Attack(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
+func (o odd) Compute(stream mppb.Errands_ComputeServer) error {
 	return o.attack(stream)
 }
 
-// ready says that parts may come, and waits for one.
-func ready(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
-	if _, err := stream.Recv(); err != nil {
-		return err
-	}
-	if err := stream.Send(&mppb.FromErrand{Message: &mppb.FromErrand_Ready{Ready: &mppb.ErrandReady{}}}); err != nil {
-		return err
-	}
-	_, err := stream.Recv()
-	return err
+// ready receives the networks and a part.
+func ready(stream mppb.Errands_ComputeServer) error {
+	w := newWire(stream, func() {})
+	return cmp.Or(w.receive(&setup{}), w.receive(&Part{}))
 }
 
-func (s *stage) config() CrowdConfig {
-	return CrowdConfig{Client: s.client, Version: "test", Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1, Wait: 300 * time.Millisecond}
+func (s *stage) config() Cluster {
+	return Cluster{Client: s.client, Version: "test", Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1, Wait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
 }
 
 // parts are the images in twos, with two attacks on each.
-func (s *stage) parts(c CrowdConfig) []Part {
+func (s *stage) parts(c Cluster) []Part {
 	var out []Part
 	for from := 0; from < s.val.Len(); from += 2 {
 		for _, name := range []string{"pgd", "fgsm"} {
@@ -222,7 +222,7 @@ func (s *stage) parts(c CrowdConfig) []Part {
 }
 
 // alone computes the parts with one device.
-func (s *stage) alone(c CrowdConfig) []Found {
+func (s *stage) alone(c Cluster) []Found {
 	s.t.Helper()
 	var out []Found
 	onDevice(s.t, func(scope *ops.Scope) error {
@@ -249,18 +249,14 @@ func (s *stage) alone(c CrowdConfig) []Found {
 }
 
 // crowd has the parts computed by whoever is there.
-func (s *stage) crowd(c CrowdConfig) ([]Found, error) {
+func (s *stage) crowd(c Cluster) ([]Found, error) {
 	s.t.Helper()
-	w, err := NewCrowd(c)
-	if err != nil {
-		return nil, err
-	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Minute) // a busy machine is slow, a crowd that hangs is wrong
 	defer cancel()
 	parts := s.parts(c)
 	var out []Found
 	came := map[int]bool{}
-	err = w.Run(ctx, Task{
+	err := c.Run(ctx, Task{
 		Parts: len(parts), Part: func(i int) (Part, error) { return parts[i], nil }, Came: func(i int) { came[i] = true },
 		Take: func(i int, f Found) error {
 			if i != len(out) || !came[i] {
@@ -296,17 +292,20 @@ func TestAnyCrowdFindsTheSame(t *testing.T) {
 	s.worker()
 	s.worker()
 	same("three workers")
-	s.strange(func(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error { // as one that is killed
+	s.strange(func(stream mppb.Errands_ComputeServer) error { // as one that is killed
 		if err := ready(stream); err != nil {
 			return err
 		}
 		return status.Error(codes.Unavailable, "going away")
 	})
-	s.strange(func(grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error { // as one whose memory is full
+	s.strange(func(mppb.Errands_ComputeServer) error { // as one whose memory is full
 		return status.Error(codes.Aborted, "out of memory")
 	})
-	s.worker(func(c *ServerConfig) { c.Version = "another" })
+	s.join(serve(t, grpc.NewServer())) // as one of another version
 	same("three workers among others of no use")
+	if r := s.last.Load(); r.End != mppb.Job_DONE || r.Done != uint64(len(want)) {
+		t.Errorf("the job ends with %v, want DONE and %d parts", r, len(want))
+	}
 }
 
 // A worker of whom nothing is heard loses its part to another one, here to one that comes only then.
@@ -316,11 +315,12 @@ func TestASilentWorkerLosesItsPart(t *testing.T) {
 	c := s.config()
 	c.Networks, c.Wait = c.Networks[:1], time.Minute
 	want := s.alone(c)
-	given := make(chan struct{}, lives)
-	s.strange(func(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
+	given := make(chan struct{}, maxFailures)
+	s.strange(func(stream mppb.Errands_ComputeServer) error {
 		if err := ready(stream); err != nil {
 			return err
 		}
+		s.workers.Store(&[]*mppb.WorkerInfo{}) // as the leader does when heartbeats stop
 		<-stream.Context().Done()
 		given <- struct{}{}
 		return nil
@@ -338,45 +338,45 @@ func TestASilentWorkerLosesItsPart(t *testing.T) {
 	}
 }
 
-// What ends a talk by itself is silence, or work that stands still; never work that goes on, nor idleness.
+// A link ends by itself if its worker has a part and makes no progress; never while it works or is idle.
 func TestSilenceAndStandstill(t *testing.T) {
+	t.Parallel()
+	var work atomic.Uint64
 	for _, c := range []struct {
-		name string
-		held int
-		says func(i int) *mppb.FromErrand // nil: nothing
-		want string                       // empty: it goes on
+		name     string
+		idle     bool
+		progress func() uint64 // of a real worker whose device is busy; nil: the worker is silent
+		want     string        // empty: the link stays
 	}{
-		{"silence", 1, nil, "no heartbeat for 80ms"},
-		{"standstill", 1, func(int) *mppb.FromErrand { return &mppb.FromErrand{Progress: 7} }, "has made no progress for 240ms"},
-		{"work", 1, func(i int) *mppb.FromErrand { return &mppb.FromErrand{Progress: uint64(i)} }, ""},
-		{"idleness", 0, func(int) *mppb.FromErrand { return &mppb.FromErrand{Progress: 7} }, ""},
+		{"silence", false, nil, "has made no progress for 200ms"},
+		{"standstill", false, func() uint64 { return 7 }, "has made no progress for 200ms"},
+		{"work", false, func() uint64 { return work.Add(1) }, ""},
+		{"idleness", true, func() uint64 { return 7 }, ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			ctx, cancel := context.WithCancel(t.Context())
-			h := &hand{worker: &mppb.WorkerInfo{}, pace: pace{silence: 80 * time.Millisecond, stuck: 240 * time.Millisecond}, parts: make(chan numbered, ahead)}
-			if c.want == "" { // a busy machine must not pass for silence
-				h.pace = pace{silence: 800 * time.Millisecond, stuck: time.Second}
+			t.Parallel()
+			s, stuck := &stage{t: t}, 200*time.Millisecond
+			s.workers.Store(&[]*mppb.WorkerInfo{})
+			if c.progress == nil {
+				s.strange(func(stream mppb.Errands_ComputeServer) error { <-stream.Context().Done(); return nil })
+			} else {
+				busy := &Server{c: ServerConfig{FailAfter: func() time.Duration { return 10 * time.Millisecond }, Progress: c.progress}} // its turn never comes
+				s.strange(func(stream mppb.Errands_ComputeServer) error {
+					return busy.run(stream.Context(), newWire(stream, func() {}), 1, nil)
+				})
 			}
-			enough := time.Now().Add(3 * h.pace.stuck / 2)
-			talk := talk{hand: h, ctx: ctx, ready: true, held: make([]numbered, c.held)}
-			heard, spoken := make(chan *mppb.FromErrand), make(chan struct{})
-			go func() { // an unbuffered message is heard when it is sent
-				defer close(spoken)
-				for i := 1; c.says != nil && ctx.Err() == nil; i++ {
-					select {
-					case heard <- c.says(i):
-					case <-ctx.Done():
-					}
-					if c.want == "" && time.Now().After(enough) {
-						cancel()
-					}
-					time.Sleep(time.Millisecond)
-				}
-			}()
-			err := talk.loop(make(chan *mppb.ToErrand), heard, make(chan error))
-			cancel()
-			<-spoken
-			if c.want == "" && !errors.Is(err, context.Canceled) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+			patience := time.Minute
+			if c.want == "" { // a busy machine must not pass for silence
+				stuck, patience = time.Second, 1500*time.Millisecond
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			defer cancel()
+			l := &link{worker: (*s.workers.Load())[0], parts: make(chan Part, 1)}
+			if !c.idle {
+				l.parts <- Part{}
+			}
+			err := (&Cluster{}).serve(ctx, l, stuck, nil)
+			if !strings.Contains(fmt.Sprint(err), cmp.Or(c.want, "deadline exceeded")) && (c.want != "" || status.Code(err) != codes.DeadlineExceeded) {
 				t.Errorf("got %v, want %q", err, c.want)
 			}
 		})
@@ -388,29 +388,37 @@ func TestACrowdOfNoUse(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		build func(*stage)
-		ask   func(*CrowdConfig)
+		ask   func(*Cluster)
 		is    error
 		want  []string
 	}{
 		{"nobody", func(*stage) {}, nil, ErrNobody, []string{"start some with `mp worker`"}},
-		{"a wrong token", func(s *stage) { s.worker() }, func(c *CrowdConfig) {
+		{"a wrong token", func(s *stage) { s.worker() }, func(c *Cluster) {
 			server := grpc.NewServer(grpc.UnaryInterceptor(func(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error) {
 				return nil, status.Error(codes.Unauthenticated, "the token is wrong")
 			}))
-			mppb.RegisterClusterServer(server, mppb.UnimplementedClusterServer{})
+			mppb.RegisterAttacksServer(server, mppb.UnimplementedAttacksServer{})
 			var err error
 			if c.Client, err = client.NewClient(client.ClientConfig{Addresses: []string{serve(t, server)}}); err != nil {
 				t.Fatal(err)
 			}
 			t.Cleanup(func() { c.Client.Close() })
 		}, ErrRefused, []string{"rejected by the cluster: the token is wrong"}},
-		{"another version", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Version = "newer" }, ErrRefused, []string{"worker 1: this worker is mp test", "you are mp newer"}},
-		{"a network that nobody knows", func(s *stage) { s.worker() }, func(c *CrowdConfig) { c.Networks = []network.Network{{Arch: "alexnet"}} }, ErrRefused, []string{`"alexnet"`}},
-		{"a worker without errands", func(s *stage) { s.join(serve(t, grpc.NewServer())) }, nil, ErrRefused, []string{"it does not support remote attacks"}},
-		{"nobody at the address", func(s *stage) { s.join("127.0.0.1:1") }, nil, ErrNobody, []string{"0 of 6 parts", "worker 1: unreachable at 127.0.0.1:1"}},
+		{"another version", func(s *stage) { s.worker() }, func(c *Cluster) { c.Version = "newer" }, ErrRefused, []string{"worker 1: this worker is mp test", "you are mp newer"}},
+		{"a network that nobody knows", func(s *stage) { s.worker() }, func(c *Cluster) { c.Networks = []network.Network{{Arch: "alexnet"}} }, ErrRefused, []string{`"alexnet"`}},
+		{"an old coordinator", func(*stage) {}, func(c *Cluster) {
+			c.Client, _ = client.NewClient(client.ClientConfig{Addresses: []string{serve(t, grpc.NewServer())}})
+			t.Cleanup(func() { c.Client.Close() })
+		}, ErrRefused, []string{"it does not support attack jobs"}},
+		{"a worker without errands", func(s *stage) { s.join(serve(t, grpc.NewServer())) }, nil, ErrNobody, []string{"it does not support attack jobs"}},
+		{"nobody at the address", func(s *stage) {
+			l := testutil.Listen(t)
+			s.join(l.Addr().String())
+			l.Close()
+		}, nil, ErrNobody, []string{"0 of 6 parts", "worker 1: unreachable at "}},
 		{"a part that no worker survives", func(s *stage) {
 			for range 3 {
-				s.strange(func(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
+				s.strange(func(stream mppb.Errands_ComputeServer) error {
 					if err := ready(stream); err != nil {
 						return err
 					}
@@ -419,13 +427,13 @@ func TestACrowdOfNoUse(t *testing.T) {
 			}
 		}, nil, nil, []string{"model output contains NaN for sample 0"}},
 		{"a worker that answers nonsense", func(s *stage) {
-			s.strange(func(stream grpc.BidiStreamingServer[mppb.ToErrand, mppb.FromErrand]) error {
+			s.strange(func(stream mppb.Errands_ComputeServer) error {
 				if err := ready(stream); err != nil {
 					return err
 				}
-				return stream.Send(&mppb.FromErrand{Message: &mppb.FromErrand_Found{Found: &mppb.AttackFound{Clean: []int32{1}}}})
+				return newWire(stream, func() {}).encoder.Encode(reply{&Found{Clean: [][]int{{1}}}})
 			})
-		}, nil, ErrNobody, []string{"the result for 2 images has 1 and 0 classes"}},
+		}, nil, ErrNobody, []string{"invalid result for 2 images"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s.workers.Store(&[]*mppb.WorkerInfo{})
@@ -447,120 +455,49 @@ func TestACrowdOfNoUse(t *testing.T) {
 	}
 }
 
-// Networks stay with a worker, two of them, by content; damaged ones do not arrive.
+// A worker gets the networks once for all parts of a job.
 func TestNetworksTravelOnce(t *testing.T) {
 	s := newStage(t)
-	s.short = true
-	asked := &atomic.Int32{}
-	device := device(t)
-	errands := NewServer(ServerConfig{Device: device, Version: "test", FailAfter: func() time.Duration { return time.Second }, Progress: func() uint64 { return 0 }})
-	t.Cleanup(func() {
-		errands.Close()
-		device.Close()
+	var built atomic.Int32
+	s.worker(func(c *ServerConfig) {
+		c.Logger = slog.New(counter{slog.DiscardHandler, "remote attack started", &built})
 	})
-	server := grpc.NewServer(grpc.StreamInterceptor(func(srv any, stream grpc.ServerStream, _ *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-		return handler(srv, counted{stream, asked})
-	}))
-	mppb.RegisterErrandsServer(server, errands)
-	s.join(serve(t, server))
-	c := s.config()
-	for i, want := range []int32{2, 0, 1, 1} {
-		asked.Store(0)
-		if i == 2 {
-			c.Networks[1] = weights(t, 4, 99)
-		}
-		if i == 3 {
-			c.Networks[0] = weights(t, 4, 100)
-		}
-		if _, err := s.crowd(c); err != nil || asked.Load() != want {
-			t.Errorf("errand %d brought %d networks, want %d; %v", i, asked.Load(), want, err)
-		}
-	}
-	p, err := newParcel(s.networks[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, harm := range []func(*mppb.FilePart){
-		func(f *mppb.FilePart) { f.Data = append([]byte{}, f.Data...); f.Data[5]++ },
-		func(f *mppb.FilePart) {
-			f.Data = append([]byte{}, f.Data...)
-			f.Data[5]++
-			f.Crc32C = client.Checksum(f.Data)
-		},
-		func(f *mppb.FilePart) { f.Offset++ },
-	} {
-		a, damaged := arrival{name: p.name}, false
-		for i, piece := range p.pieces() {
-			if i == len(p.pieces())-1 {
-				harm(piece)
-			}
-			if _, err := a.take(piece); err != nil {
-				damaged = true
-			}
-		}
-		if !damaged {
-			t.Error("a damaged network arrives")
-		}
+	if found, err := s.crowd(s.config()); err != nil || len(found) != 6 || built.Load() != 1 {
+		t.Errorf("%d parts took %d transfers of the networks, want 6 and 1; %v", len(found), built.Load(), err)
 	}
 }
 
-// counted counts the networks that a worker asks for.
-type counted struct {
-	grpc.ServerStream
-	asked *atomic.Int32
+// counter counts a log message.
+type counter struct {
+	slog.Handler
+	message string
+	count   *atomic.Int32
 }
 
-func (c counted) SendMsg(m any) error {
-	if f, ok := m.(*mppb.FromErrand); ok {
-		c.asked.Add(int32(len(f.GetReady().GetLacks())))
+func (counter) Enabled(context.Context, slog.Level) bool { return true }
+
+func (c counter) Handle(_ context.Context, r slog.Record) error {
+	if r.Message == c.message {
+		c.count.Add(1)
 	}
-	return c.ServerStream.SendMsg(m)
+	return nil
 }
 
-// More errands than a worker has room for wait, with signs of life, until one ends.
-func TestAnErrandWaitsForRoom(t *testing.T) {
+// Clients that share a worker take turns, and each gets its own results.
+func TestJobsTakeTurnsOnAWorker(t *testing.T) {
 	s := newStage(t)
-	s.worker(func(c *ServerConfig) { c.FailAfter = func() time.Duration { return 80 * time.Millisecond } })
-	conn, err := grpc.NewClient("passthrough:///"+(*s.workers.Load())[0].Address, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	config := s.config()
-	crowd, err := NewCrowd(config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var streams []mppb.Errands_AttackClient
-	for range openErrands + 1 {
-		stream, err := mppb.NewErrandsClient(conn).Attack(t.Context())
-		if err == nil {
-			err = stream.Send(&mppb.ToErrand{Message: &mppb.ToErrand_Errand{Errand: crowd.errand}})
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(streams) < openErrands {
-			for m := (*mppb.FromErrand)(nil); m.GetReady() == nil; { // it has its place
-				if m, err = stream.Recv(); err != nil {
-					t.Fatal(err)
-				}
+	s.short = true
+	s.worker(func(c *ServerConfig) { c.FailAfter = func() time.Duration { return 20 * time.Millisecond } })
+	var all sync.WaitGroup
+	for _, networks := range [][]network.Network{s.networks, s.networks[:1], s.networks[1:]} {
+		c := s.config()
+		c.Networks = networks
+		want := s.alone(c)
+		all.Go(func() {
+			if got, err := s.crowd(c); err != nil || !reflect.DeepEqual(got, want) {
+				t.Errorf("a shared worker gives other results than one device; %v", err)
 			}
-		}
-		streams = append(streams, stream)
+		})
 	}
-	last := streams[openErrands]
-	for range 5 {
-		if m, err := last.Recv(); err != nil || m.Message != nil {
-			t.Fatalf("one errand too many hears %v, %v; want signs of life alone", m, err)
-		}
-	}
-	if err := streams[0].CloseSend(); err != nil {
-		t.Fatal(err)
-	}
-	for m := (*mppb.FromErrand)(nil); m.GetReady() == nil; {
-		if m, err = last.Recv(); err != nil {
-			t.Fatal(err)
-		}
-	}
+	all.Wait()
 }

@@ -1,0 +1,70 @@
+package coordinator
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/coordinator/membership"
+	"mp/internal/plain"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+)
+
+type attacks struct {
+	mppb.UnimplementedAttacksServer
+	*Coordinator
+}
+
+// Attend submits an attack job, renews its lease or ends it.
+func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.AttendReply, error) {
+	r := c.leading.Load()
+	if r == nil {
+		return nil, c.notLeader()
+	}
+	var command membership.Command
+	switch end := map[mppb.Job_State]membership.JobState{mppb.Job_DONE: membership.JobDone, mppb.Job_FAILED: membership.JobFailed, mppb.Job_CANCELLED: membership.JobCancelled}[req.End]; {
+	case end != "":
+		command.SetAttack = &membership.SetAttack{Job: req.Job, State: end, Reason: req.Reason, Done: req.Done}
+	case req.Job != "":
+	case c.cfg.Version != "" && req.Version != c.cfg.Version:
+		return nil, status.Errorf(codes.FailedPrecondition, "the cluster runs mp %s and you are mp %s: use the same on both sides", c.cfg.Version, req.Version)
+	case !r.upgraded(ctx):
+		return nil, status.Error(codes.FailedPrecondition, "a coordinator runs an older version or has been down since the upgrade; run this version on all coordinators")
+	default:
+		if command.Submit = (&membership.Submit{Spec: plain.JSON(req.Spec), Key: req.Key, Attack: &membership.Attack{Parts: req.Parts}}); c.cfg.Trust != nil {
+			command.Submit.By = client.Who(ctx)
+		}
+	}
+	if command.Submit != nil || command.SetAttack != nil {
+		result, err := r.propose(ctx, command)
+		if err := c.grpcError(result, err); err != nil {
+			return nil, err
+		}
+		req.Job = result.Job
+	}
+	reply := &mppb.AttendReply{FailAfterMs: milliseconds(c.times.FailAfter)}
+	err := c.withSeen(ctx, func(s *membership.State, seen func(uint64) membership.Seen) {
+		if j := s.Job(req.Job); j != nil && j.Attack != nil {
+			reply.Job = fromJob(s, j)
+			reply.Present, reply.Usable = r.decider.Attend(r.now(), j, req.Done, req.Unfit)
+			for _, id := range reply.Job.WorkerIds {
+				reply.Workers = append(reply.Workers, fromWorker(s, s.Worker(id), seen(id)))
+			}
+		}
+	})
+	if err == nil && reply.Job == nil {
+		err = status.Errorf(codes.NotFound, "the attack job %s was removed", req.Job)
+	}
+	return reply, err
+}
+
+// upgraded reports whether every coordinator can apply this version's commands. A cluster that has just started may have to find out first.
+func (r *leaderLoop) upgraded(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	r.raiseLevel(ctx)
+	return ctx.Err() == nil
+}

@@ -1,0 +1,69 @@
+package membership
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestAttackJobs(t *testing.T) {
+	s := newTestCluster(t)
+	attended := map[string][]uint64{} // by job: its unfit workers
+	// expect runs script commands and two seconds, and compares each job's state and number of workers.
+	expect := func(want string, commands ...string) {
+		t.Helper()
+		for _, c := range commands {
+			if c == "attack" {
+				attended[s.apply(Command{Submit: &Submit{Spec: json.RawMessage(`{"batch-size":5}`), Attack: &Attack{Parts: 9}}}).Job] = nil
+			} else if err := s.do(strings.Fields(c)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for end := s.now + 2*time.Second; s.now < end; s.step() {
+			for id, unfit := range attended {
+				s.leader.Attend(s.now, s.state.Job(id), 3, unfit)
+			}
+		}
+		s.compare()
+		var got []string
+		for _, j := range s.state.Jobs {
+			n := len(s.state.Attackers(j))
+			if v := s.state.ViewOf(j.ID); v != nil {
+				n = len(v.Members)
+			}
+			got = append(got, fmt.Sprint(j.State, " ", n))
+		}
+		if text := strings.Join(got, ", "); text != want {
+			t.Fatalf("after %q: got %s, want %s\n%s", commands, text, want, &s.out)
+		}
+	}
+	expect("queued 0", "cluster level=5", "attack")
+	expect("running 4", "worker 1 2 3 4 arith=A", "worker 5 arith=B")
+	expect("running 2, running 2", "kill 5", "submit epochs=1000")
+	training, before := s.state.Job("job-2"), s.state.Sequence
+	update := training.Update
+	expect("running 2, running 2", "leader b")
+	if j := s.state.Job("job-1"); training.Update <= update || j.Update != 3 || j.Updates() != 9 || s.state.Sequence != before+1 {
+		t.Errorf("training went from update %d to %d, the attack is at %d of %d, or a new leader moved workers:\n%s", update, training.Update, j.Update, j.Updates(), &s.out)
+	}
+	if r := s.apply(Command{Steer: &Steer{Job: "job-1", Verb: Pause}}); !errors.Is(r.Err, ErrState) {
+		t.Errorf("pausing an attack: %v", r.Err)
+	}
+	expect("running 1, running 2, running 1", "attack")
+	expect("running 2, running 2, cancelled 0", "steer job-3 cancel")
+	unfit := s.state.Attackers(s.state.Job("job-1"))
+	attended["job-1"] = unfit
+	expect("running 1, running 3, cancelled 0") // the fourth worker has the state
+	attended["job-1"] = nil
+	expect("running 1, running 1, cancelled 0", "kill 2", "kill 3", "kill 4")
+	clear(attended)
+	expect("running 1, running 1, cancelled 0", "run 10s")
+	expect("cancelled 0, running 1, cancelled 0", "run 2s")
+	expect("cancelled 0, running 3, cancelled 0", "worker 6 7 arith=A")
+	if strings.Contains(s.out.String(), "rolled back") {
+		t.Errorf("training lost work:\n%s", &s.out)
+	}
+}
