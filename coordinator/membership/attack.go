@@ -89,6 +89,9 @@ func (l *Leader) Attend(now time.Duration, j *Job, done uint64, unfit []uint64) 
 func (l *Leader) attacks(now time.Duration, s *State, demands []demand, grants []grant) (out []Command) {
 	var jobs []*Job
 	var borrowers []borrower
+	for _, p := range l.roll {
+		p.lentTo = ""
+	}
 	for _, j := range s.Jobs {
 		x, term := l.leases[j.ID], max(10*l.c.Times.FailAfter, 15*time.Second)
 		switch {
@@ -116,7 +119,7 @@ func (l *Leader) attacks(now time.Duration, s *State, demands []demand, grants [
 		for _, w := range slices.Sorted(slices.Values(lent)) {
 			p := l.roll[w]
 			c.Workers, names, c.Binding = append(c.Workers, p.w.ID), append(names, p.w.short()), j.Binding.or(p.binding())
-			c.State, c.Reason = JobRunning, "attacking on "+list(names)
+			c.State, c.Reason, p.lentTo = JobRunning, "attacking on "+list(names), j.ID
 		}
 		if clip(c.Reason, maxText/2) != j.Reason || !slices.Equal(c.Workers, j.Attack.Workers) || x.done > j.Update && now >= x.recorded+l.c.Times.Progress {
 			x.recorded, out = now, append(out, Command{SetAttack: c})

@@ -63,7 +63,7 @@ func TestAttackJobs(t *testing.T) {
 	expect("running 1, running 1, cancelled 0", "run 10s")
 	expect("cancelled 0, running 1, cancelled 0", "run 2s")
 	expect("cancelled 0, running 3, cancelled 0", "worker 6 7 arith=A")
-	if strings.Contains(s.out.String(), "rolled back") {
-		t.Errorf("training lost work:\n%s", &s.out)
+	if log := s.out.String(); strings.Contains(log, "rolled back") || !strings.Contains(log, " borrows worker ") {
+		t.Errorf("training lost work, or its events do not name the borrower:\n%s", &s.out)
 	}
 }

@@ -65,6 +65,7 @@ type peer struct {
 	home   *controller // see findHomes
 	job    *controller // that may put it in a view
 	yields bool        // that job must give it up
+	lentTo string      // an attack job that has it
 }
 
 func (l *liveness) peer(now time.Duration, worker uint64) *peer {
