@@ -104,7 +104,7 @@ func TestShortHelpFitsAndFullHelpIsComplete(t *testing.T) {
 		if rows > 50 || !strings.Contains(short, "`"+path+" --help`") {
 			t.Errorf("%s -h takes %d rows, or does not point to --help:\n%s", path, rows, short)
 		}
-		if _, byName, _ := callMain(append([]string{"help"}, strings.Fields(path)[1:]...)...); byName != full {
+		if _, byName, _ := callMain(append([]string{"help"}, strings.Fields(path)[1:]...)...); byName != full && path != "mp recipes" { // also a page
 			t.Errorf("help %s differs from --help:\n%s", path, byName)
 		}
 		c.Flags().VisitAll(func(f *pflag.Flag) {

@@ -15,8 +15,8 @@ func newRecipesCommand(e *cli.Env) *cobra.Command {
 		Use:   "recipes [NAME]",
 		Short: "List the training recipes, or print one",
 		Long: "List the recipes of `mp train --recipe`, with the dataset, source, result (top-1 in percent) and cost of the published ones.\n\n" +
-			"With NAME, print that recipe as a job file for --job. A published recipe lists where mp differs from the original.",
-		Example:   "  mp recipes\n  mp recipes rice2020 > job.yaml\n  mp train cifar10 --job job.yaml",
+			"With NAME, print that recipe as a job file for --job. A published recipe lists where mp differs from the original. See also `mp help recipes`.",
+		Example:   "  mp recipes\n  mp recipes rice2020 | tee job.yaml\n  mp train cifar10 --job job.yaml",
 		Args:      cli.AtMostOneArg("NAME"),
 		ValidArgs: job.RecipeNames(),
 		RunE: func(_ *cobra.Command, args []string) error {

@@ -23,7 +23,7 @@ func topics() []topic {
 		{"quickstart", "From an empty folder to a trained model", "quickstart.md"},
 		{"images", "Train on your own images: folders, lists and archives", "data.md"},
 		{"commands", "Commands, flags, job files and exit codes", "commands.md"},
-		{"recipes", "Recipes, built-in models and the Muon optimizer", "recipes.md"},
+		{"recipes", "Published and built-in recipes, schedules and Muon", "recipes.md"},
 		{"course", "The MiniPlaces course exercises, with commands", "course.md"},
 		{"own-networks", "Train your own PyTorch model", "own-networks.md"},
 		{"fine-tuning", "Pretrained models, class imbalance and early stopping", "fine-tuning.md"},
