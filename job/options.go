@@ -115,7 +115,7 @@ func Options() []Option {
 		{Name: "pad-crop", Group: images, Optional: true, Help: "pad images by this many pixels and crop them at random, in place of the shift of --augment flip; 0 disables it", Field: func(s *Spec) any { return &s.PadCrop }},
 		{Name: "pad-mode", Group: images, Optional: true, Help: "padding of --pad-crop; default: zeros", Field: func(s *Spec) any { return &s.PadMode }, Words: []string{PadZeros, PadReflect}},
 		{Name: "crop-scale", Group: images, Optional: true, Help: "minimum area of a random resized crop, as a fraction of the image, such as 0.08; 0 uses that of --augment", Field: func(s *Spec) any { return &s.CropScale }},
-		{Name: "rand-augment", Group: images, Optional: true, Help: "magnitude of RandAugment, up to 10; 0 disables it", Field: func(s *Spec) any { return &s.RandAugment }},
+		{Name: "rand-augment", Group: images, Optional: true, Help: "magnitude of RandAugment, in levels from 0 to 10; 0 disables it", Field: func(s *Spec) any { return &s.RandAugment }},
 		{Name: "erase", Group: images, Optional: true, Help: "probability of random erasing; 0 uses that of --augment", Field: func(s *Spec) any { return &s.Erase }},
 		{Name: "noise", Group: images, Optional: true, Help: "standard deviation of Gaussian noise added to pixel values in [0, 1], for randomized smoothing; 0 disables it", Field: func(s *Spec) any { return &s.Noise }},
 		{Name: "label-smoothing", Group: images, Help: "label smoothing factor", Field: func(s *Spec) any { return &s.LabelSmoothing }},

@@ -7,6 +7,8 @@
 # gpu-batch: 80
 # unchecked: The repository does not state the number of GPUs, so the batch size assumes eight. Its script is for
 #   ConvNeXt-B; the result is that of ConvNeXt-T without a convolutional stem.
+#   The script starts from random weights; the README says that the released models start from naturally trained ones,
+#   as this recipe does.
 # differences:
 #   - The convolutional stem of their best models is not built in.
 #   - mp keeps the input normalization of the pretrained weights; the authors do not normalize.
