@@ -50,7 +50,7 @@ func shortened(t *testing.T, r job.RecipeInfo) []string {
 	side, model, more := 32, "wrn-10-1", []string{}
 	switch {
 	case r.Dataset == "ImageNet":
-		side, model, more = 48, "resnet18", []string{"--image-size", "32"}
+		side, more = 48, []string{"--image-size", "32"}
 	case strings.HasPrefix(r.Model(), "dm-"):
 		model = "dm-wrn-10-1-silu"
 	case strings.Contains(r.Model(), "resnet110"):
