@@ -26,6 +26,7 @@ Long tests
   make race              all packages under the race detector
   make fuzz              every fuzz target for ten minutes (FUZZTIME=)
   make goldens           the attacks against all golden images (MPTEST_SHARED=DIR: the reference files)
+  make recipes-check     every published recipe against PyTorch, on two workers and on simulated GPUs; mixed GPUs
   make differential      300 random cases against PyTorch, 40 minutes (CASES=, SEED=)
   make pretrained-check  Hugging Face models and exports against timm, transformers and onnxruntime; the examples
   make ratios            step speed relative to PyTorch against docs/benchmarks.md; needs an idle machine (RATIOS=REGEXP)
@@ -121,7 +122,7 @@ GO_SRC      = $(shell find . -path ./build -prune -o -name '*.go' -print) go.mod
 JOBS       := $(shell expr $$(nproc) + 1) # one of them fetches
 Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
-.PHONY: FORCE help goldens memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios benchmarks differential pretrained-check nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
+.PHONY: FORCE help goldens recipes-check memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios benchmarks differential pretrained-check nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv env proto clean
 
 # A step's seconds on one slow core, its name and its command. scripts/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
@@ -363,6 +364,9 @@ race: libs
 
 goldens: libs
 	go test -tags long -timeout 60m ./attack
+
+recipes-check: gpu-pretend venv
+	go test -tags long -timeout 60m -run 'Recipe|UnlikeGPUs' ./worker/train ./test/pretendgpu
 
 FUZZTIME ?= 10m
 fuzz: libs

@@ -166,7 +166,10 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 		for _, p := range packs {
 			defer p.Close()
 		}
-		if o.upload {
+		if !o.upload {
+			packs = packs[2:] // no worker's --data provides the pack of --extra-data
+		}
+		if len(packs) > 0 {
 			if dataset, err = packFiles(ctx, e, packs); err != nil {
 				return err
 			}

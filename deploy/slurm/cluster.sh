@@ -56,7 +56,7 @@ mp coordinator --listen "0.0.0.0:$port" --advertise "$MP_COORDINATOR" --data-dir
 coordinator=$!
 trap 'kill $coordinator 2>/dev/null; wait $coordinator || :' EXIT
 
-mp submit "$@" --key "$cluster"
+mp submit --upload=false "$@" --key "$cluster" # the workers read DATA themselves
 
 # If the first node fails, this script dies with it, and Slurm would wait for the time limit. The workers requeue the job instead.
 export MP_COORDINATOR_TIMEOUT=60s MP_ON_COORDINATOR_TIMEOUT="scontrol requeue $SLURM_JOB_ID"
