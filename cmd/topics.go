@@ -24,6 +24,7 @@ func topics() []topic {
 		{"images", "Train on your own images: folders, lists and archives", "data.md"},
 		{"commands", "Commands, flags, job files and exit codes", "commands.md"},
 		{"recipes", "Published and built-in recipes, schedules and Muon", "recipes.md"},
+		{"models", "Built-in models, and checkpoints of their authors", "models.md"},
 		{"course", "The MiniPlaces course exercises, with commands", "course.md"},
 		{"own-networks", "Train your own PyTorch model", "own-networks.md"},
 		{"fine-tuning", "Pretrained models, class imbalance and early stopping", "fine-tuning.md"},
