@@ -126,7 +126,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 	if withLedger {
 		fmt.Fprintln(out, "\nLedger")
 		once := "every image once"
-		if d.Job.Parsed.Sampling == job.SamplingBalanced {
+		if d.Job.Parsed.Sampling == job.SamplingBalanced || d.Job.Parsed.ExtraData != "" {
 			once = "every sample once"
 		}
 		return writeLedger(out, d.Ledger, once)

@@ -21,13 +21,13 @@ export function showGoodput(run) {
 export function showLedger(run) {
   const l = run.ledger, whole = l.filter(e => e.whole), proven = l.filter(e => e.proven);
   $('ledger-box').hidden = l.length === 0;
-  text($('ledger-note'), l.length > 0 ? `${count(proven.length)} of ${times(whole.length, 'complete epoch')} verified: every image was used exactly once${l[0].held_out > 0 ? `; ${count(l[0].held_out)} are held out of training and never used` : ''}${l[0].left_out > 0 ? `; ${times(l[0].left_out, 'file')} cannot be read and ${l[0].left_out === 1 ? 'is' : 'are'} not counted` : ''}.`
+  text($('ledger-note'), l.length > 0 ? `${count(proven.length)} of ${times(whole.length, 'complete epoch')} verified: every sample was used exactly once${l[0].held_out > 0 ? `; ${count(l[0].held_out)} are held out of training and never used` : ''}${l[0].left_out > 0 ? `; ${times(l[0].left_out, 'file')} cannot be read and ${l[0].left_out === 1 ? 'is' : 'are'} not counted` : ''}.`
     : run.cluster === 'knows' ? 'No committed steps yet.' : 'The ledger is stored at the coordinator that ran the job, not in the run’s directory; this page’s coordinator does not know the job.');
   put($('ledger-rows'), l.map(e => el('tr', {},
     el('th', { scope: 'row', class: 'num' }, count(e.epoch)),
     ...[e.images, e.expected_images, e.missing, e.repeated].map(n => el('td', { class: 'num' }, count(n))),
     el('td', {}, el('code', {}, e.hash)), el('td', {}, e.expected_hash ? el('code', {}, e.expected_hash) : dash),
-    el('td', {}, e.proven ? (e.held_out > 0 ? 'every image once, except held-out images' : 'every image once') : e.whole ? el('strong', {}, 'NOT VERIFIED') : 'in progress'))));
+    el('td', {}, e.proven ? (e.held_out > 0 ? 'every sample once, except held-out images' : 'every sample once') : e.whole ? el('strong', {}, 'NOT VERIFIED') : 'in progress'))));
 }
 
 export function showCheckpoints(run) {
