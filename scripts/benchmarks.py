@@ -36,10 +36,12 @@ def tables(bf16: bool) -> dict[str, Table]:
     modes = "fp32,channels_last" + (",bf16" if bf16 else "")
     return {
         "step": Table([f"step --mode {modes} --seconds 2"]),
-        "small": Table([
-            f"step --model preactresnet18,resnet110,wrn-28-4,dm-wrn-28-4-silu --image-size 32 --mode {modes} --seconds 1",
-            "attack --training --pytorch --model preactresnet18,wrn-34-1 --strategy pgd --image-size 32 --batch-size 16 --seconds 1",
-        ]),
+        "small": Table(
+            [
+                f"step --model preactresnet18,resnet110,wrn-28-4,dm-wrn-28-4-silu --image-size 32 --mode {modes} --seconds 1",
+                "attack --training --pytorch --model preactresnet18,wrn-34-1 --strategy pgd --image-size 32 --batch-size 16 --seconds 1",
+            ]
+        ),
         "workers": Table(["step --workers 2 --data-path --model simplenet,scenenet --seconds 2"], r"workers$|hidden|1 process of"),
         "ring": Table(["ring --workers 2 --size 1.4,44"]),
         "conv": Table(["conv --batch-size 32 --repetitions 3"], r"^all|^training step$"),

@@ -2,10 +2,9 @@
 # source: https://github.com/YisenWang/MART
 # dataset: CIFAR-10
 # classes: 10
-# published: 83.07 clean, 55.57 PGD-20 (eps 0.031; unchecked)
+# published: in the paper only
 # cost: 170 PFLOP
 # gpu-batch: 128
-# unchecked: The published result is attributed to the paper and was not checked against it; the repository has none.
 # differences:
 #   - mp holds out 1,000 training images and selects the best checkpoint by PGD-10 on them. The authors train on all
 #     images and measure PGD-20 on the test set; --adv-watch-images 0 trains on all.

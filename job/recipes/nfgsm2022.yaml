@@ -2,10 +2,9 @@
 # source: https://github.com/pdejorge/N-FGSM
 # dataset: CIFAR-10
 # classes: 10
-# published: 80.58 clean, 48.12 PGD-50 (unchecked)
+# published: in the paper only
 # cost: 8 PFLOP
 # gpu-batch: 128
-# unchecked: The published result is attributed to the paper and was not checked against it; the repository has none.
 # differences:
 #   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
 #     accuracy.

@@ -7,8 +7,8 @@ import os
 from collections import OrderedDict
 
 import generate
-import torch.nn as nn
 import torch.nn.functional as F
+from torch import nn
 
 CLASSES = generate.CLASSES = 10
 
@@ -73,8 +73,15 @@ class PostAct(nn.Module):
 
 def wrn(count, width):
     def block(a, b, s):
-        return PreAct(F.relu, False, bn1=nn.BatchNorm2d(a), conv1=conv(a, b, 3, s), bn2=nn.BatchNorm2d(b), conv2=conv(b, b, 3),
-                      convShortcut=conv(a, b, 1, s) if a != b else None)
+        return PreAct(
+            F.relu,
+            False,
+            bn1=nn.BatchNorm2d(a),
+            conv1=conv(a, b, 3, s),
+            bn2=nn.BatchNorm2d(b),
+            conv2=conv(b, b, 3),
+            convShortcut=conv(a, b, 1, s) if a != b else None,
+        )
 
     body = {f"block{i}": named(layer=s) for i, s in enumerate(stages(block, 16, [16 * width, 32 * width, 64 * width], [count] * 3), 1)}
     return named(conv1=conv(3, 16, 3), **body, bn1=nn.BatchNorm2d(64 * width), act=nn.ReLU(), pool=pooled(), fc=nn.Linear(64 * width, CLASSES))
@@ -82,18 +89,33 @@ def wrn(count, width):
 
 def dm_wrn(count, width):
     def block(a, b, s):
-        return PreAct(F.silu, False, batchnorm_0=nn.BatchNorm2d(a), conv_0=SameConv(a, b, s), batchnorm_1=nn.BatchNorm2d(b), conv_1=conv(b, b, 3),
-                      shortcut=conv(a, b, 1, s) if a != b else None)
+        return PreAct(
+            F.silu,
+            False,
+            batchnorm_0=nn.BatchNorm2d(a),
+            conv_0=SameConv(a, b, s),
+            batchnorm_1=nn.BatchNorm2d(b),
+            conv_1=conv(b, b, 3),
+            shortcut=conv(a, b, 1, s) if a != b else None,
+        )
 
     body = nn.Sequential(*[named(block=s) for s in stages(block, 16, [16 * width, 32 * width, 64 * width], [count] * 3)])
-    return named(init_conv=conv(3, 16, 3), layer=body, batchnorm=nn.BatchNorm2d(64 * width), act=nn.SiLU(), pool=pooled(),
-                 logits=nn.Linear(64 * width, CLASSES))
+    return named(
+        init_conv=conv(3, 16, 3), layer=body, batchnorm=nn.BatchNorm2d(64 * width), act=nn.SiLU(), pool=pooled(), logits=nn.Linear(64 * width, CLASSES)
+    )
 
 
 def preactresnet18(raw, final):
     def block(a, b, s):
-        return PreAct(F.relu, raw, bn1=nn.BatchNorm2d(a), conv1=conv(a, b, 3, s), bn2=nn.BatchNorm2d(b), conv2=conv(b, b, 3),
-                      shortcut=nn.Sequential(conv(a, b, 1, s)) if a != b else None)
+        return PreAct(
+            F.relu,
+            raw,
+            bn1=nn.BatchNorm2d(a),
+            conv1=conv(a, b, 3, s),
+            bn2=nn.BatchNorm2d(b),
+            conv2=conv(b, b, 3),
+            shortcut=nn.Sequential(conv(a, b, 1, s)) if a != b else None,
+        )
 
     body = {f"layer{i}": s for i, s in enumerate(stages(block, 64, [64, 128, 256, 512], [2] * 4), 1)}
     last = {"bn": nn.BatchNorm2d(512), "act": nn.ReLU()} if final else {}
@@ -102,8 +124,15 @@ def preactresnet18(raw, final):
 
 def dm_preactresnet18():
     def block(a, b, s):
-        return PreAct(F.silu, True, batchnorm_0=nn.BatchNorm2d(a), conv_2d_1=SameConv(a, b, s), batchnorm_1=nn.BatchNorm2d(b), conv_2d_2=conv(b, b, 3),
-                      shortcut=SameConv(a, b, s) if a != b else None)
+        return PreAct(
+            F.silu,
+            True,
+            batchnorm_0=nn.BatchNorm2d(a),
+            conv_2d_1=SameConv(a, b, s),
+            batchnorm_1=nn.BatchNorm2d(b),
+            conv_2d_2=conv(b, b, 3),
+            shortcut=SameConv(a, b, s) if a != b else None,
+        )
 
     body = {f"layer_{i}": s for i, s in enumerate(stages(block, 64, [64, 128, 256, 512], [2] * 4))}
     return named(conv_2d=conv(3, 64, 3), **body, batchnorm=nn.BatchNorm2d(512), act=nn.SiLU(), pool=pooled(), logits=nn.Linear(512, CLASSES))
@@ -122,8 +151,9 @@ def resnet50():
         return PostAct([conv(a, b // 4, 1), conv(b // 4, b // 4, 3, s), conv(b // 4, b, 1)], "downsample", a, b, s)
 
     body = {f"layer{i}": s for i, s in enumerate(stages(block, 64, [256, 512, 1024, 2048], [3, 4, 6, 3]), 1)}
-    return named(conv1=conv(3, 64, 7, 2), bn1=nn.BatchNorm2d(64), act=nn.ReLU(), maxpool=nn.MaxPool2d(3, 2, 1), **body, pool=pooled(),
-                 fc=nn.Linear(2048, CLASSES))
+    return named(
+        conv1=conv(3, 64, 7, 2), bn1=nn.BatchNorm2d(64), act=nn.ReLU(), maxpool=nn.MaxPool2d(3, 2, 1), **body, pool=pooled(), fc=nn.Linear(2048, CLASSES)
+    )
 
 
 NETWORKS = {
