@@ -232,27 +232,28 @@ func (l *Leader) bindings(s *State, j *Job, fits []fit) []Binding {
 		}
 	}
 	var spec struct{ Device string }
-	cpu := false // --device cpu counts only where it is a choice
+	chosen := false // --device counts only where it is a choice; any GPU index stands for all GPUs
 	if bound.Arithmetic == "" && slices.ContainsFunc(l.roll, (*peer).gpu) && slices.ContainsFunc(l.roll, func(p *peer) bool { return !p.gpu() }) {
-		cpu = json.Unmarshal(j.Spec, &spec) == nil && spec.Device == "cpu"
+		chosen = json.Unmarshal(j.Spec, &spec) == nil && spec.Device != "" && spec.Device != "auto"
 	}
+	wanted := func(p *peer) bool { return !chosen || p.gpu() == (spec.Device != "cpu") }
 	var all []Binding
 	generation := map[string]int{}
 	for i, p := range l.roll {
-		if b := bound.or(p.binding()); fits[i] != unfit && !(cpu && p.gpu()) && bound.matches(p.binding()) && !slices.Contains(all, b) {
+		if b := bound.or(p.binding()); fits[i] != unfit && wanted(p) && bound.matches(p.binding()) && !slices.Contains(all, b) {
 			all = append(all, b)
 		}
 	}
 	for i, p := range l.roll {
 		for k, name := range p.offer.Arithmetics {
 			generation[name] = max(generation[name], len(p.offer.Arithmetics)-k)
-			if fits[i] != unfit && !(cpu && p.gpu()) && s.Level >= concurrentLevel && bound.Arithmetic == "" && !slices.ContainsFunc(all, func(b Binding) bool { return b.Arithmetic == name }) {
+			if fits[i] != unfit && wanted(p) && s.Level >= concurrentLevel && bound.Arithmetic == "" && !slices.ContainsFunc(all, func(b Binding) bool { return b.Arithmetic == name }) {
 				all = append(all, Binding{Arithmetic: name})
 			}
 		}
 	}
-	if len(all) == 0 && cpu { // no CPU has the data yet
-		bound.Arithmetic = l.roll[slices.IndexFunc(l.roll, func(p *peer) bool { return !p.gpu() })].w.Hello.Arithmetic
+	if len(all) == 0 && chosen { // no such worker has the data yet
+		bound.Arithmetic = l.roll[slices.IndexFunc(l.roll, wanted)].w.Hello.Arithmetic
 	}
 	if len(all) == 0 {
 		return []Binding{bound}
