@@ -27,6 +27,7 @@ type jobFlags struct {
 	file    string
 	gpu     int
 	cpu     bool
+	noMuon  bool // the default recipe must not use Muon
 }
 
 // maxJobFile bounds a job file in bytes; a run's own is about 1 kB, with the weights of many classes up to 64.
@@ -71,7 +72,7 @@ func addJobFlags(e *cli.Env, c *cobra.Command) (*jobFlags, error) {
 // resolve returns the run that the flags, the job file and, below both, base describe; data is the argument DATA, or
 // empty when the job file names it. The run is valid.
 func (j *jobFlags) resolve(data string, base ...job.Layer) (job.Spec, error) {
-	if said, err := j.said(); err == nil && len(base) == 0 && j.file == "" && job.PrefersFast(said) { // job files and runs keep their meaning
+	if said, err := j.said(); err == nil && len(base) == 0 && j.file == "" && !j.noMuon && job.PrefersFast(said) { // job files and runs keep their meaning
 		base = []job.Layer{func(s *job.Spec) error { s.Recipe = job.RecipeFast; return nil }}
 	}
 	layers, err := j.layers(data, base)

@@ -35,6 +35,14 @@ func TestSubmitRefusesSchedulingOptionsThatCannotWork(t *testing.T) {
 	}
 }
 
+func TestMixedDevicesNeedNoOtherFlag(t *testing.T) {
+	t.Parallel()
+	_, _, stderr := callMain("submit", "--mixed-devices", "--coordinator", (&fakeCluster{}).serve(t))
+	if !strings.Contains(stderr, "upgrade the coordinators") { // the fake one drops the option
+		t.Errorf("the job did not reach the coordinator: %s", stderr)
+	}
+}
+
 // The images are deleted before any worker exists. A worker then restarts with an older instruction set to join a limited one, and again with
 // its own for the next job. Each job has the weights of its arithmetic.
 func TestWorkersTakeTheDatasetAndArithmeticOfEachJob(t *testing.T) {

@@ -80,6 +80,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 			}
 			base, o.unset.WatchImages = layers, was.openWatch
 		}
+		flags.noMuon = o.mixed
 		spec, err := flags.resolve(dir, base...)
 		if err != nil {
 			return err
