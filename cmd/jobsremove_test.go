@@ -40,7 +40,7 @@ func TestAJobOnACoordinatorsImagesIsRemoved(t *testing.T) {
 	says(done, "job-1", "jobs", "remove", "--older-than", "1ns", "--yes")
 	says(refused, `unknown job "job-1"`, "jobs", "show", "1")
 	testutil.Until(t, "the run is gone", func() bool {
-		found, _ := filepath.Glob(filepath.Join(runs, "*"))
+		found, _ := filepath.Glob(filepath.Join(runs, "[^.]*"))
 		return len(found) == 0
 	})
 }

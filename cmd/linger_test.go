@@ -65,7 +65,7 @@ func TestACoordinatorLingersUntilTheJobIsSaved(t *testing.T) {
 	if worker.Code != localcluster.ExitDrained {
 		t.Errorf("the worker ended with %d:\n%s", worker.Code, strings.Join(localcluster.LastLines(worker.Log, 20), "\n"))
 	}
-	found, err := filepath.Glob(filepath.Join(runs, "*"))
+	found, err := filepath.Glob(filepath.Join(runs, "[^.]*"))
 	if err != nil || len(found) != 1 {
 		t.Fatalf("runs %v, %v", found, err)
 	}

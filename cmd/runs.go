@@ -131,7 +131,7 @@ func listRuns(e *cli.Env, dir string) ([]runEntry, error) {
 	for _, f := range folders {
 		path := filepath.Join(dir, f.Name())
 		if !cli.Exists(filepath.Join(path, checkpoint.JobFile)) {
-			if !e.Quiet {
+			if !e.Quiet && !strings.HasPrefix(f.Name(), ".") { // a coordinator keeps datasets in a hidden folder
 				fmt.Fprintf(e.Stderr, "skipped %s: not a run directory (no %s)\n", plain.Escape(path), checkpoint.JobFile)
 			}
 			continue

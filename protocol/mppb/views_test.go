@@ -60,12 +60,14 @@ func TestNothingOfAViewIsLeftOut(t *testing.T) {
 			m.Set(f, protoreflect.ValueOfUint32(7))
 		case f.Kind() == protoreflect.BoolKind:
 			m.Set(f, protoreflect.ValueOfBool(true))
+		case f.Name() == "data":
+			v.Data = &Dataset{TrainSha256: "hash"}
 		default:
 			t.Fatalf("this test does not know fields like %s", f.Name())
 		}
 	}
 	v.Members = []*Member{{Worker: 3}}
-	for _, before := range []*View{{Number: 1}, {Number: 1, Job: v.Job, Spec: v.Spec, Members: v.Members}} {
+	for _, before := range []*View{{Number: 1}, {Number: 1, Job: v.Job, Spec: v.Spec, Data: v.Data, Members: v.Members}} {
 		if got, err := v.Since(before).After(before); err != nil || !proto.Equal(got, v) {
 			t.Errorf("got %v, %v; want %v", got, err, v)
 		}
