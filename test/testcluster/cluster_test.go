@@ -305,7 +305,7 @@ func TestAFinishedRunIsFetchedFromAnyNode(t *testing.T) {
 	}
 }
 
-// A worker that cannot belong is refused with one clear error, and the job does not mind.
+// A worker on a device in use is refused with one clear error, and one with other images downloads the job's. Neither changes the weights.
 func TestStrangersAreRefused(t *testing.T) {
 	t.Parallel()
 	s, want := alone(t, job.ModelSimpleNet)
@@ -314,18 +314,12 @@ func TestStrangersAreRefused(t *testing.T) {
 	over := k.Slowly(2)
 	id := k.Submit(s)
 	k.Until(id, "some updates", func(d *mppb.JobDetail) bool { return d.Job.Update >= 2 })
-	for _, c := range []struct {
-		name, want string
-		change     func(*worker.Config)
-	}{
-		{"device", "cpu:0", func(c *worker.Config) { c.Machine = "machine-1" }},
-		{"images", "images", func(c *worker.Config) { c.Train = c.Val }},
-	} {
-		w := k.Start(c.name, c.change)
-		if err := k.Ended(w); !errors.Is(err, worker.ErrRefused) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("a worker of another %s ended with %v, want ErrRefused that tells of %q", c.name, err, c.want)
-		}
+	twin := k.Start("device", func(c *worker.Config) { c.Machine = "machine-1" })
+	if err := k.Ended(twin); !errors.Is(err, worker.ErrRefused) || !strings.Contains(err.Error(), "cpu:0") {
+		t.Errorf("a worker on a device in use ended with %v, want ErrRefused that names cpu:0", err)
 	}
+	k.Start("images", func(c *worker.Config) { c.Train = c.Val })
+	k.Until(id, "the worker with other images has joined the job", func(d *mppb.JobDetail) bool { return d.Job.Workers == 2 })
 	over()
 	SameBits(t, "connections from outside", k.Finish(id), want)
 }
