@@ -133,6 +133,7 @@ type Drill struct {
 	model        string        // empty: as asked for
 	failAfter    time.Duration // 0: as asked for
 	lasts        time.Duration // how long the job must last, about; 0: 20 s
+	others       time.Duration // how long its other jobs take, about
 	spec         func(*job.Spec)
 	run          func(ctx context.Context, r *drillRun) error
 }
@@ -146,7 +147,7 @@ func (d Drill) job() time.Duration {
 }
 
 // takes is about how long the drill does on an idle machine: processes start and end too.
-func (d Drill) takes() time.Duration { return d.job() + 10*time.Second }
+func (d Drill) takes() time.Duration { return d.job() + d.others + 10*time.Second }
 
 // errNotHeld is returned when a drill has failed.
 var errNotHeld = errors.New("failed")

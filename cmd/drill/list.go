@@ -69,7 +69,7 @@ func drills() []Drill {
 		{Number: 27, Name: "pack", What: "a bit flips in an image on a worker's disk", run: drillPack},
 		{Number: 28, Name: "churn", What: "for 40 s, one of eight workers is killed or started every 0.5 to 2 s", lasts: longer, spec: eightShards, run: drillChurn},
 		{Number: 30, Name: "everybody", What: "all workers die at once and are restarted", run: drillEverybody},
-		{Number: 31, Name: "sharing", What: "five jobs on three datasets share six workers of two kinds, one job is urgent, and workers are killed", model: small, lasts: long, run: drillSharing},
+		{Number: 31, Name: "sharing", What: "five jobs on three datasets share six workers of two kinds, one job is urgent, and workers are killed", model: small, lasts: long, others: 3 * time.Minute, run: drillSharing},
 	}
 }
 
