@@ -34,7 +34,7 @@ Long tests
   make soak              random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
 
 Measure
-  make benchmarks        regenerate the speed tables of docs/benchmarks.md; 15 minutes on an idle machine (ONLY=REGEXP)
+  make benchmarks        regenerate the speed tables of docs/benchmarks.md; 22 minutes on an idle machine (ONLY=REGEXP)
   make memory-bench      measure the memory of workers with 103 million parameters
 
 GPU
