@@ -25,7 +25,7 @@ const stepsTable = "STEPS_TABLE"
 
 // workload is a training whose steps are counted, with one shard per GPU.
 type workload struct {
-	model, strategy string // the strategy may be "natural", or "muon" for that with the recipe fast, and may be followed by a precision other than bf16
+	model, strategy string // the strategy may be "natural", or "muon" for that with the recipe fast, and may be followed by a precision other than bf16, and that by flags
 	gpus            int
 	transport       string
 }
@@ -40,6 +40,7 @@ func workloads() []workload {
 	}
 	all := []workload{{job.ModelSceneNet, pgd + " fp16", 1, "auto"}, {job.ModelSceneNet, pgd + " fp16", 2, "nccl"}, {job.ModelSceneNet, job.Muon, 1, "auto"}}
 	all = append(all, workload{"preactresnet18", pgd + " fp16", 1, "auto"}, workload{"resnet110", natural, 1, "auto"}, workload{"dm-wrn-16-2-silu", trades, 2, "nccl"})
+	all = append(all, workload{"wrn-10-1", "apgd bf16 --adv-norm l2 --augment flip --pad-crop 4 --pad-mode reflect", 1, "auto"}, workload{"wrn-10-1", natural + " bf16 --noise 0.25", 1, "auto"})
 	for _, m := range job.ModelNames() {
 		if m != job.ModelSceneNet {
 			all = append(all, workload{m, natural, 1, "auto"})
@@ -70,15 +71,17 @@ func (w workload) args() []string {
 		batch = "128"
 	}
 	strategy, precision, _ := strings.Cut(w.strategy, " ")
+	precision, more, _ := strings.Cut(precision, " ")
 	args := []string{"--model", model, "--image-size", size, "--batch-size", batch, "--precision", cmp.Or(precision, job.BF16), "--gpus", "all", "--shards", fmt.Sprint(w.gpus),
 		"--allreduce", w.transport}
+	args = append(args, strings.Fields(more)...)
 	if w.gpus > 2 { // not much longer: an idle run ends only after several such timeouts
 		args = append(args, "--fail-after", "3s")
 	}
 	if w.strategy == job.Muon {
 		return append(args, "--recipe", job.RecipeFast)
 	}
-	if args = append(args, "--recipe", job.RecipeBest); w.strategy != "natural" {
+	if args = append(args, "--recipe", job.RecipeBest); strategy != "natural" {
 		args = append(args, "--adversarial", strategy, "--adv-steps", "10", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4")
 	}
 	return args
