@@ -29,6 +29,10 @@ func (t *twin) source(x, y int) [3]int {
 	if (x < 0 || x >= t.side || y < 0 || y >= t.side) && t.w.Border == Fill {
 		return [3]int{int(t.w.Fill[0]), int(t.w.Fill[1]), int(t.w.Fill[2])}
 	}
+	if t.w.Border == Reflect {
+		mirror := func(i int) int { return min(max(i, -i), 2*(t.side-1)-i) }
+		x, y = mirror(x), mirror(y)
+	}
 	x, y = min(max(x, 0), t.side-1), min(max(y, 0), t.side-1)
 	at := func(x, y, c int) int { return int(t.record[(y*t.side+x)*3+c]) }
 	var v [3]int
@@ -73,15 +77,6 @@ func weights(how Interpolation, f int) (first int, w []int) {
 }
 
 func (t *twin) sample(u, v int) [3]int {
-	if last := (t.side - 1) * One; t.w.Border == Reflect {
-		mirror := func(u int) int {
-			if u < 0 {
-				return -u
-			}
-			return min(u, 2*last-u)
-		}
-		u, v = mirror(u), mirror(v)
-	}
 	if t.w.Interpolation == Nearest {
 		return t.source((u+One/2)>>20, (v+One/2)>>20)
 	}

@@ -24,9 +24,9 @@ const (
 type Border uint8
 
 const (
-	Clamp   Border = C.MPP_CLAMP // its nearest pixel
-	Fill    Border = C.MPP_FILL  // the warp's Fill
-	Reflect Border = Fill + 1    // its mirror image, without repeating the edge
+	Clamp   Border = C.MPP_CLAMP   // its nearest pixel
+	Fill    Border = C.MPP_FILL    // the warp's Fill
+	Reflect Border = C.MPP_REFLECT // its mirror image, without repeating the edge
 )
 
 // Steps are the stages of a warp that are done only where asked for.

@@ -15,7 +15,6 @@ namespace mpp {
 namespace {
 
 constexpr int32_t kOne = 1 << kCoordBits, kHalfPixel = kOne / 2;
-constexpr int kReflect = MPP_FILL + 1;  // pixel.Reflect
 
 int bad(char *error, int64_t i, const char *what) {
   std::snprintf(error, MPP_ERROR_BYTES, "warp %lld: %s", static_cast<long long>(i), what);
@@ -32,7 +31,7 @@ int check(const mpp_warp &w, int64_t i, int64_t n, int size, char *error) {
     if (std::max(-low, high) + 4 * kOne > INT32_MAX) return bad(error, i, "the transform moves pixels by more than 2000");
   }
   if (w.interpolation > MPP_BICUBIC) return bad(error, i, "unknown interpolation");
-  if (w.border > kReflect) return bad(error, i, "unknown border mode");
+  if (w.border > MPP_REFLECT) return bad(error, i, "unknown border mode");
   if (w.tone > MPP_EQUALIZE) return bad(error, i, "unknown tone operation");
   if (w.tone == MPP_POSTERIZE && w.tone_level > 8) return bad(error, i, "posterize to more than 8 bits");
   if (w.sharpen < -4096 || w.sharpen > 4096) return bad(error, i, "sharpness factor above 16");
@@ -89,7 +88,7 @@ class Image {
       p_.record = copy_.get();
     }
     const int32_t *m = warp_.map;
-    straight_ = warp_.border != kReflect && m[1] == 0 && m[3] == 0 && std::abs(m[0]) == kOne && std::abs(m[4]) == kOne &&
+    straight_ = warp_.border != MPP_REFLECT && m[1] == 0 && m[3] == 0 && std::abs(m[0]) == kOne && std::abs(m[4]) == kOne &&
                 (warp_.interpolation == MPP_NEAREST || ((m[2] | m[5]) & (kOne - 1)) == 0);
     return true;
   }
@@ -186,16 +185,10 @@ class Image {
     with_side(side_, [&](auto side) {
       for (int x = 0; x < size; x++) {
         int v[3];
-        sample(p_, side, reflected(mapped(line.du, x, 0, 0, line.u)), reflected(mapped(line.dv, x, 0, 0, line.v)), v);
+        sample(p_, side, mapped(line.du, x, 0, 0, line.u), mapped(line.dv, x, 0, 0, line.v), v);
         for (int c = 0; c < 3; c++) rgb[3 * x + c] = static_cast<uint8_t>(v[c]);
       }
     });
-  }
-
-  // A coordinate, mirrored at the outermost pixels if the border reflects. gather.cu does the same.
-  int32_t reflected(int32_t u) const {
-    const int32_t last = (side_ - 1) * kOne;
-    return warp_.border != kReflect ? u : u < 0 ? -u : u > last ? last - (u - last) : u;
   }
 
   // Whether all taps of a row are in the record: both ends are, so all between.

@@ -49,16 +49,6 @@ __device__ void prepare(const uint8_t *records, int32_t index, int side, const m
   __syncthreads();
 }
 
-// pixel, also for the border pixel.Reflect, which mirrors coordinates at the outermost pixels as gather.cc does.
-__device__ void bordered(const Prepared &p, int side, int x, int y, int *rgb) {
-  const mpp_warp &w = *p.warp;
-  if (w.border <= MPP_FILL || ((w.steps & MPP_DO_ERASE) && within(w.erase, x, y))) return pixel(p, side, x, y, rgb);
-  const int32_t last = (side - 1) << kCoordBits;
-  const auto reflected = [last](int32_t u) { return u < 0 ? -u : u > last ? last - (u - last) : u; };
-  sample(p, side, reflected(mapped(w.map[0], x, w.map[1], y, w.map[2])), reflected(mapped(w.map[3], x, w.map[4], y, w.map[5])), rgb);
-  colour(p, rgb);
-}
-
 template <class Out>
 __device__ inline Out rounded(float f);
 template <>
@@ -87,8 +77,8 @@ __global__ void __launch_bounds__(kThreads)
     for (int x = threadIdx.x; x < size; x += kThreads) {
       int v[3], other[3];
       const bool pasted = w.mix == MPP_MIX_PASTE && within(w.paste, x, y);
-      if (!pasted) bordered(own, side, x, y, v);
-      if (pasted || w.mix == MPP_MIX_BLEND) bordered(mate, side, x, y, other);
+      if (!pasted) pixel(own, side, x, y, v);
+      if (pasted || w.mix == MPP_MIX_BLEND) pixel(mate, side, x, y, other);
       for (int c = 0; c < 3; c++) {
         int q15 = w.mix == MPP_MIX_BLEND ? blended(v[c], other[c], w.share) : (pasted ? other[c] : v[c]) << 15;
         const int64_t at = out.layout == MPP_NHWC ? (static_cast<int64_t>(y) * size + x) * 3 + c

@@ -54,6 +54,11 @@ MPP_FN void source(const Prepared &p, Side side, int x, int y, int *rgb) {
     for (int c = 0; c < 3; c++) rgb[c] = w.fill[c];
     return;
   }
+  if (!inside && w.border == MPP_REFLECT) {
+    const int last = side - 1;
+    x = x < 0 ? -x : x > last ? 2 * last - x : x;
+    y = y < 0 ? -y : y > last ? 2 * last - y : y;
+  }
   x = clamp(x, 0, side - 1);
   y = clamp(y, 0, side - 1);
   const uint8_t *at = p.record + (y * side + x) * 3;
