@@ -5,11 +5,13 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"log/slog"
 	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,6 +20,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/coordinator/server"
 	"mp/job"
 	"mp/localcluster"
 	"mp/report"
@@ -39,6 +42,32 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 		t.Run("runs", runsOf07b6f33)
 		t.Run("cluster", clusterOfEarlier)
 	})
+	t.Run("7538f5f", func(t *testing.T) {
+		unpackRelease(t, "7538f5f")
+		t.Run("directory", func(t *testing.T) { sharedCluster(t, "coordinator", "cluster-runs") })
+		if code, _, stderr := callMain("coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs"); code != localcluster.ExitDone {
+			t.Fatalf("restore: code %d, %s", code, stderr)
+		}
+		t.Run("backup", func(t *testing.T) { sharedCluster(t, "restored", "restored-runs") })
+	})
+}
+
+// sharedCluster runs two queued jobs on a worker that gets their uploaded dataset from the coordinator. The second has the higher priority.
+func sharedCluster(t *testing.T, data, runs string) {
+	_, address := startCoordinatorProcess(t, "--data-dir", data, "--runs", runs, "--fail-after", "5s", "--expect-workers", "1")
+	startProcess(t, "worker", "--cpu", "--threads", "1", "--cache", t.TempDir(), "--coordinator", address)
+	var all struct{ Jobs []server.JobInfo }
+	testutil.Until(t, "both jobs have ended", func() bool {
+		resultOf(t, &all, "jobs", "--coordinator", address)
+		return !slices.ContainsFunc(all.Jobs, func(j server.JobInfo) bool { return j.Ended == nil })
+	})
+	var got []string
+	for _, j := range all.Jobs {
+		got = append(got, fmt.Sprint(j.State, " ", j.Priority, " ", j.MaxWorkers))
+	}
+	if want := []string{"done 0 1", "done 5 0"}; !slices.Equal(got, want) {
+		t.Errorf("got states, priorities and limits %q, want %q", got, want)
+	}
 }
 
 // unpackRelease changes to a temporary directory with the files of a release.
