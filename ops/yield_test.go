@@ -26,7 +26,7 @@ func TestALongTaskYields(t *testing.T) {
 		if d.now != 1 || d.tf32 {
 			t.Errorf("the long task computes with %d threads and TF32 %t, want 1 and false", d.now, d.tf32)
 		}
-		yield() // nobody waits
+		yield() // no task is waiting
 		within.Store(1)
 		go func() {
 			close(asked)
@@ -38,7 +38,7 @@ func TestALongTaskYields(t *testing.T) {
 				}
 				x := s.Leaf(From(s, []float32{3}, 1))
 				if got := Values[float32](s, s.Grad(s.Sum(s.Mul(x, x)), x)[0]); len(got) != 1 || got[0] != 6 {
-					t.Errorf("beside a long task the gradient is %v, want 6", got)
+					t.Errorf("during a long task the gradient is %v, want 6", got)
 				}
 				return s.Err()
 			})

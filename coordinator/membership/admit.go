@@ -15,7 +15,7 @@ type Arrival struct {
 	Refusal  *Refusal  // or end the session with it
 }
 
-// Arrive says what to do with a worker that says Hello.
+// Arrive decides how to answer a worker's Hello.
 func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 	l.look(now)
 	if l.c.Protocol != 0 && h.Protocol != l.c.Protocol {
@@ -53,7 +53,7 @@ func (l *Leader) Arrive(now time.Duration, s *State, h Hello) Arrival {
 		}
 		l.failed(now, w, leave.Cause)
 		return Arrival{Commands: []Command{{Leave: leave}, join}}
-	case w.sameProcess(h): // passes by itself: nothing for the story
+	case w.sameProcess(h): // transient, so it is not logged
 		return Arrival{Refusal: taken(w, h)}
 	case now-p.heard > 3*l.beat:
 		return Arrival{Refusal: &Refusal{Kind: Fenced, Advice: "retry shortly",
@@ -83,7 +83,7 @@ func (h *Hello) loopback() bool {
 	return err == nil && a.Addr().IsLoopback() || strings.HasPrefix(h.Address, "localhost:")
 }
 
-// refuse also has the refusal told.
+// refuse rejects a worker and logs the reason.
 func (l *Leader) refuse(h Hello, r *Refusal) Arrival {
 	what := "rejected: "
 	if r.Kind == Later {

@@ -47,13 +47,13 @@ type grant struct {
 	workers []int
 }
 
-const nobody = -1
+const unassigned = -1
 
 // allocation is the state of one call of allocate.
 type allocation struct {
 	demands  []demand
 	grants   []grant
-	owner    []int  // by worker: a demand, or nobody
+	owner    []int  // by worker: a demand, or unassigned
 	reserved []bool // by worker: free, but an earlier job of the current priority waits for it
 }
 
@@ -62,7 +62,7 @@ type allocation struct {
 // A job keeps its workers unless one of higher priority wants them. Within a priority, free workers go first to running jobs below their
 // minimum, then to each job in turn. What is left becomes hot spares.
 func allocate(workers int, demands []demand) []grant {
-	a := allocation{demands, make([]grant, len(demands)), slices.Repeat([]int{nobody}, workers), make([]bool, workers)}
+	a := allocation{demands, make([]grant, len(demands)), slices.Repeat([]int{unassigned}, workers), make([]bool, workers)}
 	for i, d := range demands {
 		a.give(i, d.own[:min(len(d.own), d.want)])
 	}
@@ -96,14 +96,14 @@ func allocate(workers int, demands []demand) []grant {
 }
 
 func (a *allocation) spare(i, w int) {
-	if a.owner[w] == nobody && len(a.grants[i].workers) < a.demands[i].max {
+	if a.owner[w] == unassigned && len(a.grants[i].workers) < a.demands[i].max {
 		a.give(i, []int{w})
 	}
 }
 
 func (a *allocation) give(i int, workers []int) {
 	for _, w := range workers {
-		if from := a.owner[w]; from != nobody {
+		if from := a.owner[w]; from != unassigned {
 			a.grants[from].workers = slices.DeleteFunc(a.grants[from].workers, func(x int) bool { return x == w })
 		}
 		a.owner[w] = i
@@ -129,7 +129,7 @@ func (a *allocation) fill(i, n int) {
 	case len(g.workers)+len(best) >= d.min:
 		a.give(i, best)
 	case d.running: // it collects workers as they return, but preempts no job in vain
-		a.give(i, slices.DeleteFunc(best, func(w int) bool { return a.owner[w] != nobody }))
+		a.give(i, slices.DeleteFunc(best, func(w int) bool { return a.owner[w] != unassigned }))
 	case o.capable() >= d.min: // or smaller jobs could pass it for ever
 		for w, f := range o.fits {
 			a.reserved[w] = a.reserved[w] || f != unfit
@@ -142,7 +142,7 @@ func (a *allocation) pick(i int, o *option, n int) (picked []int, preempted int)
 	d := &a.demands[i]
 	free := func(f fit, n int) {
 		for w := 0; w < len(o.fits) && len(picked) < n; w++ {
-			if o.fits[w] == f && a.owner[w] == nobody && (d.running || !a.reserved[w]) {
+			if o.fits[w] == f && a.owner[w] == unassigned && (d.running || !a.reserved[w]) {
 				picked = append(picked, w)
 			}
 		}

@@ -259,7 +259,7 @@ func (jc *controller) handOver(now time.Duration, j *Job, h holding, purpose, re
 	if h.any && !(h.newest <= saved && jc.stopped(h)) {
 		return jc.save(now, j, reason)
 	}
-	if !h.any && j.Update > saved && !jc.abandoned { // whoever has the state may be on its way from the leader before
+	if !h.any && j.Update > saved && !jc.abandoned { // a worker with the state may still be reconnecting after a leader change
 		if jc.noState == 0 {
 			jc.noState = now
 		}

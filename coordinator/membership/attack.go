@@ -64,7 +64,7 @@ func (s *State) AttackWith(worker uint64) *Job {
 	return nil
 }
 
-// lease is what the leader last heard from an attack job's client. A new leader starts every lease afresh.
+// lease is the latest request of an attack job's client. A new leader restarts every lease.
 type lease struct {
 	renewed, recorded time.Duration
 	done              uint64

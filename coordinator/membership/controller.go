@@ -18,11 +18,11 @@ type controller struct {
 	cut      bool          // a member was lost
 	reported bool          // every member is connected and has reported to this leader
 	viewAt   time.Duration // when this leader first saw it
-	asked    time.Duration // Times.Beat, as members are told with it
+	asked    time.Duration // the Times.Beat that was sent to its members
 	formed   uint64        // the newest update that anybody had when it was made
 	ranks    []*peer       // of its members, in their order; nil: it is not in any more
 	trouble  *trouble
-	accused  map[uint64][]uint64 // suspect -> who says so
+	accused  map[uint64][]uint64 // suspect -> the workers that reported it
 
 	faultAt  time.Duration // when the fault was noticed after which there was no update yet; 0: none, or another leader knows
 	again    int           // views in a row made because of faults without an update in between
@@ -34,11 +34,11 @@ type controller struct {
 	recurs   recurrence
 	short    time.Duration // since when it has fewer workers than its minimum; 0: it has enough
 	settling time.Duration // since when there are enough workers for the first view; 0: there are not
-	noState  time.Duration // since when nobody has the job's state; 0: somebody has
+	noState  time.Duration // when the last worker with the job's state was lost; 0: a worker has it
 	recorded time.Duration // when progress was last proposed
-	finished time.Duration // since when rank 0 says that the job is finished; 0: it does not
+	finished time.Duration // when rank 0 reported the job as finished; 0: it has not
 	progress uint64        // sum of its members' Status.Progress
-	savingAt time.Duration // when saving began or last made progress
+	savingAt time.Duration // when saving started or last made progress
 	known    []LedgerEntry // of epochs that the state does not have yet
 	proven   uint32        // epochs that it has
 
@@ -122,7 +122,7 @@ func (jc *controller) release() {
 	jc.ranks = jc.ranks[:0]
 }
 
-// member says whether the peer is in the job's view.
+// member reports whether the peer is in the job's view.
 func (jc *controller) member(p *peer) bool { return p.view == jc }
 
 // record proposes progress: what every member has done that has the state, so that no single one's death takes it back.
@@ -184,7 +184,7 @@ func (jc *controller) record(now time.Duration, j *Job) []Command {
 	return append([]Command{{Progress: p}}, jc.slowest(j, update)...)
 }
 
-// fills says whether something is known of the updates done that a job's ledger lacks.
+// fills reports whether there are entries for completed updates that a job's ledger lacks.
 func (jc *controller) fills(b *JobLedger, update uint64) bool {
 	for _, e := range jc.known {
 		if e.To <= update && b.lacks(e) {
@@ -237,7 +237,7 @@ func (jc *controller) conclude(now time.Duration, s *State, j *Job) []Command {
 	return []Command{{End: &End{Job: j.ID, State: JobDone, Worker: first, Outcome: clean(p.st.Outcome), Reason: reason}}}
 }
 
-// clean is an outcome that JSON can say.
+// clean returns the outcome without non-finite values, which JSON cannot encode.
 func clean(o *Outcome) *Outcome {
 	if o == nil {
 		return nil

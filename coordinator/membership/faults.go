@@ -4,7 +4,7 @@ import "time"
 
 // This file is how a controller judges faults of its ring and members that make no progress.
 
-// trouble is the first fault that was reported of the view in force.
+// trouble is the first fault reported for the current view.
 type trouble struct {
 	at   time.Duration
 	by   uint64
@@ -28,7 +28,7 @@ func (jc *controller) blame(now time.Duration, by uint64, f Fault) bool {
 	return true
 }
 
-// allThere says whether every member of the view in force has just been heard.
+// allThere reports whether every member of the current view has sent a recent heartbeat.
 func (jc *controller) allThere(now time.Duration) bool {
 	for _, p := range jc.ranks {
 		if p == nil || !p.connected || now-p.heard > 3*jc.beat {
@@ -38,7 +38,7 @@ func (jc *controller) allThere(now time.Duration) bool {
 	return true
 }
 
-// patience is how long a member's progress may stand still before that is told; twice that, and it is removed if others wait.
+// patience is how long a member's progress may stall before it is reported. After twice that it is removed if others wait.
 // 0: it may for ever, as it waits itself.
 func (jc *controller) patience(p *peer) time.Duration {
 	t := jc.c.Times.StuckAfter
@@ -53,7 +53,7 @@ func (jc *controller) patience(p *peer) time.Duration {
 	return 2 * t // reading, copying or saving may take long in one piece
 }
 
-// awaited says whether another member waits for the worker.
+// awaited reports whether another member waits for the worker.
 func (jc *controller) awaited(worker uint64) bool {
 	for _, p := range jc.ranks {
 		if p != nil && p.w.ID != worker && p.st.View == jc.v.Number && (p.st.Phase == Reducing || p.st.Phase == Forming) {
@@ -63,7 +63,7 @@ func (jc *controller) awaited(worker uint64) bool {
 	return false
 }
 
-// broken says whether a fault was reported long enough ago: the view must be made again, although all are alive.
+// broken reports whether a fault has lasted long enough to replace the view, although all members are alive.
 func (jc *controller) broken(now time.Duration) bool {
 	t := jc.trouble
 	if t == nil {
@@ -75,7 +75,7 @@ func (jc *controller) broken(now time.Duration) bool {
 		jc.by(due)
 		return false
 	}
-	// Whoever is suspected and has not spoken since may be dead: that is decided first, and soon.
+	// A suspect without a heartbeat since the fault may be dead, so wait for its shortened timeout.
 	if p := jc.peers[t.what.Suspect]; p != nil && jc.member(p) && p.connected && p.heard <= t.at {
 		jc.by(p.heard + 3*jc.beat + 1)
 		return false
@@ -83,7 +83,7 @@ func (jc *controller) broken(now time.Duration) bool {
 	return true
 }
 
-// suspect counts an accusation of those whom most others took for the cause of the trouble, once.
+// suspect counts one accusation against the workers that most members reported as the cause.
 func (jc *controller) suspect(now time.Duration) {
 	jc.trouble.counted = true
 	most := 0

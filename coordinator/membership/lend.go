@@ -16,7 +16,7 @@ const maxAttacks = 2
 // The attacks divide the free workers and up to half of each running job's. A job keeps its minimum and its first worker, which has its
 // state; one of raised priority lends only to an attack that has no worker. An attack that is left with none alternates with other jobs.
 func lend(workers int, demands []demand, grants []grant, attacks []borrower) [][]int {
-	owner, users := slices.Repeat([]int{nobody}, workers), make([]int, workers)
+	owner, users := slices.Repeat([]int{unassigned}, workers), make([]int, workers)
 	keep, lent := make([]int, len(demands)), make([][]int, len(attacks))
 	for i, d := range demands {
 		if keep[i] = max(1, d.min, (min(len(grants[i].workers), d.want)+1)/2); d.running {
@@ -32,12 +32,12 @@ func lend(workers int, demands []demand, grants []grant, attacks []borrower) [][
 		for a, b := range attacks {
 			for has := len(lent[a]); has == len(lent[a]) && has < b.want && next[a] < len(b.fits); next[a]++ {
 				w := b.fits[next[a]]
-				if i := owner[w]; i != nobody {
+				if i := owner[w]; i != unassigned {
 					g := &grants[i]
-					if len(g.workers) <= keep[i] || g.workers[0] == w || demands[i].priority > 0 && (has > 0 || slices.ContainsFunc(b.fits, func(x int) bool { return owner[x] == nobody && users[x] == 0 })) {
+					if len(g.workers) <= keep[i] || g.workers[0] == w || demands[i].priority > 0 && (has > 0 || slices.ContainsFunc(b.fits, func(x int) bool { return owner[x] == unassigned && users[x] == 0 })) {
 						continue
 					}
-					g.workers, owner[w] = slices.DeleteFunc(g.workers, func(x int) bool { return x == w }), nobody
+					g.workers, owner[w] = slices.DeleteFunc(g.workers, func(x int) bool { return x == w }), unassigned
 				}
 				if users[w] == 0 {
 					take(a, w)
@@ -49,7 +49,7 @@ func lend(workers int, demands []demand, grants []grant, attacks []borrower) [][
 	for a, b := range attacks {
 		shares := len(lent[a]) == 0
 		for _, w := range b.fits { // one shared worker slows its whole ring, so the others are used too
-			if shares && users[w] < maxAttacks && len(lent[a]) < b.want && (len(lent[a]) == 0 || owner[w] != nobody && owner[w] == owner[lent[a][0]]) {
+			if shares && users[w] < maxAttacks && len(lent[a]) < b.want && (len(lent[a]) == 0 || owner[w] != unassigned && owner[w] == owner[lent[a][0]]) {
 				take(a, w)
 			}
 		}

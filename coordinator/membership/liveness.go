@@ -11,7 +11,7 @@ type liveness struct {
 	peers map[uint64]*peer // of every worker that is in, and of some who just were
 	roll  []*peer          // of State.Workers, in their order
 	notes []Command        // to be proposed by the next Decide
-	last  time.Duration    // when this leader was last told anything
+	last  time.Duration    // time of this leader's latest input
 	wake  time.Duration    // see NextDeadline
 
 	sessions uint64        // given out
@@ -40,11 +40,11 @@ type peer struct {
 	goneAt    time.Duration
 	order     uint64 // among the sessions that ended
 
-	spoke     bool // st says something
+	spoke     bool // st is valid
 	st        Status
 	moved     time.Duration // when st.Progress or st.Phase last changed
 	stuckTold bool
-	viewSteps uint64 // update when it first spoke of the view in force
+	viewSteps uint64 // its update at its first status for the current view
 	viewSaid  uint64 // that view
 	slow      int    // how often in a row it was found slow
 	slowTold  bool
@@ -55,7 +55,7 @@ type peer struct {
 	offer    Offer
 	needs    []Need
 	needsAt  time.Duration // when they last changed
-	switchTo string        // the arithmetic that it was told to restart with
+	switchTo string        // the arithmetic that it must restart with
 
 	w    *Worker     // who it is; nil before the first Decide
 	view *controller // of whose view it is a member; nil: none
@@ -77,8 +77,8 @@ func (l *liveness) peer(now time.Duration, worker uint64) *peer {
 	return p
 }
 
-// look notices when nobody told this leader anything for long: the process was stopped, and whoever was not heard in that
-// time may have spoken all along.
+// look detects a long gap between inputs. This process was suspended then, so the gap does not count as
+// worker silence.
 func (l *liveness) look(now time.Duration) {
 	if gap := now - l.last; gap > 3*l.c.Times.Heartbeat {
 		for _, p := range l.peers {
@@ -88,7 +88,7 @@ func (l *liveness) look(now time.Duration) {
 	l.last = now
 }
 
-// Connected says that a session of the worker is open, replacing any before. The number it returns names the session.
+// Connected records a worker's new session, which replaces any earlier one, and returns its ID.
 func (l *liveness) Connected(now time.Duration, worker uint64) (session uint64) {
 	l.look(now)
 	l.sessions++
@@ -97,7 +97,7 @@ func (l *liveness) Connected(now time.Duration, worker uint64) (session uint64) 
 	return l.sessions
 }
 
-// Disconnected says that a session ended, and why ("connection reset"). One that was replaced is ignored.
+// Disconnected records that a session ended, and why ("connection reset"). A replaced session is ignored.
 func (l *liveness) Disconnected(now time.Duration, worker, session uint64, reason string) {
 	l.look(now)
 	p := l.peers[worker]
@@ -128,7 +128,7 @@ func (p *peer) end(s *State, id uint64) (Cause, string) {
 	return Vanished, p.gone
 }
 
-// NextDeadline is when to call Decide at the latest although nothing was heard.
+// NextDeadline is the latest time to call Decide if no input arrives.
 func (l *liveness) NextDeadline() time.Duration { return l.wake }
 
 // by asks for Decide at a moment.
@@ -142,7 +142,7 @@ func (l *liveness) minWorkers(j *Job) int {
 	return min(max(l.c.MinWorkers, 1), int(cmp.Or(j.MaxWorkers, maxWorkers)))
 }
 
-// isOther says whether a version is another than this coordinator's.
+// isOther reports whether a version differs from this coordinator's.
 func (l *liveness) isOther(version string) bool {
 	return l.c.Version != "" && version != "" && version != l.c.Version
 }

@@ -85,7 +85,7 @@ func (l *Leader) demand(now time.Duration, s *State, j *Job, options []option) d
 // own lists the job's workers by their index in roll, most valuable first: one with the state, members with shards, other members, the rest.
 func (jc *controller) own(now time.Duration, s *State, j *Job) []int {
 	var ranked [4][]int
-	holder, best := nobody, []uint64{0, j.saved()} // a stale state is still better than an older checkpoint
+	holder, best := unassigned, []uint64{0, j.saved()} // a stale state is still better than an older checkpoint
 	for i, p := range jc.roll {
 		if p.home != jc || p.st.Leaving || p.gone != "" {
 			continue
@@ -104,7 +104,7 @@ func (jc *controller) own(now time.Duration, s *State, j *Job) []int {
 		}
 	}
 	all := slices.Concat(ranked[:]...)
-	if holder != nobody {
+	if holder != unassigned {
 		all = slices.Insert(slices.DeleteFunc(all, func(i int) bool { return i == holder }), 0, holder)
 	}
 	return all

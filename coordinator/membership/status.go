@@ -30,7 +30,7 @@ type Status struct {
 	MemoryBytes     uint64
 	Validated       uint32
 	Ledger          []LedgerEntry // kept until the worker's next Status
-	Fault           *Fault        // of the current view; may be said again and again
+	Fault           *Fault        // of the current view; may be repeated
 	Leaving         bool
 	Finished        bool
 	Outcome         *Outcome
@@ -51,7 +51,7 @@ type Replica struct {
 // StepTime splits a worker's mean step, in seconds; see mppb.StepTime.
 type StepTime struct{ Data, Compute, Communication, Stragglers float64 }
 
-// Fault is a worker's word that its view cannot go on; see mppb.Fault.
+// Fault is a worker's report that its view has failed; see mppb.Fault.
 type Fault struct {
 	View    uint64
 	Suspect uint64

@@ -47,7 +47,7 @@ func (k *Cluster) submitWith(s job.Spec, r *mppb.SubmitRequest) (id string) {
 	return id
 }
 
-// One job shrinks for a second one, is displaced by a third and resumes, while a job on another dataset runs beside them.
+// One job shrinks for a second one, is displaced by a third and resumes, while a job on another dataset runs concurrently.
 func TestConcurrentJobsEndAsTheyDoAlone(t *testing.T) {
 	t.Parallel()
 	s := Spec(t, job.ModelSimpleNet, 2)

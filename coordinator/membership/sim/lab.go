@@ -121,7 +121,7 @@ func (w *world) suits(k *worker, l *expectedRun) {
 		l.arithmetic = k.arithmetic
 	}
 	if !w.hasData(k, l.dataset) || l.MixedDevices && !w.hardwareOf(k).gpu || !l.MixedDevices && k.arithmetic != l.arithmetic {
-		w.fail("worker %d (%s, has the dataset: %t) trains %s, which began with %s", k.id, k.arithmetic, w.hasData(k, l.dataset), l.Directory, l.arithmetic)
+		w.fail("worker %d (%s, has the dataset: %t) trains %s, which started with %s", k.id, k.arithmetic, w.hasData(k, l.dataset), l.Directory, l.arithmetic)
 	}
 }
 
@@ -144,7 +144,7 @@ func (w *world) abandons(k *worker) {
 	if !slices.ContainsFunc(w.workers, func(o *worker) bool {
 		return o != k && o.has && o.job == k.job && o.record.update >= max(j.Update, k.record.update-1)
 	}) && k.record.update >= j.Update {
-		w.fail("worker %d leaves %s with update %d, which nobody else has", k.id, k.job, k.record.update)
+		w.fail("worker %d leaves %s with update %d, which no other worker has", k.id, k.job, k.record.update)
 	}
 }
 
