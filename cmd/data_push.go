@@ -28,7 +28,7 @@ func newDataPush(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "push DIR s3://BUCKET/PREFIX",
 		Short: "Upload a dataset to S3 for workers to download",
-		Long: "Pack the images in DIR and upload the packs for `mp worker --data s3://BUCKET/PREFIX`, replacing any under that prefix. Run the command again to resume an interrupted upload.\n" +
+		Long: "Pack the images in DIR and upload the packs for `mp worker --data-store` or `--data`, replacing any under that prefix. Run the command again to resume an interrupted upload.\n" +
 			"\nCredentials come from the AWS_* variables, a profile or a role; see `mp help backup`. Set AWS_ENDPOINT_URL for a server other than Amazon S3.",
 		Example: "  mp data push miniplaces s3://bucket/miniplaces",
 		Args:    cli.ExactArgs("DIR", "s3://BUCKET/PREFIX"),

@@ -61,7 +61,7 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	c.Flags().IntVar(&o.maxWorkers, "max-workers", 0, "maximum number of workers for the job, which leaves the others to other jobs; 0 means as many as it can use")
 	c.Flags().Int32Var(&o.priority, "priority", 0, "a job takes workers from running jobs with a lower priority; may be negative")
 	c.Flags().BoolVar(&o.mixed, "mixed-devices", false, "train on GPUs of different types together; the run is then not reproducible bit for bit")
-	c.Flags().BoolVar(&o.upload, "upload", true, "upload DATA to the coordinators; with false, a worker's --data or a coordinator's --serve-data must provide it")
+	c.Flags().BoolVar(&o.upload, "upload", true, "upload DATA to the coordinators; with false, a worker's --data or --data-store, or a coordinator's --serve-data must provide it")
 	c.Flags().StringVar(&o.key, "key", "", "idempotency key; resubmitting a job with the same key does not create another; default: always create a new job")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.unset.WatchImages = !c.Flags().Changed("adv-watch-images")

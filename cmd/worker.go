@@ -25,6 +25,7 @@ import (
 	"mp/protocol/health"
 	"mp/protocol/trust"
 	"mp/worker"
+	"mp/worker/packs"
 )
 
 // workerOptions is what `mp worker` is asked for.
@@ -38,6 +39,7 @@ type workerOptions struct {
 	graphs      bool
 	coordinator string
 	data        string
+	dataStore   string
 	packs       cli.PackOptions
 	cache       cacheOptions
 	openPacks   []string // names of the packs that are open as files 3, 4 and, for --extra-data, 5: those of this folder may be newer
@@ -78,6 +80,7 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 	f.SortFlags = false
 	f.StringVar(&o.coordinator, "coordinator", client.DefaultCoordinator, "coordinator addresses as HOST:PORT, comma-separated; one reachable coordinator is enough")
 	f.StringVar(&o.data, "data", "", "local dataset, for jobs that have the same or none; a folder or archive of images, a folder of packs, or s3://BUCKET/PREFIX from mp data push; default: none")
+	f.StringVar(&o.dataStore, "data-store", "", "s3://BUCKET/PREFIX to search for a job's dataset if no coordinator or worker has it; finds whatever mp data push has uploaded below it; default: none")
 	f.StringVar(&o.cache.dir, "cache", "", cacheHelp)
 	f.Float64Var(&o.cache.size, "cache-size", 0, "maximum size of --cache in gigabytes; least recently used datasets are evicted; 0 means no limit")
 	addStoreFlags(c, &o.packs)
@@ -157,6 +160,12 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	c.Token, c.Logger = o.trust.Secret(c.Trust), e.Logger(slog.LevelInfo)
 	if c.Cache, err = o.cache.open(); err != nil && o.cache != (cacheOptions{}) { // without a home directory, the cache is in --scratch
 		return err
+	}
+	if o.dataStore != "" {
+		c.Catalog = &packs.Catalog{Name: o.dataStore}
+		if c.Catalog.Store, err = imageStore(e, o.dataStore); err != nil {
+			return err
+		}
 	}
 	closePacks, err := o.openImages(ctx, e, &c)
 	defer closePacks()

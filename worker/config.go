@@ -50,10 +50,11 @@ type ClusterConfig struct {
 	LocalUser           bool              // it listens on loopback without TLS: only this process's user needs no token
 	Trust               *trust.Identity   // mutual TLS in place of Token; nil: plain TCP
 
-	Scratch    string       // private folder for checkpoints in transit and large snapshots; created if missing
-	Cache      *packs.Cache // for the datasets of jobs; nil: in Scratch
-	Fault      *Fault       // for drills; nil: none
-	LocalPaths bool         // jobs may name files on this machine, as those of `mp train` do
+	Scratch    string         // private folder for checkpoints in transit and large snapshots; created if missing
+	Cache      *packs.Cache   // for the datasets of jobs; nil: in Scratch
+	Catalog    *packs.Catalog // of datasets that no peer has; may be nil
+	Fault      *Fault         // for drills; nil: none
+	LocalPaths bool           // jobs may name files on this machine, as those of `mp train` do
 
 	// Sinks returns the sink for a job's events, which is closed at the next job if it is an io.Closer. natsURL may be empty. nil: events are
 	// discarded.

@@ -137,7 +137,7 @@ func (s *Store) List(ctx context.Context, dir string) ([]string, error) {
 	ctx, cancel := context.WithCancel(ctx) // ends the listing when it is left
 	defer cancel()
 	var keys []string
-	for o := range s.client.Client.ListObjects(ctx, s.cfg.Bucket, minio.ListObjectsOptions{Prefix: s.object(dir) + "/", Recursive: true}) {
+	for o := range s.client.Client.ListObjects(ctx, s.cfg.Bucket, minio.ListObjectsOptions{Prefix: strings.TrimPrefix(s.object(dir)+"/", "./"), Recursive: true}) {
 		if o.Err != nil {
 			return nil, s.say("list", dir, o.Err)
 		}

@@ -22,8 +22,9 @@ type Config struct {
 	// Peers returns the workers and coordinators that may have images, those first that should be asked first.
 	Peers func(ctx context.Context) ([]Peer, error)
 	// Stored or Want are the images that are wanted; peers that have the same ones help. Neither: the own dataset of most peers.
-	Stored *Stored
-	Want   Hashes
+	Stored  *Stored
+	Want    Hashes
+	Catalog *Catalog // for wanted packs that no peer has; may be nil
 
 	Cache    *Cache
 	Progress func(done, total int64) // bytes, those of earlier tries included; nil: nobody asks
@@ -53,6 +54,12 @@ const (
 // call stopped. It gives up when ctx ends, when the packs do not fit, and, unless they are Stored, when no peer sends them.
 func Fetch(ctx context.Context, c Config) (folder string, release func(), err error) {
 	offer, err := c.look(ctx)
+	if errors.Is(err, errNoSource) && c.Catalog != nil && c.Want != nil {
+		if c.Stored, err = c.Catalog.find(ctx, c.Want); err == nil {
+			offer = c.Stored.offer()
+			maps.DeleteFunc(offer.files, func(split data.Split, _ *mppb.PackFile) bool { return c.Want[split] == nil })
+		}
+	}
 	if err != nil {
 		return "", nil, err
 	}

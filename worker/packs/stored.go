@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"path"
 	"slices"
 	"sync"
 
@@ -125,12 +126,15 @@ func Push(ctx context.Context, to Store, all []*pack.Pack, progress func(done, t
 // Stored are the images that Push has brought to a store.
 type Stored struct {
 	store Store
+	dir   string // of the index
 	index index
 }
 
 // OpenStored reads what a store has. Where that is nothing that can be fetched, the error is a data.ErrData.
-func OpenStored(ctx context.Context, store Store) (*Stored, error) {
-	r, err := store.Get(ctx, indexKey)
+func OpenStored(ctx context.Context, store Store) (*Stored, error) { return openStored(ctx, store, "") }
+
+func openStored(ctx context.Context, store Store, dir string) (*Stored, error) {
+	r, err := store.Get(ctx, path.Join(dir, indexKey))
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("%w: %s not found: upload the dataset with `mp data push`", data.ErrData, indexKey)
 	}
@@ -142,7 +146,7 @@ func OpenStored(ctx context.Context, store Store) (*Stored, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", indexKey, err)
 	}
-	s := &Stored{store: store}
+	s := &Stored{store: store, dir: dir}
 	err = json.Unmarshal(text, &s.index)
 	if s.index.Version > indexVersion {
 		return nil, fmt.Errorf("%w: %s has version %d, and this mp reads %d: upgrade mp", data.ErrData, indexKey, s.index.Version, indexVersion)
@@ -179,7 +183,7 @@ func (s *Stored) sources() (all []source) {
 
 func (s *Stored) read(ctx context.Context, request *mppb.PackRequest, into []byte) error {
 	name := s.index.Packs[data.Split(request.Split)].Pieces[request.From/transfer.ArrivalPiece]
-	r, err := s.store.Get(ctx, keyOf(name))
+	r, err := s.store.Get(ctx, path.Join(s.dir, keyOf(name)))
 	if err != nil {
 		return err
 	}
