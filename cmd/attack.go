@@ -121,9 +121,7 @@ func connectAttack(ctx context.Context, e *cli.Env, flags *cli.ClusterFlags, thr
 	if err != nil {
 		return c, nil, err
 	}
-	c = errand.Cluster{
-		Token: flags.Trust.Secret(who), Dial: client.Dialer(who, trust.Worker), Threads: cmp.Or(threads, cli.Cores()), Wait: flags.Wait, Logger: e.Logger(slog.LevelWarn),
-	}
+	c = errand.Cluster{Threads: cmp.Or(threads, cli.Cores()), Wait: flags.Wait, Logger: e.Logger(slog.LevelWarn)}
 	if c.Client, err = flags.ClientOf(who); err != nil {
 		return c, nil, err
 	}

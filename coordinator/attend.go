@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"encoding/json"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -31,6 +32,8 @@ func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.At
 	case req.Job != "":
 	case c.cfg.Version != "" && req.Version != c.cfg.Version:
 		return nil, status.Errorf(codes.FailedPrecondition, "the cluster runs mp %s and you are mp %s: use the same on both sides", c.cfg.Version, req.Version)
+	case !json.Valid(req.Spec):
+		return nil, status.Error(codes.InvalidArgument, "the job specification is not valid JSON")
 	case !r.upgraded(ctx):
 		return nil, status.Error(codes.FailedPrecondition, "a coordinator runs an older version or has been down since the upgrade; run this version on all coordinators")
 	default:
@@ -45,16 +48,20 @@ func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.At
 		}
 		req.Job = result.Job
 	}
-	reply := &mppb.AttendReply{FailAfterMs: milliseconds(c.times.FailAfter)}
-	err := c.withSeen(ctx, func(s *membership.State, seen func(uint64) membership.Seen) {
+	reply := &mppb.AttendReply{}
+	var a membership.Attendance
+	err := c.withSeen(ctx, func(s *membership.State, _ func(uint64) membership.Seen) {
 		if j := s.Job(req.Job); j != nil && j.Attack != nil {
-			reply.Job = fromJob(s, j)
-			reply.Present, reply.Usable = r.decider.Attend(r.now(), j, req.Done, req.Unfit)
-			for _, id := range reply.Job.WorkerIds {
-				reply.Workers = append(reply.Workers, fromWorker(s, s.Worker(id), seen(id)))
+			if reply.Job = fromJob(s, j); !j.State.Ended() {
+				a = r.decider.Attend(r.now(), j, req.Done, req.Have)
 			}
 		}
 	})
+	reply.Present, reply.Usable, reply.Wanted, reply.Ready, reply.Failures = a.Present, a.Usable, a.Wanted, a.Ready, a.Failures
+	for _, part := range a.Taken {
+		c.removeAttackFiles(req.Job, mppb.AttackFile{Part: part}.Path())
+		c.removeAttackFiles(req.Job, mppb.AttackFile{Part: part, Result: true}.Path())
+	}
 	if err == nil && reply.Job == nil {
 		err = status.Errorf(codes.NotFound, "the attack job %s was removed", req.Job)
 	}

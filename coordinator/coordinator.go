@@ -46,6 +46,7 @@ type Coordinator struct {
 	fsm          *fsm
 	mirror       *mirror
 	files        *files.Store
+	transient    *files.Store          // of attack jobs
 	told         chan membership.Event // to OnEvent
 	counts       counts
 	acquaintance acquaintance
@@ -117,7 +118,8 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	}
 	c.logs = newRetryingLog(inner, cfg)
 	c.mux = newMux(c.listener, cfg)
-	c.files = files.New(cfg.RunsDir)
+	c.files, c.transient = files.New(cfg.RunsDir), files.New(c.attackDir())
+	c.transient.Sync = func(*os.File) error { return nil }
 	if cfg.hooks.sync != nil {
 		c.files.Sync = cfg.hooks.sync
 	}

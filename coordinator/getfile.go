@@ -101,6 +101,9 @@ func (c *cluster) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer
 	if files.IsDataset(name.Path) && !fromNode(ctx) { // reading a run does not include its images
 		return status.Errorf(codes.PermissionDenied, "%s is a dataset, which only workers download", name.Path)
 	}
+	if f, ok := mppb.ParseAttackFile(name.Path); ok {
+		return c.getAttackFile(stream, name.Job, f)
+	}
 	var f found
 	var err error
 	c.fsm.read(func(s *membership.State) {

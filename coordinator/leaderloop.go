@@ -162,6 +162,8 @@ func (r *leaderLoop) run(ctx context.Context) {
 			StandbyAfter: cfg.StandbyAfter,
 		}, s, r.now())
 	})
+	r.c.removeAttackFiles() // of a crash
+	defer r.c.removeAttackFiles()
 	r.c.leading.Store(r)
 	defer r.c.leading.Store(nil)
 	r.c.log.Info("became leader", keyNode, cfg.ID, "term", r.raft.CurrentTerm())

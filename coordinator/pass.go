@@ -103,13 +103,18 @@ func (c *Coordinator) WithPass(ctx context.Context) context.Context {
 	return client.WithPass(ctx, pass)
 }
 
+// passOf is the pass in a call's metadata.
+func passOf(ctx context.Context) string {
+	if v := metadata.ValueFromIncomingContext(ctx, client.PassKey); len(v) == 1 {
+		return v[0]
+	}
+	return ""
+}
+
 // mayPut refuses a file from whoever has no business with it. The inputs of a job may come from anybody, because only the bytes that
 // were announced are taken; everything else comes from workers that computed the job.
 func (c *Coordinator) mayPut(ctx context.Context, job string, m files.Mark) error {
-	pass := ""
-	if v := metadata.ValueFromIncomingContext(ctx, client.PassKey); len(v) == 1 {
-		pass = v[0]
-	}
+	pass := passOf(ctx)
 	var refusal error
 	c.fsm.read(func(s *membership.State) {
 		j := s.Job(job)

@@ -43,7 +43,10 @@ func (c *Coordinator) fileError(p string, err error) error {
 	case errors.Is(err, fs.ErrNotExist):
 		code, text = codes.NotFound, "no such file"
 	case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-		code, text = codes.ResourceExhausted, fmt.Sprintf("%s; free up space in %s there; training continues and will upload its next checkpoint", diskError(err), c.cfg.RunsDir)
+		code, text = codes.ResourceExhausted, fmt.Sprintf("%s; free up space in %s there", diskError(err), c.cfg.RunsDir)
+		if _, attack := mppb.ParseAttackFile(p); !attack {
+			text += "; training continues and will upload its next checkpoint"
+		}
 	default:
 		code = codes.Internal
 	}
@@ -117,6 +120,9 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 		return status.Error(codes.InvalidArgument, "the first chunk has no file name")
 	}
 	job, p := part.File.Job, part.File.Path
+	if f, ok := mppb.ParseAttackFile(p); ok {
+		return c.putAttackFile(stream, r, f, part)
+	}
 	f, err := c.find(job, p)
 	if err != nil {
 		return err
@@ -140,7 +146,7 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 	ctx := stream.Context()
 	var a *files.Upload
 	if !c.holds(f, m) {
-		a, err = c.receiveFile(stream, f, m, part)
+		a, err = c.receiveFile(stream, c.files, f, m, part)
 		if status.Code(err) == codes.AlreadyExists && c.holds(f, m) { // another coordinator's copy came first
 			a, err = nil, nil
 		}
@@ -200,11 +206,11 @@ func (c *Coordinator) holds(f found, m files.Mark) bool {
 }
 
 // receiveFile reads the parts of a file. What has come is kept for a later call, unless it is of no use.
-func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, f found, m files.Mark, part *mppb.FilePart) (*files.Upload, error) {
+func (c *Coordinator) receiveFile(stream mppb.Control_PutFileServer, to *files.Store, f found, m files.Mark, part *mppb.FilePart) (*files.Upload, error) {
 	if err := c.makeRoom(f.input); err != nil {
 		return nil, err
 	}
-	a, err := c.files.Begin(f.directory, m, int64(part.Offset))
+	a, err := to.Begin(f.directory, m, int64(part.Offset))
 	if files.IsDataset(m.Path) && errors.Is(err, files.ErrOffset) { // another job's upload of the pack has moved on: ask HasFile again
 		err = files.ErrBusy
 	}

@@ -136,6 +136,7 @@ func (r *leaderLoop) sweep(ctx context.Context, looks map[string]look) {
 	for _, j := range jobs {
 		first := cmp.Or(looks[j.id].first, now)
 		looks[j.id] = look{first, now}
+		r.c.removeAttackFiles(j.id)
 		paths, err := r.c.files.List(j.directory)
 		if err != nil {
 			r.c.log.Debug("cannot list a run", "job", j.id, "error", err)

@@ -29,7 +29,7 @@ func fromDataset(d membership.Dataset) *mppb.Dataset {
 func fromNeeds(needs []membership.Need) *mppb.Needs {
 	m := &mppb.Needs{}
 	for _, n := range needs {
-		m.Jobs = append(m.Jobs, &mppb.Need{Job: n.Job, Data: fromDataset(n.Data), Arithmetic: n.Binding.Arithmetic, TestVector: n.Binding.TestVector})
+		m.Jobs = append(m.Jobs, &mppb.Need{Job: n.Job, Data: fromDataset(n.Data), Arithmetic: n.Binding.Arithmetic, TestVector: n.Binding.TestVector, Attack: n.Attack, Part: n.Part})
 	}
 	return m
 }
@@ -51,7 +51,7 @@ func toStatus(s *mppb.Status) membership.Status {
 		Outcome: toOutcome(s.Outcome), Replica: membership.Replica{Update: s.Replica.GetUpdate(), SHA256: s.Replica.GetSha256()},
 	}
 	for _, p := range s.Prepared {
-		st.Prepared = append(st.Prepared, membership.Prepared{Job: p.Job, Data: toDataset(p.Data), Waiting: p.Waiting})
+		st.Prepared = append(st.Prepared, membership.Prepared{Job: p.Job, Data: toDataset(p.Data), Waiting: p.Waiting, Part: p.Part})
 	}
 	if t := s.StepTime; t != nil {
 		st.StepTime = membership.StepTime{Data: t.Data, Compute: t.Compute, Communication: t.Communication, Stragglers: t.Stragglers}

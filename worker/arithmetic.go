@@ -10,7 +10,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/ops"
-	"mp/protocol/mppb"
 )
 
 // Switch is Run's error when a job needs another arithmetic. The worker has been drained; the process must start again with it.
@@ -52,29 +51,6 @@ func TestVector(ctx context.Context, d *ops.Device) (string, error) {
 		return "", fmt.Errorf("compute the test vector: %w", err)
 	}
 	return hex.EncodeToString(hash.Sum(nil)[:16]), d.SetThreads(ctx, threads)
-}
-
-// need passes the jobs whose arithmetic this worker may reproduce on to the library, and declines the others.
-func (w *Worker) need(all []*mppb.Need) {
-	var declined []*mppb.Prepared
-	all = slices.DeleteFunc(all, func(n *mppb.Need) bool {
-		mine := w.TestVectors[n.Arithmetic]
-		differs := mine != "" && n.TestVector != "" && mine != n.TestVector
-		if differs {
-			declined = append(declined, &mppb.Prepared{Job: n.Job, Waiting: "its CPU does not reproduce the job's test vector as " + n.Arithmetic})
-		}
-		return differs
-	})
-	w.declined.Store(&declined)
-	w.library.Need(all)
-}
-
-// prepared reports the answers to the newest Needs.
-func (w *Worker) prepared(all []*mppb.Prepared) {
-	if declined := w.declined.Load(); declined != nil {
-		all = append(all, *declined...)
-	}
-	w.session.post(func(s *mppb.Status) { s.Prepared = all })
 }
 
 // switchTo drains the worker, unless it has the arithmetic or cannot have it.

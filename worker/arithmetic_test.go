@@ -6,6 +6,7 @@ import (
 
 	"mp/ops"
 	"mp/protocol/mppb"
+	"mp/worker/errand"
 	"mp/worker/packs"
 )
 
@@ -26,12 +27,12 @@ func TestTheTestVectorDoesNotDependOnThreads(t *testing.T) {
 
 func TestAWorkerDeclinesATestVectorThatItDoesNotReproduce(t *testing.T) {
 	w := &Worker{session: newSession(nil, &mppb.Hello{}, slog.New(slog.DiscardHandler)), library: packs.NewLibrary(packs.Config{}, packs.Dataset{}, nil)}
+	w.errands = errand.NewRunner(errand.RunnerConfig{Report: w.answers(fromAttacks)})
 	w.TestVectors = map[string]string{"old": "1", "new": "2"}
 	w.need([]*mppb.Need{
 		{Job: "unbound"}, {Job: "same", Arithmetic: "old", TestVector: "1"}, {Job: "untried", Arithmetic: "older", TestVector: "3"},
 		{Job: "differs", Arithmetic: "new", TestVector: "1"},
 	})
-	w.prepared(nil)
 	if p := w.session.status.Prepared; len(p) != 1 || p[0].Job != "differs" || p[0].Waiting == "" {
 		t.Errorf("declined %v", p)
 	}

@@ -52,16 +52,16 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	}
 	w.session, w.server.peerKey, s.probe = s, s.peerKey, w.serveProbe
 	cache := cmp.Or(w.Cache, &packs.Cache{Dir: filepath.Join(w.Scratch, "datasets")})
-	w.library = packs.NewLibrary(packs.Config{Peers: w.packPeers(w.leader, w.server), Cache: cache, Catalog: w.Catalog, Logger: w.Logger}, packs.Dataset{Train: w.Train, Val: w.Val, Extra: w.Extra}, w.prepared)
+	w.library = packs.NewLibrary(packs.Config{Peers: w.packPeers(w.leader, w.server), Cache: cache, Catalog: w.Catalog, Logger: w.Logger}, packs.Dataset{Train: w.Train, Val: w.Val, Extra: w.Extra}, w.answers(fromLibrary))
 	s.need, s.switchTo = w.need, w.switchTo
 	w.startEngine(engineConfig{
 		library: w.library, control: s, ring: rings{w.server, s.failAfter}, sources: w.server, checkpoints: remoteStore{w.leader, w.Scratch, s.passOf, w.LocalPaths}, sink: w.nextSink,
 	})
-	w.errands = errand.NewServer(errand.ServerConfig{Device: w.Device, Version: w.Version, FailAfter: s.failAfter, Progress: s.progress.Load, Logger: w.Logger})
+	w.errands = errand.NewRunner(errand.RunnerConfig{Device: w.Device, Client: w.leader, Version: w.Version, Pass: s.pass, Progress: s.progressed, Report: w.answers(fromAttacks), Logger: w.Logger})
 	images := packs.NewServer(w.Train, w.Val, w.Extra)
 	images.Dir = cache.Dir
 	mppb.RegisterImagesServer(w.server.server, images)
-	w.server.serve(w.engine.states, w.errands)
+	w.server.serve(w.engine.states)
 	return nil
 }
 

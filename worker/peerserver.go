@@ -90,12 +90,9 @@ func advertised(a net.Addr, host string) string {
 	return net.JoinHostPort(host, fmt.Sprint(t.Port))
 }
 
-// serve accepts peers and, where there are errands, clients.
-func (d *peerServer) serve(states mppb.PeerServer, errands mppb.ErrandsServer) {
+// serve accepts peers.
+func (d *peerServer) serve(states mppb.PeerServer) {
 	mppb.RegisterPeerServer(d.server, states)
-	if errands != nil {
-		mppb.RegisterErrandsServer(d.server, errands)
-	}
 	d.serving.Go(func() {
 		if err := d.server.Serve(d.listener); err != nil && !errors.Is(err, grpc.ErrServerStopped) {
 			d.log.Warn("peers cannot reach this worker any more", "address", d.listener.Addr().String(), "reason", err)
@@ -113,11 +110,10 @@ func (d *peerServer) close() {
 // Permissions say which role may make a call to a worker. A call that is not here, nobody may.
 func Permissions() map[string]trust.Role {
 	return map[string]trust.Role{
-		rpc.LinkMethod:                      trust.Worker,
-		mppb.Peer_State_FullMethodName:      trust.Worker,
-		mppb.Peer_Fill_FullMethodName:       trust.Worker,
-		mppb.Images_Pack_FullMethodName:     trust.Worker,
-		mppb.Errands_Compute_FullMethodName: trust.Client,
+		rpc.LinkMethod:                  trust.Worker,
+		mppb.Peer_State_FullMethodName:  trust.Worker,
+		mppb.Peer_Fill_FullMethodName:   trust.Worker,
+		mppb.Images_Pack_FullMethodName: trust.Worker,
 	}
 }
 
@@ -132,7 +128,7 @@ func (d *peerServer) admit(srv any, stream grpc.ServerStream, info *grpc.StreamS
 	if p := client.CallerOf(stream.Context()); p != (trust.Party{}) && p.Role != Permissions()[info.FullMethod] {
 		return status.Errorf(codes.PermissionDenied, "%s is not permitted for a %s", info.FullMethod, p.Role)
 	}
-	if Permissions()[info.FullMethod] == trust.Worker && same(stream.Context(), client.PeerKey, d.peerKey()) {
+	if same(stream.Context(), client.PeerKey, d.peerKey()) {
 		return handler(srv, stream)
 	}
 	if err := d.checkToken(stream.Context()); err != nil {

@@ -20,14 +20,14 @@ import (
 	"mp/protocol/mppb"
 )
 
-// Who does not know the token gets no snapshot and sends no errand; who does is let through, here to nobody.
+// Who does not know the token gets no snapshot; who does is let through, here to nobody.
 func TestThePeerServerAsksForTheToken(t *testing.T) {
 	d, err := listen(ClusterConfig{Listen: "127.0.0.1:0", Scratch: t.TempDir(), Token: "secret", Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer d.close()
-	d.serve(mppb.UnimplementedPeerServer{}, mppb.UnimplementedErrandsServer{})
+	d.serve(mppb.UnimplementedPeerServer{})
 	conn, err := grpc.NewClient("passthrough:///"+d.address, grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)
@@ -37,13 +37,6 @@ func TestThePeerServerAsksForTheToken(t *testing.T) {
 		ctx := t.Context()
 		if token != "" {
 			ctx = metadata.AppendToOutgoingContext(ctx, client.TokenKey, token)
-		}
-		errand, err := mppb.NewErrandsClient(conn).Compute(ctx)
-		if err == nil {
-			_, err = errand.Recv()
-		}
-		if status.Code(err) != want {
-			t.Errorf("an errand with token %q: %v, want %s", token, err, want)
 		}
 		state, err := mppb.NewPeerClient(conn).State(ctx, &mppb.StateRequest{})
 		if err == nil {
@@ -64,7 +57,7 @@ func TestTheRingAsksForTheToken(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(d.close)
-		d.serve(mppb.UnimplementedPeerServer{}, nil)
+		d.serve(mppb.UnimplementedPeerServer{})
 		members[rank].Address = d.address
 		return rings{d, func() time.Duration { return time.Minute }}
 	}
@@ -97,7 +90,7 @@ func TestTheRingKnowsWhoBelongsToTheCluster(t *testing.T) {
 		}
 		t.Cleanup(d.close)
 		d.peerKey = func() string { return key }
-		d.serve(mppb.UnimplementedPeerServer{}, nil)
+		d.serve(mppb.UnimplementedPeerServer{})
 		members[rank].Address = d.address
 		return rings{d, func() time.Duration { return time.Minute }}
 	}

@@ -14,7 +14,7 @@ import (
 	"mp/protocol/trust"
 )
 
-// Workers copy states and clients send errands, each with a certificate and neither what is the other's.
+// Only workers may call a worker.
 func TestThePeerServerChecksRoles(t *testing.T) {
 	a, err := trust.NewAuthority("the secret of the tests", time.Now)
 	if err != nil {
@@ -32,7 +32,7 @@ func TestThePeerServerChecksRoles(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer d.close()
-	d.serve(mppb.UnimplementedPeerServer{}, mppb.UnimplementedErrandsServer{})
+	d.serve(mppb.UnimplementedPeerServer{})
 	for service, about := range d.server.GetServiceInfo() {
 		for _, m := range about.Methods {
 			if _, ok := Permissions()["/"+service+"/"+m.Name]; !ok {
@@ -42,14 +42,14 @@ func TestThePeerServerChecksRoles(t *testing.T) {
 	}
 	const let = codes.Unimplemented // here to nobody
 	for _, c := range []struct {
-		name           string
-		options        []grpc.DialOption
-		state, errands codes.Code
+		name    string
+		options []grpc.DialOption
+		state   codes.Code
 	}{
-		{"a worker", []grpc.DialOption{grpc.WithContextDialer(who(trust.Worker).Over(trust.DialTCP, trust.Worker))}, let, codes.PermissionDenied},
-		{"a client", []grpc.DialOption{grpc.WithContextDialer(who(trust.Client).Over(trust.DialTCP, trust.Worker))}, codes.PermissionDenied, let},
-		{"a viewer", []grpc.DialOption{grpc.WithContextDialer(who(trust.Viewer).Over(trust.DialTCP, trust.Worker))}, codes.Unavailable, codes.Unavailable},
-		{"no TLS", nil, codes.Unavailable, codes.Unavailable},
+		{"a worker", []grpc.DialOption{grpc.WithContextDialer(who(trust.Worker).Over(trust.DialTCP, trust.Worker))}, let},
+		{"a client", []grpc.DialOption{grpc.WithContextDialer(who(trust.Client).Over(trust.DialTCP, trust.Worker))}, codes.Unavailable},
+		{"a viewer", []grpc.DialOption{grpc.WithContextDialer(who(trust.Viewer).Over(trust.DialTCP, trust.Worker))}, codes.Unavailable},
+		{"no TLS", nil, codes.Unavailable},
 	} {
 		conn, err := grpc.NewClient("passthrough:///"+d.address, append(c.options, grpc.WithTransportCredentials(insecure.NewCredentials()))...)
 		if err != nil {
@@ -62,13 +62,6 @@ func TestThePeerServerChecksRoles(t *testing.T) {
 		}
 		if status.Code(err) != c.state {
 			t.Errorf("%s asks for a state: %v, want %s", c.name, err, c.state)
-		}
-		attack, err := mppb.NewErrandsClient(conn).Compute(t.Context())
-		if err == nil {
-			_, err = attack.Recv()
-		}
-		if status.Code(err) != c.errands {
-			t.Errorf("%s sends an errand: %v, want %s", c.name, err, c.errands)
 		}
 	}
 }

@@ -330,6 +330,13 @@ func (s *session) passOf(job string) string {
 	return s.passes[job]
 }
 
+// pass shows the coordinators this worker's current identity.
+func (s *session) pass() string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.welcome.GetPass()
+}
+
 // peerKey shows other workers that this one belongs to the cluster; empty until a coordinator has taken it in.
 func (s *session) peerKey() string {
 	s.mu.Lock()

@@ -38,7 +38,7 @@ func (w *Worker) setUpStandalone(ctx context.Context) (err error) {
 	w.startEngine(c)
 	e := w.engine
 	if w.server != nil {
-		w.server.serve(e.states, nil)
+		w.server.serve(e.states)
 	}
 	if err := e.prepare(ctx, w.fixed.view, w.Spec); err != nil {
 		return err

@@ -130,7 +130,7 @@ func (c *testCluster) add(at func(*testWorker, moment)) *testWorker {
 		sink: func(string, metrics.Sink) metrics.Sink { return c.sink }, kernels: kernels(), log: slog.New(slog.NewTextHandler(testWriter{c.t}, nil)),
 	})
 	if c.network {
-		h.peers.serve(h.engine.states, nil)
+		h.peers.serve(h.engine.states)
 	}
 	go func() {
 		err := h.engine.run(ctx)

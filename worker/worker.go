@@ -38,14 +38,14 @@ type Worker struct {
 	leader   *client.Client // nil if standalone, as are the next three
 	session  *session
 	library  *packs.Library
-	errands  *errand.Server
+	errands  *errand.Runner
 	patience time.Duration // how long a draining worker waits to be released
 	drain    chan struct{} // closed by Drain
 	once     sync.Once
 	stalls   stallDetector
 
-	declined  atomic.Pointer[[]*mppb.Prepared] // jobs whose test vector it does not reproduce
-	switching atomic.Pointer[Switch]           // why it drains; nil: it was asked to
+	prepared  [answerSources][]*mppb.Prepared // see answers; guarded by session.mu
+	switching atomic.Pointer[Switch]          // why it drains; nil: it was asked to
 
 	fixed    *fixedView // nil in a cluster
 	stepping *viewRun   // nil before Join
@@ -131,7 +131,7 @@ func (w *Worker) Close() {
 	if w.server != nil {
 		w.server.close()
 	}
-	if w.errands != nil { // after the server, so that no attack can start
+	if w.errands != nil {
 		w.errands.Close()
 	}
 	if w.library != nil {

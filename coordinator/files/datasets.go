@@ -3,6 +3,7 @@ package files
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path"
 	"path/filepath"
@@ -27,6 +28,11 @@ func IsDataset(p string) bool { return strings.HasPrefix(p, datasetsFolder+"/") 
 
 // DatasetsDir is the folder of the packs of a node.
 func DatasetsDir(runs string) string { return filepath.Join(runs, sharedDir, datasetsFolder) }
+
+// TransientDir is the folder of the files that a node keeps only while it leads.
+func TransientDir(runs, node string) string {
+	return filepath.Join(runs, sharedDir, fmt.Sprintf("transient-%x", node))
+}
 
 // Key identifies a file on this node.
 func Key(directory, p string) string {

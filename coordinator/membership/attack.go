@@ -3,11 +3,12 @@ package membership
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 )
 
-// Attack is the state of an attack job. It has no view: its client sends parts to the workers, and Job.Update counts the finished ones.
+// Attack is the state of an attack job. It has no view: its workers compute parts on their own, and Job.Update counts the finished ones.
 type Attack struct {
 	Parts   uint64   `json:"parts"`
 	Workers []uint64 `json:"workers,omitempty"` // by ID; they may also be in a view
@@ -64,47 +65,76 @@ func (s *State) AttackWith(worker uint64) *Job {
 	return nil
 }
 
-// lease is the latest request of an attack job's client. A new leader restarts every lease.
+// lease is what the leader knows of an attack job beyond the log. A new leader restarts every lease.
 type lease struct {
 	renewed, recorded time.Duration
-	done              uint64
-	unfit             []uint64
+	parts
 }
 
-// Attend renews the lease of an attack job, whose client has finished so many parts and cannot use some workers. It returns how many workers
-// of the job's kind the cluster has, and how many of them are usable.
-func (l *Leader) Attend(now time.Duration, j *Job, done uint64, unfit []uint64) (present, usable uint32) {
-	if x := l.leases[j.ID]; x != nil {
-		x.renewed, x.done, x.unfit = now, min(done, j.Attack.Parts), unfit
-	}
+// Attendance is the answer to an attack job's client; see mppb.AttendReply.
+type Attendance struct {
+	Present, Usable uint32
+	Wanted, Ready   []uint64
+	Failures        []string
+	Taken           []uint64 // parts whose files can be removed
+}
+
+// Attend renews the lease of an attack job, whose client has the results of the parts up to done, and those in have.
+func (l *Leader) Attend(now time.Duration, j *Job, done uint64, have []uint64) (a Attendance) {
+	x := l.lease(now, j)
+	x.renewed, a.Taken, a.Failures = now, x.take(done, have), slices.Clone(x.failures)
 	for _, p := range l.roll {
 		if j.Binding.matches(p.binding()) && !l.isOther(p.w.Hello.Version) {
-			present, usable = present+1, usable+uint32(one(!slices.Contains(unfit, p.w.ID)))
+			a.Present, a.Usable = a.Present+1, a.Usable+uint32(one(!slices.Contains(x.unfit, p.w.ID)))
 		}
 	}
-	return present, usable
+	if open, _ := x.open(partsAhead * len(j.Attack.Workers)); len(open) > 0 {
+		a.Wanted = slices.DeleteFunc(append([]uint64{0}, open...), func(n uint64) bool { return x.at(n).stored })
+	}
+	for n, p := range x.state {
+		if p.computed && !p.taken {
+			a.Ready = append(a.Ready, n)
+		}
+	}
+	slices.Sort(a.Ready)
+	return a
 }
 
-// attacks lends workers to the attack jobs, and returns the commands that record it or cancel a job whose client is gone.
+func (l *Leader) lease(now time.Duration, j *Job) *lease {
+	if l.leases[j.ID] == nil {
+		l.leases[j.ID] = &lease{renewed: now, parts: newParts(j.Attack.Parts)}
+	}
+	return l.leases[j.ID]
+}
+
+// Stored records that the leader has the input or the result of an attack job's part. Call Decide next.
+func (l *Leader) Stored(job string, part uint64, result bool) {
+	if x := l.leases[job]; x != nil {
+		p := x.at(part)
+		p.stored, p.computed = p.stored || !result, p.computed || result
+	}
+}
+
+// attacks lends workers to the attack jobs and assigns their parts. It returns the commands that record the workers, or end a job.
 func (l *Leader) attacks(now time.Duration, s *State, demands []demand, grants []grant) (out []Command) {
 	var jobs []*Job
 	var borrowers []borrower
 	for _, p := range l.roll {
-		p.lentTo = ""
+		p.attacks = nil
 	}
+	maps.DeleteFunc(l.leases, func(id string, _ *lease) bool { return s.Job(id) == nil || s.Job(id).State.Ended() })
 	for _, j := range s.Jobs {
-		x, term := l.leases[j.ID], max(10*l.c.Times.FailAfter, 15*time.Second)
-		switch {
-		case j.Attack == nil || j.State.Ended():
-			delete(l.leases, j.ID)
-			continue
-		case x == nil:
-			l.leases[j.ID] = &lease{renewed: now}
-		case now > x.renewed+term:
-			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobCancelled, Reason: "its client has been gone for " + seconds(term.Seconds())}})
+		if j.Attack == nil || j.State.Ended() {
 			continue
 		}
-		jobs, borrowers = append(jobs, j), append(borrowers, borrower{int(min(j.Attack.Parts, maxWorkers)), l.attackFits(s, j)})
+		x, term := l.lease(now, j), max(10*l.c.Times.FailAfter, 15*time.Second)
+		if reason := l.attackFaults(now, j, x); reason != "" {
+			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobFailed, Reason: reason}})
+		} else if now > x.renewed+term {
+			out = append(out, Command{SetAttack: &SetAttack{Job: j.ID, State: JobCancelled, Reason: "its client has been gone for " + seconds(term.Seconds())}})
+		} else {
+			jobs, borrowers = append(jobs, j), append(borrowers, borrower{int(min(j.Attack.Parts, maxWorkers)), l.attackFits(s, j)})
+		}
 	}
 	if jobs == nil {
 		return out
@@ -116,16 +146,56 @@ func (l *Leader) attacks(now time.Duration, s *State, demands []demand, grants [
 			c.Reason = "waiting for other attacks to end"
 		}
 		var names []string
+		var workers []*peer
 		for _, w := range slices.Sorted(slices.Values(lent)) {
 			p := l.roll[w]
-			c.Workers, names, c.Binding = append(c.Workers, p.w.ID), append(names, p.w.short()), j.Binding.or(p.binding())
-			c.State, c.Reason, p.lentTo = JobRunning, "attacking on "+list(names), j.ID
+			c.Workers, names, workers, c.Binding = append(c.Workers, p.w.ID), append(names, p.w.short()), append(workers, p), j.Binding.or(p.binding())
+			c.State, c.Reason = JobRunning, "attacking on "+list(names)
 		}
+		x.order(now, j, workers)
 		if clip(c.Reason, maxText/2) != j.Reason || !slices.Equal(c.Workers, j.Attack.Workers) || x.done > j.Update && now >= x.recorded+l.c.Times.Progress {
 			x.recorded, out = now, append(out, Command{SetAttack: c})
 		}
 	}
 	return out
+}
+
+// order sets the Needs of an attack job's workers.
+func (x *lease) order(now time.Duration, j *Job, workers []*peer) {
+	maps.DeleteFunc(x.holding, func(id uint64, _ hold) bool {
+		return !slices.ContainsFunc(workers, func(p *peer) bool { return p.w.ID == id })
+	})
+	for _, p := range workers {
+		if has := p.prepared(j); has != nil && has.Part > 0 && x.holding[p.w.ID].part == 0 { // from the previous leader
+			x.holding[p.w.ID] = hold{has.Part, p.w.short(), now}
+		}
+	}
+	x.assign(now, workers)
+	for _, p := range workers {
+		n := Need{Job: j.ID, Attack: true, Part: int64(x.holding[p.w.ID].part)}
+		if !p.spoke {
+			n.Part = KeepPart
+		}
+		p.attacks = append(p.attacks, n)
+	}
+}
+
+// attackFaults takes the parts from workers that are lost, have failed or make no progress. It returns why the job must fail, if it must.
+func (l *Leader) attackFaults(now time.Duration, j *Job, x *lease) (reason string) {
+	stuck := max(10*l.c.Times.FailAfter, time.Minute)
+	for _, id := range slices.Sorted(maps.Keys(x.holding)) {
+		switch p := l.peers[id]; {
+		case p == nil:
+			reason = cmp.Or(x.fail(id, "it was removed from the cluster"), reason)
+		case p.gone != "":
+			reason = cmp.Or(x.fail(id, p.gone), reason)
+		case p.prepared(j) != nil && p.prepared(j).Waiting != "":
+			reason, x.unfit = cmp.Or(x.fail(id, p.prepared(j).Waiting), reason), append(x.unfit, id)
+		case now > max(p.moved, x.holding[id].since)+stuck:
+			reason, x.unfit = cmp.Or(x.fail(id, "it has made no progress for "+seconds(stuck.Seconds())), reason), append(x.unfit, id)
+		}
+	}
+	return reason
 }
 
 // attackFits lists the workers that an attack job could use, best first. All round alike: a new job takes GPUs, or else the commonest kind.

@@ -24,7 +24,10 @@ func TestAttackJobs(t *testing.T) {
 		}
 		for end := s.now + 2*time.Second; s.now < end; s.step() {
 			for id, unfit := range attended {
-				s.leader.Attend(s.now, s.state.Job(id), 3, unfit)
+				if j := s.state.Job(id); !j.State.Ended() {
+					s.leader.Attend(s.now, j, 3, nil)
+					s.leader.leases[id].unfit = unfit
+				}
 			}
 		}
 		s.compare()

@@ -80,8 +80,8 @@ func (jc *controller) departure() string {
 		switch {
 		case c.member && c.p.yields && jc.yieldsTo != "":
 			moving = append(moving, c.w.short())
-		case c.member && c.p.yields && c.p.lentTo != "":
-			return c.p.lentTo + " borrows " + c.w.short()
+		case c.member && c.p.yields && len(c.p.attacks) > 0:
+			return c.p.attacks[0].Job + " borrows " + c.w.short()
 		case c.member && c.leaving:
 			return c.w.name() + " is leaving"
 		}

@@ -62,10 +62,10 @@ type peer struct {
 	has  *Member     // there
 
 	// Of the Decide under way.
-	home   *controller // see findHomes
-	job    *controller // that may put it in a view
-	yields bool        // that job must give it up
-	lentTo string      // an attack job that has it
+	home    *controller // see findHomes
+	job     *controller // that may put it in a view
+	yields  bool        // that job must give it up
+	attacks []Need      // of the attack jobs that have it
 }
 
 func (l *liveness) peer(now time.Duration, worker uint64) *peer {

@@ -41,6 +41,8 @@ type Need struct {
 	Job     string
 	Data    Dataset
 	Binding Binding
+	Attack  bool
+	Part    int64
 }
 
 // Prepared is a worker's answer to a Need; see mppb.Prepared.
@@ -48,6 +50,7 @@ type Prepared struct {
 	Job     string
 	Data    Dataset
 	Waiting string
+	Part    uint64
 }
 
 // maxNeeds bounds the queued jobs that a worker prepares for, not counting those that cannot start.
@@ -59,7 +62,7 @@ func (l *Leader) Offered(worker uint64, o Offer) { l.peers[worker].offer = o }
 // Orders returns, as of the last Decide, what a worker should prepare for, and the arithmetic that it should switch to, if any.
 func (l *Leader) Orders(worker uint64) (needs []Need, switchTo string) {
 	if p := l.peers[worker]; p != nil {
-		return p.needs, p.switchTo
+		return append(slices.Clip(p.needs), p.attacks...), p.switchTo
 	}
 	return nil, ""
 }
@@ -162,7 +165,7 @@ func (l *Leader) ask(now time.Duration) {
 			if x := p.prepared(j); j.State == JobQueued && !l.short[j.ID] && (x == nil || x.Waiting == "") {
 				queued++
 			}
-			needs = append(needs, Need{j.ID, j.Data, b})
+			needs = append(needs, Need{Job: j.ID, Data: j.Data, Binding: b})
 		}
 		if !slices.Equal(needs, p.needs) {
 			p.needs, p.needsAt = slices.Clone(needs), now

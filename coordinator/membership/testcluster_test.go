@@ -33,6 +33,9 @@ const usualShard = 0.01 // seconds
 
 // testWorker is a simulated worker.
 type testWorker struct {
+	attackError string
+	attackStuck bool
+
 	name            string
 	id              uint64
 	session         uint64
@@ -265,7 +268,7 @@ func (s *testCluster) step() {
 		if s.state.ViewWith(a.id) == nil {
 			a.st.Phase, a.st.View = Ready, s.state.Latest(a.st.Job).Number
 			if s.state.ViewOf(a.st.Job) == nil {
-				a.st = Status{Phase: Ready, View: a.st.View, Leaving: a.st.Leaving}
+				a.st = Status{Phase: Ready, View: a.st.View, Leaving: a.st.Leaving, Progress: a.st.Progress, Prepared: a.st.Prepared}
 			}
 		}
 		s.obey(a)
@@ -280,11 +283,19 @@ func (s *testCluster) obey(a *testWorker) {
 	if needs, a.switchTo = s.leader.Orders(a.id); a.switchTo != "" {
 		a.st.Leaving = true
 	}
+	before := a.st.Prepared
 	a.st.Prepared = nil
 	for _, n := range needs {
 		p := Prepared{Job: n.Job, Data: a.hello.Data}
 		if p.Data.TrainSHA256 = cmp.Or(n.Data.TrainSHA256, p.Data.TrainSHA256); p.Data.TrainSHA256 == a.options["lacks"] {
 			p.Waiting = fmt.Sprintf("downloading the dataset: %d%%", s.now/time.Second)
+		}
+		if n.Attack {
+			p = Prepared{Job: n.Job, Part: uint64(max(n.Part, 0)), Waiting: a.attackError}
+			if i := slices.IndexFunc(before, func(p Prepared) bool { return p.Job == n.Job }); i >= 0 && n.Part == KeepPart {
+				p = before[i]
+			}
+			a.st.Progress += uint64(one(p.Part > 0 && !a.attackStuck))
 		}
 		a.st.Prepared = append(a.st.Prepared, p)
 	}

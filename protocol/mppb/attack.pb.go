@@ -28,8 +28,8 @@ type AttendRequest struct {
 	Spec          []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`       // JSON, for display
 	Version       string                 `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"` // of the client; it must be the coordinator's
 	Parts         uint64                 `protobuf:"varint,5,opt,name=parts,proto3" json:"parts,omitempty"`
-	Done          uint64                 `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`                    // parts
-	Unfit         []uint64               `protobuf:"varint,7,rep,packed,name=unfit,proto3" json:"unfit,omitempty"`           // workers that failed; the job gets others
+	Done          uint64                 `protobuf:"varint,6,opt,name=done,proto3" json:"done,omitempty"`                    // the client has the results of the parts up to this one,
+	Have          []uint64               `protobuf:"varint,10,rep,packed,name=have,proto3" json:"have,omitempty"`            // and of these
 	End           Job_State              `protobuf:"varint,8,opt,name=end,proto3,enum=mp.v1.Job_State" json:"end,omitempty"` // DONE, FAILED or CANCELLED ends the job
 	Reason        string                 `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`                 // with end
 	unknownFields protoimpl.UnknownFields
@@ -108,9 +108,9 @@ func (x *AttendRequest) GetDone() uint64 {
 	return 0
 }
 
-func (x *AttendRequest) GetUnfit() []uint64 {
+func (x *AttendRequest) GetHave() []uint64 {
 	if x != nil {
-		return x.Unfit
+		return x.Have
 	}
 	return nil
 }
@@ -132,10 +132,11 @@ func (x *AttendRequest) GetReason() string {
 type AttendReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
-	Workers       []*WorkerInfo          `protobuf:"bytes,2,rep,name=workers,proto3" json:"workers,omitempty"`                               // assigned to the job
-	Present       uint32                 `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`                              // workers in the cluster
-	Usable        uint32                 `protobuf:"varint,4,opt,name=usable,proto3" json:"usable,omitempty"`                                // those of them that the job has or may get
-	FailAfterMs   uint32                 `protobuf:"varint,5,opt,name=fail_after_ms,json=failAfterMs,proto3" json:"fail_after_ms,omitempty"` // as in Welcome
+	Present       uint32                 `protobuf:"varint,3,opt,name=present,proto3" json:"present,omitempty"`      // workers of the job's kind in the cluster
+	Usable        uint32                 `protobuf:"varint,4,opt,name=usable,proto3" json:"usable,omitempty"`        // those of them that have not failed on it
+	Wanted        []uint64               `protobuf:"varint,6,rep,packed,name=wanted,proto3" json:"wanted,omitempty"` // inputs to upload
+	Ready         []uint64               `protobuf:"varint,7,rep,packed,name=ready,proto3" json:"ready,omitempty"`   // results to download
+	Failures      []string               `protobuf:"bytes,8,rep,name=failures,proto3" json:"failures,omitempty"`     // the latest ones of workers, oldest first
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -177,13 +178,6 @@ func (x *AttendReply) GetJob() *Job {
 	return nil
 }
 
-func (x *AttendReply) GetWorkers() []*WorkerInfo {
-	if x != nil {
-		return x.Workers
-	}
-	return nil
-}
-
 func (x *AttendReply) GetPresent() uint32 {
 	if x != nil {
 		return x.Present
@@ -198,39 +192,53 @@ func (x *AttendReply) GetUsable() uint32 {
 	return 0
 }
 
-func (x *AttendReply) GetFailAfterMs() uint32 {
+func (x *AttendReply) GetWanted() []uint64 {
 	if x != nil {
-		return x.FailAfterMs
+		return x.Wanted
 	}
-	return 0
+	return nil
+}
+
+func (x *AttendReply) GetReady() []uint64 {
+	if x != nil {
+		return x.Ready
+	}
+	return nil
+}
+
+func (x *AttendReply) GetFailures() []string {
+	if x != nil {
+		return x.Failures
+	}
+	return nil
 }
 
 var File_mppb_attack_proto protoreflect.FileDescriptor
 
 const file_mppb_attack_proto_rawDesc = "" +
 	"\n" +
-	"\x11mppb/attack.proto\x12\x05mp.v1\x1a\rmppb/mp.proto\"\xdd\x01\n" +
+	"\x11mppb/attack.proto\x12\x05mp.v1\x1a\rmppb/mp.proto\"\xe1\x01\n" +
 	"\rAttendRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
 	"\x04spec\x18\x03 \x01(\fR\x04spec\x12\x18\n" +
 	"\aversion\x18\x04 \x01(\tR\aversion\x12\x14\n" +
 	"\x05parts\x18\x05 \x01(\x04R\x05parts\x12\x12\n" +
-	"\x04done\x18\x06 \x01(\x04R\x04done\x12\x14\n" +
-	"\x05unfit\x18\a \x03(\x04R\x05unfit\x12\"\n" +
+	"\x04done\x18\x06 \x01(\x04R\x04done\x12\x12\n" +
+	"\x04have\x18\n" +
+	" \x03(\x04R\x04have\x12\"\n" +
 	"\x03end\x18\b \x01(\x0e2\x10.mp.v1.Job.StateR\x03end\x12\x16\n" +
-	"\x06reason\x18\t \x01(\tR\x06reason\"\xae\x01\n" +
+	"\x06reason\x18\t \x01(\tR\x06reasonJ\x04\b\a\x10\b\"\xb3\x01\n" +
 	"\vAttendReply\x12\x1c\n" +
 	"\x03job\x18\x01 \x01(\v2\n" +
-	".mp.v1.JobR\x03job\x12+\n" +
-	"\aworkers\x18\x02 \x03(\v2\x11.mp.v1.WorkerInfoR\aworkers\x12\x18\n" +
+	".mp.v1.JobR\x03job\x12\x18\n" +
 	"\apresent\x18\x03 \x01(\rR\apresent\x12\x16\n" +
-	"\x06usable\x18\x04 \x01(\rR\x06usable\x12\"\n" +
-	"\rfail_after_ms\x18\x05 \x01(\rR\vfailAfterMs2=\n" +
+	"\x06usable\x18\x04 \x01(\rR\x06usable\x12\x16\n" +
+	"\x06wanted\x18\x06 \x03(\x04R\x06wanted\x12\x14\n" +
+	"\x05ready\x18\a \x03(\x04R\x05ready\x12\x1a\n" +
+	"\bfailures\x18\b \x03(\tR\bfailuresJ\x04\b\x02\x10\x03J\x04\b\x05\x10\x062=\n" +
 	"\aAttacks\x122\n" +
-	"\x06Attend\x12\x14.mp.v1.AttendRequest\x1a\x12.mp.v1.AttendReply2:\n" +
-	"\aErrands\x12/\n" +
-	"\aCompute\x12\x0f.mp.v1.FilePart\x1a\x0f.mp.v1.FilePart(\x010\x01B\x12Z\x10mp/protocol/mppbb\x06proto3"
+	"\x06Attend\x12\x14.mp.v1.AttendRequest\x1a\x12.mp.v1.AttendReplyB\x12Z\x10mp/protocol/mppbb\x06proto3"
 
 var (
 	file_mppb_attack_proto_rawDescOnce sync.Once
@@ -250,22 +258,17 @@ var file_mppb_attack_proto_goTypes = []any{
 	(*AttendReply)(nil),   // 1: mp.v1.AttendReply
 	(Job_State)(0),        // 2: mp.v1.Job.State
 	(*Job)(nil),           // 3: mp.v1.Job
-	(*WorkerInfo)(nil),    // 4: mp.v1.WorkerInfo
-	(*FilePart)(nil),      // 5: mp.v1.FilePart
 }
 var file_mppb_attack_proto_depIdxs = []int32{
 	2, // 0: mp.v1.AttendRequest.end:type_name -> mp.v1.Job.State
 	3, // 1: mp.v1.AttendReply.job:type_name -> mp.v1.Job
-	4, // 2: mp.v1.AttendReply.workers:type_name -> mp.v1.WorkerInfo
-	0, // 3: mp.v1.Attacks.Attend:input_type -> mp.v1.AttendRequest
-	5, // 4: mp.v1.Errands.Compute:input_type -> mp.v1.FilePart
-	1, // 5: mp.v1.Attacks.Attend:output_type -> mp.v1.AttendReply
-	5, // 6: mp.v1.Errands.Compute:output_type -> mp.v1.FilePart
-	5, // [5:7] is the sub-list for method output_type
-	3, // [3:5] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	0, // 2: mp.v1.Attacks.Attend:input_type -> mp.v1.AttendRequest
+	1, // 3: mp.v1.Attacks.Attend:output_type -> mp.v1.AttendReply
+	3, // [3:4] is the sub-list for method output_type
+	2, // [2:3] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_mppb_attack_proto_init() }
@@ -282,7 +285,7 @@ func file_mppb_attack_proto_init() {
 			NumEnums:      0,
 			NumMessages:   2,
 			NumExtensions: 0,
-			NumServices:   2,
+			NumServices:   1,
 		},
 		GoTypes:           file_mppb_attack_proto_goTypes,
 		DependencyIndexes: file_mppb_attack_proto_depIdxs,

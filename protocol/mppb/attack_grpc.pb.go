@@ -26,7 +26,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Attacks is the coordinators' side of `mp attack --coordinator`.
+// Attacks is the coordinators' side of `mp attack --coordinator`. A job's parts are numbered from 1. Their inputs and results travel
+// through PutFile and GetFile, as transient files that only the leader keeps: see attack.go.
 type AttacksClient interface {
 	// Attend submits an attack job or renews its lease. A job whose lease expires is cancelled.
 	Attend(ctx context.Context, in *AttendRequest, opts ...grpc.CallOption) (*AttendReply, error)
@@ -54,7 +55,8 @@ func (c *attacksClient) Attend(ctx context.Context, in *AttendRequest, opts ...g
 // All implementations must embed UnimplementedAttacksServer
 // for forward compatibility.
 //
-// Attacks is the coordinators' side of `mp attack --coordinator`.
+// Attacks is the coordinators' side of `mp attack --coordinator`. A job's parts are numbered from 1. Their inputs and results travel
+// through PutFile and GetFile, as transient files that only the leader keeps: see attack.go.
 type AttacksServer interface {
 	// Attend submits an attack job or renews its lease. A job whose lease expires is cancelled.
 	Attend(context.Context, *AttendRequest) (*AttendReply, error)
@@ -123,107 +125,5 @@ var Attacks_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
-	Metadata: "mppb/attack.proto",
-}
-
-const (
-	Errands_Compute_FullMethodName = "/mp.v1.Errands/Compute"
-)
-
-// ErrandsClient is the client API for Errands service.
-//
-// For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
-//
-// Errands is the workers' side.
-type ErrandsClient interface {
-	// Compute carries a byte stream in each direction: see worker/errand/wire.go.
-	Compute(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[FilePart, FilePart], error)
-}
-
-type errandsClient struct {
-	cc grpc.ClientConnInterface
-}
-
-func NewErrandsClient(cc grpc.ClientConnInterface) ErrandsClient {
-	return &errandsClient{cc}
-}
-
-func (c *errandsClient) Compute(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[FilePart, FilePart], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Errands_ServiceDesc.Streams[0], Errands_Compute_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[FilePart, FilePart]{ClientStream: stream}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Errands_ComputeClient = grpc.BidiStreamingClient[FilePart, FilePart]
-
-// ErrandsServer is the server API for Errands service.
-// All implementations must embed UnimplementedErrandsServer
-// for forward compatibility.
-//
-// Errands is the workers' side.
-type ErrandsServer interface {
-	// Compute carries a byte stream in each direction: see worker/errand/wire.go.
-	Compute(grpc.BidiStreamingServer[FilePart, FilePart]) error
-	mustEmbedUnimplementedErrandsServer()
-}
-
-// UnimplementedErrandsServer must be embedded to have
-// forward compatible implementations.
-//
-// NOTE: this should be embedded by value instead of pointer to avoid a nil
-// pointer dereference when methods are called.
-type UnimplementedErrandsServer struct{}
-
-func (UnimplementedErrandsServer) Compute(grpc.BidiStreamingServer[FilePart, FilePart]) error {
-	return status.Error(codes.Unimplemented, "method Compute not implemented")
-}
-func (UnimplementedErrandsServer) mustEmbedUnimplementedErrandsServer() {}
-func (UnimplementedErrandsServer) testEmbeddedByValue()                 {}
-
-// UnsafeErrandsServer may be embedded to opt out of forward compatibility for this service.
-// Use of this interface is not recommended, as added methods to ErrandsServer will
-// result in compilation errors.
-type UnsafeErrandsServer interface {
-	mustEmbedUnimplementedErrandsServer()
-}
-
-func RegisterErrandsServer(s grpc.ServiceRegistrar, srv ErrandsServer) {
-	// If the following call panics, it indicates UnimplementedErrandsServer was
-	// embedded by pointer and is nil.  This will cause panics if an
-	// unimplemented method is ever invoked, so we test this at initialization
-	// time to prevent it from happening at runtime later due to I/O.
-	if t, ok := srv.(interface{ testEmbeddedByValue() }); ok {
-		t.testEmbeddedByValue()
-	}
-	s.RegisterService(&Errands_ServiceDesc, srv)
-}
-
-func _Errands_Compute_Handler(srv interface{}, stream grpc.ServerStream) error {
-	return srv.(ErrandsServer).Compute(&grpc.GenericServerStream[FilePart, FilePart]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type Errands_ComputeServer = grpc.BidiStreamingServer[FilePart, FilePart]
-
-// Errands_ServiceDesc is the grpc.ServiceDesc for Errands service.
-// It's only intended for direct use with grpc.RegisterService,
-// and not to be introspected or modified (even as a copy)
-var Errands_ServiceDesc = grpc.ServiceDesc{
-	ServiceName: "mp.v1.Errands",
-	HandlerType: (*ErrandsServer)(nil),
-	Methods:     []grpc.MethodDesc{},
-	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "Compute",
-			Handler:       _Errands_Compute_Handler,
-			ServerStreams: true,
-			ClientStreams: true,
-		},
-	},
 	Metadata: "mppb/attack.proto",
 }

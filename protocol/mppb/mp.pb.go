@@ -679,6 +679,8 @@ type Need struct {
 	Data          *Dataset               `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`                               // empty: the job takes the dataset of its first worker
 	Arithmetic    string                 `protobuf:"bytes,3,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"`                   // empty until the job is bound to one, and with mixed devices
 	TestVector    string                 `protobuf:"bytes,4,opt,name=test_vector,json=testVector,proto3" json:"test_vector,omitempty"` // that a worker with that arithmetic must reproduce; empty: unknown
+	Attack        bool                   `protobuf:"varint,5,opt,name=attack,proto3" json:"attack,omitempty"`                          // the worker is lent to this attack job, which has none of the fields above
+	Part          int64                  `protobuf:"varint,6,opt,name=part,proto3" json:"part,omitempty"`                              // with attack: to compute. 0: none; -1: the one that it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -741,12 +743,27 @@ func (x *Need) GetTestVector() string {
 	return ""
 }
 
+func (x *Need) GetAttack() bool {
+	if x != nil {
+		return x.Attack
+	}
+	return false
+}
+
+func (x *Need) GetPart() int64 {
+	if x != nil {
+		return x.Part
+	}
+	return 0
+}
+
 // Prepared is a worker's answer to a Need. There is none while it opens local packs.
 type Prepared struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           string                 `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
 	Data          *Dataset               `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`       // that it has opened for the job
 	Waiting       string                 `protobuf:"bytes,3,opt,name=waiting,proto3" json:"waiting,omitempty"` // why it cannot train the job yet; progress is appended as ": 40%". Empty: it can
+	Part          uint64                 `protobuf:"varint,4,opt,name=part,proto3" json:"part,omitempty"`      // of an attack job: the one that it has; waiting is why it failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -800,6 +817,13 @@ func (x *Prepared) GetWaiting() string {
 		return x.Waiting
 	}
 	return ""
+}
+
+func (x *Prepared) GetPart() uint64 {
+	if x != nil {
+		return x.Part
+	}
+	return 0
 }
 
 type Hello struct {
@@ -4390,7 +4414,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x05probe\x18F \x01(\v2\x13.mp.v1.ProbeRequestH\x00R\x05probeB\t\n" +
 	"\amessageJ\x04\b\x04\x10\x05\"(\n" +
 	"\x05Needs\x12\x1f\n" +
-	"\x04jobs\x18\x01 \x03(\v2\v.mp.v1.NeedR\x04jobs\"}\n" +
+	"\x04jobs\x18\x01 \x03(\v2\v.mp.v1.NeedR\x04jobs\"\xa9\x01\n" +
 	"\x04Need\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\"\n" +
 	"\x04data\x18\x02 \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12\x1e\n" +
@@ -4398,11 +4422,14 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"arithmetic\x18\x03 \x01(\tR\n" +
 	"arithmetic\x12\x1f\n" +
 	"\vtest_vector\x18\x04 \x01(\tR\n" +
-	"testVector\"Z\n" +
+	"testVector\x12\x16\n" +
+	"\x06attack\x18\x05 \x01(\bR\x06attack\x12\x12\n" +
+	"\x04part\x18\x06 \x01(\x03R\x04part\"n\n" +
 	"\bPrepared\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\"\n" +
 	"\x04data\x18\x02 \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12\x18\n" +
-	"\awaiting\x18\x03 \x01(\tR\awaiting\"\xf5\x04\n" +
+	"\awaiting\x18\x03 \x01(\tR\awaiting\x12\x12\n" +
+	"\x04part\x18\x04 \x01(\x04R\x04part\"\xf5\x04\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +

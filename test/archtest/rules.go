@@ -182,7 +182,6 @@ func testOnly() []string {
 func pure() map[string][]string {
 	world := []string{"os", "os/exec", "net", "net/http", "syscall", "time", "crypto/rand"}
 	return map[string][]string{
-		"worker/errand/deal.go":   world,
 		"model/optim/schedule.go": world,
 		"data":                    world,
 		"data/augment":            world,

@@ -2,13 +2,17 @@ package testcluster
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
-	"net"
+	"fmt"
+	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"mp/attack"
 	"mp/data/input"
@@ -16,7 +20,9 @@ import (
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
+	"mp/protocol/client"
 	"mp/protocol/mppb"
+	"mp/protocol/trust"
 	"mp/worker/errand"
 )
 
@@ -109,7 +115,7 @@ func TestAttacksDuringTrainingChangeNoBit(t *testing.T) {
 func TestAnAttackJobThroughFaults(t *testing.T) {
 	t.Parallel()
 	k := New(t, Config{Coordinators: 3})
-	one, _ := k.pair()
+	one, two := k.pair()
 	a := newAttacker(t, k)
 	want, _, err := a.run(nil)
 	if err != nil {
@@ -129,7 +135,8 @@ func TestAnAttackJobThroughFaults(t *testing.T) {
 	if _, id, err = a.run(func(int, string) error { return errors.New("disk full") }); err == nil || k.Show(id).Job.State != mppb.Job_FAILED || k.Show(id).Job.Reason != "disk full" {
 		t.Errorf("a client's error: %v, and the job is %v", err, k.Show(id).Job)
 	}
-	a.cluster.Dial = func(ctx context.Context, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() } // the job cannot finish
+	two.Kill() // the job cannot finish
+	k.Workers(0)
 	ended := make(chan error)
 	go func() { _, _, err := a.run(nil); ended <- err }()
 	k.Eventually("a fourth job", func() bool {
@@ -140,6 +147,36 @@ func TestAnAttackJobThroughFaults(t *testing.T) {
 	})
 	if err := <-ended; err == nil || !strings.Contains(err.Error(), "job-4 is cancelled") {
 		t.Errorf("a cancelled attack returns %v", err)
+	}
+}
+
+func TestOnlyItsClientAndWorkersUseAnAttacksFiles(t *testing.T) {
+	t.Parallel()
+	k := New(t, Config{Secure: true})
+	k.Start("1")
+	_, _, err := newAttacker(t, k).run(func(part int, id string) error {
+		if part > 0 {
+			return nil
+		}
+		for _, role := range []trust.Role{trust.Viewer, trust.Worker, trust.Client} {
+			c, err := client.NewClient(client.ClientConfig{Addresses: []string{k.Addresses()}, Dial: client.Dialer(k.identity(role, "other"), trust.Coordinator)})
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			_, err = c.Download(t.Context(), &mppb.FileName{Job: id, Path: mppb.AttackFile{}.Path()}, filepath.Join(t.TempDir(), "networks"))
+			if (status.Code(err) == codes.PermissionDenied) != (role != trust.Client) {
+				t.Errorf("a %s downloads the networks: %v", role, err)
+			}
+			forged := &mppb.FileState{Job: id, Path: mppb.AttackFile{Part: 4, Result: true}.Path(), Sha256: fmt.Sprintf("%x", sha256.Sum256(nil))}
+			if _, err = c.UploadKnown(t.Context(), forged, strings.NewReader("")); status.Code(err) != codes.PermissionDenied {
+				t.Errorf("a %s uploads a result: %v", role, err)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Error(err)
 	}
 }
 

@@ -1,42 +1,37 @@
 package errand
 
 import (
-	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
-	"net"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/proto"
 
 	"mp/model/network"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
 
-// Cluster runs attacks as jobs of a cluster. All fields but Token and Stuck are required.
+// Cluster runs attacks as jobs of a cluster. All fields are required.
 type Cluster struct {
-	Client *client.Client                                  // of the coordinators
-	Dial   func(context.Context, string) (net.Conn, error) // connects to a worker, with TLS where the cluster has it
-	Token  string
+	Client *client.Client // of the coordinators
 
 	Version   string            // of the program
 	Networks  []network.Network // the measured one; the attacked one where it is another
 	Precision string
 	Threads   int // of one operation on the CPU
 
-	Wait   time.Duration // for a coordinator, and for a worker if the cluster has none
-	Stuck  time.Duration // how long a worker may make no progress; 0: ten times the cluster's --fail-after, and at least a minute
+	Wait   time.Duration // for a coordinator to accept the job, and for a worker if the cluster has none
 	Logger *slog.Logger
 }
 
@@ -49,202 +44,178 @@ type Task struct {
 	Take  func(i int, f Found) error // in order; an error ends the job
 }
 
-// maxFailures applies to the connection to one worker, and to the workers on one part.
-const maxFailures = 3
-
 // run is one attack job.
 type run struct {
 	*Cluster
 	Task
-	deal     deal
-	links    map[uint64]*link
-	failures map[uint64]int    // in a row, by worker
-	reasons  map[uint64]string // of the last
-	found    map[int]*Found    // waiting for earlier parts
-	taken    int
-	broken   uint32            // workers that reported an error
-	usableAt time.Time         // when the cluster last had a worker for the job
-	events   chan func() error // run by Run's goroutine
-	group    sync.WaitGroup
-
-	mu      sync.Mutex
-	request *mppb.AttendRequest
+	files    jobFiles
+	sent     map[uint64]Part   // without their pixels, to check the results
+	found    map[uint64]*Found // waiting for earlier parts
+	taken    uint64
+	warned   map[string]bool
+	usableAt time.Time                          // when the cluster last had a worker for the job
+	request  atomic.Pointer[mppb.AttendRequest] // the latest
 }
 
-// Run submits a job and sends its parts to the workers that the scheduler assigns to it. A lost worker's part goes to another. Run blocks
-// until every part is taken, the job fails or is cancelled, or ctx ends.
+// Run submits a job, uploads the parts that the leader asks for, and downloads their results. It blocks until every part is taken, the job
+// fails or is cancelled, or ctx ends.
 func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
-	r := &run{Cluster: c, Task: t, deal: make(deal, t.Parts), links: map[uint64]*link{}, failures: map[uint64]int{}, reasons: map[uint64]string{}, found: map[int]*Found{},
-		events: make(chan func() error), request: &mppb.AttendRequest{Key: rand.Text(), Spec: t.Spec, Version: c.Version, Parts: uint64(t.Parts)}}
-	grant, err := r.attend(ctx, c.Wait)
+	reply, err := c.attend(ctx, c.Wait, &mppb.AttendRequest{Key: rand.Text(), Spec: t.Spec, Version: c.Version, Parts: uint64(t.Parts)})
 	if refuses(err) {
 		return fmt.Errorf("%w: %s", ErrRefused, reason(err))
 	} else if err != nil {
 		return fmt.Errorf("submit the attack: %w", err)
 	}
-	r.request, r.usableAt = &mppb.AttendRequest{Job: grant.Job.GetId()}, time.Now()
+	r := &run{Cluster: c, Task: t, files: jobFiles{c.Client, reply.Job.GetId()}, sent: map[uint64]Part{}, found: map[uint64]*Found{}, warned: map[string]bool{}, usableAt: time.Now()}
+	r.request.Store(&mppb.AttendRequest{Job: r.files.job})
 	life, cancel := context.WithCancel(ctx)
-	r.group.Go(func() { r.renew(life, grant) })
-	for err == nil && r.taken < t.Parts {
-		select {
-		case event := <-r.events:
-			err = event()
-		case <-ctx.Done():
-			err = ctx.Err()
+	var renewing sync.WaitGroup
+	renewing.Go(func() {
+		for sleep(life, time.Second) == nil { // also during a long transfer; follow handles errors
+			_, _ = c.attend(life, 5*time.Second, r.request.Load())
 		}
-	}
+	})
+	err = r.follow(ctx)
 	cancel()
-	r.group.Wait()
-	switch r.request.End, r.request.Reason = mppb.Job_DONE, "all batches completed"; {
-	case err != nil && ctx.Err() != nil:
-		r.request.End, r.request.Reason = mppb.Job_CANCELLED, "its client was interrupted"
-	case err != nil:
-		r.request.End, r.request.Reason = mppb.Job_FAILED, strings.ToValidUTF8(err.Error(), "?")
+	renewing.Wait()
+	last := &mppb.AttendRequest{Job: r.files.job, Done: r.taken, End: mppb.Job_DONE, Reason: "all batches completed"}
+	if err != nil && ctx.Err() != nil {
+		err, last.End, last.Reason = ctx.Err(), mppb.Job_CANCELLED, "its client was interrupted"
+	} else if err != nil {
+		last.End, last.Reason = mppb.Job_FAILED, strings.ToValidUTF8(err.Error(), "?")
 	}
-	_, _ = r.attend(context.WithoutCancel(ctx), min(c.Wait, 5*time.Second)) // otherwise the lease expires
+	_, _ = c.attend(context.WithoutCancel(ctx), min(c.Wait, 5*time.Second), last) // otherwise the lease expires
 	return err
 }
 
-func (r *run) attend(ctx context.Context, wait time.Duration) (grant *mppb.AttendReply, err error) {
-	r.mu.Lock()
-	request := proto.CloneOf(r.request)
-	r.mu.Unlock()
+func (c *Cluster) attend(ctx context.Context, wait time.Duration, request *mppb.AttendRequest) (reply *mppb.AttendReply, err error) {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	err = r.Client.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
-		grant, err = mppb.NewAttacksClient(conn).Attend(ctx, request)
+	err = c.Client.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+		reply, err = mppb.NewAttacksClient(conn).Attend(ctx, request)
 		return err
 	})
-	return grant, err
+	return reply, err
 }
 
-// renew keeps the job's lease until ctx ends. While no coordinator leads, the job keeps its workers.
-func (r *run) renew(ctx context.Context, grant *mppb.AttendReply) {
-	for pause := 25 * time.Millisecond; ctx.Err() == nil; pause = min(2*pause, 500*time.Millisecond) {
-		current := grant
-		r.post(ctx, func() error { return r.follow(ctx, current) })
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
+// follow polls the leader, less often while nothing happens. Like a training job, the attack outlasts any time without a leader.
+func (r *run) follow(ctx context.Context) error {
+	const maxMisses = 20 // a file is missing after a change of leader or the job's end, which the next reply shows
+	for pause, misses := time.Duration(0), 0; r.taken < uint64(r.Parts); pause = min(2*pause+time.Millisecond, 250*time.Millisecond) {
+		if err := sleep(ctx, pause); err != nil {
+			return err
 		}
-		next, err := r.attend(ctx, max(r.Wait, time.Second))
+		r.request.Store(&mppb.AttendRequest{Job: r.files.job, Done: r.taken, Have: slices.Collect(maps.Keys(r.found))})
+		reply, err := r.attend(ctx, max(r.Wait, 5*time.Second), r.request.Load())
 		if refuses(err) {
-			r.post(ctx, func() error { return errors.New(reason(err)) })
-		}
-		grant = cmp.Or(next, &mppb.AttendReply{Job: grant.Job, Workers: grant.Workers, FailAfterMs: grant.FailAfterMs})
-	}
-}
-
-func (r *run) post(ctx context.Context, event func() error) {
-	select {
-	case r.events <- event:
-	case <-ctx.Done():
-	}
-}
-
-// follow uses exactly the workers that the scheduler grants.
-func (r *run) follow(ctx context.Context, grant *mppb.AttendReply) error {
-	if j := grant.Job; j.GetEnded() != 0 {
-		return fmt.Errorf("%s is %s: %s", j.Id, strings.ToLower(j.State.String()), j.Reason)
-	}
-	for id, l := range r.links {
-		if !slices.ContainsFunc(grant.Workers, func(w *mppb.WorkerInfo) bool { return w.Worker == id }) {
-			r.drop(l, false)
-		}
-	}
-	stuck := cmp.Or(r.Stuck, max(10*time.Duration(grant.FailAfterMs)*time.Millisecond, time.Minute))
-	for _, w := range grant.Workers {
-		if r.links[w.Worker] != nil || r.failures[w.Worker] >= maxFailures {
+			return errors.New(reason(err))
+		} else if err != nil {
+			if r.usableAt = time.Now(); ctx.Err() == nil {
+				r.warn("no coordinator is reachable; the attack waits for one", "")
+			}
 			continue
 		}
-		ctx, stop := context.WithCancel(ctx)
-		l := &link{worker: w, parts: make(chan Part, 1), part: -1, stop: stop}
-		if err := r.assign(l); err != nil {
+		if err := r.examine(reply); err != nil {
 			return err
 		}
-		if l.part >= 0 {
-			r.group.Go(func() {
-				err := r.serve(ctx, l, stuck, func(f *Found) { r.post(ctx, func() error { return r.finish(l, f) }) })
-				r.post(ctx, func() error { return r.lose(l, err) })
-			})
+		if err = r.transfer(ctx, reply); status.Code(err) == codes.NotFound && misses < maxMisses {
+			misses++
+		} else if err != nil {
+			return err
+		} else if len(reply.Wanted)+len(reply.Ready) > 0 {
+			pause, misses = 0, 0
 		}
 	}
-	switch {
-	case len(r.links) > 0 || grant.Usable > 0:
+	return nil
+}
+
+func (r *run) warn(message, reason string) {
+	if !r.warned[reason] {
+		r.warned[reason] = true
+		r.Logger.Warn(strings.TrimSuffix(message+": "+reason, ": "))
+	}
+}
+
+// examine returns why the job cannot continue.
+func (r *run) examine(reply *mppb.AttendReply) error {
+	for _, why := range reply.Failures {
+		r.warn("a worker left this attack; its part is reassigned", why)
+	}
+	switch j := reply.Job; {
+	case j.GetEnded() != 0:
+		return fmt.Errorf("%s is %s: %s", j.Id, strings.ToLower(j.State.String()), j.Reason)
+	case reply.Usable > 0 || len(reply.Ready) > 0:
 		r.usableAt = time.Now()
-	case time.Since(r.usableAt) < r.Wait && (grant.Present == 0 || r.broken < grant.Present): // one may still join
-	case len(r.reasons) == 0:
+	case reply.Present == 0 && time.Since(r.usableAt) < r.Wait: // one may still join
+	case len(reply.Failures) == 0:
 		return fmt.Errorf("%w: the cluster has no workers for this job: start some with `mp worker`", ErrNobody)
 	default:
-		return fmt.Errorf("%w, %d of %d parts are done: %s", ErrNobody, r.request.Done, r.Parts, strings.Join(slices.Sorted(maps.Values(r.reasons)), "; "))
+		return fmt.Errorf("%w, %d of %d parts are done: %s", ErrNobody, int(r.taken)+len(r.found), r.Parts, strings.Join(reply.Failures, "; "))
 	}
 	return nil
 }
 
-// assign gives a worker its next part, or closes the link if there is none.
-func (r *run) assign(l *link) error {
-	i, ok := r.deal.next()
-	if !ok {
-		r.drop(l, false)
-		return nil
-	}
-	p, err := r.Part(i)
-	r.links[l.worker.Worker], l.part = l, i
-	l.parts <- p
-	return err
-}
-
-// drop closes a link, and returns how many workers have failed on its part.
-func (r *run) drop(l *link, failed bool) int {
-	l.stop()
-	if delete(r.links, l.worker.Worker); l.part < 0 {
-		return 0
-	}
-	return r.deal.release(l.part, l.worker.Worker, failed)
-}
-
-func (r *run) finish(l *link, f *Found) error {
-	if r.links[l.worker.Worker] != l {
-		return nil
-	}
-	if r.deal.finish(l.part) {
-		r.found[l.part] = f
-		r.Came(l.part)
-		r.mu.Lock()
-		r.request.Done++
-		r.mu.Unlock()
-	}
-	for ; r.found[r.taken] != nil; r.taken++ {
-		if err := r.Take(r.taken, *r.found[r.taken]); err != nil {
+func (r *run) transfer(ctx context.Context, reply *mppb.AttendReply) error {
+	for _, n := range reply.Wanted {
+		if err := r.upload(ctx, n); err != nil {
 			return err
 		}
-		delete(r.found, r.taken)
 	}
-	l.part, r.failures[l.worker.Worker] = -1, 0
-	return r.assign(l)
-}
-
-// lose handles a worker's failure. The next grant reconnects to it, unless it is unfit.
-func (r *run) lose(l *link, err error) error {
-	id, why := l.worker.Worker, l.worker.Name+": "+reason(err)
-	switch {
-	case r.links[id] != l:
-		return nil
-	case status.Code(err) == codes.InvalidArgument:
-		return fmt.Errorf("%w: %s", ErrRefused, why)
-	case r.drop(l, !refuses(err)) >= maxFailures:
-		return fmt.Errorf("part %d of %d failed on %d workers, last on %s", l.part+1, r.Parts, maxFailures, why)
-	}
-	r.Logger.Warn("a worker left this attack; its part is reassigned", "worker", l.worker.Name, "reason", reason(err))
-	if r.reasons[id], r.failures[id] = why, r.failures[id]+1; refuses(err) || status.Code(err) == codes.Aborted {
-		r.broken, r.failures[id] = r.broken+1, maxFailures
-	}
-	if r.failures[id] == maxFailures {
-		r.mu.Lock()
-		r.request.Unfit = append(r.request.Unfit, id)
-		r.mu.Unlock()
+	for _, n := range reply.Ready {
+		if err := r.download(ctx, n); err != nil {
+			return err
+		}
 	}
 	return nil
+}
+
+func (r *run) upload(ctx context.Context, n uint64) error {
+	if n == 0 {
+		s := setup{Version: r.Version, Precision: r.Precision, Threads: r.Threads}
+		for _, n := range r.Networks {
+			if s.Networks = append(s.Networks, weights{Arch: n.Arch, Arrays: n.Arrays}); n.Graph != nil {
+				s.Networks[len(s.Networks)-1].Graph = n.Graph.Text
+			}
+		}
+		return r.files.put(ctx, mppb.AttackFile{}, s)
+	}
+	p, err := r.Part(int(n - 1))
+	if err != nil {
+		return err
+	}
+	r.sent[n] = Part{Order: p.Order, Batch: Batch{IDs: p.IDs}}
+	return r.files.put(ctx, mppb.AttackFile{Part: n}, p)
+}
+
+func (r *run) download(ctx context.Context, n uint64) error {
+	var got result
+	if err := r.files.get(ctx, mppb.AttackFile{Part: n, Result: true}, &got); err != nil {
+		return fmt.Errorf("download the result of part %d: %w", n, err)
+	}
+	if got.Invalid != "" {
+		return fmt.Errorf("%w: %s", ErrRefused, got.Invalid)
+	}
+	if err := got.Found.check(r.sent[n]); err != nil {
+		return fmt.Errorf("part %d: %w", n, err)
+	}
+	delete(r.sent, n)
+	r.found[n] = &got.Found
+	r.Came(int(n - 1))
+	for ; r.found[r.taken+1] != nil; r.taken++ {
+		if err := r.Take(int(r.taken), *r.found[r.taken+1]); err != nil {
+			return err
+		}
+		delete(r.found, r.taken+1)
+	}
+	return nil
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
 }
 
 // refuses reports whether repeating a call cannot help.

@@ -1,8 +1,8 @@
 // Package errand attacks one batch of images, on a local device or on the workers of an attack job.
 //
-// The coordinators decide which workers a job has. This package must never import them or the worker: a worker lends it a device and a port.
+// The coordinators decide which worker computes which batch. This package must never import them or the worker: a worker lends it a device.
 //
-// Start reading at Networks.Attack (attack.go), then Cluster.Run (cluster.go) for the client's side and server.go for the worker's.
+// Start reading at Networks.Attack (attack.go), then Cluster.Run (cluster.go) for the client's side and runner.go for the worker's.
 package errand
 
 import (

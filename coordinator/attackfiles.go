@@ -1,0 +1,87 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/coordinator/files"
+	"mp/coordinator/membership"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+	"mp/protocol/trust"
+)
+
+// The files of attack jobs are transient: neither recorded, replicated nor synced. A new leader asks for them again.
+
+func (c *Coordinator) attackDir() string { return files.TransientDir(c.cfg.RunsDir, c.cfg.ID) }
+
+// removeAttackFiles removes a file, a job's files, or with no arguments all.
+func (c *Coordinator) removeAttackFiles(jobAndPath ...string) {
+	if err := os.RemoveAll(filepath.Join(c.attackDir(), filepath.Join(jobAndPath...))); err != nil {
+		c.log.Warn("cannot remove files of an attack", "error", err)
+	}
+}
+
+// mayUse limits inputs to clients as writers, results to the job's workers, and both to these two as readers.
+func (c *Coordinator) mayUse(ctx context.Context, job string, f mppb.AttackFile, write bool) (err error) {
+	role := client.CallerOf(ctx).Role
+	c.fsm.read(func(s *membership.State) {
+		worker, _ := holderOf(s.PassKey, passOf(ctx))
+		switch j := s.Job(job); {
+		case j == nil || j.Attack == nil || j.State.Ended() || f.Part > j.Attack.Parts || f.Result && f.Part == 0:
+			err = status.Errorf(codes.NotFound, "%s is not an active attack with a file %s", job, f.Path())
+		case slices.Contains(j.Attack.Workers, worker) && (f.Result || !write):
+		case role == trust.Viewer || role == trust.Worker || write && f.Result:
+			err = status.Errorf(codes.PermissionDenied, "%s of %s is only for its client and its workers", f.Path(), job)
+		}
+	})
+	return err
+}
+
+func (c *Coordinator) putAttackFile(stream mppb.Control_PutFileServer, r *leaderLoop, f mppb.AttackFile, first *mppb.FilePart) error {
+	ctx, job, m := stream.Context(), first.File.Job, files.Mark{Path: f.Path(), Size: int64(first.File.Size), SHA256: first.File.Sha256}
+	if err := c.mayUse(ctx, job, f, true); err != nil {
+		return err
+	}
+	if first.File.Size > mppb.MaxAttackFileBytes {
+		return status.Errorf(codes.InvalidArgument, "the models, a batch or its result exceed %d GiB", mppb.MaxAttackFileBytes>>30)
+	}
+	if err := os.MkdirAll(c.attackDir(), 0o700); err != nil {
+		return c.fileError(m.Path, err)
+	}
+	a, err := c.receiveFile(stream, c.transient, found{directory: job}, m, first)
+	if err != nil {
+		return err
+	}
+	if earlier, _, err := c.transient.Open(job, m.Path); err == nil { // a duplicate must not replace what is being downloaded
+		earlier.Close()
+		a.Drop()
+	} else if err := a.Commit(); err != nil {
+		return c.fileError(m.Path, err)
+	}
+	if errors.Is(r.ask(ctx, func() { r.decider.Stored(job, f.Part, f.Result); r.due = true }), errEnded) {
+		return c.notLeader()
+	}
+	return stream.SendAndClose(first.File)
+}
+
+func (c *Coordinator) getAttackFile(stream mppb.Cluster_GetFileServer, job string, f mppb.AttackFile) error {
+	if c.leading.Load() == nil {
+		return c.notLeader()
+	}
+	if err := c.mayUse(stream.Context(), job, f, false); err != nil {
+		return err
+	}
+	file, size, err := c.transient.Open(job, f.Path())
+	if err != nil {
+		return c.fileError(f.Path(), err)
+	}
+	defer file.Close()
+	return c.sendParts(stream, &mppb.FileState{Job: job, Path: f.Path(), Size: uint64(size)}, file, 0)
+}

@@ -1,0 +1,159 @@
+package membership
+
+import (
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+func storedParts(total uint64) parts {
+	d := newParts(total)
+	for n := range total + 1 {
+		d.at(n).stored = true
+	}
+	return d
+}
+
+// offer gives one idle worker a part; 0: none. The busy ones are the job's other workers.
+func (d *parts) offer(worker uint64) uint64 {
+	workers := []*peer{{w: &Worker{ID: worker}, spoke: true}}
+	for id := range d.holding {
+		workers = append(workers, &peer{w: &Worker{ID: id}})
+	}
+	d.assign(0, workers)
+	return d.holding[worker].part
+}
+
+// In a script, ?W asks for a part for worker W, !W finishes it, -W fails on it, and <W returns the worker to the scheduler.
+func TestWhoGetsWhichPart(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		parts        uint64
+		script, want string
+	}{
+		{"one worker gets them in order", 3, "?1 !1 ?1 !1 ?1 !1 ?1", "1 2 3 0"},
+		{"the next part goes to the first idle worker", 5, "?1 ?2 !2 ?2 !1 ?1", "1 2 3 4"},
+		{"a failed worker's part goes first", 4, "?1 ?2 -1 !2 ?2", "1 2 failures:1 1"},
+		{"an idle worker duplicates a part", 2, "?1 ?2 !2 ?2 !2 ?2 ?1", "1 2 1 0 0"},
+		{"a third one does not", 1, "?1 ?2 ?3", "1 1 0"},
+		{"failures are counted by part", 2, "?1 -1 ?2 -2 ?3 -3", "1 failures:1 1 failures:2 1 failures:3 fatal"},
+		{"one worker counts once", 1, "?1 -1 ?1 -1", "1 failures:1 1 failures:1"},
+		{"a returned worker is no failure", 1, "?1 <1 ?2 -2", "1 1 failures:1"},
+		{"nor is one that fails on a finished part", 1, "?1 ?2 !1 -2", "1 1 failures:0"},
+	} {
+		d := storedParts(c.parts)
+		var got []string
+		for _, word := range strings.Fields(c.script) {
+			worker := uint64(word[1] - '0')
+			switch p := d.at(d.holding[worker].part); word[0] {
+			case '?':
+				got = append(got, fmt.Sprint(d.offer(worker)))
+			case '!':
+				p.computed = true
+			case '<':
+				delete(d.holding, worker)
+			default:
+				fatal := d.fail(worker, "why") != ""
+				got = append(got, fmt.Sprint("failures:", len(p.failed))+strings.Repeat(" fatal", one(fatal)))
+			}
+		}
+		if text := strings.Join(got, " "); text != c.want {
+			t.Errorf("%s:\n got %s\nwant %s", c.name, text, c.want)
+		}
+	}
+}
+
+// Whatever workers do, and in whichever order the client's requests arrive, every part is taken once, and none is with more than two.
+func TestEveryPartIsDone(t *testing.T) {
+	const total, workers = 37, 5
+	for seed := range uint64(50) {
+		d, taken, random := storedParts(total), map[uint64]int{}, rand.New(rand.NewPCG(seed, 0))
+		var have []uint64
+		for step := 0; len(taken) < total; step++ {
+			if step > 10000 {
+				t.Fatalf("seed %d: only %d parts are done", seed, len(taken))
+			}
+			switch w := random.Uint64N(workers); {
+			case d.holding[w].part == 0:
+				d.offer(w)
+			case random.IntN(4) == 0:
+				d.fail(w, "why")
+			default:
+				d.at(d.holding[w].part).computed, have = true, append(have, d.holding[w].part)
+				delete(d.holding, w)
+			}
+			late, done := have[:len(have)-random.IntN(min(len(have), 3)+1)], uint64(0)
+			for slices.Contains(late, done+1) {
+				done++
+			}
+			for _, n := range d.take(done, late) {
+				taken[n]++
+			}
+			holders := map[uint64]int{}
+			for _, h := range d.holding {
+				holders[h.part]++
+			}
+			for n := range uint64(total + 1) {
+				if holders[n] > 2 || taken[n] > 1 || taken[n] == 1 && !slices.Contains(have, n) {
+					t.Fatalf("seed %d: part %d is with %d workers, and was taken %d times", seed, n, holders[n], taken[n])
+				}
+			}
+		}
+	}
+}
+
+func TestPartsThroughFaults(t *testing.T) {
+	s := newTestCluster(t)
+	var j *Job
+	var last Attendance
+	// expect runs script commands and then the time, with a client that uploads whatever is wanted. It compares each worker's part.
+	expect := func(d time.Duration, want string, commands ...string) {
+		t.Helper()
+		for _, c := range commands {
+			if err := s.do(strings.Fields(c)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if j == nil {
+			j = s.state.Job(s.apply(Command{Submit: &Submit{Spec: json.RawMessage(`{"batch-size":5}`), Attack: &Attack{Parts: 20}}}).Job)
+		}
+		for end := s.now + d; s.now < end && !j.State.Ended(); s.step() {
+			last = s.leader.Attend(s.now, j, 0, nil)
+			for _, n := range last.Wanted {
+				s.leader.Stored(j.ID, n, false)
+			}
+		}
+		var got []string
+		for _, id := range s.state.Attackers(j) {
+			needs, _ := s.leader.Orders(id)
+			got = append(got, fmt.Sprint(s.state.Worker(id).short(), ":", needs[len(needs)-1].Part))
+		}
+		if text := strings.ReplaceAll(strings.Join(got, " "), "worker ", ""); text != want {
+			t.Fatalf("after %q: got %s, want %s\n%s", commands, text, want, &s.out)
+		}
+	}
+	expect(2*time.Second, "1:1 2:2 3:3 4:4", "cluster level=5", "worker 1 2 3 4 offers=A")
+	s.leader.Stored(j.ID, 2, true)
+	if expect(time.Second, "1:1 2:5 3:3 4:4"); !slices.Equal(last.Ready, []uint64{2}) {
+		t.Errorf("results %v are ready, want 2", last.Ready)
+	}
+	expect(2*time.Second, "1:1 2:5 3:3 4:4", "leader b") // no part is interrupted
+	expect(2*time.Second, "2:5 3:3 4:4", "kill 1")
+	s.leader.Stored(j.ID, 5, true)
+	expect(70*time.Second, "2:1 3:3 4:4") // long parts
+	s.testWorker("2").attackError = "out of memory"
+	if expect(time.Second, "3:3 4:4"); last.Present != 3 || last.Usable != 2 || len(last.Failures) != 2 || last.Failures[1] != "worker 2: out of memory" {
+		t.Errorf("after an error: %+v", last)
+	}
+	s.leader.Stored(j.ID, 3, true)
+	expect(time.Second, "3:1 4:4")
+	s.testWorker("3").attackStuck = true
+	expect(55*time.Second, "3:1 4:4")
+	if expect(10*time.Second, ""); j.State != JobFailed || !strings.Contains(j.Reason, "part 1 of 20 failed on 3 workers, last on worker 3: it has made no progress") {
+		t.Errorf("the job is %s: %s", j.State, j.Reason)
+	}
+}

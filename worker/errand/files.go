@@ -1,0 +1,95 @@
+package errand
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"mp/model"
+	"mp/protocol/client"
+	"mp/protocol/mppb"
+)
+
+// The files of an attack job are a setup, its Parts and their results. Client and workers run the same version of mp, so they are gob.
+type (
+	setup struct {
+		Version, Precision string
+		Threads            int
+		Networks           []weights
+	}
+	weights struct {
+		Arch, Graph string
+		Arrays      map[string]model.Array
+	}
+	result struct {
+		Found   Found
+		Invalid string // why no worker can compute the part; empty: Found is set
+	}
+)
+
+// jobFiles are the files of one attack job on the leader.
+type jobFiles struct {
+	client *client.Client
+	job    string
+}
+
+func (j jobFiles) put(ctx context.Context, f mppb.AttackFile, value any) error {
+	var content bytes.Buffer
+	if err := gob.NewEncoder(&content).Encode(value); err != nil {
+		return fmt.Errorf("encode %s: %w", f.Path(), err)
+	}
+	state := &mppb.FileState{Job: j.job, Path: f.Path(), Size: uint64(content.Len()), Sha256: fmt.Sprintf("%x", sha256.Sum256(content.Bytes()))}
+	_, err := j.client.UploadKnown(ctx, state, bytes.NewReader(content.Bytes()))
+	return err
+}
+
+func (j jobFiles) get(ctx context.Context, f mppb.AttackFile, value any) error {
+	var content bytes.Buffer
+	err := j.client.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		return client.Fetch(ctx, mppb.NewClusterClient(conn), &mppb.FileName{Job: j.job, Path: f.Path()}, client.Receiver{
+			Begin: func(*mppb.FileState) error { content.Reset(); return nil },
+			Write: func(data []byte) error { content.Write(data); return nil },
+		})
+	})
+	if err != nil {
+		return err
+	}
+	return gob.NewDecoder(&content).Decode(value)
+}
+
+// check reports a part that does not fit so many networks.
+func (p Part) check(networks int) error {
+	if len(p.Order.Inputs) != networks {
+		return fmt.Errorf("%d input specifications for %d networks", len(p.Order.Inputs), networks)
+	}
+	for _, in := range p.Order.Inputs {
+		if err := in.Validate(); err != nil {
+			return err
+		}
+	}
+	if n, size := len(p.IDs), p.Order.Inputs[0].Size; n == 0 || len(p.Labels) != n || len(p.Pixels) != 3*n*size*size {
+		return fmt.Errorf("a batch of %d images of %d px has %d labels and %d bytes", n, size, len(p.Labels), len(p.Pixels))
+	}
+	return nil
+}
+
+// check reports a result that does not fit its part.
+func (f *Found) check(p Part) error {
+	if len(p.Order.Inputs) == 0 {
+		return errors.New("the part was not sent")
+	}
+	n, in := len(p.IDs), p.Order.Inputs[0]
+	if slices.ContainsFunc([]int{len(f.Clean), len(f.After), len(f.Linf), len(f.L2), len(f.L1)}, func(k int) bool { return k != n }) ||
+		slices.ContainsFunc([]int{len(f.Rounded), len(f.Targets), len(f.Smallest)}, func(k int) bool { return k != n && k != 0 }) ||
+		slices.ContainsFunc(slices.Concat(f.Clean, f.After), func(top []int) bool { return len(top) == 0 }) ||
+		slices.ContainsFunc(f.Kept, func(i int) bool { return i < 0 || i >= n }) || len(f.Images) != len(f.Kept)*in.Channels*in.Size*in.Size {
+		return fmt.Errorf("invalid result for %d images", n)
+	}
+	return nil
+}
