@@ -120,6 +120,7 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	c.mux = newMux(c.listener, cfg)
 	c.files, c.transient = files.New(cfg.RunsDir), files.New(c.attackDir())
 	c.transient.Sync = func(*os.File) error { return nil }
+	c.removeAttackFiles() // of a crash
 	if cfg.hooks.sync != nil {
 		c.files.Sync = cfg.hooks.sync
 	}

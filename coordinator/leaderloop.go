@@ -162,7 +162,7 @@ func (r *leaderLoop) run(ctx context.Context) {
 			StandbyAfter: cfg.StandbyAfter,
 		}, s, r.now())
 	})
-	r.c.removeAttackFiles() // of a crash
+	r.c.removeAttackFiles() // an upload may have outlasted the previous term
 	defer r.c.removeAttackFiles()
 	r.c.leading.Store(r)
 	defer r.c.leading.Store(nil)
