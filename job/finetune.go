@@ -22,7 +22,7 @@ const (
 
 func finetuneSettings(optimizer string) (Spec, settings) {
 	d, r := bestBase(), settings{6, AdamW, finetuneLR, 0, 0.01, 1, 0.99}
-	d.Recipe, d.BatchSize, d.Warmup, d.Augment = RecipeFinetune, finetuneBatch, 1, "flip"
+	d.Recipe, d.BatchSize, d.Warmup = RecipeFinetune, finetuneBatch, 1
 	d.LinearProbe, d.FreezeStats, d.LayerDecay = true, true, 0.85
 	switch optimizer {
 	case SGD:

@@ -6,9 +6,8 @@ import (
 	"math"
 	"slices"
 
-	torch "github.com/wangkuiyi/gotorch"
-
 	"mp/data/loader"
+	"mp/job"
 	"mp/model"
 	"mp/ops"
 )
@@ -18,16 +17,16 @@ import (
 // A linear probe replaces the first steps of a run. The features of those steps' images are computed once, without augmentation and shard by
 // shard, so they do not depend on who computes them. Every worker then fits the same head to all of them.
 
-const (
-	probeIterations = 500
-	probePenalty    = 1. / 32 // times half the squared weights, against the summed loss, for features of unit mean squared norm
-	probeBias       = 0.25    // the constant feature; the smaller, the more the bias is penalised
-)
-
 // ProbeDue reports whether the next thing to do at p is the linear probe.
 func (r *Replica) ProbeDue(p Position) bool { return r.Spec.LinearProbe && p == Position{} }
 
 func (r *Replica) probeSteps() int { return r.Spec.ProbeSteps(r.Steps()) }
+
+// probeMirrors reports whether each image's features are averaged with its mirror image's. That doubles the cost, and helps only with few
+// images; it did not help DINOv2, so networks without batch norm are spared it.
+func (r *Replica) probeMirrors() bool {
+	return r.Spec.Flip && r.Spec.Augment != job.AugmentNone && r.Train.Len() < job.SmallDataset && model.HasBatchNorm(r.Spec.Model, r.Model.Graph())
+}
 
 // Features returns the bits of the probe's features [N D], with zeros in the rows of other shards than mine, so that the sum over all
 // workers is exact. Computed shards are kept for later calls, until FitHead. done is told the number of images of each.
@@ -48,6 +47,7 @@ func (r *Replica) Features(ctx context.Context, mine []int, done func(images int
 		return nil, err
 	}
 	defer l.Close()
+	mirrors := r.probeMirrors()
 	if r.features == nil {
 		r.features = map[int][]float32{}
 	}
@@ -66,7 +66,12 @@ func (r *Replica) Features(ctx context.Context, mine []int, done func(images int
 			var values []float32
 			err := r.Device.DoAgain(ctx, func(s *ops.Scope) error {
 				s.NoGrad(func() {
-					features, _ := r.Model.Features(s, r.cast(s, Images(s, b)))
+					x := r.cast(s, Images(s, b))
+					features, _ := r.Model.Features(s, x)
+					if mirrors {
+						mirrored, _ := r.Model.Features(s, s.Flip(x, 3))
+						features = s.Scale(s.Add(features, mirrored), 0.5)
+					}
 					values = ops.Values[float32](s, s.Contiguous(features))
 				})
 				return s.Err()
@@ -125,7 +130,7 @@ func (r *Replica) FitHead(features []int32) (Tally, error) {
 	var t Tally
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
 		x, bias := s.ViewAs(ops.From(s, features, n, int64(len(features))/n), ops.Float32), r.param(r.Model.Head()+".bias")
-		w, b := logisticRegression(s, regression{x, ops.From(s, targets, n, k), s.Scale(ops.From(s, weights, n, 1), 1/float64(sum)), bias != nil}, r.Beat)
+		w, b := fitLinear(s, regression{x, ops.From(s, targets, n, k), s.Scale(ops.From(s, weights, n, 1), 1/float64(sum)), bias != nil}, r.Beat)
 		logits := ops.Values[float32](s, s.Linear(x, w, b))
 		if s.Err() != nil {
 			return s.Err()
@@ -150,49 +155,4 @@ func (r *Replica) FitHead(features []int32) (Tally, error) {
 	r.At.Done, r.Whole, r.Moved, r.Touched, r.features = r.probeSteps(), true, true, true, nil
 	r.Epochs = []LedgerEntry{{To: r.At.Done, Images: t.Images, Hash: t.Hash, Running: Running{Epoch: t}}}
 	return t, nil
-}
-
-// regression is a problem of multinomial logistic regression.
-type regression struct {
-	x       torch.Tensor // [N D]
-	targets torch.Tensor // [N K], one-hot
-	weights torch.Tensor // [N 1], with a sum of 1
-	bias    bool
-}
-
-// logisticRegression returns the weight [K D] and the bias [K] or an undefined tensor, by Nesterov's accelerated gradient descent. The
-// features are centred and scaled as a whole, so that one penalty suits every network; a scale for each was less accurate.
-func logisticRegression(s *ops.Scope, p regression, beat func()) (weight, bias torch.Tensor) {
-	if s.Err() != nil {
-		return weight, bias
-	}
-	n, d, k := p.x.Shape()[0], p.x.Shape()[1], p.targets.Shape()[1]
-	mean, constant := s.Zeros(ops.Float32, d), 0.0
-	if p.bias {
-		mean, constant = s.Mean(p.x, 0), probeBias
-	}
-	norm := func(t torch.Tensor) float64 {
-		return math.Sqrt(s.Item(s.Sum(s.To(s.Sum(s.Mul(t, t), 1), ops.Float64))))
-	}
-	x := s.Sub(p.x, mean)
-	scale := math.Sqrt(float64(n)) / max(norm(x), 1e-12)
-	x = s.Call("constant_pad_nd", s.Scale(x, scale), []int64{0, 1}, constant)
-	weighted, penalty := s.Mul(x, p.weights), probePenalty/float64(n)
-	// The curvature is at most half the largest eigenvalue of the features' covariance, which its Frobenius norm bounds.
-	step := 1 / (norm(s.MatMul(s.Call("t", x), weighted))/2 + penalty)
-	c := s.Child()
-	defer c.Close()
-	w, ahead := c.Zeros(ops.Float32, k, d+1), c.Zeros(ops.Float32, k, d+1)
-	for i := range probeIterations {
-		residual := c.Sub(c.Softmax(c.Linear(x, ahead, torch.Tensor{}), 1), p.targets)
-		next := c.Sub(c.Scale(ahead, 1-step*penalty), c.Scale(c.MatMul(c.Call("t", residual), weighted), step))
-		w, ahead = next, c.Add(next, c.Scale(c.Sub(next, w), float64(i)/float64(i+3)))
-		c.Tidy(w, ahead)
-		beat()
-	}
-	s.Fail(c.Err())
-	if weight = s.Contiguous(s.Scale(s.Narrow(w, 1, 0, d), scale)); p.bias {
-		bias = s.Sub(s.Scale(s.Call("select.int", w, 1, d), constant), s.MatMul(weight, mean))
-	}
-	return weight, bias
 }
