@@ -13,13 +13,17 @@ if [ ! -e "$tree/Makefile" ]; then
 fi
 cd "$tree"
 if [ ! -x mp ]; then
-	# gotorch's C++ is the same in both. What includes all of torch is read once: that takes most of the time.
+	# gotorch's C++ is the same in both.
 	mkdir -p build/lib
 	cp "$build/lib/libcgotorch.so" "$build/lib/libtorch.so" build/lib/
-	alone=$(cd ops/csrc && ls winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc)
-	(cd ops/csrc && rm -f together.cc && ls ./*.cc | grep -vFf <(echo "$alone") | sed 's/.*/#include "&"/') >"$build/upgrade/together.cc"
-	mv "$build/upgrade/together.cc" ops/csrc/
-	make --no-print-directory LIBTORCH="$libtorch" OPS_SRC="ops/csrc/together.cc $(printf 'ops/csrc/%s ' $alone)" "$tree/build/lib/libmpops.so" "$tree/build/lib/libmppixel.so" >&2
+	sources=()
+	if ! grep -q '^TOGETHER' Makefile; then # as later versions do, parse torch's headers once: that takes most of the time
+		alone=$(cd ops/csrc && ls winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc)
+		(cd ops/csrc && rm -f together.cc && ls ./*.cc | grep -vFf <(echo "$alone") | sed 's/.*/#include "&"/') >"$build/upgrade/together.cc"
+		mv "$build/upgrade/together.cc" ops/csrc/
+		sources=("OPS_SRC=ops/csrc/together.cc $(printf 'ops/csrc/%s ' $alone)")
+	fi
+	make --no-print-directory LIBTORCH="$libtorch" "${sources[@]}" "$tree/build/lib/libmpops.so" "$tree/build/lib/libmppixel.so" >&2
 	eval "$(make -s --no-print-directory LIBTORCH="$libtorch" env)"
 	go build -buildvcs=true -o mp . >&2
 fi
