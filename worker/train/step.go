@@ -54,6 +54,9 @@ type output struct {
 
 // compute is the work of a shard: attack, forward pass, tally and backward pass. It returns the signs of free adversarial training: see moved.
 func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out output) (signs torch.Tensor) {
+	if s.Err() != nil { // an earlier shard of the step has failed, and restore must still undo it
+		return torch.Tensor{}
+	}
 	into := out.vector.Whole
 	s.CopyInto(r.Before, r.Model.Buffers.Buffer())
 	r.statisticsMoved = s.Err() == nil
