@@ -98,7 +98,7 @@ func (c *Cluster) attend(ctx context.Context, wait time.Duration, request *mppb.
 	return reply, err
 }
 
-// follow polls the leader, less often while nothing happens. Like a training job, the attack outlasts any time without a leader.
+// follow polls the leader with backoff. Like a training job, it waits indefinitely while there is no leader.
 func (r *run) follow(ctx context.Context) error {
 	const maxMisses = 20 // a file is missing after a change of leader or the job's end, which the next reply shows
 	for pause, misses := time.Duration(0), 0; r.taken < uint64(r.Parts); pause = min(2*pause+time.Millisecond, 250*time.Millisecond) {

@@ -23,7 +23,7 @@ func (r *Replica) ProbeDue(p Position) bool { return r.Spec.LinearProbe && p == 
 func (r *Replica) probeSteps() int { return r.Spec.ProbeSteps(r.Steps()) }
 
 // probeMirrors reports whether each image's features are averaged with its mirror image's. That doubles the cost, and helps only with few
-// images; it did not help DINOv2, so networks without batch norm are spared it.
+// images; it did not help DINOv2, so it is disabled for networks without batch norm.
 func (r *Replica) probeMirrors() bool {
 	return r.Spec.Flip && r.Spec.Augment != job.AugmentNone && r.Train.Len() < job.SmallDataset && model.HasBatchNorm(r.Spec.Model, r.Model.Graph())
 }
