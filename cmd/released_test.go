@@ -235,11 +235,15 @@ func clusterOfEarlier(t *testing.T) {
 	holds := func(t *testing.T, want string) {
 		t.Helper()
 		var all struct{ Jobs []struct{ ID, State string } }
-		resultOf(t, &all, append([]string{"jobs"}, at...)...)
 		var got []string
-		for _, j := range all.Jobs {
-			got = append(got, j.ID+" "+j.State)
-		}
+		testutil.Until(t, "no job is draining", func() bool { // a new leader drains the jobs of another version
+			resultOf(t, &all, append([]string{"jobs"}, at...)...)
+			got = nil
+			for _, j := range all.Jobs {
+				got = append(got, j.ID+" "+j.State)
+			}
+			return !strings.Contains(strings.Join(got, " "), "draining")
+		})
 		if strings.Join(got, ", ") != want {
 			t.Errorf("the cluster has %s, want %s", strings.Join(got, ", "), want)
 		}
