@@ -200,7 +200,7 @@ func (c *cluster) Steer(ctx context.Context, req *mppb.SteerRequest) (*mppb.Job,
 		return nil, status.Errorf(codes.InvalidArgument, "unknown job action %s", req.Verb)
 	}
 	was, _ := c.Job(req.Id) // that there is none, the command says
-	result, err := r.propose(ctx, membership.Command{Steer: &membership.Steer{Job: req.Id, Verb: verb, By: asker(ctx, req.By)}})
+	result, err := r.request(ctx, membership.Command{Steer: &membership.Steer{Job: req.Id, Verb: verb, By: asker(ctx, req.By)}})
 	if err := c.grpcError(result, err); err != nil {
 		return nil, err
 	}

@@ -6,7 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"mp/coordinator/membership"
 	"mp/metrics"
+	"mp/protocol/mppb"
 )
 
 func TestFactsFollowTheCluster(t *testing.T) { simulated(t, testFactsFollowTheCluster) }
@@ -81,4 +83,28 @@ func TestALoopThatHangsIsNotAlive(t *testing.T) {
 	n.fsm.mu.Unlock()
 	close(leave)
 	c.until("it is alive again", func() bool { return ask() == nil })
+}
+
+// A hand-over is decided for the job's state at that moment, and would undo a pause or resume that reached the log before it.
+func TestAJobIsNotSteeredDuringADecision(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	id, n := c.submit(testSpec).Id, c.leader()
+	state := func() (state membership.JobState) {
+		n.fsm.read(func(s *membership.State) { state = s.Job(id).State })
+		return state
+	}
+	held, leave := make(chan struct{}), make(chan struct{})
+	if err := n.leading.Load().post(t.Context(), func() { close(held); <-leave }); err != nil {
+		t.Fatal(err)
+	}
+	<-held
+	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+	defer cancel()
+	_, err := (&cluster{Coordinator: n.Coordinator}).Steer(ctx, &mppb.SteerRequest{Id: id, Verb: mppb.SteerRequest_PAUSE})
+	if got := state(); err == nil || got == membership.JobPaused {
+		t.Errorf("while the leader decides, the pause returned %v and the job is %s", err, got)
+	}
+	close(leave)
+	c.until("the pause follows the decision", func() bool { return state() == membership.JobPaused })
 }

@@ -31,6 +31,7 @@ type leaderLoop struct {
 	// Of the loop.
 	sessions map[uint64]*session  // by worker
 	hellos   []*session           // said Hello, not answered yet
+	requests []proposal           // of clients, not proposed yet
 	busy     bool                 // proposals are on their way
 	due      bool                 // decide as soon as not busy
 	clock    time.Duration        // the latest time that the decider was told
@@ -57,7 +58,8 @@ type (
 // proposal is a command and for whom.
 type proposal struct {
 	command membership.Command
-	session *session // whose Join it is; nil: nobody's
+	session *session       // whose Join it is; nil: nobody's
+	reply   chan<- outcome // of a client's request; buffered
 }
 
 type outcome struct {
@@ -114,6 +116,23 @@ func (r *leaderLoop) nudge() {
 // long as the log does, or until ctx ends: then nobody knows yet whether it will be applied.
 func (r *leaderLoop) propose(ctx context.Context, c membership.Command) (membership.Result, error) {
 	return r.start(c)(ctx)
+}
+
+// request is propose for a command that must not come between a decision and its commands, which would override it: the loop
+// proposes it in place of a decision.
+func (r *leaderLoop) request(ctx context.Context, c membership.Command) (membership.Result, error) {
+	reply := make(chan outcome, 1)
+	if err := r.post(ctx, func() { r.requests, r.due = append(r.requests, proposal{command: c, reply: reply}), true }); err != nil {
+		return membership.Result{}, err
+	}
+	select {
+	case o := <-reply:
+		return o.result, o.err
+	case <-r.ended:
+		return membership.Result{}, errEnded
+	case <-ctx.Done():
+		return membership.Result{}, ctx.Err()
+	}
 }
 
 // start proposes a command and returns a function that waits for its outcome, so that many can be on their way.
@@ -261,9 +280,8 @@ func (r *leaderLoop) step(ctx context.Context, arrived chan<- proposals) {
 		return
 	}
 	r.due = false
-	var batch []proposal
-	hellos := r.hellos
-	r.hellos = nil
+	batch, hellos := r.requests, r.hellos
+	r.requests, r.hellos = nil, nil
 	r.c.fsm.read(func(s *membership.State) {
 		now := r.now()
 		for _, h := range hellos {
@@ -319,6 +337,8 @@ func (r *leaderLoop) finish(p proposals) {
 	r.busy, r.due = false, true
 	for _, o := range p.outcomes {
 		switch {
+		case o.reply != nil:
+			o.reply <- o
 		case o.session != nil:
 			r.admit(o)
 		case o.err != nil:
