@@ -22,6 +22,7 @@ type Catalog struct {
 	listed time.Time
 	all    []*Stored
 	err    error // of the last listing
+	unread error // why that skipped an index, which may be another program's file
 }
 
 func (c *Catalog) find(ctx context.Context, want Hashes) (*Stored, error) {
@@ -42,16 +43,23 @@ func (c *Catalog) find(ctx context.Context, want Hashes) (*Stored, error) {
 	if c.err != nil {
 		return nil, fmt.Errorf("no worker or coordinator serves it, and %s cannot be read: %w", c.Name, c.err)
 	}
-	return nil, fmt.Errorf("no worker or coordinator serves it, and it is not in %s; upload it with `mp data push`, or submit the job with its dataset", c.Name)
+	err := fmt.Errorf("no worker or coordinator serves it, and it is not in %s; upload it with `mp data push`, or submit the job with its dataset", c.Name)
+	if c.unread != nil {
+		err = fmt.Errorf("%w (%s)", err, c.unread.Error())
+	}
+	return nil, err
 }
 
 func (c *Catalog) list(ctx context.Context) (all []*Stored, err error) {
 	keys, err := c.Store.List(ctx, ".")
+	c.unread = nil
 	for _, key := range keys {
 		if dir, name := path.Split(key); name == indexKey {
 			if s, failure := openStored(ctx, c.Store, dir); failure == nil {
 				all = append(all, s)
-			} else if !errors.Is(failure, data.ErrData) { // which is another program's file, or a newer version's
+			} else if errors.Is(failure, data.ErrData) {
+				c.unread = fmt.Errorf("skipped %s: %w", key, failure)
+			} else {
 				err = failure
 			}
 		}

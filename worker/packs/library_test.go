@@ -153,6 +153,7 @@ func TestALibraryFindsEachJobsDatasetInAStore(t *testing.T) {
 	l, half := startLibrary(t, c, own), Dataset{Train: b.Train, Val: own.Val}
 	l.Need([]*mppb.Need{need("lost", lost), need("a", a), need("b", b), need("half", half)})
 	l.await("lost", "it is not in the bucket")
+	l.await("lost", "skipped lab/images.json")
 	for job, want := range map[string]Dataset{"a": a, "b": b, "half": half} {
 		if got := l.await(job, "").Data; keyOfDataset(got) != keyOfDataset(want.Describe()) {
 			t.Errorf("%s has %v, want %v", job, got, want.Describe())
