@@ -127,10 +127,14 @@ func (r *Replica) FitHead(features []int32) (Tally, error) {
 		}
 		sum += weights[i]
 	}
+	smoothing := 0.0
+	if n < job.SmallDataset { // only few images are separated with a wide margin
+		smoothing = r.Spec.LabelSmoothing
+	}
 	var t Tally
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
 		x, bias := s.ViewAs(ops.From(s, features, n, int64(len(features))/n), ops.Float32), r.param(r.Model.Head()+".bias")
-		w, b := fitLinear(s, regression{x, ops.From(s, targets, n, k), s.Scale(ops.From(s, weights, n, 1), 1/float64(sum)), bias != nil}, r.Beat)
+		w, b := fitLinear(s, regression{x, ops.From(s, targets, n, k), s.Scale(ops.From(s, weights, n, 1), 1/float64(sum)), bias != nil, smoothing}, r.Beat)
 		logits := ops.Values[float32](s, s.Linear(x, w, b))
 		if s.Err() != nil {
 			return s.Err()

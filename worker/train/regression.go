@@ -24,6 +24,8 @@ type regression struct {
 	targets torch.Tensor // [N K], one-hot
 	weights torch.Tensor // [N 1], with a sum of 1
 	bias    bool
+	// smoothing is the label smoothing of the fine-tuning that follows; 0 leaves the logits as they are fitted.
+	smoothing float64
 }
 
 // fitLinear returns the weight [K D] and the bias [K] or an undefined tensor. It is logistic regression whose L2 penalty is centred on a
@@ -50,10 +52,35 @@ func fitLinear(s *ops.Scope, p regression, beat func()) (weight, bias torch.Tens
 	w := descend(s, convex{prior, probePenalty / float64(n), frobenius(s, s.MatMul(s.Call("t", x), weighted)) / 2, func(c *ops.Scope, w torch.Tensor) torch.Tensor {
 		return c.MatMul(c.Call("t", c.Sub(c.Softmax(c.Linear(x, w, torch.Tensor{}), 1), p.targets)), weighted)
 	}}, beat)
+	if p.smoothing > 0 {
+		w = s.Scale(w, temper(s, s.Linear(x, w, torch.Tensor{}), p))
+	}
 	if weight = s.Contiguous(s.Scale(s.Narrow(w, 1, 0, d), scale)); p.bias {
 		bias = s.Sub(s.Scale(s.Call("select.int", w, 1, d), constant), s.MatMul(weight, mean))
 	}
 	return weight, bias
+}
+
+// temper returns the factor, at most 1, with which logits [N K] minimise the smoothed loss. With larger logits, fine-tuning would first
+// shrink them, by distorting the features.
+func temper(s *ops.Scope, logits torch.Tensor, p regression) float64 {
+	if s.Err() != nil {
+		return 1
+	}
+	targets := s.Offset(s.Scale(p.targets, 1-p.smoothing), p.smoothing/float64(p.targets.Shape()[1]))
+	low, high := 0.0, 1.0
+	for range 10 { // the loss is convex in the factor
+		c, middle := s.Child(), (low+high)/2
+		slopes := c.Mul(c.Mul(c.Sub(c.Softmax(c.Scale(logits, middle), 1), targets), logits), p.weights)
+		if c.Item(c.Sum(c.To(c.Sum(slopes, 1), ops.Float64))) > 0 {
+			high = middle
+		} else {
+			low = middle
+		}
+		s.Fail(c.Err())
+		c.Close()
+	}
+	return high
 }
 
 // discriminant is linear discriminant analysis with shrinkage, as [K D+1]; the last column is the weight of the constant feature.

@@ -9,7 +9,7 @@ import (
 )
 
 // fit runs fitLinear on the rows of x, and returns the weights and each row's probabilities.
-func fit(t *testing.T, x, weights []float32, labels []int, k int, bias bool) (w, probabilities []float32) {
+func fit(t *testing.T, x, weights []float32, labels []int, k int, bias bool, smoothing float64) (w, probabilities []float32) {
 	n := len(labels)
 	targets := make([]float32, n*k)
 	for i, label := range labels {
@@ -21,7 +21,7 @@ func fit(t *testing.T, x, weights []float32, labels []int, k int, bias bool) (w,
 	}
 	defer device.Close()
 	err = device.Do(t.Context(), func(s *ops.Scope) error {
-		p := regression{ops.From(s, x, int64(n), int64(len(x)/n)), ops.From(s, targets, int64(n), int64(k)), ops.From(s, weights, int64(n), 1), bias}
+		p := regression{ops.From(s, x, int64(n), int64(len(x)/n)), ops.From(s, targets, int64(n), int64(k)), ops.From(s, weights, int64(n), 1), bias, smoothing}
 		weight, bias := fitLinear(s, p, func() {})
 		w, probabilities = ops.Values[float32](s, weight), ops.Values[float32](s, s.Softmax(s.Linear(p.x, weight, bias), 1))
 		return s.Err()
@@ -71,7 +71,7 @@ func TestLinearProbeFindsTheMinimum(t *testing.T) {
 		}
 	}
 	for _, bias := range []bool{true, false} {
-		w, probabilities := fit(t, x, weights, labels, k, bias)
+		w, probabilities := fit(t, x, weights, labels, k, bias, 0)
 		confidence := 0.6 * n / (n + 8*k)
 		if !bias { // neither centred nor started from the discriminant
 			for j := range d {
@@ -97,8 +97,22 @@ func TestLinearProbeFindsTheMinimum(t *testing.T) {
 }
 
 func TestLinearProbeWithOneImageOrNoneOfAClass(t *testing.T) {
-	_, p := fit(t, []float32{1, 0, 0, 0, 1, 0}, []float32{0.5, 0.5}, []int{0, 2}, 3, true)
+	_, p := fit(t, []float32{1, 0, 0, 0, 1, 0}, []float32{0.5, 0.5}, []int{0, 2}, 3, true, 0)
 	if !(p[0] > 0.5 && p[5] > 0.5 && p[1] < p[2] && p[4] < p[3]) {
 		t.Errorf("probabilities %.3f; want each image's own class first, and the class without images last", p)
+	}
+}
+
+// The smoothed loss of a class with probability p is least where p is its smoothed target.
+func TestLinearProbeIsNoMoreConfidentThanItsSmoothedLabels(t *testing.T) {
+	const n, smoothing = 30, 0.15
+	x, weights, labels := make([]float32, n*3), make([]float32, n), make([]int, n)
+	for i := range n {
+		x[i*3+i%3], weights[i], labels[i] = 1, 1.0/n, i%3
+	}
+	_, plain := fit(t, x, weights, labels, 3, true, 0)
+	_, smoothed := fit(t, x, weights, labels, 3, true, smoothing)
+	if want := 1 - smoothing*2/3; plain[0] < 0.91 || math.Abs(float64(smoothed[0])-want) > 0.002 {
+		t.Errorf("the label has probability %.3f, and %.3f with smoothing; want above 0.91, and %.3f", plain[0], smoothed[0], want)
 	}
 }
