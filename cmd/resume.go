@@ -181,12 +181,13 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 func sameJob(was, wanted, said job.Spec) bool {
 	machine := []string{"device", "precision", "channels-last", "layers", "shards", "threads", "adv-watch-images"} // the last follows from the images
 	input := []string{"image-size", "val-size", "scale", "interpolation", "mean", "std", "background", "pixel-range"}
+	adapted := []string{"batch-size", "augment"} // to the data, or differently by earlier versions
 	for _, o := range job.Options() {
 		a, b := o.Value(was), o.Value(wanted)
 		switch {
 		case slices.Contains(machine, o.Name) && o.Value(said) == o.Value(job.Spec{}):
 		case slices.Contains(input, o.Name) && (o.Value(said) == o.Value(job.Spec{}) || o.Value(said) == job.Auto) && defaulted(was, o):
-		case o.Name == "batch-size" && (was.Recipe == job.RecipeFinetune || was.Recipe == job.RecipeFast) && said.BatchSize == 0 && !was.IsGiven(o.Name): // see SuitBatch
+		case slices.Contains(adapted, o.Name) && (was.Recipe == job.RecipeFinetune || was.Recipe == job.RecipeFast) && o.Value(said) == o.Value(job.Spec{}) && !was.IsGiven(o.Name):
 		case o.Hidden && o.Name != "data" && o.Name != "graph":
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began
 		case o.Name == "data", o.Name == "extra-data", o.Name == "init":

@@ -241,3 +241,20 @@ func TestAFullDiskIsNoSavedRun(t *testing.T) {
 		t.Errorf("it ended with %d:\n%s", p.Code, said)
 	}
 }
+
+func TestResumeAutoFindsARunWithEarlierDefaults(t *testing.T) {
+	const given = "data: d\nrecipe: fast\nepochs: 3\n"
+	wanted, err := job.Resolve(job.File("job", []byte(given)))
+	if err != nil || wanted.Augment != job.AugmentMirror || wanted.Layers != job.LayersTuned {
+		t.Fatalf("a new run has %s and %s: %v", wanted.Augment, wanted.Layers, err)
+	}
+	for names, want := range map[string]bool{"epochs": true, "epochs augment": false} {
+		was, err := job.Resolve(job.RunFile("job", []byte(given+"augment: flip\ngiven: "+names)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := sameJob(was, wanted, job.Spec{Data: "d", Epochs: 3}); got != want || was.Layers != job.LayersLibrary {
+			t.Errorf("a run that was given %s matches: %v, want %v; its layers are %s", names, got, want, was.Layers)
+		}
+	}
+}

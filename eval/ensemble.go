@@ -81,7 +81,7 @@ type Ensemble struct {
 func (s *Session) Ensemble(ctx context.Context, c Inference) (*Ensemble, error) {
 	models, err := s.Load(ctx, func(n Network) model.Options {
 		spec, _ := n.Job() // its validation is repeated to the bit
-		return model.Options{OwnConv: c.Conv == job.ConvOwn, ChannelsLast: true, LibraryLayers: spec.Layers == job.LayersLibrary}
+		return model.Options{OwnConv: c.Conv == job.ConvOwn, ChannelsLast: true, LibraryLayers: spec.Layers == job.LayersLibrary, TunedConv: spec.Layers == job.LayersTuned}
 	})
 	return &Ensemble{Models: models, networks: s.Networks, inference: c}, err
 }

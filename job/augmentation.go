@@ -11,6 +11,7 @@ import (
 func (s Spec) augmentations() string {
 	const flip = "horizontal flip (--flip=false disables it)"
 	steps := map[string][]string{
+		AugmentMirror: {flip},
 		AugmentFlip:   {"shift", flip},
 		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
 		AugmentCrop:   {"random resized crop", flip},
@@ -53,7 +54,7 @@ func (s Spec) checkAugmentation(report func(string, ...any)) {
 		{s.PadCrop > 0 && !among(AugmentFlip), "--pad-crop requires --augment flip; --pad-crop 0 disables it"},
 		{s.PadMode != "" && s.PadCrop == 0 && s.IsGiven("pad-mode"), "--pad-mode requires --pad-crop"},
 		{s.CropScale > 0 && !among(AugmentCrop, AugmentBest, AugmentStrong), "--crop-scale requires --augment crop, best or strong"},
-		{s.RandAugment > 0 && among(AugmentNone, AugmentStrong), "--rand-augment requires --augment flip, course, crop or best"},
+		{s.RandAugment > 0 && among(AugmentNone, AugmentStrong), "--rand-augment requires --augment mirror, flip, course, crop or best"},
 		{s.Noise > 0 && s.Attacked(), "--noise cannot be used with --adversarial, whose attacks clip the noise"},
 		{extra && s.ExtraFraction == 0, "--extra-data requires --extra-fraction, such as 0.7"},
 		{!extra && s.ExtraFraction > 0, "--extra-fraction requires --extra-data PATH; --extra-fraction 0 trains without extra data"},

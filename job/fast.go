@@ -12,6 +12,8 @@ const (
 	fastEpochs = 12
 	// briefEpochs is the length up to which a run is assumed to underfit, so that random crops and large images do not pay off.
 	briefEpochs = 6
+	// mirrorEpochs is the length up to which even shifts cost accuracy.
+	mirrorEpochs = 4
 )
 
 // fastSettings follow from the length and the optimizer that s chooses.
@@ -19,7 +21,11 @@ func fastSettings(m Model, s Spec) (Spec, settings) {
 	d, r := bestBase(), settings{fastEpochs, Muon, 0.1, 0.8, 0.03, m.best.clipGrad, 0}
 	epochs := cmp.Or(s.Epochs, r.epochs)
 	d.Recipe, d.BatchSize, d.Schedule, d.Warmup = RecipeFast, fastBatch, ScheduleLinear, float64(epochs)/25
-	if epochs <= max(briefEpochs, m.flipEpochs) {
+	d.Layers = LayersTuned
+	switch {
+	case epochs <= mirrorEpochs && s.PadCrop == 0:
+		d.Augment = AugmentMirror
+	case epochs <= max(briefEpochs, m.flipEpochs):
 		d.Augment = AugmentFlip
 	}
 	switch {

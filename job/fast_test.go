@@ -20,6 +20,8 @@ func TestFastAdaptsToLengthAndData(t *testing.T) {
 		{"epochs: 20", places, 100_000, "20 epochs, muon 0.1, batch 256, best, 64:0-14,96:15- px, validated at 128"},
 		{"image-size: 64", places, 300, "12 epochs, muon 0.1, batch 64, best, 64 px, validated at 64"},
 		{"epochs: 6", places, 5000, "6 epochs, muon 0.1, batch 128, flip, 64 px, validated at 64"},
+		{"epochs: 4", places, 5000, "4 epochs, muon 0.1, batch 128, mirror, 64 px, validated at 64"},
+		{"epochs: 4\npad-crop: 2", places, 5000, "4 epochs, muon 0.1, batch 128, flip, 64 px, validated at 64"},
 		{"image-size: 128\nshards: 128", places, 300, "12 epochs, muon 0.1, batch 128, best, 128 px, validated at 128"},
 		{"model: smallnet", cifar, 50_000, "12 epochs, muon 0.1, batch 256, flip, 32 px, validated at 32"},
 		{"model: simplenet", places, 5000, "12 epochs, muon 0.02, batch 128, best, 128 px, validated at 128"},

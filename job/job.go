@@ -31,6 +31,7 @@ const (
 
 	LayersFused   = "fused"
 	LayersLibrary = "library"
+	LayersTuned   = "tuned"
 
 	RecipeCourse = "course"
 	RecipeFast   = "fast"
@@ -75,6 +76,7 @@ const (
 	KeepBest        = "best"
 
 	AugmentNone   = "none"
+	AugmentMirror = "mirror"
 	AugmentFlip   = "flip"
 	AugmentCourse = "course"
 	AugmentBest   = "best"

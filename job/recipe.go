@@ -79,9 +79,10 @@ func Default(s Spec) (Spec, error) {
 	d.Fit, d.Background, d.PixelRange = input.Crop, input.White, Auto
 	d.setNormalisation(input.Default(0))
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, r.epochs
-	if d.Layers = LayersLibrary; m.Fuses() {
-		d.Layers = LayersFused
+	if m.Fuses() {
+		d.Layers = cmp.Or(d.Layers, LayersFused)
 	}
+	d.Layers = cmp.Or(d.Layers, LayersLibrary)
 	d.Optimizer, d.LR, d.Momentum = r.optimizer, r.lr, r.momentum
 	d.WeightDecay, d.ClipGrad, d.EMA = r.weightDecay, r.clipGrad, r.ema
 	switch {

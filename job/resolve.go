@@ -202,7 +202,7 @@ func (s Spec) YAML() ([]byte, error) {
 	for _, line := range []string{"\nfit: crop\n", "\nflip: true\n"} {
 		out = bytes.Replace(out, []byte(line), []byte("\n"), 1)
 	}
-	if !FindModel(s.Model).Fuses() {
+	if !FindModel(s.Model).Fuses() && s.Recipe != RecipeFast {
 		out = bytes.Replace(out, []byte("\nlayers: library\n"), []byte("\n"), 1)
 	}
 	return out, nil

@@ -107,7 +107,7 @@ func (b *builder) conv(name string, c conv2d) *conv {
 	}
 	b.maps = append(b.maps, name)
 	l := &conv{name: name, own: b.options.OwnConv, tokens: b.tokens(), trace: b.trace}
-	l.geometry = ops.ConvGeometry{Stride: max(c.Stride, 1), Padding: c.Padding, Groups: groups, LargeTiles: b.largeTiles}
+	l.geometry = ops.ConvGeometry{Stride: max(c.Stride, 1), Padding: c.Padding, Groups: groups, LargeTiles: b.largeTiles, Tuned: b.options.TunedConv}
 	l.weight = b.weight(name+".weight", c.Init, c.Out, c.In/groups, c.Kernel, c.Kernel)
 	if !c.NoBias {
 		l.bias = b.vector(name+".bias", kaimingUniform(fanIn), c.Out)

@@ -235,7 +235,7 @@ func (m *graphMaker) conv2d(v node) *conv {
 		return nil
 	}
 	return &conv{name: layerOf(w.Name), weight: w, bias: b, own: m.options.OwnConv && groups == 1, tokens: m.tokens(), trace: m.trace,
-		geometry: ops.ConvGeometry{Stride: stride, Padding: padding, Groups: groups}}
+		geometry: ops.ConvGeometry{Stride: stride, Padding: padding, Groups: groups, Tuned: m.options.TunedConv}}
 }
 
 // norm is the layer of a batch norm with all its tensors, or nil.

@@ -38,6 +38,7 @@ type Options struct {
 	Graph        *Graph    // the network, where it is one that PyTorch exported; nil: it is one of Names
 
 	LibraryLayers bool // compose the layers of transformers of the library's operations: see ops.Tokens
+	TunedConv     bool // see ops.ConvGeometry
 
 	Frozen func(layer string) bool // layers that training leaves as they are; nil: none. See Layered
 

@@ -19,6 +19,8 @@ type ConvGeometry struct {
 	// LargeTiles lets Conv2d use Winograd's 4 x 4 tiles also for 16 channels and for more than 400. That is faster but rounds differently,
 	// so it is off for networks that were released without it.
 	LargeTiles bool
+	// Tuned lets Conv2d use our own matrix products on a CPU, for the layers that Winograd's algorithm does not cover. That also rounds differently.
+	Tuned bool
 }
 
 // Conv2d returns the cross-correlation of x [N Ci H W] with w [Co Ci/G Kh Kw], plus b [Co] where it is defined:
@@ -33,6 +35,9 @@ func (s *Scope) Conv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
 	}
 	return s.widened(x, func(s *Scope, x torch.Tensor) torch.Tensor {
 		if y, ok := s.winogradConv2d(x, w, b, g, fastestTile); ok {
+			return y
+		}
+		if y, ok := s.tunedConv2d(x, w, b, g); ok {
 			return y
 		}
 		return s.LibraryConv2d(x, w, b, g)

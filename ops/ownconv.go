@@ -68,3 +68,16 @@ func (s *Scope) ownConv2d(x, w, b torch.Tensor, g ConvGeometry, how ownConv) tor
 	}
 	return s.own(adopt(y))
 }
+
+// tunedConv2d is OwnConv2d with our own matrix products. ok is false where it leaves the work to the library.
+func (s *Scope) tunedConv2d(x, w, b torch.Tensor, g ConvGeometry) (y torch.Tensor, ok bool) {
+	const fewest = 16 // input channels; with fewer, copying the patches costs more than is gained
+	if !g.Tuned || s.err != nil || !s.device.IsCPU() || !Defined(x) || !Defined(w) || x.Dtype() != Float32 || g.Groups > 1 ||
+		len(x.Shape()) != 4 || x.Shape()[1] < fewest {
+		return torch.Tensor{}, false
+	}
+	w, b = s.like(w, x), s.like(b, x)
+	return s.fused("own_conv2d", []torch.Tensor{x, w, b}, func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_own_conv2d(handle(x), handle(w), handle(b), C.int64_t(max(g.Stride, 1)), C.int64_t(g.Padding), C.MP_CONV_TUNED, y, message)
+	})
+}

@@ -211,6 +211,10 @@ func TestOwnConvolutionEqualsItsTwinAndTheLibrary(t *testing.T) {
 				got.compare(t, name+", library", lib, 1e-5)
 			}
 			c.run(t, Float32, v, own(ownConvAuto)).compare(t, "float32, "+c.String(), plain, 1e-5)
+			c.run(t, Float32, v, func(s *Scope, x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
+				g.Tuned = true
+				return s.Conv2d(x, w, b, g)
+			}).compare(t, "tuned, "+c.String(), plain, 2e-5)
 		}
 	}
 }

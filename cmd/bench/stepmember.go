@@ -35,6 +35,9 @@ func (s stepSpec) job() (job.Spec, error) {
 		j.Momentum, j.WeightDecay = .9, 1e-4
 	}
 	j.ChannelsLast = s.Mode != modeFP32
+	if job.PrefersFast(job.Spec{Model: s.Model}) { // as in mp train
+		j.Layers = job.LayersTuned
+	}
 	if s.Own {
 		j.Conv = job.ConvOwn
 	}

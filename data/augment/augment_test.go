@@ -278,7 +278,7 @@ func TestRecipeNames(t *testing.T) {
 					t.Fatalf("%s at %d pixels: %v", name, size, err)
 				}
 			}
-			if same != 50 || name != "none" && other < 45 || name == "none" && other != 0 {
+			if same != 50 || name != "none" && name != "mirror" && other < 45 || name == "none" && other != 0 {
 				t.Errorf("%s: of 50 draws %d repeat themselves and %d differ from their neighbours", name, same, other)
 			}
 		}

@@ -41,6 +41,7 @@ type kind int
 const (
 	unknown kind = iota
 	unchanged
+	mirrored
 	flipped
 	coursed
 	varied
@@ -51,6 +52,7 @@ const (
 func recipes() []Recipe {
 	return []Recipe{
 		{Name: "none", kind: unchanged},
+		{Name: "mirror", kind: mirrored},
 		{Name: "flip", kind: flipped},
 		{Name: "course", kind: coursed},
 		{Name: "best", kind: varied, vary: bestVariation()},
@@ -70,7 +72,8 @@ func RecipeNames() []string {
 
 // NewRecipe returns the training recipe of a name:
 //   - none: the image as it is;
-//   - flip: mirrored half the time, shifted by up to a sixteenth of the side;
+//   - mirror: mirrored half the time;
+//   - flip: the same, shifted by up to a sixteenth of the side;
 //   - course: the reference's, to the number;
 //   - crop: random resized crop and flip, as for ImageNet;
 //   - best: larger crops, flip, colour jitter;
@@ -129,6 +132,8 @@ func (p *Recipe) Draw(seed uint64, epoch int, sample int32, size int) pixel.Warp
 func (p *Recipe) draw(r *data.Rand, size int) pixel.Warp {
 	from := p.recordSide()
 	switch p.kind {
+	case mirrored:
+		return padCrop(from, size, 0, 0, r.Float64() < 0.5, true)
 	case flipped:
 		if pad := p.PadCrop; pad > 0 {
 			return padCrop(from, size, r.IntN(2*pad+1)-pad, r.IntN(2*pad+1)-pad, r.Float64() < 0.5, p.Reflect)

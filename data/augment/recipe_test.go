@@ -64,7 +64,7 @@ func TestDrawsStayTheSame(t *testing.T) {
 // What is drawn for a larger record shows the same part of it, as far as whole pixels allow.
 func TestDrawsGrowWithTheRecord(t *testing.T) {
 	const n = 400
-	for _, name := range []string{"none", "flip", "course", "best", "strong"} {
+	for _, name := range []string{"none", "mirror", "flip", "course", "best", "strong"} {
 		usual, large := mustRecipe(t, name), mustRecipe(t, name)
 		for _, side := range []int{16, 224, 1024} {
 			large.From = side
@@ -114,4 +114,25 @@ func mustRecipe(t testing.TB, name string) Recipe {
 		t.Fatal(err)
 	}
 	return p
+}
+
+func TestMirrorOnlyFlips(t *testing.T) {
+	const side, n = 16, 200
+	p := mustRecipe(t, "mirror")
+	p.From = side
+	record, flipped := make([]byte, side*side*3), make([]byte, side*side*3)
+	for i := range record {
+		record[i], flipped[i/(3*side)*3*side+(side-1-i/3%side)*3+i%3] = byte(i), byte(i)
+	}
+	counts := map[string]int{}
+	for i := range int32(n) {
+		got := make([]byte, len(record))
+		if err := pixel.GatherBytes(got, record, []int32{0}, []pixel.Warp{p.Draw(3, 1, i, side)}, pixel.OutSpec{From: side, Size: side}); err != nil {
+			t.Fatal(err)
+		}
+		counts[string(got)]++
+	}
+	if same, other := counts[string(record)], counts[string(flipped)]; same+other != n || min(same, other) < n/3 {
+		t.Errorf("of %d images, %d are unchanged and %d flipped; want half each", n, same, other)
+	}
 }

@@ -119,9 +119,9 @@ func (m *muon) orthogonalise(s *ops.Scope) {
 		c.Call("div_.Tensor", x, c.Call("clamp_min", c.Call("linalg_vector_norm", x, 2.0, []int64{1, 2}, true), nsEps))
 		left := m.config.Iterations
 		for ; left > gramIterations; left -= gramIterations {
-			x = newtonSchulz(c, x, gramIterations, 1)
+			x = m.newtonSchulz(c, x, gramIterations, 1)
 		}
-		x = newtonSchulz(c, x, left, math.Sqrt(max(1, float64(b.rows)/float64(b.columns)))/m.config.AuxFactor)
+		x = m.newtonSchulz(c, x, left, math.Sqrt(max(1, float64(b.rows)/float64(b.columns)))/m.config.AuxFactor)
 		for i, view := range views {
 			c.CopyInto(view, c.Call("select.int", x, 0, i))
 		}
@@ -132,19 +132,31 @@ func (m *muon) orthogonalise(s *ops.Scope) {
 // newtonSchulz returns scale times the result of the iteration X <- (aI + bG + cG^2) X with G = X X^T, for x [B M N], M <= N.
 // All factors are polynomials in the first G, so it multiplies them as [M M] matrices and applies them once: half the work for
 // a 3x3 convolution.
-func newtonSchulz(s *ops.Scope, x torch.Tensor, iterations int, scale float64) torch.Tensor {
-	gram := s.Call("bmm", x, s.Permute(x, 0, 2, 1))
+func (m *muon) newtonSchulz(s *ops.Scope, x torch.Tensor, iterations int, scale float64) torch.Tensor {
+	tuned := m.config.Tuned && s.Device().IsCPU()
+	multiply := func(a, b torch.Tensor, symmetric bool) torch.Tensor {
+		if tuned {
+			return s.BatchProduct(a, b, symmetric)
+		}
+		return s.Call("bmm", a, b)
+	}
+	gram := multiply(x, s.Permute(x, 0, 2, 1), true)
 	var product torch.Tensor
 	for i := range iterations {
-		factor := s.Call("baddbmm", gram, gram, gram, nsB, nsC)
+		var factor torch.Tensor
+		if tuned {
+			factor = s.Call("add_.Tensor", s.Scale(multiply(gram, gram, true), nsC), gram, nsB)
+		} else {
+			factor = s.Call("baddbmm", gram, gram, gram, nsB, nsC)
+		}
 		s.Call("add_.Scalar", s.Call("diagonal", factor, 0, 1, 2), nsA)
 		if i < iterations-1 {
-			gram = s.Call("bmm", s.Call("bmm", factor, gram), factor)
+			gram = multiply(multiply(factor, gram, true), factor, true) // they commute
 		}
 		if i > 0 {
-			factor = s.Call("bmm", factor, product)
+			factor = multiply(factor, product, true)
 		}
 		product = factor
 	}
-	return s.Call("bmm", s.Scale(product, scale), x)
+	return multiply(s.Scale(product, scale), x, false)
 }

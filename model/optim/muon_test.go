@@ -118,7 +118,7 @@ func relativeError(got, want []float64) float64 {
 
 func TestMuonFollowsFloat64(t *testing.T) {
 	shapes := map[string][]int64{
-		"conv": {8, 4, 3, 3}, "twin": {8, 4, 3, 3}, "same when flattened": {8, 36}, "depthwise": {24, 1, 3, 3}, "square": {48, 48}, "tall": {30, 7},
+		"conv": {8, 4, 3, 3}, "twin": {8, 4, 3, 3}, "same when flattened": {8, 36}, "depthwise": {24, 1, 3, 3}, "square": {48, 48}, "tall": {30, 7}, "wide": {101, 300},
 		"bias": {8}, "head": {5, 8}, "one row": {1, 1, 9}, "one column": {9, 1},
 	}
 	for name, gradient := range map[string]func(step int, n int64) []float64{
@@ -126,8 +126,8 @@ func TestMuonFollowsFloat64(t *testing.T) {
 		"rank one":  func(_ int, n int64) []float64 { return slices.Repeat([]float64{1e-5}, int(n)) },
 		"zero":      func(_ int, n int64) []float64 { return make([]float64, n) },
 	} {
-		for _, iterations := range []int{1, 3, 5, 7} {
-			c := Config{Kind: Muon, Momentum: .8, Nesterov: iterations != 3, WeightDecay: .05, Iterations: iterations, AuxFactor: 3}
+		for i, iterations := range []int{1, 3, 5, 7, 1, 3, 5, 7} {
+			c := Config{Kind: Muon, Tuned: i >= 4, Momentum: .8, Nesterov: iterations != 3, WeightDecay: .05, Iterations: iterations, AuxFactor: 3}
 			c.Matrix = func(name string) bool { return name != "head" }
 			if name == "rank one" && iterations > 5 { // rounding errors grow as any singular value does
 				continue
@@ -161,7 +161,7 @@ func TestMuonFollowsFloat64(t *testing.T) {
 					tolerance = 1e-2
 				}
 				if off := relativeError(got, w); !(off < tolerance) {
-					t.Errorf("%s gradient, %d iterations: the change of %s is off by %.2g of its norm", name, iterations, param, off)
+					t.Errorf("%s gradient, %d iterations, tuned %v: the change of %s is off by %.2g of its norm", name, iterations, c.Tuned, param, off)
 				}
 			}
 		}

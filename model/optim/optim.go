@@ -45,6 +45,7 @@ type Config struct {
 	Matrix     func(name string) bool
 	Iterations int // of Newton-Schulz
 	AuxFactor  float64
+	Tuned      bool // multiply by ops.BatchProduct on a CPU, which is faster and rounds differently
 
 	// Factor is by what a step's learning rate is multiplied for a parameter; nil: 1 for all.
 	Factor func(name string) float64

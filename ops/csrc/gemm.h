@@ -1,10 +1,11 @@
-// Matrix products of raw memory, by the BLAS that libtorch carries.
+// Matrix products of raw memory, by the BLAS that libtorch carries or by product.h.
 //
 // Inside a parallel region a product uses one thread, outside it uses all of them. With one thread its bits are the same however many
 // others there are.
 #pragma once
 
 #include <ATen/Parallel.h>
+#include <ATen/Version.h>
 #include <ATen/native/CPUBlas.h>
 #include <c10/util/BFloat16.h>
 #include <c10/util/Exception.h>
@@ -13,6 +14,8 @@
 #include <climits>
 #include <cstdint>
 #include <vector>
+
+#include "product.h"
 
 extern "C" {
 void sgemm_(const char *ta, const char *tb, const int *m, const int *n, const int *k, const float *alpha, const float *a,
@@ -120,6 +123,29 @@ void gemm(int64_t m, int64_t n, int64_t k, Matrix<E> a, Matrix<E> b, S beta, S *
   S one = 1;
   const OneThread alone;
   blas(&a.op, &b.op, &im, &in, &ik, &one, a.data, &ia, b.data, &ib, &beta, c, &ic);
+}
+
+// Whether product.h may be used. libtorch's AVX2 includes FMA.
+inline bool has_own_products() {
+  static const bool yes = at::get_cpu_capability() == "AVX512" || at::get_cpu_capability() == "AVX2";
+  return yes;
+}
+
+// c [m n] = a [m k] b [k n], or with add c += a b, row by row without gaps. Threads share the longer side.
+inline void multiply_together(product::Factor a, product::Factor b, int64_t m, int64_t n, int64_t k, float *c, const product::Finish &finish = {},
+                              bool add = false) {
+  constexpr int64_t kWorthAThread = 1 << 18;  // multiplications
+  const int64_t side = std::max(m, n), unit = m >= n ? product::kTileRows : product::kTileColumns;
+  at::parallel_for(0, at::divup(side, unit), at::divup(kWorthAThread, unit * std::min(m, n) * k), [&](int64_t begin, int64_t end) {
+    const int64_t from = begin * unit, length = std::min(end * unit, side) - from;
+    product::multiply(a, b, k, c, n, m >= n ? product::Block{from, length, 0, n} : product::Block{0, m, from, length}, finish, add);
+  });
+}
+
+// gemm by product.h, for a c without gaps and a beta of 0 or 1.
+inline void own_gemm(int64_t m, int64_t n, int64_t k, Matrix<float> a, Matrix<float> b, float beta, float *c, int64_t ldc) {
+  TORCH_INTERNAL_ASSERT(ldc == m && k > 0);
+  if (m > 0 && n > 0) multiply_together({b.data, b.ld, b.op == 'T'}, {a.data, a.ld, a.op == 'T'}, n, m, k, c, {}, beta != 0);
 }
 
 }  // namespace mp

@@ -163,8 +163,9 @@ void mp_stage_free(mp_stage *stage);
 // Our own convolution: y [N Co Ho Wo] (new) = x [N Ci H W] cross-correlated with w [Co Ci Kh Kw], plus b [Co] (may be
 // null), with a graph. MP_CONV_AUTO picks the implementation; the others are for comparisons: a composition of ATen
 // operations, and on the CPU bfloat16 columns widened to float32 or left as they are. MP_CONV_IMAGES is the library's
-// convolution on the CPU with our own gradient of x.
-enum { MP_CONV_AUTO, MP_CONV_COMPOSED, MP_CONV_WIDE, MP_CONV_NARROW, MP_CONV_IMAGES };
+// convolution on the CPU with our own gradient of x. MP_CONV_TUNED multiplies by product.h; y is null unless x is float32 channels last on a
+// CPU with AVX2 but not AVX-512.
+enum { MP_CONV_AUTO, MP_CONV_COMPOSED, MP_CONV_WIDE, MP_CONV_NARROW, MP_CONV_IMAGES, MP_CONV_TUNED };
 int mp_own_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t stride, int64_t padding, int how, mp_tensor *y, char *err);
 
 // y [N Co H W] (new) = x [N Ci H W] cross-correlated with w [Co Ci 3 3] at stride 1 and padding 1, plus b [Co] (may be null), by
@@ -173,6 +174,10 @@ int mp_own_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t stride, int64_t
 // the processor multiplies it and Ci and Co are multiples of 16; w and b are float32. For tile 0 it takes the fastest, and y is
 // null where that is the library's. No bit depends on the number of threads.
 int mp_winograd_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t tile, mp_tensor *y, char *err);
+
+// c [B M N] (new) = a [B M K] b [B K N] by product.h, without a graph. If symmetric is set, c is known to be, and only half of it is computed.
+// c is null unless they are float32 on a CPU with AVX2.
+int mp_batch_product(mp_tensor a, mp_tensor b, int32_t symmetric, mp_tensor *c, char *err);
 
 // What each of ATen's operations and each node of a backward pass takes, of all threads, from start to stop: the dearest max
 // of them, without what they call in turn. On a GPU that is the asking, not the work.

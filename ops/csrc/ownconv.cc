@@ -78,7 +78,7 @@ struct OwnConv : torch::autograd::Function<OwnConv> {
     return {grads.x, grads.w, grads.b, {}, {}, {}};
   }
 
-  static Columns columns(int64_t how) { return how == MP_CONV_NARROW ? Columns::narrow : Columns::wide; }
+  static Columns columns(int64_t how) { return how == MP_CONV_NARROW ? Columns::narrow : how == MP_CONV_TUNED ? Columns::tuned : Columns::wide; }
 };
 
 // The implementation for x where the caller leaves the choice.
@@ -126,6 +126,9 @@ struct ImageConv : torch::autograd::Function<ImageConv> {
 int mp_own_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t stride, int64_t padding, int how, mp_tensor *y, char *err) {
   return mp::guard(err, [&] {
     const at::Tensor &input = mp::tensor(x);
+    *y = nullptr;
+    // With AVX-512 the library's kernels are others, and have not been compared.
+    if (how == MP_CONV_TUNED && !(at::get_cpu_capability() == "AVX2" && mp::plain_images(input) && channels_last(input))) return;
     if (how == MP_CONV_AUTO) how = pick(input);
     TORCH_CHECK(how == MP_CONV_COMPOSED || input.is_cpu(), "input is on ", input.device(),
                 ", which supports only the ATen implementation");

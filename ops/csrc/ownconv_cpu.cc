@@ -137,7 +137,7 @@ class Rows {
 };
 
 // The algorithms for tensors of T, columns of Col and sums of S.
-template <class T, class Col, class S>
+template <class T, class Col, class S, auto multiply = gemm<Col, S>>
 struct Engine {
   static constexpr bool flat = std::is_same_v<T, S>;  // products need no conversion
 
@@ -169,13 +169,13 @@ struct Engine {
         const S beta = flat && bias ? 1 : 0;  // the bias lies there before the sums
         if (last) {
           if (beta) fill_rows(bias, m, o, c);
-          gemm<Col, S>(o, m, k, {w, k, 'T'}, x, beta, c, o);
+          multiply(o, m, k, {w, k, 'T'}, x, beta, c, o);
           if (flat) continue;
           for (int64_t i = 0; i < m; i++) finish_row(c + i * o, o, bias, to + i * o);
         } else {
           const int64_t ld = flat ? area : m;
           if (beta) fill_planes(bias, m, o, c, ld);
-          gemm<Col, S>(m, o, k, flip(x), {w, k}, beta, c, ld);
+          multiply(m, o, k, flip(x), {w, k}, beta, c, ld);
           if (flat) continue;
           for (int64_t i = 0; i < o; i++) finish_plane(c + i * ld, m, bias ? bias[i] : S(0), to + i * area);
         }
@@ -221,7 +221,7 @@ struct Engine {
         if constexpr (std::is_same_v<T, at::BFloat16>) {
           if (pairs) pairs->product(len * g.wo, dy.const_data_ptr<T>() + r * g.wo * g.o, cols);
         }
-        if (!pairs) gemm<Col, S>(k, len * g.wo, g.o, {w, k}, rows.get(buffer, r, len), 0, cols, k);
+        if (!pairs) multiply(k, len * g.wo, g.o, {w, k}, rows.get(buffer, r, len), 0, cols, k);
         if (in_place) {
           fold(cols, p, r, r + len, reinterpret_cast<S *>(out));
           continue;
@@ -262,8 +262,8 @@ struct Engine {
         S *to = static_cast<S *>(dws.data_ptr()) + part * g.o * k;
         Matrix<Col> x = patches.get(buffer, r, len);
         const S beta = r == begin ? 0 : 1;
-        if (turned) gemm<Col, S>(g.o, k, len * g.wo, d, flip(x), beta, to, g.o);
-        else gemm<Col, S>(k, g.o, len * g.wo, x, flip(d), beta, to, k);
+        if (turned) multiply(g.o, k, len * g.wo, d, flip(x), beta, to, g.o);
+        else multiply(k, g.o, len * g.wo, x, flip(d), beta, to, k);
       }
     });
     if (db.defined()) db.copy_(dbs.sum(0));
@@ -372,6 +372,7 @@ auto with_engine(at::ScalarType d, Columns columns, F &&f) {
       if (columns == Columns::narrow) return f(Engine<at::BFloat16, at::BFloat16, float>());
       return f(Engine<at::BFloat16, float, float>());
     default:
+      if (columns == Columns::tuned) return f(Engine<float, float, float, own_gemm>());
       return f(Engine<float, float, float>());
   }
 }

@@ -134,7 +134,7 @@ void strip(const float *a, int64_t lda, const float *b, int64_t m, int64_t n, in
 
 }  // namespace
 
-void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish) {
+void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish, bool add) {
   thread_local const std::unique_ptr<Copies> own(new Copies);
   Copies &copies = *own;
   const int64_t bottom = of.row + of.rows, right = of.column + of.columns;
@@ -147,9 +147,9 @@ void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, co
         const int64_t m = std::min(kR, bottom - i), panel = (i - of.row) % kHeight / kR;
         if (a.transposed) {
           if (panel == 0) copy_rows(a.from(i, p), std::min(kHeight, bottom - i), depth, copies);
-          strip<true>(copies.a[panel], 0, copies.b, m, n, depth, c + i * ldc + j, ldc, p > 0);
+          strip<true>(copies.a[panel], 0, copies.b, m, n, depth, c + i * ldc + j, ldc, add || p > 0);
         } else {
-          strip<false>(a.from(i, p).data, a.ld, copies.b, m, n, depth, c + i * ldc + j, ldc, p > 0);
+          strip<false>(a.from(i, p).data, a.ld, copies.b, m, n, depth, c + i * ldc + j, ldc, add || p > 0);
         }
         if (finish && p + depth == k) finish({i, m, j, n});
       }

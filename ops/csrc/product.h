@@ -28,7 +28,7 @@ using Finish = std::function<void(Block)>;
 // The part of a result that stays in registers. Multiples of it waste no time.
 constexpr int64_t kTileRows = 6, kTileColumns = 16;
 
-// Computes a block of c = a b, which lies row by row; k, at least 1, is the number of a's columns. The bits of an element do not depend on the block.
-void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish = {});
+// Computes a block of c = a b, or with add of c += a b. c lies row by row; k, at least 1, is the number of a's columns. The bits of an element do not depend on the block.
+void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, const Finish &finish = {}, bool add = false);
 
 }  // namespace mp::product

@@ -4,7 +4,6 @@
 #include "tokens.h"
 
 #include <ATen/Parallel.h>
-#include <ATen/Version.h>
 #include <ATen/record_function.h>
 #include <torch/csrc/autograd/custom_function.h>
 
@@ -13,8 +12,8 @@
 #include <vector>
 
 #include "cpu.h"
+#include "gemm.h"
 #include "guard.h"
-#include "product.h"
 #include "tokenrows.h"
 
 namespace mp::tokens {
@@ -23,25 +22,11 @@ namespace {
 using product::Block, product::Factor, product::Finish;
 using torch::autograd::AutogradContext, torch::autograd::variable_list;
 
-// libtorch's AVX2 includes FMA.
-bool covers(const at::Tensor &t) {
-  static const bool avx2 = at::get_cpu_capability() == "AVX512" || at::get_cpu_capability() == "AVX2";
-  return avx2 && plain(t) && t.dim() > 0 && t.numel() > 0;
-}
+bool covers(const at::Tensor &t) { return has_own_products() && plain(t) && t.dim() > 0 && t.numel() > 0; }
 
 bool covers_vector(const at::Tensor &t, int64_t n) { return covers(t) && t.dim() == 1 && t.size(0) == n && t.is_contiguous(); }
 
 float *floats(const at::Tensor &t) { return t.defined() ? t.data_ptr<float>() : nullptr; }
-
-// c [m n] = a [m k] b [k n]. Threads share the longer side.
-void multiply_together(Factor a, Factor b, int64_t m, int64_t n, int64_t k, float *c, const Finish &finish = {}) {
-  constexpr int64_t kWorthAThread = 1 << 18;  // multiplications
-  const int64_t side = std::max(m, n), unit = m >= n ? product::kTileRows : product::kTileColumns;
-  at::parallel_for(0, at::divup(side, unit), at::divup(kWorthAThread, unit * std::min(m, n) * k), [&](int64_t begin, int64_t end) {
-    const int64_t from = begin * unit, length = std::min(end * unit, side) - from;
-    product::multiply(a, b, k, c, n, m >= n ? Block{from, length, 0, n} : Block{0, m, from, length}, finish);
-  });
-}
 
 // Calls f(row, sums) for m rows, and returns what it has added to sums [n]. Blocks of rows are added in their order, whatever the number of threads.
 template <class F>

@@ -45,7 +45,7 @@ func (r *Replica) optimizerConfig() optim.Config {
 	c := optim.DefaultConfig(s.Optimizer)
 	c.Momentum, c.Nesterov, c.WeightDecay = s.Momentum, s.Nesterov, s.WeightDecay
 	c.Beta1, c.Beta2, _ = s.AdamBetas() // the job is valid
-	c.Iterations, c.AuxFactor = s.NSSteps, s.AuxLRFactor
+	c.Iterations, c.AuxFactor, c.Tuned = s.NSSteps, s.AuxLRFactor, s.Layers == job.LayersTuned
 	c.Matrix = func(name string) bool { return !r.Model.NoDecay(name) && !r.Model.InHead(name) }
 	if s.HeadLRFactor != 1 || s.LayerDecay != 0 {
 		c.Factor = func(name string) float64 {

@@ -153,7 +153,8 @@ func (r *Replica) build(s *ops.Scope) error {
 
 // ModelOptions is how a job's network is made for so many classes.
 func ModelOptions(s job.Spec, classes int) (model.Options, error) {
-	o := model.Options{Classes: classes, OwnConv: s.Conv == job.ConvOwn, ChannelsLast: s.ChannelsLast, LibraryLayers: s.Layers != job.LayersFused, Seed: s.Seed, FrozenStats: s.FreezeStats, NormMomentum: s.BNMomentum}
+	o := model.Options{Classes: classes, OwnConv: s.Conv == job.ConvOwn, ChannelsLast: s.ChannelsLast, Seed: s.Seed, FrozenStats: s.FreezeStats, NormMomentum: s.BNMomentum}
+	o.LibraryLayers, o.TunedConv = s.Layers != job.LayersFused && s.Layers != job.LayersTuned, s.Layers == job.LayersTuned
 	if s.Graph != "" {
 		var err error
 		if o.Graph, err = model.ReadGraph(s.Graph); err != nil {

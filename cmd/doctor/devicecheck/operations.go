@@ -67,6 +67,7 @@ func operations() []operation {
 	add("Pad", image, func(s sc, x xs) torch.Tensor { return s.Pad(x[0], 1, 2, 0, 3) })
 	add("Unbind Concat", small, func(s sc, x xs) torch.Tensor { return s.Concat(1, s.Unbind(x[0], 3)...) })
 	add("MatMul", [][]int64{{3, 7, 33}, {33, 6}}, func(s sc, x xs) torch.Tensor { return s.MatMul(x[0], x[1]) })
+	add("BatchProduct", [][]int64{{3, 7, 33}, {3, 33, 6}}, func(s sc, x xs) torch.Tensor { return s.BatchProduct(x[0], x[1], false) }).flat = true
 	add("Linear", [][]int64{{5, 33}, {7, 33}, {7}}, func(s sc, x xs) torch.Tensor { return s.Linear(x[0], x[1], x[2]) })
 	add("Sum", image, func(s sc, x xs) torch.Tensor { return s.Sum(x[0], 1, 3) })
 	add("SumKeep", image, func(s sc, x xs) torch.Tensor { return s.SumKeep(x[0], 2) })
