@@ -180,7 +180,7 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 // another one.
 func sameJob(was, wanted, said job.Spec) bool {
 	machine := []string{"device", "precision", "channels-last", "layers", "shards", "threads", "adv-watch-images"} // the last follows from the images
-	input := []string{"image-size", "val-size", "scale", "interpolation", "mean", "std", "background", "pixel-range"}
+	input := []string{"image-size", "val-size", "scale", "interpolation", "mean", "std", "background", "pixel-range", "antialias"}
 	adapted := []string{"batch-size", "augment"} // to the data, or differently by earlier versions
 	for _, o := range job.Options() {
 		a, b := o.Value(was), o.Value(wanted)

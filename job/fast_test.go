@@ -60,3 +60,29 @@ func TestMuonOptionsAreChecked(t *testing.T) {
 		}
 	}
 }
+
+func TestAntialiasIsKeptWhereValidationShrinks(t *testing.T) {
+	places := input.Data{Side: 128, Uniform: true, MiniPlaces: true}
+	for file, want := range map[string]string{
+		"recipe: fast\nepochs: 3":                          "true bicubic",
+		"recipe: fast\nepochs: 3\ninterpolation: bilinear": "true bilinear",
+		"recipe: fast\nepochs: 3\nantialias: false":        "false bicubic",
+		"recipe: fast":                     "false bilinear",
+		"image-size: 48":                   "true bilinear",
+		"image-size: 64":                   "false bilinear", // validated at 128
+		"image-size: 128\nstore-size: 256": "true bilinear",
+	} {
+		s, err := Resolve(File("job", []byte("data: d\n"+file)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		s = s.ForData(places)
+		written, err := s.YAML()
+		if got := fmt.Sprint(s.Antialias, " ", s.Interpolation); err != nil || got != want {
+			t.Errorf("%q: %s (%v), want %s", file, got, err, want)
+		}
+		if earlier, err := Resolve(File("job", []byte(strings.Replace(string(written), "antialias: true\n", "", 1)))); err != nil || earlier.Antialias {
+			t.Errorf("%q: a run's job file without the key antialiases: %v", file, err)
+		}
+	}
+}

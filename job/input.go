@@ -89,6 +89,8 @@ func (s Spec) ForData(d input.Data) Spec {
 		size := cmp.Or(FindModel(s.Model).ImageSize, input.SizeFor(d))
 		if s.ImageSize = s.recipeSizes(size); open && !s.brief() {
 			s.ValSize = strconv.Itoa(size)
+		} else if open && s.ImageSize != strconv.Itoa(size) && !s.IsGiven("interpolation") {
+			s.Interpolation = input.Bicubic // it keeps more detail at half the size
 		}
 	}
 	if sizes, err := ParseSizes(s.ImageSize); err == nil && s.ValSize == Auto {
@@ -101,7 +103,18 @@ func (s Spec) ForData(d input.Data) Spec {
 	if open && s.Interpolation == input.Random && (size != input.MiniPlacesSize || d.Side != size) {
 		s.Interpolation = input.Bilinear
 	}
+	stored, err := strconv.Atoi(s.StoreSize)
+	if sizes, _ := ParseSizes(s.ImageSize); err != nil {
+		stored = max(input.MiniPlacesSize, sizes.Max())
+	}
+	s.Antialias = s.Antialiases(stored) || s.Antialias && s.IsGiven("antialias") // earlier versions refuse the key, so it is omitted where it has no effect
 	return s
+}
+
+// Antialiases reports whether training antialiases images that are stored at a size.
+func (s Spec) Antialiases(stored int) bool {
+	in := s.Input()
+	return s.Antialias && in.Size > 0 && cmp.Or(in.Resize, in.Size) < stored && in.Interpolation != input.Nearest
 }
 
 // valSize is the size at which training at these sizes is validated: the largest. MiniPlaces keeps the size of its benchmark, unless

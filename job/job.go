@@ -182,6 +182,7 @@ type Spec struct {
 	Mixup          float64 `yaml:"mixup" json:"mixup"`
 	Cutmix         float64 `yaml:"cutmix" json:"cutmix"`
 
+	Antialias   bool    `yaml:"antialias,omitempty" json:"antialias,omitempty"`
 	PadCrop     int     `yaml:"pad-crop,omitempty" json:"pad-crop,omitempty"`
 	PadMode     string  `yaml:"pad-mode,omitempty" json:"pad-mode,omitempty"` // empty: PadZeros
 	CropScale   float64 `yaml:"crop-scale,omitempty" json:"crop-scale,omitempty"`

@@ -112,6 +112,7 @@ func Options() []Option {
 		{Name: "augment", Group: images, Help: "data augmentation; mirror flips horizontally, flip also shifts, best crops and varies color; strong adds TrivialAugment, random erasing, mixup and CutMix to best; crop is ImageNet's random resized crop and flip", Field: func(s *Spec) any { return &s.Augment },
 			Words: []string{AugmentNone, AugmentMirror, AugmentFlip, AugmentCourse, AugmentBest, AugmentStrong, AugmentCrop}},
 		{Name: "flip", Group: images, Help: "let the augmentation mirror images; use --flip=false for text, digits, arrows or other images whose class depends on direction", Field: func(s *Spec) any { return &s.Flip }},
+		{Name: "antialias", Group: images, Optional: true, Help: "if validation shrinks the stored images, shrink training images with the same filter; without it they are sharper, and validation accuracy drops", Field: func(s *Spec) any { return &s.Antialias }},
 		{Name: "pad-crop", Group: images, Optional: true, Help: "pad images by this many pixels and crop them at random, in place of the shift of --augment flip; 0 disables it", Field: func(s *Spec) any { return &s.PadCrop }},
 		{Name: "pad-mode", Group: images, Optional: true, Help: "padding of --pad-crop; default: zeros", Field: func(s *Spec) any { return &s.PadMode }, Words: []string{PadZeros, PadReflect}},
 		{Name: "crop-scale", Group: images, Optional: true, Help: "minimum area of a random resized crop, as a fraction of the image, such as 0.08; 0 uses that of --augment", Field: func(s *Spec) any { return &s.CropScale }},

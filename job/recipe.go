@@ -76,6 +76,7 @@ func Default(s Spec) (Spec, error) {
 		d, r = info.choose(&s)
 	}
 	d.ValSize, d.ValFrom, d.Flip = Auto, ValFromFiles, true
+	d.Antialias = true
 	d.Fit, d.Background, d.PixelRange = input.Crop, input.White, Auto
 	d.setNormalisation(input.Default(0))
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, r.epochs

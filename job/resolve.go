@@ -104,7 +104,7 @@ func hasKeys(file *ast.MappingNode, keys ...string) bool {
 
 // release gives a job the input specification of the versions without val-size.
 func (s *Spec) release() {
-	s.ValSize, s.ValFrom = "", ValFromPack
+	s.ValSize, s.ValFrom, s.Antialias = "", ValFromPack, false
 	s.setNormalisation(input.Default(0))
 }
 

@@ -23,10 +23,12 @@ type Recipe struct {
 	Mixup, Cutmix float64
 	NoFlip        bool // never mirror; all other draws stay the same
 
-	PadCrop     int     // pixels of padding around the output before a random crop; replaces the shift of flip
-	Reflect     bool    // pad by reflection instead of zeros
-	CropScale   float64 // minimum area of a random resized crop; 0: the recipe's own
-	Bicubic     bool    // interpolate crops and RandAugment's geometry bicubically
+	PadCrop   int     // pixels of padding around the output before a random crop; replaces the shift of flip
+	Reflect   bool    // pad by reflection instead of zeros
+	CropScale float64 // minimum area of a random resized crop; 0: the recipe's own
+	Bicubic   bool    // interpolate crops and RandAugment's geometry bicubically
+	// Antialias is the filter for images that shrink: pixel.SmoothBilinear or pixel.SmoothBicubic; 0: none.
+	Antialias   pixel.Interpolation
 	RandAugment float64 // magnitude, up to 10; 0: none
 	Erase       float64 // probability of random erasing
 
@@ -122,6 +124,9 @@ func (p *Recipe) Draw(seed uint64, epoch int, sample int32, size int) pixel.Warp
 	}
 	if p.Bicubic {
 		w.Interpolation = pixel.Bicubic
+	}
+	if m := w.Map; p.Antialias != 0 && max(m[0], -m[0], m[1], -m[1], m[3], -m[3], m[4], -m[4]) > pixel.One {
+		w.Interpolation = p.Antialias
 	}
 	if m := &w.Map; p.NoFlip && int64(m[0])*int64(m[4]) < int64(m[1])*int64(m[3]) { // mirror the record back
 		m[0], m[1], m[2] = -m[0], -m[1], int32(p.recordSide()-1)*pixel.One-m[2]

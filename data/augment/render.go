@@ -86,6 +86,9 @@ func (c *canvas) operate(op operation, strength float64, how pixel.Interpolation
 	case translateX, translateY:
 		strength *= 0.45 / 0.25
 	}
+	if how > pixel.Bicubic { // nothing shrinks here
+		how -= pixel.SmoothBilinear - pixel.Bilinear
+	}
 	w.Map, w.Interpolation = op.apply(strength, centre, c.size, &w, &colour).Fixed(), how
 	colour.apply(&w)
 	if c.err == nil {

@@ -132,6 +132,6 @@ func describe(w *pixel.Warp) string {
 	if w.Border == pixel.Fill {
 		words = append(words, "moved")
 	}
-	words = append(words, [...]string{"nearest", "linear", "cubic"}[w.Interpolation])
+	words = append(words, [...]string{"nearest", "linear", "cubic", "antialiased linear", "antialiased cubic"}[w.Interpolation])
 	return strings.Join(words, ", ")
 }

@@ -23,7 +23,7 @@ func recordsOf(side, n int) []byte {
 // anyWarp draws a Warp of a record of side x side pixels in which everything may happen.
 func anyWarp(r *rand.Rand, side, size, n int) Warp {
 	w := IdentityOf(side, size)
-	w.Interpolation = Interpolation(r.IntN(3))
+	w.Interpolation = Interpolation(r.IntN(5))
 	w.Border = Border(r.IntN(3))
 	w.Fill = [3]uint8{uint8(r.IntN(256)), uint8(r.IntN(256)), uint8(r.IntN(256))}
 	switch r.IntN(4) {
@@ -202,6 +202,32 @@ func TestGatherNearReal(t *testing.T) {
 	}
 }
 
+// Window is tested against Pillow, which rounds between its passes and has no pixels beyond the edge.
+func TestSmoothWarpsShrinkAsPillowDoes(t *testing.T) {
+	m := picture(Side, Side, 5)
+	for smooth, how := range map[Interpolation]Interpolation{SmoothBilinear: Bilinear, SmoothBicubic: Bicubic} {
+		for _, size := range []int{16, 32, 48, 64, 100} {
+			w, got := Identity(size), make([]byte, size*size*3)
+			w.Interpolation = smooth
+			want, err := Window{Resize: size, Side: size, Crop: size, Interpolation: how}.Of(m)
+			if err := errors.Join(err, GatherBytes(got, m.Pix, []int32{0}, []Warp{w}, OutSpec{Size: size})); err != nil {
+				t.Fatal(err)
+			}
+			off, inner := 0, 0
+			for i := range got {
+				if x, y := i/3%size, i/3/size; min(x, y) >= 2 && max(x, y) < size-2 {
+					if inner++; math.Abs(float64(got[i])-float64(want.Pix[i])) > 1 {
+						off++
+					}
+				}
+			}
+			if off*100 > inner { // Pillow also clips between its passes
+				t.Errorf("interpolation %d to %d pixels: %d of %d values differ by more than 1", smooth, size, off, inner)
+			}
+		}
+	}
+}
+
 func TestGatherBytes(t *testing.T) {
 	const n, size = 3, 50
 	recs := records(n)
@@ -270,7 +296,7 @@ func TestGatherRefuses(t *testing.T) {
 		{"negative index", func(_ *int, index []int32, _ []Warp, _ *OutSpec) { index[0] = -1 }},
 		{"room", func(bytes *int, _ []int32, _ []Warp, _ *OutSpec) { *bytes-- }},
 		{"map", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Map[2] = math.MaxInt32 }},
-		{"interpolation", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Interpolation = 3 }},
+		{"interpolation", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Interpolation = 5 }},
 		{"border", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Border = 3 }},
 		{"tone", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Tone = 9 }},
 		{"bits", func(_ *int, _ []int32, w []Warp, _ *OutSpec) { w[1].Tone, w[1].ToneLevel = Posterize, 9 }},

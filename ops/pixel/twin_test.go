@@ -80,6 +80,9 @@ func (t *twin) sample(u, v int) [3]int {
 	if t.w.Interpolation == Nearest {
 		return t.source((u+One/2)>>20, (v+One/2)>>20)
 	}
+	if t.w.Interpolation > Bicubic {
+		return t.smooth(u, v)
+	}
 	fx, wx := weights(t.w.Interpolation, u>>9&2047)
 	fy, wy := weights(t.w.Interpolation, v>>9&2047)
 	var sum [3]int
@@ -93,6 +96,42 @@ func (t *twin) sample(u, v int) [3]int {
 	}
 	for c := range sum {
 		sum[c] = clip((sum[c] + 1<<21) >> 22)
+	}
+	return sum
+}
+
+// filter returns the weights of the pixels near centre, for one row of the map.
+func (t *twin) filter(along []int32, centre int) map[int]int {
+	width, cubic := int(max(One, along[0], -along[0], along[1], -along[1])), t.w.Interpolation == SmoothBicubic
+	all := map[int]int{}
+	for at := (centre - 2*width) >> 20; at*One <= centre+2*width; at++ {
+		switch x := float64(max(at*One-centre, centre-at*One)*(One*One/width)>>29) / 2048; {
+		case !cubic && x < 1 && max(at*One-centre, centre-at*One) <= width:
+			all[at] = int(2048 * (1 - x))
+		case cubic && x < 1:
+			all[at] = int(math.Floor(2048*((1.5*x-2.5)*x*x+1) + 0.5))
+		case cubic && x < 2:
+			all[at] = int(math.Floor(2048*(((x-5)*x+8)*x-4)*-0.5 + 0.5))
+		}
+		if !cubic && centre-at*One == width { // the filter's first pixel is the one after this
+			delete(all, at)
+		}
+	}
+	return all
+}
+
+func (t *twin) smooth(u, v int) (sum [3]int) {
+	total, across := 0, t.filter(t.w.Map[:2], u)
+	for y, wy := range t.filter(t.w.Map[3:5], v) {
+		for x, wx := range across {
+			total += wx * wy
+			for c, value := range t.source(x, y) {
+				sum[c] += wx * wy * value
+			}
+		}
+	}
+	for c := range sum {
+		sum[c] = clip((sum[c] + total/2) / total)
 	}
 	return sum
 }

@@ -18,6 +18,10 @@ const (
 	Nearest  Interpolation = C.MPP_NEAREST
 	Bilinear Interpolation = C.MPP_BILINEAR
 	Bicubic  Interpolation = C.MPP_BICUBIC
+
+	// These antialias where a Warp shrinks, with Pillow's filters. Only a Warp can have them.
+	SmoothBilinear Interpolation = C.MPP_SMOOTH_BILINEAR
+	SmoothBicubic  Interpolation = C.MPP_SMOOTH_BICUBIC
 )
 
 // Border is what stands beyond the edge of a record.

@@ -12,6 +12,7 @@ import (
 	"mp/data/pack"
 	"mp/job"
 	"mp/ops"
+	"mp/ops/pixel"
 )
 
 // form is how images of a pack come to a device: with our kernel a GPU makes them itself, of records that it keeps or gets.
@@ -34,11 +35,17 @@ func stage(d *ops.Device) loader.Stage {
 }
 
 // augmentation is how a job varies its training images.
-func augmentation(s job.Spec) (augment.Recipe, error) {
+func (r *Replica) augmentation() (augment.Recipe, error) {
+	s := r.Spec
 	p, err := augment.NewRecipe(s.Augment)
 	p.Mixup, p.Cutmix, p.NoFlip = s.Mixup, s.Cutmix, !s.Flip
 	p.PadCrop, p.Reflect, p.CropScale, p.RandAugment, p.Erase = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale, s.RandAugment, cmp.Or(s.Erase, p.Erase)
 	p.Bicubic = s.Augment == job.AugmentCrop && s.Interpolation == input.Bicubic
+	if s.Antialiases(r.Train.Side()) {
+		if p.Antialias = pixel.SmoothBilinear; s.Interpolation == input.Bicubic {
+			p.Antialias = pixel.SmoothBicubic
+		}
+	}
 	return p, err
 }
 
@@ -60,7 +67,7 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 	if len(mine) == 0 || r.At.Done == r.Total() {
 		return f, nil
 	}
-	recipe, err := augmentation(r.Spec)
+	recipe, err := r.augmentation()
 	if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,7 @@ type looked struct {
 // Look computes all that is shown of the epoch that ended.
 func (r *Replica) Look(ctx context.Context) (*looked, error) {
 	epoch := r.At.Validated - 1
-	recipe, err := augmentation(r.Spec)
+	recipe, err := r.augmentation()
 	if err != nil {
 		return nil, err
 	}

@@ -144,7 +144,7 @@ func (c *check) images(ctx context.Context) error {
 		if i%2 == 1 {
 			m = pixel.Mirror(96).Then(m)
 		}
-		w.Map, w.Interpolation, w.Border, w.Fill = m.Fixed(), pixel.Interpolation(i%3), pixel.Border(i/3%3), [3]uint8{9, 99, 199}
+		w.Map, w.Interpolation, w.Border, w.Fill = m.Fixed(), pixel.Interpolation(i%5), pixel.Border(i/3%3), [3]uint8{9, 99, 199}
 		w.Steps, w.Tone, w.ToneLevel = pixel.Steps(i+3), pixel.Tone(i%5), 5
 		w.Sharpness, w.Gain = 400, [3]uint16{30000, 33000, 36000}
 		w.Matrix[1], w.Matrix[3] = 9000, -7000

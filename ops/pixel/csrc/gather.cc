@@ -9,6 +9,7 @@
 
 #include "pixel.h"
 #include "rows.h"
+#include "smooth.h"
 #include "warp.h"
 
 namespace mpp {
@@ -30,7 +31,7 @@ int check(const mpp_warp &w, int64_t i, int64_t n, int size, char *error) {
     const int64_t high = m[2] + std::max<int64_t>(across, 0) + std::max<int64_t>(down, 0);
     if (std::max(-low, high) + 4 * kOne > INT32_MAX) return bad(error, i, "the transform moves pixels by more than 2000");
   }
-  if (w.interpolation > MPP_BICUBIC) return bad(error, i, "unknown interpolation");
+  if (w.interpolation > MPP_SMOOTH_BICUBIC) return bad(error, i, "unknown interpolation");
   if (w.border > MPP_REFLECT) return bad(error, i, "unknown border mode");
   if (w.tone > MPP_EQUALIZE) return bad(error, i, "unknown tone operation");
   if (w.tone == MPP_POSTERIZE && w.tone_level > 8) return bad(error, i, "posterize to more than 8 bits");
@@ -87,6 +88,7 @@ class Image {
       warp_.steps &= static_cast<uint8_t>(~MPP_DO_SHARPEN);
       p_.record = copy_.get();
     }
+    smooth_.reset();
     const int32_t *m = warp_.map;
     straight_ = warp_.border != MPP_REFLECT && m[1] == 0 && m[3] == 0 && std::abs(m[0]) == kOne && std::abs(m[4]) == kOne &&
                 (warp_.interpolation == MPP_NEAREST || ((m[2] | m[5]) & (kOne - 1)) == 0);
@@ -169,14 +171,16 @@ class Image {
     }
   }
 
-  void sampled(int y, int size, uint8_t *rgb) const {
+  void sampled(int y, int size, uint8_t *rgb) {
     const int32_t *m = warp_.map;
     const Line line = {mapped(0, 0, m[1], y, m[2]), mapped(0, 0, m[4], y, m[5]), m[0], m[3]};
     if (straight_) {
       straight(line, size, rgb);
       return;
     }
-    if (warp_.border == MPP_CLAMP || inside(line, size)) {
+    const bool smooth = warp_.interpolation > MPP_BICUBIC;
+    if (smooth && m[1] == 0 && m[3] == 0) return smooth_.row(p_, side_, y, size, rgb);
+    if (!smooth && (warp_.border == MPP_CLAMP || inside(line, size))) {
       (warp_.interpolation == MPP_NEAREST    ? nearest_row
        : warp_.interpolation == MPP_BILINEAR ? bilinear_row
                                              : bicubic_row)(p_.record, side_, line, size, rgb);
@@ -223,6 +227,7 @@ class Image {
   mpp_warp warp_;
   bool straight_ = false;
   Statistics statistics_{};
+  SmoothRows smooth_;
   uint8_t table_[3 * 256];
   std::unique_ptr<uint8_t[]> copy_;
 };

@@ -48,7 +48,7 @@ int mpp_cut(const uint8_t *from, int32_t width, int32_t height, mpp_window windo
 enum { MPP_SIDE = 128, MPP_MIN_SIDE = 16, MPP_MAX_SIDE = 1024 };
 enum { MPP_MAX_SIZE = 1024 };  // the largest output side
 
-enum { MPP_NEAREST = 0, MPP_BILINEAR = 1, MPP_BICUBIC = 2 };
+enum { MPP_NEAREST = 0, MPP_BILINEAR = 1, MPP_BICUBIC = 2, MPP_SMOOTH_BILINEAR = 3, MPP_SMOOTH_BICUBIC = 4 };  // the last two only in warps
 enum { MPP_CLAMP = 0, MPP_FILL = 1, MPP_REFLECT = 2 };
 enum { MPP_DO_SHARPEN = 1, MPP_DO_GAIN = 2, MPP_DO_MATRIX = 4, MPP_DO_ERASE = 8 };
 enum { MPP_TONE_NONE = 0, MPP_POSTERIZE = 1, MPP_SOLARIZE = 2, MPP_AUTOCONTRAST = 3, MPP_EQUALIZE = 4 };

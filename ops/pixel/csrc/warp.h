@@ -88,10 +88,59 @@ MPP_FN void cubic(int fraction, int *weight) {
   weight[3] = kWeightOne - weight[0] - weight[1] - weight[2];
 }
 
+// Pillow's antialiasing filter along one axis of the record: a triangle, or Keys' cubic with a = -1/2, widened to the distance between
+// output pixels. The weights do not sum to a constant.
+struct Filter {
+  bool cubic;
+  int64_t reach, inverse;  // Q20
+
+  // along is the row of the warp's map for that axis.
+  MPP_FN Filter(const mpp_warp &w, const int32_t *along) : cubic(w.interpolation == MPP_SMOOTH_BICUBIC) {
+    int64_t width = 1 << kCoordBits;
+    for (int i = 0; i < 2; i++) {
+      const int64_t step = along[i] < 0 ? -static_cast<int64_t>(along[i]) : along[i];
+      if (step > width) width = step;
+    }
+    reach = cubic ? 2 * width : width, inverse = (int64_t{1} << 2 * kCoordBits) / width;
+  }
+  MPP_FN int first(int32_t centre) const { return static_cast<int>((centre - reach) >> kCoordBits) + 1; }
+  MPP_FN int last(int32_t centre) const { return static_cast<int>((centre + reach) >> kCoordBits); }
+
+  // Q11, for a pixel from first to last.
+  MPP_FN int weight(int at, int32_t centre) const {
+    const int64_t one = kWeightOne, apart = at * (int64_t{1} << kCoordBits) - centre;
+    const int64_t t = (apart < 0 ? -apart : apart) * inverse >> (2 * kCoordBits - kWeightBits);
+    if (!cubic) return static_cast<int>(one - t);
+    const int64_t twice = t < one ? (3 * t - 5 * one) * t * t + 2 * one * one * one : (one - t) * (2 * one - t) * (2 * one - t);
+    return static_cast<int>((twice + one * one) >> (2 * kWeightBits + 1));
+  }
+};
+
+// A weighted mean of pixels, rounded.
+MPP_FN int averaged(int64_t sum, int64_t weights) { return clamp(static_cast<int>((sum + weights / 2) / weights), 0, 255); }
+
+template <class Side>
+MPP_FN void smooth_sample(const Prepared &p, Side side, int32_t u, int32_t v, int *rgb) {
+  const Filter across(*p.warp, p.warp->map), down(*p.warp, p.warp->map + 3);
+  int64_t sum[3] = {0, 0, 0}, weights = 0;
+  for (int y = down.first(v); y <= down.last(v); y++) {
+    const int64_t of_row = down.weight(y, v);
+    for (int x = across.first(u); x <= across.last(u); x++) {
+      const int64_t weight = of_row * across.weight(x, u);
+      int tap[3];
+      source(p, side, x, y, tap);
+      for (int c = 0; c < 3; c++) sum[c] += weight * tap[c];
+      weights += weight;
+    }
+  }
+  for (int c = 0; c < 3; c++) rgb[c] = averaged(sum[c], weights);
+}
+
 // The record at (u, v), Q20, by the interpolation of the warp.
 template <class Side>
 MPP_FN void sample(const Prepared &p, Side side, int32_t u, int32_t v, int *rgb) {
   const int interpolation = p.warp->interpolation;
+  if (interpolation > MPP_BICUBIC) return smooth_sample(p, side, u, v, rgb);
   if (interpolation == MPP_NEAREST) {
     const int half = 1 << (kCoordBits - 1);
     source(p, side, (u + half) >> kCoordBits, (v + half) >> kCoordBits, rgb);
