@@ -17,6 +17,7 @@ import (
 func halfJob(t *testing.T, model string) job.Spec {
 	s := testjob.Short(t, model, 2)
 	s.Precision, s.ImageSize, s.EMA, s.PrintFreq = job.FP16, "32", .9, 1000
+	s.Antialias = false                                                   // smoother images do not overflow
 	s.Optimizer, s.LR, s.Momentum, s.Nesterov = job.AdamW, .001, 0, false // it depends on the count of steps
 	return s
 }

@@ -51,7 +51,7 @@ func TestFinetuningKeepsStatisticsAndTheBetterEpoch(t *testing.T) {
 	t.Parallel()
 	p, dir := testjob.Images(t), t.TempDir()
 	s := finetuning(testjob.Short(t, job.ModelSceneNet, 1))
-	s.LR, s.EMA = .02, 0 // destroys what the probe found
+	s.LR, s.EMA = .3, 0 // destroys what the probe found
 	got, err := runJob(t, s, dir, p, 0)
 	if err != nil || got.BestEpoch != 1 {
 		t.Fatalf("best epoch %d, %v; want the probe's", got.BestEpoch, err)
