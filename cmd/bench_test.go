@@ -169,7 +169,7 @@ func TestBenchControlRefusesNonsense(t *testing.T) {
 // The measurements must run and say what they measure; how fast is another matter.
 func TestBenchData(t *testing.T) {
 	t.Parallel()
-	for verb, want := range map[string]int{"decode": 3, "loader": 14} {
+	for verb, want := range map[string]int{"decode": 3, "loader": 15} {
 		code, out, errs := callMain("bench", verb, "--images", "128", "--repetitions", "1", "--json")
 		var result struct{ Rows []bench.Row }
 		if err := json.Unmarshal([]byte(out), &result); code != localcluster.ExitDone || err != nil || len(result.Rows) != want {

@@ -226,19 +226,29 @@ func TestAFullDiskIsNoSavedRun(t *testing.T) {
 		}
 	})
 	args, _ := runOn(t, 480)
-	p, run := startTrainingIn(t, filepath.Join(disk, "runs"), append(args, "--workers", "1", "--epochs", "100")...)
-	ballast, err := os.Create(filepath.Join(disk, "ballast"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for err = nil; err == nil; {
-		_, err = ballast.Write(make([]byte, 4096))
-	}
-	ballast.Close()
-	p.Signal(syscall.SIGTERM)
-	<-p.Done
-	if said := strings.Join(localcluster.LastLines(p.Log, 100), "\n"); p.Code != localcluster.ExitFailed || !strings.Contains(said, "without saving a checkpoint: no space left on the disk of "+run+"; resume from update") {
-		t.Errorf("it ended with %d:\n%s", p.Code, said)
+	for tries := 1; ; tries++ {
+		p, run := startTrainingIn(t, filepath.Join(disk, "runs"), append(args, "--workers", "1", "--epochs", "100")...)
+		ballast, err := os.Create(filepath.Join(disk, "ballast"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for err = nil; err == nil; {
+			_, err = ballast.Write(make([]byte, 4096))
+		}
+		ballast.Close()
+		p.Signal(syscall.SIGTERM)
+		<-p.Done
+		said := strings.Join(localcluster.LastLines(p.Log, 100), "\n")
+		if p.Code == localcluster.ExitFailed && strings.Contains(said, "without saving a checkpoint: no space left on the disk of "+run+"; resume from update") {
+			return
+		}
+		// A checkpoint that was in progress can be that of the last update, or free enough space for it.
+		if tries == 4 || !strings.Contains(said, "stopped on request") {
+			t.Fatalf("it ended with %d:\n%s", p.Code, said)
+		}
+		if err := errors.Join(os.Remove(ballast.Name()), os.RemoveAll(run)); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
