@@ -42,6 +42,9 @@ def tables(bf16: bool) -> dict[str, Table]:
                 "attack --training --pytorch --model preactresnet18,wrn-34-1 --strategy pgd --image-size 32 --batch-size 16 --seconds 1",
             ]
         ),
+        "fast": Table(
+            [f"step --model {model} --image-size {size} --batch-size 64 --mode {modes} --seconds 1" for model, size in (("scenenet", 64), ("smallnet", 32))]
+        ),
         "workers": Table(["step --workers 2 --data-path --model simplenet,scenenet --seconds 2"], r"workers$|hidden|1 process of"),
         "ring": Table(["ring --workers 2 --size 1.4,44"]),
         "conv": Table(["conv --batch-size 32 --repetitions 3"], r"^all|^training step$"),
