@@ -186,7 +186,7 @@ func sameJob(was, wanted, said job.Spec) bool {
 		a, b := o.Value(was), o.Value(wanted)
 		switch {
 		case slices.Contains(machine, o.Name) && o.Value(said) == o.Value(job.Spec{}):
-		case slices.Contains(input, o.Name) && (o.Value(said) == o.Value(job.Spec{}) || o.Value(said) == job.Auto) && defaulted(was, o):
+		case slices.Contains(input, o.Name) && (o.Value(said) == o.Value(job.Spec{}) && !said.IsGiven(o.Name) || o.Value(said) == job.Auto) && defaulted(was, o):
 		case slices.Contains(adapted, o.Name) && (was.Recipe == job.RecipeFinetune || was.Recipe == job.RecipeFast) && o.Value(said) == o.Value(job.Spec{}) && !was.IsGiven(o.Name):
 		case o.Hidden && o.Name != "data" && o.Name != "graph":
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began

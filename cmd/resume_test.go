@@ -268,3 +268,17 @@ func TestResumeAutoFindsARunWithEarlierDefaults(t *testing.T) {
 		}
 	}
 }
+
+func TestResumeAutoSkipsAnAntialiasedRunIfThatIsDisabled(t *testing.T) {
+	was, err := job.Resolve(job.File("job", []byte("data: d\n")))
+	if err != nil || !was.Antialias {
+		t.Fatalf("antialias is %v by default: %v", was.Antialias, err)
+	}
+	wanted := was
+	wanted.Antialias = false
+	for given, want := range map[string]bool{"": true, "antialias": false} {
+		if got := sameJob(was, wanted, job.Spec{Data: "d", Given: given}); got != want {
+			t.Errorf("with %q given, the run matches: %v, want %v", given, got, want)
+		}
+	}
+}
