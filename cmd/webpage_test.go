@@ -47,11 +47,16 @@ func TestPageOfARealRun(t *testing.T) {
 	live := "document.getElementById('link').textContent === 'live'"
 	page.Until("it is live", live)
 	page.Until("there are steps", "document.querySelector('#progress-text').innerText.startsWith('Epoch')")
-	if all := childrenOf(p.Pid); len(all) > 0 {
-		_ = syscall.Kill(all[0], syscall.SIGKILL)
+	// The job does not wait for a worker that starts slowly, and losing one that has not joined is no fault.
+	working := "[...document.querySelectorAll('#worker-rows td:nth-child(4)')].filter(shards => /^[0-9]/.test(shards.textContent)).length === 3"
+	page.Until("three work", working)
+	var workers []int
+	testutil.Until(t, "the workers are listed", func() bool { workers = childrenOf(p.Pid); return len(workers) == 3 })
+	if err := syscall.Kill(workers[0], syscall.SIGKILL); err != nil {
+		t.Fatal(err)
 	}
 	page.Until("the death is told", "document.querySelector('#story li.bad')?.innerText.includes('vanished')")
-	page.Until("three work again", "document.querySelectorAll('#worker-rows tr').length === 3 && !document.getElementById('worker-rows').innerText.includes('joining')")
+	page.Until("three work again", working)
 	page.Until("their step times are shown", "!document.getElementById('step-time').hidden && document.querySelectorAll('#step-rows .meter').length === 3 * 4")
 	steer := func(button int) {
 		browser.Eval[any](page, fmt.Sprintf("document.querySelectorAll('#controls button')[%d].focus() ?? null", button))
