@@ -107,7 +107,8 @@ func (s Spec) ForData(d input.Data) Spec {
 	if sizes, _ := ParseSizes(s.ImageSize); err != nil {
 		stored = max(input.MiniPlacesSize, sizes.Max())
 	}
-	s.Antialias = s.Antialiases(stored) || s.Antialias && s.IsGiven("antialias") // earlier versions refuse the key, so it is omitted where it has no effect
+	// Earlier versions refuse the key, so it is omitted unless validation may shrink the images. The pack has the last word.
+	s.Antialias = s.Antialiases(stored) || s.Antialias && s.IsGiven("antialias")
 	return s
 }
 
