@@ -148,7 +148,11 @@ func (jc *controller) settle(now time.Duration, j *Job) bool {
 	if jc.pending > 0 {
 		due = max(due, jc.settling+t.FailAfter)
 	}
-	due = min(due, jc.settling+4*t.FailAfter)
+	latest := jc.settling + 4*t.FailAfter
+	if jc.c.Dismiss && len(jc.roll) < jc.c.ExpectedWorkers { // mp train has started them, and a short job could end without them
+		due = latest
+	}
+	due = min(due, latest)
 	jc.by(due)
 	return now < due
 }
