@@ -6,16 +6,16 @@ import "time"
 type Meter struct {
 	start  time.Time // when the first update here began
 	first  int       // updates done before
-	total  int       // updates of the run
 	done   int
+	left   func(done int) float64
 	last   time.Time     // of the last call
 	images int           // since the last Rate
 	worked time.Duration // since then, without pauses
 }
 
-// NewMeter starts at the given time in a run of total updates of which done are done.
-func NewMeter(done, total int, now time.Time) *Meter {
-	return &Meter{start: now, first: done, total: total, done: done, last: now}
+// NewMeter starts after done updates. left returns the work that remains after a number of updates, in any unit.
+func NewMeter(done int, left func(done int) float64, now time.Time) *Meter {
+	return &Meter{start: now, first: done, done: done, left: left, last: now}
 }
 
 // Update notes one update made of so many images.
@@ -38,11 +38,12 @@ func (m *Meter) Pause(now time.Time) { m.last = now }
 
 // ETA is the time to the end of the run, as fast as it has gone here so far, pauses included; 0 before the first update.
 func (m *Meter) ETA(now time.Time) time.Duration {
-	here := m.done - m.first
-	if here == 0 {
+	left := m.left(m.done)
+	here := m.left(m.first) - left
+	if here <= 0 {
 		return 0
 	}
-	return time.Duration(float64(now.Sub(m.start)) / float64(here) * float64(m.total-m.done))
+	return time.Duration(float64(now.Sub(m.start)) / here * left)
 }
 
 func perSecond(n int, d time.Duration) float64 {

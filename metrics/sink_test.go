@@ -227,7 +227,7 @@ func TestJSONNamesAreStable(t *testing.T) {
 
 func TestMeter(t *testing.T) {
 	at := func(s float64) time.Time { return time.Unix(1000, 0).Add(time.Duration(s * float64(time.Second))) }
-	m := NewMeter(10, 100, at(0))
+	m := NewMeter(10, func(done int) float64 { return float64(100 - done) }, at(0))
 	if got := m.ETA(at(1)); got != 0 {
 		t.Errorf("before the first update: ETA is %v, want 0", got)
 	}

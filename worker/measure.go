@@ -55,7 +55,7 @@ func (w *Worker) Join(ctx context.Context, addresses []string) error {
 		return err
 	}
 	r := w.engine.replica
-	w.engine.pace = newPace(0, r.Total()*r.Spec.Replays(), time.Now())
+	w.engine.pace = newPace(r, time.Now())
 	w.engine.pace.pause(time.Now())
 	return nil
 }

@@ -3,6 +3,7 @@ package worker
 import (
 	"time"
 
+	"mp/job"
 	"mp/metrics"
 	"mp/worker/train"
 )
@@ -26,8 +27,29 @@ type pace struct {
 	done    time.Time // of the last update
 }
 
-func newPace(done, total int, now time.Time) *pace {
-	return &pace{meter: metrics.NewMeter(done, total, now), began: now, lap: now, epochBegan: now}
+func newPace(r *train.Replica, now time.Time) *pace {
+	return &pace{meter: newMeter(r, now), began: now, lap: now, epochBegan: now}
+}
+
+func newMeter(r *train.Replica, now time.Time) *metrics.Meter {
+	return metrics.NewMeter(r.Updates(r.At), workLeft(r.Spec, r.Sizes, r.Steps()*r.Spec.Replays()), now)
+}
+
+// attackStepCost is the time of an attack step relative to a natural update: it needs no gradients of the weights.
+const attackStepCost = 2. / 3
+
+// workLeft estimates the work after a number of updates. Later epochs may have larger images, and attacks after --adv-start.
+func workLeft(s job.Spec, sizes job.Sizes, updatesPerEpoch int) func(done int) float64 {
+	return func(done int) (work float64) {
+		for epoch := done / updatesPerEpoch; epoch < s.Epochs; epoch++ {
+			cost := float64(sizes.At(epoch) * sizes.At(epoch))
+			if s.Attacked() && epoch >= s.AdvStart {
+				cost *= 1 + attackStepCost*float64(s.AdvSteps)
+			}
+			work += cost * float64(min(updatesPerEpoch, (epoch+1)*updatesPerEpoch-done))
+		}
+		return work
+	}
 }
 
 // mean is the mean of the first eight values, so that a slow first step does not dominate, and then their exponential moving average.

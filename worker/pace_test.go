@@ -5,7 +5,9 @@ import (
 	"maps"
 	"sync"
 	"testing"
+	"time"
 
+	"mp/job"
 	"mp/metrics"
 	"mp/test/testjob"
 )
@@ -52,5 +54,34 @@ func TestScoresDoNotDependOnTheReporter(t *testing.T) {
 	spec.Resume = dir
 	if got := scores(func(c *testCluster) { c.add(nil) }); !maps.Equal(got, want) {
 		t.Errorf("a resumed run reported %v, want %v", got, want)
+	}
+}
+
+func TestETACountsLargerImagesAndLaterAttacks(t *testing.T) {
+	for _, c := range []struct {
+		sizes      string
+		spec       job.Spec
+		done, want int // updates before the five that take a second each; seconds
+	}{
+		{"64", job.Spec{Epochs: 3}, 0, 25},
+		{"64:0-1,96:2-", job.Spec{Epochs: 4}, 0, 15 + 45},
+		{"32:0-0,64:1-", job.Spec{Epochs: 3}, 10, 15},
+		{"64", job.Spec{Epochs: 2, Adversarial: job.AdversarialPGD, AdvSteps: 3, AdvStart: 1}, 0, 5 + 30},
+		{"64", job.Spec{Epochs: 2, Adversarial: job.AdversarialPGD, AdvSteps: 3}, 0, 15},
+		{"64", job.Spec{Epochs: 1}, 5, 0},
+	} {
+		sizes, err := job.ParseSizes(c.sizes)
+		if err != nil {
+			t.Fatal(err)
+		}
+		start := time.Unix(0, 0)
+		end := start.Add(5 * time.Second)
+		m := metrics.NewMeter(c.done, workLeft(c.spec, sizes, 10), start)
+		for range 5 {
+			m.Update(1, end)
+		}
+		if got := m.ETA(end).Round(time.Millisecond); got != time.Duration(c.want)*time.Second {
+			t.Errorf("%s, attacks from epoch %d, after %d updates: ETA %v, want %d s", c.sizes, c.spec.AdvStart, c.done+5, got, c.want)
+		}
 	}
 }

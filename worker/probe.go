@@ -33,7 +33,7 @@ func (v *viewRun) probe(ctx context.Context) error {
 		return err
 	}
 	now := time.Now()
-	v.pace.meter = metrics.NewMeter(r.Updates(r.At), r.Total()*r.Spec.Replays(), now)
+	v.pace.meter = newMeter(r, now)
 	v.tellWhere()
 	if v.writes {
 		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "probe", Text: "fitted the head to the pretrained features (linear probe)"}})

@@ -259,7 +259,7 @@ func (v *viewRun) install(ctx context.Context, err error) error {
 		return errors.New("copy state: the queued updates do not reach the group's position")
 	}
 	v.copying = nil
-	v.pace = newPace(r.Updates(r.At), r.Total()*r.Spec.Replays(), time.Now())
+	v.pace = newPace(r, time.Now())
 	v.log.Info("caught up", "job", v.job, "update", r.At.Done, "sums applied", len(d.queue))
 	v.tellWhere()
 	return nil

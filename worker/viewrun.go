@@ -50,7 +50,7 @@ func (v *viewRun) run(ctx context.Context) error {
 	defer stop()
 	v.replica.Whole = v.replica.Whole && v.copying == nil // a state that others have left behind is of no use
 	if v.pace == nil {
-		v.pace = newPace(v.replica.Updates(v.replica.At), v.replica.Total()*v.replica.Spec.Replays(), time.Now())
+		v.pace = newPace(v.replica, time.Now())
 	}
 	v.tellWhere()
 	if ledger := recent(v.replica.Epochs, true); v.copying == nil && len(ledger) > 0 {
