@@ -47,7 +47,7 @@ func TestPageOfARealRun(t *testing.T) {
 	live := "document.getElementById('link').textContent === 'live'"
 	page.Until("it is live", live)
 	page.Until("there are steps", "document.querySelector('#progress-text').innerText.startsWith('Epoch')")
-	// The job does not wait for a worker that starts slowly, and losing one that has not joined is no fault.
+	// The job can start without a very slow worker, and losing one that has not joined is no fault.
 	working := "[...document.querySelectorAll('#worker-rows td:nth-child(4)')].filter(shards => /^[0-9]/.test(shards.textContent)).length === 3"
 	page.Until("three work", working)
 	var workers []int

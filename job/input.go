@@ -107,7 +107,7 @@ func (s Spec) ForData(d input.Data) Spec {
 	if sizes, _ := ParseSizes(s.ImageSize); err != nil {
 		stored = max(input.MiniPlacesSize, sizes.Max())
 	}
-	// Earlier versions refuse the key, so it is omitted unless validation may shrink the images. The pack has the last word.
+	// Earlier versions refuse the key, so it is omitted unless validation may shrink the images. Workers check the pack's actual size.
 	s.Antialias = s.Antialiases(stored) || s.Antialias && s.IsGiven("antialias")
 	return s
 }
