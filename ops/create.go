@@ -45,21 +45,34 @@ func From[T element](s *Scope, values []T, shape ...int64) torch.Tensor {
 	return t
 }
 
-// Constant is From for a few values that never change. A GPU keeps them from the first call on, so that a graph can use them. The result must
-// not be modified.
+// Constant is From for a few values that never change. A GPU keeps them from the first call until FreeConstants, so that a graph can use them.
+// The result must not be modified.
 func Constant(s *Scope, values []float64, shape ...int64) torch.Tensor {
 	if s.err != nil || s.device.IsCPU() {
 		return From(s, values, shape...)
 	}
 	key := fmt.Sprint(values, shape)
-	if kept, ok := s.device.kept.Load(key); ok {
-		return s.Share(kept.(torch.Tensor))
+	if kept, ok := s.device.constants[key]; ok {
+		return s.Share(kept)
 	}
 	t := From(s, values, shape...)
 	if s.err == nil {
-		s.device.kept.Store(key, s.Release(s.Share(t)))
+		s.device.constants[key] = s.Release(s.Share(t))
 	}
 	return t
+}
+
+// FreeConstants empties the cache of Constant at the end of a job, unless a graph may still read from it.
+func (s *Scope) FreeConstants() { s.device.freeConstants() }
+
+func (d *Device) freeConstants() {
+	if len(d.graphs) > 0 {
+		return
+	}
+	for _, t := range d.constants {
+		Free(t)
+	}
+	clear(d.constants)
 }
 
 // upload copies host memory to the scope's GPU and does not wait for it.

@@ -38,13 +38,15 @@ type Device struct {
 	once                sync.Once
 	threads             atomic.Int64
 	gpu                 *nvml.Device // queried through its driver; nil on a CPU and without a driver's library
-	kept                sync.Map     // tensors on a GPU: records by the address of their first byte here, constants by their text
-	staged              sync.Map     // records that are being copied there: by that address, to a C.mp_stage
+	residents           sync.Map     // a *residentRecords for each RecordsKey
+	staged              sync.Map     // a C.mp_stage for the address of each Room, from Filled until Emptied
 	now                 int          // intra-op threads of the thread at this moment; only it uses this
 	widen               bool         // layers of matrix products compute bfloat16 in float32: the CPU has no instructions for it
 	arithmetic, warning string       // see their methods
 	uuid                string
 	libraries           cudalibs.Versions
+
+	constants map[string]torch.Tensor // see Constant; of the device's thread
 
 	graphs     map[*Graph]bool // all that are not freed; of the device's thread
 	graphBytes atomic.Int64    // what they hold
@@ -67,7 +69,7 @@ func OpenDevice(config DeviceConfig) (*Device, error) {
 	if config.Threads < 0 || config.GPU < CPU {
 		return nil, fmt.Errorf("open device: threads %d, GPU %d: both must not be negative", config.Threads, config.GPU)
 	}
-	d := &Device{config: config, work: make(chan func()), quit: make(chan struct{}), done: make(chan struct{}), graphs: map[*Graph]bool{}}
+	d := &Device{config: config, work: make(chan func()), quit: make(chan struct{}), done: make(chan struct{}), graphs: map[*Graph]bool{}, constants: map[string]torch.Tensor{}}
 	d.threads.Store(int64(config.Threads))
 	started := make(chan error)
 	go d.loop(started)
@@ -92,10 +94,8 @@ func (d *Device) loop(started chan<- error) {
 			f()
 		case <-d.quit:
 			d.freeGraphs()
-			d.kept.Range(func(_, t any) bool {
-				Free(t.(torch.Tensor))
-				return true
-			})
+			d.freeResidents()
+			d.freeConstants()
 			return
 		}
 	}

@@ -4,8 +4,6 @@ package ops
 import "C"
 
 import (
-	"context"
-	"fmt"
 	"slices"
 	"unsafe"
 
@@ -19,38 +17,8 @@ import (
 // Gathers says whether Gather runs on the device itself: on a CPU, and on a GPU with our CUDA library.
 func (d *Device) Gathers() bool { return d.IsCPU() || C.mp_gather_kernel() != 0 }
 
-// Keep copies records to a GPU, for Gather, unless they would take more than half of what is free there; Kept then says that
-// they are there, for as long as the device is open. They must never change. On a CPU it does nothing.
-func (d *Device) Keep(ctx context.Context, records []byte) error {
-	if d.IsCPU() || d.Kept(records) || len(records) == 0 {
-		return nil
-	}
-	return d.Do(ctx, func(s *Scope) error {
-		var message [C.MP_ERR]C.char
-		var memory [4]C.int64_t
-		if err := check(C.mp_cuda_memory(C.int(d.config.GPU), &memory[0], &message[0]), "memory of "+d.String(), &message); err != nil {
-			return err
-		}
-		if int64(len(records)) > int64(memory[2])/2 {
-			return nil
-		}
-		there := s.ToDevice(s.Wrap(records, Uint8, false, int64(len(records))))
-		if err := s.Err(); err != nil {
-			return fmt.Errorf("keep %d bytes of images on %s: %w", len(records), d, err)
-		}
-		d.kept.Store(unsafe.SliceData(records), s.Release(there))
-		return nil
-	})
-}
-
-// Kept says whether Keep has put these records on the device.
-func (d *Device) Kept(records []byte) bool {
-	_, ok := d.kept.Load(unsafe.SliceData(records))
-	return ok
-}
-
-// Gather returns what pixel.Gather makes of records, in spec's dtype and layout: images [N 3 S S]. Records that are kept are
-// read where they are; others, outside Go's heap, are copied to the device first, unless its Stage has done so.
+// Gather returns what pixel.Gather makes of records, in spec's dtype and layout: images [N 3 S S]. The records, outside Go's heap,
+// are copied to a GPU first, unless its Stage has done so.
 func (s *Scope) Gather(records []byte, index []int32, warps []pixel.Warp, spec pixel.OutSpec) torch.Tensor {
 	if s.err != nil {
 		return torch.Tensor{}
@@ -81,7 +49,22 @@ func (s *Scope) Gather(records []byte, index []int32, warps []pixel.Warp, spec p
 	return images
 }
 
-// GatherOrdered is Gather on a GPU that has the records (see Records) and the orders, uint8 [OrderBytes * n], already. Whoever makes them checks them (pixel.Check).
+// GatherResident is Gather of records that a GPU keeps: see Device.Keep.
+func (s *Scope) GatherResident(key RecordsKey, index []int32, warps []pixel.Warp, spec pixel.OutSpec) torch.Tensor {
+	return s.Run(func(c *Scope) torch.Tensor {
+		records := c.Resident(key)
+		if c.err == nil {
+			c.Fail(pixel.Check(int(Numel(records.Shape()))/spec.RecordBytes(), index, warps, spec))
+		}
+		if c.err != nil || len(index) == 0 {
+			return c.roomFor(0, spec)
+		}
+		orders := AppendOrders(nil, index, warps)
+		return c.GatherOrdered(records, From(c, orders, int64(len(orders))), len(index), spec)
+	})
+}
+
+// GatherOrdered is Gather on a GPU that has the records (see Records and Resident) and the orders, uint8 [OrderBytes * n], already. Whoever makes them checks them (pixel.Check).
 func (s *Scope) GatherOrdered(records, orders torch.Tensor, n int, spec pixel.OutSpec) torch.Tensor {
 	images := s.roomFor(n, spec)
 	c := s.Child()

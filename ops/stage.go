@@ -60,13 +60,9 @@ func (s *Stage) Emptied(records []byte) {
 	}
 }
 
-// Records returns records on the device, as uint8: those that it keeps, those on their way to it, or a copy made now.
+// Records returns records on the device, as uint8: the copy that Filled has started, or one made now.
 func (s *Scope) Records(records []byte) torch.Tensor {
-	at := unsafe.SliceData(records)
-	if kept, ok := s.device.kept.Load(at); ok {
-		return kept.(torch.Tensor)
-	}
-	copied, ok := s.device.staged.Load(at)
+	copied, ok := s.device.staged.Load(unsafe.SliceData(records))
 	if !ok {
 		return s.ToDevice(s.Wrap(records, Uint8, false, int64(len(records))))
 	}

@@ -1,6 +1,7 @@
 package loader
 
 import (
+	"crypto/sha256"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
@@ -65,6 +66,8 @@ type Batch struct {
 	Soft    []float32 // N x classes: targets, where the recipe mixes images; else nil
 	Keys    []uint64  // N: for the random decisions of layers about a sample
 
+	Resident [sha256.Size]byte // Config.Resident if Records are those of the whole pack, else zero
+
 	soft []float32 // room for Soft
 	room []byte    // for X or Raw records
 	free func()    // frees room
@@ -78,6 +81,9 @@ type Batch struct {
 	ready  chan struct{}
 	held   atomic.Bool
 }
+
+// IsResident reports whether the device has the batch's records already.
+func (b *Batch) IsResident() bool { return b.Resident != [sha256.Size]byte{} }
 
 // BFloat16 says whether X holds bfloat16.
 func (b *Batch) BFloat16() bool { return b.Spec.DType == pixel.BF16 }

@@ -4,6 +4,7 @@ package loader
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"runtime"
@@ -66,8 +67,9 @@ type Config struct {
 	Mean, Std []float64
 
 	Form         Form
-	Stage        Stage // of Raw batches; nil: plain memory
-	BFloat16     bool  // float32 where false
+	Resident     [sha256.Size]byte // of Ordered batches: the content hash under which the device keeps Images
+	Stage        Stage             // of Raw batches; nil: plain memory
+	BFloat16     bool              // float32 where false
 	ChannelsLast bool
 
 	Workers int // goroutines that prepare batches; 0: one for each processor
@@ -142,6 +144,9 @@ func newLoader(c Config) (*Loader, error) {
 	}
 	if c.Form == Ordered && c.Recipe.Renders() { // the device's copy of the pack is of no use
 		c.Form = Raw
+	}
+	if c.Form != Ordered {
+		c.Resident = [sha256.Size]byte{}
 	}
 	if c.Stage == nil || c.Form != Raw {
 		c.Stage = ownMemory{}
@@ -306,7 +311,7 @@ func (l *Loader) fill(b *Batch) error {
 			return err
 		}
 	}
-	b.Records, b.Index = c.Images.Records(), b.IDs
+	b.Records, b.Index, b.Resident = c.Images.Records(), b.IDs, c.Resident
 	made := false
 	if s, ok := c.Images.(Sized); ok && b.Records == nil {
 		made = true
@@ -350,7 +355,7 @@ func (b *Batch) gathered() {
 	for i := len(b.count); i < len(b.IDs); i++ {
 		b.count = append(b.count, int32(i))
 	}
-	b.Records, b.Index = b.dense[:len(b.IDs)*size], b.count[:len(b.IDs)]
+	b.Records, b.Index, b.Resident = b.dense[:len(b.IDs)*size], b.count[:len(b.IDs)], [sha256.Size]byte{}
 }
 
 // scaled scales the batch's records beforehand and leaves their warps nothing to do.

@@ -27,7 +27,7 @@ import (
 
 const built = "../../build/pretend"
 
-// as says what the test binary, which is linked as mp is, does in a process of its own: mp, a comparison of GPU 0 with the CPU, nccl or graphs.
+// as says what the test binary, which is linked as mp is, does in a process of its own: mp, a comparison of GPU 0 with the CPU, nccl, jobs or graphs.
 const as = "PRETEND_TEST_AS"
 
 func TestMain(m *testing.M) {
@@ -42,6 +42,12 @@ func TestMain(m *testing.M) {
 		os.Exit(0)
 	case "nccl":
 		if err := useRealNCCL(); err != nil {
+			fmt.Fprintln(os.Stderr, err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	case "jobs":
+		if err := trainJobsInTurn(os.Args[1:]); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}

@@ -120,7 +120,11 @@ func (r *Runner) Close() {
 }
 
 func (r *Runner) run(life context.Context, t *task) {
-	defer r.c.Device.Do(context.Background(), func(*ops.Scope) error { t.networks.Free(); return nil })
+	defer r.c.Device.Do(context.Background(), func(s *ops.Scope) error {
+		t.networks.Free()
+		s.FreeConstants()
+		return nil
+	})
 	for {
 		select {
 		case <-t.wake:

@@ -20,10 +20,32 @@ func form(d *ops.Device, p loader.Images) loader.Form {
 	switch {
 	case d == nil || d.IsCPU() || !d.Gathers(): // on a CPU the loader's goroutines make them ahead
 		return loader.Finished
-	case d.Kept(p.Records()):
+	case d.Kept(keyOf(p)):
 		return loader.Ordered
 	}
 	return loader.Raw
+}
+
+// keyOf returns the key under which a device may keep images; zero unless they are one pack.
+func keyOf(images loader.Images) ops.RecordsKey {
+	if p, ok := images.(*pack.Pack); ok {
+		return p.Hash()
+	}
+	return ops.RecordsKey{}
+}
+
+// keepImages copies the training and validation images to a GPU that has room for them. Close frees them.
+func (r *Replica) keepImages(ctx context.Context) error {
+	for _, p := range []*pack.Pack{r.Train, r.Val} {
+		kept, err := r.Device.Keep(ctx, p.Hash(), p.Records())
+		if err != nil {
+			return err
+		}
+		if kept {
+			r.resident = append(r.resident, p.Hash())
+		}
+	}
+	return nil
 }
 
 // stage is where records wait that a GPU gets batch by batch.
@@ -82,7 +104,8 @@ func NewFeed(r *Replica, mine []int) (*Feed, error) {
 		Images: images, Sampler: r.Sampler, Recipe: recipe, Seed: r.Spec.Seed, Shards: r.Spec.Shards, Mine: mine,
 		FirstEpoch: r.At.Done / steps, FirstStep: r.At.Done % steps, Epochs: r.Spec.Epochs,
 		Size: r.Sizes.At, MaxSize: r.Sizes.Max(), Mean: r.InputSpec.Mean, Std: r.InputSpec.Std,
-		Form: form(r.Device, images), Stage: stage(r.Device), BFloat16: r.Spec.Precision == job.BF16 && r.Adversary == nil, ChannelsLast: r.Spec.ChannelsLast,
+		Form: form(r.Device, images), Resident: keyOf(images), Stage: stage(r.Device),
+		BFloat16: r.Spec.Precision == job.BF16 && r.Adversary == nil, ChannelsLast: r.Spec.ChannelsLast,
 	})
 	if err != nil {
 		return nil, err
@@ -199,7 +222,8 @@ func NewImages(p loader.Images, c ImageConfig) (*loader.Loader, error) {
 	size := c.View.Input.Size
 	return loader.New(loader.Config{
 		Size: func(int) int { return size }, MaxSize: size, Mean: c.View.Input.Mean, Std: c.View.Input.Std,
-		Images: p, Sampler: sequence, Recipe: recipe, Seed: c.View.Seed, Shards: max(c.parts, 1), Mine: c.Mine, Form: form(c.Device, p), Stage: stage(c.Device),
+		Images: p, Sampler: sequence, Recipe: recipe, Seed: c.View.Seed, Shards: max(c.parts, 1), Mine: c.Mine,
+		Form: form(c.Device, p), Resident: keyOf(p), Stage: stage(c.Device),
 		FirstEpoch: c.View.Epoch, FirstStep: c.Step, Epochs: c.View.Epoch + 1,
 		BFloat16: c.BFloat16, ChannelsLast: c.ChannelsLast,
 	})

@@ -72,6 +72,9 @@ func unpack(s *ops.Scope, k shardKind, packed torch.Tensor) inputs {
 
 // Images returns the batch's images [N 3 S S] on the device, in the precision and layout that the loader was asked for.
 func Images(s *ops.Scope, b *loader.Batch) torch.Tensor {
+	if b.IsResident() {
+		return toChannels(s, s.GatherResident(b.Resident, b.Index, b.Warps, b.Spec), b.Channels)
+	}
 	if b.X == nil {
 		return toChannels(s, s.Gather(b.Records, b.Index, b.Warps, b.Spec), b.Channels)
 	}

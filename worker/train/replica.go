@@ -53,6 +53,8 @@ type Replica struct {
 	scaler    *optim.Scaler  // nil unless the job trains in fp16
 	Layout    layout
 
+	resident []ops.RecordsKey // of the packs that the device keeps for this replica
+
 	classWeights []float32 // in the loss, by class; nil: all the same
 
 	features map[int][]float32 // of the linear probe's shards that are computed, by their first row
@@ -215,7 +217,10 @@ func (r *Replica) Close() {
 	if r.freeRooms != nil {
 		r.freeRooms()
 	}
-	_ = r.Device.Do(context.Background(), func(*ops.Scope) error { // a closed device has nothing left to free
+	_ = r.Device.Do(context.Background(), func(s *ops.Scope) error { // a closed device has nothing left to free
+		for _, key := range r.resident { // first: freeing the graph returns the allocator's cache to the driver
+			s.FreeResident(key)
+		}
 		r.forget()
 		if r.Sum != nil {
 			r.spare = append(r.spare, r.Sum)
@@ -246,7 +251,8 @@ func (r *Replica) Close() {
 		if r.Model != nil {
 			r.Model.Free()
 		}
-		r.spare, r.Sum = nil, nil
+		s.FreeConstants()
+		r.spare, r.Sum, r.resident = nil, nil, nil
 		return nil
 	})
 }
@@ -301,11 +307,9 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 		r.Close()
 		return nil, Advise(err)
 	}
-	for _, p := range []*pack.Pack{r.Train, r.Val} {
-		if err := r.Device.Keep(ctx, p.Records()); err != nil {
-			r.Close()
-			return nil, Advise(err)
-		}
+	if err := r.keepImages(ctx); err != nil {
+		r.Close()
+		return nil, Advise(err)
 	}
 	if r.Spool.Min > 0 && 4*r.Model.Params.Len() >= r.Spool.Min {
 		debug.FreeOSMemory() // the initial values passed through the Go heap

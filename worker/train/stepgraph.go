@@ -97,7 +97,7 @@ func (r *Replica) stage(ctx context.Context, b *loader.Batch, packed []byte, rea
 	}
 	g, i := &r.graph, len(r.graph.staged)
 	kind := stepKind{stepShape: g.step, shardKind: r.kindOf(b), spec: b.Spec, ordersAt: aligned(len(packed))}
-	if !r.Device.Kept(b.Records) {
+	if !b.IsResident() {
 		kind.recordBytes = len(b.Records)
 	}
 	err := r.enqueue(func(s *ops.Scope) {
@@ -182,7 +182,7 @@ func (r *Replica) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Ve
 		if k.recordBytes > 0 {
 			records = g.records[i]
 		} else {
-			records = c.Records(r.Train.Records())
+			records = c.Resident(r.Train.Hash())
 		}
 		in, out := unpack(c, k.shardKind, staged), output{vector: v, place: i}
 		orders := c.Narrow(staged, 0, int64(k.ordersAt), int64(k.n*ops.OrderBytes))
