@@ -32,6 +32,7 @@ type AttendRequest struct {
 	Have          []uint64               `protobuf:"varint,10,rep,packed,name=have,proto3" json:"have,omitempty"`            // and of these
 	End           Job_State              `protobuf:"varint,8,opt,name=end,proto3,enum=mp.v1.Job_State" json:"end,omitempty"` // DONE, FAILED or CANCELLED ends the job
 	Reason        string                 `protobuf:"bytes,9,opt,name=reason,proto3" json:"reason,omitempty"`                 // with end
+	JobUid        string                 `protobuf:"bytes,11,opt,name=job_uid,json=jobUid,proto3" json:"job_uid,omitempty"`  // with job; see Job.uid
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,6 +130,13 @@ func (x *AttendRequest) GetReason() string {
 	return ""
 }
 
+func (x *AttendRequest) GetJobUid() string {
+	if x != nil {
+		return x.JobUid
+	}
+	return ""
+}
+
 type AttendReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Job           *Job                   `protobuf:"bytes,1,opt,name=job,proto3" json:"job,omitempty"`
@@ -217,7 +225,7 @@ var File_mppb_attack_proto protoreflect.FileDescriptor
 
 const file_mppb_attack_proto_rawDesc = "" +
 	"\n" +
-	"\x11mppb/attack.proto\x12\x05mp.v1\x1a\rmppb/mp.proto\"\xe1\x01\n" +
+	"\x11mppb/attack.proto\x12\x05mp.v1\x1a\rmppb/mp.proto\"\xfa\x01\n" +
 	"\rAttendRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\tR\x03key\x12\x12\n" +
@@ -228,7 +236,8 @@ const file_mppb_attack_proto_rawDesc = "" +
 	"\x04have\x18\n" +
 	" \x03(\x04R\x04have\x12\"\n" +
 	"\x03end\x18\b \x01(\x0e2\x10.mp.v1.Job.StateR\x03end\x12\x16\n" +
-	"\x06reason\x18\t \x01(\tR\x06reasonJ\x04\b\a\x10\b\"\xb3\x01\n" +
+	"\x06reason\x18\t \x01(\tR\x06reason\x12\x17\n" +
+	"\ajob_uid\x18\v \x01(\tR\x06jobUidJ\x04\b\a\x10\b\"\xb3\x01\n" +
 	"\vAttendReply\x12\x1c\n" +
 	"\x03job\x18\x01 \x01(\v2\n" +
 	".mp.v1.JobR\x03job\x12\x18\n" +

@@ -1350,6 +1350,7 @@ type View struct {
 	Ranks         []uint64 `protobuf:"varint,14,rep,packed,name=ranks,proto3" json:"ranks,omitempty"` // with base: workers in rank order
 	Data          *Dataset `protobuf:"bytes,15,opt,name=data,proto3" json:"data,omitempty"`
 	MixedDevices  bool     `protobuf:"varint,16,opt,name=mixed_devices,json=mixedDevices,proto3" json:"mixed_devices,omitempty"` // members may round differently: they report Status.replica, and the run is not reproducible
+	JobUid        string   `protobuf:"bytes,17,opt,name=job_uid,json=jobUid,proto3" json:"job_uid,omitempty"`                    // see Job.uid
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1489,6 +1490,13 @@ func (x *View) GetMixedDevices() bool {
 	return false
 }
 
+func (x *View) GetJobUid() string {
+	if x != nil {
+		return x.JobUid
+	}
+	return ""
+}
+
 type Member struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Worker        uint64                 `protobuf:"varint,1,opt,name=worker,proto3" json:"worker,omitempty"`
@@ -1604,6 +1612,7 @@ type Status struct {
 	InboundDelay    float64                `protobuf:"fixed64,19,opt,name=inbound_delay,json=inboundDelay,proto3" json:"inbound_delay,omitempty"` // seconds a step by which what the member before it in the ring sends arrives later than it could, recent mean
 	Prepared        []*Prepared            `protobuf:"bytes,20,rep,name=prepared,proto3" json:"prepared,omitempty"`                               // all answers to the newest Needs
 	Replica         *Replica               `protobuf:"bytes,21,opt,name=replica,proto3" json:"replica,omitempty"`                                 // with View.mixed_devices: at the job's newest checkpoint
+	JobUid          string                 `protobuf:"bytes,22,opt,name=job_uid,json=jobUid,proto3" json:"job_uid,omitempty"`                     // of job; the leader ignores the progress of another job with the same name
 	StepTime        *StepTime              `protobuf:"bytes,70,opt,name=step_time,json=stepTime,proto3" json:"step_time,omitempty"`               // unset until a step of this view is done
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1784,6 +1793,13 @@ func (x *Status) GetReplica() *Replica {
 		return x.Replica
 	}
 	return nil
+}
+
+func (x *Status) GetJobUid() string {
+	if x != nil {
+		return x.JobUid
+	}
+	return ""
 }
 
 func (x *Status) GetStepTime() *StepTime {
@@ -2343,6 +2359,8 @@ type SubmitRequest struct {
 	MaxWorkers    uint32   `protobuf:"varint,10,opt,name=max_workers,json=maxWorkers,proto3" json:"max_workers,omitempty"`       // 0: as many as it can use
 	Priority      int32    `protobuf:"varint,11,opt,name=priority,proto3" json:"priority,omitempty"`                             // a job takes workers from jobs with a lower one
 	MixedDevices  bool     `protobuf:"varint,12,opt,name=mixed_devices,json=mixedDevices,proto3" json:"mixed_devices,omitempty"` // use GPUs of any type together
+	Fingerprint   string   `protobuf:"bytes,13,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                        // of the resolved options and the hashes of the inputs; see job.Spec.Fingerprint
+	Explicit      []string `protobuf:"bytes,14,rep,name=explicit,proto3" json:"explicit,omitempty"`                              // names of the options that the user set
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2459,6 +2477,20 @@ func (x *SubmitRequest) GetMixedDevices() bool {
 		return x.MixedDevices
 	}
 	return false
+}
+
+func (x *SubmitRequest) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *SubmitRequest) GetExplicit() []string {
+	if x != nil {
+		return x.Explicit
+	}
+	return nil
 }
 
 type JobsRequest struct {
@@ -2630,6 +2662,10 @@ type Job struct {
 	WorkerIds       []uint64               `protobuf:"varint,26,rep,packed,name=worker_ids,json=workerIds,proto3" json:"worker_ids,omitempty"` // of its workers, in rank order
 	WorkerNames     []string               `protobuf:"bytes,27,rep,name=worker_names,json=workerNames,proto3" json:"worker_names,omitempty"`   // of the same
 	Waiting         string                 `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`                              // why a queued or running job has no workers; empty: it has some
+	Uid             string                 `protobuf:"bytes,29,opt,name=uid,proto3" json:"uid,omitempty"`                                      // unique across clusters, unlike id. Empty from coordinators of earlier versions
+	Fingerprint     string                 `protobuf:"bytes,30,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                      // as submitted, as is explicit. Empty: neither was recorded
+	Explicit        []string               `protobuf:"bytes,31,rep,name=explicit,proto3" json:"explicit,omitempty"`
+	Open            []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"` // options that are still to be chosen when it starts, including "shards"
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -2851,6 +2887,34 @@ func (x *Job) GetWaiting() string {
 		return x.Waiting
 	}
 	return ""
+}
+
+func (x *Job) GetUid() string {
+	if x != nil {
+		return x.Uid
+	}
+	return ""
+}
+
+func (x *Job) GetFingerprint() string {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return ""
+}
+
+func (x *Job) GetExplicit() []string {
+	if x != nil {
+		return x.Explicit
+	}
+	return nil
+}
+
+func (x *Job) GetOpen() []string {
+	if x != nil {
+		return x.Open
+	}
+	return nil
 }
 
 type JobDetail struct {
@@ -4171,6 +4235,7 @@ func (x *FilePart) GetCrc32C() uint32 {
 type FileList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileState           `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
+	Job           *JobDetail             `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"` // that they belong to, with its checkpoints; unset from earlier versions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4208,6 +4273,13 @@ func (*FileList) Descriptor() ([]byte, []int) {
 func (x *FileList) GetFiles() []*FileState {
 	if x != nil {
 		return x.Files
+	}
+	return nil
+}
+
+func (x *FileList) GetJob() *JobDetail {
+	if x != nil {
+		return x.Job
 	}
 	return nil
 }
@@ -4493,7 +4565,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x06FENCED\x10\x02\x12\v\n" +
 	"\aDRAINED\x10\x03\x12\f\n" +
 	"\bFINISHED\x10\x04\x12\t\n" +
-	"\x05LATER\x10\x05\"\xbe\x03\n" +
+	"\x05LATER\x10\x05\"\xd7\x03\n" +
 	"\x04View\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12'\n" +
@@ -4511,7 +4583,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04base\x18\r \x01(\x04R\x04base\x12\x14\n" +
 	"\x05ranks\x18\x0e \x03(\x04R\x05ranks\x12\"\n" +
 	"\x04data\x18\x0f \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12#\n" +
-	"\rmixed_devices\x18\x10 \x01(\bR\fmixedDevicesJ\x04\b\n" +
+	"\rmixed_devices\x18\x10 \x01(\bR\fmixedDevices\x12\x17\n" +
+	"\ajob_uid\x18\x11 \x01(\tR\x06jobUidJ\x04\b\n" +
 	"\x10\v\"\xc0\x01\n" +
 	"\x06Member\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +
@@ -4522,7 +4595,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"unixSocket\x12\x16\n" +
 	"\x06shards\x18\x06 \x03(\rR\x06shards\x12\x1d\n" +
 	"\n" +
-	"val_shards\x18\a \x03(\rR\tvalShards\"\xef\x05\n" +
+	"val_shards\x18\a \x03(\rR\tvalShards\"\x88\x06\n" +
 	"\x06Status\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04view\x18\x02 \x01(\x04R\x04view\x12\"\n" +
@@ -4545,7 +4618,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\farrival_skew\x18\x12 \x01(\x01R\varrivalSkew\x12#\n" +
 	"\rinbound_delay\x18\x13 \x01(\x01R\finboundDelay\x12+\n" +
 	"\bprepared\x18\x14 \x03(\v2\x0f.mp.v1.PreparedR\bprepared\x12(\n" +
-	"\areplica\x18\x15 \x01(\v2\x0e.mp.v1.ReplicaR\areplica\x12,\n" +
+	"\areplica\x18\x15 \x01(\v2\x0e.mp.v1.ReplicaR\areplica\x12\x17\n" +
+	"\ajob_uid\x18\x16 \x01(\tR\x06jobUid\x12,\n" +
 	"\tstep_time\x18F \x01(\v2\x0f.mp.v1.StepTimeR\bstepTime\"9\n" +
 	"\aReplica\x12\x16\n" +
 	"\x06update\x18\x01 \x01(\x04R\x06update\x12\x16\n" +
@@ -4593,7 +4667,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"checkpoint\x18\x05 \x01(\tR\n" +
 	"checkpoint\x12\x16\n" +
 	"\x06sha256\x18\x06 \x01(\tR\x06sha256\x12)\n" +
-	"\x10optimizer_sha256\x18\a \x01(\tR\x0foptimizerSha256\"\xf3\x02\n" +
+	"\x10optimizer_sha256\x18\a \x01(\tR\x0foptimizerSha256\"\xb1\x03\n" +
 	"\rSubmitRequest\x12\x12\n" +
 	"\x04spec\x18\x01 \x01(\fR\x04spec\x12\x1c\n" +
 	"\tdirectory\x18\x02 \x01(\tR\tdirectory\x12\"\n" +
@@ -4610,7 +4684,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	" \x01(\rR\n" +
 	"maxWorkers\x12\x1a\n" +
 	"\bpriority\x18\v \x01(\x05R\bpriority\x12#\n" +
-	"\rmixed_devices\x18\f \x01(\bR\fmixedDevices\"!\n" +
+	"\rmixed_devices\x18\f \x01(\bR\fmixedDevices\x12 \n" +
+	"\vfingerprint\x18\r \x01(\tR\vfingerprint\x12\x1a\n" +
+	"\bexplicit\x18\x0e \x03(\tR\bexplicit\"!\n" +
 	"\vJobsRequest\x12\x12\n" +
 	"\x04page\x18< \x01(\x04R\x04page\"H\n" +
 	"\tJobsReply\x12\x1e\n" +
@@ -4618,7 +4694,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x8c\a\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xf0\a\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -4653,7 +4729,11 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\n" +
 	"worker_ids\x18\x1a \x03(\x04R\tworkerIds\x12!\n" +
 	"\fworker_names\x18\x1b \x03(\tR\vworkerNames\x12\x18\n" +
-	"\awaiting\x18\x1c \x01(\tR\awaiting\"_\n" +
+	"\awaiting\x18\x1c \x01(\tR\awaiting\x12\x10\n" +
+	"\x03uid\x18\x1d \x01(\tR\x03uid\x12 \n" +
+	"\vfingerprint\x18\x1e \x01(\tR\vfingerprint\x12\x1a\n" +
+	"\bexplicit\x18\x1f \x03(\tR\bexplicit\x12\x12\n" +
+	"\x04open\x18  \x03(\tR\x04open\"_\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06QUEUED\x10\x00\x12\v\n" +
@@ -4785,9 +4865,10 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04file\x18\x01 \x01(\v2\x10.mp.v1.FileStateR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x16\n" +
-	"\x06crc32c\x18\x04 \x01(\aR\x06crc32c\"2\n" +
+	"\x06crc32c\x18\x04 \x01(\aR\x06crc32c\"V\n" +
 	"\bFileList\x12&\n" +
-	"\x05files\x18\x01 \x03(\v2\x10.mp.v1.FileStateR\x05files\"\xac\x01\n" +
+	"\x05files\x18\x01 \x03(\v2\x10.mp.v1.FileStateR\x05files\x12\"\n" +
+	"\x03job\x18\x02 \x01(\v2\x10.mp.v1.JobDetailR\x03job\"\xac\x01\n" +
 	"\fStateRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04view\x18\x02 \x01(\x04R\x04view\x12\x16\n" +
@@ -4952,49 +5033,50 @@ var file_mppb_mp_proto_depIdxs = []int32{
 	46, // 40: mp.v1.RevokeReply.revoked:type_name -> mp.v1.Revocation
 	42, // 41: mp.v1.FilePart.file:type_name -> mp.v1.FileState
 	42, // 42: mp.v1.FileList.files:type_name -> mp.v1.FileState
-	6,  // 43: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
-	47, // 44: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
-	41, // 45: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
-	25, // 46: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
-	26, // 47: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
-	28, // 48: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
-	33, // 49: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
-	37, // 50: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
-	35, // 51: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
-	20, // 52: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
-	39, // 53: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
-	28, // 54: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
-	41, // 55: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
-	43, // 56: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
-	44, // 57: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
-	4,  // 58: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
-	28, // 59: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
-	49, // 60: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	20, // 61: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
-	7,  // 62: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	42, // 63: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	42, // 64: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	29, // 65: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	27, // 66: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	30, // 67: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	29, // 68: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	38, // 69: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	36, // 70: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	21, // 71: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
-	40, // 72: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	48, // 73: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	47, // 74: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	47, // 75: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	45, // 76: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	4,  // 77: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
-	4,  // 78: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
-	50, // 79: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	47, // 80: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
-	62, // [62:81] is the sub-list for method output_type
-	43, // [43:62] is the sub-list for method input_type
-	43, // [43:43] is the sub-list for extension type_name
-	43, // [43:43] is the sub-list for extension extendee
-	0,  // [0:43] is the sub-list for field type_name
+	30, // 43: mp.v1.FileList.job:type_name -> mp.v1.JobDetail
+	6,  // 44: mp.v1.Control.Session:input_type -> mp.v1.FromWorker
+	47, // 45: mp.v1.Control.PutFile:input_type -> mp.v1.FilePart
+	41, // 46: mp.v1.Control.HasFile:input_type -> mp.v1.FileName
+	25, // 47: mp.v1.Cluster.Submit:input_type -> mp.v1.SubmitRequest
+	26, // 48: mp.v1.Cluster.Jobs:input_type -> mp.v1.JobsRequest
+	28, // 49: mp.v1.Cluster.Show:input_type -> mp.v1.JobName
+	33, // 50: mp.v1.Cluster.Steer:input_type -> mp.v1.SteerRequest
+	37, // 51: mp.v1.Cluster.Status:input_type -> mp.v1.StatusRequest
+	35, // 52: mp.v1.Cluster.Workers:input_type -> mp.v1.WorkersRequest
+	20, // 53: mp.v1.Cluster.Probe:input_type -> mp.v1.ProbeRequest
+	39, // 54: mp.v1.Cluster.Events:input_type -> mp.v1.EventsRequest
+	28, // 55: mp.v1.Cluster.ListFiles:input_type -> mp.v1.JobName
+	41, // 56: mp.v1.Cluster.GetFile:input_type -> mp.v1.FileName
+	43, // 57: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
+	44, // 58: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
+	4,  // 59: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
+	28, // 60: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
+	49, // 61: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	20, // 62: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
+	7,  // 63: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	42, // 64: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	42, // 65: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	29, // 66: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	27, // 67: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	30, // 68: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	29, // 69: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	38, // 70: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	36, // 71: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	21, // 72: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
+	40, // 73: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	48, // 74: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	47, // 75: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	47, // 76: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	45, // 77: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	4,  // 78: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
+	4,  // 79: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
+	50, // 80: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	47, // 81: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
+	63, // [63:82] is the sub-list for method output_type
+	44, // [44:63] is the sub-list for method input_type
+	44, // [44:44] is the sub-list for extension type_name
+	44, // [44:44] is the sub-list for extension extendee
+	0,  // [0:44] is the sub-list for field type_name
 }
 
 func init() { file_mppb_mp_proto_init() }

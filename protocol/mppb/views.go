@@ -11,7 +11,7 @@ import (
 // view is 3 kB then instead of 130.
 func (v *View) Since(before *View) *View {
 	d := &View{
-		Base: before.Number, Job: v.Job, Number: v.Number, Reason: v.Reason, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
+		Base: before.Number, Job: v.Job, JobUid: v.JobUid, Number: v.Number, Reason: v.Reason, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
 		CheckpointUpdate: v.CheckpointUpdate, Save: v.Save, HeartbeatMs: v.HeartbeatMs, MixedDevices: v.MixedDevices,
 	}
 	if v.Job != before.Job {
@@ -37,7 +37,7 @@ func (v *View) After(before *View) (*View, error) {
 		return nil, fmt.Errorf("view %d is based on view %d, but the latest known view is %d", v.Number, v.Base, before.GetNumber())
 	}
 	w := &View{
-		Job: v.Job, Number: v.Number, Reason: v.Reason, Spec: v.Spec, Data: v.Data, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
+		Job: v.Job, JobUid: v.JobUid, Number: v.Number, Reason: v.Reason, Spec: v.Spec, Data: v.Data, Directory: v.Directory, Committed: v.Committed, Checkpoint: v.Checkpoint,
 		CheckpointUpdate: v.CheckpointUpdate, Save: v.Save, HeartbeatMs: v.HeartbeatMs, MixedDevices: v.MixedDevices,
 	}
 	if v.Job == before.Job {
