@@ -2,98 +2,136 @@ package s3
 
 import (
 	"cmp"
-	"errors"
+	"context"
 	"fmt"
 	"net/http"
-	"path/filepath"
-	"strings"
+	"net/netip"
+	"net/url"
 	"time"
 
-	"github.com/minio/minio-go/v7/pkg/credentials"
-	"gopkg.in/ini.v1"
+	"github.com/aws/aws-sdk-go-v2/aws"
+	awshttp "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/credentials/endpointcreds"
+	"github.com/aws/aws-sdk-go-v2/credentials/stscreds"
+	"github.com/aws/aws-sdk-go-v2/service/sts"
+	"github.com/aws/smithy-go/logging"
 )
 
-var errMalformed = errors.New("a line in ~/.aws/config or ~/.aws/credentials is not KEY = VALUE")
-
-// Timeouts of credential requests. Outside a cloud nothing answers at the metadata address, so that one is short.
 const (
-	metadataTimeout = 2 * time.Second
-	roleTimeout     = 30 * time.Second
+	credentialsTimeout = 30 * time.Second // of one request for temporary credentials
+	refreshWindow      = 5 * time.Minute  // temporary credentials are refreshed this long before they expire
+	defaultRegion      = "us-east-1"
 )
 
-// Configure sets the endpoint, the region and the credentials as the AWS SDKs do. getenv must be the process's environment, because the
-// library's providers read it too. It may block on the network to fetch temporary credentials.
+// Configure sets the endpoint, region, CA bundle and credentials from the AWS SDK's configuration. getenv must be the process's
+// environment, because the SDK reads it too. It may block on the network to fetch temporary credentials.
 func (c *Config) Configure(getenv func(string) string) error {
-	profile := profileOf(getenv)
-	c.Endpoint = cmp.Or(getenv("AWS_ENDPOINT_URL_S3"), getenv("AWS_ENDPOINT_URL"), profile["endpoint_url"])
-	c.Region = cmp.Or(getenv("AWS_REGION"), getenv("AWS_DEFAULT_REGION"), profile["region"])
-	c.NoChecksums = strings.EqualFold(cmp.Or(getenv("AWS_REQUEST_CHECKSUM_CALCULATION"), profile["request_checksum_calculation"]), "when_required")
+	hasKey, hasSecret := getenv("AWS_ACCESS_KEY_ID") != "", getenv("AWS_SECRET_ACCESS_KEY") != ""
+	if hasKey != hasSecret { // the SDK would continue with another identity
+		return fmt.Errorf("%w: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither", ErrConfig)
+	}
+	ctx := context.Background()
+	s, err := loadSettings(ctx)
+	if err != nil {
+		return fmt.Errorf("%w: load AWS profile %s: %w", ErrConfig, cmp.Or(getenv("AWS_PROFILE"), config.DefaultSharedConfigProfile), err)
+	}
+	c.Endpoint, c.Region = s.resolveEndpoint(ctx, "S3"), s.region
+	c.NoChecksums = s.sdk.RequestChecksumCalculation == aws.RequestChecksumCalculationWhenRequired
+	if client, ok := s.sdk.HTTPClient.(*awshttp.BuildableClient); ok {
+		c.RootCAs = client.GetTransport().TLSClientConfig.RootCAs
+	}
 	if err := c.Validate(); err != nil {
 		return err
 	}
-	return c.chooseCredentials(getenv, profile)
+	return c.setCredentials(ctx, s)
 }
 
-// profileOf returns the selected profile's settings in the AWS config file; nil if there are none.
-func profileOf(getenv func(string) string) map[string]string {
-	file, err := ini.LoadSources(ini.LoadOptions{AllowNestedValues: true, InsensitiveKeys: true}, cmp.Or(getenv("AWS_CONFIG_FILE"), filepath.Join(getenv("HOME"), ".aws", "config")))
+// settings is what the SDK resolves from the environment and the shared config and credentials files.
+type settings struct {
+	sdk     aws.Config
+	env     config.EnvConfig
+	profile config.SharedConfig
+	region  string // empty if none is configured; sdk.Region then has the default
+}
+
+// loadSettings sends no request.
+func loadSettings(ctx context.Context) (s settings, err error) {
+	if s.env, err = config.NewEnvConfig(); err != nil {
+		return s, err
+	}
+	files, err := openSharedFiles(s.env)
 	if err != nil {
-		return nil // the profile provider reports a malformed file
+		return s, err
 	}
-	name := cmp.Or(getenv("AWS_PROFILE"), "default")
-	if section, err := file.GetSection("profile " + name); err == nil {
-		return section.KeysHash()
+	defer files.close()
+	client := awshttp.NewBuildableClient().WithTimeout(credentialsTimeout).WithTransportOptions(func(t *http.Transport) {
+		t.Proxy = exemptMetadata(t.Proxy)
+	})
+	load := func(more ...func(*config.LoadOptions) error) (aws.Config, error) {
+		return config.LoadDefaultConfig(ctx, append(more,
+			config.WithSharedConfigFiles([]string{files.config}), config.WithSharedCredentialsFiles([]string{files.credentials}),
+			config.WithHTTPClient(client), config.WithLogger(logging.Nop{}))...)
 	}
-	return file.Section(name).KeysHash()
+
+	// The SDK creates its STS clients before it resolves the global endpoint, so they would send a token meant for another server to
+	// Amazon. The first pass finds their endpoint.
+	if s.sdk, err = load(config.WithCredentialsProvider(aws.AnonymousCredentials{})); err != nil {
+		return s, err
+	}
+	for _, source := range s.sdk.ConfigSources {
+		if profile, ok := source.(config.SharedConfig); ok {
+			s.profile = profile
+		}
+	}
+	s.region = s.sdk.Region
+	stsEndpoint := s.resolveEndpoint(ctx, sts.ServiceID)
+	s.sdk, err = load(
+		config.WithDefaultRegion(defaultRegion), // STS needs one
+		config.WithCredentialsCacheOptions(func(o *aws.CredentialsCacheOptions) { o.ExpiryWindow = refreshWindow }),
+		config.WithEndpointCredentialOptions(func(o *endpointcreds.Options) { o.HTTPClient = client }),
+		config.WithAssumeRoleCredentialOptions(func(o *stscreds.AssumeRoleOptions) {
+			if c, ok := o.Client.(*sts.Client); ok {
+				o.Client = withEndpoint(c, stsEndpoint)
+			}
+		}),
+		config.WithWebIdentityRoleCredentialOptions(func(o *stscreds.WebIdentityRoleOptions) {
+			if c, ok := o.Client.(*sts.Client); ok {
+				o.Client = withEndpoint(c, stsEndpoint)
+			}
+		}),
+	)
+	return s, err
 }
 
-// chooseCredentials takes the first configured provider, which the library then refreshes. credentials.Chain is not used: it discards
-// errors, and continues with another identity or anonymously when a provider fails.
-func (c *Config) chooseCredentials(getenv func(string) string, profile map[string]string) error {
-	use := func(source string, p credentials.Provider) error {
-		c.Source, c.Credentials = source, credentials.New(p)
-		v, err := c.Credentials.GetWithContext(nil)
-		switch {
-		case ini.IsErrDelimiterNotFound(err): // its text quotes the line, which may be a secret
-			err = errMalformed
-		case err == nil && (v.AccessKeyID == "" || v.SecretAccessKey == ""):
-			err = errors.New("no access key and secret")
-		case err == nil:
-			return nil
+// resolveEndpoint returns the URL that is configured for a service, or "" for Amazon's. The SDK applies this precedence only in its
+// own service clients.
+func (s settings) resolveEndpoint(ctx context.Context, service string) string {
+	if ignore, _, _ := config.GetIgnoreConfiguredEndpoints(ctx, s.sdk.ConfigSources); ignore {
+		return ""
+	}
+	fromEnv, _, _ := s.env.GetServiceBaseEndpoint(ctx, service) // none of these getters can fail
+	fromProfile, _, _ := s.profile.GetServiceBaseEndpoint(ctx, service)
+	return cmp.Or(fromEnv, s.env.BaseEndpoint, fromProfile, s.profile.BaseEndpoint)
+}
+
+// withEndpoint returns a copy of c that uses the endpoint, unless that is empty.
+func withEndpoint(c *sts.Client, endpoint string) *sts.Client {
+	if endpoint == "" {
+		return c
+	}
+	return sts.New(c.Options(), func(o *sts.Options) { o.BaseEndpoint = &endpoint })
+}
+
+type proxyFunc = func(*http.Request) (*url.URL, error)
+
+// exemptMetadata bypasses the proxy for the instance and container metadata services, which only this machine can reach.
+func exemptMetadata(proxy proxyFunc) proxyFunc {
+	metadataIPv6 := netip.MustParsePrefix("fd00:ec2::/32")
+	return func(r *http.Request) (*url.URL, error) {
+		if ip, err := netip.ParseAddr(r.URL.Hostname()); err == nil && (ip.IsLinkLocalUnicast() || metadataIPv6.Contains(ip)) {
+			return nil, nil
 		}
-		return fmt.Errorf("get credentials from %s: %w", source, err)
+		return proxy(r)
 	}
-	role := &credentials.IAM{Region: c.Region, Client: &http.Client{Timeout: roleTimeout}}
-	direct := &http.Client{Timeout: metadataTimeout, Transport: &http.Transport{}} // a proxy cannot reach link-local addresses
-	key, secret := getenv("AWS_ACCESS_KEY_ID"), getenv("AWS_SECRET_ACCESS_KEY")
-	switch {
-	case (key == "") != (secret == ""):
-		return fmt.Errorf("%w: set both AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or neither", ErrConfig)
-	case key != "":
-		return use("AWS_ACCESS_KEY_ID", &credentials.Static{Value: credentials.Value{AccessKeyID: key, SecretAccessKey: secret, SessionToken: getenv("AWS_SESSION_TOKEN"), SignerType: credentials.SignatureV4}})
-	case getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "":
-		role.Endpoint = cmp.Or(getenv("AWS_ENDPOINT_URL_STS"), getenv("AWS_ENDPOINT_URL"))
-		return use("AWS_WEB_IDENTITY_TOKEN_FILE", role)
-	case profile["role_arn"] != "":
-		return fmt.Errorf("%w: profiles with role_arn are not supported: select one with `credential_process = aws configure export-credentials --profile NAME`", ErrConfig)
-	}
-	name := getenv("AWS_PROFILE")
-	noProfile := use("profile "+cmp.Or(name, "default"), &credentials.FileAWSCredentials{})
-	switch {
-	case noProfile == nil:
-		return nil
-	case name != "" && len(profile) == 0, errors.Is(noProfile, errMalformed), cmp.Or(profile["credential_process"], profile["sso_role_name"]) != "":
-		return fmt.Errorf("%w: %w", ErrConfig, noProfile)
-	case cmp.Or(getenv("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI"), getenv("AWS_CONTAINER_CREDENTIALS_FULL_URI")) != "":
-		role.Client, direct.Timeout = direct, roleTimeout
-		return use("the container's role", role)
-	}
-	noRole := errors.New("AWS_EC2_METADATA_DISABLED is set")
-	if !strings.EqualFold(getenv("AWS_EC2_METADATA_DISABLED"), "true") {
-		role.Client, role.Endpoint = direct, strings.TrimRight(cmp.Or(getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), profile["ec2_metadata_service_endpoint"]), "/")
-		if noRole = use("the instance role", role); noRole == nil {
-			return nil
-		}
-	}
-	return fmt.Errorf("%w: no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or AWS_PROFILE, or attach a role (%v; %v)", ErrConfig, noProfile, noRole)
 }

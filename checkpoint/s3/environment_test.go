@@ -1,11 +1,13 @@
 package s3
 
 import (
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +20,13 @@ import (
 
 func TestMain(m *testing.M) {
 	testutil.WithoutAWS()
+	// A request that misses the mocks, which are on loopback, fails at this proxy instead of leaving the machine.
+	if os.Getenv("S3_ENDPOINT") == "" { // make s3-check may name a server elsewhere
+		os.Setenv("HTTP_PROXY", "http://127.0.0.1:0")
+		os.Setenv("HTTPS_PROXY", "http://127.0.0.1:0")
+		os.Unsetenv("NO_PROXY")
+		os.Unsetenv("no_proxy")
+	}
 	os.Exit(m.Run())
 }
 
@@ -44,8 +53,10 @@ func newCloud(t *testing.T, variables map[string]string) *cloud {
 	t.Setenv("AWS_EC2_METADATA_SERVICE_ENDPOINT", c.url+"/")
 	t.Setenv("AWS_EC2_METADATA_DISABLED", "")
 	for name, value := range variables {
-		value = strings.ReplaceAll(value, "URL", c.url)
-		if strings.HasSuffix(name, "_FILE") {
+		if name != "AWS_CA_BUNDLE" { // base64 may contain the placeholder
+			value = strings.ReplaceAll(value, "URL", c.url)
+		}
+		if strings.HasSuffix(name, "_FILE") || name == "AWS_CA_BUNDLE" {
 			path := filepath.Join(dir, name)
 			if err := os.WriteFile(path, []byte(value), 0o600); err != nil {
 				t.Fatal(err)
@@ -74,6 +85,7 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	switch r.URL.Path {
 	case "/latest/api/token":
+		w.Header().Set("X-aws-ec2-metadata-token-ttl-seconds", "300")
 		io.WriteString(w, "session")
 	case "/latest/meta-data/iam/security-credentials/":
 		io.WriteString(w, "trainer")
@@ -82,9 +94,14 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "/container":
 		issue("container", r.Header.Get("Authorization") == "pod", role)
 	case "/":
-		issue("web", r.FormValue("WebIdentityToken") == "jwt" && r.FormValue("RoleArn") == "arn:role",
-			`<AssumeRoleWithWebIdentityResponse xmlns="https://sts.amazonaws.com/doc/2011-06-15/"><AssumeRoleWithWebIdentityResult><Credentials><AccessKeyId>%s</AccessKeyId>`+
-				`<SecretAccessKey>very-secret</SecretAccessKey><Expiration>%s</Expiration></Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>`)
+		action := r.FormValue("Action")
+		source, authenticated := "web", r.FormValue("WebIdentityToken") == "jwt"
+		if action == "AssumeRole" {
+			source, authenticated = "assumed", strings.Contains(r.Header.Get("Authorization"), "Credential=lab/")
+		}
+		issue(source, authenticated && r.FormValue("RoleArn") == "arn:role", strings.ReplaceAll(
+			`<ACTIONResponse><ACTIONResult><Credentials><AccessKeyId>%s</AccessKeyId><SecretAccessKey>very-secret</SecretAccessKey>`+
+				`<SessionToken>t</SessionToken><Expiration>%s</Expiration></Credentials></ACTIONResult></ACTIONResponse>`, "ACTION", action))
 	default:
 		_, c.signed, _ = strings.Cut(r.Header.Get("Authorization"), "Credential=")
 		w.WriteHeader(http.StatusNoContent)
@@ -111,12 +128,19 @@ func (c *cloud) sign(t *testing.T, s *Store) string {
 	return scope[0] + " " + scope[2]
 }
 
-const profiles = "[default]\naws_access_key_id = usual\naws_secret_access_key = very-secret\n[lab]\naws_access_key_id=lab\naws_secret_access_key=very-secret\n"
+const (
+	labProfile      = "[lab]\naws_access_key_id=lab\naws_secret_access_key=very-secret\n"
+	profiles        = "[default]\naws_access_key_id = usual\naws_secret_access_key = very-secret\n" + labProfile
+	assumingProfile = "[default]\nrole_arn = arn:role\nsource_profile = lab\n"
+)
 
 func TestStaticCredentials(t *testing.T) {
 	for want, variables := range map[string]map[string]string{
-		"key us-east-1":   {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "very-secret", "AWS_SHARED_CREDENTIALS_FILE": profiles},
-		"usual eu-west-1": {"AWS_SHARED_CREDENTIALS_FILE": profiles, "AWS_REGION": "eu-west-1", "AWS_CONFIG_FILE": "[default]\nregion = eu-west-2\n"},
+		"key us-east-1":     {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "very-secret", "AWS_SHARED_CREDENTIALS_FILE": profiles},
+		"usual eu-west-1":   {"AWS_SHARED_CREDENTIALS_FILE": profiles, "AWS_REGION": "eu-west-1", "AWS_CONFIG_FILE": "[default]\nregion = eu-west-2\n"},
+		"usual eu-west-2":   {"AWS_SHARED_CREDENTIALS_FILE": "\ufeff" + profiles, "AWS_CONFIG_FILE": "\ufeff[default]\nregion = eu-west-2\n"},
+		"key eu-north-1":    {"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "very-secret", "AWS_DEFAULT_REGION": "eu-north-1", "AWS_SHARED_CREDENTIALS_FILE": "malformed, but unused"},
+		"process us-east-1": {"AWS_CONFIG_FILE": "[default]\ncredential_process = " + `echo '{"Version":1,"AccessKeyId":"process","SecretAccessKey":"very-secret"}'`},
 		"lab eu-west-3": {"AWS_SHARED_CREDENTIALS_FILE": "\ufeff" + strings.ReplaceAll(profiles, "\n", "\r\n"), "AWS_PROFILE": "lab", "AWS_ENDPOINT_URL_S3": "",
 			"AWS_CONFIG_FILE": "[profile lab]\r\ns3 =\r\n  addressing_style = path\r\nRegion = eu-west-3\r\nendpoint_url = URL\r\n"},
 	} {
@@ -138,6 +162,7 @@ func TestRolesAreRefreshed(t *testing.T) {
 		"web":       {"AWS_WEB_IDENTITY_TOKEN_FILE": "jwt", "AWS_ROLE_ARN": "arn:role"},
 		"container": {"AWS_CONTAINER_CREDENTIALS_FULL_URI": "URL/container", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE": "pod"},
 		"instance":  {"AWS_CONFIG_FILE": "[default]\noutput = json\n"},
+		"assumed":   {"AWS_CONFIG_FILE": assumingProfile, "AWS_SHARED_CREDENTIALS_FILE": labProfile},
 	} {
 		t.Run(source, func(t *testing.T) {
 			c := newCloud(t, variables)
@@ -146,9 +171,11 @@ func TestRolesAreRefreshed(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.down = true
-			if err := s.Remove(t.Context(), "a"); err == nil {
-				t.Error("a request was sent although the credentials had expired")
+			if source != "instance" { // see TestInstanceRoleOutlastsMetadataOutage
+				c.down = true
+				if err := s.Remove(t.Context(), "a"); err == nil {
+					t.Error("a request was sent although the credentials had expired")
+				}
 			}
 			c.down, c.lifetime = false, time.Hour
 			for range 2 { // refreshed once, then cached
@@ -160,15 +187,116 @@ func TestRolesAreRefreshed(t *testing.T) {
 	}
 }
 
+// AWS extends the validity of instance credentials while the metadata service is down, and its SDKs keep using them.
+func TestInstanceRoleOutlastsMetadataOutage(t *testing.T) {
+	c := newCloud(t, nil)
+	c.lifetime = -time.Minute
+	s, err := configured()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.down = true
+	if got, want := c.sign(t, s), "instance1 us-east-1"; got != want {
+		t.Errorf("signed by %q, want %q", got, want)
+	}
+}
+
+func TestCredentialsAreRefreshedBeforeTheyExpire(t *testing.T) {
+	c := newCloud(t, map[string]string{"AWS_WEB_IDENTITY_TOKEN_FILE": "jwt", "AWS_ROLE_ARN": "arn:role"})
+	c.lifetime = refreshWindow / 2
+	s, err := configured()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := c.sign(t, s), "web2 us-east-1"; got != want {
+		t.Errorf("signed by %q, want %q", got, want)
+	}
+}
+
+// No request is sent: the credentials are static.
+func TestEndpointPrecedence(t *testing.T) {
+	const (
+		general  = "[default]\nendpoint_url = http://127.0.0.1:1\n"
+		services = "services = lab\n[services lab]\nsts =\n  endpoint_url = http://127.0.0.1:9\ns3 =\n  endpoint_url = http://127.0.0.1:2\n"
+		ignore   = "ignore_configured_endpoint_urls = true\n"
+	)
+	for name, c := range map[string]struct{ file, globalVariable, s3Variable, ignoreVariable, want string }{
+		"nothing":                 {},
+		"profile":                 {file: general, want: "http://127.0.0.1:1"},
+		"services section":        {file: general + services, want: "http://127.0.0.1:2"},
+		"another service":         {file: general + strings.Replace(services, "s3 =", "ec2 =", 1), want: "http://127.0.0.1:1"},
+		"global variable":         {file: general + services, globalVariable: "http://127.0.0.1:3", want: "http://127.0.0.1:3"},
+		"S3 variable":             {file: general + services, globalVariable: "http://127.0.0.1:3", s3Variable: "http://127.0.0.1:4", want: "http://127.0.0.1:4"},
+		"ignored by profile":      {file: general + ignore + services, globalVariable: "http://127.0.0.1:3", s3Variable: "http://127.0.0.1:4"},
+		"ignored by variable":     {file: general + services, ignoreVariable: "true"},
+		"variable cancels ignore": {file: general + ignore + services, ignoreVariable: "false", want: "http://127.0.0.1:2"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			newCloud(t, map[string]string{"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "very-secret", "AWS_CONFIG_FILE": c.file,
+				"AWS_ENDPOINT_URL": c.globalVariable, "AWS_ENDPOINT_URL_S3": c.s3Variable, "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS": c.ignoreVariable})
+			got := Config{Bucket: "bucket"}
+			if err := got.Configure(os.Getenv); err != nil || got.Endpoint != c.want || got.Region != "" {
+				t.Errorf("got endpoint %q in region %q, %v; want %q and no region", got.Endpoint, got.Region, err, c.want)
+			}
+		})
+	}
+}
+
+// Servers such as MinIO provide STS at their own address.
+func TestSTSUsesTheConfiguredEndpoint(t *testing.T) {
+	for name, variables := range map[string]map[string]string{
+		"web identity, global variable": {"AWS_ENDPOINT_URL": "URL", "AWS_WEB_IDENTITY_TOKEN_FILE": "jwt", "AWS_ROLE_ARN": "arn:role"},
+		"role_arn, profile":             {"AWS_CONFIG_FILE": assumingProfile + "endpoint_url = URL\n"},
+		"role_arn, services section":    {"AWS_CONFIG_FILE": assumingProfile + "services = lab\n[services lab]\nsts =\n  endpoint_url = URL\n"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			variables["AWS_SHARED_CREDENTIALS_FILE"] = labProfile
+			c := newCloud(t, variables)
+			os.Unsetenv("AWS_ENDPOINT_URL_STS") // restored with newCloud's variables
+			if _, err := configured(); err != nil || c.issued != 1 {
+				t.Errorf("got %v and %d credentials from the mock, want 1", err, c.issued)
+			}
+		})
+	}
+}
+
+func TestCABundleAndChecksumSetting(t *testing.T) {
+	secure := &cloud{}
+	server := httptest.NewTLSServer(secure)
+	defer server.Close()
+	newCloud(t, map[string]string{"AWS_ENDPOINT_URL_S3": server.URL, "AWS_SHARED_CREDENTIALS_FILE": profiles,
+		"AWS_CONFIG_FILE": "[default]\nrequest_checksum_calculation = WHEN_REQUIRED\n",
+		"AWS_CA_BUNDLE":   string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))})
+	s, err := configured()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := secure.sign(t, s), "usual us-east-1"; got != want || !s.cfg.NoChecksums {
+		t.Errorf("signed by %q with NoChecksums %t, want %q and true", got, s.cfg.NoChecksums, want)
+	}
+}
+
+// No request is sent.
+func TestMetadataBypassesTheProxy(t *testing.T) {
+	proxy := exemptMetadata(http.ProxyURL(&url.URL{Host: "proxy.example"}))
+	for host, direct := range map[string]bool{"169.254.0.1": true, "[fd00:ec2::1]:80": true, "sts.example": false, "192.0.2.1": false} {
+		if got, err := proxy(&http.Request{URL: &url.URL{Host: host}}); err != nil || (got == nil) != direct {
+			t.Errorf("%s: got proxy %v, %v; want direct = %t", host, got, err, direct)
+		}
+	}
+}
+
 // A source that is configured but unusable must not give way to the instance role, which is another identity.
 func TestUnusableCredentials(t *testing.T) {
 	for want, variables := range map[string]map[string]string{
-		"AWS_EC2_METADATA_DISABLED is set": {"AWS_EC2_METADATA_DISABLED": "TRUE"},
-		"AWS_SECRET_ACCESS_KEY":            {"AWS_ACCESS_KEY_ID": "key"},
-		"profile typo":                     {"AWS_PROFILE": "typo", "AWS_SHARED_CREDENTIALS_FILE": profiles},
-		"not KEY = VALUE":                  {"AWS_SHARED_CREDENTIALS_FILE": "[default]\naws_secret_access_key very-secret\n"},
-		"role_arn":                         {"AWS_CONFIG_FILE": "[default]\nrole_arn = arn:role\nsource_profile = lab\n"},
-		"exit status 1":                    {"AWS_CONFIG_FILE": "[default]\ncredential_process = false now\n"},
+		"AWS_EC2_METADATA_DISABLED": {"AWS_EC2_METADATA_DISABLED": "TRUE"},
+		"AWS_SECRET_ACCESS_KEY":     {"AWS_ACCESS_KEY_ID": "key"},
+		"profile typo":              {"AWS_PROFILE": "typo", "AWS_SHARED_CREDENTIALS_FILE": profiles},
+		"not KEY = VALUE":           {"AWS_SHARED_CREDENTIALS_FILE": "[default]\naws_secret_access_key very-secret\n"},
+		"arn:role, of profile lab":  {"AWS_CONFIG_FILE": assumingProfile},
+		"MFA":                       {"AWS_CONFIG_FILE": assumingProfile + "mfa_serial = device\n", "AWS_SHARED_CREDENTIALS_FILE": labProfile},
+		"not valid JSON":            {"AWS_CONFIG_FILE": "[default]\ncredential_process = echo very-secret\n"},
+		"exit status 1":             {"AWS_CONFIG_FILE": "[default]\ncredential_process = false now\n"},
 	} {
 		t.Run(want, func(t *testing.T) {
 			c := newCloud(t, variables)

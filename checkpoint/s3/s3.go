@@ -7,6 +7,7 @@ package s3
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -40,6 +41,8 @@ type Config struct {
 	// Credentials sign requests and refresh themselves. Source names their origin in errors.
 	Credentials *credentials.Credentials
 	Source      string
+	// RootCAs verify the server's certificate; nil: the system's.
+	RootCAs *x509.CertPool
 	// PartBytes is the size of a part, from 5 MiB; 0: 16 MiB.
 	PartBytes uint64
 	// NoChecksums leaves the CRC-32C out, for servers that refuse it. Google's never get one.
@@ -54,7 +57,7 @@ func (c Config) Validate() error {
 	u, err := url.Parse(c.Endpoint)
 	switch {
 	case c.Endpoint != "" && (err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || u.User != nil || strings.Trim(u.Path, "/") != ""):
-		return bad("the endpoint must be http://HOST:PORT or https://HOST, without a path or user (AWS_ENDPOINT_URL)")
+		return bad("the endpoint must be http://HOST:PORT or https://HOST, without a path or user (AWS_ENDPOINT_URL, or endpoint_url in the profile)")
 	case c.Bucket == "":
 		return bad("no bucket: expected s3://BUCKET/PREFIX")
 	case s3utils.CheckValidBucketName(c.Bucket) != nil:
@@ -86,7 +89,7 @@ func New(c Config) (*Store, error) {
 	if c.Endpoint == "" {
 		c.Endpoint = "https://" + strings.TrimSuffix("s3."+c.Region, ".") + ".amazonaws.com"
 	} else if c.Region == "" {
-		c.Region = "us-east-1"
+		c.Region = defaultRegion
 	}
 	c.Prefix = strings.Trim(c.Prefix, "/")
 	u, err := url.Parse(c.Endpoint)
@@ -95,8 +98,16 @@ func New(c Config) (*Store, error) {
 	}
 	google := s3utils.IsGoogleEndpoint(*u)
 	c.NoChecksums = c.NoChecksums || google
+	secure := u.Scheme == "https"
+	transport, err := minio.DefaultTransport(secure)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
+	}
+	if secure && c.RootCAs != nil {
+		transport.TLSClientConfig.RootCAs = c.RootCAs
+	}
 	client, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: c.Credentials, Secure: u.Scheme == "https", Region: c.Region, TrailingHeaders: !c.NoChecksums, MaxRetries: tries,
+		Creds: c.Credentials, Secure: secure, Transport: transport, Region: c.Region, TrailingHeaders: !c.NoChecksums, MaxRetries: tries,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -82,7 +82,7 @@ func packageRules() []rule {
 		{"allreduce/inproc", []string{"allreduce"}, nil, "a mechanism knows its interface and nothing above it"},
 		{"allreduce/allreducetest", []string{"allreduce"}, nil, "the conformance suite knows the interface only, so that it fits every mechanism"},
 		{"checkpoint", []string{"data/input", "internal/cudalibs"}, nil, "checkpoints are plain bytes: whoever cannot load libtorch can still read them, and whoever writes into a run's directory takes its names from here"},
-		{"checkpoint/s3", nil, []string{"github.com/minio/minio-go/v7/...", "golang.org/x/sync/...", "gopkg.in/ini.v1"}, "a mechanism stores bytes under keys: what they mean is checkpoint's"},
+		{"checkpoint/s3", nil, []string{"github.com/minio/minio-go/v7/...", "github.com/aws/aws-sdk-go-v2/...", "github.com/aws/smithy-go/logging", "golang.org/x/sync/...", "golang.org/x/sys/unix"}, "a mechanism stores bytes under keys: what they mean is checkpoint's"},
 		{"checkpoint/storetest", []string{"checkpoint"}, nil, "the conformance suite knows the interface only, so that it fits every store"},
 		{"metrics", []string{"checkpoint", "internal/plain", "internal/atomicfile", "internal/cudalibs"}, []string{"github.com/dustin/go-humanize", "github.com/schollz/progressbar/v3", "golang.org/x/term"},
 			"metrics carries what others tell it and decides nothing about a run"},

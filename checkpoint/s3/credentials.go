@@ -1,0 +1,75 @@
+package s3
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+)
+
+var errProcessOutput = errors.New("the output of credential_process is not valid JSON credentials")
+
+// setCredentials retrieves the credentials once, so that a misconfiguration is reported at startup.
+func (c *Config) setCredentials(ctx context.Context, s settings) error {
+	c.Credentials = credentials.New(sdkProvider{s.sdk.Credentials})
+	_, err := c.Credentials.GetWithContext(&credentials.CredContext{Context: ctx})
+
+	var origin aws.CredentialSource
+	if p, ok := s.sdk.Credentials.(aws.CredentialProviderSource); ok && len(p.ProviderSources()) > 0 {
+		origin = p.ProviderSources()[0]
+	}
+	retryable := true // a credentials service may be unavailable for a while
+	switch origin {
+	case aws.CredentialSourceEnvVars:
+		c.Source = "AWS_ACCESS_KEY_ID"
+	case aws.CredentialSourceEnvVarsSTSWebIDToken:
+		c.Source = "AWS_WEB_IDENTITY_TOKEN_FILE"
+	case aws.CredentialSourceHTTP:
+		c.Source = "the container's role"
+	case aws.CredentialSourceIMDS: // the SDK's last resort
+		c.Source = "the instance role"
+		if err != nil {
+			return fmt.Errorf("%w: no credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or AWS_PROFILE, or attach a role (%v)", ErrConfig, err)
+		}
+	default:
+		c.Source = "profile " + cmp.Or(s.profile.Profile, config.DefaultSharedConfigProfile)
+		retryable = s.profile.RoleARN != ""
+	}
+	switch {
+	case err == nil:
+		return nil
+	case retryable:
+		return fmt.Errorf("get credentials from %s: %w", c.Source, err)
+	}
+	return fmt.Errorf("%w: get credentials from %s: %w", ErrConfig, c.Source, err)
+}
+
+// sdkProvider adapts the SDK's credentials to the S3 client.
+type sdkProvider struct{ cache aws.CredentialsProvider }
+
+// IsExpired is always true, which leaves caching and refreshing to the SDK.
+func (sdkProvider) IsExpired() bool { return true }
+
+func (p sdkProvider) Retrieve() (credentials.Value, error) { return p.RetrieveWithCredContext(nil) }
+
+func (p sdkProvider) RetrieveWithCredContext(cc *credentials.CredContext) (credentials.Value, error) {
+	ctx := context.Background()
+	if cc != nil && cc.Context != nil {
+		ctx = cc.Context
+	}
+	v, err := p.cache.Retrieve(ctx)
+	switch {
+	case err != nil && strings.Contains(err.Error(), "parse failed of process output"): // the SDK quotes the output, with its secret
+		return credentials.Value{}, errProcessOutput
+	case err != nil:
+		return credentials.Value{}, err
+	case !v.HasKeys(): // the client would send anonymous requests
+		return credentials.Value{}, errors.New("no access key and secret")
+	}
+	return credentials.Value{AccessKeyID: v.AccessKeyID, SecretAccessKey: v.SecretAccessKey, SessionToken: v.SessionToken, SignerType: credentials.SignatureV4}, nil
+}
