@@ -15,7 +15,7 @@ import (
 )
 
 // startBatchScript runs cluster.sh with one task under a mock Slurm. The mock srun writes the task's PID to task.pid in the returned
-// directory, and the mock scontrol logs its arguments to scontrol.log.
+// directory, and reports a drained task as if another one had been killed. The mock scontrol logs its arguments to scontrol.log.
 func startBatchScript(t *testing.T, flags string) (p *localcluster.Process, dir string) {
 	args, _ := shortRun(t)
 	dir = t.TempDir()
@@ -24,7 +24,7 @@ func startBatchScript(t *testing.T, flags string) (p *localcluster.Process, dir 
 		t.Fatal(err)
 	}
 	for name, text := range map[string]string{
-		"srun":     `while [[ $1 == -* ]]; do shift; done; "$@" & echo $! >"$CLUSTER/task.pid"; wait $!`,
+		"srun":     `while [[ $1 == -* ]]; do shift; done; "$@" & echo $! >"$CLUSTER/task.pid"; wait $!; code=$?; exit $((code == 85 ? 137 : code))`,
 		"scontrol": `echo "$*" >>"$CLUSTER/scontrol.log"; echo JobState=RUNNING`,
 		"hostname": "echo 127.0.1.1",
 		"mp":       fmt.Sprintf(`exec %q "$@"`, program),

@@ -53,6 +53,7 @@ MailProg=/bin/true
 GresTypes=gpu
 NodeName=n[1-2] NodeHostname=$host NodeAddr=127.0.0.1 Port=[17001-17002] CPUs=4 CoresPerSocket=4 RealMemory=16000 Gres=gpu:2 State=UNKNOWN
 PartitionName=low Nodes=n[1-2] Default=YES State=UP PriorityTier=1 GraceTime=60
+PartitionName=abrupt Nodes=n[1-2] State=UP PriorityTier=1
 PartitionName=high Nodes=n[1-2] State=UP PriorityTier=10 PreemptMode=OFF
 CONF
 echo CgroupMountpoint=/sys/fs/cgroup >"$dir/cgroup.conf"
@@ -91,6 +92,8 @@ printed() { grep -q "$2" "$dir/work/slurm-$1.out"; }                         # p
 ready() { [ "$(sinfo -h -p low -t idle -o %D)" = 2 ]; }
 requeued() { is "$1" PENDING && scontrol update "JobId=$1" StartTime=now; }  # skips Slurm's two-minute delay
 checkpoint() { [ -e "$(echo "$1"/*/checkpoints/latest)" ]; }              # checkpoint RUNS
+latest() { cat "$1"/*/checkpoints/latest; }                               # latest RUNS
+advanced() { [ "$(latest "$1")" != "$2" ]; }                              # advanced RUNS CHECKPOINT
 sum() { # sum RUNS: SHA-256 of the weights, without metadata
 	local run
 	run=$(echo "$1"/*)
@@ -120,6 +123,12 @@ dies() { # dies NODE
 	kill -9 $all 2>/dev/null || :
 	scontrol update "NodeName=$1" State=DOWN Reason="the check"
 }
+task_on() { # task_on NODE: the PID of the node's mp worker
+	local pid
+	for pid in $(pgrep -f '^mp worker'); do
+		if grep -qsz "^SLURMD_NODENAME=$1$" "/proc/$pid/environ" && grep -qsz "^SLURM_CONF=$SLURM_CONF$" "/proc/$pid/environ"; then echo "$pid"; fi
+	done
+}
 returns() { # returns NODE
 	slurmd -N "$1"
 	scontrol update "NodeName=$1" State=RESUME 2>/dev/null || : # it may be back by itself
@@ -133,13 +142,14 @@ options=(--model simplenet --image-size 32 --shards 4 --threads 1 --pictures=fal
 job=(photos "${options[@]}" --batch-size 20 --epochs 1 --print-freq 2)
 "$dir/simulated/mp" train "${job[@]}" --gpus 0 --runs one-gpu --http none --quiet >/dev/null 2>&1
 want=$(sum one-gpu)
-for gpus in --gpus=2 --gres=gpu:2 --gpus-per-node=2; do
-	g=$(PATH=$dir/simulated:$PATH sbatch --parsable "$gpus" --cpus-per-task=2 "$scripts/train.sh" "${job[@]}" --runs "runs$gpus")
+for gpus in --gpus=2 --gres=gpu:2 --gpus-per-node=2 "--gpus=2 --ntasks-per-gpu=1"; do
+	# shellcheck disable=SC2086 # several options
+	g=$(PATH=$dir/simulated:$PATH sbatch --parsable $gpus --cpus-per-task=2 "$scripts/train.sh" "${job[@]}" --runs "runs$gpus")
 	until_ "train.sh completes with $gpus" 600 is "$g" COMPLETED
 	until_ "both GPUs trained" 0 both "runs$gpus"
 	same "runs$gpus"
 done
-for gpus in "--ntasks-per-node=2 --gpus-per-task=1" --gres=gpu:2 --gpus-per-node=2; do
+for gpus in "--ntasks-per-node=2 --gpus-per-task=1" --gpus-per-task=2 "--gpus=2 --ntasks-per-gpu=1" --gres=gpu:2 --gpus-per-node=2; do
 	# shellcheck disable=SC2086 # several options
 	g=$(PATH=$dir/simulated:$PATH sbatch --parsable --nodes=1 $gpus --cpus-per-task=1 "$scripts/cluster.sh" "${job[@]}")
 	until_ "cluster.sh completes with $gpus" 600 is "$g" COMPLETED
@@ -162,7 +172,13 @@ a=$(sbatch --parsable "${one[@]}" "$scripts/train.sh" "${job[@]}")
 until_ "one node trains" 600 checkpoint runs
 scancel --signal=USR1 "$a"
 until_ "the time limit requeues it" 60 requeued "$a"
-until_ "it resumes and completes" 1200 is "$a" COMPLETED
+saved=$(latest runs)
+until_ "it resumes" 600 advanced runs "$saved"
+scancel "$a"
+until_ "scancel ends it" 60 is "$a" CANCELLED
+until_ "both stops saved the run" 0 test "$(grep -c 'stopped on request' "slurm-$a.out")" = 2
+a=$(sbatch --parsable "${one[@]}" "$scripts/train.sh" "${job[@]}")
+until_ "the same command resumes it and completes" 1200 is "$a" COMPLETED
 same runs
 
 b=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
@@ -181,6 +197,20 @@ d=$(CLUSTER=cluster-$b sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "
 until_ "a new job resumes the run and completes" 1200 is "$d" COMPLETED
 same "cluster-$b/runs"
 printed "$d" "resumes with"
+
+# With the default GraceTime of 0, Slurm requeues the job itself and signals all processes at once.
+h=$(sbatch --parsable -p abrupt "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
+until_ "two nodes train without a grace time" 600 checkpoint "cluster-$h/runs"
+c=$(sbatch --parsable -p high --nodes=2 --ntasks-per-node=1 --cpus-per-task=4 --wrap "sleep 1")
+until_ "preemption requeues them" 90 requeued "$h"
+until_ "the workers stopped gracefully" 0 printed "$h" "stopped on request"
+saved=$(latest "cluster-$h/runs")
+until_ "they resume" 600 advanced "cluster-$h/runs" "$saved"
+kill -9 "$(task_on n2)"
+scancel --signal=USR1 "$h"
+until_ "the time limit requeues them although a task was killed" 90 requeued "$h"
+until_ "they resume and complete" 1200 is "$h" COMPLETED
+same "cluster-$h/runs"
 
 e=$(sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "two nodes train again" 600 checkpoint "cluster-$e/runs"
