@@ -90,7 +90,8 @@ until_() { # until_ WHAT SECONDS COMMAND...: waits until the command succeeds
 is() { scontrol show job "$1" | grep -q "JobState=$2"; }                  # is JOB STATE
 printed() { grep -q "$2" "$dir/work/slurm-$1.out"; }                         # printed JOB PATTERN
 ready() { [ "$(sinfo -h -p low -t idle -o %D)" = 2 ]; }
-requeued() { is "$1" PENDING && scontrol update "JobId=$1" StartTime=now; }  # skips Slurm's two-minute delay
+# Shortens Slurm's two-minute delay. A node rejects a job that restarts in the second in which it ended.
+requeued() { is "$1" PENDING && scontrol update "JobId=$1" StartTime=now+3; }
 checkpoint() { [ -e "$(echo "$1"/*/checkpoints/latest)" ]; }              # checkpoint RUNS
 latest() { cat "$1"/*/checkpoints/latest; }                               # latest RUNS
 advanced() { [ "$(latest "$1")" != "$2" ]; }                              # advanced RUNS CHECKPOINT
