@@ -54,13 +54,19 @@ func newRenderCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.config.Coordinators, "coordinators", d.Coordinators, "number of coordinators: 1, 3 or 5")
 	f.IntVar(&o.config.MinWorkers, "min-workers", d.MinWorkers, "minimum number of workers; with fewer, jobs wait, and evictions below it are refused")
 	f.StringVar(&o.config.Data, "data", d.Data, "dataset: a PersistentVolumeClaim name, or a path on every node")
+	f.StringVar(&o.config.DataStore, "data-store", "", "s3://BUCKET/PREFIX in which workers look for datasets, with the AWS_* variables in the Secret mp-data-store; workers then mount --data only if it is given; default: none")
 	f.StringVar(&o.config.Checkpoints, "checkpoints", "", "also copy checkpoints to s3://BUCKET/PREFIX or a PersistentVolumeClaim; S3 needs the AWS_* variables in the Secret mp-checkpoints; default: no copies")
-	f.StringVar(&o.config.Endpoint, "s3-endpoint", "", "S3 endpoint URL for --checkpoints; default: Amazon S3")
+	f.StringVar(&o.config.Endpoint, "s3-endpoint", "", "S3 endpoint URL for --checkpoints and --data-store; default: Amazon S3")
 	f.StringVar(&o.config.Queue, "queue", "", "Kueue LocalQueue, for --overlay kueue; default: mp")
 	f.StringVar(&o.with, "with", "", "comma-separated optional components: "+strings.Join(deploy.Parts(), ", ")+"; default: none")
 	f.StringVar(&o.job, "job", "", "job file to submit once the cluster is up; default: none, use mp submit")
 	f.StringVar(&o.out, "out", "", "write kustomizations to this directory, for kubectl apply -k; default: print manifests")
-	c.RunE = func(*cobra.Command, []string) error { return render(e, o) }
+	c.RunE = func(*cobra.Command, []string) error {
+		if o.config.DataStore != "" && !f.Changed("data") {
+			o.config.Data = ""
+		}
+		return render(e, o)
+	}
 	return c
 }
 

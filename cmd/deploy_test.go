@@ -314,6 +314,12 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 	if err := json.Unmarshal([]byte(text), &list); err != nil || code != 0 || list.Kind != "List" || len(list.Items) < 12 || !strings.Contains(text, `"kueue.x-k8s.io/queue-name":"team"`) {
 		t.Errorf("ended with %d, %v, %d items", code, err, len(list.Items))
 	}
+	for _, more := range [][]string{nil, {"--data", "images"}} {
+		code, text, stderr = callMain(append([]string{"deploy", "render", "--gpus", "1", "--image", "mp:1", "--data-store", "s3://bucket/data"}, more...)...)
+		if code != 0 || !strings.Contains(text, "value: s3://bucket/data\n") || strings.Contains(text, "--data=/data") != (more != nil) {
+			t.Errorf("--data-store with %v ended with %d, %q; want a data volume only with --data:\n%s", more, code, stderr, text)
+		}
+	}
 	out := filepath.Join(dir, "out")
 	code, text, stderr = callMain("deploy", "render", "--gpus", "2", "--image", "mp:1", "--out", out)
 	if folder := filepath.Join(out, "cluster"); code != 0 || text != "Next: kubectl apply -k "+folder+"\n" || !cli.Exists(filepath.Join(folder, "kustomization.yaml")) {

@@ -1,13 +1,10 @@
 package deploy
 
 import (
-	"errors"
 	"fmt"
-	"net/url"
 	"path"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 )
 
@@ -50,8 +47,11 @@ type Config struct {
 	GPUsPerPod int
 	// MinWorkers is the number below which a job waits, and evictions are refused.
 	MinWorkers int
-	// Data is the name of a PersistentVolumeClaim that holds the images, or the absolute path of a folder of every node.
+	// Data is the name of a PersistentVolumeClaim that holds the images, or the absolute path of a folder of every node. It may be
+	// empty with DataStore.
 	Data string
+	// DataStore is the s3://BUCKET/PREFIX in which workers look for the datasets of jobs. Empty: none.
+	DataStore string
 	// Checkpoints is where coordinators copy checkpoints: s3://BUCKET/PREFIX, or the name of a PersistentVolumeClaim that all their nodes can
 	// write. Empty: nowhere.
 	Checkpoints string
@@ -124,10 +124,13 @@ func (c Config) Validate() error {
 		return bad("invalid --queue %q: specify a LocalQueue in the namespace", c.Queue)
 	case c.path() && (path.Clean(c.Data) != c.Data || c.Data == "/"):
 		return bad("invalid --data %q: want a normalized absolute path other than /", c.Data)
+	case c.Data == "" && c.DataStore != "" && len(c.Job) > 0:
+		return bad("--job trains on --data, which is not set: set it, or omit --job and run `mp submit DATA --upload=false`")
+	case c.Data == "" && c.DataStore != "": // the workers need no volume
 	case !c.path() && !dnsLabel.MatchString(c.Data):
 		return bad("invalid --data %q: want the name of a PersistentVolumeClaim, or an absolute path", c.Data)
 	}
-	if err := c.checkCheckpoints(); err != nil {
+	if err := c.checkStorage(); err != nil {
 		return bad("%v", err)
 	}
 	for i, part := range c.With {
@@ -141,42 +144,6 @@ func (c Config) Validate() error {
 		}
 	}
 	return nil
-}
-
-// checkCheckpoints says what is wrong with where checkpoints go.
-func (c Config) checkCheckpoints() error {
-	bucket, remote := strings.CutPrefix(c.Checkpoints, "s3://")
-	switch {
-	case remote && (bucket == "" || bucket[0] == '/'), !remote && c.Checkpoints != "" && !dnsLabel.MatchString(c.Checkpoints):
-		return fmt.Errorf("invalid --checkpoints %q: want s3://BUCKET/PREFIX or the name of a PersistentVolumeClaim", c.Checkpoints)
-	case c.Endpoint == "":
-		return nil
-	case !remote:
-		return fmt.Errorf("--s3-endpoint %s requires --checkpoints s3://BUCKET/PREFIX", c.Endpoint)
-	}
-	if _, err := c.port(); err != nil {
-		return fmt.Errorf("invalid --s3-endpoint %q: want a URL such as https://s3.example:9000", c.Endpoint)
-	}
-	return nil
-}
-
-// port is that of the S3 server.
-func (c Config) port() (int, error) {
-	if c.Endpoint == "" {
-		return 443, nil
-	}
-	u, err := url.Parse(c.Endpoint)
-	switch {
-	case err != nil:
-		return 0, err
-	case u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
-		return 0, errors.New("not an HTTP or HTTPS URL")
-	case u.Port() != "":
-		return strconv.Atoi(u.Port())
-	case u.Scheme == "http":
-		return 80, nil
-	}
-	return 443, nil
 }
 
 // path says whether the images lie in a folder of the nodes.

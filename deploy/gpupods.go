@@ -60,11 +60,15 @@ func (c Config) shareGPUs(settings, whole *types.Kustomization) error {
 		patch("ResourceClaimTemplate", "mp-gpu", object{"op": "replace", "path": "/spec/spec/devices/requests/0/exactly/count", "value": n})
 	}
 	gib := func(perGPU int) string { return fmt.Sprintf("%dGi", n*perGPU) } // a test compares these with overlays/gpu
+	emptyDir := func(name string, perGPU int) object {
+		return object{"name": name, "emptyDir": object{"sizeLimit": gib(perGPU)}}
+	}
 	return add(settings, object{"apiVersion": "batch/v1", "kind": "Job", "metadata": object{"name": "mp-worker"}, "spec": object{"template": object{"spec": object{
 		"containers": []object{{
-			"name": "worker", "ports": ports, "env": []object{{"name": "MP_GPU", "$patch": "delete"}, {"name": "MP_ALL_GPUS", "value": "true"}},
+			"name": "worker", "ports": ports,
+			"env":       []object{{"name": "MP_GPU", "$patch": "delete"}, {"name": "MP_ALL_GPUS", "value": "true"}, {"name": "MP_CACHE_SIZE", "value": fmt.Sprint(22 * n)}},
 			"resources": object{"requests": object{"cpu": fmt.Sprint(6 * n), "memory": gib(24)}, "limits": object{"memory": gib(48), "nvidia.com/gpu": n}},
 		}},
-		"volumes": []object{{"name": "shm", "emptyDir": object{"sizeLimit": gib(8)}}, {"name": "scratch", "emptyDir": object{"sizeLimit": gib(20)}}},
+		"volumes": []object{emptyDir("shm", 8), emptyDir("scratch", 20), emptyDir("cache", 22), emptyDir("tmp", 4)},
 	}}}})
 }

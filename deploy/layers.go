@@ -45,12 +45,17 @@ func (c Config) layers(write func(name string, content []byte) error) error {
 			"spec": object{"template": object{"spec": object{"volumes": []object{c.images()}}}}}); err != nil {
 			return err
 		}
-		// A Job does not change: another job to submit needs one of another name.
-		whole.Patches = append(whole.Patches, types.Patch{
-			Target:  &types.Selector{ResId: resid.ResId{Gvk: resid.Gvk{Kind: "Job"}, Name: "mp-submit"}},
-			Patch:   fmt.Sprintf(`[{"op": "replace", "path": "/metadata/name", "value": "mp-submit-%.4x"}]`, sha256.Sum256(c.Job)),
-			Options: &types.PatchArgs{AllowNameChange: true},
-		})
+		// A Job is immutable, so another job file needs another name. Its ConfigMap does too, or a retry would submit the later file.
+		for _, id := range []resid.ResId{{Gvk: resid.Gvk{Kind: "Job"}, Name: "mp-submit"}, {Gvk: resid.Gvk{Kind: "ConfigMap"}, Name: "mp-job"}} {
+			whole.Patches = append(whole.Patches, types.Patch{
+				Target:  &types.Selector{ResId: id},
+				Patch:   fmt.Sprintf(`[{"op": "replace", "path": "/metadata/name", "value": "%s-%.4x"}]`, id.Name, sha256.Sum256(c.Job)),
+				Options: &types.PatchArgs{AllowNameChange: true},
+			})
+		}
+	}
+	if err := c.addDataStore(&settings); err != nil {
+		return err
 	}
 	if err := c.shareGPUs(&settings, &whole); err != nil {
 		return err
@@ -129,19 +134,13 @@ func (c Config) copies(k *types.Kustomization, part func(string)) error {
 	}
 	container := object{"name": "coordinator", "env": []object{{"name": "MP_CHECKPOINTS", "value": c.Checkpoints}}}
 	spec := object{"containers": []object{container}}
-	if strings.HasPrefix(c.Checkpoints, "s3://") {
+	if hasBucket(c.Checkpoints) {
 		part("checkpoints")
-		if c.Endpoint != "" {
-			container["env"] = append(container["env"].([]object), object{"name": "AWS_ENDPOINT_URL", "value": c.Endpoint})
-			port, err := c.port()
-			if err != nil {
-				return err
-			}
-			k.Patches = append(k.Patches, types.Patch{
-				Target: &types.Selector{ResId: resid.ResId{Gvk: resid.Gvk{Kind: "NetworkPolicy"}, Name: "mp-checkpoints"}},
-				Patch:  fmt.Sprintf(`[{"op": "replace", "path": "/spec/egress/0/ports/0/port", "value": %d}]`, port),
-			})
+		env, err := c.openEndpoint(k, "mp-checkpoints")
+		if err != nil {
+			return err
 		}
+		container["env"] = append(container["env"].([]object), env...)
 	} else {
 		container["env"] = []object{{"name": "MP_CHECKPOINTS", "value": "/checkpoints"}}
 		container["volumeMounts"] = []object{{"name": "checkpoints", "mountPath": "/checkpoints"}}
@@ -209,7 +208,7 @@ func (c Config) workers() object {
 // images is the volume with the images.
 func (c Config) images() object {
 	claim := defaultClaim
-	if !c.path() {
+	if !c.path() && c.Data != "" { // without Data, addDataStore removes the volume
 		claim = c.Data
 	}
 	return object{"name": "data", "persistentVolumeClaim": object{"claimName": claim}}

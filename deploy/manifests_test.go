@@ -17,7 +17,7 @@ func TestManifests(t *testing.T) {
 		plain := DefaultConfig(overlay)
 		full := plain
 		full.Namespace, full.Image, full.Version, full.Coordinators, full.Workers, full.MinWorkers = "team-a", "registry.example:5000/a/mp:1.2", "1.2", 5, 7, 2
-		full.Checkpoints, full.Endpoint = "s3://bucket/prefix", "https://s3.example:9000"
+		full.Checkpoints, full.DataStore, full.Endpoint = "s3://bucket/prefix", "s3://bucket/data", "https://s3.example:9000"
 		full.With, full.Job = []string{withNATS, withMonitoring, withDRA}, []byte("model: simplenet\nepochs: 3\n")
 		if overlay == Local {
 			full.With = full.With[:2]
@@ -134,7 +134,7 @@ func TestPodsWithSeveralGPUs(t *testing.T) {
 		r := p.Containers[0].Resources
 		all := map[string]int64{"cpu": r.Requests.Cpu().Value(), "memory": r.Requests.Memory().Value(), "limit": r.Limits.Memory().Value(), "gpus": r.Limits.Name("nvidia.com/gpu", "").Value()}
 		for _, v := range p.Volumes {
-			if v.Name == "scratch" || v.Name == "shm" && v.EmptyDir.Medium == corev1.StorageMediumMemory {
+			if v.EmptyDir != nil && (v.Name == "shm") == (v.EmptyDir.Medium == corev1.StorageMediumMemory) {
 				all[v.Name] = v.EmptyDir.SizeLimit.Value()
 			}
 		}

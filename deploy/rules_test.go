@@ -139,7 +139,7 @@ func (c *cluster) meets() {
 		}
 		for _, rule := range n.Spec.Egress {
 			for _, to := range rule.To {
-				if to.IPBlock != nil { // a server outside the cluster
+				if to.IPBlock != nil || to.NamespaceSelector != nil { // a server outside the cluster or the namespace
 					continue
 				}
 				c.open(n.Name, c.chosen(to.PodSelector), rule.Ports)
@@ -167,7 +167,7 @@ func (c *cluster) open(policy string, all []pods, ports []networkingv1.NetworkPo
 
 // outside are the objects that somebody else makes.
 func outside(c *cluster) []string {
-	all := []string{"Secret " + clusterSecret, "Secret " + workerSecret, "Secret " + clientSecret, "Secret mp-checkpoints", "PersistentVolumeClaim copies"}
+	all := []string{"Secret " + clusterSecret, "Secret " + workerSecret, "Secret " + clientSecret, "Secret mp-checkpoints", "Secret mp-data-store", "PersistentVolumeClaim copies"}
 	if _, ours := c.kinds["PersistentVolumeClaim mp-data"]; !ours {
 		all = append(all, "PersistentVolumeClaim mp-data", "PersistentVolumeClaim images-of-all")
 	}
@@ -295,6 +295,7 @@ func (c *cluster) keepsTheSecret() {
 					shown = from.Name
 				case from.Key == "nats" && from.Name == clusterSecret && (component == "coordinator" || component == "nats"):
 				case from.Key == e.Name && from.Name == "mp-checkpoints" && component == "coordinator":
+				case from.Key == e.Name && from.Name == "mp-data-store" && component == "worker":
 				default:
 					t.Errorf("%s: %s gets %s of Secret %s as %s; a %s may have %q alone", c.name, p.owner, from.Key, from.Name, e.Name, component, own)
 				}

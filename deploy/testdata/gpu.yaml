@@ -303,6 +303,10 @@ spec:
               name: mp-worker-token
         - name: XDG_CACHE_HOME
           value: /scratch
+        - name: MP_CACHE
+          value: /var/cache/mp
+        - name: MP_CACHE_SIZE
+          value: "22"
         image: registry.example/mp:1.2@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
         livenessProbe:
           failureThreshold: 6
@@ -352,6 +356,8 @@ spec:
           readOnly: true
         - mountPath: /scratch
           name: scratch
+        - mountPath: /var/cache/mp
+          name: cache
         - mountPath: /tmp
           name: tmp
         - mountPath: /dev/shm
@@ -393,7 +399,10 @@ spec:
           sizeLimit: 20Gi
         name: scratch
       - emptyDir:
-          sizeLimit: 1Gi
+          sizeLimit: 22Gi
+        name: cache
+      - emptyDir:
+          sizeLimit: 4Gi
         name: tmp
   ttlSecondsAfterFinished: 86400
 ---
@@ -798,6 +807,7 @@ spec:
             drop:
             - ALL
           readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
         - mountPath: /etc/mp
           name: job
@@ -822,7 +832,7 @@ spec:
           claimName: mp-data
           readOnly: true
       - configMap:
-          name: mp-job
+          name: mp-job-6d484804
         name: job
       - emptyDir:
           sizeLimit: 1Gi
@@ -841,5 +851,5 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-job
+  name: mp-job-6d484804
   namespace: team-a

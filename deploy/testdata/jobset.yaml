@@ -633,6 +633,7 @@ spec:
             drop:
             - ALL
           readOnlyRootFilesystem: true
+        terminationMessagePolicy: FallbackToLogsOnError
         volumeMounts:
         - mountPath: /etc/mp
           name: job
@@ -657,7 +658,7 @@ spec:
           claimName: mp-data
           readOnly: true
       - configMap:
-          name: mp-job
+          name: mp-job-6d484804
         name: job
       - emptyDir:
           sizeLimit: 1Gi
@@ -676,7 +677,7 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-job
+  name: mp-job-6d484804
   namespace: team-a
 ---
 apiVersion: jobset.x-k8s.io/v1alpha2
@@ -769,6 +770,10 @@ spec:
                     name: mp-worker-token
               - name: XDG_CACHE_HOME
                 value: /scratch
+              - name: MP_CACHE
+                value: /var/cache/mp
+              - name: MP_CACHE_SIZE
+                value: "22"
               image: registry.example/mp:1.2@sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
               livenessProbe:
                 failureThreshold: 6
@@ -818,6 +823,8 @@ spec:
                 readOnly: true
               - mountPath: /scratch
                 name: scratch
+              - mountPath: /var/cache/mp
+                name: cache
               - mountPath: /tmp
                 name: tmp
               - mountPath: /dev/shm
@@ -859,6 +866,9 @@ spec:
                 sizeLimit: 20Gi
               name: scratch
             - emptyDir:
-                sizeLimit: 1Gi
+                sizeLimit: 22Gi
+              name: cache
+            - emptyDir:
+                sizeLimit: 4Gi
               name: tmp
   ttlSecondsAfterFinished: 86400

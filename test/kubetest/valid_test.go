@@ -32,7 +32,7 @@ func TestManifestsAreTaken(t *testing.T) {
 	}{
 		{"local", "--workers", "--data /srv/images --with monitoring,nats"},
 		{"gpu", "--gpus", "--data /srv/images --with dra,monitoring,nats"},
-		{"kueue", "--gpus", "--data images --with dra,monitoring,nats"},
+		{"kueue", "--gpus", "--data images --with dra,monitoring,nats --data-store s3://bucket/data --checkpoints s3://bucket/runs --s3-endpoint http://s3.example:9000"},
 		{"jobset", "--gpus", "--data images --with dra,monitoring,nats"},
 	} {
 		for name, args := range map[string]string{c.overlay: "", c.overlay + "-full": c.full + " --coordinators 5 --min-workers 2 --job job.yaml"} {

@@ -86,6 +86,10 @@ spec:
                   key: token
             - name: XDG_CACHE_HOME # packs of images that lie in a folder without any
               value: /scratch
+            - name: MP_CACHE
+              value: /var/cache/mp
+            - name: MP_CACHE_SIZE # in GB, below the sizeLimit of the volume cache: the worker sees only the free space of the node
+              value: "22"
           ports:
             - name: ring
               containerPort: 7071
@@ -131,6 +135,8 @@ spec:
               readOnly: true
             - name: scratch
               mountPath: /scratch
+            - name: cache
+              mountPath: /var/cache/mp
             - name: tmp
               mountPath: /tmp
             - name: shm
@@ -143,9 +149,12 @@ spec:
         - name: scratch
           emptyDir:
             sizeLimit: 20Gi
-        - name: tmp
+        - name: cache
           emptyDir:
-            sizeLimit: 1Gi
+            sizeLimit: 22Gi
+        - name: tmp # packing a read-only Parquet dataset buffers over 2 GiB here
+          emptyDir:
+            sizeLimit: 4Gi
         - name: shm
           emptyDir:
             medium: Memory

@@ -1,4 +1,4 @@
-# S3 may have any address.
+# S3 may have any address. An ipBlock need not match pods, so a server in this cluster has a peer of its own.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -16,8 +16,11 @@ spec:
     - to:
         - ipBlock:
             cidr: 0.0.0.0/0
+            except: [169.254.0.0/16] # metadata services
         - ipBlock:
             cidr: ::/0
+            except: ["fd00:ec2::/32"]
+        - namespaceSelector: {}
       ports:
         - port: 443
           protocol: TCP

@@ -34,6 +34,7 @@ spec:
       containers:
         - name: submit
           image: mp
+          terminationMessagePolicy: FallbackToLogsOnError # kubectl describe shows why a job was rejected
           args:
             - submit
             - --job=/etc/mp/job.yaml

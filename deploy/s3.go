@@ -1,0 +1,98 @@
+package deploy
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"path"
+	"strconv"
+	"strings"
+
+	"sigs.k8s.io/kustomize/api/types"
+	"sigs.k8s.io/kustomize/kyaml/resid"
+)
+
+const s3Scheme = "s3://"
+
+// hasBucket reports whether location has the form s3://BUCKET[/PREFIX].
+func hasBucket(location string) bool {
+	rest, ok := strings.CutPrefix(location, s3Scheme)
+	return ok && rest != "" && rest[0] != '/'
+}
+
+// checkStorage validates Checkpoints, DataStore and Endpoint.
+func (c Config) checkStorage() error {
+	switch {
+	case c.Checkpoints != "" && !hasBucket(c.Checkpoints) && !dnsLabel.MatchString(c.Checkpoints):
+		return fmt.Errorf("invalid --checkpoints %q: want s3://BUCKET/PREFIX or the name of a PersistentVolumeClaim", c.Checkpoints)
+	case c.DataStore != "" && !hasBucket(c.DataStore):
+		return fmt.Errorf("invalid --data-store %q: want s3://BUCKET/PREFIX", c.DataStore)
+	case c.Endpoint == "":
+		return nil
+	case !hasBucket(c.Checkpoints) && c.DataStore == "":
+		return fmt.Errorf("--s3-endpoint %s requires --checkpoints s3://BUCKET/PREFIX or --data-store", c.Endpoint)
+	}
+	if _, err := c.port(); err != nil {
+		return fmt.Errorf("invalid --s3-endpoint %q: want a URL such as https://s3.example:9000", c.Endpoint)
+	}
+	return nil
+}
+
+// port is that of the S3 server.
+func (c Config) port() (int, error) {
+	if c.Endpoint == "" {
+		return 443, nil
+	}
+	u, err := url.Parse(c.Endpoint)
+	switch {
+	case err != nil:
+		return 0, err
+	case u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https":
+		return 0, errors.New("not an HTTP or HTTPS URL")
+	case u.Port() != "":
+		return strconv.Atoi(u.Port())
+	case u.Scheme == "http":
+		return 80, nil
+	}
+	return 443, nil
+}
+
+// openEndpoint makes a component's NetworkPolicy allow the port of Endpoint, and returns the variables that select it.
+func (c Config) openEndpoint(k *types.Kustomization, policy string) ([]object, error) {
+	if c.Endpoint == "" {
+		return nil, nil
+	}
+	port, err := c.port()
+	if err != nil {
+		return nil, err
+	}
+	k.Patches = append(k.Patches, types.Patch{
+		Target: &types.Selector{ResId: resid.ResId{Gvk: resid.Gvk{Kind: "NetworkPolicy"}, Name: policy}},
+		Patch:  fmt.Sprintf(`[{"op": "replace", "path": "/spec/egress/0/ports/0/port", "value": %d}]`, port),
+	})
+	return []object{{"name": "AWS_ENDPOINT_URL", "value": c.Endpoint}}, nil
+}
+
+// addDataStore lets workers download datasets from S3. It patches the settings, because a JobSet copies the workers' Job from them.
+func (c Config) addDataStore(settings *types.Kustomization) error {
+	if c.DataStore == "" {
+		return nil
+	}
+	settings.Components = append(settings.Components, path.Join("../..", componentFolder, "data-store"))
+	env, err := c.openEndpoint(settings, "mp-data-store")
+	if err != nil {
+		return err
+	}
+	container := object{"name": "worker", "env": append(env, object{"name": "MP_DATA_STORE", "value": c.DataStore})}
+	pod := object{"containers": []object{container}}
+	if c.Data == "" {
+		container["volumeMounts"] = []object{{"mountPath": "/data", "$patch": "delete"}}
+		pod["volumes"] = []object{{"name": "data", "$patch": "delete"}}
+		const dataArg = "/spec/template/spec/containers/0/args/3"
+		settings.Patches = append(settings.Patches, types.Patch{
+			Target: &types.Selector{ResId: resid.ResId{Gvk: resid.Gvk{Kind: "Job"}, Name: "mp-worker"}},
+			Patch:  fmt.Sprintf(`[{"op": "test", "path": %q, "value": "--data=/data"}, {"op": "remove", "path": %[1]q}]`, dataArg),
+		})
+	}
+	return add(settings, object{"apiVersion": "batch/v1", "kind": "Job", "metadata": object{"name": "mp-worker"}, "spec": object{"template": object{"spec": pod}}})
+}
