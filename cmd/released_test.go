@@ -50,6 +50,7 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 		}
 		t.Run("backup", func(t *testing.T) { sharedCluster(t, "restored", "restored-runs") })
 	})
+	t.Run("941b02d", filesOf941b02d)
 }
 
 // sharedCluster runs two queued jobs on a worker that gets their uploaded dataset from the coordinator. The second has the higher priority.
