@@ -146,11 +146,14 @@ func (r *leaderLoop) sweep(ctx context.Context, looks map[string]look) {
 			if ctx.Err() != nil {
 				return
 			}
+			if files.CheckpointOf(p) != "" { // PutFile records those: one without a record was pruned, and the mirror is about to delete it
+				continue
+			}
 			old, recorded := j.files[p]
 			if !recorded && (isLog(p) && now.Sub(first) < settleFor || !isLog(p) && len(j.files) >= files.MaxFilesPerJob-len(metrics.LogFiles())) {
 				continue
 			}
-			if recorded && (files.CheckpointOf(p) != "" || isPointer(p) || files.IsInput(p)) {
+			if recorded && (isPointer(p) || files.IsInput(p)) {
 				continue
 			}
 			if recorded && !contains(old.Nodes, r.c.cfg.ID) && !r.c.mirror.has(j.directory, old) {
