@@ -73,7 +73,7 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer c.mu.Unlock()
 	issue := func(source string, allowed bool, format string) {
 		if c.down || !allowed {
-			w.WriteHeader(http.StatusUnauthorized)
+			w.WriteHeader(http.StatusForbidden) // not retried
 			return
 		}
 		c.issued++
