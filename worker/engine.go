@@ -199,6 +199,8 @@ func (e *engine) settle(ctx context.Context, o assignment, err error) error {
 	switch {
 	case err == nil, ctx.Err() != nil && (broken || errors.Is(err, context.Canceled)): // a newer view is why it broke
 		return nil
+	case e.leaveDamaged(o, err):
+		return nil
 	case errors.As(err, &notFinite):
 		return e.diverged(o, notFinite)
 	case errors.Is(err, optim.ErrScaleCollapsed):

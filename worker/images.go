@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -55,4 +56,15 @@ func (c ClusterConfig) packPeers(leader *client.Client, self *peerServer) func(c
 		}
 		return peers, err
 	}
+}
+
+// leaveDamaged gives up the job if err is damage to a pack that the library replaces, and reports whether it did. The damaged batch was never
+// used, so the job continues as after the loss of this worker.
+func (e *engine) leaveDamaged(o assignment, err error) bool {
+	if e.lease == nil || !e.library.Replaces(err) {
+		return false
+	}
+	e.leaveJob()
+	e.fault(o, errors.New("its copy of the dataset is damaged, and it is getting another"))
+	return true
 }

@@ -3,6 +3,7 @@
 package loader
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -41,6 +42,12 @@ type Sized interface {
 	Side() int
 	// Read writes the records of images ids to to, one after another. It is for those whose Records returns nil.
 	Read(ids []int32, to []byte) error
+}
+
+// mapped are Images in a file, which can be damaged at any time.
+type mapped interface {
+	// Recheck verifies images after they were read.
+	Recheck(ids []int32) error
 }
 
 // Config says what a Loader delivers.
@@ -273,7 +280,11 @@ func (l *Loader) fillAll() {
 			return
 		case b := <-l.work:
 			l.c.Stage.Emptied(b.room)
-			if b.err = l.fill(b); b.err == nil {
+			b.err = l.fill(b)
+			if images, ok := l.c.Images.(mapped); ok && !b.IsResident() {
+				b.err = cmp.Or(images.Recheck(b.IDs), b.err) // damage also explains an image that cannot be decoded
+			}
+			if b.err == nil {
 				b.err = l.c.Stage.Filled(b.Records)
 			}
 			b.ready <- struct{}{}

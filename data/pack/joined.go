@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"cmp"
 	"strconv"
 
 	"golang.org/x/sys/unix"
@@ -89,14 +90,21 @@ func (j *Joined) Label(id int) int {
 }
 
 // Check is Pack.Check.
-func (j *Joined) Check(ids []int32) error {
+func (j *Joined) Check(ids []int32) error { return j.checkRecords(ids, false) }
+
+// Recheck is Pack.Recheck.
+func (j *Joined) Recheck(ids []int32) error { return j.checkRecords(ids, true) }
+
+func (j *Joined) checkRecords(ids []int32, again bool) error {
+	var train, extra []int32
 	for _, id := range ids {
-		p, i := j.locate(id)
-		if err := p.Check([]int32{i}); err != nil {
-			return err
+		if p, i := j.locate(id); p == j.train {
+			train = append(train, i)
+		} else {
+			extra = append(extra, i)
 		}
 	}
-	return nil
+	return cmp.Or(j.train.checkRecords(train, again), j.extra.checkRecords(extra, again))
 }
 
 // Read is Pack.Read.

@@ -3,6 +3,7 @@
 package pack
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 	"sync/atomic"
 
 	"golang.org/x/sys/unix"
@@ -49,18 +51,22 @@ type Decoder interface {
 // Pack is an opened pack: the images of one split, memory-mapped and read-only. Opening verifies the header and the
 // class names by their checksums, and the size of the file: a cost that does not depend on the number of images. Each
 // record's checksum covers its pixels, label and name; Check verifies a record the first time it is asked for and remembers,
-// so that a loader does so once per run, and Verify goes over everything, to the last bit of the file. All methods but Close
+// Recheck finds damage after that, and Verify goes over everything, to the last bit of the file. All methods but Close
 // may be called from any number of goroutines. The slices that methods return are windows into the mapping: never write to
 // them, nor use them after Close.
 type Pack struct {
-	path    string
-	file    *os.File
-	raw     []byte // the whole file
-	h       packHeader
-	classes []string
-	checked []atomic.Uint32 // a bit a record that was found good
-	made    made            // of which files, as far as that is known
-	beside  func()          // ends what goes on beside the use of the pack, and waits for it; nil: nothing does
+	path     string
+	file     *os.File
+	raw      []byte // the whole file
+	h        packHeader
+	classes  []string
+	checked  []atomic.Uint32       // a bit a record that was found good
+	complete atomic.Bool           // see Checked
+	damage   atomic.Pointer[error] // see Damage
+	labels   func() []byte         // a copy from their first use, which later damage to the file cannot change
+	headSum  [sha256.Size]byte
+	made     made   // of which files, as far as that is known
+	beside   func() // ends what goes on beside the use of the pack, and waits for it; nil: nothing does
 }
 
 // Open maps the pack at path. Errors are ErrData and say what to do.
@@ -140,6 +146,8 @@ func parsePack(path string, raw []byte) (*Pack, error) {
 	if p.classes, err = parseClasses(p.section(p.h.classes), p.h.classCount); err != nil {
 		return nil, err
 	}
+	p.headSum = sha256.Sum256(raw[:packPage])
+	p.labels = sync.OnceValue(func() []byte { return bytes.Clone(p.section(p.h.labels)) })
 	p.checked = make([]atomic.Uint32, (p.h.count+31)/32)
 	return p, nil
 }
@@ -189,12 +197,12 @@ func (p *Pack) Classes() []string { return p.classes }
 func (p *Pack) Hash() [32]byte { return p.h.hash }
 
 // HeadSum identifies the pack's file: those with the same have the same bytes.
-func (p *Pack) HeadSum() [sha256.Size]byte { return sha256.Sum256(p.raw[:packPage]) }
+func (p *Pack) HeadSum() [sha256.Size]byte { return p.headSum }
 
 // Label returns the class of image i, -1 where it is unknown.
 func (p *Pack) Label(i int) int {
 	p.mustHold(i)
-	return int(int32(binary.LittleEndian.Uint32(p.section(p.h.labels)[4*i:])))
+	return int(int32(binary.LittleEndian.Uint32(p.labels()[4*i:])))
 }
 
 // Name returns the name of image i in its list, such as val/00000001.jpg.
@@ -288,42 +296,6 @@ func between(ends []byte, i int) (from, to uint64) {
 		from = binary.LittleEndian.Uint64(ends[8*i-8:])
 	}
 	return from, binary.LittleEndian.Uint64(ends[8*i:])
-}
-
-// Check verifies those of the images ids that no call of Check or Verify has found good before. The error is ErrData and
-// names pack, record and image.
-func (p *Pack) Check(ids []int32) error {
-	for _, id := range ids {
-		p.mustHold(int(id))
-		word, bit := &p.checked[id/32], uint32(1)<<(id%32)
-		if word.Load()&bit != 0 {
-			continue
-		}
-		if err := p.checkRecord(int(id)); err != nil {
-			return err
-		}
-		word.Or(bit)
-	}
-	return nil
-}
-
-func (p *Pack) checkRecord(i int) error {
-	fail := func(why string) error {
-		return data.Errorf("pack %s is damaged: record %d (%s) %s; rebuild the pack with `mp data pack`", p.path, i, p.Name(i), why)
-	}
-	name, err := p.name(i)
-	if err != nil {
-		return fail(err.Error())
-	}
-	label := p.Label(i)
-	want := binary.LittleEndian.Uint32(p.section(p.h.sums)[4*i:])
-	if got := recordSum(int32(label), name, p.stored(i)); got != want {
-		return fail(fmt.Sprintf("has checksum %08x, not %08x", got, want))
-	}
-	if label < -1 || label >= len(p.classes) {
-		return fail(fmt.Sprintf("has label %d of %d classes", label, len(p.classes)))
-	}
-	return nil
 }
 
 // recordSum is the CRC-32C of a record: label as int32, name, a zero byte, and what the pack keeps of the image.

@@ -176,6 +176,36 @@ func TestCheckFindsDamageOnFirstUse(t *testing.T) {
 	}
 }
 
+func TestDamageAfterTheFirstUse(t *testing.T) {
+	for name, damage := range map[string]func(f *os.File, p *Pack) error{
+		"a pixel": func(f *os.File, p *Pack) error {
+			_, err := f.WriteAt([]byte{^p.Record(1)[5]}, int64(p.h.records.at)+data.RecordBytes+5)
+			return err
+		},
+		"truncation": func(f *os.File, _ *Pack) error { return f.Truncate(0) },
+		"truncation during a check": func(f *os.File, p *Pack) error {
+			defer p.file.Close() // hides the size
+			return f.Truncate(0)
+		},
+	} {
+		path := testPack(t, 3)
+		p := must(Open(path))
+		defer p.Close()
+		f := must(os.OpenFile(path, os.O_RDWR, 0))
+		defer f.Close()
+		label := p.Label(2)
+		if err := errors.Join(p.CheckAll(t.Context()), damage(f, p)); err != nil {
+			t.Fatal(err)
+		}
+		if err := p.Recheck([]int32{1}); !errors.Is(err, ErrDamaged) || !errors.Is(err, data.ErrData) {
+			t.Errorf("%s: Recheck returns %v, want ErrDamaged", name, err)
+		}
+		if p.Check([]int32{0}) == nil || p.Damage() == nil || p.Label(2) != label {
+			t.Errorf("%s: the pack must stay damaged, and keep its labels", name)
+		}
+	}
+}
+
 func TestOpenPackRefuses(t *testing.T) {
 	good, err := os.ReadFile(testPack(t, 2))
 	if err != nil {

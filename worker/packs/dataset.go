@@ -41,6 +41,11 @@ func (d *Dataset) close() {
 	}
 }
 
+// packs returns those that are set.
+func (d *Dataset) packs() []*pack.Pack {
+	return slices.DeleteFunc([]*pack.Pack{d.Train, d.Val, d.Extra}, func(p *pack.Pack) bool { return p == nil })
+}
+
 // keyOfDataset identifies a job's dataset; empty: the job takes the worker's.
 func keyOfDataset(m *mppb.Dataset) string {
 	return m.GetTrainSha256() + m.GetValSha256() + m.GetExtraSha256()
@@ -57,8 +62,10 @@ func (c Config) open(ctx context.Context, local Dataset, m *mppb.Dataset) (*Data
 		hash  string
 	}
 	if keyOfDataset(m) == "" {
-		if local.Train != nil {
+		if local.Train != nil && local.damage() == nil {
 			return &Dataset{Train: local.Train, Val: local.Val}, nil
+		} else if local.Train != nil { // the peers' own dataset may be another
+			m = (&Dataset{Train: local.Train, Val: local.Val}).Describe()
 		} else if c.Peers == nil {
 			return nil, errNotCached
 		}
@@ -113,7 +120,7 @@ func (c Config) openSet(ctx context.Context, d *Dataset) (map[data.Split]*pack.P
 	if opened := openAll(folder, want, d, release); opened != nil {
 		return opened, nil
 	}
-	return nil, fmt.Errorf("the packs in %s cannot be opened; remove them with `mp data packs`", folder)
+	return nil, fmt.Errorf("the packs in %s were removed or damaged after their download", folder)
 }
 
 // openAll returns nil, and calls release, unless the folder has every pack.

@@ -47,8 +47,8 @@ type download struct {
 // run takes the pack in, unless it is here, and checks it to the last bit.
 func (d *download) run(ctx context.Context, path string) error {
 	for {
-		if d.there(path) {
-			return nil
+		if d.there(ctx, path) || ctx.Err() != nil {
+			return ctx.Err()
 		}
 		a, err := transfer.OpenArrival(path, int64(d.file.Size), [sha256.Size]byte(d.file.HeadSha256))
 		if err == nil {
@@ -65,14 +65,14 @@ func (d *download) run(ctx context.Context, path string) error {
 	}
 }
 
-// there says whether an earlier call, or another worker, has brought the pack.
-func (d *download) there(path string) bool {
+// there says whether an earlier call, or another worker, has brought the pack, and it is intact.
+func (d *download) there(ctx context.Context, path string) bool {
 	p, err := pack.Open(path)
 	if err != nil {
 		return false
 	}
 	defer p.Close()
-	return p.HeadSum() == [sha256.Size]byte(d.file.HeadSha256)
+	return p.HeadSum() == [sha256.Size]byte(d.file.HeadSha256) && p.CheckAll(ctx) == nil
 }
 
 func (d *download) take(ctx context.Context, a *transfer.Arrival) error {
@@ -86,16 +86,24 @@ func (d *download) take(ctx context.Context, a *transfer.Arrival) error {
 		return fmt.Errorf("%w; the partial download is kept and will be resumed", err)
 	}
 	return a.Complete(func(part string) error {
-		p, err := pack.Open(part)
-		if err != nil {
-			return err
+		if err := d.verify(part); err != nil {
+			d.Logger.Debug("invalid download", "reason", err) // its advice is for local packs
+			return errBadCopy
 		}
-		defer p.Close()
-		if p.Hash() != [sha256.Size]byte(d.file.Sha256) {
-			return errors.New("the downloaded pack does not have the expected hash")
-		}
-		return p.Verify()
+		return nil
 	})
+}
+
+func (d *download) verify(path string) error {
+	p, err := pack.Open(path)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	if p.Hash() != [sha256.Size]byte(d.file.Sha256) {
+		return errors.New("the downloaded pack does not have the expected hash")
+	}
+	return p.Verify()
 }
 
 // gather has several sources send pieces until none is missing. A store comes before peers, which have other work.

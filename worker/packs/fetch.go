@@ -26,6 +26,9 @@ type Config struct {
 	Want    Hashes
 	Catalog *Catalog // for wanted packs that no peer has; may be nil
 
+	// LocalOnly is for the workers of `mp train`, whose packs have no other source: a Library neither checks nor replaces them.
+	LocalOnly bool
+
 	Cache    *Cache
 	Progress func(done, total int64) // bytes, those of earlier tries included; nil: nobody asks
 	Logger   *slog.Logger
@@ -53,6 +56,14 @@ const (
 // Fetch downloads packs from several sources at once, and returns their folder, which the cache keeps until release. It resumes where an earlier
 // call stopped. It gives up when ctx ends, when the packs do not fit, and, unless they are Stored, when no peer sends them.
 func Fetch(ctx context.Context, c Config) (folder string, release func(), err error) {
+	if folder, release, err = c.fetch(ctx); errors.Is(err, errBadCopy) {
+		c.Logger.Warn("a source has a damaged copy of the dataset; trying one at a time", "reason", err)
+		return c.fetchFromEach(ctx)
+	}
+	return folder, release, err
+}
+
+func (c Config) fetch(ctx context.Context) (folder string, release func(), err error) {
 	offer, err := c.look(ctx)
 	if errors.Is(err, errNoSource) && c.Catalog != nil && c.Want != nil {
 		if c.Stored, err = c.Catalog.find(ctx, c.Want); err == nil {
@@ -89,6 +100,14 @@ type offer struct {
 
 func (o offer) key() string {
 	return string(o.files[data.Train].GetHeadSha256()) + string(o.files[data.Val].GetHeadSha256())
+}
+
+func (o offer) hashes() Hashes {
+	all := Hashes{}
+	for split, f := range o.files {
+		all[split] = f.Sha256
+	}
+	return all
 }
 
 // possible says whether a description can be that of a pack.

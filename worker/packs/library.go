@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"mp/data/pack"
 	"mp/protocol/mppb"
 )
 
@@ -30,12 +31,15 @@ type Library struct {
 
 // shelf is one dataset.
 type shelf struct {
-	data    *mppb.Dataset
-	open    *Dataset // nil: not yet
-	waiting string   // why not
-	yields  bool     // it is closed as soon as no replica uses it
-	retry   time.Time
-	cancel  context.CancelFunc // of its download
+	data       *mppb.Dataset
+	open       *Dataset // nil: not yet
+	waiting    string   // why not
+	yields     bool     // it is closed as soon as no replica uses it
+	retry      time.Time
+	damaged    error              // why its last copy was discarded; nil: none was
+	checking   context.CancelFunc // nil: no check is running
+	checkStart time.Time          // when that started
+	cancel     context.CancelFunc // of its download
 }
 
 // Lease is a dataset that a replica uses. It is not evicted before Release.
@@ -53,6 +57,7 @@ type Lease struct {
 const (
 	reviewEvery   = time.Second
 	yieldFor      = 10 * time.Second // before a dataset that gave way is opened again
+	badCopyFor    = time.Minute      // before a dataset whose only copies are damaged is downloaded again
 	firstPatience = 30 * time.Second // it doubles each time, because jobs that cannot start would evict each other forever
 )
 
@@ -108,6 +113,11 @@ func (l *Library) Acquire(ctx context.Context, job string, data *mppb.Dataset) (
 // Release ends the lease.
 func (l *Library) Release() { l.change(func() { l.lease = nil }) }
 
+// Replaces reports whether err is the damage of a pack that the library gets again once its lease is released.
+func (l *Library) Replaces(err error) bool {
+	return errors.Is(err, pack.ErrDamaged) && !l.config.LocalOnly
+}
+
 // SetIdle records whether the worker is outside of all views.
 func (l *Library) SetIdle(idle bool) {
 	l.change(func() {
@@ -121,13 +131,13 @@ func (l *Library) SetIdle(idle bool) {
 
 // Run prepares datasets until ctx ends.
 func (l *Library) Run(ctx context.Context) {
-	var downloads sync.WaitGroup
-	defer downloads.Wait()
+	var running sync.WaitGroup
+	defer running.Wait()
 	tick := time.NewTicker(reviewEvery)
 	defer tick.Stop()
 	for ctx.Err() == nil {
-		if download := l.review(ctx); download != nil {
-			downloads.Go(download)
+		for _, task := range l.review(ctx) {
+			running.Go(task)
 		}
 		select {
 		case <-l.wake:
@@ -171,8 +181,8 @@ func (l *Library) wanted() (all []*shelf) {
 	return all
 }
 
-// review opens what is on this machine, closes what is not needed, reports, and returns the download to start, if any.
-func (l *Library) review(ctx context.Context) (download func()) {
+// review opens what is on this machine, closes what is not needed, reports, and returns the checks and the download to start.
+func (l *Library) review(ctx context.Context) (tasks []func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wanted := l.wanted()
@@ -184,15 +194,27 @@ func (l *Library) review(ctx context.Context) (download func()) {
 			s.close()
 			s.yields, s.retry, s.waiting = false, time.Now().Add(yieldFor), "another job's dataset needs the space in the cache"
 		}
-		if s.open == nil && s != l.loading && !time.Now().Before(s.retry) {
-			s.open, _ = Config{Cache: l.config.Cache}.open(ctx, l.local, s.data)
+		if s.open != nil && !l.leased(s) && l.discardIfDamaged(s, s.open) {
+			s.open = nil
 		}
-		if s.open == nil && next == nil && !time.Now().Before(s.retry) {
+		if s.due() && s != l.loading {
+			d, err := Config{Cache: l.config.Cache}.open(ctx, l.local, s.data)
+			if err == nil && !d.checked() && !l.config.LocalOnly {
+				tasks = append(tasks, l.check(ctx, s, d))
+			} else {
+				s.open = d
+			}
+		}
+		if s.due() && next == nil {
 			next = s
 		}
 	}
 	for key, s := range l.shelves {
-		if !slices.Contains(wanted, s) && s != l.loading {
+		switch {
+		case slices.Contains(wanted, s) || s == l.loading:
+		case s.checking != nil:
+			s.checking()
+		default:
 			s.close()
 			delete(l.shelves, key)
 		}
@@ -201,7 +223,7 @@ func (l *Library) review(ctx context.Context) (download func()) {
 	if l.loading != nil && (!slices.Contains(wanted, l.loading) || next != nil && next != l.loading && next.retry.IsZero()) {
 		l.loading.cancel()
 	} else if l.loading == nil && next != nil {
-		download = l.download(ctx, next)
+		tasks = append(tasks, l.download(ctx, next))
 	}
 	if x := l.lease; x != nil && x.Dataset == nil {
 		if x.Dataset = l.shelves[keyOfDataset(x.need.Data)].open; x.Dataset != nil {
@@ -209,7 +231,46 @@ func (l *Library) review(ctx context.Context) (download func()) {
 		}
 	}
 	l.publish()
-	return download
+	return tasks
+}
+
+// due reports whether it is time to open or download the dataset.
+func (s *shelf) due() bool { return s.open == nil && s.checking == nil && !time.Now().Before(s.retry) }
+
+// leased reports whether a replica reads the shelf's packs.
+func (l *Library) leased(s *shelf) bool { return l.lease != nil && l.lease.Dataset == s.open }
+
+// check returns a task that puts d on its shelf if it is intact.
+func (l *Library) check(ctx context.Context, s *shelf, d *Dataset) func() {
+	ctx, s.checking = context.WithCancel(ctx)
+	s.checkStart = time.Now()
+	return func() {
+		err := d.check(ctx)
+		l.change(func() {
+			s.checking()
+			if s.checking = nil; err == nil {
+				s.open, s.damaged = d, nil
+			} else if !l.discardIfDamaged(s, d) {
+				d.close()
+			}
+		})
+	}
+}
+
+// discardIfDamaged closes a damaged dataset and removes it from the cache, so that the next review downloads it.
+func (l *Library) discardIfDamaged(s *shelf, d *Dataset) bool {
+	damage := d.damage()
+	if !l.Replaces(damage) {
+		return false
+	}
+	l.config.Logger.Warn("discarding a damaged copy of a dataset; getting it again", "reason", damage)
+	l.config.Cache.discardDamaged(d)
+	d.close()
+	if s.damaged != nil { // twice in a row
+		s.retry = time.Now().Add(askEvery)
+	}
+	s.damaged, s.waiting = damage, ""
+	return true
 }
 
 func (l *Library) publish() {
@@ -218,6 +279,9 @@ func (l *Library) publish() {
 		switch s := l.shelves[keyOfDataset(n.Data)]; {
 		case s.open != nil:
 			all = append(all, &mppb.Prepared{Job: n.Job, Data: s.open.Describe()})
+		case s.checking != nil && time.Since(s.checkStart) < reviewEvery: // without an answer, the job keeps its place in the queue
+		case s.checking != nil:
+			all = append(all, &mppb.Prepared{Job: n.Job, Waiting: "checking the dataset"})
 		case s.waiting == "":
 			all = append(all, &mppb.Prepared{Job: n.Job, Waiting: "downloading the dataset"})
 		default:
@@ -238,22 +302,35 @@ func (l *Library) download(ctx context.Context, s *shelf) func() {
 	}
 	return func() {
 		d, err := c.open(ctx, l.local, s.data)
+		if err == nil {
+			err = d.check(ctx)
+		}
 		l.change(func() {
-			if err == nil {
+			switch {
+			case err == nil:
 				c.Logger.Info("downloaded a dataset", "cache", c.Cache.Dir)
-			} else if ctx.Err() == nil {
+				s.open, s.damaged = d, nil
+			case d == nil && ctx.Err() == nil:
 				l.failed(s, err)
+			case d != nil && !l.discardIfDamaged(s, d):
+				d.close()
 			}
 			s.cancel()
-			s.open, l.loading = d, nil
+			l.loading = nil
 		})
 	}
 }
 
 // failed schedules another attempt. If the cache is full, less urgent datasets give way; if the worker stays idle, all do.
 func (l *Library) failed(s *shelf, err error) {
-	s.retry = time.Now().Add(askEvery)
-	if text := "cannot get the dataset: " + err.Error(); text != s.waiting {
+	if s.retry = time.Now().Add(askEvery); errors.Is(err, errBadCopy) {
+		s.retry = time.Now().Add(badCopyFor)
+	}
+	text := "cannot get the dataset: " + err.Error()
+	if l.local.damage() != nil && s.damaged != nil {
+		text += " (" + s.damaged.Error() + ", and restart this worker)"
+	}
+	if text != s.waiting {
 		s.waiting = text
 		l.config.Logger.Warn(text)
 	}

@@ -37,7 +37,7 @@ func NewServer(all ...*pack.Pack) *Server {
 // Pack implements mppb.ImagesServer.
 func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.PackPart]) error {
 	p := s.find(r)
-	if p == nil {
+	if p == nil || p.Check(nil) != nil {
 		if p = s.open(r); p == nil {
 			return status.Errorf(codes.NotFound, "no matching pack of %s images", r.Split)
 		}
@@ -101,7 +101,7 @@ func search(dir string, r *mppb.PackRequest) *pack.Pack {
 }
 
 func matches(p *pack.Pack, r *mppb.PackRequest) bool {
-	if p == nil {
+	if p == nil || p.Damage() != nil {
 		return false
 	}
 	hash, head := p.Hash(), p.HeadSum()

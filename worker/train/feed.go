@@ -37,12 +37,16 @@ func keyOf(images loader.Images) ops.RecordsKey {
 // keepImages copies the training and validation images to a GPU that has room for them. Close frees them.
 func (r *Replica) keepImages(ctx context.Context) error {
 	for _, p := range []*pack.Pack{r.Train, r.Val} {
-		kept, err := r.Device.Keep(ctx, p.Hash(), p.Records())
-		if err != nil {
+		if err := p.Check(nil); err != nil {
 			return err
 		}
+		kept, err := r.Device.Keep(ctx, p.Hash(), p.Records())
 		if kept {
 			r.resident = append(r.resident, p.Hash())
+			err = p.CheckAll(ctx) // after the copy, which no loader checks again
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return nil

@@ -1,0 +1,47 @@
+package testcluster
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/internal/glob"
+	"mp/job"
+	"mp/protocol/mppb"
+	"mp/worker"
+	"mp/worker/packs"
+)
+
+// A cached pack is overwritten in the second epoch, when all its images have been checked once. The worker downloads it again.
+func TestDamageDuringTrainingChangesNoWeights(t *testing.T) {
+	t.Parallel()
+	s := Spec(t, job.ModelSimpleNet, 3)
+	s.ImageSize, s.ValSize, s.Shards, s.Pictures = "32", "32", 2, false
+	k, cache := New(t, Config{}), &packs.Cache{Dir: t.TempDir()}
+	k.Start("source")
+	want := k.Finish(k.Submit(s))
+	k.Start("cached", func(c *worker.Config) { c.Train, c.Val, c.Cache = nil, nil, cache })
+	k.Workers(2)
+	k.At(5, func() {
+		paths, err := glob.In(cache.Dir, filepath.Join("*", "train.pack"))
+		if err != nil || len(paths) != 1 {
+			t.Errorf("the cache has %v, %v", paths, err)
+			return
+		}
+		f, err := os.OpenFile(paths[0], os.O_WRONLY, 0)
+		if err == nil {
+			half := k.train.Size() / 2
+			_, err = f.WriteAt(make([]byte, half), half)
+		}
+		if err := errors.Join(err, f.Close()); err != nil {
+			t.Error(err)
+		}
+	})
+	id := k.submitWith(s, &mppb.SubmitRequest{Data: (&packs.Dataset{Train: k.train, Val: k.val}).Describe(), MinWorkers: 2})
+	SameBits(t, id, k.Finish(id), want)
+	if text := k.Story(id); strings.Contains(text, "rolled back") {
+		t.Errorf("the other worker had the state:\n%s", text)
+	}
+}
