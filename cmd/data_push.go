@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"mp/checkpoint/s3"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/data/pack"
@@ -41,11 +42,15 @@ func newDataPush(e *cli.Env) *cobra.Command {
 }
 
 // imageStore opens a prefix of a bucket.
-func imageStore(e *cli.Env, where string) (packs.Store, error) {
+func imageStore(e *cli.Env, where string) (packs.FolderStore, error) {
 	if !strings.HasPrefix(where, "s3://") {
 		return nil, fmt.Errorf("%w: invalid dataset location %q: expected s3://BUCKET/PREFIX", job.ErrConfig, where)
 	}
-	return server.OpenStore(e.Lookup, where)
+	store, err := server.OpenStore(e.Lookup, where)
+	if err != nil {
+		return nil, err
+	}
+	return store.(*s3.Store), nil
 }
 
 func pushData(ctx context.Context, e *cli.Env, dir, to string, o cli.PackOptions) error {

@@ -38,7 +38,7 @@ type Config struct {
 type Hashes map[data.Split][]byte
 
 // errNoSource is returned by Fetch when no peer has the images.
-var errNoSource = errors.New("no worker or coordinator serves it; start a worker with --data DIR, or submit the job with its dataset")
+var errNoSource = errors.New("no worker or coordinator serves it")
 
 // Splits are those that a worker needs.
 var Splits = []data.Split{data.Train, data.Val}

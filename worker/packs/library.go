@@ -327,6 +327,9 @@ func (l *Library) failed(s *shelf, err error) {
 		s.retry = time.Now().Add(badCopyFor)
 	}
 	text := "cannot get the dataset: " + err.Error()
+	if errors.Is(err, errNoSource) {
+		text += "; submit the job with its dataset and without --upload=false, or start a worker with that dataset as --data"
+	}
 	if l.local.damage() != nil && s.damaged != nil {
 		text += " (" + s.damaged.Error() + ", and restart this worker)"
 	}

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
@@ -141,15 +140,13 @@ func TestALibraryFindsEachJobsDatasetInAStore(t *testing.T) {
 	t.Parallel()
 	own, a, b, lost, dir := tiny(t, 1), tiny(t, 2), tiny(t, 3), tiny(t, 4), t.TempDir()
 	for folder, d := range map[string]Dataset{"": a, "lab/b": b} {
-		if _, err := Push(t.Context(), checkpoint.NewFolder(filepath.Join(dir, folder)), []*pack.Pack{d.Train, d.Val}, func(int64, int64) {}); err != nil {
-			t.Fatal(err)
-		}
+		newBucket(dir).push(t, folder, d)
 	}
 	if err := os.WriteFile(filepath.Join(dir, "lab", indexKey), []byte(`["of another program"]`), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	c := cluster{}.config(&Cache{Dir: t.TempDir()})
-	c.Catalog = &Catalog{Store: checkpoint.NewFolder(dir), Name: "the bucket"}
+	c.Catalog = &Catalog{Store: newBucket(dir), Name: "the bucket"}
 	l, half := startLibrary(t, c, own), Dataset{Train: b.Train, Val: own.Val}
 	l.Need([]*mppb.Need{need("lost", lost), need("a", a), need("b", b), need("half", half)})
 	l.await("lost", "it is not in the bucket")
