@@ -168,13 +168,18 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 	}
 	images := packs.NewServer()
 	if o.images != "" {
-		train, val, err := cli.OpenBoth(ctx, e, o.images, o.packs)
+		own, source, err := dataSource{"--serve-data", o.images, o.packs}.open(ctx, e)
 		if err != nil {
 			return fmt.Errorf("--serve-data: %w", err)
 		}
-		defer train.Close()
-		defer val.Close()
-		images = packs.NewServer(train, val)
+		defer source.Close()
+		if own.Train != nil {
+			defer own.Train.Close()
+			defer own.Val.Close()
+		}
+		images = packs.NewServer(own.Train, own.Val)
+		derived := filepath.Join(filepath.Dir(files.DatasetsDir(o.config.RunsDir)), "derived")
+		images.Supplier = packs.NewSupplier(source, &packs.Cache{Dir: derived, Limit: o.config.DatasetBytes})
 	}
 	images.Dir, o.config.Images = files.DatasetsDir(o.config.RunsDir), images
 	base, err := server.SetUpCA(ctx, &server.CAConfig{Coordinator: &o.config, DataDir: o.dataDir, NATSListen: o.natsPort, Trust: o.trust}, log)
@@ -209,6 +214,9 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 	}, func(ctx context.Context, h *server.Server) error {
 		m.Show(h.Coordinator.Alive, h.Numbers.Handler())
 		m.Watch(h.Coordinator.Ready)
+		if images.Supplier != nil {
+			defer startSupplier(ctx, images.Supplier, h.Coordinator.Jobs)()
+		}
 		if e.JSON {
 			if err := e.PrintJSON(serving{o.config.ID, h.Coordinator.Address(), server.WithoutUser(h.NATSURL), h.Page}); err != nil {
 				return err

@@ -70,7 +70,7 @@ func newWorkerCommand(e *cli.Env) *cobra.Command {
 		Short: "Run a worker on one device of this machine",
 		Long: "Run a worker on one device. It joins a cluster through any coordinator, copies the training state from other workers, and computes its part of each job.\n" +
 			"\n" +
-			"It downloads the dataset of each job from a coordinator or other workers, unless --data is that dataset. On SIGTERM it hands its work over to other workers and exits with code 85.\n" +
+			"It downloads the dataset of each job from a coordinator or other workers, or packs it from --data with the job's options. On SIGTERM it hands its work over to other workers and exits with code 85.\n" +
 			"\n" +
 			"The worker runs in a child process, which is restarted if it crashes or runs out of memory.",
 		Example: "  mp worker --gpu 0 --coordinator 10.0.0.1:7070\n  mp worker --cpu --coordinator 127.0.0.1:7070 --data photos",
@@ -254,7 +254,10 @@ func (o workerOptions) openImages(ctx context.Context, e *cli.Env, c *worker.Con
 			release = func() {}
 		}
 	case o.data != "":
-		c.Train, c.Val, err = cli.OpenBoth(ctx, e, o.data, o.packs)
+		var own packs.Dataset
+		if own, c.Source, err = (dataSource{"--data", o.data, o.packs}).open(ctx, e); err == nil {
+			c.Train, c.Val, release = own.Train, own.Val, c.Source.Close
+		}
 	}
 	return func() {
 		for _, p := range all {

@@ -26,10 +26,11 @@ func fromDataset(d membership.Dataset) *mppb.Dataset {
 		ExtraSha256: d.ExtraSHA256, ExtraImages: d.ExtraImages}
 }
 
-func fromNeeds(needs []membership.Need) *mppb.Needs {
+func fromNeeds(needs []membership.Need, packing func(job string) []byte) *mppb.Needs {
 	m := &mppb.Needs{}
 	for _, n := range needs {
-		m.Jobs = append(m.Jobs, &mppb.Need{Job: n.Job, Data: fromDataset(n.Data), Arithmetic: n.Binding.Arithmetic, TestVector: n.Binding.TestVector, Attack: n.Attack, Part: n.Part})
+		m.Jobs = append(m.Jobs, &mppb.Need{Job: n.Job, Data: fromDataset(n.Data), Arithmetic: n.Binding.Arithmetic, TestVector: n.Binding.TestVector, Attack: n.Attack, Part: n.Part,
+			Packing: packing(n.Job)})
 	}
 	return m
 }

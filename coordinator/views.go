@@ -53,6 +53,17 @@ func (r *leaderLoop) publish() {
 
 // instruct sends the workers what the last decision asks of them, if that has changed.
 func (r *leaderLoop) instruct() {
+	packings := map[string][]byte{} // so that each spec is parsed once for all workers
+	packing := func(job string) []byte {
+		if packings[job] == nil {
+			r.c.fsm.read(func(s *membership.State) {
+				if j := s.Job(job); j != nil {
+					packings[job] = mppb.Packing(j.Spec)
+				}
+			})
+		}
+		return packings[job]
+	}
 	for worker, s := range r.sessions {
 		if !s.offer.Prepares {
 			continue
@@ -60,7 +71,7 @@ func (r *leaderLoop) instruct() {
 		needs, switchTo := r.decider.Orders(worker)
 		if s.needs == nil || !slices.Equal(needs, s.needs) {
 			s.needs = append([]membership.Need{}, needs...)
-			s.send(&mppb.ToWorker{Message: &mppb.ToWorker_Needs{Needs: fromNeeds(needs)}})
+			s.send(&mppb.ToWorker{Message: &mppb.ToWorker_Needs{Needs: fromNeeds(needs, packing)}})
 		}
 		if switchTo != "" && switchTo != s.switchTo {
 			s.send(&mppb.ToWorker{Message: &mppb.ToWorker_SwitchTo{SwitchTo: switchTo}})

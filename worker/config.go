@@ -53,6 +53,7 @@ type ClusterConfig struct {
 	Scratch    string         // private folder for checkpoints in transit and large snapshots; created if missing
 	Cache      *packs.Cache   // for the datasets of jobs; nil: in Scratch
 	Catalog    *packs.Catalog // of datasets that no peer has; may be nil
+	Source     *packs.Source  // of Train and Val, from which the packs of other jobs are derived; may be nil
 	Fault      *Fault         // for drills; nil: none
 	LocalPaths bool           // jobs may name files on this machine, as those of `mp train` do
 

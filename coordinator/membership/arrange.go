@@ -141,10 +141,16 @@ func (jc *controller) collect(j *Job, going []going) {
 
 // rest makes a view in which nobody computes, unless that is so already for the same cause.
 func (jc *controller) rest(j *Job, waiting, reason, advice string) []Command {
-	if jc.v.Job == j.ID && len(jc.v.Members) == 0 && jc.v.Waiting == waiting && !jc.cut {
+	unprepared := ""
+	if waiting == "workers" {
+		unprepared = jc.unprepared(j)
+	}
+	if jc.v.Job == j.ID && len(jc.v.Members) == 0 && jc.v.Waiting == waiting && !jc.cut && unprepared == jc.lacking {
 		return nil
 	}
-	jc.settling = 0
+	if jc.settling, jc.lacking = 0, unprepared; unprepared != "" {
+		reason, advice = "waiting for workers that can train it; "+unprepared, ""
+	}
 	return jc.set(&SetView{Base: jc.v.Number, Job: j.ID, Waiting: waiting, Reason: reason, Advice: advice})
 }
 

@@ -11,7 +11,7 @@ import (
 func (jc *controller) compute(now time.Duration, s *State, j *Job, fresh bool) []Command {
 	v, t := &jc.v, jc.c.Times
 	least := jc.minWorkers(j)
-	leaver := jc.departure()
+	leaver := jc.departure(j)
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return c.leaving })
 	jc.skipStandby(now, least)
 	jc.keepOut(s, j, least)
@@ -74,7 +74,7 @@ func (jc *controller) compute(now time.Duration, s *State, j *Job, fresh bool) [
 }
 
 // departure describes the members that leave the view, or returns "".
-func (jc *controller) departure() string {
+func (jc *controller) departure(j *Job) string {
 	var moving []string
 	for _, c := range jc.candidates {
 		switch {
@@ -82,6 +82,8 @@ func (jc *controller) departure() string {
 			moving = append(moving, c.w.short())
 		case c.member && c.p.yields && len(c.p.attacks) > 0:
 			return c.p.attacks[0].Job + " borrows " + c.w.short()
+		case c.member && c.p.yields && c.p.lostDataset(j):
+			return c.w.name() + " has to get the dataset again"
 		case c.member && c.leaving:
 			return c.w.name() + " is leaving"
 		}

@@ -33,6 +33,7 @@ type controller struct {
 	standbys map[uint64]standby // by worker
 	recurs   recurrence
 	short    time.Duration // since when it has fewer workers than its minimum; 0: it has enough
+	lacking  string        // unprepared, as the newest view without members reports it
 	settling time.Duration // since when there are enough workers for the first view; 0: there are not
 	noState  time.Duration // when the last worker with the job's state was lost; 0: a worker has it
 	recorded time.Duration // when progress was last proposed

@@ -53,6 +53,20 @@ type Prepared struct {
 	Part    uint64
 }
 
+// underWay reports whether the worker is getting the dataset, as opposed to having failed to.
+func (x *Prepared) underWay() bool {
+	verb, _, _ := strings.Cut(x.Waiting, " ")
+	return verb == "downloading" || verb == "packing" || verb == "checking"
+}
+
+// reason is Waiting without its progress, which would flood the log.
+func (x *Prepared) reason() string {
+	if i := strings.LastIndex(x.Waiting, ": "); i > 0 && strings.HasSuffix(x.Waiting, "%") {
+		return x.Waiting[:i]
+	}
+	return x.Waiting
+}
+
 // maxNeeds bounds the queued jobs that a worker prepares for, not counting those that cannot start.
 const maxNeeds = 16
 
@@ -108,6 +122,22 @@ func (p *peer) prepared(j *Job) *Prepared {
 		return &p.st.Prepared[i]
 	}
 	return nil
+}
+
+// lostDataset reports whether the worker has neither the job's dataset nor its state, as after its copy was damaged.
+func (p *peer) lostDataset(j *Job) bool {
+	x := p.prepared(j)
+	return x != nil && x.Waiting != "" && !p.holds(j)
+}
+
+// unprepared names a worker that could continue a job if it had the dataset, and why it has not; empty: there is none.
+func (jc *controller) unprepared(j *Job) string {
+	for _, p := range jc.roll {
+		if p.available() && p.lostDataset(j) {
+			return p.w.name() + ": " + p.prepared(j).reason()
+		}
+	}
+	return ""
 }
 
 // data returns the dataset with which the worker would train a job, or nil if it has none.
@@ -195,7 +225,7 @@ func (l *Leader) match(now time.Duration, s *State, j *Job) (r request, options 
 	// Once the job could start, workers that are downloading its dataset count for its shards and its arithmetic.
 	if len(slices.DeleteFunc(slices.Clone(fits), func(f fit) bool { return f != ready })) >= l.minWorkers(j) {
 		for i, p := range l.roll {
-			if x := p.prepared(j); x != nil && p.available() && strings.HasPrefix(x.Waiting, "downloading") {
+			if x := p.prepared(j); x != nil && p.available() && x.underWay() {
 				fits[i] = eventual
 			}
 		}
@@ -273,11 +303,7 @@ func (l *Leader) mismatch(j *Job, b Binding) string {
 		switch {
 		case !p.available() || l.isOther(h.Version):
 		case p.deviceFit(j, b) != unfit && x != nil && x.Waiting != "":
-			text := x.Waiting
-			if i := strings.LastIndex(text, ": "); i > 0 && strings.HasSuffix(text, "%") { // progress would flood the log
-				text = text[:i]
-			}
-			return "waiting for workers that can train it; " + p.w.name() + ": " + text
+			return "waiting for workers that can train it; " + p.w.name() + ": " + x.reason()
 		case p.deviceFit(j, b) != unfit:
 			return "waiting for workers that have the job's dataset; " + p.w.name() + ": " + cmp.Or(j.Data.differs(h.Data), "it has not opened the dataset")
 		case j.MixedDevices:

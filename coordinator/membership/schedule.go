@@ -87,7 +87,7 @@ func (jc *controller) own(now time.Duration, s *State, j *Job) []int {
 	var ranked [4][]int
 	holder, best := unassigned, []uint64{0, j.saved()} // a stale state is still better than an older checkpoint
 	for i, p := range jc.roll {
-		if p.home != jc || p.st.Leaving || p.gone != "" {
+		if p.home != jc || p.st.Leaving || p.gone != "" || p.lostDataset(j) {
 			continue
 		}
 		if worth := jc.worth(p, j); slices.Compare(worth, best) > 0 {

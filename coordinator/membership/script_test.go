@@ -211,6 +211,12 @@ func (s *testCluster) do(args []string) error {
 				s.print("%s: %s", j.ID, why)
 			}
 		}
+	case "damage": // NAME HASH: it drops the job, and downloads this dataset again
+		a := s.testWorker(words[0])
+		a.options["lacks"], a.st.Job, a.st.CaughtUp, a.st.Update = words[1], "", false, 0
+		s.obey(a)
+		s.leader.Heard(s.now, a.id, a.st)
+		s.settle()
 	case "option": // NAME key=value: changes an option of worker
 		maps.Copy(s.testWorker(words[0]).options, o)
 	case "spec": // JOB

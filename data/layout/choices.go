@@ -56,15 +56,20 @@ func (c Choices) RelativeTo(dir string) Choices {
 	})
 }
 
-// Portable returns the readings that a run's choices suggest for another dataset, to be tried in order. They omit the files outside the
-// run's dataset, and prefer that dataset's own labels to a rule that would fit any folder.
-func (c Choices) Portable() []Choices {
-	c = c.withPaths(func(path string) string {
+// Inside omits the files outside the dataset.
+func (c Choices) Inside() Choices {
+	return c.withPaths(func(path string) string {
 		if filepath.IsLocal(path) {
 			return path
 		}
 		return ""
 	})
+}
+
+// Portable returns the readings that a run's choices suggest for another dataset, to be tried in order. They omit the files outside the
+// run's dataset, and prefer that dataset's own labels to a rule that would fit any folder.
+func (c Choices) Portable() []Choices {
+	c = c.Inside()
 	if c.Labels != "" && !isTable(c.Labels) {
 		return []Choices{{}, c}
 	}

@@ -27,6 +27,12 @@ type labelsError struct{ error }
 
 func (e labelsError) Unwrap() []error { return []error{e.error, ErrLabels} }
 
+// NeedsChoices reports whether an error of Open is about a folder whose images other Choices might label.
+func NeedsChoices(err error) bool {
+	unlabelled, _ := errors.AsType[unlabelledError](err)
+	return unlabelled.images > 0 || errors.Is(err, ErrLabels)
+}
+
 // reading is the state of opening one folder.
 type reading struct {
 	mounts

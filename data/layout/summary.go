@@ -250,7 +250,10 @@ func (r *Root) perClass(entries []data.Entry) string {
 }
 
 // unlabelledError is the error for a folder without any labels.
-type unlabelledError struct{ error }
+type unlabelledError struct {
+	error
+	images int
+}
 
 func (e unlabelledError) Unwrap() error { return e.error }
 
@@ -260,7 +263,7 @@ func (r *reading) unclear(p place) error {
 		return r.doubt
 	}
 	if options := r.patterns(p); options != nil {
-		return unlabelledError{r.ask(fmt.Sprintf("found %s, but neither class folders nor a label file", count(p.total, "image")), append(options, option{"labels", "FILE", "a table of images and labels"}))}
+		return unlabelledError{r.ask(fmt.Sprintf("found %s, but neither class folders nor a label file", count(p.total, "image")), append(options, option{"labels", "FILE", "a table of images and labels"})), p.total}
 	}
 	where := r.path(p.at)
 	var found string
@@ -284,7 +287,7 @@ func (r *reading) unclear(p place) error {
 	if l := r.tree.left[systemFile]; l.files > 0 {
 		found += fmt.Sprintf("; skipped %s, such as %s", count(l.files, "hidden or system item"), l.example)
 	}
-	return unlabelledError{data.Errorf("open dataset %s: %s\n%s", plain.Escape(where), plain.Escape(found), simplest(r.dir))}
+	return unlabelledError{data.Errorf("open dataset %s: %s\n%s", plain.Escape(where), plain.Escape(found), simplest(r.dir)), p.total}
 }
 
 // simplest shows the two simplest layouts.

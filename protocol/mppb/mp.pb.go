@@ -681,6 +681,7 @@ type Need struct {
 	TestVector    string                 `protobuf:"bytes,4,opt,name=test_vector,json=testVector,proto3" json:"test_vector,omitempty"` // that a worker with that arithmetic must reproduce; empty: unknown
 	Attack        bool                   `protobuf:"varint,5,opt,name=attack,proto3" json:"attack,omitempty"`                          // the worker is lent to this attack job, which has none of the fields above
 	Part          int64                  `protobuf:"varint,6,opt,name=part,proto3" json:"part,omitempty"`                              // with attack: to compute. 0: none; -1: the one that it has
+	Packing       []byte                 `protobuf:"bytes,7,opt,name=packing,proto3" json:"packing,omitempty"`                         // the options of its spec that decide its packs, as JSON. Empty from coordinators of earlier versions
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -755,6 +756,13 @@ func (x *Need) GetPart() int64 {
 		return x.Part
 	}
 	return 0
+}
+
+func (x *Need) GetPacking() []byte {
+	if x != nil {
+		return x.Packing
+	}
+	return nil
 }
 
 // Prepared is a worker's answer to a Need. There is none while it opens local packs.
@@ -4486,7 +4494,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x05probe\x18F \x01(\v2\x13.mp.v1.ProbeRequestH\x00R\x05probeB\t\n" +
 	"\amessageJ\x04\b\x04\x10\x05\"(\n" +
 	"\x05Needs\x12\x1f\n" +
-	"\x04jobs\x18\x01 \x03(\v2\v.mp.v1.NeedR\x04jobs\"\xa9\x01\n" +
+	"\x04jobs\x18\x01 \x03(\v2\v.mp.v1.NeedR\x04jobs\"\xc3\x01\n" +
 	"\x04Need\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\"\n" +
 	"\x04data\x18\x02 \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12\x1e\n" +
@@ -4496,7 +4504,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vtest_vector\x18\x04 \x01(\tR\n" +
 	"testVector\x12\x16\n" +
 	"\x06attack\x18\x05 \x01(\bR\x06attack\x12\x12\n" +
-	"\x04part\x18\x06 \x01(\x03R\x04part\"n\n" +
+	"\x04part\x18\x06 \x01(\x03R\x04part\x12\x18\n" +
+	"\apacking\x18\a \x01(\fR\apacking\"n\n" +
 	"\bPrepared\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\"\n" +
 	"\x04data\x18\x02 \x01(\v2\x0e.mp.v1.DatasetR\x04data\x12\x18\n" +

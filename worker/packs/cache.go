@@ -123,12 +123,7 @@ func nameOfSet(h Hashes) string {
 }
 
 // reserve makes room for a set by evicting the least recently used ones, and returns its folder. release must follow.
-func (c *Cache) reserve(o offer) (folder string, release func(), err error) {
-	hashes, size := Hashes{}, int64(0)
-	for split, f := range o.files {
-		hashes[split], size = f.Sha256, size+int64(f.Size)
-	}
-	name := nameOfSet(hashes)
+func (c *Cache) reserve(name string, size int64) (folder string, release func(), err error) {
 	folder = filepath.Join(c.Dir, name)
 	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
 		return "", nil, fmt.Errorf("create the dataset cache: %w; choose another folder with --cache", err)
@@ -146,6 +141,18 @@ func (c *Cache) reserve(o offer) (folder string, release func(), err error) {
 	}
 	release, err = c.use(name)
 	return folder, release, err
+}
+
+// fit is reserve for a set in use whose size was not known in advance.
+func (c *Cache) fit(name string) error {
+	all, err := c.List()
+	if i := slices.IndexFunc(all, func(e Entry) bool { return e.Name == name }); i >= 0 {
+		var release func()
+		if _, release, err = c.reserve(name, all[i].Bytes+1); err == nil { // nothing is evicted unless a byte is missing
+			release()
+		}
+	}
+	return err
 }
 
 // use keeps a set from being removed until release.

@@ -43,11 +43,8 @@ func (d *Dataset) damage() error {
 // discardDamaged removes the files of d's damaged packs that are in the cache. Other workers that have them open notice the damage themselves.
 func (c *Cache) discardDamaged(d *Dataset) {
 	for _, p := range d.packs() {
-		if p.Damage() == nil || filepath.Dir(filepath.Dir(p.Path())) != filepath.Clean(c.Dir) {
-			continue
-		}
-		opened, _ := p.File().Stat()
-		if now, err := os.Stat(p.Path()); err == nil && os.SameFile(opened, now) { // or another worker has replaced it
+		inCache := filepath.Dir(filepath.Dir(p.Path())) == filepath.Clean(c.Dir)
+		if p.Damage() != nil && inCache && isAtPath(p) { // or another worker has replaced it
 			_ = os.Remove(p.Path()) // a download overwrites it otherwise
 		}
 	}

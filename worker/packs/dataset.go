@@ -53,9 +53,9 @@ func keyOfDataset(m *mppb.Dataset) string {
 
 var errNotCached = errors.New("not in the cache")
 
-// open takes each pack of a dataset from local or the cache. Where c has Peers, it downloads the others.
-func (c Config) open(ctx context.Context, local Dataset, m *mppb.Dataset) (*Dataset, error) {
-	d := &Dataset{}
+// open takes each pack of a dataset from local or the cache. Where c has Peers, it downloads or derives the others.
+func (c Config) open(ctx context.Context, local Dataset, need *mppb.Need) (*Dataset, error) {
+	d, m := &Dataset{}, need.Data
 	type slot struct {
 		to    **pack.Pack
 		split data.Split
@@ -68,6 +68,8 @@ func (c Config) open(ctx context.Context, local Dataset, m *mppb.Dataset) (*Data
 			m = (&Dataset{Train: local.Train, Val: local.Val}).Describe()
 		} else if c.Peers == nil {
 			return nil, errNotCached
+		} else if c.Source != nil {
+			return nil, c.Source.Unreadable
 		}
 	}
 	sets := [][]slot{{{&d.Train, data.Train, m.GetTrainSha256()}, {&d.Val, data.Val, m.GetValSha256()}}}
@@ -75,6 +77,9 @@ func (c Config) open(ctx context.Context, local Dataset, m *mppb.Dataset) (*Data
 		sets = append(sets, []slot{{&d.Extra, data.Train, m.ExtraSha256}})
 	}
 	for _, set := range sets {
+		if set[0].to == &d.Extra {
+			c.Source = nil // it is not made of the same folder
+		}
 		c.Want = Hashes{}
 		for _, s := range set {
 			hash, _ := hex.DecodeString(s.hash)
@@ -85,7 +90,7 @@ func (c Config) open(ctx context.Context, local Dataset, m *mppb.Dataset) (*Data
 		if len(c.Want) == 0 {
 			continue
 		}
-		opened, err := c.openSet(ctx, d)
+		opened, err := c.openSet(ctx, d, need)
 		if err != nil {
 			d.close()
 			return nil, err
@@ -100,7 +105,7 @@ func (c Config) open(ctx context.Context, local Dataset, m *mppb.Dataset) (*Data
 }
 
 // openSet opens the packs of c.Want, and leaves closing them to d.
-func (c Config) openSet(ctx context.Context, d *Dataset) (map[data.Split]*pack.Pack, error) {
+func (c Config) openSet(ctx context.Context, d *Dataset, need *mppb.Need) (map[data.Split]*pack.Pack, error) {
 	want, name := c.Want, nameOfSet(c.Want)
 	folder := filepath.Join(c.Cache.Dir, name)
 	if name == "" {
@@ -113,7 +118,7 @@ func (c Config) openSet(ctx context.Context, d *Dataset) (map[data.Split]*pack.P
 	if c.Peers == nil {
 		return nil, errNotCached
 	}
-	folder, release, err := Fetch(ctx, c)
+	folder, release, err := c.obtain(ctx, need)
 	if err != nil {
 		return nil, err
 	}
@@ -121,6 +126,25 @@ func (c Config) openSet(ctx context.Context, d *Dataset) (map[data.Split]*pack.P
 		return opened, nil
 	}
 	return nil, fmt.Errorf("the packs in %s were removed or damaged after their download", folder)
+}
+
+// obtain puts the packs of c.Want into the cache in the cheapest way: those that exist beside the source's images, a download, or packing.
+func (c Config) obtain(ctx context.Context, need *mppb.Need) (folder string, release func(), err error) {
+	if c.Source == nil {
+		return Fetch(ctx, c)
+	}
+	d := derivation{need, c.Want, c.Cache, c.packed}
+	if folder, release, err = c.Source.derive(ctx, d, false); err == nil {
+		return folder, release, nil
+	}
+	folder, release, unserved := Fetch(ctx, c)
+	if !errors.Is(unserved, errNoSource) {
+		return folder, release, unserved
+	}
+	if folder, release, err = c.Source.derive(ctx, d, true); err != nil {
+		return "", nil, fmt.Errorf("%w, and %w", unserved, err)
+	}
+	return folder, release, nil
 }
 
 // openAll returns nil, and calls release, unless the folder has every pack.

@@ -12,6 +12,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"mp/data"
 	"mp/data/pack"
 	"mp/protocol/mppb"
@@ -25,6 +28,7 @@ type Config struct {
 	Stored  *Stored
 	Want    Hashes
 	Catalog *Catalog // for wanted packs that no peer has; may be nil
+	Source  *Source  // from which a Library derives them; may be nil
 
 	// LocalOnly is for the workers of `mp train`, whose packs have no other source: a Library neither checks nor replaces them.
 	LocalOnly bool
@@ -32,6 +36,8 @@ type Config struct {
 	Cache    *Cache
 	Progress func(done, total int64) // bytes, those of earlier tries included; nil: nobody asks
 	Logger   *slog.Logger
+
+	packed func(done, total int) // Progress of a Source, in images
 }
 
 // Hashes identify packs by content.
@@ -74,12 +80,12 @@ func (c Config) fetch(ctx context.Context) (folder string, release func(), err e
 	if err != nil {
 		return "", nil, err
 	}
-	if folder, release, err = c.Cache.reserve(offer); err != nil {
-		return "", nil, err
-	}
 	d := download{Config: c}
 	for _, f := range offer.files {
 		d.total += int64(f.Size)
+	}
+	if folder, release, err = c.Cache.reserve(nameOfSet(offer.hashes()), d.total); err != nil {
+		return "", nil, err
 	}
 	for _, split := range slices.Sorted(maps.Keys(offer.files)) {
 		d.split, d.file, d.resting = split, offer.files[split], map[string]time.Time{}
@@ -131,24 +137,30 @@ func (c Config) look(ctx context.Context) (offer, error) {
 	asking, enough := context.WithCancel(ctx)
 	defer enough()
 	found := map[string]offer{}
+	var notes []string // of coordinators that derive it
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for _, p := range peers {
 		all.Go(func() {
 			o, err := p.offer(asking, want)
+			mu.Lock()
+			defer mu.Unlock()
+			if status.Code(err) == codes.FailedPrecondition {
+				notes = append(notes, p.Address+": "+status.Convert(err).Message())
+			}
 			if err != nil {
 				c.Logger.Debug("peer does not serve the dataset", "address", p.Address, "reason", err)
 				return
 			}
-			mu.Lock()
-			defer mu.Unlock()
 			o.from = found[o.key()].from + 1
 			if found[o.key()] = o; c.Want != nil {
 				enough()
 			}
 		})
 	}
-	if all.Wait(); len(found) == 0 {
+	if all.Wait(); len(found) == 0 && len(notes) > 0 {
+		return offer{}, fmt.Errorf("%w (%s)", errNoSource, slices.Min(notes))
+	} else if len(found) == 0 {
 		return offer{}, cmp.Or(ctx.Err(), errNoSource)
 	}
 	return slices.MaxFunc(slices.Collect(maps.Values(found)), func(a, b offer) int { return cmp.Or(a.from-b.from, cmp.Compare(a.key(), b.key())) }), nil

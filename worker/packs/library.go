@@ -31,10 +31,10 @@ type Library struct {
 
 // shelf is one dataset.
 type shelf struct {
-	data       *mppb.Dataset
-	open       *Dataset // nil: not yet
-	waiting    string   // why not
-	yields     bool     // it is closed as soon as no replica uses it
+	need       *mppb.Need // of one of its jobs
+	open       *Dataset   // nil: not yet
+	waiting    string     // why not
+	yields     bool       // it is closed as soon as no replica uses it
 	retry      time.Time
 	damaged    error              // why its last copy was discarded; nil: none was
 	checking   context.CancelFunc // nil: no check is running
@@ -172,7 +172,9 @@ func (l *Library) wanted() (all []*shelf) {
 	for _, n := range needs {
 		key := keyOfDataset(n.Data)
 		if l.shelves[key] == nil {
-			l.shelves[key] = &shelf{data: n.Data}
+			l.shelves[key] = &shelf{need: n}
+		} else if l.shelves[key].need.Packing == nil { // that of a lease has none
+			l.shelves[key].need = n
 		}
 		if !slices.Contains(all, l.shelves[key]) {
 			all = append(all, l.shelves[key])
@@ -198,7 +200,7 @@ func (l *Library) review(ctx context.Context) (tasks []func()) {
 			s.open = nil
 		}
 		if s.due() && s != l.loading {
-			d, err := Config{Cache: l.config.Cache}.open(ctx, l.local, s.data)
+			d, err := Config{Cache: l.config.Cache}.open(ctx, l.local, s.need)
 			if err == nil && !d.checked() && !l.config.LocalOnly {
 				tasks = append(tasks, l.check(ctx, s, d))
 			} else {
@@ -294,21 +296,23 @@ func (l *Library) publish() {
 func (l *Library) download(ctx context.Context, s *shelf) func() {
 	ctx, s.cancel = context.WithCancel(ctx)
 	l.loading = s
-	c := l.config
-	c.Progress = func(done, total int64) {
+	c, need := l.config, s.need
+	progress := func(verb string, done, total int64) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		s.waiting = fmt.Sprintf("downloading the dataset: %d%%", 100*done/total)
+		s.waiting = fmt.Sprintf("%s the dataset: %d%%", verb, 100*done/max(total, 1))
 	}
+	c.Progress = func(done, total int64) { progress("downloading", done, total) }
+	c.packed = func(done, total int) { progress("packing", int64(done), int64(total)) }
 	return func() {
-		d, err := c.open(ctx, l.local, s.data)
+		d, err := c.open(ctx, l.local, need)
 		if err == nil {
 			err = d.check(ctx)
 		}
 		l.change(func() {
 			switch {
 			case err == nil:
-				c.Logger.Info("downloaded a dataset", "cache", c.Cache.Dir)
+				c.Logger.Info("added a dataset to the cache", "cache", c.Cache.Dir)
 				s.open, s.damaged = d, nil
 			case d == nil && ctx.Err() == nil:
 				l.failed(s, err)

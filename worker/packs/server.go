@@ -21,9 +21,10 @@ import (
 // Server gives packs to workers.
 type Server struct {
 	mppb.UnimplementedImagesServer
-	Dir   string // its packs, and those of its subfolders, are served by hash; empty: none
-	packs []*pack.Pack
-	busy  chan struct{}
+	Dir      string    // its packs, and those of its subfolders, are served by hash; empty: none
+	Supplier *Supplier // derives other packs on request; may be nil
+	packs    []*pack.Pack
+	busy     chan struct{}
 }
 
 // atOnce is how many are served at a time: the process has other work.
@@ -39,7 +40,7 @@ func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.Pa
 	p := s.find(r)
 	if p == nil || p.Check(nil) != nil {
 		if p = s.open(r); p == nil {
-			return status.Errorf(codes.NotFound, "no matching pack of %s images", r.Split)
+			return s.missing(r)
 		}
 		defer p.Close()
 	}
@@ -68,6 +69,16 @@ func (s *Server) Pack(r *mppb.PackRequest, to grpc.ServerStreamingServer[mppb.Pa
 	return nil
 }
 
+// missing returns the error for a pack that is not here, and has it derived if it can be.
+func (s *Server) missing(r *mppb.PackRequest) error {
+	if s.Supplier != nil && len(r.Sha256) > 0 {
+		if text := s.Supplier.request(r.Sha256); text != "" {
+			return status.Error(codes.FailedPrecondition, text)
+		}
+	}
+	return status.Errorf(codes.NotFound, "no matching pack of %s images", r.Split)
+}
+
 func (s *Server) find(r *mppb.PackRequest) *pack.Pack {
 	for _, p := range s.packs {
 		if matches(p, r) {
@@ -82,7 +93,11 @@ func (s *Server) open(r *mppb.PackRequest) *pack.Pack {
 	if s.Dir == "" || len(r.Sha256)+len(r.HeadSha256) == 0 {
 		return nil
 	}
-	return search(s.Dir, r)
+	p := search(s.Dir, r)
+	if p == nil && s.Supplier != nil {
+		p = search(s.Supplier.cache.Dir, r)
+	}
+	return p
 }
 
 // search opens the requested pack in dir or a subfolder; nil: there is none.

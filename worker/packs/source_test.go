@@ -1,0 +1,91 @@
+package packs
+
+import (
+	"context"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/data/layout"
+	"mp/data/pack"
+	"mp/protocol/mppb"
+)
+
+// sourceOf returns a Source of a dataset's folder that packs with --store auto, and counts how often it reads the images.
+func sourceOf(d Dataset, opened *int) *Source {
+	dir := filepath.Dir(d.Train.Path())
+	return &Source{Name: "--data here", Folders: []string{dir}, Open: func(context.Context, []byte) (pack.Packs, error) {
+		*opened++
+		root, err := layout.OpenMiniPlaces(dir)
+		return pack.Packs{Root: root}, err
+	}}
+}
+
+// repack packs a dataset's images into a folder in another encoding.
+func repack(t *testing.T, d Dataset, folder, store string) (out Dataset) {
+	t.Helper()
+	root, err := layout.OpenMiniPlaces(filepath.Dir(d.Train.Path()))
+	if err == nil {
+		out.Train, out.Val, err = pack.Packs{Root: root, Folders: []string{folder}, Store: store}.OpenBoth(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { closeAll(out.packs()) })
+	return out
+}
+
+func startWithSource(t *testing.T, s *Source, want Dataset) *testLibrary {
+	c := cluster{}.config(&Cache{Dir: t.TempDir()})
+	c.Source = s
+	l := startLibrary(t, c, Dataset{})
+	l.Need([]*mppb.Need{{Job: "job", Data: want.Describe(), Packing: []byte("{}")}})
+	return l
+}
+
+func TestASourceTriesBothEncodings(t *testing.T) {
+	t.Parallel()
+	own := tiny(t, 1)
+	want := repack(t, own, t.TempDir(), pack.StoreJPEG) // as on a machine with little memory
+	l := startWithSource(t, sourceOf(own, new(int)), want)
+	l.await("job", "")
+	l.intact("job", want)
+	if !isAtPath(own.Train) {
+		t.Error("the folder's own pack was replaced")
+	}
+}
+
+func TestASourceUsesThePacksThatItsFolderHasOrHad(t *testing.T) {
+	t.Parallel()
+	own, opened := tiny(t, 1), 0
+	s := sourceOf(own, &opened)
+	defer s.Close()
+	var now Dataset
+	s.KeepReplaced(func() { now = repack(t, own, s.Folders[0], pack.StoreJPEG) })
+	for name, want := range map[string]Dataset{"replaced": own, "present": now} {
+		t.Run(name, func(t *testing.T) {
+			l := startWithSource(t, s, want)
+			l.await("job", "")
+			l.intact("job", want)
+		})
+	}
+	if opened > 0 {
+		t.Errorf("the images were read %d times", opened)
+	}
+}
+
+func TestASourceOfOtherImagesIsNotPackedAgainAtOnce(t *testing.T) {
+	t.Parallel()
+	other, opened, cache := tiny(t, 2), 0, &Cache{Dir: t.TempDir()}
+	c := cluster{}.config(cache)
+	c.Source = sourceOf(tiny(t, 1), &opened)
+	for range 2 {
+		_, err := c.open(t.Context(), Dataset{}, &mppb.Need{Data: other.Describe(), Packing: []byte("{}")})
+		if err == nil || !strings.Contains(err.Error(), "--data here does not provide it: its val images differ") {
+			t.Errorf("got %v", err)
+		}
+	}
+	if all, _ := cache.List(); opened != 1 || len(all) > 0 {
+		t.Errorf("the images were read %d times, want once; the cache has %v", opened, all)
+	}
+}
