@@ -125,6 +125,44 @@ func TestAFolderIsWrittenAsItIsRead(t *testing.T) {
 	}
 }
 
+func TestAConversionIsRepeatedIfEitherFileChanges(t *testing.T) {
+	dir, c := folderOf(t, resNetConfig, `{"size": 224}`), Client{Converted: t.TempDir(), Note: func(string) {}}
+	writeWeights(t, dir, "resnet-18", 3, strings.Clone)
+	convert := func() (path, digest string) {
+		t.Helper()
+		m, err := c.Get(t.Context(), dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		state, err := checkpoint.Read(m.Path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return m.Path, checkpoint.Digest(state.Model)
+	}
+	changeAValue := func(path string) { // but neither the size nor the time
+		t.Helper()
+		info, _ := os.Stat(path)
+		state, err := checkpoint.Read(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		state.Model[0].Data[0]++
+		if err := errors.Join(checkpoint.Export(path, state), os.Chtimes(path, info.ModTime(), info.ModTime())); err != nil {
+			t.Fatal(err)
+		}
+	}
+	path, want := convert()
+	changeAValue(path)
+	if _, got := convert(); got != want {
+		t.Error("a damaged conversion is used")
+	}
+	changeAValue(filepath.Join(dir, weightsFile))
+	if again, got := convert(); got == want || again != path {
+		t.Error("the conversion of earlier weights is used")
+	}
+}
+
 func TestAHeadlessModelGetsAHead(t *testing.T) {
 	dir := folderOf(t, resNetConfig, `{"size": 224}`)
 	writeWeights(t, dir, "resnet-18", 3, func(name string) string {

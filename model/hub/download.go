@@ -61,7 +61,7 @@ func (r *repo) file(ctx context.Context, name string) (string, error) {
 	if text, _ := os.ReadFile(ref); r.commit == "" && r.Offline && isHex(strings.TrimSpace(string(text)), 40) {
 		r.commit = strings.TrimSpace(string(text))
 	}
-	if path := filepath.Join(r.dir, "snapshots", r.commit, name); r.commit != "" && exists(path) {
+	if path := filepath.Join(r.dir, "snapshots", r.commit, name); r.commit != "" && r.keepIfIntact(path) {
 		return path, nil
 	}
 	if r.Offline || r.commit != "" && exists(filepath.Join(r.dir, ".no_exist", r.commit, name)) {
@@ -153,7 +153,7 @@ func (r *repo) request(ctx context.Context, method, address string, offset int64
 // blob downloads a file unless the cache has it. An interrupted download resumes, in this call or a later one.
 func (r *repo) blob(ctx context.Context, address, name, etag string) error {
 	path := filepath.Join(r.dir, "blobs", etag)
-	if exists(path) {
+	if r.keepIfIntact(path) {
 		return nil
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
@@ -230,6 +230,21 @@ func (r *repo) resume(ctx context.Context, address, name string, part *os.File) 
 			return max(at-had, 0), fmt.Errorf("%w: the connection broke after %d bytes: %v", errUnreachable, at, readErr)
 		}
 	}
+}
+
+// keepIfIntact reports whether the cache has a file. It removes weights that do not have the SHA-256 that their blob is named by. Small files
+// are left alone, since people edit them.
+func (r *repo) keepIfIntact(path string) bool {
+	blob, err := filepath.EvalSymlinks(path)
+	if err != nil || !isHex(filepath.Base(blob), 64) {
+		return err == nil
+	}
+	if _, sum, err := transfer.SumFile(context.Background(), blob); err != nil || sum == filepath.Base(blob) {
+		return true // its reader reports an error
+	}
+	r.Note("discarding a damaged file in the model cache: " + blob)
+	_ = os.Remove(blob) // a download replaces it otherwise
+	return false
 }
 
 // verify compares a file with its ETag: the SHA-256 of a large file, or Git's object ID of a small one.

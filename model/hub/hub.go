@@ -16,6 +16,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/internal/badinput"
+	"mp/internal/transfer"
 	"mp/metrics"
 )
 
@@ -107,7 +108,14 @@ func (c Client) get(ctx context.Context, name string) (m Model, err error) {
 		fmt.Fprint(key, s.config, s.images, info.Size(), info.ModTime().UnixNano())
 	}
 	fmt.Fprint(key, conversion, m.Pinned)
-	if m.Path = filepath.Join(c.Converted, fmt.Sprintf("%.8x", key.Sum(nil)), filepath.Base(name)+".safetensors"); exists(m.Path) {
+	m.Path = filepath.Join(c.Converted, fmt.Sprintf("%.8x", key.Sum(nil)), filepath.Base(name)+".safetensors")
+	source := "" // a commit identifies its content
+	if remote == nil {
+		if _, source, err = transfer.SumFile(ctx, s.weights); err != nil {
+			return m, err
+		}
+	}
+	if isConversion(ctx, m.Path, source) {
 		return m, nil
 	}
 	state, err := c.convert(ctx, s)
@@ -117,5 +125,31 @@ func (c Client) get(ctx context.Context, name string) (m Model, err error) {
 	if err := os.MkdirAll(filepath.Dir(m.Path), 0o777); err != nil {
 		return m, fmt.Errorf("%w: set XDG_CACHE_HOME to a writable folder", err)
 	}
-	return m, checkpoint.Export(m.Path, state)
+	if err := checkpoint.Export(m.Path, state); err != nil {
+		return m, err
+	}
+	return m, writeFile(m.Path+stampSuffix, stampOf(ctx, m.Path, source))
+}
+
+// stampSuffix names the file with the SHA-256 of a converted model and of its source's weights. The model's path cannot have them: runs refer to it.
+const stampSuffix = ".sha256"
+
+func stampOf(ctx context.Context, converted, source string) string {
+	_, sum, _ := transfer.SumFile(ctx, converted) // an unreadable file matches no stamp
+	return sum + " " + source + "\n"
+}
+
+// isConversion reports whether a file is intact, and was converted from weights with the hash source.
+func isConversion(ctx context.Context, path, source string) bool {
+	stamp, err := os.ReadFile(path + stampSuffix)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return string(stamp) == stampOf(ctx, path, source)
+	}
+	state, err := checkpoint.Open(path) // of an earlier version, whose conversion may have needed Python
+	if err != nil {
+		return false
+	}
+	state.Close()
+	_ = writeFile(path+stampSuffix, stampOf(ctx, path, source)) // a read-only cache works without
+	return true
 }
