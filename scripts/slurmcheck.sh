@@ -159,6 +159,27 @@ for gpus in "--ntasks-per-node=2 --gpus-per-task=1" --gpus-per-task=2 "--gpus=2 
 	same "cluster-$g/runs"
 done
 
+# The workers pack photos at 128 pixels by default, and must derive the packs of a job with another size.
+python3 - <<'PY'
+import os, random, struct, zlib
+
+def chunk(kind, body):
+    return struct.pack(">I", len(body)) + kind + body + struct.pack(">I", zlib.crc32(kind + body))
+
+random.seed(1)
+for i in range(24):
+    os.makedirs(f"large/class{i % 2}", exist_ok=True)
+    rows = b"".join(b"\0" + random.randbytes(3 * 240) for _ in range(200))
+    with open(f"large/class{i % 2}/{i}.png", "wb") as file:
+        file.write(b"\x89PNG\r\n\x1a\n" + chunk(b"IHDR", struct.pack(">IIBBBBB", 240, 200, 8, 2, 0, 0, 0)) + chunk(b"IDAT", zlib.compress(rows)) + chunk(b"IEND", b""))
+PY
+job=(large "${options[@]}" --image-size 160 --cpu --batch-size 8 --epochs 1)
+g=$(sbatch --parsable --cpus-per-task=1 "$scripts/cluster.sh" "${job[@]}")
+until_ "cluster.sh completes with --image-size 160" 300 is "$g" COMPLETED
+mp train "${job[@]}" --runs alone-large --http none --quiet >/dev/null
+want=$(sum alone-large)
+same "cluster-$g/runs"
+
 job=(photos "${options[@]}" --cpu --batch-size 8 --epochs "${EPOCHS:-12}")
 one=(--cpus-per-task=1) several=(--gpus-per-task=0 --cpus-per-task=1)
 mp train "${job[@]}" --runs alone --http none --quiet >/dev/null
