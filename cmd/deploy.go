@@ -118,6 +118,10 @@ func checkJobFile(path string, content []byte) error {
 	if s.ClassWeightsFile() != "" {
 		return fmt.Errorf("%w: job file %s: class-weights %s: the cluster cannot read local files: write the weights inline, in quotes: '{\"beach\": 1.5, \"forest\": 1}'", job.ErrConfig, path, s.ClassWeights)
 	}
+	namesDataset := s.Data != "" && s.Data != cli.ImagesOfTheCluster
+	if namesDataset && !strings.HasPrefix(filepath.Clean(s.Data)+"/", "/data/") {
+		return fmt.Errorf("%w: job file %s: data %s: the cluster cannot read local files: remove `data:` to train on --data, or write /data/NAME", job.ErrConfig, path, s.Data)
+	}
 	files := []string{s.Init, s.Resume}
 	if job.Exported(s.Model) {
 		files = append(files, s.Model)

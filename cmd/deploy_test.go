@@ -297,7 +297,7 @@ func TestUnitsFitTheProgram(t *testing.T) {
 func TestRenderPrintsAndWrites(t *testing.T) {
 	dir := t.TempDir()
 	jobFile := filepath.Join(dir, "job.yaml")
-	if err := os.WriteFile(jobFile, []byte("model: simplenet\nepochs: 2\n"), 0o644); err != nil {
+	if err := os.WriteFile(jobFile, []byte("model: simplenet\nepochs: 2\ndata: /data/photos\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	code, text, stderr := callMain("deploy", "render", "--workers", "3", "--image", "mp:dev", "--data", "/srv/images", "--namespace", "lab", "--job", jobFile)
@@ -340,6 +340,7 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 	}
 	for _, c := range []struct{ args, want string }{
 		{withJob("class-weights: w.csv"), "class-weights w.csv: the cluster cannot read local files"},
+		{withJob("data: /datasets/photos"), "remove `data:` to train on --data"},
 		{withJob("init: w.pth"), "w.pth: the cluster cannot read local files"},
 		{withJob("epochs: -3"), "--epochs"},
 		{withJob("name: my run"), "--name"},

@@ -69,6 +69,6 @@ func (c Config) shareGPUs(settings, whole *types.Kustomization) error {
 			"env":       []object{{"name": "MP_GPU", "$patch": "delete"}, {"name": "MP_ALL_GPUS", "value": "true"}, {"name": "MP_CACHE_SIZE", "value": fmt.Sprint(22 * n)}},
 			"resources": object{"requests": object{"cpu": fmt.Sprint(6 * n), "memory": gib(24)}, "limits": object{"memory": gib(48), "nvidia.com/gpu": n}},
 		}},
-		"volumes": []object{emptyDir("shm", 8), emptyDir("scratch", 20), emptyDir("cache", 22), emptyDir("tmp", 4)},
+		"volumes": []object{emptyDir("shm", 8), emptyDir("scratch", 20), emptyDir("cache", 44), emptyDir("tmp", 4)},
 	}}}})
 }

@@ -22,7 +22,8 @@ func variablesOf(k corev1.Container) map[string]string {
 	return env
 }
 
-// The cache sees the free space of the node's disk, but the kubelet evicts a pod that exceeds the sizeLimit of an emptyDir.
+// The cache sees the free space of the node's disk, but the kubelet evicts a pod that exceeds the sizeLimit of an emptyDir. A
+// dataset that is derived from --data is written before others are evicted.
 func TestCacheFitsItsVolume(t *testing.T) {
 	for _, overlay := range Overlays() {
 		config := DefaultConfig(overlay)
@@ -38,8 +39,8 @@ func TestCacheFitsItsVolume(t *testing.T) {
 		}
 		volume := pod.Volumes[slices.IndexFunc(pod.Volumes, func(v corev1.Volume) bool { return v.Name == worker.VolumeMounts[mount].Name })]
 		gigabytes, _ := strconv.ParseFloat(env["MP_CACHE_SIZE"], 64)
-		if used := gigabytes * 1e9 / volume.EmptyDir.SizeLimit.AsApproximateFloat64(); used < 0.9 || used > 0.95 {
-			t.Errorf("%s: a cache of %q GB fills %.2f of its %s volume, want 0.9 to 0.95", overlay, env["MP_CACHE_SIZE"], used, volume.EmptyDir.SizeLimit)
+		if used := 2 * gigabytes * 1e9 / volume.EmptyDir.SizeLimit.AsApproximateFloat64(); used < 0.9 || used > 0.95 {
+			t.Errorf("%s: a full cache of %q GB and a new dataset of that size fill %.2f of its %s volume, want 0.9 to 0.95", overlay, env["MP_CACHE_SIZE"], used, volume.EmptyDir.SizeLimit)
 		}
 	}
 }

@@ -661,7 +661,7 @@ spec:
           name: mp-job-6d484804
         name: job
       - emptyDir:
-          sizeLimit: 1Gi
+          sizeLimit: 20Gi
         name: tmp
 ---
 apiVersion: v1
@@ -866,7 +866,7 @@ spec:
                 sizeLimit: 20Gi
               name: scratch
             - emptyDir:
-                sizeLimit: 22Gi
+                sizeLimit: 44Gi
               name: cache
             - emptyDir:
                 sizeLimit: 4Gi

@@ -404,7 +404,7 @@ spec:
           sizeLimit: 20Gi
         name: scratch
       - emptyDir:
-          sizeLimit: 22Gi
+          sizeLimit: 44Gi
         name: cache
       - emptyDir:
           sizeLimit: 4Gi
@@ -827,7 +827,7 @@ spec:
           name: mp-job-6d484804
         name: job
       - emptyDir:
-          sizeLimit: 1Gi
+          sizeLimit: 20Gi
         name: tmp
 ---
 apiVersion: v1

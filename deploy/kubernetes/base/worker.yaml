@@ -149,9 +149,9 @@ spec:
         - name: scratch
           emptyDir:
             sizeLimit: 20Gi
-        - name: cache
+        - name: cache # twice MP_CACHE_SIZE: a dataset that is packed here evicts others only once its size is known
           emptyDir:
-            sizeLimit: 22Gi
+            sizeLimit: 44Gi
         - name: tmp # packing a read-only Parquet dataset buffers over 2 GiB here
           emptyDir:
             sizeLimit: 4Gi

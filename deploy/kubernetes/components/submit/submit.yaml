@@ -66,7 +66,7 @@ spec:
             - name: job
               mountPath: /etc/mp
               readOnly: true
-            - name: data # for --init and --resume
+            - name: data # for data, init and resume in the job file
               mountPath: /data
               readOnly: true
             - name: tmp
@@ -79,6 +79,6 @@ spec:
         - name: job
           configMap:
             name: mp-job
-        - name: tmp
+        - name: tmp # packs of the dataset that the job file names, if it has none
           emptyDir:
-            sizeLimit: 1Gi
+            sizeLimit: 20Gi
