@@ -299,6 +299,19 @@ func peer(err error, e **allreduce.PeerError) error {
 	return err
 }
 
+// Workers may outlive the coordinators' state, after which views are numbered from 1 again.
+func TestViewNumbersMayStartAgain(t *testing.T) {
+	s := stations(t, 2, "m")
+	for _, view := range []uint64{5, 1} {
+		for _, g := range formFrom(t, s, func(_ *station, c *Config) { c.View = view }) {
+			if got := g.(*group).View; got != view {
+				t.Errorf("formed view %d, want %d", got, view)
+			}
+			g.Close()
+		}
+	}
+}
+
 func TestFormingEndsWithItsContext(t *testing.T) {
 	s := newStation(t, "m")
 	ctx, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)

@@ -61,9 +61,9 @@ const (
 )
 
 // Form connects to the neighbours and blocks until both are there: one that forms the view later is waited for until ctx
-// ends, and one whose machine cannot be reached for twice FailAfter is an error that names it. A neighbour of an older view or of another job is refused, which that one's Form
-// returns as an error with codes.FailedPrecondition; one of a newer view waits until this process forms that view too. The
-// group before is closed. ctx is for forming only. Close the group.
+// ends, and one whose machine cannot be reached for twice FailAfter is an error that names it. While the group lasts, a neighbour of an older view or of
+// another job is refused, which that one's Form returns as an error with codes.FailedPrecondition; any other waits until this process forms
+// its view too. The group before is closed. ctx is for forming only. Close the group.
 func (s *Server) Form(ctx context.Context, c Config) (allreduce.Group, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err

@@ -56,11 +56,17 @@ func (s *Server) Close() error {
 	return g.Close()
 }
 
+// supersedes reports whether g rules out another view. A group that has ended rules out none, because view numbers start again when the
+// coordinators lose their state.
+func (g *group) supersedes(job string, view uint64) bool {
+	return !g.broken() && (view < g.View || view == g.View && job != g.Job)
+}
+
 // enter makes g the group that neighbours find.
 func (s *Server) enter(g *group) error {
 	s.mu.Lock()
 	before := s.group
-	if before != nil && (before.View > g.View || before.View == g.View && before.Job != g.Job) {
+	if before != nil && before.supersedes(g.Job, g.View) {
 		s.mu.Unlock()
 		return fmt.Errorf("%w: view %d of job %q was formed before", ErrConfig, before.View, before.Job)
 	}
@@ -107,7 +113,7 @@ func (s *Server) find(stream grpc.ServerStream, h hello) (*group, error) {
 		s.mu.Unlock()
 		if g != nil {
 			switch {
-			case h.View < g.View || h.View == g.View && h.Job != g.Job:
+			case g.supersedes(h.Job, h.View):
 				return nil, status.Errorf(codes.FailedPrecondition, "view %d of job %q is under way here, not %d of %q", g.View, g.Job, h.View, h.Job)
 			case h.View > g.View || g.broken(): // this process will follow, or form the view again
 			case h.Size != g.Size() || !g.expects(h) || h.Connections != connections || h.Piece != g.piece:
