@@ -20,6 +20,7 @@ import (
 
 // Copies keep what a run can be resumed from in a Store, laid out as in the run's directory:
 //
+//	RUN/run.json                 the run that they belong to
 //	RUN/job.yaml
 //	RUN/checkpoints/NAME/...     manifest.json is the last that comes and the first that goes
 //	RUN/checkpoints/latest       and best: moved once what they name is whole
@@ -56,6 +57,9 @@ func (c *Copies) Follow(ctx context.Context, runDir string, keep int) (copied []
 			if err != nil || c.moved[key] == filepath.Base(from) {
 				break // nothing is there yet, or nothing new
 			}
+			if err := c.guard(ctx, run, runDir); err != nil {
+				return copied, err
+			}
 			if err := c.begin(ctx, run, runDir); err != nil {
 				return copied, err
 			}
@@ -79,6 +83,53 @@ func (c *Copies) Follow(ctx context.Context, runDir string, keep int) (copied []
 		err = c.prune(ctx, run, keep)
 	}
 	return copied, err
+}
+
+// guard refuses to replace the copies of another run with the same name, or newer copies of this one. It runs before every copy, because
+// two runs that start at once both find nothing.
+func (c *Copies) guard(ctx context.Context, run, runDir string) error {
+	local, err := ReadRunInfo(runDir)
+	if err != nil {
+		return err
+	}
+	key, stored := path.Join(run, RunFile), RunInfo{}
+	text, err := c.read(ctx, key, maxRunInfo)
+	if err == nil {
+		stored, err = parseRunInfo(key, text)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if !local.owns(stored) {
+		return fmt.Errorf("the folder %s there %w: use another --checkpoints", run, ErrOtherRun)
+	}
+	if _, begun := c.moved[run]; !begun {
+		if err := c.checkNotAhead(ctx, run, runDir); err != nil {
+			return err
+		}
+	}
+	if local.UID == stored.UID {
+		return nil
+	}
+	if text, err = local.encode(); err != nil {
+		return err
+	}
+	return c.write(ctx, key, text)
+}
+
+// checkNotAhead returns an error if the latest copy is newer than the run's latest checkpoint.
+func (c *Copies) checkNotAhead(ctx context.Context, run, runDir string) error {
+	all, pointers, err := c.list(ctx, run)
+	if err != nil || len(all) == 0 || all[0].name != pointers[LatestFile] || all[0].err != nil {
+		return err
+	}
+	stored := all[0].manifest.Meta
+	local, _ := Newest(runDir)                   // without one, any copy is newer
+	sameBatches := stored.JobUID == local.JobUID // another job may have renumbered the updates
+	if stored.Epoch > local.Epoch || stored.Epoch == local.Epoch && sameBatches && stored.Step > local.Step {
+		return fmt.Errorf("the folder %s there %w (update %d, compared with %d): copying resumes when the run has passed them", run, ErrNewerState, stored.Step, local.Step)
+	}
+	return nil
 }
 
 // begin is for the first time that a process copies something of a run.
@@ -295,12 +346,17 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 			broken = append(broken, err)
 		}
 	}
-	text, err := c.read(ctx, path.Join(run, JobFile), maxJob)
-	if err == nil {
-		err = os.WriteFile(filepath.Join(temporary, JobFile), text, 0o644)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return "", broken, err
+	for _, file := range []string{JobFile, RunFile} {
+		text, err := c.read(ctx, path.Join(run, file), maxJob)
+		if err == nil && file == RunFile {
+			_, err = parseRunInfo(path.Join(run, file), text)
+		}
+		if err == nil {
+			err = os.WriteFile(filepath.Join(temporary, file), text, 0o644)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", broken, err
+		}
 	}
 	if err := errors.Join(os.Chmod(temporary, 0o755), atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
 		return "", broken, err

@@ -29,7 +29,9 @@ type manifest struct {
 	Meta   Meta                `json:"meta"`
 	Digest string              `json:"digest"` // Digest of the model's tensors
 	Files  map[string]fileMark `json:"files"`
-	// Check is the SHA-256 of this manifest's compact JSON with Check empty.
+	// JobUID is Meta.JobUID. Check does not cover it, so that every reader of version 1 accepts the manifest.
+	JobUID string `json:"job_uid,omitempty"`
+	// Check is the SHA-256 of this manifest's compact JSON without JobUID and with Check empty.
 	Check string `json:"check"`
 }
 
@@ -39,7 +41,7 @@ type fileMark struct {
 }
 
 func (m manifest) check() (string, error) {
-	m.Check = ""
+	m.Check, m.JobUID = "", ""
 	b, err := json.Marshal(m)
 	if err != nil {
 		return "", err
@@ -50,6 +52,7 @@ func (m manifest) check() (string, error) {
 
 func (m manifest) encode() ([]byte, error) {
 	var err error
+	m.JobUID = m.Meta.JobUID
 	if m.Check, err = m.check(); err != nil {
 		return nil, err
 	}
@@ -92,7 +95,14 @@ func parseManifest(path string, text []byte) (manifest, error) {
 			return m, malformed("%s lists the unknown file %q", path, name)
 		}
 	}
+	m.Meta.JobUID = m.JobUID
 	return m, nil
+}
+
+// JobUIDOf returns the unique ID of the job that wrote the checkpoint in dir. It is empty if that is not recorded or cannot be read.
+func JobUIDOf(dir string) string {
+	m, _ := readManifest(dir)
+	return m.Meta.JobUID
 }
 
 // resumable says whether a run can go on from a checkpoint.

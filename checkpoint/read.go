@@ -64,6 +64,9 @@ func locate(path string) (string, error) {
 	}
 	if !info.IsDir() {
 		if dir := filepath.Dir(path); isPointer(path, info) {
+			if err := checkRunOf(dir); err != nil {
+				return "", err
+			}
 			return pointed(dir, filepath.Base(path))
 		} else if belongs(dir, filepath.Base(path)) {
 			return dir, nil
@@ -74,6 +77,9 @@ func locate(path string) (string, error) {
 		return path, nil
 	}
 	dir := checkpointsDir(path)
+	if err := checkRunOf(dir); err != nil {
+		return "", err
+	}
 	if dir == path && !exists(filepath.Join(dir, LatestFile)) {
 		return "", malformed("the directory has no %s and no %s; specify a checkpoint or run directory", ManifestFile, CheckpointsFolder)
 	}

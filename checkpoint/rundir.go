@@ -5,10 +5,13 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
@@ -16,6 +19,7 @@ import (
 
 // Names in a run's directory.
 const (
+	RunFile           = "run.json"      // see RunInfo
 	JobFile           = "job.yaml"      // the run's specification
 	MetricsFile       = "metrics.jsonl" // numbers by step
 	EventsFile        = "events.jsonl"  // what else happened
@@ -92,6 +96,9 @@ func Latest(runDir string) (path string, broken []error, err error) {
 // Newest returns what the checkpoint that `latest` names says of itself, without a look at its other files. The error matches ErrFormat
 // where the run has none, or a damaged one.
 func Newest(runDir string) (Meta, error) {
+	if err := checkRunOf(checkpointsDir(runDir)); err != nil {
+		return Meta{}, err
+	}
 	path, err := pointed(checkpointsDir(runDir), LatestFile)
 	if err != nil {
 		return Meta{}, err
@@ -115,6 +122,9 @@ func Best(runDir string) (path string, broken []error, err error) { return choos
 
 func choose(runDir, pointer string) (path string, broken []error, err error) {
 	dir := checkpointsDir(runDir)
+	if err := checkRunOf(dir); err != nil {
+		return "", nil, err
+	}
 	path, err = pointed(dir, pointer)
 	if err == nil {
 		err = verify(path)
@@ -213,6 +223,37 @@ func checkpointsDir(runDir string) string {
 		return inner
 	}
 	return runDir
+}
+
+// checkRunOf checks the format of the run that a folder of checkpoints is part of, if any.
+func checkRunOf(dir string) error {
+	if dir = filepath.Clean(dir); filepath.Base(dir) != CheckpointsFolder {
+		return nil
+	}
+	return CheckRunVersion(filepath.Dir(dir))
+}
+
+// Stored is a valid checkpoint of a run.
+type Stored struct {
+	Name      string
+	Meta      Meta
+	Resumable bool
+	Time      time.Time
+	Files     []string // their names, including the manifest's
+}
+
+// ListValid returns a run's resumable checkpoints and its best one, newest first, as far as all their checksums match.
+func ListValid(runDir string) (valid []Stored, err error) {
+	dir := checkpointsDir(runDir)
+	all, err := inOrder(dir)
+	for _, e := range all {
+		m, err1 := readManifest(e.path)
+		info, err2 := os.Stat(e.path)
+		if wanted := e.resumable || isPointed(dir, e.path); wanted && errors.Join(err1, err2, verify(e.path)) == nil {
+			valid = append(valid, Stored{filepath.Base(e.path), m.Meta, e.resumable, info.ModTime(), append(slices.Sorted(maps.Keys(m.Files)), ManifestFile)})
+		}
+	}
+	return valid, err
 }
 
 // entry is a checkpoint's directory and what its manifest says, without a look at the files.

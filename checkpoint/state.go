@@ -61,6 +61,8 @@ type Meta struct {
 	Ledger json.RawMessage `json:"ledger,omitempty"`
 	// Versions are those of the GPU that wrote the checkpoint.
 	cudalibs.Versions
+	// JobUID is the unique ID of the job that wrote the checkpoint. It is stored apart from the rest, see manifest.
+	JobUID string `json:"-"`
 	// Images says which images the network is for. It is stored apart from the rest, see imagesKey.
 	Images Images `json:"-"`
 	// Network is the graph of a network that PyTorch exported, as its file has it; this package does not look into it. A run's checkpoint has it

@@ -1,0 +1,151 @@
+package checkpoint
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"mp/internal/atomicfile"
+	"mp/internal/badinput"
+)
+
+// This file guards run directories. Whoever writes a run's checkpoints, logs or job file checks three things with it: the directory
+// belongs to the same run, no other process is writing to it, and it does not hold a newer state.
+
+// Errors of the guard. Nothing was changed.
+var (
+	ErrOtherRun   = badinput.New("belongs to another run")
+	ErrInUse      = badinput.New("is in use by mp train, a coordinator or another command")
+	ErrNewerState = badinput.New("has newer checkpoints")
+)
+
+// CheckOwner returns nil if a cluster's job may write to dir: it is missing, has no recorded owner, or belongs to that job.
+func CheckOwner(dir string, job RunInfo) error {
+	stored, err := ReadRunInfo(dir)
+	switch {
+	case err != nil:
+		return err
+	case exists(filepath.Join(dir, ClusterFolder)): // also of versions that record no owner
+		return fmt.Errorf("%s %w, which mp train started or continued there", dir, ErrOtherRun)
+	case !job.owns(stored):
+		return fmt.Errorf("%s %w (%s with the unique ID %s)", dir, ErrOtherRun, stored.Job, stored.UID)
+	}
+	return nil
+}
+
+// SetOwner records the job that a run directory belongs to, and creates the directory if needed.
+func SetOwner(dir string, job RunInfo) error {
+	text, err := job.encode()
+	if err != nil {
+		return err
+	}
+	path := filepath.Join(dir, RunFile)
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
+		return nil
+	}
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return fmt.Errorf("create the run directory: %w", err)
+	}
+	return errors.Join(atomicfile.Write(path, text, 0o644), atomicfile.SyncDir(filepath.Dir(dir)))
+}
+
+// Progress is how far a run's latest and best checkpoints have come, in updates; 0: there is none.
+type Progress struct {
+	Latest, Best int
+}
+
+// Add counts a checkpoint.
+func (p *Progress) Add(update int, best bool) {
+	if best {
+		p.Best = max(p.Best, update)
+	} else {
+		p.Latest = max(p.Latest, update)
+	}
+}
+
+// AheadOf reports whether replacing p by q would lose training.
+func (p Progress) AheadOf(q Progress) bool {
+	return p.Latest > q.Latest || p.Latest == q.Latest && p.Best > q.Best
+}
+
+// ReadProgress reads the manifests that a run's pointers name. An unreadable one counts as none.
+func ReadProgress(dir string) Progress {
+	update := func(pointer string) int {
+		path, err := pointed(filepath.Join(dir, CheckpointsFolder), pointer)
+		if err != nil {
+			return 0
+		}
+		m, err := readManifest(path)
+		if err != nil {
+			return 0
+		}
+		return m.Meta.Step
+	}
+	return Progress{Latest: update(LatestFile), Best: update(BestFile)}
+}
+
+// Claim prepares dir for a copy of a cluster's job that has reached progress. It returns the locked directory, which the caller closes
+// after writing. Errors match ErrRunVersion, ErrOtherRun, ErrInUse or ErrNewerState if the directory must not be written.
+func Claim(dir string, job RunInfo, progress Progress) (_ *os.File, err error) {
+	if err := os.MkdirAll(dir, 0o755); err != nil {
+		return nil, err
+	}
+	lock, err := Lock(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			lock.Close()
+		}
+	}()
+	if err := CheckOwner(dir, job); err != nil {
+		return nil, err
+	}
+	if stored := ReadProgress(dir); stored.AheadOf(progress) {
+		return nil, fmt.Errorf("%s %w (update %d, compared with %d)", dir, ErrNewerState, stored.Latest, progress.Latest)
+	}
+	return lock, SetOwner(dir, job)
+}
+
+// lockWait covers a holder that is about to release the lock: IsLocked, or a coordinator whose job has just ended.
+const lockWait = time.Second
+
+// Lock opens a run directory as its only writer, until the result is closed. File systems without locks exclude nobody.
+func Lock(dir string) (*os.File, error) { return lock(dir, syscall.LOCK_EX, lockWait) }
+
+// LockShared is Lock for coordinators, which may share one --runs. It does not wait.
+func LockShared(dir string) (*os.File, error) { return lock(dir, syscall.LOCK_SH, 0) }
+
+// IsLocked reports whether a process is writing to a run directory.
+func IsLocked(dir string) bool {
+	f, err := lock(dir, syscall.LOCK_EX, 0)
+	if err == nil {
+		f.Close()
+	}
+	return errors.Is(err, ErrInUse)
+}
+
+func lock(dir string, mode int, wait time.Duration) (*os.File, error) {
+	f, err := os.Open(dir)
+	if err != nil {
+		return nil, fmt.Errorf("open the run directory: %w", err)
+	}
+	const retryEvery = 20 * time.Millisecond
+	for ; syscall.Flock(int(f.Fd()), mode|syscall.LOCK_NB) == syscall.EWOULDBLOCK; wait -= retryEvery {
+		if wait <= 0 {
+			f.Close()
+			return nil, fmt.Errorf("%s %w", dir, ErrInUse)
+		}
+		time.Sleep(retryEvery)
+	}
+	if err := CheckRunVersion(dir); err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}

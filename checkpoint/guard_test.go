@@ -1,0 +1,116 @@
+package checkpoint
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// runAt returns a run named "run" whose latest checkpoint is at an update.
+func runAt(t *testing.T, owner RunInfo, update int) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "run")
+	if err := SetOwner(dir, owner); err != nil {
+		t.Fatal(err)
+	}
+	s, name := sample(1), fmt.Sprintf("update-%08d", update)
+	s.Meta.Step, s.Meta.Epoch, s.Meta.JobUID = update, update/10, owner.UID
+	mustWrite(t, filepath.Join(dir, CheckpointsFolder), name, s)
+	if err := SetLatest(filepath.Join(dir, CheckpointsFolder), name); err != nil {
+		t.Fatal(err)
+	}
+	return dir
+}
+
+func TestClaim(t *testing.T) {
+	mine := RunInfo{UID: "mine"}
+	for _, c := range []struct {
+		name    string
+		prepare func(dir string) error
+		job     RunInfo
+		update  int
+		want    error
+	}{
+		{name: "same state", job: mine, update: 20},
+		{name: "newer state", job: mine, update: 30},
+		{name: "successor", job: RunInfo{UID: "next"}.Continuing(mine), update: 20},
+		{name: "older state", job: mine, update: 10, want: ErrNewerState},
+		{name: "other job", job: RunInfo{UID: "other"}, update: 30, want: ErrOtherRun},
+		{name: "continued locally", job: mine, update: 30, want: ErrOtherRun, prepare: func(dir string) error { return os.Mkdir(filepath.Join(dir, ClusterFolder), 0o755) }},
+		{name: "live writer", job: mine, update: 30, want: ErrInUse, prepare: func(dir string) error {
+			lock, err := LockShared(dir)
+			t.Cleanup(func() { lock.Close() })
+			return err
+		}},
+		{name: "later version", job: mine, update: 30, want: ErrRunVersion, prepare: func(dir string) error {
+			return os.WriteFile(filepath.Join(dir, RunFile), []byte(`{"version": 3, "uid": {}}`), 0o644)
+		}},
+	} {
+		dir := runAt(t, mine, 20)
+		if c.prepare != nil {
+			if err := c.prepare(dir); err != nil {
+				t.Fatal(err)
+			}
+		}
+		before, _ := os.ReadFile(filepath.Join(dir, RunFile))
+		lock, err := Claim(dir, c.job, Progress{Latest: c.update})
+		if !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
+		}
+		if after, _ := os.ReadFile(filepath.Join(dir, RunFile)); err != nil && string(after) != string(before) {
+			t.Errorf("%s: the refused claim changed %s to %s", c.name, RunFile, after)
+		}
+		if err == nil && !IsLocked(dir) {
+			t.Errorf("%s: the claimed directory is not locked", c.name)
+		}
+		lock.Close()
+	}
+}
+
+func TestTheManifestCarriesTheJobOutsideItsChecksum(t *testing.T) {
+	path, _, err := Latest(runAt(t, RunInfo{UID: "mine"}, 20))
+	if err != nil || JobUIDOf(path) != "mine" {
+		t.Fatalf("got the job %q, %v", JobUIDOf(path), err)
+	}
+	// Readers that do not know the field compute the checksum without it.
+	if err := edit(filepath.Join(path, ManifestFile), `"job_uid"`, `"unknown"`); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Read(path); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestCopiesBelongToOneRun(t *testing.T) {
+	first := RunInfo{UID: "first"}
+	for _, c := range []struct {
+		name   string
+		job    RunInfo
+		update int
+		want   error
+	}{
+		{"same job", first, 30, nil},
+		{"successor", RunInfo{UID: "next"}.Continuing(first), 30, nil},
+		{"another run with that name", RunInfo{UID: "other"}, 30, ErrOtherRun},
+		{"stale copy of the run", first, 10, ErrNewerState},
+	} {
+		store := t.TempDir()
+		if _, err := NewCopies(NewFolder(store)).Follow(t.Context(), runAt(t, first, 20), 1); err != nil {
+			t.Fatal(err)
+		}
+		_, err := NewCopies(NewFolder(store)).Follow(t.Context(), runAt(t, c.job, c.update), 1)
+		wantUpdate, wantUID := c.update, c.job.UID
+		if c.want != nil {
+			wantUpdate, wantUID = 20, first.UID
+		}
+		restored := filepath.Join(t.TempDir(), "run")
+		name, _, failed := NewCopies(NewFolder(store)).Restore(t.Context(), "run", restored)
+		owner, _ := ReadRunInfo(restored)
+		if !errors.Is(err, c.want) || failed != nil || !strings.HasSuffix(name, fmt.Sprint(wantUpdate)) || owner.UID != wantUID {
+			t.Errorf("%s: got %v, then %s of %q (%v); want %v, then update %d of %q", c.name, err, name, owner.UID, failed, c.want, wantUpdate, wantUID)
+		}
+	}
+}
