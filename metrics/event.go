@@ -42,6 +42,7 @@ type Event struct {
 	Kind Kind      `json:"kind"`
 
 	Origin *Origin `json:"origin,omitempty"`
+	JobUID string  `json:"job_uid,omitempty"` // unique ID of the job, in the events of its workers
 
 	Start      *Start      `json:"start,omitempty"`
 	Step       *Step       `json:"step,omitempty"`
@@ -61,6 +62,9 @@ type Event struct {
 	Histograms *Histograms `json:"histograms,omitempty"`
 	State      *State      `json:"state,omitempty"`
 }
+
+// BelongsTo reports whether e can be an event of the job with a unique ID. Coordinators and earlier versions set none.
+func (e Event) BelongsTo(uid string) bool { return e.JobUID == "" || e.JobUID == uid }
 
 // Origin says where a recorder read an event, so that a sink that keeps events keeps each once. Whoever emits an event
 // leaves it nil.

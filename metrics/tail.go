@@ -25,8 +25,8 @@ func (e Event) Precedes(o Event) bool {
 
 // Identity is a hash that is the same for every copy of an event, whichever NATS server and coordinator it passed through.
 func (e Event) Identity() uint64 {
-	e.Time, e.Origin = e.Time.UTC(), nil
-	if e.View != nil { // its members are looked up on the way
+	e.Time, e.Origin, e.JobUID = e.Time.UTC(), nil, "" // older coordinators drop JobUID
+	if e.View != nil {                                 // its members are looked up on the way
 		view := *e.View
 		view.Members, e.View = nil, &view
 	}
@@ -36,6 +36,17 @@ func (e Event) Identity() uint64 {
 	h := fnv.New64a()
 	_ = json.NewEncoder(h).Encode(e) // an event that cannot be encoded is not stored either
 	return h.Sum64()
+}
+
+// LastStart returns the newest start event in a run directory, or nil.
+func LastStart(dir string) (last *Start) {
+	_ = (&Tail{Dir: dir}).Read(func(e Event) error { // what cannot be read has none
+		if e.Start != nil {
+			last = e.Start
+		}
+		return nil
+	})
+	return last
 }
 
 // Tail reads the logs of a run directory as they grow.

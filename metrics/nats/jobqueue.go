@@ -31,6 +31,7 @@ const giveUpAfter = time.Minute
 type jobQueue struct {
 	sink  metrics.Sink // nil: nowhere
 	known bool         // sink is what SinkOf said
+	uid   string       // of the event for which SinkOf was called
 	dirty bool         // it took events since the last check
 	last  metrics.Origin
 	used  time.Time
@@ -59,12 +60,12 @@ func (d *jobQueues) emit(job string, e metrics.Event, now time.Time) error {
 		k.left++
 		return nil
 	}
-	if !k.known {
+	if reused := k.sink == nil && e.JobUID != k.uid; !k.known || reused { // a new job may have the name of an unknown one
 		sink, err := d.sinkOf(job)
 		if err != nil {
 			return d.fail(job, k, err, now)
 		}
-		k.sink, k.known = sink, true
+		k.sink, k.known, k.uid = sink, true, e.JobUID
 	}
 	if k.sink == nil || k.last.Stream.Equal(e.Origin.Stream) && e.Origin.Sequence <= k.last.Sequence {
 		return nil

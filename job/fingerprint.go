@@ -1,0 +1,72 @@
+package job
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"slices"
+)
+
+// Identifies reports whether an option's value is part of what a job is. The path of an input is not: its content is.
+func (o Option) Identifies() bool {
+	return !slices.Contains([]string{"data", "val-data", "labels", "extra-data", "init", "resume", "given"}, o.Name)
+}
+
+// Fingerprint is the SHA-256 of a job's resolved options, except the open ones that a coordinator chooses, and of the hashes of its
+// inputs. Zero values are left out, so that a new option does not change the fingerprint of jobs that do not use it.
+func (s Spec) Fingerprint(open, inputs []string) string {
+	var lines []string
+	for _, o := range Options() {
+		if value := o.Value(s); o.Identifies() && !slices.Contains(open, o.Name) && value != o.Value(Spec{}) {
+			lines = append(lines, o.Name+"="+value)
+		}
+	}
+	slices.Sort(lines)
+	return fmt.Sprintf("%x", sha256.Sum256(fmt.Appendf(nil, "%q %q", lines, inputs)))
+}
+
+// Explicit returns the sorted names of the identifying options that layers set, even to their default or to zero.
+func Explicit(layers ...Layer) ([]string, error) {
+	// An option that the layers set ends with the same value, whatever it started with.
+	var zero, marked Spec
+	for _, o := range Options() {
+		switch field := o.Field(&marked).(type) {
+		case *string:
+			*field = "marked"
+		case *bool:
+			*field = true
+		case *int:
+			*field = 1
+		case *uint64:
+			*field = 1
+		case *float64:
+			*field = 1
+		}
+	}
+	for _, lay := range layers {
+		for _, s := range []*Spec{&zero, &marked} {
+			if err := lay(s); err != nil {
+				return nil, err
+			}
+		}
+	}
+	var names []string
+	for _, o := range Options() {
+		if o.Identifies() && o.Value(zero) == o.Value(marked) {
+			names = append(names, o.Name)
+		}
+	}
+	slices.Sort(names)
+	return names, nil
+}
+
+// SamePacking reports whether two jobs make the same training pack of a dataset.
+func (s Spec) SamePacking(other Spec) bool {
+	return s == s.PackedLike(other) && s.Reading == other.Reading
+}
+
+// PackedLike returns s with the options of other that decide how images are packed, except Reading.
+func (s Spec) PackedLike(other Spec) Spec {
+	s.ImageSize, s.ValSize, s.Scale, s.StoreSize, s.Store, s.SkipBad = other.ImageSize, other.ValSize, other.Scale, other.StoreSize, other.Store, other.SkipBad
+	s.ValSplit, s.Fit, s.Background, s.PixelRange = other.ValSplit, other.Fit, other.Background, other.PixelRange
+	return s
+}

@@ -1,0 +1,42 @@
+package job
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestFingerprintCoversEveryOptionButPaths(t *testing.T) {
+	base := Spec{}.Fingerprint(nil, nil)
+	for _, o := range Options() {
+		var s Spec
+		switch field := o.Field(&s).(type) {
+		case *string:
+			*field = "x"
+		case *bool:
+			*field = true
+		case *int:
+			*field = 2
+		case *uint64:
+			*field = 2
+		case *float64:
+			*field = 2
+		}
+		isPath := slices.Contains([]string{"data", "val-data", "labels", "extra-data", "init", "resume"}, o.Name)
+		if changed, want := s.Fingerprint(nil, nil) != base, !isPath && o.Name != "given"; changed != want {
+			t.Errorf("%s changes the fingerprint: %t, want %t", o.Name, changed, want)
+		}
+		if s.Fingerprint([]string{o.Name}, nil) != base {
+			t.Errorf("%s changes the fingerprint although it is open", o.Name)
+		}
+	}
+	if (Spec{}).Fingerprint(nil, []string{"a", "b"}) == (Spec{}).Fingerprint(nil, []string{"b", "a"}) {
+		t.Error("swapped inputs have the same fingerprint")
+	}
+}
+
+func TestExplicitIncludesZeroValues(t *testing.T) {
+	got, err := Explicit(File("job.yaml", []byte("data: photos\nwarmup: 0\npictures: false\nepochs: 1\n")))
+	if want := []string{"epochs", "pictures", "warmup"}; err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
