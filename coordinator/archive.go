@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -171,7 +170,7 @@ func (c *Coordinator) mirrorArchive(ctx context.Context) {
 func (c *Coordinator) mirrorRun(ctx context.Context, j *membership.Job) error {
 	var all []membership.FileState
 	err := c.lookUp(j.ID, func(_ *membership.State, j *membership.Job) { all = j.Files })
-	slices.SortStableFunc(all, func(a, b membership.FileState) int { return cmp.Compare(uploadOrder(a.Path), uploadOrder(b.Path)) })
+	slices.SortStableFunc(all, func(a, b membership.FileState) int { return CompareArrival(a.Path, b.Path) })
 	for _, f := range all {
 		if replicated(j, f) && !c.hasAtLeast(j.Directory, f) {
 			err = errors.Join(err, c.mirror.ensure(ctx, j.ID, j.Directory, f))

@@ -25,6 +25,9 @@ func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.At
 	if r == nil {
 		return nil, c.notLeader()
 	}
+	if j, err := c.Job(req.Job); err == nil && req.JobUid != "" && req.JobUid != j.Uid {
+		return nil, status.Errorf(codes.NotFound, "the attack job %s was lost with the coordinators' state; run the attack again", req.Job)
+	}
 	var command membership.Command
 	switch end := map[mppb.Job_State]membership.JobState{mppb.Job_DONE: membership.JobDone, mppb.Job_FAILED: membership.JobFailed, mppb.Job_CANCELLED: membership.JobCancelled}[req.End]; {
 	case end != "":
@@ -34,7 +37,7 @@ func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.At
 		return nil, status.Errorf(codes.FailedPrecondition, "the cluster runs mp %s and you are mp %s: use the same on both sides", c.cfg.Version, req.Version)
 	case !json.Valid(req.Spec):
 		return nil, status.Error(codes.InvalidArgument, "the job specification is not valid JSON")
-	case !r.upgraded(ctx):
+	case !r.supportsAttacks(ctx):
 		return nil, status.Error(codes.FailedPrecondition, "a coordinator runs an older version or has been down since the upgrade; run this version on all coordinators")
 	default:
 		if command.Submit = (&membership.Submit{Spec: plain.JSON(req.Spec), Key: req.Key, Attack: &membership.Attack{Parts: req.Parts}}); c.cfg.Trust != nil {
@@ -42,7 +45,13 @@ func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.At
 		}
 	}
 	if command.Submit != nil || command.SetAttack != nil {
-		result, err := r.propose(ctx, command)
+		var result membership.Result
+		var err error
+		if command.Submit != nil {
+			result, err = r.submit(ctx, command.Submit)
+		} else {
+			result, err = r.propose(ctx, command)
+		}
 		if err := c.grpcError(result, err); err != nil {
 			return nil, err
 		}
@@ -68,8 +77,11 @@ func (c *attacks) Attend(ctx context.Context, req *mppb.AttendRequest) (*mppb.At
 	return reply, err
 }
 
-// upgraded reports whether every coordinator can apply this version's commands. A cluster that has just started may have to find out first.
-func (r *leaderLoop) upgraded(ctx context.Context) bool {
+// supportsAttacks reports whether every coordinator can apply attack jobs. A cluster that has just started may have to find out first.
+func (r *leaderLoop) supportsAttacks(ctx context.Context) (supported bool) {
+	if r.c.fsm.read(func(s *membership.State) { supported = s.Level >= membership.ConcurrentLevel }); supported {
+		return true
+	}
 	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()
 	r.raiseLevel(ctx)

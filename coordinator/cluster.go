@@ -3,9 +3,13 @@ package coordinator
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 	"encoding/json"
 	"math"
 	"net/url"
+	"os"
+	"path/filepath"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -46,8 +50,9 @@ func (c *cluster) Submit(ctx context.Context, req *mppb.SubmitRequest) (*mppb.Jo
 		return nil, err
 	}
 	submit := &membership.Submit{Spec: req.Spec, Directory: req.Directory, Data: toDataset(req.Data), MinWorkers: req.MinWorkers, Key: req.Key, OpenShards: req.OpenShards, Open: req.Open, Inputs: inputs,
-		Sharing: membership.Sharing{MaxWorkers: req.MaxWorkers, Priority: req.Priority, MixedDevices: req.MixedDevices}}
-	if (submit.Sharing != membership.Sharing{} || submit.Data.ExtraSHA256 != "") && !c.awaitLevel(ctx) {
+		Sharing:  membership.Sharing{MaxWorkers: req.MaxWorkers, Priority: req.Priority, MixedDevices: req.MixedDevices},
+		Identity: membership.Identity{Fingerprint: req.Fingerprint, Explicit: req.Explicit}}
+	if (submit.Sharing != membership.Sharing{} || submit.Data.ExtraSHA256 != "") && !c.awaitLevel(ctx, membership.ConcurrentLevel) {
 		return nil, status.Error(codes.FailedPrecondition, "--max-workers, --priority, --mixed-devices and --extra-data need this version on every coordinator; "+
 			"one runs an older version or has been down since the upgrade")
 	}
@@ -67,11 +72,27 @@ func (c *cluster) Submit(ctx context.Context, req *mppb.SubmitRequest) (*mppb.Jo
 	if same != nil {
 		return same, nil
 	}
-	result, err := r.propose(ctx, membership.Command{Submit: submit})
+	result, err := r.submit(ctx, submit)
 	if err := c.grpcError(result, err); err != nil {
 		return nil, err
 	}
 	return c.Job(result.Job)
+}
+
+// submit proposes a job with a new unique ID and, unless it names one, a new run directory.
+func (r *leaderLoop) submit(ctx context.Context, s *membership.Submit) (membership.Result, error) {
+	var uid [16]byte
+	rand.Read(uid[:]) // which never fails
+	s.RandomUID = hex.EncodeToString(uid[:])
+	reserved := s.Directory == ""
+	if reserved {
+		s.Directory = r.c.reserveRun(s.Spec)
+	}
+	result, err := r.propose(ctx, membership.Command{Submit: s})
+	if created := len(result.Events) > 0; reserved && !created { // rejected, or the key of an earlier job
+		_ = os.Remove(filepath.Join(r.c.cfg.RunsDir, s.Directory)) // only if it is empty
+	}
+	return result, err
 }
 
 func sameJSON(a, b []byte) bool {

@@ -69,8 +69,10 @@ type Config struct {
 	// not block for long: some thousand events are kept for it, then the state machine waits. The call Events has them all,
 	// also those that a leader recorded in its last instant. Nil: they are logged.
 	OnEvent func(*mppb.Event)
-	// Dismiss lets the workers go once no job is left, as `mp train` wishes.
+	// Dismiss lets the workers go once no job is left.
 	Dismiss bool
+	// Embedded is set by `mp train`, which guards the run directory itself and resumes a job on whatever devices its machine has.
+	Embedded bool
 	// ExpectedWorkers is how many workers there will be: once they are there, a job waits for no others. 0: nobody knows.
 	ExpectedWorkers int
 	// Suit chooses the options that a job leaves open: see membership.LeaderConfig. Nil: nobody does.

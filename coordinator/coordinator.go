@@ -90,6 +90,9 @@ func New(cfg Config) (_ *Coordinator, err error) {
 		cfg: cfg, times: cfg.times(), log: cfg.logger(), started: time.Now(), listener: cfg.Listener,
 		refusals: trust.NewLimiter(10, 0.1, time.Now), stopping: make(chan struct{}), told: make(chan membership.Event, 4096), conns: map[Peer]*grpc.ClientConn{},
 	}
+	if err := CheckDataDir(cfg.DataDir); err != nil {
+		return nil, err
+	}
 	if err := makeDir(cfg.DataDir, "data directory", "--data-dir", 0o700); err != nil {
 		return nil, err
 	}
@@ -113,12 +116,16 @@ func New(cfg Config) (_ *Coordinator, err error) {
 	if err != nil {
 		return nil, err
 	}
+	if err := writeFormat(cfg.DataDir); err != nil { // the next start tries again
+		c.log.Warn("cannot record the format of the data directory", "error", err)
+	}
 	if cfg.hooks.logs != nil {
 		inner = cfg.hooks.logs(inner)
 	}
 	c.logs = newRetryingLog(inner, cfg)
 	c.mux = newMux(c.listener, cfg)
 	c.files, c.transient = files.New(cfg.RunsDir), files.New(c.attackDir())
+	c.files.Guard = c.guardRun
 	c.transient.Sync = func(*os.File) error { return nil }
 	c.removeAttackFiles() // of a crash
 	if cfg.hooks.sync != nil {
@@ -198,7 +205,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	inner, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	var parts sync.WaitGroup
-	broken := make(chan error, 2)
+	broken := make(chan error, 3)
 	report := func(what string, err error) {
 		if err != nil && inner.Err() == nil {
 			broken <- fmt.Errorf("%s at %s: %w", what, c.address, err)
@@ -209,6 +216,16 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	parts.Go(func() { report("serve", server.Serve(c.mux.grpc)) })
 	parts.Go(func() { c.mirror.run(inner) })
 	parts.Go(func() { c.mirrorArchive(inner) })
+	if !c.cfg.Embedded {
+		parts.Go(func() { c.holdRuns(inner) })
+	}
+	parts.Go(func() {
+		select {
+		case err := <-c.fsm.tooNew:
+			report("apply the raft log", err)
+		case <-inner.Done():
+		}
+	})
 	parts.Go(func() { c.followRevocations(inner) })
 	var events sync.WaitGroup
 	events.Go(c.tell)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -264,7 +265,7 @@ func TestAFullDiskUnderTheRuns(t *testing.T) {
 	if status.Code(err) != codes.ResourceExhausted || !strings.Contains(err.Error(), "no space left on device") || !strings.Contains(err.Error(), "free up space in") {
 		t.Errorf("got %v", err)
 	}
-	if left := testutil.Files(t, n.cfg.RunsDir); len(left) > 0 {
+	if left := testutil.Files(t, n.cfg.RunsDir); !slices.Equal(left, []string{"run/run.json"}) {
 		t.Errorf("%q are left", left)
 	}
 	full.Store(false)

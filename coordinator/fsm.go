@@ -16,6 +16,7 @@ import (
 type fsm struct {
 	applied  func(applied) // called after each entry, from raft's goroutine, without the lock
 	applying sync.Mutex    // held until applied has returned
+	tooNew   chan error    // gets one when the cluster uses commands of a later version; the node must stop
 
 	mu      sync.RWMutex
 	state   *membership.State
@@ -31,7 +32,19 @@ type applied struct {
 }
 
 func newFSM(tell func(applied)) *fsm {
-	return &fsm{applied: tell, state: membership.New(), changed: make(chan struct{})}
+	return &fsm{applied: tell, state: membership.New(), changed: make(chan struct{}), tooNew: make(chan error, 1)}
+}
+
+// checkLevel reports a level that this version cannot apply.
+func (f *fsm) checkLevel(level uint32) error {
+	err := checkLevel("the cluster's state", level)
+	if err != nil {
+		select {
+		case f.tooNew <- err:
+		default:
+		}
+	}
+	return err
 }
 
 // Apply executes one entry. What cannot be decoded changes nothing: an entry of a later version must not stop this one.
@@ -39,6 +52,9 @@ func (f *fsm) Apply(l *raft.Log) any {
 	var c membership.Command
 	if err := json.Unmarshal(l.Data, &c); err != nil {
 		return membership.Result{Err: fmt.Errorf("decode raft log entry %d: %w", l.Index, err)}
+	}
+	if c.SetLevel != nil {
+		_ = f.checkLevel(c.SetLevel.Level) // applied all the same, so that a snapshot is refused too
 	}
 	f.applying.Lock()
 	defer f.applying.Unlock()
@@ -86,6 +102,9 @@ func (f *fsm) Restore(r io.ReadCloser) error {
 	s := membership.New()
 	if err := json.NewDecoder(r).Decode(s); err != nil {
 		return fmt.Errorf("decode a snapshot: %w", err)
+	}
+	if err := f.checkLevel(s.Level); err != nil {
+		return err
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

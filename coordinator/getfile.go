@@ -31,17 +31,28 @@ const snapshotPath = LogParts + "/first-%d/%s"
 
 // isLive reports whether a file is served from this node's disk before it is recorded.
 func isLive(p string) bool {
-	return p == checkpoint.JobFile || isLog(p) || path.Dir(p) == checkpoint.PicturesFolder
+	return p == checkpoint.RunFile || p == checkpoint.JobFile || isLog(p) || path.Dir(p) == checkpoint.PicturesFolder
 }
 
 // ListFiles names the recorded files of a job, and what else this node has of its logs and pictures.
 func (c *cluster) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.FileList, error) {
 	var all []membership.FileState
-	directory := ""
-	if err := c.lookUp(name.Id, func(_ *membership.State, j *membership.Job) { directory, all = j.Directory, slices.Clone(j.Files) }); err != nil {
+	directory, list := "", &mppb.FileList{}
+	err := c.lookUp(name.Id, func(s *membership.State, j *membership.Job) {
+		directory, all = j.Directory, slices.Clone(j.Files)
+		list.Job = &mppb.JobDetail{Job: fromJob(s, j), Checkpoints: fromCheckpoints(j)}
+	})
+	if err != nil {
 		return nil, err
 	}
-	all = slices.DeleteFunc(all, func(f membership.FileState) bool { return files.IsDataset(f.Path) })
+	if err := c.guardRun(directory, false); err != nil {
+		return nil, c.fileError("the run of "+name.Id, err)
+	}
+	all = slices.DeleteFunc(all, func(f membership.FileState) bool {
+		name := files.CheckpointOf(f.Path)
+		incomplete := name != "" && !slices.ContainsFunc(list.Job.Checkpoints, func(c *mppb.Checkpoint) bool { return c.Name == name })
+		return incomplete || files.IsDataset(f.Path)
+	})
 	here, _ := c.files.List(directory) // the recorded ones can still be fetched
 	for _, p := range here {
 		i := slices.IndexFunc(all, func(f membership.FileState) bool { return f.Path == p })
@@ -63,7 +74,6 @@ func (c *cluster) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.File
 			all = slices.Delete(all, i, i+1)
 		}
 	}
-	list := &mppb.FileList{}
 	for _, f := range all {
 		list.Files = append(list.Files, fromFile(name.Id, f))
 	}

@@ -174,10 +174,11 @@ func (r *leaderLoop) run(ctx context.Context) {
 	if len(r.c.others()) == 0 { // so that its first worker and job find the level raised
 		r.raiseLevel(ctx)
 	}
+	r.adoptRuns(ctx)
 	cfg := r.c.cfg
 	r.c.fsm.read(func(s *membership.State) {
 		r.decider = membership.NewLeader(membership.LeaderConfig{
-			Times: r.c.times, MinWorkers: cfg.MinWorkers, Protocol: mppb.Protocol, Version: cfg.Version, Node: cfg.ID, Dismiss: cfg.Dismiss, ExpectedWorkers: cfg.ExpectedWorkers, Suit: cfg.Suit,
+			Times: r.c.times, MinWorkers: cfg.MinWorkers, Protocol: mppb.Protocol, Version: cfg.Version, Node: cfg.ID, Dismiss: cfg.Dismiss, Embedded: cfg.Embedded, ExpectedWorkers: cfg.ExpectedWorkers, Suit: cfg.Suit,
 			StandbyAfter: cfg.StandbyAfter,
 		}, s, r.now())
 	})

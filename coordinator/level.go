@@ -40,13 +40,13 @@ func (r *leaderLoop) allCanApply(ctx context.Context) bool {
 	return true
 }
 
-// awaitLevel reports whether the cluster has this version's level. It waits briefly, because a new leader is still raising it.
-func (c *Coordinator) awaitLevel(ctx context.Context) (reached bool) {
+// awaitLevel reports whether the cluster has a level. It waits briefly, because a new leader is still raising it.
+func (c *Coordinator) awaitLevel(ctx context.Context, level uint32) (reached bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(3*c.times.FailAfter, 3*time.Second))
 	defer cancel()
 	for {
 		changed := c.fsm.wait()
-		if c.fsm.read(func(s *membership.State) { reached = s.Level >= membership.Level }); reached {
+		if c.fsm.read(func(s *membership.State) { reached = s.Level >= level }); reached {
 			return true
 		}
 		select {

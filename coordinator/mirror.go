@@ -115,7 +115,7 @@ func (m *mirror) run(ctx context.Context) {
 	m.follow(ctx, m.runsTurn, func() {
 		m.remove()
 		if err := m.removeRuns(ctx); err != nil && ctx.Err() == nil {
-			m.c.log.Warn("cannot delete the run directory of a removed job; delete it manually", "error", err)
+			m.c.log.Warn("the run directory of a removed job was not deleted", "error", err)
 		}
 	})
 	packs.Wait()
@@ -269,6 +269,10 @@ func (m *mirror) ensureInTurn(ctx context.Context, job, directory string, f memb
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return m.c.fileError(f.Path, err)
+	}
+	if isPointer(f.Path) && m.c.isAhead(job) { // the leader had lost these checkpoints, and the job is computing them again
+		m.learn(directory, f)
+		return nil
 	}
 	if err == nil && contains(f.Nodes, m.c.cfg.ID) && files.CheckpointOf(f.Path) == "" && !isPointer(f.Path) && !files.IsDataset(f.Path) {
 		// Somebody on this machine has gone on writing it (metrics): what lies here is newer. The leader records it again.

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/transfer"
@@ -32,6 +33,8 @@ func (c *Coordinator) fileError(p string, err error) error {
 		return nil
 	case errors.Is(err, files.ErrBadName):
 		code = codes.InvalidArgument
+	case errors.Is(err, checkpoint.ErrOtherRun), errors.Is(err, checkpoint.ErrRunVersion):
+		code = codes.FailedPrecondition
 	case errors.Is(err, files.ErrTaken):
 		code = codes.AlreadyExists
 	case errors.Is(err, files.ErrOffset):
@@ -279,9 +282,12 @@ func (c *control) recordCheckpoint(ctx context.Context, r *leaderLoop, job, dire
 		return status.Errorf(codes.FailedPrecondition, "%s cannot point to %s: that checkpoint is incomplete on this coordinator; upload its manifest.json after "+
 			"its other files and before the pointer", pointer.Mark.Path, name)
 	}
-	update, err := c.manifestUpdate(directory, name)
+	update, uid, err := c.readManifest(directory, name)
 	if err != nil {
 		return status.Errorf(codes.InvalidArgument, "read the manifest of %s: %v", name, err)
+	}
+	if j, err := c.Job(job); err == nil && uid != "" && uid != j.Uid && !c.cfg.Embedded { // the jobs of one mp train share checkpoints
+		return status.Errorf(codes.FailedPrecondition, "checkpoint %s was written by the job with the unique ID %s, not by %s (%s)", name, uid, job, j.Uid)
 	}
 	checkpoint := &membership.Checkpoint{Job: job, Name: name, Update: update, Best: pointer.Mark.Path == files.BestPointer}
 	c.fsm.read(func(s *membership.State) {
@@ -318,28 +324,29 @@ func (c *Coordinator) completeCheckpoint(ctx context.Context, job, directory, na
 	}
 }
 
-// manifestUpdate reads the number of updates from a checkpoint's manifest, the only thing that a coordinator reads of one.
-func (c *Coordinator) manifestUpdate(directory, name string) (uint64, error) {
+// readManifest reads the number of updates and the job's unique ID from a checkpoint's manifest.
+func (c *Coordinator) readManifest(directory, name string) (update uint64, uid string, err error) {
 	f, size, err := c.files.Open(directory, files.ManifestOf(name))
 	if err != nil {
-		return 0, err
+		return 0, "", err
 	}
 	defer f.Close()
 	var manifest struct {
 		Meta struct {
 			Step *uint64 `json:"step"`
 		} `json:"meta"`
+		JobUID string `json:"job_uid"`
 	}
 	if size > 16<<20 {
-		return 0, fmt.Errorf("it is too large (%d bytes)", size)
+		return 0, "", fmt.Errorf("it is too large (%d bytes)", size)
 	}
 	if err := json.NewDecoder(f).Decode(&manifest); err != nil {
-		return 0, err
+		return 0, "", err
 	}
 	if manifest.Meta.Step == nil {
-		return 0, errors.New("it has no update count (meta.step)")
+		return 0, "", errors.New("it has no update count (meta.step)")
 	}
-	return *manifest.Meta.Step, nil
+	return *manifest.Meta.Step, manifest.JobUID, nil
 }
 
 // awaitCopies returns when a majority of the coordinators has the file, or copying has stalled.

@@ -21,6 +21,9 @@ func Recover(dataDir, id string) (kept string, err error) {
 	if empty, err := absent(dataDir); err != nil || empty {
 		return "", errors.Join(err, fmt.Errorf("%w: %s contains no raft log", ErrConfig, dataDir))
 	}
+	if err := CheckDataDir(dataDir); err != nil {
+		return "", err
+	}
 	s, term, err := replay(dataDir, id)
 	if err != nil {
 		return "", err

@@ -12,10 +12,12 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/hashicorp/raft"
 
+	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
@@ -26,7 +28,7 @@ import (
 // them starts: they begin with the same state, or not as one cluster.
 type RestoreConfig struct {
 	DataDir string   // as Config's; it must be missing or empty
-	RunsDir string   // as Config's; what is there stays, but for checkpoints of which the backup has others under the same names
+	RunsDir string   // as Config's; a run there that is newer than the backup is not changed
 	Nodes   []string // IDs of all coordinators of the cluster that begins; empty: those of the one that was backed up
 }
 
@@ -36,6 +38,9 @@ type Restored struct {
 	Jobs   int    // that go on
 	Files  int
 	Nodes  []string // who must begin
+
+	Newer        []string // run directories that are ahead of the backup; their jobs continue from them
+	MissingPacks []string // jobs whose dataset is not in the backup
 }
 
 // nextLife sets a restored cluster's numbers apart from all that the one before may have given out since the backup: workers that
@@ -63,17 +68,41 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 	if err := json.Unmarshal(b.state, s); err != nil {
 		return Restored{}, noBackup("%s: %v", backupState, err)
 	}
+	if err := checkLevel("the backup", s.Level); err != nil {
+		return Restored{}, err
+	}
 	s.BeginAgain(nextLife, "a backup")
-	out := Restored{Secret: b.secret, Nodes: c.Nodes}
-	for _, j := range s.Jobs {
-		if !j.State.Ended() {
-			out.Jobs++
+	out := Restored{Secret: b.secret, Nodes: c.Nodes, MissingPacks: b.about.MissingPacks}
+	unfinished := slices.DeleteFunc(slices.Clone(s.Jobs), func(j *membership.Job) bool { return j.State.Ended() })
+	out.Jobs = len(unfinished)
+	for _, j := range unfinished { // all before the first is changed
+		if err := files.CheckElement(j.Directory); err != nil {
+			return Restored{}, noBackup("%s: %v", j.ID, err)
+		}
+		if err := checkpoint.CheckOwner(filepath.Join(c.RunsDir, j.Directory), ownerOf(s, j.Directory)); err != nil {
+			return Restored{}, fmt.Errorf("%s needs its run directory: %w; move it away, or restore with another --runs", j.ID, err)
 		}
 	}
 	if err := makeDir(c.RunsDir, "runs directory", "--runs", 0o755); err != nil {
 		return Restored{}, err
 	}
-	if out.Files, err = b.placeFiles(files.New(c.RunsDir), from); err != nil {
+	writable := map[string]bool{}
+	for _, j := range unfinished {
+		dir := filepath.Join(c.RunsDir, j.Directory)
+		lock, err := checkpoint.Claim(dir, ownerOf(s, j.Directory), progressOf(j))
+		switch {
+		case errors.Is(err, checkpoint.ErrNewerState):
+			out.Newer = append(out.Newer, dir)
+		case errors.Is(err, checkpoint.ErrInUse):
+			return Restored{}, fmt.Errorf("%w; stop it before restoring", err)
+		case err != nil:
+			return Restored{}, err
+		default:
+			defer lock.Close()
+		}
+		writable[j.Directory] = err == nil
+	}
+	if out.Files, err = b.placeFiles(files.New(c.RunsDir), writable, from); err != nil {
 		return Restored{}, err
 	}
 	text, err := json.Marshal(s)
@@ -107,7 +136,7 @@ func checkBackup(from io.ReadSeeker) (*backup, error) {
 		var aboutText, secret []byte
 		limit := int64(maxSmallBytes)
 		switch name {
-		case backupAbout:
+		case BackupAbout:
 			into = &aboutText
 		case backupState:
 			into, limit = &b.state, maxStateBytes
@@ -127,7 +156,7 @@ func checkBackup(from io.ReadSeeker) (*backup, error) {
 		} else if _, err := io.Copy(io.Discard, r); err != nil {
 			return noBackup("%s: %v", name, err)
 		}
-		if name == backupAbout {
+		if name == BackupAbout {
 			if err := json.Unmarshal(aboutText, &b.about); err != nil {
 				return noBackup("%s: %v", name, err)
 			}
@@ -146,7 +175,7 @@ func checkBackup(from io.ReadSeeker) (*backup, error) {
 	case last != BackupSums:
 		return nil, noBackup("it is truncated before %s", BackupSums)
 	case b.state == nil || b.about.Format == 0:
-		return nil, noBackup("it is missing %s or %s", backupState, backupAbout)
+		return nil, noBackup("it is missing %s or %s", backupState, BackupAbout)
 	case b.about.Format < 1 || b.about.Format > backupFormat || b.about.Protocol != mppb.Protocol:
 		return nil, fmt.Errorf("%w: the backup has format %d and protocol %d, but this mp reads %d and %d; restore it with the version that wrote it (%s)",
 			ErrConfig, b.about.Format, b.about.Protocol, backupFormat, mppb.Protocol, b.about.Version)
@@ -188,8 +217,8 @@ func eachEntry(from io.ReadSeeker, visit func(name string, size int64, r io.Read
 	}
 }
 
-// placeFiles puts the files of runs where they belong.
-func (b *backup) placeFiles(s *files.Store, from io.ReadSeeker) (n int, err error) {
+// placeFiles puts the files of runs where they belong. writable says for each run directory whether it was claimed.
+func (b *backup) placeFiles(s *files.Store, writable map[string]bool, from io.ReadSeeker) (n int, err error) {
 	cleared := map[string]bool{} // directory/checkpoint
 	err = eachEntry(from, func(name string, size int64, r io.Reader, _ hash.Hash) error {
 		inside, ok := strings.CutPrefix(name, backupRuns+"/")
@@ -197,8 +226,15 @@ func (b *backup) placeFiles(s *files.Store, from io.ReadSeeker) (n int, err erro
 			return nil
 		}
 		directory, p, _ := strings.Cut(inside, "/")
-		if uploadOrder(p) == 0 {
-			return noBackup("%q is not a checkpoint or input file of a job", name)
+		claimed, known := writable[directory]
+		if !known || uploadOrder(p) == 0 && !isLog(p) {
+			return noBackup("%q is not a checkpoint, log or input file of a job", name)
+		}
+		if !claimed && !files.IsDataset(p) {
+			return nil
+		}
+		if log, onDisk, err := s.Open(directory, p); err == nil && log.Close() == nil && isLog(p) && onDisk >= size { // logs only grow
+			return nil
 		}
 		if one := files.CheckpointOf(p); one != "" && !cleared[directory+"/"+one] {
 			if err := errors.Join(files.CheckElement(directory), s.RemoveCheckpoint(directory, one)); err != nil {
@@ -260,6 +296,9 @@ func beginLog(c RestoreConfig, state []byte, index, term uint64) (err error) {
 		return errors.Join(err, sink.Cancel())
 	}
 	if err := sink.Close(); err != nil {
+		return err
+	}
+	if err := writeFormat(dir); err != nil {
 		return err
 	}
 	logs, err := openLogs(dir)

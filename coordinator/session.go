@@ -201,10 +201,27 @@ func (c *control) receive(ctx context.Context, r *leaderLoop, stream mppb.Contro
 		if st == nil {
 			continue
 		}
-		if err := r.post(ctx, heard{s, at, toStatus(st)}); err != nil && errors.Is(err, errEnded) {
+		if err := r.post(ctx, heard{s, at, toStatus(c.withoutForeignJob(st))}); err != nil && errors.Is(err, errEnded) {
 			return c.notLeader()
 		}
 	}
+}
+
+// withoutForeignJob removes from a status what is about another cluster's job of the same name, as after the coordinators lost their state.
+func (c *Coordinator) withoutForeignJob(st *mppb.Status) *mppb.Status {
+	foreign := false
+	c.fsm.read(func(s *membership.State) {
+		j := s.Job(st.Job)
+		foreign = j != nil && st.JobUid != "" && st.JobUid != j.UID()
+	})
+	if !foreign {
+		return st
+	}
+	idle := &mppb.Status{Phase: mppb.Phase_READY, Progress: st.Progress, Leaving: st.Leaving, Prepared: st.Prepared}
+	if st.Fault.GetKind() == "local" {
+		idle.Fault = st.Fault
+	}
+	return idle
 }
 
 // ignore reads on until the worker has read its refusal and gone.

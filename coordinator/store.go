@@ -32,20 +32,33 @@ type logs interface {
 // ErrDamaged is in the chain of New's error when the raft log in DataDir cannot be read, as after a power cut.
 var ErrDamaged = badinput.New("corrupt or not a raft log")
 
-// openLogs opens or makes the log in dir. A second process that holds it is an error within a second.
-func openLogs(dir string) (_ logs, err error) {
-	path := filepath.Join(dir, "raft.db")
+// logFile is the raft log in Config.DataDir.
+const logFile = "raft.db"
+
+// catchDamage calls read, which uses the log at path, and turns its panics into errors.
+func catchDamage(path string, read func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true)) // a file cut short is mapped beyond its end
 	defer func() {
 		if p := recover(); p != nil { // bbolt's way to say that a page is not what it should be
 			err = damaged(path, p)
 		}
 	}()
+	return read()
+}
+
+// openLogs opens or makes the log in dir. A second process that holds it is an error within a second.
+func openLogs(dir string) (logs, error) {
+	path := filepath.Join(dir, logFile)
 	var s *raftboltdb.BoltStore
-	if err = readThrough(path); err == nil {
-		s, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType}, MsgpackUseNewTimeFormat: true})
-	}
+	err := catchDamage(path, func() (err error) {
+		if err = readThrough(path); err == nil {
+			s, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType}, MsgpackUseNewTimeFormat: true})
+		}
+		return err
+	})
 	switch {
+	case errors.Is(err, ErrDamaged):
+		return nil, err
 	case errors.Is(err, bolterrors.ErrTimeout):
 		return nil, fmt.Errorf("%w: %s is locked: another coordinator is using this data directory", ErrConfig, path)
 	case errors.As(err, new(syscall.Errno)):

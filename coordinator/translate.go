@@ -96,7 +96,7 @@ func fromView(s *membership.State, v *membership.View, t membership.Times) *mppb
 		Save: v.Save, HeartbeatMs: milliseconds(t.Beat(len(s.Workers))),
 	}
 	if j := s.Job(v.Job); j != nil {
-		m.Spec, m.Directory, m.Data, m.MixedDevices = j.Spec, j.Directory, fromDataset(j.Data), j.MixedDevices
+		m.JobUid, m.Spec, m.Directory, m.Data, m.MixedDevices = j.UID(), j.Spec, j.Directory, fromDataset(j.Data), j.MixedDevices
 	}
 	for _, member := range v.Members {
 		w := s.Worker(member.Worker)
@@ -129,6 +129,10 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 		Submitted: j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
 		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, Priority: j.Priority,
 		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
+		Uid: j.UID(), Fingerprint: j.Fingerprint, Explicit: j.Explicit, Open: slices.Clone(j.Open),
+	}
+	if j.OpenShards {
+		m.Open = append(m.Open, "shards")
 	}
 	if v := s.ViewOf(j.ID); v != nil {
 		m.View = v.Number

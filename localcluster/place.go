@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"mp/checkpoint"
 	"mp/coordinator/server"
 	"mp/job"
 )
@@ -20,17 +21,30 @@ import (
 type place struct {
 	dir     string // by the name that it had
 	spec    job.Spec
-	held    *os.File // it, wherever it is
-	renamed string   // what it is called now; empty: as it was
+	owner   checkpoint.RunInfo // zero until the job is submitted
+	held    *os.File           // it, wherever it is
+	renamed string             // what it is called now; empty: as it was
 }
 
 func holdPlace(dir string, spec job.Spec) (*place, error) {
-	f, err := os.Open(dir)
-	if err != nil {
-		return nil, fmt.Errorf("open the run directory: %w", err)
+	f, err := checkpoint.Lock(dir)
+	if errors.Is(err, checkpoint.ErrInUse) {
+		return nil, fmt.Errorf("%w; stop that first, or resume a copy: `mp jobs fetch` makes one of a cluster's job", err)
 	}
-	hold(f)
+	if err != nil {
+		return nil, err
+	}
 	return &place{dir: dir, spec: spec, held: f}, nil
+}
+
+// setOwner records that a job continues the run.
+func (p *place) setOwner(job checkpoint.RunInfo) error {
+	earlier, err := checkpoint.ReadRunInfo(p.dir)
+	if err != nil {
+		return err
+	}
+	p.owner = job.Continuing(earlier)
+	return checkpoint.SetOwner(p.dir, p.owner)
 }
 
 // now is the directory's name for people.
@@ -85,12 +99,17 @@ func (p *place) replace() (news string, err error) {
 	if err := os.MkdirAll(p.dir, 0o755); err != nil {
 		return "", fmt.Errorf("recreate the run directory: %w", err)
 	}
-	f, err := os.Open(p.dir)
+	f, err := checkpoint.Lock(p.dir)
 	if err != nil {
-		return "", fmt.Errorf("open the run directory: %w", err)
+		return "", err
 	}
 	p.held.Close()
 	p.held, p.renamed = f, ""
+	if p.owner.UID != "" {
+		if err := p.setOwner(p.owner); err != nil {
+			return "", err
+		}
+	}
 	return fmt.Sprintf("the run directory %s was deleted during training: earlier logs and checkpoints are lost, and the next checkpoint recreates it; press Ctrl-C to stop", p.dir),
 		server.WriteJob(p.dir, p.spec)
 }

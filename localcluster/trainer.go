@@ -35,22 +35,23 @@ var ErrNotBegun = errors.New("the run did not start")
 
 // Config is a run of `mp train` and how it is shown.
 type Config struct {
-	Spec      job.Spec
-	Recorded  job.Spec // the same for the run's directory: with what it began from, and with a network that is too long for a cluster's job
-	Data      *mppb.Dataset
-	Packs     []*os.File // of training and validation images, then that of --extra-data, if any
-	Skipped   int        // images that were left out of them
-	Devices   []string   // of each worker: "cpu", or the number of a GPU
-	NoGraphs  bool       // GPUs do without CUDA graphs
-	AllReduce string     // --allreduce of workers on GPUs
-	Directory string     // of the run, which is there
-	Fresh     bool       // it was made for this run
-	FailAfter time.Duration
-	Web       server.Page
-	Copying   server.Copying // of the checkpoints, elsewhere
-	Track     server.Tracking
-	Monitor   *health.Monitor
-	Version   string
+	Spec        job.Spec
+	Recorded    job.Spec // the same for the run's directory: with what it began from, and with a network that is too long for a cluster's job
+	Data        *mppb.Dataset
+	Fingerprint string     // see job.Spec.Fingerprint
+	Packs       []*os.File // of training and validation images, then that of --extra-data, if any
+	Skipped     int        // images that were left out of them
+	Devices     []string   // of each worker: "cpu", or the number of a GPU
+	NoGraphs    bool       // GPUs do without CUDA graphs
+	AllReduce   string     // --allreduce of workers on GPUs
+	Directory   string     // of the run, which is there
+	Fresh       bool       // it was made for this run
+	FailAfter   time.Duration
+	Web         server.Page
+	Copying     server.Copying // of the checkpoints, elsewhere
+	Track       server.Tracking
+	Monitor     *health.Monitor
+	Version     string
 
 	Console interface { // shows events to people
 		metrics.Sink
@@ -85,13 +86,16 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer t.place.release()
+	raftDir := filepath.Join(t.Directory, checkpoint.ClusterFolder, checkpoint.RaftFolder)
+	if err := coordinator.CheckDataDir(raftDir); err != nil && !errors.Is(err, coordinator.ErrDamaged) { // before the log is opened
+		return Result{}, err
+	}
 	shown := metrics.NewFanout(t.Console)
 	t.people = &ConsoleFilter{Sink: shown}
 	c := coordinator.DefaultConfig()
-	c.Listen, c.FailAfter, c.Version, c.Dismiss = "127.0.0.1:0", t.FailAfter, t.Version, true
+	c.Listen, c.FailAfter, c.Version, c.Dismiss, c.Embedded = "127.0.0.1:0", t.FailAfter, t.Version, true, true
 	c.ExpectedWorkers, c.Token, c.LocalUser = len(t.Devices), t.secret, true
-	c.DataDir = filepath.Join(t.Directory, checkpoint.ClusterFolder, checkpoint.RaftFolder)
-	c.RunsDir = filepath.Dir(t.Directory)
+	c.DataDir, c.RunsDir = raftDir, filepath.Dir(t.Directory)
 	if t.Spec.Resume != "" {
 		absolute, err := filepath.Abs(t.Spec.Resume)
 		if err != nil {
@@ -310,17 +314,19 @@ func (t *Trainer) submit(ctx context.Context) error {
 		return fmt.Errorf("write job as JSON: %w", err)
 	}
 	name := filepath.Base(t.Directory)
-	return client.AskLeader(ctx, t.client, func(ctx context.Context, c mppb.ClusterClient) error {
+	var submitted *mppb.Job
+	err = client.AskLeader(ctx, t.client, func(ctx context.Context, c mppb.ClusterClient) error {
 		known, err := c.Jobs(ctx, &mppb.JobsRequest{})
 		if err != nil {
 			return err
 		}
 		for _, j := range slices.Backward(known.Jobs) {
 			// Under another name, the run's directory was renamed or copied after a crash: the job's workers would save there.
-			same := j.Directory == name && sameJob(j.Spec, t.Spec)
+			sameData := j.Data.GetTrainSha256() == t.Data.GetTrainSha256() && j.Data.GetValSha256() == t.Data.GetValSha256()
+			same := j.Directory == name && sameData && sameJob(j.Spec, t.Spec)
 			switch {
 			case same && j.State == mppb.Job_DONE, same && client.Active(j.State):
-				t.id = j.Id
+				submitted = j
 				if j.State == mppb.Job_PAUSED || j.State == mppb.Job_DRAINING {
 					_, err = c.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_RESUME})
 				}
@@ -331,10 +337,13 @@ func (t *Trainer) submit(ctx context.Context) error {
 				}
 			}
 		}
-		j, err := c.Submit(ctx, &mppb.SubmitRequest{Spec: text, Directory: name, Data: t.Data})
-		t.id = j.GetId()
+		submitted, err = c.Submit(ctx, &mppb.SubmitRequest{Spec: text, Directory: name, Data: t.Data, Fingerprint: t.Fingerprint})
 		return err
 	})
+	if t.id = submitted.GetId(); err != nil {
+		return err
+	}
+	return t.place.setOwner(server.RunInfoOf(submitted))
 }
 
 // sameJob says whether a job that the coordinator remembers is the one that is asked for. Where it began does not count:

@@ -49,13 +49,15 @@ var (
 type Store struct {
 	dir  string
 	Sync func(*os.File) error // replaced in tests: a disk that fails
+	// Guard is called before a run directory is used; write says whether files are about to be added. Its error is returned.
+	Guard func(directory string, write bool) error
 
 	mu   sync.Mutex
 	busy map[string]bool // directory/path of uploads under way
 }
 
 func New(dir string) *Store {
-	return &Store{dir: dir, Sync: (*os.File).Sync, busy: map[string]bool{}}
+	return &Store{dir: dir, Sync: (*os.File).Sync, Guard: func(string, bool) error { return nil }, busy: map[string]bool{}}
 }
 
 // CheckElement refuses what is not one plain name of a file or directory.
@@ -117,6 +119,9 @@ func staged(p string) string {
 // root opens the directory of a run; nothing that is done through it leads out of it.
 func (s *Store) root(directory string, create bool) (*os.Root, error) {
 	if err := CheckElement(directory); err != nil {
+		return nil, err
+	}
+	if err := s.Guard(directory, create); err != nil {
 		return nil, err
 	}
 	return s.openRoot(directory, create)
@@ -258,6 +263,9 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 // RemoveRun removes a run's directory, if there is one.
 func (s *Store) RemoveRun(directory string) error {
 	if err := CheckElement(directory); err != nil {
+		return err
+	}
+	if err := s.Guard(directory, false); err != nil {
 		return err
 	}
 	// Renamed first, so that a crash leaves nothing that looks like a run.

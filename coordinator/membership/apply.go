@@ -41,8 +41,12 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return fail("entry %d has %d commands, expected one: %w", index, n, ErrCommand)
 	}
 	a := &apply{State: s, time: c.Time}
-	if s.Level < concurrentLevel {
+	if s.Level < ConcurrentLevel {
 		c.downgrade()
+	}
+	if s.Level < identityLevel && c.Submit != nil { // older coordinators do not decode it
+		c.Submit = new(*c.Submit)
+		c.Submit.Identity = Identity{}
 	}
 	switch {
 	case c.Progress != nil:
@@ -77,6 +81,8 @@ func (s *State) Apply(index uint64, c Command) Result {
 		return a.passKey(c.PassKey)
 	case c.SetAttack != nil:
 		return a.setAttack(c.SetAttack)
+	case c.Adopt != nil:
+		return a.adopt(c.Adopt)
 	case c.SetLevel != nil:
 		a.Level = max(a.Level, c.SetLevel.Level)
 		return Result{}
@@ -85,7 +91,7 @@ func (s *State) Apply(index uint64, c Command) Result {
 	}
 }
 
-// downgrade drops the fields that coordinators below concurrentLevel do not decode, so that all have the same state.
+// downgrade drops the fields that coordinators below ConcurrentLevel do not decode, so that all have the same state.
 func (c *Command) downgrade() {
 	switch {
 	case c.Join != nil:
@@ -106,7 +112,7 @@ func (c *Command) downgrade() {
 func (c *Command) count() int {
 	n := 0
 	for _, set := range []bool{c.Join != nil, c.Leave != nil, c.SetView != nil, c.Progress != nil, c.Submit != nil, c.Steer != nil, c.Start != nil,
-		c.End != nil, c.RollBack != nil, c.File != nil, c.Checkpoint != nil, c.Quarantine != nil, c.Release != nil, c.Note != nil, c.Revoke != nil, c.PassKey != nil, c.SetLevel != nil, c.SetAttack != nil} {
+		c.End != nil, c.RollBack != nil, c.File != nil, c.Checkpoint != nil, c.Quarantine != nil, c.Release != nil, c.Note != nil, c.Revoke != nil, c.PassKey != nil, c.SetLevel != nil, c.SetAttack != nil, c.Adopt != nil} {
 		if set {
 			n++
 		}
@@ -201,7 +207,7 @@ func (s *State) unfit(h Hello) *Refusal {
 		return no("run the same version of mp on all machines; to change versions, drain the job and restart all workers",
 			"version mismatch: %s on host %s runs %s, the other workers run %s", h.Device, h.Host, h.Version, version)
 	}
-	if s.Level >= concurrentLevel {
+	if s.Level >= ConcurrentLevel {
 		return nil
 	}
 	if text := s.unlike(h); text != "" {
@@ -210,7 +216,7 @@ func (s *State) unfit(h Hello) *Refusal {
 	return nil
 }
 
-// unlike describes how a worker's device or dataset differs from the cluster's, which has only one of each below concurrentLevel.
+// unlike describes how a worker's device or dataset differs from the cluster's, which has only one of each below ConcurrentLevel.
 func (s *State) unlike(h Hello) string {
 	data, whose := Dataset{}, ""
 	if j := s.Running(); j != nil {
@@ -344,7 +350,7 @@ func (a *apply) leave(l *Leave) Result {
 	if in != nil {
 		j, view = a.holding(in.View.Job), &in.View
 	}
-	if a.Level < concurrentLevel {
+	if a.Level < ConcurrentLevel {
 		j = a.Running()
 	}
 	e := Event{Topic: TopicLeave, Worker: w.ID, Text: w.name() + " " + l.Cause.verb(), View: view.Number, DetectSeconds: finite(l.DetectSeconds), Warning: l.Cause.Fault() || l.Unsaved}

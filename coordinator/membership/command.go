@@ -30,6 +30,7 @@ type Command struct {
 	PassKey    *PassKey    `json:"passKey,omitempty"`
 	SetLevel   *SetLevel   `json:"setLevel,omitempty"`
 	SetAttack  *SetAttack  `json:"setAttack,omitempty"`
+	Adopt      *Adopt      `json:"adopt,omitempty"`
 }
 
 // Join makes a worker a member of the cluster; Result.Worker is its identity. Refused with a Refusal when it does not fit.
@@ -111,7 +112,7 @@ type Leave struct {
 	Job           string  `json:"job,omitempty"`     // with Unsaved
 }
 
-// SetView replaces the current view whose number is Base, and is refused with ErrStale if there is none. From concurrentLevel on, Base is 0
+// SetView replaces the current view whose number is Base, and is refused with ErrStale if there is none. From ConcurrentLevel on, Base is 0
 // for a job that has no view.
 type SetView struct {
 	Base    uint64   `json:"base"`
@@ -163,8 +164,9 @@ type Submit struct {
 	Open       []string        `json:"open,omitempty"`       // options of which the same is true
 	Inputs     []FileState     `json:"inputs,omitempty"`     // files that the specification names; the job waits for them
 	By         string          `json:"by,omitempty"`         // who submitted it, if a certificate shows that
-	Attack     *Attack         `json:"attack,omitempty"`     // of an attack job, from concurrentLevel on
+	Attack     *Attack         `json:"attack,omitempty"`     // of an attack job, from ConcurrentLevel on
 	Sharing
+	Identity
 }
 
 // Verb is what a person asks of a job.

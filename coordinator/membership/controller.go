@@ -77,7 +77,7 @@ func (jc *controller) remember(e LedgerEntry) {
 func (jc *controller) follow(now time.Duration, s *State, j *Job, roster bool) {
 	c := s.current(func(v *View) bool { return v.Job == j.ID })
 	if c == nil {
-		if c = (&Current{}); s.Level < concurrentLevel { // its first view replaces the only one
+		if c = (&Current{}); s.Level < ConcurrentLevel { // its first view replaces the only one
 			c.View.Number = s.View.Number
 		}
 	}

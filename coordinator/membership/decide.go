@@ -98,9 +98,9 @@ func (l *Leader) follow(now time.Duration, s *State) {
 		jc.follow(now, s, j, roster)
 		beat = max(beat, jc.asked)
 	}
-	// Below concurrentLevel the running job comes first, and all priorities are equal.
+	// Below ConcurrentLevel the running job comes first, and all priorities are equal.
 	slices.SortStableFunc(l.order, func(x, y *Job) int {
-		return cmp.Or(cmp.Compare(y.Priority, x.Priority), one(s.Level < concurrentLevel)*(one(y.holds())-one(x.holds())))
+		return cmp.Or(cmp.Compare(y.Priority, x.Priority), one(s.Level < ConcurrentLevel)*(one(y.holds())-one(x.holds())))
 	})
 	if l.view != s.View.Number {
 		l.view, l.viewAt = s.View.Number, now

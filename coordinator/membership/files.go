@@ -81,13 +81,19 @@ func (a *apply) checkpoint(c *Checkpoint) Result {
 	}
 	j.Checkpoints = slices.DeleteFunc(j.Checkpoints, func(s Saved) bool { return s.Name == c.Name })
 	j.Checkpoints = append(j.Checkpoints, Saved{Name: c.Name, Update: c.Update, Time: a.time, Best: c.Best, Files: slices.Clone(c.Files)})
-	slices.SortFunc(j.Checkpoints, func(x, y Saved) int {
-		return cmp.Or(cmp.Compare(x.Update, y.Update), cmp.Compare(x.Name, y.Name))
-	})
+	slices.SortFunc(j.Checkpoints, a.compareSaved)
 	dropped := j.thin()
 	j.forgetFormer(c.Update)
 	a.tell(Event{Topic: TopicCheckpoint, Job: j.ID, Update: c.Update, View: a.Latest(j.ID).Number, Text: fmt.Sprintf("checkpoint %s saved", c.Name)})
 	return Result{Events: a.events, Dropped: dropped}
+}
+
+// compareSaved orders checkpoints from oldest to newest.
+func (a *apply) compareSaved(x, y Saved) int {
+	validated := func(s Saved) int { // below identityLevel, only the name decides
+		return one(a.Level < identityLevel || !strings.Contains(s.Name, "-unvalidated"))
+	}
+	return cmp.Or(cmp.Compare(x.Update, y.Update), cmp.Compare(validated(x), validated(y)), cmp.Compare(x.Name, y.Name))
 }
 
 // thin forgets checkpoints: all but the newest Keep, and all but the newest best. It returns the files that nobody needs now.

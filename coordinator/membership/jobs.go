@@ -60,6 +60,9 @@ func (a *apply) submit(c *Submit) Result {
 	if err := checkInputs(c.Inputs); err != nil {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
 	}
+	if !c.Identity.valid() {
+		return fail("submit: the unique ID, fingerprint or list of options is too long: %w", ErrJob)
+	}
 	key, open := clip(c.Key, maxWord), 0
 	for _, j := range a.Jobs {
 		if key != "" && j.Key == key {
@@ -74,7 +77,7 @@ func (a *apply) submit(c *Submit) Result {
 	}
 	dir := c.Directory
 	if dir == "" {
-		dir = a.free(directory(r, a.time))
+		dir = a.FreeDirectory(c.Spec, a.time, func(string) bool { return false })
 	}
 	if err := checkDirectory(dir); err != nil {
 		return Result{Err: fmt.Errorf("submit: %w", err)}
@@ -85,7 +88,7 @@ func (a *apply) submit(c *Submit) Result {
 	a.JobCount++
 	j := &Job{ID: "job-" + strconv.FormatUint(a.JobCount, 10), State: JobQueued, Spec: bytes.Clone(spec.Bytes()), Directory: dir, Data: c.Data, MinWorkers: c.MinWorkers, Key: key, OpenShards: c.OpenShards, Open: c.Open,
 		Plan:      Plan{Shards: uint32(r.Shards), Batch: uint32(r.Batch), Epochs: uint32(r.Epochs), Keep: uint32(max(r.Keep, 1)), Held: uint32(r.Held), Resumes: r.Resume != ""},
-		Submitted: a.time, Reason: "submitted", Inputs: c.Inputs, Sharing: c.Sharing}
+		Submitted: a.time, Reason: "submitted", Inputs: c.Inputs, Sharing: c.Sharing, Identity: c.Identity}
 	if c.Attack != nil {
 		j.Attack = &Attack{Parts: c.Attack.Parts}
 	}
@@ -136,10 +139,22 @@ func (s *State) hasDirectory(dir string) bool {
 		slices.ContainsFunc(s.Archive, func(a Archived) bool { return a.Directory == dir })
 }
 
-// free is dir, with a number where it is taken.
-func (a *apply) free(dir string) string {
+// Directories returns a State that has only the run directories of s, for FreeDirectory.
+func (s *State) Directories() *State {
+	names := &State{Archive: slices.Clone(s.Archive)}
+	for _, j := range s.Jobs {
+		names.Jobs = append(names.Jobs, &Job{Directory: j.Directory})
+	}
+	return names
+}
+
+// FreeDirectory names the run of a job that is submitted at now, in Unix nanoseconds. A name that a job has, or that is taken, gets a number.
+func (s *State) FreeDirectory(spec json.RawMessage, now int64, taken func(name string) bool) string {
+	var r recipe
+	_ = json.Unmarshal(spec, &r) // Apply rejects such a job
+	dir := directory(r, now)
 	for n, name := 2, dir; ; n++ {
-		if !a.hasDirectory(name) {
+		if !s.hasDirectory(name) && !taken(name) {
 			return name
 		}
 		name = dir + "-" + strconv.Itoa(n)
@@ -194,7 +209,7 @@ func (a *apply) start(c *Start) Result {
 		return fail("start job %q: %w", clip(c.Job, maxWord), ErrUnknown)
 	case j.State != JobQueued || j.Attack != nil:
 		return fail("start %s: it is %s: %w", j.ID, j.State, ErrState)
-	case a.Level < concurrentLevel && a.Running() != nil:
+	case a.Level < ConcurrentLevel && a.Running() != nil:
 		return fail("start %s: %s is still running: %w", j.ID, a.Running().ID, ErrState)
 	case len(j.Missing()) > 0:
 		return fail("start %s: %s: %w", j.ID, awaits(j.Missing()), ErrState)
@@ -222,7 +237,7 @@ func (a *apply) start(c *Start) Result {
 		j.Started = a.time
 	} else {
 		from := j.Update
-		if a.Level >= concurrentLevel { // events are state, and older coordinators name j.Update
+		if a.Level >= ConcurrentLevel { // events are state, and older coordinators name j.Update
 			from = max(from, j.saved())
 		}
 		text += " again from update " + strconv.FormatUint(from, 10)

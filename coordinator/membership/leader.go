@@ -14,7 +14,8 @@ type LeaderConfig struct {
 	Protocol        uint32 // of the messages; workers of another are refused
 	Version         string // of the program; workers of another are refused; empty: not compared
 	Node            string // this coordinator's name, for the story
-	Dismiss         bool   // let the workers go once no job is left (mp train)
+	Dismiss         bool   // let the workers go once no job is left
+	Embedded        bool   // in mp train, which starts the workers: a resumed job takes whatever devices they have
 	ExpectedWorkers int    // once so many are ready, a job begins without waiting for more; 0: nobody knows how many come
 
 	StandbyAfter time.Duration // how long a job must be slower with a worker before that is put on standby; 0: never

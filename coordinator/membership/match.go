@@ -95,7 +95,7 @@ func (p *peer) available() bool {
 // bound is the binding that a job must keep.
 func (l *Leader) bound(j *Job) Binding {
 	switch {
-	case l.c.Dismiss: // `mp train` resumes with the machine's own workers
+	case l.c.Embedded: // `mp train` resumes with the machine's own workers
 		return Binding{}
 	case l.isOther(j.Version): // the next version may come with other libraries
 		return Binding{Arithmetic: j.Binding.Arithmetic}
@@ -280,7 +280,7 @@ func (l *Leader) bindings(s *State, j *Job, fits []fit) []Binding {
 	for i, p := range l.roll {
 		for k, name := range p.offer.Arithmetics {
 			generation[name] = max(generation[name], len(p.offer.Arithmetics)-k)
-			if fits[i] != unfit && wanted(p) && s.Level >= concurrentLevel && bound.Arithmetic == "" && !slices.ContainsFunc(all, func(b Binding) bool { return b.Arithmetic == name }) {
+			if fits[i] != unfit && wanted(p) && s.Level >= ConcurrentLevel && bound.Arithmetic == "" && !slices.ContainsFunc(all, func(b Binding) bool { return b.Arithmetic == name }) {
 				all = append(all, Binding{Arithmetic: name})
 			}
 		}
@@ -294,6 +294,9 @@ func (l *Leader) bindings(s *State, j *Job, fits []fit) []Binding {
 	slices.SortStableFunc(all, func(x, y Binding) int { return generation[y.Arithmetic] - generation[x.Arithmetic] })
 	return all
 }
+
+// otherDeviceRemedy ends the reason of a job whose device class is missing.
+const otherDeviceRemedy = "; start such a worker, or continue as a new job with `mp jobs fetch` and `mp submit --resume`"
 
 // mismatch explains why no worker suits a job.
 func (l *Leader) mismatch(j *Job, b Binding) string {
@@ -315,6 +318,7 @@ func (l *Leader) mismatch(j *Job, b Binding) string {
 			} else {
 				why += cmp.Or(h.Difference(b.Versions), "another result for the test vector")
 			}
+			why += otherDeviceRemedy
 		}
 	}
 	return why

@@ -29,7 +29,7 @@ func (l *Leader) queue(now time.Duration, s *State, requests []request, demands 
 	}
 	clear(l.short)
 	var starved []string // jobs that could run with other jobs' workers
-	passed, held, gathers := false, s.Level < concurrentLevel && len(l.controllers) > 0, false
+	passed, held, gathers := false, s.Level < ConcurrentLevel && len(l.controllers) > 0, false
 	for i, r := range requests {
 		j, d, g := r.job, &demands[i], grants[i]
 		o := &d.options[g.option]
@@ -87,7 +87,7 @@ func (s *State) Waiting(j *Job) string {
 	case j.State == JobRunning && v == nil:
 		return "waiting for its workers to open the dataset, restart or leave other jobs"
 	case j.State == JobRunning && v.Waiting == "workers" && j.Binding.Arithmetic != "":
-		return v.Reason + "; it needs workers with " + j.Binding.Arithmetic
+		return v.Reason + "; it needs workers with " + j.Binding.Arithmetic + otherDeviceRemedy
 	case j.State == JobRunning && len(v.Members) == 0:
 		return v.Reason
 	case j.State != JobQueued:
@@ -108,7 +108,7 @@ func (s *State) Waiting(j *Job) string {
 	if len(ahead) > 6 {
 		ahead = []string{plural(len(ahead), "job")}
 	}
-	if s.Level < concurrentLevel {
+	if s.Level < ConcurrentLevel {
 		return "waiting for " + list(ahead) + " to end; jobs run concurrently once every coordinator is upgraded"
 	}
 	return "waiting for the workers of " + list(ahead)

@@ -72,7 +72,7 @@ func (l *Leader) demand(now time.Duration, s *State, j *Job, options []option) d
 		jc.pending += one(r.job == j.ID)
 	}
 	switch {
-	case s.Level < concurrentLevel:
+	case s.Level < ConcurrentLevel:
 		d.priority, d.want = math.MaxInt32, d.max
 	case j.State != JobRunning: // it keeps its state, and needs no other workers
 		d.min, d.want, d.max = min(1, len(d.own)), min(d.want, len(d.own)), len(d.own)

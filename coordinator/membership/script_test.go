@@ -101,9 +101,10 @@ func (s *testCluster) do(args []string) error {
 		s.lead("")
 	}
 	switch verb {
-	case "cluster": // [min=N] [dismiss=yes] [crew=N] [version=V] [early=EPOCHS] [level=N] [standby=SECONDS]
+	case "cluster": // [min=N] [dismiss=yes] [embedded=yes] [crew=N] [version=V] [early=EPOCHS] [level=N] [standby=SECONDS]
 		s.c.MinWorkers, s.c.Dismiss, s.c.ExpectedWorkers, s.c.Version = atoi(o["min"], 1), o["dismiss"] != "", atoi(o["crew"], 0), o["version"]
 		s.c.StandbyAfter = time.Duration(atoi(o["standby"], 0)) * time.Second
+		s.c.Embedded = o["embedded"] != ""
 		s.early = uint32(atoi(o["early"], 0))
 		if level := atoi(o["level"], 0); level > 0 {
 			s.apply(Command{SetLevel: &SetLevel{Level: uint32(level)}})

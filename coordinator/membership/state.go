@@ -14,7 +14,7 @@ import (
 type State struct {
 	Index       uint64     `json:"index"`   // of the raft entry applied last
 	Workers     []*Worker  `json:"workers"` // who is in, by ID
-	Current                // the newest view, which is the only one below concurrentLevel
+	Current                // the newest view, which is the only one below ConcurrentLevel
 	Others      []Current  `json:"others,omitempty"`  // the current views of other jobs, by number
 	Jobs        []*Job     `json:"jobs"`              // in order of submission; of those that ended, the newest 100
 	Archive     []Archived `json:"archive,omitempty"` // the others that were not removed, by number
@@ -99,6 +99,7 @@ type Job struct {
 	Hash       uint64          `json:"hash,omitempty"`       // sum of the fingerprints of all images that it trains on, from its start on
 
 	Attack *Attack `json:"attack,omitempty"` // nil: it trains
+	Identity
 	Sharing
 	Binding Binding `json:"binding,omitzero"` // of its workers, from its start on
 
@@ -210,7 +211,7 @@ func (s *State) Job(id string) *Job {
 	return nil
 }
 
-// Running returns the first job that is running, paused or draining, or nil. Below concurrentLevel it is the only one.
+// Running returns the first job that is running, paused or draining, or nil. Below ConcurrentLevel it is the only one.
 func (s *State) Running() *Job {
 	for _, j := range s.Jobs {
 		if j.holds() {

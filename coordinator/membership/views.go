@@ -10,7 +10,7 @@ import (
 
 func (a *apply) setView(v *SetView) Result {
 	replaced := a.current(func(c *View) bool { return c.Number == v.Base })
-	if replaced == nil && v.Base == 0 && v.Job != "" && a.Level >= concurrentLevel {
+	if replaced == nil && v.Base == 0 && v.Job != "" && a.Level >= ConcurrentLevel {
 		replaced = &Current{}
 	}
 	if replaced == nil || a.ViewOf(v.Job) != nil && v.Job != replaced.View.Job || v.Job != "" && v.Job != replaced.View.Job && a.holding(replaced.View.Job) != nil {

@@ -1,11 +1,14 @@
 package server
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
 
+	"mp/checkpoint"
+	"mp/coordinator/membership"
 	"mp/job"
 	"mp/metrics"
 	"mp/protocol/mppb"
@@ -41,6 +44,9 @@ type (
 		Arithmetic   string   `json:"arithmetic,omitempty"`   // the device type that it is bound to
 		WorkerNames  []string `json:"worker_names,omitempty"` // in rank order
 		Waiting      string   `json:"waiting,omitempty"`      // why it has no workers
+
+		UID         string `json:"uid"`                   // unique across clusters
+		Fingerprint string `json:"fingerprint,omitempty"` // of the resolved options and the inputs
 
 		Parsed job.Spec `json:"-"` // Spec as the job's options
 	}
@@ -94,9 +100,17 @@ type (
 	}
 )
 
+// UIDOf returns a job's unique ID, also if its coordinator's version reports none.
+func UIDOf(j *mppb.Job) string { return cmp.Or(j.Uid, membership.DeriveUID(j.Id, j.Submitted)) }
+
+// RunInfoOf returns what a job's run directory records about it.
+func RunInfoOf(j *mppb.Job) checkpoint.RunInfo {
+	return checkpoint.RunInfo{UID: UIDOf(j), Job: j.Id, Fingerprint: j.Fingerprint}
+}
+
 func NewJobInfo(j *mppb.Job) JobInfo {
 	i := JobInfo{
-		ID: j.Id, State: strings.ToLower(j.State.String()), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
+		ID: j.Id, UID: UIDOf(j), Fingerprint: j.Fingerprint, State: strings.ToLower(j.State.String()), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
 		EpochsDone: j.EpochsDone, Workers: j.Workers, View: j.View, ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided,
 		Submitted: moment(j.Submitted), Started: moment(j.Started), Ended: moment(j.Ended),
 		Kind: j.Kind, Priority: j.Priority, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, MixedDevices: j.MixedDevices,

@@ -9,6 +9,7 @@ import (
 // runLog is the files of a run, shared by the recorder and the replication. It writes each event once. Safe for concurrent use.
 type runLog struct {
 	run     string // name of the directory
+	uid     string // of the job
 	release func() // called when the files are closed
 
 	mu       sync.Mutex

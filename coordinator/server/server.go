@@ -143,6 +143,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	}
 	h.Runs = newRunSinks(c)
 	h.Runs.About = h.about(c.Coordinator.Token)
+	h.Runs.claim = func(run string) error { return h.Coordinator.ClaimRun(run) }
 	h.Numbers = prometheus.New(c.Coordinator.Version, prometheus.Source{Cluster: func() metrics.ClusterFacts { return h.Coordinator.Facts() }})
 	h.Runs.numbers = h.Numbers.Sink
 	publisher := &eventPublisher{server: h, story: c.Story, token: c.Coordinator.Token, log: c.Log}

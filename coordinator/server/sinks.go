@@ -26,6 +26,7 @@ type runSinks struct {
 	runs    string // folder of run directories
 	only    string // Config.Run
 	About   func(job string) (*mppb.Job, error)
+	claim   func(run string) error        // see Coordinator.ClaimRun
 	console metrics.Sink                  // nil: none
 	live    func(run string) metrics.Sink // of the web page; nil: there is none
 	began   time.Time
@@ -38,7 +39,7 @@ type runSinks struct {
 }
 
 func newRunSinks(c Config) *runSinks {
-	return &runSinks{runs: c.Coordinator.RunsDir, only: c.Run, console: c.Console, began: time.Now(), track: c.Track, log: c.Log}
+	return &runSinks{runs: c.Coordinator.RunsDir, only: c.Run, claim: func(string) error { return nil }, console: c.Console, began: time.Now(), track: c.Track, log: c.Log}
 }
 
 // sink returns the sink for the events of a job that arrive at this node: an event is in the files when Emit returns, or Err says why
@@ -62,10 +63,10 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	if r.console != nil {
 		all = append(all, newest{sink: r.console, since: r.began})
 	}
-	return all, nil
+	return jobSink{all, log.uid}, nil
 }
 
-// open returns the files of a job's run, which the caller closes; nil for an unknown job. The first use makes the run's directory.
+// open returns the files of a job's run, which the caller closes; nil for an unknown job, or one whose directory was taken over. The first use makes the run's directory.
 func (r *runSinks) open(job string) (*runLog, error) {
 	j, err := r.About(job)
 	if errors.Is(err, client.ErrRefused) { // a job of a cluster that is no more: nobody will ask for its run
@@ -82,6 +83,11 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	defer r.opening.Unlock()
 	if l, ok := r.logs.Load(job); ok && l.(*runLog).share() {
 		return l.(*runLog), nil
+	}
+	if err := r.claim(run); errors.Is(err, checkpoint.ErrOtherRun) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
 	}
 	dir := filepath.Join(r.runs, run)
 	if err := os.MkdirAll(dir, 0o755); err != nil {
@@ -105,7 +111,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	if r.live != nil {
 		all = append(all, r.live(run)) // after the files, which it makes the page read
 	}
-	l := &runLog{run: run, files: all, tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, users: 1}
+	l := &runLog{run: run, uid: UIDOf(j), files: all, tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, users: 1}
 	l.catchUp()
 	l.release = func() { r.logs.CompareAndDelete(job, l) }
 	r.logs.Store(job, l)
@@ -138,6 +144,18 @@ func history(dir string) []metrics.Event {
 	}
 	slices.SortStableFunc(all, func(a, b metrics.Event) int { return a.Time.Compare(b.Time) })
 	return all
+}
+
+// jobSink drops the events of other jobs with the same name. A worker that outlived its cluster may still send them.
+type jobSink struct {
+	metrics.Tee
+	uid string
+}
+
+func (s jobSink) Emit(e metrics.Event) {
+	if e.BelongsTo(s.uid) {
+		s.Tee.Emit(e)
+	}
 }
 
 // newest passes on what is not older than since.

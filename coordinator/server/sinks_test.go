@@ -44,11 +44,11 @@ func TestRunsFilesHaveWhatTheirSinkTook(t *testing.T) {
 	if got := testutil.Events(t, filepath.Join(runs, "here", checkpoint.MetricsFile)); len(got) != 1 || got[0].Step.Update != 7 {
 		t.Errorf("got %+v, want step 7", got)
 	}
-	if err := sink.(metrics.Tee).Close(); err != nil {
+	if err := sink.(jobSink).Close(); err != nil {
 		t.Fatal(err)
 	}
 	sink.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindStep, Step: &metrics.Step{Update: 8}})
-	if sink.(metrics.Tee).Err() == nil {
+	if sink.(jobSink).Err() == nil {
 		t.Error("an event that could not be written was taken without a word")
 	}
 }

@@ -127,7 +127,7 @@ func TestJobFileHasWhatWasDecided(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer sink.(metrics.Tee).Close()
+	defer sink.(jobSink).Close()
 	read := func() (job.Spec, string) {
 		content, err := os.ReadFile(filepath.Join(runs, "here", checkpoint.JobFile))
 		if err != nil {

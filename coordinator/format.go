@@ -1,0 +1,104 @@
+package coordinator
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"mp/coordinator/membership"
+	"mp/internal/atomicfile"
+	"mp/internal/bounded"
+	"mp/internal/glob"
+)
+
+// formatFile, in Config.DataDir, has the version of that directory. Version 1 has no such file.
+const (
+	formatFile    = "format.json"
+	formatVersion = 2
+)
+
+type dataFormat struct {
+	Version int `json:"version"`
+}
+
+func writeFormat(dataDir string) error {
+	path, text := filepath.Join(dataDir, formatFile), fmt.Appendf(nil, "{\"version\": %d}\n", formatVersion)
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) { // a node starts on a full disk too
+		return nil
+	}
+	return atomicfile.Write(path, text, 0o600)
+}
+
+// checkLevel refuses a state that uses the commands of a later version: this one would drop what it does not know.
+func checkLevel(what string, level uint32) error {
+	if level <= membership.Level {
+		return nil
+	}
+	return fmt.Errorf("%w: %s is from a newer version of mp (cluster level %d; this one supports up to %d): upgrade mp", ErrConfig, what, level, membership.Level)
+}
+
+// CheckDataDir returns an error that matches ErrConfig if a later version wrote to dataDir, a Config.DataDir. It changes nothing.
+func CheckDataDir(dataDir string) error {
+	path := filepath.Join(dataDir, formatFile)
+	var format dataFormat
+	text, err := bounded.ReadFile(path, maxSmallBytes)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil: // opening the directory reports it
+	case json.Unmarshal(text, &format) != nil:
+		return fmt.Errorf("%w: %s is %w: remove that file if this version of mp or an earlier one wrote the directory", ErrConfig, path, ErrDamaged)
+	case format.Version > formatVersion:
+		return fmt.Errorf("%w: %s has format version %d, from a newer version of mp; this one reads up to version %d: upgrade mp", ErrConfig, dataDir, format.Version, formatVersion)
+	}
+	return checkLevel(dataDir, max(levelOfSnapshots(dataDir), levelOfLog(dataDir)))
+}
+
+// levelOfSnapshots is the highest level in a snapshot. Raft reports those that cannot be read.
+func levelOfSnapshots(dataDir string) (level uint32) {
+	paths, _ := glob.In(dataDir, "snapshots/*/state.bin") // raft's own store would create files
+	for _, path := range paths {
+		var state struct{ Level uint32 }
+		if f, err := os.Open(path); err == nil {
+			_ = json.NewDecoder(io.LimitReader(f, maxStateBytes)).Decode(&state)
+			f.Close()
+		}
+		level = max(level, state.Level)
+	}
+	return level
+}
+
+// levelOfLog is the highest level that the raft log sets. openLogs reports a log that is damaged or in use.
+func levelOfLog(dataDir string) (level uint32) {
+	path := filepath.Join(dataDir, logFile)
+	_ = catchDamage(path, func() error {
+		if info, err := os.Stat(path); err != nil || info.Size() == 0 {
+			return err
+		}
+		store, err := raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: &bbolt.Options{Timeout: time.Millisecond, ReadOnly: true}})
+		if err != nil {
+			return err
+		}
+		defer store.Close()
+		first, err1 := store.FirstIndex()
+		last, err2 := store.LastIndex()
+		for i := first; i <= last && err1 == nil && err2 == nil; i++ {
+			var entry raft.Log
+			var command struct{ SetLevel membership.SetLevel }
+			if err1 = store.GetLog(i, &entry); bytes.Contains(entry.Data, []byte(`"setLevel"`)) && json.Unmarshal(entry.Data, &command) == nil {
+				level = max(level, command.SetLevel.Level)
+			}
+		}
+		return errors.Join(err1, err2)
+	})
+	return level
+}

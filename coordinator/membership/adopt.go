@@ -1,0 +1,66 @@
+package membership
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"slices"
+)
+
+// Adopt replaces a job's checkpoints with newer ones that the leader found in its run directory, as after the restore of an older backup.
+type Adopt struct {
+	Job         string      `json:"job"`
+	Node        string      `json:"node"` // that has the files
+	Files       []FileState `json:"files"`
+	Checkpoints []Saved     `json:"checkpoints"`
+
+	// What the checkpoints were computed with. It binds a job that had not started when it was backed up.
+	Shards  uint32                     `json:"shards,omitempty"`
+	Options map[string]json.RawMessage `json:"options,omitempty"` // values of the open options
+	Data    Dataset                    `json:"data,omitzero"`
+	Binding Binding                    `json:"binding,omitzero"`
+}
+
+func (a *apply) adopt(c *Adopt) Result {
+	j := a.Job(c.Job)
+	switch {
+	case j == nil:
+		return fail("adopt checkpoints of job %q: %w", clip(c.Job, maxWord), ErrUnknown)
+	case a.Level < identityLevel || j.State.Ended():
+		return fail("adopt checkpoints of %s: %w", j.ID, ErrState)
+	case len(c.Checkpoints) == 0 || len(c.Files) > maxFiles/2 || c.Shards > maxShards:
+		return fail("adopt %d checkpoints of %s with %d files: %w", len(c.Checkpoints), j.ID, len(c.Files), ErrCommand)
+	}
+	for _, f := range c.Files {
+		if err := checkPath(f.Path); err != nil {
+			return Result{Err: err}
+		}
+	}
+	if j.Started == 0 {
+		if err := j.complete(&Start{Shards: c.Shards, Options: c.Options}); err != nil {
+			return Result{Err: fmt.Errorf("adopt checkpoints: %w: %w", ErrJob, err)}
+		}
+		if j.Data = cmp.Or(j.Data, c.Data); !j.MixedDevices {
+			j.Binding = c.Binding
+		}
+	}
+	replaced := map[string]bool{}
+	for _, saved := range j.Checkpoints {
+		for _, path := range saved.Files {
+			replaced[path] = true
+		}
+	}
+	for _, f := range c.Files {
+		replaced[f.Path] = true
+	}
+	j.Files = slices.DeleteFunc(j.Files, func(f FileState) bool { return replaced[f.Path] })
+	for _, f := range c.Files {
+		f.Nodes = []string{c.Node}
+		j.Files = append(j.Files, f)
+	}
+	slices.SortFunc(j.Files, func(x, y FileState) int { return cmp.Compare(x.Path, y.Path) })
+	j.Checkpoints = slices.SortedFunc(slices.Values(c.Checkpoints), a.compareSaved)
+	a.tell(Event{Topic: TopicCheckpoint, Job: j.ID, Update: j.saved(),
+		Text: fmt.Sprintf("%s continues from update %d: its run directory has newer checkpoints than the restored state", j.ID, j.saved())})
+	return Result{Job: j.ID, Events: a.events}
+}
