@@ -53,7 +53,7 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	w.session, w.server.peerKey, s.probe = s, s.peerKey, w.serveProbe
 	cache := cmp.Or(w.Cache, &packs.Cache{Dir: filepath.Join(w.Scratch, "datasets")})
 	w.library = packs.NewLibrary(packs.Config{Peers: w.packPeers(w.leader, w.server), Cache: cache, Catalog: w.Catalog, Source: w.Source, LocalOnly: w.LocalPaths, Logger: w.Logger}, packs.Dataset{Train: w.Train, Val: w.Val, Extra: w.Extra}, w.answers(fromLibrary))
-	s.need, s.switchTo = w.need, w.switchTo
+	s.need, s.switchTo, s.newCluster = w.need, w.switchTo, func() { w.errands.Need(nil) }
 	w.startEngine(engineConfig{
 		library: w.library, control: s, ring: rings{w.server, s.failAfter}, sources: w.server, checkpoints: remoteStore{w.leader, w.Scratch, s.passOf, w.LocalPaths}, sink: w.nextSink,
 	})

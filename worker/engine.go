@@ -1,6 +1,8 @@
 package worker
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -61,6 +63,7 @@ type engine struct {
 	sinks  metrics.Sink
 
 	job     string
+	jobView *mppb.View     // the view for which the job was prepared
 	replica *train.Replica // of the job; nil before the first
 	feed    *train.Feed
 	lease   *packs.Lease // of the job's dataset; nil: none
@@ -174,7 +177,7 @@ func (e *engine) serve(ctx context.Context, o assignment) error {
 	if e.library != nil {
 		e.library.SetIdle(o.rank < 0)
 	}
-	if o.rank >= 0 && e.job != o.view.Job { // first, so that no status has this view and another job's progress
+	if o.rank >= 0 && !e.hasJob(o.view) { // first, so that no status has this view and another job's progress
 		e.leaveJob()
 	}
 	e.control.post(func(s *mppb.Status) {
@@ -263,13 +266,23 @@ func (e *engine) fault(o assignment, err error) {
 	e.log.Info("the view failed", "view", o.view.Number, "kind", f.Kind, "suspect", f.Suspect, "reason", err)
 }
 
+// jobKey identifies the job of a view across clusters. A standalone worker's has only a name.
+func jobKey(v *mppb.View) string { return cmp.Or(v.GetJobUid(), v.GetJob()) }
+
+// hasJob reports whether the engine was prepared for the job of a view. A job that is restored from a backup made before its start
+// chooses its automatic options and dataset again, so these are compared too.
+func (e *engine) hasJob(v *mppb.View) bool {
+	was := e.jobView
+	return jobKey(was) == jobKey(v) && bytes.Equal(was.GetSpec(), v.Spec) && was.GetData().GetTrainSha256() == v.Data.GetTrainSha256()
+}
+
 // turnTo prepares for the job of a view, if it is another than before.
 func (e *engine) turnTo(ctx context.Context, o assignment) error {
-	if e.replica != nil && e.job == o.view.Job {
+	if e.replica != nil && e.hasJob(o.view) {
 		return nil
 	}
 	e.leaveReplica()
-	e.control.post(func(s *mppb.Status) { s.Job = o.view.Job })
+	e.control.post(func(s *mppb.Status) { s.Job, s.JobUid = o.view.Job, o.view.JobUid })
 	if e.library != nil {
 		var err error
 		if e.lease, err = e.library.Acquire(ctx, o.view.Job, o.view.Data); err != nil {
@@ -286,7 +299,7 @@ func (e *engine) turnTo(ctx context.Context, o assignment) error {
 
 // prepare builds the replica of a job.
 func (e *engine) prepare(ctx context.Context, v *mppb.View, spec job.Spec) error {
-	e.job, e.sinks = v.Job, e.sink(v.Job, e.sinks)
+	e.job, e.jobView, e.sinks = v.Job, v, e.sink(v.Job, e.sinks)
 	if spec.Threads > 0 {
 		if err := e.device.SetThreads(ctx, spec.Threads); err != nil {
 			return err
@@ -345,7 +358,7 @@ func (e *engine) leaveReplica() {
 	e.states.keep("", func(train.Position) bool { return false })
 	e.control.post(func(s *mppb.Status) {
 		s.Job, s.Update, s.CaughtUp, s.Validated, s.Ledger, s.Finished, s.Outcome, s.Failure = "", 0, false, 0, nil, false, nil, ""
-		s.ShardSeconds, s.StepSeconds, s.MemoryBytes, s.Replica = 0, 0, 0, nil
+		s.JobUid, s.ShardSeconds, s.StepSeconds, s.MemoryBytes, s.Replica = "", 0, 0, 0, nil
 	})
 }
 
@@ -353,7 +366,7 @@ func (e *engine) leaveReplica() {
 // into one, for whoever goes on.
 func (e *engine) rest(o assignment) error {
 	r := e.replica
-	if len(o.view.Members) > 0 || r == nil || e.job != o.view.Job || !e.writes || !r.Whole || r.At.Done <= int(o.view.CheckpointUpdate) {
+	if len(o.view.Members) > 0 || r == nil || !e.hasJob(o.view) || !e.writes || !r.Whole || r.At.Done <= int(o.view.CheckpointUpdate) {
 		return nil
 	}
 	return e.save(o.view)
@@ -370,6 +383,6 @@ func (e *engine) close() {
 
 // emit gives an event the time and hands it to the job's sink.
 func (e *engine) emit(x metrics.Event) {
-	x.Time = time.Now()
+	x.Time, x.JobUID = time.Now(), e.jobView.GetJobUid()
 	e.sinks.Emit(x)
 }

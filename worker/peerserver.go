@@ -193,7 +193,7 @@ func (r rings) form(ctx context.Context, o assignment) (allreduce.Group, error) 
 		members[i] = rpc.Member{Address: m.Address, Machine: m.Machine}
 	}
 	return r.rings.Form(ctx, rpc.Config{
-		Job: o.view.Job, View: o.view.Number, Rank: o.rank, Members: members,
+		Job: jobKey(o.view), View: o.view.Number, Rank: o.rank, Members: members,
 		Dial: r.connect, Introduce: r.introduce, FailAfter: r.failAfter(), Kernels: kernels(), Logger: r.log,
 	})
 }

@@ -64,7 +64,7 @@ func (v *viewRun) agree(ctx context.Context) error {
 // describe is what this worker says of itself.
 func (v *viewRun) describe(trouble string) (memberState, error) {
 	r := v.replica
-	s := memberState{Whole: r.Whole, At: r.At, Last: countsOf(r.Last), Clean: countsOf(r.Watched.Clean), Robust: countsOf(r.Watched.Robust), Kept: v.states.has(v.job), Copying: train.Nowhere, Trouble: trouble}
+	s := memberState{Whole: r.Whole, At: r.At, Last: countsOf(r.Last), Clean: countsOf(r.Watched.Clean), Robust: countsOf(r.Watched.Robust), Kept: v.states.has(jobKey(v.view)), Copying: train.Nowhere, Trouble: trouble}
 	if c := v.copying; c != nil {
 		s.Whole, s.Copying, s.Queued = false, c.at, c.reach
 	}
@@ -96,7 +96,7 @@ func (v *viewRun) begin(ctx context.Context) error {
 	} else if v.replica.Touched {
 		spec := v.replica.Spec
 		v.leaveReplica()
-		v.control.post(func(s *mppb.Status) { s.Job = v.view.Job })
+		v.control.post(func(s *mppb.Status) { s.Job, s.JobUid = v.view.Job, v.view.JobUid })
 		if err := v.prepare(ctx, v.view, spec); err != nil {
 			return err
 		}
@@ -145,7 +145,7 @@ func (v *viewRun) takePlace() error {
 			return err
 		}
 	}
-	v.states.keep(v.job, p.wanted)
+	v.states.keep(jobKey(v.view), p.wanted)
 	switch from := p.copies[v.rank]; {
 	case from == train.Nowhere:
 		v.copying = nil
@@ -162,7 +162,7 @@ func (v *viewRun) takePlace() error {
 		if err != nil {
 			return err
 		}
-		if err := v.states.give(v.job, s); err != nil {
+		if err := v.states.give(jobKey(v.view), s); err != nil {
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func (v *viewRun) copy(ctx context.Context) (stop func()) {
 	d := v.copying
 	go func() {
 		defer close(ended)
-		s, err := d.fetch(ctx, v.sources, v.job, v.view.Number, from)
+		s, err := d.fetch(ctx, v.sources, jobKey(v.view), v.view.Number, from)
 		v.fresh = s
 		v.copied <- err
 	}()

@@ -23,11 +23,11 @@ import (
 type remoteStore struct {
 	client  *client.Client
 	scratch string
-	pass    func(job string) string // see session.passOf
+	pass    func(key string) string // see session.passOf
 	local   bool                    // jobs may name files of this machine
 }
 
-func (d remoteStore) folder(v *mppb.View) string { return filepath.Join(d.scratch, "made", v.Job) }
+func (d remoteStore) folder(v *mppb.View) string { return filepath.Join(d.scratch, "made", jobKey(v)) }
 
 // keep brings the files to the coordinators, the manifest last, then the pointer, and removes what lies here. What they
 // have already, from a worker that began before, is not sent again; where they have the whole checkpoint, written by a
@@ -44,6 +44,7 @@ func (d remoteStore) keep(ctx context.Context, k kept) error {
 			files = append(files, e.Name())
 		}
 	}
+	ctx = client.WithPass(ctx, d.pass(jobKey(k.view)))
 	known := marksOf(k.path)
 	for _, f := range append(files, checkpoint.ManifestFile) {
 		err := d.put(ctx, &mppb.FileState{Job: k.view.Job, Path: path.Join(checkpoint.CheckpointsFolder, name, f), Size: known[f].Size, Sha256: known[f].SHA256}, filepath.Join(k.path, f))
@@ -78,7 +79,6 @@ func (d remoteStore) put(ctx context.Context, what *mppb.FileState, local string
 		return fmt.Errorf("upload %s: %w", what.Path, err)
 	}
 	defer f.Close()
-	ctx = client.WithPass(ctx, d.pass(what.Job))
 	if what.Sha256 == "" {
 		_, err = d.client.Upload(ctx, &mppb.FileName{Job: what.Job, Path: what.Path}, f)
 	} else {
@@ -113,7 +113,14 @@ func parseMarks(manifest []byte) (map[string]mark, error) {
 
 // fetch brings a checkpoint from the coordinators here.
 func (d remoteStore) fetch(ctx context.Context, v *mppb.View, name string) (string, error) {
-	return d.fetchFolder(ctx, v.Job, path.Join(checkpoint.CheckpointsFolder, name))
+	dir, err := d.fetchFolder(ctx, v.Job, path.Join(checkpoint.CheckpointsFolder, name))
+	if err != nil {
+		return "", err
+	}
+	if uid := checkpoint.JobUIDOf(dir); uid != "" && v.JobUid != "" && uid != v.JobUid && !d.local { // the jobs of one mp train share checkpoints
+		return "", fmt.Errorf("checkpoint %s was written by the job with the unique ID %s, not by %s (%s)", name, uid, v.Job, v.JobUid)
+	}
+	return dir, nil
 }
 
 // input fetches a file that came with the job or, where it is the manifest of a checkpoint, that.

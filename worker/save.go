@@ -60,7 +60,7 @@ func newSaver(l checkpointStore, failed func(string, error)) *saver {
 func (s *saver) put(ctx context.Context, x saving) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.waiting = slices.DeleteFunc(s.waiting, func(w saving) bool { return w.best == x.best && w.view.Job == x.view.Job })
+	s.waiting = slices.DeleteFunc(s.waiting, func(w saving) bool { return w.best == x.best && jobKey(w.view) == jobKey(x.view) })
 	s.waiting = append(s.waiting, x)
 	if s.busy {
 		return
@@ -101,7 +101,9 @@ func (s *saver) save(ctx context.Context, x saving) error {
 		}
 	})
 	began, stop := time.Now(), transfer.Busy(ctx)
-	path, err := checkpoint.Write(s.store.folder(x.view), x.name, x.state)
+	state := *x.state
+	state.Meta.JobUID = x.view.JobUid
+	path, err := checkpoint.Write(s.store.folder(x.view), x.name, &state)
 	if stop(); err != nil {
 		return err
 	}

@@ -47,7 +47,9 @@ type session struct {
 	probe    func(context.Context, *mppb.ProbeRequest) *mppb.ProbeReply
 	need     func([]*mppb.Need)
 	switchTo func(arithmetic string)
-	probing  sync.WaitGroup
+	// newCluster is called when the coordinators have lost or restored their state, so that job names may be reused. It may be nil.
+	newCluster func()
+	probing    sync.WaitGroup
 
 	views    chan assignment
 	progress atomic.Uint64
@@ -60,7 +62,7 @@ type session struct {
 	history   map[uint32]*mppb.LedgerEntry // of the job
 	base      uint64                       // updates done when the view began
 	identity  uint64                       // 0: none yet
-	passes    map[string]string            // by job: of the identity with which this worker was in its newest view
+	passes    map[string]string            // by jobKey: of the identity with which this worker was in its newest view
 	seen      uint64                       // number of the newest view
 	newest    *mppb.View                   // that this session brought
 	assigned  *mppb.View                   // the newest of any session
@@ -131,7 +133,7 @@ func (s *session) news() news {
 	}
 	return news{
 		prepared: prepared, replica: st.Replica.GetSha256(),
-		job: st.Job, failure: st.Failure, view: st.View, phase: phase, broken: st.Fault != nil, caughtUp: st.CaughtUp,
+		job: st.Job + st.JobUid, failure: st.Failure, view: st.View, phase: phase, broken: st.Fault != nil, caughtUp: st.CaughtUp,
 		moved: st.Update != s.base, leaving: st.Leaving, finished: st.Finished, validated: st.Validated,
 	}
 }
@@ -283,13 +285,23 @@ func (s *session) serve(ctx context.Context, conn grpc.ClientConnInterface) erro
 // open notes that a session has begun.
 func (s *session) open(w *mppb.Welcome) {
 	s.mu.Lock()
-	if s.identity != w.Worker {
+	otherCluster := s.welcome != nil && s.welcome.PeerKey != w.PeerKey
+	if s.identity != w.Worker || otherCluster {
 		s.seen = 0
+	}
+	if otherCluster {
+		s.assigned = nil
 	}
 	s.identity, s.welcome, s.lost, s.newest = w.Worker, w, time.Time{}, nil
 	s.heartbeat = time.Duration(max(w.HeartbeatMs, 1)) * time.Millisecond
 	close(s.connected)
 	s.mu.Unlock()
+	if otherCluster {
+		s.deliver(assignment{view: &mppb.View{}, rank: -1}) // ends the old cluster's view; the replica stays for a restored job
+		if s.newCluster != nil {
+			s.newCluster()
+		}
+	}
 	s.log.Info("joined the cluster", "worker", w.Worker, "leader", w.Leader)
 }
 
@@ -324,10 +336,10 @@ func (s *session) me() uint64 {
 
 // passOf shows the coordinators that this worker has computed a job; empty: it has not. A checkpoint may be on its way after the worker
 // was taken out of the cluster and came back as another.
-func (s *session) passOf(job string) string {
+func (s *session) passOf(key string) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.passes[job]
+	return s.passes[key]
 }
 
 // pass shows the coordinators this worker's current identity.
@@ -455,9 +467,12 @@ func (s *session) complete(v *mppb.View) (*mppb.View, error) {
 	return v, err
 }
 
-// hearView hands a view that is new to the engine, in the place of one that it has not taken yet.
+// receiveView passes a new view to the engine.
 func (s *session) receiveView(v *mppb.View) {
 	s.mu.Lock()
+	if v.JobUid == "" && v.Job == s.assigned.GetJob() { // from a leader that has not been upgraded yet
+		v.JobUid = s.assigned.GetJobUid()
+	}
 	known := v.Number <= s.seen
 	s.seen, s.assigned = max(s.seen, v.Number), v
 	if v.HeartbeatMs > 0 {
@@ -467,13 +482,17 @@ func (s *session) receiveView(v *mppb.View) {
 	for i, m := range v.Members {
 		if m.Worker == s.identity {
 			o.rank = i
-			s.passes[v.Job] = s.welcome.GetPass()
+			s.passes[jobKey(v)] = s.welcome.GetPass()
 		}
 	}
 	s.mu.Unlock()
-	if known {
-		return
+	if !known {
+		s.deliver(o)
 	}
+}
+
+// deliver hands an assignment to the engine, in place of one that it has not taken yet.
+func (s *session) deliver(o assignment) {
 	select {
 	case <-s.views:
 	default:

@@ -49,6 +49,7 @@ type run struct {
 	*Cluster
 	Task
 	files    jobFiles
+	uid      string            // of the job
 	sent     map[uint64]Part   // without their pixels, to check the results
 	found    map[uint64]*Found // waiting for earlier parts
 	taken    uint64
@@ -66,8 +67,8 @@ func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
 	} else if err != nil {
 		return fmt.Errorf("submit the attack: %w", err)
 	}
-	r := &run{Cluster: c, Task: t, files: jobFiles{c.Client, reply.Job.GetId()}, sent: map[uint64]Part{}, found: map[uint64]*Found{}, warned: map[string]bool{}, usableAt: time.Now()}
-	r.request.Store(&mppb.AttendRequest{Job: r.files.job})
+	r := &run{Cluster: c, Task: t, files: jobFiles{c.Client, reply.Job.GetId()}, uid: reply.Job.GetUid(), sent: map[uint64]Part{}, found: map[uint64]*Found{}, warned: map[string]bool{}, usableAt: time.Now()}
+	r.request.Store(&mppb.AttendRequest{Job: r.files.job, JobUid: r.uid})
 	life, cancel := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
@@ -78,7 +79,7 @@ func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
 	err = r.follow(ctx)
 	cancel()
 	renewing.Wait()
-	last := &mppb.AttendRequest{Job: r.files.job, Done: r.taken, End: mppb.Job_DONE, Reason: "all batches completed"}
+	last := &mppb.AttendRequest{Job: r.files.job, JobUid: r.uid, Done: r.taken, End: mppb.Job_DONE, Reason: "all batches completed"}
 	if err != nil && ctx.Err() != nil {
 		err, last.End, last.Reason = ctx.Err(), mppb.Job_CANCELLED, "its client was interrupted"
 	} else if err != nil {
@@ -105,7 +106,7 @@ func (r *run) follow(ctx context.Context) error {
 		if err := sleep(ctx, pause); err != nil {
 			return err
 		}
-		r.request.Store(&mppb.AttendRequest{Job: r.files.job, Done: r.taken, Have: slices.Collect(maps.Keys(r.found))})
+		r.request.Store(&mppb.AttendRequest{Job: r.files.job, JobUid: r.uid, Done: r.taken, Have: slices.Collect(maps.Keys(r.found))})
 		reply, err := r.attend(ctx, max(r.Wait, 5*time.Second), r.request.Load())
 		if refuses(err) {
 			return errors.New(reason(err))

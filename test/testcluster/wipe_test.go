@@ -1,0 +1,28 @@
+package testcluster
+
+import (
+	"testing"
+
+	"mp/job"
+	"mp/protocol/mppb"
+)
+
+// Workers outlive a coordinator that loses its disk. The new cluster reuses their numbers, the views' and the name job-1.
+func TestANewClusterDoesNotGetTheOldJobsState(t *testing.T) {
+	t.Parallel()
+	s, want := alone(t, job.ModelSimpleNet)
+	other := s
+	other.Seed++
+	k := New(t, Config{})
+	over := k.Slowly(3)
+	k.pair()
+	id := k.Submit(other)
+	old := k.Until(id, "some updates", func(d *mppb.JobDetail) bool { return d.Job.Update >= 3 }).Job
+	k.LoseCoordinator(0)
+	k.StartCoordinator(0)
+	if again := k.Submit(s); again != id || k.Show(id).Job.Uid == old.Uid {
+		t.Fatalf("the new cluster's job is %s with the unique ID %s; the old one was %s with %s", again, k.Show(id).Job.Uid, id, old.Uid)
+	}
+	over()
+	SameBits(t, "after a wipe", k.Finish(id), want)
+}
