@@ -46,10 +46,10 @@ func newBackupCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the state of a running cluster",
-		Long: "Write a consistent snapshot of a running cluster to FILE: jobs, ledgers, events, quarantines and the checkpoints of unfinished jobs. FILE is " +
+		Long: "Write a consistent snapshot of a running cluster to FILE: jobs, ledgers, events, quarantines, and the datasets, checkpoints and logs of unfinished jobs. FILE is " +
 			"written atomically, with mode 0600.\n\n" +
 			"The cluster secret is included only with --with-secret; without it, all other processes must rejoin the restored cluster. Files of finished jobs " +
-			"(in --runs) and metrics (in --runs and NATS) are not included.",
+			"(in --runs) are not included.",
 		Example: "  mp coordinator backup mp.backup --coordinator 10.0.0.1:7070\n  mp coordinator backup mp.backup --with-secret --data-dir /var/lib/mp",
 		Args:    cli.ExactArgs("FILE"),
 	}
@@ -67,6 +67,8 @@ type backedUp struct {
 	Bytes  int64  `json:"bytes"`
 	Files  int    `json:"files"`
 	Secret bool   `json:"secret"`
+
+	MissingPacks []string `json:"missing_packs,omitempty"` // jobs whose dataset is not in the backup
 }
 
 func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err error) {
@@ -110,7 +112,11 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 		}
 		b.Files, err = archiveParts(f, secret, func() (*mppb.FilePart, error) {
 			defer transfer.Progressed(ctx)
-			return stream.Recv()
+			part, err := stream.Recv()
+			if part.GetFile().GetPath() == coordinator.BackupAbout { // it fits one part
+				b.MissingPacks = coordinator.MissingPacks(part.Data)
+			}
+			return part, err
 		})
 		return err
 	})
@@ -123,6 +129,7 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 	if err := f.Commit(); err != nil {
 		return fmt.Errorf("write the backup: %w", err)
 	}
+	warnOfMissingPacks(e, b.MissingPacks)
 	if e.JSON {
 		return e.PrintJSON(b)
 	}
@@ -132,6 +139,12 @@ func backUp(ctx context.Context, e *cli.Env, o backupOptions, to string) (err er
 	}
 	_, err = fmt.Fprintf(e.Stdout, "%s: %s bytes, %d files; %s\n", to, cli.Thousands(b.Bytes), b.Files, with)
 	return err
+}
+
+func warnOfMissingPacks(e *cli.Env, jobs []string) {
+	if len(jobs) > 0 {
+		fmt.Fprintf(e.Stderr, "warning: the backup lacks the dataset of %s, which no coordinator had; after a restore, give it to a worker with --data\n", strings.Join(jobs, ", "))
+	}
 }
 
 // archiveParts writes a backup's file from what a coordinator sends, and the sums of all that is in it to its end.
@@ -214,7 +227,7 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 		Use:   "restore FILE",
 		Short: "Restore a coordinator from a backup",
 		Long: "Verify a backup and recreate the directories of a coordinator that has lost its --data-dir. Then start the coordinator as before.\n\n" +
-			"Jobs resume from the state of surviving workers or from the checkpoints in the backup, with bit-identical results. With several coordinators, " +
+			"Jobs resume from the newest state in surviving workers, in --runs or in the backup, with bit-identical results. With several coordinators, " +
 			"restore all of them from the same file before starting any, and do not start any coordinator of the old cluster. Jobs submitted after the backup are lost.",
 		Example: "  mp coordinator restore mp.backup --data-dir /var/lib/mp --runs runs\n  mp coordinator restore mp.backup --peers a=h1:7070,b=h2:7070,c=h3:7070",
 		Args:    cli.ExactArgs("FILE"),
@@ -222,7 +235,7 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.SortFlags = false
 	f.StringVar(&dataDir, "data-dir", d.DataDir, "the coordinator's --data-dir; it must not contain a raft log")
-	f.StringVar(&runs, "runs", d.RunsDir, "the coordinator's --runs; existing files are kept")
+	f.StringVar(&runs, "runs", d.RunsDir, "the coordinator's --runs; runs that are newer than the backup are kept")
 	f.StringVar(&peers, "peers", "", "new --peers of the coordinators; comma-separated ID=HOST:PORT; default: unchanged")
 	c.RunE = func(_ *cobra.Command, args []string) error {
 		list, err := parsePeers(peers)
@@ -245,6 +258,7 @@ type restoredFrom struct {
 	Files        int      `json:"files"`
 	Secret       bool     `json:"secret"`
 	Coordinators []string `json:"coordinators"`
+	Newer        []string `json:"newer,omitempty"` // run directories that are ahead of the backup
 }
 
 func restoreBackup(e *cli.Env, file, dataDir string, config coordinator.RestoreConfig) error {
@@ -264,8 +278,12 @@ func restoreBackup(e *cli.Env, file, dataDir string, config coordinator.RestoreC
 		}
 	}
 	slices.Sort(out.Nodes)
+	warnOfMissingPacks(e, out.MissingPacks)
 	if e.JSON {
-		return e.PrintJSON(restoredFrom{dataDir, out.Jobs, out.Files, out.Secret != "", out.Nodes})
+		return e.PrintJSON(restoredFrom{dataDir, out.Jobs, out.Files, out.Secret != "", out.Nodes, out.Newer})
+	}
+	for _, dir := range out.Newer {
+		fmt.Fprintf(e.Human(), "kept %s, which is newer than the backup: its job continues from there\n", dir)
 	}
 	_, err = fmt.Fprintf(e.Stdout, "restored %s: %s, with %s in %s\nNext: restore each of %s from this file, then start them as before\n",
 		dataDir, cli.Count(out.Jobs, "unfinished job", "unfinished jobs"), cli.Count(out.Files, "file", "files"), config.RunsDir, strings.Join(out.Nodes, ", "))

@@ -343,6 +343,7 @@ func TestAJobIsAskedForAgainUnderTheSameKey(t *testing.T) {
 func TestFetchGoesOnWhereItBroke(t *testing.T) {
 	content := bytes.Repeat([]byte("0123456789abcdef"), 1000)
 	c := &fakeCluster{files: map[string][]byte{"checkpoints/update-1/model.safetensors": content, "job.yaml": []byte("epochs: 1\n"), "empty": nil}}
+	c.detail = &mppb.JobDetail{Job: someJob(t)}
 	c.breaks.Store(3)
 	at, out := c.serve(t), filepath.Join(t.TempDir(), "run")
 	if err := os.MkdirAll(out, 0o755); err != nil {

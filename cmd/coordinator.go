@@ -156,6 +156,9 @@ func coordinate(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health
 	if err := o.config.Validate(); err != nil { // before others are asked for the secret
 		return err
 	}
+	if err := coordinator.CheckDataDir(o.config.DataDir); err != nil { // before the secret or NATS is written beside it
+		return err
+	}
 	if err := completeTracking(e, &o.track); err != nil {
 		return err
 	}

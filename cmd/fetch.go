@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/coordinator"
 	"mp/coordinator/server"
+	"mp/internal/badinput"
 	"mp/internal/transfer"
 	"mp/metrics"
 	"mp/protocol/client"
@@ -33,8 +36,9 @@ func newFetchCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "fetch ID --out DIR",
 		Short: "Download a job's run directory",
-		Long:  "Download a job's run directory from any coordinator, also while the job runs. Files that are up to date are skipped, and interrupted downloads resume.",
-		Args:  cli.ExactArgs("ID"),
+		Long: "Download a job's run directory from any coordinator, also while the job runs. Files that are up to date are skipped, and interrupted downloads resume. " +
+			"A directory that holds another run, or a newer state of this one, is refused.",
+		Args: cli.ExactArgs("ID"),
 	}
 	f.Add(c)
 	c.Flags().StringVar(&out, "out", "", "output directory; default: runs/ followed by the run's name")
@@ -58,13 +62,6 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 		return fetched{}, err
 	}
 	defer leader.Close()
-	if out == "" {
-		d, err := showJob(ctx, f, id)
-		if err != nil {
-			return fetched{}, err
-		}
-		out = filepath.Join("runs", d.Job.Directory)
-	}
 	var list *mppb.FileList
 	err = f.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
 		var err error
@@ -74,19 +71,42 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 	if err != nil {
 		return fetched{}, err
 	}
+	detail := list.Job
+	if detail == nil { // the coordinator's version is older
+		err = f.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
+			detail, err = c.Show(ctx, &mppb.JobName{Id: id})
+			return err
+		})
+		if err != nil {
+			return fetched{}, err
+		}
+	}
+	if out == "" {
+		out = filepath.Join("runs", detail.Job.Directory)
+	}
 	result := fetched{Job: id, Directory: out}
 	var paths []string
-	for _, file := range list.Files {
-		paths = append(paths, file.Path)
-		result.Files++
-		result.Bytes += file.Size
-	}
-	bar := e.ByteProgress("fetch", int64(result.Bytes))
-	defer bar.Finish()
 	for _, file := range list.Files {
 		if !filepath.IsLocal(filepath.FromSlash(file.Path)) {
 			return fetched{}, fmt.Errorf("the coordinator listed the file %q, which is outside %s", file.Path, out)
 		}
+		paths = append(paths, file.Path)
+		result.Files++
+		result.Bytes += file.Size
+	}
+	lock, err := claimOutput(ctx, out, detail, list.Files)
+	if errors.As(err, new(*badinput.Error)) {
+		return fetched{}, fmt.Errorf("%w; nothing was changed: choose another --out", err)
+	}
+	if err != nil || lock == nil {
+		return result, err
+	}
+	defer lock.Close()
+	bar := e.ByteProgress("fetch", int64(result.Bytes))
+	defer bar.Finish()
+	// Pointers come last, so that an interrupted fetch leaves them at complete checkpoints.
+	slices.SortStableFunc(list.Files, func(a, b *mppb.FileState) int { return coordinator.CompareArrival(a.Path, b.Path) })
+	for _, file := range list.Files {
 		// If a coordinator goes away, another one takes over; the timer only ends a copy from one that answers but sends no data.
 		if err := fetchFile(ctx, leader, file, filepath.Join(out, filepath.FromSlash(file.Path)), bar, f.Wait); err != nil {
 			return fetched{}, fmt.Errorf("%s: %w", file.Path, err)

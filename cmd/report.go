@@ -113,6 +113,11 @@ func writeReport(ctx context.Context, e *cli.Env, runs []string, o reportOptions
 	if err := o.check(runs); err != nil {
 		return err
 	}
+	for _, dir := range runs { // before anything is written into one
+		if err := checkpoint.CheckRunVersion(dir); errors.Is(err, checkpoint.ErrRunVersion) {
+			return err
+		}
+	}
 	r := report.Request{Made: time.Now(), Machine: reportMachine()}
 	for _, dir := range slices.Compact(slices.Clone(runs)) {
 		in := report.Input{Directory: filepath.Clean(dir)}

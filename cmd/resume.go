@@ -38,6 +38,9 @@ type earlier struct {
 // readEarlier reads the job of a run's directory and returns, for jobFlags.resolve, its options without --init and --resume,
 // overridden by the options given now and those derived from them.
 func (j *jobFlags) readEarlier(dir string) (earlier, []job.Layer, error) {
+	if err := checkpoint.CheckRunVersion(dir); err != nil {
+		return earlier{}, nil, err
+	}
 	path := filepath.Join(dir, checkpoint.JobFile)
 	content, err := readJobFile(path)
 	if err != nil {
@@ -145,10 +148,7 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	released, err := j.resolve(dataDir, func(*job.Spec) error { return nil }) // the same command before fast was a default
-	if err != nil {
-		released = wanted
-	}
+	released := j.resolveReleased(dataDir, wanted)
 	said, err := j.said()
 	if err != nil {
 		return "", err
@@ -176,9 +176,21 @@ func (j *jobFlags) unfinished(dataDir, runs string) (string, error) {
 	return newest, nil
 }
 
-// sameJob says whether a run computes what is wanted. What the command line leaves to the machine is the run's own matter: it may go on on
-// another one.
-func sameJob(was, wanted, said job.Spec) bool {
+// resolveReleased resolves the command as the versions did in which fast was not a default recipe. It returns current if they refuse it.
+func (j *jobFlags) resolveReleased(dataDir string, current job.Spec) job.Spec {
+	released, err := j.resolve(dataDir, func(*job.Spec) error { return nil })
+	if err != nil {
+		return current
+	}
+	return released
+}
+
+// sameJob reports whether a run computes what is wanted.
+func sameJob(was, wanted, said job.Spec) bool { return len(differingOptions(was, wanted, said)) == 0 }
+
+// differingOptions names the options in which a run differs from what is wanted. It ignores what the command line leaves to the machine, the
+// data or the version: the run may resume with another one.
+func differingOptions(was, wanted, said job.Spec) (names []string) {
 	machine := []string{"device", "precision", "channels-last", "layers", "shards", "threads", "adv-watch-images"} // the last follows from the images
 	input := []string{"image-size", "val-size", "scale", "interpolation", "mean", "std", "background", "pixel-range", "antialias"}
 	adapted := []string{"batch-size", "augment"} // to the data, or differently by earlier versions
@@ -192,13 +204,13 @@ func sameJob(was, wanted, said job.Spec) bool {
 		case o.Name == "resume", o.Name == "init" && was.Resume != "": // a run that was resumed by an earlier version does not know how it began
 		case o.Name == "data", o.Name == "extra-data", o.Name == "init":
 			if !samePath(a, b) {
-				return false
+				names = append(names, o.Name)
 			}
 		case a != b:
-			return false
+			names = append(names, o.Name)
 		}
 	}
-	return true
+	return names
 }
 
 // defaulted reports whether a run took an option of its input specification from the model, the data, or the defaults of its version.
@@ -255,11 +267,21 @@ func (r *run) reconfigure(trainPack *pack.Pack) (string, error) {
 	return fmt.Sprintf("%s\nthe learning rate continues at %.3g (%.3g in the last step)", text, after.Rate(last.Step*now.Replays()), last.LR), nil
 }
 
-// usedPack reports whether the run trained or validated on a pack, as far as its log records that. Another run may have replaced the
-// pack, with other labels for example.
-func (r run) usedPack(p *pack.Pack) bool {
-	log, _ := os.ReadFile(filepath.Join(r.directory, checkpoint.EventsFile)) // without a log, any pack is assumed to be the run's
-	return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", p.Hash()))
+// usedBy returns a function that reports whether a run trained or validated on a pack, as far as its log records that. Another run may
+// have replaced the pack, with other labels for example.
+func usedBy(dir string) func(*pack.Pack) bool {
+	log, _ := os.ReadFile(filepath.Join(dir, checkpoint.EventsFile)) // without a log, any pack is assumed to be the run's
+	return func(p *pack.Pack) bool {
+		return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", p.Hash()))
+	}
+}
+
+// checkSameImages is for a run that is resumed without DATA. The path in its job file may lead to other images by now, or from here.
+func checkSameImages(dir string, before, now job.Spec, train *pack.Pack) error {
+	if !before.SamePacking(now) || usedBy(dir)(train) {
+		return nil
+	}
+	return data.Errorf("%s does not have the training images that %s was trained on: pass the run's dataset as DATA, or pass %[1]s to continue on these", now.Data, dir)
 }
 
 // openExtra opens the run's extra data, if any. A resumed run needs the images that it had, unless it is given another path.
@@ -267,8 +289,9 @@ func (r run) openExtra(ctx context.Context, e *cli.Env, train *pack.Pack) (*pack
 	if r.directory == "" || r.spec.ExtraData == "" || !samePath(r.before.ExtraData, r.spec.ExtraData) {
 		return cli.OpenExtra(ctx, e, r.spec, train, nil)
 	}
-	p, err := cli.OpenExtra(ctx, e, r.spec, train, r.usedPack)
-	if err == nil && !r.usedPack(p) {
+	used := usedBy(r.directory)
+	p, err := cli.OpenExtra(ctx, e, r.spec, train, used)
+	if err == nil && !used(p) {
 		p.Close()
 		return nil, data.Errorf("--extra-data %s has changed since the run used it: restore it, or pass the new images under another path", r.spec.ExtraData)
 	}

@@ -136,6 +136,10 @@ func listRuns(e *cli.Env, dir string) ([]runEntry, error) {
 			}
 			continue
 		}
+		if err := checkpoint.CheckRunVersion(path); err != nil {
+			fmt.Fprintf(e.Stderr, "skipped %s: %s\n", plain.Escape(path), plain.Escape(err.Error()))
+			continue
+		}
 		r := runEntry{Name: f.Name()}
 		if m, err := checkpoint.Newest(path); err == nil {
 			r.Model, r.Epochs, r.BestTop1 = m.Arch, m.Epoch, m.BestTop1

@@ -1,6 +1,7 @@
 package cmd
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -36,6 +37,10 @@ type submitOptions struct {
 	key        string
 	openShards bool     // nobody has said into how many shards a batch is split
 	open       []string // nor what these options are
+	explicit   []string // see job.Explicit
+	dataset    datasetChoice
+
+	said, released job.Spec // see submission
 }
 
 // newSubmitCommand returns `mp submit`.
@@ -44,7 +49,8 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "submit [DATA]",
 		Short: "Submit a training job to a cluster",
-		Long: "Submit a training job to a cluster. DATA is uploaded, unless the coordinators already have it; without DATA, the job trains on the dataset of its first worker.\n" +
+		Long: "Submit a training job to a cluster. DATA is uploaded, unless the coordinators already have it; it defaults to the dataset of --job or --resume. " +
+			"Without any, the job trains on the dataset of its first worker.\n" +
 			"\n" +
 			"Files given with --init or --resume are uploaded too, and the job starts once the upload completes. Run the command again to resume an interrupted upload.\n" +
 			"\n" +
@@ -62,16 +68,9 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 	c.Flags().Int32Var(&o.priority, "priority", 0, "a job takes workers from running jobs with a lower priority; may be negative")
 	c.Flags().BoolVar(&o.mixed, "mixed-devices", false, "train on GPUs of different types together; the run is then not reproducible bit for bit")
 	c.Flags().BoolVar(&o.upload, "upload", true, "upload DATA to the coordinators; with false, a worker's --data or --data-store, or a coordinator's --serve-data must provide it")
-	c.Flags().StringVar(&o.key, "key", "", "idempotency key; resubmitting a job with the same key does not create another; default: always create a new job")
+	c.Flags().StringVar(&o.key, "key", "", "idempotency key; repeating a submission returns the existing job, and fails if its options or data differ; default: always create a new job")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.unset.WatchImages = !c.Flags().Changed("adv-watch-images")
-		dir := cli.ImagesOfTheCluster
-		if len(args) > 0 {
-			dir = args[0]
-		}
-		if len(args) == 0 && c.Flags().Changed("upload") {
-			return fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
-		}
 		var base []job.Layer
 		if run := flags.given.Resume; run != "" && cli.Exists(filepath.Join(run, checkpoint.JobFile)) {
 			was, layers, err := flags.readEarlier(run)
@@ -79,22 +78,43 @@ func newSubmitCommand(e *cli.Env) *cobra.Command {
 				return err
 			}
 			base, o.unset.WatchImages = layers, was.openWatch
+			o.dataset.run, o.dataset.before = run, was.spec
 		}
 		flags.noMuon = o.mixed
+		said, err := flags.said(base...)
+		if err != nil {
+			return err
+		}
+		dir := cmp.Or(said.Data, cli.ImagesOfTheCluster)
+		if o.dataset.argument = len(args) > 0; o.dataset.argument {
+			dir = args[0]
+		}
+		if o.dataset.argument || dir != o.dataset.before.Data {
+			o.dataset.run = ""
+		}
+		if dir == cli.ImagesOfTheCluster && c.Flags().Changed("upload") {
+			return fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
+		}
 		spec, err := flags.resolve(dir, base...)
 		if err != nil {
 			return err
 		}
-		said, err := flags.said(base...)
+		layers, err := flags.layers("", base)
+		if err == nil {
+			o.explicit, err = job.Explicit(layers...)
+		}
 		if err != nil {
 			return err
+		}
+		if o.said, o.released = said, spec; o.key != "" && len(base) == 0 && spec.Recipe == job.RecipeFast {
+			o.released = flags.resolveReleased(dir, spec)
 		}
 		if warning := spec.ShardWarning(said.Shards); warning != "" {
 			fmt.Fprintln(e.Stderr, "warning:", warning)
 		}
 		o.unset.BatchSize = said.BatchSize == 0
 		o.openShards, o.open = said.Shards == 0, server.OpenOptions(spec, said)
-		return submit(c.Context(), e, o, completeForCluster(spec, said), len(args) > 0)
+		return submit(c.Context(), e, o, completeForCluster(spec, said))
 	}
 	return c
 }
@@ -140,12 +160,9 @@ func (o submitOptions) validate(s job.Spec) error {
 	return nil
 }
 
-func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withData bool) error {
+func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec) error {
 	if err := cmp.Or(o.validate(s), s.Validate()); err != nil {
 		return err
-	}
-	if s.ExtraData != "" && !withData {
-		return fmt.Errorf("%w: --extra-data needs DATA, whose classes it must have", job.ErrConfig)
 	}
 	files, err := takeAlong(&s)
 	if err != nil {
@@ -153,29 +170,36 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 	}
 	request := &mppb.SubmitRequest{
 		MinWorkers: uint32(o.minWorkers), MaxWorkers: uint32(o.maxWorkers), Priority: o.priority, MixedDevices: o.mixed,
-		Key: o.key, OpenShards: o.openShards, Open: o.open, Continue: o.key == "",
+		Key: o.key, OpenShards: o.openShards, Open: o.open, Continue: o.key == "", Explicit: o.explicit,
 	}
 	if o.key == "" {
 		request.Key = rand.Text() // one job, however often a lost answer is asked for again
 	}
+	var packs []*pack.Pack
+	if request.Data, packs, err = o.dataset.open(ctx, e, &s, o.unset); err != nil {
+		return err
+	}
+	for _, p := range packs {
+		defer p.Close()
+	}
+	if !o.upload {
+		packs = packs[min(2, len(packs)):] // no worker's --data provides the pack of --extra-data
+	}
 	var dataset []jobFile
-	if withData {
-		var packs []*pack.Pack
-		if request.Data, packs, err = cli.Dataset(ctx, e, &s, o.unset); err != nil {
+	if len(packs) > 0 {
+		if dataset, err = packFiles(ctx, e, packs); err != nil {
 			return err
 		}
-		for _, p := range packs {
-			defer p.Close()
-		}
-		if !o.upload {
-			packs = packs[2:] // no worker's --data provides the pack of --extra-data
-		}
-		if len(packs) > 0 {
-			if dataset, err = packFiles(ctx, e, packs); err != nil {
-				return err
-			}
-		}
 	}
+	open := o.open
+	if o.openShards {
+		open = append([]string{"shards"}, open...)
+	}
+	hashes := datasetHashes(request.Data)
+	for _, f := range files {
+		hashes = append(hashes, f.to.Sha256)
+	}
+	request.Fingerprint = s.Fingerprint(open, hashes)
 	if request.Spec, err = json.Marshal(s); err != nil {
 		return fmt.Errorf("write job as JSON: %w", err)
 	}
@@ -188,6 +212,12 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 		return err
 	}
 	i := server.NewJobInfo(reply)
+	if o.key != "" {
+		if err := checkSameJob(ctx, e, submission{s, request, open, o.said, o.released}, reply); err != nil {
+			return err
+		}
+		s = i.Parsed // an earlier version may have resolved other defaults
+	}
 	all := slices.DeleteFunc(slices.Concat(files, dataset), func(f jobFile) bool { // with --key, the job may be an earlier one
 		return !slices.ContainsFunc(reply.Files, func(known *mppb.FileState) bool { return known.Path == f.to.Path })
 	})
@@ -208,10 +238,7 @@ func submit(ctx context.Context, e *cli.Env, o submitOptions, s job.Spec, withDa
 		fmt.Fprintln(e.Human(), s.Table(e.Width(e.Stdout)))
 	}
 	fmt.Fprint(e.Human(), s.Summary(""))
-	if open := o.open; o.openShards || len(open) > 0 {
-		if o.openShards {
-			open = append([]string{"shards"}, open...)
-		}
+	if len(open) > 0 {
 		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(open, ", "))
 	}
 	_, err = fmt.Fprintf(e.Stdout, "%s is %s; run directory: %s\nNext: mp watch %s --coordinator %s\n", i.ID, i.State, i.Directory, i.ID, shell.Quote(o.cluster.Coordinator))
@@ -231,11 +258,13 @@ func (o submitOptions) ask(ctx context.Context, request *mppb.SubmitRequest, fil
 		switch {
 		case err != nil:
 			return err
+		case o.key != "" && !isFresh(reply, request): // an earlier job must not be cancelled; checkSameJob compares it
+			return nil
 		case len(reply.Files) < len(files):
 			err = errOldCoordinator
 		case reply.MaxWorkers != request.MaxWorkers || reply.Priority != request.Priority || reply.MixedDevices != request.MixedDevices:
-			if err = errOldScheduler; o.key != "" { // it may be an earlier job, which must not be cancelled
-				return fmt.Errorf("%w: %s has --key %s, but not this --max-workers, --priority or --mixed-devices", job.ErrConfig, reply.Id, o.key)
+			if err = errOldScheduler; o.key != "" {
+				return nil
 			}
 		default:
 			return nil
@@ -247,6 +276,11 @@ func (o submitOptions) ask(ctx context.Context, request *mppb.SubmitRequest, fil
 		return nil, fmt.Errorf("submit job: %w", err)
 	}
 	return reply, nil
+}
+
+// isFresh reports whether a job may have just been created by request, on a coordinator too old to report unique IDs.
+func isFresh(j *mppb.Job, request *mppb.SubmitRequest) bool {
+	return j.Uid == "" && j.Started == 0 && bytes.Equal(j.Spec, request.Spec)
 }
 
 var errOldScheduler = fmt.Errorf("%w: this version of the coordinator does not support --max-workers, --priority and --mixed-devices: upgrade the coordinators", job.ErrConfig)

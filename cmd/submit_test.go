@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mp/checkpoint"
+	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/data"
 	"mp/data/pack"
@@ -47,7 +48,7 @@ func TestSubmitBringsWhatAJobBeginsWith(t *testing.T) {
 		{"resume", mine, "inputs/" + filepath.Base(newest) + "/manifest.json", 3},
 	} {
 		s := testcluster.Spec(t, job.ModelSimpleNet, c.epochs)
-		s.Pictures, s.ImageSize = false, "32"
+		s.Data, s.Pictures, s.ImageSize = cli.ImagesOfTheCluster, false, "32"
 		text, err := s.YAML()
 		if err != nil {
 			t.Fatal(err)

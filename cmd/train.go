@@ -21,11 +21,13 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/plain"
+	"mp/internal/transfer"
 	"mp/job"
 	"mp/localcluster"
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/health"
+	"mp/protocol/mppb"
 	"mp/worker"
 )
 
@@ -122,6 +124,7 @@ type run struct {
 	unset     cli.Unset
 	directory string // of the run that goes on; empty: a new one
 	found     string // what --resume auto has found, for people
+	ownData   bool   // it is resumed on the dataset that its job file names
 	fresh     bool   // its directory was made by this call
 	monitor   *health.Monitor
 	copying   server.Copying // of the checkpoints, elsewhere
@@ -150,6 +153,7 @@ func resolveRun(flags *jobFlags, dir string, o trainOptions, fetch func(url stri
 	if r.spec, err = flags.resolve(dir, base...); err != nil {
 		return r, err
 	}
+	r.ownData = r.directory != "" && dir == "" && r.spec.Data == r.before.Data
 	if server.InStore(r.spec.Resume) {
 		r.spec.Resume = resume
 	}
@@ -219,7 +223,7 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 		return err
 	}
 	if r.directory != "" && r.before.Reading == r.spec.Reading {
-		packs.Keep = r.usedPack
+		packs.Keep = usedBy(r.directory)
 	}
 	recorded := r.spec
 	startOf(&recorded, r.recorded)
@@ -238,6 +242,11 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	}
 	defer trainPack.Close()
 	defer valPack.Close()
+	if r.ownData {
+		if err := checkSameImages(r.directory, r.before, r.spec, trainPack); err != nil {
+			return err
+		}
+	}
 	fewer := r.unset.Fit(&r.spec, trainPack)
 	r.recorded.BatchSize, r.recorded.AdvWatchImages = r.spec.BatchSize, r.spec.AdvWatchImages
 	if err := warnOfDuplicates(ctx, e, packs.Root, trainPack); err != nil {
@@ -295,8 +304,9 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 	if err := shortenFrom(&r.spec); err != nil {
 		return err
 	}
+	dataset := cli.Describe(trainPack, valPack, r.spec.Data, extraPack)
 	t := localcluster.Trainer{Config: localcluster.Config{
-		Spec: r.spec, Recorded: r.recorded, Data: cli.Describe(trainPack, valPack, r.spec.Data, extraPack), Packs: files, Skipped: len(trainPack.Skipped()) + len(valPack.Skipped()), Devices: r.layout.Devices, NoGraphs: !r.graphs, AllReduce: r.allReduce, Directory: r.directory, Fresh: r.fresh, FailAfter: r.failAfter,
+		Spec: r.spec, Recorded: r.recorded, Data: dataset, Fingerprint: localFingerprint(r.spec, dataset), Packs: files, Skipped: len(trainPack.Skipped()) + len(valPack.Skipped()), Devices: r.layout.Devices, NoGraphs: !r.graphs, AllReduce: r.allReduce, Directory: r.directory, Fresh: r.fresh, FailAfter: r.failAfter,
 		Web: r.web, Copying: r.copying, Track: r.track, Monitor: r.monitor, Version: cli.Version(), Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Logger: e.Lines,
 	}}
 	if r.stopAfter > 0 { // as if somebody had asked for it
@@ -314,6 +324,17 @@ func trainRun(ctx context.Context, e *cli.Env, r run) error {
 		return errors.Join(err, e.PrintJSON(result))
 	}
 	return err
+}
+
+// localFingerprint is the fingerprint of a job whose initial checkpoint, if any, is on this machine.
+func localFingerprint(s job.Spec, dataset *mppb.Dataset) string {
+	hashes := datasetHashes(dataset)
+	paths, _ := checkpoint.Files(cmp.Or(s.Resume, s.Init)) // workers replace a damaged checkpoint by an earlier one
+	for _, path := range paths {
+		_, sum, _ := transfer.SumFile(context.Background(), path)
+		hashes = append(hashes, sum)
+	}
+	return s.Fingerprint(nil, hashes)
 }
 
 // printData describes the dataset, as the first lines of the run's summary. Only --verbose and --dry-run show the images' sizes.

@@ -73,6 +73,7 @@ type watcher struct {
 	news   chan struct{} // the job may have changed its state
 	out    metrics.Sink
 
+	uid     string          // of the job
 	seen    map[uint64]bool // by Event.Identity
 	members map[uint64][]metrics.ViewMember
 	account metrics.Account            // of faults
@@ -184,6 +185,7 @@ const (
 
 // look shows what has happened and then what comes, and returns the job as it ended.
 func (w *watcher) look(ctx context.Context, begin *mppb.Job) (*mppb.Job, error) {
+	w.uid = server.UIDOf(begin)
 	told, next, err := w.past(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("watch %s: %w", w.id, err)
@@ -251,6 +253,10 @@ func (w *watcher) ask(ctx context.Context, to chan<- *mppb.Job, cancel context.C
 		if err != nil {
 			continue
 		}
+		if server.UIDOf(d.Job) != w.uid {
+			cancel(fmt.Errorf("watch %s: the coordinators have lost it, and another job has its name now", w.id))
+			return
+		}
 		select {
 		case to <- d.Job:
 		case <-ctx.Done():
@@ -296,7 +302,7 @@ func (w *watcher) note(e metrics.Event) bool {
 		return true
 	}
 	id := e.Identity()
-	if w.seen[id] { // the same stream at another address, or a worker's repetition for a new leader
+	if w.seen[id] || !e.BelongsTo(w.uid) { // seen: the same stream at another address, or a worker's repetition for a new leader
 		return false
 	}
 	w.seen[id] = true

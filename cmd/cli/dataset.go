@@ -27,12 +27,13 @@ func (u Unset) Fit(s *job.Spec, images data.Labelled) (note string) {
 	return ""
 }
 
-// Dataset opens the packs of a job, if it can be trained with them, and identifies them by content. Close them.
-func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset) (_ *mppb.Dataset, _ []*pack.Pack, err error) {
+// Dataset opens the packs of a job, if it can be trained with them, and identifies them by content. Close them. keep is pack.Options.Keep.
+func Dataset(ctx context.Context, e *Env, s *job.Spec, unset Unset, keep func(*pack.Pack) bool) (_ *mppb.Dataset, _ []*pack.Pack, err error) {
 	packs, err := PacksOfJob(ctx, e, s)
 	if err != nil {
 		return nil, nil, err
 	}
+	packs.Keep = keep
 	trainPack, valPack, err := packs.OpenBoth(ctx)
 	if err != nil {
 		return nil, nil, err

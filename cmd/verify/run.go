@@ -26,6 +26,9 @@ type run struct {
 
 // read reads a run's job, logs and checkpoints.
 func read(dir string) (*run, error) {
+	if err := checkpoint.CheckRunVersion(dir); err != nil {
+		return nil, err
+	}
 	path := filepath.Join(dir, checkpoint.JobFile)
 	text, err := bounded.ReadFile(path, bounded.YAMLBytes)
 	if errors.Is(err, fs.ErrPermission) {
