@@ -215,6 +215,9 @@ until_ "they resume" 120 is "$b" RUNNING
 scancel "$b"
 until_ "scancel ends them" 60 is "$b" CANCELLED
 until_ "the nodes are free" 60 ready
+d=$(CLUSTER=cluster-$b sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}" --seed 99)
+until_ "a new job with other options is rejected" 120 is "$d" FAILED
+until_ "its output has the remedy" 0 printed "$d" "set CLUSTER to a new directory"
 d=$(CLUSTER=cluster-$b sbatch --parsable "${several[@]}" "$scripts/cluster.sh" "${job[@]}")
 until_ "a new job resumes the run and completes" 1200 is "$d" COMPLETED
 same "cluster-$b/runs"
