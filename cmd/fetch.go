@@ -13,6 +13,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/coordinator/files"
 	"mp/coordinator/server"
 	"mp/internal/badinput"
 	"mp/internal/transfer"
@@ -62,15 +63,78 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 		return fetched{}, err
 	}
 	defer leader.Close()
-	var list *mppb.FileList
-	err = f.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
-		var err error
-		list, err = c.ListFiles(ctx, &mppb.JobName{Id: id})
-		return err
-	})
+	d := download{env: e, cluster: f, leader: leader, id: id, out: out}
+	list, err := d.listFiles(ctx)
 	if err != nil {
 		return fetched{}, err
 	}
+	for range fetchAttempts {
+		result, err := d.fetchListed(ctx, list)
+		failed, ok := errors.AsType[*fileError](err)
+		if !ok {
+			return result, err
+		}
+		// A running job may have replaced the file since it was listed.
+		current, listErr := d.listFiles(ctx)
+		if listErr != nil || isListed(current, failed.file) {
+			return fetched{}, err
+		}
+		if err := removeAbandonedCheckpoints(result.Directory, list, current); err != nil {
+			return fetched{}, err
+		}
+		list = current
+	}
+	return fetched{}, fmt.Errorf("the job replaces its checkpoints faster than they are downloaded: pause it first with `mp jobs pause %s`", id)
+}
+
+// fetchAttempts bounds how often a job's files are listed.
+const fetchAttempts = 20
+
+// download is one call of `mp jobs fetch`.
+type download struct {
+	env     *cli.Env
+	cluster cli.ClusterFlags
+	leader  *client.Client
+	id, out string
+}
+
+// fileError is the failure to download a listed file.
+type fileError struct {
+	file *mppb.FileState
+	err  error
+}
+
+func (e *fileError) Error() string { return e.file.Path + ": " + e.err.Error() }
+func (e *fileError) Unwrap() error { return e.err }
+
+func isListed(list *mppb.FileList, file *mppb.FileState) bool {
+	return slices.ContainsFunc(list.Files, func(f *mppb.FileState) bool { return f.Path == file.Path && f.Sha256 == file.Sha256 })
+}
+
+func (d download) listFiles(ctx context.Context) (list *mppb.FileList, err error) {
+	err = d.cluster.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
+		list, err = c.ListFiles(ctx, &mppb.JobName{Id: d.id})
+		return err
+	})
+	return list, err
+}
+
+// removeAbandonedCheckpoints deletes the incomplete downloads of checkpoints that are no longer listed.
+func removeAbandonedCheckpoints(dir string, earlier, current *mppb.FileList) error {
+	for _, f := range earlier.Files {
+		if !files.IsManifest(f.Path) || isListed(current, f) || cli.Exists(filepath.Join(dir, f.Path)) {
+			continue
+		}
+		if err := os.RemoveAll(filepath.Join(dir, filepath.Dir(f.Path))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fetchListed downloads the listed files. With a fileError, the result still names the directory.
+func (d download) fetchListed(ctx context.Context, list *mppb.FileList) (_ fetched, err error) {
+	e, f, leader, id, out := d.env, d.cluster, d.leader, d.id, d.out
 	detail := list.Job
 	if detail == nil { // the coordinator's version is older
 		err = f.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
@@ -109,7 +173,7 @@ func fetchRun(ctx context.Context, e *cli.Env, f cli.ClusterFlags, id, out strin
 	for _, file := range list.Files {
 		// If a coordinator goes away, another one takes over; the timer only ends a copy from one that answers but sends no data.
 		if err := fetchFile(ctx, leader, file, filepath.Join(out, filepath.FromSlash(file.Path)), bar, f.Wait); err != nil {
-			return fetched{}, fmt.Errorf("%s: %w", file.Path, err)
+			return result, &fileError{file, err}
 		}
 	}
 	return result, server.Assemble(out, paths)
