@@ -277,9 +277,13 @@ func (l *Leader) bindings(s *State, j *Job, fits []fit) []Binding {
 			all = append(all, b)
 		}
 	}
+	alike := len(all) == 1
 	for i, p := range l.roll {
 		for k, name := range p.offer.Arithmetics {
 			generation[name] = max(generation[name], len(p.offer.Arithmetics)-k)
+			if alike && k > 0 { // an older instruction set would gain no worker, but could win because a restart hides a quarantine
+				continue
+			}
 			if fits[i] != unfit && wanted(p) && s.Level >= ConcurrentLevel && bound.Arithmetic == "" && !slices.ContainsFunc(all, func(b Binding) bool { return b.Arithmetic == name }) {
 				all = append(all, Binding{Arithmetic: name})
 			}
