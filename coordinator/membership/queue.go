@@ -87,7 +87,9 @@ func (s *State) Waiting(j *Job) string {
 	case j.State == JobRunning && v == nil:
 		return "waiting for its workers to open the dataset, restart or leave other jobs"
 	case j.State == JobRunning && v.Waiting == "workers" && j.Binding.Arithmetic != "":
-		return v.Reason + "; it needs workers with " + j.Binding.Arithmetic + otherDeviceRemedy
+		return v.Reason + s.pausedRemedy(j) + "; it needs workers with " + j.Binding.Arithmetic + otherDeviceRemedy
+	case j.State == JobRunning && v.Waiting == "workers":
+		return v.Reason + s.pausedRemedy(j)
 	case j.State == JobRunning && len(v.Members) == 0:
 		return v.Reason
 	case j.State != JobQueued:
@@ -111,5 +113,17 @@ func (s *State) Waiting(j *Job) string {
 	if s.Level < ConcurrentLevel {
 		return "waiting for " + list(ahead) + " to end; jobs run concurrently once every coordinator is upgraded"
 	}
-	return "waiting for the workers of " + list(ahead)
+	return "waiting for the workers of " + list(ahead) + s.pausedRemedy(j)
+}
+
+// pausedRemedy names a paused job that keeps workers which j could use, since waiting for it would never end. It is empty if there is none.
+func (s *State) pausedRemedy(j *Job) string {
+	for v := range s.Views() {
+		other := s.Job(v.Job)
+		keepsWorkers := other != nil && other.State == JobPaused && other.holds()
+		if keepsWorkers && other.Priority >= j.Priority && other.Binding.matches(j.Binding) {
+			return fmt.Sprintf("; %s keeps its workers while it is paused: resume it, or free them with `mp jobs drain %[1]s`", other.ID)
+		}
+	}
+	return ""
 }
