@@ -20,6 +20,7 @@ type Coverage struct {
 // covered is what is recorded of an epoch.
 type covered struct {
 	validated bool
+	results   []string // of its validations
 	steps     []int
 	length    int // in steps
 }
@@ -53,7 +54,8 @@ func (c *Coverage) Add(e Event) {
 		epoch := of(e.Step.Epoch, e.Step.Epoch-1)
 		epoch.steps, epoch.length = append(epoch.steps, e.Step.Step), e.Step.Steps
 	case e.Validation != nil:
-		of(e.Validation.Epoch, e.Validation.Epoch).validated = true
+		epoch := of(e.Validation.Epoch, e.Validation.Epoch)
+		epoch.validated, epoch.results = true, append(epoch.results, e.Validation.result())
 	}
 }
 

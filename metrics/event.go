@@ -33,6 +33,7 @@ const (
 	KindPicture    Kind = "picture"    // a picture made during training
 	KindHistograms Kind = "histograms" // distributions of weights and gradients
 	KindState      Kind = "state"      // what the weights are, by which anyone can check the run
+	KindRecap      Kind = "recap"      // records that a killed worker may not have sent; never kept
 )
 
 // Event is one thing that happened. Exactly the payload that Kind names is set. Its JSON is a file format: names and
@@ -57,6 +58,8 @@ type Event struct {
 	Fault   *Fault         `json:"fault,omitempty"`
 	Leader  *Leader        `json:"leader,omitempty"`
 	Goodput *GoodputReport `json:"goodput,omitempty"`
+
+	Recap *Recap `json:"recap,omitempty"`
 
 	Picture    *Picture    `json:"picture,omitempty"`
 	Histograms *Histograms `json:"histograms,omitempty"`

@@ -172,9 +172,25 @@ func (v *viewRun) compare(ctx context.Context, mine last) error {
 
 // open tells what run this is when it begins or goes on after all had stopped.
 func (v *viewRun) open() {
-	meta, err := v.replica.Meta()
-	if err != nil || v.replica.Moved {
+	start, err := v.startRecord()
+	if err != nil {
 		return // a description is no reason to stop
+	}
+	v.recap(*start)
+	if v.replica.Moved {
+		return
+	}
+	if v.view.MixedDevices {
+		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "devices", Text: "with --mixed-devices, this run is not reproducible bit for bit"}})
+	}
+	v.emit(metrics.Event{Kind: metrics.KindStart, Start: start})
+}
+
+// startRecord describes a start at the replica's position.
+func (v *viewRun) startRecord() (*metrics.Start, error) {
+	meta, err := v.replica.Meta()
+	if err != nil {
+		return nil, err
 	}
 	threads := "1 thread"
 	if n := v.device.Threads(); n > 1 {
@@ -187,11 +203,10 @@ func (v *viewRun) open() {
 	}
 	if v.view.MixedDevices {
 		arithmetic = job.MixedArithmetic
-		v.emit(metrics.Event{Kind: metrics.KindStory, Story: &metrics.Story{Topic: "devices", Text: "with --mixed-devices, this run is not reproducible bit for bit"}})
 	}
-	v.emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{
+	return &metrics.Start{
 		Directory: v.view.Directory, Device: fmt.Sprintf("%s, %s", v.device, threads),
 		From: v.replica.From, Update: v.replica.At.Done, Updates: v.replica.Total(), Job: meta.Job, Version: v.version,
 		Arithmetic: arithmetic, Versions: v.device.Libraries(), TrainSHA256: hex.EncodeToString(train[:]), ValSHA256: hex.EncodeToString(val[:]), ExtraSHA256: extra,
-	}})
+	}, nil
 }

@@ -96,3 +96,28 @@ func (e *engine) tellState(wait bool) {
 	e.recorded = nil
 	e.emit(metrics.Event{Kind: metrics.KindState, State: &s})
 }
+
+// recapEpochs keeps an event below the size limit of NATS.
+const recapEpochs = 1000
+
+// recap repeats the run's start and validations, which the previous writer may not have sent. now describes a start at the current position.
+func (v *viewRun) recap(now metrics.Start) {
+	r := v.replica
+	if v.fatal || !r.Moved && r.From == nil { // a standalone worker has no queue; a new run has no past
+		return
+	}
+	first := &now
+	switch {
+	case r.Spec.Resume == "":
+		first.From, first.Update = nil, 0
+	case r.From != nil && r.Moved:
+		first.Update = r.FromUpdate
+	default: // it follows, or this worker has copied the state and does not know where that came from
+		first = nil
+	}
+	for rest := r.Validations(); first != nil || len(rest) > 0; first = nil {
+		n := min(len(rest), recapEpochs)
+		v.emit(metrics.Event{Kind: metrics.KindRecap, Recap: &metrics.Recap{Start: first, Validations: rest[:n]}})
+		rest = rest[n:]
+	}
+}

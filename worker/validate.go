@@ -72,20 +72,17 @@ func (v *viewRun) validate(ctx context.Context) error {
 // afterValidation saves and tells.
 func (v *viewRun) afterValidation(ctx context.Context, all train.Scored, took time.Duration) error {
 	r := v.replica
-	isBest := r.Best.Epoch == r.At.Validated
 	v.tellWhere()
 	if v.writes {
-		if isBest {
+		e := r.LastValidation()
+		e.Seconds, e.ImagesPerSecond, e.Warnings = took.Seconds(), float64(e.Images)/max(took.Seconds(), 1e-9), r.Warnings(all.Diagnostics)
+		v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &e}) // first: a checkpoint should not be ahead of the log
+		if e.Best {
 			v.saveBest()
 		}
 		if err := v.save(v.view); err != nil {
 			return err
 		}
-		s := all.Tally.Score()
-		e := s.Validation(r.At.Validated, r.Spec.Epochs, r.At.Done)
-		e.Best, e.Seconds, e.ImagesPerSecond = isBest, took.Seconds(), float64(s.Images)/max(took.Seconds(), 1e-9)
-		e.Robust, e.Warnings = r.Robustness(all.Watched), r.Warnings(all.Diagnostics)
-		v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &e})
 		v.warn(e.Warnings)
 		v.tellCollapse()
 		v.histograms(ctx)

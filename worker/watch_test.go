@@ -2,6 +2,7 @@ package worker
 
 import (
 	"errors"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -140,7 +141,7 @@ func TestHeldOutImagesAreNeverLearnedFromWhoeverComputes(t *testing.T) {
 	c.join()
 	c.check(got)
 	for _, h := range c.workers {
-		if r := h.engine.replica; !h.dead && !slices.Equal(r.Epochs, want) {
+		if r := h.engine.replica; !h.dead && !reflect.DeepEqual(r.Epochs, want) {
 			t.Errorf("worker %d has the ledger %+v, want %+v", h.id, r.Epochs, want)
 		}
 	}
@@ -154,7 +155,7 @@ func TestHeldOutImagesAreNeverLearnedFromWhoeverComputes(t *testing.T) {
 	}
 	s.Resume = dir
 	again := newLoneWorker(t, s, dir, p, nowhereSink{})
-	if _, err := again.Run(t.Context()); err != nil || !slices.Equal(again.engine.replica.Epochs, want) {
+	if _, err := again.Run(t.Context()); err != nil || !reflect.DeepEqual(again.engine.replica.Epochs, want) {
 		t.Errorf("resumed: %v, ledger %+v, want %+v", err, again.engine.replica.Epochs, want)
 	}
 }

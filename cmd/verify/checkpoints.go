@@ -213,10 +213,14 @@ func (r *run) checkBest(ctx context.Context, v *report.Verdict, o options, scrat
 // bestValidation returns the newest validation that was the best at its time and that match accepts, with its segment; nil if there is none.
 func (r *run) bestValidation(match func(*segment, metrics.Validation) bool) (*metrics.Validation, *segment) {
 	for _, s := range slices.Backward(r.segments) {
-		for _, e := range slices.Backward(s.events) {
-			if e.Validation != nil && e.Validation.Best && match(s, *e.Validation) {
-				return e.Validation, s
+		var newest *metrics.Validation
+		for _, e := range s.events { // a validation that was delayed or recovered may follow later ones
+			if v := e.Validation; v != nil && v.Best && match(s, *v) && (newest == nil || v.Epoch >= newest.Epoch) {
+				newest = v
 			}
+		}
+		if newest != nil {
+			return newest, s
 		}
 	}
 	return nil, nil

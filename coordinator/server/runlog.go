@@ -20,11 +20,16 @@ type runLog struct {
 	users    int
 }
 
-// Emit writes e unless it is in the files.
+// Emit writes e unless it is in the files, or of a recap the events that they lack.
 func (l *runLog) Emit(e metrics.Event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if e.Kind == metrics.KindProgress || l.note(e) {
+	if e.Recap != nil {
+		for _, lost := range l.coverage.Recover(e) {
+			l.seen[lost.Identity()] = true
+			l.files.Emit(lost)
+		}
+	} else if e.Kind == metrics.KindProgress || l.note(e) {
 		l.files.Emit(e)
 	}
 }

@@ -178,6 +178,7 @@ func (r *Replica) resume(s *ops.Scope, path string, state *checkpoint.State) err
 		return fmt.Errorf("resume %s: %w", path, err)
 	}
 	done := r.At.Done
+	r.FromUpdate = done
 	if done > r.Total() {
 		return fmt.Errorf("resume %s: it is at update %d, but the run has only %d; raise --epochs: %w", path, done, r.Total(), job.ErrConfig)
 	}

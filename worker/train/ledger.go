@@ -1,5 +1,7 @@
 package train
 
+import "mp/metrics"
+
 // LedgerEntry counts the samples that the updates [From, To) of an epoch consumed, From being the epoch's first.
 type LedgerEntry struct {
 	Epoch    int
@@ -14,6 +16,9 @@ type LedgerEntry struct {
 	Robust  uint64 `json:",omitempty"` // and those that stayed right
 
 	ValLoss float64 `json:",omitempty"` // mean validation loss after the epoch, where that selects the best checkpoint
+
+	// Validation is the epoch's result, for a metrics.Recap. It is nil before that, and in the states of earlier versions. Snapshots share it.
+	Validation *metrics.Validation `json:",omitempty"`
 
 	Running Running `json:",omitzero"` // only in the last entry
 }
@@ -53,4 +58,31 @@ func (r *Replica) enter(p Position, t Tally) {
 		e.Hash += t.Hash
 		e.Top1 += t.Top1
 	}
+}
+
+// LastValidation returns the result of the validation that was just committed, without timings and warnings.
+func (r *Replica) LastValidation() metrics.Validation {
+	v := r.Last.Score().Validation(r.At.Validated, r.Spec.Epochs, r.At.Done)
+	v.Best, v.Robust = r.Best.Epoch == r.At.Validated, r.Robustness(r.Watched)
+	return v
+}
+
+// enterValidation adds LastValidation to the ledger.
+func (r *Replica) enterValidation() {
+	if n := len(r.Epochs); n > 0 && r.Epochs[n-1].Epoch+1 == r.At.Validated {
+		v := r.LastValidation()
+		v.Epochs = 0 // a run that is extended has the ledger of one that was that long from the start
+		r.Epochs[n-1].Validation = &v
+	}
+}
+
+// Validations returns the results in the ledger.
+func (r *Replica) Validations() (all []metrics.Validation) {
+	for _, e := range r.Epochs {
+		if e.Validation != nil {
+			all = append(all, *e.Validation)
+			all[len(all)-1].Epochs = r.Spec.Epochs
+		}
+	}
+	return all
 }

@@ -79,18 +79,19 @@ type Replica struct {
 	graph     stepGraph
 	ahead     ahead
 
-	Whole   bool           // holds a state: first values, a checkpoint's, or a peer's
-	Touched bool           // weights are not the first values
-	Moved   bool           // it went on since it began
-	began   string         // CRC-64 of the state that it began with; empty: not computed yet
-	From    *metrics.State // the checkpoint that it was resumed from, as the job that wrote it counted; nil: none
-	At      Position
-	Norm    float64      // of the last step's gradient before clipping, see GradientNorm
-	norm    *ops.Reading // the same on its way here; nil: Norm has it
-	Best    Best         // of all validations so far
-	Last    Tally        // of the last validation
-	Watched Watched      // of the same, on the images held out
-	Epochs  []LedgerEntry
+	Whole      bool           // holds a state: first values, a checkpoint's, or a peer's
+	Touched    bool           // weights are not the first values
+	Moved      bool           // it went on since it began
+	began      string         // CRC-64 of the state that it began with; empty: not computed yet
+	From       *metrics.State // the checkpoint that it was resumed from, as the job that wrote it counted; nil: none
+	FromUpdate int            // At.Done after that resume, which differs from From.Update if the batches changed
+	At         Position
+	Norm       float64      // of the last step's gradient before clipping, see GradientNorm
+	norm       *ops.Reading // the same on its way here; nil: Norm has it
+	Best       Best         // of all validations so far
+	Last       Tally        // of the last validation
+	Watched    Watched      // of the same, on the images held out
+	Epochs     []LedgerEntry
 }
 
 // Position is how far a run is. Positions are ordered: an epoch's validation comes after its last update, and replays of a

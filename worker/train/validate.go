@@ -96,10 +96,13 @@ func (r *Replica) Validated(t Tally, g Watched) error {
 	r.Last, r.Watched = t, g
 	r.At.Validated++
 	r.Moved = true
+	if isBest {
+		r.Best = Best{Score: s, Epoch: r.At.Validated, Update: r.At.Done}
+	}
+	r.enterValidation()
 	if !isBest {
 		return r.goBack()
 	}
-	r.Best = Best{Score: s, Epoch: r.At.Validated, Update: r.At.Done}
 	now, err := r.Snapshot()
 	if err != nil {
 		return err
