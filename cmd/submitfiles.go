@@ -90,6 +90,9 @@ func packFiles(ctx context.Context, e *cli.Env, packs []*pack.Pack) (all []jobFi
 	bar := e.ByteProgress("hash", total)
 	defer bar.Finish()
 	for _, p := range packs {
+		if err := p.CheckAll(ctx); err != nil { // workers would reject every download of it
+			return nil, err
+		}
 		_, sum, err := transfer.Sum(ctx, io.NewSectionReader(readerAt(func(b []byte, at int64) (int, error) {
 			bar.Add(int64(len(b)))
 			return p.File().ReadAt(b, at)

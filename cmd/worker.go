@@ -250,7 +250,7 @@ func (o workerOptions) openImages(ctx context.Context, e *cli.Env, c *worker.Con
 			*all[i], err = pack.OpenFile(os.NewFile(uintptr(3+i), o.openPacks[i]))
 		}
 	case server.InStore(o.data):
-		if c.Train, c.Val, release, err = o.storedImages(ctx, e, c.ClusterConfig); err != nil {
+		if c.Train, c.Val, release, err = o.storedImages(ctx, e, &c.ClusterConfig); err != nil {
 			release = func() {}
 		}
 	case o.data != "":

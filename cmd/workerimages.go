@@ -47,7 +47,7 @@ func (o cacheOptions) open() (*packs.Cache, error) {
 }
 
 // storedImages downloads the dataset from the store that --data names. release must follow once the packs are closed.
-func (o workerOptions) storedImages(ctx context.Context, e *cli.Env, c worker.ClusterConfig) (train, val *pack.Pack, release func(), err error) {
+func (o workerOptions) storedImages(ctx context.Context, e *cli.Env, c *worker.ClusterConfig) (train, val *pack.Pack, release func(), err error) {
 	cache, err := o.cache.open()
 	if err != nil {
 		return nil, nil, nil, err
@@ -60,8 +60,11 @@ func (o workerOptions) storedImages(ctx context.Context, e *cli.Env, c worker.Cl
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("dataset at %s: %w", o.data, err)
 	}
+	if c.Catalog == nil { // for another download, if this one gets damaged
+		c.Catalog = &packs.Catalog{Store: store, Name: o.data}
+	}
 	report, end := cli.Follow("fetch images", e.ByteProgress)
-	folder, release, err := worker.FetchStored(ctx, c, packs.Config{Stored: stored, Cache: cache, Progress: report})
+	folder, release, err := worker.FetchStored(ctx, *c, packs.Config{Stored: stored, Cache: cache, Progress: report})
 	end()
 	if err != nil {
 		return nil, nil, nil, err

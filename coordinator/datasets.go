@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"slices"
+	"strings"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -9,6 +10,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/transfer"
+	"mp/protocol/mppb"
 )
 
 // makeRoom evicts unused packs until those among inputs fit, together with all packs of unfinished jobs.
@@ -63,4 +65,19 @@ func (c *Coordinator) hasDataset(p string) bool {
 	c.evicting.Lock()
 	defer c.evicting.Unlock()
 	return c.files.UseDataset(p)
+}
+
+// suspect reports whether a worker cannot get the dataset of a job that came with this pack. The copy here may be damaged, so the next
+// submission hashes it again.
+func (c *Coordinator) suspect(p string) (found bool) {
+	if !files.IsDataset(p) {
+		return false
+	}
+	c.fsm.read(func(s *membership.State) {
+		found = slices.ContainsFunc(s.Jobs, func(j *membership.Job) bool {
+			hasPack := slices.ContainsFunc(j.Inputs, func(f membership.FileState) bool { return f.Path == p })
+			return hasPack && strings.Contains(s.Waiting(j), mppb.NoDataset)
+		})
+	})
+	return found
 }

@@ -99,7 +99,7 @@ func (c *control) HasFile(ctx context.Context, name *mppb.FileName) (*mppb.FileS
 	if err != nil {
 		return nil, err
 	}
-	if c.mirror.has(f.directory, f.record) {
+	if c.mirror.has(f.directory, f.record) && !c.suspect(name.Path) {
 		return fromFile(name.Job, f.record), nil
 	}
 	if f.input.Path != "" && c.hasDataset(name.Path) { // of another job: PutFile records it without any data
@@ -186,7 +186,7 @@ func (c *control) PutFile(stream mppb.Control_PutFileServer) error {
 
 // holds says whether exactly this file lies here whole; a checkpoint that nobody recorded and that is another gives way.
 func (c *Coordinator) holds(f found, m files.Mark) bool {
-	if c.hasDataset(m.Path) && c.mirror.has(f.directory, f.input) {
+	if c.hasDataset(m.Path) && c.mirror.has(f.directory, f.input) && !c.suspect(m.Path) {
 		return true
 	}
 	size, sum, err := c.files.Digest(f.directory, m.Path)

@@ -85,6 +85,17 @@ func TestADamagedLocalPackIsReplacedButNotRemoved(t *testing.T) {
 	}
 }
 
+func TestADamagedPackIsNotPushed(t *testing.T) {
+	t.Parallel()
+	d := tiny(t, 1)
+	if err := flip(d.Val.Path(), -1); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Push(t.Context(), newBucket(t.TempDir()), d.packs(), func(int64, int64) {}); !errors.Is(err, pack.ErrDamaged) {
+		t.Errorf("got %v, want ErrDamaged", err)
+	}
+}
+
 func TestASourceWithADamagedCopyIsAvoided(t *testing.T) {
 	t.Parallel()
 	good, bad, c := tiny(t, 1), tiny(t, 1), cluster{}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -265,7 +266,8 @@ func (l *Library) discardIfDamaged(s *shelf, d *Dataset) bool {
 	if !l.Replaces(damage) {
 		return false
 	}
-	l.config.Logger.Warn("discarding a damaged copy of a dataset; getting it again", "reason", damage)
+	reason, _, _ := strings.Cut(damage.Error(), "; rebuild") // which is not necessary
+	l.config.Logger.Warn("discarding a damaged copy of a dataset; getting it again", "reason", reason)
 	l.config.Cache.discardDamaged(d)
 	d.close()
 	if s.damaged != nil { // twice in a row
@@ -330,7 +332,7 @@ func (l *Library) failed(s *shelf, err error) {
 	if s.retry = time.Now().Add(askEvery); errors.Is(err, errBadCopy) {
 		s.retry = time.Now().Add(badCopyFor)
 	}
-	text := "cannot get the dataset: " + err.Error()
+	text := mppb.NoDataset + err.Error()
 	if errors.Is(err, errNoSource) {
 		text += "; submit the job with its dataset and without --upload=false, or start a worker with that dataset as --data"
 	}

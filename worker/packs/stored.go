@@ -76,6 +76,9 @@ func Push(ctx context.Context, to Store, all []*pack.Pack, progress func(done, t
 	var mu sync.Mutex // guards sent and done
 	var done, total int64
 	for _, p := range all {
+		if err := p.CheckAll(ctx); err != nil { // workers would reject every download of it
+			return 0, err
+		}
 		total += p.Size()
 	}
 	x := index{Version: indexVersion, Packs: map[data.Split]storedPack{}}
