@@ -33,7 +33,8 @@ func (d remoteStore) folder(v *mppb.View) string { return filepath.Join(d.scratc
 // have already, from a worker that began before, is not sent again; where they have the whole checkpoint, written by a
 // worker that has gone meanwhile, that one stands: its name says that its state is the same.
 func (d remoteStore) keep(ctx context.Context, k kept) error {
-	name := filepath.Base(k.path)
+	defer os.RemoveAll(k.path) // also after an error: the next attempt writes it again
+	name := k.name
 	entries, err := os.ReadDir(k.path)
 	if err != nil {
 		return fmt.Errorf("upload checkpoint %s: %w", name, err)
@@ -63,13 +64,8 @@ func (d remoteStore) keep(ctx context.Context, k kept) error {
 	if err := os.WriteFile(local, []byte(name+"\n"), 0o644); err != nil {
 		return fmt.Errorf("write pointer: %w", err)
 	}
-	if err := d.put(ctx, &mppb.FileState{Job: k.view.Job, Path: path.Join(checkpoint.CheckpointsFolder, pointer)}, local); err != nil {
-		return err
-	}
-	if err := os.Remove(local); err != nil {
-		return fmt.Errorf("remove pointer: %w", err)
-	}
-	return os.RemoveAll(k.path)
+	defer os.Remove(local)
+	return d.put(ctx, &mppb.FileState{Job: k.view.Job, Path: path.Join(checkpoint.CheckpointsFolder, pointer)}, local)
 }
 
 // put brings one file. Its size and SHA-256 are computed where what does not say them.

@@ -69,7 +69,7 @@ func TestACheckpointThatIsThereIsPointedAt(t *testing.T) {
 		{"update-00000009", []string{"checkpoints/update-00000009/model.safetensors", "checkpoints/update-00000009/manifest.json", "checkpoints/latest"}},
 	} {
 		there.came = nil
-		path := filepath.Join(d.folder(view), c.name)
+		path := filepath.Join(d.folder(view), c.name+"-2") // as after a kill during an upload; mp verify would read the suffix as a replay
 		for _, f := range []string{"model.safetensors", checkpoint.ManifestFile} {
 			if err := os.MkdirAll(path, 0o755); err != nil {
 				t.Fatal(err)
@@ -78,12 +78,26 @@ func TestACheckpointThatIsThereIsPointedAt(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := d.keep(t.Context(), kept{view: view, path: path}); err != nil || !slices.Equal(there.came, c.want) {
+		if err := d.keep(t.Context(), kept{view: view, name: c.name, path: path}); err != nil || !slices.Equal(there.came, c.want) {
 			t.Errorf("%s: error %v, files came %v, want %v", c.name, err, there.came, c.want)
 		}
 		if _, err := os.Stat(path); !os.IsNotExist(err) {
 			t.Errorf("%s is still here: %v", c.name, err)
 		}
+	}
+}
+
+func TestAFailedUploadLeavesNoCheckpointBehind(t *testing.T) {
+	d := remoteStore{scratch: t.TempDir(), pass: func(string) string { return "" }}
+	path := filepath.Join(d.scratch, "update-00000008")
+	if err := os.Mkdir(path, 0o755); err != nil { // without a manifest
+		t.Fatal(err)
+	}
+	if err := d.keep(t.Context(), kept{view: &mppb.View{Job: "job-1"}, name: "update-00000008", path: path}); err == nil {
+		t.Error("the upload succeeded")
+	}
+	if _, err := os.Stat(path); !os.IsNotExist(err) {
+		t.Errorf("the checkpoint is still here: %v", err)
 	}
 }
 

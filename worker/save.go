@@ -22,7 +22,8 @@ import (
 // kept is a checkpoint that was written to this machine's disk.
 type kept struct {
 	view *mppb.View
-	path string // of its folder
+	name string // in the run
+	path string // of its folder, which has a suffix if the name was taken on this disk
 	best bool   // it becomes the best; else the newest
 }
 
@@ -110,7 +111,7 @@ func (s *saver) save(ctx context.Context, x saving) error {
 	if !x.best {
 		s.cost.Store(int64(time.Since(began)))
 	}
-	return s.store.keep(ctx, kept{view: x.view, path: path, best: x.best})
+	return s.store.keep(ctx, kept{view: x.view, name: x.name, path: path, best: x.best})
 }
 
 // flush blocks until nothing is left to save or ctx ends, and returns why the newest could not be saved. It reports progress to ctx.

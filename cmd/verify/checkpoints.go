@@ -107,7 +107,11 @@ func (c *saved) read() error {
 	if named != c.Update {
 		return fmt.Errorf("it contains the state of update %d", c.Update)
 	}
-	return json.Unmarshal(o.Meta.Job, &c.job)
+	err = json.Unmarshal(o.Meta.Job, &c.job)
+	if kind == "best" || c.job.Replays() <= 1 { // the second number only made the name unique
+		c.Replay = 0
+	}
+	return err
 }
 
 // checkCheckpoints compares the checkpoints to resume from with the log. Those that the log lacks are left to the stretches that reach them.
