@@ -9,8 +9,11 @@ namespace {
 
 enum Status { kSuccess = 0, kInvalidArgument = 2, kNotSupported = 3, kNotFound = 6 };
 
-// A handle is the number of a GPU, from 1.
-void *handle(long gpu) { return reinterpret_cast<void *>(gpu + 1); }
+// A handle is a valid address, as NVML's are: Go aborts if it finds a small integer in a pointer while it moves a stack.
+void *handle(long gpu) {
+  static char devices[64];  // kMostGPUs
+  return devices + gpu;
+}
 
 }  // namespace
 
