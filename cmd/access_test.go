@@ -73,9 +73,9 @@ func accesses(t *testing.T, p *program) (all []access) {
 	}
 	add(natsPort, namesOf(func(r trust.Role) bool { return slices.Contains(server.NATSPublishers(), r) }), "publish metrics")
 	add(natsPort, every, "read metrics")
-	errands := worker.Permissions()
-	for _, method := range slices.Sorted(maps.Keys(errands)) {
-		add(workerPort, string(errands[method]), "`%s`", method[1:])
+	ofWorker := worker.Permissions()
+	for _, method := range slices.Sorted(maps.Keys(ofWorker)) {
+		add(workerPort, string(ofWorker[method]), "`%s`", method[1:])
 	}
 	for _, route := range web.Routes() {
 		who := "anyone"
@@ -93,7 +93,7 @@ func accesses(t *testing.T, p *program) (all []access) {
 		for i := range services.Len() {
 			for m := range methodsOf(services.Get(i)) {
 				_, here := calls[m]
-				if _, there := errands[m]; here == there {
+				if _, there := ofWorker[m]; here == there {
 					t.Errorf("%s is in the Permissions of a coordinator (%t) and of a worker (%t), want one of them", m, here, there)
 				}
 			}

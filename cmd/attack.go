@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/attack"
+	"mp/attack/remote"
 	"mp/cmd/cli"
 	"mp/eval"
 	"mp/eval/adversarial"
@@ -20,7 +21,6 @@ import (
 	"mp/job"
 	"mp/protocol/client"
 	"mp/protocol/trust"
-	"mp/worker/errand"
 )
 
 // newAttackCommand returns `mp attack`.
@@ -102,7 +102,7 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 			if f.Changed("device") {
 				return eval.Invalid("--device cannot be used with --coordinator (or MP_COORDINATOR): each worker uses its own device")
 			}
-			o.Connect = func(ctx context.Context) (errand.Cluster, func(), error) {
+			o.Connect = func(ctx context.Context) (remote.Cluster, func(), error) {
 				return connectAttack(ctx, e, &cluster, session.threads)
 			}
 		}
@@ -116,12 +116,12 @@ func newAttackCommand(e *cli.Env) *cobra.Command {
 }
 
 // connectAttack connects to a cluster whose workers compute an attack.
-func connectAttack(ctx context.Context, e *cli.Env, flags *cli.ClusterFlags, threads int) (c errand.Cluster, disconnect func(), err error) {
+func connectAttack(ctx context.Context, e *cli.Env, flags *cli.ClusterFlags, threads int) (c remote.Cluster, disconnect func(), err error) {
 	who, err := flags.Identity(ctx, trust.Client, trust.Viewer)
 	if err != nil {
 		return c, nil, err
 	}
-	c = errand.Cluster{Threads: cmp.Or(threads, cli.Cores()), Wait: flags.Wait, Logger: e.Logger(slog.LevelWarn)}
+	c = remote.Cluster{Threads: cmp.Or(threads, cli.Cores()), Wait: flags.Wait, Logger: e.Logger(slog.LevelWarn)}
 	if c.Client, err = flags.ClientOf(who); err != nil {
 		return c, nil, err
 	}

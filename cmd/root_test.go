@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"mp/attack/remote"
 	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator"
@@ -25,7 +26,6 @@ import (
 	"mp/localcluster"
 	"mp/ops"
 	"mp/worker"
-	"mp/worker/errand"
 )
 
 // callMain calls Main and returns what it printed.
@@ -156,7 +156,7 @@ func TestExitCodes(t *testing.T) {
 		{fmt.Errorf("a: %w", coordinator.ErrConfig), 64},
 		{fmt.Errorf("a: %w", coordinator.ErrBackup), 64},
 		{fmt.Errorf("a: %w", worker.ErrRefused), 64},
-		{fmt.Errorf("a: %w", errand.ErrRefused), 64},
+		{fmt.Errorf("a: %w", remote.ErrRefused), 64},
 		{fmt.Errorf("a: %w", badPack), 64}, // which does not say "bad data"
 		{fmt.Errorf("a: %w", usageError{"mp", errors.New("x")}), 64},
 		{fmt.Errorf("a: %w", localcluster.ErrDrained), 85},

@@ -7,12 +7,12 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack/measure"
 	"mp/data/input"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
 	"mp/ops/pixel"
-	"mp/worker/errand"
 	"mp/worker/train"
 )
 
@@ -113,7 +113,7 @@ func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
 
 // logitsOf returns network i's logits [N K] of images x [N C S S] in [0, 1] of any size.
 func (e *Ensemble) logitsOf(s *ops.Scope, i int, x torch.Tensor, channels int) torch.Tensor {
-	return s.To(errand.Net(e.All[i], e.networks[i].View.Input, channels, e.precision(i)).Logits(s, x), ops.Float32)
+	return s.To(measure.Net(e.All[i], e.networks[i].View.Input, channels, e.precision(i)).Logits(s, x), ops.Float32)
 }
 
 // run is Logits for any forward pass.
@@ -154,6 +154,6 @@ func normalised(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
 	}
 	mean, scale := spec.Factors()
 	size, channels := int64(in.Size), int64(in.Channels)
-	x := s.To(ops.From(s, errand.Channels(rgb, in.Channels), int64(len(rgb))/(3*size*size), size, size, channels), ops.Float32)
+	x := s.To(ops.From(s, measure.Channels(rgb, in.Channels), int64(len(rgb))/(3*size*size), size, size, channels), ops.Float32)
 	return s.Permute(s.Mul(s.Sub(x, ops.From(s, mean[:channels], channels)), ops.From(s, scale[:channels], channels)), 0, 3, 1, 2)
 }

@@ -131,13 +131,18 @@ def poll(what: str) -> Iterator[None]:
     raise SetupError(f"timed out waiting for {what}")
 
 
-def observe_help(build: Build, command: str = "") -> None:
-    build.record(f"mp help {command}", build.run(f"help {command}").stdout)
-    completions = subprocess.run([build.executable, "__complete", "help", *command.split(), ""], env=build.environment, capture_output=True, text=True, check=True)
-    for line in completions.stdout.splitlines():
-        name, described, _ = line.partition("\t")
-        if described and name != "help":
-            observe_help(build, f"{command} {name}".strip())
+def complete(build: Build, *words: str) -> list[str]:
+    done = subprocess.run([build.executable, "__complete", *words, ""], env=build.environment, capture_output=True, text=True, check=True)
+    return [line.split("\t")[0] for line in done.stdout.splitlines() if "\t" in line]
+
+
+def observe_help(build: Build) -> None:
+    commands = [[name] for name in complete(build) if name != "help"]
+    for command in commands:  # the list grows by the subcommands
+        commands.extend([*command, name] for name in complete(build, "help", *command))
+    for command in [[], *commands]:
+        name = " ".join(["help", *command])
+        build.record(f"mp {name}", build.run(name).stdout)
 
 
 def observe_datasets(build: Build) -> None:

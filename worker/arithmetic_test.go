@@ -4,9 +4,9 @@ import (
 	"log/slog"
 	"testing"
 
+	"mp/attack/remote"
 	"mp/ops"
 	"mp/protocol/mppb"
-	"mp/worker/errand"
 	"mp/worker/packs"
 )
 
@@ -27,7 +27,7 @@ func TestTheTestVectorDoesNotDependOnThreads(t *testing.T) {
 
 func TestAWorkerDeclinesATestVectorThatItDoesNotReproduce(t *testing.T) {
 	w := &Worker{session: newSession(nil, &mppb.Hello{}, slog.New(slog.DiscardHandler)), library: packs.NewLibrary(packs.Config{}, packs.Dataset{}, nil)}
-	w.errands = errand.NewRunner(errand.RunnerConfig{Report: w.answers(fromAttacks)})
+	w.attacks = remote.NewRunner(remote.RunnerConfig{Report: w.answers(fromAttacks)})
 	w.TestVectors = map[string]string{"old": "1", "new": "2"}
 	w.need([]*mppb.Need{
 		{Job: "unbound"}, {Job: "same", Arithmetic: "old", TestVector: "1"}, {Job: "untried", Arithmetic: "older", TestVector: "3"},

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"mp/attack/remote"
 	"mp/internal/badinput"
 	"mp/internal/transfer"
 	"mp/job"
@@ -16,7 +17,6 @@ import (
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
-	"mp/worker/errand"
 	"mp/worker/packs"
 )
 
@@ -53,11 +53,11 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	w.session, w.server.peerKey, s.probe = s, s.peerKey, w.serveProbe
 	cache := cmp.Or(w.Cache, &packs.Cache{Dir: filepath.Join(w.Scratch, "datasets")})
 	w.library = packs.NewLibrary(packs.Config{Peers: w.packPeers(w.leader, w.server), Cache: cache, Catalog: w.Catalog, Source: w.Source, LocalOnly: w.LocalPaths, Logger: w.Logger}, packs.Dataset{Train: w.Train, Val: w.Val, Extra: w.Extra}, w.answers(fromLibrary))
-	s.need, s.switchTo, s.newCluster = w.need, w.switchTo, func() { w.errands.Need(nil) }
+	s.need, s.switchTo, s.newCluster = w.need, w.switchTo, func() { w.attacks.Need(nil) }
 	w.startEngine(engineConfig{
 		library: w.library, control: s, ring: rings{w.server, s.failAfter}, sources: w.server, checkpoints: remoteStore{w.leader, w.Scratch, s.passOf, w.LocalPaths}, sink: w.nextSink,
 	})
-	w.errands = errand.NewRunner(errand.RunnerConfig{Device: w.Device, Client: w.leader, Version: w.Version, Pass: s.pass, Progress: s.progressed, Report: w.answers(fromAttacks), Logger: w.Logger})
+	w.attacks = remote.NewRunner(remote.RunnerConfig{Device: w.Device, Client: w.leader, Version: w.Version, Pass: s.pass, Progress: s.progressed, Report: w.answers(fromAttacks), Logger: w.Logger})
 	images := packs.NewServer(w.Train, w.Val, w.Extra)
 	images.Dir = cache.Dir
 	mppb.RegisterImagesServer(w.server.server, images)

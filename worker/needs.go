@@ -29,7 +29,7 @@ func (w *Worker) need(all []*mppb.Need) {
 		}
 	}
 	w.answers(fromTestVector)(declined)
-	w.errands.Need(attacks)
+	w.attacks.Need(attacks)
 	w.library.Need(training)
 }
 

@@ -19,11 +19,11 @@ import (
 	"time"
 
 	"mp/allreduce"
+	"mp/attack/remote"
 	"mp/metrics"
 	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
-	"mp/worker/errand"
 	"mp/worker/packs"
 )
 
@@ -38,7 +38,7 @@ type Worker struct {
 	leader   *client.Client // nil if standalone, as are the next three
 	session  *session
 	library  *packs.Library
-	errands  *errand.Runner
+	attacks  *remote.Runner
 	patience time.Duration // how long a draining worker waits to be released
 	drain    chan struct{} // closed by Drain
 	once     sync.Once
@@ -131,8 +131,8 @@ func (w *Worker) Close() {
 	if w.server != nil {
 		w.server.close()
 	}
-	if w.errands != nil {
-		w.errands.Close()
+	if w.attacks != nil {
+		w.attacks.Close()
 	}
 	if w.library != nil {
 		w.library.Close()

@@ -12,13 +12,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/attack"
+	"mp/attack/measure"
 	"mp/cmd/cli"
 	"mp/data/input"
 	"mp/internal/median"
 	"mp/job"
 	"mp/model"
 	"mp/ops"
-	"mp/worker/errand"
 )
 
 // torchAttack is torchattacks' side of the comparison.
@@ -193,7 +193,7 @@ func measureAttack(ctx context.Context, e *cli.Env, text string) error {
 	if spec.Mode == modeBF16 {
 		precision = job.BF16
 	}
-	victim := errand.Net(m, input.Default(int(b.X.Shape()[3])), 3, precision)
+	victim := measure.Net(m, input.Default(int(b.X.Shape()[3])), 3, precision)
 	batch := func() (time.Duration, error) {
 		began := time.Now()
 		err := device.Do(ctx, func(s *ops.Scope) error {

@@ -8,24 +8,25 @@ import (
 	"time"
 
 	"mp/attack"
+	"mp/attack/measure"
+	"mp/attack/remote"
 	"mp/eval"
 	"mp/model"
 	"mp/ops"
-	"mp/worker/errand"
 )
 
 // local is the networks on the host's device.
 type local struct {
 	*eval.Models
-	networks errand.Networks
+	networks measure.Networks
 }
 
 func (r *run) load(ctx context.Context) (*local, error) {
-	models, err := r.session.Load(ctx, func(eval.Network) model.Options { return errand.ModelOptions(r.Precision) })
+	models, err := r.session.Load(ctx, func(eval.Network) model.Options { return measure.ModelOptions(r.Precision) })
 	if err != nil {
 		return nil, err
 	}
-	return &local{models, errand.Networks{Models: models.All, Precision: r.Precision}}, nil
+	return &local{models, measure.Networks{Models: models.All, Precision: r.Precision}}, nil
 }
 
 // attackLocally computes the parts that the journal lacks.
@@ -44,7 +45,7 @@ func (r *run) attackLocally(ctx context.Context, l *local) error {
 				reported = now
 			}
 		}
-		var found errand.Found
+		var found measure.Found
 		err = l.Device.Do(ctx, func(s *ops.Scope) (err error) {
 			found, err = l.networks.Attack(ctx, s, p.Order, p.Batch, p.Pictures)
 			return err
@@ -82,12 +83,12 @@ func (r *run) attackOnCluster(ctx context.Context) error {
 	spec, _ := json.Marshal(map[string]any{ // strings and a number
 		"name": "attack", "model": c.Networks[0].Arch, "data": r.Data[0], "batch-size": r.Batch, "attack": strings.Join(names[:max(len(r.Attacks), 1)], ","),
 	})
-	err = c.Run(ctx, errand.Task{
+	err = c.Run(ctx, remote.Task{
 		Spec:  spec,
 		Parts: r.parts() - known,
-		Part:  func(i int) (errand.Part, error) { return r.part(ctx, known+i) },
+		Part:  func(i int) (measure.Part, error) { return r.part(ctx, known+i) },
 		Came:  func(i int) { r.progress(int64(len(r.imagesOf(known + i)))) },
-		Take:  func(i int, f errand.Found) error { return r.finish(ctx, known+i, f) },
+		Take:  func(i int, f measure.Found) error { return r.finish(ctx, known+i, f) },
 	})
 	if err != nil {
 		return fmt.Errorf("attack on the cluster: %w", err)
@@ -96,7 +97,7 @@ func (r *run) attackOnCluster(ctx context.Context) error {
 }
 
 // repeats is how often an order attacks an image: the search for the smallest eps adds six attacks.
-func repeats(o errand.Order) int {
+func repeats(o measure.Order) int {
 	if o.Smallest {
 		return 7
 	}
@@ -104,7 +105,7 @@ func repeats(o errand.Order) int {
 }
 
 // maxPasses bounds the network's passes over one image.
-func maxPasses(o errand.Order) int {
+func maxPasses(o measure.Order) int {
 	c := attack.CostOf(o.Attack, o.Options)
 	return repeats(o) * (c.Looks + c.Gradients)
 }
@@ -123,7 +124,7 @@ func (r *run) estimate(ctx context.Context, l *local, remaining int) error {
 	if err != nil {
 		return err
 	}
-	var pace errand.Pace
+	var pace measure.Pace
 	err = l.Device.Do(ctx, func(s *ops.Scope) (err error) {
 		pace, err = l.networks.Pace(ctx, s, first.Order, first.Batch)
 		return err

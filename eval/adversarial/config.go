@@ -1,5 +1,5 @@
 // Package adversarial measures networks under attack, on one device or on a cluster's workers, and writes the results: tables, model
-// cards, curves and the adversarial images. Package attack has the algorithms, and worker/errand runs one of them on one batch.
+// cards, curves and the adversarial images. Package attack has the algorithms, and attack/measure runs one of them on one batch.
 //
 // Start reading at Run (run.go). A plan is an attack with its options, an outcome is what it did to every image, and a Row summarises that.
 package adversarial
@@ -10,9 +10,10 @@ import (
 	"strings"
 
 	"mp/attack"
+	"mp/attack/measure"
+	"mp/attack/remote"
 	"mp/eval"
 	"mp/job"
-	"mp/worker/errand"
 )
 
 // Values of Config.Targeted and Config.Curve.
@@ -30,7 +31,7 @@ type Config struct {
 	Surrogate   string   // attacked in their place; empty: none
 	Images      int      // how many; 0: all
 	Batch       int
-	Precision   string // job.FP32, job.BF16, job.FP16 or errand.FP64
+	Precision   string // job.FP32, job.BF16, job.FP16 or measure.FP64
 	AttackSeed  uint64
 
 	Attacks         []string // nil: the course's
@@ -51,7 +52,7 @@ type Config struct {
 	Save          string // .safetensors file or new folder for the adversarial images; empty: none
 
 	// Connect returns the cluster that computes, without its networks and precision. Nil: the host's device computes.
-	Connect func(context.Context) (c errand.Cluster, disconnect func(), err error)
+	Connect func(context.Context) (c remote.Cluster, disconnect func(), err error)
 }
 
 // safetensors is the extension of saved images and perturbations.
@@ -63,8 +64,8 @@ func (c *Config) validate() error {
 		return eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case c.Attacks != nil && len(c.Attacks) == 0:
 		return eval.Invalid("--attack is empty: must be one of %s", strings.Join(attack.Names(), ", "))
-	case !slices.Contains([]string{job.FP32, job.BF16, job.FP16, errand.FP64}, c.Precision):
-		return eval.Invalid("--precision %q: must be %s, %s, %s or %s", c.Precision, job.FP32, job.BF16, job.FP16, errand.FP64)
+	case !slices.Contains([]string{job.FP32, job.BF16, job.FP16, measure.FP64}, c.Precision):
+		return eval.Invalid("--precision %q: must be %s, %s, %s or %s", c.Precision, job.FP32, job.BF16, job.FP16, measure.FP64)
 	case c.Images < 0 || c.Batch < 1:
 		return eval.Invalid("--images %d, --batch-size %d: --images must not be negative, and --batch-size must be at least 1", c.Images, c.Batch)
 	case c.courseTarget() != "least" && c.courseTarget() != "most":

@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"mp/attack"
+	"mp/attack/measure"
 	"mp/report/chart"
-	"mp/worker/errand"
 )
 
 // curveCharts draws accuracy over eps or steps, one line per attack, and returns the charts by the suffix of their file names. Each
@@ -80,7 +80,7 @@ func smallestCharts(rows []Row, outcomes []*outcome) map[string]chart.Lines {
 		for _, eps := range attack.Radii(row.Eps) {
 			p, robust := row, 0
 			for k, v := range o.Smallest {
-				if o.Clean[k][0] == int(o.labels[k]) && (v > eps || v == errand.Resists) {
+				if o.Clean[k][0] == int(o.labels[k]) && (v > eps || v == measure.Resists) {
 					robust++
 				}
 			}

@@ -14,8 +14,8 @@ import (
 	"slices"
 	"strings"
 
+	"mp/attack/measure"
 	"mp/eval"
-	"mp/worker/errand"
 )
 
 // JournalFile is the name of an unfinished attack's journal in Config.Out.
@@ -26,16 +26,16 @@ const JournalFile = "unfinished.jsonl"
 type journal struct {
 	path   string
 	header []byte
-	found  []errand.Found // by an earlier run, in order
-	size   int64          // of the complete lines in the file
-	file   *os.File       // nil until the first append
+	found  []measure.Found // by an earlier run, in order
+	size   int64           // of the complete lines in the file
+	file   *os.File        // nil until the first append
 }
 
 // setting is something that the results depend on, under the name that users know.
 type setting struct{ Name, Value string }
 
 type journalEntry struct {
-	errand.Found
+	measure.Found
 	Pixels []byte // Found.Images, little-endian
 }
 
@@ -50,7 +50,7 @@ func (r *run) openJournal() (*journal, error) {
 	default:
 		j.path = filepath.Clean(r.Save) + "." + JournalFile
 	}
-	var orders []errand.Order
+	var orders []measure.Order
 	for _, p := range r.plans {
 		orders = append(orders, r.order(p))
 	}
@@ -110,7 +110,7 @@ func (j *journal) read(settings []setting, parts int) error {
 }
 
 // append stores the next part.
-func (j *journal) append(f errand.Found) error {
+func (j *journal) append(f measure.Found) error {
 	if j.path == "" {
 		return nil
 	}

@@ -9,12 +9,12 @@ import (
 	"strings"
 
 	"mp/attack"
+	"mp/attack/measure"
 	"mp/data/preview"
 	"mp/eval"
 	"mp/internal/table"
 	"mp/report"
 	"mp/report/chart"
-	"mp/worker/errand"
 )
 
 // write writes what Config.Save and Config.Out name. attack.json comes last, so its presence means that the rest is complete.
@@ -145,7 +145,7 @@ func (r *run) writeDetails(rows []Row) error {
 				m.Target = classes[o.Targets[i]]
 			}
 			smallest := ""
-			if len(o.Smallest) > 0 && o.Smallest[i] != errand.Resists {
+			if len(o.Smallest) > 0 && o.Smallest[i] != measure.Resists {
 				m.Smallest, smallest = &o.Smallest[i], number(o.Smallest[i])
 			}
 			d.Images, pairs = append(d.Images, m), append(pairs, [2]int{int(o.labels[i]), o.After[i][0]})

@@ -7,8 +7,8 @@ import (
 	"strconv"
 
 	"mp/attack"
+	"mp/attack/measure"
 	"mp/eval"
-	"mp/worker/errand"
 )
 
 // Row is the result of one attack on one network. Accuracies are in per cent.
@@ -165,7 +165,7 @@ func (o *outcome) summary(p plan) Row {
 func median(smallest []float64) *float64 {
 	var all []float64
 	for _, v := range smallest {
-		if v == errand.Resists {
+		if v == measure.Resists {
 			v = math.Inf(1)
 		}
 		if v != 0 {

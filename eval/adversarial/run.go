@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"mp/attack"
+	"mp/attack/measure"
 	"mp/eval"
 	"mp/model/network"
-	"mp/worker/errand"
 )
 
 // Result is the result of Run.
@@ -81,14 +81,14 @@ type run struct {
 	target   int        // class of a targeted attack; -1: none
 	journal  *journal
 	progress func(images int64)
-	batch    errand.Batch // the last that was read
+	batch    measure.Batch // the last that was read
 }
 
 // outcome is what one attack did to every image.
 type outcome struct {
-	errand.Found         // of all batches; Kept counts from the first image
-	labels       []int64 // the network's own predictions where images have none
-	clean        []byte  // RGB [S S 3] of each kept image
+	measure.Found         // of all batches; Kept counts from the first image
+	labels        []int64 // the network's own predictions where images have none
+	clean         []byte  // RGB [S S 3] of each kept image
 }
 
 // shownImages is how many images a contact sheet shows.
@@ -172,15 +172,15 @@ func (r *run) imagesOf(part int) []eval.Image {
 }
 
 // part returns a part with its pixels.
-func (r *run) part(ctx context.Context, i int) (errand.Part, error) {
+func (r *run) part(ctx context.Context, i int) (measure.Part, error) {
 	if images := r.imagesOf(i); len(r.batch.IDs) == 0 || r.batch.IDs[0] != images[0].ID {
 		b, unreadable, err := r.session.Read(ctx, images)
 		if err = cmp.Or(append(unreadable, err)...); err != nil {
-			return errand.Part{}, err
+			return measure.Part{}, err
 		}
 		r.batch = batchOf(b)
 	}
-	p := errand.Part{Order: r.order(r.plans[i%len(r.plans)]), Batch: r.batch}
+	p := measure.Part{Order: r.order(r.plans[i%len(r.plans)]), Batch: r.batch}
 	switch {
 	case r.plans[i%len(r.plans)].point:
 	case r.Save != "":
@@ -191,16 +191,16 @@ func (r *run) part(ctx context.Context, i int) (errand.Part, error) {
 	return p, nil
 }
 
-func batchOf(b eval.Batch) errand.Batch {
-	out := errand.Batch{Labels: b.Labels(), Pixels: b.Pixels[0]}
+func batchOf(b eval.Batch) measure.Batch {
+	out := measure.Batch{Labels: b.Labels(), Pixels: b.Pixels[0]}
 	for _, m := range b.Images {
 		out.IDs = append(out.IDs, m.ID)
 	}
 	return out
 }
 
-func (r *run) order(p plan) errand.Order {
-	o := errand.Order{Attack: p.name, Options: p.options, Target: r.target, Seed: r.AttackSeed, Inspect: !p.point, Smallest: r.SmallestEps && !p.point, Shared: p.shared}
+func (r *run) order(p plan) measure.Order {
+	o := measure.Order{Attack: p.name, Options: p.options, Target: r.target, Seed: r.AttackSeed, Inspect: !p.point, Smallest: r.SmallestEps && !p.point, Shared: p.shared}
 	for _, n := range r.session.Networks {
 		o.Inputs = append(o.Inputs, n.View.Input)
 	}
@@ -208,7 +208,7 @@ func (r *run) order(p plan) errand.Order {
 }
 
 // finish records the result of the next part.
-func (r *run) finish(ctx context.Context, part int, found errand.Found) error {
+func (r *run) finish(ctx context.Context, part int, found measure.Found) error {
 	if err := r.journal.append(found); err != nil {
 		return err
 	}
@@ -216,7 +216,7 @@ func (r *run) finish(ctx context.Context, part int, found errand.Found) error {
 }
 
 // add appends the result of a part to its plan's outcome.
-func (r *run) add(ctx context.Context, part int, f errand.Found) error {
+func (r *run) add(ctx context.Context, part int, f measure.Found) error {
 	o, images := r.outcomes[part%len(r.plans)], r.imagesOf(part)
 	for k, i := range f.Kept {
 		if r.Save == "" && len(o.Kept) == shownImages { // parts that were sent ahead asked for more
@@ -229,7 +229,7 @@ func (r *run) add(ctx context.Context, part int, f errand.Found) error {
 		o.Kept, o.clean = append(o.Kept, len(o.labels)+i), append(o.clean, eval.Row(p.Pixels, len(images), i)...)
 		o.Images = append(o.Images, eval.Row(f.Images, len(f.Kept), k)...)
 	}
-	o.labels = append(o.labels, f.Labels(errand.Batch{Labels: eval.Batch{Images: images}.Labels()})...)
+	o.labels = append(o.labels, f.Labels(measure.Batch{Labels: eval.Batch{Images: images}.Labels()})...)
 	o.Clean, o.After = append(o.Clean, f.Clean...), append(o.After, f.After...)
 	o.Rounded, o.Targets, o.Smallest = append(o.Rounded, f.Rounded...), append(o.Targets, f.Targets...), append(o.Smallest, f.Smallest...)
 	o.Linf, o.L2, o.L1 = append(o.Linf, f.Linf...), append(o.L2, f.L2...), append(o.L1, f.L1...)

@@ -12,13 +12,13 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
+	"mp/attack/measure"
 	"mp/checkpoint"
 	"mp/data/input"
 	"mp/eval"
 	"mp/explain"
 	"mp/model"
 	"mp/ops"
-	"mp/worker/errand"
 )
 
 // Legend: N images, C channels, S size.
@@ -75,7 +75,7 @@ func NewExplainer(ctx context.Context, s *eval.Session, c Config) (x *Explainer,
 			return nil, err
 		}
 	}
-	if c.Precision == errand.FP64 {
+	if c.Precision == measure.FP64 {
 		x.dtype = ops.Float64
 	}
 	options := func(n eval.Network) model.Options {
@@ -204,7 +204,7 @@ func (x *Explainer) Each(ctx context.Context, title string, visit func(eval.Batc
 
 // normalised returns the input [N C S S] for RGB bytes [N S S 3], computed in float64.
 func normalised(s *ops.Scope, rgb []byte, in input.Spec, d ops.DType) torch.Tensor {
-	bytes, size := errand.Channels(rgb, in.Channels), int64(in.Size)
+	bytes, size := measure.Channels(rgb, in.Channels), int64(in.Size)
 	values := make([]float64, len(bytes))
 	for i, b := range bytes {
 		c := i % in.Channels

@@ -12,13 +12,13 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/attack/measure"
 	"mp/checkpoint"
 	"mp/eval"
 	"mp/explain"
 	"mp/job"
 	"mp/model/network"
 	"mp/report"
-	"mp/worker/errand"
 )
 
 // Config is what Run explains. Errors name a field by its flag.
@@ -28,7 +28,7 @@ type Config struct {
 	Against     string   // shown beside each of them; empty: none
 	Images      int      // how many; 0: all
 	Batch       int
-	Precision   string // job.FP32, or errand.FP64, in which no ReLU switches by rounding
+	Precision   string // job.FP32, or measure.FP64, in which no ReLU switches by rounding
 	MethodSeed  uint64
 
 	Methods []string
@@ -47,8 +47,8 @@ func (c Config) validate() error {
 		return eval.Invalid("--checkpoint is required: pass a run directory or a checkpoint file")
 	case c.Out == "" && c.Maps == "" && !c.Scores:
 		return eval.Invalid("no output requested: use --out DIR, --scores or --maps FILE.safetensors")
-	case c.Precision != job.FP32 && c.Precision != errand.FP64:
-		return eval.Invalid("--precision %q: must be %s or %s", c.Precision, job.FP32, errand.FP64)
+	case c.Precision != job.FP32 && c.Precision != measure.FP64:
+		return eval.Invalid("--precision %q: must be %s or %s", c.Precision, job.FP32, measure.FP64)
 	case c.Images < 0 || c.Batch < 1:
 		return eval.Invalid("--images %d, --batch-size %d: --images must not be negative, and --batch-size must be at least 1", c.Images, c.Batch)
 	case c.Maps != "" && !strings.HasSuffix(c.Maps, ".safetensors"):

@@ -20,7 +20,7 @@ func unmarked() map[string][]string {
 		"it answers a request, and ends no process": {"coordinator/files.ErrBadName", "coordinator/files.ErrTaken", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "web.ErrRefused",
 			"coordinator/membership.ErrCommand", "coordinator/membership.ErrStale", "coordinator/membership.ErrUnknown", "coordinator/membership.ErrState", "coordinator/membership.ErrJob", "coordinator/membership.ErrRefused"},
 		"the program caused it, not who started it":                {"web.ErrConfig", "allreduce/rpc.ErrConfig", "ops/pixel.ErrArgument", "allreduce.ErrLength", "allreduce.ErrTooLong"},
-		"the machine, the network or other processes caused it":    {"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "protocol/client.ErrForeign", "protocol/localuser.ErrUnknown", "protocol/trust.ErrOtherCluster", "worker/errand.ErrNobody", "localcluster.ErrNotBegun", "cmd/doctor/devicecheck.ErrDiffers"},
+		"the machine, the network or other processes caused it":    {"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "protocol/client.ErrForeign", "protocol/localuser.ErrUnknown", "protocol/trust.ErrOtherCluster", "attack/remote.ErrNobody", "localcluster.ErrNotBegun", "cmd/doctor/devicecheck.ErrDiffers"},
 		"training itself caused it":                                {"worker.ErrDiverged", "allreduce.ErrNotFinite", "model/optim.ErrScaleCollapsed"},
 		"it is no failure: something has ended as it was asked to": {"worker.ErrStopped", "worker.ErrDrained", "localcluster.ErrDrained", "coordinator.ErrCrash", "data/loader.ErrEnd", "report/chart.ErrEmpty"},
 	}

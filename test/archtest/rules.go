@@ -30,26 +30,29 @@ func packageRules() []rule {
 			"a local cluster starts its workers as processes, so that a crash costs one of them: it must not compute anything itself"},
 		{"job", []string{"data/input", "internal/arch", "internal/plain", "internal/share", "internal/table", "internal/textfile"}, []string{"github.com/dustin/go-humanize", "github.com/goccy/go-yaml/..."},
 			"a job is only said here, so that whoever plans a run and whoever computes it share it without sharing anything else"},
-		{"worker", []string{"job", "model", "model/optim", "attack", "attack/training", "explain", "data/...", "allreduce/...", "checkpoint", "metrics", "protocol/...", "ops/...", "worker/errand", "worker/packs", "worker/train"},
+		{"worker", []string{"job", "model", "model/optim", "attack", "attack/remote", "attack/training", "explain", "data/...", "allreduce/...", "checkpoint", "metrics", "protocol/...", "ops/...", "worker/packs", "worker/train"},
 			[]string{torch, "golang.org/x/sync/...", "google.golang.org/grpc/...", "google.golang.org/protobuf/..."},
 			"a worker meets a coordinator in mppb only, and never knows how it was started"},
-		{"worker/train", []string{"attack/...", "allreduce", "checkpoint", "data/...", "explain", "internal/...", "job", "metrics", "model/...", "ops/..."},
+		{"worker/train", []string{"attack", "attack/training", "allreduce", "checkpoint", "data/...", "explain", "internal/...", "job", "metrics", "model/...", "ops/..."},
 			[]string{torch, "golang.org/x/sync/..."}, "one replica on one device: it knows neither other workers nor the coordinator"},
 		{"worker/packs", []string{"data", "data/pack", "internal/...", "protocol/client", "protocol/mppb"}, []string{"golang.org/x/sync/...", "golang.org/x/sys/...", "google.golang.org/grpc/..."},
 			"images travel before a worker trains: nothing of the training is needed for that"},
-		{"worker/errand", []string{"attack", "data/input", "job", "model/...", "protocol/...", "ops/..."}, []string{torch, "google.golang.org/grpc/...", "google.golang.org/protobuf/..."},
-			"an errand is a client's and a device's: it knows neither the training that goes on beside it nor who leads the cluster"},
+		{"attack/measure", []string{"attack", "data/input", "job", "model", "ops"}, []string{torch},
+			"an attack on one batch is the same on any device, local or remote, so it knows no cluster"},
+		{"attack/remote", []string{"attack", "attack/measure", "job", "model/...", "protocol/...", "ops"}, []string{"google.golang.org/grpc/..."},
+			"a remote attack knows neither the training that runs on the same worker nor who leads the cluster"},
+		{"model/network/networktest", []string{"job", "model", "model/network", "ops"}, nil, "it builds networks for tests, whatever these do with them"},
 		{"model", []string{"internal/arch", "internal/splitmix", "ops/..."}, []string{torch}, "a model is single-device code that knows nothing of data, optimizers or workers"},
 		{"model/modeltest", []string{"model", "ops/...", "test/shared", "internal/splitmix"}, []string{torch}, "goldens of whole networks, for the tests of models and optimizers"},
 		{"explain", []string{"internal/splitmix", "ops"}, []string{torch}, "an explanation sees a network through a small interface: logits, and a probe into the layers"},
 		{"attack", []string{"internal/splitmix", "ops"}, []string{torch}, "an attack sees a network through one method: logits of images"},
 		{"model/hub", []string{"checkpoint", "data/input", "job", "metrics", "model", "model/network"}, nil, "only commands fetch models: workers need no access to the hub"},
 		{"model/network", []string{"checkpoint", "data/input", "internal/arch", "internal/plain", "job", "model", "ops"}, nil, "a trained network is the same for training, evaluation and workers, so it imports none of them"},
-		{"eval", []string{"checkpoint", "data/...", "eval/corruption", "eval/smoothing", "internal/arch", "internal/plain", "internal/atomicfile", "job", "metrics", "model/...", "ops/...", "report/...", "worker/errand", "worker/train"},
+		{"eval", []string{"checkpoint", "data/...", "eval/corruption", "eval/smoothing", "internal/arch", "internal/plain", "internal/atomicfile", "job", "metrics", "model/...", "ops/...", "report/...", "attack/measure", "worker/train"},
 			[]string{torch, "golang.org/x/sync/..."}, "an evaluation gets its options and its terminal from a command, and scores logits as a validation does"},
-		{"eval/adversarial", []string{"attack", "checkpoint", "data/...", "eval", "internal/table", "job", "model/...", "ops", "report/...", "worker/errand"}, nil,
-			"attacks get networks and images from an eval.Session, and reach a cluster through worker/errand"},
-		{"eval/attribution", []string{"checkpoint", "data/...", "eval", "explain", "job", "model/...", "ops", "report", "worker/errand"}, []string{torch}, "explanations get networks and images from an eval.Session"},
+		{"eval/adversarial", []string{"attack", "checkpoint", "data/...", "eval", "internal/table", "job", "model/...", "ops", "report/...", "attack/measure", "attack/remote"}, nil,
+			"attacks get networks and images from an eval.Session, and reach a cluster through attack/remote"},
+		{"eval/attribution", []string{"checkpoint", "data/...", "eval", "explain", "job", "model/...", "ops", "report", "attack/measure"}, []string{torch}, "explanations get networks and images from an eval.Session"},
 		{"eval/analysis", []string{"checkpoint", "eval", "eval/attribution", "explain", "internal/table", "job", "report", "worker/train"}, nil, "a report's figures are those of the other evaluations"},
 		{"eval/corruption", []string{"internal/splitmix", "ops/pixel"}, nil, "a corruption is of pixels: it needs neither libtorch nor a network"},
 		{"eval/smoothing", []string{"internal/splitmix", "ops"}, []string{torch, "gonum.org/v1/gonum/mathext"}, "a certificate sees a network through one method: scores of images"},
@@ -175,7 +178,7 @@ func outerNames() []string {
 // testOnly are packages that no code outside tests may import; they may read the environment.
 func testOnly() []string {
 	return []string{"test/testcluster", "test/testutil", "test/testjob", "coordinator/server/servertest",
-		"test/pretendgpu", "test/processors", "test/shared", "test/browser", "test/archtest", "allreduce/allreducetest", "checkpoint/storetest", "metrics/metricstest", "model/modeltest", "attack/attacktest", "data/datatest"}
+		"test/pretendgpu", "test/processors", "test/shared", "test/browser", "test/archtest", "allreduce/allreducetest", "checkpoint/storetest", "metrics/metricstest", "model/modeltest", "model/network/networktest", "attack/attacktest", "data/datatest"}
 }
 
 // pure lists files, and packages by their folder, that compute and nothing else, with what they may not import.

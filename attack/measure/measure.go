@@ -1,28 +1,18 @@
-// Package errand attacks one batch of images, on a local device or on the workers of an attack job.
+// Package measure attacks one batch of images on a device and measures the result. It knows nothing of clusters: package remote
+// distributes batches.
 //
-// The coordinators decide which worker computes which batch. This package must never import them or the worker: a worker lends it a device.
-//
-// Start reading at Networks.Attack (attack.go), then Cluster.Run (cluster.go) for the client's side and runner.go for the worker's.
-package errand
+// Start reading at Networks.Attack.
+package measure
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"mp/attack"
 	"mp/data/input"
-	"mp/internal/badinput"
 	"mp/job"
 )
-
-// ErrRefused is wrapped when every worker, or the coordinator, says that it cannot take an errand as it is:
-// another version, a network that it cannot build, a wrong token. Asking again does not help; the text has their reasons.
-var ErrRefused = badinput.New("rejected by the cluster")
-
-// ErrNobody is wrapped when no worker is left, or none was there, and the last one did not refuse.
-var ErrNobody = errors.New("no worker is left")
 
 // Order is an attack: all that the numbers depend on but the images, the networks and how these compute.
 type Order struct {
@@ -40,8 +30,8 @@ type Order struct {
 // Precisions of a network under attack; job's, and float64 for those who look into rounding.
 const FP64 = "fp64"
 
-// checkPrecision refuses a word that is none.
-func checkPrecision(word string) error {
+// CheckPrecision rejects an unknown precision.
+func CheckPrecision(word string) error {
 	switch word {
 	case job.FP32, job.BF16, job.FP16, FP64:
 		return nil

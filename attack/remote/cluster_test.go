@@ -1,4 +1,4 @@
-package errand_test
+package remote_test
 
 import (
 	"context"
@@ -20,17 +20,20 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/attack"
+	"mp/attack/attacktest"
+	"mp/attack/measure"
+	"mp/attack/remote"
 	"mp/data/input"
 	"mp/data/pack"
 	"mp/job"
 	"mp/model/network"
+	"mp/model/network/networktest"
 	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/test/testcluster"
 	"mp/test/testutil"
 	"mp/worker"
-	"mp/worker/errand"
 )
 
 // stage is a cluster, and networks to attack on it.
@@ -44,7 +47,7 @@ type stage struct {
 
 func newStage(t *testing.T, c testcluster.Config) *stage {
 	k := testcluster.New(t, c)
-	return &stage{Cluster: k, t: t, val: k.Val(), networks: []network.Network{errand.Untrained(t, 4, 3), errand.Untrained(t, 4, 8)}}
+	return &stage{Cluster: k, t: t, val: k.Val(), networks: []network.Network{networktest.Untrained(t, 4, 3), networktest.Untrained(t, 4, 8)}}
 }
 
 // serve starts a server and returns its address.
@@ -57,13 +60,13 @@ func serve(t *testing.T, s *grpc.Server) string {
 	return l.Addr().String()
 }
 
-func (s *stage) config() errand.Cluster {
-	return errand.Cluster{Client: s.Client(), Version: "test", Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1, Wait: time.Minute, Logger: slog.New(slog.DiscardHandler)}
+func (s *stage) config() remote.Cluster {
+	return remote.Cluster{Client: s.Client(), Version: "test", Networks: slices.Clone(s.networks), Precision: job.FP32, Threads: 1, Wait: time.Minute, Logger: slog.New(slog.DiscardHandler)}
 }
 
 // parts are the images in twos, with two attacks on each.
-func (s *stage) parts(c errand.Cluster) []errand.Part {
-	var out []errand.Part
+func (s *stage) parts(c remote.Cluster) []measure.Part {
+	var out []measure.Part
 	for from := 0; from < 5; from += 2 {
 		for _, name := range []string{"pgd", "fgsm"} {
 			o, err := attack.Defaults(name)
@@ -71,7 +74,7 @@ func (s *stage) parts(c errand.Cluster) []errand.Part {
 				s.t.Fatal(err)
 			}
 			o.Steps = min(o.Steps, 2)
-			p := errand.Part{Order: errand.Order{Attack: name, Options: o, Seed: 5, Inputs: slices.Repeat([]input.Spec{input.Default(s.val.Side())}, len(c.Networks))}, Pictures: errand.Pictures{All: name == "pgd", First: 1}}
+			p := measure.Part{Order: measure.Order{Attack: name, Options: o, Seed: 5, Inputs: slices.Repeat([]input.Spec{input.Default(s.val.Side())}, len(c.Networks))}, Pictures: measure.Pictures{All: name == "pgd", First: 1}}
 			for i := from; i < min(from+2, 5); i++ {
 				p.IDs, p.Labels, p.Pixels = append(p.IDs, int32(i)), append(p.Labels, int64(s.val.Label(i))), append(p.Pixels, s.val.Record(i)...)
 			}
@@ -85,13 +88,13 @@ func (s *stage) parts(c errand.Cluster) []errand.Part {
 }
 
 // alone computes the parts with one device.
-func (s *stage) alone(c errand.Cluster) []errand.Found {
+func (s *stage) alone(c remote.Cluster) []measure.Found {
 	s.t.Helper()
-	var out []errand.Found
-	errand.OnDevice(s.t, func(scope *ops.Scope) error {
-		n := errand.Networks{Precision: c.Precision}
+	var out []measure.Found
+	attacktest.Device(s.t, func(scope *ops.Scope) error {
+		n := measure.Networks{Precision: c.Precision}
 		for _, w := range c.Networks {
-			m, err := w.Build(scope, errand.ModelOptions(c.Precision))
+			m, err := w.Build(scope, measure.ModelOptions(c.Precision))
 			if err != nil {
 				return err
 			}
@@ -112,16 +115,16 @@ func (s *stage) alone(c errand.Cluster) []errand.Found {
 }
 
 // crowd has the parts computed by whoever is there.
-func (s *stage) crowd(c errand.Cluster) ([]errand.Found, error) {
+func (s *stage) crowd(c remote.Cluster) ([]measure.Found, error) {
 	s.t.Helper()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 3*time.Minute) // a busy machine is slow, a crowd that hangs is wrong
 	defer cancel()
 	parts := s.parts(c)
-	var out []errand.Found
+	var out []measure.Found
 	came := map[int]bool{}
-	err := c.Run(ctx, errand.Task{
-		Spec: []byte(`{"batch-size":2}`), Parts: len(parts), Part: func(i int) (errand.Part, error) { return parts[i], nil }, Came: func(i int) { came[i] = true },
-		Take: func(i int, f errand.Found) error {
+	err := c.Run(ctx, remote.Task{
+		Spec: []byte(`{"batch-size":2}`), Parts: len(parts), Part: func(i int) (measure.Part, error) { return parts[i], nil }, Came: func(i int) { came[i] = true },
+		Take: func(i int, f measure.Found) error {
 			if i != len(out) || !came[i] {
 				return fmt.Errorf("part %d is taken after %d others; it has come: %v", i, len(out), came[i])
 			}
@@ -211,7 +214,7 @@ func TestAClusterOfNoUse(t *testing.T) {
 		return nil, status.Error(codes.Unauthenticated, "the token is wrong")
 	}))
 	mppb.RegisterAttacksServer(guarded, mppb.UnimplementedAttacksServer{})
-	broken := errand.Untrained(t, 4, 3)
+	broken := networktest.Untrained(t, 4, 3)
 	for _, a := range broken.Arrays {
 		for i := range a.Data {
 			a.Data[i] = 0xff // NaN
@@ -220,17 +223,17 @@ func TestAClusterOfNoUse(t *testing.T) {
 	workers := 0
 	for _, c := range []struct {
 		workers int
-		ask     func(*errand.Cluster)
+		ask     func(*remote.Cluster)
 		is      error
 		want    string
 	}{
-		{0, func(c *errand.Cluster) { c.Wait = 2 * time.Second }, errand.ErrNobody, "start some with `mp worker`"},
-		{0, func(c *errand.Cluster) { c.Client = clientOf(guarded) }, errand.ErrRefused, "rejected by the cluster: the token is wrong"},
-		{0, func(c *errand.Cluster) { c.Client = clientOf(grpc.NewServer()) }, errand.ErrRefused, "it does not support attack jobs"},
-		{1, func(c *errand.Cluster) { c.Version = "newer" }, errand.ErrRefused, "mp test and you are mp newer"},
-		{1, func(c *errand.Cluster) { c.Networks = []network.Network{{Arch: "alexnet"}} }, errand.ErrRefused, `"alexnet"`},
-		{1, func(c *errand.Cluster) { c.Networks = []network.Network{broken} }, errand.ErrNobody, "0 of 6 parts are done: worker"},
-		{3, func(c *errand.Cluster) { c.Networks = []network.Network{broken} }, nil, "NaN"},
+		{0, func(c *remote.Cluster) { c.Wait = 2 * time.Second }, remote.ErrNobody, "start some with `mp worker`"},
+		{0, func(c *remote.Cluster) { c.Client = clientOf(guarded) }, remote.ErrRefused, "rejected by the cluster: the token is wrong"},
+		{0, func(c *remote.Cluster) { c.Client = clientOf(grpc.NewServer()) }, remote.ErrRefused, "it does not support attack jobs"},
+		{1, func(c *remote.Cluster) { c.Version = "newer" }, remote.ErrRefused, "mp test and you are mp newer"},
+		{1, func(c *remote.Cluster) { c.Networks = []network.Network{{Arch: "alexnet"}} }, remote.ErrRefused, `"alexnet"`},
+		{1, func(c *remote.Cluster) { c.Networks = []network.Network{broken} }, remote.ErrNobody, "0 of 6 parts are done: worker"},
+		{3, func(c *remote.Cluster) { c.Networks = []network.Network{broken} }, nil, "NaN"},
 	} {
 		for ; workers < c.workers; workers++ {
 			s.Start(fmt.Sprint(workers))

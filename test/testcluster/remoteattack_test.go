@@ -15,45 +15,45 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/attack"
+	"mp/attack/measure"
+	"mp/attack/remote"
 	"mp/data/input"
 	"mp/job"
-	"mp/model"
 	"mp/model/network"
-	"mp/ops"
+	"mp/model/network/networktest"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/protocol/trust"
-	"mp/worker/errand"
 )
 
 // attacker runs attack jobs of four parts.
 type attacker struct {
 	k       *Cluster
-	cluster errand.Cluster
+	cluster remote.Cluster
 }
 
 func newAttacker(t *testing.T, k *Cluster) attacker {
-	return attacker{k, errand.Cluster{
-		Client: k.Client(), Version: "test", Networks: []network.Network{untrained(t)}, Precision: job.FP32, Threads: 1, Wait: patience, Logger: k.logger("client"),
+	return attacker{k, remote.Cluster{
+		Client: k.Client(), Version: "test", Networks: []network.Network{networktest.Untrained(t, 4, 3)}, Precision: job.FP32, Threads: 1, Wait: patience, Logger: k.logger("client"),
 	}}
 }
 
 // run calls between, if it is not nil, with the job's ID before it takes each result.
-func (a attacker) run(between func(part int, id string) error) (found []errand.Found, id string, err error) {
+func (a attacker) run(between func(part int, id string) error) (found []measure.Found, id string, err error) {
 	options, _ := attack.Defaults("bim")
 	options.Steps, options.Leave = 2, false
 	ctx, cancel := context.WithTimeout(a.k.t.Context(), patience)
 	defer cancel()
 	val := a.k.Val()
-	err = a.cluster.Run(ctx, errand.Task{
+	err = a.cluster.Run(ctx, remote.Task{
 		Spec: []byte(`{"name":"attack","batch-size":1}`), Parts: 4, Came: func(int) {},
-		Part: func(i int) (errand.Part, error) {
-			return errand.Part{
-				Order: errand.Order{Attack: "bim", Options: options, Inputs: []input.Spec{input.Default(val.Side())}},
-				Batch: errand.Batch{IDs: []int32{int32(i)}, Labels: []int64{int64(val.Label(i))}, Pixels: val.Record(i)},
+		Part: func(i int) (measure.Part, error) {
+			return measure.Part{
+				Order: measure.Order{Attack: "bim", Options: options, Inputs: []input.Spec{input.Default(val.Side())}},
+				Batch: measure.Batch{IDs: []int32{int32(i)}, Labels: []int64{int64(val.Label(i))}, Pixels: val.Record(i)},
 			}, nil
 		},
-		Take: func(i int, f errand.Found) error {
+		Take: func(i int, f measure.Found) error {
 			f.Seconds = 0
 			found = append(found, f)
 			a.k.ask(func(ctx context.Context, c mppb.ClusterClient) error {
@@ -178,35 +178,4 @@ func TestOnlyItsClientAndWorkersUseAnAttacksFiles(t *testing.T) {
 	if err != nil {
 		t.Error(err)
 	}
-}
-
-func untrained(t *testing.T) network.Network {
-	t.Helper()
-	d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer d.Close()
-	n := network.Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
-	err = d.Do(t.Context(), func(s *ops.Scope) error {
-		m, err := model.New(s, n.Arch, model.Options{Classes: 4, Seed: 3})
-		if err != nil {
-			return err
-		}
-		defer m.Free()
-		for _, flat := range []*ops.Flat{m.Params, m.Buffers} {
-			for _, p := range flat.Params() {
-				v, err := flat.ReadParam(p)
-				if err != nil {
-					return err
-				}
-				n.Arrays[p.Name] = model.Array{Shape: p.Shape, Data: v}
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
 }

@@ -1,12 +1,14 @@
-package errand
+package measure
 
 import (
 	"math"
 	"slices"
 	"testing"
 
+	"mp/attack/attacktest"
 	"mp/data/input"
 	"mp/job"
+	"mp/model/network/networktest"
 	"mp/ops"
 	"mp/ops/pixel"
 )
@@ -22,8 +24,8 @@ func TestNetConvertsToItsOwnInput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := untrained(t, 4, 3)
-	onDevice(t, func(s *ops.Scope) error {
+	w := networktest.Untrained(t, 4, 3)
+	attacktest.Device(t, func(s *ops.Scope) error {
 		m, err := w.Build(s, ModelOptions(job.FP32))
 		if err != nil {
 			return err

@@ -1,4 +1,4 @@
-package errand
+package remote
 
 import (
 	"bytes"
@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"mp/attack/measure"
 	"mp/model"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -28,7 +29,7 @@ type (
 		Arrays      map[string]model.Array
 	}
 	result struct {
-		Found   Found
+		Found   measure.Found
 		Invalid string // why no worker can compute the part; empty: Found is set
 	}
 )
@@ -63,8 +64,8 @@ func (j jobFiles) get(ctx context.Context, f mppb.AttackFile, value any) error {
 	return gob.NewDecoder(&content).Decode(value)
 }
 
-// check reports a part that does not fit so many networks.
-func (p Part) check(networks int) error {
+// checkPart reports a part that does not fit so many networks.
+func checkPart(p measure.Part, networks int) error {
 	if len(p.Order.Inputs) != networks {
 		return fmt.Errorf("%d input specifications for %d networks", len(p.Order.Inputs), networks)
 	}
@@ -79,8 +80,8 @@ func (p Part) check(networks int) error {
 	return nil
 }
 
-// check reports a result that does not fit its part.
-func (f *Found) check(p Part) error {
+// checkResult reports a result that does not fit its part.
+func checkResult(f measure.Found, p measure.Part) error {
 	if len(p.Order.Inputs) == 0 {
 		return errors.New("the part was not sent")
 	}

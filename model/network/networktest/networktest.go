@@ -1,4 +1,5 @@
-package errand
+// Package networktest provides networks for tests.
+package networktest
 
 import (
 	"testing"
@@ -9,13 +10,16 @@ import (
 	"mp/ops"
 )
 
-var Untrained, OnDevice = untrained, onDevice
-
-// untrained is an untrained network.
-func untrained(t *testing.T, classes int, seed uint64) network.Network {
+// Untrained returns a scenenet with its seeded initial weights.
+func Untrained(t *testing.T, classes int, seed uint64) network.Network {
 	t.Helper()
+	d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
 	n := network.Network{Arch: job.ModelSceneNet, Arrays: map[string]model.Array{}}
-	onDevice(t, func(s *ops.Scope) error {
+	err = d.Do(t.Context(), func(s *ops.Scope) error {
 		m, err := model.New(s, n.Arch, model.Options{Classes: classes, Seed: seed})
 		if err != nil {
 			return err
@@ -32,23 +36,8 @@ func untrained(t *testing.T, classes int, seed uint64) network.Network {
 		}
 		return nil
 	})
-	return n
-}
-
-func device(t *testing.T) *ops.Device {
-	t.Helper()
-	d, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return d
-}
-
-func onDevice(t *testing.T, f func(*ops.Scope) error) {
-	t.Helper()
-	d := device(t)
-	defer d.Close()
-	if err := d.Do(t.Context(), f); err != nil {
-		t.Fatal(err)
-	}
+	return n
 }

@@ -1,4 +1,4 @@
-package errand
+package remote
 
 import (
 	"cmp"
@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/attack"
+	"mp/attack/measure"
 	"mp/internal/transfer"
 	"mp/job"
 	"mp/model"
@@ -48,7 +49,7 @@ type Runner struct {
 // task is one job's work on this worker.
 type task struct {
 	files    jobFiles
-	networks Networks
+	networks measure.Networks
 	threads  int
 	stop     context.CancelFunc
 	wake     chan struct{}
@@ -174,17 +175,17 @@ func (r *Runner) retry(ctx context.Context, f func(context.Context) error) error
 	}
 }
 
-func (r *Runner) compute(ctx context.Context, t *task, part uint64) (found Found, err error) {
+func (r *Runner) compute(ctx context.Context, t *task, part uint64) (found measure.Found, err error) {
 	if t.threads == 0 {
 		if err := r.load(ctx, t); err != nil {
 			return found, err
 		}
 	}
-	var p Part
+	var p measure.Part
 	if err := r.retry(ctx, func(ctx context.Context) error { return t.files.get(ctx, mppb.AttackFile{Part: part}, &p) }); err != nil {
 		return found, err
 	}
-	if err := p.check(len(t.networks.Models)); err != nil {
+	if err := checkPart(p, len(t.networks.Models)); err != nil {
 		return found, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
 	err = r.onDevice(ctx, t.threads, func(s *ops.Scope, yield func()) (err error) {
@@ -209,8 +210,8 @@ func (r *Runner) load(ctx context.Context, t *task) error {
 	}
 	return r.onDevice(ctx, c.Threads, func(s *ops.Scope, _ func()) error {
 		t.networks.Free() // of an attempt that failed
-		t.networks = Networks{Precision: c.Precision}
-		if err := t.networks.build(s, c.Networks); err != nil {
+		t.networks = measure.Networks{Precision: c.Precision}
+		if err := buildModels(s, &t.networks, c.Networks); err != nil {
 			return err
 		}
 		t.threads = c.Threads
@@ -229,7 +230,7 @@ func (r *Runner) onDevice(ctx context.Context, threads int, f func(*ops.Scope, f
 	}
 }
 
-func (n *Networks) build(s *ops.Scope, all []weights) error {
+func buildModels(s *ops.Scope, n *measure.Networks, all []weights) error {
 	for _, w := range all {
 		var m *model.Model
 		var err error
@@ -237,8 +238,8 @@ func (n *Networks) build(s *ops.Scope, all []weights) error {
 		if w.Graph != "" {
 			source.Graph, err = model.ReadGraph(w.Graph)
 		}
-		if err = cmp.Or(err, checkPrecision(n.Precision)); err == nil {
-			m, err = source.Build(s, ModelOptions(n.Precision))
+		if err = cmp.Or(err, measure.CheckPrecision(n.Precision)); err == nil {
+			m, err = source.Build(s, measure.ModelOptions(n.Precision))
 		}
 		if err != nil {
 			return fmt.Errorf("build the network: %w", err)

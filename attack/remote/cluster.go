@@ -1,4 +1,8 @@
-package errand
+// Package remote runs an attack as a job of a cluster. The coordinators decide which worker computes which batch. This package must never
+// import them or the worker, which lends it a device.
+//
+// Start reading at Cluster.Run for the client's side, and at Runner for the worker's.
+package remote
 
 import (
 	"context"
@@ -17,10 +21,19 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/attack/measure"
+	"mp/internal/badinput"
 	"mp/model/network"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
+
+// ErrRefused is wrapped when the coordinator or every worker rejects an attack: for another version, a network that cannot be built or a
+// wrong token. A retry does not help; the text has their reasons.
+var ErrRefused = badinput.New("rejected by the cluster")
+
+// ErrNobody is wrapped when no worker is left, or none was there, and the last one did not refuse.
+var ErrNobody = errors.New("no worker is left")
 
 // Cluster runs attacks as jobs of a cluster. All fields are required.
 type Cluster struct {
@@ -39,9 +52,9 @@ type Cluster struct {
 type Task struct {
 	Spec  []byte // JSON that describes the job in `mp jobs`
 	Parts int
-	Part  func(i int) (Part, error)  // may be called more than once
-	Came  func(i int)                // when a part is computed
-	Take  func(i int, f Found) error // in order; an error ends the job
+	Part  func(i int) (measure.Part, error)  // may be called more than once
+	Came  func(i int)                        // when a part is computed
+	Take  func(i int, f measure.Found) error // in order; an error ends the job
 }
 
 // run is one attack job.
@@ -49,9 +62,9 @@ type run struct {
 	*Cluster
 	Task
 	files    jobFiles
-	uid      string            // of the job
-	sent     map[uint64]Part   // without their pixels, to check the results
-	found    map[uint64]*Found // waiting for earlier parts
+	uid      string                    // of the job
+	sent     map[uint64]measure.Part   // without their pixels, to check the results
+	found    map[uint64]*measure.Found // waiting for earlier parts
 	taken    uint64
 	warned   map[string]bool
 	usableAt time.Time                          // when the cluster last had a worker for the job
@@ -67,7 +80,7 @@ func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
 	} else if err != nil {
 		return fmt.Errorf("submit the attack: %w", err)
 	}
-	r := &run{Cluster: c, Task: t, files: jobFiles{c.Client, reply.Job.GetId()}, uid: reply.Job.GetUid(), sent: map[uint64]Part{}, found: map[uint64]*Found{}, warned: map[string]bool{}, usableAt: time.Now()}
+	r := &run{Cluster: c, Task: t, files: jobFiles{c.Client, reply.Job.GetId()}, uid: reply.Job.GetUid(), sent: map[uint64]measure.Part{}, found: map[uint64]*measure.Found{}, warned: map[string]bool{}, usableAt: time.Now()}
 	r.request.Store(&mppb.AttendRequest{Job: r.files.job, JobUid: r.uid})
 	life, cancel := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
@@ -184,7 +197,7 @@ func (r *run) upload(ctx context.Context, n uint64) error {
 	if err != nil {
 		return err
 	}
-	r.sent[n] = Part{Order: p.Order, Batch: Batch{IDs: p.IDs}}
+	r.sent[n] = measure.Part{Order: p.Order, Batch: measure.Batch{IDs: p.IDs}}
 	return r.files.put(ctx, mppb.AttackFile{Part: n}, p)
 }
 
@@ -196,7 +209,7 @@ func (r *run) download(ctx context.Context, n uint64) error {
 	if got.Invalid != "" {
 		return fmt.Errorf("%w: %s", ErrRefused, got.Invalid)
 	}
-	if err := got.Found.check(r.sent[n]); err != nil {
+	if err := checkResult(got.Found, r.sent[n]); err != nil {
 		return fmt.Errorf("part %d: %w", n, err)
 	}
 	delete(r.sent, n)
