@@ -215,7 +215,7 @@ func differingOptions(was, wanted, said job.Spec) (names []string) {
 
 // defaulted reports whether a run took an option of its input specification from the model, the data, or the defaults of its version.
 func defaulted(s job.Spec, o job.Option) bool {
-	if s.Released() {
+	if s.Legacy().ImplicitInputOptions {
 		return o.Name == "val-size" || s.Derived(o)
 	}
 	return !s.IsGiven(o.Name)

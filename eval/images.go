@@ -73,12 +73,12 @@ func (m Image) digest() []byte {
 
 // decode repeats the validation of a released run exactly where that resampled once: for the squares that its packs stored unchanged.
 func decode(view augment.View, file []byte, id int32) ([]byte, error) {
-	if view.Released && view.Input.Conversion == (input.Conversion{}) {
+	if view.WithoutPillow && view.Input.Conversion == (input.Conversion{}) {
 		if m, err := pixel.DecodeFile(file); err == nil && m.W == m.H && m.W >= input.MinSize && m.W <= view.Input.Size {
 			return view.Show(m.Pix, m.W, id)
 		}
 	}
-	view.Released = false
+	view.WithoutPillow = false
 	return view.Decode(file, id)
 }
 

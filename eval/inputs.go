@@ -139,7 +139,7 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 			s.warn("%s records an input size of %d px, which may just be an older version's default, and the images are smaller: if it was trained at their size, use --val-size %d",
 				n.Path, in.Size, input.SizeFor(d))
 		case in.Size != 0:
-		case (n.isCourseCheckpoint() && !small) || trained && spec.Released(): // the first release stored no size, and had one
+		case (n.isCourseCheckpoint() && !small) || trained && spec.Legacy().ValSizeFromPack: // the first release stored no size, and had one
 			in.Size = input.MiniPlacesSize
 		default:
 			if in.Size = input.SizeFor(d); o.Size == 0 {
@@ -173,7 +173,7 @@ func (s *Session) completeInputs(o Options, d input.Data) error {
 		if guessed {
 			s.Note(fmt.Sprintf("%s records no normalization: using ImageNet's mean and standard deviation; override with --mean and --std", n.Path))
 		}
-		n.View = augment.View{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), Released: trained && spec.Released() && o.Size == 0}
+		n.View = augment.View{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), WithoutPillow: trained && spec.Legacy().ResizeWithoutPillow && o.Size == 0}
 		if o.Seed != nil {
 			n.View.Seed, n.View.Epoch = *o.Seed, 0
 		}

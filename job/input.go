@@ -168,18 +168,10 @@ func (s Spec) SizedLike(other Spec) Spec {
 	return s
 }
 
-// Released says whether the job is from a version without val-size. Such a job keeps its validation: see ReleasedValSize.
-func (s Spec) Released() bool { return s.ValSize == "" }
-
-// ReleasedValSize is the size at which a released job validates with records of a side.
-func (s Sizes) ReleasedValSize(stored int) int {
-	return max(input.MiniPlacesSize, min(stored, s.Max()))
-}
-
 // RightValSize is the size at which a released job would be validated today; 0 for other jobs.
 func (s Spec) RightValSize(d input.Data) int {
 	sizes, err := ParseSizes(s.ImageSize)
-	if err != nil || !s.Released() {
+	if err != nil || !s.Legacy().ValSizeFromPack {
 		return 0
 	}
 	return sizes.valSize(d.MiniPlaces || s.ImageSize == s.recipeSizes(input.MiniPlacesSize))
@@ -204,7 +196,7 @@ func (s Spec) checkInput(report func(string, ...any)) {
 	_, badStd := input.ParseValues(s.Std)
 	in, only := s.Input(), FindModel(s.Model).ImageSize
 	switch {
-	case !s.Released() && !isSize(s.ValSize):
+	case !s.Legacy().ValSizeFromPack && !isSize(s.ValSize):
 		report("--val-size %q: must be auto, or %d to %d pixels", s.ValSize, input.MinSize, input.MaxSize)
 	case s.Scale != ScaleNone && !isSize(s.Scale):
 		report("--scale %q: must be none, or %d to %d pixels", s.Scale, input.MinSize, input.MaxSize)

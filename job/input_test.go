@@ -111,7 +111,7 @@ func TestReleasedJobsKeepTheirValidationAndAreWarnedOf(t *testing.T) {
 		{"64", miniPlaces, ""}, {"128", cifar, ""}, {`"64:0-2,96:3-"`, photos, ""},
 	} {
 		s := resolved(t, "image-size: "+c.size+"\n"+rest, input.Spec{Mean: []float64{0}, Std: []float64{1}}, c.data)
-		if !s.Released() || s.ValFrom != ValFromPack || s.Mean != "0.485,0.456,0.406" {
+		if !s.Legacy().ValSizeFromPack || s.ValFrom != ValFromPack || s.Mean != "0.485,0.456,0.406" {
 			t.Errorf("size %s: got %+v, want a released job", c.size, s)
 		}
 		if got := s.WrongValSize(128, c.data); (got == "") != (c.flag == "") || !strings.Contains(got, c.flag) {
@@ -119,7 +119,7 @@ func TestReleasedJobsKeepTheirValidationAndAreWarnedOf(t *testing.T) {
 		}
 	}
 	var s Spec
-	if err := json.Unmarshal([]byte(`{"image-size": "32"}`), &s); err != nil || !s.Released() || s.Input().Mean[0] != 0.485 {
+	if err := json.Unmarshal([]byte(`{"image-size": "32"}`), &s); err != nil || !s.Legacy().ValSizeFromPack || s.Input().Mean[0] != 0.485 {
 		t.Errorf("a released job as JSON: got %+v (%v)", s, err)
 	}
 }

@@ -5,13 +5,10 @@
 package job
 
 import (
-	"cmp"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"time"
 
-	"mp/data/input"
 	"mp/internal/badinput"
 )
 
@@ -214,7 +211,7 @@ type Spec struct {
 
 	ValSplit      string `yaml:"val-split" json:"val-split"`
 	ValBatch      int    `yaml:"val-batch" json:"val-batch"`
-	ValSize       string `yaml:"val-size,omitempty" json:"val-size,omitempty"` // empty in a released job: see Released
+	ValSize       string `yaml:"val-size,omitempty" json:"val-size,omitempty"` // empty in jobs from before this option: see Legacy
 	ValFrom       string `yaml:"val-from,omitempty" json:"val-from,omitempty"`
 	Scale         string `yaml:"scale" json:"scale"`
 	Interpolation string `yaml:"interpolation" json:"interpolation"`
@@ -252,24 +249,6 @@ type Reading struct {
 	ImageColumn string `yaml:"image-column,omitempty" json:"image-column,omitempty"`
 	SplitColumn string `yaml:"split-column,omitempty" json:"split-column,omitempty"`
 	GroupColumn string `yaml:"group-column,omitempty" json:"group-column,omitempty"`
-}
-
-// UnmarshalJSON reads a run. What an earlier version did not write yet has the value with which nothing changes.
-func (s *Spec) UnmarshalJSON(text []byte) error {
-	type fields Spec
-	f := fields(*s)
-	f.Layers = cmp.Or(f.Layers, LayersLibrary)
-	f.Sampling, f.HeadLRFactor = cmp.Or(f.Sampling, SamplingUniform), cmp.Or(f.HeadLRFactor, 1)
-	f.StoreSize, f.Store, f.SkipBad, f.ValSplit = cmp.Or(f.StoreSize, StoreAuto), cmp.Or(f.Store, StoreAuto), cmp.Or(f.SkipBad, SkipBadShare), cmp.Or(f.ValSplit, "0.1")
-	if f.Channels == 0 {
-		(*Spec)(&f).setNormalisation(input.Default(0))
-	}
-	f.ValFrom, f.Fit, f.Flip = cmp.Or(f.ValFrom, ValFromPack), cmp.Or(f.Fit, input.Crop), true
-	if err := json.Unmarshal(text, &f); err != nil {
-		return err
-	}
-	*s = Spec(f)
-	return nil
 }
 
 // SaveInterval is the longest time between two checkpoints that each take cost; 0: there is no limit. The default is five minutes, or

@@ -1,7 +1,6 @@
 package job
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +10,6 @@ import (
 	"github.com/goccy/go-yaml/ast"
 	"github.com/goccy/go-yaml/parser"
 
-	"mp/data/input"
 	"mp/internal/bounded"
 	"mp/internal/plain"
 	"mp/internal/textfile"
@@ -69,16 +67,8 @@ func File(name string, content []byte) Layer {
 			return fmt.Errorf("%w: job file %s line %d: expected \"key: value\" lines, such as \"epochs: 12\"", ErrConfig, name, line(body))
 		}
 		ofRun := hasKeys(mapping, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints") // a run's job.yaml lists defaults too
-		if ofRun {                                                                                                       // for these, a missing key means what earlier versions did
-			s.Fit, s.Background, s.PixelRange, s.Flip = input.Crop, "", "", true
-			for _, o := range Options() {
-				if o.Optional { // a missing key means off, not the recipe's value
-					o.copy(s, Spec{})
-				}
-			}
-		}
-		if ofRun && !hasKeys(mapping, "val-size") {
-			s.release()
+		if ofRun {
+			s.fillMissingKeys(hasKeys(mapping, "val-size"))
 		}
 		anchors := make(map[string]string)
 		for _, entry := range mapping.Values {
@@ -100,20 +90,6 @@ func hasKeys(file *ast.MappingNode, keys ...string) bool {
 	return !slices.ContainsFunc(keys, func(key string) bool {
 		return !slices.ContainsFunc(file.Values, func(v *ast.MappingValueNode) bool { return v.Key.GetToken().Value == key })
 	})
-}
-
-// release gives a job the input specification of the versions without val-size.
-func (s *Spec) release() {
-	s.ValSize, s.ValFrom, s.Antialias = "", ValFromPack, false
-	s.setNormalisation(input.Default(0))
-}
-
-// RunFile is File for the job.yaml of a run. What an earlier version did not write has the value with which it computed.
-func RunFile(name string, content []byte) Layer {
-	return func(s *Spec) error {
-		s.Layers = LayersLibrary
-		return File(name, content)(s)
-	}
 }
 
 // set writes one line of a job file into s. Anchors are the values that lines before it have named.
@@ -190,20 +166,5 @@ func (s Spec) YAML() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("write job as YAML: %w", err)
 	}
-	// Earlier versions refuse these keys. Where they say nothing they are left out, so that a run can go on after a downgrade.
-	if s.Recipe != RecipeRobust {
-		out = bytes.Replace(out, []byte("\nadv-start: 0\n"), []byte("\n"), 1)
-	}
-	for _, line := range []string{"linear-probe: false", "freeze-stats: false", "layer-decay: 0.0"} {
-		if s.Recipe != RecipeFinetune {
-			out = bytes.Replace(out, []byte("\n"+line+"\n"), []byte("\n"), 1)
-		}
-	}
-	for _, line := range []string{"\nfit: crop\n", "\nflip: true\n"} {
-		out = bytes.Replace(out, []byte(line), []byte("\n"), 1)
-	}
-	if !FindModel(s.Model).Fuses() && s.Recipe != RecipeFast {
-		out = bytes.Replace(out, []byte("\nlayers: library\n"), []byte("\n"), 1)
-	}
-	return out, nil
+	return s.omitNewKeys(out), nil
 }

@@ -122,13 +122,13 @@ func (s Spec) takes(o Option) bool {
 
 // followSizes lets val-size follow another image-size, and scale another val-size, unless they were given.
 func (s *Spec) followSizes(before Spec, resized bool) {
-	if before.Released() && !s.Released() {
+	if before.Legacy().ValSizeFromPack && !s.Legacy().ValSizeFromPack {
 		s.ValFrom = ValFromFiles
 	}
 	old, _ := ParseSizes(before.ImageSize)
 	sizes, _ := ParseSizes(s.ImageSize) // nil for auto
 	crops := s.Input().Resize != 0 && !s.IsGiven("scale") && s.Scale == before.Scale
-	if resized && sizes.Max() != old.Max() && !s.Released() && !s.IsGiven("val-size") && s.ValSize == before.ValSize {
+	if resized && sizes.Max() != old.Max() && !s.Legacy().ValSizeFromPack && !s.IsGiven("val-size") && s.ValSize == before.ValSize {
 		if s.ValSize = Auto; crops && s.Recipe != RecipeCourse && sizes != nil { // as in ForModel
 			s.ValSize = strconv.Itoa(sizes.Max())
 		}

@@ -82,7 +82,7 @@ func PacksOfJob(ctx context.Context, e *Env, s *job.Spec) (pack.Packs, error) {
 	if o, err = PacksFor(*s); err != nil {
 		return packs, err
 	}
-	if packs.Wanted = o.Wanted; s.ValFrom == job.ValFromFiles && !s.Released() {
+	if packs.Wanted = o.Wanted; s.ValFrom == job.ValFromFiles && !s.Legacy().ValSizeFromPack {
 		packs.Val = s.Input()
 	}
 	return packs, s.Validate()

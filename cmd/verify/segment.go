@@ -142,7 +142,7 @@ func (s *segment) add(e metrics.Event) {
 		s.handoffs = append(s.handoffs, e.View.Update)
 	case e.State != nil:
 		s.claim(claim{State: *e.State})
-		s.midBatch = s.job.Released() && s.job.Replay == "" && s.job.Replays() > 1 && e.State.Replay == 0 && e.State.Epoch < s.job.Epochs
+		s.midBatch = s.job.Legacy().UnrecordedReplayStop && s.job.Replay == "" && s.job.Replays() > 1 && e.State.Replay == 0 && e.State.Epoch < s.job.Epochs
 	default:
 		s.events = append(s.events, e)
 		if s.end.before(p) {

@@ -15,17 +15,17 @@ type View struct {
 	Input input.Spec
 	Seed  uint64 // of random interpolation,
 	Epoch int    // and its epoch, from 0
-	// Released resizes as the validation of jobs without val-size did, so that their runs resume and verify to the bit.
-	Released bool
+	// WithoutPillow resizes as the validation of jobs without val-size did, so that their runs resume and verify to the bit.
+	WithoutPillow bool
 }
 
 // Recipe returns the view as a loader's recipe.
 func (v View) Recipe() (Recipe, error) {
-	if err := v.Input.Validate(); err != nil && !v.Released {
+	if err := v.Input.Validate(); err != nil && !v.WithoutPillow {
 		return Recipe{}, err
 	}
 	r, err := NewValRecipe(v.Input.Resize, v.Input.Interpolation)
-	r.val.pillow, r.val.gray = !v.Released, v.Input.Channels == 1
+	r.val.pillow, r.val.gray = !v.WithoutPillow, v.Input.Channels == 1
 	if r.val.hub = v.Input.Preprocessor != ""; v.Input.Preprocessor == input.Transformers && v.Input.Canonical().Fit == "" {
 		r.val.aspect = pixel.CropFloor
 	}

@@ -21,7 +21,7 @@ func TestAViewIsWhatValidationShows(t *testing.T) {
 	}{
 		{128, augment.View{Input: input.Spec{Size: 128, Resize: 144, Interpolation: "random"}, Seed: 3, Epoch: 2}}, {128, augment.View{Input: input.Spec{Size: 128}}},
 		{160, augment.View{Input: input.Spec{Size: 128, Resize: 144}}}, {160, augment.View{Input: input.Spec{Size: 160}}}, {64, augment.View{Input: input.Spec{Size: 128, Resize: 144}}},
-		{32, augment.View{Input: input.Spec{Size: 128}, Released: true}}, {40, augment.View{Input: input.Spec{Size: 28, Interpolation: "bicubic"}}},
+		{32, augment.View{Input: input.Spec{Size: 128}, WithoutPillow: true}}, {40, augment.View{Input: input.Spec{Size: 28, Interpolation: "bicubic"}}},
 	} {
 		const n = 5
 		of := &shownImages{side: c.from, records: make([]byte, n*data.ImageBytes(c.from))}

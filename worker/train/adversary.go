@@ -251,7 +251,7 @@ func newAdversary(r *Replica) (*adversary, error) {
 	if !spec.Attacked() {
 		return nil, nil
 	}
-	c := training.Config{Strategy: spec.Adversarial, Steps: spec.AdvSteps, Beta: spec.AdvBeta, Smoothing: spec.LabelSmoothing, PlainLoss: spec.Released()}
+	c := training.Config{Strategy: spec.Adversarial, Steps: spec.AdvSteps, Beta: spec.AdvBeta, Smoothing: spec.LabelSmoothing, PlainLoss: spec.Legacy().PlainAttackLoss}
 	c.KeepBest = spec.KeepsBest()
 	c.Start = map[string]attack.Start{job.InitUniform: attack.StartUniform, job.InitNormal: attack.StartNormal}[spec.AttackInit()]
 	if spec.AdvNorm == job.AdvL2 {

@@ -292,8 +292,8 @@ func New(ctx context.Context, c ReplicaConfig) (*Replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.InputSpec = packed.Input(); r.Spec.Released() {
-		r.InputSpec.Size = r.Sizes.ReleasedValSize(r.Val.Side())
+	if r.InputSpec = packed.Input(); r.Spec.Legacy().ValSizeFromPack {
+		r.InputSpec.Size = r.Sizes.LegacyValSize(r.Val.Side())
 	}
 	if err = r.sample(); err != nil {
 		return nil, err

@@ -31,7 +31,7 @@ type Pass struct {
 // Passes are what the validation that is due consists of.
 func (r *Replica) Passes() []Pass {
 	c := ImageConfig{
-		Batch: r.Spec.ValBatch, View: augment.View{Input: r.InputSpec, Seed: r.Spec.Seed, Epoch: r.At.Validated, Released: r.Spec.Released()},
+		Batch: r.Spec.ValBatch, View: augment.View{Input: r.InputSpec, Seed: r.Spec.Seed, Epoch: r.At.Validated, WithoutPillow: r.Spec.Legacy().ResizeWithoutPillow},
 		BFloat16: r.Spec.Precision == job.BF16, ChannelsLast: r.Spec.ChannelsLast, Device: r.Device, parts: r.Spec.Shards,
 	}
 	all := []Pass{{Images: r.Val, Config: c, Score: r.answer}}
@@ -58,9 +58,9 @@ func (r *Replica) answer(ctx context.Context, b *loader.Batch) (Scored, error) {
 // Grade tallies logits [N K] with their loss. The prediction is the argmax, so equal logits are not all correct.
 func Grade(logits []float32, labels []int64) Tally { return grade(logits, labels, true) }
 
-// grade is Grade, but a released job keeps counting ties as correct, so that its records verify.
+// grade is Grade, except for job.Legacy.TiesCountAsCorrect.
 func (r *Replica) grade(logits []float32, labels []int64) Tally {
-	return grade(logits, labels, !r.Spec.Released())
+	return grade(logits, labels, !r.Spec.Legacy().TiesCountAsCorrect)
 }
 
 func grade(logits []float32, labels []int64, argmax bool) Tally {

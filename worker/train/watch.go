@@ -150,7 +150,7 @@ func (r *Replica) note(s Score, g Watched) {
 
 // keepsReleasedBest reports whether the job is from an earlier version, and its weights depend on which epoch is the best.
 func (r *Replica) keepsReleasedBest() bool {
-	return r.Spec.Released() && (r.Spec.AdvWatch == job.WatchRollback || r.Spec.EarlyStop > 0)
+	return r.Spec.Legacy().BestOfAnyEpsilon && (r.Spec.AdvWatch == job.WatchRollback || r.Spec.EarlyStop > 0)
 }
 
 // mayBeBest reports whether the weights after so many epochs can be the run's result: their last update had the final eps, or the run ends there.

@@ -1,0 +1,92 @@
+package job
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+
+	"mp/data/input"
+)
+
+// This file translates the jobs of earlier versions. A key that they did not write gets the value with which they computed, and what they
+// computed differently is named in Legacy.
+
+// Legacy lists the behaviours of the versions without val-size. Their jobs keep them, so that they resume and verify bit for bit.
+type Legacy struct {
+	ValSizeFromPack      bool // validation uses Sizes.LegacyValSize, or 128 pixels outside a run, and ignores the model's input
+	ResizeWithoutPillow  bool // validation resizes with the training loader's filter
+	TiesCountAsCorrect   bool // every class with the highest logit counts as a prediction
+	PlainAttackLoss      bool // see attack.Options.PlainLoss
+	BestOfAnyEpsilon     bool // the best checkpoint may be from before the final eps
+	UnrecordedReplayStop bool // a stop between the replays of a batch was logged as if it were before that batch
+	ImplicitInputOptions bool // Given does not record which options of the input specification the user set
+}
+
+// Legacy returns the behaviours that a job keeps. Setting val-size on resume clears all of them.
+func (s Spec) Legacy() Legacy {
+	old := s.ValSize == ""
+	return Legacy{old, old, old, old, old, old, old}
+}
+
+// LegacyValSize is the validation size of Legacy.ValSizeFromPack, for a pack with images of the stored size.
+func (s Sizes) LegacyValSize(stored int) int {
+	return max(input.MiniPlacesSize, min(stored, s.Max()))
+}
+
+// UnmarshalJSON reads a job of any version.
+func (s *Spec) UnmarshalJSON(text []byte) error {
+	type fields Spec
+	f := fields(*s)
+	f.Layers = cmp.Or(f.Layers, LayersLibrary)
+	f.Sampling, f.HeadLRFactor = cmp.Or(f.Sampling, SamplingUniform), cmp.Or(f.HeadLRFactor, 1)
+	f.StoreSize, f.Store, f.SkipBad, f.ValSplit = cmp.Or(f.StoreSize, StoreAuto), cmp.Or(f.Store, StoreAuto), cmp.Or(f.SkipBad, SkipBadShare), cmp.Or(f.ValSplit, "0.1")
+	if f.Channels == 0 {
+		(*Spec)(&f).setNormalisation(input.Default(0))
+	}
+	f.ValFrom, f.Fit, f.Flip = cmp.Or(f.ValFrom, ValFromPack), cmp.Or(f.Fit, input.Crop), true
+	if err := json.Unmarshal(text, &f); err != nil {
+		return err
+	}
+	*s = Spec(f)
+	return nil
+}
+
+// RunFile is File for the job.yaml of a run of any version.
+func RunFile(name string, content []byte) Layer {
+	return func(s *Spec) error {
+		s.Layers = LayersLibrary
+		return File(name, content)(s)
+	}
+}
+
+// fillMissingKeys prepares s for a job file that a run wrote. It lists every option, so a missing key does not mean the recipe's default.
+func (s *Spec) fillMissingKeys(hasValSize bool) {
+	s.Fit, s.Background, s.PixelRange, s.Flip = input.Crop, "", "", true
+	for _, o := range Options() {
+		if o.Optional {
+			o.copy(s, Spec{})
+		}
+	}
+	if !hasValSize {
+		s.ValSize, s.ValFrom, s.Antialias = "", ValFromPack, false
+		s.setNormalisation(input.Default(0))
+	}
+}
+
+// omitNewKeys removes from the YAML of s the keys that earlier versions refuse, where they have no effect, so that a run can resume after a downgrade.
+func (s Spec) omitNewKeys(text []byte) []byte {
+	lines := []string{"fit: crop", "flip: true"}
+	if s.Recipe != RecipeRobust {
+		lines = append(lines, "adv-start: 0")
+	}
+	if s.Recipe != RecipeFinetune {
+		lines = append(lines, "linear-probe: false", "freeze-stats: false", "layer-decay: 0.0")
+	}
+	if !FindModel(s.Model).Fuses() && s.Recipe != RecipeFast {
+		lines = append(lines, "layers: library")
+	}
+	for _, line := range lines {
+		text = bytes.Replace(text, []byte("\n"+line+"\n"), []byte("\n"), 1)
+	}
+	return text
+}
