@@ -17,14 +17,11 @@ import (
 	"mp/internal/bounded"
 )
 
-// Names in a run's directory.
+// Names in a run's directory. Package metrics has those of its logs and pictures.
 const (
-	RunFile           = "run.json"      // see RunInfo
-	JobFile           = "job.yaml"      // the run's specification
-	MetricsFile       = "metrics.jsonl" // numbers by step
-	EventsFile        = "events.jsonl"  // what else happened
-	VerdictFile       = "verify.json"   // what mp verify found
-	PicturesFolder    = "pictures"
+	RunFile           = "run.json"    // see RunInfo
+	JobFile           = "job.yaml"    // the run's specification
+	VerdictFile       = "verify.json" // what mp verify found
 	CheckpointsFolder = "checkpoints"
 	InputsFolder      = "inputs" // what came with the job: initial weights, or a checkpoint to go on from
 	TensorBoardFolder = "tb"

@@ -8,6 +8,7 @@ import (
 	"mp/data/pack"
 	"mp/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 	"mp/worker/train"
 )
@@ -66,7 +67,7 @@ func planFacts(ctx context.Context, s job.Spec, trainPack, valPack *pack.Pack) (
 		}
 		f.Layers = append(f.Layers, l)
 	}
-	image := int64(ops.SizeOf(train.DType(s.Precision))) * 3 * int64(sizes.Max()*sizes.Max())
+	image := int64(ops.SizeOf(network.DType(s.Precision))) * 3 * int64(sizes.Max()*sizes.Max())
 	f.Memory = []job.MemoryFact{
 		{What: "weights and statistics", Bytes: u.ParamBytes + u.BufferBytes},
 		{What: "gradients", Bytes: u.GradientBytes},
@@ -98,7 +99,7 @@ func summarise(ctx context.Context, s job.Spec, options model.Options, size int)
 		}
 		defer m.Free()
 		u, err = m.Summarize(scope, model.SummaryConfig{
-			Batch: int64((s.BatchSize + s.Shards - 1) / s.Shards), Size: int64(size), DType: train.DType(s.Precision), Slots: slots,
+			Batch: int64((s.BatchSize + s.Shards - 1) / s.Shards), Size: int64(size), DType: network.DType(s.Precision), Slots: slots,
 		})
 		return err
 	})

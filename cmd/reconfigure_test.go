@@ -96,7 +96,7 @@ func TestAReconfiguredRunVerifies(t *testing.T) {
 		t.Errorf("got best epoch %d and %d steps of %s, want 3 and 7 of 16/255", meta.BestEpoch, spec.AdvSteps, spec.AdvStepSize)
 	}
 	var epochs []int
-	for _, e := range testutil.Events(t, filepath.Join(run, checkpoint.MetricsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, metrics.MetricsFile)) {
 		if e.Kind == metrics.KindValidation {
 			epochs = append(epochs, e.Validation.Epoch)
 		}
@@ -110,7 +110,7 @@ func TestAReconfiguredRunVerifies(t *testing.T) {
 
 	// Each of these changes must be reported.
 	edit(checkpoint.JobFile, `adv-steps: 7`, `adv-steps: 70`)
-	edit(checkpoint.EventsFile, `("batch-size":8,.*"lr":)[0-9.]+`, `${1}0.5`)
+	edit(metrics.EventsFile, `("batch-size":8,.*"lr":)[0-9.]+`, `${1}0.5`)
 	edit("checkpoints/update-00000012-series1/model.safetensors", `$`, ` `)
 	edit("checkpoints/latest", `12`, `13`)
 	code, _, problems := verdictOf(t, run, "--all")

@@ -21,6 +21,7 @@ import (
 	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/job"
+	"mp/metrics"
 	"mp/worker/train"
 )
 
@@ -270,7 +271,7 @@ func (r *run) reconfigure(trainPack *pack.Pack) (string, error) {
 // usedBy returns a function that reports whether a run trained or validated on a pack, as far as its log records that. Another run may
 // have replaced the pack, with other labels for example.
 func usedBy(dir string) func(*pack.Pack) bool {
-	log, _ := os.ReadFile(filepath.Join(dir, checkpoint.EventsFile)) // without a log, any pack is assumed to be the run's
+	log, _ := os.ReadFile(filepath.Join(dir, metrics.EventsFile)) // without a log, any pack is assumed to be the run's
 	return func(p *pack.Pack) bool {
 		return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", p.Hash()))
 	}

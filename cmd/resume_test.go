@@ -109,7 +109,7 @@ func TestARunOutlivesItsRaftLog(t *testing.T) {
 // lastEpochIsIn fails the test unless the run's last epoch is recorded in its directory.
 func lastEpochIsIn(t *testing.T, run string, epochs int) {
 	t.Helper()
-	f, err := os.Open(filepath.Join(run, checkpoint.MetricsFile))
+	f, err := os.Open(filepath.Join(run, metrics.MetricsFile))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/metrics"
 )
 
 // aRunFolder makes what a run of `mp train` leaves, written to so long ago.
@@ -21,7 +22,7 @@ func aRunFolder(t *testing.T, runs, name string, ago time.Duration) {
 			t.Fatal(err)
 		}
 	}
-	for _, f := range []string{checkpoint.JobFile, checkpoint.EventsFile} {
+	for _, f := range []string{checkpoint.JobFile, metrics.EventsFile} {
 		path := filepath.Join(dir, f)
 		if err := os.WriteFile(path, []byte("model: simplenet\n"), 0o644); err != nil {
 			t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/localcluster"
+	"mp/metrics"
 	"mp/report"
 )
 
@@ -74,11 +75,11 @@ func TestVerifyFindsWhatWasChanged(t *testing.T) {
 		args []string
 		says string
 	}{
-		"a better validation": {change("better", checkpoint.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: recorded top-1 99, replayed"},
-		"other weights": {change("weights", checkpoint.MetricsFile, `("state":\{"epoch":2,.*"sha256":")[0-9a-f]{64}`, "${1}"+strings.Repeat("0", 64)), nil,
+		"a better validation": {change("better", metrics.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: recorded top-1 99, replayed"},
+		"other weights": {change("weights", metrics.MetricsFile, `("state":\{"epoch":2,.*"sha256":")[0-9a-f]{64}`, "${1}"+strings.Repeat("0", 64)), nil,
 			"its weights differ from those in the run's log"},
-		"a lost epoch": {change("lost", checkpoint.MetricsFile, `.*"epoch":1,.*\n`, ""), nil, "the metrics of epoch 1 are missing"},
-		"a lost end":   {change("end", checkpoint.MetricsFile, `.*"epoch":2,.*\n`, ""), nil, "the metrics of epoch 2 are missing"},
+		"a lost epoch": {change("lost", metrics.MetricsFile, `.*"epoch":1,.*\n`, ""), nil, "the metrics of epoch 1 are missing"},
+		"a lost end":   {change("end", metrics.MetricsFile, `.*"epoch":2,.*\n`, ""), nil, "the metrics of epoch 2 are missing"},
 		"other images": {run, []string{"--data", others}, "dataset mismatch: the run was trained on different images"},
 	} {
 		code, v, stderr := ask(c.dir, c.args...)
@@ -90,7 +91,7 @@ func TestVerifyFindsWhatWasChanged(t *testing.T) {
 			t.Errorf("%s: mp verify ended with %d and %+v, want %q:\n%s", name, code, v, c.says, stderr)
 		}
 	}
-	elsewhere := change("elsewhere", checkpoint.EventsFile, `"arithmetic":"[^"]*"`, `"arithmetic":"a CPU with ALTIVEC"`)
+	elsewhere := change("elsewhere", metrics.EventsFile, `"arithmetic":"[^"]*"`, `"arithmetic":"a CPU with ALTIVEC"`)
 	if code, _, stderr := ask(elsewhere); code != localcluster.ExitBadInput || !strings.Contains(stderr, "computed on a CPU with ALTIVEC") {
 		t.Errorf("a run of another kind of processor ends with %d: %s", code, stderr)
 	}

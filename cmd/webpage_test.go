@@ -16,7 +16,6 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/localcluster"
 	"mp/metrics"
@@ -153,7 +152,7 @@ func agrees(t *testing.T, p *browser.Page, run string) {
 		}
 		return want[epoch]
 	}
-	for _, e := range testutil.Events(t, filepath.Join(run, checkpoint.MetricsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, metrics.MetricsFile)) {
 		switch {
 		case e.Step != nil:
 			steps = append(steps, e.Step)
@@ -195,7 +194,7 @@ func agrees(t *testing.T, p *browser.Page, run string) {
 		t.Errorf("the curve of the loss:\n got %q\nwant %q", walk, curve)
 	}
 	events := 0
-	for _, e := range testutil.Events(t, filepath.Join(run, checkpoint.EventsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, metrics.EventsFile)) {
 		if e.Kind != metrics.KindPicture {
 			events++
 		}

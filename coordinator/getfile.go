@@ -19,6 +19,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/transfer"
+	"mp/metrics"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 )
@@ -31,7 +32,7 @@ const snapshotPath = LogParts + "/first-%d/%s"
 
 // isLive reports whether a file is served from this node's disk before it is recorded.
 func isLive(p string) bool {
-	return p == checkpoint.RunFile || p == checkpoint.JobFile || isLog(p) || path.Dir(p) == checkpoint.PicturesFolder
+	return p == checkpoint.RunFile || p == checkpoint.JobFile || isLog(p) || path.Dir(p) == metrics.PicturesFolder
 }
 
 // ListFiles names the recorded files of a job, and what else this node has of its logs and pictures.

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator/membership"
 	"mp/metrics"
 	"mp/protocol/mppb"
@@ -26,7 +25,7 @@ func isLog(p string) bool { return slices.Contains(metrics.LogFiles(), p) }
 
 // hasOpenLogs reports whether a job's logs are replicated line by line.
 func hasOpenLogs(j *membership.Job) bool {
-	return (j.Started != 0 || j.State.Ended()) && !slices.ContainsFunc(j.Files, func(f membership.FileState) bool { return f.Path == checkpoint.EventsFile })
+	return (j.Started != 0 || j.State.Ended()) && !slices.ContainsFunc(j.Files, func(f membership.FileState) bool { return f.Path == metrics.EventsFile })
 }
 
 // OpenLogs lists the jobs whose logs may still grow. It is empty while the raft log is replayed, which brings removed jobs back.
@@ -67,7 +66,7 @@ func (c *Coordinator) Warn(ctx context.Context, job, text, advice string) bool {
 
 // FollowLog is the RPC. Pictures are sent with their bytes, as workers send them.
 func (c *cluster) FollowLog(name *mppb.JobName, stream mppb.Cluster_FollowLogServer) error {
-	f, err := c.find(name.Id, checkpoint.EventsFile)
+	f, err := c.find(name.Id, metrics.EventsFile)
 	for tail := (metrics.Tail{Dir: filepath.Join(c.cfg.RunsDir, f.directory)}); err == nil; {
 		err = tail.Read(func(e metrics.Event) error {
 			if e.Picture != nil {

@@ -11,9 +11,9 @@ import (
 	"mp/data/input"
 	"mp/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 	"mp/ops/pixel"
-	"mp/worker/train"
 )
 
 // Legend: N images, C channels, S size, K classes.
@@ -94,7 +94,7 @@ func (e *Ensemble) precision(network int) string {
 func (e *Ensemble) Logits(ctx context.Context, b Batch) ([][]float32, error) {
 	return e.run(ctx, func(s *ops.Scope, i int) torch.Tensor {
 		x := normalised(s, b.Pixels[i], e.networks[i].View.Input)
-		x = s.To(x, train.DType(e.precision(i)))
+		x = s.To(x, network.DType(e.precision(i)))
 		var logits torch.Tensor
 		if e.embed {
 			var features torch.Tensor

@@ -12,8 +12,8 @@ import (
 	"mp/eval/corruption"
 	"mp/eval/smoothing"
 	"mp/job"
+	"mp/metrics/score"
 	"mp/report"
-	"mp/worker/train"
 )
 
 // Config is what Evaluate measures.
@@ -151,14 +151,14 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 }
 
 // tallies sum the scores of the outputs of Ensemble.Logits, as a run's validation does.
-type tallies []train.Tally
+type tallies []score.Tally
 
 func (t *tallies) add(logits [][]float32, labels []int64) {
 	for i, l := range logits {
 		if i == len(*t) {
-			*t = append(*t, train.Tally{})
+			*t = append(*t, score.Tally{})
 		}
-		(*t)[i].Add(train.Grade(l, labels))
+		(*t)[i].Add(score.Grade(l, labels))
 	}
 }
 

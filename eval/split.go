@@ -12,7 +12,6 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/job"
-	"mp/worker/train"
 )
 
 // This file relates the evaluated images to those that the networks were trained on.
@@ -94,10 +93,11 @@ func (s *Session) isCopy(ctx context.Context, root *layout.Root, n Network, spec
 		found, err := original.Duplicates(ctx, sample)
 		same = err == nil && original.Len() == len(files) && 2*found > len(sample)
 	} else {
-		var epochs []train.LedgerEntry
+		type epoch struct{ Images uint64 } // of the ledger
+		var epochs []epoch
 		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
 		p := s.trainingPack(s.source.dir)          // only training leaves one
-		same = p != nil && epochs == nil || slices.ContainsFunc(epochs, func(e train.LedgerEntry) bool {
+		same = p != nil && epochs == nil || slices.ContainsFunc(epochs, func(e epoch) bool {
 			trainedOn := int(e.Images) + spec.AdvWatchImages
 			return trainedOn == len(files) || p != nil && trainedOn == p.Len()
 		})

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"sync"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -92,7 +91,7 @@ func (a *ConsoleFilter) survived() metrics.GoodputReport {
 // Findings are those of the run in dir: of the events in its files, which include earlier calls, and of this call's.
 func (a *ConsoleFilter) Findings(dir string) metrics.Findings {
 	var all metrics.Findings
-	for name, word := range map[string]string{checkpoint.EventsFile: metrics.TopicOverfitting, checkpoint.MetricsFile: string(metrics.KindValidation)} {
+	for name, word := range map[string]string{metrics.EventsFile: metrics.TopicOverfitting, metrics.MetricsFile: string(metrics.KindValidation)} {
 		scanEvents(filepath.Join(dir, name), word, all.Add)
 	}
 	a.mu.Lock()

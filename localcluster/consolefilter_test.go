@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -24,7 +23,7 @@ func TestHeadlineIsOfTheWholeRun(t *testing.T) {
 	if got := headline(); got != "" {
 		t.Errorf("nothing has happened, and the headline is %q", got)
 	}
-	if err := os.WriteFile(filepath.Join(dir, checkpoint.EventsFile), []byte(before), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, metrics.EventsFile), []byte(before), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got := headline(); got != "epoch 2 overfitted catastrophically" {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/metrics"
 )
 
 // quiet is the longest time for which a coordinator writes nothing to a running job's directory.
@@ -20,6 +21,6 @@ func InUse(dir string) bool {
 	if _, err := os.Stat(filepath.Join(dir, checkpoint.ClusterFolder)); err == nil {
 		return false // a run of `mp train`, which would hold the lock
 	}
-	info, err := os.Stat(filepath.Join(dir, checkpoint.EventsFile))
+	info, err := os.Stat(filepath.Join(dir, metrics.EventsFile))
 	return err == nil && time.Since(info.ModTime()) < quiet
 }

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"mp/checkpoint"
 )
 
 // clusterEvents is one event of each kind that only clusters have.
@@ -122,16 +120,16 @@ func TestJSONLKeepsEveryKindOnceInItsFile(t *testing.T) {
 	}
 	write()
 	write() // a recorder that was killed before it could report
-	if got := len(readFile(t, filepath.Join(dir, checkpoint.MetricsFile))); got != 2 {
-		t.Errorf("%s: got %d events, want a worker and goodput", checkpoint.MetricsFile, got)
+	if got := len(readFile(t, filepath.Join(dir, MetricsFile))); got != 2 {
+		t.Errorf("%s: got %d events, want a worker and goodput", MetricsFile, got)
 	}
-	if got := len(readFile(t, filepath.Join(dir, checkpoint.EventsFile))); got != 5+4 {
-		t.Errorf("%s: got %d events, want two views, two faults, a leader and four stories", checkpoint.EventsFile, got)
+	if got := len(readFile(t, filepath.Join(dir, EventsFile))); got != 5+4 {
+		t.Errorf("%s: got %d events, want two views, two faults, a leader and four stories", EventsFile, got)
 	}
 	stream = time.Unix(8, 0) // another stream counts anew
 	write()
-	if got := len(readFile(t, filepath.Join(dir, checkpoint.EventsFile))); got != 10+6 {
-		t.Errorf("%s: got %d events, want those of the new stream too", checkpoint.EventsFile, got)
+	if got := len(readFile(t, filepath.Join(dir, EventsFile))); got != 10+6 {
+		t.Errorf("%s: got %d events, want those of the new stream too", EventsFile, got)
 	}
 }
 

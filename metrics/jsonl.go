@@ -8,12 +8,10 @@ import (
 	"io"
 	"os"
 	"path/filepath"
-
-	"mp/checkpoint"
 )
 
 // JSONL is a Sink that appends every event as one line of JSON to the files of a run directory: steps, epochs,
-// validations, workers, goodput and histograms to checkpoint.MetricsFile, everything else to checkpoint.EventsFile; progress
+// validations, workers, goodput and histograms to MetricsFile, everything else to EventsFile; progress
 // is not kept. A line is handed to the system at once, so a killed process loses none and at most cuts the last one short. An
 // event that comes again from the same place of the same stream, because a recorder was killed, is kept once.
 type JSONL struct {
@@ -26,10 +24,10 @@ type JSONL struct {
 func NewJSONL(dir string) (*JSONL, error) {
 	j := &JSONL{}
 	var err error
-	if j.metrics, j.lastMetrics, err = openToAppend(filepath.Join(dir, checkpoint.MetricsFile)); err != nil {
+	if j.metrics, j.lastMetrics, err = openToAppend(filepath.Join(dir, MetricsFile)); err != nil {
 		return nil, err
 	}
-	if j.events, j.lastEvents, err = openToAppend(filepath.Join(dir, checkpoint.EventsFile)); err != nil {
+	if j.events, j.lastEvents, err = openToAppend(filepath.Join(dir, EventsFile)); err != nil {
 		j.metrics.Close()
 		return nil, err
 	}

@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/internal/atomicfile"
 )
 
@@ -44,7 +43,7 @@ func PictureFile(update int, tag string) string {
 		}
 		return '-'
 	}, tag)
-	return fmt.Sprintf("%s/%08d-%s.png", checkpoint.PicturesFolder, update, slug)
+	return fmt.Sprintf("%s/%08d-%s.png", PicturesFolder, update, slug)
 }
 
 // Pictures is a Sink that writes each picture into its place in a run's directory and hands every event on, pictures
@@ -76,8 +75,8 @@ func (p *Pictures) Emit(e Event) {
 
 func (p *Pictures) write(picture Picture) error {
 	name := filepath.FromSlash(picture.File)
-	if !filepath.IsLocal(name) || filepath.Dir(name) != checkpoint.PicturesFolder {
-		return fmt.Errorf("%q is not a path inside %s", picture.File, checkpoint.PicturesFolder)
+	if !filepath.IsLocal(name) || filepath.Dir(name) != PicturesFolder {
+		return fmt.Errorf("%q is not a path inside %s", picture.File, PicturesFolder)
 	}
 	path := filepath.Join(p.dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"mp/checkpoint"
 )
 
 func picture(update int, png string) Event {
@@ -39,10 +37,10 @@ func TestPicturesAreKeptBesideTheEvents(t *testing.T) {
 	if err != nil || string(got) != "drawn again after a resume" {
 		t.Errorf("the picture is %q, %v; want the newest", got, err)
 	}
-	if left, _ := filepath.Glob(filepath.Join(dir, checkpoint.PicturesFolder, "*")); len(left) != 1 {
+	if left, _ := filepath.Glob(filepath.Join(dir, PicturesFolder, "*")); len(left) != 1 {
 		t.Errorf("the folder has %q, want the picture alone", left)
 	}
-	text, err := os.ReadFile(filepath.Join(dir, checkpoint.EventsFile))
+	text, err := os.ReadFile(filepath.Join(dir, EventsFile))
 	if err != nil || bytes.Contains(text, []byte(`"png"`)) {
 		t.Errorf("events are %s, %v; want no bytes of pictures", text, err)
 	}
@@ -65,7 +63,7 @@ func TestPicturesThatCannotBeWrittenAreNotTaken(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, checkpoint.PicturesFolder), nil, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, PicturesFolder), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	p := NewPictures(dir, &recorder{})

@@ -12,8 +12,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"mp/checkpoint"
 )
 
 // recorder is a Sink that waits for leave before each event.
@@ -104,7 +102,7 @@ func TestJSONLSurvivesACutLineAndAResume(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(dir, checkpoint.MetricsFile)
+	path := filepath.Join(dir, MetricsFile)
 	cut, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -142,7 +140,7 @@ func TestJSONLSurvivesACutLineAndAResume(t *testing.T) {
 	if want := []float64{1, 2, 3, 14, 15, 16}; !reflect.DeepEqual(losses, want) {
 		t.Errorf("losses: got %v, want %v", losses, want)
 	}
-	events := readFile(t, filepath.Join(dir, checkpoint.EventsFile))
+	events := readFile(t, filepath.Join(dir, EventsFile))
 	if len(events) != 2 || events[0].Start == nil || string(events[0].Start.Job) != `{"epochs":3}` || events[1].Summary == nil {
 		t.Errorf("events: got %+v, want a start and a summary", events)
 	}

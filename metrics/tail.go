@@ -8,12 +8,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-
-	"mp/checkpoint"
 )
 
 // LogFiles are the files that JSONL writes.
-func LogFiles() []string { return []string{checkpoint.EventsFile, checkpoint.MetricsFile} }
+func LogFiles() []string { return []string{EventsFile, MetricsFile} }
+
+// Names in a run's directory.
+const (
+	MetricsFile    = "metrics.jsonl" // numbers by step
+	EventsFile     = "events.jsonl"  // everything else
+	PicturesFolder = "pictures"
+)
 
 // Precedes orders events of a run's two logs. Sequence numbers, unlike clocks, never go back.
 func (e Event) Precedes(o Event) bool {

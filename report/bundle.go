@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/metrics"
 	"mp/report/chart"
 )
 
@@ -140,7 +141,7 @@ func hasGo(f fs.FS, dir string) bool {
 
 // isRun says whether a folder is a run's directory.
 func isRun(f fs.FS, dir string) bool {
-	_, err := fs.Stat(f, path.Join(dir, checkpoint.MetricsFile))
+	_, err := fs.Stat(f, path.Join(dir, metrics.MetricsFile))
 	return err == nil && !strings.Contains(dir, "testdata")
 }
 

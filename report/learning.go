@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/metrics"
 	"mp/report/chart"
 )
@@ -17,7 +16,7 @@ func (b *builder) learning() {
 	known := false
 	for _, r := range b.runs {
 		if len(r.epochs) == 0 && len(r.validations) == 0 {
-			b.lacks(r, "No epoch is recorded: `%s` is missing or contains none.", checkpoint.MetricsFile)
+			b.lacks(r, "No epoch is recorded: `%s` is missing or contains none.", metrics.MetricsFile)
 			continue
 		}
 		known = true

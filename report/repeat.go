@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/metrics"
 )
 
 // way is the chapter on what happened while the runs were computed.
@@ -13,7 +14,7 @@ func (b *builder) way() {
 	for _, r := range b.runs {
 		b.part(r, "way")
 		if len(r.told) == 0 && r.goodput == nil && r.start == nil {
-			b.lacks(r, "Nothing is recorded: `%s` is missing or empty.", checkpoint.EventsFile)
+			b.lacks(r, "Nothing is recorded: `%s` is missing or empty.", metrics.EventsFile)
 			continue
 		}
 		workers := map[uint64]bool{}
@@ -46,7 +47,7 @@ func (b *builder) way() {
 			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), e.text})
 		}
 		if more := len(r.told) - most; more > 0 {
-			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", count(more, "event"), checkpoint.EventsFile)})
+			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", count(more, "event"), metrics.EventsFile)})
 		}
 		b.add(t)
 	}

@@ -66,28 +66,28 @@ func readRun(in Input) (*Run, error) {
 		return nil, fmt.Errorf("%w: %s is a file; expected a run directory, as `mp train` creates under runs/", ErrConfig, in.Directory)
 	}
 	known := false
-	for _, name := range []string{checkpoint.JobFile, checkpoint.MetricsFile, checkpoint.EventsFile} {
+	for _, name := range []string{checkpoint.JobFile, metrics.MetricsFile, metrics.EventsFile} {
 		if _, err := os.Stat(filepath.Join(in.Directory, name)); err == nil {
 			known = true
 		}
 	}
 	if !known {
-		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s, %s or %s", ErrConfig, in.Directory, checkpoint.JobFile, checkpoint.MetricsFile, checkpoint.EventsFile)
+		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s, %s or %s", ErrConfig, in.Directory, checkpoint.JobFile, metrics.MetricsFile, metrics.EventsFile)
 	}
 	r.readJob()
 	var coverage metrics.Coverage
 	saved, _ := checkpoint.Newest(in.Directory) // before the logs, which may be growing; there may be none
-	for _, name := range []string{checkpoint.MetricsFile, checkpoint.EventsFile} {
+	for _, name := range []string{metrics.MetricsFile, metrics.EventsFile} {
 		for _, e := range r.readEvents(name) {
 			r.take(e)
 			coverage.Add(e)
 		}
 	}
 	if epochs := coverage.Missing(max(coverage.Done(), saved.Epoch)); epochs != "" {
-		r.remark("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, checkpoint.MetricsFile)
+		r.remark("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, metrics.MetricsFile)
 	}
 	if epochs := coverage.Incomplete(); epochs != "" {
-		r.remark("The metrics of some steps of %s are missing from `%s`.", epochs, checkpoint.MetricsFile)
+		r.remark("The metrics of some steps of %s are missing from `%s`.", epochs, metrics.MetricsFile)
 	}
 	r.readComputed()
 	return r, nil
@@ -195,7 +195,7 @@ func (r *Run) parseOptions(text []byte) error {
 func (r *Run) optionsOf(job json.RawMessage) {
 	if len(job) > 0 {
 		if err := r.parseOptions(job); err != nil {
-			r.remark("The options in `%s` cannot be read (%v).", checkpoint.EventsFile, err)
+			r.remark("The options in `%s` cannot be read (%v).", metrics.EventsFile, err)
 		}
 	}
 }

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -87,10 +86,10 @@ type pair struct {
 // openPair opens both at a cursor; moved says that they are not the files that the cursor was of.
 func openPair(dir *os.Root, at cursor) (p pair, moved bool, err error) {
 	var a, b bool
-	if p.metrics, a, err = openTail(dir, checkpoint.MetricsFile, at.metrics); err != nil {
+	if p.metrics, a, err = openTail(dir, metrics.MetricsFile, at.metrics); err != nil {
 		return pair{}, false, fmt.Errorf("read metrics: %w", err)
 	}
-	if p.events, b, err = openTail(dir, checkpoint.EventsFile, at.events); err != nil {
+	if p.events, b, err = openTail(dir, metrics.EventsFile, at.events); err != nil {
 		p.close()
 		return pair{}, false, fmt.Errorf("read events: %w", err)
 	}

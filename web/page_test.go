@@ -182,7 +182,7 @@ func TestPageIsUsedWithKeys(t *testing.T) {
 	if got := browser.Eval[int](p, "document.querySelectorAll('#controls button').length"); got != 0 {
 		t.Errorf("a job that is done has %d controls", got)
 	}
-	if err := os.Truncate(filepath.Join(runs, "run", checkpoint.EventsFile), 0); err != nil {
+	if err := os.Truncate(filepath.Join(runs, "run", metrics.EventsFile), 0); err != nil {
 		t.Fatal(err)
 	}
 	s.live.wake("run")

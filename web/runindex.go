@@ -15,7 +15,6 @@ import (
 	"sync"
 	"time"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -314,7 +313,7 @@ func (s *Server) servePicture(w http.ResponseWriter, r *http.Request) {
 		fail(w, http.StatusNotFound, "invalid image name %q", file)
 		return
 	}
-	f, err := dir.Open(filepath.Join(checkpoint.PicturesFolder, file))
+	f, err := dir.Open(filepath.Join(metrics.PicturesFolder, file))
 	if err != nil {
 		fail(w, http.StatusNotFound, "run %s has no image %s", r.PathValue("name"), file)
 		return

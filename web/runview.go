@@ -112,13 +112,13 @@ func (b *runView) refresh(dir *os.Root) error {
 func problems(p pair, damaged int) []string {
 	var all []string
 	if p.metrics.file == nil {
-		all = append(all, "There is no "+checkpoint.MetricsFile+" yet: no step has been reported.")
+		all = append(all, "There is no "+metrics.MetricsFile+" yet: no step has been reported.")
 	}
 	if p.events.file == nil {
-		all = append(all, "There is no "+checkpoint.EventsFile+", so the run's events are unknown.")
+		all = append(all, "There is no "+metrics.EventsFile+", so the run's events are unknown.")
 	}
 	if damaged > 0 {
-		all = append(all, fmt.Sprintf("Skipped %d invalid lines in %s and %s.", damaged, checkpoint.MetricsFile, checkpoint.EventsFile))
+		all = append(all, fmt.Sprintf("Skipped %d invalid lines in %s and %s.", damaged, metrics.MetricsFile, metrics.EventsFile))
 	}
 	return all
 }

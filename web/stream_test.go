@@ -16,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -131,7 +130,7 @@ func TestStreamHasNoGapAndNoRepetition(t *testing.T) {
 	emit(3)
 	read(stream, len(story())-20-9-11-1)
 	want := map[string]bool{}
-	for _, name := range []string{checkpoint.MetricsFile, checkpoint.EventsFile} {
+	for _, name := range []string{metrics.MetricsFile, metrics.EventsFile} {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
 			t.Fatal(err)
@@ -142,7 +141,7 @@ func TestStreamHasNoGapAndNoRepetition(t *testing.T) {
 			t.Fatal(err)
 		}
 		for line := range strings.Lines(string(text)) {
-			if name == checkpoint.MetricsFile && offset >= at.metrics || name == checkpoint.EventsFile && offset >= at.events {
+			if name == metrics.MetricsFile && offset >= at.metrics || name == metrics.EventsFile && offset >= at.events {
 				want[strings.TrimRight(line, "\n")] = true
 			}
 			offset += int64(len(line))
@@ -195,7 +194,7 @@ func TestStreamTellsStatesProgressAndOtherFiles(t *testing.T) {
 	if len(state.Ledger) != 1 || state.Cluster != "silent" {
 		t.Errorf("while the cluster is silent: got %+v, want what it said last", state)
 	}
-	write(t, filepath.Join(dir, checkpoint.MetricsFile), "")
+	write(t, filepath.Join(dir, metrics.MetricsFile), "")
 	take(t, stream, "reset")
 	if got := snapshotOf(t, h, "run"); len(got.Steps.Update) != 0 {
 		t.Errorf("after other files: got %d steps", len(got.Steps.Update))
@@ -234,7 +233,7 @@ func TestAReaderThatTakesNothingIsLeft(t *testing.T) {
 		t.Fatal(err)
 	}
 	line := `{"time":"2026-01-02T03:04:05Z","kind":"story","story":{"topic":"x","text":"` + strings.Repeat("y", 60<<10) + "\"}}\n"
-	write(t, filepath.Join(dir, checkpoint.EventsFile), strings.Repeat(line, 400)) // 24 MB: more than the kernel holds
+	write(t, filepath.Join(dir, metrics.EventsFile), strings.Repeat(line, 400)) // 24 MB: more than the kernel holds
 	s, err := New(Config{Runs: runs})
 	if err != nil {
 		t.Fatal(err)

@@ -27,11 +27,11 @@ func begun() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) }
 func aRun(t *testing.T, runs, name string) string {
 	t.Helper()
 	dir := filepath.Join(runs, name)
-	if err := os.MkdirAll(filepath.Join(dir, checkpoint.PicturesFolder), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, metrics.PicturesFolder), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	write(t, filepath.Join(dir, checkpoint.JobFile), "data: d\nmodel: simplenet\nname: \"\"\nepochs: 2\nbatch-size: 64\n")
-	write(t, filepath.Join(dir, checkpoint.PicturesFolder, "00000010-image-org-image.png"), "\x89PNG picture")
+	write(t, filepath.Join(dir, metrics.PicturesFolder, "00000010-image-org-image.png"), "\x89PNG picture")
 	j, err := metrics.NewJSONL(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -227,7 +227,7 @@ func TestRunsThatAreNotWhole(t *testing.T) {
 		t.Fatal(err)
 	}
 	write(t, filepath.Join(runs, "fresh", checkpoint.JobFile), "model: scenenet\nimage-size: \"32\"\n")
-	for name, tail := range map[string]string{checkpoint.MetricsFile: "not JSON\n" + strings.Repeat("x", metrics.MaxLine+9) + "\n" + `{"time":"2026-01-02T03:05:00Z","kind":"step","step":{"upd`, checkpoint.EventsFile: "\n"} {
+	for name, tail := range map[string]string{metrics.MetricsFile: "not JSON\n" + strings.Repeat("x", metrics.MaxLine+9) + "\n" + `{"time":"2026-01-02T03:05:00Z","kind":"step","step":{"upd`, metrics.EventsFile: "\n"} {
 		f, err := os.OpenFile(filepath.Join(dir, name), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -237,7 +237,7 @@ func TestRunsThatAreNotWhole(t *testing.T) {
 		}
 		f.Close()
 	}
-	if err := os.MkdirAll(filepath.Join(runs, "odd", checkpoint.MetricsFile), 0o755); err != nil { // a folder where a file should be
+	if err := os.MkdirAll(filepath.Join(runs, "odd", metrics.MetricsFile), 0o755); err != nil { // a folder where a file should be
 		t.Fatal(err)
 	}
 	_, h := serve(t, Config{Runs: runs})
@@ -284,7 +284,7 @@ func TestNamesLeadNowhereElse(t *testing.T) {
 	runs := filepath.Join(outside, "runs")
 	aRun(t, runs, "run")
 	aRun(t, outside, "secret")
-	write(t, filepath.Join(runs, "run", checkpoint.PicturesFolder, "notes.txt"), "text")
+	write(t, filepath.Join(runs, "run", metrics.PicturesFolder, "notes.txt"), "text")
 	for link, target := range map[string]string{"link": filepath.Join(outside, "secret"), "run/pictures/link.png": filepath.Join(outside, "secret", checkpoint.JobFile)} {
 		if err := os.Symlink(target, filepath.Join(runs, filepath.FromSlash(link))); err != nil {
 			t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"mp/checkpoint"
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/ops"
 	"mp/test/testjob"
@@ -209,7 +210,7 @@ func underAttack(t *testing.T, r *train.Replica, eps float64) float64 {
 			if err != nil {
 				return err
 			}
-			s.NoGrad(func() { sum += train.CrossEntropy(ops.Values[float32](s, net.Logits(s, found.X)), b.Labels) })
+			s.NoGrad(func() { sum += score.CrossEntropy(ops.Values[float32](s, net.Logits(s, found.X)), b.Labels) })
 			n += float64(len(b.Labels))
 			return s.Err()
 		})

@@ -11,13 +11,14 @@ import (
 	"mp/internal/transfer"
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 
 // Result is what a finished run amounts to.
 type Result struct {
-	Best            train.Score
+	Best            score.Score
 	BestEpoch       int           // epochs completed when the best validation was made; 0: none was
 	Epochs          int           // completed
 	Took            time.Duration // of this process's part

@@ -5,6 +5,7 @@ import (
 
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/worker/train"
 )
 
@@ -13,7 +14,7 @@ type pace struct {
 	meter *metrics.Meter
 	began time.Time
 
-	whole      train.Tally   // since the epoch began, in this process
+	whole      score.Tally   // since the epoch began, in this process
 	waited     time.Duration // for images, since the last report
 	lap        time.Time     // of the last report
 	epochBegan time.Time
@@ -62,7 +63,7 @@ func (m *mean) add(d time.Duration) {
 
 // start begins an epoch, or the rest of one.
 func (p *pace) start(now time.Time) {
-	p.whole, p.waited = train.Tally{}, 0
+	p.whole, p.waited = score.Tally{}, 0
 	p.lap, p.epochBegan, p.done = now, now, time.Time{}
 	p.meter.Pause(now)
 }
@@ -74,7 +75,7 @@ func (p *pace) pause(now time.Time) {
 }
 
 // did notes one update.
-func (p *pace) did(t train.Tally, now time.Time) {
+func (p *pace) did(t score.Tally, now time.Time) {
 	p.whole.Add(t)
 	p.meter.Update(int(t.Images), now)
 	if !p.done.IsZero() {

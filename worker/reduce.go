@@ -7,6 +7,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
+	"mp/metrics/score"
 	"mp/ops"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -20,7 +21,7 @@ type reducer interface {
 	// wait blocks until the sum can be committed.
 	wait(ctx context.Context) error
 	// commit updates the replica by the sum.
-	commit(signs []int32) (train.Tally, error)
+	commit(signs []int32) (score.Tally, error)
 	// close stops what is still running.
 	close()
 }
@@ -48,17 +49,17 @@ func (aloneReducer) close()                     {}
 
 // commit reads the previous step's report, and this one's only if a log line or checkpoint is due, or the next step needs its
 // signs. Their tallies come from TakeTally.
-func (a aloneReducer) commit(signs []int32) (train.Tally, error) {
+func (a aloneReducer) commit(signs []int32) (score.Tally, error) {
 	v := a.v
 	if err := v.replica.CommitAlone(signs); err != nil {
-		return train.Tally{}, err
+		return score.Tally{}, err
 	}
 	pending := 1
 	if signs != nil || v.reportDue() || v.checkpointDue() {
 		pending = 0
 	}
 	v.pace.shard = mean{v.pace.step.n, v.pace.step.seconds / float64(max(1, len(v.me().Shards)))} // the host does not see when a shard ends
-	return train.Tally{}, v.replica.Synchronize(pending)
+	return score.Tally{}, v.replica.Synchronize(pending)
 }
 
 // groupReducer is what the reducers that use the group share.
@@ -67,7 +68,7 @@ type groupReducer struct {
 	shards int
 }
 
-func (g *groupReducer) commit(signs []int32) (train.Tally, error) {
+func (g *groupReducer) commit(signs []int32) (score.Tally, error) {
 	return g.v.replica.Commit(g.v.replica.Sum.Host, signs)
 }
 
@@ -224,7 +225,7 @@ func (v *viewRun) sum(ctx context.Context, t allreduce.Terms, out []float32) err
 	if err := allreduce.SumShards(ctx, v.group.forSums(), t, out); err != nil {
 		return err
 	}
-	if train.ReadLimbs(out[v.replica.Layout.Tally:]).Unknown > 0 {
+	if score.ReadLimbs(out[v.replica.Layout.Tally:]).Unknown > 0 {
 		return &allreduce.NotFiniteError{Rank: -1, Element: v.replica.Layout.Tally}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"mp/checkpoint"
+	"mp/metrics/score"
 	"mp/protocol/mppb"
 	"mp/worker/train"
 )
@@ -159,7 +160,7 @@ func readImage(b []byte) (*train.Snapshot, error) {
 		return nil, fmt.Errorf("%w: %w", errImage, err)
 	}
 	s := &train.Snapshot{At: h.At, Last: h.Last.tally(), Watched: train.Watched{Clean: h.Clean.tally(), Robust: h.Robust.tally()}, Epochs: h.Ledger, State: &checkpoint.State{Meta: h.Meta}, Best: train.Best{
-		Score: train.Score{Images: h.Best.Images, Loss: math.Float64frombits(h.Best.Loss), Top1: math.Float64frombits(h.Best.Top1), Top5: math.Float64frombits(h.Best.Top5)},
+		Score: score.Score{Images: h.Best.Images, Loss: math.Float64frombits(h.Best.Loss), Top1: math.Float64frombits(h.Best.Top1), Top5: math.Float64frombits(h.Best.Top5)},
 		Epoch: h.Best.Epoch, Update: h.Best.Update,
 	}}
 	for _, list := range []struct {
@@ -180,8 +181,8 @@ func readImage(b []byte) (*train.Snapshot, error) {
 	return s, nil
 }
 
-func countsOf(t train.Tally) counts { return counts{t.Images, t.Top1, t.Top5, t.Loss, t.Unknown} }
+func countsOf(t score.Tally) counts { return counts{t.Images, t.Top1, t.Top5, t.Loss, t.Unknown} }
 
-func (c counts) tally() train.Tally {
-	return train.Tally{Images: c.Images, Top1: c.Top1, Top5: c.Top5, Loss: c.Loss, Unknown: c.Unknown}
+func (c counts) tally() score.Tally {
+	return score.Tally{Images: c.Images, Top1: c.Top1, Top5: c.Top5, Loss: c.Loss, Unknown: c.Unknown}
 }

@@ -12,6 +12,7 @@ import (
 
 	"mp/allreduce"
 	"mp/checkpoint"
+	"mp/metrics/score"
 	"mp/ops"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
@@ -45,7 +46,7 @@ type stateTransfer struct {
 type commit struct {
 	sum     []checkpoint.Tensor // one, in the spool
 	signs   []int32             // of free adversarial training's perturbation; nil: it ends, or there is none
-	tally   train.Tally
+	tally   score.Tally
 	watched train.Watched
 }
 

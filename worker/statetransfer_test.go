@@ -14,6 +14,7 @@ import (
 
 	"mp/allreduce"
 	"mp/checkpoint"
+	"mp/metrics/score"
 	"mp/protocol/client"
 	"mp/protocol/mppb"
 	"mp/worker/train"
@@ -30,9 +31,9 @@ func aSnapshot(at train.Position) *train.Snapshot {
 		return checkpoint.Tensor{Name: name, DType: checkpoint.F32, Shape: []int64{n}, Data: data}
 	}
 	return &train.Snapshot{
-		At: at, Last: train.Tally{Images: 12, Top1: 3, Loss: 77},
+		At: at, Last: score.Tally{Images: 12, Top1: 3, Loss: 77},
 		Epochs: []train.LedgerEntry{{Epoch: 0, From: 0, To: 6, Images: 45, Hash: 1 << 63}},
-		Best:   train.Best{Score: train.Score{Images: 12, Top1: 25, Top5: 100, Loss: math.Inf(1)}, Epoch: 1, Update: 6, Weights: []checkpoint.Tensor{tensor("a.weight", 200_000)}},
+		Best:   train.Best{Score: score.Score{Images: 12, Top1: 25, Top5: 100, Loss: math.Inf(1)}, Epoch: 1, Update: 6, Weights: []checkpoint.Tensor{tensor("a.weight", 200_000)}},
 		State: &checkpoint.State{
 			Meta:      checkpoint.Meta{Arch: "simplenet", Epoch: 1, Step: 6, Job: []byte(`{"seed":1}`)},
 			Model:     []checkpoint.Tensor{tensor("a.weight", 200_000), tensor("empty", 0), tensor("odd", 3)},

@@ -4,18 +4,19 @@ import (
 	"context"
 	"fmt"
 
+	"mp/metrics/score"
 	"mp/worker/train"
 )
 
 // step computes one update of the run: this member's shards, their sum over the group, and one change of the weights, which is the same on
 // every member. A step that fails changes nothing, and its finished shards are kept for the next try.
-func (v *viewRun) step(ctx context.Context) (train.Tally, error) {
+func (v *viewRun) step(ctx context.Context) (score.Tally, error) {
 	r := v.replica
 	if err := v.supply(); err != nil {
-		return train.Tally{}, err
+		return score.Tally{}, err
 	}
 	if err := v.injected.strike(r.Device, r.At.Done); err != nil {
-		return train.Tally{}, train.Advise(err)
+		return score.Tally{}, train.Advise(err)
 	}
 	shards := len(v.feed.Missing())
 	sum := v.newReducer(shards)
@@ -25,7 +26,7 @@ func (v *viewRun) step(ctx context.Context) (train.Tally, error) {
 		// Load the shard.
 		b, err := v.next(ctx)
 		if err != nil {
-			return train.Tally{}, err
+			return score.Tally{}, err
 		}
 		// Attack, forward and backward pass. The all-reduce overlaps the last backward pass.
 		shard := b.Shard
@@ -35,17 +36,17 @@ func (v *viewRun) step(ctx context.Context) (train.Tally, error) {
 		}
 		v.feed.Done(b)
 		if err != nil {
-			return train.Tally{}, fmt.Errorf("shard %d: %w", shard, train.Advise(err))
+			return score.Tally{}, fmt.Errorf("shard %d: %w", shard, train.Advise(err))
 		}
 		r.Beat()
 	}
 	// All-reduce.
 	if err := sum.wait(ctx); err != nil {
-		return train.Tally{}, err
+		return score.Tally{}, err
 	}
 	signs, err := v.sumSigns(ctx, r.At)
 	if err != nil {
-		return train.Tally{}, err
+		return score.Tally{}, err
 	}
 	// Clip, update and commit.
 	return sum.commit(signs)

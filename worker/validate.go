@@ -7,6 +7,7 @@ import (
 
 	"mp/data/loader"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/protocol/mppb"
 	"mp/worker/train"
 )
@@ -27,7 +28,7 @@ type batchID struct {
 }
 
 // validationLimbs is what the tallies of a validation take: of the validation images, and of those held out twice.
-const validationLimbs = 3 * train.TallyLimbs
+const validationLimbs = 3 * score.TallyLimbs
 
 // validate scores this worker's parts, sums the tallies of all members, and ends the epoch with them.
 func (v *viewRun) validate(ctx context.Context) error {
@@ -44,8 +45,8 @@ func (v *viewRun) validate(ctx context.Context) error {
 		mine = v.myScores()
 	}
 	limbs := make([]int32, validationLimbs)
-	for i, t := range []train.Tally{mine.Tally, mine.Watched.Clean, mine.Watched.Robust} {
-		train.WriteLimbs(t, limbs[i*train.TallyLimbs:])
+	for i, t := range []score.Tally{mine.Tally, mine.Watched.Clean, mine.Watched.Robust} {
+		score.WriteLimbs(t, limbs[i*score.TallyLimbs:])
 	}
 	diagnostics, err := v.replica.PackDiagnostics(ctx, mine.Diagnostics)
 	if err != nil {
@@ -55,8 +56,8 @@ func (v *viewRun) validate(ctx context.Context) error {
 	if err := v.group.Sum(ctx, limbs); err != nil {
 		return err
 	}
-	all := train.Scored{Tally: train.ReadLimbs(limbs), Diagnostics: train.UnpackDiagnostics(limbs[validationLimbs:]), Watched: train.Watched{
-		Clean: train.ReadLimbs(limbs[train.TallyLimbs:]), Robust: train.ReadLimbs(limbs[2*train.TallyLimbs:])}}
+	all := train.Scored{Tally: score.ReadLimbs(limbs), Diagnostics: train.UnpackDiagnostics(limbs[validationLimbs:]), Watched: train.Watched{
+		Clean: score.ReadLimbs(limbs[score.TallyLimbs:]), Robust: score.ReadLimbs(limbs[2*score.TallyLimbs:])}}
 	if v.copying != nil {
 		to := v.copying.reach
 		to.Validated++

@@ -70,7 +70,11 @@ func (e *Env) Pretrained(ctx context.Context, name string) (hub.Model, error) {
 	return hub.Client{
 		Endpoint: cmp.Or(e.variable("HF_ENDPOINT"), "https://huggingface.co"), Token: strings.TrimSpace(cmp.Or(e.variable("HF_TOKEN"), string(saved))),
 		Offline: offline == "1" || offline == "ON" || offline == "YES" || offline == "TRUE",
-		Cache:   path("HF_HUB_CACHE", filepath.Join(home, "hub")), Converted: filepath.Join(cache, "mp", "models"), Progress: e.ByteProgress,
+		Cache:   path("HF_HUB_CACHE", filepath.Join(home, "hub")), Converted: filepath.Join(cache, "mp", "models"),
+		Progress: func(title string, bytes int64) (func(int64), func()) {
+			bar := e.ByteProgress(title, bytes)
+			return bar.Add, bar.Finish
+		},
 		Note: func(text string) {
 			if !e.Quiet {
 				fmt.Fprintln(e.Stderr, text)

@@ -151,7 +151,7 @@ func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
 	r.check(true, "after freeing space: latest checkpoint", newest(), "newer than "+filepath.Base(last))
 	told := ""
 	err = r.until(ctx, 20*time.Second, "the event log to report it", func() bool {
-		told = r.storyOf(filepath.Join(run, checkpoint.EventsFile), "could not be saved")
+		told = r.storyOf(filepath.Join(run, metrics.EventsFile), "could not be saved")
 		return told != ""
 	})
 	r.check(err == nil && strings.Contains(told, "free up space"), "the run's event log", told, "reports the failed save, with advice")

@@ -237,7 +237,7 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 	}
 	per := int(j.Updates) / r.spec.Epochs
 	want := r.spec.Epochs * (per / r.spec.PrintFreq)
-	path := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.Directory, checkpoint.MetricsFile)
+	path := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.Directory, metrics.MetricsFile)
 	got := 0
 	_ = r.until(ctx, 20*time.Second, "the metrics to arrive", func() bool { got = reportedSteps(path); return got >= want })
 	r.check(got >= want, "reported steps received", fmt.Sprint(got), fmt.Sprintf("at least %d", want))

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -24,7 +23,7 @@ const jobDone = "job done"
 // readRecords reads a run directory. Unreadable files count as missing records.
 func readRecords(dir string) records {
 	all := records{}
-	for _, name := range []string{checkpoint.MetricsFile, checkpoint.EventsFile} {
+	for _, name := range []string{metrics.MetricsFile, metrics.EventsFile} {
 		f, err := os.Open(filepath.Join(dir, name))
 		if err != nil {
 			continue

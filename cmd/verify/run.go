@@ -55,8 +55,8 @@ func read(dir string) (*run, error) {
 
 // readSegments divides a run's logs into segments, and passes every event to each.
 func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
-	story, err1 := readLog(filepath.Join(dir, checkpoint.EventsFile), each)
-	numbers, err2 := readLog(filepath.Join(dir, checkpoint.MetricsFile), each)
+	story, err1 := readLog(filepath.Join(dir, metrics.EventsFile), each)
+	numbers, err2 := readLog(filepath.Join(dir, metrics.MetricsFile), each)
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
@@ -76,7 +76,7 @@ func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
 		}
 		var spec job.Spec
 		if err := json.Unmarshal(e.Start.Job, &spec); err != nil || spec.Epochs < 1 || e.Start.Updates < spec.Epochs {
-			return nil, fmt.Errorf("%w: %s records a start without a valid job", job.ErrConfig, filepath.Join(dir, checkpoint.EventsFile))
+			return nil, fmt.Errorf("%w: %s records a start without a valid job", job.ErrConfig, filepath.Join(dir, metrics.EventsFile))
 		}
 		all = started(all, *e.Start, spec)
 	}

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
 	"mp/job"
@@ -85,12 +84,12 @@ func keepsStoriesAndMetrics(t *testing.T, c server.Config) {
 		}
 	}
 	run := filepath.Join(c.Coordinator.RunsDir, "here")
-	steps := testutil.Events(t, filepath.Join(run, checkpoint.MetricsFile))
+	steps := testutil.Events(t, filepath.Join(run, metrics.MetricsFile))
 	if len(steps) != 2 || steps[0].Step.Update != 10 || steps[1].Step.Update != 20 {
 		t.Errorf("metrics: got %+v, want the steps 10 and 20", steps)
 	}
 	var stories []string
-	for _, e := range testutil.Events(t, filepath.Join(run, checkpoint.EventsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, metrics.EventsFile)) {
 		stories = append(stories, e.Story.Text)
 	}
 	all := strings.Join(stories, "\n")

@@ -198,8 +198,8 @@ func (c *cluster) publish(epochs ...int) {
 func (c *cluster) everywhere(epochs ...int) {
 	c.t.Helper()
 	for _, n := range c.nodes {
-		until(c.t, fmt.Sprint(n.config.Coordinator.ID, " has ", epochs), func() bool { return len(n.log(checkpoint.MetricsFile)) >= len(epochs) })
-		if got := epochsOf(n.log(checkpoint.MetricsFile)); !slices.Equal(got, epochs) {
+		until(c.t, fmt.Sprint(n.config.Coordinator.ID, " has ", epochs), func() bool { return len(n.log(metrics.MetricsFile)) >= len(epochs) })
+		if got := epochsOf(n.log(metrics.MetricsFile)); !slices.Equal(got, epochs) {
 			c.t.Fatalf("%s has epochs %v, want %v", n.config.Coordinator.ID, got, epochs)
 		}
 	}
@@ -225,7 +225,7 @@ func (c *cluster) fetch() (dir string, paths []string) {
 			if err != nil {
 				return err
 			}
-			if got.Sha256 != f.Sha256 && !strings.HasPrefix(f.Path, checkpoint.TensorBoardFolder) && f.Path != checkpoint.EventsFile {
+			if got.Sha256 != f.Sha256 && !strings.HasPrefix(f.Path, checkpoint.TensorBoardFolder) && f.Path != metrics.EventsFile {
 				c.t.Errorf("%s differs from what was listed", f.Path)
 			}
 			paths = append(paths, f.Path)
@@ -265,7 +265,7 @@ func TestLogsSurviveTheLeadersMachine(t *testing.T) {
 
 	check := func(when string) string {
 		dir, _ := c.fetch()
-		if got := epochsOf(readLog(filepath.Join(dir, checkpoint.MetricsFile))); !slices.Equal(got, []int{1, 2, 3}) {
+		if got := epochsOf(readLog(filepath.Join(dir, metrics.MetricsFile))); !slices.Equal(got, []int{1, 2, 3}) {
 			t.Errorf("%s: fetched epochs %v, want 1 to 3", when, got)
 		}
 		for _, name := range []string{checkpoint.JobFile, metrics.PictureFile(1, "t")} {
@@ -273,7 +273,7 @@ func TestLogsSurviveTheLeadersMachine(t *testing.T) {
 				t.Errorf("%s: %v", when, err)
 			}
 		}
-		all := stories(readLog(filepath.Join(dir, checkpoint.EventsFile)))
+		all := stories(readLog(filepath.Join(dir, metrics.EventsFile)))
 		if strings.Count(all, "job-1 submitted") != 1 || strings.Count(all, "job-1 starts") != 1 {
 			t.Errorf("%s: fetched the events\n%swant the submission and the start, once", when, all)
 		}
@@ -289,7 +289,7 @@ func TestLogsSurviveTheLeadersMachine(t *testing.T) {
 	if all := check("after its end"); strings.Count(all, "the metrics of epochs 4 to 5 of job-1 have not reached") != 1 {
 		t.Errorf("got the events\n%swant one warning of epochs 4 and 5", all)
 	}
-	if dir, paths := c.fetch(); !slices.Contains(paths, checkpoint.MetricsFile) {
+	if dir, paths := c.fetch(); !slices.Contains(paths, metrics.MetricsFile) {
 		t.Errorf("recorded %v, want the metrics among them", paths)
 	} else if curves, _ := filepath.Glob(filepath.Join(dir, "tb", "val", "*")); len(curves) != 1 {
 		t.Errorf("TensorBoard files %v, want one", curves)

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator"
 	"mp/metrics"
 	"mp/protocol/mppb"
@@ -41,7 +40,7 @@ func TestRunsFilesHaveWhatTheirSinkTook(t *testing.T) {
 			t.Errorf("%s: found %q, %v", pattern, found, err)
 		}
 	}
-	if got := testutil.Events(t, filepath.Join(runs, "here", checkpoint.MetricsFile)); len(got) != 1 || got[0].Step.Update != 7 {
+	if got := testutil.Events(t, filepath.Join(runs, "here", metrics.MetricsFile)); len(got) != 1 || got[0].Step.Update != 7 {
 		t.Errorf("got %+v, want step 7", got)
 	}
 	if err := sink.(jobSink).Close(); err != nil {

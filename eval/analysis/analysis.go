@@ -21,8 +21,8 @@ import (
 	"mp/explain"
 	"mp/internal/table"
 	"mp/job"
+	"mp/metrics/score"
 	"mp/report"
-	"mp/worker/train"
 )
 
 // How much a report shows.
@@ -111,7 +111,7 @@ func (a analysis) evaluate(ctx context.Context) error {
 		return err
 	}
 	defer e.Close()
-	var total train.Tally
+	var total score.Tally
 	var predictions []prediction
 	var pairs [][2]int
 	lines := [][]string{{"image", "class", "predicted", "right", "in_top5", "probability", "loss"}}
@@ -122,14 +122,14 @@ func (a analysis) evaluate(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		total.Add(train.Grade(logits[0], b.Labels()))
+		total.Add(score.Grade(logits[0], b.Labels()))
 		for i, m := range b.Images {
 			row := eval.Row(logits[0], len(b.Images), i)
 			top, probabilities := eval.Top(row, eval.TopClasses)
 			predictions, pairs = append(predictions, prediction{m, top[0], probabilities[0]}), append(pairs, [2]int{m.Label, top[0]})
 			lines = append(lines, []string{
 				m.Name, s.Classes[m.Label], s.Classes[top[0]], strconv.FormatBool(top[0] == m.Label), strconv.FormatBool(slices.Contains(top, m.Label)),
-				number(probabilities[0]), number(train.CrossEntropy(row, []int64{int64(m.Label)})),
+				number(probabilities[0]), number(score.CrossEntropy(row, []int64{int64(m.Label)})),
 			})
 		}
 		bar.Add(int64(len(b.Images)))

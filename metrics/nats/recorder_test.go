@@ -11,7 +11,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -22,7 +21,7 @@ func TestKilledRecorderMissesAndRepeatsNothing(t *testing.T) {
 	dir := t.TempDir()
 	sink := newSink(t, patient(server.URL(), "j", "1"))
 	written := func() int64 {
-		info, err := os.Stat(filepath.Join(dir, checkpoint.MetricsFile))
+		info, err := os.Stat(filepath.Join(dir, metrics.MetricsFile))
 		if err != nil {
 			return 0
 		}
@@ -45,14 +44,14 @@ func TestKilledRecorderMissesAndRepeatsNothing(t *testing.T) {
 	startChild(t, "recorder", server.URL(), dir)
 	sink.Emit(step(next + 1))
 	within(t, "the last event is recorded", func() bool {
-		all := lines(t, dir, checkpoint.MetricsFile)
+		all := lines(t, dir, metrics.MetricsFile)
 		return strings.Contains(all[len(all)-1], fmt.Sprintf(`"update":%d,`, next+1))
 	})
-	if got := len(lines(t, dir, checkpoint.MetricsFile)); got != next+1 {
+	if got := len(lines(t, dir, metrics.MetricsFile)); got != next+1 {
 		t.Errorf("steps: got %d lines, want %d", got, next+1)
 	}
-	wantRun(t, updates(readJSONL(t, dir, checkpoint.MetricsFile)), 1, next+1)
-	stories := readJSONL(t, dir, checkpoint.EventsFile)
+	wantRun(t, updates(readJSONL(t, dir, metrics.MetricsFile)), 1, next+1)
+	stories := readJSONL(t, dir, metrics.EventsFile)
 	if len(stories) != next/10 {
 		t.Errorf("stories: got %d, want %d", len(stories), next/10)
 	}
@@ -213,7 +212,7 @@ func TestNewStreamIsRecordedFromItsBeginning(t *testing.T) {
 		stopRecorder()
 		stop()
 	}
-	wantRun(t, updates(readJSONL(t, dir, checkpoint.MetricsFile)), 0, 19)
+	wantRun(t, updates(readJSONL(t, dir, metrics.MetricsFile)), 0, 19)
 }
 
 // The largest picture that is allowed arrives, byte for byte, and so do all that waited for a recorder.

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/metrics"
 )
 
@@ -87,10 +86,10 @@ func TestKilledServerLosesAndRepeatsNothing(t *testing.T) {
 	if state := streamState(t, server.url); state.Msgs != uint64(next) {
 		t.Errorf("stored: got %d events, want %d", state.Msgs, next)
 	}
-	if got := len(lines(t, dir, checkpoint.MetricsFile)); got != next {
+	if got := len(lines(t, dir, metrics.MetricsFile)); got != next {
 		t.Errorf("recorded: got %d lines, want %d", got, next)
 	}
-	wantRun(t, updates(readJSONL(t, dir, checkpoint.MetricsFile)), 1, next)
+	wantRun(t, updates(readJSONL(t, dir, metrics.MetricsFile)), 1, next)
 }
 
 func TestServerThatIsStoppedAndStartedKeepsItsStore(t *testing.T) {

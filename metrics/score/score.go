@@ -1,9 +1,9 @@
-package train
+// Package score counts accuracy and loss from logits, for training and evaluation alike.
+package score
 
 import (
 	"math"
 
-	"mp/data"
 	"mp/metrics"
 )
 
@@ -12,13 +12,13 @@ import (
 type Tally struct {
 	Images     uint64
 	Top1, Top5 uint64 // images whose label was first, or among the first five
-	Loss       uint64 // sum over images, in units of lossUnit
+	Loss       uint64 // sum over images, in units of LossUnit
 	Unknown    uint64 // images whose loss is no number; loss does not count them
 	Hash       uint64 // sum of the images' fingerprints, modulo 2^64
 }
 
-// lossUnit is the resolution of a summed loss.
-const lossUnit = 1.0 / (1 << 20)
+// LossUnit is the resolution of a summed loss.
+const LossUnit = 1.0 / (1 << 20)
 
 // A tally travels as limbs of eight bits, the lowest first: 255 times the greatest number of shards is exact in a float32,
 // and a small integer survives the fixed point of allreduce.SumShards whatever the number of shards.
@@ -77,7 +77,7 @@ func (t *Tally) Add(o Tally) {
 
 // AddLoss sets the loss of n images from its sum.
 func (t *Tally) AddLoss(sum float64, n int) {
-	units := math.Round(max(sum, 0) / lossUnit)
+	units := math.Round(max(sum, 0) / LossUnit)
 	if math.IsNaN(sum) || units >= 1<<63 {
 		t.Unknown = uint64(n)
 		return
@@ -88,7 +88,7 @@ func (t *Tally) AddLoss(sum float64, n int) {
 // Score turns the counts into a mean loss and percentages.
 func (t Tally) Score() Score {
 	n := max(float64(t.Images), 1)
-	s := Score{Images: int(t.Images), Loss: float64(t.Loss) * lossUnit / n, Top1: 100 * float64(t.Top1) / n, Top5: 100 * float64(t.Top5) / n}
+	s := Score{Images: int(t.Images), Loss: float64(t.Loss) * LossUnit / n, Top1: 100 * float64(t.Top1) / n, Top5: 100 * float64(t.Top5) / n}
 	if t.Unknown > 0 {
 		s.Loss = math.NaN()
 	}
@@ -104,6 +104,40 @@ type Score struct {
 
 func (s Score) Validation(epoch, epochs, update int) metrics.Validation {
 	return metrics.Validation{Epoch: epoch, Epochs: epochs, Update: update, Images: s.Images, Loss: metrics.Value(s.Loss), Top1: s.Top1, Top5: s.Top5}
+}
+
+// Grade tallies logits [N K] with their loss. The prediction is the argmax, so equal logits are not all correct.
+func Grade(logits []float32, labels []int64) Tally { return grade(logits, labels, true) }
+
+// GradeWithTies is Grade where every class with the highest logit counts as a prediction.
+func GradeWithTies(logits []float32, labels []int64) Tally { return grade(logits, labels, false) }
+
+func grade(logits []float32, labels []int64, argmax bool) Tally {
+	t := count(logits, labels, argmax)
+	t.AddLoss(CrossEntropy(logits, labels), len(labels))
+	return t
+}
+
+// CrossEntropy is the sum over rows of -log softmax(logits)[label], in float64.
+func CrossEntropy(logits []float32, labels []int64) float64 {
+	var sum float64
+	if len(labels) == 0 {
+		return 0
+	}
+	k := len(logits) / len(labels)
+	for i, label := range labels {
+		row := logits[i*k : (i+1)*k]
+		top := math.Inf(-1)
+		for _, v := range row {
+			top = math.Max(top, float64(v))
+		}
+		var z float64
+		for _, v := range row {
+			z += math.Exp(float64(v) - top)
+		}
+		sum += top + math.Log(z) - float64(row[label])
+	}
+	return sum
 }
 
 // count tallies logits [N K], row by row, against labels. An image counts as first when no other class has a greater
@@ -133,13 +167,4 @@ func count(logits []float32, labels []int64, argmax bool) Tally {
 		t.Images++
 	}
 	return t
-}
-
-// Fingerprints sums those of draws (data.Sampler).
-func Fingerprints(draws []int32) uint64 {
-	var sum uint64
-	for _, draw := range draws {
-		sum += data.Fingerprint(draw)
-	}
-	return sum
 }

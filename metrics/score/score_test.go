@@ -1,54 +1,54 @@
-package train_test
+package score_test
 
 import (
 	"math"
 	"testing"
 
-	"mp/worker/train"
+	"mp/metrics/score"
 )
 
 func TestCounting(t *testing.T) {
-	got := train.Count([]float32{3, 1, 2, 0, 5, 9}, []int64{0, 1}).Score()
+	got := score.GradeWithTies([]float32{3, 1, 2, 0, 5, 9}, []int64{0, 1}).Score()
 	if got.Top1 != 50 || got.Top5 != 100 || got.Images != 2 {
 		t.Errorf("got %+v, want one of two images right", got)
 	}
 }
 
 func TestEqualLogitsAreAtChance(t *testing.T) {
-	got := train.Grade(make([]float32, 10*10), []int64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}).Score()
+	got := score.Grade(make([]float32, 10*10), []int64{0, 1, 2, 3, 4, 5, 6, 7, 8, 9}).Score()
 	if got.Top1 != 10 || got.Top5 != 50 {
 		t.Errorf("got %+v, want 10 and 50 %%", got)
 	}
 }
 
 func TestTalliesSurviveTheSum(t *testing.T) {
-	terms := []train.Tally{
+	terms := []score.Tally{
 		{Images: 3, Top1: 1, Top5: 2, Loss: 1 << 40, Hash: 0xfedcba9876543210},
 		{Images: 65_535, Top1: 65_535, Top5: 65_535, Loss: 1<<63 - 1, Hash: math.MaxUint64, Unknown: 9},
 		{},
 	}
-	var want train.Tally
-	floats, ints := make([]float32, train.TallyLimbs), make([]int32, train.TallyLimbs)
+	var want score.Tally
+	floats, ints := make([]float32, score.TallyLimbs), make([]int32, score.TallyLimbs)
 	for _, term := range terms {
 		want.Add(term)
-		f, n := make([]float32, train.TallyLimbs), make([]int32, train.TallyLimbs)
-		train.WriteLimbs(term, f)
-		train.WriteLimbs(term, n)
+		f, n := make([]float32, score.TallyLimbs), make([]int32, score.TallyLimbs)
+		score.WriteLimbs(term, f)
+		score.WriteLimbs(term, n)
 		for i := range f {
 			floats[i] += f[i]
 			ints[i] += n[i]
 		}
 	}
-	if got := train.ReadLimbs(floats); got != want {
+	if got := score.ReadLimbs(floats); got != want {
 		t.Errorf("by float32: got %+v, want %+v", got, want)
 	}
-	if got := train.ReadLimbs(ints); got != want {
+	if got := score.ReadLimbs(ints); got != want {
 		t.Errorf("by int32: got %+v, want %+v", got, want)
 	}
 }
 
 func TestALossThatIsNoNumberIsNotHidden(t *testing.T) {
-	var bad, good train.Tally
+	var bad, good score.Tally
 	bad.AddLoss(math.NaN(), 4)
 	good.AddLoss(8, 4)
 	good.Images, bad.Images = 4, 4

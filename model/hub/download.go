@@ -212,9 +212,9 @@ func (r *repo) resume(ctx context.Context, address, name string, part *os.File) 
 	}
 	add := func(int64) {}
 	if response.ContentLength > 1<<20 {
-		bar := r.Progress("download "+r.name+"/"+name, at+response.ContentLength)
-		defer bar.Finish()
-		add = bar.Add
+		var finish func()
+		add, finish = r.Progress("download "+r.name+"/"+name, at+response.ContentLength)
+		defer finish()
 	}
 	add(at)
 	for buffer := make([]byte, 1<<18); ; transfer.Progressed(ctx) {

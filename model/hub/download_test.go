@@ -16,8 +16,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"mp/metrics"
 )
 
 const (
@@ -86,7 +84,7 @@ func newMockHub(t *testing.T) (*mockHub, Client) {
 	}))
 	t.Cleanup(h.Close)
 	return h, Client{Endpoint: h.URL + "/", Cache: t.TempDir(), Converted: t.TempDir(), Note: func(string) {},
-		Progress: func(title string, n int64) *metrics.Progress { return metrics.NewByteProgress(io.Discard, title, n) }}
+		Progress: func(string, int64) (func(int64), func()) { return func(int64) {}, func() {} }}
 }
 
 func (h *mockHub) set(change func()) {

@@ -17,7 +17,6 @@ import (
 	"mp/checkpoint"
 	"mp/internal/badinput"
 	"mp/internal/transfer"
-	"mp/metrics"
 )
 
 // ErrModel is wrapped by errors about a model that does not exist, is not accessible or is not supported.
@@ -43,8 +42,9 @@ type Client struct {
 	Converted string // folder of converted models
 
 	// Python runs a module of mp_trainer that needs some packages, and blocks until it exits.
-	Python   func(ctx context.Context, packages []string, module string, args ...string) error
-	Progress func(title string, bytes int64) *metrics.Progress
+	Python func(ctx context.Context, packages []string, module string, args ...string) error
+	// Progress starts the display of a download, and returns the functions that advance and end it.
+	Progress func(title string, bytes int64) (add func(int64), finish func())
 	Note     func(text string)
 }
 

@@ -8,6 +8,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
+	"mp/metrics/score"
 	"mp/ops"
 )
 
@@ -27,7 +28,7 @@ type ahead struct {
 	before  [2]statistics // the statistics before the last two steps, by turns
 	turn    int           // which of them is the step's under way
 	summed  bool          // the sum of the step under way is enqueued
-	tally   Tally         // of the reports that were read since TakeTally
+	tally   score.Tally   // of the reports that were read since TakeTally
 }
 
 // statistics are the running statistics that an update changes whatever the report says: the model's, and their average.
@@ -122,10 +123,10 @@ func (r *Replica) Synchronize(left int) error {
 		if report[reportStopped] != 0 {
 			return r.rollBack(report)
 		}
-		var t Tally
+		var t score.Tally
 		for i, c := range step.shards {
 			of := report[reportShards+ops.TallySize*i:]
-			shard := Tally{Images: uint64(c.images), Top1: uint64(of[0]), Top5: uint64(of[1]), Hash: c.hash}
+			shard := score.Tally{Images: uint64(c.images), Top1: uint64(of[0]), Top5: uint64(of[1]), Hash: c.hash}
 			shard.AddLoss(of[2]*float64(c.images), c.images)
 			t.Add(shard)
 		}
@@ -189,9 +190,9 @@ func (r *Replica) Drop() {
 }
 
 // TakeTally returns the tally of the reports that were read since the last call.
-func (r *Replica) TakeTally() Tally {
+func (r *Replica) TakeTally() score.Tally {
 	t := r.ahead.tally
-	r.ahead.tally = Tally{}
+	r.ahead.tally = score.Tally{}
 	return t
 }
 

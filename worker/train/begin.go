@@ -14,6 +14,7 @@ import (
 	"mp/checkpoint"
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"
@@ -91,7 +92,7 @@ func (r *Replica) read(ctx context.Context, path string) (*checkpoint.Opened, er
 func (r *Replica) change(ctx context.Context, f func(s *ops.Scope) error) error {
 	_ = r.settle() // so that no earlier update is observed after the change
 	r.forget()
-	r.Whole, r.Touched, r.Best, r.Last, r.Watched, r.Epochs = false, true, Best{}, Tally{}, Watched{}, nil
+	r.Whole, r.Touched, r.Best, r.Last, r.Watched, r.Epochs = false, true, Best{}, score.Tally{}, Watched{}, nil
 	r.At.Replay, r.signs = 0, nil
 	if err := r.Device.Do(ctx, f); err != nil {
 		return Advise(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/wangkuiyi/gotorch/nn/functional"
 
 	"mp/job"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/ops"
 	"mp/test/testjob"
@@ -97,7 +98,7 @@ func summed(t *testing.T, r *train.Replica) (grads []float32, loss float64) {
 	}
 	defer f.Close()
 	grads = make([]float32, r.Layout.Grads)
-	var all train.Tally
+	var all score.Tally
 	for range mine {
 		b, err := f.Next(t.Context())
 		if err != nil {
@@ -113,7 +114,7 @@ func summed(t *testing.T, r *train.Replica) (grads []float32, loss float64) {
 		for i := range grads {
 			grads[i] += v.Host[i]
 		}
-		all.Add(train.ReadLimbs(v.Host[r.Layout.Tally:]))
+		all.Add(score.ReadLimbs(v.Host[r.Layout.Tally:]))
 		f.Done(b)
 	}
 	return grads, all.Score().Loss

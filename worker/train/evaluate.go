@@ -2,7 +2,6 @@ package train
 
 import (
 	"context"
-	"math"
 
 	"mp/data/loader"
 	"mp/model"
@@ -40,26 +39,4 @@ func Each(ctx context.Context, l *loader.Loader, f func(*loader.Batch) error) er
 			return err
 		}
 	}
-}
-
-// CrossEntropy is the sum over rows of -log softmax(logits)[label], in float64.
-func CrossEntropy(logits []float32, labels []int64) float64 {
-	var sum float64
-	if len(labels) == 0 {
-		return 0
-	}
-	k := len(logits) / len(labels)
-	for i, label := range labels {
-		row := logits[i*k : (i+1)*k]
-		top := math.Inf(-1)
-		for _, v := range row {
-			top = math.Max(top, float64(v))
-		}
-		var z float64
-		for _, v := range row {
-			z += math.Exp(float64(v) - top)
-		}
-		sum += top + math.Log(z) - float64(row[label])
-	}
-	return sum
 }

@@ -17,5 +17,3 @@ func (a *adversary) Attacked(ctx context.Context, s *ops.Scope, b *loader.Batch,
 	in.images, in.batch = x, b
 	return a.attack(ctx, s, in)
 }
-
-func Count(logits []float32, labels []int64) Tally { return count(logits, labels, false) }

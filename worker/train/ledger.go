@@ -1,6 +1,10 @@
 package train
 
-import "mp/metrics"
+import (
+	"mp/data"
+	"mp/metrics"
+	"mp/metrics/score"
+)
 
 // LedgerEntry counts the samples that the updates [From, To) of an epoch consumed, From being the epoch's first.
 type LedgerEntry struct {
@@ -26,8 +30,8 @@ type LedgerEntry struct {
 // Running is the training tallies that are reported. They are part of the state, so that a worker that joins or resumes in the middle of an
 // epoch reports the same means.
 type Running struct {
-	Epoch  Tally // since the epoch began
-	Report Tally // since the last reported step
+	Epoch  score.Tally // since the epoch began
+	Report score.Tally // since the last reported step
 }
 
 // Running returns the tallies up to the last update that the host has read.
@@ -39,7 +43,7 @@ func (r *Replica) Running() Running {
 }
 
 // enter adds the tally of the update at p to the ledger. Of several updates with a batch, the last one counts its images.
-func (r *Replica) enter(p Position, t Tally) {
+func (r *Replica) enter(p Position, t score.Tally) {
 	if epoch, n := p.Done/r.Steps(), len(r.Epochs); n == 0 || r.Epochs[n-1].Epoch != epoch {
 		if n > 0 {
 			r.Epochs[n-1].Running = Running{}
@@ -48,7 +52,7 @@ func (r *Replica) enter(p Position, t Tally) {
 	}
 	e := &r.Epochs[len(r.Epochs)-1]
 	if p.Replay == 0 && p.Done%r.Steps()%r.Spec.PrintFreq == 0 {
-		e.Running.Report = Tally{}
+		e.Running.Report = score.Tally{}
 	}
 	e.Running.Epoch.Add(t)
 	e.Running.Report.Add(t)
@@ -85,4 +89,13 @@ func (r *Replica) Validations() (all []metrics.Validation) {
 		}
 	}
 	return all
+}
+
+// Fingerprints sums those of draws (data.Sampler).
+func Fingerprints(draws []int32) uint64 {
+	var sum uint64
+	for _, draw := range draws {
+		sum += data.Fingerprint(draw)
+	}
+	return sum
 }

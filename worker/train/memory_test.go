@@ -9,6 +9,7 @@ import (
 
 	"mp/checkpoint"
 	"mp/job"
+	"mp/metrics/score"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"
@@ -47,7 +48,7 @@ func TestSpooledStateTakesNoCopyOfTheWeights(t *testing.T) {
 		{"snapshot", func() (err error) { state, err = r.Snapshot(); return err }},
 		{"checkpoint", func() (err error) { path, err = checkpoint.Write(dir, "a", state.State); return err }},
 		{"EMA swap", func() error { return r.Swap(t.Context()) }},
-		{"best weights", func() error { return r.Validated(train.Tally{Images: 1, Top1: 1}, train.Watched{}) }},
+		{"best weights", func() error { return r.Validated(score.Tally{Images: 1, Top1: 1}, train.Watched{}) }},
 		{"install", func() error { state.Best = r.Best; return r.Install(t.Context(), state) }},
 		{"resume", func() error { _, err := r.Begin(t.Context(), path); return err }},
 	} {

@@ -5,27 +5,17 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/job"
+	"mp/metrics/score"
+	"mp/model/network"
 	"mp/ops"
 )
-
-// DType returns the dtype of a network's activations in one of job's precisions.
-func DType(precision string) ops.DType {
-	switch precision {
-	case job.BF16:
-		return ops.BFloat16
-	case job.FP16:
-		return ops.Float16
-	}
-	return ops.Float32
-}
 
 // dtype is that of the replica's activations.
 func (r *Replica) dtype() ops.DType {
 	if r.Float64 {
 		return ops.Float64
 	}
-	return DType(r.Spec.Precision)
+	return network.DType(r.Spec.Precision)
 }
 
 // cast returns images in the job's precision.
@@ -51,8 +41,8 @@ func (r *Replica) scaleLoss(s *ops.Scope, loss torch.Tensor, n int) (counted, st
 }
 
 // unmarked returns a step's tally, whose loss is unknown if a shard's was overflowedLoss.
-func (r *Replica) unmarked(t Tally) Tally {
-	if r.scaler != nil && float64(t.Loss)*lossUnit >= overflowedLoss/2 {
+func (r *Replica) unmarked(t score.Tally) score.Tally {
+	if r.scaler != nil && float64(t.Loss)*score.LossUnit >= overflowedLoss/2 {
 		t.Loss, t.Unknown = 0, t.Images
 	}
 	return t

@@ -8,6 +8,7 @@ import (
 
 	"mp/data/loader"
 	"mp/job"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/ops"
 )
@@ -109,7 +110,7 @@ func (r *Replica) param(name string) *ops.Param {
 
 // FitHead commits the probe: it fits the head to the sum of all workers' Features, and moves past the steps whose images those were.
 // It returns how the head does on them.
-func (r *Replica) FitHead(features []int32) (Tally, error) {
+func (r *Replica) FitHead(features []int32) (score.Tally, error) {
 	var labels []int64
 	var hash uint64
 	for step := range r.probeSteps() {
@@ -131,7 +132,7 @@ func (r *Replica) FitHead(features []int32) (Tally, error) {
 	if n < job.SmallDataset { // only few images are separated with a wide margin
 		smoothing = r.Spec.LabelSmoothing
 	}
-	var t Tally
+	var t score.Tally
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
 		x, bias := s.ViewAs(ops.From(s, features, n, int64(len(features))/n), ops.Float32), r.param(r.Model.Head()+".bias")
 		w, b := fitLinear(s, regression{x, ops.From(s, targets, n, k), s.Scale(ops.From(s, weights, n, 1), 1/float64(sum)), bias != nil, smoothing}, r.Beat)
@@ -139,7 +140,7 @@ func (r *Replica) FitHead(features []int32) (Tally, error) {
 		if s.Err() != nil {
 			return s.Err()
 		}
-		if t = Grade(logits, labels); t.Unknown > 0 {
+		if t = score.Grade(logits, labels); t.Unknown > 0 {
 			return fmt.Errorf("the features of %s contain NaN or Inf: check the initial weights, or use --precision fp32: %w", r.Spec.Model, model.ErrConfig)
 		}
 		r.Whole = false // until the head is complete

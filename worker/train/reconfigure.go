@@ -11,6 +11,7 @@ import (
 	"mp/checkpoint"
 	"mp/data/input"
 	"mp/job"
+	"mp/metrics/score"
 )
 
 // A run may be resumed with other options. What follows from that is a function of the checkpoint, which has the job that wrote it, and
@@ -53,7 +54,7 @@ func (r *Replica) resumeBest(state *checkpoint.State, own bool) error {
 	changes := strings.Join(was.MetricChanges(is), ", ")
 	if len(meta.Job) == 0 || changes == "" {
 		if own {
-			r.Best = Best{Score: Score{Top1: meta.BestTop1, Top5: meta.BestTop5}, Epoch: meta.BestEpoch, Update: meta.BestEpoch * r.Steps(), Weights: r.keptBest(state)}
+			r.Best = Best{Score: score.Score{Top1: meta.BestTop1, Top5: meta.BestTop5}, Epoch: meta.BestEpoch, Update: meta.BestEpoch * r.Steps(), Weights: r.keptBest(state)}
 		}
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"mp/data/pack"
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/model/optim"
 	"mp/ops"
@@ -89,7 +90,7 @@ type Replica struct {
 	Norm       float64      // of the last step's gradient before clipping, see GradientNorm
 	norm       *ops.Reading // the same on its way here; nil: Norm has it
 	Best       Best         // of all validations so far
-	Last       Tally        // of the last validation
+	Last       score.Tally  // of the last validation
 	Watched    Watched      // of the same, on the images held out
 	Epochs     []LedgerEntry
 }
@@ -108,7 +109,7 @@ func (p Position) Before(o Position) bool {
 
 // Best is the validation that the best checkpoint is of.
 type Best struct {
-	Score
+	score.Score
 	Epoch   int                 // epochs completed then; 0: none yet
 	Update  int                 // updates done then
 	Weights []checkpoint.Tensor // what was validated; nil where that is in a checkpoint this replica started from

@@ -7,6 +7,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
+	"mp/metrics/score"
 	"mp/ops"
 )
 
@@ -57,5 +58,5 @@ func (r *Replica) SumCollectively(c *ops.Communicator, vectors []torch.Tensor, m
 	tally := r.Sum.Host[r.Layout.Tally:]
 	finite, busy, err = c.Sum(ops.CollectiveSum{Vectors: vectors, Marks: marks, Bits: allreduce.Bits(r.Spec.Shards), Sum: r.Sum.Whole, Tail: tally})
 	r.returning = &Returning{err: err} // nothing is left to copy
-	return finite && ReadLimbs(tally).Unknown == 0, busy, err
+	return finite && score.ReadLimbs(tally).Unknown == 0, busy, err
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"mp/checkpoint"
+	"mp/metrics/score"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"
@@ -24,7 +25,7 @@ type Snapshot struct {
 	At      Position
 	State   *checkpoint.State
 	Best    Best
-	Last    Tally
+	Last    score.Tally
 	Watched Watched
 	Epochs  []LedgerEntry
 }

@@ -8,6 +8,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/loader"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/model/optim"
 	"mp/ops"
@@ -66,7 +67,7 @@ func (r *Replica) compute(ctx context.Context, s *ops.Scope, in inputs, out outp
 	in.images = r.noisy(s, in.images, in.keys)
 	l := r.forward(ctx, s, in)
 	loss, statistics, objective := r.scaleLoss(s, l.loss, in.n)
-	limbs := s.To(s.Narrow(into, 0, int64(r.Layout.Tally), TallyLimbs), ops.Float32) // a view, except with Float64
+	limbs := s.To(s.Narrow(into, 0, int64(r.Layout.Tally), score.TallyLimbs), ops.Float32) // a view, except with Float64
 	s.Tally(l.logits, in.labels, loss, in.hash, r.report, reportShards+ops.TallySize*out.place, limbs)
 	if r.Layout.Stats > 0 {
 		s.CopyInto(s.Narrow(into, 0, int64(r.Layout.Grads), int64(r.Layout.Stats)), s.Scale(statistics, in.weight))
@@ -149,11 +150,11 @@ func (r *Replica) forward(ctx context.Context, s *ops.Scope, in inputs) forwardR
 
 // Commit applies a sum over all shards, and what free adversarial training keeps beside: the only thing that moves a run on.
 // It is the same wherever the sum came from.
-func (r *Replica) Commit(sum []float32, signs []int32) (Tally, error) {
+func (r *Replica) Commit(sum []float32, signs []int32) (score.Tally, error) {
 	if err := r.checkScale(); err != nil {
-		return Tally{}, err
+		return score.Tally{}, err
 	}
-	t := r.unmarked(ReadLimbs(sum[r.Layout.Tally:]))
+	t := r.unmarked(score.ReadLimbs(sum[r.Layout.Tally:]))
 	err := r.Device.Do(context.Background(), func(s *ops.Scope) error {
 		r.toDevice(s, sum)
 		if norm := r.apply(s, torch.Tensor{}); ops.Defined(norm) {
@@ -165,7 +166,7 @@ func (r *Replica) Commit(sum []float32, signs []int32) (Tally, error) {
 	r.Touched = true
 	if err != nil {
 		r.Whole = false // it may have changed in part
-		return Tally{}, fmt.Errorf("update the weights: %w", Advise(err))
+		return score.Tally{}, fmt.Errorf("update the weights: %w", Advise(err))
 	}
 	r.enter(r.At, t)
 	r.At, r.signs = r.After(r.At), signs

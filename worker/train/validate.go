@@ -9,13 +9,14 @@ import (
 	"mp/data/loader"
 	"mp/data/pack"
 	"mp/job"
+	"mp/metrics/score"
 	"mp/model/network"
 	"mp/ops"
 )
 
 // Scored is what a batch, or several, amount to.
 type Scored struct {
-	Tally       Tally
+	Tally       score.Tally
 	Watched     Watched
 	Diagnostics Diagnostics // in adversarial training
 }
@@ -55,18 +56,12 @@ func (r *Replica) answer(ctx context.Context, b *loader.Batch) (Scored, error) {
 	return out, nil
 }
 
-// Grade tallies logits [N K] with their loss. The prediction is the argmax, so equal logits are not all correct.
-func Grade(logits []float32, labels []int64) Tally { return grade(logits, labels, true) }
-
-// grade is Grade, except for job.Legacy.TiesCountAsCorrect.
-func (r *Replica) grade(logits []float32, labels []int64) Tally {
-	return grade(logits, labels, !r.Spec.Legacy().TiesCountAsCorrect)
-}
-
-func grade(logits []float32, labels []int64, argmax bool) Tally {
-	t := count(logits, labels, argmax)
-	t.AddLoss(CrossEntropy(logits, labels), len(labels))
-	return t
+// grade tallies logits [N K] by the job's rule for ties.
+func (r *Replica) grade(logits []float32, labels []int64) score.Tally {
+	if r.Spec.Legacy().TiesCountAsCorrect {
+		return score.GradeWithTies(logits, labels)
+	}
+	return score.Grade(logits, labels)
 }
 
 // Swap exchanges the weights with their running averages, if there are any; a second swap puts every bit back.
@@ -85,7 +80,7 @@ func (r *Replica) Swap(ctx context.Context) error {
 }
 
 // Validated ends an epoch with its validation's tallies: the only thing that chooses the best.
-func (r *Replica) Validated(t Tally, g Watched) error {
+func (r *Replica) Validated(t score.Tally, g Watched) error {
 	if err := r.checkScale(); err != nil {
 		return err
 	}

@@ -10,6 +10,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/ops"
 )
@@ -21,7 +22,7 @@ type layout struct{ Grads, Stats, Tally, Length int }
 func newLayout(m *model.Model) layout {
 	l := layout{Grads: int(m.Params.Len()), Stats: int(m.Buffers.Len())}
 	l.Tally = (l.Grads + l.Stats + allreduce.Block - 1) / allreduce.Block * allreduce.Block
-	l.Length = l.Tally + TallyLimbs
+	l.Length = l.Tally + score.TallyLimbs
 	return l
 }
 

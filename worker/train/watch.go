@@ -13,6 +13,7 @@ import (
 	"mp/data/loader"
 	"mp/job"
 	"mp/metrics"
+	"mp/metrics/score"
 	"mp/model"
 	"mp/ops"
 )
@@ -25,7 +26,7 @@ const (
 )
 
 // Watched is how the network does on the images held out.
-type Watched struct{ Clean, Robust Tally }
+type Watched struct{ Clean, Robust score.Tally }
 
 // Robustness is the event of g; nil if no image is held out.
 func (r *Replica) Robustness(g Watched) *metrics.Robust {
@@ -136,14 +137,14 @@ func EverCollapsed(epochs []LedgerEntry) bool {
 }
 
 // note writes what selects the best checkpoint into the ledger of the epoch that ends, and starts the next epoch's diagnostics.
-func (r *Replica) note(s Score, g Watched) {
+func (r *Replica) note(s score.Score, g Watched) {
 	if r.Adversary != nil {
 		r.Adversary.gradients = attack.Diagnostics{}
 	}
 	if n := len(r.Epochs); n > 0 && r.Epochs[n-1].Epoch == r.At.Validated {
 		r.Epochs[n-1].Watched, r.Epochs[n-1].Clean, r.Epochs[n-1].Robust = g.Robust.Images, g.Clean.Top1, g.Robust.Top1
 		if r.selectsByLoss(s) && !math.IsNaN(s.Loss) {
-			r.Epochs[n-1].ValLoss = max(s.Loss, lossUnit)
+			r.Epochs[n-1].ValLoss = max(s.Loss, score.LossUnit)
 		}
 	}
 }
@@ -169,7 +170,7 @@ func (r *Replica) mayBeBest(epochs int) bool {
 func (r *Replica) hasBest() bool { return r.Best.Epoch > 0 && r.mayBeBest(r.Best.Epoch) }
 
 // better says whether a validation beats the best so far: by robust accuracy where that is watched, then by top-1.
-func (r *Replica) better(s Score, robust Tally) bool {
+func (r *Replica) better(s score.Score, robust score.Tally) bool {
 	if !r.mayBeBest(r.At.Validated + 1) {
 		return r.keepsReleasedBest() // which kept the newest natural epoch until there was an adversarial one
 	}
@@ -200,7 +201,7 @@ func (r *Replica) better(s Score, robust Tally) bool {
 const lossTolerance = 0.5
 
 // selectsByLoss reports whether there are too few validation images for top-1 to tell the epochs of a fine-tuning apart.
-func (r *Replica) selectsByLoss(s Score) bool {
+func (r *Replica) selectsByLoss(s score.Score) bool {
 	return r.Spec.Recipe == job.RecipeFinetune && s.Images < job.FewValidationImages
 }
 

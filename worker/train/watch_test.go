@@ -8,6 +8,7 @@ import (
 	"mp/checkpoint"
 	"mp/data"
 	"mp/job"
+	"mp/metrics/score"
 	"mp/model/network"
 	"mp/test/testjob"
 	"mp/worker/train"
@@ -92,7 +93,7 @@ func TestRollbackTakesTheBestWeights(t *testing.T) {
 	r := newReplica(t, testjob.Watched(t, job.WatchRollback), p)
 	r.At.Done = r.Steps()
 	r.Epochs = []train.LedgerEntry{{Epoch: 0, To: 5, Images: 39}}
-	if err := r.Validated(train.Tally{Images: 12, Top1: 1}, train.Watched{Robust: train.Tally{Images: 6, Top1: 5}}); err != nil {
+	if err := r.Validated(score.Tally{Images: 12, Top1: 1}, train.Watched{Robust: score.Tally{Images: 6, Top1: 5}}); err != nil {
 		t.Fatal(err)
 	}
 	best := stateOf(t, r)
@@ -109,7 +110,7 @@ func TestRollbackTakesTheBestWeights(t *testing.T) {
 		t.Fatal("the weights did not move")
 	}
 	r.Epochs[1].Images = 39
-	if err := r.Validated(train.Tally{Images: 12, Top1: 11}, train.Watched{Robust: train.Tally{Images: 6}}); err != nil {
+	if err := r.Validated(score.Tally{Images: 12, Top1: 11}, train.Watched{Robust: score.Tally{Images: 6}}); err != nil {
 		t.Fatal(err)
 	}
 	s, err := r.Snapshot()
@@ -146,7 +147,7 @@ func TestANaturalEpochIsNeitherWatchedNorTheResult(t *testing.T) {
 		if n := len(r.ToWatch()); n != int(c.watched) {
 			t.Errorf("epoch %d: %d images are attacked, want %d", epoch+1, n, c.watched)
 		}
-		if err := r.Validated(train.Tally{Images: 12, Top1: c.top1}, train.Watched{Robust: train.Tally{Images: c.watched, Top1: c.robust}}); err != nil {
+		if err := r.Validated(score.Tally{Images: 12, Top1: c.top1}, train.Watched{Robust: score.Tally{Images: c.watched, Top1: c.robust}}); err != nil {
 			t.Fatal(err)
 		}
 		if r.Best.Epoch != c.best {
@@ -184,12 +185,12 @@ func TestTheBestIsNeverFromBeforeTheFinalEps(t *testing.T) {
 		r := newReplica(t, s, testjob.Images(t))
 		r.At = train.Position{Done: c.brought * r.Steps(), Validated: c.brought}
 		if c.brought > 0 {
-			r.Best = train.Best{Score: train.Score{Top1: 100}, Epoch: c.brought}
+			r.Best = train.Best{Score: score.Score{Top1: 100}, Epoch: c.brought}
 		}
 		for !r.Finished(r.At) {
 			r.At.Done += r.Steps()
 			r.Epochs = append(r.Epochs, train.LedgerEntry{Epoch: r.At.Validated})
-			right := train.Tally{Images: 6, Top1: uint64(6 - r.At.Validated)}
+			right := score.Tally{Images: 6, Top1: uint64(6 - r.At.Validated)}
 			if err := r.Validated(right, train.Watched{Robust: right}); err != nil {
 				t.Fatal(err)
 			}

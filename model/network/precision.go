@@ -1,0 +1,17 @@
+package network
+
+import (
+	"mp/job"
+	"mp/ops"
+)
+
+// DType returns the dtype of a network's activations in one of job's precisions.
+func DType(precision string) ops.DType {
+	switch precision {
+	case job.BF16:
+		return ops.BFloat16
+	case job.FP16:
+		return ops.Float16
+	}
+	return ops.Float32
+}
