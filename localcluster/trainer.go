@@ -433,6 +433,9 @@ func (t *Trainer) drain(h *server.Server, processes *workers) error {
 		_, err := c.Steer(ctx, &mppb.SteerRequest{Id: t.id, Verb: mppb.SteerRequest_DRAIN})
 		return err
 	})
+	if errors.Is(err, client.ErrRefused) { // it is draining or has ended: on a busy machine the request may have been repeated
+		err = nil
+	}
 	var last uint64 // update that the run has reached
 	obstacle := ""
 	for err == nil {
