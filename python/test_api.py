@@ -18,7 +18,7 @@ import torch
 from mp_trainer import exported
 from torch import nn
 
-SMALL = {"epochs": 1, "image_size": 32, "val_size": 32, "threads": 1, "workers": 1, "http": "none", "pictures": False}
+SMALL = {"epochs": 1, "image_size": 32, "val_size": 32, "threads": 1, "workers": 1, "http": "none", "pictures": False, "precision": "fp32"}
 
 
 class Interface(unittest.TestCase):
