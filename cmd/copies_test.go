@@ -12,7 +12,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"mp/cmd/cli"
+	"mp/internal/glob"
 	"mp/localcluster"
 	"mp/test/testutil"
 )
@@ -26,7 +26,10 @@ func TestARunGoesOnFromItsCopies(t *testing.T) {
 	want := trainIn(t, args...)
 	copies := filepath.Join(t.TempDir(), "copies")
 	p, run := interrupted(t, append(args, "--checkpoints", copies), func(p *localcluster.Process, run string) {
-		testutil.Until(t, "there is a copy", func() bool { return cli.Exists(filepath.Join(copies, filepath.Base(run), "checkpoints/latest")) })
+		testutil.Until(t, "there is a copy to fall back on", func() bool {
+			complete, _ := glob.In(filepath.Join(copies, filepath.Base(run)), "checkpoints/update-*/manifest.json")
+			return len(complete) > 1 || ended(p)
+		})
 		p.Signal(syscall.SIGTERM)
 	}, notDone)
 	if p.Code != localcluster.ExitDrained {
