@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # What takes too long for every change, one after another, and a table of it: build/nightly.md. Fails if any of it does.
 #
-#   scripts/nightly.sh [TARGET...]    targets of make; without any: ratios gpu-steps differential pretrained-check recipes-check goldens web-check race fuzz drills soak
+#   scripts/nightly.sh [TARGET...]    targets of make; without any: ratios gpu-steps differential pretrained-check recipes-check goldens web-check race fuzz sequences drills soak
 #
-# FUZZTIME= and MINUTES= shorten it. What each says is kept in build/nightly/.
+# FUZZTIME=, SEQUENCES= and MINUTES= shorten it. What each says is kept in build/nightly/.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 
-if [ $# = 0 ]; then set -- ratios gpu-steps differential pretrained-check recipes-check goldens web-check race fuzz drills soak; fi
+if [ $# = 0 ]; then set -- ratios gpu-steps differential pretrained-check recipes-check goldens web-check race fuzz sequences drills soak; fi
 logs=build/nightly
 mkdir -p $logs
 page=$(mktemp build/.nightly-XXXXXX)
@@ -17,7 +17,7 @@ failed=0
 {
 	echo "# Results of make nightly"
 	echo
-	echo "Written by \`make nightly${TLS:+ TLS=$TLS}${FUZZTIME:+ FUZZTIME=$FUZZTIME}${MINUTES:+ MINUTES=$MINUTES}\` on $(date -u +%F), at commit $(git rev-parse --short HEAD), on $(nproc) cores."
+	echo "Written by \`make nightly${TLS:+ TLS=$TLS}${FUZZTIME:+ FUZZTIME=$FUZZTIME}${SEQUENCES:+ SEQUENCES=$SEQUENCES}${MINUTES:+ MINUTES=$MINUTES}\` on $(date -u +%F), at commit $(git rev-parse --short HEAD), on $(nproc) cores."
 	echo
 	echo "| target | minutes | result |"
 	echo "|---|---|---|"

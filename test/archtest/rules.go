@@ -138,6 +138,7 @@ func packageRules() []rule {
 		{"test/testutil", []string{"internal/port", "metrics"}, nil, "tests of most packages import it, so it imports next to none"},
 		{"test/testjob", []string{"data/...", "job", "ops/pixel"}, nil, "the tests of workers import it, so it imports no worker"},
 		{"test/archtest", nil, nil, "nothing depends on the rules"},
+		{"test/sequences", nil, nil, "it has only tests"},
 		{"test/browser", nil, []string{"github.com/chromedp/..."}, "tests look at any page with it, so it knows none"},
 		{"test/shared", nil, nil, "it finds test material and nothing else"},
 		{"test/pretendgpu", nil, nil, "it gives any program GPUs, so it knows none"},

@@ -1,0 +1,211 @@
+package sequences
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"mp/coordinator/server"
+	"mp/internal/glob"
+	"mp/localcluster"
+)
+
+// cluster is a coordinator and its workers, as child processes.
+type cluster struct {
+	*shell
+	dir           string
+	address, nats string // of the coordinator; reserved, so that they stay the same after a restart
+	coordinator   *localcluster.Process
+	workers       [maxWorkers]*worker // by slot; nil: none
+	started       int                 // workers so far
+}
+
+type worker struct {
+	*localcluster.Process
+	cache string
+}
+
+func (c *cluster) path(elements ...string) string {
+	return filepath.Join(c.dir, filepath.Join(elements...))
+}
+
+// client completes the arguments of a client command.
+func (c *cluster) client(args ...string) []string {
+	return append(args, "--coordinator="+c.address, "--wait="+patience.String(), "--json")
+}
+
+// listJobs returns the jobs by ID.
+func (c *cluster) listJobs() (map[string]server.JobInfo, error) {
+	var list struct{ Jobs []server.JobInfo }
+	err := query(c.client("jobs")...).decode(&list)
+	jobs := map[string]server.JobInfo{}
+	for _, j := range list.Jobs {
+		jobs[j.ID] = j
+	}
+	return jobs, err
+}
+
+func (c *cluster) start(name string, env []string, args ...string) (*localcluster.Process, error) {
+	c.note("mp %s &  # %s", strings.Join(args, " "), name)
+	return localcluster.StartProcess(localcluster.ProcessConfig{Name: name, Program: program(), Args: args, Env: env, Log: c.path(name + ".log")})
+}
+
+// stop signals a process and waits until it has exited.
+func (c *cluster) stop(p *localcluster.Process, kill bool) error {
+	signal, name := syscall.SIGTERM, "TERM"
+	if kill {
+		signal, name = syscall.SIGKILL, "KILL"
+	}
+	c.note("kill -%s $%s; wait $%[2]s", name, p.Name)
+	p.Signal(signal)
+	select {
+	case <-p.Done:
+		return nil
+	case <-time.After(*patience):
+		return fmt.Errorf("%s does not exit after SIG%s", p.Name, name)
+	}
+}
+
+func (c *cluster) startCoordinator() (err error) {
+	c.coordinator, err = c.start("coordinator", nil, "coordinator", "--listen="+c.address, "--nats-listen="+c.nats, "--http=none",
+		"--data-dir="+c.path("coordinator"), "--runs="+c.path("runs"), "--expect-workers=1", "--fail-after="+failAfter.String())
+	if err != nil {
+		return err
+	}
+	return c.poll("the coordinator to listen", func() (bool, error) {
+		lines := localcluster.LastLines(c.coordinator.Log, 100)
+		return slices.ContainsFunc(lines, func(line string) bool { return strings.Contains(line, "listening on") }), nil
+	})
+}
+
+// startWorker starts a worker with an empty cache. It has no supervisor, so that a crash fails the test.
+func (c *cluster) startWorker(slot int, data string) error {
+	c.started++
+	name := fmt.Sprint("worker", c.started)
+	w := &worker{cache: c.path(name + "-cache")}
+	args := []string{"worker", "--coordinator=" + c.address, "--name=" + name, "--restart=false", "--threads=1", "--cache=" + w.cache, "--scratch=" + c.path(name+"-scratch")}
+	if c.gpuEnv != nil {
+		args = append(args, fmt.Sprint("--gpu=", slot), "--allreduce=ring")
+	} else {
+		args = append(args, "--cpu", fmt.Sprint("--slot=", slot))
+	}
+	if data != "" {
+		args = append(args, "--data="+data)
+	}
+	var err error
+	if w.Process, err = c.start(name, c.gpuEnv, args...); err == nil {
+		c.workers[slot] = w
+	}
+	return err
+}
+
+// killAndRestart kills a worker and starts it again with the same cache, as its supervisor would.
+func (c *cluster) killAndRestart(w *worker) error {
+	if err := c.stop(w.Process, true); err != nil {
+		return err
+	}
+	p, err := c.start(w.Name, c.gpuEnv, w.Args...)
+	if err == nil {
+		w.Process = p
+	}
+	return err
+}
+
+// damage inverts a byte of every training pack in a worker's cache, or deletes the pack if offset is negative.
+func (c *cluster) damage(w *worker, offset float64) error {
+	packs, err := glob.In(w.cache, "*/train*.pack")
+	for _, path := range packs {
+		if offset < 0 {
+			c.note("rm %s", path)
+			err = os.Remove(path)
+		} else {
+			err = c.invertByte(path, offset)
+		}
+		if err != nil && !errors.Is(err, os.ErrNotExist) { // the worker may have discarded it after earlier damage
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *cluster) invertByte(path string, offset float64) error {
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	b, at := make([]byte, 1), int64(offset*float64(info.Size()))
+	if _, err := f.ReadAt(b, at); err != nil {
+		return err
+	}
+	c.note(`printf '\x%02x' | dd of=%s bs=1 seek=%d conv=notrunc`, ^b[0], path, at)
+	_, err = f.WriteAt([]byte{^b[0]}, at)
+	return err
+}
+
+func (c *cluster) processes() (all []*localcluster.Process) {
+	if c.coordinator != nil {
+		all = append(all, c.coordinator)
+	}
+	for _, w := range c.workers {
+		if w != nil {
+			all = append(all, w.Process)
+		}
+	}
+	return all
+}
+
+// checkProcesses returns an error if a process has exited by itself.
+func (c *cluster) checkProcesses() error {
+	for _, p := range c.processes() {
+		select {
+		case <-p.Done:
+			return fmt.Errorf("%s exited by itself: %s", p.Name, p.Cause)
+		default:
+		}
+	}
+	return nil
+}
+
+// poll calls done until it returns true or an error, a process exits, or patience is over.
+func (c *cluster) poll(what string, done func() (bool, error)) error {
+	tick := time.NewTicker(5 * time.Millisecond)
+	defer tick.Stop()
+	for deadline := time.Now().Add(*patience); ; <-tick.C {
+		if err := c.checkProcesses(); err != nil {
+			return err
+		}
+		if ok, err := done(); ok || err != nil {
+			return err
+		}
+		if time.Now().After(deadline) {
+			return fmt.Errorf("waited %s for %s", *patience, what)
+		}
+	}
+}
+
+// close kills all processes.
+func (c *cluster) close() {
+	for _, p := range c.processes() {
+		p.Signal(syscall.SIGKILL)
+		<-p.Done
+	}
+}
+
+// logTails returns the last lines that each running process logged.
+func (c *cluster) logTails() string {
+	var text strings.Builder
+	for _, p := range c.processes() {
+		fmt.Fprintf(&text, "%s.log:\n    %s\n", p.Name, strings.Join(localcluster.LastLines(p.Log, 15), "\n    "))
+	}
+	return text.String()
+}

@@ -1,0 +1,12 @@
+// Package sequences is a model-based test of a cluster. A seed determines a sequence of mp commands and faults, which runs on a coordinator
+// and workers with two tiny datasets. Clients run in the test's process; the coordinator and the workers are child processes, because
+// sequences kill them. Three invariants are checked:
+//
+//  1. A finished job has the weights that mp train computes from its options and dataset, and it verifies.
+//  2. No command changes a file of another run, or moves a run back.
+//  3. Every job ends, once the remedy that its stated reason names is applied.
+//
+// A seed fixes the operations but not their timing, so the model accepts every outcome that a race permits.
+//
+// The package has only tests. Start reading at TestSequences, then at draw and execute.
+package sequences

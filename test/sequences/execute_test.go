@@ -1,0 +1,138 @@
+package sequences
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// execution is a sequence in progress: the real cluster, and the model of what it must contain.
+type execution struct {
+	*cluster
+	oracle *oracle
+
+	jobs    map[int]modelJob            // those in the cluster, by the number of their submission
+	backups map[string]map[int]modelJob // jobs by backup file
+	copies  map[string]userRun          // by directory name
+	guard   fileGuard
+}
+
+// modelJob is what a job must be.
+type modelJob struct {
+	submission operation // that created it
+	id         string
+	options    options
+	cancelled  bool // it may be: the cancellation may have come after its end
+	restored   bool // from a backup
+	filesLost  bool // its directory was deleted after the backup, which has no files of jobs that had ended
+}
+
+// execute runs the operations, checking the invariants after each, and then finishes and verifies all jobs.
+func (x *execution) execute(operations []operation) error {
+	if err := x.startCoordinator(); err != nil {
+		return err
+	}
+	for _, op := range operations {
+		if err := x.apply(op); err != nil {
+			return fmt.Errorf("%s: %w", op.action, err)
+		}
+		if err := x.check(); err != nil {
+			return fmt.Errorf("after %q: %w", op.action, err)
+		}
+	}
+	numbers := slices.Sorted(maps.Keys(x.jobs))
+	for _, n := range numbers {
+		if err := x.await(x.jobs[n], awaitEnd); err != nil {
+			return err
+		}
+	}
+	if err := x.check(); err != nil {
+		return err
+	}
+	for _, n := range numbers {
+		if err := x.verify(x.jobs[n]); err != nil {
+			return err
+		}
+	}
+	return x.check()
+}
+
+func (x *execution) apply(op operation) error {
+	switch op.action {
+	case submitFlags, submitJobFile, submitResume:
+		return x.submit(op)
+	case trainLocally:
+		return x.trainLocally(op)
+	case resumeLocally:
+		return x.resumeLocally(op.dir)
+	case backUp:
+		return x.backUp(op.backup)
+	case restore:
+		return x.restore(op)
+	case wipe:
+		return x.wipe(op)
+	case restart:
+		return x.restart(op)
+	case addWorker, killWorker, replaceWorker, damageCache:
+		return x.applyToWorker(op)
+	}
+	j, exists := x.jobs[op.job]
+	if !exists {
+		return nil
+	}
+	switch op.action {
+	case awaitSave, awaitEnd:
+		return x.await(j, op.action)
+	case removeJob:
+		return x.remove(j)
+	case fetchJob:
+		return x.fetch(j, op.dir)
+	default:
+		return x.steer(j, op.action)
+	}
+}
+
+func (x *execution) applyToWorker(op operation) error {
+	w, data := x.workers[op.worker], ""
+	if op.data != "" {
+		data = x.oracle.dataset(op.data)
+	}
+	switch {
+	case w == nil && op.action == addWorker:
+		return x.startWorker(op.worker, data)
+	case w == nil, op.action == addWorker:
+		return nil
+	case op.action == killWorker:
+		return x.killAndRestart(w)
+	case op.action == damageCache:
+		return x.damage(w, op.offset)
+	}
+	if err := x.stop(w.Process, false); err != nil {
+		return err
+	}
+	return x.startWorker(op.worker, data)
+}
+
+// check compares the cluster's jobs and all run directories with the model.
+func (x *execution) check() error {
+	if err := x.checkProcesses(); err != nil {
+		return err
+	}
+	listed, err := x.listJobs()
+	if err != nil {
+		return err
+	}
+	if len(listed) != len(x.jobs) {
+		return fmt.Errorf("the cluster has the jobs %v, want %d jobs", slices.Sorted(maps.Keys(listed)), len(x.jobs))
+	}
+	for _, j := range x.jobs {
+		info, exists := listed[j.id]
+		if !exists {
+			return fmt.Errorf("%s has disappeared", j.id)
+		}
+		if err := x.checkResult(j, info); err != nil {
+			return err
+		}
+	}
+	return x.checkFiles(listed)
+}

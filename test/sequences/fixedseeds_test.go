@@ -1,0 +1,116 @@
+package sequences
+
+import (
+	"maps"
+	"slices"
+	"testing"
+)
+
+// fixedSeeds are those of make test. Between them they have every situation.
+var fixedSeeds = []uint64{196483, 3450, 100, 3646, 4082, 4800, 8565}
+
+// step is an operation of a drawn sequence in its context.
+type step struct {
+	operation
+	before plan
+	gpu    bool
+	later  []operation
+}
+
+// situations are steps in which a name or an address is reused for something else. Each has caused a wrong result with exit code 0.
+var situations = map[string]func(step) bool{
+	"a new job-1 on a worker that has the state of the wiped one": func(s step) bool {
+		if s.action != wipe || len(s.before.jobs) != 1 || len(s.later) == 0 {
+			return false
+		}
+		old, next := s.before.jobs[0], s.later[0]
+		return old.number == 1 && old.stage == saved && next.action == submitFlags && next.options.dataset != old.options.dataset && runsToItsEnd(next, s.later[1:])
+	},
+	// The fault needed a pack that is mapped at the address of an earlier one, so the worker gets two chances.
+	"a GPU worker that changes its dataset twice": func(s step) bool {
+		jobs := s.before.jobs
+		if !s.gpu || !s.createsJob(submitFlags) || len(jobs) < 2 || !slices.Equal(s.before.workers, []string{""}) {
+			return false
+		}
+		first, second := jobs[len(jobs)-2], jobs[len(jobs)-1]
+		alternates := first.options.dataset != second.options.dataset && second.options.dataset != s.options.dataset
+		return first.stage == finished && second.stage == finished && alternates
+	},
+	"a key with other options": func(s step) bool {
+		conflicts := func(j plannedJob) bool { return j.key == s.key && j.options != s.options }
+		return s.action == submitFlags && s.key != "" && slices.ContainsFunc(s.before.jobs, conflicts)
+	},
+	"a job file whose dataset no worker has":    func(s step) bool { return s.createsJob(submitJobFile) && s.workersHaveOtherDataset() },
+	"a resumed run whose dataset no worker has": func(s step) bool { return s.createsJob(submitResume) && s.workersHaveOtherDataset() },
+	"a fetch into another run": func(s step) bool {
+		hasOtherRun := func(d plannedDir) bool { return d.name == s.dir && d.job != s.job && d.stage == finished }
+		return s.action == fetchJob && slices.ContainsFunc(s.before.dirs, hasOtherRun)
+	},
+	"a restore over a run that has finished since": func(s step) bool {
+		if s.action != restore || s.loseRuns {
+			return false
+		}
+		backup := s.before.backups[slices.IndexFunc(s.before.backups, func(b plannedBackup) bool { return b.file == s.backup })]
+		return slices.ContainsFunc(backup.jobs, func(then plannedJob) bool {
+			hasFinished := func(now plannedJob) bool { return now.number == then.number && now.stage == finished }
+			return then.stage == saved && then.paused && slices.ContainsFunc(s.before.jobs, hasFinished)
+		})
+	},
+}
+
+// createsJob reports whether the step submits a new job by this route, which then runs to its end.
+func (s step) createsJob(route action) bool {
+	keyIsTaken := s.key != "" && slices.ContainsFunc(s.before.jobs, func(j plannedJob) bool { return j.key == s.key })
+	return s.action == route && !keyIsTaken && runsToItsEnd(s.operation, s.later)
+}
+
+func (s step) workersHaveOtherDataset() bool {
+	return !slices.Contains(s.before.workers, "") && !slices.Contains(s.before.workers, s.options.dataset)
+}
+
+// runsToItsEnd reports whether a submitted job ends before a later operation discards it or changes the workers.
+func runsToItsEnd(submission operation, later []operation) bool {
+	for _, op := range later {
+		switch {
+		case op.action == awaitEnd && op.job == submission.job:
+			return true
+		case op.action == cancelJob && op.job == submission.job, slices.Contains([]action{wipe, restore, addWorker, killWorker, replaceWorker}, op.action):
+			return false
+		}
+	}
+	return true
+}
+
+// situationsOf returns the names of the situations in a seed's sequence.
+func situationsOf(seed uint64) map[string]bool {
+	s, plans := draw(seed)
+	found := map[string]bool{}
+	for i, op := range s.operations {
+		for name, matches := range situations {
+			if matches(step{op, plans[i], s.gpu, s.operations[i+1:]}) {
+				found[name] = true
+			}
+		}
+	}
+	return found
+}
+
+// A change to the generator changes the sequences of all seeds.
+func TestFixedSeedsHaveEverySituation(t *testing.T) {
+	covered := map[string]bool{}
+	for _, seed := range fixedSeeds {
+		maps.Copy(covered, situationsOf(seed))
+	}
+	for name := range situations {
+		if covered[name] {
+			continue
+		}
+		var candidates []uint64
+		for seed := uint64(1); seed <= 10_000 && len(candidates) < 5; seed++ {
+			if situationsOf(seed)[name] {
+				candidates = append(candidates, seed)
+			}
+		}
+		t.Errorf("no fixed seed has %s; add one of %v", name, candidates)
+	}
+}

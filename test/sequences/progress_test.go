@@ -1,0 +1,57 @@
+package sequences
+
+import (
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"mp/coordinator/server"
+)
+
+// This file checks invariant 3: every job ends, once the remedy that its stated reason names is applied.
+
+// listEvery is the interval between two listings of the jobs during a wait. Checkpoints are noticed sooner, from their pointer.
+const listEvery = 50 * time.Millisecond
+
+var jobIDs = regexp.MustCompile(`job-\d+`)
+
+// await waits until a job has ended or, for awaitSave, has a checkpoint. It does nothing for the job but what the cluster's output suggests.
+func (x *execution) await(j modelJob, until action) error {
+	x.note("# %s of %s", until, j.id)
+	var info server.JobInfo
+	var listedAt time.Time
+	reached := func() bool {
+		hasCheckpoint := info.Directory != "" && savedUpdate(x.path("runs", info.Directory)) > 0
+		return info.Ended != nil || until == awaitSave && hasCheckpoint
+	}
+	err := x.poll(j.id, func() (bool, error) {
+		if reached() || time.Since(listedAt) < listEvery {
+			return reached(), nil
+		}
+		listed, err := x.listJobs()
+		if info, listedAt = listed[j.id], time.Now(); err != nil || reached() {
+			return true, err
+		}
+		return false, x.applyRemedy(info, listed)
+	})
+	if err != nil {
+		return fmt.Errorf("%w\n%s is %s at update %d; reason: %q; waiting: %q", err, j.id, info.State, info.Update, info.Reason, info.Waiting)
+	}
+	return nil
+}
+
+// applyRemedy resumes a paused job and the paused jobs that it waits for, and starts a worker if it waits for one and none is running.
+func (x *execution) applyRemedy(info server.JobInfo, listed map[string]server.JobInfo) error {
+	for _, j := range x.jobs {
+		blocks := j.id == info.ID || slices.Contains(jobIDs.FindAllString(info.Waiting, -1), j.id)
+		if blocks && listed[j.id].State == "paused" {
+			return x.steer(j, resumeJob)
+		}
+	}
+	if strings.Contains(info.Waiting, "mp worker") && x.workers == [maxWorkers]*worker{} {
+		return x.startWorker(0, "")
+	}
+	return nil
+}

@@ -1,0 +1,62 @@
+package sequences
+
+import (
+	"fmt"
+
+	"mp/coordinator/server"
+	"mp/report"
+)
+
+// This file checks invariant 1: a finished job has the weights of mp train, and it verifies.
+
+func (x *execution) checkResult(j modelJob, info server.JobInfo) error {
+	switch {
+	case info.State == "failed", info.State == "cancelled" && !j.cancelled:
+		return fmt.Errorf("%s is %s: %s", j.id, info.State, info.Reason)
+	case info.State != "done":
+		return nil
+	case info.Outcome == nil:
+		return fmt.Errorf("%s is done without a result", j.id)
+	}
+	return x.checkWeights(j.id, j.options, info.Outcome.SHA256, info.Outcome.OptimizerSHA256)
+}
+
+// checkWeights compares the digests of a finished run with the oracle's.
+func (x *execution) checkWeights(name string, opts options, weights, optimizer string) error {
+	want, err := x.oracle.result(opts, x.gpuEnv)
+	if err != nil {
+		return fmt.Errorf("train the reference run: %w", err)
+	}
+	if weights != want.SHA256 || optimizer != want.OptimizerSHA256 {
+		return fmt.Errorf("%s has the weights %.12s and optimizer state %.12s, but mp train with %+v computes %.12s and %.12s",
+			name, weights, optimizer, opts, want.SHA256, want.OptimizerSHA256)
+	}
+	return nil
+}
+
+// verify fetches a job that is done, compares its checkpoint with its result, and replays it.
+func (x *execution) verify(j modelJob) error {
+	listed, err := x.listJobs()
+	if err != nil || listed[j.id].State != "done" || j.filesLost {
+		return err
+	}
+	dir := x.path("verified", j.id)
+	if err := x.run(x.client("jobs", "fetch", j.id, "--out", dir)...).succeeded(); err != nil {
+		return err
+	}
+	var saved struct{ SHA256 string }
+	if err := query("checkpoint", "show", dir, "--json").decode(&saved); err != nil {
+		return err
+	}
+	if want := listed[j.id].Outcome.SHA256; saved.SHA256 != want {
+		return fmt.Errorf("the last checkpoint of %s has the weights %.12s, its result %.12s", j.id, saved.SHA256, want)
+	}
+	var verdict report.Verdict
+	if err := x.compute("verify", dir, "--all", x.oneWorkerFlag(), "--json").decode(&verdict); err != nil {
+		return err
+	}
+	if !verdict.Holds {
+		return fmt.Errorf("%s does not verify: %+v", j.id, verdict)
+	}
+	return nil
+}

@@ -1,0 +1,123 @@
+package sequences
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"mp/cmd"
+	"mp/test/pretendgpu"
+	"mp/test/testutil"
+)
+
+var (
+	first     = flag.Uint64("seed", 0, "the first seed to run; 0 runs the fixed seeds")
+	count     = flag.Uint64("seeds", 1, "how many consecutive seeds to run, from -seed")
+	shrinking = flag.Bool("shrink", false, "remove operations from a failing sequence as long as it still fails")
+	keep      = flag.String("keep", "", "an existing directory in which to keep the files of failing sequences")
+	patience  = flag.Duration("patience", 3*time.Minute, "how long to wait for a job or a process before the sequence fails")
+	failAfter = flag.Duration("fail-after", time.Second, "the coordinator's --fail-after")
+)
+
+// asMP makes the test binary act as mp. The processes that it starts inherit the variable.
+const asMP = "SEQUENCES_TEST_AS_MP"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(asMP) != "" {
+		os.Exit(cmd.Main(os.Args[1:], os.Stdout, os.Stderr))
+	}
+	testutil.WithoutAWS()
+	if err := os.Setenv(asMP, "1"); err != nil {
+		panic(err)
+	}
+	// cmd.Main handles these signals while it runs, so they would interrupt only one command. The child processes die with this one.
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
+	go func() {
+		<-signals
+		os.Exit(1)
+	}()
+	os.Exit(m.Run())
+}
+
+func TestSequences(t *testing.T) {
+	o, err := newOracle(t.TempDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, seed := range chosenSeeds() {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
+			s, _ := draw(seed)
+			failure := runSequence(t, o, s)
+			if failure == "" {
+				return
+			}
+			t.Errorf("%s\nTo run it again: go test ./test/sequences -run TestSequences -seed %d [-shrink] [-keep DIR]", failure, seed)
+			if *shrinking {
+				shrink(s, func(shorter sequence) bool {
+					again := runSequence(t, o, shorter)
+					if again != "" {
+						failure = again
+					}
+					return again != ""
+				})
+				t.Errorf("The shortest failing sequence:\n%s", failure)
+			}
+		})
+	}
+}
+
+func chosenSeeds() (seeds []uint64) {
+	if *first == 0 {
+		return fixedSeeds
+	}
+	for i := range *count {
+		seeds = append(seeds, *first+i)
+	}
+	return seeds
+}
+
+// runSequence runs a sequence on a new cluster. It returns the violation with the commands that led to it, or "".
+func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
+	c := &cluster{shell: &shell{}, dir: t.TempDir(), address: testutil.FreeAddress(t), nats: testutil.FreeAddress(t)}
+	if s.gpu {
+		c.gpuEnv = pretendgpu.Environ(t, "../../build/pretend", fmt.Sprint("PRETEND_GPUS=", maxWorkers))
+	}
+	x := &execution{cluster: c, oracle: o, jobs: map[int]modelJob{}, backups: map[string]map[int]modelJob{}, copies: map[string]userRun{}, guard: fileGuard{}}
+	err := func() error {
+		defer c.close()
+		return x.execute(s.operations)
+	}()
+	if err == nil {
+		return ""
+	}
+	failure = fmt.Sprintf("%v\n\nCommands:\n    %s\n\n%s", err, strings.Join(c.transcript, "\n    "), c.logTails())
+	failure = strings.NewReplacer(c.dir+"/", "", o.dir+"/", "", " --coordinator="+c.address, "", " --wait="+patience.String()+" --json", "").Replace(failure)
+	if *keep != "" {
+		kept, err := os.MkdirTemp(*keep, strings.ReplaceAll(t.Name(), "/", "-")+"-")
+		if err == nil {
+			err = os.CopyFS(kept, os.DirFS(c.dir))
+		}
+		if err != nil {
+			t.Error(err)
+		}
+		failure += "Its files are in " + kept
+	}
+	return failure
+}
+
+// shrink removes each operation in turn, the last one first, and keeps the removal if the sequence still fails.
+func shrink(s sequence, fails func(sequence) bool) {
+	for i := len(s.operations) - 1; i >= 0; i-- {
+		if shorter := (sequence{s.gpu, slices.Delete(slices.Clone(s.operations), i, i+1)}); fails(shorter) {
+			s = shorter
+		}
+	}
+}
