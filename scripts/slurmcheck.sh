@@ -116,7 +116,7 @@ dies() { # dies NODE
 	kill -9 "$(cat "$dir/$1.pid")"
 	# shellcheck disable=SC2013 # PIDs contain no spaces
 	for pid in $(grep -lsz "^SLURMD_NODENAME=$1$" /proc/[0-9]*/environ | cut -d/ -f3); do
-		parent=$(ps -o ppid= -p "$pid" 2>/dev/null || :)
+		parent=$(ps -o ppid= -p "$pid" 2>/dev/null | tr -d " " || :) # ps pads short PIDs, and rejects padded ones
 		case $(ps -o args= -p "${parent:-0}" 2>/dev/null) in slurmstepd*) all="$all $parent" ;; esac
 		all="$all $pid"
 	done
