@@ -48,10 +48,10 @@ func TestEveryOperationHasACase(t *testing.T) {
 		cases = append(cases, strings.Fields(o.name)...)
 	}
 	// Memory and scopes; what the other groups and the gradients of all cases go through.
-	other := strings.Fields("Adopt Child Close Device Drop Err Fail Item Leaf Like NoGrad Record Release Run Share Tidy To ToDevice Wrap Zeros " +
+	other := strings.Fields("Adopt Child Close Device Drop Err Fail FreeConstants FreeResident Resident Item Leaf Like NoGrad Record Release Run Share Tidy To ToDevice Wrap Zeros " +
 		"Grad GradInto GradIntoBeside Pullback Jacobian Gather Update BeginExponents BeginIntegers Tally FixedSum ReadLater " +
 		"Records CopyLocked Return Returned StartClock TF32 LibraryConv2d " +
-		"CopyUp Keys GatherOrdered Replay Capture ViewAs") // which training on a GPU, and Conv2d there, go through
+		"CopyUp Keys GatherOrdered GatherResident Replay Capture ViewAs") // which training on a GPU, and Conv2d there, go through
 	all := reflect.TypeFor[*ops.Scope]()
 	for i := range all.NumMethod() {
 		name := all.Method(i).Name
