@@ -20,7 +20,9 @@ LOCAL = "--http none --fail-after 60s"
 TIMEOUT = 600  # seconds for one command or wait
 
 # Keys whose values depend on the clock, the machine's load, the build or chance. Their presence is still compared.
-VOLATILE = re.compile(r"seconds|per_second|^(time|submitted|started|ended|changed|version|uid|job_uid|goodput|data_wait|memory_bytes|bytes|origin|view|previous)$")
+VOLATILE = re.compile(
+    r"seconds|per_second|^(time|submitted|started|ended|changed|version|uid|job_uid|goodput|data_wait|memory_bytes|bytes|origin|view|previous)$"
+)
 RUN_TIME = re.compile(r"\d{8}-\d{6}")
 # Events that every execution of a job has, with the same values.
 DETERMINISTIC = ("start", "step", "epoch", "validation", "state")
@@ -174,9 +176,9 @@ def observe_training(build: Build) -> None:
     first = build.train("first epoch", f"data {SMALL} --model simplenet --epochs 1 --workers 1 --name resumed")
     shutil.copytree(build.directory / first, build.directory / "handed-over/run")
     build.train("resumed", f"--resume {first} --epochs 2 --workers 1")
-    build.record_json("evaluate", f"evaluate data --checkpoint {natural} --cpu --threads 1")
-    build.record_json("predict", f"predict folders/a/0.jpg --checkpoint {natural} --cpu --threads 1")
-    build.record_json("attack", f"attack data --checkpoint {natural} --cpu --threads 1 --attack fgsm,pgd --eps 2/255")
+    build.record_json("evaluate", f"evaluate data --checkpoint {natural} --device cpu --threads 1")
+    build.record_json("predict", f"predict folders/a/0.jpg --checkpoint {natural} --device cpu --threads 1")
+    build.record_json("attack", f"attack data --checkpoint {natural} --device cpu --threads 1 --attack fgsm,pgd --eps 2/255")
     build.record_json("verify", f"verify {natural} --workers 1")
 
 
