@@ -119,6 +119,9 @@ func (c *cluster) killAndRestart(w *worker) error {
 // damage inverts a byte of every training pack in a worker's cache, or deletes the pack if offset is negative.
 func (c *cluster) damage(w *worker, offset float64) error {
 	packs, err := glob.In(w.cache, "*/train*.pack")
+	if err != nil {
+		return err
+	}
 	for _, path := range packs {
 		if offset < 0 {
 			c.note("rm %s", path)
