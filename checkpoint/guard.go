@@ -13,8 +13,8 @@ import (
 	"mp/internal/badinput"
 )
 
-// This file guards run directories. Whoever writes a run's checkpoints, logs or job file checks three things with it: the directory
-// belongs to the same run, no other process is writing to it, and it does not hold a newer state.
+// This file guards run directories. Before a run is written, it checks that the directory belongs to the same run, has no other writer,
+// and does not hold a newer state.
 
 // Errors of the guard. Nothing was changed.
 var (
