@@ -311,6 +311,7 @@ gpu-steps: gpu-pretend venv
 	@mkdir -p $(BUILD)/networks
 	$(BUILD)/venv/bin/python test/pretendgpu/testdata/networks.py $(BUILD)/networks
 	STEPS_TABLE=$(BUILD)/networks go test -count=1 -timeout 60m -v -run 'SteadySteps|NCCL|Yield|WrongKernel|ActivationTraffic|SharedMuon' ./test/pretendgpu
+	STEPS_TABLE=1 go test -count=1 -timeout 30m -parallel 8 -v -run 'Hung' ./test/pretendgpu
 
 web-check: libs
 	@scripts/testtools.sh chromium

@@ -45,6 +45,7 @@ type Process struct {
 	OutOfMemory bool
 	KilledBy    syscall.Signal // 0 if it exited normally
 	uptime      time.Duration
+	stuckCall   string // set by a Supervisor if the process exited because this call missed its deadline
 
 	handle *os.Process
 }
@@ -116,7 +117,7 @@ func (p *Process) exitReason() string {
 	if p.OutOfMemory {
 		return "out of memory (killed by the kernel)"
 	}
-	return p.Cause
+	return cmp.Or(p.stuckCall, p.Cause)
 }
 
 // Signal sends s to the child. It does nothing if the child has exited.

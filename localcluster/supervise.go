@@ -97,7 +97,8 @@ type Supervisor struct {
 	// Joined reports whether the child that has just exited had joined a cluster. After a failure
 	// other than ExitBadInput, such a child is restarted with the initial backoff, because the
 	// coordinator quarantines a bad device and fails a bad job. A child that exits with an error
-	// before its first join is not restarted. If Joined is nil, only exit codes and uptimes count.
+	// before its first join is not restarted, unless it gave up a fast path. If Joined is nil, only
+	// exit codes and uptimes count.
 	Joined func() bool
 
 	mu      sync.Mutex
@@ -154,10 +155,13 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 		}
 		var decision Decision
 		p.OutOfMemory = p.KilledBy == syscall.SIGKILL && kills() > before
+		p.stuckCall = fastpath.TakeStuckCall(journal)
 		switch {
 		case s.Joined != nil && s.Joined():
 			joined, policy = true, RestartPolicy{}
 			decision = policy.OnExit(p.Code, 0)
+		case p.stuckCall != "": // cannot recur, because the next process does without that fast path
+			decision = Decision{Restart: true, Backoff: InitialBackoff}
 		case s.Joined != nil && !joined && (p.Code == ExitFailed || p.Code == ExitBadInput):
 			return p, true, nil
 		case p.OutOfMemory:

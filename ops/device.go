@@ -28,8 +28,8 @@ type DeviceConfig struct {
 	LibDir        string // directory of libtorch_cuda.so; needed only for a GPU
 	CustomCUDALib string // path of the custom CUDA library libmpcuda.so; empty: use only ATen operations
 
-	// FastPaths is a worker's journal, which outlives its process. If it is nil, the device has a
-	// new one, and never asks for a restart.
+	// FastPaths is the journal of fast paths; nil means a new one. The device asks for a restart only
+	// if the journal survives it.
 	FastPaths *fastpath.Journal
 }
 
@@ -47,7 +47,6 @@ type Device struct {
 	residents   sync.Map     // RecordsKey -> *residentRecords, the packs that are cached on the GPU
 	staged      sync.Map     // address of a staging buffer -> *C.mp_stage, its pending copy
 	emulateBF16 bool         // the CPU has no bfloat16 instructions, so matrix products run in float32
-	canRestart  bool         // see DeviceConfig.FastPaths
 
 	arithmetic string // describes the hardware that determines rounding
 	warning    string // a non-fatal problem with the device; may be empty
@@ -84,18 +83,16 @@ func OpenDevice(config DeviceConfig) (*Device, error) {
 	if config.Threads < 0 || config.GPU < CPU {
 		return nil, fmt.Errorf("open device: threads %d, GPU %d: both must not be negative", config.Threads, config.GPU)
 	}
-	canRestart := config.FastPaths != nil
-	if !canRestart {
+	if config.FastPaths == nil {
 		config.FastPaths = fastpath.New()
 	}
 	d := &Device{
-		config:     config,
-		work:       make(chan func()),
-		quit:       make(chan struct{}),
-		done:       make(chan struct{}),
-		graphs:     map[*Graph]bool{},
-		constants:  map[string]torch.Tensor{},
-		canRestart: canRestart,
+		config:    config,
+		work:      make(chan func()),
+		quit:      make(chan struct{}),
+		done:      make(chan struct{}),
+		graphs:    map[*Graph]bool{},
+		constants: map[string]torch.Tensor{},
 	}
 	d.threads.Store(int64(config.Threads))
 	started := make(chan error)

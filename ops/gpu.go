@@ -61,7 +61,7 @@ func (d *Device) tryKernels(driver Driver, message *[C.MP_ERR]C.char) {
 		d.DisableKernels(reason)
 		return
 	}
-	defer d.FastPaths().Enter(fastpath.Kernels, "the first kernel", 0)()
+	defer d.FastPaths().Enter(fastpath.Kernels, "the first of mp's CUDA kernels", fastpath.KernelDeadline)()
 	if err := statusError(C.mp_try_own_cuda(C.int(d.config.GPU), &message[0]), "try "+d.config.CustomCUDALib, message); err != nil {
 		d.DisableKernels(fmt.Sprintf("mp's own CUDA library does not run on this GPU, which makes steps slower: %v; %s", err, rebuildAdvice(driver.major)))
 	}

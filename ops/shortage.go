@@ -85,7 +85,7 @@ func (d *Device) checkAllocations(err error) error {
 	d.hasCaptured = len(d.graphs) > 0
 	switch {
 	case unreported <= 0:
-	case holdsMemory && d.canRestart:
+	case holdsMemory && d.FastPaths().SurvivesRestart():
 		d.disableForMemory(fastpath.Graphs)
 		d.disableForMemory(fastpath.Resident)
 		d.mustRestart = true

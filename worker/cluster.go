@@ -149,6 +149,12 @@ func (w *Worker) supervise(ctx context.Context, engineDone, sessionDone <-chan e
 	}
 }
 
+// ReportFailure tells the coordinator why this worker is about to exit, and blocks until it has
+// received that or ctx is done. It does not use the device. The worker must be in a cluster.
+func (w *Worker) ReportFailure(ctx context.Context, cause error) {
+	w.session.reportFailure(ctx, cause)
+}
+
 // drainTimeoutError returns Run's error after a drain timed out. saveErr is the last checkpoint's error, or nil.
 func (w *Worker) drainTimeoutError(saveErr error) error {
 	timeout := fmt.Errorf("no coordinator released this worker within %s", w.drainTimeout)

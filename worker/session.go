@@ -75,7 +75,7 @@ type session struct {
 	welcome        *mppb.Welcome                // the leader's reply to Hello on the last stream; its Pass is the worker's credential
 	disconnectedAt time.Time                    // when the last stream broke; zero while one is open
 	connected      chan struct{}                // closed while a stream is open
-	failed         bool                         // the worker is reporting its own failure
+	failure        error                        // set once the worker is reporting its own failure
 }
 
 func newSession(client *client.Client, hello *mppb.Hello, log *slog.Logger) *session {
@@ -107,9 +107,13 @@ func (s *session) updateStatus(change func(*mppb.Status)) {
 	}
 	s.statusUpdates++
 	s.mu.Unlock()
-	if now == before {
-		return
+	if now != before {
+		s.wakeSender()
 	}
+}
+
+// wakeSender makes the stream send the status without waiting for the next heartbeat.
+func (s *session) wakeSender() {
 	select {
 	case s.wake <- struct{}{}:
 	default:
@@ -172,12 +176,9 @@ func (s *session) waitForCoordinator(ctx context.Context) error {
 // has received it, which ends run, or ctx is canceled.
 func (s *session) reportFailure(ctx context.Context, cause error) {
 	s.mu.Lock()
-	s.failed = true
-	id := s.id
+	s.failure = cmp.Or(s.failure, cause)
 	s.mu.Unlock()
-	s.updateStatus(func(st *mppb.Status) {
-		st.Fault = &mppb.Fault{View: st.View, Suspect: id, Kind: "local", Text: cause.Error()}
-	})
+	s.wakeSender()
 	for {
 		select {
 		case _, open := <-s.views:
@@ -454,7 +455,10 @@ func (s *session) buildStatus(first bool) (message *mppb.FromWorker, last bool) 
 		out.Ledger = slices.SortedFunc(maps.Values(s.ledger), func(a, b *mppb.LedgerEntry) int { return cmp.Compare(b.Epoch, a.Epoch) })
 		out.Ledger = out.Ledger[:min(len(out.Ledger), maxLedgerEpochs)]
 	}
-	return &mppb.FromWorker{Message: &mppb.FromWorker_Status{Status: out}}, s.failed && out.Fault.GetKind() == "local"
+	if s.failure != nil { // It is kept apart from the status, which the engine may still change.
+		out.Fault = &mppb.Fault{View: out.View, Suspect: s.id, Kind: "local", Text: s.failure.Error()}
+	}
+	return &mppb.FromWorker{Message: &mppb.FromWorker_Status{Status: out}}, s.failure != nil
 }
 
 // handleMessage processes a message from the coordinator. An error ends the stream.

@@ -30,7 +30,7 @@ import (
 
 // Worker trains on one device. It gets its views from a coordinator (cluster.go) or is standalone
 // and has one fixed view (standalone.go); the weights are the same either way. Only Drain, Ready,
-// Alive, Facts and DialNATS are safe for concurrent use.
+// Alive, Facts, ReportFailure and DialNATS are safe for concurrent use.
 type Worker struct {
 	Config
 	// executes the views

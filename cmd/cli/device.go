@@ -15,6 +15,7 @@ import (
 	"mp/internal/fastpath"
 	"mp/internal/limits"
 	"mp/job"
+	"mp/localcluster"
 	"mp/ops"
 )
 
@@ -82,7 +83,22 @@ func Cores() int { return limits.Host.Cores() }
 // OpenDevice opens a device by name: "cpu" or a GPU index. If threads is 0, it uses all available
 // cores.
 func OpenDevice(name string, threads int) (*ops.Device, error) {
-	return OpenWorkerDevice(name, threads, nil)
+	return OpenWorkerDevice(name, threads, newUnsupervisedJournal())
+}
+
+// newUnsupervisedJournal returns the journal of fast paths of a command that nothing restarts. A
+// native call cannot be canceled, so one that is stuck ends the process with advice.
+func newUnsupervisedJournal() *fastpath.Journal {
+	journal := fastpath.New()
+	journal.OnStuck = func(p fastpath.Path, cause string) {
+		advice := "check the GPU with nvidia-smi, or use --device cpu"
+		if p == fastpath.Graphs {
+			advice = "run the command again with --cuda-graphs=false"
+		}
+		fmt.Fprintf(os.Stderr, "mp: %s: %s\n", cause, advice)
+		os.Exit(localcluster.ExitFailed)
+	}
+	return journal
 }
 
 // OpenWorkerDevice is OpenDevice with the journal of the fast paths that earlier processes gave up.
@@ -100,7 +116,7 @@ func OpenWorkerDevice(name string, threads int, journal *fastpath.Journal) (*ops
 
 // OpenUncheckedDevice is OpenDevice without the check that disables wrong kernels, so that mp doctor can report them.
 func OpenUncheckedDevice(name string, threads int) (*ops.Device, error) {
-	return openDevice(name, threads, nil)
+	return openDevice(name, threads, newUnsupervisedJournal())
 }
 
 func openDevice(name string, threads int, journal *fastpath.Journal) (*ops.Device, error) {

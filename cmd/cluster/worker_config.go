@@ -3,11 +3,14 @@ package cluster
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"slices"
 	"strconv"
+	"sync/atomic"
+	"time"
 
 	"mp/cmd/cli"
 	"mp/internal/fastpath"
@@ -53,7 +56,8 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if err := cli.SetNCCL(c.AllReduce.Remote); err != nil {
 		return err
 	}
-	if c.Device, err = cli.OpenWorkerDevice(device, o.threads, openJournal(e, c.Logger)); err != nil {
+	var node atomic.Pointer[worker.Worker]
+	if c.Device, err = cli.OpenWorkerDevice(device, o.threads, openJournal(e, c.Logger, &node)); err != nil {
 		return err
 	}
 	defer c.Device.Close()
@@ -62,16 +66,25 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	}
 	o.describeDevice(&c, device)
 	// With Scraped, the worker also keeps the monitor's /metrics up to date.
-	return service.Run(ctx, service.Config{Worker: c, NATSCreds: o.natsCreds, Monitor: m, Scraped: o.monitor != ""})
+	return service.Run(ctx, service.Config{Worker: c, NATSCreds: o.natsCreds, Monitor: m, Scraped: o.monitor != "", OnCreate: node.Store})
 }
 
+// stuckReportTimeout limits how long a stuck worker delays its exit for an unreachable coordinator.
+const stuckReportTimeout = 10 * time.Second
+
 // openJournal returns the journal of fast paths that the supervisor keeps. A native call that is stuck
-// ends the process at once, because an orderly shutdown would wait for the same GPU.
-func openJournal(e *cli.Env, log *slog.Logger) *fastpath.Journal {
+// ends the process at once, because an orderly shutdown would wait for the same GPU. If node is set by
+// then, it first tells the coordinator, which would otherwise take the worker for killed.
+func openJournal(e *cli.Env, log *slog.Logger, node *atomic.Pointer[worker.Worker]) *fastpath.Journal {
 	descriptor, _ := e.Lookup(fastpath.Variable)
 	journal := fastpath.Inherit(descriptor)
-	journal.OnStuck = func(reason string) {
-		log.Error(reason)
+	journal.OnStuck = func(p fastpath.Path, cause string) {
+		log.Error(cause, "disabled", p)
+		if w := node.Load(); w != nil {
+			ctx, cancel := context.WithTimeout(context.Background(), stuckReportTimeout)
+			w.ReportFailure(ctx, errors.New(cause))
+			cancel()
+		}
 		os.Exit(localcluster.ExitFailed)
 	}
 	return journal

@@ -32,6 +32,9 @@ func (p Path) String() string {
 	return [numPaths]string{"CUDA graphs", "the resident dataset", "NCCL", "mp's CUDA library", "cuDNN's preferred algorithm"}[p]
 }
 
+// KernelDeadline limits the first calls of Kernels. It allows for a driver that compiles them for a new GPU.
+const KernelDeadline = 5 * time.Minute
+
 const (
 	// maxCrashes is the number of deaths inside a path that disable it. A single one may be a preemption.
 	maxCrashes = 2
@@ -43,6 +46,7 @@ const (
 type record struct {
 	job   [sha256.Size]byte
 	paths [numPaths]pathRecord
+	stuck [256]byte // the call that ended the last process, padded with zeros
 }
 
 type pathRecord struct {
@@ -55,7 +59,9 @@ type pathRecord struct {
 type Journal struct {
 	// OnStuck is called when a call exceeds the deadline of Enter, and must end the process, because a
 	// blocked native call cannot be canceled. If it is nil there are no deadlines. Set it before first use.
-	OnStuck func(reason string)
+	OnStuck func(p Path, cause string)
+
+	inherited bool // a supervisor holds the record
 
 	mu     sync.Mutex
 	record *record
@@ -63,6 +69,10 @@ type Journal struct {
 
 // New returns a journal that lasts as long as this process.
 func New() *Journal { return &Journal{record: &record{}} }
+
+// SurvivesRestart reports whether a supervisor passes the journal to the next process. Otherwise a
+// restart would only repeat the fault.
+func (j *Journal) SurvivesRestart() bool { return j.inherited }
 
 // Enabled reports whether p may be used.
 func (j *Journal) Enabled(p Path) bool {
@@ -133,9 +143,9 @@ func (j *Journal) Enter(p Path, what string, deadline time.Duration) (leave func
 	var timer *time.Timer
 	if j.OnStuck != nil && deadline > 0 {
 		timer = time.AfterFunc(deadline, func() {
-			reason := fmt.Sprintf("%s did not return within %s, so the worker restarted without %s", what, deadline, p)
-			j.Disable(p, reason)
-			j.OnStuck(reason)
+			cause := fmt.Sprintf("%s did not return within %s", what, deadline)
+			j.recordStuck(p, cause)
+			j.OnStuck(p, cause)
 		})
 	}
 	return func() {
@@ -148,6 +158,16 @@ func (j *Journal) Enter(p Path, what string, deadline time.Duration) (leave func
 		if r.completed++; r.completed >= forgiveAfter {
 			r.crashes, r.completed = 0, 0
 		}
+	}
+}
+
+// recordStuck disables p, and leaves the first cause for the supervisor: see TakeStuckCall.
+func (j *Journal) recordStuck(p Path, cause string) {
+	j.Disable(p, fmt.Sprintf("%s, so the worker restarted without %s", cause, p))
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.record.stuck[0] == 0 {
+		copy(j.record.stuck[:], cause)
 	}
 }
 

@@ -26,7 +26,9 @@ func TestFallbackSurvivesRestartAndIsReportedOnce(t *testing.T) {
 	j.DisableForJob(Graphs, "a second reason")
 	j.Disable(NCCL, "wrong sums")
 
-	j = start()
+	if j = start(); !j.SurvivesRestart() {
+		t.Error("an inherited journal must survive a restart")
+	}
 	j.BeginJob("a")
 	if got := j.TakeReport(Graphs); j.Enabled(Graphs) || !j.Enabled(Resident) || got != "first" {
 		t.Errorf("after a restart: graphs enabled %v, report %q", j.Enabled(Graphs), got)
@@ -63,7 +65,7 @@ func TestOnlyRepeatedCrashesDisableAPath(t *testing.T) {
 func TestDeadlineDisablesAPath(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		j, stuck := New(), make(chan string, 2)
-		j.OnStuck = func(reason string) { stuck <- reason }
+		j.OnStuck = func(_ Path, cause string) { stuck <- cause }
 		j.Enter(Graphs, "a capture", time.Second)()
 		j.Enter(NCCL, "the abort", time.Minute)
 		if got := <-stuck; !strings.HasPrefix(got, "the abort did not return within 1m0s") || j.Enabled(NCCL) || !j.Enabled(Graphs) {
@@ -74,7 +76,7 @@ func TestDeadlineDisablesAPath(t *testing.T) {
 
 func TestInheritIgnoresOtherDescriptors(t *testing.T) {
 	for _, descriptor := range []string{"", "x", "0", "999"} {
-		if Inherit(descriptor).Disable(NCCL, "x"); !Inherit(descriptor).Enabled(NCCL) {
+		if Inherit(descriptor).Disable(NCCL, "x"); !Inherit(descriptor).Enabled(NCCL) || Inherit(descriptor).SurvivesRestart() {
 			t.Errorf("descriptor %q was used as a journal", descriptor)
 		}
 	}

@@ -1,6 +1,7 @@
 package fastpath
 
 import (
+	"bytes"
 	"fmt"
 	"os"
 	"strconv"
@@ -29,6 +30,20 @@ func NewFile() (*os.File, error) {
 	return f, nil
 }
 
+// TakeStuckCall returns, once, which call made the journal's last process exit by exceeding its
+// deadline, or "" if none did. That process must have exited.
+func TakeStuckCall(journal *os.File) string {
+	var r record
+	offset := int64(unsafe.Offsetof(r.stuck))
+	if _, err := journal.ReadAt(r.stuck[:], offset); err != nil {
+		return ""
+	}
+	if _, err := journal.WriteAt(make([]byte, len(r.stuck)), offset); err != nil {
+		return ""
+	}
+	return string(bytes.TrimRight(r.stuck[:], "\x00"))
+}
+
 // Inherit opens the journal whose descriptor is the value of Variable. The descriptor stays open,
 // because a worker may execute itself again. Without a valid one it returns a new journal.
 func Inherit(descriptor string) *Journal {
@@ -41,7 +56,7 @@ func Inherit(descriptor string) *Journal {
 	if err != nil {
 		return New()
 	}
-	j := &Journal{record: (*record)(unsafe.Pointer(unsafe.SliceData(memory)))}
+	j := &Journal{inherited: true, record: (*record)(unsafe.Pointer(unsafe.SliceData(memory)))}
 	j.countCrashes()
 	return j
 }

@@ -22,6 +22,7 @@ const (
 	gaveUpGraphs   = "continues without CUDA graphs"
 	gaveUpDataset  = "continues without the resident dataset"
 	otherAlgorithm = "cuDNN uses another algorithm"
+	blamesMemory   = "out of memory? killed?"
 )
 
 // memoryImages take more than a 20 MiB segment of the allocator, so they cannot use the rest of one.
@@ -204,6 +205,9 @@ func TestWorkerRestartsWithoutNCCL(t *testing.T) {
 			strings.Fields("--gpus all --epochs 10000 --fail-after 10s --image-size 32 --batch-size 8 --shards 4 --precision fp32 --pictures=false --http none --json"))...)
 		if !trainsOnRing(printed) || strings.Count(printed, fallback) != 1 {
 			t.Fatalf("%s: want one line with %q, and more epochs after it:\n%s", fault, fallback, printed)
+		}
+		if fault == "stuck" && (!strings.Contains(printed, "failed: "+reason) || strings.Contains(printed, blamesMemory)) {
+			t.Errorf("want the stuck abort as the reason why the worker left:\n%s", printed)
 		}
 		dirs, err := glob.In(runs, "*-net")
 		if err != nil || len(dirs) != 1 {

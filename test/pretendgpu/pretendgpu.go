@@ -31,6 +31,8 @@
 //	PRETEND_NO_GRAPHS=1      no stream can be captured
 //	PRETEND_WRONG_GRAPHS=1   a graph skips its last operation
 //	PRETEND_CAPTURE_CRASH=1  every capture kills the process
+//	PRETEND_CAPTURE_HANG=1   every capture blocks forever
+//	PRETEND_HUNG_KERNEL=x    the launch of mp's kernels whose names contain x blocks forever
 //	PRETEND_WRONG_KERNEL=x   mp's kernels whose names contain x are not run
 //	PRETEND_WORKSPACE=1e6    bytes that a convolution allocates; where that fails, it rounds differently from then on
 //	PRETEND_IDLE=1           kernels are logged but not run, and results are 0, which leaves the host's part of a step

@@ -23,7 +23,8 @@ type Config struct {
 	Worker    worker.Config // Run sets Sinks, Host and Machine
 	NATSCreds string        // credentials file for an external NATS server; may be empty
 	Monitor   *health.Monitor
-	Scraped   bool // Monitor serves /metrics, so the worker's events must also update them
+	Scraped   bool                 // Monitor serves /metrics, so the worker's events must also update them
+	OnCreate  func(*worker.Worker) // optional; receives the worker before it runs
 }
 
 // Run runs a worker until the cluster stops it. When ctx is done, the worker drains and Run returns
@@ -44,6 +45,9 @@ func Run(ctx context.Context, config Config) error {
 		return err
 	}
 	defer node.Close()
+	if config.OnCreate != nil {
+		config.OnCreate(node)
+	}
 	exporter.node = node
 	config.Monitor.SetReadinessCheck(node.Ready)
 	config.Monitor.SetHandlers(func(context.Context) error { return node.Alive() }, exporter.registry.Handler())

@@ -4,14 +4,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"mp/internal/fastpath"
 	"mp/ops"
 )
-
-// kernelCheckDeadline allows for a driver that compiles the kernels for a new GPU on first use.
-const kernelCheckDeadline = 5 * time.Minute
 
 // CheckKernels compares each kernel of mp's CUDA library with its CPU twin on small inputs, and
 // disables the library if one differs. Call it right after opening a GPU.
@@ -19,7 +15,7 @@ func CheckKernels(ctx context.Context, gpu *ops.Device) error {
 	if gpu.IsCPU() || gpu.Warning() != "" {
 		return nil
 	}
-	defer gpu.FastPaths().Enter(fastpath.Kernels, "the check of mp's CUDA kernels", kernelCheckDeadline)()
+	defer gpu.FastPaths().Enter(fastpath.Kernels, "the check of mp's CUDA kernels", fastpath.KernelDeadline)()
 	if returnsValues, err := copiesValues(ctx, gpu); !returnsValues {
 		return err
 	}

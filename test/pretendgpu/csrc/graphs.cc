@@ -1,6 +1,7 @@
 // Capture of streams, and graphs. A captured stream's work is kept in order, and a launch does all of it: arguments are those of the capture, and
 // what they point to is read then. mp and libtorch capture one stream at a time, so that a second one that joins is an error here.
 #include <signal.h>
+#include <unistd.h>
 
 #include <algorithm>
 #include <cstdio>
@@ -47,6 +48,7 @@ void Stream::ask(std::function<void()> f) {
 }
 
 cudaError_t cudaStreamBeginCapture(cudaStream_t handle, cudaStreamCaptureMode how) {
+  while (setting("PRETEND_CAPTURE_HANG", 0) != 0) pause();
   const Lock lock(mutex());
   static unsigned long long last;
   Stream &s = stream_of(handle);

@@ -2,6 +2,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 #include <vector>
 
@@ -125,6 +126,8 @@ void pretend::enqueue(const char *name, dim3 grid, dim3 block, cudaStream_t stre
   }
   log("kernel %s", name);
   if (logs_bytes()) log("bytes %ld %s", bytes, name);
+  const char *hung = getenv("PRETEND_HUNG_KERNEL");
+  while (hung && strstr(name, hung)) pause();
   const char *wrong = getenv("PRETEND_WRONG_KERNEL");
   if (idle() || (wrong && strstr(name, wrong))) return;
   stream_of(stream).ask([=] {
