@@ -40,11 +40,11 @@ func (c Cause) advice(w *Worker) string {
 	case Vanished:
 		return "check its last output and the kernel log on host " + w.Hello.Host + " (out of memory? killed?)"
 	case Failed:
-		return "check its output on host " + w.Hello.Host + ", fix the error and restart the worker"
+		return "check its output on host " + w.Hello.Host
 	case Silent:
 		return "check whether host " + w.Hello.Host + " is down, overloaded or unreachable, or the process is stopped"
 	case Stuck:
-		return "dump the stacks of process " + fmt.Sprint(w.Hello.PID) + " on host " + w.Hello.Host + " (kill -QUIT), then restart it"
+		return "dump the stacks of process " + fmt.Sprint(w.Hello.PID) + " on host " + w.Hello.Host + " with kill -QUIT, which also ends it"
 	case Accused:
 		return "check the network and memory of host " + w.Hello.Host
 	case Absent:
