@@ -113,6 +113,7 @@ PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)
 CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
 CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o collectives.o)
 HEADERS    := $(wildcard ops/csrc/*.h ops/csrc/*.cuh ops/pixel/csrc/*.h)
+PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,layers.o convolution.o kernels-avx2.o kernels-avx512f.o)
 LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)/libmppixel.so
 
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
@@ -210,7 +211,12 @@ $(OBJ)/ops/fusednorm.o: CXXFLAGS += -fno-trapping-math -ffp-contract=off
 $(OBJ)/ops/fixed.o: CXXFLAGS += -fno-math-errno -fno-trapping-math
 $(GPUOBJ)/ops/update.o $(GPUOBJ)/ops/random.o $(GPUOBJ)/ops/fusednorm.o: NVFLAGS += -fmad=false
 
-$(LIB)/libmpops.so: $(OBJ)/ops/together.o $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
+$(PACKED_OBJ): $(wildcard ops/csrc/packed/*.h)
+$(OBJ)/ops/packed/kernels-%.o: ops/csrc/packed/kernels.cc ops/csrc/winogradtiles.h
+	@mkdir -p $(@D)
+	$(call step,8,compile kernels for $*,$(CXX) $(CXXFLAGS) $(OURS) -O2 -m$* -mfma -ffp-contract=off -c $< -o $@)
+
+$(LIB)/libmpops.so: $(PACKED_OBJ) $(OBJ)/ops/together.o $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
 	@mkdir -p $(LIB)
 	$(Q)$(CXX) -shared $^ -o $@ $(TORCHLINK)
 

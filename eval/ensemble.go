@@ -30,7 +30,7 @@ type Models struct {
 	session *Session
 }
 
-// LoadModels opens the device and builds every network with its options. The caller must close the
+// LoadModels opens the device and builds every network with its options and frozen weights. The caller must close the
 // result.
 func (s *Session) LoadModels(ctx context.Context, options func(Network) model.Options) (*Models, error) {
 	device, err := s.OpenDevice()
@@ -46,6 +46,7 @@ func (s *Session) LoadModels(ctx context.Context, options func(Network) model.Op
 			if err != nil {
 				return fmt.Errorf("load %s: %w", n.Path, err)
 			}
+			built.FreezeWeights()
 			m.All = append(m.All, built)
 		}
 		return nil
@@ -104,7 +105,8 @@ func (s *Session) LoadEnsemble(ctx context.Context, c Inference) (*Ensemble, err
 		spec, _ := n.Job() // to reproduce the run's validation bit for bit
 		return model.Options{
 			OwnConv: c.Conv == job.ConvOwn, ChannelsLast: true, LibtorchLayers: spec.Layers == job.LayersLibrary,
-			TunedConv: spec.Layers == job.LayersTuned, FusedGPULayers: spec.GPULayers == job.LayersFused,
+			TunedConv: spec.HasTunedLayers(), PackedLayers: cmp.Or(spec.Layers, job.LayersPacked) == job.LayersPacked,
+			FusedGPULayers: spec.GPULayers == job.LayersFused,
 		}
 	})
 	return &Ensemble{Models: models, networks: s.Networks, inference: c}, err

@@ -19,6 +19,7 @@ const (
 	LayersFused   = "fused"   // custom CPU kernels for linear, layer norm and attention layers
 	LayersLibrary = "library" // libtorch's kernels
 	LayersTuned   = "tuned"   // LayersFused, plus custom CPU kernels for convolutions and Muon
+	LayersPacked  = "packed"  // LayersTuned, plus the passes over exported graphs and the path for frozen weights
 )
 
 // Values of --recipe, other than the published recipes in recipes/.

@@ -125,10 +125,10 @@ func machineOptions() []Option {
 		},
 		{
 			Name: "layers", Field: func(s *Spec) any { return &s.Layers },
-			Help: "CPU kernels; fused has faster linear, layer norm and attention layers, and is the default for simplevit and " +
-				"exported models; tuned adds faster convolutions and Muon, and is the default of --recipe fast; the final weights " +
-				"depend on it",
-			Choices: []string{LayersFused, LayersLibrary, LayersTuned}, traits: DefaultFromMachine,
+			Help: "CPU kernels; fused has faster linear, layer norm and attention layers, and is the default for simplevit; " +
+				"tuned adds faster convolutions and Muon, and is the default of --recipe fast; packed adds graph optimisations and " +
+				"faster frozen weights, and is the default for exported models; the final weights depend on it",
+			Choices: []string{LayersFused, LayersLibrary, LayersPacked, LayersTuned}, traits: DefaultFromMachine,
 		},
 		{
 			Name: "gpu-layers", Field: func(s *Spec) any { return &s.GPULayers }, Optional: true,

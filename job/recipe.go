@@ -87,6 +87,9 @@ func Default(s Spec) (Spec, error) {
 	d.Fit, d.Background, d.PixelRange = input.Crop, input.White, Auto
 	d.setNormalisation(input.Default(0))
 	d.Model, d.Graph, d.Conv, d.Epochs = s.Model, s.Graph, s.Conv, hyper.epochs
+	if IsExported(m.Name) {
+		d.Layers = cmp.Or(d.Layers, LayersPacked)
+	}
 	if m.SupportsFusedLayers() {
 		d.Layers = cmp.Or(d.Layers, LayersFused)
 	}

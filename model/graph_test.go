@@ -135,6 +135,7 @@ func TestExportedNetworksTrainAsInPyTorch(t *testing.T) {
 				torchSpread = maxAbsDiff(e.Losses, e.ChannelsLastLosses)
 			}
 			diff32 := lossDiff(model.Options{ChannelsLast: true}, e.Losses)
+			diff32 = max(diff32, lossDiff(model.Options{ChannelsLast: true, PackedLayers: true}, e.Losses))
 			if !large {
 				diff32 = max(diff32, lossDiff(model.Options{}, e.Losses), lossDiff(model.Options{LibtorchLayers: true}, e.Losses))
 			}

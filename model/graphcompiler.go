@@ -25,6 +25,9 @@ type graphCompiler struct {
 	fusedReLUs map[ref]normResidual // ReLU -> the batch norm that is fused with it
 	fusedAway  map[ref]bool         // values that are fused into a later step and have none of their own
 	registered map[string]bool      // layer names that are already registered for probes (forward hooks)
+
+	packing *packing       // nil unless the graph is compiled for the packed CPU kernels
+	chains  map[ref]*chain // the chain that computes a value; see graphchains.go
 }
 
 // normResidual is a batch norm and the residual that is added to it before a ReLU; -1 means no residual.
@@ -35,8 +38,12 @@ func (m *graphCompiler) compile() {
 	g := m.net.graph
 	m.stepInputs, m.fusedReLUs, m.fusedAway, m.registered =
 		make([][]ref, len(g.nodes)), map[ref]normResidual{}, map[ref]bool{}, map[string]bool{}
+	if m.packing != nil {
+		m.chains = map[ref]*chain{}
+		m.findChains()
+	}
 	for i, v := range g.nodes {
-		if v.op == "relu" {
+		if v.op == "relu" || v.op == "silu" && m.packing != nil {
 			m.fuseReLU(ref(i), v.args[0].(ref))
 		}
 	}
@@ -62,9 +69,9 @@ func (m *graphCompiler) compile() {
 }
 
 // fuseReLU fuses the ReLU at i with its input, if that is a batch norm or the sum of a batch norm
-// and a residual.
+// and a residual. A SiLU is fused only with a batch norm.
 func (m *graphCompiler) fuseReLU(i, from ref) {
-	if len(m.consumers[from]) != 1 || from == m.net.graph.result {
+	if len(m.consumers[from]) != 1 || from == m.net.graph.result || m.chains[from] != nil {
 		return
 	}
 	if m.batchNormLayer(from) != nil {
@@ -72,11 +79,11 @@ func (m *graphCompiler) fuseReLU(i, from ref) {
 		return
 	}
 	sum := m.net.graph.nodes[from]
-	if sum.op != "add.Tensor" || len(sum.args) != 2 {
+	if sum.op != "add.Tensor" || len(sum.args) != 2 || m.net.graph.nodes[i].op != "relu" {
 		return
 	}
 	for k, a := range sum.args {
-		if r := a.(ref); len(m.consumers[r]) == 1 && m.batchNormLayer(r) != nil {
+		if r := a.(ref); len(m.consumers[r]) == 1 && m.batchNormLayer(r) != nil && m.chains[r] == nil {
 			m.fusedReLUs[i], m.fusedAway[from], m.fusedAway[r] = normResidual{r, sum.args[1-k].(ref)}, true, true
 			return
 		}
@@ -136,6 +143,14 @@ func (m *graphCompiler) weightAndBias(v node) (w, b *ops.Param, ok bool) {
 
 // compileStep returns the step that computes value i.
 func (m *graphCompiler) compileStep(i ref) step {
+	if m.packing != nil {
+		if s := m.packedStep(i); s != nil {
+			return s
+		}
+	}
+	if t, ok := m.fusedReLUs[i]; ok {
+		return m.fusedBatchNormStep(i, t)
+	}
 	v := m.net.graph.nodes[i]
 	from, _ := argument[ref](v, 0)
 	layerStep := func(l layer) step {
@@ -166,9 +181,6 @@ func (m *graphCompiler) compileStep(i ref) step {
 		}
 		return m.genericBatchNormStep(i)
 	case "relu":
-		if t, ok := m.fusedReLUs[i]; ok {
-			return m.fusedBatchNormStep(i, t)
-		}
 		return m.reluStep(from)
 	case "hardtanh", "relu6":
 		if m.canOverwrite(from) {
@@ -325,15 +337,16 @@ func (m *graphCompiler) genericBatchNormStep(i ref) step {
 	}
 }
 
-// fusedBatchNormStep returns the fused step for the ReLU at i with the batch norm and residual before it.
+// fusedBatchNormStep returns the fused step for the activation at i with the batch norm and residual before it.
 func (m *graphCompiler) fusedBatchNormStep(i ref, t normResidual) step {
 	l := m.batchNormLayer(t.norm)
 	m.registerLayer(l.name)
 	from := m.net.graph.nodes[t.norm].args[0].(ref)
 	m.stepInputs[i] = []ref{from}
 	if t.residual < 0 {
+		activation := relu{silu: m.net.graph.nodes[i].op == "silu"}
 		return func(p *graphPass) torch.Tensor {
-			return l.forwardFused(p.Scope, p.tensor(from), torch.Tensor{}, relu{}, p.mode)
+			return l.forwardFused(p.Scope, p.tensor(from), torch.Tensor{}, activation, p.mode)
 		}
 	}
 	m.stepInputs[i] = []ref{from, t.residual}

@@ -58,9 +58,9 @@ type deviceConstant struct {
 	tensor torch.Tensor
 }
 
-// compileGraph declares a graph's parameters and compiles it.
-func (b *builder) compileGraph(g *Graph) layer {
-	n := &graphNet{
+// newGraphNet returns the network of a graph, without parameters and steps.
+func (b *builder) newGraphNet(g *Graph) *graphNet {
+	return &graphNet{
 		graph:          g,
 		classes:        int64(b.options.Classes),
 		params:         map[ref]*ops.Param{},
@@ -70,6 +70,11 @@ func (b *builder) compileGraph(g *Graph) layer {
 		autocastDTypes: autocastDTypes(),
 		mayCutGradient: g.Version >= 3 || slices.ContainsFunc(g.nodes, func(v node) bool { return v.op == "detach" }),
 	}
+}
+
+// compileGraph declares a graph's parameters and compiles it.
+func (b *builder) compileGraph(g *Graph) layer {
+	n := b.newGraphNet(g)
 	b.heads = g.heads()
 	if k := b.options.Classes; k != g.Classes && b.heads == nil {
 		b.fail(fmt.Errorf("%s has %d classes and no replaceable classifier head: export it for %d classes: %w",

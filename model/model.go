@@ -45,6 +45,7 @@ type Options struct {
 
 	LibtorchLayers bool // compose transformer layers of libtorch operations; see ops.Tokens
 	TunedConv      bool // use custom matrix products for CPU convolutions; see ops.ConvGeometry
+	PackedLayers   bool // use the packed CPU kernels for an exported graph, and after Model.FreezeWeights for any network
 	FusedGPULayers bool // use the fused batch norm and max pool on a GPU; see ops.Scope.WithFusedGPULayers
 
 	Frozen func(layer string) bool // reports whether a layer is frozen; nil: none is. See ListLayers
@@ -96,6 +97,7 @@ type Model struct {
 	Fixed   *ops.Flat // frozen parameters and buffers, which have no gradient and never change; may be empty
 
 	net           layer
+	packed        packedNets
 	heads         []string // see Heads
 	featureLayers []string // layers that output feature maps [N C H W], in forward order
 	backbone      []string // layers with parameters, in order, without the head
@@ -168,8 +170,12 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 		}
 	}
 	m.uploadConstants(s)
+	m.packed.frozen = map[[2]int64]*packedNet{}
 	if o.Graph != nil {
 		m.dryRun(s) // a forward pass of blank images, which detects an inconsistent graph
+		if o.PackedLayers && s.Err() == nil {
+			m.packed.training = m.compilePacked(o.Graph, false)
+		}
 	}
 	if err := s.Err(); err != nil {
 		m.Free()
@@ -180,6 +186,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 
 // Free releases the parameters and buffers.
 func (m *Model) Free() {
+	m.packed.free()
 	for _, f := range m.flats() {
 		if f != nil {
 			f.Free()
@@ -211,7 +218,7 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 		s.Fail(fmt.Errorf("%s: images of shape %v, want [N %d H W]", m.Arch, shape, m.Channels()))
 		return torch.Tensor{}
 	}
-	forward := func(c *ops.Scope) torch.Tensor { return m.net.forward(c, x, mode) }
+	forward := func(c *ops.Scope) torch.Tensor { return m.chooseNet(c, x, mode).forward(c, x, mode) }
 	if mode.DoubleBackward {
 		return s.WithDoubleBackward(forward)
 	}

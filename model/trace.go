@@ -40,15 +40,43 @@ func Trace(ctx context.Context, d *ops.Device, arch string, classes, size int) (
 	if err = cmp.Or(err, errTwo); err != nil {
 		return nil, fmt.Errorf("trace %s: %w", arch, err)
 	}
+	anySize := errLarger == nil && reflect.DeepEqual(values, larger)
+	return tracedGraph{arch, classes, size, anySize, values, batchOfTwo}.read()
+}
+
+// traceSize returns the graph of a built-in network for one image size. It returns nil if the network uses an operation that
+// a graph lacks.
+func (m *Model) traceSize(s *ops.Scope, size [2]int64) *Graph {
+	t := tracedGraph{name: m.Arch, classes: m.options.Classes, size: int(size[0]), anySize: true}
+	ok := tryUnlessOutOfMemory(s, func(c *ops.Scope) {
+		t.batchOfOne = m.recordForward(c, c.Zeros(ops.Float32, 1, m.Channels(), size[0], size[1]))
+		t.batchOfTwo = m.recordForward(c, c.Zeros(ops.Float32, 2, m.Channels(), size[0], size[1]))
+	})
+	if !ok {
+		return nil
+	}
+	g, _ := t.read()
+	return g
+}
+
+// tracedGraph has the values that recordForward returned for two batch sizes.
+type tracedGraph struct {
+	name                   string
+	classes, size          int
+	anySize                bool
+	batchOfOne, batchOfTwo []any
+}
+
+func (t tracedGraph) read() (*Graph, error) {
 	text, err := json.Marshal(map[string]any{
 		"version":   1,
-		"name":      arch,
-		"classes":   classes,
-		"side":      size,
-		"any_side":  errLarger == nil && reflect.DeepEqual(values, larger),
+		"name":      t.name,
+		"classes":   t.classes,
+		"side":      t.size,
+		"any_side":  t.anySize,
 		"constants": []any{},
-		"result":    "%" + strconv.Itoa(len(values)-1),
-		"values":    markBatchMultiples(values, batchOfTwo),
+		"result":    "%" + strconv.Itoa(len(t.batchOfOne)-1),
+		"values":    markBatchMultiples(t.batchOfOne, t.batchOfTwo),
 	})
 	if err != nil {
 		return nil, err

@@ -50,6 +50,7 @@ type Flat struct {
 	buffer       torch.Tensor // [Len]
 	length       int64
 	channelsLast bool
+	writes       uint64
 }
 
 const flatAlign = 16
@@ -143,6 +144,9 @@ func (f *Flat) Count() int64 {
 // Buffer returns the flat tensor [Len], owned by f.
 func (f *Flat) Buffer() torch.Tensor { return f.buffer }
 
+// Writes counts the calls of WriteParam, CopyFrom and Swap, so that a copy of the values can notice them.
+func (f *Flat) Writes() uint64 { return f.writes }
+
 // Span returns the offset and length of p in the buffer, in elements.
 func (f *Flat) Span(p *Param) (offset, length int64) { return p.offset, Numel(p.Shape) }
 
@@ -233,6 +237,8 @@ func (f *Flat) StreamParam(s *Scope, p *Param, w io.Writer, buffer []byte) []byt
 
 // Swap exchanges the values of f with those of another Flat of the same layout.
 func (f *Flat) Swap(s *Scope, other *Flat) {
+	f.writes++
+	other.writes++
 	for start := int64(0); start < f.length; start += chunkLen {
 		c, n := s.Child(), min(chunkLen, f.length-start)
 		a, b := c.Narrow(f.buffer, 0, start, n), c.Narrow(other.buffer, 0, start, n)
@@ -248,6 +254,7 @@ func (f *Flat) WriteParam(s *Scope, p *Param, bytes []byte) {
 	if s.err != nil {
 		return
 	}
+	f.writes++
 	c := s.Child()
 	defer c.Close()
 	var pin runtime.Pinner
@@ -260,7 +267,10 @@ func (f *Flat) WriteParam(s *Scope, p *Param, bytes []byte) {
 }
 
 // CopyFrom overwrites f's buffer with another buffer of the same layout.
-func (f *Flat) CopyFrom(s *Scope, other torch.Tensor) { s.CopyInto(f.buffer, other) }
+func (f *Flat) CopyFrom(s *Scope, other torch.Tensor) {
+	f.writes++
+	s.CopyInto(f.buffer, other)
+}
 
 // CopyInto copies from into to, converting dtype, layout and device. Autograd does not record it.
 func (s *Scope) CopyInto(to, from torch.Tensor) {

@@ -80,6 +80,15 @@ func (s *Scope) Run(f func(c *Scope) torch.Tensor) torch.Tensor {
 	return s.own(c.Release(out))
 }
 
+// Try calls f in a child scope, and returns that scope's error instead of failing s with it.
+func (s *Scope) Try(f func(c *Scope)) error {
+	c := s.Child()
+	c.parent = nil
+	defer c.Close()
+	f(c)
+	return c.err
+}
+
 // Release transfers the ownership of t to the caller, which must free it. If the scope does not own
 // t, such as an input or a parameter, Release returns a second handle on it.
 func (s *Scope) Release(t torch.Tensor) torch.Tensor {

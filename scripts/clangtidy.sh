@@ -33,6 +33,8 @@ check() {
 		language+=(-isystem "$simulator/language" -include cuda_runtime.h)
 		;;
 	esac
+	# The kernels' headers are parts of one source file.
+	case $file in ops/csrc/packed/*) language+=(-mavx2 -mfma -Wno-unused-function -Wno-unused-const-variable) ;; esac
 	case $file in *.h | *.hpp | *.cuh) language[1]=c++-header ;; esac
 	$tidy --quiet --config-file .clang-tidy --exclude-header-filter "(^|/)($exempt)\$" "${overlay[@]}" "$file" -- "${language[@]}" "${flags[@]}"
 }

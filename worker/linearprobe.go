@@ -18,11 +18,16 @@ func (v *viewRun) runLinearProbe(ctx context.Context) error {
 	v.setPhase(mppb.Phase_VALIDATING)
 	// ProbeSteps is the number of initial training steps that the linear probe replaces.
 	done, total := 0, min(spec.ProbeSteps(r.Job.StepsPerEpoch())*spec.BatchSize, r.Job.Sampler.Images())
-	features, err := r.Probe.Features(ctx, shards, func(images int) {
+	onShard := func(images int) {
 		v.control.reportProgress()
 		if done += images; v.isWriter {
 			v.emitProgress("features", int64(min(done*spec.Shards/len(shards), total)), int64(total))
 		}
+	}
+	var features []int32
+	err := r.State.WithFrozenWeights(func() (err error) {
+		features, err = r.Probe.Features(ctx, shards, onShard)
+		return err
 	})
 	if err == nil {
 		err = v.group.Sum(ctx, features)

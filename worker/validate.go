@@ -142,11 +142,14 @@ func (v *viewRun) evaluateShards(ctx context.Context) (err error) {
 	if err := r.State.SwapEMA(ctx); err != nil {
 		return err
 	}
-	for _, pass := range r.Validator.Passes() {
-		if err = v.evaluatePass(ctx, pass); err != nil {
-			break
+	err = r.State.WithFrozenWeights(func() error {
+		for _, pass := range r.Validator.Passes() {
+			if err := v.evaluatePass(ctx, pass); err != nil {
+				return err
+			}
 		}
-	}
+		return nil
+	})
 	return errors.Join(err, r.State.SwapEMA(context.Background()))
 }
 

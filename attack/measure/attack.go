@@ -22,7 +22,7 @@ import (
 
 // ModelOptions returns the options for building a network that is attacked in the given precision.
 func ModelOptions(precision string) model.Options {
-	return model.Options{ChannelsLast: true, DType: dtype(precision)}
+	return model.Options{ChannelsLast: true, PackedLayers: true, DType: dtype(precision)}
 }
 
 func dtype(precision string) ops.DType {

@@ -281,6 +281,7 @@ func buildModels(s *ops.Scope, n *measure.Networks, all []weights) error {
 		if err != nil {
 			return fmt.Errorf("build the network: %w", err)
 		}
+		m.FreezeWeights()
 		n.Models = append(n.Models, m)
 	}
 	return nil

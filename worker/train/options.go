@@ -24,8 +24,9 @@ func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 		Classes: classes, Seed: s.Seed, ChannelsLast: s.ChannelsLast, FrozenStats: s.FreezeStats, NormMomentum: s.BNMomentum,
 		// These choose between custom kernels and libtorch's.
 		OwnConv:        s.Conv == job.ConvOwn,
-		LibtorchLayers: s.Layers != job.LayersFused && s.Layers != job.LayersTuned,
-		TunedConv:      s.Layers == job.LayersTuned,
+		LibtorchLayers: s.Layers != job.LayersFused && !s.HasTunedLayers(),
+		TunedConv:      s.HasTunedLayers(),
+		PackedLayers:   s.Layers == job.LayersPacked,
 		FusedGPULayers: s.GPULayers == job.LayersFused,
 	}
 	if s.Graph != "" {
@@ -105,7 +106,7 @@ func optimizerConfig(s job.Spec, m *model.Model) optim.Config {
 	// Settings of Muon: Newton-Schulz iterations, the learning rate factor of the parameters that
 	// use SGD instead, and custom CPU kernels. Matrix selects the parameters that Muon
 	// orthogonalizes.
-	c.Iterations, c.AuxFactor, c.Tuned = s.NSSteps, s.AuxLRFactor, s.Layers == job.LayersTuned
+	c.Iterations, c.AuxFactor, c.Tuned = s.NSSteps, s.AuxLRFactor, s.HasTunedLayers()
 	c.Matrix = func(name string) bool { return !m.NoDecay(name) && !m.InHead(name) }
 	if s.HeadLRFactor != 1 || s.LayerDecay != 0 {
 		c.Factor = func(name string) float64 {

@@ -82,7 +82,8 @@ func readTeacher(ctx context.Context, env *Env, j *Job) (_ *teacher, err error) 
 func (t *teacher) build(s *ops.Scope, st *State) (method.Network, error) {
 	j := st.Job
 	o := model.Options{
-		ChannelsLast: j.Spec.ChannelsLast, TunedConv: j.Spec.Layers == job.LayersTuned, FusedGPULayers: j.Spec.GPULayers == job.LayersFused,
+		ChannelsLast: j.Spec.ChannelsLast, TunedConv: j.Spec.HasTunedLayers(), PackedLayers: j.Spec.Layers == job.LayersPacked,
+		FusedGPULayers: j.Spec.GPULayers == job.LayersFused,
 	}
 	if st.env.Float64 {
 		o.DType = ops.Float64
@@ -91,6 +92,7 @@ func (t *teacher) build(s *ops.Scope, st *State) (method.Network, error) {
 	if err != nil {
 		return method.Network{}, fmt.Errorf("--teacher %s: %w", j.Spec.Teacher, err)
 	}
+	m.FreezeWeights()
 	net := method.Network{Model: m, Mean: t.input.Mean, Std: t.input.Std, Size: job.FindModel(t.Arch).ImageSize}
 	if t.Graph != nil && !t.Graph.AnySize {
 		net.Size = t.Graph.ImageSize

@@ -1,0 +1,196 @@
+package model
+
+import (
+	"errors"
+	"math"
+	"slices"
+
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/ops"
+)
+
+// This file decides which forward passes use the packed CPU kernels (Options.PackedLayers), and keeps the networks that are
+// compiled for them. A built-in network has one only while its weights are frozen, from a trace of its forward pass.
+
+// Legend: N samples, C channels, H height, W width, K classes.
+
+// packedNets are the model's networks for the packed kernels. They share its parameters.
+type packedNets struct {
+	training *packedNet              // of an exported graph
+	frozen   map[[2]int64]*packedNet // by image size; nil if the network cannot be traced
+	isFrozen bool                    // see Model.FreezeWeights
+}
+
+type packedNet struct {
+	*graphNet
+	*packing
+	writes    uint64 // Model.countWrites when the weights were packed
+	chunkSize int64  // images per pass; 0: the entire batch
+}
+
+// FreezeWeights declares that no parameter or buffer changes until thaw is called, and that none needs a gradient in
+// evaluation mode. With Options.PackedLayers, such passes then fold batch norm into the weights, pack them once, and save
+// only what the gradient of the images needs. thaw frees the packed weights. Both may be called on any thread, between passes.
+func (m *Model) FreezeWeights() (thaw func()) {
+	wasFrozen := m.packed.isFrozen
+	m.packed.isFrozen = true
+	return func() {
+		if m.packed.isFrozen = wasFrozen; !wasFrozen {
+			m.packed.freeFrozenLayers()
+		}
+	}
+}
+
+func (p *packedNets) freeFrozenLayers() {
+	for _, n := range p.frozen {
+		if n != nil {
+			n.freeLayers()
+		}
+	}
+}
+
+func (p *packedNets) free() {
+	p.freeFrozenLayers()
+	if p.training != nil {
+		p.training.freeLayers()
+	}
+}
+
+// chooseNet returns the network for a pass of images x [N C H W].
+func (m *Model) chooseNet(s *ops.Scope, x torch.Tensor, mode Mode) layer {
+	o := &m.options
+	needsPlainLayers := mode.Probe != nil || m.summary.enabled || o.OwnConv || o.DType != ops.Float32
+	if !o.PackedLayers || needsPlainLayers || !s.CanUsePackedLayers(x) {
+		return m.net
+	}
+	n := m.packed.training
+	if m.packed.isFrozen && !mode.Train {
+		n = m.frozenNet(s, [2]int64(x.Shape()[2:]))
+	}
+	if n == nil {
+		return m.net
+	}
+	if writes := m.countWrites(n); writes != n.writes {
+		n.freeLayers()
+		n.writes = writes
+	}
+	return n
+}
+
+// countWrites changes when the tensors that n may have packed are loaded anew.
+func (m *Model) countWrites(n *packedNet) uint64 {
+	if !n.allFrozen {
+		return m.Fixed.Writes()
+	}
+	return m.Params.Writes() + m.Buffers.Writes() + m.Fixed.Writes()
+}
+
+// frozenNet returns the network for frozen weights and an image size, or nil if there is none.
+func (m *Model) frozenNet(s *ops.Scope, size [2]int64) *packedNet {
+	if n, ok := m.packed.frozen[size]; ok {
+		return n
+	}
+	g := m.options.Graph
+	if g == nil {
+		g = m.traceSize(s, size)
+	}
+	var n *packedNet
+	if g != nil {
+		n = m.compilePacked(g, true)
+		n.writes = m.countWrites(n)
+		n.chunkSize = m.chooseChunkSize(s, n, size)
+	}
+	if s.Err() != nil {
+		if n != nil {
+			n.freeLayers()
+		}
+		return nil
+	}
+	m.packed.freeFrozenLayers() // so that only one size's weights take memory
+	m.packed.frozen[size] = n
+	return n
+}
+
+// compilePacked compiles a graph of the model for the packed kernels.
+func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
+	b := &builder{options: m.options, summary: m.summary, heads: m.heads}
+	b.options.LibtorchLayers = false
+	n := &packedNet{graphNet: b.newGraphNet(g), packing: &packing{allFrozen, map[*ops.Param]bool{}, map[*chain]*ops.PackedLayer{}}}
+	byName := map[string]*ops.Param{}
+	for _, flat := range m.flats() {
+		for _, p := range flat.Params() {
+			byName[p.Name], n.isFixed[p] = p, flat == m.Fixed
+		}
+	}
+	for i, v := range g.nodes {
+		if v.op == "parameter" || v.op == "buffer" {
+			n.params[ref(i)] = byName[string(v.args[0].(ops.Text))]
+		}
+	}
+	if plain, ok := m.net.(*graphNet); ok {
+		n.constants = plain.constants
+	}
+	(&graphCompiler{builder: b, net: n.graphNet, consumers: g.consumers(), packing: n.packing}).compile()
+	return n
+}
+
+// chooseChunkSize returns the number of images whose activations stay in the cache, but enough of them to pay for reading the
+// weights. It returns 0 if the logits of an image depend on the rest of its batch.
+func (m *Model) chooseChunkSize(s *ops.Scope, n *packedNet, size [2]int64) int64 {
+	const cachedElements, weightsPerElement, minChunk = 3 << 20, 6, 2 // per thread
+	if n.graph.IsRandomised() {
+		return 0
+	}
+	var largest int64
+	isIndependent := false
+	ok := tryUnlessOutOfMemory(s, func(c *ops.Scope) {
+		c.NoGrad(func() { largest, isIndependent = n.inspect(c, m.Channels(), size) })
+	})
+	if !ok || !isIndependent || largest == 0 {
+		return 0
+	}
+	elements := max(cachedElements, (m.Params.Len()+m.Fixed.Len())/weightsPerElement)
+	return max(elements/largest, minChunk) * int64(s.Device().Threads())
+}
+
+// inspect runs two test images. It returns the number of elements per image in the largest input of a layer, and whether
+// the first image has the same logits alone.
+func (n *packedNet) inspect(s *ops.Scope, channels int64, size [2]int64) (largest int64, isIndependent bool) {
+	pixels := make([]float32, 2*channels*size[0]*size[1])
+	for i := range pixels { // the ramp gives the images different statistics
+		pixels[i] = float32(math.Sin(float64(i)) + 2*float64(i)/float64(len(pixels)) - 1)
+	}
+	x := s.Permute(ops.From(s, pixels, 2, size[0], size[1], channels), 0, 3, 1, 2)
+	measure := Mode{onInput: func(_ *ops.Scope, _ string, x torch.Tensor) { largest = max(largest, ops.Numel(x.Shape())/2) }}
+	together := ops.Values[float32](s, s.Contiguous(n.graphNet.forward(s, x, measure)))
+	alone := ops.Values[float32](s, s.Contiguous(n.graphNet.forward(s, s.Narrow(x, 0, 0, 1), Mode{})))
+	if s.Err() != nil {
+		return 0, false
+	}
+	tolerance := 1e-5 * max(slices.Max(alone), -slices.Min(alone))
+	return largest, slices.EqualFunc(alone, together[:len(alone)], func(a, b float32) bool { return max(a-b, b-a) <= tolerance })
+}
+
+// tryUnlessOutOfMemory reports whether f succeeds. Only a lack of memory fails s, because the choice of kernels must not depend on it.
+func tryUnlessOutOfMemory(s *ops.Scope, f func(c *ops.Scope)) bool {
+	err := s.Try(f)
+	if errors.Is(err, ops.ErrOutOfMemory) {
+		s.Fail(err)
+	}
+	return err == nil
+}
+
+// forward maps images [N C H W] to logits [N K], in chunks of about equal size.
+func (n *packedNet) forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
+	images := x.Shape()[0]
+	if n.chunkSize == 0 || images <= n.chunkSize || mode.onInput != nil {
+		return n.graphNet.forward(s, x, mode)
+	}
+	const maxChunks = 256 // see ops.Scope.CallAll
+	chunks := s.CallAll("chunk", x, min((images+n.chunkSize-1)/n.chunkSize, maxChunks))
+	for i, chunk := range chunks {
+		chunks[i] = n.graphNet.forward(s, chunk, mode)
+	}
+	return s.Call("cat", chunks)
+}

@@ -1,0 +1,74 @@
+// A convolution whose weights are packed on first use, and kept for all later passes. It chooses the algorithm and divides the work
+// among threads. The result for an image depends on neither the other images nor the number of threads.
+#pragma once
+
+#include <c10/core/Allocator.h>
+
+#include <array>
+
+#include "kernels.h"
+
+namespace mp::packed {
+
+// Returns the kernels for this processor, or null if it lacks AVX2.
+const Kernels *find_kernels();
+
+// Uninitialised floats from the allocator of tensors.
+class Buffer {
+ public:
+  Buffer() = default;
+  explicit Buffer(int64_t count);
+  static Buffer zeros(int64_t count);
+  float *data() const { return static_cast<float *>(memory_.get()); }
+
+ private:
+  c10::DataPtr memory_;
+};
+
+struct Geometry {
+  int64_t in, out, kernel, stride, padding, groups;
+
+  bool is_depthwise() const { return groups > 1 && groups == in && groups == out; }
+  bool is_pointwise() const { return kernel == 1 && stride == 1 && padding == 0 && groups == 1; }
+};
+
+class Convolution {
+ public:
+  // Whether there are kernels for the forward pass and the input gradient, and if asked for the weight gradient.
+  static bool supports(const Geometry &, bool weight_gradient);
+
+  // weights [out kernel kernel in/groups] must outlive the convolution. bias [out] is copied, and may be null.
+  Convolution(const Geometry &, const float *weights, const float *bias);
+
+  Shape shape_for(int64_t images, int64_t height, int64_t width) const;
+
+  void forward(const Shape &, const float *x, const Output &);
+  void input_gradient(const Shape &, const float *dy, float *dx);
+  // dw has the layout of the weights.
+  void weight_gradient(const Shape &, const float *x, const float *dy, float *dw) const;
+
+ private:
+  enum Layout { kForward, kBackward, kWinogradForward, kWinogradBackward, kTaps, kLayouts };
+
+  const float *packed(Layout);
+  Buffer pack_panels(bool backward) const;
+  Buffer pack_points(bool backward) const;
+  Buffer pack_taps() const;
+  void pack_tap(int64_t group, int64_t tap, bool backward, int64_t column, float *to) const;
+
+  int64_t winograd_tile() const;
+  bool suits_winograd(const Shape &) const;
+  void run_winograd(const Shape &, const float *x, const float *points, const float *bias, const Output &) const;
+
+  Geometry geometry_;
+  // Narrow groups are merged into ones that fill panels, with zeros between their weights.
+  int64_t groups_, group_in_, group_out_;
+  const float *weights_;
+  Buffer bias_;
+  std::array<Buffer, kLayouts> packed_;
+};
+
+// sums [channels] = the sum of the rows of a [rows channels].
+void sum_all_rows(const float *a, int64_t rows, int64_t channels, float *sums);
+
+}  // namespace mp::packed

@@ -1,0 +1,33 @@
+// The table of kernels for the instruction set that the Makefile compiles this file for.
+#include "kernels.h"
+
+#include "activation.h"
+#include "depthwise.h"
+#include "multiply.h"
+#include "rows.h"
+#include "transforms.h"
+
+namespace mp::packed {
+
+#ifdef __AVX512F__
+#define MP_KERNELS kAvx512Kernels
+#else
+#define MP_KERNELS kAvx2Kernels
+#endif
+
+constexpr Kernels MP_KERNELS{
+    .multiply = multiply,
+    .apply_slopes = apply_slopes,
+    .gather_patches = gather_patches,
+    .scatter_patches = scatter_patches,
+    .transform_weights = transform_weights,
+    .transform_input = transform_input,
+    .transform_output = transform_output,
+    .depthwise = depthwise,
+    .depthwise_input_gradient = depthwise_input_gradient,
+    .depthwise_weight_gradient = depthwise_weight_gradient,
+    .sum_rows = sum_rows,
+    .scale_rows = scale_rows,
+};
+
+}  // namespace mp::packed

@@ -1,0 +1,31 @@
+// Packed convolutions and the layers of squeeze-and-excitation, for float32 on a CPU with AVX2; ../ops.h says how the boundary works.
+// A result is null where there is no kernel for the arguments.
+#pragma once
+
+#include "../ops.h"
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+typedef struct mp_packed_layer mp_packed_layer;
+
+int mp_has_packed_layers(void);
+
+// layer (new) is a convolution with w [Co Ci/groups K K], or a linear layer with w [Co Ci]. b [Co] may be null. w must not change
+// while the layer is in use. w and b get gradients if they require them and autograd is enabled.
+int mp_packed_layer_new(mp_tensor w, mp_tensor b, int64_t stride, int64_t padding, int64_t groups, mp_packed_layer **layer, char *err);
+// An autograd graph keeps its layers alive.
+void mp_packed_layer_free(mp_packed_layer *layer);
+
+// y (new) = activation(layer(x) + residual), channels last for a convolution. residual may be null.
+int mp_packed_layer_apply(mp_packed_layer *layer, mp_tensor x, mp_tensor residual, int32_t activation, mp_tensor *y, char *err);
+
+// y (new) [N C 1 1] = the mean of each map of x [N C H W].
+int mp_spatial_mean(mp_tensor x, mp_tensor *y, char *err);
+// y (new) = x [N C H W] times gate [N C 1 1].
+int mp_channel_gate(mp_tensor x, mp_tensor gate, mp_tensor *y, char *err);
+
+#ifdef __cplusplus
+}
+#endif

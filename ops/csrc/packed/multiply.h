@@ -1,0 +1,118 @@
+// The product of a matrix with packed weights. A strip of rows stays in the first cache, and a block of panels in the second.
+#pragma once
+
+#include <algorithm>
+
+#include "activation.h"
+
+namespace mp::packed {
+namespace {
+
+constexpr int kTileVectors = kLanes == 16 ? 4 : 2;  // per row of a tile, so that its sums fill three quarters of the registers
+constexpr int64_t kTileColumns = kTileVectors * kLanes;
+constexpr int64_t kWeightBlockBytes = 160 << 10;
+
+// The arguments of consecutive tiles of one strip.
+struct Tiles {
+  Product product;
+  float *y;
+  const float *residual;  // only prefetched; may be null
+  int64_t ldy, count;
+  int64_t last_lanes;  // of each row's last vector
+  // The weights that will be needed next. A strip alone would have to wait for them, so every tile prefetches a part.
+  const float *upcoming, *upcoming_end;
+};
+
+template <int kRows, int kVectors>
+void multiply_tiles(Tiles &t) {
+  const int64_t k = t.product.k, lda = t.product.lda, ldy = t.ldy;
+  for (int64_t column = 0; column < t.count * kVectors * kLanes; column += kVectors * kLanes) {
+    Vector sums[kRows][kVectors];
+    MP_UNROLL_ALL
+    for (int r = 0; r < kRows; r++) {
+      MP_UNROLL_ALL
+      for (int v = 0; v < kVectors; v++) {
+        sums[r][v] = t.product.bias ? load(t.product.bias + column + v * kLanes) : broadcast(0);
+        if (v * kLanes % kPanel != 0) continue;
+        __builtin_prefetch(t.y + r * ldy + column + v * kLanes);
+        if (t.residual) __builtin_prefetch(t.residual + r * ldy + column + v * kLanes);
+      }
+    }
+    const float *a = t.product.a, *lower = a + 3 * lda, *b = t.product.panels + column * k;
+    const auto accumulate = [&](int p) MP_ALWAYS_INLINE {
+      // Otherwise g++ gives each of the loop's addresses a register of its own, and spills them.
+      asm("" : "+r"(a), "+r"(lower), "+r"(b));
+      Vector weights[kVectors];
+      MP_UNROLL_ALL
+      for (int v = 0; v < kVectors; v++) weights[v] = load(b + (v * kLanes / kPanel * k + p) * kPanel + v * kLanes % kPanel);
+      MP_UNROLL_ALL
+      for (int r = 0; r < kRows; r++) {
+        const Vector x = broadcast((r < 3 ? a : lower)[r % 3 * lda + p]);
+        MP_UNROLL_ALL
+        for (int v = 0; v < kVectors; v++) add_product(sums[r][v], x, weights[v]);
+      }
+    };
+    constexpr int kLinesPerTurn = (kVectors * kLanes + kPanel - 1) / kPanel;
+    const bool prefetches = t.upcoming < t.upcoming_end;
+    const float *upcoming = prefetches ? t.upcoming : b;
+    for (int64_t turn = k / 4; turn > 0; turn--, a += 4, lower += 4, b += 4 * kPanel) {
+      MP_UNROLL_ALL
+      for (int line = 0; line < kLinesPerTurn; line++, upcoming += kPanel) __builtin_prefetch(upcoming, 0, 2);
+      accumulate(0), accumulate(1), accumulate(2), accumulate(3);
+    }
+    for (int64_t rest = k % 4; rest > 0; rest--, a++, lower++, b += kPanel) accumulate(0);
+    if (prefetches) t.upcoming = upcoming;
+    float *const y = t.y + column;
+    const int64_t last_lanes = t.last_lanes;
+    MP_UNROLL_ALL
+    for (int r = 0; r < kRows; r++) {
+      MP_UNROLL_ALL
+      for (int v = 0; v < kVectors; v++) {
+        float *const to = y + r * ldy + v * kLanes;
+        v < kVectors - 1 || last_lanes == kLanes ? store(to, sums[r][v]) : store_first(to, sums[r][v], last_lanes);
+      }
+    }
+  }
+}
+
+// Calls the multiply_tiles for a number of rows and of vectors per row.
+template <int kRows = kStrip, int kVectors = kTileVectors>
+MP_ALWAYS_INLINE inline void dispatch_tiles(int64_t rows, int64_t vectors, Tiles &t) {
+  if constexpr (kRows > 1) {
+    if (rows < kRows) return dispatch_tiles<kRows - 1, kVectors>(rows, vectors, t);
+  }
+  if constexpr (kVectors > 1) {
+    if (vectors < kVectors) return dispatch_tiles<kRows, kVectors - 1>(rows, vectors, t);
+  }
+  multiply_tiles<kRows, kVectors>(t);
+}
+
+inline void multiply(const Product &p, const Output &out, Block block) {
+  const int64_t width = std::max<int64_t>(kWeightBlockBytes / (p.k * kTileColumns * 4), 1) * kTileColumns;
+  Tiles t{};
+  t.ldy = out.channels;
+  for (int64_t first = 0; first < block.columns; first += width) {
+    const int64_t columns = std::min(width, block.columns - first), full = columns / kTileColumns * kTileColumns;
+    // What follows the last block is the weights of the next group or Winograd point, if anything.
+    t.upcoming = p.panels + pad_to_panel(first + columns) * p.k;
+    t.upcoming_end = t.upcoming + pad_to_panel(columns) * p.k;
+    for (int64_t row = 0, rows = 0; row < block.rows; row += rows) {
+      // The last two strips share their rows, since a strip of few rows waits for its own sums.
+      const int64_t left = block.rows - row;
+      rows = left > kStrip && left < 2 * kStrip ? (left + 1) / 2 : std::min(left, kStrip);
+      const auto run = [&](int64_t column, int64_t count, int64_t tile_columns) MP_ALWAYS_INLINE {
+        const int64_t offset = (block.row + row) * out.channels + block.column + column, vectors = (tile_columns + kLanes - 1) / kLanes;
+        t.product = {p.a + row * p.lda, p.lda, p.k, p.panels + column * p.k, p.bias ? p.bias + column : nullptr};
+        t.y = out.y + offset, t.residual = out.residual ? out.residual + offset : nullptr;
+        t.count = count, t.last_lanes = tile_columns - (vectors - 1) * kLanes;
+        dispatch_tiles(rows, vectors, t);
+      };
+      if (full > 0) run(first, full / kTileColumns, kTileColumns);
+      if (full < columns) run(first + full, 1, columns - full);
+      finish(out, {block.row + row, rows, block.column + first, columns});
+    }
+  }
+}
+
+}  // namespace
+}  // namespace mp::packed
