@@ -2,14 +2,15 @@
 # source: https://github.com/locuslab/fast_adversarial
 # dataset: CIFAR-10
 # classes: 10
-# published: 83.34 clean, 43.21 AutoAttack
+# published: 79.54 clean, 44.90 PGD-50
 # cost: 4 PFLOP
 # gpu-batch: 128
-# unchecked: The published result is that of the released model, whose number of epochs the repository does not state.
-#   With its default of 15, an author reports 79.54 clean and 44.90 under PGD-50; the README has 86.06 and 46.06 for a
-#   run of twice the time.
+# unchecked: The result is that of an author's run with the script's defaults, reported in the repository's tracker.
+#   The released model has 83.34 clean and 43.21 under AutoAttack. Its file name gives 30 epochs, which --epochs 30
+#   selects; the repository does not state its settings.
 # differences:
-#   - The authors compute in fp16 with Apex; mp uses bf16 or fp32, by device.
+#   - The authors compute in fp16 with Apex, without fp32 master weights; mp uses bf16 or fp32, by device, and keeps
+#     the weights in fp32.
 #   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
 #     accuracy.
 recipe: wong2020
