@@ -295,7 +295,9 @@ func (m *graphCompiler) convLayer(v node) *conv {
 	}
 	return &conv{
 		name: layerOf(w.Name), weight: w, bias: b,
-		geometry:   ops.ConvGeometry{Stride: stride, Padding: padding, Groups: groups, Tuned: m.options.TunedConv},
+		geometry: ops.ConvGeometry{
+			Stride: stride, Padding: padding, Groups: groups, Tuned: m.options.TunedConv, PackedDepthwise: m.options.PackedLayers,
+		},
 		useOwnConv: m.options.OwnConv && groups == 1, transformerOps: m.transformerOps(), summary: m.summary,
 	}
 }

@@ -29,6 +29,9 @@ type ConvGeometry struct {
 	// Tuned lets Conv2d use custom matrix products on a CPU, for the layers that Winograd's
 	// algorithm does not cover. That also rounds differently.
 	Tuned bool
+	// PackedDepthwise lets Conv2d compute a bfloat16 depthwise convolution with a PackedLayer, in float32. It gains
+	// nothing from bfloat16 instructions, and libtorch's backward pass is slow.
+	PackedDepthwise bool
 }
 
 // Conv2d returns the cross-correlation of x [N Ci H W] with w [Co Ci/G Kh Kw], plus b [Co] if it is
@@ -42,6 +45,9 @@ func (s *Scope) Conv2d(x, w, b torch.Tensor, g ConvGeometry) torch.Tensor {
 	}
 	if s.device.doubleBackward {
 		return s.LibtorchConv2d(x, w, b, g)
+	}
+	if y, ok := s.packedDepthwiseConv2d(x, w, b, g); ok {
+		return y
 	}
 	if g.Groups <= 1 && s.needsImageGradient(x) {
 		return s.withEmulatedPrecision(x, func(s *Scope, x torch.Tensor) torch.Tensor { return s.ownConv2d(x, w, b, g, ownConvImages) })

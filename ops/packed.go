@@ -76,6 +76,25 @@ func (s *Scope) ApplyPacked(l *PackedLayer, x, residual torch.Tensor, a Activati
 	})
 }
 
+// packedDepthwiseConv2d implements ConvGeometry.PackedDepthwise. ok is false if that does not apply.
+func (s *Scope) packedDepthwiseConv2d(x, w, b torch.Tensor, g ConvGeometry) (y torch.Tensor, ok bool) {
+	if !g.PackedDepthwise || g.Groups <= 1 || !s.hasDType(x, BFloat16) || !s.CanUsePackedLayers(w) {
+		return torch.Tensor{}, false
+	}
+	if shape := w.Shape(); len(shape) != 4 || shape[0] != g.Groups || shape[1] != 1 {
+		return torch.Tensor{}, false
+	}
+	l := s.PackLayer(w, b, g)
+	defer l.Free()
+	y = s.Run(func(c *Scope) torch.Tensor {
+		if y, ok = c.ApplyPacked(l, c.To(x, Float32), torch.Tensor{}, ActivateNone); !ok {
+			return torch.Tensor{}
+		}
+		return c.To(y, BFloat16)
+	})
+	return y, ok
+}
+
 // SpatialMean returns the mean [N C 1 1] of each map of x [N C H W]. ok is false unless x is channels last and
 // CanUsePackedLayers holds.
 func (s *Scope) SpatialMean(x torch.Tensor) (y torch.Tensor, ok bool) {

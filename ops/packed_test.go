@@ -281,6 +281,29 @@ func TestPackedLayersDeclineWhatTheyCannotCompute(t *testing.T) {
 	})
 }
 
+func TestBFloat16DepthwiseConvolutionsUsePackedLayers(t *testing.T) {
+	withPackedLayers(t, 2, func(s *Scope) {
+		x, w := s.Leaf(s.To(s.ChannelsLast(waveTensor(s, 2, 24, 9, 9)), BFloat16)), s.Leaf(waveTensor(s, 24, 1, 5, 5))
+		g := ConvGeometry{Stride: 2, Padding: 2, Groups: 24, PackedDepthwise: true}
+		var got torch.Tensor
+		costs, _ := Profile(func() error {
+			got = s.Conv2d(x, w, torch.Tensor{}, g)
+			return nil
+		})
+		if !slices.ContainsFunc(costs, func(c Cost) bool { return c.Name == "mp::packed_depthwise" }) || got.Dtype() != BFloat16 {
+			t.Errorf("ran %v, with a result of dtype %d", costs, got.Dtype())
+		}
+		results := func(y torch.Tensor) []torch.Tensor { return append(s.Grad(s.Sum(s.Mul(y, y)), x, w), y) }
+		want := results(s.LibtorchConv2d(s.To(x, Float64), w, torch.Tensor{}, g))
+		values := func(t torch.Tensor) []float64 { return Values[float64](s, s.Contiguous(s.To(t, Float64))) }
+		for i, result := range results(got) {
+			if d := largestDifference(values(result), values(want[i])); !(d < 1e-2) {
+				t.Errorf("%s differs by %.1e of its largest element", []string{"dx", "dw", "y"}[i], d)
+			}
+		}
+	})
+}
+
 func TestSqueezeAndExcitationMatchesLibtorch(t *testing.T) {
 	withPackedLayers(t, 2, func(s *Scope) {
 		for _, shape := range [][]int64{{1, 1, 1, 1}, {3, 21, 5, 7}, {8, 96, 16, 16}} {

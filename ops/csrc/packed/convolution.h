@@ -47,6 +47,9 @@ class Convolution {
   // dw has the layout of the weights.
   void weight_gradient(const Shape &, const float *x, const float *dy, float *dw) const;
 
+  // Frees the packed weights. The next pass packs them again.
+  void free_packed() { packed_ = {}; }
+
  private:
   enum Layout { kForward, kBackward, kWinogradForward, kWinogradBackward, kTaps, kLayouts };
 

@@ -76,6 +76,7 @@ struct ApplyLayer : torch::autograd::Function<ApplyLayer> {
     const Output out{y.data_ptr<float>(), s.out, residual ? floats(*residual) : nullptr, options.activation, slopes.defined() ? slopes.data_ptr() : nullptr};
     layer.convolution.forward(s, floats(x), out);
     if (!options.has_backward) return y;
+    if (weight) layer.convolution.free_packed();  // trained weights serve one pass, and the graph would keep the copy
     ctx->save_for_backward({weight ? x : at::Tensor(), slopes});
     ctx->saved_data["layer"] = c10::IValue::make_capsule(options.layer);
     ctx->saved_data["sizes"] = x.sizes().vec();
@@ -106,6 +107,7 @@ struct ApplyLayer : torch::autograd::Function<ApplyLayer> {
     if (next_is_needed(true)) {
       dx = at::empty(sizes, g.options(), format);
       layer->convolution.input_gradient(s, floats(g), dx.data_ptr<float>());
+      if (layer->weight) layer->convolution.free_packed();
     }
     if (next_is_needed(ctx->saved_data["residual"].toBool())) dresidual = g;
     if (next_is_needed(layer->weight.has_value())) {
