@@ -5,7 +5,9 @@
 #include <c10/core/CPUAllocator.h>
 
 #include <algorithm>
+#include <atomic>
 #include <cstring>
+#include <vector>
 
 #include "../product.h"
 
@@ -13,6 +15,8 @@ namespace mp::packed {
 namespace {
 
 constexpr int64_t kWorthAThread = 1 << 17;  // multiplications
+constexpr int64_t kWorthAPiece = 1 << 19;   // multiplications
+constexpr int64_t kMinRows = 96;            // of a product, which hide the time to read its weights
 
 const Kernels &kernels() { return *find_kernels(); }
 
@@ -20,6 +24,26 @@ const Kernels &kernels() { return *find_kernels(); }
 template <class F>
 void divide(int64_t count, int64_t cost, const F &f) {
   at::parallel_for(0, count, at::divup(kWorthAThread, std::max<int64_t>(cost, 1)), [&](int64_t first, int64_t last) { f(Range{first, last}); });
+}
+
+// Like divide, but a thread that has finished its share takes over pieces of the others', since cores that are shared differ in speed.
+// A piece has at least min_piece items.
+template <class F>
+void balance(int64_t count, int64_t cost, int64_t min_piece, const F &f) {
+  constexpr int64_t kMaxPiecesPerThread = 8;
+  const int64_t threads = at::in_parallel_region() ? 1 : at::get_num_threads();
+  const int64_t each = std::min(count / (threads * std::max(min_piece, at::divup(kWorthAPiece, cost))), kMaxPiecesPerThread), pieces = each * threads;
+  if (threads == 1 || each < 2) return divide(count, cost, f);
+  std::vector<std::atomic_flag> taken(pieces);
+  const auto try_piece = [&](int64_t i) {
+    if (taken[i].test_and_set(std::memory_order_relaxed)) return false;
+    f(Range{i * count / pieces, (i + 1) * count / pieces});
+    return true;
+  };
+  at::parallel_for(0, threads, 1, [&](int64_t first, int64_t last) {
+    for (int64_t i = first * each; i < last * each; i++) try_piece(i);
+    for (int64_t i = pieces; i > 0; i--) try_piece((last * each + i - 1) % pieces);
+  });
 }
 
 // The number of groups to merge so that their channels fill panels, or 0.
@@ -36,12 +60,12 @@ int64_t count_merged_groups(const Geometry &g) {
 void multiply_all(const Product &p, int64_t rows, const Output &out) {
   const int64_t columns = out.channels;
   if (rows >= columns) {
-    return divide(at::divup(rows, kStrip), kStrip * columns * p.k, [&](Range strips) {
+    return balance(at::divup(rows, kStrip), kStrip * columns * p.k, kMinRows / kStrip, [&](Range strips) {
       const int64_t first = strips.first * kStrip;
       kernels().multiply({p.a + first * p.lda, p.lda, p.k, p.panels, p.bias}, out, {first, std::min(rows, strips.last * kStrip) - first, 0, columns});
     });
   }
-  divide(at::divup(columns, kPanel), kPanel * rows * p.k, [&](Range panels) {
+  balance(at::divup(columns, kPanel), kPanel * rows * p.k, 4, [&](Range panels) {
     const int64_t first = panels.first * kPanel;
     kernels().multiply({p.a, p.lda, p.k, p.panels + first * p.k, p.bias ? p.bias + first : nullptr}, out,
                        {0, rows, first, std::min(columns, panels.last * kPanel) - first});
@@ -65,8 +89,8 @@ void sum_in_parts(int64_t count, int64_t parts, int64_t size, float *sums, const
   const int64_t length = at::divup(count, parts);
   parts = at::divup(count, length);
   const Buffer partial(parts * size);
-  at::parallel_for(0, parts, 1, [&](int64_t first, int64_t last) {
-    for (int64_t i = first; i < last; i++) f(Range{i * length, std::min(count, (i + 1) * length)}, partial.data() + i * size);
+  balance(parts, kWorthAPiece, 1, [&](Range own) {
+    for (int64_t i = own.first; i < own.last; i++) f(Range{i * length, std::min(count, (i + 1) * length)}, partial.data() + i * size);
   });
   kernels().sum_rows(partial.data(), nullptr, parts, size, sums);
 }
@@ -123,13 +147,13 @@ void Convolution::forward(const Shape &s, const float *x, const Output &out) {
   const float *const bias = bias_.data();
   if (geometry_.is_depthwise()) {
     const float *const taps = packed(kTaps);
-    return divide(s.images * s.out_height, 8 * s.out_width * s.out, [&](Range rows) { kernels().depthwise(s, x, taps, bias, rows, out); });
+    return balance(s.images * s.out_height, 8 * s.out_width * s.out, 1, [&](Range rows) { kernels().depthwise(s, x, taps, bias, rows, out); });
   }
   if (suits_winograd(s)) return run_winograd(s, x, packed(kWinogradForward), bias, out);
   const float *const panels = packed(kForward);
   if (geometry_.is_pointwise()) return multiply_all({x, s.in, s.in, panels, bias}, s.out_pixels(), out);
   const int64_t patch = s.kernel * s.kernel * group_in_;
-  divide(s.out_pixels(), patch * s.out, [&](Range pixels) {
+  balance(s.out_pixels(), patch * s.out, 2 * kMinRows, [&](Range pixels) {
     for_each_band(pixels, patch, [&](Range band, float *patches) {
       for (int64_t group = 0; group < groups_; group++) {
         const int64_t column = group * group_out_;
@@ -144,7 +168,7 @@ void Convolution::forward(const Shape &s, const float *x, const Output &out) {
 void Convolution::input_gradient(const Shape &s, const float *dy, float *dx) {
   if (geometry_.is_depthwise()) {
     const float *const taps = packed(kTaps);
-    return divide(s.images * s.height, 8 * s.width * s.in, [&](Range rows) { kernels().depthwise_input_gradient(s, dy, taps, rows, dx); });
+    return balance(s.images * s.height, 8 * s.width * s.in, 1, [&](Range rows) { kernels().depthwise_input_gradient(s, dy, taps, rows, dx); });
   }
   if (suits_winograd(s)) {
     Shape reversed = s;
@@ -155,7 +179,7 @@ void Convolution::input_gradient(const Shape &s, const float *dy, float *dx) {
   if (geometry_.is_pointwise()) return multiply_all({dy, s.out, s.out, panels, nullptr}, s.out_pixels(), {dx, s.in});
   const int64_t patch = s.kernel * s.kernel * group_in_, out_pixels = s.out_height * s.out_width, image_size = s.height * s.width * s.in;
   // Patches overlap, so each image belongs to one thread.
-  divide(s.images, out_pixels * patch * s.out, [&](Range images) {
+  balance(s.images, out_pixels * patch * s.out, at::divup(2 * kMinRows, out_pixels), [&](Range images) {
     int64_t cleared = images.first;
     for_each_band({images.first * out_pixels, images.last * out_pixels}, patch, [&](Range band, float *patches) {
       for (; cleared * out_pixels < band.last; cleared++) std::fill_n(dx + cleared * image_size, image_size, 0.F);
@@ -239,7 +263,7 @@ void Convolution::run_winograd(const Shape &s, const float *x, const float *weig
       divide(count, 8 * points * s.in, [&](Range part) {
         kernels().transform_input(tile, s, x, zeros.data(), {first + part.first, first + part.last}, {inputs.data() + part.first * s.in, in_step});
       });
-      divide(points, count * point_size, [&](Range part) {
+      balance(points, count * point_size, 1, [&](Range part) {
         for (int64_t point = part.first; point < part.last; point++) {
           for (int64_t group = 0; group < groups_; group++) {
             kernels().multiply({inputs.data() + point * in_step + group * in, s.in, in, weights + point * point_size + group * outputs * in, nullptr},
@@ -252,7 +276,7 @@ void Convolution::run_winograd(const Shape &s, const float *x, const float *weig
       });
     }
   };
-  shares_bands ? run_bands({0, tiles}) : divide(tiles, points * point_size, run_bands);
+  shares_bands ? run_bands({0, tiles}) : balance(tiles, points * point_size, 2 * kSmallBand, run_bands);
 }
 
 const float *Convolution::packed(Layout layout) {
