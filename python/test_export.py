@@ -129,6 +129,12 @@ class Input(unittest.TestCase):
 
 
 class Export(unittest.TestCase):
+    def test_a_loaded_network_compiles_as_one_graph(self) -> None:
+        torch.manual_seed(0)
+        net = pooled().insert(1, nn.ReLU()).insert(2, nn.GELU("tanh"))  # in place, and with a keyword-only argument
+        compiled, images = torch.compile(exported(net, size=16)[1], backend="eager", fullgraph=True), torch.randn(2, 3, 16, 16)
+        torch.testing.assert_close(compiled(images), net(images))
+
     def test_names_what_it_refuses_with_its_line(self) -> None:
         for net, wants in (
             (Several(), ["returns a tuple"]),

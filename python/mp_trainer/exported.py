@@ -55,6 +55,9 @@ class Exported(nn.Module):
         self.constants = [_constant(c) for c in described["constants"]]
         self._dead = _lifetimes(described)
         self._free = _overwritten(described)
+        operations = {op for op, *_ in described["values"]}
+        # torch.compile cannot trace a look-up in a schema, and would fall back to eager mode.
+        self._keywords = {op: _keywords(op) for op in operations | {_in_place(described["values"][i][0]) for i in self._free}}
         for op, *args in described["values"]:
             if op == "parameter":
                 self._put(args[0], nn.Parameter(tensors[args[0]].clone()))
@@ -113,8 +116,7 @@ class Exported(nn.Module):
             else:
                 given_now = [given(a) for a in args]
                 if i in self._free and (op != "add.Tensor" or (given_now[0].shape, given_now[0].dtype) == (given_now[1].shape, given_now[1].dtype)):
-                    name, _, overload = op.partition(".")
-                    op = f"{name}_.{overload}" if overload else name + "_"
+                    op = _in_place(op)
                 values.append(self._call(op, given_now))
             for j in self._dead.get(i, ()):
                 values[j] = None
@@ -135,12 +137,26 @@ class Exported(nn.Module):
         if op == "batch_norm":
             x, weight, bias, mean, variance, momentum, eps = args
             return F.batch_norm(x, mean, variance, weight, bias, self.training or mean is None, momentum, eps)
+        if op == "adaptive_avg_pool2d" and args[1] == [1, 1] and torch.compiler.is_dynamo_compiling():
+            return args[0].mean((-2, -1), keepdim=True)  # torch 2.11 generates invalid code for the pooling's backward pass in ConvNeXt
         if op == "scaled_dot_product_attention" and len(args) > 4 and not self.training:
             args[4] = 0.0
         name, _, overload = op.partition(".")
         function = getattr(getattr(torch.ops.aten, name), overload or "default")
-        named = {a.name: value for a, value in zip(function._schema.arguments, args, strict=False) if a.kwarg_only}
+        named = {keyword: args[i] for i, keyword in self._keywords[op] if i < len(args)}
         return function(*args[: len(args) - len(named)], **named)
+
+
+def _in_place(op: str) -> str:
+    name, dot, overload = op.partition(".")
+    return f"{name}_{dot}{overload}"
+
+
+def _keywords(op: str) -> tuple[tuple[int, str], ...]:
+    """The positions and names of an operation's keyword-only arguments. Only ATen's operations have any."""
+    name, _, overload = op.partition(".")
+    function = getattr(getattr(torch.ops.aten, name, None), overload or "default", None)
+    return tuple((i, a.name) for i, a in enumerate(function._schema.arguments) if a.kwarg_only) if function else ()
 
 
 def _lifetimes(described: Mapping[str, Any]) -> dict[int, list[int]]:
