@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -214,5 +215,61 @@ func TestBenchAcceptsAnyImageFolder(t *testing.T) {
 	}
 	if code, _, stderr := cmdtest.Run("bench", "decode", dir, "--split", "all"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "choose train or val") {
 		t.Errorf("invalid split: code %d, %s", code, stderr)
+	}
+}
+
+func TestBenchAttackAndPredictRejectInvalidFlags(t *testing.T) {
+	for args, want := range map[string]string{
+		"attack --attack square": `--attack "square"`, "attack --image-size 8": "--image-size", "attack --model magic": "magic",
+		"attack --training --compile": "--training takes neither", "predict --mode fp32": `--mode "fp32"`, "predict --batch-size 0": "--batch-size",
+		"predict --model magic": "magic", "predict --python /nowhere/python": "make peers",
+	} {
+		code, _, stderr := cmdtest.Run(append([]string{"bench"}, strings.Fields(args)...)...)
+		if code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+			t.Errorf("%s: exit code %d: %s; want %d and %q", args, code, stderr, localcluster.ExitBadInput, want)
+		}
+	}
+}
+
+// runBenchWithPeer runs a benchmark on tiny inputs with the Python of a folder in build, and returns the names of its rows.
+func runBenchWithPeer(t *testing.T, environment string, args ...string) (names []string) {
+	t.Helper()
+	python, err := filepath.Abs(filepath.Join("..", "build", environment, "bin", "python"))
+	if _, statErr := os.Stat(python); err != nil || statErr != nil {
+		t.Skip("needs `make peers`")
+	}
+	code, stdout, stderr := cmdtest.Run(append(args, "--python", python, "--model", "resnet8", "--image-size", "32", "--batch-size", "3",
+		"--threads", "1", "--seconds", "0", "--repetitions", "1", "--json")...)
+	var got struct{ Rows []bench.Row }
+	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
+		t.Fatalf("exited with %d, %q, %s", code, stdout, stderr)
+	}
+	for _, r := range got.Rows {
+		if names = append(names, r.Name); r.Value <= 0 || r.Ratio <= 0 {
+			t.Errorf("got row %+v", r)
+		}
+	}
+	return names
+}
+
+// The command itself fails if the logits differ from onnxruntime's.
+func TestBenchPredict(t *testing.T) {
+	t.Parallel()
+	got := runBenchWithPeer(t, "pretrained", "bench", "predict")
+	if want := []string{"resnet8 channels_last", "resnet8 channels_last, of the peak"}; !slices.Equal(got, want) {
+		t.Errorf("got rows %q, want %q", got, want)
+	}
+}
+
+// The command itself fails if torchattacks makes another number of passes.
+func TestBenchAttack(t *testing.T) {
+	library := filepath.Join("..", "build", "torchattacks")
+	if _, err := os.Stat(library); err != nil {
+		t.Skip("needs torchattacks, which `make ratios` installs")
+	}
+	t.Setenv("TORCHATTACKS", library)
+	got := runBenchWithPeer(t, "venv", "bench", "attack", "--attack", "pgd,apgd-t", "--steps", "3", "--mode", "channels_last", "--device", "cpu")
+	if want := []string{"resnet8 pgd-3 channels_last", "resnet8 apgd-t-3 channels_last"}; !slices.Equal(got, want) {
+		t.Errorf("got rows %q, want %q", got, want)
 	}
 }

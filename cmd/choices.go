@@ -54,7 +54,7 @@ func flagChoices() map[string][]string {
 		"bench conv --layout": words("channels_last contiguous"), "bench conv --precision": words("fp32 bf16"),
 		"bench attack --mode": words("fp32 channels_last bf16 crew"), "bench step --mode": words("fp32 channels_last bf16"),
 		"bench attack --strategy": jobChoices("adversarial"), "adv-precision": jobChoices("adv-precision"), "bench ring --what": words("sum shards"),
-		"bench fusion --mode":  words("channels_last bf16"),
+		"bench fusion --mode": words("channels_last bf16"), "bench predict --mode": words("channels_last bf16"), "bench attack --attack": words("pgd apgd-t"),
 		"bench decode --split": words("train val"), "bench loader --split": words("train val"),
 		"bench method --mode": words("fp32 channels_last bf16"),
 	}

@@ -1,59 +1,98 @@
-"""One measurement of torchattacks' PGD, for `mp bench attack`. Prints {"seconds": [...]}, one value per batch.
+"""Measures torchattacks for `mp bench attack`, by the protocol of resident.go. A task is pgd or apgd-t. Needs networks.py in front of it."""
 
-    cat networks.py attack.py | python - '{"model": "simplenet", "mode": "fp32", "batch": 32, "steps": 20, "threads": 2, "seconds": 3, "cuda": -1}'
-"""
-
+import copy
 import json
 import os
 import sys
 import time
+from collections.abc import Callable
+from typing import Any
 
 import torch
-import torch.nn as nn
+from torch import nn
 
 sys.path.extend(filter(None, [os.environ.get("TORCHATTACKS")]))
-import torchattacks  # noqa: E402
+import torchattacks
+
+EPS = 8 / 255
+load_network: Callable[[dict[str, Any]], tuple[nn.Module, int]] = globals()["load_network"]  # from networks.py
 
 
 class Normalised(nn.Module):
-    def __init__(self, net, bf16):
+    """Maps images in [0, 1] to float32 logits."""
+
+    def __init__(self, net: nn.Module, channels: int, dtype: torch.dtype) -> None:
         super().__init__()
-        self.net, self.bf16 = net, bf16
-        self.register_buffer("mean", torch.tensor([.485, .456, .406]).view(1, 3, 1, 1))
-        self.register_buffer("std", torch.tensor([.229, .224, .225]).view(1, 3, 1, 1))
+        self.net, self.dtype = net.to(dtype), dtype
+        self.register_buffer("mean", torch.tensor([0.485, 0.456, 0.406][:channels]).view(1, -1, 1, 1))
+        self.register_buffer("std", torch.tensor([0.229, 0.224, 0.225][:channels]).view(1, -1, 1, 1))
 
-    def forward(self, x):
-        z = (x - self.mean) / self.std
-        return self.net(z.bfloat16()).float() if self.bf16 else self.net(z)
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        return self.net(((x - self.mean) / self.std).to(self.dtype)).float()
 
 
-def main():
-    spec = json.loads(sys.argv[1])
+class Victim(nn.Module):
+    """A copy of a network in one memory format, eager or compiled, that counts its passes."""
+
+    def __init__(self, net: nn.Module, form: torch.memory_format, *, compiled: bool = False) -> None:
+        super().__init__()
+        self.net, self.form, self.passes = copy.deepcopy(net).to(memory_format=form), form, 0
+        self.compiled = compiled
+        if compiled:
+            self.net.compile(fullgraph=True)  # otherwise a graph break would silently measure eager mode
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        self.passes += 1
+        x = x.contiguous(memory_format=self.form)
+        if self.compiled and not x.requires_grad:  # APGD-T's one pass without a gradient is not worth a second compilation
+            return self.net(x.detach().requires_grad_()).detach()
+        return self.net(x)
+
+
+def run_attack(name: str, victim: Victim, x: torch.Tensor, labels: torch.Tensor, steps: int) -> float:
+    """Returns the seconds that an attack takes."""
+    run: Callable[[], torch.Tensor]
+    if name == "pgd":
+        run = lambda: torchattacks.PGD(victim, eps=EPS, alpha=2.5 * EPS / steps, steps=steps, random_start=True)(x, labels)
+    else:  # one target class for all images: a call of APGDT would skip those that are misclassified
+        attack = torchattacks.APGDT(victim, eps=EPS, steps=steps)
+        attack.target_class = 2
+        run = lambda: attack.attack_single_run(x, labels)[0]
+    victim.passes, start = 0, time.perf_counter()
+    run().sum().item()
+    return time.perf_counter() - start
+
+
+def main(spec: dict[str, Any]) -> None:
     torch.set_num_threads(spec["threads"])
     torch.manual_seed(0)
     device = torch.device("cpu" if spec["cuda"] < 0 else f"cuda:{spec['cuda']}")
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.benchmark = True
-    net, x = NETWORKS[spec["model"]]().to(device).eval(), torch.rand(spec["batch"], 3, 128, 128, device=device)
-    if spec["mode"] != "fp32":
-        net, x = net.to(memory_format=torch.channels_last), x.contiguous(memory_format=torch.channels_last)
-    if spec["mode"] == "bf16":
-        net = net.bfloat16()
-    victim = Normalised(net, spec["mode"] == "bf16").to(device).eval()
-    labels = torch.randint(100, (spec["batch"],), device=device)
-    attack = torchattacks.PGD(victim, eps=8 / 255, alpha=2.5 * 8 / 255 / spec["steps"], steps=spec["steps"], random_start=True)
-
-    def step():
-        began = time.perf_counter()
-        attack(x, labels).sum().item()
-        return time.perf_counter() - began
-
-    step()
-    seconds, end = [], time.perf_counter() + spec["seconds"]
-    while not seconds or time.perf_counter() < end:
-        seconds.append(step())
-    print(json.dumps({"seconds": seconds}))
+    net, classes = load_network(spec)
+    net = Normalised(net, spec["channels"], torch.bfloat16 if spec["mode"] == "bf16" else torch.float32).to(device).eval().requires_grad_(False)
+    form = torch.contiguous_format if spec["mode"] == "fp32" else torch.channels_last
+    victims = {"torchattacks": Victim(net, form)}
+    if spec["compile"]:
+        victims = {
+            "torchattacks, eager NCHW": Victim(net, torch.contiguous_format),
+            "torchattacks, eager NHWC": Victim(net, torch.channels_last),
+            "torchattacks, torch.compile": Victim(net, torch.channels_last, compiled=True),
+        }
+    x = torch.rand(spec["batch"], spec["channels"], spec["size"], spec["size"], device=device)
+    labels = torch.randint(classes, (spec["batch"],), device=device)
+    # The first round is the warm-up.
+    rounds = [{name: run_attack("pgd", v.eval(), x.contiguous(memory_format=v.form), labels, 1) for name, v in victims.items()} for _ in range(3)]
+    fastest = min(victims, key=lambda name: min(times[name] for times in rounds))
+    victim = victims[fastest]
+    x = x.contiguous(memory_format=victim.form)
+    print(json.dumps({"name": fastest}), flush=True)
+    for task in sys.stdin:
+        seconds: list[float] = []
+        while not seconds or sum(seconds) < spec["seconds"]:
+            seconds.append(run_attack(task.strip(), victim, x, labels, spec["steps"]))
+        print(json.dumps({"seconds": seconds, "passes": victim.passes}), flush=True)
 
 
 if __name__ == "__main__":
-    main()
+    main(json.loads(sys.argv[1]))

@@ -25,7 +25,7 @@ func NewBenchCommand(e *cli.Env) *cobra.Command {
 	return cli.NewGroup("bench", "Measure speed and memory, compared with PyTorch in the same run",
 		newBenchConvCommand(e), newBenchStepCommand(e), newBenchDecodeCommand(e), newBenchLoaderCommand(e),
 		newBenchRingCommand(e), newBenchAttackCommand(e), newBenchMethodCommand(e), newBenchControlCommand(e),
-		newBenchFusionCommand(e))
+		newBenchFusionCommand(e), newBenchPredictCommand(e))
 }
 
 // appendRows appends rows, and prints them as progress.

@@ -84,7 +84,7 @@ func newBenchConvCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if o.measure != "" {
-				return measureStep(c.Context(), e, o.measure)
+				return measureStep(c.Context(), e, o.measure, c.InOrStdin())
 			}
 			return benchConv(c.Context(), e, o)
 		},

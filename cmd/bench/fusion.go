@@ -47,12 +47,7 @@ func newBenchFusionCommand(e *cli.Env) *cobra.Command {
 
 // validateFusion is validate, and rejects the settings in which no layer is fused.
 func (o *benchStepOptions) validateFusion() error {
-	for _, mode := range o.modes {
-		if mode != modeChannelsLast && mode != modeBF16 {
-			return fmt.Errorf("%w: --mode %q: choose %s or %s", job.ErrConfig, mode, modeChannelsLast, modeBF16)
-		}
-	}
-	if err := o.validate(); err != nil {
+	if err := o.validateChannelsLast(); err != nil {
 		return err
 	}
 	if o.CUDA < 0 {

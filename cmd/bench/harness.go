@@ -41,11 +41,14 @@ type stepSpec struct {
 	Compile  bool    `json:"compile"` // torch.compile; Python only
 	Package  string  `json:"package"` // folder of the Python modules that load an exported network
 
+	Resident    bool `json:"resident,omitempty"`     // serve tasks; see resident.go
+	OtherFormat bool `json:"other_format,omitempty"` // the memory format that Mode does not have; Python only
+
 	Workers  int    `json:"workers,omitempty"` // processes; 0: 1
 	Rank     int    `json:"rank"`
 	Shards   int    `json:"shards,omitempty"` // 0: 1; mp only
 	Dir      string `json:"dir,omitempty"`    // for the rendezvous of ranks
-	Data     string `json:"data,omitempty"`   // directory written by generateData
+	Data     string `json:"data,omitempty"`   // directory written by generateData or writeSessionFiles
 	LoadData bool   `json:"load,omitempty"`   // both mp and PyTorch read and augment the images in Data
 
 	Steps        int    `json:"steps,omitempty"`         // PGD iterations
@@ -73,6 +76,8 @@ type timings struct {
 	Working float64 `json:"working"` // all-reduce time
 	Waited  float64 `json:"waited"`  // all-reduce time after the backward pass
 	CPU     float64 `json:"cpu"`     // CPU time of all threads
+
+	Passes float64 `json:"passes,omitempty"` // of an attack: forward passes per image, with or without a gradient
 
 	// Bytes, in mp only:
 	Tensors int64 `json:"tensors"` // peak of tensors
@@ -143,9 +148,13 @@ func (s variant) measure() (measurement, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("measure %s %s, %s: %w", s.spec.Model, s.spec.Mode, s.name, err)
+		return nil, s.wrapError(err)
 	}
 	return m, nil
+}
+
+func (s variant) wrapError(err error) error {
+	return fmt.Errorf("measure %s %s, %s: %w", s.spec.Model, s.spec.Mode, s.name, err)
 }
 
 // variantResults holds a variant's measurements, one per repetition.
@@ -164,14 +173,18 @@ func (s variantResults) throughputs(batch int, seconds func(measurement) float64
 	return s.values(func(m measurement) float64 { return float64(batch) / seconds(m) })
 }
 
-// compare returns the results of each variant. It measures them in rotating order, so that a change
-// in the machine's speed affects all of them.
+// compare returns the results of each variant, from new processes for each repetition.
 func compare(repetitions int, variants ...variant) ([]variantResults, error) {
-	all := make([]variantResults, len(variants))
+	return alternate(repetitions, len(variants), func(i int) (measurement, error) { return variants[i].measure() })
+}
+
+// alternate measures n variants in rotating order, so that a change in the machine's speed affects all of them.
+func alternate(repetitions, n int, measure func(variant int) (measurement, error)) ([]variantResults, error) {
+	all := make([]variantResults, n)
 	for repetition := range repetitions {
-		for turn := range variants {
-			i := (repetition + turn) % len(variants)
-			m, err := variants[i].measure()
+		for turn := range n {
+			i := (repetition + turn) % n
+			m, err := measure(i)
 			if err != nil {
 				return nil, err
 			}

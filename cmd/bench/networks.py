@@ -1,6 +1,8 @@
 """mp's networks in PyTorch. `mp bench` puts this text before that of step.py and attack.py."""
 
 import re
+import sys
+from typing import Any
 
 import torch
 import torch.nn as nn
@@ -157,6 +159,17 @@ def network(name: str) -> nn.Module:
             cin = cout
     layers.insert(len(layers) if pre else 1, nn.Sequential(nn.BatchNorm2d(cin if pre else widths[0]), act))
     return nn.Sequential(*layers, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(cin, CLASSES))
+
+
+def load_network(spec: dict[str, Any]) -> tuple[nn.Module, int]:
+    """The built-in or exported network of a measurement, and its number of classes."""
+    if not spec["model"].endswith(".safetensors"):
+        return network(spec["model"]), CLASSES
+    sys.path.insert(0, spec["package"])
+    from mp_trainer.exported import load
+
+    net = load(spec["model"])
+    return net, net.described["classes"]
 
 
 NETWORKS = {"simplenet": simplenet, "simplevit": SimpleViT, "resnet18": resnet18, "scenenet": scenenet, "smallnet": smallnet}

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	_ "embed"
 	"fmt"
@@ -50,9 +51,11 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 		Long: "step measures a worker's training step (load a batch, forward, backward, clip, update) and the same step in eager PyTorch,\n" +
 			"whose batch is already in memory. It needs a Python with torch; --venv creates one. Each measurement runs in its own process,\n" +
 			"mp and PyTorch alternate, and the ratio is the median over the pairs. --profile times each operation of mp's step instead.\n\n" +
+			"--compile adds torch.compile. On a CPU, \"fastest peer\" is then the best of it and of eager PyTorch in either memory format.\n" +
+			"All four processes stay in memory, so that each compiles and warms up once.\n" + peakHelp + "\n\n" +
 			"--workers N trains with a global batch of 64 in N single-threaded processes. It compares them with N ranks of\n" +
 			"DistributedDataParallel on gloo, and both with one process of N threads. With --data-path both sides read and augment the\n" +
-			"same images: mp as its recipe does, PyTorch with crops and flips. --compile adds torch.compile.\n\n" +
+			"same images: mp as its recipe does, PyTorch with crops and flips.\n\n" +
 			"\"hidden\" is the fraction of the all-reduce that overlaps computation: 1 - waited/working, over all steps and ranks. Working is\n" +
 			"the time from a rank's contribution of a bucket to its result, including waits for slower ranks and mp's fixed-point\n" +
 			"conversion. Waited is the time from the rank's last gradient to the complete sum. For DistributedDataParallel a hook measures\n" +
@@ -61,7 +64,7 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if o.measure != "" {
-				return measureStep(c.Context(), e, o.measure)
+				return measureStep(c.Context(), e, o.measure, c.InOrStdin())
 			}
 			group := c.Flags().Changed("workers") // measure several worker processes
 			switch {
@@ -102,19 +105,25 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.repetitions, "repetitions", 3, "pairs of measurements")
 	f.StringVar(&o.device, "device", job.DeviceAuto, "cpu, auto or a GPU index")
 	f.BoolVar(&o.Profile, "profile", false, "time each operation of mp's step instead")
-	f.BoolVar(&o.compiled, "compile", false, "also compare with torch.compile; takes up to a minute per model and mode")
+	f.BoolVar(&o.compiled, "compile", false, "also compare with torch.compile; takes minutes per model and mode")
 	o.python.addFlags(c)
 	f.BoolVar(&o.LoadData, "data-path", false, "with --workers: both sides load, augment and normalise their batches")
 	addMeasureFlag(c, &o.measure)
 	return c
 }
 
+// specOf returns the settings for a model, without a mode and data.
+func (o benchStepOptions) specOf(model string) stepSpec {
+	spec, shape := o.stepSpec, o.shapes[model]
+	spec.Model, spec.Size, spec.Channels = model, shape.size, shape.channels
+	return spec
+}
+
 // forEachSpec calls f for every model and mode, with synthetic data for the model.
 func (o benchStepOptions) forEachSpec(ctx context.Context, f func(stepSpec) error) error {
 	for _, model := range o.models {
-		spec, shape := o.stepSpec, o.shapes[model]
-		spec.Model, spec.Size, spec.Channels = model, shape.size, shape.channels
-		if err := spec.generateData(ctx, shape.classes); err != nil {
+		spec := o.specOf(model)
+		if err := spec.generateData(ctx, o.shapes[model].classes); err != nil {
 			return err
 		}
 		defer os.RemoveAll(spec.Data)
@@ -138,6 +147,19 @@ func benchStep(ctx context.Context, e *cli.Env, o benchStepOptions) error {
 	compareIn := o.compareProcess
 	if o.Workers > 0 {
 		compareIn = o.compareGroup
+	} else if o.compiled && o.CUDA < 0 {
+		peak := peakMeter{python: o.python}
+		compareIn = func(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
+			rows, err := o.compareWithFastest(spec, ours, torch)
+			if err != nil {
+				return nil, err
+			}
+			ofPeak, err := peak.peakRow(ctx, rows[0].Name, spec, rows[0].Value*trainingStepCost)
+			if err != nil {
+				return nil, err
+			}
+			return append(rows, ofPeak), nil
+		}
 	}
 	var rows []Row
 	err := o.forEachSpec(ctx, func(spec stepSpec) error {
@@ -159,15 +181,55 @@ func (o benchStepOptions) compareProcess(spec stepSpec, ours, torch func(string)
 		variants = append(variants, variant{"torch.compile", spec, torch})
 	}
 	all, err := compare(o.repetitions, variants...)
+	return o.baselineRows(variants, all), err
+}
+
+// compareWithFastest is compareProcess with --compile on a CPU. It adds a row for the fastest baseline, which may also be eager PyTorch
+// in the other memory format. torch.compile needs no such variant: it always converts CPU convolutions to channels last.
+func (o benchStepOptions) compareWithFastest(spec stepSpec, ours, torch func(string) *exec.Cmd) ([]Row, error) {
+	compiled, other, otherName := spec, spec, "PyTorch NCHW"
+	compiled.Compile, other.OtherFormat = true, true
+	if spec.Mode == modeFP32 {
+		otherName = "PyTorch NHWC"
+	}
+	variants := []variant{{"mp", spec, ours}, {"PyTorch", spec, torch}, {"torch.compile", compiled, torch}, {otherName, other, torch}}
+	running, err := startResidents(variants...)
+	if err != nil {
+		return nil, err
+	}
+	defer running.stop()
+	all, err := running.compare(o.repetitions, "")
+	if err != nil {
+		return nil, err
+	}
+	rows := o.baselineRows(variants, all)
+	fastest := slices.MinFunc(rows, func(a, b Row) int { return cmp.Compare(a.Ratio, b.Ratio) })
+	fastest.Name += ", fastest peer"
+	return append(rows[:2], fastest), nil
+}
+
+// baselineRows compares the first variant with each of the others.
+func (o benchStepOptions) baselineRows(variants []variant, all []variantResults) (rows []Row) {
 	seconds := measurement.medianStep
 	if o.byCPU {
 		seconds = measurement.cpuPerStep
 	}
 	for i := 1; i < len(all); i++ {
+		spec := variants[i].spec
 		ourRates, torchRates := all[0].throughputs(spec.Batch, seconds), all[i].throughputs(spec.Batch, seconds)
 		rows = append(rows, throughputRow(spec.Model+" "+spec.Mode, ourRates, variants[i].name, torchRates))
 	}
-	return rows, err
+	return rows
+}
+
+// validateChannelsLast is validate for the commands that have no other memory format.
+func (o *benchStepOptions) validateChannelsLast() error {
+	for _, mode := range o.modes {
+		if mode != modeChannelsLast && mode != modeBF16 {
+			return fmt.Errorf("%w: --mode %q: choose %s or %s", job.ErrConfig, mode, modeChannelsLast, modeBF16)
+		}
+	}
+	return o.validate()
 }
 
 // validate checks the options and fills in defaults.

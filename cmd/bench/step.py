@@ -6,6 +6,7 @@ memory, as a training script written with care does it. Prints {"seconds": [...]
 "load" takes each batch from uint8 images in the file "data"/records instead, varied as for training: the data path. With
 "workers" of at least 2 it is rank "rank" of DistributedDataParallel on gloo instead, which meets the others in the folder
 "dir" and takes its part of the batch; it prints {"seconds": [...], "working": s, "waited": s, "cpu": s}, the last three a step.
+With "resident" it follows the protocol of resident.go.
 """
 
 import contextlib
@@ -71,19 +72,12 @@ def make(spec):
     device = torch.device("cpu" if spec["cuda"] < 0 else f"cuda:{spec['cuda']}")
     torch.backends.cuda.matmul.allow_tf32 = torch.backends.cudnn.allow_tf32 = False
     torch.backends.cudnn.benchmark = True
-    classes = CLASSES
-    if spec["model"].endswith(".safetensors"):
-        sys.path.insert(0, spec["package"])
-        from mp_trainer.exported import load
-
-        net = load(spec["model"]).to(device).train()
-        classes = net.described["classes"]
-    else:
-        net = network(spec["model"]).to(device).train()
+    net, classes = load_network(spec)
+    net = net.to(device).train()
     batch = spec["batch"] // max(spec.get("workers", 0), 1)
     if spec.get("compile"):
-        net.compile()
-    form = torch.contiguous_format if spec["mode"] == "fp32" else torch.channels_last
+        net.compile(fullgraph=True)  # otherwise a graph break would silently measure eager mode
+    form = torch.contiguous_format if (spec["mode"] == "fp32") != spec.get("other_format", False) else torch.channels_last
     net = net.to(memory_format=form)
     if spec.get("load"):
         images = loader(os.path.join(spec["data"], "records"), batch, spec["size"], form, spec.get("channels", 3))
@@ -184,6 +178,14 @@ def rank(spec):
     dist.destroy_process_group()
 
 
+def measure(step: Callable[[], float], duration: float) -> None:
+    cpu = time.process_time()
+    seconds, end = [], time.perf_counter() + duration
+    while not seconds or time.perf_counter() < end:
+        seconds.append(timed(step))
+    print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - cpu) / len(seconds)}), flush=True)
+
+
 def main(spec):
     if spec.get("workers", 0) > 1:
         return rank(spec)
@@ -191,11 +193,11 @@ def main(spec):
     step()
     if spec.get("compile"):  # what was compiled runs once
         step()
-    cpu = time.process_time()
-    seconds, end = [], time.perf_counter() + spec["seconds"]
-    while not seconds or time.perf_counter() < end:
-        seconds.append(timed(step))
-    print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - cpu) / len(seconds)}))
+    if not spec.get("resident"):
+        return measure(step, spec["seconds"])
+    print("{}", flush=True)
+    for _ in sys.stdin:
+        measure(step, spec["seconds"])
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ func measureInProcess(t *testing.T, spec stepSpec) (got timings) {
 	var out bytes.Buffer
 	text, err := json.Marshal(spec)
 	if err == nil {
-		err = measureStep(t.Context(), cli.NewEnv(&out, io.Discard, nil), string(text))
+		err = measureStep(t.Context(), cli.NewEnv(&out, io.Discard, nil), string(text), nil)
 	}
 	if err = errors.Join(err, json.Unmarshal(out.Bytes(), &got)); err != nil {
 		t.Errorf("measure %s: %v", text, err)
@@ -111,7 +111,7 @@ func TestMeasureStepInMPAndPyTorch(t *testing.T) {
 }
 
 func TestMeasureStepRejectsInvalidJSON(t *testing.T) {
-	if err := measureStep(t.Context(), cli.NewEnv(nil, nil, nil), "{"); !errors.Is(err, job.ErrConfig) {
+	if err := measureStep(t.Context(), cli.NewEnv(nil, nil, nil), "{", nil); !errors.Is(err, job.ErrConfig) {
 		t.Errorf("error is %v, want one that wraps job.ErrConfig", err)
 	}
 }

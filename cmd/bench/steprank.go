@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -92,8 +93,8 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 }
 
 // measureStep runs one worker in a child process and prints its timings. text is a stepSpec as
-// JSON.
-func measureStep(ctx context.Context, e *cli.Env, text string) error {
+// JSON. Only a resident process reads tasks.
+func measureStep(ctx context.Context, e *cli.Env, text string, tasks io.Reader) error {
 	var spec stepSpec
 	if err := json.Unmarshal([]byte(text), &spec); err != nil {
 		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
@@ -107,6 +108,9 @@ func measureStep(ctx context.Context, e *cli.Env, text string) error {
 		return err
 	}
 	defer leave()
+	if spec.Resident {
+		return serveSteps(ctx, e, w, spec, tasks)
+	}
 	ops.ResetPeak()
 	t, err := timeSteps(ctx, w, spec)
 	if err != nil {
@@ -117,6 +121,21 @@ func measureStep(ctx context.Context, e *cli.Env, text string) error {
 		return err
 	}
 	return printMeasurement(e, t)
+}
+
+// serveSteps is the loop of a single resident worker.
+func serveSteps(ctx context.Context, e *cli.Env, w *worker.Worker, spec stepSpec, tasks io.Reader) error {
+	step := func() (float64, error) {
+		start := time.Now()
+		_, err := w.Step(ctx)
+		return time.Since(start).Seconds(), err
+	}
+	for range 2 { // warm-up
+		if _, err := step(); err != nil {
+			return err
+		}
+	}
+	return serveTasks(e, tasks, readiness{}, func(string) (timings, error) { return repeatFor(spec.Seconds, step) })
 }
 
 // timeSteps runs steps for about spec.Seconds after a warm-up, and returns their timings. All ranks

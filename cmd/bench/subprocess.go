@@ -2,6 +2,7 @@ package bench
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,6 +52,18 @@ func (p *pythonRunner) locate(ctx context.Context, e *cli.Env) (err error) {
 	return nil
 }
 
+// locatePeers selects the interpreter for onnxruntime: --python, or else build/pretrained next to mp.
+func (p *pythonRunner) locatePeers() (err error) {
+	if p.program, err = os.Executable(); err != nil {
+		return fmt.Errorf("find the mp executable: %w", err)
+	}
+	p.interpreter = cmp.Or(p.interpreter, filepath.Join(filepath.Dir(p.program), "build", "pretrained", "bin", "python"))
+	if _, err := exec.LookPath(p.interpreter); err != nil {
+		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has onnxruntime with --python", job.ErrConfig, p.interpreter)
+	}
+	return nil
+}
+
 // command returns a command that runs script with one argument.
 func (p *pythonRunner) command(ctx context.Context, script, argument string) *exec.Cmd {
 	return exec.CommandContext(ctx, p.interpreter, "-c", script, argument)
@@ -59,8 +72,13 @@ func (p *pythonRunner) command(ctx context.Context, script, argument string) *ex
 // scriptCommand returns a function that builds the command for a script, with torchNetworks, the
 // source of the PyTorch models, prepended. env is added to the environment.
 func (p *pythonRunner) scriptCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
+	return p.standaloneCommand(ctx, torchNetworks+text, env...)
+}
+
+// standaloneCommand is scriptCommand for a script that needs no PyTorch models.
+func (p *pythonRunner) standaloneCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
 	return func(spec string) *exec.Cmd {
-		c := p.command(ctx, torchNetworks+text, spec)
+		c := p.command(ctx, text, spec)
 		c.Env = append(os.Environ(), env...)
 		return c
 	}

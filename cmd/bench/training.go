@@ -30,12 +30,12 @@ type trainingOptions struct {
 func (o *trainingOptions) addFlags(c *cobra.Command) {
 	f := c.Flags()
 	f.BoolVar(&o.enabled, "training", false, "compare the time of adversarial training with natural training instead")
-	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "comma-separated models; without --training the default is simplenet")
+	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "comma-separated models; without --training also networks exported from PyTorch, and the default is simplenet")
 	f.StringSliceVar(&o.Strategies, "strategy", []string{job.AdversarialPGD, job.AdversarialFGSMRS, job.AdversarialNFGSM, job.AdversarialFree},
 		"with --training: strategies, comma-separated, with their default steps; free counts every pass, including replays")
 	f.BoolVar(&o.withPyTorch, "pytorch", false, "with --training: compare one worker's step of pgd, fgsm-rs or nfgsm with PyTorch's instead")
 	f.StringVar(&o.precision, "adv-precision", job.AdvSame, "with --training: precision of the attacks of pgd, fgsm-rs and nfgsm: same, bf16")
-	f.IntVar(&o.Size, "image-size", 64, "with --training: image size in pixels")
+	f.IntVar(&o.Size, "image-size", 64, "image size in pixels; without --training the default is 128")
 	f.IntVar(&o.Workers, "workers", 0, "with --training: workers to compare with a single one, each with --threads (1 unless given); 0: one per core, 1: no comparison")
 }
 
@@ -51,7 +51,7 @@ func (o *trainingOptions) run(ctx context.Context, e *cli.Env, a attackOptions) 
 	}
 	defer os.RemoveAll(base.Data)
 	if o.withPyTorch {
-		return o.compareWithPyTorch(ctx, e, a.python, base, a.Repetitions)
+		return o.compareWithPyTorch(ctx, e, a.python, base, a.repetitions)
 	}
 	var rows []Row
 	for _, base.Model = range o.Models {
@@ -62,7 +62,7 @@ func (o *trainingOptions) run(ctx context.Context, e *cli.Env, a attackOptions) 
 				variants = append(variants, variant{base.Strategy, base, selfCommand(ctx, "step")})
 			}
 		}
-		all, err := compare(a.Repetitions, variants...)
+		all, err := compare(a.repetitions, variants...)
 		if err != nil {
 			return err
 		}
@@ -130,7 +130,7 @@ func (o *trainingOptions) baseSpec(a attackOptions) (stepSpec, error) {
 		s.Mode = modeBF16
 	}
 	workersValid := o.Workers >= 0 && o.Workers <= 64
-	countsValid := a.Batch >= 1 && a.Repetitions >= 1 && workersValid
+	countsValid := a.Batch >= 1 && a.repetitions >= 1 && workersValid
 	limitsValid := a.Threads >= 0 && a.Seconds >= 0
 	sizeValid := o.Size >= 32 && o.Size <= 256
 	if !countsValid || !limitsValid || !sizeValid {

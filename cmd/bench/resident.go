@@ -1,0 +1,179 @@
+package bench
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"time"
+
+	"mp/cmd/cli"
+)
+
+// A resident process serves all repetitions of a comparison, because compiling or loading a network
+// takes longer than measuring it. After its warm-up it prints its readiness. It then answers each line
+// of its standard input, which names a task, with its timings, and exits at the end of the input.
+
+// readiness is the first output of a resident process.
+type readiness struct {
+	Name   string    `json:"name,omitempty"`   // the configuration that a baseline found fastest
+	Logits []float32 `json:"logits,omitempty"` // [N K], for `mp bench predict`
+}
+
+// residentProcess is one rank of a variant.
+type residentProcess struct {
+	command *exec.Cmd
+	tasks   io.WriteCloser
+	replies *bufio.Reader
+	stderr  bytes.Buffer
+}
+
+func startResidentProcess(c *exec.Cmd) (p *residentProcess, err error) {
+	p = &residentProcess{command: c}
+	c.Stderr, c.WaitDelay = &p.stderr, time.Second // the workers of torch.compile may keep the pipe open
+	if p.tasks, err = c.StdinPipe(); err != nil {
+		return nil, err
+	}
+	stdout, err := c.StdoutPipe()
+	if err != nil {
+		return nil, err
+	}
+	p.replies = bufio.NewReader(stdout)
+	return p, c.Start()
+}
+
+// receive decodes the next line of output. If the process exits instead, the error has its last message.
+func (p *residentProcess) receive(reply any) error {
+	line, err := p.replies.ReadBytes('\n')
+	if err != nil {
+		return cmp.Or(p.stop(), errors.New("exited without a result"))
+	}
+	if json.Unmarshal(line, reply) != nil {
+		return fmt.Errorf("printed no result: %.100q", line)
+	}
+	return nil
+}
+
+// stop ends the process's input and waits for it to exit.
+func (p *residentProcess) stop() error {
+	p.tasks.Close()
+	err := p.command.Wait()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
+		exit.Stderr = p.stderr.Bytes()
+	}
+	return wrapExitError(p.command, err)
+}
+
+// resident is a variant whose processes are running.
+type resident struct {
+	variant
+	logits []float32
+	ranks  []*residentProcess
+}
+
+// residents are the variants of one comparison.
+type residents []*resident
+
+// startResidents starts the variants one after another, so that no warm-up disturbs another. The caller
+// must stop the result.
+func startResidents(variants ...variant) (residents, error) {
+	var all residents
+	for _, v := range variants {
+		r := &resident{variant: v}
+		all = append(all, r)
+		if err := r.start(); err != nil {
+			all.stop()
+			return nil, r.wrapError(err)
+		}
+	}
+	return all, nil
+}
+
+func (r *resident) start() error {
+	r.spec.Resident = true
+	text, err := json.Marshal(r.spec)
+	if err != nil {
+		return err
+	}
+	for range max(r.spec.Workers, 1) {
+		p, err := startResidentProcess(r.command(string(text)))
+		if err != nil {
+			return err
+		}
+		r.ranks = append(r.ranks, p)
+		var ready readiness
+		if err := p.receive(&ready); err != nil {
+			return err
+		}
+		r.name, r.logits = cmp.Or(ready.Name, r.name), ready.Logits
+	}
+	return nil
+}
+
+// measureTask runs a task on all ranks concurrently.
+func (r *resident) measureTask(task string) (measurement, error) {
+	for _, p := range r.ranks {
+		_, _ = fmt.Fprintln(p.tasks, task) // if the process has exited, receive reports why
+	}
+	m := make(measurement, len(r.ranks))
+	for rank, p := range r.ranks {
+		if err := p.receive(&m[rank]); err != nil {
+			return nil, r.wrapError(err)
+		}
+		if len(m[rank].Seconds) == 0 {
+			return nil, r.wrapError(errors.New("printed no timings"))
+		}
+	}
+	return m, nil
+}
+
+// compare is the function compare for a task of resident variants.
+func (all residents) compare(repetitions int, task string) ([]variantResults, error) {
+	return alternate(repetitions, len(all), func(i int) (measurement, error) { return all[i].measureTask(task) })
+}
+
+func (all residents) stop() {
+	for _, r := range all {
+		for _, p := range r.ranks {
+			_ = p.stop() // its results or its error have been reported
+		}
+	}
+}
+
+// serveTasks is the loop of a resident process of mp.
+func serveTasks(e *cli.Env, tasks io.Reader, ready readiness, measure func(task string) (timings, error)) error {
+	if err := printMeasurement(e, ready); err != nil {
+		return err
+	}
+	lines := bufio.NewScanner(tasks)
+	for lines.Scan() {
+		t, err := measure(lines.Text())
+		if err != nil {
+			return err
+		}
+		if err := printMeasurement(e, t); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
+}
+
+// repeatFor calls run, which returns its duration in seconds, at least once and until the durations add up to seconds.
+func repeatFor(seconds float64, run func() (float64, error)) (t timings, err error) {
+	cpu, err := cpuSeconds(true, func() error {
+		for total := 0.; len(t.Seconds) == 0 || total < seconds; {
+			took, err := run()
+			if err != nil {
+				return err
+			}
+			t.Seconds, total = append(t.Seconds, took), total+took
+		}
+		return nil
+	})
+	t.CPU = cpu / float64(max(len(t.Seconds), 1))
+	return t, err
+}
