@@ -32,14 +32,14 @@ Long tests
   make differential      300 random cases against PyTorch, 40 minutes (CASES=, SEED=)
   make pretrained-check  Hugging Face models and exports against timm, transformers and onnxruntime; the examples
   make docs-check        the commands of the README and the Quickstart, on two simulated GPUs and the CPU
-  make ratios            step speed relative to PyTorch against docs/benchmarks.md; needs an idle machine (RATIOS=REGEXP)
+  make ratios            training, inference and attack speed against docs/benchmarks.md; needs an idle machine (RATIOS=REGEXP)
   make layouts           dataset detection on 20,000 generated layouts, five minutes (LAYOUTS=, SEED=)
   make sequences         2,000 random sequences of cluster commands and faults against a model, three hours (SEQUENCES=, SEED=)
   make drills            every fault of mp drill, 30 minutes; some need root (TLS=on)
   make soak              random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
 
 Measure
-  make benchmarks        regenerate the speed tables of docs/benchmarks.md; 22 minutes on an idle machine (ONLY=REGEXP)
+  make benchmarks        regenerate the speed tables of docs/benchmarks.md; 45 minutes on an idle machine (ONLY=REGEXP)
   make memory-bench      measure the memory of workers with 103 million parameters
 
 GPU
@@ -400,10 +400,10 @@ fuzz: libs
 		go test $${target%/*} -run '^$$' -fuzz "^$${target##*:}\$$" -fuzztime $(FUZZTIME) || exit 1; done
 
 RATIOS ?= .
-ratios: all venv
+ratios: all peers $(BUILD)/torchattacks/torchattacks/__init__.py
 	scripts/benchmarks.py --check '$(RATIOS)'
 
-benchmarks: all venv $(BUILD)/torchattacks/torchattacks/__init__.py
+benchmarks: all peers $(BUILD)/torchattacks/torchattacks/__init__.py
 	scripts/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
 
 CASES ?= 300

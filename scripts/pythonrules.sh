@@ -14,7 +14,7 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	"$dir/bin/python" python/fetch.py pip install --quiet $tools 2>/dev/null || exit 75
 	echo "$tools" >"$dir/tools.txt"
 fi
-sources=(cmd/bench/trades.py examples/search.py examples/methods/*.py scripts/{benchmarks,equivalent,gpuresults,gpuscaling,hubgraphs,memorybench}.py)
+sources=(cmd/bench/{attack,peak,predict,trades}.py examples/search.py examples/methods/*.py scripts/{benchmarks,benchnetworks,equivalent,gpuresults,gpuscaling,hubgraphs,memorybench}.py)
 tests=(attack/testdata/torchattacks_golden.py model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py eval/testdata/differential data/container/testdata/generate.py
 	{cmd/evaluation,metrics/classification}/testdata/*.py data/augment/testdata/reference.py ops/pixel/testdata/variants.py model/testdata/{operations,residual}.py worker/train/testdata/*.py)
 "$dir/bin/ruff" check --quiet python "${sources[@]}" "${tests[@]}"
