@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
 
@@ -187,7 +188,10 @@ func normalisedInput(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
 	}
 	mean, scale := spec.Factors()
 	size, channels := int64(in.Size), int64(in.Channels)
-	x := s.To(ops.From(s, measure.SelectChannels(rgb, in.Channels), int64(len(rgb))/(3*size*size), size, size, channels), ops.Float32)
-	x = s.Mul(s.Sub(x, ops.From(s, mean[:channels], channels)), ops.From(s, scale[:channels], channels))
-	return s.Permute(x, 0, 3, 1, 2)
+	// Whole rows, because libtorch does not vectorize a loop over three channels.
+	perRow := func(v [3]float32) torch.Tensor { return ops.From(s, slices.Repeat(v[:channels], in.Size), size*channels) }
+	images := int64(len(rgb)) / (3 * size * size)
+	x := s.To(ops.From(s, measure.SelectChannels(rgb, in.Channels), images*size, size*channels), ops.Float32)
+	x = s.Mul(s.Sub(x, perRow(mean)), perRow(scale))
+	return s.Permute(s.Reshape(x, images, size, size, channels), 0, 3, 1, 2)
 }

@@ -10,15 +10,14 @@ namespace {
 // Exponents are limited to this, so that later products are not subnormal, which is slow.
 constexpr float kMaxExponent = 86;
 
-// 2^t for |t| <= kMaxExponent, as 2^n times the Taylor series of 2^f, with |f| <= 1/2.
+// 2^t for |t| <= kMaxExponent, as 2^n times a minimax polynomial for 2^f, with |f| <= 1/2 and a relative error of 1e-7.
 inline Vector exp2(Vector t) {
   constexpr float kRound = 0x1.8p23F;  // adding it leaves the nearest integer in the lowest bits
   const Vector rounded = t + kRound, f = t - (rounded - kRound);
-  Vector series = fma(f, broadcast(1.5403530e-4F), broadcast(1.3333558e-3F));
-  series = fma(series, f, broadcast(9.6181291e-3F));
-  series = fma(series, f, broadcast(5.5504109e-2F));
-  series = fma(series, f, broadcast(0.24022651F));
-  series = fma(series, f, broadcast(0.69314718F));
+  Vector series = fma(f, broadcast(0.00132647272F), broadcast(0.00967151281F));
+  series = fma(series, f, broadcast(0.0555073374F));
+  series = fma(series, f, broadcast(0.240222421F));
+  series = fma(series, f, broadcast(0.693146978F));
   series = fma(series, f, broadcast(1));
   return reinterpret_cast<Vector>(reinterpret_cast<Integers>(series) + (reinterpret_cast<Integers>(rounded) << 23));
 }
@@ -64,16 +63,15 @@ inline LaneBits *slope_bits(const Output &of, int64_t row, int64_t column) {
 
 template <Activation A, bool kStoresSlopes>
 void finish_as(const Output &out, Block block) {
+  if (!has_binary_slope(A) && block.columns == out.channels) block = {block.row, 1, 0, block.rows * block.columns};  // one long row
   for (int64_t row = block.row; row < block.row + block.rows; row++) {
     const int64_t offset = row * out.channels + block.column;
     float *const y = out.y + offset;
     const float *const residual = out.residual ? out.residual + offset : nullptr;
     LaneBits *bits = kStoresSlopes && has_binary_slope(A) ? slope_bits(out, row, block.column) : nullptr;
     float *const slopes = kStoresSlopes && !has_binary_slope(A) ? static_cast<float *>(out.slopes) + offset : nullptr;
-    for_each_vector(block.columns, [&](auto lanes) MP_ALWAYS_INLINE {
-      Vector v = lanes.load(y);
-      if (residual) v += lanes.load(residual);
-      const Activated result = activate<A>(v);
+    const auto read = [&](auto lanes) MP_ALWAYS_INLINE { return residual ? lanes.load(y) + lanes.load(residual) : lanes.load(y); };
+    const auto write = [&](auto lanes, [[maybe_unused]] Vector v, Activated result) MP_ALWAYS_INLINE {
       lanes.store(y, result.value);
       if constexpr (!kStoresSlopes) {
         return;
@@ -84,6 +82,24 @@ void finish_as(const Output &out, Block block) {
       } else {
         lanes.store(slopes, result.slope);
       }
+    };
+    // An activation is a long chain of dependent instructions, so several are computed side by side.
+    constexpr int kTogether = 4;
+    int64_t done = 0;
+    for (; done + kTogether * kLanes <= block.columns; done += kTogether * kLanes) {
+      Vector inputs[kTogether];
+      Activated results[kTogether];
+      MP_UNROLL_ALL
+      for (int i = 0; i < kTogether; i++) inputs[i] = read(FullVector{done + i * kLanes});
+      MP_UNROLL_ALL
+      for (int i = 0; i < kTogether; i++) results[i] = activate<A>(inputs[i]);
+      MP_UNROLL_ALL
+      for (int i = 0; i < kTogether; i++) write(FullVector{done + i * kLanes}, inputs[i], results[i]);
+    }
+    for_each_vector(block.columns - done, [&](auto lanes) MP_ALWAYS_INLINE {
+      lanes.at += done;
+      const Vector v = read(lanes);
+      write(lanes, v, activate<A>(v));
     });
   }
 }

@@ -1,5 +1,5 @@
 // Vectors of float32 for the instruction set that kernels.cc is being compiled for. Fused multiply-adds are explicit, and the
-// Makefile forbids others, so that results do not depend on the compiler.
+// Makefile forbids others, so that results do not depend on the compiler. clamp_below and clamp_above keep NaN.
 #pragma once
 
 #include <immintrin.h>
@@ -22,6 +22,9 @@ inline Vector broadcast(float x) { return _mm512_set1_ps(x); }
 inline Vector fma(Vector a, Vector b, Vector c) { return _mm512_fmadd_ps(a, b, c); }
 inline Vector load_first(const float *from, int64_t lanes) { return _mm512_maskz_loadu_ps((1U << lanes) - 1, from); }
 inline void store_first(float *to, Vector v, int64_t lanes) { _mm512_mask_storeu_ps(to, (1U << lanes) - 1, v); }
+// The masked forms, because g++ 12 warns of uninitialized values in the plain ones.
+inline Vector clamp_below(Vector v, Vector low) { return _mm512_maskz_max_ps(0xffff, low, v); }
+inline Vector clamp_above(Vector v, Vector high) { return _mm512_maskz_min_ps(0xffff, high, v); }
 inline LaneBits at_most(Vector a, Vector b) { return _mm512_cmp_ps_mask(a, b, _CMP_LE_OQ); }
 inline Vector zero_lanes(Vector v, LaneBits bits) { return _mm512_maskz_mov_ps(static_cast<LaneBits>(~bits), v); }
 
@@ -37,6 +40,8 @@ inline Vector broadcast(float x) { return _mm256_set1_ps(x); }
 inline Vector fma(Vector a, Vector b, Vector c) { return _mm256_fmadd_ps(a, b, c); }
 inline Vector load_first(const float *from, int64_t lanes) { return _mm256_maskload_ps(from, first_lanes(lanes)); }
 inline void store_first(float *to, Vector v, int64_t lanes) { _mm256_maskstore_ps(to, first_lanes(lanes), v); }
+inline Vector clamp_below(Vector v, Vector low) { return _mm256_max_ps(low, v); }
+inline Vector clamp_above(Vector v, Vector high) { return _mm256_min_ps(high, v); }
 inline LaneBits at_most(Vector a, Vector b) { return static_cast<LaneBits>(_mm256_movemask_ps(_mm256_cmp_ps(a, b, _CMP_LE_OQ))); }
 inline Vector zero_lanes(Vector v, LaneBits bits) {
   const __m256i own = _mm256_and_si256(_mm256_set1_epi8(static_cast<char>(bits)), _mm256_setr_epi32(1, 2, 4, 8, 16, 32, 64, 128));
@@ -54,10 +59,6 @@ MP_ALWAYS_INLINE inline void add_product(Vector &sum, Vector a, Vector b) {
   asm volatile("vfmadd231ps %2, %1, %0" : "+v"(in_register) : "v"(a), "v"(b));
   sum = in_register;
 }
-
-// Both return v if it is NaN.
-inline Vector clamp_below(Vector v, Vector low) { return low > v ? low : v; }
-inline Vector clamp_above(Vector v, Vector high) { return high < v ? high : v; }
 
 inline Vector load(const float *from) {
   Vector v;
