@@ -25,6 +25,7 @@ Test
 
 Long tests
   make nightly           all of this group and web-check, for hours; results in build/nightly.md
+  make slow-tests        the tests that make test skips, listed in scripts/slow-tests.txt
   make race              all packages under the race detector
   make fuzz              every fuzz target for ten minutes (FUZZTIME=)
   make goldens           the attacks against all golden images (MPTEST_SHARED=DIR: the reference files)
@@ -135,7 +136,7 @@ GO_SRC      = $(shell find . -path ./build -prune -o -name '*.go' -print) go.mod
 JOBS       := $(shell expr $$(nproc) + 1) # one of them fetches
 Q          := $(if $(V),,@)
 .DEFAULT_GOAL := all
-.PHONY: FORCE help goldens docs-check recipes-check memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios benchmarks differential layouts sequences pretrained-check nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv peers env proto clean
+.PHONY: FORCE help slow-tests goldens docs-check recipes-check memory-bench slurm-check all libs system wheel tarball demo upgrade-check gpu-check gpu-bundle gpu-pretend gpu-steps web-check drills soak ratios benchmarks differential layouts sequences pretrained-check nightly s3-check attack-compare explain-compare tensorboard-check mlflow-check test vet lint vuln race fuzz cuda venv peers env proto clean
 
 # A step's seconds on one slow core, its name and its command. scripts/progress makes one line of what they say; V=1 shows the commands.
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
@@ -381,6 +382,9 @@ test: all
 
 # These packages start early in make test: they wait more than they compute.
 EARLY := ./job ./data/... ./checkpoint ./metrics/... ./allreduce/... ./coordinator/... ./web ./protocol/...
+
+slow-tests: all gpu-pretend peers
+	scripts/slowtests.sh
 
 race: libs
 	scripts/race.sh go test -race -short -timeout 120m ./...

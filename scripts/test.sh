@@ -36,7 +36,16 @@ said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
 
 # Skipped tests are listed with their reasons. None is slow by itself: what hangs ends after half an hour. Go's rules were checked before.
 # GOGC is for the compiler only.
-tests() { GOGC=400 go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg -- -exec "env -u GOGC" -vet=off -timeout 30m "$@"; }
+tests() {
+	local slow linker=()
+	# gold links against libtorch in half the time, and there are a hundred test programs.
+	if command -v ld.gold >/dev/null; then linker=("-ldflags=-w -extldflags=-fuse-ld=gold"); fi
+	slow=$(scripts/slowtests.sh --pattern) || return
+	GOGC=400 go run "$GOTESTSUM" --format pkgname-and-test-fails --format-hide-empty-pkg --jsonfile build/tests.json -- \
+		-exec "env -u GOGC" -vet=off -timeout 30m -skip "$slow" "${linker[@]}" "$@" || return
+	printf '\nthe slowest tests; those in scripts/slow-tests.txt run nightly (make slow-tests)\n'
+	go run "$GOTESTSUM" tool slowest --jsonfile build/tests.json --num 20
+}
 
 differential() {
 	if [ -x build/venv/bin/python ]; then scripts/differential.sh --cases 6; else why="PyTorch is not available" && return 75; fi
@@ -63,7 +72,7 @@ vulnerabilities() {
 }
 
 part "gofmt" scripts/lint.sh go
-part "go vet" go vet ./...
+part "go vet" env GOGC=400 go vet ./...
 why="pip cannot download them" part "ruff and mypy" scripts/pythonrules.sh
 why="it is not installed (scripts/testtools.sh shellcheck)" part "shellcheck" scripts/lint.sh shell
 why="npm is missing or cannot download it" part "Biome" scripts/lint.sh javascript
