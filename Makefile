@@ -142,8 +142,9 @@ Q          := $(if $(V),,@)
 step        = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
 BUILDING    = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "building the progress bar (about 30 s)" && )go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
 
+# A wheel has the CUDA library on any machine. With WITH_CUDA=1 it compiles while Go links, under the same progress bar.
 all: system
-	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp
+	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp $(if $(WITH_CUDA),$(LIB)/libmpcuda.so)
 	@echo "mp is up to date: ./mp --help"
 
 help:

@@ -53,8 +53,10 @@ def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_dire
 
 def compile_program() -> None:
     if not (ROOT / "mp").exists():
-        announce(f"compiling mp in {ROOT} (about ten minutes; pip install -v shows progress)")
-    done = subprocess.run(["make", "all", "cuda"], check=False, cwd=ROOT, stdout=sys.stderr)
+        announce(f"compiling mp in {ROOT} (several minutes)")
+    # pip hides the build's output, so the progress bar goes straight to the terminal, if there is one.
+    env = {**os.environ, "PROGRESS_TERMINAL": "/dev/tty"}
+    done = subprocess.run(["make", "all", "WITH_CUDA=1"], check=False, cwd=ROOT, env=env, stdout=sys.stderr)
     if done.returncode:
         sys.exit("building mp failed: see the output of make above")
 

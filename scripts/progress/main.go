@@ -2,6 +2,9 @@
 // through.
 //
 //	progress MAKE [ARGUMENT...]
+//
+// The bar is drawn on standard error, or on the terminal that PROGRESS_TERMINAL names: pip hides the
+// output of a build.
 package main
 
 import (
@@ -122,14 +125,27 @@ type display struct {
 	wg   sync.WaitGroup
 }
 
+// openTerminal returns the terminal for the progress bar, or nil if there is none.
+func openTerminal() *os.File {
+	f, err := os.OpenFile(os.Getenv("PROGRESS_TERMINAL"), os.O_WRONLY, 0)
+	if err != nil {
+		f = os.Stderr
+	}
+	if !term.IsTerminal(int(f.Fd())) {
+		return nil
+	}
+	return f
+}
+
 // newDisplay returns a display, which redraws a progress bar until close if the build has steps and
-// standard error is a terminal.
+// there is a terminal.
 func newDisplay(tracker *tracker, hasSteps bool) *display {
 	d := &display{out: os.Stderr, stop: make(chan struct{})}
-	if !hasSteps || !term.IsTerminal(int(os.Stderr.Fd())) {
+	terminal := openTerminal()
+	if !hasSteps || terminal == nil {
 		return d
 	}
-	d.bar = progressbar.NewOptions(1000, progressbar.OptionSetWriter(os.Stderr), progressbar.OptionFullWidth(),
+	d.bar = progressbar.NewOptions(1000, progressbar.OptionSetWriter(terminal), progressbar.OptionFullWidth(),
 		progressbar.OptionSetPredictTime(false), progressbar.OptionClearOnFinish(),
 		progressbar.OptionSetTheme(progressbar.Theme{Saucer: "=", SaucerHead: ">", SaucerPadding: " ", BarStart: "[", BarEnd: "]"}))
 	d.wg.Go(func() {
