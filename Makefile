@@ -108,13 +108,14 @@ export GOFLAGS := $(sort $(shell go env GOFLAGS 2>/dev/null) $(if $(DWARF),,-gcf
 GOBUILD    := GOGC=400 go build
 
 OPS_SRC    := $(wildcard ops/csrc/*.cc)
-ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc product.cc tokenrows.cc fusedgpu.cc)
-TOGETHER   := $(filter-out $(ALONE),$(OPS_SRC))
+ALONE      := $(addprefix ops/csrc/,winograd_cpu.cc ownconv_cpu.cc fixed.cc product.cc tokenrows.cc)
+# layers.cc comes first, because ownconv.cc makes another Geometry global.
+TOGETHER   := ops/csrc/packed/layers.cc $(filter-out $(ALONE),$(OPS_SRC))
 PIXEL_SRC  := $(wildcard ops/pixel/csrc/*.cc)
 CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
 CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o collectives.o)
 HEADERS    := $(wildcard ops/csrc/*.h ops/csrc/*.cuh ops/pixel/csrc/*.h)
-PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,layers.o convolution.o kernels-avx2.o kernels-avx512f.o)
+PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o kernels-avx2.o kernels-avx512f.o)
 LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)/libmppixel.so
 
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
@@ -185,40 +186,40 @@ $(LIB)/libtorch.so:
 
 # One translation unit for all of gotorch, and one for those of our files that share their flags: each file includes all of torch, and
 # reading that takes longer than compiling the rest.
-$(OBJ)/gotorch-$(GOTORCH_AT).o: ops/csrc/gotorch/gotorch.cc $(TORCH)
+$(OBJ)/gotorch-$(GOTORCH_AT).o: ops/csrc/gotorch/gotorch.cc ops/csrc/gotorch/torch/torch.h $(TORCH)
 	@mkdir -p $(@D)
-	$(call step,80,compile gotorch,go mod download $(GOTORCH) && \
-		$(CXX) $(CXXFLAGS) -O1 -w $(TORCHFLAGS) -I"$$(go list -m -f '{{.Dir}}' $(GOTORCH))" -c $< -o $@)
+	$(call step,40,compile gotorch,go mod download $(GOTORCH) && \
+		$(CXX) $(CXXFLAGS) -O1 -w -I$(<D) $(TORCHFLAGS) -I"$$(go list -m -f '{{.Dir}}' $(GOTORCH))" -c $< -o $@)
 
 $(LIB)/libcgotorch.so: $(OBJ)/gotorch-$(GOTORCH_AT).o
 	@mkdir -p $(LIB)
 	$(Q)$(CXX) -shared $^ -o $@ $(TORCHLINK)
 
-$(OBJ)/ops/together.cc: $(TOGETHER)
+# FORCE: a file that joins the list may be older than the list.
+$(OBJ)/ops/together.cc: $(TOGETHER) $(if $(filter-out $(shell cut -d'"' -f2 $(OBJ)/ops/together.cc 2>/dev/null),$(abspath $(TOGETHER))),FORCE)
 	@mkdir -p $(@D)
-	@printf '#include "%s"\n' $(abspath $^) >$@
+	@printf '#include "%s"\n' $(abspath $(TOGETHER)) >$@
 
 # at::parallel_for is a plain loop where OpenMP is off. The runtime is libtorch's own: nothing links another.
 $(OBJ)/ops/%.o: CXXFLAGS += -fopenmp
 $(OBJ)/ops/together.o: $(OBJ)/ops/together.cc $(HEADERS) $(TORCH)
-	$(call step,45,compile ops,$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -Iops/csrc -c $< -o $@)
+	$(call step,90,compile ops,$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -Iops/csrc -c $< -o $@)
 $(OBJ)/ops/%.o: ops/csrc/%.cc $(HEADERS) $(TORCH)
 	@mkdir -p $(@D)
 	$(call step,10,compile $(notdir $<),$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -c $< -o $@)
 
-# Square roots without errno vectorise; without fused multiply-adds the CPU and the GPU compute the same bits.
-$(OBJ)/ops/update.o: CXXFLAGS += -fno-math-errno -ffp-contract=off
-# What is computed again must be the same bits.
-$(OBJ)/ops/fusednorm.o: CXXFLAGS += -fno-trapping-math -ffp-contract=off
+# Square roots without errno vectorise; without fused multiply-adds the CPU and the GPU compute the same bits,
+# and so does a batch norm that is computed again in the backward pass.
+$(OBJ)/ops/together.o: CXXFLAGS += -fno-math-errno -fno-trapping-math -ffp-contract=off
 $(OBJ)/ops/fixed.o: CXXFLAGS += -fno-math-errno -fno-trapping-math
 $(GPUOBJ)/ops/update.o $(GPUOBJ)/ops/random.o $(GPUOBJ)/ops/fusednorm.o: NVFLAGS += -fmad=false
 
-$(PACKED_OBJ): $(wildcard ops/csrc/packed/*.h)
+$(PACKED_OBJ) $(OBJ)/ops/together.o: $(wildcard ops/csrc/packed/*.h)
 $(OBJ)/ops/packed/kernels-%.o: ops/csrc/packed/kernels.cc ops/csrc/winogradtiles.h
 	@mkdir -p $(@D)
 	$(call step,8,compile kernels for $*,$(CXX) $(CXXFLAGS) $(OURS) -O2 -m$* -mfma -ffp-contract=off -c $< -o $@)
 
-$(LIB)/libmpops.so: $(PACKED_OBJ) $(OBJ)/ops/together.o $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
+$(LIB)/libmpops.so: $(OBJ)/ops/together.o $(PACKED_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
 	@mkdir -p $(LIB)
 	$(Q)$(CXX) -shared $^ -o $@ $(TORCHLINK)
 
