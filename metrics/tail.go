@@ -92,7 +92,8 @@ type Tail struct {
 }
 
 // Read calls each with the events that are new since the last call, in the order in which they were logged. It
-// skips invalid lines, and stops at the first error from each.
+// skips invalid lines, and stops at the first error from each or from a file. The next call continues with the
+// first event that each has not accepted.
 func (t *Tail) Read(each func(Event) error) error {
 	lines := [2]*Lines{{}, {}}
 	for i, name := range LogFiles() {
@@ -104,15 +105,36 @@ func (t *Tail) Read(each func(Event) error) error {
 			return err
 		}
 		defer f.Close()
-		if info, err := f.Stat(); err == nil && info.Size() > t.offsets[i] {
+		info, err := f.Stat()
+		if err != nil {
+			return err
+		}
+		if info.Size() > t.offsets[i] {
 			lines[i] = NewLines(io.NewSectionReader(f, t.offsets[i], info.Size()-t.offsets[i]))
-			defer func() { t.offsets[i] += lines[i].Offset }()
 		}
 	}
-	for e := range Interleave(lines[0].Events(), lines[1].Events()) {
+	for e := range Interleave(trackOffset(lines[0], &t.offsets[0]), trackOffset(lines[1], &t.offsets[1])) {
+		if lines[0].Err != nil || lines[1].Err != nil {
+			break // the unread events of that file may precede e
+		}
 		if err := each(e); err != nil {
 			return err
 		}
 	}
 	return errors.Join(lines[0].Err, lines[1].Err)
+}
+
+// trackOffset yields the events of l, and advances offset past an event only once the next is requested, because
+// Interleave reads ahead.
+func trackOffset(l *Lines, offset *int64) iter.Seq[Event] {
+	return func(yield func(Event) bool) {
+		start := *offset
+		for e := range l.Events() {
+			if !yield(e) {
+				return
+			}
+			*offset = start + l.Offset
+		}
+		*offset = start + l.Offset
+	}
 }
