@@ -81,7 +81,7 @@ func (m Machine) checkMachine() []finding {
 		space := fs.Bavail * uint64(fs.Bsize)
 		disk = finding{Name: "disk", Mark: markOK, Found: fmt.Sprintf("%s free in %s", formatGiB(space), m.Dir)}
 		if space < lowDiskSpace {
-			disk.Mark, disk.Advice = markNote, "the MiniPlaces images and pack need 8 GiB: free up space, or store them elsewhere"
+			disk.Mark, disk.Advice = markNote, "100,000 packed images of 128 px take 4.9 GB: free up space, or store them elsewhere"
 		}
 	}
 	return append(all, disk)
@@ -199,14 +199,14 @@ func (m Machine) checkTools() []finding {
 	return all
 }
 
-// checkData checks the dataset given by --data, or else looks for MiniPlaces in the default
-// locations.
+// checkData checks the dataset given by --data, or else MiniPlaces and packs in the default
+// locations. Having none is no fault.
 func (m Machine) checkData(ctx context.Context) []finding {
 	if m.dataPath != "" {
 		return checkDataPath(ctx, m.dataPath)
 	}
 	dirs := []string{m.Dir, filepath.Join(m.Dir, "data"), filepath.Join(m.Dir, "data/miniplaces"), filepath.Join(m.Dir, "miniplaces"),
-		filepath.Join(m.Dir, "../data"), filepath.Join(m.Dir, "../miniplaces"), filepath.Join(m.Dir, "../shared/data/miniplaces-mini")}
+		filepath.Join(m.Dir, "../data"), filepath.Join(m.Dir, "../miniplaces")}
 	if m.home != "" {
 		dirs = append(dirs, filepath.Join(m.home, "miniplaces"), filepath.Join(m.home, "data/miniplaces"))
 	}
@@ -218,8 +218,7 @@ func (m Machine) checkData(ctx context.Context) []finding {
 		all = append(all, describePacks(dir)...)
 	}
 	if len(all) == 0 {
-		all = []finding{{Name: "MiniPlaces", Mark: markMissing, Found: "not found in " + strings.Join(dirs[:2], ", "),
-			Advice: "download it with `mp data fetch DIR`, or generate a synthetic dataset with `mp data synth DIR`; --data DIR checks any image directory"}}
+		all = []finding{{Name: "images", Mark: markOK, Found: "not checked; --data DIR checks a dataset"}}
 	}
 	return all
 }

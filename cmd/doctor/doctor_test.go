@@ -141,7 +141,7 @@ func TestDoctorReportsMissingComponents(t *testing.T) {
 		{"driver", markMissing, "too old", "580 or newer"},
 		{"libtorch", markMissing, "2.1.0", "mp needs 2.11.0"},
 		{"libjpeg", markMissing, "not found", "apt-get install libjpeg-dev"},
-		{"MiniPlaces", markMissing, "not found in", "mp data fetch"},
+		{"images", markOK, "--data DIR", ""},
 	} {
 		f := findingNamed(t, all, c.name)
 		if !matches(f, c.mark, c.found, c.advice) {
