@@ -83,7 +83,7 @@ func isRunDir(path, runDir string) bool {
 // logInputFormat logs what is only known about the input once the dataset is open.
 func logInputFormat(env *Env, j *Job) {
 	if stored, wanted := j.Data.Train.ImageSize(), j.Sizes.Max(); stored < wanted {
-		env.Log("images", fmt.Sprintf("images stored at %d pixels are enlarged to %d; if their files are larger, start workers with --store-size %[2]d", stored, wanted), true)
+		env.Log("images", describeEnlargement(j.Spec, stored, wanted), true)
 	}
 	if j.hadAutoSize { // The job was submitted without its dataset, so the format has not been printed yet.
 		env.Log("input", fmt.Sprintf("input %s; image-size %s", j.Input, j.Spec.ImageSize), false)
@@ -132,4 +132,16 @@ func loadExportedGraph(ctx context.Context, env *Env, spec *job.Spec) error {
 	}
 	spec.Graph, err = model.PackGraph(graph.Text)
 	return err
+}
+
+// describeEnlargement reports that the packed images are smaller than the training size, with a remedy if there is one.
+func describeEnlargement(s job.Spec, stored, wanted int) string {
+	text := fmt.Sprintf("images stored at %d pixels are enlarged to %d", stored, wanted)
+	switch {
+	case s.ValFrom == job.ValFromPack: // a cluster's workers may have packed the images themselves
+		return fmt.Sprintf("%s; if their files are larger, start workers with --store-size %d", text, wanted)
+	case s.StoreSize != job.StoreAuto:
+		return fmt.Sprintf("%s; if their files are larger, pass --store-size %d", text, wanted)
+	}
+	return text // mp train has packed them as large as they are
 }
