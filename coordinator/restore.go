@@ -71,6 +71,9 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 	if err := json.Unmarshal(b.state, s); err != nil {
 		return Restored{}, invalidBackupError("%s: %v", backupState, err)
 	}
+	if slices.Contains(s.Jobs, nil) || slices.Contains(s.Quarantines, nil) {
+		return Restored{}, invalidBackupError("%s has a null job or quarantine", backupState)
+	}
 	if err := checkLevel("the backup", s.Level); err != nil {
 		return Restored{}, err
 	}
@@ -233,7 +236,8 @@ func (b *verifiedBackup) extractRunFiles(s *files.Store, writable map[string]boo
 		}
 		directory, p, _ := strings.Cut(inside, "/")
 		claimed, known := writable[directory]
-		if !known || uploadOrder(p) == 0 && !isLog(p) { // uploadOrder is 0 unless p is an input, a checkpoint file or a pointer
+		isRunFile := uploadOrder(p) != 0 || isLog(p) // uploadOrder is 0 unless p is an input, a checkpoint file or a pointer
+		if !known || !isRunFile || files.CheckPath(p) != nil {
 			return invalidBackupError("%q is not a checkpoint, log or input file of a job", name)
 		}
 		if !claimed && !files.IsDataset(p) {
