@@ -33,7 +33,8 @@ func (u *unpacker) unpackZip(ctx context.Context, f *os.File) error {
 	if err != nil {
 		return err
 	}
-	z, err := zip.NewReader(f, info.Size())
+	// With the file itself, an invalid offset in the archive would look like a file system error.
+	z, err := zip.NewReader(io.NewSectionReader(f, 0, info.Size()), info.Size())
 	if err != nil && !errors.Is(err, zip.ErrInsecurePath) { // extract rejects these paths, with their names
 		return zipError(err)
 	}
