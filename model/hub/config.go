@@ -199,7 +199,7 @@ func (s *source) readClassNames(labels any) (names []string) {
 		if name == placeholderName(i) {
 			placeholders++
 		}
-		if seen[name] {
+		for seen[name] {
 			name = fmt.Sprintf("%s (%d)", name, i)
 		}
 		names, seen[name] = append(names, name), true
