@@ -23,6 +23,8 @@ func (c clause) String() string {
 	operator := "="
 	if c.excludes {
 		operator = "!="
+	} else if strings.HasSuffix(c.field, "!") {
+		operator = " =" // so that it is not read as !=
 	}
 	return joinEscaped([]string{c.field}) + operator + joinEscaped(c.values)
 }
