@@ -95,6 +95,21 @@ type Result struct {
 	Warnings    []string  `json:",omitempty"` // the device's RoundingWarnings, which the caller of Attack sets
 }
 
+// CheckShapes validates a decoded result against its batch: n images of the input in.
+func (f Result) CheckShapes(n int, in input.Spec) error {
+	required := []int{len(f.Clean), len(f.Attacked), len(f.Linf), len(f.L2), len(f.L1)}
+	optional := []int{len(f.Quantised), len(f.Targets), len(f.MinimalEps)}
+	badLength := slices.ContainsFunc(required, func(k int) bool { return k != n }) ||
+		slices.ContainsFunc(optional, func(k int) bool { return k != n && k != 0 })
+	emptyPrediction := slices.ContainsFunc(slices.Concat(f.Clean, f.Attacked), func(top []int) bool { return len(top) == 0 })
+	badImages := slices.ContainsFunc(f.Kept, func(i int) bool { return i < 0 || i >= n }) ||
+		len(f.Images) != len(f.Kept)*in.Channels*in.Size*in.Size
+	if badLength || emptyPrediction || badImages {
+		return fmt.Errorf("invalid result for %d images", n)
+	}
+	return nil
+}
+
 // Labels returns the labels of b, with the clean prediction in place of each NoLabel.
 func (f Result) Labels(b Batch) []int64 {
 	out := slices.Clone(b.Labels)

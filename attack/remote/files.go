@@ -7,7 +7,6 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
-	"slices"
 
 	"google.golang.org/grpc"
 
@@ -96,16 +95,5 @@ func checkResult(f measure.Result, p measure.Part) error {
 	if len(p.Config.Inputs) == 0 {
 		return errors.New("the part was not sent")
 	}
-	n, in := len(p.IDs), p.Config.Inputs[0]
-	required := []int{len(f.Clean), len(f.Attacked), len(f.Linf), len(f.L2), len(f.L1)}
-	optional := []int{len(f.Quantised), len(f.Targets), len(f.MinimalEps)}
-	badLength := slices.ContainsFunc(required, func(k int) bool { return k != n }) ||
-		slices.ContainsFunc(optional, func(k int) bool { return k != n && k != 0 })
-	emptyPrediction := slices.ContainsFunc(slices.Concat(f.Clean, f.Attacked), func(top []int) bool { return len(top) == 0 })
-	badImages := slices.ContainsFunc(f.Kept, func(i int) bool { return i < 0 || i >= n }) ||
-		len(f.Images) != len(f.Kept)*in.Channels*in.Size*in.Size
-	if badLength || emptyPrediction || badImages {
-		return fmt.Errorf("invalid result for %d images", n)
-	}
-	return nil
+	return f.CheckShapes(len(p.IDs), p.Config.Inputs[0])
 }

@@ -80,12 +80,14 @@ func (ev *evaluation) openJournal() (*journal, error) {
 	if j.header, err = json.Marshal(settings); err != nil {
 		return nil, fmt.Errorf("encode the settings of an attack: %w", err)
 	}
-	return j, j.read(settings, ev.partCount())
+	return j, j.read(settings, func(part int, r measure.Result) bool {
+		return part < ev.partCount() && r.CheckShapes(len(ev.partImages(part)), configs[part%len(configs)].Inputs[0]) == nil
+	})
 }
 
-// read loads the results of at most the given number of parts from the file, if it exists. It
+// read loads the results from the file, if it exists, up to the first that does not fit its part. It
 // returns an error if the file's settings differ.
-func (j *journal) read(settings []setting, parts int) error {
+func (j *journal) read(settings []setting, fitsPart func(part int, r measure.Result) bool) error {
 	f, err := os.Open(j.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
@@ -116,11 +118,14 @@ func (j *journal) read(settings []setting, parts int) error {
 	for {
 		j.size += int64(len(line))
 		var e journalEntry
-		if line, err = in.ReadBytes('\n'); err != nil || json.Unmarshal(line, &e) != nil || len(j.results) == parts {
+		if line, err = in.ReadBytes('\n'); err != nil || json.Unmarshal(line, &e) != nil {
 			return nil // the last line may be truncated
 		}
 		for i := 0; i+4 <= len(e.Pixels); i += 4 {
 			e.Images = append(e.Images, math.Float32frombits(binary.LittleEndian.Uint32(e.Pixels[i:])))
+		}
+		if !fitsPart(len(j.results), e.Result) {
+			return nil // the remaining parts are computed again
 		}
 		j.results = append(j.results, e.Result)
 	}
