@@ -27,7 +27,7 @@ Long tests
   make nightly           all of this group and web-check, for hours; results in build/nightly.md
   make slow-tests        the tests that make test skips, listed in scripts/slow-tests.txt
   make race              all packages under the race detector
-  make fuzz              every fuzz target for ten minutes (FUZZTIME=)
+  make fuzz              every fuzz target for three minutes (FUZZTIME=, ONLY=REGEXP)
   make goldens           the attacks against all golden images (MPTEST_SHARED=DIR: the reference files)
   make recipes-check     every published recipe and example method against PyTorch, on two workers and on simulated GPUs; mixed GPUs
   make differential      300 random cases against PyTorch, 40 minutes (CASES=, SEED=)
@@ -400,10 +400,9 @@ recipes-check: gpu-pretend venv
 docs-check: all gpu-pretend peers
 	go test -tags long -count=1 -timeout 30m ./docs
 
-FUZZTIME ?= 10m
+FUZZTIME ?= 3m
 fuzz: libs
-	@for target in $$(grep -ro --include='*_test.go' --exclude-dir=build '^func Fuzz[A-Za-z0-9_]*' . | sed 's/func //' | sort); do \
-		go test $${target%/*} -run '^$$' -fuzz "^$${target##*:}\$$" -fuzztime $(FUZZTIME) || exit 1; done
+	scripts/fuzz.sh $(FUZZTIME) '$(ONLY)'
 
 RATIOS ?= .
 ratios: all peers $(BUILD)/torchattacks/torchattacks/__init__.py

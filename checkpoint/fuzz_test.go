@@ -3,7 +3,9 @@ package checkpoint
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
@@ -140,4 +142,38 @@ func checkFile(t *testing.T, b []byte) {
 	if err := encodeSafetensors(&out, s.Optimizer, nil); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// A manifest lists only the files of a checkpoint, and any change that its checksum covers is detected.
+func FuzzManifest(f *testing.F) {
+	want := manifest{Version: manifestVersion, Serial: 3, Meta: Meta{Arch: "resnet8", Job: []byte(`{"epochs":2}`)}, Files: map[string]fileChecksum{modelName: {4, "ab"}}}
+	seed, err := want.encode()
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(seed)
+	f.Fuzz(func(t *testing.T, text []byte) {
+		var m manifest
+		if json.Unmarshal(text, &m) != nil {
+			return
+		}
+		withChecksum, err := m.encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, text := range [][]byte{text, withChecksum} {
+			m, err := parseManifest("manifest.json", text)
+			if err != nil && !errors.Is(err, ErrFormat) {
+				t.Fatalf("got %v, want ErrFormat", err)
+			}
+			for name := range m.Files {
+				if err == nil && name != modelName && name != optimizerName {
+					t.Errorf("accepted the file %q", name)
+				}
+			}
+		}
+		if got, err := parseManifest("manifest.json", text); err == nil && (got.Serial != want.Serial || !maps.Equal(got.Files, want.Files)) {
+			t.Errorf("accepted the changed manifest %+v", got)
+		}
+	})
 }

@@ -34,6 +34,7 @@ failed=0
 	for target in "$@"; do
 		case $target in # whose tables are worth keeping
 		drills) said=$(sed -n '/^ *drill .* result /,/ passed, .* failed, /p' $logs/drills.log) ;;
+		fuzz) said=$(sed -n '/^package  *target /,$p' $logs/fuzz.log) ;;
 		ratios) said=$(sed -n '/, documented /p; /^skipped/p' $logs/ratios.log) ;;
 		soak) said=$(sed -n '/mp drill soak /p; /^soak/,/^samples lost/p' $logs/soak.log) ;;
 		*) continue ;;
