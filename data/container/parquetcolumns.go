@@ -47,7 +47,7 @@ func newParquetColumn(name string, table *parquet.File, index int, names []strin
 				isWanted, elements = wanted(row), elements[:0]
 			}
 			if isWanted && !v.IsNull() && len(elements) < maxListElements {
-				elements = append(elements, formatValue(v, names))
+				elements = append(elements, formatParquetCell(v, names))
 			}
 			return nil
 		}
@@ -60,8 +60,8 @@ func newParquetColumn(name string, table *parquet.File, index int, names []strin
 	}}
 }
 
-// formatValue returns the text of a value, or its name if it is an index into names.
-func formatValue(v parquet.Value, names []string) string {
+// formatParquetCell returns the text of a value, or its name if it is an index into names.
+func formatParquetCell(v parquet.Value, names []string) string {
 	text := v.String()
 	if v.Kind() == parquet.Double { // String rounds to single precision
 		text = strconv.FormatFloat(v.Double(), 'f', -1, 64)

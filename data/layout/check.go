@@ -35,8 +35,8 @@ type suspicion struct {
 	match func(c *checker, p *profile) []*question
 }
 
-// single adapts rules that have at most one doubt about a field.
-func single(matches ...func(c *checker, p *profile) *question) func(*checker, *profile) []*question {
+// collectQuestions combines functions that each ask at most one question about a field.
+func collectQuestions(matches ...func(c *checker, p *profile) *question) func(*checker, *profile) []*question {
 	return func(c *checker, p *profile) (doubts []*question) {
 		for _, match := range matches {
 			if q := match(c, p); q != nil {
@@ -53,23 +53,23 @@ func suspicions() []suspicion {
 	return []suspicion{
 		{nestedDatasetRule, (*checker).findNestedDatasets},
 		{falseClassRule, (*checker).findFalseClasses},
-		{"masks", single((*checker).findMasks)},
-		{"copies", single((*checker).findCopies)},
-		{"marked-rows", single((*checker).findMarkedRows)},
-		{"exclusion-list", single((*checker).findExclusionList, (*checker).findDiscardedImages)},
-		{"split-names", single((*checker).findSplitNames, (*checker).findUnusedValidation)},
-		{"split-title", single((*checker).findSplitTitle)},
-		{"unmatched-splits", single((*checker).findUnmatchedSplits)},
-		{"unmatched-labels", single((*checker).findUnmatchedLabels)},
-		{"larger-table", single((*checker).findLargerTable)},
-		{"empty-label", single((*checker).findEmptyLabel)},
-		{"metadata-label", single((*checker).findMetadataLabel)},
-		{"contradicts-label", single((*checker).findContradiction)},
-		{"rival-column", single((*checker).findRivalColumn)},
-		{"rival-folders", single((*checker).findRivalFolders)},
-		{"groups-as-classes", single((*checker).findGroupsAsClasses)},
-		{"placeholder-label", single((*checker).findPlaceholderLabels)},
-		{"several-labels", single((*checker).findCombinedLabels)},
+		{"masks", collectQuestions((*checker).findMasks)},
+		{"copies", collectQuestions((*checker).findCopies)},
+		{"marked-rows", collectQuestions((*checker).findMarkedRows)},
+		{"exclusion-list", collectQuestions((*checker).findExclusionList, (*checker).findDiscardedImages)},
+		{"split-names", collectQuestions((*checker).findSplitNames, (*checker).findUnusedValidation)},
+		{"split-title", collectQuestions((*checker).findSplitTitle)},
+		{"unmatched-splits", collectQuestions((*checker).findUnmatchedSplits)},
+		{"unmatched-labels", collectQuestions((*checker).findUnmatchedLabels)},
+		{"larger-table", collectQuestions((*checker).findLargerTable)},
+		{"empty-label", collectQuestions((*checker).findEmptyLabel)},
+		{"metadata-label", collectQuestions((*checker).findMetadataLabel)},
+		{"contradicts-label", collectQuestions((*checker).findContradiction)},
+		{"rival-column", collectQuestions((*checker).findRivalColumn)},
+		{"rival-folders", collectQuestions((*checker).findRivalFolders)},
+		{"groups-as-classes", collectQuestions((*checker).findGroupsAsClasses)},
+		{"placeholder-label", collectQuestions((*checker).findPlaceholderLabels)},
+		{"several-labels", collectQuestions((*checker).findCombinedLabels)},
 	}
 }
 
@@ -124,7 +124,7 @@ func (m *labeler) check() error {
 			if m.asksQuestions() && !areConfirmedClasses && !(doubtsClass && m.hasExplicitClassFolders()) {
 				return &AmbiguityError{m.dir, doubts[0].reason, doubts[0].alternatives, doubtsClass}
 			}
-			c.noteDoubts(p, doubts)
+			c.addQuestionsAsNotes(p, doubts)
 			if p.role == "" && p.classFolders == nil {
 				p.role, p.rule = ignoredRole, s.name
 			}
@@ -134,8 +134,8 @@ func (m *labeler) check() error {
 	return nil
 }
 
-// noteDoubts turns the questions about p into notes.
-func (c *checker) noteDoubts(p *profile, doubts []*question) {
+// addQuestionsAsNotes turns the questions about p into notes.
+func (c *checker) addQuestionsAsNotes(p *profile, doubts []*question) {
 	for _, q := range doubts[:min(len(doubts), maxListedNames)] {
 		c.summary.addNote("%s; see %s", q.reason, q.alternatives[0])
 	}

@@ -81,20 +81,20 @@ func (c *checker) omitAcceptedCopies(level *field, sample []span) []span {
 // findFalseClasses matches class folders that are named like a split or another class, or that hold
 // masks or copies of the images in the other class folders.
 func (c *checker) findFalseClasses(p *profile) []*question {
-	doubts := single((*checker).findSplitsInClassNames, (*checker).findSplitsAsClasses, (*checker).findMaskFolders, (*checker).findVersionFolders)(c, p)
+	doubts := collectQuestions((*checker).findSplitsInClassNames, (*checker).findSplitsAsClasses, (*checker).findMaskFolders, (*checker).findVersionFolders)(c, p)
 	for _, f := range p.classFolders {
 		if c.assignments[f.first].split != data.Train && c.layoutRule != splitsInClassesRule {
 			continue
 		}
-		if finding := cmp.Or(c.doubtClassName(f), c.doubtClassImages(f, p.classFolders)); finding != "" {
+		if finding := cmp.Or(c.explainNonClassName(f), c.explainNonClassImages(f, p.classFolders)); finding != "" {
 			doubts = append(doubts, c.askAboutClass(p, f, finding))
 		}
 	}
 	return append(doubts, c.findRespelledClasses(p)...)
 }
 
-// doubtClassName returns why the name of f suggests that it is no class, or "".
-func (c *checker) doubtClassName(f treeNode) string {
+// explainNonClassName returns why the name of f suggests that it is no class, or "".
+func (c *checker) explainNonClassName(f treeNode) string {
 	name := f.displayName()
 	split, rest := splitFromName(name)
 	if split == "" {
@@ -116,8 +116,8 @@ func (c *checker) doubtClassName(f treeNode) string {
 	return ""
 }
 
-// doubtClassImages returns why the images in f suggest that it is no class, or "".
-func (c *checker) doubtClassImages(f treeNode, siblings []treeNode) string {
+// explainNonClassImages returns why the images in f suggest that it is no class, or "".
+func (c *checker) explainNonClassImages(f treeNode, siblings []treeNode) string {
 	areFew := len(siblings) <= maxComparedClasses
 	switch {
 	case !areFew && !hasMatchingWord(f.name, copyWord):
