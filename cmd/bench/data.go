@@ -196,7 +196,7 @@ func newBenchLoaderCommand(e *cli.Env) *cobra.Command {
 			"precision and layout, and whole loaders for each recipe. Records come from the pack of DIR,\n" +
 			"which is any folder or archive of images, or are synthetic. Rates are per second\n" +
 			"of CPU time. Each pass is compared with a plain copy of as many bytes as it writes, measured in turns.",
-		Example: "  mp bench loader miniplaces --split train\n  mp bench loader --json",
+		Example: "  mp bench loader photos --split train\n  mp bench loader --json",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
 			o.dir = optionalArg(args)

@@ -29,7 +29,7 @@ func newPushCommand(e *cli.Env) *cobra.Command {
 		Short: "Upload a dataset to S3 for workers to download",
 		Long: "Pack the images in DIR and upload the packs for `mp worker --data-store` or `--data`, replacing any under that prefix. Run the command again to resume an interrupted upload.\n" +
 			"\nCredentials come from the AWS_* variables, a profile or a role; see `mp help backup`. Set AWS_ENDPOINT_URL for a server other than Amazon S3.",
-		Example: "  mp data push miniplaces s3://bucket/miniplaces",
+		Example: "  mp data push photos s3://bucket/data/photos",
 		Args:    cli.ExactArgs("DIR", "s3://BUCKET/PREFIX"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return pushData(c.Context(), e, args[0], args[1], o)

@@ -31,7 +31,7 @@ func newShowCommand(e *cli.Env) *cobra.Command {
 		Short: "Preview a class or an augmented training batch",
 		Long: "Write a PNG grid of labeled images. --class shows unmodified images of one class; --batch shows one training batch, augmented as `mp train` " +
 			"would with the same --augment, --seed and --batch-size. A folder without a pack is packed first.",
-		Example: "  mp data show miniplaces --class abbey\n  mp data show miniplaces --batch 0 --recipe strong --draws --out batch.png",
+		Example: "  mp data show photos --class coast\n  mp data show photos --batch 0 --recipe strong --draws --out batch.png",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
 			if o.Class != "" && c.Flags().Changed("batch") {

@@ -57,7 +57,7 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 			"  mp attack photos --checkpoint RUN --attack autoattack --eps 4/255 --images 200\n" +
 			"  mp attack photos --checkpoint RUN --surrogate OTHER --attack mifgsm,tifgsm\n" +
 			"  mp attack photos --checkpoint RUN --attack pgd --curve steps --out curves\n" +
-			"  mp attack miniplaces --checkpoint model.pth --attack course,pgd --eps 1/255\n" +
+			"  mp attack photos --checkpoint model.pth --attack fgsm,pgd --eps 1/255\n" +
 			"  mp attack photos --checkpoint RUN --images 0 --coordinator 10.0.0.1:7070",
 		Args: cli.ExactArgs("RUN or DATA"),
 	}

@@ -36,7 +36,7 @@ func NewEvaluateCommand(e *cli.Env) *cobra.Command {
 			"\n--smoothing certifies L2 radii within which no attack can change the smoothed model's prediction.",
 		Example: "  mp evaluate runs/*-first\n  mp evaluate photos --checkpoint RUN --mirror\n" +
 			"  mp evaluate photos --checkpoint RUN --corruptions all --out corrupted\n" +
-			"  mp evaluate photos --checkpoint RUN --smoothing 0.25 --images 100\n  mp evaluate miniplaces --checkpoint model_best.pth.tar --scale 144",
+			"  mp evaluate photos --checkpoint RUN --smoothing 0.25 --images 100\n  mp evaluate photos --checkpoint model.pth --val-size 224 --scale 256",
 		Args: cli.ExactArgs("RUN or DATA"),
 	}
 	f := c.Flags()

@@ -31,7 +31,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 			"--out FILE.csv writes CSV with a header: the image, then a class and its probability for each rank. With --top 0, the most likely class is followed by the probability of every class.\n\n" +
 			"Images are resized and center-cropped to the model's input size. Unreadable images are listed at the end and make the exit code 64; all others are still classified.",
 		Example: "  mp predict photo.jpg --checkpoint runs/*-first\n  mp predict photo.jpg --model timm/resnet18.a1_in1k\n  mp predict photos --checkpoint RUN --out predictions.csv --top 1\n" +
-			"  mp predict miniplaces/val.pack --checkpoint model_best.pth.tar --mirror",
+			"  mp predict photos/val.pack --checkpoint model.pth --mirror",
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return fmt.Errorf("expected IMAGES: one or more image files, a folder of images, or a pack")

@@ -53,7 +53,7 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 			"schedulers that restart mp. The final weights are bit-identical with or without interruptions, and for any number of workers with the same --shards.",
 		Example: "  mp train photos --name first\n  mp train photos --model resnet18 --init resnet18.pth --init-partial\n  mp train photos --gpus all\n" +
 			"  mp train --resume first\n  mp train photos --resume auto --stop-after 11h\n" +
-			"  mp train miniplaces --recipe course --model simplenet --workers 4",
+			"  mp train cifar10 --recipe rice2020 --gpus all",
 		Args: cli.AtMostOneArg("DATA"),
 	}
 	flags := addJobFlags(c)

@@ -58,7 +58,7 @@ func NewVerifyCommand(e *cli.Env) *cobra.Command {
 			"with different options is replayed segment by segment. Anything that cannot be checked is listed.\nA newer processor is restricted to the " +
 			"run's instruction set; if this machine cannot reproduce the run exactly, verify reports that.\nThe exit code is 0 if verification passes and " +
 			"1 if it fails.",
-		Example: "  mp verify first\n  mp verify runs/20260102-030405-scenenet --data miniplaces --all --workers 4",
+		Example: "  mp verify first\n  mp verify runs/20260102-030405-scenenet --data photos --all --workers 4",
 		Args:    cli.ExactArgs("RUN"),
 		RunE: func(c *cobra.Command, args []string) error {
 			return verify(c.Context(), e, filepath.Clean(args[0]), o)
