@@ -161,13 +161,13 @@ func (p *program) findListeners() map[string]bool {
 	return all
 }
 
-// SECURITY.md lists every call, route and port with the roles that may use it.
+// The threat model lists every call, route and port with the roles that may use it.
 func TestAccessIsDocumented(t *testing.T) {
 	want := "| port | call, route or use | who may |\n|---|---|---|\n"
 	for _, a := range listAccessRules(t, loadProgram(t)) {
 		want += fmt.Sprintf("| %s | %s | %s |\n", a.port, a.operation, a.roles)
 	}
-	checkGeneratedBlock(t, "../SECURITY.md", "access", want)
+	checkGeneratedBlock(t, "../protocol/trust/THREATS.md", "access", want)
 }
 
 // linesWithout returns the lines of text that other does not contain.

@@ -193,7 +193,7 @@ func checkLink(from, link string) error {
 
 // Relative links point to existing files and headings.
 func TestDocLinksResolve(t *testing.T) {
-	for _, pattern := range []string{"../*.md", "../*/*.md", "../*/*/DESIGN.md"} {
+	for _, pattern := range []string{"../*.md", "../*/*.md", "../*/*/*.md"} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {
 			t.Fatal(pattern, err)
@@ -334,7 +334,8 @@ func TestDocumentedErrorMessagesExist(t *testing.T) {
 		case first == "message":
 			inTable = true
 		case inTable && strings.Trim(first, "-") != "":
-			for word := range strings.SplitSeq(first, ", ") {
+			// A cell lists messages, in which three dots stand for a value.
+			for _, word := range regexp.MustCompile(`, | ?\.\.\. `).Split(first, -1) {
 				words++
 				if !strings.Contains(code, strings.ToLower(word)) {
 					t.Errorf("no source file contains %q", word)

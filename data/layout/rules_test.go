@@ -124,13 +124,13 @@ func TestRulesMatchAndMiss(t *testing.T) {
 	for _, s := range suspicions() {
 		names = append(names, s.name)
 	}
-	docs := string(datatest.ReadFile(t, "../../docs/datasets.md"))
+	docs := string(datatest.ReadFile(t, "RULES.md"))
 	for _, name := range names {
 		if _, isKnown := knownDescriptions()[name]; isKnown || name == explicitRule {
 			continue
 		}
 		if _, ok := cases[name]; !ok || !strings.Contains(docs, "`"+name+"`") {
-			t.Errorf("the rule %s needs a test case and a row in docs/datasets.md", name)
+			t.Errorf("the rule %s needs a test case and a row in RULES.md", name)
 		}
 	}
 }

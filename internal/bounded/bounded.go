@@ -1,4 +1,4 @@
-// Package bounded checks the size and nesting of input before it is parsed. docs/file-formats.md lists the limits.
+// Package bounded checks the size and nesting of input before it is parsed. LIMITS.md lists the limits.
 package bounded
 
 import (

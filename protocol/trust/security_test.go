@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Every test that SECURITY.md cites must exist.
+// Every test that THREATS.md cites must exist.
 func TestSecurityNamesTestsThatExist(t *testing.T) {
-	text, err := os.ReadFile("../../SECURITY.md")
+	text, err := os.ReadFile("THREATS.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,11 +37,11 @@ func TestSecurityNamesTestsThatExist(t *testing.T) {
 	}
 	named := regexp.MustCompile(`Test\w+`).FindAllString(string(text), -1)
 	if len(named) < 20 {
-		t.Errorf("SECURITY.md cites %d tests, want at least 20", len(named))
+		t.Errorf("THREATS.md cites %d tests, want at least 20", len(named))
 	}
 	for _, n := range named {
 		if !exists[n] {
-			t.Errorf("SECURITY.md cites %s, which does not exist", n)
+			t.Errorf("THREATS.md cites %s, which does not exist", n)
 		}
 	}
 }
