@@ -1,5 +1,27 @@
 // gotorch's C++, all of it, as the module cache has it.
+// These are the parts of libtorch that it uses; torch/torch.h in this folder hides the rest.
 #include <ATen/Parallel.h>
+#include <torch/cuda.h>
+#include <torch/nn/functional/activation.h>
+#include <torch/nn/functional/batchnorm.h>
+#include <torch/nn/functional/conv.h>
+#include <torch/nn/functional/linear.h>
+#include <torch/nn/functional/loss.h>
+#include <torch/nn/functional/pooling.h>
+#include <torch/nn/init.h>
+#include <torch/optim/adam.h>
+#include <torch/optim/sgd.h>
+#include <torch/serialize.h>
+#include <torch/types.h>
+
+// gotorch declares pointers to these, and never uses them.
+namespace torch::data::datasets {
+class MNIST;
+}
+namespace torch::data::transforms {
+template <typename Target = Tensor>
+struct Normalize;
+}
 
 #include <algorithm>
 
