@@ -38,6 +38,7 @@ func (m *Model) FreezeWeights() (thaw func()) {
 	return func() {
 		if m.packed.isFrozen = wasFrozen; !wasFrozen {
 			m.packed.freeFrozenLayers()
+			clear(m.packed.frozen) // the next chunk size must not depend on which weights this process saw first
 		}
 	}
 }

@@ -319,6 +319,23 @@ func TestPackedWeightsAreNeverStale(t *testing.T) {
 	})
 }
 
+// A worker that joins late has seen no earlier weights, and must validate as the others do.
+func TestSplittingDependsOnlyOnTheCurrentWeights(t *testing.T) {
+	g := blockGraph(t, func(w *graphWriter, x string) string {
+		return w.op("sub.Tensor", w.conv(x, 1, 1), w.op("mean.dim", x, []int{0}, true))
+	})
+	withPackedScope(t, func(s *ops.Scope) {
+		m := newRandomModel(t, s, "Net", model.Options{Graph: g, PackedLayers: true})
+		x, weights := randomImages(s, int64(3*s.Device().Threads()+1), 3, 256), s.Scale(m.Params.Buffer(), 1)
+		for _, factor := range []float64{0, 1} { // with zero weights, the logits do not depend on the batch
+			s.CopyInto(m.Params.Buffer(), s.Scale(weights, factor))
+			if isSplit := runPass(s, m, x, false).calls["chunk"] > 0; isSplit != (factor == 0) {
+				t.Errorf("weights times %g: split %t", factor, isSplit)
+			}
+		}
+	})
+}
+
 func TestLargeBatchesAreSplitOnlyIfTheImagesAreIndependent(t *testing.T) {
 	independent := func(w *graphWriter, x string) string { return w.conv(x, 1, 1) }
 	coupled := func(w *graphWriter, x string) string {
