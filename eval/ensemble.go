@@ -189,7 +189,9 @@ func normalisedInput(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
 	mean, scale := spec.Factors()
 	size, channels := int64(in.Size), int64(in.Channels)
 	// Whole rows, because libtorch does not vectorize a loop over three channels.
-	perRow := func(v [3]float32) torch.Tensor { return ops.From(s, slices.Repeat(v[:channels], in.Size), size*channels) }
+	perRow := func(v [3]float32) torch.Tensor {
+		return ops.From(s, slices.Repeat(v[:channels], in.Size), size*channels)
+	}
 	images := int64(len(rgb)) / (3 * size * size)
 	x := s.To(ops.From(s, measure.SelectChannels(rgb, in.Channels), images*size, size*channels), ops.Float32)
 	x = s.Mul(s.Sub(x, perRow(mean)), perRow(scale))
