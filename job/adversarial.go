@@ -176,6 +176,9 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 		if s.Recipe == RecipeRobust {
 			report("--recipe robust requires adversarial training: use --recipe best to train without it")
 		}
+		if s.Recipe == RecipeRobust32 {
+			report("--recipe robust32 requires adversarial training: use --recipe fast to train without it")
+		}
 		if s.hasMethod() {
 			s.checkMethodAttack(report)
 		} else if s.setsAdversarialOptions() {

@@ -28,6 +28,7 @@ const (
 	RecipeFast     = "fast"     // the shortest time to a given accuracy, with Muon
 	RecipeBest     = "best"     // tuned for accuracy
 	RecipeRobust   = "robust"   // RecipeBest, with adversarial training
+	RecipeRobust32 = "robust32" // RecipeFast, with adversarial training on images of about 32 pixels
 	RecipeFinetune = "finetune" // for pretrained weights
 )
 

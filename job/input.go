@@ -147,6 +147,9 @@ func (s Sizes) valSize(miniPlaces bool) int {
 // MiniPlaces, scenenet trains at 64 pixels and then at 96: small images make early epochs cheaper,
 // and random crops enlarge objects (Touvron et al., "FixRes", 2019).
 func (s Spec) defaultImageSize(size int) string {
+	if s.Recipe == RecipeRobust32 {
+		return s.robust32ImageSize(size)
+	}
 	if size != input.MiniPlacesSize || s.Recipe == RecipeCourse || !FindModel(s.Model).progressiveResize {
 		return strconv.Itoa(size)
 	}

@@ -98,13 +98,13 @@ func (s *Spec) fillMissingKeys(hasValSize bool) {
 // effect. A run can then resume after a downgrade.
 func (s Spec) omitKeysForDowngrade(text []byte) []byte {
 	lines := []string{"fit: crop", "flip: true"}
-	if s.Recipe != RecipeRobust {
+	if s.Recipe != RecipeRobust && s.Recipe != RecipeRobust32 {
 		lines = append(lines, "adv-start: 0")
 	}
 	if s.Recipe != RecipeFinetune {
 		lines = append(lines, "linear-probe: false", "freeze-stats: false", "layer-decay: 0.0")
 	}
-	if !FindModel(s.Model).SupportsFusedLayers() && s.Recipe != RecipeFast {
+	if !FindModel(s.Model).SupportsFusedLayers() && s.Recipe != RecipeFast && s.Recipe != RecipeRobust32 {
 		lines = append(lines, "layers: library")
 	}
 	for _, line := range lines {

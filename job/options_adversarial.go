@@ -22,7 +22,7 @@ func adversarialOptions() []Option {
 		{
 			Name: "adv-eps", Field: func(s *Spec) any { return &s.AdvEps },
 			Help: "maximum perturbation, for pixel values in [0, 1]; default: 8/255, 128/255 with --adv-norm l2, or 3/255 with " +
-				"--recipe robust",
+				"--recipe robust and 7/255 with robust32",
 			applies: appliesIf(Spec.MeasuresRobustness), traits: InSummary,
 		},
 		{
@@ -105,7 +105,7 @@ func adversarialOptions() []Option {
 		{
 			Name: "adv-watch-images", Field: func(s *Spec) any { return &s.AdvWatchImages },
 			Help: "training images to hold out and attack with PGD-10 after each epoch, to select the best checkpoint; 0 selects by " +
-				"validation top-1; default: 500 in adversarial training, 300 with --recipe robust, or 10% of a small dataset",
+				"validation top-1; default: 500 in adversarial training, 300 with --recipe robust, 0 with robust32, or 10% of a small dataset",
 			bounds: between(0, 1e9), applies: appliesIf(Spec.MeasuresRobustness),
 			traits: DefaultFromMachine | AffectsMetric | AffectsBatches,
 		},

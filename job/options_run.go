@@ -47,8 +47,8 @@ func runOptions() []Option {
 			Name: "recipe", Field: func(s *Spec) any { return &s.Recipe },
 			Help: "preset for all other options; fast uses Muon, and is the default for scenenet and smallnet without --job, --init " +
 				"or an option of the optimizer; best uses SGD; course uses the exact settings of the MiniPlaces course; robust " +
-				"adds adversarial training; finetune is for pretrained weights, and the default with Hugging Face models; the " +
-				"others are published recipes (see mp recipes)",
+				"adds adversarial training; robust32 adds it to fast, for images of about 32 pixels; finetune is for pretrained " +
+				"weights, and the default with Hugging Face models; the others are published recipes (see mp recipes)",
 			Choices: RecipeNames(), display: displayUnmarked, traits: InSummary,
 		},
 		{

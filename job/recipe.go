@@ -7,9 +7,9 @@ import (
 	"mp/data/input"
 )
 
-// This file computes a recipe's defaults. The recipes are course, fast, best, robust and finetune, and the
-// published ones in recipes/, which reproduce other authors' results. Model.best and Model.course are a model's
-// run length and optimizer settings (hyperparameters) in those two recipes. Spec.Conv and Spec.Layers select
+// This file computes a recipe's defaults. The recipes are course, fast, best, robust, robust32 and finetune,
+// and the published ones in recipes/, which reproduce other authors' results. Model.best and Model.course are a
+// model's run length and optimizer settings (hyperparameters) in those two recipes. Spec.Conv and Spec.Layers select
 // kernels: Library means libtorch's, and Own and Fused mean custom ones.
 
 // muonLR is Muon's learning rate where no recipe is tuned for it, as in its reference implementation.
@@ -69,6 +69,9 @@ func Default(s Spec) (Spec, error) {
 	case RecipeRobust:
 		setRobustAttack(&s)
 		d, hyper = robustSettings(m)
+	case RecipeRobust32:
+		setRobust32Attack(&s)
+		d, hyper = robust32Settings(m, s)
 	case RecipeFast:
 		d, hyper = fastSettings(m, s)
 	case RecipeFinetune:
@@ -126,8 +129,11 @@ func Default(s Spec) (Spec, error) {
 	if s.Schedule == ScheduleTriangular {
 		d.Warmup = float64(d.Epochs) / 2
 	}
-	if d.Recipe == RecipeRobust {
+	switch d.Recipe {
+	case RecipeRobust:
 		setRobustSchedule(&d, s)
+	case RecipeRobust32:
+		setRobust32Schedule(&d, s)
 	}
 	if info.isPublished() {
 		info.applyOptions(&d, s)

@@ -45,7 +45,7 @@ type RecipeInfo struct {
 
 // RecipeNames lists this project's recipes, then the published ones.
 func RecipeNames() []string {
-	names := []string{RecipeCourse, RecipeFast, RecipeBest, RecipeRobust, RecipeFinetune}
+	names := []string{RecipeCourse, RecipeFast, RecipeBest, RecipeRobust, RecipeRobust32, RecipeFinetune}
 	files, _ := recipeFiles.ReadDir("recipes") // embedded
 	for _, f := range files {
 		if name := strings.TrimSuffix(f.Name(), ".yaml"); !slices.Contains(names, name) {
@@ -74,7 +74,7 @@ var recipes = sync.OnceValue(func() map[string]RecipeInfo {
 // FindRecipe returns the recipe of that name, or the zero RecipeInfo.
 func FindRecipe(name string) RecipeInfo { return recipes()[name] }
 
-// Model is the --model of a published recipe.
+// Model is the recipe's --model, or "" if it has none.
 func (r RecipeInfo) Model() string { return r.spec.Model }
 
 func (r RecipeInfo) isPublished() bool { return r.Source != "" }

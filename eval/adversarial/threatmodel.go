@@ -23,8 +23,8 @@ type threatModel struct {
 func (t threatModel) String() string { return t.norm.String() + ", eps " + EpsText(t.eps) }
 
 // trainingThreatModels returns the threat models that the networks were trained against. It skips
-// linf runs with the original recipes: `mp attack` has always evaluated them at 8/255, and the
-// robust recipe trains at a different eps than it is evaluated at.
+// linf runs with this project's recipes: `mp attack` has always evaluated them at 8/255, and the
+// recipes robust and robust32 train at a different eps than they are evaluated at.
 func trainingThreatModels(networks []eval.Network) (all []threatModel) {
 	for _, n := range networks {
 		var spec struct {
@@ -33,7 +33,7 @@ func trainingThreatModels(networks []eval.Network) (all []threatModel) {
 			Eps    string `json:"adv-eps"`
 		}
 		_ = json.Unmarshal(n.Meta.Job, &spec) // other programs' files have no job
-		if spec.Norm == "" && slices.Contains([]string{"", "course", "fast", "best", "robust", "finetune"}, spec.Recipe) {
+		if spec.Norm == "" && slices.Contains([]string{"", "course", "fast", "best", "robust", "robust32", "finetune"}, spec.Recipe) {
 			continue
 		}
 		norm, badNorm := attack.ParseNorm(cmp.Or(spec.Norm, attack.Linf.String()))

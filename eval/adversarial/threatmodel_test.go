@@ -21,6 +21,7 @@ func TestDefaultsFollowTrainingThreatModel(t *testing.T) {
 	}{
 		{[]string{""}, "autoattack", "", "", "linf 8/255"},
 		{[]string{released}, "autoattack", "", "", "linf 8/255"},
+		{[]string{`{"recipe":"robust32","adversarial":"nfgsm","adv-eps":"7/255"}`}, "autoattack", "", "", "linf 8/255"},
 		{[]string{released}, "pgd", "l2", "", "set --eps"},
 		{[]string{linf}, "autoattack", "", "", "linf 4/255"},
 		{[]string{linf}, "fgsm-rs", "", "", "linf 4/255 step 5/255"},
