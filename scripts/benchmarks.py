@@ -84,7 +84,7 @@ def measure(bench: Bench, table: Table) -> str:
     rows = [row for command in table.commands for row in bench.run(command)]
     peaks = {row["name"].removesuffix(OF_PEAK): row for row in rows if row["name"].endswith(OF_PEAK)}
     header = ["measurement", "`mp`", "compared with", "ratio", *(["of the peak"] if peaks else [])]
-    lines = [", ".join(f"`mp bench {command}`" for command in table.commands), "", f"| {' | '.join(header)} |", "|---" * len(header) + "|"]
+    lines = [*(f"    mp bench {command}" for command in table.commands), "", f"| {' | '.join(header)} |", "|---" * len(header) + "|"]
     for row in rows:
         is_kept = re.search(table.rows, row["name"]) or re.search(table.rows, row["unit"])
         if not is_kept or row["name"].endswith(OF_PEAK):
