@@ -43,6 +43,13 @@ func (m *Model) FreezeWeights() (thaw func()) {
 	}
 }
 
+// WithFrozenWeights calls f between FreezeWeights and its thaw.
+func (m *Model) WithFrozenWeights(f func() error) error {
+	thaw := m.FreezeWeights()
+	defer thaw()
+	return f()
+}
+
 func (p *packedNets) freeFrozenLayers() {
 	for _, n := range p.frozen {
 		if n != nil {

@@ -25,7 +25,7 @@ func (v *viewRun) runLinearProbe(ctx context.Context) error {
 		}
 	}
 	var features []int32
-	err := r.State.WithFrozenWeights(func() (err error) {
+	err := r.State.Model.WithFrozenWeights(func() (err error) {
 		features, err = r.Probe.Features(ctx, shards, onShard)
 		return err
 	})

@@ -142,7 +142,7 @@ func (v *viewRun) evaluateShards(ctx context.Context) (err error) {
 	if err := r.State.SwapEMA(ctx); err != nil {
 		return err
 	}
-	err = r.State.WithFrozenWeights(func() error {
+	err = r.State.Model.WithFrozenWeights(func() error {
 		for _, pass := range r.Validator.Passes() {
 			if err := v.evaluatePass(ctx, pass); err != nil {
 				return err

@@ -147,13 +147,6 @@ func (st *State) SwapEMA(ctx context.Context) error {
 	return nil
 }
 
-// WithFrozenWeights calls f, which must not change the weights; see model.Model.FreezeWeights.
-func (st *State) WithFrozenWeights(f func() error) error {
-	thaw := st.Model.FreezeWeights()
-	defer thaw()
-	return f()
-}
-
 // resetEMA restarts the EMA, if there is one, from the current weights.
 func (st *State) resetEMA(s *ops.Scope) {
 	if st.ema != nil {
