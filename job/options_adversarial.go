@@ -21,8 +21,8 @@ func adversarialOptions() []Option {
 		},
 		{
 			Name: "adv-eps", Field: func(s *Spec) any { return &s.AdvEps },
-			Help: "maximum perturbation, for pixel values in [0, 1]; default: 8/255, 128/255 with --adv-norm l2, or 3/255 with " +
-				"--recipe robust and 7/255 with robust32",
+			Help: "maximum perturbation, for pixel values in [0, 1]; default: 8/255, 128/255 with --adv-norm l2, 3/255 with " +
+				"--recipe robust, or 7/255 with robust32",
 			applies: appliesIf(Spec.MeasuresRobustness), traits: InSummary,
 		},
 		{

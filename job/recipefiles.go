@@ -43,9 +43,14 @@ type RecipeInfo struct {
 	spec Spec // the file's options
 }
 
+// OwnRecipeNames lists this project's recipes.
+func OwnRecipeNames() []string {
+	return []string{RecipeCourse, RecipeFast, RecipeBest, RecipeRobust, RecipeRobust32, RecipeFinetune}
+}
+
 // RecipeNames lists this project's recipes, then the published ones.
 func RecipeNames() []string {
-	names := []string{RecipeCourse, RecipeFast, RecipeBest, RecipeRobust, RecipeRobust32, RecipeFinetune}
+	names := OwnRecipeNames()
 	files, _ := recipeFiles.ReadDir("recipes") // embedded
 	for _, f := range files {
 		if name := strings.TrimSuffix(f.Name(), ".yaml"); !slices.Contains(names, name) {

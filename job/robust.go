@@ -6,10 +6,24 @@ import "cmp"
 // the same time. See model/DESIGN.md. bestBase and Model.best are the defaults of the recipe best: its
 // model-independent options, and a model's run length and optimizer settings (hyperparameters).
 
-// setRobustAttack sets the attack and eps if they are unset. The training eps is 1.5 times the
-// evaluation eps of 2/255.
+// The recipe trains at 1.5 times the eps of the threat.
+const robustEps, robustThreatEps = "3/255", "2/255"
+
+// EvaluationEps returns the eps at which to evaluate the job's model: that of training, unless that
+// is a recipe's default for another threat.
+func (s Spec) EvaluationEps() string {
+	switch linf := s.AdvNorm != AdvL2; {
+	case linf && s.Recipe == RecipeRobust && s.AdvEps == robustEps:
+		return robustThreatEps
+	case linf && s.Recipe == RecipeRobust32 && s.AdvEps == robust32Eps:
+		return robust32ThreatEps
+	}
+	return s.AdvEps
+}
+
+// setRobustAttack sets the attack and eps if they are unset.
 func setRobustAttack(s *Spec) {
-	s.Adversarial, s.AdvEps = cmp.Or(s.Adversarial, AdversarialNFGSM), cmp.Or(s.AdvEps, "3/255")
+	s.Adversarial, s.AdvEps = cmp.Or(s.Adversarial, AdversarialNFGSM), cmp.Or(s.AdvEps, robustEps)
 }
 
 // robustSettings returns the recipe's default options and hyperparameters for model m. They are

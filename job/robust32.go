@@ -13,12 +13,14 @@ import (
 
 const robust32Epochs = 8
 
-// setRobust32Attack sets the attack and its l-infinity eps if they are unset. The eps is below the threat's,
-// because a short run loses clean accuracy to a strong attack.
+// The training eps is below the threat's, because a short run loses clean accuracy to a strong attack.
+const robust32Eps, robust32ThreatEps = "7/255", "8/255"
+
+// setRobust32Attack sets the attack and its l-infinity eps if they are unset.
 func setRobust32Attack(s *Spec) {
 	s.Adversarial = cmp.Or(s.Adversarial, AdversarialNFGSM)
 	if s.AdvNorm != AdvL2 {
-		s.AdvEps = cmp.Or(s.AdvEps, "7/255")
+		s.AdvEps = cmp.Or(s.AdvEps, robust32Eps)
 	}
 }
 

@@ -82,3 +82,17 @@ func TestExtendedRobust32RunKeepsItsAttackSchedule(t *testing.T) {
 		t.Errorf("got %q, %v", s.Changes(got), err)
 	}
 }
+
+func TestEvaluationEpsIsThatOfTheThreat(t *testing.T) {
+	for _, c := range []struct{ recipe, options, want string }{
+		{RecipeRobust32, "", "8/255"},
+		{RecipeRobust32, "adv-eps=4/255", "4/255"},
+		{RecipeRobust32, "adversarial=pgd adv-norm=l2 adv-eps=7/255", "7/255"},
+		{RecipeRobust, "", "2/255"},
+		{RecipeBest, "adversarial=pgd adv-eps=3/255", "3/255"},
+	} {
+		if got := resolveRecipe(t, c.recipe, c.options).EvaluationEps(); got != c.want {
+			t.Errorf("%s with %q: got %s, want %s", c.recipe, c.options, got, c.want)
+		}
+	}
+}

@@ -563,7 +563,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		},
 	}
 	if t.Spec.MeasuresRobustness() {
-		s.Next[0] = fmt.Sprintf("mp attack %s --attack apgd-ce --eps %s", shell.QuotePath(dir), shell.Quote(t.Spec.AdvEps))
+		s.Next[0] = fmt.Sprintf("mp attack %s --attack apgd-ce --eps %s", shell.QuotePath(dir), shell.Quote(t.Spec.EvaluationEps()))
 		if t.Spec.AdvNorm == job.AdvL2 {
 			s.Next[0] += " --norm l2"
 		}
