@@ -19,12 +19,12 @@ import (
 // batch norm fused with a residual addition and ReLU, and transformer layers (graphtokens.go).
 type graphCompiler struct {
 	*builder
-	net        *graphNet
-	consumers  [][]ref              // nodes that read each value
-	stepInputs [][]ref              // inputs of each step
-	fusedReLUs map[ref]normResidual // ReLU -> the batch norm that is fused with it
-	fusedAway  map[ref]bool         // values that are fused into a later step and have none of their own
-	registered map[string]bool      // layer names that are already registered for probes (forward hooks)
+	net              *graphNet
+	consumers        [][]ref              // nodes that read each value
+	stepInputs       [][]ref              // inputs of each step
+	fusedActivations map[ref]normResidual // ReLU or SiLU -> the batch norm that is fused with it
+	fusedAway        map[ref]bool         // values that are fused into a later step and have none of their own
+	registered       map[string]bool      // layer names that are already registered for probes (forward hooks)
 
 	packing *packing       // nil unless the graph is compiled for the packed CPU kernels
 	chains  map[ref]*chain // the chain that computes a value; see graphchains.go
@@ -36,7 +36,7 @@ type normResidual struct{ norm, residual ref }
 // compile fills in the steps of m.net and the lifetimes of its values.
 func (m *graphCompiler) compile() {
 	g := m.net.graph
-	m.stepInputs, m.fusedReLUs, m.fusedAway, m.registered =
+	m.stepInputs, m.fusedActivations, m.fusedAway, m.registered =
 		make([][]ref, len(g.nodes)), map[ref]normResidual{}, map[ref]bool{}, map[string]bool{}
 	if m.packing != nil {
 		m.chains = map[ref]*chain{}
@@ -44,7 +44,7 @@ func (m *graphCompiler) compile() {
 	}
 	for i, v := range g.nodes {
 		if v.op == "relu" || v.op == "silu" && m.packing != nil {
-			m.fuseReLU(ref(i), v.args[0].(ref))
+			m.fuseActivation(ref(i), v.args[0].(ref))
 		}
 	}
 	// These values of a vision transformer are computed only for the class token.
@@ -68,14 +68,14 @@ func (m *graphCompiler) compile() {
 	}
 }
 
-// fuseReLU fuses the ReLU at i with its input, if that is a batch norm or the sum of a batch norm
-// and a residual. A SiLU is fused only with a batch norm.
-func (m *graphCompiler) fuseReLU(i, from ref) {
+// fuseActivation fuses the ReLU or SiLU at i with its input, if that is a batch norm. A ReLU is also
+// fused with the sum of a batch norm and a residual.
+func (m *graphCompiler) fuseActivation(i, from ref) {
 	if len(m.consumers[from]) != 1 || from == m.net.graph.result || m.chains[from] != nil {
 		return
 	}
 	if m.batchNormLayer(from) != nil {
-		m.fusedReLUs[i], m.fusedAway[from] = normResidual{from, -1}, true
+		m.fusedActivations[i], m.fusedAway[from] = normResidual{from, -1}, true
 		return
 	}
 	sum := m.net.graph.nodes[from]
@@ -84,7 +84,7 @@ func (m *graphCompiler) fuseReLU(i, from ref) {
 	}
 	for k, a := range sum.args {
 		if r := a.(ref); len(m.consumers[r]) == 1 && m.batchNormLayer(r) != nil && m.chains[r] == nil {
-			m.fusedReLUs[i], m.fusedAway[from], m.fusedAway[r] = normResidual{r, sum.args[1-k].(ref)}, true, true
+			m.fusedActivations[i], m.fusedAway[from], m.fusedAway[r] = normResidual{r, sum.args[1-k].(ref)}, true, true
 			return
 		}
 	}
@@ -148,7 +148,7 @@ func (m *graphCompiler) compileStep(i ref) step {
 			return s
 		}
 	}
-	if t, ok := m.fusedReLUs[i]; ok {
+	if t, ok := m.fusedActivations[i]; ok {
 		return m.fusedBatchNormStep(i, t)
 	}
 	v := m.net.graph.nodes[i]

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -85,7 +84,7 @@ func newBenchAttackCommand(e *cli.Env) *cobra.Command {
 			if err := o.validateAttacks(); err != nil {
 				return err
 			}
-			defer func() { os.RemoveAll(o.Package) }() // temporary Python modules that prepareNetworks may write
+			defer o.removeModules()
 			if err := o.prepareNetworks(c.Context(), e, c.Flags().Changed("image-size")); err != nil {
 				return err
 			}

@@ -3,7 +3,6 @@ package bench
 import (
 	"context"
 	"fmt"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -27,7 +26,7 @@ func newBenchFusionCommand(e *cli.Env) *cobra.Command {
 			if err := o.validateFusion(); err != nil {
 				return err
 			}
-			defer func() { os.RemoveAll(o.Package) }() // temporary Python modules that prepareNetworks may write
+			defer o.removeModules()
 			if err := o.prepareNetworks(c.Context(), e, c.Flags().Changed("image-size")); err != nil {
 				return err
 			}

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -44,7 +43,7 @@ func newBenchPredictCommand(e *cli.Env) *cobra.Command {
 			if err := o.validateChannelsLast(); err != nil {
 				return err
 			}
-			defer func() { os.RemoveAll(o.Package) }() // temporary Python modules that prepareNetworks may write
+			defer o.removeModules()
 			if err := o.prepareNetworks(c.Context(), e, c.Flags().Changed("image-size")); err != nil {
 				return err
 			}

@@ -131,7 +131,7 @@ func (r *resident) measureTask(task string) (measurement, error) {
 	return m, nil
 }
 
-// compare is the function compare for a task of resident variants.
+// compare measures a task on each variant in turn, the given number of times.
 func (all residents) compare(repetitions int, task string) ([]variantResults, error) {
 	return alternate(repetitions, len(all), func(i int) (measurement, error) { return all[i].measureTask(task) })
 }

@@ -79,7 +79,7 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 					return err
 				}
 			}
-			defer func() { os.RemoveAll(o.Package) }() // temporary Python modules that prepareNetworks may write
+			defer o.removeModules()
 			if err := o.prepareNetworks(c.Context(), e, c.Flags().Changed("image-size")); err != nil {
 				return err
 			}

@@ -67,3 +67,6 @@ func (o *benchStepOptions) prepareNetworks(ctx context.Context, e *cli.Env, expl
 	}
 	return nil
 }
+
+// removeModules removes the temporary Python modules that prepareNetworks may have written.
+func (o *benchStepOptions) removeModules() { os.RemoveAll(o.Package) }

@@ -200,7 +200,7 @@ func (m Machine) checkTools() []finding {
 }
 
 // checkData checks the dataset given by --data, or else MiniPlaces and packs in the default
-// locations. Having none is no fault.
+// locations. It is not an error if there is none.
 func (m Machine) checkData(ctx context.Context) []finding {
 	if m.dataPath != "" {
 		return checkDataPath(ctx, m.dataPath)

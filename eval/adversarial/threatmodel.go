@@ -33,7 +33,8 @@ func trainingThreatModels(networks []eval.Network) (all []threatModel) {
 			Eps    string `json:"adv-eps"`
 		}
 		_ = json.Unmarshal(n.Meta.Job, &spec) // other programs' files have no job
-		if spec.Norm == "" && slices.Contains([]string{"", "course", "fast", "best", "robust", "robust32", "finetune"}, spec.Recipe) {
+		ownRecipe := spec.Recipe == "" || slices.Contains(job.OwnRecipeNames(), spec.Recipe)
+		if spec.Norm == "" && ownRecipe {
 			continue
 		}
 		norm, badNorm := attack.ParseNorm(cmp.Or(spec.Norm, attack.Linf.String()))
