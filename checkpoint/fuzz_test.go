@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 )
 
@@ -174,6 +175,30 @@ func FuzzManifest(f *testing.F) {
 		}
 		if got, err := parseManifest("manifest.json", text); err == nil && (got.Serial != want.Serial || !maps.Equal(got.Files, want.Files)) {
 			t.Errorf("accepted the changed manifest %+v", got)
+		}
+	})
+}
+
+// run.json is rejected as an unsupported directory, or names a job and survives a round trip.
+func FuzzRunInfo(f *testing.F) {
+	f.Add([]byte(`{"version":2,"uid":"a","job":"job-1","fingerprint":"f","previous":["b"]}`))
+	f.Add([]byte(`{"version":3,"uid":7}`))
+	f.Add([]byte(`null`))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		info, err := parseRunInfo(RunFile, text)
+		if err != nil {
+			if !errors.Is(err, ErrRunVersion) {
+				t.Errorf("got %v, want %v", err, ErrRunVersion)
+			}
+			return
+		}
+		written, err := info.encode()
+		if err != nil {
+			t.Fatal(err)
+		}
+		again, err := parseRunInfo(RunFile, written)
+		if err != nil || info.UID == "" || again.UID != info.UID || !slices.Equal(again.Previous, info.Previous) {
+			t.Errorf("got %+v, %v after a round trip of %+v", again, err, info)
 		}
 	})
 }

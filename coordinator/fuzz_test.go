@@ -6,10 +6,15 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
+
+	"mp/coordinator/membership"
 	"mp/internal/badinput"
 	"mp/protocol/mppb"
 )
@@ -66,4 +71,49 @@ func FuzzRestore(f *testing.F) {
 			}
 		}
 	})
+}
+
+// A node that restores a snapshot after every raft log entry, one per line, has the same state as
+// one that only applies them.
+func FuzzRaftLog(f *testing.F) {
+	log := []string{
+		`{"join":{"hello":{"protocol":1,"machine":"a","device":"cpu:0"}}}`,
+		`{"submit":{"spec":{"epochs":1,"batch-size":2,"shards":1},"key":"k"}}`,
+		`{"start":{"job":"job-1","data":{"trainSHA256":"a","valSHA256":"b","trainImages":4,"valImages":2}}}`,
+		`{"setView":{"job":"job-1","members":[{"worker":1}]}}`,
+		`{"progress":{"job":"job-1","view":1,"update":1}}`,
+		`{"file":{"job":"job-1","node":"a","path":"metrics.jsonl","size":1}}`,
+		`{"checkpoint":{"job":"job-1","name":"update-00000001","update":1,"files":["metrics.jsonl"]}}`,
+		`{"leave":{"worker":1,"cause":"vanished"}}`,
+		`{"steer":{"job":"job-1","verb":"cancel"}}`,
+		`{"end":{"job":"job-1","state":"failed"}}`,
+	}
+	f.Add(strings.Join(log, "\n"))
+	f.Add(fmt.Sprintf(`{"setLevel":{"level":%d}}`+"\n%s", membership.Level, strings.Join(log, "\n")))
+	f.Fuzz(func(t *testing.T, log string) {
+		continuous, restarted := newFSM(func(appliedEntry) {}), newFSM(func(appliedEntry) {})
+		for i, line := range strings.SplitN(log, "\n", 100) {
+			entry := &raft.Log{Index: uint64(i + 1), Data: []byte(line)}
+			continuous.Apply(entry)
+			restarted.Apply(entry)
+			if len(continuous.tooNew) > 0 {
+				return // the node stops
+			}
+			want, got := encodeState(t, continuous), encodeState(t, restarted)
+			if !bytes.Equal(got, want) {
+				t.Fatalf("entry %d: got %s, want %s", entry.Index, got, want)
+			}
+			if err := restarted.Restore(io.NopCloser(bytes.NewReader(got))); err != nil {
+				t.Fatalf("entry %d: %v", entry.Index, err)
+			}
+		}
+	})
+}
+
+func encodeState(t *testing.T, f *fsm) []byte {
+	s, err := f.Snapshot()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s.(snapshot)
 }
