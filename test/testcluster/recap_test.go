@@ -66,16 +66,20 @@ func TestSuccessorResendsLostEvents(t *testing.T) {
 			s := Spec(t, job.ModelSimpleNet, 4)
 			s.ImageSize, s.ValSize, s.Shards, s.Pictures = "32", "32", 2, false
 			k := New(t, Config{})
-			var unsent, sent eventLog
-			first := k.StartWorker("1", unsent.attach)
+			unsent, sent := &eventLog{}, &eventLog{}
+			reporter := k.StartWorker("1", unsent.attach)
 			k.WaitForWorkers(1)
-			k.StartWorker("2", sent.attach)
+			other := k.StartWorker("2", sent.attach)
 			k.WaitForWorkers(2)
 			release := k.Throttle(9)
 			defer release()
 			id := k.submitWith(s, &mppb.SubmitRequest{MaxWorkers: workers})
 			k.WaitForJob(id, "two epochs and a checkpoint", func(d *mppb.JobDetail) bool { return d.Job.EpochsDone >= 2 && len(d.Checkpoints) > 0 })
-			first.Kill()
+			// A job for one worker may be assigned to either.
+			if start, _ := sent.recorded(); start != nil {
+				reporter, unsent, sent = other, sent, unsent
+			}
+			reporter.Kill()
 			release()
 			k.Finish(id)
 			wantStart, want := unsent.recorded()
