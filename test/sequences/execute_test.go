@@ -22,6 +22,7 @@ type modelJob struct {
 	submission operation // that created it
 	id         string
 	options    options
+	firstStep  int  // of the checkpoint that it resumes
 	cancelled  bool // a cancel was requested; the job may have finished first
 	restored   bool // from a backup
 	filesLost  bool // its directory was deleted after the backup, which omits the files of finished jobs

@@ -5,6 +5,7 @@ import (
 	"os"
 	"strings"
 
+	"mp/checkpoint"
 	"mp/coordinator/server"
 	"mp/localcluster"
 )
@@ -32,7 +33,13 @@ func (x *execution) submit(op operation) error {
 		}
 	}
 	x.logf("# %s in runs/%s", info.ID, info.Directory)
-	x.jobs[op.job] = modelJob{submission: op, id: info.ID, options: opts}
+	var resumed checkpoint.Meta
+	if op.action == submitResume {
+		if resumed, err = checkpoint.LatestMeta(x.path(op.dir)); err != nil {
+			return err
+		}
+	}
+	x.jobs[op.job] = modelJob{submission: op, id: info.ID, options: opts, firstStep: resumed.Step}
 	return nil
 }
 

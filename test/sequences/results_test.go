@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"mp/coordinator/server"
+	"mp/localcluster"
 	"mp/report"
 )
 
@@ -44,15 +45,22 @@ func (x *execution) verify(j modelJob) error {
 	if err := x.run(x.clientArgs("jobs", "fetch", j.id, "--out", dir)...).expectSuccess(); err != nil {
 		return err
 	}
-	var saved struct{ SHA256 string }
+	var saved struct {
+		SHA256 string
+		Step   int
+	}
 	if err := runUnlogged("checkpoint", "show", dir, "--json").decode(&saved); err != nil {
 		return err
 	}
 	if want := listed[j.id].Outcome.SHA256; saved.SHA256 != want {
 		return fmt.Errorf("the last checkpoint of %s has the weights %.12s, its result %.12s", j.id, saved.SHA256, want)
 	}
+	result := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
+	if saved.Step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
+		return result.expectCode(localcluster.ExitBadInput)
+	}
 	var verdict report.VerifyResult
-	if err := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json").decode(&verdict); err != nil {
+	if err := result.decode(&verdict); err != nil {
 		return err
 	}
 	if !verdict.Passed {
