@@ -249,11 +249,18 @@ $(CUDA) $(NCCL): $(BUILD)/cuda/%.txt:
 	$(call step,20,download $*,scripts/libtorch.sh $(@D) $*)
 	@cp scripts/wheels/$*.txt $@
 
-$(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(HEADERS) $(CUDA)
+# Kernels are compiled again when GENERATIONS changes, so that a wheel never gets those of CI.
+ifneq ($(strip $(GENERATIONS)),$(shell cat $(GPUOBJ)/generations 2>/dev/null))
+$(GPUOBJ)/generations: FORCE
+endif
+$(GPUOBJ)/generations:
+	@mkdir -p $(@D) && echo '$(strip $(GENERATIONS))' >$@
+
+$(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(HEADERS) $(CUDA) $(GPUOBJ)/generations
 	@mkdir -p $(@D)
 	$(call step,20,compile $(notdir $<),$(NVCC) $(NVFLAGS) -c $< -o $@)
 
-$(GPUOBJ)/pixel/%.o: ops/pixel/csrc/%.cu $(HEADERS) $(CUDA)
+$(GPUOBJ)/pixel/%.o: ops/pixel/csrc/%.cu $(HEADERS) $(CUDA) $(GPUOBJ)/generations
 	@mkdir -p $(@D)
 	$(call step,20,compile $(notdir $<),$(NVCC) $(NVFLAGS) -c $< -o $@)
 
