@@ -40,10 +40,15 @@ func runWithMP(t *testing.T, python string, args ...string) {
 func TestExportRejectsBadInput(t *testing.T) {
 	dir := t.TempDir()
 	weights := cmdtest.UntrainedNetwork(t, dir, "simplenet", 3)
+	withoutPackages := dir + "/bare-python"
+	if err := os.WriteFile(withoutPackages, []byte("#!/bin/sh\nexec python3 -S \"$@\"\n"), 0o755); err != nil {
+		t.Fatal(err)
+	}
 	for _, c := range []struct {
 		args []string
 		want string
 	}{
+		{[]string{weights, dir + "/m.onnx", "--val-size", "32", "--python", withoutPackages}, "pip install torch==2.11.0 safetensors onnx"},
 		{[]string{weights, dir + "/m.tflite"}, "use .onnx, .pt2"},
 		{[]string{weights, weights}, "already exists"},
 		{[]string{weights, dir + "/no/m.onnx"}, "parent directory"},
