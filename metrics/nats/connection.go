@@ -39,6 +39,7 @@ type connConfig struct {
 	tls         *tls.Config // nil means as the URL specifies, with the system's CAs
 	dial        Dialer      // nil means TCP
 	name        string      // client name, shown in the server's monitoring
+	publishes   bool        // its events are buffered while it is disconnected
 	log         *slog.Logger
 	changed     chan<- struct{}              // receives a non-blocking signal on connect and disconnect
 	inProcess   client.InProcessConnProvider // an embedded server to connect to without TCP; may be nil
@@ -47,7 +48,7 @@ type connConfig struct {
 // connect returns a connection that reconnects automatically until it is closed. The first attempt
 // need not succeed. Each change of state is logged once. Canceling ctx aborts a dial in progress.
 func (c connConfig) connect(ctx context.Context) (*client.Conn, error) {
-	state := &connLogger{log: c.log.With(keyURL, redactURLs(c.url))}
+	state := &connLogger{log: c.log.With(keyURL, redactURLs(c.url)), publishes: c.publishes}
 	notify := func() {
 		select {
 		case c.changed <- struct{}{}:
@@ -147,7 +148,8 @@ func (d contextDialer) Dial(network, address string) (net.Conn, error) {
 
 // connLogger logs disconnects, reconnects and errors without repeating a message.
 type connLogger struct {
-	log *slog.Logger
+	log       *slog.Logger
+	publishes bool
 
 	mu           sync.Mutex
 	disconnected bool
@@ -157,9 +159,12 @@ type connLogger struct {
 func (a *connLogger) onDisconnect(err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	text := err.Error()
+	text, message := err.Error(), "NATS is unreachable; reconnecting"
+	if a.publishes {
+		message = "NATS is unreachable; buffering metrics"
+	}
 	if !a.disconnected || text != a.lastLogged {
-		a.log.Warn("NATS is unreachable; buffering metrics", keyError, text)
+		a.log.Warn(message, keyError, text)
 	}
 	a.disconnected, a.lastLogged = true, text
 }

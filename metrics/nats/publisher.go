@@ -52,7 +52,7 @@ type publisher struct {
 func newPublisher(ctx context.Context, s *Sink) (*publisher, error) {
 	nc, err := connConfig{
 		url: s.c.URL, credentials: s.c.Credentials, tls: s.c.TLS, dial: s.c.Dial,
-		name: "mp " + s.c.Job + " " + s.c.Worker, log: s.log, changed: s.wake,
+		name: "mp " + s.c.Job + " " + s.c.Worker, publishes: true, log: s.log, changed: s.wake,
 	}.connect(ctx)
 	if err != nil {
 		return nil, err
