@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/johannesboyne/gofakes3"
@@ -82,7 +83,7 @@ func TestChecksumsCanBeDisabled(t *testing.T) {
 		t.Fatal(err)
 	}
 	next := gofakes3.New(backend).Server()
-	sent := 0
+	var sent atomic.Int32 // parts arrive concurrently
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		for name := range r.Header {
 			if strings.Contains(strings.ToLower(name), "checksum") || strings.EqualFold(name, "X-Amz-Trailer") {
@@ -90,20 +91,21 @@ func TestChecksumsCanBeDisabled(t *testing.T) {
 			}
 		}
 		if r.Method == http.MethodPut {
-			sent++
+			sent.Add(1)
 		}
 		next.ServeHTTP(w, r)
 	}))
 	defer server.Close()
 	s := newTestStore(t, Config{Endpoint: server.URL, Bucket: "bucket", NoChecksums: true})
 	for _, google := range []bool{false, true} {
-		s.isGCS, sent = google, 0
+		s.isGCS = google
+		sent.Store(0)
 		size := int64(6 << 20)
 		if err := s.Put(t.Context(), "run/a", bytes.NewReader(make([]byte, size)), size); err != nil {
 			t.Error(err)
 		}
-		if want := map[bool]int{false: 2, true: 1}[google]; sent != want {
-			t.Errorf("google = %t: 6 MiB took %d requests, want %d", google, sent, want)
+		if want := map[bool]int32{false: 2, true: 1}[google]; sent.Load() != want {
+			t.Errorf("google = %t: 6 MiB took %d requests, want %d", google, sent.Load(), want)
 		}
 	}
 }

@@ -122,7 +122,8 @@ func New(c Config) (*Store, error) {
 		transport.TLSClientConfig.RootCAs = c.RootCAs
 	}
 	client, err := minio.NewCore(u.Host, &minio.Options{
-		Creds: c.Credentials, Secure: secure, Transport: transport, Region: c.Region, TrailingHeaders: !c.NoChecksums, MaxRetries: maxAttempts,
+		Creds: c.Credentials, Secure: secure, Transport: revokingTransport{transport}, Region: c.Region,
+		TrailingHeaders: !c.NoChecksums, MaxRetries: maxAttempts,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrConfig, err)
