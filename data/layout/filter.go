@@ -41,7 +41,7 @@ func formatFilter(filter []clause) string {
 func parseFilter(text string) (filter []clause, err error) {
 	for _, part := range splitEscaped(text, ';') {
 		sides := splitEscaped(part, '=')
-		if len(sides) != 2 || strings.Trim(sides[0], "! ") == "" {
+		if len(sides) != 2 || strings.TrimSpace(strings.ReplaceAll(sides[0], "!", "")) == "" {
 			return nil, fmt.Errorf("invalid filter %q: write FIELD=A,B to keep these values or FIELD!=A,B to leave them out, "+
 				"and separate conditions with semicolons", part)
 		}

@@ -12,7 +12,7 @@ import (
 
 // A run records its filter as text, which must select the same images when it is read again.
 func FuzzFilter(f *testing.F) {
-	for _, text := range []string{"suffix!=mask;site=a,b", `meta.csv:a\=b=x\,y,\\;c=`, " a != b , c ", "ok! =1"} {
+	for _, text := range []string{"suffix!=mask;site=a,b", `meta.csv:a\=b=x\,y,\\;c=`, " a != b , c ", "ok! =1", "\r="} {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
