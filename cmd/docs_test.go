@@ -36,7 +36,7 @@ func findDocCommands(name, page string) []docCommand {
 		for _, m := range regexp.MustCompile(substitution).FindAllStringSubmatch(text, -1) {
 			text += " && " + m[1] + m[2]
 		}
-		for _, part := range regexp.MustCompile(`&&|\|| {3,}`).Split(text, -1) {
+		for _, part := range regexp.MustCompile(`&&|\|| > | {3,}`).Split(text, -1) {
 			words := strings.Fields(strings.TrimSuffix(strings.TrimPrefix(part, "$ "), " &"))
 			for len(words) > 0 && regexp.MustCompile(`^[A-Z_]+=`).MatchString(words[0]) {
 				words = words[1:]
