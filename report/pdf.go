@@ -96,9 +96,10 @@ func newTypesetter(d *Document, pages map[string]int, total int) *typesetter {
 	s.pdf.SetSubject(d.Subtitle, true)
 	s.pdf.SetCreator("mp report", true)
 	s.pdf.SetLang("en")
-	s.pdf.AddUTF8FontFromBytes(fontText, "", goregular.TTF)
-	s.pdf.AddUTF8FontFromBytes(fontText, bold, gobold.TTF)
-	s.pdf.AddUTF8FontFromBytes(fontMono, "", gomono.TTF)
+	// fpdf writes into a font's bytes when it subsets the font, and the charts use the same ones.
+	s.pdf.AddUTF8FontFromBytes(fontText, "", bytes.Clone(goregular.TTF))
+	s.pdf.AddUTF8FontFromBytes(fontText, bold, bytes.Clone(gobold.TTF))
+	s.pdf.AddUTF8FontFromBytes(fontMono, "", bytes.Clone(gomono.TTF))
 	for _, c := range d.Sections {
 		s.links[c.ID] = s.pdf.AddLink()
 	}

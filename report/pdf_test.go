@@ -3,8 +3,13 @@ package report
 import (
 	"bytes"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+
+	"golang.org/x/image/font/gofont/gobold"
+	"golang.org/x/image/font/gofont/gomono"
+	"golang.org/x/image/font/gofont/goregular"
 )
 
 func pdfOf(t *testing.T, d *Document) []byte {
@@ -30,6 +35,16 @@ func TestPDF(t *testing.T) {
 	}
 	if pages < 3 {
 		t.Errorf("%d pages, want 3 or more", pages)
+	}
+}
+
+// originalFonts is copied before any test runs.
+var originalFonts = slices.Concat(goregular.TTF, gobold.TTF, gomono.TTF)
+
+func TestPDFLeavesSharedFontsUnchanged(t *testing.T) {
+	pdfOf(t, documentOf(t, copyTestRun(t)))
+	if !bytes.Equal(slices.Concat(goregular.TTF, gobold.TTF, gomono.TTF), originalFonts) {
+		t.Error("writing a PDF changed a font")
 	}
 }
 
