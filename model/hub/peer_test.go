@@ -107,6 +107,12 @@ type trial struct {
 	tokens map[string]bool // each server's name followed by an Authorization header that it received
 }
 
+func (c *trial) sentTokens() map[string]bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return maps.Clone(c.tokens)
+}
+
 type trialResult struct {
 	Outcome string    `json:"outcome"` // the file's content, "absent" or "error"
 	Waits   []float64 `json:"waits"`
@@ -247,8 +253,8 @@ func TestDownloadsBehaveLikeHuggingFaceHub(t *testing.T) {
 		if isRequested := cases[i].answer.headers["Retry-After"] != ""; isRequested && !slices.Equal(slices.Compact(got.Waits), want.Waits) {
 			t.Errorf("%s: waited %v s, huggingface_hub: %v s", name, got.Waits, want.Waits)
 		}
-		if !maps.Equal(ours[i].tokens, theirs[i].tokens) {
-			t.Errorf("%s: sent the tokens %v, huggingface_hub: %v", name, ours[i].tokens, theirs[i].tokens)
+		if got, want := ours[i].sentTokens(), theirs[i].sentTokens(); !maps.Equal(got, want) {
+			t.Errorf("%s: sent the tokens %v, huggingface_hub: %v", name, got, want)
 		}
 		gotCache, wantCache := ours[i].listCache(t), theirs[i].listCache(t)
 		if want.Outcome == "error" { // mp moves a ref only after the download
