@@ -41,7 +41,7 @@ func TestNCCLDoesNotChangeWeights(t *testing.T) {
 		{2, "auto", "wrong", []string{failed + "2 (GPU 1): its sum of a test vector differs"}, false},
 		{2, "auto", "slow", nil, false},
 		{2, "auto", "refuse", []string{failed + "2 (GPU 1): initialise NCCL: simulated error"}, true},
-		{2, "nccl", "old", []string{"worker 2 (GPU 1) cannot use NCCL: load NCCL: version 2.10 is older"}, true},
+		{2, "nccl", "old", []string{"cannot use NCCL: load NCCL: version 2.10 is older"}, true},
 		{2, "auto", "hang", []string{active, "a sum did not complete within 30s"}, true},
 	} {
 		if c.long && os.Getenv(stepsTableEnv) == "" {

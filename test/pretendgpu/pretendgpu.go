@@ -23,7 +23,7 @@
 //	PRETEND_TOOLKIT=12080    the CUDA version that mp's kernels count as compiled with (13000)
 //	PRETEND_SICK=1           every synchronization returns an unknown error
 //	PRETEND_NO_WAIT=1        streams do not wait for events, so that results must change: this shows that a test can fail
-//	PRETEND_NCCL=hang        a fault of NCCL on GPU 1: its version is too "old"; initialisation is "slow" and never completes, or it may "refuse"; sums
+//	PRETEND_NCCL=hang        a fault of NCCL: its version is too "old"; on GPU 1, initialisation is "slow" and never completes, or it may "refuse"; sums
 //	                         are "wrong"; or, in one collective, an "error", a "hang", or a "kill" of the process (once, and only with PRETEND_LOG)
 //	                         or a "crash" every time, or an error after which the abort is "stuck"
 //	PRETEND_NCCL_AT=30       the number of that collective in its communicator (12)

@@ -172,7 +172,8 @@ struct Blocking {
 
 }  // namespace
 
-ncclResult_t ncclGetVersion(int *version) { return *version = faulty("old", current()) ? NCCL_VERSION(2, 10, 3) : NCCL_VERSION_CODE, ncclSuccess; }
+// Any thread may ask, whatever its current GPU, so this fault applies to every process.
+ncclResult_t ncclGetVersion(int *version) { return *version = faulty("old", 1) ? NCCL_VERSION(2, 10, 3) : NCCL_VERSION_CODE, ncclSuccess; }
 const char *ncclGetErrorString(ncclResult_t result) { return result == ncclRemoteError ? "simulated remote error" : "simulated error"; }
 const char *ncclGetLastError(ncclComm_t) { return ""; }
 
