@@ -118,6 +118,8 @@ def save_timm(pick, family, classes, channels):
     name = list(TIMM)[family % len(TIMM)]
     options = TIMM[name] | pick([{}, {}, {} if "distilled" in name else {"global_pool": "max"}])
     net = randomise(timm.create_model(name, num_classes=classes, in_chans=channels, **options))
+    if name == "test_efficientnet":
+        calibrate(net, channels)
     data = {"input_size": (channels, SIZE, SIZE), "crop_pct": pick([1.0, 0.9, 0.81]), "crop_mode": pick(["center", "squash"])}
     data |= {"interpolation": pick(["bilinear", "bicubic"]), "mean": [0.4, 0.5, 0.3][:channels], "std": [0.2, 0.3, 0.25][:channels]}
     names = [f"old {i}" for i in range(classes)]
