@@ -24,7 +24,7 @@ Test
   make web-check         browser tests in headless Chromium, with screenshots in build/screenshots
 
 Long tests
-  make nightly           all of this group and web-check, for hours; results in build/nightly.md
+  make nightly           all of this group, web-check, gpu-steps and cuda, for hours; results in build/nightly.md
   make slow-tests        the tests that make test skips, listed in scripts/slow-tests.txt
   make race              all packages under the race detector
   make fuzz              every fuzz target for three minutes (FUZZTIME=, ONLY=REGEXP)
