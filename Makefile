@@ -116,6 +116,7 @@ CUDA_SRC   := $(wildcard ops/csrc/*.cu ops/pixel/csrc/*.cu)
 CUDA_OBJ   := $(patsubst ops/csrc/%.cu,$(GPUOBJ)/ops/%.o,$(patsubst ops/pixel/csrc/%.cu,$(GPUOBJ)/pixel/%.o,$(CUDA_SRC))) $(addprefix $(GPUOBJ)/ops/,graph.o collectives.o)
 HEADERS    := $(wildcard ops/csrc/*.h ops/csrc/*.cuh ops/pixel/csrc/*.h)
 PACKED_OBJ := $(addprefix $(OBJ)/ops/packed/,convolution.o kernels-avx2.o kernels-avx512f.o)
+NORM_OBJ   := $(addprefix $(OBJ)/ops/norm/kernels-,sse2.o avx2.o avx512f.o)
 LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)/libmppixel.so
 
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
@@ -208,18 +209,24 @@ $(OBJ)/ops/%.o: ops/csrc/%.cc $(HEADERS) $(TORCH)
 	@mkdir -p $(@D)
 	$(call step,10,compile $(notdir $<),$(CXX) $(CXXFLAGS) $(OURS) $(TORCHFLAGS) -c $< -o $@)
 
-# Square roots without errno vectorise; without fused multiply-adds the CPU and the GPU compute the same bits,
-# and so does a batch norm that is computed again in the backward pass.
+# Square roots without errno vectorise; without fused multiply-adds the CPU and the GPU compute the same bits.
 $(OBJ)/ops/together.o: CXXFLAGS += -fno-math-errno -fno-trapping-math -ffp-contract=off
+# It is mostly calls of libtorch, so only its few loops need the passes of -O3. Without -fexpensive-optimizations, g++ omits vzeroupper.
+$(OBJ)/ops/together.o: CXXFLAGS += -O1 -fexpensive-optimizations -fstrict-aliasing -funswitch-loops -ftree-vectorize -fvect-cost-model=dynamic
 $(OBJ)/ops/fixed.o: CXXFLAGS += -fno-math-errno -fno-trapping-math
 $(GPUOBJ)/ops/update.o $(GPUOBJ)/ops/random.o $(GPUOBJ)/ops/fusednorm.o: NVFLAGS += -fmad=false
 
-$(PACKED_OBJ) $(OBJ)/ops/together.o: $(wildcard ops/csrc/packed/*.h)
-$(OBJ)/ops/packed/kernels-%.o: ops/csrc/packed/kernels.cc ops/csrc/winogradtiles.h
+$(addprefix $(OBJ)/ops/,together.o winograd_cpu.o product.o packed/convolution.o): $(addprefix ops/csrc/,packed/convolution.h packed/kernels.h)
+$(OBJ)/ops/together.o: ops/csrc/packed/layers.h ops/csrc/norm/kernels.h
+# Without fused multiply-adds, a batch norm that the backward pass computes again has the same bits.
+$(OBJ)/ops/norm/kernels-%.o: ops/csrc/norm/kernels.cc ops/csrc/norm/kernels.h
+	@mkdir -p $(@D)
+	$(call step,2,compile batch norm for $*,$(CXX) $(CXXFLAGS) $(OURS) -O2 -m$* -fno-trapping-math -ffp-contract=off -c $< -o $@)
+$(OBJ)/ops/packed/kernels-%.o: ops/csrc/packed/kernels.cc $(wildcard ops/csrc/packed/*.h) ops/csrc/winogradtiles.h ops/csrc/product.h
 	@mkdir -p $(@D)
 	$(call step,8,compile kernels for $*,$(CXX) $(CXXFLAGS) $(OURS) -O2 -m$* -mfma -ffp-contract=off -c $< -o $@)
 
-$(LIB)/libmpops.so: $(OBJ)/ops/together.o $(PACKED_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
+$(LIB)/libmpops.so: $(OBJ)/ops/together.o $(PACKED_OBJ) $(NORM_OBJ) $(ALONE:ops/csrc/%.cc=$(OBJ)/ops/%.o)
 	@mkdir -p $(LIB)
 	$(Q)$(CXX) -shared $^ -o $@ $(TORCHLINK)
 

@@ -154,6 +154,9 @@ func (s *Scope) MaxPool2d(x torch.Tensor, kernel, stride, padding int64) torch.T
 	if y, ok := s.tryFusedGPULayer("mp::fused_max_pool", x, kernel, stride, padding); ok {
 		return y
 	}
+	if y, ok := s.packedMaxPool2d(x, [3]int64{kernel, stride, padding}); ok {
+		return y
+	}
 	return s.callGotorch("max_pool2d", []torch.Tensor{x}, func() torch.Tensor {
 		return F.MaxPool2d(x, []int64{kernel, kernel}, []int64{stride, stride}, []int64{padding, padding}, []int64{1, 1}, false)
 	}, []int64{kernel, kernel}, []int64{stride, stride}, []int64{padding, padding})

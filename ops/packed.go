@@ -95,6 +95,16 @@ func (s *Scope) packedDepthwiseConv2d(x, w, b torch.Tensor, g ConvGeometry) (y t
 	return y, ok
 }
 
+// packedMaxPool2d implements MaxPool2d with libtorch's bits, for the window {kernel, stride, padding}. ok is false if there is no kernel.
+func (s *Scope) packedMaxPool2d(x torch.Tensor, window [3]int64) (y torch.Tensor, ok bool) {
+	if !s.CanUsePackedLayers(x) {
+		return torch.Tensor{}, false
+	}
+	return s.tryCustomOp("max pool", []torch.Tensor{x}, func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_max_pool(handle(x), C.int64_t(window[0]), C.int64_t(window[1]), C.int64_t(window[2]), y, message)
+	})
+}
+
 // SpatialMean returns the mean [N C 1 1] of each map of x [N C H W]. ok is false unless x is channels last and
 // CanUsePackedLayers holds.
 func (s *Scope) SpatialMean(x torch.Tensor) (y torch.Tensor, ok bool) {

@@ -29,7 +29,6 @@ template <class... A, void (*f)(A...)>
 struct Clones<f> {
   void operator()(A... a) const { may_use_avx2() ? wide(a...) : narrow(a...); }
 
- private:
 #if defined(__x86_64__)
   [[gnu::noinline, gnu::target("avx2")]] static void wide(A... a) { f(a...); }
 #else

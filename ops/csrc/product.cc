@@ -9,12 +9,15 @@
 #include <iterator>
 #include <memory>
 
+#include "packed/kernels.h"
+
 #pragma GCC target("avx2,fma")
 
 namespace mp::product {
 namespace {
 
 constexpr int64_t kR = kTileRows, kC = kTileColumns;
+static_assert(kC == packed::kPanel);
 constexpr int64_t kDepth = 256;  // products that are added before c is touched; results depend on it
 constexpr int64_t kWidth = 192;  // columns of a block of b
 constexpr int64_t kHeight = 48;  // rows of a transposed a that are copied at a time: whole cache lines
@@ -22,40 +25,6 @@ constexpr int64_t kHeight = 48;  // rows of a transposed a that are copied at a 
 struct alignas(64) Copies {
   float a[kHeight / kR][kDepth * kR], b[kWidth * kDepth];
 };
-
-// Writes 4 elements of each of 8 rows as 4 rows of 8, kC apart.
-inline void transpose(const float *from, int64_t ld, float *to) {
-  __m256 r[4];
-  for (int i = 0; i < 4; i++) r[i] = _mm256_loadu2_m128(from + (i + 4) * ld, from + i * ld);
-  const __m256 a = _mm256_unpacklo_ps(r[0], r[1]), b = _mm256_unpacklo_ps(r[2], r[3]);
-  const __m256 c = _mm256_unpackhi_ps(r[0], r[1]), d = _mm256_unpackhi_ps(r[2], r[3]);
-  _mm256_store_ps(to, _mm256_shuffle_ps(a, b, 0x44));
-  _mm256_store_ps(to + kC, _mm256_shuffle_ps(a, b, 0xee));
-  _mm256_store_ps(to + 2 * kC, _mm256_shuffle_ps(c, d, 0x44));
-  _mm256_store_ps(to + 3 * kC, _mm256_shuffle_ps(c, d, 0xee));
-}
-
-// Copies b [k n] as panels [k kC], the last one filled with zeros.
-void copy_columns(Factor b, int64_t k, int64_t n, float *to) {
-  const int64_t whole = n / kC * kC, deep = b.transposed ? k / 4 * 4 : k;
-  if (b.transposed) {
-    for (int64_t j = 0; j < whole; j += 8) {
-      for (int64_t p = 0; p < deep; p += 4) transpose(b.data + j * b.ld + p, b.ld, to + j / kC * kC * k + p * kC + j % kC);
-    }
-  } else {
-    for (int64_t p = 0; p < k; p++) {
-      for (int64_t j = 0; j < whole; j += kC) {
-        __builtin_prefetch(b.data + (p + 4) * b.ld + j);
-        std::memcpy(to + j * k + p * kC, b.data + p * b.ld + j, kC * sizeof(float));
-      }
-    }
-  }
-  for (int64_t j = 0; j < n; j += kC) {
-    for (int64_t p = j < whole ? deep : 0; p < k; p++) {
-      for (int64_t i = 0; i < kC; i++) to[j * k + p * kC + i] = j + i < n ? *b.from(p, j + i).data : 0;
-    }
-  }
-}
 
 // Copies a transposed a [m k] as panels [k kR].
 void copy_rows(Factor a, int64_t m, int64_t k, Copies &to) {
@@ -142,7 +111,7 @@ void multiply(Factor a, Factor b, int64_t k, float *c, int64_t ldc, Block of, co
     const int64_t n = std::min(kWidth, right - j);
     for (int64_t p = 0; p < k; p += kDepth) {
       const int64_t depth = std::min(kDepth, k - p);
-      copy_columns(b.from(p, j), depth, n, copies.b);
+      packed::find_kernels()->pack_panels(b.from(p, j), depth, n, copies.b);
       for (int64_t i = of.row; i < bottom; i += kR) {
         const int64_t m = std::min(kR, bottom - i), panel = (i - of.row) % kHeight / kR;
         if (a.transposed) {

@@ -12,7 +12,7 @@ namespace {
 
 template <class T>
 void draw_rows(const uint64_t *keys, const mp::Draw &shared, T *out, int64_t rows) {
-  at::parallel_for(0, rows, 1, [&](int64_t begin, int64_t end) {
+  at::parallel_for(0, rows, 1, [&](int64_t begin, int64_t end) __attribute__((flatten)) {
     const mp::Draw draw = shared;  // a copy, which out cannot alias
     for (int64_t row = begin; row < end; row++) {
       const uint64_t key = draw.key(keys, row);

@@ -143,7 +143,8 @@ struct Heads {
 // Whether the matrices of the last two dimensions lie row by row.
 bool by_rows(const at::Tensor &t) { return t.stride(-1) == 1 && t.stride(-2) >= t.size(-1); }
 
-// The backward pass computes a head's weights [T T] again, so that memory grows with T and not with its square.
+// A head's weights [T T] are saved if they are no larger than its keys and values. Otherwise the backward pass computes them again, so that
+// memory grows with T and not with its square.
 struct Attention : torch::autograd::Function<Attention> {
   static constexpr int64_t kMostTokens = 320;  // beyond, the weights of a head leave the cache, and the library's blocks do not
 
@@ -158,15 +159,17 @@ struct Attention : torch::autograd::Function<Attention> {
     RECORD_FUNCTION("mp::attention", c10::ArrayRef<const c10::IValue>{});
     const int64_t b = qkv.size(1), a = qkv.size(2), t = qkv.size(3), d = qkv.size(4);
     const at::Tensor y = at::empty_strided({b, a, t, d}, {t * a * d, d, a * d, 1}, qkv.options());
+    const at::Tensor saved = qkv.requires_grad() && t <= 2 * d ? at::empty({b * a, t, t}, qkv.options()) : at::Tensor();
     const Heads q(qkv[0]), k(qkv[1]), v(qkv[2]), out(y);
     at::parallel_for(0, b * a, 1, [&](int64_t begin, int64_t end) {
-      std::vector<float> weights(t * t);
+      std::vector<float> scratch(t * t);
       for (int64_t i = begin; i < end; i++) {
-        weigh(q[i], k[i], t, d, weights.data());
-        product::multiply({weights.data(), t}, v[i], t, out.at(i), out.ld, {0, t, 0, d});
+        float *const weights = saved.defined() ? floats(saved) + i * t * t : scratch.data();
+        weigh(q[i], k[i], t, d, weights);
+        product::multiply({weights, t}, v[i], t, out.at(i), out.ld, {0, t, 0, d});
       }
     });
-    ctx->save_for_backward({qkv});
+    ctx->save_for_backward({qkv, saved});
     return y;
   }
 
@@ -175,13 +178,15 @@ struct Attention : torch::autograd::Function<Attention> {
     RECORD_FUNCTION("mp::attention_backward", c10::ArrayRef<const c10::IValue>{});
     const at::Tensor qkv = ctx->get_saved_variables()[0], dqkv = at::empty_strided(qkv.sizes(), qkv.strides(), qkv.options());
     const at::Tensor dy = by_rows(dys[0]) ? dys[0] : dys[0].clone(at::MemoryFormat::Contiguous);
+    const at::Tensor saved = ctx->get_saved_variables()[1];
     const int64_t t = qkv.size(3), d = qkv.size(4);
     const Heads q(qkv[0]), k(qkv[1]), v(qkv[2]), dq(dqkv[0]), dk(dqkv[1]), dv(dqkv[2]), back(dy);
     at::parallel_for(0, qkv.size(1) * qkv.size(2), 1, [&](int64_t begin, int64_t end) {
-      std::vector<float> weights(t * t), slopes(t * t);
-      const Factor p{weights.data(), t}, g{slopes.data(), t};
+      std::vector<float> scratch(t * t), slopes(t * t);
       for (int64_t i = begin; i < end; i++) {
-        weigh(q[i], k[i], t, d, weights.data());
+        float *const weights = saved.defined() ? floats(saved) + i * t * t : scratch.data();
+        const Factor p{weights, t}, g{slopes.data(), t};
+        if (!saved.defined()) weigh(q[i], k[i], t, d, weights);
         product::multiply(p.t(), back[i], t, dv.at(i), dv.ld, {0, t, 0, d});
         product::multiply(back[i], v[i].t(), d, slopes.data(), t, {0, t, 0, t});
         for (int64_t r = 0; r < t; r++) rows::softmax_backward(&weights[r * t], t, scale(d), &slopes[r * t]);

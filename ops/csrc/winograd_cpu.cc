@@ -4,6 +4,8 @@
 // multiplications a pair of channels instead of 36, sixteen pixels 36 instead of 144. Blocks of tiles are so small that what
 // lies between the images and the products stays in the processor's cache. Their size, and how the sums over tiles are cut,
 // depend on shapes alone, so no bit depends on the number of threads.
+//
+// With AVX2, float32 uses the kernels of packed/, which compute the same bits. The loops here are for bfloat16 and older processors.
 #include "winograd.h"
 
 #include <ATen/Context.h>
@@ -17,6 +19,7 @@
 #include "cpu.h"
 #include "gemm.h"
 #include "lanes.h"
+#include "packed/convolution.h"
 #include "patches.h"
 #include "winogradtiles.h"
 
@@ -30,13 +33,18 @@ constexpr int64_t kGap = 16;           // elements between matrices, which would
 constexpr int64_t kGrain = 16;         // tiles that are worth a thread
 constexpr int64_t kPart = 4096;        // pixels of a part of a sum, and
 constexpr int64_t kParts = 4;          // the most parts
-constexpr int64_t kLarge = 256 * 256;  // weights of a point from which they are stored in panels, and
-constexpr int64_t kPanel = 32;         // the columns of a panel
 
 using c10::BFloat16;
 struct Pair {
   BFloat16 first, second;
 };
+
+// The one clone of f that elements E need.
+template <class E, auto f>
+constexpr auto clone_for() {
+  if constexpr (std::is_same_v<E, float>) return &Clones<f>::narrow;
+  else return &Clones<f>::wide;
+}
 
 // Images [n h w] and their tiles, each of tile x tile pixels, the last ones cut where a side is no multiple of it.
 struct Grid {
@@ -102,7 +110,7 @@ MP_INLINE void widen(const From *const *v, int64_t c, To *to, int64_t step, F &&
   });
 }
 
-// Where the points of tiles go: matrices [tiles c], step elements apart, of all points or of one row of them.
+// Where the points of tiles go: matrices [tiles c], step elements apart, of all points or, in bfloat16, of one row of them.
 constexpr int kAll = -1;
 template <class E>
 struct Points {
@@ -112,12 +120,12 @@ struct Points {
 };
 
 // Calls f<first, last>() with the rows of points that are asked for.
-template <int S, class F>
-MP_INLINE void asked(int row, F &&f) {
-  if (row == kAll) return f.template operator()<0, S>();
+template <int S, class E, class F>
+MP_INLINE void asked(const Points<E> &to, F &&f) {
+  if (to.row == kAll) return f.template operator()<0, S>();
   [&]<int... I>(std::integer_sequence<int, I...>) __attribute__((always_inline)) {
-    ((row == I ? f.template operator()<I, I + 1>() : void()), ...);
-  }(std::make_integer_sequence<int, S>());
+    ((to.row == I ? f.template operator()<I, I + 1>() : void()), ...);
+  }(std::make_integer_sequence<int, std::is_same_v<E, BFloat16> ? S : 0>());
 }
 
 template <class A, class E>
@@ -126,7 +134,7 @@ MP_INLINE void inputs(const E *images, const Grid &g, int64_t c, int64_t first, 
     constexpr int S = A::kSide;
     const E *d[S * S];
     pixels<S>(images + image * g.h * g.w * c, g, c, row - 1, column - 1, zeros, d);
-    asked<S>(to.row, [&]<int from, int end>() __attribute__((always_inline)) {
+    asked<S>(to, [&]<int from, int end>() __attribute__((always_inline)) {
       widen<from, end, S, S>(d, c, to.data + t * c, to.step, [](const auto *v, auto *x) __attribute__((always_inline)) { A::input(v, x); });
     });
   });
@@ -139,7 +147,7 @@ MP_INLINE void transform_inputs_loop(const E *images, const Grid &g, int64_t c, 
   g.tile == 4 ? inputs<Four>(images, g, c, first, last, zeros, to) : inputs<Two>(images, g, c, first, last, zeros, to);
 }
 template <class E>
-constexpr Clones<transform_inputs_loop<E>> transform_inputs;
+constexpr auto transform_inputs = clone_for<E, transform_inputs_loop<E>>();
 
 template <class A, class E>
 MP_INLINE void slopes(const E *images, const Grid &g, int64_t c, int64_t first, int64_t last, const E *zeros, const Points<E> &to) {
@@ -147,7 +155,7 @@ MP_INLINE void slopes(const E *images, const Grid &g, int64_t c, int64_t first, 
     constexpr int K = A::kTile, S = A::kSide;
     const E *d[K * K];
     pixels<K>(images + image * g.h * g.w * c, g, c, row, column, zeros, d);
-    asked<S>(to.row, [&]<int from, int end>() __attribute__((always_inline)) {
+    asked<S>(to, [&]<int from, int end>() __attribute__((always_inline)) {
       widen<from, end, K, S>(d, c, to.data + t * c, to.step, [](const auto *v, auto *x) __attribute__((always_inline)) { A::slope(v, x); });
     });
   });
@@ -160,7 +168,7 @@ MP_INLINE void transform_slopes_loop(const E *images, const Grid &g, int64_t c, 
   g.tile == 4 ? slopes<Four>(images, g, c, first, last, zeros, to) : slopes<Two>(images, g, c, first, last, zeros, to);
 }
 template <class E>
-constexpr Clones<transform_slopes_loop<E>> transform_slopes;
+constexpr auto transform_slopes = clone_for<E, transform_slopes_loop<E>>();
 
 template <class A, class E>
 MP_INLINE void outputs(const float *from, int64_t step, const Grid &g, int64_t c, int64_t first, int64_t last, const float *bias,
@@ -200,7 +208,7 @@ MP_INLINE void transform_outputs_loop(const float *from, int64_t step, const Gri
               : outputs<Two>(from, step, g, c, first, last, bias, waste, images);
 }
 template <class E>
-constexpr Clones<transform_outputs_loop<E>> transform_outputs;
+constexpr auto transform_outputs = clone_for<E, transform_outputs_loop<E>>();
 
 // G w GT of c weights, whose taps (u, v) are taps[3u + v]: vectors step elements apart.
 MP_INLINE void transform_weights_loop(int64_t tile, const float *const *taps, int64_t c, float *to, int64_t step) {
@@ -267,17 +275,13 @@ constexpr Clones<pair_rows_loop> pair_rows;
 
 bool small_kernels() { return at::globalContext().userEnabledMkldnn() && has_small_products<float>(); }
 
-// Columns of a panel. Large float32 weights [k n] are stored as panels [k columns], one after the other: the small kernels do not block
-// for the cache. Each element's sum keeps its order.
-int64_t panel(int64_t k, int64_t n) { return k * n >= kLarge && may_use_avx2() && small_kernels() ? std::min(n, kPanel) : n; }
+// The packed products sum in the order of the small kernels, which is not that of the BLAS.
+bool uses_packed_kernels(const at::Tensor &images) { return images.scalar_type() == at::kFloat && packed::find_kernels() && small_kernels(); }
 
-// c [m n] = a [m k] b [k n], row by row, b in panels. The library's small kernels need no copies of their operands.
+// c [m n] = a [m k] b [k n], row by row. The library's small kernels need no copies of their operands.
 void product(int64_t m, int64_t n, int64_t k, const float *a, const float *b, float *c) {
   if (small_kernels()) {
-    for (int64_t j = 0, most = panel(k, n); j < n; j += most) {
-      const int64_t columns = std::min(most, n - j);
-      at::native::cpublas::brgemm(m, columns, k, k, columns, n, false, a, b + j * k, c + j, false);
-    }
+    at::native::cpublas::brgemm(m, n, k, k, n, n, false, a, b, c);
   } else {
     gemm<float, float>(n, m, k, {b, n}, {a, k}, 0, c, n);
   }
@@ -303,7 +307,7 @@ struct Space {
 template <class E>
 at::Tensor correlate(const at::Tensor &images, const Grid &g, const at::Tensor &transformed, int64_t o, const float *bias) {
   const int64_t c = images.size(1), tiles = g.tiles(), points = g.points();
-  const int64_t least = std::is_same_v<E, float> && panel(c, o) < o ? 128 : 32;  // each block reads all weights
+  const int64_t least = 32;  // each block reads all weights
   const int64_t length = g.block(points * (c * sizeof(E) + o * sizeof(float)), least, tiles), blocks = (tiles + length - 1) / length;
   const int64_t in = gapped(length * c), out = gapped(length * o), weights = gapped(c * o);
   at::Tensor y = at::empty({g.n, o, g.h, g.w}, images.options(), at::MemoryFormat::ChannelsLast);
@@ -347,27 +351,21 @@ at::Tensor transform(const Grid &g, const float *from, int64_t rows, int64_t row
   const int64_t step = gapped(rows * c);
   at::Tensor out = scratch<E>(g.points() * step);
   E *to = out.mutable_data_ptr<E>();
-  auto row_of = [&](int64_t r, int64_t j, int64_t columns, float *to, int64_t step) {
+  auto row_of = [&](int64_t r, float *to, int64_t step) {
     const float *taps[9];
-    for (int i = 0; i < 9; i++) taps[i] = from + r * row + (flipped ? 8 - i : i) * tap + j;
-    transform_weights(g.tile, taps, columns, to, step);
+    for (int i = 0; i < 9; i++) taps[i] = from + r * row + (flipped ? 8 - i : i) * tap;
+    transform_weights(g.tile, taps, c, to, step);
   };
   if constexpr (std::is_same_v<E, float>) {
     at::parallel_for(0, rows, kGrain, [&](int64_t begin, int64_t end) {
-      const int64_t most = panel(rows, c), band = 16;  // rows whose taps stay in the cache
-      for (int64_t first = begin; first < end; first += band) {
-        for (int64_t j = 0; j < c; j += most) {
-          const int64_t columns = std::min(most, c - j);
-          for (int64_t r = first; r < std::min(end, first + band); r++) row_of(r, j, columns, to + j * rows + r * columns, step);
-        }
-      }
+      for (int64_t r = begin; r < end; r++) row_of(r, to + r * c, step);
     });
   } else {
     at::parallel_for(0, rows / 2, kGrain / 2, [&](int64_t begin, int64_t end) {
       at::Tensor two = scratch<float>(2 * g.points() * c);
       float *first = two.mutable_data_ptr<float>(), *second = first + c;
       for (int64_t r = begin; r < end; r++) {
-        row_of(2 * r, 0, c, first, 2 * c), row_of(2 * r + 1, 0, c, second, 2 * c);
+        row_of(2 * r, first, 2 * c), row_of(2 * r + 1, second, 2 * c);
         for (int64_t i = 0; i < g.points(); i++) pair_weights(first + 2 * i * c, second + 2 * i * c, c, to + i * step + 2 * r * c);
       }
     });
@@ -390,7 +388,7 @@ template <class E>
 constexpr Clones<sum_rows<E>> add_rows;
 
 // to [o c] = d [tiles o] transposed times v [tiles c], or that added to it.
-void gather_product(int64_t tiles, int64_t o, int64_t c, float *v, float *d, float *to, bool add, float *) {
+void gather_product(int64_t tiles, int64_t o, int64_t c, float *v, float *d, float *to, bool add) {
   gemm<float, float>(c, o, tiles, {v, c}, {d, o, 'T'}, add ? 1 : 0, to, c);  // column by column
 }
 
@@ -403,7 +401,21 @@ void gather_product(int64_t tiles, int64_t o, int64_t c, BFloat16 *v, BFloat16 *
   product(o, c, tiles, turned, pairs, to, add);
 }
 
-// A part of the tiles and a row of the points are one thread's: no two add to the same sums.
+// Transforms all points of x [n c h w] and dy [n o h w] for the tiles first..last.
+void transform_both(const float *x, const float *dy, const Grid &g, int64_t c, int64_t o, packed::Range tiles, const float *zeros,
+                    const Points<float> &v, const Points<float> &d) {
+  if (const packed::Kernels *kernels = packed::find_kernels()) {
+    const packed::Shape shape{g.n, g.h, g.w, c, g.h, g.w, o, 3, 1, 1};
+    kernels->transform_input(g.tile, shape, x, zeros, tiles, {v.data, v.step});
+    kernels->transform_gradient(g.tile, shape, dy, zeros, tiles, {d.data, d.step});
+  } else {
+    transform_inputs<float>(x, g, c, tiles.first, tiles.last, zeros, v);
+    transform_slopes<float>(dy, g, o, tiles.first, tiles.last, zeros, d);
+  }
+}
+
+// No two threads add to the same sums. In bfloat16, a thread takes a part of the tiles and a row of the points. In float32, reading
+// the images once per row would cost too much, so threads take parts if these divide evenly, and otherwise share each block.
 template <class E>
 at::Tensor gradient(const at::Tensor &x, const at::Tensor &dy, int64_t tile) {
   const Grid g(x, tile);
@@ -414,22 +426,41 @@ at::Tensor gradient(const at::Tensor &x, const at::Tensor &dy, int64_t tile) {
   at::Tensor nothing = at::zeros({std::max(c, o)}, x.options()), partial = scratch<float>(parts * apart);
   const E *from = x.const_data_ptr<E>(), *slopes = dy.const_data_ptr<E>(), *zeros = nothing.const_data_ptr<E>();
   float *sums = partial.mutable_data_ptr<float>();
-  at::parallel_for(0, parts * side, 1, [&](int64_t begin, int64_t end) {
-    at::Tensor space = scratch<E>(side * (in + out)), more = scratch<E>(std::is_same_v<E, BFloat16> ? length * (c + 2 * o) : 0);
-    E *v = space.mutable_data_ptr<E>(), *d = v + side * in, *pairs = more.mutable_data_ptr<E>();
-    for (int64_t task = begin; task < end; task++) {
-      const int64_t p = task / side, row = task % side, stop = std::min(tiles, (p + 1) * part);
-      float *to = sums + p * apart + row * side * weights;
-      for (int64_t first = p * part; first < stop; first += length) {
-        const int64_t last = std::min(stop, first + length);
-        transform_inputs<E>(from, g, c, first, last, zeros, {v, in, static_cast<int>(row)});
-        transform_slopes<E>(slopes, g, o, first, last, zeros, {d, out, static_cast<int>(row)});
-        for (int64_t j = 0; j < side; j++) {
-          gather_product(last - first, o, c, v + j * in, d + j * out, to + j * weights, first > p * part, pairs);
+  if constexpr (std::is_same_v<E, float>) {
+    const auto sum_parts = [&](int64_t first_part, int64_t last_part) {
+      const at::Tensor space = scratch<float>(g.points() * (in + out));
+      float *v = space.mutable_data_ptr<float>(), *d = v + g.points() * in;
+      for (int64_t p = first_part; p < last_part; p++) {
+        for (int64_t first = p * part, stop = std::min(tiles, first + part); first < stop; first += length) {
+          const int64_t count = std::min(length, stop - first);
+          at::parallel_for(0, count, kGrain / 4, [&](int64_t begin, int64_t end) {
+            transform_both(from, slopes, g, c, o, {first + begin, first + end}, zeros, {v + begin * c, in}, {d + begin * o, out});
+          });
+          at::parallel_for(0, g.points(), 1, [&](int64_t begin, int64_t end) {
+            for (int64_t i = begin; i < end; i++) gather_product(count, o, c, v + i * in, d + i * out, sums + p * apart + i * weights, first > p * part);
+          });
         }
       }
-    }
-  });
+    };
+    parts % at::get_num_threads() == 0 ? at::parallel_for(0, parts, 1, sum_parts) : sum_parts(0, parts);
+  } else {
+    at::parallel_for(0, parts * side, 1, [&](int64_t begin, int64_t end) {
+      at::Tensor space = scratch<E>(side * (in + out)), more = scratch<E>(length * (c + 2 * o));
+      E *v = space.mutable_data_ptr<E>(), *d = v + side * in, *pairs = more.mutable_data_ptr<E>();
+      for (int64_t task = begin; task < end; task++) {
+        const int64_t p = task / side, row = task % side, stop = std::min(tiles, (p + 1) * part);
+        float *to = sums + p * apart + row * side * weights;
+        for (int64_t first = p * part; first < stop; first += length) {
+          const int64_t last = std::min(stop, first + length);
+          transform_inputs<E>(from, g, c, first, last, zeros, {v, in, static_cast<int>(row)});
+          transform_slopes<E>(slopes, g, o, first, last, zeros, {d, out, static_cast<int>(row)});
+          for (int64_t j = 0; j < side; j++) {
+            gather_product(last - first, o, c, v + j * in, d + j * out, to + j * weights, first > p * part, pairs);
+          }
+        }
+      }
+    });
+  }
   at::Tensor dw = at::empty({o, c, 3, 3}, partial.options(), at::MemoryFormat::ChannelsLast);
   float *to = dw.mutable_data_ptr<float>();
   at::parallel_for(0, o, kGrain, [&](int64_t begin, int64_t end) {
@@ -474,6 +505,12 @@ at::Tensor forward(const at::Tensor &x, const at::Tensor &w, const at::Tensor &b
   const Grid g(x, tile);
   const int64_t o = w.size(0), c = w.size(1);
   const at::Tensor weights = last(w), bias = b.defined() ? b.contiguous() : b;
+  if (uses_packed_kernels(x)) {
+    packed::Convolution convolution({c, o, 3, 1, 1, 1, tile}, weights.const_data_ptr<float>(), b.defined() ? bias.const_data_ptr<float>() : nullptr);
+    at::Tensor y = at::empty({g.n, o, g.h, g.w}, x.options(), at::MemoryFormat::ChannelsLast);
+    convolution.forward(convolution.shape_for(g.n, g.h, g.w), x.const_data_ptr<float>(), {y.mutable_data_ptr<float>(), o});
+    return y;
+  }
   at::Tensor turned = scratch<float>(w.numel());  // [3 3 c o]
   conv::transpose(weights.const_data_ptr<float>(), o, 9 * c, turned.mutable_data_ptr<float>());
   return by_type(x, [&]<class E> {
@@ -486,6 +523,12 @@ at::Tensor input_gradient(const at::Tensor &dy, const at::Tensor &w, int64_t til
   const Grid g(dy, tile);
   const int64_t o = w.size(0), c = w.size(1);
   const at::Tensor weights = last(w);  // [o 3 3 c]
+  if (uses_packed_kernels(dy)) {
+    packed::Convolution convolution({c, o, 3, 1, 1, 1, tile}, weights.const_data_ptr<float>(), nullptr);
+    at::Tensor dx = at::empty({g.n, c, g.h, g.w}, dy.options(), at::MemoryFormat::ChannelsLast);
+    convolution.input_gradient(convolution.shape_for(g.n, g.h, g.w), dy.const_data_ptr<float>(), dx.mutable_data_ptr<float>());
+    return dx;
+  }
   return by_type(dy, [&]<class E> {
     const at::Tensor u = transform<E>(g, weights.const_data_ptr<float>(), o, 9 * c, c, c, true);
     return correlate<E>(dy, g, u, c, nullptr);

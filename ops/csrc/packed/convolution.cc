@@ -6,7 +6,6 @@
 
 #include <algorithm>
 #include <atomic>
-#include <cstring>
 #include <vector>
 
 #include "../product.h"
@@ -21,15 +20,13 @@ constexpr int64_t kMinRows = 96;            // of a product, which hide the time
 const Kernels &kernels() { return *find_kernels(); }
 
 // Calls f(Range) on several threads, for count items that each cost so many multiplications.
-template <class F>
-void divide(int64_t count, int64_t cost, const F &f) {
+void divide(int64_t count, int64_t cost, c10::function_ref<void(Range)> f) {
   at::parallel_for(0, count, at::divup(kWorthAThread, std::max<int64_t>(cost, 1)), [&](int64_t first, int64_t last) { f(Range{first, last}); });
 }
 
 // Like divide, but a thread that has finished its share takes over pieces of the others', since cores that are shared differ in speed.
 // A piece has at least min_piece items.
-template <class F>
-void balance(int64_t count, int64_t cost, int64_t min_piece, const F &f) {
+void balance(int64_t count, int64_t cost, int64_t min_piece, c10::function_ref<void(Range)> f) {
   constexpr int64_t kMaxPiecesPerThread = 8;
   const int64_t threads = at::in_parallel_region() ? 1 : at::get_num_threads();
   const int64_t each = std::min(count / (threads * std::max(min_piece, at::divup(kWorthAPiece, cost))), kMaxPiecesPerThread), pieces = each * threads;
@@ -115,9 +112,11 @@ Buffer Buffer::zeros(int64_t count) {
   return buffer;
 }
 
-void sum_all_rows(const float *a, int64_t rows, int64_t channels, float *sums) {
-  sum_in_parts(rows, std::clamp<int64_t>(rows / 64, 1, kMaxParts), channels, sums,
-               [&](Range part, float *to) { kernels().sum_rows(a + part.first * channels, nullptr, part.last - part.first, channels, to); });
+void sum_all_rows(const float *a, int64_t rows, int64_t channels, float *sums, c10::function_ref<void(Range)> write_rows) {
+  sum_in_parts(rows, std::clamp<int64_t>(rows / 64, 1, kMaxParts), channels, sums, [&](Range part, float *to) {
+    write_rows(part);
+    kernels().sum_rows(a + part.first * channels, nullptr, part.last - part.first, channels, to);
+  });
 }
 
 bool Convolution::supports(const Geometry &g, bool weight_gradient) {
@@ -234,10 +233,12 @@ void Convolution::weight_gradient(const Shape &s, const float *x, const float *d
 // Tiles of 4 x 4 need four times the memory of the weights, and those of 2 x 2 less than twice.
 int64_t Convolution::winograd_tile() const {
   constexpr int64_t kMaxChannelPairs = 640L * 640;
+  if (geometry_.tile != 0) return geometry_.tile;
   return group_in_ * geometry_.out <= kMaxChannelPairs ? 4 : 2;
 }
 
 bool Convolution::suits_winograd(const Shape &s) const {
+  if (geometry_.tile != 0) return true;
   const bool has_geometry = s.kernel == 3 && s.stride == 1 && s.padding == 1;
   if (!has_geometry || std::min(group_in_, group_out_) < kPanel) return false;
   const int64_t tile = winograd_tile(), products = at::divup(s.height, tile) * at::divup(s.width, tile) * (tile + 2) * (tile + 2);
@@ -292,6 +293,10 @@ void Convolution::pack_tap(int64_t group, int64_t tap, bool backward, int64_t co
   const Geometry &g = geometry_;
   const int64_t own_in = g.in / g.groups, own_out = g.out / g.groups, filter_size = g.kernel * g.kernel * own_in;
   const float *const from = weights_ + group * group_out_ * filter_size + tap * own_in;
+  if (groups_ == g.groups) {  // no groups are merged
+    const int64_t depth = backward ? group_out_ : group_in_, columns = backward ? group_in_ : group_out_;
+    return kernels().pack_panels(product::Factor{from, filter_size, !backward}.from(0, column), depth, std::min(kPanel, columns - column), to);
+  }
   const Range all_in{0, group_in_}, all_out{0, group_out_};
   const Range inputs = backward ? Range{column, std::min(group_in_, column + kPanel)} : all_in;
   const Range outputs = backward ? all_out : Range{column, std::min(group_out_, column + kPanel)};
@@ -311,18 +316,17 @@ Buffer Convolution::pack_panels(bool backward) const {
   const int64_t depth = backward ? group_out_ : patch, panels = at::divup(backward ? patch : group_out_, kPanel);
   Buffer buffer(groups_ * panels * depth * kPanel);
   divide(groups_ * panels, 16 * depth * kPanel, [&](Range part) {
+    if (geometry_.groups == 1) {
+      const int64_t first = part.first * kPanel, last = std::min(backward ? patch : group_out_, part.last * kPanel);
+      return kernels().pack_panels(product::Factor{weights_, patch, !backward}.from(0, first), depth, last - first, buffer.data() + first * depth);
+    }
     for (int64_t i = part.first; i < part.last; i++) {
       const int64_t group = i / panels, column = i % panels * kPanel;
       float *const to = buffer.data() + i * depth * kPanel;
       if (!backward) {
         for (int64_t tap = 0; tap < taps; tap++) pack_tap(group, tap, false, column, to + tap * group_in_ * kPanel);
-      } else if (geometry_.groups > 1) {  // each panel lies within one tap
+      } else {  // each panel lies within one tap
         pack_tap(group, column / group_in_, true, column % group_in_, to);
-      } else if (column + kPanel <= patch) {
-        for (int64_t o = 0; o < depth; o++) std::memcpy(to + o * kPanel, weights_ + o * patch + column, kPanel * sizeof(float));
-      } else {
-        std::fill_n(to, depth * kPanel, 0.F);
-        for (int64_t o = 0; o < depth; o++) std::copy_n(weights_ + o * patch + column, patch - column, to + o * kPanel);
       }
     }
   });

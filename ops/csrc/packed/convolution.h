@@ -3,15 +3,13 @@
 #pragma once
 
 #include <c10/core/Allocator.h>
+#include <c10/util/FunctionRef.h>
 
 #include <array>
 
 #include "kernels.h"
 
 namespace mp::packed {
-
-// Returns the kernels for this processor, or null if it lacks AVX2.
-const Kernels *find_kernels();
 
 // Uninitialised floats from the allocator of tensors.
 class Buffer {
@@ -27,6 +25,7 @@ class Buffer {
 
 struct Geometry {
   int64_t in, out, kernel, stride, padding, groups;
+  int64_t tile = 0;  // 2 or 4 requires Winograd's algorithm with such tiles; 0 leaves the choice to the convolution
 
   bool is_depthwise() const { return groups > 1 && groups == in && groups == out; }
   bool is_pointwise() const { return kernel == 1 && stride == 1 && padding == 0 && groups == 1; }
@@ -71,7 +70,8 @@ class Convolution {
   std::array<Buffer, kLayouts> packed_;
 };
 
-// sums [channels] = the sum of the rows of a [rows channels].
-void sum_all_rows(const float *a, int64_t rows, int64_t channels, float *sums);
+// sums [channels] = the sum of the rows of a [rows channels]. write_rows(Range) runs first for each part of the rows, which is then
+// still in the cache.
+void sum_all_rows(const float *a, int64_t rows, int64_t channels, float *sums, c10::function_ref<void(Range)> write_rows);
 
 }  // namespace mp::packed

@@ -4,6 +4,8 @@
 #include "activation.h"
 #include "depthwise.h"
 #include "multiply.h"
+#include "panels.h"
+#include "pooling.h"
 #include "rows.h"
 #include "transforms.h"
 
@@ -16,16 +18,20 @@ namespace mp::packed {
 #endif
 
 constexpr Kernels MP_KERNELS{
+    .pack_panels = pack_panels,
     .multiply = multiply,
     .apply_slopes = apply_slopes,
     .gather_patches = gather_patches,
     .scatter_patches = scatter_patches,
     .transform_weights = transform_weights,
     .transform_input = transform_input,
+    .transform_gradient = transform_gradient,
     .transform_output = transform_output,
     .depthwise = depthwise,
     .depthwise_input_gradient = depthwise_input_gradient,
     .depthwise_weight_gradient = depthwise_weight_gradient,
+    .max_pool = max_pool,
+    .max_pool_gradient = max_pool_gradient,
     .sum_rows = sum_rows,
     .scale_rows = scale_rows,
 };

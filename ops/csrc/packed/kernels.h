@@ -6,6 +6,8 @@
 
 #include <cstdint>
 
+#include "../product.h"
+
 namespace mp::packed {
 
 // Weights [K N] are packed as panels [K kPanel], one after the other. The last panel is padded with zeros.
@@ -63,8 +65,10 @@ struct Points {
 };
 
 struct Kernels {
+  // Writes b [k n] as panels.
+  void (*pack_panels)(product::Factor b, int64_t k, int64_t n, float *to);
   void (*multiply)(const Product &, const Output &, Block);
-  // g = dy times the slopes that the forward pass stored in of.
+  // g = dy times the slopes that the forward pass stored in of. g may be dy.
   void (*apply_slopes)(const Output &of, const float *dy, Range rows, float *g);
 
   // Copies some channels of the patches of some output pixels to rows [pixels kernel*kernel*channels] (im2col).
@@ -75,6 +79,8 @@ struct Kernels {
   // Winograd's algorithm, with tiles of 2 x 2 or 4 x 4 output pixels. taps are nine arrays of count elements.
   void (*transform_weights)(int64_t tile, const float *taps, int64_t count, Points to);
   void (*transform_input)(int64_t tile, const Shape &, const float *x, const float *zeros, Range tiles, Points to);
+  // For the weight gradient, which multiplies it with the transformed input.
+  void (*transform_gradient)(int64_t tile, const Shape &, const float *dy, const float *zeros, Range tiles, Points to);
   void (*transform_output)(int64_t tile, const Shape &, Points from, const float *bias, Range tiles, const Output &);
 
   // Depthwise convolutions, with taps [kernel*kernel pad_to_panel(channels)]. rows counts the rows of all images that are written.
@@ -83,14 +89,21 @@ struct Kernels {
   // Adds the gradient from some rows of dy to taps.
   void (*depthwise_weight_gradient)(const Shape &, const float *x, const float *dy, Range rows, float *taps);
 
+  // Max pooling, with rows as above. taps [M pad_to_panel(channels)] receives the position of each maximum in its window, unless null.
+  void (*max_pool)(const Shape &, const float *x, Range rows, float *y, uint8_t *taps);
+  void (*max_pool_gradient)(const Shape &, const float *dy, const uint8_t *taps, Range rows, float *dx);
+
   // sums [channels] = the sum over the rows of a [rows channels], or of a * b unless b is null.
   void (*sum_rows)(const float *a, const float *b, int64_t rows, int64_t channels, float *sums);
-  // y [rows channels] = x * scale [channels].
+  // y [rows channels] = x * scale [channels]. y may be x.
   void (*scale_rows)(const float *x, const float *scale, int64_t rows, int64_t channels, float *y);
 };
 
 constexpr bool has_depthwise_kernel(int64_t kernel, int64_t stride) { return kernel % 2 == 1 && kernel <= 7 && stride <= 2; }
 
 extern const Kernels kAvx2Kernels, kAvx512Kernels;
+
+// Returns the kernels for this processor, or null if it lacks AVX2.
+const Kernels *find_kernels();
 
 }  // namespace mp::packed

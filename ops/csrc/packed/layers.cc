@@ -2,17 +2,14 @@
 #include "layers.h"
 
 #include <ATen/Parallel.h>
-#include <ATen/TensorOperators.h>
 #include <ATen/ops/empty.h>
-#include <ATen/ops/empty_like.h>
-#include <ATen/record_function.h>
-#include <torch/csrc/autograd/custom_function.h>
 
+#include "../backwardnode.h"
 #include "../cpu.h"
 #include "../guard.h"
 #include "convolution.h"
 
-struct mp_packed_layer : torch::CustomClassHolder {
+struct mp_packed_layer : c10::intrusive_ptr_target {
   mp_packed_layer(const mp::packed::Geometry &g, at::Tensor dense_weight, const at::Tensor &dense_bias)
       : geometry(g),
         dense_weight(std::move(dense_weight)),
@@ -23,16 +20,17 @@ struct mp_packed_layer : torch::CustomClassHolder {
   mp::packed::Geometry geometry;
   at::Tensor dense_weight;  // detached, in the layout that the convolution reads
   mp::packed::Convolution convolution;
-  std::optional<at::Tensor> weight, bias;  // only those that get a gradient
+  at::Tensor weight, bias;  // undefined unless they get a gradient
 };
 
 namespace mp::packed {
 namespace {
 
-using torch::autograd::AutogradContext, torch::autograd::variable_list;
+using Tensors = BackwardNode::Tensors;
 using Layer = c10::intrusive_ptr<mp_packed_layer>;
 
 constexpr int64_t kElementsPerThread = 16 << 10;
+constexpr auto kChannelsLast = at::MemoryFormat::ChannelsLast;
 
 // The format in which channels are the last dimension in memory.
 at::MemoryFormat format_for(bool linear) { return linear ? at::MemoryFormat::Contiguous : at::MemoryFormat::ChannelsLast; }
@@ -53,130 +51,127 @@ std::vector<int64_t> output_sizes(const mp_packed_layer &layer, at::IntArrayRef 
   return sizes;
 }
 
-void refuse_double_backward() { TORCH_CHECK(!at::GradMode::is_enabled(), "packed layers do not support double backward"); }
+// Calls f(Range) on several threads, for count rows of a size in elements.
+void divide_rows(int64_t count, int64_t size, c10::function_ref<void(Range)> f) {
+  at::parallel_for(0, count, at::divup(kElementsPerThread, size), [&](int64_t first, int64_t last) { f({first, last}); });
+}
 
-// It saves the activation's derivative, and x only for the weight gradient.
-struct ApplyLayer : torch::autograd::Function<ApplyLayer> {
-  struct Options {
-    Layer layer;
-    Activation activation;
-    bool has_backward;
-  };
+struct LayerBackward {
+  enum Input { kX, kResidual, kWeight, kBias };
 
-  static at::Tensor forward(AutogradContext *ctx, const at::Tensor &x, const std::optional<at::Tensor> &residual,
-                            const std::optional<at::Tensor> &weight, const std::optional<at::Tensor> & /*bias*/, const Options &options) {
-    mp_packed_layer &layer = *options.layer;
-    RECORD_FUNCTION(layer.geometry.is_depthwise() ? "mp::packed_depthwise" : "mp::packed_layer", c10::ArrayRef<const c10::IValue>{});
-    const Shape s = shape_of(layer, x.sizes());
-    at::Tensor y = at::empty(output_sizes(layer, x.sizes()), x.options(), format_for(layer.is_linear())), slopes;
-    if (options.has_backward && options.activation != Activation::none) {
-      const int64_t row_bytes = has_binary_slope(options.activation) ? pad_to_panel(s.out) / 8 : s.out * 4;
-      slopes = at::empty({s.out_pixels(), row_bytes}, at::kByte);
-    }
-    const Output out{y.data_ptr<float>(), s.out, residual ? floats(*residual) : nullptr, options.activation, slopes.defined() ? slopes.data_ptr() : nullptr};
-    layer.convolution.forward(s, floats(x), out);
-    if (!options.has_backward) return y;
-    if (weight) layer.convolution.free_packed();  // trained weights serve one pass, and the graph would keep the copy
-    ctx->save_for_backward({weight ? x : at::Tensor(), slopes});
-    ctx->saved_data["layer"] = c10::IValue::make_capsule(options.layer);
-    ctx->saved_data["sizes"] = x.sizes().vec();
-    ctx->saved_data["activation"] = static_cast<int64_t>(options.activation);
-    ctx->saved_data["residual"] = residual.has_value();
-    return y;
-  }
+  Layer layer;
+  Activation activation;
+  std::vector<int64_t> input_sizes;
 
-  static variable_list backward(AutogradContext *ctx, variable_list dys) {
-    refuse_double_backward();
-    const Layer layer = c10::static_intrusive_pointer_cast<mp_packed_layer>(ctx->saved_data["layer"].toCapsule());
-    RECORD_FUNCTION(layer->geometry.is_depthwise() ? "mp::packed_depthwise_backward" : "mp::packed_layer_backward", c10::ArrayRef<const c10::IValue>{});
-    const auto saved = ctx->get_saved_variables();
-    const auto sizes = ctx->saved_data["sizes"].toIntVector();
+  Tensors operator()(BackwardNode &node, const at::Tensor &dy) const {
     const at::MemoryFormat format = format_for(layer->is_linear());
-    const Shape s = shape_of(*layer, sizes);
-    at::Tensor g = dys[0].contiguous(format);  // the gradient before the activation
-    if (saved[1].defined()) {
-      const at::Tensor dy = std::exchange(g, at::empty(g.sizes(), g.options(), format));
-      const Output of{nullptr, s.out, nullptr, static_cast<Activation>(ctx->saved_data["activation"].toInt()), saved[1].data_ptr()};
-      at::parallel_for(0, s.out_pixels(), at::divup(kElementsPerThread, s.out),
-                       [&](int64_t first, int64_t last) { find_kernels()->apply_slopes(of, floats(dy), {first, last}, g.data_ptr<float>()); });
-    }
-    // needs_input_grad counts only the tensors that were passed.
-    size_t input = 0;
-    const auto next_is_needed = [&](bool passed) { return passed && ctx->needs_input_grad(input++); };
-    at::Tensor dx, dresidual, dweight, dbias;
-    if (next_is_needed(true)) {
-      dx = at::empty(sizes, g.options(), format);
-      layer->convolution.input_gradient(s, floats(g), dx.data_ptr<float>());
-      if (layer->weight) layer->convolution.free_packed();
-    }
-    if (next_is_needed(ctx->saved_data["residual"].toBool())) dresidual = g;
-    if (next_is_needed(layer->weight.has_value())) {
-      dweight = at::empty(layer->dense_weight.sizes(), g.options(), format);
-      layer->convolution.weight_gradient(s, floats(saved[0]), floats(g), dweight.data_ptr<float>());
-    }
-    if (next_is_needed(layer->bias.has_value())) {
+    const Shape s = shape_of(*layer, input_sizes);
+    const at::Tensor x = node.saved(0), slopes = node.saved(1);
+    const at::Tensor g = slopes.defined() ? reuse_or_allocate(dy, format) : dy;  // the gradient before the activation
+    const auto apply_slopes = [&](Range rows) {
+      if (slopes.defined()) find_kernels()->apply_slopes({nullptr, s.out, nullptr, activation, slopes.data_ptr()}, floats(dy), rows, g.data_ptr<float>());
+    };
+    at::Tensor dx, dweight, dbias;
+    if (node.needs_gradient(kBias)) {
       dbias = at::empty({s.out}, g.options());
-      sum_all_rows(floats(g), s.out_pixels(), s.out, dbias.data_ptr<float>());
+      sum_all_rows(floats(g), s.out_pixels(), s.out, dbias.data_ptr<float>(), apply_slopes);
+    } else if (slopes.defined()) {
+      divide_rows(s.out_pixels(), s.out, apply_slopes);
     }
-    return {dx, dresidual, dweight, dbias, {}};
+    // dx is computed last, so that the next layer finds it in the cache.
+    if (node.needs_gradient(kWeight)) {
+      dweight = at::empty(layer->dense_weight.sizes(), g.options(), format);
+      layer->convolution.weight_gradient(s, floats(x), floats(g), dweight.data_ptr<float>());
+    }
+    if (node.needs_gradient(kX)) {
+      dx = at::empty(input_sizes, g.options(), format);
+      layer->convolution.input_gradient(s, floats(g), dx.data_ptr<float>());
+      if (layer->weight.defined()) layer->convolution.free_packed();
+    }
+    return {dx, node.needs_gradient(kResidual) ? g : at::Tensor(), dweight, dbias};
   }
 };
+
+// It saves the activation's derivative, and x only for the weight gradient. residual may be undefined.
+at::Tensor apply_layer(const Layer &layer, const at::Tensor &x, const at::Tensor &residual, Activation activation) {
+  const bool is_depthwise = layer->geometry.is_depthwise(), is_trained = layer->weight.defined();
+  RECORD_FUNCTION(is_depthwise ? "mp::packed_depthwise" : "mp::packed_layer", c10::ArrayRef<const c10::IValue>{});
+  const at::MemoryFormat format = format_for(layer->is_linear());
+  const Shape s = shape_of(*layer, x.sizes());
+  const Tensors inputs{x, residual, layer->weight, layer->bias};
+  at::Tensor y = at::empty(output_sizes(*layer, x.sizes()), x.options(), format), slopes;
+  if (activation != Activation::none && std::ranges::any_of(inputs, gets_gradient)) {
+    const int64_t row_bytes = has_binary_slope(activation) ? pad_to_panel(s.out) / 8 : s.out * 4;
+    slopes = at::empty({s.out_pixels(), row_bytes}, at::kByte);
+  }
+  layer->convolution.forward(s, floats(x), {y.data_ptr<float>(), s.out, floats(residual), activation, slopes.defined() ? slopes.data_ptr() : nullptr});
+  if (is_trained) layer->convolution.free_packed();  // trained weights serve one pass, and the graph would keep the copy
+  const char *const name = is_depthwise ? "mp::packed_depthwise_backward" : "mp::packed_layer_backward";
+  BackwardNode::attach(y, {name, format, inputs, {is_trained ? x : at::Tensor(), slopes}}, LayerBackward{layer, activation, x.sizes().vec()});
+  return y;
+}
+
+// It saves one byte per output, where libtorch saves eight and the input.
+at::Tensor max_pool(const at::Tensor &x, const Shape &s) {
+  RECORD_FUNCTION("mp::max_pool", c10::ArrayRef<const c10::IValue>{});
+  at::Tensor y = at::empty({s.images, s.out, s.out_height, s.out_width}, x.options(), kChannelsLast);
+  const at::Tensor taps = gets_gradient(x) ? at::empty({s.out_pixels(), pad_to_panel(s.out)}, at::kByte) : at::Tensor();
+  divide_rows(s.images * s.out_height, s.width * s.in, [&](Range rows) {
+    find_kernels()->max_pool(s, floats(x), rows, y.data_ptr<float>(), taps.defined() ? taps.data_ptr<uint8_t>() : nullptr);
+  });
+  BackwardNode::attach(y, {"mp::max_pool_backward", kChannelsLast, {x}, {taps}}, [s](BackwardNode &node, const at::Tensor &dy) -> Tensors {
+    const at::Tensor dx = at::empty({s.images, s.in, s.height, s.width}, dy.options(), kChannelsLast), saved_taps = node.saved(0);
+    divide_rows(s.images * s.height, s.width * s.in,
+                [&](Range rows) { find_kernels()->max_pool_gradient(s, floats(dy), saved_taps.const_data_ptr<uint8_t>(), rows, dx.data_ptr<float>()); });
+    return {dx};
+  });
+  return y;
+}
 
 // Calls f(offset in the maps, offset in a tensor [N C 1 1], pixels, channels) for each image of x [N C H W].
 template <class F>
 void for_each_image(const at::Tensor &x, const F &f) {
   const int64_t channels = x.size(1), pixels = x.size(2) * x.size(3);
-  at::parallel_for(0, x.size(0), at::divup(kElementsPerThread, pixels * channels), [&](int64_t first, int64_t last) {
-    for (int64_t i = first; i < last; i++) f(i * pixels * channels, i * channels, pixels, channels);
+  divide_rows(x.size(0), pixels * channels, [&](Range images) {
+    for (int64_t i = images.first; i < images.last; i++) f(i * pixels * channels, i * channels, pixels, channels);
   });
 }
 
-// Returns the sum [N C 1 1] over the pixels of a, or of a * b if b is defined.
-at::Tensor sum_pixels(const at::Tensor &a, const at::Tensor &b) {
-  at::Tensor sums = at::empty({a.size(0), a.size(1), 1, 1}, a.options(), at::MemoryFormat::ChannelsLast);
-  for_each_image(a, [&](int64_t maps, int64_t image, int64_t pixels, int64_t channels) {
-    find_kernels()->sum_rows(floats(a) + maps, b.defined() ? floats(b) + maps : nullptr, pixels, channels, sums.data_ptr<float>() + image);
-  });
-  return sums;
-}
+at::Tensor allocate_per_map(const at::Tensor &x) { return at::empty({x.size(0), x.size(1), 1, 1}, x.options(), kChannelsLast); }
 
-at::Tensor scale_channels(const at::Tensor &x, const at::Tensor &gate) {
-  at::Tensor y = at::empty(x.sizes(), x.options(), at::MemoryFormat::ChannelsLast);
+// Its gradient is a broadcast view, where libtorch's is a full tensor in the other memory format.
+at::Tensor spatial_mean(const at::Tensor &x) {
+  RECORD_FUNCTION("mp::spatial_mean", c10::ArrayRef<const c10::IValue>{});
+  at::Tensor y = allocate_per_map(x);
   for_each_image(x, [&](int64_t maps, int64_t image, int64_t pixels, int64_t channels) {
-    find_kernels()->scale_rows(floats(x) + maps, floats(gate) + image, pixels, channels, y.data_ptr<float>() + maps);
+    find_kernels()->sum_rows(floats(x) + maps, nullptr, pixels, channels, y.data_ptr<float>() + image);
   });
+  y.div_(x.size(2) * x.size(3));
+  BackwardNode::attach(y, {"mp::spatial_mean_backward", kChannelsLast, {x}, {}},
+                       [sizes = x.sizes().vec()](BackwardNode &, const at::Tensor &dy) -> Tensors { return {dy.div(sizes[2] * sizes[3]).expand(sizes)}; });
   return y;
 }
 
-// Its gradient is a broadcast view, where libtorch's is a full tensor in the other memory format.
-struct SpatialMean : torch::autograd::Function<SpatialMean> {
-  static at::Tensor forward(AutogradContext *ctx, const at::Tensor &x) {
-    RECORD_FUNCTION("mp::spatial_mean", c10::ArrayRef<const c10::IValue>{});
-    ctx->saved_data["sizes"] = x.sizes().vec();
-    return sum_pixels(x, {}).div_(x.size(2) * x.size(3));
-  }
+Tensors channel_gate_backward(BackwardNode &node, const at::Tensor &dy) {
+  const at::Tensor x = node.saved(0), gate = node.saved(1);
+  const at::Tensor dx = node.needs_gradient(0) ? reuse_or_allocate(dy, kChannelsLast) : at::Tensor();
+  const at::Tensor dgate = node.needs_gradient(1) ? allocate_per_map(x) : at::Tensor();
+  for_each_image(x, [&](int64_t maps, int64_t image, int64_t pixels, int64_t channels) {
+    if (dgate.defined()) find_kernels()->sum_rows(floats(dy) + maps, floats(x) + maps, pixels, channels, dgate.data_ptr<float>() + image);
+    if (dx.defined()) find_kernels()->scale_rows(floats(dy) + maps, floats(gate) + image, pixels, channels, dx.data_ptr<float>() + maps);
+  });
+  return {dx, dgate};
+}
 
-  static variable_list backward(AutogradContext *ctx, variable_list dys) {
-    const auto sizes = ctx->saved_data["sizes"].toIntVector();
-    return {(dys[0] / (sizes[2] * sizes[3])).expand(sizes)};
-  }
-};
-
-struct ChannelGate : torch::autograd::Function<ChannelGate> {
-  static at::Tensor forward(AutogradContext *ctx, const at::Tensor &x, const at::Tensor &gate) {
-    RECORD_FUNCTION("mp::channel_gate", c10::ArrayRef<const c10::IValue>{});
-    ctx->save_for_backward({x, gate});
-    return scale_channels(x, gate);
-  }
-
-  static variable_list backward(AutogradContext *ctx, variable_list dys) {
-    refuse_double_backward();
-    RECORD_FUNCTION("mp::channel_gate_backward", c10::ArrayRef<const c10::IValue>{});
-    const auto saved = ctx->get_saved_variables();
-    const at::Tensor dy = dys[0].contiguous(at::MemoryFormat::ChannelsLast);
-    return {ctx->needs_input_grad(0) ? scale_channels(dy, saved[1]) : at::Tensor(), ctx->needs_input_grad(1) ? sum_pixels(dy, saved[0]) : at::Tensor()};
-  }
-};
+at::Tensor channel_gate(const at::Tensor &x, const at::Tensor &gate) {
+  RECORD_FUNCTION("mp::channel_gate", c10::ArrayRef<const c10::IValue>{});
+  at::Tensor y = at::empty(x.sizes(), x.options(), kChannelsLast);
+  for_each_image(x, [&](int64_t maps, int64_t image, int64_t pixels, int64_t channels) {
+    find_kernels()->scale_rows(floats(x) + maps, floats(gate) + image, pixels, channels, y.data_ptr<float>() + maps);
+  });
+  BackwardNode::attach(y, {"mp::channel_gate_backward", kChannelsLast, {x, gate}, {x, gate}}, channel_gate_backward);
+  return y;
+}
 
 bool accepts(const mp_packed_layer &layer, const at::Tensor &x) {
   const Geometry &g = layer.geometry;
@@ -184,8 +179,6 @@ bool accepts(const mp_packed_layer &layer, const at::Tensor &x) {
   if (layer.is_linear()) return x.dim() > 0 && x.size(-1) == g.in;
   return x.dim() == 4 && x.size(1) == g.in && std::min(x.size(2), x.size(3)) + 2 * g.padding >= g.kernel;
 }
-
-bool gets_gradient(const at::Tensor &t) { return t.defined() && t.requires_grad() && at::GradMode::is_enabled(); }
 
 }  // namespace
 }  // namespace mp::packed
@@ -204,10 +197,10 @@ int mp_packed_layer_new(mp_tensor w, mp_tensor b, int64_t stride, int64_t paddin
     const bool has_steps = stride >= 1 && stride <= kMaxStep && padding >= 0 && padding <= kMaxStep;
     if (!has_steps || groups < 1 || weight.size(0) % groups != 0) return;
     const Geometry g{weight.size(1) * groups, weight.size(0), linear ? 1 : weight.size(2), stride, padding, groups};
-    if (!Convolution::supports(g, gets_gradient(weight)) || (linear && !g.is_pointwise())) return;
+    if (!Convolution::supports(g, mp::gets_gradient(weight)) || (linear && !g.is_pointwise())) return;
     Layer made = c10::make_intrusive<mp_packed_layer>(g, weight.detach().contiguous(format_for(linear)), bias.defined() ? bias.detach().contiguous() : bias);
-    if (gets_gradient(weight)) made->weight = weight;
-    if (gets_gradient(bias)) made->bias = bias;
+    if (mp::gets_gradient(weight)) made->weight = weight;
+    if (mp::gets_gradient(bias)) made->bias = bias;
     *layer = made.release();
   });
 }
@@ -222,17 +215,30 @@ int mp_packed_layer_apply(mp_packed_layer *layer, mp_tensor x, mp_tensor residua
     if (!accepts(*layer, input)) return;
     if (addend.defined() && !(mp::plain(addend) && addend.sizes() == output_sizes(*layer, input.sizes()))) return;
     const at::MemoryFormat format = format_for(layer->is_linear());
-    const bool has_backward = gets_gradient(input) || gets_gradient(addend) || layer->weight || layer->bias;
-    const ApplyLayer::Options options{Layer::reclaim_copy(layer), static_cast<Activation>(activation), has_backward};
-    const auto dense_addend = addend.defined() ? std::optional(addend.contiguous(format)) : std::nullopt;
-    *y = mp::handle(ApplyLayer::apply(input.contiguous(format), dense_addend, layer->weight, layer->bias, options));
+    const at::Tensor dense_addend = addend.defined() ? addend.contiguous(format) : addend;
+    *y = mp::handle(apply_layer(Layer::reclaim_copy(layer), input.contiguous(format), dense_addend, static_cast<Activation>(activation)));
+  });
+}
+
+int mp_max_pool(mp_tensor x, int64_t kernel, int64_t stride, int64_t padding, mp_tensor *y, char *err) {
+  using namespace mp::packed;
+  return mp::guard(err, [&] {
+    const at::Tensor &input = mp::tensor(x);
+    *y = nullptr;
+    if (!find_kernels() || !mp::plain_images(input) || input.suggest_memory_format() != kChannelsLast) return;
+    constexpr int64_t kMaxWindow = 16;  // so that a byte holds a position
+    const int64_t channels = input.size(1), height = input.size(2), width = input.size(3);
+    const bool has_window = kernel >= 1 && kernel <= kMaxWindow && stride >= 1 && stride <= kMaxWindow && padding >= 0 && padding <= kernel / 2;
+    if (!has_window || std::min(height, width) + 2 * padding < kernel) return;
+    const auto out_size = [&](int64_t size) { return (size + 2 * padding - kernel) / stride + 1; };
+    *y = mp::handle(max_pool(input, {input.size(0), height, width, channels, out_size(height), out_size(width), channels, kernel, stride, padding}));
   });
 }
 
 int mp_spatial_mean(mp_tensor x, mp_tensor *y, char *err) {
   return mp::guard(err, [&] {
     const bool has_kernel = mp_has_packed_layers() && mp::plain_images(mp::tensor(x));
-    *y = has_kernel ? mp::handle(mp::packed::SpatialMean::apply(mp::tensor(x))) : nullptr;
+    *y = has_kernel ? mp::handle(mp::packed::spatial_mean(mp::tensor(x))) : nullptr;
   });
 }
 
@@ -242,6 +248,6 @@ int mp_channel_gate(mp_tensor x, mp_tensor gate, mp_tensor *y, char *err) {
     *y = nullptr;
     if (!mp_has_packed_layers() || !mp::plain_images(maps) || !mp::plain(factors)) return;
     if (factors.sizes() != at::IntArrayRef{maps.size(0), maps.size(1), 1, 1}) return;
-    *y = mp::handle(mp::packed::ChannelGate::apply(maps, factors.contiguous()));
+    *y = mp::handle(mp::packed::channel_gate(maps, factors.contiguous()));
   });
 }

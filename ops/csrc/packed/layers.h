@@ -1,4 +1,4 @@
-// Packed convolutions and the layers of squeeze-and-excitation, for float32 on a CPU with AVX2; ../ops.h says how the boundary works.
+// Packed convolutions, max pooling and the layers of squeeze-and-excitation, for float32 on a CPU with AVX2; ../ops.h says how the boundary works.
 // A result is null where there is no kernel for the arguments.
 #pragma once
 
@@ -20,6 +20,9 @@ void mp_packed_layer_free(mp_packed_layer *layer);
 
 // y (new) = activation(layer(x) + residual), channels last for a convolution. residual may be null.
 int mp_packed_layer_apply(mp_packed_layer *layer, mp_tensor x, mp_tensor residual, int32_t activation, mp_tensor *y, char *err);
+
+// y (new) = max_pool2d of x [N C H W], with the same bits as libtorch's in both passes.
+int mp_max_pool(mp_tensor x, int64_t kernel, int64_t stride, int64_t padding, mp_tensor *y, char *err);
 
 // y (new) [N C 1 1] = the mean of each map of x [N C H W].
 int mp_spatial_mean(mp_tensor x, mp_tensor *y, char *err);

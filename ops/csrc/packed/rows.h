@@ -68,9 +68,14 @@ inline void sum_rows(const float *a, const float *b, int64_t rows, int64_t chann
   constexpr int64_t kBand = 16;
   for (int64_t first = 0; first < rows; first += kBand) {
     const int64_t begin = first * channels, end = std::min(rows, first + kBand) * channels;
+    int64_t upcoming = end;  // the processor does not prefetch for a walk down the columns
     for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
       Vector sum = broadcast(0);
-      for (int64_t at = begin; at < end; at += channels) sum = b ? fma(lanes.load(a + at), lanes.load(b + at), sum) : sum + lanes.load(a + at);
+      for (int64_t at = begin; at < end; at += channels, upcoming += kLanes) {
+        __builtin_prefetch(a + upcoming, 0, 2);
+        if (b) __builtin_prefetch(b + upcoming, 0, 2);
+        sum = b ? fma(lanes.load(a + at), lanes.load(b + at), sum) : sum + lanes.load(a + at);
+      }
       lanes.store(sums, first == 0 ? sum : sum + lanes.load(sums));
     });
   }

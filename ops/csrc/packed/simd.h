@@ -53,6 +53,23 @@ inline Vector zero_lanes(Vector v, LaneBits bits) {
 constexpr int64_t kLanes = sizeof(Vector) / sizeof(float);
 using Integers = uint32_t __attribute__((vector_size(sizeof(Vector))));
 
+// Converts between kLanes bytes and integers below 256.
+#ifdef __AVX512F__
+inline Integers load_bytes(const uint8_t *from) {
+  return reinterpret_cast<Integers>(_mm512_maskz_cvtepu8_epi32(0xffff, _mm_loadu_si128(reinterpret_cast<const __m128i *>(from))));
+}
+inline void store_bytes(uint8_t *to, Integers v) {
+  _mm_storeu_si128(reinterpret_cast<__m128i *>(to), _mm512_maskz_cvtepi32_epi8(0xffff, reinterpret_cast<__m512i>(v)));
+}
+#else
+inline Integers load_bytes(const uint8_t *from) { return reinterpret_cast<Integers>(_mm256_cvtepu8_epi32(_mm_loadu_si64(from))); }
+inline void store_bytes(uint8_t *to, Integers v) {
+  const auto all = reinterpret_cast<__m256i>(v);
+  const __m128i halves = _mm_packus_epi32(_mm256_castsi256_si128(all), _mm256_extracti128_si256(all, 1));
+  _mm_storeu_si64(to, _mm_packus_epi16(halves, halves));
+}
+#endif
+
 // sum = fma(a, b, sum), in place and in program order. With nearly all registers in use, g++ would otherwise move and spill sums.
 MP_ALWAYS_INLINE inline void add_product(Vector &sum, Vector a, Vector b) {
   Vector in_register = sum;

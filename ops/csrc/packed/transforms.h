@@ -11,6 +11,9 @@ namespace {
 
 using winograd::Four, winograd::Two;
 
+// The points are more streams than a processor prefetches by itself.
+constexpr int64_t kPointsAhead = 2 * kPanel;
+
 // Computes L v LT [kTo kTo] for v [kFrom kFrom], where apply(from, to) multiplies a vector by L.
 template <int kFrom, int kTo, class Read, class Apply, class Write>
 MP_ALWAYS_INLINE inline void transform_square(Read read, Apply apply, Write write) {
@@ -42,6 +45,12 @@ inline Corner find_corner(const Shape &s, int64_t tile, int64_t index) {
   return {index / across / down, index / across % down * tile, index % across * tile};
 }
 
+inline void advance_corner(const Shape &s, int64_t tile, Corner &c) {
+  c.column += tile;
+  if (c.column >= s.width) c.column = 0, c.row += tile;
+  if (c.row >= s.height) c.row = 0, c.image++;
+}
+
 template <class T>
 void transform_weights_as(const float *taps, int64_t count, Points to) {
   for (int64_t at = 0; at < count; at += kLanes) {
@@ -51,38 +60,49 @@ void transform_weights_as(const float *taps, int64_t count, Points to) {
   }
 }
 
-template <class T>
-void transform_input_as(const Shape &s, const float *x, const float *zeros, Range tiles, Points to) {
-  for (int64_t index = tiles.first; index < tiles.last; index++, to.data += s.in) {
-    const Corner corner = find_corner(s, T::kTile, index);
-    const float *pixels[T::kSide][T::kSide];
-    for (int i = 0; i < T::kSide; i++) {
-      for (int j = 0; j < T::kSide; j++) {
-        const int64_t row = corner.row + i - 1, column = corner.column + j - 1;
-        const bool inside = row >= 0 && row < s.height && column >= 0 && column < s.width;
-        pixels[i][j] = inside ? x + ((corner.image * s.height + row) * s.width + column) * s.in : zeros;
-      }
+// Transforms the pixels of each tile, with a border of 1 for an input and of 0 for the gradient of an output.
+template <class T, int kBorder>
+void transform_pixels(const Shape &s, const float *x, const float *zeros, Range tiles, Points to) {
+  constexpr int kSize = T::kTile + 2 * kBorder;
+  const int64_t channels = kBorder ? s.in : s.out;
+  Corner corner = find_corner(s, T::kTile, tiles.first);
+  for (int64_t index = tiles.first; index < tiles.last; index++, to.data += channels, advance_corner(s, T::kTile, corner)) {
+    const float *pixels[kSize][kSize];
+    for (int i = 0; i < kSize; i++) {
+      const int64_t row = corner.row + i - kBorder, left = corner.column - kBorder;
+      const uint64_t width = row >= 0 && row < s.height ? s.width : 0;
+      const float *const first = x + ((corner.image * s.height + row) * s.width + left) * channels;
+      MP_UNROLL_ALL
+      for (int j = 0; j < kSize; j++) pixels[i][j] = static_cast<uint64_t>(left + j) < width ? first + j * channels : zeros;
     }
-    for_each_vector(s.in, [&](auto lanes) MP_ALWAYS_INLINE {
-      transform_square<T::kSide, T::kSide>(
-          [&](int i, int j) MP_ALWAYS_INLINE { return lanes.load(pixels[i][j]); },
-          [](const Vector *v, Vector *result) MP_ALWAYS_INLINE { T::input(v, result); },
-          [&](int i, int j, Vector v) MP_ALWAYS_INLINE { lanes.store(to.data + (T::kSide * i + j) * to.step, v); });
+    for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+      float *point = to.data;
+      transform_square<kSize, T::kSide>([&](int i, int j) MP_ALWAYS_INLINE { return lanes.load(pixels[i][j]); },
+                                        [](const Vector *v, Vector *result) MP_ALWAYS_INLINE { kBorder ? T::input(v, result) : T::slope(v, result); },
+                                        [&](int, int, Vector v) MP_ALWAYS_INLINE {
+                                          asm("" : "+r"(point));  // or g++ keeps all addresses on the stack
+                                          __builtin_prefetch(point + lanes.at + kPointsAhead);
+                                          lanes.store(point, v), point += to.step;
+                                        });
     });
   }
 }
 
 template <class T>
 void transform_output_as(const Shape &s, Points from, const float *bias, Range tiles, const Output &out) {
-  for (int64_t index = tiles.first; index < tiles.last; index++, from.data += s.out) {
-    const Corner corner = find_corner(s, T::kTile, index);
+  Corner corner = find_corner(s, T::kTile, tiles.first);
+  for (int64_t index = tiles.first; index < tiles.last; index++, from.data += s.out, advance_corner(s, T::kTile, corner)) {
     const int64_t rows = std::min<int64_t>(T::kTile, s.height - corner.row), columns = std::min<int64_t>(T::kTile, s.width - corner.column);
     const int64_t pixel = (corner.image * s.height + corner.row) * s.width + corner.column;
     float *const y = out.y + pixel * s.out;
     for_each_vector(s.out, [&](auto lanes) MP_ALWAYS_INLINE {
       const Vector offset = bias ? lanes.load(bias) : broadcast(0);
-      transform_square<T::kSide, T::kTile>([&](int i, int j) MP_ALWAYS_INLINE { return lanes.load(from.data + (T::kSide * i + j) * from.step); },
-                                           [](const Vector *v, Vector *result) MP_ALWAYS_INLINE { T::output(v, result); },
+      const auto read = [&](int i, int j) MP_ALWAYS_INLINE {
+        const float *const point = from.data + (T::kSide * i + j) * from.step;
+        __builtin_prefetch(point + lanes.at + kPointsAhead);
+        return lanes.load(point);
+      };
+      transform_square<T::kSide, T::kTile>(read, [](const Vector *v, Vector *result) MP_ALWAYS_INLINE { T::output(v, result); },
                                            [&](int i, int j, Vector v) MP_ALWAYS_INLINE {
                                              if (i < rows && j < columns) lanes.store(y + (i * s.width + j) * s.out, v + offset);
                                            });
@@ -96,7 +116,11 @@ inline void transform_weights(int64_t tile, const float *taps, int64_t count, Po
 }
 
 inline void transform_input(int64_t tile, const Shape &s, const float *x, const float *zeros, Range tiles, Points to) {
-  (tile == 4 ? transform_input_as<Four> : transform_input_as<Two>)(s, x, zeros, tiles, to);
+  (tile == 4 ? transform_pixels<Four, 1> : transform_pixels<Two, 1>)(s, x, zeros, tiles, to);
+}
+
+inline void transform_gradient(int64_t tile, const Shape &s, const float *dy, const float *zeros, Range tiles, Points to) {
+  (tile == 4 ? transform_pixels<Four, 0> : transform_pixels<Two, 0>)(s, dy, zeros, tiles, to);
 }
 
 inline void transform_output(int64_t tile, const Shape &s, Points from, const float *bias, Range tiles, const Output &out) {
