@@ -3,6 +3,7 @@ package job
 import (
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Option is a row of the option table. It defines a flag, its MP_* variable and its key in job
@@ -55,12 +56,15 @@ const (
 	GroupDataset = "dataset"
 )
 
-// Options returns the option table, in the order of printed configurations. The rows are in
-// options_*.go.
-func Options() []Option {
+// optionTable is built once, because every start of mp reads it hundreds of times.
+var optionTable = sync.OnceValue(func() []Option {
 	return slices.Concat(runOptions(), datasetOptions(), lengthOptions(), updateOptions(), imageOptions(),
 		adversarialOptions(), methodOptions(), validationOptions(), machineOptions(), startOptions(), reportOptions())
-}
+})
+
+// Options returns the option table, in the order of printed configurations. The rows are in
+// options_*.go. The caller must not modify them.
+func Options() []Option { return slices.Clip(optionTable()) }
 
 // inGroup sets the Group of all rows and returns them.
 func inGroup(group string, rows []Option) []Option {

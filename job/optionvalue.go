@@ -52,10 +52,10 @@ func (o Option) Set(s *Spec, text string) error {
 		case "extra-data":
 			text = canonicalPaths(text)
 		}
-		if near := TimmName(text); o.Name == "model" && near != "" && !o.allows(text) {
-			return fmt.Errorf("model %q is not built in (did you mean --model %s, which is pretrained?)", text, near)
-		}
 		if !o.allows(text) {
+			if near := TimmName(text); o.Name == "model" && near != "" {
+				return fmt.Errorf("model %q is not built in (did you mean --model %s, which is pretrained?)", text, near)
+			}
 			return fmt.Errorf("%s %q: must be one of %s", o.Name, text, o.describeChoices())
 		}
 		if o.Name == "model" && text != s.Model { // the graph belongs to the previous model

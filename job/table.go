@@ -57,7 +57,7 @@ func (s Spec) Table(width int) string {
 // summary shows them too, unset optional ones, those that the line "input" covers, and unused attack options.
 func (s Spec) tableOptions() []Option {
 	hasInputLine := s.Input().Size != 0
-	return slices.DeleteFunc(Options(), func(o Option) bool {
+	return slices.DeleteFunc(slices.Clone(Options()), func(o Option) bool {
 		internal := o.Hidden && !o.Has(InSummary)
 		unset := o.Optional && o.IsZero(s)
 		inInputLine := hasInputLine && o.Has(InInputLine)
