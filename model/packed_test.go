@@ -131,15 +131,35 @@ func runPass(s *ops.Scope, m *model.Model, images torch.Tensor, train bool) pass
 	return p
 }
 
+func relativeL2Error(got, want []float32) float64 {
+	var difference, norm float64
+	for i, v := range want {
+		difference, norm = difference+math.Pow(float64(got[i]-v), 2), norm+math.Pow(float64(v), 2)
+	}
+	return math.Sqrt(difference / norm)
+}
+
 func (p pass) compare(t *testing.T, name string, want pass, tolerance float64) {
 	t.Helper()
 	for what, values := range want.values {
-		var difference, norm float64
-		for i, v := range p.values[what] {
-			difference, norm = difference+math.Pow(float64(v-values[i]), 2), norm+math.Pow(float64(values[i]), 2)
-		}
-		if d := math.Sqrt(difference / norm); !(d <= tolerance) {
+		if d := relativeL2Error(p.values[what], values); !(d <= tolerance) {
 			t.Errorf("%s: relative error %.1e in the %s", name, d, what)
+		}
+	}
+}
+
+// compareByImage compares passes in evaluation mode. Rounding may move a ReLU across its kink, depending on the processor, which
+// changes that image's gradient by about a percent. So only the median image must agree closely.
+func (p pass) compareByImage(t *testing.T, name string, want pass, images int) {
+	t.Helper()
+	const rounding, kink = 1e-4, 5e-2
+	for what, worst := range map[string]float64{"logits": rounding, "image gradient": kink} {
+		size, byImage := len(want.values[what])/images, make([]float64, images)
+		for i := range byImage {
+			byImage[i] = relativeL2Error(p.values[what][i*size:][:size], want.values[what][i*size:][:size])
+		}
+		if slices.Sort(byImage); !(byImage[images/2] <= rounding && slices.Max(byImage) <= worst) {
+			t.Errorf("%s: relative errors %.1e in the %s", name, byImage, what)
 		}
 	}
 }
@@ -269,9 +289,10 @@ func TestPackedNetworksMatchPlainOnes(t *testing.T) {
 		for _, arch := range []string{"scenenet", "smallnet", "resnet20", "dm-wrn-10-1-silu"} {
 			plain, packed := newRandomModel(t, s, arch, model.Options{}), newRandomModel(t, s, arch, model.Options{PackedLayers: true})
 			for _, size := range []int64{32, 20} {
-				x := randomImages(s, 2, 3, size)
+				const images = 7
+				x := randomImages(s, images, 3, size)
 				got := runPass(s, packed, x, false)
-				got.compare(t, arch, runPass(s, plain, x, false), 1e-3)
+				got.compareByImage(t, arch, runPass(s, plain, x, false), images)
 				if got.calls["conv2d"]+got.calls["mp::winograd"]+got.calls["mp::fused_norm"] > 0 {
 					t.Errorf("%s: some layers are not packed: %v", arch, got.calls)
 				}
