@@ -128,18 +128,11 @@ func trainWithStderr(t *testing.T, data string, settings []string, args ...strin
 func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 	data, log := generateDataset(t), filepath.Join(t.TempDir(), "log")
 	one := train(t, data, []string{"PRETEND_LOG=" + log}, "--gpus", "0")
-	staged, shared := []string{"PRETEND_GPUS=2", "PRETEND_FREE=1000"}, ""
-	for range 3 { // retry: on a busy machine, rebalancing can make all of these few steps differ
-		shared = filepath.Join(t.TempDir(), "log")
-		two := train(t, data, append(slices.Clone(staged), "PRETEND_LOG="+shared), "--gpus", "all", "--allreduce", "ring")
-		if two.SHA256 != one.SHA256 || two.OptimizerSHA256 != one.OptimizerSHA256 {
-			t.Errorf("weights of one GPU are %s, of two %s", one.SHA256, two.SHA256)
-		}
-		if events, err := ReadLog(shared); err == nil && len(events) > 0 {
-			if _, err := SteadyStep(events, events[len(events)-1].Process); err == nil {
-				break
-			}
-		}
+	staged, shared := []string{"PRETEND_GPUS=2", "PRETEND_FREE=1000"}, filepath.Join(t.TempDir(), "log")
+	// Shards are rebalanced only after five times --fail-after. On a busy machine, that could make all of these few steps differ.
+	two := train(t, data, append(slices.Clone(staged), "PRETEND_LOG="+shared), "--gpus", "all", "--allreduce", "ring", "--fail-after", "30s")
+	if two.SHA256 != one.SHA256 || two.OptimizerSHA256 != one.OptimizerSHA256 {
+		t.Errorf("weights of one GPU are %s, of two %s", one.SHA256, two.SHA256)
 	}
 	killed := filepath.Join(t.TempDir(), "log")
 	checked := false // the check at start ends with the fused layers, so the next images are a step's
