@@ -39,8 +39,20 @@ check() {
 	$tidy --quiet --config-file .clang-tidy --exclude-header-filter "(^|/)($exempt)\$" "${overlay[@]}" "$file" -- "${language[@]}" "${flags[@]}"
 }
 
-status=0 running=0
+# Parsing ATen takes most of the time, so the files that the Makefile compiles as one unit are checked as one. The analyzer treats
+# sources that a file of this name includes as main files.
+unit=$work/UnifiedSource.cc files=()
 for file in "$@"; do
+	if grep -qsF "/$file\"" build/obj/ops/together.cc; then
+		echo "#include \"$PWD/$file\"  // NOLINT(bugprone-suspicious-include)" >>"$unit"
+	else
+		files+=("$file")
+	fi
+done
+if [ -e "$unit" ]; then files=("$unit" "${files[@]}"); fi
+
+status=0 running=0
+for file in "${files[@]}"; do
 	if [ $running -ge "$(nproc)" ]; then
 		wait -n || status=1
 		running=$((running - 1))
