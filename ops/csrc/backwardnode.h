@@ -1,5 +1,5 @@
 // An autograd node whose backward pass is a closure. Unlike torch::autograd::Function it does not copy the incoming gradient's
-// handle, so the closure can find out whether it may overwrite that gradient. It also compiles much faster.
+// handle, so the closure can find out whether it may overwrite that gradient.
 #pragma once
 
 #include <ATen/ops/empty.h>
@@ -17,7 +17,7 @@ namespace mp {
 inline bool gets_gradient(const at::Tensor &t) { return t.defined() && t.requires_grad() && at::GradMode::is_enabled(); }
 
 // Returns the destination of an elementwise function of a gradient that is dense in format: the gradient itself if nothing else refers
-// to it, which saves a third of the memory traffic. Autograd's engine accumulates in place under the same condition.
+// to it, which reduces memory traffic. Autograd's engine accumulates in place under the same condition.
 inline at::Tensor reuse_or_allocate(const at::Tensor &gradient, at::MemoryFormat format) {
   const bool is_private = gradient.use_count() == 1 && gradient.storage().use_count() == 1;
   // Dimensions of size 1 may have any stride, from which libtorch would infer another format and choose other kernels.

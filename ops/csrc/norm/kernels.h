@@ -40,7 +40,7 @@ struct Kernels {
 
   // g = the gradient before the activation. saved is y for Tail::residual_relu, and x for Tail::silu. g may be dy.
   void (*activation_gradient)(Block, Tail, Channels, const float *saved, const float *dy, float *g);
-  // sums [2 C] = those of g, and of g (x - mean). With Tail::relu, this kernel and the last take dy for g.
+  // sums [2 C] = those of g, and of g (x - mean). With Tail::relu, this kernel and input_gradient take dy for g.
   void (*sum_gradients)(Block, Tail, Channels, const float *x, const float *g, float *sums);
   // Adds such sums of the channels first to last to sums and products [C].
   void (*combine_gradients)(const Partials &, int64_t first, int64_t last, double *sums, double *products);

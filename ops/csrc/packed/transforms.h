@@ -11,7 +11,7 @@ namespace {
 
 using winograd::Four, winograd::Two;
 
-// The points are more streams than a processor prefetches by itself.
+// Prefetch distance. Each Winograd point is a memory stream, and hardware prefetchers track too few.
 constexpr int64_t kPointsAhead = 2 * kPanel;
 
 // Computes L v LT [kTo kTo] for v [kFrom kFrom], where apply(from, to) multiplies a vector by L.
