@@ -176,7 +176,7 @@ func TestCertificateRoleLimitsRPCs(t *testing.T) {
 		trust.Coordinator: "Submit Steer Jobs GetFile Backup Revoke Session PutFile",
 	}
 	for role, allowed := range allowedRPCs {
-		conn, err := client.Connect(client.ClientConfig{Dial: c.dial(role)}, address)
+		conn, err := client.Connect(client.ClientConfig{Dial: c.dial(role), FailAfter: time.Minute}, address)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -34,7 +34,8 @@ import (
 // error messages.
 type clientConn struct {
 	*grpc.ClientConn
-	probeInterval time.Duration // how long a call may run before health checks start
+	probeInterval  adaptiveTimeout // how long a call may run before health checks start
+	connectTimeout adaptiveTimeout // until the server's first frame
 
 	mu         sync.Mutex
 	conn       net.Conn // most recent transport connection
@@ -45,28 +46,23 @@ type clientConn struct {
 
 // newClientConn creates a connection to address. It dials on first use.
 func newClientConn(cfg ClientConfig, address string) (*clientConn, error) {
-	c := &clientConn{probeInterval: cfg.FailAfter}
+	c := &clientConn{
+		probeInterval:  adaptiveTimeout{initial: cfg.FailAfter},
+		connectTimeout: adaptiveTimeout{initial: max(cfg.FailAfter, time.Second)},
+	}
 	conn, err := grpc.NewClient("passthrough:///"+address,
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // cfg.Dial handles TLS
 		grpc.WithContextDialer(func(ctx context.Context, a string) (net.Conn, error) {
-			conn, err := cfg.Dial(ctx, a)
-			if err != nil {
-				c.recordDialError(err)
-				return nil, err
-			}
-			c.mu.Lock()
-			c.conn = conn
-			c.mu.Unlock()
-			return &sniffingConn{Conn: conn, owner: c}, nil
+			return c.dial(ctx, cfg.Dial, a)
 		}),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: minBackoff, Multiplier: 1.5, MaxDelay: maxBackoff},
-			MinConnectTimeout: max(cfg.FailAfter, time.Second),
+			MinConnectTimeout: c.connectTimeout.limit(), // dial sets the actual deadline
 		}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(mppb.MaxMessageBytes), grpc.MaxCallSendMsgSize(mppb.MaxMessageBytes)),
 		grpc.WithInitialWindowSize(mppb.WindowBytes), grpc.WithInitialConnWindowSize(mppb.WindowBytes),
 		grpc.WithChainUnaryInterceptor(c.unaryInterceptor),
-		grpc.WithChainStreamInterceptor(sessionTimeoutInterceptor(cfg.FailAfter), c.streamInterceptor),
+		grpc.WithChainStreamInterceptor(c.sessionTimeoutInterceptor(cfg.FailAfter), c.streamInterceptor),
 		grpc.WithDisableServiceConfig(),
 	)
 	if err != nil {
@@ -74,6 +70,36 @@ func newClientConn(cfg ClientConfig, address string) (*clientConn, error) {
 	}
 	c.ClientConn = conn
 	return c, nil
+}
+
+// dial opens a transport connection, with a read deadline that the server's first frame clears.
+func (c *clientConn) dial(ctx context.Context, dial trust.Dialer, address string) (net.Conn, error) {
+	deadline := time.Now().Add(c.connectTimeout.get())
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	conn, err := dial(ctx, address)
+	if err != nil {
+		c.recordDialError(err)
+		c.extendAfterSlowHandshake(err)
+		return nil, err
+	}
+	conn.SetReadDeadline(deadline)
+	c.mu.Lock()
+	c.conn = conn
+	c.mu.Unlock()
+	return &sniffingConn{Conn: conn, owner: c}, nil
+}
+
+// extendAfterSlowHandshake gives the next connection more time if err is a timeout after TCP had connected.
+// An unreachable host keeps the short timeout, so that its return is noticed quickly.
+func (c *clientConn) extendAfterSlowHandshake(err error) {
+	op, ok := errors.AsType[*net.OpError](err)
+	isUnreachable := ok && op.Op == "dial"
+	netErr, ok := errors.AsType[net.Error](err)
+	timedOut := ok && netErr.Timeout()
+	if timedOut && !isUnreachable {
+		c.connectTimeout.double()
+	}
 }
 
 // resetBackoff reconnects immediately if gRPC is waiting between connection attempts.
@@ -161,6 +187,8 @@ func (f *sniffingConn) Read(p []byte) (int, error) {
 		f.done, o.foreignErr = true, describeProtocol(f.prefix)
 	case len(f.prefix) >= frameHeaderSize:
 		f.done, o.foreignErr, o.dialErr, o.responded = true, "", "", true
+		f.SetReadDeadline(time.Time{})
+		o.connectTimeout.set(0)
 	case err != nil && len(f.prefix) == 0 && strings.HasPrefix(err.Error(), "remote error: tls:"):
 		o.dialErr = "it rejected this process's certificate (" + err.Error() + "); see the coordinator's log"
 		if secure, ok := f.Conn.(*tls.Conn); ok {
@@ -170,6 +198,7 @@ func (f *sniffingConn) Read(p []byte) (int, error) {
 		}
 	case err != nil && len(f.prefix) == 0:
 		o.dialErr = "it accepts connections but does not respond"
+		o.extendAfterSlowHandshake(err)
 	}
 	return n, err
 }
@@ -190,7 +219,7 @@ func describeProtocol(prefix []byte) string {
 // sessionTimeoutInterceptor makes Recv on a Session stream (a worker's stream to the leader) fail
 // with UNAVAILABLE when the coordinator's heartbeats stop. It also filters the heartbeats out of
 // the stream.
-func sessionTimeoutInterceptor(timeout time.Duration) grpc.StreamClientInterceptor {
+func (c *clientConn) sessionTimeoutInterceptor(timeout time.Duration) grpc.StreamClientInterceptor {
 	return func(
 		ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn, method string, streamer grpc.Streamer, opts ...grpc.CallOption,
 	) (grpc.ClientStream, error) {
@@ -203,7 +232,7 @@ func sessionTimeoutInterceptor(timeout time.Duration) grpc.StreamClientIntercept
 			cancel()
 			return nil, err
 		}
-		session := &sessionStream{ClientStream: s, cancel: cancel}
+		session := &sessionStream{ClientStream: s, owner: c, cancel: cancel}
 		session.timeout.Store(int64(3 * timeout)) // The leader may still be writing its raft log when a worker sends Hello.
 		return session, nil
 	}
@@ -212,6 +241,7 @@ func sessionTimeoutInterceptor(timeout time.Duration) grpc.StreamClientIntercept
 // sessionStream is a Session stream with a heartbeat timeout.
 type sessionStream struct {
 	grpc.ClientStream
+	owner   *clientConn
 	cancel  context.CancelFunc
 	timeout atomic.Int64 // nanoseconds
 }
@@ -244,7 +274,9 @@ func (session *sessionStream) RecvMsg(m any) error {
 		case message.GetMessage() == nil: // an empty message is a heartbeat
 			continue
 		case message.GetWelcome().GetFailAfterMs() > 0:
-			session.timeout.Store(int64(time.Duration(message.GetWelcome().FailAfterMs) * time.Millisecond))
+			failAfter := time.Duration(message.GetWelcome().FailAfterMs) * time.Millisecond
+			session.timeout.Store(int64(failAfter))
+			session.owner.probeInterval.set(failAfter) // a failed health check also closes the session
 		}
 		return nil
 	}

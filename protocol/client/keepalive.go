@@ -40,6 +40,25 @@ func Listen(address string, interval time.Duration) (net.Listener, error) {
 	return config.Listen(context.Background(), "tcp", address)
 }
 
+// adaptiveTimeout is a timeout that can grow, so that retries on a slow link or machine succeed.
+// It is safe for concurrent use.
+type adaptiveTimeout struct {
+	initial time.Duration // also the minimum
+	current atomic.Int64  // nanoseconds
+}
+
+func (t *adaptiveTimeout) get() time.Duration { return max(t.initial, time.Duration(t.current.Load())) }
+
+func (t *adaptiveTimeout) set(d time.Duration) { t.current.Store(int64(d)) }
+
+func (t *adaptiveTimeout) limit() time.Duration { return 8 * t.initial }
+
+func (t *adaptiveTimeout) double() {
+	if d := t.get(); d < t.limit() {
+		t.set(min(2*d, t.limit()))
+	}
+}
+
 // afterFuncWithGrace runs f after d plus a grace period of d/4, using two consecutive timeouts.
 // When a suspended process resumes, the first has expired, and the second gives it time to read
 // pending data.
@@ -105,15 +124,16 @@ func (s *timeoutStream) runWithTimeout(what string, f func() error) error {
 // calls fail with UNAVAILABLE. The caller must call stop when the call finishes.
 func (c *clientConn) startHealthChecks(ctx context.Context) (stop func()) {
 	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx)) // keeps the call's metadata
-	timer := time.AfterFunc(c.probeInterval, func() {
-		ticker := time.NewTicker(c.probeInterval)
+	interval := c.probeInterval.get()
+	timer := time.AfterFunc(interval, func() {
+		ticker := time.NewTicker(interval)
 		defer ticker.Stop()
 		for ctx.Err() == nil {
-			probeCtx, cancelProbe := context.WithTimeout(ctx, c.probeInterval*3/2)
+			probeCtx, cancelProbe := context.WithTimeout(ctx, interval*3/2)
 			_, err := healthpb.NewHealthClient(c.ClientConn).Check(probeCtx, &healthpb.HealthCheckRequest{})
 			cancelProbe()
 			if ctx.Err() == nil && status.Code(err) == codes.DeadlineExceeded { // any other status shows that the server is alive
-				c.closeTransport(fmt.Sprintf("heartbeat timeout: no response for %s", c.probeInterval*5/2))
+				c.closeTransport(fmt.Sprintf("heartbeat timeout: no response for %s", interval*5/2))
 			}
 			select {
 			case <-ctx.Done():
@@ -127,11 +147,12 @@ func (c *clientConn) startHealthChecks(ctx context.Context) (stop func()) {
 	}
 }
 
-// closeTransport closes the current transport connection, if any, and records the reason.
+// closeTransport closes the current transport connection, if any, after a failed health check.
 func (c *clientConn) closeTransport(reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.conn != nil {
+		c.probeInterval.double() // on a slow link, the check waits behind the call's own data
 		c.conn.Close()
 		c.conn, c.dialErr = nil, reason
 	}

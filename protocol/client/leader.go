@@ -51,7 +51,7 @@ type ClientConfig struct {
 	Addresses []string
 	// Token is the cluster secret. It may be empty.
 	Token string
-	// FailAfter is the connection timeout. It is also the basis of the heartbeat timeout of a worker's stream
+	// FailAfter is the initial connection timeout. It is also the basis of the heartbeat timeout of a worker's stream
 	// until the coordinator sets one. Zero means one second.
 	FailAfter time.Duration
 	// Dial opens connections, including the TLS handshake if any. Nil means plain TCP, which without a
