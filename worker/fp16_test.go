@@ -7,8 +7,6 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/klauspost/cpuid/v2"
-
 	"mp/checkpoint"
 	"mp/job"
 	"mp/model/optim"
@@ -19,6 +17,7 @@ import (
 func fp16Job(t *testing.T, model string) job.Spec {
 	s := testjob.Short(t, model, 2)
 	s.Precision, s.ImageSize, s.EMA, s.PrintFreq = job.FP16, "32", .9, 1000
+	s.Epochs, s.BatchSize = 1, 4                                          // with 8 images, it depends on the CPU whether any update overflows
 	s.Antialias = false                                                   // smoother images do not overflow
 	s.Optimizer, s.LR, s.Momentum, s.Nesterov = job.AdamW, .001, 0, false // AdamW depends on the step count
 	return s
@@ -77,9 +76,6 @@ func TestFP16SkipsTheSameStepsOnAnyWorkersAndThroughResume(t *testing.T) {
 				t.Errorf("resumed: weights %s, %v; want %s", got.SHA256, err, w.SHA256)
 			}
 			skipped, steps := readCounter(t, dir, "scaler.skipped"), readCounter(t, dir, "step")
-			if skipped == 0 && cpuid.CPU.Has(cpuid.AVX512FP16) {
-				t.Skip("the weights agree, but no step overflows with this CPU's fp16 kernels")
-			}
 			if scale := readCounter(t, dir, "scaler.log2_scale"); skipped == 0 || steps == 0 || scale != 16-skipped {
 				t.Errorf("%d updates skipped, %d applied, scale 2^%d: want some of each, and the scale halved for each skip", skipped, steps, scale)
 			}
@@ -90,7 +86,7 @@ func TestFP16SkipsTheSameStepsOnAnyWorkersAndThroughResume(t *testing.T) {
 func TestCollapsedLossScaleFailsRun(t *testing.T) {
 	t.Parallel()
 	s := fp16Job(t, job.ModelSimpleNet)
-	s.LR, s.Warmup, s.Epochs, s.BatchSize = 1000, 0, 1, 2
+	s.LR, s.Warmup, s.BatchSize = 1000, 0, 2
 	if _, err := runJob(t, s, t.TempDir(), testjob.Images(t), 0); !errors.Is(err, optim.ErrScaleCollapsed) || !errors.Is(err, ErrDiverged) {
 		t.Errorf("got %v, want a collapsed loss scale", err)
 	}

@@ -294,17 +294,20 @@ func (c *testCluster) minUpdate(members []*testWorker) uint64 {
 	return out
 }
 
-// await blocks until condition is true, and fails the test after two minutes.
+// awaitTimeout detects a hang. A busy CPU that emulates fp16 needs minutes for a short job.
+const awaitTimeout = 10 * time.Minute
+
+// await blocks until condition is true, and fails the test after awaitTimeout.
 func (c *testCluster) await(what string, condition func() bool) {
 	c.t.Helper()
-	late := time.AfterFunc(2*time.Minute, func() {
+	deadline := time.Now().Add(awaitTimeout)
+	late := time.AfterFunc(awaitTimeout, func() {
 		c.mu.Lock()
 		c.manual = true
 		c.changed.Broadcast()
 		c.mu.Unlock()
 	})
 	defer late.Stop()
-	deadline := time.Now().Add(2 * time.Minute)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for !condition() {
