@@ -20,7 +20,7 @@ import (
 func TestVerifyDetectsModifiedRun(t *testing.T) {
 	t.Parallel()
 	args, runs := cmdtest.TrainArgs(t, 48)
-	code, stdout, stderr := cmdtest.Run(append(args, "--workers", "2")...)
+	code, stdout, stderr := cmdtest.Run(append(args, "--workers", "2", "--threads", "1")...)
 	if code != localcluster.ExitDone {
 		t.Fatal(stderr)
 	}
@@ -29,7 +29,7 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	run := result.Directory
-	verify := func(dir string, args ...string) (int, report.VerifyResult, string) {
+	verify := func(t *testing.T, dir string, args ...string) (int, report.VerifyResult, string) {
 		t.Helper()
 		code, stdout, stderr := cmdtest.Run(append([]string{"verify", dir, "--json", "--workers", "1"}, args...)...)
 		var v report.VerifyResult
@@ -40,7 +40,7 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 		}
 		return code, v, stderr
 	}
-	code, v, stderr := verify(run, "--all")
+	code, v, stderr := verify(t, run, "--all")
 	if code != localcluster.ExitDone || !v.Passed || v.Updates != 12 || v.Recorded != 12 || len(v.Checks) < 3 {
 		t.Fatalf("mp verify exited with %d and %+v:\n%s", code, v, stderr)
 	}
@@ -84,17 +84,19 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 		"missing last epoch": {change("end", metrics.MetricsFile, `.*"epoch":2,.*\n`, ""), nil, "the metrics of epoch 2 are missing"},
 		"other images":       {run, []string{"--data", others}, "dataset mismatch: the run was trained on different images"},
 	} {
-		code, v, stderr := verify(c.dir, c.args...)
-		var all []string
-		for _, check := range v.Checks {
-			all = append(all, check.Problems...)
-		}
-		if code != localcluster.ExitFailed || v.Passed || !strings.Contains(strings.Join(all, "; "), c.want) {
-			t.Errorf("%s: mp verify exited with %d and %+v, want %q:\n%s", name, code, v, c.want, stderr)
-		}
+		t.Run(name, func(t *testing.T) {
+			code, v, stderr := verify(t, c.dir, c.args...)
+			var all []string
+			for _, check := range v.Checks {
+				all = append(all, check.Problems...)
+			}
+			if code != localcluster.ExitFailed || v.Passed || !strings.Contains(strings.Join(all, "; "), c.want) {
+				t.Errorf("mp verify exited with %d and %+v, want %q:\n%s", code, v, c.want, stderr)
+			}
+		})
 	}
 	elsewhere := change("elsewhere", metrics.EventsFile, `"arithmetic":"[^"]*"`, `"arithmetic":"a CPU with ALTIVEC"`)
-	if code, _, stderr := verify(elsewhere); code != localcluster.ExitBadInput || !strings.Contains(stderr, "computed on a CPU with ALTIVEC") {
+	if code, _, stderr := verify(t, elsewhere); code != localcluster.ExitBadInput || !strings.Contains(stderr, "computed on a CPU with ALTIVEC") {
 		t.Errorf("a run from another CPU type exited with %d: %s", code, stderr)
 	}
 }
