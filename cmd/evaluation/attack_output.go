@@ -5,6 +5,7 @@ import (
 	"math"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"mp/cmd/cli"
@@ -21,9 +22,7 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 	byModel := slices.Collect(slices.Chunk(result.Rows, len(result.Rows)/len(o.Checkpoints)))
 	if len(byModel[0]) > 1 {
 		for _, rows := range byModel {
-			r := findStrongest(rows)
-			fmt.Fprintf(e.Human(), "Robust top-1%s: %.1f %% under %s (%s, eps %s), the strongest attack below. Clean: %.1f %%.\n",
-				formatModel(r), r.Top1, r.Attack, r.NormText(), adversarial.EpsText(r.Eps), r.Clean1)
+			fmt.Fprintln(e.Human(), formatRobustAccuracy(findStrongest(rows), result.WorstCases))
 		}
 		fmt.Fprintln(e.Human())
 	}
@@ -59,6 +58,19 @@ func printAttack(e *cli.Env, result *adversarial.Result, o adversarial.Config) e
 		}
 	}
 	return printAttackCurve(e, result.Curve, o.Curve)
+}
+
+// formatRobustAccuracy summarizes the attacks with the threat model of the strongest.
+func formatRobustAccuracy(strongest adversarial.Row, worstCases []adversarial.WorstCase) string {
+	top1, attacks, method := strongest.Top1, strongest.Attack, "the strongest attack below"
+	for _, w := range worstCases {
+		if w.Includes(strongest) {
+			top1, attacks = w.Top1, strings.Join(w.Attacks, " + ")
+			method = fmt.Sprintf("the worst case per image; standard error %.1f", w.StandardError)
+		}
+	}
+	return fmt.Sprintf("Robust top-1%s: %.1f %% under %s (%s, eps %s), %s. Clean: %.1f %%.",
+		formatModel(strongest), top1, attacks, strongest.NormText(), adversarial.EpsText(strongest.Eps), method, strongest.Clean1)
 }
 
 // findStrongest returns the row of lowest robust accuracy; of equal ones, the last.

@@ -205,6 +205,20 @@ func TestErrorAnalysis(t *testing.T) {
 		}
 	})
 
+	t.Run("attack leads with the worst case per image", func(t *testing.T) {
+		out := filepath.Join(dir, "combined")
+		_, stdout, _ := cmdtest.Run("attack", photos, "--threads", "1", "--checkpoint", run, "--attack", "fgsm,pgd", "--steps", "2", "--images", "9", "--out", out)
+		wrong := map[string]bool{}
+		for _, line := range readCSV(t, filepath.Join(out, "images.csv"))[1:] {
+			if image, class, before, after := line[4], line[5], line[6], line[7]; before != class || after != class {
+				wrong[image] = true
+			}
+		}
+		if want := fmt.Sprintf("Robust top-1: %.1f %% under fgsm + pgd", 100*float64(9-len(wrong))/9); !strings.HasPrefix(stdout, want) {
+			t.Errorf("want %q:\n%s", want, stdout)
+		}
+	})
+
 	t.Run("Python agrees with scikit-learn and takes Pillow images", func(t *testing.T) {
 		python, bin := testutil.PeerPython(t), t.TempDir()
 		self, err := os.Executable()

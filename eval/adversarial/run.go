@@ -21,6 +21,8 @@ type Result struct {
 	Rows  []Row       `json:"rows"`
 	Curve []Row       `json:"curve,omitempty"`
 	Cards []ModelCard `json:"model_cards,omitempty"` // of AutoAttack's rows
+
+	WorstCases []WorstCase `json:"worst_cases,omitempty"`
 }
 
 // Run attacks each network and writes the outputs that c specifies. If c.Out or c.Save is set, an
@@ -75,7 +77,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 			return nil, err
 		}
 		all.Rows, all.Curve = append(all.Rows, result.Rows...), append(all.Curve, result.Curve...)
-		all.Cards = append(all.Cards, result.Cards...)
+		all.Cards, all.WorstCases = append(all.Cards, result.Cards...), append(all.WorstCases, result.WorstCases...)
 	}
 	for _, ev := range runs { // only now, so that a resumed attack skips the finished networks
 		ev.journal.remove()
@@ -280,7 +282,7 @@ func (ev *evaluation) wrapPartError(part int, err error) error {
 }
 
 // buildResult summarises each plan's outcome as a row or a curve point, and adds AutoAttack's model
-// cards.
+// cards and the worst cases.
 func (ev *evaluation) buildResult() *Result {
 	result := &Result{}
 	for i, p := range ev.plans {
@@ -293,6 +295,7 @@ func (ev *evaluation) buildResult() *Result {
 			result.Cards = append(result.Cards, ev.modelCard(row))
 		}
 	}
+	result.WorstCases = combineAttacks(result.Rows, ev.outcomes)
 	if ev.comparesWithCourse {
 		result.Rows[0].warnIfWeaker(result.Rows[1])
 	}

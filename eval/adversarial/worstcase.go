@@ -1,0 +1,65 @@
+package adversarial
+
+import (
+	"math"
+	"slices"
+)
+
+// WorstCase is the accuracy of one network under several attacks with the same threat model.
+// As in AutoAttack, an image counts only if it is classified correctly before and after each attack.
+type WorstCase struct {
+	Attacks       []string `json:"attacks"`
+	Norm          string   `json:"norm"`
+	Unit          string   `json:"unit"`
+	Eps           float64  `json:"eps"`
+	Images        int      `json:"images"`
+	Top1          float64  `json:"top1"`                 // per cent
+	StandardError float64  `json:"standard_error"`       // of Top1, binomial
+	Checkpoint    string   `json:"checkpoint,omitempty"` // if there are several
+}
+
+// Includes reports whether r has the network and the threat model of w.
+func (w WorstCase) Includes(r Row) bool {
+	return r.Checkpoint == w.Checkpoint && r.Norm == w.Norm && r.Unit == w.Unit && r.Eps == w.Eps
+}
+
+// combineAttacks returns a WorstCase for each threat model that several rows share.
+// outcomes[i] belongs to rows[i].
+func combineAttacks(rows []Row, outcomes []*outcome) (all []WorstCase) {
+	// Each attack draws other noise, so a union of their errors would also count those of chance.
+	if slices.ContainsFunc(rows, Row.hasRandomPredictions) {
+		return nil
+	}
+	for i, first := range rows {
+		w := WorstCase{Norm: first.Norm, Unit: first.Unit, Eps: first.Eps, Images: first.Images, Checkpoint: first.Checkpoint}
+		if slices.ContainsFunc(rows[:i], w.Includes) {
+			continue
+		}
+		var combined []*outcome
+		for k, r := range rows {
+			if w.Includes(r) {
+				w.Attacks, combined = append(w.Attacks, r.Attack), append(combined, outcomes[k])
+			}
+		}
+		if len(combined) > 1 {
+			w.Top1 = 100 * float64(countRobustImages(combined)) / float64(w.Images)
+			w.StandardError = math.Sqrt(w.Top1 * (100 - w.Top1) / float64(w.Images))
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+func (r Row) hasRandomPredictions() bool {
+	return r.Diagnostics.Randomised || r.Settings.Smoothing != nil
+}
+
+func countRobustImages(outcomes []*outcome) (n int) {
+	for i, label := range outcomes[0].labels {
+		isWrong := func(o *outcome) bool { return o.Clean[i][0] != int(label) || o.Attacked[i][0] != int(label) }
+		if !slices.ContainsFunc(outcomes, isWrong) {
+			n++
+		}
+	}
+	return n
+}
