@@ -79,7 +79,7 @@ func TestReportCountsResults(t *testing.T) {
 	if row := r.Drills[0].row(); row[2] != "passed" || row[3] != cli.FormatDuration(50*time.Millisecond) || row[7] != "same" {
 		t.Errorf("row %q", row)
 	}
-	if row := r.Drills[1].row(); row[2] != "FAILED" || row[7] != "DIFFERENT" {
+	if row := r.Drills[1].row(); row[2] != "FAILED" || row[7] != "-" {
 		t.Errorf("row %q", row)
 	}
 	if row := r.Drills[2].row(); row[2] != "skipped" || row[7] != "-" {
@@ -87,5 +87,14 @@ func TestReportCountsResults(t *testing.T) {
 	}
 	if err := r.Write(t.TempDir()); err == nil {
 		t.Error("writing to a directory succeeded, want an error")
+	}
+}
+
+func TestOnlyComparedWeightsAreReportedAsDifferent(t *testing.T) {
+	const weightsColumn = 7
+	for want, result := range map[string]drillResult{"-": {}, "DIFFERENT": {Steps: 520}, "same": {Steps: 520, BitIdentical: true}} {
+		if got := result.row()[weightsColumn]; got != want {
+			t.Errorf("%+v: got %q, want %q", result, got, want)
+		}
 	}
 }

@@ -153,6 +153,9 @@ func (v drillResult) row() []string {
 	if v.Recover > 0 {
 		row[4] = cli.FormatDuration(seconds(v.Recover))
 	}
+	if v.Steps == 0 { // the drill stopped before it compared the results
+		return row
+	}
 	row[5], row[6], row[7] = cli.Thousands(v.Steps), fmt.Sprintf("%d, %d", v.Lost, v.Repeated), "DIFFERENT"
 	if v.BitIdentical {
 		row[7] = "same"
