@@ -178,7 +178,7 @@ func (b *builder) addComparison(x, y *Run) {
 // errors.
 func (b *builder) describeGap(x, y *Run, vx, vy *metrics.Validation) Paragraph {
 	gap := vx.Top1 - vy.Top1
-	margin := 2 * math.Hypot(standardError(vx.Top1, vx.Images), standardError(vy.Top1, vy.Images))
+	margin := 2 * math.Hypot(StandardError(vx.Top1, vx.Images), StandardError(vy.Top1, vy.Images))
 	text := fmt.Sprintf("%s reaches %s %% and %s %s %%, a difference of %s points.",
 		x.Name, formatPercent(vx.Top1), y.Name, formatPercent(vy.Top1), formatSigned(gap, 2))
 	if math.Abs(gap) < margin {

@@ -126,7 +126,7 @@ func (b *builder) findings(r *Run) [][]Span {
 	}
 	text := fmt.Sprintf("%s: %s on %s after epoch %d of %d",
 		r.Name, describeAccuracy(v.Top1, v.Top5, r.showsTop5()), formatCount(v.Images, "validation image"), v.Epoch, v.Epochs)
-	text += fmt.Sprintf(" (± %s, one standard error).", formatFloat(standardError(v.Top1, v.Images), 2))
+	text += fmt.Sprintf(" (± %s, one standard error).", formatFloat(StandardError(v.Top1, v.Images), 2))
 	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
 		text += fmt.Sprintf(" The run has completed %d of %d epochs.", last.Epoch, last.Epochs)
 	} else if e := r.lastEpoch(); e != nil && last.Update == e.Update && r.headline == "" {
@@ -196,8 +196,8 @@ func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 	return out
 }
 
-// standardError returns the binomial standard error of an accuracy, in percentage points.
-func standardError(top1 float64, images int) float64 {
+// StandardError returns the binomial standard error of an accuracy, in percentage points.
+func StandardError(top1 float64, images int) float64 {
 	p := top1 / 100
 	return 100 * math.Sqrt(p*(1-p)/float64(max(images, 1)))
 }

@@ -1,8 +1,9 @@
 package adversarial
 
 import (
-	"math"
 	"slices"
+
+	"mp/report"
 )
 
 // WorstCase is the accuracy of one network under several attacks with the same threat model.
@@ -26,7 +27,7 @@ func (w WorstCase) Includes(r Row) bool {
 // combineAttacks returns a WorstCase for each threat model that several rows share.
 // outcomes[i] belongs to rows[i].
 func combineAttacks(rows []Row, outcomes []*outcome) (all []WorstCase) {
-	// Each attack draws other noise, so a union of their errors would also count those of chance.
+	// Each attack samples its own noise, so the union of their errors would understate the accuracy.
 	if slices.ContainsFunc(rows, Row.hasRandomPredictions) {
 		return nil
 	}
@@ -43,7 +44,7 @@ func combineAttacks(rows []Row, outcomes []*outcome) (all []WorstCase) {
 		}
 		if len(combined) > 1 {
 			w.Top1 = 100 * float64(countRobustImages(combined)) / float64(w.Images)
-			w.StandardError = math.Sqrt(w.Top1 * (100 - w.Top1) / float64(w.Images))
+			w.StandardError = report.StandardError(w.Top1, w.Images)
 			all = append(all, w)
 		}
 	}

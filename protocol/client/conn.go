@@ -188,7 +188,7 @@ func (f *sniffingConn) Read(p []byte) (int, error) {
 	case len(f.prefix) >= frameHeaderSize:
 		f.done, o.foreignErr, o.dialErr, o.responded = true, "", "", true
 		f.SetReadDeadline(time.Time{})
-		o.connectTimeout.set(0)
+		o.connectTimeout.set(o.connectTimeout.initial)
 	case err != nil && len(f.prefix) == 0 && strings.HasPrefix(err.Error(), "remote error: tls:"):
 		o.dialErr = "it rejected this process's certificate (" + err.Error() + "); see the coordinator's log"
 		if secure, ok := f.Conn.(*tls.Conn); ok {

@@ -133,7 +133,7 @@ func (c *clientConn) startHealthChecks(ctx context.Context) (stop func()) {
 			_, err := healthpb.NewHealthClient(c.ClientConn).Check(probeCtx, &healthpb.HealthCheckRequest{})
 			cancelProbe()
 			if ctx.Err() == nil && status.Code(err) == codes.DeadlineExceeded { // any other status shows that the server is alive
-				c.closeTransport(fmt.Sprintf("heartbeat timeout: no response for %s", interval*5/2))
+				c.closeUnresponsive(fmt.Sprintf("heartbeat timeout: no response for %s", interval*5/2))
 			}
 			select {
 			case <-ctx.Done():
@@ -147,8 +147,9 @@ func (c *clientConn) startHealthChecks(ctx context.Context) (stop func()) {
 	}
 }
 
-// closeTransport closes the current transport connection, if any, after a failed health check.
-func (c *clientConn) closeTransport(reason string) {
+// closeUnresponsive closes the current transport connection, if any, after a failed health check.
+// It records the reason, and doubles the timeout of later checks.
+func (c *clientConn) closeUnresponsive(reason string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.conn != nil {
