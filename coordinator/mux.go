@@ -175,7 +175,11 @@ func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
 		conn.SetDeadline(time.Time{})
 		dispatched = m.grpc.deliver(ctx, &prefixedConn{Conn: conn, first: first})
 	case err == nil && string(first) == raftMagic:
-		v := m.acceptHandshake(conn)
+		v, err := m.acceptHandshake(conn)
+		if err != nil { // The peer exited or stalled, which raft reports.
+			m.log.Debug("incomplete handshake from a peer coordinator", "remote", conn.RemoteAddr().String(), "error", err)
+			return
+		}
 		if v != accepted {
 			m.rejections.report(conn, "rejected a peer coordinator", "error", v.err())
 		}
@@ -195,29 +199,29 @@ func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
 	}
 }
 
-// acceptHandshake reads the raft handshake after raftMagic and validates it.
-func (m *mux) acceptHandshake(conn net.Conn) handshakeResult {
+// acceptHandshake reads the raft handshake after raftMagic and validates it. It returns an error only if reading fails.
+func (m *mux) acceptHandshake(conn net.Conn) (handshakeResult, error) {
 	rest := make([]byte, handshakeSize-len(raftMagic))
-	if _, err := io.ReadFull(conn, rest); err != nil || rest[0] != mppb.Protocol {
-		return wrongProtocol
+	if n, err := io.ReadFull(conn, rest); n > 0 && rest[0] != mppb.Protocol {
+		return wrongProtocol, nil
+	} else if err != nil {
+		return 0, err
 	}
 	id := make([]byte, rest[len(rest)-1])
 	if _, err := io.ReadFull(conn, id); err != nil {
-		return wrongProtocol
+		return 0, err
 	}
-	if subtle.ConstantTimeCompare(rest[1:1+sha256.Size], m.token[:]) != 1 {
-		return wrongToken
+	switch {
+	case subtle.ConstantTimeCompare(rest[1:1+sha256.Size], m.token[:]) != 1:
+		return wrongToken, nil
+	case string(id) != m.id:
+		return wrongNode, nil
+	case m.tlsConfig != nil && !isCoordinator(conn):
+		return wrongRole, nil
+	case m.local && localuser.Check(conn) != nil:
+		return wrongUser, nil
 	}
-	if string(id) != m.id {
-		return wrongNode
-	}
-	if m.tlsConfig != nil && !isCoordinator(conn) {
-		return wrongRole
-	}
-	if m.local && localuser.Check(conn) != nil {
-		return wrongUser
-	}
-	return accepted
+	return accepted, nil
 }
 
 // sendHandshake is the client side of acceptHandshake. On success it clears the connection's

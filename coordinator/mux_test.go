@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"mp/protocol/mppb"
 	"mp/protocol/trust"
 )
 
@@ -106,6 +107,20 @@ func TestMuxRejectsInvalidHandshakes(t *testing.T) {
 	silent := dialMux(t, m)
 	if _, err := io.ReadAll(silent); err != nil {
 		t.Errorf("an idle connection was not closed: %v", err)
+	}
+}
+
+func TestTruncatedHandshakeIsNoVersionMismatch(t *testing.T) {
+	t.Parallel()
+	m, token := newTestMux(t), hashToken("secret")
+	handshake := raftMagic + string(byte(mppb.Protocol)) + string(token[:]) + "\x01b"
+	for n := len(raftMagic); n < len(handshake); n++ {
+		conn := dialMux(t, m)
+		io.WriteString(conn, handshake[:n])
+		conn.(*net.TCPConn).CloseWrite()
+		if response, _ := io.ReadAll(conn); len(response) > 0 {
+			t.Errorf("after %d bytes: got the response %v, want none", n, response)
+		}
 	}
 }
 
