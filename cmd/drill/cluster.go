@@ -270,6 +270,7 @@ func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs
 		"worker", "--restart=false", "--cpu", "--slot", strconv.Itoa(number), "--threads", "1",
 		"--coordinator", f.addresses(), "--data", f.Data, "--name", name,
 		"--listen", listen, "--scratch", filepath.Join(f.Dir, "scratch-"+strconv.Itoa(number)),
+		"--cache", filepath.Join(f.Dir, "cache-"+strconv.Itoa(number)),
 	}, extraArgs...)
 	p, err := f.startProcess(name, args, environ...)
 	if err != nil {

@@ -231,7 +231,7 @@ func drillPartialUpload(ctx context.Context, r *drillRun) error {
 	return nil
 }
 
-// drillCorruptPack starts a worker whose training pack has a flipped bit.
+// drillCorruptPack starts a worker whose training pack has a flipped bit. It must fetch an intact copy and join the job.
 func drillCorruptPack(ctx context.Context, r *drillRun) error {
 	corruptDir := filepath.Join(r.Dir, "images-2")
 	if err := copyPacks(r.Data, corruptDir); err != nil {
@@ -247,26 +247,24 @@ func drillCorruptPack(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	at := time.Now()
 	if err := r.Submit(ctx, r.spec); err != nil {
 		return err
 	}
-	_, _, text, err := r.waitForRecovery(ctx, at)
+	var warning string
+	err = r.waitFor(ctx, time.Minute, victim.Name+" to discard its pack", func() bool {
+		log, _ := os.ReadFile(victim.Log)
+		_, rest, _ := strings.Cut(string(log), "discarding a damaged copy of a dataset")
+		var isComplete bool
+		warning, _, isComplete = strings.Cut(rest, "\n")
+		return isComplete
+	})
 	if err != nil {
 		return err
 	}
-	// The "root cause" is the text of the first warning.
-	namesCause := strings.Contains(text, "is damaged: record") && strings.Contains(text, "checksum")
-	r.check(namesCause, "root cause", text, "names pack, record and checksum")
-	select {
-	case <-victim.Done:
-	case <-time.After(10 * time.Second):
-		return fmt.Errorf("%s is still running 10 s after its data was found to be corrupt", victim.Name)
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-	r.check(victim.Code == localcluster.ExitBadInput, "exit status", victim.Cause, fmt.Sprintf("exit status %d", localcluster.ExitBadInput))
-	if _, err := r.StartWorker(2); err != nil { // with the intact pack
+	_, cause, _ := strings.Cut(warning, "reason=")
+	namesCause := strings.Contains(cause, "is damaged: record") && strings.Contains(cause, "checksum")
+	r.check(namesCause, "root cause", cause, "names pack, record and checksum")
+	if err := r.waitMoreUpdates(ctx, 5); err != nil {
 		return err
 	}
 	return r.WaitForWorkers(ctx, 2)
