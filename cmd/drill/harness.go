@@ -180,7 +180,7 @@ func (t *harness) referenceRun(ctx context.Context, s job.Spec) (reference, erro
 		// A runLog maps the names of events to their values. Wait for the last three.
 		last := "state " + metrics.State{Epoch: s.Epochs, Update: int(j.Updates)}.Position()
 		complete := func(r runLog) bool {
-			return r[jobDone] != "" && r[last] != "" && r[fmt.Sprint("validation ", s.Epochs)] != ""
+			return r[jobDone].value != "" && r[last].value != "" && r[fmt.Sprint("validation ", s.Epochs)].value != ""
 		}
 		if ref.log = f.pollRunLog(ctx, f.Nodes[0], complete); !complete(ref.log) {
 			return ref, f.withLogDir(errors.New("reference run: its last metrics were not recorded"))

@@ -3,8 +3,10 @@ package drill
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"mp/metrics"
+	"mp/protocol/mppb"
 )
 
 func TestRecordsAreComparedWithoutTimings(t *testing.T) {
@@ -32,5 +34,27 @@ func TestRecordsAreComparedWithoutTimings(t *testing.T) {
 		if got := c.got.differences(want); !slices.Equal(got, c.want) {
 			t.Errorf("got %q, want %q", got, c.want)
 		}
+	}
+}
+
+func TestOnlyEventsJustBeforeAKillMayBeMissing(t *testing.T) {
+	var commits []commit
+	undisturbed, got := runLog{}, runLog{}
+	for update := 1; update <= 7; update++ { // one per second
+		commits = append(commits, commit{at: time.Unix(int64(update), 0), Update: uint64(update)})
+		undisturbed.add(metrics.Event{Step: &metrics.Step{Update: update}})
+	}
+	undisturbed.add(metrics.Event{Validation: &metrics.Validation{Epoch: 1, Update: 4}})
+	got.add(metrics.Event{Step: &metrics.Step{Update: 4, Loss: 1}})
+	mayBeUnsent := updatesBeforeKills(commits, []*mppb.Event{
+		{Time: 1.5e9, Warning: true, Text: "worker 2 is slow"},
+		{Time: 4.5e9, Warning: true, Text: "job-1: worker 1 vanished at epoch 1 step 4: connection reset"},
+	})
+	want := []string{
+		"step 1 is missing", "step 2 is missing", "step 4 is [1,0,0,0,0] instead of [0,0,0,0,0]",
+		"step 6 is missing", "step 7 is missing", "validation 1 is missing",
+	}
+	if wrong := got.differences(undisturbed.withoutUnsent(got, mayBeUnsent)); !slices.Equal(wrong, want) {
+		t.Errorf("got %q, want %q", wrong, want)
 	}
 }
