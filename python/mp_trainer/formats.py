@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import io
 import json
+import math
 import os
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -53,6 +54,36 @@ def _sort(x: torch.Tensor, *, stable: bool | None, dim: int = -1, descending: bo
     return torch.ops.aten.sort.default(x, dim, descending)
 
 
+def _split_windows(x: torch.Tensor, dim: int, count: int) -> list[tuple[int, torch.Tensor]]:
+    """The start and contents of each window of adaptive pooling. They can differ in size, which ONNX's pooling cannot express."""
+    length, count = int(x.shape[dim]), int(count)
+    bounds = [(i * length // count, math.ceil((i + 1) * length / count)) for i in range(count)]
+    return [(start, x.narrow(dim, start, end - start)) for start, end in bounds]
+
+
+def _max_by_window(x: torch.Tensor, dim: int, count: int) -> tuple[torch.Tensor, torch.Tensor]:
+    maxima = [(start, *window.max(dim, keepdim=True)) for start, window in _split_windows(x, dim, count)]
+    return torch.cat([value for _, value, _ in maxima], dim), torch.cat([start + index for start, _, index in maxima], dim)
+
+
+def _adaptive_max_pool2d(x: torch.Tensor, size: Sequence[int]) -> tuple[torch.Tensor, torch.Tensor]:
+    """The maxima and their flat indices, of equal maxima the first."""
+    width = int(x.shape[-1])
+    row_maxima, columns = _max_by_window(x, x.dim() - 1, size[1])
+    maxima, rows = _max_by_window(row_maxima, x.dim() - 2, size[0])
+    return maxima, rows * width + columns.gather(x.dim() - 2, rows)
+
+
+def _adaptive_avg_pool(x: torch.Tensor, size: Sequence[int]) -> torch.Tensor:
+    for dim, count in enumerate(size, x.dim() - len(size)):
+        x = torch.cat([window.mean(dim, keepdim=True) for _, window in _split_windows(x, dim, count)], dim)
+    return x
+
+
+# Replacements for operations that both ONNX exporters lack.
+_DECOMPOSITIONS: dict[Any, Callable[..., Any]] = {torch.ops.aten.sort.stable: _sort, torch.ops.aten.adaptive_max_pool2d.default: _adaptive_max_pool2d}
+
+
 class _ForTorchScript(TorchFunctionMode):
     """Replaces the operations that the TorchScript exporter lacks.
 
@@ -66,8 +97,11 @@ class _ForTorchScript(TorchFunctionMode):
         if func is torch.ops.aten.unflatten.int:  # the exporter loses the rank of its result
             x, dim, sizes = args[0], args[1] % args[0].dim(), args[2]
             return x.reshape(*x.shape[:dim], *sizes, *x.shape[dim + 1 :])
-        if func is torch.ops.aten.sort.stable:
-            return _sort(*args, **(kwargs or {}))
+        if func in _DECOMPOSITIONS:
+            return _DECOMPOSITIONS[func](*args, **(kwargs or {}))
+        is_adaptive_mean = func in (torch.ops.aten.adaptive_avg_pool1d.default, torch.ops.aten.adaptive_avg_pool2d.default)
+        if is_adaptive_mean and max(args[1]) > 1:  # global pooling has its own operator
+            return _adaptive_avg_pool(*args)
         if func is torch.ops.aten.trunc.default:
             return torch.where(args[0] < 0, args[0].ceil(), args[0].floor())
         if func in _LOGICAL and all(a.dtype == torch.bool for a in args):
@@ -88,8 +122,9 @@ def _to_onnx(net: nn.Module, example: tuple[torch.Tensor], output_name: str, ops
     if opset > onnx.defs.onnx_opset_version():
         raise ValueError(f"--opset {opset}: the newest that onnx {onnx.__version__} knows is {onnx.defs.onnx_opset_version()}")
     names: dict[str, Any] = {"input_names": ["images"], "output_names": [output_name], "opset_version": opset or None}
+    needs_torchscript = 0 < opset < _FIRST_DYNAMO_OPSET
     try:
-        if 0 < opset < _FIRST_DYNAMO_OPSET:
+        if needs_torchscript:
             file: Any = io.BytesIO()
             with _ForTorchScript():
                 traced = torch.jit.trace(net, example, check_trace=False)
@@ -97,11 +132,12 @@ def _to_onnx(net: nn.Module, example: tuple[torch.Tensor], output_name: str, ops
             model = onnx.load_from_string(file.getvalue())
         else:
             program = _to_program(net, example)
-            if program.graph.find_nodes(op="call_function", target=torch.ops.aten.sort.stable):
-                program = program.run_decompositions({torch.ops.aten.sort.stable: _sort})
+            if any(node.target in _DECOMPOSITIONS for node in program.graph.nodes):
+                program = program.run_decompositions(dict(_DECOMPOSITIONS))
             model = torch.onnx.export(program, example, dynamic_shapes=_shapes(), dynamo=True, verbose=False, **names).model_proto
     except Exception as error:
-        raise ValueError(f"PyTorch cannot write this network as ONNX{f' with --opset {opset}' if opset else ''}: {explain(error)}") from error
+        advice = f" (--opset {_FIRST_DYNAMO_OPSET} has more operations)" if needs_torchscript else ""
+        raise ValueError(f"PyTorch cannot write this network as ONNX{f' with --opset {opset}' if opset else ''}{advice}: {explain(error)}") from error
     written = next(entry.version for entry in model.opset_import if entry.domain in ("", "ai.onnx"))
     if opset and written != opset:
         raise ValueError(f"--opset {opset}: PyTorch cannot convert this network from operator set {written}")
