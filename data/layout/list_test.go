@@ -86,6 +86,7 @@ func FuzzList(f *testing.F) {
 	f.Add("\ufeffa b c.jpg\t7\r\n./x//y 0", 8, true)
 	f.Add("/a/abbey 0\n/b/beach 1\n", 2, true)
 	f.Add("\ufeff 0 0", 12, true)
+	f.Add("a,,0", 1, true)
 	f.Fuzz(func(t *testing.T, text string, classes int, labels bool) {
 		entries, err := parseList(strings.NewReader(text), classes, labels)
 		if err != nil && !errors.Is(err, data.ErrData) {
@@ -97,9 +98,11 @@ func FuzzList(f *testing.F) {
 			if isOutOfRange || lacksLabel || data.CheckName(e.Name) != nil {
 				t.Errorf("entry %q passes with %d classes", e, classes)
 			}
-			if e.Label >= 0 {
-				fmt.Fprintf(&again, "%s %d\n", e.Name, e.Label)
+			format := "\"%s\",%d\n" // keeps a final comma in the name
+			if strings.Trim(e.Name, `"`) != e.Name {
+				format = "%s %d\n"
 			}
+			fmt.Fprintf(&again, format, e.Name, e.Label)
 		}
 		if labels && err == nil {
 			reread, err := parseList(strings.NewReader(again.String()), classes, true)

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// Packing reads a file in other ways than DecodeFile: it resizes a JPEG while decoding it, and counts frames. It
-// must accept every file that DecodeFile does, and the record must depend on nothing but the file.
+// Packing reads a file in other ways than Conversion.Decode: it resizes a JPEG while decoding it, and counts frames. It
+// must accept every file that Decode does, and the record must depend on nothing but the file.
 func FuzzDecodeRecord(f *testing.F) {
 	for _, file := range imageFiles(f) {
 		f.Add(file)
@@ -22,7 +22,7 @@ func FuzzDecodeRecord(f *testing.F) {
 		}
 		first, second := make([]byte, 3*MinSize*MinSize), bytes.Repeat([]byte{255}, 3*MinSize*MinSize)
 		if err := decodeRecord(file, window, first); err != nil {
-			if _, whole := DecodeFile(file); !errors.Is(err, ErrData) || whole == nil {
+			if _, whole := window.Conversion.Decode(file); !errors.Is(err, ErrData) || whole == nil {
 				t.Fatalf("got %v for a record, and %v for the whole image", err, whole)
 			}
 			return
