@@ -250,18 +250,17 @@ func drillCorruptPack(ctx context.Context, r *drillRun) error {
 	if err := r.Submit(ctx, r.spec); err != nil {
 		return err
 	}
-	var warning string
+	var cause string
 	err = r.waitFor(ctx, time.Minute, victim.Name+" to discard its pack", func() bool {
 		log, _ := os.ReadFile(victim.Log)
-		_, rest, _ := strings.Cut(string(log), "discarding a damaged copy of a dataset")
+		_, rest, _ := strings.Cut(string(log), "reason=") // an attribute of its warning
 		var isComplete bool
-		warning, _, isComplete = strings.Cut(rest, "\n")
+		cause, _, isComplete = strings.Cut(rest, "\n")
 		return isComplete
 	})
 	if err != nil {
 		return err
 	}
-	_, cause, _ := strings.Cut(warning, "reason=")
 	namesCause := strings.Contains(cause, "is damaged: record") && strings.Contains(cause, "checksum")
 	r.check(namesCause, "root cause", cause, "names pack, record and checksum")
 	if err := r.waitMoreUpdates(ctx, 5); err != nil {

@@ -111,7 +111,7 @@ const maxSendDelay = time.Second
 func updatesBeforeKills(commits []commit, events []*mppb.Event) map[int]bool {
 	updates := map[int]bool{}
 	for _, e := range events {
-		if !e.Warning || !strings.Contains(e.Text, " vanished") {
+		if isWorkerLost := e.Topic == membership.TopicLeave && e.Warning; !isWorkerLost {
 			continue
 		}
 		killedAt := time.Unix(0, e.Time)

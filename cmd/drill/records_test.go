@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/coordinator/membership"
 	"mp/metrics"
 	"mp/protocol/mppb"
 )
@@ -47,8 +48,9 @@ func TestOnlyEventsJustBeforeAKillMayBeMissing(t *testing.T) {
 	undisturbed.add(metrics.Event{Validation: &metrics.Validation{Epoch: 1, Update: 4}})
 	got.add(metrics.Event{Step: &metrics.Step{Update: 4, Loss: 1}})
 	mayBeUnsent := updatesBeforeKills(commits, []*mppb.Event{
-		{Time: 1.5e9, Warning: true, Text: "worker 2 is slow"},
-		{Time: 4.5e9, Warning: true, Text: "job-1: worker 1 vanished at epoch 1 step 4: connection reset"},
+		{Time: 1.5e9, Topic: membership.TopicSlow, Warning: true},
+		{Time: 4.5e9, Topic: membership.TopicLeave, Warning: true},
+		{Time: 6.5e9, Topic: membership.TopicLeave}, // a drained worker sends everything
 	})
 	want := []string{
 		"step 1 is missing", "step 2 is missing", "step 4 is [1,0,0,0,0] instead of [0,0,0,0,0]",
