@@ -37,6 +37,10 @@ func (r *drillRun) waitForNewLeader(ctx context.Context, old *Node, at time.Time
 	return leader, time.Since(at), err
 }
 
+// maxElectionTime is six election timeouts at the default --fail-after. Raft's random timers take up to three to notice
+// the loss and two more after a failed vote, which leaves one for the client to find the winner.
+const maxElectionTime = 3 * time.Second
+
 // drillLeader kills the leader and checks that the workers continue with its successor.
 func drillLeader(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
@@ -53,7 +57,7 @@ func drillLeader(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	r.checkWithin("leader election", took, 2*time.Second)
+	r.checkWithin("leader election", took, maxElectionTime)
 	if err := r.WaitForUpdate(ctx, before+1); err != nil {
 		return err
 	}
@@ -180,7 +184,7 @@ func (r *drillRun) checkFailover(ctx context.Context, old *Node, disable, restor
 	disable()
 	_, took, err := r.waitForNewLeader(ctx, old, at)
 	if err == nil {
-		r.checkWithin("leader election", took, 3*time.Second)
+		r.checkWithin("leader election", took, maxElectionTime)
 		err = r.WaitForUpdate(ctx, before+5)
 	}
 	restore()
