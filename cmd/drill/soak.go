@@ -149,9 +149,9 @@ func (s soakResult) print(e *cli.Env, o soakOptions) error {
 		{"faults injected", fmt.Sprintf("%s; one every %s on average", strings.Join(injected, ", "), o.every)},
 		{"committed steps", cli.Thousands(s.CommittedSteps)},
 		{"goodput", goodput},
-		// Times to detect a fault, and from its detection to the next commit.
 		{"detected after", fmt.Sprintf("median %s, p99 %s", cli.FormatDuration(seconds(s.DetectMedian)), cli.FormatDuration(seconds(s.DetectP99)))},
-		{"next step after", fmt.Sprintf("median %s, p99 %s", cli.FormatDuration(seconds(s.RecoverMedian)), cli.FormatDuration(seconds(s.RecoverP99)))},
+		{"next step after", fmt.Sprintf("median %s, p99 %s, counted from detection",
+			cli.FormatDuration(seconds(s.RecoverMedian)), cli.FormatDuration(seconds(s.RecoverP99)))},
 		{"unrecoverable", fmt.Sprint(s.Unrecoverable)},
 		{"samples lost", fmt.Sprintf("%d, repeated %d; %d of %d complete epochs verified",
 			s.SamplesLost, s.SamplesRepeated, s.EpochsVerified, s.EpochsComplete)},
