@@ -30,9 +30,18 @@ part() {
 	fi
 }
 
-# It reads all sources again, those of others too, while tests wait for one another.
-staticcheck() { GOGC=200 go run "$STATICCHECK" ./... >build/obj/staticcheck.log 2>&1; }
-said() { wait "$1" || { cat build/obj/staticcheck.log && return 1; }; }
+declare -A pids
+# start_job KEY COMMAND... runs the command in the background. await_job KEY prints its output and returns its exit status.
+start_job() {
+	"${@:2}" >"build/obj/$1.log" 2>&1 &
+	pids[$1]=$!
+}
+await_job() {
+	local code=0
+	wait "${pids[$1]}" || code=$?
+	cat "build/obj/$1.log"
+	return $code
+}
 
 # Skipped tests are listed with their reasons. None is slow by itself: what hangs ends after half an hour. Go's rules were checked before.
 # GOGC is for the compiler only.
@@ -48,7 +57,7 @@ tests() {
 }
 
 differential() {
-	if [ -x build/venv/bin/python ]; then scripts/differential.sh --cases 6; else why="PyTorch is not available" && return 75; fi
+	if [ -x build/venv/bin/python ]; then scripts/differential.sh --cases 6; else return 75; fi
 }
 
 pytorch() {
@@ -73,18 +82,20 @@ vulnerabilities() {
 
 part "gofmt" scripts/lint.sh go
 part "go vet" env GOGC=400 go vet ./...
+# The slow linters have the lowest priority, so they use the time in which downloads and tests wait.
+start_job staticcheck nice -n 19 env GOGC=200 go run "$STATICCHECK" ./...
 why="pip cannot download them" part "ruff and mypy" scripts/pythonrules.sh
 why="it is not installed (scripts/testtools.sh shellcheck)" part "shellcheck" scripts/lint.sh shell
 why="npm is missing or cannot download it" part "Biome" scripts/lint.sh javascript
-staticcheck &
-lint=$!
 part "CUDA sources compile" make --no-print-directory cuda
 part "the simulated GPU compiles" make --no-print-directory gpu-pretend
-why="it is not installed (scripts/testtools.sh clang-tidy-22)" part "clang-tidy" scripts/lint.sh native
+start_job clang-tidy nice -n 19 scripts/lint.sh native
 part "PyTorch and other libraries for comparisons" pytorch
+start_job differential differential
 why="pip cannot download the build dependencies" part "installation with pip" scripts/wheelcheck.sh
+why="PyTorch is not available" part "differential test against PyTorch" await_job differential
 part "tests" tests ./worker ./test/pretendgpu ./cmd/training ./cmd ./cmd/evaluation ./cmd/cluster "$@" ./... # the longest first: whatever else waits fills the other core
-part "differential test against PyTorch" differential
-part "staticcheck" said $lint
+why="it is not installed (scripts/testtools.sh clang-tidy-22)" part "clang-tidy" await_job clang-tidy
+part "staticcheck" await_job staticcheck
 part "known vulnerabilities" vulnerabilities
 summary
