@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/job"
 	"mp/localcluster"
@@ -350,19 +351,20 @@ func (b *soakRun) updateGoodput() {
 		s := b.Commits[b.commitsSeen]
 		if epoch := s.Update / updatesPerEpoch; epoch != b.epoch {
 			b.epoch = epoch
-			b.goodput.Step(int(s.Update), b.o.workers, s.at)
+			b.goodput.Step(int(s.Update), int(s.workers), s.at)
 		}
 	}
 }
 
-// recordEvent passes a fault, recovery or other view change to the goodput tracker.
+// recordEvent passes a fault, recovery or change of workers to the goodput tracker. It ignores rebalancing, which
+// also happens without faults: on a busy machine, in almost every epoch.
 func (b *soakRun) recordEvent(e *mppb.Event) {
 	switch {
 	case e.RecoverSeconds > 0:
 		b.goodput.Recovered(seconds(e.RecoverSeconds))
-	case e.Topic == "view" && e.Warning, e.Topic == "leader":
+	case e.Topic == membership.TopicView && e.Warning, e.Topic == membership.TopicLeader:
 		b.goodput.Fault(seconds(e.DetectSeconds))
-	case e.Topic == "view":
+	case e.Topic == membership.TopicJoin, e.Topic == membership.TopicLeave:
 		b.goodput.Disturb() // not a fault, but the next steps do not count as fault-free
 	}
 }

@@ -1,0 +1,33 @@
+package drill
+
+import (
+	"testing"
+	"time"
+
+	"mp/coordinator/membership"
+	"mp/job"
+	"mp/protocol/mppb"
+)
+
+func TestSoakMeasuresRebalancedEpochsButNotThoseWithFewerWorkers(t *testing.T) {
+	const epochs, updatesPerEpoch = 100, 10
+	cluster := &TestCluster{job: &mppb.Job{Updates: epochs * updatesPerEpoch}}
+	soak := soakRun{drillRun: &drillRun{TestCluster: cluster, spec: job.Spec{Epochs: epochs}}}
+	last := commit{at: time.Unix(1, 0)}
+	finishEpoch := func(took time.Duration, workers uint32, topic string) {
+		last = commit{last.at.Add(took), last.Update + updatesPerEpoch, workers}
+		cluster.Commits = append(cluster.Commits, last)
+		cluster.Events = append(cluster.Events, &mppb.Event{Topic: topic})
+		soak.updateGoodput()
+	}
+	for range 3 { // the first only starts the clock
+		finishEpoch(10*time.Second, 3, membership.TopicView)
+	}
+	finishEpoch(15*time.Second, 2, membership.TopicLeave)
+	for range 6 {
+		finishEpoch(15*time.Second, 2, membership.TopicCheckpoint)
+	}
+	if got := soak.goodput.Report(last.at); got.StepSeconds != 1 || got.UsefulSeconds != 90 || got.WallSeconds != 125 {
+		t.Errorf("got %+v, want 90 of 125 s at 1 s per step", got)
+	}
+}
