@@ -31,3 +31,17 @@ func TestSoakMeasuresRebalancedEpochsButNotThoseWithFewerWorkers(t *testing.T) {
 		t.Errorf("got %+v, want 90 of 125 s at 1 s per step", got)
 	}
 }
+
+func TestSoakDoesNotTakeALateReportForARecovery(t *testing.T) {
+	faultAt := time.Unix(1, 0)
+	cluster := &TestCluster{Commits: []commit{{at: faultAt.Add(30 * time.Millisecond)}}}
+	cluster.FailAfter = time.Second
+	soak := soakRun{drillRun: &drillRun{TestCluster: cluster}}
+	if got := soak.timeToResume(faultAt); got != 0 {
+		t.Errorf("resumed after %v without a new step", got)
+	}
+	cluster.Commits = append(cluster.Commits, commit{at: faultAt.Add(2030 * time.Millisecond)})
+	if got := soak.timeToResume(faultAt); got != 2*time.Second {
+		t.Errorf("resumed after %v, want 2s", got)
+	}
+}
