@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mp/checkpoint"
+	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/metrics"
 	"mp/metrics/nats"
@@ -37,9 +38,11 @@ func (r *drillRun) waitForNewLeader(ctx context.Context, old *Node, at time.Time
 	return leader, time.Since(at), err
 }
 
-// maxElectionTime is six election timeouts at the default --fail-after. Raft's random timers take up to three to notice
-// the loss and two more after a failed vote, which leaves one for the client to find the winner.
-const maxElectionTime = 3 * time.Second
+// maxElectionTime returns six election timeouts, and at least 3 s. Raft's random timers take up to three to detect
+// a lost leader and two more after a failed vote, which leaves one for the client to find the new leader.
+func (r *drillRun) maxElectionTime() time.Duration {
+	return max(6*membership.Timeouts(r.FailAfter).Election, 3*time.Second)
+}
 
 // drillLeader kills the leader and checks that the workers continue with its successor.
 func drillLeader(ctx context.Context, r *drillRun) error {
@@ -57,12 +60,12 @@ func drillLeader(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	r.checkWithin("leader election", took, maxElectionTime)
+	r.checkWithin("leader election", took, r.maxElectionTime())
 	if err := r.WaitForUpdate(ctx, before+1); err != nil {
 		return err
 	}
 	r.recordLatency(took, r.longestPause(at))
-	r.checkWithin("longest time without a recorded step", r.longestPause(at), 4*time.Second)
+	r.checkWithin("longest time without a recorded step", r.longestPause(at), r.maxElectionTime()+time.Second)
 	lost := r.eventsSince(at, func(e *mppb.Event) bool { return e.Warning && e.Topic == "leave" })
 	r.check(len(lost) == 0, "workers lost with the leader", fmt.Sprint(len(lost)), "0")
 	if err := r.waitMoreUpdates(ctx, 5); err != nil {
@@ -184,7 +187,7 @@ func (r *drillRun) checkFailover(ctx context.Context, old *Node, disable, restor
 	disable()
 	_, took, err := r.waitForNewLeader(ctx, old, at)
 	if err == nil {
-		r.checkWithin("leader election", took, maxElectionTime)
+		r.checkWithin("leader election", took, r.maxElectionTime())
 		err = r.WaitForUpdate(ctx, before+5)
 	}
 	restore()
