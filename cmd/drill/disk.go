@@ -251,18 +251,20 @@ func drillCorruptPack(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	var cause string
-	err = r.waitFor(ctx, time.Minute, victim.Name+" to discard its pack", func() bool {
+	err = r.waitFor(ctx, time.Minute, victim.Name+" to report its damaged record", func() bool {
 		log, _ := os.ReadFile(victim.Log)
-		_, rest, _ := strings.Cut(string(log), "reason=") // an attribute of its warning
-		var isComplete bool
-		cause, _, isComplete = strings.Cut(rest, "\n")
-		return isComplete
+		for line := range strings.Lines(string(log)) {
+			if strings.Contains(line, "is damaged: record") {
+				_, cause, _ = strings.Cut(strings.TrimSpace(line), "reason=")
+				return strings.HasSuffix(line, "\n")
+			}
+		}
+		return false
 	})
 	if err != nil {
 		return err
 	}
-	namesCause := strings.Contains(cause, "is damaged: record") && strings.Contains(cause, "checksum")
-	r.check(namesCause, "root cause", cause, "names pack, record and checksum")
+	r.check(strings.Contains(cause, "checksum"), "root cause", cause, "names pack, record and checksum")
 	if err := r.waitMoreUpdates(ctx, 5); err != nil {
 		return err
 	}
