@@ -327,20 +327,20 @@ func (b *soakRun) injectFault(ctx context.Context) error {
 		}
 	}
 	err := b.waitFor(ctx, time.Minute, "a step after "+kind, func() bool {
-		recovered := b.restartExited() == nil && b.JobStatus().GetUpdate() > startUpdate && b.timeToResume(at) > 0
+		recovered := b.restartExited() == nil && b.JobStatus().GetUpdate() > startUpdate && b.timeToRecover(at) > 0
 		return recovered || !client.IsActive(b.JobStatus().GetState())
 	})
 	if err != nil {
 		b.unrecoverable++
 		return err
 	}
-	fmt.Fprintf(b.out, "%s  %-6s %-14s update %d, next step after %s\n", at.Format(time.TimeOnly), kind, name, startUpdate, cli.FormatDuration(b.timeToResume(at)))
+	fmt.Fprintf(b.out, "%s  %-6s %-14s update %d, next step after %s\n", at.Format(time.TimeOnly), kind, name, startUpdate, cli.FormatDuration(b.timeToRecover(at)))
 	return nil
 }
 
-// timeToResume returns the longest wait for a step after a fault, or 0 if training has not resumed yet. Heartbeats may
+// timeToRecover returns the longest wait for a step after a fault, or 0 if training has not recovered yet. Heartbeats may
 // still report steps from before the fault, so an early commit does not show that it has.
-func (b *soakRun) timeToResume(faultAt time.Time) time.Duration {
+func (b *soakRun) timeToRecover(faultAt time.Time) time.Duration {
 	if b.timeToNextCommit(faultAt.Add(b.FailAfter/2)) == 0 {
 		return 0
 	}

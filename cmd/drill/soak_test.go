@@ -37,11 +37,11 @@ func TestSoakDoesNotTakeALateReportForARecovery(t *testing.T) {
 	cluster := &TestCluster{Commits: []commit{{at: faultAt.Add(30 * time.Millisecond)}}}
 	cluster.FailAfter = time.Second
 	soak := soakRun{drillRun: &drillRun{TestCluster: cluster}}
-	if got := soak.timeToResume(faultAt); got != 0 {
-		t.Errorf("resumed after %v without a new step", got)
+	if got := soak.timeToRecover(faultAt); got != 0 {
+		t.Errorf("recovered after %v without a new step", got)
 	}
 	cluster.Commits = append(cluster.Commits, commit{at: faultAt.Add(2030 * time.Millisecond)})
-	if got := soak.timeToResume(faultAt); got != 2*time.Second {
-		t.Errorf("resumed after %v, want 2s", got)
+	if got := soak.timeToRecover(faultAt); got != 2*time.Second {
+		t.Errorf("recovered after %v, want 2s", got)
 	}
 }
