@@ -4,20 +4,13 @@ package ops
 import "C"
 
 import (
-	"context"
 	"fmt"
-	"math"
 	"runtime"
 	"slices"
-	"sync/atomic"
-	"time"
 	"unsafe"
 
 	torch "github.com/wangkuiyi/gotorch"
 )
-
-// An element of the gradient buffer is final once the backward pass has written it. The pass fills the buffer from
-// its end, so progress is the offset of the first final element.
 
 // GradInto computes d loss / d leaf for all autograd leaves of f, as Grad does, and frees the autograd
 // graph. The destination is the buffer into, which has f's layout and at least f.Len() elements. Each
@@ -54,6 +47,7 @@ func (s *Scope) GradIntoWithInput(loss torch.Tensor, f *Flat, into torch.Tensor,
 	var final *C.int64_t
 	if ready := signals.Progress; ready != nil {
 		final = (*C.int64_t)(unsafe.Pointer(ready.finalFrom))
+		ready.start()
 		defer func() { ready.finish(s.err) }()
 	}
 	s.gradInto(loss, f, into, final, signals, input, grad)
@@ -107,63 +101,5 @@ func (s *Scope) gradInto(loss torch.Tensor, f *Flat, into torch.Tensor, final *C
 	runtime.KeepAlive(input)
 	if status != C.MP_OK {
 		s.Fail(statusError(status, "gradient", message))
-	}
-}
-
-// Progress tracks how much of a buffer GradInto has written. The backward pass stores one atomic
-// word and waiters poll it, so the pass never blocks on a goroutine. It is safe for concurrent use.
-type Progress struct {
-	finalFrom *atomic.Int64 // first final element; C++ writes it, so its allocation must hold no Go pointers
-	done      chan struct{} // closed when the call has returned
-	err       error         // the call's error; set before done is closed
-}
-
-// NewProgress returns a Progress for a call that has not started yet.
-func NewProgress() *Progress {
-	p := &Progress{finalFrom: new(atomic.Int64), done: make(chan struct{})}
-	p.finalFrom.Store(math.MaxInt64)
-	return p
-}
-
-func (p *Progress) finish(err error) {
-	p.err = err
-	close(p.done)
-}
-
-// Wait polls at intervals of an eighth of the time waited so far, within these bounds. A
-// millisecond is short compared with computing a gradient bucket, and 1,000 polls per second cost
-// less than 1% of a core.
-const (
-	minPollInterval = 50 * time.Microsecond
-	maxPollInterval = time.Millisecond
-)
-
-// Wait blocks until the elements from offset lo on are final. If the call has failed, it returns
-// that error, even for elements that were already final. If ctx is done before they are final, it
-// returns ctx's error.
-func (p *Progress) Wait(ctx context.Context, lo int64) error {
-	select {
-	case <-p.done:
-		return p.err
-	default:
-	}
-	if p.finalFrom.Load() <= lo {
-		return nil
-	}
-	start := time.Now()
-	timer := time.NewTimer(minPollInterval)
-	defer timer.Stop()
-	for {
-		select {
-		case <-p.done:
-			return p.err
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-timer.C:
-		}
-		if p.finalFrom.Load() <= lo {
-			return nil
-		}
-		timer.Reset(min(max(time.Since(start)/8, minPollInterval), maxPollInterval))
 	}
 }
