@@ -19,6 +19,12 @@ constexpr int64_t kMinRows = 96;            // of a product, which hide the time
 
 const Kernels &kernels() { return *find_kernels(); }
 
+// at::parallel_for is a plain loop inside another.
+int64_t count_available_threads() { return at::in_parallel_region() ? 1 : at::get_num_threads(); }
+
+// The matrices of Winograd's points are an odd number of cache lines apart, or they would evict one another.
+int64_t pad_to_odd_lines(int64_t size) { return pad_to_panel(size) | kPanel; }
+
 // Calls f(Range) on several threads, for count items that each cost so many multiplications.
 void divide(int64_t count, int64_t cost, c10::function_ref<void(Range)> f) {
   at::parallel_for(0, count, at::divup(kWorthAThread, std::max<int64_t>(cost, 1)), [&](int64_t first, int64_t last) { f(Range{first, last}); });
@@ -28,7 +34,7 @@ void divide(int64_t count, int64_t cost, c10::function_ref<void(Range)> f) {
 // A piece has at least min_piece items.
 void balance(int64_t count, int64_t cost, int64_t min_piece, c10::function_ref<void(Range)> f) {
   constexpr int64_t kMaxPiecesPerThread = 8;
-  const int64_t threads = at::in_parallel_region() ? 1 : at::get_num_threads();
+  const int64_t threads = count_available_threads();
   const int64_t each = std::min(count / (threads * std::max(min_piece, at::divup(kWorthAPiece, cost))), kMaxPiecesPerThread), pieces = each * threads;
   if (threads == 1 || each < 2) return divide(count, cost, f);
   std::vector<std::atomic_flag> taken(pieces);
@@ -252,28 +258,28 @@ void Convolution::run_winograd(const Shape &s, const float *x, const float *weig
   constexpr int64_t kCachedWeights = 1 << 20, kSmallBand = 24, kLargeBand = 132;
   const bool shares_bands = points * point_size > kCachedWeights || tiles < kSmallBand * at::get_num_threads();
   const int64_t length = shares_bands ? at::divup(tiles, at::divup(tiles, kLargeBand)) : kSmallBand;
-  // The matrices are an odd number of cache lines apart, or they would evict one another.
-  const auto step_for = [&](int64_t channels) { return pad_to_panel(length * channels) | kPanel; };
+  const int64_t in_step = pad_to_odd_lines(length * s.in), out_step = pad_to_odd_lines(length * s.out), weight_step = pad_to_odd_lines(point_size);
   const Buffer zeros = Buffer::zeros(s.in);
-  // at::parallel_for is a plain loop inside another.
   const auto run_bands = [&](Range all) {
-    const int64_t in_step = step_for(s.in), out_step = step_for(s.out);
-    const Buffer inputs(points * in_step), products(points * out_step);
+    // A single thread multiplies the points in order, so products can overwrite the inputs of earlier points, which are still cached.
+    const int64_t overlap = count_available_threads() == 1 ? (points - 1) * std::min(in_step, out_step) : 0;
+    const Buffer buffer(points * (out_step + in_step) - overlap);
+    float *const products = buffer.data(), *const inputs = products + points * out_step - overlap;
     for (int64_t first = all.first; first < all.last; first += length) {
       const int64_t count = std::min(length, all.last - first);
       divide(count, 8 * points * s.in, [&](Range part) {
-        kernels().transform_input(tile, s, x, zeros.data(), {first + part.first, first + part.last}, {inputs.data() + part.first * s.in, in_step});
+        kernels().transform_input(tile, s, x, zeros.data(), {first + part.first, first + part.last}, {inputs + part.first * s.in, in_step});
       });
       balance(points, count * point_size, 1, [&](Range part) {
         for (int64_t point = part.first; point < part.last; point++) {
           for (int64_t group = 0; group < groups_; group++) {
-            kernels().multiply({inputs.data() + point * in_step + group * in, s.in, in, weights + point * point_size + group * outputs * in, nullptr},
-                               {products.data() + point * out_step, s.out}, {0, count, group * outputs, outputs});
+            kernels().multiply({inputs + point * in_step + group * in, s.in, in, weights + point * weight_step + group * outputs * in, nullptr},
+                               {products + point * out_step, s.out}, {0, count, group * outputs, outputs});
           }
         }
       });
       divide(count, 8 * points * s.out, [&](Range part) {
-        kernels().transform_output(tile, s, {products.data() + part.first * s.out, out_step}, bias, {first + part.first, first + part.last}, out);
+        kernels().transform_output(tile, s, {products + part.first * s.out, out_step}, bias, {first + part.first, first + part.last}, out);
       });
     }
   };
@@ -336,13 +342,13 @@ Buffer Convolution::pack_panels(bool backward) const {
 // Per point and group, the panels of the transformed weights. The backward pass is a convolution with the taps reversed.
 Buffer Convolution::pack_points(bool backward) const {
   const int64_t tile = winograd_tile(), panel_size = (backward ? group_out_ : group_in_) * kPanel;
-  const int64_t panels = at::divup(backward ? group_in_ : group_out_, kPanel), point_size = groups_ * panels * panel_size;
-  Buffer buffer((tile + 2) * (tile + 2) * point_size);
+  const int64_t panels = at::divup(backward ? group_in_ : group_out_, kPanel), step = pad_to_odd_lines(groups_ * panels * panel_size);
+  Buffer buffer((tile + 2) * (tile + 2) * step);
   divide(groups_ * panels, 256 * panel_size, [&](Range part) {
     const Buffer taps(9 * panel_size);
     for (int64_t i = part.first; i < part.last; i++) {
       for (int64_t tap = 0; tap < 9; tap++) pack_tap(i / panels, backward ? 8 - tap : tap, backward, i % panels * kPanel, taps.data() + tap * panel_size);
-      kernels().transform_weights(tile, taps.data(), panel_size, {buffer.data() + i * panel_size, point_size});
+      kernels().transform_weights(tile, taps.data(), panel_size, {buffer.data() + i * panel_size, step});
     }
   });
   return buffer;

@@ -56,7 +56,11 @@ void transform_weights_as(const float *taps, int64_t count, Points to) {
   for (int64_t at = 0; at < count; at += kLanes) {
     transform_square<3, T::kSide>([&](int i, int j) MP_ALWAYS_INLINE { return load(taps + (3 * i + j) * count + at); },
                                   [](const Vector *v, Vector *x) MP_ALWAYS_INLINE { T::weight(v, x); },
-                                  [&](int i, int j, Vector v) MP_ALWAYS_INLINE { store(to.data + (T::kSide * i + j) * to.step + at, v); });
+                                  [&](int i, int j, Vector v) MP_ALWAYS_INLINE {
+                                    float *const point = to.data + (T::kSide * i + j) * to.step + at;
+                                    __builtin_prefetch(point + kPointsAhead);
+                                    store(point, v);
+                                  });
   }
 }
 
