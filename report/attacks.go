@@ -67,6 +67,7 @@ func (b *builder) addAttackTable(r *Run) {
 			formatFloat(255*row.Linf, 2), formatFloat(row.L2, 2), formatSeconds(row.Seconds)})
 	}
 	b.add(t)
+	b.addWorstCaseTable(r)
 	if warnings := r.attackWarnings(); len(warnings.Items) > 0 {
 		b.add(paragraphf("Accuracies with a warning may overstate robustness:"), warnings)
 	}
@@ -116,6 +117,9 @@ func (r *Run) attackRows() []attackRow {
 	}
 	return out
 }
+
+// comparedAttackRows returns the results by which runs are compared.
+func (r *Run) comparedAttackRows() []attackRow { return append(r.attackRows(), r.worstCaseRows()...) }
 
 // addAttackCurves plots the results of `mp attack --curve`, with one plot for each norm and unit of
 // eps.
@@ -217,7 +221,7 @@ func (b *builder) addAdversarialComparison() {
 			}
 			add(markUnreliable("PGD-10, training", v.Warnings), r.option("adv-eps"), v.Robust.Images, clean, v.Robust.Top1)
 		}
-		for _, row := range r.attackRows() {
+		for _, row := range r.comparedAttackRows() {
 			add(markUnreliable(row.title(), row.Warnings), row.formatEps(), row.Images, row.Clean1, row.Top1)
 		}
 		if len(r.attackRows()) == 0 {
@@ -266,8 +270,8 @@ func (b *builder) addRobustnessTradeoffs(baselines, adversarial []*Run) {
 	var l List
 	for _, r := range adversarial {
 		for _, c := range baselines {
-			for _, x := range r.attackRows() {
-				for _, y := range c.attackRows() {
+			for _, x := range r.comparedAttackRows() {
+				for _, y := range c.comparedAttackRows() {
 					if x.Attack != y.Attack || x.formatEps() != y.formatEps() {
 						continue
 					}

@@ -224,12 +224,27 @@ func (r *Run) resultFiles() (map[string][]byte, error) {
 			return nil, err
 		}
 	}
-	if rows := r.attackRows(); len(rows) > 0 {
-		if files[AttackFile], err = json.MarshalIndent(attackResult{Rows: rows}, "", " "); err != nil {
+	if len(r.attacks) > 0 {
+		if files[AttackFile], err = json.MarshalIndent(r.mergeAttackResults(), "", " "); err != nil {
 			return nil, err
 		}
 	}
 	return files, nil
+}
+
+// mergeAttackResults returns the rows and worst cases of all of the run's attack results.
+func (r *Run) mergeAttackResults() (all attackResult) {
+	for _, result := range r.attacks {
+		for _, row := range result.Rows {
+			row.Checkpoint = stripDirectory(row.Checkpoint)
+			all.Rows = append(all.Rows, row)
+		}
+		for _, w := range result.WorstCases {
+			w.Checkpoint = stripDirectory(w.Checkpoint)
+			all.WorstCases = append(all.WorstCases, w)
+		}
+	}
+	return all
 }
 
 // sanitizeFileName makes a run's name safe as a path element.

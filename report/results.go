@@ -38,8 +38,11 @@ type attackRow struct {
 	L2            float64  `json:"l2"`
 	Seconds       float64  `json:"seconds"`
 	Warnings      []string `json:"warnings"`
+	Checkpoint    string   `json:"checkpoint,omitempty"` // if several models were attacked
 
 	Settings map[string]any `json:"settings,omitempty"` // all other settings that affect the results
+
+	combined []attackRow // the attacks of a worst case; see worstcase.go
 }
 
 // modelSettings are the settings that may differ between comparable results of two models.
@@ -57,11 +60,17 @@ func (a attackRow) differingSettings(b attackRow) []string {
 		}
 	}
 	names["steps"], names["number of images"] = a.Steps != b.Steps, a.Images != b.Images
+	names["attacked checkpoint"] = a.Checkpoint != "" || b.Checkpoint != "" // it may be of another run
+	for i := range min(len(a.combined), len(b.combined)) {
+		for _, name := range a.combined[i].differingSettings(b.combined[i]) {
+			names[name] = true
+		}
+	}
 	maps.DeleteFunc(names, func(_ string, differs bool) bool { return !differs })
 	return slices.Sorted(maps.Keys(names))
 }
 
-// title returns the attack's name, with its target and surrogate model, if any.
+// title returns the attack's name, with its target, surrogate model and checkpoint, if any.
 func (a attackRow) title() string {
 	text := a.Attack
 	switch goal, _ := a.Settings["goal"].(string); goal {
@@ -74,7 +83,18 @@ func (a attackRow) title() string {
 	if a.Settings["surrogate_sha256"] != nil {
 		text += ", transferred from a surrogate model"
 	}
+	if a.Checkpoint != "" {
+		text += ", on " + stripDirectory(a.Checkpoint)
+	}
 	return text
+}
+
+// stripDirectory keeps local paths out of reports. Unlike filepath.Base, it leaves "" empty.
+func stripDirectory(path string) string {
+	if path == "" {
+		return ""
+	}
+	return filepath.Base(path)
 }
 
 // digestPrefixLen is the number of characters shown of a digest.
@@ -131,9 +151,10 @@ func (r *Run) resultDirArg(name string) string {
 
 // attackResult is one output file of `mp attack`.
 type attackResult struct {
-	folder string      // contains the file and its images
-	Rows   []attackRow `json:"rows"`
-	Curve  []attackRow `json:"curve"`
+	folder     string      // contains the file and its images
+	Rows       []attackRow `json:"rows"`
+	Curve      []attackRow `json:"curve"`
+	WorstCases []WorstCase `json:"worst_cases,omitempty"`
 }
 
 // explainRow is a row of the output of `mp explain --scores`.

@@ -6,18 +6,8 @@ import (
 	"mp/report"
 )
 
-// WorstCase is the accuracy of one network under several attacks with the same threat model.
-// As in AutoAttack, an image counts only if it is classified correctly before and after each attack.
-type WorstCase struct {
-	Attacks       []string `json:"attacks"`
-	Norm          string   `json:"norm"`
-	Unit          string   `json:"unit"`
-	Eps           float64  `json:"eps"`
-	Images        int      `json:"images"`
-	Top1          float64  `json:"top1"`                 // per cent
-	StandardError float64  `json:"standard_error"`       // of Top1, binomial
-	Checkpoint    string   `json:"checkpoint,omitempty"` // if there are several
-}
+// WorstCase combines several attacks per image.
+type WorstCase report.WorstCase
 
 // Includes reports whether r has the network and the threat model of w.
 func (w WorstCase) Includes(r Row) bool {
