@@ -553,7 +553,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		BestEpoch: int(o.GetBestEpoch()), Epochs: int(o.GetEpochs()), Ended: ended,
 		Seconds: took.Seconds(), ImagesPerSecond: t.filter.Throughput(),
 		Directory: dir, Checkpoint: best, SHA256: o.GetSha256(), Skipped: t.Skipped,
-		Goodput: &goodput,
+		Goodput: &goodput, Resumed: !t.Fresh || t.Spec.Resume != "",
 		Next: []string{
 			fmt.Sprintf("mp evaluate %s", shell.QuotePath(dir)),
 			fmt.Sprintf("mp mistakes %s", shell.QuotePath(dir)),

@@ -243,7 +243,11 @@ func (c *Console) summaryBox(s Summary) string {
 	if !c.hidesTop5 {
 		lines = append(lines, fmt.Sprintf("best top-5   %s", formatPercent(s.BestTop5)))
 	}
-	lines = append(lines, fmt.Sprintf("time         %s, %s images/s in training", formatSeconds(s.Seconds), formatRate(s.ImagesPerSecond)))
+	elapsed := formatSeconds(s.Seconds)
+	if s.Resumed {
+		elapsed += " since resuming"
+	}
+	lines = append(lines, fmt.Sprintf("time         %s, %s images/s in training", elapsed, formatRate(s.ImagesPerSecond)))
 	if s.Adversarial != "" {
 		title = fmt.Sprintf(" %s, adversarial training with %s, %s ", s.Title, s.Adversarial, formatCount(s.Epochs, "epoch"))
 		lines[0] += ", on clean validation images"

@@ -345,7 +345,7 @@ func (w *Watcher) summaryEvent(j *mppb.Job) metrics.Event {
 		s.Epochs, s.Checkpoint, s.SHA256 = int(o.Epochs), o.Checkpoint, o.Sha256
 		s.Ended = spec.EarlyStopMessage(s.Epochs, s.BestEpoch)
 	}
-	s.Adversarial = spec.TrainingAttack()
+	s.Adversarial, s.Resumed = spec.TrainingAttack(), spec.Resume != ""
 	w.findings.Fill(s)
 	if g := w.goodput.Report(); g.CommittedSteps > 0 || g.Faults > 0 {
 		s.Goodput = &g

@@ -42,6 +42,20 @@ func TestRejectedResumeLeavesRunUnchanged(t *testing.T) {
 	}
 }
 
+// The summary counts all epochs, so it must say when its time covers only some.
+func TestSummaryMarksTimeOfResumedRun(t *testing.T) {
+	t.Parallel()
+	args := append(cmdtest.TinyTrainArgs(t), "--json=false")
+	start := []string{"--epochs", "1", "--name", "first", "--resume", "auto"} // finds nothing to resume
+	resume := []string{"--epochs", "2", "--resume", "first"}
+	for _, flags := range [][]string{start, resume} {
+		code, stdout, stderr := cmdtest.Run(slices.Concat(args, flags)...)
+		if code != 0 || strings.Contains(stdout, "since resuming") != slices.Equal(flags, resume) {
+			t.Fatalf("%v exited with %d:\n%s%s", flags, code, stdout, stderr)
+		}
+	}
+}
+
 // A run without a checkpoint or coordinator state restarts from the beginning.
 func TestResumeWithoutCheckpointRestarts(t *testing.T) {
 	t.Parallel()
