@@ -293,7 +293,7 @@ $(BUILD)/captum/captum/__init__.py: | venv
 
 explain-compare: all $(BUILD)/captum/captum/__init__.py
 	@if [ -z "$(DATA)" -o -z "$(CHECKPOINT)" ]; then echo "set DATA=DIR (a MiniPlaces folder) and CHECKPOINT=FILE (a SimpleNet checkpoint)" >&2; exit 64; fi
-	CAPTUM=$(BUILD)/captum $(BUILD)/venv/bin/python explain/testdata/compare.py --data $(DATA) --checkpoint $(CHECKPOINT)
+	CAPTUM=$(BUILD)/captum $(BUILD)/venv/bin/python internal/explain/testdata/compare.py --data $(DATA) --checkpoint $(CHECKPOINT)
 
 # tensorboard without what only its server needs; numpy is torch's.
 $(BUILD)/tensorboard/tensorboard/__init__.py: | venv
@@ -305,7 +305,7 @@ $(BUILD)/tensorboard-server/bin/tensorboard:
 	$(BUILD)/tensorboard-server/bin/python $(PIP) install --quiet tensorboard==2.20.0 'setuptools<81'
 
 tensorboard-check: $(BUILD)/tensorboard/tensorboard/__init__.py $(BUILD)/tensorboard-server/bin/tensorboard
-	TENSORBOARD=$(BUILD)/tensorboard TENSORBOARD_SERVER=$(BUILD)/tensorboard-server/bin/python go test -count=1 -v -run Real ./metrics/tensorboard
+	TENSORBOARD=$(BUILD)/tensorboard TENSORBOARD_SERVER=$(BUILD)/tensorboard-server/bin/python go test -count=1 -v -run Real ./internal/metrics/tensorboard
 
 # Its whole server is large: several minutes the first time.
 $(BUILD)/mlflow/bin/mlflow:
@@ -313,7 +313,7 @@ $(BUILD)/mlflow/bin/mlflow:
 	$(BUILD)/mlflow/bin/python $(PIP) install --quiet mlflow==3.18.2
 
 mlflow-check: $(BUILD)/mlflow/bin/mlflow
-	MLFLOW=$(BUILD)/mlflow/bin/mlflow go test -count=1 -v -run Real ./metrics/mlflow
+	MLFLOW=$(BUILD)/mlflow/bin/mlflow go test -count=1 -v -run Real ./internal/metrics/mlflow
 
 demo: all
 	@scripts/demo.sh $(DATA)
@@ -338,7 +338,7 @@ gpu-steps: gpu-pretend venv
 
 web-check: libs
 	@scripts/testtools.sh chromium
-	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage|TestWebPage|TestOpenPage' ./web ./cmd/training
+	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage|TestWebPage|TestOpenPage' ./internal/web ./cmd/training
 
 TLS ?= off
 drills: all
@@ -397,7 +397,7 @@ test: all
 	@LIBTORCH=$(LIBTORCH) scripts/test.sh $(EARLY)
 
 # These packages start early in make test: they wait more than they compute.
-EARLY := ./job ./data/... ./checkpoint ./metrics/... ./allreduce/... ./coordinator/... ./web ./protocol/...
+EARLY := ./internal/job ./data/... ./internal/checkpoint ./internal/metrics/... ./allreduce/... ./coordinator/... ./internal/web ./internal/protocol/...
 
 slow-tests: all gpu-pretend peers
 	scripts/slowtests.sh
@@ -465,7 +465,7 @@ vuln: libs
 
 # Writes the Go files of the protocol; the first run compiles buf, some minutes.
 proto:
-	go run github.com/bufbuild/buf/cmd/buf@v1.75.0 generate protocol --template protocol/mppb/buf.gen.yaml --path protocol/mppb
+	go run github.com/bufbuild/buf/cmd/buf@v1.75.0 generate internal/protocol --template internal/protocol/mppb/buf.gen.yaml --path internal/protocol/mppb
 
 env:
 	@echo "export GOFLAGS='$(GOFLAGS)'"

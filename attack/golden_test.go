@@ -11,7 +11,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/ops"
 	"mp/test/shared"

@@ -15,9 +15,9 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
-	"mp/web"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
+	"mp/internal/web"
 	"mp/worker"
 )
 
@@ -167,7 +167,7 @@ func TestAccessIsDocumented(t *testing.T) {
 	for _, a := range listAccessRules(t, loadProgram(t)) {
 		want += fmt.Sprintf("| %s | %s | %s |\n", a.port, a.operation, a.roles)
 	}
-	checkGeneratedBlock(t, "../protocol/trust/THREATS.md", "access", want)
+	checkGeneratedBlock(t, "../internal/protocol/trust/THREATS.md", "access", want)
 }
 
 // linesWithout returns the lines of text that other does not contain.

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"mp/cmd/bench"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -13,10 +13,10 @@ import (
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/deploy"
-	"mp/eval/corruption"
-	"mp/explain"
+	"mp/internal/eval/corruption"
+	"mp/internal/explain"
 	"mp/internal/glob"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // flagChoices returns the values that a shell completes, by the name of a flag or by "COMMAND

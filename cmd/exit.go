@@ -7,7 +7,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/badinput"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/ops"
 	"mp/worker/service"
 )

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
-	"mp/eval"
+	"mp/internal/eval"
+	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/job"
 )
 
 // suggestCorrection returns a suffix for the message of a command's error, or "". It names the

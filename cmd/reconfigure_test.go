@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/glob"
-	"mp/job"
-	"mp/localcluster"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

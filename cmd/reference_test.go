@@ -13,7 +13,7 @@ import (
 
 	"mp/attack"
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // The generated parts of the manual match the code.

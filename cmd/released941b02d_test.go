@@ -10,9 +10,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

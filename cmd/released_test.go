@@ -18,12 +18,12 @@ import (
 
 	"github.com/klauspost/cpuid/v2"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 	"mp/worker/packs"

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mp/data/layout"
-	"mp/metrics"
+	"mp/internal/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -27,7 +27,7 @@ import (
 	"mp/cmd/training"
 	"mp/cmd/verify"
 	"mp/internal/fonts"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	_ "mp/ops/stdio" // makes writes to a closed standard output fail
 	"mp/worker/service"
 )

@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

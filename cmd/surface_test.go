@@ -17,9 +17,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
-	"mp/metrics"
-	"mp/metrics/prometheus"
-	"mp/web"
+	"mp/internal/metrics"
+	"mp/internal/metrics/prometheus"
+	"mp/internal/web"
 )
 
 // surfaceFile has one line for each stable interface that scripts, dashboards and job files may
@@ -109,18 +109,18 @@ func listInterfaces(t *testing.T) []string {
 	for alias := range topicAliases() {
 		add("verb mp help %s", alias)
 	}
-	for name, code := range p.constants("mp/localcluster") {
+	for name, code := range p.constants("mp/internal/localcluster") {
 		if strings.HasPrefix(name, "Exit") {
 			add("exit %s", code)
 		}
 	}
-	for name, subjects := range p.constants("mp/metrics/nats") {
+	for name, subjects := range p.constants("mp/internal/metrics/nats") {
 		if strings.HasSuffix(name, "Subjects") {
 			add("subject %s", constant.StringVal(subjects))
 		}
 	}
 	events := map[string]bool{} // the schema of metrics.jsonl, mp watch --json and NATS messages
-	addTypeFields(events, "", p.packages["mp/metrics"].Scope().Lookup("Event").Type(), nil)
+	addTypeFields(events, "", p.packages["mp/internal/metrics"].Scope().Lookup("Event").Type(), nil)
 	for field := range events {
 		add("event %s", field)
 	}

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/localcluster"
-	"mp/metrics"
-	"mp/report"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
+	"mp/internal/report"
 	"mp/test/cmdtest"
 )
 

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
 )
 
 // A replicated state that was restored from a backup is usually older than the run directories. A

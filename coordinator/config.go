@@ -10,8 +10,8 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/badinput"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // ErrConfig is wrapped by the errors of Validate and New if the configuration or the data directory

@@ -5,7 +5,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/cudalibs"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // This file converts between protobuf messages and the types of package membership: toX converts a

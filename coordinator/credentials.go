@@ -16,7 +16,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/protocol/client"
+	"mp/internal/protocol/client"
 )
 
 // A worker's certificate proves its role but not its worker ID. The leader's Welcome message, which

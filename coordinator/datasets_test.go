@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/files"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 func packFile(content string) *mppb.FileState {

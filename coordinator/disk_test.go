@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 func TestSingleNodeRecoversFromFullDisk(t *testing.T) {

@@ -15,13 +15,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // This file serves the files of runs, which the replicated state (Coordinator.fsm) lists.

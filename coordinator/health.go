@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/metrics"
+	"mp/internal/metrics"
 )
 
 // This file provides the node's statistics and its liveness check. Coordinator.fsm holds the

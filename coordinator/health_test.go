@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 func TestFactsReflectClusterState(t *testing.T) { simulated(t, testFactsReflectClusterState) }

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // leaderLoop runs for one term of leadership. It feeds the messages of sessions (the workers'

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // This file manages the raft configuration. A member here is a coordinator in it, also called a

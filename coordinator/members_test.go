@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/test/testutil"
 )
 

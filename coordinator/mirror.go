@@ -17,9 +17,9 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // mirror reconciles this node's disk with the replicated state. A run file is recorded when the

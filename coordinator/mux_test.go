@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // newTestMux returns a running mux of node "b".

@@ -16,12 +16,12 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/checkpoint"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // This file receives uploads: a job's inputs (the files declared at submission) from clients, and

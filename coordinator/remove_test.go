@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 func (c *testCluster) controlJob(job string, verb mppb.SteerRequest_Verb, want codes.Code) {

@@ -9,8 +9,8 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // The leader tracks file replication concurrently with its event loop. It records in the replicated

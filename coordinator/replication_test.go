@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // A pruned checkpoint stays on disk briefly. If it were recorded again when the job ends, every

@@ -17,11 +17,11 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"mp/checkpoint"
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/protocol/mppb"
 )
 
 // RestoreConfig configures Restore. Every coordinator of the new cluster must be restored from the

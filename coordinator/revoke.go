@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // Revoke revokes the join tokens (expiring secrets that are exchanged for certificates) with a

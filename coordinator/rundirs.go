@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator/membership"
+	"mp/internal/checkpoint"
 )
 
 // Each run directory has a file that names its owner, the job that may write to it (see package

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // While a run's logs (events.jsonl and metrics.jsonl) grow, every node follows the logs of its

@@ -17,9 +17,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
-	"mp/protocol/client"
-	"mp/protocol/localuser"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/localuser"
+	"mp/internal/protocol/mppb"
 )
 
 // controlService implements the Control gRPC service for workers, and clusterService the Cluster

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mp/coordinator/membership"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // Commands that earlier versions cannot apply are not proposed until every coordinator supports

@@ -12,7 +12,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/model/modeltest"
 	"mp/ops"

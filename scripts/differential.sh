@@ -14,4 +14,4 @@ if [ "$(cat "$dir/packages.txt" 2>/dev/null)" != "${packages[*]}" ]; then
 fi
 # build/venv/bin/python sets PYTHONPATH itself.
 start='import sys; sys.path[:0] = sys.argv[1:4]; del sys.argv[1:4]; import run; sys.exit(run.main())'
-exec build/venv/bin/python -c "$start" eval/testdata/differential python "$dir" "${MP:-./mp}" "$@"
+exec build/venv/bin/python -c "$start" internal/eval/testdata/differential python "$dir" "${MP:-./mp}" "$@"

@@ -23,7 +23,7 @@ while read -r module folder; do
 	keep "$module" "$folder" || { echo "scripts/licences.sh: no licence file found for $module" >&2 && exit 1; }
 done < <(go list -m -f '{{.Path}} {{.Dir}}' "${modules[@]}")
 install -D -m 644 "$(go env GOROOT)/LICENSE" "$dir/go/LICENSE"
-keep uplot web/static/vendor/uplot
+keep uplot internal/web/static/vendor/uplot
 
 for library in "$@"; do
 	real=$(realpath "$library")

@@ -15,8 +15,8 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	echo "$tools" >"$dir/tools.txt"
 fi
 sources=(cmd/bench/{attack,peak,predict,trades}.py examples/search.py examples/methods/*.py scripts/{benchmarks,benchnetworks,equivalent,gpuresults,gpuscaling,hubgraphs,memorybench}.py)
-tests=(attack/testdata/torchattacks_golden.py model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py eval/testdata/differential data/container/testdata/generate.py
-	{cmd/evaluation,metrics/classification}/testdata/*.py data/augment/testdata/reference.py ops/pixel/testdata/variants.py model/testdata/{operations,residual}.py worker/train/testdata/*.py)
+tests=(attack/testdata/torchattacks_golden.py model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py internal/eval/testdata/differential data/container/testdata/generate.py
+	{cmd/evaluation,internal/metrics/classification}/testdata/*.py data/augment/testdata/reference.py ops/pixel/testdata/variants.py model/testdata/{operations,residual}.py worker/train/testdata/*.py)
 "$dir/bin/ruff" check --quiet python "${sources[@]}" "${tests[@]}"
 "$dir/bin/ruff" format --check --quiet python "${sources[@]}" "${tests[@]}"
 "$dir/bin/mypy" --no-error-summary python/mp_trainer python/*.py "${sources[@]}"

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/test/testjob"
 )
 

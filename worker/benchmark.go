@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/checkpoint"
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 )
 
 // Benchmarks drive a Worker one step at a time, with Join and Step instead of Run. They never

@@ -4,10 +4,10 @@ import (
 	"context"
 	"time"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/metrics"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/test/testjob"
 )
 

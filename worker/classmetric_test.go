@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/test/testjob"
 )
 

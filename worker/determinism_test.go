@@ -6,7 +6,7 @@ import (
 	"sync"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/test/testjob"
 )
 

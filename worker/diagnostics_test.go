@@ -6,9 +6,9 @@ import (
 	"sync"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/test/testjob"
 )
 

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/worker/train"
 )
 

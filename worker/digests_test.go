@@ -3,7 +3,7 @@ package worker
 import (
 	"testing"
 
-	"mp/metrics"
+	"mp/internal/metrics"
 	"mp/test/testjob"
 )
 

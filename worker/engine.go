@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/model/optim"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/worker/packs"
 	"mp/worker/train"
 )

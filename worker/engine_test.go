@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"mp/allreduce"
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 	"mp/test/testjob"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 )
 
 // The engine is the worker's training loop, and a viewRun is its execution of one view. The training

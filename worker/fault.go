@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

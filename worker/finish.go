@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"mp/checkpoint"
-	"mp/metrics"
-	"mp/metrics/score"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
+	"mp/internal/protocol/mppb"
 )
 
 // A viewRun is this worker's execution of one view. errJobFailed marks an error that ends the job for

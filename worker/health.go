@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"mp/metrics"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 )
 
 // Facts returns the worker's status for the metrics endpoint.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 func TestStallDetector(t *testing.T) {

@@ -4,9 +4,9 @@ import (
 	"errors"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/test/testjob"
 )

@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/test/testjob"
 )
 

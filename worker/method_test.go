@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/test/testjob"

@@ -8,9 +8,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/internal/median"
-	"mp/metrics"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/model/optim"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

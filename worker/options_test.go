@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model/network"
 	"mp/test/testjob"
 )

@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/worker/train"
 )
 

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"mp/data"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

@@ -23,11 +23,11 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/rpc"
-	"mp/job"
-	"mp/protocol/client"
-	"mp/protocol/localuser"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/localuser"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // peerServer is the worker's gRPC server. It serves ring connections, copies of the training state

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A call with the right token passes authorization, and reaches the unimplemented service.

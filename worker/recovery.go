@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/job"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

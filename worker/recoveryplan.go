@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/worker/train"
 )
 

@@ -7,9 +7,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/ops"
 	"mp/test/testjob"
 )

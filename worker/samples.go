@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"mp/metrics"
+	"mp/internal/metrics"
 	"mp/worker/train"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/ops"
 	"mp/test/testjob"
 )

@@ -12,10 +12,10 @@ import (
 	"syscall"
 	"time"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/job"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

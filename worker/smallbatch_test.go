@@ -3,7 +3,7 @@ package worker
 import (
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/test/testjob"
 )
 

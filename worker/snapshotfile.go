@@ -9,9 +9,9 @@ import (
 	"math"
 	"sync"
 
-	"mp/checkpoint"
-	"mp/metrics/score"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics/score"
+	"mp/internal/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -8,9 +8,9 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/inproc"
-	"mp/checkpoint"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // ErrStopped is returned by the Run of a standalone worker, which has no coordinator, if its

@@ -11,11 +11,11 @@ import (
 	"unsafe"
 
 	"mp/allreduce"
-	"mp/checkpoint"
-	"mp/metrics/score"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics/score"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -13,10 +13,10 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/allreduce"
-	"mp/checkpoint"
-	"mp/metrics/score"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics/score"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/worker/train"
 )
 

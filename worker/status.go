@@ -1,7 +1,7 @@
 package worker
 
 import (
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/worker/train"
 )
 

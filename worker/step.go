@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"mp/data/loader"
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/worker/train"
 )
 

@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // stepTimer breaks down the step time in one view. The member that finishes its gradients last

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"mp/allreduce/inproc"
-	"mp/metrics"
+	"mp/internal/metrics"
 )
 
 func TestWaitCodesAreAccurateAndOrdered(t *testing.T) {

@@ -18,12 +18,12 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/inproc"
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/test/testjob"
 )
 

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mp/allreduce"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // formGroup implements groupFactory. The group calls the worker's hook.

@@ -3,9 +3,9 @@ package worker
 import (
 	"time"
 
-	"mp/job"
-	"mp/metrics"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
 	"mp/worker/train"
 )
 

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/test/testjob"
 )
 

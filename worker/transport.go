@@ -5,9 +5,9 @@ import (
 
 	"mp/allreduce"
 	"mp/internal/fastpath"
-	"mp/metrics"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 )
 
 // The engine is the worker's training loop, and a viewRun is its execution of one view. A memberState

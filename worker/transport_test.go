@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 func TestNCCLUnavailableReason(t *testing.T) {

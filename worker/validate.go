@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"mp/data/loader"
-	"mp/metrics"
-	"mp/metrics/score"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/worker/train"
 )
 

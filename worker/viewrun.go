@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/allreduce"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/worker/train"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/protocol/trust"
+	"mp/internal/protocol/trust"
 )
 
 // uplink simulates the limited outgoing bandwidth of a machine.

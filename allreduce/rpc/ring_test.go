@@ -17,7 +17,7 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/allreducetest"
-	"mp/protocol/trust"
+	"mp/internal/protocol/trust"
 	"mp/test/testutil"
 )
 

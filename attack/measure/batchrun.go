@@ -8,7 +8,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"mp/attack"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // Config specifies an attack. Together with the images and the Networks it determines the result.

@@ -7,7 +7,7 @@ import (
 
 	"mp/attack"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

@@ -7,7 +7,7 @@ import (
 
 	"mp/attack/attacktest"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model/network/networktest"
 	"mp/ops"
 	"mp/ops/pixel"

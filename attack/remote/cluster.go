@@ -24,9 +24,9 @@ import (
 
 	"mp/attack/measure"
 	"mp/internal/badinput"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/model/network"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // A setup is the networks and settings that all parts share. A result is a worker's answer for a

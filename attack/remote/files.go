@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/attack/measure"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/model"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // An mppb.AttackFile names the input or the result of a part; input 0 is the setup. In a

@@ -16,13 +16,13 @@ import (
 	"mp/attack"
 	"mp/attack/measure"
 	"mp/internal/fastpath"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // Here a Need assigns a part of an attack job: Part counts from 1, with 0 for none and -1 to keep

@@ -16,9 +16,9 @@ import (
 	"mp/attack/measure"
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/eval"
+	"mp/internal/eval"
+	"mp/internal/job"
 	"mp/internal/median"
-	"mp/job"
 	"mp/model"
 	"mp/ops"
 )

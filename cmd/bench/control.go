@@ -13,9 +13,9 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/membership/sim"
+	"mp/internal/job"
 	"mp/internal/median"
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // benchControlOptions holds the flags of `mp bench control`.

@@ -17,10 +17,10 @@ import (
 	"mp/cmd/cli"
 	"mp/cmd/drill"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/localcluster"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // liveOptions holds the flags of `mp bench control --live`.

@@ -10,8 +10,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
+	"mp/internal/job"
 	"mp/internal/median"
-	"mp/job"
 	"mp/ops"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

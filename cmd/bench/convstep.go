@@ -4,7 +4,7 @@ import (
 	"context"
 	"os"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -19,8 +19,8 @@ import (
 	"mp/data/layout"
 	"mp/data/loader"
 	"mp/data/pack"
+	"mp/internal/launch"
 	"mp/internal/median"
-	"mp/launch"
 	"mp/ops/pixel"
 )
 

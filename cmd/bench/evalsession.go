@@ -11,11 +11,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/eval"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mp/cmd/cli"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // fakeWorker follows the worker protocol but computes nothing. It sends Hello, then its status on

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"mp/coordinator/membership"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // updateInterval is the simulated duration of an update.

@@ -8,7 +8,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // newBenchFusionCommand returns `mp bench fusion`.

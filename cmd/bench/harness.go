@@ -13,8 +13,8 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/synth"
+	"mp/internal/job"
 	"mp/internal/median"
-	"mp/job"
 )
 
 // Modes in which a step is measured: precision and memory format.

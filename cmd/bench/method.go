@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 	"mp/python"
 	"mp/worker/train"
 	"mp/worker/train/method"

@@ -14,9 +14,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/eval"
-	"mp/eval/export"
-	"mp/job"
+	"mp/internal/eval"
+	"mp/internal/eval/export"
+	"mp/internal/job"
 	"mp/model/network"
 )
 

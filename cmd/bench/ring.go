@@ -16,8 +16,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/internal/job"
 	"mp/internal/median"
-	"mp/job"
 )
 
 // glooRing is the script that measures gloo.

@@ -13,7 +13,7 @@ import (
 	"mp/allreduce/rpc"
 	"mp/cmd/cli"
 	"mp/internal/atomicfile"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

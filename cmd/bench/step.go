@@ -13,7 +13,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // A stepSpec holds the settings of one measurement, which runs in child processes. A variant is a

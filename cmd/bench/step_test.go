@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // withImages returns spec with synthetic data and a rendezvous directory.

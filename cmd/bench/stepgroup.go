@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/coordinator/membership"
+	"mp/internal/job"
 	"mp/internal/median"
-	"mp/job"
 )
 
 // This file implements `mp bench step --workers`; a group is those worker processes. A variant is a

@@ -6,7 +6,7 @@ import (
 	"os"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/python"

@@ -17,7 +17,7 @@ import (
 	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/atomicfile"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 	"mp/worker"

@@ -14,7 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // pythonRunner is the Python interpreter that runs the PyTorch baselines.

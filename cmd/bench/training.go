@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

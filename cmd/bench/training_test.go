@@ -3,7 +3,7 @@ package bench
 import (
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 )
 
 func TestMeasureAdversarialTraining(t *testing.T) {

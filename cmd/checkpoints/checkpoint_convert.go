@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/eval/export"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/export"
 )
 
 // newConvertCommand returns `mp checkpoint convert`.

@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data/input"
+	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/internal/table"
 )

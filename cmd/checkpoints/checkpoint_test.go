@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/eval/export"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/export"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 
@@ -20,7 +20,7 @@ func runCheckpoint(args ...string) (code int, stdout, stderr string) {
 }
 
 func TestCheckpointShow(t *testing.T) {
-	const file = "../../checkpoint/testdata/sgd.pth"
+	const file = "../../internal/checkpoint/testdata/sgd.pth"
 	code, out, errs := runCheckpoint("show", file)
 	if code != localcluster.ExitDone || errs != "" {
 		t.Fatalf("got code %d, stderr %q", code, errs)
@@ -51,13 +51,13 @@ func TestCheckpointShow(t *testing.T) {
 
 func TestCheckpointConvert(t *testing.T) {
 	dir := t.TempDir()
-	_, out, _ := runCheckpoint("show", "../../checkpoint/testdata/sgd.pth", "--json")
+	_, out, _ := runCheckpoint("show", "../../internal/checkpoint/testdata/sgd.pth", "--json")
 	var want checkpointSummary
 	if err := json.Unmarshal([]byte(out), &want); err != nil {
 		t.Fatal(err)
 	}
 	// Convert through every format. Only a checkpoint directory keeps the optimizer state.
-	from := "../../checkpoint/testdata/sgd.pth"
+	from := "../../internal/checkpoint/testdata/sgd.pth"
 	for i, name := range []string{"imported", "a.safetensors", "b.pth.tar", "c"} {
 		to := filepath.Join(dir, name)
 		code, out, errs := runCheckpoint("convert", from, to, "--json")
@@ -82,7 +82,7 @@ func TestCheckpointConvert(t *testing.T) {
 func TestCheckpointBadInput(t *testing.T) {
 	dir := t.TempDir()
 	truncated := filepath.Join(dir, "cut.pth")
-	b, err := os.ReadFile("../../checkpoint/testdata/sgd.pth")
+	b, err := os.ReadFile("../../internal/checkpoint/testdata/sgd.pth")
 	if err == nil {
 		err = os.WriteFile(truncated, b[:len(b)/2], 0o644)
 	}
@@ -96,11 +96,11 @@ func TestCheckpointBadInput(t *testing.T) {
 		{"no such file", []string{"show", filepath.Join(dir, "absent")}},
 		{"cut.pth", []string{"show", truncated}},
 		{"truncated", []string{"convert", truncated, filepath.Join(dir, "out.safetensors")}},
-		{"posix", []string{"convert", "../../checkpoint/testdata/evil.pth", filepath.Join(dir, "out")}},
-		{"already exists", []string{"convert", "../../checkpoint/testdata/sgd.pth", truncated}},
-		{"unsupported output format .onnx", []string{"convert", "../../checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
-		{"parent directory", []string{"convert", "../../checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
-		{"invalid checkpoint name", []string{"convert", "../../checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
+		{"posix", []string{"convert", "../../internal/checkpoint/testdata/evil.pth", filepath.Join(dir, "out")}},
+		{"already exists", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", truncated}},
+		{"unsupported output format .onnx", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", filepath.Join(dir, "out.onnx")}},
+		{"parent directory", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", filepath.Join(dir, "absent", "out.pth")}},
+		{"invalid checkpoint name", []string{"convert", "../../internal/checkpoint/testdata/sgd.pth", filepath.Join(dir, "latest")}},
 		{"missing argument OUT", []string{"convert", truncated}},
 		{"unknown command", []string{"shw", truncated}},
 	} {

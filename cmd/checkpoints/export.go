@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/data/input"
-	"mp/eval/export"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/export"
 	"mp/internal/plain"
 )
 

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

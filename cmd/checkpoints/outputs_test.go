@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/input"
-	"mp/eval"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -5,12 +5,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/admin/prune"
-	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/internal/admin/prune"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/internal/table"
-	"mp/job"
 )
 
 // NewRunsCommand returns `mp runs`.

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/admin/prune"
-	"mp/checkpoint"
-	"mp/metrics"
+	"mp/internal/admin/prune"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
 	"mp/test/cmdtest"
 )
 

@@ -7,9 +7,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mp/checkpoint/s3"
 	"mp/coordinator/server"
-	"mp/job"
+	"mp/internal/checkpoint/s3"
+	"mp/internal/job"
 	"mp/worker/packs"
 )
 

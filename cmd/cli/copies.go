@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/coordinator/server"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 )
 
 // CopiesHelp is the usage text of --checkpoints.

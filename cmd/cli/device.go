@@ -13,9 +13,9 @@ import (
 
 	"mp/cmd/doctor/devicecheck"
 	"mp/internal/fastpath"
+	"mp/internal/job"
 	"mp/internal/limits"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/ops"
 )
 

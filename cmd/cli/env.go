@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
 	"mp/internal/plain"
-	"mp/localcluster"
-	"mp/metrics"
 )
 
 // Env holds a command's output streams, process environment and global flags. JSON, Quiet and

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 )
 
 // WriteJobs prints jobs as a table. The column "reason" shows why a job has no workers (Waiting),

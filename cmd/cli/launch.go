@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"mp/data/pack"
-	"mp/launch"
+	"mp/internal/launch"
 )
 
 // LaunchHost returns the output streams and callbacks through which launch.Prepare accesses this

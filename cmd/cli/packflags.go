@@ -3,8 +3,8 @@ package cli
 import (
 	"github.com/spf13/cobra"
 
-	"mp/job"
-	"mp/launch"
+	"mp/internal/job"
+	"mp/internal/launch"
 )
 
 // AddPackFlags adds the job options that control how images are packed, for commands that start no

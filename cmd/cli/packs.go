@@ -12,9 +12,9 @@ import (
 	"mp/data/input"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/internal/job"
+	"mp/internal/launch"
 	"mp/internal/plain"
-	"mp/job"
-	"mp/launch"
 )
 
 // OpenPack opens the pack of a split of dir. It builds the pack first if it is missing or older

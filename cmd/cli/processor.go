@@ -7,7 +7,7 @@ import (
 
 	"github.com/klauspost/cpuid/v2"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

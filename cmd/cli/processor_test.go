@@ -3,7 +3,7 @@ package cli
 import (
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/model/hub"
 	"mp/python"
 )

@@ -11,14 +11,14 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
 	"mp/internal/badinput"
+	"mp/internal/checkpoint"
 	"mp/internal/glob"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/metrics"
 	"mp/internal/plain"
 	"mp/internal/shell"
-	"mp/job"
-	"mp/launch"
-	"mp/metrics"
 	"mp/model/hub"
 )
 

@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/internal/bounded"
-	"mp/job"
-	"mp/protocol/client"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
 )
 
 // TokenHelp is the usage text of --token for processes that join a cluster.

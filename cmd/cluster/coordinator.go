@@ -9,14 +9,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/launch"
-	"mp/protocol/client"
-	"mp/protocol/health"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/health"
 )
 
 // coordinatorOptions holds the flags of `mp coordinator`.

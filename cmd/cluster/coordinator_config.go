@@ -8,14 +8,14 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/files"
 	"mp/coordinator/server"
-	"mp/protocol/client"
-	"mp/protocol/health"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/health"
+	"mp/internal/protocol/mppb"
 	"mp/worker/packs"
 )
 

@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/internal/checkpoint"
 )
 
 // recoverResult is the JSON output of `mp coordinator members recover`.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 )

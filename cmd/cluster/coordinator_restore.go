@@ -6,9 +6,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/admin/backup"
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/internal/admin/backup"
 )
 
 // newRestoreCommand returns `mp coordinator restore`.

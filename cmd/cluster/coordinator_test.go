@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -8,7 +8,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/internal/glob"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

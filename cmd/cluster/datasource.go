@@ -13,10 +13,10 @@ import (
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/pack"
-	"mp/job"
-	"mp/launch"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/worker/packs"
 )
 

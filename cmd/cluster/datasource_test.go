@@ -12,10 +12,10 @@ import (
 	"testing"
 
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/launch"
-	"mp/localcluster"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/localcluster"
+	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

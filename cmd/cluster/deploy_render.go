@@ -8,9 +8,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/deploy"
+	"mp/internal/job"
+	"mp/internal/launch"
 	"mp/internal/shell"
-	"mp/job"
-	"mp/launch"
 )
 
 // renderOptions holds the flags of `mp deploy render`.

@@ -11,8 +11,8 @@ import (
 	"mp/coordinator/server"
 	"mp/deploy"
 	"mp/internal/atomicfile"
-	"mp/job"
-	"mp/protocol/trust"
+	"mp/internal/job"
+	"mp/internal/protocol/trust"
 )
 
 // newSecretsCommand returns `mp deploy secrets`.

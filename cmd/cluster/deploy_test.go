@@ -22,7 +22,7 @@ import (
 	"mp/coordinator/server"
 	"mp/data/datatest"
 	"mp/deploy"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -10,8 +10,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/protocol/trust"
+	"mp/internal/job"
+	"mp/internal/protocol/trust"
 )
 
 // maxTokenLifetime is the upper limit of --valid.

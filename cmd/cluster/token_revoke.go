@@ -10,9 +10,9 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // revokedToken is one element of the JSON output of `mp token revoke`.

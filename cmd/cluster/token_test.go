@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/localcluster"
-	"mp/protocol/trust"
+	"mp/internal/localcluster"
+	"mp/internal/protocol/trust"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/launch"
-	"mp/protocol/client"
-	"mp/protocol/health"
+	"mp/internal/launch"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/health"
 	"mp/worker"
 	"mp/worker/service"
 )

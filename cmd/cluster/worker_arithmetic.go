@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 	"mp/worker"
 )
 

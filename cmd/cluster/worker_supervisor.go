@@ -12,8 +12,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/deploy"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/worker/service"
 )
 

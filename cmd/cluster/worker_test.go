@@ -9,9 +9,9 @@ import (
 
 	"mp/cmd/drill"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/launch"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

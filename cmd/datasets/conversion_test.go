@@ -18,9 +18,9 @@ import (
 	"mp/data/datatest"
 	"mp/data/input"
 	"mp/data/pack"
-	"mp/eval"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/eval"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -9,9 +9,9 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/pack"
+	"mp/internal/launch"
 	"mp/internal/shell"
 	"mp/internal/table"
-	"mp/launch"
 )
 
 // newPackCommand returns `mp data pack`.

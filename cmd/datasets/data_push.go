@@ -8,8 +8,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/pack"
+	"mp/internal/launch"
 	"mp/internal/shell"
-	"mp/launch"
 	"mp/worker/packs"
 )
 

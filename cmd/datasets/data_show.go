@@ -12,7 +12,7 @@ import (
 	"mp/data/augment"
 	"mp/data/layout"
 	"mp/data/preview"
-	"mp/launch"
+	"mp/internal/launch"
 )
 
 // showOptions are the flags of `mp data show`.

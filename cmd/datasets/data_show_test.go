@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"mp/data/preview"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -12,8 +12,8 @@ import (
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/internal/launch"
 	"mp/internal/plain"
-	"mp/launch"
 )
 
 // newVerifyCommand returns `mp data verify`.

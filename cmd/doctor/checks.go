@@ -19,8 +19,8 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/glob"
+	"mp/internal/launch"
 	"mp/internal/memory"
-	"mp/launch"
 )
 
 // Machine is the environment that the checks examine: m.root is "/" except in tests, and m.Dir is

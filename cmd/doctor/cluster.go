@@ -12,8 +12,8 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"mp/cmd/cli"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A finding is one line of `mp doctor`: group, name, status (Mark), what was found, and advice.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 func TestClusterFindings(t *testing.T) {

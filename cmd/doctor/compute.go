@@ -11,14 +11,14 @@ import (
 	"strconv"
 	"sync"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/cmd/doctor/devicecheck"
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/worker"
 )

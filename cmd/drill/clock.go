@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 //go:embed clock/clock.c

@@ -19,12 +19,12 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/internal/port"
-	"mp/job"
-	"mp/localcluster"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // TestClusterConfig describes a cluster of processes on this machine, into which drills inject faults.

@@ -10,13 +10,13 @@ import (
 	"syscall"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
-	"mp/metrics"
-	"mp/metrics/nats"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/metrics/nats"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A drillRun is a running drill with its cluster, in which a Node is a coordinator process. check

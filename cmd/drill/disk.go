@@ -14,17 +14,17 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/data"
 	"mp/data/pack"
+	"mp/internal/checkpoint"
 	"mp/internal/glob"
-	"mp/launch"
-	"mp/localcluster"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/launch"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A drillRun is a running drill with its TestCluster, a cluster of processes whose Nodes are the

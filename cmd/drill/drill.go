@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/protocol/client"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
 )
 
 // drillOptions holds the flags of `mp drill`.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/protocol/client"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
 )
 
 func TestChooseDrillsByName(t *testing.T) {

@@ -15,12 +15,12 @@ import (
 	"mp/coordinator/server"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/job"
-	"mp/launch"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 )
 
 // drillOptions holds the flags of `mp drill`. Its mbit is --network, the bandwidth of a simulated

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/internal/median"
-	"mp/job"
-	"mp/localcluster"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/worker"
 )
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // A drillRun is a running drill with its cluster. r.machines holds a simulated host for each

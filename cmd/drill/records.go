@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // runLog holds those of a run's metrics and events that must be the same with and without faults.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 func TestRecordsAreComparedWithoutTimings(t *testing.T) {

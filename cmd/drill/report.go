@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/protocol/client"
+	"mp/internal/protocol/client"
 )
 
 // drillResult is the outcome of one drill.

@@ -11,13 +11,13 @@ import (
 	"syscall"
 	"time"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/data/synth"
-	"mp/localcluster"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A drillRun is a running drill with its TestCluster, a cluster of processes on this machine.

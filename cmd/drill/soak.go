@@ -15,11 +15,11 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/localcluster"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A harness holds the dataset and output directory of the drills. A drillRun is a running drill

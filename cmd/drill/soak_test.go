@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 )
 
 func TestSoakMeasuresRebalancedEpochsButNotThoseWithFewerWorkers(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // drillStandby adds a worker whose link is so slow that a step takes seconds. The worker must be

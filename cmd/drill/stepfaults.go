@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/worker"
 )
 

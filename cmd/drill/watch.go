@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc"
 
 	"mp/cmd/cli"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A TestCluster is a cluster of processes on this machine with one submitted job. Its Commits list

@@ -9,10 +9,10 @@ import (
 	"syscall"
 	"time"
 
-	"mp/checkpoint"
-	"mp/localcluster"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // A drillRun is a running drill with its cluster of processes. Its startWorkers also submits the

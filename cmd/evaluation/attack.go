@@ -14,12 +14,12 @@ import (
 	"mp/attack"
 	"mp/attack/remote"
 	"mp/cmd/cli"
-	"mp/eval"
-	"mp/eval/adversarial"
-	"mp/eval/smoothing"
-	"mp/job"
-	"mp/protocol/client"
-	"mp/protocol/trust"
+	"mp/internal/eval"
+	"mp/internal/eval/adversarial"
+	"mp/internal/eval/smoothing"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/trust"
 )
 
 // attackFlags are the flags of `mp attack`.

@@ -12,8 +12,8 @@ import (
 	"testing"
 
 	"mp/cmd/cli"
-	"mp/eval/adversarial"
-	"mp/localcluster"
+	"mp/internal/eval/adversarial"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 	"mp/worker"

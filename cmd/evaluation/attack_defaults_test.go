@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/eval/adversarial"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/adversarial"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/eval/adversarial"
+	"mp/internal/eval/adversarial"
 	"mp/internal/plain"
 )
 

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/eval/adversarial"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/adversarial"
 	"mp/ops"
 	"mp/test/testcluster"
 )

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/eval"
-	"mp/eval/adversarial"
-	"mp/eval/attribution"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
+	"mp/internal/eval/adversarial"
+	"mp/internal/eval/attribution"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 	"mp/test/cmdtest"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/eval/adversarial"
-	"mp/localcluster"
+	"mp/internal/eval/adversarial"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

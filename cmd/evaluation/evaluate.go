@@ -7,9 +7,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/eval"
-	"mp/eval/corruption"
-	"mp/eval/smoothing"
+	"mp/internal/eval"
+	"mp/internal/eval/corruption"
+	"mp/internal/eval/smoothing"
 )
 
 // NewEvaluateCommand returns `mp evaluate`.

@@ -5,10 +5,10 @@ import (
 	"slices"
 
 	"mp/cmd/cli"
-	"mp/eval"
+	"mp/internal/eval"
+	"mp/internal/metrics/classification"
 	"mp/internal/plain"
 	"mp/internal/shell"
-	"mp/metrics/classification"
 )
 
 // shownClasses is the number of rows in a table of the worst classes.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/eval"
-	"mp/localcluster"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

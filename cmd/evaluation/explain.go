@@ -9,11 +9,11 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/layout"
-	"mp/eval"
-	"mp/eval/attribution"
-	"mp/explain"
+	"mp/internal/eval"
+	"mp/internal/eval/attribution"
+	"mp/internal/explain"
+	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/job"
 )
 
 // NewExplainCommand returns `mp explain`.

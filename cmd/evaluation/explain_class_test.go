@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/eval/attribution"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/attribution"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -9,10 +9,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/eval/attribution"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/attribution"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

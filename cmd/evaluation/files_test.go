@@ -15,8 +15,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/datatest"
-	"mp/eval"
-	"mp/localcluster"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

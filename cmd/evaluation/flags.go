@@ -11,10 +11,10 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/layout"
-	"mp/eval"
+	"mp/internal/eval"
+	"mp/internal/job"
+	"mp/internal/launch"
 	"mp/internal/plain"
-	"mp/job"
-	"mp/launch"
 	"mp/ops"
 )
 

@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/eval"
+	"mp/internal/eval"
 	"mp/internal/plain"
 )
 

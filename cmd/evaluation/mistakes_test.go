@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/eval"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
 	"mp/ops"
 	"mp/test/cmdtest"
 	"mp/test/testutil"

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/eval"
-	"mp/eval/adversarial"
-	"mp/localcluster"
+	"mp/internal/eval"
+	"mp/internal/eval/adversarial"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

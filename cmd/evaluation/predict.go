@@ -11,8 +11,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/layout"
-	"mp/eval"
 	"mp/internal/atomicfile"
+	"mp/internal/eval"
 	"mp/internal/plain"
 )
 

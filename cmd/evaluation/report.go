@@ -9,9 +9,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/eval"
-	"mp/eval/reporting"
-	"mp/report"
+	"mp/internal/eval"
+	"mp/internal/eval/reporting"
+	"mp/internal/report"
 )
 
 // NewReportCommand returns `mp report`.

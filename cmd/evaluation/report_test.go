@@ -10,12 +10,12 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/coordinator/server"
-	"mp/eval/reporting"
-	"mp/job"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/reporting"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 	"mp/test/cmdtest"
 )
 

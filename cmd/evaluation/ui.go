@@ -11,12 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/eval"
-	"mp/eval/results"
-	"mp/web"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
+	"mp/internal/eval/results"
+	"mp/internal/web"
 )
 
 // NewUICommand returns `mp ui`.

@@ -18,10 +18,10 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
+	"mp/internal/web"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
-	"mp/web"
 )
 
 // The adversarial run of a released version. Its dataset has 3 classes and 18 validation images.

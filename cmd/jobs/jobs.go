@@ -9,7 +9,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // NewJobsCommand returns `mp jobs`, which lists jobs and has subcommands that act on them.

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/admin/fetch"
 	"mp/cmd/cli"
-	"mp/protocol/mppb"
+	"mp/internal/admin/fetch"
+	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

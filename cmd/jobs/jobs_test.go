@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/localcluster"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

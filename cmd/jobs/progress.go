@@ -11,9 +11,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // The cluster's state has a job's results only once it is done. Until then they are in the run's

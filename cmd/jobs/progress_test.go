@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 )
 

@@ -12,7 +12,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

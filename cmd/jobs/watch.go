@@ -8,11 +8,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/admin/watch"
 	"mp/cmd/cli"
+	"mp/internal/admin/watch"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/internal/shell"
-	"mp/job"
-	"mp/metrics"
 )
 
 // watchOptions holds the flags of `mp watch`.

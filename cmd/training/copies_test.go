@@ -14,7 +14,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/glob"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

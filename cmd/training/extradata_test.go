@@ -12,10 +12,10 @@ import (
 	"testing"
 
 	"mp/data/datatest"
-	"mp/eval"
-	"mp/localcluster"
-	"mp/metrics"
-	"mp/report"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
+	"mp/internal/report"
 	"mp/test/cmdtest"
 )
 

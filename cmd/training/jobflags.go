@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/launch"
+	"mp/internal/job"
+	"mp/internal/launch"
 )
 
 // jobFlags are the flags of a command that starts a job: one for each of job.Options, the job file,

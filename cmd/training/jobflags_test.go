@@ -13,8 +13,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/launch"
+	"mp/internal/job"
+	"mp/internal/launch"
 	"mp/test/cmdtest"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/launch"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/launch"
 	"mp/model"
 	"mp/test/cmdtest"
 )
@@ -59,7 +59,7 @@ func TestFixedInputNetworkSetsImageSize(t *testing.T) {
 
 func TestInvalidModelFilesAreRejected(t *testing.T) {
 	weights := filepath.Join(t.TempDir(), "weights.safetensors")
-	if code, _, errs := cmdtest.Run("checkpoint", "convert", "../../checkpoint/testdata/sgd.pth", weights); code != 0 {
+	if code, _, errs := cmdtest.Run("checkpoint", "convert", "../../internal/checkpoint/testdata/sgd.pth", weights); code != 0 {
 		t.Fatal(errs)
 	}
 	for value, want := range map[string]string{

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

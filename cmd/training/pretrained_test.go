@@ -13,10 +13,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/eval"
-	"mp/job"
-	"mp/launch"
-	"mp/localcluster"
+	"mp/internal/eval"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

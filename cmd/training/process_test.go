@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
-	"mp/eval"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

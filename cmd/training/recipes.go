@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // NewRecipesCommand returns `mp recipes`.

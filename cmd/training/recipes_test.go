@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/test/cmdtest"
 )
 

@@ -10,10 +10,10 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/localcluster"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
 	"mp/test/cmdtest"
 )
 

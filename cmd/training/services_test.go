@@ -10,7 +10,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )

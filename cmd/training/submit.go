@@ -7,10 +7,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/launch/submit"
 	"mp/internal/shell"
-	"mp/job"
-	"mp/launch"
-	"mp/launch/submit"
 )
 
 // NewSubmitCommand returns `mp submit`.

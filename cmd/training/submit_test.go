@@ -7,17 +7,17 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/data"
 	"mp/data/pack"
-	"mp/job"
-	"mp/launch"
-	"mp/localcluster"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/ops"
-	"mp/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 	"mp/worker"
@@ -152,7 +152,7 @@ func TestSubmitRejectsInvalidCheckpoint(t *testing.T) {
 func TestSubmitToAnEarlierVersion(t *testing.T) {
 	t.Parallel()
 	c := &cmdtest.FakeCluster{}
-	file := filepath.Join("..", "..", "checkpoint", "testdata", "bare.pth")
+	file := filepath.Join("..", "..", "internal", "checkpoint", "testdata", "bare.pth")
 	code, _, stderr := cmdtest.Run("submit", "--coordinator", c.Serve(t), "--model", "simplenet", "--init", file)
 	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "does not accept uploads") || c.ControlRequest.GetVerb() != mppb.SteerRequest_CANCEL {
 		t.Errorf("exited with %d, %q, control request %v; want 64, and the job cancelled", code, stderr, c.ControlRequest)

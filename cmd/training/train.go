@@ -16,11 +16,11 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/data/layout"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/localcluster"
 	"mp/internal/plain"
-	"mp/job"
-	"mp/launch"
-	"mp/localcluster"
-	"mp/protocol/health"
+	"mp/internal/protocol/health"
 	"mp/worker"
 )
 

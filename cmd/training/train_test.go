@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 

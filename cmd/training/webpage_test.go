@@ -18,8 +18,8 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"mp/cmd/cli"
-	"mp/localcluster"
-	"mp/metrics"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
 	"mp/test/browser"
 	"mp/test/cmdtest"
 	"mp/test/testutil"

@@ -14,11 +14,11 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/glob"
-	"mp/job"
-	"mp/metrics"
-	"mp/report"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/report"
 )
 
 // A run is the content of a run directory. A segment is the training that it did with the same

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/metrics"
+	"mp/internal/metrics"
 )
 
 // A segment is the training that a run did with the same options, as read from its logs: its metric

@@ -15,11 +15,11 @@ import (
 	"syscall"
 	"time"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/localcluster"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
 )
 
 // This file reruns a span: a range of updates in a segment, the training that a run did with one

@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/checkpoint"
 	"mp/internal/bounded"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
 )
 
 // A segment is the training that a run did with the same options; its parent is the segment that it

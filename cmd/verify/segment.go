@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"slices"
 
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 )
 
 // position is a point in a segment. An epoch's validation follows its last update, and the replays of a batch follow that.

@@ -25,11 +25,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/report"
 	"mp/internal/table"
-	"mp/job"
-	"mp/report"
 )
 
 // options holds the flags of `mp verify`.

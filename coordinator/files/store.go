@@ -13,8 +13,8 @@ import (
 	"strings"
 	"sync"
 
-	"mp/checkpoint"
 	"mp/internal/atomicfile"
+	"mp/internal/checkpoint"
 	"mp/internal/transfer"
 )
 

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/transfer"
 	"mp/test/testutil"
 )

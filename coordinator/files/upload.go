@@ -9,7 +9,7 @@ import (
 	"os"
 	"path"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/transfer"
 )
 

@@ -7,8 +7,8 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/protocol/client"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
 )
 
 // If each coordinator generated a secret, they would form separate clusters.

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
-	"mp/checkpoint/s3"
+	"mp/internal/checkpoint"
+	"mp/internal/checkpoint/s3"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
-	"mp/job"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
 )
 
 // IsStoreURL reports whether a location, as in --resume, is the URL of an object store rather than a

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"mp/coordinator/membership"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // Options that a job may leave open, by their names in job.Options.

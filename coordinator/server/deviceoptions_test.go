@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator"
 	"mp/coordinator/membership"
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // A job's open options depend on its workers, not on the machine that submitted it.

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // eventPublisher queues the coordinator's events without blocking it, and delivers them to their

@@ -10,11 +10,11 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
 	"mp/test/testutil"
 )
 

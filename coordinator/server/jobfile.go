@@ -8,11 +8,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"mp/checkpoint"
 	"mp/internal/atomicfile"
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // WriteJob atomically writes a run's job file, job.yaml.

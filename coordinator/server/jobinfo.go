@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator/membership"
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/mppb"
-	"mp/web"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
+	"mp/internal/web"
 )
 
 // The JSON output of `mp jobs`. Times are RFC 3339 and are omitted until they are known.

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"mp/coordinator"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 func TestSinkDropsEventsWithOtherJobUID(t *testing.T) {

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/input"
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 func TestJobFileRecordsResolvedImageSizes(t *testing.T) {

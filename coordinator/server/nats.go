@@ -6,9 +6,9 @@ import (
 	"log/slog"
 	"strings"
 
-	"mp/metrics"
-	"mp/metrics/nats"
-	"mp/protocol/trust"
+	"mp/internal/metrics"
+	"mp/internal/metrics/nats"
+	"mp/internal/protocol/trust"
 )
 
 // NATS is the message server that carries events from workers to coordinators. It is either

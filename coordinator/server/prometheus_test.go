@@ -7,8 +7,8 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 )
 
 // A coordinator exports Prometheus metrics for its cluster and for the runs that it records.

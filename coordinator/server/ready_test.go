@@ -8,7 +8,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/protocol/client"
+	"mp/internal/protocol/client"
 	"mp/test/testutil"
 )
 

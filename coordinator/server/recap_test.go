@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"mp/metrics"
+	"mp/internal/metrics"
 )
 
 func TestRecapFillsGapsInLogs(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"mp/coordinator"
-	"mp/metrics"
-	"mp/protocol/client"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
 )
 
 // Each coordinator keeps its own copy of a run's logs (events.jsonl and metrics.jsonl). While they

@@ -20,14 +20,14 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/checkpoint"
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/test/testutil"
 )
 

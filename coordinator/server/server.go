@@ -13,16 +13,16 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/membership"
-	"mp/job"
-	"mp/metrics"
-	"mp/metrics/mlflow"
-	"mp/metrics/nats"
-	"mp/metrics/prometheus"
-	"mp/protocol/client"
-	"mp/protocol/localuser"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
-	"mp/web"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/metrics/mlflow"
+	"mp/internal/metrics/nats"
+	"mp/internal/metrics/prometheus"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/localuser"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
+	"mp/internal/web"
 )
 
 // Values of --nats other than a URL.

@@ -10,13 +10,13 @@ import (
 	"sync"
 	"time"
 
-	"mp/checkpoint"
 	"mp/coordinator"
-	"mp/metrics"
-	"mp/metrics/mlflow"
-	"mp/metrics/tensorboard"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/metrics/mlflow"
+	"mp/internal/metrics/tensorboard"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // runSinks creates the sinks for jobs' events: the files in their run directories, the web page,

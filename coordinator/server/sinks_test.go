@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"mp/coordinator"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/test/testutil"
 )
 

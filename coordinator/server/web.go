@@ -13,11 +13,11 @@ import (
 	"syscall"
 	"time"
 
-	"mp/job"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
-	"mp/protocol/trust"
-	"mp/web"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/protocol/trust"
+	"mp/internal/web"
 )
 
 // WebConfig configures the web page's server.

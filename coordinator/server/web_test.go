@@ -12,11 +12,11 @@ import (
 
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/job"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/web"
 	"mp/test/testutil"
-	"mp/web"
 )
 
 // The page lists and controls the cluster's jobs, and streams the last events before shutdown.

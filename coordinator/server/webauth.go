@@ -6,8 +6,8 @@ import (
 	"errors"
 	"time"
 
-	"mp/protocol/trust"
-	"mp/web"
+	"mp/internal/protocol/trust"
+	"mp/internal/web"
 )
 
 // webAuth authenticates visitors of the web page other than the local user, the OS user that runs

@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/job"
-	"mp/protocol/trust"
-	"mp/web"
+	"mp/internal/job"
+	"mp/internal/protocol/trust"
+	"mp/internal/web"
 )
 
 func TestWebPortInUse(t *testing.T) {

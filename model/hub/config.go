@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/data/input"
+	"mp/internal/checkpoint"
 	"mp/internal/plain"
 )
 

@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/data/input"
+	"mp/internal/checkpoint"
 	"mp/model"
 	"mp/model/network"
 )

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/model"
 )
 

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model"
 )
 

@@ -19,8 +19,8 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
 	"mp/internal/badinput"
+	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/internal/transfer"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 )
 
 // resizePositionEmbeddings adapts a ViT or DeiT to the input size of m, in its weights and in config. mp

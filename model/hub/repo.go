@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/glob"
 )
 

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/transfer"
 )
 

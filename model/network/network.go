@@ -11,10 +11,10 @@ import (
 	"maps"
 	"slices"
 
-	"mp/checkpoint"
 	"mp/data/input"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/job"
 	"mp/model"
 	"mp/ops"
 )

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model"
 )
 

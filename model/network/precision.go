@@ -1,7 +1,7 @@
 package network
 
 import (
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/data/input"
 	"mp/internal/arch"
 	"mp/internal/badinput"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/internal/plain"
-	"mp/job"
 	"mp/model"
 )
 

@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/input"
+	"mp/internal/checkpoint"
 )
 
 // A variant that the tensors do not determine is reported, and a recorded architecture cannot be

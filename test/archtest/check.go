@@ -154,7 +154,7 @@ func importViolation(f sourceFile, r rule, p string) string {
 		return fmt.Sprintf("imports %s, which is for tests only", p)
 	case slices.Contains(commandPackages(), pkg) && !mayImportCommands(f.pkg, pkg):
 		return violation(whyCommands)
-	case strings.HasPrefix(pkg, "internal/") && mayImportInternal:
+	case folderRank(pkg) == 0 && mayImportInternal:
 		return ""
 	case !matchesAny(r.internal, pkg):
 		return violation(r.reason)
@@ -164,11 +164,15 @@ func importViolation(f sourceFile, r rule, p string) string {
 	return ""
 }
 
-// folderRank returns the index of a package's top-level folder in folders(), or -1 if it is not
+// folderRank returns the index of a package's layer in folders(), or -1 if it is not
 // listed.
 func folderRank(pkg string) int {
-	top, _, _ := strings.Cut(pkg, "/")
-	return slices.Index(folders(), top)
+	for dir := pkg; dir != "."; dir = path.Dir(dir) {
+		if rank := slices.Index(folders(), dir); rank >= 0 {
+			return rank
+		}
+	}
+	return -1
 }
 
 // matchesAny reports whether p matches an entry of list, which is a path or a pattern that ends in

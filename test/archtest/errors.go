@@ -17,25 +17,25 @@ const whyMarked = "bad input must make mp fail with exit code 64: create the err
 // unmarked returns the exported errors that are not marked as bad input, grouped by reason.
 func unmarked() map[string][]string {
 	return map[string][]string{
-		"its callers wrap it together with job.ErrConfig": {"protocol/trust.ErrToken", "protocol/trust.ErrSecret", "protocol/trust.ErrRefused"},
+		"its callers wrap it together with job.ErrConfig": {"internal/protocol/trust.ErrToken", "internal/protocol/trust.ErrSecret", "internal/protocol/trust.ErrRefused"},
 		"it ends a loop, and is never returned":           {"internal/textfile.ErrStop"},
 		"a retry may succeed":                             {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
 		"it fails a request, not the process": {
-			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "web.ErrRefused",
+			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "internal/web.ErrRefused",
 			"coordinator/membership.ErrCommand", "coordinator/membership.ErrStale", "coordinator/membership.ErrUnknown",
 			"coordinator/membership.ErrState", "coordinator/membership.ErrJob", "coordinator/membership.ErrRefused",
 		},
 		"it is a programming error": {
-			"web.ErrConfig", "allreduce/rpc.ErrConfig", "ops/pixel.ErrArgument", "allreduce.ErrLength", "allreduce.ErrTooLong",
+			"internal/web.ErrConfig", "allreduce/rpc.ErrConfig", "ops/pixel.ErrArgument", "allreduce.ErrLength", "allreduce.ErrTooLong",
 		},
 		"the machine, the network or another process caused it": {
-			"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "protocol/client.ErrNotCoordinator",
-			"protocol/localuser.ErrUnknown", "protocol/trust.ErrOtherCluster", "attack/remote.ErrNoWorkers", "localcluster.ErrNotStarted",
+			"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "internal/protocol/client.ErrNotCoordinator",
+			"internal/protocol/localuser.ErrUnknown", "internal/protocol/trust.ErrOtherCluster", "attack/remote.ErrNoWorkers", "internal/localcluster.ErrNotStarted",
 			"cmd/doctor/devicecheck.ErrDiffers",
 		},
 		"training diverged": {"worker.ErrDiverged", "allreduce.ErrNotFinite", "model/optim.ErrScaleCollapsed"},
 		"it signals an expected stop, not a failure": {
-			"worker.ErrStopped", "worker.ErrDrained", "localcluster.ErrDrained", "coordinator.ErrCrash", "data/loader.ErrEnd", "report/chart.ErrEmpty",
+			"worker.ErrStopped", "worker.ErrDrained", "internal/localcluster.ErrDrained", "coordinator.ErrCrash", "data/loader.ErrEnd", "internal/report/chart.ErrEmpty",
 		},
 	}
 }

@@ -13,9 +13,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/eval"
+	"mp/internal/checkpoint"
+	"mp/internal/eval"
 	"mp/model"
 	"mp/ops"
 )

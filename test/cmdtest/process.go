@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/testutil"
 )
 

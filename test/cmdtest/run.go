@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/eval"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/eval"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 )
 
 // program.Main is mp's entry point, which TestMain supplies.

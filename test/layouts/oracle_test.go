@@ -12,7 +12,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // outcome is how opening a dataset ended.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/test/testutil"
 )
 

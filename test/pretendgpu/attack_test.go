@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
 )
 
 // Attacks and explanations on a GPU match the CPU's. The test uses float64, where rounding flips no

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/eval/adversarial"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/eval/adversarial"
+	"mp/internal/localcluster"
 	"mp/test/testcluster"
 )
 

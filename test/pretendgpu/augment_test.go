@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"mp/cmd"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 )
 
 // Steps with host-side augmentation, --extra-data and --noise are captured, and give the same

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 )
 
 // An unknown CUDA error is a device failure, not bad input. Exit code 64 would stop all workers of

@@ -15,7 +15,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/model"
 	"mp/ops"
 )

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"mp/internal/glob"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 )
 
 const (

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 )
 
 // A T4 trains in fp16 by default, inside a CUDA graph, and its checkpoints record the library

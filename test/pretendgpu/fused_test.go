@@ -11,10 +11,10 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/checkpoint"
 	"mp/cmd/cli"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/model"
 	"mp/ops"
 )

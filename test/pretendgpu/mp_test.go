@@ -19,8 +19,8 @@ import (
 	"mp/cmd"
 	"mp/cmd/cli"
 	"mp/cmd/doctor/devicecheck"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 	"mp/ops"
 	"mp/test/testutil"
 )

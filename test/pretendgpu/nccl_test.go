@@ -15,7 +15,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/glob"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 	"mp/ops"
 )
 

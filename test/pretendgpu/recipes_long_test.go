@@ -15,9 +15,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/job"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 )
 
 // noiseImages writes a dataset of ten classes. splits gives the number of images per class in each

@@ -15,8 +15,8 @@ import (
 
 	"mp/cmd"
 	"mp/internal/arch"
-	"mp/job"
-	"mp/localcluster"
+	"mp/internal/job"
+	"mp/internal/localcluster"
 )
 
 // stepsTableEnv is the variable that enables the table of `make gpu-steps` and the other slow

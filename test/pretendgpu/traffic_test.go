@@ -8,7 +8,7 @@ import (
 	"testing"
 	"text/tabwriter"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

@@ -12,7 +12,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/glob"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 )
 
 // cluster is a coordinator and its workers, as child processes.

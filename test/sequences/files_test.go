@@ -12,8 +12,8 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/coordinator/server"
+	"mp/internal/checkpoint"
 )
 
 // This file checks invariant 2: no command changes a file of another run, or reverts a run to an

@@ -5,9 +5,9 @@ import (
 	"os"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/coordinator/server"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
 )
 
 // submit submits a job. If its key is already in use, the command must return the existing job or

@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"mp/coordinator/server"
-	"mp/localcluster"
-	"mp/report"
+	"mp/internal/localcluster"
+	"mp/internal/report"
 )
 
 // This file checks invariant 1: a finished job has the weights of mp train, and it verifies.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"mp/cmd"
-	"mp/localcluster"
+	"mp/internal/localcluster"
 )
 
 // shell runs mp commands and keeps a transcript of them.

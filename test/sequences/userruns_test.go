@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"mp/checkpoint"
-	"mp/localcluster"
+	"mp/internal/checkpoint"
+	"mp/internal/localcluster"
 )
 
 // userRun is a run directory outside the cluster: a fetched job or a local run.

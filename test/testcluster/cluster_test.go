@@ -11,10 +11,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/protocol/client"
-	"mp/protocol/mppb"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/worker"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"mp/data/pack"
 	"mp/internal/glob"
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 	"mp/worker"
 	"mp/worker/packs"
 )

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"mp/metrics"
+	"mp/internal/metrics"
 )
 
 // hook is called once, when any worker first reports this update or a later one.

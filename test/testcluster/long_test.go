@@ -5,7 +5,7 @@ package testcluster
 import (
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 )
 
 // Trains every model on one to four workers, which covers dropout, drop-path, batch norm, clipping

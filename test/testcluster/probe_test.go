@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 )
 
 // Workers respond to the probes of mp doctor --cluster before and after a job, and report a

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"testing"
 
-	"mp/job"
-	"mp/metrics"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/protocol/mppb"
 	"mp/worker"
 )
 

@@ -9,8 +9,8 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 	"mp/test/testjob"
 	"mp/worker"
 )

@@ -3,8 +3,8 @@ package testcluster
 import (
 	"testing"
 
-	"mp/job"
-	"mp/protocol/mppb"
+	"mp/internal/job"
+	"mp/internal/protocol/mppb"
 )
 
 // Workers outlive a coordinator that loses its disk. The new cluster reuses worker IDs, view

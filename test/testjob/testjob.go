@@ -12,7 +12,7 @@ import (
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/job"
+	"mp/internal/job"
 )
 
 // A job's AdvWatchImages is its number of held-out images, and AdvWatch is the option --adv-watch,

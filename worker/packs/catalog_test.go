@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"mp/checkpoint"
 	"mp/data"
 	"mp/data/pack"
+	"mp/internal/checkpoint"
 )
 
 // recordingStore is a FolderStore on a directory that records its requests.

@@ -10,7 +10,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // Config holds the sources of packs: the Cache, the Peers that serve downloads, and Source, a local

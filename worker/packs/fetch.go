@@ -17,7 +17,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // Config configures Fetch and a Library.

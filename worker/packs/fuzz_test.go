@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data"
+	"mp/internal/checkpoint"
 	"mp/internal/transfer"
 )
 

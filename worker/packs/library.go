@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"mp/data/pack"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // A Need names an upcoming job and its dataset. A Prepared is the worker's reply: the open dataset, or

@@ -13,7 +13,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/test/testjob"
 )
 

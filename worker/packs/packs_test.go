@@ -18,7 +18,7 @@ import (
 
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/test/testjob"
 )
 

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data"
+	"mp/internal/checkpoint"
 	"mp/internal/transfer"
 )
 

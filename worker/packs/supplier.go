@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"mp/data"
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 )
 
 // Supplier builds packs from a local image folder when workers request ones that a coordinator's

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/protocol/mppb"
+	"mp/internal/protocol/mppb"
 	"mp/worker"
 )
 

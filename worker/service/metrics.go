@@ -3,8 +3,8 @@ package service
 import (
 	"errors"
 
-	"mp/metrics"
-	"mp/metrics/prometheus"
+	"mp/internal/metrics"
+	"mp/internal/metrics/prometheus"
 	"mp/worker"
 )
 

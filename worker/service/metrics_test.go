@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/metrics"
-	"mp/protocol/health"
+	"mp/internal/metrics"
+	"mp/internal/protocol/health"
 	"mp/test/testutil"
 	"mp/worker"
 )

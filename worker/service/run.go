@@ -11,10 +11,10 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
-	"mp/localcluster"
-	"mp/metrics"
-	"mp/protocol/client"
-	"mp/protocol/health"
+	"mp/internal/localcluster"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/health"
 	"mp/worker"
 )
 

@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"mp/localcluster"
+	"mp/internal/localcluster"
 )
 
 // ChildExit is the exit code of a child process that has already printed its error.

@@ -11,8 +11,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"mp/job"
-	"mp/protocol/client"
+	"mp/internal/job"
+	"mp/internal/protocol/client"
 )
 
 // Watchdog stops a worker whose coordinators are gone, for batch jobs in which nothing would restart them.

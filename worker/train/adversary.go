@@ -10,7 +10,7 @@ import (
 	"mp/attack/training"
 	"mp/data"
 	"mp/data/loader"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

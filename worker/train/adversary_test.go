@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"math"
 
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 )
 
 // State.History holds the best validation so far (Best) and the ledger. Best.Epoch counts completed

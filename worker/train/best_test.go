@@ -4,8 +4,8 @@ import (
 	"math"
 	"testing"
 
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 )
 
 func TestFewValidationImagesSelectByLoss(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 
 	"mp/allreduce"
 	"mp/data/loader"
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/ops"
 )
 

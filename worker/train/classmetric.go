@@ -3,9 +3,9 @@ package train
 import (
 	"slices"
 
-	"mp/job"
-	"mp/metrics"
-	"mp/metrics/classification"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/metrics/classification"
 )
 
 // This file computes --best-metric if that is a mean over classes. Workers sum integer counts per

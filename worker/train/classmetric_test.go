@@ -5,9 +5,9 @@ import (
 	"slices"
 	"testing"
 
-	"mp/job"
-	"mp/metrics"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
 )
 
 func TestClassMetricMatchesScikitLearn(t *testing.T) {

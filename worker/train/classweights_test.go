@@ -9,8 +9,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 	"github.com/wangkuiyi/gotorch/nn/functional"
 
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
 	"mp/test/testjob"

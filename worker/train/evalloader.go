@@ -6,7 +6,7 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/loader"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"

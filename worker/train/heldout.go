@@ -7,9 +7,9 @@ import (
 	"mp/attack"
 	"mp/attack/training"
 	"mp/data/loader"
-	"mp/job"
-	"mp/metrics"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
 )

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"mp/data/pack"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"

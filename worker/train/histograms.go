@@ -3,7 +3,7 @@ package train
 import (
 	"context"
 
-	"mp/metrics"
+	"mp/internal/metrics"
 	"mp/ops"
 )
 

@@ -1,10 +1,10 @@
 package train
 
 import (
-	"mp/checkpoint"
 	"mp/data"
-	"mp/metrics"
-	"mp/metrics/score"
+	"mp/internal/checkpoint"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
 )
 
 // History holds the metrics that are part of the training state. They decide the best checkpoint, early stopping and the

@@ -8,8 +8,8 @@ import (
 	"hash/crc64"
 	"path/filepath"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"

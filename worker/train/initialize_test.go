@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 )
 
 // A larger --store-size is advised only where it can help.

@@ -9,7 +9,7 @@ import (
 	"mp/data"
 	"mp/data/input"
 	"mp/data/pack"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model/optim"
 	"mp/worker/train/method"
 )

@@ -8,8 +8,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/loader"
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
 )

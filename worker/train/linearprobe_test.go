@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/test/testjob"
 )
 

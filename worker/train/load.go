@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"

@@ -5,7 +5,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/ops"
 )
 

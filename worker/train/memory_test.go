@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"

@@ -9,10 +9,10 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/checkpoint"
 	"mp/data/loader"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/model"
 	"mp/ops"
 	"mp/worker/train/method"

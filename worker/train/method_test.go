@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model/network"
 	"mp/ops"
 	"mp/test/testjob"

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"mp/data/augment"
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/optim"
 	"mp/ops/pixel"

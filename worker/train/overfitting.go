@@ -7,7 +7,7 @@ import (
 	"math"
 	"slices"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 )
 

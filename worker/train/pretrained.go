@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/model"
 	"mp/model/network"

@@ -16,7 +16,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/data/synth"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"

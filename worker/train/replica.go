@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"runtime/debug"
 
-	"mp/checkpoint"
 	"mp/data/pack"
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 	"mp/ops"
 )
 

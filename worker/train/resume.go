@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/checkpoint"
 	"mp/data/input"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/metrics/score"
 	"mp/internal/plain"
-	"mp/job"
-	"mp/metrics"
-	"mp/metrics/score"
 	"mp/model/network"
 	"mp/ops"
 )

@@ -11,8 +11,8 @@ import (
 
 	"mp/data/augment"
 	"mp/data/preview"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/test/testjob"
 	"mp/worker/train"
 )

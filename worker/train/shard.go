@@ -8,7 +8,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/data/loader"
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
 )

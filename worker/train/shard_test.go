@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

@@ -7,8 +7,8 @@ import (
 
 	"mp/data/loader"
 	"mp/data/pack"
+	"mp/internal/job"
 	"mp/internal/splitmix"
-	"mp/job"
 	"mp/ops"
 )
 

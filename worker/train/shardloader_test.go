@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"mp/data/augment"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/test/testjob"
 	"mp/worker/train"

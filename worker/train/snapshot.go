@@ -10,8 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"mp/checkpoint"
-	"mp/job"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops"

@@ -8,8 +8,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/job"
-	"mp/metrics"
+	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/model"
 	"mp/model/network"
 	"mp/model/optim"

@@ -12,7 +12,7 @@ import (
 
 	"mp/data/loader"
 	"mp/internal/fastpath"
-	"mp/job"
+	"mp/internal/job"
 	"mp/ops"
 	"mp/ops/pixel"
 )

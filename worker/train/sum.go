@@ -7,7 +7,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/ops"
 )
 

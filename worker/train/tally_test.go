@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"mp/metrics/score"
+	"mp/internal/metrics/score"
 	"mp/ops"
 )
 

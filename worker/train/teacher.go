@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"mp/data/input"
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"

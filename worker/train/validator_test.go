@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/checkpoint"
 	"mp/data"
-	"mp/job"
-	"mp/metrics/score"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics/score"
 	"mp/model/network"
 	"mp/test/testjob"
 	"mp/worker/train"

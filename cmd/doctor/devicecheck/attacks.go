@@ -9,8 +9,8 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/attack"
-	"mp/explain"
-	"mp/job"
+	"mp/internal/explain"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

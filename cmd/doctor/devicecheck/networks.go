@@ -11,7 +11,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
 )

@@ -4,7 +4,7 @@ package networktest
 import (
 	"testing"
 
-	"mp/job"
+	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
 	"mp/ops"

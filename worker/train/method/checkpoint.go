@@ -7,7 +7,7 @@ import (
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/checkpoint"
+	"mp/internal/checkpoint"
 	"mp/ops"
 )
 

@@ -1,0 +1,56 @@
+package reporting
+
+import (
+	"slices"
+	"strings"
+
+	"mp/internal/job"
+	"mp/internal/shell"
+)
+
+// job.Default fills in the options that a job leaves unset. WithSizesOf resolves those defaults for
+// the image sizes of s, so that the two can be compared. A job.Option describes one flag of `mp
+// train`.
+
+// TrainCommand returns a command line that reproduces a job. It omits most options that have their default.
+func TrainCommand(s job.Spec) string {
+	recipe, recipeErr := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})
+	derived, derivedErr := job.Default(s) // the defaults that follow from all options of s
+	recipe, derived = recipe.WithSizesOf(s), derived.WithSizesOf(s)
+	hasDefaults := recipeErr == nil && derivedErr == nil
+
+	args := []string{"mp", "train", shell.QuotePath(s.Data)}
+	for _, o := range job.Options() {
+		if o.Hidden || o.Name == "resume" { // the command trains from the start
+			continue
+		}
+		defaults := derived
+		if selectsDefaults(o) {
+			defaults = recipe
+		}
+		value := o.Value(s)
+		isDefault := hasDefaults && value == o.Value(defaults)
+		if isDefault && !isAlwaysShown(o, s) {
+			continue
+		}
+		if _, isBool := o.Field(&s).(*bool); isBool {
+			args = append(args, "--"+o.Name+"="+value)
+		} else {
+			args = append(args, "--"+o.Name, shell.Quote(value))
+		}
+	}
+	return strings.Join(args, " ")
+}
+
+// selectsDefaults reports whether the defaults of other options depend on o.
+func selectsDefaults(o job.Option) bool {
+	return slices.Contains([]string{"conv", "optimizer", "augment", "adversarial"}, o.Name)
+}
+
+// isAlwaysShown reports whether o identifies the job, or affects its weights and has a machine-dependent default.
+func isAlwaysShown(o job.Option, s job.Spec) bool {
+	if o.Name == "adv-eps" || o.Name == "adv-steps" {
+		return s.IsAdversarial()
+	}
+	return slices.Contains([]string{"model", "recipe", "epochs", "shards", "threads"}, o.Name)
+}

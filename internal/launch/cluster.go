@@ -1,0 +1,79 @@
+package launch
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+
+	"mp/coordinator/membership"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/model/network"
+)
+
+// MaxJobBytes is the size of the largest job, as JSON, that coordinators accept.
+const MaxJobBytes = 64 << 10
+
+// validate checks the scheduling options, alone and against the job.
+func (c Cluster) validate(s job.Spec) error {
+	const limit = 1 << 20
+	switch {
+	case c.MinWorkers < 0 || c.MinWorkers > limit:
+		return fmt.Errorf("%w: --min-workers %d: must not be negative or above %d", job.ErrConfig, c.MinWorkers, limit)
+	case c.MaxWorkers < 0 || c.MaxWorkers > limit:
+		return fmt.Errorf("%w: --max-workers %d: must not be negative or above %d", job.ErrConfig, c.MaxWorkers, limit)
+	case c.MaxWorkers > 0 && c.MaxWorkers < c.MinWorkers:
+		return fmt.Errorf("%w: --max-workers %d is below --min-workers %d", job.ErrConfig, c.MaxWorkers, c.MinWorkers)
+	case c.MixedDevices && s.Optimizer == job.Muon:
+		return fmt.Errorf("%w: --mixed-devices cannot be used with Muon, whose matrix products would make the replicas differ; "+
+			"choose another --optimizer", job.ErrConfig)
+	case c.MixedDevices && s.LinearProbe:
+		return fmt.Errorf("%w: --mixed-devices cannot be used with a linear probe, which every replica fits on its own GPU; "+
+			"add --linear-probe=false", job.ErrConfig)
+	case c.MixedDevices && s.Device == job.DeviceCPU:
+		return fmt.Errorf("%w: --mixed-devices is for GPUs; CPUs of different types work together without it", job.ErrConfig)
+	}
+	return nil
+}
+
+// withClusterDefaults sets the open options of a cluster job, such as the precision, shards and
+// threads, as for the machine m. Only coordinators of earlier versions use these values; the others
+// choose for their own workers. It also makes the job validate on a pack, since cluster workers
+// have no image files.
+func withClusterDefaults(s, explicit job.Spec, m Machine) job.Spec {
+	device := m.CPU
+	if s.Device != job.DeviceCPU && m.NoGPU == nil && m.GPUs > 0 {
+		device = m.GPU
+	}
+	device.ApplyDefaults(&s, explicit)
+	s.ValFrom = job.ValFromPack
+	if explicit.Shards == 0 {
+		s.Shards = membership.ShardsFor(1, s.BatchSize)
+	}
+	s.Threads = cmp.Or(s.Threads, m.defaultThreads(s.Shards))
+	return s
+}
+
+// OmitLargeGraph removes an exported model's computation graph from a job that exceeds MaxJobBytes
+// with it. Workers then read the graph from the initial checkpoint, which must have it.
+func OmitLargeGraph(s *job.Spec) error {
+	text, err := json.Marshal(s)
+	if err != nil || len(text) <= MaxJobBytes || s.Graph == "" {
+		return err
+	}
+	state, err := checkpoint.Open(cmp.Or(s.Resume, s.Init))
+	if err != nil {
+		return err
+	}
+	defer state.Close()
+	graph, err := network.GraphOf(state.State)
+	if err != nil {
+		return err
+	}
+	if graph == nil {
+		return fmt.Errorf("%w: the graph of %s (%d KiB) is too large to embed in a job, and the initial checkpoint has only weights: "+
+			"export the model with these weights, and pass that file as --model", job.ErrConfig, s.Model, len(s.Graph)>>10)
+	}
+	s.Graph = ""
+	return nil
+}

@@ -1,0 +1,61 @@
+package launch
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/localcluster"
+	"mp/internal/transfer"
+)
+
+// TrainLocally runs a local plan until it finishes or ctx is cancelled. It creates a run directory
+// unless the plan resumes one (p.previous), and removes it again if training never starts. c
+// configures the services and the output; the plan fills in the rest. onStart is called with the
+// run directory.
+func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart func(dir string)) (result localcluster.Result, err error) {
+	// Spec is submitted to the coordinator, and Recorded is written to job.yaml.
+	c.Spec, c.Recorded = p.Spec, p.Spec
+	if err := OmitLargeGraph(&c.Spec); err != nil {
+		return result, err
+	}
+	if p.previous != nil {
+		c.Directory = p.previous.dir
+		copyInitOptions(&c.Recorded, p.previous.spec)
+	} else {
+		c.Fresh = true
+		if c.Directory, err = localcluster.NewRunDirectory(p.Request.Local.Runs, p.Spec); err != nil {
+			return result, err
+		}
+	}
+	onStart(c.Directory)
+
+	// The fingerprint is a hash of the job's options, its packs (DataID) and its initial
+	// checkpoint.
+	c.Data, c.Fingerprint = p.DataID, c.Spec.Fingerprint(nil, append(DatasetHashes(p.DataID), hashInitialCheckpoint(c.Spec)...))
+	c.Devices, c.AllReduce = p.Devices.Workers, p.Request.Local.AllReduce
+	c.Skipped = len(p.Data.Train.Skipped()) + len(p.Data.Val.Skipped())
+	for _, pack := range p.Data.Packs() {
+		c.Packs = append(c.Packs, pack.File())
+	}
+	trainer := localcluster.Trainer{Config: c}
+	result, err = trainer.Train(ctx)
+	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh { // leave no empty run
+		err = errors.Join(err, os.RemoveAll(c.Directory))
+	}
+	return result, err
+}
+
+// hashInitialCheckpoint returns the SHA-256 of each file of the job's initial checkpoint. It ignores
+// errors, because workers replace a corrupt checkpoint by an earlier one.
+func hashInitialCheckpoint(s job.Spec) (hashes []string) {
+	paths, _ := checkpoint.Files(cmp.Or(s.Resume, s.Init))
+	for _, path := range paths {
+		_, sum, _ := transfer.SumFile(context.Background(), path)
+		hashes = append(hashes, sum)
+	}
+	return hashes
+}

@@ -1,0 +1,185 @@
+package launch
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/internal/bounded"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/plain"
+	"mp/model/hub"
+	"mp/model/network"
+	"mp/worker/train"
+	"mp/worker/train/method"
+)
+
+// locateMethodFiles makes the paths of the training method and the teacher absolute, and fails early if a file that will
+// be read is missing. It replaces a teacher's run or hub name by its checkpoint.
+func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error) {
+	if s.TrainingMethod == "" {
+		return nil
+	}
+	if s.MethodSource != s.MethodRequest() {
+		if path, _ := s.MethodFile(); !exists(path) {
+			return fmt.Errorf("%w: --training-method %s: no such file: expected FILE.py:NAME, or a file from mp_trainer.export_method", job.ErrConfig, path)
+		}
+		if s.TrainingMethod, err = filepath.Abs(s.TrainingMethod); err != nil {
+			return err
+		}
+	}
+	if s.Teacher == "" {
+		return nil
+	}
+	if s.TeacherSHA256 == "" && hub.IsModel(s.Teacher) && r.host.FetchModel != nil {
+		m, err := r.host.FetchModel(ctx, s.Teacher)
+		if err != nil {
+			return fmt.Errorf("--teacher: %w", err)
+		}
+		s.Teacher = m.Path
+	}
+	if !exists(s.Teacher) {
+		return fmt.Errorf("%w: --teacher %s: no such run or checkpoint; if it has moved, pass --teacher again", job.ErrConfig, s.Teacher)
+	}
+	selected, err := checkpoint.Select(s.Teacher, "", checkpoint.WeightsBest)
+	if err != nil {
+		return fmt.Errorf("--teacher: %w", err)
+	}
+	s.Teacher, err = filepath.Abs(selected.Path)
+	return err
+}
+
+// resolveMethod is the stage of Prepare that embeds the training method in the job, identifies the teacher by its hash,
+// and checks both against the options and the dataset.
+func (b *builder) resolveMethod(ctx context.Context) error {
+	s := &b.Spec
+	if s.TrainingMethod == "" {
+		return nil
+	}
+	var classes []string // nil if the dataset is not on this machine
+	sized := *s
+	if b.Data.Train != nil {
+		classes, sized = b.Data.Train.Classes(), s.ForData(b.Data.Train.DatasetInfo())
+	}
+	if s.MethodSource != s.MethodRequest() {
+		if err := b.embedMethod(ctx, sized, len(classes)); err != nil {
+			return err
+		}
+		sized.MethodOptions = s.MethodOptions
+	}
+	m, err := train.ReadMethod(sized, len(classes))
+	if err != nil {
+		return err
+	}
+	if len(m.Hyperparameters) > 0 {
+		b.addNote(plain.Escape(fmt.Sprintf("hyperparameters of %s: %s", m.Name, formatHyperparameters(m.Hyperparameters))))
+	}
+	if err := b.identifyTeacher(classes); err != nil {
+		return err
+	}
+	return b.checkAutoResumedMethod()
+}
+
+// embedMethod traces or reads the training method and stores it in b.Spec. sized is that job with the dataset's image size.
+func (b *builder) embedMethod(ctx context.Context, sized job.Spec, classes int) error {
+	s := &b.Spec
+	path, function := s.MethodFile()
+	if function != "" {
+		set := b.Request.Flags.Set
+		if isRequested := set["training-method"] || set["hyperparameters"] || len(b.Request.JobFiles) > 0; !isRequested {
+			// Resuming or verifying someone else's run must not execute the code that it names.
+			return fmt.Errorf("%w: the run's job does not match its stored training method: to trace %s again, pass it as --training-method", job.ErrConfig, s.TrainingMethod)
+		}
+		dir, err := os.MkdirTemp("", "mp-method-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(dir)
+		if path, err = b.traceMethod(ctx, sized, classes, dir); err != nil {
+			return fmt.Errorf("--training-method: %w", err)
+		}
+	}
+	text, err := bounded.ReadFile(path, method.MaxFileBytes)
+	if err != nil {
+		return fmt.Errorf("%w: --training-method: %w; expected FILE.py:NAME, or a file written by mp_trainer.export_method", job.ErrConfig, err)
+	}
+	m, err := method.Read(string(text))
+	if err != nil {
+		return fmt.Errorf("--training-method %s: %w", s.TrainingMethod, err)
+	}
+	if function == "" && s.Hyperparameters != "" {
+		return fmt.Errorf("%w: --hyperparameters: those of %s were fixed when it was exported (%s): "+
+			"pass --training-method FILE.py:NAME, or export it with other values", job.ErrConfig, path, plain.Escape(formatHyperparameters(m.Hyperparameters)))
+	}
+	for _, text := range m.Warnings {
+		b.host.warn(plain.Escape(text))
+	}
+	return train.EmbedMethod(s, m)
+}
+
+// traceMethod runs mp_trainer.methodexport on the job's Python function, and returns the method file that it wrote in dir.
+// Sizes that are unknown or vary are passed as 0, for which the method must not depend on them.
+func (b *builder) traceMethod(ctx context.Context, s job.Spec, classes int, dir string) (string, error) {
+	source, function := s.MethodFile()
+	hyperparameters, _ := job.ParseHyperparameters(s.Hyperparameters) // The job has been validated.
+	sizes, _ := job.ParseSizes(s.ImageSize)                           // nil for auto
+	output, err1 := filepath.Abs(filepath.Join(dir, "method.json"))
+	directory, err2 := os.Getwd()
+	request, err3 := json.Marshal(map[string]any{
+		"source": source, "name": function, "hyperparameters": hyperparameters, "output": output, "directory": directory,
+		"sizes": map[string]int{"classes": classes, "channels": s.Channels, "image_size": sizes.Only()},
+	})
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return "", err
+	}
+	return output, b.host.RunPython(ctx, []string{"torch", "numpy", "safetensors"}, "methodexport", string(request))
+}
+
+func formatHyperparameters(values map[string]string) string {
+	pairs := []string{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		pairs = append(pairs, name+"="+values[name])
+	}
+	if len(pairs) == 0 {
+		return "none"
+	}
+	return strings.Join(pairs, ", ")
+}
+
+// identifyTeacher checks the job's teacher, if it has one, and records its hash.
+func (b *builder) identifyTeacher(classes []string) error {
+	s := &b.Spec
+	if s.Teacher == "" {
+		return nil
+	}
+	n, err := network.Read(network.File{Path: s.Teacher})
+	if err != nil {
+		return fmt.Errorf("--teacher: %w", err)
+	}
+	b.host.warn(n.Selected.Warning)
+	digest := train.TeacherDigest(n)
+	if s.TeacherSHA256 != "" && s.TeacherSHA256 != digest {
+		return fmt.Errorf("%w: %s is not the teacher that the job was started with: restore that file, or pass --teacher to use another", job.ErrConfig, s.Teacher)
+	}
+	s.TeacherSHA256 = digest
+	return train.CheckTeacher(n, *s, classes)
+}
+
+// checkAutoResumedMethod fails if --resume auto has found a run by the names of its method and teacher, but their content differs.
+func (b *builder) checkAutoResumedMethod() error {
+	if b.previous == nil || b.Request.Flags.Values.Resume != resumeAuto {
+		return nil
+	}
+	if old := b.previous.spec; old.MethodSHA256 == b.Spec.MethodSHA256 && old.TeacherSHA256 == b.Spec.TeacherSHA256 {
+		return nil
+	}
+	return fmt.Errorf("%w: --resume auto: the training method or the teacher has changed since %s was started: "+
+		"remove --resume to start a new run, or pass --resume %[2]s to continue that one", job.ErrConfig, b.previous.dir)
+}

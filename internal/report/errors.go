@@ -1,0 +1,135 @@
+package report
+
+import (
+	"fmt"
+
+	"mp/internal/fonts"
+	"mp/internal/report/chart"
+)
+
+// A Run's evaluation holds its results on the validation images. Its Cells are the non-zero entries of the
+// confusion matrix, and its Pairs are the most confused classes A and B; AsB counts the images of A that were
+// predicted as B. addMissing notes a result that the report lacks.
+
+// addErrorAnalysis adds the section on misclassifications.
+func (b *builder) addErrorAnalysis() {
+	b.startSection(2, "mistakes", "Error analysis")
+	for _, r := range b.runs {
+		e := r.evaluation
+		b.startRunSection(r, "mistakes")
+		if e == nil {
+			b.addMissing(r, "No confusion matrix or confused pairs: run `mp report %s` on a machine that has the dataset, without "+
+				"`--no-compute`; `--data DIR` sets its location.", r.dirArg())
+			continue
+		}
+		counts := e.counts()
+		b.add(paragraphf("The %s on %s: %s, balanced accuracy %s %%, macro F1 %s %%, loss %s.",
+			e.describeWeights(), e.describeImages(), describeAccuracy(e.Top1, e.Top5, e.showsTop5()),
+			formatPercent(counts.BalancedAccuracy()), formatPercent(counts.MacroF1()), formatFloat(e.Loss, 4)))
+		if e.Input != "" {
+			b.add(paragraphf("Model input: %s.", e.Input))
+		}
+		var names []string
+		for _, c := range e.Classes {
+			names = append(names, displayClass(c))
+		}
+		b.addClassTable(r)
+		b.add(Plot{Figure: ConfusionChart(names, e.Cells), Narrow: len(names) <= chart.MaxCountedClasses,
+			Caption: "Confusion matrix" + b.ofRun(r) + ": rows are true classes, columns are predicted classes, and " +
+				"darker cells are a larger fraction of the row. Correct predictions are on the diagonal."})
+		b.addContradictedLabels(r)
+		b.addConfusedPairs(r)
+	}
+}
+
+// maxClassRows limits the table of classes.
+const maxClassRows = 20
+
+// addClassTable adds the metrics of each class, or of the weakest if there are many.
+func (b *builder) addClassTable(r *Run) {
+	e := r.evaluation
+	counts := e.counts()
+	ranked := counts.RankByRecall()
+	t := Table{Caption: "Results by class" + b.ofRun(r) + ", in %, lowest recall first.", Columns: []Column{
+		{"class", false}, {"images", true}, {"recall", true}, {"precision", true}, {"F1", true}, {"most frequent error", false},
+	}}
+	if len(ranked) > maxClassRows {
+		t.Caption = fmt.Sprintf("The %d of %d classes%s with the lowest recall, in %%.", maxClassRows, len(ranked), b.ofRun(r))
+	}
+	for _, class := range ranked[:min(maxClassRows, len(ranked))] {
+		c, confusion := counts[class], "–"
+		if cell := e.largestError(class); cell.Count > 0 {
+			confusion = fmt.Sprintf("%s (%d)", displayClass(e.Classes[cell.Predicted]), cell.Count)
+		}
+		t.Rows = append(t.Rows, []string{displayClass(e.Classes[class]), fmt.Sprint(c.Support),
+			formatFloat(c.Recall(), 1), formatFloat(c.Precision(), 1), formatFloat(c.F1(), 1), confusion})
+	}
+	b.add(t)
+}
+
+// largestError returns the largest off-diagonal cell in a class's row, or the zero Cell.
+func (e *Evaluation) largestError(class int) (largest Cell) {
+	for _, c := range e.Cells {
+		if c.Label == class && c.Predicted != class && c.Count > largest.Count {
+			largest = c
+		}
+	}
+	return largest
+}
+
+// describeWeakestClass returns a sentence on the class with the lowest recall, or "" if there are no errors.
+func (e *Evaluation) describeWeakestClass() string {
+	counts := e.counts()
+	ranked := counts.RankByRecall()
+	if len(ranked) == 0 || counts[ranked[0]].Recall() == 100 {
+		return ""
+	}
+	c, cell := counts[ranked[0]], e.largestError(ranked[0])
+	return fmt.Sprintf("The weakest class is %s, with %d of %s correct and %d predicted as %s.",
+		displayClass(e.Classes[cell.Label]), c.Correct, formatCount(c.Support, e.imageNoun()), cell.Count, displayClass(e.Classes[cell.Predicted]))
+}
+
+// addContradictedLabels adds a table of the files whose label the model most confidently contradicts.
+func (b *builder) addContradictedLabels(r *Run) {
+	e := r.evaluation
+	if len(e.Contradicted) == 0 {
+		return
+	}
+	t := Table{Caption: "The " + e.imageNoun() + "s" + b.ofRun(r) + " whose label is most confidently contradicted; check these labels first.",
+		Columns: []Column{{"file", false}, {"label", false}, {"predicted", false}, {"probability", true}}}
+	for _, m := range e.Contradicted {
+		t.Rows = append(t.Rows, []string{fonts.EmbedInLTR(m.Name), displayClass(e.Classes[m.Label]),
+			displayClass(e.Classes[m.Predicted]), formatFloat(100*m.Confidence, 1) + " %"})
+	}
+	b.add(t, paragraphf("`mp ui %s` shows these images, and `mp mistakes` lists those of every split.", r.dirArg()))
+}
+
+// addConfusedPairs adds the most confused pairs of classes, with example images.
+func (b *builder) addConfusedPairs(r *Run) {
+	e := r.evaluation
+	if len(e.Pairs) == 0 {
+		b.add(paragraphf("No two classes are confused."))
+		return
+	}
+	t := Table{Caption: "Most confused class pairs" + b.ofRun(r) + ": the images of one that are predicted as the other.",
+		Columns: []Column{{"class A", false}, {"class B", false}, {"A as B", true}, {"B as A", true}, {"total", true}}}
+	for _, p := range e.Pairs {
+		t.Rows = append(t.Rows, []string{displayClass(e.Classes[p.A]), displayClass(e.Classes[p.B]),
+			fmt.Sprint(p.AsB), fmt.Sprint(p.AsA), fmt.Sprint(p.AsB + p.AsA)})
+	}
+	b.add(t)
+	g := Gallery{Columns: 5, Caption: "The most confident errors for these pairs" +
+		b.ofRun(r) + ". Each image is labelled with its true class, the " +
+		"predicted class with its probability, and its file."}
+	for _, p := range e.Pairs {
+		for _, m := range p.Images {
+			truth, predicted := displayClass(e.Classes[m.Label]), displayClass(e.Classes[m.Predicted])
+			if img, ok := r.loadResultImage(m.File, fmt.Sprintf("An image of %s classified as %s", truth, predicted)); ok {
+				g.Tiles = append(g.Tiles, Tile{img, truth, describePrediction(predicted, m.Confidence), displayFile(m.Name)})
+			}
+		}
+	}
+	if len(g.Tiles) > 0 {
+		b.add(g)
+	}
+}

@@ -1,0 +1,100 @@
+package report
+
+import (
+	"bytes"
+	_ "embed"
+	"encoding/base64"
+	"fmt"
+	"html/template"
+	"io"
+
+	"mp/internal/report/chart"
+)
+
+// A Document is a report as a list of Sections, which consist of Blocks such as paragraphs, tables and plots.
+
+//go:embed page.html
+var pageTemplate string
+
+//go:embed page.css
+var pageStyle string
+
+// HTML writes the document as one self-contained file with embedded images.
+func (d *Document) HTML(w io.Writer) error {
+	page, err := template.New("page").Funcs(template.FuncMap{
+		"kind": blockKind,
+		"svg": func(f chart.Figure) (template.HTML, error) {
+			text, err := chart.SVG(f)
+			return template.HTML(text), err // chart escapes its input
+		},
+		"inline": func(m Image) template.URL {
+			return template.URL("data:image/" + m.Type + ";base64," + base64.StdEncoding.EncodeToString(m.Bytes))
+		},
+		"inc": func(i int) int { return i + 1 },
+	}).Parse(pageTemplate)
+	if err != nil {
+		return fmt.Errorf("read the HTML template: %w", err)
+	}
+	var b bytes.Buffer
+	err = page.Execute(&b, struct {
+		*Document
+		Style    template.CSS
+		Chapters []chapter
+		Date     string
+	}{d, template.CSS(pageStyle + chart.CSS()), d.chapters(), d.Created.Format("2 January 2006, 15:04 MST")})
+	if err != nil {
+		return fmt.Errorf("write report as HTML: %w", err)
+	}
+	_, err = w.Write(b.Bytes())
+	return err
+}
+
+// chapter is a section with its number. Only top-level sections (heading level 2) are numbered; subsections have
+// 0.
+type chapter struct {
+	Section
+	Number int
+}
+
+// chapters returns all sections, and numbers the top-level ones from 1.
+func (d *Document) chapters() []chapter {
+	var out []chapter
+	n := 0
+	for _, s := range d.Sections {
+		c := chapter{Section: s}
+		if s.Level == 2 {
+			n++
+			c.Number = n
+		}
+		out = append(out, c)
+	}
+	return out
+}
+
+// blockKind names a block's type for the template.
+func blockKind(b Block) string {
+	switch b := b.(type) {
+	case Heading:
+		return "heading"
+	case Paragraph:
+		return "prose"
+	case List:
+		return "list"
+	case Table:
+		return "table"
+	case Plot:
+		return "plot"
+	case ImageBlock:
+		return "picture"
+	case Gallery:
+		return "gallery"
+	case Code:
+		return "code"
+	case Note:
+		if b.Kind == NoteWarning {
+			return "warning"
+		}
+		return "missing"
+	}
+	panic(fmt.Sprintf("report: cannot write a %T as HTML", b))
+}

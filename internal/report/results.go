@@ -1,0 +1,278 @@
+package report
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"image"
+	_ "image/jpeg" // report images are JPEG or PNG
+	_ "image/png"
+	"maps"
+	"math"
+	"os"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"strings"
+
+	"mp/internal/bounded"
+	"mp/internal/checkpoint"
+	"mp/internal/glob"
+)
+
+// attackRow is a row of the output of `mp attack --json`, which defines the format.
+type attackRow struct {
+	Attack        string   `json:"attack"`
+	Norm          string   `json:"norm"`
+	Unit          string   `json:"unit,omitempty"` // of eps; files of earlier versions lack it and the settings
+	Eps           float64  `json:"eps"`
+	Steps         int      `json:"steps"`
+	Images        int      `json:"images"`
+	Clean1        float64  `json:"clean_top1"`
+	Clean5        float64  `json:"clean_top5"`
+	Top1          float64  `json:"top1"`
+	Top5          *float64 `json:"top5,omitempty"`
+	Top1Quantized *float64 `json:"top1_8bit,omitempty"`
+	Success       float64  `json:"success"` // the attack's success rate, per cent
+	Linf          float64  `json:"linf"`
+	L2            float64  `json:"l2"`
+	Seconds       float64  `json:"seconds"`
+	Warnings      []string `json:"warnings"`
+	Checkpoint    string   `json:"checkpoint,omitempty"` // if several models were attacked
+
+	Settings map[string]any `json:"settings,omitempty"` // all other settings that affect the results
+
+	combined []attackRow // the attacks of a worst case; see worstcase.go
+}
+
+// modelSettings are the settings that may differ between comparable results of two models.
+var modelSettings = []string{"checkpoint_sha256", "weights", "averaged", "epoch", "mean", "std", "resize", "interpolation", "warnings"}
+
+// differingSettings returns the names of the settings that make two results of the same attack
+// incomparable.
+func (a attackRow) differingSettings(b attackRow) []string {
+	names := map[string]bool{}
+	for _, s := range []map[string]any{a.Settings, b.Settings} {
+		for name := range s {
+			if !slices.Contains(modelSettings, name) && !reflect.DeepEqual(a.Settings[name], b.Settings[name]) {
+				names[strings.ReplaceAll(name, "_", " ")] = true
+			}
+		}
+	}
+	names["steps"], names["number of images"] = a.Steps != b.Steps, a.Images != b.Images
+	names["attacked checkpoint"] = a.Checkpoint != "" || b.Checkpoint != "" // it may be of another run
+	for i := range min(len(a.combined), len(b.combined)) {
+		for _, name := range a.combined[i].differingSettings(b.combined[i]) {
+			names[name] = true
+		}
+	}
+	maps.DeleteFunc(names, func(_ string, differs bool) bool { return !differs })
+	return slices.Sorted(maps.Keys(names))
+}
+
+// title returns the attack's name, with its target, surrogate model and checkpoint, if any.
+func (a attackRow) title() string {
+	text := a.Attack
+	switch goal, _ := a.Settings["goal"].(string); goal {
+	case "", "untargeted":
+	case "random", "least-likely":
+		text += ", " + goal + " target"
+	default:
+		text += ", target " + goal
+	}
+	if a.Settings["surrogate_sha256"] != nil {
+		text += ", transferred from a surrogate model"
+	}
+	if a.Checkpoint != "" {
+		text += ", on " + stripDirectory(a.Checkpoint)
+	}
+	return text
+}
+
+// stripDirectory keeps local paths out of reports. Unlike filepath.Base, it leaves "" empty.
+func stripDirectory(path string) string {
+	if path == "" {
+		return ""
+	}
+	return filepath.Base(path)
+}
+
+// digestPrefixLen is the number of characters shown of a digest.
+const digestPrefixLen = 12
+
+// formatSettings lists the settings, sorted by name.
+func (a attackRow) formatSettings() string {
+	var out []string
+	for _, name := range slices.Sorted(maps.Keys(a.Settings)) {
+		value := fmt.Sprint(a.Settings[name])
+		switch v := a.Settings[name].(type) {
+		case float64:
+			if value = fmt.Sprintf("%.4g", v); v == math.Trunc(v) {
+				value = fmt.Sprintf("%.0f", v)
+			}
+		case map[string]any:
+			value = "(" + attackRow{Settings: v}.formatSettings() + ")"
+		}
+		if plain, isDigest := strings.CutSuffix(name, "_sha256"); isDigest && len(value) > digestPrefixLen {
+			name, value = plain, value[:digestPrefixLen]
+		}
+		out = append(out, strings.ReplaceAll(name, "_", " ")+" "+value)
+	}
+	return strings.Join(out, ", ")
+}
+
+// formatEps formats eps with its unit.
+func (a attackRow) formatEps() string {
+	text := formatEps(a.Eps)
+	switch {
+	case a.Unit == "area": // eps is a fraction of the image's area
+		return text + " of the image"
+	case a.Unit == "normalised" || a.Unit == "" && a.Attack == "course": // eps applies to the network's normalized input
+		return text + ", normalised"
+	case a.Norm == "l2" || a.Norm == "l1":
+		return text + " (" + a.Norm + ")"
+	}
+	return text
+}
+
+// Measured is the output of `mp evaluate`, including any corruption and smoothing results.
+type Measured struct {
+	Images      int        `json:"images"`
+	Top1        float64    `json:"top1"`                  // per cent
+	Corruptions *Corrupted `json:"corruptions,omitempty"` // accuracy on distorted images, as in ImageNet-C
+	Smoothing   *Certified `json:"smoothing,omitempty"`   // radii certified by randomized smoothing
+}
+
+// resultDirArg returns, as a shell argument, a directory in which reports look for the run's
+// results.
+func (r *Run) resultDirArg(name string) string {
+	return r.dirArg() + "/" + checkpoint.ReportFolder + "/" + name
+}
+
+// attackResult is one output file of `mp attack`.
+type attackResult struct {
+	folder     string      // contains the file and its images
+	Rows       []attackRow `json:"rows"`
+	Curve      []attackRow `json:"curve"`
+	WorstCases []WorstCase `json:"worst_cases,omitempty"`
+}
+
+// explainRow is a row of the output of `mp explain --scores`.
+type explainRow struct {
+	Method     string   `json:"method"`
+	Images     int      `json:"images"`
+	Seconds    float64  `json:"seconds"`
+	Deletion   *float64 `json:"deletion_auc"`
+	Insertion  *float64 `json:"insertion_auc"`
+	Infidelity *float64 `json:"infidelity"`
+}
+
+// benchRow is a row of the output of `mp bench conv --json`.
+type benchRow struct {
+	Name  string  `json:"name"`
+	Value float64 `json:"value"`
+	Unit  string  `json:"unit"`
+	Ratio float64 `json:"ratio"` // Value divided by the baseline's value; 0 without a baseline
+	// what the benchmark is compared with
+	Baseline string `json:"peer"`
+}
+
+// readResults loads the evaluation, attack, attribution and benchmark results from the run's report directory into
+// r. Unreadable files become warnings of the run.
+func (r *Run) readResults() {
+	var err error
+	if r.evaluation, err = ReadEvaluation(r.Directory); err != nil {
+		r.warnf("%v.", err)
+	}
+	if r.saliency, err = ReadSaliency(r.Directory); err != nil {
+		r.warnf("%v.", err)
+	}
+	folder := filepath.Join(r.Directory, checkpoint.ReportFolder)
+	found, err := glob.In(folder, "*/"+AttackFile)
+	if err != nil { // reported once: the searches below read the same directories
+		r.warnf("Some results could not be listed (%v).", err)
+	}
+	topLevel, _ := glob.In(folder, "attack*.json")
+	for _, path := range append(found, topLevel...) {
+		a := attackResult{}
+		ok, err := readJSON(path, &a)
+		inside, _ := filepath.Rel(folder, path)
+		if err != nil {
+			r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, filepath.ToSlash(inside), err)
+			continue
+		}
+		if ok && len(a.Rows) > 0 {
+			a.folder = filepath.Dir(path)
+			r.attacks = append(r.attacks, a)
+		}
+	}
+	measured, _ := glob.In(folder, "*/"+MeasuredFile)
+	for _, path := range measured {
+		var m Measured
+		if ok, err := readJSON(path, &m); err != nil {
+			r.warnf("`%s`: %v.", MeasuredFile, err)
+		} else if ok {
+			r.evaluateResults = append(r.evaluateResults, m)
+		}
+	}
+	scores, _ := glob.In(folder, "*/"+ExplainFile)
+	for _, path := range scores {
+		var e struct {
+			Rows []explainRow `json:"rows"`
+		}
+		if _, err := readJSON(path, &e); err != nil {
+			r.warnf("`%s`: %v.", ExplainFile, err)
+		}
+		r.explainRows = append(r.explainRows, e.Rows...)
+	}
+	var b struct {
+		Rows []benchRow `json:"rows"`
+	}
+	if _, err := readJSON(filepath.Join(folder, BenchConvFile), &b); err != nil {
+		r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, BenchConvFile, err)
+	}
+	r.benchRows = b.Rows
+}
+
+// loadImage reads an image and decodes it fully, so that a corrupt one becomes a warning here and
+// does not break the report.
+func (r *Run) loadImage(path, alt string) (Image, bool) {
+	text, err := bounded.ReadFile(path, 64<<20)
+	if c, _, bad := image.DecodeConfig(bytes.NewReader(text)); bad == nil && c.Width > (100<<20)/max(c.Height, 1) {
+		err = fmt.Errorf("%w: more than 100 megapixels", bounded.ErrLimit)
+	}
+	if err == nil {
+		var m image.Image
+		var kind string
+		if m, kind, err = image.Decode(bytes.NewReader(text)); err == nil {
+			return Image{Bytes: text, Type: kind, Width: m.Bounds().Dx(), Height: m.Bounds().Dy(), Alt: alt}, true
+		}
+	}
+	inside, relErr := filepath.Rel(r.Directory, path)
+	if relErr != nil {
+		inside = path
+	}
+	r.warnf("Skipped image `%s`: %s.", filepath.ToSlash(inside), imageErrorText(err))
+	return Image{}, false
+}
+
+// loadResultImage is loadImage for a slash-separated name in checkpoint.ReportFolder.
+func (r *Run) loadResultImage(name, alt string) (Image, bool) {
+	local := filepath.FromSlash(name)
+	if !filepath.IsLocal(local) {
+		r.warnf("Skipped image `%s`: it is outside the run directory.", name)
+		return Image{}, false
+	}
+	return r.loadImage(filepath.Join(r.Directory, checkpoint.ReportFolder, local), alt)
+}
+
+// imageErrorText describes why an image cannot be read.
+func imageErrorText(err error) string {
+	switch {
+	case os.IsNotExist(err):
+		return "file not found"
+	case errors.Is(err, image.ErrFormat):
+		return "it is neither PNG nor JPEG"
+	}
+	return fmt.Sprintf("it cannot be read (%v)", err)
+}
