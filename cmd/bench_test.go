@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"mp/cmd/bench"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -31,8 +31,8 @@ func TestBenchStepRejectsInvalidFlags(t *testing.T) {
 		{"--data-path"},
 	} {
 		var out, stderr bytes.Buffer
-		if code := Main(append([]string{"bench", "step"}, args...), &out, &stderr); code != localcluster.ExitBadInput {
-			t.Errorf("mp bench step %s: exit code %d, want %d: %s", strings.Join(args, " "), code, localcluster.ExitBadInput, stderr.String())
+		if code := Main(append([]string{"bench", "step"}, args...), &out, &stderr); code != exitcode.BadInput {
+			t.Errorf("mp bench step %s: exit code %d, want %d: %s", strings.Join(args, " "), code, exitcode.BadInput, stderr.String())
 		}
 	}
 }
@@ -42,7 +42,7 @@ func TestBenchStepProfile(t *testing.T) {
 	t.Parallel()
 	code, stdout, stderr := cmdtest.Run("bench", "step", "--profile", "--model", "simplenet", "--mode", "channels_last", "--batch-size", "2", "--image-size", "32", "--threads", "1", "--json")
 	var all []bench.StepProfile
-	if err := json.Unmarshal([]byte(stdout), &all); code != localcluster.ExitDone || err != nil || len(all) != 1 {
+	if err := json.Unmarshal([]byte(stdout), &all); code != exitcode.Done || err != nil || len(all) != 1 {
 		t.Fatalf("exited with %d, %q, %s", code, stdout, stderr)
 	}
 	sum, calls := 0.0, map[string]float64{}
@@ -57,7 +57,7 @@ func TestBenchStepProfile(t *testing.T) {
 	if forward != 7 || backward != 7 || calls["mp::update"] != 1 {
 		t.Errorf("calls per step: %v; want 7 forward and 7 backward convolutions, and 1 update", calls)
 	}
-	if code, _, stderr := cmdtest.Run("bench", "step", "--profile", "--workers", "2"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "leave --workers out") {
+	if code, _, stderr := cmdtest.Run("bench", "step", "--profile", "--workers", "2"); code != exitcode.BadInput || !strings.Contains(stderr, "leave --workers out") {
 		t.Errorf("with --workers: %d, %s", code, stderr)
 	}
 }
@@ -74,7 +74,7 @@ func TestBenchConvRejectsInvalidFlags(t *testing.T) {
 		{[]string{"--threads", "-1"}, "--threads"},
 	} {
 		code, stdout, stderr := cmdtest.Run(append([]string{"bench", "conv"}, c.args...)...)
-		if code != localcluster.ExitBadInput || stdout != "" || !strings.Contains(stderr, c.want) {
+		if code != exitcode.BadInput || stdout != "" || !strings.Contains(stderr, c.want) {
 			t.Errorf("%v: got code %d, stdout %q, stderr %q; want 64 and %q", c.args, code, stdout, stderr, c.want)
 		}
 	}
@@ -90,8 +90,8 @@ func TestBenchRingRejectsInvalidFlags(t *testing.T) {
 		{"--measure", "{"},
 	} {
 		var out, stderr bytes.Buffer
-		if code := Main(append([]string{"bench", "ring"}, args...), &out, &stderr); code != localcluster.ExitBadInput {
-			t.Errorf("mp bench ring %s: exit code %d, want %d: %s", strings.Join(args, " "), code, localcluster.ExitBadInput, stderr.String())
+		if code := Main(append([]string{"bench", "ring"}, args...), &out, &stderr); code != exitcode.BadInput {
+			t.Errorf("mp bench ring %s: exit code %d, want %d: %s", strings.Join(args, " "), code, exitcode.BadInput, stderr.String())
 		}
 	}
 }
@@ -103,8 +103,8 @@ func TestBenchTrainingRejectsInvalidFlags(t *testing.T) {
 	} {
 		var out, stderr bytes.Buffer
 		code := Main([]string{"bench", "attack", "--training", c.flag, c.value}, &out, &stderr)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr.String(), c.want) {
-			t.Errorf("%s %s: exit code %d: %s; want %d and %q", c.flag, c.value, code, stderr.String(), localcluster.ExitBadInput, c.want)
+		if code != exitcode.BadInput || !strings.Contains(stderr.String(), c.want) {
+			t.Errorf("%s %s: exit code %d: %s; want %d and %q", c.flag, c.value, code, stderr.String(), exitcode.BadInput, c.want)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func TestBenchData(t *testing.T) {
 	for command, want := range map[string]int{"decode": 3, "loader": 15} {
 		code, out, errs := cmdtest.Run("bench", command, "--images", "128", "--repetitions", "1", "--json")
 		var result struct{ Rows []bench.Row }
-		if err := json.Unmarshal([]byte(out), &result); code != localcluster.ExitDone || err != nil || len(result.Rows) != want {
+		if err := json.Unmarshal([]byte(out), &result); code != exitcode.Done || err != nil || len(result.Rows) != want {
 			t.Fatalf("bench %s: code %d, %v, %d rows, want %d; %s", command, code, err, len(result.Rows), want, errs)
 		}
 		for _, r := range result.Rows {
@@ -209,11 +209,11 @@ func TestBenchAcceptsAnyImageFolder(t *testing.T) {
 		args := []string{"bench", command, dir, "--split", "train", "--images", "128", "--repetitions", "1", "--json"}
 		code, stdout, stderr := cmdtest.Run(args...)
 		var got struct{ Rows []bench.Row }
-		if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.Rows) < 3 || got.Rows[0].Value <= 0 {
+		if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil || len(got.Rows) < 3 || got.Rows[0].Value <= 0 {
 			t.Errorf("%v: code %d, %s, %s", args, code, stdout, stderr)
 		}
 	}
-	if code, _, stderr := cmdtest.Run("bench", "decode", dir, "--split", "all"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "choose train or val") {
+	if code, _, stderr := cmdtest.Run("bench", "decode", dir, "--split", "all"); code != exitcode.BadInput || !strings.Contains(stderr, "choose train or val") {
 		t.Errorf("invalid split: code %d, %s", code, stderr)
 	}
 }
@@ -225,8 +225,8 @@ func TestBenchAttackAndPredictRejectInvalidFlags(t *testing.T) {
 		"predict --model magic": "magic", "predict --python /nowhere/python": "make peers",
 	} {
 		code, _, stderr := cmdtest.Run(append([]string{"bench"}, strings.Fields(args)...)...)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
-			t.Errorf("%s: exit code %d: %s; want %d and %q", args, code, stderr, localcluster.ExitBadInput, want)
+		if code != exitcode.BadInput || !strings.Contains(stderr, want) {
+			t.Errorf("%s: exit code %d: %s; want %d and %q", args, code, stderr, exitcode.BadInput, want)
 		}
 	}
 }
@@ -241,7 +241,7 @@ func runBenchWithPeer(t *testing.T, environment string, args ...string) (names [
 	code, stdout, stderr := cmdtest.Run(append(args, "--python", python, "--model", "resnet8", "--image-size", "32", "--batch-size", "3",
 		"--threads", "1", "--seconds", "0", "--repetitions", "1", "--json")...)
 	var got struct{ Rows []bench.Row }
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil {
 		t.Fatalf("exited with %d, %q, %s", code, stdout, stderr)
 	}
 	for _, r := range got.Rows {

@@ -300,7 +300,8 @@ func TestDocumentedErrorMessagesExist(t *testing.T) {
 	var source strings.Builder
 	for _, pattern := range []string{
 		"*.go", "*/*.go", "../coordinator/*.go", "../coordinator/membership/*.go", "../coordinator/server/*.go", "../worker/*.go",
-		"../worker/*/*.go", "../internal/admin/*/*.go", "../internal/protocol/*/*.go", "../internal/localcluster/*.go", "../ops/*.go", "../python/mp_trainer/*.py",
+		"../worker/*/*.go", "../internal/admin/*/*.go", "../internal/protocol/*/*.go", "../internal/localcluster/*.go", "../internal/process/*.go",
+		"../internal/exitcode/*.go", "../ops/*.go", "../python/mp_trainer/*.py",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

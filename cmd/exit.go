@@ -7,7 +7,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/badinput"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/ops"
 	"mp/worker/service"
 )
@@ -21,19 +21,19 @@ func isBadInput(err error) bool {
 // exitCode maps an error to the process's exit code. No other function does this.
 func exitCode(err error) int {
 	if err == nil {
-		return localcluster.ExitDone
+		return exitcode.Done
 	}
 	// A ChildExit is the exit code of a supervised worker process.
 	if code, ok := errors.AsType[service.ChildExit](err); ok {
 		return int(code)
 	}
-	if errors.Is(err, localcluster.ErrDrained) {
-		return localcluster.ExitDrained
+	if errors.Is(err, exitcode.ErrDrained) {
+		return exitcode.Drained
 	}
 	if isBadInput(err) {
-		return localcluster.ExitBadInput
+		return exitcode.BadInput
 	}
-	return localcluster.ExitFailed
+	return exitcode.Failed
 }
 
 // errorMessage formats err for the user.

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/glob"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -26,7 +26,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 	if err := os.WriteFile(stop, []byte("replay: 11/1/0\n"), 0o644); err != nil { // a signal would stop it at an arbitrary update
 		t.Fatal(err)
 	}
-	if code, _, stderr := cmdtest.Run(append(args, "--batch-size", "8", "--epochs", "2", "--checkpoint-every", "3", "--job", stop)...); code != localcluster.ExitFailed {
+	if code, _, stderr := cmdtest.Run(append(args, "--batch-size", "8", "--epochs", "2", "--checkpoint-every", "3", "--job", stop)...); code != exitcode.Failed {
 		t.Fatalf("got %d: %s", code, stderr)
 	}
 	runs, err := glob.In(args[slices.Index(args, "--runs")+1], "*")
@@ -48,7 +48,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 		t.Helper()
 		code, _, stderr := cmdtest.Run(append([]string{"train", "--resume", run, "--workers", "1", "--http", "none", "--json"}, strings.Fields(flags)...)...)
 		meta, err := checkpoint.LatestMeta(run)
-		if code != localcluster.ExitDone || err != nil || json.Unmarshal(meta.Job, &spec) != nil {
+		if code != exitcode.Done || err != nil || json.Unmarshal(meta.Job, &spec) != nil {
 			t.Fatalf("--resume %s exited with %d, %v: %s", flags, code, err, stderr)
 		}
 		return stderr, meta, spec
@@ -59,7 +59,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 	if meta.Step != 8 || meta.BestEpoch != 2 || spec.AdvWatchImages != 6 || !strings.Contains(stderr, "robust accuracy is optimistic") {
 		t.Errorf("got update %d, best epoch %d and %d images held out, want 8, 2 and 6, with a warning:\n%s", meta.Step, meta.BestEpoch, spec.AdvWatchImages, stderr)
 	}
-	if code, _, stderr := cmdtest.Run("train", "--resume", run, "--val-size", "40"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "raise --epochs") {
+	if code, _, stderr := cmdtest.Run("train", "--resume", run, "--val-size", "40"); code != exitcode.BadInput || !strings.Contains(stderr, "raise --epochs") {
 		t.Errorf("a new validation size with no epoch left: got %d, %s", code, stderr)
 	}
 	// No image is robust at this eps, so epoch 3 is the best only if the earlier ones no longer
@@ -76,7 +76,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 	if !slices.Equal(epochs, []int{1, 2, 3}) {
 		t.Errorf("the log has validations of epochs %v, want each once", epochs)
 	}
-	if code, v, problems := cmdtest.Verify(t, run, "--all"); code != localcluster.ExitDone || v.Updates != 16+4+4 || v.Recorded != v.Updates || len(v.Segments) != 2 || v.Unchecked != nil {
+	if code, v, problems := cmdtest.Verify(t, run, "--all"); code != exitcode.Done || v.Updates != 16+4+4 || v.Recorded != v.Updates || len(v.Segments) != 2 || v.Unchecked != nil {
 		t.Fatalf("mp verify exited with %d and %+v: %s", code, v, problems)
 	}
 
@@ -87,7 +87,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 	edit("checkpoints/latest", `12`, `13`)
 	code, _, problems := cmdtest.Verify(t, run, "--all")
 	for _, want := range []string{"adv-steps 7 -> 70", "different weights after update 3", "a job that is not in the run's log", "its files are corrupt", "it does not exist", "different weights after update 12"} {
-		if code != localcluster.ExitFailed || !strings.Contains(problems, want) {
+		if code != exitcode.Failed || !strings.Contains(problems, want) {
 			t.Errorf("mp verify exited with %d and does not report %q: %s", code, want, problems)
 		}
 	}
@@ -102,7 +102,7 @@ func TestSubmitResumesWithTheRunsOptions(t *testing.T) {
 	cmdtest.RunJSON(t, &client, "token", "--role", "client", "--data-dir", "new")
 	code, stdout, stderr := cmdtest.Run("submit", "--verbose", "--resume", cmdtest.OnlyMatch(t, "runs/*-adversarial"), "--adversarial", "pgd", "--epochs", "3", "--coordinator", address, "--token", client.Token)
 	for _, want := range []string{`batch-size +8\b`, `adv-steps +7\b`, `adv-step-size +2/255`, `adv-watch-images +6\b`} {
-		if code != localcluster.ExitDone || !regexp.MustCompile(want).MatchString(stdout) {
+		if code != exitcode.Done || !regexp.MustCompile(want).MatchString(stdout) {
 			t.Errorf("got %d, want %s in:\n%s%s", code, want, stdout, stderr)
 		}
 	}

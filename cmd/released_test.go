@@ -21,8 +21,10 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/internal/report"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -47,7 +49,7 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 	t.Run("7538f5f", func(t *testing.T) {
 		unpackRelease(t, "7538f5f")
 		t.Run("directory", func(t *testing.T) { testQueuedJobs(t, "coordinator", "cluster-runs") })
-		if code, _, stderr := cmdtest.Run("coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs"); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run("coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs"); code != exitcode.Done {
 			t.Fatalf("restore: code %d, %s", code, stderr)
 		}
 		t.Run("backup", func(t *testing.T) { testQueuedJobs(t, "restored", "restored-runs") })
@@ -88,7 +90,7 @@ func unpackRelease(t *testing.T, commit string) {
 
 func testData07b6f33(t *testing.T) {
 	for _, pack := range []string{"photos/train.pack", "photos/val.pack", "photos/train-160.pack", "photos/val-160.pack", "images/train-32.pack", "images/val-32.pack"} {
-		if code, stdout, stderr := cmdtest.Run("data", "verify", pack); code != localcluster.ExitDone {
+		if code, stdout, stderr := cmdtest.Run("data", "verify", pack); code != exitcode.Done {
 			t.Errorf("verify %s: code %d, %s%s", pack, code, stdout, stderr)
 		}
 	}
@@ -167,7 +169,7 @@ func readReleasedOutput(t *testing.T, name string, result any) {
 
 func testRunsF326a48(t *testing.T) {
 	for _, pack := range []string{"images/train.pack", "images/val.pack"} {
-		if code, stdout, stderr := cmdtest.Run("data", "verify", pack); code != localcluster.ExitDone {
+		if code, stdout, stderr := cmdtest.Run("data", "verify", pack); code != exitcode.Done {
 			t.Errorf("verify %s: code %d, %s%s", pack, code, stdout, stderr)
 		}
 	}
@@ -240,7 +242,7 @@ func testClusterUpgrade(t *testing.T) {
 	const jobs = "job-1 done, job-2 paused, job-3 cancelled"
 
 	t.Run("backup", func(t *testing.T) {
-		if code, _, stderr := cmdtest.Run("coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs"); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run("coordinator", "restore", "mp.backup", "--data-dir", "restored", "--runs", "restored-runs"); code != exitcode.Done {
 			t.Fatalf("restore: code %d, %s", code, stderr)
 		}
 		start(t, "restored", "restored-runs")
@@ -253,7 +255,7 @@ func testClusterUpgrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if code, _, stderr := cmdtest.Run("jobs", at[0], at[1], "--token", string(token)); code != localcluster.ExitDone && !strings.Contains(stderr, "the token expired") { // in 2036
+	if code, _, stderr := cmdtest.Run("jobs", at[0], at[1], "--token", string(token)); code != exitcode.Done && !strings.Contains(stderr, "the token expired") { // in 2036
 		t.Errorf("a token of that release: code %d, %s", code, stderr)
 	}
 	var detail struct {
@@ -262,7 +264,7 @@ func testClusterUpgrade(t *testing.T) {
 	}
 	show := func() { cmdtest.RunJSON(t, &detail, append([]string{"jobs", "show", "2", "--ledger"}, at...)...) }
 	control := func(action string) {
-		if code, _, stderr := cmdtest.Run(append([]string{"jobs", action, "2"}, at...)...); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run(append([]string{"jobs", action, "2"}, at...)...); code != exitcode.Done {
 			t.Fatalf("%s: code %d, %s", action, code, stderr)
 		}
 	}
@@ -274,7 +276,7 @@ func testClusterUpgrade(t *testing.T) {
 
 	var worker struct{ Token string }
 	cmdtest.RunJSON(t, &worker, "token", "--role", "worker", "--data-dir", "coordinator")
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "worker", Program: os.Args[0], Log: "worker.log",
+	p, err := process.Start(process.Config{Name: "worker", Program: os.Args[0], Log: "worker.log",
 		Args: []string{"worker", "--cpu", "--slot", "0", "--threads", "1", "--data", "images", "--scratch", "scratch", at[0], at[1], "--token", worker.Token}})
 	if err != nil {
 		t.Fatal(err)
@@ -284,7 +286,7 @@ func testClusterUpgrade(t *testing.T) {
 		show()
 		select {
 		case <-p.Done:
-			t.Fatalf("the worker exited: %s\n%s", p.Cause, strings.Join(localcluster.LastLines("worker.log", 20), "\n"))
+			t.Fatalf("the worker exited: %s\n%s", p.Cause, strings.Join(process.LastLines("worker.log", 20), "\n"))
 		default:
 		}
 		return detail.Job.State == "done"

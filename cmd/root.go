@@ -26,8 +26,8 @@ import (
 	"mp/cmd/jobs"
 	"mp/cmd/training"
 	"mp/cmd/verify"
+	"mp/internal/exitcode"
 	"mp/internal/fonts"
-	"mp/internal/localcluster"
 	_ "mp/ops/stdio" // makes writes to a closed standard output fail
 	"mp/worker/service"
 )
@@ -63,7 +63,7 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command) int {
 	case lost != nil && (err == nil || !started || errors.Is(err, context.Canceled)):
 		err = lost
 	case err == nil:
-		return localcluster.ExitDone
+		return exitcode.Done
 	case !started:
 		err = cli.UsageError{Command: command.CommandPath(), Err: err}
 	}

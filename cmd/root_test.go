@@ -21,8 +21,8 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/ops"
 	"mp/test/cmdtest"
 	"mp/worker"
@@ -152,7 +152,7 @@ func TestExitCodes(t *testing.T) {
 		{fmt.Errorf("a: %w", remote.ErrRefused), 64},
 		{fmt.Errorf("a: %w", badPack), 64}, // its message does not contain "bad data"
 		{fmt.Errorf("a: %w", cli.UsageError{Command: "mp", Err: errors.New("x")}), 64},
-		{fmt.Errorf("a: %w", localcluster.ErrDrained), 85},
+		{fmt.Errorf("a: %w", exitcode.ErrDrained), 85},
 		// 64 would stop all workers of a Kubernetes job
 		{fmt.Errorf("a: %w", &ops.DeviceError{Text: "CUDA error: unknown error", Kind: ops.ErrDevice}), 1},
 		{fmt.Errorf("a: %w", &ops.DeviceError{Text: "the driver is too old", Kind: ops.ErrNoDevice}), 64},

@@ -16,7 +16,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -31,7 +32,7 @@ func (w failingWriter) Write([]byte) (int, error) { return 0, w.err }
 func TestEveryCommandFailsIfItsResultIsLost(t *testing.T) {
 	full := failingWriter{syscall.ENOSPC}
 	for _, line := range []string{"version", "--version", "train --help", "help quickstart", "recipes --json", "completion bash"} {
-		if code := Main(strings.Fields(line), full, io.Discard); code != localcluster.ExitFailed {
+		if code := Main(strings.Fields(line), full, io.Discard); code != exitcode.Failed {
 			t.Errorf("mp %s > /dev/full: exit code %d", line, code)
 		}
 	}
@@ -50,10 +51,10 @@ func TestEveryCommandFailsIfItsResultIsLost(t *testing.T) {
 			return execute(context.Background(), e, root), cancelled
 		}
 		var stderr strings.Builder
-		if code, cancelled := run(full, &stderr); code != localcluster.ExitFailed || !cancelled || !strings.Contains(stderr.String(), "no space left") {
+		if code, cancelled := run(full, &stderr); code != exitcode.Failed || !cancelled || !strings.Contains(stderr.String(), "no space left") {
 			t.Errorf("%s > /dev/full: exit code %d, cancelled: %v, %q", command.CommandPath(), code, cancelled, stderr.String())
 		}
-		if code, _ := run(io.Discard, full); code != localcluster.ExitDone {
+		if code, _ := run(io.Discard, full); code != exitcode.Done {
 			t.Errorf("%s 2> /dev/full: exit code %d", command.CommandPath(), code)
 		}
 	}
@@ -65,7 +66,7 @@ func TestAClosedStandardOutputLosesTheResult(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for redirection, want := range map[string]int{">&-": localcluster.ExitFailed, ">/dev/null 2>&-": localcluster.ExitDone} {
+	for redirection, want := range map[string]int{">&-": exitcode.Failed, ">/dev/null 2>&-": exitcode.Done} {
 		c := exec.Command("sh", "-c", `exec "$0" version `+redirection, program)
 		if out, err := c.CombinedOutput(); c.ProcessState.ExitCode() != want {
 			t.Errorf("mp version %s: got %v, %q; want exit code %d", redirection, err, out, want)
@@ -86,14 +87,14 @@ func closedPipe(t *testing.T) *os.File {
 }
 
 // startWithClosedOutput starts mp as after `2>&1 | head`.
-func startWithClosedOutput(t *testing.T, args ...string) *localcluster.Process {
+func startWithClosedOutput(t *testing.T, args ...string) *process.Process {
 	t.Helper()
 	program, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
 	out := closedPipe(t)
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp", Program: program, Args: args, Stdout: out, Stderr: out})
+	p, err := process.Start(process.Config{Name: "mp", Program: program, Args: args, Stdout: out, Stderr: out})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -108,13 +109,13 @@ func TestTrainingSurvivesClosedOutput(t *testing.T) {
 	t.Parallel()
 	args := slices.DeleteFunc(cmdtest.TinyTrainArgs(t), func(arg string) bool { return arg == "--json" })
 	runs := args[slices.Index(args, "--runs")+1]
-	wantExit := func(p *localcluster.Process, code int) {
+	wantExit := func(p *process.Process, code int) {
 		t.Helper()
 		if <-p.Done; p.Code != code {
 			t.Fatalf("mp %v ended with %s, want exit code %d", p.Args, p.Cause, code)
 		}
 	}
-	wantExit(startWithClosedOutput(t, append(args, "--dry-run")...), localcluster.ExitFailed)
+	wantExit(startWithClosedOutput(t, append(args, "--dry-run")...), exitcode.Failed)
 
 	p := startWithClosedOutput(t, append(args, "--name", "first", "--epochs", "100000")...)
 	testutil.WaitUntil(t, "the first checkpoint", func() bool {
@@ -122,13 +123,13 @@ func TestTrainingSurvivesClosedOutput(t *testing.T) {
 		return cmdtest.HasExited(p) || len(named) > 0 && checkpoint.HasAny(named[0])
 	})
 	p.Signal(syscall.SIGTERM) // SIGINT is ignored if the tests run in the background
-	wantExit(p, localcluster.ExitDrained)
+	wantExit(p, exitcode.Drained)
 	saved, err := checkpoint.LatestMeta(cli.RunsNamed(runs, "first")[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	epochs := saved.Epoch + 1
-	wantExit(startWithClosedOutput(t, "train", "--resume", "first", "--runs", runs, "--http", "none", "--workers", "1", "--epochs", fmt.Sprint(epochs)), localcluster.ExitDone)
+	wantExit(startWithClosedOutput(t, "train", "--resume", "first", "--runs", runs, "--http", "none", "--workers", "1", "--epochs", fmt.Sprint(epochs)), exitcode.Done)
 	if last, err := checkpoint.LatestMeta(cli.RunsNamed(runs, "first")[0]); err != nil || last.Epoch != epochs {
 		t.Errorf("the resumed run has %d epochs (%v), want %d", last.Epoch, err, epochs)
 	}
@@ -138,7 +139,7 @@ func TestClusterSurvivesClosedOutput(t *testing.T) {
 	t.Parallel()
 	dir, address := t.TempDir(), testutil.FreeAddress(t)
 	train := cmdtest.TinyTrainArgs(t)
-	processes := []*localcluster.Process{
+	processes := []*process.Process{
 		startWithClosedOutput(t, "coordinator", "--listen", address, "--http", "none", "--data-dir", dir+"/state", "--runs", dir+"/runs"),
 		startWithClosedOutput(t, "worker", "--coordinator", address, "--cpu", "--threads", "1", "--cache", dir+"/cache", "--scratch", dir+"/scratch"),
 	}

@@ -109,10 +109,8 @@ func listInterfaces(t *testing.T) []string {
 	for alias := range topicAliases() {
 		add("verb mp help %s", alias)
 	}
-	for name, code := range p.constants("mp/internal/localcluster") {
-		if strings.HasPrefix(name, "Exit") {
-			add("exit %s", code)
-		}
+	for _, code := range p.constants("mp/internal/exitcode") {
+		add("exit %s", code)
 	}
 	for name, subjects := range p.constants("mp/internal/metrics/nats") {
 		if strings.HasSuffix(name, "Subjects") {

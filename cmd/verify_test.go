@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/localcluster"
 	"mp/internal/metrics"
 	"mp/internal/report"
@@ -21,7 +22,7 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 	t.Parallel()
 	args, runs := cmdtest.TrainArgs(t, 48)
 	code, stdout, stderr := cmdtest.Run(append(args, "--workers", "2", "--threads", "1")...)
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatal(stderr)
 	}
 	var result localcluster.Result
@@ -41,7 +42,7 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 		return code, v, stderr
 	}
 	code, v, stderr := verify(t, run, "--all")
-	if code != localcluster.ExitDone || !v.Passed || v.Updates != 12 || v.Recorded != 12 || len(v.Checks) < 3 {
+	if code != exitcode.Done || !v.Passed || v.Updates != 12 || v.Recorded != 12 || len(v.Checks) < 3 {
 		t.Fatalf("mp verify exited with %d and %+v:\n%s", code, v, stderr)
 	}
 	if kept, err := os.ReadFile(filepath.Join(run, checkpoint.VerifyFile)); err != nil || !strings.Contains(string(kept), `"holds": true`) {
@@ -90,13 +91,13 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 			for _, check := range v.Checks {
 				all = append(all, check.Problems...)
 			}
-			if code != localcluster.ExitFailed || v.Passed || !strings.Contains(strings.Join(all, "; "), c.want) {
+			if code != exitcode.Failed || v.Passed || !strings.Contains(strings.Join(all, "; "), c.want) {
 				t.Errorf("mp verify exited with %d and %+v, want %q:\n%s", code, v, c.want, stderr)
 			}
 		})
 	}
 	elsewhere := change("elsewhere", metrics.EventsFile, `"arithmetic":"[^"]*"`, `"arithmetic":"a CPU with ALTIVEC"`)
-	if code, _, stderr := verify(t, elsewhere); code != localcluster.ExitBadInput || !strings.Contains(stderr, "computed on a CPU with ALTIVEC") {
+	if code, _, stderr := verify(t, elsewhere); code != exitcode.BadInput || !strings.Contains(stderr, "computed on a CPU with ALTIVEC") {
 		t.Errorf("a run from another CPU type exited with %d: %s", code, stderr)
 	}
 }

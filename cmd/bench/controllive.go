@@ -18,7 +18,7 @@ import (
 	"mp/cmd/drill"
 	"mp/coordinator/server"
 	"mp/internal/job"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
@@ -62,7 +62,7 @@ func benchControlLive(ctx context.Context, e *cli.Env, o liveOptions) (err error
 	}
 	rows, err := b.run(ctx)
 	if err != nil {
-		return fmt.Errorf("%w\nthe coordinator's last log lines: %q", err, localcluster.LastLines(f.Nodes[0].Log, 3))
+		return fmt.Errorf("%w\nthe coordinator's last log lines: %q", err, process.LastLines(f.Nodes[0].Log, 3))
 	}
 	return printBench(e, rows)
 }

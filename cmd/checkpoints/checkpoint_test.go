@@ -10,7 +10,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval/export"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -22,7 +22,7 @@ func runCheckpoint(args ...string) (code int, stdout, stderr string) {
 func TestCheckpointShow(t *testing.T) {
 	const file = "../../internal/checkpoint/testdata/sgd.pth"
 	code, out, errs := runCheckpoint("show", file)
-	if code != localcluster.ExitDone || errs != "" {
+	if code != exitcode.Done || errs != "" {
 		t.Fatalf("got code %d, stderr %q", code, errs)
 	}
 	for _, want := range []string{"stem.weight", "4x3x3x3", "F32", "tiny", "epochs completed", "12.50 %", "145 parameters", "optimizer momentum", "6 tensors"} {
@@ -39,7 +39,7 @@ func TestCheckpointShow(t *testing.T) {
 
 	code, out, errs = runCheckpoint("show", file, "--json")
 	var got checkpointSummary
-	if err := json.Unmarshal([]byte(out), &got); err != nil || code != localcluster.ExitDone {
+	if err := json.Unmarshal([]byte(out), &got); err != nil || code != exitcode.Done {
 		t.Fatalf("got code %d, %v, stderr %q", code, err, errs)
 	}
 	metaMatches := got.Arch == "tiny" && got.Epoch == 7 && got.BestTop1 == 12.5
@@ -62,7 +62,7 @@ func TestCheckpointConvert(t *testing.T) {
 		to := filepath.Join(dir, name)
 		code, out, errs := runCheckpoint("convert", from, to, "--json")
 		var got export.Converted
-		if err := json.Unmarshal([]byte(out), &got); err != nil || code != localcluster.ExitDone {
+		if err := json.Unmarshal([]byte(out), &got); err != nil || code != exitcode.Done {
 			t.Fatalf("%s: got code %d, %v, stderr %q", name, code, err, errs)
 		}
 		if got.SHA256 != want.SHA256 || got.Parameters != 145 || got.Checkpoint != to {
@@ -106,7 +106,7 @@ func TestCheckpointBadInput(t *testing.T) {
 	} {
 		code, out, errs := runCheckpoint(c.args...)
 		isOneLineError := strings.Contains(errs, c.want) && strings.Count(errs, "\n") == 1
-		if code != localcluster.ExitBadInput || out != "" || !isOneLineError {
+		if code != exitcode.BadInput || out != "" || !isOneLineError {
 			t.Errorf("%v: got code %d, stdout %q, stderr %q, want code 64 and one line with %q", c.args, code, out, errs, c.want)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -62,7 +62,7 @@ func TestExportRejectsBadInput(t *testing.T) {
 		{[]string{dir + "/runs/missing", dir + "/m.onnx"}, "no such"},
 	} {
 		code, _, stderr := cmdtest.Run(append([]string{"export"}, c.args...)...)
-		if cmdtest.WantAll(t, stderr, c.want); code != localcluster.ExitBadInput {
+		if cmdtest.WantAll(t, stderr, c.want); code != exitcode.BadInput {
 			t.Errorf("%v: exit code %d", c.args, code)
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -75,7 +75,7 @@ func TestIndependentLogitsGetASigmoid(t *testing.T) {
 	}
 	regression := writeConstantNetwork(t, checkpoint.Images{Output: checkpoint.OutputRegression}, 2)
 	code, _, stderr := cmdtest.Run("predict", data, "--checkpoint", regression)
-	if cmdtest.WantAll(t, stderr, "regression model"); code != localcluster.ExitBadInput {
+	if cmdtest.WantAll(t, stderr, "regression model"); code != exitcode.BadInput {
 		t.Errorf("regression: exit code %d", code)
 	}
 }

@@ -12,10 +12,10 @@ import (
 	"strings"
 
 	"mp/cmd/doctor/devicecheck"
+	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/job"
 	"mp/internal/limits"
-	"mp/internal/localcluster"
 	"mp/ops"
 )
 
@@ -96,7 +96,7 @@ func newUnsupervisedJournal() *fastpath.Journal {
 			advice = "run the command again with --cuda-graphs=false"
 		}
 		fmt.Fprintf(os.Stderr, "mp: %s: %s\n", cause, advice)
-		os.Exit(localcluster.ExitFailed)
+		os.Exit(exitcode.Failed)
 	}
 	return journal
 }

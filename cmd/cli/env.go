@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
 	"mp/internal/plain"
+	"mp/internal/process"
 )
 
 // Env holds a command's output streams, process environment and global flags. JSON, Quiet and
@@ -106,7 +106,7 @@ func (e *Env) EnvVarSummary() string {
 
 // EnvVarName returns a flag's environment variable, such as MP_BATCH_SIZE for batch-size.
 func EnvVarName(flag string) string {
-	return localcluster.EnvironmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+	return process.EnvironmentPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
 // HasEnvVar reports whether f can be set by an environment variable. All flags can, except --help

@@ -11,8 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/model/hub"
 	"mp/python"
 )
@@ -52,7 +52,7 @@ func (e *Env) RunPython(ctx context.Context, interpreter string, packages []stri
 		return ctx.Err()
 	}
 	text := strings.TrimSpace(output.String())
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == localcluster.ExitBadInput {
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == exitcode.BadInput {
 		return fmt.Errorf("%w: %s", job.ErrConfig, text[strings.LastIndexByte(text, '\n')+1:])
 	}
 	return fmt.Errorf("%s: %w:\n%s", interpreter, err, text)

@@ -15,8 +15,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
@@ -41,7 +41,7 @@ func TestRestoreResumesJob(t *testing.T) {
 		k.WaitForJob(id, "a checkpoint", func(d *mppb.JobDetail) bool { return len(d.Checkpoints) > 0 && d.Job.Update >= 5 })
 		dir := t.TempDir()
 		file := filepath.Join(dir, "mp.backup")
-		if code, stdout, stderr := cmdtest.Run("coordinator", "backup", file, "--coordinator", k.Addresses(), "--data-dir", dir); code != localcluster.ExitDone || !strings.Contains(stdout, "secret is not included") {
+		if code, stdout, stderr := cmdtest.Run("coordinator", "backup", file, "--coordinator", k.Addresses(), "--data-dir", dir); code != exitcode.Done || !strings.Contains(stdout, "secret is not included") {
 			t.Fatalf("backup: code %d, %q, %s", code, stdout, stderr)
 		}
 		if left, err := os.ReadDir(dir); err != nil || len(left) != 1 {
@@ -67,17 +67,17 @@ func TestRestoreResumesJob(t *testing.T) {
 			if err := os.WriteFile(bad, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if code, _, stderr := cmdtest.Run(append([]string{"coordinator", "restore", bad}, restore...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "invalid or incomplete backup") {
+			if code, _, stderr := cmdtest.Run(append([]string{"coordinator", "restore", bad}, restore...)...); code != exitcode.BadInput || !strings.Contains(stderr, "invalid or incomplete backup") {
 				t.Errorf("%s: code %d, %s", name, code, stderr)
 			}
 			if cli.Exists(k.CoordinatorDir(0)) {
 				t.Errorf("%s: a rejected backup created the data directory", name)
 			}
 		}
-		if code, stdout, stderr := cmdtest.Run(append([]string{"coordinator", "restore", file}, restore...)...); code != localcluster.ExitDone || !strings.Contains(stdout, ": 1 unfinished job,") {
+		if code, stdout, stderr := cmdtest.Run(append([]string{"coordinator", "restore", file}, restore...)...); code != exitcode.Done || !strings.Contains(stdout, ": 1 unfinished job,") {
 			t.Fatalf("restore: code %d, %q, %s", code, stdout, stderr)
 		}
-		if code, _, stderr := cmdtest.Run(append([]string{"coordinator", "restore", file}, restore...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "move it away") {
+		if code, _, stderr := cmdtest.Run(append([]string{"coordinator", "restore", file}, restore...)...); code != exitcode.BadInput || !strings.Contains(stderr, "move it away") {
 			t.Errorf("second restore: code %d, %s", code, stderr)
 		}
 		k.StartCoordinator(0)
@@ -122,7 +122,7 @@ func TestABackupKeepsTheSecret(t *testing.T) {
 		for _, with := range []bool{false, true} {
 			file := filepath.Join(t.TempDir(), "mp.backup")
 			code, _, stderr := cmdtest.Run("coordinator", "backup", file, "--coordinator", c.Coordinator.Listen, "--data-dir", dir, "--tls", "off", fmt.Sprintf("--with-secret=%t", with))
-			if code != localcluster.ExitDone {
+			if code != exitcode.Done {
 				t.Fatalf("code %d, %s", code, stderr)
 			}
 			text, err := os.ReadFile(file)
@@ -147,7 +147,7 @@ func TestABackupKeepsTheSecret(t *testing.T) {
 func TestBackupWithSecretRequiresSecret(t *testing.T) {
 	t.Parallel()
 	code, _, stderr := cmdtest.Run("coordinator", "backup", filepath.Join(t.TempDir(), "f"), "--with-secret", "--data-dir", t.TempDir(), "--wait", "1s")
-	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "cluster secret not found") {
+	if code != exitcode.BadInput || !strings.Contains(stderr, "cluster secret not found") {
 		t.Errorf("code %d, %s", code, stderr)
 	}
 }

@@ -9,7 +9,8 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -23,7 +24,7 @@ func TestCoordinatorLingersUntilJobIsSaved(t *testing.T) {
 	images, runs := args[1], t.TempDir()
 	coordinator, address := cmdtest.StartCoordinator(t, "--runs", runs, "--nats", "none", "--linger", "1m")
 	worker := cmdtest.StartProcess(t, "worker", "--cpu", "--data", images, "--coordinator", address)
-	if code, _, stderr := cmdtest.Run("submit", images, "--cpu", "--model", "simplenet", "--image-size", "32", "--batch-size", "8", "--shards", "1", "--epochs", "50", "--pictures=false", "--coordinator", address); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run("submit", images, "--cpu", "--model", "simplenet", "--image-size", "32", "--batch-size", "8", "--shards", "1", "--epochs", "50", "--pictures=false", "--coordinator", address); code != exitcode.Done {
 		t.Fatal(stderr)
 	}
 	testutil.WaitUntil(t, "the job has made progress", func() bool {
@@ -37,14 +38,14 @@ func TestCoordinatorLingersUntilJobIsSaved(t *testing.T) {
 	worker.Signal(syscall.SIGTERM)
 	<-worker.Done
 	<-coordinator.Done
-	if worker.Code != localcluster.ExitDrained {
-		t.Errorf("the worker exited with %d:\n%s", worker.Code, strings.Join(localcluster.LastLines(worker.Log, 20), "\n"))
+	if worker.Code != exitcode.Drained {
+		t.Errorf("the worker exited with %d:\n%s", worker.Code, strings.Join(process.LastLines(worker.Log, 20), "\n"))
 	}
 	found, err := filepath.Glob(filepath.Join(runs, "[^.]*"))
 	if err != nil || len(found) != 1 {
 		t.Fatalf("runs %v, %v", found, err)
 	}
 	if newest, _, err := checkpoint.Latest(found[0]); err != nil || filepath.Base(newest) < fmt.Sprintf("update-%08d", minUpdates) {
-		t.Errorf("the newest checkpoint is %q, %v; want one of update %d or later:\n%s", newest, err, minUpdates, strings.Join(localcluster.LastLines(coordinator.Log, 20), "\n"))
+		t.Errorf("the newest checkpoint is %q, %v; want one of update %d or later:\n%s", newest, err, minUpdates, strings.Join(process.LastLines(coordinator.Log, 20), "\n"))
 	}
 }

@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"mp/coordinator/files"
+	"mp/internal/exitcode"
 	"mp/internal/glob"
-	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -45,13 +45,13 @@ func TestResubmitRepairsCorruptPack(t *testing.T) {
 			return strings.Contains(stdout, text)
 		})
 	}
-	submit(localcluster.ExitDone)
+	submit(exitcode.Done)
 	corrupt(files.DatasetsDir(runs), 30)
 	cmdtest.StartProcess(t, "worker", "--cpu", "--restart=false", "--threads", "1", "--cache", t.TempDir(), "--scratch", t.TempDir(), "--coordinator", address)
 	await("submit the job with its dataset")
-	submit(localcluster.ExitDone)
+	submit(exitcode.Done)
 	await(`"state":"done"`)
 
 	corrupt(args[1], 20_000)
-	submit(localcluster.ExitBadInput)
+	submit(exitcode.BadInput)
 }

@@ -12,9 +12,9 @@ import (
 	"testing"
 
 	"mp/coordinator/server"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/launch"
-	"mp/internal/localcluster"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -79,7 +79,7 @@ func TestPacksAreBuiltWithJobOptions(t *testing.T) {
 		{2, "--image-size 32", "val images differ from the job's; submit the job with its dataset"},
 	} {
 		args := append([]string{"submit", writePhotos(t, c.images), "--coordinator", address}, options...)
-		if code, _, stderr := cmdtest.Run(append(args, strings.Fields(c.flags)...)...); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run(append(args, strings.Fields(c.flags)...)...); code != exitcode.Done {
 			t.Fatal(stderr)
 		}
 		testutil.WaitUntil(t, c.flags+" is "+c.want, func() bool {
@@ -92,7 +92,7 @@ func TestPacksAreBuiltWithJobOptions(t *testing.T) {
 
 func TestServeDataRejectsEmptyDirectory(t *testing.T) {
 	t.Parallel()
-	if code, _, stderr := cmdtest.Run("coordinator", "--serve-data", t.TempDir(), "--listen", "127.0.0.1:0", "--data-dir", t.TempDir()); code != localcluster.ExitBadInput || !strings.Contains(stderr, "--serve-data") {
+	if code, _, stderr := cmdtest.Run("coordinator", "--serve-data", t.TempDir(), "--listen", "127.0.0.1:0", "--data-dir", t.TempDir()); code != exitcode.BadInput || !strings.Contains(stderr, "--serve-data") {
 		t.Errorf("exit code %d: %s", code, stderr)
 	}
 }

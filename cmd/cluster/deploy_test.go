@@ -22,7 +22,8 @@ import (
 	"mp/coordinator/server"
 	"mp/data/datatest"
 	"mp/deploy"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 )
 
@@ -60,7 +61,7 @@ func (c container) parseCommand(t *testing.T, extraCommand string) *cobra.Comman
 		sub.Flags().VisitAll(func(f *pflag.Flag) { flagsByVariable[cli.EnvVarName(f.Name)] = f })
 	}
 	for name, value := range c.env {
-		if !strings.HasPrefix(name, localcluster.EnvironmentPrefix) {
+		if !strings.HasPrefix(name, process.EnvironmentPrefix) {
 			continue
 		}
 		f := flagsByVariable[name]
@@ -196,14 +197,14 @@ func (s workloadSpec) checkContainers(t *testing.T, source string, seen map[stri
 		}
 		switch command.Name() {
 		case "worker":
-			if codes[strconv.Itoa(localcluster.ExitDrained)] != "Ignore" || codes[strconv.Itoa(localcluster.ExitBadInput)] != "FailIndex" || len(codes) != 2 {
-				t.Errorf("%s: exit code actions are %v, want Ignore for %d and FailIndex for %d", source, codes, localcluster.ExitDrained, localcluster.ExitBadInput)
+			if codes[strconv.Itoa(exitcode.Drained)] != "Ignore" || codes[strconv.Itoa(exitcode.BadInput)] != "FailIndex" || len(codes) != 2 {
+				t.Errorf("%s: exit code actions are %v, want Ignore for %d and FailIndex for %d", source, codes, exitcode.Drained, exitcode.BadInput)
 			}
-			if s.Template.Spec.Grace < int(localcluster.StopGrace.Seconds()) {
-				t.Errorf("%s: termination grace period is %d s, want at least %s", source, s.Template.Spec.Grace, localcluster.StopGrace)
+			if s.Template.Spec.Grace < int(process.StopGrace.Seconds()) {
+				t.Errorf("%s: termination grace period is %d s, want at least %s", source, s.Template.Spec.Grace, process.StopGrace)
 			}
 		case "submit":
-			if codes[strconv.Itoa(localcluster.ExitBadInput)] != "FailJob" || len(codes) != 1 {
+			if codes[strconv.Itoa(exitcode.BadInput)] != "FailJob" || len(codes) != 1 {
 				t.Errorf("%s: exit code actions are %v, want only FailJob for bad input", source, codes)
 			}
 		}
@@ -278,7 +279,7 @@ func TestSystemdUnitsMatchProgram(t *testing.T) {
 		for line := range strings.Lines(string(text)) {
 			key, value, _ := strings.Cut(strings.TrimSpace(line), "=")
 			settings[key] = value
-			if variable, ok := strings.CutPrefix(key, "#   "); ok && strings.HasPrefix(variable, localcluster.EnvironmentPrefix) {
+			if variable, ok := strings.CutPrefix(key, "#   "); ok && strings.HasPrefix(variable, process.EnvironmentPrefix) {
 				c.env[variable] = strings.ReplaceAll(value, "...", "x")
 			}
 		}
@@ -288,16 +289,16 @@ func TestSystemdUnitsMatchProgram(t *testing.T) {
 		}
 		c.args = strings.Fields(args)
 		command := c.parseCommand(t, "jobs")
-		if settings["RestartPreventExitStatus"] != strconv.Itoa(localcluster.ExitBadInput) {
+		if settings["RestartPreventExitStatus"] != strconv.Itoa(exitcode.BadInput) {
 			t.Errorf("%s restarts after bad input", unit)
 		}
 		if settings["StartLimitIntervalSec"] != "0" {
 			t.Errorf("%s limits the number of restarts", unit)
 		}
-		drained := strconv.Itoa(localcluster.ExitDrained)
+		drained := strconv.Itoa(exitcode.Drained)
 		restartsAfterDrain := settings["RestartForceExitStatus"] == drained && settings["SuccessExitStatus"] == drained
 		if command.Name() != "coordinator" && !restartsAfterDrain {
-			t.Errorf("%s does not handle exit code %d (drained)", unit, localcluster.ExitDrained)
+			t.Errorf("%s does not handle exit code %d (drained)", unit, exitcode.Drained)
 		}
 	}
 }
@@ -367,8 +368,8 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 		{"--image mp --gpus 2 --job " + filepath.Join(dir, "none"), "not found: --job"},
 		{"--image mp --gpus 2 --job ../../deploy/compose.yaml", "compose.yaml"},
 	} {
-		if code, _, stderr := cmdtest.Run(append([]string{"deploy", "render"}, strings.Fields(c.args)...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
-			t.Errorf("%s: exit code %d, %q; want %d and %q", c.args, code, stderr, localcluster.ExitBadInput, c.want)
+		if code, _, stderr := cmdtest.Run(append([]string{"deploy", "render"}, strings.Fields(c.args)...)...); code != exitcode.BadInput || !strings.Contains(stderr, c.want) {
+			t.Errorf("%s: exit code %d, %q; want %d and %q", c.args, code, stderr, exitcode.BadInput, c.want)
 		}
 	}
 }
@@ -392,7 +393,7 @@ func TestDeploySecrets(t *testing.T) {
 		t.Errorf("an existing cluster secret was printed again: %v", later)
 	}
 	file := filepath.Join(dir, "worker")
-	if code, out, stderr := cmdtest.Run("deploy", "secrets", "--token", secret, "--worker-token", file); code != localcluster.ExitDone || out != "" {
+	if code, out, stderr := cmdtest.Run("deploy", "secrets", "--token", secret, "--worker-token", file); code != exitcode.Done || out != "" {
 		t.Fatalf("exit code %d, %q, %s", code, out, stderr)
 	}
 	written, err := os.ReadFile(file)
@@ -416,7 +417,7 @@ func TestDeploySecrets(t *testing.T) {
 		"MP_TOKEN":                   {"--worker-token", file},
 		"no such file":               {"--token", secret, "--worker-token", filepath.Join(dir, "none", "worker")},
 	} {
-		if code, out, stderr := cmdtest.Run(append([]string{"deploy", "secrets"}, args...)...); code != localcluster.ExitBadInput || out != "" || !strings.Contains(stderr, want) {
+		if code, out, stderr := cmdtest.Run(append([]string{"deploy", "secrets"}, args...)...); code != exitcode.BadInput || out != "" || !strings.Contains(stderr, want) {
 			t.Errorf("%q: exit code %d, %q, %q", want, code, out, stderr)
 		}
 	}
@@ -433,7 +434,7 @@ func generateSecrets(t *testing.T, args ...string) map[string]map[string][]byte 
 			Data     map[string][]byte
 		}
 	}
-	if err := json.Unmarshal([]byte(text), &list); err != nil || code != localcluster.ExitDone {
+	if err := json.Unmarshal([]byte(text), &list); err != nil || code != exitcode.Done {
 		t.Fatalf("exit code %d, %v, %s", code, err, stderr)
 	}
 	all := map[string]map[string][]byte{}

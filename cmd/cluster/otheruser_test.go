@@ -9,7 +9,8 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -55,7 +56,7 @@ func newOtherUser(t *testing.T) otherUser {
 func (s otherUser) run(args ...string) (code int, output string) {
 	s.t.Helper()
 	c := exec.Command(s.program, args...)
-	c.Dir, c.Env = s.home, append(localcluster.ChildEnv(os.Environ()), "HOME="+s.home)
+	c.Dir, c.Env = s.home, append(process.ChildEnv(os.Environ()), "HOME="+s.home)
 	c.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: otherUserID, Gid: otherUserID}}
 	out, _ := c.CombinedOutput()
 	return c.ProcessState.ExitCode(), string(out)
@@ -67,7 +68,7 @@ func TestAnotherUserIsKeptOut(t *testing.T) {
 	t.Parallel()
 	s := newOtherUser(t)
 	dir, address, page := t.TempDir(), testutil.FreeAddress(t), testutil.FreeAddress(t)
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp coordinator", Program: os.Args[0], Log: filepath.Join(dir, "log"),
+	p, err := process.Start(process.Config{Name: "mp coordinator", Program: os.Args[0], Log: filepath.Join(dir, "log"),
 		Args: []string{"coordinator", "--listen", address, "--http", page, "--data-dir", filepath.Join(dir, "data"), "--runs", filepath.Join(dir, "runs")}})
 	if err != nil {
 		t.Fatal(err)
@@ -75,13 +76,13 @@ func TestAnotherUserIsKeptOut(t *testing.T) {
 	t.Cleanup(func() { p.Signal(syscall.SIGKILL); <-p.Done })
 	testutil.WaitUntil(t, "the coordinator responds to its owner", func() bool {
 		code, stdout, _ := cmdtest.Run("jobs", "--coordinator", address, "--wait", "1s")
-		return code == localcluster.ExitDone && strings.Contains(stdout, "no jobs")
+		return code == exitcode.Done && strings.Contains(stdout, "no jobs")
 	})
 	if resp, err := http.Get("http://" + page + "/api/runs"); err != nil || resp.StatusCode != http.StatusOK {
 		t.Errorf("web page as the owner: got %v, %v", resp, err)
 	}
 	images := filepath.Join(s.home, "images")
-	if code, output := s.run("data", "synth", images, "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"); code != localcluster.ExitDone {
+	if code, output := s.run("data", "synth", images, "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"); code != exitcode.Done {
 		t.Fatal(output)
 	}
 	for name, args := range map[string][]string{
@@ -89,7 +90,7 @@ func TestAnotherUserIsKeptOut(t *testing.T) {
 		"back up": {"coordinator", "backup", "x.backup"}, "join": {"worker", "--cpu", "--data", images}, "submit": {"submit"},
 	} {
 		code, output := s.run(append(args, "--coordinator", address)...)
-		if code == localcluster.ExitDone || !strings.Contains(output, "this coordinator belongs to user root, and you are user #4711") {
+		if code == exitcode.Done || !strings.Contains(output, "this coordinator belongs to user root, and you are user #4711") {
 			t.Errorf("%s: exit code %d, output %q; want an error that names the owner", name, code, output)
 		}
 		t.Logf("%s: %s", name, output)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"mp/coordinator/server"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/protocol/trust"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -27,7 +27,7 @@ func runPrintedTokenCommand(t *testing.T, text string) string {
 		t.Fatalf("no token command in %q", text)
 	}
 	code, stdout, stderr := cmdtest.Run(strings.Fields(command)...)
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("%s: %d, %s", command, code, stderr)
 	}
 	return strings.TrimSpace(stdout)
@@ -53,21 +53,21 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 	workers, jobs, _ := strings.Cut(text, "jobs: ")
 	worker, client := runPrintedTokenCommand(t, workers), runPrintedTokenCommand(t, jobs)
 	clusterArgs := []string{"--coordinator", address, "--wait", "5m"}
-	if code, stdout, stderr := cmdtest.Run(append([]string{"jobs", "--token", client}, clusterArgs...)...); code != localcluster.ExitDone || !strings.Contains(stdout, "no jobs") {
+	if code, stdout, stderr := cmdtest.Run(append([]string{"jobs", "--token", client}, clusterArgs...)...); code != exitcode.Done || !strings.Contains(stdout, "no jobs") {
 		t.Errorf("jobs with the client's token: %d, %s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", worker}, clusterArgs...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "has role worker, but this command requires role client") {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", worker}, clusterArgs...)...); code != exitcode.BadInput || !strings.Contains(stderr, "has role worker, but this command requires role client") {
 		t.Errorf("jobs with a worker's token: %d, %s", code, stderr)
 	}
 	var viewer tokenResult
 	code, stdout, stderr := cmdtest.Run("token", "--role", "viewer", "--valid", "1h", "--data-dir", dir, "--json")
-	if err := json.Unmarshal([]byte(stdout), &viewer); code != localcluster.ExitDone || err != nil || viewer.Role != "viewer" {
+	if err := json.Unmarshal([]byte(stdout), &viewer); code != exitcode.Done || err != nil || viewer.Role != "viewer" {
 		t.Fatalf("token: %d, %v, %s%s", code, err, stdout, stderr)
 	}
-	if code, stdout, stderr := cmdtest.Run(append([]string{"jobs", "--token", viewer.Token}, clusterArgs...)...); code != localcluster.ExitDone {
+	if code, stdout, stderr := cmdtest.Run(append([]string{"jobs", "--token", viewer.Token}, clusterArgs...)...); code != exitcode.Done {
 		t.Errorf("jobs as a viewer: %d, %s%s", code, stdout, stderr)
 	}
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "cancel", "1", "--token", viewer.Token}, clusterArgs...)...); code == localcluster.ExitDone || !strings.Contains(stderr, "not allowed for role viewer") {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "cancel", "1", "--token", viewer.Token}, clusterArgs...)...); code == exitcode.Done || !strings.Contains(stderr, "not allowed for role viewer") {
 		t.Errorf("cancel as a viewer: %d, %s", code, stderr)
 	}
 	_, bobToken, _ := cmdtest.Run("token", "--role", "client", "--name", "bob", "--data-dir", dir)
@@ -76,11 +76,11 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 		t.Fatal(err)
 	}
 	bob := append([]string{"jobs", "--token-file", file}, clusterArgs...)
-	if code, _, stderr := cmdtest.Run(bob...); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run(bob...); code != exitcode.Done {
 		t.Errorf("jobs with bob's token from a file: %d, %s", code, stderr)
 	}
 	for _, args := range [][]string{{"submit", "--model", "simplenet"}, {"jobs", "cancel", "1"}} {
-		if code, _, stderr := cmdtest.Run(append(args, bob[1:]...)...); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run(append(args, bob[1:]...)...); code != exitcode.Done {
 			t.Errorf("bob's %v: %d, %s", args, code, stderr)
 		}
 	}
@@ -90,30 +90,30 @@ func TestTheLinesThatACoordinatorPrintsAreEnough(t *testing.T) {
 			t.Errorf("no %q in\n%s", want, shown)
 		}
 	}
-	if code, _, stderr := cmdtest.Run(append([]string{"token", "revoke", "bob", "--data-dir", dir}, clusterArgs...)...); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run(append([]string{"token", "revoke", "bob", "--data-dir", dir}, clusterArgs...)...); code != exitcode.Done {
 		t.Errorf("revoke bob: %d, %s", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run(bob...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "was revoked") {
+	if code, _, stderr := cmdtest.Run(bob...); code != exitcode.BadInput || !strings.Contains(stderr, "was revoked") {
 		t.Errorf("jobs with bob's token after revocation: %d, %s", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", client}, clusterArgs...)...); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", client}, clusterArgs...)...); code != exitcode.Done {
 		t.Errorf("jobs with another token after revocation: %d, %s", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run("coordinator", "--tls", "on", "--listen", "127.0.0.1:0", "--http", "none", "--data-dir", dir, "--runs", dir, "--token", "another secret of the same cluster"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "mp token change-secret") {
+	if code, _, stderr := cmdtest.Run("coordinator", "--tls", "on", "--listen", "127.0.0.1:0", "--http", "none", "--data-dir", dir, "--runs", dir, "--token", "another secret of the same cluster"); code != exitcode.BadInput || !strings.Contains(stderr, "mp token change-secret") {
 		t.Errorf("coordinator with a secret that differs from the stored one: %d, %s", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", string(secret)}, append(clusterArgs, "--tls", "on")...)...); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", string(secret)}, append(clusterArgs, "--tls", "on")...)...); code != exitcode.Done {
 		t.Errorf("jobs with the secret itself: %d, %s", code, stderr)
 	}
 	// Without TLS, without a token, and with another cluster's token.
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs"}, clusterArgs...)...); code == localcluster.ExitDone || !strings.Contains(stderr, "it requires TLS") {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs"}, clusterArgs...)...); code == exitcode.Done || !strings.Contains(stderr, "it requires TLS") {
 		t.Errorf("jobs without a token: %d, %s", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--tls", "on"}, clusterArgs...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "pass --token") {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--tls", "on"}, clusterArgs...)...); code != exitcode.BadInput || !strings.Contains(stderr, "pass --token") {
 		t.Errorf("jobs with TLS but without a token: %d, %s", code, stderr)
 	}
 	_, stdout, _ = cmdtest.Run("token", "--role", "client", "--token", "the secret of another cluster")
-	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", strings.TrimSpace(stdout)}, clusterArgs...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "different clusters") {
+	if code, _, stderr := cmdtest.Run(append([]string{"jobs", "--token", strings.TrimSpace(stdout)}, clusterArgs...)...); code != exitcode.BadInput || !strings.Contains(stderr, "different clusters") {
 		t.Errorf("jobs with another cluster's token: %d, %s", code, stderr)
 	}
 }
@@ -130,7 +130,7 @@ func TestTokenPrintsCACertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, stdout, stderr := cmdtest.Run("token", "--ca", "--token", secret)
-	if code != localcluster.ExitDone || string(parsePublicKey(t, []byte(stdout))) != string(parsePublicKey(t, want)) {
+	if code != exitcode.Done || string(parsePublicKey(t, []byte(stdout))) != string(parsePublicKey(t, want)) {
 		t.Errorf("exit code %d, printed %q, want a certificate with the key of %q; %s", code, stdout, want, stderr)
 	}
 }
@@ -165,7 +165,7 @@ func TestTokenRefusesWhatCannotBe(t *testing.T) {
 		"unknown role":   {[]string{"--role", "king"}, "must be worker"},
 		"zero lifetime":  {[]string{"--valid", "0s"}, "must be 1s to"},
 	} {
-		if code, _, stderr := cmdtest.Run(append([]string{"token"}, c.args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
+		if code, _, stderr := cmdtest.Run(append([]string{"token"}, c.args...)...); code != exitcode.BadInput || !strings.Contains(stderr, c.want) {
 			t.Errorf("%s: %d, %s", name, code, stderr)
 		}
 	}
@@ -193,7 +193,7 @@ func TestPeersObtainClusterSecret(t *testing.T) {
 		t.Errorf("the second coordinator's secret is missing or different: %v", err)
 	}
 	_, stdout, _ := cmdtest.Run("token", "--role", "client", "--data-dir", second)
-	if code, out, stderr := cmdtest.Run("jobs", "--coordinator", addresses[1], "--token", strings.TrimSpace(stdout), "--wait", "1m"); code != localcluster.ExitDone || !strings.Contains(out, "no jobs") {
+	if code, out, stderr := cmdtest.Run("jobs", "--coordinator", addresses[1], "--token", strings.TrimSpace(stdout), "--wait", "1m"); code != exitcode.Done || !strings.Contains(out, "no jobs") {
 		t.Errorf("jobs: %d, %s%s", code, out, stderr)
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 
@@ -69,11 +69,11 @@ func TestTrainFailsIfWebPortIsInUse(t *testing.T) {
 	}
 	defer other.Close()
 	dir := t.TempDir()
-	if code, _, _ := cmdtest.Run("data", "synth", filepath.Join(dir, "images"), "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"); code != localcluster.ExitDone {
+	if code, _, _ := cmdtest.Run("data", "synth", filepath.Join(dir, "images"), "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"); code != exitcode.Done {
 		t.Fatalf("synth exited with %d", code)
 	}
 	code, _, stderr := cmdtest.Run("train", filepath.Join(dir, "images"), "--cpu", "--batch-size", "4", "--runs", filepath.Join(dir, "runs"), "-q", "--http", other.Addr().String())
-	if code != localcluster.ExitFailed || !strings.Contains(stderr, "address already in use") {
+	if code != exitcode.Failed || !strings.Contains(stderr, "address already in use") {
 		t.Errorf("train exited with %d, %s", code, stderr)
 	}
 	if left, _ := os.ReadDir(filepath.Join(dir, "runs")); len(left) > 0 {

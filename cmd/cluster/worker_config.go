@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"mp/cmd/cli"
+	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/limits"
-	"mp/internal/localcluster"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/health"
 	"mp/internal/protocol/trust"
@@ -85,7 +85,7 @@ func openJournal(e *cli.Env, log *slog.Logger, node *atomic.Pointer[worker.Worke
 			w.ReportFailure(ctx, errors.New(cause))
 			cancel()
 		}
-		os.Exit(localcluster.ExitFailed)
+		os.Exit(exitcode.Failed)
 	}
 	return journal
 }
@@ -169,7 +169,7 @@ func (o workerOptions) obtainIdentity(ctx context.Context, e *cli.Env, coordinat
 	onRetry := func(err error) { log.Warn("no coordinator has issued a certificate yet; retrying", "reason", err) }
 	i, err := o.trust.Identity(ctx, name, coordinators, o.ownAddresses(), onRetry, trust.Worker)
 	if err != nil && ctx.Err() != nil {
-		return nil, fmt.Errorf("%w: no coordinator had issued a certificate yet: %w", localcluster.ErrDrained, err)
+		return nil, fmt.Errorf("%w: no coordinator had issued a certificate yet: %w", exitcode.ErrDrained, err)
 	}
 	return i, err
 }

@@ -13,7 +13,7 @@ import (
 	"mp/cmd/cli"
 	"mp/deploy"
 	"mp/internal/job"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/worker/service"
 )
 
@@ -38,7 +38,7 @@ func superviseWorkers(ctx context.Context, e *cli.Env, o workerOptions) error {
 }
 
 // childConfigs returns the name and additional flags of each child process.
-func (o workerOptions) childConfigs() ([]localcluster.ProcessConfig, error) {
+func (o workerOptions) childConfigs() ([]process.Config, error) {
 	if !o.allGPUs {
 		if o.slot < 0 {
 			// The slot identifies a CPU worker on its machine. This value is stable across
@@ -46,7 +46,7 @@ func (o workerOptions) childConfigs() ([]localcluster.ProcessConfig, error) {
 			o.slot = os.Getpid()
 		}
 		args := []string{"--scratch=" + o.scratch, "--slot=" + strconv.Itoa(o.slot)}
-		return []localcluster.ProcessConfig{{Name: "the worker", Args: args}}, nil
+		return []process.Config{{Name: "the worker", Args: args}}, nil
 	}
 	if o.cpu || o.gpu >= 0 {
 		return nil, fmt.Errorf("%w: --all-gpus cannot be combined with --cpu or --gpu; select GPUs with CUDA_VISIBLE_DEVICES", job.ErrConfig)
@@ -55,7 +55,7 @@ func (o workerOptions) childConfigs() ([]localcluster.ProcessConfig, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--all-gpus: %w; use --cpu instead, or run `mp doctor`", err)
 	}
-	children := make([]localcluster.ProcessConfig, len(driver.GPUs))
+	children := make([]process.Config, len(driver.GPUs))
 	for gpu := range children {
 		children[gpu].Name = fmt.Sprint("worker on GPU ", gpu)
 		if children[gpu].Args, err = o.flagsForGPU(gpu); err != nil {

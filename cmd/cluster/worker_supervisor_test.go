@@ -12,7 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -21,7 +22,7 @@ import (
 type supervisedCluster struct {
 	t                   *testing.T
 	address             string
-	coordinator, worker *localcluster.Process
+	coordinator, worker *process.Process
 }
 
 func newSupervisedCluster(t *testing.T, workerFlags ...string) supervisedCluster {
@@ -53,7 +54,7 @@ func (c supervisedCluster) childPID() int {
 func (c supervisedCluster) submit(flags string) {
 	c.t.Helper()
 	args := strings.Fields("submit --cpu --model simplenet --image-size 32 --batch-size 24 --shards 1 --threads 1 --epochs 1 --pictures=false --precision fp32 --coordinator " + c.address + " " + flags)
-	if code, _, stderr := cmdtest.Run(args...); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run(args...); code != exitcode.Done {
 		c.t.Fatal(stderr)
 	}
 }
@@ -120,7 +121,7 @@ func TestKillsFailOnlyTheJob(t *testing.T) {
 	}
 	c.expectNextJob()
 	c.worker.Signal(syscall.SIGUSR1)
-	if <-c.worker.Done; c.worker.Code != localcluster.ExitDrained || strings.Count(c.readLog(), "mp worker: ") != 1 {
+	if <-c.worker.Done; c.worker.Code != exitcode.Drained || strings.Count(c.readLog(), "mp worker: ") != 1 {
 		t.Errorf("after SIGUSR1: %s, want exit status 85 and one final message:\n%s", c.worker.Cause, c.readLog())
 	}
 }
@@ -129,7 +130,7 @@ func TestWatchdogRunsItsCommand(t *testing.T) {
 	t.Parallel()
 	c := newSupervisedCluster(t, "--coordinator-timeout", "2s", "--on-coordinator-timeout", "echo requeued $((6*7))")
 	c.coordinator.Signal(syscall.SIGKILL)
-	if <-c.worker.Done; c.worker.Code != localcluster.ExitFailed || strings.Count(c.readLog(), "requeued 42") != 1 {
+	if <-c.worker.Done; c.worker.Code != exitcode.Failed || strings.Count(c.readLog(), "requeued 42") != 1 {
 		t.Errorf("%s, want exit status 1 after one run of the command:\n%s", c.worker.Cause, c.readLog())
 	}
 }
@@ -143,7 +144,7 @@ func TestWorkerThatCannotStartIsNotRestarted(t *testing.T) {
 	for _, flags := range [][]string{{"--gpu", "0"}, {"--listen", taken.Addr().String()}, {"--on-coordinator-timeout", "true"}} {
 		worker := append([]string{"worker", "-q", "--cpu", "--data", args[1], "--coordinator", testutil.FreeAddress(t)}, flags...)
 		wantCode, _, want := cmdtest.Run(append(worker, "--restart=false")...)
-		if code, _, stderr := cmdtest.Run(worker...); code != wantCode || code == localcluster.ExitDone || stderr != want {
+		if code, _, stderr := cmdtest.Run(worker...); code != wantCode || code == exitcode.Done || stderr != want {
 			t.Errorf("%v: got %d and %q, want %d and %q", flags, code, stderr, wantCode, want)
 		}
 	}

@@ -9,9 +9,10 @@ import (
 
 	"mp/cmd/drill"
 	"mp/coordinator/server"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/launch"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 )
 
@@ -25,7 +26,7 @@ func startCluster(t *testing.T, epochs int) *drill.TestCluster {
 		t.Fatal(err)
 	}
 	// pack first, so that the workers do not race
-	if code, _, stderr := cmdtest.Run("data", "pack", args[1]); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run("data", "pack", args[1]); code != exitcode.Done {
 		t.Fatal(stderr)
 	}
 	f, err := drill.NewTestCluster(t.Context(), drill.TestClusterConfig{Program: program, Dir: t.TempDir(), Data: args[1], Coordinators: 1, FailAfter: 5 * time.Second, NATS: server.NATSNone})
@@ -57,14 +58,14 @@ func startCluster(t *testing.T, epochs int) *drill.TestCluster {
 func TestSIGTERMDrainsAWorker(t *testing.T) {
 	t.Parallel()
 	f := startCluster(t, 1000)
-	for _, p := range []*localcluster.Process{f.Workers["worker 1"], f.Workers["worker 2"]} {
+	for _, p := range []*process.Process{f.Workers["worker 1"], f.Workers["worker 2"]} {
 		if err := f.WaitForUpdate(t.Context(), f.JobStatus().GetUpdate()+3); err != nil {
 			t.Fatal(err)
 		}
 		p.Signal(syscall.SIGTERM)
 		<-p.Done
-		if p.Code != localcluster.ExitDrained {
-			t.Errorf("%s exited with %d (%s), want %d:\n%s", p.Name, p.Code, p.Cause, localcluster.ExitDrained, strings.Join(localcluster.LastLines(p.Log, 5), "\n"))
+		if p.Code != exitcode.Drained {
+			t.Errorf("%s exited with %d (%s), want %d:\n%s", p.Name, p.Code, p.Cause, exitcode.Drained, strings.Join(process.LastLines(p.Log, 5), "\n"))
 		}
 	}
 	lastUpdate := f.JobStatus().GetUpdate()
@@ -105,8 +106,8 @@ func TestCoordinatorAndWorkerRejectInvalidFlags(t *testing.T) {
 	} {
 		t.Chdir(t.TempDir())
 		code, _, stderr := cmdtest.Run(strings.Fields(c.args)...)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) || strings.Count(stderr, "\n") != 1 {
-			t.Errorf("%s: exit code %d, %q; want %d and %q", c.args, code, stderr, localcluster.ExitBadInput, c.want)
+		if code != exitcode.BadInput || !strings.Contains(stderr, c.want) || strings.Count(stderr, "\n") != 1 {
+			t.Errorf("%s: exit code %d, %q; want %d and %q", c.args, code, stderr, exitcode.BadInput, c.want)
 		}
 	}
 }

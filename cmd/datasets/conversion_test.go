@@ -19,8 +19,8 @@ import (
 	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/eval"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 
@@ -59,7 +59,7 @@ func TestConversionIsStoredWithTheModel(t *testing.T) {
 
 	common := []string{"--cpu", "--model", "simplenet", "--batch-size", "4", "--epochs", "1", "--workers", "1", "--threads", "1", "--http", "none", "--pictures=false", "--runs", t.TempDir(), "--json"}
 	code, _, stderr := cmdtest.Run(append([]string{"train", packs, "--fit", "squash"}, common...)...)
-	if cmdtest.WantAll(t, stderr, "packed with --fit pad, not squash"); code != localcluster.ExitBadInput {
+	if cmdtest.WantAll(t, stderr, "packed with --fit pad, not squash"); code != exitcode.BadInput {
 		t.Errorf("got code %d", code)
 	}
 	run := cmdtest.Train(t, append([]string{"train", packs, "--flip=false"}, common...)...)
@@ -131,7 +131,7 @@ func TestFetchVerifiesChecksums(t *testing.T) {
 		"cifar100": {"/mirror/cifar-100-python.tar.gz", "eb9058c3a382ffc7106e4002c42a8d85"},
 		"mnist":    {"/mirror/t10k-labels-idx1-ubyte.gz", "ec29112dd5afa0611ce80d1b7f02629c"},
 	} {
-		_, stderr := cmdtest.RunData(t, localcluster.ExitBadInput, "fetch", dir, "--dataset", dataset, "--url", server.URL+"/mirror/")
+		_, stderr := cmdtest.RunData(t, exitcode.BadInput, "fetch", dir, "--dataset", dataset, "--url", server.URL+"/mirror/")
 		cmdtest.WantAll(t, requestedPath+stderr, want[0], "not the published "+want[1])
 		if left, _ := os.ReadDir(dir); len(left) > 0 {
 			t.Errorf("%s: left %v", dataset, left)
@@ -140,6 +140,6 @@ func TestFetchVerifiesChecksums(t *testing.T) {
 	cmdtest.RunData(t, 0, "fetch", dir, "--dataset", "cifar10", "--url", server.URL+"/own.tar.gz", "--sha256", fmt.Sprintf("%x", sha256.Sum256(served)))
 	stdout, _ := cmdtest.RunData(t, 0, "pack", dir, "--val-split", "none")
 	cmdtest.WantAll(t, stdout, "CIFAR batches", "2 images")
-	_, stderr := cmdtest.RunData(t, localcluster.ExitBadInput, "fetch", dir, "--dataset", "cifar10", "--url", server.URL)
+	_, stderr := cmdtest.RunData(t, exitcode.BadInput, "fetch", dir, "--dataset", "cifar10", "--url", server.URL)
 	cmdtest.WantAll(t, stderr, "already exists")
 }

@@ -15,7 +15,7 @@ import (
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -23,9 +23,9 @@ import (
 // kind of corruption.
 func TestDataSynthPackVerify(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "set")
-	out, _ := cmdtest.RunData(t, localcluster.ExitDone, "synth", dir, "--classes", "4", "--train-images", "80", "--val-images", "20")
+	out, _ := cmdtest.RunData(t, exitcode.Done, "synth", dir, "--classes", "4", "--train-images", "80", "--val-images", "20")
 	cmdtest.WantAll(t, out, "4 classes, 80 training and 20 validation images", "mp data pack "+dir)
-	out, _ = cmdtest.RunData(t, localcluster.ExitDone, "pack", dir, "--json")
+	out, _ = cmdtest.RunData(t, exitcode.Done, "pack", dir, "--json")
 	var packed struct{ Packs []pack.Built }
 	if err := json.Unmarshal([]byte(out), &packed); err != nil || len(packed.Packs) != 2 || packed.Packs[0].Images != 80 || packed.Packs[1].Images != 20 {
 		t.Fatalf("got %s, %v", out, err)
@@ -36,7 +36,7 @@ func TestDataSynthPackVerify(t *testing.T) {
 	}
 	defer p.Close()
 	checkAgainstStdlibDecoder(t, p, dir)
-	out, _ = cmdtest.RunData(t, localcluster.ExitDone, "verify", dir)
+	out, _ = cmdtest.RunData(t, exitcode.Done, "verify", dir)
 	cmdtest.WantAll(t, out, "train.txt: images 80", "val.pack: images 20", "hash "+packed.Packs[1].Hash)
 
 	overwrite := func(name string, content []byte) {
@@ -53,12 +53,12 @@ func TestDataSynthPackVerify(t *testing.T) {
 	overwrite("val/00000003.jpg", []byte("\x89PNG and so on"))
 	overwrite("val/00000004.jpg", encodeJPEG(t, image.NewRGBA(image.Rect(0, 0, 100, 128))))
 	overwrite("val/00000005.jpg", encodeJPEG(t, image.NewGray(image.Rect(0, 0, 128, 128)))) // grayscale is valid
-	_, errs := cmdtest.RunData(t, localcluster.ExitBadInput, "pack", dir, "--split", "val", "--out", filepath.Join(dir, "packs"))
+	_, errs := cmdtest.RunData(t, exitcode.BadInput, "pack", dir, "--split", "val", "--out", filepath.Join(dir, "packs"))
 	cmdtest.WantAll(t, errs, "2 of 20 files cannot be used", "val/00000002.jpg", "val/00000003.jpg", "delete their lines", "--skip-bad 2")
 	if left, _ := os.ReadDir(filepath.Join(dir, "packs")); len(left) != 0 {
 		t.Errorf("a failed pack leaves %v", left)
 	}
-	out, errs = cmdtest.RunData(t, localcluster.ExitBadInput, "verify", dir)
+	out, errs = cmdtest.RunData(t, exitcode.BadInput, "verify", dir)
 	cmdtest.WantAll(t, out, "val.txt: images 20, classes 4, problems 2")
 	cmdtest.WantAll(t, errs, "problems found: 3", "00000002.jpg")
 
@@ -71,7 +71,7 @@ func TestDataSynthPackVerify(t *testing.T) {
 	if err := os.WriteFile(flipped, raw, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	_, errs = cmdtest.RunData(t, localcluster.ExitBadInput, "verify", flipped, "--quiet")
+	_, errs = cmdtest.RunData(t, exitcode.BadInput, "verify", flipped, "--quiet")
 	cmdtest.WantAll(t, errs, "flipped.pack is damaged: record 19 (val/00000020.jpg)")
 }
 
@@ -144,15 +144,15 @@ func TestDataFetchUnpack(t *testing.T) {
 	defer server.Close()
 
 	dir := filepath.Join(t.TempDir(), "places")
-	_, errs := cmdtest.RunData(t, localcluster.ExitBadInput, "fetch", dir, "--url", server.URL+"/none.tar.gz", "--lists", "none")
+	_, errs := cmdtest.RunData(t, exitcode.BadInput, "fetch", dir, "--url", server.URL+"/none.tar.gz", "--lists", "none")
 	cmdtest.WantAll(t, errs, "none.tar.gz", "404", "--url")
-	_, errs = cmdtest.RunData(t, localcluster.ExitBadInput, "unpack", dir)
+	_, errs = cmdtest.RunData(t, exitcode.BadInput, "unpack", dir)
 	cmdtest.WantAll(t, errs, "no .tar.gz archive in "+dir, "mp data fetch "+dir)
-	out, _ := cmdtest.RunData(t, localcluster.ExitDone, "fetch", dir, "--url", server.URL+"/m/data.tar.gz", "--lists", server.URL+"/kit/")
+	out, _ := cmdtest.RunData(t, exitcode.Done, "fetch", dir, "--url", server.URL+"/m/data.tar.gz", "--lists", server.URL+"/kit/")
 	cmdtest.WantAll(t, out, "data.tar.gz", "SHA-256", "next: mp data unpack "+dir)
-	out, _ = cmdtest.RunData(t, localcluster.ExitDone, "unpack", dir)
+	out, _ = cmdtest.RunData(t, exitcode.Done, "unpack", dir)
 	cmdtest.WantAll(t, out, "2 files", "next: mp data pack "+dir)
-	out, _ = cmdtest.RunData(t, localcluster.ExitDone, "verify", dir, "--json")
+	out, _ = cmdtest.RunData(t, exitcode.Done, "verify", dir, "--json")
 	var result struct {
 		Problems int
 		Findings []pack.Findings
@@ -176,7 +176,7 @@ func TestDataBadArguments(t *testing.T) {
 		{"missing argument DIR", []string{"fetch"}},
 		{"missing argument DIR", []string{"unpack"}},
 	} {
-		_, errs := cmdtest.RunData(t, localcluster.ExitBadInput, c.args...)
+		_, errs := cmdtest.RunData(t, exitcode.BadInput, c.args...)
 		cmdtest.WantAll(t, errs, c.want)
 	}
 	if left, _ := os.ReadDir(dir); len(left) != 0 {

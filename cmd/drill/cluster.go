@@ -20,8 +20,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/port"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
@@ -50,7 +50,7 @@ type TestClusterConfig struct {
 type TestCluster struct {
 	TestClusterConfig
 	Nodes    []*Node
-	Workers  map[string]*localcluster.Process
+	Workers  map[string]*process.Process
 	Client   *client.Client
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
@@ -69,7 +69,7 @@ type TestCluster struct {
 type Node struct {
 	ID, Address string
 	environ     []string // additional environment variables
-	*localcluster.Process
+	*process.Process
 }
 
 // commit records when an update was first observed to be committed.
@@ -81,7 +81,7 @@ type commit struct {
 
 // NewTestCluster starts the coordinators and waits for a leader.
 func NewTestCluster(ctx context.Context, c TestClusterConfig) (*TestCluster, error) {
-	f := &TestCluster{TestClusterConfig: c, Workers: map[string]*localcluster.Process{}}
+	f := &TestCluster{TestClusterConfig: c, Workers: map[string]*process.Process{}}
 	if err := f.startCoordinators(ctx); err != nil {
 		f.Close()
 		return nil, err
@@ -176,20 +176,20 @@ func (f *TestCluster) dialer() (func(context.Context, string) (net.Conn, error),
 
 // startProcess starts a process on its host. The cluster secret is passed in the environment, so
 // that it does not appear in the arguments.
-func (f *TestCluster) startProcess(name string, args []string, environ ...string) (*localcluster.Process, error) {
+func (f *TestCluster) startProcess(name string, args []string, environ ...string) (*process.Process, error) {
 	c, err := f.processConfig(name, args, environ)
 	if err != nil {
 		return nil, err
 	}
-	return localcluster.StartProcess(c)
+	return process.Start(c)
 }
 
 // processConfig returns the configuration of a process, with its log file, TLS settings and
 // simulated host.
-func (f *TestCluster) processConfig(name string, args, environ []string) (localcluster.ProcessConfig, error) {
+func (f *TestCluster) processConfig(name string, args, environ []string) (process.Config, error) {
 	tls := client.TLSOff
-	c := localcluster.ProcessConfig{Name: name, Program: f.Program, Log: filepath.Join(f.Dir, strings.ReplaceAll(name, " ", "-")+".log")}
-	c.Env = append(localcluster.ChildEnv(os.Environ()), environ...)
+	c := process.Config{Name: name, Program: f.Program, Log: filepath.Join(f.Dir, strings.ReplaceAll(name, " ", "-")+".log")}
+	c.Env = append(process.ChildEnv(os.Environ()), environ...)
 	if f.secret != "" {
 		tls = client.TLSOn
 		c.Env = append(c.Env, cli.EnvVarName("token")+"="+f.secret)
@@ -245,12 +245,12 @@ func (f *TestCluster) addresses() string {
 func workerName(number int) string { return "worker " + strconv.Itoa(number) }
 
 // StartWorker starts or restarts a worker, with extra arguments. Workers are numbered from 1.
-func (f *TestCluster) StartWorker(number int, extraArgs ...string) (*localcluster.Process, error) {
+func (f *TestCluster) StartWorker(number int, extraArgs ...string) (*process.Process, error) {
 	return f.startWorkerWithEnv(number, nil, extraArgs...)
 }
 
 // startWorkerWithEnv is StartWorker with additional environment variables.
-func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs ...string) (*localcluster.Process, error) {
+func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs ...string) (*process.Process, error) {
 	name := workerName(number)
 	if p := f.Workers[name]; p != nil {
 		select {
@@ -281,8 +281,8 @@ func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs
 }
 
 // runningWorkers returns the worker processes that have not exited.
-func (f *TestCluster) runningWorkers() []*localcluster.Process {
-	var all []*localcluster.Process
+func (f *TestCluster) runningWorkers() []*process.Process {
+	var all []*process.Process
 	for i := 1; i <= 64; i++ {
 		p := f.Workers[workerName(i)]
 		if p == nil {
@@ -354,7 +354,7 @@ func (f *TestCluster) Close() {
 		_ = f.Client.Close()
 	}
 	f.wg.Wait()
-	var all []*localcluster.Process
+	var all []*process.Process
 	all = append(all, f.runningWorkers()...)
 	for _, n := range f.Nodes {
 		if n.Process != nil {

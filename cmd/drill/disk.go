@@ -21,8 +21,8 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/glob"
 	"mp/internal/launch"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
@@ -119,7 +119,7 @@ func drillLogDisk(ctx context.Context, r *drillRun) error {
 // lastDiskFullLine returns the last ENOSPC message near the end of a log file, or "".
 func lastDiskFullLine(log string) string {
 	full := ""
-	for _, line := range localcluster.LastLines(log, 50) {
+	for _, line := range process.LastLines(log, 50) {
 		if strings.Contains(line, "no space left") {
 			full = line
 		}

@@ -9,9 +9,10 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/median"
+	"mp/internal/process"
 	"mp/internal/protocol/mppb"
 	"mp/worker"
 )
@@ -206,7 +207,7 @@ func drillTerm(ctx context.Context, r *drillRun) error {
 }
 
 // checkDrain sends SIGTERM to workers and checks that they exit cleanly, without warnings.
-func (r *drillRun) checkDrain(ctx context.Context, leaving ...*localcluster.Process) error {
+func (r *drillRun) checkDrain(ctx context.Context, leaving ...*process.Process) error {
 	at := time.Now()
 	for _, p := range leaving {
 		p.Signal(syscall.SIGTERM)
@@ -220,7 +221,7 @@ func (r *drillRun) checkDrain(ctx context.Context, leaving ...*localcluster.Proc
 			return ctx.Err()
 		}
 		r.checkWithin(p.Name+" exits", time.Since(at), 10*time.Second)
-		r.check(p.Code == localcluster.ExitDrained, p.Name+" exit status", p.Cause, fmt.Sprintf("exit status %d", localcluster.ExitDrained))
+		r.check(p.Code == exitcode.Drained, p.Name+" exit status", p.Cause, fmt.Sprintf("exit status %d", exitcode.Drained))
 	}
 	warnings := r.eventsSince(at, isWarning)
 	r.check(len(warnings) == 0, "warnings", fmt.Sprint(len(warnings)), "0")

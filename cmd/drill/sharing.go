@@ -16,6 +16,7 @@ import (
 	"mp/data/synth"
 	"mp/internal/checkpoint"
 	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
@@ -172,7 +173,7 @@ func (f *TestCluster) runCommand(ctx context.Context, result any, environ []stri
 	}
 	var stdout, stderr bytes.Buffer
 	c.Log, c.Stdout, c.Stderr = "", &stdout, &stderr
-	p, err := localcluster.StartProcess(c)
+	p, err := process.Start(c)
 	if err != nil {
 		return err
 	}

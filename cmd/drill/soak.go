@@ -15,9 +15,10 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
@@ -275,8 +276,8 @@ func (b *soakRun) restartExited() error {
 		default:
 			continue
 		}
-		if p.Code == localcluster.ExitBadInput {
-			return fmt.Errorf("%s exited with code %d: %s", p.Name, p.Code, localcluster.LastLine(p.Log, p.Name))
+		if p.Code == exitcode.BadInput {
+			return fmt.Errorf("%s exited with code %d: %s", p.Name, p.Code, process.LastLine(p.Log, p.Name))
 		}
 		if _, err := b.StartWorker(i); err != nil {
 			return err

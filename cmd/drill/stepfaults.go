@@ -6,7 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/worker"
 )
 
@@ -58,8 +59,8 @@ func drillFault(kind worker.FaultKind, message, advice string) func(context.Cont
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-		last := localcluster.LastLine(victim.Log, victim.Name)
-		r.check(victim.Code == localcluster.ExitFailed, "exit status", victim.Cause, fmt.Sprintf("exit status %d", localcluster.ExitFailed))
+		last := process.LastLine(victim.Log, victim.Name)
+		r.check(victim.Code == exitcode.Failed, "exit status", victim.Cause, fmt.Sprintf("exit status %d", exitcode.Failed))
 		explainsFault := strings.Contains(last, message) && strings.Contains(last, advice)
 		r.check(explainsFault, "last message", last, strings.TrimSpace(message+" "+advice))
 		if _, err := r.StartWorker(2); err != nil {

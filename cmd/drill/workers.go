@@ -10,7 +10,8 @@ import (
 	"time"
 
 	"mp/internal/checkpoint"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
@@ -149,9 +150,9 @@ func drillDuplicateDevice(ctx context.Context, r *drillRun) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	r.check(second.Code == localcluster.ExitBadInput, "exit status of the second worker",
-		second.Cause, fmt.Sprintf("exit status %d", localcluster.ExitBadInput))
-	last := localcluster.LastLine(second.Log, second.Name)
+	r.check(second.Code == exitcode.BadInput, "exit status of the second worker",
+		second.Cause, fmt.Sprintf("exit status %d", exitcode.BadInput))
+	last := process.LastLine(second.Log, second.Name)
 	r.check(strings.Contains(last, "cpu:1"), "last message", last, "names the device in use")
 	return nil
 }

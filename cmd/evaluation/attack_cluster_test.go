@@ -13,7 +13,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 	"mp/worker"
@@ -30,7 +30,7 @@ func runAttack(t *testing.T, args ...string) attackOutput {
 	t.Helper()
 	out := t.TempDir()
 	code, stdout, stderr := cmdtest.Run(append([]string{"attack"}, append(args, "--out", filepath.Join(out, "pictures"), "--save", filepath.Join(out, "set.safetensors"), "--json")...)...)
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("%v: code %d, %s", args, code, stderr)
 	}
 	got := attackOutput{files: map[string]string{}}
@@ -120,7 +120,7 @@ func TestClusterAttackErrors(t *testing.T) {
 	args := func(more ...string) []string {
 		return append([]string{"attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--coordinator", k.Addresses(), "--wait", "5m", "--out", out}, more...)
 	}
-	if code, _, stderr := cmdtest.Run(args("--device", "cpu")...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "--device") {
+	if code, _, stderr := cmdtest.Run(args("--device", "cpu")...); code != exitcode.BadInput || !strings.Contains(stderr, "--device") {
 		t.Errorf("--device with --coordinator: code %d, %q", code, stderr)
 	}
 	var code int
@@ -130,7 +130,7 @@ func TestClusterAttackErrors(t *testing.T) {
 			break
 		}
 	}
-	if code != localcluster.ExitFailed || !strings.Contains(stderr, "the cluster has no workers") {
+	if code != exitcode.Failed || !strings.Contains(stderr, "the cluster has no workers") {
 		t.Errorf("no worker: code %d, %q", code, stderr)
 	}
 	if cli.Exists(out) {
@@ -138,7 +138,7 @@ func TestClusterAttackErrors(t *testing.T) {
 	}
 	k.StartWorker("1")
 	k.WaitForWorkers(1)
-	if code, _, stderr := cmdtest.Run(args("--val-size", "32")...); code != localcluster.ExitDone {
+	if code, _, stderr := cmdtest.Run(args("--val-size", "32")...); code != exitcode.Done {
 		t.Errorf("images that the workers do not have: code %d, %q", code, stderr)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -123,7 +123,7 @@ func TestEOTAndSmoothingFlags(t *testing.T) {
 		"--smoothing 1 --smoothing-n0 0":       "--smoothing-n0 0",
 	} {
 		code, _, stderr := cmdtest.Run(slices.Concat([]string{"attack", dir}, model, strings.Fields(flags))...)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+		if code != exitcode.BadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%s: code %d, %q; want %q", flags, code, stderr, want)
 		}
 	}

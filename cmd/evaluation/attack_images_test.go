@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -45,7 +45,7 @@ func TestAttackWritesPerImageResults(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "out")
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--eps", "16/255", "--smallest-eps", "--threads", "1", "--out", out, "--json")
 	var got adversarial.Result
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
 	var all struct{ Attacks []adversarial.Details }
@@ -109,11 +109,11 @@ func TestAttackResumes(t *testing.T) {
 	if err := os.WriteFile(journal, []byte(strings.Join(lines[:4], "")+lines[4][:20]), 0o644); err != nil { // truncated in mid-line
 		t.Fatal(err)
 	}
-	if code, _, stderr := cmdtest.Run(append(args, "--out", out, "--seed", "3")...); code != localcluster.ExitBadInput || !strings.Contains(stderr, "different settings (the attacks or their options)") {
+	if code, _, stderr := cmdtest.Run(append(args, "--out", out, "--seed", "3")...); code != exitcode.BadInput || !strings.Contains(stderr, "different settings (the attacks or their options)") {
 		t.Errorf("another seed: code %d, %q", code, stderr)
 	}
 	code, stdout, stderr := cmdtest.Run(append(args, "--out", out)...)
-	if code != localcluster.ExitDone || !strings.Contains(stderr, "resuming an interrupted attack") {
+	if code != exitcode.Done || !strings.Contains(stderr, "resuming an interrupted attack") {
 		t.Fatalf("code %d, %q", code, stderr)
 	}
 	if _, err := os.Stat(journal); !os.IsNotExist(err) {
@@ -149,7 +149,7 @@ func TestAutoAttackWritesModelCard(t *testing.T) {
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "autoattack", "--norm", "l1", "--eps", "12", "--steps", "2", "--images", "2", "--threads", "1", "--out", out, "--json",
 		"--precision", "fp64", "--restarts", "2")
 	var got adversarial.Result
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.Cards) != 1 {
+	if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil || len(got.Cards) != 1 {
 		t.Fatalf("code %d, %d cards, stderr %q: %v", code, len(got.Cards), stderr, err)
 	}
 	var card map[string]any

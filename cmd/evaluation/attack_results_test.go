@@ -12,7 +12,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
 	"mp/internal/eval/attribution"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/report"
 	"mp/test/cmdtest"
 )
@@ -103,7 +103,7 @@ func TestReportSubsetCoversAllClasses(t *testing.T) {
 	t.Parallel()
 	run, images := newUntrainedRun(t)
 	sortByClass(t, images)
-	runReport(t, localcluster.ExitDone, run, "--images", "3")
+	runReport(t, exitcode.Done, run, "--images", "3")
 	e, err := report.ReadEvaluation(run)
 	if err != nil {
 		t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/model"
 	"mp/ops"
 	"mp/test/cmdtest"
@@ -24,7 +24,7 @@ import (
 func newAttackFixture(t *testing.T) (dir, weights string) {
 	t.Helper()
 	dir = filepath.Join(t.TempDir(), "set")
-	cmdtest.RunData(t, localcluster.ExitDone, "synth", dir, "--classes", "4", "--train-images", "4", "--val-images", "6")
+	cmdtest.RunData(t, exitcode.Done, "synth", dir, "--classes", "4", "--train-images", "4", "--val-images", "6")
 	return dir, writeUntrainedModel(t, filepath.Join(t.TempDir(), "net.safetensors"), 4)
 }
 
@@ -63,7 +63,7 @@ func TestAttack(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "pictures")
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "course,pgd", "--steps", "3", "--curve", "eps", "--points", "1/255,4/255",
 		"--threads", "1", "--out", out, "--json")
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
 	var got adversarial.Result
@@ -99,7 +99,7 @@ func TestAttackReportsEpsUnit(t *testing.T) {
 	dir, weights := newAttackFixture(t)
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "pgd,deepfool,course", "--eps", "8/255", "--steps", "2", "--threads", "1", "--json")
 	var got adversarial.Result
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
 	for i, want := range []adversarial.Row{
@@ -126,7 +126,7 @@ func TestAttackReportsEpsUnit(t *testing.T) {
 			t.Errorf("stderr %q, want %q", stderr, want)
 		}
 	}
-	if code, _, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "pgd,cw", "--eps", "8/255"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "cw is an L2 attack") {
+	if code, _, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "pgd,cw", "--eps", "8/255"); code != exitcode.BadInput || !strings.Contains(stderr, "cw is an L2 attack") {
 		t.Errorf("cw with a per-pixel eps: code %d, %q", code, stderr)
 	}
 }
@@ -137,7 +137,7 @@ func TestSavedAdversarialSetReproducesAccuracy(t *testing.T) {
 	dir, weights := newAttackFixture(t)
 	set := filepath.Join(t.TempDir(), "set.safetensors")
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "bim", "--eps", "2/255", "--steps", "3", "--every-step", "--threads", "1", "--save", set, "--json")
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
 	var first adversarial.Result
@@ -145,7 +145,7 @@ func TestSavedAdversarialSetReproducesAccuracy(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, stdout, stderr = cmdtest.Run("evaluate", dir, "--checkpoint", weights, "--on", set, "--threads", "1", "--json")
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
 	var again eval.Result
@@ -155,7 +155,7 @@ func TestSavedAdversarialSetReproducesAccuracy(t *testing.T) {
 	if again.Images != 6 || math.Abs(again.Top1-first.Rows[0].Top1) > 1e-9 {
 		t.Errorf("the saved set gives %+v, the attack gave %+v", again, first.Rows[0])
 	}
-	if code, _, stderr := cmdtest.Run("evaluate", dir, "--checkpoint", weights, "--on", weights); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no adversarial images") {
+	if code, _, stderr := cmdtest.Run("evaluate", dir, "--checkpoint", weights, "--on", weights); code != exitcode.BadInput || !strings.Contains(stderr, "no adversarial images") {
 		t.Errorf("--on with a weights file: code %d, %q", code, stderr)
 	}
 }
@@ -167,12 +167,12 @@ func TestSavedPNGsReproduceAccuracy(t *testing.T) {
 	imageDir := filepath.Join(t.TempDir(), "pictures")
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--eps", "2/255", "--threads", "1", "--save", imageDir, "--json")
 	var first adversarial.Result
-	if err := json.Unmarshal([]byte(stdout), &first); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &first); code != exitcode.Done || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
 	code, stdout, stderr = cmdtest.Run("evaluate", imageDir, "--checkpoint", weights, "--threads", "1", "--precision", "fp32", "--json")
 	var again eval.Result
-	if err := json.Unmarshal([]byte(stdout), &again); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &again); code != exitcode.Done || err != nil {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
 	if again.Images != 6 || math.Abs(again.Top1-*first.Rows[0].Rounded) > 1e-9 {
@@ -185,7 +185,7 @@ func TestAttackMultipleModels(t *testing.T) {
 	dir, weights := newAttackFixture(t)
 	out := filepath.Join(t.TempDir(), "out")
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--checkpoint", weights, "--attack", "fgsm", "--images", "3", "--threads", "1", "--out", out)
-	if code != localcluster.ExitDone || strings.Count(stdout, "net.safetensors  fgsm") != 2 {
+	if code != exitcode.Done || strings.Count(stdout, "net.safetensors  fgsm") != 2 {
 		t.Errorf("code %d, stderr %q, stdout\n%s\nwant a row for each network", code, stderr, stdout)
 	}
 	for _, name := range []string{"1-net", "2-net"} {
@@ -204,7 +204,7 @@ func TestAttackSkipsUnreadableImages(t *testing.T) {
 	}
 	code, stdout, stderr := cmdtest.Run("attack", dir, "--checkpoint", weights, "--attack", "fgsm", "--threads", "1", "--json")
 	reportsSkipped := strings.Contains(stderr, "skipped: ") && strings.Contains(stderr, "00000003.jpg")
-	if code != localcluster.ExitDone || !reportsSkipped || !strings.Contains(stdout, `"images":5`) {
+	if code != exitcode.Done || !reportsSkipped || !strings.Contains(stdout, `"images":5`) {
 		t.Errorf("code %d, stdout %q, stderr %q", code, stdout, stderr)
 	}
 }
@@ -238,8 +238,8 @@ func TestAttackRejectsInvalidFlags(t *testing.T) {
 	} {
 		code, stdout, stderr := cmdtest.Run(append([]string{"attack", dir}, c.args...)...)
 		hasMessage := strings.Contains(stderr, c.want) && !strings.Contains(stderr, "%!")
-		if code != localcluster.ExitBadInput || !hasMessage || stdout != "" {
-			t.Errorf("%q: code %d, stdout %q, stderr %q; want code %d and %q", c.args, code, stdout, stderr, localcluster.ExitBadInput, c.want)
+		if code != exitcode.BadInput || !hasMessage || stdout != "" {
+			t.Errorf("%q: code %d, stdout %q, stderr %q; want code %d and %q", c.args, code, stdout, stderr, exitcode.BadInput, c.want)
 		}
 	}
 	if cli.Exists(out) {

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -21,7 +21,7 @@ func TestUniversalPerturbationRoundTrip(t *testing.T) {
 		row := func(args ...string) adversarial.Row {
 			code, stdout, stderr := cmdtest.Run(append([]string{"attack", dir, "--checkpoint", weights, "--threads", "1", "--json", "--shared"}, args...)...)
 			var got adversarial.Result
-			if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil {
+			if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil {
 				t.Fatalf("%q: code %d, stderr %q: %v", args, code, stderr, err)
 			}
 			return got.Rows[0]
@@ -42,7 +42,7 @@ func TestUniversalPerturbationRoundTrip(t *testing.T) {
 		"must be universal, patch":           {"--shared", "sticker"},
 		"contains no universal perturbation": {"--shared", weights},
 	} {
-		if code, _, stderr := cmdtest.Run(append([]string{"attack", dir, "--checkpoint", weights}, args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+		if code, _, stderr := cmdtest.Run(append([]string{"attack", dir, "--checkpoint", weights}, args...)...); code != exitcode.BadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%q: code %d, %q; want %q", args, code, stderr, want)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -32,7 +32,7 @@ func TestFailedAttackIsReportedEverywhere(t *testing.T) {
 	}
 	args := []string{"--checkpoint", dead, "--val-size", "32", "--attack", "bim,autoattack", "--steps", "2", "--step-size", "4/255"}
 	code, stdout, stderr := cmdtest.Run(append([]string{"attack", dir, "--threads", "1", "--out", out, "--curve", "steps", "--points", "1"}, args...)...)
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("code %d, stderr %q", code, stderr)
 	}
 	for _, want := range []string{"bim: zero gradients", "bim: no perturbation", "bim: constant predictions", "autoattack: zero gradients", "bim (eps 8/255, steps 1): eps out of reach"} {

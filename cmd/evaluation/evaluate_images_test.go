@@ -17,7 +17,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
 	"mp/internal/eval/attribution"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/report"
 	"mp/test/cmdtest"
 )
@@ -62,7 +62,7 @@ func TestResultsRecordSplitAndWeights(t *testing.T) {
 	if !reflect.DeepEqual(maps.Measurement, allImages.Measurement) || !reflect.DeepEqual(row.Settings.Measurement, allImages.Measurement) || row.Images != 40 {
 		t.Errorf("evaluate measured %+v, explain %+v, attack %+v", allImages.Measurement, maps.Measurement, row.Settings.Measurement)
 	}
-	runReport(t, localcluster.ExitDone, run.Directory, "--data", foreign, "--weights", "last", "--threads", "1")
+	runReport(t, exitcode.Done, run.Directory, "--data", foreign, "--weights", "last", "--threads", "1")
 	e, err := report.ReadEvaluation(run.Directory)
 	usedForeign := err == nil && e.Split == "all" && e.Images == 40
 	if !usedForeign || e.Size != 32 || e.Weights != "last" || e.Data != allImages.SHA256 {
@@ -180,7 +180,7 @@ func TestPreprocessingIsPerModel(t *testing.T) {
 		"supports only":                 {"--checkpoint", cmdtest.UntrainedNetwork(t, t.TempDir(), "simplevit", 2), "--val-size", "32"},
 		"a single checkpoint":           {"--checkpoint", bare, "--weights", "last"},
 	} {
-		if code, _, stderr := cmdtest.Run(append([]string{"evaluate", dir}, args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+		if code, _, stderr := cmdtest.Run(append([]string{"evaluate", dir}, args...)...); code != exitcode.BadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%q: code %d, %q; want %q", args, code, stderr, want)
 		}
 	}

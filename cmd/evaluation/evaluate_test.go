@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"mp/internal/eval"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -99,11 +99,11 @@ func TestEvaluateValidatesFlagsFirst(t *testing.T) {
 		{[]string{"--smoothing", "1", "--mirror"}, "--smoothing and --mirror cannot"},
 	} {
 		code, _, stderr := cmdtest.Run(append([]string{"evaluate", "nowhere", "--checkpoint", "nothing"}, c.args...)...)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
+		if code != exitcode.BadInput || !strings.Contains(stderr, c.want) {
 			t.Errorf("%q: exit code %d, %s; want %q", c.args, code, stderr, c.want)
 		}
 	}
-	if code, _, stderr := cmdtest.Run("evaluate", "runs/*-typo"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "runs/*-typo: no such run or dataset") {
+	if code, _, stderr := cmdtest.Run("evaluate", "runs/*-typo"); code != exitcode.BadInput || !strings.Contains(stderr, "runs/*-typo: no such run or dataset") {
 		t.Errorf("a missing run: exit code %d, %s", code, stderr)
 	}
 }

@@ -9,7 +9,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval/attribution"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -50,7 +50,7 @@ func TestExplainsTheNamedClass(t *testing.T) {
 			t.Errorf("%s: the classes' probabilities add up to %g", image, p)
 		}
 	}
-	if code, _, stderr := cmdtest.Run("explain", images, "--checkpoint", weights, "--class", "moon", "--out", t.TempDir()); code != localcluster.ExitBadInput || !strings.Contains(stderr, "unknown class: use one of the model's 3") {
+	if code, _, stderr := cmdtest.Run("explain", images, "--checkpoint", weights, "--class", "moon", "--out", t.TempDir()); code != exitcode.BadInput || !strings.Contains(stderr, "unknown class: use one of the model's 3") {
 		t.Errorf("--class moon: exit code %d, %s", code, stderr)
 	}
 }
@@ -83,7 +83,7 @@ func TestExplainReportsEmptyMaps(t *testing.T) {
 	if len(got.Maps) != 2 || got.Maps[0].Empty != attribution.Saturated || got.Maps[1].Empty != "" {
 		t.Errorf("maps %+v: want only saliency to be empty", got.Maps)
 	}
-	if code, stdout, stderr := cmdtest.Run(args...); code != localcluster.ExitDone || !strings.Contains(stdout+stderr, "1 of 2 maps are empty") {
+	if code, stdout, stderr := cmdtest.Run(args...); code != exitcode.Done || !strings.Contains(stdout+stderr, "1 of 2 maps are empty") {
 		t.Errorf("exit code %d, %s%s", code, stdout, stderr)
 	}
 }

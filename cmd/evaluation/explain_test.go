@@ -12,7 +12,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/eval/attribution"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -22,7 +22,7 @@ func newSynthFixture(t *testing.T, arch string) (images, weights string) {
 	t.Helper()
 	dir := t.TempDir()
 	images = filepath.Join(dir, "images")
-	cmdtest.RunData(t, localcluster.ExitDone, "synth", images, "--classes", "3", "--train-images", "6", "--val-images", "6")
+	cmdtest.RunData(t, exitcode.Done, "synth", images, "--classes", "3", "--train-images", "6", "--val-images", "6")
 	return images, cmdtest.UntrainedNetwork(t, dir, arch, 3)
 }
 
@@ -98,7 +98,7 @@ func TestExplainSkipsUnreadableImages(t *testing.T) {
 		}
 		code, stdout, stderr := cmdtest.Run(args...)
 		var got attribution.Result
-		if err := json.Unmarshal([]byte(stdout), &got); err != nil || code != localcluster.ExitBadInput {
+		if err := json.Unmarshal([]byte(stdout), &got); err != nil || code != exitcode.BadInput {
 			t.Fatalf("code %d, %v, %s", code, err, stderr)
 		}
 		countsMatch := got.Images == 5 && len(got.Sheets) == 1 && len(got.Skipped) == 1
@@ -135,7 +135,7 @@ func TestExplainRejectsInvalidInput(t *testing.T) {
 	} {
 		code, stdout, stderr := cmdtest.Run(c.args...)
 		isOneLineError := strings.Contains(stderr, c.want) && strings.Count(stderr, "\n") == 1
-		if code != localcluster.ExitBadInput || !isOneLineError || stdout != "" {
+		if code != exitcode.BadInput || !isOneLineError || stdout != "" {
 			t.Errorf("%v: got code %d, %q; want 64 and one line with %q", c.args[2:], code, stderr, c.want)
 		}
 		if _, err := os.Stat(out); err == nil {

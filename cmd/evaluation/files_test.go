@@ -16,7 +16,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data/datatest"
 	"mp/internal/eval"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -67,7 +67,7 @@ func TestOutputFilesAreCheckedFirstAndGetTheirFolder(t *testing.T) {
 		}
 		// The dataset is missing, so an error about the output shows that it was checked first.
 		for _, bad := range []string{filepath.Join(dir, name), filepath.Join(out, name)} {
-			if code, stderr := run(filepath.Join(dir, "missing"), bad); code != localcluster.ExitBadInput || !strings.Contains(stderr, bad) {
+			if code, stderr := run(filepath.Join(dir, "missing"), bad); code != exitcode.BadInput || !strings.Contains(stderr, bad) {
 				t.Errorf("%s %s: exit code %d, %s", line, bad, code, stderr)
 			}
 		}

@@ -15,7 +15,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/ops"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -134,7 +134,7 @@ func TestErrorAnalysis(t *testing.T) {
 	})
 
 	t.Run("the report of three classes has no top-5", func(t *testing.T) {
-		got, _ := runReport(t, localcluster.ExitDone, run, "--no-compute")
+		got, _ := runReport(t, exitcode.Done, run, "--no-compute")
 		if page, err := os.ReadFile(got.HTML); err != nil || !bytes.Contains(page, []byte("val top-1")) || bytes.Contains(page, []byte("top-5")) {
 			t.Errorf("want a table of epochs without top-5 (%v)", err)
 		}
@@ -237,7 +237,7 @@ func TestErrorAnalysis(t *testing.T) {
 
 	t.Run("invalid flags", func(t *testing.T) {
 		for _, args := range [][]string{{"mistakes", run, "--top", "-1"}, {"predict", run, "--top", "-1"}, {"mistakes", run, "--out", "x.txt"}} {
-			if code, _, stderr := cmdtest.Run(args...); code != localcluster.ExitBadInput || !strings.Contains(stderr, args[2]+" "+args[3]) {
+			if code, _, stderr := cmdtest.Run(args...); code != exitcode.BadInput || !strings.Contains(stderr, args[2]+" "+args[3]) {
 				t.Errorf("%q: code %d, %q", args, code, stderr)
 			}
 		}

@@ -12,7 +12,7 @@ import (
 
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -86,7 +86,7 @@ func TestCheckpointRecordsClassesAndPreprocessing(t *testing.T) {
 	other := permuteClasses(t, images, []int{0, 1, 2, 3}, map[string]string{first + " ": "/m/moon "})
 	for _, command := range [][]string{{"evaluate"}, {"explain", "--out", filepath.Join(t.TempDir(), "out")}, {"attack"}} {
 		code, stdout, stderr := cmdtest.Run(append(command, other, "--checkpoint", run.Directory)...)
-		if code != localcluster.ExitBadInput || stdout != "" || !strings.Contains(stderr, "does not know 1 of the 4 classes of these images: moon;") {
+		if code != exitcode.BadInput || stdout != "" || !strings.Contains(stderr, "does not know 1 of the 4 classes of these images: moon;") {
 			t.Errorf("%s with an unknown class: code %d, %q, %q", command[0], code, stdout, stderr)
 		}
 	}
@@ -135,7 +135,7 @@ func TestPredict(t *testing.T) {
 		}
 	}
 	reportsSkipped := strings.Contains(stderr, "1 of 6 images") && strings.Contains(stderr, bad)
-	if code != localcluster.ExitBadInput || five != strings.Join(kept, "") || !reportsSkipped {
+	if code != exitcode.BadInput || five != strings.Join(kept, "") || !reportsSkipped {
 		t.Errorf("with an unreadable image: code %d, %q, %q", code, five, stderr)
 	}
 	good := filepath.Join(folder, "00000001.jpg")
@@ -147,10 +147,10 @@ func TestPredict(t *testing.T) {
 	var got eval.Predictions
 	err := json.Unmarshal([]byte(stdout), &got)
 	countsMatch := len(got.Images) == 1 && len(got.Skipped) == 1 && len(got.Images[0].Labels) == 3
-	if code != localcluster.ExitBadInput || err != nil || !countsMatch {
+	if code != exitcode.BadInput || err != nil || !countsMatch {
 		t.Errorf("two images with --json: code %d, %q, %q", code, stdout, stderr)
 	}
-	if code, _, stderr := cmdtest.Run("predict", good, "--checkpoint", weights, "--classes", "4"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "the model has 3 classes") {
+	if code, _, stderr := cmdtest.Run("predict", good, "--checkpoint", weights, "--classes", "4"); code != exitcode.BadInput || !strings.Contains(stderr, "the model has 3 classes") {
 		t.Errorf("--classes 4: code %d, %q", code, stderr)
 	}
 }
@@ -207,7 +207,7 @@ func TestInputIsValidatedBeforePacking(t *testing.T) {
 		{[]string{"data", "show", dir, "--zoom", "0"}, "--zoom 1 to 8"},
 		{[]string{"bench", "loader", dir, "--images", "0"}, "at least 1"},
 	} {
-		if code, _, stderr := cmdtest.Run(c.args...); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
+		if code, _, stderr := cmdtest.Run(c.args...); code != exitcode.BadInput || !strings.Contains(stderr, c.want) {
 			t.Errorf("%v: code %d, %q, want %q", c.args, code, stderr, c.want)
 		}
 	}

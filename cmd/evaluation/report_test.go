@@ -13,8 +13,8 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
 	"mp/internal/eval/reporting"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/report"
 	"mp/test/cmdtest"
 )
@@ -71,7 +71,7 @@ func TestReportCachesEvaluation(t *testing.T) {
 		os.WriteFile(filepath.Join(source, "cmd/report.go"), []byte("package cmd\n"), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	got, _ := runReport(t, localcluster.ExitDone, run, "--bundle", bundle, "--code", source)
+	got, _ := runReport(t, exitcode.Done, run, "--bundle", bundle, "--code", source)
 	hasModel := len(got.Runs) == 1 && got.Runs[0].Name == "scenenet" && got.Runs[0].Parameters >= 1e6
 	if !hasModel || got.Runs[0].BestTop1 == nil || *got.Runs[0].BestTop1 != 33.3 {
 		t.Errorf("got %+v", got.Runs)
@@ -111,11 +111,11 @@ func TestReportCachesEvaluation(t *testing.T) {
 	}
 
 	first := modTime(t, filepath.Join(run, "report", report.EvaluationFile))
-	runReport(t, localcluster.ExitDone, run)
+	runReport(t, exitcode.Done, run)
 	if again := modTime(t, filepath.Join(run, "report", report.EvaluationFile)); again != first {
 		t.Error("the model was evaluated again although nothing changed")
 	}
-	runReport(t, localcluster.ExitDone, run, "--images", "4")
+	runReport(t, exitcode.Done, run, "--images", "4")
 	e, err := report.ReadEvaluation(run)
 	if err != nil || e.Images != 4 {
 		t.Errorf("with --images 4: %+v, %v", e, err)
@@ -147,7 +147,7 @@ func TestReportIsWrittenDespiteErrors(t *testing.T) {
 	t.Parallel()
 	run, images := newUntrainedRun(t)
 	out := filepath.Join(t.TempDir(), "out")
-	got, stderr := runReport(t, localcluster.ExitBadInput, run, filepath.Join(run, "none"), "--no-compute", "--out", out)
+	got, stderr := runReport(t, exitcode.BadInput, run, filepath.Join(run, "none"), "--no-compute", "--out", out)
 	if len(got.Runs) != 1 || !strings.Contains(stderr, "none: no such directory") || len(got.Missing) < 3 {
 		t.Errorf("with a path that is not a run: got %+v, %s", got, stderr)
 	}
@@ -155,20 +155,20 @@ func TestReportIsWrittenDespiteErrors(t *testing.T) {
 		t.Error(err)
 	}
 	moved := images + "-moved"
-	if code, _, stderr := cmdtest.Run("report", run, "--data", moved); code != localcluster.ExitBadInput || !strings.Contains(stderr, "--data "+moved+" not found") {
+	if code, _, stderr := cmdtest.Run("report", run, "--data", moved); code != exitcode.BadInput || !strings.Contains(stderr, "--data "+moved+" not found") {
 		t.Errorf("with a mistyped --data: exit code %d, %s", code, stderr)
 	}
 	if err := os.Rename(images, moved); err != nil {
 		t.Fatal(err)
 	}
-	got, _ = runReport(t, localcluster.ExitDone, run)
+	got, _ = runReport(t, exitcode.Done, run)
 	if len(got.Remarks) != 2 || !strings.Contains(got.Remarks[0], "The model was not evaluated") || !strings.Contains(got.Remarks[0], "use --data to specify") {
 		t.Errorf("without images: got %+v", got)
 	}
 	if err := os.RemoveAll(filepath.Join(run, "checkpoints")); err != nil {
 		t.Fatal(err)
 	}
-	got, _ = runReport(t, localcluster.ExitDone, run, "--data", moved)
+	got, _ = runReport(t, exitcode.Done, run, "--data", moved)
 	if len(got.Remarks) != 2 || !strings.Contains(got.Remarks[0], "checkpoint") {
 		t.Errorf("without a checkpoint: got %+v", got)
 	}
@@ -189,7 +189,7 @@ func TestReportRejectsInvalidInput(t *testing.T) {
 	} {
 		code, stdout, stderr := cmdtest.Run(append([]string{"report"}, c.args...)...)
 		isOneLineError := strings.Contains(stderr, c.want) && strings.Count(stderr, "\n") == 1
-		if code != localcluster.ExitBadInput || !isOneLineError || stdout != "" {
+		if code != exitcode.BadInput || !isOneLineError || stdout != "" {
 			t.Errorf("%v: got code %d, %q; want 64 and one line with %q", c.args, code, stderr, c.want)
 		}
 	}

@@ -18,7 +18,8 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/internal/web"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -39,7 +40,7 @@ func unpackReleasedRun(t *testing.T) string {
 }
 
 // startUI starts `mp ui` on one run, and returns the URL of the run's results in the API.
-func startUI(t *testing.T, args ...string) (*localcluster.Process, string) {
+func startUI(t *testing.T, args ...string) (*process.Process, string) {
 	t.Helper()
 	p := cmdtest.StartProcess(t, append([]string{"ui", "--http", "127.0.0.1:0", "--threads", "1"}, args...)...)
 	var match []string
@@ -151,7 +152,7 @@ func TestUIShowsTheResultsOfAReleasedRun(t *testing.T) {
 	cmdtest.WantAll(t, fmt.Sprint(val.Warnings), "dataset images was not found", "--data DIR")
 	cmdtest.WantAll(t, loadResults(t, api+"train").Error, "dataset images was not found", "--data DIR")
 	p.Signal(syscall.SIGINT)
-	if <-p.Done; p.Code != localcluster.ExitDone {
+	if <-p.Done; p.Code != exitcode.Done {
 		t.Errorf("after Ctrl-C: %s", p.Cause)
 	}
 
@@ -181,7 +182,7 @@ func TestUIRejectsInvalidInput(t *testing.T) {
 		"turns off the web page":  {"--runs", runs, "--http", "none"},
 		"it needs authentication": {"--runs", runs, "--http", "0.0.0.0:0"},
 	} {
-		if code, _, stderr := cmdtest.Run(append([]string{"ui"}, args...)...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+		if code, _, stderr := cmdtest.Run(append([]string{"ui"}, args...)...); code != exitcode.BadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%v: got code %d, %q; want 64 and %q", args, code, stderr, want)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -22,7 +22,7 @@ func TestRemoveJobWithServedDataset(t *testing.T) {
 			t.Fatalf("%v: code %d, want %d and %q in:\n%s%s", args, code, wantCode, want, stdout, stderr)
 		}
 	}
-	const done, rejected = localcluster.ExitDone, localcluster.ExitBadInput
+	const done, rejected = exitcode.Done, exitcode.BadInput
 	checkOutput(done, "job-1", "submit", images, "--cpu", "--model", "simplenet", "--image-size", "32", "--batch-size", "8", "--shards", "1", "--threads", "1",
 		"--precision", "fp32", "--channels-last", "--epochs", "1", "--pictures=false")
 	checkOutput(rejected, "cancel it first", "jobs", "remove", "1", "--yes")

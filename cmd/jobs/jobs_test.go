@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"mp/coordinator/server"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -145,17 +145,17 @@ func TestJobActionsAndErrors(t *testing.T) {
 		t.Errorf("exit code %d, %q, request %v", code, stdout, c.ControlRequest)
 	}
 	code, _, stderr := cmdtest.Run("jobs", "show", "9", "--coordinator", address)
-	if code != localcluster.ExitBadInput || stderr != "mp jobs show: show job-9: rejected by the cluster: there is no job \"job-9\"; `mp jobs` lists them\n" {
+	if code != exitcode.BadInput || stderr != "mp jobs show: show job-9: rejected by the cluster: there is no job \"job-9\"; `mp jobs` lists them\n" {
 		t.Errorf("unknown job: exit code %d, %q", code, stderr)
 	}
 	unusedAddress := testutil.FreeAddress(t)
 	for _, args := range [][]string{{"jobs"}, {"jobs", "show", "1"}, {"jobs", "cancel", "1"}, {"jobs", "fetch", "1"}, {"submit"}} {
 		code, _, stderr := cmdtest.Run(append(args, "--coordinator", unusedAddress, "--wait", "300ms")...)
-		if code != localcluster.ExitFailed || !strings.Contains(stderr, "cannot reach a coordinator at "+unusedAddress) || strings.Count(stderr, "\n") != 1 {
+		if code != exitcode.Failed || !strings.Contains(stderr, "cannot reach a coordinator at "+unusedAddress) || strings.Count(stderr, "\n") != 1 {
 			t.Errorf("%v without a coordinator: exit code %d, %q", args, code, stderr)
 		}
 	}
-	if code, _, stderr := cmdtest.Run("jobs", "--coordinator", "nowhere"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "expected a comma-separated list of HOST:PORT") {
+	if code, _, stderr := cmdtest.Run("jobs", "--coordinator", "nowhere"); code != exitcode.BadInput || !strings.Contains(stderr, "expected a comma-separated list of HOST:PORT") {
 		t.Errorf("invalid address: exit code %d, %q", code, stderr)
 	}
 }

@@ -12,7 +12,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -30,7 +31,7 @@ func TestSubmitRejectsInvalidSchedulingOptions(t *testing.T) {
 		"--priority 1":                     "upgrade the coordinators", // the fake cluster drops the option
 	} {
 		code, _, stderr := cmdtest.Run(strings.Fields("submit --model simplenet --coordinator " + address + " " + flags)...)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+		if code != exitcode.BadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%s: exit code %d, %q; want 64 and %q", flags, code, stderr, want)
 		}
 	}
@@ -57,7 +58,7 @@ func TestWorkersAdoptJobDatasetAndArithmetic(t *testing.T) {
 	options := strings.Fields("--cpu --model simplenet --image-size 32 --batch-size 4 --shards 2 --threads 1 --epochs 1 --pictures=false --precision fp32 --channels-last")
 	submit := func(flags ...string) {
 		t.Helper()
-		if code, _, stderr := cmdtest.Run(append(append([]string{"submit", args[1], "--coordinator", address}, flags...), options...)...); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run(append(append([]string{"submit", args[1], "--coordinator", address}, flags...), options...)...); code != exitcode.Done {
 			t.Fatal(stderr)
 		}
 	}
@@ -73,8 +74,8 @@ func TestWorkersAdoptJobDatasetAndArithmetic(t *testing.T) {
 		}
 		return d.Job.Outcome.SHA256
 	}
-	worker := func(env []string) *localcluster.Process {
-		p, err := localcluster.StartProcess(localcluster.ProcessConfig{
+	worker := func(env []string) *process.Process {
+		p, err := process.Start(process.Config{
 			Name: "worker", Program: os.Args[0], Log: filepath.Join(t.TempDir(), "log"), ExtraEnv: append(env, cmdtest.AsMP+"=1"),
 			Args: []string{"worker", "--cpu", "--threads", "1", "--cache", t.TempDir(), "--scratch", t.TempDir(), "--coordinator", address},
 		})

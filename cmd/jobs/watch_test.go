@@ -15,8 +15,8 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -132,18 +132,18 @@ func TestWatchExitCodes(t *testing.T) {
 	c := &cmdtest.FakeCluster{Detail: &mppb.JobDetail{Job: newRunningJob(t)}}
 	address := c.Serve(t)
 	code, _, stderr := cmdtest.Run("watch", "9", "--coordinator", address)
-	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "there is no job") {
+	if code != exitcode.BadInput || !strings.Contains(stderr, "there is no job") {
 		t.Errorf("unknown job: exit code %d, %q", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run("watch", "--coordinator", address); code != localcluster.ExitBadInput || !strings.Contains(stderr, "no running or queued job") {
+	if code, _, stderr := cmdtest.Run("watch", "--coordinator", address); code != exitcode.BadInput || !strings.Contains(stderr, "no running or queued job") {
 		t.Errorf("no job at all: exit code %d, %q", code, stderr)
 	}
-	if code, _, stderr := cmdtest.Run("watch", "1", "--history", "-1", "--coordinator", address); code != localcluster.ExitBadInput || !strings.Contains(stderr, "--history") {
+	if code, _, stderr := cmdtest.Run("watch", "1", "--history", "-1", "--coordinator", address); code != exitcode.BadInput || !strings.Contains(stderr, "--history") {
 		t.Errorf("negative --history: exit code %d, %q", code, stderr)
 	}
 	c.Detail.Job.Reason = "the loss is NaN"
 	c.Publish(mppb.Job_FAILED, &mppb.Event{Job: "job-1", Topic: "job", Text: "job-1 failed"})
-	if code, stdout, stderr := cmdtest.Run("watch", "1", "--coordinator", address); code != localcluster.ExitFailed || !strings.HasSuffix(stderr, "job-1 is failed: the loss is NaN\n") || !strings.Contains(stdout, "job-1 failed") {
+	if code, stdout, stderr := cmdtest.Run("watch", "1", "--coordinator", address); code != exitcode.Failed || !strings.HasSuffix(stderr, "job-1 is failed: the loss is NaN\n") || !strings.Contains(stdout, "job-1 failed") {
 		t.Errorf("a job that failed: exit code %d, %q, %q", code, stderr, stdout)
 	}
 }

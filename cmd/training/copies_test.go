@@ -13,8 +13,9 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"mp/cmd/cli"
+	"mp/internal/exitcode"
 	"mp/internal/glob"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -27,15 +28,15 @@ func TestResumeFromCopies(t *testing.T) {
 	args = append(args, "--workers", "1", "--pictures=false")
 	want := cmdtest.Train(t, args...)
 	copies := filepath.Join(t.TempDir(), "copies")
-	p, run := interruptTraining(t, append(args, "--checkpoints", copies), func(p *localcluster.Process, run string) {
+	p, run := interruptTraining(t, append(args, "--checkpoints", copies), func(p *process.Process, run string) {
 		testutil.WaitUntil(t, "there is a copy to fall back on", func() bool {
 			complete, _ := glob.In(filepath.Join(copies, filepath.Base(run)), "checkpoints/update-*/manifest.json")
 			return len(complete) > 1 || cmdtest.HasExited(p)
 		})
 		p.Signal(syscall.SIGTERM)
 	}, exitedEarly)
-	if p.Code != localcluster.ExitDrained {
-		t.Fatalf("training exited with %d:\n%s", p.Code, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+	if p.Code != exitcode.Drained {
+		t.Fatalf("training exited with %d:\n%s", p.Code, strings.Join(process.LastLines(p.Log, 20), "\n"))
 	}
 	latest, err := os.ReadFile(filepath.Join(run, "checkpoints/latest"))
 	if err != nil {
@@ -54,7 +55,7 @@ func TestResumeFromCopies(t *testing.T) {
 	}
 	code, stdout, stderr := cmdtest.Run("checkpoint", "fetch", copies+"/"+filepath.Base(run), run, "--json")
 	var got cli.RestoreResult
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.Skipped) != 1 || !strings.Contains(stderr, "skipped invalid checkpoint") {
+	if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil || len(got.Skipped) != 1 || !strings.Contains(stderr, "skipped invalid checkpoint") {
 		t.Fatalf("fetch: code %d, %q, %s", code, stdout, stderr)
 	}
 	if again := cmdtest.Train(t, "train", "--resume", run, "--workers", "1", "--json"); again.SHA256 != want.SHA256 || again.OptimizerSHA256 != want.OptimizerSHA256 {
@@ -63,7 +64,7 @@ func TestResumeFromCopies(t *testing.T) {
 	for _, c := range []struct{ want, where string }{
 		{"expected s3://BUCKET/PREFIX/RUN", "s3://bucket"}, {"expected s3://BUCKET/PREFIX or a directory", "ftp://host/run"}, {"no valid copy was found", copies + "/none"}, {"already exists", copies + "/" + filepath.Base(run)},
 	} {
-		if code, _, stderr := cmdtest.Run("checkpoint", "fetch", c.where, "--runs", filepath.Dir(run)); code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) {
+		if code, _, stderr := cmdtest.Run("checkpoint", "fetch", c.where, "--runs", filepath.Dir(run)); code != exitcode.BadInput || !strings.Contains(stderr, c.want) {
 			t.Errorf("%s: code %d, %s", c.where, code, stderr)
 		}
 	}
@@ -92,15 +93,15 @@ func TestResumeFromS3(t *testing.T) {
 	args = append(args, "--workers", "1", "--pictures=false")
 	want := cmdtest.Train(t, args...)
 	copies := "s3://" + bucket + "/some/where"
-	p, run := interruptTraining(t, append(args, "--checkpoints", copies), func(p *localcluster.Process, run string) {
+	p, run := interruptTraining(t, append(args, "--checkpoints", copies), func(p *process.Process, run string) {
 		testutil.WaitUntil(t, "there is a copy", func() bool {
 			_, err := client.StatObject(t.Context(), bucket, "some/where/"+filepath.Base(run)+"/checkpoints/latest", minio.StatObjectOptions{})
 			return err == nil
 		})
 		p.Signal(syscall.SIGTERM)
 	}, exitedEarly)
-	if p.Code != localcluster.ExitDrained {
-		t.Fatalf("training exited with %d:\n%s", p.Code, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+	if p.Code != exitcode.Drained {
+		t.Fatalf("training exited with %d:\n%s", p.Code, strings.Join(process.LastLines(p.Log, 20), "\n"))
 	}
 	if err := os.RemoveAll(run); err != nil {
 		t.Fatal(err)
@@ -108,7 +109,7 @@ func TestResumeFromS3(t *testing.T) {
 	location := copies + "/" + filepath.Base(run)
 	code, stdout, stderr := cmdtest.Run("checkpoint", "fetch", location, filepath.Join(t.TempDir(), "fetched"), "--json")
 	var got cli.RestoreResult
-	if err := json.Unmarshal([]byte(stdout), &got); code != localcluster.ExitDone || err != nil || len(got.Skipped) != 0 {
+	if err := json.Unmarshal([]byte(stdout), &got); code != exitcode.Done || err != nil || len(got.Skipped) != 0 {
 		t.Fatalf("fetch: code %d, %q, %s", code, stdout, stderr)
 	}
 	again := cmdtest.Train(t, "train", "--resume", location, "--runs", filepath.Dir(run), "--workers", "1", "--json")

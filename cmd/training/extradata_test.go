@@ -13,7 +13,7 @@ import (
 
 	"mp/data/datatest"
 	"mp/internal/eval"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/metrics"
 	"mp/internal/report"
 	"mp/test/cmdtest"
@@ -73,7 +73,7 @@ func TestTrainsWithExtraData(t *testing.T) {
 
 	// The same images as an .npz, on one worker, interrupted within the second epoch.
 	datatest.WriteFile(t, dir, "stop.yaml", []byte("replay: 4/1/0\n"))
-	fails(localcluster.ExitFailed, "", args("npz", npz, "--job", filepath.Join(dir, "stop.yaml"))...)
+	fails(exitcode.Failed, "", args("npz", npz, "--job", filepath.Join(dir, "stop.yaml"))...)
 	run := cmdtest.OnlyMatch(t, filepath.Join(dir, "npz", "*"))
 	datatest.WriteFile(t, run, "job.yaml", bytes.Replace(datatest.ReadFile(t, filepath.Join(run, "job.yaml")), []byte("replay:"), []byte("#"), 1))
 	resume := []string{"train", "--resume", run, "--http", "none", "--json"}
@@ -81,18 +81,18 @@ func TestTrainsWithExtraData(t *testing.T) {
 	if got := cmdtest.Train(t, resume...); got.SHA256 != want.SHA256 {
 		t.Errorf("resumed with the original pack, the weights are %s, want %s", got.SHA256, want.SHA256)
 	}
-	if code, _, problems := cmdtest.Verify(t, run, "--all"); code != localcluster.ExitDone {
+	if code, _, problems := cmdtest.Verify(t, run, "--all"); code != exitcode.Done {
 		t.Errorf("verify exited with %d: %s", code, problems)
 	}
 	if err := os.RemoveAll(filepath.Join(dir, "mp")); err != nil { // the original pack
 		t.Fatal(err)
 	}
-	fails(localcluster.ExitBadInput, "has changed", append(resume, "--epochs", "3")...)
-	fails(localcluster.ExitFailed, "different images", "verify", run, "--workers", "1")
+	fails(exitcode.BadInput, "has changed", append(resume, "--epochs", "3")...)
+	fails(exitcode.Failed, "different images", "verify", run, "--workers", "1")
 
 	writeGenerated(t, npz, 3, 100, 101, 102)
-	fails(localcluster.ExitBadInput, "it has 3 classes", args("refused", npz)...)
-	fails(localcluster.ExitBadInput, "is the dataset itself", args("refused", filepath.Join(dir, "real"))...)
+	fails(exitcode.BadInput, "it has 3 classes", args("refused", npz)...)
+	fails(exitcode.BadInput, "is the dataset itself", args("refused", filepath.Join(dir, "real"))...)
 }
 
 // Repeated --extra-data pools the sources, whose classes are matched separately.
@@ -116,7 +116,7 @@ func TestExtraDataAddsUp(t *testing.T) {
 	}
 	_, stdout, stderr := cmdtest.Run("train", "--resume", got.Directory, "--epochs", "2", "--dry-run")
 	cmdtest.WantAll(t, stdout+stderr, `c.npz"]: 7 images`)
-	if code, _, problems := cmdtest.Verify(t, got.Directory); code != localcluster.ExitDone {
+	if code, _, problems := cmdtest.Verify(t, got.Directory); code != exitcode.Done {
 		t.Errorf("verify exited with %d: %s", code, problems)
 	}
 	writeGenerated(t, path("c.npz"), 2, 205, 206, 207)
@@ -153,7 +153,7 @@ func TestEvaluatesPublishedCorruptions(t *testing.T) {
 	refused := func(want string, more ...string) {
 		t.Helper()
 		code, _, stderr := cmdtest.Run(args(0, append(more, "--corruptions-from", files)...)...)
-		if cmdtest.WantAll(t, stderr, want); code != localcluster.ExitBadInput {
+		if cmdtest.WantAll(t, stderr, want); code != exitcode.BadInput {
 			t.Errorf("%v exited with %d", more, code)
 		}
 	}

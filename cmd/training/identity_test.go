@@ -16,8 +16,9 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/glob"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
@@ -38,7 +39,7 @@ func tinyDataset(t *testing.T, seed int) string {
 func mustRun(t *testing.T, args ...string) (stdout string) {
 	t.Helper()
 	code, stdout, stderr := cmdtest.Run(args...)
-	if code != localcluster.ExitDone {
+	if code != exitcode.Done {
 		t.Fatalf("mp %s: exit code %d: %s", strings.Join(args, " "), code, stderr)
 	}
 	return stdout
@@ -48,7 +49,7 @@ func mustRun(t *testing.T, args ...string) (stdout string) {
 func mustReject(t *testing.T, dir, want string, args ...string) {
 	t.Helper()
 	before := hashTree(t, dir)
-	if code, _, stderr := cmdtest.Run(args...); code != localcluster.ExitBadInput || !strings.Contains(stderr, want) {
+	if code, _, stderr := cmdtest.Run(args...); code != exitcode.BadInput || !strings.Contains(stderr, want) {
 		t.Errorf("mp %s: exit code %d, %q; want 64 and %q", strings.Join(args, " "), code, stderr, want)
 	}
 	if !maps.Equal(before, hashTree(t, dir)) {
@@ -135,7 +136,7 @@ func TestSubmitUsesDatasetOfJobFileOrRun(t *testing.T) {
 type processCluster struct {
 	t                      *testing.T
 	dataDir, runs, address string
-	coordinator, worker    *localcluster.Process
+	coordinator, worker    *process.Process
 }
 
 func newProcessCluster(t *testing.T) *processCluster {
@@ -153,7 +154,7 @@ func (c *processCluster) startWorker() {
 }
 
 func (c *processCluster) stop() {
-	for _, p := range []*localcluster.Process{c.worker, c.coordinator} {
+	for _, p := range []*process.Process{c.worker, c.coordinator} {
 		if p != nil {
 			p.Signal(syscall.SIGTERM)
 			<-p.Done
@@ -231,7 +232,7 @@ func TestRestoreKeepsARunThatHasFinishedSince(t *testing.T) {
 	mustRun(t, "coordinator", "backup", backup, "--coordinator", c.address)
 	restore := []string{"coordinator", "restore", backup, "--data-dir", c.dataDir, "--runs", c.runs}
 	testutil.WaitUntil(t, "the coordinator holds the run", func() bool { return checkpoint.IsLocked(run) })
-	if code, _, stderr := cmdtest.Run("coordinator", "restore", backup, "--data-dir", t.TempDir(), "--runs", c.runs); code != localcluster.ExitBadInput || !strings.Contains(stderr, "is in use") {
+	if code, _, stderr := cmdtest.Run("coordinator", "restore", backup, "--data-dir", t.TempDir(), "--runs", c.runs); code != exitcode.BadInput || !strings.Contains(stderr, "is in use") {
 		t.Errorf("restore while a coordinator is running: exit code %d, %s", code, stderr)
 	}
 	c.startWorker()
@@ -273,7 +274,7 @@ func TestBackupDeduplicatesDatasetsAndSkipsMissing(t *testing.T) {
 		t.Fatal(err)
 	}
 	backup := filepath.Join(t.TempDir(), "mp.backup")
-	if code, _, stderr := cmdtest.Run("coordinator", "backup", backup, "--coordinator", k.Addresses()); code != localcluster.ExitDone || !strings.Contains(stderr, "lacks the dataset of job-4,") {
+	if code, _, stderr := cmdtest.Run("coordinator", "backup", backup, "--coordinator", k.Addresses()); code != exitcode.Done || !strings.Contains(stderr, "lacks the dataset of job-4,") {
 		t.Fatalf("backup: exit code %d, %s", code, stderr)
 	}
 	f, err := os.Open(backup)

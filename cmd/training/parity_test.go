@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 
@@ -23,12 +23,12 @@ func TestTrainAndSubmitResolveAlike(t *testing.T) {
 		option, value string
 		exit          int
 	}{
-		{"adv-watch-images", "400", localcluster.ExitBadInput},
-		{"adv-watch-images", "4", localcluster.ExitDone},
-		{"adv-watch-images", "0", localcluster.ExitDone},
-		{"adv-steps", "2", localcluster.ExitDone}, // the default of adv-watch-images is lowered
-		{"resume", "missing", localcluster.ExitBadInput},
-		{"init", "missing", localcluster.ExitBadInput},
+		{"adv-watch-images", "400", exitcode.BadInput},
+		{"adv-watch-images", "4", exitcode.Done},
+		{"adv-watch-images", "0", exitcode.Done},
+		{"adv-steps", "2", exitcode.Done}, // the default of adv-watch-images is lowered
+		{"resume", "missing", exitcode.BadInput},
+		{"init", "missing", exitcode.BadInput},
 	} {
 		file := filepath.Join(t.TempDir(), "job.yaml")
 		if err := os.WriteFile(file, []byte(c.option+": "+c.value+"\n"), 0o644); err != nil {
@@ -41,7 +41,7 @@ func TestTrainAndSubmitResolveAlike(t *testing.T) {
 			if trainExit != c.exit || submitExit != c.exit {
 				t.Fatalf("%s %s by %s: train exits with %d, submit with %d; want %d\n%s%s", c.option, c.value, source[0], trainExit, submitExit, c.exit, trainErr, submitErr)
 			}
-			if c.exit != localcluster.ExitDone {
+			if c.exit != exitcode.Done {
 				continue
 			}
 			var planned struct{ Job job.Spec }

@@ -14,9 +14,9 @@ import (
 	"testing"
 
 	"mp/internal/eval"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/launch"
-	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 
@@ -88,7 +88,7 @@ func TestInvalidPretrainedModelsAreRejected(t *testing.T) {
 		"explain a.jpg --model resnet18":                        "--checkpoint is required",
 	} {
 		code, _, stderr := cmdtest.Run(strings.Fields(args)...)
-		if cmdtest.WantAll(t, stderr, want); code != localcluster.ExitBadInput {
+		if cmdtest.WantAll(t, stderr, want); code != exitcode.BadInput {
 			t.Errorf("%s: exit code %d", args, code)
 		}
 	}

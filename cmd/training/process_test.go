@@ -16,22 +16,24 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
+	"mp/internal/exitcode"
 	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
 
 // startTraining starts training in a child process and returns once the run has a complete
 // checkpoint. The process may have exited by then.
-func startTraining(t *testing.T, args ...string) (p *localcluster.Process, run string) {
+func startTraining(t *testing.T, args ...string) (p *process.Process, run string) {
 	t.Helper()
 	return startTrainingIn(t, filepath.Join(t.TempDir(), "runs"), args...)
 }
 
 // startTrainingIn is like startTraining, with the run directory under runs.
-func startTrainingIn(t *testing.T, runs string, args ...string) (p *localcluster.Process, run string) {
+func startTrainingIn(t *testing.T, runs string, args ...string) (p *process.Process, run string) {
 	t.Helper()
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp train", Program: os.Args[0], Args: append(args, "--runs", runs), Log: filepath.Join(t.TempDir(), "train.log"),
+	p, err := process.Start(process.Config{Name: "mp train", Program: os.Args[0], Args: append(args, "--runs", runs), Log: filepath.Join(t.TempDir(), "train.log"),
 		ExtraEnv: slices.DeleteFunc(os.Environ(), func(v string) bool { return !strings.HasPrefix(v, "AWS_") })})
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +49,7 @@ func startTrainingIn(t *testing.T, runs string, args ...string) (p *localcluster
 			return true
 		}
 		if cmdtest.HasExited(p) {
-			t.Fatalf("training exited: %s\n%s", p.Cause, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+			t.Fatalf("training exited: %s\n%s", p.Cause, strings.Join(process.LastLines(p.Log, 20), "\n"))
 		}
 		return false
 	})
@@ -56,8 +58,8 @@ func startTrainingIn(t *testing.T, runs string, args ...string) (p *localcluster
 
 // interruptTraining starts training, calls inject after the first checkpoint, and waits for the process to exit. It retries if
 // tookEffect reports that training finished before the fault.
-func interruptTraining(t *testing.T, args []string, inject func(p *localcluster.Process, run string),
-	tookEffect func(p *localcluster.Process) bool) (p *localcluster.Process, run string) {
+func interruptTraining(t *testing.T, args []string, inject func(p *process.Process, run string),
+	tookEffect func(p *process.Process) bool) (p *process.Process, run string) {
 	t.Helper()
 	for range 20 {
 		p, run = startTraining(t, args...)
@@ -68,23 +70,23 @@ func interruptTraining(t *testing.T, args []string, inject func(p *localcluster.
 		}
 		t.Log("training finished before the fault; retrying")
 	}
-	t.Fatalf("training always finished before the fault:\n%s", strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+	t.Fatalf("training always finished before the fault:\n%s", strings.Join(process.LastLines(p.Log, 20), "\n"))
 	return nil, ""
 }
 
 // exitedEarly reports whether training exited without finishing.
-func exitedEarly(p *localcluster.Process) bool { return p.Code != localcluster.ExitDone }
+func exitedEarly(p *process.Process) bool { return p.Code != exitcode.Done }
 
 // reportedFaults reports whether the result counts a fault. Without a result, it reports whether
 // training failed.
-func reportedFaults(p *localcluster.Process) bool {
+func reportedFaults(p *process.Process) bool {
 	var r localcluster.Result
-	for _, line := range localcluster.LastLines(p.Log, 20) {
+	for _, line := range process.LastLines(p.Log, 20) {
 		if json.Unmarshal([]byte(line), &r) == nil {
 			return r.Faults > 0
 		}
 	}
-	return p.Code != localcluster.ExitDone
+	return p.Code != exitcode.Done
 }
 
 // childPIDs lists the child processes of pid.
@@ -126,24 +128,24 @@ func TestRunsRecoverFromFaults(t *testing.T) {
 	})
 	for _, c := range []struct {
 		name, workers string
-		inject        func(p *localcluster.Process)
-		tookEffect    func(p *localcluster.Process) bool
+		inject        func(p *process.Process)
+		tookEffect    func(p *process.Process) bool
 		code          int
 	}{
-		{"killed, one worker", "1", func(p *localcluster.Process) { p.Signal(syscall.SIGKILL) }, exitedEarly, -1},
-		{"killed, two workers", "2", func(p *localcluster.Process) { p.Signal(syscall.SIGKILL) }, exitedEarly, -1},
-		{"terminated", "2", func(p *localcluster.Process) { p.Signal(syscall.SIGTERM) }, exitedEarly, localcluster.ExitDrained},
-		{"hung up", "1", func(p *localcluster.Process) { p.Signal(syscall.SIGHUP) }, exitedEarly, localcluster.ExitDrained},
-		{"two signals", "1", func(p *localcluster.Process) { // as `timeout` and schedulers do
+		{"killed, one worker", "1", func(p *process.Process) { p.Signal(syscall.SIGKILL) }, exitedEarly, -1},
+		{"killed, two workers", "2", func(p *process.Process) { p.Signal(syscall.SIGKILL) }, exitedEarly, -1},
+		{"terminated", "2", func(p *process.Process) { p.Signal(syscall.SIGTERM) }, exitedEarly, exitcode.Drained},
+		{"hung up", "1", func(p *process.Process) { p.Signal(syscall.SIGHUP) }, exitedEarly, exitcode.Drained},
+		{"two signals", "1", func(p *process.Process) { // as `timeout` and schedulers do
 			p.Signal(syscall.SIGUSR1)
 			time.Sleep(10 * time.Millisecond)
 			p.Signal(syscall.SIGTERM)
-		}, exitedEarly, localcluster.ExitDrained},
-		{"a worker killed", "2", func(p *localcluster.Process) {
+		}, exitedEarly, exitcode.Drained},
+		{"a worker killed", "2", func(p *process.Process) {
 			if all := childPIDs(p.Pid); len(all) > 0 {
 				_ = syscall.Kill(all[0], syscall.SIGKILL)
 			}
-		}, reportedFaults, localcluster.ExitDone},
+		}, reportedFaults, exitcode.Done},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -152,7 +154,7 @@ func TestRunsRecoverFromFaults(t *testing.T) {
 			}
 			address := testutil.FreeAddress(t)
 			var children []int
-			p, run := interruptTraining(t, append(slices.Clone(args), "--workers", c.workers, "--monitor", address), func(p *localcluster.Process, _ string) {
+			p, run := interruptTraining(t, append(slices.Clone(args), "--workers", c.workers, "--monitor", address), func(p *process.Process, _ string) {
 				for page, want := range map[string]string{"metrics": `mp_update{run="`, "readyz": ""} {
 					r, err := http.Get("http://" + address + "/" + page)
 					if err != nil {
@@ -173,7 +175,7 @@ func TestRunsRecoverFromFaults(t *testing.T) {
 				c.inject(p)
 			}, c.tookEffect)
 			if p.Code != c.code {
-				t.Errorf("training exited with %d (%s), want %d:\n%s", p.Code, p.Cause, c.code, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+				t.Errorf("training exited with %d (%s), want %d:\n%s", p.Code, p.Cause, c.code, strings.Join(process.LastLines(p.Log, 20), "\n"))
 			}
 			testutil.WaitUntil(t, "the workers are gone", func() bool {
 				for _, child := range children {

@@ -11,9 +11,10 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 )
 
@@ -31,8 +32,8 @@ func TestRejectedResumeLeavesRunUnchanged(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if code, _, stderr := cmdtest.Run("train", other, "--resume", want.Directory, "--epochs", "3"); code != localcluster.ExitBadInput {
-		t.Errorf("with other classes it exited with %d, want %d: %s", code, localcluster.ExitBadInput, stderr)
+	if code, _, stderr := cmdtest.Run("train", other, "--resume", want.Directory, "--epochs", "3"); code != exitcode.BadInput {
+		t.Errorf("with other classes it exited with %d, want %d: %s", code, exitcode.BadInput, stderr)
 	}
 	if after, err := os.ReadFile(path); err != nil || !bytes.Equal(before, after) {
 		t.Errorf("%s was\n%s\nand is\n%s (%v)", path, before, after, err)
@@ -76,7 +77,7 @@ func TestResumeRenamedRun(t *testing.T) {
 	t.Parallel()
 	args, _ := cmdtest.ShortTrainArgs(t)
 	want := cmdtest.Train(t, append(args, "--workers", "1")...)
-	_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(p *localcluster.Process, _ string) { p.Signal(syscall.SIGKILL) }, exitedEarly)
+	_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(p *process.Process, _ string) { p.Signal(syscall.SIGKILL) }, exitedEarly)
 	renamed := filepath.Join(filepath.Dir(run), "renamed")
 	if err := os.Rename(run, renamed); err != nil {
 		t.Fatal(err)
@@ -101,7 +102,7 @@ func TestResumeWithCorruptRaftLog(t *testing.T) {
 		"zeros": func(f *os.File) error { _, err := f.WriteAt(make([]byte, 6*4096), 2*4096); return err },
 	} {
 		t.Run(name, func(t *testing.T) {
-			_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(p *localcluster.Process, _ string) { p.Signal(syscall.SIGKILL) }, exitedEarly)
+			_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(p *process.Process, _ string) { p.Signal(syscall.SIGKILL) }, exitedEarly)
 			f, err := os.OpenFile(filepath.Join(run, checkpoint.ClusterFolder, checkpoint.RaftFolder, "raft.db"), os.O_RDWR, 0)
 			if err != nil {
 				t.Fatal(err)
@@ -138,7 +139,7 @@ func TestResumeAuto(t *testing.T) {
 	args, runs := cmdtest.ShortTrainArgs(t)
 	args = append(args, "--workers", "1", "--resume", "auto")
 	want := cmdtest.Train(t, args...)
-	_, run := interruptTraining(t, args, func(p *localcluster.Process, _ string) { p.Signal(syscall.SIGTERM) }, exitedEarly)
+	_, run := interruptTraining(t, args, func(p *process.Process, _ string) { p.Signal(syscall.SIGTERM) }, exitedEarly)
 	sameRuns := append(slices.Clone(args), "--runs", filepath.Dir(run))
 	if got := cmdtest.Train(t, sameRuns...); got.Directory != run || got.SHA256 != want.SHA256 {
 		t.Errorf("got %+v\nwant %s in %s", got, want.SHA256, run)
@@ -160,13 +161,13 @@ func TestRenameDuringTraining(t *testing.T) {
 	args, _ := cmdtest.ShortTrainArgs(t)
 	want := cmdtest.Train(t, append(args, "--workers", "1")...)
 	var renamed string
-	_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(_ *localcluster.Process, run string) {
+	_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(_ *process.Process, run string) {
 		renamed = filepath.Join(filepath.Dir(run), "nice")
 		if err := os.Rename(run, renamed); err != nil {
 			t.Error(err)
 		}
-	}, func(p *localcluster.Process) bool {
-		return strings.Contains(strings.Join(localcluster.LastLines(p.Log, 100), " "), "was renamed to")
+	}, func(p *process.Process) bool {
+		return strings.Contains(strings.Join(process.LastLines(p.Log, 100), " "), "was renamed to")
 	})
 	if last, err := checkpoint.LatestMeta(renamed); err != nil || last.Epoch != want.Epochs {
 		t.Errorf("the newest checkpoint is from epoch %d, %v", last.Epoch, err)
@@ -206,8 +207,8 @@ func TestStopOnFullDiskReportsFailedSave(t *testing.T) {
 		ballast.Close()
 		p.Signal(syscall.SIGTERM)
 		<-p.Done
-		output := strings.Join(localcluster.LastLines(p.Log, 100), "\n")
-		if p.Code == localcluster.ExitFailed && strings.Contains(output, "without saving a checkpoint: no space left on the disk of "+run+"; resume from update") {
+		output := strings.Join(process.LastLines(p.Log, 100), "\n")
+		if p.Code == exitcode.Failed && strings.Contains(output, "without saving a checkpoint: no space left on the disk of "+run+"; resume from update") {
 			return
 		}
 		// A checkpoint in progress may already cover the last update, or free enough space for it.

@@ -10,7 +10,7 @@ import (
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 )
 
@@ -40,7 +40,7 @@ func TestRestrictedS3PolicyAndMLflowAuthError(t *testing.T) {
 	}
 	args, _ := cmdtest.TrainArgs(t, 16)
 	code, _, stderr := cmdtest.Run(append(args, "--epochs", "1", "--workers", "1", "--pictures=false", "--checkpoints", "s3://bucket/copies", "--mlflow", server.URL)...)
-	if code != localcluster.ExitDone || !strings.Contains(stderr, "MLFLOW_TRACKING_TOKEN") || authorization.Load() != "Bearer expired" {
+	if code != exitcode.Done || !strings.Contains(stderr, "MLFLOW_TRACKING_TOKEN") || authorization.Load() != "Bearer expired" {
 		t.Errorf("exit code %d, MLflow got %q:\n%s", code, authorization.Load(), stderr)
 	}
 	objects, err := backend.ListBucket("bucket", nil, gofakes3.ListBucketPage{})

@@ -10,14 +10,15 @@ import (
 	"syscall"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
 
 // startBatchScript runs cluster.sh with one task under a mock Slurm. The mock srun writes the task's PID to task.pid in the returned
 // directory, and reports a drained task as if another one had been killed. The mock scontrol logs its arguments to scontrol.log.
-func startBatchScript(t *testing.T, flags string) (p *localcluster.Process, dir string) {
+func startBatchScript(t *testing.T, flags string) (p *process.Process, dir string) {
 	args, _ := cmdtest.ShortTrainArgs(t)
 	dir = t.TempDir()
 	program, err := os.Executable()
@@ -41,7 +42,7 @@ func startBatchScript(t *testing.T, flags string) (p *localcluster.Process, dir 
 			break
 		}
 	}
-	p, err = localcluster.StartProcess(localcluster.ProcessConfig{Name: "cluster.sh", Program: "bash", Log: filepath.Join(dir, "log"),
+	p, err = process.Start(process.Config{Name: "cluster.sh", Program: "bash", Log: filepath.Join(dir, "log"),
 		Args:     append([]string{"../../deploy/slurm/cluster.sh", args[1]}, strings.Fields("--model simplenet --image-size 32 --batch-size 8 --threads 1 --warmup 0 --pictures=false "+flags)...),
 		ExtraEnv: []string{"PATH=" + dir + ":" + os.Getenv("PATH"), "CLUSTER=" + dir, "SLURM_NTASKS=1", fmt.Sprint("SLURM_JOB_ID=", id)}})
 	if err != nil {
@@ -64,7 +65,7 @@ func TestSlurmJobIsSavedAndRequeued(t *testing.T) {
 		t.Fatalf("no task is running:\n%s", read("log"))
 	}
 	testutil.WaitUntil(t, "the script exits", func() bool { return cmdtest.HasExited(p) })
-	if p.Code != localcluster.ExitDrained || !strings.Contains(read("scontrol.log"), "requeue") {
+	if p.Code != exitcode.Drained || !strings.Contains(read("scontrol.log"), "requeue") {
 		t.Errorf("%s after scontrol %q, want exit status 85 after a requeue:\n%s", p.Cause, read("scontrol.log"), read("log"))
 	}
 }
@@ -72,7 +73,7 @@ func TestSlurmJobIsSavedAndRequeued(t *testing.T) {
 func TestSlurmJobFailsWithItsTraining(t *testing.T) {
 	p, _ := startBatchScript(t, "--epochs 20 --lr 1000 --weight-decay 1")
 	testutil.WaitUntil(t, "the script exits", func() bool { return cmdtest.HasExited(p) })
-	if log := strings.Join(localcluster.LastLines(p.Log, 50), "\n"); p.Code != localcluster.ExitFailed || !strings.Contains(log, "NaN or infinite") {
+	if log := strings.Join(process.LastLines(p.Log, 50), "\n"); p.Code != exitcode.Failed || !strings.Contains(log, "NaN or infinite") {
 		t.Errorf("%s, want exit status 1 and the reason:\n%s", p.Cause, log)
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/launch"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
 	"mp/ops"
@@ -62,7 +62,7 @@ func TestSubmitUploadsInitialCheckpoint(t *testing.T) {
 		}
 		code, stdout, stderr := cmdtest.Run("submit", "--coordinator", k.Addresses(), "--job", file, "--"+c.option, c.path, "--json")
 		var i server.JobInfo
-		if err := json.Unmarshal([]byte(stdout), &i); code != localcluster.ExitDone || err != nil {
+		if err := json.Unmarshal([]byte(stdout), &i); code != exitcode.Done || err != nil {
 			t.Fatalf("--%s %s: exited with %d, %s, %s", c.option, c.path, code, stdout, stderr)
 		}
 		if err := json.Unmarshal(i.Spec, &s); err != nil || s.Init+s.Resume != c.wantName {
@@ -134,7 +134,7 @@ func TestSubmitRejectsInvalidCheckpoint(t *testing.T) {
 	}
 	for _, args := range [][]string{{"--init", secret}, {"--resume", secret}, {"--init", secret + "-none"}, {"--resume", "s3://bucket/run"}} {
 		code, _, stderr := cmdtest.Run(append([]string{"submit", "--coordinator", address, "--model", "simplenet"}, args...)...)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, args[1]) || strings.Count(stderr, "\n") != 1 {
+		if code != exitcode.BadInput || !strings.Contains(stderr, args[1]) || strings.Count(stderr, "\n") != 1 {
 			t.Errorf("%v: exited with %d, %q; want 64 and a line that names the file", args, code, stderr)
 		}
 		for _, part := range []string{"root", "$6$", "abcd", "2609312867587944306", "0x"} { // as text, and as a header length
@@ -154,7 +154,7 @@ func TestSubmitToAnEarlierVersion(t *testing.T) {
 	c := &cmdtest.FakeCluster{}
 	file := filepath.Join("..", "..", "internal", "checkpoint", "testdata", "bare.pth")
 	code, _, stderr := cmdtest.Run("submit", "--coordinator", c.Serve(t), "--model", "simplenet", "--init", file)
-	if code != localcluster.ExitBadInput || !strings.Contains(stderr, "does not accept uploads") || c.ControlRequest.GetVerb() != mppb.SteerRequest_CANCEL {
+	if code != exitcode.BadInput || !strings.Contains(stderr, "does not accept uploads") || c.ControlRequest.GetVerb() != mppb.SteerRequest_CANCEL {
 		t.Errorf("exited with %d, %q, control request %v; want 64, and the job cancelled", code, stderr, c.ControlRequest)
 	}
 }
@@ -173,7 +173,7 @@ func TestSubmitFillsInDefaults(t *testing.T) {
 	if c.Submitted.MinWorkers != 2 || c.Submitted.Data != nil || !strings.Contains(stdout, `"id":"job-7","state":"queued"`) {
 		t.Errorf("submitted %v, printed %s", c.Submitted, stdout)
 	}
-	if code, _, stderr := cmdtest.Run("submit", "--coordinator", address, "--batch-size", "10"); code != localcluster.ExitDone || strings.Contains(string(c.Submitted.Spec), `"shards":4`) {
+	if code, _, stderr := cmdtest.Run("submit", "--coordinator", address, "--batch-size", "10"); code != exitcode.Done || strings.Contains(string(c.Submitted.Spec), `"shards":4`) {
 		t.Errorf("a batch size not divisible by 4: exited with %d, %q, %s", code, stderr, c.Submitted.Spec)
 	}
 }
@@ -187,7 +187,7 @@ func TestSubmitRejectsInvalidJob(t *testing.T) {
 		{"--min-workers", "-1", "min-workers"}, {"--wait", "soon", "wait"},
 	} {
 		code, _, stderr := cmdtest.Run("submit", "--coordinator", address, wrong.flag, wrong.value)
-		if code != localcluster.ExitBadInput || !strings.Contains(stderr, wrong.word) || strings.Count(stderr, "\n") != 1 {
+		if code != exitcode.BadInput || !strings.Contains(stderr, wrong.word) || strings.Count(stderr, "\n") != 1 {
 			t.Errorf("%s %s: exited with %d, %q; want 64 and a line about %s", wrong.flag, wrong.value, code, stderr, wrong.word)
 		}
 	}
@@ -201,14 +201,14 @@ func TestSubmitRetriesWithSameKey(t *testing.T) {
 	c := &cmdtest.FakeCluster{FailNextSubmit: true}
 	address := c.Serve(t)
 	for range 2 {
-		if code, _, stderr := cmdtest.Run("submit", "--coordinator", address); code != localcluster.ExitDone {
+		if code, _, stderr := cmdtest.Run("submit", "--coordinator", address); code != exitcode.Done {
 			t.Fatalf("exited with %d, %q", code, stderr)
 		}
 	}
 	if len(c.Keys) != 3 || c.Keys[0] == "" || c.Keys[1] != c.Keys[0] || c.Keys[2] == c.Keys[0] {
 		t.Errorf("got keys %q, want one twice and then another", c.Keys)
 	}
-	if code, _, stderr := cmdtest.Run("submit", "--key", "mine", "--coordinator", address); code != localcluster.ExitDone || c.Keys[3] != "mine" {
+	if code, _, stderr := cmdtest.Run("submit", "--key", "mine", "--coordinator", address); code != exitcode.Done || c.Keys[3] != "mine" {
 		t.Errorf("--key mine: exited with %d, %q, key %q", code, stderr, c.Keys[3])
 	}
 }

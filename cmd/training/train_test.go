@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/test/cmdtest"
 )
 
@@ -16,7 +16,7 @@ import (
 func TestTrainRejectsInvalidInput(t *testing.T) {
 	dir := t.TempDir()
 	images, runs, cut := filepath.Join(dir, "images"), filepath.Join(dir, "runs"), filepath.Join(dir, "cut.pth")
-	if code, _, _ := cmdtest.Run("data", "synth", images, "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"); code != localcluster.ExitDone {
+	if code, _, _ := cmdtest.Run("data", "synth", images, "--classes", "2", "--train-images", "8", "--val-images", "4", "-q"); code != exitcode.Done {
 		t.Fatalf("synth exited with %d", code)
 	}
 	if err := os.WriteFile(cut, []byte("PK\x03\x04 and no more"), 0o644); err != nil {
@@ -40,8 +40,8 @@ func TestTrainRejectsInvalidInput(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			code, _, stderr := cmdtest.Run(c.args...)
-			if code != localcluster.ExitBadInput || !strings.Contains(stderr, c.want) || strings.Count(stderr, "\n") != 1 {
-				t.Errorf("exited with %d and %q, want %d and one line with %q", code, stderr, localcluster.ExitBadInput, c.want)
+			if code != exitcode.BadInput || !strings.Contains(stderr, c.want) || strings.Count(stderr, "\n") != 1 {
+				t.Errorf("exited with %d and %q, want %d and one line with %q", code, stderr, exitcode.BadInput, c.want)
 			}
 			if left, err := os.ReadDir(runs); err == nil && len(left) > 0 {
 				t.Errorf("left %s behind", left[0].Name())
@@ -55,13 +55,13 @@ func TestTrainRejectsInvalidInput(t *testing.T) {
 func TestHeldOutCountScalesWithDataset(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "set")
-	cmdtest.RunData(t, localcluster.ExitDone, "synth", dir, "--classes", "4", "--train-images", "60", "--val-images", "4")
+	cmdtest.RunData(t, exitcode.Done, "synth", dir, "--classes", "4", "--train-images", "60", "--val-images", "4")
 	var planned struct{ Facts job.DryRunInfo }
 	cmdtest.RunJSON(t, &planned, "train", dir, "--adversarial", "pgd", "--cpu", "--dry-run")
 	if f := planned.Facts; f.HeldOut != 6 || f.TrainImages != 54 {
 		t.Errorf("%d images are held out and %d trained on, want 6 and 54", f.HeldOut, f.TrainImages)
 	}
-	if code, _, stderr := cmdtest.Run("train", dir, "--adversarial", "pgd", "--adv-watch-images", "500", "--cpu", "--dry-run"); code != localcluster.ExitBadInput || !strings.Contains(stderr, "choose at most 30") {
+	if code, _, stderr := cmdtest.Run("train", dir, "--adversarial", "pgd", "--adv-watch-images", "500", "--cpu", "--dry-run"); code != exitcode.BadInput || !strings.Contains(stderr, "choose at most 30") {
 		t.Errorf("500 of 60 images: code %d, %q", code, stderr)
 	}
 }

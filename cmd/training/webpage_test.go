@@ -18,8 +18,9 @@ import (
 	"github.com/chromedp/chromedp/kb"
 
 	"mp/cmd/cli"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/metrics"
+	"mp/internal/process"
 	"mp/test/browser"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -38,7 +39,7 @@ func TestPageOfARealRun(t *testing.T) {
 	// Label smoothing keeps the loss within the range of formatLikePage.
 	args = append(args, "--runs", runs, "--workers", "3", "--epochs", "2000", "--print-freq", "5", "--label-smoothing", "0.1",
 		"--http", "127.0.0.1:0", "--adversarial", "fgsm-rs", "--adv-watch-images", "16", "--name", "hurt")
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp train", Program: os.Args[0], Log: filepath.Join(dir, "train.log"), Args: args})
+	p, err := process.Start(process.Config{Name: "mp train", Program: os.Args[0], Log: filepath.Join(dir, "train.log"), Args: args})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -90,8 +91,8 @@ func TestPageOfARealRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	<-p.Done
-	if p.Code != localcluster.ExitDrained {
-		t.Fatalf("training exited with %d:\n%s", p.Code, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+	if p.Code != exitcode.Drained {
+		t.Fatalf("training exited with %d:\n%s", p.Code, strings.Join(process.LastLines(p.Log, 20), "\n"))
 	}
 	page.WaitFor("the page shows that mp has exited", "document.getElementById('link').textContent.includes('mp has exited')")
 	checkPageMatchesRun(t, page, run)
@@ -104,7 +105,7 @@ func TestPageOfARealRun(t *testing.T) {
 	// A coordinator serves the same directory at the same address. The open page reconnects, and a
 	// new page shows the same data.
 	t.Setenv("MP_TOKEN", "")
-	c, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: "mp coordinator", Program: os.Args[0], Log: filepath.Join(dir, "coordinator.log"), Args: []string{"coordinator",
+	c, err := process.Start(process.Config{Name: "mp coordinator", Program: os.Args[0], Log: filepath.Join(dir, "coordinator.log"), Args: []string{"coordinator",
 		"--listen", "127.0.0.1:0", "--data-dir", filepath.Join(dir, "coordinator"), "--runs", runs, "--http", strings.Trim(strings.TrimPrefix(address, "http://"), "/")}})
 	if err != nil {
 		t.Fatal(err)
@@ -133,13 +134,13 @@ func TestPageOfARealRun(t *testing.T) {
 }
 
 // waitForPageURL returns the URL of the web page that `mp train` prints.
-func waitForPageURL(t *testing.T, p *localcluster.Process) string {
+func waitForPageURL(t *testing.T, p *process.Process) string {
 	t.Helper()
 	address := ""
 	testutil.WaitUntil(t, "training prints the page's address", func() bool {
 		select {
 		case <-p.Done:
-			t.Fatalf("training exited: %s\n%s", p.Cause, strings.Join(localcluster.LastLines(p.Log, 20), "\n"))
+			t.Fatalf("training exited: %s\n%s", p.Cause, strings.Join(process.LastLines(p.Log, 20), "\n"))
 		default:
 		}
 		text, _ := os.ReadFile(p.Log)

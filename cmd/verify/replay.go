@@ -18,8 +18,8 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 	"mp/internal/metrics"
+	"mp/internal/process"
 )
 
 // This file reruns a span: a range of updates in a segment, the training that a run did with one
@@ -138,7 +138,7 @@ func (s *segment) command(ctx context.Context, args ...string) (c *exec.Cmd, std
 		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	c, stderr = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
-	c.Env, c.Stderr = append(localcluster.ChildEnv(os.Environ()), cli.InstructionLimits(s.startEvent.Arithmetic)...), stderr
+	c.Env, c.Stderr = append(process.ChildEnv(os.Environ()), cli.InstructionLimits(s.startEvent.Arithmetic)...), stderr
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // lets it stop its workers
 	return c, stderr, nil
 }

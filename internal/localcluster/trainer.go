@@ -20,8 +20,10 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/health"
 	"mp/internal/protocol/mppb"
@@ -79,7 +81,7 @@ type Trainer struct {
 }
 
 // Train runs the job to completion. If ctx is cancelled, it saves a checkpoint and returns
-// ErrDrained. If the coordinator's state is corrupt, it moves that aside and resumes from the last
+// exitcode.ErrDrained. If the coordinator's state is corrupt, it moves that aside and resumes from the last
 // checkpoint.
 func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	t.startTime, t.secret = time.Now(), trust.NewSecret()
@@ -206,18 +208,18 @@ func (t *Trainer) runJob(userCtx, ctx context.Context, srv *server.Server) (Resu
 
 // workerPool tracks the supervised worker processes.
 type workerPool struct {
-	workers []*Supervisor
+	workers []*process.Supervisor
 	cancel  context.CancelFunc
 	wait    sync.WaitGroup
 
 	mu      sync.Mutex
 	alive   int
-	dropped map[*Supervisor]bool // already subtracted from alive by tryDrop
-	err     error                // most significant error of the workers that are not restarted
+	dropped map[*process.Supervisor]bool // already subtracted from alive by tryDrop
+	err     error                        // most significant error of the workers that are not restarted
 }
 
 // tryDrop removes s from the live workers unless it is the last one, and reports whether it did.
-func (c *workerPool) tryDrop(s *Supervisor) bool {
+func (c *workerPool) tryDrop(s *process.Supervisor) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.alive < 2 {
@@ -239,7 +241,7 @@ func (t *Trainer) startWorkers(address string) (*workerPool, error) {
 		return nil, fmt.Errorf("create the workers' directory: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	c := &workerPool{cancel: cancel, alive: len(t.Devices), dropped: map[*Supervisor]bool{}}
+	c := &workerPool{cancel: cancel, alive: len(t.Devices), dropped: map[*process.Supervisor]bool{}}
 	for i, device := range t.Devices {
 		number := strconv.Itoa(i + 1)
 		args := []string{
@@ -255,10 +257,10 @@ func (t *Trainer) startWorkers(address string) (*workerPool, error) {
 		for _, f := range t.Packs { // Pass open files: the dataset may be repacked before a worker restarts.
 			args = append(args, "--open-pack", f.Name())
 		}
-		s := &Supervisor{
-			Config: ProcessConfig{
+		s := &process.Supervisor{
+			Config: process.Config{
 				Name: "worker " + number, Program: program, Args: args, Files: t.Packs,
-				Log: filepath.Join(folder, number+".log"), ExtraEnv: []string{EnvironmentPrefix + "TOKEN=" + t.secret},
+				Log: filepath.Join(folder, number+".log"), ExtraEnv: []string{process.EnvironmentPrefix + "TOKEN=" + t.secret},
 			},
 			OnFailure: t.warn,
 		}
@@ -282,10 +284,10 @@ func (t *Trainer) warn(text string, lines []string) {
 		Topic: "process", Text: text, Warning: true, Advice: strings.TrimPrefix(advice, "\n    ")}})
 }
 
-// recordExit takes the result of Supervisor.Run: it counts the worker as exited and keeps the most
+// recordExit takes the result of process.Supervisor.Run: it counts the worker as exited and keeps the most
 // significant error. last is the worker's last process, and lost means that it failed and is not
 // restarted.
-func (c *workerPool) recordExit(s *Supervisor, last *Process, lost bool, err error) {
+func (c *workerPool) recordExit(s *process.Supervisor, last *process.Process, lost bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.dropped[s] {
@@ -295,23 +297,14 @@ func (c *workerPool) recordExit(s *Supervisor, last *Process, lost bool, err err
 	switch {
 	case err == nil && lost && last.OutOfMemory:
 		c.err = fmt.Errorf("%s: repeatedly %s; lower --batch-size or --workers, increase --shards, or use --precision bf16",
-			s.Config.Name, last.exitReason())
+			s.Config.Name, last.ExitReason())
 	case err != nil:
 		c.err = err
-	case lost && last.Code == ExitBadInput:
-		c.err = fmt.Errorf("%w: %s", job.ErrConfig, LastLine(last.Log, s.Config.Name))
+	case lost && last.Code == exitcode.BadInput:
+		c.err = fmt.Errorf("%w: %s", job.ErrConfig, process.LastLine(last.Log, s.Config.Name))
 	case lost && c.err == nil:
-		c.err = fmt.Errorf("%s: %s", last.Cause, LastLine(last.Log, s.Config.Name))
+		c.err = fmt.Errorf("%s: %s", last.Cause, process.LastLine(last.Log, s.Config.Name))
 	}
-}
-
-// LastLine returns the last line of a child's output, without the command prefix.
-func LastLine(log, name string) string {
-	lines := LastLines(log, 1)
-	if len(lines) == 0 {
-		return name + " exited without output; see " + log
-	}
-	return strings.TrimPrefix(lines[0], "mp worker: ")
 }
 
 // allExited reports whether all workers have exited permanently, and the reason.
@@ -445,7 +438,7 @@ func (t *Trainer) pollJob(ctx context.Context) (*mppb.Job, error) {
 }
 
 // drain lets the workers finish their step and save a checkpoint. It always returns an error that
-// explains how to resume, which wraps ErrDrained unless saving failed.
+// explains how to resume, which wraps exitcode.ErrDrained unless saving failed.
 func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 	timeout := saveTimeout
 	t.filter.takeCheckpointWarning() // discard an old warning
@@ -474,7 +467,7 @@ func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 			transfer.ReportProgress(ctx)
 		}
 		if j.State == mppb.Job_PAUSED || !client.IsActive(j.State) {
-			return fmt.Errorf("%w: mp train --resume %s", ErrDrained, shell.QuotePath(t.runDir.currentPath()))
+			return fmt.Errorf("%w: mp train --resume %s", exitcode.ErrDrained, shell.QuotePath(t.runDir.currentPath()))
 		}
 		if gone, _ := processes.allExited(); gone {
 			err = errors.New("all workers have exited")
@@ -586,7 +579,7 @@ func (t *Trainer) openCoordinatorLog() (*slog.Logger, func(), error) {
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return nil, nil, fmt.Errorf("create the cluster directory: %w", err)
 	}
-	f, err := openLog(filepath.Join(folder, "coordinator.log"))
+	f, err := process.OpenLog(filepath.Join(folder, "coordinator.log"))
 	if err != nil {
 		return nil, nil, fmt.Errorf("open the coordinator's log: %w", err)
 	}

@@ -44,7 +44,7 @@ func packageRules() []rule {
 			"a backup is received through the protocol and restored into directories, without libtorch"},
 		{"internal/admin/prune", []string{"internal/checkpoint", "internal/job", "internal/localcluster", "internal/protocol/...", "worker/packs"}, []string{"google.golang.org/grpc/..."},
 			"it selects and deletes jobs, runs and datasets, and prints nothing"},
-		{"worker/service", []string{"coordinator/server", "internal/job", "internal/localcluster", "internal/metrics/...", "internal/protocol/...", "worker"}, []string{"golang.org/x/sync/..."},
+		{"worker/service", []string{"coordinator/server", "internal/job", "internal/metrics/...", "internal/protocol/...", "worker"}, []string{"golang.org/x/sync/..."},
 			"it runs and supervises the process around a worker, from a configuration that cmd has built"},
 		{"internal/eval/export", []string{"internal/checkpoint", "data/input", "internal/eval", "internal/job", "model/...", "ops"}, nil,
 			"it writes files; Python and the model hub are passed in by the command"},
@@ -190,6 +190,8 @@ func packageRules() []rule {
 		{"coordinator/membership/sim", []string{"coordinator/membership", "internal/splitmix"}, nil,
 			"the simulation has its own clock, network and workers, so a seed gives the same events on any machine"},
 		{badInputPackage, nil, nil, "every package marks its errors with it, so it imports none of them"},
+		{"internal/exitcode", nil, nil, "commands and supervisors share it, so it imports neither"},
+		{"internal/process", nil, nil, "it supervises any program, so it knows nothing of jobs and clusters"},
 		{"internal/shell", nil, nil, "it only quotes shell arguments"},
 		{globPackage, nil, nil, "every package may list files with it, so it imports none of them"},
 		{"internal/fonts", nil, []string{"github.com/go-text/typesetting/...", "golang.org/x/image/...", "golang.org/x/text/unicode/norm"},
@@ -303,7 +305,7 @@ const whyGlob = "it treats brackets and asterisks in a user's path as a pattern 
 // existing entries or handle a failed directory fsync themselves.
 func renameAllowlist() []string {
 	return []string{"internal/atomicfile/atomicfile.go", "internal/checkpoint/rundir.go", "internal/checkpoint/write.go", "coordinator/files/store.go", "coordinator/recover.go",
-		"data/archive/unpack.go", "data/synth/synth.go", "internal/localcluster/rundir_tracker.go", "internal/localcluster/process.go", "internal/localcluster/trainer.go"}
+		"data/archive/unpack.go", "data/synth/synth.go", "internal/localcluster/rundir_tracker.go", "internal/process/process.go", "internal/localcluster/trainer.go"}
 }
 
 const whyRename = "a rename without fsync can be lost in a crash: use internal/atomicfile"

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"mp/cmd/cli"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 	"mp/test/testutil"
 )
 
@@ -21,9 +21,9 @@ import (
 // tree, and a cli.Env holds its output streams and environment.
 
 // StartProcess runs an mp command in a child process until the test ends.
-func StartProcess(t *testing.T, args ...string) *localcluster.Process {
+func StartProcess(t *testing.T, args ...string) *process.Process {
 	t.Helper()
-	p, err := localcluster.StartProcess(localcluster.ProcessConfig{Name: args[0], Program: os.Args[0], Args: args, Log: filepath.Join(t.TempDir(), "log")})
+	p, err := process.Start(process.Config{Name: args[0], Program: os.Args[0], Args: args, Log: filepath.Join(t.TempDir(), "log")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -32,12 +32,12 @@ func StartProcess(t *testing.T, args ...string) *localcluster.Process {
 }
 
 // StartCoordinator runs `mp coordinator` in a child process until the test ends.
-func StartCoordinator(t *testing.T, flags ...string) (p *localcluster.Process, address string) {
+func StartCoordinator(t *testing.T, flags ...string) (p *process.Process, address string) {
 	t.Helper()
 	p = StartProcess(t, append([]string{"coordinator", "--listen", "127.0.0.1:0", "--data-dir", t.TempDir(), "--http", "none", "--json"}, flags...)...)
 	var started struct{ Address string }
 	testutil.WaitUntil(t, "the coordinator listens", func() bool {
-		for _, line := range localcluster.LastLines(p.Log, 20) {
+		for _, line := range process.LastLines(p.Log, 20) {
 			if json.Unmarshal([]byte(line), &started) == nil && started.Address != "" {
 				return true
 			}
@@ -48,7 +48,7 @@ func StartCoordinator(t *testing.T, flags ...string) (p *localcluster.Process, a
 }
 
 // HasExited reports whether p has exited.
-func HasExited(p *localcluster.Process) bool {
+func HasExited(p *process.Process) bool {
 	select {
 	case <-p.Done:
 		return true

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"mp/internal/eval"
+	"mp/internal/exitcode"
 	"mp/internal/localcluster"
 	"mp/internal/report"
 )
@@ -35,7 +36,7 @@ func Train(t *testing.T, args ...string) localcluster.Result {
 	t.Helper()
 	code, stdout, stderr := Run(args...)
 	var r localcluster.Result
-	if err := json.Unmarshal([]byte(stdout), &r); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &r); code != exitcode.Done || err != nil {
 		t.Fatalf("%v exited with %d, %q:\n%s", args, code, stdout, stderr)
 	}
 	return r
@@ -59,7 +60,7 @@ func Verify(t *testing.T, args ...string) (code int, v report.VerifyResult, prob
 func RunJSON(t *testing.T, result any, args ...string) {
 	t.Helper()
 	code, stdout, stderr := Run(append(args, "--json", "-q")...)
-	if err := json.Unmarshal([]byte(stdout), result); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), result); code != exitcode.Done || err != nil {
 		t.Fatalf("mp %s exited with %d, %v, %q:\n%s", strings.Join(args, " "), code, err, stdout, stderr)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/testutil"
 )
 
@@ -34,7 +34,7 @@ func TestWorkerOnAllGPUs(t *testing.T) {
 			"--shards", "2", "--precision", "fp32", "--pictures=false"},
 		{"worker", "--all-gpus", "--data", data, "--name", "pod", "--scratch", dir},
 	} {
-		if code, _, stderr := runChild(t, "mp", settings, args...); code != localcluster.ExitDone {
+		if code, _, stderr := runChild(t, "mp", settings, args...); code != exitcode.Done {
 			t.Fatalf("mp %v exited with %d:\n%s", args, code, stderr)
 		}
 	}
@@ -48,7 +48,7 @@ func TestWorkerOnAllGPUs(t *testing.T) {
 	checkOneGPUPerWorker(t, log)
 
 	for _, flag := range []string{"--cpu", "--gpu=0", "--monitor=localhost:http"} {
-		if code, _, stderr := runChild(t, "mp", settings, "worker", "--all-gpus", "--data", data, flag); code != localcluster.ExitBadInput {
+		if code, _, stderr := runChild(t, "mp", settings, "worker", "--all-gpus", "--data", data, flag); code != exitcode.BadInput {
 			t.Errorf("mp worker --all-gpus %s exited with %d:\n%s", flag, code, stderr)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 )
 
 // Attacks and explanations on a GPU match the CPU's. The test uses float64, where rounding flips no
@@ -28,7 +28,7 @@ func TestAttackAndExplainMatchCPU(t *testing.T) {
 		for _, device := range []string{"cpu", "0"} {
 			to := filepath.Join(t.TempDir(), "results.safetensors")
 			args := append(slices.Clone(c.args), "--checkpoint", net, "--device", device, "--precision", "fp64", c.file, to, "--json")
-			if code, _, stderr := runChild(t, "mp", nil, args...); code != localcluster.ExitDone {
+			if code, _, stderr := runChild(t, "mp", nil, args...); code != exitcode.Done {
 				t.Fatalf("mp %v exited with %d:\n%s", args, code, stderr)
 			}
 			s, err := checkpoint.Read(to)

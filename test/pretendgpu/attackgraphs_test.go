@@ -14,7 +14,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/eval/adversarial"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/testcluster"
 )
 
@@ -42,7 +42,7 @@ func runAttack(t *testing.T, data, net string, settings []string, options string
 	}
 	code, stdout, stderr := runChild(t, "mp", append(slices.Clone(settings), "PRETEND_LOG="+log), append(args, strings.Fields(options)...)...)
 	var result adversarial.Result
-	if err := json.Unmarshal([]byte(stdout), &result); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &result); code != exitcode.Done || err != nil {
 		t.Fatalf("with %v mp attack %s exited with %d:\n%s", settings, options, code, stderr)
 	}
 	for _, row := range result.Rows {
@@ -156,7 +156,7 @@ func TestAttackGraphsYieldMemory(t *testing.T) {
 		settings = append(settings, "PRETEND_IDLE=1", fmt.Sprint("PRETEND_MEMORY=", float64(mib)/1024))
 		code, _, stderr := runChild(t, "mp", settings, "attack", data, "--checkpoint", net, "--split", "train", "--val-size", "128", "-b", "16",
 			"--attack", "pgd,mifgsm,deepfool", "--steps", "2", "--every-step=false")
-		return code == localcluster.ExitDone, stderr
+		return code == exitcode.Done, stderr
 	}
 	// An overstated free memory stands for that which another process takes later.
 	settings := []string{"PRETEND_GPUS=1", "PRETEND_FREE=100e9"}

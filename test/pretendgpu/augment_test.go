@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"mp/cmd"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 )
 
 // Steps with host-side augmentation, --extra-data and --noise are captured, and give the same
@@ -18,7 +18,7 @@ func TestExtraDataAndNoiseAreCaptured(t *testing.T) {
 	t.Parallel()
 	data, extra := generateDataset(t), filepath.Join(t.TempDir(), "extra")
 	synth := []string{"data", "synth", extra, "--classes", "4", "--train-images", "12", "--val-images", "4", "-q"}
-	if code := cmd.Main(synth, io.Discard, os.Stderr); code != localcluster.ExitDone {
+	if code := cmd.Main(synth, io.Discard, os.Stderr); code != exitcode.Done {
 		t.Fatalf("mp data synth exited with %d", code)
 	}
 	args := slices.Concat(withDropoutNet(t), []string{"--extra-data", extra},

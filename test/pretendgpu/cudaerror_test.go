@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 )
 
 // An unknown CUDA error is a device failure, not bad input. Exit code 64 would stop all workers of
@@ -17,7 +17,7 @@ func TestUnknownCUDAErrorIsDeviceFailure(t *testing.T) {
 		{"bench", "step", "--profile", "--device", "0", "--model", "simplenet", "--mode", "fp32", "--batch-size", "1", "--image-size", "32"},
 	} {
 		code, _, stderr := runChild(t, "mp", []string{"PRETEND_SICK=1"}, args...)
-		if code != localcluster.ExitFailed || !strings.Contains(stderr, "CUDA error: a pretend CUDA error: the device fails: start again") {
+		if code != exitcode.Failed || !strings.Contains(stderr, "CUDA error: a pretend CUDA error: the device fails: start again") {
 			t.Errorf("mp %v exited with %d:\n%s", args, code, stderr)
 		}
 	}

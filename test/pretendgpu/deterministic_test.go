@@ -15,7 +15,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/model"
 	"mp/ops"
 )
@@ -249,7 +249,7 @@ func TestCommandsRunInStrictDeterministicMode(t *testing.T) {
 	}
 	net := train(t, data, []string{idle}, "--gpus", "0").Checkpoint
 	args := []string{"attack", data, "--checkpoint", net, "--attack", "difgsm", "--steps", "1", "--every-step", "--images", "1", "--device", "0"}
-	if code, _, stderr := runChild(t, "mp", []string{idle}, args...); code != localcluster.ExitDone {
+	if code, _, stderr := runChild(t, "mp", []string{idle}, args...); code != exitcode.Done {
 		t.Errorf("mp %v exited with %d:\n%s", args, code, stderr)
 	}
 }

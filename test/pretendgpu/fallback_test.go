@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/exitcode"
 	"mp/internal/glob"
-	"mp/internal/localcluster"
 )
 
 const (
@@ -61,7 +61,7 @@ func TestFastPathsYieldMemory(t *testing.T) {
 			if strings.Contains(stderr, otherAlgorithm) {
 				t.Errorf("%s, %d MiB: no convolution has a workspace, but there is a warning of one:\n%s", peak, mib, stderr)
 			}
-			return code == localcluster.ExitDone, stderr
+			return code == exitcode.Done, stderr
 		}
 		const smallest, step = 64, 2 // MiB; the allocator's smallest segment has 2
 		least := smallest + step*sort.Search(32, func(i int) bool {
@@ -140,9 +140,9 @@ func TestConvolutionWithoutItsWorkspace(t *testing.T) {
 		code     int
 		prints   string
 	}{
-		{nil, []string{"verify", got.Directory, "--gpus", "0"}, localcluster.ExitFailed, "probable cause: the run lacked GPU memory"},
-		{tight, []string{"verify", got.Directory, "--gpus", "0"}, localcluster.ExitDone, "not checked: whether other GPUs give the same weights"},
-		{tight, []string{"verify", want.Directory, "--gpus", "0"}, localcluster.ExitBadInput, "the replay lacked GPU memory"},
+		{nil, []string{"verify", got.Directory, "--gpus", "0"}, exitcode.Failed, "probable cause: the run lacked GPU memory"},
+		{tight, []string{"verify", got.Directory, "--gpus", "0"}, exitcode.Done, "not checked: whether other GPUs give the same weights"},
+		{tight, []string{"verify", want.Directory, "--gpus", "0"}, exitcode.BadInput, "the replay lacked GPU memory"},
 	} {
 		if code, stdout, stderr := runChild(t, "mp", c.settings, c.args...); code != c.code || !strings.Contains(stdout+stderr, c.prints) {
 			t.Errorf("with %v mp %v exited with %d, want %d and %q:\n%s%s", c.settings, c.args, code, c.code, c.prints, stdout, stderr)
@@ -213,7 +213,7 @@ func TestWorkerRestartsWithoutNCCL(t *testing.T) {
 		if err != nil || len(dirs) != 1 {
 			t.Fatalf("found the runs %v, %v", dirs, err)
 		}
-		if code, stdout, stderr := runChild(t, "mp", nil, "verify", dirs[0], "--all", "--gpus", "0"); code != localcluster.ExitDone {
+		if code, stdout, stderr := runChild(t, "mp", nil, "verify", dirs[0], "--all", "--gpus", "0"); code != exitcode.Done {
 			t.Errorf("%s: one GPU does not reproduce the weights:\n%s%s", fault, stdout, stderr)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
 )
@@ -19,7 +20,7 @@ func TestT4TrainsInFP16(t *testing.T) {
 		"--adversarial", "fgsm-rs", "--adv-start", "0", "--adv-warmup", "0", "--adv-watch-images", "4",
 		"--pictures=false", "--http", "none", "--json", "--runs", t.TempDir())
 	var r localcluster.Result
-	if err := json.Unmarshal([]byte(stdout), &r); code != localcluster.ExitDone || err != nil || strings.Contains(stderr, "CUDA graph") {
+	if err := json.Unmarshal([]byte(stdout), &r); code != exitcode.Done || err != nil || strings.Contains(stderr, "CUDA graph") {
 		t.Fatalf("mp train exited with %d:\n%s", code, stderr)
 	}
 	state, err := checkpoint.Read(r.Checkpoint)

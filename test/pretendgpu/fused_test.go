@@ -13,6 +13,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/checkpoint"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
 	"mp/model"
@@ -267,11 +268,11 @@ func TestGPULayersBelongToTheJob(t *testing.T) {
 		t.Fatal(err)
 	}
 	code, stdout, stderr := runChild(t, "mp", nil, "train", "--job", path, "--runs", t.TempDir(), "--http", "none", "--json")
-	if code != localcluster.ExitDone || !strings.Contains(stdout, library.SHA256) {
+	if code != exitcode.Done || !strings.Contains(stdout, library.SHA256) {
 		t.Errorf("the job of an earlier version exited with %d, want the weights %s: %s\n%s", code, library.SHA256, stdout, stderr)
 	}
 	code, _, stderr = runChild(t, "mp", nil, "train", "--resume", library.Directory, "--epochs", "2", "--http", "none")
-	if _, text := jobFile(library); code != localcluster.ExitDone || strings.Contains(text, "gpu-layers") {
+	if _, text := jobFile(library); code != exitcode.Done || strings.Contains(text, "gpu-layers") {
 		t.Errorf("resuming a run of an earlier version exited with %d, and its job is\n%s\n%s", code, text, stderr)
 	}
 }
@@ -284,7 +285,7 @@ func checkAttackLayers(t *testing.T, data, net string) {
 		log := filepath.Join(t.TempDir(), "log")
 		code, _, stderr := runChild(t, "mp", []string{"PRETEND_LOG=" + log}, append(attack, args...)...)
 		events, err := ReadLog(log)
-		if code != localcluster.ExitDone || err != nil {
+		if code != exitcode.Done || err != nil {
 			t.Fatalf("mp attack %v exited with %d, %v:\n%s", args, code, err, stderr)
 		}
 		for _, e := range events {
@@ -298,7 +299,7 @@ func checkAttackLayers(t *testing.T, data, net string) {
 	if fused, library := countFusedKernels(), countFusedKernels("--gpu-layers", "library"); fused <= library {
 		t.Errorf("mp attack launches %d fused kernels by default, and %d with --gpu-layers library", fused, library)
 	}
-	if code, _, stderr := runChild(t, "mp", nil, append(attack, "--gpu-layers", "tuned")...); code != localcluster.ExitBadInput {
+	if code, _, stderr := runChild(t, "mp", nil, append(attack, "--gpu-layers", "tuned")...); code != exitcode.BadInput {
 		t.Errorf("mp attack --gpu-layers tuned exited with %d:\n%s", code, stderr)
 	}
 }

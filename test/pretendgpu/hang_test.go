@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/testutil"
 )
 
@@ -85,7 +85,7 @@ func TestHungKernelCheckOnClusterWorker(t *testing.T) {
 	}()
 	run := func(args ...string) string {
 		code, stdout, stderr := runChild(t, "mp", settings, args...)
-		if code != localcluster.ExitDone {
+		if code != exitcode.Done {
 			t.Fatalf("mp %v exited with %d:\n%s", args, code, stderr)
 		}
 		return stdout + stderr
@@ -104,7 +104,7 @@ func TestHungCaptureEndsAttack(t *testing.T) {
 	startHangDrill(t)
 	data, net := trainSmallNet(t)
 	code, _, stderr := runChild(t, "mp", []string{hungCapture}, "attack", data, "--checkpoint", net, "--split", "train", "--attack", "pgd", "--batch-size", "4")
-	if code != localcluster.ExitFailed || !strings.Contains(stderr, captureIsLate) || !strings.Contains(stderr, "--cuda-graphs=false") {
+	if code != exitcode.Failed || !strings.Contains(stderr, captureIsLate) || !strings.Contains(stderr, "--cuda-graphs=false") {
 		t.Errorf("mp attack exited with %d:\n%s", code, stderr)
 	}
 }

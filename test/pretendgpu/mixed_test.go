@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/test/testutil"
 )
 
@@ -35,7 +35,7 @@ func TestMixedGPUTypes(t *testing.T) {
 	mp := func(args ...string) string {
 		t.Helper()
 		code, stdout, stderr := runChild(t, "mp", []string{"MP_COORDINATOR=" + address}, args...)
-		if code != localcluster.ExitDone {
+		if code != exitcode.Done {
 			t.Fatalf("mp %v exited with %d:\n%s%s", args, code, stdout, stderr)
 		}
 		return stdout
@@ -60,7 +60,7 @@ func TestMixedGPUTypes(t *testing.T) {
 	mp("jobs", "show", "2", "--ledger")
 	mp("jobs", "fetch", "2", "--out", filepath.Join(dir, "run"))
 	code, stdout, stderr := runChild(t, "mp", nil, "verify", filepath.Join(dir, "run"))
-	if code == localcluster.ExitDone || !strings.Contains(stdout+stderr, "--mixed-devices") {
+	if code == exitcode.Done || !strings.Contains(stdout+stderr, "--mixed-devices") {
 		t.Errorf("mp verify exited with %d:\n%s%s", code, stdout, stderr)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"mp/cmd"
 	"mp/cmd/cli"
 	"mp/cmd/doctor/devicecheck"
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
 	"mp/ops"
@@ -94,7 +95,7 @@ func generateImages(t *testing.T, images int) string {
 		{"data", "synth", dir, "--classes", "4", "--train-images", fmt.Sprint(images), "--val-images", "8", "-q"},
 		{"data", "pack", dir, "-q"},
 	} {
-		if code := cmd.Main(args, io.Discard, os.Stderr); code != localcluster.ExitDone {
+		if code := cmd.Main(args, io.Discard, os.Stderr); code != exitcode.Done {
 			t.Fatalf("mp %v exited with %d", args, code)
 		}
 	}
@@ -117,7 +118,7 @@ func trainWithStderr(t *testing.T, data string, settings []string, args ...strin
 	code, stdout, stderr := runChild(t, "mp", settings, append([]string{"train", data, "--epochs", "1", "--image-size", "32", "--batch-size", "8",
 		"--precision", "fp32", "--shards", "4", "--pictures=false", "--http", "none", "--json", "--runs", t.TempDir()}, args...)...)
 	var r localcluster.Result
-	if err := json.Unmarshal([]byte(stdout), &r); code != localcluster.ExitDone || err != nil {
+	if err := json.Unmarshal([]byte(stdout), &r); code != exitcode.Done || err != nil {
 		t.Fatalf("with %v mp train %v exited with %d, %q:\n%s", settings, args, code, stdout, stderr)
 	}
 	return r, stderr
@@ -161,11 +162,11 @@ func TestWeightsDoNotDependOnGPUs(t *testing.T) {
 	checkOneGPUPerWorker(t, shared)
 
 	evaluate := []string{"evaluate", data, "--checkpoint", one.Checkpoint, "--json"}
-	if code, stdout, stderr := runChild(t, "mp", nil, evaluate...); code != localcluster.ExitDone || !strings.Contains(stdout, "top1") {
+	if code, stdout, stderr := runChild(t, "mp", nil, evaluate...); code != exitcode.Done || !strings.Contains(stdout, "top1") {
 		t.Errorf("mp evaluate exited with %d, %q:\n%s", code, stdout, stderr)
 	}
 	code, _, stderr := runChild(t, "mp", []string{"PRETEND_MEMORY=0.01"}, evaluate...)
-	if code != localcluster.ExitFailed || !strings.Contains(stderr, "out of memory; lower --batch-size") {
+	if code != exitcode.Failed || !strings.Contains(stderr, "out of memory; lower --batch-size") {
 		t.Errorf("with little memory mp evaluate exited with %d:\n%s", code, stderr)
 	}
 }
@@ -294,16 +295,16 @@ func TestUnusableGPUsAreRejected(t *testing.T) {
 		message  string
 	}{
 		{"an old driver", []string{"PRETEND_DRIVER=12080"}, []string{"train", data},
-			localcluster.ExitBadInput, "install NVIDIA's driver 580 or newer"},
+			exitcode.BadInput, "install NVIDIA's driver 580 or newer"},
 		{"a GPU beyond the last", []string{"PRETEND_GPUS=2"}, []string{"train", data, "--gpus", "2"},
-			localcluster.ExitBadInput, "this machine has 2 GPUs"},
+			exitcode.BadInput, "this machine has 2 GPUs"},
 		{"one that is hidden", []string{"PRETEND_GPUS=2", "CUDA_VISIBLE_DEVICES=1"}, []string{"train", data, "--gpus", "1"},
-			localcluster.ExitBadInput, "this machine has 1 GPU"},
+			exitcode.BadInput, "this machine has 1 GPU"},
 		{"NCCL on the CPU", nil, []string{"train", data, "--device", "cpu", "--allreduce", "nccl"},
-			localcluster.ExitBadInput, "--allreduce nccl needs GPUs"},
-		{"an unknown transport", []string{"MP_ALLREDUCE=gloo"}, []string{"worker"}, localcluster.ExitBadInput, "choose auto, ring or nccl"},
+			exitcode.BadInput, "--allreduce nccl needs GPUs"},
+		{"an unknown transport", []string{"MP_ALLREDUCE=gloo"}, []string{"worker"}, exitcode.BadInput, "choose auto, ring or nccl"},
 		{"all hidden", []string{"CUDA_VISIBLE_DEVICES="}, []string{"train", data, "--gpus", "all"},
-			localcluster.ExitBadInput, "CUDA_VISIBLE_DEVICES hides all"},
+			exitcode.BadInput, "CUDA_VISIBLE_DEVICES hides all"},
 	} {
 		code, _, stderr := runChild(t, "mp", c.settings, c.args...)
 		if code != c.code || !strings.Contains(stderr, c.message) {

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"mp/cmd/cli"
+	"mp/internal/exitcode"
 	"mp/internal/glob"
-	"mp/internal/localcluster"
 	"mp/ops"
 )
 
@@ -111,7 +111,7 @@ func TestNCCLDetectsNonFiniteValues(t *testing.T) {
 			t.Fatal(err)
 		}
 		usedNCCL := slices.ContainsFunc(events, func(e Event) bool { return e.Kind == "collective" })
-		if code != localcluster.ExitFailed || !found || usedNCCL != (mode == "nccl") {
+		if code != exitcode.Failed || !found || usedNCCL != (mode == "nccl") {
 			t.Fatalf("with %s mp train exited with %d:\n%s", mode, code, stderr)
 		}
 		failures = append(failures, failure)

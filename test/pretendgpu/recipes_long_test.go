@@ -15,6 +15,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
 	"mp/internal/report"
@@ -89,7 +90,7 @@ func TestEveryPublishedRecipeRunsAndVerifies(t *testing.T) {
 			t.Run(name+"/"+on.name, func(t *testing.T) {
 				var result localcluster.Result
 				code, stdout, stderr := runChild(t, "mp", []string{on.setting}, slices.Concat(shortRecipeArgs(t, r), on.train)...)
-				if err := json.Unmarshal([]byte(stdout), &result); code != localcluster.ExitDone || err != nil {
+				if err := json.Unmarshal([]byte(stdout), &result); code != exitcode.Done || err != nil {
 					t.Fatalf("mp train exited with %d:\n%s", code, stderr)
 				}
 				t.Log(stderr)
@@ -104,7 +105,7 @@ func TestEveryPublishedRecipeRunsAndVerifies(t *testing.T) {
 				code, stdout, stderr = runChild(t, "mp", []string{on.setting}, verify...)
 				err := json.Unmarshal([]byte(stdout), &v)
 				verifiedAll := v.Passed && v.Updates >= 6 && v.Updates == v.Recorded
-				if code != localcluster.ExitDone || err != nil || !verifiedAll {
+				if code != exitcode.Done || err != nil || !verifiedAll {
 					t.Errorf("mp verify exited with %d and %s:\n%s", code, stdout, stderr)
 				}
 			})

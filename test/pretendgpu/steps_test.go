@@ -15,8 +15,8 @@ import (
 
 	"mp/cmd"
 	"mp/internal/arch"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/localcluster"
 )
 
 // stepsTableEnv is the variable that enables the table of `make gpu-steps` and the other slow
@@ -110,7 +110,7 @@ func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 		{"data", "synth", data, "--classes", "4", "--train-images", "2048", "--val-images", "8", "-q"},
 		{"data", "pack", data, "-q"},
 	} {
-		if code := cmd.Main(args, io.Discard, os.Stderr); code != localcluster.ExitDone {
+		if code := cmd.Main(args, io.Discard, os.Stderr); code != exitcode.Done {
 			t.Fatalf("mp %v exited with %d", args, code)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/glob"
-	"mp/internal/localcluster"
+	"mp/internal/process"
 )
 
 // cluster is a coordinator and its workers, as child processes.
@@ -20,13 +20,13 @@ type cluster struct {
 	*shell
 	dir           string
 	address, nats string // of the coordinator; reserved, so that they stay the same after a restart
-	coordinator   *localcluster.Process
+	coordinator   *process.Process
 	workers       [maxWorkers]*worker // by slot; nil: none
 	started       int                 // workers started so far
 }
 
 type worker struct {
-	*localcluster.Process
+	*process.Process
 	cache string
 }
 
@@ -50,15 +50,15 @@ func (c *cluster) listJobs() (map[string]server.JobInfo, error) {
 	return jobs, err
 }
 
-func (c *cluster) startProcess(name string, env []string, args ...string) (*localcluster.Process, error) {
+func (c *cluster) startProcess(name string, env []string, args ...string) (*process.Process, error) {
 	c.logf("mp %s &  # %s", strings.Join(args, " "), name)
-	return localcluster.StartProcess(localcluster.ProcessConfig{
+	return process.Start(process.Config{
 		Name: name, Program: testBinary(), Args: args, Env: env, Log: c.path(name + ".log"),
 	})
 }
 
 // stopProcess signals a process and waits until it has exited.
-func (c *cluster) stopProcess(p *localcluster.Process, kill bool) error {
+func (c *cluster) stopProcess(p *process.Process, kill bool) error {
 	signal, name := syscall.SIGTERM, "TERM"
 	if kill {
 		signal, name = syscall.SIGKILL, "KILL"
@@ -80,7 +80,7 @@ func (c *cluster) startCoordinator() (err error) {
 		return err
 	}
 	return c.poll("the coordinator to listen", func() (bool, error) {
-		lines := localcluster.LastLines(c.coordinator.Log, 100)
+		lines := process.LastLines(c.coordinator.Log, 100)
 		return slices.ContainsFunc(lines, func(line string) bool { return strings.Contains(line, "listening on") }), nil
 	})
 }
@@ -161,7 +161,7 @@ func (c *cluster) invertByte(path string, offset float64) error {
 	return err
 }
 
-func (c *cluster) processes() (all []*localcluster.Process) {
+func (c *cluster) processes() (all []*process.Process) {
 	if c.coordinator != nil {
 		all = append(all, c.coordinator)
 	}
@@ -214,7 +214,7 @@ func (c *cluster) close() {
 func (c *cluster) logTails() string {
 	var text strings.Builder
 	for _, p := range c.processes() {
-		fmt.Fprintf(&text, "%s.log:\n    %s\n", p.Name, strings.Join(localcluster.LastLines(p.Log, 15), "\n    "))
+		fmt.Fprintf(&text, "%s.log:\n    %s\n", p.Name, strings.Join(process.LastLines(p.Log, 15), "\n    "))
 	}
 	return text.String()
 }

@@ -7,7 +7,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 )
 
 // submit submits a job. If its key is already in use, the command must return the existing job or
@@ -77,7 +77,7 @@ func (x *execution) submitArgs(op operation) (args []string, opts options, err e
 // checkResubmission checks the result of a submission with the key of an earlier job.
 func checkResubmission(result commandResult, op operation, opts options, earlier modelJob) error {
 	if opts != earlier.options {
-		if err := result.expectCode(localcluster.ExitBadInput); err != nil {
+		if err := result.expectCode(exitcode.BadInput); err != nil {
 			return fmt.Errorf("%s has this key and other options: %w", earlier.id, err)
 		}
 		return nil

@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"mp/coordinator/server"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/report"
 )
 
@@ -57,7 +57,7 @@ func (x *execution) verify(j modelJob) error {
 	}
 	result := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
 	if saved.Step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
-		return result.expectCode(localcluster.ExitBadInput)
+		return result.expectCode(exitcode.BadInput)
 	}
 	var verdict report.VerifyResult
 	if err := result.decode(&verdict); err != nil {

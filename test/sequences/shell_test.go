@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"mp/cmd"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 )
 
 // shell runs mp commands and keeps a transcript of them.
@@ -58,7 +58,7 @@ func (s *shell) runOnDevice(args ...string) commandResult {
 }
 
 func (s *shell) record(o commandResult) commandResult {
-	if o.code == localcluster.ExitDone {
+	if o.code == exitcode.Done {
 		s.logf("mp %s", strings.Join(o.args, " "))
 	} else {
 		s.logf("mp %s  # exit code %d", strings.Join(o.args, " "), o.code)
@@ -80,9 +80,9 @@ func (o commandResult) expectCode(code int) error {
 	return fmt.Errorf("mp %s: got exit code %d, want %d\n%s", strings.Join(o.args, " "), o.code, code, strings.TrimSpace(o.stdout+o.stderr))
 }
 
-func (o commandResult) expectSuccess() error { return o.expectCode(localcluster.ExitDone) }
+func (o commandResult) expectSuccess() error { return o.expectCode(exitcode.Done) }
 
-func (o commandResult) isRejected() bool { return o.code == localcluster.ExitBadInput }
+func (o commandResult) isRejected() bool { return o.code == exitcode.BadInput }
 
 // decode reads the JSON of a successful command.
 func (o commandResult) decode(result any) error {

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"mp/internal/checkpoint"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 )
 
 // userRun is a run directory outside the cluster: a fetched job or a local run.
@@ -34,7 +34,7 @@ func (x *execution) fetch(j modelJob, name string) error {
 
 	otherRun := exists && existing.job != j.submission.job
 	if otherRun || local > after {
-		return result.expectCode(localcluster.ExitBadInput)
+		return result.expectCode(exitcode.BadInput)
 	}
 	// A local resume forks the run, and so does a restore that reverts the job.
 	mayHaveDiverged := existing.resumed || exists && j.restored

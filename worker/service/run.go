@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/health"
@@ -28,7 +28,7 @@ type Config struct {
 }
 
 // Run runs a worker until the cluster stops it. When ctx is done, the worker drains and Run returns
-// localcluster.ErrDrained.
+// exitcode.ErrDrained.
 func Run(ctx context.Context, config Config) error {
 	c := config.Worker
 	c.Host, c.Machine = client.HostName(), machineID()
@@ -54,7 +54,7 @@ func Run(ctx context.Context, config Config) error {
 	defer context.AfterFunc(ctx, node.Drain)()
 	_, err = node.Run(context.WithoutCancel(ctx))
 	if errors.Is(err, worker.ErrDrained) {
-		return fmt.Errorf("%w: %w", localcluster.ErrDrained, err)
+		return fmt.Errorf("%w: %w", exitcode.ErrDrained, err)
 	}
 	return err
 }

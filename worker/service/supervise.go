@@ -12,7 +12,8 @@ import (
 	"syscall"
 	"time"
 
-	"mp/internal/localcluster"
+	"mp/internal/exitcode"
+	"mp/internal/process"
 )
 
 // ChildExit is the exit code of a child process that has already printed its error.
@@ -22,13 +23,13 @@ func (c ChildExit) Error() string { return fmt.Sprint("exit status ", int(c)) }
 
 // Supervise runs each child as a process of this executable, restarts it after a failure, and returns once all have exited. A failure takes
 // precedence over a drain in the result.
-func Supervise(ctx context.Context, children []localcluster.ProcessConfig, log *slog.Logger) error {
+func Supervise(ctx context.Context, children []process.Config, log *slog.Logger) error {
 	failures, drained := make([]error, len(children)), make([]error, len(children))
 	var running sync.WaitGroup
 	for i, c := range children {
 		running.Go(func() {
 			err := superviseChild(ctx, c, log)
-			if errors.Is(err, localcluster.ErrDrained) || errors.Is(err, ChildExit(localcluster.ExitDrained)) {
+			if errors.Is(err, exitcode.ErrDrained) || errors.Is(err, ChildExit(exitcode.Drained)) {
 				drained[i] = err
 			} else {
 				failures[i] = err
@@ -41,7 +42,7 @@ func Supervise(ctx context.Context, children []localcluster.ProcessConfig, log *
 
 // superviseChild runs one child, and restarts it until it exits permanently. It returns a ChildExit
 // if the last exit was not a success.
-func superviseChild(ctx context.Context, c localcluster.ProcessConfig, log *slog.Logger) (err error) {
+func superviseChild(ctx context.Context, c process.Config, log *slog.Logger) (err error) {
 	if c.Program, err = os.Executable(); err != nil {
 		return fmt.Errorf("locate the mp executable: %w", err)
 	}
@@ -53,7 +54,7 @@ func superviseChild(ctx context.Context, c localcluster.ProcessConfig, log *slog
 	defer joins.Close()
 	defer childEnd.Close()
 	c.Files = []*os.File{childEnd}
-	s := localcluster.Supervisor{
+	s := process.Supervisor{
 		Config: c, OnFailure: func(text string, _ []string) { log.Warn(text) },
 		Grace: math.MaxInt64, // a checkpoint over a slow link can take long; a second signal kills both processes
 		Joined: func() bool {
@@ -66,10 +67,10 @@ func superviseChild(ctx context.Context, c localcluster.ProcessConfig, log *slog
 	case err != nil:
 		return err
 	case last == nil, ctx.Err() != nil && last.KilledBy == syscall.SIGTERM: // before it installed its signal handler
-		return fmt.Errorf("stopped while the worker was starting: %w", localcluster.ErrDrained)
+		return fmt.Errorf("stopped while the worker was starting: %w", exitcode.ErrDrained)
 	case last.KilledBy != 0:
 		return ChildExit(128 + last.KilledBy) // as a shell reports it
-	case last.Code != localcluster.ExitDone:
+	case last.Code != exitcode.Done:
 		return ChildExit(last.Code)
 	}
 	return nil

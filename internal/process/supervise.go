@@ -1,4 +1,4 @@
-package localcluster
+package process
 
 import (
 	"cmp"
@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/limits"
 )
@@ -67,9 +68,9 @@ func (c *RestartPolicy) OnOOMKill(uptime time.Duration, hasPeers bool) Decision 
 // child.
 func (c *RestartPolicy) OnExit(code int, uptime time.Duration) Decision {
 	switch code {
-	case ExitDone, ExitDrained:
+	case exitcode.Done, exitcode.Drained:
 		return Decision{}
-	case ExitBadInput:
+	case exitcode.BadInput:
 		return Decision{Failed: true}
 	}
 	if uptime >= StableAfter {
@@ -84,7 +85,7 @@ func (c *RestartPolicy) OnExit(code int, uptime time.Duration) Decision {
 
 // Supervisor keeps one child running. Current and Starts may be called concurrently with Run.
 type Supervisor struct {
-	Config    ProcessConfig
+	Config    Config
 	OnFailure func(text string, lines []string) // optional; reports each unexpected exit with the child's last output
 	// TryDrop is called after an out-of-memory kill. It reports whether other workers can continue
 	// without this child, which is then not restarted. Nil means that they cannot.
@@ -95,7 +96,7 @@ type Supervisor struct {
 	// Grace is the time between SIGTERM and SIGKILL; 0: StopGrace.
 	Grace time.Duration
 	// Joined reports whether the child that has just exited had joined a cluster. After a failure
-	// other than ExitBadInput, such a child is restarted with the initial backoff, because the
+	// other than exitcode.BadInput, such a child is restarted with the initial backoff, because the
 	// coordinator quarantines a bad device and fails a bad job. A child that exits with an error
 	// before its first join is not restarted, unless it gave up a fast path. If Joined is nil, only
 	// exit codes and uptimes count.
@@ -139,7 +140,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 	}
 	for {
 		before := kills()
-		p, err := StartProcess(s.Config.withJournal(journal))
+		p, err := Start(s.Config.withJournal(journal))
 		if err != nil {
 			return nil, true, err
 		}
@@ -162,14 +163,14 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 			decision = policy.OnExit(p.Code, 0)
 		case p.stuckCall != "": // cannot recur, because the next process does without that fast path
 			decision = Decision{Restart: true, Backoff: InitialBackoff}
-		case s.Joined != nil && !joined && (p.Code == ExitFailed || p.Code == ExitBadInput):
+		case s.Joined != nil && !joined && (p.Code == exitcode.Failed || p.Code == exitcode.BadInput):
 			return p, true, nil
 		case p.OutOfMemory:
 			decision = policy.OnOOMKill(p.uptime, s.TryDrop != nil && s.TryDrop())
 		default:
 			decision = policy.OnExit(p.Code, p.uptime)
 		}
-		if p.Code != ExitDone && p.Code != ExitDrained {
+		if p.Code != exitcode.Done && p.Code != exitcode.Drained {
 			s.reportFailure(p, decision)
 		}
 		if !decision.Restart {
@@ -186,7 +187,7 @@ func (s *Supervisor) Run(ctx context.Context) (last *Process, lost bool, err err
 }
 
 // withJournal returns a copy of c whose process inherits the journal of fast paths.
-func (c ProcessConfig) withJournal(journal *os.File) ProcessConfig {
+func (c Config) withJournal(journal *os.File) Config {
 	c.ExtraEnv = append(slices.Clip(c.ExtraEnv), fmt.Sprintf("%s=%d", fastpath.Variable, 3+len(c.Files)))
 	c.Files = append(slices.Clip(c.Files), journal)
 	return c
@@ -222,5 +223,5 @@ func (s *Supervisor) reportFailure(p *Process, decision Decision) {
 	if abandoned || exitedEarly || p.Code == exitCrashed {
 		lines = LastLines(p.Log, failureLogLines)
 	}
-	s.OnFailure(fmt.Sprintf("%s (pid %d) exited after %.1f s: %s; %s", p.Name, p.Pid, p.uptime.Seconds(), p.exitReason(), next), lines)
+	s.OnFailure(fmt.Sprintf("%s (pid %d) exited after %.1f s: %s; %s", p.Name, p.Pid, p.uptime.Seconds(), p.ExitReason(), next), lines)
 }

@@ -1,4 +1,4 @@
-package localcluster
+package process
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 )
 
@@ -14,9 +15,9 @@ func TestStuckChildIsRestarted(t *testing.T) {
 	if descriptor, isChild := os.LookupEnv(fastpath.Variable); isChild {
 		journal := fastpath.Inherit(descriptor)
 		if !journal.Enabled(fastpath.Kernels) {
-			os.Exit(ExitFailed)
+			os.Exit(exitcode.Failed)
 		}
-		journal.OnStuck = func(fastpath.Path, string) { os.Exit(ExitFailed) }
+		journal.OnStuck = func(fastpath.Path, string) { os.Exit(exitcode.Failed) }
 		journal.Enter(fastpath.Kernels, "the check", time.Millisecond)
 		time.Sleep(time.Minute)
 	}
@@ -26,7 +27,7 @@ func TestStuckChildIsRestarted(t *testing.T) {
 	}
 	var reported string
 	s := Supervisor{
-		Config:    ProcessConfig{Name: "w", Program: program, Args: []string{"-test.run=^" + t.Name() + "$"}},
+		Config:    Config{Name: "w", Program: program, Args: []string{"-test.run=^" + t.Name() + "$"}},
 		Joined:    func() bool { return false },
 		OnFailure: func(text string, _ []string) { reported += text },
 	}

@@ -1,4 +1,4 @@
-package localcluster
+package process
 
 import (
 	"context"
@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/exitcode"
 	"mp/test/testutil"
 )
 
@@ -24,9 +25,9 @@ func TestRestartPolicy(t *testing.T) {
 		ends []end
 		want Decision // after the last exit
 	}{
-		{"done", []end{{ExitDone, short}}, Decision{}},
-		{"drained", []end{{ExitDrained, short}}, Decision{}},
-		{"refused", []end{{ExitBadInput, steady}}, Decision{Failed: true}},
+		{"done", []end{{exitcode.Done, short}}, Decision{}},
+		{"drained", []end{{exitcode.Drained, short}}, Decision{}},
+		{"refused", []end{{exitcode.BadInput, steady}}, Decision{Failed: true}},
 		{"first crash", []end{{-1, short}}, Decision{Restart: true, Backoff: InitialBackoff}},
 		{"third crash", []end{{-1, short}, {1, short}, {-1, short}}, Decision{Restart: true, Backoff: 4 * InitialBackoff}},
 		{"crash after a stable run", []end{{-1, short}, {1, short}, {-1, steady}}, Decision{Restart: true, Backoff: InitialBackoff}},
@@ -55,11 +56,11 @@ func TestSupervisorRestartsAndReportsOutput(t *testing.T) {
 	script := `echo x >>` + count + `; if [ $(wc -l <` + count + `) -lt 3 ]; then echo "no luck" >&2; exit 1; fi; exit 0`
 	var logged []string
 	s := Supervisor{
-		Config:    ProcessConfig{Name: "worker 1", Program: "/bin/sh", Args: []string{"-c", script}, Log: log},
+		Config:    Config{Name: "worker 1", Program: "/bin/sh", Args: []string{"-c", script}, Log: log},
 		OnFailure: func(text string, lines []string) { logged = append(logged, text+": "+strings.Join(lines, "|")) },
 	}
 	last, lost, err := s.Run(t.Context())
-	if err != nil || lost || last.Code != ExitDone || s.Starts() != 3 {
+	if err != nil || lost || last.Code != exitcode.Done || s.Starts() != 3 {
 		t.Fatalf("ended with %+v, lost %v, %v after %d starts; want 0 after 3", last, lost, err, s.Starts())
 	}
 	if len(logged) != 2 || !strings.Contains(logged[0], "worker 1 (pid ") ||
@@ -73,7 +74,7 @@ func TestSupervisorRestartsAndReportsOutput(t *testing.T) {
 
 func TestChildThatJoinedIsAlwaysRestarted(t *testing.T) {
 	for _, c := range []struct{ joins, starts int }{{0, 1}, {maxCrashes + 1, maxCrashes + 2}} {
-		s := Supervisor{Config: ProcessConfig{Name: "w", Program: "/bin/sh", Args: []string{"-c", "exit 1"}}}
+		s := Supervisor{Config: Config{Name: "w", Program: "/bin/sh", Args: []string{"-c", "exit 1"}}}
 		s.Joined = func() bool {
 			if s.Starts() == c.joins {
 				s.Config.Args = []string{"-c", "exit 64"}
@@ -88,7 +89,7 @@ func TestChildThatJoinedIsAlwaysRestarted(t *testing.T) {
 
 func TestSupervisorStopsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
-	s := Supervisor{Config: ProcessConfig{Name: "w", Program: "/bin/sh",
+	s := Supervisor{Config: Config{Name: "w", Program: "/bin/sh",
 		Args: []string{"-c", "trap 'exit 85' TERM; echo ready; while :; do sleep 0.01; done"}, Log: filepath.Join(t.TempDir(), "log")}}
 	ended := make(chan *Process)
 	go func() {
@@ -100,8 +101,8 @@ func TestSupervisorStopsWithItsContext(t *testing.T) {
 	}()
 	testutil.WaitUntil(t, "the child is ready", func() bool { return len(LastLines(s.Config.Log, 1)) == 1 })
 	cancel()
-	if last := <-ended; last.Code != ExitDrained {
-		t.Errorf("child ended with %d (%s), want %d", last.Code, last.Cause, ExitDrained)
+	if last := <-ended; last.Code != exitcode.Drained {
+		t.Errorf("child ended with %d (%s), want %d", last.Code, last.Cause, exitcode.Drained)
 	}
 	if s.Current() != nil {
 		t.Errorf("a child is still running")
@@ -109,7 +110,7 @@ func TestSupervisorStopsWithItsContext(t *testing.T) {
 }
 
 func TestMissingProgram(t *testing.T) {
-	s := Supervisor{Config: ProcessConfig{Name: "w", Program: "/nowhere/mp", Log: filepath.Join(t.TempDir(), "log")}}
+	s := Supervisor{Config: Config{Name: "w", Program: "/nowhere/mp", Log: filepath.Join(t.TempDir(), "log")}}
 	if _, lost, err := s.Run(t.Context()); err == nil || !lost || !strings.Contains(err.Error(), "start w") {
 		t.Errorf("got lost %v, %v", lost, err)
 	}
@@ -119,7 +120,7 @@ func TestMissingProgram(t *testing.T) {
 // child.
 func TestChildDiesWithItsParent(t *testing.T) {
 	if log, ok := os.LookupEnv("CMD_TEST_PARENT"); ok {
-		if _, err := StartProcess(ProcessConfig{Name: "child", Program: "/bin/sh",
+		if _, err := Start(Config{Name: "child", Program: "/bin/sh",
 			Args: []string{"-c", "echo $$; sleep 60"}, Log: log}); err != nil {
 			t.Fatal(err)
 		}
@@ -128,7 +129,7 @@ func TestChildDiesWithItsParent(t *testing.T) {
 	dir := t.TempDir()
 	log := filepath.Join(dir, "child.log")
 	t.Setenv("CMD_TEST_PARENT", log)
-	parent, err := StartProcess(ProcessConfig{Name: "parent", Program: os.Args[0],
+	parent, err := Start(Config{Name: "parent", Program: os.Args[0],
 		Args: []string{"-test.run", "^TestChildDiesWithItsParent$"}, Log: filepath.Join(dir, "parent.log")})
 	if err != nil {
 		t.Fatal(err)
@@ -161,7 +162,7 @@ func TestOOMKill(t *testing.T) {
 			count := filepath.Join(dir, "count")
 			var logged []string
 			s := Supervisor{
-				Config: ProcessConfig{Name: "worker 1", Program: "/bin/sh",
+				Config: Config{Name: "worker 1", Program: "/bin/sh",
 					Args: []string{"-c", "echo x >>" + count + "; kill -9 $$"}, Log: filepath.Join(dir, "log")},
 				OnFailure: func(text string, _ []string) { logged = append(logged, text) },
 				TryDrop:   func() bool { return c.others },

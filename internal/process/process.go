@@ -1,4 +1,4 @@
-package localcluster
+package process
 
 import (
 	"bytes"
@@ -16,8 +16,8 @@ import (
 	"time"
 )
 
-// ProcessConfig describes a child process.
-type ProcessConfig struct {
+// Config describes a child process.
+type Config struct {
 	Name     string     // display name, such as "worker 1"
 	Program  string     // path
 	Args     []string   // without the program's name
@@ -35,7 +35,7 @@ type ProcessConfig struct {
 // Process is a running child. It has its own process group, so that Ctrl-C in a terminal reaches
 // only the parent. It is killed when the parent exits for any reason.
 type Process struct {
-	ProcessConfig
+	Config
 	Pid       int
 	startTime time.Time
 	Done      chan struct{} // closed on exit, after the fields below are set
@@ -50,9 +50,9 @@ type Process struct {
 	handle *os.Process
 }
 
-// StartProcess starts a child process. Wait on Done for its exit.
-func StartProcess(c ProcessConfig) (*Process, error) {
-	p := &Process{ProcessConfig: c, Done: make(chan struct{})}
+// Start starts a child process. Wait on Done for its exit.
+func Start(c Config) (*Process, error) {
+	p := &Process{Config: c, Done: make(chan struct{})}
 	started := make(chan error, 1)
 	go p.run(started)
 	if err := <-started; err != nil {
@@ -78,7 +78,7 @@ func (p *Process) run(started chan<- error) {
 	c.Env, c.ExtraFiles = p.Env, p.Files
 	log := io.Discard // arguments may include a token
 	if p.Log != "" {
-		file, err := openLog(p.Log)
+		file, err := OpenLog(p.Log)
 		if err != nil {
 			started <- err
 			return
@@ -112,8 +112,8 @@ func (p *Process) run(started chan<- error) {
 	close(p.Done)
 }
 
-// exitReason describes why the process exited.
-func (p *Process) exitReason() string {
+// ExitReason describes why the process exited.
+func (p *Process) ExitReason() string {
 	if p.OutOfMemory {
 		return "out of memory (killed by the kernel)"
 	}
@@ -142,15 +142,24 @@ const (
 	logTailBytes = 1 << 20  // read by LastLines; fits the stack traces of a few thousand goroutines
 )
 
-// openLog opens a log for appending. It first rotates a large log to path.old, replacing the
+// OpenLog opens a log for appending. It first rotates a large log to path.old, replacing the
 // previous one.
-func openLog(path string) (*os.File, error) {
+func OpenLog(path string) (*os.File, error) {
 	if info, err := os.Stat(path); err == nil && info.Size() > maxLogBytes {
 		if err := os.Rename(path, path+".old"); err != nil {
 			return nil, err
 		}
 	}
 	return os.OpenFile(path, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+}
+
+// LastLine returns the last line of a child's output, without the command prefix.
+func LastLine(log, name string) string {
+	lines := LastLines(log, 1)
+	if len(lines) == 0 {
+		return name + " exited without output; see " + log
+	}
+	return strings.TrimPrefix(lines[0], "mp worker: ")
 }
 
 // LastLines returns up to n final lines of a child's output since its last start, without the start
