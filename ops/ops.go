@@ -9,7 +9,12 @@
 // Start reading at Scope (scope.go), then Device (device.go), then nn.go for the layers.
 package ops
 
-// #cgo LDFLAGS: -lmpops
+// The libraries come from `make libs`; build/libtorch links to the libtorch in use. The paths also
+// serve gotorch. It names -ltorch, which would load all of CUDA, so build/lib has an empty one.
+
+// #cgo LDFLAGS: -L${SRCDIR}/../build/lib -L${SRCDIR}/../build/libtorch/lib
+// #cgo LDFLAGS: -Wl,-rpath,${SRCDIR}/../build/lib -Wl,-rpath,${SRCDIR}/../build/libtorch/lib
+// #cgo LDFLAGS: -Wl,--as-needed -Wl,--allow-shlib-undefined -lmpops
 // #include <stdlib.h>
 // #include "csrc/ops.h"
 import "C"
