@@ -15,6 +15,7 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/inproc"
+	"mp/test/testenv"
 )
 
 // randomGradients returns shard vectors that resemble gradients: the scale varies widely along the
@@ -132,7 +133,7 @@ func TestAccuracy(t *testing.T) {
 		shards, length int
 		limit          float64 // maximum relative RMS error
 	}{{1, 1 << 14, 3e-8}, {4, 1 << 14, 6e-8}, {32, 1 << 12, 1e-7}, {1024, 1 << 9, 1e-6}, {4096, 1 << 9, 2e-6}} {
-		if testing.Short() { // the race detector is ten times slower
+		if testenv.Race { // the race detector is ten times slower
 			c.length /= 8
 		}
 		vectors := randomGradients(r, c.shards, c.length)

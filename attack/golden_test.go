@@ -15,6 +15,7 @@ import (
 	"mp/model"
 	"mp/ops"
 	"mp/test/shared"
+	"mp/test/testenv"
 )
 
 // Normalisation of the reference implementation.
@@ -128,6 +129,10 @@ func mismatchFractions(got, want []float64, n int, tolerance float64) []float64 
 }
 
 func TestCourseMatchesReference(t *testing.T) {
+	courseImages := 5
+	if testenv.IsLong() {
+		courseImages = 10
+	}
 	dir := shared.Dir(t)
 	withCPU(t, func(s *ops.Scope) error {
 		m := loadSimpleNet(t, s, dir)

@@ -16,6 +16,7 @@ import (
 	"mp/cmd/bench"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 )
 
 func TestBenchStepRejectsInvalidFlags(t *testing.T) {
@@ -231,13 +232,9 @@ func TestBenchAttackAndPredictRejectInvalidFlags(t *testing.T) {
 	}
 }
 
-// runBenchWithPeer runs a benchmark on tiny inputs with the Python of a folder in build, and returns the names of its rows.
-func runBenchWithPeer(t *testing.T, environment string, args ...string) (names []string) {
+// runBenchWithPeer runs a benchmark on tiny inputs with a Python interpreter, and returns the names of its rows.
+func runBenchWithPeer(t *testing.T, python string, args ...string) (names []string) {
 	t.Helper()
-	python, err := filepath.Abs(filepath.Join("..", "build", environment, "bin", "python"))
-	if _, statErr := os.Stat(python); err != nil || statErr != nil {
-		t.Skip("needs `make peers`")
-	}
 	code, stdout, stderr := cmdtest.Run(append(args, "--python", python, "--model", "resnet8", "--image-size", "32", "--batch-size", "3",
 		"--threads", "1", "--seconds", "0", "--repetitions", "1", "--json")...)
 	var got struct{ Rows []bench.Row }
@@ -255,7 +252,7 @@ func runBenchWithPeer(t *testing.T, environment string, args ...string) (names [
 // The command itself fails if the logits differ from onnxruntime's.
 func TestBenchPredict(t *testing.T) {
 	t.Parallel()
-	got := runBenchWithPeer(t, "pretrained", "bench", "predict")
+	got := runBenchWithPeer(t, testenv.PeersPython(t), "bench", "predict")
 	if want := []string{"resnet8 channels_last", "resnet8 channels_last, of the peak"}; !slices.Equal(got, want) {
 		t.Errorf("got rows %q, want %q", got, want)
 	}
@@ -263,12 +260,9 @@ func TestBenchPredict(t *testing.T) {
 
 // The command itself fails if torchattacks makes another number of passes.
 func TestBenchAttack(t *testing.T) {
-	library := filepath.Join("..", "build", "torchattacks")
-	if _, err := os.Stat(library); err != nil {
-		t.Skip("needs torchattacks, which `make ratios` installs")
-	}
+	library := testenv.Built(t, "build/torchattacks", "peers")
 	t.Setenv("TORCHATTACKS", library)
-	got := runBenchWithPeer(t, "venv", "bench", "attack", "--attack", "pgd,apgd-t", "--steps", "3", "--mode", "channels_last", "--device", "cpu")
+	got := runBenchWithPeer(t, testenv.Python(t), "bench", "attack", "--attack", "pgd,apgd-t", "--steps", "3", "--mode", "channels_last", "--device", "cpu")
 	if want := []string{"resnet8 pgd-3 channels_last", "resnet8 apgd-t-3 channels_last"}; !slices.Equal(got, want) {
 		t.Errorf("got rows %q, want %q", got, want)
 	}

@@ -1,5 +1,3 @@
-//go:build long
-
 package docs_test
 
 import (
@@ -19,6 +17,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"mp/test/testenv"
 )
 
 // defaultAddress is the coordinator's address in the pages. The test replaces it with a free port.
@@ -39,6 +39,7 @@ exec $LAUNCHER "$REPOSITORY/mp" "$@"
 // The commands of the README and the Quickstart work in their order, with ./mp and generated images.
 // Only installation is left out. The README's run on two simulated GPUs.
 func TestExamplesRun(t *testing.T) {
+	testenv.Long(t)
 	repository, err := filepath.Abs("..")
 	if err != nil {
 		t.Fatal(err)

@@ -1,13 +1,13 @@
 package model_test
 
 import (
-	"os"
 	"os/exec"
 	"path/filepath"
 	"testing"
 
 	"mp/model"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // operationCase is an output of the network in testdata/operations.py, with PyTorch's results.
@@ -18,10 +18,8 @@ type operationCase struct {
 }
 
 func TestExportedOperationsMatchPyTorch(t *testing.T) {
-	python, dir := filepath.Join("..", "build", "venv", "bin", "python"), t.TempDir()
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("needs PyTorch: run `make venv`")
-	}
+	python := testenv.Python(t)
+	dir := t.TempDir()
 	if out, err := exec.Command(python, filepath.Join("testdata", "operations.py"), dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v:\n%s", err, out)
 	}

@@ -3,11 +3,11 @@ package model
 import (
 	"encoding/json"
 	"math"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // moments returns the mean, the standard deviation and the largest absolute value of v.
@@ -95,10 +95,7 @@ print(json.dumps({"conv.weight": figures(c.weight), "conv.bias": figures(c.bias)
   "linear.bias": figures(l.bias), "kaiming": figures(k), "positions": figures(p)}))`
 
 func TestInitialValuesMatchPyTorchStatistics(t *testing.T) {
-	python := filepath.Join("..", "build", "venv", "bin", "python")
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("no PyTorch: run `make venv`")
-	}
+	python := testenv.Python(t)
 	out, err := exec.Command(python, "-c", torchDefaults).Output()
 	if err != nil {
 		t.Fatal(err)

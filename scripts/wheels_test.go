@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // GPU machines download additional wheels. Their availability is checked on every machine.
@@ -20,9 +22,8 @@ func TestGPUWheelsCanBeFetched(t *testing.T) {
 	}
 	out, err := exec.CommandContext(t.Context(), "./libtorch.sh", "check", "gpu").CombinedOutput()
 	var exit *exec.ExitError
-	if errors.As(err, &exit) && exit.ExitCode() == 75 {
-		t.Skip("pip's index is unreachable")
-	}
+	unreachable := errors.As(err, &exit) && exit.ExitCode() == 75
+	testenv.Require(t, !unreachable, "access to pip's index")
 	if err != nil || strings.Count(string(out), "found ") < 10 {
 		t.Errorf("%v:\n%s", err, out)
 	}
@@ -31,9 +32,7 @@ func TestGPUWheelsCanBeFetched(t *testing.T) {
 // The pinned CUDA wheels must match the requirements in torch's metadata.
 func TestGPUWheelsMatchTorchRequirements(t *testing.T) {
 	found, err := filepath.Glob("../build/site/torch-*.dist-info/METADATA")
-	if err != nil || len(found) != 1 {
-		t.Skip("libtorch was not fetched by make")
-	}
+	testenv.Require(t, err == nil && len(found) == 1, "the libtorch that make downloads")
 	metadata, err := os.ReadFile(found[0])
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"mp/internal/metrics/score"
 	"mp/model"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"
 )
@@ -24,7 +25,7 @@ func TestAdversarialTrainingIsIndependentOfWorkerCount(t *testing.T) {
 	t.Parallel()
 	p := testjob.Images(t)
 	for i, strategy := range testjob.Strategies() {
-		if !exhaustive && i%2 != 0 { // Keeps PGD (multi-step), N-FGSM (single-step) and TRADES (which also uses clean images).
+		if !testenv.IsLong() && i%2 != 0 { // Keeps PGD (multi-step), N-FGSM (single-step) and TRADES (which also uses clean images).
 			continue
 		}
 		s := testjob.Adversarial(t, testjob.Cheap(t), strategy)
@@ -94,7 +95,7 @@ func TestDeathBetweenReplaysKeepsResult(t *testing.T) {
 	s.Epochs = 1
 	w := standaloneResult(t, s, p)
 	for i, m := range []moment{{"during", 4}, {"signs", 4}, {"signs", 5}, {"after", 7}} {
-		if !exhaustive && i%2 != 0 {
+		if !testenv.IsLong() && i%2 != 0 {
 			continue
 		}
 		t.Run(fmt.Sprintf("%s update %d", m.phase, m.update), func(t *testing.T) {
@@ -250,7 +251,7 @@ func TestEveryStrategyLowersTheLossUnderAttack(t *testing.T) {
 	}
 	natural := loss(s)
 	for i, strategy := range testjob.Strategies() {
-		if (testing.Short() || !exhaustive) && i%3 != 0 { // Keeps PGD and free training. The gradients of the others have their own tests.
+		if !testenv.IsLong() && i%3 != 0 { // Keeps PGD and free training. The gradients of the others have their own tests.
 			continue
 		}
 		s := testjob.Adversarial(t, s, strategy)

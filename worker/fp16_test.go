@@ -10,6 +10,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/model/optim"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -48,7 +49,7 @@ func TestFP16SkipsTheSameStepsOnAnyWorkersAndThroughResume(t *testing.T) {
 	p := testjob.Images(t)
 	jobs := map[string]job.Spec{"natural": fp16Job(t, job.ModelSceneNet)}
 	for _, strategy := range testjob.Strategies() {
-		if exhaustive {
+		if testenv.IsLong() {
 			s := testjob.Adversarial(t, fp16Job(t, job.ModelSceneNet), strategy)
 			s.AdvAWP = .005
 			jobs[strategy] = s

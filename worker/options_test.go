@@ -9,6 +9,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/model/network"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -135,7 +136,7 @@ func TestEarlyStopping(t *testing.T) {
 		t.Fatalf("stopped after epoch %d with best epoch %d; want 3 and 1", w.Epochs, w.BestEpoch)
 	}
 	for i, m := range []moment{{"during", 8}, {"validate", 18}, {"validated", 18}, {"agree", 18}} {
-		if !exhaustive && i%2 == 0 {
+		if !testenv.IsLong() && i%2 == 0 {
 			continue
 		}
 		t.Run(fmt.Sprintf("one dies %s update %d", m.phase, m.update), func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/protocol/mppb"
 	"mp/model/network"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -60,11 +61,11 @@ func testWorkerDeath(t *testing.T, o baseline) {
 	for i, m := range []moment{
 		{"agree", 0}, {"before", 2}, {"during", 2}, {"after", 3}, {"validate", 6}, {"validated", 6}, {"before", 7}, {"after", 11}, {"agree", 12},
 	} {
-		if !exhaustive && i%2 != 0 {
+		if !testenv.IsLong() && i%2 != 0 {
 			continue
 		}
 		for victim := range uint64(3) {
-			if !exhaustive && victim != uint64(m.update)%3 {
+			if !testenv.IsLong() && victim != uint64(m.update)%3 {
 				continue
 			}
 			t.Run(fmt.Sprintf("worker %d %s update %d", victim+1, m.phase, m.update), func(t *testing.T) {

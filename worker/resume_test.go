@@ -13,6 +13,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -73,7 +74,7 @@ func TestResumedRunIsBitIdentical(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if !exhaustive {
+			if !testenv.IsLong() {
 				c.stops = c.stops[len(c.stops)-1:]
 			}
 			for _, stop := range c.stops {

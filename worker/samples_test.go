@@ -11,6 +11,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -60,7 +61,7 @@ func TestSampleImagesAreEmittedAndKeepResult(t *testing.T) {
 	pgd := testjob.Adversarial(t, testjob.Cheap(t), job.AdversarialPGD)
 	pgd.Epochs, pgd.Augment = 1, job.AugmentStrong
 	specs := map[string]job.Spec{"natural": natural, "bf16": half, "pgd": pgd}
-	if exhaustive {
+	if testenv.IsLong() {
 		specs["free"] = testjob.Adversarial(t, testjob.Cheap(t), job.AdversarialFree)
 	}
 	for name, s := range specs {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"mp/allreduce"
+	"mp/test/testenv"
 )
 
 // Factory returns the n members of a new group and closes them when the test finishes.
@@ -24,7 +25,7 @@ type Factory func(t testing.TB, n int) []allreduce.Group
 // also run it with tiny chunks.
 func Run(t *testing.T, newGroup Factory) {
 	sizes, closeRuns := []int{1, 2, 3, 4, 7}, 20
-	if testing.Short() { // the race detector is slow, and four members are enough
+	if testenv.Race { // the race detector is slow, and four members are enough
 		sizes, closeRuns = sizes[:4], 5
 	}
 	for _, n := range sizes {

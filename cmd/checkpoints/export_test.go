@@ -8,14 +8,12 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 )
 
 // test_api.py tests the Python API with PyTorch, using this test binary as mp.
 func TestPythonInterface(t *testing.T) {
-	python, _ := filepath.Abs("../../build/venv/bin/python")
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("needs PyTorch: make venv")
-	}
+	python := testenv.Python(t)
 	runWithMP(t, python, "../../python/test_api.py")
 }
 

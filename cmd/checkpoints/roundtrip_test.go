@@ -3,10 +3,10 @@ package checkpoints
 import (
 	"testing"
 
-	"mp/test/testutil"
+	"mp/test/testenv"
 )
 
 // make pretrained-check runs many more seeds.
 func TestRoundTripThroughTimmAndTransformers(t *testing.T) {
-	runWithMP(t, testutil.PeerPython(t), "../../model/hub/testdata/roundtrip.py", "0", "1")
+	runWithMP(t, testenv.PeersPython(t), "../../model/hub/testdata/roundtrip.py", "0", "1")
 }

@@ -18,7 +18,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/ops"
 	"mp/test/cmdtest"
-	"mp/test/testutil"
+	"mp/test/testenv"
 )
 
 // colourClasses are in sorted order, and need quoting or escaping in CSV.
@@ -220,7 +220,7 @@ func TestErrorAnalysis(t *testing.T) {
 	})
 
 	t.Run("Python agrees with scikit-learn and takes Pillow images", func(t *testing.T) {
-		python, bin := testutil.PeerPython(t), t.TempDir()
+		python, bin := testenv.PeersPython(t), t.TempDir()
 		self, err := os.Executable()
 		if err == nil {
 			err = os.Symlink(self, filepath.Join(bin, "mp"))

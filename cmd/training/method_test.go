@@ -10,6 +10,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 	"mp/test/testutil"
 )
 
@@ -24,10 +25,7 @@ def weighted(s, weight=1.0):
 `
 
 func TestTrainingMethodFromPython(t *testing.T) {
-	python, _ := filepath.Abs("../../build/venv/bin/python")
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("needs PyTorch: make venv")
-	}
+	python := testenv.Python(t)
 	t.Setenv("MP_PYTHON", python)
 	source := filepath.Join(t.TempDir(), "my methods.py")
 	write := func(path, text string) {

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"mp/test/testenv"
 )
 
 // commandGenerator generates random commands. Some are valid, and most are nearly valid.
@@ -158,7 +160,7 @@ func (r commandGenerator) setView() *SetView {
 // byte, including one that restarts from snapshots.
 func TestReplicasAgreeOnAnyLog(t *testing.T) {
 	rounds, length := 40, 300
-	if testing.Short() {
+	if testenv.Race {
 		rounds = 20
 	}
 	seen := map[string]int{}

@@ -21,6 +21,7 @@ import (
 	"mp/data/datatest"
 	"mp/data/layout"
 	"mp/internal/atomicfile"
+	"mp/test/testenv"
 )
 
 func TestPackRoundTrip(t *testing.T) {
@@ -137,7 +138,7 @@ func TestFlippedBitIsFound(t *testing.T) {
 		}
 	}
 	stride := uint64(1)
-	if testing.Short() { // fewer flips under the race detector
+	if testenv.Race { // fewer flips under the race detector
 		stride = 5
 	}
 	for at := uint64(0); at < p.h.records.offset; at++ {

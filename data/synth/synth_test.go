@@ -15,6 +15,7 @@ import (
 	"mp/data/datatest"
 	"mp/data/layout"
 	"mp/data/pack"
+	"mp/test/testenv"
 )
 
 func TestGenerateWritesValidDataset(t *testing.T) {
@@ -108,8 +109,8 @@ func TestSynthIsDeterministic(t *testing.T) {
 
 // A nearest-centroid classifier on mean colours must be well above chance, but far from perfect.
 func TestSynthIsLearnableAndNotTrivial(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short is used with the race detector, and this test has one goroutine")
+	if testenv.Race {
+		t.Skip("the race detector is slow, and this test has one goroutine")
 	}
 	const classes, train, val = 12, 12, 10
 	const features = 8 * 8 * 3

@@ -4,9 +4,6 @@ import (
 	"archive/zip"
 	"bytes"
 	"encoding/json"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"sort"
 	"testing"
 )
@@ -61,20 +58,4 @@ func sampleState(n float32) *State {
 		Meta: Meta{Arch: "simplenet", Epoch: 3, Step: 1170, Seed: 1<<63 + 5, BestTop1: 44.02, BestTop5: 73.26, BestEpoch: 2,
 			LR: 0.1 / 3, Job: json.RawMessage(`{"model":"simplenet","note":"<&>","epochs":60}`)},
 	}
-}
-
-// requirePython returns the path of an interpreter with PyTorch and safetensors, or skips the test.
-func requirePython(t *testing.T) string {
-	t.Helper()
-	path, err := filepath.Abs("../../build/venv/bin/python")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := os.Stat(path); err != nil {
-		t.Skip("no build/venv: run make venv to compare with PyTorch")
-	}
-	if out, err := exec.Command(path, "-c", "import torch, safetensors").CombinedOutput(); err != nil {
-		t.Skipf("build/venv is not complete: %s", out)
-	}
-	return path
 }

@@ -4,11 +4,13 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // PyTorch and the safetensors library load mp's files without conversion.
 func TestPythonLoadsWrittenFiles(t *testing.T) {
-	interpreter := requirePython(t)
+	interpreter := testenv.Python(t)
 	dir := t.TempDir()
 	s := mustRead(t, "testdata/sgd.pth")
 	path := mustWrite(t, dir, "ours", s)

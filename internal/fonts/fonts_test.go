@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/go-text/typesetting/fontscan"
+
+	"mp/test/testenv"
 )
 
 func TestNormalize(t *testing.T) {
@@ -70,9 +72,7 @@ func TestArabic(t *testing.T) {
 	}
 	face := c.ResolveFace('ق')
 	c.mu.Unlock()
-	if face == c.goFont {
-		t.Skip("no system font has Arabic letters")
-	}
+	testenv.Require(t, face != c.goFont, "a font with Arabic letters: run scripts/testtools.sh fonts-dejavu-core")
 	word, apart := Shape("بيت", Style{Size: 100}), 0.
 	for _, r := range "بيت" {
 		apart += Shape(string(r), Style{Size: 100}).Width

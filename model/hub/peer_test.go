@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/test/testenv"
 	"mp/test/testutil"
 )
 
@@ -216,7 +217,7 @@ func (c *trial) listCache(t *testing.T) (entries []string) {
 
 func TestDownloadsBehaveLikeHuggingFaceHub(t *testing.T) {
 	t.Parallel()
-	python := testutil.PeerPython(t)
+	python := testenv.PeersPython(t)
 	cachedCommits := []string{"", commitA, commitB} // none, an outdated one, the hub's
 	var cases []scenario
 	var ours, theirs []*trial

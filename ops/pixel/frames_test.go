@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"mp/test/testutil"
+	"mp/test/testenv"
 )
 
 func TestSeveralFramesMatchPillow(t *testing.T) {
 	dir := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), testutil.PeerPython(t), "testdata/frames.py", dir).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), testenv.PeersPython(t), "testdata/frames.py", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	entries, err := os.ReadDir(dir)

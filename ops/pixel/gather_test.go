@@ -7,6 +7,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // records returns n synthetic images in the layout of a pack.
@@ -144,7 +146,7 @@ func TestGatherCrops(t *testing.T) {
 	recs := records(n)
 	r := rand.New(rand.NewPCG(5, 6))
 	rounds := 300
-	if testing.Short() { // the race detector slows the reference down and cannot check C code
+	if testenv.Race { // the race detector slows the reference down and cannot check C code
 		rounds = 45
 	}
 	for round := range rounds {

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"mp/test/shared"
+	"mp/test/testenv"
 )
 
 // readGolden returns the shared reference JPEGs, sorted by name, and the contents of the named file of
@@ -223,7 +224,7 @@ func TestDecodeCorrupt(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	dst, alone := make([]byte, 6*RecordBytes), make([]byte, RecordBytes)
 	rejected, rounds := 0, 1500
-	if testing.Short() { // the race detector cannot check C code
+	if testenv.Race { // the race detector cannot check C code
 		rounds = 300
 	}
 	for range rounds {

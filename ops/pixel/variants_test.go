@@ -10,14 +10,14 @@ import (
 	"strings"
 	"testing"
 
-	"mp/test/testutil"
+	"mp/test/testenv"
 )
 
 // Every variant of a format has Pillow's pixels, or is refused by the name of its feature. A damaged
 // copy yields pixels or ErrData.
 func TestVariantsMatchPillowOrAreRefusedByName(t *testing.T) {
 	dir := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), testutil.PeerPython(t), "testdata/variants.py", dir).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(t.Context(), testenv.PeersPython(t), "testdata/variants.py", dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	entries, err := os.ReadDir(dir)

@@ -18,6 +18,8 @@ import (
 	"github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+
+	"mp/test/testenv"
 )
 
 // Viewport is the viewport and color scheme with which a page is rendered.
@@ -57,9 +59,7 @@ func Open(t testing.TB) context.Context {
 			break
 		}
 	}
-	if program == "" {
-		t.Skip("Chromium is not installed: run scripts/testtools.sh chromium")
-	}
+	testenv.Require(t, program != "", "Chromium: run scripts/testtools.sh chromium")
 	options := append(chromedp.DefaultExecAllocatorOptions[:],
 		chromedp.ExecPath(program), chromedp.UserDataDir(t.TempDir()), chromedp.Flag("no-sandbox", os.Geteuid() == 0), chromedp.DisableGPU,
 		chromedp.Flag("disable-quic", true), chromedp.Flag("disable-background-networking", true),

@@ -16,6 +16,7 @@ import (
 	"mp/internal/eval/adversarial"
 	"mp/internal/exitcode"
 	"mp/test/testcluster"
+	"mp/test/testenv"
 )
 
 // attackResult is the output of mp attack without its timings, with the simulator's log.
@@ -91,7 +92,7 @@ func TestAttackIsCaptured(t *testing.T) {
 	t.Parallel()
 	data, net := trainSmallNet(t)
 	cases := []string{"--every-step=false --eps 0.1/255 --targeted 0"} // some images resist to the last step
-	if os.Getenv(stepsTableEnv) != "" {
+	if testenv.IsLong() {
 		cases = append(cases, "", "--every-step=false", "--precision tf32 --norm l2 --eps 0.5 --loss dlr", "--precision bf16 --loss kl", "--attack mifgsm --targeted 1",
 			"--smoothing 0.25 --eot 2 --smoothing-n0 3")
 	}
@@ -147,9 +148,7 @@ func TestAttackContinuesWithoutGraphs(t *testing.T) {
 
 // Whatever fits without graphs fits with them. deepfool, which is not captured, needs memory beside those of pgd.
 func TestAttackGraphsYieldMemory(t *testing.T) {
-	if os.Getenv(stepsTableEnv) == "" {
-		t.Skip("a sweep of a minute: run make gpu-steps")
-	}
+	testenv.Long(t) // a sweep of a minute
 	data := generateDataset(t)
 	net := train(t, data, nil, "--device", "cpu").Checkpoint
 	fits := func(mib int, settings ...string) (bool, string) {

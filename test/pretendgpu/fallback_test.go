@@ -16,6 +16,7 @@ import (
 
 	"mp/internal/exitcode"
 	"mp/internal/glob"
+	"mp/test/testenv"
 )
 
 const (
@@ -47,9 +48,7 @@ func memorySettings(mib int, fastPaths bool) []string {
 // Whatever fits without CUDA graphs and the resident dataset fits by default. The simulator is
 // idle, because libtorch then allocates as on a real GPU.
 func TestFastPathsYieldMemory(t *testing.T) {
-	if os.Getenv(stepsTableEnv) == "" {
-		t.Skip("a sweep of several minutes: run make gpu-steps")
-	}
+	testenv.Long(t) // a sweep of several minutes
 	data := generateImages(t, memoryImages)
 	for peak, args := range map[string][]string{
 		"validation": memoryArgs(append(withDropoutNet(t), "--val-size", "256")...),
@@ -83,9 +82,7 @@ func TestFastPathsYieldMemory(t *testing.T) {
 
 // The validation needs the memory of both fast paths, so the worker returns to its checkpoint twice.
 func TestYieldingMemoryKeepsWeights(t *testing.T) {
-	if os.Getenv(stepsTableEnv) == "" {
-		t.Skip("it trains on a larger dataset: run make gpu-steps")
-	}
+	testenv.Long(t)                           // it trains on a larger dataset
 	data := generateImages(t, 2*memoryImages) // 46 MiB, so that they do not fit beside the validation
 	args := memoryArgs(append(withDropoutNet(t), "--val-size", "256", "--checkpoint-every", "5")...)
 	const mib = 80 // 74 suffice without the fast paths
@@ -166,7 +163,7 @@ func TestWrongKernelIsNotUsed(t *testing.T) {
 	t.Parallel()
 	data := generateDataset(t)
 	kernels := []string{"gather_kernel", "step"}
-	if os.Getenv(stepsTableEnv) != "" {
+	if testenv.IsLong() {
 		kernels = append(kernels, "exponents_of", "quantize", "draw_random", "count", "sum_chunks",
 			"norm_moments", "norm_constants", "norm_output", "norm_gradient_sums", "norm_parameter_gradients", "norm_input_gradient",
 			"max_pool_output", "max_pool_gradient")
@@ -189,9 +186,7 @@ func TestWrongKernelIsNotUsed(t *testing.T) {
 
 // A restarted worker rejoins only after --fail-after, so the job trains until it has, however fast the steps are.
 func TestWorkerRestartsWithoutNCCL(t *testing.T) {
-	if os.Getenv(stepsTableEnv) == "" {
-		t.Skip("it waits for a deadline, and for workers to rejoin: run make gpu-steps")
-	}
+	testenv.Long(t) // it waits for a deadline, and for workers to rejoin
 	data := generateDataset(t)
 	for fault, reason := range map[string]string{"crash": "the worker died 2 times while using NCCL", "stuck": "ncclCommAbort did not return within 15s"} {
 		fallback := "cannot use NCCL: " + reason

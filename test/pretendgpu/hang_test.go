@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"mp/internal/exitcode"
+	"mp/test/testenv"
 	"mp/test/testutil"
 )
 
@@ -25,9 +26,7 @@ const (
 
 func startHangDrill(t *testing.T) {
 	t.Helper()
-	if os.Getenv(stepsTableEnv) == "" {
-		t.Skip("it waits for a deadline of minutes: run make gpu-steps")
-	}
+	testenv.Long(t) // it waits for a deadline of minutes
 	t.Parallel()
 }
 

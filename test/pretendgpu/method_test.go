@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // trainCaptured trains with CUDA graphs, and returns the weights' and optimizer's hashes and the cost of a steady step.
@@ -66,7 +68,7 @@ func TestMethodWithStateIsCaptured(t *testing.T) {
 	t.Parallel()
 	data, teacher := trainSmallNet(t)
 	precisions := []string{"fp32"}
-	if os.Getenv(stepsTableEnv) != "" {
+	if testenv.IsLong() {
 		precisions = append(precisions, "bf16", "fp16")
 	}
 	for _, precision := range precisions {

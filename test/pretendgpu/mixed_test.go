@@ -1,5 +1,3 @@
-//go:build long
-
 package pretendgpu
 
 import (
@@ -11,12 +9,14 @@ import (
 	"testing"
 
 	"mp/internal/exitcode"
+	"mp/test/testenv"
 	"mp/test/testutil"
 )
 
 // Two GPU types train one job together only with --mixed-devices, at a precision that both support.
 // mp verify rejects the run.
 func TestMixedGPUTypes(t *testing.T) {
+	testenv.Long(t)
 	data, dir, address := generateDataset(t), t.TempDir(), testutil.FreeAddress(t)
 	program, err := os.Executable()
 	if err != nil {

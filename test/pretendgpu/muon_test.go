@@ -2,11 +2,12 @@ package pretendgpu
 
 import (
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // Dividing Muon's matrices gives the weights of one GPU, also if a worker fails during the exchange.
@@ -30,7 +31,7 @@ func TestSharedMuonDoesNotChangeWeights(t *testing.T) {
 		{3, "kill", "--epochs 60", trialEnded, true}, // the worker rejoins
 		{2, "", "--epochs 2 --precision fp16 --adversarial free --adv-steps 2 --adv-watch-images 4", "", true},
 	} {
-		if c.long && os.Getenv(stepsTableEnv) == "" {
+		if c.long && !testenv.IsLong() {
 			continue
 		}
 		args := slices.Concat(base, strings.Fields(c.args))

@@ -17,6 +17,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/glob"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // The weights are independent of the number of GPUs, the transport and any NCCL fault.
@@ -44,7 +45,7 @@ func TestNCCLDoesNotChangeWeights(t *testing.T) {
 		{2, "nccl", "old", []string{"cannot use NCCL: load NCCL: version 2.10 is older"}, true},
 		{2, "auto", "hang", []string{active, "a sum did not complete within 30s"}, true},
 	} {
-		if c.long && os.Getenv(stepsTableEnv) == "" {
+		if c.long && !testenv.IsLong() {
 			continue
 		}
 		t.Run(fmt.Sprintf("%d,%s,%s", c.gpus, c.mode, c.fault), func(t *testing.T) {
@@ -129,9 +130,7 @@ func TestRealNCCL(t *testing.T) {
 		t.Fatal(err)
 	}
 	libraries, err := glob.In(folder, "driver/*.so.*")
-	if err != nil {
-		t.Skip("no simulated GPU: run `make gpu-pretend`")
-	}
+	testenv.Require(t, err == nil, "the simulated GPU: run make gpu-pretend")
 	libraries = slices.DeleteFunc(libraries, func(path string) bool { return strings.Contains(path, "libnccl") })
 	libraries = append(libraries, filepath.Join(folder, "../cuda/nvidia/nccl/lib/libnccl.so.2"))
 	settings := []string{"LD_PRELOAD=" + strings.Join(libraries, ":"), "NCCL_SOCKET_IFNAME=^lo", "NCCL_SOCKET_FAMILY=AF_INET"}

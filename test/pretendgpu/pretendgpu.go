@@ -52,6 +52,7 @@ import (
 	"testing"
 
 	"mp/internal/glob"
+	"mp/test/testenv"
 )
 
 // Environ returns the environment for a process on simulated GPUs, with settings such as
@@ -64,9 +65,7 @@ func Environ(t testing.TB, folder string, settings ...string) []string {
 		t.Fatal(err)
 	}
 	libraries, err := glob.In(folder, "driver/*.so.*")
-	if err != nil || len(libraries) == 0 {
-		t.Skipf("no simulated GPU in %s: run `make gpu-pretend`", folder)
-	}
+	testenv.Require(t, err == nil && len(libraries) > 0, "the simulated GPU: run make gpu-pretend")
 	return append(append(os.Environ(),
 		// Otherwise libtorch would load the real CUDA libraries.
 		"LD_PRELOAD="+strings.Join(libraries, ":"),

@@ -17,11 +17,11 @@ import (
 	"mp/internal/arch"
 	"mp/internal/exitcode"
 	"mp/internal/job"
+	"mp/test/testenv"
 )
 
-// stepsTableEnv is the variable that enables the table of `make gpu-steps` and the other slow
-// tests. Its value is the directory of the networks that testdata/networks.py exports.
-const stepsTableEnv = "STEPS_TABLE"
+// networksDir has the networks of testdata/networks.py, which `make gpu-steps` exports for the long tests.
+const networksDir = "../../build/networks"
 
 // workload is a training configuration whose steps are counted, with one shard per GPU.
 type workload struct {
@@ -36,7 +36,7 @@ type workload struct {
 // scenenet and the exported networks.
 func workloads() []workload {
 	const natural, pgd, trades = "natural", job.AdversarialPGD, job.AdversarialTRADES
-	if os.Getenv(stepsTableEnv) == "" {
+	if !testenv.IsLong() {
 		const m = job.ModelSceneNet
 		return []workload{
 			{job.ModelSimpleNet, natural, 1, "auto"}, {m, natural, 1, "auto"}, {m, pgd + " fp16", 1, "auto"},
@@ -74,7 +74,7 @@ func workloads() []workload {
 func (w workload) trainArgs() []string {
 	model, size, batch := w.model, "128", "256"
 	if !job.IsBuiltIn(model) || model == "wrn-28-10" { // the exported one has dropout
-		model = filepath.Join(os.Getenv(stepsTableEnv), model+".safetensors")
+		model = filepath.Join(networksDir, model+".safetensors")
 	}
 	if arch.HasCIFARStem(w.model) {
 		size = "32"
@@ -131,7 +131,7 @@ func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 			}
 			host := map[bool]string{true: "-", false: "-"}
 			for graphs := range host {
-				if os.Getenv(stepsTableEnv) != "" && w.gpus == 1 && slices.Contains(job.ModelNames(), w.model) {
+				if testenv.IsLong() && w.gpus == 1 && slices.Contains(job.ModelNames(), w.model) {
 					log := filepath.Join(t.TempDir(), "log")
 					train(log, []string{"PRETEND_LOG_WAITS=1", "OMP_WAIT_POLICY=passive"}, "--epochs", "4", fmt.Sprintf("--cuda-graphs=%t", graphs))
 					host[graphs] = fmt.Sprintf("%.1f ms", hostTimePerStep(t, log).Seconds()*1000)

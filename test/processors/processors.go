@@ -29,11 +29,7 @@ func Run(t *testing.T, tests string) {
 	}
 	for kind, limits := range isaLimits {
 		t.Run(kind, func(t *testing.T) {
-			args := []string{"-test.run=" + tests}
-			if testing.Short() {
-				args = append(args, "-test.short")
-			}
-			run := exec.CommandContext(t.Context(), self, args...)
+			run := exec.CommandContext(t.Context(), self, "-test.run="+tests)
 			run.Env = append(run.Environ(), limits...)
 			out, err := run.CombinedOutput()
 			if err != nil || strings.Contains(string(out), "no tests to run") {

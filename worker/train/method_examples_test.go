@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"mp/test/testenv"
 	"mp/worker/train"
 	"mp/worker/train/method"
 )
@@ -15,10 +16,7 @@ import (
 // Each file of examples/methods, traced and trained in float64, matches its loop in testdata/example_loops.py over ten
 // updates. The long test has the papers' ten attack steps instead of two.
 func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
-	const python = "../../build/venv/bin/python"
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("needs PyTorch: make venv")
-	}
+	python := testenv.Python(t)
 	check := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -26,7 +24,7 @@ func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
 		}
 	}
 	attackSteps := "2"
-	if allRecipeCases {
+	if testenv.IsLong() {
 		attackSteps = "10"
 	}
 	script := exec.CommandContext(t.Context(), python, "testdata/examples.py", attackSteps)

@@ -14,6 +14,7 @@ import (
 	"mp/internal/job"
 	"mp/model/network"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"
 	"mp/worker/train/method"
@@ -71,10 +72,7 @@ func float64Arrays(n network.Network) map[string]train.Array {
 
 // The ten updates include a partial batch, and a second epoch that reads the table and the rows of the first.
 func TestMethodMatchesPyTorchLoop(t *testing.T) {
-	const python = "../../build/venv/bin/python"
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("needs PyTorch: make venv")
-	}
+	python := testenv.Python(t)
 	p := tenClassPacks(t)
 	spec, teacher := everythingJob(t, p)
 	r := must(newMethodReplica(t, spec, p, true))

@@ -18,6 +18,7 @@ import (
 	"mp/data/synth"
 	"mp/internal/job"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"
 )
@@ -47,15 +48,12 @@ type reference struct {
 // updates of a narrow model, in the state after them, and in the learning rate and momentum of
 // every update of the full-size run. With a wrong setting it does not.
 func TestRecipesMatchPyTorch(t *testing.T) {
-	const python = "../../build/venv/bin/python"
-	if _, err := os.Stat(python); err != nil {
-		t.Skip("needs PyTorch: make venv")
-	}
+	python := testenv.Python(t)
 	cases := map[string]recipeCase{
 		"trades-l2-awp": {"trades2019", "adv-norm: l2; adv-eps: 0.5; adv-steps: 3; adv-step-size: 0.3; adv-awp: 0.005; adv-awp-start: 1"},
 	}
 	wrongSettings := map[recipeCase]string{{"wong2020", "adv-step-size: 10.01/255"}: "loss", {"cohen2019", "milestones: 30,61"}: "lr"}
-	if allRecipeCases {
+	if testenv.IsLong() {
 		maps.Copy(cases, map[string]recipeCase{
 			"pgd-l2":        {"rice2020", "adv-norm: l2; adv-eps: 128/255; adv-steps: 3; adv-step-size: 60/255"},
 			"pgd-best":      {"salman2020", "adv-step-size: 8/255"},

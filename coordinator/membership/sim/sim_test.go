@@ -3,11 +3,13 @@ package sim
 import (
 	"reflect"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 func TestInvariantsHoldUnderRandomFaults(t *testing.T) {
 	sequences := uint64(900)
-	if testing.Short() {
+	if testenv.Race {
 		sequences = 300
 	}
 	var total Result

@@ -1,5 +1,3 @@
-//go:build long
-
 package pretendgpu
 
 import (
@@ -19,6 +17,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/localcluster"
 	"mp/internal/report"
+	"mp/test/testenv"
 )
 
 // noiseImages writes a dataset of ten classes. splits gives the number of images per class in each
@@ -75,6 +74,7 @@ func shortRecipeArgs(t *testing.T, r job.RecipeInfo) []string {
 
 // Two workers train, and one replays the entire run bit for bit.
 func TestEveryPublishedRecipeRunsAndVerifies(t *testing.T) {
+	testenv.Long(t)
 	for _, name := range job.RecipeNames() {
 		r := job.FindRecipe(name)
 		if r.Source == "" {

@@ -1,16 +1,16 @@
-//go:build long
-
 package testcluster
 
 import (
 	"testing"
 
 	"mp/internal/job"
+	"mp/test/testenv"
 )
 
 // Trains every model on one to four workers, which covers dropout, drop-path, batch norm, clipping
 // and both optimizers. It takes minutes; `make drills` runs it.
 func TestEveryNetworkByAnyNumberOfWorkers(t *testing.T) {
+	testenv.Long(t)
 	for _, model := range job.ModelNames() {
 		t.Run(model, func(t *testing.T) { checkWorkerCounts(t, model, 2, 3, 4) })
 	}
@@ -18,6 +18,7 @@ func TestEveryNetworkByAnyNumberOfWorkers(t *testing.T) {
 
 // Runs the fault tests of SceneNet with the other models.
 func TestFaultsWithEveryNetwork(t *testing.T) {
+	testenv.Long(t)
 	for _, model := range []string{job.ModelSimpleNet, job.ModelSimpleViT} {
 		for _, c := range []struct {
 			name string
