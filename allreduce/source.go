@@ -1,8 +1,7 @@
 package allreduce
 
-// The sum is in fixed point: each block of Block elements is quantized to integers with the given
-// number of magnitude bits, scaled by the block's largest exponent. Terms is one member's input to
-// SumShards, and Kernels holds the inner loops.
+// The sum is in fixed point: each block of Block elements is quantized to integers with the given number of magnitude
+// bits, scaled by the block's largest exponent.
 
 // Source gives access to one member's shard vectors, in the order of Terms.Shards, wherever they
 // are stored. Its results must be bit-identical to the reference Kernels. An error breaks the

@@ -10,15 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A step is an iteration of the attack. A ball is the allowed perturbations: a norm and its radius
-// eps. A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack; its guideClasses are the wrong classes that an untargeted attack aims at. A
-// resultBuffer collects each sample's resulting image, by default the clean one. A candidateScore
-// ranks an image: fooled first, then by loss. eot is the number of gradients summed per step
-// (expectation over transformation), and DLR the difference of logits ratio.
-
 // apgd is Auto-PGD (Croce & Hein, "Reliable evaluation of adversarial robustness with an ensemble
 // of diverse parameter-free attacks", 2020, algorithm 1): PGD with momentum. When the loss stops
 // increasing, it halves the step size and returns to the best iterate.

@@ -9,13 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// This file is Auto-PGD (apgd) in the l1 norm. A step is an iteration of the attack. A ball is the
-// allowed perturbations: a norm and its radius eps. A batchState holds the clean images x with
-// their labels, and queries the victim, the network under attack. Its lossAndGradEOT sums the
-// gradient over eot passes.
-
 // Constants of l1-APGD, from the reference implementation.
 const (
 	l1Decay           = 1.5 // divisor of the step size and of the number of values that a step perturbs

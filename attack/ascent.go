@@ -9,14 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A step is an iteration of the attack. A ball is the allowed perturbations: a norm and its radius
-// eps. A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack; its gradPeak is each sample's largest absolute input gradient. A resultBuffer
-// collects each sample's resulting image, by default the clean one. gather selects elements of a
-// slice by index.
-
 // ascent is projected gradient ascent on a loss. It is the loop that FGSM, BIM, PGD and their variants share.
 type ascent struct {
 	ball      ball

@@ -5,6 +5,9 @@
 // weights, statistics or gradients of its Victim. All randomness is a function of a sample's key,
 // never of its batch or worker.
 //
+// A step is an iteration of an attack, and a query is one pass of a sample through the victim. A row is a
+// sample's index in its batch, and x0 is the clean images.
+//
 // Start reading at Attack, then registry.go, the table of attacks, then ascent.go, the loop that
 // most attacks share. Diagnose distinguishes a failed attack from a robust network.
 package attack

@@ -10,12 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack. runOnBatch builds the batchState and wraps the images in a Result. A resultBuffer
-// collects each sample's resulting image, by default the clean one. gather selects elements of a
-// slice by index. Gradient peaks are each sample's largest absolute input gradient, kept for
-// diagnostics.
-
 // autoattack is the standard ensemble of Croce & Hein (2020): APGD on the cross-entropy, targeted
 // APGD on the DLR, targeted FAB and Square. Each stage attacks the samples that the earlier ones
 // did not fool.

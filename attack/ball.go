@@ -6,10 +6,6 @@ import (
 	"mp/ops"
 )
 
-// x0 is the clean images. deriveKeys derives each sample's seed for one use. A generator draws
-// numbers from such a seed on the host. Scope.SignStep is a fused l-infinity step: move along the
-// gradient's sign, project and clip.
-
 // ball is the set of allowed perturbations: those with a norm of at most eps. Its methods also clip
 // images to [0, 1].
 type ball struct {

@@ -10,11 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// The victim is the network under attack, and a query is one pass of a sample through it.
-// deriveKeys derives each sample's seed for one use. gather selects elements of a slice by index.
-
 // batchState is a batch under attack, or a subset of one. It evaluates the victim and counts the queries.
 type batchState struct {
 	ctx          context.Context // of the enclosing Perturb call; checked before each pass of the victim

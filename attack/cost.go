@@ -1,8 +1,5 @@
 package attack
 
-// Options.Steps counts the attack's iterations, Classes the wrong classes that it tries, and EOT
-// the gradients averaged per iteration. selectStages lists the attacks that autoattack runs.
-
 // Cost is the number of passes through the network that an attack makes for one sample.
 type Cost struct {
 	Forwards  int // forward passes without a gradient

@@ -10,12 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A Net is a network with its input normalisation. A batchState holds the clean images x with their
-// labels, and queries the victim, the network under attack. runOnBatch builds the batchState and
-// wraps the images in a Result. An ownedTensor keeps a tensor alive beyond its scope.
-// Scope.SignStep moves along the gradient's sign and projects onto a SignBall, an l-infinity ball
-// with bounds on the values.
-
 // course reproduces the attack of the MiniPlaces course exactly. It works in normalised units and
 // does not clip pixels to their range. Each signed gradient step decreases the cross-entropy of the
 // currently least confident class. The boolean fields select variants.

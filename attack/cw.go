@@ -9,13 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A step is an iteration of the attack. A ball is the allowed perturbations: a norm and its radius
-// eps. A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack. A resultBuffer collects each sample's resulting image, by default the clean one.
-// margin is the largest logit of the other classes minus that of the given class.
-
 // cw is the l2 attack of Carlini & Wagner ("Towards Evaluating the Robustness of Neural Networks",
 // 2017). It minimises |delta|² + c margin with Adam in tanh space, with a binary search for each
 // sample's c. It returns the closest adversarial image if that is within eps, and otherwise the

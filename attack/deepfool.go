@@ -10,13 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A step is an iteration of the attack. A ball is the allowed perturbations: a norm and its radius
-// eps. A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack. A resultBuffer collects each sample's resulting image, by default the clean one.
-// rescaleHyperplane divides a boundary's normal and offset by the normal's largest absolute value.
-
 // deepfool is DeepFool (Moosavi-Dezfooli et al., "DeepFool: a simple and accurate method to fool
 // deep neural networks", 2016). It steps to the nearest linearised decision boundary until the
 // prediction changes, considering only the most likely classes of the clean image. It returns the

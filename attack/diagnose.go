@@ -10,12 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack; its gradPeak is each sample's largest absolute input gradient. A ball is the
-// allowed perturbations: a norm and its radius eps. traitsOf returns an attack's properties: a
-// whiteBox attack follows gradients. Diagnostics.Missed counts the samples on which the attack
-// failed but one linear step succeeds.
-
 // Trial is the input of Diagnose: an attack and its result on one batch.
 type Trial struct {
 	Name    string // of the attack, or Universal or Patch

@@ -10,14 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A step is an iteration of the attack. A ball is the allowed perturbations: a norm and its radius
-// eps. A batchState holds the clean images x with their labels, and queries the victim, the network
-// under attack; its guideClasses are the wrong classes that the attack currently aims at. A
-// resultBuffer collects each sample's resulting image, by default the clean one. logitGap is the
-// loss: that class's logit minus the label's.
-
 // fab is the targeted Fast Adaptive Boundary attack (Croce & Hein, "Minimally distorted Adversarial
 // Examples with a Fast Adaptive Boundary Attack", 2020). It steps to the linearised decision
 // boundary of each target class, with a bias towards the clean image. A sample finishes at its

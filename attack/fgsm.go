@@ -6,10 +6,6 @@ import (
 	"mp/ops"
 )
 
-// An ascent is the loop of projected gradient ascent that these attacks configure. Its start
-// function returns the first iterate, earlyStop drops samples once they are fooled, and unbounded
-// skips the projection onto the eps ball. x0 is the clean images.
-
 // newFGSM returns FGSM (Goodfellow et al., "Explaining and Harnessing Adversarial Examples", 2015):
 // one step of size eps along the gradient's sign, or along its direction in l2.
 func newFGSM(o Options) Attack {

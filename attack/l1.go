@@ -8,14 +8,10 @@ import (
 	"mp/ops"
 )
 
-// This file implements the projection and the minimal step of attacks that bound the l1 norm of the
-// perturbation (Croce & Hein, "Mind the box: l1-APGD for sparse adversarial attacks on image
-// classifiers", 2021). Each vertex of an l1 ball perturbs a single value, and most vertices are
-// outside [0, 1]. Attack steps therefore follow only the largest gradient values, and projections
-// satisfy the ball and box constraints together.
-//
-// A ball is the set of perturbations with a norm of at most eps. x0 is the clean images. room is how
-// far a value can move before it leaves [0, 1]. An ownedTensor keeps a tensor alive beyond its scope.
+// This file implements the projection and the minimal step of attacks that bound the l1 norm of the perturbation
+// (Croce & Hein, "Mind the box: l1-APGD for sparse adversarial attacks on image classifiers", 2021). Each vertex of
+// an l1 ball perturbs a single value, and most vertices are outside [0, 1]. Attack steps therefore follow only the
+// largest gradient values, and projections satisfy the ball and box constraints together.
 
 // bisectionSteps is the number of iterations of bisect. Its callers interpolate linearly within the
 // final interval.

@@ -9,10 +9,6 @@ import (
 	"mp/ops"
 )
 
-// Options.PlainLoss selects the unmodified loss, whose gradient vanishes at high confidence.
-// Scope.Pick is torch.gather along the classes, and Scope.Largest a maximum that keeps its
-// dimension.
-
 // lossFunc maps logits [N K] to the per-image loss [N] that an attack maximises.
 type lossFunc func(s *ops.Scope, logits torch.Tensor) torch.Tensor
 

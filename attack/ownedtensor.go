@@ -6,9 +6,6 @@ import (
 	"mp/ops"
 )
 
-// Scope.Release takes a tensor out of a scope's ownership, and Scope.Adopt puts one in. A
-// batchState is a batch under attack, whose x is the clean images.
-
 // ownedTensor holds a tensor that is carried from step to step. The tensor outlives the scope that
 // created it, until it is replaced or freed.
 type ownedTensor struct{ tensor torch.Tensor }

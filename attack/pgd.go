@@ -6,10 +6,6 @@ import (
 	"mp/ops"
 )
 
-// An ascent is the loop of projected gradient ascent within a ball, a norm with its radius eps. Its
-// start function returns the first iterate from the clean images x0, and earlyStop drops samples
-// once they are fooled.
-
 // ascentFromOptions returns the gradient ascent that o describes.
 func ascentFromOptions(o Options) ascent {
 	a := ascent{

@@ -123,6 +123,7 @@ type traits struct {
 	cleanAlways, cleanOnEarlyStop bool
 }
 
+// traitsOf returns the properties of the named attack.
 func traitsOf(name string) traits {
 	switch name {
 	case "fgsm", "rfgsm": // their steps add up to eps by construction

@@ -10,13 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A row is a sample's index in a batch. An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A ball is the allowed perturbations: a norm and its radius eps. A batchState holds the clean
-// images x with their labels, and queries the victim, the network under attack. A resultBuffer
-// collects each sample's resulting image, by default the clean one. deriveKeys derives each
-// sample's seed for one use.
-
 // square is the Square attack (Andriushchenko et al., "Square Attack: a query-efficient black-box
 // adversarial attack via random search", 2020). Each query perturbs a square at a random position
 // and is kept if it reduces the margin. The attack uses logits but no gradients.

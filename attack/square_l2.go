@@ -8,14 +8,10 @@ import (
 	"mp/ops"
 )
 
-// This file implements the Square attack in l2 (Andriushchenko et al., "Square Attack: a
-// query-efficient black-box adversarial attack via random search", 2020, algorithm 3) and in l1 (Croce
-// & Hein, "Mind the Box", 2021). Each query moves perturbation mass (its l1 norm, or squared l2 norm)
-// from one square window to another, where it forms a "bump": two adjacent pyramids of opposite sign.
-//
-// A squareState is the state of the random search: active.x is the clean images that are still
-// attacked, x their best adversarial images so far, and ball the norm and radius eps. A query is
-// one evaluation of the network. deriveKeys derives each sample's seed for one use.
+// This file implements the Square attack in l2 (Andriushchenko et al., "Square Attack: a query-efficient black-box
+// adversarial attack via random search", 2020, algorithm 3) and in l1 (Croce & Hein, "Mind the Box", 2021). Each
+// query moves perturbation mass (its l1 norm, or squared l2 norm) from one square window to another, where it forms a
+// "bump": two adjacent pyramids of opposite sign.
 
 // bumpPattern returns a size x size bump of unit norm, optionally transposed.
 func bumpPattern(norm Norm, size int, transpose bool) []float64 {

@@ -11,14 +11,6 @@ import (
 	"mp/ops"
 )
 
-// An ownedTensor keeps a tensor alive beyond its scope.
-//
-// A step is an iteration of the attack. An ascent holds the settings of PGD: its ball is the norm
-// and radius eps, and unbounded, set for nfgsm, skips the projection onto it. A batchState holds
-// the clean images x with their labels, and queries the victim, the network under attack. An
-// evaluation is the loss and input gradient at one iterate. apgdRho is the fraction of steps that
-// must increase the loss to keep the step size.
-
 // Static is pgd, fgsm-rs, nfgsm or apgd-ce in a form that a CUDA graph can capture: everything that
 // varies between batches is a tensor, and nothing is read back from a GPU. It is therefore
 // untargeted, has no restarts and never stops early.

@@ -8,12 +8,7 @@ import (
 	"mp/ops"
 )
 
-// This file implements transfer attacks, which use one network's gradients to fool others. They
-// never stop early.
-//
-// An ascent is the loop of projected gradient ascent that these attacks configure. Its earlyStop
-// drops samples once they are fooled. The victim is the network under attack. An ops.AxisMap scales
-// and shifts one axis of an image.
+// This file implements transfer attacks, which use one network's gradients to fool others. They never stop early.
 
 // newMIFGSM returns MI-FGSM, which adds momentum (Dong et al., "Boosting Adversarial Attacks with
 // Momentum", 2018).

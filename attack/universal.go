@@ -10,10 +10,6 @@ import (
 	"mp/ops"
 )
 
-// The victim is the network under attack. runOnBatch validates a batch, passes it on as a
-// batchState, whose x is the clean images, and wraps the resulting images in a Result.
-// Scope.Pullback is a vector-Jacobian product.
-
 // UniversalPerturbation is one perturbation for all images. It is either additive and small
 // (Moosavi-Dezfooli et al., "Universal adversarial perturbations", 2017), or a patch that is pasted
 // at a random position in each image (Brown et al., "Adversarial Patch", 2017). As an Attack it is

@@ -15,10 +15,9 @@ import (
 	"mp/internal/metrics"
 )
 
-// A replicated state that was restored from a backup is usually older than the run directories. A
-// new leader therefore adopts their checkpoints: it records them in the state before it schedules
-// anything, so that jobs continue from them instead of overwriting them. Coordinator.fsm holds that
-// state, and Coordinator.files accesses the run directories.
+// A replicated state that was restored from a backup is usually older than the run directories. A new leader
+// therefore adopts their checkpoints: it records them in the state before it schedules anything, so that jobs
+// continue from them instead of overwriting them.
 
 // recordedProgress returns the progress of the checkpoints that the state lists for a job.
 func recordedProgress(j *membership.Job) (p checkpoint.Progress) {

@@ -21,12 +21,9 @@ import (
 	"mp/internal/transfer"
 )
 
-// Old jobs that have ended are archived: the raft state keeps only a summary of them. The job
-// record, a JSON file with the full job and its events, is in the job's run directory. Every node
-// writes it when it applies the entry that archives the job, or else copies it from a peer (another
-// coordinator). Coordinator.fsm holds the raft state, Coordinator.files accesses the run
-// directories, and Coordinator.mirror fetches recorded files from peers and remembers which ones
-// this node has.
+// Old jobs that have ended are archived: the raft state keeps only a summary of them. The job record, a JSON file
+// with the full job and its events, is in the job's run directory. Every node writes it when it applies the entry
+// that archives the job, or else copies it from a peer (another coordinator).
 
 // jobRecordPath returns the name of an archived job's record in its run directory, which several jobs
 // may share.

@@ -17,10 +17,9 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// An attack file is the input or the result of one part of an attack job; the input of part 0 holds
-// the models. These files are transient: they are not listed in the replicated state
-// (Coordinator.fsm), copied to other coordinators or synced to disk. The leader keeps them in the
-// file store Coordinator.transient, and a new leader requests them again.
+// An attack file is the input or the result of one part of an attack job; the input of part 0 holds the models. These
+// files are transient: they are not listed in the replicated state, copied to other coordinators or synced to disk.
+// The leader keeps them in the file store Coordinator.transient, and a new leader requests them again.
 
 // attackDir returns the directory of this node's attack files.
 func (c *Coordinator) attackDir() string { return files.TransientDir(c.cfg.RunsDir, c.cfg.ID) }

@@ -24,8 +24,6 @@ import (
 )
 
 // This file implements the job and status RPCs of clusterService, the gRPC service for clients.
-// Coordinator.fsm holds the replicated state. Coordinator.leading is the leader's event loop, which
-// proposes commands to raft; it is nil on other nodes, which redirect the caller with notLeader.
 
 // maxSpecBytes limits the size of a job specification in the replicated state.
 const maxSpecBytes = 64 << 10

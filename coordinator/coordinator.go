@@ -4,7 +4,7 @@
 // that needs libtorch: the two share only mppb, and a coordinator is not on the data path.
 //
 // A run file is recorded once its size, checksum and replicas are in the replicated state. The cluster level is the
-// version of the raft commands that all coordinators support.
+// version of the raft commands that all coordinators support. A peer is another coordinator.
 //
 // Start reading at Config and Run, then at fsm.go (the replicated state), leaderloop.go (the leader loop) and session.go (a
 // worker's connection). DESIGN.md has the reasons, and what happens when something fails.

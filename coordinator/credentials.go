@@ -19,10 +19,9 @@ import (
 	"mp/internal/protocol/client"
 )
 
-// A worker's certificate proves its role but not its worker ID. The leader's Welcome message, which
-// admits a worker, therefore carries a credential: the ID and its HMAC under a key that only the
-// coordinators share, in the replicated state (Coordinator.fsm). A credential needs no stored
-// state, and stays valid across sessions and leaders.
+// A worker's certificate proves its role but not its worker ID. The leader's Welcome message, which admits a worker,
+// therefore carries a credential: the ID and its HMAC under a key that only the coordinators share, in the replicated
+// state. A credential needs no stored state, and stays valid across sessions and leaders.
 
 // ensureCredentialKey stores a random HMAC key in the replicated state if the cluster has none,
 // because it is new, restored or upgraded.

@@ -11,9 +11,8 @@ import (
 	"mp/internal/transfer"
 )
 
-// Clients upload a job's packs as inputs, the files that are submitted with it. A node stores each
-// pack once for all jobs, in its file store (Coordinator.files); this package also calls such a
-// pack a dataset.
+// Clients upload a job's packs as inputs, the files that are submitted with it. A node stores each pack once for all
+// jobs, in its file store; this package also calls such a pack a dataset.
 
 // evictForPacks deletes unused packs from this node's disk until there is room for the packs among
 // inputs and those of all unfinished jobs. It returns an error if they cannot fit.

@@ -24,11 +24,6 @@ import (
 	"mp/internal/transfer"
 )
 
-// This file serves the files of runs, which the replicated state (Coordinator.fsm) lists.
-// Coordinator.files reads them from this node's disk, and Coordinator.mirror fetches recorded files
-// from peers (other coordinators) and remembers which ones this node has. A run's logs are
-// events.jsonl and metrics.jsonl.
-
 // LogParts is the folder of the log fragments that a client merges into a run's logs. Released
 // versions stored one for each coordinator there.
 const LogParts = "told"

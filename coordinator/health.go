@@ -12,10 +12,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// This file provides the node's statistics and its liveness check. Coordinator.fsm holds the
-// replicated state. Coordinator.leading is the leader's event loop (nil on other nodes), whose
-// decider tracks the workers' connections.
-
 // counters counts failures and leader changes since the process started. It is safe for concurrent
 // use.
 type counters struct {

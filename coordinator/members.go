@@ -18,10 +18,8 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// This file manages the raft configuration. A member here is a coordinator in it, also called a
-// node or peer. The raft log defines the members; Config.Peers supplies the initial list and the
-// current addresses. Coordinator.raftNode is the running raft instance, if any, and
-// Coordinator.leading is the leader's event loop, which is nil on other nodes.
+// This file manages the raft configuration. A member here is a coordinator in it, also called a node or peer. The
+// raft log defines the members; Config.Peers supplies the initial list and the current addresses.
 
 // servers returns the raft configuration known to this node. It is empty if there is none yet.
 func (c *Coordinator) servers() []raft.Server {

@@ -22,11 +22,10 @@ import (
 	"mp/internal/transfer"
 )
 
-// mirror reconciles this node's disk with the replicated state. A run file is recorded when the
-// state has its size, checksum and replicas. The mirror fetches missing recorded files from peers
-// (other coordinators), and deletes pruned checkpoints and the runs of removed jobs.
-// Coordinator.fsm holds the state, and Coordinator.files accesses the disk. A pruned checkpoint is
-// an old one that the state no longer lists.
+// mirror reconciles this node's disk with the replicated state. A run file is recorded when the state has its size,
+// checksum and replicas. The mirror fetches missing recorded files from peers (other coordinators), and deletes
+// pruned checkpoints and the runs of removed jobs. A pruned checkpoint is an old one that the state no longer
+// lists.
 type mirror struct {
 	c *Coordinator
 

@@ -24,11 +24,8 @@ import (
 	"mp/internal/transfer"
 )
 
-// This file receives uploads: a job's inputs (the files declared at submission) from clients, and
-// checkpoints from workers. Coordinator.files is the file store on this node's disk, and
-// Coordinator.fsm holds the replicated state. Coordinator.mirror fetches recorded files from peers
-// (other coordinators) and remembers which ones this node has. Coordinator.leading is the leader's
-// event loop, which proposes commands to raft; it is nil on other nodes.
+// This file receives uploads: a job's inputs (the files declared at submission) from clients, and checkpoints from
+// workers.
 
 // fileError maps an error of the file store to a gRPC status.
 func (c *Coordinator) fileError(p string, err error) error {

@@ -11,9 +11,6 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// Coordinator.logs is raft's log store on disk, and Coordinator.fsm its state machine. A leader
-// loop schedules the jobs during one term of leadership. A peer is another coordinator.
-
 // raftNode is one raft instance with its connections and leader loops. After a disk failure, a new
 // instance starts on the same log, as it would after a crash.
 type raftNode struct {

@@ -13,14 +13,11 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// The leader tracks file replication concurrently with its event loop. It records in the replicated
-// state (Coordinator.fsm) which peers (other coordinators) have which files. It also records the
-// remaining files in the directory of a finished job, so that a run can be fetched from any node.
-//
-// The copying is done elsewhere. Each node's mirror (Coordinator.mirror) fetches the recorded files
-// that the node lacks, and remembers which ones it has. A run's logs (events.jsonl and
-// metrics.jsonl) are recorded only after the job has ended. Until then, the nodes stream new lines
-// to each other; see runlogs.go.
+// The leader tracks file replication concurrently with its event loop. It records in the replicated state which peers
+// have which files. It also records the remaining files in the directory of a finished job, so that a run can be
+// fetched from any node. The copying is done elsewhere. Each node's mirror fetches the recorded files that the node
+// lacks, and remembers which ones it has. A run's logs (events.jsonl and metrics.jsonl) are recorded only after the
+// job has ended. Until then, the nodes stream new lines to each other; see runlogs.go.
 
 // trackFileReplicas records replicas and the files of finished jobs until ctx is done. It first
 // adds a warning to the cluster's events if this node's raft log store (Coordinator.logs) has been

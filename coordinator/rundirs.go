@@ -11,9 +11,8 @@ import (
 	"mp/internal/checkpoint"
 )
 
-// Each run directory has a file that names its owner, the job that may write to it (see package
-// checkpoint). This file checks the owners in --runs, which a coordinator shares with mp train, mp
-// jobs fetch and earlier clusters. The state is the replicated one, in Coordinator.fsm.
+// Each run directory has a file that names its owner, the job that may write to it (see package checkpoint). This
+// file checks the owners in --runs, which a coordinator shares with mp train, mp jobs fetch and earlier clusters.
 
 // ownerOf returns the owner of a run directory according to the state. Earlier jobs with the same
 // directory are listed as predecessors.

@@ -15,10 +15,9 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// While a run's logs (events.jsonl and metrics.jsonl) grow, every node follows the logs of its
-// peers (the other coordinators) and appends the events that it lacks. Soon after the job ends, the
-// leader records its logs in the replicated state (Coordinator.fsm) like any other file; see
-// recordFinishedRuns.
+// While a run's logs (events.jsonl and metrics.jsonl) grow, every node follows the logs of its peers and appends the
+// events that it lacks. Soon after the job ends, the leader records its logs in the replicated state like any other
+// file; see recordFinishedRuns.
 
 // tailInterval is how often a log is checked for new lines.
 const tailInterval = 100 * time.Millisecond

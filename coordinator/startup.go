@@ -19,12 +19,10 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// This file starts a fresh node, one that has no raft log. Raft assumes that no node forgets its
-// entries or votes: a node that lost its disk could help elect a leader that lacks committed
-// entries. Such a node therefore stays out of raft until either all its peers (the other
-// coordinators) are fresh too, as in a new cluster, or a majority of them has demoted it to a
-// non-voter. Coordinator.logs is raft's log and stable store on disk, and Coordinator.raftNode the
-// running raft instance, if any.
+// This file starts a fresh node, one that has no raft log. Raft assumes that no node forgets its entries or votes: a
+// node that lost its disk could help elect a leader that lacks committed entries. Such a node therefore stays out of
+// raft until either all its peers are fresh too, as in a new cluster, or a majority of them has demoted it to a
+// non-voter.
 
 // startupState is what this node has learned about its peers since it started. It is safe for
 // concurrent use.

@@ -12,8 +12,7 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// This file sends the leader's decisions to the workers' sessions. Coordinator.fsm holds the
-// replicated state, and the leader loop's decider is the scheduler.
+// This file sends the leader's decisions to the workers' sessions.
 
 // publishViews sends every worker its current view, unless it was already sent. It also closes the
 // streams of workers that have left the cluster.

@@ -8,10 +8,6 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 )
 
-// An object is a manifest or patch as a map. podPatch builds a patch for a workload's pod spec, and
-// addPatch adds it to a kustomization. Config.With lists the optional components; withDRA allocates
-// GPUs through Dynamic Resource Allocation.
-
 // PortStep separates the ports of the workers of `mp worker --all-gpus`: the worker on GPU i adds i*PortStep to each of its ports.
 const PortStep = 10
 

@@ -11,11 +11,6 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// In Config, With lists optional kustomize components, Job is a job file to submit, and Data is the
-// dataset's PersistentVolumeClaim or host path. Overlay is Local (CPU workers), GPU, or one of the GPU
-// variants Kueue and JobSet. A capitalized Job is otherwise the Kubernetes resource. addDataStore lets
-// workers download datasets from S3, and allowEndpoint opens the S3 server's port in a NetworkPolicy.
-
 // object is a manifest or a strategic merge patch.
 type object = map[string]any
 

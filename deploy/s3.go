@@ -11,10 +11,6 @@ import (
 	"sigs.k8s.io/kustomize/api/types"
 )
 
-// In Config, Checkpoints is where coordinators copy checkpoints, DataStore is the S3 location of
-// datasets, Endpoint is the S3 server's URL (empty for AWS), and Data is the dataset's volume. An
-// object is a manifest or patch as a map.
-
 const s3Scheme = "s3://"
 
 // hasBucket reports whether location has the form s3://BUCKET[/PREFIX].

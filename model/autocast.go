@@ -9,9 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A graphPass is one forward pass through an exported network's graph. A ref is the index of a node, stepInputs
-// lists the nodes that each node reads, and rawValue returns a node's tensor before any cast.
-
 // The largest float16 is 65504, so an exported network that runs in float16 follows torch.autocast.
 // Matrix products run in float16. Operations whose results or constants may overflow run in
 // float32. All others use the widest dtype of their inputs. bfloat16 has the range of float32 and

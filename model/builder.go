@@ -6,12 +6,6 @@ import (
 	"mp/ops"
 )
 
-// This file declares the layers that networks are built from. A probe is a set of forward hooks that observe or
-// replace the outputs of named layers; see Probe. Mode holds the settings of one forward pass: hookOutput passes a
-// layer's output through the probe, and hookInput captures the input of the head. A summaryRecorder collects one
-// row per layer while a model summary is computed. ops.Tokens implements transformer layers, with custom kernels
-// or libtorch's.
-
 // Legend: N samples, C channels (Ci in, Co out), G groups, H height, W width, D features, K classes.
 
 // builder collects the parameters that a network's constructor declares, under their PyTorch state-dict names.

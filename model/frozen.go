@@ -8,10 +8,6 @@ import (
 	"mp/ops"
 )
 
-// A builder collects the parameters and buffers (paramDecl) that a network's constructor declares, without
-// allocating them. paramDecl.fixed marks a tensor that never changes, whatever the options. In this file a layer
-// is a layer of the network.
-
 // ListLayers returns the names of an architecture's layers that have parameters, in order, and the
 // name of its head. A layer's name is the state-dict name of its tensors without the last
 // component.

@@ -14,9 +14,6 @@ import (
 	"mp/ops"
 )
 
-// An operation is the signature of a supported ATen operation, and operations lists them by name. ops.Text is a
-// string argument.
-
 // Graph is a network exported from PyTorch: a list of values, each the result of a supported
 // operation on earlier values. mp_trainer.export writes it, and GRAPH.md describes the
 // format. ReadGraph validates it, so every argument is present and has the type that its operation

@@ -6,8 +6,8 @@ import (
 	"mp/ops"
 )
 
-// This file is the graph pass that finds chains: a convolution, linear layer or batch norm with the operations after it that
-// one ops.PackedLayer computes. A ref is the index of a graph node, and so of its value.
+// This file is the graph pass that finds chains: a convolution, linear layer or batch norm with the operations after
+// it that one ops.PackedLayer computes.
 
 // Legend: N samples, C output channels, H height, W width.
 

@@ -6,10 +6,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// A graphCompiler turns each node of an exported graph into a step, the function that computes the node's value
-// during a forward pass (graphPass). A ref is the index of a node, and consumers lists the nodes that read each
-// value.
-
 // A vision transformer classifies only the first of its tokens [N T D], the class token. Tokens do
 // not interact after the last attention, so the others need not be computed. With twelve blocks
 // this saves a sixteenth of the multiplications.

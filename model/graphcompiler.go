@@ -9,11 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A ref is the index of a graph node, and so of its value. graphNet is the compiled network, and graphPass is the
-// state of one forward pass through it; graphPass.tensor returns an earlier value. Mode.isProbed reports whether
-// forward hooks (a probe) are attached, which rules out fused and in-place operations. Steps are unrelated to
-// training steps.
-
 // graphCompiler compiles a graph into steps, the functions that each compute one of its values. It
 // maps known patterns to this package's layers: convolutions (including Winograd's algorithm),
 // batch norm fused with a residual addition and ReLU, and transformer layers (graphtokens.go).

@@ -9,10 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A graphCompiler turns each node of an exported graph into a step, the function that computes the node's value
-// during a forward pass (graphPass). A ref is the index of a node. An ops.Mask specifies a random mask by a
-// probability, the samples' keys and a layer number. Mode.isProbed reports whether forward hooks are attached.
-
 // dropoutIndices numbers the graph's operations that use dropout, so that each gets an independent mask.
 func (g *Graph) dropoutIndices() map[ref]uint64 {
 	all := map[ref]uint64{}

@@ -11,10 +11,6 @@ import (
 	"mp/ops"
 )
 
-// A Graph is an exported network: a list of nodes, each an operation with its arguments. The first argument of a
-// parameter or buffer node is its state-dict name, an ops.Text, and layerOf returns the module part of such a
-// name. NamedConstants are the state-dict entries that the graph stores as constants.
-
 // uploadConstants copies the constants of a graph to the model's device.
 func (m *Model) uploadConstants(s *ops.Scope) {
 	dtypes := map[string]ops.DType{

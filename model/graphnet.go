@@ -10,14 +10,8 @@ import (
 	"mp/ops"
 )
 
-// A builder collects the parameters that a network declares, and graphCompiler fills in the steps of a graphNet.
-// Among a node's arguments, a batchMultiple stands for that multiple of the batch size, a patchCount for the image
-// size divided by that patch size, and an ops.Text is a string.
-
-// Legend: N samples, C channels, H height, W width, K classes, T tokens, D features per token.
-//
-// A value is the result of one node of a Graph, usually a tensor. A ref is the index of a node, and
-// so of its value.
+// Legend: N samples, C channels, H height, W width, K classes, T tokens, D features per token. A value is the result
+// of one node of a Graph, usually a tensor.
 
 // graphNet is the layer that executes a Graph, value by value. It uses this package's layers where
 // possible, and ATen operations otherwise.
@@ -45,8 +39,8 @@ type graphPass struct {
 	mode      Mode
 	images    torch.Tensor // [N 3 H W]
 	batchSize int64
-	dtype     ops.DType // of the current step
-	values    []torch.Tensor
+	dtype     ops.DType              // of the current step
+	values    []torch.Tensor         // by ref
 	lists     map[ref][]torch.Tensor // the values that are lists of tensors
 
 	classTokenOnly bool // the current step needs only the first of the tokens [N T D]

@@ -8,9 +8,8 @@ import (
 	"mp/ops"
 )
 
-// This file has the steps that use the packed CPU kernels: those of the chains that graphchains.go finds, and those of
-// squeeze-and-excitation. A step computes one value of a graph, and a ref is the index of that value. Where a kernel does not
-// accept the shapes, the step runs the graph's own operations.
+// This file has the steps that use the packed CPU kernels: those of the chains that graphchains.go finds, and those
+// of squeeze-and-excitation. Where a kernel does not accept the shapes, the step runs the graph's own operations.
 
 // packing is the state of a graph that is compiled for the packed kernels.
 type packing struct {

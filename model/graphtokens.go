@@ -9,10 +9,8 @@ import (
 )
 
 // This file finds the pairs of graph values that ops.Tokens, the custom transformer kernels, computes in one
-// operation. A step is the function that computes a value. The step of the first value also computes the second,
-// and stores it in graphPass.values for the second step to return. Nothing is fused while a probe (forward hook)
-// may change the intermediate result. A ref is the index of a graph node and of its value, and graphPass is the
-// state of one forward pass. transformerOps().Fused reports whether the custom kernels are enabled.
+// operation. The step of the first value also computes the second, and stores it in graphPass.values for the second
+// step to return. Nothing is fused while a probe (forward hook) may change the intermediate result.
 
 // findConsumer returns the first node that applies op to value i, or -1.
 func (m *graphCompiler) findConsumer(i ref, op string) ref {

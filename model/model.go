@@ -23,10 +23,6 @@ import (
 	"mp/ops"
 )
 
-// In this package a layer is a layer of the network. A builder collects the parameters and buffers (paramDecl)
-// that a network's constructor declares, and a summaryRecorder the rows of a model summary. Package arch parses
-// the names of published ResNets, such as wrn-28-10.
-
 // Legend: N samples, H height, W width, K classes.
 
 // ErrConfig is wrapped by errors that a retry cannot fix: an unknown architecture, invalid options,

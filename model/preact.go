@@ -9,12 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A builder declares layers and their parameters. normAct is a batch norm followed by the activation. plainConv
-// and resConv declare convolutions without bias, with PyTorch's default and with torchvision's ResNet
-// initialisation. featureLayers lists the layers whose output Mode.hookOutput passes to forward hooks. arch.Net is
-// a parsed model name: WRN is a wide ResNet, DM marks DeepMind's variants, and NoBN omits the last batch norm and
-// activation.
-
 // Legend: N samples, C channels, H height, W width.
 
 // preActNames are the parameter names of a network family. block is a format string for the stage

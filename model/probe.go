@@ -9,8 +9,6 @@ import (
 	"mp/ops"
 )
 
-// Mode holds the settings of one forward pass, including its Probe, which is unrelated to a linear probe.
-
 // Legend: N samples, C channels, H height, W width, A heads, B sequences of T tokens.
 
 // Probe is a set of hooks that observe or modify a forward pass, like PyTorch's forward hooks. Any

@@ -9,9 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A builder declares layers and their parameters, and a sequence applies layers in order. normAct is a batch norm
-// followed by the activation. arch.Net is a parsed model name, and Mode holds the settings of one forward pass.
-
 // Legend: N samples, C channels, H height, W width, K classes.
 
 // resNet is a residual network: a stem, blocks, global average pooling and a linear head.

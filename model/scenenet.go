@@ -8,10 +8,6 @@ import (
 	"mp/ops"
 )
 
-// A builder declares layers and their parameters. resConv is a convolution without bias, and normAct a batch norm
-// followed by ReLU. A resNet is a stem, blocks, global average pooling and a linear head, and a basicBlock
-// computes activation(norm(branch(x)) + skip(x)).
-
 // Legend: N samples, C channels, H height, W width, K classes. Shapes in comments are those of 128 x 128 images.
 
 // SceneNet is a residual network designed for this project. Two strided 3x3 convolutions reduce the

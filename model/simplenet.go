@@ -6,9 +6,6 @@ import (
 	"mp/ops"
 )
 
-// A builder declares layers and their parameters, and a sequence applies layers in order. reluPool is a ReLU
-// followed by a max pool with the window {kernel, stride, padding}, and markHead marks the classifier head.
-
 // Legend: N samples, H height, W width, K classes. Shapes in comments are those of 128 x 128 images.
 
 // simpleNet is the course's small CNN: bottleneck convolutions, no normalisation, and 365,028

@@ -8,11 +8,6 @@ import (
 	"mp/ops"
 )
 
-// A builder declares layers and their parameters. transformerOps implements transformer layers, with custom
-// kernels if it is Fused. The hook methods of Mode pass intermediate results to forward hooks, and isProbed
-// reports whether hooks observe the layers' outputs. A summaryRecorder collects one row per layer while a model
-// summary is computed.
-
 // Legend: N samples, H height and W width in patches, D features (192), A heads (4), B sequences of
 // T tokens, P window size (4), K classes.
 

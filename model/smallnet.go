@@ -9,9 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A builder declares layers and their parameters, and a sequence applies layers in order. normAct is a batch norm
-// followed by ReLU, and the window of maxPool is {kernel, stride, padding}.
-
 // Legend: N samples, H height, W width, K classes. Shapes in comments are those of 32 x 32 images.
 
 // smallNet is for images of about 32 pixels: a fixed whitening layer at full resolution, then three

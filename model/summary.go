@@ -8,9 +8,6 @@ import (
 	"mp/ops"
 )
 
-// Model.Params, Buffers and Fixed are the flats of the trainable parameters, the running statistics and the frozen
-// tensors. A flat's Len includes alignment padding, and its Count does not.
-
 // Row describes one layer in a Summary.
 type Row struct {
 	Name   string  // as in the state dict

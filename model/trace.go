@@ -13,9 +13,6 @@ import (
 	"mp/ops"
 )
 
-// A Graph is a network as a list of values, each an operation and its arguments, in which "%I" refers to value I.
-// ReadGraph parses its JSON. Scope.Record reports each ATen call that a function makes.
-
 // Trace returns the evaluation-mode graph of a built-in network for the given image size, by
 // recording its ATen calls on a CPU. A new network can therefore be exported without a second
 // definition.

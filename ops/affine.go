@@ -2,8 +2,6 @@ package ops
 
 import torch "github.com/wangkuiyi/gotorch"
 
-// Scope.call runs an ATen operation by name, and Scope.Run frees the intermediate tensors of a function.
-
 // libtorch's codes for the interpolation and padding modes of grid_sampler.
 const (
 	sampleBilinear = 0

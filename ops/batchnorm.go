@@ -8,9 +8,6 @@ import (
 	F "github.com/wangkuiyi/gotorch/nn/functional"
 )
 
-// Scope.tryCustomOp runs a custom C++ kernel and reports whether it supports the inputs. Scope.callGotorch runs a
-// gotorch function and turns its panic into the scope's error.
-
 // Legend: N samples, C channels, H W height and width.
 
 // Norm is the state of a batch norm layer: weight, bias, running mean and running variance, all

@@ -7,10 +7,9 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// A GPU runs in PyTorch's strict deterministic mode, in which backward passes that use atomic additions throw.
-// This file rewrites those operations in terms of deterministic ones. On a CPU the libtorch versions are already
-// deterministic. Scope.call runs an ATen operation by name, without these replacements, and Scope.callMulti
-// returns several of its results. Text is a string argument.
+// A GPU runs in PyTorch's strict deterministic mode, in which backward passes that use atomic additions throw. This
+// file rewrites those operations in terms of deterministic ones. On a CPU the libtorch versions are already
+// deterministic.
 
 // tryDeterministicOp runs the deterministic GPU replacement of an operation. ok is false if the operation
 // needs none, or if libtorch would reject the arguments.

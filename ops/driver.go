@@ -5,6 +5,7 @@ package ops
 #include <dlfcn.h>
 #include <stdlib.h>
 
+// place is the PCI bus ID.
 typedef struct { char name[128], place[32]; unsigned char uuid[16]; int major, minor, processors; size_t memory; } mp_gpu;
 
 enum { no_function = 500 }; // what the driver itself calls it
@@ -49,10 +50,6 @@ import (
 
 	"mp/ops/nvml"
 )
-
-// The C helpers above call the CUDA driver API through dlsym. In C.mp_gpu, place is the PCI bus ID, and C.explain
-// returns the text of a status code. A DeviceError is a message with a sentinel error (Kind) and advice for the
-// user; classifyError returns one for a known message.
 
 const cudaErrorNoDevice = 100 // CUDA_ERROR_NO_DEVICE
 

@@ -2,9 +2,6 @@ package ops
 
 import torch "github.com/wangkuiyi/gotorch"
 
-// Scope.call runs an ATen operation by name, and Scope.callGotorch runs a gotorch function. Both make the scope
-// own the result, and turn a failure into the scope's error.
-
 // Add returns a + b, broadcast.
 func (s *Scope) Add(a, b torch.Tensor) torch.Tensor {
 	return s.callGotorch("add", []torch.Tensor{a, b}, func() torch.Tensor { return torch.Add(a, b, 1) })

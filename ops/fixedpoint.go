@@ -11,8 +11,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// An AsyncRead is a pending copy from the device to the host. An element of a gradient is final once the backward
-// pass has written it. bits is the width of the fixed-point integers, and L the length of a flat gradient.
+// bits is the width of the fixed-point integers, and L the length of a flat gradient.
 
 // FixedBlock is the number of elements that share an exponent in the fixed-point functions. It
 // equals allreduce.Block.

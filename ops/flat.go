@@ -14,8 +14,7 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// In this file a view is a tensor that aliases another's memory, as in PyTorch. Scope.Release takes a tensor out
-// of its scope, so that the Flat owns it.
+// In this file a view is a tensor that aliases another's memory, as in PyTorch.
 
 // Param is one named tensor of a Flat.
 type Param struct {

@@ -12,10 +12,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// pixel.OutSpec specifies the size of the records, and the size, dtype, layout and normalisation of the output.
-// Scope.Records returns records on the GPU, copying them unless a Stage has prefetched them. Scope.Resident
-// returns those of a pack that is cached there.
-
 // Legend: N images, S image size.
 
 // CanGather reports whether the device supports Scope.Gather. A CPU always does; a GPU needs the

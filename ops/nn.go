@@ -7,11 +7,6 @@ import (
 	F "github.com/wangkuiyi/gotorch/nn/functional"
 )
 
-// Scope.call runs an ATen operation by name, and Scope.callGotorch runs a gotorch function. emulatesHalf reports
-// whether a tensor is float16 on a CPU; emulateHalf then computes a layer in float32 with float16 rounding.
-// ownConv2d is the custom convolution, whose variant ownConvImages replaces only the gradient of the input, and
-// tunedConv2d is the one that ConvGeometry.Tuned enables.
-
 // Legend: N samples, C channels, H W height and width, K classes, D features, T tokens, G groups.
 //
 // A layer computes in the dtype of its input. Float32 weights are cast on the fly, and their

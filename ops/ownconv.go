@@ -11,10 +11,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// ConvGeometry holds a convolution's stride, padding and groups, and its Tuned enables custom CPU matrix products.
-// emulatesHalf reports whether a tensor is float16 on a CPU; emulateHalf then computes a layer in float32 with
-// float16 rounding.
-
 // errGroups is returned for a grouped convolution, which OwnConv2d does not support.
 var errGroups = errors.New("--conv own does not support grouped convolutions")
 

@@ -13,7 +13,7 @@ import (
 
 // A report is a float64 tensor to which the device writes the metrics of a step, so that the host need not
 // synchronize. Its first element is a stop flag. The flag is set once a non-finite value occurs, and Update then
-// changes nothing. Update is the optimizer's kernel.
+// changes nothing.
 
 // SupportsAsyncStep reports whether the device can run a complete step without synchronizing with the
 // host. That requires kernels for WriteMetrics, FixedSum and Update.

@@ -14,9 +14,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// handle returns a tensor's C pointer, and fromHandle wraps one in an unowned tensor. Scope.record reports an ATen
-// call to the tracer that Scope.Record installs, if there is one. Text is a string argument of an operation.
-
 // Scope owns the tensors that its operations create and frees them in Close, without waiting for
 // the garbage collector.
 //

@@ -2,8 +2,6 @@ package ops
 
 import torch "github.com/wangkuiyi/gotorch"
 
-// Scope.call runs an ATen operation by name.
-
 // Rows selects the rows (first dimension) of x listed in index, int64 [M]. The result is [M ...].
 func (s *Scope) Rows(x, index torch.Tensor) torch.Tensor { return s.call("index_select", x, 0, index) }
 

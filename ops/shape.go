@@ -2,8 +2,6 @@ package ops
 
 import torch "github.com/wangkuiyi/gotorch"
 
-// Scope.call and Scope.callMulti run an ATen operation by name, and Scope.callGotorch runs a gotorch function.
-
 // Reshape returns x in another shape; one dimension may be -1.
 func (s *Scope) Reshape(x torch.Tensor, shape ...int64) torch.Tensor {
 	return s.call("reshape", x, shape)

@@ -7,9 +7,6 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 )
 
-// Scope.tryCustomOp runs a custom C++ kernel and reports whether it supports the inputs.
-// Scope.withEmulatedPrecision computes in float32 if the CPU has no instructions for the input's 16-bit dtype.
-
 // Legend: N samples, C channels, H W height and width, P patch size, D E features, B sequences of T
 // tokens, A heads.
 

@@ -12,9 +12,7 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// Benchmarks drive a Worker one step at a time, with Join and Step instead of Run. They never
-// validate. Join creates w.benchmarkView, a viewRun: this worker's execution of one view, with its
-// all-reduce group, its replica and its meter of step times.
+// Benchmarks drive a Worker one step at a time, with Join and Step instead of Run. They never validate.
 
 // StepTimes holds the all-reduce timings of one step on this worker.
 type StepTimes struct {

@@ -12,7 +12,6 @@ import (
 )
 
 // This file decides when checkpoints are saved. The saver (saver.go) writes them in the background.
-// The engine is the worker's training loop, and a viewRun is its execution of one view.
 
 // saveRetryDelay is the pause before a required checkpoint is attempted again.
 const saveRetryDelay = 2 * time.Second

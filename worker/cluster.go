@@ -61,8 +61,6 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	// speed measurement for `mp doctor`.
 	w.session, w.server.peerKey, s.runDoctorProbe = s, s.peerKey, w.serveProbe
 	cache := cmp.Or(w.Cache, &packs.Cache{Dir: filepath.Join(w.Scratch, "datasets")})
-	// preparedSetter returns the callback through which a component, here the library and below the
-	// attack runner, reports to the leader which upcoming jobs it is ready for.
 	w.library = packs.NewLibrary(packs.Config{
 		Peers: w.packPeers(w.leader, w.server), Cache: cache, Catalog: w.Catalog, Source: w.Source, LocalOnly: w.LocalPaths, Logger: w.Logger,
 	}, w.Data, w.preparedSetter(fromLibrary))
@@ -199,8 +197,6 @@ func (w *Worker) newHello() *mppb.Hello {
 		// Prepares declares that this worker can prefetch datasets and switch its arithmetic on
 		// request.
 		Data: packs.Describe(w.Data), Prepares: true,
-		// TestVector is the hash of a fixed computation, which must be equal on all workers of a
-		// job.
 		Arithmetics: w.Arithmetics, TestVector: w.TestVectors[w.Device.Arithmetic()],
 	}
 }

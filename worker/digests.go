@@ -13,12 +13,9 @@ import (
 	"mp/worker/train"
 )
 
-// This file computes SHA-256 digests of the training state, for two purposes. The writer logs them
-// as events, so that mp verify can rerun the training and compare them. In a job with different GPU
-// models, every member also sends them to the coordinator.
-//
-// The engine is the worker's training loop, and a viewRun is its execution of one view. A snapshot
-// is a host copy of the training state.
+// This file computes SHA-256 digests of the training state, for two purposes. The writer logs them as events, so that
+// mp verify can rerun the training and compare them. In a job with different GPU models, every member also sends them
+// to the coordinator.
 
 // digestEvery is the interval, in steps within an epoch, at which a digest is logged even without a
 // checkpoint.
@@ -72,8 +69,6 @@ func (e *engine) emitStateDigest(wait bool) {
 // positions to compare. At such a position the writer logs a digest. At the last one the writer
 // saves a checkpoint, which also logs a digest, and all members return an error that ends the job.
 func (v *viewRun) digestForVerify(ctx context.Context) error {
-	// Spec.Replay is the space-separated list of those positions. It is unrelated to
-	// Position.Replay, which counts the repeated updates on a batch.
 	if v.spec().Replay == "" {
 		return nil
 	}

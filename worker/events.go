@@ -10,10 +10,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// The engine is the worker's training loop, and a viewRun is its execution of one view. The training
-// state's Origin records the checkpoint that was resumed, if any, and that checkpoint's step.
-// Origin.Advanced is set once the state has had a commit or was copied from a peer.
-
 // emit stamps an event with the time and the job's unique ID, and passes it to the job's sink.
 func (e *engine) emit(event metrics.Event) {
 	event.Time, event.JobUID = time.Now(), e.jobView.GetJobUid()

@@ -12,9 +12,6 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// A viewRun is this worker's execution of one view. errJobFailed marks an error that ends the job for
-// all workers.
-
 // Result summarizes a finished run.
 type Result struct {
 	Best            score.Score

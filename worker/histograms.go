@@ -25,8 +25,6 @@ func (v *viewRun) emitHistograms(ctx context.Context) {
 		return
 	}
 	h := metrics.Histograms{Epoch: pos.Epoch, Update: pos.Step, Weights: weights}
-	// epochTally counts the images of the epoch's steps that ran in this process. ReadSum returns
-	// the last all-reduced gradients.
 	if v.meter.epochTally.Images > 0 { // This process ran the last update, so it still has the gradients.
 		sum, err := v.buffers().ReadSum(ctx)
 		if err != nil {

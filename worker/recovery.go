@@ -15,11 +15,6 @@ import (
 	"mp/worker/train"
 )
 
-// A viewRun is this worker's execution of one view. Its plan (recoveryplan.go) is computed from
-// memberStates, each member's report of its position. Its transfer is non-nil while this worker
-// downloads the state and queues the group's commits. Its snapshots field serves copies of the state
-// to peers.
-
 // recoverState brings the members to a common training state at the start of a view. They agree on
 // a plan of who downloads a snapshot (a copy of the state) from whom, and this worker prepares its
 // role in it. If no member has a usable state, all first initialize one. Finally, it chooses

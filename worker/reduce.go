@@ -13,10 +13,6 @@ import (
 	"mp/worker/train"
 )
 
-// A viewRun is this worker's execution of one view. Its meter holds moving means of the step's
-// timings, its buffers hold the shards' vectors and their Sum, and its transfer is non-nil while the
-// worker downloads the state from peers.
-
 // reducer sums the vectors of all shards of one step. A vector is a buffer with a shard's
 // gradients, running statistics and metrics. The reducer hides their location and the transport. It
 // is not safe for concurrent use. After an error only close may be called.

@@ -229,7 +229,7 @@ func markRetryable(err error) error {
 	case codes.OK, codes.Unavailable, codes.Unimplemented, codes.InvalidArgument, codes.PermissionDenied, codes.Unauthenticated:
 		return err
 	}
-	// These errors are permanent. errUnsaved is a drain that could not save the state.
+	// These errors are permanent.
 	for _, final := range []error{errFenced, errAwaitingUpgrade, errFailed, errFinished, errUnsaved, ErrDrained, ErrRefused} {
 		if errors.Is(err, final) {
 			return err

@@ -5,9 +5,6 @@ import (
 	"mp/worker/train"
 )
 
-// A viewRun is this worker's execution of one view. Its meter and timer hold mean step timings, and
-// its transfer is non-nil while the worker downloads the state from peers.
-
 // setPhase reports this worker's current activity to the coordinator.
 func (v *viewRun) setPhase(p mppb.Phase) {
 	v.control.updateStatus(func(s *mppb.Status) { s.Phase = p })

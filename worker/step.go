@@ -10,10 +10,6 @@ import (
 	"mp/worker/train"
 )
 
-// A viewRun is this worker's execution of one view. The Stepper computes gradients and applies
-// updates, and a reducer sums the gradients of all shards. train.WithAdvice adds a remedy to
-// out-of-memory errors.
-
 // step performs one update and returns its metrics: it computes this member's shards, all-reduces
 // them, and applies the sum, which is the same on every member. A failed step does not change the
 // state, and its finished shards are kept for the next attempt.

@@ -10,9 +10,6 @@ import (
 	"mp/ops"
 )
 
-// The engine is the worker's training loop, and a viewRun is its execution of one view. A memberState
-// is what a member reports to the others at the start of a view, including its transportSupport.
-
 // Values of AllReduce.Mode. All give bit-identical results.
 const (
 	AllReduceAuto = "auto" // NCCL between the GPUs of one machine, otherwise the ring

@@ -15,9 +15,6 @@ import (
 	"mp/worker/train"
 )
 
-// A viewRun is this worker's execution of one view. Its transfer is non-nil while the worker downloads
-// the state from peers.
-
 // Validation is sharded like training: each step covers shards * --val-batch images. The contents of a batch depend only
 // on the job, so the result does not depend on which worker evaluates it.
 

@@ -11,16 +11,9 @@ import (
 	"mp/allreduce"
 )
 
-// A chunk is the data of one frame. In a ring sum, the vector is split into rounds, each round into
-// segments of one chunk each, and a tick advances every round in flight by one step, a hop on the ring; see
-// allreduce.Plan. A member's lead time is how much earlier its left neighbour entered the
-// collective.
-//
-// A group (group.go) is this member of the ring. Its dataStreams each receive from one peer and send
-// to another: sum and max run around the ring, and shortcut goes from a machine's last member to its
-// first. A frame's body is either inline or, if shared is set, in a slot of the sender's shared memory
-// (peerShm). An allreduce.Stream has two callbacks: Load supplies this member's integers, and Store
-// receives the sums.
+// A chunk is the data of one frame. In a ring sum, the vector is split into rounds, each round into segments of one
+// chunk each, and a tick advances every round in flight by one step, a hop on the ring; see allreduce.Plan. A
+// member's lead time is how much earlier its left neighbour entered the collective.
 
 // operation is one collective on a dataStream. Both ends know the order of its frames.
 type operation struct {

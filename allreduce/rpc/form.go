@@ -22,12 +22,6 @@ import (
 	"mp/allreduce"
 )
 
-// A group (group.go) is this member of the ring, with its left and right neighbours as peers. It
-// embeds Config, whose FailAfter is the heartbeat timeout. Its missing field lists the incoming
-// streams that it still waits for. A dataStream carries collectives from one peer and to another, and
-// a slotPool is the shared memory for its outgoing data. acquire and release keep tearDown, the
-// group's shutdown, from freeing that memory.
-
 // hello is the first frame of every stream. Its field names are part of the wire format.
 type hello struct {
 	Protocol    int

@@ -14,11 +14,6 @@ import (
 	"mp/allreduce"
 )
 
-// A peer (peer.go) is another member; a neighbour's control stream carries heartbeats and a
-// closeReason, which names the member to blame. A dataStream (stream.go) carries collectives. The last
-// frame to a neighbour is frameBye if all collectives completed, and frameBroken otherwise.
-// Config.FailAfter is the heartbeat timeout.
-
 // group is one member of a ring. Background goroutines read the incoming streams; collectives run
 // on the caller's goroutine.
 type group struct {

@@ -17,10 +17,6 @@ import (
 	"mp/allreduce"
 )
 
-// A group (group.go) is this member of the ring. Its fail method breaks it, which closes done, and its
-// FailAfter is the heartbeat timeout. A member's last control frame is frameBye if it completed its
-// collectives, and frameBroken otherwise.
-
 // msgStream is either end of a gRPC stream.
 type msgStream interface {
 	SendMsg(any) error

@@ -11,10 +11,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// A group (group.go) is this process's member of the ring of one view. Each incoming stream starts
-// with a hello frame and is answered with a welcome (form.go). The hello names the stream: control for
-// heartbeats, max and sum for collectives, or shortcut for sums from a machine's last member to its
-// first. Its Piece is the chunk size, and its Outbox identifies the sender's shared memory.
+// Each incoming stream starts with a hello frame and is answered with a welcome (form.go). The hello names the
+// stream: control for heartbeats, max and sum for collectives, or shortcut for sums from a machine's last member to
+// its first.
 
 // Server accepts the incoming ring streams of a process, for one group at a time.
 type Server struct {

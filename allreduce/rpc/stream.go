@@ -14,12 +14,8 @@ import (
 	"mp/allreduce"
 )
 
-// A chunk is a range of a collective's vector. It travels inline, in its frame, or in a slot, a
-// fixed-size buffer in the sender's shared memory. The receiver returns a credit for each slot that it
-// has read.
-//
-// A group (group.go) is this member of the ring, and a peer is another member. The group's fail
-// methods break it, which closes done; waitErr returns the cause.
+// A chunk is a range of a collective's vector. It travels inline, in its frame, or in a slot, a fixed-size buffer in
+// the sender's shared memory. The receiver returns a credit for each slot that it has read.
 
 // dataStream carries one collective at a time. It receives chunks from one peer and sends them to
 // another. These are the left and right neighbours, except for the shortcut from a machine's last

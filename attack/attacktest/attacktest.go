@@ -20,9 +20,6 @@ import (
 	"mp/ops"
 )
 
-// A victim is the network under attack, and a query is one pass of a sample through it. An
-// attack.Net is a victim with its input normalisation.
-
 // Case is an attack to be tested.
 type Case struct {
 	Name    string

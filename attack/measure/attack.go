@@ -14,11 +14,6 @@ import (
 )
 
 // Legend: N images, C channels, S image size, K classes.
-//
-// The victim is the network that the attack queries. Config.Inputs holds each model's input
-// specification. Config.Universal is a fixed perturbation or patch for all images. Config.Inspect
-// adds the costlier diagnostics and the predictions after Config.Quantise, which rounds an image to
-// 8 bits. An attack.Trial is an attack with its result, for attack.Diagnose.
 
 // ModelOptions returns the options for building a network that is attacked in the given precision.
 func ModelOptions(precision string) model.Options {

@@ -7,9 +7,6 @@ import (
 	"mp/ops"
 )
 
-// Model 0 is evaluated, and the last is attacked; it is a surrogate if there are two. Result.Clean and
-// Attacked hold each image's top classes before and after the attack.
-
 // NotFooled is the minimal eps of an image on which the attack fails at the configured eps.
 const NotFooled = -1.
 

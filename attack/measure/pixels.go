@@ -13,9 +13,6 @@ import (
 )
 
 // Legend: N images, C channels, S size.
-//
-// A victim is a network under attack. A Config specifies an attack: its name, and Options with its
-// norm and radius eps.
 
 // SelectChannels converts RGB bytes [N S S 3] to [N S S C]. For one channel, the three input
 // channels must be equal.

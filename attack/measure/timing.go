@@ -8,9 +8,6 @@ import (
 	"mp/ops"
 )
 
-// Networks.net returns a model as an attack's victim; the last model is the one that is attacked.
-// An image with NoLabel counts as classified correctly.
-
 // Timing is the basis for estimating how long an attack takes on a device.
 type Timing struct {
 	Forward, Gradient time.Duration // per image: a forward pass; a forward and backward pass

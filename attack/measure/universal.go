@@ -7,9 +7,6 @@ import (
 	"mp/ops"
 )
 
-// Config.Universal is one perturbation or patch for all images. It is trained against the last of
-// Networks.Models, which Networks.net wraps as an attack's victim.
-
 // TrainUniversal returns o.Universal after one training step on a labelled batch. The random
 // numbers depend on step.
 func (n Networks) TrainUniversal(ctx context.Context, s *ops.Scope, o Config, b Batch, step int) (attack.UniversalPerturbation, error) {

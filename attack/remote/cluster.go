@@ -29,11 +29,6 @@ import (
 	"mp/model/network"
 )
 
-// A setup is the networks and settings that all parts share. A result is a worker's answer for a
-// part: Found on success, or else Invalid, the reason why no worker can compute it. In an
-// AttendReply, Wanted lists the files to upload and Ready the results to download; Present counts
-// the workers of the job's kind, and Usable those that have not failed on it.
-
 // ErrRefused is wrapped when the coordinator or a worker rejects an attack, for example because of
 // a version mismatch, a network that cannot be built or a wrong token. A retry does not help.
 var ErrRefused = badinput.New("rejected by the cluster")

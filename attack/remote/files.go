@@ -16,10 +16,6 @@ import (
 	"mp/model"
 )
 
-// An mppb.AttackFile names the input or the result of a part; input 0 is the setup. In a
-// measure.Result, Clean and Attacked are each image's top classes, and Kept lists the batch indices
-// of the adversarial Images that it includes.
-
 // The files of an attack job are one setup, the parts and their results. They are encoded with gob,
 // since the client and the workers run the same version of mp.
 type (

@@ -25,11 +25,6 @@ import (
 	"mp/ops"
 )
 
-// Here a Need assigns a part of an attack job: Part counts from 1, with 0 for none and -1 to keep
-// the current one. Prepared is the worker's answer, whose Waiting is the reason for a failure. A
-// setup is the networks and settings that all parts share. A result holds Found on success, or else
-// Invalid, the reason why no worker can compute the part.
-
 // maxCapturedStage limits the duration of a CUDA graph, during which a worker neither reports progress nor trains.
 const maxCapturedStage = time.Second
 

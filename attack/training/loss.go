@@ -6,9 +6,6 @@ import (
 	"mp/ops"
 )
 
-// Logits holds a batch's logits [N K] for its clean and its attacked images. Scope.Pick is
-// torch.gather along the classes, and Scope.Offset adds a constant.
-
 // atLeastFloat32 returns logits in float32 if their dtype is narrower.
 func atLeastFloat32(s *ops.Scope, x torch.Tensor) torch.Tensor {
 	if s.Err() == nil && ops.Defined(x) && ops.SizeOf(x.Dtype()) == 2 {

@@ -18,9 +18,6 @@ import (
 )
 
 // Legend: N images, K classes.
-//
-// An attack.Static is an attack in a form that a CUDA graph can capture. attack.Start selects its
-// first iterate: the clean image, or one with noise.
 
 // Strategies that New accepts.
 const (

@@ -18,10 +18,8 @@ import (
 	"mp/internal/transfer"
 )
 
-// p is a file's slash-separated path within a run, and directory is the name of the run's directory.
-// Packs (IsDataset) are stored in a directory that all runs share; openRootFor opens the one that
-// holds p. A checkpoint's files are staged, that is, kept in a hidden directory, until its manifest
-// arrives.
+// p is a file's slash-separated path within a run, and directory is the name of the run's directory. A checkpoint's
+// files are staged, that is, kept in a hidden directory, until its manifest arrives.
 
 // Names of temporary entries in a run directory. All start with a dot.
 const (

@@ -13,10 +13,7 @@ import (
 	"mp/internal/transfer"
 )
 
-// A Store (store.go) manages a node's run directories; directory names one of them. A Descriptor is a
-// file's path within the run, its size and its SHA-256. An unfinished upload keeps its bytes at
-// partialPath, and its Descriptor in a JSON file next to them. To commit here is to publish a file,
-// not a training or raft commit.
+// To commit here is to publish a file, not a training or raft commit.
 
 // Upload is a file upload in progress. It is not safe for concurrent use, and must be ended with
 // Commit, Suspend or Abort.

@@ -8,13 +8,6 @@ import (
 	"time"
 )
 
-// A peer is the leader's unreplicated state about one worker, and a Refusal is the message that ends a
-// session. With RefuseConfiguration the worker exits, with RefuseFenced it may join as a new worker,
-// and with RefuseRetryLater it tries again shortly.
-//
-// Hello.Previous is the worker's ID in an earlier session, or 0. deviceOwner returns the worker that
-// has a Hello's device now. admitByVersion applies the rules for workers during an upgrade.
-
 // Admission is the leader's response to a Hello, the message with which a worker connects. Exactly
 // one field is set.
 type Admission struct {

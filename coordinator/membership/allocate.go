@@ -6,11 +6,11 @@ import "slices"
 type fitness uint8
 
 const (
-	fitNone         fitness = iota
-	fitEventually           // its device matches, but it is downloading the dataset or has not been sent the job's need
-	fitLastResort           // it is quarantined for repeated failures or on standby, so it is used only to reach the minimum
-	fitPending              // it has not replied to the job's need yet
-	fitAfterRestart         // it must restart with another arithmetic
+	fitNone         fitness = iota // it cannot work on the job
+	fitEventually                  // its device matches, but it is downloading the dataset or has not been sent the job's need
+	fitLastResort                  // it is quarantined for repeated failures or on standby, so it is used only to reach the minimum
+	fitPending                     // it has not replied to the job's need yet
+	fitAfterRestart                // it must restart with another arithmetic
 	fitReady
 )
 

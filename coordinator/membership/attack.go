@@ -8,11 +8,8 @@ import (
 	"time"
 )
 
-// An attack job borrows workers from training jobs. Its client, the process that submitted it, uploads
-// each part's input and downloads its result; part 0 holds the models. A peer is the leader's
-// unreplicated (soft) state about one worker. Its lastProgress is when the worker last reported any
-// work, and preparedFor returns the worker's reply to a job's need, in which a nonempty Waiting says
-// why it cannot work on the job.
+// An attack job borrows workers from training jobs. Its client, the process that submitted it, uploads each part's
+// input and downloads its result; part 0 holds the models.
 
 // Attack is the replicated state of an attack job. Such a job has no view: its workers compute
 // parts (batches) independently, and Job.Update counts the finished ones.

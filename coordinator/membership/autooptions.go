@@ -54,7 +54,6 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 	l.gatheringSince = 0
 	j, first := r.job, l.peerList[g.workers[0]]
 	start := &Start{Job: j.ID, Data: r.data, Version: first.worker.Hello.Version, Binding: r.bindings[g.choice]}
-	// LeftOut counts the unreadable training images.
 	start.Data.LeftOut = max(r.data.LeftOut, first.datasetFor(j).LeftOut)
 	// Level 1 introduced automatic options.
 	if !j.hasAutoOptions() || s.Level < 1 {
@@ -62,7 +61,6 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 	}
 	var suitable []Hello
 	for i, p := range l.peerList {
-		// fitNone marks a worker that does not suit the binding at all.
 		if h := p.worker.Hello; o.fits[i] != fitNone {
 			// A worker that must restart with another instruction set may lose its processor's fast number formats.
 			if p.deviceFit(j, start.Binding) == fitAfterRestart {

@@ -8,15 +8,6 @@ import (
 	"time"
 )
 
-// A peer is the leader's unreplicated (soft) state about one worker, including its last status. A
-// candidate is a worker that could be in the job's next view. A ledger epoch is verified once its
-// entries show that every sample was used exactly once.
-//
-// A peer's disconnectReason is set once its session has ended. status.CaughtUp and isCaughtUp mean
-// that the worker has a complete training state, however old, and hasState that the state is up to
-// date. status.Validated counts its completed epochs, and status.Replica is the checksum of its state
-// at an update. ConcurrentLevel is the level from which several jobs can run at once.
-
 // controller decides the views of one job and records its progress.
 type controller struct {
 	*liveness // the leader's configuration and peers, shared by all controllers

@@ -8,14 +8,6 @@ import (
 	"time"
 )
 
-// A controller decides the views of one active job: a training job that is running, draining, or
-// paused with its workers. Soft state is what the leader knows but does not replicate. ConcurrentLevel
-// is the level from which several jobs can run at once.
-//
-// A peer is the soft state about one worker. An accusation is a worker's report that blames another
-// for a ring fault. A speed check is a periodic search for stragglers. A Note is a command that adds a
-// message to the event log, and SetView.Base is the number of the view to replace.
-
 // Decide returns the commands to propose, in order: they record progress, remove failed workers,
 // quarantine failing devices, replace views, and start and end jobs. Before the next call, each of
 // them must have been applied or be known to have failed. After applying commands, call Decide

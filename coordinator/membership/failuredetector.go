@@ -7,12 +7,6 @@ import (
 	"time"
 )
 
-// A peer is the leader's unreplicated state about one worker. Its memberOf and ownedBy are the
-// controllers, the per-job states, of the job whose view it is in and of the job that has it now. A
-// suspect is a worker that another member blames for a ring fault, and an accusation is one such fault
-// counted against it. A peer's disconnectReason is empty while it is connected, and also if it has
-// never connected to this leader.
-
 // faultThreshold is the number of faults within the fault window, Timeouts.Window, at which a
 // worker is removed or a device is quarantined (kept out of views).
 const faultThreshold = 3

@@ -5,12 +5,8 @@ import (
 	"time"
 )
 
-// This file handles ring faults and stalled members of a view. A fault report names a suspect, the
-// member that the reporter blames; a worker with too many such accusations is removed. A controller is
-// the leader's state about one job, and its ranks are the members' peers, the leader's unreplicated
-// state about each worker. The controller's fault is the first report in the current view, accusers
-// lists the reporters by suspect (0: unknown), and faultAt is when the recovery began, or 0. A
-// member's phase is Forming while it connects the ring, and Reducing in the all-reduce.
+// This file handles ring faults and stalled members of a view. A fault report names a suspect, the member that the
+// reporter blames; a worker with too many such accusations is removed.
 
 // faultReport is the first fault reported for the current view.
 type faultReport struct {

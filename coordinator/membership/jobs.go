@@ -12,12 +12,6 @@ import (
 	"time"
 )
 
-// An applier executes one entry of the raft log on the State. A job is active (isActive) if it is a
-// training job that is running, draining, or paused with its workers; a paused job without workers is
-// Parked. Attack is set only for an attack job. MissingInputs lists the files that a job's options
-// refer to and that are not uploaded yet. typedLevel is the level from which RequeueFor, what a
-// drained job makes way for, is stored.
-
 // specFields holds the options of a job's specification, a job.Spec, that membership reads.
 type specFields struct {
 	Name    string `json:"name"`

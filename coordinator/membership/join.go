@@ -5,10 +5,6 @@ import (
 	"fmt"
 )
 
-// A Hello is a worker's description of itself, and a Refusal is the message that rejects it.
-// ConcurrentLevel is the level from which several jobs can run, each with its own dataset and
-// arithmetic.
-
 // applyJoin adds a worker, whose ID is the entry's raft index. It returns a refusal if the worker
 // is incompatible or its device is in use.
 func (a *applier) applyJoin(j *Join) Result {

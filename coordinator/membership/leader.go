@@ -7,11 +7,6 @@ import (
 	"time"
 )
 
-// A peer is the leader's state about one worker, and a controller that about one job. A peer's
-// memberOf and candidateOf are the controllers of the job whose view it is in and of the job that may
-// put it in its next view. In a Status, the content of a heartbeat, Progress is a counter that grows
-// with any work, and CaughtUp means that the worker has a complete training state.
-
 // LeaderConfig configures a Leader.
 type LeaderConfig struct {
 	Timeouts        TimeoutConfig

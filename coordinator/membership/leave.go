@@ -5,9 +5,6 @@ import (
 	"slices"
 )
 
-// A Cause is why a worker leaves the cluster; Expelled means that its token was revoked. Leave.Unsaved
-// means that the job's newest state is lost with the worker.
-
 // description returns the phrase that follows a worker's name in the event about its departure, or
 // "" for an unknown cause.
 func (c Cause) description() string {

@@ -6,10 +6,6 @@ import (
 	"slices"
 )
 
-// A LedgerEntry has the number of images that updates [From, To) of an epoch consumed, and the sum of
-// their fingerprints, which are hashes of their indices. Job.Hash is that sum over the entire training
-// set.
-
 // JobLedger records which samples a job has trained on. Verified epochs collapse into a range, so
 // its size does not grow with the number of epochs.
 type JobLedger struct {

@@ -5,10 +5,6 @@ import (
 	"time"
 )
 
-// Leader.Decide returns the commands that the leader should propose to the raft log; State is the
-// result of applying them. An input is a call that gives the leader the time: a worker's admission,
-// connection, heartbeat or disconnection, or Decide itself.
-
 // liveness tracks the sessions, heartbeats and failures of all workers, independently of their jobs.
 type liveness struct {
 	config       LeaderConfig

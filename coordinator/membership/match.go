@@ -11,17 +11,8 @@ import (
 	"mp/internal/legacytext"
 )
 
-// This file decides which workers suit a job: they must have its dataset and the same
-// floating-point behaviour as its other workers. A peer is the leader's unreplicated state about
-// one worker, and a controller that about one active job.
-//
-// A fitness is how well a worker suits a job. From worst to best: fitNone (not at all), fitEventually
-// (once it has the dataset), fitLastResort (only to reach the job's minimum), fitPending (its reply to
-// the need is outstanding), fitAfterRestart (with another arithmetic) and fitReady.
-//
-// A choice holds every worker's fitness for one binding. A peer's ownedBy is the controller of the job
-// that has the worker now, and its switchTo the arithmetic that it has been instructed to restart with, or
-// empty. ConcurrentLevel is the level from which several jobs can run at once.
+// This file decides which workers suit a job: they must have its dataset and the same floating-point behaviour as its
+// other workers.
 
 // Binding holds the properties that determine a worker's floating-point results. All workers of a
 // job must agree in them. An empty field is unknown and matches any value.

@@ -6,17 +6,6 @@ import (
 	"time"
 )
 
-// A controller is the leader's state about one job, and a peer that about one worker. An idle view has
-// no members. In a save view, the members stop training and save a checkpoint. A worker is preempted
-// when the scheduler has taken it from its job, and pending when it is allocated to the job but cannot
-// be in a view yet.
-//
-// The controller's ranks are the members' peers. Its preemptedBy is the ID of a job that takes its
-// workers, saveAbandoned means that the save for that job has stalled, and memberLost that the log
-// records the loss of a member. A peer's ownedBy and candidateOf are the controllers of the job that
-// has it now and of the job that may put it in a view. isCaughtUp means that it has a complete
-// training state, however old. isViewBroken reports a ring fault that calls for a new view.
-
 // candidate is a worker that could be in the next view.
 type candidate struct {
 	worker   *Worker

@@ -2,10 +2,6 @@ package membership
 
 import "fmt"
 
-// An applier executes one entry of the raft log on the State. LatestView returns a job's current view
-// or, if it has none, the cluster's newest. Progress.Validated counts the epochs that are complete,
-// including their validation.
-
 // applyProgress advances a job's committed update and completed epochs, and adds the reported
 // entries to its ledger. After a fault, it logs the recovery time. It fails unless p is from the
 // job's current view.

@@ -7,12 +7,6 @@ import (
 	"time"
 )
 
-// A job's wait reason indicates why it has no workers. ConcurrentLevel is the level from which several jobs
-// can run at once. The leader has one controller for each job that is running, draining, or paused
-// with its workers. countCapable counts the workers that would suit a job if no other job had them.
-// State.WaitOf returns a queued job's recorded wait reason, or ""; WaitBusy means that other jobs use
-// its workers.
-
 // shortageText returns the wait reason of a job that has too few workers.
 func shortageText(workers, required int) string {
 	return fmt.Sprintf("%s of %d required: waiting for %d more", plural(workers, "worker"), required, required-workers)

@@ -9,12 +9,7 @@ import (
 	"mp/internal/median"
 )
 
-// This file detects stragglers and rebalances shards by measured speed. A controller is the leader's
-// state about one job, and its ranks are the members' peers, the leader's state about each worker with
-// its last reported timings. A candidate is a worker that could be in the next view, and its assignee
-// holds its shards before and after the assignment. A candidate's hasState means that its training
-// state is up to date. InboundDelay is a member's extra network delay per step from the previous rank,
-// and a peer's shardlessSince is when it lost all its shards for being slow, or 0.
+// This file detects stragglers and rebalances shards by measured speed.
 
 const (
 	slowFactor         = 1.5  // a worker is slow if its time per shard exceeds the median by this factor

@@ -5,9 +5,6 @@ import (
 	"time"
 )
 
-// A controller is the leader's state about one job, and peerList has its state about every worker of
-// the cluster, including the worker's last status. A Leave is the command that removes a worker.
-
 // The numbers of lost attempts at one step after which the job fails; otherwise its workers would
 // restart and crash forever. A worker that vanishes may have been killed for an unrelated reason,
 // so that needs more attempts than a reported error.

@@ -8,25 +8,14 @@ import (
 	"time"
 )
 
-// This file builds the input of allocate, which divides the workers among jobs, and moves workers
-// according to its output. The allocation is not replicated: every call of Decide, the leader's
-// decision function, derives it again from the views and the workers' statuses.
-//
-// Each job has a demand, a request and a grant, at the same index of three slices. The demand is
-// allocate's input: the job's priority, its minimum, useful (want) and maximum numbers of workers, and
-// a choice for each possible binding, with how well every worker fits it. The request has what
-// allocate does not see: the job itself, its dataset and the binding of each choice. The grant is the
-// output: the job's workers and the index of its choice. A need, in contrast, is sent to a worker: it
-// asks it to get a job's dataset and to reply when it is ready.
-//
-// A peer is the leader's state about one worker, and a controller that about one active job. A peer's
-// memberOf, ownedBy and candidateOf are the controllers of the job whose view it is in, the job that
-// has it now, and the job that may put it in its next view. Its switchTo is the arithmetic that it has
-// been instructed to restart with, or empty. Its status is its last heartbeat, in which CaughtUp means that
-// it has a complete training state of status.Job, however old. isCaughtUp tests that for a given job,
-// and hasState also requires the state to be up to date.
-//
-// ConcurrentLevel is the level from which several jobs can run at once.
+// This file builds the input of allocate, which divides the workers among jobs, and moves workers according to its
+// output. The allocation is not replicated: every call of Decide, the leader's decision function, derives it again
+// from the views and the workers' statuses. Each job has a demand, a request and a grant, at the same index of three
+// slices. The demand is allocate's input: the job's priority, its minimum, useful (want) and maximum numbers of
+// workers, and a choice for each possible binding, with how well every worker fits it. The request has what allocate
+// does not see: the job itself, its dataset and the binding of each choice. The grant is the output: the job's
+// workers and the index of its choice. A need, in contrast, is sent to a worker: it asks it to get a job's dataset
+// and to reply when it is ready.
 
 // restart tracks a device whose worker re-executes itself with a job's arithmetic. Meanwhile the
 // device counts as that job's.
@@ -191,9 +180,8 @@ func (l *Leader) moveWorkers(now time.Duration, requests []request, demands []de
 		reassigned := p.ownedBy != nil && to != p.ownedBy && p.isAvailable()
 		// A worker stays with its job while the job that it was granted to has not started, or cannot use it yet.
 		awaitsTarget := to == nil && granted[w]
-		// allReported means that every member of the owning job's view is connected and has sent this
-		// leader a status. Until then, as after a leader change, it is unknown which of them have the
-		// training state, so the job could give up the wrong ones.
+		// Until all members report, as after a leader change, it is unknown which of them have the training state, so the job could
+		// give up the wrong ones.
 		p.preempted = reassigned && !awaitsTarget && p.ownedBy.allReported
 		if p.preempted && to != nil {
 			p.ownedBy.preemptedBy = to.job

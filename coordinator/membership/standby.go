@@ -7,15 +7,6 @@ import (
 	"time"
 )
 
-// A controller is the leader's state about one job, and a peer that about one worker. A candidate is a
-// worker that could be in the job's next view. LeaderConfig.StandbyAfter is how long a worker must
-// slow a job down before it is put on standby. A candidate's hasState means that its training state is
-// up to date.
-//
-// Three constants are shared with rebalancing: minRebalanceGain is the fraction of the step time that
-// a change must save, slowFactor the ratio of times that counts as slow, and slowCheckThreshold, here,
-// the number of updates that a slowdown must last.
-
 // standbyDurationFactor is the length of a worker's first standby, in units of
 // LeaderConfig.StandbyAfter. Each further one lasts twice as long.
 const standbyDurationFactor = 90

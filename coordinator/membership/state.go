@@ -9,9 +9,6 @@ import (
 	"strconv"
 )
 
-// ConcurrentLevel is the level from which several jobs can run at once, and typedLevel the one from
-// which reasons are stored as typed values as well as text.
-
 // State is the replicated state of the cluster. Only Apply may modify it. Snapshots encode it as
 // JSON, which round-trips exactly. It is not safe for concurrent use: the caller must lock it, or
 // read it between calls of Apply.

@@ -7,16 +7,6 @@ import (
 	"time"
 )
 
-// A controller is the leader's state about one job. A candidate is a worker that could be in the job's
-// next view, and its peer is the leader's state about it. A worker is preempted when the scheduler has
-// taken it from its job, pending when it is allocated to the job but not a candidate yet, and
-// quarantined when its device has failed repeatedly. Its shardlessSince is nonzero if it lost all its
-// shards for being slow.
-//
-// A candidate's hasState means that its training state is up to date, and leaving that it asked to
-// leave or is preempted. The controller's preemptedBy is the ID of a job that takes its workers, and
-// blocksOtherJob means that another job could run with them. A view with Save only saves a checkpoint.
-
 // proposeTrainingView decides the members and shards of a running job, and returns nil if the
 // current view stays. A job with too few workers gets a view without members, and is eventually
 // requeued if it blocks another job. fresh is true if no remaining worker has the training state,

@@ -7,11 +7,6 @@ import (
 	"strings"
 )
 
-// A Current is a view that has not been replaced, with the first loss of a worker in it, its failure.
-// State embeds the newest one and keeps those of other jobs in Others. ConcurrentLevel is the level
-// from which several jobs can have views, and typedLevel the one that added View.DatasetFailed. A view
-// with Save only saves a checkpoint.
-
 // applySetView validates a new view, gives it the next number and makes it replace view v.Base. It
 // also lets the members upload the job's files, and logs an event.
 func (a *applier) applySetView(v *SetView) Result {

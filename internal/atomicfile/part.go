@@ -11,9 +11,6 @@ import (
 	"mp/internal/badinput"
 )
 
-// A part here is a partial file, PATH.part. Rename, from atomicfile.go, also syncs the destination's
-// directory.
-
 // ErrBusy is returned by OpenPart and LockDir while another process has the lock.
 var ErrBusy = errors.New("another process is writing it")
 

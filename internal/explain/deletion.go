@@ -10,9 +10,6 @@ import (
 	"mp/ops"
 )
 
-// A map gives each pixel's importance, and a label is the class to explain. Images are normalised,
-// so 0 is the mean colour.
-
 // Removal scores a map with the deletion and insertion metrics (Petsiuk et al., 2018, section 3.3).
 // They track the label's probability while pixels are removed or inserted in order of importance.
 type Removal struct {

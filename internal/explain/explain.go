@@ -5,7 +5,7 @@
 // It imports only ops, gotorch's tensor type and internal helpers, and accesses a network through
 // the Network interface. Everything is computed in batches on the device. Random numbers are a
 // function of a sample's key, never of its batch. Images are normalised network inputs, so 0 is the
-// dataset's mean colour.
+// dataset's mean colour. A label is the class to explain.
 //
 // Start reading at Network, then Methods, then saliency.go.
 package explain

@@ -10,10 +10,6 @@ import (
 	"mp/ops"
 )
 
-// Here a Probe is a set of hooks into a forward pass; its Layer hook can replace each layer's
-// output. Scope.Pullback is a vector-Jacobian product, which with oneHot gives the gradient of the
-// label's logit.
-
 // GradCAM is the ReLU of a weighted sum of a layer's feature maps. Each weight is the spatial mean
 // of the gradient of the label's logit (Selvaraju et al., 2016, section 3). For a transformer, the
 // feature maps are its tokens arranged on their grid.

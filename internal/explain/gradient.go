@@ -9,9 +9,6 @@ import (
 	"mp/ops"
 )
 
-// A label is the class to explain. Here a Probe is a set of hooks into a forward pass, and may be
-// nil. Scope.Pullback is a vector-Jacobian product.
-
 // anyNetwork is embedded by methods that support every network.
 type anyNetwork struct{}
 

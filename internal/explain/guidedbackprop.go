@@ -8,9 +8,6 @@ import (
 	"mp/ops"
 )
 
-// Here a Probe is a set of hooks into a forward pass; its ReLU hook replaces every ReLU. Traits
-// lists the layer types that a network has.
-
 // GuidedBackprop is the gradient of the label's logit through ReLUs that also block negative
 // gradients (Springenberg et al., 2014). It mostly shows the image's edges and depends little on
 // the weights; see RankCorrelation.

@@ -6,9 +6,6 @@ import (
 	"mp/ops"
 )
 
-// Embedding anyNetwork marks a method that supports every network. Images are normalised, so 0 is
-// the mean colour.
-
 // InputXGradient is the gradient of the label's logit times the image (Shrikumar et al., 2016). To
 // first order, it is each value's contribution to the logit, relative to the mean colour.
 type InputXGradient struct{ anyNetwork }

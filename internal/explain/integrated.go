@@ -8,8 +8,6 @@ import (
 	"mp/ops"
 )
 
-// Embedding anyNetwork marks a method that supports every network.
-
 // IntegratedGradients is the image times the mean gradient of the label's logit along the straight
 // path from the baseline to the image (Sundararajan et al., 2017). The baseline is 0, the mean
 // colour. The integral uses Gauss-Legendre quadrature.

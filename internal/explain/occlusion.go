@@ -6,9 +6,6 @@ import (
 	"mp/ops"
 )
 
-// Embedding anyNetwork marks a method that supports every network. Images are normalised, so 0 is
-// the mean colour.
-
 // Occlusion is the decrease of the label's logit when a square window of the image is replaced with
 // the mean colour (Zeiler & Fergus, 2013, section 4.2). Each pixel gets the mean over the windows
 // that cover it.

@@ -8,9 +8,6 @@ import (
 	"mp/ops"
 )
 
-// Embedding anyNetwork marks a method that supports every network. deriveKeys derives each sample's
-// seed for one use.
-
 // RISE is the mean of random masks, each weighted by the label's probability for the masked image
 // (Petsiuk et al., 2018). A mask is a coarse binary grid that is upsampled and randomly shifted.
 type RISE struct {

@@ -9,10 +9,6 @@ import (
 	"mp/ops"
 )
 
-// Here a Probe is a set of hooks into a forward pass; its Attention hook receives each layer's
-// attention weights. Traits lists the layer types that a network has. Shapes have N samples, T
-// tokens, and B windows of t tokens.
-
 // Rollout is attention rollout (Abnar & Zuidema, 2020, section 3). It multiplies (A + I) / 2 over
 // all layers, where A is the attention averaged over heads and I represents the residual
 // connection. It then averages over output tokens, as the classifier does. It does not depend on

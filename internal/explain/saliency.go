@@ -6,8 +6,6 @@ import (
 	"mp/ops"
 )
 
-// Embedding anyNetwork marks a method that supports every network.
-
 // Saliency is the absolute input gradient of the label's cross-entropy, maximised over the
 // channels. It follows Simonyan et al., 2013, section 3.1, but uses the loss instead of the logit,
 // like the MiniPlaces reference implementation. The loss is summed over the batch, so that the maps

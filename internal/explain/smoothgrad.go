@@ -6,9 +6,6 @@ import (
 	"mp/ops"
 )
 
-// Embedding anyNetwork marks a method that supports every network. deriveKeys derives each sample's
-// seed for one use.
-
 // SmoothGrad is the mean gradient of the label's logit over noisy copies of the image (Smilkov et al., 2017).
 type SmoothGrad struct {
 	anyNetwork

@@ -9,9 +9,6 @@ import (
 	"golang.org/x/image/vector"
 )
 
-// A Line (fonts.go) is a shaped line of text. Each of its glyphs has an outline in font units, a
-// scale, and a position (x, y) from the start of the baseline, with y increasing upwards.
-
 // Pen receives glyph outlines, with y increasing downwards. An fpdf document implements it.
 type Pen interface {
 	MoveTo(x, y float64)

@@ -9,9 +9,7 @@ import (
 	"strings"
 )
 
-// A Spec is a job's options. Its Adv fields are the --adv-* flags: AdvWatch is the action on catastrophic
-// overfitting, which is detected on AdvWatchImages held-out images, and AdvKeep selects the attack iterate to
-// train on. In this file a step is an attack step.
+// In this file a step is an attack step.
 
 // methodDefaults holds the settings from a method's paper.
 type methodDefaults struct {
@@ -57,7 +55,6 @@ const defaultHeldOutImages = 500
 // setAdversarialDefaults writes the defaults of the method that s selects into d. It also adapts
 // the defaults that the method affects, such as mixup and the number of epochs.
 func setAdversarialDefaults(d *Spec, s Spec) {
-	// NormEval is batch norm's evaluation mode, and AdvSame is the precision of training.
 	d.Adversarial, d.AdvBatchNorm, d.AdvPrecision, d.AdvWatch = AdversarialNone, NormEval, AdvSame, WatchWarn
 	for _, paper := range methodTable() {
 		if paper.method != s.Adversarial {

@@ -7,8 +7,6 @@ import (
 	"strings"
 )
 
-// Spec.Augment names a preset, such as AugmentBest; describeAugmentations shows the transforms of each.
-
 // describeAugmentations lists the training augmentations for the summary.
 func (s Spec) describeAugmentations() string {
 	const flip = "horizontal flip (--flip=false disables it)"

@@ -10,8 +10,6 @@ import (
 	"mp/internal/table"
 )
 
-// In this file a layer is a layer of the network.
-
 // The input of Spec.DryRun. The caller computes it, because this package cannot import models or
 // schedules.
 type (

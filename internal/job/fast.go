@@ -6,10 +6,7 @@ import (
 	"strings"
 )
 
-// This file defines the recipe fast, which minimizes the time to a given accuracy. model/DESIGN.md has the
-// ablations. A recipe's defaults are a Spec and hyperparameters (epochs, optimizer, learning rate, momentum,
-// weight decay, gradient clipping, EMA decay). They start from those of the recipe best: bestBase, and Model.best
-// for each model.
+// This file defines the recipe fast, which minimizes the time to a given accuracy. model/DESIGN.md has the ablations.
 
 const (
 	fastBatch  = 128

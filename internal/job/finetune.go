@@ -5,10 +5,8 @@ import (
 	"strconv"
 )
 
-// This file defines the recipe finetune: a linear probe, then fine-tuning of all layers (Kumar et al.,
-// "Fine-tuning can distort pretrained features and underperform out-of-distribution", 2022). model/DESIGN.md has
-// the comparisons. Its defaults start from bestBase, those of the recipe best. The fields of hyperparameters are
-// epochs, optimizer, learning rate, momentum, weight decay, gradient clipping and EMA decay.
+// This file defines the recipe finetune: a linear probe, then fine-tuning of all layers (Kumar et al., "Fine-tuning
+// can distort pretrained features and underperform out-of-distribution", 2022). model/DESIGN.md has the comparisons.
 
 const (
 	finetuneBatch = 32

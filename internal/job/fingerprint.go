@@ -6,10 +6,6 @@ import (
 	"slices"
 )
 
-// Options lists every option of a job. An option's traits say whether the fingerprint omits it (NotInFingerprint)
-// and whether it affects how packs are built (AffectsPacking). DatasetOverrides are the options that override
-// dataset detection, such as --labels.
-
 // Fingerprint returns the SHA-256 of a job's resolved options and of the hashes of its inputs.
 // automatic names the options to exclude because a coordinator chooses them. Zero values are
 // omitted, so that a new option does not change the fingerprint of jobs that do not use it.

@@ -10,8 +10,6 @@ import (
 	"mp/internal/plain"
 )
 
-// In this file a layer is a layer of the network, named as in its state dict.
-
 // FreezeBackbone is the value of --freeze that selects all layers except the last.
 const FreezeBackbone = "backbone"
 

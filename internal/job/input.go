@@ -11,10 +11,8 @@ import (
 )
 
 // This file resolves a job's input specification (input.Spec): the image size, resize, crop and normalization that
-// turn an image into model input. Explicit options take precedence over the model's values (ForModel), and those
-// over the dataset's (ForData). A legacy job is one from a version without --val-size; see Legacy. Spec.Scale
-// (input.Spec.Resize) is the length to which the short side is resized before the center crop, and
-// Spec.Preprocessor is the library whose resizing is matched. Sizes is the training image size by epoch.
+// turn an image into model input. Explicit options take precedence over the model's values (ForModel), and those over
+// the dataset's (ForData).
 
 // courseInput returns the validation resize and crop of the MiniPlaces course.
 func courseInput() input.Spec { return input.Spec{Size: input.MiniPlacesSize, Resize: 144} }

@@ -89,7 +89,7 @@ type Spec struct {
 	Store     string `yaml:"store" json:"store"`           // image format in packs
 	SkipBad   string `yaml:"skip-bad" json:"skip-bad"`     // limit on unreadable images
 
-	Augment        string  `yaml:"augment" json:"augment"`
+	Augment        string  `yaml:"augment" json:"augment"` // a preset; see describeAugmentations
 	Flip           bool    `yaml:"flip" json:"flip"`
 	LabelSmoothing float64 `yaml:"label-smoothing" json:"label-smoothing"`
 	Mixup          float64 `yaml:"mixup" json:"mixup"`
@@ -110,11 +110,11 @@ type Spec struct {
 	AdvEps         string  `yaml:"adv-eps" json:"adv-eps"`
 	AdvStepSize    string  `yaml:"adv-step-size" json:"adv-step-size"`
 	AdvSteps       int     `yaml:"adv-steps" json:"adv-steps"`
-	AdvBeta        float64 `yaml:"adv-beta" json:"adv-beta"` // weight of the robust loss term
-	AdvStart       int     `yaml:"adv-start" json:"adv-start"`
-	AdvWarmup      float64 `yaml:"adv-warmup" json:"adv-warmup"`
-	AdvClean       float64 `yaml:"adv-clean" json:"adv-clean"` // fraction of images that are not attacked
-	AdvAWP         float64 `yaml:"adv-awp" json:"adv-awp"`     // size of the adversarial weight perturbation
+	AdvBeta        float64 `yaml:"adv-beta" json:"adv-beta"`     // weight of the robust loss term
+	AdvStart       int     `yaml:"adv-start" json:"adv-start"`   // natural epochs before the attack starts
+	AdvWarmup      float64 `yaml:"adv-warmup" json:"adv-warmup"` // epochs over which eps then rises
+	AdvClean       float64 `yaml:"adv-clean" json:"adv-clean"`   // fraction of images that are not attacked
+	AdvAWP         float64 `yaml:"adv-awp" json:"adv-awp"`       // size of the adversarial weight perturbation
 	AdvBatchNorm   string  `yaml:"adv-batch-norm" json:"adv-batch-norm"`
 	AdvPrecision   string  `yaml:"adv-precision" json:"adv-precision"`
 	AdvWatch       string  `yaml:"adv-watch" json:"adv-watch"`               // action on catastrophic overfitting
@@ -144,7 +144,7 @@ type Spec struct {
 	GPULayers string `yaml:"gpu-layers,omitempty" json:"gpu-layers,omitempty"` // empty in CPU jobs and older ones: LayersLibrary
 
 	Resume      string `yaml:"resume" json:"resume"`
-	Init        string `yaml:"init" json:"init"`
+	Init        string `yaml:"init" json:"init"` // checkpoint whose weights the run starts from
 	InitPartial bool   `yaml:"init-partial" json:"init-partial"`
 	Pretrained  string `yaml:"pretrained,omitempty" json:"pretrained,omitempty"` // hub model and commit that Init came from
 

@@ -9,9 +9,7 @@ import (
 )
 
 // This file migrates the jobs of earlier versions. A missing option gets the value that those versions used, and
-// Legacy names the behaviours that have changed since. File is the Layer of any job file. Spec.Layers is unrelated
-// to it: it selects the network's CPU kernels, and LayersLibrary means libtorch's. ValFromPack means that
-// validation images are resized from a pack instead of from the original files.
+// Legacy names the behaviours that have changed since.
 
 // Legacy lists the behaviours of the versions without val-size. Their jobs keep them, so that they resume and verify bit for bit.
 type Legacy struct {

@@ -8,10 +8,6 @@ import (
 	"mp/internal/arch"
 )
 
-// In this file a layer is a layer of the network. The recipes are course, best (tuned for accuracy) and fast
-// (tuned for time). --conv selects the custom convolution (own) or libtorch's (library). Package arch parses the
-// names of published ResNets, such as wrn-28-10.
-
 // Origin is the source of a model's architecture. Reports group models by it.
 type Origin string
 

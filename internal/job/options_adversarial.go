@@ -1,11 +1,6 @@
 package job
 
-// This file has the option table's rows for adversarial training. Option and Trait, in options.go, explain the
-// fields. applies is the condition under which an option has an effect, and replaces lists the options of a
-// paper's recipe that are dropped when the user overrides this one. Traits: InSummary has a fixed place in the
-// run's summary; KeptWhenExtended is not recomputed when a resumed run gets more epochs; ToleratedIfUnused may be
-// set in natural training; AffectsMetric and AffectsBatches mean that a change makes validation results
-// incomparable, or divides an epoch into other steps. hasSeparateAttack is true for all methods except free.
+// This file has the option table's rows for adversarial training.
 
 func adversarialOptions() []Option {
 	return inGroup(groupAdversarial, []Option{

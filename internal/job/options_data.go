@@ -4,15 +4,7 @@ import (
 	"mp/data/input"
 )
 
-// This file has the option table's rows for the dataset, augmentation and validation. Option and
-// Trait, in options.go, explain the fields. replaces lists the options of a paper's recipe that are
-// dropped when the user overrides this one, and display is the option's form in the printed
-// configuration. Traits: AffectsMetric and AffectsPacking mean that a change makes validation results
-// incomparable, or may need another pack; DefaultFromInput and DefaultFromData that the default
-// depends on the model's input or the images, or on the dataset's size; NotInFingerprint omits the
-// option from the job's hash; NamesFile marks a path; InInputLine prints it with the input
-// specification. Optional options may always be zero, and are then omitted from job files and printed
-// configurations. Hidden ones have no flag. AcceptsList allows a YAML list in a job file.
+// This file has the option table's rows for the dataset, augmentation and validation.
 
 func datasetOptions() []Option {
 	return inGroup(GroupDataset, []Option{

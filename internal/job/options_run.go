@@ -1,12 +1,6 @@
 package job
 
-// This file has the option table's rows for the run itself: its model, length, devices, start and logging. Option
-// and Trait, in options.go, explain the fields. Hidden options have no flag, and display is an option's form in
-// the printed configuration. Traits: InSummary and InDeviceSummary have a fixed place in the run's summary;
-// NotAChange is not listed among the differences between two jobs; NotInFingerprint is omitted from the job's
-// hash; NamesFile marks a path; DefaultFromMachine, DefaultFromInput and DefaultFromData name what the default
-// depends on; AffectsBatches and AffectsPacking mean that a change divides an epoch into other steps, or may need
-// another pack.
+// This file has the option table's rows for the run itself: its model, length, devices, start and logging.
 
 func runOptions() []Option {
 	return inGroup(groupRun, []Option{

@@ -1,10 +1,6 @@
 package job
 
-// This file has the option table's rows for the optimizer, the learning rate schedule and fine-tuning. Option and
-// Trait, in options.go, explain the fields. applies is the condition under which an option has an effect, and
-// replaces lists the options of a paper's recipe that are dropped when the user overrides this one. Setting an
-// option with the trait TunedForBest makes the recipe best the default instead of fast. InSummary gives an option
-// a fixed place in the run's summary.
+// This file has the option table's rows for the optimizer, the learning rate schedule and fine-tuning.
 
 func updateOptions() []Option {
 	return inGroup(groupUpdate, []Option{

@@ -9,8 +9,6 @@ import (
 	"unicode"
 )
 
-// An Option describes one option of a job, and Option.Field returns a pointer to its value in a Spec.
-
 // copy copies the option's value from one job to another.
 func (o Option) copy(to *Spec, from Spec) {
 	reflect.ValueOf(o.Field(to)).Elem().Set(reflect.ValueOf(o.Field(&from)).Elem())

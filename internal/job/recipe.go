@@ -7,10 +7,8 @@ import (
 	"mp/data/input"
 )
 
-// This file computes a recipe's defaults. The recipes are course, fast, best, robust, robust32 and finetune,
-// and the published ones in recipes/, which reproduce other authors' results. Model.best and Model.course are a
-// model's run length and optimizer settings (hyperparameters) in those two recipes. Spec.Conv and Spec.Layers select
-// kernels: Library means libtorch's, and Own and Fused mean custom ones.
+// This file computes a recipe's defaults. The recipes are course, fast, best, robust, robust32 and finetune, and the
+// published ones in recipes/, which reproduce other authors' results.
 
 // muonLR is Muon's learning rate where no recipe is tuned for it, as in its reference implementation.
 const muonLR = 0.02

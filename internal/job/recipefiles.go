@@ -15,10 +15,6 @@ import (
 	"mp/data/input"
 )
 
-// File parses a job file into a Spec. Option.replaces lists the options that depend on an option's value, such as
-// the learning rate on the optimizer. Spec.Scale is the length to which the short side of validation images is
-// resized before the center crop.
-
 // Every recipe is a job file in recipes/ whose leading comment is a RecipeInfo in YAML. Published
 // recipes, which reproduce other authors' results, have all their settings there. This project's
 // recipes adapt to the model and the data, so their settings are in Go.

@@ -8,11 +8,7 @@ import (
 	"strings"
 )
 
-// This file updates a job when its run is resumed with different options. Default computes a recipe's defaults
-// from the options that are set, and Spec.WithSizesOf resolves their image sizes as in another job. Spec.Scale is
-// the length to which validation images are resized before the center crop. Legacy().ValSizeFromPack marks a job
-// from a version without --val-size, and ValFrom indicates whether validation images are resized from a pack or from
-// the original files.
+// This file updates a job when its run is resumed with different options.
 
 // isDerivable reports whether an option's default may depend on other options.
 func (o Option) isDerivable() bool {

@@ -2,9 +2,8 @@ package job
 
 import "cmp"
 
-// This file defines the recipe robust: the recipe best with the settings that gave the highest robust accuracy in
-// the same time. See model/DESIGN.md. bestBase and Model.best are the defaults of the recipe best: its
-// model-independent options, and a model's run length and optimizer settings (hyperparameters).
+// This file defines the recipe robust: the recipe best with the settings that gave the highest robust accuracy in the
+// same time. See model/DESIGN.md.
 
 // The recipe trains at 1.5 times the eps of the threat.
 const robustEps, robustThreatEps = "3/255", "2/255"

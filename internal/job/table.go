@@ -7,9 +7,6 @@ import (
 	"unicode/utf8"
 )
 
-// Option.display selects how an option is printed: in a column with a mark if it differs from the default
-// (displayMarked), in a column without a mark, or on a separate line (displayOwnLine).
-
 // Table formats the effective configuration for a terminal that is width characters wide; 0 means
 // 80. Adversarial options are omitted in natural training. Options that differ from the recipe's
 // default are marked, and listed below with that default.

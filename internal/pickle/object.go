@@ -6,11 +6,6 @@ import (
 	"strings"
 )
 
-// An unpickler (pickle.go) is the stack machine that decodes a pickle. Its optional hooks, Call and
-// Persistent, supply the values of calls and persistent IDs; such a value is a Custom. Its copyBudget
-// limits what calls may copy from their arguments. A Global is an imported name, an Object is an inert
-// instance of an unknown class, and Kind returns a value's Python type name.
-
 // isDangerous reports whether g could execute code when Python loads the pickle. Weights never need
 // such imports. They are harmless here, but the file is rejected to warn the user.
 func isDangerous(g Global) bool {

@@ -11,10 +11,6 @@ import (
 	"mp/internal/badinput"
 )
 
-// Decoded values have the types of value.go. A Global is an imported name. An Object is an inert
-// instance of an unknown class, with any dictionary entries in Items and any list or set elements in
-// List. Kind returns a value's Python type name.
-
 // Limits. A checkpoint of a model with 1,000 tensors and its optimizer uses less than 1% of each.
 const (
 	maxStack  = 1 << 20 // values on the stack

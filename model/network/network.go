@@ -19,9 +19,6 @@ import (
 	"mp/ops"
 )
 
-// A model.Array is one float32 tensor in host memory. checkpoint.Meta is a file's metadata, and checkpoint.Images
-// the part of it with the class names and preprocessing.
-
 // Network is an architecture with its weights. Arch, Graph and Arrays suffice for Build; Read fills in the rest.
 type Network struct {
 	Arch   string

@@ -18,11 +18,6 @@ import (
 	"mp/model"
 )
 
-// In a checkpoint.State, Model holds the weights, Optimizer also holds their EMA, and Best holds the second set of
-// weights that some PyTorch files mark as best. In its metadata, Arch is the model's name, Network an exported
-// graph's JSON, and Images the class names and input specification. Package arch parses and detects published
-// ResNets, such as wrn-28-10.
-
 // Names of tensors that are not weights.
 const (
 	emaPrefix     = "ema."

@@ -9,10 +9,6 @@ import (
 	"mp/ops"
 )
 
-// In this file a step is one optimizer update, and Optimizer.Step updates the averaged parameters. A Tensor is a
-// named tensor of a checkpoint in host memory, and a Reader copies one from the device. The buffers are batch
-// norm's running statistics, whereas Flat.Buffer is the memory of any flat.
-
 // EMAConfig configures an exponential moving average (EMA) of the weights.
 type EMAConfig struct {
 	Decay float64 // weight of the old average in each step, in [0, 1)

@@ -9,10 +9,6 @@ import (
 	"mp/ops"
 )
 
-// ops.UpdateBuffers holds the flat tensors of one update: weights, gradients, the optimizer's First and Second
-// moments, and the EMA. Its Decay is shorter, with one weight decay value per 16 elements. Flat.Span returns a
-// parameter's offset and length.
-
 // paramGroup is a contiguous range of parameters with one learning rate, like an entry of PyTorch's
 // param_groups.
 type paramGroup struct {

@@ -9,11 +9,6 @@ import (
 	"mp/ops"
 )
 
-// ops.UpdateBuffers holds the flat tensors of one update; its First is the momentum. With UpdateRule.Direction,
-// Scope.Update writes SGD's update direction to Second instead of applying it. Config.Matrix selects the
-// parameters to orthogonalise, Config.AuxFactor is the learning rate multiplier of the others, and Config.Tuned
-// selects custom CPU kernels for matrix products.
-
 // Legend: B matrices of one shape, M rows, N columns.
 
 // The coefficients of the quintic Newton-Schulz iteration (Jordan et al., "Muon", 2024), and the

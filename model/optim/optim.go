@@ -19,9 +19,6 @@ import (
 	"mp/ops"
 )
 
-// Scope.Update is the fused kernel that applies an ops.UpdateRule, the scalar factors of one update, to
-// ops.UpdateBuffers, its flat tensors. A Scaler implements dynamic loss scaling, as torch.amp.GradScaler does.
-
 // ErrConfig is wrapped by errors that a retry cannot fix: invalid settings, or the state of another
 // optimizer or model.
 var ErrConfig = badinput.New("invalid optimizer configuration")

@@ -37,9 +37,6 @@ import (
 	"unsafe"
 )
 
-// The C helpers above call NVML through dlsym. C.by_place looks up a GPU by its PCI bus ID, and C.explain returns
-// the text of a status code.
-
 // NVML's return codes and compute modes.
 const (
 	success          = 0

@@ -12,9 +12,6 @@ import (
 	"unsafe"
 )
 
-// DefaultSize is the size of a MiniPlaces image, 128 pixels. A message receives an error's text from the C
-// library.
-
 // DType is the type of the values that Gather writes.
 type DType int32
 

@@ -9,8 +9,6 @@ import (
 	"io"
 )
 
-// A Conversion specifies how transparent pixels become RGB, and its toRGB applies that to a decoded image.
-
 const (
 	gifScreenDescriptorEnd = 13
 	gifExtensionIntroducer = 0x21

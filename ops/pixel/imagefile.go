@@ -19,9 +19,7 @@ import (
 	"unsafe"
 )
 
-// This file detects the format of an image file and decodes it. A Conversion specifies how transparent and 16-bit
-// pixels become 8-bit RGB, and a Window how an image is resized and cropped to a square. An orientation is an Exif
-// orientation, and a message receives an error's text from the C library.
+// This file detects the format of an image file and decodes it.
 
 // MaxPixels is the size limit for decoded images: 100 megapixels.
 const MaxPixels = C.MPP_MAX_PIXELS

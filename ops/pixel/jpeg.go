@@ -13,9 +13,6 @@ import (
 	"unsafe"
 )
 
-// DefaultSize is the size of a MiniPlaces image, 128 pixels, and RecordBytes is its decoded size. A message
-// receives an error's text from the C library.
-
 // Image is interleaved uint8 RGB, top row first; Pix has W*H*3 bytes. It implements image.Image.
 type Image struct {
 	Pix  []byte

@@ -9,9 +9,6 @@ import (
 	"strconv"
 )
 
-// A Conversion specifies how transparent and 16-bit pixels become 8-bit RGB. Its High is the 16-bit value that
-// scaleTo8Bit maps to 255, or 0 if unset, and its packRGB turns RGBA into RGB.
-
 func isNetpbm(file []byte) bool {
 	if len(file) <= 2 || file[0] != 'P' {
 		return false

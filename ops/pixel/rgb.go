@@ -6,9 +6,7 @@ import (
 	"slices"
 )
 
-// This file converts Go's image types to 8-bit RGB. A Conversion specifies how transparent and 16-bit pixels are
-// mapped. Its scaleTo8Bit rescales 16-bit values in place, leaving each result in the first byte, and its blend
-// composites a pixel onto the background colour, if it has one.
+// This file converts Go's image types to 8-bit RGB.
 
 // toRGB converts m to 8-bit RGB. To avoid a second copy of a large image, it converts interleaved
 // formats in place, so m must not be used afterwards.

@@ -12,9 +12,6 @@ import (
 	"golang.org/x/image/tiff"
 )
 
-// A Conversion specifies how transparent and 16-bit pixels become 8-bit RGB, and its toRGB applies that to
-// the result of a Go decoder. DecodeAny decodes a JPEG of any size.
-
 // decodeTIFF decodes the first page. x/image/tiff decodes the samples, from a copy of the file with
 // tags that it implements.
 func (t Conversion) decodeTIFF(file []byte) (Image, error) {

@@ -13,10 +13,6 @@ import (
 	"golang.org/x/image/webp"
 )
 
-// A Conversion specifies how transparent pixels become RGB. Its blend composites a pixel onto the background
-// colour if Composite is set, and notes transparency in stats if that is not nil. Its decodeWith converts the
-// result of a Go decoder.
-
 func isWebP(file []byte) bool {
 	return len(file) >= 12 && string(file[:4]) == "RIFF" && string(file[8:12]) == "WEBP"
 }

@@ -17,9 +17,6 @@ import (
 	"mp/test/testutil"
 )
 
-// A child process is the test binary, which Main makes act as mp. NewRoot returns mp's command
-// tree, and a cli.Env holds its output streams and environment.
-
 // StartProcess runs an mp command in a child process until the test ends.
 func StartProcess(t *testing.T, args ...string) *process.Process {
 	t.Helper()

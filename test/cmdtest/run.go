@@ -12,8 +12,6 @@ import (
 	"mp/internal/report"
 )
 
-// program.Main is mp's entry point, which TestMain supplies.
-
 // RunData runs `mp data` in process and fails the test unless it exits with code.
 func RunData(t *testing.T, code int, args ...string) (stdout, stderr string) {
 	t.Helper()

@@ -9,9 +9,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 )
 
-// A container is the specification from which a pod's process is started. A podRunner manages one
-// pod: its terminate channel receives a request to stop, and node.gpus is a semaphore of the GPUs.
-
 // GPUs describes a node's simulated GPUs, which `make gpu-pretend` builds.
 type GPUs struct {
 	Count        int

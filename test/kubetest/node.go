@@ -22,9 +22,6 @@ import (
 	"k8s.io/client-go/tools/cache"
 )
 
-// A podRunner manages the lifecycle of one pod. containerForPod returns the specification of a
-// pod's container, whose Scratch is the empty directory in which its root is assembled.
-
 // Config configures a Node.
 type Config struct {
 	API       kubernetes.Interface

@@ -12,10 +12,6 @@ import (
 	"k8s.io/client-go/kubernetes"
 )
 
-// A container is the specification from which a pod's process is started. Its Image is a root file
-// system on disk, and Scratch the empty directory in which its root is assembled. Config.Program is
-// the images' entrypoint.
-
 // containerForPod builds the container specification for a pod and creates its volumes under
 // Config.Root.
 func containerForPod(ctx context.Context, api kubernetes.Interface, pod *corev1.Pod, ip string, c Config) (container, error) {

@@ -20,10 +20,6 @@ import (
 	"k8s.io/client-go/util/retry"
 )
 
-// A container is the specification from which a pod's process is started. runWhenScheduled is
-// runContainer after waiting for a free GPU, if the pod needs one. Here a probe is a Kubernetes
-// health check.
-
 const killSignal = syscall.SIGKILL
 
 // exitLogFormat logs a container's exit, with the pod's name and the exit code. Tests match on it.

@@ -34,11 +34,6 @@ import (
 	"mp/worker"
 )
 
-// hooks are callbacks that run when a job reaches an update, and a throttle pauses jobs between
-// updates; each worker's hookSink triggers both. An mppb.Outcome is a finished job's result: the
-// digests of its state, and its best epoch. coordinator.ErrCrash, as a cancellation cause, makes a
-// coordinator stop as in a crash.
-
 // Config describes the cluster to start.
 type Config struct {
 	Coordinators int    // 0: one

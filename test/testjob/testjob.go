@@ -15,9 +15,6 @@ import (
 	"mp/internal/job"
 )
 
-// A job's AdvWatchImages is its number of held-out images, and AdvWatch is the option --adv-watch,
-// which controls their monitoring.
-
 // WriteImages writes a synthetic dataset and its training and validation packs to c.Dir.
 func WriteImages(ctx context.Context, c synth.Config) error {
 	if err := synth.Generate(ctx, c); err != nil {

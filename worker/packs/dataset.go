@@ -13,10 +13,6 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// Config holds the sources of packs: the Cache, the Peers that serve downloads, and Source, a local
-// image folder from which packs can be derived (reused or built). A Need names a job with its dataset
-// and packing options.
-
 // openedDataset is a job's packs, of which it owns those that were opened from the cache.
 type openedDataset struct {
 	pack.Dataset

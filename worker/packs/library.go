@@ -12,9 +12,6 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// A Need names an upcoming job and its dataset. A Prepared is the worker's reply: the open dataset, or
-// the reason why the job must wait. An openedDataset is a set of open packs.
-
 // Library keeps the datasets of a worker's upcoming jobs open. It prefetches them in the
 // background, one at a time in priority order, so that no job waits for a worker's download. It is
 // safe for concurrent use.

@@ -15,11 +15,6 @@ import (
 	"mp/ops"
 )
 
-// shardInputs are a shard's tensors on the device, with the attackPhase of its update.
-// Job.attackMethod is the job's training attack. The model's Buffers are its running statistics.
-// State.scaler is the fp16 loss scaler, or nil; its Check replaces non-finite values and, if there are
-// any, causes the update to be skipped. Env.OnProgress shows that the worker is not stalled.
-
 // adversary runs the training attack on a shard. Its result depends only on the job, the state and
 // the shard's samples. A nil adversary stands for natural (non-adversarial) training in the methods
 // that check for it.

@@ -8,11 +8,6 @@ import (
 	"mp/internal/metrics/score"
 )
 
-// State.History holds the best validation so far (Best) and the ledger. Best.Epoch counts completed
-// epochs, whereas a ledger entry's Epoch starts at 0. An entry's HeldOut is the number of held-out
-// images that were attacked. Spec.AdvStart is the number of natural epochs before the attack starts,
-// and Spec.AdvWarmup the number of epochs over which eps then rises.
-
 // lossTolerance approximates the relative standard error, for one image, of the difference between two epochs' losses.
 const lossTolerance = 0.5
 

@@ -15,9 +15,6 @@ import (
 	"mp/ops"
 )
 
-// A model's Buffers, unlike the type in this file, are its running statistics. WithAdvice adds a
-// remedy to an out-of-memory error.
-
 // Layout describes a Vector, in elements: [ gradients | running statistics | padding | method's sums | metrics ].
 // The padding gives the rest fixed-point blocks of their own, so that the sum of the metrics is exact.
 type Layout struct {
@@ -93,7 +90,7 @@ type Buffers struct {
 	shards   map[int]*Vector // reserved for the current step, by shard
 	computed []shardInfo     // the current step's computed shards, in the order of the report
 	spare    []*Vector
-	report   torch.Tensor
+	report   torch.Tensor // where the device records a step's outcome
 
 	fixedPoint []int32    // pinned memory for the fixed-point form of a vector; allocated on first use
 	unpin      []func()   // frees the pinned allocations

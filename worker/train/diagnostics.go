@@ -12,10 +12,6 @@ import (
 	"mp/ops"
 )
 
-// Spec.AdvStart is the number of natural epochs before the attack starts, and Spec.AdvWarmup the
-// number of epochs over which eps then rises. In attack.Diagnostics, Predicted and Labelled count the
-// images by predicted and by true class.
-
 // Diagnostics collects an epoch's evidence that adversarial training or its robust accuracy is unreliable. It is not part
 // of the state: after a fault or a resume, Training covers only the shards that the remaining workers have computed.
 type Diagnostics struct {

@@ -11,13 +11,9 @@ import (
 	"mp/ops"
 )
 
-// The adversary runs the training attack on a shard, and shardInputs are that shard's tensors on the
-// device.
-
-// Free adversarial training (Shafahi et al., 2019) replays each batch several times, and each backward
-// pass also updates the perturbation, which is eps times -1, 0 or 1 per element. Between replays
-// State.signs holds these signs for the entire batch, bit-packed into 32-bit words. State.scaler
-// is the fp16 loss scaler, or nil.
+// Free adversarial training (Shafahi et al., 2019) replays each batch several times, and each backward pass also
+// updates the perturbation, which is eps times -1, 0 or 1 per element. Between replays State.signs holds these signs
+// for the entire batch, bit-packed into 32-bit words.
 
 // freeInputs are the additional inputs of a shard in free adversarial training.
 type freeInputs struct {

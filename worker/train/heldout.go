@@ -14,9 +14,6 @@ import (
 	"mp/ops"
 )
 
-// Job.HeldOut lists the IDs of the held-out images, and Job.attackMethod is the training attack. A
-// ledger entry's Hash and the sampler's Hash are sums of the fingerprints of an epoch's images.
-
 // The attack on the held-out images.
 const (
 	// HeldOutAttackSteps is the number of PGD steps.

@@ -15,11 +15,6 @@ import (
 	"mp/ops"
 )
 
-// State.Origin, unrelated to an event's origin, records how the state was initialized. Origin.Advanced
-// is set once the state has had a commit or was copied from another worker. State.Valid is false while
-// the state is uninitialized or may be partly modified. Env.LocalPath maps a path in the job to one on
-// this machine. Env.Log takes a topic, a text and whether it is a warning.
-
 // Initialize loads the training state when no other worker has one. It uses the first that is set
 // of path (a checkpoint of this run), Spec.Resume and Spec.Init. Without any, the weights must
 // still have their seeded initial values. inRunDir reports whether the checkpoint is in this run's

@@ -10,9 +10,6 @@ import (
 	"mp/worker/train/method"
 )
 
-// A shardRunner computes one shard, and its adversary runs the training attack. In a loader.Batch,
-// Soft holds the soft targets, and Spec describes the images to build from the records.
-
 // shardInputs are a shard's inputs on the device. Everything that differs between shards of the same kind is a tensor,
 // so that a CUDA graph can read it.
 type shardInputs struct {

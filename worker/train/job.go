@@ -14,9 +14,6 @@ import (
 	"mp/worker/train/method"
 )
 
-// Spec.ForData resolves the options that are auto from the dataset's properties. Spec.Legacy lists the
-// old behaviours that a job of an earlier release keeps.
-
 // Job is a job.Spec resolved against its datasets. It is immutable, has no tensors and is the same on all workers.
 type Job struct {
 	Spec     job.Spec

@@ -14,10 +14,6 @@ import (
 	"mp/ops"
 )
 
-// State.Valid is false while the state is uninitialized or may be partly modified. Job.classWeights is
-// the loss weight by class, or nil. Env.OnProgress shows that the worker is not stalled. WithAdvice
-// adds a remedy to an out-of-memory error.
-
 // LinearProbe fits the model's head to frozen features, in place of the first steps of a run. The features of those steps'
 // images are computed once, without augmentation and shard by shard, so they do not depend on which worker computes them.
 // Every worker then fits the same head to all features.

@@ -15,14 +15,6 @@ import (
 )
 
 // This file loads a State, a replica's training state, from a checkpoint or from another worker.
-// State.Valid is false while the state is uninitialized or may be partly modified. State.History holds
-// the ledger and the best and last validation results. State.signs is the current batch's perturbation
-// in free adversarial training, as bit-packed signs. State.Origin, unrelated to an event's origin,
-// records whether the seeded initial weights were overwritten (WeightsModified), and whether the state
-// has had a commit or was copied from another worker (Advanced).
-//
-// WithAdvice adds a remedy to an out-of-memory error. Env.Log takes a topic, a text and whether it is
-// a warning. checkpoint.Release drops the memory-mapped pages of tensors; their data stays valid.
 
 // overwrite prepares the state for new weights, and runs load on the device. It marks the state as
 // invalid and its weights as modified, and discards its History and any progress within a replayed

@@ -9,13 +9,9 @@ import (
 	"mp/ops"
 )
 
-// In fp16 an overflow is not an error: optim.Scaler skips the update and lowers the loss scale.
-// Non-finite values are replaced before they reach a shard's gradient buffer, so the all-reduce and
-// the workers that catch up need no special case.
-//
-// State.scaler is nil unless the job trains in fp16. State.Valid is false while the state is
-// uninitialized or may be partly modified. The model's Buffers are its running statistics.
-// Stepper.Synchronize(0) reads the results of all steps that CommitLocal has enqueued.
+// In fp16 an overflow is not an error: optim.Scaler skips the update and lowers the loss scale. Non-finite values are
+// replaced before they reach a shard's gradient buffer, so the all-reduce and the workers that catch up need no
+// special case.
 
 // overflowedLoss replaces a shard's summed loss if that is not finite.
 const overflowedLoss = 1 << 32

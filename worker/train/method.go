@@ -18,8 +18,7 @@ import (
 	"mp/worker/train/method"
 )
 
-// This file connects a --training-method, which package method runs, to the job, the shards and the state. Job.method,
-// State.method and shardRunner.method are nil without one.
+// This file connects a --training-method, which package method runs, to the job, the shards and the state.
 
 // maxMethodBytes limits a compressed method, which is part of a job of at most 64 KiB.
 const maxMethodBytes = 48 << 10

@@ -15,8 +15,7 @@ import (
 	"mp/ops/pixel"
 )
 
-// This file translates a job's options into the configurations of other packages. Spec.Replays is the
-// number of updates per batch, and Spec.Graph the serialized graph of an exported network.
+// This file translates a job's options into the configurations of other packages.
 
 // ModelOptions returns the options of a job's model for the given number of classes.
 func ModelOptions(s job.Spec, classes int) (model.Options, error) {

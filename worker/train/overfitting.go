@@ -11,13 +11,8 @@ import (
 	"mp/ops"
 )
 
-// A collapse is catastrophic overfitting (Wong et al., 2020, section 5): the robust accuracy drops, while the accuracy
-// under the weaker training attack does not.
-//
-// Of a LedgerEntry's Images, Top1 were classified correctly in training; of its HeldOut images, Clean
-// were correct without the attack and Robust with it. State.History holds the ledger and the best
-// validation with its weights. State.Valid is false while the state is uninitialized or may be partly
-// modified.
+// A collapse is catastrophic overfitting (Wong et al., 2020, section 5): the robust accuracy drops, while the
+// accuracy under the weaker training attack does not.
 
 // fraction returns part/total, or 0 if both are 0.
 func fraction(part, total uint64) float64 { return float64(part) / math.Max(float64(total), 1) }

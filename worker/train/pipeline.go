@@ -13,15 +13,10 @@ import (
 	"mp/ops"
 )
 
-// A GPU that has all shards runs entire steps without synchronizing: the gradients, their sum and the
-// update stay on the device. The host enqueues the next step before it reads the previous step's
-// report, a small tensor with the shards' metrics, the gradient norm and a flag for non-finite values.
-// The weights are bit-identical to those of Commit. reportStopped and reportNorm are the indices of
-// that flag and the norm.
-//
-// State.Valid is false while the state is uninitialized or may be partly modified. The model's Buffers
-// are its running statistics, whereas Stepper.Buffers holds the shards' output vectors.
-// Env.DeviceBuffers means that the vectors are in GPU memory.
+// A GPU that has all shards runs entire steps without synchronizing: the gradients, their sum and the update stay on
+// the device. The host enqueues the next step before it reads the previous step's report, a small tensor with the
+// shards' metrics, the gradient norm and a flag for non-finite values. The weights are bit-identical to those of
+// Commit.
 
 // pipeline tracks the steps whose reports the host has not read yet. There are at most two.
 type pipeline struct {

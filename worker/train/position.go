@@ -18,8 +18,7 @@ func (p Position) Before(o Position) bool {
 	return slices.Compare([]int{p.Step, p.Epoch, p.Replay}, []int{o.Step, o.Epoch, o.Replay}) < 0
 }
 
-// Updates returns the number of optimizer updates before p. Spec.Replays is the number of updates per
-// batch.
+// Updates returns the number of optimizer updates before p.
 func (j *Job) Updates(p Position) int { return p.Step*j.Spec.Replays() + p.Replay }
 
 // NextPosition returns the position one update after p.

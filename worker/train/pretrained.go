@@ -12,9 +12,6 @@ import (
 	"mp/ops"
 )
 
-// Spec.Init is the checkpoint whose weights a run starts from (--init). The head is the model's last,
-// classifying layer. Env.Log takes a topic, a text and whether it is a warning.
-
 // maxListedClasses limits the number of class names in a message.
 const maxListedClasses = 12
 

@@ -13,10 +13,6 @@ import (
 	"mp/ops"
 )
 
-// The State is everything that a checkpoint holds. The Stepper performs training steps, the Validator
-// evaluates the model, and the LinearProbe fits the head before fine-tuning. Spool.Min is the size in
-// bytes from which the spool keeps a buffer on disk.
-
 // Config configures a Replica.
 type Config struct {
 	Spec job.Spec

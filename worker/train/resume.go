@@ -19,13 +19,6 @@ import (
 	"mp/ops"
 )
 
-// State.Origin, unrelated to an event's origin, records which checkpoint was resumed, and its step in
-// the new job's numbering. State.History holds the ledger and the best and last validation results.
-// State.signs is the current batch's perturbation in free adversarial training, as bit-packed signs;
-// Job.SampleStateRange gives their size in 32-bit words. State.overwrite invalidates the state and clears its
-// History and signs before loading. Job.HeldOut lists the IDs of the held-out images. Env.Log takes a
-// topic, a text and whether it is a warning.
-
 // resume continues from a checkpoint written by mp or PyTorch. inRunDir reports whether it is in this run's directory.
 func (st *State) resume(ctx context.Context, path string, ckpt *checkpoint.State, inRunDir bool) error {
 	r := resumer{state: st, job: st.Job, path: path, ckpt: ckpt, saved: savedSpec(ckpt, st.Job.Spec)}

@@ -20,10 +20,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// Job.HeldOut lists the IDs of the held-out images, and Job.Sizes gives the training image size by
-// epoch. Job.Input is the model's input specification. Env.OnProgress shows that the worker is not
-// stalled.
-
 const (
 	sampleImages = 8
 	// attackedSamples is smaller, because each needs three tiles (cells of a picture's grid) and

@@ -13,12 +13,6 @@ import (
 	"mp/ops"
 )
 
-// Buffers holds each shard's output vector; its Layout gives the number of gradients (Grads) and
-// running statistics (Stats), and the offset of the metrics (Tally). The model's own Buffers are its
-// running statistics. Env.DeviceBuffers means that the vectors are in GPU memory. State.scaler is the
-// fp16 loss scaler, or nil. State.Valid is false while the state is uninitialized or may be partly
-// modified. samplestate.go explains the sample state.
-
 // shardRunner runs the attack, forward pass and backward pass of a shard. It leaves the state unchanged, also on failure.
 type shardRunner struct {
 	state       *State

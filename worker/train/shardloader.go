@@ -12,10 +12,6 @@ import (
 	"mp/ops"
 )
 
-// A loader.Batch is one shard of a step. Stepper.Buffers records which shards of the current step are
-// computed; a missing shard is a non-empty one that is not. Job.Sizes gives the training image size by
-// epoch, and Job.Input is the model's input specification.
-
 // ShardLoader loads a worker's training shards, step after step, and skips those that are already computed.
 // It can be reused in a later view that assigns the same shards: see CanContinue.
 type ShardLoader struct {

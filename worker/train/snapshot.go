@@ -17,11 +17,6 @@ import (
 	"mp/ops"
 )
 
-// State.History holds the ledger and the best and last validation results. State.signs is the current
-// batch's perturbation in free adversarial training, as bit-packed signs. State.scaler is the fp16
-// loss scaler, or nil. A model's Buffers are its running statistics, whereas a checkpoint.Buffer is
-// storage in the spool.
-
 // Names of the tensors that adversarial training adds to a checkpoint's optimizer state.
 const (
 	replayTensor = "adversarial.replay" // Position.Replay

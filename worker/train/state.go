@@ -17,10 +17,6 @@ import (
 	"mp/worker/train/method"
 )
 
-// A model's Params are its trainable parameters, Buffers its running statistics, and Fixed the frozen
-// ones of both. Env.Float64 selects float64 for comparisons with PyTorch. Env.OnProgress shows that
-// the worker is not stalled.
-
 // State is the training state of one worker's copy of the model: everything that a checkpoint
 // holds.
 //
@@ -118,9 +114,8 @@ func (st *State) free() {
 	}
 }
 
-// Finished reports whether the run ends at p, after its last epoch or by early stopping. The best
-// result is part of the state, so all replicas stop at the same position. Job.MayStopEarly holds only
-// between epochs, with --early-stop.
+// Finished reports whether the run ends at p, after its last epoch or by early stopping. The best result is part of
+// the state, so all replicas stop at the same position.
 func (st *State) Finished(p Position) bool {
 	j := st.Job
 	if p.Epoch >= j.Spec.Epochs {

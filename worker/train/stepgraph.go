@@ -17,18 +17,9 @@ import (
 	"mp/ops/pixel"
 )
 
-// Launching a step's kernels takes the host longer than a fast GPU needs to run them. A worker's
-// shards of a step are therefore captured as one CUDA graph, from the image records to the
-// gradients. Their inputs are staged at fixed device addresses. The optimizer update is not
-// captured, because the learning rate is a kernel argument.
-//
-// In this file, a replay is a launch of the captured graph, and the gather kernel builds a shard's
-// augmented images from records.
-//
-// samplestate.go explains the sample state. A ReadySignal tells the
-// all-reduce which gradients are final. A resident pack is cached on the device, and a batch's X is
-// nil unless the host has preprocessed its images. Env.Log takes a topic, a text and whether it is a
-// warning.
+// Launching a step's kernels takes the host longer than a fast GPU needs to run them. A worker's shards of a step are
+// therefore captured as one CUDA graph, from the image records to the gradients. Their inputs are staged at fixed
+// device addresses. The optimizer update is not captured, because the learning rate is a kernel argument.
 
 const (
 	// captureAfter is the number of eager steps of a kind before its capture. Libraries select their kernels in the first.

@@ -11,12 +11,6 @@ import (
 	"mp/ops"
 )
 
-// State.scaler is the fp16 loss scaler, or nil. State.Valid is false while the state is uninitialized
-// or may be partly modified. State.Origin records whether the state has changed since its
-// initialization. Buffers.Layout gives the number of gradients (Grads) and running statistics (Stats)
-// in a vector, and the offset of its metrics (Tally). Synchronize(0) reads the results of all steps of
-// CommitLocal. WithAdvice adds a remedy to an out-of-memory error.
-
 // Stepper performs training steps on a State. A step is BeginStep, ComputeShard for each of the
 // worker's shards, and then either an all-reduce followed by Commit or, if one GPU has all shards,
 // CommitLocal.

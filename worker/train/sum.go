@@ -11,12 +11,8 @@ import (
 	"mp/ops"
 )
 
-// This file has the ways in which the sum of all shards' vectors (their gradients, running statistics
-// and metrics) reaches Buffers.Sum on the device. Sum.Tensor is the sum on the device, and Sum.Host
-// its host memory: a separate buffer if the vectors are in GPU memory (Env.DeviceBuffers), and
-// otherwise an alias. Layout.Grads and Layout.Stats count a vector's gradients and statistics, and
-// Layout.Tally is the offset of its metrics. Buffers.report is the tensor in which the device records
-// a step's outcome. A "copy back" is an asynchronous copy from the host to the device.
+// This file has the ways in which the sum of all shards' vectors (their gradients, running statistics and metrics)
+// reaches Buffers.Sum on the device.
 
 // sumOnDevice enqueues the fixed-point sum of vectors, for a step in which one device has all
 // shards. A non-finite value sets a flag in b.report that suppresses the update.

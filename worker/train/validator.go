@@ -14,11 +14,6 @@ import (
 	"mp/ops"
 )
 
-// State.History holds the ledger and the best and last validation results (Best, LastVal and
-// LastHeldOut). A ledger entry's HeldOut counts the attacked held-out images, and Clean and Robust
-// those that are correct without and with the attack. Spec.Legacy lists the old behaviours that a job
-// of an earlier release keeps.
-
 // Validator evaluates a State after each epoch, on the validation images and under attack on the held-out images, and
 // selects the best checkpoint. Evaluation does not change the state, so any worker can evaluate any batch. Only commit
 // does, and it depends only on the state and the metrics summed over all workers.

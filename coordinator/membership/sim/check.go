@@ -8,10 +8,6 @@ import (
 	"mp/coordinator/membership"
 )
 
-// A world is the entire simulation, with the replicated state and the simulated leader and workers. A
-// job's expected run is its reference model: its options and the results of an undisturbed run. A
-// stuck worker sends heartbeats but makes no progress. Times are virtual nanoseconds.
-
 // Liveness bounds: the longest time without progress after the last fault.
 const (
 	maxStall        = 12_000 * ms
@@ -75,7 +71,6 @@ func (w *world) checkRollBacks(commands []membership.Command) {
 			// A stopped worker is suspended, and a leaving one has asked to be drained.
 			active := wk.alive && !wk.stopped && !wk.leaving
 			hasNewerState := wk.hasState && wk.job == r.Job && wk.state.update > r.Update
-			// welcomedAt is when the leader's reply opened the worker's session, or 0.
 			connected := s != nil && s.worker == wk.id && wk.welcomedAt != 0
 			// Allow 400 ms from then, and from the end of any partition, message loss or suspension
 			// of the leader.

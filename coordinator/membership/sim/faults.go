@@ -6,16 +6,6 @@ import (
 	"mp/coordinator/membership"
 )
 
-// A world is the entire simulation, and times are virtual nanoseconds. A worker is impaired while it
-// is stopped (suspended), stuck (alive without progress) or slow. An event's slot is the index of its
-// worker, and its token a generation counter of that worker, which invalidates the event when it
-// changes.
-//
-// world.faultAt is the time of the fault whose recovery is being timed, or 0. A worker's expected is
-// its job's reference model, the results of an undisturbed run; here it identifies the job. Its
-// generation counters include incarnation, which changes when its process starts or exits, and
-// impairment, which changes to cancel a pending heal.
-
 // nextFault injects a random fault and schedules the next one. After the last, it records the time
 // and adds the workers that the jobs need to finish.
 func (w *world) nextFault() {

@@ -7,15 +7,6 @@ import (
 	"mp/coordinator/membership"
 )
 
-// A world is the entire simulation, and times are virtual nanoseconds. Until disorderUntil its network
-// delays, duplicates and reorders messages. A worker is partitioned from the leader until its
-// cutOffUntil, and loses some messages until its lossyUntil. A mutation is a deliberate bug that the
-// checks must detect; with noDetection the leader never learns of broken sessions or rings.
-//
-// membership.Leader.Decide returns the commands that the leader should propose to the raft log, and
-// NextDeadline the latest time at which to call it again. A worker's assignments are its needs and the
-// arithmetic that it must restart with, if any. A refusal is the message that ends a session.
-
 // leaderLoop simulates one term of a leader, like the loop of the same name in package coordinator.
 type leaderLoop struct {
 	term        uint32

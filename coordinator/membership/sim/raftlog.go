@@ -6,10 +6,6 @@ import (
 	"mp/coordinator/membership"
 )
 
-// A world is the entire simulation, and times are virtual nanoseconds. Its pending proposals are those
-// that are not committed yet, and commitAt is when the newest of them will be. The leader is busy
-// while its proposal is in flight, due when it must decide again, and suspended until frozenUntil.
-
 // proposal is a batch of commands that is being replicated.
 type proposal struct {
 	number   uint64 // by which events refer to it; 0: not registered yet

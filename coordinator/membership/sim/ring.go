@@ -6,16 +6,6 @@ import (
 	"mp/coordinator/membership"
 )
 
-// A world is the entire simulation. A job's expectedRun is its reference model, which also supplies
-// the simulated gradients. An event's token is a generation counter of its worker: incrementing
-// taskGeneration cancels the worker's pending work in the view, and incrementing transfer its state
-// transfer. During a transfer, a worker buffers the all-reduce's results to apply them to the snapshot
-// that it receives.
-//
-// A worker's hasState means that it has a complete training state, which is stale if it is older than
-// the view's Committed update or its checkpoint. A view with Save only saves a checkpoint. A stopped
-// worker is suspended.
-
 // sum is the data that a ring all-reduces.
 type sum struct {
 	gradients    uint64

@@ -7,14 +7,7 @@ import (
 	"mp/coordinator/membership"
 )
 
-// This file simulates a shared cluster: heterogeneous workers, several datasets, and jobs with
-// priorities and limits. A world is the entire simulation, and a job's expectedRun is its reference
-// model: its submitted options and the results of an undisturbed run. A job with MixedDevices may use
-// any GPUs together.
-//
-// A worker's assignments are its needs and the arithmetic that it must restart with (switchTo), if
-// any. State.Waiting explains why a job has no workers. expectedRun.starved counts the consecutive
-// checks, one per second, at which the job could have had workers.
+// This file simulates a shared cluster: heterogeneous workers, several datasets, and jobs with priorities and limits.
 
 const (
 	numDatasets  = 3           // number of datasets that workers can download

@@ -8,15 +8,6 @@ import (
 	"mp/internal/splitmix"
 )
 
-// A world is the entire simulation, and times are virtual nanoseconds. Until disorderUntil its network
-// delays, duplicates and reorders messages. An event's token is a generation counter of its worker,
-// which invalidates the event when it changes. A mutation is a deliberate bug that the checks must
-// detect.
-//
-// A message's welcome is the ID of an admitted worker. Its assignments are the worker's needs and the
-// arithmetic to restart with, and its refusal indicates why the session ends. world.impaired counts the
-// workers that are stopped, slow or stuck.
-
 // worker simulates a device and the worker process on it. It follows the protocol of package
 // worker, but does no real computation.
 type worker struct {

@@ -16,10 +16,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// A trust.Principal is the role and name in a peer's certificate. A trust.Identity is this process's
-// certificate, with the list of revoked principals. Package localuser finds the Unix user at the other
-// end of a loopback connection.
-
 // ServerCredentials returns gRPC credentials for a server whose listener may return TLS
 // connections. They complete the handshake and record the authenticated peer for CallerFromContext.
 // Plaintext connections pass through unchanged.

@@ -25,11 +25,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// ClientConfig.FailAfter is the connection timeout, and the basis of the heartbeat timeout until the
-// leader's Welcome, its reply to a worker's Hello, sets one. unaryInterceptor and streamInterceptor
-// (keepalive.go) run health checks during long calls. afterFuncWithGrace is time.AfterFunc with a
-// grace period for a process that was suspended.
-
 // clientConn is a gRPC connection to one address. It records the cause of the last failure for
 // error messages.
 type clientConn struct {

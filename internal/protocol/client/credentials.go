@@ -15,11 +15,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// The cluster secret is the password from which the cluster's certificate authority (trust.Authority)
-// is derived. A join token can be exchanged, by a trust.Joiner, for a certificate of one role:
-// coordinator, worker, client or viewer. A trust.Identity is a process's certificate with its trusted
-// CAs.
-
 // Dialer returns a TLS dialer for servers of the given role. If identity is nil, it returns nil,
 // which selects plain TCP.
 func Dialer(identity *trust.Identity, role trust.Role) func(context.Context, string) (net.Conn, error) {

@@ -17,11 +17,6 @@ import (
 	"mp/internal/transfer"
 )
 
-// An mppb.FileState describes a run's file: its job, path, size and SHA-256, how many bytes the
-// coordinator has (Have), and whether it is complete (Whole). A transfer.Partial is an incomplete
-// local file with a running checksum. transfer.ReportProgress and transfer.KeepAlive postpone a
-// context's idle timeout. Client.Do calls the leader and retries while it is unavailable.
-
 // errCorrupted is wrapped by errors for chunks that fail validation.
 var errCorrupted = errors.New("data corrupted in transit")
 

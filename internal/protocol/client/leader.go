@@ -22,10 +22,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// A clientConn (conn.go) is the connection to one address. Its foreignReason indicates why the server there
-// is not a coordinator of this cluster, and is empty if it may be one. mppb.Leader is the detail of an
-// UNAVAILABLE status that names the leader. A round is one pass over the configured addresses.
-
 // ErrNotCoordinator is wrapped by Client.Do's error when none of the servers is a coordinator of this
 // cluster. Retrying does not help.
 var ErrNotCoordinator = errors.New("not an mp coordinator")

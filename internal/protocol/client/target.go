@@ -12,10 +12,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// A Client sends RPCs to the current leader. A trust.Identity is this process's TLS certificate. Its
-// role determines what the process may do: trust.Client submits and controls jobs, and trust.Viewer
-// only reads.
-
 // Target holds the settings with which a command connects to a cluster.
 type Target struct {
 	Coordinator string        // comma-separated HOST:PORT; one reachable coordinator is enough

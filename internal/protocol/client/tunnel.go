@@ -13,9 +13,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// An mppb.Chunk is a message with raw bytes of the tunnelled connection. Client.Do tries the
-// coordinators until one is available.
-
 // Tunnel returns a dialer that reaches a coordinator's embedded NATS server through conn, so that
 // no second port is needed. If the coordinator has no tunnel, it dials the address directly.
 // streamCtx supplies the RPC metadata, and cancelling it closes the connections.

@@ -18,10 +18,6 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// A trust.Identity is a process's TLS certificate, which the process obtains when it joins a cluster.
-// Its PublicServerConfig requires no client certificate. A trust.Authority is a certificate authority
-// that is derived from a secret, and WebIdentity issues an HTTPS certificate from it.
-
 // MonitorHelp is the help text of every --monitor flag.
 const MonitorHelp = "serve /healthz (liveness), /readyz (readiness) and /metrics (Prometheus) at this HOST:PORT; " +
 	"uses TLS if other machines can reach it; empty: disabled"

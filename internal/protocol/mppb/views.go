@@ -6,10 +6,6 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// In a View, Base is the Number of the view that a delta is encoded against, or 0 in a full view.
-// Ranks lists a delta's worker IDs in rank order. Spec and Data are the job's options and dataset,
-// which a delta omits if the job is unchanged.
-
 // DeltaFrom returns v encoded as a delta against base. The delta sets Base, lists the worker IDs in
 // Ranks, and includes only the members that differ from base. It shares memory with v.
 //

@@ -21,11 +21,6 @@ import (
 	"time"
 )
 
-// A Principal (role.go) is the subject of a certificate: a role, a name, and the ID (Token) and name
-// (Holder) of the join token that it was issued for, if any. A join token can be exchanged for a
-// certificate. An Identity (identity.go) holds a process's certificate, and calls its refresh function
-// before each use.
-
 // ErrSecret is returned by NewAuthority for a secret that is too short.
 var ErrSecret = errors.New("the cluster secret must have at least 16 characters, so that it cannot be guessed")
 

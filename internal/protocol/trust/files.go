@@ -9,9 +9,6 @@ import (
 	"time"
 )
 
-// An Identity holds a process's certificate and the CAs that it trusts. Before each use of the
-// certificate, it calls its refresh function, which may return a newer one.
-
 // Files holds the paths of PEM files from an external CA.
 type Files struct {
 	CA   string // trusted CA certificates

@@ -12,11 +12,6 @@ import (
 	"time"
 )
 
-// A Principal (role.go) is the role and name in a certificate; the roles are coordinator, worker,
-// client and viewer. The trust domain is the host of the certificate's SPIFFE ID. An Authority
-// (authority.go) is the cluster's CA. Its certificates are valid from backdate before their issue, and
-// renewalTime is the midpoint of their lifetime.
-
 // joinProtocol is the ALPN protocol of join connections, on which a coordinator's Signer issues a
 // certificate for a join token or renews one.
 const joinProtocol = "mp-join/1"

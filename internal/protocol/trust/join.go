@@ -17,11 +17,6 @@ import (
 	"time"
 )
 
-// A join Token (token.go) grants one role and pins the fingerprint of the cluster's CA, the Authority.
-// Its secret part, mac, is an HMAC of its public part. A Principal is the subject of a certificate: a
-// role, a name, and the ID (Token) and name (Holder) of its token. An Identity holds a process's
-// certificate.
-
 // joinRequest asks a Signer for a certificate. A join is one request and one response over TLS,
 // each JSON with a 4-byte length prefix. Unless the connection presents a certificate to renew, the
 // request has a token's claim (its public part) and a proof of possession. The proof is bound to the connection and

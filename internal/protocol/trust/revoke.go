@@ -6,9 +6,6 @@ import (
 	"time"
 )
 
-// A join token is exchanged for a certificate, whose subject is a Principal. The principal's Token is
-// the token's ID, which contains its creation time and a keyed hash of its name (NameHash).
-
 // Revocation invalidates join tokens and the certificates that were issued for them.
 type Revocation struct {
 	Name     string   // name of the token or principal; empty revokes all tokens created up to At

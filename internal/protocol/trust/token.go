@@ -15,10 +15,6 @@ import (
 	"unicode/utf8"
 )
 
-// An Authority (authority.go) is the cluster's CA, derived from the cluster secret; its tokenKey is
-// the HMAC key of tokens. A join is the exchange of a token for a certificate. A Role is coordinator,
-// worker, client or viewer.
-
 // tokenPrefix distinguishes join tokens from cluster secrets.
 const tokenPrefix = "mp1_"
 

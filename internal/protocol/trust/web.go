@@ -16,13 +16,8 @@ import (
 	"time"
 )
 
-// Web servers have a separate CA, because browsers do not support Ed25519 and verify host names
-// instead of roles. It is also derived from the cluster secret, so a browser that trusts it accepts
-// every web server of the cluster.
-//
-// An Authority (authority.go) is the cluster's CA; its webKey is the key of the web CA. An Identity
-// holds a certificate, and calls its refresh function before each use. renewalTime is the midpoint of
-// a certificate's lifetime, and backdate is the allowance for clock skew.
+// Web servers have a separate CA, because browsers do not support Ed25519 and verify host names instead of roles. It
+// is also derived from the cluster secret, so a browser that trusts it accepts every web server of the cluster.
 
 // webCertLifetime is the validity period of a web server's certificate.
 const webCertLifetime = 90 * 24 * time.Hour
