@@ -122,7 +122,7 @@ LIBS       := $(LIB)/libtorch.so $(LIB)/libcgotorch.so $(LIB)/libmpops.so $(LIB)
 # With a GPU on this machine its libraries are fetched and its sources compiled. GPU=1 does so for another machine, GPU= leaves it.
 # The driver is asked once: what make starts inherits the answer.
 ifeq ($(origin GPU),undefined)
-export GPU := $(shell scripts/gpu.sh $(if $(filter $(SITE)/torch,$(LIBTORCH)),13))
+export GPU := $(shell scripts/setup/gpu.sh $(if $(filter $(SITE)/torch,$(LIBTORCH)),13))
 endif
 LIBS       += $(if $(GPU),$(LIB)/libmpcuda.so)
 
@@ -168,7 +168,7 @@ mp: $(LIBS) $(OBJ)/modules $(GO_SRC)
 	$(call step,10,compile and link mp in Go,$(GOBUILD) $(if $(PROGRESS),-v) -buildvcs=$(if $(shell git rev-parse HEAD 2>/dev/null),true,false) -ldflags '$(GOLINK)' -o mp .)
 
 system:
-	@scripts/system.sh
+	@scripts/setup/system.sh
 
 $(LIBTORCH)/lib/libtorch_cpu.so:
 	@echo "LIBTORCH=$(LIBTORCH) does not contain lib/libtorch_cpu.so: set it to site-packages/torch of torch 2.11.0, or unset it" >&2; exit 1
@@ -247,7 +247,7 @@ wheel: all cuda
 	@ls mp_trainer-*.whl
 
 tarball: wheel
-	$(Q)LIBTORCH=$(LIBTORCH) scripts/tarball.sh mp_trainer-*.whl
+	$(Q)LIBTORCH=$(LIBTORCH) scripts/setup/tarball.sh mp_trainer-*.whl
 
 cuda: system
 	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) $(LIB)/libmpcuda.so
@@ -281,10 +281,10 @@ $(LIB)/libmpcuda.so: $(CUDA_OBJ)
 	$(Q)$(CXX) -shared $^ -o $@ -L$(TOOLKIT)/lib64 -L$(TOOLKIT)/lib -Wl,-z,defs -Wl,--exclude-libs,ALL -lcudart_static -lrt -lpthread -ldl
 
 venv: $(TORCH)
-	@scripts/venv.sh $(BUILD)/venv $(dir $(LIBTORCH))
+	@scripts/setup/venv.sh $(BUILD)/venv $(dir $(LIBTORCH))
 
 peers: venv
-	@scripts/peers.sh
+	@scripts/setup/peers.sh
 
 # captum without what it does not need: torch is there, and its plots are not drawn.
 CAPTUM := captum==0.9.0 tqdm packaging matplotlib pillow contourpy cycler fonttools kiwisolver pyparsing python-dateutil six
@@ -355,10 +355,10 @@ image-root: all
 	scripts/rootfs.sh $(BUILD)/image
 
 memory-bench: all venv
-	$(BUILD)/venv/bin/python scripts/memorybench.py ./mp
+	$(BUILD)/venv/bin/python scripts/bench/memorybench.py ./mp
 
 slurm-check: all gpu-pretend
-	scripts/slurmcheck.sh
+	scripts/interop/slurmcheck.sh
 
 # The earlier version is built once, in a checkout of its own.
 EARLIER ?= f326a48
@@ -368,7 +368,7 @@ upgrade-check: all
 # A module of its own: mp needs no client of Kubernetes. The image that a cluster is upgraded to has the same program under another version.
 kube-check: image-root gpu-pretend
 	@if [ "$$(id -u)" != 0 ]; then echo "make kube-check creates namespaces and mounts: run it as root" >&2; exit 1; fi
-	CONTROL_PLANE=$(CONTROL_PLANE) scripts/kube.sh $(BUILD)/kube
+	CONTROL_PLANE=$(CONTROL_PLANE) scripts/interop/kube.sh $(BUILD)/kube
 	rm -rf $(BUILD)/image-next && cp -al $(BUILD)/image $(BUILD)/image-next && rm $(BUILD)/image-next/usr/bin/mp
 	go build -buildvcs=false -ldflags '$(GOLINK) -X mp/cmd/cli.version=next' -o $(BUILD)/image-next/usr/bin/mp .
 	cd test/kubetest && MP=$(CURDIR)/mp IMAGE=$(BUILD)/image NEXT_IMAGE=$(BUILD)/image-next PRETEND=$(BUILD)/pretend TORCH_LIB=$(LIBTORCH)/lib \
@@ -394,7 +394,7 @@ export GOTESTSUM   := gotest.tools/gotestsum@v1.13.0
 
 # Everything CI checks.
 test: all
-	@LIBTORCH=$(LIBTORCH) scripts/test.sh $(EARLY)
+	@LIBTORCH=$(LIBTORCH) scripts/ci/test.sh $(EARLY)
 
 # These packages start early in make test: they wait more than they compute.
 EARLY := ./internal/job ./data/... ./internal/checkpoint ./internal/metrics/... ./allreduce/... ./coordinator/... ./internal/web ./internal/protocol/...
@@ -403,7 +403,7 @@ slow-tests: all gpu-pretend peers
 	scripts/slowtests.sh
 
 race: libs
-	scripts/race.sh go test -race -short -timeout 120m ./...
+	scripts/ci/race.sh go test -race -short -timeout 120m ./...
 
 goldens: libs
 	go test -tags long -timeout 60m ./attack
@@ -416,19 +416,19 @@ docs-check: all gpu-pretend peers
 
 FUZZTIME ?= 3m
 fuzz: libs
-	scripts/fuzz.sh $(FUZZTIME) '$(ONLY)'
+	scripts/ci/fuzz.sh $(FUZZTIME) '$(ONLY)'
 
 RATIOS ?= .
 ratios: all peers $(BUILD)/torchattacks/torchattacks/__init__.py
-	scripts/benchmarks.py --check '$(RATIOS)'
+	scripts/bench/benchmarks.py --check '$(RATIOS)'
 
 benchmarks: all peers $(BUILD)/torchattacks/torchattacks/__init__.py
-	scripts/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
+	scripts/bench/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
 
 CASES ?= 300
 SEED  ?= $(shell date +%Y%m%d)
 differential: all venv
-	scripts/differential.sh --cases $(CASES) --seed $(SEED)
+	scripts/interop/differential.sh --cases $(CASES) --seed $(SEED)
 
 LAYOUTS ?= 20000
 layouts: libs
@@ -440,20 +440,20 @@ sequences: gpu-pretend
 	go test -count=1 -timeout 0 -parallel $$((2 * $$(nproc))) ./test/sequences -run TestSequences -seed $(SEED)00000 -seeds $(SEQUENCES) -shrink
 
 pretrained-check: all venv
-	scripts/pretrainedcheck.sh
+	scripts/interop/pretrainedcheck.sh
 
 nightly: all
-	scripts/nightly.sh
+	scripts/ci/nightly.sh
 
 s3-check: all
-	scripts/s3check.sh $(BUILD)
+	scripts/interop/s3check.sh $(BUILD)
 
 vet: libs
 	go vet ./...
 
 lint: vet $(CUDA) $(NCCL)
 	scripts/lint.sh go
-	scripts/pythonrules.sh
+	scripts/ci/pythonrules.sh
 	scripts/lint.sh shell
 	scripts/lint.sh javascript
 	LIBTORCH=$(LIBTORCH) scripts/lint.sh native

@@ -31,7 +31,7 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
         sys.exit(f"mp supports only Linux on x86-64, not {here}")
     if not shutil.which("make"):
         sys.exit("building mp requires make: install it (Debian and Ubuntu: apt-get install make)")
-    missing = subprocess.run([ROOT / "scripts/system.sh"], check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    missing = subprocess.run([ROOT / "scripts/setup/system.sh"], check=False, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     if missing.returncode:
         sys.exit(missing.stdout.strip())
     return []
@@ -82,7 +82,7 @@ def stage() -> None:
     for name in ("libmpops.so", "libmppixel.so", "libcgotorch.so", "libmpcuda.so"):
         shutil.copy(ROOT / "build/lib" / name, libraries)
         place(libraries / name, "$ORIGIN:$ORIGIN/../site/torch/lib")  # the latter is in the tarball
-    run(ROOT / "scripts/licences.sh", STAGED / "licences", *passed_on(libraries))
+    run(ROOT / "scripts/setup/licences.sh", STAGED / "licences", *passed_on(libraries))
 
 
 def passed_on(libraries: pathlib.Path) -> list[str]:

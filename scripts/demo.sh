@@ -23,7 +23,7 @@ elif ls "$data"/*.tar.gz >/dev/null 2>&1 && [ ! -d "$data/train" ] && [ ! -d "$d
 fi
 # A worker a core is the fastest layout of a CPU; the result is the same for any number of them.
 layout=(--workers "${WORKERS:-$(nproc)}")
-if [ -z "${WORKERS:-}" ] && [ -n "$(scripts/gpu.sh)" ]; then layout=(--gpus all); fi
+if [ -z "${WORKERS:-}" ] && [ -n "$(scripts/setup/gpu.sh)" ]; then layout=(--gpus all); fi
 
 # part CLASSES IMAGES DIR lays the first classes of the data in DIR, with so many training images of each.
 part() {

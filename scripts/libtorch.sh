@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Extracts libtorch and CUDA from PyPI's wheels into DIR/torch (libraries, headers and the Python package, see scripts/venv.sh) and
+# Extracts libtorch and CUDA from PyPI's wheels into DIR/torch (libraries, headers and the Python package, see scripts/setup/venv.sh) and
 # DIR/nvidia, where libtorch looks for CUDA. Python is needed for the download only.
 #
 #   scripts/libtorch.sh DIR PART      the wheels of scripts/wheels/PART.txt: libtorch, gpu, nvcc or nccl

@@ -40,7 +40,7 @@ javascript)
 	;;
 native)
 	mapfile -t files < <(sources '\.(c|cc|cpp|cxx|cu|cuh|h|hpp)$')
-	scripts/clangtidy.sh "${files[@]}"
+	scripts/ci/clangtidy.sh "${files[@]}"
 	;;
 *)
 	echo "usage: scripts/lint.sh go|shell|javascript|native" >&2

@@ -45,7 +45,7 @@ mapfile -t needed < <(for f in mp "${loaded[@]}"; do ldd "$f" 2>/dev/null || tru
 lay "${loaded[@]}" "${needed[@]}"
 others=()
 for f in "${loaded[@]}" "${needed[@]}"; do [ "$(realpath "$(dirname "$f")")" = "$lib" ] || others+=("$f"); done
-scripts/licences.sh "$dir/usr/share/licenses" "${others[@]}"
+scripts/setup/licences.sh "$dir/usr/share/licenses" "${others[@]}"
 printf 'root:x:0:0::/:\nmp:x:65532:65532::/tmp:\n' >"$dir/etc/passwd"
 printf 'root:x:0:\nmp:x:65532:\n' >"$dir/etc/group"
 printf 'hosts: files dns\n' >"$dir/etc/nsswitch.conf"

@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v5
       # Speed ratios need an idle machine, which a shared runner is not.
       - id: list
-        run: echo "list=$(scripts/nightly.sh --list | jq -Rc 'split(" ") - ["ratios"]')" >>"$GITHUB_OUTPUT"
+        run: echo "list=$(scripts/ci/nightly.sh --list | jq -Rc 'split(" ") - ["ratios"]')" >>"$GITHUB_OUTPUT"
 
   check:
     needs: targets
@@ -36,7 +36,7 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make && scripts/nightly.sh "$TARGET"
+      - run: make && scripts/ci/nightly.sh "$TARGET"
       - if: always()
         run: cat build/nightly.md >>"$GITHUB_STEP_SUMMARY"
       - if: failure()

@@ -18,7 +18,7 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make tarball venv && scripts/wheelcheck.sh
+      - run: make tarball venv && scripts/ci/wheelcheck.sh
       - run: gh release create "$GITHUB_REF_NAME" --generate-notes mp_trainer-*.whl mp-*.tar.gz
         env:
           GH_TOKEN: ${{ github.token }}

@@ -29,7 +29,7 @@ func residentBytes(t *testing.T, dir string) (bytes int64) {
 	return bytes
 }
 
-// The memory counters are process-wide, so this test is not parallel. scripts/memorybench.py
+// The memory counters are process-wide, so this test is not parallel. scripts/bench/memorybench.py
 // measures entire workers.
 func TestSpooledStateTakesNoCopyOfTheWeights(t *testing.T) {
 	s, p, dir := testjob.Short(t, job.ModelResNet18, 2), testjob.Images(t), t.TempDir()

@@ -2,9 +2,9 @@
 # Checks C, C++ and CUDA files with clang-tidy and the rules in .clang-tidy. scripts/lint.sh native selects the files.
 # Exit status 75: the tool is not available.
 #
-#   scripts/clangtidy.sh FILE...
+#   scripts/ci/clangtidy.sh FILE...
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Earlier versions also analyze system headers, which takes several times as long with ATen.
 tidy=clang-tidy-22

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # What takes too long for every change, one after another, and a table of it: build/nightly.md. Fails if any of it does.
 #
-#   scripts/nightly.sh [TARGET...]    targets of make; without any: those that --list prints
+#   scripts/ci/nightly.sh [TARGET...]    targets of make; without any: those that --list prints
 #
 # FUZZTIME=, SEQUENCES= and MINUTES= shorten it. What each says is kept in build/nightly/.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 targets=(ratios cuda slow-tests gpu-steps differential pretrained-check docs-check recipes-check goldens layouts web-check race fuzz sequences drills soak)
 if [ "${1:-}" = --list ]; then echo "${targets[*]}" && exit; fi

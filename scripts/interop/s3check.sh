@@ -3,7 +3,7 @@
 # the one that S3_ENDPOINT=http://HOST:PORT names, whose access key is "key" and whose secret is "very-secret", or against
 # versitygw, which this builds into DIR and runs while the tests last.
 #
-#   scripts/s3check.sh DIR
+#   scripts/interop/s3check.sh DIR
 set -euo pipefail
 dir=$1
 export AWS_EC2_METADATA_DISABLED=true

@@ -2,9 +2,9 @@
 # What make test checks once mp is compiled, with the tools that the Makefile names. It stops where something fails, and ends with what was checked, what was skipped and why,
 # and how long it took.
 #
-#   scripts/test.sh PACKAGE...    these come after those that take longest, before all others
+#   scripts/ci/test.sh PACKAGE...    these come after those that take longest, before all others
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Threads that wait for work leave the processor to others: several processes compute at once.
 export OMP_WAIT_POLICY=passive
@@ -57,13 +57,13 @@ tests() {
 }
 
 differential() {
-	if [ -x build/venv/bin/python ]; then scripts/differential.sh --cases 6; else return 75; fi
+	if [ -x build/venv/bin/python ]; then scripts/interop/differential.sh --cases 6; else return 75; fi
 }
 
 pytorch() {
-	scripts/venv.sh build/venv "$(dirname "${LIBTORCH:-build/site/torch}")"
+	scripts/setup/venv.sh build/venv "$(dirname "${LIBTORCH:-build/site/torch}")"
 	case $? in
-	0) scripts/peers.sh ;;
+	0) scripts/setup/peers.sh ;;
 	3) why="libtorch was downloaded for another Python, so comparisons with PyTorch are skipped" && return 75 ;;
 	*) return 1 ;;
 	esac
@@ -84,7 +84,7 @@ part "gofmt" scripts/lint.sh go
 part "go vet" env GOGC=400 go vet ./...
 # The slow linters have the lowest priority, so they use the time in which downloads and tests wait.
 start_job staticcheck nice -n 19 env GOGC=200 go run "$STATICCHECK" ./...
-why="pip cannot download them" part "ruff and mypy" scripts/pythonrules.sh
+why="pip cannot download them" part "ruff and mypy" scripts/ci/pythonrules.sh
 why="it is not installed (scripts/testtools.sh shellcheck)" part "shellcheck" scripts/lint.sh shell
 why="npm is missing or cannot download it" part "Biome" scripts/lint.sh javascript
 part "CUDA sources compile" make --no-print-directory cuda
@@ -92,7 +92,7 @@ part "the simulated GPU compiles" make --no-print-directory gpu-pretend
 start_job clang-tidy nice -n 19 scripts/lint.sh native
 part "PyTorch and other libraries for comparisons" pytorch
 start_job differential differential
-why="pip cannot download the build dependencies" part "installation with pip" scripts/wheelcheck.sh
+why="pip cannot download the build dependencies" part "installation with pip" scripts/ci/wheelcheck.sh
 why="PyTorch is not available" part "differential test against PyTorch" await_job differential
 part "tests" tests ./worker ./test/pretendgpu ./cmd/training ./cmd ./cmd/evaluation ./cmd/cluster "$@" ./... # the longest first: whatever else waits fills the other core
 why="it is not installed (scripts/testtools.sh clang-tidy-22)" part "clang-tidy" await_job clang-tidy

@@ -2,9 +2,9 @@
 # Compares Hugging Face models and their exports with timm, transformers and onnxruntime, and runs the examples. Downloads 700 MB of models.
 # SEEDS selects the random models of the round trip.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
-scripts/peers.sh
+scripts/setup/peers.sh
 root=$PWD site=$PWD/build/examples
 if [ ! -d "$site/optuna" ]; then
 	python3 python/fetch.py pip install --quiet --upgrade --target "$site" optuna==5.1.0 nbclient ipykernel

@@ -1,4 +1,4 @@
-package scripts
+package bench
 
 import (
 	"errors"
@@ -14,7 +14,7 @@ import (
 func TestBenchmarksAreRegeneratedAndChecked(t *testing.T) {
 	dir := t.TempDir()
 	page, mp, python := filepath.Join(dir, "benchmarks.md"), filepath.Join(dir, "mp"), filepath.Join(dir, "python")
-	text, err := os.ReadFile("../docs/benchmarks.md")
+	text, err := os.ReadFile("../../docs/benchmarks.md")
 	// The stub prints the rows of mp bench for each model, and fails if an exported network is missing.
 	const stub = `#!/usr/bin/env python3
 import json, os, sys

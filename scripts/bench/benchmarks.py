@@ -15,7 +15,7 @@ import tempfile
 import time
 from typing import Any, NamedTuple
 
-ROOT = pathlib.Path(__file__).resolve().parents[1]
+ROOT = pathlib.Path(__file__).resolve().parents[2]
 GUARDED = ("exported", "inference", "attack", "step")  # the tables that --check measures
 SUFFIX = ".safetensors"  # of a model that scripts/benchnetworks.py exports from timm
 OF_PEAK, FASTEST = ", of the peak", ", fastest peer"  # ends of row names in mp bench

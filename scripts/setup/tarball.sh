@@ -2,11 +2,11 @@
 # Makes ./mp-VERSION-linux-x86_64.tar.gz of a wheel and libtorch: a folder with bin/mp, which runs wherever it is unpacked. With the libraries
 # of CUDA where make has fetched them.
 #
-#   scripts/tarball.sh WHEEL
+#   scripts/setup/tarball.sh WHEEL
 set -euo pipefail
 
 wheel=$(realpath "$1")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 torch=$(realpath "${LIBTORCH:-build/site/torch}")
 site=$(dirname "$torch")
 name=mp-$(basename "$wheel" | cut -d- -f2)
@@ -28,7 +28,7 @@ if compgen -G "$site/nvidia/*/lib/libcublas.so.*" >/dev/null; then
 	for library in "$torch"/lib/lib{torch_cuda,torch_cuda_linalg,c10_cuda,torch_nvshmem,caffe2_nvrtc}.so; do [ ! -e "$library" ] || cp "$library" "$to/torch/lib/"; done
 fi
 (cd "$site" && find nvidia -path '*/lib/*' -name '*.so*' -exec install -D -m 755 {} "$OLDPWD/$to/{}" \;)
-scripts/licences.sh "$out/lib/mp_trainer/licences" "$torch/lib/libtorch_cpu.so" $(find "$site/nvidia" -name 'libcudart.so*' | head -n 1)
+scripts/setup/licences.sh "$out/lib/mp_trainer/licences" "$torch/lib/libtorch_cpu.so" $(find "$site/nvidia" -name 'libcudart.so*' | head -n 1)
 
 tar -C build/tarball --owner 0 --group 0 --sort name -czf "$name-linux-x86_64.tar.gz" "$name"
 rm -rf build/tarball

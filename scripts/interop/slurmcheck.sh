@@ -3,7 +3,7 @@
 # Jobs on two simulated GPUs must use both. CPU jobs are interrupted once. All must end with the weights of an undisturbed run.
 # Slurm's default process tracking, which signals only a task, needs cgroups; PROCTRACK=linuxproc does not.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 for tool in slurmctld slurmd munged; do
 	command -v $tool >/dev/null || { echo "missing $tool; run: apt-get install -y slurm-wlm munge" >&2; exit 1; }

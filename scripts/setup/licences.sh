@@ -2,12 +2,12 @@
 # Lays the licences of what mp is made of under DIR, a folder for each: the Go modules and the parts of the web page that are compiled in,
 # and the libraries that are passed on beside it.
 #
-#   scripts/licences.sh DIR LIBRARY...    LIBRARY is a file of libtorch, of CUDA or of a package of the system
+#   scripts/setup/licences.sh DIR LIBRARY...    LIBRARY is a file of libtorch, of CUDA or of a package of the system
 set -euo pipefail
 
 dir=$(realpath -m "$1")
 shift
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 named=(-type f -size +0 -not -name '*.go' -not -path '*/testdata/*' \( -iname 'licen[sc]e*' -o -iname 'copying*' -o -iname 'notice*' -o -iname patents \))
 
 # keep NAME FOLDER [WHICH] copies the licences in a folder and below it; WHICH is for find.
@@ -20,7 +20,7 @@ keep() {
 
 mapfile -t modules < <(go version -m mp | awk '$1 == "dep" { print $2 }')
 while read -r module folder; do
-	keep "$module" "$folder" || { echo "scripts/licences.sh: no licence file found for $module" >&2 && exit 1; }
+	keep "$module" "$folder" || { echo "scripts/setup/licences.sh: no licence file found for $module" >&2 && exit 1; }
 done < <(go list -m -f '{{.Path}} {{.Dir}}' "${modules[@]}")
 install -D -m 644 "$(go env GOROOT)/LICENSE" "$dir/go/LICENSE"
 keep uplot internal/web/static/vendor/uplot
@@ -39,5 +39,5 @@ for library in "$@"; do
 			keep "$package" "/usr/share/licenses/$package"
 		fi
 		;;
-	esac || { echo "scripts/licences.sh: no licence file found for $library; if it is part of libtorch, remove ${real%%/site/*}/site and run make again" >&2 && exit 1; }
+	esac || { echo "scripts/setup/licences.sh: no licence file found for $library; if it is part of libtorch, remove ${real%%/site/*}/site and run make again" >&2 && exit 1; }
 done

@@ -4,7 +4,7 @@
 #
 # Exit status 75: pip could not fetch what builds a wheel.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 root=$PWD
 site=$(dirname "$(realpath "${LIBTORCH:-build/site/torch}")")
@@ -39,7 +39,7 @@ mp train images --model scenenet --name built-in "${small[@]}"
 wants "the evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-built-in)"
 
 if [ -x "$root/build/venv/bin/python" ]; then
-	# Besides the wheel's declared dependencies, this Python gets only torch and what torch requires (scripts/venv.sh).
+	# Besides the wheel's declared dependencies, this Python gets only torch and what torch requires (scripts/setup/venv.sh).
 	mkdir -p torchdeps/site
 	ln -s "$root/build/venv/empty" torchdeps/
 	ln -s "$root"/build/venv/site/{sitecustomize.py,filelock,fsspec,jinja2,markupsafe,mpmath,networkx,sympy,typing_extensions.py} torchdeps/site/

@@ -2,7 +2,7 @@
 # Makes build/pretrained/bin/python: build/venv's interpreter with mp_trainer and the libraries that tests compare mp with.
 # Does nothing if it exists with these versions.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 dir=build/pretrained
 packages=(transformers==5.27.1 huggingface_hub==2.8.0 onnx==1.24.0 onnxscript==0.7.2 onnxruntime==1.32.0 scikit-learn pillow)

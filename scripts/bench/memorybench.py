@@ -18,7 +18,7 @@ from pathlib import Path
 
 from torch import nn
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "python"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "python"))
 from mp_trainer import export
 
 WIDTH, STEPS = 7168, 20  # of the hidden layers; per epoch

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Runs the differential test of ./mp against PyTorch. It keeps Pillow and torchvision in build/differential.
 #
-#   scripts/differential.sh [--seed N] [--cases N] [--first N]
+#   scripts/interop/differential.sh [--seed N] [--cases N] [--first N]
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Pillow 13 may resize rows before columns, which changes pixels by one level.
 packages=(pillow==12.3.0 torchvision==0.26.0) dir=$PWD/build/differential

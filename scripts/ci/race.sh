@@ -2,7 +2,7 @@
 # Runs a `go test -race` command and fails on any race report. Tests start mp as child processes and kill or restart them, so a child's
 # report would otherwise be lost with its log.
 #
-#   scripts/race.sh COMMAND...
+#   scripts/ci/race.sh COMMAND...
 set -uo pipefail
 
 reports=$(mktemp -d)

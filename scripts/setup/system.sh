@@ -15,7 +15,7 @@ need() {
 	exit 1
 }
 
-wanted=$(sed -n 's/^go //p' "$(dirname "$0")/../go.mod")
+wanted=$(sed -n 's/^go //p' "$(dirname "$0")/../../go.mod")
 version=$(go version 2>/dev/null | sed 's/.*go1\.\([0-9]*\).*/\1/' || true)
 if [ "${version:-0}" -lt 21 ]; then # from 1.21 on Go fetches the version that go.mod names
 	need "Go 1.21 or later" "curl -fsSL https://go.dev/dl/go$wanted.linux-amd64.tar.gz | ${sudo}tar -xzC /usr/local && export PATH=/usr/local/go/bin:\$PATH"

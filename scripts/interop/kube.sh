@@ -3,7 +3,7 @@
 # lays the kinds of JobSet and of the Prometheus operator under DIR/kinds. The first time takes a quarter of an hour of two
 # cores, afterwards Go's cache has it. For `make kube-check`.
 #
-#   scripts/kube.sh DIR      with CONTROL_PLANE set, which has these programs, it lays only the kinds
+#   scripts/interop/kube.sh DIR      with CONTROL_PLANE set, which has these programs, it lays only the kinds
 set -euo pipefail
 
 dir=$(realpath -m "$1")
@@ -18,7 +18,7 @@ mkdir -p "$dir"/{bin,kinds,kubernetes,etcd}
 module() {
 	local says
 	says=$(go mod download -json "$2") || {
-		echo "scripts/kube.sh: $2: $says" >&2
+		echo "scripts/interop/kube.sh: $2: $says" >&2
 		return 1
 	}
 	sed -n "s/^\t\"$1\": \"\(.*\)\",\?$/\1/p" <<<"$says"

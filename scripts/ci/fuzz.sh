@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Runs every fuzz target, and prints a table of the results. Fails if any target does, after running all.
 #
-#   scripts/fuzz.sh TIME [REGEXP]    REGEXP selects targets by PACKAGE:NAME; needs the cgo flags of make env
+#   scripts/ci/fuzz.sh TIME [REGEXP]    REGEXP selects targets by PACKAGE:NAME; needs the cgo flags of make env
 #
 # Go saves a failing input in the package's testdata/fuzz, where go test repeats it.
 set -uo pipefail
-cd "$(dirname "$0")/.." || exit
+cd "$(dirname "$0")/../.." || exit
 
 targets=$(grep -ro --include='*_test.go' --exclude-dir=build '^func Fuzz\w*' . | sed 's|/[^/]*:func |:|' | sort | grep -E "${2:-.}")
 if [ -z "$targets" ]; then echo "no fuzz target matches ${2:-}" >&2 && exit 1; fi

@@ -2,7 +2,7 @@
 # Prints yes where NVIDIA's driver has a GPU for this process: on the machine itself, in a container, under WSL2. It is for make, before mp is
 # compiled; `mp doctor` says why there is none.
 #
-#   scripts/gpu.sh [MAJOR]    the driver must also run this version of CUDA
+#   scripts/setup/gpu.sh [MAJOR]    the driver must also run this version of CUDA
 version=$(python3 -c '
 import ctypes, sys
 driver, version = ctypes.CDLL("libcuda.so.1"), ctypes.c_int()

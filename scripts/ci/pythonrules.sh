@@ -4,7 +4,7 @@
 #
 # Exit status 75: they could not be fetched.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 tools="ruff==0.17.8 mypy==2.5.0" dir=build/lint
 if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
@@ -14,7 +14,7 @@ if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
 	"$dir/bin/python" python/fetch.py pip install --quiet $tools 2>/dev/null || exit 75
 	echo "$tools" >"$dir/tools.txt"
 fi
-sources=(cmd/bench/{attack,peak,predict,trades}.py examples/search.py examples/methods/*.py scripts/{benchmarks,benchnetworks,equivalent,gpuresults,gpuscaling,hubgraphs,memorybench}.py)
+sources=(cmd/bench/{attack,peak,predict,trades}.py examples/search.py examples/methods/*.py scripts/bench/*.py scripts/{benchnetworks,equivalent,gpuresults,gpuscaling,hubgraphs}.py)
 tests=(attack/testdata/torchattacks_golden.py model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py internal/eval/testdata/differential data/container/testdata/generate.py
 	{cmd/evaluation,internal/metrics/classification}/testdata/*.py data/augment/testdata/reference.py ops/pixel/testdata/variants.py model/testdata/{operations,residual}.py worker/train/testdata/*.py)
 "$dir/bin/ruff" check --quiet python "${sources[@]}" "${tests[@]}"

@@ -2,7 +2,7 @@
 # Makes DIR/bin/python: this machine's python3 with the torch that libtorch comes from, numpy and safetensors, for the
 # comparisons with PyTorch. Does nothing when DIR has them already.
 #
-#   scripts/venv.sh DIR SITE     SITE holds torch, as scripts/libtorch.sh lays it
+#   scripts/setup/venv.sh DIR SITE     SITE holds torch, as scripts/libtorch.sh lays it
 #
 # torch itself is there already; what it imports is fetched, some 100 MB on disk. Its CUDA libraries, 2 GB, are of use to a
 # GPU only. Where they are missing, empty libraries take their names, and Python looks symbols up when they are called: on a
@@ -24,13 +24,13 @@ fi
 python=$(python3 -c 'import sys; print(sys.executable)')
 tag=$("$python" -c 'import sys; print("cpython-%d%d" % sys.version_info[:2])')
 if ! compgen -G "$site/torch/_C.$tag-*.so" >/dev/null; then
-	echo "scripts/venv.sh: $site/torch was downloaded for another Python than $tag: remove $site and run make again with Python 3.10 to 3.14" >&2
+	echo "scripts/setup/venv.sh: $site/torch was downloaded for another Python than $tag: remove $site and run make again with Python 3.10 to 3.14" >&2
 	exit 3
 fi
 echo "downloading numpy, safetensors and the dependencies of torch"
 rm -rf "$dir"
 mkdir -p "$dir/bin" "$dir/site" "$dir/empty"
-"$python" "$(dirname "$0")/../python/fetch.py" pip install --quiet --only-binary=:all: --no-compile --target "$dir/site" \
+"$python" "$(dirname "$0")/../../python/fetch.py" pip install --quiet --only-binary=:all: --no-compile --target "$dir/site" \
 	"numpy==2.*" "safetensors==0.*" filelock "typing-extensions>=4.10" "sympy>=1.13.3,<2" "networkx>=2.5.1" jinja2 "fsspec>=0.8.5" \
 	$([ -n "$missing" ] || echo "triton==$triton")
 for name in $missing; do
