@@ -21,7 +21,7 @@ COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
 ARG GPU=
-ENV GOFLAGS=-trimpath
+ENV GOFLAGS="-trimpath -gcflags=all=-dwarf=false"
 RUN make "GPU=$GPU"
 RUN SOURCE_DATE_EPOCH=$(git log -1 --format=%ct 2>/dev/null || echo 0) scripts/rootfs.sh /rootfs
 

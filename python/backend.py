@@ -52,10 +52,12 @@ def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_dire
 
 
 def compile_program() -> None:
-    if not (ROOT / "mp").exists():
-        announce(f"compiling mp in {ROOT} (several minutes)")
     # pip hides the build's output, so the progress bar goes straight to the terminal, if there is one.
     env = {**os.environ, "PROGRESS_TERMINAL": "/dev/tty"}
+    if not (ROOT / "mp").exists():
+        announce(f"compiling mp in {ROOT} (several minutes)")
+        # Go compiles 30 % faster without debug information. After an earlier make, its cached packages are faster still.
+        env["GOFLAGS"] = subprocess.check_output(["go", "env", "GOFLAGS"], text=True).strip() + " -gcflags=all=-dwarf=false"
     done = subprocess.run(["make", "all", "WITH_CUDA=1"], check=False, cwd=ROOT, env=env, stdout=sys.stderr)
     if done.returncode:
         sys.exit("building mp failed: see the output of make above")

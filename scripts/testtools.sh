@@ -1,11 +1,15 @@
 #!/usr/bin/env bash
 # Installs Debian's packages of the tools that some checks need, unless they are present. Exit status 1: a tool is still missing.
 #
-#   scripts/testtools.sh [chromium] [shellcheck] [clang-tidy-22]
+#   scripts/testtools.sh [chromium] [fonts-dejavu-core] [shellcheck] [clang-tidy-22]
 set -uo pipefail
 
 present() {
-	if [ "$1" = chromium ]; then command -v chromium || command -v chromium-browser || command -v google-chrome; else command -v "$1"; fi >/dev/null
+	case $1 in
+	chromium) command -v chromium || command -v chromium-browser || command -v google-chrome ;;
+	fonts-dejavu-core) find /usr/share/fonts -name DejaVuSans.ttf 2>/dev/null | grep . ;;
+	*) command -v "$1" ;;
+	esac >/dev/null
 }
 
 apt=(env DEBIAN_FRONTEND=noninteractive apt-get -qq -y --no-install-recommends)

@@ -13,12 +13,26 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
-  test:
+  stage:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        stage: [unit, lint, integration, simulator, package]
     steps:
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0 # the version comes from the history
       - uses: ./.github/actions/setup
-      - run: .ci/run
+      - id: native
+        uses: actions/cache@v4
+        with:
+          path: |
+            build/site
+            build/obj
+          key: native-${{ matrix.stage }}-${{ hashFiles('ops/native.mk', 'ops/**/csrc/**', 'scripts/wheels/*', 'go.mod', '.github/actions/setup/*') }}
+      # The key proves that the objects are current, but make compares times, and the checkout is newer.
+      - if: steps.native.outputs.cache-hit == 'true'
+        run: find build/obj -type f -exec touch -d "@$(date +%s)" {} +
+      - run: .ci/run ${{ matrix.stage }}

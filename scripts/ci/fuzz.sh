@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs every fuzz target, and prints a table of the results. Fails if any target does, after running all.
 #
-#   scripts/ci/fuzz.sh TIME [REGEXP]    REGEXP selects targets by PACKAGE:NAME; needs the cgo flags of make env
+#   scripts/ci/fuzz.sh TIME [REGEXP]    REGEXP selects targets by PACKAGE:NAME
 #
 # Go saves a failing input in the package's testdata/fuzz, where go test repeats it.
 set -uo pipefail

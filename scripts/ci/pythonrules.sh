@@ -6,13 +6,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-tools="ruff==0.17.8 mypy==2.5.0" dir=build/lint
-if [ "$(cat "$dir/tools.txt" 2>/dev/null)" != "$tools" ]; then
+tools=scripts/requirements/lint.txt dir=build/lint
+if ! cmp -s $tools "$dir/tools.txt"; then
 	rm -rf "$dir"
 	python3 -m venv "$dir"
-	# shellcheck disable=SC2086 # two words
-	"$dir/bin/python" python/fetch.py pip install --quiet $tools 2>/dev/null || exit 75
-	echo "$tools" >"$dir/tools.txt"
+	"$dir/bin/python" python/fetch.py pip install --quiet -r $tools 2>/dev/null || exit 75
+	cp $tools "$dir/tools.txt"
 fi
 sources=(cmd/bench/{attack,peak,predict,trades}.py examples/search.py examples/methods/*.py scripts/bench/*.py scripts/{benchnetworks,equivalent,gpuresults,gpuscaling,hubgraphs}.py)
 tests=(attack/testdata/torchattacks_golden.py model/hub/testdata {model,test/pretendgpu}/testdata/networks.py model/optim/testdata/{muon,scaler}.py internal/eval/testdata/differential data/container/testdata/generate.py

@@ -5,12 +5,11 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
-# Pillow 13 may resize rows before columns, which changes pixels by one level.
-packages=(pillow==12.3.0 torchvision==0.26.0) dir=$PWD/build/differential
-if [ "$(cat "$dir/packages.txt" 2>/dev/null)" != "${packages[*]}" ]; then
+packages=scripts/requirements/differential.txt dir=$PWD/build/differential
+if ! cmp -s $packages "$dir/packages.txt"; then
 	rm -rf "$dir"
-	python3 python/fetch.py pip install --quiet --no-deps --target "$dir" "${packages[@]}"
-	echo "${packages[*]}" >"$dir/packages.txt"
+	python3 python/fetch.py pip install --quiet --no-deps --target "$dir" -r $packages
+	cp $packages "$dir/packages.txt"
 fi
 # build/venv/bin/python sets PYTHONPATH itself.
 start='import sys; sys.path[:0] = sys.argv[1:4]; del sys.argv[1:4]; import run; sys.exit(run.main())'

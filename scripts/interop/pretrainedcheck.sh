@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 scripts/setup/peers.sh
 root=$PWD site=$PWD/build/examples
 if [ ! -d "$site/optuna" ]; then
-	python3 python/fetch.py pip install --quiet --upgrade --target "$site" optuna==5.1.0 nbclient ipykernel
+	python3 python/fetch.py pip install --quiet --upgrade --target "$site" -r scripts/requirements/examples.txt
 fi
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT

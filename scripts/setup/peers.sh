@@ -5,17 +5,14 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 dir=build/pretrained
-packages=(transformers==5.27.1 huggingface_hub==2.8.0 onnx==1.24.0 onnxscript==0.7.2 onnxruntime==1.32.0 scikit-learn pillow)
-# These depend on torch, which build/venv already has.
-without_dependencies=(torchvision==0.26.0 timm==1.0.32)
-wanted="${packages[*]} ${without_dependencies[*]}"
+wanted=$(cat scripts/requirements/peers{,-torch}.txt)
 if [ "$(cat "$dir/packages.txt" 2>/dev/null)" = "$wanted" ]; then exit 0; fi
 
 rm -rf "$dir"
 mkdir -p "$dir/bin"
 pip=(python3 python/fetch.py pip install --quiet --no-compile --no-warn-conflicts --target "$dir/site")
-"${pip[@]}" "${packages[@]}"
-"${pip[@]}" --no-deps "${without_dependencies[@]}"
+"${pip[@]}" -r scripts/requirements/peers.txt
+"${pip[@]}" --no-deps -r scripts/requirements/peers-torch.txt
 python=$(build/venv/bin/python -c 'import sys; print(sys.executable)')
 torch_path=$(build/venv/bin/python -c 'import os; print(os.environ["PYTHONPATH"])')
 cat >"$dir/bin/python" <<SH

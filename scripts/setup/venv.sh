@@ -31,7 +31,7 @@ echo "downloading numpy, safetensors and the dependencies of torch"
 rm -rf "$dir"
 mkdir -p "$dir/bin" "$dir/site" "$dir/empty"
 "$python" "$(dirname "$0")/../../python/fetch.py" pip install --quiet --only-binary=:all: --no-compile --target "$dir/site" \
-	"numpy==2.*" "safetensors==0.*" filelock "typing-extensions>=4.10" "sympy>=1.13.3,<2" "networkx>=2.5.1" jinja2 "fsspec>=0.8.5" \
+	-r "$(dirname "$0")/../requirements/venv.txt" \
 	$([ -n "$missing" ] || echo "triton==$triton")
 for name in $missing; do
 	echo | g++ -shared -x c++ - -Wl,-soname,"$name" -o "$dir/empty/$name"

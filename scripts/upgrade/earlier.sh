@@ -17,7 +17,7 @@ if [ ! -x mp ]; then
 	mkdir -p build/lib
 	cp "$build/lib/libcgotorch.so" "$build/lib/libtorch.so" build/lib/
 	sources=()
-	if ! grep -q '^TOGETHER' Makefile; then # as later versions do, parse torch's headers once: that takes most of the time
+	if ! grep -qs '^TOGETHER' Makefile ops/native.mk; then # as later versions do, parse torch's headers once: that takes most of the time
 		alone=$(cd ops/csrc && ls winograd_cpu.cc fusednorm.cc ownconv_cpu.cc update.cc fixed.cc)
 		(cd ops/csrc && rm -f together.cc && ls ./*.cc | grep -vFf <(echo "$alone") | sed 's/.*/#include "&"/') >"$build/upgrade/together.cc"
 		mv "$build/upgrade/together.cc" ops/csrc/
