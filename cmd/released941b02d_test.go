@@ -12,7 +12,7 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/job"
 	"mp/internal/localcluster"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -173,7 +173,7 @@ func checkReleasedWeights(t *testing.T, name, weights, optimizer string) {
 // checkVerifies replays a complete run.
 func checkVerifies(t *testing.T, run string, flags ...string) {
 	t.Helper()
-	var v report.VerifyResult
+	var v result.VerifyResult
 	if cmdtest.RunJSON(t, &v, append([]string{"verify", run, "--all", "--workers", "1"}, flags...)...); !v.Passed || v.Updates != v.Recorded {
 		t.Errorf("verify %s: %+v", run, v)
 	}

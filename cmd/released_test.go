@@ -25,7 +25,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/localcluster"
 	"mp/internal/process"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 	"mp/worker/packs"
@@ -148,7 +148,7 @@ func testRuns07b6f33(t *testing.T) {
 		return
 	}
 	for _, name := range []string{"extended", "interrupted"} {
-		var v report.VerifyResult
+		var v result.VerifyResult
 		if cmdtest.RunJSON(t, &v, "verify", cmdtest.OnlyMatch(t, "runs/*-"+name), "--all", "--workers", "1"); !v.Passed || v.Unchecked != nil || v.Updates != v.Recorded {
 			t.Errorf("verify %s: %+v", name, v)
 		}

@@ -12,7 +12,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/localcluster"
 	"mp/internal/metrics"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 )
 
@@ -25,15 +25,15 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 	if code != exitcode.Done {
 		t.Fatal(stderr)
 	}
-	var result localcluster.Result
-	if err := json.Unmarshal([]byte(stdout), &result); err != nil {
+	var trained localcluster.Result
+	if err := json.Unmarshal([]byte(stdout), &trained); err != nil {
 		t.Fatal(err)
 	}
-	run := result.Directory
-	verify := func(t *testing.T, dir string, args ...string) (int, report.VerifyResult, string) {
+	run := trained.Directory
+	verify := func(t *testing.T, dir string, args ...string) (int, result.VerifyResult, string) {
 		t.Helper()
 		code, stdout, stderr := cmdtest.Run(append([]string{"verify", dir, "--json", "--workers", "1"}, args...)...)
-		var v report.VerifyResult
+		var v result.VerifyResult
 		if stdout != "" {
 			if err := json.Unmarshal([]byte(stdout), &v); err != nil {
 				t.Fatalf("%v: %s", err, stdout)

@@ -1,6 +1,7 @@
 package evaluation
 
 import (
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -13,7 +14,7 @@ import (
 	"mp/internal/eval/adversarial"
 	"mp/internal/eval/attribution"
 	"mp/internal/exitcode"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 )
 
@@ -104,7 +105,7 @@ func TestReportSubsetCoversAllClasses(t *testing.T) {
 	run, images := newUntrainedRun(t)
 	sortByClass(t, images)
 	runReport(t, exitcode.Done, run, "--images", "3")
-	e, err := report.ReadEvaluation(run)
+	e, err := result.ReadEvaluation(run)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -170,7 +171,7 @@ func TestOneRowPerModel(t *testing.T) {
 		t.Errorf("explain: %+v", maps)
 	}
 	for _, name := range []string{"1-net", "2-scenenet"} {
-		if _, err := os.Stat(filepath.Join(out, name, report.ExplainFile)); err != nil {
+		if _, err := os.Stat(filepath.Join(out, name, result.ExplainFile)); err != nil {
 			t.Error(err)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"image"
 	"image/png"
+	"maps"
 	"math"
 	"os"
 	"path/filepath"
@@ -18,7 +19,7 @@ import (
 	"mp/internal/eval/adversarial"
 	"mp/internal/eval/attribution"
 	"mp/internal/exitcode"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 )
 
@@ -63,7 +64,7 @@ func TestResultsRecordSplitAndWeights(t *testing.T) {
 		t.Errorf("evaluate measured %+v, explain %+v, attack %+v", allImages.Measurement, maps.Measurement, row.Settings.Measurement)
 	}
 	runReport(t, exitcode.Done, run.Directory, "--data", foreign, "--weights", "last", "--threads", "1")
-	e, err := report.ReadEvaluation(run.Directory)
+	e, err := result.ReadEvaluation(run.Directory)
 	usedForeign := err == nil && e.Split == "all" && e.Images == 40
 	if !usedForeign || e.Size != 32 || e.Weights != "last" || e.Data != allImages.SHA256 {
 		t.Errorf("report: %+v, %v", e, err)

@@ -10,8 +10,8 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/eval"
-	"mp/internal/eval/reporting"
 	"mp/internal/report"
+	"mp/internal/reporting"
 )
 
 // NewReportCommand returns `mp report`.

@@ -12,10 +12,10 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
-	"mp/internal/eval/reporting"
 	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/report"
+	"mp/internal/reporting"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 )
 
@@ -91,7 +91,7 @@ func TestReportCachesEvaluation(t *testing.T) {
 	if pdf, err := os.ReadFile(got.PDF); err != nil || !strings.HasPrefix(string(pdf), "%PDF") {
 		t.Errorf("the PDF begins with %.10q, %v", pdf, err)
 	}
-	for name, want := range map[string]string{report.EpochsFile: "epoch,train_loss,", report.ConfusionFile: "class,", report.PredictionsFile: "image,class,predicted,"} {
+	for name, want := range map[string]string{checkpoint.EpochsFile: "epoch,train_loss,", checkpoint.ConfusionFile: "class,", checkpoint.PredictionsFile: "image,class,predicted,"} {
 		path := filepath.Join(run, "report", name)
 		text, err := os.ReadFile(path)
 		hasHeaderAndRows := strings.HasPrefix(string(text), want) && strings.Count(string(text), "\n") >= 2
@@ -110,13 +110,13 @@ func TestReportCachesEvaluation(t *testing.T) {
 		}
 	}
 
-	first := modTime(t, filepath.Join(run, "report", report.EvaluationFile))
+	first := modTime(t, filepath.Join(run, "report", result.EvaluationFile))
 	runReport(t, exitcode.Done, run)
-	if again := modTime(t, filepath.Join(run, "report", report.EvaluationFile)); again != first {
+	if again := modTime(t, filepath.Join(run, "report", result.EvaluationFile)); again != first {
 		t.Error("the model was evaluated again although nothing changed")
 	}
 	runReport(t, exitcode.Done, run, "--images", "4")
-	e, err := report.ReadEvaluation(run)
+	e, err := result.ReadEvaluation(run)
 	if err != nil || e.Images != 4 {
 		t.Errorf("with --images 4: %+v, %v", e, err)
 	}

@@ -15,7 +15,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/exitcode"
 	"mp/internal/metrics"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/cmdtest"
 )
 
@@ -144,7 +144,7 @@ func TestEvaluatesPublishedCorruptions(t *testing.T) {
 	var got, third, computed eval.Result
 	cmdtest.RunJSON(t, &got, args(0, "--corruptions", "fog", "--corruptions-from", files)...)
 	cmdtest.RunJSON(t, &third, args(12)...)
-	if rows := got.Corruptions.Rows; got.Corruptions.Constants != report.PublishedFiles || math.Abs(rows[2].Loss-third.Loss) > 1e-6 || math.Abs(rows[1].Loss-third.Loss) < 1e-6 {
+	if rows := got.Corruptions.Rows; got.Corruptions.Constants != result.PublishedFiles || math.Abs(rows[2].Loss-third.Loss) > 1e-6 || math.Abs(rows[1].Loss-third.Loss) < 1e-6 {
 		t.Errorf("got %+v, want a loss of %v at severity 3 only", got.Corruptions, third.Loss)
 	}
 	if cmdtest.RunJSON(t, &computed, args(0, "--corruptions", "fog", "--severity", "1")...); computed.Corruptions.Constants != "CIFAR-10-C" {

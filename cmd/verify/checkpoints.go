@@ -18,7 +18,7 @@ import (
 	"mp/internal/glob"
 	"mp/internal/job"
 	"mp/internal/metrics"
-	"mp/internal/report"
+	"mp/internal/result"
 )
 
 // A run is the content of a run directory. A segment is the training that it did with the same
@@ -132,7 +132,7 @@ func (c *savedCheckpoint) read() error {
 
 // checkCheckpoints compares the resumable checkpoints with the log, and adds the results to v.
 // Those that the log lacks are left to spans, the ranges of updates that will be rerun.
-func (r *run) checkCheckpoints(v *report.VerifyResult, spans []*span) {
+func (r *run) checkCheckpoints(v *result.VerifyResult, spans []*span) {
 	for _, c := range r.checkpoints {
 		what, problem := "checkpoint "+c.name, ""
 		var logged recordedState
@@ -161,15 +161,15 @@ func (r *run) checkCheckpoints(v *report.VerifyResult, spans []*span) {
 }
 
 // newCheck returns a check that has passed if all problems are empty.
-func newCheck(what string, problems ...string) report.VerifyCheck {
+func newCheck(what string, problems ...string) result.VerifyCheck {
 	problems = slices.DeleteFunc(problems, func(p string) bool { return p == "" })
-	return report.VerifyCheck{Name: what, Passed: len(problems) == 0, Problems: problems}
+	return result.VerifyCheck{Name: what, Passed: len(problems) == 0, Problems: problems}
 }
 
 // checkBest validates the run's best checkpoint again, by running `mp evaluate` in scratch with the
 // job that wrote the checkpoint. It adds the comparison with the log to v.Checks, or the reason why
 // none is possible to v.Unchecked.
-func (r *run) checkBest(ctx context.Context, v *report.VerifyResult, o options, scratch string) error {
+func (r *run) checkBest(ctx context.Context, v *result.VerifyResult, o options, scratch string) error {
 	name, err := r.readPointer(checkpoint.BestFile)
 	if err != nil {
 		return err

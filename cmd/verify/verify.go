@@ -28,7 +28,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/internal/table"
 )
 
@@ -104,7 +104,7 @@ func verify(ctx context.Context, e *cli.Env, dir string, o options) error {
 	}
 	defer os.RemoveAll(scratch)
 
-	v := report.VerifyResult{Run: filepath.Base(dir), Time: start, Version: cli.Version(), Unchecked: r.describeUnverifiable()}
+	v := result.VerifyResult{Run: filepath.Base(dir), Time: start, Version: cli.Version(), Unchecked: r.describeUnverifiable()}
 	for i, s := range r.segments {
 		v.Recorded += s.end.update - s.begin.update // the run's updates; v.Updates counts those that are rerun
 		if s.parent != nil {
@@ -151,7 +151,7 @@ func verify(ctx context.Context, e *cli.Env, dir string, o options) error {
 		return err
 	}
 	v.Seconds = time.Since(start).Seconds()
-	v.Passed = !slices.ContainsFunc(v.Checks, func(c report.VerifyCheck) bool { return !c.Passed })
+	v.Passed = !slices.ContainsFunc(v.Checks, func(c result.VerifyCheck) bool { return !c.Passed })
 	if v.Passed && v.Updates == 0 {
 		return cannotVerify(r, v.Unchecked)
 	}
@@ -160,7 +160,7 @@ func verify(ctx context.Context, e *cli.Env, dir string, o options) error {
 
 // checkSpan calls rerun and adds its comparison with span x to v. A span whose starting state or
 // data is unavailable is added to v.Unchecked instead.
-func (r *run) checkSpan(ctx context.Context, v *report.VerifyResult, x *span, rerun func(context.Context) (*segment, error)) error {
+func (r *run) checkSpan(ctx context.Context, v *result.VerifyResult, x *span, rerun func(context.Context) (*segment, error)) error {
 	skip := func(why string) error {
 		x.resultCheckpoint, v.Unchecked = "", append(v.Unchecked, r.spanName(x)+": "+why)
 		return nil
@@ -242,7 +242,7 @@ func cannotVerify(r *run, why []string) error {
 }
 
 // writeResult saves v as JSON in the run directory.
-func writeResult(v report.VerifyResult, dir string) error {
+func writeResult(v result.VerifyResult, dir string) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, checkpoint.VerifyFile), append(text, '\n'), 0o644)
@@ -254,7 +254,7 @@ func writeResult(v report.VerifyResult, dir string) error {
 }
 
 // printResult prints v, and returns an error if verification failed.
-func printResult(v report.VerifyResult, e *cli.Env) error {
+func printResult(v result.VerifyResult, e *cli.Env) error {
 	result := errVerifyFailed
 	if v.Passed {
 		result = nil

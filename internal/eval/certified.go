@@ -9,7 +9,7 @@ import (
 	"mp/attack/measure"
 	"mp/internal/eval/corruption"
 	"mp/internal/eval/smoothing"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/ops"
 )
 
@@ -24,9 +24,9 @@ type networkFunc func(s *ops.Scope, x torch.Tensor) torch.Tensor
 func (f networkFunc) Logits(s *ops.Scope, x torch.Tensor) torch.Tensor { return f(s, x) }
 
 // certifyImages computes a certified radius for each image, in the first network's input space.
-func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*report.Certified, error) {
+func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*result.Certified, error) {
 	smooth, in := c.Smoothing, s.Networks[0].Transform.Input
-	out := &report.Certified{
+	out := &result.Certified{
 		Sigma: smooth.Sigma, SelectionSamples: smooth.SelectionSamples, EstimationSamples: smooth.EstimationSamples, Alpha: smooth.Alpha, Seed: c.noiseSeed(),
 		Data: s.SHA256,
 	}
@@ -56,7 +56,7 @@ func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*rep
 		if err != nil {
 			return fmt.Errorf("certify %s: %w", m.Name, err)
 		}
-		out.Images = append(out.Images, report.CertifiedImage{Image: m.Name, Label: m.Label, Class: cert.Class, Radius: cert.Radius})
+		out.Images = append(out.Images, result.CertifiedImage{Image: m.Name, Label: m.Label, Class: cert.Class, Radius: cert.Radius})
 		return nil
 	})
 	fillCertifiedCurve(out, smooth.MaxRadius())
@@ -65,8 +65,8 @@ func certifyImages(ctx context.Context, s *Session, e *Ensemble, c Config) (*rep
 
 // fillCertifiedCurve computes the abstention rate, and the certified accuracy at radii half a sigma
 // apart up to largest.
-func fillCertifiedCurve(c *report.Certified, largest float64) {
-	percent := func(matches func(report.CertifiedImage) bool) float64 {
+func fillCertifiedCurve(c *result.Certified, largest float64) {
+	percent := func(matches func(result.CertifiedImage) bool) float64 {
 		n := 0
 		for _, i := range c.Images {
 			if matches(i) {
@@ -75,10 +75,10 @@ func fillCertifiedCurve(c *report.Certified, largest float64) {
 		}
 		return 100 * float64(n) / float64(max(len(c.Images), 1))
 	}
-	c.Abstained = percent(func(i report.CertifiedImage) bool { return i.Class == smoothing.Abstain })
+	c.Abstained = percent(func(i result.CertifiedImage) bool { return i.Class == smoothing.Abstain })
 	for k := 0; float64(k)*c.Sigma/2 <= largest; k++ {
 		radius := float64(k) * c.Sigma / 2
-		top1 := percent(func(i report.CertifiedImage) bool { return i.Class == i.Label && i.Radius >= radius })
-		c.Curve = append(c.Curve, report.CertifiedAccuracy{Radius: radius, Top1: top1})
+		top1 := percent(func(i result.CertifiedImage) bool { return i.Class == i.Label && i.Radius >= radius })
+		c.Curve = append(c.Curve, result.CertifiedAccuracy{Radius: radius, Top1: top1})
 	}
 }

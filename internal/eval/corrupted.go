@@ -13,7 +13,7 @@ import (
 	"mp/data/preview"
 	"mp/internal/eval/corruption"
 	"mp/internal/metrics/score"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/ops/pixel"
 )
 
@@ -24,7 +24,7 @@ import (
 
 // evaluateCorruptions evaluates the ensemble under every corruption and severity. Images are
 // corrupted after preprocessing, as in ImageNet-C.
-func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config) (*report.Corrupted, error) {
+func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config) (*result.Corrupted, error) {
 	corruptions, err := corruption.Find(c.Corruptions)
 	if err != nil {
 		return nil, err
@@ -63,7 +63,7 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 	if err != nil {
 		return nil, err
 	}
-	out := &report.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256, Constants: report.PublishedFiles}
+	out := &result.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256, Constants: result.PublishedFiles}
 	if files == nil {
 		var names []string
 		for _, n := range s.Networks {
@@ -74,7 +74,7 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 	for i, t := range totals {
 		entry, severity := corruptionAt(i)
 		mean := t.Score()
-		out.Rows = append(out.Rows, report.CorruptedRow{
+		out.Rows = append(out.Rows, result.CorruptedRow{
 			Corruption: entry.Name, Group: entry.Group, Severity: severity, Top1: mean.Top1, Top5: mean.Top5,
 			Loss: mean.Loss,
 		})

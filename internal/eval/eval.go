@@ -23,9 +23,9 @@ import (
 	"mp/data/preview"
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/chart"
 	"mp/internal/job"
 	"mp/internal/metrics"
-	"mp/internal/report/chart"
 	"mp/ops"
 )
 

@@ -10,7 +10,7 @@ import (
 	"mp/internal/eval/smoothing"
 	"mp/internal/job"
 	"mp/internal/metrics/classification"
-	"mp/internal/report"
+	"mp/internal/result"
 )
 
 // A Host provides the command's device, datasets and messages. Measurement describes the images and
@@ -49,8 +49,8 @@ type Result struct {
 	Measurement
 
 	Networks    []NetworkScore    `json:"networks,omitempty"` // of an ensemble
-	Corruptions *report.Corrupted `json:"corruptions,omitempty"`
-	Smoothing   *report.Certified `json:"smoothing,omitempty"`
+	Corruptions *result.Corrupted `json:"corruptions,omitempty"`
+	Smoothing   *result.Certified `json:"smoothing,omitempty"`
 }
 
 // NetworkScore is the individual result of one network of an ensemble.
@@ -133,22 +133,22 @@ func Evaluate(ctx context.Context, host Host, c Config) (*Result, error) {
 	if err := s.Hash(ctx); err != nil {
 		return nil, err
 	}
-	result := totals.result()
+	r := totals.result()
 	switch {
 	case c.Corruptions != nil:
-		result.Corruptions, err = evaluateCorruptions(ctx, s, e, c)
+		r.Corruptions, err = evaluateCorruptions(ctx, s, e, c)
 	case c.Smoothing.Sigma != 0:
-		result.Smoothing, err = certifyImages(ctx, s, e, c)
+		r.Smoothing, err = certifyImages(ctx, s, e, c)
 	}
 	if err == nil && c.Out != "" {
-		err = result.write(ctx, s, c)
+		err = r.write(ctx, s, c)
 	}
-	return result, err
+	return r, err
 }
 
 // write saves the result with its charts and images.
 func (r *Result) write(ctx context.Context, s *Session, c Config) error {
-	if err := WriteJSON(filepath.Join(c.Out, report.MeasuredFile), r); err != nil {
+	if err := WriteJSON(filepath.Join(c.Out, result.MeasuredFile), r); err != nil {
 		return err
 	}
 	if err := WriteFile(filepath.Join(c.Out, classesFile), formatClassesCSV(r.PerClass)); err != nil {

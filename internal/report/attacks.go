@@ -9,9 +9,10 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/chart"
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 )
 
 // An attackRow is the result of one attack at one eps, from `mp attack`; Clean1 and Clean5 are the top-1 and top-5
@@ -62,9 +63,9 @@ func (b *builder) addAttackTable(r *Run) {
 			settings.Items = append(settings.Items, parseSpans(fmt.Sprintf("%s, eps %s: %s", row.title(), row.formatEps(), text)))
 		}
 		t.Rows = append(t.Rows, []string{markUnreliable(row.title(), row.Warnings), row.Norm, row.formatEps(), fmt.Sprint(row.Steps),
-			fmt.Sprint(row.Images), formatFloat(row.Clean1, 1), formatFloat(row.Clean5, 1), formatFloat(row.Top1, 1),
-			formatOptional(row.Top1Quantized), formatOptional(row.Top5), formatFloat(row.Success, 1),
-			formatFloat(255*row.Linf, 2), formatFloat(row.L2, 2), formatSeconds(row.Seconds)})
+			fmt.Sprint(row.Images), result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Clean5, 1), result.FormatFloat(row.Top1, 1),
+			formatOptional(row.Rounded), formatOptional(row.Top5), result.FormatFloat(row.Success, 1),
+			result.FormatFloat(255*row.Linf, 2), result.FormatFloat(row.L2, 2), formatSeconds(row.Seconds)})
 	}
 	b.add(t)
 	b.addWorstCaseTable(r)
@@ -106,7 +107,7 @@ func formatOptional(v *float64) string {
 	if v == nil {
 		return "–"
 	}
-	return formatFloat(*v, 1)
+	return result.FormatFloat(*v, 1)
 }
 
 // attackRows returns the rows of all of the run's attack results.
@@ -253,7 +254,7 @@ func formatRetained(part, total float64) string {
 	if !(total > 0) {
 		return "–"
 	}
-	return formatFloat(100*part/total, 0) + " %"
+	return result.FormatFloat(100*part/total, 0) + " %"
 }
 
 // trainingEps returns the eps of the first adversarial run, or 8/255 if it is unknown.
@@ -289,8 +290,8 @@ func (b *builder) addRobustnessTradeoffs(baselines, adversarial []*Run) {
 					}
 					l.Items = append(l.Items, parseSpans(fmt.Sprintf("%s at eps %s: %s has %s %% robust top-1 and %s has %s %% (%s "+
 						"points); clean top-1 is %s and %s %% (%s points).", x.Attack, x.formatEps(),
-						r.Name, formatFloat(x.Top1, 1), c.Name, formatFloat(y.Top1, 1), formatSigned(x.Top1-y.Top1, 1),
-						formatFloat(x.Clean1, 1), formatFloat(y.Clean1, 1), formatSigned(x.Clean1-y.Clean1, 1))))
+						r.Name, result.FormatFloat(x.Top1, 1), c.Name, result.FormatFloat(y.Top1, 1), formatSigned(x.Top1-y.Top1, 1),
+						result.FormatFloat(x.Clean1, 1), result.FormatFloat(y.Clean1, 1), formatSigned(x.Clean1-y.Clean1, 1))))
 				}
 			}
 		}

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/chart"
 	"mp/internal/job"
-	"mp/internal/report/chart"
 	"mp/internal/shell"
 )
 

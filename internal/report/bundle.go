@@ -15,9 +15,10 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/chart"
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 )
 
 // Bundle is a zip archive for submitting the course assignment, with code/, writeup/ and results/. It excludes
@@ -215,17 +216,17 @@ func (r *Run) resultFiles() (map[string][]byte, error) {
 		for i := range withoutImages.Pairs {
 			withoutImages.Pairs[i].Images = nil // dataset images are not redistributed
 		}
-		if files[EvaluationFile], err = json.MarshalIndent(withoutImages, "", " "); err != nil {
+		if files[result.EvaluationFile], err = json.MarshalIndent(withoutImages, "", " "); err != nil {
 			return nil, err
 		}
 	}
 	if len(r.benchRows) > 0 { // from `mp bench conv`
-		if files[BenchConvFile], err = json.MarshalIndent(map[string][]benchRow{"rows": r.benchRows}, "", " "); err != nil {
+		if files[result.BenchConvFile], err = json.MarshalIndent(map[string][]result.BenchRow{"rows": r.benchRows}, "", " "); err != nil {
 			return nil, err
 		}
 	}
 	if len(r.attacks) > 0 {
-		if files[AttackFile], err = json.MarshalIndent(r.mergeAttackResults(), "", " "); err != nil {
+		if files[result.AttackFile], err = json.MarshalIndent(r.mergeAttackResults(), "", " "); err != nil {
 			return nil, err
 		}
 	}
@@ -234,12 +235,12 @@ func (r *Run) resultFiles() (map[string][]byte, error) {
 
 // mergeAttackResults returns the rows and worst cases of all of the run's attack results.
 func (r *Run) mergeAttackResults() (all attackResult) {
-	for _, result := range r.attacks {
-		for _, row := range result.Rows {
+	for _, file := range r.attacks {
+		for _, row := range file.Rows {
 			row.Checkpoint = stripDirectory(row.Checkpoint)
 			all.Rows = append(all.Rows, row)
 		}
-		for _, w := range result.WorstCases {
+		for _, w := range file.WorstCases {
 			w.Checkpoint = stripDirectory(w.Checkpoint)
 			all.WorstCases = append(all.WorstCases, w)
 		}

@@ -9,9 +9,10 @@ import (
 
 	"github.com/dustin/go-humanize"
 
+	"mp/internal/chart"
 	"mp/internal/job"
 	"mp/internal/metrics"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 )
 
 // A Run's evaluation holds its results on the validation images; Data is the digest of these images, and recall
@@ -107,7 +108,7 @@ type comparisonMetric struct {
 	diff   func(a, b float64) string
 }
 
-func formatRatio(a, b float64) string { return formatFloat(a/b, 2) + " ×" }
+func formatRatio(a, b float64) string { return result.FormatFloat(a/b, 2) + " ×" }
 
 // comparisonMetrics returns the rows of the table that compares two runs.
 func comparisonMetrics() []comparisonMetric {
@@ -132,9 +133,9 @@ func comparisonMetrics() []comparisonMetric {
 		{"best validation top-1, %", best(func(v *metrics.Validation) float64 { return v.Top1 }), formatPercent, points},
 		{"top-5 at that epoch, %", best(func(v *metrics.Validation) float64 { return v.Top5 }), formatPercent, points},
 		{"validation loss at that epoch", best(func(v *metrics.Validation) float64 { return float64(v.Loss) }),
-			func(v float64) string { return formatFloat(v, 4) }, func(a, b float64) string { return formatSigned(a-b, 4) }},
+			func(v float64) string { return result.FormatFloat(v, 4) }, func(a, b float64) string { return formatSigned(a-b, 4) }},
 		{"best epoch", best(func(v *metrics.Validation) float64 { return float64(v.Epoch) }),
-			func(v float64) string { return formatFloat(v, 0) }, func(a, b float64) string { return formatSigned(a-b, 0) }},
+			func(v float64) string { return result.FormatFloat(v, 0) }, func(a, b float64) string { return formatSigned(a-b, 0) }},
 		{"training images per second", known((*Run).throughput), formatRate, formatRatio},
 		{"training time per epoch", known((*Run).epochSeconds), formatSeconds, formatRatio},
 		{"total time", known((*Run).totalSeconds), formatSeconds, formatRatio},
@@ -178,15 +179,15 @@ func (b *builder) addComparison(x, y *Run) {
 // errors.
 func (b *builder) describeGap(x, y *Run, vx, vy *metrics.Validation) Paragraph {
 	gap := vx.Top1 - vy.Top1
-	margin := 2 * math.Hypot(StandardError(vx.Top1, vx.Images), StandardError(vy.Top1, vy.Images))
+	margin := 2 * math.Hypot(result.StandardError(vx.Top1, vx.Images), result.StandardError(vy.Top1, vy.Images))
 	text := fmt.Sprintf("%s reaches %s %% and %s %s %%, a difference of %s points.",
 		x.Name, formatPercent(vx.Top1), y.Name, formatPercent(vy.Top1), formatSigned(gap, 2))
 	if math.Abs(gap) < margin {
 		return paragraphf("%s With %s in the validation set this may be noise: two standard errors are %s points.",
-			text, formatCount(vx.Images, "image"), formatFloat(margin, 2))
+			text, formatCount(vx.Images, "image"), result.FormatFloat(margin, 2))
 	}
 	return paragraphf("%s This exceeds two standard errors (%s points) for a validation set of this size; other seeds were not tried.",
-		text, formatFloat(margin, 2))
+		text, result.FormatFloat(margin, 2))
 }
 
 // addComparisonTable adds a table with both runs' comparisonMetrics and their difference or ratio.
@@ -257,7 +258,7 @@ func (b *builder) addClassDifferences(x, y *Run) {
 		b.addMissing(nil, "%s and %s cannot be compared by class: evaluate both on the same images with `mp report`.", x.Name, y.Name)
 		return
 	}
-	u, v := x.evaluation.recall(), y.evaluation.recall()
+	u, v := x.evaluation.Recall(), y.evaluation.Recall()
 	var rows []chart.Row
 	for i, class := range x.evaluation.Classes {
 		if u[i] >= 0 && v[i] >= 0 && u[i] != v[i] {

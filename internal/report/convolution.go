@@ -4,8 +4,9 @@ import (
 	"fmt"
 	"math"
 
+	"mp/internal/chart"
 	"mp/internal/checkpoint"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 )
 
 // The custom convolution (--conv own) is mp's im2col implementation. The library convolution (--conv library) is
@@ -106,7 +107,7 @@ func (b *builder) addLayerTimings(custom, library *Run) {
 	}
 	if len(rows) == 0 {
 		b.addMissing(nil, "No per-layer timings: run `mp bench conv --json > %s/%s/%s` on an idle machine.",
-			custom.dirArg(), checkpoint.ReportFolder, BenchConvFile)
+			custom.dirArg(), checkpoint.ReportFolder, result.BenchConvFile)
 		return
 	}
 	t := Table{Caption: "Per-layer timings from mp bench conv: the custom convolution compared with the library convolution.",
@@ -114,7 +115,7 @@ func (b *builder) addLayerTimings(custom, library *Run) {
 	for _, r := range rows {
 		ratioText := "–"
 		if r.Ratio != 0 {
-			ratioText = formatFloat(r.Ratio, 2) + " ×"
+			ratioText = result.FormatFloat(r.Ratio, 2) + " ×"
 		}
 		t.Rows = append(t.Rows, []string{r.Name, fmt.Sprintf("%.4g", r.Value), r.Unit, ratioText, r.Baseline})
 	}

@@ -8,13 +8,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mp/internal/result"
 )
 
 // withResult adds an output of `mp evaluate --out` to a run.
 func withResult(t *testing.T, dir, name, text string) string {
 	t.Helper()
 	folder := filepath.Join(dir, "report", name)
-	if err := errors.Join(os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, MeasuredFile), []byte(text), 0o644)); err != nil {
+	if err := errors.Join(os.MkdirAll(folder, 0o755), os.WriteFile(filepath.Join(folder, result.MeasuredFile), []byte(text), 0o644)); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -50,9 +52,9 @@ func TestReportHasCorruptedImages(t *testing.T) {
 
 // A few corruptions get a curve each; many get one per group and one for the mean.
 func TestCurvesOfCorruptions(t *testing.T) {
-	var c Corrupted
+	var c result.Corrupted
 	for i, name := range []string{"a", "b", "c", "d", "e", "f", "g"} {
-		c.Rows = append(c.Rows, CorruptedRow{Corruption: name, Group: "group " + fmt.Sprint(i%2), Severity: 1, Top1: float64(10 * i)})
+		c.Rows = append(c.Rows, result.CorruptedRow{Corruption: name, Group: "group " + fmt.Sprint(i%2), Severity: 1, Top1: float64(10 * i)})
 	}
 	curves := c.Chart(80).Curves
 	want := [][2]float64{{0, 80}, {1, 30}}

@@ -7,8 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/chart"
 	"mp/internal/metrics"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 )
 
 // metrics.StepMetrics is the table of per-step metrics. A validation's Robust holds its accuracy on held-out
@@ -138,13 +139,13 @@ func (b *builder) addEpochTable(r *Run) {
 	for _, e := range r.epochs {
 		c := row(e.Epoch)
 		c[1], c[2], c[3], c[10], c[11] = formatPercent(e.Top1), formatPercent(e.Top5),
-			formatFloat(float64(e.Loss), 3), formatRate(e.ImagesPerSecond), formatSeconds(e.Seconds)
+			result.FormatFloat(float64(e.Loss), 3), formatRate(e.ImagesPerSecond), formatSeconds(e.Seconds)
 	}
 	best := r.bestValidation()
 	for i := range r.validations {
 		v := &r.validations[i]
 		c := row(v.Epoch)
-		c[4], c[5], c[6] = formatPercent(v.Top1), formatPercent(v.Top5), formatFloat(float64(v.Loss), 3)
+		c[4], c[5], c[6] = formatPercent(v.Top1), formatPercent(v.Top5), result.FormatFloat(float64(v.Loss), 3)
 		if v.Robust != nil {
 			c[7] = formatPercent(v.Robust.Top1)
 		}
@@ -195,7 +196,7 @@ func (r *Run) describeCost() string {
 		}
 	}
 	if n > 0 {
-		text += fmt.Sprintf(" %s %% of the step time was spent waiting for data.", formatFloat(100*wait/float64(n), 1))
+		text += fmt.Sprintf(" %s %% of the step time was spent waiting for data.", result.FormatFloat(100*wait/float64(n), 1))
 	}
 	return text
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/report/chart"
+	"mp/internal/chart"
 )
 
 // Document is a report, independent of its output format.

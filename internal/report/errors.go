@@ -1,10 +1,13 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 
+	"mp/internal/chart"
+	"mp/internal/checkpoint"
 	"mp/internal/fonts"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 )
 
 // A Run's evaluation holds its results on the validation images. Its Cells are the non-zero entries of the
@@ -22,10 +25,10 @@ func (b *builder) addErrorAnalysis() {
 				"`--no-compute`; `--data DIR` sets its location.", r.dirArg())
 			continue
 		}
-		counts := e.counts()
+		counts := e.Counts()
 		b.add(paragraphf("The %s on %s: %s, balanced accuracy %s %%, macro F1 %s %%, loss %s.",
-			e.describeWeights(), e.describeImages(), describeAccuracy(e.Top1, e.Top5, e.showsTop5()),
-			formatPercent(counts.BalancedAccuracy()), formatPercent(counts.MacroF1()), formatFloat(e.Loss, 4)))
+			describeWeights(e.Source), describeImages(e.Source), describeAccuracy(e.Top1, e.Top5, e.ShowsTop5()),
+			formatPercent(counts.BalancedAccuracy()), formatPercent(counts.MacroF1()), result.FormatFloat(e.Loss, 4)))
 		if e.Input != "" {
 			b.add(paragraphf("Model input: %s.", e.Input))
 		}
@@ -34,7 +37,7 @@ func (b *builder) addErrorAnalysis() {
 			names = append(names, displayClass(c))
 		}
 		b.addClassTable(r)
-		b.add(Plot{Figure: ConfusionChart(names, e.Cells), Narrow: len(names) <= chart.MaxCountedClasses,
+		b.add(Plot{Figure: result.ConfusionChart(names, e.Cells), Narrow: len(names) <= chart.MaxCountedClasses,
 			Caption: "Confusion matrix" + b.ofRun(r) + ": rows are true classes, columns are predicted classes, and " +
 				"darker cells are a larger fraction of the row. Correct predictions are on the diagonal."})
 		b.addContradictedLabels(r)
@@ -48,7 +51,7 @@ const maxClassRows = 20
 // addClassTable adds the metrics of each class, or of the weakest if there are many.
 func (b *builder) addClassTable(r *Run) {
 	e := r.evaluation
-	counts := e.counts()
+	counts := e.Counts()
 	ranked := counts.RankByRecall()
 	t := Table{Caption: "Results by class" + b.ofRun(r) + ", in %, lowest recall first.", Columns: []Column{
 		{"class", false}, {"images", true}, {"recall", true}, {"precision", true}, {"F1", true}, {"most frequent error", false},
@@ -58,35 +61,25 @@ func (b *builder) addClassTable(r *Run) {
 	}
 	for _, class := range ranked[:min(maxClassRows, len(ranked))] {
 		c, confusion := counts[class], "–"
-		if cell := e.largestError(class); cell.Count > 0 {
+		if cell := e.LargestError(class); cell.Count > 0 {
 			confusion = fmt.Sprintf("%s (%d)", displayClass(e.Classes[cell.Predicted]), cell.Count)
 		}
 		t.Rows = append(t.Rows, []string{displayClass(e.Classes[class]), fmt.Sprint(c.Support),
-			formatFloat(c.Recall(), 1), formatFloat(c.Precision(), 1), formatFloat(c.F1(), 1), confusion})
+			result.FormatFloat(c.Recall(), 1), result.FormatFloat(c.Precision(), 1), result.FormatFloat(c.F1(), 1), confusion})
 	}
 	b.add(t)
 }
 
-// largestError returns the largest off-diagonal cell in a class's row, or the zero Cell.
-func (e *Evaluation) largestError(class int) (largest Cell) {
-	for _, c := range e.Cells {
-		if c.Label == class && c.Predicted != class && c.Count > largest.Count {
-			largest = c
-		}
-	}
-	return largest
-}
-
 // describeWeakestClass returns a sentence on the class with the lowest recall, or "" if there are no errors.
-func (e *Evaluation) describeWeakestClass() string {
-	counts := e.counts()
+func describeWeakestClass(e *result.Evaluation) string {
+	counts := e.Counts()
 	ranked := counts.RankByRecall()
 	if len(ranked) == 0 || counts[ranked[0]].Recall() == 100 {
 		return ""
 	}
-	c, cell := counts[ranked[0]], e.largestError(ranked[0])
+	c, cell := counts[ranked[0]], e.LargestError(ranked[0])
 	return fmt.Sprintf("The weakest class is %s, with %d of %s correct and %d predicted as %s.",
-		displayClass(e.Classes[cell.Label]), c.Correct, formatCount(c.Support, e.imageNoun()), cell.Count, displayClass(e.Classes[cell.Predicted]))
+		displayClass(e.Classes[cell.Label]), c.Correct, formatCount(c.Support, imageNoun(e.Source)), cell.Count, displayClass(e.Classes[cell.Predicted]))
 }
 
 // addContradictedLabels adds a table of the files whose label the model most confidently contradicts.
@@ -95,11 +88,11 @@ func (b *builder) addContradictedLabels(r *Run) {
 	if len(e.Contradicted) == 0 {
 		return
 	}
-	t := Table{Caption: "The " + e.imageNoun() + "s" + b.ofRun(r) + " whose label is most confidently contradicted; check these labels first.",
+	t := Table{Caption: "The " + imageNoun(e.Source) + "s" + b.ofRun(r) + " whose label is most confidently contradicted; check these labels first.",
 		Columns: []Column{{"file", false}, {"label", false}, {"predicted", false}, {"probability", true}}}
 	for _, m := range e.Contradicted {
 		t.Rows = append(t.Rows, []string{fonts.EmbedInLTR(m.Name), displayClass(e.Classes[m.Label]),
-			displayClass(e.Classes[m.Predicted]), formatFloat(100*m.Confidence, 1) + " %"})
+			displayClass(e.Classes[m.Predicted]), result.FormatFloat(100*m.Confidence, 1) + " %"})
 	}
 	b.add(t, paragraphf("`mp ui %s` shows these images, and `mp mistakes` lists those of every split.", r.dirArg()))
 }
@@ -132,4 +125,29 @@ func (b *builder) addConfusedPairs(r *Run) {
 	if len(g.Tiles) > 0 {
 		b.add(g)
 	}
+}
+
+// describeWeights names the weights, as in "best checkpoint".
+func describeWeights(s result.Source) string {
+	if s.Averaged {
+		return cmp.Or(s.Weights, checkpoint.WeightsBest) + " checkpoint's EMA"
+	}
+	return cmp.Or(s.Weights, checkpoint.WeightsBest) + " checkpoint"
+}
+
+// imageNoun names an image of the split, as in "validation image".
+func imageNoun(s result.Source) string {
+	return map[string]string{"": "validation ", "val": "validation ", "train": "training ", "test": "test "}[s.Split] + "image"
+}
+
+// describeImages describes the images, as in "500 validation images at 32 px".
+func describeImages(s result.Source) string {
+	text := formatCount(s.Images, imageNoun(s))
+	if s.Split == "all" {
+		text += " of all splits"
+	}
+	if s.Size != 0 {
+		text += fmt.Sprintf(" at %d px", s.Size)
+	}
+	return text
 }

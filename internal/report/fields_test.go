@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/metrics"
 	"mp/internal/metrics/metricstest"
+	"mp/internal/result"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 func TestAReportHasEveryField(t *testing.T) {
 	dir := copyTestRun(t)
 	// The evaluation has too few classes for top-5 accuracy to be shown.
-	if err := os.Remove(filepath.Join(dir, "report", EvaluationFile)); err != nil {
+	if err := os.Remove(filepath.Join(dir, "report", result.EvaluationFile)); err != nil {
 		t.Fatal(err)
 	}
 	path := filepath.Join(dir, "metrics.jsonl")

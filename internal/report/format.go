@@ -11,18 +11,11 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"mp/internal/fonts"
+	"mp/internal/result"
 )
 
 // formatPercent formats a percentage with two decimals, the resolution of a few thousand images.
-func formatPercent(v float64) string { return formatFloat(v, 2) }
-
-// formatFloat formats v with the given decimals, or as a dash if it is not finite.
-func formatFloat(v float64, decimals int) string {
-	if math.IsNaN(v) || math.IsInf(v, 0) {
-		return "–"
-	}
-	return strconv.FormatFloat(v, 'f', decimals, 64)
-}
+func formatPercent(v float64) string { return result.FormatFloat(v, 2) }
 
 // formatRate formats a throughput with at least three digits.
 func formatRate(v float64) string {
@@ -30,9 +23,9 @@ func formatRate(v float64) string {
 	case v == 0 || math.IsNaN(v) || math.IsInf(v, 0):
 		return "–"
 	case v < 10:
-		return formatFloat(v, 2)
+		return result.FormatFloat(v, 2)
 	case v < 100:
-		return formatFloat(v, 1)
+		return result.FormatFloat(v, 1)
 	}
 	return humanize.Comma(int64(math.Round(v)))
 }
@@ -102,7 +95,7 @@ func formatEps(eps float64) string {
 
 // formatSigned formats a difference with its sign.
 func formatSigned(v float64, decimals int) string {
-	text := formatFloat(v, decimals)
+	text := result.FormatFloat(v, decimals)
 	if v > 0 {
 		text = "+" + text
 	}

@@ -8,7 +8,7 @@ import (
 	"html/template"
 	"io"
 
-	"mp/internal/report/chart"
+	"mp/internal/chart"
 )
 
 // A Document is a report as a list of Sections, which consist of Blocks such as paragraphs, tables and plots.

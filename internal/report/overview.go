@@ -7,6 +7,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/result"
 )
 
 // A Span is inline text in one style; parseSpans makes spans of text with `code`. A KeyMetric is a value, its unit
@@ -92,7 +93,7 @@ func (b *builder) addKeyMetrics() {
 		b.doc.Keys = append(b.doc.Keys, KeyMetric{formatSeconds(s), "", "training and validation"})
 	}
 	if r.evaluation != nil {
-		b.doc.Keys = append(b.doc.Keys, KeyMetric{formatFloat(float64(r.evaluation.Parameters)/1e6, 2), "million", "parameters"})
+		b.doc.Keys = append(b.doc.Keys, KeyMetric{result.FormatFloat(float64(r.evaluation.Parameters)/1e6, 2), "million", "parameters"})
 	}
 }
 
@@ -120,23 +121,23 @@ func (b *builder) findings(r *Run) [][]Span {
 		b.addMissing(r, "In the logs, no validation is recorded: the run stopped during its first epoch, or its files were lost.")
 		if e := r.evaluation; e != nil {
 			return [][]Span{parseSpans(fmt.Sprintf("%s: %s on %s, as evaluated for this report; no "+
-				"validation was recorded during training.", r.Name, describeAccuracy(e.Top1, e.Top5, e.showsTop5()), e.describeImages()))}
+				"validation was recorded during training.", r.Name, describeAccuracy(e.Top1, e.Top5, e.ShowsTop5()), describeImages(e.Source)))}
 		}
 		return [][]Span{parseSpans(fmt.Sprintf("%s: no validation is recorded, so there is no result.", r.Name))}
 	}
 	text := fmt.Sprintf("%s: %s on %s after epoch %d of %d",
 		r.Name, describeAccuracy(v.Top1, v.Top5, r.showsTop5()), formatCount(v.Images, "validation image"), v.Epoch, v.Epochs)
-	text += fmt.Sprintf(" (± %s, one standard error).", formatFloat(StandardError(v.Top1, v.Images), 2))
+	text += fmt.Sprintf(" (± %s, one standard error).", result.FormatFloat(result.StandardError(v.Top1, v.Images), 2))
 	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
 		text += fmt.Sprintf(" The run has completed %d of %d epochs.", last.Epoch, last.Epochs)
 	} else if e := r.lastEpoch(); e != nil && last.Update == e.Update && r.headline == "" {
 		gap := e.Top1 - last.Top1
 		switch {
 		case gap > 5:
-			text += fmt.Sprintf(" Final training accuracy is %s points above validation accuracy: the model overfits.", formatFloat(gap, 1))
+			text += fmt.Sprintf(" Final training accuracy is %s points above validation accuracy: the model overfits.", result.FormatFloat(gap, 1))
 		case gap < -5:
 			text += fmt.Sprintf(" Final training accuracy, on augmented images, is %s points below validation accuracy: the model "+
-				"does not overfit.", formatFloat(-gap, 1))
+				"does not overfit.", result.FormatFloat(-gap, 1))
 		default:
 			text += " Final training and validation accuracy are within five points of each other."
 		}
@@ -153,9 +154,9 @@ func (b *builder) findings(r *Run) [][]Span {
 	otherSplit := e.Split != "" && e.Split != "val"
 	if differsFromLog || e.Weights == checkpoint.WeightsLast || otherSplit {
 		out = append(out, parseSpans(fmt.Sprintf("%s: re-evaluated for this report on %s, the %s has %s %% top-1; the training log has %s %%.",
-			r.Name, e.describeImages(), e.describeWeights(), formatPercent(e.Top1), formatPercent(v.Top1))))
+			r.Name, describeImages(e.Source), describeWeights(e.Source), formatPercent(e.Top1), formatPercent(v.Top1))))
 	}
-	if text := e.describeWeakestClass(); text != "" {
+	if text := describeWeakestClass(e); text != "" {
 		if b.isComparison() {
 			text = r.Name + ": " + text
 		}
@@ -196,12 +197,6 @@ func (r *Run) robustFindings(best *metrics.Validation) (out [][]Span) {
 	return out
 }
 
-// StandardError returns the binomial standard error of an accuracy, in percentage points.
-func StandardError(top1 float64, images int) float64 {
-	p := top1 / 100
-	return 100 * math.Sqrt(p*(1-p)/float64(max(images, 1)))
-}
-
 // lastEpoch returns the update and training accuracy of the last logged epoch, or nil.
 func (r *Run) lastEpoch() *lastEpoch {
 	if n := len(r.epochs); n > 0 {
@@ -226,7 +221,7 @@ func (b *builder) addRunTable() {
 		row := []string{r.Name, r.option("model"), r.option("conv"), r.option("epochs"), "–", "–",
 			"–", "–", "–", formatRate(r.throughput()), formatMiB(r.peakMemory()), "–"}
 		if v := r.bestValidation(); v != nil {
-			row[4], row[5], row[6], row[7] = fmt.Sprint(v.Epoch), formatPercent(v.Top1), formatPercent(v.Top5), formatFloat(float64(v.Loss), 3)
+			row[4], row[5], row[6], row[7] = fmt.Sprint(v.Epoch), formatPercent(v.Top1), formatPercent(v.Top5), result.FormatFloat(float64(v.Loss), 3)
 			if v.Robust != nil {
 				row[8] = formatPercent(v.Robust.Top1)
 			}

@@ -10,7 +10,7 @@ import (
 
 	"codeberg.org/go-pdf/fpdf"
 
-	"mp/internal/report/chart"
+	"mp/internal/chart"
 )
 
 // The typesetter lays out a PDF from top to bottom. Its y is the top of the next element, which drawing a figure

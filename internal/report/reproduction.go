@@ -7,6 +7,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/result"
 )
 
 // A Run's incidents are the faults, warnings and resumes in its logs, and its workers are the logged worker
@@ -40,7 +41,7 @@ func (b *builder) addFaultSection() {
 			text += fmt.Sprintf(" The run was resumed %s.", formatTimes(r.resumes))
 		}
 		if g := r.goodput; g != nil && g.WallSeconds > 0 {
-			text += fmt.Sprintf(" Goodput was %s %%.", formatFloat(100*g.Fraction, 1))
+			text += fmt.Sprintf(" Goodput was %s %%.", result.FormatFloat(100*g.Fraction, 1))
 			if g.Faults > 0 {
 				text += fmt.Sprintf(" %s: detected after %s, next update after %s (medians).",
 					formatCount(g.Faults, "fault"), formatSeconds(g.DetectMedian), formatSeconds(g.RecoverMedian))

@@ -18,28 +18,13 @@ import (
 	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/glob"
+	"mp/internal/result"
 )
 
-// attackRow is a row of the output of `mp attack --json`, which defines the format.
+// attackRow is a row of `mp attack --json`. Its settings are untyped, because they differ between versions.
 type attackRow struct {
-	Attack        string   `json:"attack"`
-	Norm          string   `json:"norm"`
-	Unit          string   `json:"unit,omitempty"` // of eps; files of earlier versions lack it and the settings
-	Eps           float64  `json:"eps"`
-	Steps         int      `json:"steps"`
-	Images        int      `json:"images"`
-	Clean1        float64  `json:"clean_top1"`
-	Clean5        float64  `json:"clean_top5"`
-	Top1          float64  `json:"top1"`
-	Top5          *float64 `json:"top5,omitempty"`
-	Top1Quantized *float64 `json:"top1_8bit,omitempty"`
-	Success       float64  `json:"success"` // the attack's success rate, per cent
-	Linf          float64  `json:"linf"`
-	L2            float64  `json:"l2"`
-	Seconds       float64  `json:"seconds"`
-	Warnings      []string `json:"warnings"`
-	Checkpoint    string   `json:"checkpoint,omitempty"` // if several models were attacked
-
+	result.AttackRow
+	Warnings []string       `json:"warnings"`
 	Settings map[string]any `json:"settings,omitempty"` // all other settings that affect the results
 
 	combined []attackRow // the attacks of a worst case; see worstcase.go
@@ -135,14 +120,6 @@ func (a attackRow) formatEps() string {
 	return text
 }
 
-// Measured is the output of `mp evaluate`, including any corruption and smoothing results.
-type Measured struct {
-	Images      int        `json:"images"`
-	Top1        float64    `json:"top1"`                  // per cent
-	Corruptions *Corrupted `json:"corruptions,omitempty"` // accuracy on distorted images, as in ImageNet-C
-	Smoothing   *Certified `json:"smoothing,omitempty"`   // radii certified by randomized smoothing
-}
-
 // resultDirArg returns, as a shell argument, a directory in which reports look for the run's
 // results.
 func (r *Run) resultDirArg(name string) string {
@@ -151,51 +128,31 @@ func (r *Run) resultDirArg(name string) string {
 
 // attackResult is one output file of `mp attack`.
 type attackResult struct {
-	folder     string      // contains the file and its images
-	Rows       []attackRow `json:"rows"`
-	Curve      []attackRow `json:"curve"`
-	WorstCases []WorstCase `json:"worst_cases,omitempty"`
-}
-
-// explainRow is a row of the output of `mp explain --scores`.
-type explainRow struct {
-	Method     string   `json:"method"`
-	Images     int      `json:"images"`
-	Seconds    float64  `json:"seconds"`
-	Deletion   *float64 `json:"deletion_auc"`
-	Insertion  *float64 `json:"insertion_auc"`
-	Infidelity *float64 `json:"infidelity"`
-}
-
-// benchRow is a row of the output of `mp bench conv --json`.
-type benchRow struct {
-	Name  string  `json:"name"`
-	Value float64 `json:"value"`
-	Unit  string  `json:"unit"`
-	Ratio float64 `json:"ratio"` // Value divided by the baseline's value; 0 without a baseline
-	// what the benchmark is compared with
-	Baseline string `json:"peer"`
+	folder     string             // contains the file and its images
+	Rows       []attackRow        `json:"rows"`
+	Curve      []attackRow        `json:"curve"`
+	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
 }
 
 // readResults loads the evaluation, attack, attribution and benchmark results from the run's report directory into
 // r. Unreadable files become warnings of the run.
 func (r *Run) readResults() {
 	var err error
-	if r.evaluation, err = ReadEvaluation(r.Directory); err != nil {
+	if r.evaluation, err = result.ReadEvaluation(r.Directory); err != nil {
 		r.warnf("%v.", err)
 	}
-	if r.saliency, err = ReadSaliency(r.Directory); err != nil {
+	if r.saliency, err = result.ReadSaliency(r.Directory); err != nil {
 		r.warnf("%v.", err)
 	}
 	folder := filepath.Join(r.Directory, checkpoint.ReportFolder)
-	found, err := glob.In(folder, "*/"+AttackFile)
+	found, err := glob.In(folder, "*/"+result.AttackFile)
 	if err != nil { // reported once: the searches below read the same directories
 		r.warnf("Some results could not be listed (%v).", err)
 	}
 	topLevel, _ := glob.In(folder, "attack*.json")
 	for _, path := range append(found, topLevel...) {
 		a := attackResult{}
-		ok, err := readJSON(path, &a)
+		ok, err := result.ReadJSON(path, &a)
 		inside, _ := filepath.Rel(folder, path)
 		if err != nil {
 			r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, filepath.ToSlash(inside), err)
@@ -206,30 +163,30 @@ func (r *Run) readResults() {
 			r.attacks = append(r.attacks, a)
 		}
 	}
-	measured, _ := glob.In(folder, "*/"+MeasuredFile)
+	measured, _ := glob.In(folder, "*/"+result.MeasuredFile)
 	for _, path := range measured {
-		var m Measured
-		if ok, err := readJSON(path, &m); err != nil {
-			r.warnf("`%s`: %v.", MeasuredFile, err)
+		var m result.Measured
+		if ok, err := result.ReadJSON(path, &m); err != nil {
+			r.warnf("`%s`: %v.", result.MeasuredFile, err)
 		} else if ok {
 			r.evaluateResults = append(r.evaluateResults, m)
 		}
 	}
-	scores, _ := glob.In(folder, "*/"+ExplainFile)
+	scores, _ := glob.In(folder, "*/"+result.ExplainFile)
 	for _, path := range scores {
 		var e struct {
-			Rows []explainRow `json:"rows"`
+			Rows []result.ExplainRow `json:"rows"`
 		}
-		if _, err := readJSON(path, &e); err != nil {
-			r.warnf("`%s`: %v.", ExplainFile, err)
+		if _, err := result.ReadJSON(path, &e); err != nil {
+			r.warnf("`%s`: %v.", result.ExplainFile, err)
 		}
 		r.explainRows = append(r.explainRows, e.Rows...)
 	}
 	var b struct {
-		Rows []benchRow `json:"rows"`
+		Rows []result.BenchRow `json:"rows"`
 	}
-	if _, err := readJSON(filepath.Join(folder, BenchConvFile), &b); err != nil {
-		r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, BenchConvFile, err)
+	if _, err := result.ReadJSON(filepath.Join(folder, result.BenchConvFile), &b); err != nil {
+		r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, result.BenchConvFile, err)
 	}
 	r.benchRows = b.Rows
 }

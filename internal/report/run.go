@@ -18,6 +18,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/median"
 	"mp/internal/metrics"
+	"mp/internal/result"
 )
 
 // Run is the content of a run directory.
@@ -40,12 +41,12 @@ type Run struct {
 	incidents       []incident // in order
 	headline        string     // a warning to show before the accuracy, such as catastrophic overfitting; may be empty
 	sampleImages    []metrics.SampleImage
-	evaluation      *Evaluation // a checkpoint's results on the validation images, from evaluation.json; may be nil
-	saliency        *Saliency
+	evaluation      *result.Evaluation // a checkpoint's results on the validation images, from evaluation.json; may be nil
+	saliency        *result.Saliency
 	attacks         []attackResult
-	explainRows     []explainRow // from `mp explain --scores`
-	evaluateResults []Measured   // accuracy, corruption and smoothing results from `mp evaluate --out`
-	benchRows       []benchRow   // from `mp bench conv`
+	explainRows     []result.ExplainRow // from `mp explain --scores`
+	evaluateResults []result.Measured   // accuracy, corruption and smoothing results from `mp evaluate --out`
+	benchRows       []result.BenchRow   // from `mp bench conv`
 }
 
 // incident is a fault, warning or resume.
@@ -271,7 +272,7 @@ func (r *Run) bestValidation() *metrics.Validation {
 // number is unknown, a top-5 of 100 % in every epoch is taken as a sign of that.
 func (r *Run) showsTop5() bool {
 	if r.evaluation != nil {
-		return r.evaluation.showsTop5()
+		return r.evaluation.ShowsTop5()
 	}
 	return !r.start.HasFewClasses() && slices.ContainsFunc(r.validations, func(v metrics.Validation) bool { return v.Top5 < 100 })
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"mp/internal/checkpoint"
+	"mp/internal/result"
 )
 
 // A Saliency holds a run's attribution maps: for each of its Images, one map file for each of its Methods. A
@@ -44,7 +45,7 @@ func (b *builder) canCompareMaps() bool {
 		if s == nil {
 			return true
 		}
-		sameImages := slices.EqualFunc(s.Images, first.Images, func(x, y SaliencyImage) bool { return x.Name == y.Name })
+		sameImages := slices.EqualFunc(s.Images, first.Images, func(x, y result.SaliencyImage) bool { return x.Name == y.Name })
 		return !slices.Equal(s.Methods, first.Methods) || !slices.Equal(s.Classes, first.Classes) || !sameImages
 	})
 }
@@ -57,7 +58,7 @@ func (b *builder) addMapComparison() {
 	first := b.runs[0]
 	for k, method := range first.saliency.Methods {
 		g := Gallery{Columns: 1 + len(b.runs), Caption: fmt.Sprintf("Maps of each run's %s on the same images, computed with %s. "+
-			"Images are labelled with the true class, maps with the run and its prediction.", first.saliency.describeWeights(), method)}
+			"Images are labelled with the true class, maps with the run and its prediction.", describeWeights(first.saliency.Source), method)}
 		for i, m := range first.saliency.Images[:min(maxComparedImages, len(first.saliency.Images))] {
 			truth := "?"
 			if m.Label >= 0 {
@@ -84,12 +85,12 @@ func (b *builder) addMapComparison() {
 }
 
 // addMaps adds a gallery of one run's images and their attribution maps.
-func (b *builder) addMaps(r *Run, s *Saliency) {
+func (b *builder) addMaps(r *Run, s *result.Saliency) {
 	per := 1 + len(s.Methods)
 	g := Gallery{Columns: per * max(1, 6/per)}
 	legend := "red where it exceeds twice its mean"
 	g.Caption = fmt.Sprintf("Attribution maps of the %s%s on %s: %s. Saliency is the gradient of the loss for the predicted class "+
-		"(maximum over channels), %s.", s.describeWeights(), b.ofRun(r), s.describeImages(), joinWithAnd(s.Methods), legend)
+		"(maximum over channels), %s.", describeWeights(s.Source), b.ofRun(r), describeImages(s.Source), joinWithAnd(s.Methods), legend)
 	for _, m := range s.Images {
 		truth := "?"
 		if m.Label >= 0 {

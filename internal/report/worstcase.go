@@ -4,26 +4,15 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-)
 
-// WorstCase is the accuracy of one network under several attacks with the same threat model.
-// As in AutoAttack, an image counts only if it is classified correctly before and after each attack.
-type WorstCase struct {
-	Attacks       []string `json:"attacks"`
-	Norm          string   `json:"norm"`
-	Unit          string   `json:"unit"`
-	Eps           float64  `json:"eps"`
-	Images        int      `json:"images"`
-	Top1          float64  `json:"top1"`                 // per cent
-	StandardError float64  `json:"standard_error"`       // of Top1, binomial
-	Checkpoint    string   `json:"checkpoint,omitempty"` // if there are several
-}
+	"mp/internal/result"
+)
 
 // worstCaseRows returns the run's worst cases as rows with top-1 accuracies, and with the warnings of their attacks.
 func (r *Run) worstCaseRows() (rows []attackRow) {
-	for _, result := range r.attacks {
-		for _, w := range result.WorstCases {
-			if combined := result.findCombinedRows(w); len(combined) > 0 {
+	for _, file := range r.attacks {
+		for _, w := range file.WorstCases {
+			if combined := file.findCombinedRows(w); len(combined) > 0 {
 				rows = append(rows, newWorstCaseRow(w, combined))
 			}
 		}
@@ -32,7 +21,7 @@ func (r *Run) worstCaseRows() (rows []attackRow) {
 }
 
 // findCombinedRows returns the rows of w's attacks, sorted so that their order in the command does not affect comparisons.
-func (a attackResult) findCombinedRows(w WorstCase) (rows []attackRow) {
+func (a attackResult) findCombinedRows(w result.WorstCase) (rows []attackRow) {
 	for _, row := range a.Rows {
 		sameThreatModel := row.Norm == w.Norm && row.Unit == w.Unit && row.Eps == w.Eps
 		if sameThreatModel && row.Checkpoint == w.Checkpoint {
@@ -43,11 +32,11 @@ func (a attackResult) findCombinedRows(w WorstCase) (rows []attackRow) {
 	return rows
 }
 
-func newWorstCaseRow(w WorstCase, combined []attackRow) attackRow {
-	row := attackRow{
+func newWorstCaseRow(w result.WorstCase, combined []attackRow) attackRow {
+	row := attackRow{Settings: combined[0].Settings, combined: combined}
+	row.AttackRow = result.AttackRow{
 		Attack: strings.Join(slices.Sorted(slices.Values(w.Attacks)), " + "), Norm: w.Norm, Unit: w.Unit, Eps: w.Eps,
-		Images: w.Images, Top1: w.Top1, Checkpoint: w.Checkpoint,
-		Clean1: combined[0].Clean1, Settings: combined[0].Settings, combined: combined,
+		Images: w.Images, Top1: w.Top1, Checkpoint: w.Checkpoint, Clean1: combined[0].Clean1,
 	}
 	for _, attack := range combined {
 		row.Warnings = append(row.Warnings, attack.Warnings...)
@@ -63,7 +52,7 @@ func (b *builder) addWorstCaseTable(r *Run) {
 			{"robust top-1", true}, {"standard error", true}}}
 	for _, row := range r.worstCaseRows() {
 		t.Rows = append(t.Rows, []string{markUnreliable(row.title(), row.Warnings), row.Norm, row.formatEps(), fmt.Sprint(row.Images),
-			formatFloat(row.Clean1, 1), formatFloat(row.Top1, 1), formatFloat(StandardError(row.Top1, row.Images), 1)})
+			result.FormatFloat(row.Clean1, 1), result.FormatFloat(row.Top1, 1), result.FormatFloat(result.StandardError(row.Top1, row.Images), 1)})
 	}
 	if len(t.Rows) > 0 {
 		b.add(t)

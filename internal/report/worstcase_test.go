@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"mp/internal/result"
 )
 
 const combinedAttacks = `{"rows": [
@@ -35,7 +37,7 @@ func TestReportShowsAndComparesWorstCases(t *testing.T) {
 				baseline: strings.NewReplacer(`"top1": 20`, `"top1": 3`, c.old, c.new).Replace(combinedAttacks),
 				robust:   combinedAttacks,
 			} {
-				if err := os.WriteFile(filepath.Join(dir, "report", "attack", AttackFile), []byte(results), 0o644); err != nil {
+				if err := os.WriteFile(filepath.Join(dir, "report", "attack", result.AttackFile), []byte(results), 0o644); err != nil {
 					t.Fatal(err)
 				}
 			}

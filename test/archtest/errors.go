@@ -35,7 +35,7 @@ func unmarked() map[string][]string {
 		},
 		"training diverged": {"worker.ErrDiverged", "allreduce.ErrNotFinite", "model/optim.ErrScaleCollapsed"},
 		"it signals an expected stop, not a failure": {
-			"worker.ErrStopped", "worker.ErrDrained", "internal/exitcode.ErrDrained", "coordinator.ErrCrash", "data/loader.ErrEnd", "internal/report/chart.ErrEmpty",
+			"worker.ErrStopped", "worker.ErrDrained", "internal/exitcode.ErrDrained", "coordinator.ErrCrash", "data/loader.ErrEnd", "internal/chart.ErrEmpty",
 		},
 	}
 }

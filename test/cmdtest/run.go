@@ -9,7 +9,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/exitcode"
 	"mp/internal/localcluster"
-	"mp/internal/report"
+	"mp/internal/result"
 )
 
 // RunData runs `mp data` in process and fails the test unless it exits with code.
@@ -41,7 +41,7 @@ func Train(t *testing.T, args ...string) localcluster.Result {
 }
 
 // Verify runs `mp verify` and returns its exit code, its verdict and the problems of all checks.
-func Verify(t *testing.T, args ...string) (code int, v report.VerifyResult, problems string) {
+func Verify(t *testing.T, args ...string) (code int, v result.VerifyResult, problems string) {
 	t.Helper()
 	code, stdout, stderr := Run(append([]string{"verify", "--json", "--workers", "1"}, args...)...)
 	if err := json.Unmarshal([]byte(stdout), &v); err != nil {

@@ -16,7 +16,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/test/testenv"
 )
 
@@ -88,20 +88,20 @@ func TestEveryPublishedRecipeRunsAndVerifies(t *testing.T) {
 			{"gpus", "PRETEND_GPUS=2", []string{"--gpus", "0,1"}, []string{"--gpus", "0"}},
 		} {
 			t.Run(name+"/"+on.name, func(t *testing.T) {
-				var result localcluster.Result
+				var trained localcluster.Result
 				code, stdout, stderr := runChild(t, "mp", []string{on.setting}, slices.Concat(shortRecipeArgs(t, r), on.train)...)
-				if err := json.Unmarshal([]byte(stdout), &result); code != exitcode.Done || err != nil {
+				if err := json.Unmarshal([]byte(stdout), &trained); code != exitcode.Done || err != nil {
 					t.Fatalf("mp train exited with %d:\n%s", code, stderr)
 				}
 				t.Log(stderr)
-				if !strings.HasSuffix(result.Directory, "-"+name) {
-					t.Errorf("the run is named %s", result.Directory)
+				if !strings.HasSuffix(trained.Directory, "-"+name) {
+					t.Errorf("the run is named %s", trained.Directory)
 				}
 				if !strings.Contains(stderr, "warning: shards have 4 images") || strings.Contains(stderr, "is for "+r.Dataset) != (r.Classes != 10) {
 					t.Error("wrong warnings about the shards or the dataset")
 				}
-				var v report.VerifyResult
-				verify := append([]string{"verify", result.Directory, "--all", "--json"}, on.verify...)
+				var v result.VerifyResult
+				verify := append([]string{"verify", trained.Directory, "--all", "--json"}, on.verify...)
 				code, stdout, stderr = runChild(t, "mp", []string{on.setting}, verify...)
 				err := json.Unmarshal([]byte(stdout), &v)
 				verifiedAll := v.Passed && v.Updates >= 6 && v.Updates == v.Recorded

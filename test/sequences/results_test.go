@@ -5,7 +5,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
-	"mp/internal/report"
+	"mp/internal/result"
 )
 
 // This file checks invariant 1: a finished job has the weights of mp train, and it verifies.
@@ -55,12 +55,12 @@ func (x *execution) verify(j modelJob) error {
 	if want := listed[j.id].Outcome.SHA256; saved.SHA256 != want {
 		return fmt.Errorf("the last checkpoint of %s has the weights %.12s, its result %.12s", j.id, saved.SHA256, want)
 	}
-	result := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
+	output := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
 	if saved.Step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
-		return result.expectCode(exitcode.BadInput)
+		return output.expectCode(exitcode.BadInput)
 	}
-	var verdict report.VerifyResult
-	if err := result.decode(&verdict); err != nil {
+	var verdict result.VerifyResult
+	if err := output.decode(&verdict); err != nil {
 		return err
 	}
 	if !verdict.Passed {

@@ -7,7 +7,7 @@ import (
 
 	"mp/attack"
 	"mp/attack/measure"
-	"mp/internal/report/chart"
+	"mp/internal/chart"
 )
 
 // A Row summarises one attack at one eps and number of steps, and an outcome holds its per-image

@@ -11,9 +11,9 @@ import (
 	"mp/attack"
 	"mp/attack/measure"
 	"mp/data/preview"
+	"mp/internal/chart"
 	"mp/internal/eval"
-	"mp/internal/report"
-	"mp/internal/report/chart"
+	"mp/internal/result"
 	"mp/internal/table"
 )
 
@@ -27,7 +27,7 @@ import (
 
 // writeOutputs writes the files for Config.Save and Config.Out. It writes attack.json last, so that
 // its presence implies that the rest is complete.
-func (ev *evaluation) writeOutputs(result *Result) error {
+func (ev *evaluation) writeOutputs(r *Result) error {
 	var err error
 	if strings.HasSuffix(ev.Save, safetensors) {
 		err = ev.saveTensors()
@@ -37,14 +37,14 @@ func (ev *evaluation) writeOutputs(result *Result) error {
 	if err != nil || ev.Out == "" {
 		return err
 	}
-	for i, row := range result.Rows {
+	for i, row := range r.Rows {
 		if err := eval.WriteSheet(filepath.Join(ev.Out, row.Attack+".png"), ev.contactSheet(row, ev.plans[i], ev.outcomes[i])); err != nil {
 			return err
 		}
 	}
 	for prefix, charts := range map[string]map[string]chart.Lines{
-		"smallest-": minimalEpsCharts(result.Rows, ev.outcomes),
-		"curve-":    curveCharts(result.Curve, ev.Curve),
+		"smallest-": minimalEpsCharts(r.Rows, ev.outcomes),
+		"curve-":    curveCharts(r.Curve, ev.Curve),
 	} {
 		for name, c := range charts {
 			if err := eval.WriteChart(filepath.Join(ev.Out, prefix+name+".png"), c); err != nil {
@@ -52,7 +52,7 @@ func (ev *evaluation) writeOutputs(result *Result) error {
 			}
 		}
 	}
-	if err := ev.writeDetails(result.Rows); err != nil {
+	if err := ev.writeDetails(r.Rows); err != nil {
 		return err
 	}
 	if p := ev.plans[0]; p.universal != nil && !p.fromFile {
@@ -60,12 +60,12 @@ func (ev *evaluation) writeOutputs(result *Result) error {
 			return err
 		}
 	}
-	for _, c := range result.Cards {
+	for _, c := range r.Cards {
 		if err := eval.WriteJSON(filepath.Join(ev.Out, CardFile), c); err != nil {
 			return err
 		}
 	}
-	return eval.WriteJSON(filepath.Join(ev.Out, report.AttackFile), result)
+	return eval.WriteJSON(filepath.Join(ev.Out, result.AttackFile), r)
 }
 
 // contactSheet shows the first images that the outcome o has kept: clean, adversarial after 8-bit
@@ -165,7 +165,7 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 				number(m.Linf), number(m.L2), number(m.L1), smallest,
 			})
 		}
-		cells := report.CountCells(pairs)
+		cells := result.CountCells(pairs)
 		for _, c := range cells {
 			d.Transitions = append(d.Transitions, Transition{classes[c.Label], classes[c.Predicted], c.Count})
 		}
@@ -173,11 +173,11 @@ func (ev *evaluation) writeDetails(rows []Row) error {
 			return cmp.Or(cmp.Compare(b.Images, a.Images), cmp.Compare(a.Class, b.Class), cmp.Compare(a.After, b.After))
 		})
 		all = append(all, d)
-		confusion := table.CSV(report.ConfusionTable(classes, cells))
+		confusion := table.CSV(result.ConfusionTable(classes, cells))
 		if err := eval.WriteFile(filepath.Join(ev.Out, row.Attack+"-classes.csv"), confusion); err != nil {
 			return err
 		}
-		if err := eval.WriteChart(filepath.Join(ev.Out, row.Attack+"-classes.png"), report.ConfusionChart(classes, cells)); err != nil {
+		if err := eval.WriteChart(filepath.Join(ev.Out, row.Attack+"-classes.png"), result.ConfusionChart(classes, cells)); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"mp/attack"
 	"mp/attack/measure"
 	"mp/internal/eval"
+	"mp/internal/result"
 )
 
 // An evaluation (ev) runs the attacks on one network, and embeds the Config. In an outcome, Clean
@@ -18,37 +19,20 @@ import (
 
 // Row is the result of one attack on one network. Accuracies are in per cent.
 type Row struct {
-	Attack  string   `json:"attack"`
-	Norm    string   `json:"norm"`
-	Unit    string   `json:"unit"` // of eps: unitPixel, unitNormalised or unitArea
-	Eps     float64  `json:"eps"`
-	Steps   int      `json:"steps"`
-	Images  int      `json:"images"`
-	Clean1  float64  `json:"clean_top1"`
-	Clean5  float64  `json:"clean_top5"`
-	Top1    float64  `json:"top1"`
-	Top5    *float64 `json:"top5,omitempty"`      // only without early stopping, which would overstate it
-	Rounded *float64 `json:"top1_8bit,omitempty"` // after 8-bit quantisation; not in curves
-	// targeted: of the images of other classes, those that reach the target; untargeted: of the
-	// correct ones, those that are fooled
-	Success float64  `json:"success"`
+	result.AttackRow
 	Queries float64  `json:"queries"`              // forward passes per image, mean
-	Linf    float64  `json:"linf"`                 // largest over all perturbations
-	L2      float64  `json:"l2"`                   // mean over the perturbed images
-	L1      float64  `json:"l1"`                   // likewise
+	L1      float64  `json:"l1"`                   // mean over the perturbed images
 	Median  *float64 `json:"median_eps,omitempty"` // median minimal eps of the correctly classified images, if searched and within eps
-	Seconds float64  `json:"seconds"`
 
 	Classes    int             `json:"classes"`             // outputs of the network
 	WorstClass ClassAccuracy   `json:"worst_class"`         // the class of lowest Top1
 	PerClass   []ClassAccuracy `json:"per_class,omitempty"` // the classes that have images; not in curves
 
-	Checkpoint string         `json:"checkpoint,omitempty"` // if there are several
-	Before     string         `json:"before,omitempty"`     // the prediction for a single image
-	After      string         `json:"after,omitempty"`      // likewise
-	FooledBy   map[string]int `json:"broken,omitempty"`     // autoattack: images fooled by each of its attacks
-	Warnings   []string       `json:"warnings,omitempty"`   // why the true accuracy may be lower
-	Settings   Settings       `json:"settings"`
+	Before   string         `json:"before,omitempty"`   // the prediction for a single image
+	After    string         `json:"after,omitempty"`    // likewise
+	FooledBy map[string]int `json:"broken,omitempty"`   // autoattack: images fooled by each of its attacks
+	Warnings []string       `json:"warnings,omitempty"` // why the true accuracy may be lower
+	Settings Settings       `json:"settings"`
 
 	Diagnostics attack.Diagnostics `json:"diagnostics"` // the counts behind Warnings
 }
@@ -138,8 +122,11 @@ func (ev *evaluation) buildRow(p plan, o *outcome) Row {
 func (o *outcome) summary(p plan) Row {
 	n := len(o.labels)
 	row := Row{
-		Attack: p.name, Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps, Images: n,
-		Queries: float64(o.Queries) / float64(n), Median: medianEps(o.MinimalEps), Seconds: o.Seconds,
+		AttackRow: result.AttackRow{
+			Attack: p.name, Norm: p.options.Norm.String(), Unit: unitPixel, Eps: p.options.Eps, Steps: p.options.Steps, Images: n,
+			Seconds: o.Seconds,
+		},
+		Queries: float64(o.Queries) / float64(n), Median: medianEps(o.MinimalEps),
 	}
 	switch p.name {
 	case course:

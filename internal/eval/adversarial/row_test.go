@@ -8,6 +8,7 @@ import (
 	"mp/attack"
 	"mp/attack/measure"
 	"mp/internal/eval"
+	"mp/internal/result"
 )
 
 // The caption of an 8-bit image shows the prediction for that image, not for the unquantised one.
@@ -19,7 +20,7 @@ func TestCaptionShowsPredictionForQuantisedImage(t *testing.T) {
 			Kept: []int{0}, Images: make([]float32, 3*8*8), Clean: [][]int{{2}}, Attacked: [][]int{{1}}, Quantised: []int{2},
 		},
 	}
-	sheet := ev.contactSheet(Row{Attack: "deepfool", Images: 1, Rounded: new(100.)}, plan{}, o)
+	sheet := ev.contactSheet(Row{AttackRow: result.AttackRow{Attack: "deepfool", Images: 1, Rounded: new(100.)}}, plan{}, o)
 	if shown := sheet.Tiles[1]; shown.Title != "predicted class 2" || !strings.Contains(sheet.Subtitle, "100.0 % after rounding to 8 bits") {
 		t.Errorf("caption = %q, subtitle = %q; want class 2 and the accuracy after rounding", shown.Title, sheet.Subtitle)
 	}

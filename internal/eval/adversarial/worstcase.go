@@ -3,11 +3,11 @@ package adversarial
 import (
 	"slices"
 
-	"mp/internal/report"
+	"mp/internal/result"
 )
 
 // WorstCase combines several attacks per image.
-type WorstCase report.WorstCase
+type WorstCase result.WorstCase
 
 // Includes reports whether r has the network and the threat model of w.
 func (w WorstCase) Includes(r Row) bool {
@@ -34,7 +34,7 @@ func combineAttacks(rows []Row, outcomes []*outcome) (all []WorstCase) {
 		}
 		if len(combined) > 1 {
 			w.Top1 = 100 * float64(countRobustImages(combined)) / float64(w.Images)
-			w.StandardError = report.StandardError(w.Top1, w.Images)
+			w.StandardError = result.StandardError(w.Top1, w.Images)
 			all = append(all, w)
 		}
 	}

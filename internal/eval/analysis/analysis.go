@@ -24,14 +24,14 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics/classification"
 	"mp/internal/metrics/score"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/internal/table"
 )
 
 // Session.Scan reads every image once, to drop the unreadable ones and hash the rest. A network's
-// Selected is the checkpoint that the run resolved to. report.Source is the cache key; its Spread
+// Selected is the checkpoint that the run resolved to. result.Source is the cache key; its Spread
 // means that the images were sampled across the split instead of taken from its start.
-// report.CountCells returns the entries of the confusion matrix. eval.Row slices one item out of a
+// result.CountCells returns the entries of the confusion matrix. eval.Row slices one item out of a
 // flat array.
 
 // Limits and formats of a report.
@@ -56,7 +56,7 @@ type Config struct {
 type analysis struct {
 	Config
 	session    *eval.Session
-	provenance report.Source // identifies the weights and images of the cached results
+	provenance result.Source // identifies the weights and images of the cached results
 }
 
 // Update evaluates the run's network and writes its predictions, confusion matrix and saliency maps to
@@ -82,15 +82,15 @@ func Update(ctx context.Context, host eval.Host, c Config) error {
 	if err != nil {
 		return err
 	}
-	a := analysis{c, s, report.Source{
-		Version: report.FormatVersion, Digest: n.SHA256, Data: s.SHA256, Images: count, Checkpoint: filepath.ToSlash(relative),
+	a := analysis{c, s, result.Source{
+		Version: result.FormatVersion, Digest: n.SHA256, Data: s.SHA256, Images: count, Checkpoint: filepath.ToSlash(relative),
 		Spread: c.Images > 0 && int(s.Images[count-1].ID) >= c.Images,
 	}}
 	m := s.Measurement()
 	a.provenance.Split, a.provenance.Size, a.provenance.Input = m.Split, m.Size, m.Spec.String()
 	a.provenance.Weights, a.provenance.Averaged = m.Weights, m.Averaged // best or last, and whether they are the EMA
-	stored, err := report.ReadEvaluation(c.Run)                         // an unreadable file is computed again
-	_, statErr := os.Stat(a.reportPath(report.PredictionsFile))
+	stored, err := result.ReadEvaluation(c.Run)                         // an unreadable file is computed again
+	_, statErr := os.Stat(a.reportPath(checkpoint.PredictionsFile))
 	exists := err == nil && statErr == nil && stored != nil
 	upToDate := exists && stored.Source == a.provenance && slices.Equal(stored.Warnings, s.Warnings)
 	if !upToDate {
@@ -100,7 +100,7 @@ func Update(ctx context.Context, host eval.Host, c Config) error {
 	}
 	s.Limit(shownSaliency)
 	a.provenance.Images = len(s.Images)
-	if stored, err := report.ReadSaliency(c.Run); err != nil || stored == nil || stored.Source != a.provenance {
+	if stored, err := result.ReadSaliency(c.Run); err != nil || stored == nil || stored.Source != a.provenance {
 		if err := a.writeSaliency(ctx); err != nil {
 			return err
 		}
@@ -162,32 +162,32 @@ func (a analysis) writeEvaluation(ctx context.Context) error {
 		return fmt.Errorf("%w: model output contains NaN or Inf: training probably diverged; retrain with a lower learning rate (--lr)",
 			checkpoint.ErrFormat)
 	}
-	result := report.Evaluation{
+	out := result.Evaluation{
 		Source: a.provenance, Model: e.All[0].Arch, Parameters: e.All[0].Params.Count(), Top1: score.Top1, Top5: score.Top5, Loss: score.Loss,
-		Classes: s.Classes, Cells: report.CountCells(pairs), Warnings: s.Warnings,
+		Classes: s.Classes, Cells: result.CountCells(pairs), Warnings: s.Warnings,
 	}
-	result.Contradicted = []report.ConfusedImage{}
+	out.Contradicted = []result.ConfusedImage{}
 	ranked := classification.RankContradicted(collector.Predictions)
 	for _, i := range ranked[:min(shownLabels, len(ranked))] {
 		p := collector.Predictions[i]
-		result.Contradicted = append(result.Contradicted,
-			report.ConfusedImage{Name: predictions[i].DisplayName(), Label: p.Label, Predicted: p.Predicted, Confidence: p.Confidence})
+		out.Contradicted = append(out.Contradicted,
+			result.ConfusedImage{Name: predictions[i].DisplayName(), Label: p.Label, Predicted: p.Predicted, Confidence: p.Confidence})
 	}
-	result.Pairs = report.MostConfusedPairs(result.Cells, shownPairs)
-	for i := range result.Pairs {
-		if err := a.writePairExamples(&result.Pairs[i], i, predictions); err != nil {
+	out.Pairs = result.MostConfusedPairs(out.Cells, shownPairs)
+	for i := range out.Pairs {
+		if err := a.writePairExamples(&out.Pairs[i], i, predictions); err != nil {
 			return err
 		}
 	}
-	if err := eval.WriteFile(a.reportPath(report.PredictionsFile), table.CSV(lines)); err != nil {
+	if err := eval.WriteFile(a.reportPath(checkpoint.PredictionsFile), table.CSV(lines)); err != nil {
 		return err
 	}
-	return eval.WriteJSON(a.reportPath(report.EvaluationFile), result)
+	return eval.WriteJSON(a.reportPath(result.EvaluationFile), out)
 }
 
 // writePairExamples stores images of the most confident mistakes between a pair of classes, and adds
 // them to p.Images. index is the pair's rank among the confused pairs, from 0, for the file names.
-func (a analysis) writePairExamples(p *report.ConfusedPair, index int, predictions []prediction) error {
+func (a analysis) writePairExamples(p *result.ConfusedPair, index int, predictions []prediction) error {
 	for _, direction := range [][2]int{{p.A, p.B}, {p.B, p.A}} {
 		wrong := slices.DeleteFunc(slices.Clone(predictions),
 			func(w prediction) bool { return w.Label != direction[0] || w.class != direction[1] })
@@ -201,7 +201,7 @@ func (a analysis) writePairExamples(p *report.ConfusedPair, index int, predictio
 			if err != nil {
 				return err
 			}
-			p.Images = append(p.Images, report.ConfusedImage{File: name, Name: w.DisplayName(), Label: w.Label, Predicted: w.class, Confidence: w.confidence})
+			p.Images = append(p.Images, result.ConfusedImage{File: name, Name: w.DisplayName(), Label: w.Label, Predicted: w.class, Confidence: w.confidence})
 		}
 	}
 	return nil
@@ -217,10 +217,10 @@ func (a analysis) writeSaliency(ctx context.Context) error {
 		return err
 	}
 	defer x.Close()
-	result := report.Saliency{Source: a.provenance, Methods: c.Methods, Classes: a.session.Classes}
+	out := result.Saliency{Source: a.provenance, Methods: c.Methods, Classes: a.session.Classes}
 	err = x.ForEachBatch(ctx, "explain "+filepath.Base(a.Run), func(b eval.Batch, explained []attribution.Explanation) (err error) {
 		for i, image := range b.Images {
-			m := report.SaliencyImage{
+			m := result.SaliencyImage{
 				Name: image.Name, Label: image.Label, Predicted: int(explained[0].Predicted[i]), Confidence: explained[0].Confidence[i],
 			}
 			if m.File, err = a.writeImage(fmt.Sprintf("look-%02d.jpg", image.ID+1), b.Image(0, i)); err != nil {
@@ -233,14 +233,14 @@ func (a analysis) writeSaliency(ctx context.Context) error {
 				}
 				m.Maps = append(m.Maps, name)
 			}
-			result.Images = append(result.Images, m)
+			out.Images = append(out.Images, m)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	return eval.WriteJSON(a.reportPath(report.SaliencyFile), result)
+	return eval.WriteJSON(a.reportPath(result.SaliencyFile), out)
 }
 
 // writeImage writes RGB bytes [S S 3] as JPEG and returns the path relative to the report folder.
@@ -249,16 +249,16 @@ func (a analysis) writeImage(name string, rgb []byte) (string, error) {
 	if err := jpeg.Encode(&b, eval.RGBA(rgb, a.provenance.Size), &jpeg.Options{Quality: jpegQuality}); err != nil {
 		return "", fmt.Errorf("encode image: %w", err)
 	}
-	relative := path.Join(report.ImagesFolder, a.provenance.Digest[:folderDigits], name)
+	relative := path.Join(result.ImagesFolder, a.provenance.Digest[:folderDigits], name)
 	return relative, eval.WriteFile(a.reportPath(filepath.FromSlash(relative)), b.Bytes())
 }
 
 // removeStaleImages removes the image folders of other weights.
 func (a analysis) removeStaleImages() error {
-	entries, _ := os.ReadDir(a.reportPath(report.ImagesFolder)) // there may be none
+	entries, _ := os.ReadDir(a.reportPath(result.ImagesFolder)) // there may be none
 	for _, e := range entries {
 		if len(e.Name()) == folderDigits && e.Name() != a.provenance.Digest[:folderDigits] {
-			if err := os.RemoveAll(filepath.Join(a.reportPath(report.ImagesFolder), e.Name())); err != nil {
+			if err := os.RemoveAll(filepath.Join(a.reportPath(result.ImagesFolder), e.Name())); err != nil {
 				return fmt.Errorf("remove outdated images: %w", err)
 			}
 		}

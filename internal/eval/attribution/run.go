@@ -17,7 +17,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/explain"
 	"mp/internal/job"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/model/network"
 )
 
@@ -90,18 +90,10 @@ type Prediction struct {
 	Probability float64 `json:"probability"`
 }
 
-// Row is the result of one method on one network. Scores are means over the images, and nil if they were not measured.
+// Row is the result of one method on one network.
 type Row struct {
-	Checkpoint   string            `json:"checkpoint"`
-	Method       string            `json:"method"`
-	Layer        string            `json:"layer,omitempty"` // gradcam's target layer
-	Images       int               `json:"images"`
-	Seconds      float64           `json:"seconds"` // to compute the maps
-	Completeness *float64          `json:"completeness_gap,omitempty"`
-	Deletion     *float64          `json:"deletion_auc,omitempty"`
-	Insertion    *float64          `json:"insertion_auc,omitempty"`
-	Infidelity   *float64          `json:"infidelity,omitempty"`
-	Randomised   []RandomisedLayer `json:"randomised,omitempty"`
+	result.ExplainRow
+	Randomised []RandomisedLayer `json:"randomised,omitempty"`
 	eval.NetworkInfo
 }
 
@@ -183,7 +175,9 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 	for k, n := range x.networks {
 		for _, m := range n.methods {
 			row := Row{
-				Checkpoint: n.name, Method: m.Name, Images: r.Images, Seconds: math.Round(m.seconds*1e3) / 1e3,
+				ExplainRow: result.ExplainRow{
+					Checkpoint: n.name, Method: m.Name, Images: r.Images, Seconds: math.Round(m.seconds*1e3) / 1e3,
+				},
 				NetworkInfo: s.Networks[k].Info(),
 			}
 			if cam, ok := m.Method.(explain.GradCAM); ok {
@@ -194,7 +188,7 @@ func runOne(ctx context.Context, s *eval.Session, c Config, out string) (*Result
 		}
 	}
 	if out != "" && r.Images > 0 {
-		err = eval.WriteJSON(filepath.Join(out, report.ExplainFile), r)
+		err = eval.WriteJSON(filepath.Join(out, result.ExplainFile), r)
 	}
 	if err == nil && c.Maps != "" && r.Images > 0 {
 		state := &checkpoint.State{Model: x.tensors, Meta: checkpoint.Meta{Arch: s.Networks[0].Arch, Seed: c.MethodSeed}}

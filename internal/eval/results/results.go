@@ -20,7 +20,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/metrics/classification"
-	"mp/internal/report"
+	"mp/internal/result"
 	"mp/internal/shell"
 	"mp/internal/web"
 )
@@ -184,7 +184,7 @@ func (v Evaluator) predict(ctx context.Context, s *eval.Session, progress func(d
 		results.Images = append(results.Images, web.ResultImage{ID: int(s.Images[i].ID), Name: s.Images[i].DisplayName(), Prediction: p})
 		pairs[i] = [2]int{p.Label, p.Predicted}
 	}
-	for _, c := range report.CountCells(pairs) {
+	for _, c := range result.CountCells(pairs) {
 		results.Cells = append(results.Cells, [3]int{c.Label, c.Predicted, c.Count})
 	}
 	return results, nil

@@ -1,4 +1,4 @@
-package report
+package result
 
 import (
 	"reflect"
@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"mp/internal/report/chart"
+	"mp/internal/chart"
 )
 
 func TestConfusionTable(t *testing.T) {
@@ -27,7 +27,7 @@ func TestConfusionOfManyClasses(t *testing.T) {
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	e.Cells = CountCells(pairs)
-	rows, recall := ConfusionTable(e.Classes, e.Cells), e.recall()
+	rows, recall := ConfusionTable(e.Classes, e.Cells), e.Recall()
 	_, err := chart.PNG(ConfusionChart(e.Classes, e.Cells), 1)
 	runtime.ReadMemStats(&after)
 	validTable := len(rows) == 1+len(pairs) && reflect.DeepEqual(rows[2], []string{"1", "3", "1"})

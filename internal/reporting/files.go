@@ -41,11 +41,11 @@ func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, erro
 		}
 	}
 	tables := run.Tables()
-	predictions := filepath.Join(run.Directory, checkpoint.ReportFolder, report.PredictionsFile)
+	predictions := filepath.Join(run.Directory, checkpoint.ReportFolder, checkpoint.PredictionsFile)
 	text, err := os.ReadFile(predictions)
 	switch {
 	case err == nil:
-		tables[report.PredictionsFile] = text
+		tables[checkpoint.PredictionsFile] = text
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the model's predictions: %w", err)
 	}

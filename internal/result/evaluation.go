@@ -1,4 +1,4 @@
-package report
+package result
 
 import (
 	"cmp"
@@ -65,10 +65,11 @@ type Evaluation struct {
 	Contradicted []ConfusedImage `json:"contradicted"`
 }
 
-func (e *Evaluation) showsTop5() bool { return len(e.Classes) >= classification.MinTop5Classes }
+// ShowsTop5 reports whether there are enough classes for top-5 accuracy to be informative.
+func (e *Evaluation) ShowsTop5() bool { return len(e.Classes) >= classification.MinTop5Classes }
 
-// counts returns the sums of the confusion matrix for each class.
-func (e *Evaluation) counts() classification.Counts {
+// Counts returns the sums of the confusion matrix for each class.
+func (e *Evaluation) Counts() classification.Counts {
 	counts := make(classification.Counts, len(e.Classes))
 	for _, c := range e.Cells {
 		counts.Add(c.Label, c.Predicted, c.Count)
@@ -146,40 +147,15 @@ func MostConfusedPairs(cells []Cell, n int) []ConfusedPair {
 	return all[:min(n, len(all))]
 }
 
-// recall returns each class's recall as a percentage, or -1 for a class without images.
-func (e *Evaluation) recall() []float64 {
+// Recall returns each class's recall as a percentage, or -1 for a class without images.
+func (e *Evaluation) Recall() []float64 {
 	out := make([]float64, len(e.Classes))
-	for i, c := range e.counts() {
+	for i, c := range e.Counts() {
 		if out[i] = c.Recall(); c.Support == 0 {
 			out[i] = -1
 		}
 	}
 	return out
-}
-
-// describeWeights names the weights, as in "best checkpoint".
-func (s Source) describeWeights() string {
-	if s.Averaged {
-		return cmp.Or(s.Weights, checkpoint.WeightsBest) + " checkpoint's EMA"
-	}
-	return cmp.Or(s.Weights, checkpoint.WeightsBest) + " checkpoint"
-}
-
-// imageNoun names an image of the split, as in "validation image".
-func (s Source) imageNoun() string {
-	return map[string]string{"": "validation ", "val": "validation ", "train": "training ", "test": "test "}[s.Split] + "image"
-}
-
-// describeImages describes the images, as in "500 validation images at 32 px".
-func (s Source) describeImages() string {
-	text := formatCount(s.Images, s.imageNoun())
-	if s.Split == "all" {
-		text += " of all splits"
-	}
-	if s.Size != 0 {
-		text += fmt.Sprintf(" at %d px", s.Size)
-	}
-	return text
 }
 
 // validate checks that all class indices are in range.
@@ -221,7 +197,7 @@ func (s *Saliency) validate() error {
 // ReadEvaluation reads a run's EvaluationFile. It returns nil if there is none.
 func ReadEvaluation(run string) (*Evaluation, error) {
 	e := &Evaluation{}
-	ok, err := readJSON(filepath.Join(run, checkpoint.ReportFolder, EvaluationFile), e)
+	ok, err := ReadJSON(filepath.Join(run, checkpoint.ReportFolder, EvaluationFile), e)
 	if err == nil && ok {
 		err = e.validate()
 	}
@@ -234,7 +210,7 @@ func ReadEvaluation(run string) (*Evaluation, error) {
 // ReadSaliency reads a run's SaliencyFile. It returns nil if there is none.
 func ReadSaliency(run string) (*Saliency, error) {
 	s := &Saliency{}
-	ok, err := readJSON(filepath.Join(run, checkpoint.ReportFolder, SaliencyFile), s)
+	ok, err := ReadJSON(filepath.Join(run, checkpoint.ReportFolder, SaliencyFile), s)
 	if err == nil && ok {
 		err = s.validate()
 	}
@@ -251,8 +227,8 @@ func wrapReadError(err error, file string) error {
 	return fmt.Errorf("read %s/%s: %w", checkpoint.ReportFolder, file, err)
 }
 
-// readJSON decodes a file into v. It returns false if the file does not exist.
-func readJSON(path string, v any) (bool, error) {
+// ReadJSON decodes a file into v. It returns false if the file does not exist.
+func ReadJSON(path string, v any) (bool, error) {
 	text, err := bounded.ReadFile(path, 1<<30)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
@@ -264,4 +240,22 @@ func readJSON(path string, v any) (bool, error) {
 		return false, fmt.Errorf("corrupt or not written by mp: %w", err)
 	}
 	return true, nil
+}
+
+// LargestError returns the largest off-diagonal cell in a class's row, or the zero Cell.
+func (e *Evaluation) LargestError(class int) (largest Cell) {
+	for _, c := range e.Cells {
+		if c.Label == class && c.Predicted != class && c.Count > largest.Count {
+			largest = c
+		}
+	}
+	return largest
+}
+
+// Measured is the output of `mp evaluate`, including any corruption and smoothing results.
+type Measured struct {
+	Images      int        `json:"images"`
+	Top1        float64    `json:"top1"`                  // per cent
+	Corruptions *Corrupted `json:"corruptions,omitempty"` // accuracy on distorted images, as in ImageNet-C
+	Smoothing   *Certified `json:"smoothing,omitempty"`   // radii certified by randomized smoothing
 }

@@ -1,15 +1,12 @@
-package report
+package result
 
 import (
 	"cmp"
 	"slices"
 	"strconv"
 
-	"mp/internal/report/chart"
+	"mp/internal/chart"
 )
-
-// A confusion matrix is kept as its non-zero cells, so that its memory does not grow with the square of the
-// classes. A Cell counts the images with one true class (Label) and one predicted class.
 
 // CountCells counts pairs of a true and a predicted class, and returns the non-zero cells row by row.
 func CountCells(pairs [][2]int) []Cell {
