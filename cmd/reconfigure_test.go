@@ -14,6 +14,7 @@ import (
 	"mp/internal/glob"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -43,7 +44,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 			t.Fatalf("cannot change %s in %s: %v", from, file, err)
 		}
 	}
-	edit(checkpoint.JobFile, `replay: .*\n`, "")
+	edit(rundir.JobFile, `replay: .*\n`, "")
 	resume := func(flags string) (stderr string, meta checkpoint.Meta, spec job.Spec) {
 		t.Helper()
 		code, _, stderr := cmdtest.Run(append([]string{"train", "--resume", run, "--workers", "1", "--http", "none", "--json"}, strings.Fields(flags)...)...)
@@ -68,7 +69,7 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 		t.Errorf("got best epoch %d and %d steps of %s, want 3 and 7 of 16/255", meta.BestEpoch, spec.AdvSteps, spec.AdvStepSize)
 	}
 	var epochs []int
-	for _, e := range testutil.Events(t, filepath.Join(run, metrics.MetricsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, rundir.MetricsFile)) {
 		if e.Kind == metrics.KindValidation {
 			epochs = append(epochs, e.Validation.Epoch)
 		}
@@ -81,8 +82,8 @@ func TestReconfiguredRunVerifies(t *testing.T) {
 	}
 
 	// Each of these changes must be reported.
-	edit(checkpoint.JobFile, `adv-steps: 7`, `adv-steps: 70`)
-	edit(metrics.EventsFile, `("batch-size":8,.*"lr":)[0-9.]+`, `${1}0.5`)
+	edit(rundir.JobFile, `adv-steps: 7`, `adv-steps: 70`)
+	edit(rundir.EventsFile, `("batch-size":8,.*"lr":)[0-9.]+`, `${1}0.5`)
 	edit("checkpoints/update-00000012-series1/model.safetensors", `$`, ` `)
 	edit("checkpoints/latest", `12`, `13`)
 	code, _, problems := cmdtest.Verify(t, run, "--all")

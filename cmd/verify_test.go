@@ -8,11 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/internal/localcluster"
-	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
 
@@ -45,7 +44,7 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 	if code != exitcode.Done || !v.Passed || v.Updates != 12 || v.Recorded != 12 || len(v.Checks) < 3 {
 		t.Fatalf("mp verify exited with %d and %+v:\n%s", code, v, stderr)
 	}
-	if kept, err := os.ReadFile(filepath.Join(run, checkpoint.VerifyFile)); err != nil || !strings.Contains(string(kept), `"holds": true`) {
+	if kept, err := os.ReadFile(filepath.Join(run, rundir.VerifyFile)); err != nil || !strings.Contains(string(kept), `"holds": true`) {
 		t.Errorf("the saved result is %s, %v", kept, err)
 	}
 
@@ -78,11 +77,11 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 		args []string
 		want string
 	}{
-		"higher accuracy": {change("better", metrics.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: recorded top-1 99, replayed"},
-		"other weights": {change("weights", metrics.MetricsFile, `("state":\{"epoch":2,.*"sha256":")[0-9a-f]{64}`, "${1}"+strings.Repeat("0", 64)), nil,
+		"higher accuracy": {change("better", rundir.MetricsFile, `("kind":"validation".*"epoch":1,.*"top1":)[0-9.]+`, "${1}99"), nil, "epoch 1, validation: recorded top-1 99, replayed"},
+		"other weights": {change("weights", rundir.MetricsFile, `("state":\{"epoch":2,.*"sha256":")[0-9a-f]{64}`, "${1}"+strings.Repeat("0", 64)), nil,
 			"its weights differ from those in the run's log"},
-		"missing epoch":      {change("lost", metrics.MetricsFile, `.*"epoch":1,.*\n`, ""), nil, "the metrics of epoch 1 are missing"},
-		"missing last epoch": {change("end", metrics.MetricsFile, `.*"epoch":2,.*\n`, ""), nil, "the metrics of epoch 2 are missing"},
+		"missing epoch":      {change("lost", rundir.MetricsFile, `.*"epoch":1,.*\n`, ""), nil, "the metrics of epoch 1 are missing"},
+		"missing last epoch": {change("end", rundir.MetricsFile, `.*"epoch":2,.*\n`, ""), nil, "the metrics of epoch 2 are missing"},
 		"other images":       {run, []string{"--data", others}, "dataset mismatch: the run was trained on different images"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -96,7 +95,7 @@ func TestVerifyDetectsModifiedRun(t *testing.T) {
 			}
 		})
 	}
-	elsewhere := change("elsewhere", metrics.EventsFile, `"arithmetic":"[^"]*"`, `"arithmetic":"a CPU with ALTIVEC"`)
+	elsewhere := change("elsewhere", rundir.EventsFile, `"arithmetic":"[^"]*"`, `"arithmetic":"a CPU with ALTIVEC"`)
 	if code, _, stderr := verify(t, elsewhere); code != exitcode.BadInput || !strings.Contains(stderr, "computed on a CPU with ALTIVEC") {
 		t.Errorf("a run from another CPU type exited with %d: %s", code, stderr)
 	}
@@ -109,7 +108,7 @@ func TestVerifyAcceptsACheckpointWithASuffix(t *testing.T) {
 	// Two commands, because a worker may skip a checkpoint that a later one supersedes, but not its last.
 	run := cmdtest.Train(t, append(args, "--workers", "1", "--pictures=false", "--epochs", "1")...).Directory
 	cmdtest.Train(t, "train", "--resume", run, "--epochs", "2", "--workers", "1", "--json")
-	older := filepath.Join(run, checkpoint.CheckpointsFolder, "update-00000002")
+	older := filepath.Join(run, rundir.CheckpointsFolder, "update-00000002")
 	if err := os.Rename(older, older+"-2"); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // A replicated state that was restored from a backup is usually older than the run directories. A new leader
@@ -79,7 +80,7 @@ func (c *Coordinator) describeRun(job, directory string, open []string) (*member
 	for _, ckpt := range valid {
 		saved := membership.StoredCheckpoint{Name: ckpt.Name, Update: uint64(ckpt.Meta.Step), Time: ckpt.Time.UnixNano(), Best: !ckpt.Resumable}
 		for _, name := range ckpt.Files {
-			saved.Files = append(saved.Files, path.Join(checkpoint.CheckpointsFolder, ckpt.Name, name))
+			saved.Files = append(saved.Files, path.Join(rundir.CheckpointsFolder, ckpt.Name, name))
 		}
 		adopt.Checkpoints, paths = append(adopt.Checkpoints, saved), append(paths, saved.Files...)
 	}

@@ -21,8 +21,8 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/badinput"
-	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -170,7 +170,7 @@ func (c *Coordinator) collectBackup(ctx context.Context) (all backupContents, er
 			}
 			packs[f.Path] = err
 		}
-		for _, name := range metrics.LogFiles() { // opened after the checkpoints, so that the logs cover them
+		for _, name := range rundir.LogFiles() { // opened after the checkpoints, so that the logs cover them
 			if file, record, err := c.openUnrecorded(ctx, j.Directory, name); err == nil {
 				all.files = append(all.files, backupFile{path.Join(backupRuns, j.Directory, name), record, file})
 			}

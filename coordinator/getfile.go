@@ -17,26 +17,21 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
-// LogParts is the folder of the log fragments that a client merges into a run's logs. Released
-// versions stored one for each coordinator there.
-const LogParts = "told"
-
 // snapshotPath is the format of a virtual path for the first N bytes of a log. Logs only grow, so
 // its content never changes, and clients of earlier releases can fetch it like any file.
-const snapshotPath = LogParts + "/first-%d/%s"
+const snapshotPath = rundir.LogParts + "/first-%d/%s"
 
 // isServedUnrecorded reports whether a file may be served from this node's disk before it is
 // recorded, that is, before its size and checksum are in the replicated state.
 func isServedUnrecorded(p string) bool {
-	isRunMetadata := p == checkpoint.RunFile || p == checkpoint.JobFile
-	return isRunMetadata || isLog(p) || path.Dir(p) == metrics.SampleImagesFolder
+	isRunMetadata := p == rundir.RunFile || p == rundir.JobFile
+	return isRunMetadata || isLog(p) || path.Dir(p) == rundir.SampleImagesFolder
 }
 
 // ListFiles lists the recorded files of a job, except for packs and incomplete checkpoints, and
@@ -175,7 +170,7 @@ func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFil
 		return c.fileError(name.Path, err)
 	}
 	defer file.Close()
-	grows := isLog(name.Path) || strings.HasPrefix(name.Path, checkpoint.TensorBoardFolder+"/")
+	grows := isLog(name.Path) || strings.HasPrefix(name.Path, rundir.TensorBoardFolder+"/")
 	if uint64(size) < f.record.Size || uint64(size) > f.record.Size && !grows {
 		c.mirror.forget(f.directory, name.Path)
 		return status.Errorf(codes.Unavailable, "%s has changed on coordinator %s", name.Path, c.cfg.ID)

@@ -9,8 +9,8 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // The leader tracks file replication concurrently with its event loop. It records in the replicated state which peers
@@ -169,7 +169,7 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 			}
 			old, recorded := j.files[p]
 			logSettling := isLog(p) && now.Sub(first) < logSettleTime
-			overFileLimit := !isLog(p) && len(j.files) >= files.MaxFilesPerJob-len(metrics.LogFiles()) // leave room for the logs
+			overFileLimit := !isLog(p) && len(j.files) >= files.MaxFilesPerJob-len(rundir.LogFiles()) // leave room for the logs
 			if !recorded && (logSettling || overFileLimit) {
 				continue
 			}

@@ -13,6 +13,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // While a run's logs (events.jsonl and metrics.jsonl) grow, every node follows the logs of its peers and appends the
@@ -22,13 +23,13 @@ import (
 // tailInterval is how often a log is checked for new lines.
 const tailInterval = 100 * time.Millisecond
 
-func isLog(p string) bool { return slices.Contains(metrics.LogFiles(), p) }
+func isLog(p string) bool { return slices.Contains(rundir.LogFiles(), p) }
 
 // hasGrowingLogs reports whether a job has started and its logs are not recorded yet, so that they
 // are replicated line by line.
 func hasGrowingLogs(j *membership.Job) bool {
 	hasStarted := j.Started != 0 || j.State.Ended()
-	return hasStarted && !slices.ContainsFunc(j.Files, func(f membership.FileState) bool { return f.Path == metrics.EventsFile })
+	return hasStarted && !slices.ContainsFunc(j.Files, func(f membership.FileState) bool { return f.Path == rundir.EventsFile })
 }
 
 // OpenLogs lists the jobs whose logs may still grow. It is empty while the raft log is reapplied at
@@ -75,7 +76,7 @@ func (c *Coordinator) Warn(ctx context.Context, job, text, advice string) bool {
 // FollowLog streams the events in this node's logs of a job, from the first one on, until the
 // caller disconnects or the node stops. Sample images are sent inline, as workers send them.
 func (c *clusterService) FollowLog(name *mppb.JobName, stream mppb.Cluster_FollowLogServer) error {
-	f, err := c.findFile(name.Id, metrics.EventsFile) // only for the job's directory
+	f, err := c.findFile(name.Id, rundir.EventsFile) // only for the job's directory
 	for tail := (metrics.Tail{Dir: filepath.Join(c.cfg.RunsDir, f.directory)}); err == nil; {
 		err = tail.Read(func(e metrics.Event) error {
 			if e.SampleImage != nil {

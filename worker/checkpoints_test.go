@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 	"mp/test/testjob"
 )
 
@@ -20,7 +20,7 @@ func TestTimedCheckpointsDoNotChangeResult(t *testing.T) {
 	if got, err := runJob(t, s, dir, p, 0); err != nil || got.SHA256 != w.SHA256 {
 		t.Fatalf("with checkpoints by time: %v, weights %.8s; want %.8s", err, got.SHA256, w.SHA256)
 	}
-	all, _ := filepath.Glob(filepath.Join(dir, checkpoint.CheckpointsFolder, "update-*"))
+	all, _ := filepath.Glob(filepath.Join(dir, rundir.CheckpointsFolder, "update-*"))
 	steps := (p[0].Len() + s.BatchSize - 1) / s.BatchSize
 	i := slices.IndexFunc(all, func(path string) bool {
 		update, _ := strconv.Atoi(strings.TrimPrefix(filepath.Base(path), "update-"))

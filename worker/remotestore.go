@@ -17,6 +17,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // Names on the coordinators use the job's name. Upload directories and credentials use jobKey: the
@@ -61,7 +62,7 @@ func (s remoteStore) publish(ctx context.Context, c writtenCheckpoint) error {
 	ctx = client.WithCredential(ctx, s.credential(jobKey(c.view)))
 	sums := readManifestEntries(c.path)
 	for _, f := range append(files, checkpoint.ManifestFile) {
-		file := &mppb.FileState{Job: c.view.Job, Path: path.Join(checkpoint.CheckpointsFolder, name, f), Size: sums[f].Size, Sha256: sums[f].SHA256}
+		file := &mppb.FileState{Job: c.view.Job, Path: path.Join(rundir.CheckpointsFolder, name, f), Size: sums[f].Size, Sha256: sums[f].SHA256}
 		err := s.uploadFile(ctx, file, filepath.Join(c.path, f))
 		if status.Code(err) == codes.AlreadyExists {
 			break
@@ -79,7 +80,7 @@ func (s remoteStore) publish(ctx context.Context, c writtenCheckpoint) error {
 		return fmt.Errorf("write pointer: %w", err)
 	}
 	defer os.Remove(local)
-	return s.uploadFile(ctx, &mppb.FileState{Job: c.view.Job, Path: path.Join(checkpoint.CheckpointsFolder, pointer)}, local)
+	return s.uploadFile(ctx, &mppb.FileState{Job: c.view.Job, Path: path.Join(rundir.CheckpointsFolder, pointer)}, local)
 }
 
 // uploadFile uploads the file at the path local. It computes the size and SHA-256 unless file has
@@ -125,7 +126,7 @@ func parseManifestEntries(manifest []byte) (map[string]manifestEntry, error) {
 
 // fetch downloads a checkpoint, and verifies that it belongs to the view's job.
 func (s remoteStore) fetch(ctx context.Context, v *mppb.View, name string) (string, error) {
-	dir, err := s.downloadCheckpoint(ctx, v.Job, path.Join(checkpoint.CheckpointsFolder, name))
+	dir, err := s.downloadCheckpoint(ctx, v.Job, path.Join(rundir.CheckpointsFolder, name))
 	if err != nil {
 		return "", err
 	}
@@ -141,7 +142,7 @@ func (s remoteStore) fetch(ctx context.Context, v *mppb.View, name string) (stri
 // checkpoint's manifest it downloads the entire checkpoint.
 func (s remoteStore) fetchInput(ctx context.Context, v *mppb.View, name string) (string, error) {
 	switch {
-	case !strings.HasPrefix(name, checkpoint.InputsFolder+"/"):
+	case !strings.HasPrefix(name, rundir.InputsFolder+"/"):
 		if s.localPaths {
 			return name, nil
 		}

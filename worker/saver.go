@@ -15,6 +15,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 	"mp/worker/train"
 )
@@ -197,7 +198,7 @@ type localStore struct {
 }
 
 func (s localStore) writeDir(*mppb.View) string {
-	return filepath.Join(s.directory, checkpoint.CheckpointsFolder)
+	return filepath.Join(s.directory, rundir.CheckpointsFolder)
 }
 
 // publish updates the pointer, and deletes old checkpoints beyond keepCount.

@@ -11,6 +11,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval/export"
 	"mp/internal/exitcode"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
 
@@ -118,7 +119,7 @@ func TestCheckpointBadInput(t *testing.T) {
 
 func TestConvertReportsSelectedWeights(t *testing.T) {
 	run := t.TempDir()
-	dir := filepath.Join(run, checkpoint.CheckpointsFolder)
+	dir := filepath.Join(run, rundir.CheckpointsFolder)
 	tensor := func(name string, v float32) []checkpoint.Tensor {
 		return []checkpoint.Tensor{checkpoint.FromFloat32s(name, []int64{1}, []float32{v})}
 	}

@@ -7,9 +7,9 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/admin/prune"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/plain"
+	"mp/internal/rundir"
 	"mp/internal/table"
 )
 
@@ -18,7 +18,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	o := prune.RunOptions{
 		OnNotARun: func(path string) {
 			if !e.Quiet {
-				fmt.Fprintf(e.Stderr, "skipped %s: not a run directory (no %s)\n", plain.Escape(path), checkpoint.JobFile)
+				fmt.Fprintf(e.Stderr, "skipped %s: not a run directory (no %s)\n", plain.Escape(path), rundir.JobFile)
 			}
 		},
 		OnIncompatible: func(path string, err error) {

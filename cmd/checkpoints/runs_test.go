@@ -10,8 +10,7 @@ import (
 	"time"
 
 	"mp/internal/admin/prune"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
 
@@ -19,12 +18,12 @@ import (
 func writeRunDir(t *testing.T, runs, name string, age time.Duration) {
 	t.Helper()
 	dir := filepath.Join(runs, name)
-	for _, f := range []string{checkpoint.ClusterFolder, checkpoint.CheckpointsFolder} {
+	for _, f := range []string{rundir.ClusterFolder, rundir.CheckpointsFolder} {
 		if err := os.MkdirAll(filepath.Join(dir, f), 0o755); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for _, f := range []string{checkpoint.JobFile, metrics.EventsFile} {
+	for _, f := range []string{rundir.JobFile, rundir.EventsFile} {
 		path := filepath.Join(dir, f)
 		if err := os.WriteFile(path, []byte("model: simplenet\n"), 0o644); err != nil {
 			t.Fatal(err)

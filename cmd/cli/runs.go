@@ -16,8 +16,8 @@ import (
 	"mp/internal/glob"
 	"mp/internal/job"
 	"mp/internal/launch"
-	"mp/internal/metrics"
 	"mp/internal/plain"
+	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/model/hub"
 )
@@ -39,7 +39,7 @@ type Run struct {
 // users keep those next to their images.
 func IsRun(path string) bool {
 	has := func(name string) bool { return Exists(filepath.Join(path, name)) }
-	return has(checkpoint.JobFile) && (has(checkpoint.CheckpointsFolder) || has(checkpoint.RunFile) || has(metrics.EventsFile))
+	return has(rundir.JobFile) && (has(rundir.CheckpointsFolder) || has(rundir.RunFile) || has(rundir.EventsFile))
 }
 
 // ListRuns returns the runs in dir, the most recently started first.
@@ -65,7 +65,7 @@ func readRun(dir string) Run {
 	if parts := runDirectoryPattern.FindStringSubmatch(r.Name); parts != nil {
 		r.started, _ = time.Parse("20060102-150405", parts[1])
 		r.Name = parts[2]
-	} else if info, err := os.Stat(filepath.Join(dir, checkpoint.JobFile)); err == nil {
+	} else if info, err := os.Stat(filepath.Join(dir, rundir.JobFile)); err == nil {
 		r.started = info.ModTime()
 	}
 	if spec, err := readRunJob(dir); err == nil {
@@ -78,7 +78,7 @@ func readRun(dir string) Run {
 }
 
 func readRunJob(dir string) (job.Spec, error) {
-	path := filepath.Join(dir, checkpoint.JobFile)
+	path := filepath.Join(dir, rundir.JobFile)
 	content, err := launch.ReadJobFile(path)
 	if err != nil {
 		return job.Spec{}, err
@@ -143,7 +143,7 @@ func isModelPath(path string) bool {
 	if err != nil {
 		return false
 	}
-	markers := []string{checkpoint.ManifestFile, checkpoint.CheckpointsFolder, checkpoint.LatestFile, hub.ConfigFile}
+	markers := []string{checkpoint.ManifestFile, rundir.CheckpointsFolder, checkpoint.LatestFile, hub.ConfigFile}
 	return !info.IsDir() || slices.ContainsFunc(markers, func(name string) bool { return Exists(filepath.Join(path, name)) })
 }
 
@@ -175,7 +175,7 @@ func RunDataset(run string) (string, error) {
 	}
 	if err != nil {
 		return "", fmt.Errorf("%w: dataset of run %s (its %s has %q): %w; pass its path as another argument",
-			job.ErrConfig, run, checkpoint.JobFile, spec.Data, err)
+			job.ErrConfig, run, rundir.JobFile, spec.Data, err)
 	}
 	return spec.Data, nil
 }

@@ -12,11 +12,11 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/health"
+	"mp/internal/rundir"
 )
 
 // coordinatorOptions holds the flags of `mp coordinator`.
@@ -100,7 +100,7 @@ func (o *coordinatorOptions) complete() error {
 	if err != nil {
 		return err
 	}
-	o.config.Peers, o.config.DataDir = peers, filepath.Join(o.dataDir, checkpoint.RaftFolder)
+	o.config.Peers, o.config.DataDir = peers, filepath.Join(o.dataDir, rundir.RaftFolder)
 	if o.config.ID != "" {
 		return nil
 	}

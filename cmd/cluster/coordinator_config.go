@@ -12,10 +12,10 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/files"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/health"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/worker/packs"
 )
 
@@ -85,7 +85,7 @@ func runServer(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health.
 		Coordinator: o.config,
 		NATS:        o.nats,
 		NATSFile:    o.natsCreds,
-		NATSDir:     filepath.Join(o.dataDir, checkpoint.NATSFolder),
+		NATSDir:     filepath.Join(o.dataDir, rundir.NATSFolder),
 		NATSListen:  o.natsListen,
 		Log:         log,
 		// Copy the logs of runs from the other coordinators.

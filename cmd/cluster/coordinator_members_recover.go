@@ -8,7 +8,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator"
-	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 )
 
 // recoverResult is the JSON output of `mp coordinator members recover`.
@@ -31,7 +31,7 @@ func newRecoverCommand(e *cli.Env) *cobra.Command {
 	}
 	c.Flags().StringVar(&dir, "data-dir", coordinator.DefaultConfig().DataDir, "the coordinator's directory; a copy of the old raft log is kept in it")
 	c.RunE = func(_ *cobra.Command, args []string) error {
-		oldLog, err := coordinator.Recover(filepath.Join(dir, checkpoint.RaftFolder), args[0])
+		oldLog, err := coordinator.Recover(filepath.Join(dir, rundir.RaftFolder), args[0])
 		if err != nil {
 			return fmt.Errorf("recover: %w", err)
 		}

@@ -12,11 +12,11 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
 	"mp/internal/metrics/nats"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // A drillRun is a running drill with its cluster, in which a Node is a coordinator process. check
@@ -229,7 +229,7 @@ func startNATSProcess(ctx context.Context, c TestClusterConfig) (*natsProcess, e
 	if err != nil {
 		return nil, err
 	}
-	port, err := os.ReadFile(filepath.Join(c.Dir, f.Nodes[0].ID, "data", checkpoint.NATSFolder, nats.PortFile))
+	port, err := os.ReadFile(filepath.Join(c.Dir, f.Nodes[0].ID, "data", rundir.NATSFolder, nats.PortFile))
 	if err != nil {
 		f.Close()
 		return nil, fmt.Errorf("find the NATS port: %w", err)
@@ -263,7 +263,7 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 	}
 	updatesPerEpoch := int(j.Updates) / r.spec.Epochs
 	want := r.spec.Epochs * (updatesPerEpoch / r.spec.PrintFreq)
-	path := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.Directory, metrics.MetricsFile)
+	path := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.Directory, rundir.MetricsFile)
 	got := 0
 	_ = r.waitFor(ctx, 20*time.Second, "the metrics to arrive", func() bool { got = countStepEvents(path); return got >= want })
 	// Step events in the run's metrics file.

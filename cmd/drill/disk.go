@@ -25,6 +25,7 @@ import (
 	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // A drillRun is a running drill with its TestCluster, a cluster of processes whose Nodes are the
@@ -158,7 +159,7 @@ func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
 	r.check(true, "after freeing space: latest checkpoint", newest(), "newer than "+filepath.Base(last))
 	warning := ""
 	err = r.waitFor(ctx, 20*time.Second, "the event log to report it", func() bool {
-		warning = firstCheckpointWarning(filepath.Join(run, metrics.EventsFile))
+		warning = firstCheckpointWarning(filepath.Join(run, rundir.EventsFile))
 		return warning != ""
 	})
 	r.check(err == nil && strings.Contains(warning, "free up space"), "the run's event log", warning, "reports the failed save, with advice")
@@ -199,7 +200,7 @@ func drillPartialUpload(ctx context.Context, r *drillRun) error {
 	for i := range times {
 		since := time.Now()
 		partial := func() bool { // an upload has written a file since this round started
-			uploads, _ := glob.In(filepath.Join(run, checkpoint.CheckpointsFolder), ".arriving-*")
+			uploads, _ := glob.In(filepath.Join(run, rundir.CheckpointsFolder), ".arriving-*")
 			return slices.ContainsFunc(uploads, func(path string) bool {
 				info, err := os.Stat(path)
 				return err == nil && info.ModTime().After(since)

@@ -14,6 +14,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // runLog holds those of a run's metrics and events that must be the same with and without faults.
@@ -33,7 +34,7 @@ const jobDone = "job done"
 // readRunLog reads the logs of a run directory. It skips unreadable files.
 func readRunLog(dir string) runLog {
 	all := runLog{}
-	for _, name := range []string{metrics.MetricsFile, metrics.EventsFile} {
+	for _, name := range []string{rundir.MetricsFile, rundir.EventsFile} {
 		f, err := os.Open(filepath.Join(dir, name))
 		if err != nil {
 			continue

@@ -14,11 +14,11 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/data/synth"
-	"mp/internal/checkpoint"
 	"mp/internal/localcluster"
 	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // A drillRun is a running drill with its TestCluster, a cluster of processes on this machine.
@@ -129,7 +129,7 @@ func drillSharing(ctx context.Context, r *drillRun) error {
 	for _, id := range ids {
 		j := r.queryJob(ctx, id)
 		var ref localcluster.Result
-		file := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.GetDirectory(), checkpoint.JobFile)
+		file := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.GetDirectory(), rundir.JobFile)
 		args := []string{"train", "--job", file, "--workers", "1", "--http", server.HTTPNone, "--runs", filepath.Join(r.Dir, "alone-"+id)}
 		if err := r.runCommand(ctx, &ref, cli.InstructionLimits(j.GetArithmetic()), args...); err != nil {
 			return err

@@ -16,6 +16,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/reporting"
 	"mp/internal/result"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
 
@@ -91,7 +92,7 @@ func TestReportCachesEvaluation(t *testing.T) {
 	if pdf, err := os.ReadFile(got.PDF); err != nil || !strings.HasPrefix(string(pdf), "%PDF") {
 		t.Errorf("the PDF begins with %.10q, %v", pdf, err)
 	}
-	for name, want := range map[string]string{checkpoint.EpochsFile: "epoch,train_loss,", checkpoint.ConfusionFile: "class,", checkpoint.PredictionsFile: "image,class,predicted,"} {
+	for name, want := range map[string]string{rundir.EpochsFile: "epoch,train_loss,", rundir.ConfusionFile: "class,", rundir.PredictionsFile: "image,class,predicted,"} {
 		path := filepath.Join(run, "report", name)
 		text, err := os.ReadFile(path)
 		hasHeaderAndRows := strings.HasPrefix(string(text), want) && strings.Count(string(text), "\n") >= 2

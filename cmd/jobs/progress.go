@@ -14,6 +14,7 @@ import (
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // The cluster's state has a job's results only once it is done. Until then they are in the run's
@@ -36,10 +37,10 @@ func addProgress(ctx context.Context, e *cli.Env, leader *client.Client, jobs []
 		if j.Kind != "" || j.Started == nil {
 			continue
 		}
-		events, err := readLog(ctx, leader, j.ID, metrics.EventsFile)
+		events, err := readLog(ctx, leader, j.ID, rundir.EventsFile)
 		var results []metrics.Event
 		if err == nil {
-			results, err = readLog(ctx, leader, j.ID, metrics.MetricsFile)
+			results, err = readLog(ctx, leader, j.ID, rundir.MetricsFile)
 		}
 		switch {
 		case err == nil:

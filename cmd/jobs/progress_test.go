@@ -9,18 +9,19 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
 
 func TestRunningJobShowsItsLatestResults(t *testing.T) {
 	at := time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC)
 	logs := map[string][]metrics.Event{
-		metrics.EventsFile: {
+		rundir.EventsFile: {
 			{Kind: metrics.KindStart, Start: &metrics.Start{Device: "GPU 0", Version: "v1", Updates: 5000}},
 			{Kind: metrics.KindView, View: &metrics.View{Warning: true}},
 			{Kind: metrics.KindView, View: &metrics.View{Warning: true, RecoverSeconds: 1}}, // the same fault
 		},
-		metrics.MetricsFile: {
+		rundir.MetricsFile: {
 			{Kind: metrics.KindValidation, Validation: &metrics.Validation{Epoch: 1, Top1: 61.5, Loss: 1.5, Best: true}},
 			{Kind: metrics.KindValidation, Validation: &metrics.Validation{Epoch: 2, Top1: 58.25, Loss: 1.75}},
 			{Kind: metrics.KindStep, Step: &metrics.Step{Epoch: 3, Step: 1, Steps: 9, Update: 19, Loss: 0.875, ETASeconds: 600}},
@@ -39,7 +40,7 @@ func TestRunningJobShowsItsLatestResults(t *testing.T) {
 			c.Files[name] = append(append(c.Files[name], line...), '\n')
 		}
 	}
-	c.Files[metrics.MetricsFile] = append(c.Files[metrics.MetricsFile], `{"kind":"st`...) // being written
+	c.Files[rundir.MetricsFile] = append(c.Files[rundir.MetricsFile], `{"kind":"st`...) // being written
 	address := c.Serve(t)
 
 	_, stdout, _ := cmdtest.Run("jobs", "--coordinator", address)
@@ -51,7 +52,7 @@ func TestRunningJobShowsItsLatestResults(t *testing.T) {
 	if cmdtest.RunJSON(t, &list, "jobs", "--coordinator", address); list.Jobs[0].Progress.Best.Epoch != 1 {
 		t.Errorf("as JSON: %+v", list.Jobs[0].Progress)
 	}
-	steps := slices.Values(logs[metrics.MetricsFile])
+	steps := slices.Values(logs[rundir.MetricsFile])
 	if left := summarizeLogs(steps, true, at.Add(time.Minute)).SecondsLeft; *left != 540 {
 		t.Errorf("a minute after an estimate of 600 s, %v s are left", *left)
 	}
@@ -68,7 +69,7 @@ func TestTop5NeedsEnoughClasses(t *testing.T) {
 		}
 		j := newRunningJob(t)
 		j.Started, j.Outcome = time.Now().UnixNano(), &mppb.Outcome{BestTop1: 61.5, BestTop5: 90, BestEpoch: 2}
-		files := map[string][]byte{metrics.EventsFile: append(start, '\n'), metrics.MetricsFile: {}}
+		files := map[string][]byte{rundir.EventsFile: append(start, '\n'), rundir.MetricsFile: {}}
 		address := (&cmdtest.FakeCluster{JobList: []*mppb.Job{j}, Detail: &mppb.JobDetail{Job: j}, Files: files}).Serve(t)
 		_, stdout, _ := cmdtest.Run("jobs", "show", "1", "--coordinator", address)
 		cmdtest.WantAll(t, stdout, want)

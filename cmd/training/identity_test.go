@@ -20,6 +20,7 @@ import (
 	"mp/internal/glob"
 	"mp/internal/process"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 	"mp/test/testutil"
@@ -112,7 +113,7 @@ func TestSubmitUsesDatasetOfJobFileOrRun(t *testing.T) {
 	images := tinyDataset(t, 1)
 	run := cmdtest.Train(t, append([]string{"train", images}, tinyOptions("--epochs", "1", "--workers", "1", "--http", "none", "--json", "--runs", t.TempDir())...)...).Directory
 	want := k.Show(submitTo(t, k.Addresses(), tinyOptions(images)...).ID).Job.Data.TrainSha256
-	sources := [][]string{{"--resume", run, "--epochs", "2"}, {"--job", filepath.Join(run, checkpoint.JobFile)}}
+	sources := [][]string{{"--resume", run, "--epochs", "2"}, {"--job", filepath.Join(run, rundir.JobFile)}}
 	for _, args := range sources {
 		if j := k.Show(submitTo(t, k.Addresses(), args...).ID).Job; j.Data.GetTrainSha256() != want || !slices.ContainsFunc(j.Files, func(f *mppb.FileState) bool { return files.IsDataset(f.Path) }) {
 			t.Errorf("%v: got the dataset %v with the files %v, want %s uploaded", args, j.Data, j.Files, want)
@@ -188,7 +189,7 @@ func TestNoCommandOverwritesAnotherRun(t *testing.T) {
 	mustRun(t, fetch(first.ID, out)...)
 	mustReject(t, out, "belongs to another run", fetch(second.ID, out)...)
 
-	if err := os.Remove(filepath.Join(out, checkpoint.RunFile)); err != nil { // earlier versions did not fetch this file
+	if err := os.Remove(filepath.Join(out, rundir.RunFile)); err != nil { // earlier versions did not fetch this file
 		t.Fatal(err)
 	}
 	mustReject(t, out, "belongs to another run", fetch(second.ID, out)...)
@@ -207,7 +208,7 @@ func TestNoCommandOverwritesAnotherRun(t *testing.T) {
 	mustReject(t, out, "belongs to another run", fetch(first.ID, out)...)
 
 	project := t.TempDir()
-	if err := os.WriteFile(filepath.Join(project, checkpoint.JobFile), []byte("epochs: 90\n"), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(project, rundir.JobFile), []byte("epochs: 90\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	mustReject(t, project, "it has another job.yaml", fetch(first.ID, project)...)
@@ -241,7 +242,7 @@ func TestRestoreKeepsARunThatHasFinishedSince(t *testing.T) {
 	if err := os.RemoveAll(c.dataDir); err != nil {
 		t.Fatal(err)
 	}
-	before, saved := hashTree(t, run), hashTree(t, filepath.Join(run, checkpoint.CheckpointsFolder))
+	before, saved := hashTree(t, run), hashTree(t, filepath.Join(run, rundir.CheckpointsFolder))
 	if stdout := mustRun(t, restore...); !strings.Contains(stdout, "newer than the backup") || !maps.Equal(before, hashTree(t, run)) {
 		t.Errorf("the restore changed the run, or did not mention it: %s", stdout)
 	}
@@ -251,7 +252,7 @@ func TestRestoreKeepsARunThatHasFinishedSince(t *testing.T) {
 	if got.Job.Outcome == nil || *got.Job.Outcome != *want.Outcome || string(got.Job.Spec) != string(want.Spec) || got.Job.UID != want.UID {
 		t.Errorf("the restored job is %+v, want %+v", got.Job, want)
 	}
-	if !maps.Equal(saved, hashTree(t, filepath.Join(run, checkpoint.CheckpointsFolder))) {
+	if !maps.Equal(saved, hashTree(t, filepath.Join(run, rundir.CheckpointsFolder))) {
 		t.Error("the restored job replaced checkpoints")
 	}
 	if len(got.Ledger) != 3 || slices.ContainsFunc(got.Ledger, func(l server.LedgerInfo) bool { return !l.Proven }) {
@@ -302,8 +303,8 @@ func TestNewerDirectoryFormatsAreRejected(t *testing.T) {
 	}
 	runs := t.TempDir()
 	run := cmdtest.Train(t, append([]string{"train", tinyDataset(t, 1)}, tinyOptions("--epochs", "1", "--workers", "1", "--http", "none", "--json", "--runs", runs)...)...).Directory
-	dataDir := filepath.Join(run, checkpoint.ClusterFolder)
-	format := filepath.Join(dataDir, checkpoint.RaftFolder, "format.json")
+	dataDir := filepath.Join(run, rundir.ClusterFolder)
+	format := filepath.Join(dataDir, rundir.RaftFolder, "format.json")
 	if text, err := os.ReadFile(format); err != nil || string(text) != "{\"version\": 2}\n" {
 		t.Errorf("%s: %q, %v", format, text, err)
 	}
@@ -316,7 +317,7 @@ func TestNewerDirectoryFormatsAreRejected(t *testing.T) {
 		mustReject(t, runs, "newer version of mp", args...)
 	}
 	write(format, `{"version": 2}`)
-	write(filepath.Join(run, checkpoint.RunFile), `{"version": 3}`)
+	write(filepath.Join(run, rundir.RunFile), `{"version": 3}`)
 	for _, args := range [][]string{{"train", "--resume", run}, {"submit", "--resume", run}, {"verify", run}, {"report", run}, {"evaluate", run}, {"checkpoint", "show", run}} {
 		mustReject(t, runs, "from a newer mp", args...)
 	}

@@ -13,6 +13,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/launch"
+	"mp/internal/rundir"
 	"mp/model"
 	"mp/test/cmdtest"
 )
@@ -98,7 +99,7 @@ func TestOversizedGraphTrainsAndResumes(t *testing.T) {
 	args, runs := cmdtest.ShortTrainArgs(t)
 	args = append(args, "--model", file, "--workers", "1", "--pictures=false", "--epochs", "1")
 	first := cmdtest.Train(t, args...)
-	found, err := filepath.Glob(filepath.Join(runs, "*", checkpoint.JobFile))
+	found, err := filepath.Glob(filepath.Join(runs, "*", rundir.JobFile))
 	if err != nil || len(found) != 1 {
 		t.Fatal(found, err)
 	}

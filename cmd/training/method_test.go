@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 	"mp/test/testenv"
 	"mp/test/testutil"
@@ -35,7 +35,7 @@ func TestTrainingMethodFromPython(t *testing.T) {
 	}
 	write(source, weightedSource)
 	run := cmdtest.Train(t, append(cmdtest.TinyTrainArgs(t), "--epochs", "1", "--training-method", source+":weighted", "--hyperparameters", "weight=1/2")...).Directory
-	events := testutil.Events(t, filepath.Join(run, metrics.MetricsFile))
+	events := testutil.Events(t, filepath.Join(run, rundir.MetricsFile))
 	logged := slices.DeleteFunc(events, func(e metrics.Event) bool { return e.Step == nil && e.Epoch == nil })
 	for _, e := range logged {
 		var loss, negated metrics.Value
@@ -58,7 +58,7 @@ func TestTrainingMethodFromPython(t *testing.T) {
 	if code, v, problems := cmdtest.Verify(t, run); code != 0 || v.Updates == 0 {
 		t.Errorf("mp verify exited with %d after %d updates: %s", code, v.Updates, problems)
 	}
-	jobFile := filepath.Join(run, checkpoint.JobFile)
+	jobFile := filepath.Join(run, rundir.JobFile)
 	text, _ := os.ReadFile(jobFile)
 	write(jobFile, strings.Replace(string(text), "hyperparameters: weight=1/2", "hyperparameters: weight=2", 1))
 	if code, _, stderr := cmdtest.Run("train", "--resume", run, "--epochs", "3"); code != 64 || !strings.Contains(stderr, "does not match its stored training method") {

@@ -15,6 +15,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/process"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 )
 
@@ -27,7 +28,7 @@ func TestRejectedResumeLeavesRunUnchanged(t *testing.T) {
 	if code, _, stderr := cmdtest.Run("data", "synth", other, "--classes", "3", "--train-images", "48", "--val-images", "12", "-q"); code != 0 {
 		t.Fatal(stderr)
 	}
-	path := filepath.Join(want.Directory, checkpoint.JobFile)
+	path := filepath.Join(want.Directory, rundir.JobFile)
 	before, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +63,7 @@ func TestResumeWithoutCheckpointRestarts(t *testing.T) {
 	t.Parallel()
 	args, _ := cmdtest.ShortTrainArgs(t)
 	want := cmdtest.Train(t, append(args, "--workers", "1")...)
-	for _, lost := range []string{checkpoint.CheckpointsFolder, checkpoint.ClusterFolder} {
+	for _, lost := range []string{rundir.CheckpointsFolder, rundir.ClusterFolder} {
 		if err := os.RemoveAll(filepath.Join(want.Directory, lost)); err != nil {
 			t.Fatal(err)
 		}
@@ -103,7 +104,7 @@ func TestResumeWithCorruptRaftLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			_, run := interruptTraining(t, append(slices.Clone(args), "--workers", "1"), func(p *process.Process, _ string) { p.Signal(syscall.SIGKILL) }, exitedEarly)
-			f, err := os.OpenFile(filepath.Join(run, checkpoint.ClusterFolder, checkpoint.RaftFolder, "raft.db"), os.O_RDWR, 0)
+			f, err := os.OpenFile(filepath.Join(run, rundir.ClusterFolder, rundir.RaftFolder, "raft.db"), os.O_RDWR, 0)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -121,7 +122,7 @@ func TestResumeWithCorruptRaftLog(t *testing.T) {
 // checkLastEpochLogged fails the test unless the run's metrics include its last epoch.
 func checkLastEpochLogged(t *testing.T, run string, epochs int) {
 	t.Helper()
-	f, err := os.Open(filepath.Join(run, metrics.MetricsFile))
+	f, err := os.Open(filepath.Join(run, rundir.MetricsFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -232,7 +233,7 @@ func TestResumeAutoComparesExplicitOptions(t *testing.T) {
 		planned.Job.Series = i + 1 // identifies the run, and is not compared
 		text, err := planned.Job.YAML()
 		dir := filepath.Join(runs, "run"+name)
-		if err != nil || os.MkdirAll(dir, 0o755) != nil || os.WriteFile(filepath.Join(dir, checkpoint.JobFile), text, 0o644) != nil {
+		if err != nil || os.MkdirAll(dir, 0o755) != nil || os.WriteFile(filepath.Join(dir, rundir.JobFile), text, 0o644) != nil {
 			t.Fatal("cannot write a run: ", err)
 		}
 	}

@@ -21,6 +21,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/metrics"
 	"mp/internal/process"
+	"mp/internal/rundir"
 	"mp/test/browser"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -164,7 +165,7 @@ func checkPageMatchesRun(t *testing.T, p *browser.Page, run string) {
 		}
 		return want[epoch]
 	}
-	for _, e := range testutil.Events(t, filepath.Join(run, metrics.MetricsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, rundir.MetricsFile)) {
 		switch {
 		case e.Step != nil:
 			steps = append(steps, e.Step)
@@ -206,7 +207,7 @@ func checkPageMatchesRun(t *testing.T, p *browser.Page, run string) {
 		t.Errorf("loss curve:\n got %q\nwant %q", walk, curve)
 	}
 	events := 0
-	for _, e := range testutil.Events(t, filepath.Join(run, metrics.EventsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, rundir.EventsFile)) {
 		if e.Kind != metrics.KindSampleImage {
 			events++
 		}

@@ -19,6 +19,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // A run is the content of a run directory. A segment is the training that it did with the same
@@ -55,7 +56,7 @@ func (c *savedCheckpoint) isStartOf(s *segment) bool {
 // readPointer returns the name in checkpoints/latest or checkpoints/best, or "" if the file does
 // not exist.
 func (r *run) readPointer(file string) (string, error) {
-	name, err := os.ReadFile(filepath.Join(r.dir, checkpoint.CheckpointsFolder, file))
+	name, err := os.ReadFile(filepath.Join(r.dir, rundir.CheckpointsFolder, file))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("read run: %w", err)
 	}
@@ -65,7 +66,7 @@ func (r *run) readPointer(file string) (string, error) {
 // readCheckpoints reads every checkpoint that exists or that a pointer names into r.checkpoints. It
 // adds the state of each resumable one to the segment that wrote it.
 func (r *run) readCheckpoints() error {
-	dir := filepath.Join(r.dir, checkpoint.CheckpointsFolder)
+	dir := filepath.Join(r.dir, rundir.CheckpointsFolder)
 	updates, err1 := glob.In(dir, "update-*")
 	bests, err2 := glob.In(dir, "best-*")
 	latest, err3 := r.readPointer(checkpoint.LatestFile)
@@ -214,7 +215,7 @@ func (r *run) checkBest(ctx context.Context, v *result.VerifyResult, o options, 
 	if err := r.stageRun(dir, r.rerunSpec(s, o), c.path); err != nil {
 		return err
 	}
-	if err := checkpoint.SetBest(filepath.Join(dir, checkpoint.CheckpointsFolder), c.name); err != nil {
+	if err := checkpoint.SetBest(filepath.Join(dir, rundir.CheckpointsFolder), c.name); err != nil {
 		return err
 	}
 	p, stderr, err := s.command(ctx, "evaluate", dir, "--json")

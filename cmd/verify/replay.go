@@ -20,6 +20,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/process"
+	"mp/internal/rundir"
 )
 
 // This file reruns a span: a range of updates in a segment, the training that a run did with one
@@ -151,12 +152,12 @@ func lastLine(stderr *bytes.Buffer) string {
 // stageRun creates the run directory dir with a job, a link to r's input files and, unless source
 // is empty, a copy of that checkpoint as its latest.
 func (r *run) stageRun(dir string, spec job.Spec, source string) error {
-	checkpoints := filepath.Join(dir, checkpoint.CheckpointsFolder)
+	checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
 	text, err1 := spec.YAML()
-	inputs, err2 := filepath.Abs(filepath.Join(r.dir, checkpoint.InputsFolder))
-	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, 0o755), os.WriteFile(filepath.Join(dir, checkpoint.JobFile), text, 0o644))
+	inputs, err2 := filepath.Abs(filepath.Join(r.dir, rundir.InputsFolder))
+	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, 0o755), os.WriteFile(filepath.Join(dir, rundir.JobFile), text, 0o644))
 	if err == nil && exists(inputs) {
-		err = os.Symlink(inputs, filepath.Join(dir, checkpoint.InputsFolder))
+		err = os.Symlink(inputs, filepath.Join(dir, rundir.InputsFolder))
 	}
 	if err != nil {
 		return fmt.Errorf("create a scratch directory: %w", err)

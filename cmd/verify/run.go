@@ -13,6 +13,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // A segment is the training that a run did with the same options; its parent is the segment that it
@@ -34,13 +35,13 @@ func readRun(dir string) (*run, error) {
 	if err := checkpoint.CheckRunVersion(dir); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, checkpoint.JobFile)
+	path := filepath.Join(dir, rundir.JobFile)
 	text, err := bounded.ReadFile(path, bounded.MaxYAMLBytes)
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, fmt.Errorf("read run: %w", err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s", job.ErrConfig, dir, checkpoint.JobFile)
+		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s", job.ErrConfig, dir, rundir.JobFile)
 	}
 	r := &run{dir: dir}
 	if r.job, err = job.Resolve(job.RunFile(path, text)); err != nil {
@@ -61,8 +62,8 @@ func readRun(dir string) (*run, error) {
 // readSegments divides a run's logs into segments. It also passes every event that it reads to the
 // callback each.
 func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
-	events, err1 := readLog(filepath.Join(dir, metrics.EventsFile))
-	metricEvents, err2 := readLog(filepath.Join(dir, metrics.MetricsFile))
+	events, err1 := readLog(filepath.Join(dir, rundir.EventsFile))
+	metricEvents, err2 := readLog(filepath.Join(dir, rundir.MetricsFile))
 	if err := errors.Join(err1, err2); err != nil {
 		return nil, err
 	}
@@ -80,7 +81,7 @@ func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
 		}
 		var spec job.Spec
 		if err := json.Unmarshal(e.Start.Job, &spec); err != nil || spec.Epochs < 1 || e.Start.Updates < spec.Epochs {
-			return nil, fmt.Errorf("%w: %s records a start without a valid job", job.ErrConfig, filepath.Join(dir, metrics.EventsFile))
+			return nil, fmt.Errorf("%w: %s records a start without a valid job", job.ErrConfig, filepath.Join(dir, rundir.EventsFile))
 		}
 		all = applyStart(all, *e.Start, spec) // continues the last segment or appends one
 		for _, m := range early {
@@ -238,7 +239,7 @@ func (r *run) checkLogs() (problems []string) {
 		return s.job.Changes(j)
 	}
 	if !slices.ContainsFunc(r.segments[first:], func(s *segment) bool { return len(changes(s)) == 0 }) {
-		problems = append(problems, fmt.Sprintf("%s differs from the job that was trained: %s", checkpoint.JobFile, changes(last)[0]))
+		problems = append(problems, fmt.Sprintf("%s differs from the job that was trained: %s", rundir.JobFile, changes(last)[0]))
 	}
 	for _, s := range r.segments {
 		if slices.ContainsFunc(s.events, func(e metrics.Event) bool { p, _ := eventPosition(e); return p.update < s.begin.update }) {

@@ -26,9 +26,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/result"
+	"mp/internal/rundir"
 	"mp/internal/table"
 )
 
@@ -54,7 +54,7 @@ func NewVerifyCommand(e *cli.Env) *cobra.Command {
 		Long: "Replay parts of a run and compare the weights and metrics with those that the run recorded. They must be bit-identical, with any number\nof " +
 			"workers. Each part starts at the beginning of the run or at a checkpoint, and ends at the next recorded state, usually one epoch\nlater. " +
 			"Checkpoints are compared with the log, and the best model is validated again. The result is written to RUN/" +
-			checkpoint.VerifyFile + " and shown by `mp report`.\nA run that was resumed " +
+			rundir.VerifyFile + " and shown by `mp report`.\nA run that was resumed " +
 			"with different options is replayed segment by segment. Anything that cannot be checked is listed.\nA newer processor is restricted to the " +
 			"run's instruction set; if this machine cannot reproduce the run exactly, verify reports that.\nThe exit code is 0 if verification passes and " +
 			"1 if it fails.",
@@ -245,7 +245,7 @@ func cannotVerify(r *run, why []string) error {
 func writeResult(v result.VerifyResult, dir string) error {
 	text, err := json.MarshalIndent(v, "", "  ")
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, checkpoint.VerifyFile), append(text, '\n'), 0o644)
+		err = os.WriteFile(filepath.Join(dir, rundir.VerifyFile), append(text, '\n'), 0o644)
 	}
 	if err != nil {
 		return fmt.Errorf("write the result: %w", err)

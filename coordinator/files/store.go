@@ -15,6 +15,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -30,8 +31,8 @@ const (
 
 // Paths of the pointer files, each of which contains the name of a checkpoint.
 const (
-	LatestPointer = checkpoint.CheckpointsFolder + "/" + checkpoint.LatestFile
-	BestPointer   = checkpoint.CheckpointsFolder + "/" + checkpoint.BestFile
+	LatestPointer = rundir.CheckpointsFolder + "/" + checkpoint.LatestFile
+	BestPointer   = rundir.CheckpointsFolder + "/" + checkpoint.BestFile
 )
 
 // Limits on the files of a job.
@@ -99,7 +100,7 @@ func CheckPath(p string) error {
 // CheckpointOf returns the name of the checkpoint that a path belongs to, or "".
 func CheckpointOf(p string) string {
 	elements := strings.Split(p, "/")
-	if len(elements) != 3 || elements[0] != checkpoint.CheckpointsFolder {
+	if len(elements) != 3 || elements[0] != rundir.CheckpointsFolder {
 		return ""
 	}
 	return elements[1]
@@ -108,11 +109,11 @@ func CheckpointOf(p string) string {
 // ManifestOf returns the path of a checkpoint's manifest (manifest.json), which lists the
 // checkpoint's files. It is uploaded last and completes the checkpoint.
 func ManifestOf(name string) string {
-	return path.Join(checkpoint.CheckpointsFolder, name, checkpoint.ManifestFile)
+	return path.Join(rundir.CheckpointsFolder, name, checkpoint.ManifestFile)
 }
 
 // IsInput reports whether p is a file that was submitted with the job, which includes packs.
-func IsInput(p string) bool { return strings.HasPrefix(p, checkpoint.InputsFolder+"/") || IsDataset(p) }
+func IsInput(p string) bool { return strings.HasPrefix(p, rundir.InputsFolder+"/") || IsDataset(p) }
 
 // IsManifest reports whether p is the manifest of a checkpoint.
 func IsManifest(p string) bool {
@@ -124,7 +125,7 @@ func IsManifest(p string) bool {
 // files it returns p.
 func stagingPath(p string) string {
 	if name := CheckpointOf(p); name != "" {
-		return path.Join(checkpoint.CheckpointsFolder, stagingPrefix+name, path.Base(p))
+		return path.Join(rundir.CheckpointsFolder, stagingPrefix+name, path.Base(p))
 	}
 	return p
 }
@@ -266,17 +267,17 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 	}
 	defer r.Close()
 	// Rename first, so that a crash during removal leaves nothing that looks like a checkpoint.
-	trash := path.Join(checkpoint.CheckpointsFolder, removingPrefix+name)
+	trash := path.Join(rundir.CheckpointsFolder, removingPrefix+name)
 	if err := r.RemoveAll(trash); err != nil {
 		return err
 	}
-	if err := r.Rename(path.Join(checkpoint.CheckpointsFolder, name), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := r.Rename(path.Join(rundir.CheckpointsFolder, name), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := r.RemoveAll(trash); err != nil {
 		return err
 	}
-	return r.RemoveAll(path.Join(checkpoint.CheckpointsFolder, stagingPrefix+name))
+	return r.RemoveAll(path.Join(rundir.CheckpointsFolder, stagingPrefix+name))
 }
 
 // RemoveRun removes a run directory, if it exists.

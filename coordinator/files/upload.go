@@ -9,7 +9,7 @@ import (
 	"os"
 	"path"
 
-	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -111,7 +111,7 @@ func (u *Upload) isCheckpointComplete() bool {
 	if name == "" {
 		return false
 	}
-	_, err := u.root.Stat(path.Join(checkpoint.CheckpointsFolder, name))
+	_, err := u.root.Stat(path.Join(rundir.CheckpointsFolder, name))
 	return err == nil
 }
 

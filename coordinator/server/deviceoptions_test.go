@@ -12,10 +12,10 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/membership"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // A job's open options depend on its workers, not on the machine that submitted it.
@@ -168,7 +168,7 @@ func TestJobFileRecordsChosenOptions(t *testing.T) {
 	}
 	defer sink.(jobSink).Close()
 	read := func() (job.Spec, string) {
-		content, err := os.ReadFile(filepath.Join(runs, "here", checkpoint.JobFile))
+		content, err := os.ReadFile(filepath.Join(runs, "here", rundir.JobFile))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -15,6 +15,7 @@ import (
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
+	"mp/internal/rundir"
 	"mp/test/testutil"
 )
 
@@ -85,12 +86,12 @@ func checkEventsAndMetricsRecorded(t *testing.T, c server.Config) {
 		}
 	}
 	run := filepath.Join(c.Coordinator.RunsDir, "here")
-	steps := testutil.Events(t, filepath.Join(run, metrics.MetricsFile))
+	steps := testutil.Events(t, filepath.Join(run, rundir.MetricsFile))
 	if len(steps) != 2 || steps[0].Step.Update != 10 || steps[1].Step.Update != 20 {
 		t.Errorf("metrics: got %+v, want the steps 10 and 20", steps)
 	}
 	var messages []string
-	for _, e := range testutil.Events(t, filepath.Join(run, metrics.EventsFile)) {
+	for _, e := range testutil.Events(t, filepath.Join(run, rundir.EventsFile)) {
 		messages = append(messages, e.Message.Text)
 	}
 	all := strings.Join(messages, "\n")

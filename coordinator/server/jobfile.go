@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 
 	"mp/internal/atomicfile"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // WriteJob atomically writes a run's job file, job.yaml.
@@ -21,7 +21,7 @@ func WriteJob(dir string, s job.Spec) error {
 	if err != nil {
 		return err
 	}
-	return atomicfile.Write(filepath.Join(dir, checkpoint.JobFile), text, 0o644)
+	return atomicfile.Write(filepath.Join(dir, rundir.JobFile), text, 0o644)
 }
 
 // jobFile is a metrics.Sink that maintains the job file (job.yaml) of a cluster job. The file holds
@@ -55,7 +55,7 @@ func (f *jobFile) write(j *mppb.Job) error {
 	if j.Kind != "" { // an attack has no job file
 		return nil
 	}
-	path := filepath.Join(f.dir, checkpoint.JobFile)
+	path := filepath.Join(f.dir, rundir.JobFile)
 	old, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

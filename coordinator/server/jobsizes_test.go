@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"mp/data/input"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 func TestJobFileRecordsResolvedImageSizes(t *testing.T) {
@@ -31,7 +31,7 @@ func TestJobFileRecordsResolvedImageSizes(t *testing.T) {
 	}
 	open().Emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{Job: resolved}})
 	for _, when := range []string{"after the start", "after a restart"} {
-		text, err := os.ReadFile(filepath.Join(dir, checkpoint.JobFile))
+		text, err := os.ReadFile(filepath.Join(dir, rundir.JobFile))
 		if err != nil || !strings.Contains(string(text), "\nimage-size: \"32\"\n") ||
 			!strings.Contains(string(text), "\nval-size: \"32\"\n") {
 			t.Errorf("%s: got (%v)\n%s\nwant sizes of 32", when, err, text)

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
-	"mp/coordinator"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
+	"mp/internal/rundir"
 )
 
 // Each coordinator keeps its own copy of a run's logs (events.jsonl and metrics.jsonl). While they
@@ -105,10 +105,10 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 
 // MergeLogParts merges the log fragments among the fetched files in dir into the run's logs, and
 // removes the fragments. A fragment is a prefix of a log, or one coordinator's version of it, under
-// coordinator.LogParts; `mp jobs fetch` downloads them. It sorts the events by time and drops
+// rundir.LogParts; `mp jobs fetch` downloads them. It sorts the events by time and drops
 // duplicates.
 func MergeLogParts(dir string, fetched []string) error {
-	for _, name := range metrics.LogFiles() {
+	for _, name := range rundir.LogFiles() {
 		type line struct {
 			time time.Time
 			text []byte
@@ -116,7 +116,7 @@ func MergeLogParts(dir string, fetched []string) error {
 		var lines []line
 		seen, parts := map[uint64]bool{}, false
 		for _, p := range fetched {
-			isPart := strings.HasPrefix(p, coordinator.LogParts+"/") && path.Base(p) == name
+			isPart := strings.HasPrefix(p, rundir.LogParts+"/") && path.Base(p) == name
 			if p != name && !isPart {
 				continue
 			}
@@ -148,5 +148,5 @@ func MergeLogParts(dir string, fetched []string) error {
 			return err
 		}
 	}
-	return os.RemoveAll(filepath.Join(dir, coordinator.LogParts))
+	return os.RemoveAll(filepath.Join(dir, rundir.LogParts))
 }

@@ -23,11 +23,11 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/test/testutil"
 )
 
@@ -204,8 +204,8 @@ func (c *cluster) publish(epochs ...int) {
 func (c *cluster) waitForEpochs(epochs ...int) {
 	c.t.Helper()
 	for _, n := range c.nodes {
-		waitFor(c.t, fmt.Sprint(n.config.Coordinator.ID, " has ", epochs), func() bool { return len(n.log(metrics.MetricsFile)) >= len(epochs) })
-		if got := epochsOf(n.log(metrics.MetricsFile)); !slices.Equal(got, epochs) {
+		waitFor(c.t, fmt.Sprint(n.config.Coordinator.ID, " has ", epochs), func() bool { return len(n.log(rundir.MetricsFile)) >= len(epochs) })
+		if got := epochsOf(n.log(rundir.MetricsFile)); !slices.Equal(got, epochs) {
 			c.t.Fatalf("%s has epochs %v, want %v", n.config.Coordinator.ID, got, epochs)
 		}
 	}
@@ -231,7 +231,7 @@ func (c *cluster) fetch() (dir string, paths []string) {
 			if err != nil {
 				return err
 			}
-			if got.Sha256 != f.Sha256 && !strings.HasPrefix(f.Path, checkpoint.TensorBoardFolder) && f.Path != metrics.EventsFile {
+			if got.Sha256 != f.Sha256 && !strings.HasPrefix(f.Path, rundir.TensorBoardFolder) && f.Path != rundir.EventsFile {
 				c.t.Errorf("%s differs from its listed checksum", f.Path)
 			}
 			paths = append(paths, f.Path)
@@ -271,15 +271,15 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 
 	check := func(when string) string {
 		dir, _ := c.fetch()
-		if got := epochsOf(readLog(filepath.Join(dir, metrics.MetricsFile))); !slices.Equal(got, []int{1, 2, 3}) {
+		if got := epochsOf(readLog(filepath.Join(dir, rundir.MetricsFile))); !slices.Equal(got, []int{1, 2, 3}) {
 			t.Errorf("%s: fetched epochs %v, want 1 to 3", when, got)
 		}
-		for _, name := range []string{checkpoint.JobFile, metrics.SampleImagePath(1, "t")} {
+		for _, name := range []string{rundir.JobFile, metrics.SampleImagePath(1, "t")} {
 			if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
 				t.Errorf("%s: %v", when, err)
 			}
 		}
-		all := logMessages(readLog(filepath.Join(dir, metrics.EventsFile)))
+		all := logMessages(readLog(filepath.Join(dir, rundir.EventsFile)))
 		if strings.Count(all, "job-1 submitted") != 1 || strings.Count(all, "job-1 starts") != 1 {
 			t.Errorf("%s: fetched the events\n%swant the submission and the start, once", when, all)
 		}
@@ -295,7 +295,7 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 	if all := check("after its end"); strings.Count(all, "the metrics of epochs 4 to 5 of job-1 have not reached") != 1 {
 		t.Errorf("got the events\n%swant one warning of epochs 4 and 5", all)
 	}
-	if dir, paths := c.fetch(); !slices.Contains(paths, metrics.MetricsFile) {
+	if dir, paths := c.fetch(); !slices.Contains(paths, rundir.MetricsFile) {
 		t.Errorf("recorded %v, want the metrics among them", paths)
 	} else if curves, _ := filepath.Glob(filepath.Join(dir, "tb", "val", "*")); len(curves) != 1 {
 		t.Errorf("TensorBoard files %v, want one", curves)

@@ -17,6 +17,7 @@ import (
 	"mp/internal/metrics/tensorboard"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // runSinks creates the sinks for jobs' events: the files in their run directories, the web page,
@@ -114,7 +115,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	all := metrics.Tee{metrics.NewSampleImageWriter(dir, files), file}
 	// Every node writes under one name, so that the copy recorded at the end replaces the others.
 	curves, err := tensorboard.New(tensorboard.Config{
-		Dir: filepath.Join(dir, checkpoint.TensorBoardFolder), Name: coordinator.DefaultConfig().ID,
+		Dir: filepath.Join(dir, rundir.TensorBoardFolder), Name: coordinator.DefaultConfig().ID,
 	}, readHistory(dir))
 	if err != nil {
 		return nil, errors.Join(err, all.Close())

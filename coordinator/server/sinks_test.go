@@ -11,6 +11,7 @@ import (
 	"mp/coordinator"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/test/testutil"
 )
 
@@ -44,7 +45,7 @@ func TestSinkWritesSynchronously(t *testing.T) {
 			t.Errorf("%s: found %q, %v", pattern, found, err)
 		}
 	}
-	if got := testutil.Events(t, filepath.Join(runs, "here", metrics.MetricsFile)); len(got) != 1 || got[0].Step.Update != 7 {
+	if got := testutil.Events(t, filepath.Join(runs, "here", rundir.MetricsFile)); len(got) != 1 || got[0].Step.Update != 7 {
 		t.Errorf("got %+v, want step 7", got)
 	}
 	if err := sink.(jobSink).Close(); err != nil {

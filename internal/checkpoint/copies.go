@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -53,14 +54,14 @@ const (
 // Corrupt local checkpoints are not uploaded. It returns the names of the uploaded checkpoints, and
 // does not access the store if the local pointers are unchanged.
 func (c *Copies) Sync(ctx context.Context, runDir string, keep int) (copied []string, err error) {
-	run, dir := filepath.Base(runDir), filepath.Join(runDir, CheckpointsFolder)
+	run, dir := filepath.Base(runDir), filepath.Join(runDir, rundir.CheckpointsFolder)
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("copy the checkpoints of %s: %w", run, err)
 		}
 	}()
 	for _, pointer := range []string{BestFile, LatestFile} {
-		key := path.Join(run, CheckpointsFolder, pointer)
+		key := path.Join(run, rundir.CheckpointsFolder, pointer)
 		for pending := true; pending; {
 			from, err := readPointer(dir, pointer)
 			if err != nil || c.written[key] == filepath.Base(from) {
@@ -102,7 +103,7 @@ func (c *Copies) claimRun(ctx context.Context, run, runDir string) error {
 	if err != nil {
 		return err
 	}
-	key, stored := path.Join(run, RunFile), RunInfo{}
+	key, stored := path.Join(run, rundir.RunFile), RunInfo{}
 	text, err := c.getBytes(ctx, key, maxRunInfo)
 	if err == nil {
 		stored, err = parseRunInfo(key, text)
@@ -153,9 +154,9 @@ func (c *Copies) initRun(ctx context.Context, run, runDir string) error {
 		return nil
 	}
 	_ = c.store.RemoveIncomplete(ctx, run) // Best effort: incomplete uploads only waste space, and common S3 policies do not allow listing them.
-	text, err := os.ReadFile(filepath.Join(runDir, JobFile))
+	text, err := os.ReadFile(filepath.Join(runDir, rundir.JobFile))
 	if err == nil {
-		err = c.putBytes(ctx, path.Join(run, JobFile), text)
+		err = c.putBytes(ctx, path.Join(run, rundir.JobFile), text)
 	}
 	if err == nil || errors.Is(err, fs.ErrNotExist) {
 		c.written[run] = ""
@@ -174,7 +175,7 @@ func (c *Copies) uploadCheckpoint(ctx context.Context, run, from string) (upload
 	if err != nil {
 		return false, err
 	}
-	to := path.Join(run, CheckpointsFolder, filepath.Base(from))
+	to := path.Join(run, rundir.CheckpointsFolder, filepath.Base(from))
 	existing, err := c.getBytes(ctx, path.Join(to, ManifestFile), maxManifest)
 	if err == nil && bytes.Equal(existing, text) {
 		return false, nil
@@ -250,7 +251,7 @@ type remoteCheckpoint struct {
 // pointers. The target of latest comes first, then resumable checkpoints, then the rest; each group
 // is sorted newest first.
 func (c *Copies) listCheckpoints(ctx context.Context, run string) (all []remoteCheckpoint, pointers map[string]string, err error) {
-	base := path.Join(run, CheckpointsFolder)
+	base := path.Join(run, rundir.CheckpointsFolder)
 	keys, err := c.store.List(ctx, base)
 	if err != nil {
 		return nil, nil, err
@@ -306,7 +307,7 @@ func (c *Copies) prune(ctx context.Context, run string, keep int) error {
 			continue
 		}
 		if o.name != pointers[LatestFile] && o.name != pointers[BestFile] {
-			if err := c.removeCheckpoint(ctx, path.Join(run, CheckpointsFolder, o.name)); err != nil {
+			if err := c.removeCheckpoint(ctx, path.Join(run, rundir.CheckpointsFolder, o.name)); err != nil {
 				return fmt.Errorf("remove old copies: %w", err)
 			}
 		}
@@ -339,7 +340,7 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 		return "", nil, err
 	}
 	defer os.RemoveAll(temporary)
-	dir := filepath.Join(temporary, CheckpointsFolder)
+	dir := filepath.Join(temporary, rundir.CheckpointsFolder)
 	for _, o := range all {
 		err := c.downloadCheckpoint(ctx, run, o, dir)
 		if err == nil {
@@ -367,9 +368,9 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 			skipped = append(skipped, err)
 		}
 	}
-	for _, file := range []string{JobFile, RunFile} {
+	for _, file := range []string{rundir.JobFile, rundir.RunFile} {
 		text, err := c.getBytes(ctx, path.Join(run, file), maxJob)
-		if err == nil && file == RunFile {
+		if err == nil && file == rundir.RunFile {
 			_, err = parseRunInfo(path.Join(run, file), text)
 		}
 		if err == nil {
@@ -388,7 +389,7 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 // downloadCheckpoint downloads and verifies a checkpoint into dir. It leaves nothing behind on
 // error.
 func (c *Copies) downloadCheckpoint(ctx context.Context, run string, o remoteCheckpoint, dir string) (err error) {
-	to, from := filepath.Join(dir, o.name), path.Join(run, CheckpointsFolder, o.name)
+	to, from := filepath.Join(dir, o.name), path.Join(run, rundir.CheckpointsFolder, o.name)
 	defer func() {
 		if err != nil {
 			os.RemoveAll(to)

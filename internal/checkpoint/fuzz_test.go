@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"mp/internal/rundir"
 )
 
 func addFiles(f *testing.F, pattern string) {
@@ -185,7 +187,7 @@ func FuzzRunInfo(f *testing.F) {
 	f.Add([]byte(`{"version":3,"uid":7}`))
 	f.Add([]byte(`null`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		info, err := parseRunInfo(RunFile, text)
+		info, err := parseRunInfo(rundir.RunFile, text)
 		if err != nil {
 			if !errors.Is(err, ErrRunVersion) {
 				t.Errorf("got %v, want %v", err, ErrRunVersion)
@@ -196,7 +198,7 @@ func FuzzRunInfo(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		again, err := parseRunInfo(RunFile, written)
+		again, err := parseRunInfo(rundir.RunFile, written)
 		if err != nil || info.UID == "" || again.UID != info.UID || !slices.Equal(again.Previous, info.Previous) {
 			t.Errorf("got %+v, %v after a round trip of %+v", again, err, info)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/rundir"
 )
 
 // This file guards run directories. Before a run is written, it checks that the directory belongs to the same run, has no other writer,
@@ -34,7 +35,7 @@ func CheckOwner(dir string, job RunInfo) error {
 	switch {
 	case err != nil:
 		return err
-	case exists(filepath.Join(dir, ClusterFolder)): // also detects directories of versions that record no owner
+	case exists(filepath.Join(dir, rundir.ClusterFolder)): // also detects directories of versions that record no owner
 		return fmt.Errorf("%s %w, which mp train started or continued there", dir, ErrOtherRun)
 	case !job.canOverwrite(stored):
 		return fmt.Errorf("%s %w (%s with the unique ID %s)", dir, ErrOtherRun, stored.Job, stored.UID)
@@ -48,7 +49,7 @@ func SetOwner(dir string, job RunInfo) error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(dir, RunFile)
+	path := filepath.Join(dir, rundir.RunFile)
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, text) {
 		return nil
 	}
@@ -82,7 +83,7 @@ func (p Progress) AheadOf(q Progress) bool {
 // counts as absent.
 func ReadProgress(dir string) Progress {
 	updateOf := func(pointer string) int {
-		path, err := readPointer(filepath.Join(dir, CheckpointsFolder), pointer)
+		path, err := readPointer(filepath.Join(dir, rundir.CheckpointsFolder), pointer)
 		if err != nil {
 			return 0
 		}

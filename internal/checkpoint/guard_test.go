@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"mp/internal/rundir"
 )
 
 // newRunAtUpdate creates a run named "run" whose latest checkpoint is at the given update.
@@ -18,8 +20,8 @@ func newRunAtUpdate(t *testing.T, owner RunInfo, update int) string {
 	}
 	s, name := sampleState(1), fmt.Sprintf("update-%08d", update)
 	s.Meta.Step, s.Meta.Epoch, s.Meta.JobUID = update, update/10, owner.UID
-	mustWrite(t, filepath.Join(dir, CheckpointsFolder), name, s)
-	if err := SetLatest(filepath.Join(dir, CheckpointsFolder), name); err != nil {
+	mustWrite(t, filepath.Join(dir, rundir.CheckpointsFolder), name, s)
+	if err := SetLatest(filepath.Join(dir, rundir.CheckpointsFolder), name); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -40,7 +42,7 @@ func TestClaim(t *testing.T) {
 		{name: "older state", job: mine, update: 10, want: ErrNewerState},
 		{name: "other job", job: RunInfo{UID: "other"}, update: 30, want: ErrOtherRun},
 		{name: "continued locally", job: mine, update: 30, want: ErrOtherRun, prepare: func(dir string) error {
-			return os.Mkdir(filepath.Join(dir, ClusterFolder), 0o755)
+			return os.Mkdir(filepath.Join(dir, rundir.ClusterFolder), 0o755)
 		}},
 		{name: "live writer", job: mine, update: 30, want: ErrInUse, prepare: func(dir string) error {
 			lock, err := LockShared(dir)
@@ -48,7 +50,7 @@ func TestClaim(t *testing.T) {
 			return err
 		}},
 		{name: "later version", job: mine, update: 30, want: ErrRunVersion, prepare: func(dir string) error {
-			return os.WriteFile(filepath.Join(dir, RunFile), []byte(`{"version": 3, "uid": {}}`), 0o644)
+			return os.WriteFile(filepath.Join(dir, rundir.RunFile), []byte(`{"version": 3, "uid": {}}`), 0o644)
 		}},
 	} {
 		dir := newRunAtUpdate(t, mine, 20)
@@ -57,13 +59,13 @@ func TestClaim(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		before, _ := os.ReadFile(filepath.Join(dir, RunFile))
+		before, _ := os.ReadFile(filepath.Join(dir, rundir.RunFile))
 		lock, err := Claim(dir, c.job, Progress{Latest: c.update})
 		if !errors.Is(err, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, err, c.want)
 		}
-		if after, _ := os.ReadFile(filepath.Join(dir, RunFile)); err != nil && string(after) != string(before) {
-			t.Errorf("%s: the rejected claim changed %s to %s", c.name, RunFile, after)
+		if after, _ := os.ReadFile(filepath.Join(dir, rundir.RunFile)); err != nil && string(after) != string(before) {
+			t.Errorf("%s: the rejected claim changed %s to %s", c.name, rundir.RunFile, after)
 		}
 		if err == nil && !IsLocked(dir) {
 			t.Errorf("%s: the claimed directory is not locked", c.name)

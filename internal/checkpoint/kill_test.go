@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"mp/internal/rundir"
 )
 
 // writeForever is the subprocess that TestKilledWriter kills. Like a run, it writes checkpoints,
@@ -36,7 +38,7 @@ func TestKilledWriter(t *testing.T) {
 		t.Fatal(writeForever(dir))
 	}
 	run := t.TempDir()
-	dir := filepath.Join(run, CheckpointsFolder)
+	dir := filepath.Join(run, rundir.CheckpointsFolder)
 	rounds, interrupted := 12, 0
 	for round := range rounds {
 		c := exec.Command(os.Args[0], "-test.run=^TestKilledWriter$")

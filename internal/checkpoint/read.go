@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"mp/internal/rundir"
 )
 
 // A checkpoint directory has safetensors files and a manifest, manifest.json, which lists their sizes and
@@ -94,7 +96,7 @@ func resolveDir(path string) (string, error) {
 		return "", err
 	}
 	if dir == path && !exists(filepath.Join(dir, LatestFile)) {
-		return "", malformed("the directory has no %s and no %s; specify a checkpoint or run directory", ManifestFile, CheckpointsFolder)
+		return "", malformed("the directory has no %s and no %s; specify a checkpoint or run directory", ManifestFile, rundir.CheckpointsFolder)
 	}
 	target, err := readPointer(dir, LatestFile)
 	if err != nil {

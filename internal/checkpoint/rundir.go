@@ -15,34 +15,11 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/bounded"
+	"mp/internal/rundir"
 )
 
 // Each checkpoint has a manifest, manifest.json, with its metadata, the checksums of its files, and a serial
 // number that orders the checkpoints of a directory. A checkpoint is resumable if it has optimizer state.
-
-// File and directory names in a run directory. Package metrics defines those of the logs and sample
-// images.
-const (
-	RunFile           = "run.json"    // the directory's format version and the job that it belongs to
-	JobFile           = "job.yaml"    // the run's specification
-	VerifyFile        = "verify.json" // the result of mp verify
-	CheckpointsFolder = "checkpoints"
-	InputsFolder      = "inputs" // files submitted with the job: initial weights, or a checkpoint to resume from
-	TensorBoardFolder = "tb"
-	ReportFolder      = "report" // the inputs and output of `mp report`
-
-	// CSV files in ReportFolder.
-	EpochsFile      = "epochs.csv"
-	ConfusionFile   = "confusion.csv"
-	PredictionsFile = "predictions.csv"
-
-	// Only `mp train` creates these. `mp coordinator` keeps RaftFolder and NATSFolder in its
-	// --data-dir.
-	ClusterFolder = "cluster" // the embedded coordinator's state
-	RaftFolder    = "raft"    // in ClusterFolder
-	NATSFolder    = "nats"    // in ClusterFolder
-	WorkersFolder = "workers" // a log and a folder of temporary files for each worker
-)
 
 // Pointer files in CheckpointsFolder. Each contains the name of one of the checkpoint directories
 // next to it.
@@ -114,7 +91,7 @@ func LatestMeta(runDir string) (Meta, error) {
 // HasAny reports whether a run has a checkpoint, valid or not. A run that stopped in its first epoch
 // may have none.
 func HasAny(runDir string) bool {
-	dir := filepath.Join(runDir, CheckpointsFolder)
+	dir := filepath.Join(runDir, rundir.CheckpointsFolder)
 	if _, err := os.Stat(filepath.Join(dir, LatestFile)); !errors.Is(err, fs.ErrNotExist) {
 		return true // a later read reports any other Stat error
 	}
@@ -228,7 +205,7 @@ func isPointerTarget(dir, path string) bool {
 
 // checkpointsDir returns the checkpoints directory of runDir, or runDir itself if it has none.
 func checkpointsDir(runDir string) string {
-	inner := filepath.Join(runDir, CheckpointsFolder)
+	inner := filepath.Join(runDir, rundir.CheckpointsFolder)
 	if info, err := os.Stat(inner); err == nil && info.IsDir() {
 		return inner
 	}
@@ -238,7 +215,7 @@ func checkpointsDir(runDir string) string {
 // checkParentRunVersion checks the format version of the run that contains dir, if dir is a
 // checkpoints directory.
 func checkParentRunVersion(dir string) error {
-	if dir = filepath.Clean(dir); filepath.Base(dir) != CheckpointsFolder {
+	if dir = filepath.Clean(dir); filepath.Base(dir) != rundir.CheckpointsFolder {
 		return nil
 	}
 	return CheckRunVersion(filepath.Dir(dir))

@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/badinput"
 	"mp/internal/bounded"
+	"mp/internal/rundir"
 )
 
 // runVersion is the format of the run directories that this package writes. Version 1 has no RunFile
@@ -58,7 +59,7 @@ func (r RunInfo) encode() ([]byte, error) {
 
 // ReadRunInfo reads the RunFile of a directory. It returns the zero value if there is none.
 func ReadRunInfo(dir string) (RunInfo, error) {
-	path := filepath.Join(dir, RunFile)
+	path := filepath.Join(dir, rundir.RunFile)
 	text, err := bounded.ReadFile(path, maxRunInfo)
 	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return RunInfo{}, nil

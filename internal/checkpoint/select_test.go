@@ -5,11 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"mp/internal/rundir"
 )
 
 func TestSelect(t *testing.T) {
 	run := filepath.Join(t.TempDir(), "run [1]")
-	dir := filepath.Join(run, CheckpointsFolder)
+	dir := filepath.Join(run, rundir.CheckpointsFolder)
 	weights := []Tensor{FromFloat32s("w", []int64{1}, []float32{1})}
 	write := func(name string, optimizer []Tensor, point func(dir, name string) error) string {
 		t.Helper()

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"mp/internal/atomicfile"
+	"mp/internal/rundir"
 )
 
 func mustWrite(t *testing.T, dir, name string, s *State) string {
@@ -209,7 +210,7 @@ func TestCorruptLatestFallsBack(t *testing.T) {
 	for what, corrupt := range corruptions {
 		t.Run(what, func(t *testing.T) {
 			run := t.TempDir()
-			dir := filepath.Join(run, CheckpointsFolder)
+			dir := filepath.Join(run, rundir.CheckpointsFolder)
 			mustWrite(t, dir, "z-oldest", sampleState(1))
 			good := mustWrite(t, dir, "b", sampleState(2))
 			bad := mustWrite(t, dir, "c", sampleState(3))
@@ -331,7 +332,7 @@ func TestLatestPrefersResumableCheckpoints(t *testing.T) {
 // one with the most updates.
 func TestLatestAcrossWorkers(t *testing.T) {
 	run := t.TempDir()
-	dir := filepath.Join(run, CheckpointsFolder)
+	dir := filepath.Join(run, rundir.CheckpointsFolder)
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		t.Fatal(err)
 	}

@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/job"
+	"mp/internal/rundir"
 	"mp/worker/train"
 )
 
@@ -43,11 +44,11 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 	newest, newestTime := "", time.Time{}
 	for _, e := range entries {
 		dir := filepath.Join(runs, e.Name())
-		info, err := os.Stat(filepath.Join(dir, checkpoint.JobFile))
+		info, err := os.Stat(filepath.Join(dir, rundir.JobFile))
 		if err != nil || info.ModTime().Before(newestTime) {
 			continue
 		}
-		content, err := ReadJobFile(filepath.Join(dir, checkpoint.JobFile))
+		content, err := ReadJobFile(filepath.Join(dir, rundir.JobFile))
 		if err != nil {
 			continue
 		}

@@ -14,6 +14,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/median"
+	"mp/internal/rundir"
 	"mp/model"
 	"mp/model/network"
 )
@@ -150,7 +151,7 @@ func resolveWithLR(graph *model.Graph, layers []job.Layer) (job.Spec, error) {
 // --model. The graph is nil for a built-in model.
 func readExportedNetwork(s, explicit job.Spec) (path string, state *checkpoint.State, graph *model.Graph, err error) {
 	path = s.Model
-	if job.IsExported(path) && strings.Contains(filepath.ToSlash(s.Init), checkpoint.InputsFolder+"/") && !exists(path) {
+	if job.IsExported(path) && strings.Contains(filepath.ToSlash(s.Init), rundir.InputsFolder+"/") && !exists(path) {
 		path = s.Init // the job file of a run whose graph was omitted; see OmitLargeGraph
 	}
 	if !job.IsExported(path) {

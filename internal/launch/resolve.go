@@ -14,6 +14,7 @@ import (
 	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
+	"mp/internal/rundir"
 )
 
 // resolveOptions is the first stage of Prepare. It combines the recipe, the resumed run, the job
@@ -24,7 +25,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if r.flags.Values.Resume, err = b.locateResumed(ctx, r); err != nil {
 		return err
 	}
-	if dir := r.flags.Values.Resume; dir != "" && exists(filepath.Join(dir, checkpoint.JobFile)) {
+	if dir := r.flags.Values.Resume; dir != "" && exists(filepath.Join(dir, rundir.JobFile)) {
 		if b.previous, err = readPreviousRun(filepath.Clean(dir)); err != nil {
 			return err
 		}
@@ -233,7 +234,7 @@ func locateInputs(jobFile string) job.Layer {
 	return func(s *job.Spec) error {
 		for _, path := range []*string{&s.Init, &s.Resume, &s.Teacher} {
 			inRun := filepath.Join(filepath.Dir(jobFile), *path)
-			if strings.HasPrefix(*path, checkpoint.InputsFolder+"/") && exists(inRun) {
+			if strings.HasPrefix(*path, rundir.InputsFolder+"/") && exists(inRun) {
 				*path = inRun
 			}
 		}

@@ -17,7 +17,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/glob"
 	"mp/internal/job"
-	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/worker/train"
 )
 
@@ -66,7 +66,7 @@ func readPreviousRun(dir string) (*previousRun, error) {
 	if err := checkpoint.CheckRunVersion(dir); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, checkpoint.JobFile)
+	path := filepath.Join(dir, rundir.JobFile)
 	content, err := ReadJobFile(path)
 	if err != nil {
 		return nil, err
@@ -149,7 +149,7 @@ func copyInitOptions(to *job.Spec, from job.Spec) {
 // event log has no pack hashes. Another run may have replaced the pack since, with other labels for
 // example.
 func (p *previousRun) usedPack(candidate *pack.Pack) bool {
-	log, _ := os.ReadFile(filepath.Join(p.dir, metrics.EventsFile)) // without a log, any pack is accepted
+	log, _ := os.ReadFile(filepath.Join(p.dir, rundir.EventsFile)) // without a log, any pack is accepted
 	return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", candidate.Hash()))
 }
 
@@ -166,7 +166,7 @@ func (p *previousRun) chooseSeries(next job.Spec) (int, error) {
 		return series, nil
 		// Checkpoints are named PREFIX-UPDATE, or PREFIX-UPDATE-seriesN. last.Step is an update number.
 	}
-	paths, err := glob.In(filepath.Join(p.dir, checkpoint.CheckpointsFolder), "*-*")
+	paths, err := glob.In(filepath.Join(p.dir, rundir.CheckpointsFolder), "*-*")
 	hasLaterCheckpoint := slices.ContainsFunc(paths, func(path string) bool { // left by a killed process
 		_, number, _ := strings.Cut(filepath.Base(path), "-")
 		_, fileSeries, _ := strings.Cut(number, "-series")

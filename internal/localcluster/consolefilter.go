@@ -9,6 +9,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // ConsoleFilter is a Sink in front of the console of `mp train`. It hides cluster details and
@@ -100,8 +101,8 @@ func (a *ConsoleFilter) goodput() metrics.GoodputReport {
 // files, which cover earlier invocations, with the events of this one.
 func (a *ConsoleFilter) Findings(dir string) metrics.Findings {
 	var all metrics.Findings
-	for name, keyword := range map[string]string{metrics.EventsFile: metrics.TopicOverfitting,
-		metrics.MetricsFile: string(metrics.KindValidation)} {
+	for name, keyword := range map[string]string{rundir.EventsFile: metrics.TopicOverfitting,
+		rundir.MetricsFile: string(metrics.KindValidation)} {
 		scanEvents(filepath.Join(dir, name), keyword, all.Add)
 	}
 	a.mu.Lock()

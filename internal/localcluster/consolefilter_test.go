@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 func TestHeadlineCoversEarlierInvocations(t *testing.T) {
@@ -24,7 +25,7 @@ func TestHeadlineCoversEarlierInvocations(t *testing.T) {
 	if got := headline(); got != "" {
 		t.Errorf("no events: got headline %q, want none", got)
 	}
-	if err := os.WriteFile(filepath.Join(dir, metrics.EventsFile), []byte(before), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, rundir.EventsFile), []byte(before), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if got := headline(); got != "epoch 2 overfitted catastrophically" {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"mp/internal/checkpoint"
-	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // maxLogSilence is the longest interval between a coordinator's writes to a running job's
@@ -21,9 +21,9 @@ func InUse(dir string) bool {
 		return true
 	}
 	// Only `mp train` keeps its coordinator's state in the run directory, in ClusterFolder.
-	if _, err := os.Stat(filepath.Join(dir, checkpoint.ClusterFolder)); err == nil {
+	if _, err := os.Stat(filepath.Join(dir, rundir.ClusterFolder)); err == nil {
 		return false // a run of `mp train`, which would hold the lock
 	}
-	info, err := os.Stat(filepath.Join(dir, metrics.EventsFile))
+	info, err := os.Stat(filepath.Join(dir, rundir.EventsFile))
 	return err == nil && time.Since(info.ModTime()) < maxLogSilence
 }

@@ -28,6 +28,7 @@ import (
 	"mp/internal/protocol/health"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
+	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/internal/transfer"
 )
@@ -93,7 +94,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer t.runDir.release()
-	raftDir := filepath.Join(t.Directory, checkpoint.ClusterFolder, checkpoint.RaftFolder)
+	raftDir := filepath.Join(t.Directory, rundir.ClusterFolder, rundir.RaftFolder)
 	// Check before the log is opened.
 	if err := coordinator.CheckDataDir(raftDir); err != nil && !errors.Is(err, coordinator.ErrCorrupt) {
 		return Result{}, err
@@ -113,7 +114,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		}
 		t.Spec.Resume = absolute
 	}
-	if strings.HasPrefix(t.Spec.Init, checkpoint.InputsFolder+"/") { // the prefix would denote an uploaded input file
+	if strings.HasPrefix(t.Spec.Init, rundir.InputsFolder+"/") { // the prefix would denote an uploaded input file
 		t.Spec.Init = "./" + t.Spec.Init
 	}
 	c.LocalPaths = []string{t.Spec.Init, t.Spec.Resume, t.Spec.Teacher}
@@ -127,7 +128,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	var result Result
 	node := server.Config{
 		Coordinator: c, Log: log, Console: t.filter,
-		NATS: server.NATSEmbedded, NATSDir: filepath.Join(t.Directory, checkpoint.ClusterFolder, checkpoint.NATSFolder),
+		NATS: server.NATSEmbedded, NATSDir: filepath.Join(t.Directory, rundir.ClusterFolder, rundir.NATSFolder),
 		OnEvent: t.emitClusterEvent, Web: t.Web, Copies: t.Copying, Track: t.Track, Run: filepath.Base(t.Directory),
 	}
 	body := func(serverCtx context.Context, srv *server.Server) error {
@@ -136,7 +137,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return err
 	}
 	if err = server.Run(ctx, node, body); errors.Is(err, coordinator.ErrCorrupt) {
-		t.warn(fmt.Sprintf("%v: moved it to %s; resuming from the last checkpoint", err, damagedFolder), nil)
+		t.warn(fmt.Sprintf("%v: moved it to %s; resuming from the last checkpoint", err, rundir.DamagedFolder), nil)
 		if err = t.moveCorruptState(); err == nil {
 			err = server.Run(ctx, node, body)
 		}
@@ -147,17 +148,14 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 	return result, errors.Join(err, console.Close())
 }
 
-// damagedFolder receives cluster state that is corrupt, for example after a power failure.
-const damagedFolder = checkpoint.ClusterFolder + ".damaged"
-
-// moveCorruptState moves the raft state to damagedFolder, so that the coordinator starts afresh.
+// moveCorruptState moves the raft state to DamagedFolder, so that the coordinator starts afresh.
 // The NATS data moves too, because it is keyed by the old job IDs.
 func (t *Trainer) moveCorruptState() error {
-	aside := filepath.Join(t.Directory, damagedFolder)
+	aside := filepath.Join(t.Directory, rundir.DamagedFolder)
 	err := errors.Join(os.RemoveAll(aside), os.MkdirAll(aside, 0o755))
-	for _, name := range []string{checkpoint.RaftFolder, checkpoint.NATSFolder} {
+	for _, name := range []string{rundir.RaftFolder, rundir.NATSFolder} {
 		if err == nil {
-			err = os.Rename(filepath.Join(t.Directory, checkpoint.ClusterFolder, name), filepath.Join(aside, name))
+			err = os.Rename(filepath.Join(t.Directory, rundir.ClusterFolder, name), filepath.Join(aside, name))
 		}
 	}
 	if err != nil {
@@ -236,7 +234,7 @@ func (t *Trainer) startWorkers(address string) (*workerPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
-	folder := filepath.Join(t.Directory, checkpoint.WorkersFolder)
+	folder := filepath.Join(t.Directory, rundir.WorkersFolder)
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return nil, fmt.Errorf("create the workers' directory: %w", err)
 	}
@@ -575,7 +573,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 
 // openCoordinatorLog returns the embedded coordinator's logger and a function that closes its file.
 func (t *Trainer) openCoordinatorLog() (*slog.Logger, func(), error) {
-	folder := filepath.Join(t.Directory, checkpoint.ClusterFolder)
+	folder := filepath.Join(t.Directory, rundir.ClusterFolder)
 	if err := os.MkdirAll(folder, 0o755); err != nil {
 		return nil, nil, fmt.Errorf("create the cluster directory: %w", err)
 	}

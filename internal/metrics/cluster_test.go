@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"mp/internal/rundir"
 )
 
 // clusterEvents is one event of each kind that only clusters have.
@@ -129,16 +131,16 @@ func TestJSONLKeepsEveryKindOnceInItsFile(t *testing.T) {
 	}
 	write()
 	write() // a recorder that was killed before it could report
-	if got := len(readFile(t, filepath.Join(dir, MetricsFile))); got != 2 {
-		t.Errorf("%s: got %d events, want a worker and goodput", MetricsFile, got)
+	if got := len(readFile(t, filepath.Join(dir, rundir.MetricsFile))); got != 2 {
+		t.Errorf("%s: got %d events, want a worker and goodput", rundir.MetricsFile, got)
 	}
-	if got := len(readFile(t, filepath.Join(dir, EventsFile))); got != 5+4 {
-		t.Errorf("%s: got %d events, want two views, two faults, a leader and four messages", EventsFile, got)
+	if got := len(readFile(t, filepath.Join(dir, rundir.EventsFile))); got != 5+4 {
+		t.Errorf("%s: got %d events, want two views, two faults, a leader and four messages", rundir.EventsFile, got)
 	}
 	stream = time.Unix(8, 0) // a new stream restarts the sequence
 	write()
-	if got := len(readFile(t, filepath.Join(dir, EventsFile))); got != 10+6 {
-		t.Errorf("%s: got %d events, want those of the new stream too", EventsFile, got)
+	if got := len(readFile(t, filepath.Join(dir, rundir.EventsFile))); got != 10+6 {
+		t.Errorf("%s: got %d events, want those of the new stream too", rundir.EventsFile, got)
 	}
 }
 

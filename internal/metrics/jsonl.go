@@ -8,6 +8,8 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+
+	"mp/internal/rundir"
 )
 
 // An event's origin (Origin) identifies the NATS stream that it was read from, and its sequence number there.
@@ -28,10 +30,10 @@ type JSONL struct {
 func NewJSONL(dir string) (*JSONL, error) {
 	j := &JSONL{}
 	var err error
-	if j.metrics, j.lastMetrics, err = openToAppend(filepath.Join(dir, MetricsFile)); err != nil {
+	if j.metrics, j.lastMetrics, err = openToAppend(filepath.Join(dir, rundir.MetricsFile)); err != nil {
 		return nil, err
 	}
-	if j.events, j.lastEvents, err = openToAppend(filepath.Join(dir, EventsFile)); err != nil {
+	if j.events, j.lastEvents, err = openToAppend(filepath.Join(dir, rundir.EventsFile)); err != nil {
 		j.metrics.Close()
 		return nil, err
 	}

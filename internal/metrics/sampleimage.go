@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"mp/internal/atomicfile"
+	"mp/internal/rundir"
 )
 
 // TensorBoard tags of sample images.
@@ -43,7 +44,7 @@ func SampleImagePath(update int, tag string) string {
 		}
 		return '-'
 	}, tag)
-	return fmt.Sprintf("%s/%08d-%s.png", SampleImagesFolder, update, slug)
+	return fmt.Sprintf("%s/%08d-%s.png", rundir.SampleImagesFolder, update, slug)
 }
 
 // SampleImageWriter is a Sink that writes sample images to a run directory and forwards all events, without
@@ -78,8 +79,8 @@ func (p *SampleImageWriter) Emit(e Event) {
 
 func (p *SampleImageWriter) write(img SampleImage) error {
 	name := filepath.FromSlash(img.File)
-	if !filepath.IsLocal(name) || filepath.Dir(name) != SampleImagesFolder {
-		return fmt.Errorf("%q is not a path inside %s", img.File, SampleImagesFolder)
+	if !filepath.IsLocal(name) || filepath.Dir(name) != rundir.SampleImagesFolder {
+		return fmt.Errorf("%q is not a path inside %s", img.File, rundir.SampleImagesFolder)
 	}
 	path := filepath.Join(p.dir, name)
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {

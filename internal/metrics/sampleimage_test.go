@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"mp/internal/rundir"
 )
 
 func sampleImageEvent(update int, png string) Event {
@@ -38,10 +40,10 @@ func TestSampleImagesAreWrittenToFiles(t *testing.T) {
 	if err != nil || string(got) != "drawn again after a resume" {
 		t.Errorf("the picture is %q, %v; want the newest", got, err)
 	}
-	if left, _ := filepath.Glob(filepath.Join(dir, SampleImagesFolder, "*")); len(left) != 1 {
+	if left, _ := filepath.Glob(filepath.Join(dir, rundir.SampleImagesFolder, "*")); len(left) != 1 {
 		t.Errorf("the folder has %q, want the picture alone", left)
 	}
-	text, err := os.ReadFile(filepath.Join(dir, EventsFile))
+	text, err := os.ReadFile(filepath.Join(dir, rundir.EventsFile))
 	if err != nil || bytes.Contains(text, []byte(`"png"`)) {
 		t.Errorf("events are %s, %v; want no bytes of pictures", text, err)
 	}
@@ -67,7 +69,7 @@ func TestSampleImageWriteErrors(t *testing.T) {
 		}
 	}
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, SampleImagesFolder), nil, 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, rundir.SampleImagesFolder), nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
 	p := NewSampleImageWriter(dir, &recorder{})

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"mp/internal/rundir"
 )
 
 // recorder is a Sink that stores events. If gate is set, it waits on it before each one.
@@ -102,7 +104,7 @@ func TestJSONLSurvivesTruncationAndResume(t *testing.T) {
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	path := filepath.Join(dir, MetricsFile)
+	path := filepath.Join(dir, rundir.MetricsFile)
 	cut, err := os.OpenFile(path, os.O_APPEND|os.O_WRONLY, 0)
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +142,7 @@ func TestJSONLSurvivesTruncationAndResume(t *testing.T) {
 	if want := []float64{1, 2, 3, 14, 15, 16}; !reflect.DeepEqual(losses, want) {
 		t.Errorf("losses: got %v, want %v", losses, want)
 	}
-	events := readFile(t, filepath.Join(dir, EventsFile))
+	events := readFile(t, filepath.Join(dir, rundir.EventsFile))
 	if len(events) != 2 || events[0].Start == nil || string(events[0].Start.Job) != `{"epochs":3}` || events[1].Summary == nil {
 		t.Errorf("events: got %+v, want a start and a summary", events)
 	}

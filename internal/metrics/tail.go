@@ -9,20 +9,12 @@ import (
 	"iter"
 	"os"
 	"path/filepath"
+
+	"mp/internal/rundir"
 )
 
 // An event's Origin identifies the NATS stream that it was read from, and its sequence number there. It is nil if
 // the event did not pass through NATS.
-
-// LogFiles returns the names of a run's two log files.
-func LogFiles() []string { return []string{EventsFile, MetricsFile} }
-
-// Names in a run's directory.
-const (
-	MetricsFile        = "metrics.jsonl" // per-step metrics
-	EventsFile         = "events.jsonl"  // everything else
-	SampleImagesFolder = "pictures"
-)
 
 // Precedes reports whether e was logged before o. It prefers NATS sequence numbers, which unlike
 // clocks never go back.
@@ -96,7 +88,7 @@ type Tail struct {
 // first event that each has not accepted.
 func (t *Tail) Read(each func(Event) error) error {
 	lines := [2]*Lines{{}, {}}
-	for i, name := range LogFiles() {
+	for i, name := range rundir.LogFiles() {
 		f, err := os.Open(filepath.Join(t.Dir, name))
 		if errors.Is(err, fs.ErrNotExist) {
 			continue

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+
+	"mp/internal/rundir"
 )
 
 // After an error, Tail continues where it stopped, with no event lost, repeated or out of order.
@@ -22,8 +24,8 @@ func TestTailKeepsOrderAfterErrors(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	write(MetricsFile, 2, 3, 5)
-	if err := os.MkdirAll(filepath.Join(dir, EventsFile, "a folder opens, but cannot be read"), 0o755); err != nil {
+	write(rundir.MetricsFile, 2, 3, 5)
+	if err := os.MkdirAll(filepath.Join(dir, rundir.EventsFile, "a folder opens, but cannot be read"), 0o755); err != nil {
 		t.Fatal(err)
 	}
 	var got []int
@@ -41,7 +43,7 @@ func TestTailKeepsOrderAfterErrors(t *testing.T) {
 	if err := read(); !errors.Is(err, syscall.EISDIR) {
 		t.Fatalf("got %v, want the read error", err)
 	}
-	write(EventsFile, 1, 4, 6)
+	write(rundir.EventsFile, 1, 4, 6)
 	if read() == nil || read() != nil || !slices.Equal(got, []int{1, 2, 3, 4, 5, 6}) {
 		t.Errorf("got the events %v, want 1 to 6 after one error", got)
 	}

@@ -10,9 +10,9 @@ import (
 	"strings"
 
 	"mp/internal/chart"
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // An attackRow is the result of one attack at one eps, from `mp attack`; Clean1 and Clean5 are the top-1 and top-5
@@ -37,7 +37,7 @@ func (b *builder) addAttackSection() {
 		b.startRunSection(r, "attacks")
 		if len(r.attacks) == 0 {
 			b.addMissing(r, "No attack results: run `mp attack %s --checkpoint %s --attack %s --out %s/%s/attack`.",
-				r.dataArg(), r.dirArg(), attacks, r.dirArg(), checkpoint.ReportFolder)
+				r.dataArg(), r.dirArg(), attacks, r.dirArg(), rundir.ReportFolder)
 		} else {
 			b.addAttackTable(r)
 			b.addAttackCurves(r)
@@ -228,7 +228,7 @@ func (b *builder) addAdversarialComparison() {
 		if len(r.attackRows()) == 0 {
 			b.addMissing(r, "No saved attack results to compare: run `mp attack %s --checkpoint %s --attack pgd --eps %s --out "+
 				"%s/%s/attack`, and the same for the other runs.",
-				r.dataArg(), r.dirArg(), b.trainingEps(adversarial), r.dirArg(), checkpoint.ReportFolder)
+				r.dataArg(), r.dirArg(), b.trainingEps(adversarial), r.dirArg(), rundir.ReportFolder)
 		}
 	}
 	if len(baselines) == 0 {

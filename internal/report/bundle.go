@@ -16,9 +16,8 @@ import (
 	"time"
 
 	"mp/internal/chart"
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // Bundle is a zip archive for submitting the course assignment, with code/, writeup/ and results/. It excludes
@@ -155,7 +154,7 @@ func hasGoFiles(f fs.FS, dir string) bool {
 
 // isRunDir reports whether dir is a run directory.
 func isRunDir(f fs.FS, dir string) bool {
-	_, err := fs.Stat(f, path.Join(dir, metrics.MetricsFile))
+	_, err := fs.Stat(f, path.Join(dir, rundir.MetricsFile))
 	return err == nil && !strings.Contains(dir, "testdata")
 }
 
@@ -196,7 +195,7 @@ func (b Bundle) writeResults(z *zipWriter) error {
 func (r *Run) resultFiles() (map[string][]byte, error) {
 	files := map[string][]byte{}
 	var err error
-	if files[checkpoint.JobFile], err = r.portableJob(); err != nil {
+	if files[rundir.JobFile], err = r.portableJob(); err != nil {
 		return nil, err
 	}
 	maps.Copy(files, r.Tables()) // CSV files

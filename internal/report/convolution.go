@@ -5,8 +5,8 @@ import (
 	"math"
 
 	"mp/internal/chart"
-	"mp/internal/checkpoint"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // The custom convolution (--conv own) is mp's im2col implementation. The library convolution (--conv library) is
@@ -107,7 +107,7 @@ func (b *builder) addLayerTimings(custom, library *Run) {
 	}
 	if len(rows) == 0 {
 		b.addMissing(nil, "No per-layer timings: run `mp bench conv --json > %s/%s/%s` on an idle machine.",
-			custom.dirArg(), checkpoint.ReportFolder, result.BenchConvFile)
+			custom.dirArg(), rundir.ReportFolder, result.BenchConvFile)
 		return
 	}
 	t := Table{Caption: "Per-layer timings from mp bench conv: the custom convolution compared with the library convolution.",

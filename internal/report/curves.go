@@ -10,6 +10,7 @@ import (
 	"mp/internal/chart"
 	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // metrics.StepMetrics is the table of per-step metrics. A validation's Robust holds its accuracy on held-out
@@ -21,7 +22,7 @@ func (b *builder) addCurvesSection() {
 	known := false
 	for _, r := range b.runs {
 		if len(r.epochs) == 0 && len(r.validations) == 0 {
-			b.addMissing(r, "No epoch is recorded: `%s` is missing or contains none.", metrics.MetricsFile)
+			b.addMissing(r, "No epoch is recorded: `%s` is missing or contains none.", rundir.MetricsFile)
 			continue
 		}
 		known = true

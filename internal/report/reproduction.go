@@ -5,9 +5,8 @@ import (
 	"fmt"
 	"strings"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // A Run's incidents are the faults, warnings and resumes in its logs, and its workers are the logged worker
@@ -19,7 +18,7 @@ func (b *builder) addFaultSection() {
 	for _, r := range b.runs {
 		b.startRunSection(r, "way")
 		if len(r.incidents) == 0 && r.goodput == nil && r.start == nil {
-			b.addMissing(r, "Nothing is recorded: `%s` is missing or empty.", metrics.EventsFile)
+			b.addMissing(r, "Nothing is recorded: `%s` is missing or empty.", rundir.EventsFile)
 			continue
 		}
 		workers := map[uint64]bool{}
@@ -57,7 +56,7 @@ func (b *builder) addFaultSection() {
 			t.Rows = append(t.Rows, []string{e.at.UTC().Format("2006-01-02 15:04:05"), e.text})
 		}
 		if more := len(r.incidents) - maxRows; more > 0 {
-			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", formatCount(more, "event"), metrics.EventsFile)})
+			t.Rows = append(t.Rows, []string{"", fmt.Sprintf("and %s more, in %s", formatCount(more, "event"), rundir.EventsFile)})
 		}
 		b.add(t)
 	}
@@ -111,7 +110,7 @@ func (b *builder) addReproductionSection() {
 		if r.Command != "" {
 			lines = append(lines, r.Command)
 		} else {
-			lines = append(lines, fmt.Sprintf("mp train --job %s/%s", r.dirArg(), checkpoint.JobFile))
+			lines = append(lines, fmt.Sprintf("mp train --job %s/%s", r.dirArg(), rundir.JobFile))
 		}
 		lines = append(lines, fmt.Sprintf("mp evaluate %s --checkpoint %s", r.dataArg(), r.dirArg()))
 	}

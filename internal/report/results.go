@@ -16,9 +16,9 @@ import (
 	"strings"
 
 	"mp/internal/bounded"
-	"mp/internal/checkpoint"
 	"mp/internal/glob"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // attackRow is a row of `mp attack --json`. Its settings are untyped, because they differ between versions.
@@ -123,7 +123,7 @@ func (a attackRow) formatEps() string {
 // resultDirArg returns, as a shell argument, a directory in which reports look for the run's
 // results.
 func (r *Run) resultDirArg(name string) string {
-	return r.dirArg() + "/" + checkpoint.ReportFolder + "/" + name
+	return r.dirArg() + "/" + rundir.ReportFolder + "/" + name
 }
 
 // attackResult is one output file of `mp attack`.
@@ -144,7 +144,7 @@ func (r *Run) readResults() {
 	if r.saliency, err = result.ReadSaliency(r.Directory); err != nil {
 		r.warnf("%v.", err)
 	}
-	folder := filepath.Join(r.Directory, checkpoint.ReportFolder)
+	folder := filepath.Join(r.Directory, rundir.ReportFolder)
 	found, err := glob.In(folder, "*/"+result.AttackFile)
 	if err != nil { // reported once: the searches below read the same directories
 		r.warnf("Some results could not be listed (%v).", err)
@@ -155,7 +155,7 @@ func (r *Run) readResults() {
 		ok, err := result.ReadJSON(path, &a)
 		inside, _ := filepath.Rel(folder, path)
 		if err != nil {
-			r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, filepath.ToSlash(inside), err)
+			r.warnf("`%s/%s`: %v.", rundir.ReportFolder, filepath.ToSlash(inside), err)
 			continue
 		}
 		if ok && len(a.Rows) > 0 {
@@ -186,7 +186,7 @@ func (r *Run) readResults() {
 		Rows []result.BenchRow `json:"rows"`
 	}
 	if _, err := result.ReadJSON(filepath.Join(folder, result.BenchConvFile), &b); err != nil {
-		r.warnf("`%s/%s`: %v.", checkpoint.ReportFolder, result.BenchConvFile, err)
+		r.warnf("`%s/%s`: %v.", rundir.ReportFolder, result.BenchConvFile, err)
 	}
 	r.benchRows = b.Rows
 }
@@ -213,14 +213,14 @@ func (r *Run) loadImage(path, alt string) (Image, bool) {
 	return Image{}, false
 }
 
-// loadResultImage is loadImage for a slash-separated name in checkpoint.ReportFolder.
+// loadResultImage is loadImage for a slash-separated name in rundir.ReportFolder.
 func (r *Run) loadResultImage(name, alt string) (Image, bool) {
 	local := filepath.FromSlash(name)
 	if !filepath.IsLocal(local) {
 		r.warnf("Skipped image `%s`: it is outside the run directory.", name)
 		return Image{}, false
 	}
-	return r.loadImage(filepath.Join(r.Directory, checkpoint.ReportFolder, local), alt)
+	return r.loadImage(filepath.Join(r.Directory, rundir.ReportFolder, local), alt)
 }
 
 // imageErrorText describes why an image cannot be read.

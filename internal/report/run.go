@@ -19,6 +19,7 @@ import (
 	"mp/internal/median"
 	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // Run is the content of a run directory.
@@ -70,19 +71,19 @@ func readRun(in Input) (*Run, error) {
 		return nil, fmt.Errorf("%w: %s is a file; expected a run directory, as `mp train` creates under runs/", ErrConfig, in.Directory)
 	}
 	known := false
-	for _, name := range []string{checkpoint.JobFile, metrics.MetricsFile, metrics.EventsFile} {
+	for _, name := range []string{rundir.JobFile, rundir.MetricsFile, rundir.EventsFile} {
 		if _, err := os.Stat(filepath.Join(in.Directory, name)); err == nil {
 			known = true
 		}
 	}
 	if !known {
 		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s, %s or %s",
-			ErrConfig, in.Directory, checkpoint.JobFile, metrics.MetricsFile, metrics.EventsFile)
+			ErrConfig, in.Directory, rundir.JobFile, rundir.MetricsFile, rundir.EventsFile)
 	}
 	r.readJob()
 	var history metrics.History                     // drops the events that a rollback or a resume has superseded
 	saved, _ := checkpoint.LatestMeta(in.Directory) // before the logs, which may be growing; there may be none
-	metricEvents, events := r.readEvents(metrics.MetricsFile), r.readEvents(metrics.EventsFile)
+	metricEvents, events := r.readEvents(rundir.MetricsFile), r.readEvents(rundir.EventsFile)
 	for e := range metrics.Interleave(slices.Values(events), slices.Values(metricEvents)) {
 		r.applyEvent(e)
 		history.Add(e)
@@ -91,10 +92,10 @@ func readRun(in Input) (*Run, error) {
 	r.epochs, r.validations, r.sampleImages = history.Epochs(), history.Validations(), history.SampleImages()
 	coverage := &history.Coverage // finds the epochs and steps that the logs lack
 	if epochs := coverage.Missing(max(coverage.Done(), saved.Epoch)); epochs != "" {
-		r.warnf("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, metrics.MetricsFile)
+		r.warnf("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, rundir.MetricsFile)
 	}
 	if epochs := coverage.Incomplete(); epochs != "" {
-		r.warnf("The metrics of some steps of %s are missing from `%s`.", epochs, metrics.MetricsFile)
+		r.warnf("The metrics of some steps of %s are missing from `%s`.", epochs, rundir.MetricsFile)
 	}
 	r.readResults()
 	return r, nil
@@ -107,9 +108,9 @@ func (r *Run) warnf(format string, args ...any) {
 
 // readJob sets the options from the job file, and warns if that is missing or invalid.
 func (r *Run) readJob() {
-	text, err := bounded.ReadFile(filepath.Join(r.Directory, checkpoint.JobFile), bounded.MaxYAMLBytes)
+	text, err := bounded.ReadFile(filepath.Join(r.Directory, rundir.JobFile), bounded.MaxYAMLBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		r.warnf("There is no `%s`; options are taken from the event log.", checkpoint.JobFile)
+		r.warnf("There is no `%s`; options are taken from the event log.", rundir.JobFile)
 		return
 	}
 	if err == nil {
@@ -117,7 +118,7 @@ func (r *Run) readJob() {
 	}
 	if err != nil {
 		first, _, _ := strings.Cut(err.Error(), "\n")
-		r.warnf("`%s` cannot be read (%s).", checkpoint.JobFile, first)
+		r.warnf("`%s` cannot be read (%s).", rundir.JobFile, first)
 		r.options = nil
 	}
 }
@@ -203,7 +204,7 @@ func (r *Run) parseOptions(text []byte) error {
 func (r *Run) loadOptionsJSON(job json.RawMessage) {
 	if len(job) > 0 {
 		if err := r.parseOptions(job); err != nil {
-			r.warnf("The options in `%s` cannot be read (%v).", metrics.EventsFile, err)
+			r.warnf("The options in `%s` cannot be read (%v).", rundir.EventsFile, err)
 		}
 	}
 }

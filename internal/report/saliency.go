@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"slices"
 
-	"mp/internal/checkpoint"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // A Saliency holds a run's attribution maps: for each of its Images, one map file for each of its Methods. A
@@ -141,6 +141,6 @@ func (b *builder) addFaithfulnessScores(r *Run) {
 		b.add(t)
 	} else if b.isCourseWork() {
 		b.addMissing(r, "No faithfulness scores: run `mp explain %s --checkpoint %s --method saliency,gradcam --scores --out %s/%s/explain`.",
-			r.dataArg(), r.dirArg(), r.dirArg(), checkpoint.ReportFolder)
+			r.dataArg(), r.dirArg(), r.dirArg(), rundir.ReportFolder)
 	}
 }

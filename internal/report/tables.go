@@ -1,18 +1,18 @@
 package report
 
 import (
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 	"mp/internal/table"
 )
 
 // Tables returns the run's CSV files by name. The confusion matrix is included only if the run has saved results
 // on the validation images (evaluation).
 func (r *Run) Tables() map[string][]byte {
-	all := map[string][]byte{checkpoint.EpochsFile: table.CSV(metrics.EpochTable(r.epochs, r.validations))}
+	all := map[string][]byte{rundir.EpochsFile: table.CSV(metrics.EpochTable(r.epochs, r.validations))}
 	if r.evaluation != nil {
-		all[checkpoint.ConfusionFile] = table.CSV(result.ConfusionTable(r.evaluation.Classes, r.evaluation.Cells))
+		all[rundir.ConfusionFile] = table.CSV(result.ConfusionTable(r.evaluation.Classes, r.evaluation.Cells))
 	}
 	return all
 }

@@ -3,8 +3,8 @@ package report
 import (
 	"path/filepath"
 
-	"mp/internal/checkpoint"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // addVerification adds the result of `mp verify` for each run that has one. An unreadable result is listed as
@@ -12,9 +12,9 @@ import (
 func (b *builder) addVerification() {
 	for _, r := range b.runs {
 		var v result.VerifyResult
-		found, err := result.ReadJSON(filepath.Join(r.Directory, checkpoint.VerifyFile), &v)
+		found, err := result.ReadJSON(filepath.Join(r.Directory, rundir.VerifyFile), &v)
 		if err != nil {
-			b.addMissing(r, "`%s` cannot be read: %v.", checkpoint.VerifyFile, err)
+			b.addMissing(r, "`%s` cannot be read: %v.", rundir.VerifyFile, err)
 		}
 		if !found || err != nil {
 			continue

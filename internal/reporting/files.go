@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"mp/internal/atomicfile"
-	"mp/internal/checkpoint"
 	"mp/internal/report"
+	"mp/internal/rundir"
 )
 
 // The bundle is a zip archive of the report, the runs and the source code in Options.Code.
@@ -26,7 +26,7 @@ func (o Options) outputDir(created time.Time) string {
 	case o.Out != "":
 		return o.Out
 	case len(o.Runs) == 1:
-		return filepath.Join(o.Runs[0], checkpoint.ReportFolder)
+		return filepath.Join(o.Runs[0], rundir.ReportFolder)
 	}
 	return "report-" + created.Format("20060102-150405")
 }
@@ -41,11 +41,11 @@ func writeTables(run *report.Run, out string, perRunFolder bool) ([]string, erro
 		}
 	}
 	tables := run.Tables()
-	predictions := filepath.Join(run.Directory, checkpoint.ReportFolder, checkpoint.PredictionsFile)
+	predictions := filepath.Join(run.Directory, rundir.ReportFolder, rundir.PredictionsFile)
 	text, err := os.ReadFile(predictions)
 	switch {
 	case err == nil:
-		tables[checkpoint.PredictionsFile] = text
+		tables[rundir.PredictionsFile] = text
 	case !errors.Is(err, fs.ErrNotExist):
 		return nil, fmt.Errorf("read the model's predictions: %w", err)
 	}

@@ -20,6 +20,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/report"
+	"mp/internal/rundir"
 )
 
 // A report.Request lists the runs, each a report.Input, from which report.Make builds the document.
@@ -154,7 +155,7 @@ func (o Options) buildRequest(ctx context.Context) (report.Request, error) {
 // evaluateRun adds a run's command line to in, and evaluates its model. A failed
 // evaluation becomes a remark in the report. It returns only errors that must stop the command.
 func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
-	path := filepath.Join(in.Directory, checkpoint.JobFile)
+	path := filepath.Join(in.Directory, rundir.JobFile)
 	if !exists(path) {
 		return nil
 	}

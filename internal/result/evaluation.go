@@ -10,11 +10,11 @@ import (
 	"slices"
 
 	"mp/internal/bounded"
-	"mp/internal/checkpoint"
 	"mp/internal/metrics/classification"
+	"mp/internal/rundir"
 )
 
-// Files in a run's report directory (checkpoint.ReportFolder) with results that require running the model. Other packages
+// Files in a run's report directory (rundir.ReportFolder) with results that require running the model. Other packages
 // write them; Source.Digest identifies the weights.
 const (
 	EvaluationFile = "evaluation.json"
@@ -197,7 +197,7 @@ func (s *Saliency) validate() error {
 // ReadEvaluation reads a run's EvaluationFile. It returns nil if there is none.
 func ReadEvaluation(run string) (*Evaluation, error) {
 	e := &Evaluation{}
-	ok, err := ReadJSON(filepath.Join(run, checkpoint.ReportFolder, EvaluationFile), e)
+	ok, err := ReadJSON(filepath.Join(run, rundir.ReportFolder, EvaluationFile), e)
 	if err == nil && ok {
 		err = e.validate()
 	}
@@ -210,7 +210,7 @@ func ReadEvaluation(run string) (*Evaluation, error) {
 // ReadSaliency reads a run's SaliencyFile. It returns nil if there is none.
 func ReadSaliency(run string) (*Saliency, error) {
 	s := &Saliency{}
-	ok, err := ReadJSON(filepath.Join(run, checkpoint.ReportFolder, SaliencyFile), s)
+	ok, err := ReadJSON(filepath.Join(run, rundir.ReportFolder, SaliencyFile), s)
 	if err == nil && ok {
 		err = s.validate()
 	}
@@ -224,7 +224,7 @@ func wrapReadError(err error, file string) error {
 	if err == nil {
 		return nil
 	}
-	return fmt.Errorf("read %s/%s: %w", checkpoint.ReportFolder, file, err)
+	return fmt.Errorf("read %s/%s: %w", rundir.ReportFolder, file, err)
 }
 
 // ReadJSON decodes a file into v. It returns false if the file does not exist.

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // cursor is a byte offset into each of a run's two log files.
@@ -88,10 +89,10 @@ type runLogs struct {
 // reader is returned.
 func openRunLogs(dir *os.Root, at cursor) (p runLogs, replaced bool, err error) {
 	var metricsTruncated, eventsTruncated bool
-	if p.metrics, metricsTruncated, err = openLogReader(dir, metrics.MetricsFile, at.metrics); err != nil {
+	if p.metrics, metricsTruncated, err = openLogReader(dir, rundir.MetricsFile, at.metrics); err != nil {
 		return runLogs{}, false, fmt.Errorf("read metrics: %w", err)
 	}
-	if p.events, eventsTruncated, err = openLogReader(dir, metrics.EventsFile, at.events); err != nil {
+	if p.events, eventsTruncated, err = openLogReader(dir, rundir.EventsFile, at.events); err != nil {
 		p.close()
 		return runLogs{}, false, fmt.Errorf("read events: %w", err)
 	}

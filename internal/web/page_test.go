@@ -19,8 +19,8 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/test/browser"
 	"mp/test/testutil"
 )
@@ -122,11 +122,11 @@ func TestPagesAreAccessible(t *testing.T) {
 	runs := t.TempDir()
 	addSampleImages(t, writeTestRun(t, runs, "run"))
 	writeTestRun(t, runs, "other")
-	write(t, filepath.Join(runs, "other", checkpoint.JobFile), "model: scenenet\n")
+	write(t, filepath.Join(runs, "other", rundir.JobFile), "model: scenenet\n")
 	if err := os.Mkdir(filepath.Join(runs, "fresh"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(runs, "fresh", checkpoint.JobFile), "model: scenenet\n")
+	write(t, filepath.Join(runs, "fresh", rundir.JobFile), "model: scenenet\n")
 	jobs := &fakeJobs{jobs: []Job{{ID: "job-2", State: "running", Directory: "fresh"}},
 		detail: Detail{Workers: []Member{{Worker: 9, Name: "far", State: "standby", Standby: "<b>far</b> is on standby"}}}}
 	_, h := serve(t, Config{Runs: runs, Jobs: jobs, Version: "1.2.3"})
@@ -190,7 +190,7 @@ func TestPageKeyboardNavigation(t *testing.T) {
 	if got := browser.Eval[int](p, "document.querySelectorAll('#controls button').length"); got != 0 {
 		t.Errorf("a job that is done has %d controls", got)
 	}
-	if err := os.Truncate(filepath.Join(runs, "run", metrics.EventsFile), 0); err != nil {
+	if err := os.Truncate(filepath.Join(runs, "run", rundir.EventsFile), 0); err != nil {
 		t.Fatal(err)
 	}
 	s.notifier.wake("run")

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // A Run is the summary of a run, and a loadedRun is the full content of its logs. A cursor is a byte offset into
@@ -286,7 +287,7 @@ func (s *Server) serveSampleImage(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusNotFound, "invalid image name %q", file)
 		return
 	}
-	f, err := dir.Open(filepath.Join(metrics.SampleImagesFolder, file))
+	f, err := dir.Open(filepath.Join(rundir.SampleImagesFolder, file))
 	if err != nil {
 		writeError(w, http.StatusNotFound, "run %s has no image %s", r.PathValue("name"), file)
 		return

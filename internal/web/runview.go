@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // loadedRun is the content of a run's log files, read incrementally. Its memory is bounded, except
@@ -107,13 +107,13 @@ func (b *loadedRun) refresh(dir *os.Root) error {
 func logProblems(p runLogs, invalid int) []string {
 	var all []string
 	if p.metrics.file == nil {
-		all = append(all, "There is no "+metrics.MetricsFile+" yet: no step has been reported.")
+		all = append(all, "There is no "+rundir.MetricsFile+" yet: no step has been reported.")
 	}
 	if p.events.file == nil {
-		all = append(all, "There is no "+metrics.EventsFile+", so the run's events are unknown.")
+		all = append(all, "There is no "+rundir.EventsFile+", so the run's events are unknown.")
 	}
 	if invalid > 0 {
-		all = append(all, fmt.Sprintf("Skipped %d invalid lines in %s and %s.", invalid, metrics.MetricsFile, metrics.EventsFile))
+		all = append(all, fmt.Sprintf("Skipped %d invalid lines in %s and %s.", invalid, rundir.MetricsFile, rundir.EventsFile))
 	}
 	return all
 }
@@ -246,10 +246,10 @@ const maxJobFile = 1 << 20
 
 // readJob returns a run's job.yaml, or nil if it is unreadable.
 func readJob(dir *os.Root) []byte {
-	if info, err := dir.Stat(checkpoint.JobFile); err != nil || info.Size() > maxJobFile {
+	if info, err := dir.Stat(rundir.JobFile); err != nil || info.Size() > maxJobFile {
 		return nil
 	}
-	text, err := dir.ReadFile(checkpoint.JobFile)
+	text, err := dir.ReadFile(rundir.JobFile)
 	if errors.Is(err, fs.ErrNotExist) || err != nil {
 		return nil
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // serverEvent is a server-sent event.
@@ -131,7 +132,7 @@ func TestStreamHasNoGapAndNoRepetition(t *testing.T) {
 	emit(3)
 	read(stream, len(testEvents())-20-9-11-1)
 	want := map[string]bool{}
-	for _, name := range []string{metrics.MetricsFile, metrics.EventsFile} {
+	for _, name := range []string{rundir.MetricsFile, rundir.EventsFile} {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		if err != nil {
 			t.Fatal(err)
@@ -142,7 +143,7 @@ func TestStreamHasNoGapAndNoRepetition(t *testing.T) {
 			t.Fatal(err)
 		}
 		for line := range strings.Lines(string(text)) {
-			if name == metrics.MetricsFile && offset >= at.metrics || name == metrics.EventsFile && offset >= at.events {
+			if name == rundir.MetricsFile && offset >= at.metrics || name == rundir.EventsFile && offset >= at.events {
 				want[strings.TrimRight(line, "\n")] = true
 			}
 			offset += int64(len(line))
@@ -197,7 +198,7 @@ func TestStreamSendsStateProgressAndReset(t *testing.T) {
 	if len(state.Ledger) != 1 || state.Cluster != "silent" {
 		t.Errorf("unreachable cluster: got %+v, want its last response", state)
 	}
-	write(t, filepath.Join(dir, metrics.MetricsFile), "")
+	write(t, filepath.Join(dir, rundir.MetricsFile), "")
 	nextEvent(t, stream, "reset")
 	if got := snapshotOf(t, h, "run"); len(got.Steps.Update) != 0 {
 		t.Errorf("after other files: got %d steps", len(got.Steps.Update))
@@ -236,7 +237,7 @@ func TestStalledReaderIsDisconnected(t *testing.T) {
 		t.Fatal(err)
 	}
 	line := `{"time":"2026-01-02T03:04:05Z","kind":"story","story":{"topic":"x","text":"` + strings.Repeat("y", 60<<10) + "\"}}\n"
-	write(t, filepath.Join(dir, metrics.EventsFile), strings.Repeat(line, 400)) // 24 MB exceeds the socket buffers
+	write(t, filepath.Join(dir, rundir.EventsFile), strings.Repeat(line, 400)) // 24 MB exceeds the socket buffers
 	s, err := New(Config{Runs: runs})
 	if err != nil {
 		t.Fatal(err)

@@ -5,17 +5,17 @@ import (
 	"os"
 	"path"
 
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/internal/table"
 )
 
 // availableTables lists a run's CSV files: the epoch table, which always exists, and those written
 // by `mp report`.
 func availableTables(dir *os.Root) []string {
-	all := []string{checkpoint.EpochsFile}
-	for _, name := range []string{checkpoint.ConfusionFile, checkpoint.PredictionsFile} {
-		if info, err := dir.Stat(path.Join(checkpoint.ReportFolder, name)); err == nil && info.Mode().IsRegular() {
+	all := []string{rundir.EpochsFile}
+	for _, name := range []string{rundir.ConfusionFile, rundir.PredictionsFile} {
+		if info, err := dir.Stat(path.Join(rundir.ReportFolder, name)); err == nil && info.Mode().IsRegular() {
 			all = append(all, name)
 		}
 	}
@@ -35,7 +35,7 @@ func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Disposition", `attachment; filename="`+file+`"`)
 	w.Header().Set("Cache-Control", "no-cache")
 	switch file {
-	case checkpoint.EpochsFile:
+	case rundir.EpochsFile:
 		b, err := s.runs.loadRun(name, dir) // the cached content of the run's logs
 		if err != nil {
 			writeRunError(w, err)
@@ -43,8 +43,8 @@ func (s *Server) serveTable(w http.ResponseWriter, r *http.Request) {
 		}
 		_, _ = w.Write(b.epochTable()) // fails only if the client has disconnected
 		return
-	case checkpoint.ConfusionFile, checkpoint.PredictionsFile:
-		if f, err := dir.Open(path.Join(checkpoint.ReportFolder, file)); err == nil {
+	case rundir.ConfusionFile, rundir.PredictionsFile:
+		if f, err := dir.Open(path.Join(rundir.ReportFolder, file)); err == nil {
 			defer f.Close()
 			if info, err := f.Stat(); err == nil && info.Mode().IsRegular() {
 				http.ServeContent(w, r, "", info.ModTime(), f)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 )
 
 func TestTablesForSpreadsheets(t *testing.T) {
@@ -26,10 +26,10 @@ func TestTablesForSpreadsheets(t *testing.T) {
 	if code, _ := get(t, h.URL+"/api/runs/a/tables/confusion.csv"); code != http.StatusNotFound {
 		t.Errorf("missing table: got %d", code)
 	}
-	if err := os.Mkdir(filepath.Join(dir, checkpoint.ReportFolder), 0o755); err != nil {
+	if err := os.Mkdir(filepath.Join(dir, rundir.ReportFolder), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(dir, checkpoint.ReportFolder, "confusion.csv"), "class,cat\ncat,1\n")
+	write(t, filepath.Join(dir, rundir.ReportFolder, "confusion.csv"), "class,cat\ncat,1\n")
 	if got := snapshotOf(t, h, "a").Tables; !slices.Equal(got, []string{"epochs.csv", "confusion.csv"}) {
 		t.Errorf("after a report the run offers %q", got)
 	}

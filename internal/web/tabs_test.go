@@ -8,8 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"mp/internal/checkpoint"
-	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/test/browser"
 )
 
@@ -72,9 +71,9 @@ func TestChartsAndListOfRuns(t *testing.T) {
 	writeTestRun(t, runs, "run")
 	for name, job := range map[string]string{"a10": "data: /x/birds\nmodel: resnet18\n", "a9": "data: cats\nmodel: scenenet\n"} {
 		dir := writeTestRun(t, runs, name)
-		write(t, filepath.Join(dir, checkpoint.JobFile), job)
-		write(t, filepath.Join(dir, metrics.EventsFile), "")
-		write(t, filepath.Join(dir, metrics.MetricsFile), "")
+		write(t, filepath.Join(dir, rundir.JobFile), job)
+		write(t, filepath.Join(dir, rundir.EventsFile), "")
+		write(t, filepath.Join(dir, rundir.MetricsFile), "")
 	}
 	_, h := serve(t, Config{Runs: runs})
 	p := browser.Visit(t, b, h.URL+"/", browser.Desktop(false))

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/internal/checkpoint"
 	"mp/internal/metrics"
 	"mp/internal/protocol/localuser"
+	"mp/internal/rundir"
 )
 
 // testStart returns the start time of the test runs.
@@ -27,11 +27,11 @@ func testStart() time.Time { return time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC) 
 func writeTestRun(t *testing.T, runs, name string) string {
 	t.Helper()
 	dir := filepath.Join(runs, name)
-	if err := os.MkdirAll(filepath.Join(dir, metrics.SampleImagesFolder), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Join(dir, rundir.SampleImagesFolder), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(dir, checkpoint.JobFile), "data: d\nmodel: simplenet\nname: \"\"\nepochs: 2\nbatch-size: 64\n")
-	write(t, filepath.Join(dir, metrics.SampleImagesFolder, "00000010-image-org-image.png"), "\x89PNG picture")
+	write(t, filepath.Join(dir, rundir.JobFile), "data: d\nmodel: simplenet\nname: \"\"\nepochs: 2\nbatch-size: 64\n")
+	write(t, filepath.Join(dir, rundir.SampleImagesFolder, "00000010-image-org-image.png"), "\x89PNG picture")
 	j, err := metrics.NewJSONL(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -251,9 +251,9 @@ func TestIncompleteRuns(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(runs, "fresh"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	write(t, filepath.Join(runs, "fresh", checkpoint.JobFile), "model: scenenet\nimage-size: \"32\"\n")
-	for name, tail := range map[string]string{metrics.MetricsFile: "not JSON\n" + strings.Repeat("x", metrics.MaxLine+9) +
-		"\n" + `{"time":"2026-01-02T03:05:00Z","kind":"step","step":{"upd`, metrics.EventsFile: "\n"} {
+	write(t, filepath.Join(runs, "fresh", rundir.JobFile), "model: scenenet\nimage-size: \"32\"\n")
+	for name, tail := range map[string]string{rundir.MetricsFile: "not JSON\n" + strings.Repeat("x", metrics.MaxLine+9) +
+		"\n" + `{"time":"2026-01-02T03:05:00Z","kind":"step","step":{"upd`, rundir.EventsFile: "\n"} {
 		f, err := os.OpenFile(filepath.Join(dir, name), os.O_APPEND|os.O_WRONLY, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -263,7 +263,7 @@ func TestIncompleteRuns(t *testing.T) {
 		}
 		f.Close()
 	}
-	if err := os.MkdirAll(filepath.Join(runs, "odd", metrics.MetricsFile), 0o755); err != nil { // a folder where a file should be
+	if err := os.MkdirAll(filepath.Join(runs, "odd", rundir.MetricsFile), 0o755); err != nil { // a folder where a file should be
 		t.Fatal(err)
 	}
 	_, h := serve(t, Config{Runs: runs})
@@ -312,9 +312,9 @@ func TestPathTraversalIsRejected(t *testing.T) {
 	runs := filepath.Join(outside, "runs")
 	writeTestRun(t, runs, "run")
 	writeTestRun(t, outside, "secret")
-	write(t, filepath.Join(runs, "run", metrics.SampleImagesFolder, "notes.txt"), "text")
+	write(t, filepath.Join(runs, "run", rundir.SampleImagesFolder, "notes.txt"), "text")
 	for link, target := range map[string]string{"link": filepath.Join(outside, "secret"),
-		"run/pictures/link.png": filepath.Join(outside, "secret", checkpoint.JobFile)} {
+		"run/pictures/link.png": filepath.Join(outside, "secret", rundir.JobFile)} {
 		if err := os.Symlink(target, filepath.Join(runs, filepath.FromSlash(link))); err != nil {
 			t.Fatal(err)
 		}

@@ -15,8 +15,8 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/checkpoint"
 	"mp/internal/glob"
+	"mp/internal/rundir"
 )
 
 // retryHeadTimeout is the least wait for metadata when the cache cannot stand in for the hub.
@@ -48,7 +48,7 @@ func IsModel(text string) bool {
 		return exists(filepath.Join(text, ConfigFile))
 	}
 	isWeightsFile := slices.Contains([]string{".safetensors", ".pth", ".pt", ".tar", ".bin", ".ckpt"}, filepath.Ext(text))
-	runs, _ := glob.In(filepath.Dir(text), "*/"+checkpoint.JobFile)
+	runs, _ := glob.In(filepath.Dir(text), "*/"+rundir.JobFile)
 	return isRepoName(text) && !isWeightsFile && len(runs) == 0
 }
 

@@ -12,10 +12,10 @@ import (
 	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/cmd/cli"
-	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"
+	"mp/internal/rundir"
 	"mp/model"
 	"mp/ops"
 )
@@ -244,7 +244,7 @@ func TestGPULayersBelongToTheJob(t *testing.T) {
 	t.Parallel()
 	data, args := generateDataset(t), []string{"--model", "resnet8", "--recipe", "best", "--shards", "2"}
 	jobFile := func(r localcluster.Result) (path, text string) {
-		path = filepath.Join(r.Directory, checkpoint.JobFile)
+		path = filepath.Join(r.Directory, rundir.JobFile)
 		content, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

@@ -14,6 +14,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 )
 
 // This file checks invariant 2: no command changes a file of another run, or reverts a run to an
@@ -67,10 +68,10 @@ func (g fileGuard) keepResults(dir string) error {
 		return nil
 	}
 	all, err := hashFiles(dir)
-	final := []string{checkpoint.JobFile, checkpoint.InputsFolder + "/"}
+	final := []string{rundir.JobFile, rundir.InputsFolder + "/"}
 	for _, pointer := range []string{checkpoint.LatestFile, checkpoint.BestFile} {
-		target := path.Join(checkpoint.CheckpointsFolder, readPointer(dir, pointer)) + "/"
-		final = append(final, path.Join(checkpoint.CheckpointsFolder, pointer), target)
+		target := path.Join(rundir.CheckpointsFolder, readPointer(dir, pointer)) + "/"
+		final = append(final, path.Join(rundir.CheckpointsFolder, pointer), target)
 	}
 	maps.DeleteFunc(all, func(name string, _ [sha256.Size]byte) bool {
 		// Not any prefix: the pointer "best" would match an older best checkpoint, which is pruned in the background.
@@ -175,7 +176,7 @@ func hashFiles(dir string) (checksums, error) {
 
 // readPointer returns the name of a run's latest or best checkpoint; empty without one.
 func readPointer(dir, pointer string) string {
-	name, _ := os.ReadFile(filepath.Join(dir, checkpoint.CheckpointsFolder, pointer))
+	name, _ := os.ReadFile(filepath.Join(dir, rundir.CheckpointsFolder, pointer))
 	return strings.TrimSpace(string(name))
 }
 

@@ -8,7 +8,7 @@ import (
 
 	"mp/coordinator"
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 )
 
 // RestoreOptions name a backup and the directories of the coordinator to restore.
@@ -38,7 +38,7 @@ func Restore(o RestoreOptions) (Restored, error) {
 		return Restored{}, fmt.Errorf("restore: %w", err)
 	}
 	defer f.Close()
-	config := coordinator.RestoreConfig{DataDir: filepath.Join(o.DataDir, checkpoint.RaftFolder), RunsDir: o.RunsDir, Nodes: o.Nodes}
+	config := coordinator.RestoreConfig{DataDir: filepath.Join(o.DataDir, rundir.RaftFolder), RunsDir: o.RunsDir, Nodes: o.Nodes}
 	out, err := coordinator.Restore(config, f)
 	if err != nil {
 		return Restored{}, fmt.Errorf("restore %s: %w", o.File, err)

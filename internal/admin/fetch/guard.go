@@ -10,12 +10,12 @@ import (
 	"slices"
 	"strings"
 
-	"mp/coordinator"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -52,7 +52,7 @@ func hasFile(ctx context.Context, dir string, f *mppb.FileState) bool {
 	name, limit := f.Path, int64(f.Size)+1
 	// LogParts is the folder under which each coordinator's own log is listed. On that coordinator,
 	// the log is stored in dir itself.
-	if strings.HasPrefix(name, coordinator.LogParts+"/") {
+	if strings.HasPrefix(name, rundir.LogParts+"/") {
 		name, limit = path.Base(name), int64(f.Size)
 	}
 	file, err := os.Open(filepath.Join(dir, filepath.FromSlash(name)))
@@ -78,7 +78,7 @@ func logsSubmission(dir string, j *mppb.Job) (found bool) {
 // findForeignFile returns a file in dir that the download would overwrite, or a run file that the job
 // does not have. It returns "" if there is none.
 func findForeignFile(ctx context.Context, dir string, listed []*mppb.FileState) string {
-	names := append(metrics.LogFiles(), checkpoint.JobFile, path.Join(checkpoint.CheckpointsFolder, checkpoint.LatestFile))
+	names := append(rundir.LogFiles(), rundir.JobFile, path.Join(rundir.CheckpointsFolder, checkpoint.LatestFile))
 	for _, f := range listed {
 		names = append(names, f.Path)
 	}

@@ -14,6 +14,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/localcluster"
+	"mp/internal/rundir"
 )
 
 // RunOptions select runs in a local directory.
@@ -93,7 +94,7 @@ func (o RunOptions) listRuns() ([]Run, error) {
 	var all []Run
 	for _, entry := range entries {
 		path := filepath.Join(o.Dir, entry.Name())
-		if _, err := os.Stat(filepath.Join(path, checkpoint.JobFile)); err != nil {
+		if _, err := os.Stat(filepath.Join(path, rundir.JobFile)); err != nil {
 			if !strings.HasPrefix(entry.Name(), ".") { // a coordinator keeps datasets in a hidden folder
 				o.OnNotARun(path)
 			}

@@ -25,6 +25,7 @@ import (
 	"mp/internal/metrics/classification"
 	"mp/internal/metrics/score"
 	"mp/internal/result"
+	"mp/internal/rundir"
 	"mp/internal/table"
 )
 
@@ -90,7 +91,7 @@ func Update(ctx context.Context, host eval.Host, c Config) error {
 	a.provenance.Split, a.provenance.Size, a.provenance.Input = m.Split, m.Size, m.Spec.String()
 	a.provenance.Weights, a.provenance.Averaged = m.Weights, m.Averaged // best or last, and whether they are the EMA
 	stored, err := result.ReadEvaluation(c.Run)                         // an unreadable file is computed again
-	_, statErr := os.Stat(a.reportPath(checkpoint.PredictionsFile))
+	_, statErr := os.Stat(a.reportPath(rundir.PredictionsFile))
 	exists := err == nil && statErr == nil && stored != nil
 	upToDate := exists && stored.Source == a.provenance && slices.Equal(stored.Warnings, s.Warnings)
 	if !upToDate {
@@ -109,7 +110,7 @@ func Update(ctx context.Context, host eval.Host, c Config) error {
 }
 
 func (a analysis) reportPath(name string) string {
-	return filepath.Join(a.Run, checkpoint.ReportFolder, name)
+	return filepath.Join(a.Run, rundir.ReportFolder, name)
 }
 
 // prediction is the network's output for one image.
@@ -179,7 +180,7 @@ func (a analysis) writeEvaluation(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := eval.WriteFile(a.reportPath(checkpoint.PredictionsFile), table.CSV(lines)); err != nil {
+	if err := eval.WriteFile(a.reportPath(rundir.PredictionsFile), table.CSV(lines)); err != nil {
 		return err
 	}
 	return eval.WriteJSON(a.reportPath(result.EvaluationFile), out)

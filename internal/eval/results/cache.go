@@ -12,8 +12,8 @@ import (
 
 	"mp/data"
 	"mp/internal/bounded"
-	"mp/internal/checkpoint"
 	"mp/internal/eval"
+	"mp/internal/rundir"
 	"mp/internal/web"
 )
 
@@ -41,7 +41,7 @@ func computeVersion(ctx context.Context, s *eval.Session) (string, error) {
 }
 
 func cachePath(r web.ResultsRequest) string {
-	return filepath.Join(r.Dir, checkpoint.ReportFolder, "results-"+r.Split+".json")
+	return filepath.Join(r.Dir, rundir.ReportFolder, "results-"+r.Split+".json")
 }
 
 func writeCache(r web.ResultsRequest, results web.Results) error {

@@ -12,6 +12,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 	"mp/internal/web"
 )
 
@@ -53,7 +54,7 @@ func readLogs(run string) (start metrics.Start, validations []metrics.Validation
 		return events
 	}
 	var history metrics.History
-	for e := range metrics.Interleave(slices.Values(read(metrics.EventsFile)), slices.Values(read(metrics.MetricsFile))) {
+	for e := range metrics.Interleave(slices.Values(read(rundir.EventsFile)), slices.Values(read(rundir.MetricsFile))) {
 		if history.Add(e); e.Start != nil {
 			start = *e.Start
 		}

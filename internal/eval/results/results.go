@@ -21,6 +21,7 @@ import (
 	"mp/internal/launch"
 	"mp/internal/metrics/classification"
 	"mp/internal/result"
+	"mp/internal/rundir"
 	"mp/internal/shell"
 	"mp/internal/web"
 )
@@ -75,7 +76,7 @@ func (v Evaluator) Evaluate(ctx context.Context, r web.ResultsRequest) (*web.Res
 }
 
 func readJob(run string) (job.Spec, error) {
-	path := filepath.Join(run, checkpoint.JobFile)
+	path := filepath.Join(run, rundir.JobFile)
 	content, err := launch.ReadJobFile(path)
 	if err != nil {
 		return job.Spec{}, err

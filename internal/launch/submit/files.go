@@ -20,6 +20,7 @@ import (
 	"mp/internal/plain"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -40,7 +41,7 @@ func collectCheckpointFiles(ctx context.Context, s *job.Spec) (inputs []inputFil
 	if err := launch.OmitLargeGraph(s); err != nil {
 		return nil, fmt.Errorf("--%s: %w", option, err)
 	}
-	return collectFiles(ctx, option, value, checkpoint.InputsFolder)
+	return collectFiles(ctx, option, value, rundir.InputsFolder)
 }
 
 // collectTeacherFiles is collectCheckpointFiles for --teacher.
@@ -48,7 +49,7 @@ func collectTeacherFiles(ctx context.Context, s *job.Spec) ([]inputFile, error) 
 	if s.Teacher == "" {
 		return nil, nil
 	}
-	return collectFiles(ctx, "teacher", &s.Teacher, path.Join(checkpoint.InputsFolder, "teacher"))
+	return collectFiles(ctx, "teacher", &s.Teacher, path.Join(rundir.InputsFolder, "teacher"))
 }
 
 // collectFiles returns the files of the checkpoint that an option's value names, and changes the value to their path

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 // A recorder that is killed repeatedly writes the same files as one that is not.
@@ -21,7 +22,7 @@ func TestKilledRecorderWritesEachEventOnce(t *testing.T) {
 	dir := t.TempDir()
 	sink := newSink(t, testSinkConfig(server.URL(), "j", "1"))
 	written := func() int64 {
-		info, err := os.Stat(filepath.Join(dir, metrics.MetricsFile))
+		info, err := os.Stat(filepath.Join(dir, rundir.MetricsFile))
 		if err != nil {
 			return 0
 		}
@@ -44,14 +45,14 @@ func TestKilledRecorderWritesEachEventOnce(t *testing.T) {
 	startChild(t, "recorder", server.URL(), dir)
 	sink.Emit(stepEvent(next + 1))
 	waitFor(t, "the last event is recorded", func() bool {
-		all := readLines(t, dir, metrics.MetricsFile)
+		all := readLines(t, dir, rundir.MetricsFile)
 		return strings.Contains(all[len(all)-1], fmt.Sprintf(`"update":%d,`, next+1))
 	})
-	if got := len(readLines(t, dir, metrics.MetricsFile)); got != next+1 {
+	if got := len(readLines(t, dir, rundir.MetricsFile)); got != next+1 {
 		t.Errorf("steps: got %d lines, want %d", got, next+1)
 	}
-	checkSequence(t, stepUpdates(readJSONL(t, dir, metrics.MetricsFile)), 1, next+1)
-	messages := readJSONL(t, dir, metrics.EventsFile)
+	checkSequence(t, stepUpdates(readJSONL(t, dir, rundir.MetricsFile)), 1, next+1)
+	messages := readJSONL(t, dir, rundir.EventsFile)
 	if len(messages) != next/10 {
 		t.Errorf("log messages: got %d, want %d", len(messages), next/10)
 	}
@@ -215,7 +216,7 @@ func TestRecreatedStreamIsRecordedFromStart(t *testing.T) {
 		stopRecorder()
 		stop()
 	}
-	checkSequence(t, stepUpdates(readJSONL(t, dir, metrics.MetricsFile)), 0, 19)
+	checkSequence(t, stepUpdates(readJSONL(t, dir, rundir.MetricsFile)), 0, 19)
 }
 
 // Sample images of the maximum size are stored until a recorder starts, and arrive unchanged.

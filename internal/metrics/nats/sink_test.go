@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/rundir"
 )
 
 func TestEventsArriveOnceAndInOrder(t *testing.T) {
@@ -87,10 +88,10 @@ func TestKilledServerStoresEachEventOnce(t *testing.T) {
 	if state := streamState(t, server.url); state.Msgs != uint64(next) {
 		t.Errorf("stored: got %d events, want %d", state.Msgs, next)
 	}
-	if got := len(readLines(t, dir, metrics.MetricsFile)); got != next {
+	if got := len(readLines(t, dir, rundir.MetricsFile)); got != next {
 		t.Errorf("recorded: got %d lines, want %d", got, next)
 	}
-	checkSequence(t, stepUpdates(readJSONL(t, dir, metrics.MetricsFile)), 1, next)
+	checkSequence(t, stepUpdates(readJSONL(t, dir, rundir.MetricsFile)), 1, next)
 }
 
 func TestRestartedServerKeepsStore(t *testing.T) {

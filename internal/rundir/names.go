@@ -1,0 +1,35 @@
+package rundir
+
+// File and directory names in a run directory.
+const (
+	RunFile            = "run.json"      // the directory's format version and the job that it belongs to
+	JobFile            = "job.yaml"      // the run's specification
+	MetricsFile        = "metrics.jsonl" // steps, epochs and validations
+	EventsFile         = "events.jsonl"  // all other events
+	VerifyFile         = "verify.json"   // the result of mp verify
+	CheckpointsFolder  = "checkpoints"
+	InputsFolder       = "inputs" // files submitted with the job: initial weights, or a checkpoint to resume from
+	SampleImagesFolder = "pictures"
+	TensorBoardFolder  = "tb"
+	ReportFolder       = "report" // the inputs and output of `mp report`
+
+	// CSV files in ReportFolder.
+	EpochsFile      = "epochs.csv"
+	ConfusionFile   = "confusion.csv"
+	PredictionsFile = "predictions.csv"
+
+	// Only `mp train` creates these. `mp coordinator` keeps RaftFolder and NATSFolder in its
+	// --data-dir.
+	ClusterFolder = "cluster"         // the embedded coordinator's state
+	RaftFolder    = "raft"            // in ClusterFolder
+	NATSFolder    = "nats"            // in ClusterFolder
+	DamagedFolder = "cluster.damaged" // corrupt state that was moved out of ClusterFolder
+	WorkersFolder = "workers"         // a log and a folder of temporary files for each worker
+)
+
+// LogParts is the folder of the log fragments that a client merges into a run's logs. Released
+// versions stored one for each coordinator there.
+const LogParts = "told"
+
+// LogFiles returns the names of a run's two log files.
+func LogFiles() []string { return []string{EventsFile, MetricsFile} }
