@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -100,44 +99,46 @@ func (d *download) discard() {
 	d.partial.Discard()
 }
 
-// run retries with exponential backoff until the file is complete. An attempt that makes progress
-// resets the retry count. It does not retry ErrData or disk errors.
+// run downloads the rest of the file.
 func (d *download) run(ctx context.Context) error {
-	tries, wait := d.MaxAttempts, d.RetryDelay
-	if tries <= 0 {
-		tries = 2 // fall back to the next URL quickly
+	if d.MaxAttempts <= 0 {
+		d.MaxAttempts = 2 // fall back to the next URL quickly
 		if d.isLastURL {
-			tries = 5
+			d.MaxAttempts = 5
 		}
 	}
-	if wait <= 0 {
-		wait = time.Second
+	if d.RetryDelay <= 0 {
+		d.RetryDelay = time.Second
 	}
-	backoff := wait
-	for failed := 0; ; {
-		before := d.partial.Offset()
-		err := d.attempt(ctx)
-		switch {
-		case err == nil:
-			return nil
-		case errors.Is(err, data.ErrData) || errors.Is(err, errWriting):
-			return err
-		case ctx.Err() != nil:
-			return d.withResumeHint(ctx.Err())
-		case d.partial.Offset() > before:
-			failed, backoff = 0, wait
-		default:
-			failed++
-		}
-		if failed >= tries {
-			return d.withResumeHint(fmt.Errorf("%d consecutive attempts failed, the last with: %w", failed, err))
-		}
-		select {
-		case <-ctx.Done():
-			return d.withResumeHint(ctx.Err())
-		case <-time.After(backoff):
-		}
+	if d.IdleTimeout <= 0 {
+		d.IdleTimeout = time.Minute
+	}
+	return transfer.Download{To: d.partial, IdleTimeout: d.IdleTimeout, Request: d.request, WaitToRetry: d.waitToRetry}.Run(ctx)
+}
+
+// waitToRetry backs off exponentially. It does not retry ErrData or disk errors.
+func (d *download) waitToRetry(ctx context.Context, f transfer.Failure) error {
+	err := f.Err
+	if f.TimedOut {
+		err = fmt.Errorf("the server sent nothing for %v", d.IdleTimeout)
+	}
+	switch {
+	case errors.Is(err, data.ErrData) || errors.Is(err, errWriting):
+		return err
+	case ctx.Err() != nil:
+		return d.withResumeHint(ctx.Err())
+	case f.WithoutProgress >= d.MaxAttempts:
+		return d.withResumeHint(fmt.Errorf("%d consecutive attempts failed, the last with: %w", f.WithoutProgress, err))
+	}
+	backoff := d.RetryDelay
+	for range f.Retries {
 		backoff = min(2*backoff, 30*time.Second)
+	}
+	select {
+	case <-ctx.Done():
+		return d.withResumeHint(ctx.Err())
+	case <-time.After(backoff):
+		return nil
 	}
 }
 
@@ -155,37 +156,18 @@ func (d *download) withResumeHint(err error) error {
 // errWriting marks disk errors, which are not retried.
 var errWriting = errors.New("write")
 
-// attempt makes one request, and cancels it if the connection is idle for too long. It returns nil
-// if the file is complete.
-func (d *download) attempt(ctx context.Context) error {
-	idleTimeout := d.IdleTimeout
-	if idleTimeout <= 0 {
-		idleTimeout = time.Minute
-	}
-	inner, cancel := context.WithCancel(ctx)
-	defer cancel()
-	watchdog := time.AfterFunc(idleTimeout, cancel)
-	defer watchdog.Stop()
-	err := d.doRequest(inner, func() { watchdog.Reset(idleTimeout) })
-	if errors.Is(err, context.Canceled) && ctx.Err() == nil {
-		return fmt.Errorf("the server sent nothing for %v", idleTimeout)
-	}
-	return err
-}
-
-// doRequest requests the rest of the file and appends the response. It calls onData whenever data
-// arrives.
-func (d *download) doRequest(ctx context.Context, onData func()) error {
+// request requests the bytes from offset on. It returns no response if the file is complete.
+func (d *download) request(ctx context.Context, offset int64) (*transfer.Response, error) {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, d.url, nil)
 	if err != nil {
-		return data.Errorf("%w", err)
+		return nil, data.Errorf("%w", err)
 	}
 	if s := req.URL.Scheme; s != "http" && s != "https" || req.URL.Host == "" {
-		return data.Errorf("the address must begin with http:// or https://")
+		return nil, data.Errorf("the address must begin with http:// or https://")
 	}
 	req.Header.Set("Accept-Encoding", "identity") // sizes and ranges must refer to the file's own bytes
-	if d.partial.Offset() > 0 {
-		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", d.partial.Offset()))
+	if offset > 0 {
+		req.Header.Set("Range", fmt.Sprintf("bytes=%d-", offset))
 		if v := d.remote.validator(); v != "" {
 			req.Header.Set("If-Range", v)
 		}
@@ -196,15 +178,15 @@ func (d *download) doRequest(ctx context.Context, onData func()) error {
 	}
 	resp, err := client.Do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	defer resp.Body.Close()
 	d.unencrypted = resp.TLS == nil
 	done, err := d.handleHeaders(resp)
 	if done || err != nil {
-		return err
+		resp.Body.Close()
+		return nil, err
 	}
-	return d.copyBody(resp.Body, onData)
+	return &transfer.Response{Body: resp.Body, OnWrite: d.reportProgress, Finish: d.checkBody}, nil
 }
 
 // handleHeaders decides from a response's headers whether its body continues the partial file or
@@ -270,31 +252,25 @@ func (d *download) checkSpace() error {
 	return nil
 }
 
-// copyBody appends body to the partial file, and calls onData after each read.
-func (d *download) copyBody(body io.Reader, onData func()) error {
-	buf := make([]byte, 256<<10)
-	for {
-		n, err := body.Read(buf)
-		if n > 0 {
-			onData()
-			if _, err := d.partial.Write(buf[:n]); err != nil {
-				return fmt.Errorf("%w %s: %w", errWriting, d.partial.File.Name(), err)
-			}
-			if d.Progress != nil {
-				d.Progress(d.partial.Offset(), max(d.remote.Size, 0))
-			}
-		}
-		switch {
-		case err == io.EOF && d.remote.Size >= 0 && d.partial.Offset() < d.remote.Size:
-			return fmt.Errorf("the connection ended after %d of %d bytes", d.partial.Offset(), d.remote.Size)
-		case err == io.EOF && d.remote.Size >= 0 && d.partial.Offset() > d.remote.Size:
-			return errors.Join(fmt.Errorf("the server sent more than its %d bytes", d.remote.Size), d.reset(d.remote))
-		case err == io.EOF:
-			return nil
-		case err != nil:
-			return err
-		}
+func (d *download) reportProgress(int) {
+	if d.Progress != nil {
+		d.Progress(d.partial.Offset(), max(d.remote.Size, 0))
 	}
+}
+
+// checkBody returns an error unless a response has completed the file.
+func (d *download) checkBody(readErr, writeErr error) error {
+	switch {
+	case writeErr != nil:
+		return fmt.Errorf("%w %s: %w", errWriting, d.partial.File.Name(), writeErr)
+	case readErr != nil || d.remote.Size < 0:
+		return readErr
+	case d.partial.Offset() < d.remote.Size:
+		return fmt.Errorf("the connection ended after %d of %d bytes", d.partial.Offset(), d.remote.Size)
+	case d.partial.Offset() > d.remote.Size:
+		return errors.Join(fmt.Errorf("the server sent more than its %d bytes", d.remote.Size), d.reset(d.remote))
+	}
+	return nil
 }
 
 // parseContentRange parses `bytes 5-9/10` or `bytes */10`. total is -1 if it is unknown.

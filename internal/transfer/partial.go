@@ -1,6 +1,6 @@
 // Package transfer receives files so that an interrupted transfer can resume, and lets the caller
 // verify them before it publishes them. Partial receives bytes in order; ChunkedFile builds on it to
-// receive chunks in any order.
+// receive chunks in any order, and Download fills one from a server.
 package transfer
 
 import (
@@ -70,9 +70,14 @@ func (p *Partial) Write(b []byte) (int, error) {
 
 // Reset discards the bytes received.
 func (p *Partial) Reset() error {
+	p.rewind()
+	return p.File.Truncate(0)
+}
+
+// rewind makes Write overwrite the file from its start.
+func (p *Partial) rewind() {
 	p.size, p.hashed = 0, 0
 	p.sum.Reset()
-	return p.File.Truncate(0)
 }
 
 // Sum returns the SHA-256 of the bytes received, in hexadecimal.

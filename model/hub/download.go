@@ -41,81 +41,70 @@ func (r *repo) download(ctx context.Context, name string, file metadata) error {
 // downloadBlob downloads a file's content. An interrupted download resumes, in this call or a later one.
 func (r *repo) downloadBlob(ctx context.Context, name string, file metadata) error {
 	path := r.blobPath(file.etag)
-	partial, err := atomicfile.OpenPart(path)
+	partial, err := transfer.Open(path)
 	for errors.Is(err, atomicfile.ErrBusy) && sleep(ctx, lockPollInterval) == nil {
-		partial, err = atomicfile.OpenPart(path)
+		partial, err = transfer.Open(path)
 	}
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
 	if exists(path) { // another process has finished the download
-		atomicfile.DiscardPart(partial)
+		partial.Discard()
 		return nil
 	}
-	for retries := 0; ; retries++ {
-		gained, err := r.resumeDownload(ctx, r.fileURL(file.commit, name), name, partial)
-		if err == nil {
-			break
-		}
-		if gained > 0 {
-			retries = 0
-		}
-		if err := r.waitToRetry(ctx, err, retries); err != nil {
-			if size, _ := partial.Seek(0, io.SeekEnd); size == 0 {
-				atomicfile.DiscardPart(partial)
-				return err
-			}
-			return errors.Join(fmt.Errorf("%w; run the command again to resume", err), atomicfile.CloseLocked(partial))
-		}
+	download := transfer.Download{
+		To: partial, IdleTimeout: cmp.Or(r.StallTimeout, defaultStallTimeout),
+		Request: func(ctx context.Context, offset int64) (*transfer.Response, error) {
+			return r.requestBlob(ctx, r.fileURL(file.commit, name), name, offset)
+		},
+		WaitToRetry: func(ctx context.Context, f transfer.Failure) error { return r.waitToRetry(ctx, f.Err, f.Retries) },
 	}
-	if err := verifyDownload(partial, file); err != nil {
-		atomicfile.DiscardPart(partial)
+	if err := download.Run(ctx); err != nil {
+		if partial.Offset() == 0 {
+			partial.Discard()
+			return err
+		}
+		return errors.Join(fmt.Errorf("%w; run the command again to resume", err), partial.Close())
+	}
+	if err := verifyDownload(partial.File, file); err != nil {
+		partial.Discard()
 		return err
 	}
-	return atomicfile.CommitPart(partial, path)
+	return partial.Commit()
 }
 
-// resumeDownload appends the rest of a file to its partial download. If the connection breaks, it
-// returns the number of bytes gained along with the error.
-func (r *repo) resumeDownload(ctx context.Context, address, name string, partial *os.File) (int64, error) {
-	ctx, cancel := transfer.WithIdleTimeout(ctx, cmp.Or(r.StallTimeout, defaultStallTimeout))
-	defer cancel()
-	start, err := partial.Seek(0, io.SeekEnd)
+// requestBlob requests a file's bytes from offset on, and shows the progress of a large one.
+func (r *repo) requestBlob(ctx context.Context, address, name string, offset int64) (*transfer.Response, error) {
+	response, err := r.request(ctx, http.MethodGet, address, offset)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
-	response, err := r.request(ctx, http.MethodGet, address, start)
-	if err != nil {
-		return 0, err
-	}
-	defer response.Body.Close()
-	offset := start
 	switch response.StatusCode {
 	case http.StatusRequestedRangeNotSatisfiable: // the file is complete, or verifyDownload will reject it
-		return 0, nil
+		response.Body.Close()
+		return nil, nil
 	case http.StatusOK: // the server ignores ranges
 		offset = 0
 	}
-	add := func(int64) {}
+	add, finish := func(int64) {}, func() {}
 	if response.ContentLength > 1<<20 {
-		var finish func()
 		add, finish = r.Progress("download "+r.name+"/"+name, offset+response.ContentLength)
-		defer finish()
 	}
 	add(offset)
-	for buffer := make([]byte, 1<<18); ; transfer.ReportProgress(ctx) { // ReportProgress resets the idle timeout
-		n, readErr := response.Body.Read(buffer)
-		if _, err := partial.WriteAt(buffer[:n], offset); err != nil {
-			return 0, err
-		}
-		offset += int64(n)
-		add(int64(n))
-		if readErr == io.EOF {
-			return 0, partial.Truncate(offset)
-		} else if readErr != nil {
-			return max(offset-start, 0), fmt.Errorf("%w: the connection broke after %d bytes: %v", errUnreachable, offset, readErr)
-		}
-	}
+	return &transfer.Response{
+		Body: response.Body, FromStart: offset == 0,
+		OnWrite: func(n int) {
+			offset += int64(n)
+			add(int64(n))
+		},
+		Finish: func(readErr, writeErr error) error {
+			finish()
+			if readErr != nil {
+				return fmt.Errorf("%w: the connection broke after %d bytes: %v", errUnreachable, offset, readErr)
+			}
+			return writeErr
+		},
+	}, nil
 }
 
 // verifyDownload checks a file against its ETag, which is the SHA-256 of a large file or the Git
