@@ -11,6 +11,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/glob"
+	"mp/internal/quantity"
 	"mp/internal/shell"
 )
 
@@ -42,7 +43,7 @@ func newManCommand(e *cli.Env) *cobra.Command {
 				return e.PrintJSON(map[string]any{"directory": args[0], "pages": len(pages)})
 			}
 			_, err = fmt.Fprintf(e.Stdout, "%s in %s; read one with: man -l %s\n",
-				cli.Count(len(pages), "page", "pages"), args[0], shell.QuotePath(filepath.Join(args[0], "mp.1")))
+				quantity.Count(len(pages), "page", "pages"), args[0], shell.QuotePath(filepath.Join(args[0], "mp.1")))
 			return err
 		},
 	}

@@ -9,6 +9,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/eval/export"
+	"mp/internal/quantity"
 )
 
 // newConvertCommand returns `mp checkpoint convert`.
@@ -55,7 +56,7 @@ func printConverted(e *cli.Env, r export.Converted) error {
 		fmt.Fprintln(e.Stdout, "converted", text)
 	}
 	_, err := fmt.Fprintf(e.Stdout, "%s: %d tensors, %s parameters, %d optimizer tensors, sha256 of weights %s\n",
-		r.Checkpoint, r.Tensors, cli.Thousands(r.Parameters), r.Optimizer, r.SHA256)
+		r.Checkpoint, r.Tensors, quantity.Thousands(r.Parameters), r.Optimizer, r.SHA256)
 	return err
 }
 
@@ -70,7 +71,7 @@ func describeWeights(from checkpoint.Selection, s *checkpoint.State) string {
 		return ""
 	}
 	text := fmt.Sprintf("the %s (%s, %s)", strings.TrimSpace(from.Weights+" weights"),
-		cli.Count(s.Meta.Epoch, "epoch", "epochs"), cli.Count(s.Meta.Step, "step", "steps"))
+		quantity.Count(s.Meta.Epoch, "epoch", "epochs"), quantity.Count(s.Meta.Step, "step", "steps"))
 	switch {
 	case from.Weights == checkpoint.WeightsBest && from.UsesEMA:
 		return text + ", averaged (EMA)"

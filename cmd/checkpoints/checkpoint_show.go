@@ -14,6 +14,7 @@ import (
 	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 	"mp/internal/table"
 )
 
@@ -147,9 +148,9 @@ func writeMetadata(out io.Writer, s *checkpoint.State, summary checkpointSummary
 	addRow(s.Entry != "", "weights", "entry %s of the file", quoteIfUnsafe(s.Entry))
 	addRow(len(s.Entries) > 1, "sets of weights", "%s; --weights selects one", quoteIfUnsafe(strings.Join(s.Entries, ", ")))
 	addRow(m.Arch != "", "architecture", "%s", quoteIfUnsafe(m.Arch))
-	addRow(true, "tensors", "%d, %s parameters, %s bytes", len(s.Model), cli.Thousands(summary.Parameters), cli.Thousands(summary.Bytes))
+	addRow(true, "tensors", "%d, %s parameters, %s bytes", len(s.Model), quantity.Thousands(summary.Parameters), quantity.Thousands(summary.Bytes))
 	addRow(m.Epoch > 0 || m.Step > 0, "epochs completed", "%d", m.Epoch)
-	addRow(m.Step > 0, "steps completed", "%s", cli.Thousands(m.Step))
+	addRow(m.Step > 0, "steps completed", "%s", quantity.Thousands(m.Step))
 	addRow(m.BestTop1 > 0, "best top-1", "%.2f %%", m.BestTop1)
 	addRow(m.BestTop5 > 0, "best top-5", "%.2f %%", m.BestTop5)
 	addRow(m.BestEpoch > 0, "best epoch", "%d", m.BestEpoch)
@@ -169,7 +170,7 @@ func writeMetadata(out io.Writer, s *checkpoint.State, summary checkpointSummary
 	addRow(len(m.Images.Mean) > 0, "normalization", "mean %s, std %s", input.FormatValues(m.Images.Mean), input.FormatValues(m.Images.Std))
 	addRow(len(m.Job) > 0, "job", "%s", quoteIfUnsafe(compactJSON(m.Job)))
 	for _, k := range groupOptimizerTensors(s.Optimizer) {
-		addRow(true, "optimizer "+quoteIfUnsafe(k.name), "%d tensors, %s elements", k.tensors, cli.Thousands(k.elements))
+		addRow(true, "optimizer "+quoteIfUnsafe(k.name), "%d tensors, %s elements", k.tensors, quantity.Thousands(k.elements))
 	}
 	addRow(s.OptimizerNote != "", "optimizer", "not loaded: %s", s.OptimizerNote)
 	addRow(len(s.Optimizer) == 0 && s.OptimizerNote == "", "optimizer", "none in the file")

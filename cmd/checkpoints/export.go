@@ -13,6 +13,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval/export"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 )
 
 // NewExportCommand returns `mp export`.
@@ -66,12 +67,12 @@ func printExported(e *cli.Env, r export.Result) error {
 	if e.JSON {
 		return e.PrintJSON(r)
 	}
-	outputs, in := cli.Count(r.Network.Outputs(), "class", "classes"), r.Network.Transform.Input
+	outputs, in := quantity.Count(r.Network.Outputs(), "class", "classes"), r.Network.Transform.Input
 	switch r.Network.Output {
 	case checkpoint.OutputFeatures:
 		outputs = "features without a head"
 	case checkpoint.OutputRegression:
-		outputs = cli.Count(r.Network.Outputs(), "regression value", "regression values")
+		outputs = quantity.Count(r.Network.Outputs(), "regression value", "regression values")
 	case checkpoint.OutputSigmoid:
 		outputs += ", scored with a sigmoid"
 	}

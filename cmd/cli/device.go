@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/cmd/doctor/devicecheck"
+	"mp/internal/doctor/devicecheck"
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
 	"mp/internal/job"

@@ -11,6 +11,7 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/quantity"
 )
 
 // WriteJobs prints jobs as a table. The column "reason" shows why a job has no workers (Waiting),
@@ -50,7 +51,7 @@ func formatJobProgress(p *server.JobProgress) (loss, best, left string) {
 		best = fmt.Sprintf("%.2f %%", p.Best.Top1)
 	}
 	if p.SecondsLeft != nil {
-		left = FormatDuration(time.Duration(*p.SecondsLeft) * time.Second)
+		left = quantity.FormatDuration(time.Duration(*p.SecondsLeft) * time.Second)
 	}
 	return loss, best, left
 }
@@ -85,7 +86,7 @@ func writeJobFacts(out io.Writer, j server.JobInfo) {
 	line("data", "%s", j.Parsed.Data)
 	if j.Started != nil {
 		end := cmp.Or(j.Ended, new(time.Now()))
-		line("time", "%s since %s", FormatDuration(end.Sub(*j.Started)), formatTime(j.Started))
+		line("time", "%s since %s", quantity.FormatDuration(end.Sub(*j.Started)), formatTime(j.Started))
 	}
 	p := j.Progress
 	if p == nil {
@@ -148,9 +149,9 @@ func WriteAllocation(out io.Writer, jobs []server.JobInfo) error {
 // formatProgress returns "done/all", or only done if the total is unknown (0).
 func formatProgress(done, all uint64) string {
 	if all == 0 {
-		return Thousands(done)
+		return quantity.Thousands(done)
 	}
-	return Thousands(done) + "/" + Thousands(all)
+	return quantity.Thousands(done) + "/" + quantity.Thousands(all)
 }
 
 // formatTime returns the time of day, with the date unless it is today. It returns "" for nil.
@@ -205,7 +206,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 			if !c.Complete {
 				mark = strings.TrimSpace(mark + " uploading")
 			}
-			rows = append(rows, []string{c.Name, Thousands(c.Update), fmt.Sprintf("%.1f MiB", float64(c.Bytes)/(1<<20)), formatTime(&c.Time), mark})
+			rows = append(rows, []string{c.Name, quantity.Thousands(c.Update), fmt.Sprintf("%.1f MiB", float64(c.Bytes)/(1<<20)), formatTime(&c.Time), mark})
 		}
 		if err := WriteTable(out, []string{"name", ">update", ">size", "time", ""}, rows); err != nil {
 			return err
@@ -253,8 +254,8 @@ func writeWorkers(out io.Writer, workers []server.WorkerInfo) error {
 			shards[i] = fmt.Sprint(s)
 		}
 		rows = append(rows, []string{
-			fmt.Sprint(w.Worker), w.Name, w.State, w.Phase, Thousands(w.Update), strings.Join(shards, ","), formatMeasurement(w.ImagesPerSecond),
-			Milliseconds(w.ShardSeconds), Milliseconds(w.ArrivalSkew), fmt.Sprintf("%d MiB", w.MemoryBytes>>20),
+			fmt.Sprint(w.Worker), w.Name, w.State, w.Phase, quantity.Thousands(w.Update), strings.Join(shards, ","), formatMeasurement(w.ImagesPerSecond),
+			quantity.Milliseconds(w.ShardSeconds), quantity.Milliseconds(w.ArrivalSkew), fmt.Sprintf("%d MiB", w.MemoryBytes>>20),
 		})
 	}
 	err := WriteTable(out, []string{">id", "worker", "state", "phase", ">update", "shards", ">images/s", ">shard time", ">wait time", ">memory"}, rows)
@@ -263,17 +264,6 @@ func writeWorkers(out io.Writer, workers []server.WorkerInfo) error {
 	}
 	fmt.Fprintln(out, "\nStep time (ms)")
 	return WriteTable(out, []string{">id", "worker", ">step", ">data", ">compute", ">communication", ">stragglers"}, times)
-}
-
-// Milliseconds formats s seconds in milliseconds. It returns "" for 0.
-func Milliseconds(s float64) string {
-	if s == 0 {
-		return ""
-	}
-	if s >= 0.9995 { // %g would print an exponent
-		return fmt.Sprintf("%.0f ms", 1000*s)
-	}
-	return fmt.Sprintf("%.3g ms", 1000*s)
 }
 
 // writeLedger prints each epoch's sample counts and hashes, then a summary line. verifiedText is the result shown for a verified epoch.
@@ -298,7 +288,7 @@ func writeLedger(out io.Writer, ledger []server.LedgerInfo, verifiedText string)
 			complete++
 		}
 		rows = append(rows, []string{
-			fmt.Sprint(l.Epoch), Thousands(l.Images), Thousands(l.ExpectedImages), Thousands(l.Missing), Thousands(l.Repeated),
+			fmt.Sprint(l.Epoch), quantity.Thousands(l.Images), quantity.Thousands(l.ExpectedImages), quantity.Thousands(l.Missing), quantity.Thousands(l.Repeated),
 			l.Hash, cmp.Or(l.ExpectedHash, "-"), result,
 		})
 	}
@@ -308,16 +298,16 @@ func writeLedger(out io.Writer, ledger []server.LedgerInfo, verifiedText string)
 	}
 	note := ""
 	if heldOut > 0 {
-		note = fmt.Sprintf("; %s held out by --adv-watch-images", Count(int(heldOut), "image is", "images are"))
+		note = fmt.Sprintf("; %s held out by --adv-watch-images", quantity.Count(int(heldOut), "image is", "images are"))
 	}
 	if unreadable > 0 {
 		pronoun := "they"
 		if unreadable == 1 {
 			pronoun = "it"
 		}
-		note += fmt.Sprintf("; %s not counted, since %s cannot be read", Count(int(unreadable), "image is", "images are"), pronoun)
+		note += fmt.Sprintf("; %s not counted, since %s cannot be read", quantity.Count(int(unreadable), "image is", "images are"), pronoun)
 	}
-	_, err := fmt.Fprintf(out, "%d of %s verified%s\n", verified, Count(complete, "complete epoch", "complete epochs"), note)
+	_, err := fmt.Fprintf(out, "%d of %s verified%s\n", verified, quantity.Count(complete, "complete epoch", "complete epochs"), note)
 	return err
 }
 

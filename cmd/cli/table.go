@@ -5,11 +5,9 @@ import (
 	"io"
 	"math"
 	"strings"
-	"time"
 	"unicode/utf8"
 
-	"github.com/dustin/go-humanize"
-
+	"mp/internal/quantity"
 	"mp/internal/table"
 )
 
@@ -64,26 +62,6 @@ func WrapText(text string, width int) string {
 	return b.String()
 }
 
-// Thousands formats an integer with thousands separators.
-func Thousands[N int | int64 | uint64](n N) string { return humanize.Comma(int64(n)) }
-
-// FormatDuration formats a duration in its two largest units, or with decimals below ten seconds.
-func FormatDuration(d time.Duration) string {
-	switch {
-	case d < 0:
-		return "-" + FormatDuration(-d)
-	case d < time.Second:
-		return fmt.Sprintf("%.2fs", d.Seconds())
-	case d < 10*time.Second:
-		return fmt.Sprintf("%.1fs", d.Seconds())
-	case d < time.Minute:
-		return fmt.Sprintf("%.0fs", d.Seconds())
-	case d < time.Hour:
-		return fmt.Sprintf("%dm%02ds", int(d.Minutes()), int(d.Seconds())%60)
-	}
-	return fmt.Sprintf("%dh%02dm", int(d.Hours()), int(d.Minutes())%60)
-}
-
 // formatMeasurement formats v with about three significant digits, or as an integer from 100 on. It
 // returns "" if v is 0 or not finite.
 func formatMeasurement(v float64) string {
@@ -95,7 +73,7 @@ func formatMeasurement(v float64) string {
 	case v < 100:
 		return fmt.Sprintf("%.1f", v)
 	}
-	return Thousands(uint64(math.Round(v)))
+	return quantity.Thousands(uint64(math.Round(v)))
 }
 
 // formatPercent formats part as a percentage of total. It returns "" if total is 0.
@@ -104,12 +82,4 @@ func formatPercent(part, total uint64) string {
 		return ""
 	}
 	return fmt.Sprintf("%.0f %%", 100*float64(part)/float64(total))
-}
-
-// Count formats n with the singular or plural form of a noun.
-func Count(n int, singular, plural string) string {
-	if n == 1 {
-		return "1 " + singular
-	}
-	return fmt.Sprintf("%d %s", n, plural)
 }

@@ -9,6 +9,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/internal/admin/backup"
+	"mp/internal/quantity"
 )
 
 // newBackupCommand returns `mp coordinator backup`.
@@ -50,7 +51,7 @@ func printBackup(e *cli.Env, b backup.Result) error {
 	if b.Secret {
 		secretNote = "the cluster secret is included"
 	}
-	_, err := fmt.Fprintf(e.Stdout, "%s: %s bytes, %d files; %s\n", b.File, cli.Thousands(b.Bytes), b.Files, secretNote)
+	_, err := fmt.Fprintf(e.Stdout, "%s: %s bytes, %d files; %s\n", b.File, quantity.Thousands(b.Bytes), b.Files, secretNote)
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/internal/admin/backup"
+	"mp/internal/quantity"
 )
 
 // newRestoreCommand returns `mp coordinator restore`.
@@ -57,6 +58,6 @@ func printRestored(e *cli.Env, r backup.Restored, runsDir string) error {
 		fmt.Fprintf(e.Human(), "kept %s, which is newer than the backup: its job continues from there\n", dir)
 	}
 	_, err := fmt.Fprintf(e.Stdout, "restored %s: %s, with %s in %s\nNext: restore each of %s from this file, then start them as before\n",
-		r.DataDir, cli.Count(r.Jobs, "unfinished job", "unfinished jobs"), cli.Count(r.Files, "file", "files"), runsDir, strings.Join(r.Coordinators, ", "))
+		r.DataDir, quantity.Count(r.Jobs, "unfinished job", "unfinished jobs"), quantity.Count(r.Files, "file", "files"), runsDir, strings.Join(r.Coordinators, ", "))
 	return err
 }

@@ -21,6 +21,7 @@ import (
 	"mp/internal/glob"
 	"mp/internal/launch"
 	"mp/internal/memory"
+	"mp/internal/platform"
 )
 
 // Machine is the environment that the checks examine: m.root is "/" except in tests, and m.Dir is
@@ -45,7 +46,7 @@ func (m Machine) readFile(path string) string {
 
 // checkMachine checks the CPU, memory and disk.
 func (m Machine) checkMachine() []finding {
-	model, flags := cli.ParseCPUInfo(m.readFile("proc/cpuinfo"))
+	model, flags := platform.ParseCPUInfo(m.readFile("proc/cpuinfo"))
 	cores := fmt.Sprintf("%d cores", runtime.NumCPU())
 	if usable := cli.Cores(); usable < runtime.NumCPU() {
 		cores += fmt.Sprintf(", %d usable", usable)
@@ -132,8 +133,8 @@ func (m Machine) libraryDirs() []string {
 
 // checkLibraries checks libtorch, mp's native libraries and libjpeg.
 func (m Machine) checkLibraries() []finding {
-	torch := m.findLibrary("libtorch_cpu.so", "run `make` to download it; with a pip installation, run pip install torch=="+cli.TorchVersion+
-		"; or select an installed torch "+cli.TorchVersion+" with LIBTORCH=DIR")
+	torch := m.findLibrary("libtorch_cpu.so", "run `make` to download it; with a pip installation, run pip install torch=="+platform.TorchVersion+
+		"; or select an installed torch "+platform.TorchVersion+" with LIBTORCH=DIR")
 	torch.Name = "libtorch"
 	if torch.Mark == markOK {
 		path := cmp.Or(m.loadedPath("libtorch_cpu.so"), torch.Found)
@@ -141,9 +142,9 @@ func (m Machine) checkLibraries() []finding {
 		torch.Found = strings.TrimSpace(version + " in " + torch.Found)
 		switch {
 		case version == "":
-			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, markNote, "mp is tested with "+cli.TorchVersion
-		case version != cli.TorchVersion && !strings.HasPrefix(version, cli.TorchVersion+"+"):
-			torch.Mark, torch.Advice = markMissing, "mp needs "+cli.TorchVersion+": run `make`"
+			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, markNote, "mp is tested with "+platform.TorchVersion
+		case version != platform.TorchVersion && !strings.HasPrefix(version, platform.TorchVersion+"+"):
+			torch.Mark, torch.Advice = markMissing, "mp needs "+platform.TorchVersion+": run `make`"
 		}
 	}
 	all := []finding{torch}

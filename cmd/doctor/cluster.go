@@ -14,6 +14,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/quantity"
 )
 
 // A finding is one line of `mp doctor`: group, name, status (Mark), what was found, and advice.
@@ -121,7 +122,7 @@ func (c clusterCheck) measureBandwidth() (all []finding, slowest float64) {
 	for i, from := range c.machines {
 		to := c.machines[(i+1)%len(c.machines)]
 		r, err := c.probe(&mppb.ProbeRequest{Worker: to.Worker, Peer: from.Worker, Milliseconds: 2000})
-		summary := fmt.Sprintf("%s Mbit/s, round trip %s", formatMbits(r.GetBytesPerSecond()), cli.Milliseconds(r.GetRoundTripSeconds()))
+		summary := fmt.Sprintf("%s Mbit/s, round trip %s", formatMbits(r.GetBytesPerSecond()), quantity.Milliseconds(r.GetRoundTripSeconds()))
 		f := finding{"Bandwidth", from.Host + " to " + to.Host, markOK, summary, ""}
 		if err != nil {
 			f.Mark, f.Found, slowest = markMissing, "not measured: "+err.Error(), 0
@@ -137,7 +138,7 @@ func formatMbits(bytesPerSecond float64) string {
 	if x := bytesPerSecond * 8e-6; x < 10 {
 		return fmt.Sprintf("%.1f", x)
 	}
-	return cli.Thousands(uint64(math.Round(bytesPerSecond * 8e-6)))
+	return quantity.Thousands(uint64(math.Round(bytesPerSecond * 8e-6)))
 }
 
 // estimateBreakEven estimates the batch size above which M machines are faster than one. They save
@@ -158,6 +159,6 @@ func (c clusterCheck) estimateBreakEven(bytesPerSecond float64) finding {
 	batch := uint64(math.Ceil(rate * 2 * float64(r.GradientBytes) / bytesPerSecond))
 	summary := fmt.Sprintf(
 		"more machines pay off from a batch size of about %s for %s: %.1f MB of gradients at %s Mbit/s, %.0f images/s on one machine",
-		cli.Thousands(batch), r.Workload, float64(r.GradientBytes)/1e6, formatMbits(bytesPerSecond), rate)
+		quantity.Thousands(batch), r.Workload, float64(r.GradientBytes)/1e6, formatMbits(bytesPerSecond), rate)
 	return finding{"Scaling", "batch size", markOK, summary, ""}
 }

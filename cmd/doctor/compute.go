@@ -12,12 +12,12 @@ import (
 	"sync"
 
 	"mp/cmd/cli"
-	"mp/cmd/doctor/devicecheck"
 	"mp/data"
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/data/synth"
 	"mp/internal/checkpoint"
+	"mp/internal/doctor/devicecheck"
 	"mp/internal/job"
 	"mp/ops"
 	"mp/worker"

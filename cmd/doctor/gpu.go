@@ -6,7 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"mp/cmd/cli"
+	"mp/internal/platform"
+	"mp/internal/quantity"
 	"mp/ops"
 	"mp/ops/nvml"
 )
@@ -42,7 +43,7 @@ func (m Machine) checkGPU() []finding {
 	return append([]finding{
 		{Name: "NVIDIA", Mark: markOK, Found: fmt.Sprintf("%d: %s", len(names), strings.Join(slices.Compact(names), ", "))},
 		{Name: "driver", Mark: markOK, Found: "supports CUDA " + driver.CUDA},
-		m.checkLoadable(m.findLibrary("libtorch_cuda.so", "run `make GPU=1`; with a pip installation, run pip install torch=="+cli.TorchVersion)),
+		m.checkLoadable(m.findLibrary("libtorch_cuda.so", "run `make GPU=1`; with a pip installation, run pip install torch=="+platform.TorchVersion)),
 		m.findLibrary("libmpcuda.so", "run `make cuda`, or reinstall the wheel"),
 	}, m.describeGPUs(driver.GPUs)...)
 }
@@ -58,8 +59,8 @@ func (m Machine) checkLoadable(f finding) finding {
 		return f
 	}
 	text := err.Error()
-	advice := "run `make GPU=1`, or select a torch " + cli.TorchVersion + " for CUDA 12 or 13 with LIBTORCH=DIR; " +
-		"with a pip installation, run pip install torch==" + cli.TorchVersion
+	advice := "run `make GPU=1`, or select a torch " + platform.TorchVersion + " for CUDA 12 or 13 with LIBTORCH=DIR; " +
+		"with a pip installation, run pip install torch==" + platform.TorchVersion
 	if deviceErr, ok := errors.AsType[*ops.DeviceError](err); ok {
 		text, advice = deviceErr.Text, deviceErr.Advice
 	}
@@ -93,7 +94,7 @@ func (m Machine) describeGPUs(gpus []ops.GPU) []finding {
 			f.Found += fmt.Sprintf(", utilization %.0f %%", 100*s.usage.Busy)
 		}
 		if n := s.info.Processes; n > 0 {
-			f.Found += ", " + cli.Count(n, "process", "processes")
+			f.Found += ", " + quantity.Count(n, "process", "processes")
 		}
 		switch free := s.usage.Total - s.usage.Used; {
 		case s.info.Mode == nvml.Prohibited:

@@ -15,6 +15,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/protocol/mppb"
+	"mp/internal/quantity"
 )
 
 //go:embed clock/clock.c
@@ -117,11 +118,11 @@ func drillClock(ctx context.Context, r *drillRun) error {
 		if err := r.waitMoreUpdates(ctx, 5); err != nil {
 			return err
 		}
-		what := fmt.Sprintf("%s, by %s: ", jump.process, cli.FormatDuration(jump.by))
+		what := fmt.Sprintf("%s, by %s: ", jump.process, quantity.FormatDuration(jump.by))
 		read = jump.clock.skewedReads() - read
 		// Each check adds an assertion to the drill's result. This one confirms that the process
 		// uses the fake clock.
-		r.check(read > 0, what+"reads of the skewed clock", cli.Thousands(read), "some")
+		r.check(read > 0, what+"reads of the skewed clock", quantity.Thousands(read), "some")
 		r.checkWithin(what+"longest time without a step", r.longestPause(at), 2*time.Second)
 		var unexpected []string
 		for _, e := range r.eventsAfterIndex(before) {

@@ -13,6 +13,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/job"
 	"mp/internal/protocol/client"
+	"mp/internal/quantity"
 )
 
 // drillOptions holds the flags of `mp drill`.
@@ -118,7 +119,7 @@ func chooseDrills(args []string) ([]Drill, error) {
 func listDrills(e *cli.Env) error {
 	var rows [][]string
 	for _, d := range drills() {
-		rows = append(rows, []string{strconv.Itoa(d.Number), d.Name, d.Description, "about " + cli.FormatDuration(d.estimatedDuration())})
+		rows = append(rows, []string{strconv.Itoa(d.Number), d.Name, d.Description, "about " + quantity.FormatDuration(d.estimatedDuration())})
 	}
 	rows = append(rows, []string{"29", "soak", "random faults, one every 15 s on average; a separate command, not part of all", "set by --minutes"})
 	return cli.WriteTable(e.Stdout, []string{">", "drill", "fault", "duration"}, rows)
@@ -172,7 +173,7 @@ func runDrills(ctx context.Context, e *cli.Env, o drillOptions, chosen []Drill) 
 	result := newDrillReport(o)
 	for i, d := range chosen {
 		fmt.Fprintf(e.Human(), "[%d/%d] %s  %d %s: %s (about %s)\n",
-			i+1, len(chosen), time.Now().Format(time.TimeOnly), d.Number, d.Name, d.Description, cli.FormatDuration(d.estimatedDuration()))
+			i+1, len(chosen), time.Now().Format(time.TimeOnly), d.Number, d.Name, d.Description, quantity.FormatDuration(d.estimatedDuration()))
 		v := t.runDrill(ctx, d)
 		if ctx.Err() != nil {
 			cleanup(false)
@@ -195,7 +196,7 @@ func runDrills(ctx context.Context, e *cli.Env, o drillOptions, chosen []Drill) 
 	}
 	if err == nil && result.Failed > 0 {
 		err = fmt.Errorf("%d of %s %w: %s",
-			result.Failed, cli.Count(len(chosen), "drill", "drills"), errFailed, strings.Join(result.failures(), ", "))
+			result.Failed, quantity.Count(len(chosen), "drill", "drills"), errFailed, strings.Join(result.failures(), ", "))
 	}
 	return err
 }

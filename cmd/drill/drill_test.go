@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/cmd/cli"
 	"mp/internal/job"
 	"mp/internal/protocol/client"
+	"mp/internal/quantity"
 )
 
 func TestChooseDrillsByName(t *testing.T) {
@@ -76,7 +76,7 @@ func TestReportCountsResults(t *testing.T) {
 	if err := json.Unmarshal(text, &again); err != nil || len(again.Drills) != 3 || again.Drills[0].Recover != 1.5 {
 		t.Errorf("read back: %v, %+v", err, again)
 	}
-	if row := r.Drills[0].row(); row[2] != "passed" || row[3] != cli.FormatDuration(50*time.Millisecond) || row[7] != "same" {
+	if row := r.Drills[0].row(); row[2] != "passed" || row[3] != quantity.FormatDuration(50*time.Millisecond) || row[7] != "same" {
 		t.Errorf("row %q", row)
 	}
 	if row := r.Drills[1].row(); row[2] != "FAILED" || row[7] != "-" {

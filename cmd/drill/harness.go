@@ -21,6 +21,7 @@ import (
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
+	"mp/internal/quantity"
 )
 
 // drillOptions holds the flags of `mp drill`. Its mbit is --network, the bandwidth of a simulated
@@ -213,11 +214,11 @@ func (r *drillRun) recordLatency(detected, next time.Duration) {
 // checkWithin asserts that got is at most limit. A got of 0 means that the event never happened,
 // and fails.
 func (r *drillRun) checkWithin(what string, got, limit time.Duration) {
-	text := cli.FormatDuration(got)
+	text := quantity.FormatDuration(got)
 	if got <= 0 {
 		text = "never"
 	}
-	r.check(got > 0 && got <= limit, what, text, "at most "+cli.FormatDuration(limit))
+	r.check(got > 0 && got <= limit, what, text, "at most "+quantity.FormatDuration(limit))
 }
 
 // drillTimeout fails a drill that hangs, so that the next one can run.

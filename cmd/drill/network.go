@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"time"
 
-	"mp/cmd/cli"
 	"mp/internal/protocol/mppb"
+	"mp/internal/quantity"
 )
 
 // A drillRun is a running drill with its cluster. r.machines holds a simulated host for each
@@ -53,7 +53,7 @@ const maxNetworkStall = 30 * time.Second
 // also after a timeout.
 func (r *drillRun) checkProgress(ctx context.Context, n uint64, repair func()) error {
 	at, startUpdate := time.Now(), r.JobStatus().GetUpdate()
-	err := r.waitFor(ctx, 90*time.Second, cli.Count(int(n), "step", "steps"), func() bool { return r.JobStatus().GetUpdate() >= startUpdate+n })
+	err := r.waitFor(ctx, 90*time.Second, quantity.Count(int(n), "step", "steps"), func() bool { return r.JobStatus().GetUpdate() >= startUpdate+n })
 	r.checkWithin("longest time without a step during the fault", max(r.longestPause(at), time.Since(r.lastCommit(at))), maxNetworkStall)
 	if warnings := r.eventsSince(at, isWarning); len(warnings) > 0 {
 		detected := time.Unix(0, warnings[0].Time)

@@ -11,6 +11,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/protocol/client"
+	"mp/internal/quantity"
 )
 
 // drillResult is the outcome of one drill.
@@ -127,7 +128,7 @@ func (r *drillReport) print(e *cli.Env) error {
 		tls = "with TLS"
 	}
 	_, err := fmt.Fprintf(e.Stdout, "%d passed, %d failed, %d skipped, in %s %s; %s, load average up to %.1f\n",
-		r.Passed, r.Failed, r.Skipped, cli.FormatDuration(seconds(r.Seconds)), tls, cli.Count(r.Cores, "core", "cores"), r.Load)
+		r.Passed, r.Failed, r.Skipped, quantity.FormatDuration(seconds(r.Seconds)), tls, quantity.Count(r.Cores, "core", "cores"), r.Load)
 	return err
 }
 
@@ -143,20 +144,20 @@ func (v drillResult) status() string {
 
 // row returns the drill's cells in the summary table.
 func (v drillResult) row() []string {
-	row := []string{strconv.Itoa(v.Number), v.Drill, v.status(), "-", "-", "-", "-", "-", cli.FormatDuration(seconds(v.Seconds))}
+	row := []string{strconv.Itoa(v.Number), v.Drill, v.status(), "-", "-", "-", "-", "-", quantity.FormatDuration(seconds(v.Seconds))}
 	if v.SkipReason != "" {
 		return row
 	}
 	if v.Detect > 0 {
-		row[3] = cli.FormatDuration(seconds(v.Detect))
+		row[3] = quantity.FormatDuration(seconds(v.Detect))
 	}
 	if v.Recover > 0 {
-		row[4] = cli.FormatDuration(seconds(v.Recover))
+		row[4] = quantity.FormatDuration(seconds(v.Recover))
 	}
 	if v.Steps == 0 { // the drill stopped before it compared the results
 		return row
 	}
-	row[5], row[6], row[7] = cli.Thousands(v.Steps), fmt.Sprintf("%d, %d", v.Lost, v.Repeated), "DIFFERENT"
+	row[5], row[6], row[7] = quantity.Thousands(v.Steps), fmt.Sprintf("%d, %d", v.Lost, v.Repeated), "DIFFERENT"
 	if v.BitIdentical {
 		row[7] = "same"
 	}
@@ -179,7 +180,7 @@ func (v drillResult) format() string {
 		rows = append(rows, []string{"  " + mark, cli.WrapText(c.What, 60), cli.WrapText(c.Got, 50), cli.WrapText(c.Want, 40)})
 	}
 	_ = cli.WriteTable(&b, []string{"", "check", "got", "want"}, rows)
-	fmt.Fprintf(&b, "  %s: %s in %s", v.Drill, v.status(), cli.FormatDuration(seconds(v.Seconds)))
+	fmt.Fprintf(&b, "  %s: %s in %s", v.Drill, v.status(), quantity.FormatDuration(seconds(v.Seconds)))
 	if v.Error != "" {
 		fmt.Fprintf(&b, ": %s", v.Error)
 	}

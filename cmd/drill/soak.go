@@ -21,6 +21,7 @@ import (
 	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/quantity"
 )
 
 // A harness holds the dataset and output directory of the drills. A drillRun is a running drill
@@ -145,15 +146,15 @@ func (s soakResult) print(e *cli.Env, o soakOptions) error {
 	goodput := "unknown: no epoch was free of faults; increase --minutes or --every"
 	if s.StepSeconds > 0 {
 		goodput = fmt.Sprintf("%.1f %%: %s of %s, at %s per fault-free step",
-			100*s.Fraction, cli.FormatDuration(seconds(s.UsefulSeconds)), cli.FormatDuration(seconds(s.WallSeconds)), cli.Milliseconds(s.StepSeconds))
+			100*s.Fraction, quantity.FormatDuration(seconds(s.UsefulSeconds)), quantity.FormatDuration(seconds(s.WallSeconds)), quantity.Milliseconds(s.StepSeconds))
 	}
 	rows := [][]string{
 		{"faults injected", fmt.Sprintf("%s; one every %s on average", strings.Join(injected, ", "), o.every)},
-		{"committed steps", cli.Thousands(s.CommittedSteps)},
+		{"committed steps", quantity.Thousands(s.CommittedSteps)},
 		{"goodput", goodput},
-		{"detected after", fmt.Sprintf("median %s, p99 %s", cli.FormatDuration(seconds(s.DetectMedian)), cli.FormatDuration(seconds(s.DetectP99)))},
+		{"detected after", fmt.Sprintf("median %s, p99 %s", quantity.FormatDuration(seconds(s.DetectMedian)), quantity.FormatDuration(seconds(s.DetectP99)))},
 		{"next step after", fmt.Sprintf("median %s, p99 %s, counted from detection",
-			cli.FormatDuration(seconds(s.RecoverMedian)), cli.FormatDuration(seconds(s.RecoverP99)))},
+			quantity.FormatDuration(seconds(s.RecoverMedian)), quantity.FormatDuration(seconds(s.RecoverP99)))},
 		{"unrecoverable", fmt.Sprint(s.Unrecoverable)},
 		{"samples lost", fmt.Sprintf("%d, repeated %d; %d of %d complete epochs verified",
 			s.SamplesLost, s.SamplesRepeated, s.EpochsVerified, s.EpochsComplete)},
@@ -335,7 +336,7 @@ func (b *soakRun) injectFault(ctx context.Context) error {
 		b.unrecoverable++
 		return err
 	}
-	fmt.Fprintf(b.out, "%s  %-6s %-14s update %d, next step after %s\n", at.Format(time.TimeOnly), kind, name, startUpdate, cli.FormatDuration(b.timeToRecover(at)))
+	fmt.Fprintf(b.out, "%s  %-6s %-14s update %d, next step after %s\n", at.Format(time.TimeOnly), kind, name, startUpdate, quantity.FormatDuration(b.timeToRecover(at)))
 	return nil
 }
 

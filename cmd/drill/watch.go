@@ -8,9 +8,9 @@ import (
 
 	"google.golang.org/grpc"
 
-	"mp/cmd/cli"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/quantity"
 )
 
 // A TestCluster is a cluster of processes on this machine with one submitted job. Its Commits list
@@ -162,7 +162,7 @@ func (f *TestCluster) WaitForUpdate(ctx context.Context, update uint64) error {
 
 // WaitForWorkers waits until exactly n workers are active.
 func (f *TestCluster) WaitForWorkers(ctx context.Context, n int) error {
-	return f.waitFor(ctx, time.Minute, cli.Count(n, "active worker", "active workers"), func() bool { return f.activeWorkers() == n })
+	return f.waitFor(ctx, time.Minute, quantity.Count(n, "active worker", "active workers"), func() bool { return f.activeWorkers() == n })
 }
 
 // activeWorkers counts the members that are training. With more workers than cores, a slow one may

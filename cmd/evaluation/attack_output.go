@@ -11,6 +11,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/eval/adversarial"
 	"mp/internal/plain"
+	"mp/internal/quantity"
 )
 
 // printAttack prints the lowest robust accuracy, the table of results with their settings and
@@ -106,7 +107,7 @@ func printAttackRows(e *cli.Env, rows []adversarial.Row) error {
 			fmt.Sprintf("%.1f", r.Top1), adversarial.PercentText(r.Rounded), adversarial.PercentText(r.Top5),
 			fmt.Sprintf("%.1f %%", r.Success), fmt.Sprintf("%.1f", r.Queries),
 			fmt.Sprintf("%.2f", 255*r.Linf), fmt.Sprintf("%.2f", r.L2),
-			cli.FormatDuration(time.Duration(math.Round(r.Seconds*1000)) * time.Millisecond),
+			quantity.FormatDuration(time.Duration(math.Round(r.Seconds*1000)) * time.Millisecond),
 		}
 	})
 }

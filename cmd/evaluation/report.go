@@ -10,6 +10,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/eval"
+	"mp/internal/platform"
 	"mp/internal/report"
 	"mp/internal/reporting"
 )
@@ -66,10 +67,10 @@ func describeMachine() []report.Fact {
 		{Name: "Go", Value: runtime.Version() + ", " + runtime.GOOS + "/" + runtime.GOARCH},
 	}
 	text, err := os.ReadFile("/proc/cpuinfo")
-	if name, _ := cli.ParseCPUInfo(string(text)); err == nil && name != "" {
+	if name, _ := platform.ParseCPUInfo(string(text)); err == nil && name != "" {
 		facts = append(facts, report.Fact{Name: "processor", Value: fmt.Sprintf("%s, %d threads", name, cli.Cores())})
 	}
-	return append(facts, report.Fact{Name: "libtorch", Value: cli.TorchVersion})
+	return append(facts, report.Fact{Name: "libtorch", Value: platform.TorchVersion})
 }
 
 // printReport prints the problems found in the runs' files (Remarks), the number of missing

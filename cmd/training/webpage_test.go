@@ -17,10 +17,10 @@ import (
 
 	"github.com/chromedp/chromedp/kb"
 
-	"mp/cmd/cli"
 	"mp/internal/exitcode"
 	"mp/internal/metrics"
 	"mp/internal/process"
+	"mp/internal/quantity"
 	"mp/internal/rundir"
 	"mp/test/browser"
 	"mp/test/cmdtest"
@@ -222,7 +222,7 @@ func checkPageMatchesRun(t *testing.T, p *browser.Page, run string) {
 func formatLikePage(v float64) string {
 	switch a := math.Abs(v); {
 	case a >= 1000:
-		return cli.Thousands(uint64(math.Round(v)))
+		return quantity.Thousands(uint64(math.Round(v)))
 	case a >= 100:
 		return fmt.Sprintf("%.0f", v)
 	case a >= 10:

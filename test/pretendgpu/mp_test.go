@@ -18,7 +18,7 @@ import (
 
 	"mp/cmd"
 	"mp/cmd/cli"
-	"mp/cmd/doctor/devicecheck"
+	"mp/internal/doctor/devicecheck"
 	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/localcluster"

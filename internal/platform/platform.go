@@ -1,4 +1,5 @@
-package cli
+// Package platform identifies the processor and the libtorch that mp runs on. It imports nothing of this module.
+package platform
 
 import (
 	"runtime"

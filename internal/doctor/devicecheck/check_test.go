@@ -10,6 +10,7 @@ import (
 
 	"mp/model"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // Runs the suite with the CPU as the device, which compares float32 with float64. Every group must
@@ -25,7 +26,7 @@ func TestSuitePassesOnCPU(t *testing.T) {
 	}
 	c := &suite{Config: Config{Device: open(), Host: open()}}
 	groups := []func(context.Context) error{c.checkOperations, c.checkUpdates, c.checkFixedPointSum, c.checkStepMetrics, c.checkRandom, c.checkGather}
-	if !testing.Short() {
+	if !testenv.Race {
 		groups = append(groups, c.checkExplanations)
 	}
 	for _, group := range groups {
