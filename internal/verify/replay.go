@@ -15,11 +15,9 @@ import (
 	"syscall"
 	"time"
 
-	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
-	"mp/internal/process"
 	"mp/internal/rundir"
 )
 
@@ -35,7 +33,7 @@ const minPollInterval = 200 * time.Millisecond
 
 // rerun trains span x again with `mp train` in dir, and returns the segment that it logged. If it
 // reaches the span's end, it sets x.resultCheckpoint. progress receives the latest update.
-func (r *run) rerun(ctx context.Context, x *span, o options, dir string, progress func(update int)) (*segment, error) {
+func (r *run) rerun(ctx context.Context, x *span, o Options, dir string, progress func(update int)) (*segment, error) {
 	spec, source := r.rerunSpec(x.segment, o), x.startCheckpoint
 	spec.Replay = x.rerunPositions()
 	if x.prev != nil {
@@ -46,7 +44,7 @@ func (r *run) rerun(ctx context.Context, x *span, o options, dir string, progres
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	c, stderr, err := x.command(ctx, append([]string{"train", "--resume", dir, "--http", "none"}, o.workerFlags()...)...)
+	c, stderr, err := x.command(ctx, o, append([]string{"train", "--resume", dir, "--http", "none"}, o.workerFlags()...)...)
 	if err == nil {
 		err = c.Start()
 	}
@@ -112,7 +110,7 @@ func (x *span) rerunPositions() string {
 }
 
 // rerunSpec returns a segment's job, with the paths of the files that are available now.
-func (r *run) rerunSpec(s *segment, o options) job.Spec {
+func (r *run) rerunSpec(s *segment, o Options) job.Spec {
 	spec := s.job
 	if spec.Init, spec.Resume = r.initPath(s), ""; s.parent == nil && s.resumed() {
 		spec.Init, spec.InitPartial, spec.Resume = "", false, r.job.Resume
@@ -121,25 +119,25 @@ func (r *run) rerunSpec(s *segment, o options) job.Spec {
 		spec.Data = r.job.Data
 	}
 	if spec.ExtraData != "" && s.startEvent.ExtraSHA256 == r.lastSegment().startEvent.ExtraSHA256 {
-		spec.ExtraData = cmp.Or(o.extraData, r.job.ExtraData)
+		spec.ExtraData = cmp.Or(o.ExtraData, r.job.ExtraData)
 	}
 	if spec.TeacherSHA256 == r.job.TeacherSHA256 { // a later resume may have found it elsewhere
 		spec.Teacher = r.job.Teacher
 	}
-	if o.data != "" {
-		spec.Data = o.data
+	if o.Data != "" {
+		spec.Data = o.Data
 	}
 	return spec
 }
 
 // command returns an mp command that is restricted to the segment's CPU instruction set.
-func (s *segment) command(ctx context.Context, args ...string) (c *exec.Cmd, stderr *bytes.Buffer, err error) {
+func (s *segment) command(ctx context.Context, o Options, args ...string) (c *exec.Cmd, stderr *bytes.Buffer, err error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	c, stderr = exec.CommandContext(ctx, program, args...), &bytes.Buffer{}
-	c.Env, c.Stderr = append(process.ChildEnv(os.Environ()), cli.InstructionLimits(s.startEvent.Arithmetic)...), stderr
+	c.Env, c.Stderr = o.ChildEnv(s.startEvent.Arithmetic), stderr
 	c.Cancel = func() error { return c.Process.Signal(syscall.SIGTERM) } // lets it stop its workers
 	return c, stderr, nil
 }

@@ -170,7 +170,7 @@ func newCheck(what string, problems ...string) result.VerifyCheck {
 // checkBest validates the run's best checkpoint again, by running `mp evaluate` in scratch with the
 // job that wrote the checkpoint. It adds the comparison with the log to v.Checks, or the reason why
 // none is possible to v.Unchecked.
-func (r *run) checkBest(ctx context.Context, v *result.VerifyResult, o options, scratch string) error {
+func (r *run) checkBest(ctx context.Context, v *result.VerifyResult, o Options, scratch string) error {
 	name, err := r.readPointer(checkpoint.BestFile)
 	if err != nil {
 		return err
@@ -218,7 +218,7 @@ func (r *run) checkBest(ctx context.Context, v *result.VerifyResult, o options, 
 	if err := checkpoint.SetBest(filepath.Join(dir, rundir.CheckpointsFolder), c.name); err != nil {
 		return err
 	}
-	p, stderr, err := s.command(ctx, "evaluate", dir, "--json")
+	p, stderr, err := s.command(ctx, o, "evaluate", dir, "--json")
 	if err != nil {
 		return err
 	}
