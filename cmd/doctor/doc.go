@@ -1,3 +1,2 @@
-// Package doctor implements `mp doctor`, which checks this machine's hardware, libraries and data,
-// and reports what is missing.
+// Package doctor has the flags and output of `mp doctor`. The checks are in internal/doctor.
 package doctor

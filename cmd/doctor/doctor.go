@@ -1,54 +1,20 @@
 package doctor
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/internal/doctor"
 	"mp/internal/plain"
-	"mp/ops"
 )
-
-// The status of a finding.
-const (
-	markOK      = "ok"
-	markNote    = "note"    // works, but deserves attention
-	markMissing = "missing" // something does not work until this is fixed
-)
-
-// finding is one line of `mp doctor`.
-type finding struct {
-	Group  string `json:"group"`
-	Name   string `json:"name"`
-	Mark   string `json:"mark"` // ok, note or missing
-	Found  string `json:"found"`
-	Advice string `json:"advice,omitempty"` // how to fix it
-}
-
-// Machine is the environment that the checks examine. Tests replace its fields.
-type Machine struct {
-	root        string                       // parent of /proc, /dev and /sys
-	Dir         string                       // the working directory
-	home        string                       // the user's home directory; empty if unknown
-	programDir  string                       // directory of the executable; empty if unknown
-	torchDir    string                       // value of LIBTORCH
-	dataPath    string                       // value of --data; empty: search the default locations
-	lookPath    func(string) (string, error) // exec.LookPath
-	queryDriver func() (ops.Driver, error)
-	queryGPU    func(busID string) (gpuState, error) // by PCI bus ID
-	loadCUDA    func() error                         // loads the CUDA libraries
-
-	failAfter time.Duration // value of --fail-after
-}
 
 // NewDoctorCommand returns `mp doctor`.
 func NewDoctorCommand(e *cli.Env) *cobra.Command {
@@ -71,26 +37,26 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 				return runComputeChecks(c.Context(), e, compute, save)
 			}
 			if cluster {
-				all, err := examineCluster(c.Context(), access)
+				all, err := doctor.ExamineCluster(c.Context(), access.Target)
 				if err != nil {
 					return err
 				}
 				return printFindings(e, all)
 			}
-			m := Machine{
-				root: "/", dataPath: dataDir, failAfter: failAfter,
-				lookPath: exec.LookPath, queryDriver: cli.QueryDriver, queryGPU: queryGPUState, loadCUDA: cli.LoadCUDA,
+			m := doctor.Machine{
+				Root: "/", DataPath: dataDir, FailAfter: failAfter,
+				LookPath: exec.LookPath, QueryDriver: cli.QueryDriver, QueryGPU: doctor.QueryGPUState, LoadCUDA: cli.LoadCUDA,
 			}
 			var err error
 			if m.Dir, err = os.Getwd(); err != nil {
 				return fmt.Errorf("find the working directory: %w", err)
 			}
-			m.torchDir, _ = e.Lookup("LIBTORCH")
-			m.home, _ = e.Lookup("HOME")
+			m.TorchDir, _ = e.Lookup("LIBTORCH")
+			m.Home, _ = e.Lookup("HOME")
 			if program, err := os.Executable(); err == nil {
-				m.programDir = filepath.Dir(program)
+				m.ProgramDir = filepath.Dir(program)
 			}
-			return printFindings(e, m.examine(c.Context()))
+			return printFindings(e, m.Examine(c.Context()))
 		},
 	}
 	c.Flags().DurationVar(&failAfter, "fail-after", failAfter, "show the cluster timeouts derived from this heartbeat timeout")
@@ -103,40 +69,18 @@ func NewDoctorCommand(e *cli.Env) *cobra.Command {
 	return c
 }
 
-// examine runs all checks of the machine.
-func (m Machine) examine(ctx context.Context) []finding {
-	var all []finding
-	for _, group := range []struct {
-		name  string
-		check func() []finding
-	}{
-		{"Machine", m.checkMachine},
-		{"GPU", m.checkGPU},
-		{"Libraries", m.checkLibraries},
-		{"Build tools", m.checkTools},
-		{"Data", func() []finding { return m.checkData(ctx) }},
-		{"Cluster timeouts", m.listTimeouts},
-	} {
-		for _, f := range group.check() {
-			f.Group = group.name
-			all = append(all, f)
-		}
-	}
-	return all
-}
-
 // printFindings prints the findings by group, followed by their advice.
-func printFindings(e *cli.Env, all []finding) error {
+func printFindings(e *cli.Env, all []doctor.Finding) error {
 	missing := 0
 	for _, f := range all {
-		if f.Mark == markMissing {
+		if f.Mark == doctor.MarkMissing {
 			missing++
 		}
 	}
 	if e.JSON {
 		return e.PrintJSON(struct {
-			Missing  int       `json:"missing"`
-			Findings []finding `json:"findings"`
+			Missing  int              `json:"missing"`
+			Findings []doctor.Finding `json:"findings"`
 		}{missing, all})
 	}
 	width := 0
@@ -174,6 +118,6 @@ func formatMark(mark string, color bool) string {
 	if !color {
 		return text
 	}
-	attribute := map[string]string{markOK: "32", markNote: "33", markMissing: "31"}[mark]
+	attribute := map[string]string{doctor.MarkOK: "32", doctor.MarkNote: "33", doctor.MarkMissing: "31"}[mark]
 	return "\x1b[" + attribute + "m" + text + "\x1b[0m"
 }

@@ -1,245 +1,61 @@
 package doctor
 
 import (
-	"bytes"
 	"encoding/json"
-	"errors"
 	"io"
 	"os"
-	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"mp/cmd/cli"
-	"mp/ops"
-	"mp/ops/nvml"
+	"mp/internal/doctor"
 )
 
-// fakeMachine writes files below a temporary root; the keys are paths, the values contents.
-func fakeMachine(t *testing.T, files map[string]string) Machine {
-	t.Helper()
-	root := t.TempDir()
-	for name, content := range files {
-		path := filepath.Join(root, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+func TestFindingsAsTextAndJSON(t *testing.T) {
+	all := []doctor.Finding{
+		{Group: "GPU", Name: "driver", Mark: doctor.MarkMissing, Found: "the driver is too old"},
+		{Group: "Libraries", Name: "libjpeg", Mark: doctor.MarkMissing, Found: "not found", Advice: "apt-get install libjpeg-dev"},
+		{Group: "Data", Name: "images", Mark: doctor.MarkOK, Found: "photos"},
+	}
+	render := func(t *testing.T, asJSON bool) string {
+		var out strings.Builder
+		e := cli.NewEnv(&out, io.Discard, os.LookupEnv)
+		e.JSON = asJSON
+		if err := printFindings(e, all); err != nil {
 			t.Fatal(err)
 		}
-		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
-			t.Fatal(err)
-		}
+		return out.String()
 	}
-	work := filepath.Join(root, "work")
-	if err := os.MkdirAll(work, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	states := map[string]gpuState{
-		"17": {nvml.Info{Name: "NVIDIA H100", Processes: 1}, nvml.Usage{Busy: .85, Used: 10 << 30, Total: 80 << 30}},
-		"18": {nvml.Info{Name: "NVIDIA H100", Mode: nvml.Prohibited}, nvml.Usage{Busy: -1, Total: 80 << 30}},
-		"19": {nvml.Info{Name: "NVIDIA H100", Mode: nvml.Exclusive, Processes: 2}, nvml.Usage{Busy: 1, Total: 80 << 30}},
-		"1a": {nvml.Info{Name: "NVIDIA H100", Mode: nvml.Exclusive}, nvml.Usage{Total: 80 << 30}},
-		"1b": {nvml.Info{Name: "NVIDIA H100"}, nvml.Usage{Used: 79 << 30, Total: 80 << 30}},
-	}
-	driver := ops.Driver{CUDA: "13.0"}
-	for _, busID := range []string{"17", "18", "19", "1a", "1b", "1c"} {
-		driver.GPUs = append(driver.GPUs, ops.GPU{Name: "NVIDIA H100", BusID: busID, Major: 9, Memory: 80 << 30})
-	}
-	state := func(busID string) (gpuState, error) {
-		s, ok := states[busID]
-		if !ok {
-			return s, nvml.ErrNoDriver
-		}
-		return s, nil
-	}
-	queryDriver := func() (ops.Driver, error) { return driver, nil }
-	load := func() error { return nil }
-	return Machine{root: root, Dir: work, queryDriver: queryDriver, queryGPU: state, loadCUDA: load, lookPath: func(name string) (string, error) {
-		if name == "g++" {
-			return "", errors.New("not found")
-		}
-		return "/usr/bin/" + name, nil
-	}}
-}
+	t.Run("text", func(t *testing.T) {
+		const want = `GPU
+  missing  driver   the driver is too old
 
-// findingNamed returns the finding with a name, or fails the test.
-func findingNamed(t *testing.T, all []finding, name string) finding {
-	t.Helper()
-	for _, f := range all {
-		if f.Name == name {
-			return f
+Libraries
+  missing  libjpeg  not found
+
+Data
+  ok       images   photos
+
+missing libjpeg: apt-get install libjpeg-dev
+`
+		if got := render(t, false); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
-	}
-	t.Fatalf("no finding %q in %+v", name, all)
-	return finding{}
-}
-
-// matches reports whether f has the mark and contains the found and advice texts.
-func matches(f finding, mark, found, advice string) bool {
-	return f.Mark == mark && strings.Contains(f.Found, found) && strings.Contains(f.Advice, advice)
-}
-
-func TestDoctorReportsInstalledComponents(t *testing.T) {
-	m := fakeMachine(t, map[string]string{
-		"proc/cpuinfo": "processor : 0\nmodel name\t: Some CPU\nflags\t\t: fpu avx2 fma avx512f avx512_bf16\n",
-		"proc/meminfo": "MemTotal: 16777216 kB\nMemFree: 1 kB\nMemAvailable: 8388608 kB\n",
-		"work/build/site/torch/lib/libtorch_cpu.so":  "",
-		"work/build/site/torch/lib/libtorch_cuda.so": "",
-		"work/build/site/torch/version.py":           "__version__ = '2.11.0+cu130'\ndebug = False\n",
-		"work/build/lib/libmpops.so":                 "",
-		"work/build/lib/libmppixel.so":               "",
-		"work/data/categories.txt":                   "/a/abbey 0\n/b/bar 1\n",
-		"work/data/val.txt":                          "val/1.jpg 0\n",
-		"work/data/images/val/1.jpg":                 "x",
-		"work/data/val.pack":                         "no pack",
-		"proc/self/maps":                             "7f00-7f01 r--p 00000000 08:01 99 /somewhere/lib/libjpeg.so.62.3.0\n",
 	})
-	all := m.examine(t.Context())
-	for _, c := range []struct{ name, mark, found, advice string }{
-		{"processor", markOK, "Some CPU, ", ""},
-		{"instructions", markOK, "avx2 fma avx512f avx512_bf16", ""},
-		{"memory", markOK, "8.0 GiB free of 16.0 GiB", ""},
-		{"NVIDIA", markOK, "6: NVIDIA H100", ""},
-		{"driver", markOK, "CUDA 13.0", ""},
-		{"libtorch_cuda.so", markOK, "libtorch_cuda.so", ""},
-		{"GPU 0", markOK, "NVIDIA H100, compute capability 9.0, 10.0 GiB of 80.0 GiB used, utilization 85 %, 1 process", ""},
-		{"GPU 1", markMissing, "0.0 GiB of 80.0 GiB used", "nvidia-smi -i 18 -c DEFAULT"},
-		{"GPU 2", markNote, "utilization 100 %, 2 processes", "exclusively"},
-		{"GPU 3", markOK, "utilization 0 %", ""},
-		{"GPU 4", markNote, "79.0 GiB of 80.0 GiB", "--batch-size"},
-		{"GPU 5", markNote, "80.0 GiB; utilization unknown", "libnvidia-ml.so.1"},
-		{"libmpcuda.so", markMissing, "not found", "make cuda"},
-		{"libtorch", markOK, "2.11.0+cu130 in ", ""},
-		{"libcgotorch.so", markMissing, "not found", "run `make`"},
-		{"libmpops.so", markOK, "build/lib/libmpops.so", ""},
-		{"libjpeg", markOK, "/somewhere/lib/libjpeg.so.62.3.0, in use", ""},
-		{"go", markOK, "/usr/bin/go", ""},
-		{"g++", markNote, "not found", "apt-get install g++"},
-		{"MiniPlaces", markOK, "2 classes, 1 val", ""},
-		{"pack", markMissing, "val.pack", "pack"},
-	} {
-		f := findingNamed(t, all, c.name)
-		if !matches(f, c.mark, c.found, c.advice) || (c.advice == "") != (f.Advice == "") {
-			t.Errorf("%s: got %+v, want %+v", c.name, f, c)
+	t.Run("JSON", func(t *testing.T) {
+		var got struct {
+			Missing  int
+			Findings []doctor.Finding
 		}
-	}
-}
-
-func TestDoctorReportsMissingComponents(t *testing.T) {
-	m := fakeMachine(t, map[string]string{
-		"proc/meminfo":                              "MemTotal: 16777216 kB\nMemAvailable: 8388608 kB\n",
-		"sys/fs/cgroup/memory.max":                  "2147483648\n",
-		"sys/fs/cgroup/memory.current":              "1073741824\n",
-		"work/build/site/torch/version.py":          "__version__ = '2.1.0'\n",
-		"work/build/site/torch/lib/libtorch_cpu.so": "",
+		if err := json.Unmarshal([]byte(render(t, true)), &got); err != nil {
+			t.Fatal(err)
+		}
+		if got.Missing != 2 {
+			t.Errorf("got %d missing, want 2", got.Missing)
+		}
+		if !slices.Equal(got.Findings, all) {
+			t.Errorf("got %v, want %v", got.Findings, all)
+		}
 	})
-	m.queryDriver = func() (ops.Driver, error) {
-		return ops.Driver{}, &ops.DeviceError{Text: "the driver is too old", Kind: ops.ErrNoDevice, Advice: "install 580 or newer"}
-	}
-	all := m.examine(t.Context())
-	for _, c := range []struct{ name, mark, found, advice string }{
-		{"instructions", markNote, "no avx2", "slower"},
-		{"memory", markNote, "1.0 GiB free of 2.0 GiB", "--batch-size"},
-		{"driver", markMissing, "too old", "580 or newer"},
-		{"libtorch", markMissing, "2.1.0", "mp needs 2.11.0"},
-		{"libjpeg", markMissing, "not found", "apt-get install libjpeg-dev"},
-		{"images", markOK, "--data DIR", ""},
-	} {
-		f := findingNamed(t, all, c.name)
-		if !matches(f, c.mark, c.found, c.advice) {
-			t.Errorf("%s: got %+v, want %+v", c.name, f, c)
-		}
-	}
-	var out bytes.Buffer
-	e := cli.NewEnv(&out, io.Discard, os.LookupEnv)
-	err := printFindings(e, all)
-	listsMissing := strings.Contains(out.String(), "  missing  driver          the driver is too old\n") &&
-		strings.Contains(out.String(), "missing libjpeg: apt-get install libjpeg-dev\n")
-	if err != nil || !listsMissing || strings.Contains(out.String(), "Nothing is missing") {
-		t.Errorf("got %v\n%s", err, out.String())
-	}
-	out.Reset()
-	e.JSON = true
-	var got struct {
-		Missing  int
-		Findings []finding
-	}
-	if err := printFindings(e, all); err != nil {
-		t.Fatal(err)
-	}
-	if err := json.Unmarshal(out.Bytes(), &got); err != nil || got.Missing < 4 || len(got.Findings) != len(all) {
-		t.Errorf("JSON: %d missing, %d findings of %d, %v", got.Missing, len(got.Findings), len(all), err)
-	}
-}
-
-func TestDoctorReportsCUDALoadFailure(t *testing.T) {
-	m := fakeMachine(t, map[string]string{"work/build/site/torch/lib/libtorch_cuda.so": ""})
-	m.loadCUDA = func() error {
-		return &ops.DeviceError{Text: "libcudnn.so.9: cannot open shared object file", Kind: ops.ErrNoDevice, Advice: "run make"}
-	}
-	const want = "libtorch_cuda.so does not load: libcudnn.so.9: cannot open shared object file"
-	if f := findingNamed(t, m.checkGPU(), "libtorch_cuda.so"); f.Mark != markMissing || !strings.HasSuffix(f.Found, want) || f.Advice != "run make" {
-		t.Errorf("a library that does not load: %+v", f)
-	}
-}
-
-func TestDoctorWithoutGPUs(t *testing.T) {
-	m := fakeMachine(t, nil)
-	for _, c := range []struct {
-		err  ops.DeviceError
-		mark string
-	}{{ops.DeviceError{Text: "no driver", Kind: ops.ErrNoGPU}, markOK}, {ops.DeviceError{Text: "hidden", Kind: ops.ErrNoGPU, Advice: "unset it"}, markNote}} {
-		m.queryDriver = func() (ops.Driver, error) { return ops.Driver{}, &c.err }
-		if all := m.checkGPU(); len(all) != 1 || !matches(all[0], c.mark, c.err.Text, "") || all[0].Advice != c.err.Advice {
-			t.Errorf("%+v: found %+v", c.err, all)
-		}
-	}
-}
-
-// --data is interpreted as in other commands, and nothing is written.
-func TestDoctorDescribesDataPath(t *testing.T) {
-	dir := t.TempDir()
-	for _, name := range []string{"photos/cat/1.jpg", "photos/cat/2.jpg", "photos/dog/3.png", "loose/1.jpg", "photos.zip"} {
-		path := filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(path, []byte("x"), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, c := range []struct{ name, mark, found, advice string }{
-		{"photos", markOK, "photos: 2 classes, 2 train, 1 val; a folder for each class", ""},
-		{"photos.zip", markOK, "not unpacked yet", ""},
-		{"loose", markMissing, "loose", "neither class folders nor a label file"},
-		{"nowhere", markMissing, "nowhere", "no folder"},
-	} {
-		m := Machine{dataPath: filepath.Join(dir, c.name)}
-		all := m.checkData(t.Context())
-		if len(all) != 1 || all[0].Name != "images" || !matches(all[0], c.mark, c.found, c.advice) {
-			t.Errorf("%s: found %+v, want %+v", c.name, all, c)
-		}
-	}
-	if left, err := os.ReadDir(dir); err != nil || len(left) != 3 {
-		t.Errorf("doctor left %v, %v", left, err)
-	}
-}
-
-// A pip installation has its libraries outside make's output directories.
-func TestFindLibraryNextToLoadedOnes(t *testing.T) {
-	dir := t.TempDir()
-	path := filepath.Join(dir, "libmpcuda.so")
-	if err := os.WriteFile(path, nil, 0o644); err != nil {
-		t.Fatal(err)
-	}
-	m := fakeMachine(t, map[string]string{"proc/self/maps": "7f00-7f01 r--p 00000000 08:01 99 " + dir + "/libmpops.so\n"})
-	if f := m.findLibrary("libmpcuda.so", "run `make cuda`"); f.Mark != markOK || f.Found != path {
-		t.Errorf("got %+v, want %s", f, path)
-	}
-}
-
-func TestGPUBelowTheMinimumCapabilityIsMissing(t *testing.T) {
-	m := Machine{queryGPU: func(string) (gpuState, error) { return gpuState{usage: nvml.Usage{Total: 16 << 30}}, nil }}
-	got := m.describeGPUs([]ops.GPU{{Name: "V100", Major: 7}, {Name: "T4", Major: 7, Minor: 5}})
-	if got[0].Mark != markMissing || !strings.Contains(got[0].Advice, "7.5 or later") || got[1].Mark != markOK {
-		t.Errorf("got %+v", got)
-	}
 }

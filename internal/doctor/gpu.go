@@ -13,36 +13,36 @@ import (
 )
 
 // Machine is the environment that the checks examine. A finding is one line of `mp doctor`. Its
-// Mark is its status: markNote deserves attention, and markMissing means that something does not
+// Mark is its status: MarkNote deserves attention, and MarkMissing means that something does not
 // work.
 
 // lowGPUMemory is the free GPU memory in bytes below which `mp doctor` advises the user.
 const lowGPUMemory = 2 << 30
 
 // checkGPU checks the NVIDIA GPUs, their driver and the CUDA libraries.
-func (m Machine) checkGPU() []finding {
-	driver, err := m.queryDriver()
+func (m Machine) checkGPU() []Finding {
+	driver, err := m.QueryDriver()
 	deviceErr, isDeviceErr := errors.AsType[*ops.DeviceError](err)
 	switch {
 	case errors.Is(err, ops.ErrNoGPU) && isDeviceErr:
-		f := finding{Name: "NVIDIA", Mark: markOK, Found: "none; mp runs on the CPU: " + deviceErr.Text, Advice: deviceErr.Advice}
+		f := Finding{Name: "NVIDIA", Mark: MarkOK, Found: "none; mp runs on the CPU: " + deviceErr.Text, Advice: deviceErr.Advice}
 		if f.Advice != "" {
-			f.Mark = markNote
+			f.Mark = MarkNote
 		}
-		return []finding{f}
+		return []Finding{f}
 	case isDeviceErr:
-		return []finding{{Name: "driver", Mark: markMissing, Found: deviceErr.Text, Advice: deviceErr.Advice + "; or train with --device cpu"}}
+		return []Finding{{Name: "driver", Mark: MarkMissing, Found: deviceErr.Text, Advice: deviceErr.Advice + "; or train with --device cpu"}}
 	case err != nil:
-		return []finding{{Name: "driver", Mark: markMissing, Found: err.Error(), Advice: "train with --device cpu"}}
+		return []Finding{{Name: "driver", Mark: MarkMissing, Found: err.Error(), Advice: "train with --device cpu"}}
 	}
 	var names []string
 	for _, g := range driver.GPUs {
 		names = append(names, g.Name)
 	}
 	slices.Sort(names)
-	return append([]finding{
-		{Name: "NVIDIA", Mark: markOK, Found: fmt.Sprintf("%d: %s", len(names), strings.Join(slices.Compact(names), ", "))},
-		{Name: "driver", Mark: markOK, Found: "supports CUDA " + driver.CUDA},
+	return append([]Finding{
+		{Name: "NVIDIA", Mark: MarkOK, Found: fmt.Sprintf("%d: %s", len(names), strings.Join(slices.Compact(names), ", "))},
+		{Name: "driver", Mark: MarkOK, Found: "supports CUDA " + driver.CUDA},
 		m.checkLoadable(m.findLibrary("libtorch_cuda.so", "run `make GPU=1`; with a pip installation, run pip install torch=="+platform.TorchVersion)),
 		m.findLibrary("libmpcuda.so", "run `make cuda`, or reinstall the wheel"),
 	}, m.describeGPUs(driver.GPUs)...)
@@ -50,11 +50,11 @@ func (m Machine) checkGPU() []finding {
 
 // checkLoadable returns f, the finding for libtorch_cuda.so, marked as missing if the library was
 // found but fails to load. Loading also tests its dependencies, which contain most of CUDA.
-func (m Machine) checkLoadable(f finding) finding {
-	if f.Mark != markOK {
+func (m Machine) checkLoadable(f Finding) Finding {
+	if f.Mark != MarkOK {
 		return f
 	}
-	err := m.loadCUDA()
+	err := m.LoadCUDA()
 	if err == nil {
 		return f
 	}
@@ -64,7 +64,7 @@ func (m Machine) checkLoadable(f finding) finding {
 	if deviceErr, ok := errors.AsType[*ops.DeviceError](err); ok {
 		text, advice = deviceErr.Text, deviceErr.Advice
 	}
-	f.Mark, f.Found, f.Advice = markMissing, f.Found+" does not load: "+text, advice
+	f.Mark, f.Found, f.Advice = MarkMissing, f.Found+" does not load: "+text, advice
 	return f
 }
 
@@ -72,19 +72,19 @@ func (m Machine) checkLoadable(f finding) finding {
 const minComputeCapability = 75
 
 // describeGPUs reports the memory use, utilization and compute mode of each GPU.
-func (m Machine) describeGPUs(gpus []ops.GPU) []finding {
-	var all []finding
+func (m Machine) describeGPUs(gpus []ops.GPU) []Finding {
+	var all []Finding
 	for i, g := range gpus {
-		f := finding{Name: fmt.Sprintf("GPU %d", i), Mark: markOK}
+		f := Finding{Name: fmt.Sprintf("GPU %d", i), Mark: MarkOK}
 		about := fmt.Sprintf("%s, compute capability %d.%d", g.Name, g.Major, g.Minor)
 		if 10*g.Major+g.Minor < minComputeCapability {
-			f.Mark, f.Found, f.Advice = markMissing, about, "mp needs compute capability 7.5 or later: use another GPU, or --cpu"
+			f.Mark, f.Found, f.Advice = MarkMissing, about, "mp needs compute capability 7.5 or later: use another GPU, or --cpu"
 			all = append(all, f)
 			continue
 		}
-		s, err := m.queryGPU(g.BusID)
+		s, err := m.QueryGPU(g.BusID)
 		if err != nil {
-			f.Mark, f.Found = markNote, fmt.Sprintf("%s, %s; utilization unknown: %v", about, formatGiB(uint64(g.Memory)), err)
+			f.Mark, f.Found = MarkNote, fmt.Sprintf("%s, %s; utilization unknown: %v", about, formatGiB(uint64(g.Memory)), err)
 			f.Advice = "install all of the driver's libraries: mp needs libnvidia-ml.so.1 to show GPU utilization"
 			all = append(all, f)
 			continue
@@ -98,36 +98,36 @@ func (m Machine) describeGPUs(gpus []ops.GPU) []finding {
 		}
 		switch free := s.usage.Total - s.usage.Used; {
 		case s.info.Mode == nvml.Prohibited:
-			f.Mark, f.Advice = markMissing, fmt.Sprintf("its compute mode is Prohibited: as root, run `nvidia-smi -i %s -c DEFAULT`", g.BusID)
+			f.Mark, f.Advice = MarkMissing, fmt.Sprintf("its compute mode is Prohibited: as root, run `nvidia-smi -i %s -c DEFAULT`", g.BusID)
 		case s.info.Mode == nvml.Exclusive && s.info.Processes > 0:
-			f.Mark, f.Advice = markNote, "a process uses it exclusively: nvidia-smi shows which; wait for it, or use another --gpu"
+			f.Mark, f.Advice = MarkNote, "a process uses it exclusively: nvidia-smi shows which; wait for it, or use another --gpu"
 		case free < lowGPUMemory:
-			f.Mark, f.Advice = markNote, "other processes use nearly all of its memory: nvidia-smi shows which; wait, use another --gpu, or lower --batch-size"
+			f.Mark, f.Advice = MarkNote, "other processes use nearly all of its memory: nvidia-smi shows which; wait, use another --gpu, or lower --batch-size"
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-// gpuState is a GPU's state as reported by NVML.
-type gpuState struct {
+// GPUState is a GPU's state as reported by NVML.
+type GPUState struct {
 	info  nvml.Info
 	usage nvml.Usage
 }
 
-// queryGPUState queries NVML for the GPU with a PCI bus ID.
-func queryGPUState(busID string) (gpuState, error) {
+// QueryGPUState queries NVML for the GPU with a PCI bus ID.
+func QueryGPUState(busID string) (GPUState, error) {
 	library, err := nvml.Open()
 	if err != nil {
-		return gpuState{}, err
+		return GPUState{}, err
 	}
 	device, err := library.DeviceByBusID(busID)
 	if err != nil {
-		return gpuState{}, err
+		return GPUState{}, err
 	}
-	var s gpuState
+	var s GPUState
 	if s.info, err = device.Info(); err != nil {
-		return gpuState{}, err
+		return GPUState{}, err
 	}
 	s.usage, err = device.Usage()
 	return s, err

@@ -13,20 +13,20 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/archive"
 	"mp/data/layout"
 	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/internal/launch"
+	"mp/internal/limits"
 	"mp/internal/memory"
 	"mp/internal/platform"
 )
 
 // Machine is the environment that the checks examine: m.root is "/" except in tests, and m.Dir is
-// the working directory. A finding is one line of `mp doctor`. Its Mark is its status: markNote
-// deserves attention, and markMissing means that something does not work.
+// the working directory. A finding is one line of `mp doctor`. Its Mark is its status: MarkNote
+// deserves attention, and MarkMissing means that something does not work.
 
 // Free memory and disk space in bytes below which `mp doctor` advises the user. A pack of all of
 // MiniPlaces takes 4.9 GB.
@@ -37,7 +37,7 @@ const (
 
 // readFile returns the contents of a file below m.root, or "" if it is unreadable.
 func (m Machine) readFile(path string) string {
-	text, err := os.ReadFile(filepath.Join(m.root, path))
+	text, err := os.ReadFile(filepath.Join(m.Root, path))
 	if err != nil {
 		return ""
 	}
@@ -45,13 +45,13 @@ func (m Machine) readFile(path string) string {
 }
 
 // checkMachine checks the CPU, memory and disk.
-func (m Machine) checkMachine() []finding {
+func (m Machine) checkMachine() []Finding {
 	model, flags := platform.ParseCPUInfo(m.readFile("proc/cpuinfo"))
 	cores := fmt.Sprintf("%d cores", runtime.NumCPU())
-	if usable := cli.Cores(); usable < runtime.NumCPU() {
+	if usable := limits.Host.Cores(); usable < runtime.NumCPU() {
 		cores += fmt.Sprintf(", %d usable", usable)
 	}
-	all := []finding{{Name: "processor", Mark: markOK, Found: model + ", " + cores}}
+	all := []Finding{{Name: "processor", Mark: MarkOK, Found: model + ", " + cores}}
 
 	var fast []string
 	for _, f := range []string{"avx2", "fma", "avx512f", "avx512_bf16", "amx_tile", "amx_bf16"} {
@@ -59,46 +59,46 @@ func (m Machine) checkMachine() []finding {
 			fast = append(fast, f)
 		}
 	}
-	features := finding{Name: "instructions", Mark: markOK, Found: strings.Join(fast, " ")}
+	features := Finding{Name: "instructions", Mark: MarkOK, Found: strings.Join(fast, " ")}
 	switch {
 	case !slices.Contains(flags, "avx2"):
-		features.Mark, features.Found = markNote, strings.TrimSpace(features.Found+" no avx2")
+		features.Mark, features.Found = MarkNote, strings.TrimSpace(features.Found+" no avx2")
 		features.Advice = "expect training on this processor to be several times slower than on one with avx2"
 	case !slices.Contains(flags, "avx512_bf16") && !slices.Contains(flags, "amx_bf16"):
 		features.Found += "; no bf16 instructions, so libtorch emulates bf16 with avx2"
 	}
 	all = append(all, features)
 
-	total, free := memory.TotalAndFree(m.root)
-	found := finding{Name: "memory", Mark: markOK, Found: fmt.Sprintf("%s free of %s", formatGiB(free), formatGiB(total))}
+	total, free := memory.TotalAndFree(m.Root)
+	found := Finding{Name: "memory", Mark: MarkOK, Found: fmt.Sprintf("%s free of %s", formatGiB(free), formatGiB(total))}
 	if free < lowMemory {
-		found.Mark, found.Advice = markNote, "training may need more: lower --batch-size, and see `mp train DATA --dry-run` for the estimate"
+		found.Mark, found.Advice = MarkNote, "training may need more: lower --batch-size, and see `mp train DATA --dry-run` for the estimate"
 	}
 	all = append(all, found)
 
 	var fs unix.Statfs_t
-	disk := finding{Name: "disk", Mark: markNote, Found: "unknown"}
+	disk := Finding{Name: "disk", Mark: MarkNote, Found: "unknown"}
 	if err := unix.Statfs(m.Dir, &fs); err == nil {
 		space := fs.Bavail * uint64(fs.Bsize)
-		disk = finding{Name: "disk", Mark: markOK, Found: fmt.Sprintf("%s free in %s", formatGiB(space), m.Dir)}
+		disk = Finding{Name: "disk", Mark: MarkOK, Found: fmt.Sprintf("%s free in %s", formatGiB(space), m.Dir)}
 		if space < lowDiskSpace {
-			disk.Mark, disk.Advice = markNote, "100,000 packed images of 128 px take 4.9 GB: free up space, or store them elsewhere"
+			disk.Mark, disk.Advice = MarkNote, "100,000 packed images of 128 px take 4.9 GB: free up space, or store them elsewhere"
 		}
 	}
 	return append(all, disk)
 }
 
 // findLibrary looks for a shared library among those that are loaded, and then in libraryDirs.
-func (m Machine) findLibrary(file, advice string) finding {
+func (m Machine) findLibrary(file, advice string) Finding {
 	if path := m.loadedPath(file); path != "" {
-		return finding{Name: file, Mark: markOK, Found: path + ", in use"}
+		return Finding{Name: file, Mark: MarkOK, Found: path + ", in use"}
 	}
 	for _, folder := range m.libraryDirs() {
 		if path := filepath.Join(folder, file); isRegular(path) {
-			return finding{Name: file, Mark: markOK, Found: path}
+			return Finding{Name: file, Mark: MarkOK, Found: path}
 		}
 	}
-	return finding{Name: file, Mark: markMissing, Found: "not found", Advice: advice}
+	return Finding{Name: file, Mark: MarkMissing, Found: "not found", Advice: advice}
 }
 
 // loadedPath returns the path of any version of a library that this process has loaded, or "".
@@ -120,10 +120,10 @@ func (m Machine) libraryDirs() []string {
 			folders = append(folders, filepath.Dir(path))
 		}
 	}
-	if m.torchDir != "" {
-		folders = append(folders, filepath.Join(m.torchDir, "lib"))
+	if m.TorchDir != "" {
+		folders = append(folders, filepath.Join(m.TorchDir, "lib"))
 	}
-	for _, base := range []string{m.programDir, m.Dir} {
+	for _, base := range []string{m.ProgramDir, m.Dir} {
 		if base != "" {
 			folders = append(folders, filepath.Join(base, "build/lib"), filepath.Join(base, "build/site/torch/lib"))
 		}
@@ -132,36 +132,36 @@ func (m Machine) libraryDirs() []string {
 }
 
 // checkLibraries checks libtorch, mp's native libraries and libjpeg.
-func (m Machine) checkLibraries() []finding {
+func (m Machine) checkLibraries() []Finding {
 	torch := m.findLibrary("libtorch_cpu.so", "run `make` to download it; with a pip installation, run pip install torch=="+platform.TorchVersion+
 		"; or select an installed torch "+platform.TorchVersion+" with LIBTORCH=DIR")
 	torch.Name = "libtorch"
-	if torch.Mark == markOK {
+	if torch.Mark == MarkOK {
 		path := cmp.Or(m.loadedPath("libtorch_cpu.so"), torch.Found)
 		version := torchVersionIn(filepath.Dir(filepath.Dir(path)))
 		torch.Found = strings.TrimSpace(version + " in " + torch.Found)
 		switch {
 		case version == "":
-			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, markNote, "mp is tested with "+platform.TorchVersion
+			torch.Found, torch.Mark, torch.Advice = "unknown version "+torch.Found, MarkNote, "mp is tested with "+platform.TorchVersion
 		case version != platform.TorchVersion && !strings.HasPrefix(version, platform.TorchVersion+"+"):
-			torch.Mark, torch.Advice = markMissing, "mp needs "+platform.TorchVersion+": run `make`"
+			torch.Mark, torch.Advice = MarkMissing, "mp needs "+platform.TorchVersion+": run `make`"
 		}
 	}
-	all := []finding{torch}
+	all := []Finding{torch}
 	for _, file := range []string{"libcgotorch.so", "libmpops.so", "libmppixel.so"} {
 		all = append(all, m.findLibrary(file, "run `make`"))
 	}
 	jpeg := m.findLibrary("libjpeg", "") // a prefix, because the wheel's copy has a longer name
-	if jpeg.Mark == markMissing {
+	if jpeg.Mark == MarkMissing {
 		for _, pattern := range []string{"usr/lib/*/libjpeg.so*", "usr/lib/libjpeg.so*", "usr/lib64/libjpeg.so*", "usr/local/lib/libjpeg.so*"} {
-			if found, _ := glob.In(m.root, pattern); len(found) > 0 {
-				jpeg.Mark, jpeg.Found = markOK, found[0]
+			if found, _ := glob.In(m.Root, pattern); len(found) > 0 {
+				jpeg.Mark, jpeg.Found = MarkOK, found[0]
 				break
 			}
 		}
 	}
 	jpeg.Name = "libjpeg"
-	if jpeg.Mark == markMissing {
+	if jpeg.Mark == MarkMissing {
 		jpeg.Advice = "apt-get install libjpeg-dev"
 	}
 	return append(all, jpeg)
@@ -182,18 +182,18 @@ func torchVersionIn(dir string) string {
 }
 
 // checkTools checks the build tools. A built mp does not need them.
-func (m Machine) checkTools() []finding {
-	var all []finding
+func (m Machine) checkTools() []Finding {
+	var all []Finding
 	for _, t := range []struct{ program, advice string }{
 		{"go", "install Go 1.26 from https://go.dev/dl"},
 		{"g++", "apt-get install g++"},
 		{"python3", "apt-get install python3 python3-pip (needed only to download libtorch)"},
 		{"make", "apt-get install make"},
 	} {
-		f := finding{Name: t.program, Mark: markOK}
+		f := Finding{Name: t.program, Mark: MarkOK}
 		var err error
-		if f.Found, err = m.lookPath(t.program); err != nil {
-			f.Mark, f.Found, f.Advice = markNote, "not found", "to rebuild mp, "+t.advice
+		if f.Found, err = m.LookPath(t.program); err != nil {
+			f.Mark, f.Found, f.Advice = MarkNote, "not found", "to rebuild mp, "+t.advice
 		}
 		all = append(all, f)
 	}
@@ -202,16 +202,16 @@ func (m Machine) checkTools() []finding {
 
 // checkData checks the dataset given by --data, or else MiniPlaces and packs in the default
 // locations. It is not an error if there is none.
-func (m Machine) checkData(ctx context.Context) []finding {
-	if m.dataPath != "" {
-		return checkDataPath(ctx, m.dataPath)
+func (m Machine) checkData(ctx context.Context) []Finding {
+	if m.DataPath != "" {
+		return checkDataPath(ctx, m.DataPath)
 	}
 	dirs := []string{m.Dir, filepath.Join(m.Dir, "data"), filepath.Join(m.Dir, "data/miniplaces"), filepath.Join(m.Dir, "miniplaces"),
 		filepath.Join(m.Dir, "../data"), filepath.Join(m.Dir, "../miniplaces")}
-	if m.home != "" {
-		dirs = append(dirs, filepath.Join(m.home, "miniplaces"), filepath.Join(m.home, "data/miniplaces"))
+	if m.Home != "" {
+		dirs = append(dirs, filepath.Join(m.Home, "miniplaces"), filepath.Join(m.Home, "data/miniplaces"))
 	}
-	var all []finding
+	var all []Finding
 	for _, dir := range dirs {
 		if root, err := layout.OpenMiniPlaces(dir); err == nil {
 			all = append(all, describeRoot("MiniPlaces", root))
@@ -219,43 +219,43 @@ func (m Machine) checkData(ctx context.Context) []finding {
 		all = append(all, describePacks(dir)...)
 	}
 	if len(all) == 0 {
-		all = []finding{{Name: "images", Mark: markOK, Found: "not checked; --data DIR checks a dataset"}}
+		all = []Finding{{Name: "images", Mark: MarkOK, Found: "not checked; --data DIR checks a dataset"}}
 	}
 	return all
 }
 
 // checkDataPath describes a directory, archive or pack as the other commands interpret it.
-func checkDataPath(ctx context.Context, path string) []finding {
+func checkDataPath(ctx context.Context, path string) []Finding {
 	if pack.IsPack(path) {
-		return []finding{describePack(path)}
+		return []Finding{describePack(path)}
 	}
-	var packs []finding
+	var packs []Finding
 	for _, folder := range launch.PackFolders(path) {
 		packs = append(packs, describePacks(folder)...)
 	}
 	root, err := layout.Open(ctx, path, layout.Options{ReadOnly: true})
 	switch {
 	case err == nil:
-		return append([]finding{describeRoot("images", root)}, packs...)
+		return append([]Finding{describeRoot("images", root)}, packs...)
 	case errors.Is(err, archive.ErrNotUnpacked):
-		return []finding{{Name: "images", Mark: markOK, Found: err.Error()}}
+		return []Finding{{Name: "images", Mark: MarkOK, Found: err.Error()}}
 	case len(packs) > 0: // packs are usable without the original images
 		return packs
 	}
-	return []finding{{Name: "images", Mark: markMissing, Found: path, Advice: err.Error()}}
+	return []Finding{{Name: "images", Mark: MarkMissing, Found: path, Advice: err.Error()}}
 }
 
 // describeRoot reports the classes, split sizes and directory layout of root, an opened dataset.
-func describeRoot(name string, root *layout.Root) finding {
-	f := finding{Name: name, Mark: markOK, Found: root.Dir()}
+func describeRoot(name string, root *layout.Root) Finding {
+	f := Finding{Name: name, Mark: MarkOK, Found: root.Dir()}
 	counts := []string{fmt.Sprintf("%d classes", len(root.Classes()))}
 	for _, split := range root.Splits() {
 		entries, err := root.Entries(split)
 		switch {
 		case err == nil:
 			counts = append(counts, fmt.Sprintf("%d %s", len(entries), split))
-		case f.Mark == markOK:
-			f.Mark, f.Advice = markMissing, err.Error()
+		case f.Mark == MarkOK:
+			f.Mark, f.Advice = MarkMissing, err.Error()
 		}
 	}
 	f.Found += ": " + strings.Join(counts, ", ") + "; " + root.Layout()
@@ -263,8 +263,8 @@ func describeRoot(name string, root *layout.Root) finding {
 }
 
 // describePacks describes every pack in a directory.
-func describePacks(folder string) []finding {
-	var all []finding
+func describePacks(folder string) []Finding {
+	var all []Finding
 	for _, split := range []data.Split{data.Train, data.Val, data.Test} {
 		for _, path := range pack.List(folder, split) {
 			all = append(all, describePack(path))
@@ -274,11 +274,11 @@ func describePacks(folder string) []finding {
 }
 
 // describePack summarizes a pack without reading its images.
-func describePack(path string) finding {
-	f := finding{Name: "pack", Mark: markOK, Found: path}
+func describePack(path string) Finding {
+	f := Finding{Name: "pack", Mark: MarkOK, Found: path}
 	p, err := pack.Open(path)
 	if err != nil {
-		f.Mark, f.Advice = markMissing, err.Error()
+		f.Mark, f.Advice = MarkMissing, err.Error()
 		return f
 	}
 	defer p.Close()

@@ -9,9 +9,9 @@ import (
 
 // listTimeouts returns one finding, a line of `mp doctor`, for each cluster timeout. All are
 // derived from --fail-after, the heartbeat timeout. The last field of each row explains its name.
-func (m Machine) listTimeouts() []finding {
-	t := membership.Timeouts(m.failAfter)
-	var all []finding
+func (m Machine) listTimeouts() []Finding {
+	t := membership.Timeouts(m.FailAfter)
+	var all []Finding
 	for _, row := range []struct {
 		name  string
 		value time.Duration
@@ -34,7 +34,7 @@ func (m Machine) listTimeouts() []finding {
 		{"progress", t.Progress, "minimum interval between progress records"},
 		{"drain", t.Drain, "how long a draining worker waits for others to take over its shards, or for progress in saving the job"},
 	} {
-		all = append(all, finding{Name: row.name, Mark: markOK, Found: fmt.Sprintf("%-6s  %s", row.value, row.what)})
+		all = append(all, Finding{Name: row.name, Mark: MarkOK, Found: fmt.Sprintf("%-6s  %s", row.value, row.what)})
 	}
 	return all
 }
