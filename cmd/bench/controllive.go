@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/cmd/cli"
-	"mp/cmd/drill"
 	"mp/coordinator/server"
+	"mp/internal/faultcluster"
 	"mp/internal/job"
 	"mp/internal/process"
 	"mp/internal/protocol/client"
@@ -48,8 +48,8 @@ func benchControlLive(ctx context.Context, e *cli.Env, o liveOptions) (err error
 	if err != nil {
 		return fmt.Errorf("find the mp executable: %w", err)
 	}
-	f, err := drill.NewTestCluster(ctx, drill.TestClusterConfig{
-		Program: program, Dir: dir, Coordinators: 1, FailAfter: o.failAfter, NATS: server.NATSNone,
+	f, err := faultcluster.Start(ctx, faultcluster.Config{
+		Program: program, Environ: os.Environ(), Dir: dir, Coordinators: 1, FailAfter: o.failAfter, NATS: server.NATSNone,
 	})
 	if err != nil {
 		return err
@@ -70,9 +70,9 @@ func benchControlLive(ctx context.Context, e *cli.Env, o liveOptions) (err error
 // liveBench is the state of one run of benchControlLive.
 type liveBench struct {
 	liveOptions
-	cluster *drill.TestCluster // runs the coordinator process
-	node    *drill.Node        // the only coordinator
-	fakes   *fakeWorkers       // simulated workers, which follow the protocol but compute nothing
+	cluster *faultcluster.Cluster // runs the coordinator process
+	node    *faultcluster.Node    // the only coordinator
+	fakes   *fakeWorkers          // simulated workers, which follow the protocol but compute nothing
 	logf    func(format string, args ...any)
 	job     *mppb.Job
 	perConn int   // fake workers that share a connection

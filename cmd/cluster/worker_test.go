@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"mp/cmd/drill"
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
+	"mp/internal/faultcluster"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/process"
@@ -18,7 +18,7 @@ import (
 
 // startCluster starts a coordinator and two workers as processes, and submits a job with the given
 // number of epochs.
-func startCluster(t *testing.T, epochs int) *drill.TestCluster {
+func startCluster(t *testing.T, epochs int) *faultcluster.Cluster {
 	t.Helper()
 	args, _ := cmdtest.ShortTrainArgs(t)
 	program, err := os.Executable()
@@ -29,7 +29,7 @@ func startCluster(t *testing.T, epochs int) *drill.TestCluster {
 	if code, _, stderr := cmdtest.Run("data", "pack", args[1]); code != exitcode.Done {
 		t.Fatal(stderr)
 	}
-	f, err := drill.NewTestCluster(t.Context(), drill.TestClusterConfig{Program: program, Dir: t.TempDir(), Data: args[1], Coordinators: 1, FailAfter: 5 * time.Second, NATS: server.NATSNone})
+	f, err := faultcluster.Start(t.Context(), faultcluster.Config{Program: program, Environ: os.Environ(), Dir: t.TempDir(), Data: args[1], Coordinators: 1, FailAfter: 5 * time.Second, NATS: server.NATSNone})
 	if err != nil {
 		t.Fatal(err)
 	}

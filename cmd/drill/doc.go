@@ -1,3 +1,2 @@
-// Package drill implements `mp drill`, which injects faults into a cluster of processes and checks
-// that the final weights are unchanged.
+// Package drill has the flags and output of `mp drill`. The drills are in internal/drill.
 package drill

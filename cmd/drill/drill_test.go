@@ -1,100 +1,34 @@
 package drill
 
 import (
-	"encoding/json"
-	"errors"
-	"os"
-	"path/filepath"
-	"slices"
+	"strings"
 	"testing"
-	"time"
 
-	"mp/internal/job"
-	"mp/internal/protocol/client"
-	"mp/internal/quantity"
+	"mp/internal/drill"
 )
-
-func TestChooseDrillsByName(t *testing.T) {
-	all, err := chooseDrills([]string{"all"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	names := map[string]bool{}
-	last := 0
-	for _, d := range all {
-		incomplete := d.Description == "" || d.run == nil
-		if names[d.Name] || incomplete || d.Number < last {
-			t.Errorf("drill %d %q is duplicated, out of order, or lacks a description or function", d.Number, d.Name)
-		}
-		names[d.Name], last = true, d.Number
-		if one, err := chooseDrills([]string{d.Name}); err != nil || len(one) != 1 || one[0].Number != d.Number {
-			t.Errorf("drill %q chosen by name: %v, %v", d.Name, one, err)
-		}
-	}
-	for row := 1; row <= 30; row++ { // 29 is the soak test
-		if row == 29 {
-			continue
-		}
-		if d := countWithNumber(all, row); d == 0 {
-			t.Errorf("no drill has number %d", row)
-		}
-	}
-	if _, err := chooseDrills([]string{"kill", "flood"}); !errors.Is(err, job.ErrConfig) {
-		t.Errorf("an unknown name gives %v, want ErrConfig", err)
-	}
-}
-
-// countWithNumber counts the drills that have a number.
-func countWithNumber(all []Drill, number int) int {
-	n := 0
-	for _, d := range all {
-		if d.Number == number {
-			n++
-		}
-	}
-	return n
-}
-
-func TestReportCountsResults(t *testing.T) {
-	r := newDrillReport(drillOptions{TLS: client.TLSOn})
-	r.add(drillResult{Drill: "kill", Passed: true, BitIdentical: true, Steps: 1200, Detect: 0.05, Recover: 1.5})
-	r.add(drillResult{Drill: "cut", Error: "hung"})
-	r.add(drillResult{Drill: "loss", SkipReason: "no root"})
-	countsMatch := r.Passed == 1 && r.Failed == 1 && r.Skipped == 1
-	if !countsMatch || !slices.Equal(r.failures(), []string{"cut"}) || !r.TLS {
-		t.Errorf("got %+v, want one passed, one skipped and cut failed, with TLS", r)
-	}
-	path := filepath.Join(t.TempDir(), "drills.json")
-	if err := r.Write(path); err != nil {
-		t.Fatal(err)
-	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	var again drillReport
-	if err := json.Unmarshal(text, &again); err != nil || len(again.Drills) != 3 || again.Drills[0].Recover != 1.5 {
-		t.Errorf("read back: %v, %+v", err, again)
-	}
-	if row := r.Drills[0].row(); row[2] != "passed" || row[3] != quantity.FormatDuration(50*time.Millisecond) || row[7] != "same" {
-		t.Errorf("row %q", row)
-	}
-	if row := r.Drills[1].row(); row[2] != "FAILED" || row[7] != "-" {
-		t.Errorf("row %q", row)
-	}
-	if row := r.Drills[2].row(); row[2] != "skipped" || row[7] != "-" {
-		t.Errorf("row %q", row)
-	}
-	if err := r.Write(t.TempDir()); err == nil {
-		t.Error("writing to a directory succeeded, want an error")
-	}
-}
 
 func TestOnlyComparedWeightsAreReportedAsDifferent(t *testing.T) {
 	const weightsColumn = 7
-	for want, result := range map[string]drillResult{"-": {}, "DIFFERENT": {Steps: 520}, "same": {Steps: 520, BitIdentical: true}} {
-		if got := result.row()[weightsColumn]; got != want {
+	for want, result := range map[string]drill.Result{"-": {}, "DIFFERENT": {Steps: 520}, "same": {Steps: 520, BitIdentical: true}} {
+		if got := summaryRow(result)[weightsColumn]; got != want {
 			t.Errorf("%+v: got %q, want %q", result, got, want)
 		}
+	}
+}
+
+func TestSummaryRows(t *testing.T) {
+	for _, c := range []struct {
+		result drill.Result
+		want   string
+	}{
+		{drill.Result{Drill: "kill", Passed: true, BitIdentical: true, Steps: 1200, Detect: 0.05, Recover: 1.5}, "0|kill|passed|0.05s|1.5s|1,200|0, 0|same|0.00s"},
+		{drill.Result{Drill: "cut", Error: "hung"}, "0|cut|FAILED|-|-|-|-|-|0.00s"},
+		{drill.Result{Drill: "loss", SkipReason: "no root"}, "0|loss|skipped|-|-|-|-|-|0.00s"},
+	} {
+		t.Run(c.result.Drill, func(t *testing.T) {
+			if got := strings.Join(summaryRow(c.result), "|"); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+		})
 	}
 }

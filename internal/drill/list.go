@@ -10,6 +10,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/exitcode"
+	"mp/internal/faultcluster"
 	"mp/internal/job"
 	"mp/internal/median"
 	"mp/internal/process"
@@ -23,9 +24,9 @@ import (
 // Checks named "next step" measure the time from a fault to the next committed update, and the
 // "root cause" is the first warning after the fault.
 
-// drills returns all drills, ordered by number. Name is the command-line argument that selects a
+// All returns all drills, ordered by number. Name is the command-line argument that selects a
 // drill; Description indicates what it does.
-func drills() []Drill {
+func All() []Drill {
 	crash := func(s syscall.Signal, times int) func(context.Context, *drillRun) error {
 		return func(ctx context.Context, r *drillRun) error { return r.crashWorkers(ctx, s, times) }
 	}
@@ -135,14 +136,14 @@ func (r *drillRun) waitMoreUpdates(ctx context.Context, n uint64) error {
 // waitForRecovery waits for the first warning after at and for the commit that follows it. It
 // returns both delays, measured from at, and the warning's text.
 func (r *drillRun) waitForRecovery(ctx context.Context, at time.Time) (detected, next time.Duration, text string, err error) {
-	err = r.waitFor(ctx, 30*time.Second, "a warning about the fault", func() bool { return len(r.eventsSince(at, isWarning)) > 0 })
+	err = r.WaitFor(ctx, 30*time.Second, "a warning about the fault", func() bool { return len(r.EventsSince(at, isWarning)) > 0 })
 	if err != nil {
 		return 0, 0, "", err
 	}
-	e := r.eventsSince(at, isWarning)[0]
+	e := r.EventsSince(at, isWarning)[0]
 	detected = time.Unix(0, e.Time).Sub(at)
-	err = r.waitFor(ctx, 30*time.Second, "the next step", func() bool { return r.timeToNextCommit(at.Add(detected)) > 0 })
-	next = detected + r.timeToNextCommit(at.Add(detected))
+	err = r.WaitFor(ctx, 30*time.Second, "the next step", func() bool { return r.TimeToNextCommit(at.Add(detected)) > 0 })
+	next = detected + r.TimeToNextCommit(at.Add(detected))
 	r.recordLatency(detected, next)
 	return detected, next, e.Text, err
 }
@@ -162,7 +163,7 @@ func (r *drillRun) crashWorkers(ctx context.Context, s syscall.Signal, times int
 	named := 0
 	for i := range times {
 		number := 1 + i%workers
-		victim := r.Workers[workerName(number)]
+		victim := r.Workers[faultcluster.WorkerName(number)]
 		at := time.Now()
 		victim.Signal(s)
 		n, after, text, err := r.waitForRecovery(ctx, at)
@@ -173,7 +174,7 @@ func (r *drillRun) crashWorkers(ctx context.Context, s syscall.Signal, times int
 		if strings.Contains(text, victim.Name) {
 			named++
 		} else {
-			fmt.Fprintf(r.out, "  the event log does not name %s: %s\n", victim.Name, text)
+			fmt.Fprintf(r.host.Log, "  the event log does not name %s: %s\n", victim.Name, text)
 		}
 		<-victim.Done
 		if _, err := r.StartWorker(number); err != nil {
@@ -188,8 +189,8 @@ func (r *drillRun) crashWorkers(ctx context.Context, s syscall.Signal, times int
 	}
 	limit := 200 * time.Millisecond
 	// mbit is the bandwidth of the simulated network, if there is one.
-	if r.mbit > 0 { // the FIN queues behind an upload of at most the kernel's 4 MiB send buffer
-		limit += seconds(8 * (4 << 20) / (r.mbit * 1e6))
+	if r.Mbit > 0 { // the FIN queues behind an upload of at most the kernel's 4 MiB send buffer
+		limit += seconds(8 * (4 << 20) / (r.Mbit * 1e6))
 	}
 	r.checkWithin("detection time, maximum", slices.Max(detected), limit)
 	r.checkWithin("next step, median", median.Lower(next), 2*time.Second)
@@ -223,7 +224,7 @@ func (r *drillRun) checkDrain(ctx context.Context, leaving ...*process.Process) 
 		r.checkWithin(p.Name+" exits", time.Since(at), 10*time.Second)
 		r.check(p.Code == exitcode.Drained, p.Name+" exit status", p.Cause, fmt.Sprintf("exit status %d", exitcode.Drained))
 	}
-	warnings := r.eventsSince(at, isWarning)
+	warnings := r.EventsSince(at, isWarning)
 	r.check(len(warnings) == 0, "warnings", fmt.Sprint(len(warnings)), "0")
 	return nil
 }
@@ -249,7 +250,7 @@ func drillStop(ctx context.Context, r *drillRun) error {
 		id := r.workerID(victim.Name)
 		return id != 0 && id != before
 	}
-	if err := r.waitFor(ctx, 30*time.Second, "the stopped worker to rejoin", rejoined); err != nil {
+	if err := r.WaitFor(ctx, 30*time.Second, "the stopped worker to rejoin", rejoined); err != nil {
 		return err
 	}
 	r.check(true, "worker ID after SIGCONT", fmt.Sprint(r.workerID(victim.Name)), fmt.Sprintf("not %d", before))
@@ -258,7 +259,7 @@ func drillStop(ctx context.Context, r *drillRun) error {
 
 // workerID returns the current ID of the named worker, or 0 if the coordinator does not list it.
 func (r *drillRun) workerID(name string) uint64 {
-	for _, w := range r.workerInfos() {
+	for _, w := range r.WorkerInfos() {
 		if strings.HasPrefix(w.Name, name) {
 			return w.Worker
 		}
@@ -289,7 +290,7 @@ func drillSlow(ctx context.Context, r *drillRun) error {
 	if err := r.checkReportedSlow(ctx, victim.Name); err != nil {
 		return err
 	}
-	if err := r.waitFor(ctx, time.Minute, "its shard count to drop", func() bool { return r.shardCount(victim.Name) < before }); err != nil {
+	if err := r.WaitFor(ctx, time.Minute, "its shard count to drop", func() bool { return r.shardCount(victim.Name) < before }); err != nil {
 		return err
 	}
 	r.check(true, "its shards", fmt.Sprint(r.shardCount(victim.Name)), fmt.Sprintf("fewer than %d", before))
@@ -301,10 +302,10 @@ func (r *drillRun) checkReportedSlow(ctx context.Context, name string) error {
 	at, from := time.Now(), r.JobStatus().GetUpdate()
 	worker := r.findWorker(name).GetWorker()
 	slow := func(e *mppb.Event) bool { return e.Topic == membership.TopicSlow && e.Worker == worker }
-	if err := r.waitFor(ctx, time.Minute, name+" to be reported as slow", func() bool { return len(r.eventsSince(at, slow)) > 0 }); err != nil {
+	if err := r.WaitFor(ctx, time.Minute, name+" to be reported as slow", func() bool { return len(r.EventsSince(at, slow)) > 0 }); err != nil {
 		return err
 	}
-	e := r.eventsSince(at, slow)[0]
+	e := r.EventsSince(at, slow)[0]
 	steps := e.Update - from
 	if e.Update == 0 {
 		steps = r.JobStatus().GetUpdate() - from
@@ -319,7 +320,7 @@ func (r *drillRun) shardCount(name string) int { return len(r.findWorker(name).G
 
 // findWorker returns the worker that was started with a name, or nil.
 func (r *drillRun) findWorker(name string) *mppb.WorkerInfo {
-	for _, w := range r.workerInfos() {
+	for _, w := range r.WorkerInfos() {
 		if strings.HasPrefix(w.Name, name) {
 			return w
 		}

@@ -1,4 +1,4 @@
-package drill
+package faultcluster
 
 import (
 	"context"
@@ -12,17 +12,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// hosts simulates machines with network namespaces. Each has one interface, a TUN device, whose
+// Hosts simulates machines with network namespaces. Each has one interface, a TUN device, whose
 // packets this process forwards to the others. The kernel provides TCP/IP; loss, delay and
 // corruption are simulated here, without a qdisc, a packet filter or another program. It needs root
 // and /dev/net/tun. The namespaces are destroyed when this process exits.
-type hosts struct {
-	network *network // forwards the packets between the hosts and applies the faults
-	all     map[string]*host
+type Hosts struct {
+	Network *Network // forwards the packets between the hosts and applies the faults
+	All     map[string]*Host
 }
 
-// host is one simulated machine.
-type host struct {
+// Host is one simulated machine.
+type Host struct {
 	name  string
 	index int // in network.devices
 	ip    netip.Addr
@@ -30,18 +30,18 @@ type host struct {
 	tun   *os.File
 }
 
-// observer is the host from which a drill calls the cluster. Faults do not affect its packets.
-const observer = "observer"
+// Observer is the host from which a drill calls the cluster. Faults do not affect its packets.
+const Observer = "observer"
 
-// errNoNamespaces is wrapped when this process is not permitted to create network namespaces.
-var errNoNamespaces = errors.New("network namespaces need root (CAP_NET_ADMIN, CAP_SYS_ADMIN) and /dev/net/tun")
+// ErrNoNamespaces is wrapped when this process is not permitted to create network namespaces.
+var ErrNoNamespaces = errors.New("network namespaces need root (CAP_NET_ADMIN, CAP_SYS_ADMIN) and /dev/net/tun")
 
 // newHosts creates a network that contains only the observer, with links of mbit Mbit/s (0:
 // unlimited). The caller closes it.
-func newHosts(seed uint64, mbit float64) (*hosts, error) {
-	h := &hosts{network: newNetwork(seed), all: map[string]*host{}}
-	h.network.rate = mbit * 1e6 / 8
-	if _, err := h.getOrCreate(observer); err != nil {
+func newHosts(seed uint64, mbit float64) (*Hosts, error) {
+	h := &Hosts{Network: newNetwork(seed), All: map[string]*Host{}}
+	h.Network.rate = mbit * 1e6 / 8
+	if _, err := h.GetOrCreate(Observer); err != nil {
 		h.close()
 		return nil, err
 	}
@@ -51,28 +51,28 @@ func newHosts(seed uint64, mbit float64) (*hosts, error) {
 // Listen ports. Each host runs one process, so they can be fixed.
 const (
 	coordinatorPort = 7070
-	workerPort      = 7071
+	WorkerPort      = 7071
 )
 
 // address returns the host's IP address with a port.
-func (h *host) address(port uint16) string { return netip.AddrPortFrom(h.ip, port).String() }
+func (h *Host) address(port uint16) string { return netip.AddrPortFrom(h.ip, port).String() }
 
-// getOrCreate returns the named host, creating it if necessary.
-func (h *hosts) getOrCreate(name string) (*host, error) {
-	if known := h.all[name]; known != nil {
+// GetOrCreate returns the named host, creating it if necessary.
+func (h *Hosts) GetOrCreate(name string) (*Host, error) {
+	if known := h.All[name]; known != nil {
 		return known, nil
 	}
-	n := len(h.all) + 1
+	n := len(h.All) + 1
 	if n > 250 {
 		return nil, fmt.Errorf("host %q: at most 250 hosts are supported", name)
 	}
-	x := &host{name: name, index: n - 1, ip: netip.AddrFrom4([4]byte{10, 77, 0, byte(n)})}
+	x := &Host{name: name, index: n - 1, ip: netip.AddrFrom4([4]byte{10, 77, 0, byte(n)})}
 	err := runOnThrowawayThread(func() error { return x.createNamespace() })
 	if err != nil {
-		return nil, fmt.Errorf("create host %q: %w: %w", name, err, errNoNamespaces)
+		return nil, fmt.Errorf("create host %q: %w: %w", name, err, ErrNoNamespaces)
 	}
-	h.all[name] = x
-	h.network.attach(x.tun)
+	h.All[name] = x
+	h.Network.attach(x.tun)
 	return x, nil
 }
 
@@ -87,7 +87,7 @@ func runOnThrowawayThread(f func() error) error {
 }
 
 // createNamespace creates the network namespace and its interfaces. The calling thread stays in it.
-func (h *host) createNamespace() (err error) {
+func (h *Host) createNamespace() (err error) {
 	if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("create a network namespace: %w", err)
 	}
@@ -138,7 +138,7 @@ func (h *host) createNamespace() (err error) {
 
 // enter moves the calling thread into the host's network namespace and sets its hostname. Child
 // processes inherit both. The thread must exit soon afterwards.
-func (h *host) enter() error {
+func (h *Host) enter() error {
 	if err := unix.Setns(int(h.netns.Fd()), unix.CLONE_NEWNET); err != nil {
 		return fmt.Errorf("enter host %q: %w", h.name, err)
 	}
@@ -149,9 +149,9 @@ func (h *host) enter() error {
 }
 
 // dial connects from the observer's host.
-func (h *hosts) dial(ctx context.Context, address string) (conn net.Conn, err error) {
+func (h *Hosts) dial(ctx context.Context, address string) (conn net.Conn, err error) {
 	err = runOnThrowawayThread(func() error {
-		if err := unix.Setns(int(h.all[observer].netns.Fd()), unix.CLONE_NEWNET); err != nil {
+		if err := unix.Setns(int(h.All[Observer].netns.Fd()), unix.CLONE_NEWNET); err != nil {
 			return err
 		}
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
@@ -161,12 +161,22 @@ func (h *hosts) dial(ctx context.Context, address string) (conn net.Conn, err er
 }
 
 // close shuts the network down. Processes on the hosts keep running, without connectivity.
-func (h *hosts) close() {
-	for _, x := range h.all {
+func (h *Hosts) close() {
+	for _, x := range h.All {
 		_ = x.tun.Close() // stops the forwarding goroutine
 	}
-	h.network.close()
-	for _, x := range h.all {
+	h.Network.close()
+	for _, x := range h.All {
 		_ = x.netns.Close()
 	}
+}
+
+// CheckNamespaces returns an error if this process cannot create simulated hosts.
+func CheckNamespaces() error {
+	h, err := newHosts(0, 0)
+	if err != nil {
+		return err
+	}
+	h.close()
+	return nil
 }

@@ -5,17 +5,18 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/internal/faultcluster"
 	"mp/internal/job"
 	"mp/internal/protocol/mppb"
 )
 
 func TestSoakMeasuresRebalancedEpochsButNotThoseWithFewerWorkers(t *testing.T) {
 	const epochs, updatesPerEpoch = 100, 10
-	cluster := &TestCluster{job: &mppb.Job{Updates: epochs * updatesPerEpoch}}
-	soak := soakRun{drillRun: &drillRun{TestCluster: cluster, spec: job.Spec{Epochs: epochs}}}
-	last := commit{at: time.Unix(1, 0)}
+	cluster := &faultcluster.Cluster{Job: &mppb.Job{Updates: epochs * updatesPerEpoch}}
+	soak := soakRun{drillRun: &drillRun{Cluster: cluster, spec: job.Spec{Epochs: epochs}}}
+	last := faultcluster.Commit{At: time.Unix(1, 0)}
 	finishEpoch := func(took time.Duration, workers uint32, topic string) {
-		last = commit{last.at.Add(took), last.Update + updatesPerEpoch, workers}
+		last = faultcluster.Commit{At: last.At.Add(took), Update: last.Update + updatesPerEpoch, Workers: workers}
 		cluster.Commits = append(cluster.Commits, last)
 		cluster.Events = append(cluster.Events, &mppb.Event{Topic: topic})
 		soak.updateGoodput()
@@ -27,20 +28,20 @@ func TestSoakMeasuresRebalancedEpochsButNotThoseWithFewerWorkers(t *testing.T) {
 	for range 6 {
 		finishEpoch(15*time.Second, 2, membership.TopicCheckpoint)
 	}
-	if got := soak.goodput.Report(last.at); got.StepSeconds != 1 || got.UsefulSeconds != 90 || got.WallSeconds != 125 {
+	if got := soak.goodput.Report(last.At); got.StepSeconds != 1 || got.UsefulSeconds != 90 || got.WallSeconds != 125 {
 		t.Errorf("got %+v, want 90 of 125 s at 1 s per step", got)
 	}
 }
 
 func TestSoakDoesNotTakeALateReportForARecovery(t *testing.T) {
 	faultAt := time.Unix(1, 0)
-	cluster := &TestCluster{Commits: []commit{{at: faultAt.Add(30 * time.Millisecond)}}}
+	cluster := &faultcluster.Cluster{Commits: []faultcluster.Commit{{At: faultAt.Add(30 * time.Millisecond)}}}
 	cluster.FailAfter = time.Second
-	soak := soakRun{drillRun: &drillRun{TestCluster: cluster}}
+	soak := soakRun{drillRun: &drillRun{Cluster: cluster}}
 	if got := soak.timeToRecover(faultAt); got != 0 {
 		t.Errorf("recovered after %v without a new step", got)
 	}
-	cluster.Commits = append(cluster.Commits, commit{at: faultAt.Add(2030 * time.Millisecond)})
+	cluster.Commits = append(cluster.Commits, faultcluster.Commit{At: faultAt.Add(2030 * time.Millisecond)})
 	if got := soak.timeToRecover(faultAt); got != 2*time.Second {
 		t.Errorf("recovered after %v, want 2s", got)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/internal/faultcluster"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
@@ -109,7 +110,7 @@ func (r runLog) withoutUnsent(got runLog, mayBeUnsent map[int]bool) runLog {
 const maxSendDelay = time.Second
 
 // updatesBeforeKills returns the updates whose events a worker may still have had queued when it vanished.
-func updatesBeforeKills(commits []commit, events []*mppb.Event) map[int]bool {
+func updatesBeforeKills(commits []faultcluster.Commit, events []*mppb.Event) map[int]bool {
 	updates := map[int]bool{}
 	for _, e := range events {
 		if isWorkerLost := e.Topic == membership.TopicLeave && e.Warning; !isWorkerLost {
@@ -118,7 +119,7 @@ func updatesBeforeKills(commits []commit, events []*mppb.Event) map[int]bool {
 		killedAt := time.Unix(0, e.Time)
 		for i := 1; i < len(commits); i++ {
 			from, to := commits[i-1], commits[i]
-			if from.at.Before(killedAt) && to.at.After(killedAt.Add(-maxSendDelay)) {
+			if from.At.Before(killedAt) && to.At.After(killedAt.Add(-maxSendDelay)) {
 				for update := from.Update; update <= to.Update; update++ {
 					updates[int(update)] = true
 				}
@@ -130,10 +131,10 @@ func updatesBeforeKills(commits []commit, events []*mppb.Event) map[int]bool {
 
 // pollRunLog reads the job's logs on coordinator n until complete returns true, for at most ten
 // seconds. It returns the last result.
-func (f *TestCluster) pollRunLog(ctx context.Context, n *Node, complete func(runLog) bool) runLog {
+func pollRunLog(ctx context.Context, f *faultcluster.Cluster, n *faultcluster.Node, complete func(runLog) bool) runLog {
 	for deadline := time.Now().Add(10 * time.Second); ; {
 		r := readRunLog(filepath.Join(f.Dir, n.ID, "runs", f.JobStatus().GetDirectory()))
-		if complete(r) || time.Now().After(deadline) || sleep(ctx, 250*time.Millisecond) != nil {
+		if complete(r) || time.Now().After(deadline) || faultcluster.Sleep(ctx, 250*time.Millisecond) != nil {
 			return r
 		}
 	}
@@ -145,7 +146,7 @@ func (r *drillRun) verifyRunLog(ctx context.Context, undisturbed runLog) {
 	mayBeUnsent := updatesBeforeKills(r.Commits, r.Events)
 	r.Mu.Unlock()
 	for _, n := range r.Nodes {
-		log := r.pollRunLog(ctx, n, func(got runLog) bool { return len(got.differences(undisturbed)) == 0 })
+		log := pollRunLog(ctx, r.Cluster, n, func(got runLog) bool { return len(got.differences(undisturbed)) == 0 })
 		want := undisturbed.withoutUnsent(log, mayBeUnsent)
 		wrong := log.differences(want)
 		got := strings.Join(append([]string{fmt.Sprint(len(want) - len(wrong))}, wrong[:min(len(wrong), 5)]...), "; ")

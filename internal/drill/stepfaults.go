@@ -38,18 +38,18 @@ func drillFault(kind worker.FaultKind, message, advice string) func(context.Cont
 		if now := r.JobStatus().GetUpdate(); now >= at {
 			return fmt.Errorf("the three workers were ready only at update %d, but the fault was scheduled for update %d", now, at)
 		}
-		warned := func() bool { return len(r.eventsSince(start, isWarning)) > 0 }
-		if err := r.waitFor(ctx, time.Minute, "the fault to be reported", warned); err != nil {
+		warned := func() bool { return len(r.EventsSince(start, isWarning)) > 0 }
+		if err := r.WaitFor(ctx, time.Minute, "the fault to be reported", warned); err != nil {
 			return err
 		}
 		if err := r.WaitForUpdate(ctx, at+2); err != nil {
 			return err
 		}
-		text := r.eventsSince(start, isWarning)[0].Text
+		text := r.EventsSince(start, isWarning)[0].Text
 		// The recovery time is the longest gap between commits. Each check adds an assertion to the
 		// drill's result: whether it passed, its label, and the actual and expected values.
-		r.recordLatency(0, r.longestPause(start))
-		r.checkWithin("longest time without a step", r.longestPause(start), 5*time.Second)
+		r.recordLatency(0, r.LongestPause(start))
+		r.checkWithin("longest time without a step", r.LongestPause(start), 5*time.Second)
 		r.check(strings.Contains(text, message), "root cause", text, "contains "+message)
 		r.check(strings.Contains(text, victim.Name), "worker named in the report", text, victim.Name)
 		select {

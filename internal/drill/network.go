@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"mp/internal/faultcluster"
 	"mp/internal/protocol/mppb"
 	"mp/internal/quantity"
 )
@@ -18,13 +19,13 @@ import (
 // next commit ("next step"), and that warning's text ("root cause").
 
 // startWorkersOnHosts starts n workers and the job, and returns the workers' simulated hosts.
-func (r *drillRun) startWorkersOnHosts(ctx context.Context, n int) ([]*host, error) {
+func (r *drillRun) startWorkersOnHosts(ctx context.Context, n int) ([]*faultcluster.Host, error) {
 	if err := r.startWorkers(ctx, n); err != nil {
 		return nil, err
 	}
-	var all []*host
+	var all []*faultcluster.Host
 	for i := 1; i <= n; i++ {
-		h, err := r.machines.getOrCreate(workerName(i))
+		h, err := r.Machines.GetOrCreate(faultcluster.WorkerName(i))
 		if err != nil {
 			return nil, err
 		}
@@ -35,11 +36,11 @@ func (r *drillRun) startWorkersOnHosts(ctx context.Context, n int) ([]*host, err
 
 // setLinks applies the faults l to all links, except those of the observer, the host from which the
 // drill queries the cluster.
-func (r *drillRun) setLinks(l link) {
-	for name, a := range r.machines.all {
-		for other, b := range r.machines.all {
-			if name != observer && other != observer && name < other {
-				r.machines.network.setLink(a, b, l)
+func (r *drillRun) setLinks(l faultcluster.Link) {
+	for name, a := range r.Machines.All {
+		for other, b := range r.Machines.All {
+			if name != faultcluster.Observer && other != faultcluster.Observer && name < other {
+				r.Machines.Network.SetLink(a, b, l)
 			}
 		}
 	}
@@ -53,29 +54,19 @@ const maxNetworkStall = 30 * time.Second
 // also after a timeout.
 func (r *drillRun) checkProgress(ctx context.Context, n uint64, repair func()) error {
 	at, startUpdate := time.Now(), r.JobStatus().GetUpdate()
-	err := r.waitFor(ctx, 90*time.Second, quantity.Count(int(n), "step", "steps"), func() bool { return r.JobStatus().GetUpdate() >= startUpdate+n })
-	r.checkWithin("longest time without a step during the fault", max(r.longestPause(at), time.Since(r.lastCommit(at))), maxNetworkStall)
-	if warnings := r.eventsSince(at, isWarning); len(warnings) > 0 {
+	err := r.WaitFor(ctx, 90*time.Second, quantity.Count(int(n), "step", "steps"), func() bool { return r.JobStatus().GetUpdate() >= startUpdate+n })
+	r.checkWithin("longest time without a step during the fault", max(r.LongestPause(at), time.Since(r.LastCommit(at))), maxNetworkStall)
+	if warnings := r.EventsSince(at, isWarning); len(warnings) > 0 {
 		detected := time.Unix(0, warnings[0].Time)
-		r.recordLatency(detected.Sub(at), detected.Sub(at)+r.timeToNextCommit(detected))
+		r.recordLatency(detected.Sub(at), detected.Sub(at)+r.TimeToNextCommit(detected))
 	}
 	// View events with RecoverSeconds report a recovery, not a new view.
-	views := r.eventsSince(at, func(e *mppb.Event) bool { return e.Topic == "view" && e.RecoverSeconds == 0 })
+	views := r.EventsSince(at, func(e *mppb.Event) bool { return e.Topic == "view" && e.RecoverSeconds == 0 })
 	for _, e := range views {
-		fmt.Fprintf(r.out, "  view %d at update %d: %s\n", e.View, e.Update, e.Text)
+		fmt.Fprintf(r.host.Log, "  view %d at update %d: %s\n", e.View, e.Update, e.Text)
 	}
 	repair()
 	return err
-}
-
-// lastCommit returns the time of the last commit, or since if that is later.
-func (f *TestCluster) lastCommit(since time.Time) time.Time {
-	f.Mu.Lock()
-	defer f.Mu.Unlock()
-	if n := len(f.Commits); n > 0 && f.Commits[n-1].at.After(since) {
-		return f.Commits[n-1].at
-	}
-	return since
 }
 
 // drillCut partitions two of three workers from each other. Both still reach the third and the
@@ -85,8 +76,8 @@ func drillCut(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	r.machines.network.setLink(h[0], h[1], link{loss: 1})
-	if err := r.checkProgress(ctx, 20, func() { r.machines.network.setLink(h[0], h[1], link{}) }); err != nil {
+	r.Machines.Network.SetLink(h[0], h[1], faultcluster.Link{Loss: 1})
+	if err := r.checkProgress(ctx, 20, func() { r.Machines.Network.SetLink(h[0], h[1], faultcluster.Link{}) }); err != nil {
 		return err
 	}
 	return r.WaitForWorkers(ctx, 3)
@@ -98,8 +89,8 @@ func drillOneWay(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	r.machines.network.setOneWay(h[1], h[0], link{loss: 1})
-	if err := r.checkProgress(ctx, 20, func() { r.machines.network.setLink(h[0], h[1], link{}) }); err != nil {
+	r.Machines.Network.SetOneWay(h[1], h[0], faultcluster.Link{Loss: 1})
+	if err := r.checkProgress(ctx, 20, func() { r.Machines.Network.SetLink(h[0], h[1], faultcluster.Link{}) }); err != nil {
 		return err
 	}
 	return r.WaitForWorkers(ctx, 3)
@@ -110,8 +101,8 @@ func drillLoss(ctx context.Context, r *drillRun) error {
 	if _, err := r.startWorkersOnHosts(ctx, 3); err != nil {
 		return err
 	}
-	r.setLinks(link{loss: 0.05})
-	return r.checkProgress(ctx, 40, func() { r.setLinks(link{}) })
+	r.setLinks(faultcluster.Link{Loss: 0.05})
+	return r.checkProgress(ctx, 40, func() { r.setLinks(faultcluster.Link{}) })
 }
 
 // drillDelay delays the packets on every link by 100 ms.
@@ -119,8 +110,8 @@ func drillDelay(ctx context.Context, r *drillRun) error {
 	if _, err := r.startWorkersOnHosts(ctx, 3); err != nil {
 		return err
 	}
-	r.setLinks(link{delay: 100 * time.Millisecond})
-	return r.checkProgress(ctx, 20, func() { r.setLinks(link{}) })
+	r.setLinks(faultcluster.Link{Delay: 100 * time.Millisecond})
+	return r.checkProgress(ctx, 20, func() { r.setLinks(faultcluster.Link{}) })
 }
 
 // drillHalfOpen disconnects a host and kills its worker. No FIN or RST is delivered, so every
@@ -130,16 +121,16 @@ func drillHalfOpen(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	victim := r.Workers[workerName(2)]
+	victim := r.Workers[faultcluster.WorkerName(2)]
 	at := time.Now()
-	setHostLinks := func(l link) {
-		for _, other := range r.machines.all {
+	setHostLinks := func(l faultcluster.Link) {
+		for _, other := range r.Machines.All {
 			if other != h[1] {
-				r.machines.network.setLink(h[1], other, l)
+				r.Machines.Network.SetLink(h[1], other, l)
 			}
 		}
 	}
-	setHostLinks(link{loss: 1})
+	setHostLinks(faultcluster.Link{Loss: 1})
 	victim.Signal(syscall.SIGKILL)
 	<-victim.Done
 	detected, next, _, err := r.waitForRecovery(ctx, at)
@@ -152,7 +143,7 @@ func drillHalfOpen(ctx context.Context, r *drillRun) error {
 	if err := r.waitMoreUpdates(ctx, 5); err != nil {
 		return err
 	}
-	setHostLinks(link{})
+	setHostLinks(faultcluster.Link{})
 	if _, err := r.StartWorker(2); err != nil {
 		return err
 	}
@@ -166,14 +157,14 @@ func drillSlowSender(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	const slow = 2 << 20 // bytes per second
-	r.machines.network.setOneWay(h[1], h[0], link{rate: slow})
-	if err := r.checkReportedSlow(ctx, workerName(2)); err != nil {
+	r.Machines.Network.SetOneWay(h[1], h[0], faultcluster.Link{Rate: slow})
+	if err := r.checkReportedSlow(ctx, faultcluster.WorkerName(2)); err != nil {
 		return err
 	}
 	if err := r.waitMoreUpdates(ctx, 50); err != nil {
 		return err
 	}
-	r.machines.network.setOneWay(h[1], h[0], link{}) // the rest of the job would take many times as long
+	r.Machines.Network.SetOneWay(h[1], h[0], faultcluster.Link{}) // the rest of the job would take many times as long
 	return nil
 }
 
@@ -187,7 +178,7 @@ func drillCorruptGradient(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	flipped := make(chan time.Time, 1)
-	r.machines.network.setOneWay(h[0], h[1], link{corrupt: newBitFlipper(0, workerPort, handshakePackets, func() { flipped <- time.Now() })})
+	r.Machines.Network.SetOneWay(h[0], h[1], faultcluster.Link{Corrupt: faultcluster.NewBitFlipper(0, faultcluster.WorkerPort, handshakePackets, func() { flipped <- time.Now() })})
 	select {
 	case at := <-flipped:
 		if err := r.checkCorruptionDetected(ctx, at); err != nil {
@@ -208,12 +199,12 @@ func drillCorruptState(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	joiner, err := r.machines.getOrCreate(workerName(2))
+	joiner, err := r.Machines.GetOrCreate(faultcluster.WorkerName(2))
 	if err != nil {
 		return err
 	}
 	flipped := make(chan time.Time, 1)
-	r.machines.network.setOneWay(h[0], joiner, link{corrupt: newBitFlipper(workerPort, 0, handshakePackets, func() { flipped <- time.Now() })})
+	r.Machines.Network.SetOneWay(h[0], joiner, faultcluster.Link{Corrupt: faultcluster.NewBitFlipper(faultcluster.WorkerPort, 0, handshakePackets, func() { flipped <- time.Now() })})
 	if _, err := r.StartWorker(2); err != nil {
 		return err
 	}
@@ -240,7 +231,7 @@ func (r *drillRun) checkCorruptionDetected(ctx context.Context, at time.Time) er
 	r.checkWithin("detection time", detected, 2*r.FailAfter)
 	r.checkWithin("next step", next, 2*r.FailAfter+2*time.Second)
 	detector := "checksum"
-	if r.secret != "" {
+	if r.Secret != "" {
 		detector = "MAC" // TLS detects it first
 	}
 	r.check(strings.Contains(text, detector), "root cause", text, "names the "+detector)

@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
+	"mp/internal/faultcluster"
 	"mp/internal/process"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -18,12 +19,12 @@ import (
 
 // A drillRun is a running drill with its cluster of processes. Its startWorkers also submits the
 // job and waits for training to start. check(passed, what, got, want) and checkWithin(what, got,
-// limit) add an assertion to the drill's result without stopping it. longestPause returns the
+// limit) add an assertion to the drill's result without stopping it. LongestPause returns the
 // longest gap between commits since a given time.
 
 // killAndRestart kills a worker if it is still running, and starts it again.
 func (r *drillRun) killAndRestart(number int) error {
-	p := r.Workers[workerName(number)]
+	p := r.Workers[faultcluster.WorkerName(number)]
 	p.Signal(syscall.SIGKILL)
 	<-p.Done
 	_, err := r.StartWorker(number)
@@ -40,13 +41,13 @@ func drillRandomKills(ctx context.Context, r *drillRun) error {
 		if !client.IsActive(r.JobStatus().GetState()) {
 			return fmt.Errorf("the job finished after %d of %d kills: it is too short for this machine", i, times)
 		}
-		if err := sleep(ctx, time.Duration(r.random.IntN(400))*time.Millisecond); err != nil { // anywhere in a step or two
+		if err := faultcluster.Sleep(ctx, time.Duration(r.random.IntN(400))*time.Millisecond); err != nil { // anywhere in a step or two
 			return err
 		}
 		if err := r.killAndRestart(1 + i%workers); err != nil {
 			return err
 		}
-		if err := r.waitFor(ctx, time.Minute, "two active workers", func() bool { return r.activeWorkers() >= 2 }); err != nil {
+		if err := r.WaitFor(ctx, time.Minute, "two active workers", func() bool { return r.ActiveWorkers() >= 2 }); err != nil {
 			return err
 		}
 		if err := r.waitMoreUpdates(ctx, 1); err != nil {
@@ -63,7 +64,7 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	copying := func() bool {
-		for _, w := range r.workerInfos() {
+		for _, w := range r.WorkerInfos() {
 			// FORMING is connecting to the ring, and COPYING is fetching the training state.
 			joining := w.Phase == mppb.Phase_COPYING || w.Phase == mppb.Phase_FORMING || len(w.Shards) > 0
 			if strings.HasPrefix(w.Name, "worker 3") && joining {
@@ -77,7 +78,7 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 		if _, err := r.StartWorker(3); err != nil {
 			return err
 		}
-		if err := r.waitFor(ctx, time.Minute, "the joining worker to copy the state", copying); err != nil {
+		if err := r.WaitFor(ctx, time.Minute, "the joining worker to copy the state", copying); err != nil {
 			return err
 		}
 		if err := r.killAndRestart(victim); err != nil {
@@ -91,7 +92,7 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 			return err
 		}
 	}
-	r.checkWithin("longest time without a step", r.longestPause(at), 5*time.Second)
+	r.checkWithin("longest time without a step", r.LongestPause(at), 5*time.Second)
 	return r.WaitForWorkers(ctx, 3)
 }
 
@@ -118,7 +119,7 @@ func drillMinWorkers(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	r.Workers["worker 2"].Signal(syscall.SIGKILL)
-	if err := r.waitFor(ctx, 20*time.Second, "the job to wait", func() bool { return r.JobStatus().GetWorkers() == 0 }); err != nil {
+	if err := r.WaitFor(ctx, 20*time.Second, "the job to wait", func() bool { return r.JobStatus().GetWorkers() == 0 }); err != nil {
 		return err
 	}
 	startUpdate := r.JobStatus().GetUpdate()
@@ -164,7 +165,7 @@ func drillSaving(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, workers); err != nil {
 		return err
 	}
-	leader, err := r.findLeader(ctx)
+	leader, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -176,7 +177,7 @@ func drillSaving(ctx context.Context, r *drillRun) error {
 		run := filepath.Join(r.Dir, leader.ID, "runs", r.JobStatus().GetDirectory())
 		if _, skipped, err := checkpoint.Latest(run); err != nil || len(skipped) > 0 { // skipped: corrupt checkpoints
 			broken++
-			fmt.Fprintf(r.out, "  after kill %d: %v %v\n", i+1, err, skipped)
+			fmt.Fprintf(r.host.Log, "  after kill %d: %v %v\n", i+1, err, skipped)
 		}
 		if err := r.waitMoreUpdates(ctx, 3); err != nil {
 			return err
@@ -193,8 +194,8 @@ func drillScale(ctx context.Context, r *drillRun) error {
 	}
 	for _, n := range []int{8, 3, 8} {
 		for i := 1; i <= 8; i++ {
-			p := r.Workers[workerName(i)]
-			running := p != nil && slices.Contains(r.runningWorkers(), p)
+			p := r.Workers[faultcluster.WorkerName(i)]
+			running := p != nil && slices.Contains(r.RunningWorkers(), p)
 			switch {
 			case i <= n && !running:
 				if _, err := r.StartWorker(i); err != nil {
@@ -234,13 +235,13 @@ func drillCrashLoop(ctx context.Context, r *drillRun) error {
 		if err := r.killAndRestart(2); err != nil {
 			return err
 		}
-		if err := r.waitFor(ctx, 20*time.Second, "the worker to rejoin", func() bool { return r.workerID("worker 2") != 0 }); err != nil {
+		if err := r.WaitFor(ctx, 20*time.Second, "the worker to rejoin", func() bool { return r.workerID("worker 2") != 0 }); err != nil {
 			return err
 		}
 		if err := r.waitMoreUpdates(ctx, 2); err != nil {
 			return err
 		}
-		if found := r.eventsSince(at, quarantined); len(found) > 0 {
+		if found := r.EventsSince(at, quarantined); len(found) > 0 {
 			r.check(true, "event log", found[0].Text, "a quarantine")
 			return nil
 		}
@@ -258,12 +259,12 @@ func drillChurn(ctx context.Context, r *drillRun) error {
 	at := time.Now()
 	kills, starts := 0, 2
 	for time.Since(at) < 40*time.Second && client.IsActive(r.JobStatus().GetState()) {
-		if err := sleep(ctx, 500*time.Millisecond+time.Duration(r.random.IntN(1500))*time.Millisecond); err != nil {
+		if err := faultcluster.Sleep(ctx, 500*time.Millisecond+time.Duration(r.random.IntN(1500))*time.Millisecond); err != nil {
 			return err
 		}
 		number := 1 + r.random.IntN(workers)
-		p := r.Workers[workerName(number)]
-		if p != nil && slices.Contains(r.runningWorkers(), p) {
+		p := r.Workers[faultcluster.WorkerName(number)]
+		if p != nil && slices.Contains(r.RunningWorkers(), p) {
 			p.Signal(syscall.SIGKILL)
 			<-p.Done
 			kills++
@@ -275,17 +276,17 @@ func drillChurn(ctx context.Context, r *drillRun) error {
 		starts++
 	}
 	for i := 1; i <= 2; i++ {
-		if p := r.Workers[workerName(i)]; p == nil || !slices.Contains(r.runningWorkers(), p) {
+		if p := r.Workers[faultcluster.WorkerName(i)]; p == nil || !slices.Contains(r.RunningWorkers(), p) {
 			if _, err := r.StartWorker(i); err != nil {
 				return err
 			}
 		}
 	}
-	fmt.Fprintf(r.out, "  %d kills, %d starts\n", kills, starts)
+	fmt.Fprintf(r.host.Log, "  %d kills, %d starts\n", kills, starts)
 	if err := r.waitMoreUpdates(ctx, 1); err != nil {
 		return err
 	}
-	r.checkWithin("longest time without a step", r.longestPause(at), 30*time.Second)
+	r.checkWithin("longest time without a step", r.LongestPause(at), 30*time.Second)
 	return nil
 }
 
@@ -298,7 +299,7 @@ func drillKillAll(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	startUpdate := r.JobStatus().GetUpdate()
-	for _, p := range r.runningWorkers() {
+	for _, p := range r.RunningWorkers() {
 		p.Signal(syscall.SIGKILL)
 		<-p.Done
 	}
@@ -308,8 +309,8 @@ func drillKillAll(ctx context.Context, r *drillRun) error {
 		}
 	}
 	at := time.Now()
-	caughtUp := func() bool { return r.JobStatus().GetUpdate() > startUpdate && r.activeWorkers() > 0 }
-	if err := r.waitFor(ctx, time.Minute, "the job to pass its previous update", caughtUp); err != nil {
+	caughtUp := func() bool { return r.JobStatus().GetUpdate() > startUpdate && r.ActiveWorkers() > 0 }
+	if err := r.WaitFor(ctx, time.Minute, "the job to pass its previous update", caughtUp); err != nil {
 		return err
 	}
 	r.checkWithin("previous update passed after", time.Since(at), time.Minute)

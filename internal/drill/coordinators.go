@@ -12,6 +12,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/faultcluster"
 	"mp/internal/metrics"
 	"mp/internal/metrics/nats"
 	"mp/internal/protocol/client"
@@ -21,17 +22,17 @@ import (
 
 // A drillRun is a running drill with its cluster, in which a Node is a coordinator process. check
 // and checkWithin add an assertion to the drill's result, and recordLatency keeps the longest
-// detection and recovery times. FailAfter is the heartbeat timeout. longestPause returns the
+// detection and recovery times. FailAfter is the heartbeat timeout. LongestPause returns the
 // longest gap between commits since a given time; a "recorded step" is a commit that the leader
 // reports.
 
 // waitForNewLeader waits for a leader other than old. It returns the leader and the time since at.
-func (r *drillRun) waitForNewLeader(ctx context.Context, old *Node, at time.Time) (*Node, time.Duration, error) {
-	var leader *Node
-	err := r.waitFor(ctx, 30*time.Second, "a new leader", func() bool {
+func (r *drillRun) waitForNewLeader(ctx context.Context, old *faultcluster.Node, at time.Time) (*faultcluster.Node, time.Duration, error) {
+	var leader *faultcluster.Node
+	err := r.WaitFor(ctx, 30*time.Second, "a new leader", func() bool {
 		queryCtx, cancel := context.WithTimeout(ctx, r.FailAfter)
 		defer cancel()
-		n, err := r.findLeader(queryCtx)
+		n, err := r.FindLeader(queryCtx)
 		leader = n
 		return err == nil && n != old
 	})
@@ -49,7 +50,7 @@ func drillLeader(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
 		return err
 	}
-	old, err := r.findLeader(ctx)
+	old, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -64,15 +65,15 @@ func drillLeader(ctx context.Context, r *drillRun) error {
 	if err := r.WaitForUpdate(ctx, before+1); err != nil {
 		return err
 	}
-	r.recordLatency(took, r.longestPause(at))
-	r.checkWithin("longest time without a recorded step", r.longestPause(at), r.maxElectionTime()+time.Second)
-	lost := r.eventsSince(at, func(e *mppb.Event) bool { return e.Warning && e.Topic == "leave" })
+	r.recordLatency(took, r.LongestPause(at))
+	r.checkWithin("longest time without a recorded step", r.LongestPause(at), r.maxElectionTime()+time.Second)
+	lost := r.EventsSince(at, func(e *mppb.Event) bool { return e.Warning && e.Topic == "leave" })
 	r.check(len(lost) == 0, "workers lost with the leader", fmt.Sprint(len(lost)), "0")
 	if err := r.waitMoreUpdates(ctx, 5); err != nil {
 		return err
 	}
 	<-old.Done
-	return r.startNode(old)
+	return r.StartNode(old)
 }
 
 // drillCoordinators kills the three coordinators one at a time, then restarts them all.
@@ -80,31 +81,31 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
 		return err
 	}
-	leader, err := r.findLeader(ctx)
+	leader, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
 	}
-	followers := slices.DeleteFunc(slices.Clone(r.Nodes), func(n *Node) bool { return n == leader })
+	followers := slices.DeleteFunc(slices.Clone(r.Nodes), func(n *faultcluster.Node) bool { return n == leader })
 	at := time.Now()
 	followers[0].Signal(syscall.SIGKILL)
 	if err := r.waitMoreUpdates(ctx, 10); err != nil {
 		return err
 	}
-	r.checkWithin("one of three down: longest time without a step", r.longestPause(at), 2*time.Second)
+	r.checkWithin("one of three down: longest time without a step", r.LongestPause(at), 2*time.Second)
 
 	startUpdate := r.JobStatus().GetUpdate()
 	followers[1].Signal(syscall.SIGKILL)
-	if err := sleep(ctx, 3*r.FailAfter); err != nil {
+	if err := faultcluster.Sleep(ctx, 3*r.FailAfter); err != nil {
 		return err
 	}
-	alive := len(r.runningWorkers())
+	alive := len(r.RunningWorkers())
 	r.check(alive == 2, "two of three down: workers alive", fmt.Sprint(alive), "2")
 	leader.Signal(syscall.SIGKILL)
 	for _, n := range r.Nodes {
 		<-n.Done
 	}
 	for _, n := range r.Nodes {
-		if err := r.startNode(n); err != nil {
+		if err := r.StartNode(n); err != nil {
 			return err
 		}
 	}
@@ -115,7 +116,7 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 	// Time from restarting all coordinators until the job is five updates past the loss of the
 	// majority.
 	r.checkWithin("all restarted: next steps", time.Since(at), 10*time.Second)
-	alive = len(r.runningWorkers())
+	alive = len(r.RunningWorkers())
 	r.check(alive == 2, "workers alive", fmt.Sprint(alive), "2")
 	return nil
 }
@@ -125,7 +126,7 @@ func drillFrozen(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
 		return err
 	}
-	old, err := r.findLeader(ctx)
+	old, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
 	}
@@ -138,32 +139,32 @@ func drillPartition(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
 		return err
 	}
-	old, err := r.findLeader(ctx)
+	old, err := r.FindLeader(ctx)
 	if err != nil {
 		return err
 	}
 	// The leader's simulated host. The observer is the host from which the drill queries the
 	// cluster.
-	own, err := r.machines.getOrCreate(old.ID)
+	own, err := r.Machines.GetOrCreate(old.ID)
 	if err != nil {
 		return err
 	}
-	links := func(l link) func() {
+	links := func(l faultcluster.Link) func() {
 		return func() {
-			for name, other := range r.machines.all {
-				if other != own && name != observer {
-					r.machines.network.setLink(own, other, l)
+			for name, other := range r.Machines.All {
+				if other != own && name != faultcluster.Observer {
+					r.Machines.Network.SetLink(own, other, l)
 				}
 			}
 		}
 	}
-	oldLeaderClient, err := r.newClient(old.Address)
+	oldLeaderClient, err := r.NewClient(old.Address)
 	if err != nil {
 		return err
 	}
 	defer oldLeaderClient.Close()
-	heal := links(link{})
-	return r.checkFailover(ctx, old, links(link{loss: 1}), func() {
+	heal := links(faultcluster.Link{})
+	return r.checkFailover(ctx, old, links(faultcluster.Link{Loss: 1}), func() {
 		queryCtx, cancel := context.WithTimeout(ctx, 2*r.FailAfter)
 		defer cancel()
 		response := "yes"
@@ -181,7 +182,7 @@ func drillPartition(ctx context.Context, r *drillRun) error {
 
 // checkFailover disables the leader, waits until its successor has committed steps, and then
 // restores it. No view number may be reused.
-func (r *drillRun) checkFailover(ctx context.Context, old *Node, disable, restore func()) error {
+func (r *drillRun) checkFailover(ctx context.Context, old *faultcluster.Node, disable, restore func()) error {
 	before := r.JobStatus().GetUpdate()
 	at := time.Now()
 	disable()
@@ -194,14 +195,14 @@ func (r *drillRun) checkFailover(ctx context.Context, old *Node, disable, restor
 	if err != nil {
 		return err
 	}
-	r.recordLatency(took, r.longestPause(at))
-	r.checkWithin("longest time without a recorded step", r.longestPause(at), 5*time.Second)
+	r.recordLatency(took, r.LongestPause(at))
+	r.checkWithin("longest time without a recorded step", r.LongestPause(at), 5*time.Second)
 	if err := r.waitMoreUpdates(ctx, 5); err != nil {
 		return err
 	}
 	last, reused := uint64(0), 0
 	// View events with RecoverSeconds report a recovery, not a new view.
-	for _, e := range r.eventsSince(time.Time{}, func(e *mppb.Event) bool { return e.Topic == "view" && e.RecoverSeconds == 0 }) {
+	for _, e := range r.EventsSince(time.Time{}, func(e *mppb.Event) bool { return e.Topic == "view" && e.RecoverSeconds == 0 }) {
 		if e.View <= last && e.View != 0 {
 			reused++
 		}
@@ -214,18 +215,18 @@ func (r *drillRun) checkFailover(ctx context.Context, old *Node, disable, restor
 // natsProcess is a NATS server in a separate process: the embedded server of a coordinator without
 // workers.
 type natsProcess struct {
-	*TestCluster
+	*faultcluster.Cluster
 	url string
 }
 
 // startNATSProcess starts a NATS server.
-func startNATSProcess(ctx context.Context, c TestClusterConfig) (*natsProcess, error) {
-	c.Dir, c.idPrefix, c.Coordinators = filepath.Join(c.Dir, "nats"), "nats", 1
-	c.NATS, c.secret, c.smallDiskDir = server.NATSEmbedded, "", ""
+func startNATSProcess(ctx context.Context, c faultcluster.Config) (*natsProcess, error) {
+	c.Dir, c.IDPrefix, c.Coordinators = filepath.Join(c.Dir, "nats"), "nats", 1
+	c.NATS, c.Secret, c.SmallDiskDir = server.NATSEmbedded, "", ""
 	if err := os.MkdirAll(c.Dir, 0o755); err != nil {
 		return nil, err
 	}
-	f, err := NewTestCluster(ctx, c)
+	f, err := faultcluster.Start(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -250,14 +251,14 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 	}
 	at := time.Now()
 	r.natsServer.kill()
-	if err := sleep(ctx, 10*time.Second); err != nil {
+	if err := faultcluster.Sleep(ctx, 10*time.Second); err != nil {
 		return err
 	}
-	r.checkWithin("without NATS: longest time without a step", r.longestPause(at), 2*time.Second)
-	if err := r.natsServer.startNode(r.natsServer.Nodes[0]); err != nil {
+	r.checkWithin("without NATS: longest time without a step", r.LongestPause(at), 2*time.Second)
+	if err := r.natsServer.StartNode(r.natsServer.Nodes[0]); err != nil {
 		return err
 	}
-	j, err := r.waitUntilFinished(ctx, 5*time.Minute)
+	j, err := r.WaitUntilFinished(ctx, 5*time.Minute)
 	if err != nil {
 		return err
 	}
@@ -265,7 +266,7 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 	want := r.spec.Epochs * (updatesPerEpoch / r.spec.PrintFreq)
 	path := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", j.Directory, rundir.MetricsFile)
 	got := 0
-	_ = r.waitFor(ctx, 20*time.Second, "the metrics to arrive", func() bool { got = countStepEvents(path); return got >= want })
+	_ = r.WaitFor(ctx, 20*time.Second, "the metrics to arrive", func() bool { got = countStepEvents(path); return got >= want })
 	// Step events in the run's metrics file.
 	r.check(got >= want, "reported steps received", fmt.Sprint(got), fmt.Sprintf("at least %d", want))
 	return nil

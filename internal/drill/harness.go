@@ -4,19 +4,19 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"time"
 
-	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/data/pack"
 	"mp/data/synth"
+	"mp/internal/faultcluster"
 	"mp/internal/job"
 	"mp/internal/launch"
+	"mp/internal/limits"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -24,15 +24,14 @@ import (
 	"mp/internal/quantity"
 )
 
-// drillOptions holds the flags of `mp drill`. Its mbit is --network, the bandwidth of a simulated
-// network; 0 means loopback. A TestCluster is a cluster of processes on this machine, into which a
+// Options holds the flags of `mp drill`. Its mbit is --network, the bandwidth of a simulated
+// network; 0 means loopback. A Cluster is a cluster of processes on this machine, into which a
 // drill injects faults.
 
 // harness holds what all drills share: the dataset, the output directory and the fault-free
 // reference runs.
 type harness struct {
-	drillOptions
-	env        *cli.Env
+	Options
 	program    string
 	dir        string
 	secret     string // cluster secret for TLS; empty: no TLS
@@ -48,7 +47,7 @@ type reference struct {
 
 // natsMode returns the coordinators' --nats. Metrics are recorded only if they are compared.
 func (t *harness) natsMode() string {
-	if t.mbit > 0 {
+	if t.Mbit > 0 {
 		return server.NATSEmbedded
 	}
 	return server.NATSNone
@@ -59,8 +58,8 @@ var errSeparateNATS = errors.New("this drill has a separate NATS server, which -
 
 // newHarness prepares the dataset and the output directory. cleanup removes a temporary directory
 // unless keep is set.
-func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, cleanup func(keep bool), err error) {
-	t = &harness{drillOptions: o, env: e, references: map[job.Spec]reference{}, epochTime: map[string]time.Duration{}}
+func newHarness(ctx context.Context, o Options) (t *harness, cleanup func(keep bool), err error) {
+	t = &harness{Options: o, references: map[job.Spec]reference{}, epochTime: map[string]time.Duration{}}
 	if o.TLS == client.TLSOn {
 		t.secret = trust.NewSecret()
 	}
@@ -68,13 +67,13 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, cl
 		return nil, nil, fmt.Errorf("locate the mp executable: %w", err)
 	}
 	cleanup = func(bool) {}
-	if t.dir = o.keep; t.dir == "" {
+	if t.dir = o.Keep; t.dir == "" {
 		if t.dir, err = os.MkdirTemp("", "mp-drill-"); err != nil {
 			return nil, nil, fmt.Errorf("create the drill directory: %w", err)
 		}
 		cleanup = func(keep bool) {
 			if keep {
-				fmt.Fprintf(e.Human(), "logs and runs are in %s\n", t.dir)
+				fmt.Fprintf(o.Host.Log, "logs and runs are in %s\n", t.dir)
 				return
 			}
 			_ = os.RemoveAll(t.dir)
@@ -82,16 +81,16 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, cl
 	} else if err := os.MkdirAll(t.dir, 0o755); err != nil {
 		return nil, nil, fmt.Errorf("create the drill directory: %w", err)
 	}
-	if t.data == "" {
-		t.data = filepath.Join(t.dir, "images")
-		if !cli.Exists(t.data) {
-			err = synth.Generate(ctx, synth.Config{Dir: t.data, Classes: 8, Train: 320, Val: 64, Seed: 1})
+	if t.Data == "" {
+		t.Data = filepath.Join(t.dir, "images")
+		if _, statErr := os.Stat(t.Data); statErr != nil {
+			err = synth.Generate(ctx, synth.Config{Dir: t.Data, Classes: 8, Train: 320, Val: 64, Seed: 1})
 		}
 	}
 	if err == nil {
 		var train, val *pack.Pack
 		// Build the packs once, before the workers race to do so.
-		if train, val, err = cli.OpenTrainValPacks(ctx, e, t.data, launch.PackOptions{}); err == nil {
+		if train, val, err = o.Host.OpenPacks(ctx, t.Data); err == nil {
 			err = errors.Join(train.Close(), val.Close())
 		}
 	}
@@ -107,7 +106,7 @@ func newHarness(ctx context.Context, e *cli.Env, o drillOptions) (t *harness, cl
 // of them changes the result.
 func (t *harness) specForDuration(ctx context.Context, model string, duration time.Duration) (job.Spec, error) {
 	const calibration, minEpochs = 2, 8 // epochs; the minimum applies on a very busy machine
-	if t.mbit > 0 {                     // bandwidth limits the speed, so a single worker's is no guide
+	if t.Mbit > 0 {                     // bandwidth limits the speed, so a single worker's is no guide
 		return t.specForEpochs(model, minEpochs*max(1, int(duration/(40*time.Second))))
 	}
 	if t.epochTime[model] == 0 {
@@ -120,7 +119,7 @@ func (t *harness) specForDuration(ctx context.Context, model string, duration ti
 		}
 	}
 	// Several workers are faster than the calibration run, by at most the number of cores.
-	speedup := min(cli.Cores(), 3)
+	speedup := min(limits.Host.Cores(), 3)
 	return t.specForEpochs(model, max(minEpochs, int(duration*time.Duration(speedup)/t.epochTime[model])+1))
 }
 
@@ -141,19 +140,19 @@ func (t *harness) specForEpochs(model string, epochs int) (job.Spec, error) {
 // referenceRun trains s on one worker without faults. Results are cached.
 func (t *harness) referenceRun(ctx context.Context, s job.Spec) (reference, error) {
 	key := s
-	if t.mbit == 0 { // the checkpoint interval affects only the logged events
+	if t.Mbit == 0 { // the checkpoint interval affects only the logged events
 		key.CheckpointEvery = 0
 	}
 	if o, ok := t.references[key]; ok {
 		return o, nil
 	}
-	fmt.Fprintf(t.env.Human(), "reference run without faults: %d epochs of %s on one worker\n", s.Epochs, s.Model)
+	fmt.Fprintf(t.Host.Log, "reference run without faults: %d epochs of %s on one worker\n", s.Epochs, s.Model)
 	dir, err := os.MkdirTemp(t.dir, "undisturbed-")
 	if err != nil {
 		return reference{}, err
 	}
-	f, err := NewTestCluster(ctx, TestClusterConfig{
-		Program: t.program, Dir: dir, Data: t.data, Coordinators: 1, FailAfter: t.failAfter, NATS: t.natsMode(),
+	f, err := faultcluster.Start(ctx, faultcluster.Config{
+		Program: t.program, Environ: t.Host.Environ, Dir: dir, Data: t.Data, Coordinators: 1, FailAfter: t.FailAfter, NATS: t.natsMode(),
 	})
 	if err != nil {
 		return reference{}, err
@@ -166,25 +165,25 @@ func (t *harness) referenceRun(ctx context.Context, s job.Spec) (reference, erro
 		return reference{}, err
 	}
 	if err := f.WaitForUpdate(ctx, 1); err != nil {
-		return reference{}, f.withLogDir(fmt.Errorf("reference run: %w", err))
+		return reference{}, f.WithLogDir(fmt.Errorf("reference run: %w", err))
 	}
 	start := time.Now()
-	j, err := f.waitUntilFinished(ctx, time.Hour)
+	j, err := f.WaitUntilFinished(ctx, time.Hour)
 	if err != nil {
-		return reference{}, f.withLogDir(fmt.Errorf("reference run: %w", err))
+		return reference{}, f.WithLogDir(fmt.Errorf("reference run: %w", err))
 	}
 	if t.epochTime[s.Model] == 0 {
 		t.epochTime[s.Model] = time.Since(start) / time.Duration(s.Epochs)
 	}
 	ref := reference{Outcome: j.Outcome}
-	if t.mbit > 0 {
+	if t.Mbit > 0 {
 		// A runLog maps the names of events to their values. Wait for the last three.
 		last := "state " + metrics.State{Epoch: s.Epochs, Update: int(j.Updates)}.Position()
 		complete := func(r runLog) bool {
 			return r[jobDone].value != "" && r[last].value != "" && r[fmt.Sprint("validation ", s.Epochs)].value != ""
 		}
-		if ref.log = f.pollRunLog(ctx, f.Nodes[0], complete); !complete(ref.log) {
-			return ref, f.withLogDir(errors.New("reference run: its last metrics were not recorded"))
+		if ref.log = pollRunLog(ctx, f, f.Nodes[0], complete); !complete(ref.log) {
+			return ref, f.WithLogDir(errors.New("reference run: its last metrics were not recorded"))
 		}
 	}
 	t.references[key] = ref
@@ -193,17 +192,17 @@ func (t *harness) referenceRun(ctx context.Context, s job.Spec) (reference, erro
 
 // drillRun is the state of a running drill.
 type drillRun struct {
-	*TestCluster
+	*faultcluster.Cluster
 	natsServer *natsProcess // nil: the drill needs none
 	spec       job.Spec
 	random     *rand.Rand
-	out        io.Writer
-	result     drillResult
+	host       Host
+	result     Result
 }
 
 // check records the outcome of an assertion.
 func (r *drillRun) check(passed bool, what, got, want string) {
-	r.result.Checks = append(r.result.Checks, drillCheck{what, got, want, passed})
+	r.result.Checks = append(r.result.Checks, Check{what, got, want, passed})
 }
 
 // recordLatency keeps the longest times from a fault to its detection and to the next step.
@@ -226,11 +225,11 @@ const drillTimeout = 15 * time.Minute
 
 // runDrill runs one drill and returns its result. The drill is skipped if this machine cannot
 // inject the fault.
-func (t *harness) runDrill(ctx context.Context, d Drill) drillResult {
+func (t *harness) runDrill(ctx context.Context, d Drill) Result {
 	ctx, cancel := context.WithTimeout(ctx, drillTimeout)
 	defer cancel()
 	start := time.Now()
-	v := drillResult{}
+	v := Result{}
 	r, err := t.execute(ctx, d)
 	if r != nil {
 		v = r.result
@@ -240,13 +239,13 @@ func (t *harness) runDrill(ctx context.Context, d Drill) drillResult {
 		v.Passed = v.Passed && c.Passed
 	}
 	switch {
-	case errors.Is(err, errNoNamespaces), errors.Is(err, errCannotMount), errors.Is(err, errNoFakeClock), errors.Is(err, errSeparateNATS):
+	case errors.Is(err, faultcluster.ErrNoNamespaces), errors.Is(err, faultcluster.ErrCannotMount), errors.Is(err, errNoFakeClock), errors.Is(err, errSeparateNATS):
 		v.SkipReason = err.Error()
 	case err != nil:
 		v.Error = err.Error()
 	}
 	if v.Checks == nil {
-		v.Checks = []drillCheck{}
+		v.Checks = []Check{}
 	}
 	return v
 }
@@ -255,18 +254,14 @@ func (t *harness) runDrill(ctx context.Context, d Drill) drillResult {
 // or file systems. It is called before any training.
 func (d Drill) checkPrerequisites(dir string) error {
 	if d.useNamespaces {
-		h, err := newHosts(0, 0)
-		if err != nil {
+		if err := faultcluster.CheckNamespaces(); err != nil {
 			return err
 		}
-		h.close()
 	}
 	if d.smallDiskDir == "" {
 		return nil
 	}
-	var probe TestCluster
-	defer probe.unmountDisks()
-	return probe.mountSmallDisk(filepath.Join(dir, "probe"))
+	return faultcluster.CheckMount(filepath.Join(dir, "probe"))
 }
 
 // execute starts a cluster, runs the drill on it and compares the finished job with the reference
@@ -276,22 +271,22 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 	if err != nil {
 		return nil, err
 	}
-	if d.nats && t.mbit > 0 {
+	if d.nats && t.Mbit > 0 {
 		return nil, errSeparateNATS
 	}
 	if err := d.checkPrerequisites(dir); err != nil {
 		return nil, err
 	}
-	c := TestClusterConfig{
-		Program: t.program, Dir: dir, Data: t.data, FailAfter: t.failAfter, NATS: t.natsMode(),
-		Coordinators: max(d.coordinators, 1), minWorkers: d.minWorkers, standby: d.standby,
-		useNamespaces: d.useNamespaces || t.mbit > 0, mbit: t.mbit, secret: t.secret, smallDiskDir: d.smallDiskDir, seed: t.seed,
+	c := faultcluster.Config{
+		Program: t.program, Environ: t.Host.Environ, Dir: dir, Data: t.Data, FailAfter: t.FailAfter, NATS: t.natsMode(),
+		Coordinators: max(d.coordinators, 1), MinWorkers: d.minWorkers, Standby: d.standby,
+		UseNamespaces: d.useNamespaces || t.Mbit > 0, Mbit: t.Mbit, Secret: t.secret, SmallDiskDir: d.smallDiskDir, Seed: t.Seed,
 	}
 	if d.failAfter > 0 {
 		c.FailAfter = d.failAfter
 	}
 	if d.model == "" {
-		d.model = t.model
+		d.model = t.Model
 	}
 	s, err := t.specForDuration(ctx, d.model, d.jobDuration())
 	if err != nil {
@@ -312,20 +307,20 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 		defer server.kill()
 		c.NATS = server.url
 	}
-	f, err := NewTestCluster(ctx, c)
+	f, err := faultcluster.Start(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	r := &drillRun{TestCluster: f, natsServer: server, spec: s, random: rand.New(rand.NewPCG(t.seed, uint64(d.Number))), out: t.env.Human()}
+	r := &drillRun{Cluster: f, host: t.Host, natsServer: server, spec: s, random: rand.New(rand.NewPCG(t.Seed, uint64(d.Number)))}
 	if err := d.run(ctx, r); err != nil {
-		return r, f.withLogDir(err)
+		return r, f.WithLogDir(err)
 	}
-	j, err := f.waitUntilFinished(ctx, 5*time.Minute)
+	j, err := f.WaitUntilFinished(ctx, 5*time.Minute)
 	if err != nil {
-		return r, f.withLogDir(err)
+		return r, f.WithLogDir(err)
 	}
-	if t.mbit > 0 {
+	if t.Mbit > 0 {
 		r.verifyRunLog(ctx, ref.log)
 	}
 	return r, r.verify(ctx, j, ref.Outcome)
@@ -335,19 +330,19 @@ func (t *harness) execute(ctx context.Context, d Drill) (*drillRun, error) {
 // bit-identical to the reference run's. It stores the checks, totals and latencies in r.result, and
 // returns an error only if the ledger does not arrive.
 func (r *drillRun) verify(ctx context.Context, j *mppb.Job, ref *mppb.Outcome) error {
-	hasLastEpoch := func() bool { return r.ledgerWithEpochs(int(j.Outcome.GetEpochs())) != nil }
-	if err := r.waitFor(ctx, 10*time.Second, "the ledger of the last epoch", hasLastEpoch); err != nil {
+	hasLastEpoch := func() bool { return r.LedgerWithEpochs(int(j.Outcome.GetEpochs())) != nil }
+	if err := r.WaitFor(ctx, 10*time.Second, "the ledger of the last epoch", hasLastEpoch); err != nil {
 		return err
 	}
 	v, unproven := &r.result, 0
-	for _, l := range r.ledgerWithEpochs(0) {
+	for _, l := range r.LedgerWithEpochs(0) {
 		i := server.NewLedgerInfo(l)
 		v.Lost, v.Repeated = v.Lost+i.Missing, v.Repeated+i.Repeated
 		if !i.Proven { // Proven: the epoch has ended and used every sample exactly once
 			unproven++
 		}
 	}
-	for _, e := range r.eventsSince(time.Time{}, func(e *mppb.Event) bool { return e.Job == j.Id }) {
+	for _, e := range r.EventsSince(time.Time{}, func(e *mppb.Event) bool { return e.Job == j.Id }) {
 		v.Detect, v.Recover = max(v.Detect, e.DetectSeconds), max(v.Recover, e.RecoverSeconds)
 	}
 	got, want := j.Outcome, ref
@@ -357,27 +352,11 @@ func (r *drillRun) verify(ctx context.Context, j *mppb.Job, ref *mppb.Outcome) e
 	r.check(v.Lost == 0 && v.Repeated == 0 && unproven == 0, "samples lost, samples repeated, unverified epochs",
 		fmt.Sprintf("%d, %d, %d", v.Lost, v.Repeated, unproven), "0, 0, 0")
 	r.check(v.BitIdentical, "SHA-256 of the weights and optimizer state",
-		shortHash(got.GetSha256())+", "+shortHash(got.GetOptimizerSha256()), shortHash(want.GetSha256())+", "+shortHash(want.GetOptimizerSha256()))
+		ShortHash(got.GetSha256())+", "+ShortHash(got.GetOptimizerSha256()), ShortHash(want.GetSha256())+", "+ShortHash(want.GetOptimizerSha256()))
 	r.check(got.GetBestEpoch() == want.GetBestEpoch() && got.GetBestTop1() == want.GetBestTop1(), "best epoch and its top-1",
 		fmt.Sprintf("%d, %.4f %%", got.GetBestEpoch(), got.GetBestTop1()), fmt.Sprintf("%d, %.4f %%", want.GetBestEpoch(), want.GetBestTop1()))
 	return nil
 }
 
-// ledgerWithEpochs returns the ledger if it has at least n complete epochs, or else nil.
-func (r *drillRun) ledgerWithEpochs(n int) []*mppb.Ledger {
-	r.Mu.Lock()
-	defer r.Mu.Unlock()
-	complete := 0
-	for _, l := range r.detail.GetLedger() {
-		if l.Whole { // the epoch has ended
-			complete++
-		}
-	}
-	if complete < n {
-		return nil
-	}
-	return r.detail.GetLedger()
-}
-
-// shortHash abbreviates a hash for display.
-func shortHash(hash string) string { return hash[:min(len(hash), 16)] }
+// ShortHash abbreviates a hash for display.
+func ShortHash(hash string) string { return hash[:min(len(hash), 16)] }

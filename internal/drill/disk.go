@@ -12,13 +12,11 @@ import (
 	"syscall"
 	"time"
 
-	"golang.org/x/sys/unix"
-
-	"mp/cmd/cli"
 	"mp/coordinator/membership"
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
+	"mp/internal/faultcluster"
 	"mp/internal/glob"
 	"mp/internal/launch"
 	"mp/internal/metrics"
@@ -28,73 +26,26 @@ import (
 	"mp/internal/rundir"
 )
 
-// A drillRun is a running drill with its TestCluster, a cluster of processes whose Nodes are the
-// coordinators. check(passed, what, got, want) and checkWithin(what, got, limit) add an assertion
-// to the drill's result. FailAfter is the heartbeat timeout. longestPause returns the longest gap
-// between commits since a given time.
-
-// errCannotMount is wrapped when this process is not permitted to mount file systems.
-var errCannotMount = errors.New("mounting small file systems needs root (CAP_SYS_ADMIN)")
-
-// smallDiskBytes is large enough for a few checkpoints of a small model.
-const smallDiskBytes = 64 << 20
-
-// mountSmallDisk mounts a tmpfs of smallDiskBytes on dir.
-func (f *TestCluster) mountSmallDisk(dir string) error {
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		return err
-	}
-	if err := unix.Mount("mp-drill", dir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprintf("size=%d", smallDiskBytes)); err != nil {
-		return fmt.Errorf("mount %s: %w: %w", dir, err, errCannotMount)
-	}
-	f.disks = append(f.disks, dir)
-	return nil
-}
-
-func (f *TestCluster) unmountDisks() {
-	for _, dir := range f.disks {
-		_ = unix.Unmount(dir, unix.MNT_DETACH)
-	}
-	f.disks = nil
-}
-
-// fillDisk fills the first coordinator's small disk. Calling free releases the space.
-func (f *TestCluster) fillDisk() (free func() error, err error) {
-	filler, err := os.Create(filepath.Join(f.disks[0], "filler"))
-	if err != nil {
-		return nil, err
-	}
-	defer filler.Close()
-	for chunk := make([]byte, 1<<16); len(chunk) > 0; {
-		if _, err := filler.Write(chunk); errors.Is(err, syscall.ENOSPC) {
-			chunk = chunk[:len(chunk)/2]
-		} else if err != nil {
-			return nil, err
-		}
-	}
-	return func() error { return os.Remove(filler.Name()) }, nil
-}
-
 // drillLogDisk fills the disk that holds the only coordinator's raft log.
 func drillLogDisk(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
 		return err
 	}
 	startUpdate := r.JobStatus().GetUpdate()
-	free, err := r.fillDisk()
+	free, err := r.FillDisk()
 	if err != nil {
 		return err
 	}
 	log := r.Nodes[0].Log
 	loggedFull := func() bool { return lastDiskFullLine(log) != "" }
-	if err := r.waitFor(ctx, 20*time.Second, "the coordinator to report a full disk", loggedFull); err != nil {
+	if err := r.WaitFor(ctx, 20*time.Second, "the coordinator to report a full disk", loggedFull); err != nil {
 		return errors.Join(err, free())
 	}
 	r.check(true, "coordinator log", lastDiskFullLine(log), "no space left on device")
-	if err := sleep(ctx, 3*r.FailAfter); err != nil {
+	if err := faultcluster.Sleep(ctx, 3*r.FailAfter); err != nil {
 		return err
 	}
-	alive := len(r.runningWorkers())
+	alive := len(r.RunningWorkers())
 	r.check(alive == 2, "workers alive during the fault", fmt.Sprint(alive), "2")
 	at := time.Now()
 	if err := free(); err != nil {
@@ -106,9 +57,9 @@ func drillLogDisk(ctx context.Context, r *drillRun) error {
 	// Time until the coordinator reports ten updates more than before the fault.
 	r.checkWithin("after freeing space: next recorded steps", time.Since(at), 10*time.Second)
 	var full time.Duration // how long the raft log was unwritable, according to the events
-	_ = r.waitFor(ctx, 10*time.Second, "the event log to report it", func() bool {
+	_ = r.WaitFor(ctx, 10*time.Second, "the event log to report it", func() bool {
 		full = 0
-		for _, e := range r.eventsSince(at, func(e *mppb.Event) bool { return e.OutageSeconds > 0 }) {
+		for _, e := range r.EventsSince(at, func(e *mppb.Event) bool { return e.OutageSeconds > 0 }) {
 			full += time.Duration(e.OutageSeconds * float64(time.Second)).Round(time.Millisecond)
 		}
 		return full > 0
@@ -133,12 +84,12 @@ func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
 	if err := r.startWorkers(ctx, 2); err != nil {
 		return err
 	}
-	run := filepath.Join(r.disks[0], r.JobStatus().GetDirectory())
+	run := filepath.Join(r.Disks[0], r.JobStatus().GetDirectory())
 	newest := func() string { path, _, _ := checkpoint.Latest(run); return filepath.Base(path) }
-	if err := r.waitFor(ctx, 30*time.Second, "a checkpoint", func() bool { return newest() != "." }); err != nil {
+	if err := r.WaitFor(ctx, 30*time.Second, "a checkpoint", func() bool { return newest() != "." }); err != nil {
 		return err
 	}
-	free, err := r.fillDisk()
+	free, err := r.FillDisk()
 	if err != nil {
 		return err
 	}
@@ -146,19 +97,19 @@ func drillCheckpointDisk(ctx context.Context, r *drillRun) error {
 	if err := r.WaitForUpdate(ctx, startUpdate+3*uint64(r.spec.CheckpointEvery)); err != nil {
 		return errors.Join(err, free())
 	}
-	r.checkWithin("disk full: longest time without a step", r.longestPause(at), 2*time.Second)
+	r.checkWithin("disk full: longest time without a step", r.LongestPause(at), 2*time.Second)
 	last, skipped, err := checkpoint.Latest(run)
 	r.check(err == nil && len(skipped) == 0, "latest checkpoint during the fault",
 		fmt.Sprintf("%s, %d corrupt", filepath.Base(last), len(skipped)), "valid, 0 corrupt")
 	if err := free(); err != nil {
 		return err
 	}
-	if err := r.waitFor(ctx, 30*time.Second, "a newer checkpoint", func() bool { return newest() > filepath.Base(last) }); err != nil {
+	if err := r.WaitFor(ctx, 30*time.Second, "a newer checkpoint", func() bool { return newest() > filepath.Base(last) }); err != nil {
 		return err
 	}
 	r.check(true, "after freeing space: latest checkpoint", newest(), "newer than "+filepath.Base(last))
 	warning := ""
-	err = r.waitFor(ctx, 20*time.Second, "the event log to report it", func() bool {
+	err = r.WaitFor(ctx, 20*time.Second, "the event log to report it", func() bool {
 		warning = firstCheckpointWarning(filepath.Join(run, rundir.EventsFile))
 		return warning != ""
 	})
@@ -193,7 +144,7 @@ func drillPartialUpload(ctx context.Context, r *drillRun) error {
 	}
 	run := filepath.Join(r.Dir, r.Nodes[0].ID, "runs", r.JobStatus().GetDirectory())
 	hasCheckpoint := func() bool { path, _, _ := checkpoint.Latest(run); return path != "" }
-	if err := r.waitFor(ctx, 30*time.Second, "a checkpoint to roll back to", hasCheckpoint); err != nil {
+	if err := r.WaitFor(ctx, 30*time.Second, "a checkpoint to roll back to", hasCheckpoint); err != nil {
 		return err
 	}
 	broken, interrupted := 0, 0
@@ -213,12 +164,12 @@ func drillPartialUpload(ctx context.Context, r *drillRun) error {
 			break
 		}
 		interrupted++
-		victim := r.Workers[workerName(1+i%workers)] // rank 0 saves checkpoints
+		victim := r.Workers[faultcluster.WorkerName(1+i%workers)] // rank 0 saves checkpoints
 		victim.Signal(syscall.SIGKILL)
 		<-victim.Done
 		if _, skipped, err := checkpoint.Latest(run); err != nil || len(skipped) > 0 {
 			broken++
-			fmt.Fprintf(r.out, "  %v %v\n", err, skipped)
+			fmt.Fprintf(r.host.Log, "  %v %v\n", err, skipped)
 		}
 		if _, err := r.StartWorker(1 + i%workers); err != nil {
 			return err
@@ -252,7 +203,7 @@ func drillCorruptPack(ctx context.Context, r *drillRun) error {
 		return err
 	}
 	var cause string
-	err = r.waitFor(ctx, time.Minute, victim.Name+" to report its damaged record", func() bool {
+	err = r.WaitFor(ctx, time.Minute, victim.Name+" to report its damaged record", func() bool {
 		log, _ := os.ReadFile(victim.Log)
 		for line := range strings.Lines(string(log)) {
 			if strings.Contains(line, "is damaged: record") {
@@ -281,7 +232,7 @@ func copyPacks(from, to string) error {
 		found := false
 		for _, folder := range launch.PackFolders(from) {
 			path := pack.Path(folder, split)
-			if !cli.Exists(path) {
+			if _, statErr := os.Stat(path); statErr != nil {
 				continue
 			}
 			if err := copyFile(path, pack.Path(to, split)); err != nil {

@@ -13,8 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"mp/cmd/cli"
-	"mp/internal/protocol/mppb"
+	"mp/internal/faultcluster"
 	"mp/internal/quantity"
 )
 
@@ -34,7 +33,7 @@ func newClock(ctx context.Context, dir, name string) (wallClock, []string, error
 		return wallClock{}, nil, errNoFakeClock
 	}
 	source, library := filepath.Join(dir, "clock.c"), filepath.Join(dir, "clock.so")
-	if !cli.Exists(library) {
+	if _, statErr := os.Stat(library); statErr != nil {
 		if err := os.WriteFile(source, clockSource, 0o644); err != nil {
 			return wallClock{}, nil, err
 		}
@@ -79,8 +78,8 @@ func drillClock(ctx context.Context, r *drillRun) error {
 	}
 	n.Signal(9)
 	<-n.Done
-	n.environ = environ
-	if err := r.startNode(n); err != nil {
+	n.Environ = environ
+	if err := r.StartNode(n); err != nil {
 		return err
 	}
 	workerClock, environ, err := newClock(ctx, r.Dir, "worker-2")
@@ -90,7 +89,7 @@ func drillClock(ctx context.Context, r *drillRun) error {
 	if _, err := r.StartWorker(1); err != nil {
 		return err
 	}
-	if _, err := r.startWorkerWithEnv(2, environ); err != nil {
+	if _, err := r.StartWorkerWithEnv(2, environ); err != nil {
 		return err
 	}
 	if err := r.Submit(ctx, r.spec); err != nil {
@@ -107,12 +106,12 @@ func drillClock(ctx context.Context, r *drillRun) error {
 		clock   wallClock
 		by      time.Duration
 	}{{"worker 2", workerClock, time.Hour}, {"worker 2", workerClock, -time.Hour}, {n.ID, coordinatorClock, time.Hour}, {n.ID, coordinatorClock, -time.Hour}} {
-		at, before := time.Now(), r.eventCount()
+		at, before := time.Now(), r.EventCount()
 		if err := jump.clock.setOffset(jump.by); err != nil {
 			return err
 		}
 		read := jump.clock.skewedReads()
-		if err := sleep(ctx, 3*r.FailAfter); err != nil { // three heartbeat timeouts
+		if err := faultcluster.Sleep(ctx, 3*r.FailAfter); err != nil { // three heartbeat timeouts
 			return err
 		}
 		if err := r.waitMoreUpdates(ctx, 5); err != nil {
@@ -123,9 +122,9 @@ func drillClock(ctx context.Context, r *drillRun) error {
 		// Each check adds an assertion to the drill's result. This one confirms that the process
 		// uses the fake clock.
 		r.check(read > 0, what+"reads of the skewed clock", quantity.Thousands(read), "some")
-		r.checkWithin(what+"longest time without a step", r.longestPause(at), 2*time.Second)
+		r.checkWithin(what+"longest time without a step", r.LongestPause(at), 2*time.Second)
 		var unexpected []string
-		for _, e := range r.eventsAfterIndex(before) {
+		for _, e := range r.EventsAfterIndex(before) {
 			if isWarning(e) || e.Topic == "leader" || e.Topic == "join" {
 				unexpected = append(unexpected, e.Text)
 			}
@@ -133,18 +132,4 @@ func drillClock(ctx context.Context, r *drillRun) error {
 		r.check(len(unexpected) == 0, what+"warnings, leader elections and joins", strings.Join(unexpected, "; "), "none")
 	}
 	return nil
-}
-
-// eventCount returns the number of events received so far.
-func (f *TestCluster) eventCount() int {
-	f.Mu.Lock()
-	defer f.Mu.Unlock()
-	return len(f.Events)
-}
-
-// eventsAfterIndex returns the events after the first n.
-func (f *TestCluster) eventsAfterIndex(n int) []*mppb.Event {
-	f.Mu.Lock()
-	defer f.Mu.Unlock()
-	return f.Events[n:]
 }

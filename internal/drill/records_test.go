@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/internal/faultcluster"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
 )
@@ -39,10 +40,10 @@ func TestRecordsAreComparedWithoutTimings(t *testing.T) {
 }
 
 func TestOnlyEventsJustBeforeAKillMayBeMissing(t *testing.T) {
-	var commits []commit
+	var commits []faultcluster.Commit
 	undisturbed, got := runLog{}, runLog{}
 	for update := 1; update <= 7; update++ { // one per second
-		commits = append(commits, commit{at: time.Unix(int64(update), 0), Update: uint64(update)})
+		commits = append(commits, faultcluster.Commit{At: time.Unix(int64(update), 0), Update: uint64(update)})
 		undisturbed.add(metrics.Event{Step: &metrics.Step{Update: update}})
 	}
 	undisturbed.add(metrics.Event{Validation: &metrics.Validation{Epoch: 1, Update: 4}})

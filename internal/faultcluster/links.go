@@ -1,4 +1,4 @@
-package drill
+package faultcluster
 
 import (
 	"cmp"
@@ -9,27 +9,27 @@ import (
 	"time"
 )
 
-// link describes the faults of the path from one host to another. The zero value has none.
-type link struct {
-	loss  float64       // fraction of packets dropped; 1: disconnected
-	delay time.Duration // of each packet
-	rate  float64       // bytes per second; excess packets are queued, then dropped; 0: unlimited
-	// corrupt may modify a packet and reports whether it did. After that it is not called again. It
+// Link describes the faults of the path from one host to another. The zero value has none.
+type Link struct {
+	Loss  float64       // fraction of packets dropped; 1: disconnected
+	Delay time.Duration // of each packet
+	Rate  float64       // bytes per second; excess packets are queued, then dropped; 0: unlimited
+	// Corrupt may modify a packet and reports whether it did. After that it is not called again. It
 	// may be nil.
-	corrupt func(packet []byte) bool
+	Corrupt func(packet []byte) bool
 }
 
-// network forwards IPv4 packets between attached hosts. A host is a simulated machine, and its
+// Network forwards IPv4 packets between attached hosts. A host is a simulated machine, and its
 // device is its TUN interface. The last byte of an address is the host's index plus 1. It is safe
 // for concurrent use.
-type network struct {
+type Network struct {
 	done    chan struct{}
 	running sync.WaitGroup
 
 	mu        sync.Mutex // guards what follows
 	random    *rand.Rand
 	devices   []io.ReadWriter
-	links     map[[2]int]link
+	links     map[[2]int]Link
 	queues    map[[2]int]*packetQueue
 	rate      float64        // default for links without a rate
 	openPorts map[int]uint16 // by host: the only port that accepts connections; hosts not listed have no firewall
@@ -50,15 +50,15 @@ type delayedPacket struct {
 // queueCapacity is the number of packets that a link buffers before it drops them.
 const queueCapacity = 2000
 
-func newNetwork(seed uint64) *network {
-	return &network{
+func newNetwork(seed uint64) *Network {
+	return &Network{
 		done: make(chan struct{}), random: rand.New(rand.NewPCG(seed, 1)),
-		links: map[[2]int]link{}, queues: map[[2]int]*packetQueue{}, openPorts: map[int]uint16{},
+		links: map[[2]int]Link{}, queues: map[[2]int]*packetQueue{}, openPorts: map[int]uint16{},
 	}
 }
 
 // attach adds the next host and starts forwarding the packets read from its device.
-func (w *network) attach(device io.ReadWriter) {
+func (w *Network) attach(device io.ReadWriter) {
 	w.mu.Lock()
 	from := len(w.devices)
 	w.devices = append(w.devices, device)
@@ -75,14 +75,14 @@ func (w *network) attach(device io.ReadWriter) {
 	})
 }
 
-// setLink configures the link between two hosts in both directions.
-func (w *network) setLink(a, b *host, l link) {
-	w.setOneWay(a, b, l)
-	w.setOneWay(b, a, l)
+// SetLink configures the link between two hosts in both directions.
+func (w *Network) SetLink(a, b *Host, l Link) {
+	w.SetOneWay(a, b, l)
+	w.SetOneWay(b, a, l)
 }
 
-// setOneWay configures the link from one host to another.
-func (w *network) setOneWay(from, to *host, l link) {
+// SetOneWay configures the link from one host to another.
+func (w *Network) SetOneWay(from, to *Host, l Link) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.links[[2]int{from.index, to.index}] = l
@@ -90,7 +90,7 @@ func (w *network) setOneWay(from, to *host, l link) {
 
 // enableFirewall drops all packets to h, except for established TCP connections and connection
 // requests to port.
-func (w *network) enableFirewall(h *host, port uint16) {
+func (w *Network) enableFirewall(h *Host, port uint16) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.openPorts[h.index] = port
@@ -109,7 +109,7 @@ func passesFirewall(packet []byte, port uint16) bool {
 }
 
 // forward delivers, queues or drops a packet. It does not retain packet.
-func (w *network) forward(from int, packet []byte) {
+func (w *Network) forward(from int, packet []byte) {
 	if len(packet) < 20 || packet[0]>>4 != 4 {
 		return // not IPv4, such as an IPv6 router solicitation
 	}
@@ -124,16 +124,16 @@ func (w *network) forward(from int, packet []byte) {
 	}
 	key := [2]int{from, to}
 	l := w.links[key]
-	if l.loss > 0 && w.random.Float64() < l.loss {
+	if l.Loss > 0 && w.random.Float64() < l.Loss {
 		return
 	}
-	if l.corrupt != nil && l.corrupt(packet) {
-		l.corrupt = nil
+	if l.Corrupt != nil && l.Corrupt(packet) {
+		l.Corrupt = nil
 		w.links[key] = l
 	}
-	l.rate = cmp.Or(l.rate, w.rate)
+	l.Rate = cmp.Or(l.Rate, w.rate)
 	queue := w.queues[key]
-	if queue == nil && l.delay == 0 && l.rate == 0 {
+	if queue == nil && l.Delay == 0 && l.Rate == 0 {
 		_, _ = w.devices[to].Write(packet) // a failed write is packet loss
 		return
 	}
@@ -146,17 +146,17 @@ func (w *network) forward(from int, packet []byte) {
 	if queue.busyUntil.Before(now) {
 		queue.busyUntil = now
 	}
-	if l.rate > 0 {
-		queue.busyUntil = queue.busyUntil.Add(time.Duration(float64(len(packet)) / l.rate * float64(time.Second)))
+	if l.Rate > 0 {
+		queue.busyUntil = queue.busyUntil.Add(time.Duration(float64(len(packet)) / l.Rate * float64(time.Second)))
 	}
 	select {
-	case queue.packets <- delayedPacket{append([]byte(nil), packet...), queue.busyUntil.Add(l.delay)}:
+	case queue.packets <- delayedPacket{append([]byte(nil), packet...), queue.busyUntil.Add(l.Delay)}:
 	default:
 	}
 }
 
 // deliver writes each queued packet to the device when it is due.
-func (w *network) deliver(queue *packetQueue, device io.Writer) {
+func (w *Network) deliver(queue *packetQueue, device io.Writer) {
 	for {
 		select {
 		case p := <-queue.packets:
@@ -175,15 +175,15 @@ func (w *network) deliver(queue *packetQueue, device io.Writer) {
 }
 
 // close stops all goroutines. The devices must be closed first.
-func (w *network) close() {
+func (w *Network) close() {
 	close(w.done)
 	w.running.Wait()
 }
 
-// newBitFlipper returns a link.corrupt function that flips one bit in a full-size TCP segment and
+// NewBitFlipper returns a link.corrupt function that flips one bit in a full-size TCP segment and
 // fixes the checksum, as faulty memory in a router would. It skips the first after segments that
 // match fromPort and toPort (0: any), and calls onFlip after the flip.
-func newBitFlipper(fromPort, toPort uint16, after int, onFlip func()) func([]byte) bool {
+func NewBitFlipper(fromPort, toPort uint16, after int, onFlip func()) func([]byte) bool {
 	return func(packet []byte) bool {
 		const full = 1200
 		ip := int(packet[0]&15) * 4

@@ -1,4 +1,4 @@
-package drill
+package faultcluster
 
 import (
 	"context"
@@ -30,14 +30,14 @@ func (p fakeDevice) Write(b []byte) (int, error) {
 }
 
 // newTestNetwork returns a network of n hosts with fake devices.
-func newTestNetwork(t *testing.T, n int) (*network, []fakeDevice, []*host) {
+func newTestNetwork(t *testing.T, n int) (*Network, []fakeDevice, []*Host) {
 	w := newNetwork(1)
 	var ends []fakeDevice
-	var hosts []*host
+	var hosts []*Host
 	for i := range n {
 		e := fakeDevice{make(chan []byte), make(chan []byte, 10_000)}
 		w.attach(e)
-		ends, hosts = append(ends, e), append(hosts, &host{index: i})
+		ends, hosts = append(ends, e), append(hosts, &Host{index: i})
 	}
 	t.Cleanup(func() {
 		for _, e := range ends {
@@ -81,8 +81,8 @@ func tcpChecksum(p []byte) uint16 {
 
 func TestLinkDropsPackets(t *testing.T) {
 	w, ends, hosts := newTestNetwork(t, 3)
-	w.setLink(hosts[0], hosts[1], link{loss: 0.5})
-	w.setOneWay(hosts[2], hosts[0], link{loss: 1})
+	w.SetLink(hosts[0], hosts[1], Link{Loss: 0.5})
+	w.SetOneWay(hosts[2], hosts[0], Link{Loss: 1})
 	const n = 2000
 	for range n {
 		ends[0].sends <- tcpSegment(1, 1, 0)
@@ -107,7 +107,7 @@ func TestLinkDropsPackets(t *testing.T) {
 func TestLinkDelaysPacketsInOrder(t *testing.T) {
 	w, ends, hosts := newTestNetwork(t, 2)
 	const delay, n, bytes = 30 * time.Millisecond, 20, 1040
-	w.setLink(hosts[0], hosts[1], link{delay: delay, rate: 1e6})
+	w.SetLink(hosts[0], hosts[1], Link{Delay: delay, Rate: 1e6})
 	start := time.Now()
 	for i := range n {
 		p := tcpSegment(1, 1, bytes-40)
@@ -127,7 +127,7 @@ func TestLinkDelaysPacketsInOrder(t *testing.T) {
 func TestBitFlipKeepsChecksumValid(t *testing.T) {
 	w, ends, hosts := newTestNetwork(t, 2)
 	flips := 0
-	w.setLink(hosts[0], hosts[1], link{corrupt: newBitFlipper(0, 7071, 1, func() { flips++ })})
+	w.SetLink(hosts[0], hosts[1], Link{Corrupt: NewBitFlipper(0, 7071, 1, func() { flips++ })})
 	for _, c := range []struct {
 		port, payload, bits int
 	}{{7070, 1460, 0}, {7071, 100, 0}, {7071, 1460, 0}, {7071, 1460, 1}, {7071, 1460, 0}} {
@@ -163,12 +163,12 @@ func TestFirewallAdmitsOnePort(t *testing.T) {
 		t.Skip(err)
 	}
 	defer machines.close()
-	f := &TestCluster{TestClusterConfig: TestClusterConfig{mbit: 100}, machines: machines}
+	f := &Cluster{Config: Config{Mbit: 100}, Machines: machines}
 	open, err := f.allocateAddress("server", coordinatorPort)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h := machines.all["server"]
+	h := machines.All["server"]
 	for address, reachable := range map[string]bool{open: true, h.address(4222): false} {
 		var l net.Listener
 		err := runOnThrowawayThread(func() (err error) {
@@ -203,7 +203,7 @@ func TestLinksDefaultToNetworkRate(t *testing.T) {
 		w.rate = 100e6 / 8
 		start := time.Now()
 		for range 1000 {
-			ends[0].sends <- tcpSegment(1, workerPort, 1210)
+			ends[0].sends <- tcpSegment(1, WorkerPort, 1210)
 		}
 		for range 1000 {
 			<-ends[1].received

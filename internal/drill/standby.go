@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"mp/internal/faultcluster"
 	"mp/internal/protocol/mppb"
 )
 
@@ -17,24 +18,24 @@ func drillStandby(ctx context.Context, r *drillRun) error {
 	if err != nil {
 		return err
 	}
-	far, err := r.machines.getOrCreate(workerName(2))
+	far, err := r.Machines.GetOrCreate(faultcluster.WorkerName(2))
 	if err != nil {
 		return err
 	}
-	r.machines.network.setLink(h[0], far, link{rate: 512 << 10}) // bytes per second
+	r.Machines.Network.SetLink(h[0], far, faultcluster.Link{Rate: 512 << 10}) // bytes per second
 	at := time.Now()
 	if _, err := r.StartWorker(2); err != nil {
 		return err
 	}
 	standby := func(e *mppb.Event) bool { return e.Topic == "standby" }
-	onStandby := func() bool { return len(r.eventsSince(at, standby)) > 0 }
-	if err := r.waitFor(ctx, time.Minute, "worker 2 to be put on standby", onStandby); err != nil {
+	onStandby := func() bool { return len(r.EventsSince(at, standby)) > 0 }
+	if err := r.WaitFor(ctx, time.Minute, "worker 2 to be put on standby", onStandby); err != nil {
 		return err
 	}
 	r.recordLatency(time.Since(at), 0) // the detection time; there is no recovery time
 	if err := r.waitMoreUpdates(ctx, 50); err != nil {
 		return err
 	}
-	r.check(r.shardCount(workerName(1)) > 0 && r.JobStatus().GetWorkers() == 1, "workers 50 steps later", fmt.Sprint(r.JobStatus().GetWorkers()), "only worker 1")
+	r.check(r.shardCount(faultcluster.WorkerName(1)) > 0 && r.JobStatus().GetWorkers() == 1, "workers 50 steps later", fmt.Sprint(r.JobStatus().GetWorkers()), "only worker 1")
 	return nil
 }

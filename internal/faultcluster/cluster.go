@@ -1,6 +1,7 @@
-package drill
+package faultcluster
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/rand"
@@ -9,7 +10,6 @@ import (
 	"fmt"
 	"io"
 	"net"
-	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -17,7 +17,6 @@ import (
 	"syscall"
 	"time"
 
-	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/job"
 	"mp/internal/port"
@@ -27,61 +26,62 @@ import (
 	"mp/internal/protocol/trust"
 )
 
-// TestClusterConfig describes a cluster of processes on this machine, into which drills inject faults.
-type TestClusterConfig struct {
-	Program       string // path of the mp executable
-	Dir           string // directory for everything the cluster writes
-	Data          string // directory of packs
+// Config describes a cluster of processes on this machine, into which drills inject faults.
+type Config struct {
+	Program       string   // path of the mp executable
+	Environ       []string // environment that the processes inherit, except for its MP_* variables
+	Dir           string   // directory for everything the cluster writes
+	Data          string   // directory of packs
 	Coordinators  int
-	idPrefix      string // prefix of the coordinator IDs; empty: "coordinator"
-	minWorkers    int
-	standby       bool          // slow workers may be put on standby
+	IDPrefix      string // prefix of the coordinator IDs; empty: "coordinator"
+	MinWorkers    int
+	Standby       bool          // slow workers may be put on standby
 	FailAfter     time.Duration // heartbeat timeout, after which a silent process counts as failed
 	NATS          string        // as --nats
-	useNamespaces bool          // run each process in its own network namespace
-	mbit          float64       // with useNamespaces: link bandwidth in Mbit/s, and enables firewalls; 0: neither
-	secret        string        // cluster secret for TLS; empty: no TLS
-	smallDiskDir  string        // coordinator directory to mount as a small file system: "data", "runs" or empty
-	seed          uint64        // seeds packet loss
+	UseNamespaces bool          // run each process in its own network namespace
+	Mbit          float64       // with useNamespaces: link bandwidth in Mbit/s, and enables firewalls; 0: neither
+	Secret        string        // cluster secret for TLS; empty: no TLS
+	SmallDiskDir  string        // coordinator directory to mount as a small file system: "data", "runs" or empty
+	Seed          uint64        // seeds packet loss
 }
 
-// TestCluster is a running cluster of processes. Its methods must be called from one goroutine.
+// Cluster is a running cluster of processes. Its methods must be called from one goroutine.
 // Background goroutines update the fields below Mu.
-type TestCluster struct {
-	TestClusterConfig
+type Cluster struct {
+	Config
 	Nodes    []*Node
 	Workers  map[string]*process.Process
 	Client   *client.Client
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	machines *hosts      // simulated hosts, one network namespace each; nil: all processes use loopback
-	disks    []string    // mount points of the small file systems
+	Machines *Hosts      // simulated hosts, one network namespace each; nil: all processes use loopback
+	Disks    []string    // mount points of the small file systems
 	ports    []io.Closer // reserved for the coordinators, also while they are down
 
 	Mu      sync.Mutex
-	job     *mppb.Job // as last polled
+	Job     *mppb.Job // as last polled
 	detail  *mppb.JobDetail
 	Events  []*mppb.Event
-	Commits []commit // one entry per observed change of the committed update
+	Commits []Commit // one entry per observed change of the committed update
 }
 
 // Node is one coordinator. It keeps its address and directory across restarts.
 type Node struct {
 	ID, Address string
-	environ     []string // additional environment variables
+	Environ     []string // additional environment variables
 	*process.Process
 }
 
-// commit records when an update was first observed to be committed.
-type commit struct {
-	at      time.Time
+// Commit records when an update was first observed to be committed.
+type Commit struct {
+	At      time.Time
 	Update  uint64
-	workers uint32
+	Workers uint32
 }
 
-// NewTestCluster starts the coordinators and waits for a leader.
-func NewTestCluster(ctx context.Context, c TestClusterConfig) (*TestCluster, error) {
-	f := &TestCluster{TestClusterConfig: c, Workers: map[string]*process.Process{}}
+// Start starts the coordinators and waits for a leader.
+func Start(ctx context.Context, c Config) (*Cluster, error) {
+	f := &Cluster{Config: c, Workers: map[string]*process.Process{}}
 	if err := f.startCoordinators(ctx); err != nil {
 		f.Close()
 		return nil, err
@@ -91,38 +91,38 @@ func NewTestCluster(ctx context.Context, c TestClusterConfig) (*TestCluster, err
 
 // startCoordinators creates the simulated hosts and small disks, if any, starts the coordinators,
 // connects f.Client and waits for a leader.
-func (f *TestCluster) startCoordinators(ctx context.Context) (err error) {
-	if f.useNamespaces {
-		if f.machines, err = newHosts(f.seed, f.mbit); err != nil {
+func (f *Cluster) startCoordinators(ctx context.Context) (err error) {
+	if f.UseNamespaces {
+		if f.Machines, err = newHosts(f.Seed, f.Mbit); err != nil {
 			return err
 		}
 	}
 	for i := range f.Coordinators {
-		n := &Node{ID: cmp.Or(f.idPrefix, "coordinator") + "-" + strconv.Itoa(i+1)}
+		n := &Node{ID: cmp.Or(f.IDPrefix, "coordinator") + "-" + strconv.Itoa(i+1)}
 		if n.Address, err = f.allocateAddress(n.ID, coordinatorPort); err != nil {
 			return err
 		}
 		f.Nodes = append(f.Nodes, n)
-		if f.smallDiskDir != "" {
-			if err := f.mountSmallDisk(filepath.Join(f.Dir, n.ID, f.smallDiskDir)); err != nil {
+		if f.SmallDiskDir != "" {
+			if err := f.mountSmallDisk(filepath.Join(f.Dir, n.ID, f.SmallDiskDir)); err != nil {
 				return err
 			}
 		}
 	}
 	for _, n := range f.Nodes {
-		if err := f.startNode(n); err != nil {
+		if err := f.StartNode(n); err != nil {
 			return err
 		}
 	}
-	if f.Client, err = f.newClient(strings.Split(f.addresses(), ",")...); err != nil {
+	if f.Client, err = f.NewClient(strings.Split(f.Addresses(), ",")...); err != nil {
 		return err
 	}
-	_, err = f.findLeader(ctx)
+	_, err = f.FindLeader(ctx)
 	return err
 }
 
-// newClient returns a client of the coordinators at the given addresses.
-func (f *TestCluster) newClient(addresses ...string) (*client.Client, error) {
+// NewClient returns a client of the coordinators at the given addresses.
+func (f *Cluster) NewClient(addresses ...string) (*client.Client, error) {
 	dial, err := f.dialer()
 	if err != nil {
 		return nil, err
@@ -133,37 +133,37 @@ func (f *TestCluster) newClient(addresses ...string) (*client.Client, error) {
 // allocateAddress returns a listen address for the named process: the given port on its simulated
 // host, or else a free loopback port, which stays reserved until Close. It creates the host if
 // necessary and, if f.mbit is set, closes the host's other ports with a firewall.
-func (f *TestCluster) allocateAddress(name string, number uint16) (string, error) {
-	if f.machines == nil {
+func (f *Cluster) allocateAddress(name string, number uint16) (string, error) {
+	if f.Machines == nil {
 		address, reservation, err := port.Reserve()
 		if err == nil {
 			f.ports = append(f.ports, reservation)
 		}
 		return address, err
 	}
-	h, err := f.machines.getOrCreate(name)
+	h, err := f.Machines.GetOrCreate(name)
 	if err != nil {
 		return "", err
 	}
-	if f.mbit > 0 {
-		f.machines.network.enableFirewall(h, number)
+	if f.Mbit > 0 {
+		f.Machines.Network.enableFirewall(h, number)
 	}
 	return h.address(number), nil
 }
 
 // dialer returns the function that connects to the coordinators, or nil for plain TCP.
-func (f *TestCluster) dialer() (func(context.Context, string) (net.Conn, error), error) {
+func (f *Cluster) dialer() (func(context.Context, string) (net.Conn, error), error) {
 	var dial trust.Dialer
-	if f.machines != nil {
-		dial = f.machines.dial
+	if f.Machines != nil {
+		dial = f.Machines.dial
 	}
-	if f.secret == "" {
+	if f.Secret == "" {
 		return dial, nil
 	}
 	if dial == nil {
 		dial = trust.DialTCP
 	}
-	a, err := trust.NewAuthority(f.secret, time.Now)
+	a, err := trust.NewAuthority(f.Secret, time.Now)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (f *TestCluster) dialer() (func(context.Context, string) (net.Conn, error),
 
 // startProcess starts a process on its host. The cluster secret is passed in the environment, so
 // that it does not appear in the arguments.
-func (f *TestCluster) startProcess(name string, args []string, environ ...string) (*process.Process, error) {
+func (f *Cluster) startProcess(name string, args []string, environ ...string) (*process.Process, error) {
 	c, err := f.processConfig(name, args, environ)
 	if err != nil {
 		return nil, err
@@ -186,17 +186,17 @@ func (f *TestCluster) startProcess(name string, args []string, environ ...string
 
 // processConfig returns the configuration of a process, with its log file, TLS settings and
 // simulated host.
-func (f *TestCluster) processConfig(name string, args, environ []string) (process.Config, error) {
+func (f *Cluster) processConfig(name string, args, environ []string) (process.Config, error) {
 	tls := client.TLSOff
 	c := process.Config{Name: name, Program: f.Program, Log: filepath.Join(f.Dir, strings.ReplaceAll(name, " ", "-")+".log")}
-	c.Env = append(process.ChildEnv(os.Environ()), environ...)
-	if f.secret != "" {
+	c.Env = append(process.ChildEnv(f.Environ), environ...)
+	if f.Secret != "" {
 		tls = client.TLSOn
-		c.Env = append(c.Env, cli.EnvVarName("token")+"="+f.secret)
+		c.Env = append(c.Env, process.EnvironmentPrefix+"TOKEN="+f.Secret)
 	}
 	c.Args = append(args, "--tls", tls)
-	if f.machines != nil {
-		h, err := f.machines.getOrCreate(name)
+	if f.Machines != nil {
+		h, err := f.Machines.GetOrCreate(name)
 		if err != nil {
 			return c, err
 		}
@@ -205,16 +205,16 @@ func (f *TestCluster) processConfig(name string, args, environ []string) (proces
 	return c, nil
 }
 
-// startNode starts or restarts a coordinator.
-func (f *TestCluster) startNode(n *Node) error {
+// StartNode starts or restarts a coordinator.
+func (f *Cluster) StartNode(n *Node) error {
 	folder := filepath.Join(f.Dir, n.ID)
 	args := []string{
 		"coordinator", "--id", n.ID, "--listen", n.Address,
 		"--data-dir", filepath.Join(folder, "data"), "--runs", filepath.Join(folder, "runs"),
 		"--nats", f.NATS, "--http", server.HTTPNone,
-		"--min-workers", strconv.Itoa(max(f.minWorkers, 1)), "--fail-after", f.FailAfter.String(),
+		"--min-workers", strconv.Itoa(max(f.MinWorkers, 1)), "--fail-after", f.FailAfter.String(),
 	}
-	if !f.standby { // other drills need every worker in the ring, also on a slow link or a busy machine
+	if !f.Standby { // other drills need every worker in the ring, also on a slow link or a busy machine
 		args = append(args, "--standby-after", "0")
 	}
 	if len(f.Nodes) > 1 {
@@ -224,7 +224,7 @@ func (f *TestCluster) startNode(n *Node) error {
 		}
 		args = append(args, "--peers", strings.Join(peers, ","))
 	}
-	p, err := f.startProcess(n.ID, args, n.environ...)
+	p, err := f.startProcess(n.ID, args, n.Environ...)
 	if err != nil {
 		return err
 	}
@@ -232,8 +232,8 @@ func (f *TestCluster) startNode(n *Node) error {
 	return nil
 }
 
-// addresses returns the coordinators' addresses, comma-separated.
-func (f *TestCluster) addresses() string {
+// Addresses returns the coordinators' addresses, comma-separated.
+func (f *Cluster) Addresses() string {
 	var all []string
 	for _, n := range f.Nodes {
 		all = append(all, n.Address)
@@ -241,17 +241,17 @@ func (f *TestCluster) addresses() string {
 	return strings.Join(all, ",")
 }
 
-// workerName returns the name of a worker, which is also that of its process and host.
-func workerName(number int) string { return "worker " + strconv.Itoa(number) }
+// WorkerName returns the name of a worker, which is also that of its process and host.
+func WorkerName(number int) string { return "worker " + strconv.Itoa(number) }
 
 // StartWorker starts or restarts a worker, with extra arguments. Workers are numbered from 1.
-func (f *TestCluster) StartWorker(number int, extraArgs ...string) (*process.Process, error) {
-	return f.startWorkerWithEnv(number, nil, extraArgs...)
+func (f *Cluster) StartWorker(number int, extraArgs ...string) (*process.Process, error) {
+	return f.StartWorkerWithEnv(number, nil, extraArgs...)
 }
 
-// startWorkerWithEnv is StartWorker with additional environment variables.
-func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs ...string) (*process.Process, error) {
-	name := workerName(number)
+// StartWorkerWithEnv is StartWorker with additional environment variables.
+func (f *Cluster) StartWorkerWithEnv(number int, environ []string, extraArgs ...string) (*process.Process, error) {
+	name := WorkerName(number)
 	if p := f.Workers[name]; p != nil {
 		select {
 		case <-p.Done:
@@ -260,15 +260,15 @@ func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs
 		}
 	}
 	listen := "127.0.0.1:0"
-	if f.machines != nil {
+	if f.Machines != nil {
 		var err error
-		if listen, err = f.allocateAddress(name, workerPort); err != nil {
+		if listen, err = f.allocateAddress(name, WorkerPort); err != nil {
 			return nil, err
 		}
 	}
 	args := append([]string{
 		"worker", "--restart=false", "--cpu", "--slot", strconv.Itoa(number), "--threads", "1",
-		"--coordinator", f.addresses(), "--data", f.Data, "--name", name,
+		"--coordinator", f.Addresses(), "--data", f.Data, "--name", name,
 		"--listen", listen, "--scratch", filepath.Join(f.Dir, "scratch-"+strconv.Itoa(number)),
 		"--cache", filepath.Join(f.Dir, "cache-"+strconv.Itoa(number)),
 	}, extraArgs...)
@@ -280,11 +280,11 @@ func (f *TestCluster) startWorkerWithEnv(number int, environ []string, extraArgs
 	return p, nil
 }
 
-// runningWorkers returns the worker processes that have not exited.
-func (f *TestCluster) runningWorkers() []*process.Process {
+// RunningWorkers returns the worker processes that have not exited.
+func (f *Cluster) RunningWorkers() []*process.Process {
 	var all []*process.Process
 	for i := 1; i <= 64; i++ {
-		p := f.Workers[workerName(i)]
+		p := f.Workers[WorkerName(i)]
 		if p == nil {
 			continue
 		}
@@ -297,8 +297,8 @@ func (f *TestCluster) runningWorkers() []*process.Process {
 	return all
 }
 
-// findLeader returns the current raft leader.
-func (f *TestCluster) findLeader(ctx context.Context) (*Node, error) {
+// FindLeader returns the current raft leader.
+func (f *Cluster) FindLeader(ctx context.Context) (*Node, error) {
 	var s *mppb.ClusterStatus
 	err := client.CallLeader(ctx, f.Client, func(ctx context.Context, c mppb.ClusterClient) error {
 		var err error
@@ -318,7 +318,7 @@ func (f *TestCluster) findLeader(ctx context.Context) (*Node, error) {
 
 // Submit submits a job and starts the goroutines that collect its status, f.Events and f.Commits.
 // It may be called again after that job has finished, which discards what was collected.
-func (f *TestCluster) Submit(ctx context.Context, s job.Spec) error {
+func (f *Cluster) Submit(ctx context.Context, s job.Spec) error {
 	if f.cancel != nil {
 		f.cancel()
 		f.wg.Wait()
@@ -330,13 +330,13 @@ func (f *TestCluster) Submit(ctx context.Context, s job.Spec) error {
 	request := &mppb.SubmitRequest{Spec: text, Key: rand.Text()}
 	err = client.CallLeader(ctx, f.Client, func(ctx context.Context, c mppb.ClusterClient) error {
 		var err error
-		f.job, err = c.Submit(ctx, request)
+		f.Job, err = c.Submit(ctx, request)
 		return err
 	})
 	if err != nil {
 		return fmt.Errorf("submit: %w", err)
 	}
-	id := f.job.Id
+	id := f.Job.Id
 	f.Events, f.Commits, f.detail = nil, nil, nil
 	watch, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	f.cancel = cancel
@@ -346,7 +346,7 @@ func (f *TestCluster) Submit(ctx context.Context, s job.Spec) error {
 }
 
 // Close kills all processes, waits for them and releases the cluster's resources.
-func (f *TestCluster) Close() {
+func (f *Cluster) Close() {
 	if f.cancel != nil {
 		f.cancel()
 	}
@@ -355,7 +355,7 @@ func (f *TestCluster) Close() {
 	}
 	f.wg.Wait()
 	var all []*process.Process
-	all = append(all, f.runningWorkers()...)
+	all = append(all, f.RunningWorkers()...)
 	for _, n := range f.Nodes {
 		if n.Process != nil {
 			all = append(all, n.Process)
@@ -365,8 +365,8 @@ func (f *TestCluster) Close() {
 		p.Signal(syscall.SIGKILL)
 		<-p.Done
 	}
-	if f.machines != nil {
-		f.machines.close()
+	if f.Machines != nil {
+		f.Machines.close()
 	}
 	for _, p := range f.ports {
 		_ = p.Close()
@@ -374,10 +374,32 @@ func (f *TestCluster) Close() {
 	f.unmountDisks()
 }
 
-// withLogDir adds the log directory to err, unless err is nil or a cancellation.
-func (f *TestCluster) withLogDir(err error) error {
+// WithLogDir adds the log directory to err, unless err is nil or a cancellation.
+func (f *Cluster) WithLogDir(err error) error {
 	if err == nil || errors.Is(err, context.Canceled) {
 		return err
 	}
 	return fmt.Errorf("%w (logs in %s)", err, f.Dir)
+}
+
+// RunCommand runs an mp command and decodes its JSON output into result.
+func (f *Cluster) RunCommand(ctx context.Context, result any, environ []string, args ...string) error {
+	c, err := f.processConfig("client", append(args, "--json"), environ)
+	if err != nil {
+		return err
+	}
+	if args[0] == "train" { // mp train is not a client and has no --tls
+		c.Args = append(args, "--json")
+	}
+	var stdout, stderr bytes.Buffer
+	c.Log, c.Stdout, c.Stderr = "", &stdout, &stderr
+	p, err := process.Start(c)
+	if err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { p.Signal(syscall.SIGKILL) })()
+	if <-p.Done; p.Code != 0 {
+		return fmt.Errorf("mp %s: %s: %s", args[0], p.Cause, bytes.TrimSpace(stderr.Bytes()))
+	}
+	return json.Unmarshal(stdout.Bytes(), result)
 }
