@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/cmd/bench"
+	"mp/internal/bench"
 	"mp/internal/exitcode"
 	"mp/test/cmdtest"
 	"mp/test/testenv"

@@ -1,24 +1,16 @@
 package bench
 
 import (
+	"context"
 	"fmt"
 	"io"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/internal/bench"
 	"mp/internal/table"
 )
-
-// Row is one benchmark result, optionally compared with a baseline, such as PyTorch in the same
-// run.
-type Row struct {
-	Name     string  `json:"name"`
-	Value    float64 `json:"value"`
-	Unit     string  `json:"unit"`
-	Ratio    float64 `json:"ratio"` // Value divided by the baseline's value; 0 without a baseline
-	Baseline string  `json:"peer"`  // describes the baseline
-}
 
 // NewBenchCommand returns `mp bench`.
 func NewBenchCommand(e *cli.Env) *cobra.Command {
@@ -28,20 +20,10 @@ func NewBenchCommand(e *cli.Env) *cobra.Command {
 		newBenchFusionCommand(e), newBenchPredictCommand(e))
 }
 
-// appendRows appends rows, and prints them as progress.
-func appendRows(e *cli.Env, rows []Row, more ...Row) []Row {
-	for _, r := range more {
-		if !e.Quiet {
-			fmt.Fprintf(e.Stderr, "%-44s %8.4g %s  %s\n", r.Name, r.Value, r.Unit, r.Baseline)
-		}
-	}
-	return append(rows, more...)
-}
-
 // printBench prints the results as a table, or as one JSON object with --json.
-func printBench(e *cli.Env, rows []Row) error {
+func printBench(e *cli.Env, rows []bench.Row) error {
 	if e.JSON {
-		return e.PrintJSON(map[string][]Row{"rows": rows})
+		return e.PrintJSON(map[string][]bench.Row{"rows": rows})
 	}
 	// The column "peer" describes the baseline.
 	lines := [][]string{{"name", "value", "unit", "ratio", "peer"}}
@@ -54,4 +36,30 @@ func printBench(e *cli.Env, rows []Row) error {
 	}
 	_, err := io.WriteString(e.Stdout, table.Align("  ", lines, true, true, true, true, true))
 	return err
+}
+
+// runAndPrint runs a benchmark and prints its rows.
+func runAndPrint[O any](ctx context.Context, e *cli.Env, run func(context.Context, bench.Host, O) ([]bench.Row, error), o O) error {
+	rows, err := run(ctx, newHost(e), o)
+	if err != nil {
+		return err
+	}
+	return printBench(e, rows)
+}
+
+// peakHelp explains peakRow in the help of the commands.
+const peakHelp = "\"of the peak\" divides mp's nominal FLOP/s by those of the CPU's fastest matrix multiplication, measured in the same run.\n" +
+	"Winograd convolutions need fewer operations than the nominal count, so it can exceed 1."
+
+func addPythonFlags(p *bench.Python, c *cobra.Command) {
+	c.Flags().StringVar(&p.Interpreter, "python", "", "Python interpreter with torch; empty: the one in build/venv next to mp")
+	c.Flags().BoolVar(&p.Venv, "venv", false, "create build/venv first if it is missing; downloads 30 MB")
+}
+
+// addMeasureFlag adds the hidden flag with which a benchmark starts its child processes.
+func addMeasureFlag(c *cobra.Command, spec *string) {
+	c.Flags().StringVar(spec, "measure", "", "internal: the measurement of a child process, as JSON")
+	if err := c.Flags().MarkHidden("measure"); err != nil {
+		panic(err) // the flag was just declared
+	}
 }

@@ -8,10 +8,11 @@ import (
 	"testing"
 
 	"mp/cmd/cli"
+	"mp/internal/bench"
 )
 
 func TestBenchRowsAsJSONAndTable(t *testing.T) {
-	rows := []Row{{Name: "conv1", Value: 12.5, Unit: "ms", Ratio: 1.25, Baseline: "library"}, {Name: "decode", Value: 20000, Unit: "images/s"}}
+	rows := []bench.Row{{Name: "conv1", Value: 12.5, Unit: "ms", Ratio: 1.25, Baseline: "library"}, {Name: "decode", Value: 20000, Unit: "images/s"}}
 	var out bytes.Buffer
 	e := cli.NewEnv(&out, io.Discard, os.LookupEnv)
 	if err := printBench(e, rows); err != nil || !strings.Contains(out.String(), "1.25x  library") {

@@ -1,3 +1,2 @@
-// Package bench implements `mp bench`, which compares mp with PyTorch and onnxruntime, and measures the
-// coordinator. The embedded Python files are the baselines.
+// Package bench has the flags and output of `mp bench`. The benchmarks are in internal/bench.
 package bench

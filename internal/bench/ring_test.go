@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"mp/cmd/cli"
+	"mp/test/testenv"
 )
 
 func TestRingVariantsAlternate(t *testing.T) {
@@ -16,7 +16,7 @@ func TestRingVariantsAlternate(t *testing.T) {
 			return exec.Command("sh", "-c", `case "$3" in *'"rank":0'*) echo "$0" >> "$1"; echo "$2";; esac`, name, log, seconds, spec)
 		}}
 	}
-	variants := []ringVariant{fakeVariant("gloo", "[[0.4, 0.2, 9], [2]]"), fakeVariant(ringSum, "[[0.1], [1]]")}
+	variants := []ringVariant{fakeVariant("gloo", "[[0.4, 0.2, 9], [2]]"), fakeVariant(RingSum, "[[0.1], [1]]")}
 	spec := ringSpec{Size: 3, Machines: 1, Lengths: []int{1, 2}}
 	times, err := measureRingVariants(spec, variants, 2)
 	if err != nil {
@@ -84,19 +84,16 @@ func runRanksInProcess(t *testing.T, spec ringSpec) {
 }
 
 func TestRanksRunEveryReduction(t *testing.T) {
-	for _, what := range []string{ringSum, ringShards} {
+	for _, what := range []string{RingSum, RingShards} {
 		runRanksInProcess(t, ringSpec{Size: 2, Machines: 1, What: what})
 	}
-	runRanksInProcess(t, ringSpec{Size: 3, Machines: 2, What: ringSum})
-	runRanksInProcess(t, ringSpec{Size: 2, Machines: 2, What: ringSum})
+	runRanksInProcess(t, ringSpec{Size: 3, Machines: 2, What: RingSum})
+	runRanksInProcess(t, ringSpec{Size: 2, Machines: 2, What: RingSum})
 }
 
 func TestGlooScriptPrintsTimings(t *testing.T) {
 	t.Parallel()
-	python := filepath.Join("..", "..", "build", "venv", "bin", "python")
-	if !cli.Exists(python) {
-		t.Skip("gloo's side needs `make venv`")
-	}
+	python := testenv.Python(t)
 	gloo := func(spec string) *exec.Cmd { return exec.Command(python, "-c", glooRing, spec) }
 	seconds, err := runRingRanks(ringSpec{Size: 2, Lengths: []int{10, 1000}, Rounds: 2}, gloo)
 	if err != nil || len(seconds[1]) != 2 {

@@ -17,7 +17,7 @@ func TestPairRowUsesMedians(t *testing.T) {
 }
 
 func TestBenchConvMeasuresPairs(t *testing.T) {
-	o := convOptions{Batch: 1, Repetitions: 2, Threads: 1, Layout: layoutChannelsLast, Precision: job.FP32}
+	o := ConvOptions{Batch: 1, Repetitions: 2, Threads: 1, Layout: LayoutChannelsLast, Precision: job.FP32}
 	for _, l := range simpleNetConvolutions()[:2] {
 		rounds, err := measureLayer(context.Background(), o, l)
 		if err != nil {
@@ -42,7 +42,7 @@ func TestBenchConvMeasuresPairs(t *testing.T) {
 }
 
 func TestBenchConvChildMeasuresSteps(t *testing.T) {
-	got := measureInProcess(t, withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 1, Size: 128, Threads: 1, CUDA: ops.CPU, OwnConv: true}))
+	got := measureInProcess(t, withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: ModeChannelsLast, Batch: 1, Size: 128, Threads: 1, CUDA: ops.CPU, OwnConv: true}))
 	rssGrew := got.IdleRSS > 0 && got.PeakRSS > got.IdleRSS
 	if len(got.Seconds) == 0 || got.Tensors <= 0 || !rssGrew {
 		t.Errorf("got %+v, want step timings and a peak RSS above the initial one", got)

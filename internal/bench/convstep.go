@@ -10,13 +10,13 @@ import (
 
 // compareConvSteps compares SimpleNet's training step with mp's custom convolution (--conv own) and
 // with the default, in alternating child processes. It returns rows for time and memory.
-func compareConvSteps(ctx context.Context, o convOptions) ([]Row, error) {
-	spec := stepSpec{Model: job.ModelSimpleNet, Mode: modeFP32, Batch: o.Batch, Size: 128, Threads: o.Threads, CUDA: ops.CPU, Seconds: 2}
+func compareConvSteps(ctx context.Context, o ConvOptions) ([]Row, error) {
+	spec := stepSpec{Model: job.ModelSimpleNet, Mode: ModeFP32, Batch: o.Batch, Size: 128, Threads: o.Threads, CUDA: ops.CPU, Seconds: 2}
 	switch {
 	case o.Precision == job.BF16:
-		spec.Mode = modeBF16
-	case o.Layout == layoutChannelsLast:
-		spec.Mode = modeChannelsLast
+		spec.Mode = ModeBF16
+	case o.Layout == LayoutChannelsLast:
+		spec.Mode = ModeChannelsLast
 	}
 	if err := spec.generateData(ctx, benchClasses); err != nil {
 		return nil, err

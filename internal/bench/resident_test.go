@@ -36,7 +36,7 @@ func TestStepIsComparedWithFastestPeer(t *testing.T) {
 			}
 			return fakeResident(log, name, "{}", `{"seconds": [`+seconds+`]}`)
 		}
-		rows, err := benchStepOptions{repetitions: 2}.compareWithFastest(stepSpec{Model: "m", Mode: modeChannelsLast, Batch: 8}, ours, torch)
+		rows, err := StepOptions{Repetitions: 2}.compareWithFastest(stepSpec{Model: "m", Mode: ModeChannelsLast, Batch: 8}, ours, torch)
 		wantRows := []Row{{"m channels_last", 32, "images/s", 8, "PyTorch 4"}, {"m channels_last", 32, "images/s", 4, "torch.compile 8"}, want}
 		if err != nil || !slices.Equal(rows, wantRows) {
 			t.Errorf("got %+v, %v; want %+v", rows, err, wantRows)
@@ -69,8 +69,8 @@ func TestResidentFailureIsReported(t *testing.T) {
 }
 
 func TestAttacksNeedEqualPasses(t *testing.T) {
-	o := attackOptions{benchStepOptions: benchStepOptions{repetitions: 1}, attacks: []string{attackAPGDT}}
-	spec := stepSpec{Model: "m", Mode: modePerCore, Batch: 8, Steps: 20, Threads: 3}
+	o := AttackOptions{StepOptions: StepOptions{Repetitions: 1}, Attacks: []string{AttackAPGDT}}
+	spec := stepSpec{Model: "m", Mode: ModePerCore, Batch: 8, Steps: 20, Threads: 3}
 	ours := replying("{}", `{"seconds": [2], "passes": 22}`)
 	rows, err := o.compareAttacks(spec, ours, replying(`{"name": "compiled"}`, `{"seconds": [4], "passes": 22}`))
 	if want := (Row{"m apgd-t-20 crew", 12, "images/s", 6, "compiled 2"}); err != nil || rows[0] != want {
@@ -83,11 +83,11 @@ func TestAttacksNeedEqualPasses(t *testing.T) {
 
 func TestPredictionsNeedEqualLogits(t *testing.T) {
 	for _, c := range []struct{ mode, logits, want string }{
-		{modeChannelsLast, "[3, 4, 30, 40.01]", ""},
-		{modeChannelsLast, "[3, 4.01, 30, 40]", "logits of image 0 differ"},
-		{modeBF16, "[3, 4.1, 30, 40]", ""},
-		{modeBF16, "[3, 4, 40, 30]", "logits of image 1 differ"},
-		{modeChannelsLast, "[]", "got 0 and 4 logits"},
+		{ModeChannelsLast, "[3, 4, 30, 40.01]", ""},
+		{ModeChannelsLast, "[3, 4.01, 30, 40]", "logits of image 0 differ"},
+		{ModeBF16, "[3, 4.1, 30, 40]", ""},
+		{ModeBF16, "[3, 4, 40, 30]", "logits of image 1 differ"},
+		{ModeChannelsLast, "[]", "got 0 and 4 logits"},
 	} {
 		spec := stepSpec{Model: "m", Mode: c.mode, Batch: 2}
 		row, err := comparePredictions(1, variant{"mp", spec, replying(`{"logits": `+c.logits+`}`, `{"seconds": [1]}`)},
@@ -103,8 +103,8 @@ func TestPredictionsNeedEqualLogits(t *testing.T) {
 
 // ResNet-18 has 1.814 billion multiply-adds at 224 px (torchvision's table of models).
 func TestPeakRowCountsNominalOperations(t *testing.T) {
-	peak := peakMeter{gflops: map[string]float64{modeFP32: 100, modeBF16: 400}}
-	for mode, want := range map[string]float64{modeChannelsLast: .3628, modeBF16: .0907} {
+	peak := peakMeter{gflops: map[string]float64{ModeFP32: 100, ModeBF16: 400}}
+	for mode, want := range map[string]float64{ModeChannelsLast: .3628, ModeBF16: .0907} {
 		row, err := peak.peakRow(t.Context(), "m", stepSpec{Model: "resnet18", Mode: mode, Size: 224}, 10)
 		if err != nil || math.Abs(row.Value/36.28-1) > .001 || math.Abs(row.Ratio/want-1) > .001 {
 			t.Errorf("%s: got %+v, %v; want 36.28 GFLOP/s and the fraction %g", mode, row, err, want)

@@ -14,7 +14,6 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/faultcluster"
 	"mp/internal/job"
@@ -23,53 +22,53 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// liveOptions holds the flags of `mp bench control --live`.
-type liveOptions struct {
-	workers        int
-	rounds         int           // times that some workers are killed and replaced
-	steadyDuration time.Duration // duration of the steady-state measurement
-	failAfter      time.Duration // the coordinator's heartbeat timeout, after which a silent worker counts as failed
+// LiveOptions configures `mp bench control --live`.
+type LiveOptions struct {
+	Workers        int
+	Rounds         int           // times that some workers are killed and replaced
+	SteadyDuration time.Duration // duration of the steady-state measurement
+	FailAfter      time.Duration // the coordinator's heartbeat timeout, after which a silent worker counts as failed
 }
 
-// benchControlLive measures a real coordinator process, with its raft log on disk, under the load
+// ControlLive measures a real coordinator process, with its raft log on disk, under the load
 // of fake workers in this process.
-func benchControlLive(ctx context.Context, e *cli.Env, o liveOptions) (err error) {
-	workersInRange := o.workers >= 2 && o.workers <= 10_000
-	durationsValid := o.steadyDuration >= time.Second && o.failAfter >= 100*time.Millisecond
-	if !workersInRange || o.rounds < 1 || !durationsValid {
-		return fmt.Errorf("%w: --live: 2 to 10000; --rounds: at least 1; --rest: at least 1s; --fail-after: at least 100ms", job.ErrConfig)
+func ControlLive(ctx context.Context, h Host, o LiveOptions) ([]Row, error) {
+	workersInRange := o.Workers >= 2 && o.Workers <= 10_000
+	durationsValid := o.SteadyDuration >= time.Second && o.FailAfter >= 100*time.Millisecond
+	if !workersInRange || o.Rounds < 1 || !durationsValid {
+		return nil, fmt.Errorf("%w: --live: 2 to 10000; --rounds: at least 1; --rest: at least 1s; --fail-after: at least 100ms", job.ErrConfig)
 	}
 	dir, err := os.MkdirTemp("", "mp-bench-control-")
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer os.RemoveAll(dir)
 	program, err := os.Executable()
 	if err != nil {
-		return fmt.Errorf("find the mp executable: %w", err)
+		return nil, fmt.Errorf("find the mp executable: %w", err)
 	}
 	f, err := faultcluster.Start(ctx, faultcluster.Config{
-		Program: program, Environ: os.Environ(), Dir: dir, Coordinators: 1, FailAfter: o.failAfter, NATS: server.NATSNone,
+		Program: program, Environ: h.Environ, Dir: dir, Coordinators: 1, FailAfter: o.FailAfter, NATS: server.NATSNone,
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer f.Close()
 	b := &liveBench{
-		liveOptions: o, cluster: f, node: f.Nodes[0],
-		fakes: newFakeWorkers(f.Nodes[0].Address, o.failAfter, o.workers),
-		logf:  func(format string, args ...any) { fmt.Fprintf(e.Human(), format+"\n", args...) },
+		LiveOptions: o, cluster: f, node: f.Nodes[0],
+		fakes: newFakeWorkers(f.Nodes[0].Address, h.Version, o.FailAfter, o.Workers),
+		logf:  func(format string, args ...any) { fmt.Fprintf(h.Log, format+"\n", args...) },
 	}
 	rows, err := b.run(ctx)
 	if err != nil {
-		return fmt.Errorf("%w\nthe coordinator's last log lines: %q", err, process.LastLines(f.Nodes[0].Log, 3))
+		return nil, fmt.Errorf("%w\nthe coordinator's last log lines: %q", err, process.LastLines(f.Nodes[0].Log, 3))
 	}
-	return printBench(e, rows)
+	return rows, nil
 }
 
-// liveBench is the state of one run of benchControlLive.
+// liveBench is the state of one run of ControlLive.
 type liveBench struct {
-	liveOptions
+	LiveOptions
 	cluster *faultcluster.Cluster // runs the coordinator process
 	node    *faultcluster.Node    // the only coordinator
 	fakes   *fakeWorkers          // simulated workers, which follow the protocol but compute nothing
@@ -80,7 +79,7 @@ type liveBench struct {
 }
 
 func (b *liveBench) addRow(what string, value float64, unit string) {
-	b.rows = append(b.rows, Row{Name: fmt.Sprintf("%d workers: %s", b.workers, what), Value: value, Unit: unit})
+	b.rows = append(b.rows, Row{Name: fmt.Sprintf("%d workers: %s", b.Workers, what), Value: value, Unit: unit})
 }
 
 // addRowWithGoal adds a result and its ratio to a target value.
@@ -95,7 +94,7 @@ func (b *liveBench) run(ctx context.Context) ([]Row, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer b.fakes.wg.Wait()
 	defer cancel()
-	spec := fmt.Appendf(nil, `{"name": "crowd", "shards": %d, "batch-size": %d, "epochs": 100000, "keep-checkpoints": 2}`, b.workers, b.workers)
+	spec := fmt.Appendf(nil, `{"name": "crowd", "shards": %d, "batch-size": %d, "epochs": 100000, "keep-checkpoints": 2}`, b.Workers, b.Workers)
 	err := client.CallLeader(ctx, b.cluster.Client, func(ctx context.Context, c mppb.ClusterClient) (err error) {
 		b.job, err = c.Submit(ctx, &mppb.SubmitRequest{Spec: spec})
 		return err
@@ -103,7 +102,7 @@ func (b *liveBench) run(ctx context.Context) ([]Row, error) {
 	if err != nil {
 		return nil, fmt.Errorf("submit: %w", err)
 	}
-	if b.perConn, err = workersPerConnection(b.workers); err != nil {
+	if b.perConn, err = workersPerConnection(b.Workers); err != nil {
 		return nil, err
 	}
 	// Fake workers per TCP connection.
@@ -121,17 +120,17 @@ func (b *liveBench) run(ctx context.Context) ([]Row, error) {
 // for 20 updates, as a warm-up.
 func (b *liveBench) measureJoin(ctx context.Context) error {
 	start := time.Now()
-	if err := b.fakes.startWorkers(ctx, b.workers, b.perConn); err != nil {
+	if err := b.fakes.startWorkers(ctx, b.Workers, b.perConn); err != nil {
 		return err
 	}
 	// A view is stable when it includes every live worker, and each has received it and has shards.
 	// waitFor tests its condition with the mutex held, which the methods named xLocked require.
-	allJoined := func() bool { return b.fakes.isStableLocked() && len(b.fakes.alive) == b.workers }
+	allJoined := func() bool { return b.fakes.isStableLocked() && len(b.fakes.alive) == b.Workers }
 	if err := b.fakes.waitFor(ctx, "wait for all workers to join one view", allJoined); err != nil {
 		return err
 	}
 	took := time.Since(start)
-	b.logf("%d workers are in one view after %s", b.workers, took.Round(time.Millisecond))
+	b.logf("%d workers are in one view after %s", b.Workers, took.Round(time.Millisecond))
 	// Time from starting all workers simultaneously until the view is stable.
 	b.addRow("all at once come into one view", took.Seconds(), "s")
 	from := b.fakes.update
@@ -213,7 +212,7 @@ func (b *liveBench) measureSteadyState(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	timer := time.NewTimer(b.steadyDuration)
+	timer := time.NewTimer(b.SteadyDuration)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
@@ -234,7 +233,7 @@ func (b *liveBench) measureSteadyState(ctx context.Context) error {
 	// The coordinator's CPU utilization with one step per 100 ms, then its CPU time per second and
 	// worker.
 	b.addRowWithGoal(1, "steady: coordinator's processor in a step of 100 ms", 100*cpuFraction, "% of a core")
-	b.addRow("steady: the same, by worker", cpuFraction*1e6/float64(b.workers), "us/s")
+	b.addRow("steady: the same, by worker", cpuFraction*1e6/float64(b.Workers), "us/s")
 	b.addRow("steady: sent by the coordinator", float64(to.received-from.received)/seconds, "bytes/s")
 	b.addRow("steady: entries of the raft log", float64(to.index-from.index)/seconds, "1/s")
 	b.addRow("steady: written to disk", float64(to.written-from.written)/seconds, "bytes/s")
@@ -256,10 +255,10 @@ func (b *liveBench) measureFaults(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for round := range b.rounds {
+	for round := range b.Rounds {
 		deaths := 1
 		if round%4 == 3 {
-			deaths = max(2, b.workers/100)
+			deaths = max(2, b.Workers/100)
 		}
 		// kill returns the time of the kill. A view is complete when all its members are alive and
 		// have received it.
@@ -302,13 +301,13 @@ func (b *liveBench) measureFaults(ctx context.Context) error {
 	// The number of rounds, then the times from a kill until the next view reaches the first member
 	// ("at the first") or every member ("at all"). "a death" covers all rounds, "one death" only
 	// those that killed a single worker.
-	b.addRow("deaths: rounds", float64(b.rounds), "rounds")
+	b.addRow("deaths: rounds", float64(b.Rounds), "rounds")
 	b.addRow("a death: next view at the first, median", quantile(first, 0.5), "s")
 	b.addRowWithGoal(2, "a death: next view at all, median", quantile(all, 0.5), "s")
 	b.addRowWithGoal(2, "a death: next view at all, 99th percentile", quantile(all, 0.99), "s")
 	b.addRow("one death: next view at all, median", quantile(single, 0.5), "s")
 	if len(many) > 0 {
-		b.addRow(fmt.Sprintf("%d deaths at once: next view at all, median", max(2, b.workers/100)), quantile(many, 0.5), "s")
+		b.addRow(fmt.Sprintf("%d deaths at once: next view at all, median", max(2, b.Workers/100)), quantile(many, 0.5), "s")
 	}
 	// Time from starting the replacements, whose first message is Hello, until every member has a
 	// view that includes them.

@@ -12,8 +12,9 @@ import (
 	"sync"
 	"testing"
 
-	"mp/cmd/cli"
 	"mp/internal/job"
+	"mp/ops"
+	"mp/test/testenv"
 )
 
 // withImages returns spec with synthetic data and a rendezvous directory.
@@ -27,12 +28,23 @@ func withImages(t *testing.T, spec stepSpec) stepSpec {
 	return spec
 }
 
-// measureInProcess runs measureStep in this process.
+// cpuHost returns what a child process needs to measure on the CPU.
+func cpuHost(stdout io.Writer) Host {
+	return Host{
+		Stdout:      stdout,
+		ConfineNCCL: func() error { return nil },
+		OpenDevice: func(_ string, threads int) (*ops.Device, error) {
+			return ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: threads})
+		},
+	}
+}
+
+// measureInProcess runs MeasureStep in this process.
 func measureInProcess(t *testing.T, spec stepSpec) (got timings) {
 	var out bytes.Buffer
 	text, err := json.Marshal(spec)
 	if err == nil {
-		err = measureStep(t.Context(), cli.NewEnv(&out, io.Discard, nil), string(text), nil)
+		err = MeasureStep(t.Context(), cpuHost(&out), string(text), nil)
 	}
 	if err = errors.Join(err, json.Unmarshal(out.Bytes(), &got)); err != nil {
 		t.Errorf("measure %s: %v", text, err)
@@ -60,7 +72,7 @@ func TestStepVariantsAlternate(t *testing.T) {
 		}
 		return prints("torch", "[1]")
 	}
-	o, spec := benchStepOptions{repetitions: 2, compiled: true}, stepSpec{Model: "m", Mode: "fp32", Batch: 8}
+	o, spec := StepOptions{Repetitions: 2, Compiled: true}, stepSpec{Model: "m", Mode: "fp32", Batch: 8}
 	rows, err := o.compareProcess(spec, ours, torch)
 	if err != nil {
 		t.Fatal(err)
@@ -77,7 +89,7 @@ func TestStepVariantsAlternate(t *testing.T) {
 	if got, want := strings.Join(strings.Fields(string(order)), " "), "ours torch compiled torch compiled ours"; got != want {
 		t.Errorf("processes ran as %s, want %s", got, want)
 	}
-	o.byCPU = true
+	o.ByCPU = true
 	if rows, err := o.compareProcess(spec, ours, torch); err != nil || rows[0] != (Row{"m fp32", 2, "images/s", 1, "PyTorch 2"}) {
 		t.Errorf("by CPU time: got %+v, %v", rows, err)
 	}
@@ -97,28 +109,25 @@ func TestMeasurementFailureIsReported(t *testing.T) {
 
 func TestMeasureStepInMPAndPyTorch(t *testing.T) {
 	t.Parallel()
-	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 2, Size: 32, Threads: 1, CUDA: -1})
+	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: ModeChannelsLast, Batch: 2, Size: 32, Threads: 1, CUDA: -1})
 	if got := measureInProcess(t, spec); len(got.Seconds) != 1 || got.Seconds[0] <= 0 {
 		t.Errorf("mp's side: got %+v, want one step", got)
 	}
-	python := filepath.Join("..", "..", "build", "venv", "bin", "python")
-	if !cli.Exists(python) {
-		t.Skip("PyTorch's side needs `make venv`")
-	}
-	if _, err := (variant{"PyTorch", spec, (&pythonRunner{interpreter: python}).scriptCommand(t.Context(), torchStep)}).measure(); err != nil {
+	python := testenv.Python(t)
+	if _, err := (variant{"PyTorch", spec, (&Python{Interpreter: python}).scriptCommand(t.Context(), torchStep)}).measure(); err != nil {
 		t.Errorf("PyTorch's side: %v", err)
 	}
 }
 
 func TestMeasureStepRejectsInvalidJSON(t *testing.T) {
-	if err := measureStep(t.Context(), cli.NewEnv(nil, nil, nil), "{", nil); !errors.Is(err, job.ErrConfig) {
+	if err := MeasureStep(t.Context(), cpuHost(io.Discard), "{", nil); !errors.Is(err, job.ErrConfig) {
 		t.Errorf("error is %v, want one that wraps job.ErrConfig", err)
 	}
 }
 
 func TestJoinGroupReportsMissingPack(t *testing.T) {
-	spec := stepSpec{Model: job.ModelSimpleNet, Mode: modeFP32, CUDA: -1, Batch: 4, Size: 32, Threads: 1, Workers: 2, Shards: 2, Data: t.TempDir(), Dir: t.TempDir()}
-	if _, _, err := joinGroup(t.Context(), spec); err == nil || !strings.Contains(err.Error(), "train.pack: no such file") {
+	spec := stepSpec{Model: job.ModelSimpleNet, Mode: ModeFP32, CUDA: -1, Batch: 4, Size: 32, Threads: 1, Workers: 2, Shards: 2, Data: t.TempDir(), Dir: t.TempDir()}
+	if _, _, err := joinGroup(t.Context(), cpuHost(io.Discard), spec); err == nil || !strings.Contains(err.Error(), "train.pack: no such file") {
 		t.Errorf("without packs: error %v, want one that names the missing file", err)
 	}
 }
@@ -126,7 +135,7 @@ func TestJoinGroupReportsMissingPack(t *testing.T) {
 // Two ranks train together, in mp and in PyTorch, and each reports its communication time.
 func TestMeasureTwoWorkersInMPAndPyTorch(t *testing.T) {
 	t.Parallel()
-	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, Batch: 4, Size: 32, Threads: 1, CUDA: -1, Workers: 2, Shards: 2})
+	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: ModeChannelsLast, Batch: 4, Size: 32, Threads: 1, CUDA: -1, Workers: 2, Shards: 2})
 	var ranks sync.WaitGroup
 	for rank := range spec.Workers {
 		s := spec
@@ -138,10 +147,7 @@ func TestMeasureTwoWorkersInMPAndPyTorch(t *testing.T) {
 		})
 	}
 	ranks.Wait()
-	python := filepath.Join("..", "..", "build", "venv", "bin", "python")
-	if !cli.Exists(python) {
-		t.Skip("PyTorch's side needs `make venv`")
-	}
+	python := testenv.Python(t)
 	spec.Dir = ""
 	times, err := variant{"DDP", spec, func(text string) *exec.Cmd {
 		var s stepSpec

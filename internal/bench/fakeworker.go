@@ -13,7 +13,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"mp/cmd/cli"
 	"mp/internal/protocol/mppb"
 )
 
@@ -206,7 +205,7 @@ func (u *fakeWorker) receiveLoop(stream grpc.ClientStream) error {
 func (u *fakeWorker) helloLocked() *mppb.Hello {
 	host := u.deviceIndex / 8
 	return &mppb.Hello{
-		Protocol: mppb.Protocol, Version: cli.Version(),
+		Protocol: mppb.Protocol, Version: u.group.version,
 		Host: fmt.Sprintf("host-%d", host), Machine: fmt.Sprintf("%032x", host), Device: fmt.Sprintf("cuda:%d", u.deviceIndex%8),
 		Address: fmt.Sprintf("10.%d.%d.%d:7071", host>>16, host>>8&255, host&255),
 		Data:    u.group.data, Pid: uint32(10_000 + u.deviceIndex), Name: fmt.Sprintf("worker %d", u.deviceIndex+1), Previous: u.id,

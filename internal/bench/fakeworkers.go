@@ -23,6 +23,7 @@ const updateInterval = 100 * time.Millisecond
 // received the current view, and report a broken ring when a member dies.
 type fakeWorkers struct {
 	address       string        // of the coordinator
+	version       string        // that the workers report
 	failAfter     time.Duration // the coordinator's heartbeat timeout
 	shards        int
 	data          *mppb.Dataset
@@ -50,9 +51,9 @@ type fakeWorkers struct {
 // updatesPerEpoch is the length of a simulated epoch.
 const updatesPerEpoch = 100
 
-func newFakeWorkers(address string, failAfter time.Duration, shards int) *fakeWorkers {
+func newFakeWorkers(address, version string, failAfter time.Duration, shards int) *fakeWorkers {
 	return &fakeWorkers{
-		address: address, failAfter: failAfter, shards: shards,
+		address: address, version: version, failAfter: failAfter, shards: shards,
 		alive: map[*fakeWorker]bool{}, byID: map[uint64]*fakeWorker{}, view: &mppb.View{}, changed: make(chan struct{}),
 		data: &mppb.Dataset{
 			TrainSha256: fmt.Sprintf("%064x", 1), ValSha256: fmt.Sprintf("%064x", 2),

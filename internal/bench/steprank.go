@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/input"
 	"mp/data/pack"
@@ -39,7 +38,7 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 	if j.Optimizer == job.SGD {
 		j.Momentum, j.WeightDecay = .9, 1e-4
 	}
-	j.ChannelsLast = s.Mode != modeFP32
+	j.ChannelsLast = s.Mode != ModeFP32
 	// As in mp train, models whose default recipe is "fast" use mp's fused kernels.
 	if job.PrefersFast(job.Spec{Model: s.Model}) {
 		j.Layers = job.LayersTuned
@@ -53,7 +52,7 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 	if s.LoadData {
 		j.Augment = job.AugmentBest
 	}
-	if s.Mode == modeBF16 {
+	if s.Mode == ModeBF16 {
 		j.Precision = job.BF16
 	}
 	g, err := s.readGraph()
@@ -92,9 +91,9 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 	return j, j.Validate()
 }
 
-// measureStep runs one worker in a child process and prints its timings. text is a stepSpec as
+// MeasureStep runs one worker in a child process and prints its timings. text is a stepSpec as
 // JSON. Only a resident process reads tasks.
-func measureStep(ctx context.Context, e *cli.Env, text string, tasks io.Reader) error {
+func MeasureStep(ctx context.Context, h Host, text string, tasks io.Reader) error {
 	var spec stepSpec
 	if err := json.Unmarshal([]byte(text), &spec); err != nil {
 		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
@@ -103,13 +102,13 @@ func measureStep(ctx context.Context, e *cli.Env, text string, tasks io.Reader) 
 	if err != nil {
 		return err
 	}
-	w, leave, err := joinGroup(ctx, spec)
+	w, leave, err := joinGroup(ctx, h, spec)
 	if err != nil {
 		return err
 	}
 	defer leave()
 	if spec.Resident {
-		return serveSteps(ctx, e, w, spec, tasks)
+		return serveSteps(ctx, h, w, spec, tasks)
 	}
 	ops.ResetPeak()
 	t, err := timeSteps(ctx, w, spec)
@@ -120,11 +119,11 @@ func measureStep(ctx context.Context, e *cli.Env, text string, tasks io.Reader) 
 	if t.PeakRSS, err = readRSS("VmHWM"); err != nil {
 		return err
 	}
-	return printMeasurement(e, t)
+	return printMeasurement(h, t)
 }
 
 // serveSteps is the loop of a single resident worker.
-func serveSteps(ctx context.Context, e *cli.Env, w *worker.Worker, spec stepSpec, tasks io.Reader) error {
+func serveSteps(ctx context.Context, h Host, w *worker.Worker, spec stepSpec, tasks io.Reader) error {
 	step := func() (float64, error) {
 		start := time.Now()
 		_, err := w.Step(ctx)
@@ -135,7 +134,7 @@ func serveSteps(ctx context.Context, e *cli.Env, w *worker.Worker, spec stepSpec
 			return err
 		}
 	}
-	return serveTasks(e, tasks, readiness{}, func(string) (timings, error) { return repeatFor(spec.Seconds, step) })
+	return serveTasks(h, tasks, readiness{}, func(string) (timings, error) { return repeatFor(spec.Seconds, step) })
 }
 
 // timeSteps runs steps for about spec.Seconds after a warm-up, and returns their timings. All ranks
@@ -184,7 +183,7 @@ func timeSteps(ctx context.Context, stepper *worker.Worker, spec stepSpec) (t ti
 
 // joinGroup creates one rank's worker and connects it to the others through spec.Dir. leave closes
 // the worker, its device and its packs.
-func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leave func(), err error) {
+func joinGroup(ctx context.Context, h Host, spec stepSpec) (stepper *worker.Worker, leave func(), err error) {
 	c := worker.Config{Rank: spec.Rank, Size: spec.Workers, Directory: filepath.Join(spec.Dir, fmt.Sprint("rank-", spec.Rank))}
 	var closers []func() error
 	closeAll := func() {
@@ -209,10 +208,10 @@ func joinGroup(ctx context.Context, spec stepSpec) (stepper *worker.Worker, leav
 	}
 	closers = append(closers, c.Data.Val.Close)
 	c.AllReduce.Mode = worker.AllReduceAuto
-	if err = cli.SetNCCL(false); err != nil {
+	if err = h.ConfineNCCL(); err != nil {
 		return nil, nil, err
 	}
-	if c.Device, err = cli.OpenDevice(spec.device(), spec.Threads); err != nil {
+	if c.Device, err = h.OpenDevice(spec.device(), spec.Threads); err != nil {
 		return nil, nil, err
 	}
 	closers = append(closers, func() error { c.Device.Close(); return nil })

@@ -11,16 +11,15 @@ import (
 
 	"mp/allreduce"
 	"mp/allreduce/rpc"
-	"mp/cmd/cli"
 	"mp/internal/atomicfile"
 	"mp/internal/job"
 	"mp/ops"
 )
 
-// measureRing runs one rank in a child process of `mp bench ring`. text is its settings, a ringSpec
+// MeasureRing runs one rank in a child process of `mp bench ring`. text is its settings, a ringSpec
 // as JSON. Rank 0 prints the seconds of each all-reduce, by vector length, without two warm-up
 // calls.
-func measureRing(ctx context.Context, e *cli.Env, text string) error {
+func MeasureRing(ctx context.Context, h Host, text string) error {
 	var spec ringSpec
 	if err := json.Unmarshal([]byte(text), &spec); err != nil {
 		return fmt.Errorf("%w: --measure: %w", job.ErrConfig, err)
@@ -50,7 +49,7 @@ func measureRing(ctx context.Context, e *cli.Env, text string) error {
 	if spec.Rank != 0 {
 		return nil
 	}
-	return printMeasurement(e, result)
+	return printMeasurement(h, result)
 }
 
 // ringKernels returns the native fixed-point kernels.
@@ -59,10 +58,10 @@ func ringKernels() allreduce.Kernels {
 }
 
 // newAllReduceCall allocates vectors of the given length and returns a function that all-reduces
-// them once: as int32 if spec.What is ringSum, or else as float32 gradients with one shard per
+// them once: as int32 if spec.What is RingSum, or else as float32 gradients with one shard per
 // rank.
 func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(context.Context) error {
-	if spec.What == ringSum {
+	if spec.What == RingSum {
 		v := make([]int32, length)
 		return func(ctx context.Context) error { return group.Sum(ctx, v) }
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 
-	"mp/cmd/cli"
 	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
@@ -26,16 +25,16 @@ type modelShape struct{ size, channels, classes int }
 // prepareNetworks validates the models and stores their shapes in o.shapes. It replaces a Hugging
 // Face name or model folder in o.models with the path of an exported network, downloading the model
 // if necessary. For exported networks it writes the Python modules that load them to a temporary
-// directory, o.Package, which the caller removes. explicitSize indicates that --image-size was given.
-func (o *benchStepOptions) prepareNetworks(ctx context.Context, e *cli.Env, explicitSize bool) (err error) {
+// directory, o.Package, which the caller removes.
+func (o *StepOptions) prepareNetworks(ctx context.Context, h Host) (err error) {
 	o.shapes = map[string]modelShape{}
-	for i, name := range o.models {
-		if job.IsHubModel(cli.ModelFolder(name)) {
-			m, err := e.FetchPretrained(ctx, name)
+	for i, name := range o.Models {
+		if h.IsHubModel(name) {
+			m, err := h.FetchModel(ctx, name)
 			if err != nil {
 				return err
 			}
-			name, o.models[i] = m.Path, m.Path
+			name, o.Models[i] = m.Path, m.Path
 		}
 		s := modelShape{o.Size, 3, benchClasses}
 		g, err := stepSpec{Model: name}.readGraph()
@@ -47,7 +46,7 @@ func (o *benchStepOptions) prepareNetworks(ctx context.Context, e *cli.Env, expl
 		case g == nil:
 			o.shapes[name] = s
 			continue
-		case !g.AnySize && explicitSize && o.Size != g.ImageSize:
+		case !g.AnySize && o.ExplicitSize && o.Size != g.ImageSize:
 			return fmt.Errorf("%w: --image-size %d: %s takes only images of %d pixels", job.ErrConfig, o.Size, name, g.ImageSize)
 		case !g.AnySize:
 			s.size = g.ImageSize
@@ -69,4 +68,4 @@ func (o *benchStepOptions) prepareNetworks(ctx context.Context, e *cli.Env, expl
 }
 
 // removeModules removes the temporary Python modules that prepareNetworks may have written.
-func (o *benchStepOptions) removeModules() { os.RemoveAll(o.Package) }
+func (o *StepOptions) removeModules() { os.RemoveAll(o.Package) }

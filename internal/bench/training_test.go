@@ -8,7 +8,7 @@ import (
 
 func TestMeasureAdversarialTraining(t *testing.T) {
 	t.Parallel()
-	base := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, CUDA: -1, Batch: 4, Size: 32, Threads: 1, Workers: 1, Shards: 2,
+	base := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: ModeChannelsLast, CUDA: -1, Batch: 4, Size: 32, Threads: 1, Workers: 1, Shards: 2,
 		AdvPrecision: job.BF16}) // ignored by strategies without an attack pass
 	for _, base.Strategy = range []string{job.AdversarialNone, job.AdversarialPGD, job.AdversarialFree} {
 		base.Dir = t.TempDir()
@@ -23,8 +23,8 @@ func TestMeasureAdversarialTraining(t *testing.T) {
 }
 
 func TestBenchTrainingShardsIndependentOfWorkers(t *testing.T) {
-	o := trainingOptions{Models: []string{job.ModelSimpleNet}, Strategies: []string{job.AdversarialPGD}, Size: 64, Workers: 2}
-	s, err := o.baseSpec(attackOptions{benchStepOptions: benchStepOptions{stepSpec: stepSpec{Batch: 50, Seconds: 1}, repetitions: 1}})
+	o := TrainingOptions{Models: []string{job.ModelSimpleNet}, Strategies: []string{job.AdversarialPGD}, Size: 64, Workers: 2}
+	s, err := o.baseSpec(AttackOptions{StepOptions: StepOptions{stepSpec: stepSpec{Batch: 50, Seconds: 1}, Repetitions: 1}})
 	if err != nil || s.Shards != 2 || s.Threads != 1 {
 		t.Errorf("got %+v and error %v, want 2 shards and 1 thread", s, err)
 	}
@@ -33,7 +33,7 @@ func TestBenchTrainingShardsIndependentOfWorkers(t *testing.T) {
 // The method and the built-in strategy are measured on the same data path.
 func TestMeasureTrainingMethod(t *testing.T) {
 	t.Parallel()
-	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: modeChannelsLast, CUDA: -1, Batch: 2, Size: 32, Threads: 1, Strategy: job.AdversarialTRADES})
+	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: ModeChannelsLast, CUDA: -1, Batch: 2, Size: 32, Threads: 1, Strategy: job.AdversarialTRADES})
 	builtIn, err := spec.jobSpec()
 	if err != nil {
 		t.Fatal(err)

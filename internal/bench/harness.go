@@ -19,9 +19,9 @@ import (
 
 // Modes in which a step is measured: precision and memory format.
 const (
-	modeFP32         = "fp32"          // float32, N C H W
-	modeChannelsLast = "channels_last" // float32, N H W C
-	modeBF16         = "bf16"          // bfloat16 with float32 master weights, N H W C
+	ModeFP32         = "fp32"          // float32, N C H W
+	ModeChannelsLast = "channels_last" // float32, N H W C
+	ModeBF16         = "bf16"          // bfloat16 with float32 master weights, N H W C
 )
 
 // benchClasses is the number of classes of a built-in network.
@@ -84,7 +84,7 @@ type timings struct {
 	PeakRSS int64 `json:"peak"`    // peak RSS
 	IdleRSS int64 `json:"before"`  // RSS before the model was built
 
-	Costs []operatorRow `json:"costs,omitempty"` // with Profile
+	Costs []OperatorRow `json:"costs,omitempty"` // with Profile
 }
 
 // measurement holds the timings of each rank.

@@ -11,91 +11,75 @@ import (
 	"os/exec"
 	"path/filepath"
 
-	"github.com/spf13/cobra"
-
-	"mp/cmd/cli"
 	"mp/internal/job"
 )
 
-// pythonRunner is the Python interpreter that runs the PyTorch baselines.
-type pythonRunner struct {
-	interpreter string
-	venv        bool   // --venv: create build/venv if it is missing
+// Python is the Python interpreter that runs the PyTorch baselines.
+type Python struct {
+	Interpreter string
+	Venv        bool   // --venv: create build/venv if it is missing
 	program     string // mp's path, set by locate
-}
-
-func (p *pythonRunner) addFlags(c *cobra.Command) {
-	c.Flags().StringVar(&p.interpreter, "python", "", "Python interpreter with torch; empty: the one in build/venv next to mp")
-	c.Flags().BoolVar(&p.venv, "venv", false, "create build/venv first if it is missing; downloads 30 MB")
 }
 
 // locate selects the interpreter: --python, or else build/venv next to mp. With --venv it first
 // creates that environment.
-func (p *pythonRunner) locate(ctx context.Context, e *cli.Env) (err error) {
+func (p *Python) locate(ctx context.Context, h Host) (err error) {
 	if p.program, err = os.Executable(); err != nil {
 		return fmt.Errorf("find the mp executable: %w", err)
 	}
-	if p.interpreter == "" {
+	if p.Interpreter == "" {
 		root := filepath.Dir(p.program)
-		p.interpreter = filepath.Join(root, "build", "venv", "bin", "python")
-		if p.venv {
+		p.Interpreter = filepath.Join(root, "build", "venv", "bin", "python")
+		if p.Venv {
 			c := exec.CommandContext(ctx, "make", "--no-print-directory", "-C", root, "venv")
-			c.Stdout, c.Stderr = e.Human(), e.Stderr
+			c.Stdout, c.Stderr = h.Log, h.Stderr
 			if err := c.Run(); err != nil {
 				return fmt.Errorf("create a Python environment with torch: %w", err)
 			}
 		}
 	}
-	if !cli.Exists(p.interpreter) {
-		return fmt.Errorf("%w: no Python at %s to compare with: add --venv to create one (30 MB, needs the network), or specify one that has torch with --python", job.ErrConfig, p.interpreter)
+	if _, err := os.Stat(p.Interpreter); err != nil {
+		return fmt.Errorf("%w: no Python at %s to compare with: add --venv to create one (30 MB, needs the network), or specify one that has torch with --python", job.ErrConfig, p.Interpreter)
 	}
 	return nil
 }
 
 // locatePeers selects the interpreter for onnxruntime: --python, or else build/pretrained next to mp.
-func (p *pythonRunner) locatePeers() (err error) {
+func (p *Python) locatePeers() (err error) {
 	if p.program, err = os.Executable(); err != nil {
 		return fmt.Errorf("find the mp executable: %w", err)
 	}
-	p.interpreter = cmp.Or(p.interpreter, filepath.Join(filepath.Dir(p.program), "build", "pretrained", "bin", "python"))
-	if _, err := exec.LookPath(p.interpreter); err != nil {
-		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has onnxruntime with --python", job.ErrConfig, p.interpreter)
+	p.Interpreter = cmp.Or(p.Interpreter, filepath.Join(filepath.Dir(p.program), "build", "pretrained", "bin", "python"))
+	if _, err := exec.LookPath(p.Interpreter); err != nil {
+		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has onnxruntime with --python", job.ErrConfig, p.Interpreter)
 	}
 	return nil
 }
 
 // command returns a command that runs script with one argument.
-func (p *pythonRunner) command(ctx context.Context, script, argument string) *exec.Cmd {
-	return exec.CommandContext(ctx, p.interpreter, "-c", script, argument)
+func (p *Python) command(ctx context.Context, script, argument string) *exec.Cmd {
+	return exec.CommandContext(ctx, p.Interpreter, "-c", script, argument)
 }
 
 // scriptCommand returns a function that builds the command for a script, with torchNetworks, the
 // source of the PyTorch models, prepended. env is added to the environment.
-func (p *pythonRunner) scriptCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
+func (p *Python) scriptCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
 	return p.standaloneCommand(ctx, torchNetworks+text, env...)
 }
 
 // standaloneCommand is scriptCommand for a script that needs no PyTorch models.
-func (p *pythonRunner) standaloneCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
+func (p *Python) standaloneCommand(ctx context.Context, text string, env ...string) func(spec string) *exec.Cmd {
 	return func(spec string) *exec.Cmd {
 		c := p.command(ctx, text, spec)
-		c.Env = append(os.Environ(), env...)
+		c.Env = append(c.Environ(), env...)
 		return c
-	}
-}
-
-// addMeasureFlag adds the hidden flag with which a benchmark starts its child processes.
-func addMeasureFlag(c *cobra.Command, spec *string) {
-	c.Flags().StringVar(spec, "measure", "", "internal: the measurement of a child process, as JSON")
-	if err := c.Flags().MarkHidden("measure"); err != nil {
-		panic(err) // the flag was just declared
 	}
 }
 
 // printMeasurement prints a child process's result as JSON. Unlike --json output, this format is
 // not a stable interface.
-func printMeasurement(e *cli.Env, measured any) error {
-	if err := json.NewEncoder(e.Stdout).Encode(measured); err != nil {
+func printMeasurement(h Host, measured any) error {
+	if err := json.NewEncoder(h.Stdout).Encode(measured); err != nil {
 		return fmt.Errorf("print measurement as JSON: %w", err)
 	}
 	return nil

@@ -15,10 +15,6 @@ import (
 //go:embed peak.py
 var torchPeak string
 
-// peakHelp explains peakRow in the help of the commands.
-const peakHelp = "\"of the peak\" divides mp's nominal FLOP/s by those of the CPU's fastest matrix multiplication, measured in the same run.\n" +
-	"Winograd convolutions need fewer operations than the nominal count, so it can exceed 1."
-
 // peakMatrixSize is large enough to hide the cost of packing the operands.
 const peakMatrixSize = 2048
 
@@ -31,15 +27,15 @@ const (
 
 // peakMeter compares throughputs with the CPU's fastest matrix multiplication.
 type peakMeter struct {
-	python pythonRunner
-	gflops map[string]float64 // by mode: modeFP32 or modeBF16
+	python Python
+	gflops map[string]float64 // by mode: ModeFP32 or ModeBF16
 }
 
 // measurePeak returns the GFLOP/s of the fastest matrix product in the precision and with the threads of spec. It
 // measures each precision once.
 func (p *peakMeter) measurePeak(ctx context.Context, spec stepSpec) (gflops float64, precision string, err error) {
-	if precision = modeFP32; spec.Mode == modeBF16 {
-		precision = modeBF16
+	if precision = ModeFP32; spec.Mode == ModeBF16 {
+		precision = ModeBF16
 	}
 	if gflops, ok := p.gflops[precision]; ok {
 		return gflops, precision, nil

@@ -7,10 +7,8 @@ import (
 	"os"
 	"slices"
 
-	"github.com/spf13/cobra"
-
-	"mp/cmd/cli"
 	"mp/internal/job"
+	"mp/internal/limits"
 	"mp/ops"
 )
 
@@ -19,39 +17,26 @@ import (
 // the timings of each. In the results, "by the clock" is wall-clock time and "by processor time" is
 // CPU time.
 
-// trainingOptions holds the flags of `mp bench attack --training`.
-type trainingOptions struct {
-	enabled, withPyTorch bool // --training, --pytorch
+// TrainingOptions configures `mp bench attack --training`.
+type TrainingOptions struct {
+	Enabled, WithPyTorch bool // --training, --pytorch
 	Models, Strategies   []string
 	Size, Workers        int
-	precision            string
+	Precision            string
 }
 
-func (o *trainingOptions) addFlags(c *cobra.Command) {
-	f := c.Flags()
-	f.BoolVar(&o.enabled, "training", false, "compare the time of adversarial training with natural training instead")
-	f.StringSliceVar(&o.Models, "model", []string{job.ModelSimpleNet, job.ModelSceneNet}, "comma-separated models; without --training also networks exported from PyTorch, and the default is simplenet")
-	f.StringSliceVar(&o.Strategies, "strategy", []string{job.AdversarialPGD, job.AdversarialFGSMRS, job.AdversarialNFGSM, job.AdversarialFree},
-		"with --training: strategies, comma-separated, with their default steps; free counts every pass, including replays")
-	f.BoolVar(&o.withPyTorch, "pytorch", false, "with --training: compare one worker's step of pgd, fgsm-rs or nfgsm with PyTorch's instead")
-	f.StringVar(&o.precision, "adv-precision", job.AdvSame, "with --training: precision of the attacks of pgd, fgsm-rs and nfgsm: same, bf16")
-	f.IntVar(&o.Size, "image-size", 64, "image size in pixels; without --training the default is 128")
-	f.IntVar(&o.Workers, "workers", 0, "with --training: workers to compare with a single one, each with --threads (1 unless given); 0: one per core, 1: no comparison")
-}
-
-// run compares each adversarial strategy with natural training, and several workers with one, and
-// prints the results. With --pytorch it compares with PyTorch instead.
-func (o *trainingOptions) run(ctx context.Context, e *cli.Env, a attackOptions) error {
+// Run compares each adversarial strategy with natural training, and several workers with one. With --pytorch it compares with PyTorch instead.
+func (o *TrainingOptions) Run(ctx context.Context, h Host, a AttackOptions) ([]Row, error) {
 	base, err := o.baseSpec(a)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := base.generateData(ctx, benchClasses); err != nil {
-		return err
+		return nil, err
 	}
 	defer os.RemoveAll(base.Data)
-	if o.withPyTorch {
-		return o.compareWithPyTorch(ctx, e, a.python, base, a.repetitions)
+	if o.WithPyTorch {
+		return o.compareWithPyTorch(ctx, h, a.Python, base, a.Repetitions)
 	}
 	var rows []Row
 	for _, base.Model = range o.Models {
@@ -62,9 +47,9 @@ func (o *trainingOptions) run(ctx context.Context, e *cli.Env, a attackOptions) 
 				variants = append(variants, variant{base.Strategy, base, selfCommand(ctx, "step")})
 			}
 		}
-		all, err := compare(a.repetitions, variants...)
+		all, err := compare(a.Repetitions, variants...)
 		if err != nil {
-			return err
+			return nil, err
 		}
 		ratio := func(i, j int, of func(measurement) float64) float64 {
 			return medianRatio(all[i].values(of), all[j].values(of))
@@ -73,38 +58,38 @@ func (o *trainingOptions) run(ctx context.Context, e *cli.Env, a attackOptions) 
 			name := base.Model + " natural"
 			if i > 0 {
 				name = base.Model + " " + variants[i].name
-				rows = appendRows(e, rows,
+				rows = appendRows(h, rows,
 					Row{Name: name, Value: ratio(i, 0, measurement.meanStep), Unit: "times natural training, by the clock"},
 					Row{Name: name, Value: ratio(i, 0, measurement.cpuPerStep), Unit: "times natural training, by processor time"})
 			}
 			if o.Workers > 1 {
-				rows = appendRows(e, rows, Row{
+				rows = appendRows(h, rows, Row{
 					Name: fmt.Sprintf("%s, %d workers", name, o.Workers), Value: ratio(i, i+1, measurement.meanStep), Unit: "times as fast as 1 worker",
 				})
 			}
 		}
 	}
-	return printBench(e, rows)
+	return rows, nil
 }
 
-// compareWithPyTorch prints the throughput of each strategy, and its ratio to that of PyTorch's faster memory format.
-func (o *trainingOptions) compareWithPyTorch(ctx context.Context, e *cli.Env, python pythonRunner, s stepSpec, repetitions int) error {
-	if err := python.locate(ctx, e); err != nil {
-		return err
+// compareWithPyTorch returns the throughput of each strategy, and its ratio to that of PyTorch's faster memory format.
+func (o *TrainingOptions) compareWithPyTorch(ctx context.Context, h Host, python Python, s stepSpec, repetitions int) ([]Row, error) {
+	if err := python.locate(ctx, h); err != nil {
+		return nil, err
 	}
 	var rows []Row
 	for _, s.Model = range o.Models {
 		for _, s.Strategy = range o.Strategies {
 			j, err := s.jobSpec()
 			if err != nil {
-				return err
+				return nil, err
 			}
 			s.Steps = j.AdvSteps
 			plain, torch := s, python.scriptCommand(ctx, torchStep)
-			plain.Mode = modeFP32
+			plain.Mode = ModeFP32
 			all, err := compare(repetitions, variant{"mp", s, selfCommand(ctx, "step")}, variant{"PyTorch", s, torch}, variant{"PyTorch", plain, torch})
 			if err != nil {
-				return err
+				return nil, err
 			}
 			for i, seconds := range []func(measurement) float64{measurement.medianStep, measurement.cpuPerStep} {
 				name, ours := s.Model+" "+s.Strategy+[]string{"", ", by processor time"}[i], all[0].throughputs(s.Batch, seconds)
@@ -112,41 +97,41 @@ func (o *trainingOptions) compareWithPyTorch(ctx context.Context, e *cli.Env, py
 					throughputRow(name, ours, "PyTorch "+s.Mode, all[1].throughputs(s.Batch, seconds)),
 					throughputRow(name, ours, "PyTorch "+plain.Mode, all[2].throughputs(s.Batch, seconds)),
 				}
-				rows = appendRows(e, rows, slices.MinFunc(pairs, func(a, b Row) int { return cmp.Compare(a.Ratio, b.Ratio) }))
+				rows = appendRows(h, rows, slices.MinFunc(pairs, func(a, b Row) int { return cmp.Compare(a.Ratio, b.Ratio) }))
 			}
 		}
 	}
-	return printBench(e, rows)
+	return rows, nil
 }
 
 // baseSpec returns the settings that all measurements share, and resolves the default of o.Workers.
 // It validates every model and strategy, so that errors appear before the first measurement.
-func (o *trainingOptions) baseSpec(a attackOptions) (stepSpec, error) {
+func (o *TrainingOptions) baseSpec(a AttackOptions) (stepSpec, error) {
 	s := stepSpec{
-		Mode: modeChannelsLast, CUDA: ops.CPU, Batch: a.Batch, Size: o.Size,
-		Threads: max(a.Threads, 1), Seconds: a.Seconds, AdvPrecision: o.precision,
+		Mode: ModeChannelsLast, CUDA: ops.CPU, Batch: a.Batch, Size: o.Size,
+		Threads: max(a.Threads, 1), Seconds: a.Seconds, AdvPrecision: o.Precision,
 	}
-	if slices.Equal(a.modes, []string{modeBF16}) {
-		s.Mode = modeBF16
+	if slices.Equal(a.Modes, []string{ModeBF16}) {
+		s.Mode = ModeBF16
 	}
 	workersValid := o.Workers >= 0 && o.Workers <= 64
-	countsValid := a.Batch >= 1 && a.repetitions >= 1 && workersValid
+	countsValid := a.Batch >= 1 && a.Repetitions >= 1 && workersValid
 	limitsValid := a.Threads >= 0 && a.Seconds >= 0
 	sizeValid := o.Size >= 32 && o.Size <= 256
 	if !countsValid || !limitsValid || !sizeValid {
 		return s, fmt.Errorf("%w: --batch-size and --repetitions must be at least 1, --image-size 32 to 256, --workers at most 64, and --threads and --seconds not negative", job.ErrConfig)
 	}
-	if o.withPyTorch {
+	if o.WithPyTorch {
 		unsupported := func(name string) bool {
 			return !slices.Contains([]string{job.AdversarialPGD, job.AdversarialFGSMRS, job.AdversarialNFGSM}, name)
 		}
-		if o.Workers > 1 || o.precision != job.AdvSame || slices.ContainsFunc(o.Strategies, unsupported) {
+		if o.Workers > 1 || o.Precision != job.AdvSame || slices.ContainsFunc(o.Strategies, unsupported) {
 			return s, fmt.Errorf("%w: --pytorch needs --strategy pgd, fgsm-rs or nfgsm, and takes neither --workers nor --adv-precision", job.ErrConfig)
 		}
 		o.Workers = 1
 	}
 	if o.Workers == 0 {
-		o.Workers = cli.Cores()
+		o.Workers = limits.Host.Cores()
 	}
 	if s.Shards = o.Workers; a.Batch%s.Shards != 0 { // equal shards make one worker and several do the same work
 		return s, fmt.Errorf("%w: --batch-size %d must be divisible by --workers %d", job.ErrConfig, a.Batch, o.Workers)

@@ -4,33 +4,14 @@ import (
 	"fmt"
 	"os/exec"
 
-	"github.com/spf13/cobra"
-
 	"mp/coordinator/membership"
 	"mp/internal/job"
 	"mp/internal/median"
 )
 
-// This file implements `mp bench step --workers`; a group is those worker processes. A variant is a
-// name, the settings of a measurement and the command that runs it. compare measures variants
-// alternately and returns the timings of each (variantResults), one measurement per repetition.
-
-// prepareGroup applies the defaults for --workers to flags that were not set, and validates the
-// result.
-func (o *benchStepOptions) prepareGroup(c *cobra.Command) error {
-	unset := func(flag string) bool { return !c.Flags().Changed(flag) }
-	if unset("model") {
-		o.models = []string{job.ModelSimpleNet, job.ModelResNet18}
-	}
-	if unset("mode") {
-		o.modes = []string{modeChannelsLast}
-	}
-	if unset("batch-size") {
-		o.Batch = 64
-	}
-	if unset("device") {
-		o.device = job.DeviceCPU
-	}
+// PrepareGroup fills in the threads and shards of a group of o.Workers processes, and validates them.
+// Call it before Step to measure a group.
+func (o *StepOptions) PrepareGroup() error {
 	if o.Threads == 0 {
 		o.Threads = 1
 	}
@@ -41,7 +22,7 @@ func (o *benchStepOptions) prepareGroup(c *cobra.Command) error {
 		o.Shards = membership.ShardsFor(o.Workers, o.Batch)
 	}
 	switch {
-	case o.device != job.DeviceCPU:
+	case o.Device != job.DeviceCPU:
 		return fmt.Errorf("%w: --workers compares with gloo on the CPU: leave --device out", job.ErrConfig)
 	case o.Shards < o.Workers || o.Batch%o.Shards != 0 || o.Batch%o.Workers != 0:
 		return fmt.Errorf("%w: --batch-size %d must be divisible by --workers %d and by --shards %d, and each worker needs a shard", job.ErrConfig, o.Batch, o.Workers, o.Shards)
@@ -53,14 +34,14 @@ func (o *benchStepOptions) prepareGroup(c *cobra.Command) error {
 
 // compareGroup compares several workers with DistributedDataParallel, and both with one process
 // with the same total number of threads.
-func (o benchStepOptions) compareGroup(spec stepSpec, mp, torch func(string) *exec.Cmd) ([]Row, error) {
+func (o StepOptions) compareGroup(spec stepSpec, mp, torch func(string) *exec.Cmd) ([]Row, error) {
 	single := spec
 	single.Workers, single.Shards, single.Threads = 1, 1, spec.Workers*spec.Threads
 	variants := []variant{{"mp", spec, mp}, {"DDP", spec, torch}, {"one process", single, mp}, {"PyTorch", single, torch}}
-	if single.Compile = o.compiled; o.compiled {
+	if single.Compile = o.Compiled; o.Compiled {
 		variants = append(variants, variant{"torch.compile", single, torch})
 	}
-	all, err := compare(o.repetitions, variants...)
+	all, err := compare(o.Repetitions, variants...)
 	if err != nil {
 		return nil, err
 	}
@@ -79,7 +60,7 @@ func (o benchStepOptions) compareGroup(spec stepSpec, mp, torch func(string) *ex
 			Baseline: fmt.Sprintf("DDP over one PyTorch process: %.3g times", medianRatio(ddp, eager)),
 		},
 	}
-	if !o.compiled {
+	if !o.Compiled {
 		return rows, nil
 	}
 	compiled := rates(4)

@@ -11,7 +11,6 @@ import (
 	"os"
 	"path/filepath"
 
-	"mp/cmd/cli"
 	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
@@ -38,7 +37,7 @@ func (s stepSpec) checkpointPath() string {
 
 // precision returns the value of --precision for s.Mode.
 func (s stepSpec) precision() string {
-	if s.Mode == modeBF16 {
+	if s.Mode == ModeBF16 {
 		return job.BF16
 	}
 	return job.FP32
@@ -92,13 +91,13 @@ func (s stepSpec) withSessionFiles(ctx context.Context, f func(stepSpec) error) 
 }
 
 // openSession returns a session with the model, and the pixels of the batch. The caller must close the session.
-func (s stepSpec) openSession(ctx context.Context) (*eval.Session, []byte, error) {
+func (s stepSpec) openSession(ctx context.Context, h Host) (*eval.Session, []byte, error) {
 	pixels, err := os.ReadFile(filepath.Join(s.Data, pixelsFile))
 	if err != nil {
 		return nil, nil, err
 	}
 	host := eval.SilentHost()
-	host.OpenDevice = func() (*ops.Device, error) { return cli.OpenDevice(s.device(), s.Threads) }
+	host.OpenDevice = func() (*ops.Device, error) { return h.OpenDevice(s.device(), s.Threads) }
 	o := eval.Options{Data: []string{filepath.Join(s.Data, imageFile)}, Labels: eval.Unlabelled, Size: s.Size}
 	session, err := eval.Open(ctx, host, o, o.Files([]string{s.checkpointPath()}))
 	return session, pixels, err

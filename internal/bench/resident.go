@@ -10,8 +10,6 @@ import (
 	"io"
 	"os/exec"
 	"time"
-
-	"mp/cmd/cli"
 )
 
 // A resident process serves all repetitions of a comparison, because compiling or loading a network
@@ -145,8 +143,8 @@ func (all residents) stop() {
 }
 
 // serveTasks is the loop of a resident process of mp.
-func serveTasks(e *cli.Env, tasks io.Reader, ready readiness, measure func(task string) (timings, error)) error {
-	if err := printMeasurement(e, ready); err != nil {
+func serveTasks(h Host, tasks io.Reader, ready readiness, measure func(task string) (timings, error)) error {
+	if err := printMeasurement(h, ready); err != nil {
 		return err
 	}
 	lines := bufio.NewScanner(tasks)
@@ -155,7 +153,7 @@ func serveTasks(e *cli.Env, tasks io.Reader, ready readiness, measure func(task 
 		if err != nil {
 			return err
 		}
-		if err := printMeasurement(e, t); err != nil {
+		if err := printMeasurement(h, t); err != nil {
 			return err
 		}
 	}
