@@ -302,6 +302,7 @@ func TestDocumentedErrorMessagesExist(t *testing.T) {
 		"*.go", "*/*.go", "../coordinator/*.go", "../coordinator/membership/*.go", "../coordinator/server/*.go", "../worker/*.go",
 		"../worker/*/*.go", "../internal/admin/*/*.go", "../internal/protocol/*/*.go", "../internal/localcluster/*.go", "../internal/process/*.go",
 		"../internal/exitcode/*.go", "../ops/*.go", "../python/mp_trainer/*.py",
+		"../internal/bench/*.go", "../internal/doctor/*.go", "../internal/drill/*.go", "../internal/faultcluster/*.go", "../internal/verify/*.go",
 	} {
 		files, err := filepath.Glob(pattern)
 		if err != nil || len(files) == 0 {

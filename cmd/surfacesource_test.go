@@ -8,7 +8,6 @@ import (
 	"go/token"
 	"go/types"
 	"os/exec"
-	"path/filepath"
 	"reflect"
 	"runtime"
 	"slices"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 )
+
 
 // program is the module's type-checked source, for properties that cannot be queried at run time.
 // Packages of other modules are empty except for stubs, so expressions that depend on them have no
@@ -64,7 +64,6 @@ func loadProgram(t *testing.T) *program {
 		}
 		p.typeCheck(words[0], files...)
 		p.files = append(p.files, files...)
-		// loadProgram parses and type-checks mp/cmd and its dependencies within the module.
 	}
 	for _, f := range p.files {
 		for _, d := range f.Decls {
@@ -149,7 +148,7 @@ func (p *program) findRunE(t *testing.T, command *cobra.Command) (found ast.Node
 	file, line := f.FileLine(f.Entry())
 	for _, tree := range p.files {
 		name := p.fset.Position(tree.Pos()).Filename
-		if filepath.Base(name) == filepath.Base(file) && filepath.Base(filepath.Dir(name)) == filepath.Base(filepath.Dir(file)) {
+		if strings.HasSuffix(name, file[strings.LastIndex(file, "/cmd/"):]) { // the build may trim the start of file
 			ast.Inspect(tree, func(n ast.Node) bool {
 				switch n.(type) {
 				case *ast.FuncLit, *ast.FuncDecl:

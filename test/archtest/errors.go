@@ -31,7 +31,7 @@ func unmarked() map[string][]string {
 		"the machine, the network or another process caused it": {
 			"ops.ErrOutOfMemory", "ops.ErrDevice", "ops/nvml.ErrNoDriver", "allreduce.ErrBroken", "internal/protocol/client.ErrNotCoordinator",
 			"internal/protocol/localuser.ErrUnknown", "internal/protocol/trust.ErrOtherCluster", "attack/remote.ErrNoWorkers", "internal/localcluster.ErrNotStarted",
-			"cmd/doctor/devicecheck.ErrDiffers",
+			"internal/doctor/devicecheck.ErrDiffers", "internal/faultcluster.ErrCannotMount", "internal/faultcluster.ErrNoNamespaces",
 		},
 		"training diverged": {"worker.ErrDiverged", "allreduce.ErrNotFinite", "model/optim.ErrScaleCollapsed"},
 		"it signals an expected stop, not a failure": {
