@@ -90,7 +90,9 @@ type conv2d struct {
 
 // transformerOps returns the implementation of transformer layers, fused or not, that the options
 // select.
-func (b *builder) transformerOps() ops.Tokens { return ops.Tokens{Fused: !b.options.LibtorchLayers} }
+func (b *builder) transformerOps() ops.Tokens {
+	return ops.Tokens{Fused: !b.options.Kernels.LibtorchLayers}
+}
 
 // conv is a 2-D convolution layer.
 type conv struct {
@@ -111,10 +113,10 @@ func (b *builder) conv(name string, c conv2d) *conv {
 		c.Init = kaimingUniform(fanIn)
 	}
 	b.featureLayers = append(b.featureLayers, name)
-	l := &conv{name: name, useOwnConv: b.options.OwnConv, transformerOps: b.transformerOps(), summary: b.summary}
+	l := &conv{name: name, useOwnConv: b.options.Kernels.OwnConv, transformerOps: b.transformerOps(), summary: b.summary}
 	l.geometry = ops.ConvGeometry{
 		Stride: max(c.Stride, 1), Padding: c.Padding, Groups: groups,
-		LargeTiles: b.largeTiles, Tuned: b.options.TunedConv,
+		LargeTiles: b.largeTiles, Tuned: b.options.Kernels.TunedProducts,
 	}
 	l.weight = b.weight(name+".weight", c.Init, c.Out, c.In/groups, c.Kernel, c.Kernel)
 	if !c.NoBias {

@@ -26,7 +26,7 @@ func TestDoubleBackwardThroughEveryKindOfNetwork(t *testing.T) {
 		var slopes []float64
 		for _, dtype := range []ops.DType{ops.Float64, ops.Float32} {
 			withCPUScope(t, func(s *ops.Scope) (err error) {
-				o := model.Options{Classes: 3, DType: dtype, ChannelsLast: true, OwnConv: name == "convolutions", TunedConv: true, Seed: 1}
+				o := model.Options{Classes: 3, DType: dtype, ChannelsLast: true, Kernels: ops.Kernels{OwnConv: name == "convolutions", TunedProducts: true}, Seed: 1}
 				var m *model.Model
 				size := map[string]int64{"resnet18": 32, "simplevit": 128}[name]
 				if size > 0 {

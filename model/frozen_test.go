@@ -24,8 +24,8 @@ func TestFrozenLayersGetNoGradients(t *testing.T) {
 			if own && arch != "simplenet" {
 				continue
 			}
-			wantLogits, _, wantNorms := trainedGradients(t, arch, model.Options{OwnConv: own})
-			logits, fixed, norms := trainedGradients(t, arch, model.Options{OwnConv: own, Frozen: frozen})
+			wantLogits, _, wantNorms := trainedGradients(t, arch, model.Options{Kernels: ops.Kernels{OwnConv: own}})
+			logits, fixed, norms := trainedGradients(t, arch, model.Options{Kernels: ops.Kernels{OwnConv: own}, Frozen: frozen})
 			if len(fixed) == 0 || len(norms) >= len(wantNorms) {
 				t.Errorf("%s: %d tensors are frozen, %d of %d have gradients", arch, len(fixed), len(norms), len(wantNorms))
 			}

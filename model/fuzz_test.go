@@ -142,7 +142,7 @@ func FuzzGraphOperations(f *testing.F) {
 		g, err := ReadGraph(text)
 		if err == nil {
 			err = d.Do(t.Context(), func(s *ops.Scope) error {
-				m, err := New(s, "net.safetensors", Options{Classes: g.Classes, Graph: g, TunedConv: tuned, ChannelsLast: tuned})
+				m, err := New(s, "net.safetensors", Options{Classes: g.Classes, Graph: g, Kernels: ops.Kernels{TunedProducts: tuned}, ChannelsLast: tuned})
 				if err == nil {
 					m.Free()
 				}

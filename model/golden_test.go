@@ -79,7 +79,7 @@ func TestInitialStepMatchesPyTorch(t *testing.T) {
 			{"float64", model.Options{DType: ops.Float64}, 1e-10, 1e-10},
 			{"float32", model.Options{}, 2e-4, 2e-2},
 			{"float64 channels last", model.Options{DType: ops.Float64, ChannelsLast: true}, 1e-10, 1e-10},
-			{"float64 own convolution", model.Options{DType: ops.Float64, OwnConv: true}, 1e-10, 1e-10},
+			{"float64 own convolution", model.Options{DType: ops.Float64, Kernels: ops.Kernels{OwnConv: true}}, 1e-10, 1e-10},
 		} {
 			t.Run(arch+" "+c.name, func(t *testing.T) {
 				withCPUScope(t, func(s *ops.Scope) error {

@@ -15,7 +15,7 @@ import (
 func TestGradIntoIsBitIdentical(t *testing.T) {
 	for _, arch := range model.Names() {
 		g := &modeltest.Golden{Arch: arch, Classes: 100, Batch: 2, Size: 128}
-		for _, o := range []model.Options{{}, {ChannelsLast: true}, {OwnConv: true}} {
+		for _, o := range []model.Options{{}, {ChannelsLast: true}, {Kernels: ops.Kernels{OwnConv: true}}} {
 			withCPUScope(t, func(s *ops.Scope) error {
 				m, err := g.New(s, o)
 				if err != nil {

@@ -135,9 +135,9 @@ func TestExportedNetworksTrainAsInPyTorch(t *testing.T) {
 				torchSpread = maxAbsDiff(e.Losses, e.ChannelsLastLosses)
 			}
 			diff32 := lossDiff(model.Options{ChannelsLast: true}, e.Losses)
-			diff32 = max(diff32, lossDiff(model.Options{ChannelsLast: true, PackedLayers: true}, e.Losses))
+			diff32 = max(diff32, lossDiff(model.Options{ChannelsLast: true, Kernels: ops.Kernels{PackedLayers: true}}, e.Losses))
 			if !large {
-				diff32 = max(diff32, lossDiff(model.Options{}, e.Losses), lossDiff(model.Options{LibtorchLayers: true}, e.Losses))
+				diff32 = max(diff32, lossDiff(model.Options{}, e.Losses), lossDiff(model.Options{Kernels: ops.Kernels{LibtorchLayers: true}}, e.Losses))
 			}
 			if large && diff32 > 1e-4 { // PyTorch's losses are for contiguous images, with another summation order
 				t.Logf("with channels last the losses differ by %.0e; retrying with contiguous images", diff32)
@@ -168,7 +168,7 @@ func TestTransformerLayersAreFused(t *testing.T) {
 	for _, libtorch := range []bool{false, true} {
 		withCPUScope(t, func(s *ops.Scope) error {
 			costs, err := ops.Profile(func() error {
-				_, err := e.trainLosses(s, model.Options{LibtorchLayers: libtorch}, 1)
+				_, err := e.trainLosses(s, model.Options{Kernels: ops.Kernels{LibtorchLayers: libtorch}}, 1)
 				return err
 			})
 			want := map[string]int{

@@ -291,9 +291,9 @@ func (m *graphCompiler) convLayer(v node) *conv {
 	return &conv{
 		name: layerOf(w.Name), weight: w, bias: b,
 		geometry: ops.ConvGeometry{
-			Stride: stride, Padding: padding, Groups: groups, Tuned: m.options.TunedConv, PackedDepthwise: m.options.PackedLayers,
+			Stride: stride, Padding: padding, Groups: groups, Tuned: m.options.Kernels.TunedProducts, PackedDepthwise: m.options.Kernels.PackedLayers,
 		},
-		useOwnConv: m.options.OwnConv && groups == 1, transformerOps: m.transformerOps(), summary: m.summary,
+		useOwnConv: m.options.Kernels.OwnConv && groups == 1, transformerOps: m.transformerOps(), summary: m.summary,
 	}
 }
 

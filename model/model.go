@@ -32,17 +32,13 @@ var ErrConfig = badinput.New("invalid model configuration")
 // Options configures a model beyond its architecture.
 type Options struct {
 	Classes      int       // K, at least 1
-	OwnConv      bool      // use the custom convolution ops.Scope.OwnConv2d instead of libtorch's
 	ChannelsLast bool      // store convolution weights as NHWC; pass Forward images in that layout too
 	DType        ops.DType // of parameters and buffers; 0 means Float32, tests use Float64
 	Seed         uint64    // with a parameter's name, determines its initial values
 	SkipInit     bool      // skip the slow initialisation; the caller must load every tensor
 	Graph        *Graph    // a network exported from PyTorch; nil for a built-in network
 
-	LibtorchLayers bool // compose transformer layers of libtorch operations; see ops.Tokens
-	TunedConv      bool // use custom matrix products for CPU convolutions; see ops.ConvGeometry
-	PackedLayers   bool // use the packed CPU kernels for an exported graph, and after Model.FreezeWeights for any network
-	FusedGPULayers bool // use the fused batch norm and max pool on a GPU; see ops.Scope.WithFusedGPULayers
+	Kernels ops.Kernels // those of a job come from network.SelectKernels
 
 	Frozen func(layer string) bool // reports whether a layer is frozen; nil: none is. See ListLayers
 
@@ -169,7 +165,7 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	m.packed.frozen = map[[2]int64]*packedNet{}
 	if o.Graph != nil {
 		m.dryRun(s) // a forward pass of blank images, which detects an inconsistent graph
-		if o.PackedLayers && s.Err() == nil {
+		if o.Kernels.PackedLayers && s.Err() == nil {
 			m.packed.training = m.compilePacked(o.Graph, false)
 		}
 	}
@@ -179,6 +175,9 @@ func New(s *ops.Scope, arch string, o Options) (*Model, error) {
 	}
 	return m, nil
 }
+
+// Kernels returns the kernels that the model was built with.
+func (m *Model) Kernels() ops.Kernels { return m.options.Kernels }
 
 // Free releases the parameters and buffers.
 func (m *Model) Free() {
@@ -218,7 +217,7 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 	if mode.DoubleBackward {
 		return s.WithDoubleBackward(forward)
 	}
-	if m.options.FusedGPULayers {
+	if m.options.Kernels.FusedGPULayers {
 		return s.WithFusedGPULayers(forward)
 	}
 	return s.Run(forward)

@@ -10,7 +10,7 @@ import (
 	"mp/ops"
 )
 
-// This file decides which forward passes use the packed CPU kernels (Options.PackedLayers), and keeps the networks that are
+// This file decides which forward passes use the packed CPU kernels (Kernels.PackedLayers), and keeps the networks that are
 // compiled for them. A built-in network has one only while its weights are frozen, from a trace of its forward pass.
 
 // Legend: N samples, C channels, H height, W width, K classes.
@@ -30,7 +30,7 @@ type packedNet struct {
 }
 
 // FreezeWeights declares that no parameter or buffer changes until thaw is called, and that none needs a gradient in
-// evaluation mode. With Options.PackedLayers, such passes then fold batch norm into the weights, pack them once, and save
+// evaluation mode. With Kernels.PackedLayers, such passes then fold batch norm into the weights, pack them once, and save
 // only what the gradient of the images needs. thaw frees the packed weights. Both may be called on any thread, between passes.
 func (m *Model) FreezeWeights() (thaw func()) {
 	wasFrozen := m.packed.isFrozen
@@ -68,8 +68,8 @@ func (p *packedNets) free() {
 // chooseNet returns the network for a pass of images x [N C H W].
 func (m *Model) chooseNet(s *ops.Scope, x torch.Tensor, mode Mode) layer {
 	o := &m.options
-	needsPlainLayers := mode.Probe != nil || m.summary.enabled || o.OwnConv || o.DType != ops.Float32
-	if !o.PackedLayers || needsPlainLayers || !s.CanUsePackedLayers(x) {
+	needsPlainLayers := mode.Probe != nil || m.summary.enabled || o.Kernels.OwnConv || o.DType != ops.Float32
+	if !o.Kernels.PackedLayers || needsPlainLayers || !s.CanUsePackedLayers(x) {
 		return m.net
 	}
 	n := m.packed.training
@@ -123,7 +123,7 @@ func (m *Model) frozenNet(s *ops.Scope, size [2]int64) *packedNet {
 // compilePacked compiles a graph of the model for the packed kernels.
 func (m *Model) compilePacked(g *Graph, allFrozen bool) *packedNet {
 	b := &builder{options: m.options, summary: m.summary, heads: m.heads}
-	b.options.LibtorchLayers = false
+	b.options.Kernels.LibtorchLayers = false
 	n := &packedNet{graphNet: b.newGraphNet(g), packing: &packing{allFrozen, map[*ops.Param]bool{}, map[*chain]*ops.PackedLayer{}}}
 	byName := map[string]*ops.Param{}
 	for _, flat := range m.flats() {

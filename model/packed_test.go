@@ -245,9 +245,9 @@ func TestGraphPassesKeepValuesAndGradients(t *testing.T) {
 		withPackedScope(t, func(s *ops.Scope) {
 			x := randomImages(s, 3, 3, 8)
 			for variant, o := range map[string]model.Options{"trained": {}, "frozen statistics": {FrozenStats: true}, "frozen layers": {Frozen: exceptHead}} {
-				o.Graph, o.LibtorchLayers = g, true
+				o.Graph, o.Kernels.LibtorchLayers = g, true
 				plain := newRandomModel(t, s, "Net", o)
-				o.PackedLayers = true
+				o.Kernels.PackedLayers = true
 				packed := newRandomModel(t, s, "Net", o)
 				for _, train := range []bool{false, true, false} { // training moves the statistics
 					got := runPass(s, packed, x, train)
@@ -275,7 +275,7 @@ func TestPackedNetworksMatchPlainOnes(t *testing.T) {
 			for _, train := range []bool{false, true} {
 				var passes []pass
 				for _, isPacked := range []bool{false, true} {
-					m, err := e.newModel(s, model.Options{ChannelsLast: true, PackedLayers: isPacked})
+					m, err := e.newModel(s, model.Options{ChannelsLast: true, Kernels: ops.Kernels{PackedLayers: isPacked}})
 					if err != nil {
 						s.Fail(err)
 						return
@@ -287,7 +287,7 @@ func TestPackedNetworksMatchPlainOnes(t *testing.T) {
 			}
 		}
 		for _, arch := range []string{"scenenet", "smallnet", "resnet20", "dm-wrn-10-1-silu"} {
-			plain, packed := newRandomModel(t, s, arch, model.Options{}), newRandomModel(t, s, arch, model.Options{PackedLayers: true})
+			plain, packed := newRandomModel(t, s, arch, model.Options{}), newRandomModel(t, s, arch, model.Options{Kernels: ops.Kernels{PackedLayers: true}})
 			for _, size := range []int64{32, 20} {
 				const images = 7
 				x := randomImages(s, images, 3, size)
@@ -305,7 +305,7 @@ func TestPackedWeightsAreNeverStale(t *testing.T) {
 	g := blockGraph(t, func(w *graphWriter, x string) string { return w.norm(w.conv(x, 3, 1)) })
 	withPackedScope(t, func(s *ops.Scope) {
 		x := randomImages(s, 2, 3, 8)
-		o := model.Options{Graph: g, PackedLayers: true, Frozen: func(layer string) bool { return layer != "fc" }}
+		o := model.Options{Graph: g, Kernels: ops.Kernels{PackedLayers: true}, Frozen: func(layer string) bool { return layer != "fc" }}
 		for _, frozen := range []bool{false, true} {
 			o.Seed = 1
 			m := newRandomModel(t, s, "Net", o)
@@ -330,7 +330,7 @@ func TestPackedWeightsAreNeverStale(t *testing.T) {
 			}
 		}
 		// An optimizer writes to the buffer directly.
-		m := newRandomModel(t, s, "Net", model.Options{Graph: g, PackedLayers: true})
+		m := newRandomModel(t, s, "Net", model.Options{Graph: g, Kernels: ops.Kernels{PackedLayers: true}})
 		plain := newRandomModel(t, s, "Net", model.Options{Graph: g})
 		runPass(s, m, x, false)
 		for _, m := range []*model.Model{m, plain} {
@@ -346,7 +346,7 @@ func TestSplittingDependsOnlyOnTheCurrentWeights(t *testing.T) {
 		return w.op("sub.Tensor", w.conv(x, 1, 1), w.op("mean.dim", x, []int{0}, true))
 	})
 	withPackedScope(t, func(s *ops.Scope) {
-		m := newRandomModel(t, s, "Net", model.Options{Graph: g, PackedLayers: true})
+		m := newRandomModel(t, s, "Net", model.Options{Graph: g, Kernels: ops.Kernels{PackedLayers: true}})
 		x, weights := randomImages(s, int64(3*s.Device().Threads()+1), 3, 256), s.Scale(m.Params.Buffer(), 1)
 		for _, factor := range []float64{0, 1} { // with zero weights, the logits do not depend on the batch
 			s.CopyInto(m.Params.Buffer(), s.Scale(weights, factor))
@@ -366,7 +366,7 @@ func TestLargeBatchesAreSplitOnlyIfTheImagesAreIndependent(t *testing.T) {
 		g := blockGraph(t, block)
 		withPackedScope(t, func(s *ops.Scope) {
 			x := randomImages(s, int64(3*s.Device().Threads()+1), 3, 256)
-			got := runPass(s, newRandomModel(t, s, "Net", model.Options{Graph: g, PackedLayers: true}), x, false)
+			got := runPass(s, newRandomModel(t, s, "Net", model.Options{Graph: g, Kernels: ops.Kernels{PackedLayers: true}}), x, false)
 			got.compare(t, fmt.Sprint("split ", wantSplit), runPass(s, newRandomModel(t, s, "Net", model.Options{Graph: g}), x, false), 1e-4)
 			if isSplit := got.calls["chunk"] > 0; isSplit != wantSplit {
 				t.Errorf("split %t, want %t", isSplit, wantSplit)

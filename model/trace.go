@@ -19,7 +19,7 @@ import (
 func Trace(ctx context.Context, d *ops.Device, arch string, classes, size int) (*Graph, error) {
 	trace := func(n int64, size int) (values []any, err error) {
 		err = d.Do(ctx, func(s *ops.Scope) error {
-			m, err := New(s, arch, Options{Classes: classes, LibtorchLayers: true, SkipInit: true})
+			m, err := New(s, arch, Options{Classes: classes, Kernels: ops.Kernels{LibtorchLayers: true}, SkipInit: true})
 			if err != nil {
 				return err
 			}

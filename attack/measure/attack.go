@@ -10,14 +10,16 @@ import (
 	"mp/attack"
 	"mp/internal/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 )
 
 // Legend: N images, C channels, S image size, K classes.
 
 // ModelOptions returns the options for building a network that is attacked in the given precision.
+// Config.LibraryGPULayers selects the GPU kernels of each attack.
 func ModelOptions(precision string) model.Options {
-	return model.Options{ChannelsLast: true, PackedLayers: true, DType: dtype(precision)}
+	return model.Options{ChannelsLast: true, Kernels: network.SelectKernels(job.Spec{}, network.ForAttack), DType: dtype(precision)}
 }
 
 func dtype(precision string) ops.DType {

@@ -103,12 +103,9 @@ type Ensemble struct {
 // LoadEnsemble loads the networks for inference. The caller must close the result.
 func (s *Session) LoadEnsemble(ctx context.Context, c Inference) (*Ensemble, error) {
 	models, err := s.LoadModels(ctx, func(n Network) model.Options {
-		spec, _ := n.Job() // to reproduce the run's validation bit for bit
-		return model.Options{
-			OwnConv: c.Conv == job.ConvOwn, ChannelsLast: true, LibtorchLayers: spec.Layers == job.LayersLibrary,
-			TunedConv: spec.HasTunedLayers(), PackedLayers: cmp.Or(spec.Layers, job.LayersPacked) == job.LayersPacked,
-			FusedGPULayers: spec.GPULayers == job.LayersFused,
-		}
+		spec, _ := n.Job()
+		spec.Conv = c.Conv
+		return model.Options{ChannelsLast: true, Kernels: network.SelectKernels(spec, network.ForEvaluation)}
 	})
 	return &Ensemble{Models: models, networks: s.Networks, inference: c}, err
 }

@@ -166,9 +166,6 @@ type Spec struct {
 	Histograms int  `yaml:"histograms" json:"histograms"` // epochs between histograms of the weights
 }
 
-// HasTunedLayers reports whether the job uses the kernels of LayersTuned.
-func (s Spec) HasTunedLayers() bool { return s.Layers == LayersTuned || s.Layers == LayersPacked }
-
 // DatasetOverrides holds the options that override dataset detection. It is convertible to layout.Choices, the
 // form in which the detection takes them.
 type DatasetOverrides struct {

@@ -1,6 +1,7 @@
 // Package network reads trained networks from checkpoints: architecture, weights, class names and
 // input specification. A Network is in host memory, and Build creates a model from it on a device.
-// The package must not import datasets, workers or commands.
+// SelectKernels derives the kernels of any model from its job. The package must not import
+// datasets, workers or commands.
 //
 // Start reading at Network, then Read.
 package network

@@ -11,6 +11,7 @@ import (
 	"mp/data/input"
 	"mp/internal/job"
 	"mp/model"
+	"mp/model/network"
 	"mp/model/optim"
 	"mp/ops/pixel"
 )
@@ -21,12 +22,7 @@ import (
 func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 	o := model.Options{
 		Classes: classes, Seed: s.Seed, ChannelsLast: s.ChannelsLast, FrozenStats: s.FreezeStats, NormMomentum: s.BNMomentum,
-		// These choose between custom kernels and libtorch's.
-		OwnConv:        s.Conv == job.ConvOwn,
-		LibtorchLayers: s.Layers != job.LayersFused && !s.HasTunedLayers(),
-		TunedConv:      s.HasTunedLayers(),
-		PackedLayers:   s.Layers == job.LayersPacked,
-		FusedGPULayers: s.GPULayers == job.LayersFused,
+		Kernels: network.SelectKernels(s, network.ForTraining),
 	}
 	if s.Graph != "" {
 		var err error
@@ -105,7 +101,7 @@ func optimizerConfig(s job.Spec, m *model.Model) optim.Config {
 	// Settings of Muon: Newton-Schulz iterations, the learning rate factor of the parameters that
 	// use SGD instead, and custom CPU kernels. Matrix selects the parameters that Muon
 	// orthogonalizes.
-	c.Iterations, c.AuxFactor, c.Tuned = s.NSSteps, s.AuxLRFactor, s.HasTunedLayers()
+	c.Iterations, c.AuxFactor, c.Tuned = s.NSSteps, s.AuxLRFactor, m.Kernels().TunedProducts
 	c.Matrix = func(name string) bool { return !m.NoDecay(name) && !m.InHead(name) }
 	if s.HeadLRFactor != 1 || s.LayerDecay != 0 {
 		c.Factor = func(name string) float64 {

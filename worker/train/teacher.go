@@ -81,10 +81,7 @@ func readTeacher(ctx context.Context, env *Env, j *Job) (_ *teacher, err error) 
 // images as they are, also under a schedule of sizes. For any other they are resized.
 func (t *teacher) build(s *ops.Scope, st *State) (method.Network, error) {
 	j := st.Job
-	o := model.Options{
-		ChannelsLast: j.Spec.ChannelsLast, TunedConv: j.Spec.HasTunedLayers(), PackedLayers: j.Spec.Layers == job.LayersPacked,
-		FusedGPULayers: j.Spec.GPULayers == job.LayersFused,
-	}
+	o := model.Options{ChannelsLast: j.Spec.ChannelsLast, Kernels: network.SelectKernels(j.Spec, network.ForTeacher)}
 	if st.env.Float64 {
 		o.DType = ops.Float64
 	}

@@ -18,6 +18,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/explain"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 )
 
@@ -85,7 +86,11 @@ func NewExplainer(ctx context.Context, s *eval.Session, c Config) (x *Explainer,
 		x.dtype = ops.Float64
 	}
 	options := func(n eval.Network) model.Options {
-		return model.Options{Graph: n.Graph, Classes: n.Outputs(), ChannelsLast: true, DType: x.dtype, Seed: c.MethodSeed}
+		spec, _ := n.Job()
+		return model.Options{
+			Graph: n.Graph, Classes: n.Outputs(), ChannelsLast: true, DType: x.dtype, Seed: c.MethodSeed,
+			Kernels: network.SelectKernels(spec, network.ForExplanation),
+		}
 	}
 	if x.Models, err = s.LoadModels(ctx, options); err != nil {
 		return nil, err

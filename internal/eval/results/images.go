@@ -17,6 +17,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/web"
 	"mp/model"
+	"mp/model/network"
 	"mp/ops"
 )
 
@@ -63,7 +64,7 @@ func (s *imageSource) attackConfig() (measure.Config, error) {
 	eps, epsErr := job.ParseDistance(s.spec.AdvEps)
 	options := attack.Options{Norm: norm, Eps: eps, Steps: attackSteps, Start: attack.StartUniform}
 	c := measure.Config{Attack: attackName, Options: options, Target: -1, Inputs: []input.Spec{s.session.Networks[0].Transform.Input}}
-	c.LibraryGPULayers = s.spec.GPULayers != job.LayersFused
+	c.LibraryGPULayers = !network.SelectKernels(s.spec, network.ForAttack).FusedGPULayers
 	return c, cmp.Or(normErr, epsErr)
 }
 

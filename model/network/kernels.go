@@ -1,0 +1,52 @@
+package network
+
+import (
+	"mp/internal/job"
+	"mp/ops"
+)
+
+// Purpose is what a network is built for.
+type Purpose int
+
+// The purposes of SelectKernels.
+const (
+	ForTraining    Purpose = iota // including the run's validation and its attacks
+	ForTeacher                    // the job is the student's
+	ForEvaluation                 // reproduces a run's validation bit for bit
+	ForAttack                     // of a stored network
+	ForExplanation                // of a stored network
+)
+
+// SelectKernels is the only translation of --conv, --layers and --gpu-layers into kernels. spec is zero for a network
+// without a job.
+//
+// The exceptions to training's choice preserve released results, so they must not be made uniform; see Rounding in
+// docs/architecture.md.
+func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
+	// Each value of --layers includes the one before it: fused, tuned, packed.
+	packed := spec.Layers == job.LayersPacked
+	tuned := packed || spec.Layers == job.LayersTuned
+	fused := tuned || spec.Layers == job.LayersFused
+	k := ops.Kernels{
+		OwnConv:        spec.Conv == job.ConvOwn,
+		LibtorchLayers: !fused,
+		TunedProducts:  tuned,
+		PackedLayers:   packed,
+		FusedGPULayers: spec.GPULayers == job.LayersFused,
+	}
+	switch purpose {
+	case ForTeacher: // ignores --conv own and --layers library
+		k.OwnConv = false
+		k.LibtorchLayers = false
+	case ForEvaluation:
+		if spec.Layers == "" { // no run's validation to reproduce
+			k.LibtorchLayers = false
+			k.PackedLayers = true
+		}
+	case ForAttack: // the same CPU kernels, however the network was trained
+		k = ops.Kernels{PackedLayers: true, FusedGPULayers: k.FusedGPULayers}
+	case ForExplanation:
+		k = ops.Kernels{}
+	}
+	return k
+}

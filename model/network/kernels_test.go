@@ -1,0 +1,56 @@
+package network_test
+
+import (
+	"fmt"
+	"testing"
+
+	"mp/internal/job"
+	"mp/model/network"
+	"mp/ops"
+)
+
+// Released runs resume and verify only while this table holds.
+func TestSelectKernelsKeepsReleasedChoices(t *testing.T) {
+	var (
+		library = ops.Kernels{LibtorchLayers: true}
+		fused   = ops.Kernels{}
+		tuned   = ops.Kernels{TunedProducts: true}
+		packed  = ops.Kernels{TunedProducts: true, PackedLayers: true}
+		untuned = ops.Kernels{PackedLayers: true}
+		own     = ops.Kernels{OwnConv: true}
+		gpu     = ops.Kernels{FusedGPULayers: true}
+	)
+	for _, c := range []struct {
+		layers, conv, gpuLayers               string
+		training, teacher, evaluation, attack ops.Kernels
+	}{
+		{"", "", "", library, fused, untuned, untuned},
+		{"library", "library", "", library, fused, library, untuned},
+		{"fused", "library", "", fused, fused, fused, untuned},
+		{"tuned", "library", "", tuned, tuned, tuned, untuned},
+		{"packed", "library", "", packed, packed, packed, untuned},
+		{"fused", "own", "", own, fused, own, untuned},
+		{"", "own", "", ops.Kernels{OwnConv: true, LibtorchLayers: true}, fused, ops.Kernels{OwnConv: true, PackedLayers: true}, untuned},
+		{"fused", "library", "library", fused, fused, fused, untuned},
+		{"fused", "library", "fused", gpu, gpu, gpu, ops.Kernels{PackedLayers: true, FusedGPULayers: true}},
+	} {
+		spec := job.Spec{Layers: c.layers, Conv: c.conv, GPULayers: c.gpuLayers}
+		for _, use := range []struct {
+			name    string
+			purpose network.Purpose
+			want    ops.Kernels
+		}{
+			{"training", network.ForTraining, c.training},
+			{"teacher", network.ForTeacher, c.teacher},
+			{"evaluation", network.ForEvaluation, c.evaluation},
+			{"attack", network.ForAttack, c.attack},
+			{"explanation", network.ForExplanation, fused},
+		} {
+			t.Run(fmt.Sprintf("%s/layers=%s,conv=%s,gpu-layers=%s", use.name, c.layers, c.conv, c.gpuLayers), func(t *testing.T) {
+				if got := network.SelectKernels(spec, use.purpose); got != use.want {
+					t.Errorf("got %+v, want %+v", got, use.want)
+				}
+			})
+		}
+	}
+}
