@@ -14,7 +14,6 @@
 #include "fusednorm.h"
 
 #include <ATen/Parallel.h>
-#include <ATen/Version.h>
 #include <ATen/ops/empty.h>
 #include <ATen/ops/empty_like.h>
 
@@ -24,6 +23,7 @@
 
 #include "backwardnode.h"
 #include "cpu.h"
+#include "dispatch.h"
 #include "guard.h"
 #include "norm/kernels.h"
 
@@ -34,7 +34,7 @@ constexpr int64_t kBlock = 8192;  // elements of a block: what is read twice is 
 constexpr int64_t kGrain = 4;     // blocks that are worth a thread
 
 const Kernels &kernels() {
-  static const Kernels &found = at::get_cpu_capability() == "AVX512" ? kAvx512Kernels : at::get_cpu_capability() == "AVX2" ? kAvx2Kernels : kSse2Kernels;
+  static const Kernels &found = may_use_avx512() ? kAvx512Kernels : may_use_avx2() ? kAvx2Kernels : kSse2Kernels;
   return found;
 }
 

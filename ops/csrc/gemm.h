@@ -5,7 +5,6 @@
 #pragma once
 
 #include <ATen/Parallel.h>
-#include <ATen/Version.h>
 #include <ATen/native/CPUBlas.h>
 #include <c10/util/BFloat16.h>
 #include <c10/util/Exception.h>
@@ -15,6 +14,7 @@
 #include <cstdint>
 #include <vector>
 
+#include "dispatch.h"
 #include "product.h"
 
 extern "C" {
@@ -125,11 +125,8 @@ void gemm(int64_t m, int64_t n, int64_t k, Matrix<E> a, Matrix<E> b, S beta, S *
   blas(&a.op, &b.op, &im, &in, &ik, &one, a.data, &ia, b.data, &ib, &beta, c, &ic);
 }
 
-// Whether product.h may be used. libtorch's AVX2 includes FMA.
-inline bool has_own_products() {
-  static const bool yes = at::get_cpu_capability() == "AVX512" || at::get_cpu_capability() == "AVX2";
-  return yes;
-}
+// Whether product.h may be used.
+inline bool has_own_products() { return may_use_avx2(); }
 
 // c [m n] = a [m k] b [k n], or with add c += a b, row by row without gaps. Threads share the longer side.
 inline void multiply_together(product::Factor a, product::Factor b, int64_t m, int64_t n, int64_t k, float *c, const product::Finish &finish = {},

@@ -5,6 +5,7 @@
 
 #include "gemm.h"
 #include "cpu.h"
+#include "dispatch.h"
 #include "guard.h"
 #include "ownconv.h"
 
@@ -130,7 +131,7 @@ int mp_own_conv2d(mp_tensor x, mp_tensor w, mp_tensor b, int64_t stride, int64_t
     const at::Tensor &input = mp::tensor(x);
     *y = nullptr;
     // With AVX-512 the library's kernels are others, and have not been compared.
-    if (how == MP_CONV_TUNED && !(at::get_cpu_capability() == "AVX2" && mp::plain_images(input) && channels_last(input))) return;
+    if (how == MP_CONV_TUNED && !(mp::instruction_set() == mp::InstructionSet::kAvx2 && mp::plain_images(input) && channels_last(input))) return;
     if (how == MP_CONV_AUTO) how = pick(input);
     TORCH_CHECK(how == MP_CONV_COMPOSED || input.is_cpu(), "input is on ", input.device(),
                 ", which supports only the ATen implementation");

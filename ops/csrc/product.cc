@@ -9,6 +9,7 @@
 #include <iterator>
 #include <memory>
 
+#include "dispatch.h"
 #include "packed/kernels.h"
 
 #pragma GCC target("avx2,fma")
@@ -83,7 +84,7 @@ template <bool copied>
 void strip(const float *a, int64_t lda, const float *b, int64_t m, int64_t n, int64_t k, float *c, int64_t ldc, bool add) {
   static constexpr decltype(&tile<1, copied>) tiles[] = {tile<1, copied>, tile<2, copied>, tile<3, copied>, tile<4, copied>, tile<5, copied>, tile<6, copied>};
   static constexpr decltype(&tile<1, copied>) wide_tiles[] = {wide_tile<1, copied>, wide_tile<2, copied>, wide_tile<3, copied>, wide_tile<4, copied>};
-  const bool wide = m == kR && __builtin_cpu_supports("avx512f");
+  const bool wide = m == kR && may_use_avx512();
   int64_t j = 0;
   while (j + kC <= n) {
     const int64_t panels = wide ? std::min<int64_t>(std::size(wide_tiles), (n - j) / kC) : 1;

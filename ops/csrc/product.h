@@ -1,5 +1,5 @@
 // Matrix products of float32 on one thread of a processor with AVX2 and FMA. On AMD's they are faster than the BLAS of libtorch.
-// They use AVX-512 where there is any, and have the same bits on every processor.
+// They use AVX-512 where dispatch.h allows it, and have the same bits on every processor.
 #pragma once
 
 #include <cstdint>

@@ -1,13 +1,13 @@
 #include "convolution.h"
 
 #include <ATen/Parallel.h>
-#include <ATen/Version.h>
 #include <c10/core/CPUAllocator.h>
 
 #include <algorithm>
 #include <atomic>
 #include <vector>
 
+#include "../dispatch.h"
 #include "../product.h"
 
 namespace mp::packed {
@@ -103,11 +103,7 @@ constexpr int64_t kMaxParts = 16;
 }  // namespace
 
 const Kernels *find_kernels() {
-  static const Kernels *const found = [] {
-    const auto capability = at::get_cpu_capability();
-    return capability == "AVX512" ? &kAvx512Kernels : capability == "AVX2" ? &kAvx2Kernels : nullptr;
-  }();
-  return found;
+  return may_use_avx512() ? &kAvx512Kernels : may_use_avx2() ? &kAvx2Kernels : nullptr;
 }
 
 Buffer::Buffer(int64_t count) : memory_(c10::GetCPUAllocator()->allocate(count * sizeof(float))) {}
