@@ -16,7 +16,6 @@ func (s *State) ResetAfterRestore(gap uint64, from string) {
 	}
 	s.Index, s.Sequence, s.JobCount = s.Index+gap, s.Sequence+gap, (s.JobCount/1000+1)*1000
 	s.View = View{Number: s.View.Number + gap, Reason: "the cluster was restored from " + from}
-	// Failure is the first worker loss in the newest view, and Others are the other jobs' views.
 	s.Failure, s.Others, s.Workers, s.CredentialKey = nil, nil, nil, nil
 	s.raiseLevel(Level) // this version restores every coordinator
 	s.Removals = nil    // a new data directory has no record of which were executed, and a run may have been restored since
