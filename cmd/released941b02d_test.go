@@ -69,10 +69,7 @@ func testFetchedRun941b02d(t *testing.T) {
 		t.Fatal(err)
 	}
 	sameBits := isProcessorOf941b02d()
-	for _, limit := range cli.InstructionLimits(cli.PlainArithmetic) { // for the worker process, as in write.sh
-		name, value, _ := strings.Cut(limit, "=")
-		t.Setenv(name, value)
-	}
+	limitWorkersToBaseline(t) // as in write.sh
 	got := cmdtest.Train(t, "train", "images", "--resume", "continued", "--workers", "1", "--http", "none", "--json", "-q")
 	if got.Epochs != 6 {
 		t.Errorf("the fetched run ended after %d epochs, want 6", got.Epochs)

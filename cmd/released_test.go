@@ -55,6 +55,7 @@ func TestFilesOfEarlierReleases(t *testing.T) {
 		t.Run("backup", func(t *testing.T) { testQueuedJobs(t, "restored", "restored-runs") })
 	})
 	t.Run("941b02d", testFiles941b02d)
+	t.Run("88f985b", testFiles88f985b)
 }
 
 // testQueuedJobs runs two queued jobs on a worker that gets their uploaded dataset from the coordinator. The second has the higher priority.
