@@ -32,7 +32,7 @@ type workload struct {
 	transport       string
 }
 
-// workloads returns a few cases for `make test`. For the table it returns all strategies with
+// workloads returns a few cases for CI. For the table it returns all strategies with
 // scenenet and the exported networks.
 func workloads() []workload {
 	const natural, pgd, trades = "natural", job.AdversarialPGD, job.AdversarialTRADES

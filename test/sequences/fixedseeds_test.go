@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// fixedSeeds are the seeds that `make test` runs. Together they cover every entry of situations.
+// fixedSeeds are the seeds that CI runs. Together they cover every entry of situations.
 var fixedSeeds = []uint64{196483, 3450, 100, 3646, 4082, 4800, 8565}
 
 // step is an operation of a drawn sequence in its context.
