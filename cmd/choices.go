@@ -17,6 +17,7 @@ import (
 	"mp/internal/explain"
 	"mp/internal/glob"
 	"mp/internal/job"
+	"mp/internal/run"
 )
 
 // flagChoices returns the values that a shell completes, by the name of a flag or by "COMMAND
@@ -117,7 +118,7 @@ func completeRuns(c *cobra.Command, _ []string, typed string) (names []string, _
 	if files, _ := glob.In(".", glob.Quote(filepath.Base(typed))+"*"); typed == "" || len(files) > 0 {
 		return nil, cobra.ShellCompDirectiveDefault
 	}
-	for _, r := range cli.ListRuns(cli.RunsDir(c)) {
+	for _, r := range run.List(cli.RunsDir(c)) {
 		if strings.HasPrefix(r.Name, typed) && !slices.Contains(names, r.Name) {
 			names = append(names, r.Name)
 		}

@@ -17,6 +17,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/job"
 	"mp/internal/plain"
+	"mp/internal/run"
 )
 
 // suggestCorrection returns a suffix for the message of a command's error, or "". It names the
@@ -109,7 +110,7 @@ func nearestRun(c *cobra.Command, word string) string {
 		return ""
 	}
 	var names []string
-	for _, r := range cli.ListRuns(cli.RunsDir(c)) {
+	for _, r := range run.List(cli.RunsDir(c)) {
 		names = append(names, r.Name, filepath.Base(r.Dir))
 	}
 	if slices.Contains(names, word) {

@@ -18,6 +18,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
 	"mp/internal/process"
+	"mp/internal/run"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -119,18 +120,18 @@ func TestTrainingSurvivesClosedOutput(t *testing.T) {
 
 	p := startWithClosedOutput(t, append(args, "--name", "first", "--epochs", "100000")...)
 	testutil.WaitUntil(t, "the first checkpoint", func() bool {
-		named := cli.RunsNamed(runs, "first")
+		named := run.Find(runs, "first")
 		return cmdtest.HasExited(p) || len(named) > 0 && checkpoint.HasAny(named[0])
 	})
 	p.Signal(syscall.SIGTERM) // SIGINT is ignored if the tests run in the background
 	wantExit(p, exitcode.Drained)
-	saved, err := checkpoint.LatestMeta(cli.RunsNamed(runs, "first")[0])
+	saved, err := checkpoint.LatestMeta(run.Find(runs, "first")[0])
 	if err != nil {
 		t.Fatal(err)
 	}
 	epochs := saved.Epoch + 1
 	wantExit(startWithClosedOutput(t, "train", "--resume", "first", "--runs", runs, "--http", "none", "--workers", "1", "--epochs", fmt.Sprint(epochs)), exitcode.Done)
-	if last, err := checkpoint.LatestMeta(cli.RunsNamed(runs, "first")[0]); err != nil || last.Epoch != epochs {
+	if last, err := checkpoint.LatestMeta(run.Find(runs, "first")[0]); err != nil || last.Epoch != epochs {
 		t.Errorf("the resumed run has %d epochs (%v), want %d", last.Epoch, err, epochs)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"mp/internal/admin/prune"
 	"mp/internal/job"
 	"mp/internal/plain"
+	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/table"
 )
@@ -31,7 +32,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 		Long:    "List the runs in --runs with their accuracy and size, or remove them with --remove or --older-than. Nothing is deleted without --yes, and active runs are never deleted.",
 		Example: "  mp runs\n  mp runs --older-than 30d\n  mp runs --remove 20260102-030405-first --yes",
 		Args: func(c *cobra.Command, args []string) error {
-			if len(o.Names) > 0 && len(args) > 0 && cli.IsRun(args[0]) {
+			if len(o.Names) > 0 && len(args) > 0 && rundir.Is(args[0]) {
 				return fmt.Errorf("%d runs match after --remove: to remove all of them, separate them with commas", len(args)+1)
 			}
 			return cobra.NoArgs(c, args)
@@ -39,7 +40,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 		RunE: func(_ *cobra.Command, _ []string) error {
 			for i, name := range o.Names {
 				// Unlike elsewhere, a name does not select the newest of several: removal is final.
-				switch named := cli.RunsNamed(o.Dir, name); {
+				switch named := run.Find(o.Dir, name); {
 				case len(named) > 1:
 					return fmt.Errorf("%w: --remove %s: %d runs have this name; list those to remove: %s",
 						job.ErrConfig, name, len(named), plain.JoinTruncated(named, 4))

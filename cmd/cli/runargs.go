@@ -9,6 +9,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/internal/badinput"
+	"mp/internal/run"
+	"mp/internal/rundir"
 	"mp/internal/shell"
 )
 
@@ -77,7 +79,7 @@ func CanReplace(c *cobra.Command, word, path string) bool {
 	if arg := findRunArgument(c); arg.index >= 0 && c.Flags().Lookup("checkpoint") == nil {
 		expectsModel = expectsModel || c.Flags().Arg(arg.index) == word || arg.repeated && slices.Contains(c.Flags().Args(), word)
 	}
-	return !expectsModel || IsRun(path) || isModelPath(path)
+	return !expectsModel || rundir.Is(path) || isModelPath(path)
 }
 
 // RunsDir returns the value of --runs of a command that takes a run.
@@ -105,7 +107,7 @@ func findRunArgument(c *cobra.Command) runArgument {
 // rejectSeveralRuns fails if the shell has expanded a pattern such as runs/*-first to several runs
 // where c takes one. The surplus ones are then among the arguments.
 func (e *Env) rejectSeveralRuns(c *cobra.Command, args []string) error {
-	runs := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !IsRun(arg) })
+	runs := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return !rundir.Is(arg) })
 	if len(runs) == 0 || findRunArgument(c).repeated {
 		return nil
 	}
@@ -113,7 +115,7 @@ func (e *Env) rejectSeveralRuns(c *cobra.Command, args []string) error {
 		for _, value := range FlagValues(c.Flags().Lookup(name)) {
 			// With --surrogate A B, B may be meant as the model. A pattern's matches share a name.
 			mayBeModel := name != "checkpoint" && c.Flags().Lookup("checkpoint") != nil && !c.Flags().Changed("checkpoint")
-			if IsRun(value) && (!mayBeModel || e.areMatchesOfPattern(value, runs[0])) {
+			if rundir.Is(value) && (!mayBeModel || e.areMatchesOfPattern(value, runs[0])) {
 				return newSeveralRunsError(append([]string{value}, runs...))
 			}
 		}
@@ -128,7 +130,7 @@ func (e *Env) rejectSeveralRuns(c *cobra.Command, args []string) error {
 // line.
 func (e *Env) areMatchesOfPattern(first, second string) bool {
 	i := slices.Index(e.Args, second)
-	return i > 0 && e.Args[i-1] == first && readRun(first).Name == readRun(second).Name
+	return i > 0 && e.Args[i-1] == first && run.Describe(first).Name == run.Describe(second).Name
 }
 
 // resolveRuns replaces the names of runs in the flags of c by paths, and returns the arguments for
@@ -146,7 +148,7 @@ func (e *Env) resolveRuns(c *cobra.Command, args []string) ([]string, error) {
 		return e.resolveRunArguments(c, arg, args)
 	}
 	for _, arg := range args {
-		isRun := IsRun(arg) || !Exists(arg) && len(RunsNamed(RunsDir(c), arg)) > 0
+		isRun := rundir.Is(arg) || !Exists(arg) && len(run.Find(RunsDir(c), arg)) > 0
 		if isRun && c.Flags().Lookup("resume") != nil {
 			return nil, badinput.New(fmt.Sprintf("%s is a run, not a dataset; to continue it: %s --resume %s", arg, c.CommandPath(), shell.QuotePath(arg)))
 		}
@@ -221,7 +223,7 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 		return args, nil
 	}
 	for _, run := range FlagValues(f) {
-		if !IsRun(run) {
+		if !rundir.Is(run) {
 			return nil, nil // the command reports the missing argument
 		}
 		dataset, err := RunDataset(run)
@@ -238,9 +240,9 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 
 // indexOfRun returns the index of the argument that names a run, or -1.
 func indexOfRun(c *cobra.Command, args []string) int {
-	isRunName := func(arg string) bool { return len(RunsNamed(RunsDir(c), arg)) > 0 }
+	isRunName := func(arg string) bool { return len(run.Find(RunsDir(c), arg)) > 0 }
 	i := slices.IndexFunc(args, func(arg string) bool {
-		return IsRun(arg) || !Exists(arg) && (isRunName(arg) || len(expandRunPattern(arg)) > 0)
+		return rundir.Is(arg) || !Exists(arg) && (isRunName(arg) || len(expandRunPattern(arg)) > 0)
 	})
 	if i >= 0 || hasModel(c) {
 		return i

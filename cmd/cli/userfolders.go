@@ -18,6 +18,7 @@ import (
 	"mp/data/layout"
 	"mp/internal/outputs"
 	"mp/internal/plain"
+	"mp/internal/rundir"
 )
 
 // This file keeps commands from changing what training finds in a user's folder of images. Results
@@ -62,7 +63,7 @@ func (e *Env) ProtectDatasets(c *cobra.Command) {
 			}
 		}
 		paths := append(outputFlagValues(c), argument...)
-		inputs := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return slices.Contains(argument, arg) || IsRun(arg) })
+		inputs := slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return slices.Contains(argument, arg) || rundir.Is(arg) })
 		watches := make([]*outputWatch, len(paths))
 		for i, path := range paths {
 			watches[i] = watchOutput(path, inputs)

@@ -8,6 +8,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/metrics/classification"
 	"mp/internal/plain"
+	"mp/internal/rundir"
 	"mp/internal/shell"
 )
 
@@ -136,7 +137,7 @@ func printCertified(e *cli.Env, r *eval.Result) error {
 
 // suggestErrorAnalysis prints the commands that show which images a model gets wrong.
 func suggestErrorAnalysis(e *cli.Env, data string, checkpoints []string) {
-	if len(checkpoints) > 1 || !cli.IsRun(checkpoints[0]) {
+	if len(checkpoints) > 1 || !rundir.Is(checkpoints[0]) {
 		fmt.Fprintln(e.Human(), "\n`mp mistakes` with the same data and model lists misclassified images and likely wrong labels.")
 		return
 	}

@@ -16,6 +16,8 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/eval/results"
+	"mp/internal/run"
+	"mp/internal/rundir"
 	"mp/internal/web"
 )
 
@@ -64,16 +66,16 @@ func NewUICommand(e *cli.Env) *cobra.Command {
 // validateUI rejects what would otherwise fail only when a visitor opens a tab.
 func validateUI(v results.Evaluator, runs string, selected []string) error {
 	for _, path := range selected {
-		if cli.IsRun(path) {
+		if rundir.Is(path) {
 			continue
 		}
-		if len(cli.ListRuns(path)) > 0 {
+		if len(run.List(path)) > 0 {
 			return eval.Invalid("%s is a directory of runs: pass it as --runs", path)
 		}
 		return eval.Invalid("%s is not a run; `mp runs` lists runs", path)
 	}
 	switch {
-	case len(selected) == 0 && len(cli.ListRuns(runs)) == 0:
+	case len(selected) == 0 && len(run.List(runs)) == 0:
 		return eval.Invalid("no runs in %s: pass a run, or its parent directory as --runs", runs)
 	case v.Dataset != "" && !cli.Exists(v.Dataset):
 		return eval.Invalid("--data %s not found: expected the runs' dataset", v.Dataset)

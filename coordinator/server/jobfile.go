@@ -12,6 +12,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -63,7 +64,7 @@ func (f *jobFile) write(j *mppb.Job) error {
 	s := NewJobInfo(j).Parsed
 	if f.autoSize = s.HasAutoSize(); f.autoSize {
 		if f.resolved.ImageSize == "" && old != nil { // this coordinator was restarted
-			f.resolved, _ = job.Resolve(job.RunFile(path, old))
+			f.resolved, _ = run.Spec(f.dir)
 		}
 		if r := f.resolved; r.ImageSize != "" {
 			s.ImageSize, s.ValSize, s.Scale, s.Interpolation = r.ImageSize, r.ValSize, r.Scale, r.Interpolation

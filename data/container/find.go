@@ -15,6 +15,7 @@ import (
 	"mp/data"
 	"mp/data/archive"
 	"mp/internal/outputs"
+	"mp/internal/rundir"
 )
 
 // A container is a file that holds many images, such as a Parquet file. Loose images are ordinary
@@ -133,7 +134,7 @@ func (f *searchResult) walk(subdir string, depth int, unpacked, stopEarly bool) 
 		return nil // the scan for image files reports it
 	}
 	defer dir.Close()
-	if outputs.IsRun(dir.Name()) {
+	if rundir.HasTrained(dir.Name()) {
 		return nil
 	}
 	results := outputs.In(dir.Name())

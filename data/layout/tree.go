@@ -18,6 +18,7 @@ import (
 
 	"mp/data"
 	"mp/internal/outputs"
+	"mp/internal/rundir"
 )
 
 // folder is the result of scanning one folder. Names are sorted bytewise, as in torchvision's
@@ -115,7 +116,7 @@ func (s *scanner) scanFolder(ctx context.Context, path string, f *folder) error 
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	if outputs.IsRun(path) {
+	if rundir.HasTrained(path) {
 		return nil
 	}
 	results := outputs.In(path)

@@ -14,6 +14,7 @@ import (
 	"mp/data/layout"
 	"mp/internal/outputs"
 	"mp/internal/plain"
+	"mp/internal/rundir"
 )
 
 // This file lists images that are not a dataset: files, folders and archives without labels.
@@ -83,7 +84,7 @@ func otherFiles(dir string, images []string) (others []string) {
 		}
 		isFromMP := outputs.IsInternal(d.Name()) || results[filepath.Dir(name)][d.Name()]
 		if path := filepath.Join(dir, name); d.IsDir() {
-			if name != "." && (isFromMP || outputs.IsRun(path)) {
+			if name != "." && (isFromMP || rundir.HasTrained(path)) {
 				return fs.SkipDir
 			}
 			results[name] = outputs.In(path)

@@ -3,6 +3,7 @@ package job
 import (
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -50,7 +51,7 @@ func File(name string, content []byte) Layer {
 			return err
 		}
 		// A run's job.yaml lists the defaults too, so its keys do not count as explicit.
-		isRunFile := hasKeys(mapping, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints")
+		isRunFile := listsDefaults(mapping)
 		stopOnPlateau := s.StopOnPlateau
 		if isRunFile {
 			// Options that the run's version lacked get the values that it used.
@@ -223,4 +224,27 @@ func (s Spec) YAML() ([]byte, error) {
 		return nil, fmt.Errorf("write job as YAML: %w", err)
 	}
 	return s.omitKeysForDowngrade(out), nil
+}
+
+// ReadFile returns the content of a job file. A run's own has about 1 kB, or up to 64 kB with
+// class weights.
+func ReadFile(path string) ([]byte, error) {
+	content, err := bounded.ReadFile(path, bounded.MaxYAMLBytes)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("%w: job file %s not found: --job takes the path of a YAML file", ErrConfig, path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: read job file: %w", ErrConfig, err)
+	}
+	return content, nil
+}
+
+// IsRunFile reports whether a job file lists the defaults too, as those that runs of all versions write.
+func IsRunFile(content []byte) bool {
+	mapping, _ := parseFile("", content)
+	return mapping != nil && listsDefaults(mapping)
+}
+
+func listsDefaults(file *ast.MappingNode) bool {
+	return hasKeys(file, "image-size", "val-batch", "scale", "interpolation", "print-freq", "keep-checkpoints")
 }

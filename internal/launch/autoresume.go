@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/job"
+	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/worker/train"
 )
@@ -48,11 +49,7 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 		if err != nil || info.ModTime().Before(newestTime) {
 			continue
 		}
-		content, err := ReadJobFile(filepath.Join(dir, rundir.JobFile))
-		if err != nil {
-			continue
-		}
-		stored, err := job.Resolve(job.RunFile(dir, content))
+		stored, err := run.Spec(dir)
 		if err != nil {
 			continue
 		}

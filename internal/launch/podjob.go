@@ -15,7 +15,7 @@ import (
 func ReadPodJobFiles(paths []string) (merged []byte, err error) {
 	contents := make([][]byte, len(paths))
 	for i, path := range paths {
-		if contents[i], err = ReadJobFile(path); err != nil {
+		if contents[i], err = job.ReadFile(path); err != nil {
 			return nil, err
 		}
 	}

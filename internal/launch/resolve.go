@@ -172,7 +172,7 @@ func (r resolver) layers() ([]job.Layer, error) {
 		layers = append(layers, r.base)
 	}
 	for _, path := range r.jobFiles {
-		content, err := ReadJobFile(path)
+		content, err := job.ReadFile(path)
 		if err != nil {
 			return nil, err
 		}
@@ -215,18 +215,6 @@ func (r resolver) applyFlags(s *job.Spec) error {
 	return nil
 }
 
-// ReadJobFile returns the content of a job file. A run's own has about 1 kB, or up to 64 kB with
-// class weights.
-func ReadJobFile(path string) ([]byte, error) {
-	content, err := bounded.ReadFile(path, bounded.MaxYAMLBytes)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: job file %s not found: --job takes the path of a YAML file", job.ErrConfig, path)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: read job file: %w", job.ErrConfig, err)
-	}
-	return content, nil
-}
 
 // locateInputs returns a layer that resolves --init, --resume and --teacher if they name files that were
 // uploaded with a job. Such paths are relative to the run directory, which contains jobFile.

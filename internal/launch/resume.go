@@ -67,7 +67,7 @@ func readPreviousRun(dir string) (*previousRun, error) {
 		return nil, err
 	}
 	path := filepath.Join(dir, rundir.JobFile)
-	content, err := ReadJobFile(path)
+	content, err := job.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -60,15 +60,6 @@ func Record(dir string, names []string) error {
 	return atomicfile.Write(filepath.Join(dir, ListFile), append(text, '\n'), 0o644)
 }
 
-// IsRun reports whether dir is a run directory. Its sample images are not data.
-func IsRun(dir string) bool {
-	for _, name := range []string{"job.yaml", "metrics.jsonl"} {
-		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
-			return false
-		}
-	}
-	return true
-}
 
 // IsInternal reports whether name is that of a pack, a cache or a list that mp keeps next to images.
 func IsInternal(name string) bool {

@@ -133,7 +133,8 @@ func isExcludedDir(folder fs.FS, dir string) bool {
 	}
 	// The Go package named report is source, unlike a run's directory of that name.
 	isPackage := base == "report" && hasGoFiles(folder, dir)
-	return slices.Contains(excludedDirs(), base) && !isPackage || isRunDir(folder, dir)
+isRun := rundir.HasTrainedIn(folder, dir) && !strings.Contains(dir, "testdata")
+return slices.Contains(excludedDirs(), base) && !isPackage || isRun
 }
 
 // isSource reports whether the file with the given base name and path belongs in code/.
@@ -152,11 +153,6 @@ func hasGoFiles(f fs.FS, dir string) bool {
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return path.Ext(e.Name()) == ".go" })
 }
 
-// isRunDir reports whether dir is a run directory.
-func isRunDir(f fs.FS, dir string) bool {
-	_, err := fs.Stat(f, path.Join(dir, rundir.MetricsFile))
-	return err == nil && !strings.Contains(dir, "testdata")
-}
 
 // writeReport adds the report as PDF and HTML.
 func (b Bundle) writeReport(z *zipWriter) error {

@@ -17,7 +17,7 @@ func TestRunIsReadAcrossResumes(t *testing.T) {
 	l.Train(3)
 	dir := t.TempDir()
 	l.Write(t, dir, 0)
-	r, err := readRun(Input{Directory: dir})
+	r, err := newRun(Input{Directory: dir})
 	if err != nil {
 		t.Fatal(err)
 	}

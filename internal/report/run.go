@@ -19,6 +19,7 @@ import (
 	"mp/internal/median"
 	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -57,36 +58,22 @@ type incident struct {
 	warning bool
 }
 
-// readRun reads a run directory. It fails only if the path is not a run; corrupt files become
+// newRun collects what a report shows of a run. It fails only if the path is not a run; corrupt files become
 // warnings.
-func readRun(in Input) (*Run, error) {
+func newRun(in Input) (*Run, error) {
 	r := &Run{Input: in}
-	info, err := os.Stat(in.Directory)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		return nil, fmt.Errorf("%w: %s: no such directory", ErrConfig, in.Directory)
-	case err != nil:
-		return nil, fmt.Errorf("read run: %w", err)
-	case !info.IsDir():
-		return nil, fmt.Errorf("%w: %s is a file; expected a run directory, as `mp train` creates under runs/", ErrConfig, in.Directory)
+	_, err := run.Open(in.Directory)
+	if errors.As(err, new(run.NotFoundError)) {
+		err = fmt.Errorf("%w: %w", ErrConfig, err)
 	}
-	known := false
-	for _, name := range []string{rundir.JobFile, rundir.MetricsFile, rundir.EventsFile} {
-		if _, err := os.Stat(filepath.Join(in.Directory, name)); err == nil {
-			known = true
-		}
-	}
-	if !known {
-		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s, %s or %s",
-			ErrConfig, in.Directory, rundir.JobFile, rundir.MetricsFile, rundir.EventsFile)
+	if err != nil {
+		return nil, err
 	}
 	r.readJob()
-	var history metrics.History                     // drops the events that a rollback or a resume has superseded
 	saved, _ := checkpoint.LatestMeta(in.Directory) // before the logs, which may be growing; there may be none
-	metricEvents, events := r.readEvents(rundir.MetricsFile), r.readEvents(rundir.EventsFile)
-	for e := range metrics.Interleave(slices.Values(events), slices.Values(metricEvents)) {
-		r.applyEvent(e)
-		history.Add(e)
+	history, damage := run.History(in.Directory, r.applyEvent)
+	for _, d := range damage {
+		r.warnAboutDamage(d)
 	}
 	r.steps, _ = history.Steps()
 	r.epochs, r.validations, r.sampleImages = history.Epochs(), history.Validations(), history.SampleImages()
@@ -108,7 +95,7 @@ func (r *Run) warnf(format string, args ...any) {
 
 // readJob sets the options from the job file, and warns if that is missing or invalid.
 func (r *Run) readJob() {
-	text, err := bounded.ReadFile(filepath.Join(r.Directory, rundir.JobFile), bounded.MaxYAMLBytes)
+	text, err := run.JobYAML(os.DirFS(r.Directory))
 	if errors.Is(err, fs.ErrNotExist) {
 		r.warnf("There is no `%s`; options are taken from the event log.", rundir.JobFile)
 		return
@@ -123,28 +110,17 @@ func (r *Run) readJob() {
 	}
 }
 
-// readEvents returns the valid events of a log file, and warns about invalid or truncated lines.
-func (r *Run) readEvents(name string) []metrics.Event {
-	f, err := os.Open(filepath.Join(r.Directory, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
-	if err != nil {
-		r.warnf("`%s` cannot be read (%v).", name, err)
-		return nil
-	}
-	defer f.Close()
-	events, damage, err := metrics.Salvage(f) // skips invalid lines, and counts them in damage
+func (r *Run) warnAboutDamage(damage run.LogDamage) {
+	name := damage.File
 	if damage.Truncated {
 		r.warnf("Skipped the last line of `%s`, which is truncated: the run was interrupted while writing it.", name)
 	}
 	if damage.Invalid > 0 {
 		r.warnf("Skipped %s of `%s` that cannot be parsed, starting at line %d.", formatCount(damage.Invalid, "line"), name, damage.First)
 	}
-	if err != nil {
-		r.warnf("`%s` cannot be read (%v).", name, err)
+	if damage.Err != nil {
+		r.warnf("`%s` cannot be read (%v).", name, damage.Err)
 	}
-	return events
 }
 
 // applyEvent updates the run's start, headline, worker statistics, summary, goodput and incidents from an event.

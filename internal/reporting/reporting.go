@@ -17,9 +17,8 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/eval/analysis"
-	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/report"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -159,11 +158,7 @@ func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
 	if !exists(path) {
 		return nil
 	}
-	content, err := launch.ReadJobFile(path)
-	var spec job.Spec
-	if err == nil {
-		spec, err = job.Resolve(job.RunFile(path, content))
-	}
+	spec, err := run.Spec(in.Directory)
 	if err != nil {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("The model was not evaluated: %v.", err))
 		return nil

@@ -115,8 +115,7 @@ func (s *runIndex) updateSummary(name string) (runSummary, bool, error) {
 	b, ok := s.summaries[name]
 	if !ok || b.run.StartTime == nil {
 		b = runSummary{run: Run{Name: name}}
-		yaml := readJob(dir)
-		for _, o := range parseSettings(nil, yaml) {
+		for _, o := range parseSettings(nil, readJob(dir)) {
 			switch o.Name {
 			case "data":
 				b.run.Dataset = o.Value
@@ -126,7 +125,6 @@ func (s *runIndex) updateSummary(name string) (runSummary, bool, error) {
 				b.run.Recipe = o.Value
 			}
 		}
-		ok = len(yaml) > 0
 	}
 	p, replaced, err := openRunLogs(dir, b.pos)
 	if err == nil && replaced {
@@ -141,7 +139,7 @@ func (s *runIndex) updateSummary(name string) (runSummary, bool, error) {
 		return b, false, fmt.Errorf("read run %s: %w", name, err)
 	}
 	b.run.Problems = logProblems(p, 0)
-	return b, ok || p.metrics.file != nil || p.events.file != nil, nil
+	return b, rundir.HasRecords(dir.FS()), nil
 }
 
 // read applies the new log lines. For speed, it decodes only the last step event and no worker

@@ -4,13 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"slices"
 	"sync"
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -241,17 +241,8 @@ func (b *loadedRun) goodput() *metrics.GoodputReport {
 	return nil
 }
 
-// maxJobFile is the size limit of job.yaml in bytes. A typical file has about 1 kB.
-const maxJobFile = 1 << 20
-
-// readJob returns a run's job.yaml, or nil if it is unreadable.
+// readJob returns a run's migrated job file, or nil if it is unreadable.
 func readJob(dir *os.Root) []byte {
-	if info, err := dir.Stat(rundir.JobFile); err != nil || info.Size() > maxJobFile {
-		return nil
-	}
-	text, err := dir.ReadFile(rundir.JobFile)
-	if errors.Is(err, fs.ErrNotExist) || err != nil {
-		return nil
-	}
+	text, _ := run.JobYAML(dir.FS())
 	return text
 }

@@ -13,7 +13,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/job"
-	"mp/internal/localcluster"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -104,7 +104,7 @@ func (o RunOptions) listRuns() ([]Run, error) {
 			o.OnIncompatible(path, err)
 			continue
 		}
-		r, err := readRun(path)
+		r, err := measureRun(path)
 		if err != nil {
 			return nil, fmt.Errorf("read run %s: %w", entry.Name(), err)
 		}
@@ -114,8 +114,8 @@ func (o RunOptions) listRuns() ([]Run, error) {
 	return all, nil
 }
 
-// readRun returns a run's progress, size and last modification time.
-func readRun(dir string) (Run, error) {
+// measureRun returns a run's progress, size and last modification time.
+func measureRun(dir string) (Run, error) {
 	r := Run{Name: filepath.Base(dir)}
 	if m, err := checkpoint.LatestMeta(dir); err == nil {
 		r.Model, r.Epochs, r.BestTop1 = m.Arch, m.Epoch, m.BestTop1
@@ -136,6 +136,6 @@ func readRun(dir string) (Run, error) {
 		}
 		return nil
 	})
-	r.InUse = localcluster.InUse(dir)
+	r.InUse = run.InUse(dir)
 	return r, err
 }

@@ -4,15 +4,13 @@ import (
 	"encoding/hex"
 	"fmt"
 	"math"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/metrics"
-	"mp/internal/rundir"
+	"mp/internal/run"
 	"mp/internal/web"
 )
 
@@ -43,22 +41,12 @@ func (v Evaluator) describeChanges(r web.ResultsRequest, dataset string, source 
 }
 
 // readLogs returns a run's latest start and its validations. The page reports problems with the logs elsewhere.
-func readLogs(run string) (start metrics.Start, validations []metrics.Validation) {
-	read := func(name string) []metrics.Event {
-		f, err := os.Open(filepath.Join(run, name))
-		if err != nil {
-			return nil
-		}
-		defer f.Close()
-		events, _, _ := metrics.Salvage(f)
-		return events
-	}
-	var history metrics.History
-	for e := range metrics.Interleave(slices.Values(read(rundir.EventsFile)), slices.Values(read(rundir.MetricsFile))) {
-		if history.Add(e); e.Start != nil {
+func readLogs(dir string) (start metrics.Start, validations []metrics.Validation) {
+	history, _ := run.History(dir, func(e metrics.Event) {
+		if e.Start != nil {
 			start = *e.Start
 		}
-	}
+	})
 	return start, history.Validations()
 }
 

@@ -18,10 +18,9 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/job"
-	"mp/internal/launch"
 	"mp/internal/metrics/classification"
 	"mp/internal/result"
-	"mp/internal/rundir"
+	"mp/internal/run"
 	"mp/internal/shell"
 	"mp/internal/web"
 )
@@ -43,7 +42,7 @@ func (v Evaluator) Evaluate(ctx context.Context, r web.ResultsRequest) (*web.Res
 	if _, err := checkpoint.Select(r.Dir, v.Options.Weights, checkpoint.WeightsBest); err != nil {
 		return nil, fmt.Errorf("the run has no checkpoint to evaluate; reload the page once it has finished an epoch: %w", err)
 	}
-	spec, err := readJob(r.Dir)
+	spec, err := run.Spec(r.Dir)
 	if err != nil {
 		return nil, err
 	}
@@ -73,15 +72,6 @@ func (v Evaluator) Evaluate(ctx context.Context, r web.ResultsRequest) (*web.Res
 	results.Source, results.Attack = source, source.describeAttack()
 	results.Warnings = slices.Concat(v.describeChanges(r, dataset, source, &results), results.Warnings)
 	return &results, nil
-}
-
-func readJob(run string) (job.Spec, error) {
-	path := filepath.Join(run, rundir.JobFile)
-	content, err := launch.ReadJobFile(path)
-	if err != nil {
-		return job.Spec{}, err
-	}
-	return job.Resolve(job.RunFile(path, content))
 }
 
 // findDataset returns the path of a run's dataset, and whether it exists. A job's relative path refers to the

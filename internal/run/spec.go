@@ -1,0 +1,48 @@
+package run
+
+import (
+	"fmt"
+	"io/fs"
+	"path/filepath"
+
+	"mp/internal/bounded"
+	"mp/internal/job"
+	"mp/internal/rundir"
+)
+
+// Spec returns the job of a run of any version. Its errors match job.ErrConfig.
+func Spec(dir string) (job.Spec, error) {
+	path := filepath.Join(dir, rundir.JobFile)
+	content, err := job.ReadFile(path)
+	if err != nil {
+		return job.Spec{}, err
+	}
+	return job.Resolve(job.RunFile(path, content))
+}
+
+// JobYAML returns a run's job file for display, migrated as by Spec. It returns a partial or invalid file unchanged,
+// since defaults would stand in for unknown values. Pass the FS of an os.Root to keep links from leaving the run.
+func JobYAML(dir fs.FS) ([]byte, error) {
+	content, err := readJobFile(dir)
+	if err != nil || !job.IsRunFile(content) {
+		return content, err
+	}
+	spec, err := job.Resolve(job.RunFile(rundir.JobFile, content))
+	if err != nil {
+		return content, nil
+	}
+	return spec.YAML()
+}
+
+func readJobFile(dir fs.FS) ([]byte, error) {
+	info, err := fs.Stat(dir, rundir.JobFile)
+	switch {
+	case err != nil:
+		return nil, err
+	case !info.Mode().IsRegular():
+		return nil, fmt.Errorf("%s is not a regular file", rundir.JobFile)
+	case info.Size() > bounded.MaxYAMLBytes:
+		return nil, fmt.Errorf("%w: %s is larger than %d bytes", bounded.ErrLimit, rundir.JobFile, bounded.MaxYAMLBytes)
+	}
+	return fs.ReadFile(dir, rundir.JobFile)
+}
