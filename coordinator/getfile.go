@@ -85,6 +85,7 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 	for _, f := range all {
 		list.Files = append(list.Files, fromFile(name.Id, f))
 	}
+	list.UserFiles = c.files.UserFiles(directory)
 	return list, nil
 }
 

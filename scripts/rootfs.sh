@@ -15,6 +15,10 @@ if [ ! -x mp ] || [ ! -e build/lib/libmpops.so ]; then
 	echo "scripts/rootfs.sh: ./mp or its libraries are missing: run make first" >&2
 	exit 1
 fi
+if [ -n "$(ls -A "$dir" 2>/dev/null)" ] && ! { [ -d "$dir/scratch" ] && [ -d "$dir/var/cache/mp" ] && [ ! -e "$dir/bin/sh" ]; }; then
+	echo "scripts/rootfs.sh: $dir is not an image that this script made: choose a new folder" >&2
+	exit 1
+fi
 rm -rf "$dir"
 mkdir -p "$dir"/{etc/ssl/certs,usr/bin,tmp,dev,proc,sys,scratch,var/lib/mp,var/cache/mp}
 chmod 1777 "$dir/tmp"

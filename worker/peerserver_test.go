@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"mp/data/datatest"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
@@ -123,4 +124,17 @@ func TestTheScratchFolderIsPrivate(t *testing.T) {
 	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
 		t.Errorf("the folder: %v, %v; want 0700", info, err)
 	}
+}
+
+func TestStartKeepsUserFoldersInScratch(t *testing.T) {
+	dir := t.TempDir()
+	for _, folder := range []string{"fetched", "made", downloadsDir, uploadsDir} {
+		datatest.WriteFile(t, dir, folder+"/file", nil)
+	}
+	s, err := newPeerServer(ClusterConfig{Listen: "127.0.0.1:0", Scratch: dir, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.close()
+	datatest.WantDirEntries(t, dir, "fetched", "made")
 }

@@ -23,10 +23,11 @@ import (
 // Names on the coordinators use the job's name. Upload directories and credentials use jobKey: the
 // job's unique ID, or its name if it has none.
 
-// Subdirectories of the scratch directory.
+// Subdirectories of the scratch directory. They are deleted at every start, so they have names that no user's
+// folder has.
 const (
-	uploadsDir   = "made"
-	downloadsDir = "fetched"
+	uploadsDir   = ".mp-uploads"
+	downloadsDir = ".mp-downloads"
 )
 
 // remoteStore is the checkpointStore of a worker in a cluster. The coordinators store the files, which pass through the

@@ -2,6 +2,7 @@ package checkpoints
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/spf13/cobra"
 
@@ -18,10 +19,15 @@ import (
 func NewRunsCommand(e *cli.Env) *cobra.Command {
 	o := prune.RunOptions{
 		OnNotARun: func(path string) {
+			reason := "no " + rundir.JobFile
+			if cli.Exists(filepath.Join(path, rundir.JobFile)) {
+				reason = "no checkpoints or event log"
+			}
 			if !e.Quiet {
-				fmt.Fprintf(e.Stderr, "skipped %s: not a run directory (no %s)\n", plain.Escape(path), rundir.JobFile)
+				fmt.Fprintf(e.Stderr, "skipped %s: not a run directory (%s)\n", plain.Escape(path), reason)
 			}
 		},
+		OnUserFiles: e.ReportUserFiles,
 		OnIncompatible: func(path string, err error) {
 			fmt.Fprintf(e.Stderr, "skipped %s: %s\n", plain.Escape(path), plain.Escape(err.Error()))
 		},

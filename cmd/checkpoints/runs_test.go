@@ -23,9 +23,9 @@ func writeRunDir(t *testing.T, runs, name string, age time.Duration) {
 			t.Fatal(err)
 		}
 	}
-	for _, f := range []string{rundir.JobFile, rundir.EventsFile} {
+	for f, content := range map[string]string{rundir.JobFile: "", rundir.EventsFile: "", rundir.RunFile: `{"version": 2, "uid": "a"}`} {
 		path := filepath.Join(dir, f)
-		if err := os.WriteFile(path, []byte("model: simplenet\n"), 0o644); err != nil {
+		if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		if err := os.Chtimes(path, time.Now().Add(-age), time.Now().Add(-age)); err != nil {

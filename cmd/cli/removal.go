@@ -1,6 +1,11 @@
 package cli
 
-import "github.com/spf13/pflag"
+import (
+	"fmt"
+	"github.com/spf13/pflag"
+
+	"mp/internal/plain"
+)
 
 // MinuteLayout formats the times in lists of jobs, runs and datasets.
 const MinuteLayout = "2006-01-02 15:04"
@@ -24,4 +29,11 @@ func InUseNote(inUse bool) string {
 		return "in use"
 	}
 	return ""
+}
+
+// ReportUserFiles lists the files that stay in a run that is removed, if there are any. It ignores --quiet.
+func (e *Env) ReportUserFiles(run string, files []string) {
+	if len(files) > 0 {
+		fmt.Fprintln(e.Stderr, plain.Escape(fmt.Sprintf("keeping your files in %s: %s", run, plain.JoinTruncated(files, 20))))
+	}
 }

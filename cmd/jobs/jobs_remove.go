@@ -13,7 +13,7 @@ import (
 // newRemoveCommand returns `mp jobs remove`.
 func newRemoveCommand(e *cli.Env) *cobra.Command {
 	var cluster cli.ClusterFlags
-	var o prune.JobOptions
+	o := prune.JobOptions{OnUserFiles: e.ReportUserFiles}
 	c := &cobra.Command{
 		Use:   "remove [ID...]",
 		Short: "Delete finished jobs and their run directories",

@@ -1,11 +1,15 @@
 package jobs
 
 import (
+	"bytes"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
+	"mp/data/datatest"
 	"mp/internal/exitcode"
+	"mp/internal/rundir"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
 )
@@ -44,4 +48,38 @@ func TestRemoveJobWithServedDataset(t *testing.T) {
 		found, _ := filepath.Glob(filepath.Join(runs, "[^.]*"))
 		return len(found) == 0
 	})
+}
+
+func TestFetchAndRemoveKeepUserFiles(t *testing.T) {
+	t.Parallel()
+	runs, out := t.TempDir(), t.TempDir()
+	_, address := cmdtest.StartCoordinator(t, "--runs", runs, "--fail-after", "5s")
+	mustRun := func(args ...string) (stderr string) {
+		t.Helper()
+		code, _, stderr := cmdtest.Run(append(args, "--coordinator", address)...)
+		if code != exitcode.Done {
+			t.Fatalf("%v: code %d: %s", args, code, stderr)
+		}
+		return stderr
+	}
+	mustRun("submit", "--cpu", "--model", "simplenet")
+	mustRun("jobs", "cancel", "1")
+	dir := cmdtest.OnlyMatch(t, filepath.Join(runs, "[^.]*"))
+	testutil.WaitUntil(t, "the end is logged", func() bool {
+		log, _ := os.ReadFile(filepath.Join(dir, rundir.EventsFile))
+		return bytes.Contains(log, []byte("cancelled"))
+	})
+	datatest.WriteFile(t, out, "told/story.txt", []byte("mine"))
+	mustRun("jobs", "fetch", "1", "--out", out)
+	datatest.WantDirEntries(t, filepath.Join(out, "told"), "story.txt")
+
+	datatest.WriteFile(t, dir, "report/notes.txt", []byte("mine"))
+	for _, flag := range []string{"--yes=false", "--yes"} {
+		cmdtest.WantAll(t, mustRun("jobs", "remove", "1", flag), "keeping your files", "report/notes.txt")
+	}
+	testutil.WaitUntil(t, "only the user's folder is left", func() bool {
+		entries, _ := os.ReadDir(dir)
+		return len(entries) <= 1
+	})
+	datatest.WantFile(t, dir, "report/notes.txt", "mine")
 }

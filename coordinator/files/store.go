@@ -15,6 +15,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/checkpoint"
+	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
@@ -266,6 +267,9 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 		return err
 	}
 	defer r.Close()
+	if err := checkpoint.RescueUserFiles(r, path.Join(rundir.CheckpointsFolder, name)); err != nil {
+		return err
+	}
 	// Rename first, so that a crash during removal leaves nothing that looks like a checkpoint.
 	trash := path.Join(rundir.CheckpointsFolder, removingPrefix+name)
 	if err := r.RemoveAll(trash); err != nil {
@@ -280,7 +284,7 @@ func (s *Store) RemoveCheckpoint(directory, name string) error {
 	return r.RemoveAll(path.Join(rundir.CheckpointsFolder, stagingPrefix+name))
 }
 
-// RemoveRun removes a run directory, if it exists.
+// RemoveRun removes a run directory, if it exists, except for its UserFiles.
 func (s *Store) RemoveRun(directory string) error {
 	if err := CheckElement(directory); err != nil {
 		return err
@@ -288,15 +292,22 @@ func (s *Store) RemoveRun(directory string) error {
 	if err := s.Guard(directory, false); err != nil {
 		return err
 	}
-	// Rename first, so that a crash during removal leaves nothing that looks like a run.
-	trash := path.Join(s.dir, removingPrefix+directory)
-	if err := os.RemoveAll(trash); err != nil {
-		return err
+	return run.RemoveCreated(path.Join(s.dir, directory))
+}
+
+// maxUserFiles limits the size of a reply.
+const maxUserFiles = 1000
+
+// UserFiles returns the first entries that RemoveRun would keep, as valid UTF-8.
+func (s *Store) UserFiles(directory string) (names []string) {
+	if CheckElement(directory) != nil {
+		return nil
 	}
-	if err := os.Rename(path.Join(s.dir, directory), trash); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
+	all, _ := run.UserFiles(path.Join(s.dir, directory)) // RemoveRun deletes nothing of a run that it cannot list
+	for _, name := range all[:min(len(all), maxUserFiles)] {
+		names = append(names, strings.ToValidUTF8(name, "?"))
 	}
-	return os.RemoveAll(trash)
+	return names
 }
 
 // List returns the paths of a run's complete files in lexical order, up to MaxFilesPerJob.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/internal/owned"
 	"mp/internal/protocol/client"
 	"mp/internal/rundir"
 )
@@ -148,5 +149,5 @@ func MergeLogParts(dir string, fetched []string) error {
 			return err
 		}
 	}
-	return os.RemoveAll(filepath.Join(dir, rundir.LogParts))
+	return owned.Match(rundir.LogPartPattern).Remove(filepath.Join(dir, rundir.LogParts))
 }

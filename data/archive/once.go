@@ -112,6 +112,16 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 			return err
 		}
 	}
+	if err := recordListing(tempDir); err != nil {
+		return fmt.Errorf("unpack %s: %w", archive, err)
+	}
+	keptDir, err := clearOutdated(dir)
+	if err != nil {
+		return fmt.Errorf("unpack %s: %w", archive, err)
+	}
+	if keptDir != "" {
+		result.notes = append(result.notes, plain.Escape("the folder of the archive's earlier version may have your own files, and was moved to "+keptDir))
+	}
 	if len(result.notes) > 0 {
 		if err := atomicfile.Write(filepath.Join(tempDir, notesName), []byte(strings.Join(result.notes, "\n")), 0o644); err != nil {
 			return err
@@ -119,9 +129,6 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 	}
 	if err := atomicfile.Write(filepath.Join(tempDir, stampName), []byte(stamp), 0o644); err != nil {
 		return err
-	}
-	if err := os.RemoveAll(dir); err != nil { // left from an earlier version of the archive
-		return fmt.Errorf("unpack %s: %w", archive, err)
 	}
 	if err := atomicfile.Rename(tempDir, dir); err != nil {
 		return fmt.Errorf("unpack %s: %w", archive, err)

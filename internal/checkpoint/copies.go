@@ -232,6 +232,7 @@ func (c *Copies) removeCheckpoint(ctx context.Context, dir string) error {
 	if err != nil {
 		return err
 	}
+	keys = slices.DeleteFunc(keys, func(key string) bool { return path.Dir(key) != dir || !ownFile.MatchString(path.Base(key)) })
 	for _, key := range append([]string{path.Join(dir, ManifestFile)}, keys...) {
 		if err := c.store.Remove(ctx, key); err != nil {
 			return err
@@ -302,6 +303,9 @@ func (c *Copies) prune(ctx context.Context, run string, keep int) error {
 		return err
 	}
 	for _, o := range all {
+		if !ownName.MatchString(o.name) {
+			continue
+		}
 		if o.manifest.isResumable() && keep > 0 {
 			keep--
 			continue

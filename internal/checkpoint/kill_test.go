@@ -17,7 +17,7 @@ import (
 // updates the pointers and prunes.
 func writeForever(dir string) error {
 	for n := 1; ; n++ {
-		path, err := Write(dir, fmt.Sprintf("step-%06d", n), sampleState(float32(n)))
+		path, err := Write(dir, fmt.Sprintf("update-%06d", n), sampleState(float32(n)))
 		if err != nil {
 			return err
 		}

@@ -150,7 +150,7 @@ func findNewestValid(dir, except string) (path string, skipped []error) {
 // Prune removes all checkpoints in dir except the keep newest resumable ones and the targets of
 // `latest` and `best`. It also removes temporary files left by a killed process. It returns the
 // paths of the removed checkpoints. Only the process that writes to dir may call it, after
-// SetLatest.
+// SetLatest. Directories that training did not name are neither counted nor removed.
 func Prune(dir string, keep int) (removed []string, err error) {
 	defer func() {
 		if err != nil {
@@ -161,14 +161,25 @@ func Prune(dir string, keep int) (removed []string, err error) {
 	if err != nil {
 		return nil, err
 	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer root.Close()
 	kept := 0
 	for _, e := range all {
+		if !ownName.MatchString(filepath.Base(e.path)) {
+			continue
+		}
 		if e.resumable && kept < keep {
 			kept++
 			continue
 		}
 		if isPointerTarget(dir, e.path) {
 			continue
+		}
+		if err := RescueUserFiles(root, filepath.Base(e.path)); err != nil {
+			return removed, err
 		}
 		// Rename first, so that a crash during removal leaves nothing that looks like a checkpoint.
 		trash := filepath.Join(dir, removingPrefix+filepath.Base(e.path))

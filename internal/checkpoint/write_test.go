@@ -277,25 +277,25 @@ func TestNothingToResume(t *testing.T) {
 // temporary entries.
 func TestPrune(t *testing.T) {
 	dir := t.TempDir()
-	for _, name := range []string{"e", "d", "c", "b", "a"} {
+	for _, name := range []string{"update-5", "update-4", "update-3", "update-2", "update-1"} {
 		mustWrite(t, dir, name, sampleState(1))
 	}
-	if err := errors.Join(SetBest(dir, "e"), SetLatest(dir, "d"),
+	if err := errors.Join(SetBest(dir, "update-5"), SetLatest(dir, "update-4"),
 		os.MkdirAll(filepath.Join(dir, temporaryPrefix+"1", "x"), 0o755), os.MkdirAll(filepath.Join(dir, removingPrefix+"q"), 0o755)); err != nil {
 		t.Fatal(err)
 	}
 	removed, err := Prune(dir, 2)
-	if err != nil || len(removed) != 1 || removed[0] != filepath.Join(dir, "c") {
-		t.Errorf("got %v, %v, want c removed", removed, err)
+	if err != nil || len(removed) != 1 || removed[0] != filepath.Join(dir, "update-3") {
+		t.Errorf("got %v, %v, want update-3 removed", removed, err)
 	}
-	if got := listDir(t, dir); got != "a b best d e latest" {
+	if got := listDir(t, dir); got != "best latest update-1 update-2 update-4 update-5" {
 		t.Errorf("the directory contains %q", got)
 	}
-	if path := mustWrite(t, dir, "c", sampleState(4)); path != filepath.Join(dir, "c") {
-		t.Errorf("the next checkpoint was written to %s, want c", path)
+	if path := mustWrite(t, dir, "update-3", sampleState(4)); path != filepath.Join(dir, "update-3") {
+		t.Errorf("the next checkpoint was written to %s, want update-3", path)
 	}
-	if removed, err = Prune(dir, 1); err != nil || len(removed) != 2 || listDir(t, dir) != "best c d e latest" {
-		t.Errorf("got %v, %v, left %s, want a and b removed", removed, err, listDir(t, dir))
+	if removed, err = Prune(dir, 1); err != nil || len(removed) != 2 || listDir(t, dir) != "best latest update-3 update-4 update-5" {
+		t.Errorf("got %v, %v, left %s, want update-1 and update-2 removed", removed, err, listDir(t, dir))
 	}
 }
 
@@ -355,5 +355,24 @@ func TestLatestAcrossWorkers(t *testing.T) {
 	}
 	if m, err := LatestMeta(run); err != nil || m.Step != 12 {
 		t.Errorf("got update %d, %v, want 12, the target of latest", m.Step, err)
+	}
+}
+
+func TestPruneKeepsUserFiles(t *testing.T) {
+	dir := t.TempDir()
+	for _, name := range []string{"update-1", "update-2", "update-2-paper"} {
+		mustWrite(t, dir, name, sampleState(1))
+	}
+	if err := errors.Join(os.Mkdir(filepath.Join(dir, "exported"), 0o755), os.WriteFile(filepath.Join(dir, "update-1", "notes"), nil, 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Prune(dir, 1); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := listDir(t, dir), "exported kept-update-1 update-2 update-2-paper"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got, want := listDir(t, filepath.Join(dir, "kept-update-1")), "notes"; got != want {
+		t.Errorf("kept %q, want %q", got, want)
 	}
 }

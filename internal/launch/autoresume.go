@@ -46,7 +46,7 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 	for _, e := range entries {
 		dir := filepath.Join(runs, e.Name())
 		info, err := os.Stat(filepath.Join(dir, rundir.JobFile))
-		if err != nil || info.ModTime().Before(newestTime) {
+		if err != nil || info.ModTime().Before(newestTime) || !run.Exists(dir) {
 			continue
 		}
 		stored, err := run.Spec(dir)

@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"os"
 
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/localcluster"
+	"mp/internal/run"
 	"mp/internal/transfer"
 )
 
@@ -44,7 +44,7 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 	trainer := localcluster.Trainer{Config: c}
 	result, err = trainer.Train(ctx)
 	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh { // leave no empty run
-		err = errors.Join(err, os.RemoveAll(c.Directory))
+		err = errors.Join(err, run.RemoveCreated(c.Directory))
 	}
 	return result, err
 }

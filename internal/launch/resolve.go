@@ -215,7 +215,6 @@ func (r resolver) applyFlags(s *job.Spec) error {
 	return nil
 }
 
-
 // locateInputs returns a layer that resolves --init, --resume and --teacher if they name files that were
 // uploaded with a job. Such paths are relative to the run directory, which contains jobFile.
 func locateInputs(jobFile string) job.Layer {

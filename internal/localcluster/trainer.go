@@ -152,8 +152,11 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 // The NATS data moves too, because it is keyed by the old job IDs.
 func (t *Trainer) moveCorruptState() error {
 	aside := filepath.Join(t.Directory, rundir.DamagedFolder)
-	err := errors.Join(os.RemoveAll(aside), os.MkdirAll(aside, 0o755))
+	err := os.MkdirAll(aside, 0o755)
 	for _, name := range []string{rundir.RaftFolder, rundir.NATSFolder} {
+		if err == nil {
+			err = os.RemoveAll(filepath.Join(aside, name)) // from an earlier failure
+		}
 		if err == nil {
 			err = os.Rename(filepath.Join(t.Directory, rundir.ClusterFolder, name), filepath.Join(aside, name))
 		}

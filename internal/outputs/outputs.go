@@ -60,7 +60,6 @@ func Record(dir string, names []string) error {
 	return atomicfile.Write(filepath.Join(dir, ListFile), append(text, '\n'), 0o644)
 }
 
-
 // IsInternal reports whether name is that of a pack, a cache or a list that mp keeps next to images.
 func IsInternal(name string) bool {
 	switch filepath.Ext(name) {

@@ -133,8 +133,8 @@ func isExcludedDir(folder fs.FS, dir string) bool {
 	}
 	// The Go package named report is source, unlike a run's directory of that name.
 	isPackage := base == "report" && hasGoFiles(folder, dir)
-isRun := rundir.HasTrainedIn(folder, dir) && !strings.Contains(dir, "testdata")
-return slices.Contains(excludedDirs(), base) && !isPackage || isRun
+	isRun := rundir.HasTrainedIn(folder, dir) && !strings.Contains(dir, "testdata")
+	return slices.Contains(excludedDirs(), base) && !isPackage || isRun
 }
 
 // isSource reports whether the file with the given base name and path belongs in code/.
@@ -152,7 +152,6 @@ func hasGoFiles(f fs.FS, dir string) bool {
 	entries, _ := fs.ReadDir(f, dir) // the walk that calls this reports an unreadable directory
 	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return path.Ext(e.Name()) == ".go" })
 }
-
 
 // writeReport adds the report as PDF and HTML.
 func (b Bundle) writeReport(z *zipWriter) error {

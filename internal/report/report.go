@@ -48,7 +48,7 @@ func Make(r Request) (*Document, []*Run, error) {
 	var bad []error
 	for _, in := range r.Runs {
 		in.Warnings = slices.Clone(in.Warnings) // do not append to the caller's slice
-		run, err := newRun(in)                 // fails only if the path is not a readable run directory
+		run, err := newRun(in)                  // fails only if the path is not a readable run directory
 		if err != nil {
 			bad = append(bad, err)
 			b.warnings = append(b.warnings, fmt.Sprintf("%v.", err))

@@ -100,3 +100,10 @@ func Open(dir string) (Run, error) {
 	}
 	return Describe(dir), nil
 }
+
+// Exists reports whether dir is a run by its layout or, if it has a job file but has not started or is damaged, by
+// its content.
+func Exists(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, rundir.JobFile))
+	return err == nil && (rundir.Is(dir) || CheckOrigin(dir) == nil)
+}

@@ -33,3 +33,13 @@ const LogParts = "told"
 
 // LogFiles returns the names of a run's two log files.
 func LogFiles() []string { return []string{EventsFile, MetricsFile} }
+
+// Patterns for owned.Match, of files that are also deleted while their run remains.
+const (
+	CheckpointPattern     = `(update|best)-\d+(-\d+|-unvalidated|-series\d+)*` // a directory in CheckpointsFolder
+	CheckpointFilePattern = `(manifest\.json|(model|optimizer)\.safetensors)` + PartPattern
+	LogPartPattern        = `.+/(events|metrics)\.jsonl` + PartPattern // in LogParts
+	ReportImagePattern    = `(pair|look)-\d+(-.+)?\.jpg`
+
+	PartPattern = `(\.part(\.pieces)?)?` // the suffix of an unfinished download, if any
+)

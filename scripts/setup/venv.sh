@@ -28,6 +28,10 @@ if ! compgen -G "$site/torch/_C.$tag-*.so" >/dev/null; then
 	exit 3
 fi
 echo "downloading numpy, safetensors and the dependencies of torch"
+if [ -n "$(ls -A "$dir" 2>/dev/null)" ] && ! { [ -d "$dir/site" ] && [ -d "$dir/empty" ]; }; then
+	echo "scripts/setup/venv.sh: $dir is not an environment that this script made: choose a new folder" >&2
+	exit 1
+fi
 rm -rf "$dir"
 mkdir -p "$dir/bin" "$dir/site" "$dir/empty"
 "$python" "$(dirname "$0")/../../python/fetch.py" pip install --quiet --only-binary=:all: --no-compile --target "$dir/site" \

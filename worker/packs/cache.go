@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,6 +18,7 @@ import (
 
 	"mp/data"
 	"mp/internal/badinput"
+	"mp/internal/owned"
 	"mp/internal/transfer"
 )
 
@@ -52,7 +54,7 @@ func (c *Cache) List() ([]Entry, error) {
 	var out []Entry
 	for _, f := range folders {
 		lock, err := os.Stat(filepath.Join(c.Dir, f.Name(), lockName))
-		if err != nil {
+		if err != nil || !entryPattern.MatchString(f.Name()) || !f.IsDir() {
 			continue // not a cache entry
 		}
 		e := Entry{Name: f.Name(), Used: lock.ModTime(), InUse: c.isInUse(f.Name())}
@@ -95,12 +97,12 @@ func (c *Cache) lock(name string, mode int) (unlock func(), err error) {
 	}, nil
 }
 
-// Remove deletes an entry. It fails if the entry is in use.
+// Remove deletes an entry, except for a user's files in it. It fails if the entry is in use.
 func (c *Cache) Remove(name string) error {
 	if name != filepath.Base(name) || name == "." || name == ".." {
 		return fmt.Errorf("%w: %q is not the name of a cached dataset", data.ErrData, name)
 	}
-	if _, err := os.Stat(filepath.Join(c.Dir, name, lockName)); err != nil {
+	if _, err := os.Stat(filepath.Join(c.Dir, name, lockName)); err != nil || !entryPattern.MatchString(name) {
 		return fmt.Errorf("%w: no cached dataset %s in %s", data.ErrData, name, c.Dir)
 	}
 	unlock, err := c.lock(name, unix.LOCK_EX)
@@ -108,11 +110,15 @@ func (c *Cache) Remove(name string) error {
 		return fmt.Errorf("%w: packs %s are in use", data.ErrData, name)
 	}
 	defer unlock()
-	if err := os.RemoveAll(filepath.Join(c.Dir, name)); err != nil {
+	files := owned.Match(lockName, packingFolder+"/**", `[a-z]+(-\d+)?\.pack(\.made)?(\.part(\..+)?)?/**`, `\.writing-.*`) // a pack may be a link
+	if err := files.Remove(filepath.Join(c.Dir, name), lockName); err != nil {
 		return fmt.Errorf("remove packs: %w", err)
 	}
 	return nil
 }
+
+// entryPattern matches the results of entryName.
+var entryPattern = regexp.MustCompile(`^[0-9a-f]{12}(-[0-9a-f]{12})*$`)
 
 // entryName returns the name of the cache entry for the given packs.
 func entryName(h Hashes) string {

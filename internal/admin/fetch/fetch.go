@@ -16,8 +16,10 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/badinput"
 	"mp/internal/metrics"
+	"mp/internal/owned"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -124,7 +126,7 @@ func removeAbandonedCheckpoints(dir string, earlier, current *mppb.FileList) err
 		if _, err := os.Stat(filepath.Join(dir, f.Path)); err == nil { // the checkpoint is complete
 			continue
 		}
-		if err := os.RemoveAll(filepath.Join(dir, filepath.Dir(f.Path))); err != nil {
+		if err := owned.Match(rundir.CheckpointFilePattern).Remove(filepath.Join(dir, filepath.Dir(f.Path))); err != nil {
 			return err
 		}
 	}

@@ -21,6 +21,8 @@ type JobOptions struct {
 	IDs       []string
 	OlderThan time.Duration // also select the jobs that ended at least this long ago; 0: none
 	Delete    bool          // false: a dry run
+
+	OnUserFiles func(directory string, files []string) // reports what stays of a run, before anything is deleted
 }
 
 // Job is a job that was removed, or would be.
@@ -30,6 +32,7 @@ type Job struct {
 	Directory string    `json:"directory"`
 	Bytes     int64     `json:"bytes"` // of its recorded files, on each coordinator
 	Ended     time.Time `json:"ended"`
+	UserFiles []string  `json:"user_files,omitempty"` // entries of the run that are kept, on the coordinator that answered
 }
 
 // Jobs removes the selected finished jobs and their run directories on every coordinator, and
@@ -54,10 +57,13 @@ func Jobs(ctx context.Context, o JobOptions) ([]Job, error) {
 		selected, err = o.selectJobs(all)
 	}
 	for i := 0; err == nil && i < len(selected); i++ {
-		err = callLeader(selected[i].measureSize)
+		err = callLeader(selected[i].inspectFiles)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("remove jobs: %w", err)
+	}
+	for _, j := range selected {
+		o.OnUserFiles(j.Directory, j.UserFiles)
 	}
 	if !o.Delete {
 		return selected, nil
@@ -92,12 +98,13 @@ func (o JobOptions) selectJobs(all []*mppb.Job) ([]Job, error) {
 	return selected, nil
 }
 
-// measureSize adds the size of the job's files to j.Bytes.
-func (j *Job) measureSize(ctx context.Context, c mppb.ClusterClient) error {
+// inspectFiles adds the size of the job's files to j.Bytes, and sets j.UserFiles.
+func (j *Job) inspectFiles(ctx context.Context, c mppb.ClusterClient) error {
 	files, err := c.ListFiles(ctx, &mppb.JobName{Id: j.ID})
 	if status.Code(err) == codes.FailedPrecondition { // its run directory was deleted manually
 		return nil
 	}
+	j.UserFiles = files.GetUserFiles()
 	for _, f := range files.GetFiles() {
 		j.Bytes += int64(f.Size)
 	}

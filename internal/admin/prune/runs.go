@@ -14,7 +14,6 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/run"
-	"mp/internal/rundir"
 )
 
 // RunOptions select runs in a local directory.
@@ -24,19 +23,21 @@ type RunOptions struct {
 	OlderThan time.Duration // also remove the runs that were not modified for this long; 0: none
 	Delete    bool          // false: a dry run
 
-	OnNotARun      func(path string)            // reports an entry of Dir without a job file
-	OnIncompatible func(path string, err error) // reports a run that this version cannot read
+	OnNotARun      func(path string)                 // reports an entry of Dir that is not a run
+	OnIncompatible func(path string, err error)      // reports a run that this version cannot read, or may not remove
+	OnUserFiles    func(path string, files []string) // reports what stays of a selected run, before anything is deleted
 }
 
 // Run is a run directory.
 type Run struct {
-	Name     string    `json:"name"`
-	Model    string    `json:"model,omitempty"`
-	Epochs   int       `json:"epochs"` // completed, according to the newest checkpoint
-	BestTop1 float64   `json:"best_top1"`
-	Bytes    int64     `json:"bytes"`
-	Modified time.Time `json:"changed"`
-	InUse    bool      `json:"in_use"` // training, or stopped very recently
+	Name      string    `json:"name"`
+	Model     string    `json:"model,omitempty"`
+	Epochs    int       `json:"epochs"` // completed, according to the newest checkpoint
+	BestTop1  float64   `json:"best_top1"`
+	Bytes     int64     `json:"bytes"`
+	Modified  time.Time `json:"changed"`
+	InUse     bool      `json:"in_use"`               // training, or stopped very recently
+	UserFiles []string  `json:"user_files,omitempty"` // of a removed run: the entries that are kept
 }
 
 // RunList lists the runs of a directory, newest first.
@@ -47,7 +48,7 @@ type RunList struct {
 }
 
 // Runs lists the runs of a directory and, if o.Delete is set, removes the selected ones. It fails
-// if a named run is unknown or active.
+// if a named run is unknown, active or not provably mp's.
 func Runs(o RunOptions) (RunList, error) {
 	all, err := o.listRuns()
 	if err != nil {
@@ -60,22 +61,34 @@ func Runs(o RunOptions) (RunList, error) {
 	}
 	result := RunList{Dir: o.Dir, Runs: []Run{}, Removed: []Run{}}
 	for _, r := range all {
+		path := filepath.Join(o.Dir, r.Name)
 		named := slices.ContainsFunc(o.Names, func(name string) bool { return filepath.Base(name) == r.Name })
-		expired := o.OlderThan > 0 && !r.InUse && time.Since(r.Modified) > o.OlderThan
-		switch {
+		expired := o.OlderThan > 0 && !r.InUse && time.Since(r.Modified) > o.OlderThan && !run.IsLink(path)
+		if !named && !expired {
+			result.Runs = append(result.Runs, r)
+			continue
+		}
+		switch err := run.CheckOrigin(path); {
 		case named && r.InUse:
 			return RunList{}, fmt.Errorf("%w: run %s is still active; stop it first", job.ErrConfig, r.Name)
-		case named || expired:
-			result.Removed = append(result.Removed, r)
-		default:
+		case named && err != nil:
+			return RunList{}, fmt.Errorf("%s was not removed: %w; check it and delete it yourself", path, err)
+		case err != nil:
+			o.OnIncompatible(path, err)
 			result.Runs = append(result.Runs, r)
+		default:
+			if r.UserFiles, err = run.UserFiles(path); err != nil {
+				return RunList{}, fmt.Errorf("read run %s: %w", r.Name, err)
+			}
+			o.OnUserFiles(path, r.UserFiles)
+			result.Removed = append(result.Removed, r)
 		}
 	}
 	if !o.Delete {
 		return result, nil
 	}
 	for _, r := range result.Removed {
-		if err := os.RemoveAll(filepath.Join(o.Dir, r.Name)); err != nil {
+		if err := run.Remove(filepath.Join(o.Dir, r.Name)); err != nil {
 			return RunList{}, fmt.Errorf("remove run %s: %w", r.Name, err)
 		}
 	}
@@ -94,7 +107,7 @@ func (o RunOptions) listRuns() ([]Run, error) {
 	var all []Run
 	for _, entry := range entries {
 		path := filepath.Join(o.Dir, entry.Name())
-		if _, err := os.Stat(filepath.Join(path, rundir.JobFile)); err != nil {
+		if !run.Exists(path) {
 			if !strings.HasPrefix(entry.Name(), ".") { // a coordinator keeps datasets in a hidden folder
 				o.OnNotARun(path)
 			}

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"mp/internal/checkpoint"
+	"mp/internal/rundir"
 )
 
 // A checkpoint.Store is an object store whose keys are paths. Copies.Sync uploads a run's latest and
@@ -30,6 +31,7 @@ func Run(t *testing.T, open func(testing.TB) checkpoint.Store) {
 	t.Run("put is atomic", func(t *testing.T) { testAtomicPut(t, open(t)) })
 	t.Run("failed put keeps the old object", func(t *testing.T) { testFailedPut(t, open(t)) })
 	t.Run("sync uploads new checkpoints", func(t *testing.T) { testSync(t, open(t)) })
+	t.Run("sync keeps other objects", func(t *testing.T) { testUserObjects(t, open(t)) })
 	t.Run("restore picks the newest valid copy", func(t *testing.T) { testRestore(t, open(t)) })
 	t.Run("incomplete copies are ignored", func(t *testing.T) { testIncompleteCopy(t, open(t)) })
 }
@@ -192,7 +194,7 @@ type testRun struct {
 
 func newRun(t *testing.T) testRun {
 	r := testRun{t, filepath.Join(t.TempDir(), "20260102-first")}
-	jobFile := filepath.Join(r.dir, "job.yaml")
+	jobFile := filepath.Join(r.dir, rundir.JobFile)
 	if err := errors.Join(os.Mkdir(r.dir, 0o755), os.WriteFile(jobFile, []byte("model: simplenet\n"), 0o644)); err != nil {
 		t.Fatal(err)
 	}
@@ -305,7 +307,7 @@ func checkRestore(t *testing.T, s checkpoint.Store, wantName string, wantSkipped
 	if checkpoint.Digest(append(got.Model, got.Optimizer...)) != checkpoint.Digest(append(want.Model, want.Optimizer...)) {
 		t.Errorf("%s differs from the saved state", name)
 	}
-	if text, err := os.ReadFile(filepath.Join(to, "job.yaml")); err != nil || string(text) != "model: simplenet\n" {
+	if text, err := os.ReadFile(filepath.Join(to, rundir.JobFile)); err != nil || string(text) != "model: simplenet\n" {
 		t.Errorf("the job is %q, %v", text, err)
 	}
 	left, err := os.ReadDir(filepath.Dir(to))
@@ -361,5 +363,22 @@ func testIncompleteCopy(t *testing.T, s checkpoint.Store) {
 	r.checkSync(c, "update-3")
 	if got := list(t, s, "20260102-first/checkpoints/update-0"); got != "" {
 		t.Errorf("the killed writer's files %q were not removed", got)
+	}
+}
+
+func testUserObjects(t *testing.T, s checkpoint.Store) {
+	c, r := checkpoint.NewCopies(s), newRun(t)
+	const base = "20260102-first/checkpoints/"
+	keys := []string{base + "update-1/notes.txt", base + "paper/model.safetensors"}
+	for _, key := range keys {
+		put(t, s, key, []byte("mine"))
+	}
+	for step := 1; step <= 3; step++ {
+		r.save(step, false)
+		r.checkSync(c, fmt.Sprint("update-", step))
+	}
+	checkAbsent(t, s, base+"update-1/model.safetensors")
+	for _, key := range keys {
+		get(t, s, key)
 	}
 }

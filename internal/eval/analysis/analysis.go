@@ -16,6 +16,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
@@ -24,6 +25,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics/classification"
 	"mp/internal/metrics/score"
+	"mp/internal/owned"
 	"mp/internal/result"
 	"mp/internal/rundir"
 	"mp/internal/table"
@@ -258,8 +260,9 @@ func (a analysis) writeImage(name string, rgb []byte) (string, error) {
 func (a analysis) removeStaleImages() error {
 	entries, _ := os.ReadDir(a.reportPath(result.ImagesFolder)) // there may be none
 	for _, e := range entries {
-		if len(e.Name()) == folderDigits && e.Name() != a.provenance.Digest[:folderDigits] {
-			if err := os.RemoveAll(filepath.Join(a.reportPath(result.ImagesFolder), e.Name())); err != nil {
+		isDigest := len(e.Name()) == folderDigits && strings.Trim(e.Name(), "0123456789abcdef") == ""
+		if isDigest && e.Name() != a.provenance.Digest[:folderDigits] {
+			if err := owned.Match(rundir.ReportImagePattern).Remove(filepath.Join(a.reportPath(result.ImagesFolder), e.Name())); err != nil {
 				return fmt.Errorf("remove outdated images: %w", err)
 			}
 		}

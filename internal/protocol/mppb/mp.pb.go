@@ -4328,7 +4328,8 @@ func (x *FilePart) GetCrc32C() uint32 {
 type FileList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Files         []*FileState           `protobuf:"bytes,1,rep,name=files,proto3" json:"files,omitempty"`
-	Job           *JobDetail             `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"` // that they belong to, with its checkpoints; unset from earlier versions
+	Job           *JobDetail             `protobuf:"bytes,2,opt,name=job,proto3" json:"job,omitempty"`                              // that they belong to, with its checkpoints; unset from earlier versions
+	UserFiles     []string               `protobuf:"bytes,3,rep,name=user_files,json=userFiles,proto3" json:"user_files,omitempty"` // the first entries of this node's run directory that removing the job would keep
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4373,6 +4374,13 @@ func (x *FileList) GetFiles() []*FileState {
 func (x *FileList) GetJob() *JobDetail {
 	if x != nil {
 		return x.Job
+	}
+	return nil
+}
+
+func (x *FileList) GetUserFiles() []string {
+	if x != nil {
+		return x.UserFiles
 	}
 	return nil
 }
@@ -4968,10 +4976,12 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04file\x18\x01 \x01(\v2\x10.mp.v1.FileStateR\x04file\x12\x16\n" +
 	"\x06offset\x18\x02 \x01(\x04R\x06offset\x12\x12\n" +
 	"\x04data\x18\x03 \x01(\fR\x04data\x12\x16\n" +
-	"\x06crc32c\x18\x04 \x01(\aR\x06crc32c\"V\n" +
+	"\x06crc32c\x18\x04 \x01(\aR\x06crc32c\"u\n" +
 	"\bFileList\x12&\n" +
 	"\x05files\x18\x01 \x03(\v2\x10.mp.v1.FileStateR\x05files\x12\"\n" +
-	"\x03job\x18\x02 \x01(\v2\x10.mp.v1.JobDetailR\x03job\"\xac\x01\n" +
+	"\x03job\x18\x02 \x01(\v2\x10.mp.v1.JobDetailR\x03job\x12\x1d\n" +
+	"\n" +
+	"user_files\x18\x03 \x03(\tR\tuserFiles\"\xac\x01\n" +
 	"\fStateRequest\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04view\x18\x02 \x01(\x04R\x04view\x12\x16\n" +
