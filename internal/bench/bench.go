@@ -1,16 +1,14 @@
 package bench
 
-import "fmt"
+import (
+	"fmt"
+
+	"mp/internal/result"
+)
 
 // Row is one benchmark result, optionally compared with a baseline, such as PyTorch in the same
 // run.
-type Row struct {
-	Name     string  `json:"name"`
-	Value    float64 `json:"value"`
-	Unit     string  `json:"unit"`
-	Ratio    float64 `json:"ratio"` // Value divided by the baseline's value; 0 without a baseline
-	Baseline string  `json:"peer"`  // describes the baseline
-}
+type Row result.BenchRow
 
 // appendRows appends rows, and prints them as progress.
 func appendRows(h Host, rows []Row, more ...Row) []Row {

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -15,7 +14,7 @@ import (
 	"mp/internal/faultcluster"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
-	"mp/internal/rundir"
+	"mp/internal/run"
 )
 
 // runLog holds those of a run's metrics and events that must be the same with and without faults.
@@ -35,16 +34,9 @@ const jobDone = "job done"
 // readRunLog reads the logs of a run directory. It skips unreadable files.
 func readRunLog(dir string) runLog {
 	all := runLog{}
-	for _, name := range []string{rundir.MetricsFile, rundir.EventsFile} {
-		f, err := os.Open(filepath.Join(dir, name))
-		if err != nil {
-			continue
-		}
-		events, _ := metrics.Read(f)
-		f.Close()
-		for _, e := range events {
-			all.add(e)
-		}
+	events, _ := run.Events(dir)
+	for e := range events {
+		all.add(e)
 	}
 	return all
 }

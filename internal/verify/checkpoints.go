@@ -55,7 +55,7 @@ func (c *savedCheckpoint) isStartOf(s *segment) bool {
 
 // readPointer returns the name in checkpoints/latest or checkpoints/best, or "" if the file does
 // not exist.
-func (r *run) readPointer(file string) (string, error) {
+func (r *recording) readPointer(file string) (string, error) {
 	name, err := os.ReadFile(filepath.Join(r.dir, rundir.CheckpointsFolder, file))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", fmt.Errorf("read run: %w", err)
@@ -65,7 +65,7 @@ func (r *run) readPointer(file string) (string, error) {
 
 // readCheckpoints reads every checkpoint that exists or that a pointer names into r.checkpoints. It
 // adds the state of each resumable one to the segment that wrote it.
-func (r *run) readCheckpoints() error {
+func (r *recording) readCheckpoints() error {
 	dir := filepath.Join(r.dir, rundir.CheckpointsFolder)
 	updates, err1 := glob.In(dir, "update-*")
 	bests, err2 := glob.In(dir, "best-*")
@@ -133,7 +133,7 @@ func (c *savedCheckpoint) read() error {
 
 // checkCheckpoints compares the resumable checkpoints with the log, and adds the results to v.
 // Those that the log lacks are left to spans, the ranges of updates that will be rerun.
-func (r *run) checkCheckpoints(v *result.VerifyResult, spans []*span) {
+func (r *recording) checkCheckpoints(v *result.VerifyResult, spans []*span) {
 	for _, c := range r.checkpoints {
 		what, problem := "checkpoint "+c.name, ""
 		var logged recordedState
@@ -170,7 +170,7 @@ func newCheck(what string, problems ...string) result.VerifyCheck {
 // checkBest validates the run's best checkpoint again, by running `mp evaluate` in scratch with the
 // job that wrote the checkpoint. It adds the comparison with the log to v.Checks, or the reason why
 // none is possible to v.Unchecked.
-func (r *run) checkBest(ctx context.Context, v *result.VerifyResult, o Options, scratch string) error {
+func (r *recording) checkBest(ctx context.Context, v *result.VerifyResult, o Options, scratch string) error {
 	name, err := r.readPointer(checkpoint.BestFile)
 	if err != nil {
 		return err
@@ -249,7 +249,7 @@ func sameValidation(got, recorded *metrics.Validation) bool {
 }
 
 // bestValidation returns the newest validation that was the best at its time and that match accepts, with its segment; nil if there is none.
-func (r *run) bestValidation(match func(*segment, *metrics.Validation) bool) (*metrics.Validation, *segment) {
+func (r *recording) bestValidation(match func(*segment, *metrics.Validation) bool) (*metrics.Validation, *segment) {
 	for _, s := range slices.Backward(r.segments) {
 		var newest *metrics.Validation
 		for _, e := range s.events { // a validation that was delayed or recovered may follow later ones

@@ -33,7 +33,7 @@ const minPollInterval = 200 * time.Millisecond
 
 // rerun trains span x again with `mp train` in dir, and returns the segment that it logged. If it
 // reaches the span's end, it sets x.resultCheckpoint. progress receives the latest update.
-func (r *run) rerun(ctx context.Context, x *span, o Options, dir string, progress func(update int)) (*segment, error) {
+func (r *recording) rerun(ctx context.Context, x *span, o Options, dir string, progress func(update int)) (*segment, error) {
 	spec, source := r.rerunSpec(x.segment, o), x.startCheckpoint
 	spec.Replay = x.rerunPositions()
 	if x.prev != nil {
@@ -110,7 +110,7 @@ func (x *span) rerunPositions() string {
 }
 
 // rerunSpec returns a segment's job, with the paths of the files that are available now.
-func (r *run) rerunSpec(s *segment, o Options) job.Spec {
+func (r *recording) rerunSpec(s *segment, o Options) job.Spec {
 	spec := s.job
 	if spec.Init, spec.Resume = r.initPath(s), ""; s.parent == nil && s.resumed() {
 		spec.Init, spec.InitPartial, spec.Resume = "", false, r.job.Resume
@@ -149,7 +149,7 @@ func lastLine(stderr *bytes.Buffer) string {
 
 // stageRun creates the run directory dir with a job, a link to r's input files and, unless source
 // is empty, a copy of that checkpoint as its latest.
-func (r *run) stageRun(dir string, spec job.Spec, source string) error {
+func (r *recording) stageRun(dir string, spec job.Spec, source string) error {
 	checkpoints := filepath.Join(dir, rundir.CheckpointsFolder)
 	text, err1 := spec.YAML()
 	inputs, err2 := filepath.Abs(filepath.Join(r.dir, rundir.InputsFolder))

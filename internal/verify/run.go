@@ -9,10 +9,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -21,8 +21,8 @@ import (
 // that it resumed. Its startEvent is the first start event in its log, and steps is its steps per
 // epoch.
 
-// run is the content of a run directory.
-type run struct {
+// recording is the content of a run directory.
+type recording struct {
 	dir         string
 	job         job.Spec   // of job.yaml
 	segments    []*segment // one per period of training with the same job, in order
@@ -30,23 +30,22 @@ type run struct {
 	history     metrics.History // the logged metrics; its Coverage tracks which epochs they cover
 }
 
-// readRun reads a run's job, logs and checkpoints.
-func readRun(dir string) (*run, error) {
+// loadRecording reads a run's job, logs and checkpoints.
+func loadRecording(dir string) (*recording, error) {
 	if err := checkpoint.CheckRunVersion(dir); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, rundir.JobFile)
-	text, err := bounded.ReadFile(path, bounded.MaxYAMLBytes)
-	if errors.Is(err, fs.ErrPermission) {
-		return nil, fmt.Errorf("read run: %w", err)
+	spec, err := run.Spec(dir)
+	if cause, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(cause, fs.ErrPermission) {
+		return nil, fmt.Errorf("read run: %w", cause)
 	}
-	if err != nil {
+	if _, statErr := os.Stat(filepath.Join(dir, rundir.JobFile)); statErr != nil {
 		return nil, fmt.Errorf("%w: %s is not a run directory: it has no %s", job.ErrConfig, dir, rundir.JobFile)
 	}
-	r := &run{dir: dir}
-	if r.job, err = job.Resolve(job.RunFile(path, text)); err != nil {
+	if err != nil {
 		return nil, err
 	}
+	r := &recording{dir: dir, job: spec}
 	if r.segments, err = readSegments(dir, r.history.Add); err != nil {
 		return nil, err
 	}
@@ -62,14 +61,13 @@ func readRun(dir string) (*run, error) {
 // readSegments divides a run's logs into segments. It also passes every event that it reads to the
 // callback each.
 func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
-	events, err1 := readLog(filepath.Join(dir, rundir.EventsFile))
-	metricEvents, err2 := readLog(filepath.Join(dir, rundir.MetricsFile))
-	if err := errors.Join(err1, err2); err != nil {
+	events, err := run.StrictEvents(dir, isVerified)
+	if err != nil {
 		return nil, err
 	}
 	var all []*segment
 	var early []metrics.Event // metrics that precede the first start, which may have been recovered late
-	for e := range metrics.Interleave(slices.Values(events), slices.Values(metricEvents)) {
+	for e := range events {
 		each(e)
 		if len(all) > 0 {
 			all[len(all)-1].add(e)
@@ -95,31 +93,16 @@ func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
 	return all, nil
 }
 
-// readLog returns the events of a log that verification uses; none if it does not exist.
-func readLog(path string) (events []metrics.Event, err error) {
-	f, err := os.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read run: %w", err)
-	}
-	defer f.Close()
-	err = metrics.Scan(f, func(e metrics.Event) {
-		if _, ok := eventPosition(e); ok || e.Start != nil || e.View != nil || e.ChangesRounding() {
-			events = append(events, e)
-		}
-	})
-	if err != nil {
-		return nil, fmt.Errorf("%w: %s: %w", job.ErrConfig, path, err)
-	}
-	return events, nil
+// isVerified reports whether verification uses an event.
+func isVerified(e metrics.Event) bool {
+	_, isMetric := eventPosition(e)
+	return isMetric || e.Start != nil || e.View != nil || e.ChangesRounding()
 }
 
 // resolveOrigin determines a segment's origin, the state that it starts from, using the
 // checkpoints. If that state cannot be reproduced, it sets s.originProblem to the reason. If the
 // segment cannot be rerun at all, it sets s.rerunProblem.
-func (r *run) resolveOrigin(s *segment) {
+func (r *recording) resolveOrigin(s *segment) {
 	p := s.parent
 	switch {
 	case s.startEvent.Arithmetic == "":
@@ -142,7 +125,7 @@ func (r *run) resolveOrigin(s *segment) {
 // resolveLegacyOrigin infers the starting position of a segment for which an earlier version logged
 // only the update. It sets s.from and s.begin, and s.rerunProblem or s.originProblem if this
 // version cannot reproduce that resume.
-func (r *run) resolveLegacyOrigin(s *segment) {
+func (r *recording) resolveLegacyOrigin(s *segment) {
 	p, update := s.parent, s.startEvent.Update
 	s.from.epoch = update / p.steps
 	for _, c := range p.states {
@@ -171,12 +154,12 @@ func (r *run) resolveLegacyOrigin(s *segment) {
 const roundingChange = "the run lacked GPU memory for a convolution's workspace, so cuDNN used another algorithm"
 
 // hasRoundingChange reports whether the run's weights depend on the free memory that its GPUs had.
-func (r *run) hasRoundingChange() bool {
+func (r *recording) hasRoundingChange() bool {
 	return slices.ContainsFunc(r.segments, func(s *segment) bool { return s.roundingChanged })
 }
 
 // initPath returns the file of a segment's initial weights.
-func (r *run) initPath(s *segment) string {
+func (r *recording) initPath(s *segment) string {
 	if s.job.Init != "" {
 		return s.job.Init
 	}
@@ -184,7 +167,7 @@ func (r *run) initPath(s *segment) string {
 }
 
 // hasInput reports whether a file that a job names is in the run's directory or at its path.
-func (r *run) hasInput(path string) bool {
+func (r *recording) hasInput(path string) bool {
 	return path != "" && (exists(path) || exists(filepath.Join(r.dir, path)))
 }
 
@@ -195,7 +178,7 @@ func exists(path string) bool {
 
 // lastSegment returns the latest segment that trained or validated anything, or the latest of all
 // if none did.
-func (r *run) lastSegment() *segment {
+func (r *recording) lastSegment() *segment {
 	for _, s := range slices.Backward(r.segments) {
 		if s.begin.before(s.end) {
 			return s
@@ -206,7 +189,7 @@ func (r *run) lastSegment() *segment {
 
 // missingEpochs describes the epochs that were completed, according to the logs or the checkpoints,
 // but whose results are not in the logs.
-func (r *run) missingEpochs() []string {
+func (r *recording) missingEpochs() []string {
 	done := r.history.Coverage.Done()
 	for _, c := range r.checkpoints {
 		if c.readErr == nil {
@@ -224,7 +207,7 @@ func (r *run) missingEpochs() []string {
 const withoutValidations = "an earlier version resumed the run with a batch size that left it without validations"
 
 // checkLogs returns the gaps and contradictions in job.yaml and the logs.
-func (r *run) checkLogs() (problems []string) {
+func (r *recording) checkLogs() (problems []string) {
 	problems = r.missingEpochs()
 	last := r.lastSegment()
 	first := slices.Index(r.segments, last)

@@ -34,7 +34,7 @@ const maxDefaultSpanUpdates = 1000
 
 // entryPoints returns a span, without its end, for each point from which segment s can be rerun on
 // its own: its initial state and its resumable checkpoints, in order.
-func (r *run) entryPoints(s *segment) []*span {
+func (r *recording) entryPoints(s *segment) []*span {
 	if s.rerunProblem != "" {
 		return nil
 	}
@@ -59,7 +59,7 @@ func (r *run) entryPoints(s *segment) []*span {
 
 // defaultSpans returns the spans to rerun without --all: from each entry point to the end of its
 // epoch or, in a long epoch, to the next position for which the run has a digest of its weights.
-func (r *run) defaultSpans() []*span {
+func (r *recording) defaultSpans() []*span {
 	var out []*span
 	for _, s := range r.segments {
 		reached := s.begin
@@ -86,7 +86,7 @@ func (r *run) defaultSpans() []*span {
 
 // allSpans returns spans that cover everything that can be rerun. Where possible, a resumed segment
 // starts from the rerun of its parent, not from the run's files.
-func (r *run) allSpans() []*span {
+func (r *recording) allSpans() []*span {
 	var out []*span
 	for _, s := range r.segments {
 		next := &span{segment: s, from: s.begin}
@@ -118,7 +118,7 @@ func (r *run) allSpans() []*span {
 
 // describeUnverifiable returns a message for each segment whose first updates cannot be rerun, with
 // their range and the reason.
-func (r *run) describeUnverifiable() (notes []string) {
+func (r *recording) describeUnverifiable() (notes []string) {
 	spans := r.allSpans()
 	for _, s := range r.segments {
 		to := s.end
@@ -139,7 +139,7 @@ func (r *run) describeUnverifiable() (notes []string) {
 }
 
 // spanName returns the span's label in the report, such as "updates 1 to 500 (segment 2)".
-func (r *run) spanName(x *span) string {
+func (r *recording) spanName(x *span) string {
 	name := fmt.Sprintf("updates %d to %d", x.from.update+1, x.to.update)
 	if x.updates() == 0 {
 		// The span has only what follows that update: a validation or replays.

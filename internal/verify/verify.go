@@ -39,7 +39,7 @@ type Options struct {
 // is reported in the result, not as an error.
 func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error) {
 	start := time.Now()
-	r, err := readRun(dir)
+	r, err := loadRecording(dir)
 	if err != nil {
 		return result.VerifyResult{}, err
 	}
@@ -120,7 +120,7 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 
 // checkSpan calls rerun and adds its comparison with span x to v. A span whose starting state or
 // data is unavailable is added to v.Unchecked instead.
-func (r *run) checkSpan(ctx context.Context, v *result.VerifyResult, x *span, rerun func(context.Context) (*segment, error)) error {
+func (r *recording) checkSpan(ctx context.Context, v *result.VerifyResult, x *span, rerun func(context.Context) (*segment, error)) error {
 	skip := func(why string) error {
 		x.resultCheckpoint, v.Unchecked = "", append(v.Unchecked, r.spanName(x)+": "+why)
 		return nil
@@ -176,7 +176,7 @@ func (o Options) workerFlags() []string {
 // selectSpans returns the spans to rerun: the whole run with --all, or else about one epoch from
 // its start and from each checkpoint. --stretches keeps a random subset. It fails if nothing can be
 // verified.
-func (o Options) selectSpans(r *run) ([]*span, error) {
+func (o Options) selectSpans(r *recording) ([]*span, error) {
 	if o.MaxSpans < 0 || o.All && o.MaxSpans > 0 {
 		return nil, fmt.Errorf("%w: invalid --stretches %d: pass 1 or more, or use --all instead", job.ErrConfig, o.MaxSpans)
 	}
@@ -197,7 +197,7 @@ func (o Options) selectSpans(r *run) ([]*span, error) {
 	return spans, nil
 }
 
-func cannotVerify(r *run, why []string) error {
+func cannotVerify(r *recording, why []string) error {
 	return fmt.Errorf("%w: %s cannot be verified: %s", job.ErrConfig, r.dir, cmp.Or(strings.Join(why, "; "), "its logs record no update"))
 }
 
