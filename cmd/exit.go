@@ -23,7 +23,6 @@ func exitCode(err error) int {
 	if err == nil {
 		return exitcode.Done
 	}
-	// A ChildExit is the exit code of a supervised worker process.
 	if code, ok := errors.AsType[service.ChildExit](err); ok {
 		return int(code)
 	}

@@ -67,7 +67,6 @@ func execute(ctx context.Context, e *cli.Env, root *cobra.Command) int {
 	case !started:
 		err = cli.UsageError{Command: command.CommandPath(), Err: err}
 	}
-	// A ChildExit is the exit code of a child process that has already printed its error.
 	if !errors.As(err, new(service.ChildExit)) {
 		fmt.Fprintf(e.Stderr, "%s: %s%s\n", command.CommandPath(), errorMessage(ctx, err), suggestCorrection(command, err))
 	}

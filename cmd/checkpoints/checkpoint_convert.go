@@ -39,8 +39,8 @@ func newConvertCommand(e *cli.Env) *cobra.Command {
 // printConverted prints the result of `mp checkpoint convert`, and warns if the optimizer state was
 // dropped.
 func printConverted(e *cli.Env, r export.Converted) error {
-	// r.State is the checkpoint as it was read. Its OptimizerNote is the reason why its optimizer
-	// state could not be loaded, and r.Optimizer counts the optimizer tensors that were written.
+	// Its OptimizerNote is the reason why its optimizer state could not be loaded, and r.Optimizer counts the
+	// optimizer tensors that were written.
 	if s := r.State; s.OptimizerNote != "" {
 		fmt.Fprintf(e.Stderr, "the optimizer state was not converted: %s\n", s.OptimizerNote)
 	} else if r.Optimizer < len(s.Optimizer) {

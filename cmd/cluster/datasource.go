@@ -44,8 +44,7 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 	}}
 	// KeepReplaced keeps any packs that this rebuild replaces available to jobs.
 	source.KeepReplaced(func() { local.Train, local.Val, err = found.OpenTrainVal(ctx) })
-	// Root lists the dataset's images. NeedsChoices means that there are images, but that other
-	// Choices (layout overrides, such as --labels) are needed to label them.
+	// Root lists the dataset's images.
 	hasImages := found.Root != nil || layout.NeedsChoices(found.RootErr)
 	if errors.Is(err, data.ErrData) && hasImages {
 		source.Unreadable = fmt.Errorf("%s: %w", source.Name, err)

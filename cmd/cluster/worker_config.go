@@ -39,7 +39,6 @@ func runWorker(ctx context.Context, e *cli.Env, o workerOptions, m *health.Monit
 	if err != nil {
 		return err
 	}
-	// c.Trust is the worker's TLS identity, and nil without TLS.
 	m.SetIdentity(c.Trust)
 	defer client.StartRenewal(c.Trust, c.Logger)()
 	closePacks, err := o.openDataset(ctx, e, &c)

@@ -113,7 +113,6 @@ func (o *ensembleFlags) addFlags(f *pflag.FlagSet) {
 func (o *ensembleFlags) validateAndPrepare(ctx context.Context, e *cli.Env, f *pflag.FlagSet) (eval.Host, error) {
 	o.Seed = explicitValue(f, "seed", o.seed)
 	switch {
-	// ConvLibrary is libtorch's convolution, and ConvOwn is mp's custom kernel.
 	case !slices.Contains([]string{"", job.ConvLibrary, job.ConvOwn}, o.Conv):
 		return eval.Host{}, eval.Invalid("--conv %q: must be %s or %s", o.Conv, job.ConvLibrary, job.ConvOwn)
 	case !slices.Contains([]string{"", job.FP32, job.TF32, job.BF16, job.FP16}, o.Precision):

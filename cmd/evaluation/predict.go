@@ -73,8 +73,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 				return fmt.Errorf("write predictions: %w", err)
 			}
 		}
-		// result.Unreadable is the error for images that were skipped, if any. It is returned after
-		// the output.
+		// It is returned after the output.
 		if e.JSON {
 			return cmp.Or(e.PrintJSON(result), result.Unreadable)
 		}

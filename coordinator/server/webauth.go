@@ -25,8 +25,7 @@ const (
 	guessPerSecond = 0.5
 )
 
-// PageAccess returns the access to the web page that a role's token grants. web.Open means only
-// public routes.
+// PageAccess returns the access to the web page that a role's token grants.
 func PageAccess(r trust.Role) web.Access {
 	switch r {
 	case trust.Coordinator, trust.Client:

@@ -17,9 +17,6 @@ import (
 	"mp/internal/fonts"
 )
 
-// A Figure is a chart that draws itself with a Pen, the rendering backend. Its coordinates are in abstract figure
-// units.
-
 // pngMargin is the empty border of a PNG, in figure units.
 const pngMargin = 24
 

@@ -8,9 +8,6 @@ import (
 	"strings"
 )
 
-// A Figure is a chart that draws itself with a Pen, the rendering backend. palette gives each ThemeColor a CSS
-// class and its light and dark values.
-
 // SVG renders a figure as an inline SVG element. The page must include CSS, which sets its colours
 // and scales it to the available width.
 func SVG(f Figure) (string, error) {

@@ -19,10 +19,6 @@ import (
 	"mp/internal/transfer"
 )
 
-// A key here is an object's path in the store. RunInfo, the content of run.json, identifies the job
-// that owns a run. A manifest's Serial orders checkpoints, its Meta.Step counts updates, and it is
-// resumable if it lists optimizer state. malformed returns an error that matches ErrFormat.
-
 // Copies mirrors the files needed to resume a run to a Store (an S3 bucket or a directory), in the
 // layout of the run directory:
 //

@@ -10,9 +10,6 @@ import (
 	"mp/internal/plain"
 )
 
-// An entry is a set of weights in a PyTorch file. Its name is its dictionary key, or the keys and list indices
-// that lead to it joined by dots.
-
 // Limits on the search for entries and on messages that list them.
 const (
 	maxEntryDepth    = 3
@@ -28,6 +25,8 @@ func weightsKeys() []string {
 		"ema_state_dict", "state_dict_ema", "model_ema", "ema", "backbone"}
 }
 
+// entry is a set of weights in a PyTorch file. Its name is its dictionary key, or the keys and list indices that
+// lead to it joined by dots.
 type entry struct {
 	name    string
 	key     string // the top-level key that leads to it

@@ -14,12 +14,8 @@ import (
 	"mp/internal/rundir"
 )
 
-// This file guards run directories. Before a run is written, it checks that the directory belongs to the same run, has no other writer,
-// and does not hold a newer state.
-//
-// RunFile is run.json, and RunInfo is its content: a job's name, its unique ID and the IDs of the jobs
-// that it continues. ClusterFolder holds the state of the coordinator that mp train embeds.
-// ErrRunVersion means that run.json is corrupt or from a newer version.
+// This file guards run directories. Before a run is written, it checks that the directory belongs to the same run,
+// has no other writer, and does not hold a newer state.
 
 // Errors returned when a run directory must not be written. The directory is unchanged.
 var (

@@ -150,6 +150,7 @@ func (m mapping) ReadAt(b []byte, offset int64) (int, error) {
 	return bytes.NewReader(m).ReadAt(b, offset)
 }
 
+// release drops the pages from memory; the data stays valid.
 func (m mapping) release() {
 	_ = syscall.Madvise(m, syscall.MADV_DONTNEED) // only advice: on failure, the kernel reclaims the pages on demand
 }

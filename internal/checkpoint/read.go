@@ -17,13 +17,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A checkpoint directory has safetensors files and a manifest, manifest.json, which lists their sizes and
-// checksums.
-//
-// In a State, Meta.Images holds the class names and preprocessing, Meta.Network the graph of an
-// exported network, and Meta.Source the name of the file format. malformed returns an error that
-// matches ErrFormat.
-
 // Read loads the checkpoint at path, which may be:
 //   - a checkpoint directory, or a file inside it;
 //   - a run directory or its checkpoints directory, which selects the target of `latest`;

@@ -18,9 +18,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// Each checkpoint has a manifest, manifest.json, with its metadata, the checksums of its files, and a serial
-// number that orders the checkpoints of a directory. A checkpoint is resumable if it has optimizer state.
-
 // Pointer files in CheckpointsFolder. Each contains the name of one of the checkpoint directories
 // next to it.
 const (

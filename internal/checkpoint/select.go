@@ -7,11 +7,6 @@ import (
 	"path/filepath"
 )
 
-// BestFile and LatestFile are the names of a run's pointers. Best resolves the former and, if its
-// target is invalid, falls back to the newest valid checkpoint. suggestFallback names such a
-// checkpoint in an error. A manifest's Meta.Job is the job's options as JSON, and a checkpoint is
-// resumable if it has optimizer state.
-
 // Values of --weights.
 const (
 	WeightsBest = "best" // from the epoch with the best validation result

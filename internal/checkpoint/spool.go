@@ -8,9 +8,6 @@ import (
 	"unsafe"
 )
 
-// mappedFiles (mapping.go) is the set of memory mappings that back a Buffer or a Tensor. Its release
-// method, like the function Release, drops their pages from memory; the data stays valid.
-
 // Spool keeps large copies of a training state in temporary files instead of memory. The zero value keeps everything in memory.
 type Spool struct {
 	Dir     string // directory for the files, which are unlinked at once; empty: use memory

@@ -6,6 +6,10 @@
 // machine. It never executes code from a file.
 //
 // Start reading at State, then Write and Read.
+//
+// Each checkpoint has a manifest, manifest.json, with its metadata, the checksums of its files, and a serial
+// number that orders the checkpoints of a directory. A checkpoint is resumable if it has optimizer state. A
+// storage is PyTorch's flat buffer behind one or more tensors.
 package checkpoint
 
 import (

@@ -9,10 +9,6 @@ import (
 	"mp/internal/pickle"
 )
 
-// A tensorRef is a tensor of the file whose data has not been read yet; a tensorReader reads it. A
-// pickle.Object is an instance of a Python class: State holds its attributes, and Items its entries if
-// it is derived from dict. Keys here are dictionary keys.
-
 // averagedCounter is the buffer that torch.optim.swa_utils.AveragedModel adds to the network that it wraps.
 const averagedCounter = "n_averaged"
 

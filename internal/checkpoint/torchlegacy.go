@@ -9,10 +9,6 @@ import (
 	"mp/internal/pickle"
 )
 
-// A storage is PyTorch's flat buffer behind one or more tensors, and a storageRef is its key, element
-// type and element count (numel). A torchFile pairs the unpickled object with a function that reads
-// storages. malformed returns an error that matches ErrFormat.
-
 // legacyMagic is the integer 0x1950a86a20f9469cfc6c, with which torch.save started its files before
 // PyTorch 1.6.
 const legacyMagic = "\x6c\xfc\x9c\x46\xf9\x20\x6a\xa8\x50\x19"

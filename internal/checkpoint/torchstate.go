@@ -10,12 +10,6 @@ import (
 	"mp/internal/pickle"
 )
 
-// A tensorRef is a tensor of the file whose data has not been read yet; a tensorReader reads it,
-// within a budget of copied bytes. findStateDicts locates the model's weights, any extra weights
-// marked as best, and the dictionary that contains them (parent). State.Entry is the dictionary key of
-// the chosen weights, and Meta.Images holds the class names and preprocessing. PyTorch's "step" counts
-// optimizer updates.
-
 // decodeTorch reads a PyTorch checkpoint: either a bare state dict, or the dictionary in which
 // training scripts wrap it (epoch, model_arch, state_dict, best_acc1, optimizer). Errors match
 // ErrFormat, except for I/O errors from r.

@@ -9,11 +9,6 @@ import (
 	"strings"
 )
 
-// A storage is PyTorch's flat buffer behind one or more tensors. A storageRef is its key, element type
-// and element count (numel), and a tensorRef is a strided view of it. A mapping is a memory-mapped
-// file, whose release method drops its pages from memory. malformed returns an error that matches
-// ErrFormat.
-
 // torchFile is a parsed torch.save file: the unpickled object and the storages that it refers to.
 type torchFile struct {
 	root any

@@ -15,10 +15,6 @@ import (
 	"mp/internal/atomicfile"
 )
 
-// A State holds the model and optimizer tensors and their metadata, Meta. There, Step counts updates,
-// Images holds the class names and preprocessing, and Network is the graph of an exported network. A
-// manifest's Serial orders the checkpoints of a directory.
-
 // Name prefixes of entries that are being written or removed. Prune deletes those that a killed
 // process left behind.
 const (

@@ -19,10 +19,6 @@ import (
 	"mp/ops"
 )
 
-// An Ensemble computes the logits of one or several networks, and metricTotals accumulates their
-// accuracy and loss. A network's Transform.Input is its input specification. The file reuses the
-// checkpoint format, with AdversarialSetMeta in place of the job.
-
 // AdversarialSet is a file of adversarial images, which `mp attack --save` writes and `mp evaluate
 // --on` reads.
 type AdversarialSet struct {

@@ -17,10 +17,6 @@ import (
 	"mp/internal/job"
 )
 
-// A network's Transform is its preprocessing. Row slices one item out of a flat array.
-// flushMessages emits the notes and warnings that were delayed while the session was opened.
-// checkDuplicates warns about images that also occur in the training set.
-
 // Batch is a batch of preprocessed images.
 type Batch struct {
 	Images []Image

@@ -13,9 +13,8 @@ import (
 	"mp/ops"
 )
 
-// This file applies randomised smoothing, which certifies an l2 radius within which the prediction
-// under Gaussian noise cannot change. An Ensemble is one or several networks; combineLogits
-// averages their probabilities. corruption.Key derives an image's seed from its name.
+// This file applies randomised smoothing, which certifies an l2 radius within which the prediction under Gaussian
+// noise cannot change.
 
 // networkFunc adapts a function to smoothing.Network.
 type networkFunc func(s *ops.Scope, x torch.Tensor) torch.Tensor

@@ -9,10 +9,6 @@ import (
 	"mp/internal/plain"
 )
 
-// An output is the index of a logit, and Session.Classes names the outputs. dataset.numbered means
-// that the dataset defines its class indices, and isTrainingData that one of the networks was
-// trained on it. Network.Job returns the job that trained a network, if its file has one.
-
 // ClassName returns the name of an output for display.
 func (s *Session) ClassName(output int) string {
 	if output >= len(s.Classes) {

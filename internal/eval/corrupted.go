@@ -17,11 +17,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// An Ensemble is one or several networks. A
-// corruption.Entry is one kind of corruption. corruption.Constants names the benchmark whose
-// parameters apply at an image size. "Published" images are a benchmark's precomputed .npy files;
-// container.OpenPair lists all their rows under data.Train.
-
 // evaluateCorruptions evaluates the ensemble under every corruption and severity. Images are
 // corrupted after preprocessing, as in ImageNet-C.
 func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config) (*result.Corrupted, error) {

@@ -18,10 +18,6 @@ import (
 )
 
 // Legend: N images, C channels, S size, K classes.
-//
-// Network.Job returns the job that trained a network; its Layers option selects libtorch's or mp's
-// kernels. Transform.Input is a network's input specification. measure.Net wraps a model so that it
-// takes images in [0, 1] of any size.
 
 // Models holds a session's networks, built on a device.
 type Models struct {

@@ -13,10 +13,6 @@ import (
 	"mp/internal/result"
 )
 
-// A Host provides the command's device, datasets and messages. Measurement describes the images and
-// weights that were evaluated. Smoothing is randomised smoothing, which certifies an l2 radius for
-// each image. checkDuplicates warns about images that also occur in the training set.
-
 // Config configures Evaluate.
 type Config struct {
 	Options

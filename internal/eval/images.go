@@ -20,11 +20,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A layout.Root is an opened dataset, with its classes and splits, and a layout.Source locates one
-// image in it. layout.Choices are the flags that override how labels and splits are found.
-// Options.Labels indicates whether labels are required, preferred or ignored. completeInputs sets each
-// network's preprocessing from a DatasetInfo, which describes the images.
-
 // Image refers to an image file, or to a record of a pack if the files are missing.
 type Image struct {
 	Name          string

@@ -15,13 +15,8 @@ import (
 	"mp/ops/pixel"
 )
 
-// This file completes each network's input specification: its image size, normalisation and other
-// preprocessing. Options take precedence over the network's file, and the file over the dataset.
-//
-// A Network's Input is what its file specifies, Transform is the completed preprocessing, and Graph
-// is nil for a built-in architecture. Job returns the job that trained it, and Spec.Legacy the
-// behaviours that a job of an earlier release keeps. pixel.Survey reports a file's transparency and
-// 16-bit values, of which High is the largest.
+// This file completes each network's input specification: its image size, normalisation and other preprocessing.
+// Options take precedence over the network's file, and the file over the dataset.
 
 // applyNormalisation applies --mean and --std. With several networks, they apply to those whose
 // files specify no normalisation or, if all do, to those that mp did not train. If these networks

@@ -16,10 +16,6 @@ import (
 	"mp/ops"
 )
 
-// A Host provides the command's device, datasets and messages. A headless network is a feature
-// extractor without a classifier head. Measurement describes the images and weights that were
-// evaluated. Row slices one item out of a flat array.
-
 // TopClasses is the default number of classes in a prediction, as in the MiniPlaces challenge.
 const TopClasses = 5
 

@@ -14,10 +14,6 @@ import (
 	"mp/model/network"
 )
 
-// A network.Network is an architecture with its weights. Its Graph is nil for a built-in
-// architecture, Selected is the checkpoint that its path resolved to, and Meta.Job is the job that
-// trained it, if any. completeInputs fills in each network's Transform.
-
 // Options select the images and override the networks' preprocessing. A zero field keeps the
 // default.
 type Options struct {

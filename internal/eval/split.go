@@ -15,12 +15,6 @@ import (
 )
 
 // This file relates the evaluated images to those that the networks were trained on.
-//
-// The session's dataset has a root, which lists its classes and splits; isTrainingData means that
-// one of the networks was trained on it. firstJob is the job of the first network that has one. A
-// job's DatasetOverrides are its layout.Choices, and Portable returns the variants of them to try
-// on another dataset. ValSplit is the fraction set aside for validation, and AdvWatchImages the
-// number of held-out images.
 
 // chooseSplit opens the dataset and resolves the default split. The default is val if the dataset
 // has a validation split, or if a network was trained on it; then the images are split as they were

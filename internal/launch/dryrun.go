@@ -14,7 +14,6 @@ import (
 // with tiny batches.
 func (p Plan) DryRunInfo(ctx context.Context) (job.DryRunInfo, error) {
 	s, trainPack := p.Spec, p.Data.Train
-	// AdvWatchImages is the number of held-out images.
 	f := job.DryRunInfo{ValImages: p.Data.Val.Len(), HeldOut: s.AdvWatchImages}
 	sampler, err := newSampler(s, trainPack)
 	if err != nil {

@@ -42,8 +42,7 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	// The sampler is built only to validate the options. AdvWatchImages is the number of held-out
-	// images.
+	// The sampler is built only to validate the options.
 	sampler, err := data.NewSampler(s.Seed, train.Len()-s.AdvWatchImages, s.BatchSize, false)
 	if err != nil {
 		return err
@@ -56,7 +55,6 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 			s.ExtraData)
 	}
 	text := fmt.Sprintf("%s: %d images, %.4g%% of each batch", s.ExtraData, extra.Len(), 100*s.ExtraFraction)
-	// ByIndex means that the extra class names are numbers, which were matched to class indices.
 	if names := train.Classes(); joined.ByIndex {
 		text += fmt.Sprintf("; label 0 is %s, %d is %s", names[0], len(names)-1, names[len(names)-1])
 	}

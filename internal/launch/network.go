@@ -77,7 +77,6 @@ func (n networkSource) resolveBuiltIn(pretrained bool) (job.Spec, error) {
 		s.Model = cmp.Or(arch, s.Model)
 		return nil
 	}
-	// ForModel is the layer that makes an input specification the default.
 	s, err := resolveWithLR(nil, append([]job.Layer{guessModel, job.ForModel(in, n.explicit)}, n.layers...))
 	if err != nil {
 		return s, err

@@ -68,8 +68,7 @@ func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode layout.Mode)
 	if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {
 		return packs, err
 	}
-	// packs.Root describes the source image files, and is nil if there are only packs. The job then
-	// takes its conversion from the existing pack.
+	// The job then takes its conversion from the existing pack.
 	if packs.Root == nil {
 		p, err := packs.Open(ctx, data.Train)
 		if err != nil {

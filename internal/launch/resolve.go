@@ -58,7 +58,6 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 		b.addNote(b.Spec.RecipeNote(b.Explicit))
 	}
 	if b.resumesInPlace() && b.Spec.Init == "" && !checkpoint.HasAny(b.previous.dir) {
-		// localSpec is the previous run's job, with local paths of its initial checkpoint.
 		copyInitOptions(&b.Spec, b.previous.localSpec) // without a checkpoint, the run starts over
 	}
 	return nil
@@ -111,8 +110,7 @@ func (r resolver) resolve(ctx context.Context) (job.Spec, error) {
 	if s, err = resolveNetwork(s, layers); err != nil {
 		return job.Spec{}, err
 	}
-	// DatasetOverrides are the options that override the detected layout. Store their paths
-	// relative to the dataset.
+	// Store their paths relative to the dataset.
 	s.DatasetOverrides = job.DatasetOverrides(layout.Choices(s.DatasetOverrides).RelativeTo(s.Data))
 	if err := inlineClassWeights(&s); err != nil {
 		return job.Spec{}, err

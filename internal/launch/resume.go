@@ -133,7 +133,6 @@ func (r resolver) withPreviousRun(p *previousRun) (resolver, error) {
 	if next, err = p.spec.Reconfigure(next, last.Epoch); err != nil {
 		return r, err
 	}
-	// AdvWatchImages is the number of held-out images.
 	p.holdOutChanged = next.AdvWatchImages != p.spec.AdvWatchImages && !next.IsExplicit("adv-watch-images")
 	// The job file is part of next. Applying it again would undo the derived options.
 	r.base, r.jobFiles = replaceWith(next), nil
@@ -164,7 +163,7 @@ func (p *previousRun) chooseSeries(next job.Spec) (int, error) {
 	series := max(p.spec.Series, saved.Series)
 	if len(saved.Changes(next)) == 0 {
 		return series, nil
-		// Checkpoints are named PREFIX-UPDATE, or PREFIX-UPDATE-seriesN. last.Step is an update number.
+		// Checkpoints are named PREFIX-UPDATE, or PREFIX-UPDATE-seriesN.
 	}
 	paths, err := glob.In(filepath.Join(p.dir, rundir.CheckpointsFolder), "*-*")
 	hasLaterCheckpoint := slices.ContainsFunc(paths, func(path string) bool { // left by a killed process

@@ -8,9 +8,6 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-// A view event has Warning set if a fault caused the view change. It is sent a second time, with RecoverSeconds,
-// when the view commits its first update. A Fault's View is the number of the view that it caused, or 0.
-
 // clusterMessage converts a cluster event to a message, and reports whether to show it. A fault
 // that caused a view change is hidden by default, because the view's reason describes it.
 func clusterMessage(e Event, verbose bool) (Message, bool) {

@@ -44,7 +44,7 @@ type Event struct {
 	Time time.Time `json:"time"`
 	Kind Kind      `json:"kind"`
 
-	Origin *Origin `json:"origin,omitempty"`
+	Origin *Origin `json:"origin,omitempty"`  // nil if the event did not pass through NATS
 	JobUID string  `json:"job_uid,omitempty"` // unique ID of the job, in the events of its workers
 
 	Start      *Start        `json:"start,omitempty"`

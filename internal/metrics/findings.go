@@ -7,9 +7,6 @@ import (
 	"strings"
 )
 
-// A Validation's warnings say why its robust accuracy cannot be trusted, each as "subject: kind: details". Robust
-// holds the metrics on held-out images under attack.
-
 // TopicDiagnostics is the topic of the messages that report a Validation's warnings.
 const TopicDiagnostics = "diagnostics"
 

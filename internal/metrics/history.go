@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// A timeSeries holds the log records of one kind, sorted by point: their epoch and update. Its method put inserts
-// or replaces a record, and reports whether it only appended. Start.From is the checkpoint that a run resumes.
-
 // History reconstructs a run's progress from its logs. A log record is a logged step, epoch,
 // validation, sample image or state. The logs repeat records after a rollback or a resume:
 //

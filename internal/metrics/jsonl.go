@@ -12,8 +12,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// An event's origin (Origin) identifies the NATS stream that it was read from, and its sequence number there.
-
 // JSONL is a Sink that appends each event as a line of JSON to a run's log files. Steps, epochs,
 // validations, worker statistics, goodput, histograms and states go to MetricsFile, and other
 // events to EventsFile; progress is not stored. Writes are unbuffered, so a killed process at most

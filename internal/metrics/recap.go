@@ -5,10 +5,6 @@ import (
 	"slices"
 )
 
-// Coverage tracks which epochs a run's logs contain. Its field started means that it has seen a start event.
-// priorEpochs is the number of epochs done before the logs begin, if the run resumes another run. epochs holds an
-// epochRecords for each epoch, whose results identify that epoch's logged validations.
-
 // Recap repeats the events of a run that `mp verify` requires. A worker sends one when it becomes
 // the writer, because the previous writer may have been killed before it sent them. The recap
 // itself is not logged; only the events that the logs lack are added.

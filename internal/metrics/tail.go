@@ -13,9 +13,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// An event's Origin identifies the NATS stream that it was read from, and its sequence number there. It is nil if
-// the event did not pass through NATS.
-
 // Precedes reports whether e was logged before o. It prefers NATS sequence numbers, which unlike
 // clocks never go back.
 func (e Event) Precedes(o Event) bool {

@@ -15,11 +15,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// An attackRow is the result of one attack at one eps, from `mp attack`; Clean1 and Clean5 are the top-1 and top-5
-// before the attack. Each of a Run's attacks is one output file, with its Rows and, from --curve, a Curve of rows
-// over eps or attack steps. addMissing notes a result that the report lacks, and parseSpans converts text with
-// `code` to styled text.
-
 // addAttackSection adds the section on adversarial robustness, for the runs that it concerns.
 func (b *builder) addAttackSection() {
 	runs := slices.DeleteFunc(slices.Clone(b.runs), func(r *Run) bool {

@@ -12,9 +12,6 @@ import (
 	"mp/internal/shell"
 )
 
-// A Run is the content of a run directory. A Block is an element of a section, such as a paragraph or a table.
-// parseSpans converts text with `code` to styled text.
-
 // builder assembles a Document section by section.
 type builder struct {
 	created  time.Time

@@ -15,9 +15,6 @@ import (
 	"mp/internal/result"
 )
 
-// A Run's evaluation holds its results on the validation images; Data is the digest of these images, and recall
-// returns the top-1 of each class. addMissing notes a result that the report lacks.
-
 // bestRunWhere returns the run with the highest top-1 among those that match, or nil.
 func (b *builder) bestRunWhere(match func(*Run) bool) *Run {
 	var out *Run

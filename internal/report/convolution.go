@@ -10,8 +10,7 @@ import (
 )
 
 // The custom convolution (--conv own) is mp's im2col implementation. The library convolution (--conv library) is
-// libtorch's. The variables custom and library are the runs that were trained with each. addMissing notes a result
-// that the report lacks.
+// libtorch's.
 
 // addConvolutionComparison adds the section that compares the custom convolution with the library's. It adds
 // nothing unless one model was trained with both.

@@ -13,9 +13,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// metrics.StepMetrics is the table of per-step metrics. A validation's Robust holds its accuracy on held-out
-// images under attack. addMissing notes a result that the report lacks.
-
 // addCurvesSection adds the training curves and the per-epoch tables.
 func (b *builder) addCurvesSection() {
 	b.startSection(2, "learning", "Training curves")

@@ -10,10 +10,6 @@ import (
 	"mp/internal/result"
 )
 
-// A Run's evaluation holds its results on the validation images. Its Cells are the non-zero entries of the
-// confusion matrix, and its Pairs are the most confused classes A and B; AsB counts the images of A that were
-// predicted as B. addMissing notes a result that the report lacks.
-
 // addErrorAnalysis adds the section on misclassifications.
 func (b *builder) addErrorAnalysis() {
 	b.startSection(2, "mistakes", "Error analysis")

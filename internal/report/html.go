@@ -11,8 +11,6 @@ import (
 	"mp/internal/chart"
 )
 
-// A Document is a report as a list of Sections, which consist of Blocks such as paragraphs, tables and plots.
-
 //go:embed page.html
 var pageTemplate string
 

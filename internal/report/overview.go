@@ -10,10 +10,6 @@ import (
 	"mp/internal/result"
 )
 
-// A Span is inline text in one style; parseSpans makes spans of text with `code`. A KeyMetric is a value, its unit
-// and its label, shown below the title. A validation's Robust holds its accuracy on held-out images under attack,
-// and Threat names that attack. A Run's evaluation holds the results that were computed for the report.
-
 // addSummary sets the title and adds the first section, with the main results.
 func (b *builder) addSummary() {
 	b.startSection(2, "in-short", "Summary")

@@ -11,10 +11,6 @@ import (
 	"golang.org/x/image/font/gofont/goregular"
 )
 
-// A Document is a report as a list of sections, which consist of Blocks such as paragraphs, tables and plots. A
-// chapter is a section with its number, which is 0 for a subsection. A Span is inline text in one style. The
-// typesetter's draw methods for titles and blocks advance y.
-
 // A4 page geometry, in points.
 const (
 	pageWidth, pageHeight = 595.28, 841.89

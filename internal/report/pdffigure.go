@@ -13,10 +13,6 @@ import (
 	"mp/internal/chart"
 )
 
-// The typesetter lays out a PDF from top to bottom. Its y is the top of the next element, which drawing a figure
-// or a caption advances; ensureSpace starts a new page if a height does not fit. A Span is inline text in one
-// style.
-
 // drawCaption draws the caption below a figure.
 func (s *typesetter) drawCaption(text string) {
 	s.y += 5

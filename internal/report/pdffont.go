@@ -6,9 +6,6 @@ import (
 	"mp/internal/fonts"
 )
 
-// fonts.Normalize reports whether text is plain: whether the embedded Go fonts have all of its characters.
-// fonts.Shape lays out other text with system fonts.
-
 // stringWidth returns the width of text in the current font.
 func stringWidth(pdf *fpdf.Fpdf, text string) float64 {
 	text, plain := fonts.Normalize(text)

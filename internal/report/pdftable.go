@@ -2,10 +2,6 @@ package report
 
 import "strings"
 
-// The typesetter lays out a PDF from top to bottom. Its y is the top of the next element, which drawing a header
-// or a row advances. A Span is inline text in one style, and a fragment is the text of a span on one line. A
-// Table's Best is its highlighted row, from 1, and a Column's Number means right-aligned.
-
 // Table geometry, in points.
 const (
 	cellGap     = 9.

@@ -5,10 +5,6 @@ import (
 	"unicode/utf8"
 )
 
-// A Span is inline text in one style: plain, code, bold or a link. The typesetter lays out a PDF from top to
-// bottom. Its y, the current position, is the top of the next element; ensureSpace starts a new page if a height
-// does not fit.
-
 // style is the typography of a paragraph.
 type style struct {
 	size, leading float64

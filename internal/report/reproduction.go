@@ -9,9 +9,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A Run's incidents are the faults, warnings and resumes in its logs, and its workers are the logged worker
-// statistics. addMissing notes a result that the report lacks.
-
 // addFaultSection adds the section on faults and interruptions during training.
 func (b *builder) addFaultSection() {
 	b.startSection(2, "way", "Faults and interruptions")

@@ -130,7 +130,7 @@ func (r *Run) resultDirArg(name string) string {
 type attackResult struct {
 	folder     string             // contains the file and its images
 	Rows       []attackRow        `json:"rows"`
-	Curve      []attackRow        `json:"curve"`
+	Curve      []attackRow        `json:"curve"` // from --curve: rows over eps or steps
 	WorstCases []result.WorstCase `json:"worst_cases,omitempty"`
 }
 

@@ -8,10 +8,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A Saliency holds a run's attribution maps: for each of its Images, one map file for each of its Methods. A
-// Gallery is a grid of Tiles, each an image with its text. addMissing notes a result that the report
-// lacks.
-
 // addSaliencySection adds the section on attribution maps.
 func (b *builder) addSaliencySection() {
 	b.startSection(2, "looking", "Saliency maps")

@@ -8,10 +8,6 @@ import (
 	"mp/internal/shell"
 )
 
-// job.Default fills in the options that a job leaves unset. WithSizesOf resolves those defaults for
-// the image sizes of s, so that the two can be compared. A job.Option describes one flag of `mp
-// train`.
-
 // TrainCommand returns a command line that reproduces a job. It omits most options that have their default.
 func TrainCommand(s job.Spec) string {
 	recipe, recipeErr := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})

@@ -17,9 +17,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// The bundle is a zip archive of the report, the runs and the source code in Options.Code.
-// report.Make reads the runs of a Request and builds the document.
-
 // outputDir returns the output directory of a report with the given creation time.
 func (o Options) outputDir(created time.Time) string {
 	switch {

@@ -22,10 +22,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A report.Request lists the runs, each a report.Input, from which report.Make builds the document.
-// A report.Fact is a name and value for display. analysis.Update computes a run's predictions and
-// saliency maps, and caches them in the run.
-
 // Options select the runs of a report, how they are evaluated, and the files to write.
 type Options struct {
 	eval.Options

@@ -14,9 +14,6 @@ import (
 	"mp/internal/protocol/localuser"
 )
 
-// A Visitor is an authenticated user. A Route requires an Access: Open (none), ReadOnly, or Control (may also
-// control jobs). Here a session is a browser's login, and an origin is that of HTTP.
-
 // contentSecurityPolicy allows only this server's resources, and no inline scripts or styles.
 const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; connect-src 'self'; form-action 'self'; " +
 	"base-uri 'none'; frame-ancestors 'none'"

@@ -11,9 +11,6 @@ import (
 	"time"
 )
 
-// Here a session is a browser's login, which a cookie identifies. requestSource returns the sender's host or local
-// user name.
-
 // Visitor is an authenticated user of the page.
 type Visitor struct {
 	Name    string    // display name

@@ -17,10 +17,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A Run is the summary of a run, and a loadedRun is the full content of its logs. A cursor is a byte offset into
-// each of the two log files; openRunLogs opens both at a cursor, and reports whether they were replaced since. A
-// Snapshot is all that a run's page shows.
-
 // runIndex lists and caches runs.
 type runIndex struct {
 	runDirs

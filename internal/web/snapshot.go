@@ -9,10 +9,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// A loadedRun is the content of a run's log files; its history holds the steps, epochs and validations that no
-// rollback or resume has superseded. A clusterInfo is what the cluster knows about the run's job.
-// metrics.StepMetrics is the table of per-step metrics.
-
 // State is the frequently changing part of a Snapshot. A stream sends all of it on each change.
 type State struct {
 	Run

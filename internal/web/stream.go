@@ -11,10 +11,6 @@ import (
 	"time"
 )
 
-// A cursor is a byte offset into each of a run's two log files; openRunLogs opens both at a cursor, and reports
-// whether they were replaced since. The notifier wakes a stream's watcher when the run has new events. A run's
-// state is its status, workers and goodput (State).
-
 // Stream limits and intervals.
 const (
 	maxStreams        = 256              // concurrent

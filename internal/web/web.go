@@ -29,6 +29,8 @@
 // {"error": TEXT} with an HTTP error status.
 //
 // Start reading at Server, then at stream.go. runview.go builds the page's data from log lines.
+//
+// A session is a browser's login, which a cookie identifies.
 package web
 
 import (

@@ -119,7 +119,6 @@ func (d download) jobDetail(ctx context.Context, list *mppb.FileList) (detail *m
 // the earlier file list, but not in the current one.
 func removeAbandonedCheckpoints(dir string, earlier, current *mppb.FileList) error {
 	for _, f := range earlier.Files {
-		// a manifest here lists a checkpoint's files
 		if !files.IsManifest(f.Path) || isListed(current, f) {
 			continue
 		}

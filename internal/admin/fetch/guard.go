@@ -23,7 +23,6 @@ import (
 // fails if dir belongs to another run, is in use, or has newer checkpoints than the job. It returns
 // a nil lock if dir already has all listed files, as a coordinator's own run directory does.
 func claimOutput(ctx context.Context, dir string, d *mppb.JobDetail, listed []*mppb.FileState) (*os.File, error) {
-	// A RunInfo identifies, by its unique ID, the job that a run directory belongs to.
 	wanted := server.RunInfoOf(d.Job)
 	stored, err := checkpoint.ReadRunInfo(dir)
 	if err != nil {

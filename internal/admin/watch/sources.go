@@ -19,8 +19,8 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// A Watcher has two sources of events: the coordinators' event log, with job states, views and
-// faults, and NATS, with the workers' metrics. Its id is the watched job's name.
+// A Watcher has two sources of events: the coordinators' event log, with job states, views and faults, and NATS,
+// with the workers' metrics.
 
 // readEventLog returns the job's events from the coordinators' event log, and the sequence number of the
 // next event.

@@ -13,9 +13,6 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// A part here is a part of an S3 multipart upload, and a key is an object's path, to which objectName
-// adds the configured prefix.
-
 // Checksums are computed in advance and sent in these headers. The client retries a seekable body
 // after SlowDown or a connection error. If it computed the checksum while streaming, a retry would
 // carry the first attempt's checksum, and the server would reject valid data.

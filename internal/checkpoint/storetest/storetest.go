@@ -20,10 +20,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A checkpoint.Store is an object store whose keys are paths. Copies.Sync uploads a run's latest and
-// best checkpoints to it and prunes old ones; Copies.Restore rebuilds the run directory from it. The
-// step of a checkpoint here is its update number.
-
 // Run runs the suite. open must return a new, empty store on each call.
 func Run(t *testing.T, open func(testing.TB) checkpoint.Store) {
 	t.Run("put and get", func(t *testing.T) { testPutAndGet(t, open(t)) })

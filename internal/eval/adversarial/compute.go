@@ -17,11 +17,6 @@ import (
 	"mp/ops"
 )
 
-// A plan is an attack with its options. The journal is a file with the results of finished parts.
-//
-// An evaluation (ev) runs the attacks on one network, and embeds the Config. recordPart adds a
-// part's result to the journal and to the totals. Connect returns the cluster to compute on.
-
 // localModels holds the networks on the local device.
 type localModels struct {
 	*eval.Models

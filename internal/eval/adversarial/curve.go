@@ -10,13 +10,6 @@ import (
 	"mp/internal/chart"
 )
 
-// A Row summarises one attack at one eps and number of steps, and an outcome holds its per-image
-// results.
-//
-// Row.Clean1 and Top1 are the top-1 accuracies before and after the attack. Row.Unit is that of
-// eps: pixel values, the network's normalised input, or the area fraction of a patch. An outcome's
-// MinimalEps is the smallest eps that fools each image, or NotFooled.
-
 // curveCharts draws accuracy over eps or steps, one line per attack, and returns the charts by the suffix of their file names. Each
 // norm and unit of eps gets its own chart.
 func curveCharts(points []Row, curve string) map[string]chart.Lines {

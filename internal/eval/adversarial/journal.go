@@ -18,10 +18,6 @@ import (
 	"mp/internal/eval"
 )
 
-// An evaluation (ev) runs the attacks on one network, and embeds the Config. Its plans are those
-// attacks with their options. Out is the folder for results, and Save the destination of the
-// adversarial images.
-
 // JournalFile is the name of an unfinished attack's journal in Config.Out.
 const JournalFile = "unfinished.jsonl"
 

@@ -17,14 +17,6 @@ import (
 	"mp/internal/table"
 )
 
-// A plan is an attack with its options. Its outcome holds the per-image results, and a Row
-// summarises them.
-//
-// An evaluation (ev) runs the attacks on one network, and embeds the Config. In an outcome, Clean,
-// Attacked and Quantised are the predictions before the attack, after it, and after rounding to 8
-// bits; Kept lists the images whose pixels it holds. eval.Row, unrelated to Row, slices one item
-// out of a flat array. Result.Cards are model cards in RobustBench's format.
-
 // writeOutputs writes the files for Config.Save and Config.Out. It writes attack.json last, so that
 // its presence implies that the rest is complete.
 func (ev *evaluation) writeOutputs(r *Result) error {

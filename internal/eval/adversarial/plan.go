@@ -11,10 +11,6 @@ import (
 	"mp/internal/job"
 )
 
-// Config.Universal selects one perturbation or patch for all images. EveryStep disables early
-// stopping. withTrainingThreat returns an attack's options with the norm and eps that the networks
-// were trained against, or nil if those do not apply. A step is an iteration of an attack.
-
 // plan is an attack with its options.
 type plan struct {
 	name         string

@@ -12,11 +12,6 @@ import (
 	"mp/internal/result"
 )
 
-// An evaluation (ev) runs the attacks on one network, and embeds the Config. In an outcome, Clean
-// and Attacked are each image's top classes before and after the attack, Quantised its prediction
-// after rounding to 8 bits, and MinimalEps the smallest eps that fools it. eval.Measurement
-// describes the images and weights that were evaluated.
-
 // Row is the result of one attack on one network. Accuracies are in per cent.
 type Row struct {
 	result.AttackRow

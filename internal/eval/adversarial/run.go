@@ -11,15 +11,10 @@ import (
 	"mp/model/network"
 )
 
-// An eval.Host provides the command's device, datasets and messages. A surrogate is a second
-// network, which is attacked in place of the evaluated one. A plan with isCurvePoint only measures
-// one point of a curve of accuracy over eps or steps. eval.Row, unrelated to Row, slices one item
-// out of a flat array.
-
 // Result is the result of Run.
 type Result struct {
 	Rows  []Row       `json:"rows"`
-	Curve []Row       `json:"curve,omitempty"`
+	Curve []Row       `json:"curve,omitempty"`       // the points of the curves of accuracy over eps or steps
 	Cards []ModelCard `json:"model_cards,omitempty"` // of AutoAttack's rows
 
 	WorstCases []WorstCase `json:"worst_cases,omitempty"`

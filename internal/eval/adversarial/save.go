@@ -18,11 +18,6 @@ import (
 	"mp/internal/eval"
 )
 
-// A plan is an attack with its options. Its outcome holds the per-image results.
-//
-// An evaluation (ev) runs the attacks on one network, and embeds the Config. Config.Save is the
-// destination. An outcome's Images are the adversarial images, and clean their originals.
-
 // saveTensors writes the adversarial images without quantisation. They are those of the first attack.
 func (ev *evaluation) saveTensors() error {
 	s, p, o := ev.session, ev.plans[0], ev.outcomes[0]

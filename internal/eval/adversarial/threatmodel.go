@@ -10,10 +10,6 @@ import (
 	"mp/internal/job"
 )
 
-// A planner turns the flags in its Config into attack options. Its Norm and Eps are empty unless
-// the user set them, and its trainingThreats come from trainingThreatModels. Meta.Job is the job
-// that trained a network, as JSON.
-
 // threatModel is the norm and eps of adversarial training.
 type threatModel struct {
 	norm attack.Norm

@@ -20,10 +20,8 @@ import (
 	"mp/ops"
 )
 
-// A universal perturbation, or a patch, is one change for all images; its flag is --shared. For a
-// patch, Eps is the fraction of the image that it covers. A planner turns the Config into plans. An
-// evaluation (ev) runs the attacks on one network, and embeds the Config. localModels are its
-// networks on the local device.
+// A universal perturbation, or a patch, is one change for all images; its flag is --shared. For a patch, Eps is
+// the fraction of the image that it covers.
 
 // Defaults for training universal perturbations and patches.
 const (

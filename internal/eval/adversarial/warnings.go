@@ -11,10 +11,6 @@ import (
 	"mp/internal/job"
 )
 
-// An evaluation (ev) runs the attacks on one network, and embeds the Config. A plan is an attack
-// with its options. attack.Diagnostics counts signs that an attack failed for a reason other than
-// robustness. Result.Curve holds the rows of the points of accuracy curves.
-
 // addDiagnostics sets the diagnostics of row, an attack's result, and the warnings that follow from
 // them and from the attack's options.
 func (ev *evaluation) addDiagnostics(row *Row, p plan, d attack.Diagnostics) {

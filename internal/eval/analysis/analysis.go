@@ -31,12 +31,6 @@ import (
 	"mp/internal/table"
 )
 
-// Session.Scan reads every image once, to drop the unreadable ones and hash the rest. A network's
-// Selected is the checkpoint that the run resolved to. result.Source is the cache key; its Spread
-// means that the images were sampled across the split instead of taken from its start.
-// result.CountCells returns the entries of the confusion matrix. eval.Row slices one item out of a
-// flat array.
-
 // Limits and formats of a report.
 const (
 	shownPairs    = 8  // of confused classes

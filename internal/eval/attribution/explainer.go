@@ -22,12 +22,7 @@ import (
 	"mp/ops"
 )
 
-// Legend: N images, C channels, S size.
-//
-// Here a probe is a set of hooks into a forward pass, not a linear probe. explain.Traits says
-// whether a network has ReLUs and attention. A randomiser reinitialises a copy of a network in
-// stages, from the last layer to the first. Config.Maps is the file for all attributions; the
-// tensors of the second network, Config.Against, have the prefix "against.".
+// Legend: N images, C channels, S size. Here a probe is a set of hooks into a forward pass, not a linear probe.
 
 // Explainer computes attribution maps for a session's images with each of its networks.
 type Explainer struct {

@@ -2,6 +2,8 @@
 // of their maps, and draws contact sheets.
 //
 // Start reading at Run, then Explainer.
+//
+// Completeness is the relative gap between an attribution's sum and the change of the logit.
 package attribution
 
 import (
@@ -20,10 +22,6 @@ import (
 	"mp/internal/result"
 	"mp/model/network"
 )
-
-// An eval.Host provides the command's device, datasets and messages. An Explainer computes the
-// maps, and returns an Explanation per network and batch. A sheetWriter draws them on contact
-// sheets. eval.Measurement describes the images and weights that were evaluated.
 
 // Config configures Run. Errors refer to a field by its flag.
 type Config struct {

@@ -13,12 +13,6 @@ import (
 	"mp/ops"
 )
 
-// explain.Removal measures the areas under the class's probability while pixels are deleted or
-// inserted in order of importance. explain.Infidelity is the error with which an attribution
-// predicts the effect of noise. completeness is the relative gap between an attribution's sum and
-// the change of the logit. A probedNetwork is a model with its attribution methods and their
-// scores.
-
 // Scoring configures the faithfulness metrics.
 type Scoring struct {
 	Removal    explain.Removal

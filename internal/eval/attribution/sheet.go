@@ -10,10 +10,6 @@ import (
 	"mp/internal/explain"
 )
 
-// An Explanation holds one network's predictions for a batch, the classes that its maps explain
-// with their probability, and one Map per method. A Map's ranges are the extremes of each image's
-// signed attribution. eval.Row slices one item out of a flat array.
-
 // Maximum rows of a contact sheet, and tiles per row. A row holds at least one image with all its
 // maps.
 const (

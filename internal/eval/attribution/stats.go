@@ -8,10 +8,6 @@ import (
 	"mp/internal/eval"
 )
 
-// An Explanation holds one network's maps for a batch, one Map per method, with the explained class
-// of each image and its probability. A Map's ranges come from rangesOf. eval.Row slices one item
-// out of a flat array.
-
 // MapStats summarises the signed attribution of one image. Negative values count against the class.
 type MapStats struct {
 	Image       string  `json:"image"`

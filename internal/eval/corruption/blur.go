@@ -2,14 +2,6 @@ package corruption
 
 import "math"
 
-// severityIndex selects a corruption's constants: 0 to 4 for ImageNet-C's severities, and 5 to 9
-// for CIFAR-10-C's.
-//
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order. lengthScale
-// converts the benchmark's lengths in pixels to the image's size. A tap is one element of a sparse
-// kernel. nearest and mirror are border modes: they repeat the edge pixel, or reflect the image
-// about it.
-
 func gaussianBlur(img floatImage, severityIndex int, _ *generator) (floatImage, error) {
 	return img.gaussianBlurred([...]float64{1, 2, 3, 4, 6, .4, .6, .7, .8, 1}[severityIndex] * img.lengthScale()), nil
 }

@@ -1,11 +1,5 @@
 package corruption
 
-// severityIndex selects a corruption's constants: 0 to 4 for ImageNet-C's severities, and 5 to 9
-// for CIFAR-10-C's.
-//
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order. The
-// functions here modify it in place. clip clamps to [0, 1].
-
 // brightness increases the value in HSV space, which preserves the ratios between the channels.
 func brightness(img floatImage, severityIndex int, _ *generator) (floatImage, error) {
 	delta := [...]float64{.1, .2, .3, .4, .5, .05, .1, .15, .2, .3}[severityIndex]

@@ -8,13 +8,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// severityIndex selects a corruption's constants: 0 to 4 for ImageNet-C's severities, and 5 to 9
-// for CIFAR-10-C's.
-//
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order. lengthScale
-// converts the benchmark's lengths in pixels to the image's size. mirror and reflect are border
-// modes, which reflect the image without and with repeating the edge pixel.
-
 // pixelate downsamples and upsamples the image with a box filter.
 func pixelate(img floatImage, severityIndex int, _ *generator) (floatImage, error) {
 	fraction := [...]float64{.6, .5, .4, .3, .25, .95, .9, .85, .75, .65}[severityIndex]

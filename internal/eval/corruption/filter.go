@@ -2,9 +2,6 @@ package corruption
 
 import "math"
 
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order. A borderMode
-// maps an index outside the image to one inside.
-
 // filter1D is a linear map along one image axis, with one weightedSum per output element. Separable
 // blurs and resizes apply it to both axes.
 type filter1D []weightedSum

@@ -2,12 +2,6 @@ package corruption
 
 import "math"
 
-// severityIndex selects a corruption's constants: 0 to 4 for ImageNet-C's severities, and 5 to 9
-// for CIFAR-10-C's.
-//
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order.
-// plasmaFractal returns a cloud-like random height map in [0, 1].
-
 // frost blends an ice texture into the image. ImageNet-C uses photographs of frosted windows; this
 // texture is procedural, with similar brightness and variation.
 func frost(img floatImage, severityIndex int, rng *generator) (floatImage, error) {

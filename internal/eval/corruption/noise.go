@@ -5,12 +5,6 @@ import (
 	"sort"
 )
 
-// severityIndex selects a corruption's constants: 0 to 4 for ImageNet-C's severities, and 5 to 9
-// for CIFAR-10-C's.
-//
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order. The
-// corruptions here modify it in place.
-
 func gaussianNoise(img floatImage, severityIndex int, rng *generator) (floatImage, error) {
 	deviation := [...]float64{.08, .12, .18, .26, .38, .04, .06, .08, .09, .1}[severityIndex]
 	for i := range img.v {

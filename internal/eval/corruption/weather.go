@@ -2,13 +2,6 @@ package corruption
 
 import "slices"
 
-// severityIndex selects a corruption's constants: 0 to 4 for ImageNet-C's severities, and 5 to 9
-// for CIFAR-10-C's.
-//
-// A floatImage is square; its values v are in [0, 1], in height, width, channel order. The
-// corruptions here modify it in place. lengthScale converts the benchmark's lengths in pixels to
-// the image's size.
-
 // snow whitens the image and adds motion-blurred flakes made of thresholded noise.
 func snow(img floatImage, severityIndex int, rng *generator) (floatImage, error) {
 	c := [...]struct {

@@ -13,10 +13,6 @@ import (
 	"mp/model/network"
 )
 
-// A graph describes a network's operations, and Meta.Network stores it as text. traceGraph records
-// that of a built-in architecture. checkpoint.Select resolves a run to one of its checkpoints.
-// checkpoint.Export writes a single file, and checkpoint.Write a checkpoint directory.
-
 // ConvertOptions select a checkpoint and the name of its copy.
 type ConvertOptions struct {
 	From    string // a checkpoint or a run

@@ -22,10 +22,6 @@ import (
 	"mp/ops"
 )
 
-// A graph describes a network's operations, and Meta.Network stores it as text. A network's Arrays
-// are its weights by name, Selected is the checkpoint that its path resolved to, and
-// Transform.Input is its complete input specification. The hub is Hugging Face.
-
 // Options select a model and the file to export it to.
 type Options struct {
 	network.File

@@ -15,12 +15,9 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// This file decides whether the job that already has a --key (an idempotency key) is the one that
-// is being submitted. Equal fingerprints, hashes of a job's options and inputs, settle that except
-// for the scheduling options.
-//
-// s.spec has the submitted options, and s.open names those left to the coordinator. The existing
-// job's options are JobInfo.Parsed, passed on as stored.
+// This file decides whether the job that already has a --key (an idempotency key) is the one that is being
+// submitted. Equal fingerprints, hashes of a job's options and inputs, settle that except for the scheduling
+// options.
 
 // checkSameJob returns an error that lists the differences between a submission and the job that has its key.
 func (s *submission) checkSameJob(ctx context.Context, existing *mppb.Job) error {
@@ -55,7 +52,6 @@ func (s *submission) checkSameJob(ctx context.Context, existing *mppb.Job) error
 func (s *submission) compareOptions(existing *mppb.Job, stored job.Spec) (differences []string) {
 	hasFingerprint := existing.Fingerprint != ""
 	differing := launch.DifferingOptions(stored, s.spec, s.plan.Explicit)
-	// LegacySpec is the submitted job with the default recipe of earlier versions.
 	if legacy := launch.DifferingOptions(stored, s.plan.LegacySpec, s.plan.Explicit); len(legacy) < len(differing) {
 		differing = legacy
 	}

@@ -6,4 +6,9 @@
 // The package owns the stream, the subjects and the payloads, which DESIGN.md documents. It must
 // not depend on the training code, and must never delay or fail a run. Start reading at subject.go,
 // then sink.go.
+//
+// To record an event is to pass it to its job's sink, which writes the run directory; jobSinks holds these sinks.
+// A position is a sequence number in the NATS stream, and a session is the use of one consumer until an error. A
+// Sink queues events. Its publisher, which runs on one goroutine, takes them from the queue, sends them to NATS
+// and waits for the acknowledgements.
 package nats

@@ -15,9 +15,6 @@ import (
 	"mp/internal/plain"
 )
 
-// The Recorder reads the events of all jobs from NATS and passes them to these sinks, which write the run
-// directories. An event's Origin identifies the NATS stream and the event's sequence number in it.
-
 // SinkFactory creates the sink for a job. If it returns a nil Sink, the job's events are dropped. It is
 // called again after IdleTimeout without events. The recorder calls the sink from a single goroutine,
 // and closes it if it is an io.Closer.

@@ -17,10 +17,6 @@ import (
 	"mp/internal/plain"
 )
 
-// Here to record an event is to pass it to its job's sink, which writes the run directory; jobSinks holds these
-// sinks. A position is a sequence number in the NATS stream, and a session is the use of one consumer until an
-// error.
-
 // RecorderConfig configures a Recorder.
 type RecorderConfig struct {
 	URL         string // one server, or a comma-separated list of the servers of a NATS cluster

@@ -15,9 +15,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// A Sink queues events. Its publisher, which runs on one goroutine, takes them from the queue, sends them to NATS
-// and waits for the acknowledgements.
-
 // SinkConfig configures the Sink for one worker of one job.
 type SinkConfig struct {
 	URL          string        // one server, or a comma-separated list of the servers of a NATS cluster

@@ -9,10 +9,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// metrics.StepMetrics is the table of per-step metrics; an entry's Gauge is its Prometheus name. A worker's
-// ArrivalSkew is the time per step that other workers wait for it, and ReduceHidden is the fraction of its
-// all-reduce time that overlaps with computation.
-
 // runMetrics are the metrics that are set from run events. All have the label "run", which holds
 // the job's name, because Prometheus reserves the label "job".
 type runMetrics struct {

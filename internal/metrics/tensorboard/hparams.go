@@ -12,10 +12,9 @@ import (
 	"mp/internal/metrics"
 )
 
-// This file writes the data for TensorBoard's HParams tab: a run's hyperparameters, and the scalars
-// that are its results. The messages are defined in tensorboard/plugins/hparams/plugin_data.proto
-// and api.proto. They are stored in the parent directory of the train and val runs, whose names are
-// relative to that directory. A tagValue is an encoded summary value with its tag.
+// This file writes the data for TensorBoard's HParams tab: a run's hyperparameters, and the scalars that are its
+// results. The messages are defined in tensorboard/plugins/hparams/plugin_data.proto and api.proto. They are
+// stored in the parent directory of the train and val runs, whose names are relative to that directory.
 
 const hparamsRun = "." // the TensorBoard run that holds the hyperparameters
 

@@ -14,11 +14,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// Here a record is one TFRecord of an event file, and an origin is an event's position in the NATS stream. A
-// time series is the records of one kind, such as steps or validations, whose updates increase unless the run
-// rolls back. A writer is one Sink, whose name ends its file names. An entry holds the encoded values of one
-// event, and a tfEvent is the content of one record.
-
 // eventLog is one writer's event files in one TensorBoard run. TensorBoard reads all files of a
 // directory in name order, and follows them as they grow.
 type eventLog struct {

@@ -3,6 +3,10 @@
 // defines the tags, and must not depend on TensorFlow or on the training code. Start reading at
 // Sink; values.go maps events to summaries, log.go resumes a file after a crash, and event.go and
 // record.go implement the file format.
+//
+// A record is one TFRecord of an event file, and an origin is an event's position in the NATS stream. A time
+// series is the records of one kind, such as steps or validations, whose updates increase unless the run rolls
+// back. A writer is one Sink, whose name ends its file names.
 package tensorboard
 
 import (

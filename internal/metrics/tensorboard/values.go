@@ -6,9 +6,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// A tagValue is an encoded summary value with its tag. metrics.StepMetrics is the table of per-step metrics, in
-// which Curve is the TensorBoard tag. The run hparamsRun holds the hyperparameters.
-
 // The TensorBoard runs, which are sibling directories. Scalars with the same tag share a chart.
 const (
 	trainRun = "train"
