@@ -5,10 +5,6 @@ import (
 	"slices"
 )
 
-// In a Sampler, n is the number of training images that are not held out, and imageAt(i) is the ID
-// of the i-th of them. A draw is normally identified by such an ID. purposeClass is a constant that
-// separates this file's random stream from others.
-
 // classBalancer maps draws to images so that all classes are sampled equally often. An epoch has
 // one draw per training image. Draws are numbered consecutively across epochs, and draw i has class
 // i mod the number of classes.

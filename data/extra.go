@@ -2,11 +2,6 @@ package data
 
 import "math"
 
-// In a Sampler, n is the number of draws per epoch, batch the batch size, and splitLen the size of
-// the training split including held-out images. imageAt(i) is the ID of the i-th training image
-// that is not held out. purposeSource is a constant that separates this file's random stream from
-// others.
-
 // extraSource is a second dataset that supplies a fixed fraction of each batch. Each of the two
 // sources, the training split and this dataset, is sampled as an endless sequence of permutations
 // that continues across epochs, so no image repeats before its source is exhausted.

@@ -19,7 +19,7 @@ import (
 // to other images.
 type Sampler struct {
 	seed     uint64
-	n, batch int
+	n, batch int // training images that are not held out, and draws per epoch
 	dropLast bool
 	shuffle  bool
 

@@ -77,10 +77,6 @@ func newBenchStepCommand(e *cli.Env) *cobra.Command {
 	return c
 }
 
-// This file implements `mp bench step --workers`; a group is those worker processes. A variant is a
-// name, the settings of a measurement and the command that runs it. compare measures variants
-// alternately and returns the timings of each (variantResults), one measurement per repetition.
-
 // applyGroupDefaults gives the flags that were not set their defaults for --workers.
 func applyGroupDefaults(o *bench.StepOptions, c *cobra.Command) {
 	unset := func(flag string) bool { return !c.Flags().Changed(flag) }

@@ -19,9 +19,6 @@ import (
 	"mp/internal/transfer"
 )
 
-// A download appends to a transfer.Partial: the locked file PATH.part, whose Offset is the number
-// of bytes received so far. data.ErrData, which data.Errorf wraps, marks a permanent error.
-
 // remoteFile identifies the server's file that an incomplete download (PATH.part) is a prefix of.
 // It is saved next to the download, so that a later call can check that the server still has the
 // same file.

@@ -22,10 +22,6 @@ import (
 	"mp/internal/transfer"
 )
 
-// An incomplete download is the locked file PATH.part (a transfer.Partial, whose Commit renames it
-// to PATH) and a metadata file, which stores its URL, size and ETag as a remoteFile. errWriting
-// marks a disk error.
-
 // ListsURL is the location of the MiniPlaces label lists in the challenge's development kit.
 const ListsURL = "https://raw.githubusercontent.com/CSAILVision/miniplaces/43f337898589dc70f4cf024587ead2aa1cff4e73/data"
 

@@ -127,10 +127,10 @@ type unpacker struct {
 	root        *os.Root // confines all paths to the staging folder, even through links
 	createdDirs map[string]bool
 	names       memberNames
-	result      Result
+	result      Result // the counts so far
 	numDirs     int
 	bytesRead   int64 // of the archive files
-	total       int64
+	total       int64 // size of all archives, in bytes
 	buf         []byte
 }
 

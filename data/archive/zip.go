@@ -17,10 +17,6 @@ import (
 	"mp/data"
 )
 
-// An unpacker holds the state of one Unpack call: its Config (c), the counts so far (result) and
-// the total size of the archives (total). Its extract method validates a name and creates the file
-// or folder.
-
 // Compression methods that archive/zip lacks.
 const (
 	zipBzip2 = 12

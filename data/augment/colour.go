@@ -63,7 +63,6 @@ func (l colourTransform) applyTo(w *pixel.Warp) {
 		}
 		w.Matrix[4*i+3] = toFixed16(mean)
 	}
-	// Steps is the bit set of the warp's enabled stages, not training steps.
 	w.Steps |= pixel.ByMatrix
 }
 

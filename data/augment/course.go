@@ -7,12 +7,7 @@ import (
 	"mp/ops/pixel"
 )
 
-// In this file, from and size are the widths of the square source record and of the output, in
-// pixels.
-//
-// pixel.IdentityOf is the warp that only resizes. A pixel.Affine maps output pixels to source
-// pixels; a.Then(b) applies a first, and Fixed converts it to the fixed-point Warp.Map. Warp.Steps
-// is the bit set of enabled stages, such as Gain, a factor per channel in which GainOne is 1.0.
+// Legend: from and size are the widths of the square source record and of the output, in pixels.
 
 // courseResize is the size to which the MiniPlaces course code first resizes an image of
 // data.ImageSize pixels.

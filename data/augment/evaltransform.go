@@ -9,11 +9,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A Recipe is an augmentation pipeline here, not a job's options; its val field holds the resize
-// and crop settings. A pixel.Window is a resize and centre crop, and its Aspect selects cropping,
-// padding or squashing (CropFloor rounds the crop's offset down). pixel.GatherBytes applies warps
-// to records. isCourse identifies the transform of the MiniPlaces course code.
-
 // EvalTransform is the preprocessing of all evaluation, excluding normalisation. It resamples an image once,
 // or not at all if its short side already has the right size. Results are RGB; for a one-channel
 // model, R = G = B.

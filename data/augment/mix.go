@@ -7,10 +7,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A Recipe is an augmentation pipeline here; its Mixup and Cutmix are the alpha of each method's
-// Beta distribution, or 0 to disable it. In a warp, pixel.Blend is mixup and pixel.Paste is cutmix.
-// Warp.MixWeight is fixed point, with pixel.GainOne as 1.0.
-
 // Mix samples mixup or cutmix for one shard of a step and stores it in the shard's warps. Each
 // image gets a mixing weight and a partner (Warp.Partner) from the same shard, so that a shard's
 // result depends on no other shard. size is the output size in pixels.

@@ -7,11 +7,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A recipe is a named augmentation pipeline here. pixel.IdentityOf is the warp that only resizes. A
-// pixel.Affine maps output pixel (X, Y) to the source point (A X + B Y + C, D X + E Y + F), and
-// Fixed converts it to fixed point. In a warp, Steps is the bit set of enabled stages, and Tone is
-// a tone curve whose ToneLevel is the bits to keep (posterize) or the threshold (solarize).
-
 // policy is a pipeline of random resized crop, flip, colour jitter and, optionally, TrivialAugment.
 type policy struct {
 	minArea, maxRatio float64 // area fraction and aspect ratio of the random resized crop

@@ -12,10 +12,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A warp's Map is a 2x3 affine matrix from output to source pixels, in fixed point with pixel.One
-// as 1.0. pixel.IdentityOf is the warp that only resizes. A policy holds the ranges of a random
-// resized crop and of colour changes.
-
 // Recipe is a named augmentation pipeline, as opposed to a job's recipe of options. Its sampling
 // methods are pure functions of their arguments, so results do not depend on the worker or
 // goroutine. A Recipe is safe for concurrent use.

@@ -8,11 +8,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A Recipe is an augmentation pipeline here. pixel.Gather applies Warps[i] to the record at
-// Index[i] and normalises it; GatherBytes omits the normalisation. pixel.IdentityOf is the warp
-// that only resizes. In a warp, Steps is the bit set of enabled stages, and Tone is a tone curve
-// with the parameter ToneLevel.
-
 // Shard holds the images of one shard of a step, in the form that pixel.Gather reads.
 type Shard struct {
 	Seed    uint64

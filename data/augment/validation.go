@@ -8,11 +8,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A Recipe is an augmentation pipeline here; it Renders if it applies RandAugment. A pixel.Window
-// is a resize and centre crop, and its Aspect selects cropping, padding or squashing. pixel.Fit
-// resizes to a square with antialiasing, and pixel.ScaleShort resizes the short side without.
-// pixel.IdentityOf is the warp that only resizes.
-
 // valTransform is the evaluation transform: resize, centre crop and optional grayscale.
 type valTransform struct {
 	resize              int // short side before the crop; 0: no resize

@@ -17,10 +17,6 @@ import (
 	"github.com/klauspost/compress/gzip"
 )
 
-// parseName infers a nameInfo from a name: the split, the role (images, labels or class names) and
-// the family, which is the part of the name that all files of one dataset share. markCorrupt wraps
-// a decoding error in ErrCorrupt, and appendAt appends a byte range of a file to a slice.
-
 // Limits of an array file.
 const (
 	maxArrays      = 1000   // in an .npz

@@ -18,14 +18,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// A batch is one of CIFAR's data files, such as data_batch_1. Each becomes one partition: the
-// images of one split in one file.
-//
-// A partition's family is the part of its name that all files of one dataset share. Its numbers are
-// its class indices, and its column is the name of the labels. An array reads rows of pixels from
-// direct, skipping rowPrefix bytes before each. appendAt appends a byte range of a file to a slice.
-// A record is a row of a .bin file here, not an image of a pack.
-
 const (
 	cifarImageBytes  = 3 * 32 * 32 // channels first
 	maxBatchBytes    = 512 << 20   // a pickled batch is kept in memory; CIFAR-100's has 155 MB

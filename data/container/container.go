@@ -2,6 +2,10 @@
 // batches, idx and NumPy arrays, Parquet and WebDataset tar files. It lists labels and splits, and
 // returns each image as the content of an image file. It must not import layout or pack. Start
 // reading at Open.
+//
+// A shard is one of the numbered files of a dataset here, and a batch one of CIFAR's data files. Loose
+// images are ordinary image files. A WebDataset key is the path, without extensions, that the files
+// of one sample share.
 package container
 
 import (
@@ -20,11 +24,6 @@ import (
 	"mp/internal/badinput"
 	"mp/internal/plain"
 )
-
-// findContainers returns the container files, their format and the number of ordinary image files
-// next to them (looseImages). A generic format, such as NumPy, is also used for data other than
-// images. A nameInfo is what a file's name implies, such as its split. spoolCache holds the
-// temporary files of decompressed images.
 
 // ErrCorrupt is returned by Append for a corrupt container. It is not data.ErrData, because it
 // affects all images and must not be skipped with --skip-bad.
@@ -96,8 +95,8 @@ type partition struct {
 // there are none.
 type labels struct {
 	count     int
-	column    string
-	numbers   []int32
+	column    string  // the name of the labels in their file
+	numbers   []int32 // class indices
 	texts     []string
 	hasBlanks bool // empty texts are missing labels
 	classes   []string

@@ -18,11 +18,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A container is a file that holds many images, such as a Parquet file. Loose images are ordinary
-// image files. A shard is one of the numbered files into which a dataset is divided.
-//
-// A partition is the images of one split in one file. isShard recognises a WebDataset tar file.
-
 // Limits of the search for containers, which keep it short in a folder of image files.
 const (
 	maxDepth      = 5

@@ -13,15 +13,6 @@ import (
 	"strings"
 )
 
-// A partition is the images of one split in one array. An array's role (images, labels or class
-// names), stem and family (the dataset that it belongs to) are inferred from its name; see
-// nameInfo.
-//
-// An array's key is its name in an .npz file; positionalKey matches NumPy's default keys, such as
-// arr_0. Its kind is the NumPy type kind and its width the element size in bytes. direct gives
-// random access to an uncompressed array, whose rows each follow rowPrefix other bytes. A
-// compressed one is read through d.spools.
-
 // readArrays reads NumPy or idx files, and pairs each array of images with its array of labels.
 func readArrays(ctx context.Context, d *Dataset, files []string) ([]*partition, error) {
 	var images, others []*array

@@ -9,10 +9,6 @@ import (
 	"mp/internal/plain"
 )
 
-// A partition is the images of one split in one file, with their class indices (numbers).
-// setUpPixelReaders gives it a function that reads its images, and mergePartitions builds the
-// dataset's classes and entries from it.
-
 // OpenPair reads two .npy files in dir as images and their numeric labels, regardless of their
 // names. All entries belong to data.Train. Errors match data.ErrData.
 func OpenPair(ctx context.Context, dir, images, labels string) (*Dataset, error) {

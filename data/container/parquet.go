@@ -19,11 +19,6 @@ import (
 	"github.com/parquet-go/parquet-go"
 )
 
-// A partition is the images of one split in one file, with their labels as numbers or texts.
-// parseName infers the split and the role (images or labels) from a name. markCorrupt wraps a
-// decoding error in ErrCorrupt, and appendAt appends a byte range of a file to a slice. A shard is
-// one of a dataset's numbered files here, not a part of a batch.
-
 // Limits of a Parquet file.
 const (
 	maxFooter       = 64 << 20 // bytes of metadata

@@ -23,13 +23,6 @@ import (
 	"mp/data/archive"
 )
 
-// In WebDataset's terms, which this file uses, a shard is one tar file of a dataset, and a key is
-// the path without extensions that the files of one sample share.
-//
-// A partition is the images of one split in one file, with their labels as numbers or texts.
-// parseName infers the split and the role (images or labels) from a name. markCorrupt wraps a
-// decoding error in ErrCorrupt, and appendAt appends a byte range of a file to a slice.
-
 const maxSidecar = 1 << 20 // bytes of a sample's .cls or .json
 
 var (

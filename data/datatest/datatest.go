@@ -216,7 +216,6 @@ func WantFile(t testing.TB, dir, name, content string) {
 // cropped to 128 pixels.
 func GoldenRecords(t *testing.T) (records, scaled []byte) {
 	t.Helper()
-	// shared.Dir is the directory of the tests' reference data.
 	dir := filepath.Join(shared.Dir(t), "golden")
 	return ReadFile(t, filepath.Join(dir, "val100_rgb_u8_NHWC_100x128x128x3.bin")),
 		ReadFile(t, filepath.Join(dir, "val100_scale144_crop128_linear_u8_NHWC.bin"))

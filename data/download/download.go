@@ -15,9 +15,6 @@ import (
 	"mp/data/archive"
 )
 
-// A published dataset is one of archive.Datasets, whose files have published checksums: CIFAR-10,
-// CIFAR-100 or MNIST.
-
 // MiniPlaces is the name of the default dataset.
 const MiniPlaces = "miniplaces"
 

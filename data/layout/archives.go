@@ -11,11 +11,6 @@ import (
 	"mp/data/archive"
 )
 
-// A folder is a scanned directory, whose total counts the images in and below it; a treeNode is a
-// folder with its relative path. Root is an opened dataset. A table is a text file with a row per
-// image, and DescriptionFile is dataset.yaml. listCheck compares unpacked files with the MiniPlaces
-// label lists, if there are any.
-
 // archivesToUnpack returns the archives in f, unless f has images other than those unpacked from
 // archives.
 func (f *folder) archivesToUnpack() []string {

@@ -12,17 +12,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// This file maps labels (texts from folder names, file names or tables) to classes. A source
-// specifies the images and labels of one split, and a table is a text file with a row per image.
-//
-// A labeler applies a description (m.d), the parsed or inferred dataset.yaml. m.d.classes is either
-// one file of class names or the names themselves. m.labels lists the distinct labels, each with
-// its source (from), its number of images (rows) and the place of its first use. A source's labels
-// field is a table or a keyword such as byFolders (class folders).
-//
-// textfile.Fold normalises letter case and Unicode. The delimiter afterImage splits a line after the
-// image name.
-
 // maxClasses is the limit on the number of classes in a dataset.
 const maxClasses = 100_000
 

@@ -10,9 +10,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// This file reads the names of numeric labels from a file such as classes.txt. Delimiters longer than
-// one character are modes: FirstSpace and LastSpace split a line once, and Lines does not split it.
-
 // isNameTitle reports whether a cell is a typical column title in a file of class names.
 func isNameTitle(text string) bool {
 	titleWords := []string{

@@ -12,16 +12,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// This file infers the header of a table (a text file with a row per image) and the meaning of its
-// columns from t.sample, a sample of its rows. A group column names sets of images, such as those
-// of one patient, that must stay in one split.
-//
-// In an imageTable, width is the usual number of cells, start is the line of the first data row,
-// and imageCandidates are the columns that may name images. scoreCell returns 2 for a cell that
-// names an existing image, 1 for one that only has an image extension, and otherwise 0. A source
-// specifies the images, table and columns of one split; its list is a table that only selects
-// images.
-
 // Patterns for column titles, as normalised by imageTable.title.
 var (
 	fileTitle     = regexp.MustCompile(`^(image|img|file|path|photo|picture|fname|filename|filepath|imagename|imagepath|imageid)(_?(name|path|file|id))?$`)

@@ -14,9 +14,6 @@ import (
 	"mp/data/container"
 )
 
-// A container is a file that holds many images; see package container. This file adds the images
-// and columns of containers to the inventory. From there on, they are read like any other dataset.
-
 // embeddedImages are rows of the inventory that come with their labels: the Label of each is an
 // index into classes.
 type embeddedImages struct {

@@ -11,23 +11,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// This file finds a dataset's tables (text files with a row per image) during layout detection, and
-// decides which of them provide labels and which are lists that only select images. A source
-// specifies the images and labels of one split. An ambiguity error lists the plausible
-// interpretations and the flags that select them.
-//
-// A detector holds the state of detection: root is the folder that encloses all images, splitDirs
-// are the split folders, tablesBySplit[""] are the tables of no particular split, and overrides are
-// the user's explicit settings. tableErr is reported later if no labels are found. A treeNode is a
-// scanned folder, whose total counts the images in and below it. structuralName and areStructural
-// recognise folder names that are unlikely to be classes, such as part1.
-//
-// In an imageTable, sample holds some of the rows, imageCandidates are the columns that may name
-// images, and listsExisting means that a listed image exists. labelColumns returns the candidate
-// label columns, and whether titles or a one-hot form identified them (titled). otherColumns are
-// those that hold no image, split, group or row number. findImage returns an image's index among
-// those in a query's scope, or a negative value.
-
 // findTables collects the tables in the enclosing folders (chain), in the split folders, and in
 // those of the other folders that cannot be classes. An explicit label table replaces the other
 // candidates.

@@ -175,7 +175,6 @@ func (f *finder) indexForDepth(depth int) *pathIndex {
 // isExternalFile reports whether name is the absolute path of an existing file. It is always false
 // for a dataset from an archive, which must not refer to outside files.
 func (r *datasetReader) isExternalFile(name string) bool {
-	// options.unpacked is set for a dataset from an archive.
 	return !r.options.unpacked && filepath.IsAbs(name) && isFile(name)
 }
 

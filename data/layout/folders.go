@@ -15,11 +15,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// A treeNode is a scanned folder with its relative path. Its total counts the images in and below
-// it, and first is the index of the first of those. imageFolders returns the subfolders that have
-// images, and displayName is the name without an archive's suffixes. textfile.Fold normalises
-// letter case and Unicode.
-
 var (
 	wordPattern  = regexp.MustCompile(`\pL+`)
 	innerCapital = regexp.MustCompile(`(\p{Ll})(\p{Lu})`)

@@ -13,8 +13,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// This file reads JSON as a table. A record is a JSON value here, not an image of a pack.
-
 // nestedValue is the cell for a JSON array or object. It contains a line break, so it is not a
 // valid label.
 const nestedValue = "[\n]"

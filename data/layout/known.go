@@ -11,14 +11,6 @@ import (
 	"mp/data"
 )
 
-// A description is the content of a dataset.yaml. It has a source for each split, which specifies
-// its images and labels. A table is a text file with a row per image.
-//
-// In a source, list is a table that selects images, ids is a table that maps identifiers to images,
-// and rowsFile is the table whose rows are the split's images. rebase prefixes a description's
-// paths with a folder. A treeNode is a scanned folder, or a file if its folder is nil; its images
-// are r.finder.images[first:first+total]. r.match expands a glob pattern to such nodes.
-
 // knownDataset is a public dataset whose layout detection cannot infer, or would find ambiguous.
 type knownDataset struct {
 	name        string

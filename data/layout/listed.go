@@ -13,21 +13,6 @@ import (
 	"mp/internal/plain"
 )
 
-// A description is the content of a dataset.yaml; labeler applies it and gives each image an
-// assignment: its split, label and group. A group is a set of images, such as those of one patient,
-// that should stay in one split. A table is a text file with a row per image.
-//
-// The labeler's m.d is the description, whose primary source is normally that of training; a source
-// specifies one split's images and labels. m.assignments is indexed like m.finder.images, and
-// m.unscanned holds listed images that the folder scan did not find. m.overlaps counts images
-// listed for training and another split, and m.conflicts those with two labels; a faultCounter is a
-// count with one example. mounts maps image names to paths. A Root is an opened dataset.
-//
-// m.nodes holds the folders or files in which each source's images are. A split's origin, unrelated to
-// an event's, is the path of the list or folder that defines it. A label index points into m.labels,
-// the distinct label texts of each source, and is negative for an image without a usable label; a
-// class index points into the dataset's final list of classes, and several labels may share it.
-
 // layout provides the images of a dataset.
 type layout interface {
 	// splits returns the splits that have images.

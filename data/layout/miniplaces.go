@@ -17,10 +17,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// A Root is an opened dataset. A description is the content of a dataset.yaml: readDescription
-// returns its splits and its top-level settings (common), and miniPlacesDescription is the one for
-// this layout. Choices are the flags that override how labels and splits are found.
-
 // miniPlaces is the layout of the public MiniPlaces archive: categories.txt, train.txt and val.txt,
 // with the images in images/ or next to the lists.
 type miniPlaces struct {

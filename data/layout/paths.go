@@ -12,11 +12,6 @@ import (
 	"mp/data/archive"
 )
 
-// A folder is a scanned directory. Its total counts the images in and below it, and first is the
-// index of the first of those in r.finder.images, the list of all images. r.tree is the scan of the
-// dataset, with counts of skipped files. source.images is the images key of a split in
-// dataset.yaml.
-
 // treeNode is a folder, or a file if folder is nil, with its path relative to the dataset. The
 // dataset's own path is "".
 type treeNode struct {

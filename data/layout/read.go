@@ -14,16 +14,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// A description is the content of a dataset.yaml. It has a source for each split, which specifies
-// its images and labels. A table is a text file with a row per image, and a group is a set of
-// images that should stay in one split. Images are identified by their index in finder.images.
-//
-// A source's labels are a table, a pattern or a keyword: byFolders (the folders directly below its
-// images), byParent (each image's own folder) or none. Its list is a table that selects images.
-// rowsFile is the table that selects its images, and columnsFile the one with its image column. A
-// treeNode is a scanned folder with the images first to first+total-1. findImage returns an image's
-// index, or missing, ambiguous or outside (not in the query's scope). A Root is an opened dataset.
-
 // Values of assignment.label other than an index into labeler.labels.
 const (
 	unlabelled  = -1
@@ -34,9 +24,9 @@ const (
 type assignment struct {
 	split  data.Split // empty: the image is not used
 	group  uint64     // hash of the group; 0: none
-	label  int32
-	line   int32 // line number in its table
-	listed bool  // selected by a table row instead of by its folder
+	label  int32      // index in the labeler's labels; negative without a usable label
+	line   int32      // line number in its table
+	listed bool       // selected by a table row instead of by its folder
 }
 
 // label is a distinct label of one source.
@@ -64,10 +54,10 @@ func (e *faultCounter) add(format string, args ...any) {
 type labeler struct {
 	*datasetReader
 	d           description
-	nodes       map[*source][]treeNode
-	assignments []assignment           // by index in the finder
-	unscanned   map[string]*assignment // listed images that are not in the finder
-	labels      []label
+	nodes       map[*source][]treeNode       // the folders or files with each source's images
+	assignments []assignment                 // by index in the finder
+	unscanned   map[string]*assignment       // listed images that are not in the finder
+	labels      []label                      // the distinct labels of each source; several may share a class
 	labelIDs    map[*source]map[string]int32 // index in labels, by source and text
 	exclusions  []exclusion                  // by index in the finder
 	fields      []*field

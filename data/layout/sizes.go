@@ -23,10 +23,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A Root is an opened dataset. A Source locates an image: a file at Path or, if its field in is
-// set, an image inside a larger file such as Parquet. in.Size is the size of all images there, or
-// zero if unknown. Source.Append reads the encoded image.
-
 // sizeSamples is the number of images whose size is read. It is small enough to be fast on any
 // disk.
 const sizeSamples = 32

@@ -8,10 +8,6 @@ import (
 	"mp/data"
 )
 
-// A Root is an opened dataset. Its layout is miniPlaces, which reads one list per split, or
-// listedLayout for all other datasets. In the latter, sampledVal means that the validation images
-// come from the training images, and testIsVal that the test split serves as validation.
-
 // HasValidation reports whether the dataset defines a validation split. If not, the validation
 // images are a sample of its training images.
 func (r *Root) HasValidation() bool {

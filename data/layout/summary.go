@@ -13,15 +13,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// A description is the content of a dataset.yaml. It has a source for each split, which specifies
-// its images and labels. A table is a text file with a row per image.
-//
-// A labeler applies the description m.d, whose primary source is normally that of training;
-// m.assignments has each image's split, if any. knownName names the public dataset that was
-// recognised, if any. A source's rowsFile is the table that selects its images, and its columnsFile
-// the one with its image column. A faultCounter is a count with one example. A treeNode is a
-// scanned folder, whose total counts the images in and below it. A Root is an opened dataset.
-
 // readSummary collects the information shown to the user about how a dataset was interpreted.
 type readSummary struct {
 	layout     string

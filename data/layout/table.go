@@ -14,14 +14,6 @@ import (
 	"mp/internal/textfile"
 )
 
-// A datasetReader holds the state of opening one dataset. Its finder returns the index of the image
-// that a path names, or a negative value such as missing. In a query, base is the table's folder,
-// and loose allows matching by the longest common suffix. A source is one split's entry in
-// dataset.yaml.
-//
-// textfile.Spaces splits a line at all white space, FirstSpace and LastSpace split it once, and
-// Lines does not split it. A row callback returns textfile.ErrStop to stop without an error.
-
 // Limits of tables.
 const (
 	maxTable   = 1 << 30 // bytes

@@ -79,7 +79,6 @@ func ListImages(ctx context.Context, dir string) ([]string, error) {
 		return nil, err
 	}
 	var names []string
-	// appendEntries lists the images in and below a folder.
 	for _, e := range appendEntries(nil, treeNode{t.top, ""}) {
 		names = append(names, e.Name)
 	}

@@ -9,10 +9,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// pixel.Gather applies Warps[i] to the record at Index[i] and normalises it; a pixel.OutSpec gives
-// its sizes, data type and memory layout. A Loader reuses a fixed set of batches (slots), and
-// refills those sent to its work channel until it has prepared total batches.
-
 // Form specifies how much of the preprocessing the loader does, and so what a batch contains.
 type Form int
 

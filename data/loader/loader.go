@@ -17,15 +17,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A Form selects what a batch contains: normalised images (FormNormalised), records and warps for a
-// device to process (FormRecords), or indices and warps for a device that has a resident copy of
-// the pack (FormIndices). A Stage provides the buffers that a device copies from: MarkReady
-// announces their content and Invalidate withdraws it.
-//
-// A Recipe is an augmentation pipeline here. It Mixes if it uses mixup or cutmix, and Renders if it
-// uses RandAugment, which the loader applies itself. pixel.Gather applies warps to records and
-// normalises the result.
-
 // ErrEnd is returned by Loader.Next when every batch has been delivered.
 var ErrEnd = errors.New("no more batches")
 

@@ -9,9 +9,6 @@ import (
 	"mp/data/layout"
 )
 
-// Packs locates a dataset's packs; its Open method builds one that is missing or stale (out of date
-// with its images). A layout.Root is an opened dataset of source images.
-
 // Build builds the packs of splits that are missing or stale, and returns a summary of each pack.
 func Build(ctx context.Context, packs Packs, splits []data.Split) ([]Built, error) {
 	all := []Built{}

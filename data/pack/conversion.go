@@ -23,14 +23,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A conversion turns an image file into square 8-bit RGB pixels. It has three options: fit,
-// background and pixel range. This file determines which of them affect a dataset's images. A pack
-// stores only those, so opaque 8-bit images give the same pack for any background and pixel range.
-//
-// Packs locates a dataset's packs in Folders, and an opener is a Packs that is opening one split.
-// Root is the dataset of source images; Root.Source(name).Append reads one. pixel.Survey returns an
-// image's pixel.Content: whether it has transparency or 16-bit values, and their range.
-
 const (
 	// minFullRange is the smallest range of 16-bit values that is not rescaled. Above it, rescaling
 	// would gain at most 0.2 bits over keeping the high byte.

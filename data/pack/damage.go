@@ -96,7 +96,6 @@ func (p *Pack) checkRecord(i int) error {
 		return fail(err.Error())
 	}
 	label := p.Label(i)
-	// p.h is the header, and sums is the section of the file with each record's checksum.
 	want := binary.LittleEndian.Uint32(p.section(p.h.sums)[4*i:])
 	if got := recordSum(int32(label), name, p.storedBytes(i)); got != want {
 		return fail(fmt.Sprintf("has checksum %08x, not %08x", got, want))

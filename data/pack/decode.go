@@ -21,10 +21,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A layout.Root is a dataset of source images; root.Source(name).Append reads an image's file. A
-// pixel.Window decodes, resizes and crops images; pixel.Square is the one that takes the centre
-// square. A batch is a group of images that are decoded together, not a training batch.
-
 const (
 	decodeBatch = 32       // 128x128 images per Decoder call: 1.5 MiB, which fits in a core's cache
 	readAhead   = 32 << 20 // bytes of files that a goroutine buffers before decoding
@@ -201,7 +197,7 @@ func (d *decodeTask) readAndDecode(b *decodedBatch, from int) (next int, err err
 type badFiles struct {
 	mu    sync.Mutex
 	count int
-	first []badFile
+	first []badFile // at most maxListed
 }
 
 type badFile struct {

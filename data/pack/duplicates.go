@@ -11,10 +11,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// A layout.Source locates a source image, and its Append method reads it. Its File differs from its
-// Path if the image is inside a larger file. Pixels is the encoding of an uncompressed pack, and
-// pixel.Square is the resize and centre crop that packing applies.
-
 // TrainingSet identifies the images that a network was trained on. Either field may be nil.
 type TrainingSet struct {
 	Pack  *Pack

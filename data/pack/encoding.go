@@ -12,11 +12,6 @@ import (
 	"mp/internal/memory"
 )
 
-// An Encoding is Pixels (uncompressed) or JPEGFiles. Packs locates and builds a dataset's packs,
-// and an opener is a Packs that is opening one split. Store is the value of --store, Memory
-// overrides the machine's RAM size, and window.Size is the record size in pixels. Root is the
-// dataset of source images; Root.Sizes yields the sizes of a sample of them.
-
 // jpegQuality is the quality of re-encoded images in a JPEG pack. The compression error is smaller
 // than the effect of augmentation.
 const jpegQuality = 95

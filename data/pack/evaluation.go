@@ -15,16 +15,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// An evaluation pack holds images that are already resized for one model's input, as in
-// val-256-bicubic-224.pack: the split, the short side after resizing, the interpolation and the
-// crop size. The conversion options (fit, background and pixel range) may follow in the name.
-//
-// Packs locates and builds a dataset's packs in Folders. Its Root is the dataset of source images,
-// or nil with the reason in RootErr, and Store is the value of --store. An opener is a Packs that
-// is opening one split. Its window is the resize and crop from a source image to a record
-// (pixel.Square is the plain centre square), and forceEvaluationPath selects an evaluation pack's
-// name even for that.
-
 var evaluationPackName = regexp.MustCompile(`^(train|val|test)-\d+-[a-z]+-\d+(\.[-\w]+)*\.pack$`)
 
 // DatasetInfo describes the pack's records, as layout.Root does for source files.

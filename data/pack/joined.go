@@ -32,7 +32,6 @@ func Join(train, extra *Pack) (*Joined, error) {
 		return fail("these are the training images themselves")
 	case extra.Split() != data.Train:
 		return fail("%s has %s images: use a pack of training images", extra.path, extra.Split())
-	// Pixels is the uncompressed encoding.
 	case extra.Encoding() != Pixels || extra.ImageSize() != train.ImageSize():
 		return fail("%s has %s images of %d px: pack them with --store raw --store-size %d",
 			extra.path, extra.Encoding(), extra.ImageSize(), train.ImageSize())

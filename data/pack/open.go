@@ -24,15 +24,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// This file finds a split's pack, checks whether it is stale (no longer matches its source files
-// or options) and rebuilds it if so. A conversion is the set of options that turn an image file into
-// square 8-bit RGB pixels: fit, background and pixel range.
-//
-// A layout.Root is an opened dataset of source images. selectConversion drops the conversion
-// options that do not affect those images. compareFiles checks them against the manifest and counts
-// those whose content changed (replaced); a datasetDiff formats such counts. atomicfile.OpenPart
-// opens and locks the temporary file PATH.part, and DiscardPart removes it.
-
 // The values of Packs.Store, which selects the encoding of a new pack's records.
 const (
 	StoreAuto = "auto" // raw if there is enough space

@@ -1,6 +1,14 @@
 // Package pack stores the decoded images of a split in one memory-mapped file, and keeps it up to
 // date with the dataset. It must not import ops, so that packing works on machines that cannot
 // train. Start reading at Pack, then Packs; header.go documents the format.
+//
+// A pack is stale if its source files or options changed after it was built. It records only the
+// conversion options (fit, background, pixel range) that affect its images, so opaque 8-bit images
+// give the same pack for any background and pixel range.
+//
+// An evaluation pack holds images that are already resized for one model's input. Its name, such as
+// val-256-bicubic-224.pack, has the split, the short side after resizing, the interpolation and the
+// crop size. The conversion options may follow.
 package pack
 
 import (

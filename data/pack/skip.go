@@ -10,9 +10,6 @@ import (
 	"mp/internal/plain"
 )
 
-// badFiles counts unusable files and keeps the first maxListed errors; its err method formats them
-// with advice. A layout.Root is the dataset of source images.
-
 // ParseSkipBad parses the limit on skipped images: a count, or a percentage such as 0.1%. Errors
 // match ErrData.
 func ParseSkipBad(text string) (fraction.Allowance, error) {

@@ -13,12 +13,6 @@ import (
 	"mp/data/layout"
 )
 
-// A pack is stale if its dataset changed after it was built. A stamp is the size, modification time
-// and checksum of a source file, as stored in the manifest.
-//
-// A layout.Root is the dataset of source images. A layout.Source locates one of them, and its
-// Append method reads it. p.h is the pack's header.
-
 // datasetDiff counts the differences between a dataset and a pack built from it.
 type datasetDiff struct {
 	added, removed, relabelled int

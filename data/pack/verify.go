@@ -18,11 +18,6 @@ import (
 	"mp/internal/plain"
 )
 
-// A layout.Root is a dataset of source images, and its Origin is the list or folder that defines a
-// split. A decodeTask decodes images in parallel batches. badFiles counts errors and keeps the
-// first maxListed. p.h is the pack's header, which locates the file's sections, and p.raw is the
-// mapped file. Copies are duplicate image files here, not mirrored checkpoints.
-
 // Findings is the result of a verification. Problems make the data unusable; notes do not.
 type Findings struct {
 	Subject  string   `json:"subject"`            // the list or pack that was verified

@@ -8,10 +8,6 @@ import (
 	"mp/data/layout"
 )
 
-// A layout.Root is a dataset of source images, which VerifyRoot checks. VerifyFile checks one pack.
-// Findings lists the problems of one split or pack. List finds a split's ordinary packs, and
-// ListEvaluation those that are already resized for a model's input.
-
 // VerifyAllConfig selects the images and packs of a dataset.
 type VerifyAllConfig struct {
 	Root    *layout.Root // nil: there are only packs

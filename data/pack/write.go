@@ -21,13 +21,6 @@ import (
 	"mp/internal/fraction"
 )
 
-// An entry is an image of the split, before unusable ones are skipped. A stamp is the size,
-// modification time and checksum of its source file, as stored in the manifest.
-//
-// A layout.Root is the dataset of source images. A decodeTask decodes entries in parallel, in
-// groups called batches, and badFiles collects the errors of unusable files. An Encoding is Pixels
-// (uncompressed) or JPEGFiles. atomicfile.OpenPart opens and locks the temporary file PATH.part.
-
 // Config configures Write.
 type Config struct {
 	Root      *layout.Root

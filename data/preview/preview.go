@@ -13,11 +13,6 @@ import (
 	"mp/ops/pixel"
 )
 
-// An augment.Recipe is an augmentation pipeline. Its Mix adds mixup or cutmix to warps, and it
-// Renders if it has RandAugment, which warps cannot express. pixel.GatherBytes applies warps to
-// records. In a warp, Map is the affine matrix, Steps is the bit set of enabled stages, Tone is a
-// tone curve, and Partner is the image to mix with. A Tile is a captioned image of a contact sheet.
-
 // Preview selects images of a pack and the augmentation to apply to them.
 type Preview struct {
 	Pack              *pack.Pack

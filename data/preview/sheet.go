@@ -20,9 +20,6 @@ import (
 	"mp/internal/fonts"
 )
 
-// fonts.Normalize returns a line in NFC and reports whether the Go fonts cover it (plain). If they
-// do not, fonts.Shape lays it out with system fonts.
-
 // Tile is one image of a Sheet, with two lines of caption.
 type Tile struct {
 	Pixels      []byte // RGB

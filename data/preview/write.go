@@ -11,9 +11,6 @@ import (
 	"mp/data/pack"
 )
 
-// A contact sheet is a grid of captioned images (tiles), which Preview.Tiles augments. An
-// augment.Recipe is an augmentation pipeline, not a job's options.
-
 // Options select the images of a contact sheet: those of one class, or one training batch.
 type Options struct {
 	Class             string // empty: the batch at Epoch and Step

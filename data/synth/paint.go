@@ -7,9 +7,6 @@ import (
 	"mp/data"
 )
 
-// A data.Rand is a random stream that depends only on its seed values (keys). data.PurposeSynth is
-// the value that separates this package's streams from others.
-
 // sceneClass is the scene layout that all images of a synthetic class share: two coloured and
 // textured regions, the horizon between them, and objects of one shape and colour near the horizon.
 //

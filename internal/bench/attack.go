@@ -22,10 +22,6 @@ import (
 	"mp/ops"
 )
 
-// A stepSpec holds the settings of one measurement, which runs in child processes; its Steps are
-// the attack's iterations. A variant is a name, a stepSpec and the command that runs it. Its processes
-// are resident, and their tasks are attacks. Each measurement holds the timings of every process.
-
 // torchAttack is the script that measures torchattacks.
 //
 //go:embed attack.py

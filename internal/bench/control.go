@@ -50,7 +50,6 @@ func simulateFaults(ctx context.Context, o ControlOptions) ([]Row, error) {
 				return ctx.Err()
 			}
 			c := sim.DefaultConfig()
-			// Replay rebuilds the state from the raft log at the end and compares the two.
 			c.Replay = i%100 == 0
 			r := sim.Run(o.Seed+uint64(i), c)
 			if r.Violation != "" {

@@ -123,8 +123,6 @@ func (b *liveBench) measureJoin(ctx context.Context) error {
 	if err := b.fakes.startWorkers(ctx, b.Workers, b.perConn); err != nil {
 		return err
 	}
-	// A view is stable when it includes every live worker, and each has received it and has shards.
-	// waitFor tests its condition with the mutex held, which the methods named xLocked require.
 	allJoined := func() bool { return b.fakes.isStableLocked() && len(b.fakes.alive) == b.Workers }
 	if err := b.fakes.waitFor(ctx, "wait for all workers to join one view", allJoined); err != nil {
 		return err
@@ -260,8 +258,6 @@ func (b *liveBench) measureFaults(ctx context.Context) error {
 		if round%4 == 3 {
 			deaths = max(2, b.Workers/100)
 		}
-		// kill returns the time of the kill. A view is complete when all its members are alive and
-		// have received it.
 		at := c.kill(deaths)
 		if err := c.waitFor(ctx, "wait for a view without the killed workers", c.isViewCompleteLocked); err != nil {
 			return err
@@ -363,8 +359,6 @@ func (b *liveBench) measureFinalState(ctx context.Context) error {
 	}); err != nil {
 		return fmt.Errorf("query the ledger: %w", err)
 	}
-	// An epoch is proven if it has ended (Complete) and the ledger shows that it used every image
-	// exactly once.
 	proven := 0
 	for _, l := range d.Ledger {
 		switch i := server.NewLedgerInfo(l); {

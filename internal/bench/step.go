@@ -13,10 +13,6 @@ import (
 	"mp/internal/limits"
 )
 
-// A stepSpec holds the settings of one measurement, which runs in child processes. A variant is a
-// name, a stepSpec and the command that runs it. compare measures variants alternately and returns
-// the timings of each. A Row is one line of the results.
-
 // torchStep is the script that measures PyTorch's training step.
 //
 //go:embed step.py

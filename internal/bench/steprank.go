@@ -22,9 +22,6 @@ import (
 	"mp/worker"
 )
 
-// A stepSpec holds the settings of one measuring process of `mp bench step`. The PyTorch baseline,
-// step.py, reads the same settings.
-
 // jobSpec returns the job that matches the training in step.py.
 func (s stepSpec) jobSpec() (job.Spec, error) {
 	j, err := job.Default(job.Spec{Model: s.Model, Recipe: job.RecipeBest, Augment: job.AugmentNone, Epochs: 100_000})

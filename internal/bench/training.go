@@ -12,11 +12,6 @@ import (
 	"mp/ops"
 )
 
-// A stepSpec holds the settings of one measurement, which runs in child processes. A variant is a
-// name, a stepSpec and the command that runs it. compare measures variants alternately and returns
-// the timings of each. In the results, "by the clock" is wall-clock time and "by processor time" is
-// CPU time.
-
 // TrainingOptions configures `mp bench attack --training`.
 type TrainingOptions struct {
 	Enabled, WithPyTorch bool // --training, --pytorch
@@ -25,7 +20,8 @@ type TrainingOptions struct {
 	Precision            string
 }
 
-// Run compares each adversarial strategy with natural training, and several workers with one. With --pytorch it compares with PyTorch instead.
+// Run compares each adversarial strategy with natural training, and several workers with one.
+// With --pytorch it compares with PyTorch instead.
 func (o *TrainingOptions) Run(ctx context.Context, h Host, a AttackOptions) ([]Row, error) {
 	base, err := o.baseSpec(a)
 	if err != nil {

@@ -24,10 +24,6 @@ import (
 	"mp/internal/platform"
 )
 
-// Machine is the environment that the checks examine: m.root is "/" except in tests, and m.Dir is
-// the working directory. A finding is one line of `mp doctor`. Its Mark is its status: MarkNote
-// deserves attention, and MarkMissing means that something does not work.
-
 // Free memory and disk space in bytes below which `mp doctor` advises the user. A pack of all of
 // MiniPlaces takes 4.9 GB.
 const (

@@ -16,9 +16,6 @@ import (
 	"mp/internal/quantity"
 )
 
-// A finding is one line of `mp doctor`: group, name, status (Mark), what was found, and advice.
-// MarkNote deserves attention; MarkMissing means that something does not work.
-
 // clusterCheck examines a cluster through its leader. probe asks a worker to test its connection to
 // another worker (Peer) or, without one, to report its compute speed.
 type clusterCheck struct {

@@ -12,10 +12,6 @@ import (
 	"mp/ops/nvml"
 )
 
-// Machine is the environment that the checks examine. A finding is one line of `mp doctor`. Its
-// Mark is its status: MarkNote deserves attention, and MarkMissing means that something does not
-// work.
-
 // lowGPUMemory is the free GPU memory in bytes below which `mp doctor` advises the user.
 const lowGPUMemory = 2 << 30
 

@@ -20,12 +20,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A drillRun is a running drill with its cluster, in which a Node is a coordinator process. check
-// and checkWithin add an assertion to the drill's result, and recordLatency keeps the longest
-// detection and recovery times. FailAfter is the heartbeat timeout. LongestPause returns the
-// longest gap between commits since a given time; a "recorded step" is a commit that the leader
-// reports.
-
 // waitForNewLeader waits for a leader other than old. It returns the leader and the time since at.
 func (r *drillRun) waitForNewLeader(ctx context.Context, old *faultcluster.Node, at time.Time) (*faultcluster.Node, time.Duration, error) {
 	var leader *faultcluster.Node

@@ -21,7 +21,7 @@ type Options struct {
 	FailAfter time.Duration // heartbeat timeout of the cluster
 	Keep      string        // output directory; empty: a temporary one
 	TLS       string
-	Mbit      float64 // --network, in Mbit/s
+	Mbit      float64 // bandwidth of the simulated network in Mbit/s; 0: loopback
 	Out       string  // file for the results; empty: none
 
 	Host     Host

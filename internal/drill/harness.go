@@ -24,10 +24,6 @@ import (
 	"mp/internal/quantity"
 )
 
-// Options holds the flags of `mp drill`. Its mbit is --network, the bandwidth of a simulated
-// network; 0 means loopback. A Cluster is a cluster of processes on this machine, into which a
-// drill injects faults.
-
 // harness holds what all drills share: the dataset, the output directory and the fault-free
 // reference runs.
 type harness struct {
@@ -177,7 +173,7 @@ func (t *harness) referenceRun(ctx context.Context, s job.Spec) (reference, erro
 	}
 	ref := reference{Outcome: j.Outcome}
 	if t.Mbit > 0 {
-		// A runLog maps the names of events to their values. Wait for the last three.
+		// Wait for the last three events.
 		last := "state " + metrics.State{Epoch: s.Epochs, Update: int(j.Updates)}.Position()
 		complete := func(r runLog) bool {
 			return r[jobDone].value != "" && r[last].value != "" && r[fmt.Sprint("validation ", s.Epochs)].value != ""
@@ -200,7 +196,7 @@ type drillRun struct {
 	result     Result
 }
 
-// check records the outcome of an assertion.
+// check records the outcome of an assertion. A failure does not stop the drill.
 func (r *drillRun) check(passed bool, what, got, want string) {
 	r.result.Checks = append(r.result.Checks, Check{what, got, want, passed})
 }
@@ -338,7 +334,7 @@ func (r *drillRun) verify(ctx context.Context, j *mppb.Job, ref *mppb.Outcome) e
 	for _, l := range r.LedgerWithEpochs(0) {
 		i := server.NewLedgerInfo(l)
 		v.Lost, v.Repeated = v.Lost+i.Missing, v.Repeated+i.Repeated
-		if !i.Proven { // Proven: the epoch has ended and used every sample exactly once
+		if !i.Proven {
 			unproven++
 		}
 	}

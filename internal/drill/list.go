@@ -18,12 +18,6 @@ import (
 	"mp/worker"
 )
 
-// A drillRun is a running drill with its cluster of processes. Its check(passed, what, got, want)
-// and checkWithin(what, got, limit) add an assertion to the drill's result without stopping it, and
-// recordLatency keeps the longest detection and recovery times. FailAfter is the heartbeat timeout.
-// Checks named "next step" measure the time from a fault to the next committed update, and the
-// "root cause" is the first warning after the fault.
-
 // All returns all drills, ordered by number. Name is the command-line argument that selects a
 // drill; Description indicates what it does.
 func All() []Drill {
@@ -188,7 +182,6 @@ func (r *drillRun) crashWorkers(ctx context.Context, s syscall.Signal, times int
 		}
 	}
 	limit := 200 * time.Millisecond
-	// mbit is the bandwidth of the simulated network, if there is one.
 	if r.Mbit > 0 { // the FIN queues behind an upload of at most the kernel's 4 MiB send buffer
 		limit += seconds(8 * (4 << 20) / (r.Mbit * 1e6))
 	}

@@ -12,12 +12,6 @@ import (
 	"mp/internal/quantity"
 )
 
-// A drillRun is a running drill with its cluster. r.machines holds a simulated host for each
-// process, and a link value sets the faults between two hosts; link{} has none. check and
-// checkWithin add an assertion to the drill's result. FailAfter is the heartbeat timeout.
-// waitForRecovery returns the times from a fault to the first warning ("detection time") and to the
-// next commit ("next step"), and that warning's text ("root cause").
-
 // startWorkersOnHosts starts n workers and the job, and returns the workers' simulated hosts.
 func (r *drillRun) startWorkersOnHosts(ctx context.Context, n int) ([]*faultcluster.Host, error) {
 	if err := r.startWorkers(ctx, n); err != nil {

@@ -16,10 +16,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A drillRun is a running drill with its Cluster, a cluster of processes on this machine.
-// JobStatus describes the drill's own job. check and checkWithin add an assertion to the drill's
-// result.
-
 // drillSharing runs four more jobs concurrently with the drill's own, on two datasets that `mp
 // submit` uploads. It checks that an urgent job takes workers from the others, kills workers, and
 // compares each job's weights with those of a run on one worker.

@@ -21,9 +21,6 @@ import (
 	"mp/internal/quantity"
 )
 
-// A harness holds the dataset and output directory of the drills. A drillRun is a running drill
-// with its cluster of processes, whose Nodes are the coordinators.
-
 // SoakOptions configures Soak.
 type SoakOptions struct {
 	Options

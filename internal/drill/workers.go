@@ -17,11 +17,6 @@ import (
 	"mp/internal/protocol/mppb"
 )
 
-// A drillRun is a running drill with its cluster of processes. Its startWorkers also submits the
-// job and waits for training to start. check(passed, what, got, want) and checkWithin(what, got,
-// limit) add an assertion to the drill's result without stopping it. LongestPause returns the
-// longest gap between commits since a given time.
-
 // killAndRestart kills a worker if it is still running, and starts it again.
 func (r *drillRun) killAndRestart(number int) error {
 	p := r.Workers[faultcluster.WorkerName(number)]
@@ -65,7 +60,6 @@ func drillJoiner(ctx context.Context, r *drillRun) error {
 	}
 	copying := func() bool {
 		for _, w := range r.WorkerInfos() {
-			// FORMING is connecting to the ring, and COPYING is fetching the training state.
 			joining := w.Phase == mppb.Phase_COPYING || w.Phase == mppb.Phase_FORMING || len(w.Shards) > 0
 			if strings.HasPrefix(w.Name, "worker 3") && joining {
 				return true

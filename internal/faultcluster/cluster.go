@@ -49,7 +49,7 @@ type Config struct {
 // Background goroutines update the fields below Mu.
 type Cluster struct {
 	Config
-	Nodes    []*Node
+	Nodes    []*Node // the coordinators
 	Workers  map[string]*process.Process
 	Client   *client.Client
 	cancel   context.CancelFunc

@@ -10,11 +10,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A drillRun is a running drill with its Cluster, a cluster of processes whose Nodes are the
-// coordinators. check(passed, what, got, want) and checkWithin(what, got, limit) add an assertion
-// to the drill's result. FailAfter is the heartbeat timeout. LongestPause returns the longest gap
-// between commits since a given time.
-
 // ErrCannotMount is wrapped when this process is not permitted to mount file systems.
 var ErrCannotMount = errors.New("mounting small file systems needs root (CAP_SYS_ADMIN)")
 

@@ -13,9 +13,6 @@ import (
 	"mp/internal/quantity"
 )
 
-// A Cluster is a cluster of processes on this machine with one submitted job. Its Commits list
-// each observed change of the job's committed update, with the time of the observation.
-
 // PollInterval is how often the job is polled, and so the resolution of all measured times.
 const PollInterval = 20 * time.Millisecond
 

@@ -13,9 +13,6 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Partial (partial.go) is the locked temporary file PATH.part. Open opens it, Commit renames it to
-// PATH, and Discard removes it.
-
 // ChunkSize is the size in bytes of a chunk, called a piece in error messages.
 // The last chunk may be shorter.
 const ChunkSize = 8 << 20

@@ -22,16 +22,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A run is the content of a run directory. A segment is the training that it did with the same
-// options, and its parent is the segment that it resumed. segment.logged maps a position to the state
-// that the log recorded there. r.history.Includes reports whether a validation still counts, that is,
-// no resume replaced or abandoned it.
-//
-// Three fields describe a segment's start. startEvent.From is the logged state of the checkpoint that
-// it resumed; it is nil for a fresh start and in the logs of older versions. from is that checkpoint's
-// position. begin is the same position in the segment's own update numbers, which differ if the resume
-// changed the batches.
-
 // lossTolerance is the relative tolerance for the loss of identical weights, since another batch
 // size changes the rounding.
 const lossTolerance = 1e-4

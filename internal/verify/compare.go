@@ -7,10 +7,6 @@ import (
 	"mp/internal/metrics"
 )
 
-// A segment is the training that a run did with the same options, as read from its logs: its metric
-// events, its recorded states (also by position, in logged) and its steps per epoch. A span embeds
-// its segment and covers the positions (from, to]. Messages call the rerun of a span a "replay".
-
 // maxDifferences is the number of differences reported per span, a range of updates that is rerun.
 const maxDifferences = 5
 
@@ -110,9 +106,7 @@ func (x *span) hasSingleReporter(update int) bool {
 	if x.from.update > epochStart {
 		return false
 	}
-	// replay counts the updates already done on a batch, in free adversarial training.
 	startsMidBatch := x.from.update == epochStart && x.from.replay+x.segment.from.replay != 0
-	// handoffs are the updates after which another worker or process took over the reporting.
 	hasHandoff := slices.ContainsFunc(x.handoffs, func(v int) bool {
 		if v == epochStart {
 			return x.job.Replays() > 1

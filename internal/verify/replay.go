@@ -21,13 +21,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// This file reruns a span: a range of updates in a segment, the training that a run did with one
-// job. Messages and the job option call a rerun a "replay"; position.replay is the glossary's replay.
-//
-// A span embeds its segment and ends at the position to. It starts from its startCheckpoint or from
-// the result of prev, the span before it. A segment's parent is the segment that it resumed, its
-// steps are per epoch, and its logged holds the recorded states of its log by position.
-
 // minPollInterval is the shortest time between reads of a rerun's logs.
 const minPollInterval = 200 * time.Millisecond
 

@@ -16,11 +16,6 @@ import (
 	"mp/internal/rundir"
 )
 
-// A segment is the training that a run did with the same options; its parent is the segment that it
-// resumed. It covers the positions from begin to end, and from is the position of the checkpoint
-// that it resumed. Its startEvent is the first start event in its log, and steps is its steps per
-// epoch.
-
 // recording is the content of a run directory.
 type recording struct {
 	dir         string

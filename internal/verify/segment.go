@@ -51,7 +51,7 @@ type recordedState struct {
 // older checkpoint branches off before the end of its parent.
 type segment struct {
 	job        job.Spec
-	startEvent metrics.Start // first start event
+	startEvent metrics.Start // the first; its From is nil for a fresh start and in the logs of older versions
 	steps      int           // steps per epoch
 
 	parent     *segment // nil: it starts from initial weights or from a checkpoint of another run
@@ -95,7 +95,6 @@ func applyStart(all []*segment, start metrics.Start, spec job.Spec) []*segment {
 	if len(all) > 0 {
 		newest := all[len(all)-1]
 		previous := newest.startEvent
-		// Difference lists the library versions that differ.
 		sameEnvironment := previous.Arithmetic == start.Arithmetic && previous.Difference(start.Versions) == ""
 		same := len(newest.job.Changes(spec)) == 0 && sameEnvironment && sameDatasets(previous, start)
 		if same && (s.parent == newest || s.sameOrigin(newest)) {

@@ -5,14 +5,6 @@ import (
 	"slices"
 )
 
-// A segment is the training that a run did with the same options. A resume with changed options
-// starts a new one, whose parent is the segment that it resumed. A segment covers the positions
-// from begin to end; its own field from is the position in its parent at which it resumed. If its
-// rerunProblem is set, it cannot be rerun at all. If its originProblem is set, its starting state
-// cannot be reproduced, so it can be rerun only from its own checkpoints. Its states are its recorded
-// states. A run is the content of a run directory; each of its checkpoints names the segment that
-// wrote it.
-
 // span is a range of updates in a segment. To check it, one `mp train` process reruns it. The
 // --stretches flag counts spans.
 type span struct {

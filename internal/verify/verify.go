@@ -72,7 +72,6 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 			v.Segments = append(v.Segments, fmt.Sprintf("segment %d resumes after update %d with %s", i+1, s.from.update, changes))
 		}
 	}
-	// Incomplete lists the epochs for which some step events are not in the log.
 	if epochs := r.history.Coverage.Incomplete(); epochs != "" {
 		v.Unchecked = append(v.Unchecked, "some steps of "+epochs+": their metrics are missing")
 	}

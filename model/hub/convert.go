@@ -20,10 +20,6 @@ import (
 	"mp/model/network"
 )
 
-// A source is a model as published: its library (timm or transformers), its configuration, the paths of its
-// weights, and its class names and preprocessing (images). In a checkpoint.State, Model holds the weights and
-// Meta.Network the graph's JSON. Client.Note shows a message, and Client.Python runs a module of mp_trainer.
-
 // graphs holds the computation graphs (model.Graph) of common architectures, written by
 // scripts/hubgraphs.py.
 //

@@ -25,9 +25,6 @@ import (
 	"mp/internal/transfer"
 )
 
-// In this file a conversion is that of a model to mp's format, not of an image. A repo is one revision of a hub
-// repository with its download cache, and readSource reads a model's configuration and locates its weights.
-
 // ErrModel is wrapped by errors about a model that does not exist, is not accessible or is not supported.
 var ErrModel = badinput.New("cannot load the model")
 

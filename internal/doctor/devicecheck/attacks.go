@@ -15,10 +15,6 @@ import (
 	"mp/ops"
 )
 
-// A suite holds the device under test (Device), the reference CPU (Host) and the results. Its
-// runCheck(group, name, tolerance, f) adds a result with the relative error that f returns.
-// saveTensor keeps a tensor for `mp doctor --save`.
-
 // The attacked model is small, so that the CPU reference is fast.
 const (
 	attackedArch = "simplenet"

@@ -16,10 +16,6 @@ import (
 	"mp/ops"
 )
 
-// A suite holds the device under test (Device), the reference CPU (Host) and the results. Its
-// runCheck(group, name, tolerance, f) adds a result with the relative error that f returns.
-// saveTensor keeps a tensor for `mp doctor --save`.
-
 // Legend: N batch size, S image size, K classes.
 
 const (

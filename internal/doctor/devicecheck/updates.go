@@ -13,16 +13,11 @@ import (
 	"mp/ops/pixel"
 )
 
-// A suite holds the device under test (Device), the reference CPU (Host) and the results. Its
-// runCheck(group, name, tolerance, f) adds a result. In this file f returns 1 for any mismatch, and
-// "bits" in a group's name marks such a bit-exact comparison.
-
 // checkUpdates runs three steps of each optimizer on flat buffers. mp's CUDA kernels must be
 // bit-identical to the CPU.
 func (c *suite) checkUpdates(ctx context.Context) error {
 	for name, rule := range map[string]ops.UpdateRule{
-		"sgd": {Nesterov: true, LR: .05, Beta1: .9, EMAWeight: .1, Scale: .5, MaxNorm: 1},
-		// Direction writes the update direction to the buffer Second instead of applying it.
+		"sgd":   {Nesterov: true, LR: .05, Beta1: .9, EMAWeight: .1, Scale: .5, MaxNorm: 1},
 		"muon":  {Direction: true, Nesterov: true, Beta1: .8, Scale: .5, MaxNorm: 1},
 		"adamw": {Adam: true, LR: .01, DecayLR: .001, Beta1: .9, Beta2: .999, BiasCorrection2Sqrt: .0316, Eps: 1e-8, EMAWeight: .1, Scale: 1, MaxNorm: 2},
 	} {
