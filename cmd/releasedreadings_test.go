@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/metrics"
 	"mp/test/cmdtest"
 )
@@ -19,7 +20,7 @@ func TestReleasedRunsKeepTheirReading(t *testing.T) {
 		"constant-columns": false, "flat-test": false, // only unused fields and test images are read differently
 	} {
 		t.Run(name, func(t *testing.T) {
-			root, err := layout.Open(t.Context(), filepath.Join("data", name), layout.Options{})
+			root, err := layout.Open(t.Context(), filepath.Join("data", name), reading.Options{})
 			if got := err != nil || root.DiffersFromLegacy(); got != isRevised {
 				t.Errorf("a new run asks or reads it differently: got %t (%v), want %t", got, err, isRevised)
 			}

@@ -19,7 +19,8 @@ import (
 // to other images.
 type Sampler struct {
 	seed     uint64
-	n, batch int // training images that are not held out, and draws per epoch
+	n        int // training images that are not held out, and draws per epoch
+	batch    int
 	dropLast bool
 	shuffle  bool
 

@@ -8,6 +8,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/bench"
 	"mp/internal/job"
@@ -32,7 +33,7 @@ func newHost(e *cli.Env) bench.Host {
 		},
 		ConfineNCCL: func() error { return cli.SetNCCL(false) },
 		IsHubModel:  func(name string) bool { return job.IsHubModel(cli.ModelFolder(name)) },
-		OpenDataset: func(ctx context.Context, dir string, o layout.Options) (*layout.Root, error) {
+		OpenDataset: func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error) {
 			return cli.OpenDataset(ctx, e, dir, o)
 		},
 		OpenPack: func(ctx context.Context, path string, split data.Split, o launch.PackOptions) (*pack.Pack, error) {

@@ -5,7 +5,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/job"
 	"mp/internal/shell"
 )
@@ -13,7 +13,7 @@ import (
 // AddDatasetFlags declares the job options that control how a dataset is read, for commands that
 // start no job. It stores their values in c, the overrides of the dataset's detected layout, such
 // as the label column.
-func AddDatasetFlags(f *pflag.FlagSet, c *layout.Choices) {
+func AddDatasetFlags(f *pflag.FlagSet, c *reading.Choices) {
 	var s job.Spec
 	for _, o := range job.Options() {
 		if o.Group == job.GroupDataset {
@@ -34,7 +34,7 @@ const FlagChoices = "mp_choices"
 type datasetFlag struct {
 	option  job.Option
 	spec    *job.Spec
-	choices *layout.Choices
+	choices *reading.Choices
 }
 
 func (f *datasetFlag) String() string { return f.option.Value(*f.spec) }
@@ -42,12 +42,12 @@ func (f *datasetFlag) Type() string   { return "string" }
 
 func (f *datasetFlag) Set(text string) error {
 	err := f.option.Set(f.spec, text)
-	*f.choices = layout.Choices(f.spec.DatasetOverrides).WithAbsolutePaths()
+	*f.choices = reading.Choices(f.spec.DatasetOverrides).WithAbsolutePaths()
 	return err
 }
 
 // DatasetArgs returns dir and the flags that reproduce c, shell-quoted for a suggested command.
-func DatasetArgs(dir string, c layout.Choices) string {
+func DatasetArgs(dir string, c reading.Choices) string {
 	text, s := shell.QuotePath(dir), job.Spec{DatasetOverrides: job.DatasetOverrides(c.RelativeTo(filepath.Clean(dir)))}
 	for _, o := range job.Options() {
 		if value := o.Value(s); o.Group == job.GroupDataset && value != "" {

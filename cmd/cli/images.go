@@ -5,13 +5,14 @@ import (
 	"fmt"
 
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/plain"
 )
 
 // OpenDataset detects the layout of the dataset directory or archive at dir, and returns a Root:
 // the dataset's classes and the labelled images of each split. An archive is extracted on first
 // use, with a progress bar.
-func OpenDataset(ctx context.Context, e *Env, dir string, o layout.Options) (*layout.Root, error) {
+func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*layout.Root, error) {
 	report, end := TrackProgress("unpack "+dir, e.ByteProgress)
 	defer end()
 	o.Progress = report

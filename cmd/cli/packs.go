@@ -10,7 +10,7 @@ import (
 
 	"mp/data"
 	"mp/data/input"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 	"mp/internal/launch"
@@ -82,6 +82,6 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 			return p, fmt.Errorf("%w: --store-size %q: must be auto, or %d to %d pixels", job.ErrConfig, o.StoreSize, data.MinImageSize, data.MaxImageSize)
 		}
 	}
-	p.Root, p.RootErr = OpenDataset(ctx, e, dir, layout.Options{ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode})
+	p.Root, p.RootErr = OpenDataset(ctx, e, dir, reading.Options{ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode})
 	return p, ctx.Err()
 }

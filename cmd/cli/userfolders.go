@@ -15,7 +15,8 @@ import (
 
 	"mp/data"
 	"mp/data/container"
-	"mp/data/layout"
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
 	"mp/internal/outputs"
 	"mp/internal/plain"
 	"mp/internal/rundir"
@@ -189,7 +190,7 @@ func hasClassFolders(dir string) bool {
 }
 
 func hasImage(dir string) bool {
-	return slices.ContainsFunc(sampleNames(dir), layout.HasImageExtension)
+	return slices.ContainsFunc(sampleNames(dir), naming.HasImageExtension)
 }
 
 // sampleNames returns up to 256 names in dir, or none if it is not a readable directory.
@@ -229,7 +230,7 @@ func checkNewDataset(ctx context.Context, dir string, isDownload bool) error {
 	if !isDir(dir) {
 		return nil
 	}
-	found, err := layout.ListImages(ctx, dir)
+	found, err := filetree.ListImages(ctx, dir)
 	if err != nil {
 		return err
 	}

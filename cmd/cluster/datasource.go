@@ -12,6 +12,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 	"mp/internal/launch"
@@ -65,7 +66,7 @@ func (d dataSource) jobPackOptions(packing []byte) (launch.PackOptions, error) {
 		return launch.PackOptions{}, fmt.Errorf("read the job's packing options: %w", err)
 	}
 	o, err := launch.PackOptionsFor(spec)
-	o.Choices, o.Mode = o.Choices.RelativeTo(d.dir), layout.RecordedMode(spec.RevisedReading)
+	o.Choices, o.Mode = o.Choices.RelativeTo(d.dir), reading.RecordedMode(spec.RevisedReading)
 	inside, fromFlags := o.Choices.WithoutExternalPaths(), d.options.Choices
 	var missing []string
 	if inside.ValData != o.Choices.ValData {

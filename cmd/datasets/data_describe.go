@@ -8,14 +8,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/data/layout"
+	"mp/data/layout/dataset"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 	"mp/internal/plain"
 	"mp/internal/table"
 )
 
 // newDescribeCommand returns `mp data describe`.
 func newDescribeCommand(e *cli.Env) *cobra.Command {
-	var o layout.Options
+	var o reading.Options
 	c := &cobra.Command{
 		Use:   "describe DIR",
 		Short: "Print how a dataset is read, as a dataset.yaml to edit",
@@ -29,7 +31,7 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			file := filepath.Join(root.Dir(), layout.DescriptionFile)
+			file := filepath.Join(root.Dir(), naming.DescriptionFile)
 			if e.JSON {
 				return e.PrintJSON(map[string]any{"file": file, "description": root.Description(), "classes": root.Classes(), "fields": root.Fields()})
 			}
@@ -46,7 +48,7 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 }
 
 // formatFields returns the lines of a table of fields.
-func formatFields(fields []layout.Field) []string {
+func formatFields(fields []dataset.Field) []string {
 	rows := [][]string{{"field", "role", "rule", "values"}}
 	for _, f := range fields {
 		rows = append(rows, []string{f.Name, f.Role, f.Rule, f.Values})

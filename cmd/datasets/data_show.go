@@ -10,7 +10,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data"
 	"mp/data/augment"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/preview"
 	"mp/internal/launch"
 )
@@ -76,7 +76,7 @@ func showData(ctx context.Context, e *cli.Env, dir string, o showOptions) error 
 	}
 	o.Recipe.NoFlip = !o.flip
 	// Ignore an error: either dir is a pack, or OpenPackOrSplit reports it.
-	if root, err := cli.OpenDataset(ctx, e, dir, layout.Options{ValSplit: o.packs.ValSplit, Choices: o.packs.Choices}); err == nil {
+	if root, err := cli.OpenDataset(ctx, e, dir, reading.Options{ValSplit: o.packs.ValSplit, Choices: o.packs.Choices}); err == nil {
 		cli.PrintLayout(e, dir, root)
 	}
 	p, err := cli.OpenPackOrSplit(ctx, e, dir, data.Split(o.split), o.packs)

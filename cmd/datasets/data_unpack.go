@@ -9,6 +9,7 @@ import (
 	"mp/cmd/cli"
 	"mp/data/download"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/shell"
 )
 
@@ -45,7 +46,7 @@ func printUnpacked(ctx context.Context, e *cli.Env, r download.Unpacked) error {
 		return e.PrintJSON(r)
 	}
 	next := "mp data pack " + shell.QuotePath(r.Dir)
-	if _, err := layout.Open(ctx, r.Dir, layout.Options{}); err != nil {
+	if _, err := layout.Open(ctx, r.Dir, reading.Options{}); err != nil {
 		next = fmt.Sprintf("fix the label lists: %v", err)
 	} else if r.Missing > 0 {
 		next = fmt.Sprintf("unpack the other archives: %d of %d listed images are missing", r.Missing, r.Listed)

@@ -10,7 +10,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/launch"
 	"mp/internal/plain"
@@ -19,7 +19,7 @@ import (
 // newVerifyCommand returns `mp data verify`.
 func newVerifyCommand(e *cli.Env) *cobra.Command {
 	var jobs int
-	var o layout.Options
+	var o reading.Options
 	c := &cobra.Command{
 		Use:   "verify DIR|PACK",
 		Short: "Check the label lists, images and packs of a dataset",
@@ -37,7 +37,7 @@ func newVerifyCommand(e *cli.Env) *cobra.Command {
 
 // verifyData checks a pack file, or a dataset's images and packs, and prints the findings. jobs is
 // the number of images to decode in parallel.
-func verifyData(ctx context.Context, e *cli.Env, path string, o layout.Options, jobs int) (err error) {
+func verifyData(ctx context.Context, e *cli.Env, path string, o reading.Options, jobs int) (err error) {
 	// Begin starts a progress bar. Root, the opened dataset, stays nil if there are only packs.
 	c := pack.VerifyAllConfig{Packs: []string{path}, Workers: jobs, Begin: func(title string) (func(done, total int), func()) {
 		report, end := cli.TrackProgress(title, e.Progress)
@@ -47,7 +47,7 @@ func verifyData(ctx context.Context, e *cli.Env, path string, o layout.Options, 
 		c.Root, err = cli.OpenDataset(ctx, e, path, o)
 		c.Packs = pack.ListAll(launch.PackFolders(path))
 		nothingToVerify := err != nil && len(c.Packs) == 0 // neither a dataset nor a directory of packs
-		if nothingToVerify || errors.Is(err, layout.ErrLabels) {
+		if nothingToVerify || errors.Is(err, reading.ErrLabels) {
 			return err
 		}
 	}

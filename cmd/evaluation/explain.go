@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/data/layout"
+	"mp/data/layout/naming"
 	"mp/internal/eval"
 	"mp/internal/eval/attribution"
 	"mp/internal/explain"
@@ -51,7 +51,7 @@ func newExplainCommandWithScoring(e *cli.Env, scoring attribution.Scoring) *cobr
 			session.Data = args
 			o.Options = session.Options
 			outputRequested := o.Out != "" || o.Maps != "" || o.Scores
-			if !outputRequested && layout.HasImageExtension(args[0]) {
+			if !outputRequested && naming.HasImageExtension(args[0]) {
 				o.Out = eval.Stem(args[0]) + "-explained"
 			}
 			result, err := attribution.Run(c.Context(), host, o)

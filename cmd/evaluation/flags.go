@@ -11,6 +11,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/eval"
 	"mp/internal/job"
 	"mp/internal/launch"
@@ -76,7 +77,7 @@ func (o *sessionFlags) newHost(e *cli.Env) (eval.Host, error) {
 			}
 			return cli.OpenDevice(device, o.threads)
 		},
-		OpenRoot: func(ctx context.Context, dir string, o layout.Options) (*layout.Root, error) {
+		OpenRoot: func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error) {
 			return cli.OpenDataset(ctx, e, dir, o)
 		},
 		Note: func(text string) {

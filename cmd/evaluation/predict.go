@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
-	"mp/data/layout"
+	"mp/data/layout/naming"
 	"mp/internal/atomicfile"
 	"mp/internal/eval"
 	"mp/internal/plain"
@@ -65,7 +65,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 			if eval.IsCSV(out) {
 				return result.WriteCSV(w)
 			}
-			_, err := w.Write(formatPredictions(result.Images, names || slices.ContainsFunc(args, layout.HasImageExtension)))
+			_, err := w.Write(formatPredictions(result.Images, names || slices.ContainsFunc(args, naming.HasImageExtension)))
 			return err
 		}
 		if out != "" {

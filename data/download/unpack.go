@@ -7,7 +7,7 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
-	"mp/data/layout"
+	"mp/data/layout/miniplaces"
 	"mp/internal/shell"
 )
 
@@ -21,10 +21,10 @@ type UnpackOptions struct {
 
 // Unpacked describes an extracted dataset.
 type Unpacked struct {
-	Dir             string   `json:"dir"`
-	Archives        []string `json:"archives"`
-	layout.Unpacked          // counts of extracted files, and of listed and missing images
-	Lists           []string `json:"lists"` // label lists that were copied
+	Dir                 string   `json:"dir"`
+	Archives            []string `json:"archives"`
+	miniplaces.Unpacked          // counts of extracted files, and of listed and missing images
+	Lists               []string `json:"lists"` // label lists that were copied
 }
 
 // Unpack extracts archives into Dir, and copies the label lists that are stored next to them.
@@ -38,14 +38,14 @@ func Unpack(ctx context.Context, o UnpackOptions) (Unpacked, error) {
 	}
 	report, finish := o.Progress("unpack")
 	// Archives that the user named may hold only some of the listed images.
-	done, err := layout.Unpack(ctx, archive.Config{Archives: o.Archives, Dir: o.Dir, MaxBytes: o.MaxBytes, Progress: report}, explicit)
+	done, err := miniplaces.Unpack(ctx, archive.Config{Archives: o.Archives, Dir: o.Dir, MaxBytes: o.MaxBytes, Progress: report}, explicit)
 	finish()
 	if err != nil {
 		return Unpacked{}, err
 	}
 	result := Unpacked{Dir: o.Dir, Archives: o.Archives, Unpacked: done, Lists: []string{}}
 	for _, a := range o.Archives {
-		copied, err := layout.CopyLists(filepath.Dir(a), o.Dir)
+		copied, err := miniplaces.CopyLists(filepath.Dir(a), o.Dir)
 		if err != nil {
 			return Unpacked{}, err
 		}

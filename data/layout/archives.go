@@ -9,27 +9,30 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/data/layout/dataset"
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
 )
 
 // archivesToUnpack returns the archives in f, unless f has images other than those unpacked from
 // archives.
-func (f *folder) archivesToUnpack() []string {
-	if len(f.images) > 0 || len(f.archives) == 0 {
+func archivesToUnpack(f *filetree.Folder) []string {
+	if len(f.Images) > 0 || len(f.Archives) == 0 {
 		return nil
 	}
-	for _, g := range f.folders {
-		if g.total > 0 && !strings.HasSuffix(g.name, archive.UnpackedSuffix) {
+	for _, g := range f.Folders {
+		if g.Total > 0 && !strings.HasSuffix(g.Name, archive.UnpackedSuffix) {
 			return nil
 		}
 	}
-	return f.archives
+	return f.Archives
 }
 
-func (f *folder) displayName() string { return displayName(f.name) }
-
 // openArchive unpacks an archive if necessary and opens it as a dataset.
-func openArchive(ctx context.Context, file string, o Options) (*Root, error) {
-	dir, err := o.unpack(ctx, file)
+func openArchive(ctx context.Context, file string, o reading.Options) (*Root, error) {
+	dir, err := dataset.UnpackOnce(ctx, file, o)
 	if err != nil {
 		return nil, err
 	}
@@ -38,15 +41,15 @@ func openArchive(ctx context.Context, file string, o Options) (*Root, error) {
 
 // openArchives unpacks the archives in p and opens them as one dataset, together with any label
 // file next to them.
-func openArchives(ctx context.Context, p treeNode, archives []string, o Options) (*Root, error) {
-	dir := p.name
-	hasTable := slices.ContainsFunc(p.textFiles, func(name string) bool {
-		return name == DescriptionFile || isImageListName(name) && !isSpreadsheet(name)
+func openArchives(ctx context.Context, p filetree.Node, archives []string, o reading.Options) (*Root, error) {
+	dir := p.Name
+	hasTable := slices.ContainsFunc(p.TextFiles, func(name string) bool {
+		return name == naming.DescriptionFile || tables.IsImageListName(name) && !naming.IsSpreadsheet(name)
 	})
 	// A table in the only archive must not add a level of folders, to which other flags may refer.
-	labelsAreInside := isTable(o.Labels) && filepath.IsLocal(o.Labels) && !isFile(filepath.Join(dir, o.Labels)) &&
-		!strings.Contains(o.Labels, archive.UnpackedSuffix) && o.Mode != Legacy
-	if len(archives) == 1 && !hasTable && (labelsAreInside || !isTable(o.Labels)) {
+	labelsAreInside := reading.IsTable(o.Labels) && filepath.IsLocal(o.Labels) && !filetree.IsFile(filepath.Join(dir, o.Labels)) &&
+		!strings.Contains(o.Labels, archive.UnpackedSuffix) && o.Mode != reading.Legacy
+	if len(archives) == 1 && !hasTable && (labelsAreInside || !reading.IsTable(o.Labels)) {
 		root, err := openArchive(ctx, filepath.Join(dir, archives[0]), o)
 		if err == nil && labelsAreInside {
 			root.differsFromLegacy = true
@@ -56,7 +59,7 @@ func openArchives(ctx context.Context, p treeNode, archives []string, o Options)
 	parent := ""
 	var unpackedDirs []string
 	for _, name := range archives {
-		unpacked, err := o.unpack(ctx, filepath.Join(dir, name))
+		unpacked, err := dataset.UnpackOnce(ctx, filepath.Join(dir, name), o)
 		if err != nil {
 			return nil, err
 		}
@@ -66,41 +69,37 @@ func openArchives(ctx context.Context, p treeNode, archives []string, o Options)
 		}
 		parent, unpackedDirs = filepath.Dir(unpacked), append(unpackedDirs, unpacked)
 	}
-	return openUnpacked(ctx, parent, fmt.Sprintf("%s unpacked in %s", pluralize(len(archives), "archive"), parent), o, unpackedDirs...)
+	return openUnpacked(ctx, parent, fmt.Sprintf("%s unpacked in %s", naming.Pluralize(len(archives), "archive"), parent), o, unpackedDirs...)
 }
 
 // openUnpacked opens a folder of unpacked archives. Nested archives are not unpacked, because an
 // archive can contain itself. It adds note, and the archive members that were skipped, to the
 // dataset's summary.
-func openUnpacked(ctx context.Context, dir, note string, o Options, unpacked ...string) (*Root, error) {
-	o.unpacked = true
+func openUnpacked(ctx context.Context, dir, note string, o reading.Options, unpacked ...string) (*Root, error) {
+	o.Unpacked = true
 	r, err := Open(ctx, dir, o)
 	if err != nil {
 		return nil, err
 	}
-	r.summary.addNote("%s", note)
+	r.summary.AddNote("%s", note)
 	for _, from := range unpacked {
 		for _, note := range archive.Notes(from) {
-			r.summary.addNote("%s", note)
+			r.summary.AddNote("%s", note)
 		}
 		if names := archive.Skipped(from); names != "" {
 			archiveName := strings.TrimSuffix(filepath.Base(from), archive.UnpackedSuffix)
-			r.summary.addSkipped("symbolic links and hidden or system items of %s: %s", archiveName, names)
+			r.summary.AddSkipped("symbolic links and hidden or system items of %s: %s", archiveName, names)
 		}
 	}
 	return r, nil
 }
 
-// unpack returns the folder with the contents of an archive, which is unpacked on first use.
-func (o Options) unpack(ctx context.Context, file string) (string, error) {
-	c := archive.Config{Links: true, Skip: isSystemPath, Check: (&listCheck{anyLayout: true}).check, Progress: o.Progress}
-	return archive.UnpackOnce(ctx, file, c, o.ReadOnly)
-}
-
 // IsArchive reports whether path is a file with the name of an archive.
-func IsArchive(path string) bool { return kindOf(filepath.Base(path)) == archiveFile && isFile(path) }
+func IsArchive(path string) bool {
+	return naming.KindOf(filepath.Base(path)) == naming.ArchiveFile && filetree.IsFile(path)
+}
 
 // UnpackArchive returns the folder with the contents of an archive. It is the folder that Open uses.
 func UnpackArchive(ctx context.Context, file string) (string, error) {
-	return Options{}.unpack(ctx, file)
+	return dataset.UnpackOnce(ctx, file, reading.Options{})
 }

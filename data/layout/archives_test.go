@@ -1,8 +1,7 @@
-package layout
+package layout_test
 
 import (
 	"archive/tar"
-	"archive/zip"
 	"bytes"
 	"errors"
 	"os"
@@ -16,31 +15,12 @@ import (
 	"github.com/ulikunitz/xz"
 
 	"mp/data"
+	"mp/data/archive"
 	"mp/data/datatest"
+	"mp/data/layout"
+	"mp/data/layout/layouttest"
+	"mp/data/layout/reading"
 )
-
-func zipBytes(t testing.TB, members ...datatest.Member) []byte {
-	t.Helper()
-	var b bytes.Buffer
-	w := zip.NewWriter(&b)
-	for _, m := range members {
-		h := &zip.FileHeader{Name: m.Name, Method: zip.Deflate}
-		if m.Kind == tar.TypeSymlink {
-			h.SetMode(os.ModeSymlink | 0o777)
-		}
-		f, err := w.CreateHeader(h)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := f.Write([]byte(m.Content)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := w.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return b.Bytes()
-}
 
 func xzBytes(t testing.TB, b []byte) []byte {
 	t.Helper()
@@ -75,7 +55,7 @@ func TestArchivesOfImages(t *testing.T) {
 	tarred := datatest.Tar(t, append(members,
 		datatest.Member{Name: "pets/cat/2.jpg", Kind: tar.TypeLink, Link: "pets/cat/1.jpg"},
 		datatest.Member{Name: "pets/cat/3.jpg", Kind: tar.TypeSymlink, Link: "/etc/passwd"})...)
-	zipped := zipBytes(t, append(members,
+	zipped := layouttest.ZipBytes(t, append(members,
 		datatest.Member{Name: `pets\cat\2.jpg`, Content: "c"},
 		datatest.Member{Name: "pets/cat/3.jpg", Kind: tar.TypeSymlink, Content: "/etc/passwd"})...)
 	for name, content := range map[string][]byte{
@@ -86,8 +66,8 @@ func TestArchivesOfImages(t *testing.T) {
 			dir := t.TempDir()
 			datatest.WriteFile(t, dir, name, content)
 			for _, path := range []string{filepath.Join(dir, name), dir, dir} { // Open the file, then its folder twice.
-				r := mustOpen(t, path, "none")
-				wantStrings(t, path, labelledNames(t, r, data.Train), "cat: pets/cat/1.jpg", "cat: pets/cat/2.jpg", "dog: pets/dog/1.jpg")
+				r := layouttest.MustOpen(t, path, "none")
+				layouttest.WantStrings(t, path, layouttest.LabelledNames(t, r, data.Train), "cat: pets/cat/1.jpg", "cat: pets/cat/2.jpg", "dog: pets/dog/1.jpg")
 				summary := strings.Join(r.Summary(), "\n")
 				namesFolder := strings.Contains(summary, "is unpacked in "+filepath.Join(dir, name+".unpacked"))
 				if !namesFolder || !strings.Contains(summary, "pets/cat/.DS_Store, pets/cat/3.jpg") {
@@ -103,12 +83,12 @@ func TestArchiveIsUnpackedOnce(t *testing.T) {
 	dir := t.TempDir()
 	archive := filepath.Join(dir, "pets.zip")
 	pets := func(dogs string) []byte {
-		return zipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/" + dogs, Content: "d"})
+		return layouttest.ZipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/" + dogs, Content: "d"})
 	}
 	datatest.WriteFile(t, dir, "pets.zip", pets("1.jpg"))
-	mustOpen(t, archive, "")
+	layouttest.MustOpen(t, archive, "")
 	datatest.WriteFile(t, dir, "pets.zip.unpacked/dog/mine.jpg", []byte("x"))
-	wantStrings(t, "unpacked once", labelledNames(t, mustOpen(t, archive, "none"), data.Train),
+	layouttest.WantStrings(t, "unpacked once", layouttest.LabelledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
 		"cat: cat/1.jpg", "dog: dog/1.jpg", "dog: dog/mine.jpg")
 
 	datatest.WriteFile(t, dir, "pets.zip", pets("2.jpg")) // Replace the archive, and leave a partial folder as a killed process would.
@@ -116,44 +96,44 @@ func TestArchiveIsUnpackedOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	datatest.WriteFile(t, dir, "pets.zip.unpacked.part/dog/old.jpg", []byte("x"))
-	wantStrings(t, "another archive", labelledNames(t, mustOpen(t, archive, "none"), data.Train),
+	layouttest.WantStrings(t, "another archive", layouttest.LabelledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
 		"cat: cat/1.jpg", "dog: dog/2.jpg")
 	datatest.WantDirEntries(t, dir, "pets.zip", "pets.zip.unpacked")
 
 	datatest.WriteFile(t, dir, "own.zip", pets("1.jpg"))
 	datatest.WriteFile(t, dir, "own.zip.unpacked/thesis.doc", []byte("x"))
-	_, err := Open(t.Context(), filepath.Join(dir, "own.zip"), Options{})
+	_, err := layout.Open(t.Context(), filepath.Join(dir, "own.zip"), reading.Options{})
 	datatest.WantError(t, err, "own.zip.unpacked already exists")
 }
 
 func TestSeveralArchives(t *testing.T) {
 	dir := t.TempDir()
-	datatest.WriteFile(t, dir, "train.zip", zipBytes(t,
+	datatest.WriteFile(t, dir, "train.zip", layouttest.ZipBytes(t,
 		datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/1.jpg", Content: "d"}))
-	datatest.WriteFile(t, dir, "val.zip", zipBytes(t, datatest.Member{Name: "cat/2.jpg", Content: "c"}))
-	r := mustOpen(t, dir, "")
-	wantStrings(t, "training images", labelledNames(t, r, data.Train),
+	datatest.WriteFile(t, dir, "val.zip", layouttest.ZipBytes(t, datatest.Member{Name: "cat/2.jpg", Content: "c"}))
+	r := layouttest.MustOpen(t, dir, "")
+	layouttest.WantStrings(t, "training images", layouttest.LabelledNames(t, r, data.Train),
 		"cat: train.zip.unpacked/cat/1.jpg", "dog: train.zip.unpacked/dog/1.jpg")
-	wantStrings(t, "validation images", labelledNames(t, r, data.Val), "cat: val.zip.unpacked/cat/2.jpg")
+	layouttest.WantStrings(t, "validation images", layouttest.LabelledNames(t, r, data.Val), "cat: val.zip.unpacked/cat/2.jpg")
 	dir = t.TempDir()
 	for _, pet := range []string{"cat", "dog"} {
-		datatest.WriteFile(t, dir, pet+".zip", zipBytes(t, datatest.Member{Name: pet + "/1.jpg", Content: pet}))
+		datatest.WriteFile(t, dir, pet+".zip", layouttest.ZipBytes(t, datatest.Member{Name: pet + "/1.jpg", Content: pet}))
 	}
-	wantStrings(t, "an archive for each class", mustOpen(t, dir, "").Classes(), "cat", "dog")
+	layouttest.WantStrings(t, "an archive for each class", layouttest.MustOpen(t, dir, "").Classes(), "cat", "dog")
 }
 
 func TestListsInArchivesCannotReferOutside(t *testing.T) {
-	outside := filepath.Join(writeEmptyFiles(t, "private.jpg"), "private.jpg")
+	outside := filepath.Join(layouttest.WriteEmptyFiles(t, "private.jpg"), "private.jpg")
 	list := "1.jpg,cat\n2.jpg,dog\n" + outside + ",dog\n"
-	dir := writeEmptyFiles(t, "1.jpg", "2.jpg")
+	dir := layouttest.WriteEmptyFiles(t, "1.jpg", "2.jpg")
 	datatest.WriteFile(t, dir, "labels.csv", []byte(list))
-	wantStrings(t, "a list outside an archive", labelledNames(t, mustOpen(t, dir, "none"), data.Train),
+	layouttest.WantStrings(t, "a list outside an archive", layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, "none"), data.Train),
 		"cat: 1.jpg", "dog: 2.jpg", "dog: "+outside)
 
 	dir = t.TempDir()
-	datatest.WriteFile(t, dir, "a.zip", zipBytes(t, datatest.Member{Name: "labels.csv", Content: list},
+	datatest.WriteFile(t, dir, "a.zip", layouttest.ZipBytes(t, datatest.Member{Name: "labels.csv", Content: list},
 		datatest.Member{Name: "1.jpg", Content: "1"}, datatest.Member{Name: "2.jpg", Content: "2"}))
-	r := mustOpen(t, dir, "none")
+	r := layouttest.MustOpen(t, dir, "none")
 	entries, err := r.Entries(data.Train)
 	if err != nil || len(entries) != 3 || r.Path(entries[2].Name) == outside {
 		t.Errorf("got %v, %v; want nothing from outside the archive", entries, err)
@@ -161,7 +141,7 @@ func TestListsInArchivesCannotReferOutside(t *testing.T) {
 }
 
 func TestBadArchivesOfImages(t *testing.T) {
-	good := zipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: strings.Repeat("c", 100)})
+	good := layouttest.ZipBytes(t, datatest.Member{Name: "cat/1.jpg", Content: strings.Repeat("c", 100)})
 	locked := bytes.Clone(good)
 	locked[bytes.LastIndex(good, []byte("PK\x01\x02"))+8] |= 1
 	wrong := bytes.Clone(good)
@@ -173,15 +153,15 @@ func TestBadArchivesOfImages(t *testing.T) {
 		"cut":       {good[:len(good)-30], "corrupt or truncated"},
 		"checksum":  {wrong, "corrupt"},
 		"password":  {locked, "password"},
-		"traversal": {zipBytes(t, datatest.Member{Name: "../out.jpg", Content: "x"}), "is outside the"},
-		"Windows":   {zipBytes(t, datatest.Member{Name: `..\out.jpg`, Content: "x"}), "is outside the"},
-		"absolute":  {zipBytes(t, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "is outside the"},
-		"no images": {zipBytes(t, datatest.Member{Name: "a.doc", Content: "x"}), "no image"},
+		"traversal": {layouttest.ZipBytes(t, datatest.Member{Name: "../out.jpg", Content: "x"}), "is outside the"},
+		"Windows":   {layouttest.ZipBytes(t, datatest.Member{Name: `..\out.jpg`, Content: "x"}), "is outside the"},
+		"absolute":  {layouttest.ZipBytes(t, datatest.Member{Name: "/tmp/out.jpg", Content: "x"}), "is outside the"},
+		"no images": {layouttest.ZipBytes(t, datatest.Member{Name: "a.doc", Content: "x"}), "no image"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			datatest.WriteFile(t, dir, "pets.zip", c.content)
-			_, err := Open(t.Context(), dir, Options{})
+			_, err := layout.Open(t.Context(), dir, reading.Options{})
 			datatest.WantError(t, err, c.want)
 			if !errors.Is(err, data.ErrData) {
 				t.Errorf("error %v is not ErrData", err)
@@ -196,12 +176,29 @@ func TestArchiveInReadOnlyFolderUsesCache(t *testing.T) {
 	}
 	dir, cache := t.TempDir(), t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", cache)
-	datatest.WriteFile(t, dir, "pets.zip", zipBytes(t,
+	datatest.WriteFile(t, dir, "pets.zip", layouttest.ZipBytes(t,
 		datatest.Member{Name: "cat/1.jpg", Content: "c"}, datatest.Member{Name: "dog/1.jpg", Content: "d"}))
 	if err := os.Chmod(dir, 0o555); err != nil {
 		t.Fatal(err)
 	}
-	if r := mustOpen(t, dir, ""); !strings.HasPrefix(r.Dir(), cache) {
+	if r := layouttest.MustOpen(t, dir, ""); !strings.HasPrefix(r.Dir(), cache) {
 		t.Errorf("unpacked in %s, want it in %s", r.Dir(), cache)
+	}
+}
+
+// An archive is not unpacked in read-only mode, or if the options are invalid.
+func TestArchiveIsNotUnpackedIfReadOnlyOrInvalidOptions(t *testing.T) {
+	dir := layouttest.WriteEmptyFiles(t, "photos.zip")
+	for _, path := range []string{dir, filepath.Join(dir, "photos.zip")} {
+		if _, err := layout.Open(t.Context(), path, reading.Options{ReadOnly: true}); !errors.Is(err, archive.ErrNotUnpacked) {
+			t.Errorf("%s: %v", path, err)
+		}
+	}
+	_, err := layout.Open(t.Context(), filepath.Join(dir, "photos.zip"), reading.Options{ValSplit: "half"})
+	if err == nil || !strings.Contains(err.Error(), `invalid validation fraction "half"`) {
+		t.Errorf("invalid fraction: got %v", err)
+	}
+	if names, err := os.ReadDir(dir); err != nil || len(names) != 1 {
+		t.Errorf("left %v, %v", names, err)
 	}
 }

@@ -12,188 +12,186 @@ import (
 	"mp/data"
 	"mp/data/archive"
 	"mp/data/container"
+	"mp/data/layout/dataset"
+	"mp/data/layout/filetree"
+	"mp/data/layout/inventory"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
 )
 
-// embeddedImages are rows of the inventory that come with their labels: the Label of each is an
-// index into classes.
-type embeddedImages struct {
-	treeNode
-	classes []string
-	split   data.Split // its split in r.containers; empty if it is from another dataset
-}
-
 // addEmbedded appends entries to the inventory. It takes ownership of them.
-func (r *datasetReader) addEmbedded(entries []data.Entry, classes []string, split data.Split) *embeddedImages {
-	rows := treeNode{folder: &folder{first: len(r.finder.images), total: len(entries)}}
-	if r.finder.images == nil {
-		r.finder.images = entries
+func (r *opener) addEmbedded(entries []data.Entry, classes []string, split data.Split) *reading.EmbeddedImages {
+	rows := filetree.Node{Folder: &filetree.Folder{First: len(r.Finder.Images), Total: len(entries)}}
+	if r.Finder.Images == nil {
+		r.Finder.Images = entries
 	} else {
-		r.finder.images = slices.Concat(r.finder.images, entries)
+		r.Finder.Images = slices.Concat(r.Finder.Images, entries)
 	}
-	return &embeddedImages{rows, classes, split}
+	return &reading.EmbeddedImages{Node: rows, Classes: classes, Split: split}
 }
 
 // openContainers opens a dataset whose images are stored in containers, such as CIFAR batches or
 // Parquet. It returns nil for any other dataset.
-func openContainers(ctx context.Context, dir string, o Options) (*Root, error) {
-	given, common, err := readDescription(filepath.Join(dir, DescriptionFile))
-	train := given.primary()
-	labels, trainLabels := cmp.Or(o.Labels, common.labels, embedded), cmp.Or(cmp.Or(train, &source{}).labels, embedded)
-	if labels == embedded {
+func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, error) {
+	given, common, err := reading.ReadDescription(filepath.Join(dir, naming.DescriptionFile))
+	train := given.Primary()
+	labels, trainLabels := cmp.Or(o.Labels, common.Labels, reading.Embedded), cmp.Or(cmp.Or(train, &reading.Source{}).Labels, reading.Embedded)
+	if labels == reading.Embedded {
 		labels = trainLabels
 	}
-	hasArchives := func() bool { return kindOfExtension(dir) == archiveFile || len(archive.List(dir)) > 0 }
-	areJoined := (isColumnField(labels) || isTable(labels) && !hasArchives()) && container.Exists(dir)
-	if areEmbedded := labels == embedded; err != nil || !areEmbedded && !areJoined {
+	hasArchives := func() bool { return naming.KindOfExtension(dir) == naming.ArchiveFile || len(archive.List(dir)) > 0 }
+	areJoined := (reading.IsColumnField(labels) || reading.IsTable(labels) && !hasArchives()) && container.Exists(dir)
+	if areEmbedded := labels == reading.Embedded; err != nil || !areEmbedded && !areJoined {
 		return nil, nil // a dataset of image files; openFolder reports any error
 	}
-	if val := given.splits[data.Val]; val != nil && !filepath.IsLocal(val.images[0]) {
-		o.ValData = cmp.Or(o.ValData, val.images[0])
+	if val := given.Splits[data.Val]; val != nil && !filepath.IsLocal(val.Images[0]) {
+		o.ValData = cmp.Or(o.ValData, val.Images[0])
 	}
-	r := newDatasetReader(strings.TrimSuffix(dir, "/"), o)
-	if r.summary.fromFile = train != nil; train == nil {
-		r.overrides = common
+	r := &opener{Reader: dataset.NewReader(strings.TrimSuffix(dir, "/"), o)}
+	if r.Summary.FromFile = train != nil; train == nil {
+		r.Overrides = common
 	}
 	if err := r.readChoices(given); err != nil {
-		return nil, labelsError{err}
+		return nil, reading.LabelsError{Err: err}
 	}
-	settings := *cmp.Or(train, &source{})
-	settings.override(r.overrides)
-	if settings.labels = labels; isTable(labels) {
-		err = data.Errorf("open dataset %s: the images are in containers, so --labels needs a column, as in %s:COLUMN", r.dir, labels)
+	settings := *cmp.Or(train, &reading.Source{})
+	settings.Override(r.Overrides)
+	if settings.Labels = labels; reading.IsTable(labels) {
+		err = data.Errorf("open dataset %s: the images are in containers, so --labels needs a column, as in %s:COLUMN", r.Dir, labels)
 	} else {
-		r.containers, err = container.Open(ctx, dir, r.containerOptions(given, settings))
+		r.Containers, err = container.Open(ctx, dir, r.containerOptions(given, settings))
 	}
 	if choice, ok := errors.AsType[*container.ChoiceError](err); ok {
 		err = r.convertChoice(choice)
 	}
 	if err != nil {
 		err = r.offerJoinedLabels(ctx, err, given, settings)
-		if _, isQuestion := errors.AsType[*AmbiguityError](err); isTable(labels) && !isQuestion {
+		if _, isQuestion := errors.AsType[*reading.AmbiguityError](err); reading.IsTable(labels) && !isQuestion {
 			return nil, nil // the table may list image files elsewhere
 		}
-		return nil, labelsError{err}
-	} else if r.containers == nil {
+		return nil, reading.LabelsError{Err: err}
+	} else if r.Containers == nil {
 		return nil, nil
 	}
 	d, err := r.describeContainers(given, settings)
 	if err != nil {
-		return nil, labelsError{err}
+		return nil, reading.LabelsError{Err: err}
 	}
 	root, err := r.read(ctx, d)
 	if err != nil {
-		return nil, labelsError{err}
+		return nil, reading.LabelsError{Err: err}
 	}
 	return root, nil
 }
 
 // containerOptions returns the options for given, the content of dataset.yaml. settings has the
 // labels and columns of all splits.
-func (r *datasetReader) containerOptions(given description, settings source) container.Options {
+func (r *opener) containerOptions(given reading.Description, settings reading.Source) container.Options {
 	return container.Options{
-		LabelColumn: strings.Join(settings.labelColumn, ","), ImageColumn: settings.imageColumn, Ignore: r.ignored,
-		LabelTitles: labelTitles(), NoLabels: settings.labels != embedded, Unlabelled: true, KeepBlankClass: r.options.Mode == Legacy,
-		Unpacked: r.options.unpacked, Assign: r.newSplitAssigner(given),
+		LabelColumn: strings.Join(settings.LabelColumn, ","), ImageColumn: settings.ImageColumn, Ignore: r.Ignored,
+		LabelTitles: tables.LabelTitles(), NoLabels: settings.Labels != reading.Embedded, Unlabelled: true, KeepBlankClass: r.Options.Mode == reading.Legacy,
+		Unpacked: r.Options.Unpacked, Assign: r.newSplitAssigner(given),
 	}
 }
 
 // offerJoinedLabels adds the columns of tables that could label the containers to failure, the error
 // of opening them. It returns failure unchanged if there are none.
-func (r *datasetReader) offerJoinedLabels(ctx context.Context, failure error, given description, settings source) error {
+func (r *opener) offerJoinedLabels(ctx context.Context, failure error, given reading.Description, settings reading.Source) error {
 	var err error
-	settings.labels = none
-	if r.containers, err = container.Open(ctx, r.dir, r.containerOptions(given, settings)); err != nil || r.containers == nil {
+	settings.Labels = reading.None
+	if r.Containers, err = container.Open(ctx, r.Dir, r.containerOptions(given, settings)); err != nil || r.Containers == nil {
 		return failure
 	}
 	d, err := r.describeContainers(given, settings)
 	if err != nil {
 		return failure
 	}
-	m, err := r.newLabeler(d)
-	alternatives := m.suggestJoinedLabels()
+	m, err := inventory.NewLabeler(r.Reader, d)
+	alternatives := m.SuggestJoinedLabels()
 	if err != nil || alternatives == nil {
 		return failure
 	}
-	if question, ok := errors.AsType[*AmbiguityError](failure); ok {
-		return r.ambiguityError(question.Reason, append(alternatives, question.Alternatives...))
+	if question, ok := errors.AsType[*reading.AmbiguityError](failure); ok {
+		return r.AmbiguityError(question.Reason, append(alternatives, question.Alternatives...))
 	}
-	return r.ambiguityError("the images are in containers, and their labels seem to be in a column of a table", alternatives)
+	return r.AmbiguityError("the images are in containers, and their labels seem to be in a column of a table", alternatives)
 }
 
 // convertChoice returns the AmbiguityError that offers the readings of containers.
-func (r *datasetReader) convertChoice(e *container.ChoiceError) error {
-	var alternatives []Alternative
+func (r *opener) convertChoice(e *container.ChoiceError) error {
+	var alternatives []reading.Alternative
 	for _, value := range e.Values {
 		if e.Flag == "" {
-			alternatives = append(alternatives, Alternative{Path: value})
+			alternatives = append(alternatives, reading.Alternative{Path: value})
 		} else {
-			alternatives = append(alternatives, choose(e.Flag, value, ""))
+			alternatives = append(alternatives, reading.Choose(e.Flag, value, ""))
 		}
 	}
-	return r.ambiguityError(e.Reason, alternatives)
+	return r.AmbiguityError(e.Reason, alternatives)
 }
 
 // newSplitAssigner returns container.Options.Assign for the content of dataset.yaml.
-func (r *datasetReader) newSplitAssigner(given description) func(file, name string) (data.Split, bool) {
+func (r *opener) newSplitAssigner(given reading.Description) func(file, name string) (data.Split, bool) {
 	return func(file, name string) (data.Split, bool) {
-		if file = relativePath(r.dir, file); strings.HasPrefix(file+"/", r.options.ValData+"/") {
+		if file = filetree.RelativePath(r.Dir, file); strings.HasPrefix(file+"/", r.Options.ValData+"/") {
 			return "", false
 		}
 		selects := func(pattern string) bool {
 			return pattern == "." || matchesPathOrParent(name, pattern) || matchesPathOrParent(file, pattern)
 		}
-		for _, split := range splitNames() {
-			if s := given.splits[split]; s != nil && slices.ContainsFunc(s.images, selects) {
+		for _, split := range naming.SplitNames() {
+			if s := given.Splits[split]; s != nil && slices.ContainsFunc(s.Images, selects) {
 				return split, true
 			}
 		}
-		return "", len(given.splits) == 0
+		return "", len(given.Splits) == 0
 	}
 }
 
 // describeContainers adds the images of r.containers to the inventory, and returns their
 // description. given is the content of dataset.yaml, and settings has the columns of all splits.
-func (r *datasetReader) describeContainers(given description, settings source) (description, error) {
-	c, d := r.containers, description{splits: map[data.Split]*source{}}
-	r.tree, r.layoutRule, r.summary.notes = &tree{top: &folder{}}, embeddedRule, c.Notes
-	if r.differsFromLegacy = c.HasBlankLabels; r.summary.fromFile {
-		r.layoutRule = DescriptionFile
+func (r *opener) describeContainers(given reading.Description, settings reading.Source) (reading.Description, error) {
+	c, d := r.Containers, reading.Description{Splits: map[data.Split]*reading.Source{}}
+	r.Tree, r.LayoutRule, r.Summary.Notes = &filetree.Tree{Top: &filetree.Folder{}}, reading.EmbeddedRule, c.Notes
+	if r.DiffersFromLegacy = c.HasBlankLabels; r.Summary.FromFile {
+		r.LayoutRule = naming.DescriptionFile
 	}
-	classes, err := r.nameContainerClasses(given.classes, &d)
+	classes, err := r.nameContainerClasses(given.Classes, &d)
 	if err != nil {
 		return d, err
 	}
 	r.countUnusedFiles()
-	for _, split := range splitNames() {
-		if c.Origins[split] == nil || split == data.Val && r.options.ValData != "" {
+	for _, split := range naming.SplitNames() {
+		if c.Origins[split] == nil || split == data.Val && r.Options.ValData != "" {
 			continue
 		}
-		s := *cmp.Or(given.splits[split], &source{})
-		s.images, s.labels, s.labelColumn, s.imageColumn = c.Origins[split], settings.labels, settings.labelColumn, settings.imageColumn
-		s.embedded, d.splits[split] = r.addEmbedded(c.Entries[split], classes, split), &s
+		s := *cmp.Or(given.Splits[split], &reading.Source{})
+		s.Images, s.Labels, s.LabelColumn, s.ImageColumn = c.Origins[split], settings.Labels, settings.LabelColumn, settings.ImageColumn
+		s.Embedded, d.Splits[split] = r.addEmbedded(c.Entries[split], classes, split), &s
 	}
 	c.Entries = nil // the inventory has them
-	if len(d.splits) == 0 {
-		return d, data.Errorf("open dataset %s: --val-data %s leaves no images", r.dir, r.options.ValData)
+	if len(d.Splits) == 0 {
+		return d, data.Errorf("open dataset %s: --val-data %s leaves no images", r.Dir, r.Options.ValData)
 	}
 	return d, nil
 }
 
 // countUnusedFiles counts the files next to the containers. Tables are counted once it is known
 // whether they are joined.
-func (r *datasetReader) countUnusedFiles() {
-	for _, name := range r.containers.Unused {
-		kind := kindOf(path.Base(name))
-		isRead := name == DescriptionFile || r.used[r.path(name)] || kind == archiveFile && r.options.unpacked
+func (r *opener) countUnusedFiles() {
+	for _, name := range r.Containers.Unused {
+		kind := naming.KindOf(path.Base(name))
+		isRead := name == naming.DescriptionFile || r.Used[r.Path(name)] || kind == naming.ArchiveFile && r.Options.Unpacked
 		switch {
-		case kind == systemFile || isRead || strings.HasPrefix(name+"/", r.options.ValData+"/"):
-		case kind != textFile:
-			if r.tree.skipped[otherFile].add(name); mayAssignSplits(path.Base(name)) && isSplitFileName(name) {
-				r.tree.splitFiles = append(r.tree.splitFiles, name)
+		case kind == naming.SystemFile || isRead || strings.HasPrefix(name+"/", r.Options.ValData+"/"):
+		case kind != naming.TextFile:
+			if r.Tree.Skipped[naming.OtherFile].Add(name); naming.MayAssignSplits(path.Base(name)) && naming.IsSplitFileName(name) {
+				r.Tree.SplitFiles = append(r.Tree.SplitFiles, name)
 			}
 		default:
-			if r.tree.top.textFiles = append(r.tree.top.textFiles, name); mayJoin(name) && !r.isIgnored(name) {
-				r.otherTables = append(r.otherTables, name)
+			if r.Tree.Top.TextFiles = append(r.Tree.Top.TextFiles, name); tables.MayJoin(name) && !r.IsIgnored(name) {
+				r.OtherTables = append(r.OtherTables, name)
 			}
 		}
 	}
@@ -201,13 +199,13 @@ func (r *datasetReader) countUnusedFiles() {
 
 // findClassList returns the classes.txt in the dataset's folder, or else in a folder that encloses
 // the containers, or "".
-func (r *datasetReader) findClassList() string {
+func (r *opener) findClassList() string {
 	const name = "classes.txt"
-	if isFile(r.path(name)) {
+	if filetree.IsFile(r.Path(name)) {
 		return name
 	}
-	for dir := relativePath(r.dir, r.containers.Dir); dir != "." && filepath.IsLocal(dir); dir = path.Dir(dir) {
-		if file := path.Join(dir, name); isFile(r.path(file)) && r.appliesRevisedRule() {
+	for dir := filetree.RelativePath(r.Dir, r.Containers.Dir); dir != "." && filepath.IsLocal(dir); dir = path.Dir(dir) {
+		if file := path.Join(dir, name); filetree.IsFile(r.Path(file)) && r.AppliesRevisedRule() {
 			return file
 		}
 	}
@@ -216,57 +214,57 @@ func (r *datasetReader) findClassList() string {
 
 // nameContainerClasses returns the class names of r.containers. given, from dataset.yaml, or
 // classes.txt replaces them, which is recorded in d.
-func (r *datasetReader) nameContainerClasses(given []string, d *description) (classes []string, err error) {
-	for _, name := range r.containers.Classes {
-		classes = append(classes, normalizeName(name))
+func (r *opener) nameContainerClasses(given []string, d *reading.Description) (classes []string, err error) {
+	for _, name := range r.Containers.Classes {
+		classes = append(classes, naming.NormalizeName(name))
 	}
-	file, needsFile := cellAt(given, 0), len(given) < 2 && r.containers.Unnamed
+	file, needsFile := tables.CellAt(given, 0), len(given) < 2 && r.Containers.Unnamed
 	if file == "" && needsFile {
 		file = r.findClassList()
 	}
 	switch {
-	case r.containers.NoLabels: // buildClasses names the labels of a table
-		if d.classes = given; given == nil && file != "" {
-			d.classes = []string{file}
+	case r.Containers.NoLabels: // BuildClasses names the labels of a table
+		if d.Classes = given; given == nil && file != "" {
+			d.Classes = []string{file}
 		}
 	case len(given) > 1 && len(given) == len(classes):
-		d.classes = given
+		d.Classes = given
 		return given, nil
-	case needsFile && filepath.IsLocal(file) && isFile(r.path(file)):
-		d.classes = []string{file}
+	case needsFile && filepath.IsLocal(file) && filetree.IsFile(r.Path(file)):
+		d.Classes = []string{file}
 		return classes, r.loadClassNames(classes, file)
 	case given != nil:
-		return nil, data.Errorf("open dataset %s: classes in %s must list %d names", r.dir, DescriptionFile, len(classes))
+		return nil, data.Errorf("open dataset %s: classes in %s must list %d names", r.Dir, naming.DescriptionFile, len(classes))
 	}
 	return classes, nil
 }
 
 // loadClassNames replaces the numeric classes of containers with the names in a file.
-func (r *datasetReader) loadClassNames(classes []string, file string) (err error) {
-	t := &imageTable{name: file, file: r.path(file)}
+func (r *opener) loadClassNames(classes []string, file string) (err error) {
+	t := &tables.Table{Name: file, File: r.Path(file)}
 	if filepath.Ext(file) == ".json" {
-		t.delimiter = "json"
+		t.Delimiter = "json"
 	}
-	if t.text, _, err = readText(t.file, maxJSON); err != nil {
+	if t.Text, _, err = filetree.ReadText(t.File, tables.MaxJSON); err != nil {
 		return err
 	}
 	labels := []int{len(classes) - 1, len(classes) - 1} // the lowest and the highest
-	for _, entries := range r.containers.Entries {
+	for _, entries := range r.Containers.Entries {
 		for _, e := range entries {
 			if e.Label >= 0 {
 				labels[0] = min(labels[0], int(e.Label))
 			}
 		}
 	}
-	named, err := t.parseClassNames(labels)
+	named, err := t.ParseClassNames(labels)
 	if err != nil {
-		return data.Errorf("read class names %s: %w", t.file, err)
+		return data.Errorf("read class names %s: %w", t.File, err)
 	}
 	for i := range classes {
-		classes[i] = cmp.Or(normalizeName(named[i]), classes[i])
+		classes[i] = cmp.Or(naming.NormalizeName(named[i]), classes[i])
 	}
-	r.markUsed(t)
-	r.summary.addNote("class names are from %s", file)
+	r.MarkUsed(t)
+	r.Summary.AddNote("class names are from %s", file)
 	return nil
 }
 

@@ -1,4 +1,4 @@
-package layout
+package layout_test
 
 import (
 	"archive/zip"
@@ -9,6 +9,11 @@ import (
 	"testing"
 
 	"mp/data/datatest"
+	"mp/data/layout"
+	"mp/data/layout/inventory"
+	"mp/data/layout/layouttest"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 )
 
 // npzBytes returns an .npz file of 24 images in three classes, and further arrays of bytes or of
@@ -43,7 +48,7 @@ func TestUnlabelledRowsCanBeLeftOut(t *testing.T) {
 	datatest.WriteFile(t, dir, "images.npy", fmt.Appendf(nil, "\x93NUMPY\x01\x00\x76\x00%-118s%s",
 		"{'descr': '|u1', 'fortran_order': False, 'shape': (24, 8, 8)}", make([]byte, 24*64)))
 	datatest.WriteFile(t, dir, "labels.npy", fmt.Appendf(nil, "\x93NUMPY\x01\x00\x76\x00%-118s%s", signed, bytes.Repeat([]byte{0, 1, 255}, 8)))
-	if got := describeCounts(openWithAnswers(t, dir, "--filter 'labels.npy!='")); got != "[0 1] 16" {
+	if got := layouttest.DescribeCounts(layouttest.OpenWithAnswers(t, dir, "--filter 'labels.npy!='")); got != "[0 1] 16" {
 		t.Errorf("got %s", got)
 	}
 }
@@ -62,17 +67,17 @@ func TestArraysHaveRoles(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		datatest.WriteFile(t, dir, "data.npz", npzBytes(c.arrays))
-		r := openWithAnswers(t, dir, c.answers...)
-		if got := describeCounts(r); got != "[0 1 2] "+c.want {
+		r := layouttest.OpenWithAnswers(t, dir, c.answers...)
+		if got := layouttest.DescribeCounts(r); got != "[0 1 2] "+c.want {
 			t.Errorf("%v: got %s, want %s", c.arrays, got, c.want)
 		}
-		legacy, err := Open(t.Context(), dir, Options{Mode: Legacy})
-		if err != nil || describeCounts(legacy) != "[0 1 2] 24" || r.DiffersFromLegacy() != (c.want != "24" && c.answers == nil) {
+		legacy, err := layout.Open(t.Context(), dir, reading.Options{Mode: reading.Legacy})
+		if err != nil || layouttest.DescribeCounts(legacy) != "[0 1 2] 24" || r.DiffersFromLegacy() != (c.want != "24" && c.answers == nil) {
 			t.Errorf("%v: an earlier run reads %+v, %v; differs: %t", c.arrays, legacy, err, r.DiffersFromLegacy())
 		}
-		datatest.WriteFile(t, dir, DescriptionFile, []byte(r.Description()))
-		if again := mustOpen(t, dir, ""); describeCounts(again) != describeCounts(r) {
-			t.Errorf("the description\n%sgives %s", r.Description(), describeCounts(again))
+		datatest.WriteFile(t, dir, naming.DescriptionFile, []byte(r.Description()))
+		if again := layouttest.MustOpen(t, dir, ""); layouttest.DescribeCounts(again) != layouttest.DescribeCounts(r) {
+			t.Errorf("the description\n%sgives %s", r.Description(), layouttest.DescribeCounts(again))
 		}
 	}
 }
@@ -83,16 +88,16 @@ func TestContainersAndFoldersCombine(t *testing.T) {
 		datatest.WriteFile(t, parts, name, npzBytes(nil))
 	}
 	datatest.WriteFile(t, parts, "README.md", nil)
-	if r := mustOpen(t, parts, ""); describeCounts(r) != "[0 1 2] 48" || !strings.Contains(strings.Join(r.Summary(), "\n"), "1 other file, such as README.md") {
+	if r := layouttest.MustOpen(t, parts, ""); layouttest.DescribeCounts(r) != "[0 1 2] 48" || !strings.Contains(strings.Join(r.Summary(), "\n"), "1 other file, such as README.md") {
 		t.Errorf("numbered parts: %q", r.Summary())
 	}
-	dir := writeLayout(t, "{class}/{i}.png")
-	r, err := Open(t.Context(), dir, Options{Choices: Choices{ValData: filepath.Join(parts, "50m_part1.npz")}})
-	if err != nil || describeCounts(r) != "[cat dog ox] 24 24" {
+	dir := layouttest.WriteLayout(t, "{class}/{i}.png")
+	r, err := layout.Open(t.Context(), dir, reading.Options{Choices: reading.Choices{ValData: filepath.Join(parts, "50m_part1.npz")}})
+	if err != nil || layouttest.DescribeCounts(r) != "[cat dog ox] 24 24" {
 		t.Fatalf("got %+v, %v", r, err)
 	}
-	datatest.WriteFile(t, dir, DescriptionFile, []byte(r.Description()))
-	if _, err := mustOpen(t, dir, "").Source(valDataPrefix + "50m_part1.npz/images/23").Read(); err != nil {
+	datatest.WriteFile(t, dir, naming.DescriptionFile, []byte(r.Description()))
+	if _, err := layouttest.MustOpen(t, dir, "").Source(inventory.ValDataPrefix + "50m_part1.npz/images/23").Read(); err != nil {
 		t.Error(err)
 	}
 }
@@ -118,13 +123,13 @@ func TestTablesDescribeContainers(t *testing.T) {
 		for name, text := range c.files {
 			datatest.WriteFile(t, dir, name, []byte(text))
 		}
-		r := openWithAnswers(t, dir, c.answers...)
-		if got := describeCounts(r); got != c.want {
+		r := layouttest.OpenWithAnswers(t, dir, c.answers...)
+		if got := layouttest.DescribeCounts(r); got != c.want {
 			t.Errorf("%v: got %s, want %s", c.answers, got, c.want)
 		}
-		datatest.WriteFile(t, dir, DescriptionFile, []byte(r.Description()))
-		if again := mustOpen(t, dir, ""); describeCounts(again) != c.want {
-			t.Errorf("the description\n%sgives %s", r.Description(), describeCounts(again))
+		datatest.WriteFile(t, dir, naming.DescriptionFile, []byte(r.Description()))
+		if again := layouttest.MustOpen(t, dir, ""); layouttest.DescribeCounts(again) != c.want {
+			t.Errorf("the description\n%sgives %s", r.Description(), layouttest.DescribeCounts(again))
 		}
 	}
 }

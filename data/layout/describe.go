@@ -12,94 +12,34 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
-	"mp/data/container"
-	"mp/internal/badinput"
+	"mp/data/layout/check"
+	"mp/data/layout/dataset"
+	"mp/data/layout/detect"
+	"mp/data/layout/filetree"
+	"mp/data/layout/inventory"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 )
-
-// A dataset is opened in four steps. The scan and the containers give the inventory (inventory.go).
-// dataset.yaml or rules (rules.go) give a description, which flags override. The labeler applies it
-// (read.go), and the check looks for fields that it leaves unexplained (check.go).
-
-// ErrLabels is wrapped by errors of Open for a folder that has images, but ambiguous or invalid
-// labels or splits. Callers must not fall back to the folder's existing packs.
-var ErrLabels = badinput.New("ambiguous or invalid labels")
-
-type labelsError struct{ error }
-
-func (e labelsError) Unwrap() []error { return []error{e.error, ErrLabels} }
 
 // NeedsChoices reports whether err, from Open, is about a folder whose images could be labelled
 // with different Choices.
 func NeedsChoices(err error) bool {
-	unlabelled, _ := errors.AsType[unlabelledError](err)
-	return unlabelled.images > 0 || errors.Is(err, ErrLabels)
+	unlabelled, _ := errors.AsType[detect.UnlabelledError](err)
+	return unlabelled.Images > 0 || errors.Is(err, reading.ErrLabels)
 }
 
-// datasetReader holds the state of opening one folder.
-type datasetReader struct {
-	mounts
-	options     Options
-	tree        *tree
-	containers  *container.Dataset        // nil for a dataset of image files
-	validation  *Root                     // the dataset of embedded validation images; may be nil
-	finder      finder                    // the rows of the inventory; resolves the image paths in tables
-	filteredOut finder                    // the image files that the filter has removed from the tree
-	tables      map[[3]string]*imageTable // by name, delimiter and ids
-	sideTables  []*imageTable             // all that detection has found to list images
-	otherTables []string                  // text files that list no image files, and may be joined
-	folders     map[string][]treeNode     // by value of source.images
-	appearances map[int]appearance        // by row
-
-	overrides source // from flags, and from a dataset.yaml that names no images
-	filter    []clause
-	ignored   []string
-
-	layoutRule        string // the names of the rules that matched
-	splitFolderRule   string
-	knownName         string // name of the public dataset that was recognised, if any
-	isKnownLayout     bool   // its row provided the whole description
-	differsFromLegacy bool
-
-	tableErr error // why a file that is named like a table is unusable; reported if no labels are found
-	summary  readSummary
-	used     map[string]bool // files that were read
-}
-
-func newDatasetReader(dir string, o Options) *datasetReader {
-	return &datasetReader{
-		mounts: mounts{dir: dir}, options: o,
-		finder: finder{indexes: map[int]*pathIndex{}}, filteredOut: finder{indexes: map[int]*pathIndex{}},
-		tables: map[[3]string]*imageTable{}, folders: map[string][]treeNode{}, appearances: map[int]appearance{}, used: map[string]bool{},
-	}
-}
-
-// asksQuestions reports whether a finding of the check is an error. dataset.yaml and the reading of
-// an existing run stand as they are.
-func (r *datasetReader) asksQuestions() bool { return r.options.Mode == Checked && !r.summary.fromFile }
-
-// appliesRevisedRule reports whether a rule that the mode Legacy lacks may change the reading, and
-// records that it does. Call it after the rule's other conditions.
-func (r *datasetReader) appliesRevisedRule() bool {
-	r.differsFromLegacy = r.differsFromLegacy || r.options.Mode != Legacy
-	return r.options.Mode != Legacy
-}
-
-func (r *datasetReader) rootNode() treeNode { return treeNode{r.tree.top, ""} }
-
-// markUsed records that t contributes to the dataset, and notes a guessed encoding once.
-func (r *datasetReader) markUsed(t *imageTable) {
-	if t.isWindows1252 && !r.used[t.file] {
-		r.summary.addNote("%s is read as Windows-1252, since it is not UTF-8: save it as UTF-8 if names look wrong", t.name)
-	}
-	r.used[t.file] = true
+// opener runs the steps of opening one folder or one set of containers.
+type opener struct {
+	*dataset.Reader
+	validation *Root // the dataset of embedded validation images; may be nil
 }
 
 // openFolder scans a folder, builds its description and applies that to the images. If the folder
 // holds only archives, or a MiniPlaces dataset in a subfolder, it opens those instead.
-func openFolder(ctx context.Context, dir string, o Options) (*Root, error) {
-	r := newDatasetReader(dir, o)
+func openFolder(ctx context.Context, dir string, o reading.Options) (*Root, error) {
+	r := &opener{Reader: dataset.NewReader(dir, o)}
 	var err error
-	if r.tree, err = scanTree(ctx, dir); err != nil {
+	if r.Tree, err = filetree.Scan(ctx, dir); err != nil {
 		return nil, err
 	}
 	if inside := r.findMiniPlacesRoots(); len(inside) == 1 {
@@ -108,29 +48,29 @@ func openFolder(ctx context.Context, dir string, o Options) (*Root, error) {
 		return nil, data.Errorf("open dataset %s: %d folders in it are MiniPlaces roots, such as %s; specify one of them",
 			dir, len(inside), inside[0])
 	}
-	if archives := r.tree.top.archivesToUnpack(); len(archives) > 0 && !o.unpacked {
-		return openArchives(ctx, r.rootNode(), archives, o)
+	if archives := archivesToUnpack(r.Tree.Top); len(archives) > 0 && !o.Unpacked {
+		return openArchives(ctx, r.RootNode(), archives, o)
 	}
 	var root *Root
 	d, err := r.describeFolder()
 	if err == nil {
 		root, err = r.read(ctx, d)
 	}
-	if question, ok := errors.AsType[*AmbiguityError](err); ok && !o.isTrial {
+	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok && !o.IsTrial {
 		suggestFalseClasses(ctx, question, o)
 	}
-	if _, unlabelled := errors.AsType[unlabelledError](err); err != nil && !unlabelled && r.tree.top.total+len(r.filteredOut.images) > 0 {
-		return nil, labelsError{err}
+	if _, unlabelled := errors.AsType[detect.UnlabelledError](err); err != nil && !unlabelled && r.Tree.Top.Total+len(r.FilteredOut.Images) > 0 {
+		return nil, reading.LabelsError{Err: err}
 	}
 	return root, err
 }
 
 // findMiniPlacesRoots returns the direct subfolders that have the lists of MiniPlaces.
-func (r *datasetReader) findMiniPlacesRoots() []string {
+func (r *opener) findMiniPlacesRoots() []string {
 	var found []string
-	for _, f := range r.tree.top.folders {
-		dir := r.path(f.name)
-		if slices.Contains(f.textFiles, "categories.txt") && r.options.readsAsMiniPlaces(dir) && !isFile(r.path(DescriptionFile)) {
+	for _, f := range r.Tree.Top.Folders {
+		dir := r.Path(f.Name)
+		if slices.Contains(f.TextFiles, "categories.txt") && readsAsMiniPlaces(r.Options, dir) && !filetree.IsFile(r.Path(naming.DescriptionFile)) {
 			found = append(found, dir)
 		}
 	}
@@ -139,141 +79,130 @@ func (r *datasetReader) findMiniPlacesRoots() []string {
 
 // describeFolder lists the image files that pass the filter, and returns their description from
 // dataset.yaml or else from the rules.
-func (r *datasetReader) describeFolder() (description, error) {
-	given, err := r.loadDescriptionFile(r.enclosingFolders())
+func (r *opener) describeFolder() (reading.Description, error) {
+	given, err := r.loadDescriptionFile(r.EnclosingFolders())
 	if err = cmp.Or(err, r.readChoices(given)); err != nil {
 		return given, err
 	}
-	if r.filterPaths(r.rootNode()); r.tree.top.total == 0 && len(r.filteredOut.images) > 0 {
-		return given, data.Errorf("open dataset %s: the filter %s leaves no images", r.dir, formatFilter(r.filter))
+	if r.FilterPaths(r.RootNode()); r.Tree.Top.Total == 0 && len(r.FilteredOut.Images) > 0 {
+		return given, data.Errorf("open dataset %s: the filter %s leaves no images", r.Dir, reading.FormatFilter(r.Filter))
 	}
-	r.markLetterFolders(r.tree.top)
-	r.finder.images = appendEntries(nil, r.rootNode())
-	if r.summary.fromFile {
-		r.layoutRule = DescriptionFile
+	r.MarkLetterFolders(r.Tree.Top)
+	r.Finder.Images = filetree.AppendEntries(nil, r.RootNode())
+	if r.Summary.FromFile {
+		r.LayoutRule = naming.DescriptionFile
 		return given, nil
 	}
-	d, err := r.detect(r.enclosingFolders())
-	if question, ok := errors.AsType[*AmbiguityError](err); ok {
-		r.suggestRedundantFolders(question)
+	d, err := detect.Describe(r.Reader, r.EnclosingFolders())
+	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok {
+		r.SuggestRedundantFolders(question)
 	}
-	if given.classes != nil {
-		d.classes = given.classes
+	if given.Classes != nil {
+		d.Classes = given.Classes
 	}
 	return d, err
 }
 
-// readChoices adds the flags to r.overrides, and sets the filter and the ignored fields from the
+// readChoices adds the flags to r.Overrides, and sets the filter and the ignored fields from the
 // flags or else from given, the content of dataset.yaml.
-func (r *datasetReader) readChoices(given description) error {
-	c := r.options.Choices
-	flags := source{labels: c.Labels, imageColumn: c.ImageColumn, splitColumn: c.SplitColumn, groupColumn: c.GroupColumn}
+func (r *opener) readChoices(given reading.Description) error {
+	c := r.Options.Choices
+	flags := reading.Source{Labels: c.Labels, ImageColumn: c.ImageColumn, SplitColumn: c.SplitColumn, GroupColumn: c.GroupColumn}
 	if c.LabelColumn != "" {
-		flags.labelColumn = strings.Split(c.LabelColumn, ",")
+		flags.LabelColumn = strings.Split(c.LabelColumn, ",")
 	}
-	if r.ignored = parseNames(c.Ignore); r.ignored == nil {
-		for _, names := range given.ignore {
-			r.ignored = append(r.ignored, parseNames(names)...)
+	if r.Ignored = reading.ParseNames(c.Ignore); r.Ignored == nil {
+		for _, names := range given.Ignore {
+			r.Ignored = append(r.Ignored, reading.ParseNames(names)...)
 		}
 	}
-	slices.Sort(r.ignored)
-	r.ignored = slices.Compact(r.ignored)
+	slices.Sort(r.Ignored)
+	r.Ignored = slices.Compact(r.Ignored)
 	var filterErr, valuesErr error
-	r.filter, filterErr = parseFilter(cmp.Or(c.Filter, strings.Join(given.filter, ";")))
-	flags.splitValues, valuesErr = parseSplitValues(c.SplitValues)
+	r.Filter, filterErr = reading.ParseFilter(cmp.Or(c.Filter, strings.Join(given.Filter, ";")))
+	flags.SplitValues, valuesErr = reading.ParseSplitValues(c.SplitValues)
 	if err := cmp.Or(filterErr, valuesErr); err != nil {
-		return data.Errorf("open dataset %s: %w", r.dir, err)
+		return data.Errorf("open dataset %s: %w", r.Dir, err)
 	}
-	r.overrides.override(flags)
+	r.Overrides.Override(flags)
 	return nil
 }
 
 // read applies the user's choices to d, completes it, and returns the dataset that it specifies.
-func (r *datasetReader) read(ctx context.Context, d description) (*Root, error) {
+func (r *opener) read(ctx context.Context, d reading.Description) (*Root, error) {
 	if err := r.applyChoices(ctx, &d); err != nil {
 		return nil, err
 	}
 	if err := r.locateSources(ctx, d); err != nil {
 		return nil, err
 	}
-	for _, split := range splitNames() {
-		s := d.splits[split]
-		if s == nil || s.embedded != nil {
+	for _, split := range naming.SplitNames() {
+		s := d.Splits[split]
+		if s == nil || s.Embedded != nil {
 			continue
 		}
-		if s.labels == "" && split == data.Test && len(r.imageNodes(s)[0].imageFolders()) == 0 {
-			s.labels = none
+		if s.Labels == "" && split == data.Test && len(r.ImageNodes(s)[0].ImageFolders()) == 0 {
+			s.Labels = reading.None
 		}
-		if s.labels = cmp.Or(s.labels, byFolders); s.labels == embedded {
-			return nil, data.Errorf("open dataset %s: the %s images are files, which have no embedded labels", r.dir, split)
+		if s.Labels = cmp.Or(s.Labels, reading.ByFolders); s.Labels == reading.Embedded {
+			return nil, data.Errorf("open dataset %s: the %s images are files, which have no embedded labels", r.Dir, split)
 		}
-		if err := r.completeColumns(s, d.primary()); err != nil {
+		if err := detect.CompleteColumns(r.Reader, s, d.Primary()); err != nil {
 			return nil, err
 		}
 	}
-	if d.classes == nil && !r.summary.fromFile {
-		d.classes = r.findClassFile(d, r.enclosingFolders())
+	if d.Classes == nil && !r.Summary.FromFile {
+		d.Classes = detect.FindClassFile(r.Reader, d, r.EnclosingFolders())
 	}
 	return r.readDataset(ctx, d)
 }
 
 // locateSources adds the images that d names outside the dataset to the inventory.
-func (r *datasetReader) locateSources(ctx context.Context, d description) (err error) {
-	val := d.splits[data.Val]
-	embedsVal := val != nil && val != d.primary() && val.embedded == nil &&
-		(val.labels == embedded || r.summary.fromFile) && r.isEmbeddedSource(ctx, val.images[0])
-	for _, s := range d.sources() {
-		if s.embedded != nil || s == val && embedsVal {
+func (r *opener) locateSources(ctx context.Context, d reading.Description) (err error) {
+	val := d.Splits[data.Val]
+	embedsVal := val != nil && val != d.Primary() && val.Embedded == nil &&
+		(val.Labels == reading.Embedded || r.Summary.FromFile) && r.isEmbeddedSource(ctx, val.Images[0])
+	for _, s := range d.Sources() {
+		if s.Embedded != nil || s == val && embedsVal {
 			continue
 		}
-		for _, name := range s.images {
-			if r.folders[name], err = r.locateImages(ctx, name); err != nil {
+		for _, name := range s.Images {
+			if r.Folders[name], err = r.LocateImages(ctx, name); err != nil {
 				return err
 			}
 		}
 	}
 	if embedsVal {
-		return r.embedValidation(ctx, val, d.primary())
+		return r.embedValidation(ctx, val, d.Primary())
 	}
 	return nil
 }
 
-// imageNodes returns the folders that s.images resolved to.
-func (r *datasetReader) imageNodes(s *source) (folders []treeNode) {
-	if s.embedded != nil {
-		return []treeNode{s.embedded.treeNode}
-	}
-	for _, name := range s.images {
-		folders = append(folders, r.folders[name]...)
-	}
-	return folders
-}
-
 // loadDescriptionFile reads the outermost dataset.yaml in chain, and makes its paths relative to
-// the dataset. If the file names no images, its keys are stored in r.overrides, like flags, and the
+// the dataset. If the file names no images, its keys are stored in r.Overrides, like flags, and the
 // returned description has no splits.
-func (r *datasetReader) loadDescriptionFile(chain []treeNode) (description, error) {
+func (r *opener) loadDescriptionFile(chain []filetree.Node) (reading.Description, error) {
 	for _, p := range chain {
-		file := r.path(path.Join(p.relPath, DescriptionFile))
-		if !isFile(file) {
+		file := r.Path(path.Join(p.RelPath, naming.DescriptionFile))
+		if !filetree.IsFile(file) {
 			continue
 		}
-		d, common, err := readDescription(file)
-		if errors.Is(err, errYOLOFile) {
-			r.summary.addNote("%s is ignored, because it describes a YOLO dataset", path.Join(p.relPath, DescriptionFile))
+		d, common, err := reading.ReadDescription(file)
+		if errors.Is(err, reading.ErrYOLOFile) {
+			r.Summary.AddNote("%s is ignored, because it describes a YOLO dataset", path.Join(p.RelPath, naming.DescriptionFile))
 			break
 		} else if err != nil {
 			return d, err
 		}
-		d.rebase(p.relPath)
-		if r.summary.fromFile = len(d.splits) > 0; !r.summary.fromFile {
-			common.rebase(p.relPath)
-			r.overrides = common
+		d.Rebase(p.RelPath)
+		if r.Summary.FromFile = len(d.Splits) > 0; !r.Summary.FromFile {
+			common.Rebase(p.RelPath)
+			r.Overrides = common
 		}
-		r.used[file] = true
-		isFromArchive := r.options.unpacked && strings.Contains(file, archive.UnpackedSuffix)
-		for _, s := range append(slices.Collect(maps.Values(d.splits)), &r.overrides) {
-			for _, name := range slices.Concat(s.images, d.classes[:min(len(d.classes), 1)], []string{s.columnsFile(), s.list, s.ids}) {
+		r.Used[file] = true
+		isFromArchive := r.Options.Unpacked && strings.Contains(file, archive.UnpackedSuffix)
+		for _, s := range append(slices.Collect(maps.Values(d.Splits)), &r.Overrides) {
+			for _, name := range slices.Concat(s.Images, d.Classes[:min(len(d.Classes), 1)], []string{s.ColumnsFile(), s.List, s.IDs}) {
 				if isFromArchive && name != "" && !filepath.IsLocal(name) {
 					return d, data.Errorf("read %s: it comes from an archive, and must not refer to %s outside it", file, name)
 				}
@@ -281,84 +210,124 @@ func (r *datasetReader) loadDescriptionFile(chain []treeNode) (description, erro
 		}
 		return d, nil
 	}
-	return description{}, nil
+	return reading.Description{}, nil
 }
 
 // applyChoices overrides d with the user's choices. They apply to the training split, and to the
 // splits that have the same source of labels. --val-data replaces or removes the validation split.
-func (r *datasetReader) applyChoices(ctx context.Context, d *description) error {
-	train, overrides := d.primary(), r.overrides
-	switchesToPathLabels := overrides.labels != "" && overrides.labels != train.labels && !isTable(overrides.labels)
-	if switchesToPathLabels && train.list == "" && train.splitColumn != "" {
-		train.list = train.labels // the table still assigns the splits
+func (r *opener) applyChoices(ctx context.Context, d *reading.Description) error {
+	train, overrides := d.Primary(), r.Overrides
+	switchesToPathLabels := overrides.Labels != "" && overrides.Labels != train.Labels && !reading.IsTable(overrides.Labels)
+	if switchesToPathLabels && train.List == "" && train.SplitColumn != "" {
+		train.List = train.Labels // the table still assigns the splits
 	}
-	oldLabels, labelTable := train.labels, ""
-	for _, s := range d.splits {
-		if s != train && s.labels != oldLabels {
-			if overrides.labelColumn != nil && isTable(s.labels) {
-				s.labelColumn = nil // completeColumns prefers that of the training split
-				if !isTable(oldLabels) && overrides.labels == "" {
-					s.labelColumn, labelTable = overrides.labelColumn, s.labels
+	oldLabels, labelTable := train.Labels, ""
+	for _, s := range d.Splits {
+		if s != train && s.Labels != oldLabels {
+			if overrides.LabelColumn != nil && reading.IsTable(s.Labels) {
+				s.LabelColumn = nil // CompleteColumns prefers that of the training split
+				if !reading.IsTable(oldLabels) && overrides.Labels == "" {
+					s.LabelColumn, labelTable = overrides.LabelColumn, s.Labels
 				}
 			}
 			continue
 		}
-		if overrides.labels != "" && overrides.labels != s.labels {
-			s.labelColumn, s.labelRegexp = nil, ""
-			if isTable(overrides.labels) {
-				s.imageColumn = ""
+		if overrides.Labels != "" && overrides.Labels != s.Labels {
+			s.LabelColumn, s.LabelRegexp = nil, ""
+			if reading.IsTable(overrides.Labels) {
+				s.ImageColumn = ""
 			}
 		}
-		s.override(overrides)
+		s.Override(overrides)
 	}
-	if !isTable(train.labels) && train.embedded == nil {
-		train.labelColumn = nil
+	if !reading.IsTable(train.Labels) && train.Embedded == nil {
+		train.LabelColumn = nil
 	}
 	for _, c := range []struct{ flag, column, table string }{
-		{"label-column", strings.Join(overrides.labelColumn, ","), cmp.Or(labelTable, train.labels)},
-		{"image-column", overrides.imageColumn, train.columnsFile()},
+		{"label-column", strings.Join(overrides.LabelColumn, ","), cmp.Or(labelTable, train.Labels)},
+		{"image-column", overrides.ImageColumn, train.ColumnsFile()},
 	} {
-		mayApplyToValData := c.flag == "label-column" && r.options.ValData != ""
-		if c.column != "" && !isTable(c.table) && train.embedded == nil && !mayApplyToValData {
+		mayApplyToValData := c.flag == "label-column" && r.Options.ValData != ""
+		if c.column != "" && !reading.IsTable(c.table) && train.Embedded == nil && !mayApplyToValData {
 			return data.Errorf("open dataset %s: --%s %s: no table with this column was found; specify one with --labels FILE",
-				r.dir, c.flag, c.column)
+				r.Dir, c.flag, c.column)
 		}
 	}
-	if r.options.ValData == "" {
+	if r.Options.ValData == "" {
 		return nil
 	}
-	delete(d.splits, data.Val)
-	hasSplitColumn := train.splitColumn != ""
-	if train.rowsFile() != "" {
-		t, err := r.openImageList(train.rowsFile(), train)
+	delete(d.Splits, data.Val)
+	hasSplitColumn := train.SplitColumn != ""
+	if train.RowsFile() != "" {
+		t, err := r.OpenImageList(train.RowsFile(), train)
 		if err != nil {
 			return err
 		}
-		hasSplitColumn = hasSplitColumn || len(t.splitColumns()) > 0
+		hasSplitColumn = hasSplitColumn || len(t.SplitColumns()) > 0
 	}
 	if hasSplitColumn {
-		train.dropValidationRows()
+		train.DropValidationRows()
 	}
-	if r.options.ValData == none && len(d.splits) == 0 {
-		return data.Errorf("open dataset %s: --val-data none leaves no images", r.dir)
-	} else if r.options.ValData == none {
+	if r.Options.ValData == reading.None && len(d.Splits) == 0 {
+		return data.Errorf("open dataset %s: --val-data none leaves no images", r.Dir)
+	} else if r.Options.ValData == reading.None {
 		return nil
 	}
-	if r.isEmbeddedSource(ctx, r.options.ValData) {
-		if d.splits[data.Val] = (&source{images: []string{r.options.ValData}, labels: embedded}); !isTable(train.labels) {
-			d.splits[data.Val].labelColumn = overrides.labelColumn
+	if r.isEmbeddedSource(ctx, r.Options.ValData) {
+		if d.Splits[data.Val] = (&reading.Source{Images: []string{r.Options.ValData}, Labels: reading.Embedded}); !reading.IsTable(train.Labels) {
+			d.Splits[data.Val].LabelColumn = overrides.LabelColumn
 		}
 		return nil
 	}
-	val, err := r.detectValidation(ctx, train)
-	if d.splits[data.Val] = val; err == nil && isTable(val.labels) && !isTable(train.labels) {
-		val.labelColumn = overrides.labelColumn
+	val, err := detect.DescribeValidation(ctx, r.Reader, train)
+	if d.Splits[data.Val] = val; err == nil && reading.IsTable(val.Labels) && !reading.IsTable(train.Labels) {
+		val.LabelColumn = overrides.LabelColumn
 	}
 	return err
 }
 
-// dropValidationRows leaves out the rows that the split column of s assigns to validation.
-func (s *source) dropValidationRows() {
-	s.splitValues = maps.Collect(maps.All(s.splitValues))
-	s.splitValues[string(data.Val)] = none
+// readDataset returns the dataset that a complete description specifies.
+func (r *opener) readDataset(ctx context.Context, d reading.Description) (*Root, error) {
+	m, err := inventory.Apply(ctx, r.Reader, d)
+	if err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(m.CheckExtraWords(), check.ValidateFolderEncoding(m)); err != nil {
+		return nil, err
+	}
+	if err := cmp.Or(check.Run(m), m.GroupErr); err != nil {
+		return nil, err
+	}
+	m.Description.Filter, m.Description.Ignore = nil, nil
+	for _, c := range m.Filter {
+		m.Description.Filter = append(m.Description.Filter, c.String())
+	}
+	for _, name := range m.Ignored {
+		m.Description.Ignore = append(m.Description.Ignore, reading.JoinEscaped([]string{name}))
+	}
+	return buildRoot(m, r.validation)
+}
+
+// suggestFalseClasses adds to a question that offers class folders the filters for those that seem to
+// be no class, because the check does not ask about them once they are chosen. o has caused e.
+func suggestFalseClasses(ctx context.Context, e *reading.AmbiguityError, o reading.Options) {
+	q := dataset.Question{Alternatives: e.Alternatives}
+	for _, labels := range []string{reading.ByFolders, reading.ByParent} {
+		selects := func(a reading.Alternative) bool {
+			return slices.Contains(a.Flags, reading.Flag{Name: "labels", Value: labels})
+		}
+		if !slices.ContainsFunc(e.Alternatives, selects) {
+			continue
+		}
+		o.Labels, o.IsTrial = labels, true
+		_, err := openFolder(ctx, e.Dir, o)
+		if next, ok := errors.AsType[*reading.AmbiguityError](err); ok && next.DoubtsClass {
+			for _, a := range next.Alternatives {
+				if a.Flags[0].Name == "filter" {
+					q.Offer(a)
+				}
+			}
+		}
+	}
+	e.Alternatives = q.Alternatives
 }

@@ -10,6 +10,10 @@ import (
 	"strings"
 
 	"mp/data"
+	"mp/data/layout/filetree"
+	"mp/data/layout/inventory"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 	"mp/internal/plain"
 )
 
@@ -19,15 +23,15 @@ type layout interface {
 	splits() []data.Split
 	// entries returns the images of a split. The caller must not modify them.
 	entries(split data.Split) ([]data.Entry, error)
-	// path returns the file of an image.
-	path(name string) string
+	// Path returns the file of an image.
+	Path(name string) string
 	// origin returns the list or folder that defines a split.
 	origin(split data.Split) string
 }
 
 // listedLayout is the layout that results from applying a description.
 type listedLayout struct {
-	mounts
+	filetree.Mounts
 	bySplit map[data.Split][]data.Entry
 	origins map[data.Split]string
 
@@ -36,12 +40,12 @@ type listedLayout struct {
 }
 
 func (l *listedLayout) splits() []data.Split {
-	return slices.DeleteFunc(splitNames(), func(s data.Split) bool { return len(l.bySplit[s]) == 0 })
+	return slices.DeleteFunc(naming.SplitNames(), func(s data.Split) bool { return len(l.bySplit[s]) == 0 })
 }
 
 func (l *listedLayout) entries(split data.Split) ([]data.Entry, error) {
 	if len(l.bySplit[split]) == 0 {
-		return nil, data.Errorf("open dataset %s: it has no %s images", l.dir, split)
+		return nil, data.Errorf("open dataset %s: it has no %s images", l.Dir, split)
 	}
 	return l.bySplit[split], nil
 }
@@ -50,109 +54,110 @@ func (l *listedLayout) origin(split data.Split) string { return l.origins[split]
 
 // buildRoot turns the assignments into splits, and checks that they are usable for training. If
 // there is no validation split, it uses a labelled test split or holds out training images.
-func (m *labeler) buildRoot() (*Root, error) {
-	l := &listedLayout{mounts: m.mounts, bySplit: map[data.Split][]data.Entry{}, origins: map[data.Split]string{}}
-	groups, splitOfGroup, dividedGroups := []uint64(nil), map[uint64]data.Split{}, faultCounter{}
-	hasGroups := m.allocateSplits(l)
-	add := func(name string, k assignment) {
-		if k.split == "" || k.label == conflicting {
+// validation provides the embedded validation images, and may be nil.
+func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
+	l := &listedLayout{Mounts: m.Mounts, bySplit: map[data.Split][]data.Entry{}, origins: map[data.Split]string{}}
+	groups, splitOfGroup, dividedGroups := []uint64(nil), map[uint64]data.Split{}, inventory.FaultCounter{}
+	hasGroups := allocateSplits(m, l)
+	add := func(name string, k inventory.Assignment) {
+		if k.Split == "" || k.Label == inventory.Conflicting {
 			return
 		}
-		if l.bySplit[k.split] = append(l.bySplit[k.split], data.Entry{Name: name, Label: k.label}); hasGroups && k.split == data.Train {
-			groups = append(groups, k.group)
+		if l.bySplit[k.Split] = append(l.bySplit[k.Split], data.Entry{Name: name, Label: k.Label}); hasGroups && k.Split == data.Train {
+			groups = append(groups, k.Group)
 		}
-		if k.group == 0 {
+		if k.Group == 0 {
 			return
 		}
-		if splitOfGroup[k.group] = cmp.Or(splitOfGroup[k.group], k.split); splitOfGroup[k.group] != k.split {
-			dividedGroups.add("%s", name)
+		if splitOfGroup[k.Group] = cmp.Or(splitOfGroup[k.Group], k.Split); splitOfGroup[k.Group] != k.Split {
+			dividedGroups.Add("%s", name)
 		}
 	}
-	for i, k := range m.assignments {
-		add(m.finder.images[i].Name, k)
+	for i, k := range m.Assignments {
+		add(m.Finder.Images[i].Name, k)
 	}
 	absent := map[string]bool{}
-	for _, name := range slices.Sorted(maps.Keys(m.unscanned)) {
-		if add(name, *m.unscanned[name]); !filepath.IsAbs(name) && !isFile(m.path(name)) {
+	for _, name := range slices.Sorted(maps.Keys(m.Unscanned)) {
+		if add(name, *m.Unscanned[name]); !filepath.IsAbs(name) && !filetree.IsFile(m.Path(name)) {
 			absent[name] = true
 		}
 	}
-	if m.containers != nil {
-		l.dir = m.containers.Dir
-		for _, name := range m.containers.Missing {
+	if m.Containers != nil {
+		l.Dir = m.Containers.Dir
+		for _, name := range m.Containers.Missing {
 			absent[name] = true
 		}
 	}
-	for _, split := range splitNames() {
-		s := cmp.Or(m.d.splits[split], m.d.primary())
-		l.origins[split] = m.path(cmp.Or(s.rowsFile(), s.images[0]))
-		if s.embedded != nil && s.embedded.split != "" {
-			l.origins[split] = l.path(plain.JoinTruncated(s.images, 2))
+	for _, split := range naming.SplitNames() {
+		s := cmp.Or(m.Description.Splits[split], m.Description.Primary())
+		l.origins[split] = m.Path(cmp.Or(s.RowsFile(), s.Images[0]))
+		if s.Embedded != nil && s.Embedded.Split != "" {
+			l.origins[split] = l.Path(plain.JoinTruncated(s.Images, 2))
 		}
 	}
 	train := l.bySplit[data.Train]
 	switch {
-	case len(train) == 0 && m.overlaps.n > 0 && m.d.primary().list != "" && len(m.d.splits) == 1 && !m.summary.fromFile:
-		list := m.d.primary().list // such as the folds of a cross-validation
-		reason := fmt.Sprintf("%s lists each training image for another split too, such as %s; select its rows with --filter", list, m.overlaps.example)
-		return nil, m.ambiguityError(reason, []Alternative{m.chooseIgnore(list, "ignore the file")})
-	case len(train) == 0 && m.overlaps.n > 0:
+	case len(train) == 0 && m.Overlaps.Count > 0 && m.Description.Primary().List != "" && len(m.Description.Splits) == 1 && !m.Summary.FromFile:
+		list := m.Description.Primary().List // such as the folds of a cross-validation
+		reason := fmt.Sprintf("%s lists each training image for another split too, such as %s; select its rows with --filter", list, m.Overlaps.Example)
+		return nil, m.AmbiguityError(reason, []reading.Alternative{m.ChooseIgnore(list, "ignore the file")})
+	case len(train) == 0 && m.Overlaps.Count > 0:
 		return nil, data.Errorf("open dataset %s: %s and %s list the same images, such as %s, for training and for validation; "+
 			"remove the validation list to hold out images automatically",
-			m.dir, relativePath(m.dir, l.origins[data.Train]), relativePath(m.dir, l.origins[data.Val]), m.overlaps.example)
-	case m.conflicts.n > max(1, len(train)/1000):
+			m.Dir, filetree.RelativePath(m.Dir, l.origins[data.Train]), filetree.RelativePath(m.Dir, l.origins[data.Val]), m.Overlaps.Example)
+	case m.Conflicts.Count > max(1, len(train)/1000):
 		return nil, data.Errorf("open dataset %s: %s listed with two labels, such as %s; each image must have one class",
-			m.dir, pluralize(m.conflicts.n, "image"), m.conflicts.example)
+			m.Dir, naming.Pluralize(m.Conflicts.Count, "image"), m.Conflicts.Example)
 	case len(train) > data.MaxImages:
-		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", m.dir, len(train), data.MaxImages)
-	case len(l.bySplit[data.Val]) == 0 && m.d.splits[data.Val] != nil:
-		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image", m.dir, l.origins[data.Val])
+		return nil, data.Errorf("open dataset %s: %d images; the limit is %d", m.Dir, len(train), data.MaxImages)
+	case len(l.bySplit[data.Val]) == 0 && m.Description.Splits[data.Val] != nil:
+		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image", m.Dir, l.origins[data.Val])
 	}
-	l.promoteTest(m.options)
-	classes, err := m.assignClasses(l)
+	l.promoteTest(m.Options)
+	classes, err := assignClasses(m, l)
 	if err != nil {
 		return nil, err
 	}
 	// Names are hashed relative to the parent of the class folders or the table, so that an
 	// enclosing folder does not affect the split.
-	prefix := m.nodes[m.d.primary()][0].relPath
-	if labels := m.d.primary().labels; isTable(labels) {
+	prefix := m.Nodes[m.Description.Primary()][0].RelPath
+	if labels := m.Description.Primary().Labels; reading.IsTable(labels) {
 		prefix = path.Dir(labels)
 	}
-	valFraction, _ := m.options.valFraction() // Open has checked it
-	m.summary.validation = l.holdOut(valFraction, func(fraction float64) (_, _ []data.Entry) {
+	valFraction, _ := m.Options.ValFraction() // Open has checked it
+	m.Summary.Validation = l.holdOut(valFraction, func(fraction float64) (_, _ []data.Entry) {
 		if len(splitOfGroup) > 0 {
 			return splitByGroup(l.bySplit[data.Train], groups, len(classes), fraction)
 		}
 		return splitByName(l.bySplit[data.Train], strings.TrimPrefix(prefix+"/", "/"), len(classes), fraction)
 	})
 	if len(l.bySplit[data.Val]) == 0 && len(splitOfGroup) > 0 {
-		return nil, data.Errorf("open dataset %s: no group can be held out for validation, because each has all images of a class", m.dir)
+		return nil, data.Errorf("open dataset %s: no group can be held out for validation, because each has all images of a class", m.Dir)
 	}
-	if dividedGroups.n > 0 {
-		m.summary.addNote("the given splits divide groups: %s, such as %s, share a group with another split",
-			pluralize(dividedGroups.n, "image"), dividedGroups.example)
+	if dividedGroups.Count > 0 {
+		m.Summary.AddNote("the given splits divide groups: %s, such as %s, share a group with another split",
+			naming.Pluralize(dividedGroups.Count, "image"), dividedGroups.Example)
 	}
-	m.summarize(classes)
+	summarize(m, classes)
 	return &Root{
-		dir: m.dir, classes: classes, layout: l, summary: m.summary, description: m.d.String(),
-		containers: m.containers, validation: m.validation, missing: absent, differsFromLegacy: m.differsFromLegacy,
+		dir: m.Dir, classes: classes, layout: l, summary: m.Summary, description: m.Description.String(),
+		containers: m.Containers, validation: validation, missing: absent, differsFromLegacy: m.DiffersFromLegacy,
 	}, nil
 }
 
 // allocateSplits reserves the entries of each split in l, and reports whether any image has a group.
-func (m *labeler) allocateSplits(l *listedLayout) (hasGroups bool) {
-	for _, split := range splitNames() {
+func allocateSplits(m *inventory.Labeler, l *listedLayout) (hasGroups bool) {
+	for _, split := range naming.SplitNames() {
 		n := 0
-		for i := range m.assignments {
-			if k := &m.assignments[i]; k.split == split {
-				n, hasGroups = n+1, hasGroups || k.group != 0
+		for i := range m.Assignments {
+			if k := &m.Assignments[i]; k.Split == split {
+				n, hasGroups = n+1, hasGroups || k.Group != 0
 			}
 		}
 		l.bySplit[split] = make([]data.Entry, 0, n)
 	}
-	for _, k := range m.unscanned {
-		hasGroups = hasGroups || k.group != 0
+	for _, k := range m.Unscanned {
+		hasGroups = hasGroups || k.Group != 0
 	}
 	return hasGroups
 }
@@ -160,35 +165,35 @@ func (m *labeler) allocateSplits(l *listedLayout) (hasGroups bool) {
 // assignClasses replaces the label index of every entry with its class index, and returns the class
 // names. It drops test images of unknown classes, and rejects validation classes without training
 // images.
-func (m *labeler) assignClasses(l *listedLayout) ([]string, error) {
-	classes, class, err := m.buildClasses()
+func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
+	classes, class, err := m.BuildClasses()
 	if err != nil {
 		return nil, err
 	}
-	if len(classes) > maxClasses {
-		return nil, data.Errorf("open dataset %s: %d classes; the limit is %d", m.dir, len(classes), maxClasses)
+	if len(classes) > naming.MaxClasses {
+		return nil, data.Errorf("open dataset %s: %d classes; the limit is %d", m.Dir, len(classes), naming.MaxClasses)
 	}
 	hasTrainImages, trainedClasses := make([]bool, len(classes)), 0
-	for _, split := range splitNames() {
+	for _, split := range naming.SplitNames() {
 		kept := l.bySplit[split][:0]
-		unknownClasses, dropped := map[string]bool{}, faultCounter{}
+		unknownClasses, dropped := map[string]bool{}, inventory.FaultCounter{}
 		for _, e := range l.bySplit[split] {
 			if e.Label < 0 && split != data.Test {
-				return nil, m.missingLabelError(e.Name)
+				return nil, missingLabelError(m, e.Name)
 			} else if e.Label < 0 {
 				kept = append(kept, e)
 				continue
 			}
 			c := class[e.Label]
-			lacksTrainingImages := c >= 0 && !hasTrainImages[c] && trainedClasses > 0 && m.containers == nil // containers declare their classes
+			lacksTrainingImages := c >= 0 && !hasTrainImages[c] && trainedClasses > 0 && m.Containers == nil // containers declare their classes
 			if c < 0 || split == data.Val && lacksTrainingImages {
-				label := m.labels[e.Label]
-				unknownClasses[label.text] = true
+				label := m.Labels[e.Label]
+				unknownClasses[label.Text] = true
 				example := e.Name
-				if isTable(label.from.labels) {
-					example = label.firstUse
+				if reading.IsTable(label.From.Labels) {
+					example = label.FirstUse
 				}
-				dropped.add("%s", example)
+				dropped.Add("%s", example)
 				continue
 			}
 			if split == data.Train && !hasTrainImages[c] {
@@ -197,86 +202,86 @@ func (m *labeler) assignClasses(l *listedLayout) ([]string, error) {
 			kept = append(kept, data.Entry{Name: e.Name, Label: c})
 		}
 		l.bySplit[split] = kept
-		origin := relativePath(m.dir, l.origins[split])
-		if dropped.n > 0 && split == data.Test {
-			m.summary.addSkipped("%s in %s outside the training classes, such as %s", pluralize(dropped.n, "image"), origin, dropped.example)
-		} else if dropped.n > 0 {
+		origin := filetree.RelativePath(m.Dir, l.origins[split])
+		if dropped.Count > 0 && split == data.Test {
+			m.Summary.AddSkipped("%s in %s outside the training classes, such as %s", naming.Pluralize(dropped.Count, "image"), origin, dropped.Example)
+		} else if dropped.Count > 0 {
 			names := slices.Sorted(maps.Keys(unknownClasses))
 			reason := fmt.Sprintf("%s has %s missing from %s: %s (see %s); each validation class needs training images of the same name",
-				origin, pluralize(len(names), "class"), relativePath(m.dir, l.origins[data.Train]), plain.JoinTruncated(names, maxListedNames), dropped.example)
-			if name := m.tree.top.findInvalidName(); name != "" {
+				origin, naming.Pluralize(len(names), "class"), filetree.RelativePath(m.Dir, l.origins[data.Train]), plain.JoinTruncated(names, naming.MaxListedNames), dropped.Example)
+			if name := m.Tree.Top.FindInvalidName(); name != "" {
 				reason += fmt.Sprintf("; the folder name %q is in an unknown encoding, so rename the folders in UTF-8", name)
 			}
-			if alternatives := m.suggestForUnknownClasses(names, classes); alternatives != nil {
-				return nil, m.ambiguityError(reason, alternatives)
+			if alternatives := suggestForUnknownClasses(m, names, classes); alternatives != nil {
+				return nil, m.AmbiguityError(reason, alternatives)
 			}
-			return nil, data.Errorf("open dataset %s: %s", m.dir, reason)
+			return nil, data.Errorf("open dataset %s: %s", m.Dir, reason)
 		}
 		// The dataset is meant for training, not only evaluation, if it has training images, or
 		// declares a training split and has no validation images.
-		isForTraining := len(kept) > 0 || m.d.splits[data.Train] != nil && len(l.bySplit[data.Val]) == 0
-		if split == data.Train && isForTraining && trainedClasses < 2 && (m.containers == nil || len(kept) == 0) {
-			if m.tableErr != nil && m.d.primary().list != "" && !isTable(m.d.primary().labels) { // the list was meant to have the labels
-				return nil, m.tableErr
+		isForTraining := len(kept) > 0 || m.Description.Splits[data.Train] != nil && len(l.bySplit[data.Val]) == 0
+		if split == data.Train && isForTraining && trainedClasses < 2 && (m.Containers == nil || len(kept) == 0) {
+			if m.TableErr != nil && m.Description.Primary().List != "" && !reading.IsTable(m.Description.Primary().Labels) { // the list was meant to have the labels
+				return nil, m.TableErr
 			}
 			return nil, data.Errorf("open dataset %s: %s has %s; training needs at least two",
-				m.dir, origin, []string{"no class", "only one class"}[trainedClasses])
+				m.Dir, origin, []string{"no class", "only one class"}[trainedClasses])
 		}
 	}
 	if len(classes) == 0 {
-		return nil, data.Errorf("open dataset %s: no image has a label", m.dir)
+		return nil, data.Errorf("open dataset %s: no image has a label", m.Dir)
 	}
 	return classes, nil
 }
 
 // missingLabelError returns the error for a training or validation image without a label. If that is a
 // cell of a container, such as -1, it suggests a filter.
-func (m *labeler) missingLabelError(image string) error {
+func missingLabelError(m *inventory.Labeler, image string) error {
 	reason := image + " has no label, but only test images may lack one"
-	var alternatives []Alternative
-	for _, f := range m.fields {
-		if f.role != labelRole || m.containers == nil {
+	var alternatives []reading.Alternative
+	for _, f := range m.Fields {
+		if f.Role != reading.LabelRole || m.Containers == nil {
 			continue
 		}
-		_ = f.forEach(func(at int, value string) error { // the cell only improves the error
-			if m.finder.images[at].Name == image {
-				alternatives = append(alternatives, m.chooseFilter(clause{f.name, []string{value}, true}, "leave out the images without a label"))
+		_ = f.ForEach(func(at int, value string) error { // the cell only improves the error
+			if m.Finder.Images[at].Name == image {
+				alternatives = append(alternatives, m.ChooseFilter(reading.Clause{Field: f.Name, Values: []string{value}, Excludes: true}, "leave out the images without a label"))
 			}
 			return nil
 		})
 	}
 	if len(alternatives) == 1 {
-		return m.ambiguityError(reason, alternatives)
+		return m.AmbiguityError(reason, alternatives)
 	}
-	return data.Errorf("open dataset %s: %s", m.dir, reason)
+	return data.Errorf("open dataset %s: %s", m.Dir, reason)
 }
 
 // suggestForUnknownClasses returns the readings in which validation classes without training images
 // are no error: the training folder is one of them, letter case is ignored, or their folders are left out.
-func (m *labeler) suggestForUnknownClasses(names, classes []string) (alternatives []Alternative) {
-	if train := m.nodes[m.d.primary()][0]; !m.summary.fromFile && slices.Contains(names, train.displayName()) {
-		alternatives = append(alternatives, choose("labels", folderLevelName(train.depth()), train.relPath+" is a class, not a split"))
+func suggestForUnknownClasses(m *inventory.Labeler, names, classes []string) (alternatives []reading.Alternative) {
+	if train := m.Nodes[m.Description.Primary()][0]; !m.Summary.FromFile && slices.Contains(names, train.DisplayName()) {
+		alternatives = append(alternatives, reading.Choose("labels", reading.FolderLevelName(train.Depth()), train.RelPath+" is a class, not a split"))
 	}
 	isNew := func(name string) bool {
 		return !slices.ContainsFunc(classes, func(class string) bool { return strings.EqualFold(class, name) })
 	}
-	hasSubfolders := func(f treeNode) bool { return len(f.images) < f.total }
-	if train := m.d.primary(); train.labels == byFolders && !slices.ContainsFunc(names, isNew) && !slices.ContainsFunc(m.nodes[train][0].imageFolders(), hasSubfolders) {
-		alternatives = append(alternatives, choose("labels", byParent, "match the names in any letter case"))
+	hasSubfolders := func(f filetree.Node) bool { return len(f.Images) < f.Total }
+	if train := m.Description.Primary(); train.Labels == reading.ByFolders && !slices.ContainsFunc(names, isNew) && !slices.ContainsFunc(m.Nodes[train][0].ImageFolders(), hasSubfolders) {
+		alternatives = append(alternatives, reading.Choose("labels", reading.ByParent, "match the names in any letter case"))
 	}
-	isUnknown := func(f treeNode) bool { return normalizeName(f.displayName()) == names[0] }
-	for _, f := range m.fields {
-		if len(names) <= maxListedNames && slices.ContainsFunc(f.classFolders, isUnknown) {
-			return append(alternatives, m.chooseFilter(clause{f.name, names, true}, "leave out these folders"))
+	isUnknown := func(f filetree.Node) bool { return naming.NormalizeName(f.DisplayName()) == names[0] }
+	for _, f := range m.Fields {
+		if len(names) <= naming.MaxListedNames && slices.ContainsFunc(f.ClassFolders, isUnknown) {
+			return append(alternatives, m.ChooseFilter(reading.Clause{Field: f.Name, Values: names, Excludes: true}, "leave out these folders"))
 		}
 	}
 	return alternatives
 }
 
 // promoteTest uses a fully labelled test split for validation if there is no validation split.
-func (l *listedLayout) promoteTest(o Options) {
+func (l *listedLayout) promoteTest(o reading.Options) {
 	test := l.bySplit[data.Test]
-	needsVal := len(l.bySplit[data.Val]) == 0 && o.ValData != none
+	needsVal := len(l.bySplit[data.Val]) == 0 && o.ValData != reading.None
 	if needsVal && len(test) > 0 && !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 }) {
 		l.bySplit[data.Val], l.bySplit[data.Test], l.origins[data.Val], l.testIsVal = test, nil, l.origins[data.Test], true
 	}
@@ -287,9 +292,9 @@ func (l *listedLayout) promoteTest(o Options) {
 // summary.
 func (l *listedLayout) holdOut(fraction float64, divide func(share float64) (train, val []data.Entry)) string {
 	if len(l.bySplit[data.Val]) > 0 {
-		return "from " + relativePath(l.dir, l.origins[data.Val])
+		return "from " + filetree.RelativePath(l.Dir, l.origins[data.Val])
 	}
-	train, val := divide(cmp.Or(fraction, defaultValFraction))
+	train, val := divide(cmp.Or(fraction, reading.DefaultValFraction))
 	l.bySplit[data.Val], l.origins[data.Val], l.sampledVal = val, l.origins[data.Train]+" (for validation)", true
 	if fraction == 0 {
 		return sampledNote

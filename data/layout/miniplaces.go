@@ -8,11 +8,17 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"strings"
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/data/layout/dataset"
+	"mp/data/layout/detect"
+	"mp/data/layout/filetree"
+	"mp/data/layout/miniplaces"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
 	"mp/internal/shell"
 	"mp/internal/textfile"
 )
@@ -25,25 +31,19 @@ type miniPlaces struct {
 	parents map[data.Split]string // parent of each split's image folder
 }
 
-// isMiniPlaces reports whether dir has categories.txt and at least one list of images.
-func isMiniPlaces(dir string) bool {
-	has := func(name string) bool { return isFile(filepath.Join(dir, name)) }
-	return has("categories.txt") && slices.ContainsFunc([]string{"train.txt", "val.txt", "test.txt"}, has)
-}
-
 // readsAsMiniPlaces reports whether the MiniPlaces reader applies: dir has its lists, and neither
 // flags nor dataset.yaml specify another layout.
-func (o Options) readsAsMiniPlaces(dir string) bool {
-	if !isMiniPlaces(dir) || o.Choices != (Choices{}) {
+func readsAsMiniPlaces(o reading.Options, dir string) bool {
+	if !miniplaces.IsRoot(dir) || o.Choices != (reading.Choices{}) {
 		return false
 	}
-	d, common, err := readDescription(filepath.Join(dir, DescriptionFile)) // if it is invalid, the general reader reports it
-	categories, _, _ := readText(filepath.Join(dir, "categories.txt"), maxTable)
+	d, common, err := reading.ReadDescription(filepath.Join(dir, naming.DescriptionFile)) // if it is invalid, the general reader reports it
+	categories, _, _ := filetree.ReadText(filepath.Join(dir, "categories.txt"), tables.MaxTable)
 	first, _, _ := strings.Cut(strings.TrimSpace(categories), "\n")
-	_, number := cutNumber(strings.TrimSpace(first))
+	_, number := miniplaces.CutNumber(strings.TrimSpace(first))
 	hasNoDescription := d.String() == "" && reflect.ValueOf(common).IsZero()
-	descriptionMatches := err == nil && (hasNoDescription || d.String() == miniPlacesDescription)
-	categoriesMatch := first == "" || first[0] == '/' || parseIndices([]string{number}) != nil
+	descriptionMatches := err == nil && (hasNoDescription || d.String() == detect.MiniPlacesDescription)
+	categoriesMatch := first == "" || first[0] == '/' || naming.ParseIndices([]string{number}) != nil
 	return descriptionMatches && categoriesMatch
 }
 
@@ -54,23 +54,23 @@ func openMiniPlaces(dir string) (*Root, error) {
 	if err != nil {
 		return nil, data.Errorf("open dataset: %w", err)
 	}
-	categories, err := parseCategories(list)
+	categories, err := miniplaces.ParseCategories(list)
 	if err != nil {
 		return nil, data.Errorf("read %s: %w", filepath.Join(dir, "categories.txt"), err)
 	}
 	m := &miniPlaces{dir: dir, classes: len(categories), parents: make(map[data.Split]string)}
-	r := &Root{dir: dir, layout: m, description: miniPlacesDescription}
-	r.summary.layout = "MiniPlaces: categories.txt, and a list for each split"
-	r.summary.fields = []Field{
-		{"list", string(splitRole), "MiniPlaces", "train.txt, val.txt"},
-		{"2", string(labelRole), "MiniPlaces", "indices into categories.txt"},
+	r := &Root{dir: dir, layout: m, description: detect.MiniPlacesDescription}
+	r.summary.Layout = "MiniPlaces: categories.txt, and a list for each split"
+	r.summary.Fields = []dataset.Field{
+		{Name: "list", Role: string(reading.SplitRole), Rule: "MiniPlaces", Values: "train.txt, val.txt"},
+		{Name: "2", Role: string(reading.LabelRole), Rule: "MiniPlaces", Values: "indices into categories.txt"},
 	}
 	for _, c := range categories {
-		r.classes = append(r.classes, className(c))
+		r.classes = append(r.classes, naming.ClassName(c))
 	}
 	for _, split := range []data.Split{data.Train, data.Val, data.Test} {
 		m.parents[split] = filepath.Join(dir, "images")
-		if !isDir(filepath.Join(m.parents[split], string(split))) && isDir(filepath.Join(dir, string(split))) {
+		if !filetree.IsDir(filepath.Join(m.parents[split], string(split))) && filetree.IsDir(filepath.Join(dir, string(split))) {
 			m.parents[split] = dir
 		}
 	}
@@ -84,11 +84,11 @@ func openMiniPlaces(dir string) (*Root, error) {
 func (m *miniPlaces) splits() []data.Split {
 	var splits []data.Split
 	for _, s := range []data.Split{data.Train, data.Val} {
-		if isFile(m.origin(s)) {
+		if filetree.IsFile(m.origin(s)) {
 			splits = append(splits, s)
 		}
 	}
-	if isFile(m.origin(data.Test)) || isDir(m.imageFolder(data.Test)) {
+	if filetree.IsFile(m.origin(data.Test)) || filetree.IsDir(m.imageFolder(data.Test)) {
 		splits = append(splits, data.Test)
 	}
 	return splits
@@ -105,7 +105,7 @@ func (m *miniPlaces) entries(split data.Split) ([]data.Entry, error) {
 	if err != nil {
 		return nil, data.Errorf("open list of %s images: %w; `mp data fetch %s` downloads the lists", split, err, shell.QuotePath(m.dir))
 	}
-	entries, err := parseList(text, m.classes, split != data.Test)
+	entries, err := miniplaces.ParseList(text, m.classes, split != data.Test)
 	if err != nil {
 		return nil, data.Errorf("read list %s %w", list, err)
 	}
@@ -118,7 +118,7 @@ func (m *miniPlaces) entries(split data.Split) ([]data.Entry, error) {
 	if len(entries) > data.MaxImages {
 		return nil, data.Errorf("read list %s: %d images; the limit is %d", list, len(entries), data.MaxImages)
 	}
-	if folder := m.imageFolder(split); !isFile(m.path(entries[0].Name)) && !isDir(folder) {
+	if folder := m.imageFolder(split); !filetree.IsFile(m.Path(entries[0].Name)) && !filetree.IsDir(folder) {
 		hint := "unpack its archive there with `mp data unpack`"
 		if len(archive.List(m.dir)) > 0 {
 			hint = "run `mp data unpack " + shell.QuotePath(m.dir) + "`"
@@ -155,8 +155,8 @@ func dedupeEntries(entries []data.Entry) ([]data.Entry, error) {
 // openList reads a list in any common text encoding. For an unknown encoding it returns the raw
 // bytes, which affects only non-ASCII names.
 func openList(path string) (io.Reader, error) {
-	if info, err := os.Stat(path); err == nil && info.Size() > maxTable {
-		return nil, data.Errorf("%s has %d bytes, and the limit is %d", path, info.Size(), maxTable)
+	if info, err := os.Stat(path); err == nil && info.Size() > tables.MaxTable {
+		return nil, data.Errorf("%s has %d bytes, and the limit is %d", path, info.Size(), tables.MaxTable)
 	}
 	b, err := os.ReadFile(path)
 	if err != nil {
@@ -169,8 +169,8 @@ func openList(path string) (io.Reader, error) {
 	return strings.NewReader(text), nil
 }
 
-// path returns the file of an image.
-func (m *miniPlaces) path(name string) string {
+// Path returns the file of an image.
+func (m *miniPlaces) Path(name string) string {
 	first, _, _ := strings.Cut(name, "/")
 	parent, ok := m.parents[data.Split(first)]
 	if !ok {
@@ -194,7 +194,7 @@ func (m *miniPlaces) walk(split data.Split) ([]data.Entry, error) {
 	folder := m.imageFolder(split)
 	var entries []data.Entry
 	err := filepath.WalkDir(folder, func(p string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || kindOf(d.Name()) != imageFile {
+		if err != nil || d.IsDir() || naming.KindOf(d.Name()) != naming.ImageFile {
 			return err
 		}
 		relPath, err := filepath.Rel(filepath.Dir(folder), p)

@@ -1,15 +1,20 @@
-package layout
+package layout_test
 
 import (
 	"errors"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
 	"mp/data"
 	"mp/data/datatest"
+	"mp/data/layout"
+	"mp/data/layout/filetree"
+	"mp/data/layout/layouttest"
+	"mp/data/layout/reading"
 	"mp/test/shared"
 )
 
@@ -46,7 +51,7 @@ func TestOpenRootFindsOtherLayouts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if p := r.Path(entries[1].Name); !isFile(p) {
+			if p := r.Path(entries[1].Name); !filetree.IsFile(p) {
 				t.Errorf("%s moved: no file %s", split, p)
 			}
 		}
@@ -81,7 +86,7 @@ func TestTestImagesNeedNoList(t *testing.T) {
 func TestOpenMiniPlacesRejectsInvalidFolders(t *testing.T) {
 	wantRejected := func(dir string, parts ...string) {
 		t.Helper()
-		_, err := OpenMiniPlaces(dir)
+		_, err := layout.OpenMiniPlaces(dir)
 		datatest.WantError(t, err, parts...)
 		if !errors.Is(err, data.ErrData) {
 			t.Errorf("error %v is not ErrData", err)
@@ -117,7 +122,7 @@ func TestListsFromSpreadsheets(t *testing.T) {
 		"clean":       clean,
 		"comma":       strings.ReplaceAll(clean, " ", ","),
 		"semicolon":   strings.ReplaceAll(clean, " ", "; "),
-		"UTF-16":      utf16le(clean),
+		"UTF-16":      layouttest.UTF16LE(clean),
 		"CRLF":        strings.ReplaceAll(clean, "\n", "\r\n"),
 		"quotes":      strings.ReplaceAll(strings.ReplaceAll(clean, " ", "\","), "train/", "\"train/"),
 		"backslashes": strings.ReplaceAll(clean, "/", `\`),
@@ -167,11 +172,82 @@ func TestRealLists(t *testing.T) {
 	datatest.WantError(t, err, "mp data unpack "+dir)
 }
 
-func openTestRoot(t testing.TB, dir string) *Root {
+func openTestRoot(t testing.TB, dir string) *layout.Root {
 	t.Helper()
-	r, err := OpenMiniPlaces(dir)
+	r, err := layout.OpenMiniPlaces(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return r
+}
+
+func TestValidationSplitIsStableWhenImagesAreAdded(t *testing.T) {
+	names := append(layouttest.ImageNames("cat", 200), layouttest.ImageNames("dog", 300)...)
+	names = append(names, "ant/1.jpg", "bee/1.jpg", "bee/2.jpg")
+	dir := layouttest.WriteEmptyFiles(t, names...)
+	r := layouttest.MustOpen(t, dir, "")
+	before := layouttest.LabelledNames(t, r, data.Val)
+	if n := len(before); n < 30 || n > 75 {
+		t.Errorf("%d of 503 images are held out, want about a tenth", n)
+	}
+	perClass := map[string]int{}
+	for _, name := range before {
+		class, _, _ := strings.Cut(name, ":")
+		perClass[class]++
+	}
+	smallClassesOK := perClass["ant"] == 0 && perClass["bee"] == 1
+	if !smallClassesOK || perClass["cat"] == 0 || perClass["dog"] == 0 {
+		t.Errorf("held out: %v; want one of two images, and none of one", perClass)
+	}
+	if got := len(layouttest.LabelledNames(t, r, data.Train)) + len(before); got != len(names) {
+		t.Errorf("training and validation have %d images together, want %d", got, len(names))
+	}
+	for _, name := range layouttest.ImageNames("cat/more", 100) {
+		datatest.WriteFile(t, dir, name, nil)
+	}
+	after := layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, ""), data.Val)
+	for _, name := range before {
+		if !slices.Contains(after, name) {
+			t.Errorf("%s moved from validation to training after images were added", name)
+		}
+	}
+	if got, want := len(layouttest.LabelledNames(t, layouttest.MustOpen(t, dir, "50%"), data.Val)), 301; got < want-60 || got > want+60 {
+		t.Errorf("--val-split 50%%: %d of 603 images are held out", got)
+	}
+	all := layouttest.MustOpen(t, dir, "none")
+	if got := len(layouttest.LabelledNames(t, all, data.Train)); got != 603 {
+		t.Errorf("--val-split none: %d of 603 images are trained on", got)
+	}
+	if !slices.Equal(layouttest.LabelledNames(t, all, data.Val), after) {
+		t.Error("--val-split none: validation uses other images than without it")
+	}
+}
+
+func TestOpenRejectsUnusableFolders(t *testing.T) {
+	for name, c := range map[string]struct {
+		files []string
+		want  []string
+	}{
+		"images without classes": {
+			layouttest.ImageNames(".", 3), []string{"found 3 images, but neither class folders nor a label file", "cat/1.jpg", "labels.csv"},
+		},
+		"one class":      {layouttest.ImageNames("cat", 3), []string{"only one class, cat (3)"}},
+		"nothing":        {nil, []string{"no images found", "mp data synth"}},
+		"only documents": {[]string{"a.doc"}, []string{"1 other file, such as a.doc"}},
+		"only HEIC":      {[]string{"cat/a.heic", "dog/b.HEIC"}, []string{"only 2 HEIC or AVIF photographs", "heif-convert"}},
+		"another class in val": {
+			[]string{"train/cat/1.jpg", "train/dog/1.jpg", "val/Cat/1.jpg"}, []string{"val has 1 class missing from train: Cat"},
+		},
+		"two folders of val": {
+			[]string{"train/cat/1.jpg", "train/dog/1.jpg", "val/cat/1.jpg", "valid/cat/1.jpg"}, []string{"val and valid both contain val images"},
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, err := layout.Open(t.Context(), layouttest.WriteEmptyFiles(t, c.files...), reading.Options{})
+			datatest.WantError(t, err, c.want...)
+			if !errors.Is(err, data.ErrData) {
+				t.Errorf("error %v is not ErrData", err)
+			}
+		})
+	}
 }

@@ -20,6 +20,8 @@ import (
 
 	"mp/data"
 	"mp/data/input"
+	"mp/data/layout/dataset"
+	"mp/data/layout/inventory"
 	"mp/ops/pixel"
 )
 
@@ -71,10 +73,10 @@ func DescribeMultiFrame(files, example string) string {
 // noteMultiFrame returns a note if a sample of entries has files with several pages or frames.
 func (r *Root) noteMultiFrame(entries []data.Entry) []string {
 	const maxBytes = 64 << 20 // TIFF stacks are large
-	var found faultCounter
+	var found inventory.FaultCounter
 	var file []byte
 	sampled, bytesRead := 0, 0
-	for _, i := range sampleIndices(len(entries), sizeSamples) {
+	for _, i := range dataset.SampleIndices(len(entries), sizeSamples) {
 		if bytesRead > maxBytes {
 			break
 		}
@@ -86,13 +88,13 @@ func (r *Root) noteMultiFrame(entries []data.Entry) []string {
 		}
 		file, _ = s.Append(file[:0]) // packing reports the error
 		if bytesRead += len(file); pixel.HasSeveralFrames(file) {
-			found.add("%s", entries[i].Name)
+			found.Add("%s", entries[i].Name)
 		}
 	}
-	if found.n == 0 {
+	if found.Count == 0 {
 		return nil
 	}
-	return []string{DescribeMultiFrame(fmt.Sprintf("%d of %d sampled files", found.n, sampled), found.example)}
+	return []string{DescribeMultiFrame(fmt.Sprintf("%d of %d sampled files", found.Count, sampled), found.Example)}
 }
 
 // readSize returns the width and height of an image, from its header if possible.

@@ -1,4 +1,4 @@
-package layout
+package layout_test
 
 import (
 	"bytes"
@@ -9,11 +9,12 @@ import (
 	"testing"
 
 	"mp/data/datatest"
+	"mp/data/layout/layouttest"
 )
 
 // The summary reports the range of image sizes, and ignores unreadable files.
 func TestSummaryReportsImageSizes(t *testing.T) {
-	dir := writeEmptyFiles(t, "cat/broken.jpg")
+	dir := layouttest.WriteEmptyFiles(t, "cat/broken.jpg")
 	for name, size := range map[string]image.Point{"cat/1.png": {300, 200}, "cat/2.jpg": {640, 480}, "dog/3.png": {250, 220}} {
 		var b bytes.Buffer
 		m := image.NewRGBA(image.Rectangle{Max: size})
@@ -27,7 +28,7 @@ func TestSummaryReportsImageSizes(t *testing.T) {
 		}
 		datatest.WriteFile(t, dir, name, b.Bytes())
 	}
-	summary := strings.Join(mustOpen(t, dir, "none").Summary(), "\n")
+	summary := strings.Join(layouttest.MustOpen(t, dir, "none").Summary(), "\n")
 	if want := "sizes       300 x 200 to 640 x 480 pixels, in a sample of 3 images"; !strings.Contains(summary, want) {
 		t.Errorf("summary:\n%s\nwant %q", summary, want)
 	}

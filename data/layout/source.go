@@ -6,6 +6,8 @@ import (
 
 	"mp/data"
 	"mp/data/container"
+	"mp/data/layout/filetree"
+	"mp/data/layout/inventory"
 )
 
 // Source locates an image, either in its own file or in a container. It is unrelated to source,
@@ -20,7 +22,7 @@ type Source struct {
 
 // Source returns the source of an image that Entries names.
 func (r *Root) Source(name string) Source {
-	if other, ok := strings.CutPrefix(name, valDataPrefix); ok && r.validation != nil {
+	if other, ok := strings.CutPrefix(name, inventory.ValDataPrefix); ok && r.validation != nil {
 		return r.validation.Source(other)
 	}
 	return Source{r.Path(name), r.containers, name}
@@ -59,7 +61,7 @@ func (s Source) Append(b []byte) ([]byte, error) {
 	if s.in != nil {
 		return s.in.Append(b, s.name)
 	}
-	return AppendImage(b, s.Path)
+	return filetree.AppendImage(b, s.Path)
 }
 
 // Read returns the encoded image. If its file is missing, the error is that of os.Stat.

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"mp/data"
+	"mp/data/layout/filetree"
+	"mp/data/layout/miniplaces"
 )
 
 // HasValidation reports whether the dataset defines a validation split. If not, the validation
@@ -52,7 +54,7 @@ func (r *Root) Origin(split data.Split) string { return r.layout.origin(split) }
 // list to problem, and returns the other entries.
 func (r *Root) ValidEntries(split data.Split, problem func(format string, args ...any)) ([]data.Entry, error) {
 	list := r.Origin(split)
-	if _, lists := r.layout.(*miniPlaces); !lists || split == data.Test && !isFile(list) {
+	if _, lists := r.layout.(*miniPlaces); !lists || split == data.Test && !filetree.IsFile(list) {
 		return r.Entries(split)
 	}
 	file, err := openList(list)
@@ -61,7 +63,7 @@ func (r *Root) ValidEntries(split data.Split, problem func(format string, args .
 	}
 	var entries []data.Entry
 	labels := make(map[string]int32)
-	err = scanList(file, len(r.classes), split != data.Test, func(e data.Entry) error {
+	err = miniplaces.ScanList(file, len(r.classes), split != data.Test, func(e data.Entry) error {
 		if old, twice := labels[e.Name]; twice {
 			problem("%s is listed twice, with labels %d and %d", e.Name, old, e.Label)
 			return nil

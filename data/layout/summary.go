@@ -9,32 +9,19 @@ import (
 
 	"mp/data"
 	"mp/data/archive"
+	"mp/data/layout/dataset"
+	"mp/data/layout/detect"
+	"mp/data/layout/filetree"
+	"mp/data/layout/inventory"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 	"mp/internal/plain"
 	"mp/internal/textfile"
 )
 
-// readSummary collects the information shown to the user about how a dataset was interpreted.
-type readSummary struct {
-	layout     string
-	fromFile   bool     // the description comes from dataset.yaml
-	validation string   // origin of the validation images
-	skipped    []string // skipped files and rows, with reasons
-	notes      []string
-	fields     []Field
-	rules      []string // the names of the rules that matched
-}
-
-func (s *readSummary) addNote(format string, args ...any) {
-	s.notes = append(s.notes, fmt.Sprintf(format, args...))
-}
-
-func (s *readSummary) addSkipped(format string, args ...any) {
-	s.skipped = append(s.skipped, fmt.Sprintf(format, args...))
-}
-
 // noteSimilarClasses adds a note for class names that differ only in case, punctuation or a plural s, such as
 // "Dog" and "dog", or "sea lion" and sea_lion.
-func (s *readSummary) noteSimilarClasses(classes []string) {
+func noteSimilarClasses(s *dataset.Summary, classes []string) {
 	seen, separators := make(map[string]string, len(classes)), strings.NewReplacer("_", " ", "-", " ")
 	var pairs []string
 	for _, name := range classes {
@@ -49,137 +36,137 @@ func (s *readSummary) noteSimilarClasses(classes []string) {
 		}
 	}
 	if len(pairs) > 0 {
-		s.addNote("%s are two classes; if they are one class, give them the same name", pairs[0])
+		s.AddNote("%s are two classes; if they are one class, give them the same name", pairs[0])
 	}
 	if len(pairs) > 1 {
-		s.addNote("so are %s", plain.JoinTruncated(pairs[1:], maxListedNames))
+		s.AddNote("so are %s", plain.JoinTruncated(pairs[1:], naming.MaxListedNames))
 	}
 }
 
 // summarize records how the description was applied, and which images, rows and files were skipped.
-func (m *labeler) summarize(classes []string) {
-	s, train := &m.summary, m.d.primary()
-	for _, split := range splitNames() {
-		from := m.d.splits[split]
+func summarize(m *inventory.Labeler, classes []string) {
+	s, train := &m.Summary, m.Description.Primary()
+	for _, split := range naming.SplitNames() {
+		from := m.Description.Splits[split]
 		if from == nil {
 			continue
 		}
-		hasOwnLabels := from.labels != train.labels && from.labels != none
+		hasOwnLabels := from.Labels != train.Labels && from.Labels != reading.None
 		if from == train {
-			s.layout = from.summary()
-		} else if from.rowsFile() != "" || hasOwnLabels {
-			s.layout += fmt.Sprintf("; %s: %s", split, from.summary())
+			s.Layout = summarizeSource(from)
+		} else if from.RowsFile() != "" || hasOwnLabels {
+			s.Layout += fmt.Sprintf("; %s: %s", split, summarizeSource(from))
 		}
 	}
-	if m.d.splits[data.Train] == nil {
-		s.layout += ", and no images to train on"
+	if m.Description.Splits[data.Train] == nil {
+		s.Layout += ", and no images to train on"
 	}
-	if m.containers != nil {
-		if s.layout = m.containers.Summary; train.labels != embedded {
-			s.layout += ", labels in " + train.labels
+	if m.Containers != nil {
+		if s.Layout = m.Containers.Summary; train.Labels != reading.Embedded {
+			s.Layout += ", labels in " + train.Labels
 		}
-		s.layout += (&source{splitColumn: train.splitColumn, groupColumn: train.groupColumn}).describeColumns()
-	} else if m.knownName != "" {
-		s.layout = m.knownName + ": " + s.layout
-	} else if s.fromFile {
-		s.layout = DescriptionFile + ": " + s.layout
+		s.Layout += describeColumns((&reading.Source{SplitColumn: train.SplitColumn, GroupColumn: train.GroupColumn}))
+	} else if m.KnownName != "" {
+		s.Layout = m.KnownName + ": " + s.Layout
+	} else if s.FromFile {
+		s.Layout = naming.DescriptionFile + ": " + s.Layout
 	}
-	var loose, unlisted, outsideSplits, filtered faultCounter
-	for _, e := range m.filteredOut.images {
-		filtered.add("%s", e.Name)
+	var loose, unlisted, outsideSplits, filtered inventory.FaultCounter
+	for _, e := range m.FilteredOut.Images {
+		filtered.Add("%s", e.Name)
 	}
-	var tables, folders []*source
-	for _, from := range m.d.splits {
-		if from.rowsFile() != "" {
+	var tables, folders []*reading.Source
+	for _, from := range m.Description.Splits {
+		if from.RowsFile() != "" {
 			tables = append(tables, from)
 		} else {
 			folders = append(folders, from)
 		}
 	}
-	inTables, inFolders := m.imageMask(tables...), m.imageMask(folders...)
-	for i, k := range m.assignments {
-		if k.split != "" {
+	inTables, inFolders := m.ImageMask(tables...), m.ImageMask(folders...)
+	for i, k := range m.Assignments {
+		if k.Split != "" {
 			continue
 		}
 		switch {
-		case m.exclusions[i] != included:
-			filtered.add("%s", m.finder.images[i].Name)
+		case m.Exclusions[i] != inventory.Included:
+			filtered.Add("%s", m.Finder.Images[i].Name)
 		case inFolders[i]:
-			loose.add("%s", m.finder.images[i].Name)
+			loose.Add("%s", m.Finder.Images[i].Name)
 		case inTables[i]:
-			unlisted.add("%s", m.finder.images[i].Name)
+			unlisted.Add("%s", m.Finder.Images[i].Name)
 		default:
-			outsideSplits.add("%s", m.finder.images[i].Name)
+			outsideSplits.Add("%s", m.Finder.Images[i].Name)
 		}
 	}
 	for _, c := range []struct {
-		faultCounter
+		inventory.FaultCounter
 		noun, why string
 	}{
 		{filtered, "image", "filtered out"},
 		{loose, "image", "outside the class folders"},
 		{outsideSplits, "image", "outside the folders of the splits"},
-		{m.noLabel, "listed image", "without a label"},
-		{m.conflicts, "image", "with two labels"},
-		{m.invalidRows, "line", "without a valid image path"},
-		{m.notFound, "listed image", "not found"},
+		{m.NoLabel, "listed image", "without a label"},
+		{m.Conflicts, "image", "with two labels"},
+		{m.InvalidRows, "line", "without a valid image path"},
+		{m.NotFound, "listed image", "not found"},
 		{unlisted, "image", "not in any list"},
 	} {
-		if c.n > 0 {
-			s.addSkipped("%s %s, such as %s", pluralize(c.n, c.noun), c.why, c.example)
+		if c.Count > 0 {
+			s.AddSkipped("%s %s, such as %s", naming.Pluralize(c.Count, c.noun), c.why, c.Example)
 		}
 	}
-	if e := m.overlaps; e.n > 0 {
-		s.addNote("%s, such as %s, are listed for training and for another split, and are not trained on", pluralize(e.n, "image"), e.example)
+	if e := m.Overlaps; e.Count > 0 {
+		s.AddNote("%s, such as %s, are listed for training and for another split, and are not trained on", naming.Pluralize(e.Count, "image"), e.Example)
 	}
-	if len(m.filter) > 0 && filtered.n == 0 {
-		s.addNote("the filter %s leaves out no image", formatFilter(m.filter))
+	if len(m.Filter) > 0 && filtered.Count == 0 {
+		s.AddNote("the filter %s leaves out no image", reading.FormatFilter(m.Filter))
 	}
-	if numbers := parseIndices(classes); train.labels == byFolders && !slices.IsSorted(numbers) {
+	if numbers := naming.ParseIndices(classes); train.Labels == reading.ByFolders && !slices.IsSorted(numbers) {
 		i := 0
 		for numbers[i] <= numbers[i+1] {
 			i++
 		}
-		s.addNote("the class folders are sorted as text, as in torchvision, so %s has the index %d; "+
+		s.AddNote("the class folders are sorted as text, as in torchvision, so %s has the index %d; "+
 			"for a network whose outputs follow the numbers, pad the names with zeros", classes[i], i)
 	}
-	m.countUnused(m.rootNode())
-	s.addSkippedFiles(m.tree.skipped)
-	s.noteSimilarClasses(classes)
+	countUnused(m.Reader, m.RootNode())
+	addSkippedFiles(s, m.Tree.Skipped)
+	noteSimilarClasses(s, classes)
 }
 
-// summary describes the files and columns that s uses.
-func (s *source) summary() string {
+// summarizeSource describes the files and columns that s uses.
+func summarizeSource(s *reading.Source) string {
 	in := ""
-	if !slices.Equal(s.images, []string{"."}) {
-		in = " in " + plain.JoinTruncated(s.images, 3)
+	if !slices.Equal(s.Images, []string{"."}) {
+		in = " in " + plain.JoinTruncated(s.Images, 3)
 	}
 	text := map[string]string{
-		byFolders: "a folder for each class" + in,
-		byParent:  "the parent folder of each image" + in,
-		none:      "unlabelled images" + in,
-		embedded:  "labelled images" + in,
-	}[s.labels]
-	if isTable(s.labels) {
-		text = "images listed in " + s.labels
-	} else if isFieldName(s.labels) {
-		text = "images" + in + " labelled by their " + s.labels
+		reading.ByFolders: "a folder for each class" + in,
+		reading.ByParent:  "the parent folder of each image" + in,
+		reading.None:      "unlabelled images" + in,
+		reading.Embedded:  "labelled images" + in,
+	}[s.Labels]
+	if reading.IsTable(s.Labels) {
+		text = "images listed in " + s.Labels
+	} else if reading.IsFieldName(s.Labels) {
+		text = "images" + in + " labelled by their " + s.Labels
 	} else if text == "" {
-		text = "file names" + in + " that match " + s.labels
+		text = "file names" + in + " that match " + s.Labels
 	}
-	if s.list != "" {
-		text += ", selected by " + s.list
+	if s.List != "" {
+		text += ", selected by " + s.List
 	}
-	return text + s.describeColumns()
+	return text + describeColumns(s)
 }
 
 // describeColumns lists the columns of s in parentheses, or returns "".
-func (s *source) describeColumns() string {
+func describeColumns(s *reading.Source) string {
 	var columns []string
 	for _, c := range [][2]string{
-		{"image", s.imageColumn}, {"label", plain.JoinTruncated(s.labelColumn, 3)}, {"split", s.splitColumn}, {"group", s.groupColumn},
+		{"image", s.ImageColumn}, {"label", plain.JoinTruncated(s.LabelColumn, 3)}, {"split", s.SplitColumn}, {"group", s.GroupColumn},
 	} {
-		if c[1] != "" && c[1] != none {
+		if c[1] != "" && c[1] != reading.None {
 			columns = append(columns, c[0]+"="+c[1])
 		}
 	}
@@ -189,105 +176,84 @@ func (s *source) describeColumns() string {
 	return " (columns " + strings.Join(columns, ", ") + ")"
 }
 
-// countUnused adds to r.tree.skipped the tables and archives in and below p that contribute nothing
+// countUnused adds to r.Tree.skipped the tables and archives in and below p that contribute nothing
 // to the dataset.
-func (r *datasetReader) countUnused(p treeNode) {
-	for _, name := range p.textFiles {
-		if name = path.Join(p.relPath, name); isSpreadsheet(name) {
-			r.tree.skipped[otherFile].add(name)
-		} else if !r.used[r.path(name)] && path.Base(name) != DescriptionFile {
-			r.tree.skipped[textFile].add(name)
+func countUnused(r *dataset.Reader, p filetree.Node) {
+	for _, name := range p.TextFiles {
+		if name = path.Join(p.RelPath, name); naming.IsSpreadsheet(name) {
+			r.Tree.Skipped[naming.OtherFile].Add(name)
+		} else if !r.Used[r.Path(name)] && path.Base(name) != naming.DescriptionFile {
+			r.Tree.Skipped[naming.TextFile].Add(name)
 		}
 	}
-	for _, name := range p.archives {
-		if !slices.ContainsFunc(p.folders, func(f *folder) bool { return f.name == name+archive.UnpackedSuffix }) {
-			r.tree.skipped[archiveFile].add(path.Join(p.relPath, name))
+	for _, name := range p.Archives {
+		if !slices.ContainsFunc(p.Folders, func(f *filetree.Folder) bool { return f.Name == name+archive.UnpackedSuffix }) {
+			r.Tree.Skipped[naming.ArchiveFile].Add(path.Join(p.RelPath, name))
 		}
 	}
-	for _, f := range p.folders {
-		r.countUnused(p.child(f))
+	for _, f := range p.Folders {
+		countUnused(r, p.Child(f))
 	}
 }
-
-// pluralize returns a number with its noun: 1 image, 2 images, 2 classes.
-func pluralize(n int, noun string) string {
-	switch {
-	case n == 1:
-		return "1 " + noun
-	case strings.HasSuffix(noun, "s"):
-		return fmt.Sprintf("%d %ses", n, noun)
-	}
-	return fmt.Sprintf("%d %ss", n, noun)
-}
-
-// maxListedNames is the limit on the names listed in one line.
-const maxListedNames = 5
 
 // addSkippedFiles reports the files that are not used, by kind.
-func (s *readSummary) addSkippedFiles(skipped [numFileKinds]skippedFiles) {
-	if l := skipped[heifFile]; l.files > 0 {
-		s.addSkipped("%s, such as %s: %s", pluralize(l.files, "HEIC or AVIF photograph"), l.example, heifAdvice)
+func addSkippedFiles(s *dataset.Summary, skipped [naming.NumFileKinds]filetree.SkippedFiles) {
+	if l := skipped[naming.HEIFFile]; l.Files > 0 {
+		s.AddSkipped("%s, such as %s: %s", naming.Pluralize(l.Files, "HEIC or AVIF photograph"), l.Example, detect.HEIFAdvice)
 	}
-	if l := skipped[misnamedImage]; l.files > 0 {
-		s.addSkipped("%s", describeMisnamed(l))
+	if l := skipped[naming.MisnamedImage]; l.Files > 0 {
+		s.AddSkipped("%s", detect.DescribeMisnamed(l))
 	}
-	if l := skipped[otherFile]; l.files > 0 {
-		s.addSkipped("%s, such as %s", pluralize(l.files, "other file"), l.example)
+	if l := skipped[naming.OtherFile]; l.Files > 0 {
+		s.AddSkipped("%s, such as %s", naming.Pluralize(l.Files, "other file"), l.Example)
 	}
 	for _, k := range []struct {
-		kind fileKind
+		kind naming.FileKind
 		what string
 	}{
-		{textFile, "unused text file"},
-		{archiveFile, "unopened archive"},
-		{brokenLink, "broken or circular link"},
-		{systemFile, "hidden or system item"},
+		{naming.TextFile, "unused text file"},
+		{naming.ArchiveFile, "unopened archive"},
+		{naming.BrokenLink, "broken or circular link"},
+		{naming.SystemFile, "hidden or system item"},
 	} {
-		if l := skipped[k.kind]; l.files > 0 {
-			s.addSkipped("%s, such as %s", pluralize(l.files, k.what), l.example)
+		if l := skipped[k.kind]; l.Files > 0 {
+			s.AddSkipped("%s, such as %s", naming.Pluralize(l.Files, k.what), l.Example)
 		}
 	}
 }
-
-func describeMisnamed(l skippedFiles) string {
-	return fmt.Sprintf("%s with a control character in the name, such as %s: rename such files", pluralize(l.files, "image"), l.example)
-}
-
-// heifAdvice explains how to convert HEIC and AVIF files.
-const heifAdvice = "save them as JPEG, as `heif-convert IN.heic OUT.jpg` does"
 
 // Summary returns lines that summarise how the dataset was interpreted: its layout, classes,
 // images per class, the origin of the validation images, and the skipped files.
 func (r *Root) Summary() []string {
-	existing, absent := map[data.Split][]data.Entry{}, faultCounter{}
-	for _, split := range splitNames() {
+	existing, absent := map[data.Split][]data.Entry{}, inventory.FaultCounter{}
+	for _, split := range naming.SplitNames() {
 		if entries, err := r.Entries(split); err == nil {
 			before := absent
-			if existing[split] = r.removeMissing(entries, &absent); split == data.Val && r.summary.validation == sampledNote {
+			if existing[split] = r.removeMissing(entries, &absent); split == data.Val && r.summary.Validation == sampledNote {
 				absent = before // they are also training images
 			}
 		}
 	}
-	skipped := r.summary.skipped
-	if absent.n > 0 {
-		text := fmt.Sprintf("%s missing, such as %s; each counts as unreadable (--skip-bad)", pluralize(absent.n, "listed image"), absent.example)
+	skipped := r.summary.Skipped
+	if absent.Count > 0 {
+		text := fmt.Sprintf("%s missing, such as %s; each counts as unreadable (--skip-bad)", naming.Pluralize(absent.Count, "listed image"), absent.Example)
 		skipped = append([]string{text}, skipped...)
 	}
 	lines := []string{
-		"layout      " + r.summary.layout,
-		"classes     " + fmt.Sprintf("%d: %s", len(r.classes), plain.JoinTruncated(r.classes, maxListedNames)),
+		"layout      " + r.summary.Layout,
+		"classes     " + fmt.Sprintf("%d: %s", len(r.classes), plain.JoinTruncated(r.classes, naming.MaxListedNames)),
 	}
 	if entries, ok := existing[data.Train]; ok {
 		lines = append(lines, "training    "+r.describeClassSizes(entries))
 	}
 	if entries, ok := existing[data.Val]; ok {
 		line := "validation  " + r.describeClassSizes(entries)
-		if r.summary.validation != "" {
-			line += "; " + r.summary.validation
+		if r.summary.Validation != "" {
+			line += "; " + r.summary.Validation
 		}
 		lines = append(lines, line)
 	}
-	notes := r.summary.notes
+	notes := r.summary.Notes
 	if entries := existing[append(r.Splits(), data.Train)[0]]; len(entries) > 0 {
 		notes = slices.Concat(notes, r.noteMultiFrame(entries))
 		for i, at := range slices.Compact([]int{0, len(entries) / 2, len(entries) - 1}) {
@@ -323,11 +289,11 @@ func (r *Root) Summary() []string {
 const maxCheckedEntries = 200_000
 
 // removeMissing returns the entries whose files exist, and counts the others in absent.
-func (r *Root) removeMissing(entries []data.Entry, absent *faultCounter) []data.Entry {
+func (r *Root) removeMissing(entries []data.Entry, absent *inventory.FaultCounter) []data.Entry {
 	isMissing := func(name string) bool { return r.missing[name] }
 	if _, isUnscanned := r.layout.(*miniPlaces); isUnscanned {
-		lacksFile := func(i int) bool { return !isFile(r.Path(entries[i].Name)) }
-		if len(entries) > maxCheckedEntries && !slices.ContainsFunc(sampleIndices(len(entries), sampleImages), lacksFile) {
+		lacksFile := func(i int) bool { return !filetree.IsFile(r.Path(entries[i].Name)) }
+		if len(entries) > maxCheckedEntries && !slices.ContainsFunc(dataset.SampleIndices(len(entries), dataset.SampleImages), lacksFile) {
 			return entries
 		}
 		isMissing = newAbsenceTest(r.Path)
@@ -338,7 +304,7 @@ func (r *Root) removeMissing(entries []data.Entry, absent *faultCounter) []data.
 		if !isMissing(e.Name) {
 			return false
 		}
-		absent.add("%s", e.Name)
+		absent.Add("%s", e.Name)
 		return true
 	})
 }
@@ -351,9 +317,9 @@ func newAbsenceTest(pathOf func(name string) string) func(name string) bool {
 		dir, base := path.Split(name)
 		if listings[dir] == nil {
 			listings[dir] = map[string]bool{}
-			_ = readFolder(filepath.Dir(pathOf(name)), func(name string, _ byte) error { listings[dir][name] = true; return nil })
+			_ = filetree.ReadFolder(filepath.Dir(pathOf(name)), func(name string, _ byte) error { listings[dir][name] = true; return nil })
 		}
-		return !listings[dir][base] && !isFile(pathOf(name))
+		return !listings[dir][base] && !filetree.IsFile(pathOf(name))
 	}
 }
 
@@ -366,7 +332,7 @@ func (r *Root) describeClassSizes(entries []data.Entry) string {
 		}
 	}
 	slices.Sort(counts)
-	text := pluralize(len(entries), "image")
+	text := naming.Pluralize(len(entries), "image")
 	smallest, largest := counts[0], counts[len(counts)-1]
 	if smallest == largest {
 		return fmt.Sprintf("%s, %d per class", text, largest)

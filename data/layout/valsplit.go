@@ -6,15 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"golang.org/x/text/unicode/norm"
-
 	"mp/data"
-	"mp/internal/splitmix"
+	"mp/data/layout/naming"
 )
-
-// defaultValFraction is the fraction of each class that is held out if a dataset has no validation
-// split.
-const defaultValFraction = .1
 
 // splitByName holds out a fraction of each class for validation. The hash of an image's name
 // decides its split, so adding images does not move others. The exception is a class that would get
@@ -32,7 +26,7 @@ func splitByName(images []data.Entry, prefix string, classes int, fraction float
 	stats := make([]classStats, classes)
 	isVal := make([]bool, len(images))
 	for i, e := range images {
-		h := nameHash(strings.TrimPrefix(e.Name, prefix))
+		h := naming.NameHash(strings.TrimPrefix(e.Name, prefix))
 		c := &stats[e.Label]
 		if c.total == 0 || h < c.low {
 			c.low, c.lowest = h, int32(i)
@@ -69,23 +63,6 @@ func splitByName(images []data.Entry, prefix string, classes int, fraction float
 	return train, val
 }
 
-// Constants of FNV-1a.
-const (
-	fnvStart uint64 = 0xcbf29ce484222325
-	fnvPrime uint64 = 0x100000001b3
-)
-
-// nameHash returns a uniform 64-bit hash of a name. FNV-1a is followed by a finaliser, because its
-// upper bits barely depend on the last characters.
-func nameHash(name string) uint64 {
-	name = norm.NFC.String(name)
-	h := fnvStart
-	for i := range len(name) {
-		h = (h ^ uint64(name[i])) * fnvPrime
-	}
-	return splitmix.Mix(h)
-}
-
 // splitByGroup is like splitByName, but never divides a group of images, such as those of one
 // patient. groups has the hash of each image's group, or 0 for an image that forms its own. A group
 // moves to the other split only to give every class training images and, if possible, validation
@@ -93,7 +70,7 @@ func nameHash(name string) uint64 {
 func splitByGroup(images []data.Entry, groups []uint64, classes int, fraction float64) (train, val []data.Entry) {
 	members := map[uint64][]int32{} // the labels of each group's images
 	for i, e := range images {
-		groups[i] = cmp.Or(groups[i], nameHash(e.Name))
+		groups[i] = cmp.Or(groups[i], naming.NameHash(e.Name))
 		members[groups[i]] = append(members[groups[i]], e.Label)
 	}
 	trainCounts, hasVal := make([]int, classes), make([]bool, classes)

@@ -11,6 +11,7 @@ import (
 	"mp/data"
 	"mp/data/datatest"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 )
 
 // writeNPZ writes n images of 32 x 32 pixels in ten classes.
@@ -39,7 +40,7 @@ func writeNPZ(t testing.TB, n int) string {
 func TestSmallLosslessImagesAreJPEGOnlyOnRequest(t *testing.T) {
 	dir := writeNPZ(t, 40)
 	for store, want := range map[string]Encoding{StoreAuto: Pixels, StoreJPEG: JPEGFiles} {
-		root := must(layout.Open(t.Context(), dir, layout.Options{}))
+		root := must(layout.Open(t.Context(), dir, reading.Options{}))
 		p := must(Packs{Root: root, Folders: []string{t.TempDir()}, Store: store, Memory: 1}.Open(t.Context(), data.Train))
 		if p.Encoding() != want {
 			t.Errorf("--store %s: got %s", store, p.Encoding())
@@ -51,14 +52,14 @@ func TestSmallLosslessImagesAreJPEGOnlyOnRequest(t *testing.T) {
 func TestClassFileNamesTheLabelsOfContainers(t *testing.T) {
 	dir := writeNPZ(t, 40)
 	datatest.WriteFile(t, dir, "classes.txt", []byte("a\nb\nc\nd\ne\nf\ng\nh\ni\nstage 1\n"))
-	if got := must(layout.Open(t.Context(), dir, layout.Options{})).Classes(); len(got) != 10 || got[0] != "a" || got[9] != "stage 1" {
+	if got := must(layout.Open(t.Context(), dir, reading.Options{})).Classes(); len(got) != 10 || got[0] != "a" || got[9] != "stage 1" {
 		t.Errorf("got %q", got)
 	}
 }
 
 func benchmarkPacking(b *testing.B, dir string) {
 	for b.Loop() {
-		root := must(layout.Open(b.Context(), dir, layout.Options{}))
+		root := must(layout.Open(b.Context(), dir, reading.Options{}))
 		train, val, err := Packs{Root: root, Folders: []string{dir}, Rebuild: true}.OpenTrainVal(b.Context())
 		if err != nil {
 			b.Fatal(err)

@@ -14,6 +14,7 @@ import (
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 )
 
 // noiseFolder writes train/ and val/ with two classes of random pixels; size gives each image's width and height.
@@ -51,7 +52,7 @@ func TestEvaluationPackMatchesSourceFiles(t *testing.T) {
 		"photos":     func(r *rand.Rand) (int, int) { return 20 + r.IntN(200), 20 + r.IntN(200) },
 	} {
 		dir := noiseFolder(t, size)
-		root, err := layout.Open(t.Context(), dir, layout.Options{})
+		root, err := layout.Open(t.Context(), dir, reading.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -19,6 +19,7 @@ import (
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
 	"mp/ops/pixel"
@@ -79,7 +80,7 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 	if s.Root == nil {
 		p, err := s.openWithoutSources(split, s.RootErr)
 		// If the labels are invalid or ambiguous, the existing pack may have been built with the wrong ones.
-		if err == nil && errors.Is(s.RootErr, layout.ErrLabels) && !s.keepsStale(p) {
+		if err == nil && errors.Is(s.RootErr, reading.ErrLabels) && !s.keepsStale(p) {
 			p.Close()
 			return nil, s.RootErr
 		}

@@ -18,6 +18,7 @@ import (
 	"mp/data"
 	"mp/data/datatest"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/synth"
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
@@ -432,7 +433,7 @@ func BenchmarkOpenPacks(b *testing.B) {
 	}
 	before := spent()
 	for b.Loop() {
-		root, err := layout.Open(context.Background(), dir, layout.Options{})
+		root, err := layout.Open(context.Background(), dir, reading.Options{})
 		if err != nil {
 			b.Fatal(err)
 		}

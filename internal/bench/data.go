@@ -14,7 +14,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/loader"
 	"mp/data/pack"
 	"mp/internal/launch"
@@ -71,7 +71,7 @@ func measureThroughputs(ctx context.Context, repetitions int, items float64, all
 
 // DataOptions configures `mp bench decode` and `mp bench loader`.
 type DataOptions struct {
-	Choices             layout.Choices // flags that say how to read the dataset
+	Choices             reading.Choices // flags that say how to read the dataset
 	Dir, Split          string
 	Images, Repetitions int
 }
@@ -130,7 +130,7 @@ func (o DataOptions) loadFiles(ctx context.Context, h Host) ([][]byte, error) {
 		}
 		return files, nil
 	}
-	root, err := h.OpenDataset(ctx, o.Dir, layout.Options{Choices: o.Choices})
+	root, err := h.OpenDataset(ctx, o.Dir, reading.Options{Choices: o.Choices})
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/launch"
 	"mp/model/hub"
@@ -30,7 +31,7 @@ type Host struct {
 	FetchModel func(ctx context.Context, name string) (hub.Model, error)
 	RunPython  func(ctx context.Context, interpreter string, packages []string, module string, args ...string) error
 
-	OpenDataset func(ctx context.Context, dir string, o layout.Options) (*layout.Root, error)
+	OpenDataset func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error)
 	// OpenPack opens a pack file, or the pack of a split of the dataset at path.
 	OpenPack func(ctx context.Context, path string, split data.Split, o launch.PackOptions) (*pack.Pack, error)
 }

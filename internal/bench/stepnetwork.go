@@ -23,7 +23,7 @@ func (s stepSpec) readGraph() (*model.Graph, error) {
 type modelShape struct{ size, channels, classes int }
 
 // prepareNetworks validates the models and stores their shapes in o.shapes. It replaces a Hugging
-// Face name or model folder in o.models with the path of an exported network, downloading the model
+// Face name or model folder in o.Models with the path of an exported network, downloading the model
 // if necessary. For exported networks it writes the Python modules that load them to a temporary
 // directory, o.Package, which the caller removes.
 func (o *StepOptions) prepareNetworks(ctx context.Context, h Host) (err error) {

@@ -16,6 +16,7 @@ import (
 	"mp/data"
 	"mp/data/archive"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/glob"
 	"mp/internal/launch"
@@ -31,7 +32,7 @@ const (
 	lowDiskSpace = 8 << 30
 )
 
-// readFile returns the contents of a file below m.root, or "" if it is unreadable.
+// readFile returns the contents of a file below m.Root, or "" if it is unreadable.
 func (m Machine) readFile(path string) string {
 	text, err := os.ReadFile(filepath.Join(m.Root, path))
 	if err != nil {
@@ -229,7 +230,7 @@ func checkDataPath(ctx context.Context, path string) []Finding {
 	for _, folder := range launch.PackFolders(path) {
 		packs = append(packs, describePacks(folder)...)
 	}
-	root, err := layout.Open(ctx, path, layout.Options{ReadOnly: true})
+	root, err := layout.Open(ctx, path, reading.Options{ReadOnly: true})
 	switch {
 	case err == nil:
 		return append([]Finding{describeRoot("images", root)}, packs...)

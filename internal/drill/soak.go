@@ -96,7 +96,7 @@ func Soak(ctx context.Context, o SoakOptions) (result SoakResult, passed bool, e
 
 func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Second)) }
 
-// executeSoak starts a cluster, injects random faults for o.minutes and collects the result.
+// executeSoak starts a cluster, injects random faults for o.Minutes and collects the result.
 func (t *harness) executeSoak(ctx context.Context, o SoakOptions) (SoakResult, error) {
 	s, err := t.specForEpochs(t.Model, 100_000) // effectively endless
 	if o.Verify {

@@ -20,6 +20,7 @@ import (
 	"strings"
 
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/preview"
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
@@ -34,7 +35,7 @@ type Host struct {
 	Version    string // of mp
 	OpenDevice func() (*ops.Device, error)
 	// opens the dataset in dir and lists its classes and images
-	OpenRoot    func(ctx context.Context, dir string, o layout.Options) (*layout.Root, error)
+	OpenRoot    func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error)
 	PackFolders func(dir string) []string // returns the folders that may hold a dataset's packs
 	Progress    func(title string, total int64) *metrics.Progress
 	Note        func(text string) // reports an automatic choice

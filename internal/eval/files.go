@@ -12,6 +12,8 @@ import (
 	"mp/data"
 	"mp/data/container"
 	"mp/data/layout"
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
 	"mp/internal/outputs"
 	"mp/internal/plain"
 	"mp/internal/rundir"
@@ -40,7 +42,7 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 		if err != nil {
 			return err
 		}
-		names, err := layout.ListImages(ctx, path)
+		names, err := filetree.ListImages(ctx, path)
 		if err != nil {
 			return err
 		}
@@ -60,7 +62,7 @@ func (s *Session) openFiles(ctx context.Context, o Options) error {
 func (s *Session) warnOfSkippedFiles(dir string, names []string) {
 	var misnamed, others []string
 	for _, name := range names {
-		if layout.IsMisnamedImage(filepath.Base(name)) {
+		if naming.IsMisnamedImage(filepath.Base(name)) {
 			misnamed = append(misnamed, name)
 		} else {
 			others = append(others, name)

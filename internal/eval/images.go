@@ -15,6 +15,8 @@ import (
 	"mp/data/container"
 	"mp/data/input"
 	"mp/data/layout"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 	"mp/ops/pixel"
@@ -128,7 +130,7 @@ func (s *Session) openImages(ctx context.Context, o Options) (err error) {
 		return Invalid("%s not found: expected a folder of images, a pack or an image file", path)
 	}
 	singlePath, unlabelled := len(o.Data) == 1, o.Labels == Unlabelled
-	isImageFile := !info.IsDir() && layout.HasImageExtension(path)
+	isImageFile := !info.IsDir() && naming.HasImageExtension(path)
 	isOtherFile := !info.IsDir() && !isImageFile
 	switch {
 	case singlePath && unlabelled && container.Exists(path):
@@ -215,7 +217,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 	c := s.dataset
 	c.dir = o.Data[0]
 	split, listErr := s.chooseSplit(ctx, o.Split, o.Choices)
-	if ctx.Err() != nil || errors.Is(listErr, layout.ErrLabels) {
+	if ctx.Err() != nil || errors.Is(listErr, reading.ErrLabels) {
 		return cmp.Or(ctx.Err(), listErr)
 	}
 	s.Split = string(split)

@@ -9,7 +9,7 @@ import (
 	"mp/data"
 	"mp/data/augment"
 	"mp/data/input"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/fastpath"
 	"mp/model/network"
 )
@@ -17,9 +17,9 @@ import (
 // Options select the images and override the networks' preprocessing. A zero field keeps the
 // default.
 type Options struct {
-	Data    []string       // a dataset, a pack or one image; with Unlabelled also several images and folders
-	Split   data.Split     // default: val if the dataset has that split or a network was trained on the dataset, else all
-	Choices layout.Choices // overrides how the labels and splits of Data are found; default: as in the first network's run
+	Data    []string        // a dataset, a pack or one image; with Unlabelled also several images and folders
+	Split   data.Split      // default: val if the dataset has that split or a network was trained on the dataset, else all
+	Choices reading.Choices // overrides how the labels and splits of Data are found; default: as in the first network's run
 	Labels  LabelPolicy
 	Arch    string // for files that do not name their architecture
 	Weights string // for runs: checkpoint.WeightsBest or WeightsLast; for PyTorch files: an entry

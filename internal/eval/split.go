@@ -10,6 +10,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 )
@@ -20,7 +21,7 @@ import (
 // has a validation split, or if a network was trained on it; then the images are split as they were
 // in that run. Any other dataset is evaluated in full. It sets the dataset's root and
 // isTrainingData.
-func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit layout.Choices) (data.Split, error) {
+func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit reading.Choices) (data.Split, error) {
 	c, valSplit := s.dataset, s.firstJob().ValSplit
 	var err error
 	if c.root, err = s.openWithJobChoices(ctx, s.firstJob(), explicit); err != nil {
@@ -61,20 +62,20 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit la
 // openWithJobChoices opens the session's dataset. Choices are the flags that override a dataset's
 // layout. Those that explicit leaves unset come from the job spec, as far as they apply to this
 // dataset.
-func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explicit layout.Choices) (root *layout.Root, err error) {
-	candidates := []layout.Choices{layout.Choices(spec.DatasetOverrides)}
+func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explicit reading.Choices) (root *layout.Root, err error) {
+	candidates := []reading.Choices{reading.Choices(spec.DatasetOverrides)}
 	if !sameFile(spec.Data, s.dataset.dir) && spec.DatasetOverrides != (job.DatasetOverrides{}) {
 		candidates = candidates[0].Portable()
 	}
-	mode := layout.Checked
+	mode := reading.Checked
 	if sameFile(spec.Data, s.dataset.dir) && explicit.WithDefaults(candidates[0]).RelativeTo(spec.Data) == candidates[0] {
-		mode = layout.RecordedMode(spec.RevisedReading)
+		mode = reading.RecordedMode(spec.RevisedReading)
 	}
 	for _, c := range candidates {
-		root, openErr := s.OpenRoot(ctx, s.dataset.dir, layout.Options{ValSplit: spec.ValSplit, Choices: explicit.WithDefaults(c), Mode: mode})
+		root, openErr := s.OpenRoot(ctx, s.dataset.dir, reading.Options{ValSplit: spec.ValSplit, Choices: explicit.WithDefaults(c), Mode: mode})
 		if openErr == nil {
 			return root, nil
-		} else if err == nil || c == (layout.Choices{}) {
+		} else if err == nil || c == (reading.Choices{}) {
 			err = openErr
 		}
 	}
@@ -150,7 +151,7 @@ func (s *Session) findTrainingSet(ctx context.Context, spec job.Spec) pack.Train
 		if t.Pack != nil && t.Pack.Encoding() == pack.Pixels {
 			return t
 		}
-		options := layout.Options{ValSplit: spec.ValSplit, Choices: layout.Choices(spec.DatasetOverrides), Mode: layout.RecordedMode(spec.RevisedReading)}
+		options := reading.Options{ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides), Mode: reading.RecordedMode(spec.RevisedReading)}
 		root, _ = s.OpenRoot(ctx, dir, options) // the dataset may have been removed
 	}
 	if root != nil {

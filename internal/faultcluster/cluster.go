@@ -132,7 +132,7 @@ func (f *Cluster) NewClient(addresses ...string) (*client.Client, error) {
 
 // allocateAddress returns a listen address for the named process: the given port on its simulated
 // host, or else a free loopback port, which stays reserved until Close. It creates the host if
-// necessary and, if f.mbit is set, closes the host's other ports with a firewall.
+// necessary and, if f.Mbit is set, closes the host's other ports with a firewall.
 func (f *Cluster) allocateAddress(name string, number uint16) (string, error) {
 	if f.Machines == nil {
 		address, reservation, err := port.Reserve()

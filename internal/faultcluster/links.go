@@ -180,7 +180,7 @@ func (w *Network) close() {
 	w.running.Wait()
 }
 
-// NewBitFlipper returns a link.corrupt function that flips one bit in a full-size TCP segment and
+// NewBitFlipper returns a Link.Corrupt function that flips one bit in a full-size TCP segment and
 // fixes the checksum, as faulty memory in a router would. It skips the first after segments that
 // match fromPort and toPort (0: any), and calls onFlip after the flip.
 func NewBitFlipper(fromPort, toPort uint16, after int, onFlip func()) func([]byte) bool {

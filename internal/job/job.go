@@ -166,7 +166,7 @@ type Spec struct {
 	Histograms int  `yaml:"histograms" json:"histograms"` // epochs between histograms of the weights
 }
 
-// DatasetOverrides holds the options that override dataset detection. It is convertible to layout.Choices, the
+// DatasetOverrides holds the options that override dataset detection. It is convertible to reading.Choices, the
 // form in which the detection takes them.
 type DatasetOverrides struct {
 	ValData     string `yaml:"val-data,omitempty" json:"val-data,omitempty"`

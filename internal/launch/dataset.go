@@ -6,6 +6,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 	"mp/internal/metrics"
@@ -89,11 +90,11 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 
 // readingMode returns the mode in which the job's datasets are read. A resumed run keeps its reading
 // unless the flags that select one have changed.
-func (b *builder) readingMode() layout.Mode {
+func (b *builder) readingMode() reading.Mode {
 	if b.previous == nil || b.previous.spec.DatasetOverrides != b.Spec.DatasetOverrides {
-		return layout.Checked
+		return reading.Checked
 	}
-	return layout.RecordedMode(b.previous.spec.RevisedReading)
+	return reading.RecordedMode(b.previous.spec.RevisedReading)
 }
 
 // usesResumedDataset reports whether the dataset is named only by the resumed run.

@@ -13,7 +13,7 @@ import (
 
 	"mp/data"
 	"mp/data/container"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 )
@@ -108,9 +108,9 @@ func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pac
 	}
 	// Pack uncompressed, without a validation split, and without the main dataset's layout
 	// overrides.
-	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", layout.Choices{}
+	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
 	if keep != nil {
-		o.Mode = layout.RecordedMode(b.previous.spec.RevisedReading)
+		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
 	}
 	// Listing an .npz takes time and memory for every image, so a stamp file, which has the hash
 	// and name of its pack, lets later runs skip that.
@@ -123,7 +123,7 @@ func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pac
 	if err != nil {
 		return nil, err
 	}
-	if question, ok := errors.AsType[*layout.AmbiguityError](packs.RootErr); ok {
+	if question, ok := errors.AsType[*reading.AmbiguityError](packs.RootErr); ok {
 		packs.RootErr = question.WithoutFlags()
 	}
 	isRevised := packs.Root != nil && packs.Root.DiffersFromLegacy()

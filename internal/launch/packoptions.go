@@ -10,7 +10,7 @@ import (
 
 	"mp/data"
 	"mp/data/input"
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 )
@@ -25,8 +25,8 @@ type PackOptions struct {
 	// how image files become RGB squares
 	input.Conversion
 	// overrides of the detected dataset layout
-	Choices layout.Choices
-	Mode    layout.Mode
+	Choices reading.Choices
+	Mode    reading.Mode
 
 	Out   string // folder for the packs; empty: the first writable one of PackFolders
 	Force bool   // repack even if the packs are current
@@ -37,7 +37,7 @@ type PackOptions struct {
 func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	o := PackOptions{
 		StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit,
-		Choices: layout.Choices(s.DatasetOverrides), Conversion: s.Conversion(),
+		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(),
 	}
 	// input.None explicitly disables an option: transparency is dropped, and 16-bit values are not
 	// rescaled.
@@ -52,7 +52,7 @@ func PackOptionsFor(s job.Spec) (PackOptions, error) {
 
 // findJobPacks locates a job's packs. It also sets the options of s that depend on the images, such
 // as the image size and pixel range.
-func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode layout.Mode) (pack.Packs, error) {
+func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode reading.Mode) (pack.Packs, error) {
 	o, err := PackOptionsFor(*s)
 	if err != nil {
 		return pack.Packs{}, err
@@ -62,7 +62,7 @@ func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode layout.Mode)
 	if err != nil {
 		return packs, err
 	}
-	if mode == layout.Checked && packs.Root != nil {
+	if mode == reading.Checked && packs.Root != nil {
 		s.RevisedReading = packs.Root.DiffersFromLegacy()
 	}
 	if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
@@ -79,7 +79,7 @@ type resolver struct {
 }
 
 func newResolver(host Host, r Request) resolver {
-	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(layout.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
+	r.Flags.Values.DatasetOverrides = job.DatasetOverrides(reading.Choices(r.Flags.Values.DatasetOverrides).WithAbsolutePaths())
 	// The recipe `fast` uses the Muon optimizer, which cannot run on GPUs of different types.
 	forbidsMuon := r.Cluster != nil && r.Cluster.MixedDevices
 	return resolver{host: host, jobFiles: r.JobFiles, flags: r.Flags, data: r.Data, forbidFastRecipe: forbidsMuon}
@@ -111,7 +111,7 @@ func (r resolver) resolve(ctx context.Context) (job.Spec, error) {
 		return job.Spec{}, err
 	}
 	// Store their paths relative to the dataset.
-	s.DatasetOverrides = job.DatasetOverrides(layout.Choices(s.DatasetOverrides).RelativeTo(s.Data))
+	s.DatasetOverrides = job.DatasetOverrides(reading.Choices(s.DatasetOverrides).RelativeTo(s.Data))
 	if err := inlineClassWeights(&s); err != nil {
 		return job.Spec{}, err
 	}

@@ -12,6 +12,7 @@ import (
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/internal/job"
 )
 
@@ -41,7 +42,7 @@ const (
 // check opens the dataset, whose files are in dir, and returns the outcome and its explanation.
 func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 	first := command{filepath.Join(dir, d.path), d.flags}
-	root, err := first.open(ctx, dir, layout.Checked)
+	root, err := first.open(ctx, dir, reading.Checked)
 	switch {
 	case err == nil && d.mustStop:
 		return wrong, fmt.Sprintf("it has no single-label reading, but opens with the classes %q", root.Classes())
@@ -59,7 +60,7 @@ func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 			return unstable, root.Description()
 		}
 		return recovered, ""
-	case !errors.Is(err, data.ErrData) && !errors.Is(err, layout.ErrLabels):
+	case !errors.Is(err, data.ErrData) && !errors.Is(err, reading.ErrLabels):
 		return deadEnd, "not reported as bad input: " + err.Error()
 	}
 	result := d.answerQuestions(ctx, dir, err)
@@ -91,7 +92,7 @@ func (d *dataset) answerQuestions(ctx context.Context, dir string, first error) 
 				continue
 			}
 			tried[key] = true
-			root, err := next.open(ctx, dir, layout.Checked)
+			root, err := next.open(ctx, dir, reading.Checked)
 			if err == nil && !d.mustStop && d.compare(root) == nil {
 				if !next.reopens(ctx, dir, root) {
 					return unstable
@@ -128,7 +129,7 @@ func (c command) key() string {
 }
 
 // open opens the dataset as the command would. A value that starts with ../ names a file in dir.
-func (c command) open(ctx context.Context, dir string, mode layout.Mode) (*layout.Root, error) {
+func (c command) open(ctx context.Context, dir string, mode reading.Mode) (*layout.Root, error) {
 	var spec job.Spec
 	for pair := range slices.Chunk(c.flags, 2) {
 		i := slices.IndexFunc(jobOptions, func(o job.Option) bool { return "--"+o.Name == pair[0] && o.Group == job.GroupDataset })
@@ -143,12 +144,12 @@ func (c command) open(ctx context.Context, dir string, mode layout.Mode) (*layou
 			return nil, err
 		}
 	}
-	return layout.Open(ctx, c.path, layout.Options{Choices: layout.Choices(spec.DatasetOverrides), Mode: mode})
+	return layout.Open(ctx, c.path, reading.Options{Choices: reading.Choices(spec.DatasetOverrides), Mode: mode})
 }
 
 // reopens reports whether a run that was started on root reads the same images when it is resumed.
 func (c command) reopens(ctx context.Context, dir string, root *layout.Root) bool {
-	again, err := c.open(ctx, dir, layout.RecordedMode(root.DiffersFromLegacy()))
+	again, err := c.open(ctx, dir, reading.RecordedMode(root.DiffersFromLegacy()))
 	differs := func(split data.Split) bool {
 		want, _ := root.Entries(split) // an absent split has no entries
 		got, _ := again.Entries(split)

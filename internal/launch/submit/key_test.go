@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"mp/data/layout"
+	"mp/data/layout/reading"
 	"mp/data/pack"
 	"mp/internal/job"
 	"mp/internal/launch"
@@ -53,7 +54,7 @@ func TestKeyMatchesAfterPackingDefaultsChange(t *testing.T) {
 		Out: io.Discard, Warnings: io.Discard,
 		Machine: func() launch.Machine { return launch.Machine{Cores: 1} },
 		FindPacks: func(ctx context.Context, dir string, o launch.PackOptions) (pack.Packs, error) {
-			root, err := layout.Open(ctx, dir, layout.Options{})
+			root, err := layout.Open(ctx, dir, reading.Options{})
 			return pack.Packs{Root: root, Folders: []string{t.TempDir()}, Conversion: o.Conversion, Store: o.Store}, err
 		},
 	}

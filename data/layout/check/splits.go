@@ -1,0 +1,219 @@
+package check
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/data/layout/dataset"
+	"mp/data/layout/filetree"
+	"mp/data/layout/inventory"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+)
+
+// maySplit reports whether p could assign splits that the user has not decided on.
+func (c *checker) maySplit(p *profile) bool {
+	isDecided := c.Overrides.SplitColumn == reading.None || c.Overrides.SplitColumn != "" && p.Kind == inventory.ColumnKind
+	return p.hasNoRole() && !isDecided && p.Name != reading.ExtensionField && len(p.values) <= 2*dataset.MaxFewValues
+}
+
+// findSplitNames matches a field whose values mark training images as validation or test images.
+func (c *checker) findSplitNames(p *profile) *dataset.Question {
+	// File names keep their original split when a dataset is divided anew.
+	if !c.maySplit(p) || p.Kind == inventory.NameKind && c.hasVal || p.equalsLabel() {
+		return nil
+	}
+	splitOf := func(v *valueStats) data.Split {
+		if p.Kind == inventory.ListKind {
+			return naming.GuessSplit(p.Title)
+		}
+		return naming.GuessSplit(v.value)
+	}
+	namesTraining := p.countImages(func(v *valueStats) bool { return splitOf(v) == data.Train }) > 0
+	isMisplaced := func(v *valueStats) bool {
+		split := splitOf(v)
+		isReplaced := split == data.Val && c.Options.ValData != ""
+		// Alone, "valid" or "test tube" may mean something else.
+		named, rest := naming.SplitFromName(v.value)
+		isClear := namesTraining || p.Kind == inventory.ListKind || named != "" && rest == "" && (p.Kind == inventory.FolderKind || !naming.HasWord(v.value, "valid", "dev"))
+		return split != "" && split != data.Train && isClear && !isReplaced && v.splits[data.Train] > 0
+	}
+	// The other values may have any names, as in train, query and gallery.
+	isTraining := func(v *valueStats) bool {
+		split, isCommon := data.ParseSplit(v.value)
+		return isCommon && split == data.Train
+	}
+	setsTrainingApart := !c.hasVal && c.Options.ValData == "" && p.Kind != inventory.NameKind && len(p.values) > 1 && len(p.values) <= 4 &&
+		p.countImages(isTraining) > 0 && !p.followsFromLabel() && !c.classes["train"]
+	if p.countImages(isMisplaced) == 0 && !setsTrainingApart && !c.namesCohorts(p) {
+		return nil
+	}
+	const finding = "looks like a split, but its validation or test images would be trained on"
+	if p.Kind == inventory.ListKind {
+		return c.ask(p, finding, []reading.Alternative{dataset.ChooseSplits(p.Name, map[string]string{inventory.ListedValue: string(splitOf(nil))})})
+	}
+	return c.ask(p, finding, append(c.suggestSplitParts(p), dataset.SuggestSplits(p.Name, p.names(), nil)...), reading.LabelRole, reading.GroupRole)
+}
+
+// namesCohorts reports whether p divides the training images into a development and an external cohort.
+func (c *checker) namesCohorts(p *profile) bool {
+	isDevelopment := func(v *valueStats) bool {
+		isInternal := naming.HasWord(v.value, "internal") && naming.HasWord(p.Title, "cohort", "dataset", "set") // otherwise a view or a location
+		return isInternal || naming.HasMatchingWord(v.value, naming.DevelopmentCohort)
+	}
+	isExternal := func(v *valueStats) bool {
+		split := naming.GuessSplit(v.value)
+		return v.splits[data.Train] > 0 && (naming.HasMatchingWord(v.value, naming.ExternalCohort) || split == data.Val || split == data.Test)
+	}
+	return len(p.values) > 1 && p.countImages(isDevelopment) > 0 && p.countImages(isExternal) > 0
+}
+
+// findUnusedValidation matches a folder or a table of validation images that is left out because of
+// its spelling, so that the test images or held-out ones would take its place.
+func (c *checker) findUnusedValidation(p *profile) *dataset.Question {
+	if c.hasValSplit || c.Options.ValData != "" || c.Containers != nil || p.Role != "" && p.Role != reading.FilterRole {
+		return nil
+	}
+	ask := func(name string, leaveOut reading.Alternative) *dataset.Question {
+		return &dataset.Question{Reason: name + " seems to have the validation images, but would not be used", Alternatives: []reading.Alternative{reading.Choose("val-data", name, "validate on it"), leaveOut}}
+	}
+	if p.Kind == inventory.FolderKind {
+		chain := c.EnclosingFolders()
+		for _, f := range chain[len(chain)-1].ImageFolders() {
+			isUnused := f.Depth() == reading.ParseFolderLevel(p.Name) && c.Assignments[f.First].Split == ""
+			if isUnused && naming.GuessUnusualSplit(f.DisplayName()) == data.Val {
+				return ask(f.RelPath, c.ChooseToLeaveOut(f))
+			}
+		}
+	}
+	file, _, _ := strings.Cut(p.Name, ":")
+	if p.images == 0 && naming.KindOfExtension(file) == naming.TextFile && naming.GuessUnusualSplit(naming.Stem(file)) == data.Val {
+		return ask(file, c.ChooseIgnore(file, "ignore the file"))
+	}
+	return nil
+}
+
+// suggestSplitParts returns the filters for a class folder that, unlike the others, has the split
+// folders of level p, and so may be a dataset of its own.
+func (c *checker) suggestSplitParts(p *profile) (alternatives []reading.Alternative) {
+	if p.Kind != inventory.FolderKind || c.Description.Primary().Labels != reading.ByFolders {
+		return nil
+	}
+	classes := dataset.ClassesIn(c.Nodes[c.Description.Primary()][0])
+	parts := slices.DeleteFunc(slices.Clone(classes), func(f dataset.Class) bool { return !hasSplitFolders(c.Reader, f.Node) })
+	if len(parts) != 1 {
+		return nil
+	}
+	return []reading.Alternative{c.ChooseOnly(parts[0].Node), c.ChooseToLeaveOut(parts[0].Node)}
+}
+
+// hasSplitFolders reports whether p, or the only folder in it, has several split folders.
+func hasSplitFolders(r *dataset.Reader, p filetree.Node) bool {
+	splitDirs, _, _ := r.FindSplitFolders(p.SkipAllWrappers())
+	return len(splitDirs) > 1
+}
+
+// findSplitsInClassNames matches class folders such as cat_train and cat_test.
+func (c *checker) findSplitsInClassNames(p *profile) *dataset.Question {
+	a, ok := dataset.SuggestSplitsInNames(p.ClassFolders)
+	if !ok || c.Overrides.SplitColumn != "" {
+		return nil
+	}
+	reason := fmt.Sprintf("the folders %s and %s would be classes, but their names also have a split", p.ClassFolders[0].RelPath, p.ClassFolders[1].RelPath)
+	return &dataset.Question{Reason: reason, Alternatives: []reading.Alternative{a, c.ChooseIgnore(p.Name, "they are classes")}}
+}
+
+// findSplitTitle matches a column that is titled like a split, and whose values divide the
+// training images.
+func (c *checker) findSplitTitle(p *profile) *dataset.Question {
+	if !c.maySplit(p) || p.Kind != inventory.ColumnKind || p.equalsLabel() {
+		return nil
+	}
+	dividesTraining := len(slices.DeleteFunc(slices.Clone(p.values), func(v *valueStats) bool { return v.splits[data.Train] == 0 })) > 1
+	if !dividesTraining {
+		return nil
+	}
+	const finding = "looks like a split, but all of its images would be trained on"
+	if mapping := mapBooleanSplit(p); mapping != nil {
+		return c.ask(p, finding, []reading.Alternative{dataset.ChooseSplits(p.Name, mapping)}, reading.LabelRole)
+	}
+	words := naming.SplitWords(p.Title)
+	areCodes := !slices.ContainsFunc(p.values, func(v *valueStats) bool { return len(v.value) > 2 })
+	isSet := naming.HasWord(p.Title, "set", "subset") && !c.hasVal
+	isVague := len(words) == 1 && naming.VagueSplitWord.MatchString(words[0]) && words[0] != "stage" && (areCodes || isSet) && len(p.values) <= 3
+	isSpareFold := c.hasVal && strings.Contains(p.Title, "fold")
+	if isSpareFold || !isVague && !slices.ContainsFunc(words, naming.SplitWord.MatchString) && !naming.HasWord(p.Title, "traintest") {
+		return nil
+	}
+	return c.ask(p, finding, dataset.SuggestSplits(p.Name, p.names(), nil), reading.GroupRole)
+}
+
+// mapBooleanSplit returns the split of each value of a column such as in_test_set, or nil for any
+// other column.
+func mapBooleanSplit(p *profile) map[string]string {
+	words := slices.DeleteFunc(naming.SplitWords(p.Title), naming.FillerWord.MatchString)
+	split, _ := data.ParseSplit(strings.Join(words, ""))
+	if split == "" {
+		return nil
+	}
+	mapping := map[string]string{}
+	for _, v := range p.values {
+		yes, ok := tables.ParseBool(v.value)
+		if mark := strings.ToLower(v.value); len(mark) == 1 && strings.Contains("ytxnf", mark) { // as in spreadsheets
+			yes, ok = strings.Contains("ytx", mark), true
+		}
+		if !ok && v.value != "" {
+			return nil
+		}
+		mapping[v.value] = string(tables.ParseSplitValue(fmt.Sprint(yes), "is_"+string(split), nil))
+	}
+	return mapping
+}
+
+// findExclusionList matches a list or a Boolean column that is named as if its images were not to
+// be used.
+func (c *checker) findExclusionList(p *profile) *dataset.Question {
+	words := slices.DeleteFunc(naming.SplitWords(p.Title), func(w string) bool {
+		return naming.FillerWord.MatchString(w) || naming.HasWord(w, "list", "images", "files", "to")
+	})
+	if p.Role != "" || p.equalsLabel() || len(words) != 1 || !naming.ExclusionWord.MatchString(words[0]) {
+		return nil
+	}
+	for _, v := range p.values {
+		if yes, _ := tables.ParseBool(v.value); yes || p.Kind == inventory.ListKind {
+			leaveOut := c.ChooseFilter(reading.Clause{Field: p.Name, Values: []string{v.value}, Excludes: true}, "leave them out")
+			return c.ask(p, "seems to mark images that should not be used", []reading.Alternative{leaveOut})
+		}
+	}
+	return nil
+}
+
+// findDiscardedImages matches subfolders or cells such as "excluded", and a Boolean column such as usable.
+func (c *checker) findDiscardedImages(p *profile) *dataset.Question {
+	if p.Role != "" || p.Kind != inventory.FolderKind && p.Kind != inventory.ColumnKind || p.equalsLabel() {
+		return nil
+	}
+	for _, v := range p.values[:min(len(p.values), dataset.MaxFewValues)] {
+		yes, isBoolean := tables.ParseBool(v.value)
+		isDeselected := isBoolean && !yes && len(p.values) > 1 && naming.InclusionTitle.MatchString(p.Title)
+		isPart := len(p.values) > 1 || p.Kind == inventory.FolderKind && v.images < c.inTrain
+		if isDeselected || isPart && naming.DiscardedName.MatchString(strings.Join(naming.SplitWords(v.value), " ")) {
+			leaveOut := c.ChooseFilter(reading.Clause{Field: p.Name, Values: []string{v.value}, Excludes: true}, "leave them out")
+			return c.ask(p, "seems to mark images that should not be used", []reading.Alternative{leaveOut})
+		}
+	}
+	return nil
+}
+
+// findUnmatchedSplits matches a table of splits that cannot be applied, while training images would
+// be held out instead.
+func (c *checker) findUnmatchedSplits(p *profile) *dataset.Question {
+	if !p.IsUnmatched || c.hasVal || c.Overrides.SplitColumn != "" {
+		return nil
+	}
+	reason := p.Name + " seems to assign splits, but cannot be matched to the images; save it as CSV with a column of their names or folders"
+	return &dataset.Question{Reason: reason, Alternatives: []reading.Alternative{c.ChooseIgnore(p.Name, "ignore the file")}}
+}

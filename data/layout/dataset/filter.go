@@ -1,0 +1,46 @@
+package dataset
+
+import (
+	"path"
+	"slices"
+
+	"mp/data"
+	"mp/data/layout/filetree"
+	"mp/data/layout/reading"
+)
+
+// FilterPaths removes the images from the scanned folder p that the clauses on paths leave out, so
+// that detection does not see them. The levels of a folder outside the dataset are unrelated to the
+// dataset's, so only exclusions apply to them.
+func (r *Reader) FilterPaths(p filetree.Node) {
+	filter := slices.DeleteFunc(slices.Clone(r.Filter), func(c reading.Clause) bool {
+		return !reading.IsPathField(c.Field) || p.RelPath != "" && !c.Excludes && reading.ParseFolderLevel(c.Field) > 0
+	})
+	if len(filter) > 0 {
+		r.removeFiltered(p, filter)
+	}
+}
+
+func (r *Reader) removeFiltered(p filetree.Node, filter []reading.Clause) {
+	p.Images = slices.DeleteFunc(p.Images, func(name string) bool {
+		name = path.Join(p.RelPath, name)
+		rejects := func(c reading.Clause) bool {
+			value := reading.PathValue(c.Field, name)
+			// Loose images next to the wanted folders are in none of them.
+			isLoose := p.RelPath == "" || reading.ParseFolderLevel(c.Field) == p.Depth()+1 && p.Subfolder(c.Values[0]) != nil
+			return (value != "" || isLoose) && !c.Keeps(value)
+		}
+		if !slices.ContainsFunc(filter, rejects) {
+			return false
+		}
+		r.FilteredOut.Images = append(r.FilteredOut.Images, data.Entry{Name: name})
+		return true
+	})
+	p.Total = len(p.Images)
+	p.Folders = slices.DeleteFunc(p.Folders, func(f *filetree.Folder) bool {
+		hadImages := f.Total > 0
+		r.removeFiltered(p.Child(f), filter)
+		p.Total += f.Total
+		return hadImages && f.Total == 0 // with its tables
+	})
+}

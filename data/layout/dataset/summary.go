@@ -1,0 +1,30 @@
+package dataset
+
+import "fmt"
+
+// Summary collects the information shown to the user about how a dataset was interpreted.
+type Summary struct {
+	Layout     string
+	FromFile   bool     // the description comes from dataset.yaml
+	Validation string   // origin of the validation images
+	Skipped    []string // skipped files and rows, with reasons
+	Notes      []string
+	Fields     []Field
+	Rules      []string // the names of the rules that matched
+}
+
+func (s *Summary) AddNote(format string, args ...any) {
+	s.Notes = append(s.Notes, fmt.Sprintf(format, args...))
+}
+
+func (s *Summary) AddSkipped(format string, args ...any) {
+	s.Skipped = append(s.Skipped, fmt.Sprintf(format, args...))
+}
+
+// Field reports one attribute of a dataset's images, and how it is used.
+type Field struct {
+	Name   string `json:"name"`   // as flags refer to it
+	Role   string `json:"role"`   // label, split, group, filter or ignored
+	Rule   string `json:"rule"`   // the rule that chose the role
+	Values string `json:"values"` // the most frequent values in a sample
+}

@@ -1,0 +1,110 @@
+package dataset
+
+import (
+	"cmp"
+	"fmt"
+	"net/url"
+	"path"
+	"strings"
+
+	"mp/data"
+	"mp/data/layout/filetree"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+	"mp/internal/textfile"
+)
+
+// ReadTable reads the text of a table, named as in dataset.yaml, without parsing its rows.
+func (r *Reader) ReadTable(name string) (*tables.Table, error) {
+	file, err := r.externalPath(name)
+	if err != nil {
+		return nil, err
+	}
+	t := &tables.Table{Name: name, File: file, Ignored: r.Ignored, AppliesRevisedRule: r.AppliesRevisedRule}
+	if file == "" {
+		if found := r.Match(name); len(found) == 1 {
+			name = found[0].RelPath
+		}
+		t.File, t.Query.Base = r.Path(name), strings.TrimPrefix(path.Dir("/"+name), "/")
+	}
+	limit := int64(tables.MaxTable)
+	if ext := strings.ToLower(path.Ext(name)); ext == ".json" {
+		t.Delimiter, limit = "json", tables.MaxJSON
+	} else if ext == ".jsonl" {
+		t.Delimiter = "json"
+	}
+	if name == r.Options.Labels && file == "" && !filetree.Exists(t.File) {
+		return t, data.Errorf("--labels %s: no such file in %s or in the working directory", name, r.Dir)
+	}
+	t.Text, t.IsWindows1252, err = filetree.ReadText(t.File, limit)
+	return t, err
+}
+
+// OpenTable reads a table with the delimiter and ids that s specifies, if any, and finds its
+// delimiter, its header and the columns that may name images. The result is cached.
+func (r *Reader) OpenTable(name string, s *reading.Source) (*tables.Table, error) {
+	key := [3]string{name, s.Delimiter, s.IDs}
+	if t := r.Tables[key]; t != nil {
+		return t, nil
+	}
+	t, err := r.ReadTable(name)
+	if err == nil && s.IDs != "" {
+		t.IDs, err = r.readIDs(s.IDs)
+	}
+	if err != nil {
+		return nil, err
+	}
+	t, err = t.Parse(r, s.Delimiter)
+	if err != nil {
+		return nil, err
+	}
+	r.Tables[key] = t
+	return t, nil
+}
+
+// readIDs reads a table of identifiers and image paths, and marks the file as used.
+func (r *Reader) readIDs(name string) (map[string]string, error) {
+	t, err := r.ReadTable(name)
+	if err != nil {
+		return nil, err
+	}
+	t.Delimiter = cmp.Or(t.Delimiter, map[string]string{".csv": ",", ".tsv": "\t"}[strings.ToLower(path.Ext(name))], textfile.FirstSpace)
+	ids := map[string]string{}
+	r.MarkUsed(t)
+	return ids, t.ForEachRow(func(line int, cells []string) error {
+		if _, twice := ids[cells[0]]; twice || len(cells) != 2 {
+			return fmt.Errorf("line %d: expected a unique identifier and an image", line)
+		}
+		ids[cells[0]] = cells[1]
+		return nil
+	})
+}
+
+// FindPath implements tables.Resolver.
+func (r *Reader) FindPath(name string, q filetree.Query) int { return r.Finder.Find(name, q) }
+
+// FindURL implements tables.Resolver.
+func (r *Reader) FindURL(name string, q filetree.Query) int {
+	decoded, err := url.PathUnescape(name)
+	if err != nil || r.Options.Mode == reading.Legacy {
+		return filetree.Missing
+	}
+	at := r.Finder.Find(decoded, q)
+	r.DiffersFromLegacy = r.DiffersFromLegacy || at != filetree.Missing
+	return at
+}
+
+// OpenImageList reads a table and infers its delimiter, header and image columns. It returns an
+// error unless the table lists an existing image.
+func (r *Reader) OpenImageList(name string, s *reading.Source) (*tables.Table, error) {
+	t, err := r.OpenTable(name, s)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(t.ImageCandidates) == 0:
+		return nil, data.Errorf("read %s: it lists no existing image", t.File)
+	case !t.ListsExisting:
+		return nil, data.Errorf("read %s: none of the listed images exists, such as %s", t.File, tables.CellAt(t.Sample[0], t.ImageCandidates[0]))
+	}
+	return t, nil
+}

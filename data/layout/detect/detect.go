@@ -1,0 +1,244 @@
+package detect
+
+import (
+	"cmp"
+	"context"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/data/archive"
+	"mp/data/layout/dataset"
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+)
+
+// detector holds the facts from which rules infer the description of a dataset that has none.
+type detector struct {
+	*dataset.Reader
+	chain         []filetree.Node                // the folders that enclose all images, outermost first
+	root          filetree.Node                  // the innermost of them
+	splitDirs     map[data.Split]filetree.Node   // the folders of splits; nil until collectFacts has run
+	others        []filetree.Node                // the other folders in root
+	tablesBySplit map[data.Split][]*tables.Table // the tables of each split; "": those of all images
+
+	d reading.Description // the result
+}
+
+// Describe infers a description for the images in the last folder of chain.
+func Describe(r *dataset.Reader, chain []filetree.Node) (_ reading.Description, err error) {
+	g := &detector{Reader: r, chain: chain, root: chain[len(chain)-1], tablesBySplit: map[data.Split][]*tables.Table{}}
+	if g.root.Total > 0 {
+		r.LayoutRule, err = applyFirst(r, layoutRules(), g)
+	}
+	if err == nil && r.LayoutRule == "" {
+		err = noLabelsError(r, g.root)
+	}
+	return g.d, err
+}
+
+// collectFacts finds the split folders and the tables, once. Known datasets do without them.
+func (g *detector) collectFacts() (err error) {
+	if g.splitDirs != nil {
+		return nil
+	}
+	if g.splitDirs, g.others, err = g.FindSplitFolders(g.root); err != nil {
+		return err
+	}
+	// A folder that holds the validation data is not a class.
+	if i := slices.IndexFunc(g.others, func(p filetree.Node) bool { return p.RelPath == g.Options.ValData }); i >= 0 {
+		g.splitDirs[data.Val], g.others = g.others[i], slices.Delete(slices.Clone(g.others), i, i+1)
+	}
+	if err := g.findTables(g.chain, g.others); err != nil || len(g.splitDirs) == 0 {
+		return err
+	}
+	g.SplitFolderRule, err = applyFirst(g.Reader, splitFolderRules(), g)
+	return err
+}
+
+// proposeSplits is the general layout rule. It applies the label rules to each split.
+func (g *detector) proposeSplits() (bool, error) {
+	if err := g.collectFacts(); err != nil {
+		return false, err
+	}
+	g.d = reading.Description{Splits: map[data.Split]*reading.Source{}}
+	for _, split := range naming.SplitNames() {
+		if split == data.Val && g.Options.ValData != "" && len(g.d.Splits) > 0 {
+			continue
+		}
+		s, err := g.proposeSource(split, g.d.Splits[data.Train])
+		if err != nil {
+			return false, err
+		}
+		if s != nil {
+			g.d.Splits[split] = s
+		}
+	}
+	return len(g.d.Splits) > 0, nil
+}
+
+// trainTables returns the tables that may list training images.
+func (g *detector) trainTables() []*tables.Table {
+	return slices.Concat(g.tablesBySplit[""], g.tablesBySplit[data.Train])
+}
+
+// folderSource returns a source for p. It is labelled by folders if p has one of train's class
+// folders, and otherwise unlabelled.
+func (g *detector) folderSource(p, train filetree.Node) *reading.Source {
+	if p.Folder == nil {
+		return &reading.Source{Labels: reading.None}
+	}
+	names := dataset.ClassNames(dataset.ClassesIn(train.SkipAllWrappers()))
+	isClass := func(name string) bool { _, ok := slices.BinarySearch(names, name); return ok }
+	inner := p.SkipWrappers(isClass)
+	if slices.ContainsFunc(dataset.ClassesIn(inner), func(c dataset.Class) bool { return isClass(c.Name) }) {
+		return &reading.Source{Images: []string{g.DescriptionPath(inner.RelPath)}, Labels: reading.ByFolders}
+	}
+	return &reading.Source{Images: []string{g.DescriptionPath(p.RelPath)}, Labels: reading.None}
+}
+
+// matchSplitsInClasses matches the layout cat/train, cat/val, dog/train and so on.
+func (g *detector) matchSplitsInClasses() (bool, error) {
+	if err := g.collectFacts(); err != nil {
+		return false, err
+	}
+	hasOtherLayout := len(g.splitDirs) > 0 || g.Overrides.Labels != "" || len(g.tablesBySplit) > 0 && !g.tablesOnlyDescribeClasses()
+	if hasOtherLayout || len(g.root.ImageFolders()) < 2 {
+		return false, nil
+	}
+	splits, hasSubfolders, isRevised := map[data.Split]*reading.Source{}, false, len(g.tablesBySplit) > 0
+	var all []filetree.Node
+	for _, class := range g.root.ImageFolders() {
+		if strings.HasSuffix(class.Name, archive.UnpackedSuffix) { // patterns match inside it
+			class, isRevised = class.Unwrap(), isRevised || class.Unwrap() != class
+		}
+		splitDirs, others, _ := g.FindSplitFolders(class)
+		hasSplits := splitDirs[data.Train].Folder != nil && len(splitDirs) >= 2
+		hasOtherImages := len(others)+len(class.Images) > 0
+		if !hasSplits || hasOtherImages {
+			return false, nil
+		}
+		hasSubfolders = hasSubfolders || len(splitDirs[data.Train].ImageFolders()) > 0
+		for split, p := range splitDirs {
+			all = append(all, p)
+			splits[split] = cmp.Or(splits[split], &reading.Source{Labels: `([^/]+)/[^/]+/[^/]+$`})
+			if name := path.Join(g.root.RelPath, "*", p.Name); !slices.Contains(splits[split].Images, name) {
+				splits[split].Images = append(splits[split].Images, name)
+			}
+		}
+	}
+	if hasSubfolders && mayHoldClasses(all) || (isRevised || hasSubfolders) && !g.AppliesRevisedRule() {
+		return false, nil
+	}
+	for _, s := range splits {
+		if hasSubfolders {
+			s.Labels = reading.FolderLevelName(g.root.Depth() + 1)
+		}
+	}
+	g.d = reading.Description{Splits: splits}
+	return true, nil
+}
+
+// mayHoldClasses reports whether classes may be below the split folders that have only subfolders:
+// a name at any depth is not that of a session or a patient, and repeats in two of them.
+func mayHoldClasses(splitDirs []filetree.Node) bool {
+	seen := map[string]bool{}
+	for _, p := range splitDirs {
+		if len(p.Images) > 0 {
+			continue
+		}
+		for name := range p.AddFolderNames(map[string]bool{}) {
+			if seen[name] && !naming.IsMetadataName(name) {
+				return true
+			}
+			seen[name] = true
+		}
+	}
+	return false
+}
+
+// tablesOnlyDescribeClasses reports whether the tables have nothing but metadata and the names of
+// the folders in g.root, and no flag refers to their columns.
+func (g *detector) tablesOnlyDescribeClasses() bool {
+	if len(g.tablesBySplit) > 1 || g.tablesBySplit[""] == nil || g.Overrides.LabelColumn != nil || g.Overrides.SplitColumn != "" {
+		return false
+	}
+	names := dataset.ClassNames(dataset.ClassesIn(g.root))
+	for _, t := range g.tablesBySplit[""] {
+		mayBeOtherLabels := func(i int) bool {
+			isOther := func(row []string) bool { return !slices.Contains(names, tables.CellAt(row, i)) }
+			return !naming.IsMetadataTitle(t.Title(i)) && slices.ContainsFunc(t.Sample, isOther)
+		}
+		if len(t.SplitColumns()) > 0 || slices.ContainsFunc(t.OtherColumns(&reading.Source{}), mayBeOtherLabels) {
+			return false
+		}
+	}
+	return true
+}
+
+// DescribeValidation infers the source of --val-data, which is a folder, an archive or a table. It
+// may unpack the archive, add outside images to r.Finder and clear the cache r.Tables.
+func DescribeValidation(ctx context.Context, r *dataset.Reader, train *reading.Source) (*reading.Source, error) {
+	name := r.Options.ValData
+	g := &detector{Reader: r, root: r.RootNode(), splitDirs: map[data.Split]filetree.Node{}, tablesBySplit: map[data.Split][]*tables.Table{}}
+	trainDirs, err := r.LocateImages(ctx, train.Images[0])
+	if err != nil {
+		return nil, err
+	}
+	g.splitDirs[data.Train] = trainDirs[0]
+	var valTable *tables.Table
+	if naming.KindOfExtension(name) == naming.TextFile {
+		if valTable, err = r.OpenTable(name, &reading.Source{}); err != nil {
+			return nil, err
+		}
+		// A table outside the dataset usually lists the images next to it.
+		listsSiblings := len(valTable.ImageCandidates) > 0 &&
+			filetree.IsFile(filepath.Join(filepath.Dir(valTable.File), tables.CellAt(valTable.Sample[0], valTable.ImageCandidates[0])))
+		if name = filepath.Dir(name); filepath.IsLocal(name) || valTable.ListsExisting && !listsSiblings {
+			name = ""
+		}
+	}
+	if name != "" {
+		found, err := r.LocateImages(ctx, name)
+		if err != nil {
+			return nil, err
+		}
+		p := found[0]
+		for len(p.Images) == 0 && len(p.ImageFolders()) == 1 && len(p.ImageFolders()[0].ImageFolders()) > 1 {
+			p = p.ImageFolders()[0]
+		}
+		splitDirs, _, _ := r.FindSplitFolders(p)
+		if p = cmp.Or(splitDirs[data.Val], splitDirs[data.Test]); p.Folder == nil || len(p.ImageFolders())+len(p.TextFiles) == 0 && valTable == nil {
+			p = found[0]
+		}
+		g.splitDirs[data.Val] = p
+		clear(r.Tables) // they were inspected without these images
+		if valTable == nil {
+			err = g.collectTables(found[0], data.Val, 2)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	if valTable != nil {
+		if valTable, err = r.OpenImageList(r.Options.ValData, &reading.Source{}); err != nil {
+			return nil, err
+		}
+		valTable.Split, g.tablesBySplit[data.Val] = data.Val, []*tables.Table{valTable}
+		if splitDirs, _, _ := r.FindSplitFolders(r.EnclosingFolders()[len(r.EnclosingFolders())-1]); name == "" && splitDirs[data.Val].Folder != nil {
+			g.splitDirs[data.Val] = splitDirs[data.Val]
+		}
+	}
+	s, err := g.proposeSource(data.Val, train)
+	if s == nil && err == nil {
+		s = &reading.Source{Images: []string{g.DescriptionPath(g.splitDirs[data.Val].RelPath)}, Labels: train.Labels, SplitColumn: reading.None}
+	}
+	if s != nil && s.RowsFile() != "" {
+		s.SplitColumn = reading.None // all of it is validation data
+	}
+	return s, err
+}

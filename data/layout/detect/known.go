@@ -1,0 +1,227 @@
+package detect
+
+import (
+	"maps"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"sync"
+
+	"mp/data"
+	"mp/data/layout/dataset"
+	"mp/data/layout/filetree"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+)
+
+// knownDataset is a public dataset whose layout detection cannot infer, or would find ambiguous.
+type knownDataset struct {
+	name        string
+	marker      string // a regular expression for the start of its training table, if the paths do not identify it
+	description string // YAML
+	pattern     string // instead of a description: a label pattern for images that have no other labels
+	ignores     string // a pattern of a table that identifies the dataset, but has no role
+	isRecent    bool   // the mode Legacy lacks this row
+
+	isMarkerRecent bool // the mode Legacy ignores the marker
+}
+
+// knownDatasets returns the known datasets in the order in which they are tried. The list in
+// docs/datasets.md is generated, and includes the datasets that need no row.
+func knownDatasets() []knownDataset {
+	return []knownDataset{
+		{name: "Dogs vs. Cats", pattern: `^(cat|dog)\.\d+\.`},
+		{name: "Oxford-IIIT Pet", marker: `^\S+_\d+ \d+ \d+ \d+\s`, description: `
+labels: '^(.+)_\d+\.'
+train: {images: images, list: annotations/trainval.txt, image-column: 1}
+test: {images: images, list: annotations/test.txt, image-column: 1}`},
+		{name: "HAM10000", description: `
+train: {images: ['HAM10000_images*', images], labels: 'HAM10000_metadata*', image-column: image_id, label-column: dx, group-column: lesion_id}`},
+		{name: "CUB-200-2011 or NABirds", description: `
+train: {images: images, labels: folders, list: train_test_split.txt, ids: images.txt, image-column: 1, split-column: 2, split-values: {1: train, 0: test}}`},
+		{name: "ImageNet from Kaggle", description: `
+train: {images: ILSVRC/Data/CLS-LOC/train, labels: folders}
+val: {images: ILSVRC/Data/CLS-LOC/val, labels: LOC_val_solution.csv, image-column: ImageId, label-column: PredictionString, label-pattern: '^(\S+)'}
+test: {images: ILSVRC/Data/CLS-LOC/test, labels: none}`},
+		{name: "GTSRB from Kaggle", marker: `^.*ClassId,Path\n`, description: `
+image-column: Path
+label-column: ClassId
+train: {images: Train, labels: Train.csv}
+test: {images: Test, labels: Test.csv}`},
+		{name: "GTSRB", description: `
+train: {images: [GTSRB/Final_Training/Images, GTSRB/Training], labels: folders}
+test: {images: GTSRB/Final_Test/Images, labels: GT-final_test.csv, image-column: Filename, label-column: ClassId}`},
+		{name: "Tiny ImageNet", description: `
+train: {images: train, labels: folders}
+val: {images: val, labels: val/val_annotations.txt, image-column: 1, label-column: 2}
+test: {images: test, labels: none}`},
+		{name: "Places365", description: `
+train: {images: 'data*', labels: places365_train_standard.txt}
+val: {images: 'val*', labels: places365_val.txt}
+test: {images: 'test*', labels: none}
+classes: categories_places365.txt`},
+		{name: "DTD, partition 1", marker: `^[a-z]+/[a-z]+_\d+\.jpg\s`, isMarkerRecent: true, description: `
+images: images
+labels: folders
+train: {list: labels/train1.txt}
+val: {list: labels/val1.txt}
+test: {list: labels/test1.txt}`},
+		{name: "FGVC-Aircraft, variants", description: `
+images: images
+delimiter: first-space
+image-column: 1
+train: {labels: images_variant_train.txt}
+val: {labels: images_variant_val.txt}
+test: {labels: images_variant_test.txt}`},
+		{name: "MIT Indoor 67", description: `
+images: [Images, indoorCVPR_09/Images]
+labels: folders
+train: {list: TrainImages.txt}
+test: {list: TestImages.txt}`},
+		{name: "CelebA", description: `
+train: {images: img_align_celeba, labels: 'list_attr_celeba.*', list: 'list_eval_partition.*', split-column: 2, split-values: {0: train, 1: val, 2: test}}`},
+		{name: "CelebA, official folders", isRecent: true, description: `
+train:
+  images: [Img/img_align_celeba, Img/img_align_celeba_png]
+  labels: 'Anno/list_attr_celeba.*'
+  list: 'Eval/list_eval_partition.*'
+  split-column: 2
+  split-values: {0: train, 1: val, 2: test}`},
+		{name: "Imagenette or Imagewoof", ignores: "noisy_image*.csv", description: `
+labels: folders
+train: train
+val: val`},
+	}
+}
+
+// MiniPlacesDescription is the description of the MiniPlaces layout, which has its own reader that
+// does not scan the images.
+const MiniPlacesDescription = "train:\n  images: .\n  labels: train.txt\nval:\n  images: .\n  labels: val.txt\nclasses: categories.txt\n"
+
+// knownDescriptions parses the descriptions of the known datasets once. It panics if one is invalid.
+var knownDescriptions = sync.OnceValue(func() map[string]reading.Description {
+	all := map[string]reading.Description{}
+	for _, k := range knownDatasets() {
+		d, _, err := reading.ParseDescription(k.description)
+		if err != nil {
+			panic("invalid description of " + k.name + ": " + err.Error())
+		}
+		all[k.name] = d
+	}
+	return all
+})
+
+// parse returns a copy of k's description.
+func (k knownDataset) parse() reading.Description {
+	d := knownDescriptions()[k.name]
+	d.Splits = maps.Clone(d.Splits)
+	for split, s := range d.Splits {
+		copied := *s
+		copied.Images, d.Splits[split] = slices.Clone(s.Images), &copied
+	}
+	return d
+}
+
+// matchLayout is the rule that matches k in an enclosing folder, or in one of a few folders side by
+// side. Splits that were not downloaded are omitted with a note.
+func (k knownDataset) matchLayout(g *detector) (bool, error) {
+	mayUseIgnoredTable := k.ignores != "" && !reflect.ValueOf(g.Overrides).IsZero()
+	if k.isRecent && g.Options.Mode == reading.Legacy || mayUseIgnoredTable {
+		return false, nil
+	}
+	candidates := g.chain
+	if subfolders := g.root.ImageFolders(); len(subfolders) <= 4 {
+		candidates = slices.Concat(candidates, subfolders)
+	}
+	for _, p := range candidates {
+		if d, ok := k.describe(g.Reader, p); ok {
+			g.d, g.KnownName, g.IsKnownLayout = d, k.name, true
+			g.DiffersFromLegacy = g.DiffersFromLegacy || k.isRecent
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
+// describe returns the description of k in p, if its training images and one of its tables exist.
+func (k knownDataset) describe(r *dataset.Reader, p filetree.Node) (reading.Description, bool) {
+	d := k.parse()
+	d.Rebase(p.RelPath)
+	train := d.Splits[data.Train]
+	if train == nil || !resolvePaths(r, train) {
+		return d, false
+	}
+	if k.marker != "" {
+		text, _, _ := filetree.ReadText(r.Path(train.RowsFile()), tables.MaxTable)
+		if !regexp.MustCompile(k.marker).MatchString(text) && (!k.isMarkerRecent || r.AppliesRevisedRule()) {
+			return d, false
+		}
+	}
+	hasTable, notes := train.RowsFile() != "", r.Summary.Notes
+	if k.ignores != "" {
+		found := r.Match(path.Join(p.RelPath, k.ignores))
+		if len(found) != 1 || !resolvePaths(r, d.Splits[data.Val]) {
+			return d, false
+		}
+		hasTable, r.Ignored = true, append(r.Ignored, found[0].RelPath)
+	}
+	for _, split := range []data.Split{data.Val, data.Test} {
+		if s := d.Splits[split]; s != nil && resolvePaths(r, s) {
+			hasTable = hasTable || s.RowsFile() != ""
+		} else if delete(d.Splits, split); s != nil && s.Labels != reading.None {
+			r.Summary.AddNote("the official %s split is not used: it needs %s and the images in %s", split, s.RowsFile(), s.Images[0])
+		}
+	}
+	if !hasTable {
+		r.Summary.Notes = notes
+	}
+	return d, hasTable
+}
+
+// matchPattern is the rule that matches a dataset by its label pattern.
+func (k knownDataset) matchPattern(p *proposal) (bool, error) {
+	re, dir := regexp.MustCompile(k.pattern), p.classParent()
+	mismatches := func(e data.Entry) bool { return !re.MatchString(path.Base(e.Name)) }
+	if slices.ContainsFunc(p.Finder.Images[dir.First:dir.First+dir.Total], mismatches) {
+		return false, nil
+	}
+	p.source.Labels, p.KnownName = k.pattern, k.name
+	return true, nil
+}
+
+// resolvePaths replaces the path patterns in s with the existing paths that they match. If a table
+// or all images are missing, it leaves s unchanged and returns false.
+func resolvePaths(r *dataset.Reader, s *reading.Source) bool {
+	narrowed := *s
+	narrowed.Images = nil
+	for _, pattern := range s.Images {
+		for _, p := range r.Match(pattern) {
+			if p.Folder != nil && p.Total > 0 {
+				narrowed.Images = append(narrowed.Images, p.RelPath)
+			}
+		}
+	}
+	for _, name := range []*string{&narrowed.Labels, &narrowed.List, &narrowed.IDs} {
+		if !reading.IsTable(*name) {
+			continue
+		}
+		files := slices.DeleteFunc(r.Match(*name), func(p filetree.Node) bool { return p.Folder != nil })
+		if len(files) == 0 {
+			return false
+		}
+		*name = files[0].RelPath
+	}
+	if narrowed.Images != nil {
+		*s = narrowed
+	}
+	return narrowed.Images != nil
+}
+
+// KnownNames returns the names of the public datasets that are recognised.
+func KnownNames() (names []string) {
+	for _, k := range knownDatasets() {
+		names = append(names, k.name)
+	}
+	return names
+}

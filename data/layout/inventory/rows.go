@@ -1,0 +1,183 @@
+package inventory
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/data/layout/tables"
+	"mp/internal/plain"
+)
+
+// otherFileName matches the names of listed files that are not images, such as videos.
+var otherFileName = regexp.MustCompile(`\.\pL\w{2,4}$`)
+
+// readRows calls found for each image in a table, which is the list or the label table of s. A
+// malformed row is an error. Skipped rows are counted in m's fault counters. A listed image that
+// the folder scan did not find may be added to m.Unscanned instead.
+func (m *Labeler) readRows(name string, split data.Split, s *reading.Source, found func(at int, k Assignment)) error {
+	t, err := m.OpenImageList(name, s)
+	if err != nil {
+		return err
+	}
+	m.MarkUsed(t)
+	wanted := []string{t.ColumnName(t.ImageColumns()[0]), "", ""}
+	// applyFieldRoles handles splits and groups that are not columns of this table.
+	if name == s.ColumnsFile() {
+		if wanted[0] = s.ImageColumn; t.HasColumns(s.GroupColumn) {
+			wanted[1] = s.GroupColumn
+		}
+	}
+	if name == s.RowsFile() && t.HasColumns(s.SplitColumn) {
+		wanted[2] = s.SplitColumn
+	}
+	if name == s.Labels {
+		wanted = append(wanted, s.LabelColumn...)
+	}
+	columns, err := t.ColumnIndices(wanted...)
+	if err != nil {
+		return err
+	}
+	pattern, err := compileLabelPattern(s.LabelRegexp, s.LabelRegexp != "")
+	if err != nil {
+		return err
+	}
+	image, group, splitColumn, labels := columns[0], columns[1], columns[2], columns[3:]
+	// A table that several splits share must identify each image among the images of all of them.
+	sharers := slices.DeleteFunc(slices.Collect(maps.Values(m.Description.Splits)), func(o *reading.Source) bool {
+		return o != s && (name != s.Labels || o.Labels != name)
+	})
+	// Only the first of them counts the table's faults.
+	earlierSplits := naming.SplitNames()[:slices.Index(naming.SplitNames(), split)]
+	countsFaults := !slices.ContainsFunc(earlierSplits, func(o data.Split) bool { return slices.Contains(sharers, m.Description.Splits[o]) })
+	in, selects := m.ImageMask(sharers...), name == s.RowsFile()
+	q, splitColumnTitle := filetree.Query{Scope: func(i int) bool { return in[i] }}, t.Title(splitColumn)
+	hasExtensions := 2*len(t.FilterSample(func(row []string) bool { return naming.IsImageName(tables.CellAt(row, image)) })) > len(t.Sample)
+	passesFilter := m.newRowFilter(t)
+	err = t.ForEachRow(func(line int, cells []string) error {
+		text := tables.CellAt(cells, image)
+		if line < t.Start || tables.IsComment(cells) || slices.Equal(cells, t.Header) {
+			return nil
+		}
+		lacksExtension := hasExtensions && !naming.IsImageName(text)
+		namesOtherFile := lacksExtension && otherFileName.MatchString(text) && len(cells) >= t.Width
+		if namesOtherFile || isTotalRow(cells) {
+			if countsFaults {
+				m.InvalidRows.Add("%q in line %d of %s", cmp.Or(text, cells[0]), line, name)
+			}
+			return nil
+		}
+		k := Assignment{Split: split, line: int32(line), Label: unlabelled, listed: true, Group: tables.GroupHash(tables.CellAt(cells, group))}
+		if err := t.CheckRow(cells, image); err != nil {
+			return fmt.Errorf("line %d: %w", line, err)
+		}
+		if !passesFilter(cells) {
+			if at := t.FindImage(m.Reader, text, filetree.Query{Scope: q.Scope}); at >= 0 {
+				m.Exclusions[at] = max(m.Exclusions[at], rowExcluded)
+			}
+			return nil
+		}
+		if splitColumn >= 0 {
+			if k.Split = tables.ParseSplitValue(tables.CellAt(cells, splitColumn), splitColumnTitle, s.SplitValues); k.Split == "" {
+				return m.unknownSplitError(fmt.Sprintf("%s, line %d: ", name, line), s.SplitColumn, tables.CellAt(cells, splitColumn), s)
+			} else if k.Split == reading.None {
+				return nil
+			}
+		}
+		if q.Split = ""; splitColumn >= 0 || len(sharers) == 1 && len(m.Description.Splits) > 1 {
+			q.Split = k.Split
+		}
+		at := t.FindImage(m.Reader, text, q)
+		lacksLabelColumn := len(labels) == 0 && k.Split != data.Test
+		switch {
+		case at == filetree.Ambiguous:
+			return m.ambiguousRowError(t, line, text, q)
+		case at >= 0 && m.Exclusions[at] == imageExcluded, at == filetree.Missing && m.isFilteredOut(t, text):
+			return nil
+		case at == filetree.Missing && (lacksExtension || data.CheckName(strings.TrimPrefix(m.UnscannedName(text), "/")) != nil):
+			return fmt.Errorf("line %d: %q is not the name of an image", line, text)
+		case at == filetree.Outside || at == filetree.Missing && lacksLabelColumn:
+			if countsFaults && selects {
+				m.NotFound.Add("%s in line %d of %s", text, line, name)
+			}
+			return nil
+		}
+		value, err := t.RowLabel(cells, labels, pattern)
+		switch {
+		case err != nil:
+			return fmt.Errorf("line %d: %w", line, err)
+		case !tables.IsMissing(value):
+			k.Label = m.internLabel(s, value, line)
+		case len(labels) > 0 && k.Split != data.Test:
+			if countsFaults && selects {
+				m.NoLabel.Add("%s in line %d of %s", text, line, name)
+			}
+			return nil
+		}
+		if at >= 0 {
+			found(at, k)
+		} else if entryName := m.UnscannedName(text); countsFaults && selects {
+			m.Unscanned[entryName] = cmp.Or(m.Unscanned[entryName], &Assignment{})
+			m.merge(m.Unscanned[entryName], k, entryName, name)
+		}
+		return nil
+	})
+	if question, ok := errors.AsType[*reading.AmbiguityError](err); ok {
+		return question // it names the file itself
+	}
+	return err
+}
+
+// isFilteredOut reports whether a cell of t names an image file that the filter has removed.
+func (m *Labeler) isFilteredOut(t *tables.Table, cell string) bool {
+	return len(m.FilteredOut.Images) > 0 && m.FilteredOut.Find(cmp.Or(t.IDs[cell], cell), t.Query) != filetree.Missing
+}
+
+// ambiguousRowError returns the error for a cell that matches several images. It suggests a filter
+// on the first field in which their paths differ.
+func (m *Labeler) ambiguousRowError(t *tables.Table, line int, cell string, q filetree.Query) error {
+	var matches []string
+	scope := q.Scope
+	q.Scope = func(i int) bool {
+		if scope(i) {
+			matches = append(matches, m.Finder.Images[i].Name)
+		}
+		return scope(i)
+	}
+	t.FindImage(m.Reader, cell, q)
+	reason := fmt.Sprintf("%s, line %d: %q matches several images, such as %s and %s; add its folder, or use one of them",
+		t.Name, line, cell, matches[0], matches[1])
+	var alternatives []reading.Alternative
+	for _, f := range m.Fields {
+		if !reading.IsPathField(f.Name) || alternatives != nil {
+			continue
+		}
+		var values []string
+		for _, name := range matches {
+			values = append(values, reading.PathValue(f.Name, name))
+		}
+		slices.Sort(values)
+		values = slices.Compact(values)
+		for i := 0; i < len(values) && len(values) > 1; i++ {
+			others := slices.Delete(slices.Clone(values), i, i+1)
+			if !slices.Contains(others, "") {
+				alternatives = append(alternatives, m.ChooseFilter(reading.Clause{Field: f.Name, Values: others, Excludes: true}, "leave out "+plain.JoinTruncated(others, naming.MaxListedNames)))
+			}
+		}
+	}
+	return m.AmbiguityError(reason, alternatives)
+}
+
+// isTotalRow reports whether cells is the summary row at the end of a spreadsheet.
+func isTotalRow(cells []string) bool {
+	titles := []string{"total", "sum", "count", "grand total"}
+	return len(cells[0]) < 16 && slices.Contains(titles, strings.TrimRight(strings.ToLower(cells[0]), ":"))
+}

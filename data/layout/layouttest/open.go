@@ -1,0 +1,86 @@
+package layouttest
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/layout/filetree"
+	"mp/data/layout/reading"
+)
+
+// MustOpen opens a dataset without flags other than --val-split.
+func MustOpen(t testing.TB, dir string, valSplit string) *layout.Root {
+	t.Helper()
+	r, err := layout.Open(t.Context(), dir, reading.Options{ValSplit: valSplit})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
+// LabelledNames returns "class: name" for each image of a split, and checks that its file exists.
+func LabelledNames(t testing.TB, r *layout.Root, split data.Split) []string {
+	t.Helper()
+	entries, err := r.Entries(split)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var all []string
+	for _, e := range entries {
+		class := "?"
+		if e.Label >= 0 {
+			class = r.Classes()[e.Label]
+		}
+		if !filetree.IsFile(r.Path(e.Name)) {
+			t.Errorf("no file %s", r.Path(e.Name))
+		}
+		all = append(all, class+": "+e.Name)
+	}
+	return all
+}
+
+func WantStrings(t testing.TB, what string, got []string, want ...string) {
+	t.Helper()
+	if !reflect.DeepEqual(got, want) {
+		t.Errorf("%s: got\n%s\nwant\n%s", what, strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+// DescribeCounts returns the classes and the sizes of the splits that a dataset defines.
+func DescribeCounts(r *layout.Root) string {
+	train, _ := r.Entries(data.Train)
+	val, _ := r.Entries(data.Val)
+	if !r.HasValidation() {
+		return fmt.Sprint(r.Classes(), len(train)+len(val))
+	}
+	return fmt.Sprint(r.Classes(), len(train), len(val))
+}
+
+// OpenWithAnswers requires one question for each answer, which must be among its alternatives.
+func OpenWithAnswers(t *testing.T, dir string, answers ...string) *layout.Root {
+	t.Helper()
+	var choices reading.Choices
+	for _, answer := range answers {
+		_, err := layout.Open(t.Context(), dir, reading.Options{Choices: choices})
+		question, ok := errors.AsType[*reading.AmbiguityError](err)
+		if !ok || !layout.NeedsChoices(err) {
+			t.Fatalf("got %v, want a question that suggests %s", err, answer)
+		}
+		i := slices.IndexFunc(question.Alternatives, func(a reading.Alternative) bool { return a.String() == answer })
+		if i < 0 || !strings.Contains(err.Error(), answer) {
+			t.Fatalf("%v\ndoes not suggest %s", err, answer)
+		}
+		choices = choices.With(question.Alternatives[i].Flags...)
+	}
+	r, err := layout.Open(t.Context(), dir, reading.Options{Choices: choices})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}

@@ -1,0 +1,58 @@
+package reading
+
+import (
+	"mp/data"
+	"mp/internal/fraction"
+)
+
+// Mode selects how strictly a dataset is read.
+type Mode uint8
+
+const (
+	// Checked asks about every field that the description leaves unexplained.
+	Checked Mode = iota
+	// Recorded repeats the reading of an existing run, so its findings are notes instead of questions.
+	Recorded
+	// Legacy is like Recorded, without the rules that read a dataset differently than the versions
+	// before the check did; see Root.DiffersFromLegacy.
+	Legacy
+)
+
+// RecordedMode returns the mode that repeats the reading of a run, which has recorded whether its
+// dataset's DiffersFromLegacy was true.
+func RecordedMode(differsFromLegacy bool) Mode {
+	if differsFromLegacy {
+		return Recorded
+	}
+	return Legacy
+}
+
+// Options control how a dataset is opened. The zero value is the default.
+type Options struct {
+	Choices // flags that override how labels and splits are found
+	// ValSplit is the fraction of each class to hold out if the dataset has no validation split:
+	// 0.2, 20% or none. Empty means 0.1.
+	ValSplit string
+	Progress func(done, total int64) // bytes of an archive that is being unpacked; may be nil
+	ReadOnly bool                    // write nothing; an archive that is not unpacked yet gives archive.ErrNotUnpacked
+	Mode     Mode
+
+	Unpacked bool // the folder's content comes from archives
+	IsTrial  bool // Labels is a suggestion that the user has not chosen yet
+}
+
+// ValFraction parses ValSplit.
+func (o Options) ValFraction() (float64, error) {
+	if o.ValSplit == "" {
+		return DefaultValFraction, nil
+	}
+	value, err := fraction.Parse(o.ValSplit)
+	if err != nil || value == 1 {
+		return 0, data.Errorf("invalid validation fraction %q: use 0.1, 10%% or none", o.ValSplit)
+	}
+	return value, nil
+}
+
+// DefaultValFraction is the fraction of each class that is held out if a dataset has no validation
+// split.
+const DefaultValFraction = .1

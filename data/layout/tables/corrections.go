@@ -1,0 +1,85 @@
+package tables
+
+import (
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/data/layout/naming"
+	"mp/internal/textfile"
+)
+
+// correctInspection returns t, or another reading of it if its rows show that the cells which name
+// existing images have misled inspect.
+func (t *Table) correctInspection(r Resolver) (*Table, error) {
+	other := *t
+	other.Start, other.Sample, other.ImageCandidates = 0, nil, nil
+	if t.Delimiter != "json" {
+		other.Header = nil
+	}
+	switch {
+	case t.mayMatchByCoincidence():
+		if other.Query.Loose = true; other.inspect(r) == nil && !other.mayMatchByCoincidence() && r.AppliesRevisedRule() {
+			return &other, nil
+		}
+	case t.labelsEndInSplits() && r.AppliesRevisedRule():
+		other.endsInSplit, other.Width = true, 3
+		return &other, other.inspect(r)
+	}
+	t.ImageCandidates = slices.DeleteFunc(t.ImageCandidates, t.isMeasurement)
+	return t, nil
+}
+
+// mayMatchByCoincidence reports whether the image column has labels or row numbers, which may equal
+// the stems of numbered images, while another column has paths.
+func (t *Table) mayMatchByCoincidence() bool {
+	if len(t.ImageCandidates) == 0 {
+		return false
+	}
+	column := t.ImageCandidates[0]
+	repeats := 2*len(t.ValueCounts(column)) <= len(t.Sample)
+	isRowNumber := len(t.Header) > 2 && IndexTitle.MatchString(t.Title(column))
+	return (repeats || isRowNumber) && !naming.IsImageName(CellAt(t.Sample[0], column)) && slices.ContainsFunc(t.Sample[0], naming.IsImageName)
+}
+
+// isMeasurement reports whether a column such as age has numbers that equal the stems of numbered
+// images by coincidence.
+func (t *Table) isMeasurement(column int) bool {
+	_, isNumber := textfile.ParseIndex(CellAt(t.Sample[0], column))
+	return isNumber && naming.MetadataTitleWord.MatchString(t.Title(column)) && t.AppliesRevisedRule()
+}
+
+// labelsEndInSplits reports whether a list has rows such as "a beach.jpg cat test", for several splits.
+func (t *Table) labelsEndInSplits() bool {
+	splits := map[data.Split]bool{}
+	for i := 0; i < len(t.Sample) && t.Delimiter == AfterImage; i++ {
+		_, word, _ := cutLastWord(CellAt(t.Sample[i], 1))
+		split, _ := data.ParseSplit(word)
+		splits[split] = true
+	}
+	return len(splits) > 1 && !splits[""]
+}
+
+// readAsSplitList returns t as a list with rows such as "a beach cat test", in which no extension
+// marks the end of the name, or nil if it is not one.
+func (t *Table) readAsSplitList(r Resolver) *Table {
+	line, _, _ := strings.Cut(t.Text, "\n")
+	_, word, _ := cutLastWord(textfile.Trim(line))
+	if split, _ := data.ParseSplit(word); split == "" {
+		return nil
+	}
+	list := *t
+	list.Delimiter, list.endsInSplit = AfterImage, true
+	if _, err := list.scoreDelimiter(r, true); err != nil || !list.ListsExisting || !r.AppliesRevisedRule() {
+		return nil
+	}
+	return &list
+}
+
+// cutLastWord splits text at its last space. last is empty if there is none.
+func cutLastWord(text string) (before, last string, found bool) {
+	if i := strings.LastIndexAny(text, " \t"); i >= 0 {
+		return textfile.Trim(text[:i]), text[i+1:], true
+	}
+	return text, "", false
+}

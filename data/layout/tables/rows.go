@@ -1,0 +1,96 @@
+package tables
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"mp/data/layout/naming"
+	"mp/data/layout/reading"
+	"mp/internal/textfile"
+)
+
+// ExtractLabel returns the submatch named "label", or else the first one not named "group", and the
+// hash of the submatch named "group".
+func ExtractLabel(re *regexp.Regexp, text string) (label string, group uint64) {
+	found := re.FindStringSubmatch(text)
+	labelIndex, groupIndex := re.SubexpIndex("label"), re.SubexpIndex("group")
+	if labelIndex < 0 {
+		if labelIndex = 1; groupIndex == 1 {
+			labelIndex = 2
+		}
+	}
+	return CellAt(found, labelIndex), GroupHash(CellAt(found, groupIndex))
+}
+
+func GroupHash(name string) uint64 {
+	if IsMissing(name) {
+		return 0
+	}
+	return naming.NameHash(textfile.Fold(name))
+}
+
+// CheckRow rejects a row without an image, or whose cells may have shifted to other columns.
+func (t *Table) CheckRow(cells []string, image int) error {
+	wantCells := cmp.Or(len(t.Header), t.Width)
+	hasKeys := t.Delimiter == "json" && t.Header != nil // JSON records cannot shift
+	isTooShort := len(cells) < min(wantCells, t.Width)
+	isTooLong := len(cells) > wantCells && slices.ContainsFunc(cells[wantCells:], func(c string) bool { return c != "" })
+	if !hasKeys && (isTooShort || isTooLong) {
+		return fmt.Errorf("expected %s, found %d: %.80q", naming.Pluralize(wantCells, "cell"), len(cells), cells)
+	}
+	if hasKeys && CellAt(cells, image) == "" && slices.Contains([]string{"annotations", "categories", "info", "licenses"}, cells[0]) {
+		return errors.New("the COCO format is not supported; save the file name and the category of each image as CSV")
+	}
+	if CellAt(cells, image) == "" {
+		return errors.New("the image is missing")
+	}
+	return nil
+}
+
+// RowLabel returns the label in a row, or "" if there is none.
+func (t *Table) RowLabel(cells []string, columns []int, pattern *regexp.Regexp) (string, error) {
+	if len(columns) == 0 {
+		return "", nil
+	}
+	if len(columns) > 1 {
+		set, err := decodeOneHot(cells, columns)
+		return t.ColumnName(set), err
+	}
+	text := CellAt(cells, columns[0])
+	if strings.Contains(text, "\n") {
+		return "", errors.New("the label has several lines or values; each image must have one class")
+	}
+	if pattern == nil || IsMissing(text) {
+		return text, nil
+	}
+	if value, _ := ExtractLabel(pattern, text); value != "" {
+		return value, nil
+	}
+	return "", fmt.Errorf("%q does not match the label pattern %s", text, pattern)
+}
+
+// IsCategorical reports whether a column contains a few repeated words.
+func (t *Table) IsCategorical(i int) bool {
+	values := t.ValueCounts(i)
+	for value := range values {
+		if strings.Trim(value, "0123456789.,:-+/eTZ ") != "" {
+			return len(values) > 1 && 2*len(values) <= len(t.Sample)
+		}
+	}
+	return false
+}
+
+// RepeatsLabels reports whether t lists about as many images as a label table with a sample of rows,
+// with a few labels, unlike a file of class names.
+func (t *Table) RepeatsLabels(rows int) bool {
+	if !t.ListsExisting || 2*len(t.Sample) < rows {
+		return false
+	}
+	others := t.OtherColumns(&reading.Source{})
+	repeats := func(column int) bool { n := len(t.ValueCounts(column)); return n > 1 && 2*n <= len(t.Sample) }
+	return len(others) == 1 && repeats(others[0])
+}

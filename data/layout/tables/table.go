@@ -1,0 +1,200 @@
+package tables
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"mp/data"
+	"mp/data/layout/filetree"
+	"mp/data/layout/naming"
+	"mp/internal/textfile"
+)
+
+// Limits of tables.
+const (
+	MaxTable   = 1 << 30 // bytes
+	MaxJSON    = 256 << 20
+	MaxColumns = 1000 // of JSON records
+	SniffRows  = 200  // leading rows that determine the delimiter and the header
+	SampleRows = 1000 // rows, spread over the file, that determine the columns
+)
+
+// AfterImage is the delimiter of lists such as "a beach.jpg hot dog": the space after the extension, or else the last one.
+const AfterImage = "after-image"
+
+// Table is a text file with a row per image.
+type Table struct {
+	Name string // as written in dataset.yaml
+	// File system path
+	File          string
+	Text          string
+	IsWindows1252 bool              // the encoding was assumed to be Windows-1252
+	OmitsKeys     bool              // it is JSON with more than MaxColumns keys
+	Delimiter     string            // for textfile.ForEachRow, AfterImage or "json"
+	endsInSplit   bool              // with AfterImage, the last word is a third cell
+	Query         filetree.Query    // how the image paths in it are resolved
+	Split         data.Split        // as inferred by detection; empty: all splits
+	IDs           map[string]string // image paths by identifier
+	Ignored       []string          // the fields that the description ignores
+
+	AppliesRevisedRule func() bool // that of its reader
+
+	Header          []string   // nil if there is none
+	Start           int        // line of the first row
+	Width           int        // cells in most rows
+	Sample          [][]string // rows spread evenly over the file
+	ImageCandidates []int      // columns that may name the images
+	ListsExisting   bool       // at least one listed image exists
+}
+
+// ForEachRow calls row for every non-empty row, including the header. The cells slice is reused.
+func (t *Table) ForEachRow(row func(line int, cells []string) error) (err error) {
+	switch t.Delimiter {
+	case "json":
+		err = t.forEachJSONRow(row)
+	case AfterImage:
+		buffer := make([]string, 0, 3)
+		err = textfile.ForEachRow(t.Text, textfile.Lines, func(line int, cells []string) error {
+			if t.endsInSplit {
+				if text, split, ok := cutLastWord(cells[0]); ok {
+					return row(line, append(appendImageAndLabel(buffer, text), split))
+				}
+			}
+			return row(line, appendImageAndLabel(buffer, cells[0]))
+		})
+	default:
+		err = textfile.ForEachRow(t.Text, t.Delimiter, row)
+	}
+	if err != nil && !errors.Is(err, textfile.ErrStop) {
+		return data.Errorf("read %s: %w", t.File, err)
+	}
+	return nil
+}
+
+// appendImageAndLabel splits a line at the delimiter AfterImage, and appends its one or two cells.
+func appendImageAndLabel(cells []string, text string) []string {
+	cut := -1
+	for i := 0; i < len(text) && (cut < 0 || !naming.IsImageName(text[:cut])); i++ {
+		if text[i] == ' ' || text[i] == '\t' {
+			cut = i
+		}
+	}
+	if cut < 0 {
+		return append(cells, text)
+	}
+	return append(cells, strings.Trim(textfile.Trim(text[:cut]), `"`), strings.Trim(textfile.Trim(text[cut:]), `"`))
+}
+
+// FindImage returns the index of the image that a cell names, as Finder.Find does.
+func (t *Table) FindImage(r Resolver, cell string, q filetree.Query) int {
+	if t.IDs != nil {
+		cell = t.IDs[cell]
+	}
+	q.Base, q.Loose = t.Query.Base, t.Query.Loose
+	at := r.FindPath(cell, q)
+	if id, isFloat := strings.CutSuffix(cell, ".0"); at == filetree.Missing && isFloat { // pandas writes integers as floats if a column has gaps
+		return r.FindPath(id, q)
+	}
+	if at == filetree.Missing && strings.Contains(cell, "%") { // a URL, as labelling tools export it
+		return r.FindURL(cell, q)
+	}
+	return at
+}
+
+// scoreCell returns 2 if cell names an existing image, 1 if it only has an image extension, and
+// otherwise 0.
+func (t *Table) scoreCell(r Resolver, cell string) int {
+	switch {
+	case t.FindImage(r, cell, filetree.Query{}) != filetree.Missing || naming.IsImageName(cell) && r.IsExternalFile(cell):
+		return 2
+	case naming.IsImageName(cell):
+		return 1
+	}
+	return 0
+}
+
+// scoreDelimiter rates t.Delimiter by the images found in the leading rows, and sets t.Width and
+// t.ListsExisting. If strict is set, only rows that the delimiter splits count.
+func (t *Table) scoreDelimiter(r Resolver, strict bool) (points int, err error) {
+	widths := map[int]int{}
+	rows, listed := 0, 0
+	err = t.ForEachRow(func(_ int, cells []string) error {
+		score := 0
+		for i := 0; i < min(len(cells), MaxColumns) && score < 2; i++ {
+			score = max(score, t.scoreCell(r, cells[i]))
+		}
+		isCounted := len(cells) > 1 || !strict || t.Delimiter == textfile.Lines
+		if score > 0 && isCounted {
+			points, listed, t.ListsExisting = points+score, listed+1, t.ListsExisting || score == 2
+			if widths[len(cells)]++; widths[len(cells)] > widths[t.Width] {
+				t.Width = len(cells)
+			}
+		}
+		if rows++; rows == SniffRows {
+			return textfile.ErrStop
+		}
+		return nil
+	})
+	isIrregular := t.Width < 3 || widths[t.Width]*5 < listed*4
+	if strict && t.Delimiter == textfile.Spaces && isIrregular { // names or labels contain spaces
+		return 0, err
+	}
+	return points, err
+}
+
+// Parse returns t with the delimiter, header and image columns under which its rows match the most
+// images. given is the delimiter of the description; empty: try all.
+func (t *Table) Parse(r Resolver, given string) (_ *Table, err error) {
+	delimiters := []string{"\t", ";", ",", "|", textfile.Spaces, AfterImage, textfile.FirstSpace, textfile.Lines}
+	if explicit := cmp.Or(t.Delimiter, given); explicit != "" {
+		if explicit != "json" && !slices.Contains(delimiters, explicit) && explicit != textfile.LastSpace {
+			return nil, data.Errorf("read %s: invalid delimiter %q: use ',', ';', '|', \"\\t\", spaces, first-space, last-space or none",
+				t.File, explicit)
+		}
+		delimiters = []string{explicit}
+	}
+	var best *Table
+	bestScore := 0
+	for _, loose := range []bool{false, true} {
+		for _, delimiter := range delimiters {
+			hasStrictMatch := best != nil && best.ListsExisting && !best.Query.Loose
+			if loose && hasStrictMatch {
+				break
+			}
+			candidate := *t
+			candidate.Delimiter, candidate.Query.Loose = delimiter, loose
+			points, invalid := candidate.scoreDelimiter(r, len(delimiters) > 1)
+			if points > bestScore {
+				best, bestScore = &candidate, points
+			}
+			if delimiter == "," || len(delimiters) == 1 {
+				err = invalid // explains why no image is found
+			}
+		}
+	}
+	if best == nil && len(delimiters) > 1 {
+		best = t.readAsSplitList(r)
+	}
+	if best != nil {
+		t = best
+		if err = t.inspect(r); err == nil {
+			t, err = t.correctInspection(r)
+		}
+		t.ListsExisting = t.ListsExisting && len(t.ImageCandidates) > 0
+	}
+	return t, err
+}
+
+// Resolver finds the images that a table names.
+type Resolver interface {
+	// FindPath returns the index of an image, or a negative value such as filetree.Missing.
+	FindPath(name string, q filetree.Query) int
+	// FindURL is FindPath for a percent-encoded name.
+	FindURL(name string, q filetree.Query) int
+	// IsExternalFile reports whether name is the absolute path of an existing file that may be used.
+	IsExternalFile(name string) bool
+	// AppliesRevisedRule reports whether a rule that reading.Legacy lacks may apply, and records that it does.
+	AppliesRevisedRule() bool
+}
