@@ -4,6 +4,7 @@ import (
 	"archive/tar"
 	"bytes"
 	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -98,7 +99,12 @@ func TestArchiveIsUnpackedOnce(t *testing.T) {
 	datatest.WriteFile(t, dir, "pets.zip.unpacked.part/dog/old.jpg", []byte("x"))
 	layouttest.WantStrings(t, "another archive", layouttest.LabelledNames(t, layouttest.MustOpen(t, archive, "none"), data.Train),
 		"cat: cat/1.jpg", "dog: dog/2.jpg")
-	datatest.WantDirEntries(t, dir, "pets.zip", "pets.zip.unpacked")
+	kept, globErr := fs.Glob(os.DirFS(dir), ".mp-kept-*/pets.zip.unpacked/dog/mine.jpg")
+	if len(kept) != 1 {
+		t.Fatalf("got the copies %q of the user's file, want one (%v)", kept, globErr)
+	}
+	keptDir, _, _ := strings.Cut(kept[0], "/")
+	datatest.WantDirEntries(t, dir, keptDir, "pets.zip", "pets.zip.unpacked")
 
 	datatest.WriteFile(t, dir, "own.zip", pets("1.jpg"))
 	datatest.WriteFile(t, dir, "own.zip.unpacked/thesis.doc", []byte("x"))
