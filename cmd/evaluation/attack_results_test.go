@@ -1,7 +1,6 @@
 package evaluation
 
 import (
-	"maps"
 	"math"
 	"os"
 	"path/filepath"

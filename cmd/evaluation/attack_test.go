@@ -14,6 +14,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
 	"mp/internal/exitcode"
+	"mp/internal/result"
 	"mp/model"
 	"mp/ops"
 	"mp/test/cmdtest"
@@ -103,9 +104,9 @@ func TestAttackReportsEpsUnit(t *testing.T) {
 		t.Fatalf("code %d, stderr %q: %v", code, stderr, err)
 	}
 	for i, want := range []adversarial.Row{
-		{Attack: "pgd", Norm: "linf", Unit: "pixel", Eps: 8. / 255},
-		{Attack: "deepfool", Norm: "linf", Unit: "pixel", Eps: 8. / 255},
-		{Attack: "course", Norm: "linf", Unit: "normalised", Eps: 8. / 255 / .226},
+		{AttackRow: result.AttackRow{Attack: "pgd", Norm: "linf", Unit: "pixel", Eps: 8. / 255}},
+		{AttackRow: result.AttackRow{Attack: "deepfool", Norm: "linf", Unit: "pixel", Eps: 8. / 255}},
+		{AttackRow: result.AttackRow{Attack: "course", Norm: "linf", Unit: "normalised", Eps: 8. / 255 / .226}},
 	} {
 		row := got.Rows[i]
 		labelsMatch := row.Attack == want.Attack && row.Norm == want.Norm && row.Unit == want.Unit

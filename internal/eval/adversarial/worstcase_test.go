@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"mp/attack/measure"
+	"mp/internal/result"
 )
 
 func TestWorstCaseCountsImagesThatResistEveryAttack(t *testing.T) {
@@ -15,11 +16,11 @@ func TestWorstCaseCountsImagesThatResistEveryAttack(t *testing.T) {
 		return &outcome{labels: make([]int64, 5), Result: measure.Result{Clean: clean, Attacked: slices.Collect(slices.Chunk(attacked, 1))}}
 	}
 	rows := []Row{
-		{Attack: "apgd-ce", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5},
-		{Attack: "cw", Norm: "l2", Unit: unitPixel, Eps: .1, Images: 5},
-		{Attack: "course", Norm: "linf", Unit: unitNormalised, Eps: .1, Images: 5},
-		{Attack: "pgd", Norm: "linf", Unit: unitPixel, Eps: .2, Images: 5},
-		{Attack: "apgd-t", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5},
+		{AttackRow: result.AttackRow{Attack: "apgd-ce", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "cw", Norm: "l2", Unit: unitPixel, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "course", Norm: "linf", Unit: unitNormalised, Eps: .1, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "pgd", Norm: "linf", Unit: unitPixel, Eps: .2, Images: 5}},
+		{AttackRow: result.AttackRow{Attack: "apgd-t", Norm: "linf", Unit: unitPixel, Eps: .1, Images: 5}},
 	}
 	allFooled := predict(1, 1, 1, 1, 1)
 	outcomes := []*outcome{predict(1, 0, 0, 0, 0), allFooled, allFooled, allFooled, predict(0, 2, 0, 0, 0)}
