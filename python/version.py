@@ -12,7 +12,7 @@ import pathlib
 RELEASE = "1.0.0"
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
-COMPILED = (".go", ".c", ".cc", ".cu", ".h")
+COMPILED = (".go", ".c", ".cc", ".cu", ".cuh", ".h")
 PINNED = ("go.mod", "go.sum", "scripts/wheels/libtorch.txt")  # others' code
 
 

@@ -34,7 +34,7 @@ type Bundle struct {
 
 // sourceSuffixes returns the file name suffixes of source files.
 func sourceSuffixes() []string {
-	return []string{".go", ".mod", ".sum", ".c", ".cc", ".h", ".cu", ".proto", ".py", ".sh", ".md",
+	return []string{".go", ".mod", ".sum", ".c", ".cc", ".h", ".cu", ".cuh", ".mk", ".proto", ".py", ".sh", ".md",
 		".yaml", ".yml", ".html", ".css", ".js", ".svg", ".txt", ".json", ".service",
 		"Makefile", "Dockerfile", "LICENSE", ".gitignore", ".dockerignore"}
 }
