@@ -15,6 +15,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/eval"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/internal/run"
@@ -48,7 +49,7 @@ func suggestCorrection(c *cobra.Command, err error) string {
 		}
 	})
 	for _, word := range words {
-		if word == "" || cli.Exists(word) || !namesPath(message, filepath.Clean(word)) {
+		if word == "" || fspath.Exists(word) || !namesPath(message, filepath.Clean(word)) {
 			continue
 		}
 		if near := nearestPath(word); near != "" && cli.CanReplace(c, word, near) {
@@ -81,7 +82,7 @@ func takesPath(f *pflag.Flag) bool {
 // returns "" if one has no similar entry.
 func nearestPath(path string) string {
 	path = filepath.Clean(path)
-	if cli.Exists(path) {
+	if fspath.Exists(path) {
 		return path
 	}
 	if filepath.Dir(path) == path {
@@ -91,7 +92,7 @@ func nearestPath(path string) string {
 	if dir == "" {
 		return ""
 	}
-	if corrected := filepath.Join(dir, filepath.Base(path)); cli.Exists(corrected) {
+	if corrected := filepath.Join(dir, filepath.Base(path)); fspath.Exists(corrected) {
 		return corrected
 	}
 	entries, _ := os.ReadDir(dir) // an unreadable directory has no candidates
@@ -99,7 +100,7 @@ func nearestPath(path string) string {
 	for i, entry := range entries {
 		names[i] = entry.Name()
 	}
-	if name := nearestName(filepath.Base(path), names); name != "" && cli.Exists(filepath.Join(dir, name)) {
+	if name := nearestName(filepath.Base(path), names); name != "" && fspath.Exists(filepath.Join(dir, name)) {
 		return filepath.Join(dir, name)
 	}
 	return ""

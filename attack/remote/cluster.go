@@ -24,6 +24,7 @@ import (
 
 	"mp/attack/measure"
 	"mp/internal/badinput"
+	"mp/internal/ctxtime"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/model/network"
@@ -92,7 +93,7 @@ func (c *Cluster) Run(ctx context.Context, t Task) (err error) {
 	leaseCtx, cancel := context.WithCancel(ctx)
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
-		for sleep(leaseCtx, time.Second) == nil { // renews the lease even during a long transfer; poll handles errors
+		for ctxtime.Sleep(leaseCtx, time.Second) == nil { // renews the lease even during a long transfer; poll handles errors
 			_, _ = c.attend(leaseCtx, 5*time.Second, r.request.Load())
 		}
 	})
@@ -127,7 +128,7 @@ func (r *submission) poll(ctx context.Context) error {
 	const maxMisses = 20 // files go missing when the leader changes or the job ends, which the next reply reveals
 	const maxPause = 250 * time.Millisecond
 	for pause, misses := time.Duration(0), 0; r.delivered < uint64(r.Parts); pause = min(2*pause+time.Millisecond, maxPause) {
-		if err := sleep(ctx, pause); err != nil {
+		if err := ctxtime.Sleep(ctx, pause); err != nil {
 			return err
 		}
 		r.request.Store(&mppb.AttendRequest{Job: r.files.job, JobUid: r.uid, Done: r.delivered, Have: slices.Collect(maps.Keys(r.pending))})
@@ -241,14 +242,6 @@ func (r *submission) download(ctx context.Context, n uint64) error {
 		delete(r.pending, r.delivered+1)
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err()
 }
 
 // isPermanent reports whether retrying the failed call cannot help.

@@ -15,6 +15,7 @@ import (
 
 	"mp/attack"
 	"mp/attack/measure"
+	"mp/internal/ctxtime"
 	"mp/internal/fastpath"
 	"mp/internal/job"
 	"mp/internal/protocol/client"
@@ -173,7 +174,7 @@ func (r *Runner) computeAndUpload(ctx context.Context, t *runnerJob, part uint64
 		err = r.retry(ctx, func(ctx context.Context) error {
 			return t.files.put(ctx, mppb.AttackFile{Part: part, Result: true}, out)
 		})
-		err = cmp.Or(err, sleep(ctx, time.Second))
+		err = cmp.Or(err, ctxtime.Sleep(ctx, time.Second))
 	}
 	return err
 }
@@ -185,7 +186,7 @@ func (r *Runner) retry(ctx context.Context, f func(context.Context) error) error
 		err := f(client.WithCredential(ctx, r.c.Credential()))
 		code := status.Code(err)
 		retryable := code == codes.NotFound || code == codes.PermissionDenied
-		if !retryable || sleep(ctx, pause) != nil {
+		if !retryable || ctxtime.Sleep(ctx, pause) != nil {
 			return err
 		}
 	}

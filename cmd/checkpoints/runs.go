@@ -8,6 +8,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/admin/prune"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/internal/run"
@@ -20,7 +21,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	o := prune.RunOptions{
 		OnNotARun: func(path string) {
 			reason := "no " + rundir.JobFile
-			if cli.Exists(filepath.Join(path, rundir.JobFile)) {
+			if fspath.Exists(filepath.Join(path, rundir.JobFile)) {
 				reason = "no checkpoints or event log"
 			}
 			if !e.Quiet {

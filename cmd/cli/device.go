@@ -14,6 +14,7 @@ import (
 	"mp/internal/doctor/devicecheck"
 	"mp/internal/exitcode"
 	"mp/internal/fastpath"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/limits"
 	"mp/ops"
@@ -161,7 +162,7 @@ func LoadCUDA() error { return ops.LoadCUDA(findCUDALibraries()) }
 // is empty if that was not built.
 func findCUDALibraries() (folder, kernelLibrary string) {
 	kernelLibrary = filepath.Join(filepath.Dir(loadedLibraryPath("libmpops.so")), "libmpcuda.so")
-	if !Exists(kernelLibrary) {
+	if !fspath.Exists(kernelLibrary) {
 		kernelLibrary = ""
 	}
 	return filepath.Dir(loadedLibraryPath("libtorch_cpu.so")), kernelLibrary
@@ -181,10 +182,4 @@ func loadedLibraryPath(library string) string {
 		}
 	}
 	return library
-}
-
-// Exists reports whether os.Stat succeeds for path.
-func Exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/model/hub"
 	"mp/python"
@@ -84,7 +85,7 @@ func (e *Env) FetchPretrained(ctx context.Context, name string) (hub.Model, erro
 // job.IsHubModel recognizes it.
 func ModelFolder(name string) string {
 	isKnown := job.FindModel(name).Name != "" || job.IsHubModel(name)
-	if !isKnown && name != "" && Exists(filepath.Join(name, hub.ConfigFile)) {
+	if !isKnown && name != "" && fspath.Exists(filepath.Join(name, hub.ConfigFile)) {
 		return name + "/"
 	}
 	return name

@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"mp/internal/badinput"
+	"mp/internal/fspath"
 	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/shell"
@@ -148,7 +149,7 @@ func (e *Env) resolveRuns(c *cobra.Command, args []string) ([]string, error) {
 		return e.resolveRunArguments(c, arg, args)
 	}
 	for _, arg := range args {
-		isRun := rundir.Is(arg) || !Exists(arg) && len(run.Find(RunsDir(c), arg)) > 0
+		isRun := rundir.Is(arg) || !fspath.Exists(arg) && len(run.Find(RunsDir(c), arg)) > 0
 		if isRun && c.Flags().Lookup("resume") != nil {
 			return nil, badinput.New(fmt.Sprintf("%s is a run, not a dataset; to continue it: %s --resume %s", arg, c.CommandPath(), shell.QuotePath(arg)))
 		}
@@ -192,7 +193,7 @@ func (e *Env) resolveRunArguments(c *cobra.Command, arg runArgument, args []stri
 		runs = append(runs, path)
 	}
 	// A command that takes several runs decides itself whether some may be missing.
-	if arg.onlyRuns && !slices.ContainsFunc(runs, Exists) {
+	if arg.onlyRuns && !slices.ContainsFunc(runs, fspath.Exists) {
 		return nil, badinput.New(runs[0] + ": no such run; `mp runs` lists runs")
 	}
 	return slices.Concat(args[:arg.index], runs, args[end:]), nil
@@ -217,7 +218,7 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 		return nil, badinput.New(args[i] + " is a run where images are expected; to use several models, repeat --checkpoint")
 	}
 	if len(args) > 0 {
-		if !hasModel(c) && !Exists(args[0]) {
+		if !hasModel(c) && !fspath.Exists(args[0]) {
 			return nil, badinput.New(args[0] + ": no such run or dataset; `mp runs` lists runs")
 		}
 		return args, nil
@@ -242,7 +243,7 @@ func (e *Env) moveRunToCheckpoint(c *cobra.Command, args []string) ([]string, er
 func indexOfRun(c *cobra.Command, args []string) int {
 	isRunName := func(arg string) bool { return len(run.Find(RunsDir(c), arg)) > 0 }
 	i := slices.IndexFunc(args, func(arg string) bool {
-		return rundir.Is(arg) || !Exists(arg) && (isRunName(arg) || len(expandRunPattern(arg)) > 0)
+		return rundir.Is(arg) || !fspath.Exists(arg) && (isRunName(arg) || len(expandRunPattern(arg)) > 0)
 	})
 	if i >= 0 || hasModel(c) {
 		return i

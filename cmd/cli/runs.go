@@ -9,6 +9,7 @@ import (
 
 	"mp/internal/badinput"
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/glob"
 	"mp/internal/job"
 	"mp/internal/plain"
@@ -61,12 +62,12 @@ func isModelPath(path string) bool {
 		return false
 	}
 	markers := []string{checkpoint.ManifestFile, rundir.CheckpointsFolder, checkpoint.LatestFile, hub.ConfigFile}
-	return !info.IsDir() || slices.ContainsFunc(markers, func(name string) bool { return Exists(filepath.Join(path, name)) })
+	return !info.IsDir() || slices.ContainsFunc(markers, func(name string) bool { return fspath.Exists(filepath.Join(path, name)) })
 }
 
 // expandRunPattern returns the runs that match a shell pattern, unless a file has that name.
 func expandRunPattern(pattern string) []string {
-	if Exists(pattern) {
+	if fspath.Exists(pattern) {
 		return nil
 	}
 	pattern = filepath.Clean(pattern)
@@ -87,7 +88,7 @@ func newSeveralRunsError(paths []string) error {
 // RunDataset returns the path of a run's dataset, as recorded in its job file.
 func RunDataset(dir string) (string, error) {
 	spec, err := run.Spec(dir)
-	if err == nil && !Exists(spec.Data) {
+	if err == nil && !fspath.Exists(spec.Data) {
 		err = errors.New("not found")
 	}
 	if err != nil {

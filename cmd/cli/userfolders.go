@@ -17,6 +17,7 @@ import (
 	"mp/data/container"
 	"mp/data/layout/filetree"
 	"mp/data/layout/naming"
+	"mp/internal/fspath"
 	"mp/internal/outputs"
 	"mp/internal/plain"
 	"mp/internal/rundir"
@@ -59,7 +60,7 @@ func (e *Env) ProtectDatasets(c *cobra.Command) {
 			if err := checkNewDataset(c.Context(), args[0], kind == Downloaded); err != nil {
 				return err
 			}
-			if !Exists(args[0]) { // to a dataset around it, it is an output like any other
+			if !fspath.Exists(args[0]) { // to a dataset around it, it is an output like any other
 				argument = args[:1]
 			}
 		}

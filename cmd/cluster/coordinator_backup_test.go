@@ -12,10 +12,10 @@ import (
 	"sync"
 	"testing"
 
-	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/coordinator/server/servertest"
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
@@ -70,7 +70,7 @@ func TestRestoreResumesJob(t *testing.T) {
 			if code, _, stderr := cmdtest.Run(append([]string{"coordinator", "restore", bad}, restore...)...); code != exitcode.BadInput || !strings.Contains(stderr, "invalid or incomplete backup") {
 				t.Errorf("%s: code %d, %s", name, code, stderr)
 			}
-			if cli.Exists(k.CoordinatorDir(0)) {
+			if fspath.Exists(k.CoordinatorDir(0)) {
 				t.Errorf("%s: a rejected backup created the data directory", name)
 			}
 		}

@@ -23,6 +23,7 @@ import (
 	"mp/data/datatest"
 	"mp/deploy"
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/internal/process"
 	"mp/test/cmdtest"
 )
@@ -336,7 +337,7 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 	}
 	out := filepath.Join(dir, "out")
 	code, text, stderr = cmdtest.Run("deploy", "render", "--gpus", "2", "--image", "mp:1", "--out", out)
-	if folder := filepath.Join(out, "cluster"); code != 0 || text != "Next: kubectl apply -k "+folder+"\n" || !cli.Exists(filepath.Join(folder, "kustomization.yaml")) {
+	if folder := filepath.Join(out, "cluster"); code != 0 || text != "Next: kubectl apply -k "+folder+"\n" || !fspath.Exists(filepath.Join(folder, "kustomization.yaml")) {
 		t.Errorf("exit code %d, %q, %q", code, text, stderr)
 	}
 	files := 0

@@ -14,6 +14,7 @@ import (
 	"mp/cmd/cli"
 	"mp/internal/eval/adversarial"
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
 	"mp/worker"
@@ -133,7 +134,7 @@ func TestClusterAttackErrors(t *testing.T) {
 	if code != exitcode.Failed || !strings.Contains(stderr, "the cluster has no workers") {
 		t.Errorf("no worker: code %d, %q", code, stderr)
 	}
-	if cli.Exists(out) {
+	if fspath.Exists(out) {
 		t.Error("a rejected attack created the output directory")
 	}
 	k.StartWorker("1")

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"testing"
 
-	"mp/cmd/cli"
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/internal/result"
 	"mp/model"
 	"mp/ops"
@@ -243,7 +243,7 @@ func TestAttackRejectsInvalidFlags(t *testing.T) {
 			t.Errorf("%q: code %d, stdout %q, stderr %q; want code %d and %q", c.args, code, stdout, stderr, exitcode.BadInput, c.want)
 		}
 	}
-	if cli.Exists(out) {
+	if fspath.Exists(out) {
 		t.Error("a rejected attack created the output directory")
 	}
 }

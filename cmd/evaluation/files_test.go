@@ -13,10 +13,10 @@ import (
 
 	"github.com/parquet-go/parquet-go"
 
-	"mp/cmd/cli"
 	"mp/data/datatest"
 	"mp/internal/eval"
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/test/cmdtest"
 )
 
@@ -35,7 +35,7 @@ func TestImagesInAnArchiveNeedNoLabels(t *testing.T) {
 		cmdtest.RunJSON(t, &got, append([]string{"predict", filepath.Join(dir, name)}, model...)...)
 		cmdtest.RunJSON(t, &want, append([]string{"predict", folder}, model...)...)
 		isSame := func(a, b eval.Prediction) bool {
-			return cli.Exists(filepath.Join(dir, a.Image)) && slices.Equal(a.Probabilities, b.Probabilities)
+			return fspath.Exists(filepath.Join(dir, a.Image)) && slices.Equal(a.Probabilities, b.Probabilities)
 		}
 		if !slices.EqualFunc(got.Images, want.Images, isSame) {
 			t.Errorf("%s: got %+v, want %+v", name, got.Images, want.Images)
@@ -59,7 +59,7 @@ func TestOutputFilesAreCheckedFirstAndGetTheirFolder(t *testing.T) {
 			return code, stderr
 		}
 		out := filepath.Join(dir, "new", "folder", name)
-		if code, stderr := run(images, out); code != 0 || !cli.Exists(out) {
+		if code, stderr := run(images, out); code != 0 || !fspath.Exists(out) {
 			t.Errorf("%s: exit code %d, %s", line, code, stderr)
 		}
 		if err := os.Mkdir(filepath.Join(dir, name), 0o755); err != nil {

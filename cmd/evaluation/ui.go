@@ -16,6 +16,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/eval/results"
+	"mp/internal/fspath"
 	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/internal/web"
@@ -77,7 +78,7 @@ func validateUI(v results.Evaluator, runs string, selected []string) error {
 	switch {
 	case len(selected) == 0 && len(run.List(runs)) == 0:
 		return eval.Invalid("no runs in %s: pass a run, or its parent directory as --runs", runs)
-	case v.Dataset != "" && !cli.Exists(v.Dataset):
+	case v.Dataset != "" && !fspath.Exists(v.Dataset):
 		return eval.Invalid("--data %s not found: expected the runs' dataset", v.Dataset)
 	case v.Batch < 1:
 		return eval.Invalid("--batch-size %d: must be at least 1", v.Batch)

@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/cmd/cli"
 	"mp/internal/admin/fetch"
+	"mp/internal/fspath"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -106,7 +106,7 @@ func TestFetchResumesInterruptedDownload(t *testing.T) {
 		t.Errorf("event logs of two coordinators: exit code %d, %q", code, stderr)
 	}
 	got, err := os.ReadFile(filepath.Join(out, "metrics.jsonl"))
-	if want := "{\"time\":\"2026-01-02T03:04:05Z\"}\n{\"time\":\"2026-01-02T03:04:06Z\"}\n{\"time\":\"2026-01-02T03:04:07Z\"}\n"; string(got) != want || cli.Exists(filepath.Join(out, "told")) {
+	if want := "{\"time\":\"2026-01-02T03:04:05Z\"}\n{\"time\":\"2026-01-02T03:04:06Z\"}\n{\"time\":\"2026-01-02T03:04:07Z\"}\n"; string(got) != want || fspath.Exists(filepath.Join(out, "told")) {
 		t.Errorf("merged event logs are %q, %v; want %q", got, err, want)
 	}
 	c.Files = map[string][]byte{"../outside": []byte("x")}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"mp/internal/ctxtime"
 	"mp/internal/metrics"
 	"mp/internal/owned"
 	"mp/internal/protocol/client"
@@ -43,16 +44,9 @@ func (srv *Server) replicateLogs(ctx context.Context) error {
 				})
 			}
 		}
-		sleep(ctx, replicateInterval)
+		ctxtime.Sleep(ctx, replicateInterval)
 	}
 	return nil
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }
 
 // replicateJob appends the other nodes' events to a job's logs until the logs are final or cannot
@@ -61,7 +55,7 @@ func sleep(ctx context.Context, d time.Duration) {
 func (srv *Server) replicateJob(ctx context.Context, job string) {
 	log, err := srv.Runs.open(job) // the run's log files; merge writes an event unless they have it
 	if err != nil || log == nil {  // other writers of the run directory report a failing disk
-		sleep(ctx, publishTimeout)
+		ctxtime.Sleep(ctx, publishTimeout)
 		return
 	}
 	defer log.Close()
@@ -74,10 +68,10 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 	var sequence uint64 // of the last cluster event that was merged
 	ended, warned := false, false
 	epochs, due := 0, time.Now() // the metrics of that many epochs are due at that time
-	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.OpenLogs(), job); sleep(ctx, replicateInterval) {
+	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
 		j, err := srv.Coordinator.Job(job)
 		if err != nil || log.Err() != nil {
-			sleep(ctx, publishTimeout)
+			ctxtime.Sleep(ctx, publishTimeout)
 			return
 		}
 		if !srv.Coordinator.IsLeader() {

@@ -72,15 +72,6 @@ func readLog(path string) (events []metrics.Event) {
 	return events
 }
 
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for limit := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(limit) {
-			t.Fatal("timeout: " + what)
-		}
-	}
-}
-
 // cluster is three coordinators with a running job. Its worker reports five epochs as done but
 // publishes no metrics.
 type cluster struct {
@@ -126,7 +117,7 @@ func startCluster(t *testing.T, runs string) *cluster {
 	defer working.Wait()
 	defer cancel()
 	working.Go(func() { c.client.Do(ctx, runFakeWorker) })
-	waitFor(t, "five epochs are done", func() bool {
+	testutil.WaitUntil(t, "five epochs are done", func() bool {
 		d, _ := client.ShowJob(ctx, c.client, "job-1")
 		return d.GetJob().GetEpochsDone() == 5
 	})
@@ -173,7 +164,7 @@ func (c *cluster) callLeader(call func(context.Context, mppb.ClusterClient) erro
 }
 
 func (c *cluster) leader() (i int) {
-	waitFor(c.t, "a leader", func() bool {
+	testutil.WaitUntil(c.t, "a leader", func() bool {
 		i = slices.IndexFunc(c.nodes, func(n *node) bool { return n.Coordinator.IsLeader() })
 		return i >= 0
 	})
@@ -204,7 +195,7 @@ func (c *cluster) publish(epochs ...int) {
 func (c *cluster) waitForEpochs(epochs ...int) {
 	c.t.Helper()
 	for _, n := range c.nodes {
-		waitFor(c.t, fmt.Sprint(n.config.Coordinator.ID, " has ", epochs), func() bool { return len(n.log(rundir.MetricsFile)) >= len(epochs) })
+		testutil.WaitUntil(c.t, fmt.Sprint(n.config.Coordinator.ID, " has ", epochs), func() bool { return len(n.log(rundir.MetricsFile)) >= len(epochs) })
 		if got := epochsOf(n.log(rundir.MetricsFile)); !slices.Equal(got, epochs) {
 			c.t.Fatalf("%s has epochs %v, want %v", n.config.Coordinator.ID, got, epochs)
 		}
@@ -291,7 +282,7 @@ func TestLogsSurviveLossOfLeaderDisk(t *testing.T) {
 		_, err := to.Steer(ctx, &mppb.SteerRequest{Id: "job-1", Verb: mppb.SteerRequest_CANCEL})
 		return err
 	})
-	waitFor(t, "the logs are recorded", func() bool { return len(c.nodes[c.leader()].Coordinator.OpenLogs()) == 0 })
+	testutil.WaitUntil(t, "the logs are recorded", func() bool { return len(c.nodes[c.leader()].Coordinator.OpenLogs()) == 0 })
 	if all := check("after its end"); strings.Count(all, "the metrics of epochs 4 to 5 of job-1 have not reached") != 1 {
 		t.Errorf("got the events\n%swant one warning of epochs 4 and 5", all)
 	}

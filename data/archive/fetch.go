@@ -19,6 +19,7 @@ import (
 
 	"mp/data"
 	"mp/internal/atomicfile"
+	"mp/internal/fspath"
 	"mp/internal/transfer"
 )
 
@@ -85,7 +86,7 @@ func Fetch(ctx context.Context, c FetchConfig) (FetchResult, error) {
 		} else {
 			errs = fmt.Errorf("%w; %w", errs, err)
 		}
-		if ctx.Err() != nil || errors.Is(err, errWriting) || exists(c.Path+".part") {
+		if ctx.Err() != nil || errors.Is(err, errWriting) || fspath.Exists(c.Path+".part") {
 			break
 		}
 	}

@@ -42,8 +42,3 @@ func CutSuffix(name string) (string, bool) {
 	}
 	return name, false
 }
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}

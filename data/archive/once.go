@@ -17,6 +17,7 @@ import (
 	"mp/data"
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/fspath"
 	"mp/internal/plain"
 )
 
@@ -80,7 +81,7 @@ func unpackDirs(archive string) ([]string, error) {
 // and renames it to dir. It waits for another process that is doing the same. An outdated dir is
 // replaced, but one without a stamp is an error.
 func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error {
-	if exists(dir) && !exists(filepath.Join(dir, stampName)) {
+	if fspath.Exists(dir) && !fspath.Exists(filepath.Join(dir, stampName)) {
 		return data.Errorf("unpack %s: %s already exists; move or delete it", archive, dir)
 	}
 	var result Result
@@ -139,7 +140,7 @@ func unpackInto(ctx context.Context, archive, dir, stamp string, c Config) error
 // removeStaleTempDir removes the temporary folder of a killed process. It returns atomicfile.ErrBusy
 // if a running process has locked it.
 func removeStaleTempDir(tempDir string) error {
-	if !exists(tempDir) {
+	if !fspath.Exists(tempDir) {
 		return nil
 	}
 	unlock, err := atomicfile.LockDir(tempDir)

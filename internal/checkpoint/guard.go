@@ -11,6 +11,7 @@ import (
 
 	"mp/internal/atomicfile"
 	"mp/internal/badinput"
+	"mp/internal/fspath"
 	"mp/internal/rundir"
 )
 
@@ -31,7 +32,7 @@ func CheckOwner(dir string, job RunInfo) error {
 	switch {
 	case err != nil:
 		return err
-	case exists(filepath.Join(dir, rundir.ClusterFolder)): // also detects directories of versions that record no owner
+	case fspath.Exists(filepath.Join(dir, rundir.ClusterFolder)): // also detects directories of versions that record no owner
 		return fmt.Errorf("%s %w, which mp train started or continued there", dir, ErrOtherRun)
 	case !job.canOverwrite(stored):
 		return fmt.Errorf("%s %w (%s with the unique ID %s)", dir, ErrOtherRun, stored.Job, stored.UID)

@@ -10,7 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/fspath"
 	"mp/internal/rundir"
+	"mp/test/testutil"
 )
 
 // writeForever is the subprocess that TestKilledWriter kills. Like a run, it writes checkpoints,
@@ -46,12 +48,10 @@ func TestKilledWriter(t *testing.T) {
 		if err := c.Start(); err != nil {
 			t.Fatal(err)
 		}
-		hasPointers := func() bool { return exists(filepath.Join(dir, LatestFile)) && exists(filepath.Join(dir, BestFile)) }
-		for start := time.Now(); !hasPointers(); time.Sleep(time.Millisecond) {
-			if time.Since(start) > 5*time.Minute {
-				t.Fatal("the writer wrote nothing in 5 minutes")
-			}
+		hasPointers := func() bool {
+			return fspath.Exists(filepath.Join(dir, LatestFile)) && fspath.Exists(filepath.Join(dir, BestFile))
 		}
+		testutil.WaitUntil(t, "the writer has written both pointers", hasPointers)
 		time.Sleep(time.Duration(20+7*round) * time.Millisecond)
 		if err := c.Process.Kill(); err != nil {
 			t.Fatal(err)

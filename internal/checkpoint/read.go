@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/internal/fspath"
 	"mp/internal/rundir"
 )
 
@@ -81,14 +82,14 @@ func resolveDir(path string) (string, error) {
 		}
 		return "", nil
 	}
-	if exists(filepath.Join(path, ManifestFile)) {
+	if fspath.Exists(filepath.Join(path, ManifestFile)) {
 		return path, nil
 	}
 	dir := checkpointsDir(path)
 	if err := checkParentRunVersion(dir); err != nil {
 		return "", err
 	}
-	if dir == path && !exists(filepath.Join(dir, LatestFile)) {
+	if dir == path && !fspath.Exists(filepath.Join(dir, LatestFile)) {
 		return "", malformed("the directory has no %s and no %s; specify a checkpoint or run directory", ManifestFile, rundir.CheckpointsFolder)
 	}
 	target, err := readPointer(dir, LatestFile)
@@ -119,11 +120,6 @@ func Files(path string) ([]string, error) {
 	return append(all, filepath.Join(dir, ManifestFile)), nil
 }
 
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
 // isPointer reports whether path is a pointer file, judging by its name and size.
 func isPointer(path string, info fs.FileInfo) bool {
 	base := filepath.Base(path)
@@ -133,7 +129,7 @@ func isPointer(path string, info fs.FileInfo) bool {
 // isCheckpointFile reports whether the named file is part of a checkpoint in dir.
 func isCheckpointFile(dir, name string) bool {
 	knownName := name == ManifestFile || name == modelName || name == optimizerName
-	return knownName && exists(filepath.Join(dir, ManifestFile))
+	return knownName && fspath.Exists(filepath.Join(dir, ManifestFile))
 }
 
 // readDirOrSuggest reads the checkpoint in dir. On failure, the error suggests the newest valid

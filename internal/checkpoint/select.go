@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+
+	"mp/internal/fspath"
 )
 
 // Values of --weights.
@@ -37,8 +39,8 @@ func Select(path, want, byDefault string) (Selection, error) {
 		return Selection{}, malformed("invalid --weights %q: expected %s or %s", want, WeightsBest, WeightsLast)
 	}
 	dir := checkpointsDir(path)
-	isCheckpointDir := exists(filepath.Join(path, ManifestFile))
-	isRun := dir != path || exists(filepath.Join(dir, LatestFile))
+	isCheckpointDir := fspath.Exists(filepath.Join(path, ManifestFile))
+	isRun := dir != path || fspath.Exists(filepath.Join(dir, LatestFile))
 	if isCheckpointDir || !isRun {
 		return selectSingle(path, want)
 	}
@@ -55,7 +57,7 @@ func Select(path, want, byDefault string) (Selection, error) {
 		return s, nil
 	}
 	found, err := readPointer(dir, pointer)
-	if err != nil && pointer == BestFile && !exists(filepath.Join(dir, BestFile)) {
+	if err != nil && pointer == BestFile && !fspath.Exists(filepath.Join(dir, BestFile)) {
 		return Selection{}, malformed("%s has no best checkpoint, because no epoch was validated: use --weights %s", path, WeightsLast)
 	}
 	if err != nil {

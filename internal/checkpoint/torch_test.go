@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/fspath"
 	"mp/test/shared"
 )
 
@@ -77,7 +78,7 @@ func TestReadTorchRejectsCodeExecution(t *testing.T) {
 	if !errors.Is(err, ErrFormat) || !strings.Contains(err.Error(), `"system"`) || !strings.Contains(err.Error(), `"posix"`) {
 		t.Errorf("got %v, want ErrFormat naming posix and system", err)
 	}
-	if exists("/tmp/executed") {
+	if fspath.Exists("/tmp/executed") {
 		t.Error("the code in the file was executed")
 	}
 }

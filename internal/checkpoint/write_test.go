@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"mp/internal/atomicfile"
+	"mp/internal/fspath"
 	"mp/internal/rundir"
 )
 
@@ -173,7 +174,7 @@ func TestWriteOnFullDisk(t *testing.T) {
 	os.Remove(filepath.Join(dir, BestFile))
 	check("pointer", err)
 	device := func(path string) (writableFile, error) { return os.OpenFile("/dev/full", os.O_WRONLY, 0) }
-	if exists("/dev/full") {
+	if fspath.Exists("/dev/full") {
 		_, err = writeWith(device, dir, "new", sampleState(2))
 		check("/dev/full", err)
 	}

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"mp/internal/faultcluster"
+	"mp/internal/ctxtime"
 	"mp/internal/quantity"
 )
 
@@ -111,7 +111,7 @@ func drillClock(ctx context.Context, r *drillRun) error {
 			return err
 		}
 		read := jump.clock.skewedReads()
-		if err := faultcluster.Sleep(ctx, 3*r.FailAfter); err != nil { // three heartbeat timeouts
+		if err := ctxtime.Sleep(ctx, 3*r.FailAfter); err != nil { // three heartbeat timeouts
 			return err
 		}
 		if err := r.waitMoreUpdates(ctx, 5); err != nil {

@@ -12,6 +12,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/ctxtime"
 	"mp/internal/faultcluster"
 	"mp/internal/metrics"
 	"mp/internal/metrics/nats"
@@ -89,7 +90,7 @@ func drillCoordinators(ctx context.Context, r *drillRun) error {
 
 	startUpdate := r.JobStatus().GetUpdate()
 	followers[1].Signal(syscall.SIGKILL)
-	if err := faultcluster.Sleep(ctx, 3*r.FailAfter); err != nil {
+	if err := ctxtime.Sleep(ctx, 3*r.FailAfter); err != nil {
 		return err
 	}
 	alive := len(r.RunningWorkers())
@@ -245,7 +246,7 @@ func drillNATS(ctx context.Context, r *drillRun) error {
 	}
 	at := time.Now()
 	r.natsServer.kill()
-	if err := faultcluster.Sleep(ctx, 10*time.Second); err != nil {
+	if err := ctxtime.Sleep(ctx, 10*time.Second); err != nil {
 		return err
 	}
 	r.checkWithin("without NATS: longest time without a step", r.LongestPause(at), 2*time.Second)

@@ -16,6 +16,7 @@ import (
 	"mp/data"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
+	"mp/internal/ctxtime"
 	"mp/internal/faultcluster"
 	"mp/internal/glob"
 	"mp/internal/launch"
@@ -42,7 +43,7 @@ func drillLogDisk(ctx context.Context, r *drillRun) error {
 		return errors.Join(err, free())
 	}
 	r.check(true, "coordinator log", lastDiskFullLine(log), "no space left on device")
-	if err := faultcluster.Sleep(ctx, 3*r.FailAfter); err != nil {
+	if err := ctxtime.Sleep(ctx, 3*r.FailAfter); err != nil {
 		return err
 	}
 	alive := len(r.RunningWorkers())

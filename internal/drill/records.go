@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"mp/coordinator/membership"
+	"mp/internal/ctxtime"
 	"mp/internal/faultcluster"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
@@ -126,7 +127,7 @@ func updatesBeforeKills(commits []faultcluster.Commit, events []*mppb.Event) map
 func pollRunLog(ctx context.Context, f *faultcluster.Cluster, n *faultcluster.Node, complete func(runLog) bool) runLog {
 	for deadline := time.Now().Add(10 * time.Second); ; {
 		r := readRunLog(filepath.Join(f.Dir, n.ID, "runs", f.JobStatus().GetDirectory()))
-		if complete(r) || time.Now().After(deadline) || faultcluster.Sleep(ctx, 250*time.Millisecond) != nil {
+		if complete(r) || time.Now().After(deadline) || ctxtime.Sleep(ctx, 250*time.Millisecond) != nil {
 			return r
 		}
 	}

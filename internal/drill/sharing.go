@@ -11,6 +11,7 @@ import (
 
 	"mp/coordinator/server"
 	"mp/data/synth"
+	"mp/internal/ctxtime"
 	"mp/internal/faultcluster"
 	"mp/internal/localcluster"
 	"mp/internal/rundir"
@@ -108,7 +109,7 @@ func drillSharing(ctx context.Context, r *drillRun) error {
 		if err := start(i + 1); err != nil {
 			return err
 		}
-		if err := faultcluster.Sleep(ctx, 2*time.Second); err != nil {
+		if err := ctxtime.Sleep(ctx, 2*time.Second); err != nil {
 			return err
 		}
 	}

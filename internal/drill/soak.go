@@ -11,6 +11,7 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/ctxtime"
 	"mp/internal/exitcode"
 	"mp/internal/faultcluster"
 	"mp/internal/job"
@@ -249,7 +250,7 @@ func (b *soakRun) injectFault(ctx context.Context) error {
 	}
 	b.injected[kind]++
 	if kind == FaultStop {
-		if err := faultcluster.Sleep(ctx, 3*b.FailAfter); err != nil {
+		if err := ctxtime.Sleep(ctx, 3*b.FailAfter); err != nil {
 			return err
 		}
 	}

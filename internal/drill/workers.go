@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"mp/internal/checkpoint"
+	"mp/internal/ctxtime"
 	"mp/internal/exitcode"
 	"mp/internal/faultcluster"
 	"mp/internal/process"
@@ -36,7 +37,7 @@ func drillRandomKills(ctx context.Context, r *drillRun) error {
 		if !client.IsActive(r.JobStatus().GetState()) {
 			return fmt.Errorf("the job finished after %d of %d kills: it is too short for this machine", i, times)
 		}
-		if err := faultcluster.Sleep(ctx, time.Duration(r.random.IntN(400))*time.Millisecond); err != nil { // anywhere in a step or two
+		if err := ctxtime.Sleep(ctx, time.Duration(r.random.IntN(400))*time.Millisecond); err != nil { // anywhere in a step or two
 			return err
 		}
 		if err := r.killAndRestart(1 + i%workers); err != nil {
@@ -253,7 +254,7 @@ func drillChurn(ctx context.Context, r *drillRun) error {
 	at := time.Now()
 	kills, starts := 0, 2
 	for time.Since(at) < 40*time.Second && client.IsActive(r.JobStatus().GetState()) {
-		if err := faultcluster.Sleep(ctx, 500*time.Millisecond+time.Duration(r.random.IntN(1500))*time.Millisecond); err != nil {
+		if err := ctxtime.Sleep(ctx, 500*time.Millisecond+time.Duration(r.random.IntN(1500))*time.Millisecond); err != nil {
 			return err
 		}
 		number := 1 + r.random.IntN(workers)

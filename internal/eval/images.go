@@ -18,6 +18,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/ops/pixel"
 )
@@ -228,7 +229,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 	if listErr == nil && len(entries) == 0 {
 		listErr = Invalid("%s has no labeled images", c.dir)
 	}
-	hasFile := func(i int) bool { return exists(c.root.Source(entries[i].Name).File()) }
+	hasFile := func(i int) bool { return fspath.Exists(c.root.Source(entries[i].Name).File()) }
 	if listErr != nil || !hasFile(0) && !hasFile(len(entries)-1) {
 		if found, err := s.openPacks(ctx, o, split); found || err != nil {
 			return err
@@ -339,11 +340,6 @@ func (s *Session) Limit(n int) {
 		return
 	}
 	s.Images = s.Images[:n]
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 // firstJob returns the job of the first network that has one.

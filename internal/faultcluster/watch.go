@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"mp/internal/ctxtime"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/quantity"
@@ -185,16 +186,6 @@ func (f *Cluster) WaitUntilFinished(ctx context.Context, limit time.Duration) (*
 	return j, err
 }
 
-// Sleep waits for d, or until ctx is canceled.
-func Sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // EventCount returns the number of events received so far.
 func (f *Cluster) EventCount() int {
 	f.Mu.Lock()
@@ -251,7 +242,7 @@ func (f *Cluster) WaitForJob(ctx context.Context, id string) error {
 		case !client.IsActive(j.GetState()):
 			return fmt.Errorf("%s did not finish: %s", id, j.GetReason())
 		}
-		if err := Sleep(ctx, 10*PollInterval); err != nil {
+		if err := ctxtime.Sleep(ctx, 10*PollInterval); err != nil {
 			return fmt.Errorf("wait for %s: %w", id, err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"mp/data/layout"
 	"mp/data/layout/reading"
 	"mp/data/pack"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
@@ -26,7 +27,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 			return err
 		}
 	}
-	dataExists := b.Spec.Data != WorkersDataset && exists(b.Spec.Data)
+	dataExists := b.Spec.Data != WorkersDataset && fspath.Exists(b.Spec.Data)
 	isLocal := b.Request.Local != nil || b.Request.Data != "" || dataExists
 	if !isLocal {
 		return b.identifyRemoteDataset()

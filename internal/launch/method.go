@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/bounded"
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/model/hub"
@@ -28,7 +29,7 @@ func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error
 		return nil
 	}
 	if s.MethodSource != s.MethodRequest() {
-		if path, _ := s.MethodFile(); !exists(path) {
+		if path, _ := s.MethodFile(); !fspath.Exists(path) {
 			return fmt.Errorf("%w: --training-method %s: no such file: expected FILE.py:NAME, or a file from mp_trainer.export_method", job.ErrConfig, path)
 		}
 		if s.TrainingMethod, err = filepath.Abs(s.TrainingMethod); err != nil {
@@ -45,7 +46,7 @@ func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error
 		}
 		s.Teacher = m.Path
 	}
-	if !exists(s.Teacher) {
+	if !fspath.Exists(s.Teacher) {
 		return fmt.Errorf("%w: --teacher %s: no such run or checkpoint; if it has moved, pass --teacher again", job.ErrConfig, s.Teacher)
 	}
 	selected, err := checkpoint.Select(s.Teacher, "", checkpoint.WeightsBest)

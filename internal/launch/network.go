@@ -12,6 +12,7 @@ import (
 
 	"mp/data/input"
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/median"
 	"mp/internal/rundir"
@@ -82,7 +83,7 @@ func (n networkSource) resolveBuiltIn(pretrained bool) (job.Spec, error) {
 		return s, err
 	}
 	defaultMean := n.explicit.Mean == "" && slices.Equal(s.Input().Mean, input.Default(0).Mean)
-	if start := cmp.Or(s.Init, s.Resume); defaultMean && exists(start) {
+	if start := cmp.Or(s.Init, s.Resume); defaultMean && fspath.Exists(start) {
 		return s, network.CheckNormalisation(start, s.Model, in)
 	}
 	return s, nil
@@ -150,7 +151,7 @@ func resolveWithLR(graph *model.Graph, layers []job.Layer) (job.Spec, error) {
 // --model. The graph is nil for a built-in model.
 func readExportedNetwork(s, explicit job.Spec) (path string, state *checkpoint.State, graph *model.Graph, err error) {
 	path = s.Model
-	if job.IsExported(path) && strings.Contains(filepath.ToSlash(s.Init), rundir.InputsFolder+"/") && !exists(path) {
+	if job.IsExported(path) && strings.Contains(filepath.ToSlash(s.Init), rundir.InputsFolder+"/") && !fspath.Exists(path) {
 		path = s.Init // the job file of a run whose graph was omitted; see OmitLargeGraph
 	}
 	if !job.IsExported(path) {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"mp/internal/fspath"
 	"mp/internal/job"
 )
 
@@ -56,7 +57,7 @@ func checkPodJob(paths []string, content []byte) error {
 				"put it in the dataset's volume and write /data/NAME, or run `mp submit` instead of --job", job.ErrConfig, path, file)
 		}
 	}
-	isOnVolume := job.IsExported(s.Model) && !exists(s.Model) || methodFile != ""
+	isOnVolume := job.IsExported(s.Model) && !fspath.Exists(s.Model) || methodFile != ""
 	if isOnVolume || job.IsHubModel(s.Model) || s.Pretrained != "" { // only the pod reads the model
 		// Placeholders for the dataset and the model's graph let Validate check the other options.
 		s.Data, s.Graph = WorkersDataset, "{}"

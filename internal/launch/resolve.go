@@ -13,6 +13,7 @@ import (
 	"mp/data/layout/reading"
 	"mp/internal/bounded"
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/rundir"
 )
@@ -25,7 +26,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if r.flags.Values.Resume, err = b.locateResumed(ctx, r); err != nil {
 		return err
 	}
-	if dir := r.flags.Values.Resume; dir != "" && exists(filepath.Join(dir, rundir.JobFile)) {
+	if dir := r.flags.Values.Resume; dir != "" && fspath.Exists(filepath.Join(dir, rundir.JobFile)) {
 		if b.previous, err = readPreviousRun(filepath.Clean(dir)); err != nil {
 			return err
 		}
@@ -219,7 +220,7 @@ func locateInputs(jobFile string) job.Layer {
 	return func(s *job.Spec) error {
 		for _, path := range []*string{&s.Init, &s.Resume, &s.Teacher} {
 			inRun := filepath.Join(filepath.Dir(jobFile), *path)
-			if strings.HasPrefix(*path, rundir.InputsFolder+"/") && exists(inRun) {
+			if strings.HasPrefix(*path, rundir.InputsFolder+"/") && fspath.Exists(inRun) {
 				*path = inRun
 			}
 		}
@@ -244,9 +245,4 @@ func inlineClassWeights(s *job.Spec) error {
 	}
 	s.ClassWeights, err = job.ReadClassWeights(path, content)
 	return err
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }

@@ -15,6 +15,7 @@ import (
 	"mp/coordinator/server"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/glob"
 	"mp/internal/job"
 	"mp/internal/rundir"
@@ -54,7 +55,7 @@ func (b *builder) locateResumed(ctx context.Context, r resolver) (path string, e
 	case server.IsStoreURL(path):
 		return "", newRemoteCheckpointError("resume", path)
 	}
-	if !exists(path) {
+	if !fspath.Exists(path) {
 		return "", fmt.Errorf("%w: --resume %s: no such run or checkpoint; `mp runs` lists runs", job.ErrConfig, path)
 	}
 	return path, nil

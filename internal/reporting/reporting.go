@@ -17,6 +17,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
 	"mp/internal/eval/analysis"
+	"mp/internal/fspath"
 	"mp/internal/report"
 	"mp/internal/run"
 	"mp/internal/rundir"
@@ -62,7 +63,7 @@ type Run struct {
 
 // Write evaluates the runs where their cached results are outdated, and writes the report.
 func Write(ctx context.Context, o Options) (Result, error) {
-	if o.Code == "" && exists("go.mod") {
+	if o.Code == "" && fspath.Exists("go.mod") {
 		o.Code = "."
 	}
 	if err := o.validate(); err != nil {
@@ -115,7 +116,7 @@ func (o Options) validate() error {
 	case o.Images < 0 || o.Batch < 1 || o.Threads < 0:
 		return eval.Invalid("--images %d, --batch-size %d, --threads %d: the batch size must be at least 1, and no value may be negative",
 			o.Images, o.Batch, o.Threads)
-	case o.Dataset != "" && !o.NoCompute && !exists(o.Dataset):
+	case o.Dataset != "" && !o.NoCompute && !fspath.Exists(o.Dataset):
 		return eval.Invalid("--data %s not found: expected the runs' dataset", o.Dataset)
 	case o.Bundle != "" && !strings.HasSuffix(o.Bundle, ".zip"):
 		return eval.Invalid("--bundle %s: the name must end in .zip", o.Bundle)
@@ -151,7 +152,7 @@ func (o Options) buildRequest(ctx context.Context) (report.Request, error) {
 // evaluation becomes a remark in the report. It returns only errors that must stop the command.
 func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
 	path := filepath.Join(in.Directory, rundir.JobFile)
-	if !exists(path) {
+	if !fspath.Exists(path) {
 		return nil
 	}
 	spec, err := run.Spec(in.Directory)
@@ -170,7 +171,7 @@ func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
 	o.Data = []string{cmp.Or(o.Dataset, spec.Data)}
 	err = analysis.Update(ctx, host, analysis.Config{Options: o.Options, Run: in.Directory, Images: o.Images, Batch: o.Batch})
 	if err != nil && !errors.Is(err, checkpoint.ErrFormat) {
-		if errors.Is(err, data.ErrData) || !exists(o.Data[0]) {
+		if errors.Is(err, data.ErrData) || !fspath.Exists(o.Data[0]) {
 			err = fmt.Errorf("%w; use --data to specify the dataset", err)
 		}
 	}
@@ -181,9 +182,4 @@ func (o Options) evaluateRun(ctx context.Context, in *report.Input) error {
 		in.Warnings = append(in.Warnings, fmt.Sprintf("The model was not evaluated: %v.", err))
 	}
 	return nil
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/rundir"
@@ -108,7 +109,7 @@ func (r *recording) rerunSpec(s *segment, o Options) job.Spec {
 	if spec.Init, spec.Resume = r.initPath(s), ""; s.parent == nil && s.resumed() {
 		spec.Init, spec.InitPartial, spec.Resume = "", false, r.job.Resume
 	}
-	if s.startEvent.TrainSHA256 == r.lastSegment().startEvent.TrainSHA256 || !exists(spec.Data) {
+	if s.startEvent.TrainSHA256 == r.lastSegment().startEvent.TrainSHA256 || !fspath.Exists(spec.Data) {
 		spec.Data = r.job.Data
 	}
 	if spec.ExtraData != "" && s.startEvent.ExtraSHA256 == r.lastSegment().startEvent.ExtraSHA256 {
@@ -147,7 +148,7 @@ func (r *recording) stageRun(dir string, spec job.Spec, source string) error {
 	text, err1 := spec.YAML()
 	inputs, err2 := filepath.Abs(filepath.Join(r.dir, rundir.InputsFolder))
 	err := errors.Join(err1, err2, os.MkdirAll(checkpoints, 0o755), os.WriteFile(filepath.Join(dir, rundir.JobFile), text, 0o644))
-	if err == nil && exists(inputs) {
+	if err == nil && fspath.Exists(inputs) {
 		err = os.Symlink(inputs, filepath.Join(dir, rundir.InputsFolder))
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/run"
@@ -163,12 +164,7 @@ func (r *recording) initPath(s *segment) string {
 
 // hasInput reports whether a file that a job names is in the run's directory or at its path.
 func (r *recording) hasInput(path string) bool {
-	return path != "" && (exists(path) || exists(filepath.Join(r.dir, path)))
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
+	return path != "" && (fspath.Exists(path) || fspath.Exists(filepath.Join(r.dir, path)))
 }
 
 // lastSegment returns the latest segment that trained or validated anything, or the latest of all

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/result"
@@ -47,14 +48,14 @@ func Run(ctx context.Context, dir string, o Options) (result.VerifyResult, error
 	if err != nil {
 		return result.VerifyResult{}, err
 	}
-	if data := cmp.Or(o.Data, r.job.Data); !exists(data) {
+	if data := cmp.Or(o.Data, r.job.Data); !fspath.Exists(data) {
 		return result.VerifyResult{}, fmt.Errorf("%w: the run's dataset was not found at %q; pass its directory with --data", job.ErrConfig, data)
 	}
 	if o.ExtraData != "" && r.job.ExtraData == "" {
 		return result.VerifyResult{}, fmt.Errorf("%w: --extra-data: the run has no extra data", job.ErrConfig)
 	}
 	for _, extra := range job.SplitPaths(cmp.Or(o.ExtraData, r.job.ExtraData)) {
-		if !exists(extra) {
+		if !fspath.Exists(extra) {
 			return result.VerifyResult{}, fmt.Errorf("%w: the run's extra data was not found at %q; pass its path with --extra-data", job.ErrConfig, extra)
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/internal/atomicfile"
+	"mp/internal/ctxtime"
+	"mp/internal/fspath"
 	"mp/internal/transfer"
 )
 
@@ -60,7 +62,7 @@ func (r *repo) prepareCache() error {
 	if err := os.MkdirAll(r.blobPath(""), 0o777); err != nil {
 		return fmt.Errorf("%w: %w: set HF_HOME to a writable folder", ErrModel, err)
 	}
-	if tag := filepath.Join(r.Cache, "CACHEDIR.TAG"); !exists(tag) {
+	if tag := filepath.Join(r.Cache, "CACHEDIR.TAG"); !fspath.Exists(tag) {
 		_ = writeFile(tag, "Signature: 8a477f597d28d172789f06886806bc55\n") // best effort; see https://bford.info/cachedir/
 	}
 	return nil
@@ -79,7 +81,7 @@ func (r *repo) lockBlob(ctx context.Context, etag string) (unlock func(), err er
 		if polls == 0 {
 			r.Note("waiting for another program that is downloading " + r.name)
 		}
-		if err := sleep(ctx, lockPollInterval); err != nil {
+		if err := ctxtime.Sleep(ctx, lockPollInterval); err != nil {
 			f.Close()
 			return nil, err
 		}
@@ -93,12 +95,12 @@ func (r *repo) linkBlob(blob, path string, isNew bool) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
 		return fmt.Errorf("%w: %w: set HF_HOME to a writable folder", ErrModel, err)
 	}
-	if exists(path) {
+	if fspath.Exists(path) {
 		return nil
 	}
 	_ = os.Remove(path) // a dangling link
 	target, _ := filepath.Rel(filepath.Dir(path), blob)
-	if !r.NoSymlinks && (os.Symlink(target, path) == nil || exists(path)) {
+	if !r.NoSymlinks && (os.Symlink(target, path) == nil || fspath.Exists(path)) {
 		return nil
 	}
 	if isNew {
@@ -133,11 +135,6 @@ func (r *repo) checkCached(path string) bool {
 	r.Note("discarding a damaged file in the model cache: " + blob)
 	_ = os.Remove(blob) // if this fails, the download replaces it
 	return false
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 func writeFile(path, content string) error {

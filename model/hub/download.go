@@ -12,6 +12,8 @@ import (
 	"os"
 
 	"mp/internal/atomicfile"
+	"mp/internal/ctxtime"
+	"mp/internal/fspath"
 	"mp/internal/transfer"
 )
 
@@ -26,7 +28,7 @@ func (r *repo) download(ctx context.Context, name string, file metadata) error {
 	}
 	defer unlock()
 	blob, path := r.blobPath(file.etag), r.snapshotPath(file.commit, name)
-	if exists(path) { // another process has finished the download
+	if fspath.Exists(path) { // another process has finished the download
 		return nil
 	}
 	isNew := !r.checkCached(blob)
@@ -42,13 +44,13 @@ func (r *repo) download(ctx context.Context, name string, file metadata) error {
 func (r *repo) downloadBlob(ctx context.Context, name string, file metadata) error {
 	path := r.blobPath(file.etag)
 	partial, err := transfer.Open(path)
-	for errors.Is(err, atomicfile.ErrBusy) && sleep(ctx, lockPollInterval) == nil {
+	for errors.Is(err, atomicfile.ErrBusy) && ctxtime.Sleep(ctx, lockPollInterval) == nil {
 		partial, err = transfer.Open(path)
 	}
 	if err != nil {
 		return cmp.Or(ctx.Err(), err)
 	}
-	if exists(path) { // another process has finished the download
+	if fspath.Exists(path) { // another process has finished the download
 		partial.Discard()
 		return nil
 	}

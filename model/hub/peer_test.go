@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"mp/internal/fspath"
 	"mp/test/testenv"
 	"mp/test/testutil"
 )
@@ -275,7 +276,7 @@ func TestWrongMarkerIsCorrected(t *testing.T) {
 	if err := writeFile(marker, ""); err != nil {
 		t.Fatal(err)
 	}
-	if h.wantFile(t, c, "owner/model@"+commitA, weightsFile, commitA); exists(marker) {
+	if h.wantFile(t, c, "owner/model@"+commitA, weightsFile, commitA); fspath.Exists(marker) {
 		t.Error("the marker is still there")
 	}
 }

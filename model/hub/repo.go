@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/fspath"
 	"mp/internal/glob"
 	"mp/internal/rundir"
 )
@@ -44,8 +45,8 @@ func isHex(text string, digits int) bool {
 // or a repository. An existing path wins, as in Client.Get. A missing weights file, or a missing
 // run among other runs, is a mistyped path.
 func IsModel(text string) bool {
-	if exists(text) {
-		return exists(filepath.Join(text, ConfigFile))
+	if fspath.Exists(text) {
+		return fspath.Exists(filepath.Join(text, ConfigFile))
 	}
 	isWeightsFile := slices.Contains([]string{".safetensors", ".pth", ".pt", ".tar", ".bin", ".ckpt"}, filepath.Ext(text))
 	runs, _ := glob.In(filepath.Dir(text), "*/"+rundir.JobFile)
@@ -94,7 +95,7 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 		return path, nil
 	}
 	// While the hub responds it is asked again, which corrects a marker that was written by mistake.
-	if (r.Offline || r.failure != nil) && r.commit != "" && exists(r.markerPath(r.commit, name)) {
+	if (r.Offline || r.failure != nil) && r.commit != "" && fspath.Exists(r.markerPath(r.commit, name)) {
 		return "", fs.ErrNotExist
 	}
 	if r.Offline {
@@ -134,7 +135,7 @@ func (r *repo) fetchFile(ctx context.Context, name string) (string, error) {
 // isKnownToCache reports whether the cache has a file, or the marker of its absence.
 func (r *repo) isKnownToCache(name string) bool {
 	commit := r.cachedCommit()
-	return commit != "" && (r.checkCached(r.snapshotPath(commit, name)) || exists(r.markerPath(commit, name)))
+	return commit != "" && (r.checkCached(r.snapshotPath(commit, name)) || fspath.Exists(r.markerPath(commit, name)))
 }
 
 // continueOffline treats a file as absent if the cache already stands in for the hub, because the

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/internal/ctxtime"
 	"mp/internal/plain"
 )
 
@@ -186,14 +187,5 @@ func (r *repo) waitToRetry(ctx context.Context, cause error, retries int) error 
 		r.onWait(wait)
 		return nil
 	}
-	return sleep(ctx, wait)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return ctxtime.Sleep(ctx, wait)
 }

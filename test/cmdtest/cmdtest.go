@@ -17,6 +17,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/internal/fspath"
 	"mp/test/testutil"
 )
 
@@ -68,7 +69,7 @@ func findModuleRoot() string {
 	if err != nil {
 		panic(err)
 	}
-	for !cli.Exists(filepath.Join(dir, "go.mod")) && dir != filepath.Dir(dir) {
+	for !fspath.Exists(filepath.Join(dir, "go.mod")) && dir != filepath.Dir(dir) {
 		dir = filepath.Dir(dir)
 	}
 	return dir

@@ -11,6 +11,7 @@ import (
 	"mp/data/layout/filetree"
 	"mp/data/layout/reading"
 	"mp/data/layout/tables"
+	"mp/internal/fspath"
 	"mp/internal/textfile"
 )
 
@@ -33,7 +34,7 @@ func (r *Reader) ReadTable(name string) (*tables.Table, error) {
 	} else if ext == ".jsonl" {
 		t.Delimiter = "json"
 	}
-	if name == r.Options.Labels && file == "" && !filetree.Exists(t.File) {
+	if name == r.Options.Labels && file == "" && !fspath.Exists(t.File) {
 		return t, data.Errorf("--labels %s: no such file in %s or in the working directory", name, r.Dir)
 	}
 	t.Text, t.IsWindows1252, err = filetree.ReadText(t.File, limit)

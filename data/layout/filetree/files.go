@@ -51,11 +51,6 @@ func AppendImage(b []byte, path string) ([]byte, error) {
 	}
 }
 
-func Exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
-}
-
 func IsFile(p string) bool {
 	info, err := os.Stat(p)
 	return err == nil && info.Mode().IsRegular()

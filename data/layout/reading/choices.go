@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"path/filepath"
 
-	"mp/data/layout/filetree"
+	"mp/internal/fspath"
 )
 
 // Choices are the flags that override how a dataset's labels and splits are found. Paths are
@@ -62,7 +62,7 @@ func (c Choices) withPaths(change func(path string) string) Choices {
 func (c Choices) WithAbsolutePaths() Choices { return c.withPaths(AbsoluteIfExists) }
 
 func AbsoluteIfExists(path string) string {
-	if absolute, err := filepath.Abs(path); err == nil && filetree.Exists(path) {
+	if absolute, err := filepath.Abs(path); err == nil && fspath.Exists(path) {
 		return absolute
 	}
 	return path
@@ -73,7 +73,7 @@ func AbsoluteIfExists(path string) string {
 // directory.
 func (c Choices) RelativeTo(dir string) Choices {
 	return c.withPaths(func(path string) string {
-		if !filetree.Exists(filepath.Join(dir, path)) {
+		if !fspath.Exists(filepath.Join(dir, path)) {
 			path = AbsoluteIfExists(path)
 		}
 		if relative, err := filepath.Rel(AbsoluteIfExists(dir), path); err == nil && filepath.IsLocal(relative) {

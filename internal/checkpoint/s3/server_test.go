@@ -7,12 +7,12 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 
 	"mp/internal/checkpoint"
 	"mp/internal/checkpoint/storetest"
+	"mp/test/testutil"
 )
 
 // TestServer runs the conformance suite against the server at S3_ENDPOINT, with the credentials key
@@ -50,11 +50,7 @@ func TestServer(t *testing.T) {
 	if err := writer.Start(); err != nil {
 		t.Fatal(err)
 	}
-	for start := time.Now(); countIncomplete() == 0; time.Sleep(10 * time.Millisecond) {
-		if time.Since(start) > time.Minute {
-			t.Fatal("the writer started no upload within a minute")
-		}
-	}
+	testutil.WaitUntil(t, "the writer has started an upload", func() bool { return countIncomplete() > 0 })
 	writer.Process.Kill()
 	writer.Wait()
 	if keys, err := s.List(t.Context(), "run"); err != nil || len(keys) > 0 {

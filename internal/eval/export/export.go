@@ -15,6 +15,7 @@ import (
 	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/internal/eval"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/model"
 	"mp/model/hub"
@@ -68,7 +69,7 @@ func Model(ctx context.Context, o Options) (Result, error) {
 			"`mp checkpoint convert` writes .pth", filepath.Ext(o.Out))
 	case statErr == nil:
 		return Result{}, eval.Invalid("%s already exists: remove it or choose another name", o.Out)
-	case err != nil || !exists(filepath.Dir(absolute)+"/."):
+	case err != nil || !fspath.Exists(filepath.Dir(absolute)+"/."):
 		return Result{}, eval.Invalid("the parent directory of %s does not exist", o.Out)
 	case o.Opset != 0 && format != "onnx":
 		return Result{}, eval.Invalid("--opset applies to .onnx only")
@@ -134,11 +135,6 @@ func (o Options) outputName(n eval.Network) string {
 		return "probabilities"
 	}
 	return "logits"
-}
-
-func exists(path string) bool {
-	_, err := os.Stat(path)
-	return err == nil
 }
 
 // writer writes one model in a format that another library loads.

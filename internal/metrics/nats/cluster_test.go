@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"mp/internal/metrics"
+	"mp/test/testutil"
 )
 
 // Two clusters share a server and use the same job, worker and recorder names. Each records and
@@ -15,7 +16,7 @@ func TestClustersShareAServer(t *testing.T) {
 	const each = 300
 	old := newSink(t, testSinkConfig(server.URL(), "job-1", "9"))
 	old.Emit(stepEvent(0))
-	waitFor(t, "the untagged event is sent", func() bool { return old.numPending() == 0 })
+	testutil.WaitUntil(t, "the untagged event is sent", func() bool { return old.numPending() == 0 })
 	recorded, followed := map[string]*memorySink{}, map[string]*memorySink{}
 	var sinks []*Sink
 	var ready sync.Mutex // nothing is recorded until the cluster ID is known
@@ -46,7 +47,7 @@ func TestClustersShareAServer(t *testing.T) {
 	for what, got := range map[string]map[string]*memorySink{"recorded": recorded, "followed": followed} {
 		for i, cluster := range []string{"one", "other"} {
 			m := got[cluster]
-			waitFor(t, what+" by "+cluster, func() bool { return m.len() >= each+1 })
+			testutil.WaitUntil(t, what+" by "+cluster, func() bool { return m.len() >= each+1 })
 			all := stepUpdates(m.all())
 			if all[0] != 0 {
 				t.Errorf("%s by %s: starts with %d, want the untagged event", what, cluster, all[0])
@@ -55,7 +56,7 @@ func TestClustersShareAServer(t *testing.T) {
 		}
 	}
 	sinks[1].Emit(progressEvent())
-	waitFor(t, "progress reaches its own cluster", func() bool { return followed["other"].len() == each+2 })
+	testutil.WaitUntil(t, "progress reaches its own cluster", func() bool { return followed["other"].len() == each+2 })
 	if n := followed["one"].len(); n != each+1 {
 		t.Errorf("cluster one has %d events, want %d without the other's progress", n, each+1)
 	}

@@ -170,16 +170,6 @@ func testSinkConfig(url, job, worker string) SinkConfig {
 // testTimeout limits operations that would otherwise hang.
 const testTimeout = 3 * time.Minute
 
-// waitFor polls until ok returns true, and fails the test after testTimeout.
-func waitFor(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(testTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("timed out after %v: %s", testTimeout, what)
-		}
-	}
-}
-
 func stepEvent(update int) metrics.Event {
 	return metrics.Event{Time: time.Unix(1, 0).UTC(), Kind: metrics.KindStep, Step: &metrics.Step{Update: update, Loss: 1}}
 }

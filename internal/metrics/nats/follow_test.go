@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/test/testutil"
 )
 
 // A follower delivers only its job's stored events, reports when it has caught up, and then
@@ -24,7 +25,7 @@ func TestFollowerDeliversStoredAndNewEvents(t *testing.T) {
 			other.Emit(stepEvent(1000 + i))
 			mine.Emit(messageEvent("a kind that is not selected"))
 		}
-		waitFor(t, "everything is sent", func() bool { return mine.numPending()+other.numPending() == 0 })
+		testutil.WaitUntil(t, "everything is sent", func() bool { return mine.numPending()+other.numPending() == 0 })
 	}
 	emit(1, 600)
 	f, err := NewFollower(FollowConfig{URL: server.url, Job: "job 1", Kinds: []metrics.Kind{metrics.KindStep, metrics.KindEpoch}})
@@ -36,19 +37,19 @@ func TestFollowerDeliversStoredAndNewEvents(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- f.Run(ctx, got.Emit, func() { stored.Add(int64(got.len())) }) }()
-	waitFor(t, "the follower has caught up", func() bool { return stored.Load() > 0 })
+	testutil.WaitUntil(t, "the follower has caught up", func() bool { return stored.Load() > 0 })
 	if n := stored.Load(); n < 500 || n > 600 { // a loaded server may undercount; the remaining events arrive as new ones
 		t.Errorf("caught up after %d events, want about the 600 that were stored", n)
 	}
-	waitFor(t, "all stored events are delivered", func() bool { return got.len() == 600 })
+	testutil.WaitUntil(t, "all stored events are delivered", func() bool { return got.len() == 600 })
 	emit(601, 610)
-	waitFor(t, "new events are delivered", func() bool { return got.len() == 610 })
+	testutil.WaitUntil(t, "new events are delivered", func() bool { return got.len() == 610 })
 	mine.Emit(progressEvent())
-	waitFor(t, "progress is delivered", func() bool { return got.len() == 611 })
+	testutil.WaitUntil(t, "progress is delivered", func() bool { return got.len() == 611 })
 	server.kill()
 	startChild(t, "server", store)
 	emit(611, 700)
-	waitFor(t, "the follower resumes after a restart", func() bool { return got.len() == 701 })
+	testutil.WaitUntil(t, "the follower resumes after a restart", func() bool { return got.len() == 701 })
 	checkSequence(t, stepUpdates(got.all()), 1, 700)
 	if o := got.all()[0].Origin; !isRecentOrigin(o, "3", time.Hour) {
 		t.Errorf("origin of the first event: got %+v, want worker 3 of a new stream", o)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"mp/internal/metrics"
+	"mp/test/testutil"
 )
 
 // A full disk disables the store. Once there is space again, all buffered events are stored in
@@ -35,18 +36,18 @@ func TestFullDisk(t *testing.T) {
 	defer stopRecorder()
 	sink := newSink(t, testSinkConfig(server.URL(), "j", "1"))
 	sink.Emit(stepEvent(1))
-	waitFor(t, "the first event", func() bool { return m.len() == 1 })
+	testutil.WaitUntil(t, "the first event", func() bool { return m.len() == 1 })
 
 	ballast := filepath.Join(store, "ballast")
 	fillDisk(t, ballast)
 	for u := 2; u <= 500; u++ {
 		sink.Emit(stepEvent(u))
 	}
-	waitFor(t, "the server detects the full disk", func() bool { return strings.Contains(log.String(), "free up space on its disk") })
+	testutil.WaitUntil(t, "the server detects the full disk", func() bool { return strings.Contains(log.String(), "free up space on its disk") })
 	if err := os.Remove(ballast); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "everything is sent", func() bool { return sink.numPending() == 0 })
+	testutil.WaitUntil(t, "everything is sent", func() bool { return sink.numPending() == 0 })
 	sink.Close()
 	if err := r.Sync(t.Context()); err != nil {
 		t.Fatal(err)

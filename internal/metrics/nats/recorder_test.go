@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/metrics"
 	"mp/internal/rundir"
+	"mp/test/testutil"
 )
 
 // A recorder that is killed repeatedly writes the same files as one that is not.
@@ -39,12 +40,12 @@ func TestKilledRecorderWritesEachEventOnce(t *testing.T) {
 		}
 		before := written()
 		c := startChild(t, "recorder", server.URL(), dir)
-		waitFor(t, "the recorder writes events", func() bool { return written() > before+5_000 })
+		testutil.WaitUntil(t, "the recorder writes events", func() bool { return written() > before+5_000 })
 		c.kill()
 	}
 	startChild(t, "recorder", server.URL(), dir)
 	sink.Emit(stepEvent(next + 1))
-	waitFor(t, "the last event is recorded", func() bool {
+	testutil.WaitUntil(t, "the last event is recorded", func() bool {
 		all := readLines(t, dir, rundir.MetricsFile)
 		return strings.Contains(all[len(all)-1], fmt.Sprintf(`"update":%d,`, next+1))
 	})
@@ -87,9 +88,9 @@ func TestSlowSink(t *testing.T) {
 	go func() { ended <- r.Run(t.Context(), func(string) (metrics.Sink, error) { return m, nil }) }()
 	m.hold <- struct{}{}
 	start = time.Now()
-	waitFor(t, "the acknowledgement timeout expires", func() bool { return time.Since(start) > 2*r.ackWait })
+	testutil.WaitUntil(t, "the acknowledgement timeout expires", func() bool { return time.Since(start) > 2*r.ackWait })
 	close(m.hold)
-	waitFor(t, "all events", func() bool { return m.len() >= n })
+	testutil.WaitUntil(t, "all events", func() bool { return m.len() >= n })
 	if err := r.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -106,7 +107,7 @@ func TestRecorderResumesAfterRestart(t *testing.T) {
 			sink.Emit(stepEvent(100*round + i))
 		}
 		r, stop := startRecorder(t, DefaultRecorderConfig(server.URL(), "test"), func(string) (metrics.Sink, error) { return m, nil })
-		waitFor(t, "this round's events", func() bool { return m.len() >= 100*(round+1) })
+		testutil.WaitUntil(t, "this round's events", func() bool { return m.len() >= 100*(round+1) })
 		if err := r.Sync(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -232,11 +233,11 @@ func TestLargestSampleImagesAreRecorded(t *testing.T) {
 	for i := range pictures {
 		picture := &metrics.SampleImage{Tag: metrics.TagSaliency, Update: i, File: metrics.SampleImagePath(i, metrics.TagSaliency), PNG: png}
 		sink.Emit(metrics.Event{Kind: metrics.KindSampleImage, SampleImage: picture})
-		waitFor(t, "the image is stored", func() bool { return streamState(t, server.URL()).Msgs == uint64(i+1) })
+		testutil.WaitUntil(t, "the image is stored", func() bool { return streamState(t, server.URL()).Msgs == uint64(i+1) })
 	}
 	m := &memorySink{}
 	startRecorder(t, DefaultRecorderConfig(server.URL(), "test"), func(string) (metrics.Sink, error) { return m, nil })
-	waitFor(t, "all are recorded", func() bool { return m.len() == pictures })
+	testutil.WaitUntil(t, "all are recorded", func() bool { return m.len() == pictures })
 	for i, e := range m.all() {
 		if e.SampleImage == nil || e.SampleImage.Update != i || !bytes.Equal(e.SampleImage.PNG, png) {
 			t.Fatalf("image %d differs from the one that was sent", i)

@@ -17,6 +17,7 @@ import (
 	"github.com/nats-io/nkeys"
 
 	"mp/internal/metrics"
+	"mp/test/testutil"
 )
 
 func TestCredentials(t *testing.T) {
@@ -33,7 +34,7 @@ func TestCredentials(t *testing.T) {
 				wrong.Credentials = Credentials{Token: secret + "x"}
 			}
 			newSink(t, wrong).Emit(messageEvent("rejected"))
-			waitFor(t, "the rejection is logged", func() bool { return strings.Contains(log.String(), "NATS is unreachable; buffering metrics") })
+			testutil.WaitUntil(t, "the rejection is logged", func() bool { return strings.Contains(log.String(), "NATS is unreachable; buffering metrics") })
 			right := DefaultSinkConfig(server.URL(), "j", "1")
 			right.Credentials = c
 			newSink(t, right).Emit(messageEvent("accepted"))
@@ -41,7 +42,7 @@ func TestCredentials(t *testing.T) {
 			reader := DefaultRecorderConfig(server.URL(), "test")
 			reader.Credentials = c
 			startRecorder(t, reader, func(string) (metrics.Sink, error) { return m, nil })
-			waitFor(t, "the event", func() bool { return m.len() == 1 && m.all()[0].Message.Text == "accepted" })
+			testutil.WaitUntil(t, "the event", func() bool { return m.len() == 1 && m.all()[0].Message.Text == "accepted" })
 			user := url.User(c.Token)
 			if c.User != "" {
 				user = url.UserPassword(c.User, c.Password)
@@ -49,7 +50,7 @@ func TestCredentials(t *testing.T) {
 			inURL := DefaultSinkConfig("nats://"+user.String()+"@"+strings.TrimPrefix(server.URL(), "nats://"), "j", "1")
 			inURL.Logger = log.logger()
 			newSink(t, inURL).Emit(messageEvent("accepted too"))
-			waitFor(t, "the event sent with credentials in the URL", func() bool { return m.len() == 2 })
+			testutil.WaitUntil(t, "the event sent with credentials in the URL", func() bool { return m.len() == 2 })
 		})
 	}
 	c := Credentials{User: "ann", Password: secret}
@@ -122,7 +123,7 @@ func TestExternalServerWithCredentialsFile(t *testing.T) {
 	recorderConfig := DefaultRecorderConfig(external.ClientURL(), "test")
 	recorderConfig.Credentials.File = path
 	startRecorder(t, recorderConfig, func(string) (metrics.Sink, error) { return m, nil })
-	waitFor(t, "the event", func() bool { return m.len() == 1 })
+	testutil.WaitUntil(t, "the event", func() bool { return m.len() == 1 })
 }
 
 // The embedded server registers no flags and no signal handlers.
@@ -221,7 +222,7 @@ func TestRetentionLimitDiscardsOldEvents(t *testing.T) {
 	for range 30 {
 		sink.Emit(messageEvent(strings.Repeat("x", 100_000)))
 	}
-	waitFor(t, "all are stored", func() bool { return streamState(t, server.URL()).LastSeq == 30 })
+	testutil.WaitUntil(t, "all are stored", func() bool { return streamState(t, server.URL()).LastSeq == 30 })
 	if state := streamState(t, server.URL()); state.Bytes > 1<<20 || state.Msgs < 5 {
 		t.Errorf("stored: got %d events in %d bytes, want the newest up to 1 MiB", state.Msgs, state.Bytes)
 	}

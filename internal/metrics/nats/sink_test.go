@@ -14,6 +14,7 @@ import (
 
 	"mp/internal/metrics"
 	"mp/internal/rundir"
+	"mp/test/testutil"
 )
 
 func TestEventsArriveOnceAndInOrder(t *testing.T) {
@@ -70,7 +71,7 @@ func TestKilledServerStoresEachEventOnce(t *testing.T) {
 	}
 	for round := range 3 {
 		emit(1000)
-		waitFor(t, "half of the events are sent", func() bool { return sink.numPending() <= 600-100*round })
+		testutil.WaitUntil(t, "half of the events are sent", func() bool { return sink.numPending() <= 600-100*round })
 		server.kill() // in the middle of a window
 		emit(200)
 		again := startChild(t, "server", store)
@@ -80,7 +81,7 @@ func TestKilledServerStoresEachEventOnce(t *testing.T) {
 		server = again
 	}
 	emit(10)
-	waitFor(t, "everything is sent", func() bool { return sink.numPending() == 0 })
+	testutil.WaitUntil(t, "everything is sent", func() bool { return sink.numPending() == 0 })
 	sink.Close()
 	if err := r.Sync(t.Context()); err != nil {
 		t.Fatal(err)
@@ -102,14 +103,14 @@ func TestRestartedServerKeepsStore(t *testing.T) {
 	url := server.URL()
 	sink := newSink(t, testSinkConfig(url, "j", "1"))
 	sink.Emit(stepEvent(1))
-	waitFor(t, "the event is stored", func() bool { return streamState(t, url).Msgs == 1 })
+	testutil.WaitUntil(t, "the event is stored", func() bool { return streamState(t, url).Msgs == 1 })
 	stop()
 	sink.Emit(stepEvent(2))
 	server, _ = startServer(t, DefaultServerConfig(store))
 	if server.URL() != url {
 		t.Errorf("the second server is at %s, want %s as before", server.URL(), url)
 	}
-	waitFor(t, "the second event is stored", func() bool { return streamState(t, url).Msgs == 2 })
+	testutil.WaitUntil(t, "the second event is stored", func() bool { return streamState(t, url).Msgs == 2 })
 }
 
 // During a long outage, the oldest step events are dropped, log messages are kept, and the loss is
@@ -135,7 +136,7 @@ func TestBufferOverflowIsReported(t *testing.T) {
 	server, _ = startServer(t, DefaultServerConfig(store))
 	m := &memorySink{}
 	startRecorder(t, DefaultRecorderConfig(server.URL(), "test"), func(string) (metrics.Sink, error) { return m, nil })
-	waitFor(t, "the remaining events and the warning", func() bool { return m.len() >= 101 })
+	testutil.WaitUntil(t, "the remaining events and the warning", func() bool { return m.len() >= 101 })
 	var messages []string
 	for _, e := range m.all() {
 		if e.Message != nil {
@@ -155,8 +156,8 @@ func TestProgressIsDeliveredButNotStored(t *testing.T) {
 	startRecorder(t, DefaultRecorderConfig(server.URL(), "test"), func(string) (metrics.Sink, error) { return m, nil })
 	sink := newSink(t, testSinkConfig(server.URL(), "j", "1"))
 	sink.Emit(messageEvent("opens the job's sink"))
-	waitFor(t, "the log message", func() bool { return m.len() > 0 })
-	waitFor(t, "progress", func() bool {
+	testutil.WaitUntil(t, "the log message", func() bool { return m.len() > 0 })
+	testutil.WaitUntil(t, "progress", func() bool {
 		sink.Emit(metrics.Event{Kind: metrics.KindProgress, Progress: &metrics.TaskProgress{Done: 3}})
 		return slices.ContainsFunc(m.all(), func(e metrics.Event) bool { return e.Progress != nil && e.Progress.Done == 3 })
 	})
@@ -176,7 +177,7 @@ func TestLostAcksBeyondDuplicatesWindow(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer p.close()
-	waitFor(t, "a connection", func() bool { return !p.isDisconnected() })
+	testutil.WaitUntil(t, "a connection", func() bool { return !p.isDisconnected() })
 	long := time.Now().Add(-time.Hour)
 	for i := uint64(1); i <= 5; i++ {
 		p.pending = append(p.pending, pendingEvent{entry: entry{sequence: i, kind: metrics.KindMessage, data: []byte("{}")}})
@@ -204,7 +205,7 @@ func TestUnsendableEventsAreDropped(t *testing.T) {
 	sink.Emit(messageEvent(strings.Repeat("x", 2<<20)))
 	sink.Emit(metrics.Event{Kind: metrics.KindStart, Start: &metrics.Start{Job: []byte("not JSON")}})
 	sink.Emit(messageEvent("small"))
-	waitFor(t, "the small event", func() bool { return streamState(t, server.URL()).Msgs == 1 })
+	testutil.WaitUntil(t, "the small event", func() bool { return streamState(t, server.URL()).Msgs == 1 })
 	for _, want := range []string{"exceeds the NATS payload limit", "cannot be encoded as JSON"} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log lacks %q", want)
@@ -243,7 +244,7 @@ func TestUnresponsiveServer(t *testing.T) {
 	config.FlushTimeout = 100 * time.Millisecond
 	sink := newSink(t, config)
 	sink.Emit(messageEvent("arrives"))
-	waitFor(t, "the log message", func() bool { return streamState(t, server.url).Msgs == 1 })
+	testutil.WaitUntil(t, "the log message", func() bool { return streamState(t, server.url).Msgs == 1 })
 	if err := server.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
@@ -326,8 +327,8 @@ func TestSinkResendsToAnotherServer(t *testing.T) {
 	stop()
 	var got memorySink
 	startRecorder(t, DefaultRecorderConfig(second.URL(), "test"), func(string) (metrics.Sink, error) { return &got, nil })
-	waitFor(t, "the last events are sent again", func() bool { return got.len() == windowSize })
+	testutil.WaitUntil(t, "the last events are sent again", func() bool { return got.len() == windowSize })
 	sink.Emit(stepEvent(301))
-	waitFor(t, "the next event follows", func() bool { return got.len() == windowSize+1 })
+	testutil.WaitUntil(t, "the next event follows", func() bool { return got.len() == windowSize+1 })
 	checkSequence(t, stepUpdates(got.all()), 301-windowSize, 301)
 }

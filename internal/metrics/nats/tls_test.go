@@ -9,6 +9,7 @@ import (
 
 	"mp/internal/metrics"
 	"mp/internal/protocol/trust"
+	"mp/test/testutil"
 )
 
 // newAuthority returns the certificate authority for a cluster secret.
@@ -60,20 +61,20 @@ func TestTLSAcceptsOnlyClusterMembers(t *testing.T) {
 		c.TLS, c.Logger, c.FlushTimeout = config, log.logger(), 0
 		s := newSink(t, c)
 		s.Emit(messageEvent(name))
-		waitFor(t, name+": the connection failure is logged", func() bool { return strings.Contains(log.String(), "NATS is unreachable") })
+		testutil.WaitUntil(t, name+": the connection failure is logged", func() bool { return strings.Contains(log.String(), "NATS is unreachable") })
 		s.Close()
 	}
 	right := testSinkConfig(server.URL(), "j", "1")
 	right.TLS = newIdentity(t, ours, trust.Worker).ClientConfig(trust.Coordinator)
 	newSink(t, right).Emit(messageEvent("accepted"))
-	waitFor(t, "the worker's event", func() bool { return m.len() > 0 })
+	testutil.WaitUntil(t, "the worker's event", func() bool { return m.len() > 0 })
 	// A viewer can read events but not publish them.
 	viewer := newIdentity(t, ours, trust.Viewer).ClientConfig(trust.Coordinator)
 	var log logBuffer
 	quiet := DefaultSinkConfig(server.URL(), "j", "2")
 	quiet.TLS, quiet.Logger, quiet.FlushTimeout = viewer, log.logger(), 0
 	newSink(t, quiet).Emit(messageEvent("from a viewer"))
-	waitFor(t, "the viewer's event is rejected", func() bool {
+	testutil.WaitUntil(t, "the viewer's event is rejected", func() bool {
 		return strings.Contains(strings.ToLower(log.String()), "permissions violation")
 	})
 	f, err := NewFollower(FollowConfig{

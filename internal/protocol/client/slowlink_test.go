@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
 
+	"mp/internal/ctxtime"
 	"mp/internal/protocol/mppb"
 )
 
@@ -20,15 +21,6 @@ import (
 type slowCoordinator struct {
 	handshake, firstFrame, healthCheck time.Duration
 	calls                              atomic.Int32
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
 }
 
 // delayedListener postpones the first write on each connection.
@@ -57,14 +49,14 @@ func (s *slowCoordinator) connect(t *testing.T) *Client {
 	n := &fakeCoordinator{
 		status: func(ctx context.Context) (*mppb.ClusterStatus, error) {
 			s.calls.Add(1)
-			return &mppb.ClusterStatus{}, sleep(ctx, time.Minute)
+			return &mppb.ClusterStatus{}, ctxtime.Sleep(ctx, time.Minute)
 		},
 		session: func(stream mppb.Control_SessionServer) error {
 			return stream.Send(&mppb.ToWorker{Message: &mppb.ToWorker_Welcome{Welcome: &mppb.Welcome{FailAfterMs: 20_000}}})
 		},
 	}
 	server := grpc.NewServer(NoKeepalive(), grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
-		if err := sleep(stream.Context(), s.healthCheck); err != nil {
+		if err := ctxtime.Sleep(stream.Context(), s.healthCheck); err != nil {
 			return status.Error(codes.DeadlineExceeded, err.Error())
 		}
 		return status.Error(codes.Unimplemented, "any response passes a health check")
@@ -75,7 +67,7 @@ func (s *slowCoordinator) connect(t *testing.T) *Client {
 	go server.Serve(delayedListener{l, s.firstFrame})
 	t.Cleanup(server.Stop)
 	c, err := NewClient(ClientConfig{Addresses: []string{"slow:1"}, Dial: func(ctx context.Context, _ string) (net.Conn, error) {
-		if err := sleep(ctx, s.handshake); err != nil {
+		if err := ctxtime.Sleep(ctx, s.handshake); err != nil {
 			return nil, err
 		}
 		return l.DialContext(ctx)
