@@ -15,7 +15,6 @@ import (
 )
 
 // In this file, Replay launches a CUDA graph; it is unrelated to the replays of free adversarial training.
-// Device.Do runs a function on the device's thread.
 
 // Graph is a CUDA graph: captured GPU work that is launched with a single call. Only the device's
 // thread may use it.

@@ -7,10 +7,6 @@ import (
 	"mp/internal/pickle"
 )
 
-// Package pickle executes nothing: a pickle.Global is an imported Python name, and a pickle.Object is
-// an opaque instance of an unknown class. Its Hooks let this file supply the values of calls and of
-// persistent IDs, a pickle's references to data stored outside it.
-
 // storageRef is the persistent ID of a PyTorch storage, which holds the data of one or more
 // tensors.
 type storageRef struct {

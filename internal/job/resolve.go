@@ -3,7 +3,6 @@ package job
 import (
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 
@@ -224,19 +223,6 @@ func (s Spec) YAML() ([]byte, error) {
 		return nil, fmt.Errorf("write job as YAML: %w", err)
 	}
 	return s.omitKeysForDowngrade(out), nil
-}
-
-// ReadFile returns the content of a job file. A run's own has about 1 kB, or up to 64 kB with
-// class weights.
-func ReadFile(path string) ([]byte, error) {
-	content, err := bounded.ReadFile(path, bounded.MaxYAMLBytes)
-	if errors.Is(err, os.ErrNotExist) {
-		return nil, fmt.Errorf("%w: job file %s not found: --job takes the path of a YAML file", ErrConfig, path)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: read job file: %w", ErrConfig, err)
-	}
-	return content, nil
 }
 
 // IsRunFile reports whether a job file lists the defaults too, as those that runs of all versions write.

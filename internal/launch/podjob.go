@@ -9,6 +9,7 @@ import (
 
 	"mp/internal/fspath"
 	"mp/internal/job"
+	"mp/internal/run"
 )
 
 // ReadPodJobFiles merges and validates job files for `mp submit` in a Kubernetes pod, which has
@@ -16,7 +17,7 @@ import (
 func ReadPodJobFiles(paths []string) (merged []byte, err error) {
 	contents := make([][]byte, len(paths))
 	for i, path := range paths {
-		if contents[i], err = job.ReadFile(path); err != nil {
+		if contents[i], err = run.ReadJobFile(path); err != nil {
 			return nil, err
 		}
 	}

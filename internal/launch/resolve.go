@@ -15,6 +15,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/job"
+	"mp/internal/run"
 	"mp/internal/rundir"
 )
 
@@ -171,7 +172,7 @@ func (r resolver) layers() ([]job.Layer, error) {
 		layers = append(layers, r.base)
 	}
 	for _, path := range r.jobFiles {
-		content, err := job.ReadFile(path)
+		content, err := run.ReadJobFile(path)
 		if err != nil {
 			return nil, err
 		}

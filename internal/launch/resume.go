@@ -18,6 +18,7 @@ import (
 	"mp/internal/fspath"
 	"mp/internal/glob"
 	"mp/internal/job"
+	"mp/internal/run"
 	"mp/internal/rundir"
 	"mp/worker/train"
 )
@@ -68,7 +69,7 @@ func readPreviousRun(dir string) (*previousRun, error) {
 		return nil, err
 	}
 	path := filepath.Join(dir, rundir.JobFile)
-	content, err := job.ReadFile(path)
+	content, err := run.ReadJobFile(path)
 	if err != nil {
 		return nil, err
 	}

@@ -1,8 +1,10 @@
 package run
 
 import (
+	"errors"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 
 	"mp/internal/bounded"
@@ -13,7 +15,7 @@ import (
 // Spec returns the job of a run of any version. Its errors match job.ErrConfig.
 func Spec(dir string) (job.Spec, error) {
 	path := filepath.Join(dir, rundir.JobFile)
-	content, err := job.ReadFile(path)
+	content, err := ReadJobFile(path)
 	if err != nil {
 		return job.Spec{}, err
 	}
@@ -45,4 +47,17 @@ func readJobFile(dir fs.FS) ([]byte, error) {
 		return nil, fmt.Errorf("%w: %s is larger than %d bytes", bounded.ErrLimit, rundir.JobFile, bounded.MaxYAMLBytes)
 	}
 	return fs.ReadFile(dir, rundir.JobFile)
+}
+
+// ReadJobFile returns the content of a job file. A run's own has about 1 kB, or up to 64 kB with
+// class weights.
+func ReadJobFile(path string) ([]byte, error) {
+	content, err := bounded.ReadFile(path, bounded.MaxYAMLBytes)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, fmt.Errorf("%w: job file %s not found: --job takes the path of a YAML file", job.ErrConfig, path)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: read job file: %w", job.ErrConfig, err)
+	}
+	return content, nil
 }
