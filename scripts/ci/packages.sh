@@ -11,9 +11,9 @@ cd "$(dirname "$0")/../.."
 classify() {
 	case $1 in
 	test/pretendgpu) echo simulator ;;
-	test/e2e) echo unit ;;
+	test/e2e | test/reference) echo unit ;;
 	test/archtest | test/testenv) echo early ;;
-	cmd | cmd/* | test/* | scripts | scripts/bench | docs | python | worker | worker/train | internal/web | internal/bench | internal/drill*) echo integration ;;
+	cmd | cmd/* | test/* | scripts | scripts/bench | docs | python | worker | worker/train | internal/web | internal/bench | internal/drill | internal/faultcluster) echo integration ;;
 	*) if [[ " $2" = *" mp/ops"* ]] || grep -qE 'testenv\.(Python|PeersPython|Built)' "$1"/*_test.go; then echo unit; else echo early; fi ;;
 	esac
 }

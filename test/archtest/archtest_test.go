@@ -19,6 +19,9 @@ func TestModuleFollowsRules(t *testing.T) {
 	for _, b := range findViolations(files) {
 		t.Error(b)
 	}
+	for _, pattern := range findStalePatterns(files) {
+		t.Errorf("layers.go names %s, which does not exist", pattern)
+	}
 	for where := range pureCode() {
 		if !slices.ContainsFunc(files, func(f sourceFile) bool { return f.name == where || f.pkg == where }) {
 			t.Errorf("pureCode() lists %s, which does not exist", where)
@@ -58,12 +61,19 @@ func TestEveryRuleDetectsViolation(t *testing.T) {
 		{"internal/report/r.go", "package report\nimport \"path/filepath\"\nvar x, _ = filepath.Glob(\"a\")", "use glob.In"},
 		{"internal/report/r.go", "package report\nimport \"io/fs\"\nvar x, _ = fs.Glob(nil, \"a\")", "use glob.In"},
 		{"cmd/jobs/j.go", "package jobs\nimport _ \"mp/cmd/training\"", "only cmd imports the packages of commands"},
-		{"cmd/c.go", "package cmd\nimport _ \"mp/test/new\"", "must not import a later folder"},
+		{"cmd/c.go", "package cmd\nimport _ \"mp/test/new\"", "for tests only"},
+		{"worker/service/s.go", "package service\nimport _ \"mp/internal/localcluster\"", "must not import a later folder"},
+		{"internal/bench/b.go", "package bench\nimport _ \"mp/cmd/cli\"", "must not import a later folder"},
+		{"internal/new/n.go", "package new\nimport _ \"mp/internal/job\"", "must not import a later folder"},
+		{"internal/eval/e.go", "package eval\nimport _ \"mp/internal/report\"", "only reports need the renderer"},
+		{"worker/w.go", "package worker\nimport _ \"github.com/hashicorp/raft\"", "only coordinator knows"},
 		{"internal/report/r.go", "package report\nimport \"os\"\nvar x = os.Rename(\"a\", \"b\")", "use internal/atomicfile"},
 		{"internal/web/w.go", "package web\nvar x = strings.Contains(line, \"has ended\")", "must not change behavior"},
 		{"internal/web/w.go", "package web\nvar x = strings.HasSuffix(err.Error(), id+\"/inputs\")", "must not change behavior"},
 		{"internal/web/w.go", "package web\nconst busy = \"busy\"\nvar x = j.Reason == busy", "must not change behavior"},
 		{"internal/web/w.go", "package web\nfunc f() { switch line { case \"left out\": } }", "must not change behavior"},
+		{"internal/web/w.go", "package web\nconst x = \"job.yaml\"", "agree on what a run is"},
+		{"internal/web/w.go", "package web\nvar x = metrics.Salvage(nil)", "agree on what a run is"},
 		{"util/u.go", "package util", "a package without a rule"},
 		{"internal/metrics/m.go", "package metrics\nimport \"errors\"\nvar ErrConfig = errors.New(\"x\")", "exit code 64"},
 		{"internal/badinput/b.go", "package badinput\nimport _ \"mp/internal/job\"", "it imports none of them"},

@@ -6,9 +6,6 @@ import (
 	"strings"
 )
 
-// A sourceFile is a parsed Go file with its package's directory, and a reporter records a violation
-// in one.
-
 // badInputPackage marks errors as caused by bad input.
 const badInputPackage = "internal/badinput"
 
@@ -19,6 +16,7 @@ func unmarked() map[string][]string {
 	return map[string][]string{
 		"its callers wrap it together with job.ErrConfig": {"internal/protocol/trust.ErrToken", "internal/protocol/trust.ErrSecret", "internal/protocol/trust.ErrRefused"},
 		"it ends a loop, and is never returned":           {"internal/textfile.ErrStop"},
+		"its caller ignores the file":                     {"data/layout/reading.ErrYOLOFile"},
 		"a retry may succeed":                             {"internal/atomicfile.ErrBusy", "internal/transfer.ErrChecksum"},
 		"it fails a request, not the process": {
 			"coordinator/files.ErrBadName", "coordinator/files.ErrCheckpointExists", "coordinator/files.ErrOffset", "coordinator/files.ErrBusy", "internal/web.ErrRefused",

@@ -5,9 +5,6 @@ import (
 	"go/token"
 )
 
-// A sourceFile is a parsed Go file with its package's directory, and a reporter records a violation
-// in one. whyState is the explanation printed with it.
-
 // checkState reports mutable package variables: those without an initializer and those that are
 // assigned later. Read-only tables and errors are allowed.
 func checkState(files []sourceFile, report reporter) {

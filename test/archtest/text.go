@@ -8,9 +8,6 @@ import (
 	"strconv"
 )
 
-// A sourceFile is a parsed Go file with its package's directory, and a reporter records a violation
-// in one.
-
 // legacyTextPackage may match mp's own messages.
 const legacyTextPackage = "internal/legacytext"
 
@@ -42,7 +39,7 @@ func checkText(files []sourceFile, report reporter) map[string]bool {
 	}
 	word, phrase := regexp.MustCompile(`\pL\pL`), regexp.MustCompile(`\pL\pL[:;,]? | \pL\pL`)
 	for _, f := range files {
-		if f.pkg == legacyTextPackage || slices.Contains(testOnlyPackages(), f.pkg) {
+		if f.pkg == legacyTextPackage || isTestSupport(f.pkg) {
 			continue
 		}
 		ast.Inspect(f.tree, func(n ast.Node) bool {
