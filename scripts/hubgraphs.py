@@ -1,4 +1,4 @@
-"""Writes the graphs that mp embeds for common hub architectures, and ImageNet's class names. Needs timm, torchvision and transformers; downloads nothing.
+"""Writes the graphs that mp embeds for common hub architectures. Needs timm and transformers; downloads nothing.
 
 PYTHONPATH=python python scripts/hubgraphs.py model/hub/graphs [NAME...]
 """
@@ -10,7 +10,6 @@ import sys
 from typing import Any
 
 import timm
-import torchvision
 import transformers
 from mp_trainer.hub import graph_of
 
@@ -31,7 +30,6 @@ def main(folder: pathlib.Path, names: list[str]) -> None:
     def save(name: str, content: object) -> None:
         (folder / f"{name}.json.gz").write_bytes(gzip.compress(json.dumps(content, separators=(",", ":")).encode(), mtime=0))
 
-    save("imagenet", torchvision.models.ResNet18_Weights.DEFAULT.meta["categories"])
     for name in names or [*TIMM.split(), *TRANSFORMERS]:
         if name in TRANSFORMERS:
             given = TRANSFORMERS[name]

@@ -14,6 +14,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/data/imagenet"
 	"mp/data/input"
 	"mp/internal/checkpoint"
 	"mp/model"
@@ -25,8 +26,6 @@ import (
 //
 //go:embed graphs/*.json.gz
 var graphs embed.FS
-
-const imageNetFile = "graphs/imagenet.json.gz" // ImageNet's class names
 
 // architecture is an embedded graph and the configuration that it was exported for.
 type architecture struct {
@@ -40,9 +39,7 @@ type architecture struct {
 func embeddedGraphPaths() (paths []string) {
 	entries, _ := graphs.ReadDir("graphs") // cannot fail: the directory is embedded
 	for _, entry := range entries {
-		if path := "graphs/" + entry.Name(); path != imageNetFile {
-			paths = append(paths, path)
-		}
+		paths = append(paths, "graphs/"+entry.Name())
 	}
 	return paths
 }
@@ -195,8 +192,8 @@ func (s *source) combine(graph json.RawMessage, prefix string, weights []checkpo
 	if images.Output == "" && g.Classes == 1 {
 		images.Output = checkpoint.OutputSigmoid
 	}
-	if images.Classes == nil && g.Classes == 1000 && s.library == input.Timm { // timm also assumes ImageNet's classes
-		err = readEmbedded(imageNetFile, &images.Classes)
+	if images.Classes == nil && g.Classes == imagenet.Classes && s.library == input.Timm { // timm also assumes ImageNet's classes
+		images.Classes = imagenet.Names()
 	}
-	return &checkpoint.State{Model: weights, Meta: checkpoint.Meta{Network: g.Text, Images: images}}, err
+	return &checkpoint.State{Model: weights, Meta: checkpoint.Meta{Network: g.Text, Images: images}}, nil
 }
