@@ -1,5 +1,5 @@
 // Package container reads datasets whose images are stored inside larger files (containers): CIFAR
-// batches, idx and NumPy arrays, Parquet and WebDataset tar files. It lists labels and splits, and
+// batches, idx and NumPy arrays, Parquet, WebDataset shards and ImageNet's archives. It lists labels and splits, and
 // returns each image as the content of an image file. It must not import layout or pack. Start
 // reading at Open.
 //

@@ -106,6 +106,9 @@ func findContainers(root string, unpacked bool) (searchResult, error) {
 		}
 		f.files, f.format = files, kind
 	}
+	if f.files == nil {
+		f.files, f.format = selectImageNetArchives(f.dir, all), format{name: "ImageNet archives", read: readImageNet}
+	}
 	// Strip the common parent folders from the names, so that an archive and its unpacked content
 	// give the same packs.
 	for len(f.files) > 0 {

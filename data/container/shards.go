@@ -39,7 +39,7 @@ type tarMember struct {
 }
 
 // forEachMember visits the files of a tar archive. It skips the content that visit does not read.
-func forEachMember(f *os.File, size int64, visit func(tarMember) error) error {
+func forEachMember(f io.ReaderAt, size int64, visit func(tarMember) error) error {
 	file := io.NewSectionReader(f, 0, size)
 	var r io.Reader = file
 	if magic, _ := appendAt(nil, f, 257, 5); string(magic) != "ustar" {
@@ -72,6 +72,14 @@ func forEachMember(f *os.File, size int64, visit func(tarMember) error) error {
 			return err
 		}
 	}
+}
+
+// checkEndMarker detects an uncompressed tar file that is truncated, even between two members.
+func checkEndMarker(f io.ReaderAt, size int64) error {
+	if end, _ := appendAt(nil, f, max(size-1024, 0), 1024); strings.Trim(string(end), "\x00") != "" {
+		return markCorrupt(errors.New("its end marker is missing"))
+	}
+	return nil
 }
 
 // isShard reports whether a tar archive starts with WebDataset samples. JSON files also accompany images in ordinary archives, so
@@ -167,11 +175,10 @@ func (d *Dataset) readShard(ctx context.Context, p *partition) error {
 	if p.count = len(images); p.count == 0 && d.ImageColumn != "" {
 		return fmt.Errorf("--image-column %s: no image has this extension", d.ImageColumn)
 	}
-	// A tar file that is truncated between two members can only be detected by its missing end
-	// marker.
-	end, _ := appendAt(nil, f, max(size-1024, 0), 1024)
-	if p.count > 0 && images[0].offset >= 0 && strings.Trim(string(end), "\x00") != "" {
-		return markCorrupt(errors.New("its end marker is missing"))
+	if p.count > 0 && images[0].offset >= 0 {
+		if err := checkEndMarker(f, size); err != nil {
+			return err
+		}
 	}
 	p.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, images[i].offset, images[i].size) }
 	if p.count > 0 && images[0].offset < 0 {

@@ -101,10 +101,11 @@ func Run(m *inventory.Labeler) error {
 		}
 		c.profiles = append(c.profiles, newProfile(m, f, c.omitAcceptedCopies(f, sample)))
 	}
+	isKnown := c.findImageNetFields()
 	for _, s := range suspicions() {
 		for _, p := range c.profiles {
 			areConfirmedClasses := p.ClassFolders != nil && m.IgnoresField(p.Field) // also if --labels names the level
-			if m.IsKnownLayout || p.Role == reading.IgnoredRole && !areConfirmedClasses {
+			if m.IsKnownLayout || isKnown[p] || p.Role == reading.IgnoredRole && !areConfirmedClasses {
 				continue
 			}
 			doubts := s.match(c, p)
