@@ -25,6 +25,7 @@ func commonFlags() map[string]string {
 		"mistakes":      "checkpoint split top out weights mirror batch-size device",
 		"attack":        "checkpoint attack eps norm steps targeted images surrogate out save batch-size device",
 		"explain":       "checkpoint method class against images scores out batch-size device",
+		"export":        "weights model val-size scale mean std opset end-to-end python",
 		"report":        "out data no-compute images bundle device",
 		"ui":            "runs http token data weights device",
 		"coordinator":   "listen id peers data-dir runs serve-data checkpoints http token",

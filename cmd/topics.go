@@ -40,6 +40,7 @@ func manualParts() []manualPart {
 			{"adversarial-training", "Train a robust model"},
 			{"training-methods", "Train with your own loss and attack"},
 			{"robustness", "Common corruptions and certified radii"},
+			{"imagenet", "From the ImageNet download to a RobustBench figure"},
 			{"monitoring", "Web page, TensorBoard, MLflow and Prometheus"},
 			{"course", "The MiniPlaces course exercises, with commands"},
 		}},

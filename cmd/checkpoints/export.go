@@ -51,8 +51,7 @@ func NewExportCommand(e *cli.Env) *cobra.Command {
 	}
 	c.Flags().StringVar(&o.Weights, "weights", "", "weights to take from a run: best or last, or from a PyTorch file: the name of an entry; default: best")
 	c.Flags().StringVar(&o.Arch, "model", "", "architecture, if the checkpoint does not record it; default: from the checkpoint")
-	c.Flags().Float64SliceVar(&o.Normalisation.Mean, "mean", nil, "normalization mean that the model was trained with, for pixel values in [0, 1]; default: from the checkpoint")
-	c.Flags().Float64SliceVar(&o.Normalisation.Std, "std", nil, "normalization standard deviation, for pixel values in [0, 1]; default: from the checkpoint")
+	cli.AddInputFlags(c.Flags(), &o.Input)
 	c.MarkFlagsRequiredTogether("mean", "std")
 	c.Flags().IntVar(&o.Size, "val-size", 0, "input size in pixels, keeping the model's crop ratio; 0 uses the model's input size")
 	c.Flags().IntVar(&o.Opset, "opset", 0, "version number of the ONNX operator set, from 11; the file gets the oldest IR version that has it; 0 uses PyTorch's default")

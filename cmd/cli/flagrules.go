@@ -28,7 +28,7 @@ func ListSeparators() map[string]string {
 // SingleInputs returns the string flags that name an input of which a command can use only one.
 // A second one is an error, since dropping it would give a result on other data than intended.
 func SingleInputs() []string {
-	return append(RunFlags(), "class-weights", "corruptions-from", "labels", "on", "serve-data", "teacher", "training-method", "val-data")
+	return append(RunFlags(), "class-weights", "corruptions-from", "image-list", "labels", "on", "serve-data", "teacher", "training-method", "val-data")
 }
 
 // ApplyFlagRules makes the flags of c accept days in durations and PyTorch's device names, and

@@ -87,6 +87,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	o.session.addFlags(f)
 	o.session.addModelFlags(f)
 	o.session.addDatasetFlags(f)
+	o.session.addSubsetFlags(f)
 	f.StringSliceVar(&o.attacks, "attack", nil, "comma-separated attacks, such as pgd or autoattack; --help lists all; default: course, and pgd at the same eps")
 	f.StringVar(&o.Eps, "eps", "", "perturbation budget, such as 8/255; measured in --norm; default: as in the run's training, or the attack's own")
 	f.IntVar(&o.steps, "steps", 0, "number of gradient steps, or queries for square; 0 stands for the attack's default")
@@ -126,6 +127,7 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 // sets Connect, so that the attack runs on a cluster.
 func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 	o.Options, o.WantTop5 = o.session.Options, e.JSON
+	o.Images = o.session.resolveImageCount(f, o.Images)
 	o.Steps = explicitValue(f, "steps", o.steps)
 	o.Restarts = explicitValue(f, "restarts", o.restarts)
 	if o.eot != 0 {

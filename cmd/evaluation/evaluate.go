@@ -42,10 +42,11 @@ func NewEvaluateCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	o.addFlags(f)
 	o.addDatasetFlags(f)
+	o.addSubsetFlags(f)
 	f.StringVar(&config.AdversarialFile, "on", "", "evaluate the adversarial images saved by mp attack --save; default: the images of DATA")
 	f.IntVar(&config.Images, "images", 0, "number of images, or 0 for all; sampled evenly from DATA")
 	f.StringSliceVar(&config.Corruptions, "corruptions", nil, "also evaluate under ImageNet-C corruptions; comma-separated names, or all; default: none")
-	f.StringVar(&config.CorruptionsFrom, "corruptions-from", "", "directory with the .npy files of CIFAR-10-C or CIFAR-100-C, for --corruptions; default: compute the corruptions")
+	f.StringVar(&config.CorruptionsFrom, "corruptions-from", "", "directory of ImageNet-C, CIFAR-10-C or CIFAR-100-C, for --corruptions; default: compute the corruptions")
 	f.IntSliceVar(&config.Severities, "severity", []int{1, 2, 3, 4, 5}, "severity levels for --corruptions, 1 to 5")
 	smooth := &config.Smoothing
 	f.Float64Var(&smooth.Sigma, "smoothing", 0, "certify with randomized smoothing at this noise level (sigma); a standard deviation for pixel values in [0, 1], such as 0.25; 0 disables it")

@@ -116,6 +116,9 @@ func printCorruptions(e *cli.Env, r *eval.Result) error {
 	if err := cli.WriteTable(e.Stdout, heading, rows); err != nil {
 		return err
 	}
+	if c.MCE != nil {
+		fmt.Fprintf(e.Stdout, "mCE %.1f %% (AlexNet has 100; lower is better)\n", *c.MCE)
+	}
 	fmt.Fprintf(e.Stdout, "Corruptions were %s.\n", c.Origin())
 	fmt.Fprintf(e.Human(), "Top-1 is %.1f %% on corrupted images and %.1f %% on clean images.\n", c.Top1, r.Top1)
 	return nil

@@ -49,7 +49,7 @@ func newExplainCommandWithScoring(e *cli.Env, scoring attribution.Scoring) *cobr
 				return err
 			}
 			session.Data = args
-			o.Options = session.Options
+			o.Options, o.Images = session.Options, session.resolveImageCount(c.Flags(), o.Images)
 			outputRequested := o.Out != "" || o.Maps != "" || o.Scores
 			if !outputRequested && naming.HasImageExtension(args[0]) {
 				o.Out = eval.Stem(args[0]) + "-explained"
@@ -71,6 +71,7 @@ func newExplainCommandWithScoring(e *cli.Env, scoring attribution.Scoring) *cobr
 	session.addFlags(f)
 	session.addModelFlags(f)
 	session.addDatasetFlags(f)
+	session.addSubsetFlags(f)
 	f.StringSliceVar(&o.Methods, "method", []string{"saliency"}, "comma-separated methods, such as gradcam, or all; --help lists them")
 	f.StringVar(&o.Class, "class", "", "class to explain, by name or index; default: each model's prediction")
 	f.IntVar(&o.Images, "images", 48, "number of images, or 0 for all; takes the first, or some of each class if the dataset is sorted by class")

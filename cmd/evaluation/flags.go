@@ -43,12 +43,22 @@ func (o *sessionFlags) addModelFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.Arch, "model", "", fmt.Sprintf("pretrained Hugging Face model to use instead of --checkpoint, as OWNER/NAME[@REVISION] or a folder; with --checkpoint, "+
 		"the architecture if the file does not record it, which may also be %s, or an exported model file; default: from the checkpoint", strings.Join(job.ModelChoices(), ", ")))
 	f.BoolVar(&o.pretrained, "pretrained", false, "use resnet18 with ImageNet weights instead of --checkpoint")
-	f.StringVar(&o.Fit, "fit", "", "how images become square: crop, pad or squash; default: from the checkpoint, else crop")
-	f.StringVar(&o.Background, "background", "", "color behind transparent pixels, such as white, or none; default: from the checkpoint, else none")
-	f.StringVar(&o.PixelRange, "pixel-range", "", "values of 16-bit images that become black and white, such as 0,4095, or none; default: from the checkpoint, else none")
-	f.Float64SliceVar(&o.Mean, "mean", nil, "normalization mean that the model was trained with, for pixel values in [0, 1]; one number, or three for RGB; with several models, applies to "+
-		"those whose checkpoints record none; default: from the checkpoint, else ImageNet's")
-	f.Float64SliceVar(&o.Std, "std", nil, "normalization standard deviation; use --mean 0 --std 1 for a model that normalizes its own input; default: from the checkpoint, else ImageNet's")
+	cli.AddInputFlags(f, &o.Options)
+}
+
+// addSubsetFlags declares the flags that restrict the images and the classes.
+func (o *sessionFlags) addSubsetFlags(f *pflag.FlagSet) {
+	f.StringVar(&o.ImageList, "image-list", "", "file that lists the images to use, one name per line; all of them are used unless --images is set; default: the whole split")
+	f.StringVar(&o.Logits, "logits", "", "logits to use if DATA has only some of the model's classes: all or dataset; ImageNet-R and ImageNet-A specify dataset; default: all")
+	f.Lookup("logits").Annotations = map[string][]string{cli.FlagChoices: {eval.AllLogits, eval.DatasetLogits}}
+}
+
+// resolveImageCount returns the value of --images, whose default does not shorten an --image-list.
+func (o *sessionFlags) resolveImageCount(f *pflag.FlagSet, images int) int {
+	if o.ImageList != "" && !f.Changed("images") {
+		return 0
+	}
+	return images
 }
 
 // addDatasetFlags declares the flags that select the dataset's labels and split.
@@ -103,8 +113,6 @@ func (o *ensembleFlags) addFlags(f *pflag.FlagSet) {
 	f.StringArrayVar(&o.checkpoints, "checkpoint", nil, "run directory or checkpoint file (required without --model); .safetensors and PyTorch files work; repeat the flag for an ensemble")
 	f.StringVar(&o.Conv, "conv", job.ConvLibrary, "convolution implementation: library or own")
 	f.BoolVar(&o.Mirror, "mirror", false, "average the logits over the image and its horizontal flip")
-	f.StringVar(&o.Scale, "scale", "", "resize the short side to this many pixels before the center crop, or none; default: as in the run's validation, else none")
-	f.StringVar(&o.Interpolation, "interpolation", "", "interpolation for resizing: nearest, bilinear, bicubic or random; default: as in the run's validation, else bilinear")
 	f.StringVar(&o.Precision, "precision", "", "compute precision: fp32, tf32, bf16 or fp16; default: as in the run's validation, else fp32")
 	f.IntVarP(&o.Batch, "batch-size", "b", 100, "images per batch")
 	f.Uint64Var(&o.seed, "seed", 0, "random seed for --interpolation random; default: the run's seed and the checkpoint's epoch")

@@ -29,6 +29,7 @@ func NewMistakesCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	o.addFlags(f)
 	o.addDatasetFlags(f)
+	o.addSubsetFlags(f)
 	f.Lookup("split").Usage = "split to use: train, val, test or all; default: all"
 	f.IntVar(&config.Top, "top", 20, "images to list for each split, or 0 for every misclassified one")
 	f.StringVar(&config.Out, "out", "", "also write every misclassified image to this .csv file; default: write no file")

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"strings"
 
+	"mp/data/imagenet"
 	"mp/internal/plain"
 )
 
@@ -27,7 +28,7 @@ func (s *Session) ClassNames() []string {
 }
 
 // FindClass resolves text, the value of a flag, to an output index. It accepts an exact class name,
-// a case-insensitive class or display name, or an index.
+// a case-insensitive class or display name, an alias of an ImageNet class, or an index.
 func (s *Session) FindClass(flag, text string, outputs int) (int, error) {
 	if i := slices.Index(s.Classes, text); i >= 0 {
 		return i, nil
@@ -36,6 +37,11 @@ func (s *Session) FindClass(flag, text string, outputs int) (int, error) {
 	for i, name := range s.Classes {
 		if strings.EqualFold(name, text) || strings.EqualFold(s.ClassName(i), text) {
 			similar = append(similar, i)
+		}
+	}
+	if index := imagenet.Find(text); index >= 0 && similar == nil {
+		if i := slices.Index(imagenet.Indices(s.Classes), index); i >= 0 {
+			return i, nil
 		}
 	}
 	i, err := strconv.Atoi(text)
@@ -55,14 +61,14 @@ func (s *Session) FindClass(flag, text string, outputs int) (int, error) {
 }
 
 // checkClassOrder warns about networks without class names, whose outputs can be matched to the
-// dataset's classes only by position. If the dataset numbers its classes, the order is unambiguous.
+// dataset's classes only by position. If the dataset numbers its classes, as ImageNet does, the order is unambiguous.
 func (s *Session) checkClassOrder() {
 	numbered := true
 	for i, name := range s.Classes {
 		n, err := strconv.Atoi(name)
 		numbered = numbered && err == nil && n == i
 	}
-	if numbered || s.dataset.numbered {
+	if numbered || s.dataset.numbered || imagenet.IsStandardList(s.Classes) {
 		return
 	}
 	for _, n := range s.Networks {

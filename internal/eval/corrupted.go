@@ -10,6 +10,7 @@ import (
 
 	"mp/data"
 	"mp/data/container"
+	"mp/data/imagenet"
 	"mp/data/preview"
 	"mp/internal/eval/corruption"
 	"mp/internal/metrics/score"
@@ -24,7 +25,7 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 	if err != nil {
 		return nil, err
 	}
-	files, err := s.openPublished(ctx, c.CorruptionsFrom, corruptions)
+	corrupt, constants, err := s.openCorruptions(ctx, c, corruptions)
 	if err != nil {
 		return nil, err
 	}
@@ -37,13 +38,8 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 	err = s.Batches(ctx, c.Batch, func(b Batch) error {
 		for i := range totals {
 			entry, severity := corruptionAt(i)
-			var corrupted Batch
 			var logits [][]float32
-			if files != nil {
-				corrupted, err = s.readPublished(ctx, b, files[entry.Name], severity)
-			} else {
-				corrupted, err = s.corruptBatch(ctx, b, entry, severity, c.noiseSeed())
-			}
+			corrupted, err := corrupt(ctx, b, entry, severity)
 			if err == nil {
 				logits, err = e.Logits(ctx, corrupted)
 			}
@@ -58,14 +54,7 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 	if err != nil {
 		return nil, err
 	}
-	out := &result.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256, Constants: result.PublishedFiles}
-	if files == nil {
-		var names []string
-		for _, n := range s.Networks {
-			names = append(names, corruption.Constants(n.Transform.Input.Size))
-		}
-		out.Constants = strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), " and ")
-	}
+	out := &result.Corrupted{Seed: c.noiseSeed(), Data: s.SHA256, Constants: constants}
 	for i, t := range totals {
 		entry, severity := corruptionAt(i)
 		mean := t.Score()
@@ -75,7 +64,39 @@ func evaluateCorruptions(ctx context.Context, s *Session, e *Ensemble, c Config)
 		})
 		out.Top1 += mean.Top1 / float64(len(totals))
 	}
+	if constants == result.PublishedFolders {
+		if imagenet.IsStandardList(s.dataset.classes) {
+			out.MCE = computeMCE(out.Rows)
+		}
+		if out.MCE == nil {
+			s.Note("mCE is omitted: it needs ImageNet's 1000 classes, --corruptions all and every severity")
+		}
+	}
 	return out, nil
+}
+
+// corrupter returns the corrupted version of a batch.
+type corrupter func(ctx context.Context, b Batch, entry corruption.Entry, severity int) (Batch, error)
+
+// openCorruptions returns the source of the corrupted images, and its result.Corrupted.Constants.
+func (s *Session) openCorruptions(ctx context.Context, c Config, corruptions []corruption.Entry) (corrupter, string, error) {
+	if hasCorruptionFolders(c.CorruptionsFrom) {
+		folders, err := s.openCorruptedFolders(ctx, c, corruptions)
+		return folders.read, result.PublishedFolders, err
+	}
+	if c.CorruptionsFrom != "" {
+		files, err := s.openPublished(ctx, c.CorruptionsFrom, corruptions)
+		return func(ctx context.Context, b Batch, entry corruption.Entry, severity int) (Batch, error) {
+			return s.readPublished(ctx, b, files[entry.Name], severity)
+		}, result.PublishedFiles, err
+	}
+	var names []string
+	for _, n := range s.Networks {
+		names = append(names, corruption.Constants(n.Transform.Input.Size))
+	}
+	return func(ctx context.Context, b Batch, entry corruption.Entry, severity int) (Batch, error) {
+		return s.corruptBatch(ctx, b, entry, severity, c.noiseSeed())
+	}, strings.Join(slices.Compact(slices.Sorted(slices.Values(names))), " and "), nil
 }
 
 // corruptBatch returns a corrupted copy of b.
@@ -100,17 +121,14 @@ func (s *Session) corruptBatch(ctx context.Context, b Batch, entry corruption.En
 }
 
 // openPublished opens the files in dir that hold a benchmark's precomputed corrupted images, and
-// returns them by corruption, or nil if dir is empty. As in CIFAR-10-C, each file holds the entire
+// returns them by corruption. As in CIFAR-10-C, each file holds the entire
 // split once per severity.
 func (s *Session) openPublished(ctx context.Context, dir string, corruptions []corruption.Entry) (map[string]*container.Dataset, error) {
-	if dir == "" {
-		return nil, nil
-	}
 	files := map[string]*container.Dataset{}
 	for _, entry := range corruptions {
 		d, err := container.OpenPair(ctx, dir, entry.Name+".npy", "labels.npy")
 		if err != nil {
-			return nil, fmt.Errorf("--corruptions-from: %w", err)
+			return nil, fmt.Errorf("--corruptions-from: %w; expected the .npy files of CIFAR-10-C, or the unpacked folders of ImageNet-C", err)
 		}
 		rows := d.Entries[data.Train]
 		if len(rows) != corruption.Severities*s.Total || len(d.Classes) != len(s.dataset.classes) {

@@ -27,7 +27,7 @@ type Config struct {
 	Smoothing       smoothing.Config
 
 	Severities      []int  // of Corruptions
-	CorruptionsFrom string // a folder with the published .npy files of Corruptions; empty: they are computed
+	CorruptionsFrom string // a folder with the published images of Corruptions; empty: they are computed
 }
 
 // Score holds the accuracies in per cent and the mean cross-entropy.
@@ -67,6 +67,8 @@ func (c Config) validate() error {
 		return Invalid("--on cannot be used with --corruptions or --smoothing")
 	case c.AdversarialFile != "" && (c.Mirror || rescales):
 		return Invalid("--on evaluates the saved images unchanged: remove --mirror and --scale")
+	case c.AdversarialFile != "" && c.ImageList != "":
+		return Invalid("--on evaluates all saved images: remove --image-list")
 	case c.Corruptions != nil && smooth:
 		return Invalid("--corruptions and --smoothing cannot be used together")
 	case smooth && c.Mirror:

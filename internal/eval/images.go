@@ -143,7 +143,10 @@ func (s *Session) openImages(ctx context.Context, o Options) (err error) {
 	default:
 		err = s.openDataset(ctx, o)
 	}
-	if s.Total = len(s.Images); err == nil {
+	if s.Total = len(s.Images); err == nil && o.ImageList != "" {
+		err = s.selectListed(o.ImageList)
+	}
+	if err == nil {
 		err = s.checkConversions()
 	}
 	if err == nil && o.Labels == RequireLabels && slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 }) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"mp/data/augment"
+	"mp/data/imagenet"
 	"mp/data/input"
 	"mp/internal/arch"
 	"mp/internal/job"
@@ -93,6 +94,17 @@ func (n Network) isCourseCheckpoint() bool {
 	return isBuiltIn && n.Classes == nil && n.Outputs() == miniPlacesClasses
 }
 
+// isPlainImageNetCheckpoint reports whether the network is someone else's ImageNet model without an input size.
+func (n Network) isPlainImageNetCheckpoint() bool {
+	takesPhotos := n.fixedSize() == 0 && !arch.HasCIFARStem(n.Arch)
+	return takesPhotos && n.Input.Size == 0 && n.Meta.Job == nil && n.Outputs() == imagenet.Classes
+}
+
+// defaultsToImageNetInput reports whether the network gets ImageNet's standard resize and crop.
+func (n Network) defaultsToImageNetInput(o Options) bool {
+	return n.isPlainImageNetCheckpoint() && o.Size == 0 && (o.Scale == "" || o.Scale == strconv.Itoa(imagenet.Resize))
+}
+
 // fixedSize returns the only image size that the network accepts, or 0 if it accepts any.
 func (n Network) fixedSize() int {
 	if n.Graph == nil {
@@ -150,6 +162,13 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 		if sizeFromFile && mayBeOldDefault && smallImages {
 			s.warn("%s records an input size of %d px, which may just be an older version's default, and the images are smaller: if it was trained at their size, use --val-size %d",
 				n.Path, in.Size, input.DefaultSize(d))
+		}
+		if n.defaultsToImageNetInput(o) && !smallImages {
+			in.Size, in.Resize = imagenet.Size, imagenet.Resize
+			s.Note(fmt.Sprintf("%s records no input size: resizing to %d px and cropping %d, as is usual for ImageNet; override with --val-size and --scale",
+				n.Path, in.Resize, in.Size))
+		} else if n.isPlainImageNetCheckpoint() && o.Size == imagenet.Size && o.Scale == "" {
+			s.warn("%s records no resize before the crop: most ImageNet models need --scale %d", n.Path, imagenet.Resize)
 		}
 		if in.Size == 0 {
 			fromFirstRelease := hasJob && spec.Legacy().ValSizeFromPack // it had a single size and did not store it

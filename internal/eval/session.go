@@ -24,6 +24,9 @@ type Options struct {
 	Arch    string // for files that do not name their architecture
 	Weights string // for runs: checkpoint.WeightsBest or WeightsLast; for PyTorch files: an entry
 
+	ImageList string // a file that lists the images of the split to use; default: all
+	Logits    string // for a dataset with only some of the networks' classes; default: AllLogits
+
 	AllowHeadless bool // accept feature extractors and regression models
 	keepsSigmoid  bool // the caller scores one-logit and multi-label networks itself
 
@@ -73,6 +76,9 @@ type Session struct {
 	dataset       *sourceDataset
 	fastPaths     *fastpath.Journal // of the device that LoadModels opened, or nil
 	keepsSigmoid  bool              // as in Options
+	logits        string            // as in Options
+	imageList     string            // as in Options
+	classSubset   *ClassSubset      // set by Subset; nil if the dataset has all classes
 	flushMessages func()            // emits the messages that bufferMessages delayed
 }
 
@@ -82,22 +88,9 @@ func Open(ctx context.Context, host Host, o Options, files []network.File) (*Ses
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Session{Host: host, dataset: &sourceDataset{}, keepsSigmoid: o.keepsSigmoid}
+	s := &Session{Host: host, dataset: &sourceDataset{}, keepsSigmoid: o.keepsSigmoid, logits: o.Logits}
 	s.bufferMessages()
-	for _, f := range files {
-		n, err := network.Read(f)
-		if err != nil {
-			return nil, err
-		}
-		if !hasClasses(n) && !o.AllowHeadless {
-			return nil, newNoClassesError(n)
-		}
-		for _, text := range n.Warnings {
-			s.warn("%s", text)
-		}
-		s.Networks = append(s.Networks, Network{Network: n, SHA256: n.Digest()})
-	}
-	err := s.applyNormalisation(o.Mean, o.Std)
+	err := s.readNetworks(o, files)
 	if err == nil {
 		err = s.openImages(ctx, o)
 	}
@@ -108,35 +101,53 @@ func Open(ctx context.Context, host Host, o Options, files []network.File) (*Ses
 	return s, nil
 }
 
-// ReadNetwork reads a network without images. Its input specification is that of an evaluation at
-// the given size, or at the network's own size for 0, except that random interpolation becomes
+// readNetworks adds the networks in files to the session, and reports their warnings.
+func (s *Session) readNetworks(o Options, files []network.File) error {
+	for _, f := range files {
+		n, err := network.Read(f)
+		if err != nil {
+			return err
+		}
+		if !hasClasses(n) && !o.AllowHeadless {
+			return newNoClassesError(n)
+		}
+		for _, text := range n.Warnings {
+			s.warn("%s", text)
+		}
+		s.Networks = append(s.Networks, Network{Network: n, SHA256: n.Digest()})
+	}
+	return s.applyNormalisation(o.Mean, o.Std)
+}
+
+// ReadNetwork reads a network without images. Its input specification is that of an evaluation with
+// the same options, except that random interpolation becomes
 // bilinear. warn receives warnings, and a note for each default that replaces a setting missing
 // from the file, such as the normalisation.
-func ReadNetwork(f network.File, size int, warn func(string)) (Network, error) {
-	o := Options{Size: size}
+func ReadNetwork(path string, o Options, warn func(string)) (Network, error) {
+	o.AllowHeadless = true
 	if err := o.Validate(); err != nil {
 		return Network{}, err
 	}
-	n, err := network.Read(f)
-	if err != nil {
+	s := &Session{Host: Host{Note: warn, Warn: warn}, dataset: &sourceDataset{}}
+	if err := s.readNetworks(o, o.Files([]string{path})); err != nil {
 		return Network{}, err
 	}
-	for _, text := range n.Warnings {
-		warn(text)
-	}
-	s := &Session{Host: Host{Note: warn, Warn: warn}, dataset: &sourceDataset{}, Networks: []Network{{Network: n}}}
-	hasSize := n.Input.Size != 0 || size != 0 || s.Networks[0].fixedSize() != 0
+	n := s.Networks[0]
+	hasSize := n.Input.Size != 0 || o.Size != 0 || n.fixedSize() != 0 || n.defaultsToImageNetInput(o)
 	// The course's checkpoints and early runs of mp record no size, and default to that of
 	// MiniPlaces.
-	hasLegacyDefault := s.Networks[0].isCourseCheckpoint() || n.Meta.Job != nil
+	hasLegacyDefault := n.isCourseCheckpoint() || n.Meta.Job != nil
 	if !hasSize && !hasLegacyDefault {
 		return Network{}, Invalid("%s records no input size: specify --val-size", n.Path)
 	}
-	if n.Input.Interpolation == input.Random {
+	if o.Interpolation == input.Random {
+		return Network{}, Invalid("--interpolation random cannot be exported: choose nearest, bilinear or bicubic")
+	}
+	if n.Input.Interpolation == input.Random && o.Interpolation == "" {
 		o.Interpolation = input.Bilinear
 		warn("the run validated with random interpolation: the exported model specifies bilinear")
 	}
-	err = s.completeInputs(o, input.DatasetInfo{MiniPlaces: true, ImageSize: input.MiniPlacesSize, Uniform: true})
+	err := s.completeInputs(o, input.DatasetInfo{MiniPlaces: true, ImageSize: input.MiniPlacesSize, Uniform: true})
 	return s.Networks[0], err
 }
 
@@ -176,6 +187,8 @@ func (o Options) Validate() error {
 	switch {
 	case !slices.Contains([]data.Split{"", data.Train, data.Val, data.Test, data.All}, o.Split):
 		return Invalid("--split %q: must be train, val, test or all", o.Split)
+	case !slices.Contains([]string{"", AllLogits, DatasetLogits}, o.Logits):
+		return Invalid("--logits %q: must be %s or %s", o.Logits, AllLogits, DatasetLogits)
 	case o.Size != 0 && (o.Size < input.MinSize || o.Size > input.MaxSize):
 		return Invalid("--val-size %d: must be %d to %d pixels", o.Size, input.MinSize, input.MaxSize)
 	case len(o.Mean) != len(o.Std) && (len(o.Mean) == 0 || len(o.Std) == 0):
@@ -203,7 +216,18 @@ func (s *Session) Subset(indices ...int) (*Session, error) {
 			return nil, err
 		}
 		classes = g.nameClassIndices(classes, n)
+		if len(classes) > 0 {
+			n.Network = n.RespellClasses(classes)
+		} else {
+			n.Network = n.RespellClasses(g.Classes)
+		}
+		for _, text := range n.Warnings {
+			g.AddWarning(text)
+		}
 		if n.Network, err = n.Reorder(classes, g.Classes); err != nil {
+			return nil, err
+		}
+		if n.Network, err = g.selectLogits(n.Network); err != nil {
 			return nil, err
 		}
 		k := n.Outputs()
@@ -308,12 +332,15 @@ type Measurement struct {
 	SHA256   string   `json:"images_sha256,omitempty"`
 	Warnings []string `json:"warnings,omitempty"`
 	NetworkInfo
+
+	ImageList   string       `json:"image_list,omitempty"` // the file that selected the images
+	ClassSubset *ClassSubset `json:"class_subset,omitempty"`
 }
 
 // Measurement describes the session for its result.
 func (s *Session) Measurement() Measurement {
 	s.warnOfFallbacks()
-	return Measurement{s.Split, s.Total, s.SHA256, s.Warnings, s.Networks[0].Info()}
+	return Measurement{s.Split, s.Total, s.SHA256, s.Warnings, s.Networks[0].Info(), s.imageList, s.classSubset}
 }
 
 // SplitText describes n measured images, as in "split val, 500 of 1000 images".
@@ -324,6 +351,12 @@ func (m Measurement) SplitText(n int) string {
 	}
 	if n < m.Total {
 		count = fmt.Sprintf("%d of %d images", n, m.Total)
+	}
+	if m.ImageList != "" {
+		count += " from " + m.ImageList
+	}
+	if m.ClassSubset != nil {
+		count += ", " + m.ClassSubset.String()
 	}
 	return fmt.Sprintf("split %s, %s", m.Split, count)
 }

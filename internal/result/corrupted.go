@@ -16,16 +16,23 @@ type Corrupted struct {
 	Seed uint64         `json:"seed"`
 	Data string         `json:"images_sha256"` // of the images' names and labels
 	Rows []CorruptedRow `json:"rows"`
+	MCE  *float64       `json:"mce,omitempty"` // mean corruption error in per cent of AlexNet's; only for ImageNet-C's files
 
-	Constants string `json:"constants,omitempty"` // the benchmark whose constants were used, or PublishedFiles; empty: ImageNet-C
+	Constants string `json:"constants,omitempty"` // the benchmark whose constants were used, PublishedFiles or PublishedFolders; empty: ImageNet-C
 }
 
-// PublishedFiles is Corrupted.Constants for images that were read instead of computed.
-const PublishedFiles = "files"
+// The values of Corrupted.Constants for images that were read instead of computed.
+const (
+	PublishedFiles   = "files"   // as in CIFAR-10-C
+	PublishedFolders = "folders" // as in ImageNet-C
+)
 
 // Origin states where the corrupted images came from.
 func (c Corrupted) Origin() string {
-	if c.Constants == PublishedFiles {
+	switch c.Constants {
+	case PublishedFolders:
+		return "read from image files, without the resize before the crop"
+	case PublishedFiles:
 		return "read from .npy files"
 	}
 	return "computed with the constants of " + cmp.Or(c.Constants, "ImageNet-C")

@@ -32,8 +32,6 @@ type File struct {
 	Path    string // a run directory, or any path that checkpoint.Read accepts
 	Arch    string // a built-in architecture or an exported network; empty: detect it from the file
 	Weights string // for a run: checkpoint.WeightsBest (default) or WeightsLast; for a PyTorch file: an entry
-
-	Normalisation input.Spec // its Mean and Std, if any, replace the file's
 }
 
 // Read reads a network with the weights that validation uses. It does not load the optimizer state. The result's Warnings
@@ -60,9 +58,6 @@ func Read(f File) (Network, error) {
 			n.Warnings = append(n.Warnings, choice+"; --weights selects another")
 		}
 	}
-	if f.Normalisation.Mean != nil {
-		n.Input.Mean, n.Input.Std = f.Normalisation.Mean, f.Normalisation.Std
-	}
 	_, published := arch.Parse(f.Arch)
 	trainedAsBuiltIn := state.Meta.Job != nil && job.IsBuiltIn(state.Meta.Arch)
 	switch {
@@ -82,13 +77,8 @@ func Read(f File) (Network, error) {
 		} else if err == nil {
 			n.Arch, err = GuessArch(state.State)
 		}
-		if a, ok := arch.Parse(n.Arch); ok && n.Arch != state.Meta.Arch && n.Graph == nil {
-			other := n.Arch + "-silu"
-			if a.SiLU {
-				other = strings.TrimSuffix(n.Arch, "-silu")
-			}
-			n.Warnings = append(n.Warnings, fmt.Sprintf("the tensors of %s do not tell ReLU from SiLU: assuming --model %s, not --model %s",
-				f.Path, n.Arch, other))
+		if text := FormatActivationWarning(f.Path, n.Arch, state.Meta); text != "" && n.Graph == nil {
+			n.Warnings = append(n.Warnings, text)
 		}
 	case published && trainedAsBuiltIn && f.Arch != state.Meta.Arch: // loading would not fail: variants have the same tensors
 		err = fmt.Errorf("it was trained as %s: remove --model %s: %w", state.Meta.Arch, f.Arch, job.ErrConfig)
@@ -111,6 +101,20 @@ func Read(f File) (Network, error) {
 		}
 	}
 	return n, nil
+}
+
+// FormatActivationWarning returns a warning if the activation of guessed, the result of GuessArch for a
+// file, is an assumption, and otherwise "".
+func FormatActivationWarning(path, guessed string, meta checkpoint.Meta) string {
+	a, ok := arch.Parse(guessed)
+	if !ok || guessed == meta.Arch {
+		return ""
+	}
+	other := guessed + "-silu"
+	if a.SiLU {
+		other = strings.TrimSuffix(guessed, "-silu")
+	}
+	return fmt.Sprintf("the tensors of %s do not tell ReLU from SiLU: assuming --model %s, not --model %s", path, guessed, other)
 }
 
 // GuessArch identifies a built-in architecture from the name in the metadata, ignoring case, or from its tensors.

@@ -2,6 +2,7 @@ package adversarial
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -65,6 +66,7 @@ func (ev *evaluation) openJournal() (*journal, error) {
 	s := ev.session
 	settings := []setting{
 		{"the network", s.Networks[0].SHA256},
+		{"--logits", cmp.Or(ev.Logits, eval.AllLogits)},
 		{"--surrogate", ev.surrogateSHA256()},
 		{"the images", s.SHA256},
 		{"the attacks or their options", string(attacks)},

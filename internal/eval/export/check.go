@@ -40,6 +40,7 @@ func (w *writer) writeReference(ctx context.Context) error {
 	c := eval.PredictConfig{
 		Options: eval.Options{
 			Arch: w.Arch, Weights: w.Weights, Size: w.Size, Interpolation: in.Interpolation, Mean: in.Mean, Std: in.Std,
+			Scale: w.Input.Scale, Conversion: w.Input.Conversion,
 		},
 		Inference: eval.Inference{Batch: 3, Precision: job.FP32}, Checkpoints: []string{w.Path}, KeepRaw: true,
 	}

@@ -29,6 +29,8 @@ type Options struct {
 	Size int    // input size in pixels; 0: the model's
 	Out  string // its extension selects the format
 
+	Input eval.Options // overrides the preprocessing, other than the size
+
 	Opset    int  // of an ONNX model; 0: the exporter's default
 	EndToEnd bool // put the normalisation and the softmax or sigmoid into an ONNX or .pt2 graph
 
@@ -93,7 +95,8 @@ func Model(ctx context.Context, o Options) (Result, error) {
 		r.Warnings = append(r.Warnings, text)
 		show(text)
 	}
-	n, err := eval.ReadNetwork(o.File, o.Size, o.Warn)
+	o.Input.Arch, o.Input.Weights, o.Input.Size = o.Arch, o.Weights, o.Size
+	n, err := eval.ReadNetwork(o.Path, o.Input, o.Warn)
 	if err != nil {
 		return Result{}, err
 	}
