@@ -18,6 +18,7 @@ const (
 	purposeClass   uint64 = 6 // order of the images of one class
 	PurposeRender  uint64 = 7 // RandAugment of one sample
 	purposeSource  uint64 = 8 // order of the images of one of two mixed datasets
+	PurposeCrop    uint64 = 9 // box of one whole image
 )
 
 // Rand is a random stream that is a pure function of its seed values (keys), such as (seed, epoch,

@@ -50,6 +50,7 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 		}
 		request.Cluster = &scheduling
 		config.Host, config.Progress, config.Cluster = e.LaunchHost(), e.ByteProgress, cluster.Target
+		scheduling.NoUpload = !config.UploadData
 		plan, err := launch.Prepare(c.Context(), config.Host, request)
 		if err != nil {
 			return err

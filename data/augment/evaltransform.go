@@ -28,6 +28,7 @@ func (v EvalTransform) Recipe() (Recipe, error) {
 	}
 	r, err := NewValRecipe(v.Input.Resize, v.Input.Interpolation)
 	r.val.pillowResize, r.val.gray = !v.LegacyResize, v.Input.Channels == 1
+	r.eval = &v
 	r.val.hubPreprocessor = v.Input.Preprocessor != ""
 	if v.Input.Preprocessor == input.Transformers && v.Input.Canonical().Fit == "" {
 		r.val.aspect = pixel.CropFloor

@@ -12,6 +12,7 @@ type policy struct {
 	minArea, maxRatio float64 // area fraction and aspect ratio of the random resized crop
 	jitter            colourJitter
 	trivialAugment    bool
+	isCropped         bool // the record is the result of Recipe.Crop
 }
 
 // bestPolicy is the policy of the recipe "best", for runs of any length. It varies scale and
@@ -33,7 +34,10 @@ func meanRGB() [3]uint8 { return [3]uint8{124, 116, 104} }
 // sample samples a warp from a square record of from pixels to an output of size pixels.
 func (v policy) sample(r *data.Rand, from, size int) pixel.Warp {
 	w := pixel.IdentityOf(from, size)
-	m := randomResizedCrop(r, float64(from), v.minArea, v.maxRatio).toAffine(size)
+	m := pixel.Scale(from, from, size, size)
+	if !v.isCropped {
+		m = randomResizedCrop(r, float64(from), v.minArea, v.maxRatio).toAffine(size)
+	}
 	if r.Float64() < 0.5 {
 		m = m.Then(pixel.Mirror(from))
 	}

@@ -37,8 +37,9 @@ type Recipe struct {
 	Erase       float64 // probability of random erasing
 
 	kind   recipeKind
-	policy policy       // for kindPolicy
-	val    valTransform // for kindValidation
+	policy policy         // for kindPolicy
+	val    valTransform   // for kindValidation
+	eval   *EvalTransform // for kindValidation on whole images
 }
 
 // recipeKind selects a recipe's transform. A function value instead would make every random stream

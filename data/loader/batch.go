@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"mp/data/augment"
 	"mp/ops/pixel"
 )
 
@@ -82,7 +83,8 @@ type Batch struct {
 	denseIndex []int32 // 0, 1, 2, ...: the Index for denseBuf
 
 	loader *Loader
-	seq    int // index in delivery order
+	recipe augment.Recipe // see Loader.recipeAt
+	seq    int            // index in delivery order
 	err    error
 	ready  chan struct{} // signals that the batch is filled, or that err is set
 	lent   atomic.Bool   // the caller of Next has not released it yet

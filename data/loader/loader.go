@@ -51,6 +51,19 @@ type rechecker interface {
 	Recheck(ids []int32) error
 }
 
+// prefetcher is implemented by Images that are read from a disk.
+type prefetcher interface {
+	// Prefetch starts to read images, and does not wait for them.
+	Prefetch(ids []int32)
+}
+
+// wholeImages is implemented by Images that may store files of any shape instead of square records.
+type wholeImages interface {
+	HasWholeImages() bool
+	// ImageFile returns image i, if HasWholeImages is true.
+	ImageFile(i int) augment.File
+}
+
 // Config configures a Loader.
 type Config struct {
 	Images  Images
@@ -84,20 +97,21 @@ type Config struct {
 
 	Workers int // goroutines that prepare batches; 0: one per CPU
 	// Prefetch is the number of batches that are prefetched or held by the caller at a time. 0 means
-	// twice Workers, but at least one more than the shards to deliver per step.
+	// those of two steps. Workers share the images of a batch, so more of them need no more batches.
 	Prefetch int
 }
 
 // Loader prefetches batches into a circular buffer of reusable Batch values (slots), and delivers
 // them in order of step, then shard. The batches do not depend on the number of goroutines. Once
-// every slot has been used, it does not allocate, unless the recipe resizes for validation or
-// applies RandAugment.
+// every slot has been used, it does not allocate, unless images are decoded, resized or rendered.
 type Loader struct {
 	c             Config
 	stepsPerEpoch int
 	total         int // batches to deliver
 
 	classes int
+	whole   wholeImages   // nil for square records
+	threads chan struct{} // semaphore for the goroutines of makeRecords
 
 	slots []*Batch    // batch seq is prepared in slots[seq % len(slots)]
 	work  chan *Batch // slots to fill; each has its next seq set
@@ -169,9 +183,13 @@ func newLoader(c Config) (*Loader, error) {
 		c.Workers = runtime.GOMAXPROCS(0)
 	}
 	if c.Prefetch < 1 {
-		c.Prefetch = max(2*c.Workers, len(c.AssignedShards)+1)
+		c.Prefetch = 2 * len(c.AssignedShards)
 	}
 	l := &Loader{c: c, stepsPerEpoch: c.Sampler.Steps(), classes: len(c.Images.Classes()), stop: make(chan struct{})}
+	l.threads = make(chan struct{}, c.Workers)
+	if w, ok := c.Images.(wholeImages); ok && w.HasWholeImages() {
+		l.whole = w
+	}
 	startStep := c.FirstEpoch*l.stepsPerEpoch + c.FirstStep
 	totalSteps := c.Epochs * l.stepsPerEpoch
 	switch {
@@ -203,7 +221,8 @@ func (l *Loader) newSlot(n int) (*Batch, error) {
 	b := &Batch{Channels: len(l.c.Mean), loader: l, ready: make(chan struct{}, 1)}
 	bytes := n * l.outSpec(l.c.MaxSize).Bytes()
 	if l.c.Form != FormNormalised {
-		bytes = n * l.c.Recipe.BufferBytes(l.c.MaxSize)
+		recipe := l.recipeAt(l.c.MaxSize)
+		bytes = n * recipe.BufferBytes(l.c.MaxSize)
 	}
 	var err error
 	if b.buf, b.free, err = l.c.Stage.Alloc(bytes); err != nil {
@@ -220,8 +239,16 @@ func (l *Loader) newSlot(n int) (*Batch, error) {
 	return b, nil
 }
 
+// recipeAt returns the recipe that applies to square records in an epoch with this image size.
+func (l *Loader) recipeAt(size int) augment.Recipe {
+	if l.whole != nil {
+		return l.c.Recipe.AfterCrop(size)
+	}
+	return l.c.Recipe
+}
+
 func (l *Loader) outSpec(size int) pixel.OutSpec {
-	s := pixel.OutSpec{RecordSize: l.c.Recipe.SourceSize, Size: size, DType: pixel.F32, Layout: pixel.NCHW}.Normalised(l.c.Mean, l.c.Std)
+	s := pixel.OutSpec{RecordSize: l.recipeAt(size).SourceSize, Size: size, DType: pixel.F32, Layout: pixel.NCHW}.Normalised(l.c.Mean, l.c.Std)
 	if l.c.BFloat16 {
 		s.DType = pixel.BF16
 	}
@@ -310,9 +337,12 @@ func (l *Loader) fill(b *Batch) error {
 	if b.Size < 1 || b.Size > c.MaxSize {
 		return data.Errorf("load images of epoch %d: image size %d exceeds the limit of %d", b.Epoch, b.Size, c.MaxSize)
 	}
-	b.Spec = l.outSpec(b.Size)
+	b.Spec, b.recipe = l.outSpec(b.Size), l.recipeAt(b.Size)
 	b.Draws = c.Sampler.AppendShardDraws(b.Draws[:0], b.Epoch, b.Step, b.Shard, c.Shards)
 	b.IDs = c.Sampler.AppendImageIDs(b.IDs[:0], b.Epoch, b.Draws)
+	if images, ok := c.Images.(prefetcher); ok && c.Form != FormIndices {
+		images.Prefetch(b.IDs)
+	}
 	if err := c.Images.Check(b.IDs); err != nil {
 		return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
 	}
@@ -322,7 +352,7 @@ func (l *Loader) fill(b *Batch) error {
 		keys := data.MakeRand([]uint64{c.Seed, uint64(b.Epoch), uint64(draw), data.PurposeLayers})
 		b.Keys = append(b.Keys, keys.Uint64())
 		b.Labels = append(b.Labels, int64(c.Images.Label(int(id))))
-		b.Warps = append(b.Warps, c.Recipe.SampleWarp(c.Seed, b.Epoch, draw, b.Size))
+		b.Warps = append(b.Warps, b.recipe.SampleWarp(c.Seed, b.Epoch, draw, b.Size))
 	}
 	c.Recipe.Mix(c.Seed, b.Epoch, b.Step, b.Shard, b.Warps, b.Size)
 	b.Soft = nil
@@ -331,33 +361,8 @@ func (l *Loader) fill(b *Batch) error {
 			return err
 		}
 	}
-	b.Records, b.Index, b.Resident = c.Images.Records(), b.IDs, c.Resident
-	decoded := false
-	if s, ok := c.Images.(Sized); ok && b.Records == nil {
-		decoded = true
-		b.useDenseRecords()
-		if err := s.Read(b.IDs, b.Records); err != nil {
-			return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
-		}
-	}
-	switch {
-	case c.Recipe.NeedsResize(b.Size):
-		if err := b.resizeRecords(&c.Recipe); err != nil {
-			return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
-		}
-	case c.Recipe.Renders():
-		shard := augment.Shard{Seed: c.Seed, Epoch: b.Epoch, Size: b.Size, Records: b.Records, Index: b.Index, Draws: b.Draws, Warps: b.Warps}
-		b.Spec.RecordSize = b.Size
-		b.useDenseRecords()
-		if err := c.Recipe.Render(b.Records, shard); err != nil {
-			return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
-		}
-	case c.Form == FormRecords && !decoded:
-		all, size := b.Records, b.Spec.RecordBytes()
-		b.useDenseRecords()
-		for i, id := range b.IDs {
-			copy(b.Records[i*size:(i+1)*size], all[int(id)*size:])
-		}
+	if err := l.prepareRecords(b); err != nil {
+		return fmt.Errorf("load step %d of epoch %d: %w", b.Step, b.Epoch, err)
 	}
 	if c.Form != FormNormalised {
 		return nil
@@ -377,20 +382,6 @@ func (b *Batch) useDenseRecords() {
 		b.denseIndex = append(b.denseIndex, int32(i))
 	}
 	b.Records, b.Index, b.Resident = b.denseBuf[:len(b.IDs)*size], b.denseIndex[:len(b.IDs)], [sha256.Size]byte{}
-}
-
-// resizeRecords resizes and crops the batch's records, and replaces their warps with the identity.
-func (b *Batch) resizeRecords(p *augment.Recipe) error {
-	all, ids := b.Records, b.Index
-	b.Spec.RecordSize = b.Size
-	b.useDenseRecords()
-	if err := p.ResizeAndCrop(b.Records, all, ids, b.Warps, b.Size); err != nil {
-		return err
-	}
-	for i := range b.Warps {
-		b.Warps[i] = pixel.IdentityOf(b.Size, b.Size)
-	}
-	return nil
 }
 
 // fillSoftTargets sets Soft to the mixing weight of each class in each image.

@@ -130,7 +130,9 @@ func TestValidationResizesAnyRecordSize(t *testing.T) {
 			b.Warps = append(b.Warps, p.SampleWarp(1, 0, int32(i), c.size))
 		}
 		if p.NeedsResize(c.size) {
-			if err := b.resizeRecords(&p); err != nil {
+			b.recipe = p
+			l := Loader{c: Config{Images: &sizedImages{size: side, records: records}, Workers: 1}, threads: make(chan struct{}, 1)}
+			if err := l.prepareRecords(&b); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -46,7 +46,7 @@ type Built struct {
 	Skipped         int     `json:"skipped"` // images that were left out, since their files cannot be used
 	Classes         int     `json:"classes"`
 	Side            int     `json:"side"`  // width and height of the images in pixels
-	Store           string  `json:"store"` // raw or jpeg
+	Store           string  `json:"store"` // raw, jpeg or whole
 	Bytes           int64   `json:"bytes"`
 	Hash            string  `json:"hash"`
 	Seconds         float64 `json:"seconds"`

@@ -36,7 +36,7 @@ const (
 
 var (
 	jpegExtension    = regexp.MustCompile(`(?i)^\.(jpe?g|jpe|jfif)$`)
-	conversionSuffix = regexp.MustCompile(`\.(pad|squash|white|black|[0-9a-f]{6}|\d+-\d+)\b`)
+	conversionSuffix = regexp.MustCompile(`\.(whole|pad|squash|white|black|[0-9a-f]{6}|\d+-\d+)\b`)
 )
 
 // ResolveConversion returns s.Conversion with the pixel range "auto" replaced by the measured range

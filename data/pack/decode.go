@@ -41,7 +41,9 @@ type decodeTask struct {
 	// nil, all images are decoded.
 	canReuse  func(i int, file []byte) bool
 	hashFiles bool // fill in decodedBatch.sums
-	keepJPEGs bool // fill in decodedBatch.jpegs
+	keepJPEGs bool // fill in decodedBatch.encoded
+	// makeRecord, if set, replaces the decoder. Its results go to decodedBatch.encoded.
+	makeRecord func(file []byte) ([]byte, error)
 
 	multiFrame atomic.Int64 // counts the decoded files that have further pages or frames
 }
@@ -54,8 +56,8 @@ type decodedBatch struct {
 	sums   [][sha256.Size]byte // per image: hash of the file, if it was read and hashFiles is set
 	pixels []byte              // len(errs) records
 
-	jpegs [][]byte // per image: the file, if keepJPEGs is set and it can be stored unchanged
-	files []byte   // read buffer
+	encoded [][]byte // per image: the result of makeRecord, or the file if keepJPEGs is set and it can be stored unchanged
+	files   []byte   // read buffer
 }
 
 // defaultDecoder decodes every image format that package pixel supports.
@@ -118,7 +120,7 @@ func (d *decodeTask) run(ctx context.Context, visit func(context.Context, *decod
 func (d *decodeTask) loadBatch(b *decodedBatch, first, n int) error {
 	size := data.ImageBytes(d.imageSize)
 	b.first, b.errs, b.reused = first, make([]error, n), make([]bool, n)
-	b.sums, b.jpegs = make([][sha256.Size]byte, n), make([][]byte, n)
+	b.sums, b.encoded = make([][sha256.Size]byte, n), make([][]byte, n)
 	if cap(b.pixels) < n*size {
 		b.pixels = make([]byte, n*size)
 	}
@@ -178,12 +180,16 @@ func (d *decodeTask) readAndDecode(b *decodedBatch, from int) (next int, err err
 			}
 			continue
 		}
-		pending = append(pending, file)
+		if d.makeRecord == nil {
+			pending = append(pending, file)
+		} else if b.encoded[from+i], err = d.makeRecord(file); err != nil {
+			b.errs[from+i] = data.Errorf("%s: %w", d.root.Path(d.entries[b.first+from+i].Name), err)
+		}
 		if pixel.HasSeveralFrames(file) {
 			d.multiFrame.Add(1)
 		}
 		if d.keepJPEGs && canStoreUnchanged(file, d.imageSize) {
-			b.jpegs[from+i] = bytes.Clone(file)
+			b.encoded[from+i] = bytes.Clone(file)
 		}
 	}
 	if len(pending) > 0 {

@@ -10,6 +10,7 @@ import (
 
 	"mp/data"
 	"mp/internal/memory"
+	"mp/ops/pixel"
 )
 
 // jpegQuality is the quality of re-encoded images in a JPEG pack. The compression error is smaller
@@ -26,6 +27,8 @@ func (o *opener) selectEncoding(folder string) (Encoding, error) {
 		return Pixels, nil
 	case StoreJPEG:
 		return JPEGFiles, nil
+	case StoreWhole:
+		return WholeFiles, nil
 	}
 	if o.hasSmallLosslessImages() {
 		return Pixels, nil
@@ -62,10 +65,10 @@ func (o *opener) hasSmallLosslessImages() bool {
 	return err == nil && !bytes.HasPrefix(file, []byte("\xff\xd8"))
 }
 
-// encodeRecord encodes size x size RGB pixels as JPEG. The encoder uses only integers, so the
+// encodeJPEG encodes an image as JPEG. The encoder uses only integers, so the
 // bytes, and therefore the pack's hash, are the same on every machine.
-func encodeRecord(pixels []byte, size int) ([]byte, error) {
-	m := image.NewRGBA(image.Rect(0, 0, size, size))
+func encodeJPEG(from pixel.Image) ([]byte, error) {
+	pixels, m := from.Pix, image.NewRGBA(from.Bounds())
 	for i, j := 0, 0; i < len(pixels); i, j = i+3, j+4 {
 		m.Pix[j], m.Pix[j+1], m.Pix[j+2], m.Pix[j+3] = pixels[i], pixels[i+1], pixels[i+2], 255
 	}

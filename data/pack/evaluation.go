@@ -20,7 +20,7 @@ var evaluationPackName = regexp.MustCompile(`^(train|val|test)-\d+-[a-z]+-\d+(\.
 // DatasetInfo describes the pack's records, as layout.Root does for source files.
 func (p *Pack) DatasetInfo() input.DatasetInfo {
 	isMiniPlaces := p.ImageSize() == data.ImageSize && p.Len() > 0 && layout.IsMiniPlacesName(p.Name(0))
-	return input.DatasetInfo{ImageSize: p.ImageSize(), Uniform: true, MiniPlaces: isMiniPlaces}
+	return input.DatasetInfo{ImageSize: p.ImageSize(), Uniform: !p.HasWholeImages(), MiniPlaces: isMiniPlaces}
 }
 
 // DatasetInfo describes a split from its source files or, if they are missing, from its pack. It builds no
@@ -62,6 +62,9 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 	s.Conversion = in.Conversion
 	o := opener{Packs: s, split: split, window: window}
 	o.window.Size = o.window.Resize
+	if o.Store == StoreJPEG || o.Store == StoreWhole {
+		o.Store = StoreAuto
+	}
 	if s.Root != nil {
 		o.entries, err = s.Root.Entries(split)
 	}
@@ -84,9 +87,6 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 	}
 	if err := o.selectConversion(ctx); err != nil {
 		return nil, err
-	}
-	if o.Store == StoreJPEG {
-		o.Store = StoreAuto
 	}
 	o.forceEvaluationPath = slices.ContainsFunc(s.Folders, func(folder string) bool {
 		p, err := Open(o.packPath(folder))
@@ -111,10 +111,13 @@ func ListEvaluation(folder string) (paths []string) {
 	return paths
 }
 
-// packPath returns the pack's path in folder: val-224.pack, or val-256-bicubic-224.pack for an
+// packPath returns the pack's path in folder: val-224.pack, val-512.whole.pack, or val-256-bicubic-224.pack for an
 // evaluation transform.
 func (o *opener) packPath(folder string) string {
 	w := o.window
+	if o.Store == StoreWhole {
+		return addConversionSuffix(filepath.Join(folder, fmt.Sprintf("%s-%d.whole.pack", o.split, w.Size)), o.Conversion)
+	}
 	if w == pixel.Square(w.Size) && !o.forceEvaluationPath {
 		return addConversionSuffix(PathForSize(folder, o.split, w.Size), o.Conversion)
 	}

@@ -20,8 +20,8 @@ import (
 //	name ends   uint64 per image: end offset in names; each name starts at the previous end
 //	names       concatenated image names
 //	sums        uint32 per image: CRC-32C of label, name, a zero byte and record
-//	file ends   JPEG packs only (version 2), uint64 per image: end offset in records
-//	records     page aligned; per image, size x size x 3 bytes or a JPEG file
+//	file ends   not in raw packs; uint64 per image: end offset in records
+//	records     page aligned; per image, size x size x 3 bytes or an image file
 //
 // The header contains, in order:
 //
@@ -37,14 +37,15 @@ import (
 //	offset and size of file ends (version 2)           uint64 each
 //
 // A non-zero input.Conversion (fit, background, pixel range) follows as JSON at byte 1024. It is
-// not part of the hash, and older readers ignore it. All padding, in the header and between
+// part of the hash only in version 3, and older readers ignore it. All padding, in the header and between
 // sections, is zero.
 //
 // Every release reads version 1, which holds raw 128x128 images. Such packs are still written as
-// version 1, so that their hashes do not change.
+// version 1, so that their hashes do not change. Version 3 has the layout of version 2, and holds
+// whole images.
 const (
 	packMagic        = "\x89mpPACK\n"
-	packVersion      = 2 // latest version
+	packVersion      = 3 // latest version
 	packChannels     = 3
 	packPage         = 4096
 	conversionOffset = 1024
@@ -57,7 +58,7 @@ type packSection struct{ offset, size uint64 }
 // packHeader is the first page of a pack.
 type packHeader struct {
 	imageSize  uint32
-	encoding   Encoding // Pixels (raw) or JPEGFiles
+	encoding   Encoding
 	classCount uint32
 	count      uint64
 	split      data.Split
@@ -73,6 +74,9 @@ type packHeader struct {
 func (h *packHeader) version() uint32 {
 	if h.imageSize == data.ImageSize && h.encoding == Pixels {
 		return 1
+	}
+	if h.encoding == WholeFiles {
+		return 3
 	}
 	return 2
 }
@@ -182,7 +186,7 @@ func (h *packHeader) parse(raw []byte) error {
 		h.encoding = Encoding(u32())
 		h.fileEnds = packSection{u64(), u64()}
 	}
-	if h.encoding > JPEGFiles || h.version() != version {
+	if h.encoding > WholeFiles || h.version() != version {
 		return fmt.Errorf("it has format version %d, which does not support images of %dx%d in encoding %d; rebuild it with `mp data pack DIR`",
 			version, h.imageSize, h.imageSize, h.encoding)
 	}
@@ -252,6 +256,9 @@ func (h *packHeader) contentHash(classes []string, digests []byte) (hash [sha256
 		encoding = " " + h.encoding.String()
 	}
 	fmt.Fprintf(s, "mp pack %d %dx%dx%d%s %s %d\n", h.version(), h.imageSize, h.imageSize, packChannels, encoding, h.split, len(classes))
+	if h.encoding == WholeFiles { // their records are converted when they are read
+		fmt.Fprintf(s, "%q %q\n", h.conversion.Background, h.conversion.PixelRange)
+	}
 	s.Write(encodeClasses(classes))
 	s.Write(digests)
 	s.Sum(hash[:0])

@@ -30,6 +30,8 @@ func Join(train, extra *Pack) (*Joined, error) {
 	switch {
 	case extra.Hash() == train.Hash():
 		return fail("these are the training images themselves")
+	case train.HasWholeImages():
+		return fail("%s has whole images: pack the dataset with --store raw or jpeg", train.path)
 	case extra.Split() != data.Train:
 		return fail("%s has %s images: use a pack of training images", extra.path, extra.Split())
 	case extra.Encoding() != Pixels || extra.ImageSize() != train.ImageSize():

@@ -27,9 +27,10 @@ import (
 
 // The values of Packs.Store, which selects the encoding of a new pack's records.
 const (
-	StoreAuto = "auto" // raw if there is enough space
-	StoreRaw  = "raw"  // uncompressed pixels
-	StoreJPEG = "jpeg" // a JPEG file per record
+	StoreAuto  = "auto"  // raw if there is enough space
+	StoreRaw   = "raw"   // uncompressed pixels
+	StoreJPEG  = "jpeg"  // a JPEG file per record
+	StoreWhole = "whole" // image files of any shape
 )
 
 // Packs locates the packs of a dataset, and builds those that are missing or stale.
@@ -41,7 +42,7 @@ type Packs struct {
 	MaxInputSize int                // largest input size at which the images are used; at least 128 is assumed
 	Val          input.Spec         // if set, the validation pack is resized for this model input; see OpenForEval
 	Conversion   input.Conversion   // applied to the source files; its pixel range may be auto
-	Store        string             // raw, jpeg or auto; empty means auto
+	Store        string             // raw, jpeg, whole or auto; empty means auto
 	SkipBad      fraction.Allowance // number of unusable images that may be skipped
 	Rebuild      bool               // rebuild existing packs
 	KeepStale    func(*Pack) bool   // selects stale packs to use anyway; nil: none
@@ -66,8 +67,13 @@ func (s Packs) Validate() error {
 	switch s.Store {
 	case "", StoreAuto, StoreRaw, StoreJPEG:
 		return s.Conversion.Validate()
+	case StoreWhole:
+		if fit := s.Conversion.Canonical().Fit; fit != "" {
+			return data.Errorf("whole images cannot be used with --fit %s: choose --store raw or jpeg", fit)
+		}
+		return s.Conversion.Validate()
 	}
-	return data.Errorf("unknown storage format %q: choose %s, %s or %s", s.Store, StoreAuto, StoreRaw, StoreJPEG)
+	return data.Errorf("unknown storage format %q: choose %s, %s, %s or %s", s.Store, StoreAuto, StoreRaw, StoreJPEG, StoreWhole)
 }
 
 // Open opens the pack of a split, first building it if it is missing or stale. If the source images
@@ -109,6 +115,9 @@ func (s Packs) keepsStale(p *Pack) bool { return s.KeepStale != nil && s.KeepSta
 
 // storedImageSize returns the record size of a new pack of entries.
 func (s Packs) storedImageSize(entries []data.Entry) int {
+	if s.Store == StoreWhole {
+		return s.sizeCap()
+	}
 	if s.ImageSize != 0 {
 		return s.ImageSize
 	}
@@ -133,15 +142,25 @@ func (s Packs) OpenTrainVal(ctx context.Context) (train, val *Pack, err error) {
 }
 
 // openWithoutSources opens an existing pack when the source images are unavailable. It prefers the
-// requested image size, then the largest. If there is no pack, it returns sourceErr, or a generic
+// requested kind (whole images or squares) and image size, then the largest. If there is no pack, it returns sourceErr, or a generic
 // error if that is nil.
 func (s Packs) openWithoutSources(split data.Split, sourceErr error) (*Pack, error) {
 	wanted := s.ImageSize
 	if wanted == 0 {
 		wanted = max(s.MaxInputSize, data.ImageSize)
 	}
+	wantsWhole := s.Store == StoreWhole
+	if wantsWhole {
+		wanted = s.sizeCap()
+	}
 	for _, folder := range s.Folders {
 		paths := List(folder, split)
+		if sameKind := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return isWholePack(p) != wantsWhole }); len(sameKind) > 0 {
+			paths = sameKind
+		} else if len(paths) > 0 && wantsWhole && split == data.Train {
+			sourceErr = data.Errorf("%s has squares, not whole images, and the source images are missing: omit --store whole", paths[0])
+			continue
+		}
 		if len(paths) == 0 {
 			continue
 		}

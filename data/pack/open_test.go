@@ -357,7 +357,7 @@ func TestPackLargerThanMemoryUsesJPEG(t *testing.T) {
 		}
 	}
 	s.Store = "png"
-	const wantErr = `unknown storage format "png": choose auto, raw or jpeg`
+	const wantErr = `unknown storage format "png": choose auto, raw, jpeg or whole`
 	if _, err := s.Open(t.Context(), data.Train); err == nil || !strings.Contains(err.Error(), wantErr) {
 		t.Errorf("an unknown store: %v", err)
 	}

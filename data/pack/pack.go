@@ -28,6 +28,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
+	"mp/data/augment"
 	"mp/internal/shell"
 	"mp/ops/pixel"
 )
@@ -41,13 +42,12 @@ const (
 	// JPEGFiles stores JPEGs of the pack's image size, which are decoded on every read. They take a
 	// tenth of the space.
 	JPEGFiles
+	// WholeFiles stores image files of any shape, which are cropped on every read.
+	WholeFiles
 )
 
 func (e Encoding) String() string {
-	if e == JPEGFiles {
-		return "jpeg"
-	}
-	return "raw"
+	return [...]string{Pixels: StoreRaw, JPEGFiles: StoreJPEG, WholeFiles: StoreWhole}[e]
 }
 
 // Decoder decodes batches of image files into records.
@@ -201,7 +201,8 @@ func (p *Pack) Len() int { return int(p.h.count) }
 // Size returns the size of the file in bytes.
 func (p *Pack) Size() int64 { return int64(p.h.fileSize) }
 
-// ImageSize returns the width and height of the images in pixels.
+// ImageSize returns the width and height of the images in pixels. For whole images it is the size cap,
+// at which Record and Read return their centre squares.
 func (p *Pack) ImageSize() int { return int(p.h.imageSize) }
 
 // Encoding returns the format of the records.
@@ -264,8 +265,8 @@ func (p *Pack) ResizedRecord(i, size int) ([]byte, error) {
 	return m.Pix, nil
 }
 
-// Records returns the page-aligned pixels of all images in NHWC order. It returns nil for a JPEG
-// pack; use Read.
+// Records returns the page-aligned pixels of all images in NHWC order. It returns nil unless the pack is
+// raw; use Read.
 func (p *Pack) Records() []byte {
 	if p.h.encoding != Pixels {
 		return nil
@@ -287,7 +288,11 @@ func (p *Pack) Read(ids []int32, dst []byte) error {
 		p.mustBeInRange(int(id))
 		files[i] = p.storedBytes(int(id))
 	}
-	for i, err := range pixel.DecodeRecords(files, p.ImageSize(), dst[:len(ids)*size]) {
+	window := pixel.Square(p.ImageSize())
+	if p.HasWholeImages() {
+		window = augment.WithConversion(window, p.h.conversion)
+	}
+	for i, err := range window.Decode(files, dst[:len(ids)*size]) {
 		if err != nil {
 			return data.Errorf("pack %s: record %d (%s): %w; rebuild the pack with `mp data pack`", p.path, ids[i], p.Name(int(ids[i])), err)
 		}
@@ -295,7 +300,7 @@ func (p *Pack) Read(ids []int32, dst []byte) error {
 	return nil
 }
 
-// storedBytes returns record i as stored: pixels or a JPEG file. It returns nil if the record's
+// storedBytes returns record i as stored: pixels or an image file. It returns nil if the record's
 // offsets are damaged.
 func (p *Pack) storedBytes(i int) []byte {
 	all := p.section(p.h.records)

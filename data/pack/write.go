@@ -19,6 +19,7 @@ import (
 	"mp/data/layout"
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
+	"mp/ops/pixel"
 )
 
 // Config configures Write.
@@ -139,6 +140,9 @@ func (w *packWriter) write(ctx context.Context) error {
 		root: w.c.Root, entries: w.entries, decoder: w.c.Decoder, imageSize: int(w.h.imageSize), workers: w.c.Workers, progress: w.reportProgress,
 		canReuse: w.canReuse, keepJPEGs: w.c.Encoding == JPEGFiles,
 	}
+	if w.c.Encoding == WholeFiles {
+		d.makeRecord = w.h.makeWholeRecord
+	}
 	if err := d.run(ctx, w.writeBatch); err != nil {
 		return err
 	}
@@ -186,11 +190,11 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 			}
 		case b.reused[i]:
 			stored[i] = w.old.record(w.entries[index].Name)
-		case b.jpegs[i] != nil:
-			stored[i] = b.jpegs[i]
+		case b.encoded[i] != nil:
+			stored[i] = b.encoded[i]
 		default:
 			var err error
-			if stored[i], err = encodeRecord(b.pixels[i*size:(i+1)*size], int(w.h.imageSize)); err != nil {
+			if stored[i], err = encodeJPEG(pixel.Image{Pix: b.pixels[i*size : (i+1)*size], W: int(w.h.imageSize), H: int(w.h.imageSize)}); err != nil {
 				return err
 			}
 		}

@@ -34,6 +34,13 @@ func (p Preview) Tiles() ([]Tile, error) {
 		return nil, err
 	}
 	p.Recipe.SourceSize = p.Pack.ImageSize()
+	records, err := p.readRecords()
+	if err != nil {
+		return nil, err
+	}
+	if p.Pack.HasWholeImages() {
+		p.Recipe = p.Recipe.AfterCrop(p.Size)
+	}
 	n, shards := len(p.IDs), max(p.Shards, 1)
 	warps := make([]pixel.Warp, n)
 	for i, id := range p.IDs {
@@ -48,21 +55,14 @@ func (p Preview) Tiles() ([]Tile, error) {
 	}
 	imageBytes := p.Size * p.Size * 3
 	pixels := make([]byte, n*imageBytes)
-	records, index := p.Pack.Records(), p.IDs
-	dense := make([]int32, n)
-	for i := range dense {
-		dense[i] = int32(i)
+	index := make([]int32, n)
+	for i := range index {
+		index[i] = int32(i)
 	}
-	if records == nil {
-		records, index = make([]byte, n*data.ImageBytes(p.Pack.ImageSize())), dense
-		if err := p.Pack.Read(p.IDs, records); err != nil {
-			return nil, err
-		}
-	}
-	remaining, from := slices.Clone(warps), p.Pack.ImageSize()
+	remaining, from := slices.Clone(warps), p.Recipe.SourceSize
 	if p.Recipe.Renders() {
 		shard := augment.Shard{Seed: p.Seed, Epoch: p.Epoch, Size: p.Size, Records: records, Index: index, Draws: p.IDs, Warps: remaining}
-		records, index, from = make([]byte, n*imageBytes), dense, p.Size
+		records, from = make([]byte, n*imageBytes), p.Size
 		if err := p.Recipe.Render(records, shard); err != nil {
 			return nil, err
 		}
@@ -82,6 +82,23 @@ func (p Preview) Tiles() ([]Tile, error) {
 		tiles[i] = Tile{Pixels: pixels[i*imageBytes : (i+1)*imageBytes], Size: p.Size, Title: title, Note: other}
 	}
 	return tiles, nil
+}
+
+// readRecords returns the stored squares of the images, or the crops of whole images.
+func (p Preview) readRecords() ([]byte, error) {
+	if !p.Pack.HasWholeImages() {
+		records := make([]byte, len(p.IDs)*data.ImageBytes(p.Pack.ImageSize()))
+		return records, p.Pack.Read(p.IDs, records)
+	}
+	size := data.ImageBytes(p.Size)
+	records := make([]byte, len(p.IDs)*size)
+	for i, id := range p.IDs {
+		sample := augment.Sample{Seed: p.Seed, Epoch: p.Epoch, Draw: id, Size: p.Size}
+		if err := p.Recipe.Crop(records[i*size:(i+1)*size], p.Pack.ImageFile(int(id)), sample); err != nil {
+			return nil, fmt.Errorf("crop %s: %w", p.Pack.Name(int(id)), err)
+		}
+	}
+	return records, nil
 }
 
 // classCaptions returns the class of image i. For a mixed image it returns both classes with their

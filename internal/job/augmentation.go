@@ -57,6 +57,7 @@ func (s Spec) checkAugmentation(report func(string, ...any)) {
 		{s.CropScale > 0 && !augmentIs(AugmentCrop, AugmentBest, AugmentStrong), "--crop-scale requires --augment crop, best or strong"},
 		{s.RandAugment > 0 && augmentIs(AugmentNone, AugmentStrong), "--rand-augment requires --augment mirror, flip, course, crop or best"},
 		{s.Noise > 0 && s.IsAdversarial(), "--noise cannot be used with --adversarial, whose attacks clip the noise"},
+		{s.Store == StoreWhole && s.optionNeedingSquares() != "", "--store whole cannot be used with " + s.optionNeedingSquares() + ": choose --store raw or jpeg"},
 		{hasExtra && s.ExtraFraction == 0, "--extra-data requires --extra-fraction, such as 0.7"},
 		{!hasExtra && s.ExtraFraction > 0, "--extra-fraction requires --extra-data PATH; --extra-fraction 0 trains without extra data"},
 		{hasExtra && (rebalances || s.LinearProbe), "--extra-data cannot be used with --sampling balanced, --class-weights or --linear-probe"},

@@ -147,7 +147,7 @@ const ScaleNone = "none"
 // Values of val-from, the source of validation images.
 const (
 	ValFromFiles = "files" // the original files, which are resized once
-	ValFromPack  = "pack"  // a pack at --store-size; cluster workers have no other source
+	ValFromPack  = "pack"  // a pack at --store-size, which workers can build without the job
 )
 
 // Values of --store, the image format in packs.
@@ -155,6 +155,8 @@ const (
 	StoreAuto = "auto"
 	StoreRaw  = "raw"
 	StoreJPEG = "jpeg"
+	// StoreWhole also selects torchvision's random crop. A job that records auto has squares.
+	StoreWhole = "whole"
 )
 
 // DefaultSkipBad is the default of --skip-bad, the fraction of unreadable images that may be skipped.

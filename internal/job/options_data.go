@@ -101,14 +101,14 @@ func imageOptions() []Option {
 		{
 			Name: "store-size", Field: func(s *Spec) any { return &s.StoreSize },
 			Help: "size in pixels at which images are stored in packs; auto uses the largest --image-size (at least 128), or the " +
-				"original size if that is smaller",
+				"original size if that is smaller; with --store whole, the cap of the short side",
 			check: checkStoreSize, traits: AffectsPacking,
 		},
 		{
 			Name: "store", Field: func(s *Spec) any { return &s.Store },
-			Help: "image format in packs; raw is fastest, jpeg takes a tenth of the space and is decoded during training; auto uses " +
-				"raw if it fits on disk and in memory, and for small lossless images",
-			Choices: []string{StoreAuto, StoreRaw, StoreJPEG}, traits: AffectsPacking,
+			Help: "image format in packs; raw squares are fastest, jpeg squares take a tenth of the space, whole keeps the files; auto uses " +
+				"whole in a job that crops photos at random, else raw if it fits on disk and in memory, and for small lossless images",
+			Choices: []string{StoreAuto, StoreRaw, StoreJPEG, StoreWhole}, traits: AffectsPacking,
 		},
 		{
 			Name: "skip-bad", Field: func(s *Spec) any { return &s.SkipBad },

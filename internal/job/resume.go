@@ -93,6 +93,7 @@ func (s Spec) Reconfigure(next Spec, done int) (Spec, error) {
 			}
 		}
 	}
+	out.updateStore(s)
 	out.updateDerivedSizes(s, next.ImageSize != s.ImageSize)
 	return out, nil
 }

@@ -112,6 +112,8 @@ func isCompared(o job.Option, stored job.Spec) bool {
 func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
 	unset := o.IsZero(explicit)
 	switch {
+	case o.Name == "store" && stored.Store == job.StoreWhole:
+		return unset && !stored.IsExplicit(o.Name) || explicit.Store == job.StoreAuto
 	case o.Has(job.DefaultFromMachine):
 		return unset
 	case o.Has(job.DefaultFromInput):

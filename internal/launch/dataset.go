@@ -41,12 +41,15 @@ func (b *builder) openDataset(ctx context.Context) error {
 	if err := b.warnOfDuplicates(ctx, root); err != nil {
 		return err
 	}
-	b.host.warn(b.Spec.DataWarning(b.Data.Train.DatasetInfo(), len(b.Data.Train.Classes())))
-	sampler, err := newSampler(b.Spec, b.Data.Train)
+	b.host.warn(b.Spec.DataWarning(b.trainImages().DatasetInfo(), len(b.trainImages().Classes())))
+	sampler, err := newSampler(b.Spec, b.trainImages())
 	if err != nil {
 		return err
 	}
 	b.host.warn(b.Spec.EMAWarning(sampler.Steps()))
+	if b.listed != nil {
+		return b.checkExtraDataExists()
+	}
 	if err := b.openExtraData(ctx); err != nil {
 		return err
 	}
@@ -58,7 +61,7 @@ func (b *builder) openDataset(ctx context.Context) error {
 // (its classes and image files), which is nil if there are only packs. It fails if a resumed run's
 // dataset no longer has the images that the run used.
 func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
-	found, err := findJobPacks(ctx, b.host, &b.Spec, b.readingMode())
+	found, err := b.findJobPacks(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -73,6 +76,9 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 		if err := checkClassWeights(b.Spec, found.Root); err != nil {
 			return nil, err
 		}
+	}
+	if b.listLargeDataset(found.Root) {
+		return found.Root, nil
 	}
 	if b.Data.Train, b.Data.Val, err = found.OpenTrainVal(ctx); err != nil {
 		return nil, err
@@ -115,6 +121,7 @@ func (b *builder) identifyRemoteDataset() error {
 	}
 	switch {
 	case b.DataID != nil:
+		b.Spec.ValFrom = b.previous.spec.ValFrom
 		b.addNote(fmt.Sprintf("using the dataset of %s (SHA-256 %.8s), which a coordinator or a worker must have; otherwise pass it as DATA",
 			b.previous.dir, b.DataID.TrainSha256))
 	case b.Spec.Data != WorkersDataset:
@@ -125,9 +132,9 @@ func (b *builder) identifyRemoteDataset() error {
 }
 
 // recordedDataset returns the hashes of the run's packs from its event log. It returns nil if the
-// log has none, or if the run validated on image files, which cluster workers cannot do.
+// log has none, or if the run validated on an evaluation pack that it did not upload.
 func (p *previousRun) recordedDataset() *mppb.Dataset {
-	if p.spec.ValFrom != job.ValFromPack {
+	if p.spec.ValFrom != job.ValFromPack && !p.wasSubmitted() {
 		return nil
 	}
 	start := metrics.LastStart(p.dir)
@@ -141,7 +148,7 @@ func (p *previousRun) recordedDataset() *mppb.Dataset {
 // number of training images.
 func (b *builder) fitToDataset() {
 	if b.Explicit.BatchSize == 0 {
-		b.Spec.AdaptBatchSize(b.Data.Train.Len())
+		b.Spec.AdaptBatchSize(b.trainImages().Len())
 	}
 	isDefault := b.Explicit.AdvWatchImages == 0
 	if b.previous != nil {
@@ -150,7 +157,7 @@ func (b *builder) fitToDataset() {
 		isDefault = b.previous.holdOutChanged
 	}
 	if isDefault {
-		b.addNote(shrinkHoldOut(&b.Spec, b.Data.Train))
+		b.addNote(shrinkHoldOut(&b.Spec, b.trainImages()))
 	}
 }
 
@@ -172,7 +179,7 @@ func shrinkHoldOut(s *job.Spec, images data.Labelled) string {
 
 // warnOfDuplicates reports validation images that are also training images. root may be nil.
 func (b *builder) warnOfDuplicates(ctx context.Context, root *layout.Root) error {
-	if root == nil {
+	if root == nil || b.listed != nil {
 		return nil
 	}
 	val := root.Sources(data.Val)
@@ -181,16 +188,6 @@ func (b *builder) warnOfDuplicates(ctx context.Context, root *layout.Root) error
 		b.host.warn(pack.DuplicatesWarning(n, len(val), "validation", root.Dir()))
 	}
 	return err
-}
-
-// warnOfSecondResize reports that cluster workers, which have only packs, resize validation images
-// that packing has already resized.
-func (b *builder) warnOfSecondResize(found pack.Packs) {
-	stored, wanted := b.Data.Val.ImageSize(), b.Spec.Input().ShortSide()
-	if files, err := found.DatasetInfo(data.Val); err == nil && files.ImageSize > stored && wanted != stored {
-		fmt.Fprintf(b.host.Out, "warning: workers resize validation images twice, to --store-size %d and then to %d; "+
-			"`mp evaluate` uses the original files\n", stored, wanted)
-	}
 }
 
 // identifyDataset returns the hashes and sizes of a dataset's packs.
@@ -204,7 +201,8 @@ func identifyDataset(d pack.Dataset, dir string) *mppb.Dataset {
 // of those packs. It returns nil if these are the plan's own options, if the images are not on this
 // machine, or if packing fails.
 func (p Plan) Repack(ctx context.Context, host Host, other job.Spec) *mppb.Dataset {
-	b := builder{Plan: Plan{Spec: p.Spec.WithPackingOf(other)}, host: host}
+	b := builder{Plan: Plan{Spec: p.Spec.WithPackingOf(other)}, host: host, isRepacking: true}
+	b.Spec.ValFrom = other.ValFrom
 	if b.Spec == p.Spec || p.Data.Train == nil {
 		return nil
 	}

@@ -13,13 +13,13 @@ import (
 // DryRunInfo computes what --dry-run prints for a local plan. It measures the model's memory on the CPU,
 // with tiny batches.
 func (p Plan) DryRunInfo(ctx context.Context) (job.DryRunInfo, error) {
-	s, trainPack := p.Spec, p.Data.Train
-	f := job.DryRunInfo{ValImages: p.Data.Val.Len(), HeldOut: s.AdvWatchImages}
-	sampler, err := newSampler(s, trainPack)
+	s, images := p.Spec, p.trainImages()
+	f := job.DryRunInfo{ValImages: p.countValImages(), HeldOut: s.AdvWatchImages}
+	sampler, err := newSampler(s, images)
 	if err != nil {
 		return f, err
 	}
-	f.TrainImages, f.StepsPerEpoch, f.Classes = sampler.Images(), sampler.Steps(), len(trainPack.Classes())
+	f.TrainImages, f.StepsPerEpoch, f.Classes = sampler.Images(), sampler.Steps(), len(images.Classes())
 	sizes, err := job.ParseSizes(s.ImageSize)
 	if err != nil {
 		return f, err
@@ -33,7 +33,7 @@ func (p Plan) DryRunInfo(ctx context.Context) (job.DryRunInfo, error) {
 		lr := schedule.LR(step * s.Replays())
 		f.Schedule = append(f.Schedule, job.SchedulePoint{Epoch: epoch + 1, Step: step, LR: lr, Size: sizes.At(epoch)})
 	}
-	options, err := train.ModelOptions(s, len(trainPack.Classes()))
+	options, err := train.ModelOptions(s, len(images.Classes()))
 	if err != nil {
 		return f, err
 	}

@@ -48,6 +48,7 @@ type Cluster struct {
 	MinWorkers, MaxWorkers int // 0 leaves them to the coordinator
 	Priority               int32
 	MixedDevices           bool // allow GPUs of different types in one job
+	NoUpload               bool // the workers get the packs from elsewhere
 }
 
 // Host is the machine and the terminal on which a job is prepared.
@@ -96,6 +97,8 @@ type Plan struct {
 	DataID    *mppb.Dataset // the hashes and sizes of the packs; nil if the job trains on the dataset of its first worker
 	PacksOnly bool          // the dataset has packs, but no image files
 
+	listed *listedDataset // replaces Data in the dry run of a large dataset
+
 	Notes []string // messages about automatic choices
 
 	previous *previousRun // nil unless --resume names a run directory
@@ -118,6 +121,7 @@ type builder struct {
 	Plan
 	host          Host
 	openGPULayers bool // the devices decide --gpu-layers
+	isRepacking   bool // Spec has the resolved packing options of an existing job
 }
 
 // addNote adds a note, unless text is empty.

@@ -66,8 +66,8 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 	}
 	var classes []string // nil if the dataset is not on this machine
 	sized := *s
-	if b.Data.Train != nil {
-		classes, sized = b.Data.Train.Classes(), s.ForData(b.Data.Train.DatasetInfo())
+	if b.Data.Train != nil || b.listed != nil {
+		classes, sized = b.trainImages().Classes(), s.ForData(b.trainImages().DatasetInfo())
 	}
 	if s.MethodSource != s.MethodRequest() {
 		if err := b.embedMethod(ctx, sized, len(classes)); err != nil {

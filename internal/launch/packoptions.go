@@ -19,7 +19,7 @@ import (
 type PackOptions struct {
 	MaxImageSize int    // the largest size at which the images are used
 	StoreSize    string // image size in the pack; this and the next three are job options, for which empty selects the default
-	Store        string // image encoding: raw, jpeg or auto
+	Store        string // image encoding: raw, jpeg, whole or auto
 	SkipBad      string // how many unreadable images are tolerated
 	ValSplit     string // fraction of each class for validation, if there is no such split
 	// how image files become RGB squares
@@ -50,15 +50,16 @@ func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	return o, err
 }
 
-// findJobPacks locates a job's packs. It also sets the options of s that depend on the images, such
+// findJobPacks locates a job's packs. It also sets the options that depend on the images, such
 // as the image size and pixel range.
-func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode reading.Mode) (pack.Packs, error) {
+func (b *builder) findJobPacks(ctx context.Context) (pack.Packs, error) {
+	s, mode := &b.Spec, b.readingMode()
 	o, err := PackOptionsFor(*s)
 	if err != nil {
 		return pack.Packs{}, err
 	}
 	o.Mode = mode
-	packs, err := host.FindPacks(ctx, s.Data, o)
+	packs, err := b.host.FindPacks(ctx, s.Data, o)
 	if err != nil {
 		return packs, err
 	}
@@ -68,6 +69,7 @@ func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode reading.Mode
 	if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {
 		return packs, err
 	}
+	b.chooseStorage(&packs)
 	// The job then takes its conversion from the existing pack.
 	if packs.Root == nil {
 		p, err := packs.Open(ctx, data.Train)
@@ -88,7 +90,7 @@ func findJobPacks(ctx context.Context, host Host, s *job.Spec, mode reading.Mode
 	}
 	// ValFrom selects whether validation reads the pack or the original files. Uniform means that
 	// all images are squares of ImageSize.
-	if stored := packs.ImageSize; stored != 0 || s.ValFrom == job.ValFromPack { // use the stored size, as cluster workers do
+	if stored := packs.ImageSize; s.Store != job.StoreWhole && (stored != 0 || s.ValFrom == job.ValFromPack) { // use the stored size, as cluster workers do
 		d.ImageSize, d.Uniform = min(d.ImageSize, cmp.Or(stored, max(o.MaxImageSize, data.ImageSize))), true
 	}
 	*s = s.ForData(d)

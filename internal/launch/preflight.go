@@ -7,7 +7,6 @@ import (
 	"mp/coordinator/server"
 	"mp/data"
 	"mp/data/layout"
-	"mp/data/pack"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
@@ -111,23 +110,23 @@ func checkClassWeights(s job.Spec, root *layout.Root) error {
 
 // holdOut returns the indices of the held-out training images, whose number is s.AdvWatchImages. It
 // fails if the job cannot train on the remaining ones.
-func holdOut(s job.Spec, trainPack *pack.Pack) ([]int32, error) {
-	heldOut, err := data.HoldOut(trainPack, s.AdvWatchImages)
+func holdOut(s job.Spec, images data.Labelled) ([]int32, error) {
+	heldOut, err := data.HoldOut(images, s.AdvWatchImages)
 	if err != nil {
 		return nil, fmt.Errorf("--adv-watch-images: %w", err)
 	}
 	if s.ClassWeights == "" && s.Sampling != job.SamplingBalanced {
 		return heldOut, nil
 	}
-	counts, err := data.CountClasses(trainPack, heldOut)
+	counts, err := data.CountClasses(images, heldOut)
 	if err != nil {
 		return nil, err
 	}
-	if _, err := s.ResolveClassWeights(trainPack.Classes(), counts); err != nil {
+	if _, err := s.ResolveClassWeights(images.Classes(), counts); err != nil {
 		return nil, err
 	}
 	if s.Sampling == job.SamplingBalanced {
-		if _, err := data.NewBalancedSampler(trainPack, heldOut, s.Seed, s.BatchSize); err != nil {
+		if _, err := data.NewBalancedSampler(images, heldOut, s.Seed, s.BatchSize); err != nil {
 			return nil, fmt.Errorf("--sampling balanced: %w", err)
 		}
 	}
@@ -135,10 +134,10 @@ func holdOut(s job.Spec, trainPack *pack.Pack) ([]int32, error) {
 }
 
 // newSampler returns a sampler with the job's number of images and steps per epoch.
-func newSampler(s job.Spec, trainPack *pack.Pack) (*data.Sampler, error) {
-	heldOut, err := holdOut(s, trainPack)
+func newSampler(s job.Spec, images data.Labelled) (*data.Sampler, error) {
+	heldOut, err := holdOut(s, images)
 	if err != nil {
 		return nil, err
 	}
-	return data.NewSamplerExcluding(heldOut, s.Seed, trainPack.Len(), s.BatchSize, false)
+	return data.NewSamplerExcluding(heldOut, s.Seed, images.Len(), s.BatchSize, false)
 }

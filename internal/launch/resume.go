@@ -154,6 +154,11 @@ func (p *previousRun) usedPack(candidate *pack.Pack) bool {
 	return !bytes.Contains(log, []byte(`"train_sha256"`)) || bytes.Contains(log, fmt.Appendf(nil, "%x", candidate.Hash()))
 }
 
+// wasSubmitted reports whether the run is a cluster job's. Only `mp train` keeps a coordinator's state in the run.
+func (p *previousRun) wasSubmitted() bool {
+	return !fspath.Exists(filepath.Join(p.dir, rundir.ClusterFolder))
+}
+
 // chooseSeries returns the checkpoint series for resuming with the options next. It starts a new
 // series if update numbers may collide with those of existing checkpoints.
 func (p *previousRun) chooseSeries(next job.Spec) (int, error) {

@@ -234,7 +234,7 @@ func (s *Source) packSplit(ctx context.Context, d deriveRequest, split data.Spli
 		switch {
 		case bytes.Equal(hash[:], d.want[split]):
 			return atomicfile.Rename(p.Path(), pack.PathForSize(folder, split, p.ImageSize()))
-		case packs.Store == pack.StoreRaw || packs.Store == pack.StoreJPEG:
+		case packs.Store == pack.StoreRaw || packs.Store == pack.StoreJPEG || packs.Store == pack.StoreWhole:
 			return fmt.Errorf("its %s images differ from the job's", split)
 		case encoding == pack.Pixels: // --store auto may have chosen the other encoding on the submitting machine
 			packs.Store = pack.StoreJPEG

@@ -80,6 +80,9 @@ func logInputFormat(env *Env, j *Job) {
 	if stored, wanted := j.Data.Train.ImageSize(), j.Sizes.Max(); stored < wanted {
 		env.Log("images", describeEnlargement(j.Spec, stored, wanted), true)
 	}
+	if j.Spec.Store == job.StoreWhole && !j.Data.Train.HasWholeImages() {
+		env.Log("images", "--store whole has no effect, because the workers' pack has squares: submit the job with DATA, or start workers with --store whole", true)
+	}
 	if j.hadAutoSize { // The job was submitted without its dataset, so the format has not been printed yet.
 		env.Log("input", fmt.Sprintf("input %s; image-size %s", j.Input, j.Spec.ImageSize), false)
 	}

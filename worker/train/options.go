@@ -123,7 +123,7 @@ func augmentationRecipe(j *Job) (augment.Recipe, error) {
 	r.PadCrop, r.Reflect, r.CropScale = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale
 	r.RandAugment, r.Erase = s.RandAugment, cmp.Or(s.Erase, r.Erase)
 	r.Bicubic = s.Augment == job.AugmentCrop && s.Interpolation == input.Bicubic
-	if s.Antialiases(j.Data.Train.ImageSize()) {
+	if j.Data.Train.HasWholeImages() || s.Antialiases(j.Data.Train.ImageSize()) {
 		r.Antialias = pixel.SmoothBilinear
 		if s.Interpolation == input.Bicubic {
 			r.Antialias = pixel.SmoothBicubic

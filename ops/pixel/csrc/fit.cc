@@ -68,6 +68,9 @@ double kernel(bool cubic, double x) {
   return x < 1 ? (1.5 * x - 2.5) * x * x + 1 : x < 2 ? (((x - 5) * x + 8) * x - 4) * -0.5 : 0;
 }
 
+// The window that scales an entire axis to size pixels.
+mpp_window squash(int32_t size, int32_t interpolation) { return {size, size, size, static_cast<int16_t>(interpolation), MPP_SQUASH}; }
+
 }  // namespace
 
 FitAxis::FitAxis(int length, int other, mpp_window window, bool mirrored) {
@@ -120,14 +123,17 @@ Lie Lie::of(int orientation) {
   return {false, false, false};
 }
 
-Fit::Fit(int width, int height, Lie lie, mpp_window window, uint8_t *rgb)
-    : width_(width), side_(window.side), sideways_(lie.sideways), rgb_(rgb), across_(width, height, window, lie.across),
-      down_(height, width, window, lie.down), stride_(room(lie.sideways ? width : window.side)),
+Fit::Fit(int width, int height, Lie lie, mpp_window across, mpp_window down, uint8_t *rgb)
+    : width_(width), side_(across.side), new_height_(down.side), sideways_(lie.sideways), rgb_(rgb), across_(width, height, across, lie.across),
+      down_(height, width, down, lie.down), stride_(room(lie.sideways ? width : across.side)),
       held_(static_cast<size_t>((down_.longest + 1) * stride_)) {}
+
+Fit::Fit(mpp_region r, Lie lie, uint8_t *rgb)
+    : Fit(r.width, r.height, lie, squash(r.new_width, r.interpolation), squash(r.new_height, r.interpolation), rgb) {}
 
 void Fit::take(const uint8_t *row, bool beyond) {
   const int at = rows_++;
-  if (done_ == side_ || at < down_.spans[done_].first) return;
+  if (done_ == new_height_ || at < down_.spans[done_].first) return;
   uint8_t *to = held_.data() + at % down_.longest * stride_;
   if (sideways_) {
     std::copy_n(row, 3 * static_cast<int64_t>(width_), to);
@@ -145,7 +151,7 @@ void Fit::take(const uint8_t *row, bool beyond) {
 // Writes the rows of the square for which there is everything.
 void Fit::finish_rows() {
   uint8_t *sum = held_.data() + down_.longest * stride_;
-  for (; done_ < side_ && down_.spans[done_].first + down_.spans[done_].count <= rows_; done_++) {
+  for (; done_ < new_height_ && down_.spans[done_].first + down_.spans[done_].count <= rows_; done_++) {
     const Span &s = down_.spans[done_];
     mp::Clones<down_loop>()(Ring{held_.data(), stride_, down_.longest, s.first, s.count}, down_.weights.data() + s.weight, sum);
     uint8_t *to = rgb_ + 3 * static_cast<int64_t>(done_) * side_;
@@ -160,6 +166,17 @@ void Fit::finish_rows() {
 }
 
 }  // namespace mpp
+
+int mpp_resize_region(const uint8_t *from, int32_t width, mpp_region r, uint8_t *rgb, char *error) {
+  try {
+    mpp::Fit fit(r, mpp::Lie::of(1), rgb);
+    for (int64_t y = 0; y < r.height; y++) fit.take(from + ((r.y + y) * width + r.x) * 3, y + 1 < r.height);
+    return MPP_OK;
+  } catch (const std::bad_alloc &) {
+    std::snprintf(error, MPP_ERROR_BYTES, "out of memory resizing a region of %d x %d pixels", r.width, r.height);
+    return MPP_MEMORY;
+  }
+}
 
 int mpp_cut(const uint8_t *from, int32_t width, int32_t height, mpp_window window, uint8_t *rgb, char *error) {
   const int32_t side = window.side;

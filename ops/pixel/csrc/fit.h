@@ -34,15 +34,18 @@ struct Lie {
 // with what costs less), bytes between them, and weights that reach as far as the picture shrinks. Those are the columns and rows of the upright picture; the square lies as the file does.
 class Fit {
  public:
-  Fit(int width, int height, Lie lie, mpp_window window, uint8_t *rgb);
+  Fit(int width, int height, Lie lie, mpp_window window, uint8_t *rgb) : Fit(width, height, lie, window, window, rgb) {}
+  // Resizes a region, whose axes are those of the file. take gets only the region's pixels.
+  Fit(mpp_region region, Lie lie, uint8_t *rgb);
 
   // Takes the next row. May it read one byte beyond it? The last pixel of a picture has none.
   void take(const uint8_t *row, bool beyond);
 
  private:
+  Fit(int width, int height, Lie lie, mpp_window across, mpp_window down, uint8_t *rgb);
   void finish_rows();
 
-  int width_, side_;
+  int width_, side_, new_height_;
   bool sideways_;
   uint8_t *rgb_;
   FitAxis across_, down_;

@@ -80,14 +80,14 @@ class Decompressor {
   Decompressor(const Decompressor &) = delete;
   Decompressor &operator=(const Decompressor &) = delete;
 
-  int size(const uint8_t *jpeg, int64_t bytes, int32_t *width, int32_t *height, char *error) {
+  int size(const uint8_t *jpeg, int64_t bytes, int most, int32_t *width, int32_t *height, char *error) {
     if (!created_) return say(error, "out of memory in libjpeg"), MPP_MEMORY;
     if (setjmp(errors_.back) != 0) return failed(error);
     read_header(jpeg, bytes);
     *width = static_cast<int32_t>(cinfo_.image_width);
     *height = static_cast<int32_t>(cinfo_.image_height);
     jpeg_abort_decompress(&cinfo_);
-    return check_kind(MPP_MAX_PIXELS, error);
+    return check_kind(most, error);
   }
 
   // Decodes a picture of width x height pixels or, where it has an orientation, the window of any picture, of width x width. No object with a
@@ -103,6 +103,14 @@ class Decompressor {
       jpeg_abort_decompress(&cinfo_);
     }
     return status;
+  }
+
+  int decode_region(const uint8_t *jpeg, int64_t bytes, const Lie &lie, const mpp_region &region, uint8_t *rgb, char *error) {
+    if (!created_) return say(error, "out of memory in libjpeg"), MPP_MEMORY;
+    if (setjmp(errors_.back) != 0) return failed(error);
+    read_header(jpeg, bytes);
+    const int status = check_kind(jpeg_has_multiple_scans(&cinfo_) ? MPP_MAX_PIXELS : kMaxStream, error);
+    return status == MPP_OK ? read_region(lie, region, rgb, error) : status;
   }
 
  private:
@@ -176,6 +184,47 @@ class Decompressor {
     return MPP_OK;
   }
 
+  // Whether to skip the rows and columns outside a region. Only the common layouts do, so that no pixel depends on how a version of libjpeg
+  // skips in the rare ones.
+  bool can_skip() {
+    const jpeg_component_info *c = cinfo_.comp_info;
+    for (int i = 1; i < cinfo_.num_components; i++) {
+      if (c[i].h_samp_factor != 1 || c[i].v_samp_factor != 1) return false;
+    }
+    const int most = cinfo_.num_components == 3 ? 2 : 1;
+    return !jpeg_has_multiple_scans(&cinfo_) && c->v_samp_factor <= c->h_samp_factor && c->h_samp_factor <= most;
+  }
+
+  int read_region(Lie lie, mpp_region r, uint8_t *rgb, char *error) {
+    const auto w = static_cast<int32_t>(cinfo_.image_width), h = static_cast<int32_t>(cinfo_.image_height);
+    if (lie.sideways) r = {r.y, r.x, r.height, r.width, r.new_height, r.new_width, r.interpolation};
+    // A mapped file can change after its size was read.
+    if (r.x + r.width > w || r.y + r.height > h) return say(error, "the region is outside the image"), MPP_DATA;
+    if (lie.across) r.x = w - r.x - r.width;
+    if (lie.down) r.y = h - r.y - r.height;
+    fit_ = std::make_unique<Fit>(r, lie, rgb);
+    const bool inks = cinfo_.jpeg_color_space == JCS_CMYK || cinfo_.jpeg_color_space == JCS_YCCK;
+    cinfo_.out_color_space = inks ? JCS_CMYK : JCS_RGB;
+    jpeg_start_decompress(&cinfo_);
+    JDIMENSION left = 0;
+    if (can_skip()) {
+      constexpr int kMargin = 8;  // chroma upsampling reads the neighbours of a pixel
+      left = std::max(r.x - kMargin, 0);
+      JDIMENSION columns = std::min(r.x + r.width + kMargin, w) - left;
+      jpeg_crop_scanline(&cinfo_, &left, &columns);
+      if (r.y > kMargin) jpeg_skip_scanlines(&cinfo_, r.y - kMargin);
+    }
+    JSAMPARRAY row = cinfo_.mem->alloc_sarray(reinterpret_cast<j_common_ptr>(&cinfo_), JPOOL_IMAGE, cinfo_.output_width * 4, 1);
+    for (auto y = static_cast<int32_t>(cinfo_.output_scanline); y < r.y + r.height; y++) {
+      jpeg_read_scanlines(&cinfo_, row, 1);
+      if (y < r.y) continue;
+      if (inks) ink_to_light(row[0], cinfo_.output_width);
+      fit_->take(row[0] + 3 * (r.x - left), true);
+    }
+    if (r.height == h) jpeg_finish_decompress(&cinfo_);
+    return MPP_OK;
+  }
+
   void read_rows(uint8_t *rgb) {
     const JDIMENSION width = cinfo_.output_width;
     const bool inks = cinfo_.out_color_space == JCS_CMYK;
@@ -228,7 +277,20 @@ int mpp_jpeg_decode(const uint8_t *const *jpegs, const int64_t *sizes, int64_t c
 }
 
 int mpp_jpeg_size(const uint8_t *jpeg, int64_t size, int32_t *width, int32_t *height, char *error) {
-  return mpp::Decompressor().size(jpeg, size, width, height, error);
+  return mpp::Decompressor().size(jpeg, size, MPP_MAX_PIXELS, width, height, error);
+}
+
+int mpp_jpeg_stream_size(const uint8_t *jpeg, int64_t size, int32_t *width, int32_t *height, char *error) {
+  return mpp::Decompressor().size(jpeg, size, mpp::kMaxStream, width, height, error);
+}
+
+int mpp_jpeg_region(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_region region, uint8_t *rgb, char *error) {
+  try {
+    return mpp::Decompressor().decode_region(jpeg, size, mpp::Lie::of(orientation), region, rgb, error);
+  } catch (const std::bad_alloc &) {
+    mpp::say(error, "out of memory decoding the image");
+    return MPP_MEMORY;
+  }
 }
 
 int mpp_jpeg_cut(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_window window, uint8_t *rgb, char *error) {

@@ -44,6 +44,21 @@ int mpp_jpeg_cut(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_win
 // Writes the window of an RGB picture.
 int mpp_cut(const uint8_t *from, int32_t width, int32_t height, mpp_window window, uint8_t *rgb, char *error);
 
+// A box that lies within an upright picture, and the size to which it is resized, as Pillow's crop and resize do.
+typedef struct {
+  int32_t x, y, width, height;
+  int32_t new_width, new_height, interpolation;
+} mpp_region;
+
+// Like mpp_jpeg_size, with the higher limit of pictures that are decoded row by row.
+int mpp_jpeg_stream_size(const uint8_t *jpeg, int64_t size, int32_t *width, int32_t *height, char *error);
+
+// Decodes and resizes a region of a JPEG. orientation and rgb are as for mpp_jpeg_cut.
+int mpp_jpeg_region(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_region region, uint8_t *rgb, char *error);
+
+// Resizes a region of an RGB picture whose rows have width pixels.
+int mpp_resize_region(const uint8_t *from, int32_t width, mpp_region region, uint8_t *rgb, char *error);
+
 // A record is side x side RGB, interleaved: 128 in most packs, for which there is code of its own.
 enum { MPP_SIDE = 128, MPP_MIN_SIDE = 16, MPP_MAX_SIDE = 1024 };
 enum { MPP_MAX_SIZE = 1024 };  // the largest output side
