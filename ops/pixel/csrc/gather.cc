@@ -180,14 +180,22 @@ class Image {
     }
     const bool smooth = warp_.interpolation > MPP_BICUBIC;
     if (smooth && m[1] == 0 && m[3] == 0) return smooth_.row(p_, side_, y, size, rgb);
-    if (!smooth && (warp_.border == MPP_CLAMP || inside(line, size))) {
+    // Pixels from..to-1 need no border but the nearest pixel, so the vector code does them.
+    int from = 0, to = smooth ? 0 : size;
+    if (warp_.border != MPP_CLAMP) {
+      while (from < to && !inside(line, from)) from++;
+      while (from < to && !inside(line, to - 1)) to--;
+    }
+    if (from < to) {
+      const Line part = {mapped(line.du, from, 0, 0, line.u), mapped(line.dv, from, 0, 0, line.v), line.du, line.dv};
       (warp_.interpolation == MPP_NEAREST    ? nearest_row
        : warp_.interpolation == MPP_BILINEAR ? bilinear_row
-                                             : bicubic_row)(p_.record, side_, line, size, rgb);
-      return;
+                                             : bicubic_row)(p_.record, side_, part, to - from, rgb + 3 * from);
     }
     with_side(side_, [&](auto side) {
       for (int x = 0; x < size; x++) {
+        if (x == from) x = to;
+        if (x == size) break;
         int v[3];
         sample(p_, side, mapped(line.du, x, 0, 0, line.u), mapped(line.dv, x, 0, 0, line.v), v);
         for (int c = 0; c < 3; c++) rgb[3 * x + c] = static_cast<uint8_t>(v[c]);
@@ -195,10 +203,10 @@ class Image {
     });
   }
 
-  // Whether all taps of a row are in the record: both ends are, so all between.
-  bool inside(const Line &l, int size) const {
+  // Whether all taps of pixel x of a row are in the record.
+  bool inside(const Line &l, int x) const {
     auto in = [this](int32_t u) { return u >= kOne && u < (side_ - 2) * kOne; };
-    return in(l.u) && in(l.v) && in(mapped(l.du, size - 1, 0, 0, l.u)) && in(mapped(l.dv, size - 1, 0, 0, l.v));
+    return in(mapped(l.du, x, 0, 0, l.u)) && in(mapped(l.dv, x, 0, 0, l.v));
   }
 
   // A row of whole pixels, forwards or backwards.
