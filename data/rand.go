@@ -10,15 +10,17 @@ import (
 // A purpose is the last of the values that seed a Rand. It keeps different uses of randomness for
 // the same sample independent.
 const (
-	purposeOrder   uint64 = 1 // order of samples in an epoch
-	PurposeAugment uint64 = 2 // geometry and colour of one sample
-	PurposeMix     uint64 = 3 // mixup and cutmix of one batch
-	PurposeSynth   uint64 = 4 // appearance of a synthetic class or image
-	PurposeLayers  uint64 = 5 // stochastic layers for one sample, such as drop path
-	purposeClass   uint64 = 6 // order of the images of one class
-	PurposeRender  uint64 = 7 // RandAugment of one sample
-	purposeSource  uint64 = 8 // order of the images of one of two mixed datasets
-	PurposeCrop    uint64 = 9 // box of one whole image
+	purposeOrder   uint64 = 1  // order of samples in an epoch
+	PurposeAugment uint64 = 2  // geometry and colour of one sample
+	PurposeMix     uint64 = 3  // mixup and cutmix of one batch
+	PurposeSynth   uint64 = 4  // appearance of a synthetic class or image
+	PurposeLayers  uint64 = 5  // stochastic layers for one sample, such as drop path
+	purposeClass   uint64 = 6  // order of the images of one class
+	PurposeRender  uint64 = 7  // RandAugment of one sample
+	purposeSource  uint64 = 8  // order of the images of one of two mixed datasets
+	PurposeCrop    uint64 = 9  // box of one whole image
+	PurposeColour  uint64 = 10 // rendered colour jitter and lighting of one sample
+	PurposeErase   uint64 = 11 // erasing with noise of one sample
 )
 
 // Rand is a random stream that is a pure function of its seed values (keys), such as (seed, epoch,

@@ -43,8 +43,8 @@ fuzz: libs ## every fuzz target for three minutes (FUZZTIME=, ONLY=REGEXP)
 goldens: libs venv ## the attacks against all golden images (MPTEST_SHARED=DIR: the reference files)
 	$(LONG_TEST) -timeout 60m ./attack
 
-recipes-check: gpu-pretend venv ## every published recipe and example method against PyTorch, on two workers and on simulated GPUs; mixed GPUs
-	$(LONG_TEST) -timeout 60m -run 'Recipe|ExampleMethods|MixedGPUTypes' ./worker/train ./test/pretendgpu
+recipes-check: gpu-pretend venv peers ## every published recipe and example method against PyTorch, on two workers and on simulated GPUs; mixed GPUs
+	$(LONG_TEST) -timeout 60m -run 'Recipe|ExampleMethods|MixedGPUTypes' ./data/augment ./worker/train ./test/pretendgpu
 
 CASES ?= 300
 SEED  ?= $(shell date +%Y%m%d)

@@ -1,6 +1,7 @@
 package augment
 
 import (
+	"image"
 	"math"
 
 	"mp/data"
@@ -16,6 +17,15 @@ func (p *Recipe) Mix(seed uint64, epoch, step, shard int, warps []pixel.Warp, si
 	}
 	r := data.MakeRand([]uint64{seed, uint64(epoch), uint64(step), uint64(shard), data.PurposeMix})
 	useCutmix := p.Mixup == 0 || p.Cutmix > 0 && r.Float64() < 0.5
+	if p.MixPerShard && useCutmix {
+		box := makeTimmCutmixBox(sampleBeta(&r, p.Cutmix), image.Pt(r.IntN(size), r.IntN(size)), size)
+		mixWithReversed(warps, pixel.Warp{Mix: pixel.Paste, MixWeight: pixel.GainOne, Paste: box})
+		return
+	}
+	if p.MixPerShard {
+		mixWithReversed(warps, pixel.Warp{Mix: pixel.Blend, MixWeight: uint16(math.RoundToEven(sampleBeta(&r, p.Mixup) * pixel.GainOne))})
+		return
+	}
 	offset := 1 + r.IntN(len(warps)-1)
 	for i := range warps {
 		w := &warps[i]
@@ -30,6 +40,22 @@ func (p *Recipe) Mix(seed uint64, epoch, step, shard int, warps []pixel.Warp, si
 		boxSize := float64(size) * math.Sqrt(1-sampleBeta(&r, p.Cutmix))
 		w.Mix, w.Paste = pixel.Paste, sampleCutmixBox(&r, size, boxSize)
 	}
+}
+
+// mixWithReversed gives all warps the mixing of like, and pairs the first with the last, as timm does.
+func mixWithReversed(warps []pixel.Warp, like pixel.Warp) {
+	for i := range warps {
+		w := &warps[i]
+		w.Mix, w.MixWeight, w.Paste, w.Partner = like.Mix, like.MixWeight, like.Paste, int32(len(warps)-1-i)
+	}
+}
+
+// makeTimmCutmixBox returns the square about centre that covers 1-lambda of the image before it is clipped.
+func makeTimmCutmixBox(lambda float64, centre image.Point, size int) pixel.Box {
+	side := int(float64(size) * math.Sqrt(1-lambda))
+	x, y := centre.X-side/2, centre.Y-side/2
+	clip := func(v int) int16 { return int16(min(max(v, 0), size)) }
+	return pixel.Box{X0: clip(x), Y0: clip(y), X1: clip(x + side), Y1: clip(y + side)}
 }
 
 // sampleCutmixBox samples a square with a uniformly random centre and clips it to the image.

@@ -35,6 +35,11 @@ type Recipe struct {
 	Antialias   pixel.Interpolation
 	RandAugment float64 // magnitude, up to 10; 0: none
 	Erase       float64 // probability of random erasing
+	// EraseNoise, if set, selects timm's random erasing, with noise of its Mean and Std.
+	EraseNoise   *pixel.OutSpec
+	ColourJitter float64 // strength of torchvision's ColorJitter, which replaces the recipe's; 0: none
+	Lighting     float64 // standard deviation of the weights of PCA lighting noise
+	MixPerShard  bool    // mix as timm's batch mode does
 
 	kind   recipeKind
 	policy policy         // for kindPolicy
@@ -129,7 +134,7 @@ func NewValRecipe(scale int, interpolation string) (Recipe, error) {
 func (p *Recipe) SampleWarp(seed uint64, epoch int, sample int32, size int) pixel.Warp {
 	r := data.MakeRand([]uint64{seed, uint64(epoch), uint64(sample), data.PurposeAugment})
 	w := p.sampleBaseWarp(&r, size)
-	if p.Erase > 0 && r.Float64() < p.Erase {
+	if p.Erase > 0 && p.EraseNoise == nil && r.Float64() < p.Erase {
 		randomErase(&r, size, &w)
 	}
 	if p.Bicubic {
@@ -172,6 +177,9 @@ func (p *Recipe) sampleBaseWarp(r *data.Rand, size int) pixel.Warp {
 	case kindPolicy:
 		v := p.policy
 		v.minArea = cmp.Or(p.CropScale, v.minArea)
+		if p.ColourJitter > 0 {
+			v.jitter = colourJitter{}
+		}
 		return v.sample(r, from, size)
 	case kindValidation:
 		return p.val.sample(r, from, size)

@@ -21,9 +21,11 @@ type Shard struct {
 
 // Renders reports whether the recipe has operations that a warp cannot express, so that Render must
 // precede pixel.Gather.
-func (p *Recipe) Renders() bool { return p.RandAugment > 0 }
+func (p *Recipe) Renders() bool {
+	return p.RandAugment > 0 || p.ColourJitter > 0 || p.Lighting > 0 || p.EraseNoise != nil
+}
 
-// Render applies the warps and RandAugment, and writes the images contiguously to dst. Afterwards
+// Render applies the warps and those operations, and writes the images contiguously to dst. Afterwards
 // s.Warps contain only erasing and mixing. dst may alias s.Records if s.Index is 0, 1, 2, ...
 func (p *Recipe) Render(dst []byte, s Shard) error {
 	from, bytes := p.recordSize(), data.ImageBytes(s.Size)
@@ -38,20 +40,36 @@ func (p *Recipe) Render(dst []byte, s Shard) error {
 		remaining.Mix, remaining.MixWeight, remaining.Paste, remaining.Partner = w.Mix, w.MixWeight, w.Paste, w.Partner
 		s.Warps[i], w.Steps, w.Mix = remaining, w.Steps&^pixel.EraseArea, pixel.NoMix
 		c.err = pixel.GatherBytes(c.image, s.Records, s.Index[i:i+1], []pixel.Warp{w}, pixel.OutSpec{RecordSize: from, Size: s.Size})
-
-		r := data.MakeRand([]uint64{s.Seed, uint64(s.Epoch), uint64(s.Draws[i]), data.PurposeRender})
-		for range 2 {
-			if op := operation(r.IntN(int(numOperations))); r.Float64() < 0.5 {
-				magnitude := min(max(p.RandAugment+0.5*sampleNormal(&r), 0), 10) / 10
-				c.applyOperation(op, math.Copysign(magnitude, r.Float64()-0.5), w.Interpolation)
-			}
-		}
+		p.renderOperations(&c, Sample{Seed: s.Seed, Epoch: s.Epoch, Draw: s.Draws[i]}, w.Interpolation)
 		if c.err != nil {
 			return fmt.Errorf("augment image %d: %w", s.Draws[i], c.err)
 		}
 		copy(dst[i*bytes:], c.image)
 	}
 	return nil
+}
+
+// renderOperations applies RandAugment, colour jitter, lighting noise and erasing with noise to c, in this order.
+func (p *Recipe) renderOperations(c *canvas, s Sample, interpolation pixel.Interpolation) {
+	r := s.makeRand(data.PurposeRender)
+	for i := 0; i < 2 && p.RandAugment > 0; i++ {
+		if op := operation(r.IntN(int(numOperations))); r.Float64() < 0.5 {
+			magnitude := min(max(p.RandAugment+0.5*sampleNormal(&r), 0), 10) / 10
+			c.applyOperation(op, math.Copysign(magnitude, r.Float64()-0.5), interpolation)
+		}
+	}
+	r = s.makeRand(data.PurposeColour)
+	if p.ColourJitter > 0 {
+		c.jitterColours(&r, p.ColourJitter)
+	}
+	if std := p.Lighting; std > 0 {
+		c.addLighting([3]float64{std * sampleNormal(&r), std * sampleNormal(&r), std * sampleNormal(&r)})
+	}
+	r = s.makeRand(data.PurposeErase)
+	if p.EraseNoise != nil && r.Float64() < p.Erase {
+		box := sampleNoiseBox(&r, c.size)
+		c.fillWithNoise(r, box, p.EraseNoise)
+	}
 }
 
 // canvas holds an RGB image between the operations of Render.

@@ -29,6 +29,10 @@ type Sample struct {
 	Size  int // of the output, in pixels
 }
 
+func (s Sample) makeRand(purpose uint64) data.Rand {
+	return data.MakeRand([]uint64{s.Seed, uint64(s.Epoch), uint64(s.Draw), purpose})
+}
+
 // Crop is the first stage for a whole image. It writes a record of s.Size pixels to dst: the recipe's random resized
 // crop, the evaluation transform, or else the centre square. AfterCrop returns the remaining stages.
 func (p *Recipe) Crop(dst []byte, f File, s Sample) error {
@@ -43,7 +47,7 @@ func (p *Recipe) Crop(dst []byte, f File, s Sample) error {
 	}
 	box := centreBox(source.W, source.H, 1)
 	if p.kind == kindPolicy {
-		r := data.MakeRand([]uint64{s.Seed, uint64(s.Epoch), uint64(s.Draw), data.PurposeCrop})
+		r := s.makeRand(data.PurposeCrop)
 		box = sampleBox(&r, source.Bounds().Size(), cmp.Or(p.CropScale, p.policy.minArea), p.policy.maxRatio)
 	}
 	method := pixel.Bilinear

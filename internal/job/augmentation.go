@@ -25,6 +25,13 @@ func (s Spec) describeAugmentations() string {
 	if s.RandAugment > 0 {
 		steps = append(steps, fmt.Sprintf("RandAugment %g", s.RandAugment))
 	}
+	if s.ColorJitter > 0 {
+		steps = slices.DeleteFunc(steps, func(step string) bool { return step == "color jitter" })
+		steps = append(steps, fmt.Sprintf("color jitter %g", s.ColorJitter))
+	}
+	if s.Lighting > 0 {
+		steps = append(steps, fmt.Sprintf("lighting noise %g", s.Lighting))
+	}
 	if s.Erase > 0 && s.Augment != AugmentStrong {
 		steps = append(steps, "random erasing")
 	}
@@ -45,6 +52,7 @@ func (s Spec) checkAugmentation(report func(string, ...any)) {
 	augmentIs := func(names ...string) bool { return slices.Contains(names, s.Augment) }
 	sizes, _ := ParseSizes(s.ImageSize) // none if they are auto or invalid
 	hasExtra := s.ExtraData != ""
+	erases, mixes := s.Erase > 0 || augmentIs(AugmentStrong), s.Mixup > 0 || s.Cutmix > 0
 	rebalances := s.Sampling == SamplingBalanced || s.ClassWeights != ""
 	for _, c := range []struct {
 		violated bool
@@ -52,6 +60,9 @@ func (s Spec) checkAugmentation(report func(string, ...any)) {
 	}{
 		{augmentIs(AugmentNone) && (s.Mixup > 0 || s.Cutmix > 0), "--mixup and --cutmix cannot be used with --augment none"},
 		{augmentIs(AugmentNone) && s.Erase > 0, "--erase cannot be used with --augment none"},
+		{augmentIs(AugmentNone) && (s.ColorJitter > 0 || s.Lighting > 0), "--color-jitter and --lighting cannot be used with --augment none"},
+		{s.EraseMode == EraseNoise && s.IsExplicit("erase-mode") && !erases, "--erase-mode noise requires --erase; --erase-mode mean disables it"},
+		{s.MixMode == MixShard && s.IsExplicit("mix-mode") && !mixes, "--mix-mode shard requires --mixup or --cutmix; --mix-mode image disables it"},
 		{s.PadCrop > 0 && !augmentIs(AugmentFlip), "--pad-crop requires --augment flip; --pad-crop 0 disables it"},
 		{s.PadMode != "" && s.PadCrop == 0 && s.IsExplicit("pad-mode"), "--pad-mode requires --pad-crop"},
 		{s.CropScale > 0 && !augmentIs(AugmentCrop, AugmentBest, AugmentStrong), "--crop-scale requires --augment crop, best or strong"},

@@ -150,6 +150,14 @@ const (
 	ValFromPack  = "pack"  // a pack at --store-size, which workers can build without the job
 )
 
+// Values of --erase-mode and --mix-mode.
+const (
+	EraseMean  = "mean"
+	EraseNoise = "noise"
+	MixImage   = "image"
+	MixShard   = "shard"
+)
+
 // Values of --store, the image format in packs.
 const (
 	StoreAuto = "auto"

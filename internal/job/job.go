@@ -103,6 +103,11 @@ type Spec struct {
 	Erase       float64 `yaml:"erase,omitempty" json:"erase,omitempty"`
 	Noise       float64 `yaml:"noise,omitempty" json:"noise,omitempty"`
 
+	ColorJitter float64 `yaml:"color-jitter,omitempty" json:"color-jitter,omitempty"`
+	Lighting    float64 `yaml:"lighting,omitempty" json:"lighting,omitempty"`
+	EraseMode   string  `yaml:"erase-mode,omitempty" json:"erase-mode,omitempty"` // empty: EraseMean
+	MixMode     string  `yaml:"mix-mode,omitempty" json:"mix-mode,omitempty"`     // empty: MixImage
+
 	ExtraData     string  `yaml:"extra-data,omitempty" json:"extra-data,omitempty"`
 	ExtraFraction float64 `yaml:"extra-fraction,omitempty" json:"extra-fraction,omitempty"`
 

@@ -94,6 +94,8 @@ const (
 	DefaultFromMachine
 	DefaultFromInput
 	DefaultFromData
+	// AddedToRecipe marks an option that a published recipe sets, but that its runs of earlier versions lack.
+	AddedToRecipe
 
 	// AffectsMetric means that validation results before and after a change are not comparable.
 	AffectsMetric

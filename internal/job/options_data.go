@@ -138,7 +138,7 @@ func imageOptions() []Option {
 			Help: "data augmentation; mirror flips horizontally, flip also shifts, best crops and varies color; strong adds " +
 				"TrivialAugment, random erasing, mixup and CutMix to best; crop is ImageNet's random resized crop and flip",
 			Choices:  []string{AugmentNone, AugmentMirror, AugmentFlip, AugmentCourse, AugmentBest, AugmentStrong, AugmentCrop},
-			replaces: "pad-crop pad-mode crop-scale rand-augment erase mixup cutmix", traits: DefaultFromData,
+			replaces: "pad-crop pad-mode crop-scale rand-augment color-jitter lighting erase erase-mode mixup cutmix mix-mode", traits: DefaultFromData,
 		},
 		{
 			Name: "flip", Field: func(s *Spec) any { return &s.Flip },
@@ -172,9 +172,24 @@ func imageOptions() []Option {
 			bounds: between(0, 10),
 		},
 		{
+			Name: "color-jitter", Field: func(s *Spec) any { return &s.ColorJitter }, Optional: true,
+			Help:   "vary brightness, contrast and saturation by up to this fraction, as torchvision's ColorJitter does; 0 uses that of --augment",
+			bounds: between(0, 1), traits: AddedToRecipe,
+		},
+		{
+			Name: "lighting", Field: func(s *Spec) any { return &s.Lighting }, Optional: true,
+			Help:   "standard deviation of AlexNet's PCA lighting noise, such as 0.1; 0 disables it",
+			bounds: between(0, 1), traits: AddedToRecipe,
+		},
+		{
 			Name: "erase", Field: func(s *Spec) any { return &s.Erase }, Optional: true,
 			Help:   "probability of random erasing; 0 uses that of --augment",
 			bounds: between(0, 1),
+		},
+		{
+			Name: "erase-mode", Field: func(s *Spec) any { return &s.EraseMode }, Optional: true,
+			Help:    "what random erasing fills in; mean covers up to a fifth of an image with one color, noise up to a third, as in timm; default: mean",
+			Choices: []string{EraseMean, EraseNoise}, traits: AddedToRecipe,
 		},
 		{
 			Name: "noise", Field: func(s *Spec) any { return &s.Noise }, Optional: true,
@@ -195,6 +210,11 @@ func imageOptions() []Option {
 			Name: "cutmix", Field: func(s *Spec) any { return &s.Cutmix },
 			Help:   "CutMix alpha; 0 disables CutMix",
 			bounds: between(0, 100),
+		},
+		{
+			Name: "mix-mode", Field: func(s *Spec) any { return &s.MixMode }, Optional: true,
+			Help:    "what mixup and CutMix draw a weight for; shard is timm's batch mode; default: image",
+			Choices: []string{MixImage, MixShard}, traits: AddedToRecipe,
 		},
 	})
 }

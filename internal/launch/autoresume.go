@@ -114,6 +114,8 @@ func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
 	switch {
 	case o.Name == "store" && stored.Store == job.StoreWhole:
 		return unset && !stored.IsExplicit(o.Name) || explicit.Store == job.StoreAuto
+	case o.Has(job.AddedToRecipe):
+		return unset && o.IsZero(stored) && !stored.IsExplicit(o.Name)
 	case o.Has(job.DefaultFromMachine):
 		return unset
 	case o.Has(job.DefaultFromInput):

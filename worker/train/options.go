@@ -122,6 +122,10 @@ func augmentationRecipe(j *Job) (augment.Recipe, error) {
 	r.Mixup, r.Cutmix, r.NoFlip = s.Mixup, s.Cutmix, !s.Flip
 	r.PadCrop, r.Reflect, r.CropScale = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale
 	r.RandAugment, r.Erase = s.RandAugment, cmp.Or(s.Erase, r.Erase)
+	r.ColourJitter, r.Lighting, r.MixPerShard = s.ColorJitter, s.Lighting, s.MixMode == job.MixShard
+	if s.EraseMode == job.EraseNoise && r.Erase > 0 {
+		r.EraseNoise = new(pixel.OutSpec{}.Normalised(j.Input.Mean, j.Input.Std))
+	}
 	r.Bicubic = s.Augment == job.AugmentCrop && s.Interpolation == input.Bicubic
 	if j.Data.Train.HasWholeImages() || s.Antialiases(j.Data.Train.ImageSize()) {
 		r.Antialias = pixel.SmoothBilinear

@@ -14,9 +14,16 @@
 #   - mp keeps the input normalization of the pretrained weights; the authors do not normalize.
 #   - The authors also apply weight decay to the weights of layer norms and layer scales, and drop the partial batch
 #     of each epoch.
-#   - Random crops are not antialiased, and their aspect ratio is uniform instead of log-uniform.
-#   - Random erasing fills 2 to 20% of an image with the mean color; timm fills 2 to 33% with noise.
-#   - Mixup and CutMix draw one weight per image; timm draws one per batch.
+#   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
+#     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
+#   - If the job has packs of squares, crops come from the center square and are not antialiased. See
+#     `mp help images` for when that happens.
+#   - The noise of random erasing has the mean and deviation of the input normalization, and is rounded to 8-bit
+#     values and clipped; timm does not clip it. Mixup also rounds to 8-bit values.
+#   - Mixup and CutMix draw once per shard, which equals a batch of one of their GPUs only with --shards 8.
+#   - The color operations of RandAugment are within two levels of those of timm. Its geometric ones blend the edge of
+#     the image with the fill color, and use the bicubic filter of OpenCV instead of that of Pillow.
+#   - mp has no option for drop path in pretrained models. The rate of the authors was not checked.
 #   - The authors compute in fp16; mp uses bf16 or fp32, by device.
 #   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
 #     accuracy.
@@ -44,8 +51,10 @@ interpolation: bicubic
 augment: crop
 rand-augment: 9
 erase: 0.25
+erase-mode: noise
 mixup: 0.8
 cutmix: 1
+mix-mode: shard
 label-smoothing: 0.1
 
 adversarial: apgd
