@@ -189,6 +189,21 @@ func TestBenchData(t *testing.T) {
 	}
 }
 
+func TestBenchDataComparesWithDataLoaders(t *testing.T) {
+	t.Parallel()
+	args, _ := cmdtest.ShortTrainArgs(t)
+	var got struct{ Rows []bench.Row }
+	cmdtest.RunJSON(t, &got, "bench", "data", args[1], "--images", "8", "--repetitions", "1", "--python", testenv.PeersPython(t))
+	if len(got.Rows) != 4 {
+		t.Fatalf("got %+v, want 4 rows", got.Rows)
+	}
+	for _, r := range got.Rows {
+		if r.Ratio <= 0 {
+			t.Errorf("%+v has no ratio", r)
+		}
+	}
+}
+
 // The decode and loader benchmarks accept any image folder, with images of any size.
 func TestBenchAcceptsAnyImageFolder(t *testing.T) {
 	t.Parallel()

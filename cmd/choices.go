@@ -56,7 +56,7 @@ func flagChoices() map[string][]string {
 		"bench attack --mode": words("fp32 channels_last bf16 crew"), "bench step --mode": words("fp32 channels_last bf16"),
 		"bench attack --strategy": jobChoices("adversarial"), "adv-precision": jobChoices("adv-precision"), "bench ring --what": words("sum shards"),
 		"bench fusion --mode": words("channels_last bf16"), "bench predict --mode": words("channels_last bf16"), "bench attack --attack": words("pgd apgd-t"),
-		"bench decode --split": words("train val"), "bench loader --split": words("train val"),
+		"bench decode --split": words("train val"), "bench loader --split": words("train val"), "bench data --split": words("train val"),
 		"bench method --mode": words("fp32 channels_last bf16"),
 	}
 }

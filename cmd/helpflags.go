@@ -35,6 +35,7 @@ func commonFlags() map[string]string {
 		"data show":     "class batch recipe split images image-size draws out",
 		"deploy render": "gpus workers image data job coordinators overlay namespace checkpoints out",
 		"bench attack":  "model device batch-size image-size threads steps training repetitions python",
+		"bench data":    "split images repetitions python",
 		"bench step":    "model device batch-size image-size threads workers repetitions python",
 		"bench ring":    "workers size what rounds repetitions python",
 		"drill soak":    "minutes workers coordinators faults every model data seed keep",

@@ -15,7 +15,7 @@ import (
 // NewBenchCommand returns `mp bench`.
 func NewBenchCommand(e *cli.Env) *cobra.Command {
 	return cli.NewGroup("bench", "Measure speed and memory, compared with PyTorch in the same run",
-		newBenchConvCommand(e), newBenchStepCommand(e), newBenchDecodeCommand(e), newBenchLoaderCommand(e),
+		newBenchConvCommand(e), newBenchStepCommand(e), newBenchDecodeCommand(e), newBenchLoaderCommand(e), newBenchDataCommand(e),
 		newBenchRingCommand(e), newBenchAttackCommand(e), newBenchMethodCommand(e), newBenchControlCommand(e),
 		newBenchFusionCommand(e), newBenchPredictCommand(e))
 }

@@ -61,3 +61,24 @@ func newBenchLoaderCommand(e *cli.Env) *cobra.Command {
 	addDataFlags(&o, c, 2048)
 	return c
 }
+
+// newBenchDataCommand returns `mp bench data`.
+func newBenchDataCommand(e *cli.Env) *cobra.Command {
+	var o bench.PhotoOptions
+	c := &cobra.Command{
+		Use:   "data DIR",
+		Short: "Compare the loading of photos with torchvision and timm",
+		Long: "data measures the way from the original image files of DIR to normalised float32 batches of 224 pixels, in turns with a DataLoader on\n" +
+			"the same files: torchvision's random resized crop and flip, and timm's augmentation as in singh2023. Rates are per second of CPU time.\n" +
+			"In the rows of the pack, mp reads large photos as training does, shrunk to a short side of 512 pixels.",
+		Example: "  mp bench data photos --split train",
+		Args:    cli.ExactArgs("DIR"),
+		RunE: func(c *cobra.Command, args []string) error {
+			o.Dir = args[0]
+			return runAndPrint(c.Context(), e, bench.Photos, o)
+		},
+	}
+	addDataFlags(&o.DataOptions, c, 512)
+	c.Flags().StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torchvision and timm; default: build/pretrained next to mp")
+	return c
+}

@@ -30,7 +30,7 @@ func Predict(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	if err := o.prepareNetworks(ctx, h); err != nil {
 		return nil, err
 	}
-	if err := o.Python.locatePeers(); err != nil {
+	if err := o.Python.locatePeers("onnxruntime"); err != nil {
 		return nil, err
 	}
 	var rows []Row

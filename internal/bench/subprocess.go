@@ -44,14 +44,14 @@ func (p *Python) locate(ctx context.Context, h Host) (err error) {
 	return nil
 }
 
-// locatePeers selects the interpreter for onnxruntime: --python, or else build/pretrained next to mp.
-func (p *Python) locatePeers() (err error) {
+// locatePeers selects the interpreter that has packages: --python, or else build/pretrained next to mp.
+func (p *Python) locatePeers(packages string) (err error) {
 	if p.program, err = os.Executable(); err != nil {
 		return fmt.Errorf("find the mp executable: %w", err)
 	}
 	p.Interpreter = cmp.Or(p.Interpreter, filepath.Join(filepath.Dir(p.program), "build", "pretrained", "bin", "python"))
 	if _, err := exec.LookPath(p.Interpreter); err != nil {
-		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has onnxruntime with --python", job.ErrConfig, p.Interpreter)
+		return fmt.Errorf("%w: no Python at %s to compare with: run `make peers`, or specify one that has %s with --python", job.ErrConfig, p.Interpreter, packages)
 	}
 	return nil
 }
