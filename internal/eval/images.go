@@ -52,12 +52,15 @@ func (m Image) Read(transforms ...augment.EvalTransform) ([][]byte, error) {
 	var err error
 	if m.pack != nil {
 		err = m.pack.Check([]int32{int32(m.record)})
+		if err == nil && m.pack.HasWholeImages() {
+			file = m.pack.ImageFile(m.record).Bytes
+		}
 	} else {
 		file, err = m.Source.Read()
 	}
 	out := make([][]byte, len(transforms))
 	for i := 0; i < len(transforms) && err == nil; i++ {
-		if m.pack != nil {
+		if m.pack != nil && !m.pack.HasWholeImages() {
 			out[i], err = transforms[i].Apply(m.pack.Record(m.record), m.pack.ImageSize(), m.ID)
 		} else {
 			out[i], err = decodeAndTransform(transforms[i], file, m.ID)
@@ -73,7 +76,9 @@ func (m Image) Read(transforms ...augment.EvalTransform) ([][]byte, error) {
 // neither the file format nor the network.
 func (m Image) digest() []byte {
 	var original pixel.Image
-	if m.pack != nil {
+	if m.pack != nil && m.pack.HasWholeImages() {
+		original, _ = pixel.DecodeFile(m.pack.ImageFile(m.record).Bytes) // Read reports errors
+	} else if m.pack != nil {
 		original = pixel.Image{Pix: m.pack.Record(m.record), W: m.pack.ImageSize(), H: m.pack.ImageSize()}
 	} else if file, err := m.Source.Read(); err == nil { // Read reports errors
 		original, _ = pixel.DecodeFile(file)

@@ -9,14 +9,14 @@ import (
 
 // describeAugmentations lists the training augmentations for the summary.
 func (s Spec) describeAugmentations() string {
-	const flip = "horizontal flip (--flip=false disables it)"
+	const flip, jitter = "horizontal flip (--flip=false disables it)", "color jitter"
 	steps := map[string][]string{
 		AugmentMirror: {flip},
 		AugmentFlip:   {"shift", flip},
 		AugmentCourse: {"random resized crop", "rotation", "color gain", flip},
 		AugmentCrop:   {"random resized crop", flip},
-		AugmentBest:   {"random resized crop", "color jitter", flip},
-		AugmentStrong: {"random resized crop", "color jitter", "TrivialAugment", "random erasing", flip},
+		AugmentBest:   {"random resized crop", jitter, flip},
+		AugmentStrong: {"random resized crop", jitter, "TrivialAugment", "random erasing", flip},
 	}[s.Augment]
 	steps = slices.DeleteFunc(steps, func(step string) bool { return step == flip && !s.Flip })
 	if s.PadCrop > 0 && s.Augment == AugmentFlip {
@@ -26,7 +26,7 @@ func (s Spec) describeAugmentations() string {
 		steps = append(steps, fmt.Sprintf("RandAugment %g", s.RandAugment))
 	}
 	if s.ColorJitter > 0 {
-		steps = slices.DeleteFunc(steps, func(step string) bool { return step == "color jitter" })
+		steps = slices.DeleteFunc(steps, func(step string) bool { return step == jitter })
 		steps = append(steps, fmt.Sprintf("color jitter %g", s.ColorJitter))
 	}
 	if s.Lighting > 0 {
