@@ -153,6 +153,9 @@ type Spec struct {
 	InitPartial bool   `yaml:"init-partial" json:"init-partial"`
 	Pretrained  string `yaml:"pretrained,omitempty" json:"pretrained,omitempty"` // hub model and commit that Init came from
 
+	// ClassAliases matches the classes of Init by their ImageNet aliases too. Runs without it started with a new head.
+	ClassAliases bool `yaml:"class-aliases,omitempty" json:"class-aliases,omitempty"`
+
 	// ExplicitOptions lists the options that the user set, sorted and separated by spaces.
 	ExplicitOptions string `yaml:"given,omitempty" json:"given,omitempty"`
 	// Series is part of checkpoint names once a resumed run repeats update numbers.

@@ -159,6 +159,11 @@ func startOptions() []Option {
 			traits: NotAChange,
 		},
 		{
+			Name: "class-aliases", Field: func(s *Spec) any { return &s.ClassAliases }, Hidden: true, Optional: true,
+			Help:   "the classes of --init are also matched by their ImageNet aliases",
+			traits: NotInFingerprint | NotAChange,
+		},
+		{
 			Name: "pretrained", Field: func(s *Spec) any { return &s.Pretrained },
 			Help: "start resnet18 from ImageNet weights; --pretrained=OWNER/NAME selects other Hugging Face weights than " +
 				"timm/resnet18.a1_in1k; default: random initialization",

@@ -107,7 +107,7 @@ type Plan struct {
 // Prepare runs the stages. It may download a model and write packs, but creates no run.
 func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 	b := builder{Plan: Plan{Request: r}, host: host}
-	for _, stage := range []func(context.Context) error{b.resolveOptions, b.chooseDevices, b.openDataset, b.resolveMethod, b.preflight} {
+	for _, stage := range []func(context.Context) error{b.resolveOptions, b.chooseDevices, b.openDataset, b.inspectInit, b.resolveMethod, b.preflight} {
 		if err := stage(ctx); err != nil {
 			b.Data.Close()
 			return Plan{}, err

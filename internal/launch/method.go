@@ -164,13 +164,16 @@ func (b *builder) identifyTeacher(classes []string) error {
 	if err != nil {
 		return fmt.Errorf("--teacher: %w", err)
 	}
-	b.host.warn(n.Selected.Warning)
 	digest := train.TeacherDigest(n)
 	if s.TeacherSHA256 != "" && s.TeacherSHA256 != digest {
 		return fmt.Errorf("%w: %s is not the teacher that the job was started with: restore that file, or pass --teacher to use another", job.ErrConfig, s.Teacher)
 	}
 	s.TeacherSHA256 = digest
-	return train.CheckTeacher(n, *s, classes)
+	warnings, err := train.CheckTeacher(n, *s, classes)
+	for _, text := range warnings {
+		b.host.warn("--teacher: " + text)
+	}
+	return err
 }
 
 // checkAutoResumedMethod fails if --resume auto has found a run by the names of its method and teacher, but their content differs.

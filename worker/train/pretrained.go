@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"mp/data/imagenet"
 	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/model"
@@ -64,9 +65,22 @@ func (st *State) warnOfMissingHead(ckpt *checkpoint.State) {
 	if spec.HeadLRFactor != 1 {
 		warn("--head-lr-factor has no effect")
 	}
-	if saved := ckpt.Meta.Images.Classes; saved != nil && !slices.Equal(saved, st.Job.Data.Train.Classes()) {
+	saved := st.respellClasses(ckpt.Meta.Images.Classes, len(ckpt.Meta.Images.Classes))
+	if saved != nil && !slices.Equal(saved, st.Job.Data.Train.Classes()) {
 		warn("its classes are matched to the dataset's by position, not by name: " + plain.JoinTruncated(saved, maxListedClasses))
 	}
+}
+
+// respellClasses returns the classes of Spec.Init as the dataset spells them, if the job uses aliases.
+func (st *State) respellClasses(saved []string, outputs int) []string {
+	if !st.Job.Spec.ClassAliases {
+		return saved
+	}
+	names, assumesOrder := imagenet.Respell(saved, outputs, st.Job.Data.Train.Classes())
+	if assumesOrder {
+		st.env.Log("init", network.FormatOrderWarning(st.Job.Spec.Init), true)
+	}
+	return names
 }
 
 // remapHead reorders the rows of the head in weights to match the dataset's classes by name. Classes that the checkpoint
@@ -77,7 +91,8 @@ func (st *State) remapHead(ckpt *checkpoint.State, weights map[string]model.Arra
 	if !ok {
 		return "", nil
 	}
-	saved, current := network.ClassNames(ckpt.Meta.Images, int(weight.Shape[0])), st.Job.Data.Train.Classes()
+	outputs := int(weight.Shape[0])
+	saved, current := st.respellClasses(network.ClassNames(ckpt.Meta.Images, outputs), outputs), st.Job.Data.Train.Classes()
 	if saved == nil || slices.Equal(saved, current) {
 		return "", nil
 	}

@@ -30,24 +30,39 @@ func TeacherDigest(n network.Network) string {
 }
 
 // CheckTeacher fails if a network cannot teach a job on a dataset with these classes. nil means that they are unknown.
-func CheckTeacher(n network.Network, spec job.Spec, classes []string) error {
-	_, err := adaptTeacher(n, spec, classes)
-	return err
+// It returns warnings about what it had to assume.
+func CheckTeacher(n network.Network, spec job.Spec, classes []string) (warnings []string, err error) {
+	t, err := adaptTeacher(n, spec, classes)
+	if err != nil {
+		return nil, err
+	}
+	if _, hasJob := n.Job(); n.Input.Mean == nil && !hasJob {
+		t.Warnings = append(t.Warnings, n.Path+" records no normalization: using ImageNet's mean and standard deviation")
+	}
+	if t.Outputs() < n.Outputs() {
+		t.Warnings = append(t.Warnings, fmt.Sprintf("using only the %d of its %d logits that belong to the dataset's classes", t.Outputs(), n.Outputs()))
+	}
+	return t.Warnings, nil
 }
 
 func adaptTeacher(n network.Network, spec job.Spec, classes []string) (*teacher, error) {
 	fail := func(format string, args ...any) (*teacher, error) {
 		return nil, fmt.Errorf("%w: --teacher %s: %s", job.ErrConfig, spec.Teacher, fmt.Sprintf(format, args...))
 	}
+	n = n.RespellClasses(classes)
+	hasMoreClasses := classes != nil && len(n.Classes) > len(classes)
 	switch {
 	case network.CheckNormalisation(n.Path, n.Arch, n.Input) != nil:
-		return fail("it records no normalization: add the authors' with `mp checkpoint convert --mean --std`")
+		return fail("it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`")
 	case n.Graph.Channels() != spec.Channels:
 		return fail("it takes %d channels, and the job has %d", n.Graph.Channels(), spec.Channels)
-	case classes != nil && n.Outputs() != len(classes):
+	case classes != nil && n.Outputs() != len(classes) && !hasMoreClasses:
 		return fail("it has %d classes, and the dataset has %d: train or fine-tune it on this dataset", n.Outputs(), len(classes))
 	}
 	reordered, err := n.Reorder(classes, nil)
+	if err == nil && hasMoreClasses {
+		reordered, err = reordered.KeepOutputs(len(classes))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("--teacher %s: %w", spec.Teacher, err)
 	}
