@@ -3,6 +3,7 @@ package training
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -232,7 +233,7 @@ func TestResumeAutoComparesExplicitOptions(t *testing.T) {
 		cmdtest.RunJSON(t, &planned, append(args, append(strings.Fields(name), "--dry-run")...)...)
 		planned.Job.Series = i + 1 // identifies the run, and is not compared
 		text, err := planned.Job.YAML()
-		dir := filepath.Join(runs, "run"+name)
+		dir := filepath.Join(runs, fmt.Sprint("20260101-000000-run", i))
 		if err != nil || os.MkdirAll(dir, 0o755) != nil || os.WriteFile(filepath.Join(dir, rundir.JobFile), text, 0o644) != nil {
 			t.Fatal("cannot write a run: ", err)
 		}
