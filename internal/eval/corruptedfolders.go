@@ -2,8 +2,6 @@ package eval
 
 import (
 	"context"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -12,6 +10,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/internal/eval/corruption"
 	"mp/internal/fspath"
+	"mp/internal/glob"
 )
 
 // corruptedFolders is a benchmark in the layout of ImageNet-C: [GROUP/]CORRUPTION/SEVERITY/CLASS/IMAGE.
@@ -52,7 +51,10 @@ func (s *Session) openCorruptedFolders(ctx context.Context, c Config, corruption
 		for _, severity := range c.Severities {
 			dir := filepath.Join(parent, strconv.Itoa(severity))
 			if f.files == nil {
-				f.files = s.findCopies(dir)
+				var err error
+				if f.files, err = s.findCopies(dir); err != nil {
+					return nil, Invalid("--corruptions-from: %v", err)
+				}
 			}
 			for _, m := range s.Images {
 				if file := f.files[m.ID]; file == "" || !fspath.Exists(filepath.Join(dir, file)) {
@@ -69,16 +71,18 @@ func (s *Session) openCorruptedFolders(ctx context.Context, c Config, corruption
 }
 
 // findCopies returns the files in the class folders of dir that are named like the session's images, by Image.ID.
-func (s *Session) findCopies(dir string) map[int32]string {
+func (s *Session) findCopies(dir string) (map[int32]string, error) {
 	finder, copies := s.newImageFinder(), map[int32]string{}
-	names, _ := fs.Glob(os.DirFS(dir), "*/*") // the pattern is valid
-	for _, name := range names {
-		_, isInClass := finder.labels[filepath.Dir(name)]
+	files, err := glob.In(dir, "*/*")
+	for _, file := range files {
+		class := filepath.Base(filepath.Dir(file))
+		name := filepath.Join(class, filepath.Base(file))
+		_, isInClass := finder.labels[class]
 		if i, err := finder.find(name); err == nil && isInClass && naming.HasImageExtension(name) {
 			copies[s.Images[i].ID] = name
 		}
 	}
-	return copies
+	return copies, err
 }
 
 // read returns the corrupted copies of the images of b.
