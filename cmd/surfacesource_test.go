@@ -17,7 +17,6 @@ import (
 	"github.com/spf13/cobra"
 )
 
-
 // program is the module's type-checked source, for properties that cannot be queried at run time.
 // Packages of other modules are empty except for stubs, so expressions that depend on them have no
 // type.

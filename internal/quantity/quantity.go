@@ -46,4 +46,3 @@ func Milliseconds(s float64) string {
 	}
 	return fmt.Sprintf("%.3g ms", 1000*s)
 }
-
