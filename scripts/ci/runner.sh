@@ -4,7 +4,7 @@
 logs=build/checks
 # A check exits with this status if its tool is missing. It then counts as skipped, except in CI.
 unavailable=75
-results=() pending_names=() pending_pids=()
+failed=0 results=() pending_names=() pending_pids=()
 mkdir -p $logs
 
 # Each background check has its own process group, so that its compilers stop with it.
@@ -14,12 +14,14 @@ trap stop_checks EXIT
 # record RESULT SECONDS NAME
 record() { results+=("$(printf '%-8s %4d s  %s' "$@")"); }
 
+# print_summary fails if a check did.
 print_summary() {
 	record total $SECONDS ""
 	printf '%s\n' "" "${results[@]}"
+	return $failed
 }
 
-# check NAME COMMAND... exits the script if the command fails.
+# check NAME COMMAND... records the result of a command.
 check() {
 	local start=$SECONDS status=0
 	printf '\n%s\n' "$1"
@@ -30,10 +32,13 @@ check() {
 		record skipped $((SECONDS - start)) "$1: a tool is missing, see above"
 	else
 		record FAILED $((SECONDS - start)) "$1"
-		print_summary
-		exit 1
+		failed=1
+		return 1
 	fi
 }
+
+# prepare NAME COMMAND... is a check that later ones depend on, so its failure ends the script.
+prepare() { check "$@" || print_summary || exit; }
 
 # start_check NAME COMMAND... runs a check in the background, until await_checks.
 start_check() {

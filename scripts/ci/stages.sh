@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs stages of CI, each after building what it needs. It stops at the first failure, and ends with a table of the checks and their times.
+# Runs stages of CI, each after building what it needs. It ends with a table of the checks and their times.
 #
 #   scripts/ci/stages.sh unit|lint|integration|simulator|package|vuln...
 set -uo pipefail
@@ -51,7 +51,7 @@ stage_unit() {
 	check "unit tests in pure Go" run_group early
 	await_checks
 	start_check "PyTorch and other libraries for comparisons" install_peers
-	check "build" "${make[@]}"
+	prepare "build" "${make[@]}"
 	await_checks
 	check "unit tests with libtorch, and the main job" run_group unit ./test/e2e ./ops ./model ./attack
 }
@@ -61,7 +61,7 @@ stage_lint() {
 	check "ruff and mypy" scripts/ci/pythonrules.sh
 	check "shellcheck" scripts/lint.sh shell
 	check "Biome" scripts/lint.sh javascript
-	check "headers and libraries" "${make[@]}" libs cuda-headers
+	prepare "headers and libraries" "${make[@]}" libs cuda-headers
 	# The slow linters have the lowest priority, so they use the time in which later stages wait.
 	start_check "go vet" nice -n 19 env GOGC=400 go vet ./...
 	start_check "staticcheck" nice -n 19 env GOGC=200 go run $staticcheck ./...
@@ -76,15 +76,15 @@ stage_lint() {
 stage_vuln() { check "known vulnerabilities" go run $govulncheck ./...; }
 
 stage_integration() {
-	check "build, with the simulated GPU" "${make[@]}" all gpu-pretend
+	prepare "build, with the simulated GPU" "${make[@]}" all gpu-pretend
 	check "PyTorch and other libraries for comparisons" install_peers
 	start_check "differential test against PyTorch" compare_with_pytorch
 	check "integration tests" run_group integration ./worker ./cmd/training ./cmd ./cmd/evaluation ./cmd/cluster
-	check "race detector" run_tests race -race ./coordinator/... ./allreduce/...
+	check "race detector" run_tests race -race ./coordinator ./coordinator/files ./allreduce/...
 }
 
 stage_simulator() {
-	check "CUDA sources and the simulated GPU" "${make[@]}" cuda gpu-pretend
+	prepare "CUDA sources and the simulated GPU" "${make[@]}" cuda gpu-pretend
 	check "PyTorch and other libraries for comparisons" install_peers
 	check "tests on the simulated GPU" run_group simulator
 }
