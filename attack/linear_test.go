@@ -16,6 +16,7 @@ import (
 	"mp/attack"
 	"mp/attack/attacktest"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // linearModel is a seeded linear classifier with images that it classifies correctly. Its exact robust accuracy is known.
@@ -184,6 +185,7 @@ func gradientAttacks(t *testing.T, norm attack.Norm, eps float64) []attacktest.C
 // norm, number of classes and logit scale. Attacks that try every class must approach it without a
 // warning; with two classes, so must all standard attacks.
 func TestAttacksReachTheExactRobustAccuracyOrWarn(t *testing.T) {
+	testenv.Long(t)
 	const images, robust, slack = 40, 12, 3
 	attacktest.WithDevice(t, func(s *ops.Scope) error {
 		for _, classes := range []int{2, 3, 4, 10} {

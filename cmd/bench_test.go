@@ -174,6 +174,7 @@ func TestBenchControlRejectsOneWorker(t *testing.T) {
 
 // The benchmarks must run and label their rows. Their speed is not tested.
 func TestBenchData(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for command, want := range map[string]int{"decode": 3, "loader": 15} {
 		code, out, errs := cmdtest.Run("bench", command, "--images", "128", "--repetitions", "1", "--json")
@@ -266,6 +267,7 @@ func runBenchWithPeer(t *testing.T, python string, args ...string) (names []stri
 
 // The command itself fails if the logits differ from onnxruntime's.
 func TestBenchPredict(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	got := runBenchWithPeer(t, testenv.PeersPython(t), "bench", "predict")
 	if want := []string{"resnet8 channels_last", "resnet8 channels_last, of the peak"}; !slices.Equal(got, want) {
@@ -275,6 +277,7 @@ func TestBenchPredict(t *testing.T) {
 
 // The command itself fails if torchattacks makes another number of passes.
 func TestBenchAttack(t *testing.T) {
+	testenv.Long(t)
 	library := testenv.Built(t, "build/torchattacks", "peers")
 	t.Setenv("TORCHATTACKS", library)
 	got := runBenchWithPeer(t, testenv.Python(t), "bench", "attack", "--attack", "pgd,apgd-t", "--steps", "3", "--mode", "channels_last", "--device", "cpu")

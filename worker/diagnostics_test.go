@@ -9,6 +9,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -32,6 +33,7 @@ func (w *warningSink) Emit(e metrics.Event) {
 // A model whose convolutions are zero has no input gradient and predicts one class. One worker and
 // two report the same warnings.
 func TestDiagnosticsAreSummedOverWorkers(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	p := testjob.Images(t)
 	for strategy, attacked := range map[string]string{job.AdversarialPGD: "39 of 39", job.AdversarialFree: "117 of 117"} {
@@ -80,6 +82,7 @@ func TestDiagnosticsAreSummedOverWorkers(t *testing.T) {
 }
 
 func TestHealthyTrainingAttacksHaveNoWarnings(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for _, strategy := range testjob.Strategies() {
 		s := testjob.Adversarial(t, testjob.Cheap(t), strategy)

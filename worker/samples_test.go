@@ -53,6 +53,7 @@ func runRecorded(t *testing.T, s job.Spec, p testjob.Packs) (Result, *recordingS
 }
 
 func TestSampleImagesAreEmittedAndKeepResult(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	p := testjob.Images(t)
 	natural := testjob.Cheap(t) // with an EMA

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"mp/internal/job"
+	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
@@ -15,6 +16,9 @@ func TestTheSmallestBatchesTrain(t *testing.T) {
 	for recipe, models := range map[string][]string{job.RecipeBest: {job.ModelSceneNet}, job.RecipeCourse: {job.ModelSceneNet, job.ModelResNet18}} {
 		for _, model := range models {
 			t.Run(recipe+" "+model, func(t *testing.T) {
+				if model == "resnet18" {
+					testenv.Long(t)
+				}
 				s := testjob.Short(t, model, 1)
 				s.Recipe, s.ChannelsLast = recipe, recipe == job.RecipeBest         // the recipe's default
 				s.Epochs, s.ImageSize, s.BatchSize, s.Pictures = 1, "32", 22, false // of 45 images

@@ -15,6 +15,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/result"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 )
 
 // An evaluation that overestimates robustness is worse than none. These tests check that tables,
@@ -31,6 +32,7 @@ func runAttackRows(t *testing.T, dir string, args ...string) []adversarial.Row {
 // Transfer attacks, with --save or --surrogate, run all steps even on images that the source model
 // already misclassifies.
 func TestTransferAttacksRunAllSteps(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	dir, weights := newAttackFixture(t)
 	other := cmdtest.UntrainedNetwork(t, t.TempDir(), "scenenet", 4)

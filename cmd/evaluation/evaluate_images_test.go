@@ -20,6 +20,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/result"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 )
 
 func hasWarning(warnings []string, text string) bool {
@@ -29,6 +30,7 @@ func hasWarning(warnings []string, text string) bool {
 // Only the run's own dataset is restricted to its validation split, and every command reports what
 // it measured.
 func TestResultsRecordSplitAndWeights(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	own := cmdtest.NoiseFolder(t, filepath.Join(dir, "own"), 0, 40, png.DefaultCompression)

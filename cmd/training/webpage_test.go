@@ -24,6 +24,7 @@ import (
 	"mp/internal/rundir"
 	"mp/test/browser"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 	"mp/test/testutil"
 )
 
@@ -31,6 +32,7 @@ import (
 // The page must match the run's files, also after mp train has exited and a coordinator serves the
 // page.
 func TestPageOfARealRun(t *testing.T) {
+	testenv.Long(t)
 	b := browser.Open(t)
 	args, _ := cmdtest.TrainArgs(t, 80)
 	dir := t.TempDir()

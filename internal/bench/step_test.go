@@ -134,6 +134,7 @@ func TestJoinGroupReportsMissingPack(t *testing.T) {
 
 // Two ranks train together, in mp and in PyTorch, and each reports its communication time.
 func TestMeasureTwoWorkersInMPAndPyTorch(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	spec := withImages(t, stepSpec{Model: job.ModelSimpleNet, Mode: ModeChannelsLast, Batch: 4, Size: 32, Threads: 1, CUDA: -1, Workers: 2, Shards: 2})
 	var ranks sync.WaitGroup

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 type matrix [][]float64
@@ -118,6 +119,7 @@ func relativeError(got, want []float64) float64 {
 }
 
 func TestMuonFollowsFloat64(t *testing.T) {
+	testenv.Long(t)
 	shapes := map[string][]int64{
 		"conv": {8, 4, 3, 3}, "twin": {8, 4, 3, 3}, "same when flattened": {8, 36}, "depthwise": {24, 1, 3, 3},
 		"square": {48, 48}, "tall": {30, 7}, "wide": {101, 300},

@@ -127,6 +127,7 @@ func launchesOfLastBatch(t *testing.T, events []Event) int {
 }
 
 func TestAttackContinuesWithoutGraphs(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, net := trainSmallNet(t)
 	const options, workspace = "--steps 2 --images 10 --restarts 2", "PRETEND_WORKSPACE=60e6"
@@ -199,6 +200,7 @@ func startGPUCluster(t *testing.T, settings ...string) string {
 
 // A worker captures the attack too, and returns the results of a local GPU without graphs.
 func TestWorkerCapturesAttack(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, net := trainSmallNet(t)
 	log := filepath.Join(t.TempDir(), "log")

@@ -5,11 +5,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"mp/test/testenv"
 )
 
 // Auto-PGD, l2, soft labels and delayed AWP need no host-side branching, so their steps are
 // captured. The weights match eager execution.
 func TestAttackOptionsAreCaptured(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data := generateDataset(t)
 	args := slices.Concat(withDropoutNet(t), strings.Fields(

@@ -10,11 +10,13 @@ import (
 
 	"mp/cmd"
 	"mp/internal/exitcode"
+	"mp/test/testenv"
 )
 
 // Steps with host-side augmentation, --extra-data and --noise are captured, and give the same
 // weights on one GPU and on two.
 func TestExtraDataAndNoiseAreCaptured(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, extra := generateDataset(t), filepath.Join(t.TempDir(), "extra")
 	synth := []string{"data", "synth", extra, "--classes", "4", "--train-images", "12", "--val-images", "4", "-q"}

@@ -18,6 +18,7 @@ import (
 	"mp/internal/exitcode"
 	"mp/model"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // operationCases maps arguments to the operations of an exported network that are called with them. X is an activation [2 4 8 8] and T one
@@ -174,6 +175,7 @@ func logitsAndGradients(t *testing.T, d *ops.Device, text string, dtype ops.DTyp
 // With PRETEND_IDLE, libtorch's own CUDA host code must accept it. Without, the results are
 // compared with the CPU's.
 func TestExportedOperationsAreDeterministic(t *testing.T) {
+	testenv.Long(t)
 	if os.Getenv(roleEnv) == "" {
 		t.Parallel()
 		for _, idle := range []string{"PRETEND_IDLE=0", "PRETEND_IDLE=1"} {
@@ -226,6 +228,7 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 
 // libtorch's CUDA host code accepts adversarial training and input diversity, and picks fused attention in bf16 and fp16.
 func TestCommandsRunInStrictDeterministicMode(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, idle := generateDataset(t), "PRETEND_IDLE=1"
 	for _, c := range []struct{ precision, capability, kernel string }{

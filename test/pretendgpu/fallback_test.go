@@ -98,6 +98,7 @@ func TestYieldingMemoryKeepsWeights(t *testing.T) {
 
 // A build of libtorch for CUDA 12 trains on either driver. Only the versions are simulated: the libraries are CUDA 13's.
 func TestCUDA12(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, args := generateDataset(t), append(withDropoutNet(t), "--gpus", "0", "--shards", "2")
 	const advice = "make CUDA_TOOLKIT="
@@ -115,6 +116,7 @@ func TestCUDA12(t *testing.T) {
 
 // A workspace that does not fit must not change the weights silently.
 func TestConvolutionWithoutItsWorkspace(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data := generateDataset(t)
 	args := append(withDropoutNet(t), "--gpus", "0", "--shards", "1")

@@ -15,11 +15,13 @@ import (
 	"mp/cmd/cli"
 	"mp/model"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // CUDA graphs do not change the weights, even if capture fails, replay is wrong, memory is short or
 // a worker is killed during a replay. An epoch has five steps, the last with a partial batch.
 func TestGraphsDoNotChangeWeights(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data := generateDataset(t)
 	// With this --val-size, validation needs the graph's memory.
@@ -88,6 +90,7 @@ func withDropoutNet(t *testing.T) []string {
 // Every strategy gives the same weights with graphs as without during the eps warm-up: on one GPU,
 // and on two with too little memory to hold the dataset.
 func TestAdversarialStepsAreCaptured(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, net := generateDataset(t), withDropoutNet(t)
 	for _, c := range []struct {

@@ -14,6 +14,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker"
 )
@@ -22,6 +23,7 @@ import (
 // memory. The packs have equal sizes, so each tends to be mapped at the address of the previous
 // one.
 func TestJobsDoNotLeakGPUState(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	var datasets []string
 	for seed := range uint64(3) {

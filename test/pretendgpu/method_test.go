@@ -29,6 +29,7 @@ func trainCaptured(t *testing.T, data string, args []string, settings ...string)
 
 // testdata/trades.json is the function of internal/bench/trades.py, exported with steps=2.
 func TestTRADESAsMethodHasLaunchesOfBuiltIn(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data := generateDataset(t)
 	common := slices.Concat(withDropoutNet(t), strings.Fields("--gpus 0 --shards 2 --batch-size 4 --label-smoothing 0"))
@@ -47,6 +48,7 @@ func TestTRADESAsMethodHasLaunchesOfBuiltIn(t *testing.T) {
 
 // The fused kernels have no second derivative, so a call that is differentiated twice must use libtorch's layers.
 func TestMethodKeepsDoubleBackwardWithFusedLayers(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	const penalty = `{"version":1,"name":"m","constants":[],"values":[["mp.images",0],["mp.leaf","%0"],["mp.net","%1","train",null],["square","%2"],
 		["mp.grad","%3","%1",true],["square","%4"],["sum.dim_IntList","%5",[1,2,3],false],["mp.result","%6","%2",[]]]}`
@@ -65,6 +67,7 @@ func TestMethodKeepsDoubleBackwardWithFusedLayers(t *testing.T) {
 // The method has a teacher, an EMA, views, random draws, a table, rows, double backward and a weight perturbation. Its second
 // epoch reads the state that the first wrote, which is part of the optimizer's hash.
 func TestMethodWithStateIsCaptured(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	data, teacher := trainSmallNet(t)
 	precisions := []string{"fp32"}

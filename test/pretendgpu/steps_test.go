@@ -119,6 +119,9 @@ func TestSteadyStepsLeaveTheGPUBusy(t *testing.T) {
 	defer table.Flush()
 	for _, w := range workloads() {
 		t.Run(fmt.Sprintf("%s,%s,%d,%s", w.model, w.strategy, w.gpus, w.transport), func(t *testing.T) {
+			if w.gpus > 1 || w.strategy == job.Muon {
+				testenv.Long(t)
+			}
 			train := func(log string, settings []string, args ...string) {
 				settings = append(settings, "PRETEND_IDLE=1", "PRETEND_LOG="+log, fmt.Sprint("PRETEND_GPUS=", w.gpus))
 				train(t, data, settings, append(w.trainArgs(), args...)...)

@@ -11,6 +11,7 @@ import (
 	"mp/internal/job"
 	"mp/model"
 	"mp/ops"
+	"mp/test/testenv"
 )
 
 // trafficCase is a row of the table of activation traffic in docs/benchmarks.md.
@@ -24,6 +25,7 @@ type trafficCase struct {
 // The fused layers meet their targets for the activation traffic of 256 images of 128 pixels in bf16.
 // libtorch's layers must match the figures computed from the layers' shapes, which checks the counting.
 func TestActivationTraffic(t *testing.T) {
+	testenv.Long(t)
 	if !onSimulator(t, "PRETEND_LOG_BYTES=1", "PRETEND_LOG="+filepath.Join(t.TempDir(), "log")) {
 		return
 	}

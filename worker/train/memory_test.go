@@ -11,6 +11,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/metrics/score"
 	"mp/ops"
+	"mp/test/testenv"
 	"mp/test/testjob"
 	"mp/worker/train"
 )
@@ -32,6 +33,7 @@ func residentBytes(t *testing.T, dir string) (bytes int64) {
 // The memory counters are process-wide, so this test is not parallel. scripts/bench/memorybench.py
 // measures entire workers.
 func TestSpooledStateTakesNoCopyOfTheWeights(t *testing.T) {
+	testenv.Long(t)
 	s, p, dir := testjob.Short(t, job.ModelResNet18, 2), testjob.Images(t), t.TempDir()
 	s.EMA, s.ChannelsLast = 0.99, true
 	r := newReplica(t, s, p)

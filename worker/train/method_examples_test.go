@@ -16,6 +16,7 @@ import (
 // Each file of examples/methods, traced and trained in float64, matches its loop in testdata/example_loops.py over ten
 // updates. The long test has the papers' ten attack steps instead of two.
 func TestExampleMethodsMatchPyTorchLoops(t *testing.T) {
+	testenv.Long(t)
 	python := testenv.Python(t)
 	check := func(err error) {
 		t.Helper()
