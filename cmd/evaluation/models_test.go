@@ -201,7 +201,7 @@ func TestInputIsValidatedBeforePacking(t *testing.T) {
 		{[]string{"train", dir, "--init", notes, "--cpu"}, "not a safetensors or torch.save file"},
 		{[]string{"train", dir, "--init", notes + "2", "--cpu"}, "no such file"},
 		{[]string{"train", dir, "--class-weights", counts, "--cpu"}, "a weight for unknown class"},
-		{[]string{"data", "pack", dir, "--store", "png"}, "choose auto, raw or jpeg"},
+		{[]string{"data", "pack", dir, "--store", "png"}, "choose auto, raw, jpeg or whole"},
 		{[]string{"data", "pack", dir, "--split", "all"}, "must be train, val or test"},
 		{[]string{"data", "show", dir, "--recipe", "odd"}, "odd"},
 		{[]string{"data", "show", dir, "--zoom", "0"}, "--zoom 1 to 8"},
