@@ -31,7 +31,7 @@ func TestImageNetTeacherKeepsTheDatasetsLogits(t *testing.T) {
 
 func TestJobsWithoutClassAliasesKeepTheSavedNames(t *testing.T) {
 	st := State{Job: &Job{}}
-	if got := st.respellClasses(imagenet.Names(), imagenet.Classes)[0]; got != "tench" {
+	if got := st.Job.respellClasses(st.env, imagenet.Names(), imagenet.Classes)[0]; got != "tench" {
 		t.Errorf("got %s, want tench", got)
 	}
 }

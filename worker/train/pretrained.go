@@ -65,20 +65,20 @@ func (st *State) warnOfMissingHead(ckpt *checkpoint.State) {
 	if spec.HeadLRFactor != 1 {
 		warn("--head-lr-factor has no effect")
 	}
-	saved := st.respellClasses(ckpt.Meta.Images.Classes, len(ckpt.Meta.Images.Classes))
+	saved := st.Job.respellClasses(st.env, ckpt.Meta.Images.Classes, len(ckpt.Meta.Images.Classes))
 	if saved != nil && !slices.Equal(saved, st.Job.Data.Train.Classes()) {
 		warn("its classes are matched to the dataset's by position, not by name: " + plain.JoinTruncated(saved, maxListedClasses))
 	}
 }
 
 // respellClasses returns the classes of Spec.Init as the dataset spells them, if the job uses aliases.
-func (st *State) respellClasses(saved []string, outputs int) []string {
-	if !st.Job.Spec.ClassAliases {
+func (j *Job) respellClasses(env *Env, saved []string, outputs int) []string {
+	if !j.Spec.ClassAliases {
 		return saved
 	}
-	names, assumesOrder := imagenet.Respell(saved, outputs, st.Job.Data.Train.Classes())
+	names, assumesOrder := imagenet.Respell(saved, outputs, j.Data.Train.Classes())
 	if assumesOrder {
-		st.env.Log("init", network.FormatOrderWarning(st.Job.Spec.Init), true)
+		env.Log("init", network.FormatOrderWarning(j.Spec.Init), true)
 	}
 	return names
 }
@@ -92,7 +92,7 @@ func (st *State) remapHead(ckpt *checkpoint.State, weights map[string]model.Arra
 		return "", nil
 	}
 	outputs := int(weight.Shape[0])
-	saved, current := st.respellClasses(network.ClassNames(ckpt.Meta.Images, outputs), outputs), st.Job.Data.Train.Classes()
+	saved, current := st.Job.respellClasses(st.env, network.ClassNames(ckpt.Meta.Images, outputs), outputs), st.Job.Data.Train.Classes()
 	if saved == nil || slices.Equal(saved, current) {
 		return "", nil
 	}
