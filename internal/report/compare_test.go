@@ -105,11 +105,11 @@ func TestRunNamesAreUnique(t *testing.T) {
 }
 
 func TestConfused(t *testing.T) {
-	got := result.MostConfusedPairs([]result.Cell{{0, 0, 9}, {0, 1, 2}, {1, 0, 3}, {2, 1, 5}, {2, 0, 0}}, 5)
+	got := result.MostConfusedPairs([]result.Cell{{Label: 0, Predicted: 0, Count: 9}, {Label: 0, Predicted: 1, Count: 2}, {Label: 1, Predicted: 0, Count: 3}, {Label: 2, Predicted: 1, Count: 5}, {Label: 2, Predicted: 0, Count: 0}}, 5)
 	if want := []result.ConfusedPair{{A: 0, B: 1, AsB: 2, AsA: 3}, {A: 1, B: 2, AsA: 5}}; !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v", got)
 	}
-	if got := result.MostConfusedPairs([]result.Cell{{0, 1, 2}, {1, 2, 9}}, 1); len(got) != 1 || got[0].AsB != 9 {
+	if got := result.MostConfusedPairs([]result.Cell{{Label: 0, Predicted: 1, Count: 2}, {Label: 1, Predicted: 2, Count: 9}}, 1); len(got) != 1 || got[0].AsB != 9 {
 		t.Errorf("limit of one pair: got %+v", got)
 	}
 }
