@@ -8,13 +8,11 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
-	"mp/test/testenv"
 	"mp/test/testjob"
 )
 
 // A device that commits locally, as a GPU with all shards does, matches the host's result.
 func TestLocalCommitIsBitIdentical(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	p := testjob.Images(t)
 	for _, c := range []struct{ model, optimizer string }{{job.ModelSceneNet, job.SGD}, {job.ModelSimpleNet, job.AdamW}} {

@@ -54,9 +54,6 @@ func TestOptionsAreIndependentOfWorkerCount(t *testing.T) {
 	p := testjob.Images(t)
 	for name, s := range optionJobs(t, p) {
 		t.Run(name, func(t *testing.T) {
-			if strings.Contains(name, "frozen layers") {
-				testenv.Long(t)
-			}
 			w := standaloneResult(t, s, p)
 			for _, n := range []int{2, 3} {
 				c := newTestCluster(t, s, p)

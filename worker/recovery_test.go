@@ -330,7 +330,6 @@ func testPartitionedWorkerReturns(t *testing.T, o baseline) {
 // These models have more state that a checkpoint, fault or transfer could corrupt: running
 // statistics, AdamW's step count and dropout.
 func TestFaultsDoNotChangeResultOfOtherModels(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	p := testjob.Images(t)
 	for _, model := range []string{job.ModelSceneNet, job.ModelSimpleViT} {

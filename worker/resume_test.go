@@ -68,9 +68,6 @@ func TestResumedRunIsBitIdentical(t *testing.T) {
 		{job.ModelSimpleViT, 1, []int{4}},
 	} {
 		t.Run(c.model, func(t *testing.T) {
-			if c.model != job.ModelSimpleNet {
-				testenv.Long(t)
-			}
 			s := testjob.Short(t, c.model, c.shards)
 			s.BatchSize = 16 // three updates per epoch, the last with a partial batch
 			want, err := runJob(t, s, t.TempDir(), p, 0)

@@ -20,7 +20,6 @@ import (
 	"mp/internal/exitcode"
 	"mp/internal/result"
 	"mp/test/cmdtest"
-	"mp/test/testenv"
 )
 
 func hasWarning(warnings []string, text string) bool {
@@ -30,7 +29,6 @@ func hasWarning(warnings []string, text string) bool {
 // Only the run's own dataset is restricted to its validation split, and every command reports what
 // it measured.
 func TestResultsRecordSplitAndWeights(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	dir := t.TempDir()
 	own := cmdtest.NoiseFolder(t, filepath.Join(dir, "own"), 0, 40, png.DefaultCompression)

@@ -17,7 +17,6 @@ import (
 	"mp/internal/metrics"
 	"mp/internal/result"
 	"mp/test/cmdtest"
-	"mp/test/testenv"
 )
 
 // encodeNPY returns an array of uint8 as a NumPy file.
@@ -52,7 +51,6 @@ func writeGenerated(t *testing.T, path string, classes uint64, seeds ...uint64) 
 }
 
 func TestTrainsWithExtraData(t *testing.T) {
-	testenv.Long(t)
 	dir := t.TempDir()
 	t.Setenv("XDG_CACHE_HOME", dir)
 	cmdtest.NoiseFolder(t, filepath.Join(dir, "real", "train"), 0, 20, png.NoCompression)

@@ -18,7 +18,6 @@ import (
 	"mp/internal/process"
 	"mp/internal/rundir"
 	"mp/test/cmdtest"
-	"mp/test/testenv"
 )
 
 // Resuming with a dataset of different classes is rejected, and leaves the run unchanged.
@@ -77,7 +76,6 @@ func TestResumeWithoutCheckpointRestarts(t *testing.T) {
 
 // A killed run resumes in its renamed directory, and writes nothing under the old name.
 func TestResumeRenamedRun(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	args, _ := cmdtest.ShortTrainArgs(t)
 	want := cmdtest.Train(t, append(args, "--workers", "1")...)
@@ -139,7 +137,6 @@ func checkLastEpochLogged(t *testing.T, run string, epochs int) {
 // A scheduler repeats the same command. --resume auto continues the unfinished run, and starts a
 // new one only after it has finished or for a different job.
 func TestResumeAuto(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	args, runs := cmdtest.ShortTrainArgs(t)
 	args = append(args, "--workers", "1", "--resume", "auto")

@@ -228,7 +228,6 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 
 // libtorch's CUDA host code accepts adversarial training and input diversity, and picks fused attention in bf16 and fp16.
 func TestCommandsRunInStrictDeterministicMode(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	data, idle := generateDataset(t), "PRETEND_IDLE=1"
 	for _, c := range []struct{ precision, capability, kernel string }{

@@ -18,7 +18,6 @@ import (
 	"mp/internal/rundir"
 	"mp/model"
 	"mp/ops"
-	"mp/test/testenv"
 )
 
 // TestDeviceChecksPass compares each fused layer with libtorch's, for many shapes and options.
@@ -242,7 +241,6 @@ func TestFusedNetworksMatchCPU(t *testing.T) {
 
 // A new run on GPUs records the fused layers, and a run without the record keeps libtorch's.
 func TestGPULayersBelongToTheJob(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	data, args := generateDataset(t), []string{"--model", "resnet8", "--recipe", "best", "--shards", "2"}
 	jobFile := func(r localcluster.Result) (path, text string) {

@@ -21,7 +21,6 @@ import (
 // CUDA graphs do not change the weights, even if capture fails, replay is wrong, memory is short or
 // a worker is killed during a replay. An epoch has five steps, the last with a partial batch.
 func TestGraphsDoNotChangeWeights(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	data := generateDataset(t)
 	// With this --val-size, validation needs the graph's memory.

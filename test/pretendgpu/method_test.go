@@ -67,7 +67,6 @@ func TestMethodKeepsDoubleBackwardWithFusedLayers(t *testing.T) {
 // The method has a teacher, an EMA, views, random draws, a table, rows, double backward and a weight perturbation. Its second
 // epoch reads the state that the first wrote, which is part of the optimizer's hash.
 func TestMethodWithStateIsCaptured(t *testing.T) {
-	testenv.Long(t)
 	t.Parallel()
 	data, teacher := trainSmallNet(t)
 	precisions := []string{"fp32"}
