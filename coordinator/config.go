@@ -1,8 +1,10 @@
 package coordinator
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"slices"
@@ -97,6 +99,9 @@ type Config struct {
 	Images mppb.ImagesServer
 	// DatasetBytes limits the total size of uploaded packs. With 0, only free disk space limits it.
 	DatasetBytes int64
+	// OpenCopy opens the copy of a run file, named RUN/PATH, that no coordinator has any more. Its error
+	// matches fs.ErrNotExist if there is none. It may be nil.
+	OpenCopy func(ctx context.Context, key string) (io.ReadCloser, error)
 
 	hooks hooks // replace the disk and the network in tests
 }

@@ -59,6 +59,7 @@ type Coordinator struct {
 	raftNode            atomic.Pointer[raftNode]   // nil before Run and while the disk is full
 	leading             atomic.Pointer[leaderLoop] // the running leader loop; nil unless this node is the leader
 	transferActiveUntil atomic.Int64               // elapsed time until which a transfer counts as active; see noteTransferProgress
+	nextYield           atomic.Int64               // elapsed time before which yieldAfterDiskError does nothing
 	stopping            chan struct{}              // closed when shutdown begins
 	background          sync.WaitGroup             // goroutines that exit once raft and the server have stopped
 
@@ -177,6 +178,9 @@ func (c *Coordinator) onApplied(a appliedEntry) {
 		c.mirror.scheduleRemoval(a.job, a.result.Dropped)
 	}
 	node := c.raftNode.Load()
+	if a.removedFile != "" && node != nil && a.index > node.replayIndex { // by the next start, a lost disk may be back
+		c.mirror.scheduleRemoval(a.job, []string{a.removedFile})
+	}
 	for _, record := range a.result.Archived {
 		c.archiveJob(record, node == nil || a.index <= node.replayIndex)
 	}

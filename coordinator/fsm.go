@@ -25,10 +25,11 @@ type fsm struct {
 
 // appliedEntry describes the effect of one log entry.
 type appliedEntry struct {
-	index  uint64
-	job    string // set if the command records a checkpoint of this job
-	fault  string // why a worker was lost, if one was
-	result membership.Result
+	index       uint64
+	job         string // set if the command records a checkpoint or removes a file of this job
+	removedFile string // path of that file
+	fault       string // why a worker was lost, if one was
+	result      membership.Result
 }
 
 func newFSM(onApplied func(appliedEntry)) *fsm {
@@ -68,6 +69,9 @@ func (f *fsm) Apply(l *raft.Log) any {
 	a := appliedEntry{index: l.Index, result: r}
 	if c.Checkpoint != nil {
 		a.job = c.Checkpoint.Job
+	}
+	if c.File != nil && c.File.Node == "" && r.Err == nil {
+		a.job, a.removedFile = c.File.Job, c.File.File.Path
 	}
 	if c.Leave != nil && c.Leave.Cause.IsFault() && r.Err == nil {
 		a.fault = string(c.Leave.Cause)

@@ -2,7 +2,6 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -11,13 +10,8 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
-	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
@@ -118,87 +112,4 @@ func (c *Coordinator) openUnrecorded(ctx context.Context, directory, p string) (
 		file.Close()
 	}
 	return file, membership.FileState{Path: p, Size: uint64(size), SHA256: sum}, err
-}
-
-// GetFile sends a file of a run, or a temporary file of an attack job. A node that lacks a recorded
-// file first fetches it from a peer, unless the caller is itself a peer.
-func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer) error {
-	ctx := stream.Context()
-	if files.IsDataset(name.Path) && !isPeerCall(ctx) { // read access to a run does not include its dataset
-		return status.Errorf(codes.PermissionDenied, "%s is a dataset, which only workers download", name.Path)
-	}
-	if f, ok := mppb.ParseAttackFile(name.Path); ok {
-		return c.getAttackFile(stream, name.Job, f)
-	}
-	var f fileLookup
-	var err error
-	c.fsm.read(func(s *membership.State) {
-		// A peer wants a job record. Skip findFile, which would fetch a missing one from that peer.
-		if j := s.ArchivedJob(name.Job); j != nil && name.Path == jobRecordPath(j.ID) && isPeerCall(ctx) {
-			f.directory = j.Directory
-		}
-	})
-	if f.directory == "" {
-		if f, err = c.findFile(name.Job, name.Path); err != nil {
-			return err
-		}
-	}
-	if f.record.Path == "" { // the file is not recorded
-		if err := c.preferLeader(ctx); err != nil {
-			return err
-		}
-		file, state, err := c.openUnrecorded(ctx, f.directory, name.Path)
-		if err != nil {
-			return status.Errorf(codes.NotFound, "%s has no file %s", name.Job, name.Path)
-		}
-		defer file.Close()
-		return c.sendChunks(stream, fromFile(name.Job, state), file, int64(min(name.Offset, state.Size)))
-	}
-	if !c.mirror.has(f.directory, f.record) && !(f.archived && c.hasFileOfMinSize(f.directory, f.record)) {
-		if isPeerCall(ctx) {
-			return status.Errorf(codes.NotFound, "%s is not on coordinator %s", name.Path, c.cfg.ID)
-		}
-		if err := c.mirror.ensureLocal(ctx, name.Job, f.directory, f.record); err != nil {
-			return err
-		}
-	}
-	file, size, err := c.files.Open(f.directory, name.Path)
-	if errors.Is(err, fs.ErrNotExist) {
-		c.mirror.forget(f.directory, name.Path) // deleted externally; file replication fetches it again
-		return status.Errorf(codes.Unavailable, "%s is missing on coordinator %s", name.Path, c.cfg.ID)
-	}
-	if err != nil {
-		return c.fileError(name.Path, err)
-	}
-	defer file.Close()
-	grows := isLog(name.Path) || strings.HasPrefix(name.Path, rundir.TensorBoardFolder+"/")
-	if uint64(size) < f.record.Size || uint64(size) > f.record.Size && !grows {
-		c.mirror.forget(f.directory, name.Path)
-		return status.Errorf(codes.Unavailable, "%s has changed on coordinator %s", name.Path, c.cfg.ID)
-	}
-	if name.Offset > f.record.Size {
-		return c.fileError(name.Path, files.ErrOffset)
-	}
-	return c.sendChunks(stream, fromFile(name.Job, f.record), file, int64(name.Offset))
-}
-
-// sendChunks streams a file starting at offset. The first chunk carries the file's metadata.
-func (c *Coordinator) sendChunks(stream grpc.ServerStreamingServer[mppb.FilePart], file *mppb.FileState, src io.ReaderAt, offset int64) error {
-	// Allocate a buffer per chunk, because gRPC may still be sending the previous one.
-	for size, first := int64(file.Size), true; first || offset < size; first = false {
-		buffer := make([]byte, min(mppb.FileChunkBytes, size-offset))
-		n, err := src.ReadAt(buffer, offset)
-		if err != nil && (err != io.EOF || n < len(buffer)) {
-			return c.fileError(file.Path, err)
-		}
-		chunk := &mppb.FilePart{Offset: uint64(offset), Data: buffer, Crc32C: client.Checksum(buffer)}
-		if first {
-			chunk.File = file
-		}
-		if err := stream.Send(chunk); err != nil {
-			return err
-		}
-		offset += int64(n)
-	}
-	return nil
 }

@@ -283,7 +283,7 @@ func (m *memberService) Add(ctx context.Context, req *mppb.Coordinator) (*mppb.C
 	return m.List(ctx, nil)
 }
 
-// Remove removes a coordinator, unless that would lose the quorum, and returns the new list.
+// Remove removes a coordinator, unless that would lose the quorum or files, and returns the new list.
 func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mppb.CoordinatorList, error) {
 	node, loop, err := m.leaderState()
 	if err != nil {
@@ -307,6 +307,19 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 		return nil, status.Errorf(codes.FailedPrecondition,
 			"removing coordinator %s would lose quorum (%d of %d voters reachable); start the others first",
 			req.Id, reachableVoters, voters)
+	}
+	if !req.Force {
+		h := handover{Coordinator: m.Coordinator, isRunning: reachable[req.Id], quorum: voters/2 + 1}
+		for _, p := range m.peers() {
+			if p.ID == req.Id {
+				h.leaving = p
+			} else if reachable[p.ID] {
+				h.staying = append(h.staying, p)
+			}
+		}
+		if err := h.check(ctx); err != nil {
+			return nil, err
+		}
 	}
 	if req.Id == m.cfg.ID { // transfer leadership; the client retries at the new leader
 		if err := m.awaitChange(ctx, node.raft.LeadershipTransfer()); err != nil {

@@ -3,23 +3,17 @@ package coordinator
 import (
 	"context"
 	"errors"
-	"io/fs"
-	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/ctxtime"
 	"mp/internal/protocol/client"
-	"mp/internal/protocol/mppb"
-	"mp/internal/transfer"
 )
 
 // mirror reconciles this node's disk with the replicated state. A run file is recorded when the state has its size,
@@ -33,10 +27,12 @@ type mirror struct {
 	// delays no checkpoint.
 	runsSem, packsSem chan struct{}
 
-	mu        sync.Mutex
-	localSums map[string]string    // SHA-256 of each complete local file, by files.Key
-	pruned    []prunedFile         // queued for deletion
-	retryAt   map[string]time.Time // earliest next attempt, by files.Key
+	wake chan struct{} // signalled when a run file may need a repair
+
+	mu       sync.Mutex
+	replicas map[string]replica      // by files.Key
+	failures map[string]fetchFailure // by files.Key
+	pruned   []prunedFile            // queued for deletion
 }
 
 type prunedFile struct{ job, path string }
@@ -46,8 +42,8 @@ const reconcileInterval = 100 * time.Millisecond
 
 func newMirror(c *Coordinator) *mirror {
 	return &mirror{
-		c: c, runsSem: make(chan struct{}, 1), packsSem: make(chan struct{}, 1), localSums: map[string]string{},
-		retryAt: map[string]time.Time{},
+		c: c, runsSem: make(chan struct{}, 1), packsSem: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		replicas: map[string]replica{}, failures: map[string]fetchFailure{},
 	}
 }
 
@@ -64,14 +60,6 @@ func shouldReplicate(j *membership.Job, f membership.FileState) bool {
 	return !files.IsDataset(f.Path) || !j.State.Ended()
 }
 
-// markPresent remembers that this node has a complete copy of f.
-func (m *mirror) markPresent(directory string, f membership.FileState) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.localSums[files.Key(directory, f.Path)] = f.SHA256
-	delete(m.retryAt, files.Key(directory, f.Path))
-}
-
 // withLock runs change, which replaces a local file and records it, while no fetch of that
 // kind of file is running.
 func (m *mirror) withLock(ctx context.Context, path string, change func() error) error {
@@ -84,27 +72,6 @@ func (m *mirror) withLock(ctx context.Context, path string, change func() error)
 	}
 }
 
-// forget drops what is known about a local file, so that it is verified or fetched again.
-func (m *mirror) forget(directory, path string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	delete(m.localSums, files.Key(directory, path))
-}
-
-// forgetRun is forget for all files of a run directory.
-func (m *mirror) forgetRun(directory string) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	maps.DeleteFunc(m.localSums, func(path, _ string) bool { return strings.HasPrefix(path, directory+"/") })
-}
-
-// has reports whether a complete local copy of a recorded file is known.
-func (m *mirror) has(directory string, f membership.FileState) bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return f.Path != "" && m.localSums[files.Key(directory, f.Path)] == f.SHA256
-}
-
 // scheduleRemoval queues pruned files for deletion. The state machine calls it.
 func (m *mirror) scheduleRemoval(job string, paths []string) {
 	m.mu.Lock()
@@ -114,7 +81,7 @@ func (m *mirror) scheduleRemoval(job string, paths []string) {
 	}
 }
 
-// missingFile is a recorded file that a node is not known to have.
+// missingFile is a recorded file that a node may lack.
 type missingFile struct {
 	job, directory string
 	file           membership.FileState
@@ -122,105 +89,122 @@ type missingFile struct {
 
 // run reconciles the disk until ctx is done.
 func (m *mirror) run(ctx context.Context) {
-	var packs sync.WaitGroup
-	packs.Go(func() { m.reconcile(ctx, m.packsSem, func() {}) })
-	m.reconcile(ctx, m.runsSem, func() {
-		m.removePruned()
+	var background sync.WaitGroup
+	background.Go(func() { m.scrub(ctx) })
+	background.Go(func() { m.reconcile(ctx, m.packsSem, nil, func() {}) })
+	m.reconcile(ctx, m.runsSem, m.wake, func() {
+		_ = m.withLock(ctx, "", func() error { m.removePrunedLocked(); return nil }) // it fails only at shutdown
 		if err := m.removeRuns(ctx); err != nil && ctx.Err() == nil {
 			m.c.log.Warn("the run directory of a removed job was not deleted", "error", err)
 		}
 	})
-	packs.Wait()
+	background.Wait()
 }
 
-// reconcile calls clean and fetches the missing files guarded by sem whenever the state changes,
-// and a second after a failed fetch, until ctx is done.
-func (m *mirror) reconcile(ctx context.Context, sem chan struct{}, clean func()) {
-	pause := time.NewTimer(0)
-	defer pause.Stop()
-	for {
+// reconcile calls clean and fetches the missing files guarded by sem whenever the state changes or wake
+// is signalled, and every retryInterval, until ctx is done.
+func (m *mirror) reconcile(ctx context.Context, sem chan struct{}, wake <-chan struct{}, clean func()) {
+	for ; ctx.Err() == nil; ctxtime.Sleep(ctx, reconcileInterval) {
 		changed := m.c.fsm.nextChange()
 		clean()
-		next := time.Hour
 		for _, w := range m.missingFiles() {
-			if ctx.Err() != nil {
-				return
-			}
-			if m.semaphoreFor(w.file.Path) != sem {
-				continue
-			}
-			if err := m.ensureLocal(ctx, w.job, w.directory, w.file); err != nil && ctx.Err() == nil {
-				m.scheduleRetry(w, err)
-				next = time.Second
+			if ctx.Err() == nil && m.semaphoreFor(w.file.Path) == sem {
+				m.replicate(ctx, w)
 			}
 		}
-		pause.Reset(next)
 		select {
 		case <-changed:
-		case <-pause.C:
+		case <-wake:
+		case <-time.After(retryInterval):
 		case <-ctx.Done():
-			return
-		}
-		pause.Reset(reconcileInterval)
-		select {
-		case <-pause.C:
-		case <-ctx.Done():
-			return
 		}
 	}
 }
 
-// scheduleRetry logs a failed fetch and delays the next attempt by a second.
-func (m *mirror) scheduleRetry(w missingFile, err error) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	key := files.Key(w.directory, w.file.Path)
-	logf := m.c.log.Debug
-	if _, retried := m.retryAt[key]; !retried {
-		logf = m.c.log.Warn
+// replicate makes one attempt to get a missing file.
+func (m *mirror) replicate(ctx context.Context, w missingFile) {
+	loop := m.c.leading.Load() // first, because the leader has more sources
+	err := m.ensureLocal(ctx, w.job, w.directory, w.file)
+	if err == nil || ctx.Err() != nil {
+		return
 	}
-	m.retryAt[key] = time.Now().Add(time.Second)
-	logf("cannot replicate a run file from another coordinator; retrying", "job", w.job, "path", w.file.Path, "error", err)
+	failures := m.scheduleRetry(w)
+	if lost, ok := errors.AsType[*lostError](err); ok && loop != nil {
+		loop.handleLoss(ctx, w, lost)
+	} else if failures == 2 { // the first one is often that of a file that was just pruned
+		m.c.log.Warn("cannot replicate a run file from another coordinator; retrying", "job", w.job, "path", w.file.Path, "error", err)
+	}
+}
+
+// scrub looks for replicas that were deleted or changed, until ctx is done. It reads only metadata, for
+// about 1 % of the time at most.
+func (m *mirror) scrub(ctx context.Context) {
+	for ctx.Err() == nil {
+		start := time.Now()
+		for _, w := range m.listRecorded() {
+			r := m.replicaOf(w.directory, w.file)
+			if !r.intact {
+				continue
+			}
+			// A pack's metadata does not show a change, but workers notice it.
+			isSuspect := time.Since(r.hashed) > m.c.timeouts.StuckAfter+hashPause(w.file.Size) && m.c.isPackPossiblyCorrupt(w.file.Path)
+			if isSuspect || !m.has(w.directory, w.file) {
+				m.forget(w.directory, w.file.Path)
+			}
+		}
+		ctxtime.Sleep(ctx, max(2*retryInterval, min(100*time.Since(start), m.c.timeouts.Window)))
+	}
+}
+
+// hashPause returns how long a slow disk needs to read a file, as the minimum pause between two hashes of it.
+func hashPause(size uint64) time.Duration {
+	return time.Duration(size/syncBytesPerSecond) * time.Second
+}
+
+// isReplaying reports whether the raft log is being reapplied at startup, when the state is older than the disk.
+func (c *Coordinator) isReplaying() (replaying bool) {
+	node := c.raftNode.Load()
+	c.fsm.read(func(s *membership.State) { replaying = node == nil || s.Index < node.replayIndex })
+	return replaying && !c.IsLeader()
+}
+
+// listRecorded lists the files that this node should have, without those of archived jobs, and of
+// jobs whose directory a later job or mp train has continued.
+func (m *mirror) listRecorded() (all []missingFile) {
+	m.c.fsm.read(func(s *membership.State) {
+		continued := map[string]bool{}
+		for _, j := range slices.Backward(s.Jobs) {
+			if j.State.Ended() && (continued[j.Directory] || m.c.cfg.Embedded) {
+				continue
+			}
+			continued[j.Directory] = true
+			for _, f := range j.Files {
+				if len(f.Nodes) > 0 && shouldReplicate(j, f) {
+					all = append(all, missingFile{j.ID, j.Directory, f})
+				}
+			}
+		}
+	})
+	return all
 }
 
 // missingFiles lists the files to fetch, except for those whose retry is not due yet. Checkpoint
 // manifests follow the other files, and pointers come last, after the checkpoints that they refer
 // to.
 func (m *mirror) missingFiles() []missingFile {
-	var missing, pointers []missingFile
-	m.c.fsm.read(func(s *membership.State) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		for _, j := range s.Jobs {
-			for _, f := range j.Files {
-				key := files.Key(j.Directory, f.Path)
-				needed := len(f.Nodes) > 0 && shouldReplicate(j, f) && m.localSums[key] != f.SHA256
-				if !needed || time.Now().Before(m.retryAt[key]) {
-					continue
-				}
-				switch {
-				case isPointer(f.Path):
-					pointers = append(pointers, missingFile{j.ID, j.Directory, f})
-				default:
-					missing = append(missing, missingFile{j.ID, j.Directory, f})
-				}
-			}
-		}
+	missing := slices.DeleteFunc(m.listRecorded(), func(w missingFile) bool {
+		return m.replicaOf(w.directory, w.file).intact || time.Now().Before(m.failureOf(w).retryAt)
 	})
-	// A manifest.json completes its checkpoint, so it follows the other files.
-	var out, manifests []missingFile
-	for _, w := range missing {
-		if files.IsManifest(w.file.Path) {
-			manifests = append(manifests, w)
-		} else {
-			out = append(out, w)
-		}
-	}
-	return append(append(out, manifests...), pointers...)
+	slices.SortStableFunc(missing, func(a, b missingFile) int { return CompareUploadOrder(a.file.Path, b.file.Path) })
+	return missing
 }
 
-// removePruned deletes the checkpoints queued by scheduleRemoval.
-func (m *mirror) removePruned() {
+// removePrunedLocked deletes the checkpoints queued by scheduleRemoval, except for those that were
+// saved again since. The caller holds runsSem.
+func (m *mirror) removePrunedLocked() {
+	if m.c.isReplaying() {
+		return
+	}
 	m.mu.Lock()
 	all := m.pruned
 	m.pruned = nil
@@ -234,7 +218,7 @@ func (m *mirror) removePruned() {
 			}
 		})
 		name := files.CheckpointOf(d.path)
-		if directory == "" || name == "" {
+		if directory == "" || name == "" || len(m.c.checkpointFiles(d.job, name)) > 0 {
 			continue
 		}
 		m.forget(directory, d.path)
@@ -245,6 +229,7 @@ func (m *mirror) removePruned() {
 		if err := m.c.files.RemoveCheckpoint(directory, name); err != nil {
 			m.c.log.Warn("cannot remove an old checkpoint", "checkpoint", name, "directory", directory, "error", err)
 		}
+		m.forget(directory, files.LatestPointer) // it may have counted as newer than the recorded one
 	}
 }
 
@@ -269,109 +254,6 @@ func (m *mirror) removeRuns(ctx context.Context) (failed error) {
 		}
 	}
 	return failed
-}
-
-// ensureLocal verifies the local copy of a recorded file, or fetches the file from a peer. It does
-// nothing if f is no longer the recorded version.
-func (m *mirror) ensureLocal(ctx context.Context, job, directory string, f membership.FileState) error {
-	return m.withLock(ctx, f.Path, func() error { return m.ensureLocalLocked(ctx, job, directory, f) })
-}
-
-// ensureLocalLocked is ensureLocal for a caller that holds the file's semaphore.
-func (m *mirror) ensureLocalLocked(ctx context.Context, job, directory string, f membership.FileState) error {
-	// f may be outdated. A replacement holds the semaphore until it is recorded, so the state is
-	// current here.
-	current, err := m.c.findFile(job, f.Path)
-	if err != nil || current.record.SHA256 != f.SHA256 || m.has(directory, f) {
-		return err
-	}
-	size, sum, err := m.c.files.Digest(directory, f.Path)
-	if err == nil && uint64(size) == f.Size && sum == f.SHA256 {
-		m.markPresent(directory, f)
-		return nil
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return m.c.fileError(f.Path, err)
-	}
-	// Never move a pointer back: the leader had lost these checkpoints, and the job is computing
-	// them again.
-	if isPointer(f.Path) && m.c.hasNewerCheckpoints(job) {
-		m.markPresent(directory, f)
-		return nil
-	}
-	isMutable := files.CheckpointOf(f.Path) == "" && !isPointer(f.Path) && !files.IsDataset(f.Path)
-	if err == nil && isMutable && slices.Contains(f.Nodes, m.c.cfg.ID) {
-		// A local writer, such as a metrics sink, has appended to it. The leader will record the newer version.
-		return status.Errorf(codes.Unavailable, "%s has changed on coordinator %s", f.Path, m.c.cfg.ID)
-	}
-	err = status.Errorf(codes.Unavailable, "%s of %s is not on any running coordinator; start one of %v", f.Path, job, f.Nodes)
-	for _, p := range m.c.peers() {
-		if p.ID == m.c.cfg.ID {
-			continue
-		}
-		if e := m.fetch(ctx, p, job, directory, f); e == nil {
-			m.markPresent(directory, f)
-			return nil
-		} else if status.Code(e) != codes.NotFound && status.Code(e) != codes.Unavailable {
-			err = e
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	return err
-}
-
-// fetch copies a file from one peer. An interrupted download is kept and resumed.
-func (m *mirror) fetch(ctx context.Context, from Peer, job, directory string, f membership.FileState) error {
-	conn, err := m.c.peerConn(from)
-	if err != nil {
-		return err
-	}
-	want := files.Descriptor{Path: f.Path, Size: int64(f.Size), SHA256: f.SHA256}
-	offset := int64(0)
-	if old, have := m.c.files.Partial(directory, f.Path); old == want {
-		offset = have
-	}
-	if name := files.CheckpointOf(f.Path); name != "" && m.c.files.HasCheckpoint(directory, name) {
-		// The local checkpoint is complete but differs from the recorded one: it is corrupt, or left from
-		// an unrecorded upload.
-		if err := m.c.files.RemoveCheckpoint(directory, name); err != nil {
-			return err
-		}
-	}
-	if err := m.c.evictForPacks(f); err != nil { // if f is a pack, delete unused ones to make room
-		return err
-	}
-	upload, err := m.c.files.StartUpload(directory, want, offset)
-	if err != nil {
-		return m.c.fileError(f.Path, err)
-	}
-	// Use an idle timeout, so that a dead peer is skipped but a slow one is not.
-	ctx, cancel := transfer.WithIdleTimeout(ctx, 5*m.c.cfg.FailAfter)
-	defer cancel()
-	name := &mppb.FileName{Job: job, Path: f.Path, Offset: uint64(offset)}
-	err = client.Fetch(m.c.withNodeMetadata(ctx), mppb.NewClusterClient(conn), name, client.Receiver{
-		Start: func(s *mppb.FileState) error {
-			if s.Sha256 != f.SHA256 {
-				return status.Errorf(codes.NotFound, "coordinator %s has a different version of %s", from.ID, f.Path)
-			}
-			return nil
-		},
-		Write: upload.Write,
-	})
-	if status.Code(err) == codes.Unknown { // a disk error or corrupt data
-		upload.Abort()
-		return m.c.fileError(f.Path, err)
-	}
-	if err != nil {
-		upload.Suspend()
-		return err
-	}
-	if err := upload.Commit(); err != nil {
-		return m.c.fileError(f.Path, err)
-	}
-	return nil
 }
 
 // withNodeMetadata adds the metadata that identifies outgoing calls as a coordinator's.

@@ -2,17 +2,16 @@ package coordinator
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
@@ -57,7 +56,11 @@ func (c *Coordinator) fileError(p string, err error) error {
 	default:
 		code = codes.Internal
 	}
-	return status.Errorf(code, "%s on coordinator %s: %s", p, c.cfg.ID, text)
+	failure := status.Errorf(code, "%s on coordinator %s: %s", p, c.cfg.ID, text)
+	if code == codes.ResourceExhausted || code == codes.Internal {
+		return diskFailure{failure}
+	}
+	return failure
 }
 
 // fileLookup describes one file of a job. A file is recorded when the replicated state has its
@@ -68,6 +71,12 @@ type fileLookup struct {
 	input     membership.FileState // as declared at submission; zero if the file is not an input
 	fileCount int                  // number of recorded files of the job
 	archived  bool                 // the job was moved to the archive of old jobs
+	sealed    bool                 // the file's checkpoint has a recorded manifest
+}
+
+// conflictsWith reports whether storing m would change a complete checkpoint.
+func (f fileLookup) conflictsWith(m files.Descriptor) bool {
+	return f.sealed && f.record.SHA256 != m.SHA256
 }
 
 // findFile looks up the file p of a job in the replicated state. It fails for an unknown job or an
@@ -77,7 +86,9 @@ func (c *Coordinator) findFile(job, p string) (fileLookup, error) {
 	err := c.withJob(job, func(s *membership.State, j *membership.Job) {
 		f.archived = s.Job(job) == nil
 		f.directory, f.fileCount = j.Directory, len(j.Files)
+		manifest := files.ManifestOf(files.CheckpointOf(p))
 		for _, r := range j.Files {
+			f.sealed = f.sealed || r.Path == manifest && files.IsManifest(manifest)
 			if r.Path == p {
 				f.record = r
 			}
@@ -107,7 +118,18 @@ func (c *controlService) HasFile(ctx context.Context, name *mppb.FileName) (*mpp
 	if err != nil {
 		return nil, err
 	}
-	if c.mirror.has(f.directory, f.record) && !c.isPackPossiblyCorrupt(name.Path) {
+	isIntact := true
+	switch {
+	case isPeerCall(ctx) && len(metadata.ValueFromIncomingContext(ctx, verifyKey)) > 0:
+		if err := c.verifyForPeer(ctx, name.Job, f); err != nil {
+			return nil, err
+		}
+	case isPointer(name.Path) && !isPeerCall(ctx): // otherwise it is uploaded again, which checks the checkpoint
+		isIntact = c.mirror.verifyLocal(f.directory, f.record) == nil && c.hasIntactTarget(name.Job, f)
+	default:
+		isIntact = !c.isPackPossiblyCorrupt(name.Path)
+	}
+	if isIntact && c.mirror.has(f.directory, f.record) {
 		return fromFile(name.Job, f.record), nil
 	}
 	if f.input.Path != "" && c.hasDataset(name.Path) { // uploaded by another job; PutFile records it without a transfer
@@ -125,6 +147,15 @@ func (c *controlService) PutFile(stream mppb.Control_PutFileServer) error {
 	if loop == nil {
 		return c.notLeader()
 	}
+	err := c.storeUpload(stream, loop)
+	if loop.yieldAfterDiskError(err) {
+		return c.notLeader()
+	}
+	return err
+}
+
+// storeUpload is PutFile on the leader.
+func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *leaderLoop) error {
 	chunk, err := stream.Recv()
 	if err != nil {
 		return err
@@ -158,33 +189,39 @@ func (c *controlService) PutFile(stream mppb.Control_PutFileServer) error {
 	}
 	ctx := stream.Context()
 	var upload *files.Upload
-	if !c.reuseLocalCopy(f, m) {
-		upload, err = c.receiveFile(stream, c.files, f, m, chunk)
-		if status.Code(err) == codes.AlreadyExists && c.reuseLocalCopy(f, m) { // another coordinator's copy came first
-			upload, err = nil, nil
-		}
-		if err != nil {
+	if isPointer(p) || !c.reuseLocalCopy(f, m) {
+		if upload, err = c.receiveFile(stream, c.files, f, m, chunk); err != nil {
 			return err
 		}
 	}
-	if upload != nil {
-		if isPointer(p) {
-			if err := c.recordCheckpoint(ctx, loop, job, f.directory, upload); err != nil {
-				upload.Abort()
-				return err
-			}
+	state := membership.FileState{Path: p, Size: uint64(m.Size), SHA256: m.SHA256}
+	if isPointer(p) {
+		if err := c.recordCheckpoint(ctx, loop, job, f.directory, upload); err != nil {
+			upload.Abort()
+			return err
+		}
+		if c.pointerTarget(job, state) == "" { // pruned at once: after a rollback, a later best checkpoint exists
+			upload.Abort()
+			return stream.SendAndClose(fromFile(job, state))
 		}
 	}
-	state := membership.FileState{Path: p, Size: uint64(m.Size), SHA256: m.SHA256}
+	committed := false
 	err = c.mirror.withLock(ctx, p, func() error { // no fetch may overwrite the file before it is recorded
-		if upload != nil {
-			if err := upload.Commit(); err != nil && !(errors.Is(err, files.ErrCheckpointExists) && c.reuseLocalCopy(f, m)) {
+		if committed = true; upload != nil {
+			if now, _ := c.findFile(job, p); now.conflictsWith(m) { // another worker was faster
+				upload.Abort()
+				return c.fileError(p, files.ErrCheckpointExists)
+			}
+			if err := upload.Commit(); err != nil {
 				return c.fileError(p, err)
 			}
 		}
 		c.mirror.markPresent(f.directory, state)
 		return c.grpcError(loop.propose(ctx, membership.Command{File: &membership.File{Job: job, Node: c.cfg.ID, File: state}}))
 	})
+	if upload != nil && !committed { // the caller went away; the file would otherwise stay busy
+		upload.Suspend()
+	}
 	if err != nil {
 		return err
 	}
@@ -195,7 +232,7 @@ func (c *controlService) PutFile(stream mppb.Control_PutFileServer) error {
 }
 
 // reuseLocalCopy reports whether exactly this file is already stored locally. It deletes a corrupt
-// pack or a conflicting unrecorded checkpoint, so that the upload can replace it.
+// pack, so that the upload can replace it.
 func (c *Coordinator) reuseLocalCopy(f fileLookup, m files.Descriptor) bool {
 	if c.hasDataset(m.Path) && c.mirror.has(f.directory, f.input) && !c.isPackPossiblyCorrupt(m.Path) {
 		return true
@@ -210,12 +247,6 @@ func (c *Coordinator) reuseLocalCopy(f fileLookup, m files.Descriptor) bool {
 	if files.IsDataset(m.Path) { // corrupt on disk; the next attempt uploads it again
 		c.log.Warn("removing a damaged pack", "path", m.Path, "error", c.files.RemoveDataset(m.Path))
 	}
-	if name := files.CheckpointOf(m.Path); name != "" && f.record.Path == "" && c.files.HasCheckpoint(f.directory, name) {
-		// This is left from an upload that was never recorded.
-		if err := c.files.RemoveCheckpoint(f.directory, name); err != nil {
-			c.log.Warn("cannot remove an unrecorded checkpoint", "checkpoint", name, "error", err)
-		}
-	}
 	return false
 }
 
@@ -228,7 +259,10 @@ func (c *Coordinator) receiveFile(
 	if err := c.evictForPacks(f.input); err != nil {
 		return nil, err
 	}
-	upload, err := to.StartUpload(f.directory, m, int64(chunk.Offset))
+	if f.conflictsWith(m) {
+		return nil, c.fileError(m.Path, files.ErrCheckpointExists)
+	}
+	upload, err := to.StartRepair(f.directory, m, int64(chunk.Offset))
 	// another job's upload of the pack has advanced; the client calls HasFile again
 	if files.IsDataset(m.Path) && errors.Is(err, files.ErrOffset) {
 		err = files.ErrBusy
@@ -283,99 +317,6 @@ func (c *Coordinator) noteTransferProgress(size uint64) {
 // made progress.
 func (c *Coordinator) TransferIdleTime() time.Duration {
 	return max(0, c.elapsed()-time.Duration(c.transferActiveUntil.Load()))
-}
-
-func isPointer(p string) bool { return p == files.LatestPointer || p == files.BestPointer }
-
-// recordCheckpoint adds the checkpoint that an uploaded pointer names to the replicated state, once
-// a majority has its files, so that the job can resume from it. It must be called before the
-// pointer replaces the previous one on disk.
-func (c *controlService) recordCheckpoint(ctx context.Context, loop *leaderLoop, job, directory string, pointer *files.Upload) error {
-	text := make([]byte, files.MaxPointerBytes)
-	n, err := pointer.Part.File.ReadAt(text, 0)
-	if err != nil && err != io.EOF {
-		return c.fileError(pointer.Descriptor.Path, err)
-	}
-	name := strings.TrimSuffix(string(text[:n]), "\n")
-	if err := files.CheckElement(name); err != nil {
-		return c.fileError(pointer.Descriptor.Path, err)
-	}
-	c.fetchCheckpointFiles(ctx, job, directory, name)
-	if !c.files.HasCheckpoint(directory, name) {
-		return status.Errorf(codes.FailedPrecondition,
-			"%s cannot point to %s: that checkpoint is incomplete on this coordinator; upload its manifest.json after "+
-				"its other files and before the pointer", pointer.Descriptor.Path, name)
-	}
-	update, uid, err := c.readCheckpointManifest(directory, name)
-	if err != nil {
-		return status.Errorf(codes.InvalidArgument, "read the manifest of %s: %v", name, err)
-	}
-	j, err := c.Job(job)
-	otherJob := err == nil && uid != "" && uid != j.Uid
-	if otherJob && !c.cfg.Embedded { // the jobs of one mp train share checkpoints
-		return status.Errorf(codes.FailedPrecondition, "checkpoint %s was written by the job with the unique ID %s, not by %s (%s)",
-			name, uid, job, j.Uid)
-	}
-	checkpoint := &membership.Checkpoint{Job: job, Name: name, Update: update, Best: pointer.Descriptor.Path == files.BestPointer}
-	c.fsm.read(func(s *membership.State) {
-		if j := s.Job(job); j != nil {
-			for _, c := range j.Checkpoints { // both pointers may refer to the same checkpoint
-				checkpoint.Best = checkpoint.Best || c.Name == name && c.Best
-			}
-			for _, f := range j.Files {
-				if files.CheckpointOf(f.Path) == name {
-					checkpoint.Files = append(checkpoint.Files, f.Path)
-				}
-			}
-		}
-	})
-	for _, p := range checkpoint.Files { // an upload that was resumed did not wait for the replicas
-		if err := c.awaitReplicas(ctx, loop, job, p); err != nil {
-			return err
-		}
-	}
-	result, err := loop.propose(ctx, membership.Command{Checkpoint: checkpoint})
-	return c.grpcError(result, err)
-}
-
-// fetchCheckpointFiles fetches a checkpoint's missing files from peers. They may have been uploaded
-// to a previous leader.
-func (c *Coordinator) fetchCheckpointFiles(ctx context.Context, job, directory, name string) {
-	for _, w := range c.mirror.missingFiles() {
-		if w.job != job || files.CheckpointOf(w.file.Path) != name {
-			continue
-		}
-		if err := c.mirror.ensureLocal(ctx, job, directory, w.file); err != nil {
-			c.log.Debug("cannot download a checkpoint file", "job", job, "path", w.file.Path, "error", err)
-			return
-		}
-	}
-}
-
-// readCheckpointManifest reads the number of updates and the job's unique ID from a checkpoint's
-// manifest.json.
-func (c *Coordinator) readCheckpointManifest(directory, name string) (update uint64, uid string, err error) {
-	f, size, err := c.files.Open(directory, files.ManifestOf(name))
-	if err != nil {
-		return 0, "", err
-	}
-	defer f.Close()
-	var manifest struct {
-		Meta struct {
-			Step *uint64 `json:"step"`
-		} `json:"meta"`
-		JobUID string `json:"job_uid"`
-	}
-	if size > 16<<20 {
-		return 0, "", fmt.Errorf("it is too large (%d bytes)", size)
-	}
-	if err := json.NewDecoder(f).Decode(&manifest); err != nil {
-		return 0, "", err
-	}
-	if manifest.Meta.Step == nil {
-		return 0, "", errors.New("it has no update count (meta.step)")
-	}
-	return *manifest.Meta.Step, manifest.JobUID, nil
 }
 
 // awaitReplicas waits until a majority of the coordinators has the file. It returns an error if

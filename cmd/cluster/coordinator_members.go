@@ -4,12 +4,16 @@ import (
 	"context"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"mp/cmd/cli"
 	"mp/coordinator"
+	"mp/internal/ctxtime"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
@@ -47,17 +51,41 @@ func newMembersCommand(e *cli.Env) *cobra.Command {
 	}, trust.Coordinator)
 
 	remove := &cobra.Command{
-		Use:     "remove ID",
-		Short:   "Remove a coordinator from a running cluster",
-		Long:    "Remove a coordinator, whether or not it is running. The remaining coordinators must have a quorum. Stop the removed one afterwards; it cannot rejoin with its old --data-dir.",
+		Use:   "remove ID",
+		Short: "Remove a coordinator from a running cluster",
+		Long: "Remove a coordinator, whether or not it is running. The remaining coordinators must have a quorum. " +
+			"The command waits for up to --wait until they have stored and checked its run files, and otherwise fails and names them.\n\n" +
+			"Stop the removed one afterwards; it cannot rejoin with its old --data-dir.",
 		Example: "  mp coordinator members remove c --coordinator 10.0.0.1:7070",
 		Args:    cli.ExactArgs("ID"),
 	}
+	force := remove.Flags().Bool("force", false, "remove it even if it may have the only intact copy of a run file")
 	configureMembersCommand(e, remove, func(ctx context.Context, stub mppb.CoordinatorsClient, args []string) (*mppb.CoordinatorList, error) {
-		return stub.Remove(ctx, &mppb.Coordinator{Id: args[0]})
+		return removeMember(ctx, e, stub, &mppb.Coordinator{Id: args[0], Force: *force})
 	}, trust.Coordinator)
 	c.AddCommand(add, remove, newRecoverCommand(e))
 	return c
+}
+
+// removeMember repeats a removal while the member's files are being replicated, until ctx is about to expire.
+func removeMember(ctx context.Context, e *cli.Env, stub mppb.CoordinatorsClient, member *mppb.Coordinator) (*mppb.CoordinatorList, error) {
+	const pause = 500 * time.Millisecond
+	deadline, _ := ctx.Deadline()
+	for shown := ""; ; ctxtime.Sleep(ctx, pause) {
+		list, err := stub.Remove(ctx, member)
+		if status.Code(err) != codes.Aborted {
+			return list, err
+		}
+		reason := status.Convert(err).Message()
+		if time.Until(deadline) < 4*pause {
+			return nil, fmt.Errorf("%s; it was not removed: run the command again with a longer --wait while %s is running, or give these files up with --force",
+				reason, member.Id)
+		}
+		if reason != shown {
+			fmt.Fprintln(e.Stderr, "waiting:", reason)
+			shown = reason
+		}
+	}
 }
 
 // memberInfo is one element of the JSON output of `mp coordinator members`.

@@ -23,13 +23,23 @@ type Upload struct {
 	Descriptor Descriptor
 	root       *os.Root
 	Part       *transfer.Partial // the bytes received so far
+	isRepair   bool              // it may replace a file of a complete checkpoint
 }
 
 // StartUpload starts or resumes the upload of a file. offset must be 0 or the number of bytes already
 // received.
 // Offset 0 discards earlier bytes. It fails with ErrBusy during another upload of the file, and with
 // ErrCheckpointExists if the file's checkpoint is already complete.
-func (s *Store) StartUpload(directory string, m Descriptor, offset int64) (_ *Upload, err error) {
+func (s *Store) StartUpload(directory string, m Descriptor, offset int64) (*Upload, error) {
+	return s.start(directory, m, offset, false)
+}
+
+// StartRepair is like StartUpload, but also replaces or adds a file of a complete checkpoint.
+func (s *Store) StartRepair(directory string, m Descriptor, offset int64) (*Upload, error) {
+	return s.start(directory, m, offset, true)
+}
+
+func (s *Store) start(directory string, m Descriptor, offset int64, isRepair bool) (_ *Upload, err error) {
 	if err := CheckPath(m.Path); err != nil {
 		return nil, err
 	}
@@ -47,7 +57,7 @@ func (s *Store) StartUpload(directory string, m Descriptor, offset int64) (_ *Up
 	}
 	s.uploading[key] = true
 	s.mu.Unlock()
-	u := &Upload{store: s, directory: directory, Descriptor: m}
+	u := &Upload{store: s, directory: directory, Descriptor: m, isRepair: isRepair}
 	defer func() {
 		if err != nil {
 			u.release()
@@ -56,7 +66,7 @@ func (s *Store) StartUpload(directory string, m Descriptor, offset int64) (_ *Up
 	if u.root, err = s.openRootFor(directory, m.Path, true); err != nil {
 		return nil, err
 	}
-	if u.isCheckpointComplete() {
+	if u.isCheckpointComplete() && !isRepair {
 		return nil, ErrCheckpointExists
 	}
 	if err = u.root.MkdirAll(partialDir, 0o755); err != nil {
@@ -167,7 +177,8 @@ func (u *Upload) Commit() (err error) {
 	if err := u.Part.Verify(context.Background(), u.Descriptor.Size, u.Descriptor.SHA256); err != nil {
 		return err
 	}
-	if u.isCheckpointComplete() {
+	inPlace := u.isCheckpointComplete()
+	if inPlace && !u.isRepair {
 		return ErrCheckpointExists
 	}
 	if err := u.store.Sync(u.Part.File); err != nil {
@@ -175,12 +186,22 @@ func (u *Upload) Commit() (err error) {
 	}
 	p := u.Descriptor.Path
 	to := stagingPath(p)
+	if inPlace {
+		to = p
+	}
 	if err := u.root.MkdirAll(path.Dir(to), 0o755); err != nil {
 		return err
 	}
 	dir := u.store.durableDir(u.root)
-	if err := dir.Rename(partialPath(p), to); err != nil || !IsManifest(p) {
+	err = dir.Rename(partialPath(p), to)
+	if inPlace || !IsManifest(p) {
 		return err
 	}
-	return dir.Rename(path.Dir(to), path.Dir(p))
+	if err == nil {
+		err = dir.Rename(path.Dir(to), path.Dir(p))
+	}
+	if err != nil { // a staged manifest would count as stored, and its checkpoint would never be published
+		u.root.Remove(to)
+	}
+	return err
 }

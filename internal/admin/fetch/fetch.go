@@ -147,7 +147,6 @@ func (d download) fetchListed(ctx context.Context, list *mppb.FileList) (Result,
 		if !filepath.IsLocal(filepath.FromSlash(file.Path)) {
 			return Result{}, fmt.Errorf("the coordinator listed the file %q, which is outside %s", file.Path, out)
 		}
-		paths = append(paths, file.Path)
 		result.Files++
 		result.Bytes += file.Size
 	}
@@ -164,14 +163,26 @@ func (d download) fetchListed(ctx context.Context, list *mppb.FileList) (Result,
 	// Download pointer files last, so that they refer to complete checkpoints even after an
 	// interruption.
 	slices.SortStableFunc(list.Files, func(a, b *mppb.FileState) int { return coordinator.CompareUploadOrder(a.Path, b.Path) })
+	var lost lostFiles
 	for _, file := range list.Files {
+		if files.IsManifest(file.Path) && lost.affects(files.CheckpointOf(file.Path)) { // it would make the checkpoint look complete
+			continue
+		}
 		// The client fails over to another coordinator. The idle timeout covers one that responds
 		// but sends no data.
-		if err := d.fetchFile(ctx, file, filepath.Join(out, filepath.FromSlash(file.Path)), bar); err != nil {
-			return result, &fileError{file, err}
+		err := d.fetchFile(ctx, file, filepath.Join(out, filepath.FromSlash(file.Path)), bar)
+		if client.IsLost(err) {
+			lost = append(lost, &fileError{file, client.TranslateError(err)})
+		} else if err != nil {
+			return result, &fileError{file, client.TranslateError(err)}
+		} else {
+			paths = append(paths, file.Path)
 		}
 	}
-	return result, server.MergeLogParts(out, paths)
+	if err := server.MergeLogParts(out, paths); err != nil || len(lost) == 0 {
+		return result, err
+	}
+	return result, lost.salvage(out, detail.Checkpoints)
 }
 
 // fetchFile downloads want to path unless path is up to date, resuming an earlier attempt. It fails
@@ -205,8 +216,11 @@ func (d download) fetchFile(ctx context.Context, want *mppb.FileState, path stri
 		partial.Discard()
 		return fmt.Errorf("%w: run the command again", err)
 	}
+	if client.IsLost(err) {
+		partial.Discard()
+	}
 	if err != nil {
-		return client.TranslateError(err)
+		return err
 	}
 	return partial.Commit()
 }

@@ -20,6 +20,9 @@ import (
 // errCorrupted is wrapped by errors for chunks that fail validation.
 var errCorrupted = errors.New("data corrupted in transit")
 
+// IsLost reports whether a download failed because the cluster has no intact copy of the file.
+func IsLost(err error) bool { return status.Code(err) == codes.DataLoss }
+
 // Checksum returns the CRC-32C of a chunk.
 func Checksum(data []byte) uint32 { return crc32.Checksum(data, crc32.MakeTable(crc32.Castagnoli)) }
 
@@ -120,6 +123,23 @@ func (c *Client) Download(ctx context.Context, name *mppb.FileName, dst string) 
 // it. If want has no SHA-256, the version that the first response announces is expected. progress
 // is called with the size of every chunk.
 func (c *Client) Receive(ctx context.Context, want *mppb.FileState, partial *transfer.Partial, progress func(bytes int)) (*mppb.FileState, error) {
+	for attempt := 1; ; attempt++ {
+		got, err := c.receiveOnce(ctx, want, partial, progress)
+		if !errors.Is(err, transfer.ErrChecksum) || attempt == maxDownloads {
+			return got, err
+		}
+		if err := partial.Reset(); err != nil {
+			return nil, err
+		}
+		progress = func(int) {} // these bytes were counted
+	}
+}
+
+// maxDownloads limits the downloads of a file with a wrong checksum. A coordinator notices damage when it sends
+// a file from the start, which a resumed download does not, and repairs it for the next one.
+const maxDownloads = 3
+
+func (c *Client) receiveOnce(ctx context.Context, want *mppb.FileState, partial *transfer.Partial, progress func(bytes int)) (*mppb.FileState, error) {
 	job, path := want.Job, want.Path
 	err := c.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		name := &mppb.FileName{Job: job, Path: path, Offset: uint64(partial.Offset())}

@@ -229,6 +229,7 @@ type Coordinator struct {
 	Votes         bool                   `protobuf:"varint,3,opt,name=votes,proto3" json:"votes,omitempty"` // otherwise it copies the log, until it has caught up
 	Leads         bool                   `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"`
 	Answers       bool                   `protobuf:"varint,5,opt,name=answers,proto3" json:"answers,omitempty"`
+	Force         bool                   `protobuf:"varint,6,opt,name=force,proto3" json:"force,omitempty"` // for Remove: even if the others lack some of its files
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -298,6 +299,13 @@ func (x *Coordinator) GetAnswers() bool {
 	return false
 }
 
+func (x *Coordinator) GetForce() bool {
+	if x != nil {
+		return x.Force
+	}
+	return false
+}
+
 type CoordinatorList struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Coordinators  []*Coordinator         `protobuf:"bytes,1,rep,name=coordinators,proto3" json:"coordinators,omitempty"`
@@ -357,13 +365,14 @@ const file_mppb_coordinators_proto_rawDesc = "" +
 	"\aapplied\x18\x03 \x01(\x04R\aapplied\"!\n" +
 	"\tJoinReply\x12\x14\n" +
 	"\x05votes\x18\x01 \x01(\bR\x05votes\"\r\n" +
-	"\vListRequest\"}\n" +
+	"\vListRequest\"\x93\x01\n" +
 	"\vCoordinator\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aaddress\x18\x02 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05votes\x18\x03 \x01(\bR\x05votes\x12\x14\n" +
 	"\x05leads\x18\x04 \x01(\bR\x05leads\x12\x18\n" +
-	"\aanswers\x18\x05 \x01(\bR\aanswers\"I\n" +
+	"\aanswers\x18\x05 \x01(\bR\aanswers\x12\x14\n" +
+	"\x05force\x18\x06 \x01(\bR\x05force\"I\n" +
 	"\x0fCoordinatorList\x126\n" +
 	"\fcoordinators\x18\x01 \x03(\v2\x12.mp.v1.CoordinatorR\fcoordinators2\x82\x02\n" +
 	"\fCoordinators\x12'\n" +

@@ -1,0 +1,214 @@
+package coordinator
+
+import (
+	"context"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"mp/coordinator/membership"
+	"mp/internal/ctxtime"
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
+)
+
+// This file checks, before a coordinator is removed, that the others have its files.
+
+// verifyKey is the metadata key with which a peer makes HasFile hash the file, unless that was done within verifiedFor.
+const verifyKey = "mp-verify"
+
+// verifiedFor is long enough for a repeated removal to continue where the last one timed out.
+const verifiedFor = time.Hour
+
+// maxNamedFiles is the number of files at risk after which the check stops.
+const maxNamedFiles = 5
+
+// handover is the check for one removal.
+type handover struct {
+	*Coordinator
+	leaving   Peer
+	isRunning bool   // the leaving coordinator is reachable
+	staying   []Peer // the reachable others
+	quorum    int    // of the remaining voters
+}
+
+// check returns an ABORTED error that names files which the removal would put at risk. They are being replicated,
+// so the caller may try again.
+func (h handover) check(ctx context.Context) error {
+	if deadline, ok := ctx.Deadline(); ok { // leave time for the reply
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*9/10)
+		defer cancel()
+	}
+	var atRisk []string
+	for _, j := range append(h.Jobs(), h.Archive()...) {
+		for _, p := range h.findFilesAtRisk(ctx, j.Id, maxNamedFiles-len(atRisk)) {
+			atRisk = append(atRisk, p+" of "+j.Id)
+		}
+		if len(atRisk) >= maxNamedFiles {
+			atRisk = append(atRisk, "and possibly more")
+			break
+		}
+	}
+	switch names := strings.Join(atRisk, ", "); {
+	case names == "":
+		return nil
+	case h.isRunning:
+		return status.Errorf(codes.Aborted, "coordinator %s has files that are not yet stored and checked on a majority of the others: %s", h.leaving.ID, names)
+	default:
+		return status.Errorf(codes.Aborted, "coordinator %s is unreachable, and may have the only intact copy of: %s", h.leaving.ID, names)
+	}
+}
+
+// findFilesAtRisk returns the paths of about limit files of a job that still need the leaving coordinator.
+func (h handover) findFilesAtRisk(ctx context.Context, job string, limit int) (paths []string) {
+	var recorded []membership.FileState
+	logsGrow := false
+	err := h.withJob(job, func(s *membership.State, j *membership.Job) {
+		recorded = slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool { return !shouldReplicate(j, f) })
+		isArchived := s.Job(job) == nil
+		logsGrow = !isArchived && hasGrowingLogs(j)
+		for i := 0; isArchived && i < len(recorded); i++ { // later replicas were not recorded
+			recorded[i].Nodes = []string{h.leaving.ID}
+		}
+	})
+	if err != nil && status.Code(err) != codes.NotFound {
+		return []string{jobRecordPath(job)}
+	}
+	for _, f := range recorded {
+		if len(paths) < limit && h.isAtRisk(ctx, job, f) {
+			paths = append(paths, f.Path)
+		}
+	}
+	if len(paths) > 0 || !logsGrow || !h.isRunning {
+		return paths
+	}
+	return slices.DeleteFunc(rundir.LogFiles(), func(p string) bool { return h.isLogReplicated(ctx, &mppb.FileName{Job: job, Path: p}) })
+}
+
+func (h handover) isAtRisk(ctx context.Context, job string, f membership.FileState) bool {
+	replicas := 0
+	for _, p := range h.staying {
+		if intact, _ := h.verifyReplica(ctx, p, job, f); intact {
+			replicas++
+		}
+		if replicas >= h.quorum {
+			return false
+		}
+	}
+	if ctx.Err() != nil {
+		return true
+	}
+	if !h.isRunning {
+		return replicas == 0 && slices.Contains(f.Nodes, h.leaving.ID)
+	}
+	intact, err := h.verifyReplica(ctx, h.leaving, job, f)
+	return intact || err != nil && slices.Contains(f.Nodes, h.leaving.ID)
+}
+
+// verifyReplica reports whether a node, which may be this one, has an intact replica of f.
+func (c *Coordinator) verifyReplica(ctx context.Context, p Peer, job string, f membership.FileState) (bool, error) {
+	conn, err := c.peerConn(p)
+	if err != nil {
+		return false, err
+	}
+	ctx = metadata.AppendToOutgoingContext(c.withNodeMetadata(ctx), verifyKey, "true")
+	state, err := mppb.NewControlClient(conn).HasFile(ctx, &mppb.FileName{Job: job, Path: f.Path})
+	return state.GetWhole() && state.Sha256 == f.SHA256, err
+}
+
+// verifyForPeer serves verifyReplica. It has a missing or damaged file replaced.
+func (c *Coordinator) verifyForPeer(ctx context.Context, job string, f fileLookup) error {
+	if f.record.Path == "" {
+		return status.Errorf(codes.Unavailable, "coordinator %s has no record of the file", c.cfg.ID)
+	}
+	if time.Since(c.mirror.replicaOf(f.directory, f.record).hashed) > verifiedFor {
+		c.mirror.forget(f.directory, f.record.Path)
+	}
+	switch {
+	case c.mirror.verifyLocal(f.directory, f.record) == nil:
+	case f.archived: // the mirror does not watch it
+		_ = c.mirror.ensureLocal(ctx, job, f.directory, f.record) // HasFile reports the outcome
+	default:
+		c.mirror.requestRepair(f.directory, f.record)
+	}
+	return nil
+}
+
+// isLogReplicated reports whether a majority has the events of the leaving coordinator's unrecorded log.
+func (h handover) isLogReplicated(ctx context.Context, log *mppb.FileName) bool {
+	events, err := h.readEventSet(ctx, h.leaving, log)
+	if err != nil || len(events) == 0 {
+		return err == nil
+	}
+	ctxtime.Sleep(ctx, 3*tailInterval) // for the newest events of a running job
+	replicas := 0
+	for _, p := range h.staying {
+		if theirs, _ := h.readEventSet(ctx, p, log); theirs.includes(events) {
+			replicas++
+		}
+	}
+	return replicas >= h.quorum
+}
+
+// hasPeersEvents reports whether this node's unrecorded logs of a job have the events of all reachable peers,
+// and so may replace their logs.
+func (c *Coordinator) hasPeersEvents(ctx context.Context, job string) bool {
+	for _, name := range rundir.LogFiles() {
+		log, wanted := &mppb.FileName{Job: job, Path: name}, eventSet{}
+		for _, p := range c.otherPeers() {
+			theirs, _ := c.readEventSet(ctx, p, log)
+			maps.Copy(wanted, theirs)
+		}
+		if len(wanted) == 0 {
+			continue
+		}
+		if own, _ := c.readEventSet(ctx, Peer{ID: c.cfg.ID, Address: c.address}, log); !own.includes(wanted) {
+			return false
+		}
+	}
+	return true
+}
+
+// eventSet holds events by their Identity.
+type eventSet map[uint64]bool
+
+func (s eventSet) includes(other eventSet) bool {
+	for id := range other {
+		if !s[id] {
+			return false
+		}
+	}
+	return true
+}
+
+// readEventSet returns the valid events in a node's log. A missing log has none.
+func (c *Coordinator) readEventSet(ctx context.Context, p Peer, log *mppb.FileName) (eventSet, error) {
+	r, w := io.Pipe()
+	var reading sync.WaitGroup
+	events := eventSet{}
+	reading.Go(func() {
+		defer r.Close()
+		for e := range metrics.NewLines(r).Events() {
+			events[e.Identity()] = true
+		}
+	})
+	err := c.readFromPeer(ctx, p, log, client.Receiver{
+		Start: func(*mppb.FileState) error { return nil },
+		Write: func(data []byte) error { _, err := w.Write(data); return err },
+	})
+	w.Close()
+	if reading.Wait(); status.Code(err) == codes.NotFound {
+		return events, nil
+	}
+	return events, err
+}

@@ -1,0 +1,163 @@
+package coordinator
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"hash"
+	"io"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/coordinator/files"
+	"mp/coordinator/membership"
+	"mp/internal/ctxtime"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+)
+
+// GetFile sends a file of a run, or a temporary file of an attack job. It fails with DATA_LOSS if a
+// recorded file is lost or, for a peer, if this node has no intact replica.
+func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFileServer) error {
+	ctx := stream.Context()
+	if files.IsDataset(name.Path) && !isPeerCall(ctx) { // read access to a run does not include its dataset
+		return status.Errorf(codes.PermissionDenied, "%s is a dataset, which only workers download", name.Path)
+	}
+	if f, ok := mppb.ParseAttackFile(name.Path); ok {
+		return c.getAttackFile(stream, name.Job, f)
+	}
+	var f fileLookup
+	var err error
+	c.fsm.read(func(s *membership.State) {
+		// A peer wants a job record. Skip findFile, which would fetch a missing one from that peer.
+		if j := s.ArchivedJob(name.Job); j != nil && name.Path == jobRecordPath(j.ID) && isPeerCall(ctx) {
+			f.directory = j.Directory
+		}
+	})
+	if f.directory == "" {
+		if f, err = c.findFile(name.Job, name.Path); err != nil {
+			return err
+		}
+	}
+	if f.record.Path == "" { // the file is not recorded
+		if err := c.preferLeader(ctx); err != nil {
+			return err
+		}
+		file, state, err := c.openUnrecorded(ctx, f.directory, name.Path)
+		if err != nil {
+			return status.Errorf(codes.NotFound, "%s has no file %s", name.Job, name.Path)
+		}
+		defer file.Close()
+		return c.sendChunks(stream, fromFile(name.Job, state), file, int64(min(name.Offset, state.Size)))
+	}
+	if name.Offset > f.record.Size {
+		return c.fileError(name.Path, files.ErrOffset)
+	}
+	w, offset := missingFile{name.Job, f.directory, f.record}, int64(name.Offset)
+	if !c.mirror.isPlausible(f.directory, f.record) && c.mirror.verifyLocal(f.directory, f.record) != nil {
+		if isPeerCall(ctx) {
+			return status.Errorf(codes.DataLoss, "%s is missing or damaged on coordinator %s", name.Path, c.cfg.ID)
+		}
+		c.mirror.requestRepair(f.directory, f.record)
+		if err := c.repairForClient(ctx, w); errors.As(err, new(diskFailure)) {
+			return c.relayFile(stream, w, offset)
+		} else if err != nil {
+			return err
+		}
+	}
+	return c.sendReplica(stream, w, offset)
+}
+
+// reconnectTime is how long a client's download waits for an unreachable source, which may just have restarted.
+const reconnectTime = 3 * time.Second
+
+// repairForClient restores the local replica of a file. Only the leader reports a loss.
+func (c *Coordinator) repairForClient(ctx context.Context, w missingFile) error {
+	for start := time.Now(); ; ctxtime.Sleep(ctx, reconnectTime/10) {
+		wasLeader := c.IsLeader()
+		err := c.mirror.ensureLocal(ctx, w.job, w.directory, w.file)
+		lost, isLost := errors.AsType[*lostError](err)
+		switch {
+		case !isLost:
+			return err
+		case !wasLeader:
+			return c.notLeader()
+		case lost.isCertain() || max(time.Since(start), c.mirror.missingFor(w)-c.timeouts.StuckAfter) > reconnectTime:
+			return err
+		}
+	}
+}
+
+// sendReplica sends the local replica of a file. It hashes what it sends, which detects damage that left the
+// file's metadata unchanged. The receiver then rejects the file, and its next request has it repaired.
+func (c *Coordinator) sendReplica(stream mppb.Cluster_GetFileServer, w missingFile, offset int64) error {
+	stamp := c.files.Stamp(w.directory, w.file.Path)
+	file, _, err := c.files.Open(w.directory, w.file.Path)
+	if err != nil {
+		return c.fileError(w.file.Path, err)
+	}
+	defer file.Close()
+	r := &hashingReader{file: file, sum: sha256.New()}
+	err = c.sendChunks(stream, fromFile(w.job, w.file), r, offset)
+	if r.failed {
+		c.mirror.remember(w.directory, w.file, stamp, false)
+		return status.Errorf(codes.Unavailable, "%s is unreadable on coordinator %s, which is replacing it", w.file.Path, c.cfg.ID)
+	}
+	if err == nil && offset == 0 {
+		c.mirror.remember(w.directory, w.file, stamp, hex.EncodeToString(r.sum.Sum(nil)) == w.file.SHA256)
+	}
+	return err
+}
+
+// hashingReader hashes a file that is read in order.
+type hashingReader struct {
+	file   io.ReaderAt
+	sum    hash.Hash
+	failed bool
+}
+
+func (r *hashingReader) ReadAt(p []byte, offset int64) (int, error) {
+	n, err := r.file.ReadAt(p, offset)
+	r.sum.Write(p[:n])
+	r.failed = r.failed || n < len(p)
+	return n, err
+}
+
+// relayFile sends a file straight from another source, because this node's disk cannot store it.
+func (c *Coordinator) relayFile(stream mppb.Cluster_GetFileServer, w missingFile, offset int64) error {
+	ctx, header := stream.Context(), fromFile(w.job, w.file)
+	send := func(data []byte) error {
+		chunk := &mppb.FilePart{File: header, Offset: uint64(offset), Data: slices.Clone(data), Crc32C: client.Checksum(data)}
+		header, offset = nil, offset+int64(len(data))
+		return stream.Send(chunk)
+	}
+	return c.trySources(ctx, w, func(from source) error {
+		return from.read(ctx, offset, client.Receiver{Start: func(*mppb.FileState) error { return send(nil) }, Write: send})
+	})
+}
+
+// sendChunks streams a file starting at offset. The first chunk carries the file's metadata.
+func (c *Coordinator) sendChunks(stream grpc.ServerStreamingServer[mppb.FilePart], file *mppb.FileState, src io.ReaderAt, offset int64) error {
+	// Allocate a buffer per chunk, because gRPC may still be sending the previous one.
+	for size, first := int64(file.Size), true; first || offset < size; first = false {
+		buffer := make([]byte, min(mppb.FileChunkBytes, size-offset))
+		n, err := src.ReadAt(buffer, offset)
+		if err != nil && (err != io.EOF || n < len(buffer)) {
+			return c.fileError(file.Path, err)
+		}
+		chunk := &mppb.FilePart{Offset: uint64(offset), Data: buffer, Crc32C: client.Checksum(buffer)}
+		if first {
+			chunk.File = file
+		}
+		if err := stream.Send(chunk); err != nil {
+			return err
+		}
+		offset += int64(n)
+	}
+	return nil
+}
