@@ -28,6 +28,7 @@ type Event struct {
 	//	collective  an NCCL call
 	//	overlap     a collective starts; Detail is the amount of work left on the default stream
 	//	bytes       Detail is an operation's memory traffic, followed by its name
+	//	blocks      Detail is the number of blocks of one of mp's kernels, followed by its name
 	//	nccl        Detail is init or abort
 	Kind string
 	// Detail depends on Kind: "down 1024 pageable" for a copy, the name of a kernel or of a cuBLAS

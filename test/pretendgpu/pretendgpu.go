@@ -15,7 +15,13 @@
 // configure it, with defaults in parentheses:
 //
 //	PRETEND_GPUS=2           number of GPUs (1)
+//	PRETEND_MODEL=A100       the GPU's name after "Pretend" (H200)
 //	PRETEND_MEMORY=0.5       GiB of memory per GPU (141)
+//	PRETEND_SMS=108          number of multiprocessors (132)
+//	PRETEND_SPEED=0.5        divides the time of a kernel (1)
+//	PRETEND_KERNEL_TIME=1e-3 seconds that a GPU takes for each kernel (1e-5)
+//	PRETEND_LAUNCH_TIME=1e-3 seconds that the host takes to launch a kernel or a graph (1e-5)
+//	PRETEND_REAL_TIME=1      the host sleeps for the simulated time that it waits for a GPU
 //	PRETEND_FREE=1000000     bytes reported as free, regardless of allocations
 //	PRETEND_CAPABILITY=75    compute capability: 75, 80, 89, 90, ... (90)
 //	PRETEND_DRIVER=12080     the CUDA version that the driver supports (13000)
@@ -39,7 +45,10 @@
 //	PRETEND_CUDNN=92000      the version that cuDNN reports (91900)
 //	PRETEND_LOG=FILE         every copy, wait, launch and allocation is written there; ReadLog reads it
 //	PRETEND_LOG_WAITS=1      log only waits, because logging takes time
-//	PRETEND_LOG_BYTES=1      also log the bytes that each operation reads and writes; see csrc/traffic.h
+//	PRETEND_LOG_BYTES=1      also log the bytes that each operation reads and writes (csrc/traffic.h), and the blocks of mp's kernels
+//
+// MODEL, MEMORY, CAPABILITY, SMS and SPEED take a list for unequal GPUs, such as PRETEND_MEMORY=141,80; its last item repeats.
+// SPEED or either time starts the simulated clock (csrc/clock.cc), which CUDA events read. Without it every interval is 1 ms.
 //
 // It must never be imported outside tests. Start reading at Environ, and at csrc/runtime.h for the runtime.
 package pretendgpu

@@ -44,6 +44,7 @@ std::recursive_mutex &pretend::mutex() {
 }
 
 int pretend::current() { return current_gpu; }
+int pretend::current_in_machine() { return visible().empty() ? 0 : visible()[current_gpu]; }
 
 void pretend::use_context() {
   unsigned flags;
@@ -61,16 +62,19 @@ void pretend::log(const char *format, ...) {
   static const bool only_waits = setting("PRETEND_LOG_WAITS", 0) != 0;
   const Lock lock(mutex());
   Graph *graph = capturing();
-  if ((!file && !graph) || (only_waits && std::strncmp(format, "wait ", 5) != 0)) return;
+  const bool is_written = file && (!only_waits || std::strncmp(format, "wait ", 5) == 0);
+  if (!is_written && !graph && !has_clock()) return;
   char line[512];
   va_list values;
   va_start(values, format);
   vsnprintf(line, sizeof line, format, values);
   va_end(values);
-  bool captured = false;
-  for (const char *work : {"kernel ", "library ", "set ", "copy device ", "collective "}) captured |= graph && std::strncmp(line, work, std::strlen(work)) == 0;
+  bool is_launch = false;
+  for (const char *work : {"kernel ", "library ", "set ", "copy device ", "collective "}) is_launch |= std::strncmp(line, work, std::strlen(work)) == 0;
+  if (is_launch) count_launch();
+  const bool captured = graph && is_launch;
   if (captured) graph->calls++;
-  if (!file) return;
+  if (!is_written) return;
   fprintf(file, "%d %d %s%s\n", getpid(), current_gpu, captured ? "captured " : "", line);
   fflush(file);  // a process may be killed
 }
@@ -134,10 +138,12 @@ cudaError_t cudaDeviceCanAccessPeer(int *yes, int, int) { return *yes = 0, cudaS
 cudaError_t cudaDeviceGetStreamPriorityRange(int *least, int *greatest) { return *least = 0, *greatest = -5, cudaSuccess; }
 
 cudaError_t cudaDeviceSynchronize() {
+  HostWait wait;
   const Lock lock(mutex());
   use_context();
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   log("wait device");
+  wait.until = finish_time();
   drain_device();
   return cudaSuccess;
 }

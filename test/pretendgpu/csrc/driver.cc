@@ -11,26 +11,7 @@
 
 namespace {
 
-// The numbers of the GPUs that this process may use. As with NVIDIA's driver a number that is wrong ends the list.
-const std::vector<int> &visible() {
-  static const std::vector<int> all = [] {
-    std::vector<int> chosen;
-    const char *list = getenv("CUDA_VISIBLE_DEVICES");
-    if (!list) {
-      for (int i = 0; i < pretend::gpus(); i++) chosen.push_back(i);
-      return chosen;
-    }
-    for (const char *at = list; *at;) {
-      char *end;
-      const long n = strtol(at, &end, 10);
-      if (end == at || n < 0 || n >= pretend::gpus()) break;
-      chosen.push_back(static_cast<int>(n));
-      at = *end == ',' ? end + 1 : end;
-    }
-    return chosen;
-  }();
-  return all;
-}
+using pretend::visible;
 
 bool contexts[64];  // whether this process uses a GPU
 
@@ -48,7 +29,7 @@ CUresult cuDeviceGet(CUdevice *device, int i) { return has(i) ? (*device = i, CU
 
 CUresult cuDeviceGetName(char *name, int length, CUdevice d) {
   if (!has(d)) return CUDA_ERROR_INVALID_DEVICE;
-  snprintf(name, length, "%s", pretend::kName);
+  snprintf(name, length, "%s", pretend::model(visible()[d]).c_str());
   return CUDA_SUCCESS;
 }
 
@@ -65,16 +46,16 @@ CUresult cuDeviceGetUuid_v2(CUuuid *uuid, CUdevice d) {
   return CUDA_SUCCESS;
 }
 
-CUresult cuDeviceTotalMem_v2(size_t *bytes, CUdevice d) { return has(d) ? (*bytes = pretend::memory(), CUDA_SUCCESS) : CUDA_ERROR_INVALID_DEVICE; }
+CUresult cuDeviceTotalMem_v2(size_t *bytes, CUdevice d) { return has(d) ? (*bytes = pretend::memory(visible()[d]), CUDA_SUCCESS) : CUDA_ERROR_INVALID_DEVICE; }
 
-// An H200's, apart from its generation.
+// An H200's, apart from its generation and size.
 CUresult cuDeviceGetAttribute(int *value, CUdevice_attribute a, CUdevice d) {
   if (!has(d)) return CUDA_ERROR_INVALID_DEVICE;
   switch (a) {
-    case CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR: *value = pretend::capability() / 10; break;
-    case CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR: *value = pretend::capability() % 10; break;
+    case CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MAJOR: *value = pretend::capability(visible()[d]) / 10; break;
+    case CU_DEVICE_ATTRIBUTE_COMPUTE_CAPABILITY_MINOR: *value = pretend::capability(visible()[d]) % 10; break;
     case CU_DEVICE_ATTRIBUTE_PCI_BUS_ID: *value = pretend::kFirstBus + visible()[d]; break;
-    case CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT: *value = 132; break;
+    case CU_DEVICE_ATTRIBUTE_MULTIPROCESSOR_COUNT: *value = std::stoi(pretend::gpu_setting("PRETEND_SMS", visible()[d], "132")); break;
     case CU_DEVICE_ATTRIBUTE_WARP_SIZE: *value = 32; break;
     case CU_DEVICE_ATTRIBUTE_MAX_THREADS_PER_BLOCK: *value = 1024; break;
     case CU_DEVICE_ATTRIBUTE_MAX_THREADS_PER_MULTIPROCESSOR: *value = 2048; break;

@@ -112,6 +112,7 @@ cudaError_t cudaGraphLaunch(cudaGraphExec_t graph, cudaStream_t handle) {
   use_context();
   log("graph %zu", graph_of(graph)->calls);
   const std::shared_ptr<Graph> g = graph_of(graph);
+  count_launch(g->calls);
   const size_t end = g->work.size() - (setting("PRETEND_WRONG_GRAPHS", 0) != 0 && !g->work.empty());
   size_t done = 0;
   const auto run_to = [&](size_t to) {

@@ -15,6 +15,8 @@ void *handle(long gpu) {
   return devices + gpu;
 }
 
+int gpu_of(void *device) { return static_cast<int>(static_cast<char *>(device) - static_cast<char *>(handle(0))); }
+
 }  // namespace
 
 extern "C" {
@@ -37,10 +39,10 @@ int nvmlDeviceGetHandleByPciBusId_v2(const char *place, void **device) {
   return kSuccess;
 }
 
-int nvmlDeviceGetName(void *, char *name, unsigned length) { return snprintf(name, length, "%s", pretend::kName), kSuccess; }
+int nvmlDeviceGetName(void *device, char *name, unsigned length) { return snprintf(name, length, "%s", pretend::model(gpu_of(device)).c_str()), kSuccess; }
 
-int nvmlDeviceGetMemoryInfo(void *, unsigned long long *total_free_used) {
-  total_free_used[0] = total_free_used[1] = pretend::memory();
+int nvmlDeviceGetMemoryInfo(void *device, unsigned long long *total_free_used) {
+  total_free_used[0] = total_free_used[1] = pretend::memory(gpu_of(device));
   total_free_used[2] = 0;
   return kSuccess;
 }

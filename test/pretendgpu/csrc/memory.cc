@@ -82,7 +82,7 @@ cudaError_t cudaMalloc(void **address, size_t bytes) {
   const Lock lock(mutex());
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   use_context();
-  void *p = used[current()] + bytes > memory() ? nullptr : map_pages(bytes);
+  void *p = used[current()] + bytes > memory(current_in_machine()) ? nullptr : map_pages(bytes);
   if (!p) return failed(cudaErrorMemoryAllocation);
   const uintptr_t at = reinterpret_cast<uintptr_t>(p) - kOffset;
   used[current()] += bytes;
@@ -108,8 +108,8 @@ cudaError_t cudaMemGetInfo(size_t *free, size_t *total) {
   const Lock lock(mutex());
   use_context();
   log("ask memory");
-  *total = memory();
-  *free = static_cast<size_t>(setting("PRETEND_FREE", static_cast<double>(memory() - used[current()])));
+  *total = memory(current_in_machine());
+  *free = static_cast<size_t>(setting("PRETEND_FREE", static_cast<double>(memory(current_in_machine()) - used[current()])));
   return cudaSuccess;
 }
 

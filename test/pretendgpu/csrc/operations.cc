@@ -18,6 +18,7 @@
 #include <string>
 #include <vector>
 
+#include "attention.h"
 #include "machine.h"
 #include "runtime.h"
 #include "traffic.h"
@@ -37,6 +38,7 @@ pretend::Stream &stream_of_operations() {
 // Waits for the stream: operations compute at once.
 void wait_for_operations() {
   const pretend::Lock lock(pretend::mutex());
+  pretend::count_launch();
   stream_of_operations().drain();
 }
 
@@ -240,7 +242,7 @@ void copy(const c10::OperatorHandle &operation, Stack *stack) {
 // What only makes, changes or looks at a tensor's description, or copies.
 bool is_native(const std::string &name) {
   static const std::set<std::string> all = {"empty",  "empty_strided", "resize_", "set_",      "record_stream", "is_pinned",      "_pin_memory",     "_local_scalar_dense", "as_strided", "view",
-                                            "_reshape_alias", "unfold", "copy_", "is_set_to", "view_as_real",  "view_as_complex", "_copy_from", "_to_copy",            "equal"};
+                                            "_reshape_alias", "unfold", "copy_", "is_set_to", "view_as_real",  "view_as_complex", "_copy_from", "_to_copy",            "equal", "_fused_sdp_choice"};
   return all.count(name) > 0;
 }
 
@@ -272,7 +274,7 @@ struct Operations {
     const c10::WarningUtils::WarningHandlerGuard silent(&nothing);
     at::Context &context = at::globalContext();
     context.setUserEnabledCuDNN(false);
-    context.setSDPUseFlash(false), context.setSDPUseMemEfficient(false), context.setSDPUseCuDNN(false);
+    pretend::attention::install();
     for (const c10::OperatorName &name : c10::Dispatcher::singleton().getAllOpNames()) {
       if (name.name.rfind("aten::", 0) != 0) continue;
       const std::string plain = name.name.substr(6);

@@ -60,6 +60,18 @@ void drain_device();  // all streams of the current GPU
 // The GPU that the calling thread computes on. Using it makes its context, which is logged.
 int current();
 void use_context();
+int current_in_machine();  // its number without CUDA_VISIBLE_DEVICES
+
+// The simulated clock (clock.cc), in seconds.
+bool has_clock();
+void count_launch(size_t kernels = 1);  // one call of the host, which enqueues this many kernels on the current GPU
+double finish_time();                   // of the work that the current GPU has been given
+
+// Advances the host's time to `until` when it goes out of scope. Declare it before the Lock, because it may sleep.
+struct HostWait {
+  double until = 0;
+  ~HostWait();
+};
 
 // What CUDA refuses while a stream is captured. Each spoils the capture, which then ends with an error.
 cudaError_t refused_in_capture();               // what may wait for a GPU, by the calling thread's mode

@@ -14,6 +14,7 @@ namespace {
 struct Mark {
   Stream *stream;
   unsigned long long captured;  // the number of the capture that it is in; 0: none
+  double time;                  // on the simulated clock
   bool reached = false;
 
   void reach() {
@@ -74,10 +75,12 @@ cudaError_t cudaStreamDestroy(cudaStream_t handle) {
 }
 
 cudaError_t cudaStreamSynchronize(cudaStream_t handle) {
+  HostWait wait;
   const Lock lock(mutex());
   if (const cudaError_t no = refused_for(stream_of(handle)); no != cudaSuccess) return no;
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   log("wait stream %d", stream_of(handle).number);
+  wait.until = finish_time();
   stream_of(handle).drain();
   return sick() ? failed(cudaErrorUnknown) : cudaSuccess;
 }
@@ -136,7 +139,7 @@ cudaError_t cudaEventRecordWithFlags(cudaEvent_t event, cudaStream_t handle, uns
     g.signals.push_back({event, g.work.size(), g.calls});
     return cudaSuccess;
   }
-  const auto mark = std::make_shared<Mark>(Mark{&s, s.captured()});
+  const auto mark = std::make_shared<Mark>(Mark{&s, s.captured(), finish_time()});
   event_of(event)->mark = mark;
   if (!s.capture) s.ask([mark] { mark->reached = true; });
   return cudaSuccess;
@@ -154,14 +157,21 @@ cudaError_t cudaEventQuery(cudaEvent_t event) {
 }
 
 cudaError_t cudaEventSynchronize(cudaEvent_t event) {
+  HostWait wait;
   const Lock lock(mutex());
   if (const cudaError_t no = refused_in_capture(); no != cudaSuccess) return no;
   if (event_of(event)->mark && event_of(event)->mark->captured) return failed(cudaErrorCapturedEvent);
   timespec used;
   clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &used);
   log("wait event %ld.%09ld", static_cast<long>(used.tv_sec), used.tv_nsec);
-  if (const auto mark = event_of(event)->mark) mark->reach();
+  if (const auto mark = event_of(event)->mark) mark->reach(), wait.until = mark->time;
   return sick() ? failed(cudaErrorUnknown) : cudaSuccess;
 }
 
-cudaError_t cudaEventElapsedTime(float *milliseconds, cudaEvent_t, cudaEvent_t) { return *milliseconds = 1, cudaSuccess; }
+cudaError_t cudaEventElapsedTime(float *milliseconds, cudaEvent_t from, cudaEvent_t to) {
+  if (!has_clock()) return *milliseconds = 1, cudaSuccess;
+  const Lock lock(mutex());
+  const auto start = event_of(from)->mark, end = event_of(to)->mark;
+  if (!start || !end) return failed(cudaErrorInvalidResourceHandle);
+  return *milliseconds = static_cast<float>(1e3 * (end->time - start->time)), cudaSuccess;
+}

@@ -116,7 +116,7 @@ void pretend::enqueue(const char *name, dim3 grid, dim3 block, cudaStream_t stre
     failed(cudaErrorInsufficientDriver);
     return;
   }
-  if (capability() < 75) {  // the Makefile compiles mp's kernels for no older ones
+  if (capability(current_in_machine()) < 75) {  // the Makefile compiles mp's kernels for no older ones
     failed(cudaErrorNoKernelImageForDevice);
     return;
   }
@@ -125,7 +125,7 @@ void pretend::enqueue(const char *name, dim3 grid, dim3 block, cudaStream_t stre
     return;
   }
   log("kernel %s", name);
-  if (logs_bytes()) log("bytes %ld %s", bytes, name);
+  if (logs_bytes()) log("bytes %ld %s", bytes, name), log("blocks %u %s", grid.x * grid.y * grid.z, name);
   const char *hung = getenv("PRETEND_HUNG_KERNEL");
   while (hung && strstr(name, hung)) pause();
   const char *wrong = getenv("PRETEND_WRONG_KERNEL");
