@@ -81,6 +81,8 @@ type engine struct {
 	evalCache      evalCache      // this worker's results of the current validation, kept across views
 	loggedWarnings []string       // kinds of warnings that were logged for this job
 
+	loggedShardChanges string // by emitShardChanges, for this replica
+
 	workload atomic.Pointer[workload] // of the last job, for mp doctor
 
 	transportReported string        // the last message about the transport in this job
@@ -192,6 +194,7 @@ func (e *engine) runView(ctx context.Context, a assignment) error {
 	if e.library != nil {
 		e.library.SetIdle(a.rank < 0)
 	}
+	e.adoptShardChanges(a.view)
 	if a.rank >= 0 && !e.hasJob(a.view) { // First, so that no status combines this view with another job's progress.
 		e.closeJob()
 	}
@@ -296,8 +299,12 @@ func jobKey(v *mppb.View) string { return cmp.Or(v.GetJobUid(), v.GetJob()) }
 // hasJob reports whether the replica was built for the job of v. A job that is restored from a backup made before its
 // start resolves its automatic options and dataset again, so these are compared too.
 func (e *engine) hasJob(v *mppb.View) bool {
-	built := e.jobView
-	return jobKey(built) == jobKey(v) && bytes.Equal(built.GetSpec(), v.Spec) && built.GetData().GetTrainSha256() == v.Data.GetTrainSha256()
+	return isSameRun(e.jobView, v) && bytes.Equal(e.jobView.GetSpec(), v.Spec)
+}
+
+// isSameRun reports whether two views have the same job and dataset.
+func isSameRun(a, b *mppb.View) bool {
+	return jobKey(a) == jobKey(b) && a.GetData().GetTrainSha256() == b.GetData().GetTrainSha256()
 }
 
 // switchJob acquires the dataset and builds the replica for the job of v, unless that is the current job.
@@ -346,7 +353,7 @@ func (e *engine) buildReplica(ctx context.Context, v *mppb.View, spec job.Spec) 
 		}
 		return asJobFailure(err)
 	}
-	e.replica, e.loggedWarnings, e.transportReported = r, nil, ""
+	e.replica, e.loggedWarnings, e.transportReported, e.loggedShardChanges = r, nil, "", ""
 	e.savedPos, e.savedBestStep, e.savedAt, e.snapshotCost = train.NoPosition, 0, time.Now(), 0
 	e.saver.cost.Store(0)
 	return nil

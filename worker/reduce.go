@@ -245,7 +245,7 @@ func (v *viewRun) sumOverRing(ctx context.Context, terms allreduce.Terms, out []
 
 // ringTerms returns this member's contribution to a sum over the ring. For vectors in device memory the caller sets Source.
 func (v *viewRun) ringTerms() allreduce.Terms {
-	terms := allreduce.Terms{Total: v.spec().Shards, Kernels: v.group.meterKernels(v.kernels), Bucket: v.ringBucketSize()}
+	terms := allreduce.Terms{Total: v.totalShards(), Kernels: v.group.meterKernels(v.kernels), Bucket: v.ringBucketSize()}
 	terms.Shards, _ = v.computedShards()
 	if !v.replica.Env.DeviceBuffers {
 		for _, shard := range terms.Shards {

@@ -37,7 +37,7 @@ func (v *viewRun) localThroughput() float64 {
 	if v.meter.step.seconds == 0 {
 		return 0
 	}
-	fraction := float64(len(v.self().Shards)) / float64(v.spec().Shards)
+	fraction := float64(len(v.assignedShards())) / float64(v.totalShards())
 	return fraction * float64(v.replica.Job.BatchSize(0)) / v.meter.step.seconds
 }
 

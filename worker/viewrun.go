@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"mp/allreduce"
@@ -63,6 +62,7 @@ func (v *viewRun) run(ctx context.Context) error {
 	if ledger := statusLedger(r.State.History.Ledger, true); v.transfer == nil && len(ledger) > 0 {
 		v.control.updateStatus(func(s *mppb.Status) { s.Ledger = ledger })
 	}
+	v.emitShardChanges()
 	if v.view.Save {
 		return v.runSaveView(ctx)
 	}
@@ -133,6 +133,9 @@ func (v *viewRun) betweenCommits(ctx context.Context) error {
 	if err := v.catchUp(ctx); err != nil {
 		return err
 	}
+	if err := v.applyShardChange(); err != nil {
+		return err
+	}
 	if v.transfer != nil { // The remaining checks need the state.
 		return nil
 	}
@@ -174,7 +177,7 @@ func (v *viewRun) runUpdate(ctx context.Context) error {
 	v.timer.endStep(v.group, now.Sub(start), m.dataWait-dataWait)
 	if seconds := m.shard.seconds; seconds > 0 {
 		// Record the job's speed for mp doctor.
-		imageSeconds := seconds * float64(v.spec().Shards) / float64(r.Job.BatchSize(0))
+		imageSeconds := seconds * float64(v.totalShards()) / float64(r.Job.BatchSize(0))
 		v.workload.Store(&workload{v.job, int64(v.buffers().Layout.Length), imageSeconds})
 	}
 	v.reportPosition()
@@ -218,21 +221,4 @@ func (v *viewRun) queueUpdate(ctx context.Context) error {
 	}
 	v.timer.exposed = 0
 	return err
-}
-
-// assignedShards returns this worker's training shards, ascending.
-func (v *viewRun) assignedShards() []int {
-	shards := v.validShards(v.self().Shards)
-	slices.Sort(shards)
-	return shards
-}
-
-// validShards returns those of a member's shards that exist in the job.
-func (v *viewRun) validShards(shards []uint32) (valid []int) {
-	for _, s := range shards {
-		if int(s) < v.spec().Shards {
-			valid = append(valid, int(s))
-		}
-	}
-	return valid
 }

@@ -34,6 +34,11 @@ type Spec struct {
 	ImageSize string `yaml:"image-size" json:"image-size"`
 	EarlyStop int    `yaml:"early-stop" json:"early-stop"`
 
+	ReshardAfter string `yaml:"reshard-after,omitempty" json:"reshard-after,omitempty"` // a duration; empty or 0: never
+	// ShardChanges is the text of the sharding.Changes that override Shards. The coordinator appends to it. It is empty
+	// unless the job has ever allowed them.
+	ShardChanges string `yaml:"shard-changes,omitempty" json:"shard-changes,omitempty"`
+
 	BestMetric string `yaml:"best-metric,omitempty" json:"best-metric,omitempty"` // empty: the recipe's rule
 	// StopOnPlateau makes --early-stop count from the last improvement of the validation loss, if
 	// the loss selects the best checkpoint. Jobs of earlier versions count from the best checkpoint.

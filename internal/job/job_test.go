@@ -264,7 +264,7 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		{func(s *Spec) { s.Epochs = 0 }, "--epochs 0: must be 1 to"},
 		{func(s *Spec) { s.Momentum = 1 }, "--momentum 1: must be at least 0 and less than 1"},
 		{func(s *Spec) { s.LR = 0 }, "--lr 0: the learning rate must be positive"},
-		{func(s *Spec) { s.Shards = 3 }, "3 equal shards"},
+		{func(s *Spec) { s.Shards = 3000 }, "cannot be split into 3000 shards"},
 		{func(s *Spec) { s.Optimizer = AdamW; s.Momentum = 0 }, "--nesterov requires --optimizer sgd"},
 		{func(s *Spec) { s.Optimizer = AdamW; s.Nesterov = false }, "--momentum requires --optimizer sgd"},
 		{func(s *Spec) { s.Momentum = 0 }, "--nesterov requires --momentum"},
@@ -297,7 +297,7 @@ func TestValidateListsEveryContradiction(t *testing.T) {
 		}
 	}
 	s := good
-	s.Epochs, s.Shards, s.Resume, s.Init = 0, 3, "a", "b"
+	s.Epochs, s.Shards, s.Resume, s.Init = 0, 3000, "a", "b"
 	if err := s.Validate(); err == nil || strings.Count(err.Error(), "\n  - ") != 3 {
 		t.Errorf("got %v, want three problems", err)
 	}

@@ -58,7 +58,7 @@ const (
 
 // optionTable is built once, because every start of mp reads it hundreds of times.
 var optionTable = sync.OnceValue(func() []Option {
-	return slices.Concat(runOptions(), datasetOptions(), lengthOptions(), updateOptions(), imageOptions(),
+	return slices.Concat(runOptions(), datasetOptions(), lengthOptions(), shardOptions(), updateOptions(), imageOptions(),
 		adversarialOptions(), methodOptions(), validationOptions(), machineOptions(), startOptions(), reportOptions())
 })
 

@@ -67,8 +67,8 @@ func lengthOptions() []Option {
 		},
 		{
 			Name: "shards", Field: func(s *Spec) any { return &s.Shards },
-			Help: "number of equal parts into which each batch is split; the final weights depend on it, but not on the number of " +
-				"workers",
+			Help: "number of parts into which each batch is split; their sizes differ by at most one image; the final weights depend on it, " +
+				"but not on the number of workers",
 			bounds: between(1, 65_536), traits: DefaultFromMachine | InDeviceSummary,
 		},
 		{

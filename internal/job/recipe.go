@@ -141,11 +141,11 @@ func Default(s Spec) (Spec, error) {
 }
 
 // AdaptBatchSize adapts the default batch size of a new job to the number of training images. It applies only to
-// the recipes fast and finetune, and only if the shards divide the new size.
+// the recipes fast and finetune, and only if every shard still gets an image.
 func (s *Spec) AdaptBatchSize(images int) {
 	size := map[string]int{RecipeFast: fastBatchFor(images), RecipeFinetune: finetuneBatchFor(images)}[s.Recipe]
 	isDefault := s.Resume == "" && !s.IsExplicit("batch-size")
-	if size > 0 && isDefault && size%max(s.Shards, 1) == 0 {
+	if size > 0 && isDefault && size >= s.Shards {
 		s.BatchSize = size
 	}
 }

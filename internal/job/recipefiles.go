@@ -207,7 +207,7 @@ func (s Spec) ShardWarning(shards int) string {
 	}
 	actual, fix := "the number of shards depends on the workers", fmt.Sprintf("--batch-size %d", perGPU*max(shards, 1))
 	if shards > 0 {
-		actual = fmt.Sprintf("shards have %d images", s.BatchSize/shards)
+		actual = "shards have " + describeShardSize(s.split(shards))
 	}
 	if s.BatchSize%perGPU == 0 {
 		fix = fmt.Sprintf("--shards %d", s.BatchSize/perGPU)

@@ -43,8 +43,8 @@ func (s Spec) checkInputFiles(report func(string, ...any)) {
 
 // checkContradictions reports general options that cannot be combined.
 func (s Spec) checkContradictions(report func(string, ...any)) {
-	if s.Shards > 0 && s.BatchSize > 0 && s.BatchSize%s.Shards != 0 {
-		report("--batch-size %d cannot be split into %d equal shards: use a multiple of --shards", s.BatchSize, s.Shards)
+	if shards := s.RecordedShardChanges().Most(s.Shards); s.BatchSize > 0 && shards > s.BatchSize {
+		report("--batch-size %d cannot be split into %d shards: each needs an image; lower --shards", s.BatchSize, shards)
 	}
 	if s.Nesterov && s.hasMomentum() && s.Momentum == 0 {
 		report("--nesterov requires --momentum above 0")

@@ -222,6 +222,10 @@ type Message struct {
 	// get it), "busy" (other jobs use the workers) or "gathering" (more may be about to join).
 	Waiting string `json:"waiting,omitempty"`
 	Epoch   int    `json:"epoch,omitempty"` // with TopicOverfitting
+
+	// The job's option shard-changes, and the number of updates after which the sender knew of it.
+	ShardChanges string `json:"shard_changes,omitempty"`
+	Update       int    `json:"update,omitempty"`
 }
 
 // EnteredState returns the state that the job entered: queued, running, paused, draining, done, failed or cancelled. It is empty if the

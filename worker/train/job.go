@@ -10,11 +10,12 @@ import (
 	"mp/data/input"
 	"mp/data/pack"
 	"mp/internal/job"
+	"mp/internal/sharding"
 	"mp/model/optim"
 	"mp/worker/train/method"
 )
 
-// Job is a job.Spec resolved against its datasets. It is immutable, has no tensors and is the same on all workers.
+// Job is a job.Spec resolved against its datasets. It is immutable except for SetShardChanges, has no tensors and is the same on all workers.
 type Job struct {
 	Spec     job.Spec
 	Data     pack.Dataset
@@ -24,6 +25,7 @@ type Job struct {
 	Schedule optim.Schedule
 	HeldOut  []int32 // training images that are reserved for measuring robustness, ascending; may be nil
 
+	shardChanges  sharding.Changes
 	classWeights  []float32        // loss weight by class; nil if the loss is unweighted
 	attackMethod  *training.Method // the training attack; nil in natural (non-adversarial) training
 	pgdFallback   *training.Method // replaces attackMethod after catastrophic overfitting, with --adv-watch pgd
@@ -38,6 +40,7 @@ func newJob(c Config) (*Job, error) {
 	if err := j.Spec.Validate(); err != nil {
 		return nil, err
 	}
+	j.shardChanges = j.Spec.RecordedShardChanges()
 	if t, v := len(c.Data.Train.Classes()), len(c.Data.Val.Classes()); t != v {
 		return nil, fmt.Errorf("train: %s has %d classes and %s has %d; pack both from the same folder: %w",
 			c.Data.Train.Path(), t, c.Data.Val.Path(), v, job.ErrConfig)
@@ -140,5 +143,5 @@ func (j *Job) BatchSize(step int) int { return j.Sampler.Size(step, 0, 1) }
 
 // ShardSize returns the number of images in a shard of the batch at p.
 func (j *Job) ShardSize(p Position, shard int) int {
-	return j.Sampler.Size(p.Step%j.StepsPerEpoch(), shard, j.Spec.Shards)
+	return j.Sampler.Size(p.Step%j.StepsPerEpoch(), shard, j.ShardsAt(p))
 }

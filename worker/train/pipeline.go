@@ -116,7 +116,7 @@ func (sp *Stepper) Synchronize(maxPending int) error {
 	p, st := &sp.pipeline, sp.state
 	for len(p.pending) > maxPending {
 		step := p.pending[0]
-		report, err := step.report.Values(reportOffset(st.Job.Spec.Shards))
+		report, err := step.report.Values(reportOffset(sp.Buffers.totalShards))
 		if err != nil {
 			st.Valid = false
 			return fmt.Errorf("read the report of update %d: %w", step.pos.Step+1, err)

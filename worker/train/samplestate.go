@@ -17,7 +17,7 @@ func (j *Job) HasSampleState(p Position) bool { return !j.IsLastReplay(p) || j.m
 // SampleStateRange returns the range [first, end) of a shard's words among the total words of the batch at p.
 func (j *Job) SampleStateRange(p Position, shard int) (first, end, total int) {
 	size := j.Sizes.At(p.Step / j.StepsPerEpoch())
-	for i := range j.Spec.Shards {
+	for i := range j.ShardsAt(p) {
 		n := j.sampleStateWords(j.ShardSize(p, i), size)
 		if i == shard {
 			first, end = total, total+n

@@ -46,7 +46,7 @@ func NewShardLoader(sp *Stepper, shards []int) (*ShardLoader, error) {
 		}
 	}
 	c := loader.Config{
-		Images: images, Sampler: j.Sampler, Recipe: recipe, Seed: j.Spec.Seed, Shards: j.Spec.Shards, AssignedShards: shards,
+		Images: images, Sampler: j.Sampler, Recipe: recipe, Seed: j.Spec.Seed, Shards: j.ShardsAt(sp.state.Position), AssignedShards: shards,
 		FirstEpoch: step / j.StepsPerEpoch(), FirstStep: step % j.StepsPerEpoch(), Epochs: j.Spec.Epochs,
 		Size: j.Sizes.At, MaxSize: j.Sizes.Max(), Mean: j.Input.Mean, Std: j.Input.Std,
 		Form: batchForm(device, images), Resident: residentKey(images), Stage: stagingMemory(device),

@@ -54,58 +54,6 @@ type stepShape struct {
 	local  bool // this device has all shards, and the graph includes their sum
 }
 
-// stepKind holds everything that is constant in a graph. A step of a different kind needs a new graph.
-type stepKind struct {
-	stepShape
-	shardKind        // the shard's size and attack phase
-	spec             pixel.OutSpec
-	views            int // of each image
-	recordBytes      int // per shard and view; 0 if the pack is cached on the device
-	gatherArgsOffset int // of a shard's arguments for the gather kernel, which follow its serialized inputs, by view
-}
-
-// stride returns the number of staged bytes per shard.
-func (k stepKind) stride() int { return k.gatherArgsOf(k.views) }
-
-// gatherArgsOf returns the offset of a view's gather arguments in a shard's staged bytes.
-func (k stepKind) gatherArgsOf(view int) int {
-	return k.gatherArgsOffset + view*align16(k.n*ops.GatherArgBytes)
-}
-
-func align16(bytes int) int { return (bytes + 15) / 16 * 16 }
-
-// stagingArea holds the fixed-address tensors for one kind of step.
-type stagingArea struct {
-	kind         stepKind
-	host         []byte         // serialized inputs and gather arguments of all shards
-	device       torch.Tensor   // uint8 copy of host
-	records      []torch.Tensor // per shard and view, unless the pack is cached on the device
-	sampleStates []torch.Tensor // per shard, if the step has a sample state
-}
-
-// allocate creates the buffers for steps of kind k.
-func (a *stagingArea) allocate(s *ops.Scope, k stepKind) {
-	a.host = make([]byte, k.stride()*k.shards)
-	a.device = s.Release(s.Zeros(ops.Uint8, int64(len(a.host))))
-	perShard := func(count, bytes int) (all []torch.Tensor) {
-		for i := 0; i < count*k.shards && bytes > 0; i++ {
-			all = append(all, s.Release(s.Zeros(ops.Uint8, int64(bytes))))
-		}
-		return all
-	}
-	a.records, a.sampleStates = perShard(k.views, k.recordBytes), perShard(1, k.sampleStateBytes)
-	if s.Err() == nil {
-		a.kind = k
-	}
-}
-
-func (a *stagingArea) free() {
-	for _, t := range append(slices.Concat(a.records, a.sampleStates), a.device) {
-		ops.Free(t)
-	}
-	*a = stagingArea{}
-}
-
 func (g *stepGraph) beginStep(shape stepShape) {
 	g.shape, g.staged, g.sumEnqueued = shape, nil, false
 }
@@ -152,18 +100,18 @@ func (g *stepGraph) stageShard(ctx context.Context, b *loader.Batch, packed []by
 		}
 	}
 	index := len(g.staged)
-	kind := stepKind{stepShape: g.shape, shardKind: g.runner.kindOf(b), spec: b.Spec, views: len(views), gatherArgsOffset: align16(len(packed))}
+	kind := slotKind{stepShape: g.shape, shardKind: g.runner.kindOf(b), spec: b.Spec, views: len(views), gatherArgsOffset: align16(len(packed))}
 	if !b.IsResident() {
 		kind.recordBytes = len(b.Records)
 	}
 	err := g.runner.enqueue(func(s *ops.Scope) {
-		if kind != g.inputs.kind {
-			g.free()
-			g.inputs.allocate(s, kind)
+		if !g.inputs.hasSlot(index, kind) {
+			g.freeGraph()
+			g.inputs.replaceSlots(s, index, kind)
 		}
 		for i, v := range views {
 			if kind.recordBytes > 0 && s.Err() == nil {
-				s.CopyInto(g.inputs.records[index*len(views)+i], s.Records(v.Records))
+				s.CopyInto(g.inputs.slots[index].records[i], s.Records(v.Records))
 			}
 		}
 	})
@@ -173,7 +121,7 @@ func (g *stepGraph) stageShard(ctx context.Context, b *loader.Batch, packed []by
 	if err != nil {
 		return err
 	}
-	dst := g.inputs.host[index*kind.stride():]
+	dst := g.inputs.host[g.inputs.slots[index].offset:]
 	copy(dst, packed)
 	for i, v := range views {
 		copy(dst[kind.gatherArgsOf(i):], ops.AppendGatherArgs(nil, v.Index, v.Warps))
@@ -183,7 +131,7 @@ func (g *stepGraph) stageShard(ctx context.Context, b *loader.Batch, packed []by
 	}
 	err = g.runner.enqueue(func(s *ops.Scope) {
 		g.launch(ctx, s, ready)
-		for i, bytes := range g.inputs.sampleStates {
+		for i, bytes := range g.inputs.sampleStates() {
 			g.buffers.Vector(g.staged[i].shard).SampleState = g.runner.readSampleState(s, bytes)
 		}
 	})
@@ -240,15 +188,16 @@ func (g *stepGraph) computeAndCapture(ctx context.Context, s *ops.Scope, vectors
 
 // computeStaged enqueues the work that a graph contains. ready applies to the last shard.
 func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Vector, ready *ReadySignal) {
-	j, k := g.runner.state.Job, g.inputs.kind
+	j := g.runner.state.Job
 	for i, v := range vectors {
-		c := s.Child()
-		staged := c.Narrow(g.inputs.device, 0, int64(i*k.stride()), int64(k.stride()))
+		c, slot := s.Child(), &g.inputs.slots[i]
+		k := slot.kind
+		staged := c.Narrow(g.inputs.device, 0, int64(slot.offset), int64(k.stagedBytes()))
 		views := make([]torch.Tensor, k.views)
 		for view := range views {
 			var records torch.Tensor
 			if k.recordBytes > 0 {
-				records = g.inputs.records[i*k.views+view]
+				records = slot.records[view]
 			} else {
 				records = c.Resident(j.Data.Train.Hash())
 			}
@@ -261,11 +210,11 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 			out.ready = ready
 		}
 		if sampleState := g.runner.compute(ctx, c, in, out); ops.Defined(sampleState) {
-			c.CopyInto(g.inputs.sampleStates[i], sampleState)
+			c.CopyInto(slot.sampleState, sampleState)
 		}
 		c.Close()
 	}
-	if k.local {
+	if g.shape.local {
 		g.buffers.sumOnDevice(s, vectors)
 	}
 }
@@ -275,12 +224,12 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 // job. In either case the results are correct afterwards.
 func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector) {
 	st, report, layout := g.runner.state, g.buffers.report, g.buffers.Layout
-	outputs := append([]torch.Tensor{s.Narrow(report, 0, reportShards, int64(ops.MetricsSize*len(vectors)))}, g.inputs.sampleStates...)
+	outputs := append([]torch.Tensor{s.Narrow(report, 0, reportShards, int64(ops.MetricsSize*len(vectors)))}, g.inputs.sampleStates()...)
 	for _, v := range vectors {
 		outputs = append(outputs, v.Tensor)
 	}
 	var ready *ReadySignal
-	if g.inputs.kind.local {
+	if g.shape.local {
 		outputs = append(outputs, s.Narrow(g.buffers.Sum.Tensor, 0, 0, int64(layout.summedLen())))
 	} else {
 		g.readyEvents = ops.NewReadyEvents(true)
@@ -307,7 +256,7 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector) {
 	}
 
 	// Undo whatever the graph did, and compute the step again.
-	g.runner.backup.weightsDirty = g.inputs.kind.phase.perturbsWeights
+	g.runner.backup.weightsDirty = g.inputs.slots[0].kind.phase.perturbsWeights
 	g.runner.backup.restore(s)
 	restore()
 	g.computeStaged(context.Background(), s, vectors, nil)
@@ -329,7 +278,7 @@ func (g *stepGraph) freeGraph() {
 // free frees the graph and the staging area. It must run on the device's thread.
 func (g *stepGraph) free() {
 	g.freeGraph()
-	g.inputs.free()
+	g.inputs.freeFrom(0)
 }
 
 // backUpTensors copies the tensors that are defined, and returns a function that writes the copies back.

@@ -52,7 +52,7 @@ func (v *Validator) Passes() []EvalPass {
 	passes := []EvalPass{{Images: j.Data.Val, Loader: c, Eval: v.evalBatch}}
 	if ids := v.HeldOutImages(); ids != nil {
 		// The attack stores activations, so its batches must not exceed a training shard.
-		c.BatchSize = min(j.Spec.ValBatch, max(j.Spec.BatchSize/j.Spec.Shards, 1))
+		c.BatchSize = min(j.Spec.ValBatch, max(j.Spec.BatchSize/c.totalShards, 1))
 		c.ids, c.BFloat16 = ids, false
 		passes = append(passes, EvalPass{HeldOut: true, Images: j.Data.Train, Loader: c, Eval: v.evalRobustBatch})
 	}

@@ -1,6 +1,7 @@
 package mppb
 
 import (
+	"bytes"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -16,7 +17,7 @@ func (v *View) DeltaFrom(base *View) *View {
 		Committed: v.Committed, Checkpoint: v.Checkpoint, CheckpointUpdate: v.CheckpointUpdate,
 		Save: v.Save, HeartbeatMs: v.HeartbeatMs, MixedDevices: v.MixedDevices,
 	}
-	if v.Job != base.Job {
+	if v.Job != base.Job || !bytes.Equal(v.Spec, base.Spec) { // resharding changes the spec
 		d.Spec, d.Data = v.Spec, v.Data
 	}
 	known := membersByID(base)
@@ -44,7 +45,7 @@ func (v *View) ApplyTo(base *View) (*View, error) {
 		Committed: v.Committed, Checkpoint: v.Checkpoint, CheckpointUpdate: v.CheckpointUpdate,
 		Save: v.Save, HeartbeatMs: v.HeartbeatMs, MixedDevices: v.MixedDevices,
 	}
-	if v.Job == base.Job {
+	if v.Job == base.Job && len(v.Spec) == 0 {
 		w.Spec, w.Data = base.Spec, base.Data
 	}
 	known, changed := membersByID(base), membersByID(v)

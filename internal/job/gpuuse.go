@@ -1,0 +1,80 @@
+package job
+
+import (
+	"fmt"
+	"math"
+	"strings"
+
+	"github.com/dustin/go-humanize/english"
+
+	"mp/internal/sharding"
+)
+
+// goodUtilization is the utilization from which no improvement is suggested.
+const goodUtilization = 0.95
+
+// GPUUse states how busy a job's shards keep its GPUs. It is computed from their sizes, and ignores loading and communication.
+type GPUUse struct {
+	GPUs        int      `json:"gpus"`
+	Shards      int      `json:"shards"`
+	BatchSize   int      `json:"batch_size"`
+	Utilization float64  `json:"utilization"`      // see sharding.Split.Utilization
+	Advice      []string `json:"advice,omitempty"` // what would improve it
+}
+
+// EstimateGPUUse returns the use of the given number of GPUs after the given number of steps.
+func (s Spec) EstimateGPUUse(gpus, step int) *GPUUse {
+	split := s.split(s.ShardsAt(step))
+	u := &GPUUse{GPUs: gpus, Shards: split.Shards, BatchSize: s.BatchSize, Utilization: split.Utilization(gpus)}
+	better := s.split(s.split(s.Shards).Reshard(gpus))
+	if u.Utilization < goodUtilization && better.Utilization(gpus) > u.Utilization {
+		split = better
+		busy := formatPercent(better.Utilization(gpus))
+		text := fmt.Sprintf("--shards %d would keep them %s busy; --reshard-after 2m adapts the shards whenever GPUs leave or join", better.Shards, busy)
+		if s.MayReshard() {
+			text = fmt.Sprintf("after %s with these GPUs, the job changes to %d shards, which keep them %s busy", s.ReshardAfter, better.Shards, busy)
+		}
+		u.Advice = append(u.Advice, text)
+	}
+	switch smallest, _ := split.Sizes(); {
+	case smallest >= sharding.MinGPUImages:
+	case split.Shards > gpus:
+		u.Advice = append(u.Advice, fmt.Sprintf("shards of %s may not fill a GPU; try --shards %d, if memory allows", describeShardSize(split), gpus))
+	default:
+		u.Advice = append(u.Advice, fmt.Sprintf("shards of %s may not fill a GPU; try %s", describeShardSize(split), s.SuggestBatch(gpus)))
+	}
+	return u
+}
+
+// String returns the utilization and the advice, each on a line.
+func (u *GPUUse) String() string {
+	text := fmt.Sprintf("%s, %s busy with %s of %s", english.Plural(u.GPUs, "GPU", "GPUs"), formatPercent(u.Utilization),
+		english.Plural(u.Shards, "shard", "shards"), describeShardSize(sharding.Split{Batch: u.BatchSize, Shards: u.Shards}))
+	return strings.Join(append([]string{text}, u.Advice...), "\n  ")
+}
+
+func formatPercent(fraction float64) string { return fmt.Sprintf("%.0f %%", 100*fraction) }
+
+// SuggestBatch returns the flags for a batch whose shards fill a GPU. The learning rate grows linearly with the batch
+// size for SGD (Goyal et al., 2017), and otherwise with its square root (Malladi et al., 2022).
+func (s Spec) SuggestBatch(shards int) string {
+	batch := sharding.MinGPUImages * shards
+	factor := float64(batch) / float64(s.BatchSize)
+	if s.Optimizer != SGD {
+		factor = math.Sqrt(factor)
+	}
+	flags := fmt.Sprintf("--batch-size %d --lr %.3g", batch, s.LR*factor)
+	if s.Recipe == RecipeFast { // --lr would otherwise select the recipe best
+		return "--recipe fast " + flags
+	}
+	return flags
+}
+
+// SmallShardWarning returns a warning if the job's shards are too small for several GPUs, or "".
+func (s Spec) SmallShardWarning(gpus int) string {
+	if gpus < 2 || s.BatchSize/s.Shards >= sharding.MinGPUImages {
+		return ""
+	}
+	return fmt.Sprintf("each of the %d shards has only %s, so %d GPUs may be slower than one; try %s",
+		s.Shards, describeShardSize(s.split(s.Shards)), gpus, s.SuggestBatch(s.Shards))
+}

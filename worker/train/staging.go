@@ -1,0 +1,92 @@
+package train
+
+import (
+	torch "github.com/wangkuiyi/gotorch"
+
+	"mp/ops"
+	"mp/ops/pixel"
+)
+
+// slotKind holds everything about one shard that is constant in a graph. The shards of a step may differ in size.
+type slotKind struct {
+	stepShape
+	shardKind        // the shard's size and attack phase
+	spec             pixel.OutSpec
+	views            int // of each image
+	recordBytes      int // per view; 0 if the pack is cached on the device
+	gatherArgsOffset int // of the arguments for the gather kernel, which follow the serialized inputs, by view
+}
+
+// stagedBytes returns the size of the shard's serialized inputs and gather arguments.
+func (k slotKind) stagedBytes() int { return k.gatherArgsOf(k.views) }
+
+// gatherArgsOf returns the offset of a view's gather arguments in the shard's staged bytes.
+func (k slotKind) gatherArgsOf(view int) int {
+	return k.gatherArgsOffset + view*align16(k.n*ops.GatherArgBytes)
+}
+
+func align16(bytes int) int { return (bytes + 15) / 16 * 16 }
+
+// stagingSlot is one shard's part of a stagingArea.
+type stagingSlot struct {
+	kind        slotKind
+	offset      int            // of its staged bytes
+	records     []torch.Tensor // per view, unless the pack is cached on the device
+	sampleState torch.Tensor   // undefined unless the step has a sample state
+}
+
+// stagingArea holds the fixed-address tensors for one kind of step.
+type stagingArea struct {
+	slots  []stagingSlot // in the order of the step's shards
+	host   []byte        // the staged bytes of all slots
+	device torch.Tensor  // uint8 copy of host; allocated with the last slot
+}
+
+// hasSlot reports whether the slot with the given index is of kind k.
+func (a *stagingArea) hasSlot(index int, k slotKind) bool {
+	return index < len(a.slots) && a.slots[index].kind == k
+}
+
+// replaceSlots replaces the slots from index on by one of kind k. The earlier ones keep their contents.
+func (a *stagingArea) replaceSlots(s *ops.Scope, index int, k slotKind) {
+	a.freeFrom(index)
+	allocate := func(bytes int) torch.Tensor { return s.Release(s.Zeros(ops.Uint8, int64(bytes))) }
+	slot := stagingSlot{kind: k, offset: len(a.host)}
+	for i := 0; i < k.views && k.recordBytes > 0; i++ {
+		slot.records = append(slot.records, allocate(k.recordBytes))
+	}
+	if k.sampleStateBytes > 0 {
+		slot.sampleState = allocate(k.sampleStateBytes)
+	}
+	a.slots, a.host = append(a.slots, slot), append(a.host, make([]byte, k.stagedBytes())...)
+	if len(a.slots) == k.shards {
+		a.device = allocate(len(a.host))
+	}
+	if s.Err() != nil {
+		a.freeFrom(index)
+	}
+}
+
+// sampleStates returns the slots' sample states, or nil if the step has none.
+func (a *stagingArea) sampleStates() (all []torch.Tensor) {
+	for _, slot := range a.slots {
+		if slot.kind.sampleStateBytes > 0 {
+			all = append(all, slot.sampleState)
+		}
+	}
+	return all
+}
+
+// freeFrom frees the slots from index on.
+func (a *stagingArea) freeFrom(index int) {
+	if index == len(a.slots) {
+		return
+	}
+	for _, slot := range a.slots[index:] {
+		for _, t := range append(slot.records, slot.sampleState) {
+			ops.Free(t)
+		}
+	}
+	ops.Free(a.device)
+	*a = stagingArea{slots: a.slots[:index], host: a.host[:a.slots[index].offset]}
+}
