@@ -63,6 +63,10 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 			"--max-workers, --priority, --mixed-devices and --extra-data need this version on every coordinator; "+
 				"one runs an older version or has been down since the upgrade")
 	}
+	if membership.DropsLast(req.Spec) && !c.awaitLevel(ctx, membership.DropLastLevel) {
+		return nil, status.Error(codes.FailedPrecondition,
+			"--drop-last needs this version on every coordinator; one runs an older version or has been down since the upgrade")
+	}
 	if c.cfg.Trust != nil { // the cluster uses certificates, which name the caller
 		submit.By = client.DescribeCaller(ctx)
 	}

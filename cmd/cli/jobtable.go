@@ -226,6 +226,9 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 		if d.Job.Parsed.Sampling == job.SamplingBalanced || d.Job.Parsed.ExtraData != "" {
 			verifiedText = "every sample once"
 		}
+		if d.Job.Parsed.DropLast {
+			verifiedText += " or dropped (--drop-last)"
+		}
 		return writeLedger(out, d.Ledger, verifiedText)
 	}
 	return nil

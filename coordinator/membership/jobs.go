@@ -22,6 +22,14 @@ type specFields struct {
 	Keep    int64  `json:"keep-checkpoints"`
 	Resume  string `json:"resume"` // the checkpoint to resume from; empty: none
 	HeldOut int64  `json:"adv-watch-images"`
+
+	DropLast bool `json:"drop-last"`
+}
+
+// DropsLast reports whether a specification has --drop-last, which needs DropLastLevel.
+func DropsLast(spec json.RawMessage) bool {
+	var f specFields
+	return json.Unmarshal(spec, &f) == nil && f.DropLast
 }
 
 // applySubmit validates a job and appends it to the queue. A repeated request, one with the same
@@ -95,7 +103,7 @@ func (a *applier) applySubmit(c *Submit) Result {
 		MinWorkers: c.MinWorkers, Sharing: c.Sharing, Identity: c.Identity,
 		Plan: Plan{
 			Shards: uint32(f.Shards), Batch: uint32(f.Batch), Epochs: uint32(f.Epochs),
-			Keep: uint32(max(f.Keep, 1)), HeldOut: uint32(f.HeldOut), Resumes: f.Resume != "",
+			Keep: uint32(max(f.Keep, 1)), HeldOut: uint32(f.HeldOut), Resumes: f.Resume != "", DropLast: f.DropLast,
 		},
 	}
 	if c.Attack != nil {

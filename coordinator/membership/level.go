@@ -11,7 +11,11 @@ package membership
 //  5. concurrent jobs (ConcurrentLevel)
 //  6. unique job IDs, and taking over newer checkpoints from a run directory (identityLevel)
 //  7. typed fields in addition to the text of reasons (typedLevel)
-const Level = 7
+//  8. epochs without their incomplete batch (DropLastLevel)
+const Level = 8
+
+// DropLastLevel is the Level from which all coordinators count the updates of a job with Plan.DropLast alike.
+const DropLastLevel = 8
 
 // ConcurrentLevel is the Level from which several jobs run, each with its own dataset and arithmetic.
 const ConcurrentLevel = 5

@@ -152,6 +152,8 @@ type Plan struct {
 	// Resumes is set if the job resumes another run's checkpoint, so its ledger may start after
 	// epoch 0.
 	Resumes bool `json:"resumes,omitempty"`
+	// DropLast is set if an epoch skips an incomplete last batch, unless that is its only one.
+	DropLast bool `json:"dropLast,omitempty"`
 }
 
 // QuarantineRecord is the history of a device that has been kept out of views for failing
@@ -307,7 +309,11 @@ func (v *View) findMember(id uint64) *Member {
 // imagesPerEpoch returns the number of images that the job trains on, or 0 if its dataset is not
 // known yet.
 func (j *Job) imagesPerEpoch() uint64 {
-	return uint64(j.Data.TrainImages - min(j.Data.TrainImages, j.Plan.HeldOut))
+	n := j.Data.TrainImages - min(j.Data.TrainImages, j.Plan.HeldOut)
+	if j.Plan.DropLast && n > j.Plan.Batch {
+		n -= n % j.Plan.Batch
+	}
+	return uint64(n)
 }
 
 // updatesPerEpoch returns the number of updates in an epoch, or 0 if the dataset is not known yet.

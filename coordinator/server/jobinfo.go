@@ -139,7 +139,7 @@ func NewJobInfo(j *mppb.Job) JobInfo {
 		Arithmetic: j.Arithmetic, WorkerNames: j.WorkerNames, Waiting: j.Waiting,
 	}
 	if json.Unmarshal(j.Spec, &i.Parsed) == nil {
-		i.Spec, i.Epochs = j.Spec, i.Parsed.Epochs
+		i.Spec, i.Epochs = []byte(job.RemoveGuard(string(j.Spec))), i.Parsed.Epochs
 	}
 	if o := j.Outcome; o != nil {
 		i.Outcome = &outcomeInfo{BestTop1: o.BestTop1, BestTop5: o.BestTop5, BestEpoch: o.BestEpoch, Epochs: o.Epochs, Checkpoint: o.Checkpoint,

@@ -7,7 +7,6 @@ import (
 	"strings"
 
 	"mp/data/imagenet"
-	"mp/internal/plain"
 )
 
 // ClassName returns the name of an output for display.
@@ -63,20 +62,14 @@ func (s *Session) FindClass(flag, text string, outputs int) (int, error) {
 // checkClassOrder warns about networks without class names, whose outputs can be matched to the
 // dataset's classes only by position. If the dataset numbers its classes, as ImageNet does, the order is unambiguous.
 func (s *Session) checkClassOrder() {
-	numbered := true
-	for i, name := range s.Classes {
-		n, err := strconv.Atoi(name)
-		numbered = numbered && err == nil && n == i
-	}
-	if numbered || s.dataset.numbered || imagenet.IsStandardList(s.Classes) {
+	if s.dataset.numbered {
 		return
 	}
 	for _, n := range s.Networks {
 		_, hasJob := n.Job()
 		trainedOnThisData := hasJob && s.dataset.isTrainingData
-		if n.Classes == nil && !trainedOnThisData {
-			s.warn("the class order is a guess: %s has no class names, so its outputs are assumed to be %s, in this order; the results are wrong if it was trained with another order",
-				n.Path, plain.JoinTruncated(s.Classes, 5))
+		if text := n.FormatOrderWarning(s.Classes); text != "" && !trainedOnThisData {
+			s.AddWarning(text)
 		}
 	}
 }

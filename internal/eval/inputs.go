@@ -10,7 +10,6 @@ import (
 	"mp/data/augment"
 	"mp/data/imagenet"
 	"mp/data/input"
-	"mp/internal/arch"
 	"mp/internal/job"
 	"mp/model/network"
 	"mp/ops/pixel"
@@ -45,7 +44,7 @@ func (s *Session) applyNormalisation(mean, std []float64) error {
 	perNetwork := len(targets) > 1 && len(mean) == 3*len(targets) && len(std) == len(mean)
 	switch {
 	case targets == nil:
-		if matching(func(n Network) bool { return !sameNormalisation(n.Input, mean, std) }) != nil {
+		if matching(func(n Network) bool { return !n.HasNormalisation(mean, std) }) != nil {
 			return Invalid("--mean and --std apply to none of these models, since each uses the normalization of its run: remove them")
 		}
 	case !perNetwork && slices.ContainsFunc(targets, func(n *Network) bool { return !sameArchitecture(*n, *targets[0]) }):
@@ -57,12 +56,10 @@ func (s *Session) applyNormalisation(mean, std []float64) error {
 		if perNetwork {
 			m, d = Row(mean, len(targets), i), Row(std, len(targets), i)
 		}
-		text := fmt.Sprintf("--mean %s --std %s", input.FormatValues(m), input.FormatValues(d))
-		if n.Input.Mean != nil && !sameNormalisation(n.Input, m, d) {
-			s.warn("%s override the normalization recorded in %s (mean %s, std %s)",
-				text, n.Path, input.FormatValues(n.Input.Mean), input.FormatValues(n.Input.Std))
+		if text := n.FormatOverrideWarning(m, d); text != "" {
+			s.AddWarning(text)
 		} else if len(s.Networks) > 1 {
-			s.Note(fmt.Sprintf("%s apply to %s", text, n.Path))
+			s.Note(fmt.Sprintf("--mean %s --std %s apply to %s", input.FormatValues(m), input.FormatValues(d), n.Path))
 		}
 		if n.Graph.Channels() == 1 && perNetwork {
 			m, d = slices.Compact(slices.Clone(m)), slices.Compact(slices.Clone(d))
@@ -72,12 +69,6 @@ func (s *Session) applyNormalisation(mean, std []float64) error {
 	return nil
 }
 
-func sameNormalisation(in input.Spec, mean, std []float64) bool {
-	rgb := input.Default(0)
-	a, b := input.Spec{Mean: in.Mean, Std: in.Std}.WithDefaults(rgb), input.Spec{Mean: mean, Std: std}.WithDefaults(rgb)
-	return slices.Equal(a.Mean, b.Mean) && slices.Equal(a.Std, b.Std)
-}
-
 func sameArchitecture(a, b Network) bool {
 	if a.Graph == nil || b.Graph == nil {
 		return a.Graph == b.Graph && a.Arch == b.Arch
@@ -85,35 +76,9 @@ func sameArchitecture(a, b Network) bool {
 	return a.Graph.Text == b.Graph.Text
 }
 
-// miniPlacesClasses identifies the MiniPlaces course's checkpoints, which record neither class
-// names nor an image size.
-const miniPlacesClasses = 100
-
-func (n Network) isCourseCheckpoint() bool {
-	isBuiltIn := n.Graph == nil && !arch.HasCIFARStem(n.Arch)
-	return isBuiltIn && n.Classes == nil && n.Outputs() == miniPlacesClasses
-}
-
-// isPlainImageNetCheckpoint reports whether the network is someone else's ImageNet model without an input size.
-func (n Network) isPlainImageNetCheckpoint() bool {
-	takesPhotos := n.fixedSize() == 0 && !arch.HasCIFARStem(n.Arch)
-	return takesPhotos && n.Input.Size == 0 && n.Meta.Job == nil && n.Outputs() == imagenet.Classes
-}
-
 // defaultsToImageNetInput reports whether the network gets ImageNet's standard resize and crop.
 func (n Network) defaultsToImageNetInput(o Options) bool {
-	return n.isPlainImageNetCheckpoint() && o.Size == 0 && (o.Scale == "" || o.Scale == strconv.Itoa(imagenet.Resize))
-}
-
-// fixedSize returns the only image size that the network accepts, or 0 if it accepts any.
-func (n Network) fixedSize() int {
-	if n.Graph == nil {
-		return job.FindModel(n.Arch).ImageSize
-	}
-	if n.Graph.AnySize {
-		return 0
-	}
-	return n.Graph.ImageSize
+	return n.IsPlainImageNetCheckpoint() && o.Size == 0 && (o.Scale == "" || o.Scale == strconv.Itoa(imagenet.Resize))
 }
 
 // checkConversions checks how each network converts images to 8-bit RGB squares (fit, background,
@@ -149,7 +114,7 @@ func (s *Session) checkConversions() error {
 func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 	for i := range s.Networks {
 		n := &s.Networks[i]
-		in, fixed := n.Input, n.fixedSize()
+		in, fixed := n.Input, n.FixedSize()
 		in.Channels, in.Size = n.Graph.Channels(), cmp.Or(fixed, in.Size)
 		spec, hasJob := n.Job()
 		if o.Size != 0 && fixed != 0 && o.Size != fixed {
@@ -167,12 +132,12 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 			in.Size, in.Resize = imagenet.Size, imagenet.Resize
 			s.Note(fmt.Sprintf("%s records no input size: resizing to %d px and cropping %d, as is usual for ImageNet; override with --val-size and --scale",
 				n.Path, in.Resize, in.Size))
-		} else if n.isPlainImageNetCheckpoint() && o.Size == imagenet.Size && o.Scale == "" {
+		} else if n.IsPlainImageNetCheckpoint() && o.Size == imagenet.Size && o.Scale == "" {
 			s.warn("%s records no resize before the crop: most ImageNet models need --scale %d", n.Path, imagenet.Resize)
 		}
 		if in.Size == 0 {
 			fromFirstRelease := hasJob && spec.Legacy().ValSizeFromPack // it had a single size and did not store it
-			if fromFirstRelease || n.isCourseCheckpoint() && !smallImages {
+			if fromFirstRelease || n.IsCourseCheckpoint() && !smallImages {
 				in.Size = input.MiniPlacesSize
 			} else if in.Size = input.DefaultSize(d); o.Size == 0 {
 				s.Note(fmt.Sprintf("%s records no input size: using %d px, based on the images; override with --val-size", n.Path, in.Size))
@@ -183,7 +148,7 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 		} else if text := spec.ValSizeWarning(in.Size, d); hasJob && text != "" {
 			s.warn("%s: %s", n.Path, text)
 		}
-		assumesImageNet := in.Mean == nil && !hasJob
+		assumesImageNet := n.LacksNormalisation()
 		if err := network.CheckNormalisation(n.Path, n.Arch, in); assumesImageNet && err != nil {
 			return err
 		}
@@ -203,8 +168,7 @@ func (s *Session) completeInputs(o Options, d input.DatasetInfo) error {
 			return Invalid("--pixel-range auto applies to training: give two values, such as 0,4095")
 		}
 		if assumesImageNet {
-			s.Note(fmt.Sprintf("%s records no normalization: using ImageNet's mean and standard deviation; override with --mean and --std",
-				n.Path))
+			s.Note(n.DescribeDefaultNormalisation() + "; override with --mean and --std")
 		}
 		legacyResize := hasJob && spec.Legacy().ResizeWithoutPillow && o.Size == 0
 		n.Transform = augment.EvalTransform{Input: in, Seed: n.Meta.Seed, Epoch: max(n.Meta.Epoch-1, 0), LegacyResize: legacyResize}

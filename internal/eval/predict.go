@@ -115,7 +115,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 				return fmt.Errorf("%w: model output for %s contains NaN or Inf: training diverged (try a lower learning rate), or the checkpoint is corrupt",
 					checkpoint.ErrFormat, m.Name)
 			}
-			if !hasClasses(s.Networks[0].Network) {
+			if !s.Networks[0].HasClasses() {
 				p.Labels, p.Probabilities = []int{}, []float64{}
 			}
 			for _, label := range p.Labels {
@@ -138,7 +138,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 		Images: predictions, Skipped: s.Skipped(), Measurement: s.Measurement(), Unreadable: s.UnreadableError(),
 		Pixels: pixels, Outputs: outputs, top: c.Top,
 	}
-	if hasClasses(s.Networks[0].Network) {
+	if s.Networks[0].HasClasses() {
 		result.classes = s.ClassNames()
 	}
 	return result, err

@@ -108,8 +108,8 @@ func (s *Session) readNetworks(o Options, files []network.File) error {
 		if err != nil {
 			return err
 		}
-		if !hasClasses(n) && !o.AllowHeadless {
-			return newNoClassesError(n)
+		if !n.HasClasses() && !o.AllowHeadless {
+			return Invalid("%s: fine-tune it with mp train, or write its features with mp predict --embeddings", n.DescribeMissingClasses())
 		}
 		for _, text := range n.Warnings {
 			s.warn("%s", text)
@@ -133,10 +133,10 @@ func ReadNetwork(path string, o Options, warn func(string)) (Network, error) {
 		return Network{}, err
 	}
 	n := s.Networks[0]
-	hasSize := n.Input.Size != 0 || o.Size != 0 || n.fixedSize() != 0 || n.defaultsToImageNetInput(o)
+	hasSize := n.Input.Size != 0 || o.Size != 0 || n.FixedSize() != 0 || n.defaultsToImageNetInput(o)
 	// The course's checkpoints and early runs of mp record no size, and default to that of
 	// MiniPlaces.
-	hasLegacyDefault := n.isCourseCheckpoint() || n.Meta.Job != nil
+	hasLegacyDefault := n.IsCourseCheckpoint() || n.Meta.Job != nil
 	if !hasSize && !hasLegacyDefault {
 		return Network{}, Invalid("%s records no input size: specify --val-size", n.Path)
 	}
@@ -212,12 +212,13 @@ func (s *Session) Subset(indices ...int) (*Session, error) {
 	for _, i := range indices {
 		n := s.Networks[i]
 		var err error
-		if n.Network, err = g.forSoftmax(n.Network); err != nil {
-			return nil, err
+		if !g.keepsSigmoid {
+			if n.Network, err = n.ForSoftmax(s.dataset.classes); err != nil {
+				return nil, err
+			}
 		}
-		classes = g.nameClassIndices(classes, n)
 		if len(classes) > 0 {
-			n.Network = n.RespellClasses(classes)
+			n.Network, classes = n.MatchClasses(classes)
 		} else {
 			n.Network = n.RespellClasses(g.Classes)
 		}

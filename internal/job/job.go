@@ -27,12 +27,14 @@ type Spec struct {
 	Seed   uint64 `yaml:"seed" json:"seed"`
 
 	BNMomentum float64 `yaml:"bn-momentum,omitempty" json:"bn-momentum,omitempty"` // 0: the model's default
+	DropPath   float64 `yaml:"drop-path,omitempty" json:"drop-path,omitempty"`     // 0: the model's own rates
 
 	Epochs    int    `yaml:"epochs" json:"epochs"`
 	BatchSize int    `yaml:"batch-size" json:"batch-size"`
 	Shards    int    `yaml:"shards" json:"shards"`
 	ImageSize string `yaml:"image-size" json:"image-size"`
 	EarlyStop int    `yaml:"early-stop" json:"early-stop"`
+	DropLast  bool   `yaml:"drop-last,omitempty" json:"drop-last,omitempty"`
 
 	ReshardAfter string `yaml:"reshard-after,omitempty" json:"reshard-after,omitempty"` // a duration; empty or 0: never
 	// ShardChanges is the text of the sharding.Changes that override Shards. The coordinator appends to it. It is empty
@@ -160,6 +162,8 @@ type Spec struct {
 
 	// ClassAliases matches the classes of Init by their ImageNet aliases too. Runs without it started with a new head.
 	ClassAliases bool `yaml:"class-aliases,omitempty" json:"class-aliases,omitempty"`
+	// ClassIndices also matches numeric labels, and a head of one logit, as evaluation does.
+	ClassIndices bool `yaml:"class-indices,omitempty" json:"class-indices,omitempty"`
 
 	// ExplicitOptions lists the options that the user set, sorted and separated by spaces.
 	ExplicitOptions string `yaml:"given,omitempty" json:"given,omitempty"`

@@ -17,6 +17,7 @@ type MethodOptions struct {
 	MethodSHA256  string `yaml:"method-sha256,omitempty" json:"method-sha256,omitempty"`
 	MethodSource  string `yaml:"method-source,omitempty" json:"method-source,omitempty"` // MethodRequest when MethodGraph was made
 	TeacherSHA256 string `yaml:"teacher-sha256,omitempty" json:"teacher-sha256,omitempty"`
+	TeacherSize   int    `yaml:"teacher-size,omitempty" json:"teacher-size,omitempty"`
 }
 
 const groupMethod = "training method"
@@ -60,6 +61,11 @@ func methodOptions() []Option {
 			Name: "teacher-sha256", Field: func(s *Spec) any { return &s.TeacherSHA256 }, Hidden: true, Optional: true,
 			Help:    "hash of the teacher",
 			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }),
+		},
+		{
+			Name: "teacher-size", Field: func(s *Spec) any { return &s.TeacherSize }, Hidden: true, Optional: true,
+			Help:    "input size of a teacher whose file records none; 0 uses the job's",
+			applies: appliesIf(func(s Spec) bool { return s.hasMethod() && s.Teacher != "" }), bounds: between(0, 1024),
 		},
 	})
 }
@@ -160,16 +166,4 @@ func (s Spec) summarizeMethod() (text string) {
 		text += SummaryLine("teacher", fmt.Sprintf("%s (SHA-256 %.12s)", s.Teacher, cmp.Or(s.TeacherSHA256, "unknown")))
 	}
 	return text
-}
-
-// adversarialByMethod is the value of Adversarial with which a job with a training method is submitted. Workers of
-// earlier versions ignore options that they lack and would train without the method, but they reject this value.
-const adversarialByMethod = "training-method (upgrade the cluster)"
-
-// ForSubmission returns the job as it is sent to a coordinator. UnmarshalJSON reverses that.
-func (s Spec) ForSubmission() Spec {
-	if s.hasMethod() {
-		s.Adversarial = adversarialByMethod
-	}
-	return s
 }

@@ -52,6 +52,7 @@ func (s *Spec) UnmarshalJSON(text []byte) error {
 	if f.Adversarial == adversarialByMethod {
 		f.Adversarial = AdversarialNone
 	}
+	f.Conv = RemoveGuard(f.Conv)
 	*s = Spec(f)
 	return nil
 }

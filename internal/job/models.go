@@ -157,3 +157,6 @@ func (s Spec) SmallImageAdvice() string {
 	}
 	return "tip: scenenet's stem discards most of so small an image: --model smallnet is more accurate"
 }
+
+// hasGraphModel reports whether the model is a graph from PyTorch, rather than a built-in one.
+func (s Spec) hasGraphModel() bool { return IsExported(s.Model) || IsHubModel(s.Model) }

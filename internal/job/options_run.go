@@ -33,6 +33,11 @@ func runOptions() []Option {
 			bounds: between(0, 1),
 		},
 		{
+			Name: "drop-path", Field: func(s *Spec) any { return &s.DropPath }, Optional: true,
+			Help:   "stochastic depth of a Hugging Face or exported model, as timm's drop_path_rate; 0 uses the model's own",
+			bounds: below(0, 1), applies: requires("a Hugging Face or exported model, such as --model timm/resnet50.a1_in1k", Spec.hasGraphModel),
+		},
+		{
 			Name: "conv", Field: func(s *Spec) any { return &s.Conv },
 			Help:    "convolution implementation",
 			Choices: []string{ConvLibrary, ConvOwn}, display: displayUnmarked,
@@ -70,6 +75,11 @@ func lengthOptions() []Option {
 			Help: "number of parts into which each batch is split; their sizes differ by at most one image; the final weights depend on it, " +
 				"but not on the number of workers",
 			bounds: between(1, 65_536), traits: DefaultFromMachine | InDeviceSummary,
+		},
+		{
+			Name: "drop-last", Field: func(s *Spec) any { return &s.DropLast }, Optional: true,
+			Help:   "skip the last batch of each epoch if it is incomplete",
+			traits: AffectsBatches | AddedToRecipe,
 		},
 		{
 			Name: "image-size", Field: func(s *Spec) any { return &s.ImageSize },
@@ -161,7 +171,12 @@ func startOptions() []Option {
 		{
 			Name: "class-aliases", Field: func(s *Spec) any { return &s.ClassAliases }, Hidden: true, Optional: true,
 			Help:   "the classes of --init are also matched by their ImageNet aliases",
-			traits: NotInFingerprint | NotAChange,
+			traits: NotInFingerprint | NotAChange | SafeToIgnore,
+		},
+		{
+			Name: "class-indices", Field: func(s *Spec) any { return &s.ClassIndices }, Hidden: true, Optional: true,
+			Help:   "numeric labels are indices of the classes of --init, and one logit stands for two classes",
+			traits: NotInFingerprint | NotAChange | SafeToIgnore,
 		},
 		{
 			Name: "pretrained", Field: func(s *Spec) any { return &s.Pretrained },

@@ -66,7 +66,7 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 	}
 	var classes []string // nil if the dataset is not on this machine
 	sized := *s
-	if b.Data.Train != nil || b.listed != nil {
+	if b.hasDataset() {
 		classes, sized = b.trainImages().Classes(), s.ForData(b.trainImages().DatasetInfo())
 	}
 	if s.MethodSource != s.MethodRequest() {
@@ -168,7 +168,15 @@ func (b *builder) identifyTeacher(classes []string) error {
 	if s.TeacherSHA256 != "" && s.TeacherSHA256 != digest {
 		return fmt.Errorf("%w: %s is not the teacher that the job was started with: restore that file, or pass --teacher to use another", job.ErrConfig, s.Teacher)
 	}
+	isNewTeacher := s.TeacherSHA256 == "" && (b.previous == nil || b.previous.spec.TeacherSHA256 != digest)
+	if isNewTeacher {
+		if s.TeacherSize = 0; n.UsualSize() != 0 && !b.hasSmallImages() {
+			s.TeacherSize = n.UsualSize()
+			b.addNote(fmt.Sprintf("--teacher: %s records no input size: using the usual %d px; `mp export` records another", n.Path, s.TeacherSize))
+		}
+	}
 	s.TeacherSHA256 = digest
+	b.host.warn(b.formatOrderWarning(n))
 	warnings, err := train.CheckTeacher(n, *s, classes)
 	for _, text := range warnings {
 		b.host.warn("--teacher: " + text)

@@ -139,5 +139,9 @@ func newSampler(s job.Spec, images data.Labelled) (*data.Sampler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return data.NewSamplerExcluding(heldOut, s.Seed, images.Len(), s.BatchSize, false)
+	sampler, err := data.NewSamplerExcluding(heldOut, s.Seed, images.Len(), s.BatchSize, false)
+	if err == nil && s.DropLast {
+		sampler = sampler.WithoutPartialBatch()
+	}
+	return sampler, err
 }

@@ -42,11 +42,11 @@ func (n Network) Outputs() int {
 	if a := n.Arrays[head+".bias"]; len(a.Shape) == 1 {
 		return int(a.Shape[0])
 	}
-	if n.Graph == nil {
-		return 0
-	}
 	if a := n.Arrays[head+".weight"]; len(a.Shape) > 1 {
 		return int(a.Shape[0])
+	}
+	if n.Graph == nil {
+		return 0
 	}
 	return n.Graph.Classes
 }

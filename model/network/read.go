@@ -46,10 +46,8 @@ func Read(f File) (Network, error) {
 		return Network{}, err
 	}
 	defer state.Close()
-	n := Network{
-		Arch: f.Arch, Arrays: Arrays(ValidationWeights(state.State)),
-		Path: f.Path, Selected: selected, Meta: state.Meta, Input: state.Meta.Images.Input(), Output: state.Meta.Images.Output,
-	}
+	n := newNetwork(f, state.State)
+	n.Selected = selected
 	if selected.Warning != "" {
 		n.Warnings = append(n.Warnings, selected.Warning)
 	}
@@ -93,14 +91,38 @@ func Read(f File) (Network, error) {
 	if state.Best != nil {
 		n.Selected.Weights = checkpoint.WeightsBest
 	}
-	n.Classes = ClassNames(state.Meta.Images, n.Outputs())
+	n.describeOutputs()
+	return n, nil
+}
+
+// FromState is Read for an open checkpoint whose architecture is known: f.Arch, or graph if that is not nil. The weights
+// need not match it, and are valid only while the checkpoint is open.
+func FromState(f File, graph *model.Graph, state *checkpoint.State) Network {
+	n := newNetwork(f, state)
+	if choice := state.DescribeEntries(f.Path, state.Entry); choice != "" {
+		n.warn("%s; extract another with `mp checkpoint convert FILE OUT.pth --weights ENTRY`", choice)
+	}
+	n.Graph = graph
+	n.describeOutputs()
+	return n
+}
+
+func newNetwork(f File, state *checkpoint.State) Network {
+	return Network{
+		Arch: f.Arch, Arrays: Arrays(ValidationWeights(state)),
+		Path: f.Path, Meta: state.Meta, Input: state.Meta.Images.Input(), Output: state.Meta.Images.Output,
+	}
+}
+
+// describeOutputs sets Classes, and Output for a single output.
+func (n *Network) describeOutputs() {
+	n.Classes = ClassNames(n.Meta.Images, n.Outputs())
 	if n.Output == "" && n.Outputs() == 1 {
 		n.Output = checkpoint.OutputSigmoid
 		if n.Graph != nil && n.Meta.Job == nil { // the exporter marks a head of one logit, but not its placeholder
 			n.Output = checkpoint.OutputFeatures
 		}
 	}
-	return n, nil
 }
 
 // FormatActivationWarning returns a warning if the activation of guessed, the result of GuessArch for a

@@ -1,10 +1,12 @@
 package train
 
 import (
+	"errors"
 	"slices"
 	"testing"
 
 	"mp/data/imagenet"
+	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
@@ -30,8 +32,35 @@ func TestImageNetTeacherKeepsTheDatasetsLogits(t *testing.T) {
 }
 
 func TestJobsWithoutClassAliasesKeepTheSavedNames(t *testing.T) {
-	st := State{Job: &Job{}}
-	if got := st.Job.respellClasses(st.env, imagenet.Names(), imagenet.Classes)[0]; got != "tench" {
+	n, _ := MatchInit(network.Network{Classes: imagenet.Names()}, job.Spec{}, imagenet.IDs())
+	if got := n.Classes[0]; got != "tench" {
 		t.Errorf("got %s, want tench", got)
+	}
+}
+
+func TestTeacherAndInitMatchClassesAsEvaluationDoes(t *testing.T) {
+	for name, c := range map[string]struct {
+		classes, dataset []string
+		output           string
+		bias, want       []float32
+	}{
+		"numeric labels": {[]string{"cat", "dog"}, []string{"1", "0"}, "", []float32{3, 4}, []float32{4, 3}},
+		"one logit":      {[]string{"cat"}, []string{"cat", "dog"}, checkpoint.OutputSigmoid, []float32{3}, []float32{3, 0}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			arrays := map[string]model.Array{"fc.bias": {Shape: []int64{int64(len(c.bias))}, Data: ops.BytesOf(c.bias)}}
+			n := network.Network{Arch: job.ModelResNet18, Classes: c.classes, Arrays: arrays, Output: c.output}
+			asTeacher, teacherErr := adaptTeacher(n, job.Spec{Channels: 3}, c.dataset)
+			matched, classes := MatchInit(n, job.Spec{ClassIndices: true}, c.dataset)
+			asInit, initErr := matched.Reorder(classes, nil)
+			if err := errors.Join(teacherErr, initErr); err != nil {
+				t.Fatal(err)
+			}
+			for option, got := range map[string]network.Network{"--teacher": asTeacher.Network, "--init": asInit} {
+				if bias := got.Arrays["fc.bias"].Data; !slices.Equal(bias, ops.BytesOf(c.want)) {
+					t.Errorf("%s: got the bias %x, want %v", option, bias, c.want)
+				}
+			}
+		})
 	}
 }

@@ -107,7 +107,7 @@ func (j *Job) checkHeldOutUnseen(ledger Ledger) error {
 	if j.HeldOut == nil {
 		return nil
 	}
-	images, hash := uint64(j.Sampler.Images()), j.Sampler.Hash()
+	images, hash := uint64(j.Sampler.Images()-len(j.Sampler.DroppedDraws(0))), j.Sampler.Hash()
 	for _, e := range ledger {
 		differentImages := e.Images == images && e.Hash != hash
 		if e.Images > images || differentImages {

@@ -94,9 +94,18 @@ func (l *Ledger) addUpdate(j *Job, p Position, t score.BatchMetrics) {
 	if j.IsLastReplay(p) {
 		e.To++
 		e.Images += t.Images
-		e.Hash += t.Hash
+		e.Hash += t.Hash + j.hashDroppedDraws(p.Step)
 		e.Top1 += t.Top1
 	}
+}
+
+// hashDroppedDraws returns the hash of the draws that --drop-last skips after a step of the run. The ledger includes it, so
+// that all complete epochs have the same hash, which the coordinator can check without knowing their order.
+func (j *Job) hashDroppedDraws(step int) uint64 {
+	if (step+1)%j.StepsPerEpoch() != 0 {
+		return 0
+	}
+	return SumFingerprints(j.Sampler.DroppedDraws(step / j.StepsPerEpoch()))
 }
 
 // Validations returns the recorded results as events of a run with the given number of epochs.

@@ -83,6 +83,9 @@ func logInputFormat(env *Env, j *Job) {
 	if j.Spec.Store == job.StoreWhole && !j.Data.Train.HasWholeImages() {
 		env.Log("images", "--store whole has no effect, because the workers' pack has squares: submit the job with DATA, or start workers with --store whole", true)
 	}
+	if j.Spec.DropLast && j.Sampler.Images() < j.Spec.BatchSize {
+		env.Log("images", fmt.Sprintf("--drop-last has no effect, because the %d training images do not fill one batch: lower --batch-size", j.Sampler.Images()), true)
+	}
 	if j.hadAutoSize { // The job was submitted without its dataset, so the format has not been printed yet.
 		env.Log("input", fmt.Sprintf("input %s; image-size %s", j.Input, j.Spec.ImageSize), false)
 	}

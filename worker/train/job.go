@@ -92,6 +92,9 @@ func newSampler(j *Job) (sampler *data.Sampler, err error) {
 	} else {
 		sampler, err = data.NewSamplerExcluding(j.HeldOut, spec.Seed, j.Data.Train.Len(), spec.BatchSize, false)
 	}
+	if err == nil && spec.DropLast {
+		sampler = sampler.WithoutPartialBatch()
+	}
 	if err != nil || spec.ExtraData == "" {
 		return sampler, err
 	}

@@ -126,7 +126,7 @@ func (p *LinearProbe) labels() (labels []int64, hash uint64) {
 		for _, id := range j.Sampler.Batch(0, step) {
 			labels = append(labels, int64(j.Data.Train.Label(int(id))))
 		}
-		hash += SumFingerprints(j.Sampler.AppendShardDraws(nil, 0, step, 0, 1))
+		hash += SumFingerprints(j.Sampler.AppendShardDraws(nil, 0, step, 0, 1)) + j.hashDroppedDraws(step)
 	}
 	return labels, hash
 }

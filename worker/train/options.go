@@ -32,6 +32,11 @@ func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 		if err := checkHeadOptions(s, o.Graph); err != nil {
 			return o, err
 		}
+		if s.DropPath > 0 {
+			if o.Graph, err = o.Graph.WithDropPath(s.DropPath); err != nil {
+				return o, err
+			}
+		}
 	}
 	if s.Freeze == "" {
 		return o, nil

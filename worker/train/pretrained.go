@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"mp/data/imagenet"
 	"mp/internal/checkpoint"
+	"mp/internal/job"
 	"mp/internal/plain"
 	"mp/model"
 	"mp/model/network"
@@ -15,6 +15,31 @@ import (
 
 // maxListedClasses limits the number of class names in a message.
 const maxListedClasses = 12
+
+// ReadInit returns the job's model with the weights of ckpt, the open checkpoint of Spec.Init.
+func ReadInit(spec job.Spec, ckpt *checkpoint.State) (n network.Network, err error) {
+	var graph *model.Graph
+	if spec.Graph != "" {
+		if graph, err = model.ReadGraph(spec.Graph); err != nil {
+			return n, fmt.Errorf("%s: %w", spec.Model, err)
+		}
+	}
+	return network.FromState(network.File{Path: spec.Init, Arch: spec.Model}, graph, ckpt), nil
+}
+
+// MatchInit is Network.MatchClasses for the network of Spec.Init, without the rules that are newer than the job.
+func MatchInit(n network.Network, spec job.Spec, dataset []string) (network.Network, []string) {
+	switch {
+	case spec.ClassIndices:
+		if adapted, err := n.ForSoftmax(dataset); err == nil { // A head that does not fit is replaced.
+			n = adapted
+		}
+		return n.MatchClasses(dataset)
+	case spec.ClassAliases:
+		return n.RespellClasses(dataset), dataset
+	}
+	return n, dataset
+}
 
 // loadPretrained loads the weights of Spec.Init. The head may have a different shape. It logs the
 // tensors that were not loaded, and restarts the EMA.
@@ -25,19 +50,22 @@ func (st *State) loadPretrained(s *ops.Scope, ckpt *checkpoint.State) error {
 	if spec.InitPartial {
 		mode = model.Partial
 	}
-	// The checkpoint's best or EMA weights if it has them, as float32.
-	weights := network.Arrays(network.ValidationWeights(ckpt))
-	if choice := ckpt.DescribeEntries(spec.Init, ckpt.Entry); choice != "" {
-		st.env.Log("init", choice+"; extract another with `mp checkpoint convert FILE OUT.pth --weights ENTRY`", true)
+	n, err := ReadInit(*spec, ckpt)
+	if err != nil {
+		return err
+	}
+	n, classes := MatchInit(n, *spec, st.Job.Data.Train.Classes())
+	for _, text := range n.Warnings {
+		st.env.Log("init", text, true)
 	}
 	if st.Model.Head() == "" {
-		st.warnOfMissingHead(ckpt)
+		st.warnOfMissingHead(n.Classes, classes)
 	}
-	note, err := st.remapHead(ckpt, weights)
+	note, err := st.remapHead(n, classes)
 	if err != nil {
 		return fmt.Errorf("start from %s: %w", spec.Init, err)
 	}
-	skipped, err := st.Model.Load(s, weights, mode)
+	skipped, err := st.Model.Load(s, n.Arrays, mode)
 	if err != nil {
 		return fmt.Errorf("start from %s: %w; use --init-partial to load the tensors that match", spec.Init, err)
 	}
@@ -59,41 +87,22 @@ func (st *State) loadPretrained(s *ops.Scope, ckpt *checkpoint.State) error {
 
 // warnOfMissingHead reports what has no effect on a network without a head. These are not errors, because existing runs
 // must resume.
-func (st *State) warnOfMissingHead(ckpt *checkpoint.State) {
+func (st *State) warnOfMissingHead(saved, current []string) {
 	spec := &st.Job.Spec
 	warn := func(effect string) { st.env.Log("init", fmt.Sprintf("%s %s, so %s", spec.Model, noHead, effect), true) }
 	if spec.HeadLRFactor != 1 {
 		warn("--head-lr-factor has no effect")
 	}
-	saved := st.Job.respellClasses(st.env, ckpt.Meta.Images.Classes, len(ckpt.Meta.Images.Classes))
-	if saved != nil && !slices.Equal(saved, st.Job.Data.Train.Classes()) {
+	if saved != nil && !slices.Equal(saved, current) {
 		warn("its classes are matched to the dataset's by position, not by name: " + plain.JoinTruncated(saved, maxListedClasses))
 	}
 }
 
-// respellClasses returns the classes of Spec.Init as the dataset spells them, if the job uses aliases.
-func (j *Job) respellClasses(env *Env, saved []string, outputs int) []string {
-	if !j.Spec.ClassAliases {
-		return saved
-	}
-	names, assumesOrder := imagenet.Respell(saved, outputs, j.Data.Train.Classes())
-	if assumesOrder {
-		env.Log("init", network.FormatOrderWarning(j.Spec.Init), true)
-	}
-	return names
-}
-
-// remapHead reorders the rows of the head in weights to match the dataset's classes by name. Classes that the checkpoint
+// remapHead reorders the rows of the head in n.Arrays to match the dataset's classes, current, by name. Classes that n
 // lacks keep the model's initial values. It returns a message for the log, or "" if nothing was remapped.
-func (st *State) remapHead(ckpt *checkpoint.State, weights map[string]model.Array) (string, error) {
-	head := network.HeadArrays(st.Model.Heads(), weights)
-	weight, ok := head[st.Model.Head()+".weight"]
-	if !ok {
-		return "", nil
-	}
-	outputs := int(weight.Shape[0])
-	saved, current := st.Job.respellClasses(st.env, network.ClassNames(ckpt.Meta.Images, outputs), outputs), st.Job.Data.Train.Classes()
-	if saved == nil || slices.Equal(saved, current) {
+func (st *State) remapHead(n network.Network, current []string) (string, error) {
+	head, saved := network.HeadArrays(st.Model.Heads(), n.Arrays), n.Classes
+	if _, hasHead := head[st.Model.Head()+".weight"]; !hasHead || saved == nil || slices.Equal(saved, current) {
 		return "", nil
 	}
 	savedRow := make(map[string]int, len(saved))
@@ -117,7 +126,7 @@ func (st *State) remapHead(ckpt *checkpoint.State, weights map[string]model.Arra
 				copy(values[i*rowBytes:(i+1)*rowBytes], a.Data[row*rowBytes:])
 			}
 		}
-		weights[name] = model.Array{Shape: p.Shape, Data: values}
+		n.Arrays[name] = model.Array{Shape: p.Shape, Data: values}
 	}
 	source := st.Job.Spec.Init
 	switch added := difference(current, saved); {

@@ -130,8 +130,9 @@ func (r *resumer) restorePosition() error {
 func (r *resumer) renumberSteps() {
 	st, meta, steps := r.state, r.ckpt.Meta, r.job.StepsPerEpoch()
 	heldOutChanged := r.saved.AdvWatchImages != r.job.Spec.AdvWatchImages
+	imagesChanged := heldOutChanged || r.saved.DropLast || r.job.Spec.DropLast
 	st.Position = Position{Step: meta.Epoch * steps, Epoch: meta.Epoch}
-	ledger := slices.DeleteFunc(st.History.Ledger, func(e LedgerEntry) bool { return e.Epoch >= meta.Epoch || heldOutChanged })
+	ledger := slices.DeleteFunc(st.History.Ledger, func(e LedgerEntry) bool { return e.Epoch >= meta.Epoch || imagesChanged })
 	for i, e := range ledger {
 		ledger[i].From, ledger[i].To = e.Epoch*steps, (e.Epoch+1)*steps
 	}

@@ -1,11 +1,13 @@
 package train
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"fmt"
 
 	"mp/data/input"
+	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/model"
 	"mp/model/network"
@@ -36,8 +38,11 @@ func CheckTeacher(n network.Network, spec job.Spec, classes []string) (warnings 
 	if err != nil {
 		return nil, err
 	}
-	if _, hasJob := n.Job(); n.Input.Mean == nil && !hasJob {
-		t.Warnings = append(t.Warnings, n.Path+" records no normalization: using ImageNet's mean and standard deviation")
+	if n.LacksNormalisation() {
+		t.Warnings = append(t.Warnings, n.DescribeDefaultNormalisation())
+	}
+	if !n.HasClasses() {
+		t.Warnings = append(t.Warnings, n.DescribeMissingClasses())
 	}
 	if t.Outputs() < n.Outputs() {
 		t.Warnings = append(t.Warnings, fmt.Sprintf("using only the %d of its %d logits that belong to the dataset's classes", t.Outputs(), n.Outputs()))
@@ -49,9 +54,15 @@ func adaptTeacher(n network.Network, spec job.Spec, classes []string) (*teacher,
 	fail := func(format string, args ...any) (*teacher, error) {
 		return nil, fmt.Errorf("%w: --teacher %s: %s", job.ErrConfig, spec.Teacher, fmt.Sprintf(format, args...))
 	}
-	n = n.RespellClasses(classes)
+	n, err := n.ForSoftmax(classes)
+	if err != nil {
+		return nil, fmt.Errorf("--teacher: %w", err)
+	}
+	n, classes = n.MatchClasses(classes)
 	hasMoreClasses := classes != nil && len(n.Classes) > len(classes)
 	switch {
+	case n.Output == checkpoint.OutputFeatures:
+		return fail("%s: fine-tune it on this dataset", n.DescribeMissingClasses())
 	case network.CheckNormalisation(n.Path, n.Arch, n.Input) != nil:
 		return fail("it records no normalization: add the authors' with `mp export FILE teacher.safetensors --mean M --std S`")
 	case n.Graph.Channels() != spec.Channels:
@@ -66,7 +77,7 @@ func adaptTeacher(n network.Network, spec job.Spec, classes []string) (*teacher,
 	if err != nil {
 		return nil, fmt.Errorf("--teacher %s: %w", spec.Teacher, err)
 	}
-	n.Input.Channels = spec.Channels
+	n.Input.Channels, n.Input.Size = spec.Channels, cmp.Or(n.Input.Size, spec.TeacherSize)
 	return &teacher{reordered, n.Input.WithDefaults(input.Default(0))}, nil
 }
 
@@ -105,10 +116,7 @@ func (t *teacher) build(s *ops.Scope, st *State) (method.Network, error) {
 		return method.Network{}, fmt.Errorf("--teacher %s: %w", j.Spec.Teacher, err)
 	}
 	m.FreezeWeights()
-	net := method.Network{Model: m, Mean: t.input.Mean, Std: t.input.Std, Size: job.FindModel(t.Arch).ImageSize}
-	if t.Graph != nil && !t.Graph.AnySize {
-		net.Size = t.Graph.ImageSize
-	}
+	net := method.Network{Model: m, Mean: t.input.Mean, Std: t.input.Std, Size: t.FixedSize()}
 	if net.Size == 0 && t.input.Size != j.Input.Size {
 		net.Size = t.input.Size
 	}

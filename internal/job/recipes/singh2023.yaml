@@ -12,8 +12,7 @@
 # differences:
 #   - The convolutional stem of their best models is not built in.
 #   - mp keeps the input normalization of the pretrained weights; the authors do not normalize.
-#   - The authors also apply weight decay to the weights of layer norms and layer scales, and drop the partial batch
-#     of each epoch.
+#   - The authors also apply weight decay to the weights of layer norms and layer scales.
 #   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
 #     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
 #   - If the job has packs of squares, crops come from the center square and are not antialiased. See
@@ -23,7 +22,6 @@
 #   - Mixup and CutMix draw once per shard, which equals a batch of one of their GPUs only with --shards 8.
 #   - The color operations of RandAugment are within two levels of those of timm. Its geometric ones blend the edge of
 #     the image with the fill color, and use the bicubic filter of OpenCV instead of that of Pillow.
-#   - mp has no option for drop path in pretrained models. The rate of the authors was not checked.
 #   - The authors compute in fp16; mp uses bf16 or fp32, by device.
 #   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
 #     accuracy.
@@ -31,6 +29,7 @@ recipe: singh2023
 model: timm/convnext_tiny.fb_in1k
 epochs: 300
 batch-size: 640
+drop-last: true
 
 optimizer: adamw
 lr: 1e-3

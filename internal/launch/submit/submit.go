@@ -70,6 +70,9 @@ func Run(ctx context.Context, c Config, plan launch.Plan) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
+	if created.Uid == "" { // such versions lack some of the options that Spec.ForSubmission does not guard
+		fmt.Fprintln(c.Host.Out, "warning: this cluster is older than release 88f985b1, and ignores the options that it lacks: upgrade it, or submit with its version of mp")
+	}
 	result := Result{Job: server.NewJobInfo(created), Spec: s.spec, Open: s.open}
 	if c.Key != "" {
 		if err := s.checkSameJob(ctx, created); err != nil {

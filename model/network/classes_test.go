@@ -1,4 +1,4 @@
-package eval
+package network
 
 import (
 	"strings"
@@ -13,13 +13,12 @@ func TestNumericLabelsAreMatchedByPosition(t *testing.T) {
 		{"0 1", "bird cat dog", "0 1"},
 		{"0 1 2", "1 2 3", "0 1 2"},
 	} {
-		var s Session
-		s.Warn = func(string) {}
 		var n Network
 		n.Classes = strings.Fields(c.network)
-		got := strings.Join(s.nameClassIndices(strings.Fields(c.dataset), n), " ")
-		if got != c.want || (len(s.Warnings) > 0) != (c.want != c.dataset) {
-			t.Errorf("%+v: got %s with the warnings %q", c, got, s.Warnings)
+		n, classes := n.MatchClasses(strings.Fields(c.dataset))
+		got := strings.Join(classes, " ")
+		if got != c.want || (len(n.Warnings) > 0) != (c.want != c.dataset) {
+			t.Errorf("%+v: got %s with the warnings %q", c, got, n.Warnings)
 		}
 	}
 }

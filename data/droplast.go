@@ -1,0 +1,14 @@
+package data
+
+// WithoutPartialBatch returns a sampler with the same batches, except for an incomplete last one. It keeps an epoch's
+// only batch.
+func (s *Sampler) WithoutPartialBatch() *Sampler {
+	full := *s
+	full.dropLast = s.n >= s.batch
+	return &full
+}
+
+// DroppedDraws returns the draws of an epoch that are in no batch.
+func (s *Sampler) DroppedDraws(epoch int) []int32 {
+	return s.appendDraws(nil, epoch, min(s.Steps()*s.batch, s.n), s.n)
+}
