@@ -11,7 +11,8 @@ TIMM = ["resnet18", "resnet50", "efficientnet_b0", "mobilenetv3_large_100", "con
 
 
 def record_drops(net: torch.nn.Module) -> dict[str, float]:
-    names = {module: name for name, module in net.named_modules()}
+    # transformers renames this layer when it loads a file, and mp keeps the name in the file.
+    names = {module: name.replace("o_proj", "output.dense") for name, module in net.named_modules()}
     layers: list[str] = []
     drops: dict[str, float] = {}
 
