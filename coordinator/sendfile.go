@@ -44,6 +44,9 @@ func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFil
 			return err
 		}
 	}
+	if outline, ok := c.readOutline(ctx, f, name.Path); ok {
+		return c.sendOutline(stream, name, outline)
+	}
 	if f.record.Path == "" { // the file is not recorded
 		if err := c.preferLeader(ctx); err != nil {
 			return err

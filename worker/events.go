@@ -62,8 +62,12 @@ func (v *viewRun) emitStep(now time.Time) {
 	if v.isWriter {
 		v.emit(event)
 	}
-	if v.self().Worker != 0 { // A standalone worker has no ID.
-		v.emit(v.workerEvent())
+	if v.self().Worker == 0 { // A standalone worker has no ID.
+		return
+	}
+	scale := metrics.ReportScale{Steps: v.replica.Job.TotalSteps(), Workers: len(v.view.Members)}
+	if report := v.workerEvent(); v.meter.reports.Select(report.Worker, scale, now) {
+		v.emit(report)
 	}
 }
 

@@ -12,7 +12,8 @@ import (
 // They do not affect the weights. It fails only if the EMA weights cannot be swapped in or out; other errors are logged.
 func (v *viewRun) emitSamples(ctx context.Context) error {
 	st := v.replica.State
-	if !v.spec().Pictures {
+	isDue := v.spec().ShowsSamplesAfter(st.Position.Epoch, st.Job.Sizes.Max()) || st.Finished(st.Position)
+	if !v.spec().Pictures || !isDue {
 		return nil
 	}
 	if err := st.SwapEMA(ctx); err != nil {

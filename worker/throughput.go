@@ -13,6 +13,7 @@ import (
 type throughputMeter struct {
 	estimator *metrics.Meter // of the current throughput and the ETA
 	start     time.Time
+	reports   metrics.ReportSchedule
 
 	epochStart  time.Time
 	epochTally  score.BatchMetrics // of the epoch's steps that ran in this process

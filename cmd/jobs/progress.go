@@ -21,9 +21,9 @@ import (
 // logs, from which the web page takes them too.
 
 const (
-	maxLogBytes = 256 << 20       // of one log
-	logTimeout  = 5 * time.Second // for all logs of one command
-	maxLogsRead = 20              // jobs in a list, the newest first
+	maxLogBytes = 256 << 20        // of one log
+	logTimeout  = 15 * time.Second // for all logs of one command
+	maxLogsRead = 20               // jobs in a list, the newest first
 )
 
 var errLogTooLarge = fmt.Errorf("the log has more than %d MiB", maxLogBytes>>20)
@@ -51,12 +51,12 @@ func addProgress(ctx context.Context, e *cli.Env, leader *client.Client, jobs []
 	}
 }
 
-// readLog returns the events in one of a job's logs, without the bulky histograms.
+// readLog returns the events in the outline of one of a job's logs.
 func readLog(ctx context.Context, leader *client.Client, id, name string) (events []metrics.Event, err error) {
 	var log bytes.Buffer
 	err = client.CallLeader(ctx, leader, func(ctx context.Context, c mppb.ClusterClient) error {
 		log.Reset()
-		return client.Fetch(ctx, c, &mppb.FileName{Job: id, Path: name}, client.Receiver{
+		return client.Fetch(client.WithOutline(ctx), c, &mppb.FileName{Job: id, Path: name}, client.Receiver{
 			Start: func(f *mppb.FileState) error {
 				if f.Size > maxLogBytes {
 					return errLogTooLarge
@@ -72,11 +72,10 @@ func readLog(ctx context.Context, leader *client.Client, id, name string) (event
 	if err != nil {
 		return nil, err
 	}
-	err = metrics.Scan(&log, func(e metrics.Event) {
-		if e.Kind != metrics.KindHistograms {
-			events = append(events, e)
-		}
-	})
+	outline, err := metrics.Outline(&log) // coordinators of earlier versions send the entire log
+	if err == nil {
+		err = metrics.Scan(bytes.NewReader(outline), func(e metrics.Event) { events = append(events, e) })
+	}
 	return events, err
 }
 

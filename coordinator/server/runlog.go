@@ -25,6 +25,9 @@ type runLog struct {
 // Emit writes e unless it is already in the files. For a recap, it writes the summarized events
 // that are missing. Progress events are passed on without the check for duplicates.
 func (l *runLog) Emit(e metrics.Event) {
+	if e.Worker != nil && e.Worker.Transient {
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if e.Recap != nil {
@@ -64,6 +67,15 @@ func (l *runLog) catchUp() {
 		l.markSeen(e)
 		return nil
 	})
+}
+
+// readHistory is the first catchUp, before l is shared. It also yields the events, so that a long log is decoded once.
+func (l *runLog) readHistory(yield func(metrics.Event) bool) {
+	for e := range l.tail.Events() {
+		if l.markSeen(e); !yield(e) {
+			return
+		}
+	}
 }
 
 // missingEpochs describes which of the first epochs have no metrics in the files, or returns "".

@@ -59,7 +59,7 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 		tracked, err := mlflow.New(mlflow.Config{
 			URL: r.track.URL, Experiment: r.track.Experiment, Auth: r.track.Auth, Warn: r.track.Warn, Run: log.run, Logger: r.log,
 			FinalStatus: func() string { return r.mlflowStatus(job) },
-		}, readHistory(log.tail.Dir))
+		}, (&metrics.Tail{Dir: log.tail.Dir}).Events())
 		if err != nil {
 			return nil, errors.Join(err, all.Close())
 		}
@@ -113,10 +113,11 @@ func (r *runSinks) open(job string) (*runLog, error) {
 		return nil, err
 	}
 	all := metrics.Tee{metrics.NewSampleImageWriter(dir, files), file}
+	l := &runLog{run: run, uid: UIDOf(j), tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
 	// Every node writes under one name, so that the copy recorded at the end replaces the others.
 	curves, err := tensorboard.New(tensorboard.Config{
 		Dir: filepath.Join(dir, rundir.TensorBoardFolder), Name: coordinator.DefaultConfig().ID,
-	}, readHistory(dir))
+	}, l.readHistory)
 	if err != nil {
 		return nil, errors.Join(err, all.Close())
 	}
@@ -124,8 +125,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	if r.webSink != nil {
 		all = append(all, r.webSink(run)) // after the files, because it makes the page read them
 	}
-	l := &runLog{run: run, uid: UIDOf(j), files: all, tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
-	l.catchUp()
+	l.files = all
 	l.release = func() { r.logs.CompareAndDelete(job, l) }
 	r.logs.Store(job, l)
 	return l, nil
@@ -138,16 +138,6 @@ func (r *runSinks) mlflowStatus(job string) string {
 		return ""
 	}
 	return map[mppb.Job_State]string{mppb.Job_DONE: "FINISHED", mppb.Job_FAILED: "FAILED", mppb.Job_CANCELLED: "KILLED"}[j.State]
-}
-
-// readHistory returns the events that a run has recorded so far, in order. It ignores read errors;
-// the run's goodput then counts from now on.
-func readHistory(dir string) (all []metrics.Event) {
-	_ = (&metrics.Tail{Dir: dir}).Read(func(e metrics.Event) error {
-		all = append(all, e)
-		return nil
-	})
-	return all
 }
 
 // jobSink drops the events of other jobs with the same name. A worker that outlived its cluster may still send them.

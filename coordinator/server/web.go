@@ -260,6 +260,10 @@ func (w webJobs) Show(ctx context.Context, id string) (web.Detail, error) {
 		i := newWorkerInfo(m)
 		d.Workers = append(d.Workers, web.Member{
 			Worker: i.Worker, Name: i.Name, Host: i.Host, Device: i.Device, State: i.State, Phase: i.Phase, Standby: i.Standby,
+			Status: web.MemberStatus{
+				Update: int(m.Update), ShardSeconds: m.ShardSeconds, ImagesPerSecond: m.ImagesPerSecond,
+				MemoryBytes: int64(m.MemoryBytes), ArrivalSkew: m.ArrivalSkew, StepTime: i.StepTime,
+			},
 		})
 	}
 	all := NewJobDetail(reply)

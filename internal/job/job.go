@@ -147,6 +147,8 @@ type Spec struct {
 	Interpolation string `yaml:"interpolation" json:"interpolation"`
 	Preprocessor  string `yaml:"preprocessor,omitempty" json:"preprocessor,omitempty"` // library whose resizing is matched
 
+	ValidateEvery int `yaml:"validate-every,omitempty" json:"validate-every,omitempty"` // epochs; 0: 1
+
 	Device       string `yaml:"device" json:"device"`
 	Precision    string `yaml:"precision" json:"precision"`
 	ChannelsLast bool   `yaml:"channels-last" json:"channels-last"`

@@ -212,13 +212,14 @@ func reportOptions() []Option {
 		},
 		{
 			Name: "checkpoint-every", Field: func(s *Spec) any { return &s.CheckpointEvery },
-			Help:   "steps between checkpoints within an epoch; 0 saves only after each epoch and by --checkpoint-interval",
+			Help: "steps between checkpoints within an epoch, in addition to one after every epoch; 0 saves by " +
+				"--checkpoint-interval, and after as many epochs as the cost of saving allows (see mp help training)",
 			bounds: between(0, 1e9),
 		},
 		{
 			Name: "checkpoint-interval", Field: func(s *Spec) any { return &s.CheckpointInterval },
-			Help: "longest time between checkpoints, such as 90s or 1h; 0 means no limit; default: 5m, or longer if saving would " +
-				"take more than 2% of the time",
+			Help: "longest time between checkpoints, such as 90s or 1h; 0 means no limit; default: 5m, or longer if saving is " +
+				"expensive",
 			check: checkInterval,
 		},
 		{
@@ -228,7 +229,8 @@ func reportOptions() []Option {
 		},
 		{
 			Name: "pictures", Field: func(s *Spec) any { return &s.Pictures },
-			Help: "after each validation, save sample training images with their saliency maps and adversarial examples",
+			Help: "after validations, save sample training images with their saliency maps and adversarial examples; a long run " +
+				"does so at evenly spaced epochs",
 		},
 		{
 			Name: "histograms", Field: func(s *Spec) any { return &s.Histograms },

@@ -36,7 +36,8 @@ func (s Spec) EarlyStopMessage(epochs, best int) string {
 		return ""
 	}
 	if s.StopOnPlateau { // the best checkpoint may be later than the last improvement
-		best = min(best, epochs-s.EarlyStop)
+		every := s.validationInterval()
+		best = min(best, (epochs-s.EarlyStop)/every*every)
 	}
 	return fmt.Sprintf("stopped early after epoch %d of %d: no improvement since epoch %d (--early-stop %d)",
 		epochs, s.Epochs, best, s.EarlyStop)

@@ -3,6 +3,7 @@ package metrics
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -19,6 +20,36 @@ type Coverage struct {
 	interval    int      // maximum number of steps between logged steps
 	probe       job.Spec // the options that decide how many steps a linear probe replaces
 	epochs      map[int]*epochRecords
+	schedules   []validationSchedule // one per start event
+}
+
+// validationSchedule has the options with which a run trained the epochs in (from, to].
+type validationSchedule struct {
+	from, to int
+	options  job.Spec
+}
+
+// addSchedule ends the previous start's schedule, and begins one after the given number of epochs.
+func (c *Coverage) addSchedule(from int, options job.Spec) {
+	if n := len(c.schedules); n > 0 {
+		c.schedules[n-1].to = max(from, c.done)
+	}
+	c.schedules = append(c.schedules, validationSchedule{from: from, to: math.MaxInt, options: options})
+}
+
+// skipsValidation reports whether --validate-every left an epoch without a validation.
+func (c *Coverage) skipsValidation(epoch int) bool {
+	for i := range c.schedules {
+		if s := &c.schedules[i]; s.from < epoch && epoch <= s.to && !s.options.ValidatesAfter(epoch) {
+			return true
+		}
+	}
+	return false
+}
+
+// lacksValidation reports whether a completed epoch with the records e, which may be nil, has lost its validation.
+func (c *Coverage) lacksValidation(epoch int, e *epochRecords) bool {
+	return (e == nil || !e.validated) && !c.skipsValidation(epoch)
 }
 
 // epochRecords lists what the logs contain of one epoch.
@@ -43,18 +74,22 @@ func (c *Coverage) Add(e Event) {
 	switch {
 	case e.Start != nil:
 		var options struct {
-			Resume      string
-			Epochs      int
-			Interval    int  `json:"print-freq"`
-			LinearProbe bool `json:"linear-probe"`
-			BatchSize   int  `json:"batch-size"`
+			Resume        string
+			Epochs        int
+			Interval      int  `json:"print-freq"`
+			LinearProbe   bool `json:"linear-probe"`
+			BatchSize     int  `json:"batch-size"`
+			ValidateEvery int  `json:"validate-every"`
 		}
 		_ = json.Unmarshal(e.Start.Job, &options) // without it, steps are not checked
-		if !c.started && options.Resume != "" {   // Start.From is the checkpoint that the run resumes
-			if c.resumed, c.priorEpochs = true, e.Start.Update*options.Epochs/max(e.Start.Updates, 1); e.Start.From != nil {
-				c.priorEpochs = e.Start.From.Epoch
-			}
+		completed := e.Start.Update * options.Epochs / max(e.Start.Updates, 1)
+		if e.Start.From != nil { // the checkpoint that the run resumes
+			completed = e.Start.From.Epoch
 		}
+		if !c.started && options.Resume != "" {
+			c.resumed, c.priorEpochs = true, completed
+		}
+		c.addSchedule(completed, job.Spec{Epochs: options.Epochs, ValidateEvery: options.ValidateEvery})
 		if e.Start.Update == 0 && options.BatchSize > 0 {
 			c.probe = job.Spec{LinearProbe: options.LinearProbe, BatchSize: options.BatchSize}
 		}
@@ -62,6 +97,10 @@ func (c *Coverage) Add(e Event) {
 	case e.Step != nil:
 		epoch := recordsOf(e.Step.Epoch, e.Step.Epoch-1)
 		epoch.steps, epoch.length = append(epoch.steps, e.Step.Step), e.Step.Steps
+	case e.Epoch != nil && c.skipsValidation(e.Epoch.Epoch):
+		if epoch := recordsOf(e.Epoch.Epoch, e.Epoch.Epoch); e.Epoch.Epoch == 1 && epoch.length == 0 {
+			epoch.length = e.Epoch.Update
+		}
 	case e.Validation != nil:
 		epoch := recordsOf(e.Validation.Epoch, e.Validation.Epoch)
 		epoch.validated, epoch.results = true, append(epoch.results, e.Validation.resultKey())
@@ -74,23 +113,24 @@ func (c *Coverage) Add(e Event) {
 // Done is the number of epochs that were completed according to the logs.
 func (c *Coverage) Done() int { return c.done }
 
-// Missing lists the epochs up to done that have no validation, such as "epochs 1 to 5, 8", or
+// Missing lists the epochs up to done that lack their validation, such as "epochs 1 to 5, 8", or
 // returns "".
 func (c *Coverage) Missing(done int) string {
-	return c.formatEpochs(done, func(_ int, e *epochRecords) bool { return e == nil || !e.validated })
+	return c.formatEpochs(done, c.lacksValidation)
 }
 
 // Incomplete lists the epochs that lack some of their logged steps, in the format of Missing. It omits those that
 // Missing lists.
 func (c *Coverage) Incomplete() string {
 	return c.formatEpochs(c.done+1, func(epoch int, e *epochRecords) bool {
-		if e == nil || c.interval == 0 {
+		isDone, first := epoch <= c.done, c.resumed && epoch == c.priorEpochs+1
+		if c.interval == 0 || isDone && c.lacksValidation(epoch, e) { // listed by Missing
 			return false
 		}
-		if !e.validated && epoch <= c.done { // listed by Missing
-			return false
+		if e == nil {
+			return isDone && !first
 		}
-		steps, first := slices.Clone(e.steps), c.resumed && epoch == c.priorEpochs+1
+		steps := slices.Clone(e.steps)
 		probed := 0 // steps that a linear probe replaces, which are not logged
 		if epoch == 1 {
 			probed = c.probe.ProbeSteps(e.length)
@@ -106,7 +146,7 @@ func (c *Coverage) Incomplete() string {
 		}
 		onlyValidatedHere := first && len(steps) == 0
 		onlyProbed := probed > 0 && probed == e.length
-		return e.validated && !onlyValidatedHere && !onlyProbed && !slices.Contains(e.steps, e.length)
+		return isDone && !onlyValidatedHere && !onlyProbed && !slices.Contains(e.steps, e.length)
 	})
 }
 

@@ -16,6 +16,8 @@ type Worker struct {
 	GPU             *GPU    `json:"gpu,omitempty"`  // nil without a GPU or driver statistics
 
 	StepTime *StepTime `json:"step_time,omitempty"` // nil in runs of earlier versions
+
+	Transient bool `json:"transient,omitempty"` // for live displays only, and never stored; see ReportSchedule
 }
 
 // StepTime splits a worker's mean step in the current view. The four components add up to Step.

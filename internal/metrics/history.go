@@ -147,6 +147,19 @@ func (h *History) Validations() []Validation {
 	return validations
 }
 
+// EpochsDone returns the number of epochs that have ended, with their validation if they have one.
+func (h *History) EpochsDone() (done int) {
+	if all := h.current.validations; len(all) > 0 {
+		done = all[len(all)-1].value.Epoch
+	}
+	for _, r := range h.current.epochs {
+		if r.value.Epoch > done && h.Coverage.skipsValidation(r.value.Epoch) {
+			done = r.value.Epoch
+		}
+	}
+	return done
+}
+
 // SampleImages returns the sample images in training order, without PNG. They keep their original
 // update, which names their file.
 func (h *History) SampleImages() []SampleImage { return h.current.sampleImages.values() }

@@ -80,16 +80,18 @@ type Damage struct {
 
 // Scan calls each with every event of a run's log file, in order. An incomplete last line is ignored; any other
 // invalid line is an error.
-func Scan(r io.Reader, each func(Event)) error { return scan(r, each, nil) }
+func Scan(r io.Reader, each func(Event)) error {
+	return scan(r, func(e Event) bool { each(e); return true }, nil)
+}
 
-// Salvage returns all events of a file that may be corrupt. It skips invalid lines.
-func Salvage(r io.Reader) (events []Event, damage Damage, err error) {
-	err = scan(r, func(e Event) { events = append(events, e) }, &damage)
-	return events, damage, err
+// Salvage calls yield with the events of a file that may be corrupt, until it returns false. It skips invalid lines.
+func Salvage(r io.Reader, yield func(Event) bool) (damage Damage, err error) {
+	err = scan(r, yield, &damage)
+	return damage, err
 }
 
 // scan is Scan, except that with a Damage it counts invalid lines there and continues.
-func scan(r io.Reader, each func(Event), damage *Damage) error {
+func scan(r io.Reader, yield func(Event) bool, damage *Damage) error {
 	lines := NewLines(r)
 	for n := 1; ; n++ {
 		line, err := lines.Next()
@@ -114,6 +116,8 @@ func scan(r io.Reader, each func(Event), damage *Damage) error {
 		if err != nil {
 			return fmt.Errorf("read the run log, line %d: %w", n, err)
 		}
-		each(e)
+		if !yield(e) {
+			return nil
+		}
 	}
 }

@@ -174,7 +174,9 @@ func TestReadNamesTheBrokenLine(t *testing.T) {
 		t.Errorf("endless line: got %v", err)
 	}
 	damaged := "{}\nnot json\n" + string(long) + "\n{}\r\n{}"
-	if events, damage, err := Salvage(strings.NewReader(damaged)); err != nil ||
+	var salvaged []Event
+	damage, err := Salvage(strings.NewReader(damaged), func(e Event) bool { salvaged = append(salvaged, e); return true })
+	if events := salvaged; err != nil ||
 		len(events) != 2 || damage != (Damage{Invalid: 2, First: 2, Truncated: true}) {
 		t.Errorf("salvaged %d events with %+v, %v", len(events), damage, err)
 	}

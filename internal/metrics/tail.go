@@ -65,12 +65,16 @@ func (e Event) Identity() uint64 {
 
 // LastStart returns the newest start event in a run directory, or nil.
 func LastStart(dir string) (last *Start) {
-	_ = (&Tail{Dir: dir}).Read(func(e Event) error { // an unreadable log has no start event
+	f, err := os.Open(filepath.Join(dir, rundir.EventsFile))
+	if err != nil { // an unreadable log has no start event
+		return nil
+	}
+	defer f.Close()
+	for e := range NewLines(f).Events() {
 		if e.Start != nil {
 			last = e.Start
 		}
-		return nil
-	})
+	}
 	return last
 }
 
@@ -111,6 +115,18 @@ func (t *Tail) Read(each func(Event) error) error {
 		}
 	}
 	return errors.Join(lines[0].Err, lines[1].Err)
+}
+
+// Events is Read as an iterator. It ends at a read error.
+func (t *Tail) Events() iter.Seq[Event] {
+	return func(yield func(Event) bool) {
+		_ = t.Read(func(e Event) error {
+			if !yield(e) {
+				return io.EOF
+			}
+			return nil
+		})
+	}
 }
 
 // trackOffset yields the events of l, and advances offset past an event only once the next is requested, because

@@ -114,7 +114,7 @@ func (b *builder) findings(r *Run) [][]Span {
 			"%d of %d; clean top-1 is %s %%.", r.Name, last.Epoch, last.Epochs, formatPercent(last.Top1)))}
 	}
 	if v == nil {
-		b.addMissing(r, "In the logs, no validation is recorded: the run stopped during its first epoch, or its files were lost.")
+		b.addMissing(r, "In the logs, no validation is recorded: the run stopped before the first one, or its files were lost.")
 		if e := r.evaluation; e != nil {
 			return [][]Span{parseSpans(fmt.Sprintf("%s: %s on %s, as evaluated for this report; no "+
 				"validation was recorded during training.", r.Name, describeAccuracy(e.Top1, e.Top5, e.ShowsTop5()), describeImages(e.Source)))}
@@ -125,7 +125,7 @@ func (b *builder) findings(r *Run) [][]Span {
 		r.Name, describeAccuracy(v.Top1, v.Top5, r.showsTop5()), formatCount(v.Images, "validation image"), v.Epoch, v.Epochs)
 	text += fmt.Sprintf(" (± %s, one standard error).", result.FormatFloat(result.StandardError(v.Top1, v.Images), 2))
 	if last := r.validations[len(r.validations)-1]; last.Epoch < last.Epochs {
-		text += fmt.Sprintf(" The run has completed %d of %d epochs.", last.Epoch, last.Epochs)
+		text += fmt.Sprintf(" The run has completed %d of %d epochs.", r.epochsDone, last.Epochs)
 	} else if e := r.lastEpoch(); e != nil && last.Update == e.Update && r.headline == "" {
 		gap := e.Top1 - last.Top1
 		switch {

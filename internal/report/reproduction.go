@@ -18,17 +18,13 @@ func (b *builder) addFaultSection() {
 			b.addMissing(r, "Nothing is recorded: `%s` is missing or empty.", rundir.EventsFile)
 			continue
 		}
-		workers := map[uint64]bool{}
-		for _, w := range r.workers {
-			workers[w.Worker] = true
-		}
 		text := "No faults or interruptions were recorded."
 		if len(r.incidents) > 0 {
 			text = fmt.Sprintf("%s recorded.", formatCount(len(r.incidents), "event"))
 		}
 		// A restarted or resumed worker has a new ID.
-		switch n := min(len(workers), cmp.Or(r.maxMembers, len(workers))); {
-		case n > 1 && n < len(workers):
+		switch n := min(len(r.workers), cmp.Or(r.maxMembers, len(r.workers))); {
+		case n > 1 && n < len(r.workers):
 			text = fmt.Sprintf("Trained by up to %d workers at a time. ", n) + text
 		case n > 0:
 			text = fmt.Sprintf("Trained by %s. ", formatCount(n, "worker")) + text

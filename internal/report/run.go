@@ -36,8 +36,9 @@ type Run struct {
 	steps           []metrics.Step
 	epochs          []metrics.Epoch
 	validations     []metrics.Validation
-	workers         []metrics.Worker
-	maxMembers      int // of a view
+	workers         map[uint64]bool // the IDs of those that reported
+	epochsDone      int             // including those without a validation
+	maxMembers      int             // of a view
 	summary         *metrics.Summary
 	goodput         *metrics.GoodputReport
 	incidents       []incident // in order
@@ -61,7 +62,7 @@ type incident struct {
 // newRun collects what a report shows of a run. It fails only if the path is not a run; corrupt files become
 // warnings.
 func newRun(in Input) (*Run, error) {
-	r := &Run{Input: in}
+	r := &Run{Input: in, workers: map[uint64]bool{}}
 	_, err := run.Open(in.Directory)
 	if errors.As(err, new(run.NotFoundError)) {
 		err = fmt.Errorf("%w: %w", ErrConfig, err)
@@ -77,6 +78,7 @@ func newRun(in Input) (*Run, error) {
 	}
 	r.steps, _ = history.Steps()
 	r.epochs, r.validations, r.sampleImages = history.Epochs(), history.Validations(), history.SampleImages()
+	r.epochsDone = history.EpochsDone()
 	coverage := &history.Coverage // finds the epochs and steps that the logs lack
 	if epochs := coverage.Missing(max(coverage.Done(), saved.Epoch)); epochs != "" {
 		r.warnf("The metrics of %s are missing from `%s`, so figures and totals leave them out.", epochs, rundir.MetricsFile)
@@ -146,7 +148,7 @@ func (r *Run) applyEvent(e metrics.Event) {
 			r.loadOptionsJSON(e.Start.Job)
 		}
 	case e.Worker != nil:
-		r.workers = append(r.workers, *e.Worker)
+		r.workers[e.Worker.Worker] = true
 	case e.Summary != nil:
 		r.summary = e.Summary
 	case e.Goodput != nil:
@@ -341,10 +343,7 @@ type Summary struct {
 
 // Summary returns the run's main results.
 func (r *Run) Summary() Summary {
-	f := Summary{Seconds: r.totalSeconds()}
-	if n := len(r.validations); n > 0 {
-		f.Epochs = r.validations[n-1].Epoch
-	}
+	f := Summary{Seconds: r.totalSeconds(), Epochs: r.epochsDone}
 	if v := r.bestValidation(); v != nil {
 		f.BestTop1, f.BestTop5, f.BestEpoch = &v.Top1, &v.Top5, v.Epoch
 		if v.Robust != nil {

@@ -22,11 +22,10 @@ type LogDamage struct {
 }
 
 // Events returns the valid events of a run's logs in the order in which they were logged, and the damage of each
-// log. A missing log is empty.
+// log, which is known once the iteration has ended. A missing log is empty.
 func Events(dir string) (iter.Seq[metrics.Event], []LogDamage) {
-	metricEvents, metricsDamage := salvageLog(dir, rundir.MetricsFile)
-	events, eventsDamage := salvageLog(dir, rundir.EventsFile)
-	return metrics.Interleave(slices.Values(events), slices.Values(metricEvents)), []LogDamage{metricsDamage, eventsDamage}
+	damage := []LogDamage{{File: rundir.MetricsFile}, {File: rundir.EventsFile}}
+	return metrics.Interleave(salvageLog(dir, &damage[1]), salvageLog(dir, &damage[0])), damage
 }
 
 // History returns the Events that no rollback or resume has superseded. It calls each with every event, superseded
@@ -41,17 +40,19 @@ func History(dir string, each func(metrics.Event)) (*metrics.History, []LogDamag
 	return history, damage
 }
 
-func salvageLog(dir, name string) ([]metrics.Event, LogDamage) {
-	f, err := os.Open(filepath.Join(dir, name))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, LogDamage{File: name}
+// salvageLog streams the log that d names, and fills in d.
+func salvageLog(dir string, d *LogDamage) iter.Seq[metrics.Event] {
+	return func(yield func(metrics.Event) bool) {
+		f, err := os.Open(filepath.Join(dir, d.File))
+		if err != nil {
+			if !errors.Is(err, fs.ErrNotExist) {
+				d.Err = err
+			}
+			return
+		}
+		defer f.Close()
+		d.Damage, d.Err = metrics.Salvage(f, yield)
 	}
-	if err != nil {
-		return nil, LogDamage{File: name, Err: err}
-	}
-	defer f.Close()
-	events, damage, err := metrics.Salvage(f)
-	return events, LogDamage{damage, name, err}
 }
 
 // StrictEvents returns the Events that isWanted selects. An invalid line is an error that matches job.ErrConfig,

@@ -55,7 +55,8 @@ func hasEvents(path string) bool {
 		return false
 	}
 	defer f.Close()
-	events, _, _ := metrics.Salvage(io.LimitReader(f, 1<<20))
+	var events []metrics.Event
+	_, _ = metrics.Salvage(io.LimitReader(f, 1<<20), func(e metrics.Event) bool { events = append(events, e); return true })
 	return slices.ContainsFunc(events, func(e metrics.Event) bool {
 		hasContent := e.Message != nil || e.Start != nil || e.Step != nil
 		return hasContent && e.Kind != "" && !e.Time.IsZero()

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"mp/internal/metrics"
 )
 
 // ErrRefused is wrapped by a Jobs error when the cluster rejects a request. Retrying does not help.
@@ -69,6 +71,14 @@ type (
 		State   string // description for display
 		Phase   string // one word
 		Standby string // why the job runs without it
+		Status  MemberStatus
+	}
+	// MemberStatus has the fields of Worker that a heartbeat reports.
+	MemberStatus struct {
+		Update                                     int
+		ShardSeconds, ImagesPerSecond, ArrivalSkew float64
+		MemoryBytes                                int64
+		StepTime                                   *metrics.StepTime
 	}
 	// Ledger records which samples one epoch used.
 	Ledger struct {

@@ -1,7 +1,6 @@
 package web
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -151,11 +150,11 @@ func (b *runSummary) read(p runLogs) error {
 			if line == nil {
 				break
 			}
-			head := line[:min(len(line), 120)]
-			switch {
-			case bytes.Contains(head, []byte(`"kind":"`+metrics.KindStep+`"`)):
+			switch metrics.LineKind(line) {
+			case metrics.KindStep:
 				last = append(last[:0], line...)
-			case !bytes.Contains(head, []byte(`"kind":"`+metrics.KindWorker+`"`)):
+			case metrics.KindWorker, metrics.KindHistograms:
+			default:
 				b.applyLine(line)
 			}
 		}

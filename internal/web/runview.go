@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -226,6 +227,10 @@ func (b *loadedRun) workerRows(d Detail) []Worker {
 			i = len(all) - 1
 		}
 		all[i].Host, all[i].Device, all[i].State, all[i].Phase, all[i].Standby = m.Host, m.Device, m.State, m.Phase, m.Standby
+		if w, s := &all[i], m.Status; w.Reported != nil && s.Update > w.Update && s.ShardSeconds > 0 { // a long run logs few reports
+			w.Update, w.ShardSeconds, w.ImagesPerSecond = s.Update, s.ShardSeconds, s.ImagesPerSecond
+			w.MemoryBytes, w.ArrivalSkew, w.StepTime = s.MemoryBytes, s.ArrivalSkew, cmp.Or(s.StepTime, w.StepTime)
+		}
 	}
 	return all
 }

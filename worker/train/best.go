@@ -65,13 +65,13 @@ func (l Ledger) classMetricAfter(epochs int) float64 {
 const minImprovement = 1e-4
 
 // ShouldStopEarly reports whether the last --early-stop of the completed epochs brought no
-// improvement. best is the number of epochs of the best checkpoint.
+// improvement. best is the number of epochs of the best checkpoint. Only a validation can stop a run.
 func (l Ledger) ShouldStopEarly(s *job.Spec, completed, best int) bool {
 	improved := best
 	if s.StopOnPlateau {
 		improved = cmp.Or(l.lastLossImprovement(), best)
 	}
-	return s.EarlyStop > 0 && best > 0 && completed-improved >= s.EarlyStop
+	return s.EarlyStop > 0 && best > 0 && s.ValidatesAfter(completed) && completed-improved >= s.EarlyStop
 }
 
 // lastLossImprovement returns the number of epochs at the last improvement, or 0 if the loss does

@@ -32,19 +32,26 @@ func (l Ledger) Collapsed() bool {
 	if n < 2 || l[n-1].HeldOut == 0 {
 		return false
 	}
-	last := l[n-1]
 	peak := slices.MaxFunc(l[:n-1], func(a, b LedgerEntry) int { return cmp.Compare(a.RobustAccuracy(), b.RobustAccuracy()) })
+	return hasCollapsed(&peak, &l[n-1])
+}
+
+// hasCollapsed compares a validated epoch with the most robust one before it.
+func hasCollapsed(peak, last *LedgerEntry) bool {
 	p, q := peak.RobustAccuracy(), last.RobustAccuracy()
 	standardError := math.Sqrt(p * (1 - p) / math.Max(float64(peak.HeldOut), 1))
 	halved, significant := 2*q < p, p-q > 3*standardError
 	return halved && significant && last.TrainAccuracy() >= peak.TrainAccuracy()
 }
 
-// EverCollapsed reports whether any epoch collapsed.
+// EverCollapsed reports whether any epoch collapsed. It runs in every step, so it makes a single pass.
 func (l Ledger) EverCollapsed() bool {
-	for n := range l {
-		if l[:n+1].Collapsed() {
+	for n, peak := 1, 0; n < len(l); n++ {
+		if l[n].HeldOut > 0 && hasCollapsed(&l[peak], &l[n]) {
 			return true
+		}
+		if l[n].RobustAccuracy() > l[peak].RobustAccuracy() {
+			peak = n
 		}
 	}
 	return false

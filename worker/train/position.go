@@ -35,7 +35,8 @@ func (j *Job) IsLastReplay(p Position) bool { return j.NextPosition(p).Replay ==
 // ProbeDue reports whether the next operation at p is the linear probe.
 func (j *Job) ProbeDue(p Position) bool { return j.Spec.LinearProbe && p == Position{} }
 
-// ValidationDue reports whether the next operation at p is a validation.
+// ValidationDue reports whether the next operation at p is the end of an epoch: a commit, which evaluates images only if
+// Spec.ValidatesAfter.
 func (j *Job) ValidationDue(p Position) bool { return p.Step == (p.Epoch+1)*j.StepsPerEpoch() }
 
 // MayStopEarly reports whether early stopping is evaluated at p. The decision needs the state: see State.Finished.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -51,7 +52,7 @@ func ComputeSamples(ctx context.Context, st *State) (*Samples, error) {
 	if err != nil {
 		return nil, err
 	}
-	ids := chooseSamples(j)
+	ids := chooseSamples(j.Data.Train.Len(), j.HeldOut)
 	out := &Samples{job: j, pos: st.Position}
 	augmented := preview.Preview{Pack: j.Data.Train, IDs: ids, Recipe: recipe, Seed: j.Spec.Seed, Epoch: epoch, Size: j.Sizes.At(epoch)}
 	if out.tiles, err = augmented.Tiles(); err != nil {
@@ -106,16 +107,24 @@ func (m *Samples) runAttack(ctx context.Context, s *ops.Scope, net *attack.Net, 
 }
 
 // chooseSamples returns the training images whose IDs have the smallest hashes, so that the
-// dataset's order favors no class.
-func chooseSamples(j *Job) []int32 {
-	ids := make([]int32, 0, j.Sampler.Images())
-	for id := range int32(j.Data.Train.Len()) {
-		if _, heldOut := slices.BinarySearch(j.HeldOut, id); !heldOut {
-			ids = append(ids, id)
+// dataset's order favors no class. heldOut is sorted.
+func chooseSamples(images int, heldOut []int32) []int32 {
+	var ids []int32
+	limit := uint64(math.MaxUint64) // the largest hash in ids, once it is full
+	for id := range int32(images) {
+		if data.Fingerprint(id) > limit {
+			continue
+		}
+		if _, isHeldOut := slices.BinarySearch(heldOut, id); isHeldOut {
+			continue
+		}
+		ids = append(ids, id)
+		slices.SortFunc(ids, func(a, b int32) int { return cmp.Compare(data.Fingerprint(a), data.Fingerprint(b)) })
+		if len(ids) >= sampleImages {
+			ids, limit = ids[:sampleImages], data.Fingerprint(ids[sampleImages-1])
 		}
 	}
-	slices.SortFunc(ids, func(a, b int32) int { return cmp.Compare(data.Fingerprint(a), data.Fingerprint(b)) })
-	return ids[:min(sampleImages, len(ids))]
+	return ids
 }
 
 // tilesToTensor converts tiles to [N C S S] with values from 0 to 1, in the model's memory format.

@@ -63,6 +63,28 @@ func (st *State) snapshot() (*Snapshot, error) {
 	return out, nil
 }
 
+// copyValidatedWeights copies the model, with the EMA in place of its weights if there is one. Every worker does so
+// after a best epoch, so it omits the rest of a snapshot.
+func copyValidatedWeights(st *State) (weights []checkpoint.Tensor, err error) {
+	err = st.env.Device.Do(context.Background(), func(s *ops.Scope) (err error) {
+		if st.ema != nil {
+			st.ema.Swap(s)
+			defer st.ema.Swap(s)
+		}
+		reader := &spoolReader{spool: st.env.Spool, scope: s, buffers: map[*ops.Flat]*checkpoint.Buffer{}}
+		weights, err = st.modelTensors(reader.read)
+		for _, b := range reader.buffers {
+			b.Attach(weights)
+		}
+		return cmp.Or(err, s.Err())
+	})
+	if err != nil {
+		st.Valid = false // The EMA may still be in place.
+		return nil, fmt.Errorf("copy the best weights after update %d: %w", st.Position.Step, err)
+	}
+	return weights, nil
+}
+
 // spoolReader copies tensors to the host. Each large Flat gets its own file, so that the best weights can outlive the
 // rest of a snapshot.
 type spoolReader struct {

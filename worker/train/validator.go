@@ -10,7 +10,6 @@ import (
 	"mp/internal/metrics"
 	"mp/internal/metrics/score"
 	"mp/model"
-	"mp/model/network"
 	"mp/ops"
 )
 
@@ -104,6 +103,11 @@ func (v *Validator) scoreLogits(logits []float32, labels []int64) score.BatchMet
 // overfitting it may restore the best weights. The Stepper must have no pending updates.
 func (v *Validator) commit(val score.BatchMetrics, heldOut HeldOutMetrics, classMetric float64) error {
 	st, history, result := v.state, &v.state.History, val.Score()
+	if !st.Job.Spec.ValidatesAfter(st.Position.Epoch + 1) {
+		st.Position.Epoch++
+		st.Origin.Advanced = true
+		return nil
+	}
 	history.LastVal, history.LastHeldOut, history.LastClassMetric = val, heldOut, classMetric
 	isBest := v.isBest(result, heldOut.Robust)
 	entry := history.Ledger.current(st.Position.Epoch)
@@ -119,12 +123,9 @@ func (v *Validator) commit(val score.BatchMetrics, heldOut HeldOutMetrics, class
 	if !isBest {
 		return v.rollBackAfterCollapse()
 	}
-	snapshot, err := st.snapshot()
-	if err != nil {
-		return err
-	}
-	history.Best.Weights = network.ValidationWeights(snapshot.State)
-	return nil
+	var err error
+	history.Best.Weights, err = copyValidatedWeights(st)
+	return err
 }
 
 // recordIn writes the last validation into its epoch's ledger entry.

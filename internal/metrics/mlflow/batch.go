@@ -27,9 +27,10 @@ type keyValue struct {
 
 // batch holds the parameters and metrics that have not been sent yet.
 type batch struct {
-	params    []keyValue
-	metrics   []metric
-	startTime time.Time // start of the run; zero if unknown
+	params     []keyValue
+	metrics    []metric
+	startTime  time.Time // start of the run; zero if unknown
+	historyLen int       // number of metrics that were read from the logs
 }
 
 // add appends the parameters or metrics of e. It ignores other kinds of events. updates maps an update to MLflow's

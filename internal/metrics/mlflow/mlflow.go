@@ -10,6 +10,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -90,8 +91,8 @@ type Sink struct {
 }
 
 // New returns a Sink and starts sending. history holds the run's earlier events; those that the
-// server lacks are sent first.
-func New(c Config, history []metrics.Event) (*Sink, error) {
+// server lacks are sent first. It may be nil.
+func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	u, err := ParseURL(c.URL)
 	if err != nil {
 		return nil, err
@@ -101,8 +102,12 @@ func New(c Config, history []metrics.Event) (*Sink, error) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &Sink{c: c, server: newClient(c, u), cancel: cancel, done: make(chan struct{}), wake: make(chan struct{}, 1)}
-	for _, e := range history {
-		s.Emit(e)
+	if history != nil {
+		for e := range history { // without the limit, which would drop the newest: those that the server lacks
+			s.updates.Add(e)
+			s.pending.add(e, &s.updates)
+		}
+		s.pending.historyLen = len(s.pending.metrics)
 	}
 	go func() {
 		defer close(s.done)
@@ -116,7 +121,7 @@ func (s *Sink) Emit(e metrics.Event) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.updates.Add(e)
-	if len(s.pending.metrics) < maxBuffered {
+	if len(s.pending.metrics)-s.pending.historyLen < maxBuffered {
 		s.pending.add(e, &s.updates)
 	} else {
 		s.dropped++

@@ -11,6 +11,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -165,7 +166,7 @@ func sendEvents(t *testing.T, url string, history, events []metrics.Event, statu
 	s, err := New(Config{
 		URL: url, Experiment: "an experiment", Run: "20260102-030405-it's",
 		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), FinalStatus: func() string { return status }, closeTimeout: time.Minute,
-	}, history)
+	}, slices.Values(history))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ func TestLargerBatchKeepsEarlierEpochs(t *testing.T) {
 	dir, events := t.TempDir(), metricstest.LargerBatch().Events
 	restartAt := len(events) - 3 // another process records the last epoch, so the offset must come from the history
 	writeEvents(t, dir, events[:restartAt])
-	s, err := New(Config{Dir: dir, Name: "c-1"}, events[:restartAt])
+	s, err := New(Config{Dir: dir, Name: "c-1"}, slices.Values(events[:restartAt]))
 	if err != nil {
 		t.Fatal(err)
 	}

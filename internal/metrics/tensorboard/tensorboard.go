@@ -12,6 +12,7 @@ package tensorboard
 import (
 	"errors"
 	"fmt"
+	"iter"
 	"path/filepath"
 
 	"mp/internal/metrics"
@@ -43,8 +44,8 @@ type Sink struct {
 
 // New returns a Sink that appends to the files in c.Dir, or creates them on the first event. It
 // removes a last TFRecord that a crash has truncated. history holds the run's earlier events, which
-// count towards goodput.
-func New(c Config, history []metrics.Event) (*Sink, error) {
+// count towards goodput; it may be nil.
+func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 	if err := c.Validate(); err != nil {
 		return nil, err
 	}
@@ -56,7 +57,10 @@ func New(c Config, history []metrics.Event) (*Sink, error) {
 		}
 		s.logs[run] = l
 	}
-	for _, e := range history {
+	if history == nil {
+		return s, nil
+	}
+	for e := range history {
 		s.goodput.Add(e)
 		s.updates.Add(e)
 	}

@@ -56,8 +56,9 @@ export class Curves {
     put($('epoch-head'), el('tr', {}, el('th', { scope: 'col', class: 'num' }, 'Epoch'), ['Training loss', 'Training top-1', 'Training top-5', 'Images/s', 'Duration', 'Validation loss', 'Validation top-1', 'Validation top-5', robust && 'Held-out robust top-1', 'Best']
       .filter(Boolean).map(h => el('th', { scope: 'col', class: 'num' }, h))));
     const updates = [...new Set([...run.epoch_list, ...run.validations].map(p => p.update))].sort((a, b) => a - b);
+    const [epochs, validations] = [run.epoch_list, run.validations].map(list => new Map(list.map(p => [p.update, p])));
     put($('epoch-rows'), updates.length === 0 ? el('tr', {}, el('td', { colspan: 11 }, 'No completed epoch yet.')) : updates.map(u => {
-      const e = run.epoch_list.find(p => p.update === u), v = run.validations.find(p => p.update === u);
+      const e = epochs.get(u), v = validations.get(u);
       const cell = words => el('td', { class: 'num' }, words);
       return el('tr', {}, el('th', { scope: 'row', class: 'num' }, count((e ?? v).epoch)),
         cell(e ? figure(e.loss) : dash), cell(e ? percent(e.top1) : dash), cell(e ? percent(e.top5) : dash), cell(e ? figure(e.images_per_second) : dash), cell(e ? span(e.seconds) : dash),

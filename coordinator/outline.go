@@ -1,0 +1,33 @@
+package coordinator
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"mp/internal/metrics"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
+)
+
+// readOutline returns the metrics.Outline of the log p, if the caller accepts one and this node's copy is current.
+func (c *Coordinator) readOutline(ctx context.Context, f fileLookup, p string) ([]byte, bool) {
+	isGrowing := f.record.Path == ""
+	if !client.AcceptsOutline(ctx) || !isLog(p) || isGrowing && c.preferLeader(ctx) != nil {
+		return nil, false
+	}
+	file, size, err := c.files.Open(f.directory, p)
+	if err != nil {
+		return nil, false
+	}
+	defer file.Close()
+	outline, err := metrics.Outline(file)
+	return outline, err == nil && uint64(size) >= f.record.Size
+}
+
+// sendOutline streams an outline as if it were the named file.
+func (c *Coordinator) sendOutline(stream mppb.Cluster_GetFileServer, name *mppb.FileName, outline []byte) error {
+	state := &mppb.FileState{Job: name.Job, Path: name.Path, Size: uint64(len(outline)), Sha256: fmt.Sprintf("%x", sha256.Sum256(outline))}
+	return c.sendChunks(stream, state, bytes.NewReader(outline), int64(min(name.Offset, state.Size)))
+}
