@@ -22,9 +22,12 @@ type saveFailure struct {
 	err error
 }
 
-// saveCheckpoint takes a snapshot, a copy of the training state, and saves it in the background. It
-// also logs its digest.
+// saveCheckpoint takes a snapshot, a copy of the training state, and saves it in the background,
+// after the best weights. It also logs its digest.
 func (e *engine) saveCheckpoint(view *mppb.View) error {
+	if err := e.saveBest(view); err != nil {
+		return err
+	}
 	r := e.replica
 	r.Env.Spool.Dir = e.spool.Dir
 	if e.saver.isDiskFull() { // A quota cannot be detected in advance. Leave the remaining space to the checkpoint.
@@ -42,18 +45,21 @@ func (e *engine) saveCheckpoint(view *mppb.View) error {
 	return nil
 }
 
-// saveBest saves the weights of the best validation in the background.
-func (v *viewRun) saveBest() {
-	meta, err := v.replica.State.Meta()
-	if err != nil {
-		v.log.Warn("the best checkpoint was not written", "reason", err)
-		return
+// saveBest saves the weights of the best validation in the background, unless the saver has them.
+func (e *engine) saveBest(view *mppb.View) error {
+	best := e.replica.State.History.Best
+	if best.Weights == nil || best.Step == e.savedBestStep {
+		return nil
 	}
-	best := v.replica.State.History.Best
+	meta, err := e.replica.State.Meta()
+	if err != nil {
+		return err
+	}
 	meta.Epoch, meta.Step = best.Epoch, best.Step
-	v.savedBestStep = best.Step
+	e.savedBestStep = best.Step
 	state := &checkpoint.State{Model: best.Weights, Meta: meta}
-	v.saver.enqueue(v.saveCtx, saveRequest{view: v.view, name: bestName(*v.spec(), best.Step), best: true, state: state})
+	e.saver.enqueue(e.saveCtx, saveRequest{view: view, name: bestName(*e.spec(), best.Step), best: true, state: state})
+	return nil
 }
 
 // isSaveIntervalElapsed reports whether a checkpoint is due by time. A running upload postpones it.
@@ -122,8 +128,8 @@ func (v *viewRun) runSaveView(ctx context.Context) error {
 func (v *viewRun) saveDurably(ctx context.Context) error {
 	lastError := ""
 	for {
-		if best := &v.replica.State.History.Best; best.Weights != nil && v.savedBestStep != best.Step {
-			v.saveBest()
+		if err := v.saveBest(v.view); err != nil {
+			return err
 		}
 		if v.savedPos != v.position() {
 			if err := v.saveCheckpoint(v.view); err != nil {

@@ -135,7 +135,7 @@ func (v *viewRun) initializeState(ctx context.Context) error {
 			return err
 		}
 	}
-	v.meter = nil
+	v.meter, v.savedPos, v.savedBestStep = nil, train.NoPosition, 0
 	inRunDir, err := v.replica.Initialize(ctx, path)
 	if inRunDir {
 		v.savedPos = v.position()
@@ -218,8 +218,9 @@ func (v *viewRun) becomeWriter() error {
 	if every := v.spec().CheckpointEvery; every > 0 {
 		lastDue = max(lastDue, st.Position.Step-v.stepInEpoch()%every)
 	}
-	if st.History.Best.Weights != nil {
-		v.saveBest()
+	v.savedBestStep = 0
+	if err := v.saveBest(v.view); err != nil {
+		return err
 	}
 	// Advanced is false if the state is unchanged since its initialization, and so needs no save.
 	if lastDue > int(v.view.CheckpointUpdate) && st.Origin.Advanced {

@@ -36,6 +36,8 @@ type saver struct {
 	progress chan struct{}               // signals progress to flush
 	cost     atomic.Int64                // nanoseconds spent writing the last resumable checkpoint
 
+	unsavedBest *saveRequest // the best checkpoint, if saving it has failed; owned by run
+
 	mu      sync.Mutex
 	queue   []saveRequest
 	busy    bool
@@ -63,7 +65,11 @@ func (s *saver) enqueue(ctx context.Context, req saveRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.queue = slices.DeleteFunc(s.queue, func(old saveRequest) bool { return old.best == req.best && jobKey(old.view) == jobKey(req.view) })
-	s.queue = append(s.queue, req)
+	if req.best { // A queued checkpoint may name the best one that req has replaced.
+		s.queue = slices.Insert(s.queue, 0, req)
+	} else {
+		s.queue = append(s.queue, req)
+	}
 	if s.busy {
 		return
 	}
@@ -84,7 +90,7 @@ func (s *saver) run(ctx context.Context) {
 		next := s.queue[0]
 		s.queue = s.queue[1:]
 		s.mu.Unlock()
-		err := s.save(ctx, next)
+		err := s.saveInOrder(ctx, next)
 		s.mu.Lock()
 		s.lastErr = err
 		s.mu.Unlock()
@@ -92,6 +98,25 @@ func (s *saver) run(ctx context.Context) {
 			s.onError(next.view.Job, err)
 		}
 	}
+}
+
+// saveInOrder saves req, but never a resumable checkpoint before its job's best one. A worker that
+// resumed from it would have the best result without its weights.
+func (s *saver) saveInOrder(ctx context.Context, req saveRequest) error {
+	if best := s.unsavedBest; best != nil && !req.best && jobKey(best.view) == jobKey(req.view) {
+		if err := s.save(ctx, *best); err != nil {
+			return err
+		}
+		s.unsavedBest = nil
+	}
+	err := s.save(ctx, req)
+	switch {
+	case req.best && err != nil:
+		s.unsavedBest = &req
+	case req.best:
+		s.unsavedBest = nil
+	}
+	return err
 }
 
 // save writes and publishes one checkpoint.

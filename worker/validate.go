@@ -100,9 +100,6 @@ func (v *viewRun) publishValidation(ctx context.Context, diagnostics train.Diagn
 	result.Seconds, result.ImagesPerSecond = elapsed.Seconds(), float64(result.Images)/max(elapsed.Seconds(), 1e-9)
 	result.Warnings = train.EpochWarnings(v.replica.State, diagnostics)
 	v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &result}) // First, so that no checkpoint is ahead of the log.
-	if result.Best {
-		v.saveBest()
-	}
 	if err := v.saveCheckpoint(v.view); err != nil {
 		return err
 	}
