@@ -61,8 +61,8 @@ func toStatus(s *mppb.Status) membership.Status {
 		Job: s.Job, View: s.View, Phase: membership.Phase(s.Phase), Update: s.Update, Progress: s.Progress, CaughtUp: s.CaughtUp,
 		ShardSeconds: s.ShardSeconds, StepSeconds: s.StepSeconds, ImagesPerSecond: s.ImagesPerSecond, MemoryBytes: s.MemoryBytes,
 		Validated: s.Validated, Leaving: s.Leaving, Finished: s.Finished, Failure: s.Failure, ArrivalSkew: s.ArrivalSkew,
-		InboundDelay: s.InboundDelay,
-		Outcome:      toOutcome(s.Outcome), Replica: membership.Replica{Update: s.Replica.GetUpdate(), SHA256: s.Replica.GetSha256()},
+		InboundDelay: s.InboundDelay, DiskFault: s.DiskFault,
+		Outcome: toOutcome(s.Outcome), Replica: membership.Replica{Update: s.Replica.GetUpdate(), SHA256: s.Replica.GetSha256()},
 	}
 	for _, p := range s.Prepared {
 		st.Prepared = append(st.Prepared, membership.Prepared{
@@ -225,7 +225,7 @@ func fromWorker(s *membership.State, w *membership.Worker, info membership.Worke
 	m := &mppb.WorkerInfo{
 		Worker: w.ID, Name: s.Name(w.ID), Host: w.Hello.Host, Device: w.Hello.Device, Address: w.Hello.Address, Joined: w.Joined,
 		Phase: mppb.Phase(st.Phase), Update: st.Update, ShardSeconds: st.ShardSeconds, ImagesPerSecond: st.ImagesPerSecond,
-		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: info.State, Standby: info.Standby,
+		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: info.State, Standby: info.Standby, SetAside: st.DiskFault,
 		Machine: w.Hello.Machine, Arithmetic: w.Hello.Arithmetic,
 	}
 	if t := st.StepTime; t.Compute > 0 {

@@ -113,8 +113,12 @@ func (e *engine) savePausedJob(view *mppb.View) error {
 }
 
 // runSaveView executes a view whose only purpose is to save a checkpoint. The writer saves the
-// state unless the view's checkpoint already has it; other members do nothing.
+// state unless the view's checkpoint already has it; a member without the state copies it, to
+// replace a writer whose disk has failed.
 func (v *viewRun) runSaveView(ctx context.Context) error {
+	if v.transfer != nil {
+		return v.awaitState(ctx)
+	}
 	alreadySaved := v.view.Checkpoint != "" && v.position().Step <= int(v.view.CheckpointUpdate)
 	if !v.isWriter || alreadySaved {
 		return nil

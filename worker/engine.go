@@ -83,7 +83,8 @@ type engine struct {
 
 	loggedShardChanges string // by emitShardChanges, for this replica
 
-	workload atomic.Pointer[workload] // of the last job, for mp doctor
+	workload  atomic.Pointer[workload]  // of the last job, for mp doctor
+	diskFault atomic.Pointer[diskError] // for which this worker is set aside; nil: none
 
 	transportReported string        // the last message about the transport in this job
 	ncclClosed        chan struct{} // closed once the last communicator is aborted; nil if there was none
@@ -101,6 +102,7 @@ type engine struct {
 func newEngine(ctx context.Context, c engineConfig) *engine {
 	e := &engine{engineConfig: c, snapshots: newStateServer(), saveCtx: ctx, saveFailures: make(chan saveFailure, 1)}
 	e.saver = newSaver(c.checkpoints, func(job string, err error) {
+		e.reportDiskFault(err)
 		select {
 		case e.saveFailures <- saveFailure{job, err}:
 		default:
@@ -230,6 +232,9 @@ func (e *engine) reportViewResult(ctx context.Context, a assignment, err error) 
 		return nil
 	}
 	switch {
+	case e.reportDiskFault(err):
+		e.sendFault(&mppb.Fault{View: a.view.Number, Kind: "disk", Text: err.Error()})
+		return nil
 	case errors.As(err, &notFinite):
 		return e.failJob(e.divergedError(a, notFinite))
 	case errors.Is(err, optim.ErrScaleCollapsed):

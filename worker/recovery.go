@@ -59,6 +59,9 @@ func (v *viewRun) initializeGroup(ctx context.Context) error {
 		if _, yielded := errors.AsType[ops.YieldError](err); yielded { // The next view has more memory.
 			return err
 		}
+		if errors.As(err, new(*diskError)) { // The next view has other workers.
+			return err
+		}
 		initError = err.Error()
 		v.log.Warn("this worker cannot start the job", "job", v.job, "reason", err)
 	}
@@ -271,6 +274,11 @@ func (v *viewRun) catchUp(ctx context.Context) error {
 			return nil
 		}
 	}
+	return v.awaitState(ctx)
+}
+
+// awaitState blocks until the state is downloaded, and installs it.
+func (v *viewRun) awaitState(ctx context.Context) error {
 	v.setPhase(mppb.Phase_COPYING)
 	select {
 	case result := <-v.downloaded:

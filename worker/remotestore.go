@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
@@ -156,8 +157,21 @@ func (s remoteStore) fetchInput(ctx context.Context, v *mppb.View, name string) 
 		return "", err
 	}
 	to = filepath.Join(to, path.Base(name))
-	_, err = s.client.Download(ctx, &mppb.FileName{Job: v.Job, Path: name}, to)
+	file := &mppb.FileName{Job: v.Job, Path: name}
+	if _, err = s.client.Download(ctx, file, to); isFileError(err) {
+		err = asDiskError(err, filepath.Join(s.scratch, downloadsDir), s.querySize(ctx, file))
+	}
 	return to, err
+}
+
+// querySize returns the size of a file on the coordinators, or 0 if it is unknown.
+func (s remoteStore) querySize(ctx context.Context, name *mppb.FileName) uint64 {
+	var file *mppb.FileState
+	_ = s.client.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
+		file, err = mppb.NewControlClient(conn).HasFile(ctx, name)
+		return err
+	})
+	return file.GetSize()
 }
 
 // newDownloadDir creates an empty directory for a download. It deletes earlier downloads, which
@@ -166,7 +180,7 @@ func (s remoteStore) newDownloadDir(job, folder string) (string, error) {
 	all := filepath.Join(s.scratch, downloadsDir)
 	to := filepath.Join(all, job, filepath.FromSlash(folder))
 	if err := errors.Join(os.RemoveAll(all), os.MkdirAll(to, 0o755)); err != nil {
-		return "", fmt.Errorf("create the download directory for %s of %s: %w", folder, job, err)
+		return "", fmt.Errorf("create the download directory for %s of %s: %w", folder, job, asDiskError(err, all, 0))
 	}
 	return to, nil
 }
@@ -179,9 +193,13 @@ func (s remoteStore) downloadCheckpoint(ctx context.Context, job, folder string)
 	if err != nil {
 		return "", err
 	}
+	size := uint64(0) // of the files that have been requested
 	get := func(file string) error {
 		_, err := s.client.Download(ctx, &mppb.FileName{Job: job, Path: path.Join(folder, file)}, filepath.Join(to, file))
-		return err
+		if isFileError(err) {
+			os.RemoveAll(to) // It would take the space that the next attempt needs.
+		}
+		return asDiskError(err, filepath.Join(s.scratch, downloadsDir), size)
 	}
 	if err := get(checkpoint.ManifestFile); err != nil {
 		return "", err
@@ -194,7 +212,8 @@ func (s remoteStore) downloadCheckpoint(ctx context.Context, job, folder string)
 	if err != nil {
 		return "", fmt.Errorf("fetch checkpoint %s: its manifest: %w", name, err)
 	}
-	for file := range files {
+	for file, entry := range files {
+		size += entry.Size
 		if !filepath.IsLocal(file) || filepath.Base(file) != file {
 			return "", fmt.Errorf("fetch checkpoint %s: its manifest names %q", name, file)
 		}

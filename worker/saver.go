@@ -54,6 +54,14 @@ type saveRequest struct {
 	best  bool
 }
 
+// size returns the bytes of the checkpoint's tensors.
+func (r saveRequest) size() (bytes uint64) {
+	for _, t := range slices.Concat(r.state.Model, r.state.Optimizer) {
+		bytes += uint64(len(t.Data))
+	}
+	return bytes
+}
+
 func newSaver(store checkpointStore, onError func(string, error)) *saver {
 	s := &saver{store: store, onError: onError, progress: make(chan struct{}, 1), idle: make(chan struct{})}
 	close(s.idle)
@@ -120,7 +128,8 @@ func (s *saver) saveInOrder(ctx context.Context, req saveRequest) error {
 }
 
 // save writes and publishes one checkpoint.
-func (s *saver) save(ctx context.Context, req saveRequest) error {
+func (s *saver) save(ctx context.Context, req saveRequest) (err error) {
+	defer func() { err = asDiskError(err, filepath.Dir(s.store.writeDir(req.view)), req.size()) }()
 	ctx = transfer.WithProgress(ctx, func() {
 		select {
 		case s.progress <- struct{}{}:

@@ -123,7 +123,7 @@ func (s *session) wakeSender() {
 // urgentStatus holds the fields of a status whose changes are sent immediately. Others wait for the
 // next heartbeat.
 type urgentStatus struct {
-	job, failure                 string
+	job, failure, diskFault      string
 	view                         uint64
 	phase                        mppb.Phase
 	hasFault, caughtUp, advanced bool // advanced: a step has completed in this view
@@ -145,7 +145,7 @@ func (s *session) urgentStatusLocked() urgentStatus {
 		prepared += p.Job + p.Waiting + p.Data.GetTrainSha256()
 	}
 	return urgentStatus{
-		prepared: prepared, replica: st.Replica.GetSha256(),
+		prepared: prepared, replica: st.Replica.GetSha256(), diskFault: st.DiskFault,
 		job: st.Job + st.JobUid, failure: st.Failure, view: st.View, phase: phase, hasFault: st.Fault != nil, caughtUp: st.CaughtUp,
 		advanced: st.Update != s.viewStartStep, leaving: st.Leaving, finished: st.Finished, validated: st.Validated,
 	}

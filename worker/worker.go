@@ -117,6 +117,7 @@ func (w *Worker) Run(ctx context.Context) (Result, error) {
 	running.Go(func() { engineDone <- w.engine.run(ctx) })
 	running.Go(func() { sessionDone <- w.session.run(ctx) })
 	running.Go(func() { w.library.Run(ctx) })
+	running.Go(func() { w.engine.watchDisk(ctx) })
 	err := w.supervise(ctx, engineDone, sessionDone)
 	if to := w.pendingSwitch.Load(); to != nil && errors.Is(err, ErrDrained) {
 		err = errors.Join(to, err)

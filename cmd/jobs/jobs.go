@@ -9,6 +9,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 )
 
@@ -65,13 +66,40 @@ func listJobs(ctx context.Context, e *cli.Env, f cli.ClusterFlags) error {
 		}
 	}
 	addProgress(ctx, e, leader, unfinished)
+	setAside := listSetAside(ctx, leader)
 	if e.JSON {
-		return e.PrintJSON(map[string][]server.JobInfo{"jobs": jobs})
+		return e.PrintJSON(jobList{Jobs: jobs, SetAside: setAside})
 	}
 	if err := cli.WriteJobs(e.Stdout, jobs); err != nil {
 		return err
 	}
-	return cli.WriteAllocation(e.Stdout, jobs)
+	if err := cli.WriteAllocation(e.Stdout, jobs); err != nil || len(setAside) == 0 {
+		return err
+	}
+	fmt.Fprintln(e.Stdout)
+	for _, w := range setAside {
+		fmt.Fprintf(e.Stdout, "%s is set aside: %s\n", w.Name, w.SetAside)
+	}
+	return nil
+}
+
+// jobList is the JSON output of `mp jobs`.
+type jobList struct {
+	Jobs     []server.JobInfo    `json:"jobs"`
+	SetAside []server.WorkerInfo `json:"workers_set_aside,omitempty"`
+}
+
+// listSetAside returns the workers that get no jobs because of a fault. Errors are ignored, since
+// coordinators of early versions do not list workers.
+func listSetAside(ctx context.Context, leader *client.Client) []server.WorkerInfo {
+	ctx, cancel := context.WithTimeout(ctx, client.ShortTimeout)
+	defer cancel()
+	var reply *mppb.WorkersReply
+	_ = client.CallLeader(ctx, leader, func(ctx context.Context, c mppb.ClusterClient) (err error) {
+		reply, err = c.Workers(ctx, &mppb.WorkersRequest{})
+		return err
+	})
+	return server.ListSetAside(reply.GetWorkers())
 }
 
 // newShowCommand returns `mp jobs show`.

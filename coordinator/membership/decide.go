@@ -22,6 +22,7 @@ func (l *Leader) Decide(now time.Duration, s *State) []Command {
 		l.announced = true
 		out = append(out, Command{Note: &Note{Topic: TopicLeader, Text: "coordinator " + l.config.Node + " is the leader"}})
 	}
+	out = append(out, l.logDiskFaults()...)
 	if closed := l.closeViews(s); closed != nil {
 		return append(out, closed...)
 	}

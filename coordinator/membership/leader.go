@@ -136,6 +136,7 @@ func isUrgentChange(prev, next *Status) bool {
 		next.CaughtUp && !prev.CaughtUp,
 		next.Leaving && !prev.Leaving,
 		next.Finished && !prev.Finished,
+		next.DiskFault != prev.DiskFault,
 		next.Failure != "" && prev.Failure == "":
 		return true
 	}
@@ -147,7 +148,7 @@ type WorkerInfo struct {
 	Connected     bool
 	LastHeartbeat time.Duration
 	Status        Status // the content of its last heartbeat
-	State         string // "in view 7", "ready", "loading", "leaving", "quarantined until 12:00:03 UTC", "away"
+	State         string // "in view 7", "ready", "loading", "leaving", "set aside", "quarantined until 12:00:03 UTC", "away"
 	Standby       string // why it is on standby; empty: it is not
 	StandbyOf     string // the job that put it on standby
 }
@@ -165,6 +166,8 @@ func (l *Leader) WorkerInfo(s *State, worker uint64) WorkerInfo {
 		info.State = "away"
 	case p.status.Leaving:
 		info.State = "leaving"
+	case p.isSetAside():
+		info.State = "set aside"
 	case v != nil:
 		info.State = fmt.Sprintf("in view %d", v.Number)
 	case p.candidateOf != nil && p.candidateOf.isOnStandby(l.lastInput, p):

@@ -51,6 +51,7 @@ type peer struct {
 	reportedView    uint64        // the view number in its last status
 	slowChecks      int           // consecutive checks that found it slow
 	slowLogged      bool
+	setAsideLogged  bool
 	leavingAt       time.Duration // when it requested to leave, or last made progress since
 	shardlessSince  time.Duration // when it lost all shards for being slow; 0: it has not
 	shardlessCount  int           // how often that has happened

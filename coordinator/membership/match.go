@@ -121,7 +121,7 @@ func (p *peer) isGPU() bool { return strings.HasPrefix(p.worker.Hello.Device, "c
 func (p *peer) isAvailable() bool {
 	loaded := p.hasStatus && p.status.Phase != Loading
 	departing := p.status.Leaving || p.switchTo != ""
-	return p.connected && loaded && !departing
+	return p.connected && loaded && !departing && !p.isSetAside()
 }
 
 // requiredBinding returns the fields of its binding that a job must keep.
@@ -163,17 +163,20 @@ func (p *peer) lostDataset(j *Job) bool {
 	return x != nil && x.Waiting != "" && !p.hasState(j)
 }
 
-// describeMissingDataset names a worker that could continue the job if it had the dataset, with the
-// reason why it does not. text is empty if there is no such worker, and failed is true if its
+// describeMissingDataset names a worker that could continue the job if it had the dataset or a
+// working disk, with the reason. text is empty if there is no such worker, and failed is true if its
 // download failed.
 func (jc *controller) describeMissingDataset(j *Job) (text string, failed bool) {
 	for _, p := range jc.peerList {
+		if p.connected && p.isSetAside() {
+			text = p.describeSetAside()
+		}
 		if p.isAvailable() && p.lostDataset(j) {
 			x := p.preparedFor(j)
 			return p.worker.displayName() + ": " + x.reason(), x.delay() == DatasetFailed
 		}
 	}
-	return "", false
+	return text, false
 }
 
 // datasetFor returns the dataset with which the worker would train a job, or nil if it has none.
@@ -375,6 +378,9 @@ func (l *Leader) explainMismatch(j *Job, b Binding) (WaitReason, string) {
 	reason := "waiting for workers; start one with `mp worker`"
 	for _, p := range l.peerList {
 		x, h := p.preparedFor(j), &p.worker.Hello
+		if p.connected && p.isSetAside() {
+			reason = "waiting for workers that can train it; " + p.describeSetAside()
+		}
 		if !p.isAvailable() || l.isOtherVersion(h.Version) {
 			continue
 		}

@@ -158,6 +158,7 @@ func (jc *controller) collectCandidates(j *Job, removals []pendingRemoval) {
 			add(p)
 		}
 	}
+	jc.dismissSetAside()
 }
 
 // proposeIdleView proposes a view without members, unless the current view is already idle for the same reason.
@@ -241,11 +242,12 @@ func (jc *controller) saveBeforeLeaving(now time.Duration, j *Job) []Command {
 // proposeSaveView proposes a save view of the workers that have the training state, unless the
 // current view is an intact one.
 func (jc *controller) proposeSaveView(now time.Duration, j *Job, reason string) []Command {
-	isSaving := jc.view.Save && jc.hasMembers() && !jc.hasLostMembers()
+	savers, isHandover := jc.chooseSavers()
+	isSaving := jc.view.Save && jc.hasMembers() && !jc.hasLostMembers() && !isHandover
 	if isSaving && !jc.isViewBroken(now) && !jc.hasNewerStateOutside() {
 		return nil
 	}
-	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return !c.hasState })
+	jc.candidates = savers
 	v := jc.buildView(j, jc.candidates, false)
 	v.Save, v.Reason = true, reason
 	return jc.proposeView(v)
@@ -259,7 +261,7 @@ func (jc *controller) hasNewerStateOutside() bool {
 		switch c := &jc.candidates[i]; {
 		case c.hasState && c.isMember:
 			inside = max(inside, c.update)
-		case c.hasState:
+		case c.canSave():
 			outside = max(outside, c.update)
 		}
 	}

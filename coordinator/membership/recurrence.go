@@ -71,12 +71,30 @@ func (jc *controller) countLostAttempt(j *Job, w *Worker, leave *Leave) {
 	r.partlyLost, r.lastWorker = false, w
 	r.attempts++
 	switch {
+	case jc.hasUntriedMachine(j, w.Hello.Machine):
 	case r.lastError != "" && r.attempts >= maxFailedAttempts:
 		r.failure = fmt.Sprintf("the same step failed %d times: %s", r.attempts, r.lastError)
 	case r.attempts >= maxVanishedAttempts:
 		r.failure = fmt.Sprintf("the workers were killed or crashed %d times in the same step, probably because they ran out of memory; "+
 			"lower --batch-size, raise --shards or use --precision bf16, and check the workers' output and the kernel log", r.attempts)
 	}
+}
+
+// hasUntriedMachine reports whether all attempts were lost on one machine, which may be to blame,
+// while another could run the job.
+func (jc *controller) hasUntriedMachine(j *Job, failing string) bool {
+	for d := range jc.lostAttempts.devices {
+		if d.machine != failing {
+			return false
+		}
+	}
+	others := 0
+	for _, p := range jc.peerList {
+		data := p.datasetFor(j)
+		suitsJob := data != nil && isSameDataset(&j.Data, data) && p.deviceFit(j, j.Binding) != fitNone
+		others += boolToInt(suitsJob && p.isAvailable() && p.worker.Hello.Machine != failing)
+	}
+	return others >= jc.minWorkers(j)
 }
 
 // failIfRecurring returns the command that ends a job whose step keeps failing, or nil. It clears

@@ -64,6 +64,7 @@ const (
 	TopicSlow       = "slow" // a worker is slow or makes no progress
 	TopicStandby    = "standby"
 	TopicQuarantine = "quarantine" // a repeatedly failing device is kept out of views, or released
+	TopicDisk       = "disk"       // a worker is set aside for a disk fault, or has recovered
 	TopicRevoke     = "revoke"     // access tokens were revoked
 )
 

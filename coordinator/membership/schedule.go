@@ -95,6 +95,8 @@ func (l *Leader) buildDemand(now time.Duration, s *State, j *Job, choices []choi
 	switch {
 	case s.Level < ConcurrentLevel:
 		d.priority, d.want = math.MaxInt32, d.max
+	case j.State == JobDraining && len(d.owned) == 0 && jc.hasHolderSetAside(j): // another worker must save its state
+		d.min, d.want, d.max = 1, 1, 1
 	case j.State != JobRunning: // a paused or draining job keeps its state, and needs no more workers
 		d.min, d.want, d.max = min(1, len(d.owned)), min(d.want, len(d.owned)), len(d.owned)
 	default:
@@ -105,7 +107,7 @@ func (l *Leader) buildDemand(now time.Duration, s *State, j *Job, choices []choi
 
 // ownedWorkers returns the job's workers as indices into peerList, most valuable first: the one with
 // the best training state, members with shards, other members, non-members with the state, and the
-// rest. It omits workers that are leaving or disconnected, or have lost the dataset. Non-members in
+// rest. It omits workers that are leaving, disconnected or set aside, or have lost the dataset. Non-members in
 // quarantine or on standby are omitted too, unless they have the best state.
 func (jc *controller) ownedWorkers(now time.Duration, s *State, j *Job) []int {
 	var ranked [4][]int
@@ -114,7 +116,7 @@ func (jc *controller) ownedWorkers(now time.Duration, s *State, j *Job) []int {
 	holder, best := unassigned, []uint64{0, j.checkpointUpdate()} // a stale state is still better than an older checkpoint
 	for i, p := range jc.peerList {
 		departing := p.status.Leaving || p.disconnectReason != ""
-		if p.ownedBy != jc || departing || p.lostDataset(j) {
+		if p.ownedBy != jc || departing || p.lostDataset(j) || p.isSetAside() {
 			continue
 		}
 		if score := jc.stateScore(p, j); slices.Compare(score, best) > 0 {

@@ -35,6 +35,7 @@ type Status struct {
 	Finished        bool          // the job's last epoch is done and saved
 	Outcome         *Outcome      // with Finished: the final accuracy and checksums
 	Failure         string        // why the job cannot continue
+	DiskFault       string        // why it cannot use its scratch directory
 	ArrivalSkew     float64       // seconds per step that the ring waits for it
 	InboundDelay    float64       // extra network delay per step from the previous rank, in seconds
 	StepTime        StepTime      // zero until a step of View is done
@@ -62,6 +63,9 @@ type Fault struct {
 
 // kindMemory is the Fault.Kind of a worker that rebuilds its replica with less GPU memory.
 const kindMemory = "memory"
+
+// kindDisk is the Fault.Kind of a view that failed because a file could not be stored.
+const kindDisk = "disk"
 
 // kindLocal is the Fault.Kind with which a worker reports its own failure before it exits.
 const kindLocal = "local"

@@ -288,6 +288,7 @@ func (s *testCluster) step() {
 			}
 		}
 		s.handleAssignments(a)
+		a.status.DiskFault = a.options["disk"]
 		s.leader.HandleHeartbeat(s.now, a.id, a.status)
 	}
 	s.converge()
@@ -364,7 +365,7 @@ func (s *testCluster) train(v *View) {
 		healthy = healthy && canCompute && !a.stuck
 	}
 	if healthy && v.Save {
-		if !members[0].saved && members[0].options["unsaving"] == "" {
+		if !members[0].saved && members[0].options["unsaving"]+members[0].options["disk"] == "" {
 			members[0].saved = true
 			s.saveCheckpoint(job)
 		}

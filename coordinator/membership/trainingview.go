@@ -16,8 +16,9 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 	minWorkers := jc.minWorkers(j)
 	departure := jc.describeDeparture(j)
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return c.leaving })
-	jc.excludeStandby(now, minWorkers)
-	jc.limitCandidates(s, j, minWorkers)
+	wanted := minWorkers + jc.countSetAside() // these stay only until their replacements have the state
+	jc.excludeStandby(now, wanted)
+	jc.limitCandidates(s, j, wanted)
 	if n := len(jc.candidates); n < minWorkers {
 		if n+jc.pending >= minWorkers && jc.view.Job == "" {
 			return nil // the workers of its first view are still being moved
@@ -78,7 +79,7 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 		}
 		return jc.proposeView(next)
 	}
-	if out := jc.reviewStandby(now, j, minWorkers); out != nil {
+	if out := jc.reviewStandby(now, j, wanted); out != nil {
 		return out
 	}
 	return jc.rebalanceShards(now, j, fresh, caughtUp)
@@ -98,6 +99,8 @@ func (jc *controller) describeDeparture(j *Job) string {
 			return p.attackNeeds[0].Job + " borrows " + c.worker.shortName()
 		case p.preempted && p.lostDataset(j):
 			return c.worker.displayName() + " has to get the dataset again"
+		case c.leaving && p.isSetAside():
+			return p.describeSetAside()
 		case c.leaving:
 			return c.worker.displayName() + " is leaving"
 		}
@@ -181,6 +184,8 @@ func (jc *controller) explainView(s *State, j *Job, hadMembers, isRetry bool, de
 	switch {
 	case departure != "":
 		return departure, ""
+	case isRetry && jc.fault.fault.Kind == kindDisk:
+		return jc.fault.fault.Text + "; retrying", ""
 	case isRetry:
 		report, text := jc.fault, "the ring failed"
 		if w := s.Worker(report.reporter); w != nil {

@@ -94,7 +94,8 @@ type (
 		Joined          time.Time `json:"joined"`
 
 		StepTime *metrics.StepTime `json:"step_time,omitempty"`
-		Standby  string            `json:"standby,omitempty"` // why the job runs without it
+		Standby  string            `json:"standby,omitempty"`   // why the job runs without it
+		SetAside string            `json:"set_aside,omitempty"` // the fault for which it gets no jobs
 	}
 	// LedgerInfo is the ledger of one epoch.
 	LedgerInfo     = web.Ledger
@@ -157,13 +158,23 @@ func optionalTime(ns int64) *time.Time {
 	return &t
 }
 
+// ListSetAside returns those of the workers that are set aside, in their JSON form.
+func ListSetAside(workers []*mppb.WorkerInfo) (aside []WorkerInfo) {
+	for _, w := range workers {
+		if w.SetAside != "" {
+			aside = append(aside, newWorkerInfo(w))
+		}
+	}
+	return aside
+}
+
 func newWorkerInfo(w *mppb.WorkerInfo) WorkerInfo {
 	i := WorkerInfo{
 		Worker: w.Worker, Name: w.Name, Host: w.Host, Device: w.Device, Address: w.Address, State: w.State,
 		Phase: strings.ToLower(w.Phase.String()),
 		View:  w.View, Update: w.Update, Shards: append([]uint32{}, w.Shards...), ShardSeconds: w.ShardSeconds,
 		ImagesPerSecond: w.ImagesPerSecond,
-		ArrivalSkew:     w.ArrivalSkew, MemoryBytes: w.MemoryBytes, Joined: time.Unix(0, w.Joined), Standby: w.Standby,
+		ArrivalSkew:     w.ArrivalSkew, MemoryBytes: w.MemoryBytes, Joined: time.Unix(0, w.Joined), Standby: w.Standby, SetAside: w.SetAside,
 	}
 	if t := w.StepTime; t != nil {
 		i.StepTime = &metrics.StepTime{

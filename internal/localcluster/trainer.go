@@ -14,13 +14,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
+	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/internal/process"
@@ -495,7 +495,7 @@ func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 // saveProblem returns why a checkpoint cannot be saved now, or "": a full disk, or else the last
 // checkpoint warning, which it clears.
 func (t *Trainer) saveProblem() string {
-	if free, err := freeBytes(t.Directory); err == nil && free < minFreeBytes {
+	if free, _, err := fspath.Space(t.Directory); err == nil && free < minFreeBytes {
 		return fmt.Sprintf("no space left on the disk of %s", t.runDir.currentPath())
 	}
 	return t.filter.takeCheckpointWarning()
@@ -516,13 +516,6 @@ func (t *Trainer) unsavedError(last uint64, why error) error {
 
 // minFreeBytes is the size of the smallest model's checkpoint.
 const minFreeBytes = 8 << 20
-
-// freeBytes returns the disk space available to this user at path.
-func freeBytes(path string) (uint64, error) {
-	var s syscall.Statfs_t
-	err := syscall.Statfs(path, &s)
-	return s.Bavail * uint64(s.Bsize), err
-}
 
 // summarize displays the summary of a finished job and returns its result. It returns an error if
 // the job failed or was cancelled.

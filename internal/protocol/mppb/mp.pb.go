@@ -1681,6 +1681,7 @@ type Status struct {
 	Prepared        []*Prepared            `protobuf:"bytes,20,rep,name=prepared,proto3" json:"prepared,omitempty"`                               // all answers to the newest Needs
 	Replica         *Replica               `protobuf:"bytes,21,opt,name=replica,proto3" json:"replica,omitempty"`                                 // with View.mixed_devices: at the job's newest checkpoint
 	JobUid          string                 `protobuf:"bytes,22,opt,name=job_uid,json=jobUid,proto3" json:"job_uid,omitempty"`                     // of job; the leader ignores the progress of another job with the same name
+	DiskFault       string                 `protobuf:"bytes,60,opt,name=disk_fault,json=diskFault,proto3" json:"disk_fault,omitempty"`            // why it cannot use its scratch directory; it is set aside until this is empty again
 	StepTime        *StepTime              `protobuf:"bytes,70,opt,name=step_time,json=stepTime,proto3" json:"step_time,omitempty"`               // unset until a step of this view is done
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1866,6 +1867,13 @@ func (x *Status) GetReplica() *Replica {
 func (x *Status) GetJobUid() string {
 	if x != nil {
 		return x.JobUid
+	}
+	return ""
+}
+
+func (x *Status) GetDiskFault() string {
+	if x != nil {
+		return x.DiskFault
 	}
 	return ""
 }
@@ -3328,6 +3336,7 @@ type WorkerInfo struct {
 	Machine         string                 `protobuf:"bytes,72,opt,name=machine,proto3" json:"machine,omitempty"`
 	Job             string                 `protobuf:"bytes,73,opt,name=job,proto3" json:"job,omitempty"` // whose view it is in; empty: none
 	Arithmetic      string                 `protobuf:"bytes,74,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"`
+	SetAside        string                 `protobuf:"bytes,60,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"` // the fault for which it gets no jobs; empty: none
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -3498,6 +3507,13 @@ func (x *WorkerInfo) GetJob() string {
 func (x *WorkerInfo) GetArithmetic() string {
 	if x != nil {
 		return x.Arithmetic
+	}
+	return ""
+}
+
+func (x *WorkerInfo) GetSetAside() string {
+	if x != nil {
+		return x.SetAside
 	}
 	return ""
 }
@@ -4066,6 +4082,7 @@ func (x *FileState) GetWhole() bool {
 
 type BackupRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
+	Finished      bool                   `protobuf:"varint,1,opt,name=finished,proto3" json:"finished,omitempty"` // also the runs of jobs that have ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4098,6 +4115,13 @@ func (x *BackupRequest) ProtoReflect() protoreflect.Message {
 // Deprecated: Use BackupRequest.ProtoReflect.Descriptor instead.
 func (*BackupRequest) Descriptor() ([]byte, []int) {
 	return file_mppb_mp_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *BackupRequest) GetFinished() bool {
+	if x != nil {
+		return x.Finished
+	}
+	return false
 }
 
 type RevokeRequest struct {
@@ -4703,7 +4727,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"unixSocket\x12\x16\n" +
 	"\x06shards\x18\x06 \x03(\rR\x06shards\x12\x1d\n" +
 	"\n" +
-	"val_shards\x18\a \x03(\rR\tvalShards\"\x88\x06\n" +
+	"val_shards\x18\a \x03(\rR\tvalShards\"\xa7\x06\n" +
 	"\x06Status\x12\x10\n" +
 	"\x03job\x18\x01 \x01(\tR\x03job\x12\x12\n" +
 	"\x04view\x18\x02 \x01(\x04R\x04view\x12\"\n" +
@@ -4727,7 +4751,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\rinbound_delay\x18\x13 \x01(\x01R\finboundDelay\x12+\n" +
 	"\bprepared\x18\x14 \x03(\v2\x0f.mp.v1.PreparedR\bprepared\x12(\n" +
 	"\areplica\x18\x15 \x01(\v2\x0e.mp.v1.ReplicaR\areplica\x12\x17\n" +
-	"\ajob_uid\x18\x16 \x01(\tR\x06jobUid\x12,\n" +
+	"\ajob_uid\x18\x16 \x01(\tR\x06jobUid\x12\x1d\n" +
+	"\n" +
+	"disk_fault\x18< \x01(\tR\tdiskFault\x12,\n" +
 	"\tstep_time\x18F \x01(\v2\x0f.mp.v1.StepTimeR\bstepTime\"9\n" +
 	"\aReplica\x12\x16\n" +
 	"\x06update\x18\x01 \x01(\x04R\x06update\x12\x16\n" +
@@ -4890,7 +4916,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\n" +
 	"\x06CANCEL\x10\x04\x12\n" +
 	"\n" +
-	"\x06REMOVE\x10\x05\"\xbf\x04\n" +
+	"\x06REMOVE\x10\x05\"\xdc\x04\n" +
 	"\n" +
 	"WorkerInfo\x12\x16\n" +
 	"\x06worker\x18\x01 \x01(\x04R\x06worker\x12\x12\n" +
@@ -4915,7 +4941,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x03job\x18I \x01(\tR\x03job\x12\x1e\n" +
 	"\n" +
 	"arithmetic\x18J \x01(\tR\n" +
-	"arithmetic\"\x10\n" +
+	"arithmetic\x12\x1b\n" +
+	"\tset_aside\x18< \x01(\tR\bsetAside\"\x10\n" +
 	"\x0eWorkersRequest\"_\n" +
 	"\fWorkersReply\x12+\n" +
 	"\aworkers\x18\x01 \x03(\v2\x11.mp.v1.WorkerInfoR\aworkers\x12\"\n" +
@@ -4960,8 +4987,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x04size\x18\x03 \x01(\x04R\x04size\x12\x16\n" +
 	"\x06sha256\x18\x04 \x01(\tR\x06sha256\x12\x12\n" +
 	"\x04have\x18\x05 \x01(\x04R\x04have\x12\x14\n" +
-	"\x05whole\x18\x06 \x01(\bR\x05whole\"\x0f\n" +
-	"\rBackupRequest\"5\n" +
+	"\x05whole\x18\x06 \x01(\bR\x05whole\"+\n" +
+	"\rBackupRequest\x12\x1a\n" +
+	"\bfinished\x18\x01 \x01(\bR\bfinished\"5\n" +
 	"\rRevokeRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x10\n" +
 	"\x03all\x18\x02 \x01(\bR\x03all\":\n" +

@@ -237,8 +237,8 @@ type ClusterClient interface {
 	Events(ctx context.Context, in *EventsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Event], error)
 	ListFiles(ctx context.Context, in *JobName, opts ...grpc.CallOption) (*FileList, error)
 	GetFile(ctx context.Context, in *FileName, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePart], error)
-	// Backup streams what it takes to begin the cluster again elsewhere: what it knows, and the checkpoints of jobs that have not
-	// ended. The first part of each has `file`. Only coordinators may ask.
+	// Backup streams what it takes to begin the cluster again elsewhere: what it knows, and the runs of its jobs.
+	// The first part of each has `file`. Only coordinators may ask.
 	Backup(ctx context.Context, in *BackupRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FilePart], error)
 	// Revoke shuts out who joined with tokens of a name, or all but coordinators. Only coordinators may ask.
 	Revoke(ctx context.Context, in *RevokeRequest, opts ...grpc.CallOption) (*RevokeReply, error)
@@ -454,8 +454,8 @@ type ClusterServer interface {
 	Events(*EventsRequest, grpc.ServerStreamingServer[Event]) error
 	ListFiles(context.Context, *JobName) (*FileList, error)
 	GetFile(*FileName, grpc.ServerStreamingServer[FilePart]) error
-	// Backup streams what it takes to begin the cluster again elsewhere: what it knows, and the checkpoints of jobs that have not
-	// ended. The first part of each has `file`. Only coordinators may ask.
+	// Backup streams what it takes to begin the cluster again elsewhere: what it knows, and the runs of its jobs.
+	// The first part of each has `file`. Only coordinators may ask.
 	Backup(*BackupRequest, grpc.ServerStreamingServer[FilePart]) error
 	// Revoke shuts out who joined with tokens of a name, or all but coordinators. Only coordinators may ask.
 	Revoke(context.Context, *RevokeRequest) (*RevokeReply, error)
