@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -40,8 +41,9 @@ type Restored struct {
 	Files  int      // number of run files written
 	Nodes  []string // IDs of the coordinators to start
 
-	Newer        []string // run directories that are ahead of the backup; their jobs continue from them
-	MissingPacks []string // jobs whose dataset is not in the backup
+	Time         time.Time // when the backup was made
+	Newer        []string  // run directories that are ahead of the backup; their jobs continue from them
+	MissingPacks []string  // jobs whose dataset is not in the backup
 }
 
 // restoreIDOffset is added to a restored cluster's counters, such as the log index and the view
@@ -78,7 +80,7 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 		return Restored{}, err
 	}
 	s.ResetAfterRestore(restoreIDOffset, "a backup")
-	out := Restored{Secret: b.secret, Nodes: c.Nodes, MissingPacks: b.metadata.MissingPacks}
+	out := Restored{Time: b.metadata.Time, Secret: b.secret, Nodes: c.Nodes, MissingPacks: b.metadata.MissingPacks}
 	unfinished := slices.DeleteFunc(slices.Clone(s.Jobs), func(j *membership.Job) bool { return j.State.Ended() })
 	out.Jobs = len(unfinished)
 	for _, j := range unfinished { // check all directories before changing any

@@ -3,13 +3,14 @@ package coordinator
 import (
 	"context"
 	"encoding/hex"
-	"slices"
+	"errors"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"mp/coordinator/membership"
+	"mp/internal/ctxtime"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
@@ -38,38 +39,97 @@ func (c *clusterService) Revoke(ctx context.Context, req *mppb.RevokeRequest) (*
 	if err := c.grpcError(result, err); err != nil {
 		return nil, err
 	}
+	_ = c.syncRevocations() // followRevocations reports and retries a failed write
+	// Tokens record their creation in seconds. One that the caller creates next must be later than the revocation.
+	ctxtime.Sleep(ctx, time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
 	return c.revocations(), nil
 }
 
-// revocations returns the revocation list in the replicated state (c.fsm).
+// revocations returns the list that this node enforces. Config.Trust must be set.
 func (c *Coordinator) revocations() *mppb.RevokeReply {
 	reply := &mppb.RevokeReply{}
-	c.fsm.read(func(s *membership.State) {
-		for _, r := range s.Revoked {
-			nameHash, err := hex.DecodeString(r.Mark)
-			if err != nil { // an invalid name hash matches no certificate
-				continue
-			}
-			reply.Revoked = append(reply.Revoked, &mppb.Revocation{Name: r.Name, Mark: nameHash, Time: r.Time})
-		}
-	})
+	for _, r := range c.cfg.Trust.Revoked.Add(c.replicatedRevocations()) {
+		reply.Revoked = append(reply.Revoked, &mppb.Revocation{Name: r.Name, Mark: r.NameHash[:], Time: r.At.UnixNano()})
+	}
 	return reply
 }
 
-// followRevocations keeps the revocation list that this node's TLS identity checks (Config.Trust)
-// in sync with the replicated state until ctx is done.
-func (c *Coordinator) followRevocations(ctx context.Context) {
-	var last []membership.Revocation
-	for c.cfg.Trust != nil {
-		changed := c.fsm.nextChange()
-		var current []membership.Revocation
-		c.fsm.read(func(s *membership.State) { current = slices.Clone(s.Revoked) })
-		if !slices.Equal(current, last) {
-			last = current
-			c.cfg.Trust.Revoked.Set(client.RevocationsFromProto(c.revocations()))
+func (c *Coordinator) replicatedRevocations() (list []trust.Revocation) {
+	c.fsm.read(func(s *membership.State) { list = revocationsOf(s) })
+	return list
+}
+
+func revocationsOf(s *membership.State) (list []trust.Revocation) {
+	for _, r := range s.Revoked {
+		entry := trust.Revocation{Name: r.Name, At: time.Unix(0, r.Time)}
+		nameHash, _ := hex.DecodeString(r.Mark) // an invalid one matches no token
+		copy(entry.NameHash[:], nameHash)
+		list = append(list, entry)
+	}
+	return list
+}
+
+// LoadRevocations adds the revocations on this node's disk to cfg.Trust. Call it before New, and before opening any
+// port: raft applies its log only once there is a quorum. It leaves errors to the running coordinator.
+func LoadRevocations(cfg Config) {
+	if cfg.Trust == nil {
+		return
+	}
+	copied, _ := cfg.Trust.RevocationFile(cfg.RunsDir).Read()
+	cfg.Trust.Revoked.Add(copied)
+	if empty, err := isMissingOrEmpty(cfg.DataDir); err != nil || empty || CheckDataDir(cfg.DataDir) != nil {
+		return
+	}
+	if s, _, err := replayLog(cfg.DataDir, cfg.ID); err == nil {
+		cfg.Trust.Revoked.Add(revocationsOf(s))
+	}
+}
+
+// syncRevocations merges the replicated revocations and their copy among the runs into the list that this node
+// enforces, and updates the copy.
+func (c *Coordinator) syncRevocations() error {
+	file := c.cfg.Trust.RevocationFile(c.cfg.RunsDir)
+	c.cfg.Trust.Revoked.Add(c.replicatedRevocations())
+	copied, err := file.Read()
+	if all := c.cfg.Trust.Revoked.Add(copied); len(trust.MissingRevocations(copied, all)) > 0 {
+		return errors.Join(err, file.Write(all))
+	}
+	return err
+}
+
+// restoreRevocations makes a leader replicate the revocations that the state lacks, as it does after a restore.
+func (c *Coordinator) restoreRevocations(ctx context.Context) {
+	loop, isSupported := c.leading.Load(), false
+	c.fsm.read(func(s *membership.State) { isSupported = s.CanRestoreRevocation() })
+	if loop == nil || !isSupported {
+		return
+	}
+	replicated := c.replicatedRevocations()
+	for _, r := range trust.MissingRevocations(replicated, c.cfg.Trust.Revoked.Add(replicated)) {
+		revoke := &membership.Revoke{Name: r.Name, Mark: hex.EncodeToString(r.NameHash[:]), Time: r.At.UnixNano()}
+		if _, err := loop.propose(ctx, membership.Command{Revoke: revoke}); err != nil {
+			return
 		}
+	}
+}
+
+// followRevocations keeps the list that this node's TLS identity checks (Config.Trust), the replicated state and the
+// copy in sync until ctx is done.
+func (c *Coordinator) followRevocations(ctx context.Context) {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for failing := false; c.cfg.Trust != nil; {
+		changed := c.fsm.nextChange()
+		c.cfg.Trust.Revoked.Add(c.replicatedRevocations())
 		select {
 		case <-changed:
+		case <-ticker.C:
+			err := c.syncRevocations()
+			if err != nil && !failing {
+				c.log.Warn("the list of revoked tokens in --runs may be incomplete; mp ui and restores depend on it", "error", err)
+			}
+			failing = err != nil
+			c.restoreRevocations(ctx)
 		case <-ctx.Done():
 			return
 		}

@@ -77,6 +77,23 @@ func TestRevokeDisconnectsWorker(t *testing.T) {
 	}
 }
 
+// Without a quorum, a restarted coordinator cannot apply its log, but it still serves joins.
+func TestRevocationsAreKnownBeforeRaftStarts(t *testing.T) {
+	t.Parallel()
+	c := newSecureCluster(t, 1, nil)
+	spare := trust.Principal{Role: trust.Coordinator, Token: c.trust.NewToken(trust.Coordinator, time.Hour, "").ID}
+	if _, err := revoke(c, trust.Coordinator, &mppb.RevokeRequest{All: true}); err != nil {
+		t.Fatal(err)
+	}
+	c.stopNode(c.nodes[0], ErrCrash)
+	cfg := c.nodes[0].cfg
+	cfg.RunsDir = t.TempDir()
+	cfg.Trust.Revoked.Set(nil)
+	if LoadRevocations(cfg); cfg.Trust.Revoked.Check(spare, time.Now()) == nil {
+		t.Error("the revoked token is accepted")
+	}
+}
+
 // A job's reason names the authenticated caller that paused it, and the log names rejected callers.
 func TestCallerIdentityIsRecorded(t *testing.T) {
 	t.Parallel()

@@ -121,6 +121,9 @@ func (c *Coordinator) authorizeCall(ctx context.Context, method string) error {
 		if err := checkRole(ctx, method); err != nil {
 			return err
 		}
+		if refusal := c.checkRevoked(client.CallerFromContext(ctx)); refusal != nil { // its connection is about to be closed
+			return status.Error(codes.PermissionDenied, refusal.Text)
+		}
 	}
 	if v := metadata.ValueFromIncomingContext(ctx, client.ProtocolKey); len(v) > 0 && v[0] != fmt.Sprint(mppb.Protocol) {
 		return status.Errorf(codes.FailedPrecondition,

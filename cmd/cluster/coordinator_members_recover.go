@@ -35,6 +35,7 @@ func newRecoverCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return fmt.Errorf("recover: %w", err)
 		}
+		fmt.Fprintln(e.Stderr, "warning: tokens that were revoked while this coordinator was down or cut off may be valid again; repeat mp token revoke")
 		if e.JSON {
 			return e.PrintJSON(recoverResult{dir, oldLog})
 		}

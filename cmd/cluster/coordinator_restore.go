@@ -3,6 +3,7 @@ package cluster
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -22,7 +23,8 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 		Short: "Restore a coordinator from a backup",
 		Long: "Verify a backup and recreate the directories of a coordinator that has lost its --data-dir. Then start the coordinator as before.\n\n" +
 			"Jobs resume from the newest state in surviving workers, in --runs or in the backup, with bit-identical results. With several coordinators, " +
-			"restore all of them from the same file before starting any, and do not start any coordinator of the old cluster. Jobs submitted after the backup are lost.",
+			"restore all of them from the same file before starting any, and do not start any coordinator of the old cluster. Jobs submitted after the backup are lost, " +
+			"and so are later revocations of tokens if --runs was lost too.",
 		Example: "  mp coordinator restore mp.backup --data-dir /var/lib/mp --runs runs\n  mp coordinator restore mp.backup --peers a=h1:7070,b=h2:7070,c=h3:7070",
 		Args:    cli.ExactArgs("FILE"),
 	}
@@ -51,6 +53,8 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 
 func printRestored(e *cli.Env, r backup.Restored, runsDir string) error {
 	warnAboutMissingPacks(e, r.MissingPacks)
+	fmt.Fprintf(e.Stderr, "warning: tokens that were revoked after %s UTC are valid again, unless %s still has the cluster's .revoked-*.json; "+
+		"to be sure, repeat mp token revoke after the start, or run mp token change-secret before it\n", r.BackupTime.UTC().Format(time.DateTime), runsDir)
 	if e.JSON {
 		return e.PrintJSON(r)
 	}

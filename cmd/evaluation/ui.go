@@ -60,7 +60,7 @@ func NewUICommand(e *cli.Env) *cobra.Command {
 	session.addFlags(f)
 	page.Add(c)
 	f.Lookup("http").Usage = "HOST:PORT of the web page; falls back to another port if the default is in use; remote access uses TLS and requires a token"
-	cli.AddTokenFlags(&token, f, "secret that the web page requires, except from your own user on this machine; default: none")
+	cli.AddTokenFlags(&token, f, "secret that the web page requires, except from your own user on this machine; tokens that mp token creates with it work too; default: none")
 	return c
 }
 

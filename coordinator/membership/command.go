@@ -203,6 +203,7 @@ type ControlJob struct {
 type Revoke struct {
 	Name string `json:"name,omitempty"` // of the tokens, or of the user or worker that presents them; empty: all
 	Mark string `json:"mark,omitempty"` // the short hash of Name that tokens contain
+	Time int64  `json:"time,omitempty"` // of a revocation that the state has lost, in Unix nanoseconds; 0: now
 	By   string `json:"by,omitempty"`   // the requester, for display
 }
 

@@ -1,22 +1,40 @@
 package membership
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 )
+
+// revokeTimeLevel is the Level that introduced Revoke.Time.
+const revokeTimeLevel = 8
+
+// CanRestoreRevocation reports whether a Revoke with a Time may be proposed.
+func (s *State) CanRestoreRevocation() bool {
+	return s.Level >= revokeTimeLevel && len(s.Revoked) < maxRevoked
+}
 
 // applyRevoke records the revocation of the access tokens issued to a name, or of all tokens,
 // replacing an earlier one for the same name.
 func (a *applier) applyRevoke(c *Revoke) Result {
 	r := Revocation{Name: truncate(c.Name, maxName), Mark: truncate(c.Mark, maxName), Time: a.time}
 	sameName := func(o Revocation) bool { return o.Name == r.Name }
-	if len(a.Revoked) >= maxRevoked && !slices.ContainsFunc(a.Revoked, sameName) {
+	if c.Time != 0 {
+		r.Time = c.Time
+	}
+	if i := slices.IndexFunc(a.Revoked, sameName); i >= 0 && c.Time != 0 && a.Revoked[i].Time >= c.Time {
+		return Result{}
+	}
+	if r.Name != "" && len(a.Revoked) >= maxRevoked && !slices.ContainsFunc(a.Revoked, sameName) {
 		return failf("%d names are already revoked; revoke all tokens or change the secret: %w", len(a.Revoked), ErrState)
 	}
 	a.Revoked = append(slices.DeleteFunc(a.Revoked, sameName), r)
 	text := fmt.Sprintf("all existing tokens were revoked by %s", truncate(c.By, maxName))
 	if r.Name != "" {
 		text = fmt.Sprintf("the tokens of %q were revoked by %s", r.Name, truncate(c.By, maxName))
+	}
+	if c.Time != 0 {
+		text = "an earlier revocation applies again: " + cmp.Or(r.Name, "all tokens that existed then")
 	}
 	a.emit(Event{Topic: TopicRevoke, Text: text})
 	return Result{Events: a.events}

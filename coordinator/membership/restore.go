@@ -22,6 +22,6 @@ func (s *State) ResetAfterRestore(gap uint64, from string) {
 	a.emit(Event{
 		Topic: TopicLeader, View: s.View.Number, Warning: true,
 		Text:   fmt.Sprintf("the cluster was restored from %s: jobs resume, and the next ID is job-%d", from, s.JobCount+1),
-		Advice: "resubmit any jobs that are missing",
+		Advice: "resubmit any jobs that are missing, and repeat later revocations of tokens if --runs was lost too",
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"mp/coordinator"
 	"mp/coordinator/membership"
@@ -138,6 +139,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	if err := c.Coordinator.Validate(); err != nil { // first, because NATS reuses these settings
 		return err
 	}
+	coordinator.LoadRevocations(c.Coordinator)
 	if c.Web.enabled() { // first, so that a port in use fails at once
 		if listener, err = c.Web.Listen(); err != nil {
 			return err
@@ -245,6 +247,10 @@ func (srv *Server) startNATS(ctx context.Context, c Config, onFailure func()) (*
 	}
 	if srv.trust != nil {
 		s.TLS = srv.trust.ServerConfig(trust.Roles()...)
+		s.IsRevoked = func(c tls.ConnectionState) bool {
+			p, err := trust.PeerPrincipal(c)
+			return err != nil || srv.trust.Revoked.Check(p, time.Now()) != nil
+		}
 		s.ReadOnly = func(c tls.ConnectionState) bool {
 			p, err := trust.PeerPrincipal(c)
 			return err != nil || !slices.Contains(NATSPublishers(), p.Role)

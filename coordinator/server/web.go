@@ -46,9 +46,12 @@ func (c WebConfig) Prepare(a *trust.Authority, own *trust.Identity, more ...stri
 	remote := client.IsRemote(c.Address)
 	noClusterTLS := a == nil && own == nil
 	needsTLS := remote && !c.Plain
-	if noClusterTLS && needsTLS && c.Token != "" { // derive an authority from the token
+	if a != nil && trust.IsToken(c.Token) { // the coordinator's own join token can expire and be revoked like any other
+		c.Token = ""
+	}
+	if noClusterTLS && c.Token != "" { // derive an authority from the token; a short one is only a password
 		var err error
-		if a, err = trust.NewAuthority(c.Token, time.Now); err != nil {
+		if a, err = trust.NewAuthority(c.Token, time.Now); err != nil && needsTLS {
 			return c, fmt.Errorf("%w: --token: %w", job.ErrConfig, err)
 		}
 	}
@@ -58,6 +61,9 @@ func (c WebConfig) Prepare(a *trust.Authority, own *trust.Identity, more ...stri
 				"coordinator, --tls on; or listen on 127.0.0.1 and use ssh -L 7080:127.0.0.1:7080", job.ErrConfig, c.Address)
 	}
 	c.auth = webAuth{secret: c.Token, urlToken: trust.NewSecret(), authority: a}
+	if trust.IsToken(c.Token) { // mp token accepts no such secret
+		c.auth.authority = nil
+	}
 	if own != nil {
 		c.auth.revoked = &own.Revoked
 	}
@@ -85,6 +91,9 @@ func (c WebConfig) Authenticate(token string) (web.Visitor, error) { return c.au
 
 // NewPage returns a page with c's access rules. Prepare must have been called.
 func (c WebConfig) NewPage(page web.Config) (*web.Server, error) {
+	if page.AcceptsRoleTokens = c.auth.authority != nil; page.AcceptsRoleTokens && c.auth.revoked == nil {
+		c.auth.followFiles(page)
+	}
 	page.Visitor, page.Hosts, page.LoginLimiter = c.Authenticate, c.Hosts, trust.NewLimiter(guessBurst, guessPerSecond, time.Now)
 	return web.New(page)
 }

@@ -111,7 +111,11 @@ func (s *Server) authenticate(r *http.Request) (Visitor, error) {
 		if other, ok := errors.AsType[*localuser.OtherUserError](err); ok {
 			why = fmt.Sprintf("it belongs to user %s, and you are user %s", localuser.Current(), other.User)
 		}
-		return Visitor{}, fmt.Errorf("this page requires a token (%s): open the URL that mp printed, or enter a token from `mp token`", why)
+		token := "the --token that mp was started with, if any"
+		if s.cfg.AcceptsRoleTokens {
+			token = "a token from `mp token`"
+		}
+		return Visitor{}, fmt.Errorf("this page requires a token (%s): open the URL that mp printed, or enter %s", why, token)
 	case !isLoopbackHost(r.Host) && !s.isAllowedHost(r.Host):
 		// Prevents DNS rebinding, by which any site could read and control runs.
 		return Visitor{}, &httpError{http.StatusForbidden, r.Host + " is not an allowed host name: " +

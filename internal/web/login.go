@@ -21,6 +21,12 @@ type Visitor struct {
 	Revalidate func() error
 }
 
+// isValid reports whether the visitor's login has neither expired nor been revoked.
+func (v Visitor) isValid() bool {
+	expired := !v.Until.IsZero() && !time.Now().Before(v.Until)
+	return !expired && (v.Revalidate == nil || v.Revalidate() == nil)
+}
+
 // sessionStore verifies tokens with Config.Visitor and stores login sessions.
 type sessionStore struct {
 	visitorForToken func(token string) (Visitor, error)
@@ -85,8 +91,7 @@ func (l *sessionStore) lookup(r *http.Request) (Visitor, bool) {
 	if !ok {
 		return Visitor{}, false
 	}
-	expired := !time.Now().Before(v.Until)
-	if expired || v.Revalidate != nil && v.Revalidate() != nil {
+	if !v.isValid() {
 		delete(l.sessions, key)
 		return Visitor{}, false
 	}

@@ -28,10 +28,11 @@ type eventStream struct {
 	writeTimeout time.Duration // a client that reads nothing for this long is disconnected
 	buf          bytes.Buffer
 	lastWrite    time.Time
+	visitor      Visitor
 }
 
 // openEventStream starts a stream. The caller must call the returned function when it is done.
-func (s *Server) openEventStream(w http.ResponseWriter) (*eventStream, func(), error) {
+func (s *Server) openEventStream(w http.ResponseWriter, r *http.Request) (*eventStream, func(), error) {
 	if n := s.notifier.streams.Add(1); n > maxStreams {
 		s.notifier.streams.Add(-1)
 		w.Header().Set("Retry-After", "10")
@@ -41,7 +42,7 @@ func (s *Server) openEventStream(w http.ResponseWriter) (*eventStream, func(), e
 	h.Set("Content-Type", "text/event-stream")
 	h.Set("Cache-Control", "no-store")
 	h.Set("X-Accel-Buffering", "no")
-	o := &eventStream{w: w, control: http.NewResponseController(w), writeTimeout: s.writeTimeout}
+	o := &eventStream{w: w, control: http.NewResponseController(w), writeTimeout: s.writeTimeout, visitor: visitorOf(r)}
 	fmt.Fprintf(&o.buf, "retry: %d\n\n", retryAfterMS)
 	return o, func() { s.notifier.streams.Add(-1) }, nil
 }
@@ -56,6 +57,9 @@ func (o *eventStream) addEvent(id, name string, data []byte) {
 
 // flush sends the buffered events, or a keep-alive comment if one is due.
 func (o *eventStream) flush() error {
+	if !o.visitor.isValid() {
+		return errors.New("the login has expired or was revoked")
+	}
 	if o.buf.Len() == 0 {
 		if time.Since(o.lastWrite) < keepAliveInterval {
 			return nil
@@ -111,7 +115,7 @@ func (s *Server) serveRunStream(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	defer dir.Close()
-	o, done, err := s.openEventStream(w)
+	o, done, err := s.openEventStream(w, r)
 	if err != nil {
 		writeError(w, http.StatusServiceUnavailable, "%v", err)
 		return
@@ -225,7 +229,7 @@ func (f *follower) sendError(err error) error {
 
 // serveStream sends the list of runs whenever it changes.
 func (s *Server) serveStream(w http.ResponseWriter, r *http.Request) {
-	o, done, err := s.openEventStream(w)
+	o, done, err := s.openEventStream(w, r)
 	if err != nil {
 		writeError(w, http.StatusServiceUnavailable, "%v", err)
 		return

@@ -59,6 +59,8 @@ type Config struct {
 	Jobs Jobs
 	// Visitor verifies a token and returns its user and permissions. If nil, all tokens are rejected.
 	Visitor func(token string) (Visitor, error)
+	// AcceptsRoleTokens tells visitors that Visitor accepts the tokens of `mp token`.
+	AcceptsRoleTokens bool
 	// Hosts lists the allowed host names other than loopback, such as a proxy's. Each includes its
 	// port unless that is the default.
 	Hosts []string

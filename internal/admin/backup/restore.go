@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"mp/coordinator"
 	"mp/coordinator/server"
@@ -28,6 +29,8 @@ type Restored struct {
 	Coordinators []string `json:"coordinators"`
 	Newer        []string `json:"newer,omitempty"` // run directories that are ahead of the backup
 	MissingPacks []string `json:"-"`               // jobs whose dataset is not in the backup
+
+	BackupTime time.Time `json:"backup_time"` // later jobs and revocations are not in the backup
 }
 
 // Restore verifies a backup and recreates a coordinator's directories from it. It writes the
@@ -52,6 +55,6 @@ func Restore(o RestoreOptions) (Restored, error) {
 	slices.Sort(out.Nodes)
 	return Restored{
 		DataDir: o.DataDir, Jobs: out.Jobs, Files: out.Files, Secret: out.Secret != "",
-		Coordinators: out.Nodes, Newer: out.Newer, MissingPacks: out.MissingPacks,
+		Coordinators: out.Nodes, Newer: out.Newer, MissingPacks: out.MissingPacks, BackupTime: out.Time,
 	}, nil
 }

@@ -10,14 +10,15 @@ import (
 
 // tlsAuthenticator accepts every client that completed the server's TLS handshake, and restricts
 // some of them to read-only access.
-type tlsAuthenticator struct {
-	readOnly func(tls.ConnectionState) bool // nil means that no client is restricted
-}
+type tlsAuthenticator struct{ *Server }
 
 // Check implements server.Authentication. A connection without TLS is in-process.
 func (d tlsAuthenticator) Check(conn server.ClientAuthentication) bool {
 	s := conn.GetTLSConnectionState()
-	if s == nil || d.readOnly == nil || !d.readOnly(*s) {
+	if s != nil && d.c.IsRevoked != nil {
+		d.tlsClients.Store(conn.GetID(), *s)
+	}
+	if s == nil || d.c.ReadOnly == nil || !d.c.ReadOnly(*s) {
 		return true
 	}
 	// Grant only what a Follower, the read-only client of `mp watch`, needs: stream info, its own consumer, that
@@ -31,6 +32,17 @@ func (d tlsAuthenticator) Check(conn server.ClientAuthentication) bool {
 		Subscribe: &server.SubjectPermission{Allow: []string{"_INBOX.>", "mp.>"}},
 	}})
 	return true
+}
+
+// disconnectRevoked closes the connections of revoked clients, and forgets closed ones.
+func (s *Server) disconnectRevoked(running *server.Server) {
+	for key, state := range s.tlsClients.Range {
+		if id := key.(uint64); running.GetClient(id) == nil {
+			s.tlsClients.Delete(id)
+		} else if s.c.IsRevoked(state.(tls.ConnectionState)) {
+			_ = running.DisconnectClientByID(id) // fails only if the client has just left
+		}
+	}
 }
 
 // localAuthenticator is used without TLS. It accepts clients that present the server's credentials, and trusted

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -40,6 +41,8 @@ type ServerConfig struct {
 	TLS *tls.Config
 	// ReadOnly reports whether a TLS client may only follow events and not publish them. Nil restricts no client.
 	ReadOnly func(tls.ConnectionState) bool
+	// IsRevoked reports whether a connected TLS client must be disconnected. It is polled, and may be nil.
+	IsRevoked func(tls.ConnectionState) bool
 	// LocalUser reports whether a connection without TLS is exempt from Credentials. If it is set, all other
 	// connections need matching, non-empty Credentials.
 	LocalUser func(local, remote net.Addr) bool
@@ -109,6 +112,7 @@ type Server struct {
 	ready          chan struct{}
 	url            string // written before ready is closed
 	address        atomic.Pointer[net.TCPAddr]
+	tlsClients     sync.Map // the tls.ConnectionState of each client, by its ID
 }
 
 // NewServer validates c and returns a Server. It does not listen before Run.
@@ -163,6 +167,7 @@ func (s *Server) Run(ctx context.Context) error {
 			running.Shutdown()
 			running.WaitForShutdown()
 		}
+		s.tlsClients.Clear() // the next server reuses the IDs
 		switch {
 		case ctx.Err() != nil:
 			return nil
@@ -192,6 +197,7 @@ func (s *Server) monitorHealth(ctx context.Context, running *server.Server) erro
 			return nil
 		case <-ticker.C:
 		}
+		s.disconnectRevoked(running)
 		health := running.Healthz(&server.HealthzOptions{})
 		if health.Status == "ok" {
 			continue
@@ -281,7 +287,7 @@ func (s *Server) serverOptions(host string, port int) *server.Options {
 	}
 	if s.c.TLS != nil {
 		o.TLSConfig, o.TLSTimeout = s.c.TLS, tlsTimeout.Seconds()
-		o.CustomClientAuthentication = tlsAuthenticator{s.c.ReadOnly}
+		o.CustomClientAuthentication = tlsAuthenticator{s}
 	}
 	o.Cluster.NoAdvertise = true // clients must use only the configured URL
 	return o

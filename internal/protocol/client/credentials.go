@@ -141,7 +141,8 @@ func (c Credentials) Identity(
 
 // CheckRole returns an error unless role is one of roles. flag names the source of the credentials.
 func CheckRole(role trust.Role, flag string, roles []trust.Role) error {
-	if slices.Contains(roles, role) {
+	actsAsClient := role == trust.Coordinator && slices.Contains(roles, trust.Client)
+	if actsAsClient || slices.Contains(roles, role) {
 		return nil
 	}
 	return fmt.Errorf("%w: %s has role %s, but this command requires role %s; run `mp token --role %s` on a coordinator's machine",

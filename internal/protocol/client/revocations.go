@@ -8,7 +8,7 @@ import (
 )
 
 // RevocationsFromProto converts a revocation list from its protobuf form. An entry invalidates the
-// join tokens of one name or, without a name, all tokens created up to its time. Mark is a keyed hash
+// join tokens that were created up to its time: those of its name, or all. Mark is a keyed hash
 // of the name, by which the tokens are recognized.
 func RevocationsFromProto(r *mppb.RevokeReply) []trust.Revocation {
 	all := make([]trust.Revocation, 0, len(r.GetRevoked()))

@@ -2,33 +2,37 @@ package trust
 
 import (
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 )
 
-// Revocation invalidates join tokens and the certificates that were issued for them.
+// Revocation invalidates the join tokens that were created up to At, and the certificates that were issued for them.
 type Revocation struct {
-	Name     string   // name of the token or principal; empty revokes all tokens created up to At
-	NameHash NameHash // hash of Name
-	At       time.Time
+	Name     string    `json:"name"` // name of the token or principal; empty revokes all tokens
+	NameHash NameHash  `json:"hash"` // hash of Name
+	At       time.Time `json:"time"`
 }
 
-// covers reports whether r revokes p. Coordinators are never revoked. Revoking all tokens does not
-// affect principals without one: users of the cluster secret, which must be replaced instead, and
-// certificates from an external CA.
+// covers reports whether r revokes p. A principal without a token uses the cluster secret or a certificate from an
+// external CA. Only its name can be revoked, for good, and never that of a coordinator.
 func (r Revocation) covers(p Principal, now time.Time) bool {
-	if p.Role == Coordinator {
-		return false
-	}
-	hasToken := p.Token != (TokenID{})
-	if r.Name != "" {
-		return p.Name == r.Name || hasToken && p.Token.nameHash() == r.NameHash
-	}
-	if !hasToken {
-		return false
+	hasName := r.Name != "" && p.Name == r.Name
+	if p.Token == (TokenID{}) {
+		return hasName && p.Role != Coordinator
 	}
 	created := p.Token.createdAt()
-	return !created.After(r.At) || created.After(now.Add(24*time.Hour)) // tokens of earlier versions have a random creation time
+	existed := !created.After(r.At) || created.After(now.Add(24*time.Hour)) // tokens of earlier versions have a random creation time
+	return existed && (r.Name == "" || hasName || p.Token.nameHash() == r.NameHash)
+}
+
+// MissingRevocations returns the entries of other that list does not include.
+func MissingRevocations(list, other []Revocation) []Revocation {
+	latest := make(map[string]time.Time, len(list))
+	for _, r := range list {
+		latest[r.Name] = r.At
+	}
+	return slices.DeleteFunc(slices.Clone(other), func(r Revocation) bool { return !r.At.After(latest[r.Name]) })
 }
 
 // RevocationList is a process's copy of the revocation list. The zero value is an empty list. It is safe
@@ -43,6 +47,20 @@ type RevocationList struct {
 func (r *RevocationList) Set(list []Revocation) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.setLocked(list)
+}
+
+// Add merges revocations into the list, which keeps the latest of each name, and returns the list.
+func (r *RevocationList) Add(more []Revocation) []Revocation {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if missing := MissingRevocations(r.list, more); len(missing) > 0 {
+		r.setLocked(append(MissingRevocations(missing, r.list), missing...))
+	}
+	return r.list
+}
+
+func (r *RevocationList) setLocked(list []Revocation) {
 	r.list = list
 	if r.changed != nil {
 		close(r.changed)
@@ -50,7 +68,7 @@ func (r *RevocationList) Set(list []Revocation) {
 	}
 }
 
-// Changed returns a channel that is closed by the next call to Set.
+// Changed returns a channel that is closed when the list changes.
 func (r *RevocationList) Changed() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -64,11 +64,12 @@ func TestRevokedTokensAreRejected(t *testing.T) {
 				t.Errorf("the token: got %v, want a revocation error", joinErr)
 			}
 			now.advance(time.Minute)
-			_, err = newJoiner(s, a.NewToken(Worker, time.Hour, "another"), now).Enroll(t.Context())
-			if wantOK := c.name != "by the joiner's own name"; (err == nil) != wantOK {
-				t.Errorf("token created after the revocation: got %v, want success: %v", err, wantOK)
+			for _, name := range []string{"another", c.token} {
+				if _, err := newJoiner(s, a.NewToken(Worker, time.Hour, name), now).Enroll(t.Context()); err != nil {
+					t.Errorf("token %q, created after the revocation: %v", name, err)
+				}
+				<-s.results
 			}
-			<-s.results
 		})
 	}
 }
@@ -80,8 +81,8 @@ func TestRevokeAllCoversLegacyTokens(t *testing.T) {
 	if !(Revocation{At: now}).covers(p, now) {
 		t.Error("the token is not revoked")
 	}
-	p.Role = Coordinator
-	if (Revocation{At: now}).covers(p, now) {
+	p = Principal{Role: Coordinator, Name: "c"} // it signs its own certificates
+	if (Revocation{At: now}).covers(p, now) || (Revocation{Name: "c", At: now}).covers(p, now) {
 		t.Error("a coordinator is revoked")
 	}
 }

@@ -65,7 +65,7 @@ function login() {
   asking ??= new Promise(resolve => {
     const word = el('input', { type: 'password', name: 'token', autocomplete: 'current-password', required: true });
     const wrong = el('p', { role: 'alert' });
-    const form = el('form', {}, el('h2', {}, 'Token'), el('p', {}, 'Enter a token from mp token --role client (or viewer), or the cluster secret.'),
+    const form = el('form', {}, el('h2', {}, 'Token'), el('p', {}, 'Enter the token in the URL that mp printed. If mp has a secret, you can also enter that, or a token from mp token --role client (or viewer).'),
       el('label', {}, 'Token', word), wrong, el('div', { class: 'buttons' }, el('button', { type: 'submit' }, 'Open')));
     const dialog = el('dialog', { 'aria-label': 'Token' }, form);
     dialog.addEventListener('cancel', e => e.preventDefault());
