@@ -98,7 +98,7 @@ func (c *Coordinator) describeRun(job, directory string, open []string) (*member
 	}
 	adopt.Options = map[string]json.RawMessage{}
 	for name, value := range options {
-		if slices.Contains(open, name) {
+		if slices.Contains(open, name) || name == membership.ShardChangesOption {
 			adopt.Options[name] = value
 		}
 	}

@@ -62,6 +62,10 @@ func (c *controlService) recordCheckpoint(ctx context.Context, loop *leaderLoop,
 		return status.Errorf(codes.FailedPrecondition, "checkpoint %s was written by the job with the unique ID %s, not by %s (%s)",
 			name, uid, job, j.Uid)
 	}
+	if err == nil && !otherJob && membership.MissedShardChange(j.Spec, manifest.Meta.Job, update) {
+		_ = loop.discardCheckpoint(ctx, job, name) // or else the next attempt does
+		return status.Errorf(codes.FailedPrecondition, "checkpoint %s is from a worker that was cut off while %s was resharded", name, job)
+	}
 	saved := &membership.Checkpoint{Job: job, Name: name, Update: update, Best: pointer.Descriptor.Path == files.BestPointer}
 	c.fsm.read(func(s *membership.State) {
 		if j := s.Job(job); j != nil {
@@ -102,7 +106,8 @@ func (c *Coordinator) fetchCheckpointFiles(ctx context.Context, job, directory, 
 // checkpointManifest holds the fields of a checkpoint's manifest.json that coordinators read.
 type checkpointManifest struct {
 	Meta struct {
-		Step *uint64 `json:"step"`
+		Step *uint64         `json:"step"`
+		Job  json.RawMessage `json:"job"`
 	} `json:"meta"`
 	JobUID string `json:"job_uid"`
 	Files  map[string]struct {

@@ -67,6 +67,10 @@ func (c *clusterService) Submit(ctx context.Context, req *mppb.SubmitRequest) (*
 		return nil, status.Error(codes.FailedPrecondition,
 			"--drop-last needs this version on every coordinator; one runs an older version or has been down since the upgrade")
 	}
+	if membership.Reshards(req.Spec) && !c.awaitLevel(ctx, membership.ReshardLevel) {
+		return nil, status.Error(codes.FailedPrecondition,
+			"--reshard-after needs this version on every coordinator; one runs an older version or has been down since the upgrade")
+	}
 	if c.cfg.Trust != nil { // the cluster uses certificates, which name the caller
 		submit.By = client.DescribeCaller(ctx)
 	}

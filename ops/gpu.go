@@ -38,7 +38,7 @@ func (d *Device) initialiseGPU(message *[C.MP_ERR]C.char) error {
 		return err
 	}
 	g := driver.GPUs[gpu]
-	d.arithmetic = fmt.Sprintf("a GPU of compute capability %d.%d with %d multiprocessors", g.Major, g.Minor, g.Multiprocessors)
+	d.arithmetic = g.Arithmetic()
 	// libtorch's default for matrix products depends on the environment.
 	if err := statusError(C.mp_tf32(0, &message[0]), "disable TF32", message); err != nil {
 		return err
@@ -170,4 +170,9 @@ func (d *Device) Usage() (nvml.Usage, bool) {
 	}
 	u, err := d.monitor.Usage()
 	return u, err == nil
+}
+
+// Arithmetic returns the Device.Arithmetic of this GPU.
+func (g GPU) Arithmetic() string {
+	return fmt.Sprintf("a GPU of compute capability %d.%d with %d multiprocessors", g.Major, g.Minor, g.Multiprocessors)
 }

@@ -20,8 +20,8 @@ func (v *viewRun) totalShards() int { return v.replica.Job.ShardsAt(v.groupPosit
 // assignedShards returns this worker's training shards, ascending.
 func (v *viewRun) assignedShards() []int { return v.selectShards((*mppb.Member).GetShards) }
 
-// validShards returns this worker's shards of a validation or the linear probe, ascending.
-func (v *viewRun) validShards([]uint32) []int { return v.selectShards((*mppb.Member).GetValShards) }
+// evalShards returns this worker's shards of a validation or the linear probe, ascending.
+func (v *viewRun) evalShards() []int { return v.selectShards((*mppb.Member).GetValShards) }
 
 // selectShards returns the shards that the view assigns to this worker. For a few steps around a change, the view is for
 // another number of shards; the members that have any then divide them evenly.

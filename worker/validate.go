@@ -124,9 +124,6 @@ func (v *viewRun) handleImageSizeChange() {
 	}
 }
 
-// evalShards returns this worker's shards of a validation or the linear probe.
-func (v *viewRun) evalShards() []int { return v.validShards(v.self().ValShards) }
-
 // evaluateShards evaluates this worker's batches that are not in the cache, with the EMA weights if there are any.
 func (v *viewRun) evaluateShards(ctx context.Context) (err error) {
 	r := v.replica
@@ -189,7 +186,7 @@ func (v *viewRun) incompleteShards(pass train.EvalPass) (shards []int, firstStep
 	for _, shard := range v.evalShards() {
 		for step := range sampler.Steps() {
 			_, cached := v.evalCache.results[evalBatchID{pass.HeldOut, shard, step}]
-			if !cached && sampler.Size(step, shard, v.spec().Shards) > 0 {
+			if !cached && sampler.Size(step, shard, v.totalShards()) > 0 {
 				shards, firstStep = append(shards, shard), min(firstStep, step)
 				break
 			}
@@ -201,7 +198,7 @@ func (v *viewRun) incompleteShards(pass train.EvalPass) (shards []int, firstStep
 // emitEvalProgress emits the group's progress, extrapolated from this worker's.
 func (v *viewRun) emitEvalProgress() {
 	r, local := v.replica, v.localEvalResult()
-	done := int64(local.Val.Images+local.HeldOut.Robust.Images) * int64(v.spec().Shards) / int64(len(v.evalShards()))
+	done := int64(local.Val.Images+local.HeldOut.Robust.Images) * int64(v.totalShards()) / int64(len(v.evalShards()))
 	v.emitProgress("validate", done, int64(r.Job.Data.Val.Len()+len(r.Validator.HeldOutImages())))
 }
 

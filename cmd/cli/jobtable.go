@@ -179,6 +179,9 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 	if d.Job.Decided != "" {
 		fmt.Fprintf(out, "\nchosen at start: %s\n", d.Job.Decided)
 	}
+	if d.GPUUse != nil {
+		fmt.Fprintf(out, "\n%s\n", d.GPUUse)
+	}
 	if o := d.Job.Outcome; o != nil {
 		top5 := fmt.Sprintf(", %.2f %% top-5", o.BestTop5)
 		if p := d.Job.Progress; p != nil && p.HasFewClasses {

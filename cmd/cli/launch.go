@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"mp/data/pack"
+	"mp/internal/job"
 	"mp/internal/launch"
 )
 
@@ -31,5 +32,9 @@ func (e *Env) LaunchHost() launch.Host {
 // reason if no GPU is usable.
 func detectMachine() launch.Machine {
 	driver, noGPU := QueryDriver()
-	return launch.Machine{Cores: Cores(), CPU: DetectCPU(), GPUs: len(driver.GPUs), GPU: ClassifyGPU(driver), NoGPU: noGPU}
+	m := launch.Machine{Cores: Cores(), CPU: DetectCPU(), NoGPU: noGPU}
+	for _, g := range driver.GPUs {
+		m.GPUs = append(m.GPUs, launch.GPU{Name: g.Name, Device: job.Device{Processor: ClassifyGPU(g), Type: g.Arithmetic(), Capacity: g.Multiprocessors}})
+	}
+	return m
 }

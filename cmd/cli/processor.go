@@ -68,10 +68,10 @@ func InstructionLimits(arithmetic string) []string {
 	return nil
 }
 
-// ClassifyGPU classifies the first GPU: job.OldGPU below compute capability 8, where bfloat16 is
-// emulated, and otherwise job.GPU. Without a GPU it also returns job.GPU.
-func ClassifyGPU(d ops.Driver) job.Processor {
-	if len(d.GPUs) > 0 && d.GPUs[0].Major < 8 {
+// ClassifyGPU returns job.OldGPU below compute capability 8, where bfloat16 is
+// emulated, and otherwise job.GPU.
+func ClassifyGPU(g ops.GPU) job.Processor {
+	if g.Major < 8 {
 		return job.OldGPU
 	}
 	return job.GPU

@@ -16,7 +16,7 @@ func TestDetectCPURespectsISALimit(t *testing.T) {
 
 func TestGPUsBeforeAmpereAreOld(t *testing.T) {
 	for major, want := range map[int]job.Processor{7: job.OldGPU, 8: job.GPU, 9: job.GPU} {
-		if got := ClassifyGPU(ops.Driver{GPUs: []ops.GPU{{Major: major}}}); got != want {
+		if got := ClassifyGPU(ops.GPU{Major: major}); got != want {
 			t.Errorf("capability %d.0: got %q, want %q", major, got, want)
 		}
 	}

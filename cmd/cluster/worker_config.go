@@ -145,9 +145,8 @@ func (o workerOptions) describeDevice(c *worker.Config, device string) {
 	}
 	c.DeviceName = c.Device.String()
 	if driver, err := cli.QueryDriver(); err == nil {
-		gpu, _ := cli.ParseDevice(device)                      // validated when it was opened
-		driver.GPUs = driver.GPUs[min(gpu, len(driver.GPUs)):] // the GPUs of a machine may differ
-		c.Processor = cli.ClassifyGPU(driver)
+		gpu, _ := cli.ParseDevice(device) // validated when it was opened
+		c.Processor = cli.ClassifyGPU(driver.GPUs[gpu])
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/data"
 	"mp/data/pack"
@@ -17,6 +16,7 @@ import (
 	"mp/internal/launch"
 	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
+	"mp/internal/sharding"
 	"mp/ops"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
@@ -167,7 +167,7 @@ func TestSubmitFillsInDefaults(t *testing.T) {
 		t.Fatalf("exited with %d, %q", code, stderr)
 	}
 	var s job.Spec
-	if err := json.Unmarshal(c.Submitted.Spec, &s); err != nil || s.Model != "simplenet" || s.Shards != membership.DefaultShards || s.Threads != 1 {
+	if err := json.Unmarshal(c.Submitted.Spec, &s); err != nil || s.Model != "simplenet" || s.Shards != sharding.CPUDefault || s.Threads != 1 {
 		t.Errorf("submitted %s, %v", c.Submitted.Spec, err)
 	}
 	if c.Submitted.MinWorkers != 2 || c.Submitted.Data != nil || !strings.Contains(stdout, `"id":"job-7","state":"queued"`) {

@@ -61,7 +61,7 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.local.Workers, "workers", 0,
 		"number of CPU workers; 0 chooses automatically; without --shards, each batch is then split into 4 shards, or more for more workers")
 	f.StringVar(&o.local.GPUs, "gpus", "",
-		"GPUs to train on: all, or indices such as 0,1; one worker per GPU; default: chosen by --workers and --device")
+		"GPUs to train on: all, or indices such as 0,1; one worker per GPU; default: all, as far as each gets 32 images of a batch")
 	f.BoolVar(&o.graphs, "cuda-graphs", true, cli.GraphsHelp)
 	f.StringVar(&o.local.AllReduce, "allreduce", worker.AllReduceAuto, cli.AllReduceHelp)
 	f.DurationVar(&o.failAfter, "fail-after", coordinator.DefaultConfig().FailAfter,
@@ -172,13 +172,20 @@ func printPlan(e *cli.Env, plan launch.Plan, dir string) {
 		fmt.Fprint(e.Human(), job.SummaryLine("data", sizes))
 	}
 	fmt.Fprint(e.Human(), s.Summary(plan.Devices.Reason), job.SummaryLine("run", dir))
-	if plan.Devices.Warning != "" {
-		fmt.Fprintln(e.Stderr, "warning:", plan.Devices.Warning)
-	}
+	printDeviceWarnings(e, plan.Devices.TypeWarning, plan.Devices.Warning)
 	advice := cmp.Or(s.SmallImageAdvice(), s.FinetuneAdvice(train.Len()))
 	for _, note := range slices.Concat([]string{e.EnvVarSummary()}, plan.Notes, []string{advice}) {
 		if note != "" {
 			fmt.Fprintln(e.Human(), note)
+		}
+	}
+}
+
+// printDeviceWarnings prints the warnings that are not empty.
+func printDeviceWarnings(e *cli.Env, warnings ...string) {
+	for _, w := range warnings {
+		if w != "" {
+			fmt.Fprintln(e.Stderr, "warning:", w)
 		}
 	}
 }
@@ -192,15 +199,20 @@ func printDryRun(ctx context.Context, e *cli.Env, plan launch.Plan) error {
 	for _, note := range plan.Notes {
 		fmt.Fprintln(e.Human(), note)
 	}
+	printDeviceWarnings(e, plan.Devices.TypeWarning)
 	if e.JSON {
 		return e.PrintJSON(struct {
-			Job   job.Spec       `json:"job"`
-			Facts job.DryRunInfo `json:"facts"`
-		}{plan.Spec, facts})
+			Job    job.Spec       `json:"job"`
+			Facts  job.DryRunInfo `json:"facts"`
+			GPUUse *job.GPUUse    `json:"gpu_use,omitempty"`
+		}{plan.Spec, facts, plan.Devices.Use})
 	}
 	if note := e.EnvVarSummary(); note != "" {
 		fmt.Fprintln(e.Stdout, note)
 	}
 	fmt.Fprint(e.Stdout, plan.Spec.DryRun(facts, e.Width(e.Stdout)))
+	if use := plan.Devices.Use; use != nil {
+		fmt.Fprintf(e.Stdout, "\n%s\n", use)
+	}
 	return nil
 }

@@ -51,6 +51,10 @@ func (a *applier) applyAdopt(c *Adopt) Result {
 			j.Binding = c.Binding
 		}
 	}
+	var changes string
+	if a.Level >= ReshardLevel && json.Unmarshal(c.Options[ShardChangesOption], &changes) == nil {
+		_ = j.recordShardChanges(changes) // the backup may already have them
+	}
 	replaced := map[string]bool{}
 	for _, saved := range j.Checkpoints {
 		for _, path := range saved.Files {

@@ -124,8 +124,12 @@ func (a *allocation) assign(i int, workers []int) {
 // want; fewer are preempted.
 func (a *allocation) fill(i, n int) {
 	d, g := &a.demands[i], &a.grants[i]
+	chosen := g.choice
 	var best, bestScore []int
 	for k := range d.choices {
+		if len(g.workers) > 0 && k != chosen { // the workers of different choices must not be mixed
+			continue
+		}
 		o := &d.choices[k]
 		picked, preempted := a.pickWorkers(i, o, n-len(g.workers))
 		capable := o.countCapable()

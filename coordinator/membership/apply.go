@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math"
 	"strings"
+
+	"mp/internal/sharding"
 )
 
 // Limits that bound the size of State.
@@ -25,6 +27,7 @@ const (
 	maxRevoked        = 1_000
 	maxText           = 1_000 // bytes of an event's text
 	maxName           = 256   // bytes of a name, address or hash
+	maxShards         = sharding.Max
 	maxSpec           = 64 << 10
 )
 

@@ -4,7 +4,11 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"strings"
 	"time"
+
+	"mp/internal/sharding"
 )
 
 // This file resolves a job's automatic options: the number of shards, and options that depend on
@@ -15,7 +19,8 @@ import (
 type UnresolvedJob struct {
 	Spec        json.RawMessage // the job's options, a job.Spec
 	AutoOptions []string        // names of those options in Spec
-	Shards      int             // per batch
+	AutoShards  bool            // the option "shards" is to be chosen too
+	Planned     int             // the number of workers to choose it for, including expected ones
 	Workers     []Hello         // descriptions of the workers that it can use
 }
 
@@ -60,6 +65,7 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 		return start
 	}
 	var suitable []Hello
+	expected := l.config.ExpectedWorkers
 	for i, p := range l.peerList {
 		if h := p.worker.Hello; o.fits[i] != fitNone {
 			// A worker that must restart with another instruction set may lose its processor's fast number formats.
@@ -67,22 +73,22 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 				h.Processor = start.Binding.Arithmetic
 			}
 			suitable = append(suitable, h)
+		} else if p.deviceFit(j, start.Binding) == fitNone { // it has arrived, but has another type of device
+			expected--
 		}
 	}
-	shards := int(j.Plan.Shards)
-	workers := min(max(len(suitable), l.config.ExpectedWorkers), int(cmp.Or(j.MaxWorkers, maxWorkers)))
+	workers := min(max(len(suitable), expected), int(cmp.Or(j.MaxWorkers, maxWorkers)))
+	if resolve := l.config.ResolveOptions; resolve != nil {
+		start.Options, start.Resolution = resolve(UnresolvedJob{
+			Spec: j.Spec, AutoOptions: j.AutoOptions, AutoShards: j.AutoShards, Planned: workers, Workers: suitable,
+		})
+	}
 	if j.AutoShards {
-		shards = ShardsFor(workers, int(j.Plan.Batch))
-		start.Shards = uint32(shards)
-		start.Resolution = fmt.Sprintf("%s for %s", plural(shards, "shard"), plural(workers, "worker"))
-	}
-	if len(j.AutoOptions) > 0 && l.config.ResolveOptions != nil {
-		options, reason := l.config.ResolveOptions(UnresolvedJob{Spec: j.Spec, AutoOptions: j.AutoOptions, Shards: shards, Workers: suitable})
-		start.Options = options
-		if start.Resolution != "" && reason != "" {
-			start.Resolution += "; "
+		if json.Unmarshal(start.Options["shards"], &start.Shards) != nil {
+			start.Shards = uint32(sharding.ForCPUs(workers, int(j.Plan.Batch)))
 		}
-		start.Resolution += reason
+		text := fmt.Sprintf("%s for %s; %s", plural(int(start.Shards), "shard"), plural(workers, "worker"), start.Resolution)
+		start.Resolution = strings.TrimSuffix(text, "; ")
 	}
 	return start
 }
@@ -100,20 +106,27 @@ func (j *Job) resolveAutoOptions(c *Start) error {
 		shards = c.Shards
 		resolved["shards"] = fmt.Append(nil, shards)
 	}
-	if len(resolved) > 0 {
-		spec := map[string]json.RawMessage{}
-		if err := json.Unmarshal(j.Spec, &spec); err != nil {
-			return fmt.Errorf("read the specification of %s: %w", j.ID, err)
-		}
-		for name, value := range resolved {
-			spec[name] = value
-		}
-		text, err := json.Marshal(spec)
-		if err != nil {
-			return fmt.Errorf("write the specification of %s: %w", j.ID, err)
-		}
-		j.Spec = text
+	if err := j.setOptions(resolved); err != nil {
+		return err
 	}
 	j.Plan.Shards, j.AutoShards, j.AutoOptions = shards, false, nil
+	return nil
+}
+
+// setOptions replaces options in the job's specification.
+func (j *Job) setOptions(values map[string]json.RawMessage) error {
+	if len(values) == 0 {
+		return nil
+	}
+	spec := map[string]json.RawMessage{}
+	if err := json.Unmarshal(j.Spec, &spec); err != nil {
+		return fmt.Errorf("read the specification of %s: %w", j.ID, err)
+	}
+	maps.Copy(spec, values)
+	text, err := json.Marshal(spec)
+	if err != nil {
+		return fmt.Errorf("write the specification of %s: %w", j.ID, err)
+	}
+	j.Spec = text
 	return nil
 }

@@ -133,6 +133,10 @@ type SetView struct {
 	Binding Binding    `json:"binding,omitzero"`  // a more specific arithmetic and libraries for the job; zero: unchanged
 
 	DatasetFailed bool `json:"datasetFailed,omitempty"` // if it waits for workers: one failed to get the dataset
+
+	// From ReshardLevel on:
+	Shards       uint32 `json:"shards,omitempty"`       // replaces the job's Plan.Shards; 0: unchanged
+	ShardChanges string `json:"shardChanges,omitempty"` // replaces that option of the job; empty: unchanged
 }
 
 // Member is a worker in a view. Its rank is its index in View.Members.

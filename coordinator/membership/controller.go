@@ -36,6 +36,7 @@ type controller struct {
 	rebalance          rebalanceTracker   // whether moving shards has shortened the steps
 	review             standbyReview      // timing of the checks whether the job is faster without some workers
 	standbys           map[uint64]standby // by worker
+	resharder          resharder
 
 	// Waiting for workers.
 	belowMinSince      time.Duration // when the job fell below its minimum number of workers; 0: it has enough

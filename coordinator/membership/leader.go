@@ -20,8 +20,8 @@ type LeaderConfig struct {
 
 	StandbyAfter time.Duration // how long a worker must slow a job down before it is put on standby; 0: never
 
-	// ResolveOptions chooses a job's automatic options, other than the number of shards, for its workers, and
-	// explains the choice. If it is nil, the options keep their values from the specification.
+	// ResolveOptions chooses a job's automatic options for its workers, and
+	// explains the choice. If it is nil, they keep their values, and the shards are chosen as for CPUs.
 	ResolveOptions func(UnresolvedJob) (options map[string]json.RawMessage, reason string)
 }
 

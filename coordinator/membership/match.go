@@ -2,7 +2,6 @@ package membership
 
 import (
 	"cmp"
-	"encoding/json"
 	"slices"
 	"strings"
 	"time"
@@ -267,8 +266,9 @@ type request struct {
 func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, choices []choice) {
 	r = request{job: j, data: j.Data}
 	jc, fits := l.controllers[j.ID], make([]fitness, len(l.peerList))
+	wanted := l.findWantedDevice(j)
 	for i, p := range l.peerList {
-		if !p.isAvailable() || l.isOtherVersion(p.worker.Hello.Version) && jc == nil {
+		if !p.isAvailable() || !wanted.accepts(p) || l.isOtherVersion(p.worker.Hello.Version) && jc == nil {
 			continue
 		}
 		fits[i] = l.dataFit(now, p, j, &r.data)
@@ -279,7 +279,7 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 	// Once the job could start, workers that are downloading its dataset count for its shards and its arithmetic.
 	if len(slices.DeleteFunc(slices.Clone(fits), func(f fitness) bool { return f != fitReady })) >= l.minWorkers(j) {
 		for i, p := range l.peerList {
-			if x := p.preparedFor(j); x != nil && p.isAvailable() && x.delay() == DatasetPending {
+			if x := p.preparedFor(j); x != nil && p.isAvailable() && wanted.accepts(p) && x.delay() == DatasetPending {
 				fits[i] = fitEventually
 			}
 		}
@@ -324,15 +324,7 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 		}
 	}
 
-	// --device applies only if the cluster has both CPUs and GPUs. Any GPU index selects all GPUs.
-	var spec struct{ Device string }
-	deviceChosen := false
-	isCPU := func(p *peer) bool { return !p.isGPU() }
-	if required.Arithmetic == "" && slices.ContainsFunc(l.peerList, (*peer).isGPU) && slices.ContainsFunc(l.peerList, isCPU) {
-		deviceChosen = json.Unmarshal(j.Spec, &spec) == nil && spec.Device != "" && spec.Device != "auto"
-	}
-	hasChosenDevice := func(p *peer) bool { return !deviceChosen || p.isGPU() == (spec.Device != "cpu") }
-	usable := func(i int) bool { return fits[i] != fitNone && hasChosenDevice(l.peerList[i]) }
+	usable := func(i int) bool { return fits[i] != fitNone }
 
 	var bindings []Binding
 	for i, p := range l.peerList {
@@ -359,9 +351,6 @@ func (l *Leader) candidateBindings(s *State, j *Job, fits []fitness) []Binding {
 		}
 	}
 	if len(bindings) == 0 {
-		if deviceChosen { // no worker with that device has the dataset yet
-			required.Arithmetic = l.peerList[slices.IndexFunc(l.peerList, hasChosenDevice)].worker.Hello.Arithmetic
-		}
 		return []Binding{required}
 	}
 	slices.SortStableFunc(bindings, func(x, y Binding) int { return generation[y.Arithmetic] - generation[x.Arithmetic] })
@@ -375,13 +364,14 @@ const otherDeviceRemedy = "; start such a worker, or continue as a new job with 
 // explainMismatch explains why no worker suits a job with binding b, as a typed wait reason and a
 // message.
 func (l *Leader) explainMismatch(j *Job, b Binding) (WaitReason, string) {
-	reason := "waiting for workers; start one with `mp worker`"
+	wanted := l.findWantedDevice(j)
+	reason := wanted.describeWait()
 	for _, p := range l.peerList {
 		x, h := p.preparedFor(j), &p.worker.Hello
 		if p.connected && p.isSetAside() {
 			reason = "waiting for workers that can train it; " + p.describeSetAside()
 		}
-		if !p.isAvailable() || l.isOtherVersion(h.Version) {
+		if !p.isAvailable() || !wanted.accepts(p) || l.isOtherVersion(h.Version) {
 			continue
 		}
 		switch {

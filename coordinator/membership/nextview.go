@@ -212,6 +212,7 @@ func (jc *controller) rollBack(now time.Duration, j *Job) []Command {
 		return jc.proposeIdleView(j, WaitState, reason, "")
 	}
 	jc.stateLostAt, jc.pendingLedger = 0, nil
+	jc.noteRollBack(j)
 	reason := "all workers with the latest training state were lost"
 	return []Command{{RollBack: &RollBack{Job: j.ID, View: jc.view.Number, Update: target, Reason: reason}}}
 }

@@ -83,8 +83,11 @@ func (l *Leader) buildDemand(now time.Duration, s *State, j *Job, choices []choi
 	if j.AutoShards {
 		d.want = int(j.Plan.Batch)
 	}
-	d.want = min(max(d.want, d.min), d.max)
 	jc := l.controllers[j.ID]
+	if jc != nil { // a job that was resharded for fewer workers still has a claim to the others
+		d.want = max(d.want, jc.resharder.initial)
+	}
+	d.want = min(max(d.want, d.min), d.max)
 	if jc == nil {
 		return d
 	}

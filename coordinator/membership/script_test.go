@@ -174,11 +174,14 @@ func (s *testCluster) exec(args []string) error {
 		for _, a := range s.workers {
 			a.skew = 0
 		}
-	case "submit": // [shards=] [batch=] [epochs=] [min=] [name=] [train=hash] [open=yes] [max=] [priority=] [mixed=yes] [device=]
+	case "submit": // [shards=] [batch=] [epochs=] [min=] [name=] [train=hash] [open=yes] [max=] [priority=] [mixed=yes] [device=] [reshard=]
 		spec := fmt.Sprintf(`{"shards":%d,"batch-size":%d,"epochs":%d,"name":%q,"keep-checkpoints":2}`,
 			atoi(o["shards"], 4), atoi(o["batch"], 10), atoi(o["epochs"], 2), o["name"])
 		if o["device"] != "" {
 			spec = `{"device":"` + o["device"] + `",` + spec[1:]
+		}
+		if o["reshard"] != "" {
+			spec = `{"reshard-after":"` + o["reshard"] + `",` + spec[1:]
 		}
 		submit := &Submit{Spec: json.RawMessage(spec), MinWorkers: uint32(atoi(o["min"], 0)), Data: Dataset{TrainSHA256: o["train"]}}
 		submit.Sharing = Sharing{MaxWorkers: uint32(atoi(o["max"], 0)), Priority: int32(atoi(o["priority"], 0)), MixedDevices: o["mixed"] != ""}

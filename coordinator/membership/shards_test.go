@@ -7,16 +7,6 @@ import (
 	"time"
 )
 
-func TestShardsFor(t *testing.T) {
-	for _, c := range []struct{ workers, batch, want int }{
-		{1, 256, 4}, {4, 256, 4}, {5, 256, 8}, {8, 256, 8}, {9, 96, 12}, {3, 2, 4}, {5, 7, 7}, {5, 1<<30 - 35, 5},
-	} {
-		if got := ShardsFor(c.workers, c.batch); got != c.want {
-			t.Errorf("%d workers, batches of %d: got %d shards, want %d", c.workers, c.batch, got, c.want)
-		}
-	}
-}
-
 // An automatic number of shards is chosen once, for the workers that are present when the job
 // starts.
 func TestAutoShardsAreResolvedAtStart(t *testing.T) {
@@ -25,7 +15,7 @@ func TestAutoShardsAreResolvedAtStart(t *testing.T) {
 		want   uint32
 	}{
 		"automatic":                        {Submit{AutoShards: true}, 4},
-		"automatic, with a higher minimum": {Submit{AutoShards: true, MinWorkers: 7}, 8},
+		"automatic, with a higher minimum": {Submit{AutoShards: true, MinWorkers: 7}, 7},
 		"explicit":                         {Submit{}, 2},
 		"explicit, with a higher minimum":  {Submit{MinWorkers: 7}, 2},
 		"automatic, equal to the default":  {Submit{AutoShards: true, Spec: json.RawMessage(`{"shards":4,"batch-size":16,"epochs":2}`)}, 4},
@@ -69,5 +59,18 @@ func TestAutoShardsAreResolvedAtStart(t *testing.T) {
 				t.Errorf("got %s with %d shards, specification %s, want %d", j.State, j.Plan.Shards, j.Spec, c.want)
 			}
 		})
+	}
+}
+
+func TestMissedShardChange(t *testing.T) {
+	spec := json.RawMessage(`{"shard-changes":"7@10,8@20"}`)
+	for _, c := range []struct {
+		known  string
+		update uint64
+		want   bool
+	}{{"none", 9, false}, {"none", 10, true}, {"7@10", 19, false}, {"7@10", 25, true}, {"7@10,8@20", 25, false}} {
+		if got := MissedShardChange(spec, fmt.Appendf(nil, `{"shard-changes":%q}`, c.known), c.update); got != c.want {
+			t.Errorf("%+v: got %t", c, got)
+		}
 	}
 }

@@ -18,6 +18,7 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 	jc.candidates = slices.DeleteFunc(jc.candidates, func(c candidate) bool { return c.leaving })
 	wanted := minWorkers + jc.countSetAside() // these stay only until their replacements have the state
 	jc.excludeStandby(now, wanted)
+	jc.trackUsableWorkers(now, s, j)
 	jc.limitCandidates(s, j, wanted)
 	if n := len(jc.candidates); n < minWorkers {
 		if n+jc.pending >= minWorkers && jc.view.Job == "" {
@@ -45,6 +46,9 @@ func (jc *controller) proposeTrainingView(now time.Duration, s *State, j *Job, f
 
 	// A view is broken if a ring fault calls for its replacement.
 	broken := jc.isViewBroken(now)
+	if out, handled := jc.reshard(now, s, j, hadMembers && !broken && !jc.hasLostMembers()); handled {
+		return out
+	}
 	isTraining := hadMembers && !jc.view.Save
 	mustReplace := !isTraining || broken || jc.hasLostMembers()
 	// caughtUp counts the members that have received the training state and have no shards yet.
@@ -199,7 +203,7 @@ func (jc *controller) explainView(s *State, j *Job, hadMembers, isRetry bool, de
 		}
 		return fmt.Sprintf("%s %s: %s (%s); all workers are alive, retrying", text, j.describePosition(), report.fault.Text, report.fault.Kind), advice
 	case !hadMembers && jc.view.Job != j.ID && j.Update == 0:
-		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")), ""
+		return fmt.Sprintf("%s starts with %s", j.ID, plural(len(jc.candidates), "worker")) + jc.describeOtherGPUs(), ""
 	case !hadMembers:
 		return fmt.Sprintf("%s resumes with %s", j.ID, plural(len(jc.candidates), "worker")), ""
 	}

@@ -22,6 +22,11 @@ func (a *applier) applySetView(v *SetView) Result {
 	if err := a.validateView(v, j); err != nil {
 		return Result{Err: fmt.Errorf("view %d: %w", a.View.Number+1, err)}
 	}
+	if j != nil && v.ShardChanges != "" {
+		if err := j.recordShardChanges(v.ShardChanges); err != nil {
+			return Result{Err: err}
+		}
+	}
 	next := View{
 		Number: a.View.Number + 1, Job: v.Job, Members: v.Members, Save: v.Save, Fault: v.Fault || failure != nil,
 		Reason: a.viewReason(v, old, failure), Advice: truncate(v.Advice, maxText),
@@ -38,7 +43,7 @@ func (a *applier) applySetView(v *SetView) Result {
 		e.Worker, e.DetectSeconds, e.Advice = failure.Worker, failure.DetectSeconds, next.Advice
 	}
 	if j != nil {
-		j.Binding = cmp.Or(v.Binding, j.Binding)
+		j.Binding, j.Plan.Shards = cmp.Or(v.Binding, j.Binding), cmp.Or(v.Shards, j.Plan.Shards)
 		e.Update, next.Committed = j.Update, j.Update
 		if n := j.LatestCheckpoint(); n != nil {
 			next.Checkpoint, next.CheckpointUpdate = n.Name, n.Update
@@ -67,6 +72,9 @@ func (s *State) canReplaceView(old *View, job string) bool {
 
 // validateView checks that v gives every shard of j to exactly one worker, and that none of its workers is in another view.
 func (a *applier) validateView(v *SetView, j *Job) error {
+	if v.Shards > maxShards {
+		return fmt.Errorf("%d shards: %w", v.Shards, ErrCommand)
+	}
 	if v.Job == "" {
 		if len(v.Members) > 0 || v.Save {
 			return fmt.Errorf("members without a job: %w", ErrCommand)
@@ -86,7 +94,8 @@ func (a *applier) validateView(v *SetView, j *Job) error {
 		return fmt.Errorf("job %s is %s: %w", j.ID, j.State, ErrStale)
 	}
 	seen := make(map[uint64]bool, len(v.Members))
-	train, val := newShardCoverage(j.Plan.Shards), newShardCoverage(j.Plan.Shards)
+	shards := cmp.Or(v.Shards, j.Plan.Shards)
+	train, val := newShardCoverage(shards), newShardCoverage(shards)
 	for _, m := range v.Members {
 		if a.Worker(m.Worker) == nil {
 			return fmt.Errorf("worker %d is not a member: %w", m.Worker, ErrStale)

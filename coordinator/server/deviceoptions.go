@@ -40,33 +40,34 @@ func OpenOptions(s, explicit job.Spec) []string {
 }
 
 // resolveDeviceOptions chooses a job's open options for the workers that it starts with
-// (o.Workers): precision, memory format and GPU layers by device type, and threads by the cores available to
+// (o.Workers): shards, precision, memory format and GPU layers by device type, and threads by the cores available to
 // each worker. It returns their JSON values and an explanation for the user.
 func resolveDeviceOptions(o membership.UnresolvedJob) (options map[string]json.RawMessage, reason string) {
 	var s job.Spec
 	if json.Unmarshal(o.Spec, &s) != nil || len(o.Workers) == 0 {
 		return nil, ""
 	}
-	s.Shards = o.Shards
+	plan := planDevices(&s, o)
 	options = map[string]json.RawMessage{}
+	if o.AutoShards {
+		options["shards"] = fmt.Append(nil, s.Shards)
+	}
 	var reasons []string
 	if slices.Contains(o.AutoOptions, openPrecision) || slices.Contains(o.AutoOptions, openChannelsLast) {
-		format := chooseFormat(&s, o)
 		if slices.Contains(o.AutoOptions, openPrecision) {
 			options[openPrecision] = fmt.Appendf(nil, "%q", s.Precision)
 		}
 		if slices.Contains(o.AutoOptions, openChannelsLast) {
 			options[openChannelsLast] = fmt.Append(nil, s.ChannelsLast)
 		}
-		reasons = append(reasons, format)
+		reasons = append(reasons, plan.Format)
 	}
-	hasGPU := slices.ContainsFunc(o.Workers, func(w membership.Hello) bool { return job.Processor(w.Processor).IsGPU() })
-	if slices.Contains(o.AutoOptions, OpenGPULayers) && hasGPU {
-		options[OpenGPULayers] = fmt.Appendf(nil, "%q", job.LayersFused)
-		reasons = append(reasons, "fused GPU layers") // without a reason, job.yaml would stay as submitted
+	if slices.Contains(o.AutoOptions, OpenGPULayers) && s.GPULayers != "" {
+		options[OpenGPULayers] = fmt.Appendf(nil, "%q", s.GPULayers)
+		reasons = append(reasons, s.GPULayers+" GPU layers") // without a reason, job.yaml would stay as submitted
 	}
 	if slices.Contains(o.AutoOptions, openThreads) {
-		n := threadsPerWorker(o)
+		n := threadsPerWorker(o, s.Shards)
 		options[openThreads] = fmt.Append(nil, n)
 		text := fmt.Sprintf("%d threads per worker", n)
 		if n == 1 {
@@ -74,53 +75,35 @@ func resolveDeviceOptions(o membership.UnresolvedJob) (options map[string]json.R
 		}
 		reasons = append(reasons, text)
 	}
+	if job.Processor(o.Workers[0].Processor).IsGPU() && min(o.Planned, s.Shards, s.BatchSize) > 0 {
+		reasons = append(reasons, s.EstimateGPUUse(o.Planned, 0).Lines()...)
+	}
 	return options, strings.Join(reasons, "; ")
 }
 
-// chooseFormat sets the precision and memory format in s to those that are fastest on all workers,
-// where the job leaves them open (o.AutoOptions). If the workers' device types disagree, it uses
-// the job's defaults. It returns the precision with the reason, for the user.
-func chooseFormat(s *job.Spec, o membership.UnresolvedJob) (reason string) {
-	explicit := job.Spec{}
-	if d, err := job.Default(*s); err == nil { // discard the client's choices for its own device
-		if slices.Contains(o.AutoOptions, openPrecision) {
-			s.Precision = d.Precision
-		} else {
-			explicit.Precision = s.Precision
-		}
-		if slices.Contains(o.AutoOptions, openChannelsLast) {
-			s.ChannelsLast = d.ChannelsLast
-		} else {
-			explicit.ChannelsLast = true
-		}
+// planDevices sets the open options of s, except for the threads. The scheduler has already chosen the device type.
+func planDevices(s *job.Spec, o membership.UnresolvedJob) job.DevicePlan {
+	offer := job.DeviceOffer{
+		Workers: o.Planned, OpenShards: o.AutoShards, OpenPrecision: slices.Contains(o.AutoOptions, openPrecision),
+		OpenChannelsLast: slices.Contains(o.AutoOptions, openChannelsLast), OpenGPULayers: slices.Contains(o.AutoOptions, OpenGPULayers),
 	}
-	var kinds []string
-	var candidates []job.Spec
 	for _, w := range o.Workers {
-		if w.Processor == "" || slices.Contains(kinds, w.Processor) {
-			continue
+		offer.Devices = append(offer.Devices, job.Device{Processor: job.Processor(w.Processor)})
+	}
+	if d, err := job.Default(*s); err == nil { // discard the client's choices for its own device
+		if offer.OpenPrecision {
+			s.Precision = d.Precision
 		}
-		spec := *s
-		job.Processor(w.Processor).ApplyDefaults(&spec, explicit)
-		kinds, candidates = append(kinds, w.Processor), append(candidates, spec)
-	}
-	if len(kinds) == 0 {
-		return s.Precision
-	}
-	slices.Sort(kinds)
-	devices := strings.Join(kinds, " and ")
-	for _, f := range candidates[1:] {
-		if f.Precision != candidates[0].Precision || f.ChannelsLast != candidates[0].ChannelsLast {
-			return fmt.Sprintf("%s, because the workers have different device types (%s)", s.Precision, devices)
+		if offer.OpenChannelsLast {
+			s.ChannelsLast = d.ChannelsLast
 		}
 	}
-	s.Precision, s.ChannelsLast = candidates[0].Precision, candidates[0].ChannelsLast
-	return fmt.Sprintf("%s, the fastest on these devices (%s)", s.Precision, devices)
+	return s.PlanDevices(offer)
 }
 
 // threadsPerWorker returns the largest thread count that oversubscribes no worker's cores. A GPU
 // worker needs one thread, unless the batch is a single shard.
-func threadsPerWorker(o membership.UnresolvedJob) int {
+func threadsPerWorker(o membership.UnresolvedJob, shards int) int {
 	perMachine := map[string]int{} // workers by machine
 	for _, w := range o.Workers {
 		perMachine[machineID(w)]++
@@ -131,7 +114,7 @@ func threadsPerWorker(o membership.UnresolvedJob) int {
 		if w.Cores >= w.MachineCores { // not pinned, so it shares the cores with the machine's other workers
 			n /= perMachine[machineID(w)]
 		}
-		if job.Processor(w.Processor).IsGPU() && o.Shards > 1 {
+		if job.Processor(w.Processor).IsGPU() && shards > 1 {
 			n = 1
 		}
 		if n = max(n, 1); least == 0 || n < least {

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -74,6 +75,7 @@ func TestOpenOptionsDependOnWorkers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		s.Shards = c.shards
 		open := OpenOptions(s, c.job)
 		if slices.Contains(open, openPrecision) { // as a client with other devices may have chosen
 			s.Precision, s.ChannelsLast = job.TF32, !s.ChannelsLast
@@ -82,7 +84,7 @@ func TestOpenOptionsDependOnWorkers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		options, why := resolveDeviceOptions(membership.UnresolvedJob{Spec: text, AutoOptions: open, Shards: c.shards, Workers: c.workers})
+		options, why := resolveDeviceOptions(membership.UnresolvedJob{Spec: text, AutoOptions: open, Workers: c.workers})
 		if names := slices.Sorted(maps.Keys(options)); !slices.Equal(names, slices.Sorted(slices.Values(open))) {
 			t.Errorf("%s: chose %q of the open options %q", c.name, names, open)
 		}
@@ -114,7 +116,7 @@ func TestOnlyGPUsGetFusedLayers(t *testing.T) {
 		want      string
 	}{{job.GPU, []string{OpenGPULayers}, `"fused"`}, {job.AVX2, []string{OpenGPULayers}, ""}, {job.GPU, []string{openThreads}, ""}} {
 		workers := []membership.Hello{{Processor: string(c.processor)}}
-		options, reason := resolveDeviceOptions(membership.UnresolvedJob{Spec: []byte("{}"), AutoOptions: c.open, Shards: 1, Workers: workers})
+		options, reason := resolveDeviceOptions(membership.UnresolvedJob{Spec: []byte("{}"), AutoOptions: c.open, Workers: workers})
 		if len(options) > 0 && reason == "" { // job.yaml is rewritten only if there is one
 			t.Errorf("%s with %q open: no reason for the chosen options", c.processor, c.open)
 		}
@@ -189,5 +191,15 @@ func TestJobFileRecordsChosenOptions(t *testing.T) {
 	sink.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindMessage, Message: &metrics.Message{Topic: "job", Text: "job-1 starts"}})
 	if got, content := read(); got.Shards != 8 || !strings.Contains(content, "# chosen when the job started: 8 shards for 8 workers\n") {
 		t.Errorf("after its start the run has the job file\n%s", content)
+	}
+}
+
+func TestClusterHasOneShardPerGPU(t *testing.T) {
+	for _, gpus := range []int{1, 2, 3, 6, 24, 48} {
+		workers := slices.Repeat([]membership.Hello{{Processor: string(job.GPU)}}, gpus)
+		options, _ := resolveDeviceOptions(membership.UnresolvedJob{Spec: []byte(`{"batch-size":512,"shards":4}`), AutoShards: true, Planned: gpus, Workers: workers})
+		if got := string(options["shards"]); got != strconv.Itoa(gpus) {
+			t.Errorf("%d GPUs: got %s shards", gpus, got)
+		}
 	}
 }

@@ -4,10 +4,13 @@ import (
 	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 
+	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
 	"mp/internal/job"
 	"mp/internal/metrics"
@@ -40,6 +43,9 @@ type jobFile struct {
 // Emit rewrites the file once the job has started. A failed write is retried at the next event. If
 // the workers choose the image sizes, it takes them from their start event.
 func (f *jobFile) Emit(e metrics.Event) {
+	if e.View != nil || e.Message != nil {
+		defer f.updateShardChanges()
+	}
 	if e.Start != nil && f.autoSize && json.Unmarshal(e.Start.Job, &f.resolved) == nil {
 		f.final = false
 	}
@@ -48,6 +54,28 @@ func (f *jobFile) Emit(e metrics.Event) {
 	}
 	if j, err := f.lookupJob(); err == nil && j.Started != 0 {
 		f.final = f.write(j) == nil
+	}
+}
+
+// updateShardChanges copies the changes of --reshard-after to the file, and keeps its other options. Every change is
+// followed by a view and by messages, so a failure is retried.
+func (f *jobFile) updateShardChanges() {
+	j, err := f.lookupJob()
+	if err != nil || !bytes.Contains(j.Spec, []byte(membership.ShardChangesOption)) {
+		return
+	}
+	s := NewJobInfo(j).Parsed
+	stored, err := run.Spec(f.dir)
+	// After a resume with other options, the file is that of another job at first.
+	isSameJob := err == nil && stored.Shards == s.Shards && stored.SameBatches(s)
+	if !isSameJob || s.ShardChanges == stored.ShardChanges {
+		return
+	}
+	path := filepath.Join(f.dir, rundir.JobFile)
+	if text, err := os.ReadFile(path); err == nil {
+		line := regexp.MustCompile(`(?m)^` + membership.ShardChangesOption + `:.*\n`)
+		text = fmt.Appendf(line.ReplaceAll(text, nil), "%s: %q\n", membership.ShardChangesOption, s.ShardChanges)
+		_ = atomicfile.Write(path, text, 0o644)
 	}
 }
 

@@ -118,6 +118,8 @@ type (
 		Ledger      []LedgerInfo     `json:"ledger"`
 		Checkpoints []checkpointInfo `json:"checkpoints"`
 		Events      []EventInfo      `json:"events"`
+
+		GPUUse *job.GPUUse `json:"gpu_use,omitempty"` // nil unless the job has workers with GPUs
 	}
 )
 
@@ -222,8 +224,15 @@ func NewJobDetail(d *mppb.JobDetail) JobDetail {
 		Job: NewJobInfo(d.Job), Workers: []WorkerInfo{}, Ledger: []LedgerInfo{}, Checkpoints: []checkpointInfo{},
 		Events: []EventInfo{},
 	}
+	gpus := 0
 	for _, w := range d.Workers {
 		i.Workers = append(i.Workers, newWorkerInfo(w))
+		if strings.HasPrefix(w.Device, "cuda") && w.Standby == "" {
+			gpus++
+		}
+	}
+	if s := i.Job.Parsed; gpus > 0 && d.Job.Kind == "" && s.Shards > 0 && s.BatchSize > 0 {
+		i.GPUUse = s.EstimateGPUUse(gpus, int(d.Job.Update))
 	}
 	for _, l := range d.Ledger {
 		ledger := NewLedgerInfo(l)

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"os/exec"
 
-	"mp/coordinator/membership"
 	"mp/internal/job"
 	"mp/internal/median"
+	"mp/internal/sharding"
 )
 
 // PrepareGroup fills in the threads and shards of a group of o.Workers processes, and validates them.
@@ -19,7 +19,7 @@ func (o *StepOptions) PrepareGroup() error {
 		return fmt.Errorf("%w: --workers %d: choose 2 to 64, or leave it out to measure one process", job.ErrConfig, o.Workers)
 	}
 	if o.Shards == 0 {
-		o.Shards = membership.ShardsFor(o.Workers, o.Batch)
+		o.Shards = sharding.ForCPUs(o.Workers, o.Batch)
 	}
 	switch {
 	case o.Device != job.DeviceCPU:

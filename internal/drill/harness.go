@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/data/pack"
 	"mp/data/synth"
@@ -22,6 +21,7 @@ import (
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
 	"mp/internal/quantity"
+	"mp/internal/sharding"
 )
 
 // harness holds what all drills share: the dataset, the output directory and the fault-free
@@ -126,7 +126,7 @@ func (t *harness) specForEpochs(model string, epochs int) (job.Spec, error) {
 		return s, err
 	}
 	s.Data, s.Device, s.Threads = launch.WorkersDataset, job.DeviceCPU, 1 // the job uses its first worker's dataset
-	s.BatchSize, s.Shards, s.PrintFreq, s.CheckpointEvery = 16, membership.DefaultShards, 5, 10
+	s.BatchSize, s.Shards, s.PrintFreq, s.CheckpointEvery = 16, sharding.CPUDefault, 5, 10
 	if job.FindModel(s.Model).ImageSize == 0 {
 		s.ImageSize = "32"
 	}

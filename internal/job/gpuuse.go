@@ -46,11 +46,13 @@ func (s Spec) EstimateGPUUse(gpus, step int) *GPUUse {
 	return u
 }
 
-// String returns the utilization and the advice, each on a line.
-func (u *GPUUse) String() string {
+func (u *GPUUse) String() string { return strings.Join(u.Lines(), "\n  ") }
+
+// Lines returns the utilization as text, followed by the advice.
+func (u *GPUUse) Lines() []string {
 	text := fmt.Sprintf("%s, %s busy with %s of %s", english.Plural(u.GPUs, "GPU", "GPUs"), formatPercent(u.Utilization),
 		english.Plural(u.Shards, "shard", "shards"), describeShardSize(sharding.Split{Batch: u.BatchSize, Shards: u.Shards}))
-	return strings.Join(append([]string{text}, u.Advice...), "\n  ")
+	return append([]string{text}, u.Advice...)
 }
 
 func formatPercent(fraction float64) string { return fmt.Sprintf("%.0f %%", 100*fraction) }

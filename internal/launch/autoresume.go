@@ -99,6 +99,8 @@ func isCompared(o job.Option, stored job.Spec) bool {
 	switch o.Name {
 	case "data", "graph":
 		return true
+	case "reshard-after": // a run that repeats recorded changes has dropped it
+		return stored.ShardChanges == "" || stored.ReshardAfter != ""
 	case "resume":
 		return false
 	case "init":

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"mp/coordinator/membership"
 	"mp/internal/checkpoint"
 	"mp/internal/job"
+	"mp/internal/sharding"
 	"mp/model/network"
 )
 
@@ -24,12 +24,8 @@ func (c Cluster) validate(s job.Spec) error {
 		return fmt.Errorf("%w: --max-workers %d: must not be negative or above %d", job.ErrConfig, c.MaxWorkers, limit)
 	case c.MaxWorkers > 0 && c.MaxWorkers < c.MinWorkers:
 		return fmt.Errorf("%w: --max-workers %d is below --min-workers %d", job.ErrConfig, c.MaxWorkers, c.MinWorkers)
-	case c.MixedDevices && s.Optimizer == job.Muon:
-		return fmt.Errorf("%w: --mixed-devices cannot be used with Muon, whose matrix products would make the replicas differ; "+
-			"choose another --optimizer", job.ErrConfig)
-	case c.MixedDevices && s.LinearProbe:
-		return fmt.Errorf("%w: --mixed-devices cannot be used with a linear probe, which every replica fits on its own GPU; "+
-			"add --linear-probe=false", job.ErrConfig)
+	case c.MixedDevices && findMixingObstacle(s) != "":
+		return fmt.Errorf("%w: --mixed-devices cannot be used with %s", job.ErrConfig, findMixingObstacle(s))
 	case c.MixedDevices && s.Device == job.DeviceCPU:
 		return fmt.Errorf("%w: --mixed-devices is for GPUs; CPUs of different types work together without it", job.ErrConfig)
 	}
@@ -42,13 +38,13 @@ func (c Cluster) validate(s job.Spec) error {
 // revises if the images are on this machine.
 func withClusterDefaults(s, explicit job.Spec, m Machine) job.Spec {
 	device := m.CPU
-	if s.Device != job.DeviceCPU && m.NoGPU == nil && m.GPUs > 0 {
-		device = m.GPU
+	if s.Device != job.DeviceCPU && m.NoGPU == nil && len(m.GPUs) > 0 {
+		device = m.GPUs[0].Processor
 	}
 	device.ApplyDefaults(&s, explicit)
 	s.ValFrom = job.ValFromPack
 	if explicit.Shards == 0 {
-		s.Shards = membership.ShardsFor(1, s.BatchSize)
+		s.Shards = sharding.ForCPUs(1, s.BatchSize)
 	}
 	s.Threads = cmp.Or(s.Threads, m.defaultThreads(s.Shards))
 	return s

@@ -5,16 +5,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/dustin/go-humanize/english"
 
-	"mp/coordinator/membership"
 	"mp/coordinator/server"
+	"mp/internal/checkpoint"
 	"mp/internal/job"
+	"mp/internal/metrics"
 	"mp/ops"
 	"mp/worker"
 )
@@ -24,9 +24,8 @@ type Machine struct {
 	Cores int
 	CPU   job.Processor // a class of devices with the same fastest precision and memory format
 
-	GPUs  int
-	GPU   job.Processor // class of the GPUs; empty means job.GPU
-	NoGPU error         // why no GPU is usable
+	GPUs  []GPU // by index
+	NoGPU error // why no GPU is usable
 }
 
 // defaultThreads gives a single shard all cores. Several shards run in parallel on one core each.
@@ -42,6 +41,11 @@ type Devices struct {
 	Workers []string // the device of each worker: "cpu" or a GPU index
 	Reason  string   // explains the choice to the user
 	Warning string   // about a placement that wastes its devices; may be empty
+
+	// Set only for GPUs:
+	Use         *job.GPUUse
+	Mixed       bool   // they are of different types
+	TypeWarning string // what was decided about GPUs of different types; may be empty
 }
 
 // chooseDevices is the second stage of Prepare. It resolves the options that depend on the devices.
@@ -49,6 +53,7 @@ type Devices struct {
 // chooses.
 func (b *builder) chooseDevices(context.Context) (err error) {
 	machine := b.host.Machine()
+	b.plannedBatch = b.Spec.BatchSize
 	if cluster := b.Request.Cluster; cluster != nil {
 		b.Open = server.OpenOptions(b.Spec, b.Explicit)
 		if b.openGPULayers && b.Spec.Device != job.DeviceCPU {
@@ -61,14 +66,27 @@ func (b *builder) chooseDevices(context.Context) (err error) {
 	if local.Workers < 0 {
 		return fmt.Errorf("%w: --workers %d: must be at least 1", job.ErrConfig, local.Workers)
 	}
-	request := deviceRequest{workers: local.Workers, gpus: local.GPUs, explicit: b.Explicit, Machine: machine}
+	request := deviceRequest{workers: local.Workers, gpus: local.GPUs, explicit: b.Explicit, Machine: machine, openGPULayers: b.openGPULayers}
+	if b.previous != nil && len(machine.GPUs) > 0 {
+		last, _ := checkpoint.LatestMeta(b.previous.dir) // without one, the run starts over
+		request.resumedStep = last.Step
+		if start := metrics.LastStart(b.previous.dir); start != nil {
+			request.resumedType = start.Arithmetic
+		}
+	}
 	if b.Devices, err = request.choose(&b.Spec); err != nil {
 		return err
 	}
-	if b.openGPULayers && b.Devices.Workers[0] != job.DeviceCPU {
-		b.Spec.GPULayers = job.LayersFused
-	}
 	return cmp.Or(CheckAllReduce(local.AllReduce, slices.Contains(b.Devices.Workers, job.DeviceCPU)), b.Spec.Validate())
+}
+
+// revisitDevices chooses a local job's devices again if the dataset has changed its default batch size.
+func (b *builder) revisitDevices(ctx context.Context) error {
+	if b.Request.Local == nil || b.Spec.BatchSize == b.plannedBatch || b.Devices.Use == nil {
+		return nil
+	}
+	b.Spec.Threads = b.Explicit.Threads
+	return b.chooseDevices(ctx)
 }
 
 // deviceRequest is the input of a local job's placement.
@@ -77,6 +95,10 @@ type deviceRequest struct {
 	workers  int    // --workers; 0 if not set
 	gpus     string // --gpus; empty if not set
 	explicit job.Spec
+
+	openGPULayers bool
+	resumedType   string // the arithmetic of the run that is resumed, if any
+	resumedStep   int
 }
 
 // choose places the workers, and sets in s the shards, threads, precision and memory format, unless
@@ -86,27 +108,18 @@ func (r deviceRequest) choose(s *job.Spec) (Devices, error) {
 	if err != nil {
 		return Devices{}, err
 	}
+	if d.Workers[0] == job.DeviceCPU {
+		offer := r.newOffer()
+		offer.Devices = slices.Repeat([]job.Device{{Processor: r.CPU}}, len(d.Workers))
+		offer.OpenShards = offer.OpenShards && r.workers > 0 // otherwise one worker has all cores
+		d.Reason += s.PlanDevices(offer).Faster
+	} else {
+		d = r.planGPUs(s, d)
+	}
 	n := len(d.Workers)
-	device := r.CPU
-	if d.Workers[0] != job.DeviceCPU {
-		device = cmp.Or(r.GPU, job.GPU)
-	}
-	d.Reason += device.ApplyDefaults(s, r.explicit)
-	severalGPUs := n > 1 && d.Workers[0] != job.DeviceCPU
-	// MinShardsFor gives each worker a shard. ShardsFor does too, but returns at least the default
-	// number.
-	switch openShards := r.explicit.Shards == 0; {
-	case openShards && severalGPUs:
-		s.Shards = membership.MinShardsFor(n, s.BatchSize)
-	case openShards && r.workers > 0:
-		s.Shards = membership.ShardsFor(r.workers, s.BatchSize)
-	}
-	if severalGPUs && s.Resume == "" { // a resumed run keeps its batch size
-		d.Warning = warnOfSmallShards(*s, n, r.explicit.Shards != 0)
-	}
 	s.Threads = cmp.Or(s.Threads, r.defaultThreads(s.Shards))
 	switch {
-	case n > s.Shards:
+	case n > s.Shards && s.ShardChanges == "":
 		d.Reason += fmt.Sprintf("; --shards %d leaves %d spare, to take over if another worker fails", s.Shards, n-s.Shards)
 	case d.Workers[0] == job.DeviceCPU && n*s.Threads < r.Cores && r.workers == 0:
 		d.Reason += fmt.Sprintf("; --threads %d leaves cores idle", s.Threads)
@@ -114,29 +127,15 @@ func (r deviceRequest) choose(s *job.Spec) (Devices, error) {
 	return d, nil
 }
 
-// minGPUShard is the number of images below which a shard leaves most of a GPU idle, and gives batch norm noisy statistics.
-const minGPUShard = 32
-
-// warnOfSmallShards returns a warning for shards below minGPUShard, or "". The suggested learning rate grows linearly
-// with the batch size for SGD (Goyal et al., 2017), and with its square root for AdamW (Malladi et al., 2022).
-func warnOfSmallShards(s job.Spec, gpus int, explicitShards bool) string {
-	if s.Shards < 1 || s.BatchSize < 1 || s.BatchSize/s.Shards >= minGPUShard {
-		return ""
+// newOffer returns an offer without devices, which leaves open what the user has not set.
+func (r deviceRequest) newOffer() job.DeviceOffer {
+	return job.DeviceOffer{
+		OpenShards: r.explicit.Shards == 0, OpenPrecision: r.explicit.Precision == "", OpenChannelsLast: !r.explicit.ChannelsLast,
+		OpenGPULayers: r.openGPULayers,
 	}
-	shards := gpus
-	if explicitShards {
-		shards = s.Shards
-	}
-	batch := max(minGPUShard, (s.BatchSize+shards-1)/shards) * shards
-	factor := float64(batch) / float64(s.BatchSize)
-	if s.Optimizer != job.SGD {
-		factor = math.Sqrt(factor)
-	}
-	return fmt.Sprintf("each of the %d shards has only %s, so %d GPUs may be slower than one; try --batch-size %d --lr %.3g",
-		s.Shards, english.Plural(s.BatchSize/s.Shards, "image", "images"), gpus, batch, s.LR*factor)
 }
 
-// placeWorkers chooses the number of workers and their devices.
+// placeWorkers chooses the CPU workers, or the GPUs that the job may use.
 func (r deviceRequest) placeWorkers(s *job.Spec) (Devices, error) {
 	namesGPU := s.Device != job.DeviceAuto && s.Device != job.DeviceCPU
 	switch {
@@ -146,26 +145,20 @@ func (r deviceRequest) placeWorkers(s *job.Spec) (Devices, error) {
 		return Devices{}, fmt.Errorf("%w: --gpus %s and --device %s cannot be used together", job.ErrConfig, r.gpus, s.Device)
 	case r.gpus != "":
 		gpus, err := r.parseGPUs()
-		return Devices{Workers: gpus, Reason: fmt.Sprintf("%s (--gpus)", english.Plural(len(gpus), "GPU worker", "GPU workers"))}, err
+		return Devices{Workers: gpus}, err
 	case namesGPU && r.workers > 1:
 		return Devices{}, fmt.Errorf("%w: --workers %d on GPU %s: each GPU runs one worker; use --gpus to select several",
 			job.ErrConfig, r.workers, s.Device)
 	case namesGPU:
-		return Devices{Workers: []string{s.Device}, Reason: "1 worker on GPU " + s.Device}, r.checkGPUExists(s.Device)
+		return Devices{Workers: []string{s.Device}}, r.checkGPUExists(s.Device)
 	case r.workers > 0:
 		reason := fmt.Sprintf("%s on the CPU (--workers)", english.Plural(r.workers, "worker", "workers"))
-		if r.GPUs > 0 && s.Device == job.DeviceAuto {
+		if len(r.GPUs) > 0 && s.Device == job.DeviceAuto {
 			reason += "; use --gpus all to train on this machine's GPUs"
 		}
 		return Devices{Workers: slices.Repeat([]string{job.DeviceCPU}, r.workers), Reason: reason}, nil
-	case s.Device == job.DeviceAuto && r.GPUs > 0:
-		n := min(r.GPUs, s.Shards)
-		reason := fmt.Sprintf("%s (GPUs available: %d; %s per batch)", english.Plural(n, "worker on GPU 0", "GPU workers"), r.GPUs,
-			english.Plural(s.Shards, "shard", "shards"))
-		if n < r.GPUs {
-			reason += "; --gpus all uses every GPU"
-		}
-		return Devices{Workers: firstGPUs(n), Reason: reason}, nil
+	case s.Device == job.DeviceAuto && len(r.GPUs) > 0:
+		return Devices{Workers: firstGPUs(len(r.GPUs))}, nil
 	case s.Device == job.DeviceAuto && r.NoGPU != nil && !errors.Is(r.NoGPU, ops.ErrNoGPU):
 		// There is a GPU, but it is unusable. Falling back to the CPU would be far slower.
 		return Devices{}, fmt.Errorf("%w; or train on the CPU with --workers %d", r.NoGPU, r.Cores)
@@ -187,10 +180,10 @@ func (r deviceRequest) placeWorkers(s *job.Spec) (Devices, error) {
 // parseGPUs parses --gpus: all, or indices separated by commas.
 func (r deviceRequest) parseGPUs() ([]string, error) {
 	if r.gpus == "all" {
-		if r.GPUs == 0 {
+		if len(r.GPUs) == 0 {
 			return nil, fmt.Errorf("--gpus all: %w", r.checkGPUExists("0"))
 		}
-		return firstGPUs(r.GPUs), nil
+		return firstGPUs(len(r.GPUs)), nil
 	}
 	var gpus []string
 	for field := range strings.SplitSeq(r.gpus, ",") {
@@ -213,13 +206,13 @@ func (r deviceRequest) parseGPUs() ([]string, error) {
 func (r deviceRequest) checkGPUExists(gpu string) error {
 	n, err := strconv.Atoi(gpu)
 	switch {
-	case err != nil || n < r.GPUs: // Spec.Validate reports a value that is not a number
+	case err != nil || n < len(r.GPUs): // Spec.Validate reports a value that is not a number
 		return nil
-	case r.GPUs == 0:
+	case len(r.GPUs) == 0:
 		return fmt.Errorf("GPU %d: %w; train on the CPU with --workers %d, or run `mp doctor`", n, r.NoGPU, r.Cores)
 	}
 	return fmt.Errorf("%w: GPU %d does not exist: this machine has %s, numbered from 0; run `mp doctor`",
-		job.ErrConfig, n, english.Plural(r.GPUs, "GPU", "GPUs"))
+		job.ErrConfig, n, english.Plural(len(r.GPUs), "GPU", "GPUs"))
 }
 
 func firstGPUs(n int) []string {

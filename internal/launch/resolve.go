@@ -55,6 +55,7 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.Spec, err = r.resolve(ctx); err != nil {
 		return err
 	}
+	b.resolveShardChanges()
 	b.LegacySpec = r.resolveLegacy(ctx, b.Spec)
 	if b.previous == nil && !r.forbidFastRecipe {
 		b.addNote(b.Spec.RecipeNote(b.Explicit))

@@ -41,22 +41,23 @@ type Config struct {
 	Spec job.Spec
 	// Recorded is Spec as written to job.yaml. It includes the initial weights, and a model graph
 	// that is too large for a cluster job.
-	Recorded    job.Spec
-	Data        *mppb.Dataset // the hashes and sizes of the packs
-	Fingerprint string        // SHA-256 of the job's resolved options and inputs
-	Packs       []*os.File    // training, validation and, if any, --extra-data
-	Skipped     int           // unreadable images omitted from the packs
-	Devices     []string      // per worker: "cpu" or a GPU index
-	NoGraphs    bool          // disables CUDA graphs
-	AllReduce   string        // --allreduce of workers on GPUs
-	Directory   string        // run directory; must exist
-	Fresh       bool          // Directory was created for this run
-	FailAfter   time.Duration // heartbeat timeout after which a worker counts as failed
-	Web         server.WebConfig
-	Copying     server.CopyConfig // remote copies of checkpoints
-	Track       server.Tracking   // export to MLflow
-	Monitor     *health.Monitor
-	Version     string
+	Recorded     job.Spec
+	Data         *mppb.Dataset // the hashes and sizes of the packs
+	Fingerprint  string        // SHA-256 of the job's resolved options and inputs
+	Packs        []*os.File    // training, validation and, if any, --extra-data
+	Skipped      int           // unreadable images omitted from the packs
+	Devices      []string      // per worker: "cpu" or a GPU index
+	MixedDevices bool          // they are GPUs of different types
+	NoGraphs     bool          // disables CUDA graphs
+	AllReduce    string        // --allreduce of workers on GPUs
+	Directory    string        // run directory; must exist
+	Fresh        bool          // Directory was created for this run
+	FailAfter    time.Duration // heartbeat timeout after which a worker counts as failed
+	Web          server.WebConfig
+	Copying      server.CopyConfig // remote copies of checkpoints
+	Track        server.Tracking   // export to MLflow
+	Monitor      *health.Monitor
+	Version      string
 
 	Console interface { // displays events
 		metrics.Sink
@@ -340,7 +341,7 @@ func (t *Trainer) submit(ctx context.Context) error {
 			// A different name means that the directory was renamed or copied after a crash. That
 			// job would save to the old path.
 			sameData := j.Data.GetTrainSha256() == t.Data.GetTrainSha256() && j.Data.GetValSha256() == t.Data.GetValSha256()
-			same := j.Directory == name && sameData && sameJob(j.Spec, t.Spec)
+			same := j.Directory == name && sameData && j.MixedDevices == t.MixedDevices && sameJob(j.Spec, t.Spec)
 			switch {
 			case same && j.State == mppb.Job_DONE, same && client.IsActive(j.State):
 				submitted = j
@@ -354,7 +355,7 @@ func (t *Trainer) submit(ctx context.Context) error {
 				}
 			}
 		}
-		submitted, err = c.Submit(ctx, &mppb.SubmitRequest{Spec: text, Directory: name, Data: t.Data, Fingerprint: t.Fingerprint})
+		submitted, err = c.Submit(ctx, &mppb.SubmitRequest{Spec: text, Directory: name, Data: t.Data, Fingerprint: t.Fingerprint, MixedDevices: t.MixedDevices})
 		return err
 	})
 	if t.jobID = submitted.GetId(); err != nil {
@@ -372,6 +373,9 @@ func sameJob(stored []byte, s job.Spec) bool {
 	}
 	k.Resume, s.Resume, k.ExplicitOptions, s.ExplicitOptions = "", "", "", ""
 	k.Init, k.InitPartial, s.Init, s.InitPartial = "", false, "", false // --init is not repeated on resume
+	if k.RecordedShardChanges().Extends(s.RecordedShardChanges()) {     // a crash kept the last change out of job.yaml
+		s.ShardChanges = k.ShardChanges
+	}
 	return k == s
 }
 
@@ -430,6 +434,7 @@ func (t *Trainer) pollJob(ctx context.Context) (*mppb.Job, error) {
 		return err
 	})
 	if err == nil && t.pendingSpec != nil && (j.Update > 0 || j.State == mppb.Job_DONE) {
+		t.pendingSpec.ShardChanges = server.NewJobInfo(j).Parsed.ShardChanges
 		if err := server.WriteJob(t.Directory, *t.pendingSpec); err != nil {
 			t.warn("cannot save the run's options: "+err.Error(), nil)
 		}

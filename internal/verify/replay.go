@@ -106,6 +106,7 @@ func (x *span) rerunPositions() string {
 // rerunSpec returns a segment's job, with the paths of the files that are available now.
 func (r *recording) rerunSpec(s *segment, o Options) job.Spec {
 	spec := s.job
+	spec.ReshardAfter = "" // only the recorded changes apply
 	if spec.Init, spec.Resume = r.initPath(s), ""; s.parent == nil && s.resumed() {
 		spec.Init, spec.InitPartial, spec.Resume = "", false, r.job.Resume
 	}

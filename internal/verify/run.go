@@ -67,7 +67,7 @@ func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
 		each(e)
 		if len(all) > 0 {
 			all[len(all)-1].add(e)
-		} else if _, isMetric := eventPosition(e); isMetric || e.ChangesRounding() {
+		} else if _, isMetric := eventPosition(e); isMetric || e.ChangesRounding() || hasShardChanges(e) {
 			early = append(early, e)
 		}
 		if e.Start == nil {
@@ -92,7 +92,7 @@ func readSegments(dir string, each func(metrics.Event)) ([]*segment, error) {
 // isVerified reports whether verification uses an event.
 func isVerified(e metrics.Event) bool {
 	_, isMetric := eventPosition(e)
-	return isMetric || e.Start != nil || e.View != nil || e.ChangesRounding()
+	return isMetric || e.Start != nil || e.View != nil || e.ChangesRounding() || hasShardChanges(e)
 }
 
 // resolveOrigin determines a segment's origin, the state that it starts from, using the
@@ -199,7 +199,7 @@ const withoutValidations = "an earlier version resumed the run with a batch size
 
 // checkLogs returns the gaps and contradictions in job.yaml and the logs.
 func (r *recording) checkLogs() (problems []string) {
-	problems = r.missingEpochs()
+	problems = append(r.missingEpochs(), r.checkShardChanges()...)
 	last := r.lastSegment()
 	first := slices.Index(r.segments, last)
 	if !last.finished() { // job.yaml is written after the first update, which a kill may prevent

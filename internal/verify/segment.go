@@ -99,6 +99,7 @@ func applyStart(all []*segment, start metrics.Start, spec job.Spec) []*segment {
 		same := len(newest.job.Changes(spec)) == 0 && sameEnvironment && sameDatasets(previous, start)
 		if same && (s.parent == newest || s.sameOrigin(newest)) {
 			newest.handoffs = append(newest.handoffs, start.Update)
+			newest.setShardChanges(spec.RecordedShardChanges(), start.Update)
 			return all
 		}
 	}
@@ -140,6 +141,8 @@ func (s *segment) add(e metrics.Event) {
 		s.dropMidBatchState()
 	case e.ChangesRounding():
 		s.roundingChanged = true
+	case hasShardChanges(e):
+		s.addShardChanges(*e.Message)
 	case e.View != nil:
 		s.handoffs = append(s.handoffs, e.View.Update)
 	case e.State != nil:

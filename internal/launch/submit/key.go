@@ -64,7 +64,7 @@ func (s *submission) compareOptions(existing *mppb.Job, stored job.Spec) (differ
 		}
 		differs := before != now
 		switch wasExplicit := slices.Contains(existing.Explicit, o.Name); {
-		case o.Has(job.NotInFingerprint):
+		case o.Has(job.NotInFingerprint), o.Name == "shard-changes" && stored.MayReshard():
 			continue
 		case o.Name == "store" && before == job.StoreAuto && s.plan.Explicit.Store != job.StoreWhole && now == job.StoreWhole:
 			continue // auto meant squares when the job was submitted

@@ -1,0 +1,87 @@
+package training
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"mp/coordinator/server"
+	"mp/internal/exitcode"
+	"mp/internal/faultcluster"
+	"mp/internal/rundir"
+	"mp/test/cmdtest"
+	"mp/test/testutil"
+)
+
+// A job is resharded, loses its leader and all workers, is resharded by the next leader, and is finished by mp train.
+func TestReshardedRunIsReproducible(t *testing.T) {
+	t.Parallel()
+	check := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	args, runs := cmdtest.TrainArgs(t, 200)
+	c, err := faultcluster.Start(t.Context(), faultcluster.Config{
+		Program: os.Args[0], Environ: os.Environ(), Dir: t.TempDir(), Data: args[1], Coordinators: 3, FailAfter: 3 * time.Second, NATS: server.NATSEmbedded,
+	})
+	check(c, err)
+	defer c.Close()
+	var d server.JobDetail
+	mp := func(result any, args ...string) {
+		cmdtest.RunJSON(t, result, append(args, "--coordinator", c.Addresses())...)
+	}
+	await := func(what string, ok func() bool) {
+		testutil.WaitUntil(t, what, func() bool {
+			time.Sleep(50 * time.Millisecond) // a command is too expensive to repeat faster
+			mp(&d, "jobs", "show", "1")
+			return json.Unmarshal(d.Job.Spec, &d.Job.Parsed) == nil && ok()
+		})
+	}
+	trainWith := func(workers, shards int) {
+		for i := range workers {
+			check(c.StartWorker(i + 1))
+		}
+		await("a step with the new shards", func() bool { return d.Job.Parsed.ShardsAt(int(d.Job.Update)-1) == shards })
+	}
+	mp(new(any), append([]string{"submit", args[1]}, strings.Fields("--model wrn-10-1 --image-size 16 --batch-size 12 --shards 1 --threads 1 --epochs 1000 "+
+		"--schedule constant --warmup 0 --ema 0.9 --precision fp32 --pictures=false --print-freq 1 --reshard-after 100ms")...)...)
+	trainWith(2, 2)
+	leader, err := c.FindLeader(t.Context())
+	check(leader, err)
+	for _, p := range append(c.RunningWorkers(), leader.Process) {
+		p.Signal(syscall.SIGKILL)
+		<-p.Done
+	}
+	trainWith(3, 3)
+	mp(new(any), "jobs", "drain", "1")
+	await("the drain", func() bool { return d.Job.State == "paused" })
+	for _, e := range d.Events {
+		t.Log(e.Text)
+	}
+	run := filepath.Join(runs, "fetched")
+	mp(new(any), "jobs", "fetch", "1", "--out", run)
+
+	want := cmdtest.Train(t, "train", "--resume", run, "--epochs", strconv.Itoa(int(d.Job.EpochsDone)+2), "--workers", "2", "--http", "none", "--json")
+	if code, _, problems := cmdtest.Verify(t, run, "--all"); code != exitcode.Done {
+		t.Errorf("mp verify exited with %d: %s", code, problems)
+	}
+	file := filepath.Join(run, rundir.JobFile)
+	if got := cmdtest.Train(t, "train", "--job", file, "--workers", "1", "--runs", runs, "--http", "none", "--json"); got.SHA256 != want.SHA256 {
+		t.Errorf("the rerun has the weights %s, want %s", got.SHA256, want.SHA256)
+	}
+	text, err := os.ReadFile(file)
+	check(text, err)
+	t.Log(regexp.MustCompile("shard-changes.*").FindString(string(text)))
+	check(nil, os.WriteFile(file, []byte(strings.Replace(string(text), "2@", "4@", 1)), 0o644))
+	if _, _, problems := cmdtest.Verify(t, run, "--stretches", "1"); !strings.Contains(problems, "shard-changes") {
+		t.Errorf("an edited record gives the problems %q", problems)
+	}
+}

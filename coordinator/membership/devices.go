@@ -1,0 +1,57 @@
+package membership
+
+import (
+	"encoding/json"
+	"fmt"
+)
+
+// wantedDevice is the kind of device that a job's --device asks for. Any GPU index selects all GPUs.
+type wantedDevice int
+
+const (
+	anyDevice wantedDevice = iota
+	wantsCPU
+	wantsGPU
+)
+
+// findWantedDevice returns the kind of device that a job waits for. Once it has started, its binding decides instead.
+func (l *Leader) findWantedDevice(j *Job) wantedDevice {
+	var spec struct{ Device string }
+	if l.config.Embedded || j.Started != 0 || j.Binding.Arithmetic != "" || json.Unmarshal(j.Spec, &spec) != nil {
+		return anyDevice
+	}
+	switch spec.Device {
+	case "", "auto":
+		return anyDevice
+	case "cpu":
+		return wantsCPU
+	}
+	return wantsGPU
+}
+
+func (w wantedDevice) accepts(p *peer) bool { return w == anyDevice || p.isGPU() == (w == wantsGPU) }
+
+// describeWait returns the wait reason of a job for which no such worker is connected.
+func (w wantedDevice) describeWait() string {
+	switch w {
+	case wantsGPU:
+		return "waiting for workers with a GPU, which the job asks for; start one with `mp worker --gpu 0`, or submit it with --device auto"
+	case wantsCPU:
+		return "waiting for workers on a CPU, which the job asks for; start one with `mp worker --cpu`, or submit it with --device auto"
+	}
+	return "waiting for workers; start one with `mp worker`"
+}
+
+// describeOtherGPUs returns a clause about the free GPUs that a job on GPUs cannot use because of their type, or "".
+func (jc *controller) describeOtherGPUs() string {
+	var names []string
+	for _, p := range jc.peerList {
+		if p.isGPU() && p.candidateOf == nil && !jc.binding.matches(p.binding()) {
+			names = append(names, p.worker.shortName())
+		}
+	}
+	if len(names) == 0 || !jc.candidates[0].peer.isGPU() {
+		return ""
+	}
+	return fmt.Sprintf(", and without %s: another GPU model or library would round differently", formatList(names))
+}

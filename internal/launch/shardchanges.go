@@ -1,0 +1,46 @@
+package launch
+
+import (
+	"cmp"
+
+	"mp/internal/sharding"
+)
+
+// resolveShardChanges decides what becomes of the changes that --reshard-after has recorded in the job. A resumed run
+// continues them, and a new one repeats them. They are dropped if the user asks for other shards or batches.
+func (b *builder) resolveShardChanges() {
+	s, flags := &b.Spec, b.Request.Flags.Set
+	switch p := b.previous; {
+	case p != nil && (s.Shards != p.spec.Shards || !p.spec.SameBatches(*s)):
+		s.ShardChanges = ""
+	case p != nil:
+		s.ShardChanges = p.latestShardChanges()
+		if isRepetition := p.spec.ShardChanges != "" && p.spec.ReshardAfter == ""; isRepetition && !flags["reshard-after"] {
+			s.ReshardAfter = "" // --resume auto has applied the repeated run's job file again
+		}
+	case flags["reshard-after"] || flags["shards"] || flags["batch-size"]:
+		if len(s.RecordedShardChanges()) > 0 {
+			b.addNote("the job file's shard-changes do not apply with --shards, --batch-size or --reshard-after")
+		}
+		s.ShardChanges = ""
+	case s.ShardChanges != "":
+		s.ReshardAfter = ""
+		b.addNote("repeating the job file's shard-changes to reproduce its run; --reshard-after adapts to these workers instead")
+	}
+	// A run without a change must be repeated without one too.
+	if isDryRun := b.Request.Local != nil && b.Request.Local.DryRun; s.MayReshard() && !isDryRun {
+		s.ShardChanges = cmp.Or(s.ShardChanges, sharding.NoChanges)
+	}
+}
+
+// latestShardChanges returns the changes of the job file or, if a crash left that behind, of the newest checkpoint.
+func (p *previousRun) latestShardChanges() string {
+	if !p.spec.MayReshard() {
+		return p.spec.ShardChanges
+	}
+	saved, err := readCheckpointJob(p.dir)
+	if err == nil && len(saved.Changes(p.spec)) == 0 && saved.RecordedShardChanges().Extends(p.spec.RecordedShardChanges()) {
+		return saved.ShardChanges
+	}
+	return p.spec.ShardChanges
+}
