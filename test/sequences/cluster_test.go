@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -15,19 +14,23 @@ import (
 	"mp/internal/process"
 )
 
-// cluster is a coordinator and its workers, as child processes.
+// cluster is coordinators and their workers, as child processes.
 type cluster struct {
 	*shell
-	dir           string
-	address, nats string // of the coordinator; reserved, so that they stay the same after a restart
-	coordinator   *process.Process
-	workers       [maxWorkers]*worker // by slot; nil: none
-	started       int                 // workers started so far
+	dir          string
+	address      string              // of all coordinators, for --coordinator
+	nodes, spare []*node             // the members, and those that can be added
+	bucket       *bucket             // nil: no copies
+	faulty       map[target]bool     // the kinds of process whose disks fail in this sequence
+	failedDisks  []*disk             // that have had a fault
+	workers      [maxWorkers]*worker // by slot; nil: none
+	started      int                 // workers started so far
 }
 
 type worker struct {
 	*process.Process
-	cache string
+	disk
+	cache, scratch string
 }
 
 func (c *cluster) path(elements ...string) string {
@@ -50,11 +53,16 @@ func (c *cluster) listJobs() (map[string]server.JobInfo, error) {
 	return jobs, err
 }
 
-func (c *cluster) startProcess(name string, env []string, args ...string) (*process.Process, error) {
-	c.logf("mp %s &  # %s", strings.Join(args, " "), name)
-	return process.Start(process.Config{
-		Name: name, Program: testBinary(), Args: args, Env: env, Log: c.path(name + ".log"),
-	})
+// startProcess starts mp. With d, its disk can fail.
+func (c *cluster) startProcess(config process.Config, d *disk) (*process.Process, error) {
+	c.logf("mp %s &  # %s", strings.Join(config.Args, " "), config.Name)
+	if config.Program = testBinary(); config.Stderr == nil {
+		config.Log = c.path(config.Name + ".log")
+	}
+	if d != nil {
+		return d.start(config, c.dir)
+	}
+	return process.Start(config)
 }
 
 // stopProcess signals a process and waits until it has exited.
@@ -65,34 +73,26 @@ func (c *cluster) stopProcess(p *process.Process, kill bool) error {
 	}
 	c.logf("kill -%s $%s; wait $%[2]s", name, p.Name)
 	p.Signal(signal)
+	return awaitExit(p)
+}
+
+func awaitExit(p *process.Process) error {
 	select {
 	case <-p.Done:
 		return nil
 	case <-time.After(*waitTimeout):
-		return fmt.Errorf("%s does not exit after SIG%s", p.Name, name)
+		return fmt.Errorf("%s has not exited after %s", p.Name, *waitTimeout)
 	}
-}
-
-func (c *cluster) startCoordinator() (err error) {
-	c.coordinator, err = c.startProcess("coordinator", nil, "coordinator", "--listen="+c.address, "--nats-listen="+c.nats, "--http=none",
-		"--data-dir="+c.path("coordinator"), "--runs="+c.path("runs"), "--expect-workers=1", "--fail-after="+failAfter.String())
-	if err != nil {
-		return err
-	}
-	return c.poll("the coordinator to listen", func() (bool, error) {
-		lines := process.LastLines(c.coordinator.Log, 100)
-		return slices.ContainsFunc(lines, func(line string) bool { return strings.Contains(line, "listening on") }), nil
-	})
 }
 
 // startWorker starts a worker with an empty cache. It has no supervisor, so that a crash fails the test.
 func (c *cluster) startWorker(slot int, data string) error {
 	c.started++
 	name := fmt.Sprint("worker", c.started)
-	w := &worker{cache: c.path(name + "-cache")}
+	w := &worker{cache: c.path(name + "-cache"), scratch: c.path(name + "-scratch")}
 	args := []string{
 		"worker", "--coordinator=" + c.address, "--name=" + name, "--restart=false", "--threads=1",
-		"--cache=" + w.cache, "--scratch=" + c.path(name+"-scratch"),
+		"--cache=" + w.cache, "--scratch=" + w.scratch,
 	}
 	if c.gpuEnv != nil {
 		args = append(args, fmt.Sprint("--gpu=", slot), "--allreduce=ring")
@@ -103,7 +103,7 @@ func (c *cluster) startWorker(slot int, data string) error {
 		args = append(args, "--data="+data)
 	}
 	var err error
-	if w.Process, err = c.startProcess(name, c.gpuEnv, args...); err == nil {
+	if w.Process, err = c.startProcess(process.Config{Name: name, Env: c.gpuEnv, Args: args}, c.diskOf(onWorker, &w.disk)); err == nil {
 		c.workers[slot] = w
 	}
 	return err
@@ -114,7 +114,7 @@ func (c *cluster) killAndRestart(w *worker) error {
 	if err := c.stopProcess(w.Process, true); err != nil {
 		return err
 	}
-	p, err := c.startProcess(w.Name, c.gpuEnv, w.Args...)
+	p, err := c.startProcess(process.Config{Name: w.Name, Env: c.gpuEnv, Args: w.Args}, c.diskOf(onWorker, &w.disk))
 	if err == nil {
 		w.Process = p
 	}
@@ -133,7 +133,8 @@ func (c *cluster) corruptCache(w *worker, offset float64) error {
 			c.logf("rm %s", path)
 			err = os.Remove(path)
 		} else {
-			err = c.invertByte(path, offset)
+			c.logf("# %s %s at %.2f", altered, path, offset)
+			err = invertByte(path, offset)
 		}
 		if err != nil && !errors.Is(err, os.ErrNotExist) { // the worker may have discarded it after earlier corruption
 			return err
@@ -142,7 +143,7 @@ func (c *cluster) corruptCache(w *worker, offset float64) error {
 	return nil
 }
 
-func (c *cluster) invertByte(path string, offset float64) error {
+func invertByte(path string, offset float64) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -156,14 +157,15 @@ func (c *cluster) invertByte(path string, offset float64) error {
 	if _, err := f.ReadAt(b, at); err != nil {
 		return err
 	}
-	c.logf(`printf '\x%02x' | dd of=%s bs=1 seek=%d conv=notrunc`, ^b[0], path, at)
 	_, err = f.WriteAt([]byte{^b[0]}, at)
 	return err
 }
 
 func (c *cluster) processes() (all []*process.Process) {
-	if c.coordinator != nil {
-		all = append(all, c.coordinator)
+	for _, n := range c.nodes {
+		if n.Process != nil {
+			all = append(all, n.Process)
+		}
 	}
 	for _, w := range c.workers {
 		if w != nil {

@@ -9,10 +9,16 @@ import (
 )
 
 func (x *execution) restart(op operation) error {
-	if err := x.stopProcess(x.coordinator, op.kill); err != nil {
+	n, err := x.pickNode(op.target)
+	if err != nil {
 		return err
 	}
-	return x.startCoordinator()
+	x.repairSoon() // the others may be needed for a quorum
+	if err := x.stopProcess(n.Process, op.kill); err != nil {
+		return err
+	}
+	n.set(diskFault{})
+	return x.startCoordinators(n)
 }
 
 // wipe replaces the coordinator with an empty one. The workers keep running.
@@ -21,13 +27,13 @@ func (x *execution) wipe(op operation) error {
 		return err
 	}
 	x.jobs = map[int]modelJob{}
-	return x.startCoordinator()
+	return x.startCoordinators(x.nodes...)
 }
 
 // deleteCoordinator stops the coordinator and deletes its state. The remaining runs must not change
 // unless a restore resumes them.
 func (x *execution) deleteCoordinator(op operation) error {
-	if err := x.stopProcess(x.coordinator, op.kill); err != nil {
+	if err := x.stopProcess(x.nodes[0].Process, op.kill); err != nil {
 		return err
 	}
 	if err := x.guard.check(); err != nil {
@@ -98,7 +104,7 @@ func (x *execution) restore(op operation) error {
 			return err
 		}
 	}
-	if err := x.startCoordinator(); err != nil {
+	if err := x.startCoordinators(x.nodes...); err != nil {
 		return err
 	}
 	return x.adoptRestored(jobs)

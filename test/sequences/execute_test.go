@@ -9,7 +9,8 @@ import (
 // execution is a sequence in progress: the real cluster, and the model of what it must contain.
 type execution struct {
 	*cluster
-	oracle *oracle
+	oracle           *oracle
+	hasStorageFaults bool // the coordinators' files may change and their jobs go back
 
 	jobs     map[int]modelJob            // those in the cluster, by the number of their submission
 	backups  map[string]map[int]modelJob // jobs by backup file
@@ -19,23 +20,28 @@ type execution struct {
 
 // modelJob is the expected state of a job.
 type modelJob struct {
-	submission operation // that created it
-	id         string
-	options    options
-	firstStep  int  // of the checkpoint that it resumes
-	cancelled  bool // a cancel was requested; the job may have finished first
-	restored   bool // from a backup
-	filesLost  bool // its directory was deleted after the backup, which omits the files of finished jobs
+	submission    operation // that created it
+	id, directory string
+	damaged       map[string]*damageRecord // by path in the run
+	pictures      int                      // that addPictures wrote
+	options       options
+	firstStep     int  // of the checkpoint that it resumes
+	cancelled     bool // a cancel was requested; the job may have finished first
+	restored      bool // from a backup
+	filesLost     bool // its directory was deleted after the backup, which omits the files of finished jobs
 }
 
 // execute runs the operations, checking the invariants after each, and then finishes and verifies all jobs.
 func (x *execution) execute(operations []operation) error {
-	if err := x.startCoordinator(); err != nil {
+	if err := x.startCoordinators(x.nodes...); err != nil {
 		return err
 	}
 	for _, op := range operations {
 		if err := x.apply(op); err != nil {
 			return fmt.Errorf("%s: %w", op.action, err)
+		}
+		if !x.canWork() {
+			x.repairSoon()
 		}
 		if err := x.check(); err != nil {
 			return fmt.Errorf("after %q: %w", op.action, err)
@@ -65,7 +71,7 @@ func (x *execution) apply(op operation) error {
 	case trainLocally:
 		return x.trainLocally(op)
 	case resumeLocally:
-		return x.resumeLocally(op.dir)
+		return x.resumeLocally(op.dir, op.fault)
 	case backUp:
 		return x.backUp(op.backup)
 	case restore:
@@ -74,7 +80,24 @@ func (x *execution) apply(op operation) error {
 		return x.wipe(op)
 	case restart:
 		return x.restart(op)
-	case addWorker, killWorker, replaceWorker, corruptCache:
+	case failDisk:
+		return x.failDisk(op)
+	case repairDisks:
+		x.repairDisks()
+		return nil
+	case damageState:
+		return x.damageState(op)
+	case damagePack:
+		return x.damagePack(op)
+	case addMembers:
+		return x.addMembers(op)
+	case removeMember:
+		return x.removeMember(op)
+	case shutDown:
+		return x.shutDown()
+	case tryBackup:
+		return x.tryBackup(op)
+	case addWorker, killWorker, replaceWorker, corruptCache, damageScratch:
 		return x.applyToWorker(op)
 	}
 	j, exists := x.jobs[op.job]
@@ -82,7 +105,15 @@ func (x *execution) apply(op operation) error {
 		return nil
 	}
 	switch op.action {
-	case awaitSave, awaitEnd:
+	case damageRun:
+		return x.damageRun(j, op)
+	case fetchAnew:
+		return x.fetchAnew(j, op)
+	case resumeCopy:
+		return x.resumeCopy(j)
+	case addPictures:
+		return x.addPictures(j)
+	case awaitSave, awaitPause, awaitEnd:
 		return x.await(j, op.action)
 	case removeJob:
 		return x.remove(j)
@@ -105,6 +136,8 @@ func (x *execution) applyToWorker(op operation) error {
 		return nil
 	case op.action == killWorker:
 		return x.killAndRestart(w)
+	case op.action == damageScratch:
+		return x.damageScratch(w, op)
 	case op.action == corruptCache:
 		return x.corruptCache(w, op.offset)
 	}
@@ -134,6 +167,9 @@ func (x *execution) check() error {
 		if err := x.checkResult(j, info); err != nil {
 			return err
 		}
+	}
+	if x.hasStorageFaults {
+		return x.guard.check()
 	}
 	return x.checkFiles(listed)
 }

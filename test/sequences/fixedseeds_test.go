@@ -120,3 +120,5 @@ func TestFixedSeedsHaveEverySituation(t *testing.T) {
 		t.Errorf("no fixed seed has %s; add one of %v", name, candidates)
 	}
 }
+
+var fixedStorageSeeds = []uint64{1}

@@ -93,11 +93,7 @@ func (g *generator) drawOperation() {
 	anyJob := func(plannedJob) bool { return true }
 	hasJobs := len(g.jobs) > 0
 
-	choices := []struct {
-		weight  int
-		applies bool
-		draw    func()
-	}{
+	g.drawChoice([]choice{
 		{12, g.countJobs(active) == 0, func() { g.submit(submitFlags) }},
 		{5, g.countJobs(active) < 3, func() { g.submit(submitFlags) }},
 		{3, g.countJobs(active) < 3, func() { g.submit(submitJobFile) }},
@@ -121,7 +117,17 @@ func (g *generator) drawOperation() {
 		{3, hasJobs && g.kills < maxKills, g.killWorker},
 		{2, hasJobs, g.replaceWorker},
 		{3, hasJobs, g.corruptCache},
-	}
+	})
+}
+
+// choice is a way to continue a sequence.
+type choice struct {
+	weight  int
+	applies bool
+	draw    func()
+}
+
+func (g *generator) drawChoice(choices []choice) {
 	var weighted []func()
 	for _, c := range choices {
 		if c.applies {
@@ -131,7 +137,7 @@ func (g *generator) drawOperation() {
 	pick(g, weighted...)()
 }
 
-func pick[T any](g *generator, from ...T) T { return from[g.IntN(len(from))] }
+func pick[T any](g interface{ IntN(int) int }, from ...T) T { return from[g.IntN(len(from))] }
 
 func (g *generator) oneIn(n int) bool { return g.IntN(n) == 0 }
 

@@ -17,7 +17,7 @@ func (x *execution) submit(op operation) error {
 	if args == nil || err != nil {
 		return err
 	}
-	result := x.run(x.clientArgs(args...)...)
+	result := x.runWithRemedy(x.clientArgs(args...)...)
 	for _, earlier := range x.jobs {
 		if op.key != "" && earlier.submission.key == op.key {
 			return checkResubmission(result, op, opts, earlier)
@@ -39,7 +39,7 @@ func (x *execution) submit(op operation) error {
 			return err
 		}
 	}
-	x.jobs[op.job] = modelJob{submission: op, id: info.ID, options: opts, firstStep: resumed.Step}
+	x.jobs[op.job] = modelJob{submission: op, id: info.ID, directory: info.Directory, options: opts, firstStep: resumed.Step, damaged: map[string]*damageRecord{}}
 	return nil
 }
 

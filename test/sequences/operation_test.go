@@ -2,8 +2,10 @@ package sequences
 
 // sequence is a test case.
 type sequence struct {
-	gpu        bool // the workers use simulated GPUs
-	operations []operation
+	gpu          bool // the workers use simulated GPUs
+	coordinators int  // at the start of a sequence with storage faults; 0 for the other kind, which has one
+	copies       bool // the coordinators copy runs to a bucket
+	operations   []operation
 }
 
 // action is the kind of an operation.
@@ -31,6 +33,36 @@ const (
 	killWorker    action = "kill a worker"
 	replaceWorker action = "replace a worker"
 	corruptCache  action = "damage a cache"
+
+	// Only sequences with storage faults have these.
+	awaitPause    action = "wait for the pause"
+	failDisk      action = "make a disk fail"
+	repairDisks   action = "repair the disks"
+	damageRun     action = "damage a run"
+	damagePack    action = "damage an uploaded dataset"
+	damageState   action = "damage a data directory"
+	damageScratch action = "damage a scratch directory"
+	addMembers    action = "add coordinators"
+	removeMember  action = "remove a coordinator"
+	shutDown      action = "restart all coordinators"
+	fetchAnew     action = "fetch into a new directory"
+	resumeCopy    action = "resume from the bucket"
+	tryBackup     action = "back up and restore elsewhere"
+	addPictures   action = "add the pictures of a long run"
+)
+
+// target selects the processes or places of an operation.
+type target int
+
+const (
+	onLeader target = iota
+	onFollower
+	onWorker
+	onCopy
+	onAllButOne // of the coordinators
+	onCoordinators
+	scattered // another file on each coordinator
+	everywhere
 )
 
 // operation is a step of a sequence. It is skipped if its job, directory, backup or worker does not exist, so that any subsequence can run.
@@ -50,19 +82,29 @@ type operation struct {
 	worker int     // slot, from 0
 	data   string  // a new worker's --data; empty: none
 	offset float64 // of the corrupted byte, as a fraction of the file; negative: delete the file
+
+	target  target
+	fault   diskFault // of the target, or of the command
+	damage  damageKind
+	files   string // a regular expression for the files to damage
+	choice  int    // selects one of them
+	settled bool   // the job has finished
 }
 
 // options determine the weights of a run, together with the device.
 type options struct {
 	dataset     string // one of datasets
 	adversarial bool
-	extensions  int // how often the finished run was resumed for one more epoch
+	earlyBest   bool // the first epoch stays the best
+	extensions  int  // how often the finished run was resumed for one more epoch
 }
 
 var datasets = []string{"apples", "pears"}
 
 // baseEpochs leaves time for a fault between a job's first checkpoint and its end.
 const baseEpochs = 4
+
+const stepsPerEpoch = 3
 
 func (o options) epochs() int { return baseEpochs + o.extensions }
 

@@ -56,6 +56,9 @@ func (o *oracle) settings(opts options, gpu bool) [][2]string {
 	if !gpu {
 		all = append(all, [2]string{"device", "cpu"})
 	}
+	if opts.earlyBest {
+		all = append(all, [2]string{"lr", "1e-6"}, [2]string{"freeze-stats", "true"}, [2]string{"best-metric", "top1"})
+	}
 	if opts.adversarial {
 		all = append(all, [2]string{"adversarial", "nfgsm"}, [2]string{"adv-watch-images", "0"})
 	}
@@ -107,7 +110,7 @@ func (o *oracle) copyRun(opts options, gpuEnv []string, to string) error {
 
 // train runs mp train with one worker.
 func (s *shell) train(args ...string) (result localcluster.Result, err error) {
-	err = s.runOnDevice(slices.Concat([]string{"train"}, args, []string{s.oneWorkerFlag(), "--http=none", "--json"})...).decode(&result)
+	err = s.runOnDevice(s.trainArgs(args...)...).decode(&result)
 	return result, err
 }
 
@@ -116,4 +119,8 @@ func (s *shell) oneWorkerFlag() string {
 		return "--gpus=0"
 	}
 	return "--workers=1"
+}
+
+func (s *shell) trainArgs(args ...string) []string {
+	return slices.Concat([]string{"train"}, args, []string{s.oneWorkerFlag(), "--http=none", "--json"})
 }

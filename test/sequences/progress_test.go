@@ -13,24 +13,25 @@ import (
 // This file checks invariant 3: every job finishes once the remedy named in its wait reason is
 // applied.
 
-// listInterval is the time between job listings during a wait. Checkpoints are detected sooner,
+// listInterval is the minimum time between job listings during a wait. Checkpoints are detected sooner,
 // from their pointer file.
 const listInterval = 50 * time.Millisecond
 
 var jobIDs = regexp.MustCompile(`job-\d+`)
 
-// await waits until a job has finished or, for awaitSave, has a checkpoint. It applies only the
+// await waits until a job has finished or, depending on until, has a checkpoint or is paused. It applies only the
 // remedies that the cluster's output suggests.
 func (x *execution) await(j modelJob, until action) error {
 	x.logf("# %s of %s", until, j.id)
 	var info server.JobInfo
 	var listedAt time.Time
+	start := time.Now()
 	reached := func() bool {
-		hasCheckpoint := info.Directory != "" && savedUpdate(x.path("runs", info.Directory)) > 0
-		return info.Ended != nil || until == awaitSave && hasCheckpoint
+		hasCheckpoint := until == awaitSave && slices.ContainsFunc(x.nodes, func(n *node) bool { return savedUpdate(n.runs.path(j.directory)) > 0 })
+		return info.Ended != nil || hasCheckpoint || until == awaitPause && info.State == "paused"
 	}
 	err := x.poll(j.id, func() (bool, error) {
-		if reached() || time.Since(listedAt) < listInterval {
+		if reached() || time.Since(listedAt) < max(listInterval, time.Since(start)/5) {
 			return reached(), nil
 		}
 		listed, err := x.listJobs()

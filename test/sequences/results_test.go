@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"errors"
 	"fmt"
 
 	"mp/coordinator/server"
@@ -12,12 +13,15 @@ import (
 
 func (x *execution) checkResult(j modelJob, info server.JobInfo) error {
 	switch {
-	case info.State == "failed", info.State == "cancelled" && !j.cancelled:
+	case info.State == "failed" && !j.mayFail(info.Reason), info.State == "cancelled" && !j.cancelled:
 		return fmt.Errorf("%s is %s: %s", j.id, info.State, info.Reason)
 	case info.State != "done":
 		return nil
 	case info.Outcome == nil:
 		return fmt.Errorf("%s is done without a result", j.id)
+	}
+	if want, err := x.oracle.result(j.options, x.gpuEnv); err == nil && int(info.Outcome.BestEpoch) != int(want.BestEpoch) {
+		return fmt.Errorf("the best epoch of %s is %d, but that of mp train is %d", j.id, info.Outcome.BestEpoch, want.BestEpoch)
 	}
 	return x.checkWeights(j.id, j.options, info.Outcome.SHA256, info.Outcome.OptimizerSHA256)
 }
@@ -42,7 +46,10 @@ func (x *execution) verify(j modelJob) error {
 		return err
 	}
 	dir := x.path("verified", j.id)
-	if err := x.run(x.clientArgs("jobs", "fetch", j.id, "--out", dir)...).expectSuccess(); err != nil {
+	if isComplete, err := x.fetchStored(j, dir, diskFault{}); err != nil || !isComplete {
+		return err
+	}
+	if err := errors.Join(x.awaitReplicas(j, dir), x.checkCopy(j, listed[j.id])); err != nil || j.mayHaveLostMetadata() {
 		return err
 	}
 	var saved struct {

@@ -29,6 +29,11 @@ var (
 const runAsMPEnv = "SEQUENCES_TEST_AS_MP"
 
 func TestMain(m *testing.M) {
+	if os.Getenv(faultyDiskEnv) != "" {
+		if err := installFilter(); err != nil {
+			panic(err)
+		}
+	}
 	if os.Getenv(runAsMPEnv) != "" {
 		os.Exit(cmd.Main(os.Args[1:], os.Stdout, os.Stderr))
 	}
@@ -47,19 +52,30 @@ func TestMain(m *testing.M) {
 }
 
 func TestSequences(t *testing.T) {
+	runSeeds(t, fixedSeeds, func(seed uint64) sequence {
+		s, _ := drawSequence(seed)
+		return s
+	})
+}
+
+func TestStorageFaults(t *testing.T) { runSeeds(t, fixedStorageSeeds, drawStorageSequence) }
+
+// runSeeds runs the sequences of the seeds that the flags select, or else of the fixed ones.
+func runSeeds(t *testing.T, fixed []uint64, draw func(seed uint64) sequence) {
+	name := t.Name()
 	o, err := newOracle(t.TempDir())
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, seed := range chosenSeeds() {
+	for _, seed := range chosenSeeds(fixed) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
-			s, _ := drawSequence(seed)
+			s := draw(seed)
 			failure := runSequence(t, o, s)
 			if failure == "" {
 				return
 			}
-			t.Errorf("%s\nTo run it again: go test ./test/sequences -run TestSequences -seed %d [-shrink] [-keep DIR]", failure, seed)
+			t.Errorf("%s\nTo run it again: go test ./test/sequences -run %s -seed %d [-shrink] [-keep DIR]", failure, name, seed)
 			if *shrinking {
 				shrink(s, func(shorter sequence) bool {
 					again := runSequence(t, o, shorter)
@@ -74,9 +90,9 @@ func TestSequences(t *testing.T) {
 	}
 }
 
-func chosenSeeds() (seeds []uint64) {
+func chosenSeeds(fixed []uint64) (seeds []uint64) {
 	if *firstSeed == 0 {
-		return fixedSeeds
+		return fixed
 	}
 	for i := range *seedCount {
 		seeds = append(seeds, *firstSeed+i)
@@ -86,12 +102,25 @@ func chosenSeeds() (seeds []uint64) {
 
 // runSequence runs a sequence on a new cluster. It returns the violation with the commands that led to it, or "".
 func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
-	c := &cluster{shell: &shell{}, dir: t.TempDir(), address: testutil.FreeAddress(t), nats: testutil.FreeAddress(t)}
+	c := &cluster{shell: &shell{}, dir: t.TempDir(), faulty: map[target]bool{}}
+	if s.coordinators > 0 {
+		c.reserveNodes(t, s.coordinators, maxNodes)
+	} else {
+		c.reserveNodes(t, 1, 1)
+	}
+	if s.copies {
+		c.bucket = newBucket(t)
+	}
+	for _, op := range s.operations {
+		if op.action == failDisk || op.action == addMembers && op.fault.kind != "" {
+			c.faulty[op.target] = true
+		}
+	}
 	if s.gpu {
 		c.gpuEnv = pretendgpu.Environ(t, "../../build/pretend", fmt.Sprint("PRETEND_GPUS=", maxWorkers))
 	}
 	x := &execution{
-		cluster: c, oracle: o, guard: fileGuard{},
+		cluster: c, oracle: o, guard: fileGuard{}, hasStorageFaults: s.coordinators > 0,
 		jobs: map[int]modelJob{}, backups: map[string]map[int]modelJob{}, userRuns: map[string]userRun{},
 	}
 	err := func() error {
@@ -121,7 +150,8 @@ func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
 // shrink removes each operation in turn, the last one first, and keeps the removal if the sequence still fails.
 func shrink(s sequence, fails func(sequence) bool) {
 	for i := len(s.operations) - 1; i >= 0; i-- {
-		if shorter := (sequence{s.gpu, slices.Delete(slices.Clone(s.operations), i, i+1)}); fails(shorter) {
+		shorter := s
+		if shorter.operations = slices.Delete(slices.Clone(s.operations), i, i+1); fails(shorter) {
 			s = shorter
 		}
 	}

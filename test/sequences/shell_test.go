@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"mp/cmd"
 	"mp/internal/exitcode"
@@ -33,10 +34,21 @@ func (s *shell) logf(format string, args ...any) {
 }
 
 // runUnlogged runs a command in this process and omits it from the transcript.
+// It checks invariant 4: every command ends within a bound.
 func runUnlogged(args ...string) commandResult {
-	var stdout, stderr bytes.Buffer
-	code := cmd.Main(args, &stdout, &stderr)
-	return commandResult{args, code, stdout.String(), stderr.String()}
+	ended := make(chan commandResult, 1)
+	go func() {
+		var stdout, stderr bytes.Buffer
+		code := cmd.Main(args, &stdout, &stderr)
+		ended <- commandResult{args, code, stdout.String(), stderr.String()}
+	}()
+	bound := *waitTimeout * 5 / 4 // longer than --wait, whose error is more informative
+	select {
+	case result := <-ended:
+		return result
+	case <-time.After(bound):
+		return commandResult{args, -1, "", "the command has not ended after " + bound.String()}
+	}
 }
 
 // run runs a command in this process.

@@ -6,6 +6,7 @@ import (
 
 	"mp/internal/checkpoint"
 	"mp/internal/exitcode"
+	"mp/internal/localcluster"
 )
 
 // userRun is a run directory outside the cluster: a fetched job or a local run.
@@ -86,12 +87,12 @@ func (x *execution) resumeFlags(name string) (flags []string, opts options, ok b
 }
 
 // resumeLocally resumes a user's run with mp train.
-func (x *execution) resumeLocally(name string) error {
+func (x *execution) resumeLocally(name string, f diskFault) error {
 	flags, opts, ok := x.resumeFlags(name)
 	if !ok {
 		return nil
 	}
-	got, err := x.train(flags...)
+	got, err := x.trainOnDisk(f, flags)
 	if err != nil {
 		return err
 	}
@@ -100,4 +101,13 @@ func (x *execution) resumeLocally(name string) error {
 		return err
 	}
 	return x.guard.freeze(x.path(name))
+}
+
+// trainOnDisk runs mp train, which may wait for the repair of its disk, or fail and be repeated.
+func (x *execution) trainOnDisk(f diskFault, flags []string) (got localcluster.Result, err error) {
+	if f.kind == "" {
+		return x.train(flags...)
+	}
+	err = x.runOnDisk(f, x.trainArgs(flags...)...).decode(&got)
+	return got, err
 }

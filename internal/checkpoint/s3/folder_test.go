@@ -8,6 +8,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"mp/internal/checkpoint/storetest"
 )
 
 func TestListFolderListsOneLevel(t *testing.T) {
@@ -15,7 +17,7 @@ func TestListFolderListsOneLevel(t *testing.T) {
 	if err := backend.CreateBucket("bucket"); err != nil {
 		t.Fatal(err)
 	}
-	server := httptest.NewServer(decodeChunked(t, gofakes3.New(backend).Server()))
+	server := httptest.NewServer(storetest.DecodeChunked(t, gofakes3.New(backend).Server()))
 	defer server.Close()
 	for _, prefix := range []string{"", "some/where"} {
 		s := newTestStore(t, Config{Endpoint: server.URL, Bucket: "bucket", Prefix: prefix})

@@ -12,6 +12,8 @@ import (
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"mp/internal/checkpoint/storetest"
 )
 
 // throttle responds with SlowDown to the first two PUT requests for each URL: first after reading
@@ -44,7 +46,7 @@ func TestPutRetriesAfterSlowDown(t *testing.T) {
 	if err := backend.CreateBucket("bucket"); err != nil {
 		t.Fatal(err)
 	}
-	server := httptest.NewServer(throttle(decodeChunked(t, gofakes3.New(backend).Server())))
+	server := httptest.NewServer(throttle(storetest.DecodeChunked(t, gofakes3.New(backend).Server())))
 	t.Cleanup(server.Close) // runs after the parallel subtests
 	s := newTestStore(t, Config{Endpoint: server.URL, Bucket: "bucket"})
 	for name, size := range map[string]int{"small": 3000, "in parts": 11 << 20} {
