@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"path"
+	"path/filepath"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -14,6 +15,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/checkpoint"
 	"mp/internal/rundir"
 )
 
@@ -37,30 +39,12 @@ func (c *controlService) recordCheckpoint(ctx context.Context, loop *leaderLoop,
 	if err := c.fetchCheckpointFiles(ctx, job, directory, name); err != nil {
 		return err
 	}
-	if !c.files.HasCheckpoint(directory, name) {
-		if f, _ := c.findFile(job, files.ManifestOf(name)); f.sealed { // a crash left it staged
-			_ = loop.discardCheckpoint(ctx, job, name) // or else the next attempt does
-		}
-		return status.Errorf(codes.FailedPrecondition,
-			"%s cannot point to %s: that checkpoint is incomplete on this coordinator; upload its manifest.json after "+
-				"its other files and before the pointer", pointer.Descriptor.Path, name)
-	}
-	manifest, err := c.readCheckpointManifest(directory, name)
+	update, err := c.checkUploadedCheckpoint(job, directory, name)
 	if err != nil {
-		return status.Errorf(codes.InvalidArgument, "read the manifest of %s: %v", name, err)
-	}
-	for file, listed := range manifest.Files {
-		if f, _ := c.findFile(job, path.Join(rundir.CheckpointsFolder, name, file)); f.record.SHA256 != listed.SHA256 {
-			_ = loop.discardCheckpoint(ctx, job, name) // or else the next attempt does
-			return status.Errorf(codes.DataLoss, "%s of checkpoint %s was lost or replaced during the upload; upload the checkpoint again", file, name)
+		if f, _ := c.findFile(job, files.ManifestOf(name)); f.sealed && c.pointerTarget(job, pointerFile(files.LatestPointer, name)) == "" {
+			_ = loop.discardCheckpoint(ctx, job, name) // so that it can be uploaded again; or else the next attempt does it
 		}
-	}
-	update, uid := *manifest.Meta.Step, manifest.JobUID
-	j, err := c.Job(job)
-	otherJob := err == nil && uid != "" && uid != j.Uid
-	if otherJob && !c.cfg.Embedded { // the jobs of one mp train share checkpoints
-		return status.Errorf(codes.FailedPrecondition, "checkpoint %s was written by the job with the unique ID %s, not by %s (%s)",
-			name, uid, job, j.Uid)
+		return err
 	}
 	if err == nil && !otherJob && membership.MissedShardChange(j.Spec, manifest.Meta.Job, update) {
 		_ = loop.discardCheckpoint(ctx, job, name) // or else the next attempt does
@@ -88,6 +72,33 @@ func (c *controlService) recordCheckpoint(ctx context.Context, loop *leaderLoop,
 	return c.grpcError(result, err)
 }
 
+// checkUploadedCheckpoint returns the number of updates of a checkpoint that is complete, matches its manifest and belongs to the job.
+func (c *Coordinator) checkUploadedCheckpoint(job, directory, name string) (update uint64, err error) {
+	if !c.files.HasCheckpoint(directory, name) {
+		return 0, status.Errorf(codes.FailedPrecondition,
+			"checkpoint %s is incomplete on this coordinator; upload its manifest.json after its other files and before the pointer", name)
+	}
+	manifest, err := c.readCheckpointManifest(directory, name)
+	if err == nil && (manifest.Checksum != "" || manifest.Digest != "") { // the worker's disk may have damaged it
+		err = checkpoint.CheckManifest(filepath.Join(c.cfg.RunsDir, directory, rundir.CheckpointsFolder, name))
+	}
+	if err != nil {
+		return 0, status.Errorf(codes.InvalidArgument, "read the manifest of %s: %v", name, err)
+	}
+	for file, listed := range manifest.Files {
+		if f, _ := c.findFile(job, path.Join(rundir.CheckpointsFolder, name, file)); f.record.SHA256 != listed.SHA256 {
+			return 0, status.Errorf(codes.DataLoss, "%s of checkpoint %s was lost or replaced during the upload; upload the checkpoint again", file, name)
+		}
+	}
+	j, err := c.Job(job)
+	otherJob := err == nil && manifest.JobUID != "" && manifest.JobUID != j.Uid
+	if otherJob && !c.cfg.Embedded { // the jobs of one mp train share checkpoints
+		return 0, status.Errorf(codes.FailedPrecondition, "checkpoint %s was written by the job with the unique ID %s, not by %s (%s)",
+			name, manifest.JobUID, job, j.Uid)
+	}
+	return *manifest.Meta.Step, nil
+}
+
 // fetchCheckpointFiles fetches a checkpoint's missing files from peers. They may have been uploaded
 // to a previous leader. If one is lost, it discards the checkpoint, so that it can be uploaded again.
 func (c *Coordinator) fetchCheckpointFiles(ctx context.Context, job, directory, name string) error {
@@ -109,8 +120,10 @@ type checkpointManifest struct {
 		Step *uint64         `json:"step"`
 		Job  json.RawMessage `json:"job"`
 	} `json:"meta"`
-	JobUID string `json:"job_uid"`
-	Files  map[string]struct {
+	JobUID   string `json:"job_uid"`
+	Digest   string `json:"digest"`
+	Checksum string `json:"check"`
+	Files    map[string]struct {
 		SHA256 string `json:"sha256"`
 	} `json:"files"`
 }

@@ -14,7 +14,7 @@ import (
 
 // This file handles recorded files of which no source has an intact replica.
 
-// handleLoss reports a lost file once. If a job with workers could resume from the file's checkpoint, it
+// handleLoss reports a lost file once. If a running job could resume from the file's checkpoint, it
 // discards that checkpoint, so that the job uses the previous one. The files of other jobs stay
 // recorded, because a disk or a copy may yet return.
 func (loop *leaderLoop) handleLoss(ctx context.Context, w missingFile, lost *lostError) {
@@ -26,7 +26,7 @@ func (loop *leaderLoop) handleLoss(ctx context.Context, w missingFile, lost *los
 			return
 		}
 		isBest := slices.ContainsFunc(j.Checkpoints, func(saved membership.StoredCheckpoint) bool { return saved.Name == name && saved.Best })
-		discard = !isBest && (j.State == membership.JobRunning || j.State == membership.JobDraining)
+		discard = !isBest && j.State == membership.JobRunning
 		if newestOther(j, name) != "" { // little training is at stake
 			patience = c.timeouts.StuckAfter
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -16,6 +17,7 @@ import (
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/fspath"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
@@ -102,6 +104,11 @@ func (m *mirror) ensureLocalLocked(ctx context.Context, w missingFile) error {
 	}
 	if err := m.verifyLocal(w.directory, w.file); !errors.Is(err, errNoReplica) {
 		return err
+	}
+	if w.file.Path == rundir.RunFile && !current.archived && fspath.Exists(filepath.Join(m.c.cfg.RunsDir, w.directory)) {
+		if err := m.c.ClaimRun(w.directory); err != nil || m.verifyLocal(w.directory, w.file) == nil { // it follows from the state
+			return m.c.fileError(w.file.Path, err)
+		}
 	}
 	// Never move a pointer back: the leader had lost these checkpoints, and the job is computing
 	// them again.

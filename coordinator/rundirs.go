@@ -2,13 +2,18 @@ package coordinator
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
 	"time"
+	"unicode/utf8"
 
 	"mp/coordinator/membership"
+	"mp/internal/bounded"
 	"mp/internal/checkpoint"
+	"mp/internal/fspath"
+	"mp/internal/rundir"
 )
 
 // Each run directory has a file that names its owner, the job that may write to it (see package checkpoint). This
@@ -41,10 +46,27 @@ func (c *Coordinator) guardRun(directory string, claim bool) error {
 		stored, _ := checkpoint.ReadRunInfo(dir)
 		return checkpoint.CheckOwner(dir, stored)
 	}
+	if hasDamagedOwner(dir) {
+		err := checkpoint.SetOwner(dir, owner)
+		if err == nil {
+			c.log.Warn("restored a damaged file from the cluster's state", "directory", directory, "path", rundir.RunFile)
+		}
+		if err == nil || claim {
+			return err
+		}
+		return nil // the other files are readable even on a full disk
+	}
 	if err := checkpoint.CheckOwner(dir, owner); err != nil || !claim {
 		return err
 	}
 	return checkpoint.SetOwner(dir, owner)
+}
+
+// hasDamagedOwner reports whether the owner file of a directory that mp train has not taken over is not JSON.
+func hasDamagedOwner(dir string) bool {
+	text, err := bounded.ReadFile(filepath.Join(dir, rundir.RunFile), maxSmallBytes)
+	isDamaged := err == nil && !(utf8.Valid(text) && json.Valid(text))
+	return isDamaged && !fspath.Exists(filepath.Join(dir, rundir.ClusterFolder))
 }
 
 // ClaimRun creates a job's run directory, or checks that it is still the job's. Call it before writing there.

@@ -123,6 +123,9 @@ func (v *viewRun) runSaveView(ctx context.Context) error {
 	if !v.isWriter || alreadySaved {
 		return nil
 	}
+	if v.saver.isIdle() { // The coordinators may have lost what it saved.
+		v.savedPos = train.NoPosition
+	}
 	v.setPhase(mppb.Phase_SAVING)
 	return v.saveDurably(ctx)
 }

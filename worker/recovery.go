@@ -52,7 +52,7 @@ func (v *viewRun) recoverState(ctx context.Context) error {
 // initializeGroup initializes this worker's state and plans again. A member that fails downloads the state from the others.
 func (v *viewRun) initializeGroup(ctx context.Context) error {
 	initError := ""
-	if err := v.initializeState(ctx); err != nil {
+	if err := v.initializeWithRetry(ctx); err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
@@ -127,7 +127,7 @@ func (v *viewRun) initializeState(ctx context.Context) error {
 	path := ""
 	if v.view.Checkpoint != "" {
 		var err error
-		if path, err = v.checkpoints.fetch(ctx, v.view, v.view.Checkpoint); err != nil {
+		if path, err = v.fetchViewCheckpoint(ctx); err != nil {
 			return err
 		}
 	} else if v.replica.State.Origin.WeightsModified { // Only a new replica has the seeded initial weights.

@@ -71,7 +71,6 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 	for ; ctx.Err() == nil && slices.Contains(srv.Coordinator.OpenLogs(), job); ctxtime.Sleep(ctx, replicateInterval) {
 		j, err := srv.Coordinator.Job(job)
 		if err != nil || log.Err() != nil {
-			ctxtime.Sleep(ctx, publishTimeout)
 			return
 		}
 		if !srv.Coordinator.IsLeader() {

@@ -33,6 +33,7 @@ type runSinks struct {
 	prometheusSink func(job string) metrics.Sink // nil: none
 	track          Tracking                      // export to MLflow
 	log            *slog.Logger
+	replicate      bool // see Config.Replicate
 
 	openMu sync.Mutex
 	logs   sync.Map // the *runLog of each job that has one open
@@ -41,7 +42,7 @@ type runSinks struct {
 func newRunSinks(c Config) *runSinks {
 	return &runSinks{
 		runs: c.Coordinator.RunsDir, fixedRun: c.Run, claim: func(string) error { return nil },
-		console: c.Console, started: time.Now(), track: c.Track, log: c.Log,
+		console: c.Console, started: time.Now(), track: c.Track, log: c.Log, replicate: c.Replicate,
 	}
 }
 
@@ -108,7 +109,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	if err := file.write(j); err != nil {
 		return nil, err
 	}
-	files, err := metrics.NewJSONL(dir)
+	files, err := r.openLogFiles(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -129,6 +130,24 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	l.release = func() { r.logs.CompareAndDelete(job, l) }
 	r.logs.Store(job, l)
 	return l, nil
+}
+
+// openLogFiles opens the logs in dir. If they are replicated, it drops damaged lines, whose events the other
+// coordinators send again.
+func (r *runSinks) openLogFiles(dir string) (*metrics.JSONL, error) {
+	if !r.replicate {
+		return metrics.NewJSONL(dir)
+	}
+	if dropped, err := metrics.DropCorruptLines(dir); err != nil {
+		return nil, err
+	} else if dropped > 0 {
+		r.log.Warn("removed damaged lines from the logs of a run", "directory", dir, "lines", dropped)
+	}
+	files, err := metrics.NewJSONL(dir)
+	if err == nil {
+		files.Replicate()
+	}
+	return files, err
 }
 
 // mlflowStatus returns the MLflow status of a finished job, or "" if it has not finished.

@@ -106,6 +106,12 @@ func parseManifest(path string, text []byte) (manifest, error) {
 	return m, nil
 }
 
+// CheckManifest returns an error if the manifest of the checkpoint in dir is missing or corrupt.
+func CheckManifest(dir string) error {
+	_, err := readManifest(dir)
+	return err
+}
+
 // JobUIDOf returns the unique ID of the job that wrote the checkpoint in dir. It is empty if that is not recorded or cannot be read.
 func JobUIDOf(dir string) string {
 	m, _ := readManifest(dir)

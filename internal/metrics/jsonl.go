@@ -19,8 +19,9 @@ import (
 // their Origin.
 type JSONL struct {
 	metrics, events         *os.File
-	lastMetrics, lastEvents Origin // of the newest line of each
-	err                     error  // the first error; nothing is written after it
+	lastMetrics, lastEvents Origin         // of the newest line of each
+	err                     error          // the first error; nothing is written after it
+	watched                 []*watchedFile // see Replicate
 }
 
 // NewJSONL opens the log files in dir, which must exist, for appending. It removes a last line that
@@ -46,7 +47,7 @@ func openToAppend(path string) (*os.File, Origin, error) {
 		return nil, Origin{}, fmt.Errorf("open the run log: %w", err)
 	}
 	size, err := endOfLastLine(f)
-	if err == nil {
+	if end, _ := f.Seek(0, io.SeekEnd); err == nil && end != size {
 		err = f.Truncate(size)
 	}
 	var last Origin
@@ -101,7 +102,7 @@ func endOfLastLine(f *os.File) (int64, error) {
 
 // Emit appends e to its file. It drops progress events, redelivered events and all events after a write error.
 func (j *JSONL) Emit(e Event) {
-	if j.err != nil || e.Kind == KindProgress {
+	if e.Kind == KindProgress || j.Err() != nil {
 		return
 	}
 	f, last := j.events, &j.lastEvents
@@ -109,7 +110,8 @@ func (j *JSONL) Emit(e Event) {
 	case KindStep, KindEpoch, KindValidation, KindWorker, KindGoodput, KindHistograms, KindState:
 		f, last = j.metrics, &j.lastMetrics
 	}
-	if e.Origin != nil && e.Origin.Stream.Equal(last.Stream) && e.Origin.Sequence <= last.Sequence {
+	isRedelivered := e.Origin != nil && e.Origin.Stream.Equal(last.Stream) && e.Origin.Sequence <= last.Sequence
+	if isRedelivered && j.watched == nil {
 		return
 	}
 	line, err := json.Marshal(e)
@@ -123,10 +125,14 @@ func (j *JSONL) Emit(e Event) {
 	if e.Origin != nil {
 		*last = *e.Origin
 	}
+	j.checkFiles()
 }
 
 // Err returns the first write error. The event that caused it and all later ones are dropped.
-func (j *JSONL) Err() error { return j.err }
+func (j *JSONL) Err() error {
+	j.checkFiles()
+	return j.err
+}
 
 // Close makes the files durable and returns the first error since NewJSONL.
 func (j *JSONL) Close() error {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
+	"unicode/utf8"
 )
 
 // MaxLine is the longest line of a run log in bytes, including its line feed. A summary or a job spec is far below it.
@@ -63,7 +64,7 @@ func (l *Lines) Events() iter.Seq[Event] {
 				return
 			}
 			var e Event
-			if json.Unmarshal(line, &e) != nil || e.Kind == "" {
+			if json.Unmarshal(line, &e) != nil || e.Kind == "" || !utf8.Valid(line) {
 				l.Invalid++
 			} else if !yield(e) {
 				return

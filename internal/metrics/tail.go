@@ -81,12 +81,13 @@ func LastStart(dir string) (last *Start) {
 // Tail reads the logs of a run directory as they grow.
 type Tail struct {
 	Dir     string
-	offsets [2]int64 // bytes read of each of LogFiles
+	offsets [2]int64       // bytes read of each of LogFiles
+	files   [2]fs.FileInfo // at the last Read
 }
 
 // Read calls each with the events that are new since the last call, in the order in which they were logged. It
 // skips invalid lines, and stops at the first error from each or from a file. The next call continues with the
-// first event that each has not accepted.
+// first event that each has not accepted, or starts over in a file that was truncated or replaced.
 func (t *Tail) Read(each func(Event) error) error {
 	lines := [2]*Lines{{}, {}}
 	for i, name := range rundir.LogFiles() {
@@ -102,6 +103,10 @@ func (t *Tail) Read(each func(Event) error) error {
 		if err != nil {
 			return err
 		}
+		if isReplaced := t.files[i] != nil && !os.SameFile(t.files[i], info); isReplaced || info.Size() < t.offsets[i] {
+			t.offsets[i] = 0
+		}
+		t.files[i] = info
 		if info.Size() > t.offsets[i] {
 			lines[i] = NewLines(io.NewSectionReader(f, t.offsets[i], info.Size()-t.offsets[i]))
 		}

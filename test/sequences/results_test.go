@@ -3,6 +3,7 @@ package sequences
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
@@ -20,8 +21,8 @@ func (x *execution) checkResult(j modelJob, info server.JobInfo) error {
 	case info.Outcome == nil:
 		return fmt.Errorf("%s is done without a result", j.id)
 	}
-	if want, err := x.oracle.result(j.options, x.gpuEnv); err == nil && int(info.Outcome.BestEpoch) != int(want.BestEpoch) {
-		return fmt.Errorf("the best epoch of %s is %d, but that of mp train is %d", j.id, info.Outcome.BestEpoch, want.BestEpoch)
+	if want, err := x.oracle.result(j.options, x.gpuEnv); err == nil && info.Outcome.Checkpoint != filepath.Base(want.Checkpoint) {
+		return fmt.Errorf("the best checkpoint of %s is %s, but that of mp train is %s", j.id, info.Outcome.Checkpoint, want.Checkpoint)
 	}
 	return x.checkWeights(j.id, j.options, info.Outcome.SHA256, info.Outcome.OptimizerSHA256)
 }
