@@ -6,6 +6,7 @@ import (
 
 	"mp/data/layout"
 	"mp/data/layout/reading"
+	"mp/internal/launch"
 	"mp/internal/plain"
 )
 
@@ -16,6 +17,9 @@ func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*l
 	report, end := TrackProgress("unpack "+dir, e.ByteProgress)
 	defer end()
 	o.Progress = report
+	if o.IndexFolders == nil {
+		o.IndexFolders = launch.PackFolders(dir)
+	}
 	return layout.Open(ctx, dir, o)
 }
 

@@ -82,6 +82,8 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 			return p, fmt.Errorf("%w: --store-size %q: must be auto, or %d to %d pixels", job.ErrConfig, o.StoreSize, data.MinImageSize, data.MaxImageSize)
 		}
 	}
-	p.Root, p.RootErr = OpenDataset(ctx, e, dir, reading.Options{ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode})
+	p.Root, p.RootErr = OpenDataset(ctx, e, dir, reading.Options{
+		ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode, IndexFolders: p.Folders, SaveIndex: true, Reindex: o.Force,
+	})
 	return p, ctx.Err()
 }

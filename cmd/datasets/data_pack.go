@@ -24,7 +24,7 @@ func newPackCommand(e *cli.Env) *cobra.Command {
 		Long: "Decode the images in DIR into DIR/train.pack and DIR/val.pack, which training memory-maps. `mp train` does this automatically, and rebuilds " +
 			"packs that are older than their images.\n\n" +
 			"A pack takes 49,152 bytes per image, or 150,528 with --store-size 224 (train-224.pack and val-224.pack). If DIR is read-only, packs are written " +
-			"to ~/.cache/mp. Packs are written atomically.",
+			"to ~/.cache/mp. An interrupted command resumes; otherwise it packs everything again.",
 		Example: "  mp data pack photos\n  mp data pack photos --store-size 224 --store jpeg\n  mp data pack photos --out /fast/disk --split val",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {

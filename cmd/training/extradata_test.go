@@ -111,6 +111,15 @@ func TestExtraDataAddsUp(t *testing.T) {
 	if got.SHA256 != want.SHA256 {
 		t.Errorf("two sources give the weights %s, and one with the same images %s", got.SHA256, want.SHA256)
 	}
+	const released = "e29443b4a6dbaa41f3d146a0415fe1b501230ae162d78fde766fb91d16245ca1" // of the pack that earlier releases concatenated
+	if hash := metrics.LastStart(got.Directory).ExtraSHA256; hash != released {
+		t.Errorf("the pool has the hash %s, want %s", hash, released)
+	}
+	for _, pattern := range []string{"a, b/.mp-extra/*.pack", "mp/c.npz*/.mp-extra/*.pack"} {
+		if own, _ := filepath.Glob(path(pattern)); own != nil {
+			t.Errorf("a source was also packed alone: %s", own)
+		}
+	}
 	if start := metrics.LastStart(got.Directory); start.Classes != 2 {
 		t.Errorf("the start event has %d classes, want 2", start.Classes)
 	}
@@ -122,6 +131,34 @@ func TestExtraDataAddsUp(t *testing.T) {
 	writeGenerated(t, path("c.npz"), 2, 205, 206, 207)
 	_, _, stderr = cmdtest.Run("train", "--resume", got.Directory, "--epochs", "2", "--dry-run")
 	cmdtest.WantAll(t, stderr, "has changed")
+}
+
+func TestDryRunOfExtraData(t *testing.T) {
+	dir := t.TempDir()
+	t.Setenv("XDG_CACHE_HOME", dir)
+	path := func(name string) string { return filepath.Join(dir, name) }
+	cmdtest.NoiseFolder(t, path("real"), 0, 20, png.NoCompression)
+	cmdtest.NoiseFolder(t, path("small"), 100, 104, png.NoCompression)
+	datatest.WriteFile(t, dir, "large/shard-0.tar", datatest.Shard(t, 0, 10_001))
+	check := func(want string, sources ...string) {
+		t.Helper()
+		args := []string{"train", path("real"), "--cpu", "--model", "smallnet", "--batch-size", "8", "--extra-fraction", "0.5", "--dry-run"}
+		for _, name := range sources {
+			args = append(args, "--extra-data", path(name))
+		}
+		_, stdout, stderr := cmdtest.Run(args...)
+		cmdtest.WantAll(t, stdout+stderr, want)
+	}
+	check("10001 images", "large")
+	check("10005 images", "large", "small")
+	for _, pattern := range []string{"*/.mp-extra", "mp/*/.mp-extra"} {
+		if packed, _ := filepath.Glob(path(pattern)); packed != nil {
+			t.Errorf("a dry run wrote %s", packed)
+		}
+	}
+	check(": 4 images", "small")
+	check("have the same images", "small", "small/.mp-extra/train-32.pack")
+	check("the training images themselves", "small", "real/train-32.pack")
 }
 
 func TestEvaluatesPublishedCorruptions(t *testing.T) {

@@ -17,7 +17,7 @@ import (
 const listingName = ".mp-listing"
 
 // derivedName matches what mp adds to a dataset's folder.
-var derivedName = regexp.MustCompile(`^\.mp-(unpacked|listing|notes|skipped|content-\w+)$|^(train|val|test)(-\d+)?\.pack(\.made|\.part)?$`)
+var derivedName = regexp.MustCompile(`^\.mp-(unpacked|listing|notes|skipped|content-\w+)$|^(train|val|test)(-\d+)?\.pack(\.made|(\.segments)?\.part)?$`)
 
 // hashListing returns a digest of the paths, sizes and modification times of the files below dir.
 func hashListing(dir string) (string, error) {

@@ -228,7 +228,6 @@ func (d *Dataset) readFile(name string, limit int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close()
 	if size > limit {
 		return nil, fmt.Errorf("%s has %d bytes; the limit is %d MiB", path.Base(name), size, limit>>20)
 	}

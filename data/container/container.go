@@ -72,7 +72,7 @@ type Dataset struct {
 	partitions  map[string]*partition // by name
 	trainColumn string                // the label column of the Parquet files that are not test files
 	ordered     []*partition
-	files       []*os.File // closed by the garbage collector
+	files       filePool
 	spools      spoolCache
 }
 
@@ -89,6 +89,9 @@ type partition struct {
 	read    func(b []byte, i int) ([]byte, error) // appends image i to b as an image file
 
 	originalNames func() []string // reads the images' file names on first use; nil if none are recorded
+
+	// index is set in a restored dataset. It reads the file once, and returns its complete partition.
+	index func() (*partition, error)
 }
 
 // labels are a partition's labels: numbers with optional class names, or texts. Both are nil if
@@ -148,8 +151,8 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 		d.Notes = append(d.Notes, fmt.Sprintf("image files outside the containers are not used (%d)", found.looseImages))
 	}
 	isRead := map[string]bool{}
-	for _, f := range d.files {
-		isRead[strings.TrimSuffix(f.Name(), ".gz")] = true
+	for _, path := range d.files.paths {
+		isRead[strings.TrimSuffix(path, ".gz")] = true
 	}
 	d.Unused = slices.DeleteFunc(found.all, func(name string) bool { return isRead[strings.TrimSuffix(filepath.Join(found.root, name), ".gz")] })
 	return d, nil
@@ -159,6 +162,7 @@ func Open(ctx context.Context, path string, o Options) (*Dataset, error) {
 // Partitions of one dataset have the same family: their name without the split and file number.
 func (d *Dataset) mergePartitions(format string, partitions []*partition) error {
 	var texts, columns []string
+	isKnown := map[string]bool{}
 	reference, classes := partitions[0], 0
 	for _, p := range partitions {
 		if p.split != "" {
@@ -172,7 +176,12 @@ func (d *Dataset) mergePartitions(format string, partitions []*partition) error 
 		if len(p.numbers) > 0 {
 			classes = max(classes, int(slices.Max(p.numbers))+1)
 		}
-		if texts = append(texts, p.texts...); p.hasBlanks {
+		for _, text := range p.texts {
+			if !isKnown[text] || text == "" {
+				isKnown[text], texts = true, append(texts, text)
+			}
+		}
+		if p.hasBlanks {
 			texts = slices.DeleteFunc(texts, func(text string) bool { return text == "" })
 		}
 		if p.column != "" && !slices.Contains(columns, strconv.Quote(p.column)) {
@@ -273,41 +282,41 @@ func classIndex(v float64, row int) (int32, error) {
 	return int32(v), nil
 }
 
-// open opens a file in Dir for the lifetime of the dataset, and returns its size.
-func (d *Dataset) open(name string) (*os.File, int64, error) {
-	f, err := os.Open(filepath.Join(d.Dir, name))
-	if err != nil {
-		return nil, 0, err
-	}
-	d.files = append(d.files, f)
-	info, err := f.Stat()
-	if err != nil {
-		return nil, 0, err
-	}
-	return f, info.Size(), nil
-}
-
-// locate returns the partition and the index of an image, or nil for an unknown name.
-func (d *Dataset) locate(name string) (*partition, int) {
+// findPartition returns the partition whose name is a folder of an image's name, and the rest of that name.
+func (d *Dataset) findPartition(name string) (p *partition, key string) {
 	for end := len(name); end > 0; {
 		end = max(strings.LastIndexByte(name[:end], '/'), 0)
 		if p := d.partitions[name[:end]]; p != nil {
-			i, ok := p.keys[name[end+1:]]
-			if p.keys == nil {
-				n, err := strconv.Atoi(name[end+1:])
-				i, ok = n, err == nil && n >= 0 && n < p.count
-			}
-			if ok {
-				return p, i
-			}
+			return p, name[end+1:]
 		}
 	}
-	return nil, 0
+	return nil, ""
 }
 
-// File returns the path of an image's container, or "" for an unknown name.
+// locate returns the partition and the index of an image.
+func (d *Dataset) locate(name string) (p *partition, i int, err error) {
+	p, key := d.findPartition(name)
+	if p != nil && p.index != nil {
+		if p, err = p.index(); err != nil {
+			return nil, 0, err
+		}
+	}
+	found := false
+	if p != nil && p.keys != nil {
+		i, found = p.keys[key]
+	} else if p != nil {
+		i, err = strconv.Atoi(key)
+		found = err == nil && i >= 0 && i < p.count
+	}
+	if !found {
+		return nil, 0, data.Errorf("%s: no such image in %s", name, d.Dir)
+	}
+	return p, i, nil
+}
+
+// File returns the path of an image's container, or "" if its name has none.
 func (d *Dataset) File(name string) string {
-	if p, _ := d.locate(name); p != nil {
+	if p, _ := d.findPartition(name); p != nil {
 		return p.file
 	}
 	return ""
@@ -315,7 +324,7 @@ func (d *Dataset) File(name string) string {
 
 // OriginalName returns the file name that the container records for an image, or "".
 func (d *Dataset) OriginalName(name string) string {
-	if p, i := d.locate(name); p != nil && p.originalNames != nil {
+	if p, i, err := d.locate(name); err == nil && p.originalNames != nil {
 		if names := p.originalNames(); i < len(names) {
 			return names[i]
 		}
@@ -325,9 +334,9 @@ func (d *Dataset) OriginalName(name string) string {
 
 // Append appends an image to b as an image file; arrays become Netpbm files. On an error it appends nothing.
 func (d *Dataset) Append(b []byte, name string) ([]byte, error) {
-	p, i := d.locate(name)
-	if p == nil {
-		return b, data.Errorf("%s: no such image in %s", name, d.Dir)
+	p, i, err := d.locate(name)
+	if err != nil {
+		return b, err
 	}
 	extended, err := p.read(b, i)
 	if err != nil {

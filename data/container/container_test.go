@@ -266,3 +266,31 @@ func FuzzOpen(f *testing.F) {
 		}
 	})
 }
+
+func TestRestoredDatasetHasTheSameImages(t *testing.T) {
+	classTar := func(content string) string {
+		return string(datatest.Tar(t, datatest.Member{Name: "a.JPEG", Content: content}))
+	}
+	archives := files{imageNetTrain: datatest.Tar(t,
+		datatest.Member{Name: "n01440764.tar", Content: classTar("one")}, datatest.Member{Name: "n01443537.tar", Content: classTar("two")})}
+	for name, dir := range map[string]string{"Parquet": "testdata/parquet", "WebDataset": "testdata/shards", "class tars": archives.write(t)} {
+		t.Run(name, func(t *testing.T) {
+			opened, err := Open(t.Context(), dir, Options{})
+			if err != nil || len(opened.Entries[data.Train]) == 0 {
+				t.Fatalf("no training images: %v", err)
+			}
+			restored := List(dir).Restore(t.Context(), "")
+			for _, entries := range opened.Entries {
+				for _, e := range entries {
+					want, _ := opened.Append(nil, e.Name)
+					if got, err := restored.Append(nil, e.Name); err != nil || !bytes.Equal(got, want) {
+						t.Errorf("%s differs: %v", e.Name, err)
+					}
+					if got, want := restored.OriginalName(e.Name), opened.OriginalName(e.Name); got != want {
+						t.Errorf("got the original name %q, want %q", got, want)
+					}
+				}
+			}
+		})
+	}
+}

@@ -31,15 +31,16 @@ type format struct {
 	matchesContent func(path string) bool // confirms the format by the file's content; may be nil
 	read           func(ctx context.Context, d *Dataset, files []string) ([]*partition, error)
 	generic        bool // the format is also used for data other than images
+	restorable     bool // each file is one partition, and can be read alone
 }
 
 func formats() []format {
 	return []format{
-		{"CIFAR batches", cifarFile, isCIFARBatch, readCIFAR, false},
-		{"idx arrays", idxFile, nil, readArrays, false},
-		{"NumPy arrays", numpyFile, nil, readArrays, true},
-		{"Parquet", parquetFile, nil, readParquet, true},
-		{"WebDataset shards", tarFile, isShard, readShards, false},
+		{"CIFAR batches", cifarFile, isCIFARBatch, readCIFAR, false, false},
+		{"idx arrays", idxFile, nil, readArrays, false, false},
+		{"NumPy arrays", numpyFile, nil, readArrays, true, false},
+		{"Parquet", parquetFile, nil, readParquet, true, true},
+		{"WebDataset shards", tarFile, isShard, readShards, false, true},
 	}
 }
 
@@ -107,7 +108,7 @@ func findContainers(root string, unpacked bool) (searchResult, error) {
 		f.files, f.format = files, kind
 	}
 	if f.files == nil {
-		f.files, f.format = selectImageNetArchives(f.dir, all), format{name: "ImageNet archives", read: readImageNet}
+		f.files, f.format = selectImageNetArchives(f.dir, all), format{name: "ImageNet archives", read: readImageNet, restorable: true}
 	}
 	// Strip the common parent folders from the names, so that an archive and its unpacked content
 	// give the same packs.

@@ -84,7 +84,7 @@ func readImageNet(ctx context.Context, d *Dataset, files []string) (partitions [
 		if err != nil {
 			return nil, err
 		}
-		x := &archiveIndex{partition: &partition{name: name, file: f.Name(), nameInfo: parseName(name, true), keys: map[string]int{}}}
+		x := &archiveIndex{partition: &partition{name: name, file: f.path, nameInfo: parseName(name, true), keys: map[string]int{}}}
 		x.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, x.offsets[i], x.sizes[i]) }
 		if err = checkEndMarker(f, size); err == nil && path.Base(name) == imageNetVal {
 			err = x.addValidationImages(ctx, d, io.NewSectionReader(f, 0, size))
@@ -163,7 +163,7 @@ func (d *Dataset) readDevkitLabels(dir string) (text []byte, err error) {
 	if err == nil {
 		err = forEachMember(f, size, read)
 	} else if f, size, unpackedErr := d.open(path.Join(dir, devkitLabels)); unpackedErr == nil {
-		err = read(tarMember{Reader: io.LimitReader(f, size), name: devkitLabels, size: size})
+		err = read(tarMember{Reader: io.NewSectionReader(f, 0, size), name: devkitLabels, size: size})
 	}
 	return text, err
 }

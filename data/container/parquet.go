@@ -78,7 +78,7 @@ func recoverPanic(f func() error) (err error) {
 }
 
 // openParquet reads the metadata of a Parquet file.
-func openParquet(f *os.File, size int64) (*parquet.File, error) {
+func openParquet(f io.ReaderAt, size int64) (*parquet.File, error) {
 	tail, _ := appendAt(nil, f, max(size-8, 0), 8) // footer length and magic number
 	if len(tail) == 8 && string(tail[4:]) == "PAR1" && binary.LittleEndian.Uint32(tail) > maxFooter {
 		return nil, fmt.Errorf("its metadata exceeds the limit of %d MiB", maxFooter>>20)

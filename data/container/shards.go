@@ -14,10 +14,13 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"unique"
+
+	"golang.org/x/sync/errgroup"
 
 	"mp/data"
 	"mp/data/archive"
@@ -40,7 +43,7 @@ type tarMember struct {
 
 // forEachMember visits the files of a tar archive. It skips the content that visit does not read.
 func forEachMember(f io.ReaderAt, size int64, visit func(tarMember) error) error {
-	file := io.NewSectionReader(f, 0, size)
+	file := io.NewSectionReader(&pageReader{from: f}, 0, size)
 	var r io.Reader = file
 	if magic, _ := appendAt(nil, f, 257, 5); string(magic) != "ustar" {
 		plain, end, err := archive.Decompress(bufio.NewReaderSize(file, 64<<10))
@@ -107,12 +110,25 @@ func isShard(name string) (found bool) {
 
 // readShards reads WebDataset shards: tar archives in which a sample is an image and a .cls or .json file of the same name.
 func readShards(ctx context.Context, d *Dataset, files []string) (partitions []*partition, err error) {
-	for _, name := range files {
-		p := &partition{name: name, file: filepath.Join(d.Dir, name), nameInfo: parseName(name, true), keys: map[string]int{}}
-		if err := d.readShard(ctx, p); err != nil {
-			return nil, fmt.Errorf("%s: %w", name, err)
+	partitions = make([]*partition, len(files))
+	errs := make([]error, len(files))
+	// After an error no further shard starts. The earlier ones finish, so that the error is always the first shard's.
+	g, failed := errgroup.WithContext(ctx)
+	g.SetLimit(min(runtime.GOMAXPROCS(0), maxOpenFiles/2))
+	for i, name := range files {
+		if failed.Err() != nil {
+			break
 		}
-		partitions = append(partitions, p)
+		partitions[i] = &partition{name: name, file: filepath.Join(d.Dir, name), nameInfo: parseName(name, true), keys: map[string]int{}}
+		g.Go(func() error {
+			if err := d.readShard(ctx, partitions[i]); err != nil {
+				errs[i] = fmt.Errorf("%s: %w", name, err)
+			}
+			return errs[i]
+		})
+	}
+	if g.Wait() != nil || ctx.Err() != nil {
+		return nil, cmp.Or(append(errs, ctx.Err())...)
 	}
 	return partitions, nil
 }
@@ -180,7 +196,11 @@ func (d *Dataset) readShard(ctx context.Context, p *partition) error {
 			return err
 		}
 	}
-	p.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, images[i].offset, images[i].size) }
+	ranges := make([][2]int64, p.count) // a sixth of the size of images, which p must not keep
+	for i, m := range images {
+		ranges[i] = [2]int64{m.offset, m.size}
+	}
+	p.read = func(b []byte, i int) ([]byte, error) { return appendAt(b, f, ranges[i][0], ranges[i][1]) }
 	if p.count > 0 && images[0].offset < 0 {
 		p.read = d.spools.newReader(p.count, func(emit func([]byte) error) error {
 			return forEachMember(f, size, func(m tarMember) error {

@@ -167,6 +167,17 @@ type Member struct {
 	Link    string
 }
 
+// Shard returns a WebDataset shard of count samples in two classes, whose 16 x 16 images depend on their keys.
+func Shard(t testing.TB, firstKey, count int) []byte {
+	t.Helper()
+	var members []Member
+	for key := firstKey; key < firstKey+count; key++ {
+		name := fmt.Sprintf("%06d", key)
+		members = append(members, Member{Name: name + ".pgm", Content: "P5 16 16 255\n" + strings.Repeat(name+"..", 32)}, Member{Name: name + ".cls", Content: fmt.Sprint(key % 2)})
+	}
+	return Tar(t, members...)
+}
+
 // Tar returns a tar archive of members.
 func Tar(t testing.TB, members ...Member) []byte {
 	t.Helper()

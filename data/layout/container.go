@@ -48,6 +48,10 @@ func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, 
 	if val := given.Splits[data.Val]; val != nil && !filepath.IsLocal(val.Images[0]) {
 		o.ValData = cmp.Or(o.ValData, val.Images[0])
 	}
+	index := locateIndex(dir, o)
+	if root := index.load(ctx); root != nil {
+		return root, nil
+	}
 	r := &opener{Reader: dataset.NewReader(strings.TrimSuffix(dir, "/"), o)}
 	if r.Summary.FromFile = train != nil; train == nil {
 		r.Overrides = common
@@ -82,6 +86,7 @@ func openContainers(ctx context.Context, dir string, o reading.Options) (*Root, 
 	if err != nil {
 		return nil, reading.LabelsError{Err: err}
 	}
+	index.save(root, r)
 	return root, nil
 }
 

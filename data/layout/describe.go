@@ -31,7 +31,8 @@ func NeedsChoices(err error) bool {
 // opener runs the steps of opening one folder or one set of containers.
 type opener struct {
 	*dataset.Reader
-	validation *Root // the dataset of embedded validation images; may be nil
+	validation       *Root             // the dataset of embedded validation images; may be nil
+	validationSource *validationSource // how validation was opened
 }
 
 // openFolder scans a folder, builds its description and applies that to the images. If the folder

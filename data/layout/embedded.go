@@ -36,7 +36,7 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 	if len(val.Images) > 1 {
 		return data.Errorf("open dataset %s: validation images in containers must be one file or folder", r.Dir)
 	}
-	o := reading.Options{ValSplit: reading.None, Progress: r.Options.Progress, ReadOnly: r.Options.ReadOnly, Mode: r.Options.Mode}
+	o := validationOptions(r.Options)
 	if o.LabelColumn = strings.Join(val.LabelColumn, ","); o.LabelColumn == "" && r.Containers != nil {
 		o.LabelColumn = strings.Join(train.LabelColumn, ",")
 	}
@@ -55,11 +55,8 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 	if err != nil {
 		return err
 	}
-	split := data.Train
-	if r.validation.HasValidation() {
-		split = data.Val
-	}
-	entries, err := r.validation.Entries(split)
+	r.validationSource = &validationSource{Dir: dir, LabelColumn: o.LabelColumn}
+	entries, err := r.validation.entriesForValidation()
 	renamed := make([]data.Entry, len(entries))
 	for i, e := range entries {
 		renamed[i] = data.Entry{Name: inventory.ValDataPrefix + e.Name, Label: e.Label}
@@ -67,4 +64,18 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 	val.Labels, val.Embedded = reading.Embedded, r.addEmbedded(renamed, r.validation.classes, "")
 	r.DiffersFromLegacy = r.DiffersFromLegacy || r.validation.differsFromLegacy
 	return err
+}
+
+// validationOptions returns the options for the embedded validation images of a dataset with the options o.
+func validationOptions(o reading.Options) reading.Options {
+	o.Choices, o.ValSplit, o.Unpacked, o.IsTrial = reading.Choices{}, reading.None, false, false
+	return o
+}
+
+// entriesForValidation returns the images that r contributes as --val-data.
+func (r *Root) entriesForValidation() ([]data.Entry, error) {
+	if r.HasValidation() {
+		return r.Entries(data.Val)
+	}
+	return r.Entries(data.Train)
 }

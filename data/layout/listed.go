@@ -34,16 +34,20 @@ type listedLayout struct {
 	filetree.Mounts
 	bySplit map[data.Split][]data.Entry
 	origins map[data.Split]string
+	indexed map[data.Split]indexedSplit // replaces bySplit if the dataset was opened from its index
 
 	sampledVal bool // the validation images are taken from the training images
 	testIsVal  bool // the test split is used for validation
 }
 
 func (l *listedLayout) splits() []data.Split {
-	return slices.DeleteFunc(naming.SplitNames(), func(s data.Split) bool { return len(l.bySplit[s]) == 0 })
+	return slices.DeleteFunc(naming.SplitNames(), func(s data.Split) bool { return len(l.bySplit[s])+l.indexed[s].count == 0 })
 }
 
 func (l *listedLayout) entries(split data.Split) ([]data.Entry, error) {
+	if s, ok := l.indexed[split]; ok {
+		return s.entries()
+	}
 	if len(l.bySplit[split]) == 0 {
 		return nil, data.Errorf("open dataset %s: it has no %s images", l.Dir, split)
 	}

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"reflect"
 	"strings"
+	"sync"
 
 	"mp/data"
 	"mp/data/archive"
@@ -23,12 +24,16 @@ import (
 	"mp/internal/textfile"
 )
 
+// longList is the number of lines above which a list is parsed only once.
+const longList = 10_000
+
 // miniPlaces is the layout of the public MiniPlaces archive: categories.txt, train.txt and val.txt,
 // with the images in images/ or next to the lists.
 type miniPlaces struct {
 	dir     string
 	classes int
 	parents map[data.Split]string // parent of each split's image folder
+	parsed  sync.Map              // the entries of each long list that was read
 }
 
 // readsAsMiniPlaces reports whether the MiniPlaces reader applies: dir has its lists, and neither
@@ -97,6 +102,17 @@ func (m *miniPlaces) splits() []data.Split {
 // entries reads the list of a split. Without test.txt, the test split consists of all images in its
 // folder, sorted by name and unlabelled.
 func (m *miniPlaces) entries(split data.Split) ([]data.Entry, error) {
+	if entries, ok := m.parsed.Load(split); ok {
+		return entries.([]data.Entry), nil
+	}
+	entries, err := m.readEntries(split)
+	if len(entries) > longList {
+		m.parsed.Store(split, entries)
+	}
+	return entries, err
+}
+
+func (m *miniPlaces) readEntries(split data.Split) ([]data.Entry, error) {
 	list := m.origin(split)
 	text, err := openList(list)
 	if errors.Is(err, fs.ErrNotExist) && split == data.Test {

@@ -28,6 +28,8 @@ type Root struct {
 
 	missing           map[string]bool // listed images that do not exist; they are entries, so that packing reports them
 	differsFromLegacy bool
+
+	facts *factCache // nil unless the dataset has an index
 }
 
 // Open opens a dataset: a folder, an archive, which is unpacked on first use, or files that hold

@@ -35,6 +35,33 @@ func (r *Root) Sizes(entries []data.Entry) iter.Seq[image.Point] {
 	return sampleSizes(len(entries), func(i int) Source { return r.Source(entries[i].Name) })
 }
 
+// SplitSizes is Sizes for all images of a split. An index remembers the result.
+func (r *Root) SplitSizes(split data.Split) iter.Seq[image.Point] {
+	sample := func() iter.Seq[image.Point] {
+		entries, _ := r.Entries(split) // a split that cannot be listed has no sizes
+		return r.Sizes(entries)
+	}
+	if !r.HasIndex() {
+		return sample()
+	}
+	sizes, _ := Remember(r, "sizes "+string(split), func() ([]image.Point, error) { return slices.Collect(sample()), nil })
+	return slices.Values(sizes)
+}
+
+// SplitInfo is DatasetInfo for all images of a split.
+func (r *Root) SplitInfo(split data.Split) (input.DatasetInfo, error) {
+	if _, err := r.Count(split); err != nil {
+		return input.DatasetInfo{}, err
+	}
+	if d := describeSample(r.SplitSizes(split)); !d.Uniform || d.ImageSize != data.ImageSize {
+		return d, nil
+	}
+	return Remember(r, "info "+string(split), func() (input.DatasetInfo, error) { // the names decide whether it is MiniPlaces
+		entries, err := r.Entries(split)
+		return r.DatasetInfo(entries), err
+	})
+}
+
 // sampleSizes yields the sizes of up to sizeSamples evenly spaced, readable images among files.
 func sampleSizes(files int, source func(i int) Source) iter.Seq[image.Point] {
 	return func(yield func(image.Point) bool) {

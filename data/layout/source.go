@@ -2,6 +2,7 @@ package layout
 
 import (
 	"os"
+	"slices"
 	"strings"
 
 	"mp/data"
@@ -16,8 +17,9 @@ type Source struct {
 	Path string // the file, or the container's path followed by the image's name
 
 	// nil for an image file
-	in   *container.Dataset
-	name string
+	in    *container.Dataset
+	name  string
+	store ImageStore // replaces the file, if it is set
 }
 
 // Source returns the source of an image that Entries names.
@@ -25,7 +27,10 @@ func (r *Root) Source(name string) Source {
 	if other, ok := strings.CutPrefix(name, inventory.ValDataPrefix); ok && r.validation != nil {
 		return r.validation.Source(other)
 	}
-	return Source{r.Path(name), r.containers, name}
+	if pool, ok := r.layout.(*pooledLayout); ok {
+		return pool.source(name)
+	}
+	return Source{Path: r.Path(name), in: r.containers, name: name}
 }
 
 // Sources returns the sources of a split's images, or nil if the split cannot be listed.
@@ -58,6 +63,9 @@ func (s Source) OriginalName() string {
 // Append appends the encoded image to b. On an error it appends nothing. The error matches ErrData
 // if it affects only this image.
 func (s Source) Append(b []byte) ([]byte, error) {
+	if s.store != nil {
+		return s.store.Append(b, s.name)
+	}
 	if s.in != nil {
 		return s.in.Append(b, s.name)
 	}
@@ -74,6 +82,9 @@ func (s Source) Read() ([]byte, error) {
 
 // IsOpaque8Bit reports whether the images are known to be opaque, with 8 bits per channel.
 func (r *Root) IsOpaque8Bit() bool {
+	if pool, ok := r.layout.(*pooledLayout); ok {
+		return !slices.ContainsFunc(pool.parts, func(p PoolPart) bool { return p.Root != nil && !p.Root.IsOpaque8Bit() })
+	}
 	if r.containers == nil || !r.containers.Opaque8Bit {
 		return false
 	}

@@ -24,6 +24,27 @@ func (r *Root) HasExplicitClassIndices() bool {
 	return ok
 }
 
+// Count returns the number of a split's Entries, or their error. It does not load them from an index.
+func (r *Root) Count(split data.Split) (int, error) {
+	if l, ok := r.layout.(*listedLayout); ok && l.indexed[split].count > 0 {
+		return l.indexed[split].count, nil
+	}
+	entries, err := r.Entries(split)
+	return len(entries), err
+}
+
+// CountTrainingClasses returns the number of training images of each class.
+func (r *Root) CountTrainingClasses() ([]int, error) {
+	return Remember(r, "class sizes", func() ([]int, error) {
+		entries, err := r.Entries(data.Train)
+		counts := make([]int, len(r.classes))
+		for _, e := range entries {
+			counts[e.Label]++
+		}
+		return counts, err
+	})
+}
+
 // Select is like Entries, for evaluation. It also accepts data.All, which lists each labelled image
 // once, sorted by class and name. A test split that is used for validation is available under both
 // names.

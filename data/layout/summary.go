@@ -225,6 +225,11 @@ func addSkippedFiles(s *dataset.Summary, skipped [naming.NumFileKinds]filetree.S
 // Summary returns lines that summarise how the dataset was interpreted: its layout, classes,
 // images per class, the origin of the validation images, and the skipped files.
 func (r *Root) Summary() []string {
+	lines, _ := Remember(r, "summary", func() ([]string, error) { return r.formatSummary(), nil })
+	return lines
+}
+
+func (r *Root) formatSummary() []string {
 	existing, absent := map[data.Split][]data.Entry{}, inventory.FaultCounter{}
 	for _, split := range naming.SplitNames() {
 		if entries, err := r.Entries(split); err == nil {

@@ -3,23 +3,49 @@ package pack
 import (
 	"context"
 	"fmt"
+	"math"
+	"slices"
 	"time"
 
 	"mp/data"
 	"mp/data/layout"
+	"mp/internal/glob"
 )
 
 // Build builds the packs of splits that are missing or stale, and returns a summary of each pack.
 func Build(ctx context.Context, packs Packs, splits []data.Split) ([]Built, error) {
 	all := []Built{}
-	for _, split := range splits {
-		built, err := buildSplit(ctx, packs, split)
+	for i, split := range splits {
+		s := packs
+		if s.Rebuild && slices.ContainsFunc(splits[i+1:], s.wasInterrupted) { // the interrupted command had finished this split
+			s.Rebuild = !s.hasValidPack(ctx, split)
+		}
+		built, err := buildSplit(ctx, s, split)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, built)
 	}
 	return all, nil
+}
+
+// wasInterrupted reports whether a split has an unfinished pack.
+func (s Packs) wasInterrupted(split data.Split) bool {
+	return slices.ContainsFunc(s.Folders, func(folder string) bool {
+		parts, _ := glob.In(folder, string(split)+"*.pack.part")
+		return len(parts) > 0
+	})
+}
+
+// hasValidPack updates a split's pack if it is stale, and reports whether it verifies.
+func (s Packs) hasValidPack(ctx context.Context, split data.Split) bool {
+	s.Rebuild, s.staleCheckTimeout = false, math.MaxInt64
+	p, err := s.Open(ctx, split)
+	if err != nil {
+		return false
+	}
+	defer p.Close()
+	return p.VerifyContext(ctx) == nil
 }
 
 // buildSplit builds a split's pack, or only opens it if it is up to date or its source images are
@@ -32,6 +58,11 @@ func buildSplit(ctx context.Context, packs Packs, split data.Split) (Built, erro
 	}
 	defer p.Close()
 	seconds := time.Since(start).Seconds()
+	if split == data.Train && packs.Root != nil && packs.Root.HasIndex() { // training would otherwise read the shards for this
+		if _, err := CountValDuplicates(ctx, packs.Root, p); err != nil {
+			return Built{}, err
+		}
+	}
 	return Built{
 		Pack: p.Path(), Split: string(p.Split()), Images: p.Len(), Skipped: len(p.Skipped()), Classes: len(p.Classes()), Side: p.ImageSize(), Store: p.Encoding().String(),
 		Bytes: p.Size(), Hash: fmt.Sprintf("%x", p.Hash()), Seconds: seconds, ImagesPerSecond: float64(p.Len()) / seconds,

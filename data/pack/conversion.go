@@ -48,8 +48,7 @@ func (s Packs) ResolveConversion(ctx context.Context) (input.Conversion, error) 
 		return c, nil
 	}
 	c.PixelRange = ""
-	entries, _ := s.Root.Entries(s.Root.Splits()[0]) // Open reports an invalid list
-	found, err := s.scanContent(ctx, s.Root.Splits()[0], entries)
+	found, err := s.scanContent(ctx, s.Root.Splits()[0])
 	if found.Has16Bit && found.High > found.Low && found.High-found.Low < minFullRange {
 		c.PixelRange = fmt.Sprintf("%d,%d", found.Low, found.High)
 	}
@@ -64,7 +63,7 @@ func (o *opener) selectConversion(ctx context.Context) error {
 		return err
 	}
 	if c = c.Canonical(); c.Background != "" || c.PixelRange != "" {
-		found, err := o.scanContent(ctx, o.split, o.entries)
+		found, err := o.scanContent(ctx, o.split)
 		if err != nil {
 			return err
 		}
@@ -89,7 +88,7 @@ func (o *opener) selectConversion(ctx context.Context) error {
 		o.logf("note: 16-bit values from %d to %d are scaled to 8 bits; --pixel-range chooses others", low, high)
 	}
 	var croppedPercent []float64
-	for size := range o.Root.Sizes(o.entries) {
+	for size := range o.Root.SplitSizes(o.split) {
 		croppedPercent = append(croppedPercent, float64(100*max(size.X-size.Y, size.Y-size.X))/float64(max(size.X, size.Y, 1)))
 	}
 	if c.Fit == "" && len(croppedPercent) > 0 && median.Of(croppedPercent) > 100.0/3 {
@@ -109,7 +108,14 @@ type splitContent struct {
 // scanContent checks all images of a split for transparency, 16-bit values and further frames. It ignores
 // unreadable images, which packing reports. The result of a slow scan is cached in the first
 // writable folder.
-func (s Packs) scanContent(ctx context.Context, split data.Split, entries []data.Entry) (splitContent, error) {
+func (s Packs) scanContent(ctx context.Context, split data.Split) (splitContent, error) {
+	return layout.Remember(s.Root, "content "+string(split), func() (splitContent, error) {
+		entries, _ := s.Root.Entries(split) // Open reports an invalid list
+		return s.scanEntries(ctx, split, entries)
+	})
+}
+
+func (s Packs) scanEntries(ctx context.Context, split data.Split, entries []data.Entry) (splitContent, error) {
 	var current, cached struct {
 		Key string `json:"key"`
 		splitContent

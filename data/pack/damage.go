@@ -5,7 +5,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"hash/crc32"
+	"io"
 	"runtime/debug"
+
+	"golang.org/x/sys/unix"
 
 	"mp/data"
 	"mp/internal/badinput"
@@ -24,19 +28,55 @@ func (p *Pack) Check(ids []int32) error { return p.checkRecords(ids, false) }
 // reflects later changes to the file.
 func (p *Pack) Recheck(ids []int32) error { return p.checkRecords(ids, true) }
 
-// CheckAll rechecks every record. Unlike Verify, it does not compute the pack's hash.
+// CheckAll rechecks every record, in parallel. Unlike Verify, it does not compute the pack's hash.
 func (p *Pack) CheckAll(ctx context.Context) error {
-	ids := make([]int32, 0, 256)
-	for next := 0; next < p.Len(); ids = ids[:0] {
-		for ; next < p.Len() && len(ids) < cap(ids); next++ {
-			ids = append(ids, int32(next))
+	const batch = 256
+	err := data.Parallel(ctx, (p.Len()+batch-1)/batch, func(n int) {
+		ids := make([]int32, min(batch, p.Len()-n*batch))
+		for i := range ids {
+			ids[i] = int32(n*batch + i)
 		}
-		if err := errors.Join(ctx.Err(), p.Recheck(ids)); err != nil {
-			return err
+		_ = p.Recheck(ids) // Damage returns the first error
+	})
+	if err := errors.Join(err, p.Damage()); err != nil {
+		return err
+	}
+	p.MarkChecked()
+	return nil
+}
+
+// MarkChecked records that CheckAll has succeeded for the same FileVersion. Records are still
+// checked when they are read.
+func (p *Pack) MarkChecked() { p.allChecked.Store(true) }
+
+// FileVersion returns a line of text that changes when the file is written or replaced. It also covers the
+// content of the labels, which are used without reading their records.
+func (p *Pack) FileVersion() (string, error) {
+	var s unix.Stat_t
+	if err := unix.Fstat(int(p.file.Fd()), &s); err != nil {
+		return "", err
+	}
+	labels := crc32.New(crc32.MakeTable(crc32.Castagnoli))
+	_, err := io.Copy(labels, io.NewSectionReader(p.file, int64(p.h.labels.offset), int64(p.h.labels.size)))
+	return fmt.Sprintf("%x %d %d %d %x", p.headerHash, s.Ino, s.Size, s.Mtim.Nano(), labels.Sum32()), err
+}
+
+// ForEachDamagedRange visits the byte ranges of the records that fail their checksums. If there are
+// any, it also visits the sections before the records, because the damage may be there.
+func (p *Pack) ForEachDamagedRange(visit func(from, to int64)) {
+	found := false
+	for i := range p.Len() {
+		if p.checked[i/32].Load()&(1<<(i%32)) != 0 || p.checkRecord(i) == nil {
+			continue
+		}
+		found = true
+		if from, to := p.readRecordRange(uint64(i)); from < to {
+			visit(int64(p.h.records.offset+from), int64(p.h.records.offset+to))
 		}
 	}
-	p.allChecked.Store(true)
-	return nil
+	if found {
+		visit(0, int64(p.h.records.offset))
+	}
 }
 
 // Checked reports whether CheckAll has succeeded once.

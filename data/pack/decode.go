@@ -31,6 +31,7 @@ const (
 type decodeTask struct {
 	root      *layout.Root
 	entries   []data.Entry
+	first     int                   // run skips the entries before it
 	decoder   Decoder               // nil: defaultDecoder
 	imageSize int                   // record size in pixels; 0: 128
 	workers   int                   // goroutines; 0 means one per CPU
@@ -83,7 +84,8 @@ func (d *decodeTask) run(ctx context.Context, visit func(context.Context, *decod
 	batch := max(decodeBatch*data.RecordBytes/data.ImageBytes(d.imageSize), 1)
 	var next atomic.Int64
 	var mu sync.Mutex
-	done := 0
+	next.Store(int64(d.first))
+	done := d.first
 	g, ctx := errgroup.WithContext(ctx)
 	for range workers {
 		g.Go(func() error {

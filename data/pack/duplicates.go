@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"fmt"
+	"strings"
 
 	"mp/data"
 	"mp/data/augment"
@@ -38,9 +39,6 @@ type fingerprint struct {
 func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int, error) {
 	n, quickHash := len(t.Files), func(i int) uint64 { return uint64(statFile(t.Files[i].Path).size) }
 	content := func(i int) []byte { b, _ := t.Files[i].Append(nil); return b }
-	if n > 0 && t.Files[0].File() != t.Files[0].Path { // the images are inside larger files, such as Parquet
-		quickHash = func(i int) uint64 { return uint64(len(content(i))) }
-	}
 	identify := func(file []byte) fingerprint { return fingerprint{uint64(len(file)), sha256.Sum256(file)} }
 	if p := t.Pack; p != nil && p.Encoding() == Pixels {
 		n, quickHash, content = p.Len(), func(i int) uint64 { return centreHash(p.Record(i)) }, p.Record
@@ -50,6 +48,15 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 				return fingerprint{}
 			}
 			return fingerprint{centreHash(record), sha256.Sum256(record)}
+		}
+	} else if n > 0 && t.Files[0].File() != t.Files[0].Path { // the images are inside larger files, such as Parquet
+		recorded := t.readChecksums()
+		identify = func(file []byte) fingerprint { return fingerprint{contentChecksum(file), sha256.Sum256(file)} }
+		quickHash = func(i int) uint64 {
+			if recorded[i] != 0 {
+				return recorded[i]
+			}
+			return contentChecksum(content(i))
 		}
 	}
 	if n == 0 {
@@ -85,6 +92,38 @@ func (t TrainingSet) Duplicates(ctx context.Context, files []layout.Source) (int
 		}
 	}
 	return count, err
+}
+
+// readChecksums returns the contentChecksum of each file that is unchanged since it was packed, and 0 for the others.
+func (t TrainingSet) readChecksums() []uint64 {
+	sums := make([]uint64, len(t.Files))
+	if t.Pack == nil {
+		return sums
+	}
+	stamps, record := t.Pack.readFileStamps(), 0
+	var stats statCache
+	for i, file := range t.Files {
+		if record == len(stamps) || !strings.HasSuffix(file.Path, t.Pack.Name(record)) { // packing skipped it
+			continue
+		}
+		if now, packed := stats.stat(file.File()), stamps[record]; now.size == packed.size && now.modTime == packed.modTime {
+			sums[i] = packed.sum
+		}
+		record++
+	}
+	return sums
+}
+
+// CountValDuplicates counts the validation images of root that duplicate one of its training images,
+// whose pack is train. An index remembers the result.
+func CountValDuplicates(ctx context.Context, root *layout.Root, train *Pack) (int, error) {
+	return layout.Remember(root, fmt.Sprintf("duplicates %x", train.HeaderHash()), func() (int, error) {
+		training := TrainingSet{Pack: train}
+		if train.Encoding() != Pixels {
+			training.Files = root.Sources(data.Train)
+		}
+		return training.Duplicates(ctx, root.Sources(data.Val))
+	})
 }
 
 // centreHash hashes a few hundred bytes in the middle of a record, which touches one or two pages of a mapped pack.

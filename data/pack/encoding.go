@@ -41,8 +41,12 @@ func (o *opener) selectEncoding(folder string) (Encoding, error) {
 	if ram == 0 {
 		ram, _ = memory.TotalAndFree("/")
 	}
-	free, rawBytes := disk.Bavail*uint64(disk.Bsize), uint64(len(o.entries))*uint64(data.ImageBytes(o.window.Size))
-	summary := fmt.Sprintf("%d images of %dx%d pixels take %.1f GB", len(o.entries), o.window.Size, o.window.Size, float64(rawBytes)/1e9)
+	free, rawBytes := disk.Bavail*uint64(disk.Bsize), uint64(o.count)*uint64(data.ImageBytes(o.window.Size))
+	var part unix.Stat_t
+	if unix.Stat(o.packPath(folder)+".part", &part) == nil { // an interrupted writer's space is reused
+		free += uint64(part.Blocks) * 512
+	}
+	summary := fmt.Sprintf("%d images of %dx%d pixels take %.1f GB", o.count, o.window.Size, o.window.Size, float64(rawBytes)/1e9)
 	switch {
 	case rawBytes > free:
 		o.logf("%s, and %s has %.1f GB free: storing them as JPEG.", summary, folder, float64(free)/1e9)
@@ -58,10 +62,11 @@ func (o *opener) selectEncoding(folder string) (Encoding, error) {
 // hasSmallLosslessImages reports whether the source images are small and the first is not a JPEG.
 // JPEG artefacts would degrade such images noticeably.
 func (o *opener) hasSmallLosslessImages() bool {
-	if len(o.entries) == 0 || o.limitToSourceSize(o.entries, data.MaxImageSize) > data.ImageSize {
+	entries, _ := o.Root.Entries(o.split) // buildPack has reported the error
+	if len(entries) == 0 || o.limitToSourceSize(o.split, data.MaxImageSize) > data.ImageSize {
 		return false
 	}
-	file, err := o.Root.Source(o.entries[0].Name).Append(nil)
+	file, err := o.Root.Source(entries[0].Name).Append(nil)
 	return err == nil && !bytes.HasPrefix(file, []byte("\xff\xd8"))
 }
 
@@ -94,9 +99,9 @@ func canStoreUnchanged(file []byte, size int) bool {
 // limitToSourceSize returns the record size for images that are used at wanted pixels. If all
 // sampled images are smaller, it returns their largest short side instead, because upscaled records
 // would only waste space.
-func (s Packs) limitToSourceSize(entries []data.Entry, wanted int) int {
+func (s Packs) limitToSourceSize(split data.Split, wanted int) int {
 	largest := 0
-	for size := range s.Root.Sizes(entries) {
+	for size := range s.Root.SplitSizes(split) {
 		if s.Conversion.Canonical().Fit != "" { // padding and squashing keep the long side
 			largest = max(largest, size.X, size.Y)
 		}

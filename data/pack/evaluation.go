@@ -28,14 +28,12 @@ func (p *Pack) DatasetInfo() input.DatasetInfo {
 func (s Packs) DatasetInfo(split data.Split) (input.DatasetInfo, error) {
 	sourceErr := s.RootErr
 	if s.Root != nil {
-		entries, err := s.Root.Entries(split)
-		if sourceErr = err; err == nil {
-			if d := s.Root.DatasetInfo(entries); d.ImageSize > 0 {
-				if s.Conversion.Canonical().Fit != "" {
-					d.ImageSize = s.limitToSourceSize(entries, data.MaxImageSize)
-				}
-				return d, nil
+		d, err := s.Root.SplitInfo(split)
+		if sourceErr = err; d.ImageSize > 0 {
+			if s.Conversion.Canonical().Fit != "" {
+				d.ImageSize = s.limitToSourceSize(split, data.MaxImageSize)
 			}
+			return d, nil
 		}
 	}
 	p, err := s.openWithoutSources(split, sourceErr)
@@ -66,7 +64,7 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 		o.Store = StoreAuto
 	}
 	if s.Root != nil {
-		o.entries, err = s.Root.Entries(split)
+		o.count, err = s.Root.Count(split)
 	}
 	if s.Root == nil || err != nil {
 		for _, folder := range s.Folders {
@@ -82,7 +80,7 @@ func (s Packs) OpenForEval(ctx context.Context, split data.Split, in input.Spec)
 		}
 		return s.Open(ctx, split)
 	}
-	if d := s.Root.DatasetInfo(o.entries); d.Uniform && d.ImageSize >= data.MinImageSize && d.ImageSize <= max(o.window.Resize, data.ImageSize) {
+	if d, _ := s.Root.SplitInfo(split); d.Uniform && d.ImageSize >= data.MinImageSize && d.ImageSize <= max(o.window.Resize, data.ImageSize) {
 		o.window = pixel.Square(d.ImageSize)
 	}
 	if err := o.selectConversion(ctx); err != nil {

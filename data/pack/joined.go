@@ -23,7 +23,7 @@ type Joined struct {
 // Join concatenates train and extra and matches their classes. It returns ErrData if they are
 // incompatible.
 func Join(train, extra *Pack) (*Joined, error) {
-	j, names := &Joined{train: train, extra: extra}, train.classes
+	j := &Joined{train: train, extra: extra}
 	fail := func(format string, args ...any) (*Joined, error) {
 		return nil, data.Errorf("--extra-data: "+format, args...)
 	}
@@ -38,37 +38,46 @@ func Join(train, extra *Pack) (*Joined, error) {
 		return fail("%s has %s images of %d px: pack them with --store raw --store-size %d",
 			extra.path, extra.Encoding(), extra.ImageSize(), train.ImageSize())
 	}
+	var err error
+	if j.classMap, j.ByIndex, err = MatchClasses(train.classes, extra.classes); err != nil {
+		return fail("%w", err)
+	}
+	if ram, _ := memory.TotalAndFree("/"); uint64(extra.Size()) > ram/2 { // read-ahead would evict useful pages
+		_ = unix.Madvise(extra.Records(), unix.MADV_RANDOM)
+	}
+	return j, nil
+}
+
+// MatchClasses returns the index in names of each class of extra. See Joined for byIndex.
+func MatchClasses(names, extra []string) (classMap []int, byIndex bool, err error) {
 	indexByName := map[string]int{}
-	j.ByIndex = len(extra.classes) == len(names)
+	byIndex = len(extra) == len(names)
 	for i, name := range names {
 		indexByName[name] = i
 		if n, err := strconv.Atoi(name); err == nil && n != i { // ambiguous: a number could be a name or an index
-			j.ByIndex = false
+			byIndex = false
 		}
 	}
 	var unknown []string
 	var numbers []int
-	for _, name := range extra.classes {
+	for _, name := range extra {
 		class, ok := indexByName[name]
 		if !ok {
 			unknown = append(unknown, name)
 		}
 		n, err := strconv.Atoi(name)
 		isIndex := err == nil && n >= 0 && n < len(names)
-		j.ByIndex = j.ByIndex && isIndex
-		j.classMap, numbers = append(j.classMap, class), append(numbers, n)
+		byIndex = byIndex && isIndex
+		classMap, numbers = append(classMap, class), append(numbers, n)
 	}
-	j.ByIndex = j.ByIndex && unknown != nil // names take precedence
-	if j.ByIndex {
-		j.classMap = numbers
+	byIndex = byIndex && unknown != nil // names take precedence
+	if byIndex {
+		classMap = numbers
 	} else if unknown != nil {
-		return fail("it has %d classes, and the dataset lacks %s; use the dataset's class names (%s), or all the numbers from 0 to %d",
-			len(extra.classes), plain.Escape(plain.JoinTruncated(unknown, 3)), plain.Escape(plain.JoinTruncated(names, 3)), len(names)-1)
+		return nil, false, data.Errorf("it has %d classes, and the dataset lacks %s; use the dataset's class names (%s), or all the numbers from 0 to %d",
+			len(extra), plain.Escape(plain.JoinTruncated(unknown, 3)), plain.Escape(plain.JoinTruncated(names, 3)), len(names)-1)
 	}
-	if ram, _ := memory.TotalAndFree("/"); uint64(extra.Size()) > ram/2 { // read-ahead would evict useful pages
-		_ = unix.Madvise(extra.Records(), unix.MADV_RANDOM)
-	}
-	return j, nil
+	return classMap, byIndex, nil
 }
 
 // locate returns the pack of an image and its index there.

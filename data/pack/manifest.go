@@ -199,6 +199,19 @@ func statFile(path string) fileStamp {
 	return fileStamp{size: s.Size, modTime: s.Mtim.Nano()}
 }
 
+// statCache is statFile for consecutive images, which share a file if they are in a container.
+type statCache struct {
+	path  string
+	stamp fileStamp
+}
+
+func (c *statCache) stat(path string) fileStamp {
+	if path != c.path || path == "" {
+		c.path, c.stamp = path, statFile(path)
+	}
+	return c.stamp
+}
+
 // CreatedAt returns the time at which the pack was built, or the zero time if it is unknown.
 func (p *Pack) CreatedAt() time.Time {
 	if p.manifest.createdAt != 0 {

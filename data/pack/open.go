@@ -92,7 +92,7 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 		}
 		return p, err
 	}
-	entries, err := s.Root.Entries(split)
+	count, err := s.Root.Count(split)
 	if err != nil {
 		p, openErr := s.openWithoutSources(split, err)
 		if openErr == nil {
@@ -100,7 +100,7 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 		}
 		return p, openErr
 	}
-	o := opener{Packs: s, split: split, entries: entries, window: pixel.Square(s.storedImageSize(entries))}
+	o := opener{Packs: s, split: split, count: count, window: pixel.Square(s.storedImageSize(split))}
 	if size := o.window.Size; size < data.MinImageSize || size > data.MaxImageSize {
 		return nil, data.Errorf("invalid stored image size %d: choose %d to %d", size, data.MinImageSize, data.MaxImageSize)
 	}
@@ -113,15 +113,15 @@ func (s Packs) Open(ctx context.Context, split data.Split) (*Pack, error) {
 // keepsStale reports whether p is to be used even if it is stale.
 func (s Packs) keepsStale(p *Pack) bool { return s.KeepStale != nil && s.KeepStale(p) }
 
-// storedImageSize returns the record size of a new pack of entries.
-func (s Packs) storedImageSize(entries []data.Entry) int {
+// storedImageSize returns the record size of a new pack of a split.
+func (s Packs) storedImageSize(split data.Split) int {
 	if s.Store == StoreWhole {
 		return s.sizeCap()
 	}
 	if s.ImageSize != 0 {
 		return s.ImageSize
 	}
-	return s.limitToSourceSize(entries, max(s.MaxInputSize, data.ImageSize))
+	return s.limitToSourceSize(split, max(s.MaxInputSize, data.ImageSize))
 }
 
 // OpenTrainVal opens the training and validation packs.
@@ -228,9 +228,9 @@ func List(folder string, split data.Split) []string {
 // opener holds the state of opening one split's pack.
 type opener struct {
 	Packs
-	split   data.Split
-	entries []data.Entry
-	window  pixel.Window // resize and crop from a source image to its record
+	split  data.Split
+	count  int          // images in the split
+	window pixel.Window // resize and crop from a source image to its record
 	// forceEvaluationPath selects a file name that spells out the resize and crop, even if window
 	// is a plain square. A JPEG pack then occupies the default path, and workers or earlier runs
 	// may depend on it.
@@ -293,66 +293,17 @@ func (o *opener) openAndCheckStale(ctx context.Context, path string) (p *Pack, s
 	if p.Conversion() != o.Conversion {
 		return p, "it has another --fit, --background or --pixel-range", nil
 	}
-	if !p.matchesEntries(o.Root.Classes(), o.entries) {
-		return p, p.diffEntries(o.Root.Classes(), o.entries).String(), nil
-	}
-	replaced, err := o.countReplacedFiles(ctx, p)
-	switch {
-	case err != nil:
+	if stale, err = o.rememberStaleness(p, func() (string, error) { return o.compareWithSources(ctx, p) }); err != nil {
 		p.Close()
 		return nil, "", err
-	case replaced > 0:
-		return p, datasetDiff{replaced: replaced}.String(), nil
+	} else if stale != "" {
+		return p, stale, nil
 	}
-	if skipped := p.Skipped(); len(skipped) > o.SkipBad.Limit(len(o.entries)) {
+	if skipped := p.Skipped(); len(skipped) > o.SkipBad.Limit(o.count) {
 		defer p.Close()
-		return nil, "", skipLimitError(o.Root, o.split, skipped, len(o.entries))
+		return nil, "", skipLimitError(o.Root, o.split, skipped, o.count)
 	}
 	return p, "", nil
-}
-
-// countReplacedFiles returns the number of source files whose content changed, according to p's
-// manifest. After the timeout it returns 0 and the comparison continues in the background. Changes
-// found then are saved in the manifest, so that the next Open rebuilds the pack.
-func (o *opener) countReplacedFiles(ctx context.Context, p *Pack) (replaced int, err error) {
-	background, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	found := make(chan fileCheck, 1)
-	done := make(chan struct{})
-	timedOut := make(chan struct{})
-	go func() {
-		defer close(done)
-		c, err := p.compareFiles(background, o.Root)
-		if err != nil {
-			return
-		}
-		if c.replaced > 0 || c.modTimeChanged {
-			_ = writeManifest(p.path, c.updatedManifest) // if this fails, the next Open repeats the comparison
-		}
-		found <- c
-		select {
-		case <-timedOut:
-			if c.replaced > 0 {
-				o.logf("%s is older than its images: %s. This run continues with the existing pack; the next run updates it.",
-					p.path, datasetDiff{replaced: c.replaced})
-			}
-		case <-background.Done():
-		}
-	}()
-	p.stopBackground = func() { cancel(); <-done }
-	var timeout <-chan time.Time
-	if p.manifest.changed == 0 { // no timeout if files are already known to have changed
-		timeout = time.After(cmp.Or(o.staleCheckTimeout, defaultStaleCheckTimeout))
-	}
-	select {
-	case c := <-found:
-		p.stopBackground()
-		return c.replaced, nil
-	case <-timeout:
-		close(timedOut)
-		return 0, nil
-	case <-ctx.Done():
-		return 0, ctx.Err()
-	}
 }
 
 // buildPack builds the pack in folder, reusing unchanged records of old, which may be nil. If
@@ -362,6 +313,10 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		return nil, data.Errorf("create the pack folder: %w; pack elsewhere with `mp data pack --out DIR`, "+
 			"and pass DIR instead of the image folder", err)
 	}
+	entries, err := o.Root.Entries(o.split)
+	if err != nil {
+		return nil, err
+	}
 	path := o.packPath(folder)
 	f, waited, err := o.lockTempFile(ctx, path)
 	if err != nil {
@@ -370,7 +325,7 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 	if waited { // the other process may have built a suitable pack
 		if _, err := os.Stat(path); err == nil {
 			if p, stale, err := o.openAndCheckStale(ctx, path); err != nil || stale == "" {
-				atomicfile.DiscardPart(f)
+				discardPart(f, path)
 				return p, err
 			} else if old == nil {
 				defer p.Close()
@@ -386,13 +341,13 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 		Root: o.Root, Split: o.split, Path: path, ImageSize: o.window.Size,
 		Decoder: defaultDecoder{augment.WithConversion(o.window, o.Conversion)},
 		SkipBad: o.SkipBad, Workers: o.Workers, Progress: report,
-		conversion: o.Conversion, old: old,
+		conversion: o.Conversion, old: old, log: o.logf,
 	}
 	if c.Encoding, err = o.selectEncoding(folder); err != nil {
-		atomicfile.DiscardPart(f)
+		discardPart(f, path)
 		return nil, err
 	}
-	if err := writePack(ctx, c, o.entries, f); err != nil {
+	if err := writePack(ctx, c, entries, f); err != nil {
 		return nil, err
 	}
 	end()
@@ -400,8 +355,9 @@ func (o *opener) buildPack(ctx context.Context, folder string, old *Pack) (*Pack
 	if err != nil {
 		return nil, err
 	}
+	_, _ = o.rememberStaleness(p, func() (string, error) { return "", nil })
 	if skipped := p.Skipped(); len(skipped) > 0 {
-		o.logf("%s", describeSkipped(o.split, skipped, len(o.entries)))
+		o.logf("%s", describeSkipped(o.split, skipped, o.count))
 	}
 	return p, nil
 }

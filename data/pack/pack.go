@@ -29,6 +29,7 @@ import (
 
 	"mp/data"
 	"mp/data/augment"
+	"mp/internal/memory"
 	"mp/internal/shell"
 	"mp/ops/pixel"
 )
@@ -74,15 +75,16 @@ type Pack struct {
 	raw  []byte // the mapped file
 	// h is the parsed header. It locates the file's sections: labels, names, records, and the end
 	// offsets of names (nameEnds) and of JPEG records (fileEnds).
-	h              packHeader
-	classes        []string
-	checked        []atomic.Uint32       // bitmap of the records that passed a check
-	allChecked     atomic.Bool           // CheckAll has succeeded once
-	damage         atomic.Pointer[error] // the error of the first check that failed
-	labels         func() []byte         // copied on first use, so that later damage cannot change them
-	headerHash     [sha256.Size]byte
-	manifest       manifest // zero if there is none
-	stopBackground func()   // stops the background staleness check and waits for it; may be nil
+	h                packHeader
+	classes          []string
+	checked          []atomic.Uint32       // bitmap of the records that passed a check
+	allChecked       atomic.Bool           // CheckAll has succeeded once
+	damage           atomic.Pointer[error] // the error of the first check that failed
+	labels           func() []byte         // copied on first use, so that later damage cannot change them
+	exceedsPageCache func() bool           // the file is larger than half of the memory
+	headerHash       [sha256.Size]byte
+	manifest         manifest // zero if there is none
+	stopBackground   func()   // stops the background staleness check and waits for it; may be nil
 }
 
 // Open maps the pack at path. Errors about the file match ErrData and suggest a fix.
@@ -166,6 +168,10 @@ func parsePack(path string, raw []byte) (*Pack, error) {
 	}
 	p.headerHash = sha256.Sum256(raw[:packPage])
 	p.labels = sync.OnceValue(func() []byte { return bytes.Clone(p.section(p.h.labels)) })
+	p.exceedsPageCache = sync.OnceValue(func() bool {
+		ram, _ := memory.TotalAndFree("/")
+		return p.h.fileSize > ram/2
+	})
 	p.checked = make([]atomic.Uint32, (p.h.count+31)/32)
 	return p, nil
 }

@@ -3,7 +3,8 @@ package pack
 import "golang.org/x/sys/unix"
 
 const (
-	// minPrefetchBytes is the mean record size below which a system call per record costs more than it saves.
+	// minPrefetchBytes is the mean record size below which a system call per record costs more than it saves,
+	// unless the pack is too large to stay in memory.
 	minPrefetchBytes = 16 << 10
 	// prefetchChunk is Linux's default read-ahead window, to which it may shorten a request.
 	prefetchChunk = 128 << 10
@@ -12,7 +13,7 @@ const (
 // Prefetch starts to read the pages of the records ids from the disk. A page fault would instead read
 // the whole read-ahead window around each record, and one record at a time.
 func (p *Pack) Prefetch(ids []int32) {
-	if p.h.records.size < minPrefetchBytes*p.h.count {
+	if p.h.records.size < minPrefetchBytes*p.h.count && !p.exceedsPageCache() {
 		return
 	}
 	for _, id := range ids {

@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"runtime"
@@ -8,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"mp/data"
 	"mp/data/layout"
@@ -47,6 +49,78 @@ func (c datasetDiff) String() string {
 		return "different order"
 	}
 	return strings.Join(parts, ", ")
+}
+
+// rememberStaleness calls compare, unless the dataset's index has its result for this version of p.
+func (o *opener) rememberStaleness(p *Pack, compare func() (string, error)) (string, error) {
+	if !o.Root.HasIndex() {
+		return compare()
+	}
+	version, err := p.FileVersion()
+	if err != nil {
+		return "", err
+	}
+	return layout.Remember(o.Root, fmt.Sprintln("staleness", o.split, version, p.manifest.createdAt), compare)
+}
+
+// compareWithSources returns how the split's images differ from those of p, or "".
+func (o *opener) compareWithSources(ctx context.Context, p *Pack) (string, error) {
+	entries, err := o.Root.Entries(o.split)
+	if err != nil {
+		return "", err
+	}
+	if !p.matchesEntries(o.Root.Classes(), entries) {
+		return p.diffEntries(o.Root.Classes(), entries).String(), nil
+	}
+	replaced, err := o.countReplacedFiles(ctx, p)
+	if replaced == 0 {
+		return "", err
+	}
+	return datasetDiff{replaced: replaced}.String(), nil
+}
+
+// countReplacedFiles returns the number of source files whose content changed, according to p's
+// manifest. After the timeout it returns 0 and the comparison continues in the background. Changes
+// found then are saved in the manifest, so that the next Open rebuilds the pack.
+func (o *opener) countReplacedFiles(ctx context.Context, p *Pack) (replaced int, err error) {
+	background, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	found := make(chan fileCheck, 1)
+	done := make(chan struct{})
+	timedOut := make(chan struct{})
+	go func() {
+		defer close(done)
+		c, err := p.compareFiles(background, o.Root)
+		if err != nil {
+			return
+		}
+		if c.replaced > 0 || c.modTimeChanged {
+			_ = writeManifest(p.path, c.updatedManifest) // if this fails, the next Open repeats the comparison
+		}
+		found <- c
+		select {
+		case <-timedOut:
+			if c.replaced > 0 {
+				o.logf("%s is older than its images: %s. This run continues with the existing pack; the next run updates it.",
+					p.path, datasetDiff{replaced: c.replaced})
+			}
+		case <-background.Done():
+		}
+	}()
+	p.stopBackground = func() { cancel(); <-done }
+	var timeout <-chan time.Time
+	if p.manifest.changed == 0 && !o.Root.HasIndex() { // no timeout if files are known to have changed, or the result is remembered
+		timeout = time.After(cmp.Or(o.staleCheckTimeout, defaultStaleCheckTimeout))
+	}
+	select {
+	case c := <-found:
+		p.stopBackground()
+		return c.replaced, nil
+	case <-timeout:
+		close(timedOut)
+		return 0, nil
+	case <-ctx.Done():
+		return 0, ctx.Err()
+	}
 }
 
 // matchesEntries reports whether the pack was built from the same names, labels and classes in the
@@ -121,8 +195,8 @@ func (p *Pack) compareFiles(ctx context.Context, root *layout.Root) (fileCheck, 
 	var next, replaced atomic.Int64
 	var modTimeChanged atomic.Bool
 	// compare returns the file's stamp for the updated manifest.
-	compare := func(source layout.Source, recorded fileStamp, known bool) fileStamp {
-		f := statFile(source.File())
+	compare := func(stats *statCache, source layout.Source, recorded fileStamp, known bool) fileStamp {
+		f := stats.stat(source.File())
 		predatesPack := !known && f.modTime <= createdAt
 		matchesStamp := known && f.size == recorded.size && f.modTime == recorded.modTime
 		switch {
@@ -143,6 +217,7 @@ func (p *Pack) compareFiles(ctx context.Context, root *layout.Root) (fileCheck, 
 	var wg sync.WaitGroup
 	for range 4 * runtime.GOMAXPROCS(0) { // disks and file servers handle concurrent requests faster
 		wg.Go(func() {
+			var stats statCache
 			for ctx.Err() == nil {
 				first := int(next.Add(chunkSize)) - chunkSize
 				if first >= p.Len() {
@@ -153,14 +228,14 @@ func (p *Pack) compareFiles(ctx context.Context, root *layout.Root) (fileCheck, 
 					if stamps != nil {
 						recorded = stamps[i]
 					}
-					c.updatedManifest.files[i] = compare(root.Source(p.Name(i)), recorded, stamps != nil)
+					c.updatedManifest.files[i] = compare(&stats, root.Source(p.Name(i)), recorded, stamps != nil)
 				}
 			}
 		})
 	}
 	wg.Wait()
 	for i, s := range c.updatedManifest.skipped {
-		c.updatedManifest.skipped[i].file = compare(root.Source(s.Name), s.file, true)
+		c.updatedManifest.skipped[i].file = compare(&statCache{}, root.Source(s.Name), s.file, true)
 	}
 	c.replaced, c.modTimeChanged = int(replaced.Load()), modTimeChanged.Load()
 	c.updatedManifest.changed = uint32(c.replaced)

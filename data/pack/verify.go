@@ -165,9 +165,12 @@ func VerifyFile(ctx context.Context, path string, root *layout.Root, progress fu
 }
 
 // Verify checks every bit of the pack. It returns an ErrData that describes the first problem.
-func (p *Pack) Verify() error {
+func (p *Pack) Verify() error { return p.VerifyContext(context.Background()) }
+
+// VerifyContext is like Verify, but stops when ctx is done.
+func (p *Pack) VerifyContext(ctx context.Context) error {
 	var f Findings
-	if err := p.verify(context.Background(), &f, nil); err != nil {
+	if err := p.verify(ctx, &f, nil); err != nil {
 		return err
 	}
 	if f.Problems > 0 {

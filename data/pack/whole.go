@@ -36,8 +36,7 @@ func (s Packs) sizeCap() int {
 // random crops need them whole. Without source images, it reports whether they are packed whole.
 func (s Packs) HasPhotos() bool {
 	if s.Root != nil {
-		if entries, err := s.Root.Entries(data.Train); err == nil {
-			d := s.Root.DatasetInfo(entries)
+		if d, err := s.Root.SplitInfo(data.Train); err == nil {
 			areSmallSquares := d.Uniform && d.ImageSize <= max(s.MaxInputSize, maxSmallSquare)
 			return d.ImageSize > data.ImageSize && !areSmallSquares
 		}

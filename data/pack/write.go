@@ -19,6 +19,7 @@ import (
 	"mp/data/layout"
 	"mp/internal/atomicfile"
 	"mp/internal/fraction"
+	"mp/internal/fspath"
 	"mp/ops/pixel"
 )
 
@@ -35,12 +36,13 @@ type Config struct {
 	// Progress is called by one goroutine at a time as images are done; it may be nil.
 	Progress func(done, total int)
 
-	conversion input.Conversion // the fit, background and pixel range that Decoder applies
-	old        *Pack            // earlier pack whose unchanged records are reused; may be nil
+	conversion input.Conversion                 // the fit, background and pixel range that Decoder applies
+	old        *Pack                            // earlier pack whose unchanged records are reused; may be nil
+	log        func(format string, args ...any) // may be nil
 }
 
-// Write decodes every image of a split into a pack. The write is atomic and durable, and leaves no
-// file after an error.
+// Write decodes every image of a split into a pack. The write is atomic and durable. After an
+// interruption, the next Write keeps the finished segments.
 //
 // Unusable files are skipped up to the limit c.SkipBad. Beyond it, Write still tries all files,
 // then returns an ErrData that counts the bad ones and names the first 20. Space for raw pixels is
@@ -61,11 +63,16 @@ func Write(ctx context.Context, c Config) error {
 }
 
 // writePack writes a pack to the temporary file f, which comes from atomicfile.OpenPart, renames it
-// to c.Path and writes its manifest. If writing the pack fails, it removes f.
+// to c.Path and writes its manifest. If writing the pack fails, it removes f, unless that can be resumed.
 func writePack(ctx context.Context, c Config, entries []data.Entry, f *os.File) error {
-	w := packWriter{c: c, classes: c.Root.Classes(), entries: entries, f: f}
+	w := packWriter{c: c, classes: c.Root.Classes(), entries: entries, f: f, journal: journal{path: c.Path + journalSuffix}}
 	if err := w.write(ctx); err != nil {
-		atomicfile.DiscardPart(f)
+		isDiskFull := errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EDQUOT)
+		if fspath.Exists(w.journal.path) && !isDiskFull && !errors.Is(err, data.ErrData) {
+			atomicfile.CloseLocked(f)
+		} else {
+			discardPart(f, c.Path)
+		}
 		if errors.Is(err, data.ErrData) || ctx.Err() != nil {
 			return err
 		}
@@ -74,7 +81,14 @@ func writePack(ctx context.Context, c Config, entries []data.Entry, f *os.File) 
 	if err := atomicfile.CommitPart(f, c.Path); err != nil {
 		return err
 	}
+	os.Remove(w.journal.path)
 	return writeManifest(c.Path, w.manifest())
+}
+
+// discardPart removes f, the temporary file of the pack at path, and its journal.
+func discardPart(f *os.File, path string) {
+	os.Remove(path + journalSuffix)
+	atomicfile.DiscardPart(f)
 }
 
 // packWriter writes a pack's file. Images are decoded in parallel but written in order, so that
@@ -84,6 +98,7 @@ type packWriter struct {
 	classes []string
 	entries []data.Entry
 	f       *os.File
+	journal journal
 
 	h          packHeader
 	startTime  time.Time
@@ -103,7 +118,7 @@ type packWriter struct {
 	skippedIndices []int         // their indices in entries
 }
 
-// start lays out the file for all entries, and reserves its space.
+// start lays out the file for all entries.
 func (w *packWriter) start() error {
 	n, classes := len(w.entries), encodeClasses(w.classes)
 	imageSize := w.c.ImageSize
@@ -119,9 +134,6 @@ func (w *packWriter) start() error {
 		classCount: uint32(len(w.classes)), classesSum: crc32c(classes), conversion: w.c.conversion,
 	}
 	w.h.layOutSections(uint64(len(classes)), uint64(totalNameBytes(w.entries)), 0)
-	if err := preallocate(w.f, int64(w.h.fileSize)); err != nil {
-		return err
-	}
 	w.sums, w.digests, w.ends, w.files = make([]byte, 4*n), make([]byte, sha256.Size*n), make([]uint64, n), make([]fileStamp, n)
 	w.advanced = make(chan struct{})
 	w.maxSkipped = w.c.SkipBad.Limit(n)
@@ -143,6 +155,16 @@ func (w *packWriter) write(ctx context.Context) error {
 	if w.c.Encoding == WholeFiles {
 		d.makeRecord = w.h.makeWholeRecord
 	}
+	if d.decoder == nil {
+		d.decoder = defaultDecoder{}
+	}
+	if err := w.resume(ctx, &d); err != nil {
+		return err
+	}
+	if err := preallocate(w.f, int64(w.h.fileSize)); err != nil {
+		return err
+	}
+	d.first = w.next
 	if err := d.run(ctx, w.writeBatch); err != nil {
 		return err
 	}
@@ -181,7 +203,6 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 		index := b.first + i
 		switch {
 		case b.errs[i] != nil:
-			w.bad.add(index, b.errs[i])
 			continue
 		case w.h.encoding == Pixels:
 			stored[i] = b.pixels[i*size : (i+1)*size]
@@ -198,10 +219,7 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 				return err
 			}
 		}
-		e := w.entries[index]
-		binary.LittleEndian.PutUint32(w.sums[4*index:], recordSum(e.Label, []byte(e.Name), stored[i]))
-		digest := recordDigest(e.Label, []byte(e.Name), stored[i])
-		copy(w.digests[sha256.Size*index:], digest[:])
+		w.hashRecord(index, stored[i])
 	}
 	if err := w.waitForTurn(ctx, b.first); err != nil {
 		return err
@@ -213,10 +231,8 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 		}
 	}
 	for i, s := range stored {
-		if index := b.first + i; b.errs[i] != nil && len(w.skipped) < w.maxSkipped {
-			e := w.entries[index]
-			w.skipped = append(w.skipped, Skipped{Name: e.Name, Label: e.Label, Reason: b.errs[i].Error(), file: w.files[index]})
-			w.skippedIndices = append(w.skippedIndices, index)
+		if b.errs[i] != nil {
+			w.skipEntry(b.first+i, b.errs[i])
 		}
 		if !contiguous {
 			if _, err := w.f.WriteAt(s, int64(w.h.records.offset+w.written)); err != nil {
@@ -226,12 +242,32 @@ func (w *packWriter) writeBatch(ctx context.Context, b *decodedBatch) error {
 		w.written += uint64(len(s))
 		w.ends[b.first+i] = w.written
 	}
+	if err := w.finishSegment(b.first + len(b.errs)); err != nil {
+		return err
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.next += len(b.errs)
 	close(w.advanced)
 	w.advanced = make(chan struct{})
 	return nil
+}
+
+// hashRecord sets the checksum and the digest of an entry.
+func (w *packWriter) hashRecord(index int, record []byte) {
+	e := w.entries[index]
+	binary.LittleEndian.PutUint32(w.sums[4*index:], recordSum(e.Label, []byte(e.Name), record))
+	digest := recordDigest(e.Label, []byte(e.Name), record)
+	copy(w.digests[sha256.Size*index:], digest[:])
+}
+
+// skipEntry records that an entry's file is unusable. Calls must be in the order of the entries.
+func (w *packWriter) skipEntry(index int, reason error) {
+	w.bad.add(index, reason)
+	if e := w.entries[index]; len(w.skipped) < w.maxSkipped {
+		w.skipped = append(w.skipped, Skipped{Name: e.Name, Label: e.Label, Reason: reason.Error(), file: w.files[index]})
+		w.skippedIndices = append(w.skippedIndices, index)
+	}
 }
 
 // waitForTurn blocks until all entries before first are written.
@@ -317,66 +353,6 @@ func (w *packWriter) manifest() manifest {
 	return manifest{decoder: decoderVersion, hash: w.h.hash, createdAt: w.startTime.UnixNano(), skipped: w.skipped, files: w.files}
 }
 
-// previousPack is an earlier pack of the same dataset. Its records are reused if their source files
-// are unchanged.
-type previousPack struct {
-	pack        *Pack
-	indexByName map[string]int32
-	files       []fileStamp // nil without a manifest
-	createdAt   int64       // without stamps, files modified after this time count as changed
-}
-
-// newPreviousPack indexes p for reuse. It returns nil if the records of p are incompatible with
-// header h.
-func newPreviousPack(p *Pack, h *packHeader) *previousPack {
-	sameFormat := p.h.imageSize == h.imageSize && p.h.encoding == h.encoding && p.h.conversion == h.conversion
-	otherDecoder := p.manifest.createdAt != 0 && p.manifest.decoder != decoderVersion
-	if !sameFormat || otherDecoder {
-		return nil
-	}
-	o := &previousPack{pack: p, indexByName: make(map[string]int32, p.Len()), files: p.readFileStamps(), createdAt: p.CreatedAt().UnixNano()}
-	for i := range p.Len() {
-		o.indexByName[p.Name(i)] = int32(i)
-	}
-	return o
-}
-
-// canReuse reports whether the record of an image is still valid. f is the current stamp of its
-// file, with sum 0 if the file has not been read yet; on success it is completed from the manifest.
-// o may be nil.
-func (o *previousPack) canReuse(name string, f *fileStamp) bool {
-	if o == nil {
-		return false
-	}
-	i, ok := o.indexByName[name]
-	if !ok {
-		return false
-	}
-	switch {
-	case f.size < 0: // the file was deleted, so keep its record
-		if o.files != nil {
-			*f = o.files[i]
-		}
-	case o.files == nil:
-		ok = f.sum == 0 && f.modTime <= o.createdAt
-	case f.sum == 0:
-		ok = o.files[i].size == f.size && o.files[i].modTime == f.modTime
-	default:
-		ok = o.files[i].sum == f.sum
-	}
-	if !ok || o.pack.Check([]int32{i}) != nil { // a damaged record is rebuilt
-		return false
-	}
-	if o.files != nil {
-		f.sum = o.files[i].sum
-	}
-	return true
-}
-
-func (o *previousPack) record(name string) []byte {
-	return o.pack.storedBytes(int(o.indexByName[name]))
-}
-
 // moveDown moves size bytes of f to a lower offset. The ranges may overlap.
 func moveDown(f *os.File, from, to, size int64) error {
 	if from == to {
@@ -414,10 +390,10 @@ func encodeEntries(entries []data.Entry) (labels, ends, names []byte) {
 	return labels, ends, names
 }
 
-// preallocate resets f to size zero-filled bytes, and reserves their disk space if the file system
+// preallocate extends f to at least size bytes, and reserves their disk space if the file system
 // supports it.
 func preallocate(f *os.File, size int64) error {
-	if err := f.Truncate(0); err != nil {
+	if info, err := f.Stat(); err != nil || info.Size() >= size {
 		return err
 	}
 	err := unix.Fallocate(int(f.Fd()), 0, 0, size)

@@ -72,7 +72,7 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 	if found.Root != nil && b.host.OnImagesFound != nil {
 		b.host.OnImagesFound(b.Spec.Data, found.Root)
 	}
-	if found.Root != nil && b.previous == nil {
+	if found.Root != nil && b.previous == nil && b.Spec.ClassWeights != "" {
 		if err := checkClassWeights(b.Spec, found.Root); err != nil {
 			return nil, err
 		}
@@ -182,10 +182,10 @@ func (b *builder) warnOfDuplicates(ctx context.Context, root *layout.Root) error
 	if root == nil || b.listed != nil {
 		return nil
 	}
-	val := root.Sources(data.Val)
-	n, err := pack.TrainingSet{Pack: b.Data.Train, Files: root.Sources(data.Train)}.Duplicates(ctx, val)
+	n, err := pack.CountValDuplicates(ctx, root, b.Data.Train)
 	if n > 0 {
-		b.host.warn(pack.DuplicatesWarning(n, len(val), "validation", root.Dir()))
+		val, _ := root.Count(data.Val)
+		b.host.warn(pack.DuplicatesWarning(n, val, "validation", root.Dir()))
 	}
 	return err
 }

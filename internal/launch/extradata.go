@@ -1,13 +1,13 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -34,7 +34,21 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 	if b.previous != nil && isSamePath(b.previous.spec.ExtraData, s.ExtraData) {
 		usedBefore = b.previous.usedPack
 	}
-	if b.Data.Extra, err = b.poolExtraData(ctx, usedBefore); err != nil {
+	paths := job.SplitPaths(s.ExtraData)
+	largest, err := b.statExtraData(paths)
+	switch {
+	case err != nil:
+	case b.isDryRun() && largest > maxDryRunFileBytes:
+		return b.checkExtraDataExists()
+	case len(paths) == 1:
+		b.Data.Extra, err = b.packExtraData(ctx, paths[0], usedBefore)
+	default:
+		b.Data.Extra, err = b.poolExtraData(ctx, paths, usedBefore)
+	}
+	if listed, ok := errors.AsType[notPackedError](err); ok {
+		b.addNote("note: " + listed.Error())
+		return b.reportExtraData(listed.images, false)
+	} else if err != nil {
 		return fmt.Errorf("--extra-data: %w", err)
 	}
 	extra := b.Data.Extra
@@ -42,75 +56,93 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	// The sampler is built only to validate the options.
-	sampler, err := data.NewSampler(s.Seed, train.Len()-s.AdvWatchImages, s.BatchSize, false)
-	if err != nil {
-		return err
-	}
-	if _, err := sampler.WithExtra(extra.Len(), s.ExtraFraction); err != nil {
-		return err
-	}
 	if usedBefore != nil && !usedBefore(extra) {
 		return data.Errorf("--extra-data %s has changed since the run used it: restore it, or pass the new images under another path",
 			s.ExtraData)
 	}
-	text := fmt.Sprintf("%s: %d images, %.4g%% of each batch", s.ExtraData, extra.Len(), 100*s.ExtraFraction)
-	if names := train.Classes(); joined.ByIndex {
+	return b.reportExtraData(extra.Len(), joined.ByIndex)
+}
+
+// reportExtraData validates the options against the number of extra images, and prints a summary line.
+func (b *builder) reportExtraData(images int, byIndex bool) error {
+	s, train := b.Spec, b.Data.Train
+	sampler, err := data.NewSampler(s.Seed, train.Len()-s.AdvWatchImages, s.BatchSize, false)
+	if err != nil {
+		return err
+	}
+	if _, err := sampler.WithExtra(images, s.ExtraFraction); err != nil {
+		return err
+	}
+	text := fmt.Sprintf("%s: %d images, %.4g%% of each batch", s.ExtraData, images, 100*s.ExtraFraction)
+	if names := train.Classes(); byIndex {
 		text += fmt.Sprintf("; label 0 is %s, %d is %s", names[0], len(names)-1, names[len(names)-1])
 	}
 	fmt.Fprint(b.host.Out, job.SummaryLine("extra data", text))
 	return nil
 }
 
-// poolExtraData returns one open pack with the images of all sources of --extra-data. A pack of
-// several is stored in the user's cache.
-func (b *builder) poolExtraData(ctx context.Context, keep func(*pack.Pack) bool) (*pack.Pack, error) {
-	paths := job.SplitPaths(b.Spec.ExtraData)
-	if len(paths) == 1 {
-		return b.packExtraData(ctx, paths[0], keep)
-	}
-	var sources []*pack.Pack
+// statExtraData checks that the sources exist and are not the dataset. It returns the size of the
+// largest file that would have to be listed.
+func (b *builder) statExtraData(paths []string) (largest int64, err error) {
 	for _, path := range paths {
-		p, err := b.packExtraData(ctx, path, nil)
+		source, err := os.Stat(path)
 		if err != nil {
-			return nil, err
+			return 0, data.Errorf("%w", err)
 		}
-		defer p.Close()
-		if i := slices.IndexFunc(sources, func(other *pack.Pack) bool { return other.Hash() == p.Hash() }); i >= 0 {
-			return nil, data.Errorf("%s and %s have the same images: pass one of them", paths[i], path)
+		if dataset, err := os.Stat(b.Spec.Data); err == nil && os.SameFile(source, dataset) {
+			return 0, data.Errorf("%s is the dataset itself", path)
 		}
-		if _, err := pack.Join(b.Data.Train, p); err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
+		if !source.IsDir() && (len(paths) > 1 || !pack.IsPack(path)) {
+			largest = max(largest, source.Size())
 		}
-		sources = append(sources, p)
 	}
-	folders := PackFolders(b.Spec.Data)
-	return pack.Concat(ctx, b.Data.Train, sources, filepath.Join(folders[len(folders)-1], extraFolder))
+	return largest, nil
 }
 
-// packExtraData packs the extra images in path at the size of the training pack, and returns the open pack.
+// extraPackOptions returns the options for extra data: uncompressed at the size of the training pack,
+// without a validation split, and without the main dataset's layout overrides.
+func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
+	o, err := PackOptionsFor(b.Spec)
+	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
+	if keepsReading {
+		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
+	}
+	return o, err
+}
+
+// findExtraSource lists the images in path. If it is a pack or has only packs, it opens the pack instead.
+func (b *builder) findExtraSource(ctx context.Context, path string, o PackOptions, keep func(*pack.Pack) bool) (packs pack.Packs, p *pack.Pack, err error) {
+	if pack.IsPack(path) {
+		p, err = pack.Open(path)
+		return packs, p, err
+	}
+	if packs, err = b.host.FindPacks(ctx, path, o); err != nil {
+		return packs, nil, err
+	}
+	if question, ok := errors.AsType[*reading.AmbiguityError](packs.RootErr); ok {
+		packs.RootErr = question.WithoutFlags()
+	}
+	if packs.KeepStale = keep; packs.Root != nil {
+		b.Spec.RevisedReading = b.Spec.RevisedReading || packs.Root.DiffersFromLegacy()
+		var folders []string
+		for _, folder := range packs.Folders {
+			folders = append(folders, filepath.Join(folder, extraFolder))
+		}
+		packs.Folders = folders
+		if _, err := packs.Root.Count(data.Train); err == nil {
+			return packs, nil, nil
+		}
+	}
+	p, err = packs.Open(ctx, data.Train)
+	return packs, p, err
+}
+
+// packExtraData packs the extra images in path, and returns the open pack.
 // keep selects existing packs to use even if they are out of date, and may be nil.
 func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pack.Pack) bool) (*pack.Pack, error) {
-	s := b.Spec
-	source, err := os.Stat(path)
-	if err != nil {
-		return nil, data.Errorf("%w", err)
-	}
-	if dataset, err := os.Stat(s.Data); err == nil && os.SameFile(source, dataset) {
-		return nil, data.Errorf("%s is the dataset itself", path)
-	}
-	if pack.IsPack(path) {
-		return pack.Open(path)
-	}
-	o, err := PackOptionsFor(s)
+	o, err := b.extraPackOptions(keep != nil)
 	if err != nil {
 		return nil, err
-	}
-	// Pack uncompressed, without a validation split, and without the main dataset's layout
-	// overrides.
-	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
-	if keep != nil {
-		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
 	}
 	// Listing an .npz takes time and memory for every image, so a stamp file, which has the hash
 	// and name of its pack, lets later runs skip that.
@@ -119,27 +151,23 @@ func (b *builder) packExtraData(ctx context.Context, path string, keep func(*pac
 		return p, nil
 	}
 	o.Force = stamp != "" && keep == nil
-	packs, err := b.host.FindPacks(ctx, path, o)
-	if err != nil {
-		return nil, err
+	packs, p, err := b.findExtraSource(ctx, path, o, keep)
+	if p != nil || err != nil {
+		return p, err
 	}
-	if question, ok := errors.AsType[*reading.AmbiguityError](packs.RootErr); ok {
-		packs.RootErr = question.WithoutFlags()
+	if images, _ := packs.Root.Count(data.Train); b.exceedsDryRun(images) {
+		_, _, err := pack.MatchClasses(b.Data.Train.Classes(), packs.Root.Classes())
+		return nil, cmp.Or[error](err, notPackedError{images})
 	}
-	isRevised := packs.Root != nil && packs.Root.DiffersFromLegacy()
-	b.Spec.RevisedReading = b.Spec.RevisedReading || isRevised
-	// Root is nil if the source has packs but no image files.
-	if packs.KeepStale = keep; packs.Root != nil {
-		for i, folder := range packs.Folders {
-			packs.Folders[i] = filepath.Join(folder, extraFolder)
-		}
-	}
-	p, err := packs.Open(ctx, data.Train)
-	if err == nil && o.Force && !isRevised { // a stamp does not record the reading
-		// Without the stamp, the next run packs again.
-		_ = os.WriteFile(stamp, fmt.Appendf(nil, "%x %s", p.Hash(), filepath.Base(p.Path())), 0o644)
+	if p, err = packs.Open(ctx, data.Train); err == nil && o.Force && !packs.Root.DiffersFromLegacy() { // a stamp does not record the reading
+		writeStamp(stamp, p)
 	}
 	return p, err
+}
+
+// writeStamp makes a stamp file name p. If that fails, the next run packs again.
+func writeStamp(stamp string, p *pack.Pack) {
+	_ = os.WriteFile(stamp, fmt.Appendf(nil, "%x %s", p.Hash(), filepath.Base(p.Path())), 0o644)
 }
 
 // npzStampPath returns the path of the stamp file for an .npz. The name is a hash of the options

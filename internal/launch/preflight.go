@@ -96,13 +96,9 @@ func newRemoteCheckpointError(option, url string) error {
 
 // checkClassWeights rejects weights that do not match the dataset's classes, before it is packed.
 func checkClassWeights(s job.Spec, root *layout.Root) error {
-	entries, err := root.Entries(data.Train)
-	if s.ClassWeights == "" || err != nil { // a split may have a pack but no images
+	counts, err := root.CountTrainingClasses()
+	if err != nil { // a split may have a pack but no images
 		return nil
-	}
-	counts := make([]int, len(root.Classes()))
-	for _, e := range entries {
-		counts[e.Label]++
 	}
 	_, err = s.ResolveClassWeights(root.Classes(), counts)
 	return err

@@ -37,6 +37,11 @@ type Options struct {
 	ReadOnly bool                    // write nothing; an archive that is not unpacked yet gives archive.ErrNotUnpacked
 	Mode     Mode
 
+	// IndexFolders may have the index of a large dataset of shards, which replaces reading them.
+	IndexFolders []string
+	SaveIndex    bool // write a missing or stale index to the first writable folder
+	Reindex      bool // ignore an existing index
+
 	Unpacked bool // the folder's content comes from archives
 	IsTrial  bool // Labels is a suggestion that the user has not chosen yet
 }

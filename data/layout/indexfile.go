@@ -1,0 +1,110 @@
+package layout
+
+import (
+	"archive/zip"
+	"bytes"
+	"compress/flate"
+	"encoding/gob"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"mp/data"
+	"mp/internal/atomicfile"
+)
+
+// The files of an index are zip archives of gob values, so each value has a checksum and can be read alone.
+const (
+	rootMember       = "root"
+	entriesPerMember = 1 << 16
+	maxMemberBytes   = 256 << 20
+)
+
+var errBadIndex = errors.New("invalid index")
+
+// indexFile is an open index. The garbage collector closes one that is in use.
+type indexFile struct {
+	*zip.ReadCloser
+	root savedRoot
+}
+
+func entriesMember(split data.Split, first int) string { return fmt.Sprintf("%s-%d", split, first) }
+
+func writeIndexFile(path string, root savedRoot, bySplit map[data.Split][]data.Entry) error {
+	members := map[string]any{rootMember: root}
+	for split, entries := range bySplit {
+		for first := 0; first < len(entries); first += entriesPerMember {
+			members[entriesMember(split, first)] = entries[first:min(first+entriesPerMember, len(entries))]
+		}
+	}
+	return writeMembers(path, members)
+}
+
+func openIndexFile(path string) (*indexFile, error) {
+	z, err := zip.OpenReader(path)
+	if err != nil {
+		return nil, err
+	}
+	f := &indexFile{ReadCloser: z}
+	if err := readMember(z, rootMember, &f.root); err != nil {
+		z.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+func (f *indexFile) readEntries(split data.Split) ([]data.Entry, error) {
+	count := f.root.Counts[split]
+	if count < 1 || count > entriesPerMember*len(f.File) {
+		return nil, errBadIndex
+	}
+	hasBadLabel := func(e data.Entry) bool { return e.Label < -1 || int(e.Label) >= len(f.root.Classes) }
+	entries := make([]data.Entry, 0, count)
+	for len(entries) < count {
+		var more []data.Entry
+		err := readMember(f.ReadCloser, entriesMember(split, len(entries)), &more)
+		if err != nil || len(more) != min(entriesPerMember, count-len(entries)) || slices.ContainsFunc(more, hasBadLabel) {
+			return nil, errBadIndex
+		}
+		entries = append(entries, more...)
+	}
+	return entries, nil
+}
+
+// writeMembers atomically writes an archive of values by name.
+func writeMembers(path string, members map[string]any) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	return atomicfile.Replace(path, 0o644, func(w io.Writer) error {
+		z := zip.NewWriter(w)
+		z.RegisterCompressor(zip.Deflate, func(w io.Writer) (io.WriteCloser, error) { return flate.NewWriter(w, flate.BestSpeed) })
+		for name, value := range members {
+			member, err := z.Create(name)
+			if err != nil {
+				return err
+			}
+			if err := gob.NewEncoder(member).Encode(value); err != nil {
+				return err
+			}
+		}
+		return z.Close()
+	})
+}
+
+// readMember decodes a value, after verifying its checksum.
+func readMember(z *zip.ReadCloser, name string, value any) error {
+	member, err := z.Open(name)
+	if err != nil {
+		return err
+	}
+	defer member.Close()
+	b, err := io.ReadAll(io.LimitReader(member, maxMemberBytes))
+	if err != nil {
+		return err
+	}
+	return gob.NewDecoder(bytes.NewReader(b)).Decode(value)
+}

@@ -1,0 +1,114 @@
+package launch
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"path/filepath"
+
+	"mp/data"
+	"mp/data/layout"
+	"mp/data/layout/reading"
+	"mp/data/pack"
+	"mp/internal/fraction"
+	"mp/internal/glob"
+)
+
+// poolExtraData packs several sources of --extra-data into one pack in the user's cache, without a
+// pack for each. usedBefore selects the pack of a resumed run, and may be nil.
+func (b *builder) poolExtraData(ctx context.Context, paths []string, usedBefore func(*pack.Pack) bool) (*pack.Pack, error) {
+	train, folders := b.Data.Train, PackFolders(b.Spec.Data)
+	parent := filepath.Join(folders[len(folders)-1], extraFolder)
+	if p := openConcatenated(parent, usedBefore); p != nil {
+		return p, nil
+	}
+	o, err := b.extraPackOptions(false)
+	if err != nil {
+		return nil, err
+	}
+	folder, stamp := locatePool(parent, paths, o, train)
+	if p := openStampedPack(stamp); p != nil {
+		return p, nil
+	}
+	pool := pack.Packs{ImageSize: train.ImageSize(), Store: pack.StoreRaw}
+	var parts []layout.PoolPart
+	var allowed fraction.Allowance
+	images, isRevised := 0, false
+	for _, path := range paths {
+		source, p, err := b.findExtraSource(ctx, path, o, nil)
+		if err != nil {
+			return nil, err
+		}
+		part := layout.PoolPart{Path: path, Root: source.Root}
+		var classes []string
+		if p != nil {
+			defer p.Close()
+			if _, err := pack.Join(train, p); err != nil {
+				return nil, fmt.Errorf("%s: %w", path, err)
+			}
+			part, classes = p.AsPoolPart(), p.Classes()
+		} else if part.Entries, err = source.Root.Entries(data.Train); err != nil {
+			return nil, err
+		} else {
+			pool, classes, isRevised = source, source.Root.Classes(), isRevised || source.Root.DiffersFromLegacy()
+			allowed.Count += source.SkipBad.Limit(len(part.Entries))
+		}
+		if part.ClassMap, _, err = pack.MatchClasses(train.Classes(), classes); err != nil {
+			return nil, fmt.Errorf("%s: %w", path, err)
+		}
+		parts, images = append(parts, part), images+len(part.Entries)
+	}
+	if b.exceedsDryRun(images) {
+		return nil, notPackedError{images}
+	}
+	pool.Root, pool.Folders, pool.SkipBad, pool.Rebuild = layout.Pool(train.Classes(), parts), []string{folder}, allowed, stamp != ""
+	p, err := pool.Open(ctx, data.Train)
+	if err != nil {
+		return nil, err
+	}
+	if err := pack.CheckPool(p, train, paths); err != nil {
+		p.Close()
+		return nil, err
+	}
+	if stamp != "" && !isRevised {
+		writeStamp(stamp, p)
+	}
+	return p, nil
+}
+
+// locatePool returns the folder of a pool in parent. If all sources are .npz files or packs, it also
+// returns the path of a stamp file, as npzStampPath does.
+func locatePool(parent string, paths []string, o PackOptions, train *pack.Pack) (folder, stamp string) {
+	names, versions, hasVersions := sha256.New(), sha256.New(), true
+	fmt.Fprintf(versions, "%q %d", train.Classes(), train.ImageSize())
+	for _, path := range paths {
+		version := npzStampPath(path, o)
+		if p, err := pack.Open(path); err == nil {
+			version = fmt.Sprintf("%x", p.Hash())
+			p.Close()
+		}
+		fmt.Fprintf(names, "%q", reading.AbsoluteIfExists(path))
+		fmt.Fprintf(versions, "%q", version)
+		hasVersions = hasVersions && version != ""
+	}
+	if folder = filepath.Join(parent, fmt.Sprintf("pool-%.8x", names.Sum(nil))); !hasVersions {
+		return folder, ""
+	}
+	return folder, filepath.Join(folder, fmt.Sprintf("%.8x.stamp", versions.Sum(nil)))
+}
+
+// openConcatenated returns the pack that an earlier release made of a resumed run's sources, or nil.
+func openConcatenated(folder string, usedBefore func(*pack.Pack) bool) *pack.Pack {
+	if usedBefore == nil {
+		return nil
+	}
+	paths, _ := glob.In(folder, "joined-*.pack")
+	for _, path := range paths {
+		if p, err := pack.Open(path); err == nil && usedBefore(p) {
+			return p
+		} else if err == nil {
+			p.Close()
+		}
+	}
+	return nil
+}
