@@ -57,7 +57,14 @@ func (c ClusterConfig) packPeers(leader *client.Client, self *peerServer) func(c
 		for _, address := range slices.Compact(coordinators) {
 			peers = append(peers, peer(address, trust.Coordinator))
 		}
-		for _, w := range workers.GetWorkers() {
+		// Each worker starts with its successor, which spreads the requests.
+		all, first := workers.GetWorkers(), 0
+		for i, w := range all {
+			if w.Address == self.address {
+				first = i
+			}
+		}
+		for _, w := range slices.Concat(all[first:], all[:first]) {
 			if w.Address != self.address {
 				peers = append(peers, peer(w.Address, trust.Worker))
 			}

@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -16,6 +17,9 @@ import (
 // ChunkSize is the size in bytes of a chunk, called a piece in error messages.
 // The last chunk may be shorter.
 const ChunkSize = 8 << 20
+
+// IndexSuffix is appended to the path of a ChunkedFile to name its list of chunks.
+const IndexSuffix = ".part.pieces"
 
 // ChunkedFile receives a file in chunks, in any order and from several sources. Received chunks survive
 // a restart or power loss; any that fail their checksum afterwards count as missing. The file
@@ -45,7 +49,7 @@ func OpenChunked(path string, size int64, id [sha256.Size]byte) (*ChunkedFile, e
 	}
 	f := &ChunkedFile{path: path, size: size, partial: partial, received: make([]bool, (size+ChunkSize-1)/ChunkSize)}
 	f.remaining = len(f.received)
-	if f.index, err = os.OpenFile(path+".part.pieces", os.O_RDWR|os.O_CREATE, 0o644); err != nil {
+	if f.index, err = os.OpenFile(path+IndexSuffix, os.O_RDWR|os.O_CREATE, 0o644); err != nil {
 		partial.Close()
 		return nil, fmt.Errorf("write %s: %w", path, err)
 	}
@@ -146,15 +150,31 @@ func (f *ChunkedFile) Put(chunk int, b []byte) error {
 	return nil
 }
 
+// Forget marks the chunks that overlap the bytes [from, to) as missing.
+func (f *ChunkedFile) Forget(from, to int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for chunk := from / ChunkSize; chunk*ChunkSize < min(to, f.size); chunk++ {
+		if _, err := f.index.WriteAt(make([]byte, indexEntrySize), indexHeaderSize+indexEntrySize*chunk); err == nil && f.received[chunk] {
+			f.received[chunk] = false
+			f.remaining++
+		}
+	}
+}
+
 // Complete calls verify on the partial file and, if that succeeds, renames the file to its final
-// path. If verify fails, the file is removed. If chunks are missing, it returns an error and keeps the
-// others. It always closes f.
+// path. If verify fails, the file is removed, unless verify was cancelled or has called Forget.
+// If chunks are missing, it returns an error and keeps the others. It always closes f.
 func (f *ChunkedFile) Complete(verify func(path string) error) error {
 	if missing := f.Missing(); len(missing) > 0 {
 		f.Close()
 		return fmt.Errorf("write %s: %d of %d pieces are missing", f.path, len(missing), len(f.received))
 	}
 	err := verify(f.partial.File.Name())
+	if err != nil && (len(f.Missing()) > 0 || errors.Is(err, context.Canceled)) {
+		f.Close()
+		return err
+	}
 	f.index.Close()
 	os.Remove(f.index.Name())
 	if err != nil {

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"mp/data"
+	"mp/internal/atomicfile"
 	"mp/internal/badinput"
 	"mp/internal/owned"
 	"mp/internal/transfer"
@@ -62,7 +63,8 @@ func (c *Cache) List() ([]Entry, error) {
 		if err != nil {
 			return nil, fmt.Errorf("list packs: %w", err)
 		}
-		for _, file := range files {
+		unfinished, _ := os.ReadDir(filepath.Join(c.Dir, f.Name(), packingFolder))
+		for _, file := range append(files, unfinished...) {
 			if info, err := file.Info(); err == nil && file.Name() != lockName {
 				e.Bytes += info.Size()
 			}
@@ -114,7 +116,16 @@ func (c *Cache) Remove(name string) error {
 	if err := files.Remove(filepath.Join(c.Dir, name), lockName); err != nil {
 		return fmt.Errorf("remove packs: %w", err)
 	}
+	c.pruneReceipts()
 	return nil
+}
+
+// removeInterruptedPacking frees the segments that a Source has left in an entry, unless it is still packing.
+func (c *Cache) removeInterruptedPacking(name string) {
+	if unlock, err := atomicfile.LockDir(filepath.Join(c.Dir, name)); err == nil {
+		defer unlock()
+		os.RemoveAll(filepath.Join(c.Dir, name, packingFolder))
+	}
 }
 
 // entryPattern matches the results of entryName.

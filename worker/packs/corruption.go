@@ -22,11 +22,11 @@ func (d *openedDataset) isVerified() bool {
 
 // verify checks each pack that is not verified yet against its checksums. Data loaders verify only
 // the images that they read, but class weights and balanced sampling depend on all labels.
-func (d *openedDataset) verify(ctx context.Context) error {
+func (d *openedDataset) verify(ctx context.Context, cache *Cache) error {
 	var failures []error
 	for _, p := range d.Packs() {
 		if !p.Checked() {
-			failures = append(failures, p.CheckAll(ctx))
+			failures = append(failures, cache.verifyOnce(ctx, p, p.CheckAll))
 		}
 	}
 	return errors.Join(failures...)
@@ -47,6 +47,10 @@ func findCorruption(d pack.Dataset) error {
 // detect the corruption themselves.
 func (c *Cache) removeCorrupt(d *openedDataset) {
 	for _, p := range d.Packs() {
+		if p.Damage() != nil {
+			receipt, _ := c.locateReceipt(p)
+			os.Remove(receipt)
+		}
 		inCache := filepath.Dir(filepath.Dir(p.Path())) == filepath.Clean(c.Dir)
 		if p.Damage() != nil && inCache && isAtPath(p) { // isAtPath is false if another worker has already replaced the file
 			_ = os.Remove(p.Path()) // on failure, the next download overwrites it

@@ -1,13 +1,18 @@
 package packs
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"mp/data"
 	"mp/data/pack"
@@ -24,11 +29,14 @@ type pieceSource struct {
 	open       func() (read readPieceFunc, end func() error, err error)
 }
 
-// readPieceFunc reads the requested range into buf and verifies its checksum.
-type readPieceFunc func(ctx context.Context, r *mppb.PackRequest, buf []byte) error
+// readPieceFunc reads the requested range into buf and verifies its checksum. available has the
+// pieces of a source that is still downloading, even after an error, and is nil for other sources.
+type readPieceFunc func(ctx context.Context, r *mppb.PackRequest, buf []byte) (available transfer.ChunkSet, err error)
 
 // maxConcurrentPieces is the number of pieces that are transferred concurrently.
 const maxConcurrentPieces = 4
+
+var errNoNewPiece = errors.New("it has none of the missing pieces yet")
 
 // download is the state of the download of one pack.
 type download struct {
@@ -76,7 +84,7 @@ func (d *download) isDownloaded(ctx context.Context, path string) bool {
 		return false
 	}
 	defer p.Close()
-	return p.HeaderHash() == [sha256.Size]byte(d.file.HeadSha256) && p.CheckAll(ctx) == nil
+	return p.HeaderHash() == [sha256.Size]byte(d.file.HeadSha256) && d.Cache.verifyOnce(ctx, p, p.CheckAll) == nil
 }
 
 // downloadAndVerify downloads the missing pieces of the partial file a, verifies it, and renames it
@@ -87,21 +95,25 @@ func (d *download) downloadAndVerify(ctx context.Context, a *transfer.ChunkedFil
 		from, to := a.Bounds(i)
 		d.received -= to - from
 	}
+	// Workers that start together take the pieces after the first in different orders, so that they have some to exchange.
+	rest := d.missing[min(1, len(d.missing)):]
+	order := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), 0)) // does not affect the file
+	order.Shuffle(len(rest), func(i, j int) { rest[i], rest[j] = rest[j], rest[i] })
 	if err := d.downloadPieces(ctx, a); err != nil {
 		a.Close()
 		return fmt.Errorf("%w; the partial download is kept and will be resumed", err)
 	}
 	return a.Complete(func(part string) error {
-		if err := d.verify(part); err != nil {
+		if err := d.verify(ctx, a, part); err != nil {
 			d.Logger.Debug("invalid download", "reason", err) // the remedy in err applies only to local packs
-			return errCorruptDownload
+			return cmp.Or(ctx.Err(), errCorruptDownload)
 		}
 		return nil
 	})
 }
 
-// verify checks the hash and the checksums of the downloaded pack at path.
-func (d *download) verify(path string) error {
+// verify checks the hash and the checksums of the downloaded pack at path, and drops the damaged pieces from a.
+func (d *download) verify(ctx context.Context, a *transfer.ChunkedFile, path string) error {
 	p, err := pack.Open(path)
 	if err != nil {
 		return err
@@ -110,7 +122,10 @@ func (d *download) verify(path string) error {
 	if p.Hash() != [sha256.Size]byte(d.file.Sha256) {
 		return errors.New("the downloaded pack does not have the expected hash")
 	}
-	return p.Verify()
+	if err = d.Cache.verifyOnce(ctx, p, p.VerifyContext); errors.Is(err, data.ErrData) {
+		p.ForEachDamagedRange(a.Forget)
+	}
+	return err
 }
 
 // downloadPieces downloads from several sources concurrently until no piece is missing. It prefers
@@ -146,7 +161,7 @@ func (d *download) downloadPieces(ctx context.Context, a *transfer.ChunkedFile) 
 		case name := <-ended:
 			delete(busy, name)
 		case peers = <-found:
-		case <-time.After(sourceBackoff):
+		case <-time.After(busyBackoff):
 		}
 		d.mu.Lock()
 		stalled := len(busy) == 0 && d.Stored == nil && time.Since(d.lastReceived) > stallTimeout
@@ -197,17 +212,26 @@ func (d *download) downloadFrom(ctx context.Context, s pieceSource, a *transfer.
 		return nil
 	}
 	defer closeSource()
-	buf := make([]byte, transfer.ChunkSize)
+	buf := make([]byte, min(transfer.ChunkSize, d.file.Size))
+	var available transfer.ChunkSet
 	for ctx.Err() == nil {
-		piece, ok := d.nextPiece()
+		piece, ok := d.nextPiece(available)
 		if !ok {
+			if available != nil {
+				d.backOff(s, errNoNewPiece)
+			}
 			return nil
 		}
 		from, to := a.Bounds(piece)
 		readCtx, cancel := transfer.WithIdleTimeout(ctx, pieceIdleTimeout)
 		request := &mppb.PackRequest{Split: string(d.split), HeadSha256: d.file.HeadSha256, From: uint64(from), Bytes: uint64(to - from)}
-		err := read(readCtx, request, buf[:to-from])
+		wasGuess := available == nil
+		available, err = read(readCtx, request, buf[:to-from])
 		cancel()
+		if err != nil && wasGuess && available != nil && !available.Has(piece) {
+			d.requeue(piece)
+			continue
+		}
 		if err != nil {
 			if ctx.Err() == nil {
 				d.backOff(s, err, piece)
@@ -224,8 +248,13 @@ func (d *download) downloadFrom(ctx context.Context, s pieceSource, a *transfer.
 
 // backOff suspends a failed source and requeues its piece, if any. Warnings are rate limited.
 func (d *download) backOff(s pieceSource, err error, piece ...int) {
+	d.requeue(piece...)
+	delay := sourceBackoff
+	if status.Code(err) == codes.ResourceExhausted || errors.Is(err, errNoNewPiece) {
+		delay = busyBackoff
+	}
 	d.mu.Lock()
-	d.missing, d.retryAt[s.name] = append(d.missing, piece...), time.Now().Add(sourceBackoff)
+	d.retryAt[s.name] = time.Now().Add(delay)
 	log := d.Logger.Debug
 	if (s.warnAtOnce || time.Since(d.lastReceived) >= warnInterval) && time.Since(d.lastWarning) >= warnInterval {
 		log, d.lastWarning = d.Logger.Warn, time.Now()
@@ -234,14 +263,22 @@ func (d *download) backOff(s pieceSource, err error, piece ...int) {
 	log("dataset download failed; retrying", "from", s.name, "reason", err)
 }
 
-// nextPiece assigns a missing piece to the caller. ok is false if none is left.
-func (d *download) nextPiece() (piece int, ok bool) {
+func (d *download) requeue(pieces ...int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if len(d.missing) == 0 {
+	d.missing = append(d.missing, pieces...)
+}
+
+// nextPiece assigns a missing piece to the caller: one of available, unless that is nil. ok is false if there is none.
+func (d *download) nextPiece(available transfer.ChunkSet) (piece int, ok bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	i := slices.IndexFunc(d.missing, func(piece int) bool { return available == nil || available.Has(piece) })
+	if i < 0 {
 		return 0, false
 	}
-	piece, d.missing = d.missing[0], d.missing[1:]
+	piece, d.missing[i] = d.missing[i], d.missing[0]
+	d.missing = d.missing[1:]
 	return piece, true
 }
 

@@ -60,6 +60,7 @@ const (
 	warnInterval     = 30 * time.Second // between warnings while no data arrives
 	stallTimeout     = 2 * time.Minute  // without a piece from any peer
 	sourceBackoff    = 5 * time.Second  // after a source fails
+	busyBackoff      = time.Second      // after a source was busy, or had no missing piece yet
 )
 
 // Fetch downloads packs from several sources concurrently and returns their cache directory, which
@@ -89,6 +90,7 @@ func (c Config) fetchFromAllSources(ctx context.Context) (folder string, release
 	for _, f := range dataset.files {
 		d.total += int64(f.Size)
 	}
+	c.Cache.removeInterruptedPacking(entryName(dataset.hashes()))
 	if folder, release, err = c.Cache.reserve(entryName(dataset.hashes()), d.total); err != nil {
 		return "", nil, err
 	}

@@ -274,7 +274,7 @@ func (l *Library) verifyTask(ctx context.Context, s *datasetState, d *openedData
 	ctx, s.cancelVerify = context.WithCancel(ctx)
 	s.verifyStart = time.Now()
 	return func() {
-		err := d.verify(ctx)
+		err := d.verify(ctx, l.config.Cache)
 		l.update(func() {
 			s.cancelVerify()
 			if s.cancelVerify = nil; err == nil {
@@ -341,7 +341,7 @@ func (l *Library) downloadTask(ctx context.Context, s *datasetState) func() {
 	return func() {
 		d, err := c.openDataset(ctx, l.local, need)
 		if err == nil {
-			err = d.verify(ctx)
+			err = d.verify(ctx, c.Cache)
 		}
 		l.update(func() {
 			switch {

@@ -56,31 +56,32 @@ func (p Peer) pieceSource() pieceSource {
 		if err != nil {
 			return nil, nil, err
 		}
-		return func(ctx context.Context, r *mppb.PackRequest, buf []byte) error {
+		return func(ctx context.Context, r *mppb.PackRequest, buf []byte) (transfer.ChunkSet, error) {
 			return receivePiece(ctx, mppb.NewImagesClient(conn), r, buf)
 		}, conn.Close, nil
 	}}
 }
 
 // receivePiece streams the requested range into buf and verifies the checksum of each message.
-func receivePiece(ctx context.Context, from mppb.ImagesClient, r *mppb.PackRequest, buf []byte) error {
+func receivePiece(ctx context.Context, from mppb.ImagesClient, r *mppb.PackRequest, buf []byte) (available transfer.ChunkSet, err error) {
 	stream, err := from.Pack(ctx, r)
 	if err != nil {
-		return err
+		return available, err
 	}
 	for received := 0; ; {
 		part, err := stream.Recv()
 		switch {
 		case errors.Is(err, io.EOF) && received == len(buf):
-			return nil
+			return available, nil
 		case err != nil:
-			return fmt.Errorf("after %d of %d bytes: %w", received, len(buf), err)
-		case part.File != nil:
+			return available, fmt.Errorf("after %d of %d bytes: %w", received, len(buf), err)
+		case part.File != nil || len(part.Pieces) > 0:
+			available = part.Pieces
 			continue
 		case client.Checksum(part.Data) != part.Crc32C:
-			return errors.New("checksum mismatch in received data")
+			return available, errors.New("checksum mismatch in received data")
 		case received+len(part.Data) > len(buf):
-			return errors.New("the peer sent more bytes than requested")
+			return available, errors.New("the peer sent more bytes than requested")
 		}
 		received += copy(buf[received:], part.Data)
 		transfer.ReportProgress(ctx)

@@ -8,6 +8,8 @@ package packs
 
 import (
 	"bytes"
+	"slices"
+	"strings"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -45,7 +47,7 @@ func (s *Server) Pack(r *mppb.PackRequest, stream grpc.ServerStreamingServer[mpp
 	// Check(nil) fails if the file is truncated or known to be corrupt.
 	if p == nil || p.Check(nil) != nil {
 		if p = s.openByHash(r); p == nil {
-			return s.handleMissing(r)
+			return s.sendPartial(r, stream)
 		}
 		defer p.Close()
 	}
@@ -56,23 +58,55 @@ func (s *Server) Pack(r *mppb.PackRequest, stream grpc.ServerStreamingServer[mpp
 		return status.Errorf(codes.InvalidArgument, "invalid range of %d bytes at offset %d of %d: request at most %d",
 			r.Bytes, r.From, p.Size(), transfer.ChunkSize)
 	}
+	return s.sendPiece(stream, func() ([]byte, error) {
+		piece := make([]byte, r.Bytes)
+		_, err := p.File().ReadAt(piece, int64(r.From))
+		return piece, err
+	})
+}
+
+// sendPiece sends the result of read, unless too many transfers are running.
+func (s *Server) sendPiece(stream grpc.ServerStreamingServer[mppb.PackPart], read func() ([]byte, error)) error {
 	select {
 	case s.sendSlots <- struct{}{}:
 		defer func() { <-s.sendSlots }()
 	default:
 		return status.Errorf(codes.ResourceExhausted, "already serving %d downloads", maxConcurrentSends)
 	}
-	for offset, end := int64(r.From), int64(r.From+r.Bytes); offset < end; {
-		part := make([]byte, min(mppb.PartBytes, end-offset))
-		if _, err := p.File().ReadAt(part, offset); err != nil {
-			return status.Errorf(codes.Internal, "read %s: %v", p.Path(), err)
-		}
+	piece, err := read()
+	if err != nil {
+		return status.Errorf(codes.Internal, "read a piece of a pack: %v", err)
+	}
+	for part := range slices.Chunk(piece, mppb.PartBytes) {
 		if err := stream.Send(&mppb.PackPart{Data: part, Crc32C: client.Checksum(part)}); err != nil {
 			return err
 		}
-		offset += int64(len(part))
 	}
 	return nil
+}
+
+// sendPartial serves a request from an unfinished download in Dir: it sends the set of the pieces that
+// have arrived, and then the requested one.
+func (s *Server) sendPartial(r *mppb.PackRequest, stream grpc.ServerStreamingServer[mppb.PackPart]) error {
+	if s.Dir == "" || r.Bytes == 0 || r.From%transfer.ChunkSize != 0 {
+		return s.handleMissing(r)
+	}
+	names, _ := glob.In(s.Dir, "*/*.pack"+transfer.IndexSuffix)
+	for _, name := range names {
+		received := transfer.ListReceived(strings.TrimSuffix(name, transfer.IndexSuffix), r.HeadSha256)
+		if received == nil {
+			continue
+		}
+		if err := stream.Send(&mppb.PackPart{Pieces: received.Set}); err != nil {
+			return err
+		}
+		piece := int(r.From / transfer.ChunkSize)
+		if !received.Set.Has(piece) {
+			return status.Errorf(codes.ResourceExhausted, "piece %d has not arrived yet", piece)
+		}
+		return s.sendPiece(stream, func() ([]byte, error) { return received.Read(piece) })
+	}
+	return s.handleMissing(r)
 }
 
 // handleMissing returns the error for a pack that is not available, and requests it from the

@@ -103,12 +103,12 @@ func (s *Source) openExisting() (all []*pack.Pack) {
 	return all
 }
 
-// findExisting returns the folder's valid packs that match want. Call done to close them.
-func (s *Source) findExisting(ctx context.Context, want Hashes) (found map[data.Split]*pack.Pack, done func()) {
+// findExisting returns the folder's valid packs that d wants. Call done to close them.
+func (s *Source) findExisting(ctx context.Context, d deriveRequest) (found map[data.Split]*pack.Pack, done func()) {
 	all := s.openExisting()
 	found = map[data.Split]*pack.Pack{}
 	for _, p := range slices.Concat(all, s.replaced) {
-		if hash := p.Hash(); found[p.Split()] == nil && bytes.Equal(want[p.Split()], hash[:]) && p.CheckAll(ctx) == nil {
+		if hash := p.Hash(); found[p.Split()] == nil && bytes.Equal(d.want[p.Split()], hash[:]) && d.cache.verifyOnce(ctx, p, p.CheckAll) == nil {
 			found[p.Split()] = p
 		}
 	}
@@ -126,7 +126,7 @@ func (s *Source) derive(ctx context.Context, d deriveRequest, mayPack bool) (fol
 	if time.Since(last.at) < last.backoff {
 		return "", nil, last.err
 	}
-	existing, done := s.findExisting(ctx, d.want)
+	existing, done := s.findExisting(ctx, d)
 	defer done()
 	if len(existing) < len(d.want) && !mayPack {
 		return "", nil, errNotCached
@@ -210,16 +210,20 @@ func (s *Source) packSplit(ctx context.Context, d deriveRequest, split data.Spli
 	if packs.Root == nil {
 		return fmt.Errorf("it has no such pack, and no images that can be read with the job's options: %w", packs.RootErr)
 	}
-	entries, err := packs.Root.Entries(data.Train)
+	images, err := packs.Root.Count(data.Train)
 	// LeftOut counts the unreadable image files, which are not in the job's pack.
-	if want := int(d.need.Data.TrainImages + d.need.Data.LeftOut); err == nil && len(entries) != want {
-		err = fmt.Errorf("it has %d training images, and the job %d", len(entries), want)
+	if want := int(d.need.Data.TrainImages + d.need.Data.LeftOut); err == nil && images != want {
+		err = fmt.Errorf("it has %d training images, and the job %d", images, want)
 	}
 	if err != nil {
 		return err
 	}
 	scratch := filepath.Join(folder, packingFolder)
-	defer os.RemoveAll(scratch)
+	defer func() {
+		if ctx.Err() == nil { // otherwise the next attempt resumes
+			os.RemoveAll(scratch)
+		}
+	}()
 	packs.Folders, packs.Rebuild, packs.Log, packs.StartProgress = []string{scratch}, true, nil, nil
 	if d.progress != nil {
 		packs.StartProgress = func(string) (func(done, total int), func()) { return d.progress, func() {} }

@@ -191,7 +191,9 @@ func (s *Stored) describe() datasetDescription {
 func (s *Stored) pieceSources() (all []pieceSource) {
 	for i := range maxConcurrentPieces {
 		all = append(all, pieceSource{name: fmt.Sprint("store ", i), warnAtOnce: true, open: func() (readPieceFunc, func() error, error) {
-			return s.readPiece, func() error { return nil }, nil
+			return func(ctx context.Context, r *mppb.PackRequest, buf []byte) (transfer.ChunkSet, error) {
+				return nil, s.readPiece(ctx, r, buf)
+			}, func() error { return nil }, nil
 		}})
 	}
 	return all

@@ -102,6 +102,7 @@ type PackPart struct {
 	File          *PackFile              `protobuf:"bytes,1,opt,name=file,proto3" json:"file,omitempty"`       // of the first part
 	Data          []byte                 `protobuf:"bytes,2,opt,name=data,proto3" json:"data,omitempty"`       // at most PartBytes
 	Crc32C        uint32                 `protobuf:"fixed32,3,opt,name=crc32c,proto3" json:"crc32c,omitempty"` // of data
+	Pieces        []byte                 `protobuf:"bytes,4,opt,name=pieces,proto3" json:"pieces,omitempty"`   // instead of file, if the server is still downloading it: a bitmap of the pieces that it has
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -155,6 +156,13 @@ func (x *PackPart) GetCrc32C() uint32 {
 		return x.Crc32C
 	}
 	return 0
+}
+
+func (x *PackPart) GetPieces() []byte {
+	if x != nil {
+		return x.Pieces
+	}
+	return nil
 }
 
 // PackFile is the same for packs whose files have the same bytes.
@@ -245,11 +253,12 @@ const file_mppb_images_proto_rawDesc = "" +
 	"headSha256\x12\x12\n" +
 	"\x04from\x18\x03 \x01(\x04R\x04from\x12\x14\n" +
 	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x16\n" +
-	"\x06sha256\x18\x05 \x01(\fR\x06sha256\"[\n" +
+	"\x06sha256\x18\x05 \x01(\fR\x06sha256\"s\n" +
 	"\bPackPart\x12#\n" +
 	"\x04file\x18\x01 \x01(\v2\x0f.mp.v1.PackFileR\x04file\x12\x12\n" +
 	"\x04data\x18\x02 \x01(\fR\x04data\x12\x16\n" +
-	"\x06crc32c\x18\x03 \x01(\aR\x06crc32c\"\x83\x01\n" +
+	"\x06crc32c\x18\x03 \x01(\aR\x06crc32c\x12\x16\n" +
+	"\x06pieces\x18\x04 \x01(\fR\x06pieces\"\x83\x01\n" +
 	"\bPackFile\x12\x16\n" +
 	"\x06sha256\x18\x01 \x01(\fR\x06sha256\x12\x1f\n" +
 	"\vhead_sha256\x18\x02 \x01(\fR\n" +

@@ -29,7 +29,7 @@ const (
 // Images is how a worker that has no images takes them from those that have.
 type ImagesClient interface {
 	// Pack streams bytes of the file of a pack. The first part says which file it is, and has no bytes. RESOURCE_EXHAUSTED means that this worker serves
-	// enough others for now.
+	// enough others for now, or has not received the piece yet.
 	Pack(ctx context.Context, in *PackRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[PackPart], error)
 }
 
@@ -67,7 +67,7 @@ type Images_PackClient = grpc.ServerStreamingClient[PackPart]
 // Images is how a worker that has no images takes them from those that have.
 type ImagesServer interface {
 	// Pack streams bytes of the file of a pack. The first part says which file it is, and has no bytes. RESOURCE_EXHAUSTED means that this worker serves
-	// enough others for now.
+	// enough others for now, or has not received the piece yet.
 	Pack(*PackRequest, grpc.ServerStreamingServer[PackPart]) error
 	mustEmbedUnimplementedImagesServer()
 }
