@@ -190,6 +190,21 @@ func TestBenchData(t *testing.T) {
 	}
 }
 
+func TestBenchPack(t *testing.T) {
+	testenv.Long(t)
+	t.Parallel()
+	var got struct{ Rows []bench.Row }
+	cmdtest.RunJSON(t, &got, "bench", "pack", "--images", "2000")
+	if len(got.Rows) < 7 { // cold reads need a disk
+		t.Fatalf("got %+v, want at least 7 rows", got.Rows)
+	}
+	for _, r := range got.Rows {
+		if r.Value <= 0 {
+			t.Errorf("%+v has no value", r)
+		}
+	}
+}
+
 func TestBenchDataComparesWithDataLoaders(t *testing.T) {
 	t.Parallel()
 	args, _ := cmdtest.ShortTrainArgs(t)

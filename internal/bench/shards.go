@@ -1,0 +1,75 @@
+package bench
+
+import (
+	"archive/tar"
+	"bufio"
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"image/jpeg"
+	"os"
+	"path/filepath"
+
+	"mp/data"
+	"mp/ops/pixel"
+)
+
+const (
+	imagesPerShard = 1000
+	shardClasses   = 10
+)
+
+// syntheticShards is a WebDataset of noise JPEGs, with one validation image for 25 training images, as in ImageNet.
+type syntheticShards struct{ images, size int }
+
+func (s syntheticShards) write(ctx context.Context, dir string) error {
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	for split, count := range map[data.Split]int{data.Train: s.images, data.Val: s.images / 25} {
+		r := data.NewRand(uint64(count))
+		var files [shardClasses]bytes.Buffer
+		for class := range files {
+			m := pixel.Image{Pix: make([]byte, data.ImageBytes(s.size)), W: s.size, H: s.size}
+			for i := range m.Pix {
+				m.Pix[i] = byte(r.IntN(256))
+			}
+			if err := jpeg.Encode(&files[class], m, &jpeg.Options{Quality: 90}); err != nil {
+				return err
+			}
+		}
+		for first := 0; first < count; first += imagesPerShard {
+			path := filepath.Join(dir, fmt.Sprintf("%s-%06d.tar", split, first/imagesPerShard))
+			if err := cmp.Or(ctx.Err(), writeShard(path, files[:], [2]int{first, min(first+imagesPerShard, count)})); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// writeShard writes the samples in a range of keys. files has the image of each class.
+func writeShard(path string, files []bytes.Buffer, keys [2]int) error {
+	f, err := os.Create(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	buffered := bufio.NewWriterSize(f, 64<<10)
+	w := tar.NewWriter(buffered)
+	add := func(name string, content []byte) error {
+		if err := w.WriteHeader(&tar.Header{Name: name, Size: int64(len(content)), Mode: 0o644}); err != nil {
+			return err
+		}
+		_, err := w.Write(content)
+		return err
+	}
+	for key := keys[0]; key < keys[1]; key++ {
+		name, class := fmt.Sprintf("%09d", key), key%len(files)
+		if err := cmp.Or(add(name+".jpg", files[class].Bytes()), add(name+".cls", fmt.Append(nil, class))); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(w.Close(), buffered.Flush())
+}
