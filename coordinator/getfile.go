@@ -6,7 +6,6 @@ import (
 	"io"
 	"io/fs"
 	"os"
-	"path"
 	"slices"
 	"strings"
 
@@ -24,12 +23,12 @@ const snapshotPath = rundir.LogParts + "/first-%d/%s"
 // isServedUnrecorded reports whether a file may be served from this node's disk before it is
 // recorded, that is, before its size and checksum are in the replicated state.
 func isServedUnrecorded(p string) bool {
-	isRunMetadata := p == rundir.RunFile || p == rundir.JobFile
-	return isRunMetadata || isLog(p) || path.Dir(p) == rundir.SampleImagesFolder
+	kind := rundir.KindOf(p)
+	return kind != rundir.Other && kind != rundir.Input && !kind.IsCheckpoint()
 }
 
 // ListFiles lists the recorded files of a job, except for packs and incomplete checkpoints, and
-// this node's unrecorded logs, sample images and run metadata. A log that is unrecorded, or has
+// this node's unrecorded files of a complete run. A log that is unrecorded, or has
 // grown since, is listed under its snapshotPath.
 func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.FileList, error) {
 	var all []membership.FileState
@@ -49,10 +48,14 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		incomplete := name != "" && !slices.ContainsFunc(list.Job.Checkpoints, func(c *mppb.Checkpoint) bool { return c.Name == name })
 		return incomplete || files.IsDataset(f.Path)
 	})
-	local, _ := c.files.List(directory) // the recorded ones can still be fetched
+	local, err := c.files.List(directory)
+	if err != nil {
+		return nil, c.fileError("the run of "+name.Id, err)
+	}
 	for _, p := range local {
 		i := slices.IndexFunc(all, func(f membership.FileState) bool { return f.Path == p })
-		if !isServedUnrecorded(p) {
+		isChanging := rundir.KindOf(p) == rundir.TensorBoard && list.Job.Job.State == mppb.Job_RUNNING // no download would match
+		if !isServedUnrecorded(p) || isChanging {
 			continue
 		}
 		if i >= 0 { // use the recorded version, unless the file is a log that has grown since
@@ -63,7 +66,7 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		}
 		file, state, err := c.openUnrecorded(ctx, directory, p)
 		if err != nil {
-			continue
+			return nil, c.fileError(p, err)
 		}
 		file.Close()
 		if err := c.preferLeader(ctx); err != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"mp/coordinator/files"
@@ -158,24 +159,22 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 			loop.c.log.Debug("cannot list a run", "job", j.id, "error", err)
 			continue
 		}
+		areLogsFinal := sync.OnceValue(func() bool {
+			waited := now.Sub(first)
+			return waited >= logSettleTime && (waited >= scanDuration/2 || loop.c.hasPeersEvents(ctx, j.id))
+		})
 		for _, p := range paths {
 			if ctx.Err() != nil {
 				return
 			}
-			// The upload RPC, PutFile, records checkpoint files. An unrecorded one belongs to an
-			// old checkpoint that was dropped from the state, and is about to be deleted.
-			if files.CheckpointOf(p) != "" {
-				continue
-			}
 			old, recorded := j.files[p]
-			logSettling := isLog(p) && now.Sub(first) < logSettleTime
-			overFileLimit := !isLog(p) && len(j.files) >= files.MaxFilesPerJob-len(rundir.LogFiles()) // leave room for the logs
-			if !recorded && (logSettling || overFileLimit) {
+			// The state has no room for all sample images of a long job. ListFiles serves the others,
+			// which each node received with the logs.
+			overFileLimit := rundir.KindOf(p) == rundir.SampleImage && len(j.files) >= files.MaxFilesPerJob/2
+			if !recorded && (overFileLimit || isAppendOnly(p) && !areLogsFinal()) {
 				continue
 			}
-			// Neither needs to be hashed again: PutFile records every version of a pointer, and an
-			// input (a file submitted with the job) never changes.
-			if recorded && (isPointer(p) || files.IsInput(p)) {
+			if files.IsInput(p) { // PutFile has recorded it
 				continue
 			}
 			if recorded && !slices.Contains(old.Nodes, loop.c.cfg.ID) && !loop.c.mirror.has(j.directory, old) {
@@ -183,6 +182,9 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 			}
 			size, sum, err := loop.c.files.Digest(j.directory, p)
 			if err != nil || recorded && sum == old.SHA256 {
+				continue
+			}
+			if recorded && !loop.c.mirror.isUpdate(ctx, j.id, j.directory, old) {
 				continue
 			}
 			f := membership.FileState{Path: p, Size: uint64(size), SHA256: sum}

@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strings"
 	"sync"
 
@@ -310,7 +311,7 @@ func (s *Store) UserFiles(directory string) (names []string) {
 	return names
 }
 
-// List returns the paths of a run's complete files in lexical order, up to MaxFilesPerJob.
+// List returns the paths of a run's files other than checkpoints; see rundir.List.
 func (s *Store) List(directory string) ([]string, error) {
 	r, err := s.openRunRoot(directory, false)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -320,23 +321,6 @@ func (s *Store) List(directory string) ([]string, error) {
 		return nil, err
 	}
 	defer r.Close()
-	var all []string
-	err = fs.WalkDir(r.FS(), ".", func(p string, d fs.DirEntry, err error) error {
-		switch {
-		case err != nil:
-			return err
-		case p != "." && strings.HasPrefix(d.Name(), "."):
-			if d.IsDir() {
-				return fs.SkipDir
-			}
-			return nil
-		case d.Type().IsRegular() && CheckPath(p) == nil:
-			if len(all) >= MaxFilesPerJob {
-				return fs.SkipAll
-			}
-			all = append(all, p)
-		}
-		return nil
-	})
-	return all, err
+	all, err := rundir.List(r.FS())
+	return slices.DeleteFunc(all, func(p string) bool { return CheckPath(p) != nil }), err
 }

@@ -9,11 +9,12 @@ import (
 	"path/filepath"
 
 	"mp/internal/bounded"
+	"mp/internal/rundir"
 )
 
 // File names in a checkpoint directory.
 const (
-	ManifestFile  = "manifest.json" // written last
+	ManifestFile  = rundir.ManifestFile // written last
 	modelName     = "model.safetensors"
 	optimizerName = "optimizer.safetensors"
 )

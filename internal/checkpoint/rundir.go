@@ -21,8 +21,8 @@ import (
 // Pointer files in CheckpointsFolder. Each contains the name of one of the checkpoint directories
 // next to it.
 const (
-	LatestFile = "latest"
-	BestFile   = "best"
+	LatestFile = rundir.LatestFile
+	BestFile   = rundir.BestFile
 )
 
 // SetLatest atomically and durably points dir/latest at the named checkpoint.

@@ -8,10 +8,15 @@ const (
 	EventsFile         = "events.jsonl"  // all other events
 	VerifyFile         = "verify.json"   // the result of mp verify
 	CheckpointsFolder  = "checkpoints"
-	InputsFolder       = "inputs" // files submitted with the job: initial weights, or a checkpoint to resume from
+	InputsFolder       = "inputs" // initial weights or a checkpoint to resume from, and the teacher
 	SampleImagesFolder = "pictures"
 	TensorBoardFolder  = "tb"
 	ReportFolder       = "report" // the inputs and output of `mp report`
+
+	// In CheckpointsFolder: two pointers, and the file that completes each checkpoint.
+	LatestFile   = "latest"
+	BestFile     = "best"
+	ManifestFile = "manifest.json"
 
 	// CSV files in ReportFolder.
 	EpochsFile      = "epochs.csv"
