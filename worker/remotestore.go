@@ -19,6 +19,7 @@ import (
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/worker/train"
 )
 
 // Names on the coordinators use the job's name. Upload directories and credentials use jobKey: the
@@ -150,7 +151,11 @@ func (s remoteStore) fetchInput(ctx context.Context, v *mppb.View, name string) 
 		}
 		return "", fmt.Errorf("the job names %s, which was not uploaded with it: submit it again with mp submit of this version, which uploads the file: %w", name, job.ErrConfig)
 	case path.Base(name) == checkpoint.ManifestFile:
-		return s.downloadCheckpoint(ctx, v.Job, path.Dir(name))
+		dir, err := s.downloadCheckpoint(ctx, v.Job, path.Dir(name))
+		if status.Code(err) == codes.NotFound {
+			err = fmt.Errorf("%s: %w", name, train.ErrNoInput)
+		}
+		return dir, err
 	}
 	to, err := s.newDownloadDir(v.Job, path.Dir(name))
 	if err != nil {

@@ -59,6 +59,7 @@ func ownPaths(dir string) owned.Paths {
 		add(folder, regexp.QuoteMeta(name)+part)
 		if name == checkpoint.ManifestFile {
 			add(folder, rundir.CheckpointFilePattern)
+			add(path.Join(folder, rundir.BestFile), rundir.CheckpointFilePattern)
 		}
 	}
 	return owned.Match(patterns...)

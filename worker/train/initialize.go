@@ -25,6 +25,12 @@ func (r *Replica) Initialize(ctx context.Context, path string) (inRunDir bool, e
 	st.Origin.Advanced, st.Origin.Checkpoint, st.Origin.checksum = false, nil, ""
 	inRunDir = path != "" || isRunDir(spec.Resume, r.Env.RunDir)
 	resumePath := cmp.Or(path, spec.Resume)
+	var carried *Best
+	if !inRunDir { // First, because a download deletes the previous one.
+		if carried, err = readCarriedBest(ctx, r.Env, spec.Resume); err != nil {
+			return false, fmt.Errorf("resume %s: its best checkpoint: %w", spec.Resume, err)
+		}
+	}
 	if source := cmp.Or(resumePath, spec.Init); source != "" {
 		file, err := openCheckpoint(ctx, r.Env, spec, source)
 		if err != nil {
@@ -33,7 +39,7 @@ func (r *Replica) Initialize(ctx context.Context, path string) (inRunDir bool, e
 		defer file.Close()
 		r.Stepper.reset()
 		if resumePath != "" {
-			err = st.resume(ctx, resumePath, file.State, inRunDir)
+			err = st.resume(ctx, resumer{path: resumePath, ckpt: file.State, carried: carried}, inRunDir)
 		} else {
 			err = st.overwrite(ctx, func(s *ops.Scope) error { return st.loadPretrained(s, file.State) })
 		}

@@ -20,11 +20,11 @@ import (
 )
 
 // resume continues from a checkpoint written by mp or PyTorch. inRunDir reports whether it is in this run's directory.
-func (st *State) resume(ctx context.Context, path string, ckpt *checkpoint.State, inRunDir bool) error {
-	r := resumer{state: st, job: st.Job, path: path, ckpt: ckpt, saved: savedSpec(ckpt, st.Job.Spec)}
+func (st *State) resume(ctx context.Context, r resumer, inRunDir bool) error {
+	r.state, r.job, r.saved = st, st.Job, savedSpec(r.ckpt, st.Job.Spec)
 	err := st.overwrite(ctx, func(s *ops.Scope) error {
 		if err := r.restore(s); err != nil {
-			return fmt.Errorf("resume %s: %w", path, err)
+			return fmt.Errorf("resume %s: %w", r.path, err)
 		}
 		return s.Err()
 	})
@@ -32,7 +32,7 @@ func (st *State) resume(ctx context.Context, path string, ckpt *checkpoint.State
 		return err
 	}
 	if err := r.restoreBest(inRunDir); err != nil {
-		return fmt.Errorf("resume %s: %w", path, err)
+		return fmt.Errorf("resume %s: %w", r.path, err)
 	}
 	return nil
 }
@@ -45,6 +45,8 @@ type resumer struct {
 	path  string
 	ckpt  *checkpoint.State
 	saved job.Spec // the job that wrote ckpt
+
+	carried *Best // the best checkpoint of the run that ckpt is from; may be nil
 }
 
 // restore loads the tensors, ledger and position. It fails if the checkpoint's model or classes differ
@@ -162,21 +164,25 @@ func (r *resumer) restoreReplay() error {
 	return nil
 }
 
-// restoreBest restores the best result if its checkpoint is in this run's directory. If the new job
-// measures differently, it discards the earlier validation metrics instead. That is an error if this
-// run had a best result and has no epoch left to validate.
+// restoreBest restores the best result if its checkpoint is in this run's directory or was carried over.
+// If the new job measures differently, it discards the earlier validation metrics instead.
+// That is an error if this run had a best result and has no epoch left to validate.
 func (r *resumer) restoreBest(inRunDir bool) error {
 	history, meta := &r.state.History, r.ckpt.Meta
 	// Jobs of earlier releases have no ValSize, so compare the effective sizes.
 	saved, current := r.saved, r.job.Spec
 	saved.ValSize, current.ValSize = strconv.Itoa(cmp.Or(meta.Images.Size, input.MiniPlacesSize)), strconv.Itoa(r.job.Input.Size)
 	changes := strings.Join(saved.MetricChanges(current), ", ")
+	isCarried := r.carried != nil && r.carried.Epoch == meta.BestEpoch
 	if len(meta.Job) == 0 || changes == "" {
-		if inRunDir {
+		if inRunDir || isCarried {
 			history.Best = Best{
 				Score: score.Score{Top1: meta.BestTop1, Top5: meta.BestTop5},
 				Epoch: meta.BestEpoch, Step: meta.BestEpoch * r.job.StepsPerEpoch(), Weights: r.bestWeights(),
 			}
+		}
+		if isCarried {
+			history.Best.Weights = r.carried.Weights
 		}
 		return nil
 	}
@@ -184,10 +190,10 @@ func (r *resumer) restoreBest(inRunDir bool) error {
 		e := &history.Ledger[i]
 		e.HeldOut, e.Clean, e.Robust, e.ValLoss = 0, 0, 0, 0
 	}
-	if !inRunDir || meta.BestEpoch == 0 {
+	if !inRunDir && !isCarried || meta.BestEpoch == 0 {
 		return nil
 	}
-	if meta.Epoch >= current.Epochs {
+	if inRunDir && meta.Epoch >= current.Epochs {
 		return fmt.Errorf("all %d epochs are complete, so none would be validated with %s: raise --epochs, or measure the run with mp evaluate or mp attack: %w",
 			meta.Epoch, changes, job.ErrConfig)
 	}

@@ -44,6 +44,32 @@ func collectCheckpointFiles(ctx context.Context, s *job.Spec) (inputs []inputFil
 	return collectFiles(ctx, option, value, rundir.InputsFolder)
 }
 
+// collectBestFiles returns the files of a resumed run's best checkpoint. Without a usable one it
+// prints a warning.
+func (s *submission) collectBestFiles(ctx context.Context) ([]inputFile, error) {
+	if s.spec.Resume == "" {
+		return nil, nil
+	}
+	best, err := checkpoint.FindBestOf(s.plan.Spec.Resume)
+	if err != nil {
+		fmt.Fprintln(s.Host.Warnings, "warning: selection of the best checkpoint restarts:", err)
+	}
+	if err != nil || best == "" {
+		return nil, nil
+	}
+	inputs, err := collectFiles(ctx, "resume", &best, "")
+	for _, f := range inputs {
+		f.remote.Path = path.Join(path.Dir(rundir.CarriedBest(s.spec.Resume)), path.Base(f.remote.Path))
+	}
+	return inputs, err
+}
+
+// isCarriedBest reports whether an input is a file of collectBestFiles.
+func isCarriedBest(p string) bool {
+	matches, _ := path.Match(path.Join(rundir.InputsFolder, "update-*", rundir.BestFile, "*"), p)
+	return matches
+}
+
 // collectTeacherFiles is collectCheckpointFiles for --teacher.
 func collectTeacherFiles(ctx context.Context, s *job.Spec) ([]inputFile, error) {
 	if s.Teacher == "" {

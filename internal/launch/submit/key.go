@@ -130,7 +130,7 @@ func (s *submission) matchesRepacked(ctx context.Context, existing *mppb.Job, st
 // inputHashes returns the hashes of the files of a job's initial checkpoint.
 func inputHashes(inputs []*mppb.FileState) (hashes []string) {
 	for _, f := range inputs {
-		if !files.IsDataset(f.Path) {
+		if !files.IsDataset(f.Path) && !isCarriedBest(f.Path) {
 			hashes = append(hashes, f.Sha256)
 		}
 	}

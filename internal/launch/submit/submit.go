@@ -120,6 +120,11 @@ func newSubmission(ctx context.Context, c Config, plan launch.Plan) (s *submissi
 	for _, f := range s.checkpoint {
 		hashes = append(hashes, f.remote.Sha256)
 	}
+	best, err := s.collectBestFiles(ctx) // not in the fingerprint, which must match that of earlier versions
+	if err != nil {
+		return nil, err
+	}
+	s.checkpoint = append(s.checkpoint, best...)
 	// The fingerprint is a hash of the job's options, its packs (DataID) and its initial
 	// checkpoint.
 	s.request = &mppb.SubmitRequest{
