@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"mp/internal/checkpoint"
 	"mp/internal/job"
@@ -41,12 +42,33 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 	for _, pack := range p.Data.Packs() {
 		c.Packs = append(c.Packs, pack.File())
 	}
-	trainer := localcluster.Trainer{Config: c}
-	result, err = trainer.Train(ctx)
+	if err = p.storeInputs(&c); err != nil {
+		err = fmt.Errorf("%w: %w", localcluster.ErrNotStarted, err)
+	} else {
+		trainer := localcluster.Trainer{Config: c}
+		result, err = trainer.Train(ctx)
+	}
 	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh { // leave no empty run
 		err = errors.Join(err, run.RemoveCreated(c.Directory))
 	}
 	return result, err
+}
+
+// storeInputs copies the job's inputs into its run, and makes the workers read the teacher there.
+func (p Plan) storeInputs(c *localcluster.Config) (err error) {
+	if c.Fresh {
+		if err := run.StoreInitial(c.Directory, p.Spec); err != nil {
+			return err
+		}
+	}
+	if isReplay := p.Spec.Replay != ""; isReplay || p.Spec.Teacher == "" { // mp verify must not change the run's inputs
+		return nil
+	}
+	c.Spec.Teacher, err = run.StoreTeacher(c.Directory, p.Spec)
+	if old := p.previous; old != nil && isSamePath(p.Spec.Teacher, old.localSpec.Teacher) {
+		c.Recorded.Teacher = old.spec.Teacher // by which --resume auto recognizes the run
+	}
+	return err
 }
 
 // hashInitialCheckpoint returns the SHA-256 of each file of the job's initial checkpoint. It ignores

@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"mp/data/layout/reading"
 	"mp/internal/bounded"
@@ -216,13 +215,13 @@ func (r resolver) applyFlags(s *job.Spec) error {
 	return nil
 }
 
-// locateInputs returns a layer that resolves --init, --resume and --teacher if they name files that were
-// uploaded with a job. Such paths are relative to the run directory, which contains jobFile.
+// locateInputs returns a layer that takes --init, --resume and --teacher from the run that contains
+// jobFile, if they were uploaded with its job or no longer exist elsewhere.
 func locateInputs(jobFile string) job.Layer {
 	return func(s *job.Spec) error {
-		for _, path := range []*string{&s.Init, &s.Resume, &s.Teacher} {
-			inRun := filepath.Join(filepath.Dir(jobFile), *path)
-			if strings.HasPrefix(*path, rundir.InputsFolder+"/") && fspath.Exists(inRun) {
+		stored := run.LocateInputs(filepath.Dir(jobFile), *s)
+		for path, inRun := range map[*string]string{&s.Init: stored.Init, &s.Resume: stored.Resume, &s.Teacher: stored.Teacher} {
+			if rundir.KindOf(*path) == rundir.Input || !fspath.Exists(*path) {
 				*path = inRun
 			}
 		}

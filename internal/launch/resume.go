@@ -27,7 +27,7 @@ import (
 type previousRun struct {
 	dir       string
 	spec      job.Spec // as in its job.yaml
-	localSpec job.Spec // the same, with local paths of the checkpoints that were uploaded with it
+	localSpec job.Spec // the same, with the paths of the inputs that the run stores
 
 	// holdOutChanged means that resuming changes the default number of held-out images, for which
 	// the dataset may be too small.
@@ -97,8 +97,8 @@ func readPreviousRun(dir string) (*previousRun, error) {
 		}
 		p.spec.Graph = saved.Graph
 	}
-	p.localSpec = p.spec
-	return p, locateInputs(path)(&p.localSpec)
+	p.localSpec = run.LocateInputs(dir, p.spec)
+	return p, nil
 }
 
 // readCheckpointJob returns the job in a run's newest checkpoint.

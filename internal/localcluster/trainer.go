@@ -371,6 +371,9 @@ func sameJob(stored []byte, s job.Spec) bool {
 	if json.Unmarshal(stored, &k) != nil {
 		return false
 	}
+	if s.Init != "" && k.Init != s.Init { // the run starts over, from its own copy of the weights
+		return false
+	}
 	k.Resume, s.Resume, k.ExplicitOptions, s.ExplicitOptions = "", "", "", ""
 	k.Init, k.InitPartial, s.Init, s.InitPartial = "", false, "", false // --init is not repeated on resume
 	if k.RecordedShardChanges().Extends(s.RecordedShardChanges()) {     // a crash kept the last change out of job.yaml

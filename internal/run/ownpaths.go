@@ -50,7 +50,9 @@ func ownPaths(dir string) owned.Paths {
 	add(cluster+rundir.RaftFolder, `raft\.db`, `format\.json`, `snapshots/\d+-\d+-\d+(\.tmp)?/(meta\.json|state\.bin)`)
 	add(stream, streamFile, `(msgs|__msgs__)/`+streamFile, `obs/.+/`+streamFile)
 	add(rundir.InputsFolder)
-	spec, _ := Spec(dir) // without a job, all inputs are kept
+	add(path.Join(rundir.InputsFolder, storedInputPattern), singleFileName+`(\.[^.]*)?`, rundir.CheckpointFilePattern)
+	add(path.Join(rundir.InputsFolder, storedInputPattern, rundir.BestFile), rundir.CheckpointFilePattern)
+	spec, _ := Spec(dir) // without a job, all uploaded inputs are kept
 	for _, input := range []string{spec.Init, spec.Resume, spec.Teacher} {
 		if !strings.HasPrefix(path.Clean(input), rundir.InputsFolder+"/") || !utf8.ValidString(input) {
 			continue

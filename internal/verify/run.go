@@ -1,6 +1,7 @@
 package verify
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -156,15 +157,15 @@ func (r *recording) hasRoundingChange() bool {
 
 // initPath returns the file of a segment's initial weights.
 func (r *recording) initPath(s *segment) string {
-	if s.job.Init != "" {
+	if r.hasInput(s.job.Init) {
 		return s.job.Init
 	}
-	return r.job.Init
+	return cmp.Or(r.job.Init, s.job.Init)
 }
 
 // hasInput reports whether a file that a job names is in the run's directory or at its path.
 func (r *recording) hasInput(path string) bool {
-	return path != "" && (fspath.Exists(path) || fspath.Exists(filepath.Join(r.dir, path)))
+	return path != "" && fspath.Exists(run.LocateInputs(r.dir, job.Spec{Init: path}).Init)
 }
 
 // lastSegment returns the latest segment that trained or validated anything, or the latest of all
