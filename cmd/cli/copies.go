@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
@@ -12,7 +13,7 @@ import (
 )
 
 // CopiesHelp is the usage text of --checkpoints.
-const CopiesHelp = "also copy checkpoints to s3://BUCKET/PREFIX or a directory; S3 endpoint and credentials come from the AWS_* variables; default: no copies"
+const CopiesHelp = "also copy checkpoints, inputs and logs to s3://BUCKET/PREFIX or a directory; S3 endpoint and credentials come from the AWS_* variables; default: no copies"
 
 // RestoreResult is the JSON result of `mp checkpoint fetch`.
 type RestoreResult struct {
@@ -46,7 +47,11 @@ func RestoreRun(ctx context.Context, e *Env, location, dir, runs string) (Restor
 	f := RestoreResult{Directory: dir, Checkpoint: name, Skipped: []string{}}
 	for _, b := range broken {
 		f.Skipped = append(f.Skipped, b.Error())
-		fmt.Fprintln(e.Stderr, "skipped invalid checkpoint:", b)
+		if errors.Is(b, checkpoint.ErrDamagedCopy) {
+			fmt.Fprintln(e.Stderr, "warning:", b)
+		} else {
+			fmt.Fprintln(e.Stderr, "skipped invalid checkpoint:", b)
+		}
 	}
 	fmt.Fprintf(e.Human(), "restored %s from %s to %s\n", name, location, dir)
 	return f, nil

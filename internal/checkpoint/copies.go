@@ -14,30 +14,36 @@ import (
 	"slices"
 	"strings"
 
-	"mp/internal/atomicfile"
+	"mp/internal/fspath"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
-// Copies mirrors the files needed to resume a run to a Store (an S3 bucket or a directory), in the
+// Copies mirrors a complete run (see rundir.Kind) to a Store (an S3 bucket or a directory), in the
 // layout of the run directory:
 //
 //	RUN/run.json                 identifies the run that the copies belong to
-//	RUN/job.yaml
+//	RUN/job.yaml                 and inputs, logs, TensorBoard files and sample images
+//	RUN/files.json               their sizes and checksums
 //	RUN/checkpoints/NAME/...     manifest.json, which lists the files and their checksums, is uploaded last and deleted first
 //	RUN/checkpoints/latest       and best: updated once their target is complete
 //
 // It is not safe for concurrent use, and only one process at a time may copy a run.
 type Copies struct {
+	// CheckFile, if set, returns an error if a file other than a checkpoint is damaged, and must not be copied.
+	CheckFile func(run, path string) error
+
 	store Store
 
-	// written maps the object key of a pointer to the checkpoint name that this process last wrote to it. It also has an
-	// empty entry for each run that initRun has prepared.
+	// written maps the object key of a pointer to the checkpoint name that this process last wrote to it.
 	written map[string]string
+	runs    map[string]*runCopy // by name, once prepareRun has read their index
 }
 
 // NewCopies returns a Copies backed by s.
-func NewCopies(s Store) *Copies { return &Copies{store: s, written: map[string]string{}} }
+func NewCopies(s Store) *Copies {
+	return &Copies{store: s, written: map[string]string{}, runs: map[string]*runCopy{}}
+}
 
 // Size limits for objects read from a store, in bytes.
 const (
@@ -45,50 +51,79 @@ const (
 	maxJob      = 1 << 20
 )
 
-// Sync uploads the run's best and latest checkpoints if the store lacks them, updates the store's
-// pointers, and removes old copies except the keep newest resumable ones and the pointers' targets.
-// Corrupt local checkpoints are not uploaded. It returns the names of the uploaded checkpoints, and
-// does not access the store if the local pointers are unchanged.
+// Sync uploads the run's job and inputs, its best and latest checkpoints, and then its logs, as far
+// as the store lacks them. It removes old copies except the keep newest resumable ones and the
+// pointers' targets. Corrupt local checkpoints are not uploaded. It returns the names of the uploaded
+// checkpoints, and does not access the store if the local pointers are unchanged.
 func (c *Copies) Sync(ctx context.Context, runDir string, keep int) (copied []string, err error) {
-	run, dir := filepath.Base(runDir), filepath.Join(runDir, rundir.CheckpointsFolder)
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("copy the checkpoints of %s: %w", run, err)
-		}
-	}()
 	for _, pointer := range []string{BestFile, LatestFile} {
-		key := path.Join(run, rundir.CheckpointsFolder, pointer)
-		for pending := true; pending; {
-			from, err := readPointer(dir, pointer)
-			if err != nil || c.written[key] == filepath.Base(from) {
-				break // no checkpoint yet, or already uploaded
-			}
-			if err := c.claimRun(ctx, run, runDir); err != nil {
-				return copied, err
-			}
-			if err := c.initRun(ctx, run, runDir); err != nil {
-				return copied, err
-			}
-			uploaded, err := c.uploadCheckpoint(ctx, run, from)
-			if current, e := readPointer(dir, pointer); err != nil && e == nil && current != from {
-				continue // a newer checkpoint replaced this one during the upload
-			}
-			if err == nil {
-				err = c.putBytes(ctx, key, []byte(filepath.Base(from)+"\n"))
-			}
-			if err != nil {
-				return copied, err
-			}
-			c.written[key], pending = filepath.Base(from), false
-			if uploaded {
-				copied = append(copied, filepath.Base(from))
-			}
+		name, failure := c.syncPointer(ctx, runDir, pointer)
+		if name != "" {
+			copied = append(copied, name)
+		}
+		// A damaged best checkpoint must not keep the latest one from being copied.
+		if err = errors.Join(err, failure); failure != nil && !errors.Is(failure, ErrFormat) {
+			break
 		}
 	}
 	if len(copied) > 0 {
-		err = c.prune(ctx, run, keep)
+		err = errors.Join(err, c.syncFiles(ctx, runDir, rundir.Log), c.prune(ctx, filepath.Base(runDir), keep))
+	}
+	if err != nil {
+		err = fmt.Errorf("copy %s: %w", strings.Join(c.listPending(runDir), ", "), err)
 	}
 	return copied, err
+}
+
+// listPending returns the keys of the checkpoints that Sync has yet to copy or, without any, the run's name.
+func (c *Copies) listPending(runDir string) (keys []string) {
+	folder := path.Join(filepath.Base(runDir), rundir.CheckpointsFolder)
+	for _, pointer := range []string{BestFile, LatestFile} {
+		if from, err := readPointer(checkpointsDir(runDir), pointer); err == nil && c.written[path.Join(folder, pointer)] != filepath.Base(from) {
+			keys = append(keys, path.Join(folder, filepath.Base(from)))
+		}
+	}
+	if keys == nil {
+		return []string{filepath.Base(runDir)}
+	}
+	return keys
+}
+
+// syncPointer copies a pointer after its target. It returns the target's name if it uploaded it.
+func (c *Copies) syncPointer(ctx context.Context, runDir, pointer string) (string, error) {
+	run, dir := filepath.Base(runDir), filepath.Join(runDir, rundir.CheckpointsFolder)
+	key := path.Join(run, rundir.CheckpointsFolder, pointer)
+	for fspath.Exists(filepath.Join(dir, pointer)) {
+		from, err := readPointer(dir, pointer)
+		name := filepath.Base(from)
+		if err != nil || c.written[key] == name {
+			return "", err
+		}
+		if err := c.prepareRun(ctx, run, runDir); err != nil {
+			return "", err
+		}
+		uploaded, err := c.uploadCheckpoint(ctx, run, from)
+		if current, e := readPointer(dir, pointer); err != nil && e == nil && current != from {
+			continue // a newer checkpoint replaced this one during the upload
+		}
+		if err == nil {
+			err = c.putBytes(ctx, key, []byte(name+"\n"))
+		}
+		if err != nil {
+			return "", err
+		}
+		if c.written[key] = name; uploaded {
+			return name, nil
+		}
+	}
+	return "", nil
+}
+
+// Forget drops what is known about a run's copies, which another process may change.
+func (c *Copies) Forget(run string) {
+	delete(c.runs, run)
+	delete(c.written, path.Join(run, rundir.CheckpointsFolder, BestFile))
+	delete(c.written, path.Join(run, rundir.CheckpointsFolder, LatestFile))
 }
 
 // claimRun records in the store that the copies belong to the local run. It fails if they belong to
@@ -110,7 +145,7 @@ func (c *Copies) claimRun(ctx context.Context, run, runDir string) error {
 	if !local.canOverwrite(stored) {
 		return fmt.Errorf("the folder %s there %w: use another --checkpoints", run, ErrOtherRun)
 	}
-	if _, initialized := c.written[run]; !initialized {
+	if c.runs[run] == nil {
 		if err := c.checkNotAhead(ctx, run, runDir); err != nil {
 			return err
 		}
@@ -144,32 +179,31 @@ func (c *Copies) checkNotAhead(ctx context.Context, run, runDir string) error {
 	return nil
 }
 
-// initRun removes incomplete uploads and uploads the job file, once per run and process.
-func (c *Copies) initRun(ctx context.Context, run, runDir string) error {
-	if _, initialized := c.written[run]; initialized {
-		return nil
+// prepareRun claims the run's folder in the store, and uploads what resuming needs besides a checkpoint.
+func (c *Copies) prepareRun(ctx context.Context, run, runDir string) error {
+	if err := c.claimRun(ctx, run, runDir); err != nil {
+		return err
 	}
-	_ = c.store.RemoveIncomplete(ctx, run) // Best effort: incomplete uploads only waste space, and common S3 policies do not allow listing them.
-	text, err := os.ReadFile(filepath.Join(runDir, rundir.JobFile))
-	if err == nil {
-		err = c.putBytes(ctx, path.Join(run, rundir.JobFile), text)
+	if c.runs[run] == nil {
+		_ = c.store.RemoveIncomplete(ctx, run) // Best effort: incomplete uploads only waste space, and common S3 policies do not allow listing them.
+		index, err := c.readIndex(ctx, run)
+		if err != nil && !errors.Is(err, ErrFormat) { // a corrupt one is replaced
+			return err
+		}
+		c.runs[run] = &runCopy{index: index, synced: map[string]fs.FileInfo{}}
 	}
-	if err == nil || errors.Is(err, fs.ErrNotExist) {
-		c.written[run] = ""
-		return nil
+	if err := c.syncFiles(ctx, runDir, rundir.Input); !errors.Is(err, ErrFormat) { // Sync reports damage after the checkpoints
+		return err
 	}
-	return err
+	return nil
 }
 
 // uploadCheckpoint verifies and uploads the checkpoint in the directory from, unless the store
 // already has it.
 func (c *Copies) uploadCheckpoint(ctx context.Context, run, from string) (uploaded bool, err error) {
-	if err := verifyChecksums(from); err != nil {
-		return false, err
-	}
 	text, err := os.ReadFile(filepath.Join(from, ManifestFile))
 	if err != nil {
-		return false, err
+		return false, wrapNotExist(err)
 	}
 	to := path.Join(run, rundir.CheckpointsFolder, filepath.Base(from))
 	existing, err := c.getBytes(ctx, path.Join(to, ManifestFile), maxManifest)
@@ -177,6 +211,9 @@ func (c *Copies) uploadCheckpoint(ctx context.Context, run, from string) (upload
 		return false, nil
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	if err := verifyChecksums(from); err != nil {
 		return false, err
 	}
 	if err := c.removeCheckpoint(ctx, to); err != nil { // a different or incomplete checkpoint with the same name
@@ -313,112 +350,4 @@ func (c *Copies) prune(ctx context.Context, run string, keep int) error {
 		}
 	}
 	return nil
-}
-
-// Restore creates runDir from the copies of a run: the newest checkpoint whose checksums all match,
-// the best checkpoint, and the job file. runDir must not exist and is created atomically. Restore
-// returns the name of the checkpoint to resume from, and an error for each copy that it skipped.
-// err matches ErrFormat if no copy is valid.
-func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, skipped []error, err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("restore %s from its copies: %w", run, err)
-		}
-	}()
-	if _, err := os.Lstat(runDir); err == nil {
-		return "", nil, malformed("%s already exists; resume that run, or move it away", runDir)
-	}
-	all, pointers, err := c.listCheckpoints(ctx, run)
-	if err != nil {
-		return "", nil, err
-	}
-	if err := os.MkdirAll(filepath.Dir(runDir), 0o755); err != nil {
-		return "", nil, err
-	}
-	temporary, err := os.MkdirTemp(filepath.Dir(runDir), temporaryPrefix)
-	if err != nil {
-		return "", nil, err
-	}
-	defer os.RemoveAll(temporary)
-	dir := filepath.Join(temporary, rundir.CheckpointsFolder)
-	for _, o := range all {
-		err := c.downloadCheckpoint(ctx, run, o, dir)
-		if err == nil {
-			name = o.name
-			break
-		}
-		if skipped = append(skipped, err); !errors.Is(err, ErrFormat) { // the copy may be valid, so do not fall back to an older one
-			return "", skipped, err
-		}
-	}
-	if name == "" {
-		return "", skipped, errors.Join(append([]error{malformed("no valid copy was found")}, skipped...)...)
-	}
-	if err := SetLatest(dir, name); err != nil {
-		return "", skipped, err
-	}
-	if i := slices.IndexFunc(all, func(o remoteCheckpoint) bool { return o.name == pointers[BestFile] }); i >= 0 {
-		if all[i].name != name {
-			err = c.downloadCheckpoint(ctx, run, all[i], dir)
-		}
-		if err == nil {
-			err = SetBest(dir, all[i].name)
-		}
-		if err != nil {
-			skipped = append(skipped, err)
-		}
-	}
-	for _, file := range []string{rundir.JobFile, rundir.RunFile} {
-		text, err := c.getBytes(ctx, path.Join(run, file), maxJob)
-		if err == nil && file == rundir.RunFile {
-			_, err = parseRunInfo(path.Join(run, file), text)
-		}
-		if err == nil {
-			err = os.WriteFile(filepath.Join(temporary, file), text, 0o644)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", skipped, err
-		}
-	}
-	if err := errors.Join(os.Chmod(temporary, 0o755), atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
-		return "", skipped, err
-	}
-	return name, skipped, nil
-}
-
-// downloadCheckpoint downloads and verifies a checkpoint into dir. It leaves nothing behind on
-// error.
-func (c *Copies) downloadCheckpoint(ctx context.Context, run string, o remoteCheckpoint, dir string) (err error) {
-	to, from := filepath.Join(dir, o.name), path.Join(run, rundir.CheckpointsFolder, o.name)
-	defer func() {
-		if err != nil {
-			os.RemoveAll(to)
-			err = fmt.Errorf("%s: %w", from, err)
-		}
-	}()
-	if o.err != nil {
-		return o.err
-	}
-	if err := os.MkdirAll(to, 0o755); err != nil {
-		return err
-	}
-	sizes := map[string]int64{ManifestFile: maxManifest}
-	for name, sum := range o.manifest.Files {
-		sizes[name] = sum.Size
-	}
-	for name, size := range sizes {
-		r, err := c.store.Get(ctx, path.Join(from, name))
-		if err != nil {
-			return wrapNotExist(err)
-		}
-		_, err = writeFile(createFile, filepath.Join(to, name), func(w io.Writer) error {
-			_, err := io.Copy(w, io.LimitReader(r, size+1)) // one extra byte is enough to detect an oversized object
-			return err
-		})
-		r.Close()
-		if err != nil {
-			return err
-		}
-	}
-	return errors.Join(verifyChecksums(to), atomicfile.SyncDir(to))
 }

@@ -1,0 +1,175 @@
+package checkpoint
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"mp/internal/rundir"
+	"mp/internal/transfer"
+)
+
+// This file copies and restores the files of a complete run other than its checkpoints.
+
+// indexFile lists the sizes and checksums of those copies. Earlier versions wrote none.
+const indexFile = "files.json"
+
+// copyIndex is the content of indexFile, by path within the run.
+type copyIndex map[string]fileChecksum
+
+// runCopy is what this process knows about the copies of one run.
+type runCopy struct {
+	index        copyIndex
+	isIndexStale bool                   // the store has an older index
+	synced       map[string]fs.FileInfo // of each local file, when it was last compared with its copy
+}
+
+// readIndex returns the index of a run's copies. It is empty if there is none, and after an error.
+func (c *Copies) readIndex(ctx context.Context, run string) (copyIndex, error) {
+	key, index := path.Join(run, indexFile), copyIndex{}
+	text, err := c.getBytes(ctx, key, maxManifest)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return index, nil
+	case err != nil:
+		return index, err
+	case json.Unmarshal(text, &index) != nil || index == nil:
+		return copyIndex{}, malformed("%s is corrupt", key)
+	}
+	return index, nil
+}
+
+// SyncRest uploads the changed files that Sync leaves until a run has stopped: the end of its logs,
+// TensorBoard's files and sample images. It does nothing before Sync has found a checkpoint.
+func (c *Copies) SyncRest(ctx context.Context, runDir string) error {
+	if c.runs[filepath.Base(runDir)] == nil {
+		return nil
+	}
+	return c.syncFiles(ctx, runDir, rundir.SampleImage)
+}
+
+// syncFiles uploads the changed files up to the given kind, and then the index.
+func (c *Copies) syncFiles(ctx context.Context, runDir string, last rundir.Kind) (damage error) {
+	run := filepath.Base(runDir)
+	paths, err := rundir.List(os.DirFS(runDir))
+	if err != nil {
+		return fmt.Errorf("list %s: %w", runDir, err)
+	}
+	for _, p := range paths {
+		if rundir.KindOf(p) > last || p == rundir.RunFile { // claimRun writes that
+			continue
+		}
+		err := c.syncFile(ctx, runDir, p)
+		if errors.Is(err, ErrFormat) { // only this file is affected
+			damage = errors.Join(damage, fmt.Errorf("%s: %w", path.Join(run, p), err))
+		} else if err != nil {
+			return fmt.Errorf("%s: %w", path.Join(run, p), err)
+		}
+	}
+	known := c.runs[run]
+	if !known.isIndexStale {
+		return damage
+	}
+	text, err := json.Marshal(known.index)
+	if err == nil {
+		err = c.putBytes(ctx, path.Join(run, indexFile), text)
+	}
+	known.isIndexStale = err != nil
+	return cmp.Or(err, damage)
+}
+
+// syncFile uploads the file p unless the store has it.
+func (c *Copies) syncFile(ctx context.Context, runDir, p string) error {
+	run := filepath.Base(runDir)
+	f, _, err := openRegular(filepath.Join(runDir, p))
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return err
+	}
+	known, size := c.runs[run], info.Size()
+	before, copied := known.synced[p], known.index[p]
+	isUnchanged := before != nil && before.Size() == size && before.ModTime().Equal(info.ModTime())
+	// Inputs never change and logs never shrink, except by damage, which must not reach the copy.
+	keepsCopy := rundir.KindOf(p) == rundir.Input && copied.Size > 0 || rundir.KindOf(p) == rundir.Log && size < copied.Size
+	if isUnchanged || keepsCopy || size == 0 {
+		return nil
+	}
+	_, sum, err := transfer.Sum(ctx, io.NewSectionReader(f, 0, size))
+	if err != nil {
+		return err
+	}
+	if sum != copied.SHA256 {
+		if c.CheckFile != nil {
+			if err := c.CheckFile(run, p); err != nil {
+				return malformed("%w", err)
+			}
+		}
+		if err := c.store.Put(ctx, path.Join(run, p), transfer.NewProgressReader(ctx, io.NewSectionReader(f, 0, size)), size); err != nil {
+			return err
+		}
+		known.index[p], known.isIndexStale = fileChecksum{size, sum}, true
+	}
+	known.synced[p] = info
+	return nil
+}
+
+// ErrDamagedCopy is wrapped by the entries in Restore's result that concern a file other than a checkpoint.
+var ErrDamagedCopy = errors.New("its copy is missing or damaged")
+
+// restoreFiles downloads the indexed files into dir. damaged names those that do not match the index.
+func (c *Copies) restoreFiles(ctx context.Context, run, dir string) (damaged []error, err error) {
+	index, err := c.readIndex(ctx, run)
+	if errors.Is(err, ErrFormat) {
+		return []error{fmt.Errorf("%s, which lists the inputs and logs: %w", path.Join(run, indexFile), ErrDamagedCopy)}, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range slices.Sorted(maps.Keys(index)) {
+		if kind := rundir.KindOf(p); kind == rundir.Other || kind.IsCheckpoint() {
+			continue
+		}
+		to := filepath.Join(dir, p)
+		got, err := c.downloadPrefix(ctx, path.Join(run, p), to, index[p].Size) // a log may be newer than the index
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return damaged, fmt.Errorf("%s: %w", path.Join(run, p), err)
+		}
+		if got == index[p] {
+			continue
+		}
+		damaged = append(damaged, fmt.Errorf("%s: %w", path.Join(run, p), ErrDamagedCopy))
+		if rundir.KindOf(p) != rundir.Log { // whose other lines are still of use
+			os.Remove(to)
+		}
+	}
+	return damaged, nil
+}
+
+// downloadPrefix writes up to size bytes of an object to a new file.
+func (c *Copies) downloadPrefix(ctx context.Context, key, to string, size int64) (fileChecksum, error) {
+	r, err := c.store.Get(ctx, key)
+	if err != nil {
+		return fileChecksum{}, err
+	}
+	defer r.Close()
+	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
+		return fileChecksum{}, err
+	}
+	return writeFile(createFile, to, func(w io.Writer) error {
+		_, err := io.Copy(w, io.LimitReader(r, size))
+		return err
+	})
+}

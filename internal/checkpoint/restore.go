@@ -1,0 +1,126 @@
+package checkpoint
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+
+	"mp/internal/atomicfile"
+	"mp/internal/fspath"
+	"mp/internal/rundir"
+)
+
+// Restore creates runDir from the copies of a run: the newest checkpoint whose checksums all match,
+// the best checkpoint, and the other files. runDir must not exist and is created atomically. Restore
+// returns the name of the checkpoint to resume from, and an error for each copy that it skipped.
+// err matches ErrFormat if no copy is valid.
+func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, skipped []error, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("restore %s from its copies: %w", run, err)
+		}
+	}()
+	if _, err := os.Lstat(runDir); err == nil {
+		return "", nil, malformed("%s already exists; resume that run, or move it away", runDir)
+	}
+	all, pointers, err := c.listCheckpoints(ctx, run)
+	if err != nil {
+		return "", nil, err
+	}
+	if err := os.MkdirAll(filepath.Dir(runDir), 0o755); err != nil {
+		return "", nil, err
+	}
+	temporary, err := os.MkdirTemp(filepath.Dir(runDir), temporaryPrefix)
+	if err != nil {
+		return "", nil, err
+	}
+	defer os.RemoveAll(temporary)
+	dir := filepath.Join(temporary, rundir.CheckpointsFolder)
+	for _, o := range all {
+		err := c.downloadCheckpoint(ctx, run, o, dir)
+		if err == nil {
+			name = o.name
+			break
+		}
+		if skipped = append(skipped, err); !errors.Is(err, ErrFormat) { // the copy may be valid, so do not fall back to an older one
+			return "", skipped, err
+		}
+	}
+	if name == "" {
+		return "", skipped, errors.Join(append([]error{malformed("no valid copy was found")}, skipped...)...)
+	}
+	if err := SetLatest(dir, name); err != nil {
+		return "", skipped, err
+	}
+	if i := slices.IndexFunc(all, func(o remoteCheckpoint) bool { return o.name == pointers[BestFile] }); i >= 0 {
+		if all[i].name != name {
+			err = c.downloadCheckpoint(ctx, run, all[i], dir)
+		}
+		if err == nil {
+			err = SetBest(dir, all[i].name)
+		}
+		if err != nil && !errors.Is(err, ErrFormat) { // the copy may be valid
+			return "", skipped, err
+		}
+		if err != nil {
+			skipped = append(skipped, err)
+		}
+	}
+	damaged, err := c.restoreFiles(ctx, run, temporary)
+	if skipped = append(skipped, damaged...); err != nil {
+		return "", skipped, err
+	}
+	for _, file := range []string{rundir.JobFile, rundir.RunFile} { // a run needs these even without a checksum
+		if fspath.Exists(filepath.Join(temporary, file)) {
+			continue
+		}
+		text, err := c.getBytes(ctx, path.Join(run, file), maxJob)
+		if err == nil && file == rundir.RunFile {
+			_, err = parseRunInfo(path.Join(run, file), text)
+		}
+		if err == nil {
+			err = os.WriteFile(filepath.Join(temporary, file), text, 0o644)
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", skipped, err
+		}
+	}
+	if err := errors.Join(os.Chmod(temporary, 0o755), atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
+		return "", skipped, err
+	}
+	return name, skipped, nil
+}
+
+// downloadCheckpoint downloads and verifies a checkpoint into dir. It leaves nothing behind on
+// error.
+func (c *Copies) downloadCheckpoint(ctx context.Context, run string, o remoteCheckpoint, dir string) (err error) {
+	to, from := filepath.Join(dir, o.name), path.Join(run, rundir.CheckpointsFolder, o.name)
+	defer func() {
+		if err != nil {
+			os.RemoveAll(to)
+			err = fmt.Errorf("%s: %w", from, err)
+		}
+	}()
+	if o.err != nil {
+		return o.err
+	}
+	if err := os.MkdirAll(to, 0o755); err != nil {
+		return err
+	}
+	sizes := map[string]int64{ManifestFile: maxManifest}
+	for name, sum := range o.manifest.Files {
+		sizes[name] = sum.Size
+	}
+	for name, size := range sizes {
+		// One extra byte is enough to detect an oversized object.
+		if _, err := c.downloadPrefix(ctx, path.Join(from, name), filepath.Join(to, name), size+1); err != nil {
+			return wrapNotExist(err)
+		}
+	}
+	return errors.Join(verifyChecksums(to), atomicfile.SyncDir(to))
+}
