@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mp/coordinator"
@@ -37,6 +38,9 @@ type runSinks struct {
 
 	openMu sync.Mutex
 	logs   sync.Map // the *runLog of each job that has one open
+
+	removed     sync.Map              // the last state of each removed job, if runs are exported to MLflow
+	lastFailure atomic.Pointer[error] // of any sink, since all events were last found recorded
 }
 
 func newRunSinks(c Config) *runSinks {
@@ -53,7 +57,7 @@ func newRunSinks(c Config) *runSinks {
 func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	log, err := r.open(job)
 	if err != nil || log == nil {
-		return nil, err
+		return nil, r.noteFailure(err)
 	}
 	all := metrics.Tee{log}
 	if r.track.URL != "" {
@@ -72,7 +76,7 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	if r.console != nil {
 		all = append(all, sinceFilter{sink: r.console, since: r.started})
 	}
-	return jobSink{all, log.uid}, nil
+	return jobSink{all, log.uid, r}, nil
 }
 
 // open returns the log of a job's run, which the caller must close. The log is a shared sink that
@@ -153,17 +157,36 @@ func (r *runSinks) openLogFiles(dir string) (*metrics.JSONL, error) {
 // mlflowStatus returns the MLflow status of a finished job, or "" if it has not finished.
 func (r *runSinks) mlflowStatus(job string) string {
 	j, err := r.LookupJob(job)
-	if err != nil {
+	if last, ok := r.removed.Load(job); ok {
+		j, err = last.(*mppb.Job), nil
+	}
+	if err != nil || r.isSuperseded(j) {
 		return ""
 	}
 	return map[mppb.Job_State]string{mppb.Job_DONE: "FINISHED", mppb.Job_FAILED: "FAILED", mppb.Job_CANCELLED: "KILLED"}[j.State]
 }
 
+// isSuperseded reports whether `mp train` has cancelled j in order to continue its run with a new job.
+func (r *runSinks) isSuperseded(j *mppb.Job) bool {
+	return r.fixedRun != "" && j.State == mppb.Job_CANCELLED && time.Unix(0, j.Submitted).Before(r.started)
+}
+
+// noteFailure remembers err, unless it is nil, and returns it.
+func (r *runSinks) noteFailure(err error) error {
+	if err != nil {
+		r.lastFailure.Store(&err)
+	}
+	return err
+}
+
 // jobSink drops the events of other jobs with the same name. A worker that outlived its cluster may still send them.
 type jobSink struct {
 	metrics.Tee
-	uid string
+	uid   string
+	sinks *runSinks
 }
+
+func (s jobSink) Err() error { return s.sinks.noteFailure(s.Tee.Err()) }
 
 func (s jobSink) Emit(e metrics.Event) {
 	if e.BelongsTo(s.uid) {

@@ -30,7 +30,7 @@ type Config struct {
 	Logger     *slog.Logger
 	Auth       Auth
 	Warn       func(text string) // also receives the warnings, for a terminal; may be nil
-	// FinalStatus is called on Close and returns the run's final status: FINISHED, FAILED or KILLED. If
+	// FinalStatus is polled, and returns the run's final status: FINISHED, FAILED or KILLED. If
 	// it is nil or returns "", the run remains RUNNING.
 	FinalStatus func() string
 
@@ -162,22 +162,18 @@ func (s *Sink) takePending() (batch, bool) {
 	return b, s.closing
 }
 
-// run sends the buffered batch periodically until the sink is closed or an error is permanent. On closing, it also
-// sends the run's final status.
+// run sends the buffered batch periodically until the sink is closed or an error is permanent. It also sends the
+// run's final status, as soon as there is one.
 func (s *Sink) run(ctx context.Context) {
 	ticker := time.NewTicker(sendInterval)
 	defer ticker.Stop()
-	for {
+	for isFinished := false; ; {
 		b, closing := s.takePending()
 		if !s.retry(ctx, func() error { return s.server.send(ctx, b) }) {
 			return
 		}
+		isFinished = isFinished || s.sendFinalStatus(ctx)
 		if closing {
-			if s.c.FinalStatus != nil {
-				if status := s.c.FinalStatus(); status != "" {
-					s.retry(ctx, func() error { return s.server.finishRun(ctx, status) })
-				}
-			}
 			return
 		}
 		select {
@@ -187,6 +183,21 @@ func (s *Sink) run(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// sendFinalStatus reports whether the run has ended. If so, it sends the remaining metrics and the status.
+func (s *Sink) sendFinalStatus(ctx context.Context) bool {
+	if s.c.FinalStatus == nil {
+		return false
+	}
+	status := s.c.FinalStatus()
+	if status == "" {
+		return false
+	}
+	if rest, _ := s.takePending(); s.retry(ctx, func() error { return s.server.send(ctx, rest) }) {
+		s.retry(ctx, func() error { return s.server.finishRun(ctx, status) })
+	}
+	return true
 }
 
 // warn logs a problem with the server, and passes it to Config.Warn.
