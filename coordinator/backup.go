@@ -5,10 +5,10 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -34,12 +34,14 @@ const (
 	BackupMetadataFile = "backup.json"
 	backupState        = "state.json"
 	backupRuns         = "runs"
-	BackupSums         = "SHA256SUMS" // checksums of all other entries; written last, it marks the backup as complete
+	BackupOmissions    = "omitted.txt" // a line for each finished run that is incomplete, if any
+	BackupSums         = "SHA256SUMS"  // checksums of all other entries; written last, it marks the backup as complete
 )
 
 // backupFormat is the version of the archive layout. Format 1 has no concurrent jobs. Format 2 has
-// no unique IDs and no logs, and stores a pack for each job.
-const backupFormat = 3
+// no unique IDs and no logs, and stores a pack for each job. Format 3 has only the inputs, checkpoints
+// and logs of unfinished jobs.
+const backupFormat = 4
 
 // backupMetadata is the content of backup.json.
 type backupMetadata struct {
@@ -67,13 +69,14 @@ const maxBackupAttempts = 5
 // backupContents is a state snapshot with the files that it refers to.
 type backupContents struct {
 	state        []byte
-	files        []backupFile
-	missingPacks []string // see backupMetadata
+	decoded      *membership.State
+	files        []backupFile // of unfinished jobs
+	missingPacks []string     // see backupMetadata
 }
 
-// Backup streams a consistent snapshot of the state, followed by the inputs, checkpoints and logs
-// of the unfinished jobs.
-func (c *clusterService) Backup(_ *mppb.BackupRequest, stream mppb.Cluster_BackupServer) error {
+// Backup streams a consistent snapshot of the state, followed by the complete runs and
+// datasets of the unfinished jobs and, on request, the runs of the others.
+func (c *clusterService) Backup(req *mppb.BackupRequest, stream mppb.Cluster_BackupServer) error {
 	loop := c.leading.Load() // the leader loop; nil on other nodes
 	if loop == nil {
 		return c.notLeader()
@@ -84,6 +87,9 @@ func (c *clusterService) Backup(_ *mppb.BackupRequest, stream mppb.Cluster_Backu
 		var err error
 		if all, err = c.collectBackup(stream.Context()); err == nil {
 			break
+		}
+		if lost, ok := errors.AsType[*lostError](err); ok && lost.isCertain() {
+			c.discardLostCheckpoint(stream.Context(), lost)
 		}
 		if attempt == maxBackupAttempts || stream.Context().Err() != nil {
 			return err
@@ -100,22 +106,13 @@ func (c *clusterService) Backup(_ *mppb.BackupRequest, stream mppb.Cluster_Backu
 	if err != nil {
 		return status.Error(codes.Internal, err.Error())
 	}
-	for _, small := range []struct {
-		name    string
-		content []byte
-	}{{BackupMetadataFile, text}, {backupState, all.state}} {
-		sum := sha256.Sum256(small.content)
-		file := &mppb.FileState{Path: small.name, Size: uint64(len(small.content)), Sha256: hex.EncodeToString(sum[:])}
-		if err := c.sendChunks(stream, file, bytes.NewReader(small.content), 0); err != nil {
-			return err
-		}
+	if err := cmp.Or(c.sendBytes(stream, BackupMetadataFile, text), c.sendBytes(stream, backupState, all.state)); err != nil {
+		return err
 	}
-	for _, f := range all.files {
-		if err := c.sendChunks(stream, &mppb.FileState{Path: f.name, Size: f.record.Size, Sha256: f.record.SHA256}, f.file, 0); err != nil {
-			return err
-		}
+	if err := c.sendFiles(stream, all.files); err != nil || !req.Finished {
+		return err
 	}
-	return nil
+	return c.sendFinishedRuns(stream, all.decoded)
 }
 
 func closeAll(files []backupFile) {
@@ -124,8 +121,8 @@ func closeAll(files []backupFile) {
 	}
 }
 
-// collectBackup snapshots the replicated state (c.fsm) and opens the inputs, checkpoints, pointers
-// and logs of its unfinished jobs. The caller closes them, unless there is an error.
+// collectBackup snapshots the replicated state (c.fsm) and opens the files
+// of its unfinished jobs. The caller closes them, unless there is an error.
 func (c *Coordinator) collectBackup(ctx context.Context) (all backupContents, err error) {
 	defer func() {
 		if err != nil {
@@ -146,12 +143,13 @@ func (c *Coordinator) collectBackup(ctx context.Context) (all backupContents, er
 	if all.state, err = json.Marshal(s); err != nil {
 		return all, status.Error(codes.Internal, err.Error())
 	}
+	all.decoded = s
 	packs := map[string]error{} // by path: the result of opening it for the first job that lists it
 	for _, j := range s.Jobs {
 		if j.State.Ended() {
 			continue
 		}
-		needed := slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool { return uploadOrder(f.Path) == 0 })
+		needed := slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool { return !isBackedUp(f.Path) })
 		slices.SortStableFunc(needed, func(a, b membership.FileState) int { return CompareUploadOrder(a.Path, b.Path) })
 		for _, f := range needed {
 			err, tried := packs[f.Path]
@@ -170,10 +168,16 @@ func (c *Coordinator) collectBackup(ctx context.Context) (all backupContents, er
 			}
 			packs[f.Path] = err
 		}
-		for _, name := range rundir.LogFiles() { // opened after the checkpoints, so that the logs cover them
-			if file, record, err := c.openUnrecorded(ctx, j.Directory, name); err == nil {
-				all.files = append(all.files, backupFile{path.Join(backupRuns, j.Directory, name), record, file})
+		unrecorded, err := c.listUnrecorded(j) // after the checkpoints, so that the logs cover them
+		if err != nil {
+			return all, c.fileError(j.Directory, err)
+		}
+		for _, p := range unrecorded {
+			file, record, err := c.openUnrecorded(ctx, j.Directory, p)
+			if err != nil {
+				return all, c.fileError(p, err)
 			}
+			all.files = append(all.files, backupFile{path.Join(backupRuns, j.Directory, p), record, file})
 		}
 	}
 	return all, nil
@@ -191,7 +195,7 @@ func (c *Coordinator) addFileToBackup(ctx context.Context, all *backupContents, 
 		c.mirror.forget(j.Directory, f.Path) // another coordinator may have it
 		return c.fileError(f.Path, err)
 	}
-	if size, sum, err := transfer.Sum(ctx, file); err != nil || uint64(size) != f.Size || sum != f.SHA256 {
+	if size, sum, err := transfer.Sum(ctx, io.LimitReader(file, int64(f.Size))); err != nil || uint64(size) != f.Size || sum != f.SHA256 {
 		file.Close()
 		return status.Errorf(codes.Aborted, "%s of %s was replaced during the backup; try again", f.Path, j.ID)
 	}
@@ -207,22 +211,32 @@ func MissingPacks(text []byte) []string {
 }
 
 // CompareUploadOrder orders the paths of a run's files in the order in which they must be written.
-func CompareUploadOrder(a, b string) int { return cmp.Compare(uploadOrder(a), uploadOrder(b)) }
+func CompareUploadOrder(a, b string) int { return cmp.Compare(rundir.KindOf(a), rundir.KindOf(b)) }
 
-// uploadOrder ranks the files needed to resume a run: 1 for inputs and checkpoint data, 2 for the
-// manifest.json that completes a checkpoint, and 3 for pointers. It returns 0 for any other file.
-func uploadOrder(p string) int {
-	switch {
-	case isPointer(p):
-		return 3
-	case files.IsInput(p):
-		return 1
-	case files.CheckpointOf(p) == "":
-		return 0
-	case files.IsManifest(p):
-		return 2
+// isBackedUp reports whether p belongs to a complete run, or is a pack.
+func isBackedUp(p string) bool { return rundir.KindOf(p) != rundir.Other || files.IsDataset(p) }
+
+// listUnrecorded returns the files of a job's complete run that only this node's disk lists.
+func (c *Coordinator) listUnrecorded(j *membership.Job) ([]string, error) {
+	paths, err := c.files.List(j.Directory)
+	return slices.DeleteFunc(paths, func(p string) bool {
+		return !isServedUnrecorded(p) || slices.ContainsFunc(j.Files, func(f membership.FileState) bool { return f.Path == p })
+	}), err
+}
+
+// sendBytes adds an entry to a backup.
+func (c *Coordinator) sendBytes(stream mppb.Cluster_BackupServer, name string, content []byte) error {
+	file := &mppb.FileState{Path: name, Size: uint64(len(content)), Sha256: fmt.Sprintf("%x", sha256.Sum256(content))}
+	return c.sendChunks(stream, file, bytes.NewReader(content), 0)
+}
+
+func (c *Coordinator) sendFiles(stream mppb.Cluster_BackupServer, all []backupFile) error {
+	for _, f := range all {
+		if err := c.sendChunks(stream, &mppb.FileState{Path: f.name, Size: f.record.Size, Sha256: f.record.SHA256}, f.file, 0); err != nil {
+			return err
+		}
 	}
-	return 1
+	return nil
 }
 
 // ErrBackup is wrapped by the error of Restore if the input is corrupt, truncated or not a backup.

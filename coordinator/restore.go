@@ -110,6 +110,9 @@ func Restore(c RestoreConfig, from io.ReadSeeker) (Restored, error) {
 		}
 		writable[j.Directory] = err == nil
 	}
+	for directory, j := range listFinished(s) {
+		writable[directory] = isRestorable(s, j, filepath.Join(c.RunsDir, directory))
+	}
 	if out.Files, err = b.extractRunFiles(files.New(c.RunsDir), writable, from); err != nil {
 		return Restored{}, err
 	}
@@ -238,7 +241,7 @@ func (b *verifiedBackup) extractRunFiles(s *files.Store, writable map[string]boo
 		}
 		directory, p, _ := strings.Cut(inside, "/")
 		claimed, known := writable[directory]
-		isRunFile := uploadOrder(p) != 0 || isLog(p) // uploadOrder is 0 unless p is an input, a checkpoint file or a pointer
+		isRunFile := isBackedUp(p) || isJobRecord(p)
 		if !known || !isRunFile || files.CheckPath(p) != nil {
 			return invalidBackupError("%q is not a checkpoint, log or input file of a job", name)
 		}
@@ -247,7 +250,7 @@ func (b *verifiedBackup) extractRunFiles(s *files.Store, writable map[string]boo
 		}
 		existing, onDisk, err := s.Open(directory, p)
 		exists := err == nil && existing.Close() == nil
-		if exists && isLog(p) && onDisk >= size { // logs only grow
+		if exists && isAppendOnly(p) && onDisk >= size { // logs only grow
 			return nil
 		}
 		if ckpt := files.CheckpointOf(p); ckpt != "" && !cleared[directory+"/"+ckpt] {

@@ -9,6 +9,7 @@ import (
 	"mp/cmd/cli"
 	"mp/coordinator"
 	"mp/internal/admin/backup"
+	"mp/internal/plain"
 	"mp/internal/quantity"
 )
 
@@ -19,10 +20,9 @@ func newBackupCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "backup FILE",
 		Short: "Back up the state of a running cluster",
-		Long: "Write a consistent snapshot of a running cluster to FILE: jobs, ledgers, events, quarantines, and the datasets, checkpoints and logs of unfinished jobs. FILE is " +
+		Long: "Write a consistent snapshot of a running cluster to FILE: jobs, ledgers, events, quarantines, every job's run, and the datasets of unfinished jobs. FILE is " +
 			"written atomically, with mode 0600.\n\n" +
-			"The cluster secret is included only with --with-secret; without it, all other processes must rejoin the restored cluster. Files of finished jobs " +
-			"(in --runs) are not included.",
+			"The cluster secret is included only with --with-secret; without it, all other processes must rejoin the restored cluster.",
 		Example:     "  mp coordinator backup mp.backup --coordinator 10.0.0.1:7070\n  mp coordinator backup mp.backup --with-secret --data-dir /var/lib/mp",
 		Args:        cli.ExactArgs("FILE"),
 		Annotations: map[string]string{cli.OutputArgument: "FILE"},
@@ -31,6 +31,7 @@ func newBackupCommand(e *cli.Env) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&o.DataDir, "data-dir", coordinator.DefaultConfig().DataDir, "local coordinator directory to read the cluster secret from, unless --token is set")
 	f.BoolVar(&o.WithSecret, "with-secret", false, "include the cluster secret; anyone with the file can then join the cluster in any role")
+	f.BoolVar(&o.Finished, "finished", true, "include the runs of finished jobs")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		o.Cluster, o.File = cluster.Target, args[0]
 		result, err := backup.Create(c.Context(), o)
@@ -44,6 +45,9 @@ func newBackupCommand(e *cli.Env) *cobra.Command {
 
 func printBackup(e *cli.Env, b backup.Result) error {
 	warnAboutMissingPacks(e, b.MissingPacks)
+	for _, files := range b.Omitted {
+		fmt.Fprintf(e.Stderr, "warning: the backup lacks %s, which no coordinator could read\n", plain.Escape(files))
+	}
 	if e.JSON {
 		return e.PrintJSON(b)
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"google.golang.org/grpc"
 
@@ -24,6 +25,7 @@ type Options struct {
 	File       string
 	DataDir    string // a local coordinator's directory, which provides the cluster secret if Cluster has no token
 	WithSecret bool   // store the cluster secret in the backup
+	Finished   bool   // include the runs of jobs that have ended
 }
 
 // Result describes a backup file.
@@ -34,6 +36,7 @@ type Result struct {
 	Secret bool   `json:"secret"` // the file contains the cluster secret
 
 	MissingPacks []string `json:"missing_packs,omitempty"` // jobs whose dataset is not in the backup
+	Omitted      []string `json:"omitted,omitempty"`       // unreadable files of finished jobs, one entry for each job
 }
 
 // Create writes a snapshot of a running cluster to a file, atomically and with mode 0600.
@@ -63,15 +66,19 @@ func Create(ctx context.Context, o Options) (Result, error) {
 		if err := f.Truncate(0); err != nil {
 			return err
 		}
-		stream, err := mppb.NewClusterClient(conn).Backup(ctx, &mppb.BackupRequest{})
+		stream, err := mppb.NewClusterClient(conn).Backup(ctx, &mppb.BackupRequest{Finished: o.Finished})
 		if err != nil {
 			return err
 		}
+		r.Omitted = nil
 		r.Files, err = writeArchive(f, secret, func() (*mppb.FilePart, error) {
 			defer transfer.ReportProgress(ctx)
 			chunk, err := stream.Recv()
 			if chunk.GetFile().GetPath() == coordinator.BackupMetadataFile { // this file fits in one chunk
 				r.MissingPacks = coordinator.MissingPacks(chunk.Data)
+			}
+			if chunk.GetFile().GetPath() == coordinator.BackupOmissions { // so does this one
+				r.Omitted = strings.Split(strings.TrimSpace(string(chunk.Data)), "\n")
 			}
 			return chunk, err
 		})
