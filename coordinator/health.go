@@ -69,23 +69,29 @@ const factsTimeout = time.Second
 // worker as connected.
 func (c *Coordinator) Facts() metrics.ClusterStats {
 	out := metrics.ClusterStats{IsLeader: c.IsLeader()}
+	out.Disks = metrics.ReadDisks(map[string]string{"runs": c.cfg.RunsDir, "data-dir": c.cfg.DataDir})
 	out.Failures, out.LeaderChanges = c.counters.read()
 	if node := c.raftNode.Load(); node != nil {
 		out.Term, out.Applied, out.Committed = node.raft.CurrentTerm(), node.raft.AppliedIndex(), node.raft.CommitIndex()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), factsTimeout)
 	defer cancel()
-	connected := map[uint64]bool{}
+	workers := map[uint64]membership.WorkerInfo{}
 	loop := c.leading.Load()
 	haveStatus := loop != nil && loop.callCancelable(ctx, func() {
 		c.fsm.read(func(s *membership.State) {
 			for _, w := range s.Workers {
-				connected[w.ID] = loop.decider.WorkerInfo(s, w.ID).Connected
+				workers[w.ID] = loop.decider.WorkerInfo(s, w.ID)
 			}
 		})
 	}) == nil
 	c.fsm.read(func(s *membership.State) {
-		out.Workers = workersByState(s, func(id uint64) bool { return !haveStatus || connected[id] })
+		out.Workers = workersByState(s, func(id uint64) bool { return !haveStatus || workers[id].Connected })
+		for _, w := range s.Workers {
+			if haveStatus && workers[w.ID].Status.DiskFault != "" {
+				out.Workers[metrics.WorkerSetAside]++
+			}
+		}
 		for _, j := range s.Jobs {
 			out.Jobs = append(out.Jobs, jobStats(j))
 		}

@@ -17,6 +17,11 @@ func (w *Worker) Facts() metrics.WorkerStats {
 	if s == nil {
 		return metrics.WorkerStats{Phase: phaseName(mppb.Phase_LOADING)}
 	}
+	directories := map[string]string{"scratch": w.Scratch}
+	if w.Cache != nil {
+		directories["cache"] = w.Cache.Dir
+	}
+	disks := metrics.ReadDisks(directories)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	st := s.status
@@ -25,7 +30,7 @@ func (w *Worker) Facts() metrics.WorkerStats {
 		Job: st.Job, Update: st.Update, View: st.View, Progress: s.progress.Load(),
 		// Skew is the time per step that the group waits for this worker.
 		Memory: st.MemoryBytes, ShardSeconds: st.ShardSeconds, Skew: st.ArrivalSkew, PerStep: st.StepSeconds,
-		GPU: gpuUsage(w.Device),
+		GPU: gpuUsage(w.Device), Disks: disks,
 	}
 }
 

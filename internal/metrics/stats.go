@@ -1,6 +1,11 @@
 package metrics
 
-import "time"
+import (
+	"path/filepath"
+	"time"
+
+	"mp/internal/fspath"
+)
 
 // ClusterStats is a snapshot of the cluster from one coordinator. A follower's snapshot may be
 // stale.
@@ -13,11 +18,15 @@ type ClusterStats struct {
 	Failures      map[string]uint64 // workers lost under this leader since the process started, by cause
 	Workers       map[string]int    // counts by state; see WorkerStates
 	Jobs          []JobStats        // includes only the most recent finished jobs
+
+	Disks         []DiskStats
+	FailingCopies int    // runs whose last copy to --checkpoints failed
+	CopyFailures  uint64 // failed attempts since the process started
 }
 
 // WorkerStates returns the keys of ClusterStats.Workers.
 func WorkerStates() []string {
-	return []string{WorkerComputing, WorkerCopying, WorkerWaiting, WorkerAway, WorkerQuarantined}
+	return []string{WorkerComputing, WorkerCopying, WorkerWaiting, WorkerAway, WorkerQuarantined, WorkerSetAside}
 }
 
 // States of workers.
@@ -27,6 +36,7 @@ const (
 	WorkerWaiting     = "waiting"     // in no view
 	WorkerAway        = "away"        // disconnected from the leader
 	WorkerQuarantined = "quarantined" // excluded after repeated device failures
+	WorkerSetAside    = "set_aside"   // its disk fails; it also counts in one of the first three states
 )
 
 // JobStats is a snapshot of one job.
@@ -57,4 +67,24 @@ type WorkerStats struct {
 	Skew         float64 // seconds per step that the other workers waited for this one, recent mean
 	PerStep      float64 // seconds between two updates, recent mean
 	GPU          *GPU    // nil without a GPU or driver statistics
+	Disks        []DiskStats
+}
+
+// DiskStats is the space, in bytes, on the file system of a directory.
+type DiskStats struct {
+	Directory  string // the flag that names it, such as "runs"
+	Free, Size uint64
+}
+
+// ReadDisks measures directories, given by their flags. One that does not exist yet counts as its parent.
+func ReadDisks(paths map[string]string) (disks []DiskStats) {
+	for flag, path := range paths {
+		for !fspath.Exists(path) && path != filepath.Dir(path) {
+			path = filepath.Dir(path)
+		}
+		if free, size, err := fspath.Space(path); err == nil {
+			disks = append(disks, DiskStats{Directory: flag, Free: free, Size: size})
+		}
+	}
+	return disks
 }

@@ -263,7 +263,7 @@ func TestCredentialsAreSentAndRejectionsShown(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}))
 		s, err := New(Config{URL: strings.Replace(httpServer.URL, "//", "//"+c.user, 1), Auth: c.auth, Logger: slog.New(slog.DiscardHandler),
-			Warn: func(text string) { warning = text }, closeTimeout: time.Minute}, runEvents("1", 1))
+			Warn: func(text string) { warning = text }, closeTimeout: time.Minute}, slices.Values(runEvents("1", 1)))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -42,7 +42,11 @@ type clusterCollector struct{ read func() metrics.ClusterStats }
 //   - waiting: in no view
 //   - away: disconnected from the leader
 //   - quarantined: a device that is excluded after repeated failures
+//   - set_aside: its disk fails
 type clusterMetrics struct {
+	failingCopies, copyFailures constMetric
+	disks                       diskMetrics
+
 	isLeader, term, applied, committed, leaderChanges, failures, workers, jobs constMetric
 	update, updates, epochs, lost, repeated, checkpointAge                     constMetric
 }
@@ -57,7 +61,7 @@ func newClusterMetrics() clusterMetrics {
 		leaderChanges: newConstMetric(counter, "mp_leader_changes_total", "Leader changes seen by this coordinator."),
 		failures: newConstMetric(counter, "mp_failures_total",
 			"Workers lost while this coordinator was the leader, by cause: vanished, failed, silent, stuck, accused, absent.", "cause"),
-		workers: newConstMetric(gauge, "mp_workers", "Workers by state: computing, copying, waiting, away; quarantined devices.", "state"),
+		workers: newConstMetric(gauge, "mp_workers", "Workers by state: computing, copying, waiting, away, set_aside; quarantined devices.", "state"),
 		jobs:    newConstMetric(gauge, "mp_jobs", "Jobs by state.", "state"),
 		update:  newConstMetric(gauge, "mp_job_committed_updates", "Updates of a job that every worker has applied.", "run"),
 		updates: newConstMetric(gauge, "mp_job_updates", "Total updates of a job.", "run"),
@@ -67,6 +71,9 @@ func newClusterMetrics() clusterMetrics {
 		repeated: newConstMetric(gauge, "mp_repeated_samples",
 			"Training samples that committed updates used twice in an epoch, according to the ledger. Should be 0.", "run"),
 		checkpointAge: newConstMetric(gauge, "mp_checkpoint_age_seconds", "Seconds since the latest complete checkpoint of an active job.", "run"),
+		failingCopies: newConstMetric(gauge, "mp_failing_copies", "Runs whose last copy to --checkpoints failed."),
+		copyFailures:  newConstMetric(counter, "mp_copy_failures_total", "Failed attempts to copy a run to --checkpoints."),
+		disks:         newDiskMetrics(),
 	}
 }
 
@@ -76,6 +83,7 @@ func (c clusterCollector) Describe(to chan<- *client.Desc) {
 	for _, f := range []constMetric{
 		t.isLeader, t.term, t.applied, t.committed, t.leaderChanges, t.failures, t.workers,
 		t.jobs, t.update, t.updates, t.epochs, t.lost, t.repeated, t.checkpointAge,
+		t.failingCopies, t.copyFailures, t.disks.free, t.disks.size,
 	} {
 		to <- f.desc
 	}
@@ -93,6 +101,9 @@ func (c clusterCollector) Collect(to chan<- client.Metric) {
 	to <- t.applied.withValue(float64(stats.Applied))
 	to <- t.committed.withValue(float64(stats.Committed))
 	to <- t.leaderChanges.withValue(float64(stats.LeaderChanges))
+	to <- t.failingCopies.withValue(float64(stats.FailingCopies))
+	to <- t.copyFailures.withValue(float64(stats.CopyFailures))
+	t.disks.collect(to, stats.Disks)
 	for cause, n := range stats.Failures {
 		to <- t.failures.withValue(float64(n), cause)
 	}
@@ -127,6 +138,8 @@ type workerCollector struct{ read func() metrics.WorkerStats }
 // (connecting the ring), copying (fetching the training state), computing, reducing (in the
 // all-reduce), validating, saving (a checkpoint) and paused.
 type workerMetrics struct {
+	disks diskMetrics
+
 	joined, workerID, phase, update, view, progress, memory, shard, skew, step constMetric
 	gpuBusy, gpuMemUsed, gpuMemTotal                                           constMetric
 }
@@ -134,6 +147,7 @@ type workerMetrics struct {
 func newWorkerMetrics() workerMetrics {
 	gauge, counter := client.GaugeValue, client.CounterValue
 	return workerMetrics{
+		disks:       newDiskMetrics(),
 		joined:      newConstMetric(gauge, "mp_worker_joined", "1 if this worker is registered with a coordinator."),
 		workerID:    newConstMetric(gauge, "mp_worker_identity", "Worker ID assigned by the cluster; 0 if none yet."),
 		phase:       newConstMetric(gauge, "mp_worker_phase", "1 for this worker's current phase.", "phase"),
@@ -155,7 +169,7 @@ func (c workerCollector) Describe(to chan<- *client.Desc) {
 	t := newWorkerMetrics()
 	for _, f := range []constMetric{
 		t.joined, t.workerID, t.phase, t.update, t.view, t.progress, t.memory,
-		t.shard, t.skew, t.step, t.gpuBusy, t.gpuMemUsed, t.gpuMemTotal,
+		t.shard, t.skew, t.step, t.gpuBusy, t.gpuMemUsed, t.gpuMemTotal, t.disks.free, t.disks.size,
 	} {
 		to <- f.desc
 	}
@@ -178,6 +192,7 @@ func (c workerCollector) Collect(to chan<- client.Metric) {
 	to <- t.shard.withValue(stats.ShardSeconds)
 	to <- t.skew.withValue(stats.Skew)
 	to <- t.step.withValue(stats.PerStep)
+	t.disks.collect(to, stats.Disks)
 	if g := stats.GPU; g != nil {
 		to <- t.gpuMemUsed.withValue(float64(g.UsedBytes))
 		to <- t.gpuMemTotal.withValue(float64(g.TotalBytes))

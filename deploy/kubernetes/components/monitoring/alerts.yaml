@@ -59,3 +59,24 @@ spec:
           annotations:
             summary: The latest checkpoint of {{ $labels.run }} in {{ $labels.namespace }} is older than two hours
             description: If all workers fail now, the work since then is lost. Lower --checkpoint-every, or check the coordinators' disks.
+        - alert: MPCopiesFailing
+          expr: max by (namespace) (mp_failing_copies) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: Runs in {{ $labels.namespace }} cannot be copied to --checkpoints
+            description: Their newest files are only on the coordinators. mp jobs show ID names the files and the error.
+        - alert: MPDiskSpaceLow
+          expr: mp_disk_free_bytes / mp_disk_size_bytes < 0.1
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            summary: Less than 10 % of the disk of --{{ $labels.directory }} is free on {{ $labels.instance }}
+            description: Enlarge the volume, remove old jobs, or set --checkpoint-retention and --cache-size.
+        - alert: MPWorkerSetAside
+          expr: max by (namespace) (mp_workers{state="set_aside"}) > 0
+          for: 1m
+          labels: {severity: warning}
+          annotations:
+            summary: A worker in {{ $labels.namespace }} gets no jobs because its disk fails
+            description: mp jobs names the worker and the cause. It returns automatically once it can write again.
