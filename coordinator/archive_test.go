@@ -29,20 +29,7 @@ func TestArchivedJobIsAccessibleUntilRemoved(t *testing.T) {
 	}
 	c.controlJob(job, mppb.SteerRequest_CANCEL, codes.OK)
 	before := c.show(job)
-	for i := range 101 {
-		err := c.callLeader(func(ctx context.Context, to mppb.ClusterClient) error {
-			j, err := to.Submit(ctx, &mppb.SubmitRequest{
-				Spec: []byte(testSpec), Directory: fmt.Sprint("other-", i), Key: fmt.Sprint(i), MinWorkers: 9,
-			})
-			if err == nil {
-				_, err = to.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_CANCEL})
-			}
-			return err
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	c.archiveEndedJobs()
 	if n := len(c.leader().Archive()); n != 2 {
 		t.Fatalf("%d jobs are archived, want 2", n)
 	}
@@ -98,5 +85,23 @@ func TestArchivedJobIsAccessibleUntilRemoved(t *testing.T) {
 	c.controlJob(job, mppb.SteerRequest_REMOVE, codes.NotFound)
 	for _, n := range c.nodes {
 		c.waitFor(n.cfg.ID+" has deleted the run", func() bool { return n.readRunFile(job+".json") == "" })
+	}
+}
+
+// archiveEndedJobs ends so many other jobs that the earlier ones are archived.
+func (c *testCluster) archiveEndedJobs() {
+	for i := range 101 {
+		err := c.callLeader(func(ctx context.Context, to mppb.ClusterClient) error {
+			j, err := to.Submit(ctx, &mppb.SubmitRequest{
+				Spec: []byte(testSpec), Directory: fmt.Sprint("other-", i), Key: fmt.Sprint(i), MinWorkers: 9,
+			})
+			if err == nil {
+				_, err = to.Steer(ctx, &mppb.SteerRequest{Id: j.Id, Verb: mppb.SteerRequest_CANCEL})
+			}
+			return err
+		})
+		if err != nil {
+			c.t.Fatal(err)
+		}
 	}
 }

@@ -248,6 +248,11 @@ func (c *clusterService) Steer(ctx context.Context, req *mppb.SteerRequest) (*mp
 		return nil, status.Errorf(codes.InvalidArgument, "unknown job action %s", req.Verb)
 	}
 	before, _ := c.Job(req.Id) // the command itself reports an unknown job
+	if action == membership.Remove {
+		if err := c.awaitRemovable(ctx, req.Id); err != nil {
+			return nil, err
+		}
+	}
 	result, err := loop.proposeInLoop(ctx, membership.Command{ControlJob: &membership.ControlJob{Job: req.Id, Action: action, By: requester(ctx, req.By)}})
 	if err := c.grpcError(result, err); err != nil {
 		return nil, err

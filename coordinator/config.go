@@ -99,6 +99,12 @@ type Config struct {
 	Images mppb.ImagesServer
 	// DatasetBytes limits the total size of uploaded packs. With 0, only free disk space limits it.
 	DatasetBytes int64
+	// Retention is how long a job that has ended keeps checkpoints other than its latest and best. 0 means for ever.
+	Retention time.Duration
+	// FlushLogs is called before a job is done, which waits while it returns an error. It may be nil.
+	FlushLogs func() error
+	// PrepareRemoval is called before an ended job is removed, which waits while it returns an error. It may be nil.
+	PrepareRemoval func(*mppb.Job) error
 	// OpenCopy opens the copy of a run file, named RUN/PATH, that no coordinator has any more. Its error
 	// matches fs.ErrNotExist if there is none. It may be nil.
 	OpenCopy func(ctx context.Context, key string) (io.ReadCloser, error)
@@ -140,6 +146,8 @@ func (c Config) Validate() error {
 		return bad("fail-after is %s; it must be between 100ms and 10m", c.FailAfter)
 	case c.ExpectedWorkers < 0:
 		return bad("the expected number of workers is %d; it must be 1 or more, or 0 if unknown", c.ExpectedWorkers)
+	case c.Retention < 0:
+		return bad("checkpoint-retention is %s; it must be a duration such as 168h, or 0 to delete nothing", c.Retention)
 	case c.StandbyAfter < 0 || c.StandbyAfter > 24*time.Hour:
 		return bad("standby-after is %s; it must be between 0 and 24h", c.StandbyAfter)
 	case c.MinWorkers < 1:

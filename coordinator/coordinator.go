@@ -165,6 +165,9 @@ func (c *Coordinator) Leader() (id, address string) {
 // IsLeader reports whether this node is the leader and its leader loop is running.
 func (c *Coordinator) IsLeader() bool { return c.leading.Load() != nil }
 
+// HasPeers reports whether the cluster has other coordinators.
+func (c *Coordinator) HasPeers() bool { return len(c.otherPeers()) > 0 }
+
 // elapsed returns the monotonic time since New. All decisions use this clock.
 func (c *Coordinator) elapsed() time.Duration { return time.Since(c.started) }
 
@@ -233,6 +236,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	wg.Go(func() { c.mirrorArchive(inner) })
 	if !c.cfg.Embedded {
 		wg.Go(func() { c.lockActiveRuns(inner) })
+		wg.Go(func() { c.expireCheckpoints(inner) })
 	}
 	wg.Go(func() {
 		select {

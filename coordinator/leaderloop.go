@@ -196,6 +196,7 @@ func (loop *leaderLoop) run(ctx context.Context) {
 			Timeouts: loop.c.timeouts, MinWorkers: cfg.MinWorkers, Protocol: mppb.Protocol, Version: cfg.Version, Node: cfg.ID,
 			Dismiss: cfg.StopWorkersWhenIdle, Embedded: cfg.Embedded, ExpectedWorkers: cfg.ExpectedWorkers, ResolveOptions: cfg.ResolveOptions,
 			StandbyAfter: cfg.StandbyAfter,
+			CheckResults: func(check membership.ResultCheck) { wg.Go(func() { loop.checkResults(ctx, check) }) },
 		}, s, loop.now())
 	})
 	loop.c.removeAttackFiles() // temporary files of attack jobs, whose upload may have outlasted the previous term

@@ -63,13 +63,16 @@ func (c *Coordinator) JobEvents(job string, after uint64) (events []*mppb.Event)
 // Warn adds a warning about metrics to a job's events. It reports whether it succeeded, which
 // requires leadership.
 func (c *Coordinator) Warn(ctx context.Context, job, text, advice string) bool {
+	return c.AddNote(ctx, membership.Note{Topic: "metrics", Job: job, Text: text, Advice: advice, Warning: true})
+}
+
+// AddNote is like Warn for any event.
+func (c *Coordinator) AddNote(ctx context.Context, note membership.Note) bool {
 	loop := c.leading.Load() // the leader's event loop; nil on other nodes
 	if loop == nil {
 		return false
 	}
-	_, err := loop.propose(ctx, membership.Command{Note: &membership.Note{
-		Topic: "metrics", Job: job, Text: text, Advice: advice, Warning: true,
-	}})
+	_, err := loop.propose(ctx, membership.Command{Note: &note})
 	return err == nil
 }
 

@@ -202,6 +202,7 @@ func (e *engine) runView(ctx context.Context, a assignment) error {
 	}
 	e.control.updateStatus(func(s *mppb.Status) {
 		s.View, s.Fault, s.Phase = a.view.Number, nil, mppb.Phase_READY
+		s.Finished = s.Finished && a.rank < 0 // A member finishes again.
 		s.StepTime, s.InboundDelay, s.ArrivalSkew, s.ImagesPerSecond = nil, 0, 0, 0
 	})
 	if len(a.view.Members) == 0 {

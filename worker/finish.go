@@ -10,6 +10,7 @@ import (
 	"mp/internal/metrics"
 	"mp/internal/metrics/score"
 	"mp/internal/protocol/mppb"
+	"mp/worker/train"
 )
 
 // Result summarizes a finished run.
@@ -33,6 +34,9 @@ func (v *viewRun) finishRun(ctx context.Context) error {
 	history, epochs := &v.replica.State.History, v.position().Epoch
 	best := history.Best
 	v.setPhase(mppb.Phase_SAVING)
+	if v.result != nil { // The job was not done after the previous view, so a file may have been lost.
+		v.savedPos, v.savedBestStep = train.NoPosition, 0
+	}
 	if v.isWriter {
 		if err := v.saveDurably(ctx); err != nil {
 			return err
@@ -52,6 +56,9 @@ func (v *viewRun) finishRun(ctx context.Context) error {
 	v.result = &Result{
 		Best: best.Score, BestEpoch: best.Epoch, Epochs: epochs, Checkpoint: bestName(*v.spec(), best.Step),
 		SHA256: digests.Weights, OptimizerSHA256: digests.Optimizer, Duration: time.Since(v.meter.start), ImagesPerSecond: v.meter.meanThroughput(),
+	}
+	if best.Epoch == 0 { // The job resumed a finished checkpoint, and validated nothing.
+		v.result.Checkpoint = checkpointName(*v.spec(), v.position(), false)
 	}
 	v.reportPosition()
 	v.emitStateDigest(true)

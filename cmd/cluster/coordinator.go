@@ -74,6 +74,7 @@ func (o *coordinatorOptions) addFlags(c *cobra.Command) {
 	f.StringVar(&o.dataDir, "data-dir", d.DataDir, "persistent directory for the raft log and NATS data")
 	f.StringVar(&o.config.RunsDir, "runs", d.RunsDir, "parent directory of run directories")
 	f.StringVar(&o.checkpointCopies, "checkpoints", "", cli.CopiesHelp)
+	f.DurationVar(&o.config.Retention, "checkpoint-retention", 0, "how long finished jobs keep their intermediate checkpoints, such as 168h; the latest and the best always remain; 0 deletes nothing")
 	f.StringVar(&o.serveData, "serve-data", "", "dataset to serve to workers that have no --data; a folder or archive of images, or a folder of packs; default: none")
 	cli.AddDatasetFlags(f, &o.packs.Choices)
 	f.Float64Var(&o.cache.Size, "cache-size", 0, "maximum size of the datasets uploaded with jobs, in gigabytes; those of finished jobs are evicted first; 0 means no limit")

@@ -154,7 +154,7 @@ func TestManifestPublishesCheckpoint(t *testing.T) {
 		t.Errorf("overwrite a complete checkpoint: got %v, want ErrTaken", err)
 	}
 	want := []string{dir + checkpoint.ManifestFile, dir + "model.safetensors"}
-	if got, err := s.List("run"); err != nil || !slices.Equal(got, want) {
+	if got, err := fs.Glob(os.DirFS(filepath.Join(s.dir, "run")), "checkpoints/*/*"); err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 	if err := s.RemoveCheckpoint("run", "update-00000100"); err != nil {

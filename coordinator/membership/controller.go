@@ -46,6 +46,7 @@ type controller struct {
 	// Progress.
 	recordedAt     time.Duration // when Progress was last proposed
 	finishedAt     time.Duration // when rank 0 reported the job as finished; 0: it has not
+	results        resultChecks  // of its files, once it has finished
 	progressSum    uint64        // sum of the members' work counters, which grows while a save advances
 	savingAt       time.Duration // when saving started or last made progress
 	pendingLedger  []LedgerEntry // reported entries of epochs that are not verified yet
@@ -222,6 +223,9 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	if end := jc.failIfRecurring(now, j); end != nil {
 		return end
 	}
+	if end := jc.failIfResultsLost(); end != nil {
+		return end
+	}
 	for i, w := range s.Workers {
 		p := jc.peerList[i]
 		if p.connected && p.status.Job == j.ID && p.status.Failure != "" {
@@ -251,6 +255,9 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	progressPending := j.Update < j.updatesPerEpoch()*uint64(epochs) || j.JobLedger.Verified < epochs
 	if deadline := jc.finishedAt + 5*jc.config.Timeouts.FailAfter; now < deadline && (replicaPending || progressPending) {
 		jc.scheduleWakeup(min(deadline, now+jc.config.Timeouts.Heartbeat))
+		return nil
+	}
+	if !jc.areResultsStored(final.Outcome) {
 		return nil
 	}
 	reason, outcome := "all epochs completed", sanitizeOutcome(final.Outcome)

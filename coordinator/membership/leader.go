@@ -20,6 +20,10 @@ type LeaderConfig struct {
 
 	StandbyAfter time.Duration // how long a worker must slow a job down before it is put on standby; 0: never
 
+	// CheckResults starts the check that must pass before a job is done. It must not block, and is answered
+	// with Leader.ResultsChecked. If it is nil, the workers' report suffices.
+	CheckResults func(ResultCheck)
+
 	// ResolveOptions chooses a job's automatic options for its workers, and
 	// explains the choice. If it is nil, they keep their values, and the shards are chosen as for CPUs.
 	ResolveOptions func(UnresolvedJob) (options map[string]json.RawMessage, reason string)

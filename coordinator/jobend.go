@@ -1,0 +1,115 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"mp/coordinator/files"
+	"mp/coordinator/membership"
+	"mp/internal/checkpoint"
+	"mp/internal/ctxtime"
+	"mp/internal/protocol/mppb"
+)
+
+// checkResults decides whether a job whose workers have finished is done, and tells the decider.
+// While the files can be neither confirmed nor found lost, it warns and tries again.
+func (loop *leaderLoop) checkResults(ctx context.Context, check membership.ResultCheck) {
+	c := loop.c
+	for warned := false; ctx.Err() == nil; ctxtime.Sleep(ctx, time.Second) {
+		j, err := c.Job(check.Job)
+		if err != nil || j.View != check.View {
+			return
+		}
+		damage, err := c.findDamagedResults(ctx, j, check.Outcome)
+		if err == nil && damage == "" && c.cfg.FlushLogs != nil {
+			err = c.cfg.FlushLogs()
+		}
+		if err == nil {
+			_ = loop.post(ctx, func() { // or else the next leader checks again
+				loop.decider.ResultsChecked(loop.now(), check, damage)
+				loop.decisionDue = true
+			})
+			return
+		}
+		if !warned && ctx.Err() == nil {
+			warned = true
+			c.warnOfFile(ctx, j.Id, j.Id+" waits until its files are stored: "+status.Convert(err).Message())
+		}
+	}
+}
+
+// findDamagedResults hashes a job's inputs and its final and best checkpoints, and repairs them from
+// other replicas. It describes the files that remain missing or damaged, or returns "".
+func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outcome membership.Outcome) (string, error) {
+	var promised []membership.FileState
+	err := c.withJob(j.Id, func(_ *membership.State, j *membership.Job) {
+		intermediate := listIntermediate(j)
+		promised = slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool {
+			return files.IsDataset(f.Path) || slices.Contains(intermediate, files.CheckpointOf(f.Path))
+		})
+	})
+	if err != nil {
+		return "", err
+	}
+	slices.SortStableFunc(promised, func(a, b membership.FileState) int { return CompareUploadOrder(a.Path, b.Path) })
+	var damage []string
+	for _, f := range promised {
+		c.mirror.forget(j.Directory, f.Path)
+		err := c.mirror.ensureLocal(ctx, j.Id, j.Directory, f)
+		if lost, ok := errors.AsType[*lostError](err); ok {
+			damage = append(damage, lost.Error())
+		} else if err != nil {
+			return "", err
+		}
+	}
+	if len(damage) > 0 {
+		return strings.Join(damage, "; "), nil
+	}
+	// The state does not tell whether these are the right checkpoints, nor list those of an earlier `mp train`.
+	err = checkpoint.CheckResults(filepath.Join(c.cfg.RunsDir, j.Directory), int(outcome.Epochs), int(outcome.BestEpoch))
+	if err != nil {
+		return err.Error(), nil
+	}
+	return "", nil
+}
+
+// CheckFile returns an error if a recorded file of a run directory is damaged on this node.
+func (c *Coordinator) CheckFile(directory, p string) error {
+	job := ""
+	c.fsm.read(func(s *membership.State) { job = ownerOf(s, directory).Job })
+	f, err := c.findFile(job, p)
+	if err != nil || f.record.Path == "" || c.cfg.Embedded { // `mp train` rewrites its files when it resumes
+		return nil
+	}
+	return c.mirror.verifyLocal(directory, f.record)
+}
+
+// awaitRemovable blocks until Config.PrepareRemoval agrees, or the caller's deadline is near.
+func (c *Coordinator) awaitRemovable(ctx context.Context, job string) error {
+	var ended *mppb.Job
+	c.fsm.read(func(s *membership.State) {
+		if j := s.Job(job); j != nil && j.State.Ended() {
+			ended = fromJob(s, j)
+		}
+	})
+	if ended == nil || c.cfg.PrepareRemoval == nil {
+		return nil
+	}
+	for deadline, isLimited := ctx.Deadline(); c.IsLeader(); {
+		err := c.cfg.PrepareRemoval(ended)
+		if err == nil {
+			return nil
+		}
+		if isLimited && time.Until(deadline) < time.Second || ctxtime.Sleep(ctx, tailInterval) != nil {
+			return status.Errorf(codes.Aborted, "%v; try again, or raise --wait", err)
+		}
+	}
+	return c.notLeader()
+}
