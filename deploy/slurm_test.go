@@ -15,6 +15,7 @@ import (
 //	SRUN_CODE    replaces the exit code of the training step, as a lost task or an OOM kill does
 //	SLURM_STATE  state of the batch job
 //	JOB_STATE    state that mp jobs reports; "unreachable" makes it fail
+//	COPY_CODE    exit code of mp coordinator
 //	SUBMIT_CODE  exit code of mp submit
 //	TASK_CODE    exit code of mp train and mp worker
 //	CHECKPOINT   name of a checkpoint that they save
@@ -30,7 +31,7 @@ func slurmMocks() map[string]string {
 		"scancel":  `echo "scancel $*" >>calls`,
 		"mp": `echo "mp $*" >>calls
 			case $1 in
-			coordinator) touch started; exit ;;
+			coordinator) trap '' TERM; touch started; exit "${COPY_CODE:-0}" ;;
 			submit) until [ -e started ]; do sleep 0.01; done; rm started; mkdir -p "$CLUSTER/runs/run"; exit "${SUBMIT_CODE:-0}" ;;
 			jobs) [ "$JOB_STATE" != unreachable ] && echo "{\"jobs\":[{\"state\":\"${JOB_STATE:-running}\"}]}"; exit ;;
 			esac
@@ -101,6 +102,7 @@ func TestSlurmRequeueDependsOnJobState(t *testing.T) {
 		{"cluster.sh", "time limit", "TASK_CODE=85", 85, true},
 		{"cluster.sh", "time limit after a lost task", "TASK_CODE=85 SRUN_CODE=137", 85, true},
 		{"cluster.sh", "time limit after an OOM kill", "TASK_CODE=85 SRUN_CODE=1", 85, true},
+		{"cluster.sh", "last copy failed", "JOB_STATE=done COPY_CODE=1", 1, false},
 		{"cluster.sh", "coordinator crashed", "TASK_CODE=1 JOB_STATE=unreachable", 85, true},
 		{"cluster.sh", "done after a lost task", "SRUN_CODE=137 JOB_STATE=done", 0, false},
 		{"cluster.sh", "done at the time limit", "TASK_CODE=85 JOB_STATE=done", 0, false},

@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
 	"mp/internal/checkpoint"
 	"mp/internal/checkpoint/s3"
 	"mp/internal/job"
-	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
 )
@@ -46,10 +45,8 @@ func OpenStore(environment func(name string) (string, bool), location string) (c
 
 // CopyConfig configures the copying of checkpoints to a second location.
 type CopyConfig struct {
-	to           *checkpoint.Copies // nil disables copying
-	destination  string             // for messages
-	FinalTimeout time.Duration      // how long shutdown may wait for the final copy
-	OnError      func(text string)  // called when copying starts to fail; nil logs a warning instead
+	to          checkpoint.Store // nil disables copying
+	destination string           // for messages
 }
 
 // NewCopyConfig opens the destination of checkpoint copies. An empty destination disables copying.
@@ -61,40 +58,12 @@ func NewCopyConfig(environment func(name string) (string, bool), location string
 	if err != nil {
 		return CopyConfig{}, err
 	}
-	return CopyConfig{to: checkpoint.NewCopies(s), destination: location}, nil
+	return CopyConfig{to: s, destination: location}, nil
 }
 
 // copyInterval is the time between polls, which find checkpoints that no event announced and retry
 // failed copies.
 const copyInterval = time.Second
-
-// copyCheckpoints copies new checkpoints while this node is the leader, until ctx is done. It
-// returns an error if shutdown waited for the final copy and that failed.
-func (srv *Server) copyCheckpoints(ctx context.Context, c Config) error {
-	done, failing := map[string]bool{}, false
-	err := srv.checkpointSaved.Follow(ctx, c.Copies.FinalTimeout, func(ctx context.Context) error {
-		err := srv.copyOnce(ctx, c, done)
-		canceled := ctx.Err() != nil && errors.Is(err, ctx.Err())
-		switch {
-		case err != nil && !canceled && !failing:
-			text := fmt.Sprintf("cannot copy checkpoints to %s; retrying: %v", c.Copies.destination, err)
-			if c.Copies.OnError != nil {
-				c.Copies.OnError(text)
-			} else {
-				c.Log.Warn(text)
-			}
-		case err == nil && failing:
-			c.Log.Info("checkpoint copying resumed", "to", c.Copies.destination)
-		}
-		failing = err != nil
-		return err
-	})
-	if err != nil { // not wrapped: the local run is complete, so this must not count as bad input
-		return fmt.Errorf("the latest checkpoints were not copied to %s; they are in %s: %v",
-			c.Copies.destination, c.Coordinator.RunsDir, err)
-	}
-	return nil
-}
 
 // checkpointSignal is signalled when there may be checkpoints to copy.
 type checkpointSignal chan struct{}
@@ -121,14 +90,11 @@ func (n checkpointSignal) Follow(ctx context.Context, finalTimeout time.Duration
 		case <-ctx.Done():
 		}
 	}
-	if finalTimeout <= 0 {
-		return nil
-	}
 	ctx, cancel := transfer.WithIdleTimeout(context.WithoutCancel(ctx), finalTimeout)
 	defer cancel()
 	for start := time.Now(); ; {
 		err := fn(ctx)
-		if err == nil || errors.Is(err, fs.ErrPermission) || time.Since(start) > finalTimeout {
+		if err == nil || isPermanent(err) || time.Since(start) > finalTimeout {
 			return err
 		}
 		select {
@@ -139,23 +105,12 @@ func (n checkpointSignal) Follow(ctx context.Context, finalTimeout time.Duration
 	}
 }
 
-// copyOnce copies the new checkpoints of all jobs. done holds the finished jobs that are fully
-// copied.
-func (srv *Server) copyOnce(ctx context.Context, c Config, done map[string]bool) error {
-	if !srv.Coordinator.IsLeader() {
-		return nil
+// isPermanent reports whether retrying can fix none of the errors that err joins.
+func isPermanent(err error) bool {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
+		return !slices.ContainsFunc(joined.Unwrap(), func(err error) bool { return !isPermanent(err) })
 	}
-	var all []error
-	for _, j := range srv.Coordinator.Jobs() {
-		if done[j.Id] || j.Directory == "" || !filepath.IsLocal(j.Directory) {
-			continue
-		}
-		ended := !client.IsActive(j.State) // read before the checkpoints are listed
-		_, err := c.Copies.to.Sync(ctx, filepath.Join(c.Coordinator.RunsDir, j.Directory), checkpointsToKeep(j))
-		all = append(all, err)
-		done[j.Id] = err == nil && ended
-	}
-	return errors.Join(all...)
+	return errors.Is(err, fs.ErrPermission) || errors.Is(err, checkpoint.ErrOtherRun) || errors.Is(err, checkpoint.ErrNewerState)
 }
 
 // checkpointsToKeep returns how many checkpoints a job keeps. NewJobInfo decodes the job's options.

@@ -70,6 +70,7 @@ type Server struct {
 	Metrics         *prometheus.Registry // metrics of the node and of the runs that it records
 	recorder        *nats.Recorder       // nil: no NATS
 	checkpointSaved checkpointSignal     // wakes the copying of checkpoints
+	copier          *copier              // nil: no copies
 	web             *web.Server          // nil: no page
 	PageURL         string               // URL of the web page
 }
@@ -114,6 +115,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	onFailure := func() { cancel(errComponentFailed) }
 	var server, node, publishing, recorder, page *component
 	var listener net.Listener // for the web page
+	finishCopies := func() error { return nil }
 	srv := &Server{
 		NATS: NATSAccess{File: c.NATSFile, Trust: c.Coordinator.Trust}, trust: c.Coordinator.Trust,
 		checkpointSaved: make(checkpointSignal, 1),
@@ -130,8 +132,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		}
 		err = errors.Join(err, node.stop())
 		publishErr = publishing.stop()
-		srv.Sync()
-		err = errors.Join(err, publishErr, recorder.stop(), page.stop(), server.stop())
+		err = errors.Join(err, publishErr, srv.flushLogs(), recorder.stop(), finishCopies(), page.stop(), server.stop())
 		if page == nil && listener != nil {
 			listener.Close()
 		}
@@ -151,7 +152,7 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 	srv.Runs = newRunSinks(c)
 	srv.Runs.LookupJob = srv.jobLookup(c.Coordinator.Token)
 	srv.Runs.claim = func(run string) error { return srv.Coordinator.ClaimRun(run) }
-	srv.Metrics = prometheus.New(c.Coordinator.Version, prometheus.Source{Cluster: func() metrics.ClusterStats { return srv.Coordinator.Facts() }})
+	srv.Metrics = prometheus.New(c.Coordinator.Version, prometheus.Source{Cluster: srv.readStats})
 	srv.Runs.prometheusSink = srv.Metrics.Sink
 	// The publisher forwards the cluster's own events to their runs and to c.OnEvent.
 	publisher := &eventPublisher{server: srv, onEvent: c.OnEvent, token: c.Coordinator.Token, log: c.Log}
@@ -166,6 +167,11 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		}
 	}
 	c.Coordinator.ResolveOptions = resolveDeviceOptions
+	c.Coordinator.FlushLogs, c.Coordinator.PrepareRemoval = srv.flushLogs, srv.prepareRemoval
+	if c.Copies.to != nil {
+		srv.copier = newCopier(srv, c)
+		c.Coordinator.OpenCopy = srv.copier.open
+	}
 	if srv.Coordinator, err = coordinator.New(c.Coordinator); err != nil {
 		return err
 	}
@@ -194,12 +200,9 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		defer startComponent("log replication", onFailure, srv.replicateLogs).stop()
 	}
 	if c.Copies.to != nil {
-		var copyErr error
-		copier := startComponent("checkpoint copies", onFailure, func(ctx context.Context) error {
-			copyErr = srv.copyCheckpoints(ctx, c)
-			return nil
-		})
-		defer func() { err = errors.Join(err, copier.stop(), copyErr) }()
+		var stop func() error
+		stop, finishCopies = srv.startCopier()
+		defer func() { err = errors.Join(err, stop()) }()
 	}
 	return body(ctx, srv)
 }
@@ -324,14 +327,7 @@ func WithoutUser(server string) string {
 }
 
 // Sync waits briefly until the recorder has written all events published so far.
-func (srv *Server) Sync() {
-	if srv.recorder == nil {
-		return
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), client.ShortTimeout)
-	defer cancel()
-	_ = srv.recorder.Sync(ctx) // missing metrics do not fail a run, and are recorded at the next start
-}
+func (srv *Server) Sync() { _ = srv.flushLogs() }
 
 // Client returns a client for this node's address.
 func (srv *Server) Client(token string) (*client.Client, error) {

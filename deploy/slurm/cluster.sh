@@ -126,7 +126,12 @@ esac' worker "$1" "${tasks_on_node[@]}" || code=$?
 # exit with 0 after a failed job. So the job's state decides. If the coordinator has crashed, the next attempt finds out.
 jobs=$(mp jobs --json) || jobs=
 if [ "$jobs" ] && ! grep -qE '"state":"(queued|running|paused|draining)"' <<<"$jobs"; then
-	if grep -q '"state":"done"' <<<"$jobs"; then exit 0; fi
+	if grep -q '"state":"done"' <<<"$jobs"; then
+		trap - EXIT
+		kill $coordinator 2>/dev/null || :
+		wait $coordinator || exit 1 # it completes the copy to MP_CHECKPOINTS first
+		exit 0
+	fi
 	mp jobs show 1 >&2
 	exit $((code == 0 || code == 85 ? 1 : code))
 fi

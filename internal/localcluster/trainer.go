@@ -124,8 +124,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer closeLog()
-	t.Copying.FinalTimeout, t.Copying.OnError = saveTimeout, func(text string) { t.warn(text, nil) }
-	t.Track.Warn = t.Copying.OnError
+	t.Track.Warn = func(text string) { t.warn(text, nil) }
 	var result Result
 	node := server.Config{
 		Coordinator: c, Log: log, Console: t.filter,

@@ -1,0 +1,182 @@
+package training
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"mp/coordinator/server"
+	"mp/internal/checkpoint"
+	"mp/internal/process"
+	"mp/internal/protocol/mppb"
+	"mp/internal/run"
+	"mp/internal/rundir"
+	"mp/test/cmdtest"
+	"mp/test/testcluster"
+	"mp/test/testutil"
+)
+
+// cheapOptions describe a job of one epoch that takes little time.
+func cheapOptions(more ...string) []string {
+	return tinyOptions(append([]string{"--model", "resnet8", "--epochs", "1"}, more...)...)
+}
+
+func awaitDone(t *testing.T, address, id string) server.JobInfo {
+	t.Helper()
+	var d server.JobDetail
+	testutil.WaitUntil(t, id+" has ended", func() bool {
+		cmdtest.RunJSON(t, &d, "jobs", "show", id, "--coordinator", address)
+		time.Sleep(100 * time.Millisecond)
+		return d.Job.Ended != nil
+	})
+	if d.Job.State != "done" {
+		t.Fatalf("%s is %s: %s", id, d.Job.State, d.Job.Reason)
+	}
+	return d.Job
+}
+
+func mustVerify(t *testing.T, run string) {
+	t.Helper()
+	if code, v, problems := cmdtest.Verify(t, run); code != 0 || v.Updates == 0 {
+		t.Errorf("mp verify exited with %d after %d updates: %s; unchecked: %q", code, v.Updates, problems, v.Unchecked)
+	}
+}
+
+func TestClusterDeliversCompleteRuns(t *testing.T) {
+	t.Parallel()
+	var finished atomic.Int32
+	mlflow := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if body, _ := io.ReadAll(r.Body); bytes.Contains(body, []byte("FINISHED")) {
+			finished.Add(1)
+		}
+		io.WriteString(w, `{"experiment":{"experiment_id":"1"},"run":{"info":{"run_id":"r"}}}`)
+	}))
+	defer mlflow.Close()
+	runs, copies, fetched, monitor := t.TempDir(), filepath.Join(t.TempDir(), "copies"), t.TempDir(), testutil.FreeAddress(t)
+	node, address := cmdtest.StartCoordinator(t, "--runs", runs, "--checkpoints", copies, "--mlflow", mlflow.URL, "--monitor", monitor,
+		"--expect-workers", "1", "--fail-after", "10s")
+	cmdtest.StartProcess(t, "worker", "--coordinator", address, "--cpu", "--threads", "1", "--restart=false", "--listen", "127.0.0.1:0",
+		"--scratch", t.TempDir(), "--cache", t.TempDir())
+	first := awaitDone(t, address, submitTo(t, address, cheapOptions(tinyDataset(t, 1), "--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID)
+
+	t.Run("a fetch has all files", func(t *testing.T) {
+		mustRun(t, "jobs", "fetch", first.ID, "--out", fetched, "--coordinator", address)
+		want, _ := rundir.List(os.DirFS(filepath.Join(runs, first.Directory)))
+		if got, _ := rundir.List(os.DirFS(fetched)); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+	t.Run("a backup has all files", func(t *testing.T) {
+		file, to := filepath.Join(t.TempDir(), "backup"), t.TempDir()
+		mustRun(t, "coordinator", "backup", file, "--coordinator", address, "--data-dir", t.TempDir())
+		mustRun(t, "coordinator", "restore", file, "--data-dir", t.TempDir(), "--runs", to)
+		mustSucceed(t, checkpoint.CheckResults(filepath.Join(to, first.Directory), 1, 1))
+		want, _ := rundir.List(os.DirFS(fetched))
+		if got, _ := rundir.List(os.DirFS(filepath.Join(to, first.Directory))); !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
+	t.Run("a removed job is copied and finished in MLflow", func(t *testing.T) {
+		mustRun(t, "jobs", "remove", first.ID, "--yes", "--coordinator", address)
+		mustSucceed(t, checkpoint.CheckResults(filepath.Join(copies, first.Directory), 1, 1))
+		testutil.WaitUntil(t, "MLflow has the status", func() bool { return finished.Load() > 0 })
+	})
+
+	mustSucceed(t, os.RemoveAll(copies), os.WriteFile(copies, nil, 0o644))
+	second := awaitDone(t, address, submitTo(t, address, "--resume", fetched, "--epochs", "2").ID)
+	t.Run("a resumed job keeps the best checkpoint", func(t *testing.T) {
+		want, err1 := checkpoint.Read(filepath.Join(fetched, "checkpoints/best"))
+		got, err2 := checkpoint.Read(filepath.Join(runs, second.Directory, "checkpoints/best"))
+		mustSucceed(t, err1, err2)
+		if second.Outcome.BestEpoch != 1 || checkpoint.Digest(got.Model) != checkpoint.Digest(want.Model) {
+			t.Errorf("got the weights of %+v, want those of %+v", second.Outcome, first.Outcome)
+		}
+	})
+	t.Run("metrics show the failing copy and the disks", func(t *testing.T) {
+		testutil.WaitUntil(t, "the metrics are set", func() bool {
+			_, text := testutil.Get(t, "http://"+monitor+"/metrics")
+			return strings.Contains(text, "\nmp_failing_copies 1") && strings.Contains(text, `mp_disk_free_bytes{directory="runs"}`)
+		})
+	})
+	t.Run("the coordinator exits after the last copy", func(t *testing.T) {
+		node.Signal(syscall.SIGTERM)
+		time.Sleep(time.Second)
+		mustSucceed(t, os.Remove(copies))
+		if <-node.Done; node.Code != 0 {
+			t.Fatalf("it exited with %d: %s", node.Code, process.LastLines(node.Log, 5))
+		}
+		restored := filepath.Join(t.TempDir(), "restored")
+		mustRun(t, "checkpoint", "fetch", filepath.Join(copies, second.Directory), restored)
+		mustSucceed(t, checkpoint.CheckResults(restored, 2, 1))
+		mustVerify(t, restored)
+	})
+}
+
+func TestJobIsDoneOnlyWithItsBestCheckpoint(t *testing.T) {
+	t.Parallel()
+	for name, c := range map[string]struct {
+		file           string
+		restartsWorker bool
+		want           mppb.Job_State
+	}{
+		"the worker replaces the weights":  {"model.safetensors", false, mppb.Job_DONE},
+		"the worker replaces the manifest": {"manifest.json", false, mppb.Job_DONE},
+		"no worker has the weights":        {"model.safetensors", true, mppb.Job_FAILED},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			k := testcluster.New(t, testcluster.Config{})
+			w, release := k.StartWorker("1"), k.Throttle(5)
+			id := submitTo(t, k.Addresses(), cheapOptions("--batch-size", "12", "--epochs", "4", "--print-freq", "1",
+				"--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID
+			d := k.WaitForJob(id, "the first epoch", func(d *mppb.JobDetail) bool { return len(d.Checkpoints) > 1 })
+			run, damaged := filepath.Join(k.CoordinatorDir(0), "runs", d.Job.Directory), "checkpoints/best-00000004/"+c.file
+			mustSucceed(t, os.Truncate(filepath.Join(run, damaged), 10))
+			if c.restartsWorker {
+				w.Kill()
+				k.StartWorker("1")
+			}
+			release()
+			j := k.WaitForJob(id, "its end", func(d *mppb.JobDetail) bool { return d.Job.Ended != 0 }).Job
+			switch {
+			case j.State != c.want:
+				t.Errorf("the job is %s, want %s: %s", j.State, c.want, j.Reason)
+			case j.State == mppb.Job_DONE:
+				_, err := checkpoint.Read(filepath.Join(run, "checkpoints", j.Outcome.Checkpoint))
+				mustSucceed(t, err)
+			case !strings.Contains(j.Reason, damaged):
+				t.Errorf("the reason does not name %s: %s", damaged, j.Reason)
+			}
+		})
+	}
+}
+
+func TestCopyOfLocalRunNeedsNoOtherFile(t *testing.T) {
+	t.Parallel()
+	args, inputs, copies := append(cmdtest.TinyTrainArgs(t), "--epochs", "1"), t.TempDir(), t.TempDir()
+	teacher, method := cmdtest.Train(t, append(args, "--runs", inputs)...).Directory, filepath.Join(inputs, "method.json")
+	text, err := os.ReadFile("../../worker/train/testdata/everything.json")
+	mustSucceed(t, err, os.WriteFile(method, text, 0o644))
+	student := cmdtest.Train(t, append(args, "--teacher", teacher, "--training-method", method, "--ema", "0.9", "--checkpoints", copies)...).Directory
+	network := args[slices.Index(args, "--model")+1]
+	mustSucceed(t, os.RemoveAll(inputs), os.RemoveAll(student), os.Remove(network))
+
+	restored := filepath.Join(t.TempDir(), "restored")
+	mustRun(t, "checkpoint", "fetch", filepath.Join(copies, filepath.Base(student)), restored)
+	cmdtest.Train(t, "train", "--resume", restored, "--epochs", "2", "--workers", "1", "--http", "none", "--json")
+	if code, v, problems := cmdtest.Verify(t, restored); code != 0 || len(v.Unchecked) > 0 {
+		t.Errorf("mp verify exited with %d: %s; unchecked: %q", code, problems, v.Unchecked)
+	}
+	if kept, err := run.UserFiles(restored); err != nil || len(kept) > 0 {
+		t.Errorf("removing the run would keep %q, %v", kept, err)
+	}
+}
