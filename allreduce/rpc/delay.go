@@ -41,9 +41,22 @@ func (t *delayTracker) add(d time.Duration) {
 	t.total += d
 }
 
-// NetworkDelay implements allreduce.DelayReporter.
+func (t *delayTracker) read() time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.total
+}
+
+// NetworkDelay implements allreduce.DelayReporter. It includes the most delayed of the subrings that
+// receive from the same machine, because they carry the traffic of that link instead.
 func (g *group) NetworkDelay() time.Duration {
-	g.delay.mu.Lock()
-	defer g.delay.mu.Unlock()
-	return g.delay.total
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var longest time.Duration
+	for _, sub := range g.subrings {
+		if sub.Members[sub.left.rank].Machine == g.Members[g.left.rank].Machine {
+			longest = max(longest, sub.delay.read())
+		}
+	}
+	return g.delay.read() + longest
 }

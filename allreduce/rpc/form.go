@@ -29,6 +29,7 @@ type hello struct {
 	View        uint64
 	Rank, Size  int
 	Stream      string     // one of the stream name constants
+	Ring        string     `json:",omitempty"` // name of a subring; empty for the ring of all members
 	Index       int        // connection index; always 0
 	Connections int        // always connectionsPerPeer
 	Piece       int        // maximum payload of a frame, Config.chunkBytes; not a piece of a pack
@@ -177,7 +178,7 @@ func (g *group) openDataStream(client *grpc.ClientConn, ds *dataStream, name str
 	var shm *slotPool
 	machine := g.Members[g.Rank()].Machine
 	sameMachine := machine != "" && machine == g.Members[ds.to.rank].Machine
-	if sameMachine && ds != g.max {
+	if sameMachine && ds != g.max && g.name == "" { // A subring within a machine carries only votes.
 		var err error
 		if shm, err = newSlotPool(g, 2*min(2*(g.Size()-1), allreduce.MaxInFlight)); err == nil {
 			h.Outbox = shm.handle()
@@ -264,7 +265,7 @@ func (g *group) dialFailures(start time.Time) (time.Duration, int) {
 // openStream opens a stream, sends hello and waits for the peer's welcome.
 func (g *group) openStream(client *grpc.ClientConn, h hello) (grpc.ClientStream, welcome, error) {
 	h.Protocol, h.Job, h.View, h.Rank, h.Size = protocolVersion, g.Job, g.View, g.Rank(), g.Size()
-	h.Connections, h.Piece = connectionsPerPeer, g.chunkBytes
+	h.Connections, h.Piece, h.Ring = connectionsPerPeer, g.chunkBytes, g.name
 	var resp welcome
 	s, err := client.NewStream(g.streamCtx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, LinkMethod)
 	if err != nil {

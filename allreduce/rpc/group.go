@@ -18,6 +18,7 @@ import (
 // on the caller's goroutine.
 type group struct {
 	Config
+	name        string         // of a subring; empty for the ring of all members
 	created     time.Time      // origin of the group's monotonic clock
 	plan        allreduce.Plan // schedule of a ring sum; each sum sets Length and ChunkSize in a copy
 	left, right *peer
@@ -52,6 +53,8 @@ type group struct {
 	accepted     map[string]bool    // incoming streams that have arrived, by name
 	missing      map[string]*peer   // incoming streams that are not ready yet, and their peers
 	formed       chan struct{}      // closed when missing is empty
+	subrings     map[string]*group  // by name
+	subringAdded chan struct{}      // closed and replaced when subrings grows
 }
 
 // newGroup returns an unconnected member.
@@ -62,6 +65,7 @@ func newGroup(c Config) *group {
 		Config: c, created: time.Now(), skew: make([]time.Duration, n), accepted: map[string]bool{},
 		done: make(chan struct{}), notified: make(chan struct{}), leftEnded: make(chan struct{}),
 		disconnected: make(chan struct{}), stopped: make(chan struct{}), formed: make(chan struct{}),
+		subrings: map[string]*group{}, subringAdded: make(chan struct{}),
 	}
 	g.unreferenced = sync.NewCond(&g.mu)
 	g.left, g.right = newPeer(g, (c.Rank+n-1)%n), newPeer(g, (c.Rank+1)%n)

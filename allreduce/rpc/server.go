@@ -109,11 +109,19 @@ func (s *Server) handle(stream grpc.ServerStream) error {
 	if err != nil {
 		return err
 	}
+	if h.Ring != "" {
+		if g, err = g.waitForSubring(stream.Context(), h.Ring); err != nil {
+			return err
+		}
+	}
+	if err := g.checkHello(h); err != nil {
+		return err
+	}
 	return g.serveStream(h, stream)
 }
 
 // waitForGroup blocks until this process has formed the view that h requests. It returns an error
-// if the view is stale or its configuration differs.
+// if the view is stale.
 func (s *Server) waitForGroup(stream grpc.ServerStream, h hello) (*group, error) {
 	for {
 		s.mu.Lock()
@@ -125,9 +133,6 @@ func (s *Server) waitForGroup(stream grpc.ServerStream, h hello) (*group, error)
 		}
 		// A newer view or a broken group means that this process has yet to call Form.
 		if g != nil && h.View <= g.View && !g.isBroken() {
-			if err := g.checkHello(h); err != nil {
-				return nil, err
-			}
 			return g, nil
 		}
 		select {

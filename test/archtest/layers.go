@@ -56,7 +56,7 @@ func prohibitions() []prohibition {
 		{"internal/localcluster internal/admin/... worker/packs", libtorch, "only worker processes compute, which isolates crashes"},
 
 		// Tensor code.
-		{"allreduce", allBut, "the all-reduce does not depend on what it sums, nor on a transport"},
+		{"allreduce", allBut + "-golang.org/x/sync/errgroup", "the all-reduce does not depend on what it sums, nor on a transport"},
 		{"model model/optim", allBut + "-ops/... -" + gotorch, "a model is single-device code that does not depend on datasets, optimizers or workers"},
 		{"attack attack/training internal/explain internal/eval/smoothing", allBut + "-attack -ops -gonum.org/... -" + gotorch,
 			"it accesses a network through a small interface"},
