@@ -33,7 +33,7 @@ func (e *NotFiniteError) Unwrap() error { return ErrNotFinite }
 
 // Block is the number of consecutive elements that share an exponent. Data that must be summed
 // exactly should start on a block boundary and not share a block with large values. Integers are
-// summed exactly if all magnitudes in their block are below 2^(31-bits.Len(Total)) and their sum is
+// summed exactly if all magnitudes in their block are below 2^(Bits-Step+1) of the Format and their sum is
 // at most 2^24.
 const Block = 256
 
@@ -45,6 +45,8 @@ type Terms struct {
 	// Total is the number of shards in the step, over all members. It must be the same on every
 	// member and at most MaxShards.
 	Total int
+	// Coarse selects the format that allows an Accumulator; see NewFormat. It must be the same on every member.
+	Coarse bool
 	// Shards lists the indices of this member's shards, for error messages. It may be empty.
 	Shards []int
 	// Vectors holds one vector per shard, each as long as the output. They are not modified.
@@ -52,6 +54,8 @@ type Terms struct {
 	// Source, if not nil, replaces Vectors: it computes the exponents and quantized sums of vectors
 	// that are stored elsewhere, such as in device memory.
 	Source Source
+	// Accumulator, if not nil, holds more shards of this member than those in Shards.
+	Accumulator Accumulator
 	// Ready blocks until the elements from lo to the end are final in all vectors. Successive calls
 	// have decreasing lo, down to 0. It runs on a separate goroutine that exits before SumShards
 	// returns. If nil, all elements are final.
@@ -68,9 +72,6 @@ type Terms struct {
 	Kernels Kernels
 }
 
-// Bits returns the number of magnitude bits of a quantized value in a sum over total shards.
-func Bits(total int) int { return 31 - bits.Len(uint(total)) }
-
 // defaultBucket is the bucket size in elements for up to 15 members. At 1 MB, a bucket stays in
 // cache between the exponent pass and the sum.
 const defaultBucket = 1 << 18
@@ -79,11 +80,11 @@ const defaultBucket = 1 << 18
 // length. The result is bit-identical on every member and depends only on the shards, not on their
 // assignment, their order or the number of members. Each block shares the exponent of its largest
 // magnitude in any shard, and each shard is quantized separately to signed integers of
-// Bits(t.Total) bits, whose sum is exact. The error is at most half a quantization unit per shard,
+// the Format, whose sum is exact. The error is at most half a quantization unit per shard,
 // plus the final rounding to float32.
 //
 // The vector is processed from its end to its start, and the Max of one bucket overlaps the Sum of
-// earlier ones. out must not overlap any input.
+// earlier ones. out must not overlap any input, except that in a group of one it may be one of t.Vectors.
 //
 // After a NotFiniteError, which all members return, out is undefined but the group remains usable.
 // It also remains usable if t is invalid. Any other error, including one from t.Ready, breaks the
@@ -92,7 +93,7 @@ func SumShards(ctx context.Context, g Group, t Terms, out []float32) error {
 	if err := t.validate(len(out)); err != nil {
 		return err
 	}
-	s := shardSum{Terms: t, group: g, out: out, bits: Bits(t.Total),
+	s := shardSum{Terms: t, group: g, out: out, format: NewFormat(t.Total, t.Coarse),
 		exponents: make([]byte, numBlocks(len(out))), readyFrom: len(out)}
 	if s.Kernels = t.Kernels.WithDefaults(); s.Source == nil {
 		s.Source = hostSource{&s.Terms}
@@ -162,8 +163,8 @@ type shardSum struct {
 	Terms
 	group        Group
 	out          []float32
-	firstBucket  int    // size of the first bucket in elements, at most Bucket
-	bits         int    // magnitude bits of a quantized value
+	firstBucket  int // size of the first bucket in elements, at most Bucket
+	format       Format
 	exponents    []byte // one per block of out
 	readyFrom    int    // reduceValues has seen the global exponents from this element on
 	hasNonFinite bool   // some block contains NaN or Inf
@@ -209,8 +210,9 @@ func (s *shardSum) reduceExponents(ctx context.Context, ready chan<- int) error 
 		if err := s.group.Max(ctx, e); err != nil {
 			return err
 		}
+		s.format.RoundUp(e)
 		if !slices.Contains(e, nonFiniteExponent) {
-			if err := s.Source.SetExponents(e, lo, hi, s.bits); err != nil {
+			if err := s.Source.SetExponents(e, lo, hi, s.format.Bits); err != nil {
 				return fmt.Errorf("quantize elements %d to %d: %w", lo, hi, err)
 			}
 		}
@@ -273,7 +275,7 @@ func (s *shardSum) load(q []int32, lo int) error {
 		clear(q)
 		return nil
 	}
-	if err := s.Source.Quantize(q, e, lo, s.bits); err != nil {
+	if err := s.Source.Quantize(q, e, lo, s.format.Bits); err != nil {
 		return fmt.Errorf("quantize elements %d to %d: %w", lo, lo+len(q), err)
 	}
 	return nil
@@ -281,7 +283,10 @@ func (s *shardSum) load(q []int32, lo int) error {
 
 // store dequantizes the sums in q into the output, starting at element lo, and calls OnSummed.
 func (s *shardSum) store(q []int32, lo int) {
-	s.Kernels.Dequantize(s.out[lo:][:len(q)], q, s.exponents[lo/Block:][:numBlocks(len(q))], s.bits)
+	if s.hasNonFinite { // The output may be an input, in which checkFinite has to find the value.
+		return
+	}
+	s.Kernels.Dequantize(s.out[lo:][:len(q)], q, s.exponents[lo/Block:][:numBlocks(len(q))], s.format.Bits)
 	if s.OnSummed != nil && len(q) > 0 {
 		s.OnSummed(lo, lo+len(q))
 	}
@@ -294,22 +299,10 @@ func (s *shardSum) checkFinite(ctx context.Context) error {
 	if !s.hasNonFinite {
 		return s.checkOverflow()
 	}
-	found := valuePosition{element: math.MaxUint64}
-	for i, shard := range s.Shards {
-		v, err := s.Source.Vector(i)
-		if err != nil {
-			s.group.Close()
-			return fmt.Errorf("locate the non-finite value: %w", err)
-		}
-		for j, x := range v {
-			pos := valuePosition{element: uint64(j), shard: uint64(shard)}
-			if !pos.before(found) {
-				break
-			}
-			if math.Float32bits(x)>>23&nonFiniteExponent == nonFiniteExponent {
-				found = pos
-			}
-		}
+	found, err := s.findNonFinite()
+	if err != nil {
+		s.group.Close()
+		return fmt.Errorf("locate the non-finite value: %w", err)
 	}
 	all, err := s.group.Exchange(ctx, found.encode())
 	if err != nil {
@@ -331,6 +324,36 @@ func (s *shardSum) checkFinite(ctx context.Context) error {
 		return &NotFiniteError{Rank: -1}
 	}
 	return &NotFiniteError{Rank: rank, Shard: int(first.shard), Element: int(first.element)}
+}
+
+// findNonFinite returns the position of this member's first non-finite value.
+func (s *shardSum) findNonFinite() (valuePosition, error) {
+	found := valuePosition{element: math.MaxUint64}
+	if s.Accumulator != nil {
+		element, shard, err := s.Accumulator.FindNonFinite()
+		if err != nil {
+			return found, err
+		}
+		if element >= 0 {
+			found = valuePosition{element: uint64(element), shard: uint64(shard)}
+		}
+	}
+	for i, shard := range s.Shards {
+		v, err := s.Source.Vector(i)
+		if err != nil {
+			return found, err
+		}
+		for j, x := range v {
+			pos := valuePosition{element: uint64(j), shard: uint64(shard)}
+			if !pos.before(found) {
+				break
+			}
+			if math.Float32bits(x)>>23&nonFiniteExponent == nonFiniteExponent {
+				found = pos
+			}
+		}
+	}
+	return found, nil
 }
 
 // checkOverflow looks for infinite sums in the blocks whose exponent is large enough to overflow.

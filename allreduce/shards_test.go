@@ -158,6 +158,35 @@ func TestAccuracy(t *testing.T) {
 	}
 }
 
+// The error of a coarse format depends on where the exponents lie between its steps, so this takes the worst scale.
+func TestAccuracyOfCoarseFormats(t *testing.T) {
+	for shards, limit := range map[int]float64{8: 6e-8, 32: 6e-7, 64: 2e-6, 1024: 1e-4} {
+		r := rand.New(rand.NewPCG(5, 6))
+		vectors, worst := randomGradients(r, shards, 1<<9), 0.0
+		for range allreduce.NewFormat(shards, true).Step {
+			outs, errs := sumOnAll(inproc.New(1), [][]int{r.Perm(shards)}, vectors, func(_ int, t *allreduce.Terms) { t.Coarse = true })
+			if errs[0] != nil {
+				t.Fatal(errs[0])
+			}
+			var squaredErr, energy float64
+			for i, got := range outs[0] {
+				var exact float64
+				for _, v := range vectors {
+					exact += float64(v[i])
+					v[i] *= 2
+				}
+				diff := float64(got) - exact
+				squaredErr, energy = squaredErr+diff*diff, energy+exact*exact
+			}
+			worst = max(worst, math.Sqrt(squaredErr/energy))
+		}
+		t.Logf("%4d shards: relative RMS error against float64: %.1e", shards, worst)
+		if worst > limit {
+			t.Errorf("%d shards: relative error %.2g, want at most %.2g", shards, worst, limit)
+		}
+	}
+}
+
 func TestSmallIntegersAreExact(t *testing.T) {
 	const shards = 4096
 	vectors := make([][]float32, shards)

@@ -21,12 +21,26 @@ type Source interface {
 	Vector(i int) ([]float32, error)
 }
 
+// Accumulator holds several shards in place of their vectors. It is final once Terms.Ready has
+// returned. A Terms.Source includes it, so that only FindNonFinite is called.
+type Accumulator interface {
+	// Exponents raises exponents to those of the blocks from element lo on.
+	Exponents(exponents []byte, lo int)
+	// AddQuantized adds the quantized shards from element lo on to q.
+	AddQuantized(q []int32, exponents []byte, lo int)
+	// FindNonFinite returns the first element that is NaN or infinite, or -1, and its shard.
+	FindNonFinite() (element, shard int, err error)
+}
+
 // hostSource is the Source for Terms.Vectors.
 type hostSource struct{ *Terms }
 
 func (h hostSource) Exponents(exponents []byte, lo, hi int) error {
 	for _, v := range h.Vectors {
 		h.Kernels.Exponents(exponents, v[lo:hi])
+	}
+	if h.Accumulator != nil {
+		h.Accumulator.Exponents(exponents, lo)
 	}
 	return nil
 }
@@ -43,6 +57,9 @@ func (h hostSource) Quantize(q []int32, exponents []byte, lo, bits int) error {
 		e := exponents[offset/Block:][:numBlocks(len(part))]
 		for i, v := range h.Vectors {
 			h.Kernels.Quantize(part, v[lo+offset:][:len(part)], e, bits, i > 0)
+		}
+		if h.Accumulator != nil {
+			h.Accumulator.AddQuantized(part, e, lo+offset)
 		}
 	}
 	return nil

@@ -12,10 +12,18 @@ import (
 )
 
 // bits is the width of the fixed-point integers, and L the length of a flat gradient.
+// A list of vectors may include the tensor of an Accumulator.
 
 // FixedBlock is the number of elements that share an exponent in the fixed-point functions. It
 // equals allreduce.Block.
 const FixedBlock = C.MP_FIXED_BLOCK
+
+// FixedFormat is allreduce.Format.
+type FixedFormat struct{ Bits, Step int }
+
+func (f FixedFormat) toC() C.mp_fixed_format {
+	return C.mp_fixed_format{bits: C.int(f.Bits), step: C.int(f.Step)}
+}
 
 // FixedExponents raises exponents, one per FixedBlock elements of x, to the largest biased exponent
 // in each block.
@@ -71,14 +79,14 @@ func (s *Scope) StartExponents(vectors []torch.Tensor, lo, hi int, events *Ready
 // StartQuantize starts to quantize the elements [lo, lo+len(into)) of vectors and to store their
 // sum in into. Call it after StartExponents for the same elements. On a GPU, into must come from
 // AllocPinned and stay valid until the read completes.
-func (s *Scope) StartQuantize(vectors []torch.Tensor, lo int, exponents []byte, bits int, into []int32) *AsyncRead {
+func (s *Scope) StartQuantize(vectors []torch.Tensor, lo int, exponents []byte, format FixedFormat, into []int32) *AsyncRead {
 	if s.err != nil {
 		return nil
 	}
 	checkFixedLengths(len(exponents), len(into), len(into))
 	r, all, message := &AsyncRead{}, handles(vectors), s.errorBuffer()
 	status := C.mp_fixed_begin_integers(unsafe.SliceData(all), C.int(len(all)), C.int64_t(lo), C.int64_t(lo+len(into)),
-		cPointer[C.uint8_t](exponents), C.int(bits), cPointer[C.int32_t](into), &r.handle, &message[0])
+		cPointer[C.uint8_t](exponents), format.toC(), cPointer[C.int32_t](into), &r.handle, &message[0])
 	runtime.KeepAlive(vectors)
 	if err := statusError(status, "quantize", message); err != nil {
 		s.Fail(err)

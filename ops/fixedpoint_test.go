@@ -100,7 +100,7 @@ func TestFixedVectorsMatchHostKernels(t *testing.T) {
 				for i, v := range values {
 					FixedQuantize(sum, v[lo:hi], want, bits, i > 0)
 				}
-				if read := s.StartQuantize(vectors, lo, e, bits, q); s.Err() == nil {
+				if read := s.StartQuantize(vectors, lo, e, FixedFormat{bits, 1}, q); s.Err() == nil {
 					s.Fail(read.Wait())
 				}
 				if s.Err() == nil && (!slices.Equal(e, want) || !slices.Equal(q, sum)) {

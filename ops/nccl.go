@@ -55,6 +55,8 @@ type Communicator struct {
 	mu     sync.RWMutex // held for reading during calls, so that Close frees nothing that is in use
 	comm   *C.mp_nccl   // nil: closed
 	device *Device
+
+	rank, size int
 }
 
 var errCommunicatorClosed = errors.New("the NCCL communicator is closed")
@@ -70,7 +72,7 @@ func (d *Device) NewCommunicator(id []byte, rank, size int) (*Communicator, erro
 	if err := ncclError(status, "initialise NCCL", &message); err != nil {
 		return nil, err
 	}
-	return &Communicator{comm: comm, device: d}, nil
+	return &Communicator{comm: comm, device: d, rank: rank, size: size}, nil
 }
 
 // Ready reports whether initialisation is complete. It does not block.
@@ -88,9 +90,9 @@ func (c *Communicator) Ready() (bool, error) {
 
 // CollectiveSum describes one rank's inputs and outputs in a sum over shards.
 type CollectiveSum struct {
-	Vectors []torch.Tensor // one [L] per shard of this rank, possibly none; read-only
+	Vectors []torch.Tensor // this rank's shards, each [L] or an accumulator, possibly none; read-only
 	Events  *ReadyEvents   // signal when ranges of the last vector are completely written; nil: after all enqueued work
-	Bits    int            // width of a shard's fixed-point integers
+	Format  FixedFormat    // of the integers
 	Sum     torch.Tensor   // [L], the result
 	Tail    []float32      // receives the last elements of Sum
 }
@@ -103,21 +105,29 @@ type CollectiveSum struct {
 // garbage on the others. After an error, call Close and synchronize the device before accessing
 // s.Sum.
 func (c *Communicator) Sum(s CollectiveSum) (finite bool, busy time.Duration, err error) {
+	var result C.mp_nccl_result
+	all := handles(s.Vectors)
+	err = c.call("sum", func(message *C.char) C.int {
+		return C.mp_nccl_sum(c.comm, unsafe.SliceData(all), C.int(len(all)), s.Format.toC(), s.Events.handle(), handle(s.Sum),
+			cPointer[C.float](s.Tail), C.int64_t(len(s.Tail)), &result, message)
+	})
+	runtime.KeepAlive(s)
+	return result.finite != 0, time.Duration(float64(result.seconds) * float64(time.Second)), err
+}
+
+// call runs a C function that uses the communicator, unless that is closed.
+func (c *Communicator) call(what string, f func(message *C.char) C.int) error {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if c.comm == nil {
-		return false, 0, errCommunicatorClosed
+		return errCommunicatorClosed
 	}
 	var message [C.MP_ERR]C.char
-	var result C.mp_nccl_result
-	all := handles(s.Vectors)
-	status := C.mp_nccl_sum(c.comm, unsafe.SliceData(all), C.int(len(all)), C.int(s.Bits), s.Events.handle(), handle(s.Sum),
-		cPointer[C.float](s.Tail), C.int64_t(len(s.Tail)), &result, &message[0])
-	runtime.KeepAlive(s)
+	status := f(&message[0])
 	if status != C.MP_OK {
 		c.device.countReported(classifyError(C.GoString(&message[0])))
 	}
-	return result.finite != 0, time.Duration(float64(result.seconds) * float64(time.Second)), ncclError(status, "sum", &message)
+	return ncclError(status, what, &message)
 }
 
 // SumWords replaces the first length elements of t by their sum over all ranks as 32-bit integers,

@@ -11,7 +11,7 @@ import (
 )
 
 // withCPUScope runs f on a fresh CPU device with one thread and fails the test on its error.
-func withCPUScope(t *testing.T, f func(s *Scope) error) {
+func withCPUScope(t testing.TB, f func(s *Scope) error) {
 	t.Helper()
 	d, err := OpenDevice(DeviceConfig{GPU: CPU, Threads: 1})
 	if err != nil {

@@ -49,14 +49,14 @@ func (s *Scope) WriteMetrics(logits, labels, loss, hash, report torch.Tensor, of
 }
 
 // FixedSum sums the first n elements of vectors into sum [at least n], using fixed-point integers of the given
-// width. The result equals that of the all-reduce (allreduce.SumShards) for a single worker. A non-finite value
-// sets the report's stop flag.
-func (s *Scope) FixedSum(sum torch.Tensor, vectors []torch.Tensor, n, bits int, report torch.Tensor) {
+// format. The result equals that of the all-reduce (allreduce.SumShards) for a single worker. A non-finite value
+// sets the report's stop flag. sum may be the first vector.
+func (s *Scope) FixedSum(sum torch.Tensor, vectors []torch.Tensor, n int, format FixedFormat, report torch.Tensor) {
 	if s.err != nil {
 		return
 	}
 	all, message := handles(vectors), s.errorBuffer()
-	status := C.mp_fixed_sum(unsafe.SliceData(all), C.int(len(all)), C.int64_t(n), C.int(bits), handle(sum), handle(report), &message[0])
+	status := C.mp_fixed_sum(unsafe.SliceData(all), C.int(len(all)), C.int64_t(n), format.toC(), handle(sum), handle(report), &message[0])
 	runtime.KeepAlive(vectors)
 	if status != C.MP_OK {
 		s.Fail(statusError(status, "sum", message))

@@ -14,7 +14,8 @@ import (
 // asynchronously, while the backward pass continues.
 type deviceSource struct {
 	device *ops.Device
-	// one vector per shard
+	format ops.FixedFormat
+	// the vectors of allreduce.Terms.Shards, and then any accumulator
 	tensors     []torch.Tensor
 	readyEvents *ops.ReadyEvents // signal when ranges of the last vector are final; if nil, copies wait for all enqueued work
 	addActive   func(delta int)  // starts (1) or stops (-1) counting time as all-reduce time
@@ -51,7 +52,7 @@ func (d *deviceSource) Exponents(exponents []byte, lo, hi int) error {
 
 // SetExponents starts to convert elements [lo, hi) to fixed point with the group's exponents, and
 // to copy them to the host.
-func (d *deviceSource) SetExponents(exponents []byte, lo, hi, bits int) error {
+func (d *deviceSource) SetExponents(exponents []byte, lo, hi, _ int) error {
 	if len(d.tensors) == 0 {
 		return nil
 	}
@@ -59,7 +60,7 @@ func (d *deviceSource) SetExponents(exponents []byte, lo, hi, bits int) error {
 	defer d.addActive(-1)
 	b := &bucketCopy{lo: lo, hi: hi}
 	err := d.device.Do(context.Background(), func(s *ops.Scope) error {
-		b.reading = s.StartQuantize(d.tensors, lo, exponents, bits, d.fixedPoint[lo:hi])
+		b.reading = s.StartQuantize(d.tensors, lo, exponents, d.format, d.fixedPoint[lo:hi])
 		return s.Err()
 	})
 	if err != nil {

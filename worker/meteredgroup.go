@@ -31,18 +31,18 @@ type meteredGroup struct {
 	ownWait, minWait waitCode
 }
 
-// maxWithWaitCode is Group.Max. It appends ownWait to the data, and so also computes minWait,
+// maxWithWaitCode is over.Max. It appends ownWait to the data, and so also computes minWait,
 // because the largest code is that of the shortest time.
-func (g *meteredGroup) maxWithWaitCode(ctx context.Context, data []byte) error {
+func (g *meteredGroup) maxWithWaitCode(ctx context.Context, over allreduce.Voter, data []byte) error {
 	both := slices.Concat(data, g.ownWait[:])
-	err := g.Group.Max(ctx, both)
+	err := over.Max(ctx, both)
 	copy(g.minWait[:], both[copy(data, both):])
 	return err
 }
 
 func (g *meteredGroup) Max(ctx context.Context, data []byte) error {
 	defer g.beginOp()()
-	return g.maxWithWaitCode(ctx, data)
+	return g.maxWithWaitCode(ctx, g.Group, data)
 }
 
 func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
@@ -52,9 +52,9 @@ func (g *meteredGroup) Sum(ctx context.Context, data []int32) error {
 
 // vote is a Max over the members' statuses of an NCCL sum. It counts as progress but not as busy
 // time, because it mostly waits for the backward pass.
-func (g *meteredGroup) vote(ctx context.Context, votes []byte) error {
+func (g *meteredGroup) vote(ctx context.Context, voter allreduce.Voter, votes []byte) error {
 	defer g.onProgress()
-	return g.maxWithWaitCode(ctx, votes)
+	return g.maxWithWaitCode(ctx, voter, votes)
 }
 
 // addBusy adds time that a GPU spent on a sum.

@@ -102,7 +102,7 @@ func (v *viewRun) endMuonTrial(ctx context.Context) (bool, error) {
 func (v *viewRun) sumMuonShares(ctx context.Context) train.WordSum {
 	return func(t torch.Tensor, length int) (summed bool) {
 		v.deferredErr = v.timeExposed(func() (err error) {
-			summed, err = v.nccl.runCollective(ctx, func() (bool, time.Duration, error) { return true, 0, v.nccl.comm.SumWords(t, length) })
+			summed, err = v.nccl.runCollective(ctx, func(context.Context) (bool, time.Duration, error) { return true, 0, v.nccl.comm.SumWords(t, length) })
 			return err
 		})
 		return summed

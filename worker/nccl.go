@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mp/allreduce"
@@ -18,7 +19,7 @@ import (
 const (
 	ncclInitTimeout = 2 * time.Minute
 	// ncclSumTimeout starts once every member has started the sum, so a slow loader cannot trigger
-	// it.
+	// it. In a hierarchical sum it applies to each bucket.
 	ncclSumTimeout = 30 * time.Second
 	// ncclAbortTimeout limits an abort, which can block even on a non-blocking communicator.
 	ncclAbortTimeout = 15 * time.Second
@@ -37,9 +38,14 @@ type ncclGroup struct {
 	stop   context.CancelFunc // makes run abort the communicator
 	closed chan struct{}      // closed once run has returned
 
+	ranks     []int                // the members in this worker's communicator
+	hierarchy *allreduce.Hierarchy // nil if those are all members
+	advanced  atomic.Bool          // a ring between machines has finished a bucket since the last vote
+
 	mu     sync.Mutex
 	status ncclStatus
 	comm   *ops.Communicator // set before status.Ready
+	voter  allreduce.Voter   // likewise
 }
 
 type ncclPhase int
@@ -53,12 +59,14 @@ const (
 
 // ncclStatus is the message that members exchange about their communicators.
 type ncclStatus struct {
-	ID    []byte `json:"id,omitempty"` // from rank 0
+	ID    []byte `json:"id,omitempty"` // from a communicator's first member
 	Ready bool   `json:"ready,omitempty"`
 	Error string `json:"error,omitempty"`
+	// InRing means that Error is from a ring, which may only have passed on another member's failure.
+	InRing bool `json:"in_ring,omitempty"`
 }
 
-// A member's vote: the status of its NCCL sum, which members exchange over the ring. The maximum
+// A member's vote: the status of its NCCL sum, which members exchange over gRPC. The maximum
 // over all members decides.
 const (
 	voteSummed    byte = iota // complete and finite
@@ -68,9 +76,14 @@ const (
 )
 
 // startNCCL creates the communicator in the background. engine.close waits for that goroutine.
-func startNCCL(v *viewRun) *ncclGroup {
+// There is one communicator for each set of ranks in domains.
+func startNCCL(v *viewRun, domains [][]int) *ncclGroup {
 	ctx, stop := context.WithCancel(context.Background())
-	n := &ncclGroup{v: v, id: make(chan []byte, 1), stop: stop, closed: make(chan struct{})}
+	n := &ncclGroup{v: v, id: make(chan []byte, 1), stop: stop, closed: make(chan struct{}), ranks: domains[0]}
+	if len(domains) > 1 {
+		n.hierarchy = allreduce.NewHierarchy(domains, v.rank, v.buffers().Layout.Length)
+		n.ranks = n.hierarchy.LocalRanks
+	}
 	previous := v.ncclClosed
 	v.ncclClosed = n.closed
 	go func() {
@@ -85,9 +98,13 @@ func startNCCL(v *viewRun) *ncclGroup {
 
 // run creates the communicator, and aborts it when ctx is canceled.
 func (n *ncclGroup) run(ctx context.Context) {
-	comm, err := n.createCommunicator(ctx)
+	var comm *ops.Communicator
+	voter, err := n.connectSubrings(ctx)
+	if err == nil {
+		comm, err = n.createCommunicator(ctx)
+	}
 	n.mu.Lock()
-	n.comm, n.status = comm, ncclStatus{Ready: err == nil, Error: errorText(err)}
+	n.comm, n.voter, n.status = comm, voter, ncclStatus{Ready: err == nil, Error: errorText(err)}
 	n.mu.Unlock()
 	if comm != nil {
 		<-ctx.Done()
@@ -96,11 +113,11 @@ func (n *ncclGroup) run(ctx context.Context) {
 	}
 }
 
-// createCommunicator waits for the ID from rank 0 and initializes NCCL. It may return a
+// createCommunicator waits for the ID from the first member and initializes NCCL. It may return a
 // communicator together with an error.
 func (n *ncclGroup) createCommunicator(ctx context.Context) (comm *ops.Communicator, err error) {
 	v := n.v
-	if v.rank == 0 && ctx.Err() == nil {
+	if v.rank == n.ranks[0] && ctx.Err() == nil {
 		leave := v.device.FastPaths().Enter(fastpath.NCCL, "ncclGetUniqueId", ncclInitTimeout)
 		id, err := ops.NewCommunicatorID()
 		leave()
@@ -114,7 +131,7 @@ func (n *ncclGroup) createCommunicator(ctx context.Context) (comm *ops.Communica
 	select {
 	case id := <-n.id:
 		defer v.device.FastPaths().Enter(fastpath.NCCL, "the initialisation of NCCL", ncclInitTimeout+ncclAbortTimeout)()
-		comm, err = v.device.NewCommunicator(id, v.rank, len(v.view.Members))
+		comm, err = v.device.NewCommunicator(id, slices.Index(n.ranks, v.rank), len(n.ranks))
 	case <-ctx.Done():
 		err = ctx.Err()
 	}
@@ -172,8 +189,8 @@ func (n *ncclGroup) pollStartup(ctx context.Context) error {
 	if err != nil || n.phase == ncclClosed {
 		return err
 	}
-	if all[0].ID != nil && !n.sentID {
-		n.id <- all[0].ID
+	if id := all[n.ranks[0]].ID; id != nil && !n.sentID {
+		n.id <- id
 		n.sentID = true
 	}
 	if !slices.ContainsFunc(all, func(s ncclStatus) bool { return !s.Ready }) {
@@ -199,11 +216,19 @@ func (n *ncclGroup) exchangeStatus(ctx context.Context, own ncclStatus) ([]ncclS
 			return nil, fmt.Errorf("%w: decode NCCL's status on rank %d: %w", allreduce.ErrBroken, rank, err)
 		}
 	}
-	if rank := slices.IndexFunc(all, func(s ncclStatus) bool { return s.Error != "" }); rank >= 0 {
+	if rank := findFailedRank(all); rank >= 0 {
 		n.close()
 		n.v.reportRingFallback(fmt.Sprintf("NCCL failed on %s: %s", n.v.view.Members[rank].Name, all[rank].Error), true)
 	}
 	return all, nil
+}
+
+// findFailedRank returns the member whose error is most likely the cause of the others, or -1.
+func findFailedRank(all []ncclStatus) int {
+	if rank := slices.IndexFunc(all, func(s ncclStatus) bool { return s.Error != "" && !s.InRing }); rank >= 0 {
+		return rank
+	}
+	return slices.IndexFunc(all, func(s ncclStatus) bool { return s.Error != "" })
 }
 
 // isActive reports whether steps use NCCL. n may be nil.
@@ -211,15 +236,28 @@ func (n *ncclGroup) isActive() bool { return n != nil && n.phase == ncclActive }
 
 // sum all-reduces the gradient vectors with runCollective.
 func (n *ncclGroup) sum(ctx context.Context, readyEvents *ops.ReadyEvents) (summed bool, err error) {
-	_, vectors := n.v.computedShards()
-	return n.runCollective(ctx, func() (bool, time.Duration, error) { return n.v.buffers().SumWithNCCL(n.comm, vectors, readyEvents) })
+	buffers, shards := n.v.buffers(), n.v.computedShards()
+	return n.runCollective(ctx, func(ctx context.Context) (finite bool, busy time.Duration, err error) {
+		finite, err = buffers.SumWithNCCL(shards, readyEvents, func(s ops.CollectiveSum) (finite bool, err error) {
+			if n.hierarchy != nil {
+				return n.sumHierarchically(ctx, s) // The lanes count their own time.
+			}
+			finite, busy, err = n.comm.Sum(s)
+			return finite, err
+		})
+		return finite, busy, err
+	})
 }
+
+// collective runs an all-reduce on the device, and returns the time that it took. It returns early once
+// ctx is canceled and the communicator is aborted.
+type collective func(ctx context.Context) (finite bool, busy time.Duration, err error)
 
 // runCollective runs an NCCL all-reduce, and reports whether every member has the complete, finite
 // sum on its device. A member cannot determine that alone, because a peer's abort can complete its
-// collectives with garbage. The members therefore vote over the ring while they wait, which also
+// collectives with garbage. The members therefore vote over gRPC while they wait, which also
 // detects a dead peer. After a failure, it closes the communicator.
-func (n *ncclGroup) runCollective(ctx context.Context, allReduce func() (finite bool, busy time.Duration, err error)) (summed bool, err error) {
+func (n *ncclGroup) runCollective(ctx context.Context, allReduce collective) (summed bool, err error) {
 	v := n.v
 	var result struct {
 		finite bool
@@ -227,15 +265,17 @@ func (n *ncclGroup) runCollective(ctx context.Context, allReduce func() (finite 
 		err    error
 	}
 	returned := make(chan struct{})
+	sumCtx, cancelSum := context.WithCancel(ctx)
+	defer cancelSum()
 	go func() {
 		defer close(returned)
 		defer v.device.FastPaths().Enter(fastpath.NCCL, "a sum", 0)() // the vote has the deadline
-		result.finite, result.busy, result.err = allReduce()
+		result.finite, result.busy, result.err = allReduce(sumCtx)
 	}()
 
 	ownVote, decision := voteRunning, []byte{voteRunning}
 	var failure error
-	var allStarted time.Time
+	var lastProgress time.Time // zero until all members have started
 	for decision[0] == voteRunning && err == nil {
 		if ownVote == voteRunning {
 			select {
@@ -244,8 +284,8 @@ func (n *ncclGroup) runCollective(ctx context.Context, allReduce func() (finite 
 					ownVote = voteNotFinite
 				}
 			case <-time.After(ncclVoteInterval):
-				if !allStarted.IsZero() && time.Since(allStarted) > ncclSumTimeout {
-					failure = fmt.Errorf("a sum did not complete within %s", ncclSumTimeout)
+				if !lastProgress.IsZero() && time.Since(lastProgress) > ncclSumTimeout {
+					failure = n.timeoutError()
 				}
 			case <-ctx.Done():
 				failure = ctx.Err()
@@ -255,10 +295,10 @@ func (n *ncclGroup) runCollective(ctx context.Context, allReduce func() (finite 
 			decision[0] = voteFailed
 		}
 		if err = ctx.Err(); err == nil {
-			err = v.group.vote(ctx, decision)
+			err = v.group.vote(ctx, n.voter, decision)
 		}
-		if allStarted.IsZero() {
-			allStarted = time.Now()
+		if n.advanced.Swap(false) || lastProgress.IsZero() {
+			lastProgress = time.Now()
 		}
 	}
 	if err == nil && decision[0] != voteFailed {
@@ -266,13 +306,27 @@ func (n *ncclGroup) runCollective(ctx context.Context, allReduce func() (finite 
 		return decision[0] == voteSummed, nil
 	}
 
+	if err == nil && failure != nil { // An abort that hangs ends the process before the members can report this.
+		v.log.Info("aborting an NCCL sum", "reason", failure)
+	}
+	cancelSum()
 	if failed := n.abortSum(returned); failed != nil {
 		return false, train.WithAdvice(failed)
 	}
 	if err == nil {
-		_, err = n.exchangeStatus(ctx, ncclStatus{Error: errorText(failure)})
+		_, err = n.exchangeStatus(ctx, ncclStatus{Error: errorText(failure), InRing: errors.Is(failure, allreduce.ErrBroken)})
 	}
 	return false, err
+}
+
+// timeoutError describes a sum that hangs. If it is the first, the usual cause is an IOMMU or PCIe
+// access control that blocks transfers between GPUs.
+func (n *ncclGroup) timeoutError() error {
+	if n.phase == ncclUnchecked {
+		return fmt.Errorf("the first sum did not complete within %s; peer-to-peer transfers between the GPUs may be blocked, "+
+			"so try NCCL_P2P_DISABLE=1 in the workers' environment", ncclSumTimeout)
+	}
+	return fmt.Errorf("a sum did not complete within %s", ncclSumTimeout)
 }
 
 // abortSum closes the communicator and waits until the stream is empty, because NCCL may write to the
@@ -309,7 +363,11 @@ func (n *ncclGroup) compareWithRing(ctx context.Context, ring func() ([]float32,
 	}
 	n.phase = ncclActive
 	version, err := ops.LoadNCCL()
-	v.reportTransport("gradients are summed with NCCL "+version, false)
+	text := "gradients are summed with NCCL " + version
+	if n.hierarchy != nil {
+		text += " within machines, and over gRPC rings between them"
+	}
+	v.reportTransport(text, false)
 	return err
 }
 

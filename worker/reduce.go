@@ -2,9 +2,8 @@ package worker
 
 import (
 	"context"
+	"slices"
 	"time"
-
-	torch "github.com/wangkuiyi/gotorch"
 
 	"mp/allreduce"
 	"mp/internal/metrics/score"
@@ -93,13 +92,12 @@ func (h *hostReducer) beginShard(ctx context.Context, shard int, last bool) (*tr
 	if err := ctx.Err(); err != nil || !last {
 		return nil, err
 	}
-	terms := v.ringTerms()
-	vector, err := buffers.Reserve(ctx, shard)
-	if err != nil {
+	if _, err := buffers.Reserve(ctx, shard); err != nil {
 		return nil, err
 	}
 	ready, done := train.NewReadySignal(buffers.Layout), make(chan error, 1)
-	terms.Shards, terms.Vectors, terms.Ready = append(terms.Shards, shard), append(terms.Vectors, vector.Host), ready.Wait
+	terms := v.ringTerms(append(v.computedShards(), shard))
+	terms.Ready = ready.Wait
 	ctx, h.cancel = context.WithCancel(ctx)
 	h.done = done
 	go func() { done <- v.sumOverRing(ctx, terms, buffers.Sum.Host) }()
@@ -120,7 +118,7 @@ func (h *hostReducer) wait(ctx context.Context) error {
 	v, done := h.v, h.done
 	h.recordShardTime()
 	if done == nil { // No shard was computed in this attempt, so the sum has not started.
-		return v.timeExposed(func() error { return v.sumOverRing(ctx, v.ringTerms(), v.buffers().Sum.Host) })
+		return v.timeExposed(func() error { return v.sumOverRing(ctx, v.ringTerms(v.computedShards()), v.buffers().Sum.Host) })
 	}
 	h.done = nil
 	return v.timeExposed(func() error { return <-done })
@@ -211,7 +209,7 @@ func (v *viewRun) addExposed(d time.Duration) {
 // state. The result is valid until the next sum.
 func (v *viewRun) sumWithoutShards(ctx context.Context) ([]float32, error) {
 	sum := v.buffers().Sum.Host
-	onDevice, err := v.nccl.reduce(ctx, nil, func() ([]float32, error) { return sum, v.sumOverRing(ctx, v.ringTerms(), sum) })
+	onDevice, err := v.nccl.reduce(ctx, nil, func() ([]float32, error) { return sum, v.sumOverRing(ctx, v.ringTerms(nil), sum) })
 	if onDevice {
 		return v.buffers().ReadSum(ctx)
 	}
@@ -220,13 +218,16 @@ func (v *viewRun) sumWithoutShards(ctx context.Context) ([]float32, error) {
 
 // sumFromDevice all-reduces vectors in device memory over the ring into Sum.Host, and uploads the result.
 func (v *viewRun) sumFromDevice(ctx context.Context, readyEvents *ops.ReadyEvents) error {
-	buffers, terms := v.buffers(), v.ringTerms()
+	shards := v.computedShards()
+	buffers, terms := v.buffers(), v.ringTerms(shards)
 	fixedPoint, err := buffers.FixedPointBuffer()
 	if err != nil {
 		return err
 	}
-	_, tensors := v.computedShards()
-	source := &deviceSource{device: v.device, tensors: tensors, readyEvents: readyEvents, addActive: v.group.addActive, fixedPoint: fixedPoint}
+	source := &deviceSource{
+		device: v.device, format: ops.FixedFormat(buffers.Format()), tensors: buffers.Tensors(shards),
+		readyEvents: readyEvents, addActive: v.group.addActive, fixedPoint: fixedPoint,
+	}
 	defer source.close()
 	terms.Source, terms.OnSummed = source, buffers.BeginUpload(readyEvents, terms.Bucket).AddRange
 	return v.sumOverRing(ctx, terms, buffers.Sum.Host)
@@ -243,26 +244,16 @@ func (v *viewRun) sumOverRing(ctx context.Context, terms allreduce.Terms, out []
 	return nil
 }
 
-// ringTerms returns this member's contribution to a sum over the ring. For vectors in device memory the caller sets Source.
-func (v *viewRun) ringTerms() allreduce.Terms {
-	terms := allreduce.Terms{Total: v.totalShards(), Kernels: v.group.meterKernels(v.kernels), Bucket: v.ringBucketSize()}
-	terms.Shards, _ = v.computedShards()
-	if !v.replica.Env.DeviceBuffers {
-		for _, shard := range terms.Shards {
-			terms.Vectors = append(terms.Vectors, v.buffers().Vector(shard).Host)
-		}
-	}
+// ringTerms returns this member's contribution to a sum over the ring; see train.Buffers.Terms.
+func (v *viewRun) ringTerms(shards []int) allreduce.Terms {
+	terms := v.buffers().Terms(shards)
+	terms.Kernels, terms.Bucket = v.group.meterKernels(v.kernels), v.ringBucketSize()
 	return terms
 }
 
-// computedShards returns the shards that this member contributes to the current step so far, and their vectors.
-func (v *viewRun) computedShards() (shards []int, vectors []torch.Tensor) {
-	for _, shard := range v.assignedShards() {
-		if v.contributes(shard) {
-			shards, vectors = append(shards, shard), append(vectors, v.buffers().Vector(shard).Tensor)
-		}
-	}
-	return shards, vectors
+// computedShards returns the shards that this member contributes to the current step so far.
+func (v *viewRun) computedShards() []int {
+	return slices.DeleteFunc(v.assignedShards(), func(shard int) bool { return !v.contributes(shard) })
 }
 
 // contributes reports whether this member has computed or enqueued a non-empty shard from the group's current state.

@@ -63,17 +63,18 @@ func (v *viewRun) step(ctx context.Context) (score.BatchMetrics, error) {
 	return reducer.commit(sampleState)
 }
 
-// prepareLoader replaces the loader if it cannot supply this worker's missing shards of the current step.
+// prepareLoader adapts the buffers to this worker's shards, and replaces the loader if it cannot supply
+// the missing ones of the current step.
 func (v *viewRun) prepareLoader() (err error) {
 	shards := v.assignedShards()
+	if err := v.replica.Stepper.AssignShards(train.Assignment{Shards: shards, Alone: v.group.Size() == 1}); err != nil {
+		return err
+	}
 	if v.loader.CanContinue(shards) {
 		return nil
 	}
 	v.loader.Close()
 	v.loader = nil
-	if err := v.replica.Stepper.ShrinkBuffers(len(shards)); err != nil {
-		return err
-	}
 	if v.loader, err = train.NewShardLoader(v.replica.Stepper, shards); err != nil {
 		return fmt.Errorf("load images: %w", asJobFailure(err))
 	}

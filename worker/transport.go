@@ -2,6 +2,7 @@ package worker
 
 import (
 	"fmt"
+	"slices"
 
 	"mp/allreduce"
 	"mp/internal/fastpath"
@@ -12,7 +13,7 @@ import (
 
 // Values of AllReduce.Mode. All give bit-identical results.
 const (
-	AllReduceAuto = "auto" // NCCL between the GPUs of one machine, otherwise the ring
+	AllReduceAuto = "auto" // NCCL within machines, and gRPC rings between them
 	AllReduceRing = "ring"
 	AllReduceNCCL = "nccl" // NCCL between machines too
 )
@@ -32,6 +33,8 @@ type transportSupport struct {
 	Remote bool   `json:"remote,omitempty"`
 	// SharesMuon is false for releases in which every worker computes Muon's whole update.
 	SharesMuon bool `json:"shares_muon,omitempty"`
+	// Subrings is false for releases that connect only to their neighbours in the ring.
+	Subrings bool `json:"subrings,omitempty"`
 }
 
 // wantsNCCL reports whether this worker has a GPU and its --allreduce allows NCCL.
@@ -45,7 +48,7 @@ func (e *engine) supportedTransports() *transportSupport {
 	if e.device.IsCPU() {
 		return nil
 	}
-	support := &transportSupport{NoNCCL: e.device.FastPaths().Reason(fastpath.NCCL), Remote: e.allReduce.Remote, SharesMuon: true}
+	support := &transportSupport{NoNCCL: e.device.FastPaths().Reason(fastpath.NCCL), Remote: e.allReduce.Remote, SharesMuon: true, Subrings: true}
 	if !e.wantsNCCL() {
 		support.NoNCCL = "it runs with --allreduce ring"
 	} else if _, err := ops.LoadNCCL(); err != nil {
@@ -54,28 +57,36 @@ func (e *engine) supportedTransports() *transportSupport {
 	return support
 }
 
-// ncclUnavailableReason returns why a view must use the ring, or "" if it can try NCCL. The result
-// is the same on all members.
-func ncclUnavailableReason(members []*mppb.Member, states []memberState) string {
+// planNCCL returns the sets of ranks that each share an NCCL communicator: all members, those of each
+// machine, or none. Unless it is all members, reason explains why. The result is the same on all members.
+func planNCCL(members []*mppb.Member, states []memberState) (domains [][]int, reason string) {
+	var all []int
+	var names []string
 	for rank, s := range states {
 		if s.Transport == nil {
-			return members[rank].Name + " runs on a CPU or an older version of mp"
+			return nil, members[rank].Name + " runs on a CPU or an older version of mp"
 		}
 		if s.Transport.NoNCCL != "" {
-			return fmt.Sprintf("%s cannot use NCCL: %s", members[rank].Name, s.Transport.NoNCCL)
+			return nil, fmt.Sprintf("%s cannot use NCCL: %s", members[rank].Name, s.Transport.NoNCCL)
 		}
+		all, names = append(all, rank), append(names, members[rank].Machine)
 	}
-	oneMachine := true
-	for _, m := range members {
-		oneMachine = oneMachine && m.Machine != "" && m.Machine == members[0].Machine
+	machines := allreduce.RanksByMachine(names)
+	confined := slices.IndexFunc(states, func(s memberState) bool { return !s.Transport.Remote })
+	if len(machines) == 1 || confined < 0 {
+		return [][]int{all}, ""
 	}
-	for rank, s := range states {
-		if !oneMachine && !s.Transport.Remote {
-			return fmt.Sprintf("NCCL is not encrypted, so between machines every worker needs --allreduce nccl and a --listen address other than loopback, which %s lacks",
-				members[rank].Name)
-		}
+	reason = fmt.Sprintf("NCCL is not encrypted, so between machines every worker needs --allreduce nccl and a --listen address other than loopback, which %s lacks",
+		members[confined].Name)
+	if len(machines) == len(members) || !allHaveSubrings(states) {
+		return nil, reason
 	}
-	return ""
+	return machines, reason
+}
+
+// allHaveSubrings reports whether all members support the hierarchical all-reduce and its vote.
+func allHaveSubrings(states []memberState) bool {
+	return !slices.ContainsFunc(states, func(s memberState) bool { return s.Transport == nil || !s.Transport.Subrings })
 }
 
 // chooseTransport starts NCCL in the background if all members can use it. Until it is ready, steps use the ring.
@@ -83,12 +94,16 @@ func (v *viewRun) chooseTransport() {
 	if len(v.memberStates) == 1 || !v.wantsNCCL() {
 		return
 	}
-	if reason := ncclUnavailableReason(v.view.Members, v.memberStates); reason != "" {
+	domains, reason := planNCCL(v.view.Members, v.memberStates)
+	if domains == nil {
 		v.reportRingFallback(reason, v.allReduce.Mode == AllReduceNCCL)
 		return
 	}
-	v.nccl = startNCCL(v)
-	if v.replica.State.CanShareUpdate() {
+	v.nccl = startNCCL(v, domains)
+	if wantsRemote := v.allReduce.Mode == AllReduceNCCL; wantsRemote && len(domains) > 1 {
+		v.reportTransport("NCCL is used only within machines: "+reason, true)
+	}
+	if len(domains) == 1 && v.replica.State.CanShareUpdate() {
 		v.muon.share = assignMuonShare(v.view.Members, v.memberStates, v.rank)
 	}
 }

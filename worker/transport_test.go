@@ -1,13 +1,14 @@
 package worker
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"mp/internal/protocol/mppb"
 )
 
-func TestNCCLUnavailableReason(t *testing.T) {
+func TestReasonsAgainstOneCommunicator(t *testing.T) {
 	const (
 		local    = `{"transport":{}}`
 		remote   = `{"transport":{"remote":true}}`
@@ -30,9 +31,54 @@ func TestNCCLUnavailableReason(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := ncclUnavailableReason([]*mppb.Member{{Name: "a", Machine: c.machines[0]}, {Name: "b", Machine: c.machines[1]}}, states)
+		_, got := planNCCL([]*mppb.Member{{Name: "a", Machine: c.machines[0]}, {Name: "b", Machine: c.machines[1]}}, states)
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+func TestCommunicatorsFollowMachines(t *testing.T) {
+	const (
+		local    = `{"transport":{"subrings":true}}`
+		remote   = `{"transport":{"subrings":true,"remote":true}}`
+		released = `{"transport":{"shares_muon":true}}` // sent by a GPU worker of release cba7b475
+	)
+	for _, c := range []struct {
+		name, machines string // one letter per member
+		first, others  string // their states
+		want           string
+	}{
+		{"one machine", "xxx", local, local, "[[0 1 2]]"},
+		{"unequal machines", "xxxyyz", local, local, "[[0 1 2] [3 4] [5]]"},
+		{"one GPU per machine", "xyz", local, local, "[]"},
+		{"all allow the network", "xxyy", remote, remote, "[[0 1 2 3]]"},
+		{"one forbids the network", "xxyy", local, remote, "[[0 1] [2 3]]"},
+		{"a released worker on one machine", "xx", released, local, "[[0 1]]"},
+		{"a released worker on two machines", "xxyy", released, local, "[]"},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var members []*mppb.Member
+			var messages [][]byte
+			for _, machine := range c.machines {
+				members, messages = append(members, &mppb.Member{Machine: string(machine)}), append(messages, []byte(c.others))
+			}
+			messages[0] = []byte(c.first)
+			states, err := decodeMemberStates(messages)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got, _ := planNCCL(members, states); fmt.Sprint(got) != c.want {
+				t.Errorf("got the communicators %v, want %s", got, c.want)
+			}
+		})
+	}
+}
+
+func TestOnlyAHungFirstSumSuggestsDisablingP2P(t *testing.T) {
+	for phase, want := range map[ncclPhase]bool{ncclUnchecked: true, ncclActive: false} {
+		if err := (&ncclGroup{phase: phase}).timeoutError(); strings.Contains(err.Error(), "NCCL_P2P_DISABLE=1") != want {
+			t.Errorf("in phase %d the error is %q; want the suggestion: %t", phase, err, want)
 		}
 	}
 }

@@ -66,6 +66,7 @@ func (v *viewRun) run(ctx context.Context) error {
 	if v.view.Save {
 		return v.runSaveView(ctx)
 	}
+	defer r.Stepper.Buffers.EndView()
 	err := v.trainLoop(ctx)
 	if v.commitsOnDevice {
 		err = errors.Join(err, r.Stepper.Synchronize(0))

@@ -2,11 +2,13 @@ package training
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/coordinator/server"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/launch/submit"
@@ -82,8 +84,9 @@ func printSubmission(e *cli.Env, r submit.Result, coordinator string) error {
 		fmt.Fprintln(e.Human(), r.Spec.Table(e.Width(e.Stdout)))
 	}
 	fmt.Fprint(e.Human(), r.Spec.Summary(""))
-	if len(r.Open) > 0 {
-		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(r.Open, ", "))
+	isHidden := func(name string) bool { return name == server.OpenCoarseSum }
+	if open := slices.DeleteFunc(slices.Clone(r.Open), isHidden); len(open) > 0 {
+		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(open, ", "))
 	}
 	_, err := fmt.Fprintf(e.Stdout, "%s is %s; run directory: %s\nNext: mp watch %[1]s --coordinator %[4]s\n",
 		r.Job.ID, r.Job.State, r.Job.Directory, shell.Quote(coordinator))

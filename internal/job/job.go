@@ -157,6 +157,9 @@ type Spec struct {
 
 	GPULayers string `yaml:"gpu-layers,omitempty" json:"gpu-layers,omitempty"` // empty in CPU jobs and older ones: LayersLibrary
 
+	// CoarseSum selects the rounding of the gradient sum that lets a worker accumulate its shards; see allreduce.NewFormat.
+	CoarseSum bool `yaml:"coarse-sum,omitempty" json:"coarse-sum,omitempty"`
+
 	Resume      string `yaml:"resume" json:"resume"`
 	Init        string `yaml:"init" json:"init"` // checkpoint whose weights the run starts from
 	InitPartial bool   `yaml:"init-partial" json:"init-partial"`

@@ -141,6 +141,11 @@ func machineOptions() []Option {
 			Choices: []string{LayersFused, LayersLibrary}, display: displayUnmarked, traits: DefaultFromMachine,
 		},
 		{
+			Name: "coarse-sum", Field: func(s *Spec) any { return &s.CoarseSum }, Hidden: true, Optional: true,
+			Help:   "the sum of more than four shards is rounded so that their number does not affect memory",
+			traits: NotInFingerprint | NotAChange | DefaultFromMachine,
+		},
+		{
 			Name: "threads", Field: func(s *Spec) any { return &s.Threads },
 			Help:   "CPU threads per operation; the final weights depend on it; 0 uses one per core",
 			bounds: between(0, 4096), traits: DefaultFromMachine | InDeviceSummary,

@@ -107,7 +107,7 @@ type Plan struct {
 // Prepare runs the stages. It may download a model and write packs, but creates no run.
 func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 	b := builder{Plan: Plan{Request: r}, host: host}
-	for _, stage := range []func(context.Context) error{b.resolveOptions, b.chooseDevices, b.openDataset, b.revisitDevices, b.inspectInit, b.resolveMethod, b.preflight} {
+	for _, stage := range []func(context.Context) error{b.resolveOptions, b.chooseDevices, b.openDataset, b.revisitDevices, b.chooseSumFormat, b.inspectInit, b.resolveMethod, b.preflight} {
 		if err := stage(ctx); err != nil {
 			b.Data.Close()
 			return Plan{}, err
@@ -123,6 +123,8 @@ type builder struct {
 	openGPULayers bool // the devices decide --gpu-layers
 	plannedBatch  int  // the batch size for which the devices were chosen
 	isRepacking   bool // Spec has the resolved packing options of an existing job
+
+	hasLegacySumFile bool // --job names a run with the earlier rounding of the sum
 }
 
 // addNote adds a note, unless text is empty.

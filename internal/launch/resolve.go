@@ -47,6 +47,9 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.openGPULayers, err = job.LeavesGPULayersOpen(layers...); err != nil {
 		return err
 	}
+	if b.hasLegacySumFile, err = job.KeepsLegacySum(layers...); err != nil {
+		return err
+	}
 	if b.Request.Cluster != nil {
 		// Without DATA, a cluster job trains on the dataset of its first worker.
 		r.data = cmp.Or(b.Explicit.Data, WorkersDataset)

@@ -1,6 +1,9 @@
 // Shared-exponent fixed point: the loops that package allreduce describes and has in plain Go.
 #include <immintrin.h>
 
+#include <algorithm>
+
+#include "digits.h"
 #include "fixed.h"
 #include "lanes.h"
 
@@ -83,6 +86,37 @@ MP_INLINE void add_loop(int32_t *dst, const int32_t *src, int64_t n) {
 }
 constexpr mp::Clones<add_loop> add;
 
+// The loops over digits are the outer ones, so that those over elements vectorise.
+MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int index, mp_fixed_format format) {
+  const mp::fixed::Digits digits(format);
+  if (index == 0) std::fill_n(row, MP_ACCUMULATOR_ROW, 0);
+  const int before = static_cast<int>(row[MP_FIXED_BLOCK]);
+  uint8_t exponent = before;
+  exponents_of(&exponent, reinterpret_cast<const word *>(x), length);
+  row[MP_FIXED_BLOCK] = exponent = mp::fixed::round_up(exponent, format.step);
+  if (exponent == mp::fixed::kNonFiniteExponent) {
+    for (int i = 0; i < length; i++) row[i] = mp::fixed::mark_non_finite(row[i], before, x[i], index);
+    return;
+  }
+  if (const int level = digits.level(before, exponent); level > 0) {
+    for (int i = 0; i < length; i++) row[i] = digits.drop(row[i], level);
+  }
+  const float factor = power(scale_of(exponent, format.bits));
+  for (int j = 0; j < digits.count; j++) {
+    for (int i = 0; i < length; i++) row[i] += digits.encode(x[i] * factor, j);
+  }
+}
+constexpr mp::Clones<accumulate_block> accumulate;
+
+MP_INLINE void add_digits_block(int32_t *q, const int64_t *row, int length, int exponent, mp_fixed_format format) {
+  const mp::fixed::Digits digits(format);
+  const int level = digits.level(static_cast<int>(row[MP_FIXED_BLOCK]), exponent);
+  for (int j = level; j < digits.count; j++) {
+    for (int i = 0; i < length; i++) q[i] += digits.decode(row[i], j, level);
+  }
+}
+constexpr mp::Clones<add_digits_block> add_digits;
+
 }  // namespace
 
 void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n) { exponents_of(exponents, reinterpret_cast<const word *>(x), n); }
@@ -96,3 +130,18 @@ void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, i
 }
 
 void mp_fixed_add(int32_t *dst, const int32_t *src, int64_t n) { add(dst, src, n); }
+
+void mp_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format) {
+  blocks(n, [&](int64_t lo, int length) { accumulate(rows + lo / MP_FIXED_BLOCK * MP_ACCUMULATOR_ROW, x + lo, length, index, format); });
+}
+
+void mp_accumulator_exponents(uint8_t *exponents, const int64_t *rows, int64_t n) {
+  for (int64_t b = 0; b * MP_FIXED_BLOCK < n; b++) exponents[b] = std::max<int64_t>(exponents[b], rows[b * MP_ACCUMULATOR_ROW + MP_FIXED_BLOCK]);
+}
+
+void mp_accumulator_quantize(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_fixed_format format, int into) {
+  if (!into) std::fill_n(q, n, 0);
+  blocks(n, [&](int64_t lo, int length) {
+    add_digits(q + lo, rows + lo / MP_FIXED_BLOCK * MP_ACCUMULATOR_ROW, length, exponents[lo / MP_FIXED_BLOCK], format);
+  });
+}

@@ -1,6 +1,7 @@
 // The GPU's launchers of fixed.h: a block of threads for each block of elements, which share an exponent.
 #include <cuda_runtime.h>
 
+#include "digits.h"
 #include "fixed.h"
 
 namespace {
@@ -8,7 +9,8 @@ namespace {
 constexpr int kWarp = 32;
 constexpr uint8_t kNotFinite = 255;
 
-__global__ void exponents_of(uint8_t *exponents, const float *x, int64_t n) {
+// Returns the largest exponent of the block to all its threads. It synchronizes them.
+__device__ int block_exponent(const float *x, int64_t n) {
   __shared__ uint32_t greatest[MP_FIXED_BLOCK / kWarp];
   const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
   uint32_t mine = at < n ? __float_as_uint(x[at]) & 0x7fffffffu : 0;
@@ -18,9 +20,13 @@ __global__ void exponents_of(uint8_t *exponents, const float *x, int64_t n) {
   }
   if (threadIdx.x % kWarp == 0) greatest[threadIdx.x / kWarp] = mine;
   __syncthreads();
-  if (threadIdx.x > 0) return;
   for (const uint32_t v : greatest) mine = max(mine, v);
-  exponents[blockIdx.x] = max(exponents[blockIdx.x], static_cast<uint8_t>(mine >> 23));
+  return static_cast<int>(mine >> 23);
+}
+
+__global__ void exponents_of(uint8_t *exponents, const float *x, int64_t n, int step) {
+  const int exponent = block_exponent(x, n);
+  if (threadIdx.x == 0) exponents[blockIdx.x] = max(exponents[blockIdx.x], mp::fixed::round_up(exponent, step));
 }
 
 __global__ void quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, bool add) {
@@ -39,14 +45,50 @@ __global__ void dequantize(float *x, const int32_t *q, const uint8_t *exponents,
   if (exponent == kNotFinite || isinf(value)) *stopped = 1;  // whoever writes it writes the same
 }
 
+__global__ void accumulate(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format) {
+  const mp::fixed::Digits digits(format);
+  const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
+  int64_t *row = rows + static_cast<int64_t>(blockIdx.x) * MP_ACCUMULATOR_ROW;
+  const int before = index == 0 ? 0 : static_cast<int>(row[MP_FIXED_BLOCK]);  // read before the barrier, written after it
+  const uint8_t exponent = mp::fixed::round_up(max(before, block_exponent(x, n)), format.step);
+  if (threadIdx.x == 0) row[MP_FIXED_BLOCK] = exponent;
+  const float value = at < n ? x[at] : 0;
+  const int64_t word = index == 0 ? 0 : row[threadIdx.x];
+  if (exponent == kNotFinite) {
+    row[threadIdx.x] = mp::fixed::mark_non_finite(word, before, value, index);
+    return;
+  }
+  const float scaled = value * mp::fixed::power(mp::fixed::scale_of(exponent, format.bits));
+  uint64_t sum = digits.drop(word, digits.level(before, exponent));
+  for (int j = 0; j < digits.count; j++) sum += digits.encode(scaled, j);
+  row[threadIdx.x] = static_cast<int64_t>(sum);
+}
+
+// One thread per row.
+__global__ void accumulated_exponents(uint8_t *exponents, const int64_t *rows, int64_t count) {
+  const int64_t row = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
+  if (row < count) exponents[row] = max(exponents[row], static_cast<uint8_t>(rows[row * MP_ACCUMULATOR_ROW + MP_FIXED_BLOCK]));
+}
+
+__global__ void accumulated_integers(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_fixed_format format, bool add) {
+  const mp::fixed::Digits digits(format);
+  const int64_t at = static_cast<int64_t>(blockIdx.x) * MP_FIXED_BLOCK + threadIdx.x;
+  if (at >= n) return;
+  const int64_t *row = rows + static_cast<int64_t>(blockIdx.x) * MP_ACCUMULATOR_ROW;
+  const int level = digits.level(static_cast<int>(row[MP_FIXED_BLOCK]), exponents[blockIdx.x]);
+  uint32_t sum = add ? q[at] : 0;
+  for (int j = level; j < digits.count; j++) sum += digits.decode(row[threadIdx.x], j, level);
+  q[at] = static_cast<int32_t>(sum);
+}
+
 unsigned blocks(int64_t n) { return static_cast<unsigned>((n + MP_FIXED_BLOCK - 1) / MP_FIXED_BLOCK); }
 
 }  // namespace
 
-int mp_cuda_fixed_exponents(uint8_t *exponents, const float *x, int64_t n, int gpu, void *stream) {
+int mp_cuda_fixed_exponents(uint8_t *exponents, const float *x, int64_t n, int step, int gpu, void *stream) {
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
-  exponents_of<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(exponents, x, n);
+  exponents_of<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(exponents, x, n, step);
   return cudaGetLastError();
 }
 
@@ -61,5 +103,27 @@ int mp_cuda_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponent
   if (n == 0) return 0;
   if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
   dequantize<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(x, q, exponents, n, bits, stopped);
+  return cudaGetLastError();
+}
+
+int mp_cuda_accumulator_add(int64_t *rows, const float *x, int64_t n, int index, mp_fixed_format format, int gpu, void *stream) {
+  if (n == 0) return 0;
+  if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
+  accumulate<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(rows, x, n, index, format);
+  return cudaGetLastError();
+}
+
+int mp_cuda_accumulator_exponents(uint8_t *exponents, const int64_t *rows, int64_t n, int gpu, void *stream) {
+  if (n == 0) return 0;
+  if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
+  accumulated_exponents<<<blocks(blocks(n)), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(exponents, rows, blocks(n));
+  return cudaGetLastError();
+}
+
+int mp_cuda_accumulator_quantize(int32_t *q, const int64_t *rows, const uint8_t *exponents, int64_t n, mp_fixed_format format, int add, int gpu,
+                                 void *stream) {
+  if (n == 0) return 0;
+  if (const cudaError_t failed = cudaSetDevice(gpu); failed != cudaSuccess) return failed;
+  accumulated_integers<<<blocks(n), MP_FIXED_BLOCK, 0, static_cast<cudaStream_t>(stream)>>>(q, rows, exponents, n, format, add != 0);
   return cudaGetLastError();
 }

@@ -1,6 +1,7 @@
 // Shared-exponent fixed point of vectors where they are: on a GPU by our kernels, or without these, as on the CPU, by the loops of
 // fixed.cc.
 #include <ATen/Functions.h>
+#include <ATen/Parallel.h>
 #include <c10/core/StreamGuard.h>
 #include <sched.h>
 
@@ -12,9 +13,11 @@
 #include <mutex>
 #include <vector>
 
+#include "accumulator.h"
 #include "collectives.h"
 #include "cuda.h"
 #include "fixed.h"
+#include "fixedterms.h"
 #include "guard.h"
 #include "marks.h"
 #include "reading.h"
@@ -35,15 +38,14 @@ const float *elements(const at::Tensor &v, int64_t lo, int64_t hi) {
   return v.const_data_ptr<float>() + lo;
 }
 
-// Calls f(elements, n) for those of each vector in host memory, wherever it is.
-template <class F>
-void host(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, F &&f) {
-  for (int i = 0; i < n; i++) {
-    const at::Tensor &v = mp::tensor(vectors[i]);
-    elements(v, lo, hi);
-    const at::Tensor here = v.is_cpu() ? v.slice(0, lo, hi) : v.slice(0, lo, hi).cpu();
-    f(i, here.const_data_ptr<float>());
-  }
+bool is_accumulator(const at::Tensor &t) { return t.scalar_type() == at::kLong; }
+
+// The part of a vector or an accumulator that holds elements lo to hi.
+at::Tensor range_of(mp_tensor term, int64_t lo, int64_t hi) {
+  const at::Tensor &t = mp::tensor(term);
+  if (!is_accumulator(t)) return elements(t, lo, hi), t.slice(0, lo, hi);
+  TORCH_CHECK(t.dim() == 2 && t.size(1) == MP_ACCUMULATOR_ROW && t.is_contiguous() && lo % MP_FIXED_BLOCK == 0, "expected an accumulator, got ", t.sizes());
+  return t.narrow(0, lo / MP_FIXED_BLOCK, blocks(hi - lo));
 }
 
 // The streams of a GPU's part in sums, beside the one that computes: one for what leaves it and one for what comes back.
@@ -86,24 +88,20 @@ void bring(const at::Tensor &from, mp_reading *reading) {
 }
 
 // Enqueues the sum of elements lo to hi on the current stream. exponents has a zero for each block of the whole vector. The integers are stored
-// in sum itself, which must be zero if n is 0. all_reduce(kind, data, count) combines the exponents, then the integers, with other GPUs'.
+// in sum itself, which must be zero without terms. all_reduce(kind, data, count) combines the exponents, then the integers, with other GPUs'.
 template <class F>
-void enqueue_sum(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, int bits, const at::Tensor &sum, uint8_t *exponents, double *stopped, F &&all_reduce) {
+void enqueue_sum(const mp::fixed::Terms &terms, int64_t lo, int64_t hi, const at::Tensor &sum, uint8_t *exponents, double *stopped, F &&all_reduce) {
   float *out = const_cast<float *>(elements(sum, lo, hi));
   auto *q = reinterpret_cast<int32_t *>(out);
   uint8_t *e = exponents + lo / MP_FIXED_BLOCK;
   const int gpu = sum.get_device();
   void *stream = mp::stream_of(sum);
-  for (int i = 0; i < n; i++) {
-    TORCH_CHECK(mp::tensor(vectors[i]).device() == sum.device(), "a vector is on another device");
-    mp::launched(MP_CUDA(mp_cuda_fixed_exponents)(e, elements(mp::tensor(vectors[i]), lo, hi), hi - lo, gpu, stream), kWhat);
-  }
+  for (int i = 0; i < terms.count; i++) TORCH_CHECK(mp::tensor(terms.tensors[i]).device() == sum.device(), "a vector is on another device");
+  terms.enqueue_exponents(e, lo, hi);
   all_reduce(MP_NCCL_MAX_UINT8, e, blocks(hi - lo));
-  for (int i = 0; i < n; i++) {
-    mp::launched(MP_CUDA(mp_cuda_fixed_quantize)(q, elements(mp::tensor(vectors[i]), lo, hi), e, hi - lo, bits, i > 0, gpu, stream), kWhat);
-  }
+  terms.enqueue_integers(q, e, lo, hi);
   all_reduce(MP_NCCL_SUM_INT32, q, hi - lo);
-  mp::launched(MP_CUDA(mp_cuda_fixed_dequantize)(out, q, e, hi - lo, bits, stopped, gpu, stream), kWhat);
+  mp::launched(MP_CUDA(mp_cuda_fixed_dequantize)(out, q, e, hi - lo, terms.format.bits, stopped, gpu, stream), kWhat);
 }
 
 // Where NCCL's buckets start, in sixteenths of a vector. Each costs five launches. The last is small, because nothing overlaps it.
@@ -111,21 +109,94 @@ constexpr int kBucketStarts[] = {10, 4, 1, 0};
 
 }  // namespace
 
+void mp::fixed::Terms::enqueue_exponents(uint8_t *exponents, int64_t lo, int64_t hi) const {
+  for (int i = 0; i < count; i++) {
+    const at::Tensor t = range_of(tensors[i], lo, hi);
+    const int gpu = t.get_device();
+    launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_exponents)(exponents, t.const_data_ptr<int64_t>(), hi - lo, gpu, stream_of(t))
+                               : MP_CUDA(mp_cuda_fixed_exponents)(exponents, t.const_data_ptr<float>(), hi - lo, format.step, gpu, stream_of(t)),
+             kWhat);
+  }
+}
+
+void mp::fixed::Terms::enqueue_integers(int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi) const {
+  for (int i = 0; i < count; i++) {
+    const at::Tensor t = range_of(tensors[i], lo, hi);
+    const int gpu = t.get_device();
+    launched(is_accumulator(t) ? MP_CUDA(mp_cuda_accumulator_quantize)(q, t.const_data_ptr<int64_t>(), exponents, hi - lo, format, i > 0, gpu, stream_of(t))
+                               : MP_CUDA(mp_cuda_fixed_quantize)(q, t.const_data_ptr<float>(), exponents, hi - lo, format.bits, i > 0, gpu, stream_of(t)),
+             kWhat);
+  }
+}
+
+void mp::fixed::Terms::compute_exponents(uint8_t *exponents, int64_t lo, int64_t hi) const {
+  for (int i = 0; i < count; i++) {
+    const at::Tensor t = range_of(tensors[i], lo, hi).cpu();
+    is_accumulator(t) ? mp_accumulator_exponents(exponents, t.const_data_ptr<int64_t>(), hi - lo) : mp_fixed_exponents(exponents, t.const_data_ptr<float>(), hi - lo);
+  }
+  for (int64_t b = 0; b < blocks(hi - lo); b++) exponents[b] = round_up(exponents[b], format.step);
+}
+
+void mp::fixed::Terms::compute_integers(int32_t *q, const uint8_t *exponents, int64_t lo, int64_t hi) const {
+  for (int i = 0; i < count; i++) {
+    const at::Tensor t = range_of(tensors[i], lo, hi).cpu();
+    is_accumulator(t) ? mp_accumulator_quantize(q, t.const_data_ptr<int64_t>(), exponents, hi - lo, format, i > 0)
+                      : mp_fixed_quantize(q, t.const_data_ptr<float>(), exponents, hi - lo, format.bits, i > 0);
+  }
+}
+
+c10::Stream mp::fixed::sum_stream(c10::Device gpu) { return beside(gpu); }
+
+void mp::fixed::wait_until_final(int64_t lo, const mp_marks *marks, c10::Device gpu) { wait_for(lo, marks, gpu); }
+
+void mp::fixed::await_collectives(mp_nccl *comm, c10::Stream stream) {
+  c10::Event done(at::kCUDA);
+  done.record(stream);
+  // A collective with a dead peer never completes, so poll. The state is read after the event: an abort completes the event too.
+  for (bool complete = false; !complete; sched_yield()) {
+    complete = done.query();
+    int ready;
+    char message[MP_ERR];
+    TORCH_CHECK(mp_nccl_ready(comm, &ready, message) == MP_OK, message);
+  }
+  done.synchronize();  // returns at once, and makes the wait visible to profilers
+}
+
+int mp_accumulate(mp_tensor accumulator, mp_tensor vector, int index, mp_fixed_format format, char *err) {
+  return mp::guard(err, [&] {
+    const int64_t n = mp::tensor(vector).numel();
+    const at::Tensor to = range_of(accumulator, 0, n), from = range_of(vector, 0, n);
+    const int carry_bits = 31 - format.bits, word_bits = format.bits + 1 + (format.bits / format.step + 1) * carry_bits;
+    TORCH_CHECK(word_bits <= 64 && index + 1 < (1 << carry_bits), "vector ", index, " does not fit in an accumulator of this format");
+    TORCH_CHECK(to.device() == from.device(), "the accumulator is on another device");
+    if (auto *launch = MP_CUDA(mp_cuda_accumulator_add); launch && !to.is_cpu()) {
+      return mp::launched(launch(to.mutable_data_ptr<int64_t>(), from.const_data_ptr<float>(), n, index, format, to.get_device(), mp::stream_of(to)), kWhat);
+    }
+    const at::Tensor host_to = to.cpu(), host_from = from.cpu();
+    auto *rows = host_to.mutable_data_ptr<int64_t>();
+    const auto *x = host_from.const_data_ptr<float>();
+    at::parallel_for(0, blocks(n), /*grain_size=*/128, [&](int64_t first, int64_t end) {
+      const int64_t lo = first * MP_FIXED_BLOCK;
+      mp_accumulator_add(rows + first * MP_ACCUMULATOR_ROW, x + lo, std::min<int64_t>(n, end * MP_FIXED_BLOCK) - lo, index, format);
+    });
+    if (!to.is_cpu()) to.copy_(host_to);
+  });
+}
+
 int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const mp_marks *marks, mp_reading **exponents, char *err) {
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
+    const mp::fixed::Terms terms{vectors, n, {0, 1}};  // the host rounds the exponents up
     auto *launch = MP_CUDA(mp_cuda_fixed_exponents);
     if (device.is_cpu() || !launch) {
       made->here = at::zeros({blocks(hi - lo)}, at::kByte);
-      host(vectors, n, lo, hi, [&](int, const float *x) { mp_fixed_exponents(made->here.mutable_data_ptr<uint8_t>(), x, hi - lo); });
+      terms.compute_exponents(made->here.mutable_data_ptr<uint8_t>(), lo, hi);
     } else {
       wait_for(lo, marks, device);
       const c10::StreamGuard on(beside(device));
       const at::Tensor there = at::zeros({blocks(hi - lo)}, at::TensorOptions().dtype(at::kByte).device(device));
-      for (int i = 0; i < n; i++) {
-        mp::launched(launch(there.mutable_data_ptr<uint8_t>(), elements(mp::tensor(vectors[i]), lo, hi), hi - lo, device.index(), beside(device).native_handle()), kWhat);
-      }
+      terms.enqueue_exponents(there.mutable_data_ptr<uint8_t>(), lo, hi);
       made->here = at::empty({blocks(hi - lo)}, at::TensorOptions().dtype(at::kByte).pinned_memory(true));
       bring(there, made.get());
     }
@@ -133,29 +204,23 @@ int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_
   });
 }
 
-int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const uint8_t *exponents, int bits, int32_t *into,
+int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const uint8_t *exponents, mp_fixed_format format, int32_t *into,
                             mp_reading **arrived, char *err) {
   return mp::guard(err, [&] {
     const c10::Device device = mp::tensor(vectors[0]).device();
     auto made = std::make_unique<mp_reading>();
     made->here = at::from_blob(into, {hi - lo}, at::kInt);
+    const mp::fixed::Terms terms{vectors, n, format};
     auto *launch = MP_CUDA(mp_cuda_fixed_quantize);
     if (device.is_cpu() || !launch) {
       for (int64_t from = lo; from < hi; from += kStride) {
-        const int64_t to = std::min(hi, from + kStride);
-        host(vectors, n, from, to, [&](int i, const float *x) {
-          mp_fixed_quantize(into + (from - lo), x, exponents + (from - lo) / MP_FIXED_BLOCK, to - from, bits, i > 0);
-        });
+        terms.compute_integers(into + (from - lo), exponents + (from - lo) / MP_FIXED_BLOCK, from, std::min(hi, from + kStride));
       }
     } else {
       const c10::StreamGuard on(beside(device));
       const at::Tensor scales = there(exponents, blocks(hi - lo), device);
       const at::Tensor sum = at::empty({hi - lo}, at::TensorOptions().dtype(at::kInt).device(device));
-      for (int i = 0; i < n; i++) {
-        mp::launched(launch(sum.mutable_data_ptr<int32_t>(), elements(mp::tensor(vectors[i]), lo, hi), scales.const_data_ptr<uint8_t>(), hi - lo, bits, i > 0,
-                            device.index(), beside(device).native_handle()),
-                     kWhat);
-      }
+      terms.enqueue_integers(sum.mutable_data_ptr<int32_t>(), scales.const_data_ptr<uint8_t>(), lo, hi);
       bring(sum, made.get());
     }
     *arrived = made.release();
@@ -195,7 +260,7 @@ int mp_fixed_returned(mp_tensor to, char *err) {
   });
 }
 
-int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, int bits, mp_tensor sum, mp_tensor stopped, char *err) {
+int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_format format, mp_tensor sum, mp_tensor stopped, char *err) {
   return mp::guard(err, [&] {
     at::Tensor &to = mp::tensor(sum), &stop = mp::tensor(stopped);
     float *out = const_cast<float *>(elements(to, 0, length));
@@ -203,16 +268,17 @@ int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, int bits, mp_t
                 " has its report on ", stop.device());
     at::Tensor exponents = at::zeros({blocks(length)}, to.options().dtype(at::kByte));
     auto *e = exponents.mutable_data_ptr<uint8_t>();
-    if (!to.is_cpu()) return enqueue_sum(vectors, n, 0, length, bits, to, e, stop.mutable_data_ptr<double>(), [](int, void *, int64_t) {});
-    host(vectors, n, 0, length, [&](int, const float *x) { mp_fixed_exponents(e, x, length); });
+    const mp::fixed::Terms terms{vectors, n, format};
+    if (!to.is_cpu()) return enqueue_sum(terms, 0, length, to, e, stop.mutable_data_ptr<double>(), [](int, void *, int64_t) {});
+    terms.compute_exponents(e, 0, length);
     if (std::find(e, e + blocks(length), kNotFinite) != e + blocks(length)) {
       *stop.mutable_data_ptr<double>() = 1;
       return;
     }
     at::Tensor integers = at::empty({length}, to.options().dtype(at::kInt));
     auto *q = integers.mutable_data_ptr<int32_t>();
-    host(vectors, n, 0, length, [&](int i, const float *x) { mp_fixed_quantize(q, x, e, length, bits, i > 0); });
-    mp_fixed_dequantize(out, q, e, length, bits);
+    terms.compute_integers(q, e, 0, length);
+    mp_fixed_dequantize(out, q, e, length, format.bits);
     if (!std::all_of(out, out + length, [](float x) { return std::isfinite(x); })) *stop.mutable_data_ptr<double>() = 1;
   });
 }
@@ -229,7 +295,7 @@ int mp_nccl_ready(mp_nccl *comm, int *ready, char *err) { return MP_CUDA(mp_cuda
 void mp_nccl_abort(mp_nccl *comm) { MP_CUDA(mp_cuda_nccl_abort)(comm); }
 void mp_nccl_free(mp_nccl *comm) { MP_CUDA(mp_cuda_nccl_free)(comm); }
 
-int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, int bits, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
+int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, mp_fixed_format format, const mp_marks *marks, mp_tensor sum, float *tail, int64_t tail_length,
                 mp_nccl_result *result, char *err) {
   return mp::guard(err, [&] {
     at::Tensor &to = mp::tensor(sum);
@@ -265,7 +331,7 @@ int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, int bits, const 
       if (lo == hi) continue;
       wait_for(lo, marks, gpu);
       stamp();
-      on_stream([&] { enqueue_sum(vectors, n, lo, hi, bits, to, reinterpret_cast<uint8_t *>(stopped + 1), stopped, all_reduce); });
+      on_stream([&] { enqueue_sum({vectors, n, format}, lo, hi, to, reinterpret_cast<uint8_t *>(stopped + 1), stopped, all_reduce); });
       stamp();
       hi = lo;
     }
@@ -273,16 +339,7 @@ int mp_nccl_sum(mp_nccl *comm, const mp_tensor *vectors, int n, int bits, const 
       host_tail.copy_(to.slice(0, length - tail_length), /*non_blocking=*/true);
       host_stopped.copy_(scratch.slice(0, 0, host_stopped.numel()), /*non_blocking=*/true);
     });
-    c10::Event done(at::kCUDA);
-    done.record(stream);
-
-    // A collective with a dead peer never completes, so poll. The state is read after the event: an abort completes the event too.
-    for (bool complete = false; !complete; sched_yield()) {
-      complete = done.query();
-      int ready;
-      TORCH_CHECK(mp_nccl_ready(comm, &ready, message) == MP_OK, message);
-    }
-    done.synchronize();  // returns at once, and makes the wait visible to profilers
+    mp::fixed::await_collectives(comm, stream);
     std::memcpy(tail, host_tail.const_data_ptr(), host_tail.nbytes());
     *result = {*static_cast<const double *>(host_stopped.const_data_ptr()) == 0, 0};
     for (size_t i = 0; i < times.size(); i += 2) result->seconds += times[i].elapsedTime(times[i + 1]) / 1e3;

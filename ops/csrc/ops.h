@@ -191,6 +191,9 @@ int mp_profile_stop(mp_cost *rows, int max, int *n, char *err);
 // The loops of the sum over shards (package allreduce, Kernels), on host memory; n elements in blocks of MP_FIXED_BLOCK that
 // share an exponent, the last perhaps short. They cannot fail. No two vectors overlap.
 enum { MP_FIXED_BLOCK = 256 };
+typedef struct {
+  int bits, step;
+} mp_fixed_format;  // allreduce.Format
 void mp_fixed_exponents(uint8_t *exponents, const float *x, int64_t n);
 void mp_fixed_quantize(int32_t *q, const float *x, const uint8_t *exponents, int64_t n, int bits, int add);
 void mp_fixed_dequantize(float *x, const int32_t *q, const uint8_t *exponents, int64_t n, int bits);
@@ -204,7 +207,7 @@ typedef struct mp_reading mp_reading;  // a tensor on its way to the host
 // MP_FIXED_BLOCK. A GPU does this beside what it computes, as soon as the elements are final: marks tell when, and without marks
 // those are final that all that it was asked for before makes. Nobody waits but for the readings.
 int mp_fixed_begin_exponents(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const mp_marks *marks, mp_reading **exponents, char *err);
-int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const uint8_t *exponents, int bits, int32_t *into,
+int mp_fixed_begin_integers(const mp_tensor *vectors, int n, int64_t lo, int64_t hi, const uint8_t *exponents, mp_fixed_format format, int32_t *into,
                             mp_reading **arrived, char *err);
 // Copies page-locked host memory into a tensor without waiting for the GPU.
 int mp_copy_locked(mp_tensor to, const void *from, int64_t bytes, char *err);
@@ -216,7 +219,7 @@ int mp_fixed_returned(mp_tensor to, char *err);
 // The first `length` elements of n vectors summed as integers, and what they stand for written into sum, without a word to the host:
 // what allreduce.SumShards gives a group of one. The first element of stopped, float64, becomes 1 where a term or the sum is no
 // finite number; sum is undefined then. All on one device.
-int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, int bits, mp_tensor sum, mp_tensor stopped, char *err);
+int mp_fixed_sum(const mp_tensor *vectors, int n, int64_t length, mp_fixed_format format, mp_tensor sum, mp_tensor stopped, char *err);
 
 // Whether a device can do a whole step by itself: mp_tally, mp_fixed_sum and mp_update have kernels for it.
 int mp_steps_alone(int gpu);

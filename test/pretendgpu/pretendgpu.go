@@ -33,6 +33,7 @@
 //	                         are "wrong"; or, in one collective, an "error", a "hang", or a "kill" of the process (once, and only with PRETEND_LOG)
 //	                         or a "crash" every time, or an error after which the abort is "stuck"
 //	PRETEND_NCCL_AT=30       the number of that collective in its communicator (12)
+//	PRETEND_NCCL_LATER=1     that number grows by this much with each communicator of a process (0)
 //	PRETEND_NCCL_BYTES=64    count only collectives of this size
 //	PRETEND_NO_GRAPHS=1      no stream can be captured
 //	PRETEND_WRONG_GRAPHS=1   a graph skips its last operation

@@ -3,7 +3,6 @@ package train
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"unsafe"
 
@@ -49,7 +48,7 @@ func (l Layout) methodSums(s *ops.Scope, vector torch.Tensor) torch.Tensor {
 // or their sum over all shards.
 type Vector struct {
 	Tensor torch.Tensor
-	// Host aliases Tensor. If the vectors are in GPU memory (Env.DeviceBuffers), it is nil for a
+	// Host aliases Tensor. If the vectors are in GPU memory (Env.DeviceBuffers), it is unused for a
 	// shard, and a separate pinned buffer for the sum.
 	Host []float32
 	// SampleState is the shard's part of the update's sample state, if it has one; see Job.HasSampleState.
@@ -78,18 +77,20 @@ const (
 // reportOffset returns the index in the step report of the metrics of the i-th computed shard.
 func reportOffset(i int) int { return reportShards + ops.MetricsSize*i }
 
-// Buffers owns the outputs of a step: one vector per shard, their sum, and the step report. Vectors are recycled, so
+// Buffers owns the outputs of a step: the shards' vectors, their sum, and the step report. Vectors are recycled, so
 // steps allocate none in the steady state.
 type Buffers struct {
 	Layout Layout
 	Sum    *Vector
 
 	env         *Env
-	totalShards int // of the job
+	totalShards int  // of the job
+	coarse      bool // job.Spec.CoarseSum
 
 	shards   map[int]*Vector // reserved for the current step, by shard
 	computed []shardInfo     // the current step's computed shards, in the order of the report
 	spare    []*Vector
+	memory   shardMemory
 	report   torch.Tensor // where the device records a step's outcome
 
 	fixedPoint []int32    // pinned memory for the fixed-point form of a vector; allocated on first use
@@ -99,7 +100,7 @@ type Buffers struct {
 
 // allocate sets the layout and creates the report.
 func (b *Buffers) allocate(s *ops.Scope, st *State) {
-	b.Layout = newLayout(st)
+	b.Layout, b.coarse = newLayout(st), st.Job.Spec.CoarseSum
 	b.report = s.Release(s.Zeros(ops.Float64, int64(reportOffset(b.totalShards))))
 }
 
@@ -135,6 +136,7 @@ func (b *Buffers) free() {
 		b.spare = append(b.spare, b.Sum)
 	}
 	b.freeSpare(0)
+	b.memory.free()
 	ops.Free(b.report)
 	b.Sum, b.report = nil, torch.Tensor{}
 }
@@ -153,7 +155,6 @@ func (b *Buffers) takeVector(ctx context.Context) (*Vector, error) {
 	if n := len(b.spare); n > 0 {
 		v := b.spare[n-1]
 		b.spare = b.spare[:n-1]
-		v.computed = false
 		return v, nil
 	}
 	v := &Vector{}
@@ -183,6 +184,10 @@ func (b *Buffers) Reserve(ctx context.Context, shard int) (*Vector, error) {
 	if v, ok := b.shards[shard]; ok {
 		return v, nil
 	}
+	if v := b.memory.views[shard]; v != nil {
+		b.shards[shard] = v
+		return v, nil
+	}
 	v, err := b.takeVector(ctx)
 	if err == nil {
 		b.shards[shard] = v
@@ -208,14 +213,7 @@ func (b *Buffers) markComputed(shards ...shardInfo) {
 }
 
 // releaseShards makes the current step's vectors spare.
-func (b *Buffers) releaseShards() {
-	// In reverse order, each shard gets the same vector in the next step, which a CUDA graph requires.
-	for _, shard := range slices.Backward(slices.Sorted(maps.Keys(b.shards))) {
-		b.spare = append(b.spare, b.shards[shard])
-	}
-	clear(b.shards)
-	b.computed = nil
-}
+func (b *Buffers) releaseShards() { b.releaseShardsIf(func(int) bool { return true }) }
 
 func (b *Buffers) vectorsOf(shards []shardInfo) (vectors []*Vector) {
 	for _, info := range shards {

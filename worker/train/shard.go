@@ -79,6 +79,7 @@ func (r *shardRunner) runEager(ctx context.Context, b *loader.Batch, packed []by
 		}
 		sampleState := r.compute(ctx, s, in, shardOutput{vector, len(r.buffers.computed), r.attachReadyEvents(ready)})
 		vector.SampleState = r.readSampleState(s, sampleState)
+		r.buffers.memory.accumulate(s, len(r.buffers.computed)) // last, because enqueue repeats what runs out of memory
 	})
 	if err == nil {
 		r.buffers.markComputed(shardInfoOf(b))

@@ -212,6 +212,7 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 		if sampleState := g.runner.compute(ctx, c, in, out); ops.Defined(sampleState) {
 			c.CopyInto(slot.sampleState, sampleState)
 		}
+		g.buffers.memory.accumulate(c, i)
 		c.Close()
 	}
 	if g.shape.local {
@@ -225,9 +226,7 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector) {
 	st, report, layout := g.runner.state, g.buffers.report, g.buffers.Layout
 	outputs := append([]torch.Tensor{s.Narrow(report, 0, reportShards, int64(ops.MetricsSize*len(vectors)))}, g.inputs.sampleStates()...)
-	for _, v := range vectors {
-		outputs = append(outputs, v.Tensor)
-	}
+	outputs = append(outputs, g.buffers.memory.tensorsOf(vectors)...)
 	var ready *ReadySignal
 	if g.shape.local {
 		outputs = append(outputs, s.Narrow(g.buffers.Sum.Tensor, 0, 0, int64(layout.summedLen())))

@@ -63,6 +63,7 @@ func (sp *Stepper) free() {
 
 // BeginStep starts a step with the given number of ComputeShard calls. local reports whether it ends with CommitLocal.
 func (sp *Stepper) BeginStep(shards int, local bool) {
+	sp.Buffers.memory.stepShards = len(sp.Buffers.computed) + shards
 	sp.graph.beginStep(stepShape{shards, local})
 }
 
@@ -161,19 +162,6 @@ func (sp *Stepper) endEpoch() error {
 	sp.warnOfSkippedUpdates()
 	sp.runner.adversary.resetDiagnostics()
 	return sp.state.updateMethodTables()
-}
-
-// ShrinkBuffers frees the vectors that steps with the given number of shards do not need.
-func (sp *Stepper) ShrinkBuffers(shards int) error {
-	keep := max(0, shards-len(sp.Buffers.shards))
-	if len(sp.Buffers.spare) <= keep {
-		return nil
-	}
-	return sp.state.env.Device.Do(context.Background(), func(*ops.Scope) error {
-		sp.graph.free() // It writes to vectors that are now spare.
-		sp.Buffers.freeSpare(keep)
-		return nil
-	})
 }
 
 // GradientNorm returns the last step's gradient norm before clipping, or 0 if it is not measured.

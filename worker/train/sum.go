@@ -2,11 +2,9 @@ package train
 
 import (
 	"context"
-	"time"
 
 	torch "github.com/wangkuiyi/gotorch"
 
-	"mp/allreduce"
 	"mp/internal/metrics/score"
 	"mp/ops"
 )
@@ -17,21 +15,19 @@ import (
 // sumOnDevice enqueues the fixed-point sum of vectors, for a step in which one device has all
 // shards. A non-finite value sets a flag in b.report that suppresses the update.
 func (b *Buffers) sumOnDevice(s *ops.Scope, vectors []*Vector) {
-	var terms []torch.Tensor
-	for _, v := range vectors {
-		terms = append(terms, v.Tensor)
-	}
-	s.FixedSum(b.Sum.Tensor, terms, b.Layout.summedLen(), allreduce.Bits(b.totalShards), b.report)
+	s.FixedSum(b.Sum.Tensor, b.memory.tensorsOf(vectors), b.Layout.summedLen(), ops.FixedFormat(b.Format()), b.report)
 }
 
-// SumWithNCCL all-reduces vectors into Sum.Tensor, and copies only the metrics to Sum.Host. It may run
-// in another goroutine if the replica is not used meanwhile. busy is the time that the device spent on
-// the sum. finite reports whether the sum and the loss are free of NaN and infinity.
-func (b *Buffers) SumWithNCCL(c *ops.Communicator, vectors []torch.Tensor, readyEvents *ops.ReadyEvents) (finite bool, busy time.Duration, err error) {
+// SumWithNCCL all-reduces shards, as for Terms, into Sum.Tensor, and copies only the metrics to Sum.Host. It may run
+// in another goroutine if the replica is not used meanwhile. finite reports whether the sum and the loss are free of
+// NaN and infinity.
+func (b *Buffers) SumWithNCCL(shards []int, readyEvents *ops.ReadyEvents, allReduce func(ops.CollectiveSum) (bool, error)) (finite bool, err error) {
 	tally := b.Sum.Host[b.Layout.Tally:]
-	finite, busy, err = c.Sum(ops.CollectiveSum{Vectors: vectors, Events: readyEvents, Bits: allreduce.Bits(b.totalShards), Sum: b.Sum.Tensor, Tail: tally})
+	finite, err = allReduce(ops.CollectiveSum{
+		Vectors: b.Tensors(shards), Events: readyEvents, Format: ops.FixedFormat(b.Format()), Sum: b.Sum.Tensor, Tail: tally,
+	})
 	b.upload = &SumUpload{err: err} // Nothing remains to be copied.
-	return finite && score.ReadLimbs(tally).NonFinite == 0, busy, err
+	return finite && score.ReadLimbs(tally).NonFinite == 0, err
 }
 
 // setSum makes Sum.Tensor equal to sum. It skips the copy if the sum is already there.

@@ -29,9 +29,9 @@ func (c *suite) checkStepMetrics(ctx context.Context) error {
 }
 
 // computeStepMetrics returns the concatenation of a step's metrics, their limbs for the all-reduce,
-// and a sum of three shards.
+// and a sum of four shards, of which two pass through an accumulator.
 func computeStepMetrics(ctx context.Context, d *ops.Device) (out []float64, err error) {
-	const images, classes, limbs, elements, bits = 300, 100, 32, 9*ops.FixedBlock + 5, 29
+	const images, classes, limbs, elements = 300, 100, 32, 9*ops.FixedBlock + 5
 	if !d.SupportsAsyncStep() {
 		return nil, fmt.Errorf("%s has no kernels for this: mp's CUDA library is missing", d)
 	}
@@ -46,10 +46,14 @@ func computeStepMetrics(ctx context.Context, d *ops.Device) (out []float64, err 
 		// Write the batch's metrics to report and, split into limbs, to limbBuffer.
 		s.WriteMetrics(logits, ops.From(s, labels, images), loss, ops.From(s, []int64{1<<40 + 3}, 1), report, 1, limbBuffer)
 		var shards []torch.Tensor
-		for i := range 3 {
+		for i := range 4 {
 			shards = append(shards, seededTensor(s, fmt.Sprint("shard ", i), ops.Float32, elements))
 		}
-		s.FixedSum(sum, shards, elements, bits, report) // in fixed point, as the all-reduce sums
+		format := ops.FixedFormat{Bits: 28, Step: 3}
+		accumulator := ops.NewAccumulator(s, elements, format)
+		accumulator.Add(s, shards[0], 0)
+		accumulator.Add(s, s.Scale(shards[1], 16), 1)                                     // raises the exponents
+		s.FixedSum(sum, append(shards[2:], accumulator.Tensor), elements, format, report) // in fixed point, as the all-reduce sums
 		later := s.ReadAsync(report)
 		if err := s.Err(); err != nil {
 			return err

@@ -105,7 +105,7 @@ func (c *suite) checkFixedPointSum(ctx context.Context) error {
 			if err := found.Exponents(exponents); err != nil {
 				return err
 			}
-			arrived := s.StartQuantize(onDevice, lo, exponents, bits, pinned)
+			arrived := s.StartQuantize(onDevice, lo, exponents, ops.FixedFormat{Bits: bits, Step: 1}, pinned)
 			if s.Err() != nil {
 				return s.Err()
 			}

@@ -39,6 +39,8 @@ struct Library {
   MP_SYMBOL(ncclCommInitRankConfig);
   MP_SYMBOL(ncclCommGetAsyncError);
   MP_SYMBOL(ncclAllReduce);
+  MP_SYMBOL(ncclReduceScatter);
+  MP_SYMBOL(ncclAllGather);
   MP_SYMBOL(ncclCommAbort);
 #undef MP_SYMBOL
 };
@@ -61,6 +63,24 @@ int check(ncclResult_t result, char *err) {
 }
 
 constexpr const char *kAborted = "the communicator was aborted";
+
+ncclDataType_t type_of(int kind) { return kind == MP_NCCL_SUM_INT32 ? ncclInt32 : ncclUint8; }
+ncclRedOp_t operation_of(int kind) { return kind == MP_NCCL_SUM_INT32 ? ncclSum : ncclMax; }
+
+// Calls a collective, and waits until it is on its stream.
+template <class F>
+int enqueue(mp_nccl *c, char *err, F &&collective) {
+  {
+    const std::lock_guard lock(c->mutex);
+    if (!c->comm) return fail(err, kAborted);
+    if (check(collective(), err)) return MP_FAILED;
+  }
+  // A thread of NCCL enqueues the kernel. Until it has, neither the stream nor the communicator may be used.
+  for (int ready = 0;; sched_yield()) {
+    if (mp_cuda_nccl_ready(c, &ready, err)) return MP_FAILED;
+    if (ready) return MP_OK;
+  }
+}
 
 }  // namespace
 
@@ -106,19 +126,15 @@ int mp_cuda_nccl_ready(mp_nccl *c, int *ready, char *err) {
 }
 
 int mp_cuda_nccl_all_reduce(mp_nccl *c, int kind, void *data, int64_t n, void *stream, char *err) {
-  {
-    const std::lock_guard lock(c->mutex);
-    if (!c->comm) return fail(err, kAborted);
-    const bool sum = kind == MP_NCCL_SUM_INT32;
-    if (check(nccl().ncclAllReduce(data, data, n, sum ? ncclInt32 : ncclUint8, sum ? ncclSum : ncclMax, c->comm, static_cast<cudaStream_t>(stream)), err)) {
-      return MP_FAILED;
-    }
-  }
-  // A thread of NCCL enqueues the kernel. Until it has, neither the stream nor the communicator may be used.
-  for (int ready = 0;; sched_yield()) {
-    if (mp_cuda_nccl_ready(c, &ready, err)) return MP_FAILED;
-    if (ready) return MP_OK;
-  }
+  return enqueue(c, err, [&] { return nccl().ncclAllReduce(data, data, n, type_of(kind), operation_of(kind), c->comm, static_cast<cudaStream_t>(stream)); });
+}
+
+int mp_cuda_nccl_reduce_scatter(mp_nccl *c, int kind, void *all, void *own, int64_t n, void *stream, char *err) {
+  return enqueue(c, err, [&] { return nccl().ncclReduceScatter(all, own, n, type_of(kind), operation_of(kind), c->comm, static_cast<cudaStream_t>(stream)); });
+}
+
+int mp_cuda_nccl_all_gather(mp_nccl *c, int kind, void *all, void *own, int64_t n, void *stream, char *err) {
+  return enqueue(c, err, [&] { return nccl().ncclAllGather(own, all, n, type_of(kind), c->comm, static_cast<cudaStream_t>(stream)); });
 }
 
 void mp_cuda_nccl_abort(mp_nccl *c) {

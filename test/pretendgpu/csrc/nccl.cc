@@ -1,4 +1,4 @@
-// A simulated NCCL between processes, for non-blocking communicators and ncclAllReduce of integers. The ranks share memory that the ID names.
+// A simulated NCCL between processes, for non-blocking communicators and collectives of integers. The ranks share memory that the ID names.
 //
 // It does the worst that NVIDIA's documentation allows. A call that breaks a documented rule ends the process, since mp would hide an error by
 // falling back to the ring. A collective reaches its stream only when ncclCommGetAsyncError reports success. It blocks that stream for ever
@@ -24,14 +24,19 @@ namespace {
 
 constexpr size_t kLargest = 1 << 30;  // bytes of a collective; pages exist only once they are written
 
+enum Kind { kAllReduce, kReduceScatter, kAllGather };
+
 // What must be the same on all ranks.
 struct Call {
+  Kind kind;
   size_t count;
   ncclDataType_t type;
   ncclRedOp_t op;
   bool captured;
   bool operator==(const Call &) const = default;
   size_t bytes() const { return count * (type == ncclInt32 ? 4 : 1); }
+  size_t bytes_in(int ranks) const { return bytes() * (kind == kReduceScatter ? ranks : 1); }
+  size_t bytes_out(int ranks) const { return bytes() * (kind == kAllGather ? ranks : 1); }
 };
 
 // A rank in shared memory. Two buffers are enough: a rank starts collective n+2 only after all have started n+1.
@@ -40,6 +45,7 @@ struct Rank {
   std::atomic<bool> aborted;  // or it has received garbage
   std::atomic<long> started;  // collectives
   char bus[32];
+  char host[65];
   Call calls[2];
   alignas(4096) char data[2][kLargest];
 };
@@ -94,12 +100,15 @@ ncclResult_t initialised(const ncclComm &c) {
   for (int r = 0; r < c.size; r++) {
     if (c.ranks[r].size == 0) return ncclInProgress;
     require(c.ranks[r].size == c.size, "ranks disagree on the size of a communicator");
-    if (r != c.rank && std::strcmp(c.ranks[r].bus, c.ranks[c.rank].bus) == 0) return ncclInvalidUsage;  // two ranks on one GPU
+    const bool same_host = std::strcmp(c.ranks[r].host, c.ranks[c.rank].host) == 0;
+    const char *interface = getenv("NCCL_SOCKET_IFNAME");
+    require(same_host || !interface || std::strcmp(interface, "=lo") != 0, "a communicator on loopback spans two machines");
+    if (r != c.rank && same_host && std::strcmp(c.ranks[r].bus, c.ranks[c.rank].bus) == 0) return ncclInvalidUsage;  // two ranks on one GPU
   }
   return faulty("refuse", c.gpu) ? ncclSystemError : ncclSuccess;
 }
 
-// An all-reduce as the GPU runs it.
+// A collective as the GPU runs it.
 struct Collective {
   ncclComm *c;
   Call call;
@@ -121,7 +130,7 @@ struct Collective {
     }
     log("overlap %zu", stream_of(nullptr).work.size());
     mine.calls[number % 2] = call;
-    if (!idle()) std::memcpy(mine.data[number % 2], in, call.bytes());
+    if (!idle()) std::memcpy(mine.data[number % 2], in, call.bytes_in(c->size));
     mine.started = number;
   }
 
@@ -134,14 +143,16 @@ struct Collective {
       const bool aborted = c->ranks[r].aborted;
       if (c->ranks[r].started < number) (aborted ? garbage : waiting) = true;
     }
-    if (garbage) return spoilt = true, std::memset(out, 0x55, call.bytes()), true;
+    if (garbage) return spoilt = true, std::memset(out, 0x55, call.bytes_out(c->size)), true;
     if (waiting) return usleep(2000), false;
     for (int r = 0; r < c->size; r++) require(c->ranks[r].calls[number % 2] == call, "ranks differ in the order, size or capture of their collectives");
     if (idle()) return true;
     std::memset(out, 0, call.bytes());
     for (int r = 0; r < c->size; r++) {
-      const char *theirs = c->ranks[r].data[number % 2];
-      if (call.type == ncclInt32) {
+      const char *theirs = c->ranks[r].data[number % 2] + (call.kind == kReduceScatter ? c->rank * call.bytes() : 0);
+      if (call.kind == kAllGather) {
+        std::memcpy(out + r * call.bytes(), theirs, call.bytes());
+      } else if (call.type == ncclInt32) {
         combine<uint32_t, int32_t>(theirs, r == 0);
       } else {
         combine<uint8_t, uint8_t>(theirs, r == 0);
@@ -197,7 +208,10 @@ ncclResult_t ncclCommInitRankConfig(ncclComm_t *comm, int size, ncclUniqueId id,
   if (shared == MAP_FAILED) return ncclSystemError;
   auto *c = *comm = new ncclComm;
   c->ranks = static_cast<Rank *>(shared), c->rank = rank, c->size = size, c->gpu = current();
+  static long earlier = 0;  // communicators of this process
+  c->counted = -earlier++ * static_cast<long>(setting("PRETEND_NCCL_LATER", 0));
   cudaDeviceGetPCIBusId(c->ranks[rank].bus, sizeof c->ranks[rank].bus, c->gpu);
+  gethostname(c->ranks[rank].host, sizeof c->ranks[rank].host);
   require(c->ranks[rank].size.exchange(size) == 0, "a rank joins twice with one ID");
   log("nccl init %s", getenv("NCCL_SOCKET_IFNAME") ? getenv("NCCL_SOCKET_IFNAME") : "any");
   return ncclInProgress;
@@ -216,17 +230,22 @@ ncclResult_t ncclCommGetAsyncError(ncclComm_t c, ncclResult_t *state) {
   return *state = c->state, ncclSuccess;
 }
 
-ncclResult_t ncclAllReduce(const void *in, void *out, size_t count, ncclDataType_t type, ncclRedOp_t op, ncclComm_t c, cudaStream_t handle) {
+static ncclResult_t submit(Kind kind, const void *in, void *out, size_t count, ncclDataType_t type, ncclRedOp_t op, ncclComm_t c, cudaStream_t handle) {
   const Use use(c);
   require(c->state != ncclInProgress, "a communicator is used before its previous call has completed");
   ncclResult_t healthy = ncclSuccess;
   if (!c->state.compare_exchange_strong(healthy, ncclInProgress)) return healthy;
   const Lock lock(mutex());
   Stream *stream = &stream_of(handle);
-  const Call call{count, type, op, stream->capture != nullptr};
-  require((type == ncclInt32 || type == ncclUint8) && (op == ncclSum || op == ncclMax) && call.bytes() <= kLargest, "this collective is not simulated");
+  const Call call{kind, count, type, op, stream->capture != nullptr};
+  require((type == ncclInt32 || type == ncclUint8) && (op == ncclSum || op == ncclMax) && call.bytes_in(c->size) <= kLargest, "this collective is not simulated");
   require(stream->gpu == c->gpu, "the stream belongs to another GPU than the communicator");
-  require(is_device(in, call.bytes()) && is_device(out, call.bytes()), "a buffer is not device memory");
+  require(is_device(in, call.bytes_in(c->size)) && is_device(out, call.bytes_out(c->size)), "a buffer is not device memory");
+  const char *from = static_cast<const char *>(in), *to = static_cast<const char *>(out);
+  const bool disjoint = from + call.bytes_in(c->size) <= to || to + call.bytes_out(c->size) <= from;
+  const size_t own = c->rank * call.bytes();
+  const bool in_place = from + (kind == kReduceScatter ? own : 0) == to + (kind == kAllGather ? own : 0);
+  require(disjoint || in_place, "buffers overlap, but not as an in-place collective requires");
   log("collective %zu stream %d", call.bytes(), stream->number);
   const Collective collective{c, call, static_cast<const char *>(host_address(in)), static_cast<char *>(host_address(out))};
   c->polls = 0;
@@ -240,6 +259,18 @@ ncclResult_t ncclAllReduce(const void *in, void *out, size_t count, ncclDataType
     });
   };
   return ncclInProgress;
+}
+
+ncclResult_t ncclAllReduce(const void *in, void *out, size_t count, ncclDataType_t type, ncclRedOp_t op, ncclComm_t c, cudaStream_t stream) {
+  return submit(kAllReduce, in, out, count, type, op, c, stream);
+}
+
+ncclResult_t ncclReduceScatter(const void *in, void *out, size_t count, ncclDataType_t type, ncclRedOp_t op, ncclComm_t c, cudaStream_t stream) {
+  return submit(kReduceScatter, in, out, count, type, op, c, stream);
+}
+
+ncclResult_t ncclAllGather(const void *in, void *out, size_t count, ncclDataType_t type, ncclComm_t c, cudaStream_t stream) {
+  return submit(kAllGather, in, out, count, type, ncclSum, c, stream);
 }
 
 ncclResult_t ncclCommAbort(ncclComm_t c) {

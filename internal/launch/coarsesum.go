@@ -1,0 +1,41 @@
+package launch
+
+import (
+	"context"
+	"encoding/json"
+
+	"mp/coordinator/server"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+)
+
+// chooseSumFormat is the stage of Prepare that sets Spec.CoarseSum, unless the job repeats or resumes a run of an earlier
+// version. In a cluster the coordinator sets it, so that a job never has it while older workers would ignore it.
+func (b *builder) chooseSumFormat(context.Context) error {
+	if b.Spec.CoarseSum || b.keepsLegacySum() {
+		return nil
+	}
+	if b.Request.Cluster == nil {
+		b.Spec.CoarseSum = b.Spec.NeedsCoarseSum()
+	} else if hasOpenShards := b.Explicit.Shards == 0; hasOpenShards || b.Spec.NeedsCoarseSum() {
+		b.Open = append(b.Open, server.OpenCoarseSum)
+	}
+	return nil
+}
+
+// keepsLegacySum reports whether the job resumes or repeats a run that CoarseSum would change.
+func (b *builder) keepsLegacySum() bool {
+	if b.previous != nil {
+		return b.previous.spec.HasLegacySum()
+	}
+	if b.Spec.Resume == "" {
+		return b.hasLegacySumFile
+	}
+	resumed, err := checkpoint.Open(b.Spec.Resume)
+	if err != nil { // A later stage reports it.
+		return b.hasLegacySumFile
+	}
+	defer resumed.Close()
+	var saved job.Spec
+	return json.Unmarshal(resumed.Meta.Job, &saved) == nil && saved.HasLegacySum()
+}

@@ -1,0 +1,48 @@
+// The arithmetic of one accumulator word, for the CPU and the GPU.
+//
+// Let R(j) be the sum of the quantized terms if the block's exponent rises by j more steps. The word holds the signed digits
+// R(j) - 2^step R(j+1), which are small. Raising the exponent drops the lowest digits, and the others give R(j) exactly.
+#pragma once
+
+#include "accumulator.h"
+#include "fixed.h"
+
+namespace mp::fixed {
+
+struct Digits {
+  int step;   // bits between two levels
+  int count;  // levels at which a term can be nonzero
+  int width;  // bits of a digit: step, and room for the sum over shards
+
+  MP_HOST_DEVICE explicit Digits(mp_fixed_format f) : step(f.step), count(f.bits / f.step + 1), width(f.step + 31 - f.bits) {}
+
+  // Returns what level j of a term adds to a word, modulo 2^64. scaled is the term in units of level 0.
+  MP_HOST_DEVICE uint64_t encode(float scaled, int j) const {
+    const auto r = static_cast<uint64_t>(static_cast<int64_t>(integer(scaled, power(-j * step))));
+    return j == 0 ? r : (r << (j * width)) - (r << ((j - 1) * width + step));
+  }
+
+  // Removes the n lowest digits.
+  MP_HOST_DEVICE int64_t drop(int64_t word, int n) const {
+    if (n >= count) return 0;
+    return (word + ((int64_t{1} << (n * width)) >> 1)) >> (n * width);
+  }
+
+  // Returns what digit j adds to R(level), modulo 2^32.
+  MP_HOST_DEVICE uint32_t decode(int64_t word, int j, int level) const {
+    const int32_t digit = static_cast<int32_t>(static_cast<uint32_t>(drop(word, j)) << (32 - width)) >> (32 - width);
+    return static_cast<uint32_t>(digit) << ((j - level) * step);
+  }
+
+  // Returns the level at which a block with the exponent `from` is read with the exponent `to`. It is count if nothing can be read, which
+  // includes the garbage exponents of an aborted collective.
+  MP_HOST_DEVICE int level(int from, int to) const { return to == kNonFiniteExponent || to < from ? count : (to - from) / step; }
+};
+
+// Returns the new word of an element x in a block that is not finite. before is the block's previous exponent.
+MP_HOST_DEVICE inline int64_t mark_non_finite(int64_t word, int before, float x, int index) {
+  if (before == kNonFiniteExponent && word != 0) return word;
+  return isfinite(x) ? 0 : index + 1;
+}
+
+}  // namespace mp::fixed

@@ -1,0 +1,59 @@
+package worker
+
+import (
+	"context"
+	"errors"
+
+	"mp/allreduce"
+	"mp/ops"
+)
+
+// This file has the gRPC connections that accompany NCCL: those of the vote, and the rings between
+// machines in a hierarchical all-reduce.
+
+// connectSubrings forms them, and returns the voter.
+func (n *ncclGroup) connectSubrings(ctx context.Context) (allreduce.Voter, error) {
+	if !allHaveSubrings(n.v.memberStates) {
+		return n.v.group.Group, nil
+	}
+	group, ok := n.v.group.Group.(allreduce.Splitter)
+	if !ok {
+		return nil, errors.New("the group cannot form subrings")
+	}
+	ctx, cancel := context.WithTimeout(ctx, ncclInitTimeout)
+	defer cancel()
+	if h := n.hierarchy; h != nil {
+		if err := h.Connect(ctx, group); err != nil {
+			return nil, err
+		}
+		for i, lane := range h.Lanes {
+			h.Lanes[i].Ring = meteredLane{lane.Ring, n}
+		}
+	}
+	return group.FormVoter(ctx)
+}
+
+// sumHierarchically is ops.Communicator.Sum for a communicator that has only this machine's members.
+func (n *ncclGroup) sumHierarchically(ctx context.Context, s ops.CollectiveSum) (finite bool, err error) {
+	machine, err := n.comm.NewMachineSum(s, n.hierarchy.BucketBlocks, n.hierarchy.PartBlocks)
+	if err != nil {
+		return false, err
+	}
+	defer machine.Free()
+	if err := n.hierarchy.Sum(ctx, machine); err != nil {
+		return false, err
+	}
+	return machine.Finish()
+}
+
+// meteredLane is a ring between machines whose sums count as all-reduce time and as progress.
+type meteredLane struct {
+	allreduce.Group
+	nccl *ncclGroup
+}
+
+func (l meteredLane) Sum(ctx context.Context, data []int32) error {
+	defer l.nccl.v.group.beginOp()()
+	defer l.nccl.advanced.Store(true)
+	return l.Group.Sum(ctx, data)
+}

@@ -1,0 +1,75 @@
+package worker
+
+import (
+	"fmt"
+	"testing"
+
+	"mp/internal/job"
+	"mp/test/testjob"
+)
+
+// Three workers keep a vector per shard. Two accumulate theirs, as does the standalone worker of the expected result.
+func TestAccumulatedShardsGiveTheSameWeights(t *testing.T) {
+	t.Parallel()
+	p, s := testjob.Images(t), testjob.Cheap(t)
+	s.Shards, s.BatchSize, s.Epochs, s.CoarseSum = 9, 10, 1, true
+	want := standaloneResult(t, s, p)
+	for _, onGPU := range []bool{false, true} {
+		t.Run(fmt.Sprint("workers die, device buffers ", onGPU), func(t *testing.T) {
+			c := newTestCluster(t, s, p)
+			c.onGPU = onGPU
+			c.add(nil)
+			c.add(func(h *testWorker, m moment) {
+				if m.phase == "during" && h.engine.position().Step == 2 {
+					c.kill(h)
+				}
+			})
+			c.add(onceAt(3, moment{"during", 1}, c.kill))
+			c.join()
+			c.checkResult(want)
+			if len(c.views) < 3 {
+				t.Errorf("got the views %v, want two deaths", c.views)
+			}
+		})
+	}
+	t.Run("the earlier rounding differs", func(t *testing.T) {
+		s := s
+		s.CoarseSum = false
+		if standaloneResult(t, s, p).SHA256 == want.SHA256 {
+			t.Error("the option has no effect")
+		}
+	})
+}
+
+// A new view interrupts a sum, which has partly overwritten the first of four shards, and must not disturb an accumulator.
+func TestInterruptedSumOfALoneWorker(t *testing.T) {
+	t.Parallel()
+	p := testjob.Images(t)
+	for _, shards := range []int{4, 9} {
+		t.Run(fmt.Sprint(shards, " shards"), func(t *testing.T) {
+			s := testjob.Cheap(t)
+			s.Shards, s.BatchSize, s.Epochs, s.CoarseSum = shards, 10, 1, true
+			c := newTestCluster(t, s, p)
+			c.add(onceAt(1, moment{"during", 1}, func(h *testWorker) {
+				h.group.Close()
+				c.join()
+			}))
+			c.join()
+			c.checkResult(standaloneResult(t, s, p))
+			if len(c.views) < 2 {
+				t.Errorf("got the views %v, want an interruption", c.views)
+			}
+		})
+	}
+}
+
+func TestAccumulatedShardsKeepTheirSampleState(t *testing.T) {
+	t.Parallel()
+	p, s := testjob.Images(t), testjob.Adversarial(t, testjob.Cheap(t), job.AdversarialFree)
+	s.Shards, s.Epochs, s.CoarseSum = 5, 1, true
+	c := newTestCluster(t, s, p)
+	c.add(nil)
+	c.add(nil)
+	c.join()
+	c.checkResult(standaloneResult(t, s, p))
+}
