@@ -14,13 +14,16 @@ import (
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
 	"mp/internal/faultcluster"
+	"mp/internal/localcluster"
 	"mp/internal/rundir"
 	"mp/test/cmdtest"
+	"mp/test/testenv"
 	"mp/test/testutil"
 )
 
 // A job is resharded, loses its leader and all workers, is resharded by the next leader, and is finished by mp train.
-func TestReshardedRunIsReproducible(t *testing.T) {
+func TestReshardedRunSurvivesFailoverAndRollback(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	check := func(_ any, err error) {
 		t.Helper()
@@ -70,18 +73,26 @@ func TestReshardedRunIsReproducible(t *testing.T) {
 	mp(new(any), "jobs", "fetch", "1", "--out", run)
 
 	want := cmdtest.Train(t, "train", "--resume", run, "--epochs", strconv.Itoa(int(d.Job.EpochsDone)+2), "--workers", "2", "--http", "none", "--json")
-	if code, _, problems := cmdtest.Verify(t, run, "--all"); code != exitcode.Done {
+	checkReproducible(t, want)
+}
+
+// checkReproducible verifies a run, and trains it again from its job file on one worker.
+func checkReproducible(t *testing.T, want localcluster.Result) {
+	t.Helper()
+	if code, _, problems := cmdtest.Verify(t, want.Directory, "--all"); code != exitcode.Done {
 		t.Errorf("mp verify exited with %d: %s", code, problems)
 	}
-	file := filepath.Join(run, rundir.JobFile)
-	if got := cmdtest.Train(t, "train", "--job", file, "--workers", "1", "--runs", runs, "--http", "none", "--json"); got.SHA256 != want.SHA256 {
+	file := filepath.Join(want.Directory, rundir.JobFile)
+	if got := cmdtest.Train(t, "train", "--job", file, "--workers", "1", "--runs", t.TempDir(), "--http", "none", "--json"); got.SHA256 != want.SHA256 {
 		t.Errorf("the rerun has the weights %s, want %s", got.SHA256, want.SHA256)
 	}
-	text, err := os.ReadFile(file)
-	check(text, err)
-	t.Log(regexp.MustCompile("shard-changes.*").FindString(string(text)))
-	check(nil, os.WriteFile(file, []byte(strings.Replace(string(text), "2@", "4@", 1)), 0o644))
-	if _, _, problems := cmdtest.Verify(t, run, "--stretches", "1"); !strings.Contains(problems, "shard-changes") {
-		t.Errorf("an edited record gives the problems %q", problems)
+}
+
+func TestReshardedRunIsReproducible(t *testing.T) {
+	t.Parallel()
+	r := cmdtest.Train(t, append(cmdtest.TinyTrainArgs(t), strings.Fields("--batch-size 5 --epochs 15 --shards 1 --workers 2 --reshard-after 1ms")...)...)
+	if text, err := os.ReadFile(filepath.Join(r.Directory, rundir.JobFile)); !regexp.MustCompile(`shard-changes: "?2@`).Match(text) {
+		t.Fatalf("the job file has no change to two shards (%v):\n%s", err, text)
 	}
+	checkReproducible(t, r)
 }

@@ -3,6 +3,7 @@ package verify
 import (
 	"testing"
 
+	"mp/internal/job"
 	"mp/internal/metrics"
 )
 
@@ -20,5 +21,15 @@ func TestShardChangeSupersedesOnlyRepeatedSteps(t *testing.T) {
 				t.Errorf("got end, states, logged states and events %v, want %v", got, want)
 			}
 		})
+	}
+}
+
+func TestJobFileMustHaveTheTrainedShardChanges(t *testing.T) {
+	trained := &segment{job: job.Spec{Epochs: 1, ShardChanges: "3@15"}, end: position{update: 20, epoch: 1}}
+	for changes, want := range map[string]int{"3@15": 0, "3@16": 1, "none": 1} {
+		r := recording{job: job.Spec{Epochs: 1, ShardChanges: changes}, segments: []*segment{trained}}
+		if got := r.checkShardChanges(); len(got) != want {
+			t.Errorf("%s: got the problems %q, want %d", changes, got, want)
+		}
 	}
 }
