@@ -183,7 +183,7 @@ func TestSubmitRejectsInvalidJob(t *testing.T) {
 	c := &cmdtest.FakeCluster{}
 	address := c.Serve(t)
 	for _, wrong := range []struct{ flag, value, word string }{
-		{"--epochs", "0", "epochs"}, {"--batch-size", "-1", "batch-size"}, {"--shards", "3", "shards"}, {"--model", "simplenett", "simplenet"}, {"--lr", "NaN", "lr"},
+		{"--epochs", "0", "epochs"}, {"--batch-size", "-1", "batch-size"}, {"--shards", "3000", "shards"}, {"--model", "simplenett", "simplenet"}, {"--lr", "NaN", "lr"},
 		{"--min-workers", "-1", "min-workers"}, {"--wait", "soon", "wait"},
 	} {
 		code, _, stderr := cmdtest.Run("submit", "--coordinator", address, wrong.flag, wrong.value)

@@ -144,7 +144,7 @@ type StoredCheckpoint struct {
 
 // Plan holds the options of a job's specification that membership needs.
 type Plan struct {
-	Shards  uint32 `json:"shards"`
+	Shards  uint32 `json:"shards"` // that views assign; it follows the option shard-changes
 	Batch   uint32 `json:"batch"`
 	Epochs  uint32 `json:"epochs"`
 	Keep    uint32 `json:"keep"`           // checkpoints to keep

@@ -3,11 +3,13 @@ package launch
 import (
 	"cmp"
 
+	"mp/internal/job"
 	"mp/internal/sharding"
 )
 
 // resolveShardChanges decides what becomes of the changes that --reshard-after has recorded in the job. A resumed run
-// continues them, and a new one repeats them. They are dropped if the user asks for other shards or batches.
+// continues them, and a new one repeats them. They are dropped if the user asks for other shards or batches than the
+// run or the job file has.
 func (b *builder) resolveShardChanges() {
 	s, flags := &b.Spec, b.Request.Flags.Set
 	switch p := b.previous; {
@@ -18,9 +20,9 @@ func (b *builder) resolveShardChanges() {
 		if isRepetition := p.spec.ShardChanges != "" && p.spec.ReshardAfter == ""; isRepetition && !flags["reshard-after"] {
 			s.ReshardAfter = "" // --resume auto has applied the repeated run's job file again
 		}
-	case flags["reshard-after"] || flags["shards"] || flags["batch-size"]:
+	case flags["reshard-after"] || s.ShardChanges != "" && b.overridesSplit():
 		if len(s.RecordedShardChanges()) > 0 {
-			b.addNote("the job file's shard-changes do not apply with --shards, --batch-size or --reshard-after")
+			b.addNote("the job file's shard-changes do not apply with --reshard-after, or with another --shards or --batch-size")
 		}
 		s.ShardChanges = ""
 	case s.ShardChanges != "":
@@ -31,6 +33,14 @@ func (b *builder) resolveShardChanges() {
 	if isDryRun := b.Request.Local != nil && b.Request.Local.DryRun; s.MayReshard() && !isDryRun {
 		s.ShardChanges = cmp.Or(s.ShardChanges, sharding.NoChanges)
 	}
+}
+
+// overridesSplit reports whether flags change the shards or the batch size of the job files.
+func (b *builder) overridesSplit() bool {
+	layers, _ := resolver{jobFiles: b.Request.JobFiles}.layers() // resolving the job has reported any error
+	file, _ := applyLayers(job.Spec{}, layers)
+	flags := b.Request.Flags.Set
+	return flags["shards"] && b.Spec.Shards != file.Shards || flags["batch-size"] && b.Spec.BatchSize != file.BatchSize
 }
 
 // latestShardChanges returns the changes of the job file or, if a crash left that behind, of the newest checkpoint.

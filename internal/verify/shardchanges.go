@@ -46,8 +46,9 @@ func (s *segment) setShardChanges(changes sharding.Changes, update int) {
 // checkShardChanges returns a problem if a rerun from job.yaml would not have the shards of a finished run.
 func (r *recording) checkShardChanges() []string {
 	last := r.lastSegment()
-	if last.finished() && len(last.job.Changes(r.job)) == 0 && r.job.RecordedShardChanges().FirstDifference(last.job.RecordedShardChanges()) <= last.end.update {
-		return []string{"the shard-changes of job.yaml differ from those that were trained: " + last.job.RecordedShardChanges().String()}
+	trained, isSameJob := last.job.RecordedShardChanges(), len(last.job.Changes(r.job)) == 0
+	if last.finished() && isSameJob && r.job.RecordedShardChanges().FirstDifference(trained) <= last.end.update {
+		return []string{"the shard-changes of job.yaml differ from those that were trained: " + trained.String()}
 	}
 	return nil
 }

@@ -48,7 +48,7 @@ func TestDryRunStatesGPUUse(t *testing.T) {
 func TestUnequalShardsInGraph(t *testing.T) {
 	data, dir := generateImages(t, 52), t.TempDir()
 	file, log := filepath.Join(dir, "job.yaml"), filepath.Join(dir, "log")
-	const options = "{model: resnet8, epochs: 1, image-size: 16, batch-size: 8, shards: 3, shard-changes: 5@3, mixup: 1, precision: fp32, pictures: false}"
+	const options = "{model: wrn-10-1, gpu-layers: library, epochs: 1, image-size: 16, batch-size: 8, shards: 3, shard-changes: 5@3, mixup: 1, precision: fp32, pictures: false}"
 	if err := os.WriteFile(file, []byte(options), 0o644); err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestTrainWithTwoGPUModels(t *testing.T) {
 		{"0,1", job.SGD, "not reproducible", job.MixedArithmetic},
 	} {
 		t.Run(c.gpus, func(t *testing.T) {
-			r, stderr := trainWithStderr(t, data, gpus, "--gpus", c.gpus, "--optimizer", c.optimizer, "--fail-after", "30s")
+			r, stderr := trainWithStderr(t, data, gpus, "--gpus", c.gpus, "--optimizer", c.optimizer, "--gpu-layers", "library", "--fail-after", "30s")
 			if !strings.Contains(stderr, c.warning) {
 				t.Errorf("want %q in:\n%s", c.warning, stderr)
 			}
