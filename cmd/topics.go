@@ -30,6 +30,7 @@ func manualParts() []manualPart {
 		{"Guides", []topic{
 			{"images", "Labels, splits and sizes of your own images"},
 			{"training", "Train, resume, reproduce, balance and augment"},
+			{"gpus", "Choose GPUs and shards, and keep them busy"},
 			{"fine-tuning", "Start from pretrained weights"},
 			{"models", "Built-in models and published checkpoints"},
 			{"own-networks", "Train your own PyTorch model"},

@@ -8,8 +8,12 @@ import (
 	"mp/internal/shell"
 )
 
-// TrainCommand returns a command line that reproduces a job. It omits most options that have their default.
+// TrainCommand returns a command line that reproduces a job. It omits most options that have their default. It returns ""
+// for a job with --reshard-after, which only its job file reproduces.
 func TrainCommand(s job.Spec) string {
+	if s.ShardChanges != "" {
+		return ""
+	}
 	recipe, recipeErr := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})
 	derived, derivedErr := job.Default(s) // the defaults that follow from all options of s
 	recipe, derived = recipe.WithSizesOf(s), derived.WithSizesOf(s)
