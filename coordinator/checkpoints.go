@@ -46,10 +46,6 @@ func (c *controlService) recordCheckpoint(ctx context.Context, loop *leaderLoop,
 		}
 		return err
 	}
-	if err == nil && !otherJob && membership.MissedShardChange(j.Spec, manifest.Meta.Job, update) {
-		_ = loop.discardCheckpoint(ctx, job, name) // or else the next attempt does
-		return status.Errorf(codes.FailedPrecondition, "checkpoint %s is from a worker that was cut off while %s was resharded", name, job)
-	}
 	saved := &membership.Checkpoint{Job: job, Name: name, Update: update, Best: pointer.Descriptor.Path == files.BestPointer}
 	c.fsm.read(func(s *membership.State) {
 		if j := s.Job(job); j != nil {
@@ -95,6 +91,9 @@ func (c *Coordinator) checkUploadedCheckpoint(job, directory, name string) (upda
 	if otherJob && !c.cfg.Embedded { // the jobs of one mp train share checkpoints
 		return 0, status.Errorf(codes.FailedPrecondition, "checkpoint %s was written by the job with the unique ID %s, not by %s (%s)",
 			name, manifest.JobUID, job, j.Uid)
+	}
+	if err == nil && !otherJob && membership.MissedShardChange(j.Spec, manifest.Meta.Job, *manifest.Meta.Step) {
+		return 0, status.Errorf(codes.FailedPrecondition, "checkpoint %s is from a worker that was cut off while %s was resharded", name, job)
 	}
 	return *manifest.Meta.Step, nil
 }
