@@ -11,7 +11,7 @@ import (
 	"mp/worker/train"
 )
 
-// This file decides when checkpoints are saved. The saver (saver.go) writes them in the background.
+// This file takes checkpoints. savepolicy.go decides when, and the saver (saver.go) writes them in the background.
 
 // saveRetryDelay is the pause before a required checkpoint is attempted again.
 const saveRetryDelay = 2 * time.Second
@@ -38,8 +38,9 @@ func (e *engine) saveCheckpoint(view *mppb.View) error {
 	if err != nil {
 		return err
 	}
-	e.savedPos, e.savedAt, e.snapshotCost = s.Position, time.Now(), time.Since(start)
+	e.savedPos = s.Position
 	e.startStateDigest(s)
+	e.saves.record(saveRecord{at: time.Now(), stall: time.Since(start), bytes: uploadSize(s.State), progress: e.runProgress()})
 	name := checkpointName(r.Job.Spec, s.Position, r.Job.ValidationDue(s.Position))
 	e.saver.enqueue(e.saveCtx, saveRequest{view: view, name: name, state: s.State})
 	return nil
@@ -60,23 +61,6 @@ func (e *engine) saveBest(view *mppb.View) error {
 	state := &checkpoint.State{Model: best.Weights, Meta: meta}
 	e.saver.enqueue(e.saveCtx, saveRequest{view: view, name: bestName(*e.spec(), best.Step), best: true, state: state})
 	return nil
-}
-
-// isSaveIntervalElapsed reports whether a checkpoint is due by time. A running upload postpones it.
-func (e *engine) isSaveIntervalElapsed() bool {
-	// The write counts twice, because hashing the state for the event log takes about as long.
-	interval := e.spec().SaveInterval(e.snapshotCost + 2*time.Duration(e.saver.cost.Load()))
-	return interval > 0 && time.Since(e.savedAt) >= interval && e.saver.isIdle()
-}
-
-// isCheckpointDue reports whether this worker saves a mid-epoch checkpoint after the last step.
-func (v *viewRun) isCheckpointDue() bool {
-	every, step := v.spec().CheckpointEvery, v.stepInEpoch()
-	if !v.isWriter || step == 0 {
-		return false
-	}
-	scheduled := every > 0 && step%every == 0
-	return scheduled || v.saveIntervalElapsed
 }
 
 // checkSaveFailure handles a failed background save, if there was one. It is an error only for a

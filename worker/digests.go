@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
@@ -18,20 +19,22 @@ import (
 // to the coordinator.
 
 // digestEvery is the interval, in steps within an epoch, at which a digest is logged even without a
-// checkpoint.
+// checkpoint, as far as digestShare allows.
 const digestEvery = 500
 
 // isDigestDue reports whether this worker logs a periodic digest after the last step.
 func (v *viewRun) isDigestDue() bool {
 	step := v.stepInEpoch()
-	return v.isWriter && step != 0 && step%digestEvery == 0
+	return v.isWriter && step != 0 && step%digestEvery == 0 && v.saves.digests.isAvailable(time.Now())
 }
 
 // digestCurrentState takes a snapshot and passes it to startStateDigest.
 func (e *engine) digestCurrentState() error {
+	start := time.Now()
 	snapshot, err := e.replica.Snapshot()
 	if err == nil {
 		e.startStateDigest(snapshot)
+		e.saves.digests.spend(time.Since(start), time.Now())
 	}
 	return err
 }

@@ -89,10 +89,9 @@ type engine struct {
 	transportReported string        // the last message about the transport in this job
 	ncclClosed        chan struct{} // closed once the last communicator is aborted; nil if there was none
 
-	saveCtx       context.Context    // outlives the view, so that a new view does not interrupt a checkpoint
-	savedPos      train.Position     // of the last checkpoint that was passed to the saver
-	savedAt       time.Time          // its time, or when this worker started the job
-	snapshotCost  time.Duration      // how long training paused for it
+	saveCtx       context.Context // outlives the view, so that a new view does not interrupt a checkpoint
+	savedPos      train.Position  // of the last checkpoint that was passed to the saver
+	saves         savePolicy
 	savedBestStep int                // of the last best checkpoint that was passed to the saver
 	saveFailures  chan saveFailure   // from the saver
 	stateDigest   chan metrics.State // result of startStateDigest that has not been emitted yet; may be nil
@@ -360,7 +359,7 @@ func (e *engine) buildReplica(ctx context.Context, v *mppb.View, spec job.Spec) 
 		return asJobFailure(err)
 	}
 	e.replica, e.loggedWarnings, e.transportReported, e.loggedShardChanges = r, nil, "", ""
-	e.savedPos, e.savedBestStep, e.savedAt, e.snapshotCost = train.NoPosition, 0, time.Now(), 0
+	e.savedPos, e.savedBestStep, e.saves = train.NoPosition, 0, newSavePolicy(time.Now())
 	e.saver.cost.Store(0)
 	return nil
 }

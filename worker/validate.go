@@ -35,13 +35,13 @@ const validationLimbs = 3 * score.NumLimbs
 
 // validate evaluates this worker's shards, sums the metrics over the group, and commits them to end
 // the epoch. The writer then logs the result and saves checkpoints. A worker that is still
-// downloading the state queues the commit instead.
+// downloading the state queues the commit instead. An epoch that --validate-every skips has the same sum and commit,
+// without images, so that recovery has one kind of epoch end.
 func (v *viewRun) validate(ctx context.Context) (err error) {
 	v.setPhase(mppb.Phase_VALIDATING)
 	start := time.Now()
 	var local train.EvalResult
-	// Otherwise this worker is still downloading the state, and only joins the sum.
-	if v.transfer == nil {
+	if v.transfer == nil && v.spec().ValidatesAfter(v.position().Epoch+1) {
 		if err := v.evaluateShards(ctx); err != nil {
 			return err
 		}
@@ -96,11 +96,16 @@ func (v *viewRun) sumEvalResults(ctx context.Context, local train.EvalResult) (t
 
 // publishValidation emits the events and saves the checkpoints that follow a validation. Only the writer calls it.
 func (v *viewRun) publishValidation(ctx context.Context, diagnostics train.Diagnostics, elapsed time.Duration) error {
+	if !v.spec().ValidatesAfter(v.position().Epoch) {
+		v.logNewWarnings(train.EpochWarnings(v.replica.State, diagnostics))
+		v.emitHistograms(ctx)
+		return v.saveAfterEpoch()
+	}
 	result := v.replica.Validator.LastResult()
 	result.Seconds, result.ImagesPerSecond = elapsed.Seconds(), float64(result.Images)/max(elapsed.Seconds(), 1e-9)
 	result.Warnings = train.EpochWarnings(v.replica.State, diagnostics)
 	v.emit(metrics.Event{Kind: metrics.KindValidation, Validation: &result}) // First, so that no checkpoint is ahead of the log.
-	if err := v.saveCheckpoint(v.view); err != nil {
+	if err := v.saveAfterEpoch(); err != nil {
 		return err
 	}
 	v.logNewWarnings(result.Warnings)

@@ -228,6 +228,12 @@ func validationOptions() []Option {
 			check: checkValSplit, traits: AffectsMetric | AffectsPacking,
 		},
 		{
+			Name: "validate-every", Field: func(s *Spec) any { return &s.ValidateEvery }, Optional: true,
+			Help: "epochs between validations, including the attack on held-out images; the last epoch is always validated, and " +
+				"only a validated epoch can be the best or stop a run; 0 means every epoch",
+			bounds: between(0, 100_000),
+		},
+		{
 			Name: "val-batch", Field: func(s *Spec) any { return &s.ValBatch },
 			Help:   "images per validation batch",
 			bounds: between(1, 65_536),

@@ -78,6 +78,10 @@ func (s Spec) Reconfigure(next Spec, done int) (Spec, error) {
 			out.ExplicitOptions = strings.Join(slices.DeleteFunc(strings.Fields(out.ExplicitOptions), func(name string) bool { return name == o.Name }), " ")
 		}
 	}
+	if done == out.Epochs && !s.ValidatesAfter(done) {
+		return s, fmt.Errorf("%w: --validate-every %d skipped the validation of epoch %d, so the run cannot end there: use --epochs %d or more",
+			ErrConfig, s.ValidateEvery, done, done+1)
+	}
 	if out.EarlyStop != s.EarlyStop || out.Recipe != s.Recipe {
 		out.StopOnPlateau = newDefaults.StopOnPlateau
 	}

@@ -1,0 +1,110 @@
+package worker
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"mp/internal/checkpoint"
+)
+
+// This file decides when the writer saves. What the job's options request is always saved, and the default
+// checkpoints as far as their cost allows. The weights do not depend on it.
+
+// The fractions of the time for which snapshots may stall training. The rest of 1 % is for the best weights.
+const (
+	checkpointShare = 0.004
+	digestShare     = 0.001
+)
+
+const (
+	// stallBurst may be spent at once, so that a small model saves after each of many short epochs.
+	stallBurst = time.Second
+	// uploadBudget is the size of a run's default checkpoints in bytes. It postpones none beyond maxUploadPause.
+	uploadBudget   = 400e9
+	maxUploadPause = time.Hour
+)
+
+// stallBudget is a token bucket for pauses of training.
+type stallBudget struct {
+	share   float64
+	readyAt time.Time // when the pauses so far are paid for
+}
+
+func (b *stallBudget) isAvailable(now time.Time) bool { return !now.Before(b.readyAt) }
+
+func (b *stallBudget) spend(stall time.Duration, now time.Time) {
+	credit := min(now.Sub(b.readyAt), time.Duration(float64(stallBurst)/b.share))
+	b.readyAt = now.Add(time.Duration(float64(stall)/b.share) - credit)
+}
+
+// saveRecord describes a checkpoint that was passed to the saver.
+type saveRecord struct {
+	at       time.Time
+	stall    time.Duration // how long training paused for it
+	bytes    int
+	progress float64 // fraction of the run's steps that it has
+}
+
+// savePolicy tracks what saving has cost in a job.
+type savePolicy struct {
+	last                 saveRecord // at first, only the time at which this worker started the job
+	checkpoints, digests stallBudget
+}
+
+func newSavePolicy(now time.Time) savePolicy {
+	return savePolicy{last: saveRecord{at: now}, checkpoints: stallBudget{share: checkpointShare}, digests: stallBudget{share: digestShare}}
+}
+
+func (p *savePolicy) record(r saveRecord) {
+	p.last = r
+	p.checkpoints.spend(r.stall, r.at)
+}
+
+// canAfford reports whether another checkpoint fits the budgets for stalls and uploads.
+func (p *savePolicy) canAfford(progress float64, now time.Time) bool {
+	uploadFits := math.Abs(progress-p.last.progress)*uploadBudget >= float64(p.last.bytes) // a rollback reduces the progress
+	return p.checkpoints.isAvailable(now) && (uploadFits || now.Sub(p.last.at) >= maxUploadPause)
+}
+
+// uploadSize returns the bytes of a checkpoint and of the best weights that may precede it.
+func uploadSize(s *checkpoint.State) (bytes int) {
+	for _, t := range slices.Concat(s.Model, s.Optimizer, s.Model) {
+		bytes += len(t.Data)
+	}
+	return bytes + 2*len(s.Meta.Ledger)
+}
+
+// runProgress returns the fraction of the run's steps that are complete.
+func (e *engine) runProgress() float64 {
+	return float64(e.position().Step) / float64(e.replica.Job.TotalSteps())
+}
+
+// isSaveIntervalElapsed reports whether a checkpoint is due by time. A running upload postpones it.
+func (e *engine) isSaveIntervalElapsed() bool {
+	// The write counts twice, because hashing the state for the event log takes about as long.
+	interval := e.spec().SaveInterval(e.saves.last.stall + 2*time.Duration(e.saver.cost.Load()))
+	if interval == 0 || time.Since(e.saves.last.at) < interval || !e.saver.isIdle() {
+		return false
+	}
+	return e.spec().CheckpointInterval != "" || e.saves.canAfford(e.runProgress(), time.Now())
+}
+
+// isCheckpointDue reports whether this worker saves a mid-epoch checkpoint after the last step.
+func (v *viewRun) isCheckpointDue() bool {
+	every, step := v.spec().CheckpointEvery, v.stepInEpoch()
+	if !v.isWriter || step == 0 {
+		return false
+	}
+	scheduled := every > 0 && step%every == 0
+	return scheduled || v.saveIntervalElapsed
+}
+
+// saveAfterEpoch saves a checkpoint if one is due. Otherwise new best weights wait for the next one.
+func (v *viewRun) saveAfterEpoch() error {
+	isRequested := v.spec().MustSaveAfter(v.position().Epoch) || v.isSaveIntervalElapsed()
+	if isRequested || v.saves.canAfford(v.runProgress(), time.Now()) {
+		return v.saveCheckpoint(v.view)
+	}
+	return nil
+}
