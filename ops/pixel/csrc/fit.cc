@@ -12,7 +12,7 @@
 namespace mpp {
 namespace {
 
-constexpr int kBits = 22, kHalf = 1 << (kBits - 1);
+constexpr int kBits = kWeightBits, kHalf = 1 << (kBits - 1);
 constexpr int kColumns = 32;  // bytes of a row that are summed down at a time
 
 // Where the middle begins: half of what is left over. Of two that are equally near it is the even one, or with floor the lower.
@@ -38,13 +38,6 @@ MP_INLINE void across_loop(const uint8_t *row, const Span *spans, const int32_t 
   }
 }
 
-// rows: count of them in a ring of as many as length, stride bytes each; the first one is number first.
-struct Ring {
-  const uint8_t *rows;
-  int64_t stride;
-  int length, first, count;
-};
-
 MP_INLINE void down_loop(Ring ring, const int32_t *weights, uint8_t *to) {
   for (int64_t at = 0; at < ring.stride; at += kColumns) {
     int32_t sum[kColumns];
@@ -59,7 +52,7 @@ MP_INLINE void down_loop(Ring ring, const int32_t *weights, uint8_t *to) {
 }
 
 // Room for n pixels and for the vectors that write them.
-int64_t room(int n) { return (3 * static_cast<int64_t>(n) + 1 + kColumns - 1) / kColumns * kColumns; }
+int64_t room(int n) { return (3 * static_cast<int64_t>(n) + RowResizerAvx2::kSpareOutput + kColumns - 1) / kColumns * kColumns; }
 
 // The weight of a pixel at distance x: a triangle, or Keys' cubic with a = -1/2.
 double kernel(bool cubic, double x) {
@@ -126,10 +119,22 @@ Lie Lie::of(int orientation) {
 Fit::Fit(int width, int height, Lie lie, mpp_window across, mpp_window down, uint8_t *rgb)
     : width_(width), side_(across.side), new_height_(down.side), sideways_(lie.sideways), rgb_(rgb), across_(width, height, across, lie.across),
       down_(height, width, down, lie.down), stride_(room(lie.sideways ? width : across.side)),
-      held_(static_cast<size_t>((down_.longest + 1) * stride_)) {}
+      held_(static_cast<size_t>((down_.longest + 1) * stride_)) {
+  if (mp::may_use_avx2() && across_.longest <= kMaxVectorTaps) {
+    vector_across_.emplace(across_, width);
+  }
+}
 
 Fit::Fit(mpp_region r, Lie lie, uint8_t *rgb)
     : Fit(r.width, r.height, lie, squash(r.new_width, r.interpolation), squash(r.new_height, r.interpolation), rgb) {}
+
+void Fit::resize_row(const uint8_t *row, uint8_t *to) {
+  if (vector_across_) {
+    vector_across_->resize(row, to);
+  } else {
+    mp::Clones<across_loop>()(row, across_.spans.data(), across_.weights.data(), side_, to);
+  }
+}
 
 void Fit::take(const uint8_t *row, bool beyond) {
   const int at = rows_++;
@@ -143,7 +148,7 @@ void Fit::take(const uint8_t *row, bool beyond) {
       last_.push_back(0);
       row = last_.data();
     }
-    mp::Clones<across_loop>()(row, across_.spans.data(), across_.weights.data(), side_, to);
+    resize_row(row, to);
   }
   finish_rows();
 }
@@ -153,11 +158,16 @@ void Fit::finish_rows() {
   uint8_t *sum = held_.data() + down_.longest * stride_;
   for (; done_ < new_height_ && down_.spans[done_].first + down_.spans[done_].count <= rows_; done_++) {
     const Span &s = down_.spans[done_];
-    mp::Clones<down_loop>()(Ring{held_.data(), stride_, down_.longest, s.first, s.count}, down_.weights.data() + s.weight, sum);
+    const Ring ring{held_.data(), stride_, down_.longest, s.first, s.count};
+    if (mp::may_use_avx2() && s.count <= kMaxVectorTaps) {
+      sum_rows_avx2(ring, down_.weights.data() + s.weight, sum);
+    } else {
+      mp::Clones<down_loop>()(ring, down_.weights.data() + s.weight, sum);
+    }
     uint8_t *to = rgb_ + 3 * static_cast<int64_t>(done_) * side_;
     if (sideways_) {
       last_.resize(static_cast<size_t>(room(side_)));  // the last pixel writes a byte beyond its row
-      mp::Clones<across_loop>()(sum, across_.spans.data(), across_.weights.data(), side_, last_.data());
+      resize_row(sum, last_.data());
       std::copy_n(last_.data(), 3 * side_, to);
     } else {
       std::copy_n(sum, 3 * side_, to);

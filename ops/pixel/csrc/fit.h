@@ -2,8 +2,10 @@
 #pragma once
 
 #include <cstdint>
+#include <optional>
 #include <vector>
 
+#include "fitavx2.h"
 #include "pixel.h"
 
 namespace mpp {
@@ -43,6 +45,7 @@ class Fit {
 
  private:
   Fit(int width, int height, Lie lie, mpp_window across, mpp_window down, uint8_t *rgb);
+  void resize_row(const uint8_t *row, uint8_t *to);
   void finish_rows();
 
   int width_, side_, new_height_;
@@ -54,6 +57,7 @@ class Fit {
   // Rows that the next one of the square may need and room for their sum: of the square's width or, sideways, of the picture's. And a row with
   // a byte more.
   std::vector<uint8_t> held_, last_;
+  std::optional<RowResizerAvx2> vector_across_;
 };
 
 }  // namespace mpp

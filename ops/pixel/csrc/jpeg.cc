@@ -10,6 +10,7 @@
 #include <jerror.h>
 
 #include "fit.h"
+#include "huffman.h"
 #include "pixel.h"
 
 namespace mpp {
@@ -54,7 +55,8 @@ void ink_to_light(uint8_t *row, JDIMENSION n) {
 // A decompressor for one image: what libjpeg keeps of one, its tables among it, would serve a damaged one after it.
 class Decompressor {
  public:
-  Decompressor() {
+  // huffman, which may be null, decodes the scan of a region.
+  explicit Decompressor(HuffmanDecoder *huffman = nullptr) : huffman_(huffman) {
     std::memset(&cinfo_, 0, sizeof cinfo_);
     cinfo_.err = jpeg_std_error(&errors_.base);
     errors_.base.error_exit = [](j_common_ptr c) { fail(c); };
@@ -212,6 +214,7 @@ class Decompressor {
       left = std::max(r.x - kMargin, 0);
       JDIMENSION columns = std::min(r.x + r.width + kMargin, w) - left;
       jpeg_crop_scanline(&cinfo_, &left, &columns);
+      if (huffman_ != nullptr) huffman_->install(&cinfo_, left);
       if (r.y > kMargin) jpeg_skip_scanlines(&cinfo_, r.y - kMargin);
     }
     JSAMPARRAY row = cinfo_.mem->alloc_sarray(reinterpret_cast<j_common_ptr>(&cinfo_), JPOOL_IMAGE, cinfo_.output_width * 4, 1);
@@ -257,6 +260,7 @@ class Decompressor {
   Errors errors_;
   jpeg_progress_mgr progress_{};
   std::unique_ptr<Fit> fit_;
+  HuffmanDecoder *huffman_;
   bool created_ = false;
 };
 
@@ -286,6 +290,8 @@ int mpp_jpeg_stream_size(const uint8_t *jpeg, int64_t size, int32_t *width, int3
 
 int mpp_jpeg_region(const uint8_t *jpeg, int64_t size, int32_t orientation, mpp_region region, uint8_t *rgb, char *error) {
   try {
+    const auto huffman = std::make_unique<mpp::HuffmanDecoder>();
+    if (mpp::Decompressor(huffman.get()).decode_region(jpeg, size, mpp::Lie::of(orientation), region, rgb, error) == MPP_OK) return MPP_OK;
     return mpp::Decompressor().decode_region(jpeg, size, mpp::Lie::of(orientation), region, rgb, error);
   } catch (const std::bad_alloc &) {
     mpp::say(error, "out of memory decoding the image");
