@@ -8,11 +8,11 @@ import (
 	"mp/internal/bench"
 )
 
-func addDataFlags(o *bench.DataOptions, c *cobra.Command, images int) {
+func addDataFlags(o *bench.DataOptions, c *cobra.Command, images, repetitions int) {
 	cli.AddDatasetFlags(c.Flags(), &o.Choices)
 	c.Flags().StringVar(&o.Split, "split", string(data.Val), "train or val")
 	c.Flags().IntVar(&o.Images, "images", images, "images per measurement")
-	c.Flags().IntVar(&o.Repetitions, "repetitions", 9, "measurements; the median is reported")
+	c.Flags().IntVar(&o.Repetitions, "repetitions", repetitions, "measurements; the median is reported")
 }
 
 // newBenchDecodeCommand returns `mp bench decode`.
@@ -30,7 +30,7 @@ func newBenchDecodeCommand(e *cli.Env) *cobra.Command {
 			return runAndPrint(c.Context(), e, bench.Decode, o)
 		},
 	}
-	addDataFlags(&o, c, 1000)
+	addDataFlags(&o, c, 1000, 9)
 	return c
 }
 
@@ -58,7 +58,7 @@ func newBenchLoaderCommand(e *cli.Env) *cobra.Command {
 			return runAndPrint(c.Context(), e, bench.Loader, o)
 		},
 	}
-	addDataFlags(&o, c, 2048)
+	addDataFlags(&o, c, 2048, 9)
 	return c
 }
 
@@ -70,7 +70,8 @@ func newBenchDataCommand(e *cli.Env) *cobra.Command {
 		Short: "Compare the loading of photos with torchvision and timm",
 		Long: "data measures the way from the original image files of DIR to normalised float32 batches of 224 pixels, in turns with a DataLoader on\n" +
 			"the same files: torchvision's random resized crop and flip, and timm's augmentation as in singh2023. Rates are per second of CPU time.\n" +
-			"In the rows of the pack, mp reads large photos as training does, shrunk to a short side of 512 pixels.",
+			"In the rows of the pack, mp reads large photos as training does, shrunk to a short side of 512 pixels.\n" +
+			"If the Python has NVIDIA DALI, a row compares its CPU pipeline with torchvision too.",
 		Example: "  mp bench data photos --split train",
 		Args:    cli.ExactArgs("DIR"),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -78,7 +79,7 @@ func newBenchDataCommand(e *cli.Env) *cobra.Command {
 			return runAndPrint(c.Context(), e, bench.Photos, o)
 		},
 	}
-	addDataFlags(&o.DataOptions, c, 512)
+	addDataFlags(&o.DataOptions, c, 256, 3)
 	c.Flags().StringVar(&o.Python.Interpreter, "python", "", "Python interpreter with torchvision and timm; default: build/pretrained next to mp")
 	return c
 }

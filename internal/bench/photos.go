@@ -7,8 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 
 	"mp/data"
 	"mp/data/augment"
@@ -34,12 +34,24 @@ type PhotoOptions struct {
 	Python Python
 }
 
-// photoPass is the argument of photosScript.
-type photoPass struct {
+// photoSpec is the argument of photosScript.
+type photoSpec struct {
 	List  string `json:"list"` // a JSON file with the paths of the images
 	Size  int    `json:"size"`
 	Batch int    `json:"batch"`
-	Timm  bool   `json:"timm"` // the augmentation of singh2023 instead of crop and flip
+}
+
+// The tasks of photosScript. timm augments as singh2023 does, and the others crop and flip.
+const (
+	peerTorchvision = "torchvision"
+	peerTimm        = "timm"
+	peerDALI        = "DALI"
+)
+
+// photoPass loads all images once, and returns the CPU seconds that it took.
+type photoPass struct {
+	name string
+	run  func(round int) (float64, error)
 }
 
 // photoFiles implements loader.Images for image files in memory.
@@ -80,16 +92,31 @@ func Photos(ctx context.Context, h Host, o PhotoOptions) ([]Row, error) {
 			return nil, err
 		}
 	}
+	argument, _ := json.Marshal(photoSpec{List: list, Size: photoSize, Batch: photoBatch}) // cannot fail for these fields
+	python, err := startResidentProcess(o.Python.command(ctx, photosScript, string(argument)))
+	if err != nil {
+		return nil, err
+	}
+	defer python.stop() // receive reports its errors
+	var peers []string
+	if err := python.receive(&peers); err != nil {
+		return nil, err
+	}
 	var rows []Row
-	for _, c := range []struct{ name, peer string }{{"random crop", "torchvision"}, {"singh2023", "timm"}} {
-		pass := photoPass{List: list, Size: photoSize, Batch: photoBatch, Timm: c.peer == "timm"}
-		ours, theirs, err := o.comparePasses(ctx, pass, files, packed)
+	for _, c := range []struct{ name, peer string }{{"random crop", peerTorchvision}, {"singh2023", peerTimm}} {
+		passes := []photoPass{newPeerPass(python, c.peer), {"originals", files.newTimer(ctx, c.peer)}, {"pack", packed.newTimer(ctx, c.peer)}}
+		if c.peer == peerTorchvision && slices.Contains(peers, peerDALI) {
+			passes = append(passes, newPeerPass(python, peerDALI))
+		}
+		seconds, err := o.timePasses(passes)
 		if err != nil {
 			return nil, err
 		}
-		for i, source := range []string{"originals", "pack"} {
-			rate := median.Of(ours[i])
-			rows = append(rows, Row{Name: c.name + ": " + source, Value: rate, Unit: "images/s/core", Ratio: rate / median.Of(theirs), Baseline: c.peer})
+		for i := 1; i < len(passes); i++ {
+			rows = append(rows, Row{
+				Name: c.name + ": " + passes[i].name, Value: float64(len(files)) / seconds[i], Unit: "images/s/core",
+				Ratio: seconds[0] / seconds[i], Baseline: c.peer,
+			})
 		}
 	}
 	return rows, nil
@@ -136,42 +163,52 @@ func (f photoFiles) write(dir string) (string, error) {
 	return list, os.WriteFile(list, text, 0o600)
 }
 
-// comparePasses returns the images per CPU second in each repetition: the loader's for each source, and Python's.
-func (o PhotoOptions) comparePasses(ctx context.Context, pass photoPass, sources ...photoFiles) (ours [][]float64, theirs []float64, err error) {
-	argument, _ := json.Marshal(pass) // cannot fail for these fields
-	ours, theirs = make([][]float64, len(sources)), make([]float64, o.Repetitions)
-	for round := range theirs {
-		for i, files := range sources {
-			seconds, err := cpuSeconds(true, func() error { return files.load(ctx, pass, uint64(round)) })
+// timePasses runs the passes in turns, and returns the median time of each.
+func (o PhotoOptions) timePasses(passes []photoPass) (medians []float64, err error) {
+	seconds := make([][]float64, len(passes))
+	for round := range o.Repetitions {
+		for i, pass := range passes {
+			s, err := pass.run(round)
 			if err != nil {
-				return nil, nil, err
+				return nil, err
 			}
-			ours[i] = append(ours[i], float64(len(files))/seconds)
-		}
-		out, err := runRanks([]*exec.Cmd{o.Python.command(ctx, photosScript, string(argument))})
-		if err != nil {
-			return nil, nil, err
-		}
-		if err := json.Unmarshal(out[0], &theirs[round]); err != nil {
-			return nil, nil, fmt.Errorf("read the DataLoader's speed: %w", err)
+			seconds[i] = append(seconds[i], s)
 		}
 	}
-	return ours, theirs, nil
+	for _, s := range seconds {
+		medians = append(medians, median.Of(s))
+	}
+	return medians, nil
 }
 
-// load loads one epoch in float32.
-func (f photoFiles) load(ctx context.Context, pass photoPass, seed uint64) error {
+func newPeerPass(python *residentProcess, peer string) photoPass {
+	return photoPass{peer, func(int) (seconds float64, err error) {
+		_, _ = fmt.Fprintln(python.tasks, peer) // if the process has exited, receive reports why
+		err = python.receive(&seconds)
+		return seconds, err
+	}}
+}
+
+// newTimer returns the photoPass.run of load.
+func (f photoFiles) newTimer(ctx context.Context, peer string) func(round int) (float64, error) {
+	return func(round int) (float64, error) {
+		return cpuSeconds(true, func() error { return f.load(ctx, peer, uint64(round)) })
+	}
+}
+
+// load loads one epoch in float32, with the augmentation of a peer.
+func (f photoFiles) load(ctx context.Context, peer string, seed uint64) error {
 	r, recipeErr := augment.NewRecipe("crop")
-	sampler, samplerErr := data.NewSequentialSampler(len(f), pass.Batch)
+	sampler, samplerErr := data.NewSequentialSampler(len(f), photoBatch)
 	if err := errors.Join(recipeErr, samplerErr); err != nil {
 		return err
 	}
-	if pass.Timm {
+	if peer == peerTimm {
 		r.Bicubic, r.RandAugment, r.Erase, r.EraseNoise = true, 9, 0.25, new(pixel.OutSpec{}.ImageNet())
 		r.Mixup, r.Cutmix, r.MixPerShard = 0.8, 1, true
 	}
 	l, err := loader.New(loader.Config{
-		Images: f, Sampler: sampler, Recipe: r, Seed: seed, Epochs: 1, Workers: 1, Size: func(int) int { return pass.Size }, MaxSize: pass.Size,
+		Images: f, Sampler: sampler, Recipe: r, Seed: seed, Epochs: 1, Workers: 1, Size: func(int) int { return photoSize }, MaxSize: photoSize,
 	})
 	if err != nil {
 		return err
