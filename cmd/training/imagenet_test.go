@@ -3,6 +3,7 @@ package training
 import (
 	"fmt"
 	"math"
+	"strings"
 	"testing"
 
 	"mp/data/datatest"
@@ -44,6 +45,32 @@ func TestInitKeepsImageNetHeadOnWordNetFolders(t *testing.T) {
 					t.Fatalf("weight %d of the head is %g, want %g", i, got, want)
 				}
 			}
+		})
+	}
+}
+
+func TestInitAndTeacherWarnAsEvaluationDoes(t *testing.T) {
+	t.Parallel()
+	const asTeacher = "--training-method ../../worker/train/testdata/everything.json --ema 0.9 --model smallnet --teacher"
+	dir := t.TempDir()
+	for i := range 8 {
+		datatest.WriteFile(t, dir, fmt.Sprintf("%s/%d.jpg", imagenet.IDs()[i%2], i), datatest.EncodeJPEG(t, datatest.Image(uint64(i), 140, 130)))
+	}
+	unnamed := cmdtest.UntrainedNetwork(t, t.TempDir(), "smallnet", 2)
+	plainImageNet := cmdtest.UntrainedNetwork(t, t.TempDir(), "smallnet", imagenet.Classes)
+	for name, c := range map[string]struct{ flags, file, want string }{
+		"order of --init":    {"--init", unnamed, "the class order is a guess"},
+		"order of --teacher": {asTeacher, unnamed, "the class order is a guess"},
+		"size of --init":     {"--init", plainImageNet, "--image-size 224 --scale 256"},
+		"size of --teacher":  {asTeacher, plainImageNet, "the usual 224 px"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			args := append([]string{"train", dir}, strings.Fields("--dry-run --cpu --recipe best --image-size 32 --batch-size 4 "+c.flags)...)
+			code, stdout, stderr := cmdtest.Run(append(args, c.file)...)
+			if code != 0 {
+				t.Fatalf("exit code %d: %s", code, stderr)
+			}
+			cmdtest.WantAll(t, strings.Join(strings.Fields(stdout+stderr), " "), c.want, "records no normalization")
 		})
 	}
 }

@@ -119,20 +119,29 @@ func optimizerConfig(s job.Spec, m *model.Model) optim.Config {
 	return c
 }
 
-// augmentationRecipe returns the augmentation of the training images: the preset of --augment,
-// adjusted by the other options.
+// augmentationRecipe returns the augmentation of the training images.
 func augmentationRecipe(j *Job) (augment.Recipe, error) {
-	s := &j.Spec
+	return newAugmentation(j.Spec, j.Input, j.Data.Train)
+}
+
+// storedImages describes the records of a pack.
+type storedImages interface {
+	HasWholeImages() bool
+	ImageSize() int
+}
+
+// newAugmentation returns the preset of --augment, adjusted by the other options.
+func newAugmentation(s job.Spec, in input.Spec, images storedImages) (augment.Recipe, error) {
 	r, err := augment.NewRecipe(s.Augment)
 	r.Mixup, r.Cutmix, r.NoFlip = s.Mixup, s.Cutmix, !s.Flip
 	r.PadCrop, r.Reflect, r.CropScale = s.PadCrop, s.PadMode == job.PadReflect, s.CropScale
 	r.RandAugment, r.Erase = s.RandAugment, cmp.Or(s.Erase, r.Erase)
 	r.ColourJitter, r.Lighting, r.MixPerShard = s.ColorJitter, s.Lighting, s.MixMode == job.MixShard
 	if s.EraseMode == job.EraseNoise && r.Erase > 0 {
-		r.EraseNoise = new(pixel.OutSpec{}.Normalised(j.Input.Mean, j.Input.Std))
+		r.EraseNoise = new(pixel.OutSpec{}.Normalised(in.Mean, in.Std))
 	}
 	r.Bicubic = s.Augment == job.AugmentCrop && s.Interpolation == input.Bicubic
-	if j.Data.Train.HasWholeImages() || s.Antialiases(j.Data.Train.ImageSize()) {
+	if images.HasWholeImages() || s.Antialiases(images.ImageSize()) {
 		r.Antialias = pixel.SmoothBilinear
 		if s.Interpolation == input.Bicubic {
 			r.Antialias = pixel.SmoothBicubic

@@ -12,6 +12,7 @@
 #   - With several shards, each has its own weight perturbation.
 #   - The authors make two more forward passes per batch in training mode, after the attack and on the clean images,
 #     which also move the running statistics.
+#   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: awp2020
 model: preactresnet18

@@ -9,6 +9,7 @@
 #   - mp holds out 1,000 training images and selects the best checkpoint by PGD-10 on them. The authors train on all
 #     images and measure PGD-20 on the test set; --adv-watch-images 0 trains on all.
 #   - mp clips the random start of the attack to [0, 1]; the authors clip only after the first step.
+#   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: mart2020
 model: cifar-resnet18

@@ -10,6 +10,7 @@
 #     images and measure PGD-10 on the test set; --adv-watch-images 0 trains on all.
 #   - The authors make two more forward passes per batch in training mode, after the attack and on the clean images,
 #     which also move the running statistics.
+#   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: rice2020
 model: preactresnet18

@@ -18,10 +18,11 @@
 #   - If the job has packs of squares, crops come from the center square and are not antialiased. See
 #     `mp help images` for when that happens.
 #   - The noise of random erasing has the mean and deviation of the input normalization, and is rounded to 8-bit
-#     values and clipped; timm does not clip it. Mixup also rounds to 8-bit values.
+#     values and clipped; that of the authors has mean 0 and deviation 1, for pixels from 0 to 1.
 #   - Mixup and CutMix draw once per shard, which equals a batch of one of their GPUs only with --shards 8.
 #   - The color operations of RandAugment are within two levels of those of timm. Its geometric ones blend the edge of
-#     the image with the fill color, and use the bicubic filter of OpenCV instead of that of Pillow.
+#     the image with the fill color, and use the bicubic filter of OpenCV instead of that of Pillow. The fill color
+#     is the mean of ImageNet, and black for the authors.
 #   - The authors compute in fp16; mp uses bf16 or fp32, by device.
 #   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
 #     accuracy.

@@ -16,6 +16,7 @@
 #   - The authors use a batch norm momentum of 1 in the first update.
 #   - mp holds out 1,024 images of its own choice and attacks them with PGD-10. The authors hold out the first 1,024,
 #     and use 40 steps on the margin loss.
+#   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp32; mp uses bf16 where it is faster, unless you pass --precision fp32.
 recipe: wang2023
 model: dm-wrn-28-10-silu

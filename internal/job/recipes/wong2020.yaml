@@ -9,6 +9,7 @@
 #   The released model has 83.34 clean and 43.21 under AutoAttack. Its file name gives 30 epochs, which --epochs 30
 #   selects; the repository does not state its settings.
 # differences:
+#   - Batch norm uses the statistics of a shard, which are those of the whole batch only with --shards 1.
 #   - The authors compute in fp16 with Apex, without fp32 master weights; mp uses bf16 or fp32, by device, and keeps
 #     the weights in fp32.
 #   - The authors report the last checkpoint; the best checkpoint of mp is the one with the highest clean validation
