@@ -34,6 +34,8 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 	f.IntVar(&o.Rounds, "rounds", 15, "sums per measurement")
 	f.IntVar(&o.Repetitions, "repetitions", 5, "pairs of measurements")
 	f.IntVar(&o.Machines, "machines", 1, "number of simulated machines")
+	f.Float64Var(&o.LinkSpeed, "link-speed", 0, "connect the machines, by default one per process, with links of this many Mbit/s in network "+
+		"namespaces, over which mp uses TLS; needs root; 0 uses loopback")
 	f.BoolVar(&o.TCP, "tcp", false, "simulate one machine per process")
 	f.BoolVar(&o.Inline, "inline", false, "the same as --tcp")
 	f.IntVar(&o.Connections, "connections", 1, "number of connections to a neighbour (ignored: always one)")

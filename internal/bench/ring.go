@@ -37,8 +37,12 @@ type ringSpec struct {
 	Rounds  int    `json:"rounds"`  // timed all-reduce calls per length
 	What    string `json:"what"`    // RingSum or RingShards; mp only
 
-	Machines int `json:"machines"` // simulated machines, each with consecutive ranks; mp only
+	Machines int `json:"machines"` // simulated machines, each with consecutive ranks; mp only, unless LinkSpeed is set
+
+	LinkSpeed float64 `json:"link_speed,omitempty"` // Mbit/s between the machines, over which mp uses TLS; 0: loopback
 }
+
+func (s ringSpec) machineOf(rank int) int { return rank * s.Machines / s.Size }
 
 // RingOptions configures `mp bench ring`.
 type RingOptions struct {
@@ -63,11 +67,19 @@ func Ring(ctx context.Context, h Host, o RingOptions) ([]Row, error) {
 		return exec.CommandContext(ctx, program, "bench", "ring", "--measure", spec)
 	}
 	gloo := func(spec string) *exec.Cmd { return o.Python.command(ctx, glooRing, spec) }
+	if o.LinkSpeed > 0 && len(o.Workers) > 0 {
+		network, err := newLinks(ctx, slices.Max(o.Workers), o.LinkSpeed)
+		if err != nil {
+			return nil, err
+		}
+		defer network.close()
+		ours, gloo = placeOnMachines(ctx, network, ours), placeOnMachines(ctx, network, gloo)
+	}
 	var rows []Row
 	for _, n := range o.Workers {
 		spec := o.ringSpec
 		spec.Size, spec.Machines = n, min(n, spec.Machines)
-		if o.TCP || o.Inline {
+		if o.TCP || o.Inline || o.LinkSpeed > 0 && o.Machines == 1 {
 			spec.Machines = n
 		}
 		for _, mb := range o.Sizes {
@@ -91,6 +103,19 @@ func Ring(ctx context.Context, h Host, o RingOptions) ([]Row, error) {
 	return rows, nil
 }
 
+// placeOnMachines wraps command so that each rank runs on its machine.
+func placeOnMachines(ctx context.Context, network *links, command func(spec string) *exec.Cmd) func(spec string) *exec.Cmd {
+	return func(text string) *exec.Cmd {
+		var spec ringSpec
+		if err := json.Unmarshal([]byte(text), &spec); err != nil {
+			return &exec.Cmd{Err: err}
+		}
+		c := network.command(ctx, spec.machineOf(spec.Rank), command(text).Args)
+		c.Env = append(c.Environ(), "GLOO_SOCKET_IFNAME="+linkInterface)
+		return c
+	}
+}
+
 // prepare validates the options, locates Python and returns mp's path.
 func (o *RingOptions) prepare(ctx context.Context, h Host) (program string, err error) {
 	for _, what := range o.Reductions {
@@ -102,6 +127,9 @@ func (o *RingOptions) prepare(ctx context.Context, h Host) (program string, err 
 	badSizes := slices.ContainsFunc(o.Sizes, func(mb float64) bool { return !(mb > 0 && mb <= 1000) })
 	if min(o.Rounds, o.Repetitions, o.Connections, o.Machines) < 1 || badWorkers || badSizes {
 		return "", fmt.Errorf("%w: --workers must be 2 to 64, --size at most 1000 MB, and --rounds, --repetitions, --machines and --connections at least 1", job.ErrConfig)
+	}
+	if inRange := o.LinkSpeed >= 1 && o.LinkSpeed <= 1e5; o.LinkSpeed != 0 && !inRange {
+		return "", fmt.Errorf("%w: --link-speed %g: must be 1 to 100000 Mbit/s, or 0 for loopback", job.ErrConfig, o.LinkSpeed)
 	}
 	if o.Connections != 1 || o.Piece != 0 {
 		fmt.Fprintln(h.Stderr, "--connections and --piece have no effect any more")
@@ -173,6 +201,9 @@ func ringRows(spec ringSpec, sizes []float64, variants []ringVariant, times [][]
 	n, where := spec.Size, ""
 	if spec.Machines > 1 {
 		where = fmt.Sprintf(", %d machines", spec.Machines)
+	}
+	if spec.LinkSpeed > 0 {
+		where += fmt.Sprintf(" at %g Mbit/s", spec.LinkSpeed)
 	}
 	for i := 1; i < len(variants); i++ {
 		for k, mb := range sizes {

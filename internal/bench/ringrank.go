@@ -2,6 +2,7 @@ package bench
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"fmt"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"mp/allreduce/rpc"
 	"mp/internal/atomicfile"
 	"mp/internal/job"
+	"mp/internal/protocol/trust"
 	"mp/ops"
 )
 
@@ -76,7 +78,8 @@ func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(con
 // joinRing starts a server, publishes its address in spec.Dir and forms the group. leave stops the
 // server.
 func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave func(), err error) {
-	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	c := rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ringKernels()}
+	listener, err := listenForRing(spec, &c)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -93,10 +96,9 @@ func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave 
 		leave()
 		return nil, nil, err
 	}
-	c := rpc.Config{Job: "bench", View: 1, Rank: spec.Rank, FailAfter: 30 * time.Second, Kernels: ringKernels()}
 	addresses, err := waitForAddresses(ctx, spec.Dir, spec.Size)
 	for r, a := range addresses {
-		c.Members = append(c.Members, rpc.Member{Address: a, Machine: fmt.Sprint(r * spec.Machines / spec.Size)})
+		c.Members = append(c.Members, rpc.Member{Address: a, Machine: fmt.Sprint(spec.machineOf(r))})
 	}
 	if err == nil {
 		group, err = ring.Form(ctx, c)
@@ -106,6 +108,23 @@ func joinRing(ctx context.Context, spec ringSpec) (group allreduce.Group, leave 
 		return nil, nil, err
 	}
 	return group, leave, nil
+}
+
+// listenForRing opens a rank's port. On simulated links it uses TLS, as workers of different machines do, and sets c.Dial.
+func listenForRing(spec ringSpec, c *rpc.Config) (net.Listener, error) {
+	if spec.LinkSpeed == 0 {
+		return net.Listen("tcp", "127.0.0.1:0")
+	}
+	authority, err := trust.NewAuthority("only the benchmark can reach these links", time.Now)
+	if err != nil {
+		return nil, err
+	}
+	identity, err := authority.Identity(trust.Principal{Role: trust.Worker, Name: "bench"})
+	if err != nil {
+		return nil, err
+	}
+	c.Dial = identity.WrapDialer(trust.DialTCP, trust.Worker)
+	return tls.Listen("tcp", linkAddress(spec.machineOf(spec.Rank))+":0", identity.ServerConfig(trust.Worker))
 }
 
 // sleepPollInterval sleeps between two polls, or until ctx is canceled.
