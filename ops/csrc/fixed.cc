@@ -86,6 +86,35 @@ MP_INLINE void add_loop(int32_t *dst, const int32_t *src, int64_t n) {
 }
 constexpr mp::Clones<add_loop> add;
 
+// Adds the sum of Digits::encode over all levels to a whole block. It packs as many digits as fit into 32-bit lanes before it widens them.
+__attribute__((target("avx2"))) void encode_block(int64_t *row, const float *x, float factor, mp::fixed::Digits digits) {
+  constexpr int kVectors = 4;  // independent chains of operations
+  const int per_lane = (31 - digits.step) / digits.width + 1;
+  const __m256i step = _mm256_set1_epi32(digits.step), width = _mm256_set1_epi32(digits.width);
+  for (int i = 0; i < MP_FIXED_BLOCK; i += 8 * kVectors) {
+    __m256 scaled[kVectors];
+    __m256i above[kVectors] = {};  // the integers of the next level
+    for (int k = 0; k < kVectors; k++) scaled[k] = _mm256_loadu_ps(x + i + 8 * k) * factor;
+    for (int j = digits.count; j > 0;) {
+      __m256i packed[kVectors] = {};
+      for (const int lowest = std::max(0, j - per_lane); j > lowest;) {
+        const float unit = power(-(--j) * digits.step);
+        for (int k = 0; k < kVectors; k++) {
+          const __m256i r = _mm256_cvtps_epi32(scaled[k] * unit);
+          packed[k] = _mm256_add_epi32(_mm256_sllv_epi32(packed[k], width), _mm256_sub_epi32(r, _mm256_sllv_epi32(above[k], step)));
+          above[k] = r;
+        }
+      }
+      const __m256i offset = _mm256_set1_epi64x(j * digits.width);
+      for (int k = 0; k < kVectors; k++) {
+        __m256i_u *words = reinterpret_cast<__m256i_u *>(row + i + 8 * k);
+        words[0] = _mm256_add_epi64(words[0], _mm256_sllv_epi64(_mm256_cvtepi32_epi64(_mm256_castsi256_si128(packed[k])), offset));
+        words[1] = _mm256_add_epi64(words[1], _mm256_sllv_epi64(_mm256_cvtepi32_epi64(_mm256_extracti128_si256(packed[k], 1)), offset));
+      }
+    }
+  }
+}
+
 // The loops over digits are the outer ones, so that those over elements vectorise.
 MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int index, mp_fixed_format format) {
   const mp::fixed::Digits digits(format);
@@ -98,10 +127,11 @@ MP_INLINE void accumulate_block(int64_t *row, const float *x, int length, int in
     for (int i = 0; i < length; i++) row[i] = mp::fixed::mark_non_finite(row[i], before, x[i], index);
     return;
   }
-  if (const int level = digits.level(before, exponent); level > 0) {
+  if (const int level = digits.level(before, exponent); level > 0 && index > 0) {
     for (int i = 0; i < length; i++) row[i] = digits.drop(row[i], level);
   }
   const float factor = power(scale_of(exponent, format.bits));
+  if (length == MP_FIXED_BLOCK && mp::may_use_avx2()) return encode_block(row, x, factor, digits);
   for (int j = 0; j < digits.count; j++) {
     for (int i = 0; i < length; i++) row[i] += digits.encode(x[i] * factor, j);
   }
