@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"mp/internal/exitcode"
 	"mp/model"
 	"mp/test/testenv"
 )
@@ -30,11 +31,11 @@ func withWideNet(t *testing.T, width int, flags string) (args []string, elements
 	return append([]string{"--job", file}, strings.Fields(flags)...), width*width + 36*width + 4
 }
 
-const pgdOnEightShards = "--adversarial pgd --adv-steps 1 --adv-warmup 0 --adv-watch-images 0 --shards 8 --batch-size 8 --image-size 16"
+const pgdOnEightShards = "--adversarial pgd --adv-steps 1 --adv-warmup 0 --adv-watch-images 0 --shards 8 --image-size 16"
 
-// loseGPUAndMachine starts a job on the machines a and b of four GPUs. A GPU of b dies in an all-gather, and
-// all of b once the remaining seven have summed hierarchically.
-func loseGPUAndMachine(t *testing.T, data string, args []string) *machineCluster {
+// loseGPU starts a job on the machines a and b of four GPUs. A GPU of b dies in an all-gather.
+// It returns once the remaining seven have summed hierarchically.
+func loseGPU(t *testing.T, data string, args []string) *machineCluster {
 	c := newMachineCluster(t, 8)
 	c.addMachine("a", 4, data)
 	c.addMachine("b", 4, data, "PRETEND_NCCL=kill", "PRETEND_NCCL_AT=16")
@@ -49,18 +50,16 @@ func loseGPUAndMachine(t *testing.T, data string, args []string) *machineCluster
 		steps := c.stepsOf("b", 0)
 		return len(steps) > before && len(steps[len(steps)-1]) >= 3
 	})
-	for _, worker := range c.workers["b"] {
-		_ = worker.Process.Kill() // One has exited already.
-	}
 	return c
 }
 
 func TestTwoMachinesLoseAGPUAndThenAMachine(t *testing.T) {
 	t.Parallel()
 	data := generateImages(t, 280)
-	args, elements := withWideNet(t, 64, pgdOnEightShards+" --epochs 1")
+	args, elements := withWideNet(t, 64, pgdOnEightShards+" --batch-size 8 --epochs 1")
 	want := train(t, data, nil, append(args, "--gpus", "0")...)
-	c := loseGPUAndMachine(t, data, args)
+	c := loseGPU(t, data, args)
+	c.kill("b")
 	_, events := c.finish("job-1")
 	c.checkWeights("job-1", want.SHA256)
 	if !strings.Contains(events, hierarchyIsActive) {
@@ -72,6 +71,24 @@ func TestTwoMachinesLoseAGPUAndThenAMachine(t *testing.T) {
 	}
 	checkHostBytes(t, slices.Concat(c.stepsOf("b", 1)...), elements, 4)
 	checkHostBytes(t, onB[len(onB)-1], elements, 3)
+}
+
+func TestTwoMachinesReshardAndVerify(t *testing.T) {
+	testenv.Long(t)
+	data := generateImages(t, 280)
+	args, _ := withWideNet(t, 16, pgdOnEightShards+" --batch-size 56 --epochs 10 --reshard-after 1ms")
+	c := loseGPU(t, data, args)
+	c.await("resharding", func() bool { return strings.Contains(c.outputOf("coordinator"), "7 shards instead of 8") })
+	c.kill("b")
+	run, events := c.finish("job-1")
+	for _, text := range []string{"7 shards instead of 8", "8 shards instead of 7"} {
+		if !strings.Contains(events, text) {
+			t.Errorf("the events lack %q", text)
+		}
+	}
+	if code, stdout, stderr := runChild(t, "mp", nil, "verify", run); code != exitcode.Done {
+		t.Errorf("mp verify exited with %d:\n%s%s", code, stdout, stderr)
+	}
 }
 
 // Each job fails in the next of a step's four collectives. The GPUs accumulate their shards.

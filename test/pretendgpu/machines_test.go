@@ -92,6 +92,12 @@ func (c *machineCluster) addMachine(name string, gpus int, data string, settings
 	}
 }
 
+func (c *machineCluster) kill(machine string) {
+	for _, worker := range c.workers[machine] {
+		_ = worker.Process.Kill() // It may have exited already.
+	}
+}
+
 func (c *machineCluster) await(what string, condition func() bool) {
 	c.t.Helper()
 	for deadline := time.Now().Add(3 * time.Minute); !condition(); time.Sleep(50 * time.Millisecond) {
@@ -119,7 +125,7 @@ func (c *machineCluster) submit(data string, args ...string) {
 // finish waits for a job, and returns its run directory and its event log.
 func (c *machineCluster) finish(job string) (run, events string) {
 	c.t.Helper()
-	c.mp("watch", job)
+	c.await("the end of "+job, func() bool { return strings.Contains(c.outputOf("coordinator"), job+" is done") })
 	run = filepath.Join(c.dir, job)
 	c.mp("jobs", "fetch", job, "--out", run)
 	text, err := os.ReadFile(filepath.Join(run, rundir.EventsFile))
