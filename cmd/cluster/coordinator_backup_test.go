@@ -170,3 +170,27 @@ func offsetInLargestFile(t *testing.T, archive []byte) (offset int64) {
 		}
 	}
 }
+
+func TestBackupHasArchivedRunsAndNamesLostOnes(t *testing.T) {
+	t.Parallel()
+	k, s := testcluster.New(t, testcluster.Config{}), testcluster.Spec(t, job.ModelSimpleNet, 2)
+	for range 102 {
+		k.ControlJob(k.Submit(s), mppb.SteerRequest_CANCEL)
+	}
+	file, runs := filepath.Join(t.TempDir(), "mp.backup"), filepath.Join(k.CoordinatorDir(0), "runs")
+	if err := os.RemoveAll(filepath.Join(runs, k.Show("job-2").Job.Directory)); err != nil {
+		t.Fatal(err)
+	}
+	code, _, stderr := cmdtest.Run("coordinator", "backup", file, "--coordinator", k.Addresses(), "--data-dir", t.TempDir())
+	if code != exitcode.Done || !strings.Contains(stderr, "lacks job-2.json of job-2") {
+		t.Fatalf("backup: code %d, %s", code, stderr)
+	}
+	k.WipeCoordinator(0)
+	if code, _, stderr := cmdtest.Run("coordinator", "restore", file, "--data-dir", k.CoordinatorDir(0), "--runs", runs); code != exitcode.Done {
+		t.Fatalf("restore: code %d, %s", code, stderr)
+	}
+	k.StartCoordinator(0)
+	if len(k.Show("job-1").Job.Spec) == 0 {
+		t.Error("the archived job has lost its options")
+	}
+}

@@ -1,0 +1,46 @@
+package checkpoint
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"mp/internal/rundir"
+)
+
+func TestRestoreChecksInputsAndLogs(t *testing.T) {
+	dir, store := newRunAtUpdate(t, RunInfo{UID: "a", Job: "job-1"}, 20), NewFolder(t.TempDir())
+	put := func(to Store, key, text string) {
+		if err := to.Put(t.Context(), key, strings.NewReader(text), int64(len(text))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want := map[string]string{"inputs/intact": "content", "inputs/altered": "", rundir.EventsFile: "content", "notes.txt": ""}
+	for p := range want {
+		put(NewFolder(dir), p, "content")
+	}
+	if _, err := NewCopies(store).Sync(t.Context(), dir, 1); err != nil {
+		t.Fatal(err)
+	}
+	put(store, "run/inputs/altered", "CONTENT")
+	put(store, "run/"+rundir.EventsFile, "content, and more from a writer that was killed before the index")
+	restored := filepath.Join(t.TempDir(), "restored")
+	_, skipped, err := NewCopies(store).Restore(t.Context(), "run", restored)
+	if err != nil || len(skipped) != 1 || !strings.Contains(skipped[0].Error(), "inputs/altered") {
+		t.Errorf("got %v, %v; want a report of only the altered input", skipped, err)
+	}
+	for p, text := range want {
+		if got, _ := os.ReadFile(filepath.Join(restored, p)); string(got) != text {
+			t.Errorf("%s: got %q, want %q", p, got, text)
+		}
+	}
+}
+
+func TestFailedCopyNamesItsCheckpoint(t *testing.T) {
+	dir := newRunAtUpdate(t, RunInfo{UID: "a", Job: "job-1"}, 20)
+	_, err := NewCopies(NewFolder(filepath.Join(dir, rundir.RunFile))).Sync(t.Context(), dir, 1)
+	if err == nil || !strings.Contains(err.Error(), "run/checkpoints/update-") {
+		t.Errorf("got %v, want an error with the checkpoint's name", err)
+	}
+}
