@@ -14,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"mp/internal/badinput"
 	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
@@ -127,7 +128,7 @@ func (c *Copies) syncFile(ctx context.Context, runDir, p string) error {
 }
 
 // ErrDamagedCopy is wrapped by the entries in Restore's result that concern a file other than a checkpoint.
-var ErrDamagedCopy = errors.New("its copy is missing or damaged")
+var ErrDamagedCopy = badinput.New("its copy is missing or damaged")
 
 // restoreFiles downloads the indexed files into dir. damaged names those that do not match the index.
 func (c *Copies) restoreFiles(ctx context.Context, run, dir string) (damaged []error, err error) {

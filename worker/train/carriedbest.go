@@ -5,13 +5,14 @@ import (
 	"errors"
 	"path/filepath"
 
+	"mp/internal/badinput"
 	"mp/internal/checkpoint"
 	"mp/internal/fspath"
 	"mp/internal/rundir"
 )
 
 // ErrNoInput is wrapped by the error of Env.LocalPath for a checkpoint that was not submitted with the job.
-var ErrNoInput = errors.New("it was not submitted with the job")
+var ErrNoInput = badinput.New("it was not submitted with the job")
 
 // readCarriedBest returns the epoch and weights of the best checkpoint that was submitted with the
 // resumed one. It returns nil if there is none.

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -163,9 +164,11 @@ func runEvents(lr string, steps int) []metrics.Event {
 
 func sendEvents(t *testing.T, url string, history, events []metrics.Event, status string) {
 	t.Helper()
+	var final atomic.Value
+	final.Store("")
 	s, err := New(Config{
 		URL: url, Experiment: "an experiment", Run: "20260102-030405-it's",
-		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), FinalStatus: func() string { return status }, closeTimeout: time.Minute,
+		Logger: slog.New(slog.NewTextHandler(t.Output(), nil)), FinalStatus: func() string { return final.Load().(string) }, closeTimeout: time.Minute,
 	}, slices.Values(history))
 	if err != nil {
 		t.Fatal(err)
@@ -173,6 +176,7 @@ func sendEvents(t *testing.T, url string, history, events []metrics.Event, statu
 	for _, e := range events {
 		s.Emit(e)
 	}
+	final.Store(status)
 	if err := s.Close(); err != nil {
 		t.Error(err)
 	}
