@@ -5,16 +5,19 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"mp/cmd/cli"
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
 	"mp/internal/faultcluster"
 	"mp/internal/localcluster"
+	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 	"mp/test/cmdtest"
 	"mp/test/testenv"
@@ -95,4 +98,21 @@ func TestReshardedRunIsReproducible(t *testing.T) {
 		t.Fatalf("the job file has no change to two shards (%v):\n%s", err, text)
 	}
 	checkReproducible(t, r)
+}
+
+func TestJobDetailStatesGPUUse(t *testing.T) {
+	for options, want := range map[string]string{
+		`"shards":8`:                       "7 GPUs, 57 % busy with 8 shards of 64 images\n  --shards 7 would keep them 99 % busy; --reshard-after",
+		`"shards":8,"reshard-after":"2m"`:  "after 2m with these GPUs, the job changes to 7 shards",
+		`"shards":8,"shard-changes":"7@5"`: "7 GPUs, 99 % busy with 7 shards of 73 or 74 images",
+	} {
+		d := server.NewJobDetail(&mppb.JobDetail{
+			Job:     &mppb.Job{Update: 9, Spec: []byte(`{"batch-size":512,` + options + "}")},
+			Workers: slices.Repeat([]*mppb.WorkerInfo{{Device: "cuda:0"}}, 7),
+		})
+		var out strings.Builder
+		if err := cli.WriteJobDetail(&out, d, false); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("with %s: got %v, want %q in:\n%s", options, err, want, &out)
+		}
+	}
 }
