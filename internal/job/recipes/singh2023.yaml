@@ -12,6 +12,7 @@
 # differences:
 #   - The convolutional stem of their best models is not built in.
 #   - mp keeps the input normalization of the pretrained weights; the authors do not normalize.
+#   - Validation resizes as the pretrained model specifies. With another --model, --scale 256 matches the authors.
 #   - The authors also apply weight decay to the weights of layer norms and layer scales.
 #   - Training photos whose short side exceeds 512 pixels are shrunk to that and stored as JPEG again; --store whole
 #     --store-size 1024 raises the cap. mp applies the Exif orientation of a photo, and the authors do not.
