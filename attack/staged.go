@@ -2,6 +2,7 @@ package attack
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	torch "github.com/wangkuiyi/gotorch"
@@ -36,9 +37,14 @@ const (
 // maxStagePasses limits the passes of a stage with several steps. Between stages the host can stop early.
 const maxStagePasses = 5
 
+const (
+	partSizes   = 8 // the number of sizes that a batch shrinks through; each needs its own graphs
+	minPartSize = 4 // fewer samples leave most of a GPU idle
+)
+
 // Staged is a gradient attack that runs as stages of a Workspace, for batches of one size and one victim. With early
-// stopping, fooled samples stay in the batch and a mask stops them. Apart from rounding, the results are those of the
-// attack from New.
+// stopping, a mask stops fooled samples, and the next stage leaves them out; see takeSteps. Apart from rounding, the
+// results are those of the attack from New.
 type Staged struct {
 	ascent    ascent
 	workspace *Workspace
@@ -81,23 +87,9 @@ func (a *Staged) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Ten
 	keys, fractions := bs.startNumbers(restart)
 	w.Set(s, CleanImages, bs.x)
 	w.Upload(s, stagedInputs, slices.Concat(ops.BytesOf(bs.labels), ops.BytesOf(targets), ops.BytesOf(keys), ops.BytesOf(fractions), ops.BytesOf(bs.noiseKeys())))
-	w.Run(s, "start", func(c *ops.Scope) { a.start(c, bs) })
-	moves := slices.Repeat([]int64{int64(steps)}, a.samples)
-	for done := 0; done < steps && slices.Max(moves) >= int64(done); done += a.stepsPerStage() {
-		if bs.checkErr(s) != nil {
-			return torch.Tensor{}
-		}
-		w.Run(s, "steps", func(c *ops.Scope) {
-			for range a.stepsPerStage() {
-				a.takeStep(c, bs)
-			}
-		})
-		if a.ascent.earlyStop {
-			moves = ops.Values[int64](s, w.Get(stagedMoves))
-		}
-		if s.Err() != nil {
-			return torch.Tensor{}
-		}
+	moves := a.runStages(s, bs)
+	if s.Err() != nil {
+		return torch.Tensor{}
 	}
 	for i, n := range moves { // A sample's last gradient shows that it is fooled.
 		bs.addQueries(i, min(int(n)+1, steps)*a.ascent.eot+boolToInt(a.ascent.loss == KL))
@@ -108,6 +100,83 @@ func (a *Staged) runRestart(s *ops.Scope, bs *batchState, restart int) torch.Ten
 		bs.recordGradPeaks(s, w.Get(GradientPeaks))
 	}
 	return s.Share(w.Get(AdversarialImages))
+}
+
+// runStages runs the stages of a restart, and returns the number of steps that each sample has taken.
+func (a *Staged) runStages(s *ops.Scope, bs *batchState) (moves []int64) {
+	w, steps, done := a.workspace, a.ascent.steps, 0
+	if a.ascent.earlyStop && a.samples > minPartSize {
+		done = min(1, steps) // The first step finds the samples that are misclassified from the start.
+	}
+	w.Run(s, "start", func(c *ops.Scope) {
+		a.start(c, bs)
+		a.takeSteps(c, bs, done, a.samples)
+	})
+	moves = slices.Repeat([]int64{int64(steps)}, a.samples)
+	for bs.checkErr(s) == nil {
+		if a.ascent.earlyStop && done > 0 {
+			moves = ops.Values[int64](s, w.Get(stagedMoves))
+		}
+		active := 0
+		for _, n := range moves {
+			active += boolToInt(n >= int64(done))
+		}
+		if done == steps || active == 0 {
+			break
+		}
+		count, size := a.stepsPerStage()-done%a.stepsPerStage(), a.partSize(active)
+		w.Run(s, fmt.Sprintf("%d steps of %d samples", count, size), func(c *ops.Scope) { a.takeSteps(c, bs, count, size) })
+		done += count
+	}
+	return moves
+}
+
+// partSize returns the number of samples that a stage computes if some are still active.
+func (a *Staged) partSize(active int) int {
+	unit := (a.samples + partSizes - 1) / partSizes
+	return min(max((active+unit-1)/unit*unit, minPartSize), a.samples)
+}
+
+// takeSteps takes count steps with size samples, among them all active ones. The device selects them, so that one CUDA
+// graph serves any selection.
+func (a *Staged) takeSteps(s *ops.Scope, host *batchState, count, size int) {
+	if size == a.samples {
+		for range count {
+			a.takeStep(s, host)
+		}
+		return
+	}
+	w, part := a.workspace, &Staged{ascent: a.ascent, workspace: &Workspace{}, samples: size}
+	defer part.workspace.Free()
+	argsort := func(x torch.Tensor) torch.Tensor { return s.Call("argsort.stable", x, true) }
+	order := argsort(s.To(s.Call("logical_not", s.Reshape(w.Get(stagedActive), -1)), ops.Int64))
+	selected, others := s.Narrow(order, 0, 0, int64(size)), s.Narrow(order, 0, int64(size), int64(a.samples-size))
+	changing := []string{AdversarialImages, GradientPeaks, stagedMoves, stagedActive, stagedNoise, stagedGradSum}
+	for _, name := range append([]string{CleanImages, stagedKLTarget}, changing...) {
+		if t := w.Get(name); ops.Defined(t) {
+			part.workspace.Set(s, name, selectKeepingLayout(s, t, selected))
+		}
+	}
+	inputs := s.Reshape(s.ViewAs(w.Get(stagedInputs), ops.Int64), inputRows, -1)
+	part.workspace.Set(s, stagedInputs, s.Call("index_select", inputs, 1, selected))
+	if s.Err() != nil {
+		return
+	}
+	part.takeSteps(s, host, count, size)
+	inverse := argsort(order) // libtorch's deterministic scatter is slower than a gather
+	for _, name := range changing {
+		if t := w.Get(name); ops.Defined(t) {
+			w.Set(s, name, s.Rows(s.Concat(0, part.workspace.Get(name), s.Rows(t, others)), inverse))
+		}
+	}
+}
+
+// selectKeepingLayout returns rows of t, channels last if t is.
+func selectKeepingLayout(s *ops.Scope, t, rows torch.Tensor) torch.Tensor {
+	if info, err := ops.Describe(t); err == nil && info.ChannelsLast {
+		return s.ChannelsLast(s.Rows(t, rows))
+	}
+	return s.Rows(t, rows)
 }
 
 // input returns a row [N] of stagedInputs.
@@ -126,7 +195,7 @@ func (a *Staged) onDevice(bs *batchState) *batchState {
 		}
 		return bs.victim.Logits(s, x)
 	})
-	return &batchState{ctx: context.Background(), victim: victim, x: w.Get(CleanImages), labels: bs.labels}
+	return &batchState{ctx: context.Background(), victim: victim, x: w.Get(CleanImages), labels: bs.labels[:a.samples]}
 }
 
 // start initializes the workspace for a restart.

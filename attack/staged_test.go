@@ -52,6 +52,7 @@ func TestStagedAttacksMatchGeneralOnes(t *testing.T) {
 		{Name: "bim", Options: attack.Options{Steps: 20, Eps: .5, EarlyStop: true}}, // ends after its first stage
 		{Name: "mifgsm", Options: attack.Options{Steps: 8, Decay: .9, Goal: attack.LeastLikely}},
 		{Name: "eotpgd", Options: attack.Options{Steps: 4, EOT: 2, Start: attack.StartUniform, Goal: attack.RandomTarget}},
+		{Name: "mifgsm", Options: attack.Options{Steps: 7, Decay: .9, EarlyStop: true}},
 		{Name: "rfgsm", Options: attack.Options{Steps: 1, StepSize: .002}},
 		{Name: "nfgsm", Options: attack.Options{Steps: 1, StepSize: .004}},
 	}
@@ -68,8 +69,8 @@ func TestStagedAttacksMatchGeneralOnes(t *testing.T) {
 			for _, v := range []*attack.Net{plain, noisy} {
 				all.Randomised = v == noisy
 				var w attack.Workspace
-				staged := attack.NewStaged(general, &w, 4)
-				for _, b := range []attack.Batch{selectBatch(s, all, 0, 1, 2, 3), selectBatch(s, all, 5, 4, 1, 3)} { // nothing may remain of the first
+				staged := attack.NewStaged(general, &w, 9)
+				for _, b := range []attack.Batch{selectBatch(s, all, 0, 1, 2, 3, 4, 5, 0, 1, 2), selectBatch(s, all, 5, 4, 1, 3, 3, 0, 2, 4, 5)} { // nothing may remain of the first
 					name := fmt.Sprintf("%s %+v, randomised %t", c.Name, c.Options, b.Randomised)
 					want, wantErr := general.Perturb(t.Context(), s, v, b)
 					got, err := staged.Perturb(t.Context(), s, v, b)

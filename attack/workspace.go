@@ -16,9 +16,11 @@ import (
 // the workspace's named tensors, whose shapes and addresses are fixed, so a CUDA graph can replace it. The zero value runs
 // every stage eagerly. Only the device's thread may use a Workspace. After an error, only Free may be called.
 type Workspace struct {
-	Capture bool          // replay the stages as CUDA graphs where that is possible; the results are the same
-	MaxTime time.Duration // of a stage that is captured, because a replay reports no progress; 0: no limit
-	OnPass  func()        // see CountPass; may be nil
+	Capture bool   // replay the stages as CUDA graphs where that is possible; the results are the same
+	OnPass  func() // see CountPass; may be nil
+
+	// OnProgress is set on a worker, whose graphs must pass ops.Graph.CheckReplayTime. See ops.Scope.CaptureTimed.
+	OnProgress func()
 
 	tensors   map[string]torch.Tensor
 	graphs    map[string]*stageGraph
@@ -30,6 +32,7 @@ type stageGraph struct {
 	*ops.Graph
 	passes  int             // calls of CountPass
 	isInput map[string]bool // for each tensor that the stage uses: whether Get comes before Set
+	isSlow  bool            // the graph was freed because of its replay time
 }
 
 // Get returns a tensor, which the workspace owns. It is undefined before the first Set.
@@ -76,6 +79,9 @@ func (w *Workspace) Upload(s *ops.Scope, name string, b []byte) {
 func (w *Workspace) CountPass() {
 	if w.recording != nil {
 		w.recording.passes++
+		if w.OnProgress != nil {
+			w.OnProgress()
+		}
 	} else if w.OnPass != nil {
 		w.OnPass()
 	}
@@ -92,9 +98,10 @@ func (w *Workspace) Run(s *ops.Scope, name string, f func(c *ops.Scope)) {
 		timeStage(s, func(c *ops.Scope) { c.Replay(g.Graph) })
 		return
 	}
-	elapsed, device := timeStage(s, f), s.Device()
-	isShort := w.MaxTime == 0 || elapsed <= w.MaxTime
-	if w.Capture && isShort && s.Err() == nil && device.GraphsEnabled() && device.HasRoomForGraph() {
+	timeStage(s, f)
+	device := s.Device()
+	isSlow := g != nil && g.isSlow
+	if w.Capture && !isSlow && s.Err() == nil && device.GraphsEnabled() && device.HasRoomForGraph() {
 		w.capture(s, name, f)
 	}
 }
@@ -129,7 +136,7 @@ func (w *Workspace) capture(s *ops.Scope, name string, f func(c *ops.Scope)) {
 	g := &stageGraph{isInput: map[string]bool{}}
 	w.recording = g
 	defer func() { w.recording = nil }()
-	timeStage(c, f)
+	eagerTime := timeStage(c, f)
 	want := w.readAll(c)
 	restore()
 	for name, isInput := range g.isInput {
@@ -139,8 +146,11 @@ func (w *Workspace) capture(s *ops.Scope, name string, f func(c *ops.Scope)) {
 	}
 	var err error
 	g.passes = 0
-	if g.Graph, err = c.Capture(f); err == nil && !maps.EqualFunc(w.readAll(c), want, bytes.Equal) {
+	if g.Graph, err = c.CaptureTimed(eagerTime, w.OnProgress, f); err == nil && !maps.EqualFunc(w.readAll(c), want, bytes.Equal) {
 		err = errors.New("its result differs from eager execution")
+	}
+	if g.isSlow = err == nil && w.OnProgress != nil && g.CheckReplayTime() != nil; g.isSlow {
+		g.Free()
 	}
 	if w.graphs == nil {
 		w.graphs = map[string]*stageGraph{}

@@ -164,7 +164,7 @@ func (m *graphCompiler) absorbScale(c *chain, next ref) bool {
 	}
 	factor, n := otherOperand(v, c.last()), c.channels()
 	param, shape := m.findShapedParam(factor)
-	scalesChannels := isList(shape, 1, n, 1, 1) || isList(shape, 1, -1, 1, 1) || isList(shape, n, 1, 1) || isList(shape, -1, 1, 1)
+	scalesChannels := isPerChannelShape(shape, n)
 	if c.isLinear() && !c.permuted {
 		scalesChannels = isList(shape, n)
 	}
@@ -173,6 +173,11 @@ func (m *graphCompiler) absorbScale(c *chain, next ref) bool {
 	}
 	c.scale = param
 	return true
+}
+
+// isPerChannelShape reports whether a list argument spreads n elements over the channels of maps [N C H W].
+func isPerChannelShape(shape any, n int64) bool {
+	return isList(shape, 1, n, 1, 1) || isList(shape, 1, -1, 1, 1) || isList(shape, n, 1, 1) || isList(shape, -1, 1, 1)
 }
 
 // findShapedParam returns the parameter that value r is, or is a reshaped view of, and the shape of r as a list argument.

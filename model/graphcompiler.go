@@ -42,8 +42,6 @@ func (m *graphCompiler) compile() {
 			m.fuseActivation(ref(i), v.args[0].(ref))
 		}
 	}
-	// These values of a vision transformer are computed only for the class token.
-	classToken := m.classTokenOnlyValues()
 	for i, v := range g.nodes {
 		r := ref(i)
 		isLeaf := m.net.params[r] != nil || m.net.constants[r] != nil || v.op == "input"
@@ -52,8 +50,13 @@ func (m *graphCompiler) compile() {
 		}
 		m.stepInputs[i] = collectRefs(any(v.args))
 		m.net.steps[i] = m.withOutputHook(r, m.compileStep(r))
-		if classToken[r] {
-			m.net.steps[i] = m.classTokenOnly(m.net.steps[i])
+	}
+	if m.packing == nil {
+		m.fuseForGPU()
+	}
+	for r, needsOnlyClassToken := range m.classTokenOnlyValues() {
+		if needsOnlyClassToken && m.net.steps[r] != nil {
+			m.net.steps[r] = m.classTokenOnly(m.net.steps[r])
 		}
 	}
 	m.net.stepInputs, m.net.freeAfter = m.stepInputs, m.lifetimes()

@@ -42,6 +42,7 @@ type graphPass struct {
 	dtype     ops.DType              // of the current step
 	values    []torch.Tensor         // by ref
 	lists     map[ref][]torch.Tensor // the values that are lists of tensors
+	unscaled  map[ref]ref            // by addition: the operand whose layer scale it must apply; see fuseLayerScale
 
 	classTokenOnly bool // the current step needs only the first of the tokens [N T D]
 }
@@ -228,7 +229,7 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 		}
 		p := &graphPass{
 			Scope: c, net: n, mode: m, images: x, batchSize: x.Shape()[0],
-			values: make([]torch.Tensor, len(n.steps)), lists: map[ref][]torch.Tensor{},
+			values: make([]torch.Tensor, len(n.steps)), lists: map[ref][]torch.Tensor{}, unscaled: map[ref]ref{},
 		}
 		if p.runSteps(); c.Err() != nil {
 			return torch.Tensor{}

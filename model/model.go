@@ -196,6 +196,11 @@ func (m *Model) Free() {
 // flats returns the three flats that hold the model's tensors.
 func (m *Model) flats() []*ops.Flat { return []*ops.Flat{m.Params, m.Buffers, m.Fixed} }
 
+// NewWeightCache returns an empty cache for the model's tensors; see ops.NewWeightCache.
+func (m *Model) NewWeightCache(d *ops.Device) *ops.WeightCache {
+	return ops.NewWeightCache(d, m.Buffers, m.Params, m.Fixed)
+}
+
 // Channels returns the number of input channels.
 func (m *Model) Channels() int64 { return int64(m.options.Graph.Channels()) }
 
@@ -213,9 +218,17 @@ func (m *Model) Forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 		s.Fail(fmt.Errorf("%s: images of shape %v, want [N %d H W]", m.Arch, shape, m.Channels()))
 		return torch.Tensor{}
 	}
-	forward := func(c *ops.Scope) torch.Tensor { return m.chooseNet(c, x, mode).forward(c, x, mode) }
+	forward := func(c *ops.Scope) torch.Tensor {
+		if m.packed.isFrozen && !mode.Train && c.WeightCache() == nil {
+			c.SetWeightCache(m.frozenWeightCache(c.Device()))
+		}
+		return m.chooseNet(c, x, mode).forward(c, x, mode)
+	}
 	if mode.DoubleBackward {
 		return s.WithDoubleBackward(forward)
+	}
+	if m.options.Kernels.TunedGPULayers {
+		return s.WithTunedGPULayers(forward)
 	}
 	if m.options.Kernels.FusedGPULayers {
 		return s.WithFusedGPULayers(forward)

@@ -20,6 +20,9 @@ type packedNets struct {
 	training *packedNet              // of an exported graph
 	frozen   map[[2]int64]*packedNet // by image size; nil if the network cannot be traced
 	isFrozen bool                    // see Model.FreezeWeights
+
+	gpuCache  *ops.WeightCache // takes the place of the frozen networks on a GPU
+	gpuWrites uint64           // Model.countAllWrites when it was created
 }
 
 type packedNet struct {
@@ -31,7 +34,8 @@ type packedNet struct {
 
 // FreezeWeights declares that no parameter or buffer changes until thaw is called, and that none needs a gradient in
 // evaluation mode. With Kernels.PackedLayers, such passes then fold batch norm into the weights, pack them once, and save
-// only what the gradient of the images needs. thaw frees the packed weights. Both may be called on any thread, between passes.
+// only what the gradient of the images needs. On a GPU they share an ops.WeightCache. thaw frees these copies.
+// Both may be called on any thread, between passes.
 func (m *Model) FreezeWeights() (thaw func()) {
 	wasFrozen := m.packed.isFrozen
 	m.packed.isFrozen = true
@@ -51,6 +55,8 @@ func (m *Model) WithFrozenWeights(f func() error) error {
 }
 
 func (p *packedNets) freeFrozenLayers() {
+	p.gpuCache.Free()
+	p.gpuCache = nil
 	for _, n := range p.frozen {
 		if n != nil {
 			n.freeLayers()
@@ -91,7 +97,20 @@ func (m *Model) countWrites(n *packedNet) uint64 {
 	if !n.allFrozen {
 		return m.Fixed.Writes()
 	}
+	return m.countAllWrites()
+}
+
+func (m *Model) countAllWrites() uint64 {
 	return m.Params.Writes() + m.Buffers.Writes() + m.Fixed.Writes()
+}
+
+// frozenWeightCache returns the cache for passes with frozen weights.
+func (m *Model) frozenWeightCache(d *ops.Device) *ops.WeightCache {
+	if p, writes := &m.packed, m.countAllWrites(); p.gpuCache == nil || p.gpuWrites != writes {
+		p.gpuCache.Free()
+		p.gpuCache, p.gpuWrites = m.NewWeightCache(d), writes
+	}
+	return m.packed.gpuCache
 }
 
 // frozenNet returns the network for frozen weights and an image size, or nil if there is none.

@@ -66,7 +66,7 @@ func (s *Scope) BatchNormReLU(x torch.Tensor, n Norm, residual torch.Tensor, tra
 }
 
 // BatchNormSiLU returns v * sigmoid(v) for v = BatchNorm(x). On a CPU it is fused in the same cases as
-// BatchNormReLU, but then rounds differently from the separate operations.
+// BatchNormReLU, but then rounds differently from the separate operations. For a GPU, see WithTunedGPULayers.
 func (s *Scope) BatchNormSiLU(x torch.Tensor, n Norm, training bool) torch.Tensor {
 	if y, ok := s.tryFusedNorm(x, n, torch.Tensor{}, training, activationSiLU); ok {
 		return y
@@ -74,7 +74,7 @@ func (s *Scope) BatchNormSiLU(x torch.Tensor, n Norm, training bool) torch.Tenso
 	return s.Call("silu", s.BatchNorm(x, n, training))
 }
 
-// The activations that tryFusedNorm can apply, as values of mp_norm_rule.rectify; 0 means none.
+// The activations that tryFusedNorm can apply, as values of mp_norm_rule.rectify and mp::fused::Activation; 0 means none.
 const activationReLU, activationSiLU = 1, 2
 
 // hasOneValuePerChannel reports whether a shape [N C H W] has exactly one value per channel.
@@ -101,11 +101,7 @@ func (s *Scope) tryFusedNorm(x torch.Tensor, n Norm, residual torch.Tensor, trai
 		}
 	}
 	if !s.device.IsCPU() {
-		if activation == activationSiLU {
-			return torch.Tensor{}, false
-		}
-		return s.tryFusedGPULayer("mp::fused_batch_norm", x, n.Weight, n.Bias, n.Mean, n.Var, &residual,
-			training, n.constants().Momentum, n.constants().Eps, activation == activationReLU)
+		return s.tryFusedGPUNorm(x, n, residual, training, int(activation))
 	}
 	rule := C.mp_norm_rule{
 		weight: handle(n.Weight), bias: handle(n.Bias), mean: handle(n.Mean), variance: handle(n.Var),

@@ -55,6 +55,9 @@ func (s *Scope) To(x torch.Tensor, d DType) torch.Tensor {
 	if Defined(x) && x.Dtype() == d {
 		return x
 	}
+	if cast, ok := s.tryCachedCast(x, d); ok {
+		return cast
+	}
 	return s.call("to.dtype", x, d)
 }
 

@@ -12,6 +12,18 @@ func (s *Scope) WithFusedGPULayers(f func(c *Scope) torch.Tensor) torch.Tensor {
 	})
 }
 
+// WithTunedGPULayers is like WithFusedGPULayers, and also fuses BatchNormSiLU, LayerScale and float32 attention, and spreads
+// the sums of small batch norms over more blocks. Each of these changes the rounding.
+func (s *Scope) WithTunedGPULayers(f func(c *Scope) torch.Tensor) torch.Tensor {
+	return s.WithFusedGPULayers(func(c *Scope) torch.Tensor {
+		c.tunedGPULayers = true
+		return f(c)
+	})
+}
+
+// UsesTunedGPULayers reports whether WithTunedGPULayers is in effect.
+func (s *Scope) UsesTunedGPULayers() bool { return s.tunedGPULayers && s.usesFusedGPULayers() }
+
 func (s *Scope) usesFusedGPULayers() bool {
 	d := s.device
 	return s.fusedGPULayers && !d.IsCPU() && !d.doubleBackward && d.recorder == nil
@@ -34,4 +46,41 @@ func (s *Scope) tryFusedGPULayer(name string, args ...any) (y torch.Tensor, ok b
 	}
 	y = s.callMulti(name, 1, args...)[0]
 	return y, Defined(y) || s.err != nil
+}
+
+// tryFusedGPUNorm is tryFusedNorm on a GPU.
+func (s *Scope) tryFusedGPUNorm(x torch.Tensor, n Norm, residual torch.Tensor, training bool, activation int) (y torch.Tensor, ok bool) {
+	if !s.usesFusedGPULayers() || activation == activationSiLU && !s.tunedGPULayers {
+		return torch.Tensor{}, false
+	}
+	from, isCovered := s.findSources(n.Weight, n.Bias, n.Mean, n.Var)
+	key, usesCache := derivation{from: from, eps: n.constants().Eps}, isCovered && !training
+	var known torch.Tensor
+	if usesCache {
+		known = s.weights.derived[key]
+	}
+	out := s.callMulti("mp::fused_batch_norm", 2, x, n.Weight, n.Bias, n.Mean, n.Var, &residual,
+		training, n.constants().Momentum, n.constants().Eps, activation, s.tunedGPULayers, &known)
+	y, constants := out[0], out[1]
+	if usesCache && !Defined(known) {
+		s.weights.store(s, key, constants)
+	}
+	return y, Defined(y) || s.err != nil
+}
+
+// LayerScale returns x * scale + residual for a scale of C elements (Touvron et al., 2021). x is [N C H W] if isImages, and
+// otherwise [... C].
+func (s *Scope) LayerScale(x, scale, residual torch.Tensor, isImages bool) torch.Tensor {
+	if s.tunedGPULayers {
+		if y, ok := s.tryFusedGPULayer("mp::fused_layer_scale", x, scale, residual, isImages); ok {
+			return y
+		}
+	}
+	shape := []int64{-1}
+	if isImages {
+		shape = []int64{-1, 1, 1}
+	}
+	return s.Run(func(c *Scope) torch.Tensor {
+		return c.call("addcmul", residual, x, c.Reshape(c.castLike(scale, x), shape...))
+	})
 }

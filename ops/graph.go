@@ -4,8 +4,11 @@ package ops
 import "C"
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 	"unsafe"
 
@@ -25,10 +28,14 @@ type Graph struct {
 	device *Device
 	graph  *C.mp_graph // nil after Free
 	bytes  int64       // size of the memory pool
+
+	eagerTime, replayTime time.Duration // of the work without the graph, and of the first replay
 }
 
-// captureDeadline limits a capture and its first launch. Captured work takes about a second at most.
-const captureDeadline = 2 * time.Minute
+// captureDeadline limits a capture and its first replay. Each may take as long as the eager run, and gets twice that.
+func captureDeadline(eagerTime time.Duration) time.Duration {
+	return 2*time.Minute + (4 * eagerTime).Truncate(time.Minute)
+}
 
 // errCapturing is wrapped by the error of an operation that needs the host during capture.
 var errCapturing = errors.New("host-to-device copy during CUDA graph capture")
@@ -48,13 +55,17 @@ func (d *Device) DisableGraphs() { d.graphsDisabled.Store(true) }
 // Tensors that f creates are freed and must not be used afterwards. f must not read values back to
 // the host. It must have run once before, because libraries load and select their kernels on first
 // use. An error does not fail the scope.
-func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
+func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) { return s.CaptureTimed(0, nil, f) }
+
+// CaptureTimed is Capture for work that may be slow, and has taken eagerTime without a graph. For at most that time, another
+// goroutine calls onProgress, if it is not nil, during the first replay.
+func (s *Scope) CaptureTimed(eagerTime time.Duration, onProgress func(), f func(c *Scope)) (*Graph, error) {
 	if s.err != nil {
 		return nil, s.err
 	}
 	d, message := s.device, s.errorBuffer()
-	defer d.FastPaths().Enter(fastpath.Graphs, "the capture of a CUDA graph", captureDeadline)()
-	g := &Graph{device: d}
+	defer d.FastPaths().Enter(fastpath.Graphs, "the capture of a CUDA graph", captureDeadline(eagerTime))()
+	g := &Graph{device: d, eagerTime: eagerTime}
 	if err := statusError(C.mp_graph_begin(C.int(d.config.GPU), &g.graph, &message[0]), "begin CUDA graph capture", message); err != nil {
 		return nil, err
 	}
@@ -63,6 +74,9 @@ func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 	f(c)
 	c.Close()
 	d.capturing = false
+	if onProgress != nil {
+		defer startProgressReports(eagerTime, onProgress)()
+	}
 	var bytes C.int64_t
 	err := statusError(C.mp_graph_end(g.graph, &bytes, &message[0]), "end CUDA graph capture", message)
 	if c.err != nil {
@@ -72,10 +86,7 @@ func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 	d.graphs[g] = true
 	d.graphBytes.Add(g.bytes)
 	if err == nil {
-		err = statusError(C.mp_graph_launch(g.graph, &message[0]), "launch a graph", message)
-	}
-	if err == nil {
-		err = statusError(C.mp_synchronize(C.int(d.config.GPU), &message[0]), "synchronize after the first CUDA graph replay", message)
+		err = g.timeReplay()
 	}
 	if err != nil {
 		d.countReported(err)
@@ -83,6 +94,58 @@ func (s *Scope) Capture(f func(c *Scope)) (*Graph, error) {
 		return nil, err
 	}
 	return g, nil
+}
+
+// timeReplay launches g, waits for it and records its duration.
+func (g *Graph) timeReplay() (err error) {
+	s := &Scope{device: g.device}
+	clock := s.StartClock()
+	s.Replay(g)
+	clock.Stop(s)
+	g.replayTime, err = clock.Read()
+	return cmp.Or(s.err, err)
+}
+
+// startProgressReports calls report periodically until limit has passed or stop is called.
+func startProgressReports(limit time.Duration, report func()) (stop func()) {
+	ctx, cancel := context.WithTimeout(context.Background(), limit)
+	var reporter sync.WaitGroup
+	reporter.Go(func() {
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(shortReplay):
+				report()
+			}
+		}
+	})
+	return func() {
+		cancel()
+		reporter.Wait()
+	}
+}
+
+// A worker can neither report progress nor be interrupted during a replay.
+const (
+	shortReplay = time.Second     // is always acceptable
+	maxReplay   = 5 * time.Second // half of the default time after which a worker counts as stalled
+	minSaving   = 0.05            // the fraction of the eager time that a replay between the two must save
+)
+
+// CheckReplayTime returns the reason why a worker should not keep g, a result of CaptureTimed, or nil. The eager time alone
+// cannot tell, because it includes the launches that the graph saves.
+func (g *Graph) CheckReplayTime() error {
+	replay, eager := g.replayTime.Seconds(), g.eagerTime.Seconds()
+	switch {
+	case g.replayTime <= shortReplay:
+		return nil
+	case replay > (1-minSaving)*eager:
+		return fmt.Errorf("a replay takes %.1f s and eager execution %.1f s, so the launches do not matter", replay, eager)
+	case g.replayTime > maxReplay:
+		return fmt.Errorf("a replay takes %.1f s, and a worker must report progress every %s", replay, maxReplay)
+	}
+	return nil
 }
 
 // Replay launches g on the device. It does not wait for completion.

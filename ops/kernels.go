@@ -8,4 +8,5 @@ type Kernels struct {
 	TunedProducts  bool // custom CPU matrix products for Muon and convolutions; see ConvGeometry.Tuned
 	PackedLayers   bool // packed CPU kernels for exported graphs and for frozen weights; see PackedLayer
 	FusedGPULayers bool // fused batch norm and max pool on a GPU; see Scope.WithFusedGPULayers
+	TunedGPULayers bool // the same and more; see Scope.WithTunedGPULayers
 }

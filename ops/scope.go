@@ -29,7 +29,9 @@ type Scope struct {
 	err    error
 	noise  *noiseStream // see KeyNoise; nil means the device's
 
-	fusedGPULayers bool // see WithFusedGPULayers
+	fusedGPULayers bool         // see WithFusedGPULayers
+	tunedGPULayers bool         // see WithTunedGPULayers
+	weights        *WeightCache // may be nil
 }
 
 // Device returns the device of the scope's tensors.
@@ -50,7 +52,10 @@ func (s *Scope) Fail(err error) {
 
 // Child opens a scope within s. Close it before s.
 func (s *Scope) Child() *Scope {
-	return &Scope{device: s.device, parent: s, err: s.err, noise: s.noise, fusedGPULayers: s.fusedGPULayers}
+	return &Scope{
+		device: s.device, parent: s, err: s.err, noise: s.noise,
+		fusedGPULayers: s.fusedGPULayers, tunedGPULayers: s.tunedGPULayers, weights: s.weights,
+	}
 }
 
 // Close frees every tensor that the scope owns and propagates its error to the parent. It is

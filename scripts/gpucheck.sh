@@ -162,7 +162,7 @@ speed() {
 	fi
 }
 
-# The speed of the fused layers, compared with libtorch's.
+# The speed of the fused layers on large and small shards, compared with libtorch's.
 fusion() {
 	local sizes=(--seconds "$seconds" --repetitions "$repetitions")
 	if [ -n "$pretend" ]; then sizes=(--seconds 0 --repetitions 1 --model resnet8 --mode channels_last --batch-size 2 --image-size 32); fi

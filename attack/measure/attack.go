@@ -17,7 +17,7 @@ import (
 // Legend: N images, C channels, S image size, K classes.
 
 // ModelOptions returns the options for building a network that is attacked in the given precision.
-// Config.LibraryGPULayers selects the GPU kernels of each attack.
+// Config.SetGPULayers selects the GPU kernels of each attack.
 func ModelOptions(precision string) model.Options {
 	return model.Options{ChannelsLast: true, Kernels: network.SelectKernels(job.Spec{}, network.ForAttack), DType: dtype(precision)}
 }
@@ -130,7 +130,11 @@ func (n Networks) net(i int, o Config, beforeForward func()) *attack.Net {
 	net := Net(n.Models[i], o.Inputs[i], o.Inputs[0].Channels, n.Precision)
 	if forward := net.Forward; !o.LibraryGPULayers {
 		net.Forward = func(s *ops.Scope, z torch.Tensor) torch.Tensor {
-			return s.WithFusedGPULayers(func(c *ops.Scope) torch.Tensor { return forward(c, z) })
+			withLayers := s.WithTunedGPULayers
+			if o.UntunedGPULayers {
+				withLayers = s.WithFusedGPULayers
+			}
+			return withLayers(func(c *ops.Scope) torch.Tensor { return forward(c, z) })
 		}
 	}
 	if forward := net.Forward; beforeForward != nil {

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"time"
 
 	"mp/attack"
 	"mp/internal/fastpath"
@@ -13,7 +12,7 @@ import (
 
 // Graphs keeps the CUDA graphs of one Networks from batch to batch. Only the device's thread may use it.
 type Graphs struct {
-	MaxTime time.Duration // see attack.Workspace
+	OnProgress func() // see attack.Workspace
 
 	workspaces map[string]*attack.Workspace // by attack and batch size
 	largest    int                          // batch size so far
@@ -40,7 +39,7 @@ func (g *Graphs) workspace(device *ops.Device, o Config, images int) *attack.Wor
 		g.workspaces = map[string]*attack.Workspace{}
 	}
 	if g.workspaces[key] == nil {
-		g.workspaces[key] = &attack.Workspace{Capture: true, MaxTime: g.MaxTime}
+		g.workspaces[key] = &attack.Workspace{Capture: true, OnProgress: g.OnProgress}
 	}
 	return g.workspaces[key]
 }

@@ -33,6 +33,13 @@ type Config struct {
 	Smoothing *Smoothing `json:",omitempty"`
 	// LibraryGPULayers uses libtorch's batch norm and max pool on a GPU, instead of the fused ones.
 	LibraryGPULayers bool `json:",omitempty"`
+	// UntunedGPULayers uses the kernels of --gpu-layers fused instead of tuned.
+	UntunedGPULayers bool `json:",omitempty"`
+}
+
+// SetGPULayers selects the kernels of a value of --gpu-layers. An empty one means tuned.
+func (o *Config) SetGPULayers(name string) {
+	o.LibraryGPULayers, o.UntunedGPULayers = name == job.LayersLibrary, name == job.LayersFused
 }
 
 // IsClean reports whether o leaves the images unchanged, as at the origin of a curve.

@@ -26,9 +26,6 @@ import (
 	"mp/ops"
 )
 
-// maxCapturedStage limits the duration of a CUDA graph, during which a worker neither reports progress nor trains.
-const maxCapturedStage = time.Second
-
 // RunnerConfig holds the worker's resources that attack jobs use. All fields are required, and no
 // callback may block.
 type RunnerConfig struct {
@@ -239,7 +236,7 @@ func (r *Runner) loadNetworks(ctx context.Context, t *runnerJob) error {
 	}
 	return r.onDevice(ctx, c.Threads, func(s *ops.Scope, _ func()) error {
 		t.networks.Free() // left over from a failed attempt
-		t.networks = measure.Networks{Precision: c.Precision, Graphs: &measure.Graphs{MaxTime: maxCapturedStage}}
+		t.networks = measure.Networks{Precision: c.Precision, Graphs: &measure.Graphs{OnProgress: r.c.OnProgress}}
 		if err := buildModels(s, &t.networks, c.Networks); err != nil {
 			return err
 		}

@@ -11,17 +11,19 @@ import (
 
 // newBenchFusionCommand returns `mp bench fusion`.
 func newBenchFusionCommand(e *cli.Env) *cobra.Command {
-	var o bench.StepOptions
+	var o bench.FusionOptions
 	c := &cobra.Command{
 		Use:   "fusion",
 		Short: "Compare the speed of the fused GPU layers with libtorch's",
-		Long: "fusion measures a worker's natural and PGD training steps on a GPU, with --gpu-layers fused and with --gpu-layers library.\n" +
+		Long: "fusion measures a worker's natural and PGD training steps on a GPU, with --gpu-layers tuned and with --gpu-layers library.\n" +
 			"Each measurement runs in its own process, the two alternate, and the ratio is the median over the pairs. If it is below 1,\n" +
-			"use --gpu-layers library on this GPU.",
+			"use --gpu-layers library on this GPU.\n\n" +
+			"Without --batch-size it also measures small shards: 16 images and, without --image-size, 128 images of 32 pixels for\n" +
+			"built-in models that take any size.",
 		Example: "  mp bench fusion\n  mp bench fusion --model resnet50 --mode bf16 --batch-size 64",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
-			o.ExplicitSize = c.Flags().Changed("image-size")
+			o.ExplicitSize, o.ExplicitBatch = c.Flags().Changed("image-size"), c.Flags().Changed("batch-size")
 			return runAndPrint(c.Context(), e, bench.Fusion, o)
 		},
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
@@ -33,8 +34,6 @@ type attackFlags struct {
 	steps, restarts, eot   int
 	targeted, courseTarget string // --targeted, and --target of the attack named course
 	everyStep              bool
-
-	gpuLayers string
 }
 
 // NewAttackCommand returns `mp attack`.
@@ -116,8 +115,8 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.BoolVar(&o.Graphs, "cuda-graphs", true, "capture pgd and similar attacks as CUDA graphs; does not affect the results; with --coordinator, each worker's own flag applies")
 	f.IntVarP(&o.Batch, "batch-size", "b", 50, "images per batch")
 	f.Uint64Var(&o.AttackSeed, "seed", 0, "random seed")
-	f.StringVar(&o.gpuLayers, "gpu-layers", job.LayersFused, "GPU kernels for batch norm, ReLU and max pooling: fused or library; they round differently")
-	f.Lookup("gpu-layers").Annotations = map[string][]string{cli.FlagChoices: {job.LayersFused, job.LayersLibrary}}
+	f.StringVar(&o.GPULayers, "gpu-layers", job.LayersTuned, "GPU kernels, as in mp train: fused, library or tuned; they round differently")
+	f.Lookup("gpu-layers").Annotations = map[string][]string{cli.FlagChoices: job.GPULayersChoices()}
 	f.StringVar(&o.cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")
 	cli.AddCredentialFlags(&o.cluster.Trust, f, cli.TokenHelp)
 	f.DurationVar(&o.cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")
@@ -136,8 +135,8 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 	o.EveryStep = explicitValue(f, "every-step", o.everyStep)
 	o.Targeted = explicitValue(f, "targeted", o.targeted)
 	o.CourseTarget = explicitValue(f, "target", o.courseTarget)
-	if o.LibraryGPULayers = o.gpuLayers == job.LayersLibrary; !o.LibraryGPULayers && o.gpuLayers != job.LayersFused {
-		return eval.Invalid("--gpu-layers %q: must be %s or %s", o.gpuLayers, job.LayersFused, job.LayersLibrary)
+	if !slices.Contains(job.GPULayersChoices(), o.GPULayers) {
+		return eval.Invalid("--gpu-layers %q: must be %s, %s or %s", o.GPULayers, job.LayersFused, job.LayersLibrary, job.LayersTuned)
 	}
 	if f.Changed("attack") {
 		o.Attacks = append([]string{}, o.attacks...)

@@ -114,7 +114,7 @@ func TestOnlyGPUsGetFusedLayers(t *testing.T) {
 		processor job.Processor
 		open      []string
 		want      string
-	}{{job.GPU, []string{OpenGPULayers}, `"fused"`}, {job.AVX2, []string{OpenGPULayers}, ""}, {job.GPU, []string{openThreads}, ""}} {
+	}{{job.GPU, []string{OpenGPULayers}, `"tuned"`}, {job.AVX2, []string{OpenGPULayers}, ""}, {job.GPU, []string{openThreads}, ""}} {
 		workers := []membership.Hello{{Processor: string(c.processor)}}
 		options, reason := resolveDeviceOptions(membership.UnresolvedJob{Spec: []byte("{}"), AutoOptions: c.open, Workers: workers})
 		if len(options) > 0 && reason == "" { // job.yaml is rewritten only if there is one

@@ -18,8 +18,42 @@ func (o *StepOptions) validateFusion(h Host) error {
 	return nil
 }
 
-// Fusion compares the two values of --gpu-layers for every model and mode.
-func Fusion(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
+// FusionOptions are the flags of `mp bench fusion`.
+type FusionOptions struct {
+	StepOptions
+	ExplicitBatch bool // Batch was chosen
+}
+
+// A job on many GPUs has small shards, which may be too small for a kernel to fill the GPU.
+const (
+	fewImages       = 16
+	smallImageSize  = 32
+	smallImageBatch = 128
+)
+
+// listSmallShards returns the settings that are measured in addition to o, unless the user has chosen the shard.
+func (o FusionOptions) listSmallShards() []StepOptions {
+	if o.ExplicitBatch {
+		return nil
+	}
+	few, small := o.StepOptions, o.StepOptions
+	few.Batch = fewImages
+	if o.ExplicitSize {
+		return []StepOptions{few}
+	}
+	small.Batch, small.Models, small.shapes = smallImageBatch, nil, map[string]modelShape{}
+	for _, model := range o.Models {
+		if takesAnySize := !job.IsExported(model) && job.FindModel(model).ImageSize == 0; takesAnySize {
+			shape := o.shapes[model]
+			shape.size = smallImageSize
+			small.Models, small.shapes[model] = append(small.Models, model), shape
+		}
+	}
+	return []StepOptions{few, small}
+}
+
+// Fusion compares --gpu-layers tuned with library for every model, mode and shard.
+func Fusion(ctx context.Context, h Host, o FusionOptions) ([]Row, error) {
 	if err := o.validateFusion(h); err != nil {
 		return nil, err
 	}
@@ -32,22 +66,28 @@ func Fusion(ctx context.Context, h Host, o StepOptions) ([]Row, error) {
 	}
 	var rows []Row
 	step := selfCommand(ctx, "step")
-	err := o.forEachSpec(ctx, func(fused stepSpec) error {
+	measure := func(fused stepSpec) error {
+		shard := ""
+		if fused.Batch != o.Batch {
+			shard = fmt.Sprintf(", %d x %d px", fused.Batch, fused.Size)
+		}
 		for _, training := range []struct{ name, strategy string }{{"natural", ""}, {"PGD", job.AdversarialPGD}} {
 			fused.Strategy = training.strategy
 			library := fused
 			library.LibraryGPULayers = true
-			all, err := compare(o.Repetitions, variant{job.LayersFused, fused, step}, variant{job.LayersLibrary, library, step})
+			all, err := compare(o.Repetitions, variant{job.LayersTuned, fused, step}, variant{job.LayersLibrary, library, step})
 			if err != nil {
 				return err
 			}
 			rates := func(i int) []float64 { return all[i].throughputs(fused.Batch, measurement.medianStep) }
-			rows = appendRows(h, rows, throughputRow(fused.Model+" "+fused.Mode+" "+training.name, rates(0), "libtorch's layers", rates(1)))
+			rows = appendRows(h, rows, throughputRow(fused.Model+" "+fused.Mode+" "+training.name+shard, rates(0), "libtorch's layers", rates(1)))
 		}
 		return nil
-	})
-	if err != nil {
-		return nil, err
+	}
+	for _, options := range append([]StepOptions{o.StepOptions}, o.listSmallShards()...) {
+		if err := options.forEachSpec(ctx, measure); err != nil {
+			return nil, err
+		}
 	}
 	return rows, nil
 }

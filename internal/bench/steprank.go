@@ -41,7 +41,7 @@ func (s stepSpec) jobSpec() (job.Spec, error) {
 		j.Layers = job.LayersTuned
 	}
 	if s.CUDA >= 0 && !s.LibraryGPULayers {
-		j.GPULayers = job.LayersFused
+		j.GPULayers = job.LayersTuned
 	}
 	if s.OwnConv {
 		j.Conv = job.ConvOwn

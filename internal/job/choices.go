@@ -169,3 +169,6 @@ const (
 
 // DefaultSkipBad is the default of --skip-bad, the fraction of unreadable images that may be skipped.
 const DefaultSkipBad = "0.1%"
+
+// GPULayersChoices returns the values of --gpu-layers. See ops.Scope.WithFusedGPULayers and WithTunedGPULayers.
+func GPULayersChoices() []string { return []string{LayersFused, LayersLibrary, LayersTuned} }

@@ -65,7 +65,7 @@ func (s *Spec) PlanDevices(o DeviceOffer) DevicePlan {
 		s.Shards = sharding.ForCPUs(workers, s.BatchSize)
 	}
 	if o.OpenGPULayers && onGPUs {
-		s.GPULayers = LayersFused
+		s.GPULayers = LayersTuned
 	}
 	p.Format, p.Faster = s.chooseFormat(o, processors)
 	return p

@@ -34,7 +34,7 @@ func runOptions() []Option {
 		},
 		{
 			Name: "drop-path", Field: func(s *Spec) any { return &s.DropPath }, Optional: true,
-			Help:   "stochastic depth of a Hugging Face or exported model, as timm's drop_path_rate; 0 uses the model's own",
+			Help:   "probability of stochastic depth of a Hugging Face or exported model, as timm's drop_path_rate; 0 uses the model's own",
 			bounds: below(0, 1), applies: requires("a Hugging Face or exported model, such as --model timm/resnet50.a1_in1k", Spec.hasGraphModel),
 		},
 		{
@@ -136,9 +136,9 @@ func machineOptions() []Option {
 		},
 		{
 			Name: "gpu-layers", Field: func(s *Spec) any { return &s.GPULayers }, Optional: true,
-			Help: "GPU kernels for batch norm, residual addition, ReLU and max pooling; fused moves less memory than libtorch's " +
-				"separate kernels; the final weights depend on it; default: fused for a new run on GPUs",
-			Choices: []string{LayersFused, LayersLibrary}, display: displayUnmarked, traits: DefaultFromMachine,
+			Help: "GPU kernels; fused joins batch norm, residual addition and ReLU, and has its own max pooling; tuned adds SiLU, " +
+				"layer scale, fp32 attention and more blocks for small shards; the final weights depend on it; default: tuned for a new run on GPUs",
+			Choices: GPULayersChoices(), display: displayUnmarked, traits: DefaultFromMachine,
 		},
 		{
 			Name: "coarse-sum", Field: func(s *Spec) any { return &s.CoarseSum }, Hidden: true, Optional: true,

@@ -33,6 +33,7 @@ func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 		TunedProducts:  tuned,
 		PackedLayers:   packed,
 		FusedGPULayers: spec.GPULayers == job.LayersFused,
+		TunedGPULayers: spec.GPULayers == job.LayersTuned,
 	}
 	switch purpose {
 	case ForTeacher: // ignores --conv own and --layers library
@@ -42,9 +43,10 @@ func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 		if spec.Layers == "" { // no run's validation to reproduce
 			k.LibtorchLayers = false
 			k.PackedLayers = true
+			k.TunedGPULayers = true
 		}
 	case ForAttack: // the same CPU kernels, however the network was trained
-		k = ops.Kernels{PackedLayers: true, FusedGPULayers: k.FusedGPULayers}
+		k = ops.Kernels{PackedLayers: true, FusedGPULayers: k.FusedGPULayers, TunedGPULayers: k.TunedGPULayers}
 	case ForExplanation:
 		k = ops.Kernels{}
 	}

@@ -12,27 +12,30 @@ import (
 // Released runs resume and verify only while this table holds.
 func TestSelectKernelsKeepsReleasedChoices(t *testing.T) {
 	var (
-		library = ops.Kernels{LibtorchLayers: true}
-		fused   = ops.Kernels{}
-		tuned   = ops.Kernels{TunedProducts: true}
-		packed  = ops.Kernels{TunedProducts: true, PackedLayers: true}
-		untuned = ops.Kernels{PackedLayers: true}
-		own     = ops.Kernels{OwnConv: true}
-		gpu     = ops.Kernels{FusedGPULayers: true}
+		library  = ops.Kernels{LibtorchLayers: true}
+		fused    = ops.Kernels{}
+		tuned    = ops.Kernels{TunedProducts: true}
+		packed   = ops.Kernels{TunedProducts: true, PackedLayers: true}
+		untuned  = ops.Kernels{PackedLayers: true}
+		own      = ops.Kernels{OwnConv: true}
+		gpu      = ops.Kernels{FusedGPULayers: true}
+		tunedGPU = ops.Kernels{TunedGPULayers: true}
+		fastest  = ops.Kernels{PackedLayers: true, TunedGPULayers: true}
 	)
 	for _, c := range []struct {
 		layers, conv, gpuLayers               string
 		training, teacher, evaluation, attack ops.Kernels
 	}{
-		{"", "", "", library, fused, untuned, untuned},
+		{"", "", "", library, fused, fastest, untuned},
 		{"library", "library", "", library, fused, library, untuned},
 		{"fused", "library", "", fused, fused, fused, untuned},
 		{"tuned", "library", "", tuned, tuned, tuned, untuned},
 		{"packed", "library", "", packed, packed, packed, untuned},
 		{"fused", "own", "", own, fused, own, untuned},
-		{"", "own", "", ops.Kernels{OwnConv: true, LibtorchLayers: true}, fused, ops.Kernels{OwnConv: true, PackedLayers: true}, untuned},
+		{"", "own", "", ops.Kernels{OwnConv: true, LibtorchLayers: true}, fused, ops.Kernels{OwnConv: true, PackedLayers: true, TunedGPULayers: true}, untuned},
 		{"fused", "library", "library", fused, fused, fused, untuned},
 		{"fused", "library", "fused", gpu, gpu, gpu, ops.Kernels{PackedLayers: true, FusedGPULayers: true}},
+		{"fused", "library", "tuned", tunedGPU, tunedGPU, tunedGPU, fastest},
 	} {
 		spec := job.Spec{Layers: c.layers, Conv: c.conv, GPULayers: c.gpuLayers}
 		for _, use := range []struct {

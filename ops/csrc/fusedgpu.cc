@@ -14,6 +14,7 @@
 #include <optional>
 #include <vector>
 
+#include "backwardnode.h"
 #include "cuda.h"
 
 namespace mp::fused {
@@ -43,11 +44,11 @@ std::optional<DType> activation_dtype(const at::Tensor &x) {
 }
 
 // Returns t in the kernels' layout. A misaligned view is copied, because narrower loads would change the order of sums.
-at::Tensor aligned(const at::Tensor &t) {
+at::Tensor aligned(const at::Tensor &t, at::MemoryFormat format = kChannelsLast) {
   if (!t.defined()) return t;
   const at::NoGradGuard no_grad;
   const bool is_aligned = reinterpret_cast<uintptr_t>(t.const_data_ptr()) % kVectorBytes == 0;
-  return is_aligned && t.is_contiguous(kChannelsLast) ? t : t.clone(kChannelsLast);
+  return is_aligned && t.is_contiguous(format) ? t : t.clone(format);
 }
 
 // Tensors that only a kernel's arguments point to may be freed right after the launch: the allocator reuses memory in stream order.
@@ -104,7 +105,8 @@ struct NormNode final : ForkableNode {
   enum Input { kX, kWeight, kBiasInput, kResidual };
 
   Tiling tiling{};
-  bool training = false, recompute_mask = false;
+  bool training = false;
+  Activation recomputed = Activation::none;
   ag::SavedVariable x, mask, constants;
 
   std::string name() const override { return "fused batch norm"; }
@@ -130,7 +132,7 @@ struct NormNode final : ForkableNode {
         .dy = pointer(dy),
         .dy_fork = pointer(dy_fork),
         .mask = pointer<uint8_t>(mask.unpack()),
-        .recompute_mask = recompute_mask,
+        .recomputed = recomputed,
         .constants = pointer<float>(saved_constants),
         .partial = pointer<float>(partial),
         .dweight = pointer<float>(dweight),
@@ -148,10 +150,13 @@ bool is_per_channel(const at::Tensor &t, const at::Tensor &x) {
   return t.device() == x.device() && t.scalar_type() == at::kFloat && t.dim() == 1 && t.size(0) == x.size(1) && t.is_contiguous();
 }
 
-// Batch norm of x [N C H W], then the residual's addition and ReLU. A residual requires ReLU.
+// Batch norm of x [N C H W], then the residual's addition and an Activation. A residual requires ReLU. The second result is the
+// constants, which a later call in evaluation mode may pass as known_constants. spread_sums changes the rounding; see kSumSpread.
 std::vector<at::Tensor> batch_norm(const at::Tensor &x, const at::Tensor &weight, const at::Tensor &bias, const at::Tensor &running_mean,
                                    const at::Tensor &running_var, const std::optional<at::Tensor> &optional_residual, bool training, double momentum,
-                                   double eps, bool relu) {
+                                   double eps, int64_t activation_code, bool spread_sums, const std::optional<at::Tensor> &known_constants) {
+  const auto activation = static_cast<Activation>(activation_code);
+  const bool relu = activation == Activation::relu;
   const std::optional<DType> dtype = activation_dtype(x);
   if (!dtype) return {};
   const at::Tensor residual = optional_residual.value_or(at::Tensor());
@@ -160,11 +165,11 @@ std::vector<at::Tensor> batch_norm(const at::Tensor &x, const at::Tensor &weight
   const bool residual_fits = !residual.defined() || (relu && activation_dtype(residual) == dtype && residual.device() == x.device() && residual.sizes() == x.sizes());
   if (!has_parameters || !residual_fits || (training && rows == 1)) return {};
 
-  const Tiling tiling = make_tiling(*dtype, rows, c);
+  const Tiling tiling = make_tiling(*dtype, rows, c, spread_sums ? kSumSpread : kNoSpread);
   const bool needs_backward = ag::compute_requires_grad(x, weight, bias, residual);
   const at::Tensor input = aligned(x), shortcut = aligned(residual), y = allocate_if(true, x.sizes(), x.options());
   const at::Tensor partial = allocate_if(training, {tiling.chunks, 2, c}, weight.options());
-  const at::Tensor constants = allocate_if(true, {kConstants, c}, weight.options());
+  const at::Tensor constants = known_constants ? *known_constants : allocate_if(true, {kConstants, c}, weight.options());
   const at::Tensor mask = allocate_if(needs_backward && residual.defined(), {rows, tiling.vectors}, x.options().dtype(at::kByte));
   const NormForward args = {
       .tiling = tiling,
@@ -176,9 +181,10 @@ std::vector<at::Tensor> batch_norm(const at::Tensor &x, const at::Tensor &weight
       .running_var = pointer<float>(running_var),
       .momentum = static_cast<float>(momentum),
       .eps = static_cast<float>(eps),
-      .relu = relu,
+      .activation = activation,
       .partial = pointer<float>(partial),
       .constants = pointer<float>(constants),
+      .has_constants = known_constants.has_value(),
       .y = pointer(y),
       .mask = pointer<uint8_t>(mask),
   };
@@ -187,11 +193,47 @@ std::vector<at::Tensor> batch_norm(const at::Tensor &x, const at::Tensor &weight
     const auto node = make_node<NormNode>(y, x, weight, bias, residual);
     node->tiling = tiling;
     node->training = training;
-    node->recompute_mask = relu && !residual.defined();
+    node->recomputed = residual.defined() ? Activation::none : activation;
     node->x = ag::SavedVariable(x, /*is_output=*/false);
     node->mask = ag::SavedVariable(mask, /*is_output=*/false);
     node->constants = ag::SavedVariable(constants, /*is_output=*/false);
   }
+  return {y, constants};
+}
+
+// x scale + residual for a scale of C elements. x is [N C H W] if is_images, and otherwise [... C].
+std::vector<at::Tensor> layer_scale(const at::Tensor &x, const at::Tensor &scale, const at::Tensor &residual, bool is_images) {
+  const auto format = is_images ? kChannelsLast : at::MemoryFormat::Contiguous;
+  const std::optional<DType> dtype = dtype_of(x);
+  const int64_t c = scale.numel();
+  const bool is_matrix = x.is_cuda() && x.dim() > 0 && x.numel() > 0 && x.is_contiguous(format) && x.size(is_images ? 1 : -1) == c;
+  const bool scale_fits = scale.device() == x.device() && scale.scalar_type() == at::kFloat && scale.is_contiguous() && c <= kMaxChannels;
+  const bool residual_fits = residual.device() == x.device() && residual.scalar_type() == x.scalar_type() && residual.sizes() == x.sizes();
+  if (!own_cuda || !dtype || !is_matrix || !scale_fits || !residual_fits) return {};
+
+  const at::Tensor input = aligned(x, format), shortcut = aligned(residual, format), y = at::empty(x.sizes(), x.options(), format);
+  const Tiling tiling = make_tiling(*dtype, x.numel() / c, c, kSumSpread);
+  const ScaleForward forward = {.tiling = tiling, .x = pointer(input), .residual = pointer(shortcut), .scale = pointer<float>(scale), .y = pointer(y)};
+  launch<decltype(mp_cuda_scale_forward)>("mp_cuda_scale_forward", x, &forward);
+  const BackwardNode::Operation operation = {"fused layer scale", format, {x, scale, residual}, {gets_gradient(scale) ? x : at::Tensor(), scale}};
+  BackwardNode::attach(y, operation, [tiling, format](BackwardNode &node, const at::Tensor &gradient) -> BackwardNode::Tensors {
+    const bool needs_dscale = node.needs_gradient(1);
+    const at::Tensor dy = aligned(gradient, format), saved_x = needs_dscale ? aligned(node.saved(0), format) : at::Tensor(), saved_scale = node.saved(1);
+    const at::Tensor dx = node.needs_gradient(0) ? at::empty(dy.sizes(), dy.options(), format) : at::Tensor();
+    const at::Tensor partial = allocate_if(needs_dscale, {tiling.chunks, 2, tiling.channels}, saved_scale.options());
+    const at::Tensor dscale = allocate_if(needs_dscale, saved_scale.sizes(), saved_scale.options());
+    const ScaleBackward backward = {
+        .tiling = tiling,
+        .dy = pointer(dy),
+        .scale = pointer<float>(saved_scale),
+        .dx = pointer(dx),
+        .x = pointer(saved_x),
+        .partial = pointer<float>(partial),
+        .dscale = pointer<float>(dscale),
+    };
+    launch<decltype(mp_cuda_scale_backward)>("mp_cuda_scale_backward", dy, &backward);
+    return {dx, dscale, node.needs_gradient(2) ? dy : at::Tensor()};
+  });
   return {y};
 }
 
@@ -243,8 +285,9 @@ std::vector<at::Tensor> max_pool(const at::Tensor &x, int64_t window, int64_t st
 TORCH_LIBRARY_FRAGMENT(mp, library) {
   library.def(
       "fused_batch_norm(Tensor x, Tensor weight, Tensor bias, Tensor running_mean, Tensor running_var, Tensor? residual, bool training, "
-      "float momentum, float eps, bool relu) -> Tensor[]",
+      "float momentum, float eps, int activation, bool spread_sums, Tensor? known_constants) -> Tensor[]",
       &mp::fused::batch_norm);
+  library.def("fused_layer_scale(Tensor x, Tensor scale, Tensor residual, bool is_images) -> Tensor[]", &mp::fused::layer_scale);
   library.def("fused_max_pool(Tensor x, int window, int stride, int padding) -> Tensor[]", &mp::fused::max_pool);
   library.def("fork(Tensor y) -> Tensor", &mp::fused::fork);
 }

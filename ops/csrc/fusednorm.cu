@@ -1,24 +1,18 @@
-// Batch norm, residual addition and ReLU on a GPU; fusednorm.cc is the CPU's version.
+// Batch norm, residual addition and ReLU or SiLU on a GPU; fusednorm.cc is the CPU's version.
 //
 //   v = (x - mean) scale + bias (+ residual),  y = max(v, 0),  scale = weight / sigma
 //   g = dy where v > 0, else 0; the residual's gradient is g
+//   with SiLU, y = v s and g = dy s (1 + v (1 - s)), where s = sigmoid(v)
 //   dbias = sum g,  dweight = sum g (x - mean) / sigma
 //   dx = scale (g - mean(g) - (x - mean) mean(g (x - mean)) / sigma^2); with running statistics dx = scale g
 //
 // Sums are float32 and have three stages with a fixed order: a thread's rows, a block's threads, and the blocks, in a kernel of their
 // own. Every value has one writer, and there are no atomics. The file is compiled without fused multiply-adds, so that the backward
 // pass recomputes the same v. With a residual, v would cost another read, so the forward pass saves its signs as a bit mask.
-#include "vectors.cuh"
+#include "tiles.cuh"
 
 namespace mp::fused {
 namespace {
-
-// The kernels that add up the chunks have blocks of kFoldLanes channels x kFoldDepth chunks.
-constexpr int kFoldLanes = 8, kFoldDepth = kThreads / kFoldLanes;
-
-struct Pair {
-  float first, second;
-};
 
 // Merges the means and the sums of squared deviations (M2) of groups. The pivot is a group's mean, which limits cancellation.
 struct Moments {
@@ -37,35 +31,6 @@ struct Moments {
   }
 };
 
-__device__ inline int64_t rows_in_chunk(const Tiling &t, int64_t chunk) {
-  const int64_t left = t.rows - chunk * t.chunk_rows;
-  return left < t.chunk_rows ? left : t.chunk_rows;
-}
-
-// A thread's vectors in the matrix: begin, begin + step, ... up to end. They all have the same channels.
-struct Column {
-  int64_t vector, begin, end, step;
-
-  __device__ explicit Column(const Tiling &t) : vector(blockIdx.y * t.lanes + threadIdx.x), step(t.depth * t.vectors) {
-    const int64_t first_row = blockIdx.x * t.chunk_rows;
-    begin = (first_row + threadIdx.y) * t.vectors + vector;
-    end = vector < t.vectors ? (first_row + rows_in_chunk(t, blockIdx.x)) * t.vectors : 0;
-  }
-  __device__ bool empty() const { return begin >= end; }
-};
-
-// One row of a per-channel table, for a thread's channels.
-template <int N>
-struct PerChannel {
-  float values[N] = {};
-
-  __device__ PerChannel(Span<const float> table, int row, const Tiling &t, const Column &column) {
-    if (!table || column.empty()) return;
-    for (int k = 0; k < N; k++) values[k] = table[row * t.channels + column.vector * N + k];
-  }
-  __device__ float operator[](int k) const { return values[k]; }
-};
-
 template <int N>
 struct Affine {
   PerChannel<N> mean, scale, bias;
@@ -78,64 +43,33 @@ struct Affine {
 // Whether ReLU passes the gradient at v. As in libtorch, it does at NaN.
 __device__ inline bool passes(float v) { return !(v <= 0); }
 
-// The gradient of ReLU's input.
-template <class V>
-struct MaskedGradient {
+__device__ inline float sigmoid(float v) { return 1 / (1 + expf(-v)); }
+
+// The gradient of the activation's input. SiLU has its own kernels, because its registers would lower the occupancy of the others.
+template <class V, bool kSiLU>
+struct ActivationGradient {
   OutputGradient<V> dy;
   Span<const uint8_t> mask;
-  bool recompute_mask;
+  bool recompute;  // the derivative follows from x
 
   __device__ V load(int64_t i, const V &x, const Affine<V::kWidth> &affine) const {
     V g = dy.load(i);
-    const unsigned bits = mask ? mask[i] : ~0u;
-    for (int k = 0; k < V::kWidth; k++) {
-      const bool passed = recompute_mask ? passes(affine.apply(k, x.get(k))) : (bits >> k & 1) != 0;
-      if (!passed) g.set(k, 0);
+    if constexpr (kSiLU) {
+      for (int k = 0; k < V::kWidth; k++) {
+        const float v = affine.apply(k, x.get(k)), s = sigmoid(v);
+        g.set(k, g.get(k) * s * (1 + v * (1 - s)));
+      }
+    } else {
+      const unsigned bits = mask ? mask[i] : ~0u;
+      for (int k = 0; k < V::kWidth; k++) {
+        const bool passed = recompute ? passes(affine.apply(k, x.get(k))) : (bits >> k & 1) != 0;
+        if (!passed) g.set(k, 0);
+      }
     }
     return g;
   }
   int64_t bytes() const { return dy.bytes() + mask.bytes(); }
 };
-
-// Calls merge(pairs, stride) once per channel of the block, where pairs[y * stride] is the pair of the thread in row y, and writes
-// its result to partial [chunks 2 C]. All threads of the block must call it.
-template <int N, class Merge>
-__device__ void reduce_block(const Tiling &t, const Pair (&own)[N], Span<float> partial, const Merge &merge) {
-  __shared__ Pair pairs[kThreads * N];
-  const int thread = static_cast<int>(threadIdx.y * blockDim.x + threadIdx.x), tile_channels = static_cast<int>(blockDim.x) * N;
-  for (int k = 0; k < N; k++) pairs[thread * N + k] = own[k];
-  __syncthreads();
-  const int64_t channel = static_cast<int64_t>(blockIdx.y) * tile_channels + thread;
-  if (thread >= tile_channels || channel >= t.channels) return;
-  const Pair merged = merge(pairs + thread, tile_channels);
-  const int64_t at = 2 * t.channels * blockIdx.x + channel;
-  partial[at] = merged.first;
-  partial[at + t.channels] = merged.second;
-}
-
-__device__ inline Pair sum_pairs(const Pair *pairs, int64_t stride, int64_t n) {
-  Pair sum = {0, 0};
-  for (int64_t y = 0; y < n; y++) {
-    sum.first += pairs[y * stride].first;
-    sum.second += pairs[y * stride].second;
-  }
-  return sum;
-}
-
-__device__ inline int64_t fold_channel() { return static_cast<int64_t>(blockIdx.x) * kFoldLanes + threadIdx.x; }
-
-__device__ inline Pair load_partial(const Tiling &t, Span<const float> partial, int64_t chunk) {
-  const int64_t at = 2 * t.channels * chunk + fold_channel();
-  return {partial[at], partial[at + t.channels]};
-}
-
-// Returns the sum of a channel's pairs in the threads of row 0. All threads of the block must call it.
-__device__ inline Pair fold_block(Pair own) {
-  __shared__ Pair pairs[kThreads];
-  pairs[threadIdx.y * kFoldLanes + threadIdx.x] = own;
-  __syncthreads();
-  return threadIdx.y == 0 ? sum_pairs(pairs + threadIdx.x, kFoldLanes, kFoldDepth) : own;
-}
 
 // Writes each chunk's mean and M2, by Welford's algorithm.
 template <class V>
@@ -197,7 +131,7 @@ __global__ void __launch_bounds__(kThreads) norm_constants(Tiling t, Span<const 
 
 template <class V>
 __global__ void __launch_bounds__(kThreads)
-    norm_output(Tiling t, Span<const V> x, Span<const V> residual, Span<const float> constants, bool relu, Span<V> y, Span<uint8_t> mask) {
+    norm_output(Tiling t, Span<const V> x, Span<const V> residual, Span<const float> constants, Activation activation, Span<V> y, Span<uint8_t> mask) {
   const Column column(t);
   const Affine<V::kWidth> affine(constants, t, column);
   for (int64_t i = column.begin; i < column.end; i += column.step) {
@@ -208,7 +142,11 @@ __global__ void __launch_bounds__(kThreads)
     for (int k = 0; k < V::kWidth; k++) {
       const float v = affine.apply(k, in.get(k)) + shortcut.get(k);
       bits |= static_cast<unsigned>(passes(v)) << k;
-      out.set(k, relu && !passes(v) ? 0 : v);
+      if (activation == Activation::silu) {
+        out.set(k, v * sigmoid(v));
+      } else {
+        out.set(k, activation == Activation::relu && !passes(v) ? 0 : v);
+      }
     }
     y[i] = out;
     if (mask) mask[i] = static_cast<uint8_t>(bits);
@@ -216,9 +154,9 @@ __global__ void __launch_bounds__(kThreads)
 }
 
 // Writes each chunk's sums of g and g (x - mean), and g itself if dresidual is not empty.
-template <class V>
+template <class V, bool kSiLU>
 __global__ void __launch_bounds__(kThreads)
-    norm_gradient_sums(Tiling t, Span<const V> x, MaskedGradient<V> gradient, Span<const float> constants, Span<V> dresidual, Span<float> partial) {
+    norm_gradient_sums(Tiling t, Span<const V> x, ActivationGradient<V, kSiLU> gradient, Span<const float> constants, Span<V> dresidual, Span<float> partial) {
   const Column column(t);
   const Affine<V::kWidth> affine(constants, t, column);
   Pair own[V::kWidth] = {};
@@ -237,12 +175,7 @@ __global__ void __launch_bounds__(kThreads)
 __global__ void __launch_bounds__(kThreads)
     norm_parameter_gradients(Tiling t, Span<const float> partial, Span<const float> constants, Span<float> dweight, Span<float> dbias, Span<float> means) {
   const int64_t c = fold_channel();
-  Pair sums = {0, 0};
-  for (int64_t chunk = threadIdx.y; c < t.channels && chunk < t.chunks; chunk += kFoldDepth) {
-    const Pair next = load_partial(t, partial, chunk);
-    sums = {sums.first + next.first, sums.second + next.second};
-  }
-  sums = fold_block(sums);
+  const Pair sums = sum_chunks(t, partial);
   if (threadIdx.y > 0 || c >= t.channels) return;
   const float inv_std = constants[kInvStd * t.channels + c], rows = static_cast<float>(t.rows);
   dweight[c] = sums.second * inv_std;
@@ -253,8 +186,8 @@ __global__ void __launch_bounds__(kThreads)
 }
 
 // Writes dx and dresidual, unless they are empty. means is empty in evaluation mode.
-template <class V>
-__global__ void __launch_bounds__(kThreads) norm_input_gradient(Tiling t, Span<const V> x, MaskedGradient<V> gradient, Span<const float> constants,
+template <class V, bool kSiLU>
+__global__ void __launch_bounds__(kThreads) norm_input_gradient(Tiling t, Span<const V> x, ActivationGradient<V, kSiLU> gradient, Span<const float> constants,
                                                                 Span<const float> means, Span<V> dresidual, Span<V> dx) {
   const Column column(t);
   const Affine<V::kWidth> affine(constants, t, column);
@@ -272,46 +205,31 @@ __global__ void __launch_bounds__(kThreads) norm_input_gradient(Tiling t, Span<c
   }
 }
 
-dim3 dimensions(int64_t x, int64_t y) { return {static_cast<unsigned>(x), static_cast<unsigned>(y)}; }
-
-// The launch configurations and operand sizes of a tiling.
-struct Launch {
-  dim3 grid, block, fold_grid, fold_block;
-  int64_t vectors, partials, constants;
-
-  explicit Launch(const Tiling &t)
-      : grid(dimensions(t.chunks, t.tiles)),
-        block(dimensions(t.lanes, t.depth)),
-        fold_grid(dimensions(ceil_div(t.channels, kFoldLanes), 1)),
-        fold_block(dimensions(kFoldLanes, kFoldDepth)),
-        vectors(t.rows * t.vectors),
-        partials(2 * t.chunks * t.channels),
-        constants(kConstants * t.channels) {}
-};
+Tiling make_elementwise(const Tiling &t) { return make_tiling(t.dtype, t.rows, t.channels, kElementwiseSpread); }
 
 template <class V>
 void launch_forward(const NormForward &a, cudaStream_t stream) {
-  const Tiling &t = a.tiling;
-  const Launch l(t);
+  const Tiling &t = a.tiling, elementwise = make_elementwise(t);
+  const Launch l(t), e(elementwise);
   const auto x = span<const V>(a.x, l.vectors);
   const NormState state = {span<const float>(a.weight, t.channels), span<const float>(a.bias, t.channels), span<float>(a.running_mean, t.channels),
                            span<float>(a.running_var, t.channels),  a.momentum,                            a.eps};
   if (a.partial) norm_moments<V><<<l.grid, l.block, 0, stream>>>(t, x, span<float>(a.partial, l.partials));
-  norm_constants<<<l.fold_grid, l.fold_block, 0, stream>>>(t, span<const float>(a.partial, l.partials), state, span<float>(a.constants, l.constants));
-  norm_output<V><<<l.grid, l.block, 0, stream>>>(t, x, span<const V>(a.residual, l.vectors), span<const float>(a.constants, l.constants), a.relu,
+  if (!a.has_constants) norm_constants<<<l.fold_grid, l.fold_block, 0, stream>>>(t, span<const float>(a.partial, l.partials), state, span<float>(a.constants, l.constants));
+  norm_output<V><<<e.grid, e.block, 0, stream>>>(elementwise, x, span<const V>(a.residual, l.vectors), span<const float>(a.constants, l.constants), a.activation,
                                                  span<V>(a.y, l.vectors), span<uint8_t>(a.mask, l.vectors));
 }
 
-template <class V>
+template <class V, bool kSiLU>
 void launch_backward(const NormBackward &a, cudaStream_t stream) {
-  const Tiling &t = a.tiling;
-  const Launch l(t);
+  const Tiling &t = a.tiling, elementwise = make_elementwise(t);
+  const Launch l(t), e(elementwise);
   const auto constants = span<const float>(a.constants, l.constants);
   auto x = span<const V>(a.x, l.vectors);
   auto dresidual = span<V>(a.dresidual, l.vectors);
-  MaskedGradient<V> gradient = {{span<const V>(a.dy, l.vectors), span<const V>(a.dy_fork, l.vectors)}, span<const uint8_t>(a.mask, l.vectors), a.recompute_mask};
+  ActivationGradient<V, kSiLU> gradient = {{span<const V>(a.dy, l.vectors), span<const V>(a.dy_fork, l.vectors)}, span<const uint8_t>(a.mask, l.vectors), a.recomputed != Activation::none};
   if (a.partial) {
-    norm_gradient_sums<V><<<l.grid, l.block, 0, stream>>>(t, x, gradient, constants, dresidual, span<float>(a.partial, l.partials));
+    norm_gradient_sums<<<l.grid, l.block, 0, stream>>>(t, x, gradient, constants, dresidual, span<float>(a.partial, l.partials));
     norm_parameter_gradients<<<l.fold_grid, l.fold_block, 0, stream>>>(t, span<const float>(a.partial, l.partials), constants, span<float>(a.dweight, t.channels),
                                                                        span<float>(a.dbias, t.channels), span<float>(a.means, 2 * t.channels));
     if (dresidual) {  // it holds g, so the next kernel needs neither the mask nor the sum
@@ -320,8 +238,8 @@ void launch_backward(const NormBackward &a, cudaStream_t stream) {
     }
   }
   if (!a.dx && !dresidual) return;
-  if (!a.means && !gradient.recompute_mask) x = {};
-  norm_input_gradient<V><<<l.grid, l.block, 0, stream>>>(t, x, gradient, constants, span<const float>(a.means, 2 * t.channels), dresidual, span<V>(a.dx, l.vectors));
+  if (!a.means && !gradient.recompute) x = {};
+  norm_input_gradient<<<e.grid, e.block, 0, stream>>>(elementwise, x, gradient, constants, span<const float>(a.means, 2 * t.channels), dresidual, span<V>(a.dx, l.vectors));
 }
 
 }  // namespace
@@ -333,6 +251,9 @@ int mp_cuda_norm_forward(const mp::fused::NormForward *args, int gpu, void *stre
 }
 
 int mp_cuda_norm_backward(const mp::fused::NormBackward *args, int gpu, void *stream) {
-  return mp::fused::dispatch(args->tiling.dtype, args->tiling.channels, gpu,
-                             [&](auto vector) { mp::fused::launch_backward<decltype(vector)>(*args, static_cast<cudaStream_t>(stream)); });
+  return mp::fused::dispatch(args->tiling.dtype, args->tiling.channels, gpu, [&](auto vector) {
+    using V = decltype(vector);
+    const auto launch = args->recomputed == mp::fused::Activation::silu ? mp::fused::launch_backward<V, true> : mp::fused::launch_backward<V, false>;
+    launch(*args, static_cast<cudaStream_t>(stream));
+  });
 }

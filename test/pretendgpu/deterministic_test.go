@@ -139,7 +139,7 @@ func logitsAndGradients(t *testing.T, d *ops.Device, text string, dtype ops.DTyp
 		return nil, err
 	}
 	err = d.Do(t.Context(), func(s *ops.Scope) error {
-		m, err := model.New(s, "net.safetensors", model.Options{Classes: 3, Graph: g, SkipInit: true})
+		m, err := model.New(s, "net.safetensors", model.Options{Classes: 3, Graph: g, SkipInit: true, Kernels: ops.Kernels{TunedGPULayers: true}})
 		if err != nil {
 			return err
 		}
@@ -226,12 +226,12 @@ func TestExportedOperationsAreDeterministic(t *testing.T) {
 	}
 }
 
-// libtorch's CUDA host code accepts adversarial training and input diversity, and picks fused attention in bf16 and fp16.
+// libtorch's CUDA host code accepts adversarial training and input diversity, and picks fused attention.
 func TestCommandsRunInStrictDeterministicMode(t *testing.T) {
 	t.Parallel()
 	data, idle := generateDataset(t), "PRETEND_IDLE=1"
 	for _, c := range []struct{ precision, capability, kernel string }{
-		{"bf16", "90", "flash_bwd"}, {"fp16", "75", "fmha_cutlassB"}, {"fp32", "90", ""},
+		{"bf16", "90", "flash_bwd"}, {"fp16", "75", "fmha_cutlassB"}, {"fp32", "90", "fmha_cutlassB_f32"},
 	} {
 		log := filepath.Join(t.TempDir(), "log")
 		_, stderr := trainWithStderr(t, data, []string{idle, "PRETEND_LOG=" + log, "PRETEND_CAPABILITY=" + c.capability},
@@ -241,9 +241,8 @@ func TestCommandsRunInStrictDeterministicMode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		fused := bytes.Contains(text, []byte("flash_")) || bytes.Contains(text, []byte("fmha_"))
-		if fused != (c.kernel != "") || !bytes.Contains(text, []byte(c.kernel)) {
-			t.Errorf("%s on compute capability %s: fused attention %t, want kernel %q", c.precision, c.capability, fused, c.kernel)
+		if !bytes.Contains(text, []byte(c.kernel)) {
+			t.Errorf("%s on compute capability %s: no kernel %q", c.precision, c.capability, c.kernel)
 		}
 		if strings.Contains(stderr, "not captured") {
 			t.Errorf("%s: %s", c.precision, stderr)

@@ -239,7 +239,7 @@ func TestFusedNetworksMatchCPU(t *testing.T) {
 	}
 }
 
-// A new run on GPUs records the fused layers, and a run without the record keeps libtorch's.
+// A new run on GPUs records the tuned layers, and a run without the record keeps libtorch's.
 func TestGPULayersBelongToTheJob(t *testing.T) {
 	t.Parallel()
 	data, args := generateDataset(t), []string{"--model", "resnet8", "--recipe", "best", "--shards", "2"}
@@ -252,8 +252,8 @@ func TestGPULayersBelongToTheJob(t *testing.T) {
 		return path, string(content)
 	}
 	fused := train(t, data, nil, append(args, "--gpus", "0")...)
-	if _, text := jobFile(fused); !strings.Contains(text, "\ngpu-layers: fused\n") {
-		t.Errorf("a new run does not record the fused layers:\n%s", text)
+	if _, text := jobFile(fused); !strings.Contains(text, "\ngpu-layers: tuned\n") {
+		t.Errorf("a new run does not record the tuned layers:\n%s", text)
 	}
 	if eager := train(t, data, []string{"PRETEND_GPUS=2"}, append(args, "--gpus", "all", "--cuda-graphs=false")...); eager.SHA256 != fused.SHA256 {
 		t.Errorf("the weights are %s on one GPU with CUDA graphs, and %s on two without", fused.SHA256, eager.SHA256)
@@ -299,7 +299,7 @@ func checkAttackLayers(t *testing.T, data, net string) {
 	if fused, library := countFusedKernels(), countFusedKernels("--gpu-layers", "library"); fused <= library {
 		t.Errorf("mp attack launches %d fused kernels by default, and %d with --gpu-layers library", fused, library)
 	}
-	if code, _, stderr := runChild(t, "mp", nil, append(attack, "--gpu-layers", "tuned")...); code != exitcode.BadInput {
-		t.Errorf("mp attack --gpu-layers tuned exited with %d:\n%s", code, stderr)
+	if code, _, stderr := runChild(t, "mp", nil, append(attack, "--gpu-layers", "packed")...); code != exitcode.BadInput {
+		t.Errorf("mp attack --gpu-layers packed exited with %d:\n%s", code, stderr)
 	}
 }

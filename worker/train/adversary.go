@@ -224,5 +224,6 @@ func (a *adversary) perturbWeights(s *ops.Scope, in shardInputs, attacked torch.
 	c.CopyInto(st.Model.Buffers.Buffer(), statistics)
 	a.backup.saveWeights(c)
 	training.PerturbWeights(c, st.Model.Params, grads, spec.AdvAWP)
+	s.SetWeightCache(nil) // It stays valid for the next shard, which starts from the restored weights.
 	st.env.OnProgress()
 }

@@ -21,6 +21,7 @@ type shardRunner struct {
 	adversary   *adversary       // runs the training attack; nil in natural (non-adversarial) training
 	method      *methodRunner    // replaces the attack and the loss; nil without --training-method
 	readyEvents *ops.ReadyEvents // of the last eager backward pass
+	weights     *ops.WeightCache // shared by the calls of runEager in one step
 }
 
 func newShardRunner(state *State, buffers *Buffers) *shardRunner {
@@ -34,7 +35,13 @@ func newShardRunner(state *State, buffers *Buffers) *shardRunner {
 	return r
 }
 
+func (r *shardRunner) freeWeightCache() {
+	r.weights.Free()
+	r.weights = nil
+}
+
 func (r *shardRunner) free() {
+	r.freeWeightCache()
 	r.readyEvents.Free()
 	r.readyEvents = nil
 	r.backup.free()
@@ -72,6 +79,10 @@ func (r *shardRunner) runEager(ctx context.Context, b *loader.Batch, packed []by
 		return err
 	}
 	err = r.enqueue(func(s *ops.Scope) {
+		if r.weights == nil {
+			r.weights = r.state.Model.NewWeightCache(s.Device())
+		}
+		s.SetWeightCache(r.weights)
 		in := unpackInputs(s, r.kindOf(b), ops.From(s, packed, int64(len(packed))))
 		in.images, in.batch = Images(s, b), b
 		for _, view := range b.Views {

@@ -3,7 +3,6 @@ package train
 import (
 	"context"
 	"errors"
-	"fmt"
 	"hash/crc64"
 	"slices"
 	"time"
@@ -24,8 +23,6 @@ import (
 const (
 	// captureAfter is the number of eager steps of a kind before its capture. Libraries select their kernels in the first.
 	captureAfter = 2
-	// maxCapturedStep limits the duration of a captured step. Longer steps gain nothing, and a replay reports no progress.
-	maxCapturedStep = time.Second
 
 	notCaptured = "training steps are not captured as a CUDA graph, so the host launches each kernel: "
 )
@@ -171,26 +168,32 @@ func (g *stepGraph) launch(ctx context.Context, s *ops.Scope, ready *ReadySignal
 	}
 }
 
-// computeAndCapture times an eager run of the staged shards, and captures them if the step is short enough.
+// computeAndCapture times an eager run of the staged shards, captures them, and keeps the graph if its replay is fast enough.
 func (g *stepGraph) computeAndCapture(ctx context.Context, s *ops.Scope, vectors []*Vector) {
 	clock := s.StartClock()
 	g.computeStaged(ctx, s, vectors, nil)
 	clock.Stop(s)
-	switch elapsed, err := clock.Read(); {
-	case err != nil || s.Err() != nil:
-		s.Fail(err)
-	case elapsed > maxCapturedStep:
-		g.logNotCaptured(fmt.Sprintf("a step takes more than %s, so the launches do not matter", maxCapturedStep))
-	default:
-		g.capture(s, vectors)
+	eagerTime, err := clock.Read()
+	if s.Fail(err); s.Err() != nil {
+		return
+	}
+	if g.capture(s, vectors, eagerTime); !g.graph.IsValid() {
+		return
+	}
+	if reason := g.graph.CheckReplayTime(); reason != nil {
+		g.freeGraph()
+		g.eagerSteps = captureAfter // Steps of this kind are not captured again.
+		g.logNotCaptured(reason.Error())
 	}
 }
 
 // computeStaged enqueues the work that a graph contains. ready applies to the last shard.
 func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*Vector, ready *ReadySignal) {
-	j := g.runner.state.Job
+	j, weights := g.runner.state.Job, g.runner.state.Model.NewWeightCache(s.Device())
+	defer weights.Free()
 	for i, v := range vectors {
 		c, slot := s.Child(), &g.inputs.slots[i]
+		c.SetWeightCache(weights)
 		k := slot.kind
 		staged := c.Narrow(g.inputs.device, 0, int64(slot.offset), int64(k.stagedBytes()))
 		views := make([]torch.Tensor, k.views)
@@ -223,7 +226,7 @@ func (g *stepGraph) computeStaged(ctx context.Context, s *ops.Scope, vectors []*
 // capture records a graph of the shards that were just computed. It keeps the graph only if its
 // first replay reproduces their results bit for bit, and otherwise disables capturing for this
 // job. In either case the results are correct afterwards.
-func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector) {
+func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector, eagerTime time.Duration) {
 	st, report, layout := g.runner.state, g.buffers.report, g.buffers.Layout
 	outputs := append([]torch.Tensor{s.Narrow(report, 0, reportShards, int64(ops.MetricsSize*len(vectors)))}, g.inputs.sampleStates()...)
 	outputs = append(outputs, g.buffers.memory.tensorsOf(vectors)...)
@@ -243,7 +246,7 @@ func (g *stepGraph) capture(s *ops.Scope, vectors []*Vector) {
 	for _, t := range outputs { // Otherwise an output that the graph fails to write would pass the comparison.
 		s.CopyInto(t, zero)
 	}
-	graph, err := s.Capture(func(c *ops.Scope) { g.computeStaged(context.Background(), c, vectors, ready) })
+	graph, err := s.CaptureTimed(eagerTime, st.env.OnProgress, func(c *ops.Scope) { g.computeStaged(context.Background(), c, vectors, ready) })
 	g.graph, g.vectors = graph, vectors
 	if err == nil && checksumTensors(s, compared) == want && s.Err() == nil {
 		restore()

@@ -64,6 +64,7 @@ func (sp *Stepper) free() {
 // BeginStep starts a step with the given number of ComputeShard calls. local reports whether it ends with CommitLocal.
 func (sp *Stepper) BeginStep(shards int, local bool) {
 	sp.Buffers.memory.stepShards = len(sp.Buffers.computed) + shards
+	sp.runner.freeWeightCache() // of an interrupted step
 	sp.graph.beginStep(stepShape{shards, local})
 }
 
@@ -81,7 +82,11 @@ func (sp *Stepper) ComputeShard(ctx context.Context, b *loader.Batch, ready *Rea
 	if sp.graph.canCapture(b) {
 		return sp.graph.stageShard(ctx, b, packed, ready)
 	}
-	return sp.runner.runEager(ctx, b, packed, ready)
+	err = sp.runner.runEager(ctx, b, packed, ready)
+	if isLast := len(sp.Buffers.computed) >= sp.Buffers.memory.stepShards; isLast || err != nil {
+		sp.runner.freeWeightCache()
+	}
+	return err
 }
 
 // Commit updates the state with the sum of all shards' vectors, and returns the step's metrics. sampleState is

@@ -71,7 +71,8 @@ func TestEveryOperationHasACase(t *testing.T) {
 		"KeyNoise FreshKeys WithDoubleBackward RetainedGrad Record Release Run Share FreeExcept To ToDevice Wrap Zeros " +
 		"Grad GradInto GradIntoWithInput Pullback Jacobian Gather Update StartExponents StartQuantize WriteMetrics FixedSum ReadAsync " +
 		"Records CopyPinned StartCopyBack AwaitCopyBack StartClock TF32 LibtorchConv2d " +
-		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs WithFusedGPULayers Fork Try")
+		"CopyToDevice Keys GatherOnDevice GatherResident Replay Capture ViewAs WithFusedGPULayers Fork Try " +
+		"CaptureTimed WithTunedGPULayers UsesTunedGPULayers SetWeightCache WeightCache")
 	// These run only on a CPU.
 	other = append(other, "CanUsePackedLayers", "PackLayer", "ApplyPacked", "SpatialMean", "ChannelGate")
 	all := reflect.TypeFor[*ops.Scope]()

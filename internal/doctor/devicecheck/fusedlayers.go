@@ -10,7 +10,7 @@ import (
 	"mp/ops"
 )
 
-// fusedCase is a test case of the fused GPU layers: a max pool if window is set, and otherwise a batch norm.
+// fusedCase is a test case of the fused GPU layers: a max pool if window is set, and otherwise a batch norm or a tuned layer.
 type fusedCase struct {
 	shape  []int64  // [N C H W]
 	window [3]int64 // size, stride and padding
@@ -18,11 +18,19 @@ type fusedCase struct {
 	training, relu, residual bool
 	fork                     bool // two layers read the output
 	inputOnly                bool // as in an attack, the parameters need no gradients
+
+	tuned string // normSiLU, layerScale or ""
 }
+
+// The layers that only --gpu-layers tuned fuses.
+const normSiLU, layerScale = "batch norm and SiLU", "layer scale"
 
 func (f fusedCase) String() string {
 	if f.window[0] > 0 {
 		return fmt.Sprintf("max pool %v of %v fork=%t", f.window, f.shape, f.fork)
+	}
+	if f.tuned != "" {
+		return fmt.Sprintf("%s of %v training=%t input only=%t", f.tuned, f.shape, f.training, f.inputOnly)
 	}
 	return fmt.Sprintf("batch norm of %v training=%t relu=%t residual=%t fork=%t input only=%t",
 		f.shape, f.training, f.relu, f.residual, f.fork, f.inputOnly)
@@ -37,6 +45,9 @@ func quickFusedCases() (all []fusedCase) {
 			fusedCase{shape: shape, relu: true, residual: true, fork: true, inputOnly: true},
 			fusedCase{shape: shape, window: [3]int64{3, 2, 1}, fork: true})
 	}
+	for _, shape := range [][]int64{{2, 24, 7, 7}, {2, 19, 3, 3}} {
+		all = append(all, fusedCase{shape: shape, tuned: normSiLU, training: true}, fusedCase{shape: shape, tuned: layerScale, residual: true})
+	}
 	return all
 }
 
@@ -46,10 +57,13 @@ func allFusedCases() []fusedCase {
 	for _, shape := range [][]int64{{3, 8, 5, 3}, {2, 5, 3, 3}} {
 		for bits := range 1 << 5 {
 			has := func(bit int) bool { return bits>>bit&1 != 0 }
-			if f := (fusedCase{shape, [3]int64{}, has(0), has(1), has(2), has(3), has(4)}); f.relu || !f.residual {
+			if f := (fusedCase{shape, [3]int64{}, has(0), has(1), has(2), has(3), has(4), ""}); f.relu || !f.residual {
 				all = append(all, f)
 			}
 		}
+		all = append(all,
+			fusedCase{shape: shape, tuned: normSiLU, inputOnly: true},
+			fusedCase{shape: shape, tuned: layerScale, residual: true, inputOnly: true})
 		for _, window := range [][3]int64{{1, 1, 0}, {2, 2, 0}, {2, 3, 1}, {3, 1, 1}, {15, 4, 7}} {
 			all = append(all, fusedCase{shape: shape, window: window})
 		}
@@ -62,6 +76,7 @@ func allFusedCases() []fusedCase {
 	} {
 		all = append(all,
 			fusedCase{shape: shape, training: true, relu: true, residual: true, fork: true},
+			fusedCase{shape: shape, tuned: layerScale, residual: true},
 			fusedCase{shape: shape, window: [3]int64{3, 2, 1}})
 	}
 	return all
@@ -86,6 +101,9 @@ func (c *suite) checkFusedLayers(ctx context.Context) error {
 			dtype ops.DType
 			limit float64
 		}{{ops.Float32, 2e-5}, {ops.BFloat16, 4e-3}, {ops.Float16, 5e-4}} { // 16 bits: one rounding
+			if f.tuned == normSiLU { // The gradient is also rounded between the two layers.
+				p.limit *= 3
+			}
 			err := c.runCheck(ctx, "fused layers, "+dtypeName(p.dtype), f.String(), p.limit, func() (float64, error) {
 				got, err := f.compute(ctx, c.Device, p.dtype)
 				return maxRelativeError(got, want), err
@@ -125,16 +143,28 @@ func (f fusedCase) compute(ctx context.Context, d *ops.Device, dtype ops.DType) 
 				inputs = append(inputs, residual)
 			}
 			if state = append(state, n.Mean, n.Var); !f.inputOnly {
-				inputs = append(inputs, n.Weight, n.Bias)
+				inputs = append(inputs, n.Weight)
+			}
+			if !f.inputOnly && f.tuned != layerScale {
+				inputs = append(inputs, n.Bias)
 			}
 			layer = func(c *ops.Scope) torch.Tensor {
-				if f.relu {
+				switch {
+				case f.tuned == normSiLU:
+					return c.BatchNormSiLU(x, n, f.training)
+				case f.tuned == layerScale:
+					return c.LayerScale(x, n.Weight, residual, true)
+				case f.relu:
 					return c.BatchNormReLU(x, n, residual, f.training)
 				}
 				return c.BatchNorm(x, n, f.training)
 			}
 		}
-		y := s.WithFusedGPULayers(layer)
+		withLayers := s.WithFusedGPULayers
+		if f.tuned != "" {
+			withLayers = s.WithTunedGPULayers
+		}
+		y := withLayers(layer)
 		if s.Err() != nil {
 			return s.Err()
 		}

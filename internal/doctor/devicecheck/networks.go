@@ -39,11 +39,11 @@ func variants() []variant {
 	return []variant{
 		{"float64", model.Options{DType: ops.Float64}, ops.Float64, 1e-9, 1e-9},
 		{"float32", model.Options{}, ops.Float32, 1e-4, 2e-2},
-		{"float32 channels last", model.Options{ChannelsLast: true, Kernels: ops.Kernels{FusedGPULayers: true}}, ops.Float32, 1e-4, 2e-2},
+		{"float32 channels last", model.Options{ChannelsLast: true, Kernels: ops.Kernels{TunedGPULayers: true}}, ops.Float32, 1e-4, 2e-2},
 		// With mp's custom convolution instead of libtorch's.
 		{"float32 own convolution", model.Options{ChannelsLast: true, Kernels: ops.Kernels{OwnConv: true}}, ops.Float32, 1e-4, 2e-2},
-		{"bfloat16", model.Options{ChannelsLast: true, Kernels: ops.Kernels{FusedGPULayers: true}}, ops.BFloat16, 1e-1, 6e-1},
-		{"float16", model.Options{ChannelsLast: true, Kernels: ops.Kernels{FusedGPULayers: true}}, ops.Float16, 2e-2, 3e-1},
+		{"bfloat16", model.Options{ChannelsLast: true, Kernels: ops.Kernels{TunedGPULayers: true}}, ops.BFloat16, 1e-1, 6e-1},
+		{"float16", model.Options{ChannelsLast: true, Kernels: ops.Kernels{TunedGPULayers: true}}, ops.Float16, 2e-2, 3e-1},
 	}
 }
 

@@ -153,6 +153,10 @@ func operationCases() []operation {
 	})
 	heads := [][]int64{{2, 3, 5, 8}, {2, 3, 5, 8}, {2, 3, 5, 8}}
 	add("Attention", heads, func(s sc, x xs) torch.Tensor { return s.Attention(x[0], x[1], x[2]) })
+	add("Attention tuned", heads, func(s sc, x xs) torch.Tensor {
+		return s.WithTunedGPULayers(func(c sc) torch.Tensor { return c.Attention(x[0], x[1], x[2]) })
+	})
+	add("LayerScale", [][]int64{{3, 5, 16}, {16}, {3, 5, 16}}, func(s sc, x xs) torch.Tensor { return s.LayerScale(x[0], x[1], x[2], false) })
 	add("AttentionWeights", heads[:2], func(s sc, x xs) torch.Tensor { return s.AttentionWeights(x[0], x[1]) })
 	add("Interpolate", image, func(s sc, x xs) torch.Tensor { return s.Interpolate(x[0], [2]int64{16, 7}) })
 	add("Affine", image, func(s sc, x xs) torch.Tensor {

@@ -37,7 +37,7 @@ type Config struct {
 	Graphs      bool   // replay the stages of an attack as CUDA graphs on a local GPU
 	AttackSeed  uint64
 
-	LibraryGPULayers bool // see measure.Config
+	GPULayers string // see measure.Config.SetGPULayers
 
 	Attacks         []string // nil: the course attack, and PGD at the same eps
 	Universal       string   // instead of Attacks: attack.Universal, attack.Patch, or a file with a trained perturbation

@@ -226,8 +226,8 @@ func (ev *evaluation) measureConfig(p plan) measure.Config {
 	o := measure.Config{
 		Attack: p.name, Options: p.options, Target: ev.target, Seed: ev.AttackSeed, Inspect: !p.isCurvePoint,
 		MinimalEps: ev.SmallestEps && !p.isCurvePoint, Universal: p.universal, Smoothing: ev.smoothing(),
-		LibraryGPULayers: ev.LibraryGPULayers,
 	}
+	o.SetGPULayers(ev.GPULayers)
 	for _, n := range ev.session.Networks {
 		o.Inputs = append(o.Inputs, n.Transform.Input)
 	}

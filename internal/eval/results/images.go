@@ -17,7 +17,6 @@ import (
 	"mp/internal/job"
 	"mp/internal/web"
 	"mp/model"
-	"mp/model/network"
 	"mp/ops"
 )
 
@@ -64,7 +63,7 @@ func (s *imageSource) attackConfig() (measure.Config, error) {
 	eps, epsErr := job.ParseDistance(s.spec.AdvEps)
 	options := attack.Options{Norm: norm, Eps: eps, Steps: attackSteps, Start: attack.StartUniform}
 	c := measure.Config{Attack: attackName, Options: options, Target: -1, Inputs: []input.Spec{s.session.Networks[0].Transform.Input}}
-	c.LibraryGPULayers = !network.SelectKernels(s.spec, network.ForAttack).FusedGPULayers
+	c.SetGPULayers(cmp.Or(s.spec.GPULayers, job.LayersLibrary))
 	return c, cmp.Or(normErr, epsErr)
 }
 

@@ -17,7 +17,7 @@ double busy_until[kMostGPUs];
 }  // namespace
 
 bool has_clock() {
-  static const bool is_set = getenv("PRETEND_LAUNCH_TIME") || getenv("PRETEND_KERNEL_TIME") || getenv("PRETEND_SPEED");
+  static const bool is_set = setting("PRETEND_LAUNCH_TIME", 0) > 0 || setting("PRETEND_KERNEL_TIME", 0) > 0 || setting("PRETEND_SPEED", 0) > 0;
   return is_set;
 }
 

@@ -41,7 +41,7 @@ func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) torch.Tensor {
 	switch n.Op {
 	case opTeacher:
 		net = r.Teacher
-		w.params = r.viewsOf(net.Model.Params, net.Model.Params.Buffer())
+		w = weights{r.viewsOf(net.Model.Params, net.Model.Params.Buffer()), r.viewsOf(net.Model.Buffers, net.Model.Buffers.Buffer())}
 	case opEMA:
 		w = weights{r.viewsOf(net.Model.Params, r.EMA.Weights()), r.viewsOf(net.Model.Buffers, r.EMA.Statistics())}
 	default:
@@ -58,9 +58,7 @@ func (r *run) callNetwork(s *ops.Scope, i int, x torch.Tensor) torch.Tensor {
 		return torch.Tensor{}
 	}
 	defer net.Model.Params.Substitute(w.params)()
-	if w.buffers != nil {
-		defer net.Model.Buffers.Substitute(w.buffers)()
-	}
+	defer net.Model.Buffers.Substitute(w.buffers)()
 	onlyInputGradient := use&twice == 0 && (n.Op != opNet || use&forWeights == 0)
 	return s.To(r.forward(s, net, x, mode, onlyInputGradient), r.dtype)
 }
@@ -100,6 +98,7 @@ func (r *run) paramsOf(s *ops.Scope, n model.ProgramNode, use gradientUse) []tor
 func (r *run) viewsOf(f *ops.Flat, buffer torch.Tensor) []torch.Tensor {
 	if r.views[buffer] == nil {
 		r.views[buffer] = f.Views(r.scope, buffer)
+		r.scope.WeightCache().AddViews(f, buffer, r.views[buffer])
 	}
 	return r.views[buffer]
 }
