@@ -12,7 +12,6 @@
 package pack
 
 import (
-	"bytes"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -167,13 +166,22 @@ func parsePack(path string, raw []byte) (*Pack, error) {
 		return nil, err
 	}
 	p.headerHash = sha256.Sum256(raw[:packPage])
-	p.labels = sync.OnceValue(func() []byte { return bytes.Clone(p.section(p.h.labels)) })
+	p.labels = sync.OnceValue(p.readLabels)
 	p.exceedsPageCache = sync.OnceValue(func() bool {
 		ram, _ := memory.TotalAndFree("/")
 		return p.h.fileSize > ram/2
 	})
 	p.checked = make([]atomic.Uint32, (p.h.count+31)/32)
 	return p, nil
+}
+
+// readLabels copies the labels. It avoids the mapping, whose pages would also count as resident memory.
+func (p *Pack) readLabels() []byte {
+	labels := make([]byte, p.h.labels.size)
+	if _, err := p.file.ReadAt(labels, int64(p.h.labels.offset)); err != nil {
+		copy(labels, p.section(p.h.labels))
+	}
+	return labels
 }
 
 // Close unmaps the pack. It is idempotent.
