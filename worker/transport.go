@@ -120,7 +120,12 @@ func (v *viewRun) ringBucketSize() int {
 			return v.bucketSize
 		}
 	}
-	return max(1<<18, (v.buffers().Layout.Length/gpuBuckets/allreduce.Block+1)*allreduce.Block)
+	return GPUBucketSize(v.buffers().Layout.Length)
+}
+
+// GPUBucketSize returns the allreduce.Terms.Bucket with which GPUs sum vectors of the given length over the ring.
+func GPUBucketSize(length int) int {
+	return max(1<<18, (length/gpuBuckets/allreduce.Block+1)*allreduce.Block)
 }
 
 func (v *viewRun) reportRingFallback(reason string, warning bool) {

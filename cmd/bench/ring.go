@@ -17,7 +17,8 @@ func newBenchRingCommand(e *cli.Env) *cobra.Command {
 		Long: "ring all-reduces vectors between processes on this machine, with mp and with PyTorch's gloo. It needs a Python with torch;\n" +
 			"--venv creates one. The two alternate, and the ratio is the median over the pairs. Bandwidth is bus bandwidth as in nccl-tests:\n" +
 			"2(N-1)/N times the vector's bytes per second. --machines N simulates N machines, with TCP between them and shared memory within.\n" +
-			"sum adds integers; shards is a training step's order-independent float32 sum, with one shard per process.",
+			"sum adds integers; shards is a training step's order-independent float32 sum, with one shard per process.\n" +
+			"With --link-speed it uses the eight buckets of GPU workers, instead of the smaller ones of CPU workers.",
 		Example: "  mp bench ring\n  mp bench ring --workers 4 --size 44 --what sum --machines 2",
 		Args:    cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {

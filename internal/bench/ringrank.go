@@ -16,6 +16,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/protocol/trust"
 	"mp/ops"
+	"mp/worker"
 )
 
 // MeasureRing runs one rank in a child process of `mp bench ring`. text is its settings, a ringSpec
@@ -72,6 +73,9 @@ func newAllReduceCall(spec ringSpec, group allreduce.Group, length int) func(con
 		shard[i] = float32(i%1000-500) / 1000
 	}
 	terms := allreduce.Terms{Total: spec.Size, Shards: []int{spec.Rank}, Vectors: [][]float32{shard}, Kernels: ringKernels()}
+	if spec.LinkSpeed > 0 {
+		terms.Bucket = worker.GPUBucketSize(length)
+	}
 	return func(ctx context.Context) error { return allreduce.SumShards(ctx, group, terms, out) }
 }
 

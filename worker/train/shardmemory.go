@@ -80,7 +80,7 @@ func (m *shardMemory) tensorsOf(vectors []*Vector) (tensors []torch.Tensor) {
 // AssignShards prepares the buffers for steps with the given shards. Of an interrupted step, it keeps the
 // results that are still usable.
 func (sp *Stepper) AssignShards(a Assignment) error {
-	b, storage := sp.Buffers, sp.chooseStorage(a)
+	b, storage := sp.Buffers, a.chooseStorage(sp)
 	m := &b.memory
 	if slices.Equal(a.Shards, m.shards) && storage == m.storage && b.Format() == m.format {
 		return nil
@@ -113,7 +113,7 @@ func (sp *Stepper) AssignShards(a Assignment) error {
 	return nil
 }
 
-func (sp *Stepper) chooseStorage(a Assignment) shardStorage {
+func (a Assignment) chooseStorage(sp *Stepper) shardStorage {
 	// A sum with other members must leave its terms intact, because the ring may have to repeat it.
 	canSumInPlace := a.Alone && (!sp.state.env.DeviceBuffers || sp.CanCommitLocal())
 	switch n := len(a.Shards); {
