@@ -159,7 +159,7 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 		Submitted:  j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
 		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Resolution, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, Priority: j.Priority,
 		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
-		Uid: j.UID(), Fingerprint: j.Fingerprint, Explicit: j.Explicit, Open: slices.Clone(j.AutoOptions),
+		Uid: j.UID(), Fingerprint: j.Fingerprint, Explicit: j.Explicit, Open: slices.Clone(j.AutoOptions), CoordinatorLevel: membership.Level,
 	}
 	if j.AutoShards {
 		m.Open = append(m.Open, "shards")

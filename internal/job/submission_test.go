@@ -7,7 +7,7 @@ import (
 )
 
 func TestWorkersWithoutAnOptionRejectTheJob(t *testing.T) {
-	for option, value := range map[string]string{"color-jitter": "0.1", "lighting": "0.1", "mix-mode": "image", "drop-last": "true"} {
+	for option, value := range map[string]string{"validate-every": "2", "drop-last": "true"} {
 		t.Run(option, func(t *testing.T) {
 			s, err := Resolve(File("job.yaml", []byte("data: d\n"+option+": "+value)))
 			if err != nil {
@@ -39,5 +39,22 @@ func TestJobWithoutNewOptionsHasNoGuard(t *testing.T) {
 	s := Spec{Conv: ConvLibrary, Epochs: 3, PadCrop: 4, BestMetric: MetricMacroF1, ClassAliases: true}
 	if got := s.ForSubmission(); got != s {
 		t.Errorf("got the changes %v, want none", s.Changes(got))
+	}
+}
+
+func TestOptionsReleasedBeforeGuardsAreListedInstead(t *testing.T) {
+	for option, value := range map[string]string{"color-jitter": "0.1", "lighting": "0.1", "mix-mode": "image"} {
+		t.Run(option, func(t *testing.T) {
+			s, err := Resolve(File("job.yaml", []byte("data: d\n"+option+": "+value)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if got := s.ForSubmission(); got != s {
+				t.Errorf("got the changes %v, want none", s.Changes(got))
+			}
+			if got := strings.Join(s.ListLateUnguardedFlags(), " "); got != "--"+option {
+				t.Errorf("got the flags %q, want --%s", got, option)
+			}
+		})
 	}
 }

@@ -2710,40 +2710,41 @@ func (x *JobName) GetId() string {
 }
 
 type Job struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Id              string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	State           Job_State              `protobuf:"varint,2,opt,name=state,proto3,enum=mp.v1.Job_State" json:"state,omitempty"`
-	Spec            []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`
-	Directory       string                 `protobuf:"bytes,4,opt,name=directory,proto3" json:"directory,omitempty"`
-	Update          uint64                 `protobuf:"varint,5,opt,name=update,proto3" json:"update,omitempty"`
-	Updates         uint64                 `protobuf:"varint,6,opt,name=updates,proto3" json:"updates,omitempty"` // of the whole job; 0: not known yet
-	EpochsDone      uint32                 `protobuf:"varint,7,opt,name=epochs_done,json=epochsDone,proto3" json:"epochs_done,omitempty"`
-	View            uint64                 `protobuf:"varint,8,opt,name=view,proto3" json:"view,omitempty"`
-	Workers         uint32                 `protobuf:"varint,9,opt,name=workers,proto3" json:"workers,omitempty"`      // in the view
-	Submitted       int64                  `protobuf:"varint,10,opt,name=submitted,proto3" json:"submitted,omitempty"` // Unix nanoseconds
-	Started         int64                  `protobuf:"varint,11,opt,name=started,proto3" json:"started,omitempty"`
-	Ended           int64                  `protobuf:"varint,12,opt,name=ended,proto3" json:"ended,omitempty"`
-	Reason          string                 `protobuf:"bytes,13,opt,name=reason,proto3" json:"reason,omitempty"` // of its state
-	Outcome         *Outcome               `protobuf:"bytes,14,opt,name=outcome,proto3" json:"outcome,omitempty"`
-	ImagesPerSecond float64                `protobuf:"fixed64,15,opt,name=images_per_second,json=imagesPerSecond,proto3" json:"images_per_second,omitempty"`
-	Files           []*FileState           `protobuf:"bytes,17,rep,name=files,proto3" json:"files,omitempty"`                              // of its SubmitRequest; whole: a coordinator has it
-	Decided         string                 `protobuf:"bytes,18,opt,name=decided,proto3" json:"decided,omitempty"`                          // which open options the coordinator set when the job started, and why
-	Kind            string                 `protobuf:"bytes,19,opt,name=kind,proto3" json:"kind,omitempty"`                                // "attack"; empty: training
-	MinWorkers      uint32                 `protobuf:"varint,20,opt,name=min_workers,json=minWorkers,proto3" json:"min_workers,omitempty"` // as submitted, as are the next three
-	MaxWorkers      uint32                 `protobuf:"varint,21,opt,name=max_workers,json=maxWorkers,proto3" json:"max_workers,omitempty"`
-	Priority        int32                  `protobuf:"varint,22,opt,name=priority,proto3" json:"priority,omitempty"`
-	MixedDevices    bool                   `protobuf:"varint,23,opt,name=mixed_devices,json=mixedDevices,proto3" json:"mixed_devices,omitempty"`
-	Arithmetic      string                 `protobuf:"bytes,24,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"` // that it is bound to; empty before it starts, and with mixed devices
-	Data            *Dataset               `protobuf:"bytes,25,opt,name=data,proto3" json:"data,omitempty"`
-	WorkerIds       []uint64               `protobuf:"varint,26,rep,packed,name=worker_ids,json=workerIds,proto3" json:"worker_ids,omitempty"` // of its workers, in rank order
-	WorkerNames     []string               `protobuf:"bytes,27,rep,name=worker_names,json=workerNames,proto3" json:"worker_names,omitempty"`   // of the same
-	Waiting         string                 `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`                              // why a queued or running job has no workers; empty: it has some
-	Uid             string                 `protobuf:"bytes,29,opt,name=uid,proto3" json:"uid,omitempty"`                                      // unique across clusters, unlike id. Empty from coordinators of earlier versions
-	Fingerprint     string                 `protobuf:"bytes,30,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                      // as submitted, as is explicit. Empty: neither was recorded
-	Explicit        []string               `protobuf:"bytes,31,rep,name=explicit,proto3" json:"explicit,omitempty"`
-	Open            []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"` // options that are still to be chosen when it starts, including "shards"
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state            protoimpl.MessageState `protogen:"open.v1"`
+	Id               string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	State            Job_State              `protobuf:"varint,2,opt,name=state,proto3,enum=mp.v1.Job_State" json:"state,omitempty"`
+	Spec             []byte                 `protobuf:"bytes,3,opt,name=spec,proto3" json:"spec,omitempty"`
+	Directory        string                 `protobuf:"bytes,4,opt,name=directory,proto3" json:"directory,omitempty"`
+	Update           uint64                 `protobuf:"varint,5,opt,name=update,proto3" json:"update,omitempty"`
+	Updates          uint64                 `protobuf:"varint,6,opt,name=updates,proto3" json:"updates,omitempty"` // of the whole job; 0: not known yet
+	EpochsDone       uint32                 `protobuf:"varint,7,opt,name=epochs_done,json=epochsDone,proto3" json:"epochs_done,omitempty"`
+	View             uint64                 `protobuf:"varint,8,opt,name=view,proto3" json:"view,omitempty"`
+	Workers          uint32                 `protobuf:"varint,9,opt,name=workers,proto3" json:"workers,omitempty"`      // in the view
+	Submitted        int64                  `protobuf:"varint,10,opt,name=submitted,proto3" json:"submitted,omitempty"` // Unix nanoseconds
+	Started          int64                  `protobuf:"varint,11,opt,name=started,proto3" json:"started,omitempty"`
+	Ended            int64                  `protobuf:"varint,12,opt,name=ended,proto3" json:"ended,omitempty"`
+	Reason           string                 `protobuf:"bytes,13,opt,name=reason,proto3" json:"reason,omitempty"` // of its state
+	Outcome          *Outcome               `protobuf:"bytes,14,opt,name=outcome,proto3" json:"outcome,omitempty"`
+	ImagesPerSecond  float64                `protobuf:"fixed64,15,opt,name=images_per_second,json=imagesPerSecond,proto3" json:"images_per_second,omitempty"`
+	Files            []*FileState           `protobuf:"bytes,17,rep,name=files,proto3" json:"files,omitempty"`                              // of its SubmitRequest; whole: a coordinator has it
+	Decided          string                 `protobuf:"bytes,18,opt,name=decided,proto3" json:"decided,omitempty"`                          // which open options the coordinator set when the job started, and why
+	Kind             string                 `protobuf:"bytes,19,opt,name=kind,proto3" json:"kind,omitempty"`                                // "attack"; empty: training
+	MinWorkers       uint32                 `protobuf:"varint,20,opt,name=min_workers,json=minWorkers,proto3" json:"min_workers,omitempty"` // as submitted, as are the next three
+	MaxWorkers       uint32                 `protobuf:"varint,21,opt,name=max_workers,json=maxWorkers,proto3" json:"max_workers,omitempty"`
+	Priority         int32                  `protobuf:"varint,22,opt,name=priority,proto3" json:"priority,omitempty"`
+	MixedDevices     bool                   `protobuf:"varint,23,opt,name=mixed_devices,json=mixedDevices,proto3" json:"mixed_devices,omitempty"`
+	Arithmetic       string                 `protobuf:"bytes,24,opt,name=arithmetic,proto3" json:"arithmetic,omitempty"` // that it is bound to; empty before it starts, and with mixed devices
+	Data             *Dataset               `protobuf:"bytes,25,opt,name=data,proto3" json:"data,omitempty"`
+	WorkerIds        []uint64               `protobuf:"varint,26,rep,packed,name=worker_ids,json=workerIds,proto3" json:"worker_ids,omitempty"` // of its workers, in rank order
+	WorkerNames      []string               `protobuf:"bytes,27,rep,name=worker_names,json=workerNames,proto3" json:"worker_names,omitempty"`   // of the same
+	Waiting          string                 `protobuf:"bytes,28,opt,name=waiting,proto3" json:"waiting,omitempty"`                              // why a queued or running job has no workers; empty: it has some
+	Uid              string                 `protobuf:"bytes,29,opt,name=uid,proto3" json:"uid,omitempty"`                                      // unique across clusters, unlike id. Empty from coordinators of earlier versions
+	Fingerprint      string                 `protobuf:"bytes,30,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`                      // as submitted, as is explicit. Empty: neither was recorded
+	Explicit         []string               `protobuf:"bytes,31,rep,name=explicit,proto3" json:"explicit,omitempty"`
+	Open             []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"`                                                  // options that are still to be chosen when it starts, including "shards"
+	CoordinatorLevel uint32                 `protobuf:"varint,33,opt,name=coordinator_level,json=coordinatorLevel,proto3" json:"coordinator_level,omitempty"` // membership.Level of the program that answers. 0 below level 8
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Job) Reset() {
@@ -2991,6 +2992,13 @@ func (x *Job) GetOpen() []string {
 		return x.Open
 	}
 	return nil
+}
+
+func (x *Job) GetCoordinatorLevel() uint32 {
+	if x != nil {
+		return x.CoordinatorLevel
+	}
+	return 0
 }
 
 type JobDetail struct {
@@ -4828,7 +4836,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xf0\a\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\x9d\b\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -4867,7 +4875,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\x03uid\x18\x1d \x01(\tR\x03uid\x12 \n" +
 	"\vfingerprint\x18\x1e \x01(\tR\vfingerprint\x12\x1a\n" +
 	"\bexplicit\x18\x1f \x03(\tR\bexplicit\x12\x12\n" +
-	"\x04open\x18  \x03(\tR\x04open\"_\n" +
+	"\x04open\x18  \x03(\tR\x04open\x12+\n" +
+	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\"_\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06QUEUED\x10\x00\x12\v\n" +
