@@ -11,7 +11,8 @@ package membership
 //  5. concurrent jobs (ConcurrentLevel)
 //  6. unique job IDs, and taking over newer checkpoints from a run directory (identityLevel)
 //  7. typed fields in addition to the text of reasons (typedLevel)
-//  8. epochs without their incomplete batch (DropLastLevel), changes to the number of shards (ReshardLevel)
+//  8. epochs without their incomplete batch (DropLastLevel), changes to the number of shards (ReshardLevel),
+//     and the time of a revocation (revokeTimeLevel)
 const Level = 8
 
 // DropLastLevel is the Level from which all coordinators count the updates of a job with Plan.DropLast alike.
