@@ -102,7 +102,7 @@ func (m *stallMeter) updateStatus(change func(*mppb.Status)) {
 	}
 }
 
-// BenchmarkSaveStall trains ResNet-18 with an EMA in epochs of 45 images, as in the middle of a long run.
+// BenchmarkSaveStall trains ResNet-18 in epochs of 45 images, with the initial stallBurst already spent.
 func BenchmarkSaveStall(b *testing.B) {
 	b.Run("every epoch", func(b *testing.B) { measureSaveStall(b, 1000, 10*time.Second) })
 	b.Run("default", func(b *testing.B) { measureSaveStall(b, 0, 80*time.Second) })
@@ -111,6 +111,7 @@ func BenchmarkSaveStall(b *testing.B) {
 func measureSaveStall(b *testing.B, checkpointEvery int, duration time.Duration) {
 	s, p, meter := testjob.Short(b, "resnet18", 1), testjob.Images(b), &stallMeter{}
 	s.Epochs, s.ImageSize, s.CheckpointEvery = 2400, "64", checkpointEvery
+	s.EMA = 0 // The meter would count swapping it out, which belongs to the validation.
 	device, err := ops.OpenDevice(ops.DeviceConfig{GPU: ops.CPU, Threads: s.Threads})
 	if err != nil {
 		b.Fatal(err)

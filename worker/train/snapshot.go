@@ -67,19 +67,28 @@ func (st *State) snapshot() (*Snapshot, error) {
 // after a best epoch, so it omits the rest of a snapshot.
 func copyValidatedWeights(st *State) (weights []checkpoint.Tensor, err error) {
 	err = st.env.Device.Do(context.Background(), func(s *ops.Scope) (err error) {
-		if st.ema != nil {
-			st.ema.Swap(s)
-			defer st.ema.Swap(s)
-		}
 		reader := &spoolReader{spool: st.env.Spool, scope: s, buffers: map[*ops.Flat]*checkpoint.Buffer{}}
-		weights, err = st.modelTensors(reader.read)
+		var state checkpoint.State
+		state.Model, err = st.modelTensors(func(f *ops.Flat, p *ops.Param) ([]byte, error) {
+			if isAveraged := st.ema != nil && f != st.Model.Fixed; isAveraged {
+				return nil, nil
+			}
+			return reader.read(f, p)
+		})
+		if err == nil && st.ema != nil {
+			var averages []optim.Tensor
+			averages, err = st.ema.State(reader.read)
+			for _, t := range averages {
+				state.Optimizer = append(state.Optimizer, checkpoint.Tensor{Name: t.Name, Shape: t.Shape, DType: checkpoint.F32, Data: t.Data})
+			}
+		}
+		weights = network.ValidationWeights(&state)
 		for _, b := range reader.buffers {
 			b.Attach(weights)
 		}
 		return cmp.Or(err, s.Err())
 	})
 	if err != nil {
-		st.Valid = false // The EMA may still be in place.
 		return nil, fmt.Errorf("copy the best weights after update %d: %w", st.Position.Step, err)
 	}
 	return weights, nil
