@@ -2,11 +2,8 @@ package coordinator
 
 import (
 	"context"
-	"io"
-	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -15,8 +12,6 @@ import (
 
 	"mp/coordinator/membership"
 	"mp/internal/ctxtime"
-	"mp/internal/metrics"
-	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
 )
@@ -158,57 +153,4 @@ func (h handover) isLogReplicated(ctx context.Context, log *mppb.FileName) bool 
 		}
 	}
 	return replicas >= h.quorum
-}
-
-// hasPeersEvents reports whether this node's unrecorded logs of a job have the events of all reachable peers,
-// and so may replace their logs.
-func (c *Coordinator) hasPeersEvents(ctx context.Context, job string) bool {
-	for _, name := range rundir.LogFiles() {
-		log, wanted := &mppb.FileName{Job: job, Path: name}, eventSet{}
-		for _, p := range c.otherPeers() {
-			theirs, _ := c.readEventSet(ctx, p, log)
-			maps.Copy(wanted, theirs)
-		}
-		if len(wanted) == 0 {
-			continue
-		}
-		if own, _ := c.readEventSet(ctx, Peer{ID: c.cfg.ID, Address: c.address}, log); !own.includes(wanted) {
-			return false
-		}
-	}
-	return true
-}
-
-// eventSet holds events by their Identity.
-type eventSet map[uint64]bool
-
-func (s eventSet) includes(other eventSet) bool {
-	for id := range other {
-		if !s[id] {
-			return false
-		}
-	}
-	return true
-}
-
-// readEventSet returns the valid events in a node's log. A missing log has none.
-func (c *Coordinator) readEventSet(ctx context.Context, p Peer, log *mppb.FileName) (eventSet, error) {
-	r, w := io.Pipe()
-	var reading sync.WaitGroup
-	events := eventSet{}
-	reading.Go(func() {
-		defer r.Close()
-		for e := range metrics.NewLines(r).Events() {
-			events[e.Identity()] = true
-		}
-	})
-	err := c.readFromPeer(ctx, p, log, client.Receiver{
-		Start: func(*mppb.FileState) error { return nil },
-		Write: func(data []byte) error { _, err := w.Write(data); return err },
-	})
-	w.Close()
-	if reading.Wait(); status.Code(err) == codes.NotFound {
-		return events, nil
-	}
-	return events, err
 }

@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"unicode/utf8"
 
 	"mp/coordinator/membership"
 	"mp/internal/atomicfile"
@@ -35,6 +36,7 @@ type jobFile struct {
 	dir       string
 	lookupJob func() (*mppb.Job, error)
 	final     bool // the file will not change again
+	isDerived bool // only coordinators write the file, unlike in mp train
 
 	autoSize bool     // the job was submitted without data, so its workers choose the image sizes
 	resolved job.Spec // the specification that the workers report
@@ -105,7 +107,8 @@ func (f *jobFile) write(j *mppb.Job) error {
 	if j.Decided != "" { // it describes the options that the coordinator chose
 		text = append([]byte("# chosen when the job started: "+j.Decided+"\n"), text...)
 	}
-	asSubmitted := old != nil && j.Decided == "" && !f.autoSize
+	isDamaged := f.isDerived && (bytes.HasPrefix(text, old) || !utf8.Valid(old) || len(old) == len(text))
+	asSubmitted := old != nil && !isDamaged && j.Decided == "" && !f.autoSize
 	if asSubmitted || bytes.Equal(old, text) {
 		return nil
 	}

@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -9,22 +10,28 @@ import (
 	"syscall"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"mp/coordinator/server"
 	"mp/internal/glob"
 	"mp/internal/process"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 )
 
 // cluster is coordinators and their workers, as child processes.
 type cluster struct {
 	*shell
-	dir          string
-	address      string              // of all coordinators, for --coordinator
-	nodes, spare []*node             // the members, and those that can be added
-	bucket       *bucket             // nil: no copies
-	faulty       map[target]bool     // the kinds of process whose disks fail in this sequence
-	failedDisks  []*disk             // that have had a fault
-	workers      [maxWorkers]*worker // by slot; nil: none
-	started      int                 // workers started so far
+	dir             string
+	address         string              // of all coordinators, for --coordinator
+	nodes, spare    []*node             // the members, and those that can be added
+	bucket          *bucket             // nil: no copies
+	faulty          map[target]bool     // the kinds of process whose disks fail in this sequence
+	withoutLibtorch []string            // see stubLibtorch
+	leader          *client.Client      // for polling, which is too frequent for commands
+	failedDisks     []*disk             // that have had a fault
+	workers         [maxWorkers]*worker // by slot; nil: none
+	started         int                 // workers started so far
 }
 
 type worker struct {
@@ -42,14 +49,22 @@ func (c *cluster) clientArgs(args ...string) []string {
 	return append(args, "--coordinator="+c.address, "--wait="+waitTimeout.String(), "--json")
 }
 
+func (c *cluster) callLeader(call func(context.Context, grpc.ClientConnInterface) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), *waitTimeout)
+	defer cancel()
+	return c.leader.Do(ctx, call)
+}
+
 // listJobs returns the jobs by ID.
 func (c *cluster) listJobs() (map[string]server.JobInfo, error) {
-	var list struct{ Jobs []server.JobInfo }
-	err := runUnlogged(c.clientArgs("jobs")...).decode(&list)
 	jobs := map[string]server.JobInfo{}
-	for _, j := range list.Jobs {
-		jobs[j.ID] = j
-	}
+	err := c.callLeader(func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		list, err := mppb.NewClusterClient(conn).Jobs(ctx, &mppb.JobsRequest{})
+		for _, j := range list.GetJobs() {
+			jobs[j.Id] = server.NewJobInfo(j)
+		}
+		return err
+	})
 	return jobs, err
 }
 
@@ -58,6 +73,10 @@ func (c *cluster) startProcess(config process.Config, d *disk) (*process.Process
 	c.logf("mp %s &  # %s", strings.Join(config.Args, " "), config.Name)
 	if config.Program = testBinary(); config.Stderr == nil {
 		config.Log = c.path(config.Name + ".log")
+	}
+	config.ExtraEnv = append(config.ExtraEnv, quietRuntime...)
+	if computes := config.Args[0] == "worker" || config.Args[0] == "train"; !computes {
+		config.ExtraEnv = append(config.ExtraEnv, c.withoutLibtorch...)
 	}
 	if d != nil {
 		return d.start(config, c.dir)
@@ -189,7 +208,7 @@ func (c *cluster) checkProcesses() error {
 
 // poll calls done until it returns true or an error, a process exits, or -patience elapses.
 func (c *cluster) poll(what string, done func() (bool, error)) error {
-	tick := time.NewTicker(5 * time.Millisecond)
+	tick := time.NewTicker(20 * time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(*waitTimeout); ; <-tick.C {
 		if err := c.checkProcesses(); err != nil {

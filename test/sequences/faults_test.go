@@ -66,11 +66,11 @@ func (c *cluster) repairSoon() {
 	}
 }
 
-// canWork reports whether a worker, a majority of the coordinators and the bucket have working disks.
+// canWork reports whether a worker and a majority of the coordinators have working disks.
 func (c *cluster) canWork() bool {
 	healthy := slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool { return n.isBroken() })
 	hasWorker := slices.ContainsFunc(c.workers[:], func(w *worker) bool { return w != nil && !w.isBroken() })
-	return hasWorker && len(healthy) > len(c.nodes)/2 && (c.bucket == nil || !c.bucket.isBroken())
+	return hasWorker && len(healthy) > len(c.nodes)/2
 }
 
 var diskErrors = regexp.MustCompile(`no space left on device|input/output error`)

@@ -2,6 +2,7 @@ package sequences
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -11,8 +12,12 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/grpc"
+
 	"mp/internal/exitcode"
 	"mp/internal/process"
+	"mp/internal/protocol/client"
+	"mp/internal/protocol/mppb"
 	"mp/test/testutil"
 )
 
@@ -42,6 +47,11 @@ func (c *cluster) reserveNodes(t *testing.T, members, total int) {
 		c.address = strings.TrimPrefix(c.address+","+c.spare[i].address, ",")
 	}
 	c.nodes, c.spare = slices.Clone(c.spare[:members]), c.spare[members:]
+	var err error
+	if c.leader, err = client.NewClient(client.ClientConfig{Addresses: strings.Split(c.address, ",")}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.leader.Close() })
 }
 
 // startCoordinators starts the given members and waits until they listen.
@@ -73,14 +83,12 @@ func (c *cluster) startCoordinators(nodes ...*node) error {
 	return c.poll("the coordinators to listen", func() (bool, error) { return !slices.ContainsFunc(nodes, isStarting), nil })
 }
 
-// memberState is a row of mp coordinator members.
-type memberState struct {
-	ID           string
-	Leads, Votes bool
-}
-
-func (c *cluster) listMembers() (all []memberState, err error) {
-	err = runUnlogged(c.clientArgs("coordinator", "members")...).decode(&all)
+func (c *cluster) listMembers() (all []*mppb.Coordinator, err error) {
+	err = c.callLeader(func(ctx context.Context, conn grpc.ClientConnInterface) error {
+		list, err := mppb.NewCoordinatorsClient(conn).List(ctx, &mppb.ListRequest{})
+		all = list.GetCoordinators()
+		return err
+	})
 	return all, err
 }
 
@@ -91,7 +99,7 @@ func (c *cluster) leaderFirst() ([]*node, error) {
 	}
 	members, err := c.listMembers()
 	for i, n := range c.nodes {
-		if slices.Contains(members, memberState{ID: n.id, Leads: true, Votes: true}) {
+		if slices.ContainsFunc(members, func(m *mppb.Coordinator) bool { return m.Leads && m.Id == n.id }) {
 			return slices.Concat(c.nodes[i:], c.nodes[:i]), nil
 		}
 	}
@@ -114,7 +122,7 @@ func (c *cluster) awaitVoters() error {
 	return c.poll("all members to vote", func() (bool, error) {
 		time.Sleep(2 * listInterval)
 		members, err := c.listMembers()
-		return !slices.ContainsFunc(members, func(m memberState) bool { return !m.Votes }), err
+		return !slices.ContainsFunc(members, func(m *mppb.Coordinator) bool { return !m.Votes }), err
 	})
 }
 

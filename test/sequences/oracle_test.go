@@ -15,8 +15,10 @@ import (
 // oracle provides the model, the datasets and the reference results of mp train. All sequences
 // share it. It is safe for concurrent use.
 type oracle struct {
-	dir     string
-	results sync.Map // oracleKey: func() (localcluster.Result, error)
+	dir             string
+	withoutLibtorch []string // see stubLibtorch
+	results         sync.Map // oracleKey: func() (localcluster.Result, error)
+	verified        sync.Map // the runs that passed mp verify, by describeReplay
 }
 
 type oracleKey struct {
@@ -35,7 +37,11 @@ func newOracle(dir string) (*oracle, error) {
 	if out, err := exec.Command("tar", "-xzf", archive, "-C", dir, modelFile).CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("extract %s: %w\n%s", modelFile, err, out)
 	}
-	o := &oracle{dir: dir}
+	stubs, err := stubLibtorch(dir)
+	if err != nil {
+		return nil, err
+	}
+	o := &oracle{dir: dir, withoutLibtorch: stubs}
 	for i, name := range datasets {
 		synth := runUnlogged("data", "synth", o.dataset(name), "--classes=3", "--train-images=12", "--val-images=3", fmt.Sprint("--seed=", i+1))
 		if err := errors.Join(synth.expectSuccess(), runUnlogged("data", "pack", o.dataset(name)).expectSuccess()); err != nil {

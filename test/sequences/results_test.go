@@ -1,13 +1,17 @@
 package sequences
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 
 	"mp/coordinator/server"
 	"mp/internal/exitcode"
+	"mp/internal/metrics"
 	"mp/internal/result"
+	"mp/internal/rundir"
 )
 
 // This file checks invariant 1: a finished job has the weights of mp train, and it verifies.
@@ -50,7 +54,7 @@ func (x *execution) verify(j modelJob) error {
 	if isComplete, err := x.fetchStored(j, dir, diskFault{}); err != nil || !isComplete {
 		return err
 	}
-	if err := errors.Join(x.awaitReplicas(j, dir), x.checkCopy(j, listed[j.id])); err != nil || j.mayHaveLostMetadata() {
+	if err := errors.Join(x.awaitReplicas(j, dir), x.awaitCopy(j, listed[j.id])); err != nil || j.mayHaveLostMetadata() {
 		return err
 	}
 	var saved struct {
@@ -63,6 +67,10 @@ func (x *execution) verify(j modelJob) error {
 	if want := listed[j.id].Outcome.SHA256; saved.SHA256 != want {
 		return fmt.Errorf("the last checkpoint of %s has the weights %.12s, its result %.12s", j.id, saved.SHA256, want)
 	}
+	replayKey := describeReplay(j, dir, saved.SHA256)
+	if _, hasPassed := x.oracle.verified.Load(replayKey); hasPassed && x.hasStorageFaults {
+		return nil
+	}
 	output := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
 	if saved.Step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
 		return output.expectCode(exitcode.BadInput)
@@ -74,5 +82,23 @@ func (x *execution) verify(j modelJob) error {
 	if !verdict.Passed {
 		return fmt.Errorf("%s does not verify: %+v", j.id, verdict)
 	}
+	x.oracle.verified.Store(replayKey, true)
 	return nil
+}
+
+// describeReplay summarizes what mp verify reads of a run whose checkpoints are valid. Replays are
+// costly, and most faults leave no trace in it.
+func describeReplay(j modelJob, dir, weights string) string {
+	parts := []string{fmt.Sprint(j.options, j.firstStep, weights, match(dir, rundir.InputsFolder+"/.*")), string(folder(dir).read(rundir.JobFile))}
+	for _, name := range rundir.LogFiles() {
+		err := metrics.Scan(bytes.NewReader(folder(dir).read(name)), func(e metrics.Event) {
+			if e.Start != nil {
+				parts = append(parts, fmt.Sprint(e.Start.Update, e.Start.TrainSHA256, e.Start.Arithmetic, string(e.Start.Job)))
+			} else if e.State != nil {
+				parts = append(parts, fmt.Sprint(*e.State))
+			}
+		})
+		parts = append(parts, fmt.Sprint(err))
+	}
+	return strings.Join(parts, "\n")
 }

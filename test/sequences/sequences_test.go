@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -37,6 +38,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(runAsMPEnv) != "" {
 		os.Exit(cmd.Main(os.Args[1:], os.Stdout, os.Stderr))
 	}
+	debug.SetGCPercent(400)
 	testutil.WithoutAWS()
 	if err := os.Setenv(runAsMPEnv, "1"); err != nil {
 		panic(err)
@@ -102,7 +104,7 @@ func chosenSeeds(fixed []uint64) (seeds []uint64) {
 
 // runSequence runs a sequence on a new cluster. It returns the violation with the commands that led to it, or "".
 func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
-	c := &cluster{shell: &shell{}, dir: t.TempDir(), faulty: map[target]bool{}}
+	c := &cluster{shell: &shell{}, dir: t.TempDir(), withoutLibtorch: o.withoutLibtorch, faulty: map[target]bool{}}
 	if s.coordinators > 0 {
 		c.reserveNodes(t, s.coordinators, maxNodes)
 	} else {

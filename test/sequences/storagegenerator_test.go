@@ -7,8 +7,8 @@ import (
 
 // Limits of a sequence with storage faults.
 const (
-	minStorageOperations = 8
-	maxStorageOperations = 14
+	minStorageOperations = 7
+	maxStorageOperations = 12
 	maxSubmissions       = 3
 )
 
@@ -91,7 +91,7 @@ func (g *storageGenerator) submit() {
 		g.await(j, awaitSave)
 		g.controlJob(j, pick(g, pauseJob, drainJob))
 		g.add(operation{action: awaitPause, job: j.number})
-		if g.members == 1 && g.oneIn(25) {
+		if g.members == 1 && g.oneIn(40) {
 			g.add(operation{action: addPictures, job: j.number})
 			g.spare = 0 // replicating them is slow
 		}

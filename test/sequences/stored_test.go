@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"mp/coordinator/server"
 	"mp/internal/checkpoint"
@@ -92,14 +93,32 @@ func (x *execution) checkCopy(j modelJob, info server.JobInfo) error {
 	if err != nil {
 		return err
 	}
+	defer os.RemoveAll(dir)
 	j.pictures = 0
 	return errors.Join(x.bucket.download(j.directory, dir), checkFinishedRun(j, info, dir))
+}
+
+// awaitCopy repairs the bucket and waits for the copy of a job, which follows its end.
+func (x *execution) awaitCopy(j modelJob, info server.JobInfo) (err error) {
+	if x.bucket != nil {
+		x.bucket.set(diskFault{})
+	}
+	timeout := x.poll("the copy of "+j.id, func() (bool, error) {
+		if err = x.checkCopy(j, info); err != nil {
+			time.Sleep(10 * listInterval)
+		}
+		return err == nil, nil
+	})
+	return errors.Join(timeout, err)
 }
 
 // resumeCopy trains a finished job for one more epoch, from the bucket alone.
 func (x *execution) resumeCopy(j modelJob) error {
 	listed, err := x.listJobs()
 	if err != nil || listed[j.id].State != "done" || !x.hasIntactCopy(j) {
+		return err
+	}
+	if err := x.awaitCopy(j, listed[j.id]); err != nil {
 		return err
 	}
 	runs, err := os.MkdirTemp(x.dir, "restored")

@@ -248,7 +248,7 @@ func (s *Server) start(ctx context.Context) (*server.Server, error) {
 		err = fmt.Errorf("start NATS on %s: timeout, not accepting connections after %v", where, startTimeout)
 	} else {
 		s.address.Store(running.Addr().(*net.TCPAddr))
-		err = s.ensureStream(ctx, running)
+		err = log.explain(s.ensureStream(ctx, running))
 	}
 	if err != nil {
 		running.Shutdown()
