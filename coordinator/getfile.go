@@ -31,6 +31,9 @@ func isServedUnrecorded(p string) bool {
 // this node's unrecorded files of a complete run. A log that is unrecorded, or has
 // grown since, is listed under its snapshotPath.
 func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.FileList, error) {
+	if err := c.completeLogs(ctx, name.Id); err != nil {
+		return nil, err
+	}
 	var all []membership.FileState
 	directory, list := "", &mppb.FileList{}
 	err := c.withJob(name.Id, func(s *membership.State, j *membership.Job) {

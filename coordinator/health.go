@@ -70,6 +70,7 @@ const factsTimeout = time.Second
 func (c *Coordinator) Facts() metrics.ClusterStats {
 	out := metrics.ClusterStats{IsLeader: c.IsLeader()}
 	out.Disks = metrics.ReadDisks(map[string]string{"runs": c.cfg.RunsDir, "data-dir": c.cfg.DataDir})
+	out.UnderReplicatedFiles, out.LostFiles = c.countFilesAtRisk()
 	out.Failures, out.LeaderChanges = c.counters.read()
 	if node := c.raftNode.Load(); node != nil {
 		out.Term, out.Applied, out.Committed = node.raft.CurrentTerm(), node.raft.AppliedIndex(), node.raft.CommitIndex()

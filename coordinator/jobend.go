@@ -38,6 +38,9 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 			})
 			return
 		}
+		if ctx.Err() == nil && loop.yieldAfterDiskError(diskFailure{err}) {
+			return
+		}
 		if !warned && ctx.Err() == nil {
 			warned = true
 			c.warnOfFile(ctx, j.Id, j.Id+" waits until its files are stored: "+status.Convert(err).Message())

@@ -1,14 +1,19 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"io"
 	"maps"
+	"slices"
 	"sync"
+	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"mp/internal/ctxtime"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -16,6 +21,32 @@ import (
 )
 
 // This file compares the replicas of logs that are not recorded yet, and so have no checksum.
+
+// logRepairTime limits the wait for the events that peers send again.
+const logRepairTime = 5 * time.Second
+
+// completeLogs repairs the leader's unrecorded files of a job before a client lists them.
+// If its disk prevents that, it transfers the leadership and returns a redirect.
+func (c *Coordinator) completeLogs(ctx context.Context, job string) error {
+	loop := c.leading.Load()
+	if loop == nil || c.cfg.RepairRun == nil || !slices.Contains(c.OpenLogs(), job) {
+		return nil
+	}
+	for start := time.Now(); ctx.Err() == nil; ctxtime.Sleep(ctx, 2*tailInterval) {
+		err := c.cfg.RepairRun(job)
+		if j, _ := c.Job(job); err == nil && (j.GetState() == mppb.Job_RUNNING || c.hasPeersEvents(ctx, job)) {
+			return nil
+		}
+		if err == nil && time.Since(start) < logRepairTime {
+			continue
+		}
+		if loop.yieldAfterDiskError(c.fileError("the run of "+job, cmp.Or(err, errors.New("its logs lack events of other coordinators")))) {
+			return c.notLeader()
+		}
+		break // the checkpoints of a full disk must remain available
+	}
+	return nil
+}
 
 // hasPeersEvents reports whether this node's unrecorded logs of a job have the events of all reachable peers,
 // and so may replace their logs.

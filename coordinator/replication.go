@@ -154,6 +154,9 @@ func (loop *leaderLoop) recordFinishedRuns(ctx context.Context, scans map[string
 		first := cmp.Or(scans[j.id].first, now)
 		scans[j.id] = scanTimes{first, now}
 		loop.c.removeAttackFiles(j.id)
+		if repair := loop.c.cfg.RepairRun; repair != nil && slices.Contains(loop.c.OpenLogs(), j.id) && repair(j.id) != nil {
+			continue // a damaged file must not replace the other replicas
+		}
 		paths, err := loop.c.files.List(j.directory)
 		if err != nil {
 			loop.c.log.Debug("cannot list a run", "job", j.id, "error", err)

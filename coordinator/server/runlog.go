@@ -19,6 +19,7 @@ type runLog struct {
 	tail     metrics.Tail     // reads the events that were appended to the files
 	seen     map[uint64]bool  // events in the files, by their hash (Event.Identity)
 	coverage metrics.Coverage // finds the epochs and events that the files lack
+	jobFile  *jobFile         // one of files
 	refs     int
 }
 

@@ -166,6 +166,9 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 			srv.checkpointSaved.notify()
 		}
 	}
+	if c.Replicate {
+		c.Coordinator.RepairRun = srv.Runs.repair
+	}
 	c.Coordinator.ResolveOptions = resolveDeviceOptions
 	c.Coordinator.FlushLogs, c.Coordinator.PrepareRemoval = srv.flushLogs, srv.prepareRemoval
 	if c.Copies.to != nil {

@@ -109,7 +109,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return nil, fmt.Errorf("create the run directory: %w", err)
 	}
-	file := &jobFile{dir: dir, lookupJob: func() (*mppb.Job, error) { return r.LookupJob(job) }, final: r.fixedRun != "" || j.Started != 0}
+	file := &jobFile{dir: dir, isDerived: r.replicate, lookupJob: func() (*mppb.Job, error) { return r.LookupJob(job) }, final: r.fixedRun != "" || j.Started != 0}
 	if err := file.write(j); err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (r *runSinks) open(job string) (*runLog, error) {
 		return nil, err
 	}
 	all := metrics.Tee{metrics.NewSampleImageWriter(dir, files), file}
-	l := &runLog{run: run, uid: UIDOf(j), tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
+	l := &runLog{run: run, jobFile: file, uid: UIDOf(j), tail: metrics.Tail{Dir: dir}, seen: map[uint64]bool{}, refs: 1}
 	// Every node writes under one name, so that the copy recorded at the end replaces the others.
 	curves, err := tensorboard.New(tensorboard.Config{
 		Dir: filepath.Join(dir, rundir.TensorBoardFolder), Name: coordinator.DefaultConfig().ID,
@@ -134,6 +134,22 @@ func (r *runSinks) open(job string) (*runLog, error) {
 	l.release = func() { r.logs.CompareAndDelete(job, l) }
 	r.logs.Store(job, l)
 	return l, nil
+}
+
+// repair implements coordinator.Config.RepairRun.
+func (r *runSinks) repair(job string) error {
+	log, err := r.open(job) // it reopens damaged logs
+	if err != nil || log == nil {
+		return err
+	}
+	defer log.Close()
+	j, err := r.LookupJob(job)
+	if err != nil {
+		return err
+	}
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	return log.jobFile.write(j)
 }
 
 // openLogFiles opens the logs in dir. If they are replicated, it drops damaged lines, whose events the other

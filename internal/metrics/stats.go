@@ -19,9 +19,11 @@ type ClusterStats struct {
 	Workers       map[string]int    // counts by state; see WorkerStates
 	Jobs          []JobStats        // includes only the most recent finished jobs
 
-	Disks         []DiskStats
-	FailingCopies int    // runs whose last copy to --checkpoints failed
-	CopyFailures  uint64 // failed attempts since the process started
+	Disks                []DiskStats
+	UnderReplicatedFiles int    // recorded files that some coordinator lacks
+	LostFiles            int    // of which the leader found no intact copy
+	FailingCopies        int    // runs whose last copy to --checkpoints failed
+	CopyFailures         uint64 // failed attempts since the process started
 }
 
 // WorkerStates returns the keys of ClusterStats.Workers.

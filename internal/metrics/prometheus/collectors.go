@@ -44,6 +44,7 @@ type clusterCollector struct{ read func() metrics.ClusterStats }
 //   - quarantined: a device that is excluded after repeated failures
 //   - set_aside: its disk fails
 type clusterMetrics struct {
+	underReplicated, lostFiles  constMetric
 	failingCopies, copyFailures constMetric
 	disks                       diskMetrics
 
@@ -70,10 +71,12 @@ func newClusterMetrics() clusterMetrics {
 			"Training samples that committed updates skipped, according to the ledger. Should be 0.", "run"),
 		repeated: newConstMetric(gauge, "mp_repeated_samples",
 			"Training samples that committed updates used twice in an epoch, according to the ledger. Should be 0.", "run"),
-		checkpointAge: newConstMetric(gauge, "mp_checkpoint_age_seconds", "Seconds since the latest complete checkpoint of an active job.", "run"),
-		failingCopies: newConstMetric(gauge, "mp_failing_copies", "Runs whose last copy to --checkpoints failed."),
-		copyFailures:  newConstMetric(counter, "mp_copy_failures_total", "Failed attempts to copy a run to --checkpoints."),
-		disks:         newDiskMetrics(),
+		checkpointAge:   newConstMetric(gauge, "mp_checkpoint_age_seconds", "Seconds since the latest complete checkpoint of an active job.", "run"),
+		underReplicated: newConstMetric(gauge, "mp_under_replicated_files", "Run files that this coordinator lacks, or that another has not received."),
+		lostFiles:       newConstMetric(gauge, "mp_lost_files", "Run files of which no intact replica or copy was found."),
+		failingCopies:   newConstMetric(gauge, "mp_failing_copies", "Runs whose last copy to --checkpoints failed."),
+		copyFailures:    newConstMetric(counter, "mp_copy_failures_total", "Failed attempts to copy a run to --checkpoints."),
+		disks:           newDiskMetrics(),
 	}
 }
 
@@ -83,7 +86,7 @@ func (c clusterCollector) Describe(to chan<- *client.Desc) {
 	for _, f := range []constMetric{
 		t.isLeader, t.term, t.applied, t.committed, t.leaderChanges, t.failures, t.workers,
 		t.jobs, t.update, t.updates, t.epochs, t.lost, t.repeated, t.checkpointAge,
-		t.failingCopies, t.copyFailures, t.disks.free, t.disks.size,
+		t.underReplicated, t.lostFiles, t.failingCopies, t.copyFailures, t.disks.free, t.disks.size,
 	} {
 		to <- f.desc
 	}
@@ -101,6 +104,8 @@ func (c clusterCollector) Collect(to chan<- client.Metric) {
 	to <- t.applied.withValue(float64(stats.Applied))
 	to <- t.committed.withValue(float64(stats.Committed))
 	to <- t.leaderChanges.withValue(float64(stats.LeaderChanges))
+	to <- t.underReplicated.withValue(float64(stats.UnderReplicatedFiles))
+	to <- t.lostFiles.withValue(float64(stats.LostFiles))
 	to <- t.failingCopies.withValue(float64(stats.FailingCopies))
 	to <- t.copyFailures.withValue(float64(stats.CopyFailures))
 	t.disks.collect(to, stats.Disks)

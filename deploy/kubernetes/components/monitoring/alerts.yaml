@@ -59,6 +59,20 @@ spec:
           annotations:
             summary: The latest checkpoint of {{ $labels.run }} in {{ $labels.namespace }} is older than two hours
             description: If all workers fail now, the work since then is lost. Lower --checkpoint-every, or check the coordinators' disks.
+        - alert: MPFilesUnderReplicated
+          expr: max by (namespace) (mp_under_replicated_files) > 0
+          for: 15m
+          labels: {severity: warning}
+          annotations:
+            summary: A coordinator in {{ $labels.namespace }} lacks run files
+            description: Check that all coordinators are running, and that their disks have free space. Their logs name the files.
+        - alert: MPFilesLost
+          expr: max by (namespace) (mp_lost_files) > 0
+          for: 1m
+          labels: {severity: critical}
+          annotations:
+            summary: Run files in {{ $labels.namespace }} have no intact copy
+            description: The jobs' events name them. Put them back into --runs of any coordinator, or remove the jobs.
         - alert: MPCopiesFailing
           expr: max by (namespace) (mp_failing_copies) > 0
           for: 5m
