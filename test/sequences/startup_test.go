@@ -15,7 +15,7 @@ import (
 var quietRuntime = []string{"GOGC=800", "GOMAXPROCS=1"}
 
 // stubLibtorch returns the variables for a process that computes nothing, such as a coordinator. They replace the libraries
-// that load libtorch, which takes half a second, with functions that abort. It writes these to dir.
+// that load libtorch, which takes half a second, with functions that do nothing. It writes these to dir.
 func stubLibtorch(dir string) ([]string, error) {
 	binary, err := elf.Open(testBinary())
 	if err != nil {
@@ -29,12 +29,12 @@ func stubLibtorch(dir string) ([]string, error) {
 	var source strings.Builder
 	for _, s := range symbols {
 		if s.Library == "" { // those of libc have one
-			fmt.Fprintf(&source, "void %s(void) __attribute__((alias(\"stub\")));\n", s.Name)
+			fmt.Fprintf(&source, "long %s(void) __attribute__((alias(\"stub\")));\n", s.Name)
 		}
 	}
 	library := filepath.Join(dir, "libmpops.so")
 	compile := exec.Command("cc", "-shared", "-fPIC", "-x", "c", "-o", library, "-")
-	compile.Stdin = strings.NewReader("static void stub(void) { __builtin_trap(); }\n" + source.String())
+	compile.Stdin = strings.NewReader("static long stub(void) { return 0; }\n" + source.String())
 	if out, err := compile.CombinedOutput(); err != nil {
 		return nil, fmt.Errorf("compile %s: %w\n%s", library, err, out)
 	}
