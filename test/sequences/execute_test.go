@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,6 +16,7 @@ type execution struct {
 	jobs     map[int]modelJob            // those in the cluster, by the number of their submission
 	backups  map[string]map[int]modelJob // jobs by backup file
 	userRuns map[string]userRun          // by directory name
+	replays  []func() error              // run once the cluster has stopped, which would slow them down
 	guard    fileGuard
 }
 
@@ -61,7 +63,12 @@ func (x *execution) execute(operations []operation) error {
 			return err
 		}
 	}
-	return x.check()
+	err := x.check()
+	x.close()
+	for _, replay := range x.replays {
+		err = errors.Join(err, replay())
+	}
+	return err
 }
 
 func (x *execution) apply(op operation) error {

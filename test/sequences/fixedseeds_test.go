@@ -103,11 +103,18 @@ func situationsOf(seed uint64) map[string]bool {
 
 // A change to the generator changes the sequences of all seeds.
 func TestFixedSeedsHaveEverySituation(t *testing.T) {
+	t.Run("operations", func(t *testing.T) { checkSituations(t, fixedSeeds, slices.Sorted(maps.Keys(situations)), situationsOf) })
+	t.Run("storage", func(t *testing.T) {
+		checkSituations(t, fixedStorageSeeds, slices.Sorted(maps.Keys(storageSituations)), storageSituationsOf)
+	})
+}
+
+func checkSituations(t *testing.T, seeds []uint64, names []string, situationsOf func(seed uint64) map[string]bool) {
 	covered := map[string]bool{}
-	for _, seed := range fixedSeeds {
+	for _, seed := range seeds {
 		maps.Copy(covered, situationsOf(seed))
 	}
-	for name := range situations {
+	for _, name := range names {
 		if covered[name] {
 			continue
 		}
@@ -120,5 +127,3 @@ func TestFixedSeedsHaveEverySituation(t *testing.T) {
 		t.Errorf("no fixed seed has %s; add one of %v", name, candidates)
 	}
 }
-
-var fixedStorageSeeds = []uint64{1}

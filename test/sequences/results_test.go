@@ -44,7 +44,7 @@ func (x *execution) checkWeights(name string, opts options, weights, optimizer s
 	return nil
 }
 
-// verify fetches a finished job, compares its checkpoint with its result, and replays it.
+// verify fetches a finished job, compares its checkpoint with its result, and queues its replay.
 func (x *execution) verify(j modelJob) error {
 	listed, err := x.listJobs()
 	if err != nil || listed[j.id].State != "done" || j.filesLost {
@@ -67,12 +67,18 @@ func (x *execution) verify(j modelJob) error {
 	if want := listed[j.id].Outcome.SHA256; saved.SHA256 != want {
 		return fmt.Errorf("the last checkpoint of %s has the weights %.12s, its result %.12s", j.id, saved.SHA256, want)
 	}
-	replayKey := describeReplay(j, dir, saved.SHA256)
+	x.replays = append(x.replays, func() error { return x.replay(j, dir, saved.SHA256, saved.Step) })
+	return nil
+}
+
+// replay runs mp verify on a fetched run, whose last checkpoint has these weights and this step.
+func (x *execution) replay(j modelJob, dir, weights string, step int) error {
+	replayKey := describeReplay(j, dir, weights)
 	if _, hasPassed := x.oracle.verified.Load(replayKey); hasPassed && x.hasStorageFaults {
 		return nil
 	}
 	output := x.runOnDevice("verify", dir, "--all", x.oneWorkerFlag(), "--json")
-	if saved.Step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
+	if step == j.firstStep { // it resumed a run that was paused before its last validation, so there is no step to replay
 		return output.expectCode(exitcode.BadInput)
 	}
 	var verdict result.VerifyResult
