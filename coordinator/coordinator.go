@@ -59,6 +59,7 @@ type Coordinator struct {
 	raftNode            atomic.Pointer[raftNode]   // nil before Run and while the disk is full
 	leading             atomic.Pointer[leaderLoop] // the running leader loop; nil unless this node is the leader
 	transferActiveUntil atomic.Int64               // elapsed time until which a transfer counts as active; see noteTransferProgress
+	lastApplied         atomic.Int64               // elapsed time of the last log entry
 	nextYield           atomic.Int64               // elapsed time before which yieldAfterDiskError does nothing
 	stopping            chan struct{}              // closed when shutdown begins
 	background          sync.WaitGroup             // goroutines that exit once raft and the server have stopped
@@ -177,6 +178,7 @@ func (c *Coordinator) elapsed() time.Duration { return time.Since(c.started) }
 // workers and wakes the leader loop. Entries up to replayIndex were in the log at startup, and
 // queue no events.
 func (c *Coordinator) onApplied(a appliedEntry) {
+	c.lastApplied.Store(int64(c.elapsed()))
 	if len(a.result.Dropped) > 0 {
 		c.mirror.scheduleRemoval(a.job, a.result.Dropped)
 	}

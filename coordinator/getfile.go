@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"time"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
@@ -31,6 +32,9 @@ func isServedUnrecorded(p string) bool {
 // this node's unrecorded files of a complete run. A log that is unrecorded, or has
 // grown since, is listed under its snapshotPath.
 func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mppb.FileList, error) {
+	if err := c.redirectIfStale(ctx, name.Id); err != nil {
+		return nil, err
+	}
 	if err := c.completeLogs(ctx, name.Id); err != nil {
 		return nil, err
 	}
@@ -63,7 +67,7 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 		}
 		if i >= 0 { // use the recorded version, unless the file is a log that has grown since
 			grown := isLog(p) && c.hasFileOfMinSize(directory, membership.FileState{Path: p, Size: all[i].Size + 1})
-			if !grown {
+			if !grown || c.mirror.verifyLocal(directory, all[i]) != nil {
 				continue
 			}
 		}
@@ -87,6 +91,26 @@ func (c *clusterService) ListFiles(ctx context.Context, name *mppb.JobName) (*mp
 	}
 	list.UserFiles = c.files.UserFiles(directory)
 	return list, nil
+}
+
+// redirectIfStale redirects a client to the leader unless this node knows the final files of a job. In a
+// cluster that has had no leader for a while, it serves what it has.
+func (c *Coordinator) redirectIfStale(ctx context.Context, job string) error {
+	if c.IsLeader() || isPeerCall(ctx) {
+		return nil
+	}
+	isKnown, isFinal := false, false
+	c.fsm.read(func(s *membership.State) {
+		j := s.Job(job)
+		isKnown = j != nil || s.ArchivedJob(job) != nil
+		isFinal = isKnown && (j == nil || j.State.Ended() && !hasGrowingLogs(j))
+	})
+	leader, _ := c.Leader()
+	isLeaderless := leader == "" && c.elapsed()-time.Duration(c.lastApplied.Load()) > c.timeouts.Gather
+	if isFinal && c.Ready() == nil || isKnown && isLeaderless {
+		return nil
+	}
+	return c.notLeader()
 }
 
 // preferLeader redirects a client to the leader, if there is one. Unrecorded files differ between

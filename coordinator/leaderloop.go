@@ -154,7 +154,7 @@ func (loop *leaderLoop) proposeAsync(c membership.Command) func(context.Context)
 	if err != nil {
 		return func(context.Context) (membership.Result, error) { return membership.Result{}, err }
 	}
-	future := loop.raft.Apply(text, 0)
+	future := loop.raft.ApplyLog(newLogEntry(text), 0)
 	return func(ctx context.Context) (membership.Result, error) {
 		done := make(chan error, 1)
 		// This goroutine is not joined: raft never resolves the futures of entries that the state

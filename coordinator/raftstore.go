@@ -57,6 +57,11 @@ func openRaftStore(dir string) (raftStore, error) {
 			options := &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType}
 			s, err = raftboltdb.New(raftboltdb.Options{Path: path, BoltOptions: options, MsgpackUseNewTimeFormat: true})
 		}
+		if err == nil {
+			if err = checkLogEntries(s); err != nil {
+				s.Close()
+			}
+		}
 		return err
 	})
 	switch {

@@ -31,6 +31,9 @@ func (c *clusterService) GetFile(name *mppb.FileName, stream mppb.Cluster_GetFil
 	if f, ok := mppb.ParseAttackFile(name.Path); ok {
 		return c.getAttackFile(stream, name.Job, f)
 	}
+	if err := c.redirectIfStale(ctx, name.Job); err != nil {
+		return err
+	}
 	var f fileLookup
 	var err error
 	c.fsm.read(func(s *membership.State) {

@@ -8,12 +8,14 @@ import (
 	"io"
 	"io/fs"
 	"path"
+	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
+	"mp/internal/bounded"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/transfer"
@@ -62,7 +64,7 @@ func (c *Coordinator) listSources(w missingFile) (all []source) {
 	if !c.IsLeader() {
 		return all
 	}
-	if name := c.pointerTarget(w.job, w.file); name != "" {
+	if name := c.pointerTarget(w.job, w.file); name != "" && !c.isPointerOfTrain(w) {
 		all = append(all, readerSource("the cluster's state", w, func(context.Context) (io.ReadCloser, error) {
 			return io.NopCloser(strings.NewReader(name + "\n")), nil
 		}))
@@ -73,6 +75,12 @@ func (c *Coordinator) listSources(w missingFile) (all []source) {
 		}))
 	}
 	return all
+}
+
+// isPointerOfTrain reports whether a pointer names an existing checkpoint within mp train, which moves pointers itself.
+func (c *Coordinator) isPointerOfTrain(w missingFile) bool {
+	name, _ := bounded.ReadFile(filepath.Join(c.cfg.RunsDir, w.directory, w.file.Path), files.MaxPointerBytes)
+	return c.cfg.Embedded && c.files.HasCheckpoint(w.directory, strings.TrimSpace(string(name)))
 }
 
 func (c *Coordinator) peerSource(p Peer, w missingFile) source {

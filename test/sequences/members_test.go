@@ -203,8 +203,12 @@ func (x *execution) damageState(op operation) error {
 		return err
 	}
 	start := func() error { return cmp.Or(x.startCoordinators(n), x.awaitVoters(), x.checkProcesses()) }
-	if err := start(); err == nil || !strings.Contains(process.LastLine(n.Log, n.Name), "move the directory away") {
-		return err
+	err = start()
+	switch remedy := process.LastLine(n.Log, n.Name); {
+	case err != nil && strings.Contains(remedy, "move the directory away"):
+		return errors.Join(x.deleteDir(filepath.Base(n.data)), start())
+	case err != nil && strings.Contains(remedy, "remove that file"):
+		return errors.Join(x.deleteDir(filepath.Base(n.data)+"/raft/format.json"), start())
 	}
-	return errors.Join(x.deleteDir(filepath.Base(n.data)), start())
+	return err
 }

@@ -1,6 +1,7 @@
 package sequences
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -40,7 +41,7 @@ func TestMain(m *testing.M) {
 	}
 	debug.SetGCPercent(400)
 	testutil.WithoutAWS()
-	if err := os.Setenv(runAsMPEnv, "1"); err != nil {
+	if err := errors.Join(os.Setenv(runAsMPEnv, "1"), os.Setenv("GOGC", "800")); err != nil {
 		panic(err)
 	}
 	// cmd.Main handles these signals while it runs, so they would interrupt only one command. The child processes die with this one.

@@ -5,7 +5,7 @@ import (
 )
 
 // fixedStorageSeeds are the seeds of TestStorageFaults that CI runs. Together they cover storageSituations.
-var fixedStorageSeeds = []uint64{1}
+var fixedStorageSeeds = []uint64{55745, 38699, 9916, 6138}
 
 // storageSituations have each lost results or stalled a cluster. A function gets a sequence, split before one of its operations.
 var storageSituations = map[string]func(s sequence, before, rest []operation) bool{
