@@ -710,6 +710,53 @@ spec:
       expr: max by (namespace, run) (mp_checkpoint_age_seconds) > 7200
       labels:
         severity: warning
+    - alert: MPFilesUnderReplicated
+      annotations:
+        description: Check that all coordinators are running, and that their disks
+          have free space. Their logs name the files.
+        summary: A coordinator in {{ $labels.namespace }} lacks run files
+      expr: max by (namespace) (mp_under_replicated_files) > 0
+      for: 15m
+      labels:
+        severity: warning
+    - alert: MPFilesLost
+      annotations:
+        description: The jobs' events name them. Put them back into --runs of any
+          coordinator, or remove the jobs.
+        summary: Run files in {{ $labels.namespace }} have no intact copy
+      expr: max by (namespace) (mp_lost_files) > 0
+      for: 1m
+      labels:
+        severity: critical
+    - alert: MPCopiesFailing
+      annotations:
+        description: Their newest files are only on the coordinators. mp jobs show
+          ID names the files and the error.
+        summary: Runs in {{ $labels.namespace }} cannot be copied to --checkpoints
+      expr: max by (namespace) (mp_failing_copies) > 0
+      for: 5m
+      labels:
+        severity: warning
+    - alert: MPDiskSpaceLow
+      annotations:
+        description: Enlarge the volume, remove old jobs, or set --checkpoint-retention
+          and --cache-size.
+        summary: Less than 10 % of the disk of --{{ $labels.directory }} is free on
+          {{ $labels.instance }}
+      expr: mp_disk_free_bytes / mp_disk_size_bytes < 0.1
+      for: 5m
+      labels:
+        severity: warning
+    - alert: MPWorkerSetAside
+      annotations:
+        description: mp jobs names the worker and the cause. It returns automatically
+          once it can write again.
+        summary: A worker in {{ $labels.namespace }} gets no jobs because its disk
+          fails
+      expr: max by (namespace) (mp_workers{state="set_aside"}) > 0
+      for: 1m
+      labels:
+        severity: warning
 ---
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
