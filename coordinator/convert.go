@@ -225,7 +225,7 @@ func fromWorker(s *membership.State, w *membership.Worker, info membership.Worke
 	m := &mppb.WorkerInfo{
 		Worker: w.ID, Name: s.Name(w.ID), Host: w.Hello.Host, Device: w.Hello.Device, Address: w.Hello.Address, Joined: w.Joined,
 		Phase: mppb.Phase(st.Phase), Update: st.Update, ShardSeconds: st.ShardSeconds, ImagesPerSecond: st.ImagesPerSecond,
-		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: info.State, Standby: info.Standby, SetAside: st.DiskFault,
+		MemoryBytes: st.MemoryBytes, ArrivalSkew: st.ArrivalSkew, State: info.State, Standby: info.Standby, SetAside: st.DescribeFault(),
 		Machine: w.Hello.Machine, Arithmetic: w.Hello.Arithmetic,
 	}
 	if t := st.StepTime; t.Compute > 0 {

@@ -89,7 +89,7 @@ type jobList struct {
 	SetAside []server.WorkerInfo `json:"workers_set_aside,omitempty"`
 }
 
-// listSetAside returns the workers that get no jobs because of a fault. Errors are ignored, since
+// listSetAside returns the workers that are left out of jobs because of a fault. Errors are ignored, since
 // coordinators of early versions do not list workers.
 func listSetAside(ctx context.Context, leader *client.Client) []server.WorkerInfo {
 	ctx, cancel := context.WithTimeout(ctx, client.ShortTimeout)

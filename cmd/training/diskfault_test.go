@@ -3,11 +3,16 @@ package training
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
+	"mp/internal/process"
 	"mp/test/cmdtest"
 	"mp/test/testcluster"
+	"mp/test/testutil"
 	"mp/worker"
 )
 
@@ -48,4 +53,39 @@ func TestWorkerWithBrokenDiskIsSetAside(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWorkerWithBrokenCacheHoldsUpNoJob(t *testing.T) {
+	t.Parallel()
+	_, address := cmdtest.StartCoordinator(t, "--runs", t.TempDir(), "--expect-workers", "1", "--fail-after", "10s")
+	startWorker := func(name, cache, size string) *process.Process {
+		return cmdtest.StartProcess(t, "worker", "--coordinator", address, "--cpu", "--threads", "1", "--restart=false", "--listen", "127.0.0.1:0",
+			"--scratch", t.TempDir(), "--name", name, "--cache", cache, "--cache-size", size)
+	}
+	cache := filepath.Join(t.TempDir(), "cache")
+	mustSucceed(t, os.WriteFile(cache, nil, 0o644))
+	startWorker("broken", cache, "0")
+	startWorker("full", t.TempDir(), "1e-9")
+	args := cheapOptions(tinyDataset(t, 1))
+	awaitNamed := func(id string) {
+		for name, cause := range map[string]string{"broken": "not a directory", "full": "too large for the cache"} {
+			testutil.WaitUntil(t, "mp jobs names worker "+name+" and the cause", func() bool {
+				time.Sleep(200 * time.Millisecond)
+				_, rest, _ := strings.Cut(mustRun(t, "jobs", "--coordinator", address), "\n"+name)
+				line, _, _ := strings.Cut(rest, "\n")
+				return strings.Contains(line, "is set aside: for "+id) && strings.Contains(line, cause)
+			})
+		}
+	}
+	first := submitTo(t, address, args...).ID
+	awaitNamed(first)
+	healthy := startWorker("healthy", t.TempDir(), "0")
+	awaitDone(t, address, first)
+
+	healthy.Signal(syscall.SIGKILL)
+	<-healthy.Done
+	second := submitTo(t, address, args...).ID
+	awaitNamed(second)
+	mustSucceed(t, os.Remove(cache))
+	awaitDone(t, address, second)
 }

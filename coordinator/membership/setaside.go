@@ -12,6 +12,17 @@ func (p *peer) describeSetAside() string {
 	return p.worker.displayName() + " is set aside: " + p.status.DiskFault
 }
 
+// DescribeFault returns why a worker is left out of all jobs, or of one whose dataset it cannot get, as
+// with a full cache. It returns "" if it is not.
+func (s Status) DescribeFault() string {
+	for _, x := range s.Prepared {
+		if s.DiskFault == "" && x.delay() == DatasetFailed {
+			return "for " + x.Job + ", it " + x.reason()
+		}
+	}
+	return s.DiskFault
+}
+
 // logDiskFaults returns a note for each worker that was set aside or has recovered since the last call.
 func (l *liveness) logDiskFaults() (out []Command) {
 	for _, p := range l.peerList {
