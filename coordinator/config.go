@@ -101,6 +101,12 @@ type Config struct {
 	DatasetBytes int64
 	// Retention is how long a job that has ended keeps checkpoints other than its latest and best. 0 means for ever.
 	Retention time.Duration
+	// ResumedEpochs is the number of epochs that the run of an embedded coordinator had at its start. A job
+	// does not fail for the lost best checkpoint of one of them.
+	ResumedEpochs int
+	// DeliverResults is the last call before a job is done. It blocks while it sends the checked files
+	// elsewhere, and returns a warning for what it gave up on. It may be nil.
+	DeliverResults func(context.Context, *mppb.Job) (warnings []string)
 	// FlushLogs is called before a job is done, which waits while it returns an error. It may be nil.
 	FlushLogs func() error
 	// PrepareRemoval is called before an ended job is removed, which waits while it returns an error. It may be nil.

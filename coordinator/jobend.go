@@ -27,13 +27,19 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 		if err != nil || j.View != check.View {
 			return
 		}
-		damage, err := c.findDamagedResults(ctx, j, check.Outcome)
-		if err == nil && damage == "" && c.cfg.FlushLogs != nil {
+		findings, err := c.findDamagedResults(ctx, j, check.Outcome)
+		if err == nil && findings.Damage == "" && c.cfg.FlushLogs != nil {
 			err = c.cfg.FlushLogs()
 		}
 		if err == nil {
+			if findings.Damage == "" && c.cfg.DeliverResults != nil {
+				findings.Warnings = append(c.cfg.DeliverResults(ctx, j), findings.Warnings...)
+			}
+			if ctx.Err() != nil {
+				return
+			}
 			_ = loop.post(ctx, func() { // or else the next leader checks again
-				loop.decider.ResultsChecked(loop.now(), check, damage)
+				loop.decider.ResultsChecked(loop.now(), check, findings)
 				loop.decisionDue = true
 			})
 			return
@@ -49,38 +55,49 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 }
 
 // findDamagedResults hashes a job's inputs and its final and best checkpoints, and repairs them from
-// other replicas. It describes the files that remain missing or damaged, or returns "".
-func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outcome membership.Outcome) (string, error) {
+// other replicas. An earlier release or an earlier `mp train` may have lost files that training
+// does not need; those are only warnings.
+func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outcome membership.Outcome) (findings membership.ResultFindings, err error) {
 	var promised []membership.FileState
-	err := c.withJob(j.Id, func(_ *membership.State, j *membership.Job) {
+	latest, wasUpgraded := "", false
+	err = c.withJob(j.Id, func(_ *membership.State, j *membership.Job) {
+		latest = newestOther(j, "")
+		wasUpgraded = len(j.FormerVersions) > 0 || j.Version != "" && j.Version != c.cfg.Version
 		intermediate := listIntermediate(j)
 		promised = slices.DeleteFunc(slices.Clone(j.Files), func(f membership.FileState) bool {
 			return files.IsDataset(f.Path) || slices.Contains(intermediate, files.CheckpointOf(f.Path))
 		})
 	})
 	if err != nil {
-		return "", err
+		return findings, err
 	}
 	slices.SortStableFunc(promised, func(a, b membership.FileState) int { return CompareUploadOrder(a.Path, b.Path) })
+	toleratesLoss := wasUpgraded || c.cfg.ResumedEpochs > 0 && int(outcome.BestEpoch) <= c.cfg.ResumedEpochs
 	var damage []string
 	for _, f := range promised {
 		c.mirror.forget(j.Directory, f.Path)
 		err := c.mirror.ensureLocal(ctx, j.Id, j.Directory, f)
-		if lost, ok := errors.AsType[*lostError](err); ok {
+		if lost, ok := errors.AsType[*lostError](err); ok && toleratesLoss && files.CheckpointOf(f.Path) != latest {
+			findings.Warnings = append(findings.Warnings, lost.Error())
+		} else if ok {
 			damage = append(damage, lost.Error())
 		} else if err != nil {
-			return "", err
+			return findings, err
 		}
 	}
 	if len(damage) > 0 {
-		return strings.Join(damage, "; "), nil
+		return membership.ResultFindings{Damage: strings.Join(damage, "; ")}, nil
 	}
 	// The state does not tell whether these are the right checkpoints, nor list those of an earlier `mp train`.
-	err = checkpoint.CheckResults(filepath.Join(c.cfg.RunsDir, j.Directory), int(outcome.Epochs), int(outcome.BestEpoch))
-	if err != nil {
-		return err.Error(), nil
+	dir := filepath.Join(c.cfg.RunsDir, j.Directory)
+	switch err := checkpoint.CheckResults(dir, int(outcome.Epochs), int(outcome.BestEpoch)); {
+	case err == nil:
+	case toleratesLoss && checkpoint.CheckResults(dir, int(outcome.Epochs), 0) == nil:
+		findings.IsBestLost, findings.Warnings = true, append(findings.Warnings, "its best checkpoint is lost")
+	default:
+		findings.Damage = err.Error()
 	}
-	return "", nil
+	return findings, nil
 }
 
 // CheckFile returns an error if a recorded file of a run directory is damaged on this node.

@@ -187,7 +187,7 @@ func WriteJobDetail(out io.Writer, d server.JobDetail, withLedger bool) error {
 		if p := d.Job.Progress; p != nil && p.HasFewClasses {
 			top5 = ""
 		}
-		fmt.Fprintf(out, "\nbest      %.2f %% top-1%s in epoch %d: %s\nsha256    %s (of the last weights, as in `mp checkpoint show`)\n", o.BestTop1, top5, o.BestEpoch, o.Checkpoint, o.SHA256)
+		fmt.Fprintf(out, "\nbest      %.2f %% top-1%s in epoch %d: %s\nsha256    %s (of the last weights, as in `mp checkpoint show`)\n", o.BestTop1, top5, o.BestEpoch, cmp.Or(o.Checkpoint, "lost"), o.SHA256)
 		if o.OptimizerSHA256 != "" {
 			fmt.Fprintf(out, "optimizer %s\n", o.OptimizerSHA256)
 		}

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -68,6 +69,11 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 		"--scratch", t.TempDir(), "--cache", t.TempDir())
 	first := awaitDone(t, address, submitTo(t, address, cheapOptions(tinyDataset(t, 1), "--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")...).ID)
 
+	t.Run("a job that is done is finished in MLflow", func(t *testing.T) {
+		if finished.Load() == 0 {
+			t.Error("MLflow has no status")
+		}
+	})
 	t.Run("a fetch has all files", func(t *testing.T) {
 		mustRun(t, "jobs", "fetch", first.ID, "--out", fetched, "--coordinator", address)
 		want, _ := rundir.List(os.DirFS(filepath.Join(runs, first.Directory)))
@@ -92,7 +98,14 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 	})
 
 	mustSucceed(t, os.RemoveAll(copies), os.WriteFile(copies, nil, 0o644))
-	second := awaitDone(t, address, submitTo(t, address, "--resume", fetched, "--epochs", "2").ID)
+	id := submitTo(t, address, "--resume", fetched, "--epochs", "2").ID
+	t.Run("mp watch names the files of a failing copy", func(t *testing.T) {
+		code, _, stderr := cmdtest.Run("watch", id, "--coordinator", address)
+		if _, files, _ := strings.Cut(stderr, "not copied to "+copies); code != 1 || !strings.Contains(files, "checkpoints/update-00000004") {
+			t.Errorf("it exited with %d: %s", code, stderr)
+		}
+	})
+	second := awaitDone(t, address, id)
 	t.Run("a resumed job keeps the best checkpoint", func(t *testing.T) {
 		want, err1 := checkpoint.Read(filepath.Join(fetched, "checkpoints/best"))
 		got, err2 := checkpoint.Read(filepath.Join(runs, second.Directory, "checkpoints/best"))
@@ -119,6 +132,66 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 		mustSucceed(t, checkpoint.CheckResults(restored, 2, 1))
 		mustVerify(t, restored)
 	})
+}
+
+func TestCopyIsCompleteWhenJobIsDone(t *testing.T) {
+	t.Parallel()
+	copies := filepath.Join(t.TempDir(), "copies")
+	mustSucceed(t, os.WriteFile(copies, nil, 0o644))
+	node, address := cmdtest.StartCoordinator(t, "--runs", t.TempDir(), "--checkpoints", copies, "--expect-workers", "1", "--fail-after", "10s")
+	cmdtest.StartProcess(t, "worker", "--coordinator", address, "--cpu", "--threads", "1", "--restart=false", "--listen", "127.0.0.1:0",
+		"--scratch", t.TempDir(), "--cache", t.TempDir())
+	id := submitTo(t, address, cheapOptions(tinyDataset(t, 1))...).ID
+	testutil.WaitUntil(t, "the job waits for its copy", func() bool {
+		time.Sleep(200 * time.Millisecond)
+		return strings.Contains(mustRun(t, "jobs", "show", id, "--coordinator", address), "is copied to "+copies)
+	})
+	mustSucceed(t, os.Remove(copies))
+	j := awaitDone(t, address, id)
+	node.Signal(syscall.SIGKILL)
+	<-node.Done
+
+	restored := filepath.Join(t.TempDir(), "restored")
+	mustRun(t, "checkpoint", "fetch", filepath.Join(copies, j.Directory), restored)
+	mustSucceed(t, checkpoint.CheckResults(restored, 1, 1))
+	mustVerify(t, restored)
+}
+
+func TestResumeWarnsOfLostFiles(t *testing.T) {
+	t.Parallel()
+	args := append(cmdtest.TinyTrainArgs(t), "--epochs", "1", "--lr", "1e-9", "--freeze-stats", "--ema", "0", "--best-metric", "top1")
+	first, network := cmdtest.Train(t, args...), args[slices.Index(args, "--model")+1]
+	mustSucceed(t, os.RemoveAll(first.Checkpoint), os.RemoveAll(filepath.Join(first.Directory, rundir.InputsFolder)), os.Remove(network))
+
+	code, stdout, stderr := cmdtest.Run("train", "--resume", first.Directory, "--epochs", "2", "--workers", "1", "--http", "none", "--json", "--checkpoints", t.TempDir())
+	if code != 0 || !strings.Contains(stdout, "checkpoints/update-") {
+		t.Fatalf("got exit code %d and %s, want 0 and the final checkpoint: %s", code, stdout, stderr)
+	}
+	for _, want := range []string{"the best checkpoint, of epoch 1, is missing", "the initial weights", "whose weights are lost"} {
+		if !strings.Contains(stderr, want) {
+			t.Errorf("no warning has %q: %s", want, stderr)
+		}
+	}
+}
+
+func TestStoredFormatsOpen(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	mustSucceed(t, exec.Command("tar", "-xzf", "testdata/stored/files.tar.gz", "-C", dir).Run())
+	sums := filepath.Join(dir, "SHA256SUMS")
+	entries, err := os.ReadDir(filepath.Join(dir, "copies"))
+	mustSucceed(t, err)
+	name, fromBackup, fromCopy := entries[0].Name(), t.TempDir(), t.TempDir()
+	mustRun(t, "coordinator", "restore", filepath.Join(dir, "mp.backup"), "--data-dir", t.TempDir(), "--runs", fromBackup)
+	mustRun(t, "checkpoint", "fetch", filepath.Join(dir, "copies", name), filepath.Join(fromCopy, name))
+	for format, runs := range map[string]string{"backup format 4": fromBackup, "copy with files.json": fromCopy} {
+		check := exec.Command("sha256sum", "--check", "--quiet", sums)
+		check.Dir = filepath.Join(runs, name)
+		if out, err := check.CombinedOutput(); err != nil {
+			t.Errorf("%s: %v: %s", format, err, out)
+		}
+		mustSucceed(t, checkpoint.CheckResults(check.Dir, 1, 1))
+	}
 }
 
 func TestJobIsDoneOnlyWithItsBestCheckpoint(t *testing.T) {

@@ -264,6 +264,12 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	if outcome != nil {
 		reason = fmt.Sprintf("best top-1 %.2f %%, top-5 %.2f %% in epoch %d",
 			outcome.BestTop1, outcome.BestTop5, outcome.BestEpoch) + earlyStop
+		if jc.results.findings.IsBestLost {
+			outcome.Checkpoint = ""
+		}
+	}
+	for _, warning := range jc.results.findings.Warnings {
+		reason += "; " + warning
 	}
 	return []Command{{End: &End{Job: j.ID, State: JobDone, Worker: jc.view.Members[0].Worker, Outcome: outcome, Reason: reason}}}
 }

@@ -9,9 +9,17 @@ type ResultCheck struct {
 	Outcome Outcome
 }
 
+// ResultFindings is the answer to a ResultCheck.
+type ResultFindings struct {
+	Damage     string   // names the missing or damaged files that keep the job from being done
+	Warnings   []string // become part of the job's reason
+	IsBestLost bool     // the job is done without its best checkpoint
+}
+
 // resultChecks is the state of a job's checks.
 type resultChecks struct {
-	requested, passed uint64 // view numbers
+	requested, passed uint64         // view numbers
+	findings          ResultFindings // of the check that passed
 	failures          int
 	damage            string // that the last failed check found
 }
@@ -31,14 +39,14 @@ func (jc *controller) areResultsStored(o *Outcome) bool {
 	return jc.results.passed == jc.view.Number
 }
 
-// ResultsChecked answers a ResultCheck. damage names the missing or damaged files, if any. The job then
+// ResultsChecked answers a ResultCheck. If files are missing or damaged, the job
 // gets a new view, in which its workers save them again.
-func (l *Leader) ResultsChecked(now time.Duration, check ResultCheck, damage string) {
-	jc := l.controllers[check.Job]
+func (l *Leader) ResultsChecked(now time.Duration, check ResultCheck, findings ResultFindings) {
+	jc, damage := l.controllers[check.Job], findings.Damage
 	switch {
 	case jc == nil || jc.view.Number != check.View:
 	case damage == "":
-		jc.results.passed = check.View
+		jc.results.passed, jc.results.findings = check.View, findings
 	default:
 		jc.results.failures++
 		jc.results.damage = damage

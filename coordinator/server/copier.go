@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mp/coordinator/files"
@@ -19,11 +20,14 @@ import (
 	"mp/internal/fspath"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/transfer"
 )
 
 const (
 	// finalCopyTimeout is how long a shutdown retries a copy that makes no progress.
 	finalCopyTimeout = time.Minute
+	// recheckAge is the duration of a job above which its end checks that the store still has its earlier uploads.
+	recheckAge = 5 * time.Minute
 	// lateEventsTime is how long after its job's end a run may still change.
 	lateEventsTime = time.Minute
 )
@@ -37,9 +41,12 @@ type copier struct {
 	copies        *checkpoint.Copies
 	isResponsible bool // this node is the leader, or was the last one that it knows of
 
+	lastProgress atomic.Int64 // when data was last transferred, in Unix nanoseconds
+
 	mu       sync.Mutex
-	states   map[string]copyState // by job
-	failures uint64               // failed attempts since startup
+	requests map[string][]chan<- error // of requestAttempt, by job
+	states   map[string]copyState      // by job
+	failures uint64                    // failed attempts since startup
 }
 
 // copyState is the outcome of the last attempt to copy a job's run.
@@ -55,7 +62,7 @@ const (
 func newCopier(srv *Server, c Config) *copier {
 	copies := checkpoint.NewCopies(c.Copies.to)
 	copies.CheckFile = func(run, path string) error { return srv.Coordinator.CheckFile(run, path) }
-	return &copier{srv: srv, config: c, copies: copies, states: map[string]copyState{}}
+	return &copier{srv: srv, config: c, copies: copies, states: map[string]copyState{}, requests: map[string][]chan<- error{}}
 }
 
 // open opens a copy, named RUN/PATH, for a repair. Within `mp train` that must be of a checkpoint,
@@ -70,6 +77,7 @@ func (c *copier) open(ctx context.Context, key string) (io.ReadCloser, error) {
 // run copies runs until ctx is done, and then completes their copies. The error names what it could not copy.
 func (c *copier) run(ctx context.Context) error {
 	err := c.srv.checkpointSaved.Follow(ctx, finalCopyTimeout, func(attempt context.Context) error {
+		attempt = transfer.WithProgress(attempt, func() { c.lastProgress.Store(time.Now().UnixNano()) })
 		return c.copyAll(attempt, ctx.Err() != nil)
 	})
 	if err != nil { // not wrapped: the local run is complete, so this must not count as bad input
@@ -92,12 +100,18 @@ func (c *copier) copyAll(ctx context.Context, isStopping bool) error {
 			c.setState(j.Id, copyPending)
 			continue
 		}
+		var err error
+		requests := c.takeRequests(j.Id)
 		isSuperseded := slices.ContainsFunc(jobs, func(o *mppb.Job) bool { return o.Directory == j.Directory && o.Submitted > j.Submitted })
 		if isRenamed := c.config.Run != "" && j.Directory != c.config.Run; isSuperseded || isRenamed || !filepath.IsLocal(j.Directory) {
 			c.setState(j.Id, copyFinal)
 		} else if c.getState(j.Id) != copyFinal {
-			failures = append(failures, c.copyRun(ctx, j, isStopping))
+			err = c.copyRun(ctx, j, copyOccasion{isStopping: isStopping, isAwaited: len(requests) > 0})
 		}
+		for _, result := range requests {
+			result <- err
+		}
+		failures = append(failures, err)
 	}
 	return errors.Join(failures...)
 }
@@ -121,16 +135,25 @@ func (c *copier) retainJobs(current []*mppb.Job) (archived []*mppb.Job) {
 	return archived
 }
 
+// copyOccasion has the reasons to copy all files of a job that is still running.
+type copyOccasion struct {
+	isStopping bool // the coordinator is about to exit
+	isAwaited  bool // the job is about to be done
+}
+
 // copyRun copies one run, and adds a warning to the job's events when that starts to fail.
-func (c *copier) copyRun(ctx context.Context, j *mppb.Job, isStopping bool) error {
+func (c *copier) copyRun(ctx context.Context, j *mppb.Job, o copyOccasion) error {
 	dir, to, before := filepath.Join(c.config.Coordinator.RunsDir, j.Directory), c.config.Copies.destination, c.getState(j.Id)
 	hasEnded := !client.IsActive(j.State)
 	isSettled := hasEnded && time.Since(time.Unix(0, j.Ended)) > lateEventsTime && !c.config.Coordinator.Embedded
-	if isStopping && before == copyPending && hasEnded {
+	if hasOldUploads := time.Since(time.Unix(0, j.Started)) > recheckAge; o.isAwaited && hasOldUploads && before != copyFailed {
+		c.copies.Forget(j.Directory)
+	}
+	if o.isStopping && before == copyPending && hasEnded {
 		c.config.Log.Warn("completing the copy of a run before exiting", "run", j.Directory, "to", to)
 	}
 	_, err := c.copies.Sync(ctx, dir, checkpointsToKeep(j))
-	if isAtRest := isStopping || j.State != mppb.Job_RUNNING; err == nil && (isAtRest || before == copyFailed) && fspath.Exists(dir) {
+	if isAtRest := o.isStopping || o.isAwaited || j.State != mppb.Job_RUNNING; err == nil && (isAtRest || before == copyFailed) && fspath.Exists(dir) {
 		err = c.copies.SyncRest(ctx, dir)
 	}
 	if err != nil && ctx.Err() != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"mp/coordinator/membership"
 	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -11,8 +12,26 @@ import (
 )
 
 // This file has the server's part in the end of a job, which is the same for `mp train` and in a
-// cluster. The job is done once flushLogs and the coordinator's check of its files have passed. Its
-// copy and MLflow's status follow, without holding its workers; removal and shutdown wait for them.
+// cluster. The job is done once flushLogs and the coordinator's check of its files have passed, and
+// deliverResults has returned. Removal and shutdown wait for the copy of its last events.
+
+// deliverResults implements coordinator.Config.DeliverResults.
+func (srv *Server) deliverResults(ctx context.Context, j *mppb.Job) (warnings []string) {
+	if srv.copier != nil {
+		if err := srv.copier.awaitCopy(ctx, j); err != nil && ctx.Err() == nil {
+			warnings = append(warnings, err.Error())
+			srv.Coordinator.AddNote(ctx, membership.Note{
+				Topic: topicUncopied, Job: j.Id, Warning: true, Text: j.Id + ": " + err.Error(),
+				Advice: "the coordinators have its files, and the leader keeps retrying",
+			})
+		}
+	}
+	current, err := srv.Coordinator.Job(j.Id)
+	if isEnding := ctx.Err() == nil && err == nil && client.IsActive(current.State); isEnding && !srv.Runs.finishMLflow(j) {
+		warnings = append(warnings, "at its end MLflow had not received its status")
+	}
+	return warnings
+}
 
 // flushLogs waits briefly until the events published so far are in their runs' files. It fails if a
 // write error holds them up. An unreachable NATS server is no error: it must not stop jobs.

@@ -175,6 +175,9 @@ func Run(ctx context.Context, c Config, body func(context.Context, *Server) erro
 		srv.copier = newCopier(srv, c)
 		c.Coordinator.OpenCopy = srv.copier.open
 	}
+	if !c.Coordinator.Embedded { // `mp train` reports its job's end by exiting, which waits for the same
+		c.Coordinator.DeliverResults = srv.deliverResults
+	}
 	if srv.Coordinator, err = coordinator.New(c.Coordinator); err != nil {
 		return err
 	}

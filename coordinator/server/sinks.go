@@ -14,7 +14,6 @@ import (
 	"mp/coordinator"
 	"mp/internal/checkpoint"
 	"mp/internal/metrics"
-	"mp/internal/metrics/mlflow"
 	"mp/internal/metrics/tensorboard"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -39,6 +38,7 @@ type runSinks struct {
 	openMu sync.Mutex
 	logs   sync.Map // the *runLog of each job that has one open
 
+	tracked     sync.Map              // the *mlflow.Sink of each job that has one open
 	removed     sync.Map              // the last state of each removed job, if runs are exported to MLflow
 	lastFailure atomic.Pointer[error] // of any sink, since all events were last found recorded
 }
@@ -61,10 +61,7 @@ func (r *runSinks) sink(job string) (metrics.Sink, error) {
 	}
 	all := metrics.Tee{log}
 	if r.track.URL != "" {
-		tracked, err := mlflow.New(mlflow.Config{
-			URL: r.track.URL, Experiment: r.track.Experiment, Auth: r.track.Auth, Warn: r.track.Warn, Run: log.run, Logger: r.log,
-			FinalStatus: func() string { return r.mlflowStatus(job) },
-		}, (&metrics.Tail{Dir: log.tail.Dir}).Events())
+		tracked, err := r.openMLflow(job, log.run, log.tail.Dir)
 		if err != nil {
 			return nil, errors.Join(err, all.Close())
 		}

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"os"
 	"path/filepath"
 
 	"mp/internal/fspath"
@@ -29,6 +30,15 @@ func CheckResults(runDir string, epochs, bestEpoch int) error {
 		_, err = checkTarget(runDir, BestFile, bestEpoch)
 	}
 	return err
+}
+
+// RemoveDanglingBest removes a run's pointer to its best checkpoint if that does not exist.
+func RemoveDanglingBest(runDir string) error {
+	dir := checkpointsDir(runDir)
+	if target, err := readPointer(dir, BestFile); err != nil || fspath.Exists(target) {
+		return nil
+	}
+	return os.Remove(filepath.Join(dir, BestFile))
 }
 
 // checkTarget returns the checkpoint that a pointer names, and an error unless it is intact and from the given epoch.

@@ -124,6 +124,7 @@ func (t *Trainer) Train(ctx context.Context) (Result, error) {
 		return Result{}, err
 	}
 	defer closeLog()
+	c.ResumedEpochs = t.warnOfLostFiles()
 	t.Track.Warn = func(text string) { t.warn(text, nil) }
 	var result Result
 	node := server.Config{
@@ -536,9 +537,17 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 	}
 	o := j.Outcome
 	dir := t.runDir.currentPath()
+	if o.GetCheckpoint() == "" { // the best checkpoint was lost before this resume
+		if err := checkpoint.RemoveDanglingBest(dir); err != nil {
+			return Result{}, err
+		}
+	}
 	best, _, err := checkpoint.Best(dir)
 	if err != nil {
 		return Result{}, err
+	}
+	if o.GetCheckpoint() == "" {
+		t.warn(fmt.Sprintf("the best result is of epoch %d, whose weights are lost: commands use %s instead", o.GetBestEpoch(), best), nil)
 	}
 	ended := t.Spec.EarlyStopMessage(int(o.GetEpochs()), int(o.GetBestEpoch()))
 	took, goodput := time.Since(t.startTime), t.filter.goodput()

@@ -40,7 +40,8 @@ type Watcher struct {
 	log          *slog.Logger
 	id           string // the job's name, such as job-1; the protocol calls it Id
 
-	initial *mppb.Job // its state when Open returned
+	initial    *mppb.Job // its state when Open returned
+	isUncopied bool      // it has stopped waiting for its copy; set by pollJob
 	// stops renewing the client certificate
 	stopRenewal func()
 
@@ -122,6 +123,9 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 		return fmt.Errorf("%s is %s: %s", w.id, strings.ToLower(last.State.String()), last.Reason)
 	}
 	w.out.Emit(w.summaryEvent(last))
+	if hasWaited := client.IsActive(w.initial.State); hasWaited && w.isUncopied { // later, the copy may be complete
+		return fmt.Errorf("%s is done: %s", w.id, last.Reason)
+	}
 	return nil
 }
 
@@ -258,6 +262,7 @@ func (w *Watcher) pollJob(ctx context.Context, states chan<- *mppb.Job, cancel c
 			cancel(fmt.Errorf("watch %s: the coordinators have lost it, and another job has its name now", w.id))
 			return
 		}
+		w.isUncopied = w.isUncopied || server.HasIncompleteCopy(d)
 		select {
 		case states <- d.Job:
 		case <-ctx.Done():

@@ -16,6 +16,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"mp/internal/metrics"
@@ -82,6 +83,10 @@ type Sink struct {
 	cancel context.CancelFunc
 	done   chan struct{}
 
+	isFinishing atomic.Bool   // Finish was called
+	sentStatus  string        // the last one that the server accepted; owned by run
+	statusSent  chan struct{} // closed once there is one
+
 	mu      sync.Mutex           // guards the fields below
 	pending batch                // parameters and metrics that have not been sent
 	updates metrics.UpdateOffset // keeps MLflow's steps increasing when a new batch size renumbers the updates
@@ -101,7 +106,7 @@ func New(c Config, history iter.Seq[metrics.Event]) (*Sink, error) {
 		c.Client = &http.Client{Timeout: 30 * time.Second}
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &Sink{c: c, server: newClient(c, u), cancel: cancel, done: make(chan struct{}), wake: make(chan struct{}, 1)}
+	s := &Sink{c: c, server: newClient(c, u), cancel: cancel, done: make(chan struct{}), statusSent: make(chan struct{}), wake: make(chan struct{}, 1)}
 	if history != nil {
 		for e := range history { // without the limit, which would drop the newest: those that the server lacks
 			s.updates.Add(e)
@@ -125,6 +130,24 @@ func (s *Sink) Emit(e metrics.Event) {
 		s.pending.add(e, &s.updates)
 	} else {
 		s.dropped++
+	}
+}
+
+// Finish sends the buffered metrics and FINISHED ahead of Config.FinalStatus, which may still correct
+// it. It reports whether they arrived within a short timeout.
+func (s *Sink) Finish() bool {
+	s.isFinishing.Store(true)
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+	select {
+	case <-s.statusSent:
+		return true
+	case <-s.done:
+		return s.sentStatus != ""
+	case <-time.After(cmp.Or(s.c.closeTimeout, defaultCloseTimeout)):
+		return false
 	}
 }
 
@@ -185,19 +208,26 @@ func (s *Sink) run(ctx context.Context) {
 	}
 }
 
-// sendFinalStatus reports whether the run has ended. If so, it sends the remaining metrics and the status.
-func (s *Sink) sendFinalStatus(ctx context.Context) bool {
-	if s.c.FinalStatus == nil {
-		return false
+// sendFinalStatus reports whether the run has ended. If so, or after Finish, it sends the remaining metrics and the status.
+func (s *Sink) sendFinalStatus(ctx context.Context) (hasEnded bool) {
+	status := ""
+	if s.c.FinalStatus != nil {
+		status = s.c.FinalStatus()
 	}
-	status := s.c.FinalStatus()
-	if status == "" {
-		return false
+	if hasEnded = status != ""; !hasEnded && s.isFinishing.Swap(false) {
+		status = "FINISHED"
 	}
-	if rest, _ := s.takePending(); s.retry(ctx, func() error { return s.server.send(ctx, rest) }) {
-		s.retry(ctx, func() error { return s.server.finishRun(ctx, status) })
+	if status == "" || status == s.sentStatus {
+		return hasEnded
 	}
-	return true
+	rest, _ := s.takePending()
+	if s.retry(ctx, func() error { return s.server.send(ctx, rest) }) && s.retry(ctx, func() error { return s.server.finishRun(ctx, status) }) {
+		if s.sentStatus == "" {
+			close(s.statusSent)
+		}
+		s.sentStatus = status
+	}
+	return hasEnded
 }
 
 // warn logs a problem with the server, and passes it to Config.Warn.
