@@ -149,17 +149,16 @@ func (x *execution) tryBackup(op operation) error {
 	return x.run("coordinator", "restore", file, "--data-dir="+file+".data", "--runs="+file+".runs").expectSuccess()
 }
 
-// addPictures gives a paused job more files than a run of 700 epochs has.
+// addPictures gives a job more files than a run of 700 epochs has.
 func (x *execution) addPictures(j modelJob) error {
-	listed, err := x.listJobs()
-	if err != nil || listed[j.id].State != "paused" || len(x.nodes) > 1 {
-		return err
+	if len(x.nodes) > 1 {
+		return nil
 	}
 	j.pictures = 2100
 	x.jobs[j.submission.job] = j
 	dir := x.nodes[0].runs.path(path.Join(j.directory, rundir.SampleImagesFolder))
 	x.logf("# write %d files to %s", j.pictures, dir)
-	err = os.MkdirAll(dir, 0o755)
+	err := os.MkdirAll(dir, 0o755)
 	for i := 0; i < j.pictures && err == nil; i++ {
 		err = os.WriteFile(filepath.Join(dir, fmt.Sprintf("%08d-image-train.png", i)), []byte("picture"), 0o644)
 	}
