@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"google.golang.org/grpc/status"
 
@@ -145,7 +146,19 @@ func (loop *leaderLoop) yieldAfterDiskError(err error) bool {
 		return false
 	}
 	c.log.Warn("cannot store run files; transferring leadership", "error", status.Convert(err).Message())
-	return loop.raft.LeadershipTransfer().Error() == nil
+	if loop.raft.LeadershipTransfer().Error() != nil {
+		c.nextYield.Store(int64(c.elapsed() + 2*c.timeouts.FailAfter))
+		return false
+	}
+	return true
+}
+
+// ReportLogError makes a leader step down whose disk failed to write a run's log. It must do so while the workers
+// still have the events, which they then send to the next leader.
+func (c *Coordinator) ReportLogError(err error) {
+	if loop := c.leading.Load(); loop != nil && errors.As(err, new(syscall.Errno)) {
+		loop.yieldAfterDiskError(c.fileError("a run's log", err))
+	}
 }
 
 // diskFailure marks a gRPC status error that this node's disk caused.

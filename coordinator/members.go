@@ -322,8 +322,8 @@ func (m *memberService) Remove(ctx context.Context, req *mppb.Coordinator) (*mpp
 		}
 	}
 	if req.Id == m.cfg.ID { // transfer leadership; the client retries at the new leader
-		if err := m.awaitChange(ctx, node.raft.LeadershipTransfer()); err != nil {
-			return nil, err
+		if err := m.awaitChange(ctx, node.raft.LeadershipTransfer()); status.Code(err) == codes.FailedPrecondition { // a busy follower
+			return nil, status.Error(codes.Aborted, status.Convert(err).Message())
 		}
 		return nil, m.notLeader()
 	}

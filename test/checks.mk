@@ -68,7 +68,7 @@ layouts: libs ## dataset detection on 20,000 generated layouts, five minutes (LA
 # Each SEED selects other sequences. They wait for timeouts half of the time, so two run per core.
 SEQUENCES ?= 2000
 sequences: gpu-pretend ## 2,000 random sequences of cluster commands and faults against a model, three hours (SEQUENCES=, SEED=)
-	go test -count=1 -timeout 0 -parallel $$((2 * $$(nproc))) ./test/sequences -run TestSequences -seed $(SEED)00000 -seeds $(SEQUENCES) -shrink
+	go test -count=1 -timeout 0 -parallel $$((2 * $$(nproc))) ./test/sequences -run 'TestSequences|TestStorageFaults' -seed $(SEED)00000 -seeds $$((($(SEQUENCES) + 1) / 2)) -shrink
 
 TLS ?= off
 drills: all ## every fault of mp drill, 30 minutes; some need root (TLS=on)

@@ -25,6 +25,7 @@ type cluster struct {
 	dir             string
 	address         string              // of all coordinators, for --coordinator
 	nodes, spare    []*node             // the members, and those that can be added
+	peers           []string            // the last --peers
 	bucket          *bucket             // nil: no copies
 	faulty          map[target]bool     // the kinds of process whose disks fail in this sequence
 	withoutLibtorch []string            // see stubLibtorch

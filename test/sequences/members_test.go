@@ -60,6 +60,10 @@ func (c *cluster) startCoordinators(nodes ...*node) error {
 	for _, n := range c.nodes {
 		peers = append(peers, n.id+"="+n.address)
 	}
+	if len(peers)%2 == 0 { // mp refuses an even number, so the list stays as it was before the removal
+		peers = c.peers
+	}
+	c.peers = peers
 	for _, n := range nodes {
 		args := []string{
 			"coordinator", "--id=" + n.id, "--listen=" + n.address, "--nats-listen=" + n.nats, "--http=none",
