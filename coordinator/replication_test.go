@@ -11,7 +11,7 @@ import (
 )
 
 // A pruned checkpoint stays on disk briefly. If it were recorded again when the job ends, every
-// described fetch would fail on it.
+// later fetch would fail on it.
 func TestPrunedCheckpointIsNotRecordedAgain(t *testing.T) {
 	t.Parallel()
 	const pruned, described = "checkpoints/update-00000100/model.safetensors", "job.yaml"

@@ -98,6 +98,9 @@ func parseOperationName(node ast.Node) string {
 	if !ok || !slices.Contains(dispatchingMethods, method.Sel.Name) {
 		return ""
 	}
+	if _, wrapsNCCL := call.Args[len(call.Args)-1].(*ast.FuncLit); wrapsNCCL && method.Sel.Name == "call" {
+		return ""
+	}
 	literal, ok := call.Args[0].(*ast.BasicLit)
 	if !ok {
 		return ""
