@@ -40,7 +40,7 @@ func knownListeners() map[string]string {
 		"health.Serve":         monitorPort,
 		"worker.newPeerServer": workerPort,
 		"client.Listen":        "", // a helper; its callers are listed
-		"bench.joinRing":       "", // local only, during a benchmark
+		"bench.listenForRing":  "", // local only, during a benchmark
 	}
 }
 

@@ -20,7 +20,7 @@ import (
 const defaultPattern = `\b(empty: |default: |needed\b|required\b|unless given\b)`
 
 // unitPattern matches the units of numeric flags.
-const unitPattern = `(?i)\b(images?|epochs?|steps?|updates?|pixels?|shares?|part|workers?|threads?|seconds?|minutes|times?|often|classes|GPU|GiB|MB|bytes|cores?|` +
+const unitPattern = `(?i)\b(images?|epochs?|steps?|updates?|pixels?|shares?|part|workers?|threads?|seconds?|minutes|times?|often|classes|GPU|GiB|MB|Mbit|bytes|cores?|` +
 	`norm|rate|alpha|weight|pull|radii|deviation|start of|seed|masks|samples|copies|points|pictures|tries|queries|sequences|measurements?|processes|connections|goroutines|` +
 	`coordinators|checkpoints|stories|sums|norms|shards|number|process's own|fraction|factor|coefficient|probability|levels|gigabytes|noise|multiplier|as many as)\b`
 

@@ -173,7 +173,7 @@ func TestSubmitFillsInDefaults(t *testing.T) {
 	if c.Submitted.MinWorkers != 2 || c.Submitted.Data != nil || !strings.Contains(stdout, `"id":"job-7","state":"queued"`) {
 		t.Errorf("submitted %v, printed %s", c.Submitted, stdout)
 	}
-	if code, _, stderr := cmdtest.Run("submit", "--coordinator", address, "--batch-size", "10"); code != exitcode.Done || strings.Contains(string(c.Submitted.Spec), `"shards":4`) {
+	if code, _, stderr := cmdtest.Run("submit", "--coordinator", address, "--batch-size", "10"); code != exitcode.Done || !strings.Contains(string(c.Submitted.Spec), `"shards":4`) {
 		t.Errorf("a batch size not divisible by 4: exited with %d, %q, %s", code, stderr, c.Submitted.Spec)
 	}
 }
