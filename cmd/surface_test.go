@@ -149,7 +149,8 @@ func listInterfaces(t *testing.T) []string {
 func scrapeMetrics(t *testing.T) (all []string) {
 	t.Helper()
 	cluster := metrics.ClusterStats{Failures: map[string]uint64{"vanished": 1}, Jobs: []metrics.JobStats{{ID: "job-1", State: "running", Saved: time.Now()}}}
-	worker := metrics.WorkerStats{GPU: &metrics.GPU{Busy: new(.5)}}
+	worker := metrics.WorkerStats{GPU: &metrics.GPU{Busy: new(.5)}, Disks: make([]metrics.DiskStats, 1)}
+	cluster.Disks = worker.Disks
 	for _, source := range []prometheus.Source{{Cluster: func() metrics.ClusterStats { return cluster }}, {Worker: func() metrics.WorkerStats { return worker }}} {
 		r := prometheus.New("v1", source)
 		sink, at := r.Sink("job-1"), time.Now()
