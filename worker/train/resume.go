@@ -172,8 +172,11 @@ func (r *resumer) restoreBest(inRunDir bool) error {
 	// Jobs of earlier releases have no ValSize, so compare the effective sizes.
 	saved, current := r.saved, r.job.Spec
 	saved.ValSize, current.ValSize = strconv.Itoa(cmp.Or(meta.Images.Size, input.MiniPlacesSize)), strconv.Itoa(r.job.Input.Size)
-	changes := strings.Join(saved.MetricChanges(current), ", ")
 	isCarried := r.carried != nil && r.carried.Epoch == meta.BestEpoch
+	if isCarried { // A cluster always validates on a pack, which mp submit fills with the same images.
+		current.ValFrom = saved.ValFrom
+	}
+	changes := strings.Join(saved.MetricChanges(current), ", ")
 	if len(meta.Job) == 0 || changes == "" {
 		if inRunDir || isCarried {
 			history.Best = Best{
