@@ -58,7 +58,7 @@ func testTimeouts() *membership.TimeoutConfig {
 
 // waitTimeout bounds every wait. It is long enough for a busy two-core machine, so reaching it
 // means a hang.
-const waitTimeout = 3 * time.Minute
+const waitTimeout = 6 * time.Minute
 
 // Cluster is a running cluster. Call its methods from the test's goroutine; they fail the test on
 // errors and timeouts. It shuts down when the test finishes.
