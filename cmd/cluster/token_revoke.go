@@ -32,7 +32,7 @@ func newRevokeCommand(e *cli.Env) *cobra.Command {
 		Long: "Revoke the tokens created with --name NAME, or all existing tokens with --all. Their holders are disconnected within a second, and rejected by all coordinators and workers. " +
 			"Tokens that are created afterwards work, also with the same name.\n" +
 			"\nNAME can also be the name of a worker or client, but the holder of an unnamed token can rejoin under another name; --all prevents that. " +
-			"Whoever has already used a coordinator token has the cluster secret, which cannot be revoked: see `mp token change-secret`.",
+			"Any user who has already used a coordinator token has the cluster secret, which cannot be revoked: see `mp token change-secret`.",
 		Example: "  mp token revoke bob\n  mp token revoke --all --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("NAME"),
 	}

@@ -126,7 +126,7 @@ func (jc *controller) isReshardDue(now time.Duration, j *Job) bool {
 }
 
 // reshard returns the next commands of a change: a save view stops the members, and the view after it records the
-// change. It also assigns the shards anew when the job reaches a recorded change. If handled is true, the view must
+// change. It also reassigns the shards when the job reaches a recorded change. If handled is true, the view must
 // not change otherwise. isIntact reports whether the view has all its members and no fault.
 func (jc *controller) reshard(now time.Duration, s *State, j *Job, isIntact bool) (out []Command, handled bool) {
 	r := &jc.resharder
