@@ -16,6 +16,7 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/shell"
 )
 
 // This file manages the raft configuration. A member here is a coordinator in it, also called a node or peer. The
@@ -142,9 +143,8 @@ func (m *memberService) Join(ctx context.Context, req *mppb.JoinRequest) (*mppb.
 	index := slices.IndexFunc(all, func(s raft.Server) bool { return string(s.ID) == req.Id })
 	switch {
 	case index < 0:
-		return nil, status.Errorf(codes.FailedPrecondition, "the cluster's coordinators are %s, and %s is not one of them; add it with `mp coordinator members "+
-			"add %s=HOST:PORT`",
-			formatServerIDs(all), req.Id, req.Id)
+		return nil, status.Errorf(codes.FailedPrecondition, "the cluster's coordinators are %s, and %s is not one of them; add it with `%s`",
+			formatServerIDs(all), req.Id, shell.Command("mp coordinator members add {}", req.Id+"=HOST:PORT"))
 	case req.Id == m.cfg.ID:
 		return nil, status.Errorf(codes.FailedPrecondition, "coordinator %s is already running at %s; use a different --id",
 			req.Id, m.address)

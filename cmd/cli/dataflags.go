@@ -46,13 +46,14 @@ func (f *datasetFlag) Set(text string) error {
 	return err
 }
 
-// DatasetArgs returns dir and the flags that reproduce c, shell-quoted for a suggested command.
-func DatasetArgs(dir string, c reading.Choices) string {
-	text, s := shell.QuotePath(dir), job.Spec{DatasetOverrides: job.DatasetOverrides(c.RelativeTo(filepath.Clean(dir)))}
+// ChoiceFlags returns the flags that reproduce c for the dataset in dir, for a suggested command.
+func ChoiceFlags(dir string, c reading.Choices) shell.Flags {
+	var flags shell.Flags
+	s := job.Spec{DatasetOverrides: job.DatasetOverrides(c.RelativeTo(filepath.Clean(dir)))}
 	for _, o := range job.Options() {
 		if value := o.Value(s); o.Group == job.GroupDataset && value != "" {
-			text += " --" + o.Name + " " + shell.Quote(value)
+			flags.Add(o.Name, value)
 		}
 	}
-	return text
+	return flags
 }

@@ -151,7 +151,11 @@ func (e *Env) resolveRuns(c *cobra.Command, args []string) ([]string, error) {
 	for _, arg := range args {
 		isRun := rundir.Is(arg) || !fspath.Exists(arg) && len(run.Find(RunsDir(c), arg)) > 0
 		if isRun && c.Flags().Lookup("resume") != nil {
-			return nil, badinput.New(fmt.Sprintf("%s is a run, not a dataset; to continue it: %s --resume %s", arg, c.CommandPath(), shell.QuotePath(arg)))
+			resume := shell.Command("mp train --resume {}", arg)
+			if c.Name() == "submit" {
+				resume = shell.Command("mp submit --resume {}", arg)
+			}
+			return nil, badinput.New(arg + " is a run, not a dataset; to continue it: " + resume)
 		}
 	}
 	return args, nil

@@ -57,14 +57,14 @@ func printFetched(e *cli.Env, r download.Result) error {
 		return e.PrintJSON(r)
 	}
 	if len(r.Files) > 0 { // OnFile has already printed each file
-		_, err := fmt.Fprintf(e.Human(), "next: mp train %s\n", shell.QuotePath(r.Dir))
+		_, err := fmt.Fprintf(e.Human(), "next: %s\n", shell.Command("mp train {}", r.Dir))
 		return err
 	}
 	note := ""
 	if r.Unverified {
 		note = "downloaded without encryption from " + r.URL + ": compare its SHA-256 with a trusted copy\n"
 	}
-	_, err := fmt.Fprintf(e.Human(), "%s: %s, SHA-256 %s\n%snext: mp data unpack %s\n",
-		r.Archive, cli.FormatSize(r.Bytes), r.SHA256, note, shell.QuotePath(r.Dir))
+	_, err := fmt.Fprintf(e.Human(), "%s: %s, SHA-256 %s\n%snext: %s\n",
+		r.Archive, cli.FormatSize(r.Bytes), r.SHA256, note, shell.Command("mp data unpack {}", r.Dir))
 	return err
 }

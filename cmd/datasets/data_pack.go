@@ -74,17 +74,17 @@ func packData(ctx context.Context, e *cli.Env, dir string, names []string, o lau
 			cli.FormatSize(r.Bytes), fmt.Sprintf("hash %.16s", r.Hash),
 		})
 	}
-	_, err = fmt.Fprintf(e.Human(), "%snext: mp train %s\n", table.Align("", lines), formatTrainArgs(dir, o))
+	_, err = fmt.Fprintf(e.Human(), "%snext: %s\n", table.Align("", lines), suggestTraining(dir, o))
 	return err
 }
 
-// formatTrainArgs returns the arguments for the suggested `mp train` command: the --out directory
+// suggestTraining returns the `mp train` command for the packs: with the --out directory
 // if set, otherwise dir and the flags that override its detected layout (Choices).
-func formatTrainArgs(dir string, o launch.PackOptions) string {
+func suggestTraining(dir string, o launch.PackOptions) string {
 	if o.Out != "" {
-		return shell.QuotePath(o.Out)
+		return shell.Command("mp train {}", o.Out)
 	}
-	return cli.DatasetArgs(dir, o.Choices)
+	return shell.Command("mp train {} {...}", dir, cli.ChoiceFlags(dir, o.Choices))
 }
 
 // parseSplits parses the values of --split.

@@ -62,7 +62,7 @@ func pushData(ctx context.Context, e *cli.Env, dir, dest string, o launch.PackOp
 	if e.JSON {
 		return e.PrintJSON(r)
 	}
-	fmt.Fprintf(e.Human(), "%s: %d images, %s; uploaded %s\nnext: mp worker --data %s\n",
-		dest, r.Images, cli.FormatSize(r.Bytes), cli.FormatSize(r.Sent), shell.Quote(dest))
+	fmt.Fprintf(e.Human(), "%s: %d images, %s; uploaded %s\nnext: %s\n",
+		dest, r.Images, cli.FormatSize(r.Bytes), cli.FormatSize(r.Sent), shell.Command("mp worker --data {}", dest))
 	return nil
 }

@@ -60,7 +60,7 @@ func generateData(ctx context.Context, e *cli.Env, s synth.Config) error {
 	if e.JSON {
 		return e.PrintJSON(synthResult{s.Dir, s.Classes, s.Train, s.Val, s.Seed, time.Since(start).Seconds()})
 	}
-	_, err = fmt.Fprintf(e.Human(), "%s: %d classes, %d training and %d validation images\nnext: mp data pack %s\n",
-		s.Dir, s.Classes, s.Train, s.Val, shell.QuotePath(s.Dir))
+	_, err = fmt.Fprintf(e.Human(), "%s: %d classes, %d training and %d validation images\nnext: %s\n",
+		s.Dir, s.Classes, s.Train, s.Val, shell.Command("mp data pack {}", s.Dir))
 	return err
 }

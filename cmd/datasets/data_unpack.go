@@ -45,7 +45,7 @@ func printUnpacked(ctx context.Context, e *cli.Env, r download.Unpacked) error {
 	if e.JSON {
 		return e.PrintJSON(r)
 	}
-	next := "mp data pack " + shell.QuotePath(r.Dir)
+	next := shell.Command("mp data pack {}", r.Dir)
 	if _, err := layout.Open(ctx, r.Dir, reading.Options{}); err != nil {
 		next = fmt.Sprintf("fix the label lists: %v", err)
 	} else if r.Missing > 0 {

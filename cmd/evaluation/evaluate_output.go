@@ -144,10 +144,10 @@ func suggestErrorAnalysis(e *cli.Env, data string, checkpoints []string) {
 		fmt.Fprintln(e.Human(), "\n`mp mistakes` with the same data and model lists misclassified images and likely wrong labels.")
 		return
 	}
-	run := shell.QuotePath(checkpoints[0])
-	arguments := run
-	if own, err := cli.RunDataset(checkpoints[0]); err != nil || own != data {
-		arguments += " " + shell.QuotePath(data)
+	run := checkpoints[0]
+	mistakes, ui := shell.Command("mp mistakes {}", run), shell.Command("mp ui {}", run)
+	if own, err := cli.RunDataset(run); err != nil || own != data {
+		mistakes, ui = shell.Command("mp mistakes {} {}", run, data), shell.Command("mp ui {} --data {}", run, data)
 	}
-	fmt.Fprintf(e.Human(), "\nMisclassified images and likely wrong labels: mp mistakes %s\nConfusion matrix with images in the browser:  mp ui %s\n", arguments, run)
+	fmt.Fprintf(e.Human(), "\nMisclassified images and likely wrong labels: %s\nConfusion matrix with images in the browser:  %s\n", mistakes, ui)
 }

@@ -77,8 +77,8 @@ func watchJob(ctx context.Context, e *cli.Env, o watchOptions, id string) error 
 	if err := w.Run(ctx, out); err == nil || ctx.Err() == nil {
 		return err
 	}
-	fmt.Fprintf(e.Human(), "%s is still active; watch it again with: mp watch %[1]s --coordinator %s\n",
-		w.Job(), shell.Quote(o.cluster.Coordinator))
+	fmt.Fprintf(e.Human(), "%s is still active; watch it again with: %s\n",
+		w.Job(), shell.Command("mp watch {} --coordinator {}", w.Job(), o.cluster.Coordinator))
 	return nil
 }
 

@@ -88,7 +88,7 @@ func printSubmission(e *cli.Env, r submit.Result, coordinator string) error {
 	if open := slices.DeleteFunc(slices.Clone(r.Open), isHidden); len(open) > 0 {
 		fmt.Fprintf(e.Human(), "chosen by the coordinator when the job starts: %s\n", strings.Join(open, ", "))
 	}
-	_, err := fmt.Fprintf(e.Stdout, "%s is %s; run directory: %s\nNext: mp watch %[1]s --coordinator %[4]s\n",
-		r.Job.ID, r.Job.State, r.Job.Directory, shell.Quote(coordinator))
+	_, err := fmt.Fprintf(e.Stdout, "%s is %s; run directory: %s\nNext: %s\n",
+		r.Job.ID, r.Job.State, r.Job.Directory, shell.Command("mp watch {} --coordinator {}", r.Job.ID, coordinator))
 	return err
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"mp/internal/shell"
 )
 
 // candidate is a worker that could be in the next view.
@@ -46,7 +48,7 @@ func (jc *controller) nextView(now time.Duration, s *State, j *Job, removals []p
 	case jc.wouldLoseState(j, h) && !jc.isSaveStalled(now):
 		return jc.saveBeforeLeaving(now, j)
 	case j.State == JobPaused:
-		return jc.proposeIdleView(j, WaitPaused, j.ID+" is paused", "mp jobs resume "+j.ID)
+		return jc.proposeIdleView(j, WaitPaused, j.ID+" is paused", shell.Command("mp jobs resume {}", j.ID))
 	case !h.staying && j.Update > j.checkpointUpdate():
 		return jc.rollBack(now, j)
 	}

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"mp/internal/shell"
 )
 
 // shortageText returns the wait reason of a job that has too few workers.
@@ -123,7 +125,7 @@ func (s *State) pausedRemedy(j *Job) string {
 		other := s.Job(v.Job)
 		keepsWorkers := other != nil && other.State == JobPaused && other.isActive()
 		if keepsWorkers && other.Priority >= j.Priority && other.Binding.matches(j.Binding) {
-			return fmt.Sprintf("; %s keeps its workers while it is paused: resume it, or free them with `mp jobs drain %[1]s`", other.ID)
+			return fmt.Sprintf("; %s keeps its workers while it is paused: resume it, or free them with `%s`", other.ID, shell.Command("mp jobs drain {}", other.ID))
 		}
 	}
 	return ""

@@ -153,19 +153,21 @@ func (ca CA) JoinInstructions(c coordinator.Config, address string, terminal boo
 		case ca.storedSecret && terminal:
 			return "MP_TOKEN=" + ca.Authority.NewToken(role, valid, "").Text() + " "
 		case ca.storedSecret:
-			return fmt.Sprintf("MP_TOKEN=$(mp token --role %s --data-dir %s) ", role, shell.Quote(ca.dataDir))
+			return "MP_TOKEN=$(" + shell.Command("mp token --role {} --data-dir {}", role, ca.dataDir) + ") "
 		case ca.Authority != nil:
 			return "MP_TOKEN=TOKEN "
 		}
 		return ""
 	}
-	files := ""
+	var files shell.Flags
 	if ca.Authority == nil && c.Trust != nil {
-		files = " --tls-ca FILE --tls-cert FILE --tls-key FILE"
+		files.Add("tls-ca", "FILE")
+		files.Add("tls-cert", "FILE")
+		files.Add("tls-key", "FILE")
 	}
 	lines := []string{
-		"workers: " + token(trust.Worker, PrintedTokenTTL) + "mp worker --coordinator " + address + files,
-		"jobs: " + token(trust.Client, PrintedTokenTTL) + "mp submit --coordinator " + address + files + " DATA",
+		"workers: " + token(trust.Worker, PrintedTokenTTL) + shell.Command("mp worker --coordinator {} {...}", address, files),
+		"jobs: " + token(trust.Client, PrintedTokenTTL) + shell.Command("mp submit --coordinator {} {...} DATA", address, files),
 	}
 	if c.Trust == nil {
 		return []string{strings.Join(lines, "; ")}

@@ -32,8 +32,8 @@ func Unpack(ctx context.Context, o UnpackOptions) (Unpacked, error) {
 	explicit := len(o.Archives) > 0
 	if !explicit {
 		if o.Archives = archive.List(o.Dir); len(o.Archives) == 0 {
-			return Unpacked{}, fmt.Errorf("%w: no .tar.gz archive in %s; pass the archives as arguments, or download one with `mp data fetch %s`",
-				data.ErrData, o.Dir, shell.QuotePath(o.Dir))
+			return Unpacked{}, fmt.Errorf("%w: no .tar.gz archive in %s; pass the archives as arguments, or download one with `%s`",
+				data.ErrData, o.Dir, shell.Command("mp data fetch {}", o.Dir))
 		}
 	}
 	report, finish := o.Progress("unpack")

@@ -80,8 +80,8 @@ func openMiniPlaces(dir string) (*Root, error) {
 		}
 	}
 	if len(m.splits()) == 0 {
-		return nil, data.Errorf("open dataset %s: found categories.txt but neither train.txt nor val.txt; `mp data fetch %s` downloads them",
-			dir, shell.QuotePath(dir))
+		return nil, data.Errorf("open dataset %s: found categories.txt but neither train.txt nor val.txt; `%s` downloads them",
+			dir, shell.Command("mp data fetch {}", dir))
 	}
 	return r, nil
 }
@@ -119,7 +119,7 @@ func (m *miniPlaces) readEntries(split data.Split) ([]data.Entry, error) {
 		return m.walk(split)
 	}
 	if err != nil {
-		return nil, data.Errorf("open list of %s images: %w; `mp data fetch %s` downloads the lists", split, err, shell.QuotePath(m.dir))
+		return nil, data.Errorf("open list of %s images: %w; `%s` downloads the lists", split, err, shell.Command("mp data fetch {}", m.dir))
 	}
 	entries, err := miniplaces.ParseList(text, m.classes, split != data.Test)
 	if err != nil {
@@ -137,7 +137,7 @@ func (m *miniPlaces) readEntries(split data.Split) ([]data.Entry, error) {
 	if folder := m.imageFolder(split); !filetree.IsFile(m.Path(entries[0].Name)) && !filetree.IsDir(folder) {
 		hint := "unpack its archive there with `mp data unpack`"
 		if len(archive.List(m.dir)) > 0 {
-			hint = "run `mp data unpack " + shell.QuotePath(m.dir) + "`"
+			hint = "run `" + shell.Command("mp data unpack {}", m.dir) + "`"
 		}
 		return nil, data.Errorf("open %s images: no folder %s; %s", split, folder, hint)
 	}

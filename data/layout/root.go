@@ -75,7 +75,8 @@ func checkIsFolder(dir string) error {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return data.Errorf("open dataset: no folder %s; specify a folder of images, "+
-			"or create one with `mp data fetch %s` or `mp data synth %[2]s`", dir, shell.QuotePath(dir))
+			"or create one with `%s` or `%s`", dir,
+			shell.Command("mp data fetch {}", dir), shell.Command("mp data synth {}", dir))
 	case err != nil:
 		return data.Errorf("open dataset: %w", err)
 	case !info.IsDir():

@@ -90,7 +90,7 @@ type Pack struct {
 func Open(path string) (*Pack, error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, data.Errorf("open pack %s: no such file; create it with `mp data pack %s`", path, shell.QuotePath(filepath.Dir(path)))
+		return nil, data.Errorf("open pack %s: no such file; create it with `%s`", path, shell.Command("mp data pack {}", filepath.Dir(path)))
 	}
 	if err != nil {
 		return nil, data.Errorf("open pack: %w", err)

@@ -14,6 +14,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/median"
 	"mp/internal/protocol/mppb"
+	"mp/internal/shell"
 )
 
 // ControlOptions configures `mp bench control`.
@@ -53,7 +54,8 @@ func simulateFaults(ctx context.Context, o ControlOptions) ([]Row, error) {
 			c.Replay = i%100 == 0
 			r := sim.Run(o.Seed+uint64(i), c)
 			if r.Violation != "" {
-				return fmt.Errorf("sequence %d: %s; this is a bug in mp, please report it with its replay: mp bench control --sequences 1 --seed %d", r.Seed, r.Violation, r.Seed)
+				return fmt.Errorf("sequence %d: %s; this is a bug in mp, please report it with its replay: %s",
+					r.Seed, r.Violation, shell.Command("mp bench control --sequences 1 --seed {}", r.Seed))
 			}
 			for k, n := range r.Faults {
 				all.Faults[k] += n

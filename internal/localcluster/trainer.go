@@ -189,7 +189,7 @@ func (t *Trainer) runJob(userCtx, ctx context.Context, srv *server.Server) (Resu
 	}
 	defer t.client.Close()
 	t.filter.Emit(metrics.Event{Time: time.Now(), Kind: metrics.KindMessage, Message: &metrics.Message{
-		Topic: "watch", Detail: true, Text: "from another terminal: mp watch --coordinator " + srv.Coordinator.Address()}})
+		Topic: "watch", Detail: true, Text: "from another terminal: " + shell.Command("mp watch --coordinator {}", srv.Coordinator.Address())}})
 	if err := t.submit(ctx); err != nil { // Submit before starting the workers, which would otherwise resume a stale job.
 		return Result{}, fmt.Errorf("submit the job: %w", err)
 	}
@@ -476,7 +476,7 @@ func (t *Trainer) drain(srv *server.Server, processes *workerPool) error {
 			transfer.ReportProgress(ctx)
 		}
 		if j.State == mppb.Job_PAUSED || !client.IsActive(j.State) {
-			return fmt.Errorf("%w: mp train --resume %s", exitcode.ErrDrained, shell.QuotePath(t.runDir.currentPath()))
+			return fmt.Errorf("%w: %s", exitcode.ErrDrained, shell.Command("mp train --resume {}", t.runDir.currentPath()))
 		}
 		if gone, _ := processes.allExited(); gone {
 			err = errors.New("all workers have exited")
@@ -518,8 +518,8 @@ func (t *Trainer) unsavedError(last uint64, why error) error {
 	if last > 0 {
 		from += fmt.Sprintf(" of %d completed", last)
 	}
-	return fmt.Errorf("stopped without saving a checkpoint: %w; resume from %s with: mp train --resume %s",
-		why, from, shell.QuotePath(t.runDir.currentPath()))
+	return fmt.Errorf("stopped without saving a checkpoint: %w; resume from %s with: %s",
+		why, from, shell.Command("mp train --resume {}", t.runDir.currentPath()))
 }
 
 // minFreeBytes is the size of the smallest model's checkpoint.
@@ -533,7 +533,7 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		if j.Update == 0 && t.Fresh {
 			return Result{}, fmt.Errorf("%w: %w", ErrNotStarted, err)
 		}
-		return Result{}, fmt.Errorf("%w; resume with: mp train --resume %s", err, shell.QuotePath(t.runDir.currentPath()))
+		return Result{}, fmt.Errorf("%w; resume with: %s", err, shell.Command("mp train --resume {}", t.runDir.currentPath()))
 	}
 	o := j.Outcome
 	dir := t.runDir.currentPath()
@@ -558,18 +558,19 @@ func (t *Trainer) summarize(j *mppb.Job) (Result, error) {
 		Directory: dir, Checkpoint: best, SHA256: o.GetSha256(), Skipped: t.Skipped,
 		Goodput: &goodput, Resumed: !t.Fresh || t.Spec.Resume != "",
 		Next: []string{
-			fmt.Sprintf("mp evaluate %s", shell.QuotePath(dir)),
-			fmt.Sprintf("mp mistakes %s", shell.QuotePath(dir)),
-			fmt.Sprintf("mp ui %s", shell.QuotePath(dir)),
-			fmt.Sprintf("mp report %s", shell.QuotePath(dir)),
-			fmt.Sprintf("mp checkpoint show %s", shell.QuotePath(best)),
+			shell.Command("mp evaluate {}", dir),
+			shell.Command("mp mistakes {}", dir),
+			shell.Command("mp ui {}", dir),
+			shell.Command("mp report {}", dir),
+			shell.Command("mp checkpoint show {}", best),
 		},
 	}
 	if t.Spec.MeasuresRobustness() {
-		s.Next[0] = fmt.Sprintf("mp attack %s --attack apgd-ce --eps %s", shell.QuotePath(dir), shell.Quote(t.Spec.EvaluationEps()))
+		var norm shell.Flags
 		if t.Spec.AdvNorm == job.AdvL2 {
-			s.Next[0] += " --norm l2"
+			norm.Add("norm", job.AdvL2)
 		}
+		s.Next[0] = shell.Command("mp attack {} --attack apgd-ce --eps {} {...}", dir, t.Spec.EvaluationEps(), norm)
 	}
 	// Findings are the run's robustness results and warnings.
 	t.filter.Findings(dir).Fill(s)

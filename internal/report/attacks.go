@@ -12,7 +12,7 @@ import (
 	"mp/internal/chart"
 	"mp/internal/metrics"
 	"mp/internal/result"
-	"mp/internal/rundir"
+	"mp/internal/shell"
 )
 
 // addAttackSection adds the section on adversarial robustness, for the runs that it concerns.
@@ -24,15 +24,16 @@ func (b *builder) addAttackSection() {
 		return
 	}
 	b.startSection(2, "attacks", "Adversarial robustness")
-	attacks := "pgd"
+	attacks, eps := "pgd", shell.Flags{}
 	if b.isCourseWork() {
-		attacks = "course,pgd --eps 1/255"
+		attacks = "course,pgd"
+		eps.Add("eps", "1/255")
 	}
 	for _, r := range runs {
 		b.startRunSection(r, "attacks")
 		if len(r.attacks) == 0 {
-			b.addMissing(r, "No attack results: run `mp attack %s --checkpoint %s --attack %s --out %s/%s/attack`.",
-				r.dataArg(), r.dirArg(), attacks, r.dirArg(), rundir.ReportFolder)
+			b.addMissing(r, "No attack results: run `%s`.",
+				shell.Command("mp attack {} --checkpoint {} --attack {} {...} --out {}", r.displayData(), r.displayDir(), attacks, eps, r.resultPath("attack")))
 		} else {
 			b.addAttackTable(r)
 			b.addAttackCurves(r)
@@ -221,9 +222,9 @@ func (b *builder) addAdversarialComparison() {
 			add(markUnreliable(row.title(), row.Warnings), row.formatEps(), row.Images, row.Clean1, row.Top1)
 		}
 		if len(r.attackRows()) == 0 {
-			b.addMissing(r, "No saved attack results to compare: run `mp attack %s --checkpoint %s --attack pgd --eps %s --out "+
-				"%s/%s/attack`, and the same for the other runs.",
-				r.dataArg(), r.dirArg(), b.trainingEps(adversarial), r.dirArg(), rundir.ReportFolder)
+			b.addMissing(r, "No saved attack results to compare: run `%s`, and the same for the other runs.",
+				shell.Command("mp attack {} --checkpoint {} --attack pgd --eps {} --out {}",
+					r.displayData(), r.displayDir(), b.trainingEps(adversarial), r.resultPath("attack")))
 		}
 	}
 	if len(baselines) == 0 {

@@ -1,6 +1,7 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -9,7 +10,6 @@ import (
 
 	"mp/internal/chart"
 	"mp/internal/job"
-	"mp/internal/shell"
 )
 
 // builder assembles a Document section by section.
@@ -96,24 +96,8 @@ func (b *builder) runIndex(r *Run) int {
 
 func (b *builder) runColor(r *Run) chart.ThemeColor { return chart.SeriesColor(b.runIndex(r)) }
 
-// dataArg returns the run's dataset path as a shell argument, or the placeholder DATA if it is unknown.
-func (r *Run) dataArg() string {
-	if d := r.option("data"); d != "" {
-		return quotePath(d)
-	}
-	return "DATA"
-}
-
-// dirArg returns the run directory as a shell argument.
-func (r *Run) dirArg() string { return quotePath(r.displayDir()) }
-
-// quotePath quotes a path for a shell, and keeps it from being read as a flag.
-func quotePath(path string) string {
-	if strings.HasPrefix(path, "-") {
-		path = "./" + path
-	}
-	return shell.Quote(path)
-}
+// displayData returns the run's dataset path, or the placeholder DATA if it is unknown.
+func (r *Run) displayData() string { return cmp.Or(r.option("data"), "DATA") }
 
 // displayDir returns the run directory as shown in the report. A portable report, which omits this machine's
 // paths, shows runs/NAME for a directory outside the working directory.

@@ -6,7 +6,7 @@ import (
 
 	"mp/internal/chart"
 	"mp/internal/result"
-	"mp/internal/rundir"
+	"mp/internal/shell"
 )
 
 // The custom convolution (--conv own) is mp's im2col implementation. The library convolution (--conv library) is
@@ -105,8 +105,8 @@ func (b *builder) addLayerTimings(custom, library *Run) {
 		rows = library.benchRows
 	}
 	if len(rows) == 0 {
-		b.addMissing(nil, "No per-layer timings: run `mp bench conv --json > %s/%s/%s` on an idle machine.",
-			custom.dirArg(), rundir.ReportFolder, result.BenchConvFile)
+		b.addMissing(nil, "No per-layer timings: run `%s` on an idle machine.",
+			shell.Command("mp bench conv --json > {}", custom.resultPath(result.BenchConvFile)))
 		return
 	}
 	t := Table{Caption: "Per-layer timings from mp bench conv: the custom convolution compared with the library convolution.",

@@ -6,6 +6,7 @@ import (
 
 	"mp/internal/chart"
 	"mp/internal/result"
+	"mp/internal/shell"
 )
 
 // addCorruptionSection adds the section on corruption robustness, if any run has results.
@@ -21,8 +22,8 @@ func (b *builder) addCorruptionSection() {
 		b.startRunSection(r, "corrupted")
 		all := measured(r)
 		if len(all) == 0 {
-			b.add(paragraphf("Not measured: run `mp evaluate %s --checkpoint %s --corruptions all --out %s`.",
-				r.dataArg(), r.dirArg(), r.resultDirArg("corrupted")))
+			b.add(paragraphf("Not measured: run `%s`.",
+				shell.Command("mp evaluate {} --checkpoint {} --corruptions all --out {}", r.displayData(), r.displayDir(), r.resultPath("corrupted"))))
 		}
 		for _, m := range all {
 			heading, rows := m.Corruptions.Table()

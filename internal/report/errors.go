@@ -8,6 +8,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/fonts"
 	"mp/internal/result"
+	"mp/internal/shell"
 )
 
 // addErrorAnalysis adds the section on misclassifications.
@@ -17,8 +18,8 @@ func (b *builder) addErrorAnalysis() {
 		e := r.evaluation
 		b.startRunSection(r, "mistakes")
 		if e == nil {
-			b.addMissing(r, "No confusion matrix or confused pairs: run `mp report %s` on a machine that has the dataset, without "+
-				"`--no-compute`; `--data DIR` sets its location.", r.dirArg())
+			b.addMissing(r, "No confusion matrix or confused pairs: run `%s` on a machine that has the dataset, without "+
+				"`--no-compute`; `--data DIR` sets its location.", shell.Command("mp report {}", r.displayDir()))
 			continue
 		}
 		counts := e.Counts()
@@ -90,7 +91,7 @@ func (b *builder) addContradictedLabels(r *Run) {
 		t.Rows = append(t.Rows, []string{fonts.EmbedInLTR(m.Name), displayClass(e.Classes[m.Label]),
 			displayClass(e.Classes[m.Predicted]), result.FormatFloat(100*m.Confidence, 1) + " %"})
 	}
-	b.add(t, paragraphf("`mp ui %s` shows these images, and `mp mistakes` lists those of every split.", r.dirArg()))
+	b.add(t, paragraphf("`%s` shows these images, and `mp mistakes` lists those of every split.", shell.Command("mp ui {}", r.displayDir())))
 }
 
 // addConfusedPairs adds the most confused pairs of classes, with example images.

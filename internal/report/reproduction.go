@@ -3,10 +3,12 @@ package report
 import (
 	"cmp"
 	"fmt"
+	"path/filepath"
 	"strings"
 
 	"mp/internal/result"
 	"mp/internal/rundir"
+	"mp/internal/shell"
 )
 
 // addFaultSection adds the section on faults and interruptions during training.
@@ -103,15 +105,15 @@ func (b *builder) addReproductionSection() {
 		if r.Command != "" {
 			lines = append(lines, r.Command)
 		} else {
-			lines = append(lines, fmt.Sprintf("mp train --job %s/%s", r.dirArg(), rundir.JobFile))
+			lines = append(lines, shell.Command("mp train --job {}", filepath.Join(r.displayDir(), rundir.JobFile)))
 		}
-		lines = append(lines, fmt.Sprintf("mp evaluate %s --checkpoint %s", r.dataArg(), r.dirArg()))
+		lines = append(lines, shell.Command("mp evaluate {} --checkpoint {}", r.displayData(), r.displayDir()))
 	}
 	var directories []string
 	for _, r := range b.runs {
-		directories = append(directories, r.dirArg())
+		directories = append(directories, r.displayDir())
 	}
-	lines = append(lines, "", "# this report", "mp report "+strings.Join(directories, " "))
+	lines = append(lines, "", "# this report", shell.Command("mp report {...}", directories))
 	b.add(Code{strings.Join(lines, "\n")})
 	d := Table{Caption: "SHA-256 of the tensors of the evaluated weights.",
 		Columns: []Column{{"run", false}, {"checkpoint", false}, {"digest", false}}}

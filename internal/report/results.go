@@ -120,10 +120,10 @@ func (a attackRow) formatEps() string {
 	return text
 }
 
-// resultDirArg returns, as a shell argument, a directory in which reports look for the run's
+// resultPath returns, for a suggested command, a path at which reports look for the run's
 // results.
-func (r *Run) resultDirArg(name string) string {
-	return r.dirArg() + "/" + rundir.ReportFolder + "/" + name
+func (r *Run) resultPath(name string) string {
+	return filepath.Join(r.displayDir(), rundir.ReportFolder, name)
 }
 
 // attackResult is one output file of `mp attack`.

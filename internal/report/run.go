@@ -21,6 +21,7 @@ import (
 	"mp/internal/result"
 	"mp/internal/run"
 	"mp/internal/rundir"
+	"mp/internal/shell"
 )
 
 // Run is the content of a run directory.
@@ -209,7 +210,7 @@ func (r *Run) stripLocalPaths() {
 		if value := valueText(item.Value); filepath.IsAbs(value) {
 			folders = append(folders, value, filepath.Base(value))
 			if strings.Contains(value, "'") { // quoting changes its spelling
-				folders = append(folders, quotePath(value), quotePath(filepath.Base(value)))
+				folders = append(folders, shell.QuotePath(value), shell.QuotePath(filepath.Base(value)))
 			}
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"mp/internal/result"
-	"mp/internal/rundir"
+	"mp/internal/shell"
 )
 
 // addSaliencySection adds the section on attribution maps.
@@ -22,7 +22,8 @@ func (b *builder) addSaliencySection() {
 				b.addMaps(r, s)
 			}
 		} else {
-			b.addMissing(r, "No saliency maps: run `mp report %s` on a machine that has the dataset, without `--no-compute`.", r.dirArg())
+			b.addMissing(r, "No saliency maps: run `%s` on a machine that has the dataset, without `--no-compute`.",
+				shell.Command("mp report {}", r.displayDir()))
 		}
 		b.addFaithfulnessScores(r)
 	}
@@ -136,7 +137,7 @@ func (b *builder) addFaithfulnessScores(r *Run) {
 	if len(t.Rows) > 0 {
 		b.add(t)
 	} else if b.isCourseWork() {
-		b.addMissing(r, "No faithfulness scores: run `mp explain %s --checkpoint %s --method saliency,gradcam --scores --out %s/%s/explain`.",
-			r.dataArg(), r.dirArg(), r.dirArg(), rundir.ReportFolder)
+		b.addMissing(r, "No faithfulness scores: run `%s`.",
+			shell.Command("mp explain {} --checkpoint {} --method saliency,gradcam --scores --out {}", r.displayData(), r.displayDir(), r.resultPath("explain")))
 	}
 }

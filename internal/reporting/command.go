@@ -2,7 +2,6 @@ package reporting
 
 import (
 	"slices"
-	"strings"
 
 	"mp/internal/job"
 	"mp/internal/shell"
@@ -19,7 +18,7 @@ func TrainCommand(s job.Spec) string {
 	recipe, derived = recipe.WithSizesOf(s), derived.WithSizesOf(s)
 	hasDefaults := recipeErr == nil && derivedErr == nil
 
-	args := []string{"mp", "train", shell.QuotePath(s.Data)}
+	var flags shell.Flags
 	for _, o := range job.Options() {
 		if o.Hidden || o.Name == "resume" { // the command trains from the start
 			continue
@@ -33,13 +32,13 @@ func TrainCommand(s job.Spec) string {
 		if isDefault && !isAlwaysShown(o, s) {
 			continue
 		}
-		if _, isBool := o.Field(&s).(*bool); isBool {
-			args = append(args, "--"+o.Name+"="+value)
+		if on, isBool := o.Field(&s).(*bool); isBool {
+			flags.Add(o.Name, *on)
 		} else {
-			args = append(args, "--"+o.Name, shell.Quote(value))
+			flags.Add(o.Name, value)
 		}
 	}
-	return strings.Join(args, " ")
+	return shell.Command("mp train {} {...}", s.Data, flags)
 }
 
 // selectsDefaults reports whether the defaults of other options depend on o.

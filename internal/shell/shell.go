@@ -1,5 +1,5 @@
-// Package shell quotes arguments for the commands that mp suggests. It imports no other package of
-// this module.
+// Package shell builds the commands that mp prints, and quotes their arguments. It imports no other package of
+// this module. Start reading at Command.
 package shell
 
 import (

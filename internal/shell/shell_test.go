@@ -21,3 +21,18 @@ func TestQuoteRoundTripsThroughBash(t *testing.T) {
 		}
 	}
 }
+
+func TestCommandQuotesValues(t *testing.T) {
+	var flags Flags
+	flags.Add("name", "it's")
+	flags.Add("mirror", false)
+	for _, c := range [][2]string{
+		{Command("mp attack {} --eps {} --seed {}", "-my run", "8/255", -1), "mp attack './-my run' --eps 8/255 --seed -1"},
+		{Command("mp train {} {...}", "{}", flags), `mp train '{}' --name 'it'\''s' --mirror=false`},
+		{Command("mp report {...} {...} --out DIR", []string{"a b", "-c"}, Flags{}), "mp report 'a b' ./-c --out DIR"},
+	} {
+		if c[0] != c[1] {
+			t.Errorf("got %s, want %s", c[0], c[1])
+		}
+	}
+}

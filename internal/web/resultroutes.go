@@ -81,7 +81,7 @@ func (s *Server) serveResults(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s.cfg.Evaluator == nil {
-		writeJSON(w, resultsStatus{State: "unavailable", Command: "mp ui " + shell.QuotePath(key.dir)})
+		writeJSON(w, resultsStatus{State: "unavailable", Command: shell.Command("mp ui {}", key.dir)})
 		return
 	}
 	started := s.evaluations.start(key, r.URL.Query().Has("refresh"))

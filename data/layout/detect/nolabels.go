@@ -95,7 +95,8 @@ func exampleLayouts(dir string) string {
 	for _, r := range rows {
 		text += fmt.Sprintf("\n  %-*s   %s", max(len(rows[0][0]), len(rows[1][0])), r[0], r[1])
 	}
-	return text + fmt.Sprintf("\n`mp data fetch %s` downloads MiniPlaces, `mp data synth %[1]s` generates synthetic images", shell.QuotePath(dir))
+	return text + fmt.Sprintf("\n`%s` downloads MiniPlaces, `%s` generates synthetic images",
+		shell.Command("mp data fetch {}", dir), shell.Command("mp data synth {}", dir))
 }
 
 func DescribeMisnamed(l filetree.SkippedFiles) string {

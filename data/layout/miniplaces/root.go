@@ -30,9 +30,10 @@ func FindRoot(dir string) (string, error) {
 		return "", data.Errorf("open dataset %s: %d folders in it are MiniPlaces roots, such as %s; specify one of them",
 			dir, len(nested), filepath.Dir(nested[0]))
 	case len(archive.List(dir)) > 0:
-		return "", data.Errorf("open dataset %s: no categories.txt, train.txt, val.txt, but an archive; run `mp data unpack %s`",
-			dir, shell.QuotePath(dir))
+		return "", data.Errorf("open dataset %s: no categories.txt, train.txt, val.txt, but an archive; run `%s`",
+			dir, shell.Command("mp data unpack {}", dir))
 	}
 	return "", data.Errorf("open dataset %s: no categories.txt, train.txt, val.txt in it; "+
-		"`mp data fetch %s` downloads MiniPlaces, `mp data synth %[2]s` generates synthetic images", dir, shell.QuotePath(dir))
+		"`%s` downloads MiniPlaces, `%s` generates synthetic images", dir,
+		shell.Command("mp data fetch {}", dir), shell.Command("mp data synth {}", dir))
 }

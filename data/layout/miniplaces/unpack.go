@@ -89,8 +89,8 @@ func (l *ListCheck) Check(c archive.Config, staging string) error {
 		}
 		if inArchives > 0 && missing > 0 && !l.partial {
 			return data.Errorf("refused: %s lists %d images, and %d of them are in no archive, such as %s; nothing was unpacked: "+
-				"fetch the archive again, or specify the ones that you have (mp data unpack %s ARCHIVE...) to unpack only a part",
-				list, len(entries), missing, example, shell.QuotePath(c.Dir))
+				"fetch the archive again, or specify the ones that you have (%s) to unpack only a part",
+				list, len(entries), missing, example, shell.Command("mp data unpack {} ARCHIVE...", c.Dir))
 		}
 		found += inArchives
 		l.listed += len(entries)

@@ -20,6 +20,7 @@ import (
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/rundir"
+	"mp/internal/shell"
 	"mp/internal/transfer"
 )
 
@@ -67,7 +68,8 @@ func Run(ctx context.Context, o Options) (Result, error) {
 		}
 		list = current
 	}
-	return Result{}, fmt.Errorf("the job replaces its checkpoints faster than they are downloaded: pause it first with `mp jobs pause %s`", o.Job)
+	return Result{}, fmt.Errorf("the job replaces its checkpoints faster than they are downloaded: pause it first with `%s`",
+		shell.Command("mp jobs pause {}", o.Job))
 }
 
 // fetchAttempts limits how often Run starts over with a new file list.

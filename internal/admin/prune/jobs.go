@@ -13,6 +13,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/shell"
 )
 
 // JobOptions select finished jobs of a cluster.
@@ -83,7 +84,7 @@ func (o JobOptions) selectJobs(all []*mppb.Job) ([]Job, error) {
 		case i < 0:
 			return nil, fmt.Errorf("%w: job %q not found: list jobs with `mp jobs`", job.ErrConfig, id)
 		case client.IsActive(all[i].State):
-			return nil, fmt.Errorf("%w: %s is still active: cancel it first with `mp jobs cancel %[2]s`", job.ErrConfig, id)
+			return nil, fmt.Errorf("%w: %s is still active: cancel it first with `%s`", job.ErrConfig, id, shell.Command("mp jobs cancel {}", id))
 		}
 	}
 	selected := []Job{}

@@ -334,12 +334,12 @@ func (w *Watcher) recordEvent(e metrics.Event) bool {
 func (w *Watcher) summaryEvent(j *mppb.Job) metrics.Event {
 	// the job's options
 	spec := server.NewJobInfo(j).Parsed
-	address := shell.Quote(w.opts.Cluster.Coordinator)
+	address := w.opts.Cluster.Coordinator
 	s := &metrics.Summary{
 		Title: spec.Model, Epochs: spec.Epochs, ImagesPerSecond: w.throughput.Throughput(), Directory: j.Directory + " on the coordinators",
 		Next: []string{
-			fmt.Sprintf("mp jobs fetch %s --coordinator %s", j.Id, address),
-			fmt.Sprintf("mp jobs show %s --ledger --coordinator %s", j.Id, address),
+			shell.Command("mp jobs fetch {} --coordinator {}", j.Id, address),
+			shell.Command("mp jobs show {} --ledger --coordinator {}", j.Id, address),
 		},
 	}
 	if j.Started != 0 && j.Ended != 0 {

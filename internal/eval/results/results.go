@@ -90,7 +90,7 @@ func (v Evaluator) findDataset(run string, spec job.Spec) (path string, found bo
 }
 
 // commandWithData returns the command that shows a run with its dataset in another place.
-func commandWithData(run string) string { return "mp ui " + shell.QuotePath(run) + " --data DIR" }
+func commandWithData(run string) string { return shell.Command("mp ui {} --data DIR", run) }
 
 // adviseOnDataset adds a remedy to an error about a dataset that no longer fits its run.
 func adviseOnDataset(run, dataset string, err error) error {

@@ -13,6 +13,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/protocol/mppb"
+	"mp/internal/shell"
 )
 
 // This file decides whether the job that already has a --key (an idempotency key) is the one that is being
@@ -42,9 +43,9 @@ func (s *submission) checkSameJob(ctx context.Context, existing *mppb.Job) error
 		return nil
 	}
 	return fmt.Errorf("%w: --key %s belongs to %s (%s), which differs from this submission:\n  %s\n"+
-		"Nothing was submitted. To start a new job, use another --key; to continue %[3]s with other options, run `mp jobs fetch %[3]s --out DIR`, "+
+		"Nothing was submitted. To start a new job, use another --key; to continue %[3]s with other options, run `%[6]s`, "+
 		"then `mp submit --resume DIR` with those options and another --key",
-		job.ErrConfig, s.request.Key, info.ID, info.State, strings.Join(differences, "\n  "))
+		job.ErrConfig, s.request.Key, info.ID, info.State, strings.Join(differences, "\n  "), shell.Command("mp jobs fetch {} --out DIR", info.ID))
 }
 
 // compareOptions describes the options in which the submission differs from an existing job. If the user set the same options, only

@@ -13,6 +13,7 @@ import (
 
 	"mp/internal/job"
 	"mp/internal/protocol/trust"
+	"mp/internal/shell"
 )
 
 // Dialer returns a TLS dialer for servers of the given role. If identity is nil, it returns nil,
@@ -145,8 +146,8 @@ func CheckRole(role trust.Role, flag string, roles []trust.Role) error {
 	if actsAsClient || slices.Contains(roles, role) {
 		return nil
 	}
-	return fmt.Errorf("%w: %s has role %s, but this command requires role %s; run `mp token --role %s` on a coordinator's machine",
-		job.ErrConfig, flag, role, roles[0], roles[0])
+	return fmt.Errorf("%w: %s has role %s, but this command requires role %s; run `%s` on a coordinator's machine",
+		job.ErrConfig, flag, role, roles[0], shell.Command("mp token --role {}", roles[0]))
 }
 
 // StartRenewal renews the identity's certificate in the background until stop is called. identity may be

@@ -23,7 +23,7 @@ import (
 // ErrInvalid is wrapped by the errors about a method that cannot be read, or does not suit the job.
 var ErrInvalid = badinput.New("invalid training method")
 
-// Limits of a method. docs/training-methods.md lists them.
+// Limits of a method. docs/method-reference.md lists them.
 const (
 	MaxFileBytes = 4 << 20
 
