@@ -67,10 +67,11 @@ func (w *Worker) setUpCluster(context.Context) (err error) {
 	// The leader may announce upcoming jobs, request another arithmetic, or turn out to have lost
 	// or restored its state, which cancels the attack jobs.
 	s.onNeeds, s.onSwitch, s.onNewCluster = w.handleNeeds, w.switchArithmetic, func() { w.attacks.SetAssignments(nil) }
+	downloads := newDownloads(w.Scratch)
 	// Groups are gRPC rings, and checkpoints are stored on the coordinators.
 	w.startEngine(engineConfig{
 		library: w.library, control: s, groups: ringFactory{w.server, s.peerTimeout}, peers: w.server,
-		checkpoints: remoteStore{w.leader, w.Scratch, s.credentialFor, w.LocalPaths}, newSink: w.nextSink,
+		checkpoints: remoteStore{w.leader, w.Scratch, s.credentialFor, w.LocalPaths, downloads}, downloads: downloads, newSink: w.nextSink,
 	})
 	w.attacks = remote.NewRunner(remote.RunnerConfig{
 		Device: w.Device, Client: w.leader, Version: w.Version, Credential: s.credential,

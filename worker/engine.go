@@ -46,6 +46,7 @@ type engineConfig struct {
 	groups        groupFactory   // forms each view's all-reduce group
 	peers         peerDialer     // connects to other members to download their state
 	checkpoints   checkpointStore
+	downloads     *downloads // made by checkpoints; nil if it reads local files
 	spool         checkpoint.Spool
 	// newSink returns the sink for a job's events. It replaces previous, which may be nil.
 	newSink    func(job string, previous metrics.Sink) metrics.Sink
@@ -352,13 +353,19 @@ func (e *engine) buildReplica(ctx context.Context, v *mppb.View, spec job.Spec) 
 		},
 	}
 	r, err := train.New(ctx, train.Config{Spec: spec, Data: e.data, Env: env})
+	if err == nil {
+		e.replica = r
+	}
+	if damage := e.checkDownloads(); damage != nil {
+		return damage
+	}
 	if err != nil {
 		if ctx.Err() != nil {
 			return err
 		}
 		return asJobFailure(err)
 	}
-	e.replica, e.loggedWarnings, e.transportReported, e.loggedShardChanges = r, nil, "", ""
+	e.loggedWarnings, e.transportReported, e.loggedShardChanges = nil, "", ""
 	e.savedPos, e.savedBestStep, e.saves = train.NoPosition, 0, newSavePolicy(time.Now())
 	e.saver.cost.Store(0)
 	return nil

@@ -2,15 +2,11 @@ package worker
 
 import (
 	"context"
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"mp/internal/checkpoint"
 	"mp/internal/ctxtime"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
@@ -31,14 +27,4 @@ func (v *viewRun) fetchViewCheckpoint(ctx context.Context) (path string, err err
 	}
 	<-ctx.Done() // The other members would blame this one for leaving the group.
 	return "", ctx.Err()
-}
-
-// initializeWithRetry repeats a failed initializeState once, because a download may have been damaged on this worker's disk.
-func (v *viewRun) initializeWithRetry(ctx context.Context) error {
-	err := v.initializeState(ctx)
-	mayBeDamage := errors.Is(err, checkpoint.ErrFormat) || errors.Is(err, fs.ErrNotExist) || errors.As(err, new(*json.SyntaxError))
-	if !mayBeDamage || v.standalone || v.replica == nil {
-		return err
-	}
-	return v.initializeState(ctx)
 }

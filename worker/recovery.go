@@ -52,7 +52,11 @@ func (v *viewRun) recoverState(ctx context.Context) error {
 // initializeGroup initializes this worker's state and plans again. A member that fails downloads the state from the others.
 func (v *viewRun) initializeGroup(ctx context.Context) error {
 	initError := ""
-	if err := v.initializeWithRetry(ctx); err != nil {
+	err := v.initializeState(ctx)
+	if damage := v.checkDownloads(); damage != nil {
+		return damage
+	}
+	if err != nil {
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}

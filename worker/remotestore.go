@@ -39,6 +39,7 @@ type remoteStore struct {
 	scratch    string
 	credential func(key string) string // returns the proof that this worker took part in a job, by jobKey
 	localPaths bool                    // jobs may name files on this machine
+	downloads  *downloads
 }
 
 func (s remoteStore) writeDir(v *mppb.View) string {
@@ -163,10 +164,19 @@ func (s remoteStore) fetchInput(ctx context.Context, v *mppb.View, name string) 
 	}
 	to = filepath.Join(to, path.Base(name))
 	file := &mppb.FileName{Job: v.Job, Path: name}
-	if _, err = s.client.Download(ctx, file, to); isFileError(err) {
-		err = asDiskError(err, filepath.Join(s.scratch, downloadsDir), s.querySize(ctx, file))
+	if err = s.download(ctx, file, to); isFileError(err) {
+		err = asDiskError(err, s.downloads.dir, s.querySize(ctx, file))
 	}
 	return to, err
+}
+
+// download stores a file at the path to, and keeps its checksum for checkDownloads.
+func (s remoteStore) download(ctx context.Context, name *mppb.FileName, to string) error {
+	state, err := s.client.Download(ctx, name, to)
+	if err == nil {
+		s.downloads.pending[to] = state
+	}
+	return err
 }
 
 // querySize returns the size of a file on the coordinators, or 0 if it is unknown.
@@ -182,7 +192,8 @@ func (s remoteStore) querySize(ctx context.Context, name *mppb.FileName) uint64 
 // newDownloadDir creates an empty directory for a download. It deletes earlier downloads, which
 // have been read by now.
 func (s remoteStore) newDownloadDir(job, folder string) (string, error) {
-	all := filepath.Join(s.scratch, downloadsDir)
+	s.downloads.verifyPending()
+	all := s.downloads.dir
 	to := filepath.Join(all, job, filepath.FromSlash(folder))
 	if err := errors.Join(os.RemoveAll(all), os.MkdirAll(to, 0o755)); err != nil {
 		return "", fmt.Errorf("create the download directory for %s of %s: %w", folder, job, asDiskError(err, all, 0))
@@ -200,11 +211,12 @@ func (s remoteStore) downloadCheckpoint(ctx context.Context, job, folder string)
 	}
 	size := uint64(0) // of the files that have been requested
 	get := func(file string) error {
-		_, err := s.client.Download(ctx, &mppb.FileName{Job: job, Path: path.Join(folder, file)}, filepath.Join(to, file))
+		err := s.download(ctx, &mppb.FileName{Job: job, Path: path.Join(folder, file)}, filepath.Join(to, file))
 		if isFileError(err) {
+			clear(s.downloads.pending)
 			os.RemoveAll(to) // It would take the space that the next attempt needs.
 		}
-		return asDiskError(err, filepath.Join(s.scratch, downloadsDir), size)
+		return asDiskError(err, s.downloads.dir, size)
 	}
 	if err := get(checkpoint.ManifestFile); err != nil {
 		return "", err

@@ -60,7 +60,7 @@ func TestPublishSkipsExistingCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	d := remoteStore{client: client, scratch: t.TempDir(), credential: func(string) string { return "" }}
+	d := remoteStore{client: client, scratch: t.TempDir(), downloads: newDownloads(t.TempDir()), credential: func(string) string { return "" }}
 	view := &mppb.View{Job: "job-1"}
 	for _, c := range []struct {
 		name string
@@ -89,7 +89,7 @@ func TestPublishSkipsExistingCheckpoint(t *testing.T) {
 }
 
 func TestFailedUploadRemovesLocalCopy(t *testing.T) {
-	d := remoteStore{scratch: t.TempDir(), credential: func(string) string { return "" }}
+	d := remoteStore{scratch: t.TempDir(), downloads: newDownloads(t.TempDir()), credential: func(string) string { return "" }}
 	path := filepath.Join(d.scratch, "update-00000008")
 	if err := os.Mkdir(path, 0o755); err != nil { // without a manifest
 		t.Fatal(err)
