@@ -37,6 +37,7 @@ func (loop *leaderLoop) trackFileReplicas(ctx context.Context) {
 		}})
 	}
 	for {
+		loop.recordOwnReplicas(ctx)
 		loop.pollReplicas(ctx, retryAt, received)
 		loop.recordFinishedRuns(ctx, scans)
 		select {
@@ -50,8 +51,43 @@ func (loop *leaderLoop) trackFileReplicas(ctx context.Context) {
 // maxReplicaQueries limits the queries to one peer per round.
 const maxReplicaQueries = 64
 
-// pollReplicas asks each peer about the files that it should have but is not recorded to have,
-// newest job first, and records the complete ones. After a failed query it skips the peer until the
+// listUnrecordedReplicas returns the files that a node should have but is not recorded to have, newest job first.
+func (c *Coordinator) listUnrecordedReplicas(node string) (unrecorded []missingFile) {
+	c.fsm.read(func(s *membership.State) {
+		for _, j := range slices.Backward(s.Jobs) {
+			for _, f := range j.Files {
+				if !slices.Contains(f.Nodes, node) && shouldReplicate(j, f) && len(unrecorded) < maxReplicaQueries {
+					unrecorded = append(unrecorded, missingFile{j.ID, j.Directory, f})
+				}
+			}
+		}
+	})
+	return unrecorded
+}
+
+// recordOwnReplicas records the files that this node fetched too late for the previous leader to record them.
+// A checkpoint may need them for its majority.
+func (loop *leaderLoop) recordOwnReplicas(ctx context.Context) {
+	c := loop.c
+	for _, w := range c.listUnrecordedReplicas(c.cfg.ID) {
+		if !c.mirror.has(w.directory, w.file) {
+			continue
+		}
+		lockCtx, cancel := context.WithTimeout(ctx, c.timeouts.Heartbeat) // a long fetch must not delay pollReplicas
+		err := c.mirror.withLock(lockCtx, w.file.Path, func() error {
+			if now, err := c.findFile(w.job, w.file.Path); err == nil && now.record.SHA256 == w.file.SHA256 {
+				loop.recordReplica(ctx, w.job, c.cfg.ID, w.file)
+			}
+			return nil
+		})
+		if cancel(); err != nil {
+			return
+		}
+	}
+}
+
+// pollReplicas asks each peer about its unrecorded replicas, and records the complete ones.
+// After a failed query it skips the peer until the
 // time that it sets in retryAt. For incomplete files it keeps the peer's byte count in received,
 // and reports any increase as progress, so that an upload that waits for replicas does not time
 // out.
@@ -60,17 +96,7 @@ func (loop *leaderLoop) pollReplicas(ctx context.Context, retryAt map[string]tim
 		if p.ID == loop.c.cfg.ID || time.Now().Before(retryAt[p.ID]) {
 			continue
 		}
-		var queries []missingFile
-		loop.c.fsm.read(func(s *membership.State) {
-			for i := len(s.Jobs) - 1; i >= 0; i-- {
-				for _, f := range s.Jobs[i].Files {
-					// shouldReplicate excludes only the packs of finished jobs.
-					if !slices.Contains(f.Nodes, p.ID) && shouldReplicate(s.Jobs[i], f) && len(queries) < maxReplicaQueries {
-						queries = append(queries, missingFile{s.Jobs[i].ID, s.Jobs[i].Directory, f})
-					}
-				}
-			}
-		})
+		queries := loop.c.listUnrecordedReplicas(p.ID)
 		if len(queries) == 0 {
 			continue
 		}

@@ -1,12 +1,16 @@
 package coordinator
 
 import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"testing"
 
 	"google.golang.org/grpc/codes"
 
+	"mp/coordinator/membership"
 	"mp/internal/protocol/mppb"
 )
 
@@ -36,4 +40,25 @@ func TestPrunedCheckpointIsNotRecordedAgain(t *testing.T) {
 	if isRecorded(pruned) {
 		t.Errorf("%s was recorded", pruned)
 	}
+}
+
+// The previous leader stored a file and recorded only its own replica. With one coordinator down, the majority needs the new leader's.
+func TestLeaderRecordsItsOwnReplica(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, longHeartbeatTimeout)
+	job, leader, other := c.submit(testSpec).Id, c.leader(), c.nodes[0]
+	if other == leader {
+		other = c.nodes[1]
+	}
+	const name, content = "checkpoints/update-00000100/model.safetensors", "content"
+	path := filepath.Join(other.cfg.RunsDir, "run", name)
+	if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, []byte(content), 0o644)); err != nil {
+		t.Fatal(err)
+	}
+	file := membership.FileState{Path: name, Size: uint64(len(content)), SHA256: fmt.Sprintf("%x", sha256.Sum256([]byte(content)))}
+	leader.leading.Load().recordReplica(c.context(), job, other.cfg.ID, file)
+	c.waitFor("all replicas are recorded", func() bool {
+		f, _ := leader.findFile(job, name)
+		return len(f.record.Nodes) == 3
+	})
 }
