@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"mp/internal/fspath"
 	"mp/internal/rundir"
@@ -134,12 +136,8 @@ func (c *Copies) claimRun(ctx context.Context, run, runDir string) error {
 	if err != nil {
 		return err
 	}
-	key, stored := path.Join(run, rundir.RunFile), RunInfo{}
-	text, err := c.getBytes(ctx, key, maxRunInfo)
-	if err == nil {
-		stored, err = parseRunInfo(key, text)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	stored, isDamaged, err := c.readOwner(ctx, run)
+	if err != nil {
 		return err
 	}
 	if !local.canOverwrite(stored) {
@@ -150,13 +148,40 @@ func (c *Copies) claimRun(ctx context.Context, run, runDir string) error {
 			return err
 		}
 	}
-	if local.UID == stored.UID {
+	if local.UID == stored.UID && !isDamaged {
 		return nil
 	}
-	if text, err = local.encode(); err != nil {
+	text, err := local.encode()
+	if err != nil {
 		return err
 	}
-	return c.putBytes(ctx, key, text)
+	return c.putBytes(ctx, path.Join(run, rundir.RunFile), text)
+}
+
+// readOwner returns the job that a run's copies belong to, or the zero value if they have no RunFile. If
+// that file is damaged, the owner is the job that wrote the newest checkpoint.
+func (c *Copies) readOwner(ctx context.Context, run string) (owner RunInfo, isDamaged bool, err error) {
+	key := path.Join(run, rundir.RunFile)
+	text, err := c.getBytes(ctx, key, maxRunInfo)
+	if errors.Is(err, fs.ErrNotExist) {
+		return RunInfo{}, false, nil
+	}
+	if err != nil {
+		return RunInfo{}, false, err
+	}
+	if !json.Valid(text) || !utf8.Valid(text) {
+		all, _, err := c.listCheckpoints(ctx, run)
+		if err != nil {
+			return RunInfo{}, false, err
+		}
+		for _, o := range all {
+			if o.err == nil && o.manifest.Meta.JobUID != "" {
+				return RunInfo{UID: o.manifest.Meta.JobUID}, true, nil
+			}
+		}
+	}
+	owner, err = parseRunInfo(key, text)
+	return owner, false, err
 }
 
 // checkNotAhead returns an error if the latest copy is newer than the run's latest checkpoint.

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -42,5 +43,30 @@ func TestFailedCopyNamesItsCheckpoint(t *testing.T) {
 	_, err := NewCopies(NewFolder(filepath.Join(dir, rundir.RunFile))).Sync(t.Context(), dir, 1)
 	if err == nil || !strings.Contains(err.Error(), "run/checkpoints/update-") {
 		t.Errorf("got %v, want an error with the checkpoint's name", err)
+	}
+}
+
+func TestCopiesSurviveDamagedRunFile(t *testing.T) {
+	for _, damaged := range []string{"", `{"version": 2, "ui`, `{"version": 2, "uid": "` + "\x9e" + `"}`} {
+		dir, copies := newRunAtUpdate(t, RunInfo{UID: "a", Job: "job-1"}, 20), t.TempDir()
+		sync := func(dir string) error {
+			_, err := NewCopies(NewFolder(copies)).Sync(t.Context(), dir, 1)
+			return err
+		}
+		if err := errors.Join(sync(dir), os.WriteFile(filepath.Join(copies, "run", rundir.RunFile), []byte(damaged), 0o644)); err != nil {
+			t.Fatal(err)
+		}
+		restored := filepath.Join(t.TempDir(), "restored")
+		_, _, err := NewCopies(NewFolder(copies)).Restore(t.Context(), "run", restored)
+		if owner, _ := ReadRunInfo(restored); err != nil || owner.UID != "a" {
+			t.Errorf("%q: restored a run of %+v with the error %v, want one of job a", damaged, owner, err)
+		}
+		if err := sync(newRunAtUpdate(t, RunInfo{UID: "b"}, 30)); !errors.Is(err, ErrOtherRun) {
+			t.Errorf("%q: another run got %v, want %v", damaged, err, ErrOtherRun)
+		}
+		err = sync(dir)
+		if owner, _ := ReadRunInfo(filepath.Join(copies, "run")); err != nil || owner.Job != "job-1" {
+			t.Errorf("%q: got the owner %+v and the error %v, want a repaired file", damaged, owner, err)
+		}
 	}
 }

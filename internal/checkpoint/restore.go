@@ -75,25 +75,33 @@ func (c *Copies) Restore(ctx context.Context, run, runDir string) (name string, 
 	if skipped = append(skipped, damaged...); err != nil {
 		return "", skipped, err
 	}
-	for _, file := range []string{rundir.JobFile, rundir.RunFile} { // a run needs these even without a checksum
-		if fspath.Exists(filepath.Join(temporary, file)) {
-			continue
-		}
-		text, err := c.getBytes(ctx, path.Join(run, file), maxJob)
-		if err == nil && file == rundir.RunFile {
-			_, err = parseRunInfo(path.Join(run, file), text)
-		}
-		if err == nil {
-			err = os.WriteFile(filepath.Join(temporary, file), text, 0o644)
-		}
-		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return "", skipped, err
-		}
+	if err := c.restoreIdentity(ctx, run, temporary); err != nil {
+		return "", skipped, err
 	}
 	if err := errors.Join(os.Chmod(temporary, 0o755), atomicfile.SyncDir(temporary), atomicfile.Rename(temporary, runDir)); err != nil {
 		return "", skipped, err
 	}
 	return name, skipped, nil
+}
+
+// restoreIdentity writes a run's RunFile and JobFile to dir, which it needs even if the store has no checksums of them.
+func (c *Copies) restoreIdentity(ctx context.Context, run, dir string) error {
+	owner, _, err := c.readOwner(ctx, run)
+	if err == nil && owner.UID != "" {
+		err = SetOwner(dir, owner)
+	}
+	jobFile := filepath.Join(dir, rundir.JobFile)
+	if err != nil || fspath.Exists(jobFile) {
+		return err
+	}
+	text, err := c.getBytes(ctx, path.Join(run, rundir.JobFile), maxJob)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(jobFile, text, 0o644)
 }
 
 // downloadCheckpoint downloads and verifies a checkpoint into dir. It leaves nothing behind on
