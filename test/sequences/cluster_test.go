@@ -39,6 +39,7 @@ type worker struct {
 	*process.Process
 	disk
 	cache, scratch string
+	mayCrash       bool // a file that it may have mapped was truncated, which raises SIGBUS
 }
 
 func (c *cluster) path(elements ...string) string {
@@ -200,11 +201,25 @@ func (c *cluster) checkProcesses() error {
 	for _, p := range c.processes() {
 		select {
 		case <-p.Done:
-			return fmt.Errorf("%s exited unexpectedly: %s", p.Name, p.Cause)
+			if err := c.handleExit(p); err != nil {
+				return err
+			}
 		default:
 		}
 	}
 	return nil
+}
+
+// handleExit restarts a worker that a truncated file has crashed. Any other exit is an error.
+func (c *cluster) handleExit(p *process.Process) error {
+	log, _ := os.ReadFile(p.Log)
+	for _, w := range c.workers {
+		if w != nil && w.Process == p && w.mayCrash && strings.Contains(string(log), "SIGBUS") {
+			w.mayCrash = false
+			return c.killAndRestart(w)
+		}
+	}
+	return fmt.Errorf("%s exited unexpectedly: %s", p.Name, p.Cause)
 }
 
 // poll calls done until it returns true or an error, a process exits, or -patience elapses.
@@ -225,9 +240,13 @@ func (c *cluster) poll(what string, done func() (bool, error)) error {
 }
 
 // close kills all processes.
-func (c *cluster) close() {
+func (c *cluster) close() { c.stopAll(syscall.SIGKILL) }
+
+func (c *cluster) stopAll(signal syscall.Signal) {
 	for _, p := range c.processes() {
-		p.Signal(syscall.SIGKILL)
+		p.Signal(signal)
+	}
+	for _, p := range c.processes() {
 		<-p.Done
 	}
 }

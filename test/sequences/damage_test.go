@@ -83,6 +83,7 @@ func (c *cluster) damageScratch(w *worker, op operation) error {
 	for start := time.Now(); time.Since(start) < time.Second && len(match(w.scratch, op.files)) == 0; {
 		time.Sleep(2 * time.Millisecond)
 	}
+	w.mayCrash = w.mayCrash || op.damage == truncated
 	return c.damageMatch(w.scratch, op)
 }
 

@@ -114,8 +114,8 @@ func (x *execution) apply(op operation) error {
 	switch op.action {
 	case damageRun:
 		return x.damageRun(j, op)
-	case fetchAnew:
-		return x.fetchAnew(j, op)
+	case fetchToNewDir:
+		return x.fetchToNewDir(j, op)
 	case resumeCopy:
 		return x.resumeCopy(j)
 	case addPictures:

@@ -186,7 +186,7 @@ func (x *execution) shutDown() error {
 		isClean = isClean && n.Code == exitcode.Done
 	}
 	for _, j := range x.jobs {
-		if info := listed[j.id]; isClean && info.State == "done" {
+		if info := listed[j.id]; isClean && isTrained(info) {
 			if err := x.checkCopy(j, info); err != nil {
 				return fmt.Errorf("the coordinators exited with 0: %w", err)
 			}

@@ -45,7 +45,7 @@ const (
 	addMembers    action = "add coordinators"
 	removeMember  action = "remove a coordinator"
 	shutDown      action = "restart all coordinators"
-	fetchAnew     action = "fetch into a new directory"
+	fetchToNewDir action = "fetch into a new directory"
 	resumeCopy    action = "resume from the bucket"
 	tryBackup     action = "back up and restore elsewhere"
 	addPictures   action = "add the pictures of a long run"

@@ -16,11 +16,14 @@ import (
 
 // This file checks invariant 1: a finished job has the weights of mp train, and it verifies.
 
+// isTrained reports whether a job is done, or lacks only its copy.
+func isTrained(info server.JobInfo) bool { return info.State == "done" || info.State == "copying" }
+
 func (x *execution) checkResult(j modelJob, info server.JobInfo) error {
 	switch {
 	case info.State == "failed" && !j.mayFail(info.Reason), info.State == "cancelled" && !j.cancelled:
 		return fmt.Errorf("%s is %s: %s", j.id, info.State, info.Reason)
-	case info.State != "done":
+	case !isTrained(info):
 		return nil
 	case info.Outcome == nil:
 		return fmt.Errorf("%s is done without a result", j.id)
@@ -47,7 +50,7 @@ func (x *execution) checkWeights(name string, opts options, weights, optimizer s
 // verify fetches a finished job, compares its checkpoint with its result, and queues its replay.
 func (x *execution) verify(j modelJob) error {
 	listed, err := x.listJobs()
-	if err != nil || listed[j.id].State != "done" || j.filesLost {
+	if err != nil || !isTrained(listed[j.id]) || j.filesLost {
 		return err
 	}
 	dir := x.path("verified", j.id)

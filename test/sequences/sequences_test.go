@@ -126,10 +126,8 @@ func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
 		cluster: c, oracle: o, guard: fileGuard{}, hasStorageFaults: s.coordinators > 0,
 		jobs: map[int]modelJob{}, backups: map[string]map[int]modelJob{}, userRuns: map[string]userRun{},
 	}
-	err := func() error {
-		defer c.close()
-		return x.execute(s.operations)
-	}()
+	defer c.close()
+	err := x.execute(s.operations)
 	if err == nil {
 		return ""
 	}
@@ -138,6 +136,7 @@ func runSequence(t *testing.T, o *oracle, s sequence) (failure string) {
 		c.dir+"/", "", o.dir+"/", "", " --coordinator="+c.address, "", " --wait="+waitTimeout.String()+" --json", "",
 	).Replace(failure)
 	if *keep != "" {
+		c.stopAll(syscall.SIGQUIT) // their logs then end with the stacks of all goroutines
 		kept, err := os.MkdirTemp(*keep, strings.ReplaceAll(t.Name(), "/", "-")+"-")
 		if err == nil {
 			err = os.CopyFS(kept, os.DirFS(c.dir))

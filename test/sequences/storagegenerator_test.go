@@ -115,7 +115,7 @@ func (g *storageGenerator) failDisk() {
 		if len(g.workers) < maxWorkers && g.oneIn(2) {
 			g.addWorker()
 		}
-		op.worker, op.fault = g.IntN(len(g.workers)), g.drawFault("", "-scratch", "-scratch", "-cache")
+		op.worker, op.fault = g.IntN(len(g.workers)), g.drawFault("", "-scratch", "/.mp-uploads", "-cache")
 	default:
 		op.fault = g.drawFault("", "/runs", "/runs", "/coordinator", ".jsonl")
 	}
@@ -178,7 +178,7 @@ func (g *storageGenerator) removeMember() {
 
 func (g *storageGenerator) fetch() {
 	j := g.anyJob()
-	g.add(operation{action: fetchAnew, job: j.number, dir: g.newDir(j.number, j.options, j.stage), fault: g.drawCommandFault()})
+	g.add(operation{action: fetchToNewDir, job: j.number, dir: g.newDir(j.number, j.options, j.stage), fault: g.drawCommandFault()})
 }
 
 func (g *storageGenerator) resumeLocally() {

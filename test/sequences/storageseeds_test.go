@@ -5,13 +5,13 @@ import (
 )
 
 // fixedStorageSeeds are the seeds of TestStorageFaults that CI runs. Together they cover storageSituations.
-var fixedStorageSeeds = []uint64{55745, 38699, 9916, 6138}
+var fixedStorageSeeds = []uint64{2738, 55745, 38699, 9916, 6138}
 
 // storageSituations have each lost results or stalled a cluster. A function gets a sequence, split before one of its operations.
 var storageSituations = map[string]func(s sequence, before, rest []operation) bool{
 	"a failed write of the only best checkpoint": func(_ sequence, before, rest []operation) bool {
 		f := rest[0].fault
-		failsOnce := f.scope == "-scratch" && f.skip == 0 && f.count == 1
+		failsOnce := f.scope == "/.mp-uploads" && f.skip == 0 && f.count == 1
 		return failsOnce && countActions(before, addWorker) == len(before) && len(before) == 1 && startsWith(rest, failDisk, submitFlags, awaitEnd) && rest[1].options.earlyBest
 	},
 	"the removal of the coordinator with the only copy": func(s sequence, before, rest []operation) bool {
@@ -28,7 +28,7 @@ var storageSituations = map[string]func(s sequence, before, rest []operation) bo
 	},
 	"a resumed run and a worker with a full disk": func(_ sequence, before, rest []operation) bool {
 		f := rest[0].fault
-		isFull := f.scope == "-scratch" && f.skip == 0 && f.count == 0 && rest[0].worker == 0
+		isFull := (f.scope == "-scratch" || f.scope == "/.mp-uploads") && f.skip == 0 && f.count == 0 && rest[0].worker == 0
 		return isFull && countActions(before, addWorker) == 2 && startsWith(rest, failDisk, submitResume) && rest[1].sharing != ""
 	},
 	"a shutdown while the copy fails": func(_ sequence, _, rest []operation) bool {

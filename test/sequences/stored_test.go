@@ -35,7 +35,7 @@ func (x *execution) fetchStored(j modelJob, dir string, f diskFault) (isComplete
 	if err := result.expectSuccess(); err != nil {
 		return false, err
 	}
-	if info := listed[j.id]; info.State == "done" {
+	if info := listed[j.id]; isTrained(info) {
 		return true, checkFinishedRun(j, info, dir)
 	}
 	return true, nil
@@ -63,8 +63,8 @@ func checkFinishedRun(j modelJob, info server.JobInfo, dir string) error {
 	return nil
 }
 
-// fetchAnew fetches a job as a run that later operations may resume.
-func (x *execution) fetchAnew(j modelJob, op operation) error {
+// fetchToNewDir fetches a job as a run that later operations may resume.
+func (x *execution) fetchToNewDir(j modelJob, op operation) error {
 	isComplete, err := x.fetchStored(j, x.path(op.dir), op.fault)
 	if err != nil || !isComplete || j.mayHaveLostMetadata() {
 		return err
@@ -98,24 +98,26 @@ func (x *execution) checkCopy(j modelJob, info server.JobInfo) error {
 	return errors.Join(x.bucket.download(j.directory, dir), checkFinishedRun(j, info, dir))
 }
 
-// awaitCopy repairs the bucket and waits for the copy of a job, which follows its end.
-func (x *execution) awaitCopy(j modelJob, info server.JobInfo) (err error) {
+// awaitCopy repairs the bucket, waits until a trained job is done, and checks its copy.
+func (x *execution) awaitCopy(j modelJob, info server.JobInfo) error {
 	if x.bucket != nil {
 		x.bucket.set(diskFault{})
 	}
-	timeout := x.poll("the copy of "+j.id, func() (bool, error) {
-		if err = x.checkCopy(j, info); err != nil {
-			time.Sleep(10 * listInterval)
-		}
-		return err == nil, nil
+	if !x.hasIntactCopy(j) {
+		return nil
+	}
+	err := x.poll("the copy of "+j.id, func() (bool, error) {
+		time.Sleep(listInterval)
+		listed, err := x.listJobs()
+		return listed[j.id].State == "done", err
 	})
-	return errors.Join(timeout, err)
+	return errors.Join(err, x.checkCopy(j, info))
 }
 
 // resumeCopy trains a finished job for one more epoch, from the bucket alone.
 func (x *execution) resumeCopy(j modelJob) error {
 	listed, err := x.listJobs()
-	if err != nil || listed[j.id].State != "done" || !x.hasIntactCopy(j) {
+	if err != nil || !isTrained(listed[j.id]) || !x.hasIntactCopy(j) {
 		return err
 	}
 	if err := x.awaitCopy(j, listed[j.id]); err != nil {
