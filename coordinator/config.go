@@ -105,8 +105,8 @@ type Config struct {
 	// does not fail for the lost best checkpoint of one of them.
 	ResumedEpochs int
 	// DeliverResults is the last call before a job is done. It blocks while it sends the checked files
-	// elsewhere, and returns a warning for what it gave up on. It may be nil.
-	DeliverResults func(context.Context, *mppb.Job) (warnings []string)
+	// elsewhere, and adds to the findings what it stopped waiting for. It may be nil.
+	DeliverResults func(context.Context, *mppb.Job, *membership.ResultFindings)
 	// FlushLogs is called before a job is done, which waits while it returns an error. It may be nil.
 	FlushLogs func() error
 	// PrepareRemoval is called before an ended job is removed, which waits while it returns an error. It may be nil.

@@ -161,6 +161,9 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
 		Uid: j.UID(), Fingerprint: j.Fingerprint, Explicit: j.Explicit, Open: slices.Clone(j.AutoOptions), CoordinatorLevel: membership.Level,
 	}
+	if j.Uncopied != "" {
+		m.Uncopied, m.Reason = true, j.Reason+"; "+j.Uncopied
+	}
 	if j.AutoShards {
 		m.Open = append(m.Open, "shards")
 	}

@@ -33,7 +33,7 @@ func (loop *leaderLoop) checkResults(ctx context.Context, check membership.Resul
 		}
 		if err == nil {
 			if findings.Damage == "" && c.cfg.DeliverResults != nil {
-				findings.Warnings = append(c.cfg.DeliverResults(ctx, j), findings.Warnings...)
+				c.cfg.DeliverResults(ctx, j, &findings)
 			}
 			if ctx.Err() != nil {
 				return

@@ -31,7 +31,8 @@ func cheapOptions(more ...string) []string {
 	return tinyOptions(append([]string{"--model", "resnet8", "--epochs", "1"}, more...)...)
 }
 
-func awaitDone(t *testing.T, address, id string) server.JobInfo {
+// awaitEnd waits until a job has ended, which it must do in the given state.
+func awaitEnd(t *testing.T, address, id, state string) server.JobInfo {
 	t.Helper()
 	var d server.JobDetail
 	testutil.WaitUntil(t, id+" has ended", func() bool {
@@ -39,10 +40,15 @@ func awaitDone(t *testing.T, address, id string) server.JobInfo {
 		time.Sleep(100 * time.Millisecond)
 		return d.Job.Ended != nil
 	})
-	if d.Job.State != "done" {
+	if d.Job.State != state {
 		t.Fatalf("%s is %s: %s", id, d.Job.State, d.Job.Reason)
 	}
 	return d.Job
+}
+
+func awaitDone(t *testing.T, address, id string) server.JobInfo {
+	t.Helper()
+	return awaitEnd(t, address, id, "done")
 }
 
 func mustVerify(t *testing.T, run string) {
@@ -105,7 +111,12 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 			t.Errorf("it exited with %d: %s", code, stderr)
 		}
 	})
-	second := awaitDone(t, address, id)
+	second := awaitEnd(t, address, id, "copying")
+	t.Run("a later mp watch fails too", func(t *testing.T) {
+		if code, _, stderr := cmdtest.Run("watch", id, "--coordinator", address); code != 1 {
+			t.Errorf("it exited with %d: %s", code, stderr)
+		}
+	})
 	t.Run("a resumed job keeps the best checkpoint", func(t *testing.T) {
 		want, err1 := checkpoint.Read(filepath.Join(fetched, "checkpoints/best"))
 		got, err2 := checkpoint.Read(filepath.Join(runs, second.Directory, "checkpoints/best"))
@@ -129,6 +140,9 @@ func TestClusterDeliversCompleteRuns(t *testing.T) {
 		}
 		restored := filepath.Join(t.TempDir(), "restored")
 		mustRun(t, "checkpoint", "fetch", filepath.Join(copies, second.Directory), restored)
+		if events, _ := os.ReadFile(filepath.Join(restored, rundir.EventsFile)); !bytes.Contains(events, []byte(copies+", and done")) {
+			t.Error("the job did not become done after its copy")
+		}
 		mustSucceed(t, checkpoint.CheckResults(restored, 2, 1))
 		mustVerify(t, restored)
 	})

@@ -191,6 +191,9 @@ func (a *applier) applyNote(n *Note) Result {
 			a.setReason(j, WaitReason(truncate(string(n.Wait), maxName)), truncate(n.Text, maxText))
 			e.Waiting = j.Wait
 		}
+		if n.Copied {
+			j.Uncopied = ""
+		}
 		e.Job, e.Update = j.ID, j.Update
 	}
 	a.emit(e)

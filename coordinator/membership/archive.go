@@ -66,6 +66,9 @@ func (a *applier) archiveEndedJobs() (records []JobRecord) {
 		if a.Level < archiveLevel {
 			continue
 		}
+		if j.Uncopied != "" { // nothing could clear it in a record
+			j.Reason, j.Uncopied = j.Reason+"; "+j.Uncopied, ""
+		}
 		i, _ := a.ArchiveIndex(jobNumber(j.ID))
 		a.Archive = slices.Insert(a.Archive, i, Archived{jobNumber(j.ID), j.State, j.Directory, j.Ended / 1e9})
 		records = append(records, JobRecord{j, a.LastEvents(j.ID)})

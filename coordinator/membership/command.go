@@ -236,6 +236,8 @@ type End struct {
 	// RequeueFor is set, with JobPaused, if the leader drained the job and will requeue it. It names
 	// what the job makes way for, such as a preempting job's ID.
 	RequeueFor string `json:"requeueFor,omitempty"`
+
+	Uncopied string `json:"uncopied,omitempty"` // with JobDone: the value of Job.Uncopied
 }
 
 // Outcome is the final result of a job.
@@ -310,7 +312,8 @@ type Note struct {
 	Warning bool   `json:"warning,omitempty"`
 	Job     string `json:"job,omitempty"`
 	Worker  uint64 `json:"worker,omitempty"`
-	Waits   bool   `json:"waits,omitempty"` // Text explains why the queued Job does not start
+	Waits   bool   `json:"waits,omitempty"`  // Text explains why the queued Job does not start
+	Copied  bool   `json:"copied,omitempty"` // the copy of Job is complete
 
 	Wait          WaitReason `json:"wait,omitempty"`          // with Waits: what the job waits for, as a typed value
 	OutageSeconds float64    `json:"outageSeconds,omitempty"` // how long the leader could not write its raft log

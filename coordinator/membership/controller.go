@@ -271,7 +271,11 @@ func (jc *controller) proposeEnd(now time.Duration, s *State, j *Job) []Command 
 	for _, warning := range jc.results.findings.Warnings {
 		reason += "; " + warning
 	}
-	return []Command{{End: &End{Job: j.ID, State: JobDone, Worker: jc.view.Members[0].Worker, Outcome: outcome, Reason: reason}}}
+	uncopied := jc.results.findings.Uncopied
+	if uncopied != "" && s.Level < copyLevel {
+		reason, uncopied = reason+"; "+uncopied, ""
+	}
+	return []Command{{End: &End{Job: j.ID, State: JobDone, Worker: jc.view.Members[0].Worker, Outcome: outcome, Reason: reason, Uncopied: uncopied}}}
 }
 
 // hasRankZeroFinished reports whether rank 0 of the current view is connected and has reported the job as finished.

@@ -317,6 +317,9 @@ func (a *applier) applyEnd(c *End) Result {
 		j.Ended = a.time
 	case JobDone:
 		e.Text = fmt.Sprintf("%s is done: %s", j.ID, j.Reason)
+		if j.Uncopied = truncate(c.Uncopied, maxText/2); j.Uncopied != "" {
+			e.Text = fmt.Sprintf("%s is trained, and releases its workers while it waits for its copy: %s", j.ID, j.Reason)
+		}
 		j.Ended = a.time
 	}
 	if c.Outcome != nil && c.State == JobDone {

@@ -13,7 +13,11 @@ package membership
 //  7. typed fields in addition to the text of reasons (typedLevel)
 //  8. epochs without their incomplete batch (DropLastLevel), changes to the number of shards (ReshardLevel),
 //     and the time of a revocation (revokeTimeLevel)
-const Level = 8
+//  9. jobs that have ended before their copy (copyLevel)
+const Level = 9
+
+// copyLevel is the Level from which Job.Uncopied is recorded.
+const copyLevel = 9
 
 // DropLastLevel is the Level from which all coordinators count the updates of a job with Plan.DropLast alike.
 const DropLastLevel = 8

@@ -13,6 +13,7 @@ type ResultCheck struct {
 type ResultFindings struct {
 	Damage     string   // names the missing or damaged files that keep the job from being done
 	Warnings   []string // become part of the job's reason
+	Uncopied   string   // why the copy to --checkpoints is incomplete
 	IsBestLost bool     // the job is done without its best checkpoint
 }
 

@@ -124,6 +124,7 @@ type Job struct {
 
 	// These are set from typedLevel on. Read them with State.WaitOf and State.requeueFor.
 	Wait       WaitReason `json:"wait,omitempty"`       // what a queued training job waits for
+	Uncopied   string     `json:"uncopied,omitempty"`   // with JobDone: why its copy to --checkpoints is incomplete
 	RequeueFor string     `json:"requeueFor,omitempty"` // why the leader drained it; any leader requeues it
 
 	Checkpoints []StoredCheckpoint `json:"checkpoints,omitempty"` // sorted by update, then name

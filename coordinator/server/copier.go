@@ -145,7 +145,8 @@ type copyOccasion struct {
 func (c *copier) copyRun(ctx context.Context, j *mppb.Job, o copyOccasion) error {
 	dir, to, before := filepath.Join(c.config.Coordinator.RunsDir, j.Directory), c.config.Copies.destination, c.getState(j.Id)
 	hasEnded := !client.IsActive(j.State)
-	isSettled := hasEnded && time.Since(time.Unix(0, j.Ended)) > lateEventsTime && !c.config.Coordinator.Embedded
+	isSettled := hasEnded && time.Since(time.Unix(0, j.Ended)) > lateEventsTime && !c.config.Coordinator.Embedded && !j.Uncopied
+	completesJob := j.Uncopied && hasFinalCheckpoint(dir, j) // a new leader may still lack it
 	if hasOldUploads := time.Since(time.Unix(0, j.Started)) > recheckAge; o.isAwaited && hasOldUploads && before != copyFailed {
 		c.copies.Forget(j.Directory)
 	}
@@ -179,7 +180,15 @@ func (c *copier) copyRun(ctx context.Context, j *mppb.Job, o copyOccasion) error
 			c.config.Log.Warn(note.Text)
 		}
 	}
+	if err == nil && completesJob {
+		c.srv.Coordinator.AddNote(ctx, membership.Note{Topic: "copy", Job: j.Id, Copied: true, Text: j.Id + " is copied to " + to + ", and done"})
+	}
 	return err
+}
+
+func hasFinalCheckpoint(dir string, j *mppb.Job) bool {
+	latest, err := checkpoint.LatestMeta(dir)
+	return err == nil && latest.Epoch >= int(j.GetOutcome().GetEpochs())
 }
 
 func (c *copier) getState(job string) copyState {

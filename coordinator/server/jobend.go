@@ -16,10 +16,10 @@ import (
 // deliverResults has returned. Removal and shutdown wait for the copy of its last events.
 
 // deliverResults implements coordinator.Config.DeliverResults.
-func (srv *Server) deliverResults(ctx context.Context, j *mppb.Job) (warnings []string) {
+func (srv *Server) deliverResults(ctx context.Context, j *mppb.Job, findings *membership.ResultFindings) {
 	if srv.copier != nil {
 		if err := srv.copier.awaitCopy(ctx, j); err != nil && ctx.Err() == nil {
-			warnings = append(warnings, err.Error())
+			findings.Uncopied = err.Error()
 			srv.Coordinator.AddNote(ctx, membership.Note{
 				Topic: topicUncopied, Job: j.Id, Warning: true, Text: j.Id + ": " + err.Error(),
 				Advice: "the coordinators have its files, and the leader keeps retrying",
@@ -28,9 +28,8 @@ func (srv *Server) deliverResults(ctx context.Context, j *mppb.Job) (warnings []
 	}
 	current, err := srv.Coordinator.Job(j.Id)
 	if isEnding := ctx.Err() == nil && err == nil && client.IsActive(current.State); isEnding && !srv.Runs.finishMLflow(j) {
-		warnings = append(warnings, "at its end MLflow had not received its status")
+		findings.Warnings = append(findings.Warnings, "at its end MLflow had not received its status")
 	}
-	return warnings
 }
 
 // flushLogs waits briefly until the events published so far are in their runs' files. It fails if a

@@ -11,6 +11,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
+	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
 	"mp/internal/web"
 )
@@ -20,7 +21,7 @@ type (
 	// JobInfo summarizes a job.
 	JobInfo struct {
 		ID              string          `json:"id"`
-		State           string          `json:"state"`            // queued, running, paused, draining, done, failed, cancelled
+		State           string          `json:"state"`            // queued, running, paused, draining, copying, done, failed, cancelled
 		Reason          string          `json:"reason,omitempty"` // why it is in that state
 		Directory       string          `json:"directory"`
 		Update          uint64          `json:"update"`  // updates so far
@@ -134,7 +135,7 @@ func RunInfoOf(j *mppb.Job) checkpoint.RunInfo {
 // NewJobInfo converts a job to its JSON form.
 func NewJobInfo(j *mppb.Job) JobInfo {
 	i := JobInfo{
-		ID: j.Id, UID: UIDOf(j), Fingerprint: j.Fingerprint, State: strings.ToLower(j.State.String()), Reason: j.Reason,
+		ID: j.Id, UID: UIDOf(j), Fingerprint: j.Fingerprint, State: client.FormatState(j), Reason: j.Reason,
 		Directory: j.Directory, Update: j.Update, Updates: j.Updates,
 		EpochsDone: j.EpochsDone, Workers: j.Workers, View: j.View, ImagesPerSecond: j.ImagesPerSecond, Decided: j.Decided,
 		Submitted: optionalTime(j.Submitted), Started: optionalTime(j.Started), Ended: optionalTime(j.Ended),

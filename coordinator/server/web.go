@@ -316,7 +316,7 @@ func (w webJobs) ControlJob(ctx context.Context, id string, v web.JobAction, by 
 
 func webJob(j *mppb.Job) web.Job {
 	return web.Job{
-		ID: j.Id, State: strings.ToLower(j.State.String()), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
+		ID: j.Id, State: client.FormatState(j), Reason: j.Reason, Directory: j.Directory, Update: j.Update, Updates: j.Updates,
 		SHA256: j.GetOutcome().GetSha256(), Kind: j.Kind, Priority: j.Priority, Workers: j.WorkerNames, Waiting: j.Waiting,
 	}
 }

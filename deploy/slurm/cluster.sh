@@ -126,7 +126,7 @@ esac' worker "$1" "${tasks_on_node[@]}" || code=$?
 # exit with 0 after a failed job. So the job's state decides. If the coordinator has crashed, the next attempt finds out.
 jobs=$(mp jobs --json) || jobs=
 if [ "$jobs" ] && ! grep -qE '"state":"(queued|running|paused|draining)"' <<<"$jobs"; then
-	if grep -q '"state":"done"' <<<"$jobs"; then
+	if grep -qE '"state":"(done|copying)"' <<<"$jobs"; then
 		trap - EXIT
 		kill $coordinator 2>/dev/null || :
 		wait $coordinator || exit 1 # it completes the copy to MP_CHECKPOINTS first

@@ -116,7 +116,7 @@ func (r *Run) applySpec(job json.RawMessage) {
 }
 
 func isFinalState(state string) bool {
-	return state == "done" || state == "failed" || state == "cancelled"
+	return state == "done" || state == "copying" || state == "failed" || state == "cancelled"
 }
 
 // staleAfter is how long the logs of an active run may be silent before it counts as stopped,

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -89,7 +88,7 @@ func (o JobOptions) selectJobs(all []*mppb.Job) ([]Job, error) {
 	}
 	selected := []Job{}
 	for _, j := range all {
-		r := Job{ID: j.Id, State: strings.ToLower(j.State.String()), Directory: j.Directory, Ended: time.Unix(0, j.Ended)}
+		r := Job{ID: j.Id, State: client.FormatState(j), Directory: j.Directory, Ended: time.Unix(0, j.Ended)}
 		expired := o.OlderThan > 0 && !client.IsActive(j.State) && time.Since(r.Ended) > o.OlderThan
 		if !expired && !slices.Contains(o.IDs, j.Id) {
 			continue

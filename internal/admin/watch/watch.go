@@ -123,8 +123,9 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 		return fmt.Errorf("%s is %s: %s", w.id, strings.ToLower(last.State.String()), last.Reason)
 	}
 	w.out.Emit(w.summaryEvent(last))
-	if hasWaited := client.IsActive(w.initial.State); hasWaited && w.isUncopied { // later, the copy may be complete
-		return fmt.Errorf("%s is done: %s", w.id, last.Reason)
+	// Older coordinators report an incomplete copy only as an event, which says nothing about a later time.
+	if hasWaited := client.IsActive(w.initial.State); last.Uncopied || hasWaited && w.isUncopied {
+		return fmt.Errorf("%s is trained: %s", w.id, last.Reason)
 	}
 	return nil
 }

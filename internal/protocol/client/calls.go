@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -62,3 +63,11 @@ func IsActive(s mppb.Job_State) bool {
 // ShortTimeout is the timeout of short best-effort calls, such as polling a job or flushing the last
 // metrics of a run.
 const ShortTimeout = 5 * time.Second
+
+// FormatState returns a job's state as users see it.
+func FormatState(j *mppb.Job) string {
+	if j.Uncopied {
+		return "copying"
+	}
+	return strings.ToLower(j.State.String())
+}

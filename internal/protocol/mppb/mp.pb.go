@@ -2743,6 +2743,7 @@ type Job struct {
 	Explicit         []string               `protobuf:"bytes,31,rep,name=explicit,proto3" json:"explicit,omitempty"`
 	Open             []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"`                                                  // options that are still to be chosen when it starts, including "shards"
 	CoordinatorLevel uint32                 `protobuf:"varint,33,opt,name=coordinator_level,json=coordinatorLevel,proto3" json:"coordinator_level,omitempty"` // membership.Level of the program that answers. 0 below level 8
+	Uncopied         bool                   `protobuf:"varint,34,opt,name=uncopied,proto3" json:"uncopied,omitempty"`                                         // with DONE: its copy to --checkpoints is incomplete, and users see the state "copying"
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -2999,6 +3000,13 @@ func (x *Job) GetCoordinatorLevel() uint32 {
 		return x.CoordinatorLevel
 	}
 	return 0
+}
+
+func (x *Job) GetUncopied() bool {
+	if x != nil {
+		return x.Uncopied
+	}
+	return false
 }
 
 type JobDetail struct {
@@ -4836,7 +4844,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\x9d\b\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xb9\b\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -4876,7 +4884,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vfingerprint\x18\x1e \x01(\tR\vfingerprint\x12\x1a\n" +
 	"\bexplicit\x18\x1f \x03(\tR\bexplicit\x12\x12\n" +
 	"\x04open\x18  \x03(\tR\x04open\x12+\n" +
-	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\"_\n" +
+	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\x12\x1a\n" +
+	"\buncopied\x18\" \x01(\bR\buncopied\"_\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06QUEUED\x10\x00\x12\v\n" +

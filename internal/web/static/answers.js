@@ -70,6 +70,7 @@ function health(run, work) {
     case 'stopped': return { question, answer: 'Stopped', kind: 'warn', detail: 'no recent output; resume with mp train --resume' };
     case 'paused': case 'draining': return { question, answer: run.state === 'paused' ? 'Paused' : 'Saving', kind: 'warn', detail: run.reason || story };
     case 'queued': case 'unknown': return { question, answer: 'Waiting', detail: run.reason || 'not started' };
+    case 'copying': return { question, answer: 'Copy incomplete', kind: 'warn', detail: run.reason };
     case 'done': return { question, answer: 'Done', kind: 'good', detail: story };
   }
   const quiet = ago(run.newest);
@@ -86,7 +87,7 @@ function end(run) {
   const speed = run.step ? `${figure(run.step.images_per_second)} images/s` : '';
   if (run.state === 'done') return { question: 'Training', answer: 'Done', kind: 'good', detail: `after ${span(took)}, at ${moment(new Date(run.newest))}` };
   if (run.state !== 'running' || !run.step) {
-    const words = { paused: 'After it is resumed', draining: 'After it is resumed', failed: 'Failed', cancelled: 'Cancelled', stopped: 'After it is resumed' };
+    const words = { copying: 'After it is copied', paused: 'After it is resumed', draining: 'After it is resumed', failed: 'Failed', cancelled: 'Cancelled', stopped: 'After it is resumed' };
     return { question, answer: words[run.state] ?? 'Unknown', detail: run.updates ? run.update < run.updates ? `${times(run.updates - run.update, 'update')} to go` : 'all updates are done' : '' };
   }
   const left = remaining(run);

@@ -147,7 +147,7 @@ export function meter(share, { width = 90, slow = false } = {}) {
 }
 
 export const stateWords = {
-  running: 'training', queued: 'queued', paused: 'paused', draining: 'saving', done: 'done', failed: 'failed', cancelled: 'cancelled',
+  running: 'training', queued: 'queued', paused: 'paused', draining: 'saving', copying: 'copying', done: 'done', failed: 'failed', cancelled: 'cancelled',
   stopped: 'stopped', unknown: 'not started', '': 'not started',
 };
 
