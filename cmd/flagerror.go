@@ -46,9 +46,6 @@ func explainFlagError(c *cobra.Command, err error) error {
 	}
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		f := invalid.GetFlag()
-		if cli.IsRepeatError(invalid.Unwrap()) {
-			return fmt.Errorf("--%s %w", f.Name, invalid.Unwrap())
-		}
 		if _, isJobOption := cli.PlainValue(f).(*training.OptionValue); isJobOption {
 			return fmt.Errorf("--%w", invalid.Unwrap())
 		}

@@ -33,7 +33,7 @@ func TestNoRepeatedInputIsDropped(t *testing.T) {
 	isList := regexp.MustCompile(`comma-separated|repeat the flag|separated by commas`)
 	// These describe one cluster, and one set of labels. A later value replaces the whole description.
 	scalars := []string{"coordinator", "label-column"}
-	added, refused := 0, 0
+	added, replaced := 0, 0
 	forEachFlag(func(_ *cobra.Command, f *pflag.Flag, name string) {
 		kind := f.Value.Type()
 		if !strings.HasPrefix(kind, "string") || f.Value.Set("first") != nil {
@@ -48,21 +48,28 @@ func TestNoRepeatedInputIsDropped(t *testing.T) {
 				t.Errorf("%s is a list, but repeating it gives %q, %v", name, f.Value, err)
 			}
 		case slices.Contains(cli.SingleInputs(), f.Name):
-			if refused++; !cli.IsRepeatError(err) || f.Value.Set("first") != nil || f.Value.Set("") != nil || f.Value.Set("second") != nil {
-				t.Errorf("%s names one input: got %v; want an error for another value only, unless it was reset", name, err)
+			if replaced++; err != nil || f.Value.String() != "second" {
+				t.Errorf("%s names one input, but repeating it gives %q, %v", name, f.Value, err)
 			}
 		case err != nil || keepsBoth || !strings.HasSuffix(f.Value.String(), "second"):
 			t.Errorf("%s is a scalar, but repeating it gives %q, %v", name, f.Value, err)
 		}
 	})
-	if added < 25 || refused < 20 {
-		t.Errorf("checked only %d lists and %d single inputs", added, refused)
+	if added < 25 || replaced < 20 {
+		t.Errorf("checked only %d lists and %d single inputs", added, replaced)
 	}
 	_, _, warning := cmdtest.Run("report", "--data", "a", "--data", "b")
 	cmdtest.WantAll(t, warning, `warning: --data was given twice: using "b" instead of "a"`)
-	code, _, stderr := cmdtest.Run("train", "photos", "--val-data", "a", "--val-data", "b")
-	if want := `mp train: --val-data was given as "a" and as "b", but takes only one value`; code != 64 || !strings.Contains(stderr, want) {
-		t.Errorf("exit code %d, %q; want 64 and %q", code, stderr, want)
+	for line, want := range map[string]string{
+		"train --init a --init b":                 `warning: --init was given twice: using "b" instead of "a"`,
+		"train --labels a --labels b --labels a":  `warning: --labels was given twice: using "a" instead of "b"`,
+		"train --val-data a --val-data b":         `warning: --val-data was given twice: using "b" instead of "a"`,
+		"train --freeze a --freeze b":             "note: --freeze was repeated: using all values; --freeze= discards the earlier ones",
+		"coordinator --peers a=x,b=y --peers b=z": `warning: --peers was given twice: using "b=z" instead of "a=x,b=y"`,
+	} {
+		if code, _, stderr := cmdtest.Run(strings.Fields(line + " -h")...); code != 0 || !strings.Contains(stderr, want) {
+			t.Errorf("mp %s: exit code %d, %q; want 0 and %q", line, code, stderr, want)
+		}
 	}
 }
 
@@ -178,7 +185,7 @@ func TestMistakesGetTheNearestPathRunOrModel(t *testing.T) {
 		"train firstz":           `(did you mean "firsts"?)`,
 		"export resnet34 x.onnx": "(did you mean timm/resnet34.a1_in1k?)", "predict resnet34 tab": "--model timm/resnet34.a1_in1k",
 		"train tab --labels tab/label.csv": `--labels tab/label.csv: no such file in tab or in the working directory (did you mean "tab/labels.csv"?)`,
-		"report first --data phtoos":       `(did you mean "photos"?)`,
+		"ui first --data phtoos":           `(did you mean "photos"?)`,
 		"train phtoos":                     `(did you mean "photos"?)`, "data describe Photos": `(did you mean "photos"?)`, "data pack ./photo/": `(did you mean "photos"?)`,
 		"train photos --job fotos/base.yml":  "",
 		"train photos --job photo/base.yml":  `(did you mean "photos/base.yaml"?)`,

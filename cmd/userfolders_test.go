@@ -132,6 +132,9 @@ func TestNewDatasetsDoNotHideImages(t *testing.T) {
 	if checked < 3 {
 		t.Errorf("checked only %d commands", checked)
 	}
+	datatest.WriteFile(t, "notes", "figure.jpg", datatest.JPEG(t, 1))
+	_, stderr := cmdtest.RunData(t, 0, "synth", "notes", "--classes", "2", "--train-images", "2", "--val-images", "2")
+	cmdtest.WantAll(t, stderr, "warning: notes already has images (figure.jpg)")
 	// From inside the folder, with the default of --out.
 	t.Chdir("photos")
 	cmdtest.RunData(t, 0, "synth", "shapes", "--classes", "2", "--train-images", "2", "--val-images", "2")

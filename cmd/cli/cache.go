@@ -19,11 +19,22 @@ func OpenDatasetStore(e *Env, location string) (packs.FolderStore, error) {
 	if !strings.HasPrefix(location, "s3://") {
 		return nil, fmt.Errorf("%w: invalid dataset location %q: expected s3://BUCKET/PREFIX", job.ErrConfig, location)
 	}
+	e.WarnOfMissingProfile(location)
 	store, err := server.OpenStore(e.Lookup, location)
 	if err != nil {
 		return nil, err
 	}
 	return store.(*s3.Store), nil
+}
+
+// WarnOfMissingProfile reports an AWS_PROFILE that is ignored when location is opened.
+func (e *Env) WarnOfMissingProfile(location string) {
+	if !strings.HasPrefix(location, "s3://") {
+		return
+	}
+	if profile := s3.FindIgnoredProfile(); profile != "" {
+		fmt.Fprintf(e.Stderr, "warning: AWS_PROFILE %q does not exist: using only the other AWS_* variables\n", profile)
+	}
 }
 
 // CacheOptions configure the local cache of downloaded datasets.

@@ -33,6 +33,7 @@ func RestoreRun(ctx context.Context, e *Env, location, dir, runs string) (Restor
 	if store == "" {
 		store = "."
 	}
+	e.WarnOfMissingProfile(store)
 	s, err := server.OpenStore(e.Lookup, store)
 	if err != nil {
 		return RestoreResult{}, err

@@ -1,8 +1,8 @@
 package cli
 
 import (
-	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 
@@ -25,10 +25,11 @@ func ListSeparators() map[string]string {
 	}
 }
 
-// SingleInputs returns the string flags that name an input of which a command can use only one.
-// A second one is an error, since dropping it would give a result on other data than intended.
+// SingleInputs returns the string flags that name an input of which a command can use only one. Scripts override
+// them by appending the flag, but users may expect them to add up, so a second value replaces the first with a warning.
 func SingleInputs() []string {
-	return append(RunFlags(), "class-weights", "corruptions-from", "image-list", "labels", "on", "serve-data", "teacher", "training-method", "val-data")
+	return append(RunFlags(), "class-weights", "corruptions-from", "data", "gpus", "image-list", "labels", "milestones", "on", "serve-data",
+		"training-method", "val-data")
 }
 
 // ApplyFlagRules makes the flags of c accept days in durations and PyTorch's device names, and
@@ -38,7 +39,7 @@ func (e *Env) ApplyFlagRules(c *cobra.Command) {
 		if _, isList := f.Value.(pflag.SliceValue); isList {
 			return
 		}
-		v := &ruledValue{Value: f.Value}
+		v := &ruledValue{Value: f.Value, name: f.Name, warnings: e.Stderr}
 		switch {
 		case f.Value.Type() == "duration":
 			v.canonical = job.CanonicalDuration
@@ -48,13 +49,7 @@ func (e *Env) ApplyFlagRules(c *cobra.Command) {
 		if f.Value.Type() == "string" {
 			v.separator, v.isSingle = ListSeparators()[f.Name], slices.Contains(SingleInputs(), f.Name)
 		}
-		// Scripts and manifests override these by appending the flag, but users may expect them to add up.
-		if f.Value.Type() == "string" && slices.Contains([]string{"data", "gpus", "milestones"}, f.Name) {
-			v.onReplace = func(earlier, text string) {
-				fmt.Fprintf(e.Stderr, "warning: --%s was given twice: using %q instead of %q\n", f.Name, text, earlier)
-			}
-		}
-		if v.canonical != nil || v.separator != "" || v.isSingle || v.onReplace != nil {
+		if v.canonical != nil || v.separator != "" || v.isSingle {
 			f.Value = v
 		}
 	})
@@ -71,10 +66,11 @@ func canonicalDevices(text string) string {
 // ruledValue applies the rules to each occurrence of a flag, and passes the result on.
 type ruledValue struct {
 	pflag.Value
+	name      string
+	warnings  io.Writer
 	canonical func(string) string // may be nil
 	separator string              // of a list
 	isSingle  bool
-	onReplace func(earlier, text string) // may be nil
 	given     []string
 }
 
@@ -87,12 +83,15 @@ func (v *ruledValue) Set(text string) error {
 	switch {
 	case text == "":
 		v.given = nil
-	case v.isSingle && len(v.given) > 0 && v.given[0] != text:
-		return RepeatError{fmt.Errorf("was given as %q and as %q, but takes only one value", v.given[0], text)}
-	case v.onReplace != nil && len(v.given) > 0 && v.given[0] != text:
-		v.onReplace(v.given[0], text)
-		v.given[0] = text
-	case !slices.Contains(v.given, text):
+	case slices.Contains(v.given, text):
+	case len(v.given) > 0 && (v.isSingle || v.repeatsPeer(text)):
+		fmt.Fprintf(v.warnings, "warning: --%s was given twice: using %q instead of %q\n", v.name, text, strings.Join(v.given, v.separator))
+		v.given = []string{text}
+	default:
+		// In scripts for 941b02d, the second value replaced the first.
+		if len(v.given) == 1 && slices.Contains([]string{"extra-data", "freeze", "job"}, v.name) {
+			fmt.Fprintf(v.warnings, "note: --%s was repeated: using all values; --%[1]s= discards the earlier ones\n", v.name)
+		}
 		v.given = append(v.given, text)
 	}
 	if v.separator != "" {
@@ -101,11 +100,13 @@ func (v *ruledValue) Set(text string) error {
 	return v.Value.Set(text)
 }
 
-// RepeatError reports a second value of one of SingleInputs. Its text follows the flag's name.
-type RepeatError struct{ error }
-
-// IsRepeatError reports whether err is a RepeatError.
-func IsRepeatError(err error) bool { return errors.As(err, new(RepeatError)) }
+// repeatsPeer reports whether text is a value of --peers that names a coordinator again, and so cannot be added.
+func (v *ruledValue) repeatsPeer(text string) bool {
+	return v.name == "peers" && slices.ContainsFunc(strings.Split(text, ","), func(peer string) bool {
+		id, _, _ := strings.Cut(peer, "=")
+		return strings.Contains(","+strings.Join(v.given, ","), ","+id+"=")
+	})
+}
 
 // PlainValue returns the value of f as its command declared it, without the rules.
 func PlainValue(f *pflag.Flag) pflag.Value {

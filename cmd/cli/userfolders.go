@@ -45,7 +45,7 @@ const (
 const OutputArgument = "mp_output_argument"
 
 // ProtectDatasets makes c record what it writes into a dataset: the values of OutputFlags, and its
-// output argument. It makes a command with the annotation NewDataset refuse a folder that has images.
+// output argument. It makes a command with the annotation NewDataset refuse a folder that has a dataset.
 func (e *Env) ProtectDatasets(c *cobra.Command) {
 	run := c.RunE
 	if run == nil {
@@ -57,7 +57,7 @@ func (e *Env) ProtectDatasets(c *cobra.Command) {
 			argument = args[i : i+1]
 		}
 		if kind := c.Annotations[NewDataset]; kind != "" && len(args) > 0 {
-			if err := checkNewDataset(c.Context(), args[0], kind == Downloaded); err != nil {
+			if err := e.checkNewDataset(c.Context(), args[0], kind == Downloaded); err != nil {
 				return err
 			}
 			if !fspath.Exists(args[0]) { // to a dataset around it, it is an output like any other
@@ -222,12 +222,13 @@ func isSameFile(a, b string) bool {
 var (
 	// miniPlacesImage matches the images that an earlier mp data unpack has left.
 	miniPlacesImage = regexp.MustCompile(`(^|/)(train/.+|val|test)/\d+\.jpg$`)
+	labelFile       = regexp.MustCompile(`(?i)(\.(csv|tsv|jsonl?)|(train|labels?)\.txt)$`)
 	storedDataset   = regexp.MustCompile(`(?i)\.(pack|zip|tar|tgz|tar\.\w+)$`)
 )
 
-// checkNewDataset fails if dir has images that a dataset written there would hide from training.
+// checkNewDataset fails if dir has a dataset that another one would hide from training, and warns of stray images.
 // With isDownload, dir may have the files of an earlier attempt: archives and MiniPlaces images.
-func checkNewDataset(ctx context.Context, dir string, isDownload bool) error {
+func (e *Env) checkNewDataset(ctx context.Context, dir string, isDownload bool) error {
 	if !isDir(dir) {
 		return nil
 	}
@@ -244,6 +245,14 @@ func checkNewDataset(ctx context.Context, dir string, isDownload bool) error {
 		}
 	}
 	if len(found) == 0 {
+		return nil
+	}
+	isInFirstFolder := func(path string) bool {
+		return naming.HasImageExtension(path) && filepath.Dir(path) == filepath.Dir(found[0])
+	}
+	hasOneFolder := len(slices.DeleteFunc(slices.Clone(found), isInFirstFolder)) == 0
+	if hasOneFolder && !slices.ContainsFunc(sampleNames(dir), labelFile.MatchString) { // nothing gives them classes
+		fmt.Fprintf(e.Stderr, "warning: %s already has images (%s), which training on the new dataset does not use\n", dir, plain.JoinTruncated(found, 2))
 		return nil
 	}
 	return data.Errorf("%s already has images (%s), which a second dataset there would hide from training: choose a new folder",

@@ -175,10 +175,16 @@ func TestPreprocessingIsPerModel(t *testing.T) {
 	for want, args := range map[string][]string{
 		"are ambiguous for":             append(half, "--checkpoint", bare, "--checkpoint", other),
 		"apply to none of these models": append(half, "--checkpoint", specified, "--checkpoint", specified),
-		"must be used together":         {"--checkpoint", bare, "--mean", "0.5"},
-		"must be 16 to 1024":            {"--checkpoint", bare, "--val-size", "8"},
-		"supports only":                 {"--checkpoint", cmdtest.UntrainedNetwork(t, t.TempDir(), "simplevit", 2), "--val-size", "32"},
-		"a single checkpoint":           {"--checkpoint", bare, "--weights", "last"},
+	} {
+		if got := cmdtest.Evaluate(t, append([]string{dir}, args...)...); !hasWarning(got.Warnings, want) {
+			t.Errorf("%q: got the warnings %q, want %q", args, got.Warnings, want)
+		}
+	}
+	for want, args := range map[string][]string{
+		"must be used together": {"--checkpoint", bare, "--mean", "0.5"},
+		"must be 16 to 1024":    {"--checkpoint", bare, "--val-size", "8"},
+		"supports only":         {"--checkpoint", cmdtest.UntrainedNetwork(t, t.TempDir(), "simplevit", 2), "--val-size", "32"},
+		"a single checkpoint":   {"--checkpoint", bare, "--weights", "last"},
 	} {
 		if code, _, stderr := cmdtest.Run(append([]string{"evaluate", dir}, args...)...); code != exitcode.BadInput || !strings.Contains(stderr, want) {
 			t.Errorf("%q: code %d, %q; want %q", args, code, stderr, want)

@@ -10,6 +10,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/internal/eval"
+	"mp/internal/fspath"
 	"mp/internal/platform"
 	"mp/internal/report"
 	"mp/internal/reporting"
@@ -38,6 +39,9 @@ func NewReportCommand(e *cli.Env) *cobra.Command {
 		Args:    cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, args []string) error {
 			o.Options, o.Threads, o.Runs, o.Machine = session.Options, session.threads, args, describeMachine()
+			if o.Dataset != "" && !fspath.Exists(o.Dataset) {
+				fmt.Fprintf(e.Stderr, "warning: --data %s not found: the report has only the results that the runs have stored\n", o.Dataset)
+			}
 			result, err := reporting.Write(c.Context(), o)
 			if err != nil {
 				return err

@@ -156,7 +156,7 @@ func TestReportIsWrittenDespiteErrors(t *testing.T) {
 		t.Error(err)
 	}
 	moved := images + "-moved"
-	if code, _, stderr := cmdtest.Run("report", run, "--data", moved); code != exitcode.BadInput || !strings.Contains(stderr, "--data "+moved+" not found") {
+	if code, _, stderr := cmdtest.Run("report", run, "--data", moved); code != exitcode.Done || !strings.Contains(stderr, "warning: --data "+moved+" not found") {
 		t.Errorf("with a mistyped --data: exit code %d, %s", code, stderr)
 	}
 	if err := os.Rename(images, moved); err != nil {

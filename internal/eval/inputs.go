@@ -20,7 +20,7 @@ import (
 
 // applyNormalisation applies --mean and --std. With several networks, they apply to those whose
 // files specify no normalisation or, if all do, to those that mp did not train. If these networks
-// differ in architecture, each needs its own three values.
+// differ in architecture, each should have its own three values.
 func (s *Session) applyNormalisation(mean, std []float64) error {
 	if len(mean) == 0 {
 		return nil
@@ -45,11 +45,11 @@ func (s *Session) applyNormalisation(mean, std []float64) error {
 	switch {
 	case targets == nil:
 		if matching(func(n Network) bool { return !n.HasNormalisation(mean, std) }) != nil {
-			return Invalid("--mean and --std apply to none of these models, since each uses the normalization of its run: remove them")
+			s.AddWarning("--mean and --std apply to none of these models, since each uses the normalization of its run: remove them")
 		}
 	case !perNetwork && slices.ContainsFunc(targets, func(n *Network) bool { return !sameArchitecture(*n, *targets[0]) }):
-		return Invalid("--mean and --std are ambiguous for %s: repeat both flags for each model, in this order and with three numbers each, or export the models with mean= and std=",
-			strings.Join(paths, ", "))
+		s.AddWarning(fmt.Sprintf("--mean and --std are ambiguous for %s, so all get the same values: if they differ, repeat both flags for each model, "+
+			"in this order and with three numbers each, or export the models with mean= and std=", strings.Join(paths, ", ")))
 	}
 	for i, n := range targets {
 		m, d := mean, std

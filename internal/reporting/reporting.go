@@ -116,8 +116,6 @@ func (o Options) validate() error {
 	case o.Images < 0 || o.Batch < 1 || o.Threads < 0:
 		return eval.Invalid("--images %d, --batch-size %d, --threads %d: the batch size must be at least 1, and no value may be negative",
 			o.Images, o.Batch, o.Threads)
-	case o.Dataset != "" && !o.NoCompute && !fspath.Exists(o.Dataset):
-		return eval.Invalid("--data %s not found: expected the runs' dataset", o.Dataset)
 	case o.Bundle != "" && !strings.HasSuffix(o.Bundle, ".zip"):
 		return eval.Invalid("--bundle %s: the name must end in .zip", o.Bundle)
 	case o.Bundle != "" && o.Code != "" && !report.HasSource(os.DirFS(o.Code)):

@@ -158,6 +158,26 @@ func TestStaticCredentials(t *testing.T) {
 	}
 }
 
+func TestKeysWorkWithAMissingProfile(t *testing.T) {
+	for profile, want := range map[string]string{"stale": "stale", "lab": ""} {
+		t.Run(profile, func(t *testing.T) {
+			c := newMockAWS(t, map[string]string{
+				"AWS_ACCESS_KEY_ID": "key", "AWS_SECRET_ACCESS_KEY": "very-secret", "AWS_PROFILE": profile, "AWS_SHARED_CREDENTIALS_FILE": profiles,
+			})
+			s, err := newStoreFromEnv()
+			if err != nil || s.cfg.Endpoint != c.url {
+				t.Fatalf("got %+v, %v; want the mock's endpoint", s, err)
+			}
+			if got := c.signingScope(t, s); got != "key us-east-1" {
+				t.Errorf("signed by %q, want the environment's key", got)
+			}
+			if got := FindIgnoredProfile(); got != want {
+				t.Errorf("the ignored profile is %q, want %q", got, want)
+			}
+		})
+	}
+}
+
 func TestRolesAreRefreshed(t *testing.T) {
 	for source, variables := range map[string]map[string]string{
 		"web":       {"AWS_WEB_IDENTITY_TOKEN_FILE": "jwt", "AWS_ROLE_ARN": "arn:role"},

@@ -3,6 +3,8 @@ package s3
 import (
 	"bytes"
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -16,6 +18,7 @@ import (
 type sharedFiles struct {
 	config, credentials string
 	copies              []*os.File // in memory, without the byte order mark
+	ignoredProfile      string     // see FindIgnoredProfile
 }
 
 // openSharedFiles rejects malformed files, unless the environment has credentials. The paths are valid until close.
@@ -41,14 +44,47 @@ func openSharedFiles(env config.EnvConfig) (*sharedFiles, error) {
 			return nil, err
 		}
 	}
+	if err := f.ignoreMissingProfile(env); err != nil {
+		f.close()
+		return nil, err
+	}
 	return f, nil
+}
+
+// ignoreMissingProfile substitutes an empty profile for one that does not exist, if the environment has keys. The SDK
+// would reject it.
+func (f *sharedFiles) ignoreMissingProfile(env config.EnvConfig) error {
+	if env.SharedConfigProfile == "" || !env.Credentials.HasKeys() {
+		return nil
+	}
+	_, err := config.LoadSharedConfigProfile(context.Background(), env.SharedConfigProfile, func(o *config.LoadSharedConfigOptions) {
+		o.ConfigFiles, o.CredentialsFiles = []string{f.config}, []string{f.credentials}
+	})
+	if missing, ok := errors.AsType[config.SharedConfigProfileNotExistError](err); !ok || missing.Profile != env.SharedConfigProfile {
+		return nil // loading the settings reports other errors
+	}
+	f.ignoredProfile = env.SharedConfigProfile
+	f.credentials, err = f.copyToMemory([]byte("[" + f.ignoredProfile + "]\n"))
+	return err
+}
+
+// FindIgnoredProfile returns AWS_PROFILE if it does not exist and Configure uses the environment's keys without it.
+// Otherwise it returns "".
+func FindIgnoredProfile() string {
+	env, _ := config.NewEnvConfig() // Configure reports errors
+	f, err := openSharedFiles(env)
+	if err != nil {
+		return ""
+	}
+	defer f.close()
+	return f.ignoredProfile
 }
 
 // copyToMemory returns a path with this content, and keeps secrets off the disk.
 func (f *sharedFiles) copyToMemory(text []byte) (path string, err error) {
 	fd, err := unix.MemfdCreate("aws", unix.MFD_CLOEXEC)
 	if err != nil {
-		return "", fmt.Errorf("remove the byte order mark: %w", err)
+		return "", fmt.Errorf("copy the AWS settings: %w", err)
 	}
 	file := os.NewFile(uintptr(fd), fmt.Sprint("/proc/self/fd/", fd))
 	f.copies = append(f.copies, file)
