@@ -166,6 +166,7 @@ func newTree(e *cli.Env) *cobra.Command {
 	flags.BoolVar(&e.JSON, "json", false, "print the result as JSON on stdout; all other output goes to stderr")
 	flags.BoolVarP(&e.Quiet, "quiet", "q", false, "print only results and errors")
 	flags.BoolVarP(&e.Verbose, "verbose", "v", false, "print more detail")
+	cli.MarkAlternatives(flags, "quiet", "verbose")
 
 	for _, g := range []cobra.Group{
 		{ID: groupRun, Title: "Train and use a model:"},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -74,7 +75,7 @@ func (e *Env) ApplyEnvVars(c *cobra.Command) error {
 		value, ok := e.Lookup(name)
 		value = strings.TrimRight(value, "\r\n") // a value from a file, such as a mounted secret, may end in a newline
 		isSet := ok && value != "" && HasEnvVar(f)
-		if firstErr != nil || f.Changed || !isSet {
+		if firstErr != nil || f.Changed || !isSet || e.hasAlternativeFlag(c.Flags(), f) {
 			return
 		}
 		if err := c.Flags().Set(f.Name, value); err != nil {
@@ -93,6 +94,36 @@ func (e *Env) ApplyEnvVars(c *cobra.Command) error {
 		firstErr = readTokenFile(c)
 	}
 	return firstErr
+}
+
+// flagAlternatives is the annotation with the names of the flags that a flag cannot be combined with.
+const flagAlternatives = "mp_alternatives"
+
+// MarkAlternatives declares flags that make the same choice, so that each overrides the variables of the others.
+func MarkAlternatives(flags *pflag.FlagSet, names ...string) {
+	for _, name := range names {
+		all := slices.Concat(flags.Lookup(name).Annotations[flagAlternatives], names)
+		_ = flags.SetAnnotation(name, flagAlternatives, all) // the flag exists
+	}
+}
+
+// hasAlternativeFlag reports whether the command line has an alternative to f.
+func (e *Env) hasAlternativeFlag(flags *pflag.FlagSet, f *pflag.Flag) bool {
+	return slices.ContainsFunc(f.Annotations[flagAlternatives], func(name string) bool {
+		other := flags.Lookup(name)
+		if other == nil || !other.Changed || e.fromEnv[name] {
+			return false
+		}
+		return other.Value.String() != other.DefValue
+	})
+}
+
+// AppliedEnvVar returns the variable from which ApplyEnvVars has set a flag, or "".
+func (e *Env) AppliedEnvVar(flag string) string {
+	if !e.fromEnv[flag] {
+		return ""
+	}
+	return EnvVarName(flag)
 }
 
 // EnvVarSummary returns a line that lists the options that ApplyEnvVars took from the environment, or

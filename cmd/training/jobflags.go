@@ -47,6 +47,7 @@ func addJobFlags(c *cobra.Command) *jobFlags {
 	flags.BoolVar(&j.cpu, "cpu", false, "train on the CPU; shorthand for --device cpu")
 	flags.StringVar(&j.file, "job", "", "YAML file of options, such as a run's job.yaml; keys are flag names without the leading dashes; "+
 		"repeat the flag to let later files override earlier ones; default: none")
+	cli.MarkAlternatives(flags, "device", "gpu", "cpu")
 	return j
 }
 
@@ -74,14 +75,15 @@ func optionHelp(o job.Option, defaults job.Spec) string {
 
 // buildRequest returns a launch request from the parsed flags and the optional argument DATA. The
 // caller sets the request's Local or Cluster, which selects where the job runs.
-func (j *jobFlags) buildRequest(args []string) (launch.Request, error) {
+func (j *jobFlags) buildRequest(e *cli.Env, args []string) (launch.Request, error) {
 	changed := j.command.Flags().Changed
-	r := launch.Request{JobFiles: job.SplitPaths(j.file), Flags: launch.Flags{Values: j.values, Set: map[string]bool{}}}
+	r := launch.Request{JobFiles: job.SplitPaths(j.file), Flags: launch.Flags{Values: j.values, Set: map[string]bool{}, Variables: map[string]string{}}}
 	if len(args) > 0 {
 		r.Data = args[0]
 	}
 	for _, o := range job.Options() {
 		r.Flags.Set[o.Name] = !o.Hidden && changed(o.Name)
+		r.Flags.Variables[o.Name] = e.AppliedEnvVar(o.Name)
 	}
 	var devices []string
 	if changed("device") {
@@ -99,6 +101,10 @@ func (j *jobFlags) buildRequest(args []string) (launch.Request, error) {
 		return r, fmt.Errorf("%w: %s cannot be used together", job.ErrConfig, strings.Join(devices, " and "))
 	}
 	r.Flags.Set["device"] = len(devices) > 0
+	if len(devices) > 0 {
+		flag, _, _ := strings.Cut(strings.TrimPrefix(devices[0], "--"), " ")
+		r.Flags.Variables["device"] = e.AppliedEnvVar(flag)
+	}
 	return r, nil
 }
 

@@ -29,7 +29,7 @@ func parseJob(t *testing.T, env map[string]string, args ...string) (job.Spec, er
 		if err := e.ApplyEnvVars(c); err != nil {
 			return err
 		}
-		request, err := flags.buildRequest(args)
+		request, err := flags.buildRequest(e, args)
 		if err != nil {
 			return err
 		}

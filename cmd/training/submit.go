@@ -46,7 +46,7 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&config.Key, "key", "",
 		"idempotency key; repeating a submission returns the existing job, and fails if its options or data differ; default: always create a new job")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		request, err := flags.buildRequest(args)
+		request, err := flags.buildRequest(e, args)
 		if err != nil {
 			return err
 		}
@@ -69,19 +69,19 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return printSubmission(e, result, cluster.Coordinator)
+		return printSubmission(e, result, plan.Sources, cluster.Coordinator)
 	}
 	return c
 }
 
 // printSubmission prints the submitted job's options, those left to the coordinator (r.Open), and
 // the command that watches the job.
-func printSubmission(e *cli.Env, r submit.Result, coordinator string) error {
+func printSubmission(e *cli.Env, r submit.Result, sources job.Sources, coordinator string) error {
 	if e.JSON {
 		return e.PrintJSON(r.Job)
 	}
 	if e.Verbose {
-		fmt.Fprintln(e.Human(), r.Spec.Table(e.Width(e.Stdout)))
+		fmt.Fprintln(e.Human(), r.Spec.Table(e.Width(e.Stdout), sources))
 	}
 	fmt.Fprint(e.Human(), r.Spec.Summary(""))
 	isHidden := func(name string) bool { return name == server.OpenCoarseSum }

@@ -73,8 +73,10 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 	cli.AddMLflowFlags(f, &o.tracking)
 	page.Add(c)
 	cli.AddTokenFlags(&token, f, "secret that the web page requires, except from your own user on this machine; default: none")
-	f.BoolVar(&o.local.DryRun, "dry-run", false, "print the configuration, model and schedule without training")
+	f.BoolVar(&o.local.DryRun, "dry-run", false, "print the options with their sources, the model and the schedule, without training")
 	f.StringVar(&address, "monitor", "", health.MonitorHelp)
+	cli.MarkAlternatives(f, "gpus", "device", "gpu", "cpu")
+	cli.MarkAlternatives(f, "gpus", "workers")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		err := cli.CompleteTracking(e, &o.tracking)
 		if err != nil {
@@ -91,7 +93,7 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 		if o.stopAfter < 0 {
 			return fmt.Errorf("%w: --stop-after %s: must be a duration such as 11h, or 0 for no limit", job.ErrConfig, o.stopAfter)
 		}
-		request, err := flags.buildRequest(args)
+		request, err := flags.buildRequest(e, args)
 		if err != nil {
 			return err
 		}
@@ -120,6 +122,7 @@ func runTrain(ctx context.Context, e *cli.Env, o trainOptions, request launch.Re
 	if o.local.DryRun {
 		return printDryRun(ctx, e, plan)
 	}
+	e.WarnOfMissingProfile(o.copies)
 	copying, err := server.NewCopyConfig(e.Lookup, o.copies)
 	if err != nil {
 		return err
@@ -164,7 +167,7 @@ func printDataset(e *cli.Env, dir string, root *layout.Root, detailed bool) {
 func printPlan(e *cli.Env, plan launch.Plan, dir string) {
 	s, train := plan.Spec, plan.Data.Train
 	if e.Verbose {
-		fmt.Fprintf(e.Human(), "%s\n", s.Table(e.Width(e.Stdout)))
+		fmt.Fprintf(e.Human(), "%s\n", s.Table(e.Width(e.Stdout), nil))
 	}
 	// A dataset with packs but no image files has not been described by printDataset.
 	if plan.PacksOnly {
@@ -202,15 +205,16 @@ func printDryRun(ctx context.Context, e *cli.Env, plan launch.Plan) error {
 	printDeviceWarnings(e, plan.Devices.TypeWarning)
 	if e.JSON {
 		return e.PrintJSON(struct {
-			Job    job.Spec       `json:"job"`
-			Facts  job.DryRunInfo `json:"facts"`
-			GPUUse *job.GPUUse    `json:"gpu_use,omitempty"`
-		}{plan.Spec, facts, plan.Devices.Use})
+			Job     job.Spec       `json:"job"`
+			Sources job.Sources    `json:"sources"`
+			Facts   job.DryRunInfo `json:"facts"`
+			GPUUse  *job.GPUUse    `json:"gpu_use,omitempty"`
+		}{plan.Spec, plan.Sources, facts, plan.Devices.Use})
 	}
 	if note := e.EnvVarSummary(); note != "" {
 		fmt.Fprintln(e.Stdout, note)
 	}
-	fmt.Fprint(e.Stdout, plan.Spec.DryRun(facts, e.Width(e.Stdout)))
+	fmt.Fprint(e.Stdout, plan.Spec.DryRun(facts, plan.Sources, e.Width(e.Stdout)))
 	if use := plan.Devices.Use; use != nil {
 		fmt.Fprintf(e.Stdout, "\n%s\n", use)
 	}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 )
@@ -131,15 +130,17 @@ func (s Spec) hasRobustLossTerm() bool {
 	return s.Adversarial == AdversarialTRADES || s.Adversarial == AdversarialMART
 }
 
-// setsAdversarialOptions reports whether a job without attacks has options that only attacks use.
-func (s Spec) setsAdversarialOptions() bool {
+// listAttackFlags returns the flags of a job without attacks that only attacks use.
+func (s Spec) listAttackFlags() (flags []string) {
 	var natural Spec
 	setAdversarialDefaults(&natural, Spec{})
-	return slices.ContainsFunc(Options(), func(o Option) bool {
-		isSet := !o.IsZero(s) && o.Value(s) != o.Value(natural)
-		// The trait ToleratedIfUnused marks options that natural training may set too.
-		return isSet && o.Group == groupAdversarial && !o.Has(ToleratedIfUnused)
-	})
+	for _, o := range Options() {
+		needsAttack := o.Group == groupAdversarial && !o.Has(ToleratedIfUnused)
+		if needsAttack && !o.IsZero(s) && o.Value(s) != o.Value(natural) {
+			flags = append(flags, "--"+o.Name)
+		}
+	}
+	return flags
 }
 
 // TrainingAttack describes the training attack with its norm and eps. It returns "" for natural
@@ -169,6 +170,10 @@ func ParseDistance(text string) (float64, error) {
 
 // checkAdversarial reports adversarial options that are invalid or contradict each other.
 func (s Spec) checkAdversarial(report func(string, ...any)) {
+	if !s.IsAdversarial() && s.hasMethod() {
+		s.checkMethodAttack(report)
+		return
+	}
 	if !s.IsAdversarial() {
 		if s.Recipe == RecipeRobust {
 			report("--recipe robust requires adversarial training: use --recipe best to train without it")
@@ -176,10 +181,8 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 		if s.Recipe == RecipeRobust32 {
 			report("--recipe robust32 requires adversarial training: use --recipe fast to train without it")
 		}
-		if s.hasMethod() {
-			s.checkMethodAttack(report)
-		} else if s.setsAdversarialOptions() {
-			report("the --adv-* options require adversarial training: add --adversarial (such as pgd), or remove them")
+		if flags := s.listAttackFlags(); flags != nil {
+			report("the --adv-* options require adversarial training: add --adversarial (such as pgd), or remove %s", strings.Join(flags, ", "))
 		}
 		return
 	}

@@ -43,11 +43,11 @@ func TestAdversarialDefaultsMatchPapers(t *testing.T) {
 	if err != nil || free.Epochs != 8 || free.Warmup != .5 || free.Replays() != 8 {
 		t.Errorf("free: got %d epochs, warmup %g, %d replays, %v; want 60/8, 4/8 and 8", free.Epochs, free.Warmup, free.Replays(), err)
 	}
-	if text := s.Table(80); !strings.Contains(text, "adv-step-size") {
+	if text := s.Table(80, nil); !strings.Contains(text, "adv-step-size") {
 		t.Errorf("the table of an adversarial run does not show its attack:\n%s", text)
 	}
 	natural, err := Default(Spec{})
-	if text := natural.Table(80); err != nil || strings.Contains(text, "adv-") || !strings.Contains(text, "adversarial") {
+	if text := natural.Table(80, nil); err != nil || strings.Contains(text, "adv-") || !strings.Contains(text, "adversarial") {
 		t.Errorf("a natural run's table: %v\n%s", err, text)
 	}
 }

@@ -50,9 +50,9 @@ type (
 )
 
 // DryRun describes a run without starting it: its configuration, the model layer by layer, memory, and the schedule.
-func (s Spec) DryRun(info DryRunInfo, width int) string {
+func (s Spec) DryRun(info DryRunInfo, sources Sources, width int) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "Configuration\n%s\n", s.Table(width))
+	fmt.Fprintf(&b, "Configuration, with the source of each value\n%s\n", s.Table(width, sources))
 
 	rows := [][]string{{"layer", "kind", "output", "parameters", "multiply-adds"}}
 	var macs int64

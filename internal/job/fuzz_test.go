@@ -59,8 +59,8 @@ func FuzzStoredJob(f *testing.F) {
 		if err == nil {
 			err = json.Unmarshal(stored, &again)
 		}
-		if err != nil || again.Table(80) != s.Table(80) {
-			t.Errorf("the job\n%s\nis read again as\n%s\n%v", s.Table(80), again.Table(80), err)
+		if err != nil || again.Table(80, nil) != s.Table(80, nil) {
+			t.Errorf("the job\n%s\nis read again as\n%s\n%v", s.Table(80, nil), again.Table(80, nil), err)
 		}
 	})
 }

@@ -236,7 +236,7 @@ func FuzzJobFile(f *testing.F) {
 			return
 		}
 		_ = s.Validate()
-		_ = s.Table(80)
+		_ = s.Table(80, nil)
 	})
 }
 
@@ -325,7 +325,7 @@ func TestTableMarksChangedOptions(t *testing.T) {
 	}
 	s.Data, s.LR, s.BatchSize, s.Name = "miniplaces", 0.05, 128, "x"
 	for _, width := range []int{0, 80, 120, 20} {
-		text := s.Table(width)
+		text := s.Table(width, nil)
 		t.Logf("width %d\n%s", width, text)
 		for _, want := range []string{"* batch-size", "* lr ", "0.05", "(0.1)", "(64)", "data", "miniplaces"} {
 			if !strings.Contains(text, want) {
@@ -353,7 +353,7 @@ func TestDryRun(t *testing.T) {
 		Layers:   []LayerInfo{{"features.0", "convolution", []int{128, 64, 64, 64}, 9472, 4_932_000_000, false}, {"fc", "linear", []int{128, 100}, 51300, 6_553_600, true}},
 		Memory:   []MemoryEstimate{{"weights", 4 * 365028}, {"activations", 3 << 30}},
 		Schedule: []SchedulePoint{{1, 0, 0, 128}, {60, 23399, 1e-8, 128}},
-	}, 80)
+	}, nil, 80)
 	t.Log("\n" + text)
 	for _, want := range []string{"128x64x64x64", "convolution", "linear, frozen", "4,932 M", "4,939 M", "365,028", "3,072 MiB", "3,073 MiB", "23,399", "1e-08", "100,000 training images"} {
 		if !strings.Contains(text, want) {
@@ -367,7 +367,7 @@ func TestDryRunShowsHeldOutImagesAndReplays(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text := s.DryRun(DryRunInfo{TrainImages: 99500, HeldOut: 500, ValImages: 10000, StepsPerEpoch: 389, Schedule: []SchedulePoint{{1, 0, 0, 128}}}, 80)
+	text := s.DryRun(DryRunInfo{TrainImages: 99500, HeldOut: 500, ValImages: 10000, StepsPerEpoch: 389, Schedule: []SchedulePoint{{1, 0, 0, 128}}}, nil, 80)
 	if want := "of 389 steps with 8 updates each; 99,500 training images, 500 held out and attacked after each epoch, 10,000 validation images\n"; !strings.Contains(text, want) {
 		t.Errorf("no %q in\n%s", want, text)
 	}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 )
 
@@ -117,16 +118,51 @@ func ParseHyperparameters(text string) (map[string]string, error) {
 	return values, nil
 }
 
-// setMethodDefaults adapts the defaults d to the training method of s, which replaces a recipe's loss.
+// setMethodDefaults adapts the defaults d to the training method of s, which replaces a recipe's loss and attack.
+// The targets and robust validation remain, so that the method and the recipe select their checkpoints alike.
 func setMethodDefaults(d *Spec, s Spec) {
-	if !s.hasMethod() {
+	d.LinearProbe = false // It would fit the head by cross-entropy, and could remain the best checkpoint.
+	recipe, natural := *d, Spec{}
+	setAdversarialDefaults(&natural, Spec{})
+	for _, o := range Options() {
+		if o.Group == groupAdversarial {
+			o.copy(d, natural)
+		}
+	}
+	if s.BestMetric == "" && !s.IsExplicit("adv-watch-images") {
+		d.AdvWatchImages = recipe.AdvWatchImages
+	}
+	if cmp.Or(s.AdvWatchImages, d.AdvWatchImages) == 0 {
 		return
 	}
-	d.Mixup, d.Cutmix, d.LabelSmoothing = 0, 0, 0
-	d.LinearProbe = false // It would fit the head by cross-entropy, and could remain the best checkpoint.
-	if s.MeasuresRobustness() && d.AdvEps == "" {
+	d.AdvEps, d.AdvNorm = recipe.AdvEps, recipe.AdvNorm
+	if hasOtherNorm := s.AdvNorm != "" && s.AdvNorm != recipe.AttackNorm(); hasOtherNorm || d.AdvEps == "" {
 		d.AdvEps = map[bool]string{false: defaultEps, true: defaultEpsL2}[s.AdvNorm == AdvL2]
 	}
+}
+
+// ListReplacedByMethod returns the flags and values of the recipe that the job's training method replaces.
+func (s Spec) ListReplacedByMethod() (flags []string) {
+	recipe, _ := Default(Spec{Recipe: s.Recipe, Model: s.Model, Epochs: s.Epochs, Init: s.Init}) // the job is valid
+	for _, o := range Options() {
+		isReplaceable := o.Group == groupAdversarial && o.Name != "adv-watch-images" || o.Name == "linear-probe"
+		isOff := o.IsZero(s) || o.Name == "adversarial" && recipe.IsAdversarial()
+		if isReplaceable && isOff && !o.IsZero(recipe) {
+			flags = append(flags, "--"+o.Name+" "+o.Value(recipe))
+		}
+	}
+	return flags
+}
+
+// DropDefaults sets the named options to zero unless they are explicit, and returns the flags and values that it dropped.
+func (s *Spec) DropDefaults(names ...string) (flags []string) {
+	for _, o := range Options() {
+		if slices.Contains(names, o.Name) && !s.IsExplicit(o.Name) && !o.IsZero(*s) {
+			flags = append(flags, "--"+o.Name+" "+o.Value(*s))
+			o.copy(s, Spec{})
+		}
+	}
+	return flags
 }
 
 // checkMethod reports options that conflict with a training method. What depends on its content is checked when it is read.
@@ -134,8 +170,7 @@ func (s Spec) checkMethod(report func(string, ...any)) {
 	switch {
 	case !s.hasMethod():
 	case s.IsAdversarial():
-		report("--training-method cannot be used with --adversarial %s: the method has its own attack; "+
-			"remove --adversarial, or add --adversarial none to a recipe that has one", s.Adversarial)
+		report("--training-method cannot be used with --adversarial %s: the method has its own attack; use --adversarial none", s.Adversarial)
 	case s.Noise > 0:
 		report("--noise cannot be used with --training-method: add it in the method, with s.normal")
 	}
@@ -151,9 +186,13 @@ func (s Spec) checkMethodAttack(report func(string, ...any)) {
 			report("--adv-eps %q: expected a positive distance for pixels in [0, 1], such as 8/255", s.AdvEps)
 		}
 	}
-	if rest.setsAdversarialOptions() || s.AdvWatch != WatchWarn {
-		report("the --adv-* options do not reach a --training-method: use --hyperparameters; " +
-			"only --adv-watch-images, with --adv-eps and --adv-norm, selects an attack on held-out images")
+	flags := rest.listAttackFlags()
+	if s.AdvWatch != WatchWarn {
+		flags = append(flags, "--adv-watch")
+	}
+	if flags != nil {
+		report("%s cannot reach a --training-method: use --hyperparameters; "+
+			"only --adv-watch-images, with --adv-eps and --adv-norm, selects an attack on held-out images", strings.Join(flags, ", "))
 	}
 }
 

@@ -37,8 +37,8 @@ func TestSubmittedMethodIsInvalidWithoutItsOptions(t *testing.T) {
 }
 
 func TestMethodReplacesTheRecipesLoss(t *testing.T) {
-	if s := resolveMethodJob(t, "augment: strong"); s.Mixup+s.Cutmix+s.LabelSmoothing != 0 || s.MeasuresRobustness() {
-		t.Errorf("mixup %g, cutmix %g, label smoothing %g, %d held-out images; want none", s.Mixup, s.Cutmix, s.LabelSmoothing, s.AdvWatchImages)
+	if s := resolveMethodJob(t, "augment: strong"); s.Mixup*s.Cutmix*s.LabelSmoothing == 0 || s.MeasuresRobustness() {
+		t.Errorf("mixup %g, cutmix %g, label smoothing %g, %d held-out images; want the recipe's", s.Mixup, s.Cutmix, s.LabelSmoothing, s.AdvWatchImages)
 	}
 	if s := resolveMethodJob(t, "recipe: finetune\ninit: weights.pth"); s.LinearProbe {
 		t.Error("a linear probe takes the method's first epoch")

@@ -15,11 +15,14 @@ func (o Option) copy(to *Spec, from Spec) {
 }
 
 // IsZero reports whether the option has its type's zero value in s.
-func (o Option) IsZero(s Spec) bool { return o.Value(s) == o.Value(Spec{}) }
+func (o Option) IsZero(s Spec) bool { return reflect.ValueOf(o.Field(&s)).Elem().IsZero() }
 
 // Value formats the option's value in s as on a command line.
-func (o Option) Value(s Spec) string {
-	switch p := o.Field(&s).(type) {
+func (o Option) Value(s Spec) string { return o.valueIn(&s) }
+
+// valueIn is Value without a copy of the job, for loops over all options.
+func (o Option) valueIn(s *Spec) string {
+	switch p := o.Field(s).(type) {
 	case *string:
 		return *p
 	case *int:

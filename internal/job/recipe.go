@@ -61,6 +61,10 @@ func Default(s Spec) (Spec, error) {
 			}
 		}
 	}
+	usesMethod := s.hasMethod() && !s.IsAdversarial() // Validate rejects a job with both
+	if usesMethod {
+		s.Adversarial = "" // start from the recipe with its attack, which setMethodDefaults removes
+	}
 	m := FindModel(s.Model)
 	d, hyper := bestBase(), m.best
 	switch s.Recipe {
@@ -136,7 +140,9 @@ func Default(s Spec) (Spec, error) {
 	if info.isPublished() {
 		info.applyOptions(&d, s)
 	}
-	setMethodDefaults(&d, s)
+	if usesMethod {
+		setMethodDefaults(&d, s)
+	}
 	return d, nil
 }
 

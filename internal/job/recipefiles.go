@@ -86,10 +86,13 @@ func (r RecipeInfo) overriddenOptions(s Spec) (names []string) {
 	recipe := r.spec
 	recipe.AdvNorm = cmp.Or(recipe.AdvNorm, AdvLinf)
 	for _, o := range Options() {
+		if o.replaces == "" {
+			continue
+		}
 		value := o.Value(s)
 		otherChoice := o.Choices != nil && value != "" && value != o.Value(recipe)
 		disabled := value == "0" && s.IsExplicit(o.Name)
-		if o.replaces != "" && (otherChoice || disabled) {
+		if otherChoice || disabled {
 			names = append(append(names, o.Name), strings.Fields(o.replaces)...)
 		}
 	}
@@ -124,7 +127,7 @@ func (r RecipeInfo) baseSettings(s *Spec) (Spec, hyperparameters) {
 func (r RecipeInfo) applyOptions(d *Spec, s Spec) {
 	recipe, replaced := r.scaleOptions(d.Epochs, s), append(r.overriddenOptions(s), "model", "epochs", "adv-eps")
 	for _, o := range Options() {
-		inFile := !o.Hidden && (recipe.IsExplicit(o.Name) || o.Value(recipe) != o.Value(Spec{}))
+		inFile := !o.Hidden && (recipe.IsExplicit(o.Name) || !o.IsZero(recipe))
 		unusedAttackOption := o.Group == groupAdversarial && !d.IsAdversarial()
 		if inFile && !slices.Contains(replaced, o.Name) && !unusedAttackOption {
 			o.copy(d, recipe)

@@ -32,10 +32,13 @@ func (s Spec) IsExplicit(name string) bool {
 // IsDerived reports whether an option is not explicit and has the default that follows from the other
 // options.
 func (s Spec) IsDerived(o Option) bool {
+	if !o.isDerivable() || s.IsExplicit(o.Name) {
+		return false
+	}
 	without := s
 	o.copy(&without, Spec{})
 	d, err := Default(without)
-	return err == nil && o.isDerivable() && !s.IsExplicit(o.Name) && o.Value(d.WithSizesOf(s)) == o.Value(s)
+	return err == nil && o.Value(d.WithSizesOf(s)) == o.Value(s)
 }
 
 // Reconfigure returns next with its derived options recomputed as for a new run. next is s with the options that
@@ -75,8 +78,11 @@ func (s Spec) Reconfigure(next Spec, done int) (Spec, error) {
 	for _, o := range Options() {
 		if !changed(o) && o.appliesTo(s) && !o.appliesTo(out) {
 			o.copy(&out, newDefaults)
-			out.ExplicitOptions = strings.Join(slices.DeleteFunc(strings.Fields(out.ExplicitOptions), func(name string) bool { return name == o.Name }), " ")
+			out.unmarkExplicit(o)
 		}
+	}
+	if out.hasMethod() && out.MeasuresRobustness() && out.AdvEps == "" { // the run had no held-out images
+		out.AdvEps = newDefaults.AdvEps
 	}
 	if done == out.Epochs && !s.ValidatesAfter(done) {
 		return s, fmt.Errorf("%w: --validate-every %d skipped the validation of epoch %d, so the run cannot end there: use --epochs %d or more",

@@ -7,18 +7,23 @@ import (
 	"unicode/utf8"
 )
 
+// sourceColumn is the width of the values before their sources. Longer ones, such as paths, overflow it.
+const sourceColumn = 20
+
 // Table formats the effective configuration for a terminal that is width characters wide; 0 means
 // 80. Adversarial options are omitted in natural training. Options that differ from the recipe's
-// default are marked, and listed below with that default.
-func (s Spec) Table(width int) string {
+// default are marked, and listed below with that default. With sources, which may be nil, each option has
+// its own line, which ends in its source.
+func (s Spec) Table(width int, sources Sources) string {
 	d, err := Default(Spec{Recipe: s.Recipe, Model: s.Model, Conv: s.Conv, Adversarial: s.Adversarial, Init: s.Init, MethodOptions: s.MethodOptions})
 	if err != nil { // unknown recipe or model: no defaults to compare with
 		d = s
 	}
 	d = d.WithSizesOf(s) // resolve the image sizes that are auto as in s
+	options := s.tableOptions(sources != nil)
 	var cells, changed []string
 	nameWidth, valueWidth := 0, 0
-	for _, o := range s.tableOptions() {
+	for _, o := range options {
 		nameWidth = max(nameWidth, len(o.Name))
 		if o.display != displayOwnLine {
 			valueWidth = max(valueWidth, len(o.Value(s)))
@@ -28,13 +33,17 @@ func (s Spec) Table(width int) string {
 	if in := s.Input(); in.Size != 0 {
 		fmt.Fprintf(&fullLines, "  %-*s  %s\n", nameWidth, "input", in)
 	}
-	for _, o := range s.tableOptions() {
+	for _, o := range options {
 		value, mark := o.displayValue(s), " "
 		if o.display == displayMarked && value != o.Value(d) {
 			mark = "*"
 			changed = append(changed, fmt.Sprintf("%s (%s)", o.Name, o.Value(d)))
 		}
 		switch {
+		case sources != nil:
+			if value != "" || mark == "*" || s.IsExplicit(o.Name) {
+				fmt.Fprintf(&fullLines, "%s %-*s  %-*s  %s\n", mark, nameWidth, o.Name, sourceColumn, value, sources[o.Name])
+			}
 		case o.display != displayOwnLine:
 			cells = append(cells, fmt.Sprintf("%s %-*s  %-*s", mark, nameWidth, o.Name, valueWidth, value))
 		case value != "":
@@ -43,7 +52,9 @@ func (s Spec) Table(width int) string {
 	}
 	var b strings.Builder
 	b.WriteString(fullLines.String())
-	b.WriteString(formatColumns(cells, width))
+	if len(cells) > 0 {
+		b.WriteString(formatColumns(cells, width))
+	}
 	if len(changed) > 0 {
 		b.WriteString(wrapText(fmt.Sprintf("* changed from the defaults of recipe %s: %s", s.Recipe, strings.Join(changed, ", ")), width))
 	}
@@ -52,11 +63,11 @@ func (s Spec) Table(width int) string {
 
 // tableOptions returns the options that Table prints. It omits those without a flag (Hidden) unless the run's
 // summary shows them too, unset optional ones, those that the line "input" covers, and unused attack options.
-func (s Spec) tableOptions() []Option {
-	hasInputLine := s.Input().Size != 0
+func (s Spec) tableOptions(withSources bool) []Option {
+	hasInputLine := s.Input().Size != 0 && !withSources
 	return slices.DeleteFunc(slices.Clone(Options()), func(o Option) bool {
 		internal := o.Hidden && !o.Has(InSummary)
-		unset := o.Optional && o.IsZero(s)
+		unset := o.Optional && o.IsZero(s) && !(withSources && s.IsExplicit(o.Name))
 		inInputLine := hasInputLine && o.Has(InInputLine)
 		unusedAttack := o.Group == groupAdversarial && !s.IsAdversarial() && !o.appliesTo(s)
 		return internal || unset || inInputLine || unusedAttack

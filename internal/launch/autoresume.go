@@ -30,11 +30,7 @@ func (r resolver) findUnfinishedRun(ctx context.Context, runs string) (string, e
 	}
 	// the same job with the default recipe of earlier versions
 	legacy := r.resolveLegacy(ctx, wanted)
-	layers, err := r.layers()
-	if err != nil {
-		return "", err
-	}
-	explicit, err := applyLayers(job.Spec{}, layers)
+	explicit, err := r.readExplicit()
 	if err != nil {
 		return "", err
 	}
@@ -116,6 +112,9 @@ func mayDiffer(o job.Option, stored, explicit job.Spec) bool {
 	switch {
 	case o.Name == "store" && stored.Store == job.StoreWhole:
 		return unset && !stored.IsExplicit(o.Name) || explicit.Store == job.StoreAuto
+	case stored.TrainingMethod != "" && slices.Contains([]string{"label-smoothing", "mixup", "cutmix", "adv-eps", "adv-norm"}, o.Name):
+		// These defaults depend on the method's content and on the version.
+		return unset && !explicit.IsExplicit(o.Name) && !stored.IsExplicit(o.Name)
 	case o.Has(job.AddedToRecipe):
 		return unset && o.IsZero(stored) && !stored.IsExplicit(o.Name)
 	case o.Has(job.DefaultFromMachine):

@@ -2,11 +2,8 @@ package launch
 
 import (
 	"context"
-	"encoding/json"
 
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
-	"mp/internal/job"
 )
 
 // chooseSumFormat is the stage of Prepare that sets Spec.CoarseSum, unless the job repeats or resumes a run of an earlier
@@ -28,14 +25,5 @@ func (b *builder) keepsLegacySum() bool {
 	if b.previous != nil {
 		return b.previous.spec.HasLegacySum()
 	}
-	if b.Spec.Resume == "" {
-		return b.hasLegacySumFile
-	}
-	resumed, err := checkpoint.Open(b.Spec.Resume)
-	if err != nil { // A later stage reports it.
-		return b.hasLegacySumFile
-	}
-	defer resumed.Close()
-	var saved job.Spec
-	return json.Unmarshal(resumed.Meta.Job, &saved) == nil && saved.HasLegacySum()
+	return b.hasLegacySumFile
 }

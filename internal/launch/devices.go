@@ -12,7 +12,6 @@ import (
 	"github.com/dustin/go-humanize/english"
 
 	"mp/coordinator/server"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 	"mp/internal/metrics"
 	"mp/ops"
@@ -66,9 +65,13 @@ func (b *builder) chooseDevices(context.Context) (err error) {
 	if local.Workers < 0 {
 		return fmt.Errorf("%w: --workers %d: must be at least 1", job.ErrConfig, local.Workers)
 	}
+	overridesDevice := local.GPUs != "" || local.Workers > 1 && b.Spec.Device != job.DeviceCPU
+	if overridesDevice && !b.Request.Flags.Set["device"] { // that of a job file or a resumed run
+		b.Spec.Device = job.DeviceAuto
+	}
 	request := deviceRequest{workers: local.Workers, gpus: local.GPUs, explicit: b.Explicit, Machine: machine, openGPULayers: b.openGPULayers}
 	if b.previous != nil && len(machine.GPUs) > 0 {
-		last, _ := checkpoint.LatestMeta(b.previous.dir) // without one, the run starts over
+		last, _ := b.previous.readMeta() // without one, the run starts over
 		request.resumedStep = last.Step
 		if start := metrics.LastStart(b.previous.dir); start != nil {
 			request.resumedType = start.Arithmetic

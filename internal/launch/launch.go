@@ -17,7 +17,7 @@ import (
 )
 
 // Request is what the user specified. Flags override JobFiles, which override the options of a
-// resumed run, which override the recipe's defaults.
+// resumed run or checkpoint. The model's file, the dataset, the devices and the recipe fill in the rest.
 type Request struct {
 	Data     string   // the argument DATA; may be empty
 	JobFiles []string // later ones override earlier ones
@@ -32,6 +32,8 @@ type Request struct {
 type Flags struct {
 	Values job.Spec        // zero, except for the options in Set
 	Set    map[string]bool // by option name
+
+	Variables map[string]string // the MP_* variable of each option that one has set
 }
 
 // Local requests workers on this machine.
@@ -82,6 +84,7 @@ func (h Host) warn(text string) {
 type Plan struct {
 	Request Request
 	Spec    job.Spec // resolved and valid
+	Sources job.Sources
 
 	// Explicit has the values that the user or the resumed run specified, and zero elsewhere.
 	Explicit job.Spec
@@ -101,18 +104,27 @@ type Plan struct {
 
 	Notes []string // messages about automatic choices
 
-	previous *previousRun // nil unless --resume names a run directory
+	previous *previousRun // nil unless --resume names a run, or a checkpoint with a job
 }
 
 // Prepare runs the stages. It may download a model and write packs, but creates no run.
 func Prepare(ctx context.Context, host Host, r Request) (Plan, error) {
 	b := builder{Plan: Plan{Request: r}, host: host}
-	for _, stage := range []func(context.Context) error{b.resolveOptions, b.chooseDevices, b.openDataset, b.revisitDevices, b.chooseSumFormat, b.inspectInit, b.resolveMethod, b.preflight} {
-		if err := stage(ctx); err != nil {
+	for _, stage := range []struct {
+		run    func(context.Context) error
+		source string // of the options that it changes; empty if it records that itself, or changes only hidden ones
+	}{
+		{b.resolveOptions, ""}, {b.chooseDevices, sourceDevices}, {b.openDataset, sourceDataset}, {b.revisitDevices, sourceDevices},
+		{b.chooseSumFormat, ""}, {b.inspectInit, ""}, {b.resolveMethod, sourceMethod}, {b.preflight, ""},
+	} {
+		before := b.Spec
+		if err := stage.run(ctx); err != nil {
 			b.Data.Close()
 			return Plan{}, err
 		}
+		b.recordStage(before, stage.source)
 	}
+	b.recordOpenOptions()
 	return b.Plan, nil
 }
 
@@ -124,7 +136,9 @@ type builder struct {
 	plannedBatch  int  // the batch size for which the devices were chosen
 	isRepacking   bool // Spec has the resolved packing options of an existing job
 
-	hasLegacySumFile bool // --job names a run with the earlier rounding of the sum
+	named            map[string]bool // the options of flags, variables and job files, except those that a run wrote
+	repeatedFile     string          // the last of the job files that a run wrote; may be empty
+	hasLegacySumFile bool            // --job names a run with the earlier rounding of the sum
 }
 
 // addNote adds a note, unless text is empty.
@@ -135,5 +149,7 @@ func (b *builder) addNote(text string) {
 }
 
 // resumesInPlace reports whether the job continues in the directory of a previous run, as a resumed
-// local job does.
-func (p Plan) resumesInPlace() bool { return p.previous != nil && p.Request.Local != nil }
+// local job does, unless --resume names a checkpoint.
+func (p Plan) resumesInPlace() bool {
+	return p.previous != nil && p.previous.checkpoint == nil && p.Request.Local != nil
+}

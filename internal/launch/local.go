@@ -14,7 +14,7 @@ import (
 )
 
 // TrainLocally runs a local plan until it finishes or ctx is cancelled. It creates a run directory
-// unless the plan resumes one (p.previous), and removes it again if training never starts. c
+// unless the plan resumes one in place, and removes it again if training never starts. c
 // configures the services and the output; the plan fills in the rest. onStart is called with the
 // run directory.
 func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart func(dir string)) (result localcluster.Result, err error) {
@@ -23,7 +23,7 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 	if err := OmitLargeGraph(&c.Spec); err != nil {
 		return result, err
 	}
-	if p.previous != nil {
+	if p.resumesInPlace() {
 		c.Directory = p.previous.dir
 		copyInitOptions(&c.Recorded, p.previous.spec)
 	} else {
@@ -65,7 +65,7 @@ func (p Plan) storeInputs(c *localcluster.Config) (err error) {
 		return nil
 	}
 	c.Spec.Teacher, err = run.StoreTeacher(c.Directory, p.Spec)
-	if old := p.previous; old != nil && isSamePath(p.Spec.Teacher, old.localSpec.Teacher) {
+	if old := p.previous; p.resumesInPlace() && isSamePath(p.Spec.Teacher, old.localSpec.Teacher) {
 		c.Recorded.Teacher = old.spec.Teacher // by which --resume auto recognizes the run
 	}
 	return err

@@ -75,10 +75,12 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 		}
 		sized.MethodOptions = s.MethodOptions
 	}
+	sized.DropDefaults("label-smoothing", "mixup", "cutmix") // only explicit values conflict with a method
 	m, err := train.ReadMethod(sized, len(classes))
 	if err != nil {
 		return err
 	}
+	b.fitRecipeToMethod(m)
 	if len(m.Hyperparameters) > 0 {
 		b.addNote(plain.Escape(fmt.Sprintf("hyperparameters of %s: %s", m.Name, formatHyperparameters(m.Hyperparameters))))
 	}
@@ -86,6 +88,31 @@ func (b *builder) resolveMethod(ctx context.Context) error {
 		return err
 	}
 	return b.checkAutoResumedMethod()
+}
+
+// fitRecipeToMethod drops the defaults that cannot reach m, and reports how the job then differs from its recipe.
+func (b *builder) fitRecipeToMethod(m *method.Method) {
+	s, name := &b.Spec, plain.Escape(m.Name)
+	if replaced := s.ListReplacedByMethod(); replaced != nil && b.previous == nil {
+		b.addNote(fmt.Sprintf("note: the training method %s replaces these settings of recipe %s: %s", name, s.Recipe, strings.Join(replaced, ", ")))
+	}
+	var dropped []string
+	var reason string
+	switch {
+	case !m.UsesTargets():
+		dropped, reason = s.DropDefaults("label-smoothing", "mixup", "cutmix"), "never reads s.targets"
+	case m.Views > 1:
+		dropped, reason = s.DropDefaults("mixup", "cutmix"), "has several views"
+	}
+	if dropped == nil {
+		return
+	}
+	text := fmt.Sprintf("the training method %s %s, so it trains without the recipe's %s", name, reason, strings.Join(dropped, ", "))
+	if wasRequested := b.Explicit.Recipe != "" || b.Explicit.Augment == job.AugmentStrong; wasRequested {
+		b.host.warn(text)
+	} else {
+		b.addNote("note: " + text)
+	}
 }
 
 // embedMethod traces or reads the training method and stores it in b.Spec. sized is that job with the dataset's image size.

@@ -15,9 +15,13 @@ import (
 )
 
 // preflight is the last stage of Prepare. It rejects a job that no worker could start, before a run
-// is created, and warns if the shard size differs from a published recipe's. For a resumed local
-// run (b.previous) it also sets the series and notes the changed options.
-func (b *builder) preflight(ctx context.Context) error {
+// is created, and reports options that are unused or that a resume changes. For a run that resumes
+// in place it also sets the series.
+func (b *builder) preflight(ctx context.Context) (err error) {
+	b.warnOfUnusedOptions()
+	if err := b.noteChanges(); err != nil {
+		return err
+	}
 	if b.Request.Cluster != nil { // the coordinator may choose the shards, and workers build the model
 		b.host.warn(b.Spec.ShardWarning(b.Explicit.Shards))
 		return nil
@@ -26,14 +30,27 @@ func (b *builder) preflight(ctx context.Context) error {
 	if b.Request.Local.DryRun { // the dry run builds the model itself
 		return nil
 	}
-	if err := b.checkModelLoads(ctx); err != nil || b.previous == nil {
+	if err := b.checkModelLoads(ctx); err != nil || !b.resumesInPlace() {
 		return err
 	}
-	var err error
-	if b.Spec.Series, err = b.previous.chooseSeries(b.Spec); err != nil {
-		return err
+	b.Spec.Series, err = b.previous.chooseSeries(b.Spec)
+	return err
+}
+
+// noteChanges lists the options in which the job differs from the one that it resumes.
+func (b *builder) noteChanges() error {
+	if b.previous == nil {
+		return nil
 	}
-	changes, err := b.previous.describeChanges(b.Spec, b.Data.Train)
+	var images data.Labelled
+	if b.hasDataset() {
+		images = b.trainImages()
+	}
+	next := b.Spec
+	if b.Request.Cluster != nil { // workers get the same validation images as a pack
+		next.ValFrom = b.previous.spec.ValFrom
+	}
+	changes, err := b.previous.describeChanges(next, images)
 	b.addNote(changes)
 	return err
 }
@@ -49,7 +66,7 @@ func (b *builder) checkModelLoads(ctx context.Context) error {
 		Spec: b.Spec, Data: b.Data,
 		Device: device, Sink: metrics.Tee(nil), Version: b.host.Version,
 	}
-	if b.previous != nil {
+	if b.resumesInPlace() {
 		c.Directory = b.previous.dir
 	}
 	w, err := worker.New(ctx, c)

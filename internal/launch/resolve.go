@@ -20,15 +20,18 @@ import (
 
 // resolveOptions is the first stage of Prepare. It combines the recipe, the resumed run, the job
 // file and the flags into a valid job, b.Spec. It also sets the explicit options, LegacySpec and,
-// if a run directory is resumed, b.previous.
+// if a job is resumed, b.previous.
 func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	r := newResolver(b.host, b.Request)
 	if r.flags.Values.Resume, err = b.locateResumed(ctx, r); err != nil {
 		return err
 	}
-	if dir := r.flags.Values.Resume; dir != "" && fspath.Exists(filepath.Join(dir, rundir.JobFile)) {
-		if b.previous, err = readPreviousRun(filepath.Clean(dir)); err != nil {
-			return err
+	if b.previous, err = r.readResumed(); err != nil {
+		return err
+	}
+	if b.previous != nil {
+		if b.Request.Flags.Values.Resume == resumeAuto { // the run has loaded these weights already
+			r.flags.Values.Init, r.flags.Values.InitPartial = "", false
 		}
 		if r, err = r.withPreviousRun(b.previous); err != nil {
 			return err
@@ -65,6 +68,10 @@ func (b *builder) resolveOptions(ctx context.Context) (err error) {
 	if b.resumesInPlace() && b.Spec.Init == "" && !checkpoint.HasAny(b.previous.dir) {
 		copyInitOptions(&b.Spec, b.previous.localSpec) // without a checkpoint, the run starts over
 	}
+	if err := b.recordSources(); err != nil {
+		return err
+	}
+	b.adaptResumedCheckpoint()
 	return nil
 }
 
@@ -184,6 +191,15 @@ func (r resolver) layers() ([]job.Layer, error) {
 	return append(layers, r.applyFlags), nil
 }
 
+// readExplicit returns the values that the sources set, and zero elsewhere.
+func (r resolver) readExplicit() (job.Spec, error) {
+	layers, err := r.layers()
+	if err != nil {
+		return job.Spec{}, err
+	}
+	return applyLayers(job.Spec{}, layers)
+}
+
 func applyLayers(s job.Spec, layers []job.Layer) (job.Spec, error) {
 	for _, apply := range layers {
 		if err := apply(&s); err != nil {
@@ -195,9 +211,15 @@ func applyLayers(s job.Spec, layers []job.Layer) (job.Spec, error) {
 
 // applyFlags is the layer of the command line and the environment.
 func (r resolver) applyFlags(s *job.Spec) error {
+	// --resume and --init are alternatives, so each overrides the other in a job file.
+	if r.flags.Values.Resume != "" {
+		s.Init, s.InitPartial = "", false
+	} else if r.flags.Values.Init != "" {
+		s.Resume = ""
+	}
 	for _, o := range job.Options() {
 		// A resumed run keeps the model revision that it recorded.
-		keepsRevision := o.Name == "pretrained" && r.flags.Values.Resume != ""
+		keepsRevision := o.Name == "pretrained" && s.Resume != ""
 		if !r.flags.Set[o.Name] || keepsRevision {
 			continue
 		}

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
+	"mp/data"
 	"mp/data/pack"
 	"mp/internal/checkpoint"
 	"mp/internal/fspath"
@@ -23,11 +24,12 @@ import (
 	"mp/worker/train"
 )
 
-// previousRun is the run directory that --resume names.
+// previousRun is the run that --resume names, or whose checkpoint it names.
 type previousRun struct {
-	dir       string
-	spec      job.Spec // as in its job.yaml
-	localSpec job.Spec // the same, with the paths of the inputs that the run stores
+	dir        string           // the checkpoint's path if that is not inside a run
+	checkpoint *checkpoint.Meta // nil if --resume names the run itself
+	spec       job.Spec         // as in its job.yaml, or in the checkpoint
+	localSpec  job.Spec         // the same, with the paths of the inputs that the run stores
 
 	// holdOutChanged means that resuming changes the default number of held-out images, for which
 	// the dataset may be too small.
@@ -60,6 +62,26 @@ func (b *builder) locateResumed(ctx context.Context, r resolver) (path string, e
 		return "", fmt.Errorf("%w: --resume %s: no such run or checkpoint; `mp runs` lists runs", job.ErrConfig, path)
 	}
 	return path, nil
+}
+
+// readResumed returns the job that is resumed, or nil. Only the flag continues a run in its directory; a job file's
+// resume starts a new run from the newest checkpoint.
+func (r resolver) readResumed() (*previousRun, error) {
+	if dir := r.flags.Values.Resume; dir != "" && fspath.Exists(filepath.Join(dir, rundir.JobFile)) {
+		return readPreviousRun(filepath.Clean(dir))
+	}
+	explicit, err := r.readExplicit()
+	// A run's job file has all options, and repeats that run as it was.
+	isRepetition := r.flags.Values.Resume == "" && slices.ContainsFunc(r.jobFiles, isRunFile)
+	if err != nil || explicit.Resume == "" || isRepetition {
+		return nil, err
+	}
+	return readResumedCheckpoint(explicit.Resume), nil
+}
+
+func isRunFile(path string) bool {
+	content, err := run.ReadJobFile(path)
+	return err == nil && job.IsRunFile(content)
 }
 
 // readPreviousRun reads the job of the run in dir. It falls back to the newest checkpoint if
@@ -131,7 +153,7 @@ func (r resolver) withPreviousRun(p *previousRun) (resolver, error) {
 	if next, err = applyLayers(next, layers); err != nil {
 		return r, err
 	}
-	last, _ := checkpoint.LatestMeta(p.dir) // without one, the run starts over
+	last, _ := p.readMeta() // without one, the run starts over
 	if next, err = p.spec.Reconfigure(next, last.Epoch); err != nil {
 		return r, err
 	}
@@ -170,8 +192,8 @@ func (p *previousRun) chooseSeries(next job.Spec) (int, error) {
 	series := max(p.spec.Series, saved.Series)
 	if len(saved.Changes(next)) == 0 {
 		return series, nil
-		// Checkpoints are named PREFIX-UPDATE, or PREFIX-UPDATE-seriesN.
 	}
+	// Checkpoints are named PREFIX-UPDATE, or PREFIX-UPDATE-seriesN.
 	paths, err := glob.In(filepath.Join(p.dir, rundir.CheckpointsFolder), "*-*")
 	hasLaterCheckpoint := slices.ContainsFunc(paths, func(path string) bool { // left by a killed process
 		_, number, _ := strings.Cut(filepath.Base(path), "-")
@@ -189,17 +211,17 @@ func (p *previousRun) chooseSeries(next job.Spec) (int, error) {
 
 // describeChanges lists the options that resuming with next changes, and their effect on the
 // learning rate. It returns "" if there are none.
-func (p *previousRun) describeChanges(next job.Spec, trainPack *pack.Pack) (string, error) {
+func (p *previousRun) describeChanges(next job.Spec, images data.Labelled) (string, error) {
 	changes := p.spec.Changes(next)
 	if len(changes) == 0 {
 		return "", nil
 	}
 	text := "changed: " + strings.Join(changes, ", ")
-	last, err := checkpoint.LatestMeta(p.dir)
-	if err != nil || last.Epoch >= next.Epochs {
-		return text, nil // the run starts over, or has no steps left
+	last, err := p.readMeta()
+	if err != nil || last.Epoch >= next.Epochs || images == nil {
+		return text, nil // the run starts over, has no steps left, or its dataset is elsewhere
 	}
-	sampler, err := newSampler(next, trainPack)
+	sampler, err := newSampler(next, images)
 	if err != nil {
 		return "", err
 	}

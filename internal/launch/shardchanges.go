@@ -3,7 +3,6 @@ package launch
 import (
 	"cmp"
 
-	"mp/internal/job"
 	"mp/internal/sharding"
 )
 
@@ -37,15 +36,14 @@ func (b *builder) resolveShardChanges() {
 
 // overridesSplit reports whether flags change the shards or the batch size of the job files.
 func (b *builder) overridesSplit() bool {
-	layers, _ := resolver{jobFiles: b.Request.JobFiles}.layers() // resolving the job has reported any error
-	file, _ := applyLayers(job.Spec{}, layers)
+	file, _ := resolver{jobFiles: b.Request.JobFiles}.readExplicit() // resolving the job has reported any error
 	flags := b.Request.Flags.Set
 	return flags["shards"] && b.Spec.Shards != file.Shards || flags["batch-size"] && b.Spec.BatchSize != file.BatchSize
 }
 
 // latestShardChanges returns the changes of the job file or, if a crash left that behind, of the newest checkpoint.
 func (p *previousRun) latestShardChanges() string {
-	if !p.spec.MayReshard() {
+	if !p.spec.MayReshard() || p.checkpoint != nil {
 		return p.spec.ShardChanges
 	}
 	saved, err := readCheckpointJob(p.dir)

@@ -1,12 +1,10 @@
 package launch
 
 import (
-	"encoding/json"
 	"fmt"
 
 	"mp/data"
 	"mp/data/pack"
-	"mp/internal/checkpoint"
 	"mp/internal/job"
 )
 
@@ -37,15 +35,8 @@ func (b *builder) findEarlierStore() (store string, isNew bool) {
 		return b.previous.spec.Store, false
 	case hasRunFile || b.isRepacking:
 		return b.Spec.Store, false
-	case b.Spec.Resume == "":
-		return "", true
 	}
-	var saved job.Spec
-	if state, err := checkpoint.Open(b.Spec.Resume); err == nil { // checkInitialCheckpoint has reported errors
-		defer state.Close()
-		_ = json.Unmarshal(state.Meta.Job, &saved) // a PyTorch checkpoint has no job
-	}
-	return saved.Store, false
+	return "", b.Spec.Resume == "" // a PyTorch checkpoint has no job
 }
 
 // keepsValPixels reports whether the plain validation pack has the pixels of the files.

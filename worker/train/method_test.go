@@ -30,7 +30,7 @@ func must[T any](value T, err error) T {
 // methodJob returns a job with plain SGD on a narrow network. options are lines of a job file.
 func methodJob(t *testing.T, options string) job.Spec {
 	const base = "model: wrn-10-1; image-size: 16; batch-size: 2; shards: 1; precision: fp32; epochs: 2; lr: 0.05; momentum: 0; nesterov: false; " +
-		"weight-decay: 0; clip-grad: 0; warmup: 0; schedule: constant; ema: 0.9; ema-warmup: none"
+		"weight-decay: 0; clip-grad: 0; warmup: 0; schedule: constant; ema: 0.9; ema-warmup: none; label-smoothing: 0"
 	return recipeCase{job.RecipeBest, base}.spec(t, options)
 }
 
