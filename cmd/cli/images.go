@@ -6,6 +6,7 @@ import (
 
 	"mp/data/layout"
 	"mp/data/layout/reading"
+	"mp/data/pack"
 	"mp/internal/launch"
 	"mp/internal/plain"
 )
@@ -21,6 +22,31 @@ func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*l
 		o.IndexFolders = launch.PackFolders(dir)
 	}
 	return layout.Open(ctx, dir, o)
+}
+
+// OpenDatasetAsPacked is like OpenDataset, but keeps the automatic split and the classes with which an
+// earlier release has packed the dataset.
+func OpenDatasetAsPacked(ctx context.Context, e *Env, dir string, o reading.Options) (*layout.Root, error) {
+	root, err := OpenDataset(ctx, e, dir, o)
+	folders := launch.PackFolders(dir)
+	if err != nil || root.Revisions()&reading.DefaultRevisions == 0 || len(pack.ListAll(folders)) == 0 {
+		return root, err
+	}
+	if pack.HasTrainingPack(folders, root) {
+		return root, nil
+	}
+	o.Without, o.Mode = o.Without|reading.DefaultRevisions, reading.Recorded
+	if earlier, err := OpenDataset(ctx, e, dir, o); err == nil && pack.HasTrainingPack(folders, earlier) {
+		return earlier, nil
+	}
+	return root, nil
+}
+
+// WarnOfDatasetFlags prints a warning for each flag in o that does not have the expected effect on root.
+func WarnOfDatasetFlags(e *Env, root *layout.Root, o reading.Options) {
+	for _, text := range root.ListWarnings(o) {
+		fmt.Fprintln(e.Stderr, "warning:", plain.Escape(text))
+	}
 }
 
 // PrintLayout prints the detected layout of the dataset at dir.

@@ -1,8 +1,11 @@
 package cli
 
 import (
+	"fmt"
+
 	"github.com/spf13/cobra"
 
+	"mp/data/layout/reading"
 	"mp/internal/job"
 	"mp/internal/launch"
 )
@@ -11,6 +14,7 @@ import (
 // job.
 func AddPackFlags(c *cobra.Command, o *launch.PackOptions) {
 	AddDatasetFlags(c.Flags(), &o.Choices)
+	AddValSplitFlag(c, &o.ValSplit)
 	defaults, err := job.Default(job.Spec{})
 	if err != nil {
 		panic(err) // the built-in recipes are invalid
@@ -20,7 +24,7 @@ func AddPackFlags(c *cobra.Command, o *launch.PackOptions) {
 	for _, flag := range []struct {
 		name  string
 		value *string
-	}{{"store-size", &o.StoreSize}, {"store", &o.Store}, {"skip-bad", &o.SkipBad}, {"val-split", &o.ValSplit},
+	}{{"store-size", &o.StoreSize}, {"store", &o.Store}, {"skip-bad", &o.SkipBad},
 		{"fit", &o.Fit}, {"background", &o.Background}, {"pixel-range", &o.PixelRange}} {
 		for _, option := range job.Options() {
 			if option.Name == flag.name {
@@ -28,4 +32,15 @@ func AddPackFlags(c *cobra.Command, o *launch.PackOptions) {
 			}
 		}
 	}
+}
+
+// AddValSplitFlag adds --val-split. value stays empty unless the flag is given, because only then is a
+// test split kept out of validation.
+func AddValSplitFlag(c *cobra.Command, value *string) {
+	for _, option := range job.Options() {
+		if option.Name == "val-split" {
+			c.Flags().StringVar(value, option.Name, fmt.Sprint(reading.DefaultValFraction), option.Help)
+		}
+	}
+	*value = ""
 }

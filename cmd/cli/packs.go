@@ -82,8 +82,15 @@ func FindPacks(ctx context.Context, e *Env, dir string, o launch.PackOptions) (p
 			return p, fmt.Errorf("%w: --store-size %q: must be auto, or %d to %d pixels", job.ErrConfig, o.StoreSize, data.MinImageSize, data.MaxImageSize)
 		}
 	}
-	p.Root, p.RootErr = OpenDataset(ctx, e, dir, reading.Options{
-		ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode, IndexFolders: p.Folders, SaveIndex: true, Reindex: o.Force,
-	})
+	options := reading.Options{
+		ValSplit: o.ValSplit, Choices: o.Choices, Mode: o.Mode, Without: o.Without, IndexFolders: p.Folders, SaveIndex: true, Reindex: o.Force,
+	}
+	open := OpenDataset
+	if o.KeepsPackedSplit {
+		open = OpenDatasetAsPacked
+	}
+	if p.Root, p.RootErr = open(ctx, e, dir, options); p.RootErr == nil {
+		WarnOfDatasetFlags(e, p.Root, options)
+	}
 	return p, ctx.Err()
 }

@@ -32,7 +32,9 @@ type dataSource struct {
 // warning and returns nil packs without an error, since a job's options may read them. The caller
 // must close the packs and the Source.
 func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, source *packs.Source, err error) {
-	found, err := cli.FindPacks(ctx, e, d.dir, d.options)
+	own := d.options
+	own.KeepsPackedSplit = true // the other workers and running jobs may have these packs
+	found, err := cli.FindPacks(ctx, e, d.dir, own)
 	if err != nil {
 		return local, nil, err
 	}
@@ -43,6 +45,14 @@ func (d dataSource) open(ctx context.Context, e *cli.Env) (local pack.Dataset, s
 		}
 		return cli.FindPacks(ctx, e, d.dir, options)
 	}}
+	dependsOnRelease := found.Root != nil && (found.Root.Revisions() != 0 || found.Root.WithheldRevisions()&reading.DefaultRevisions != 0)
+	for _, without := range []reading.Revisions{0, reading.AllRevisions} {
+		options := d.options
+		options.Mode, options.Without = reading.Recorded, without
+		if dependsOnRelease {
+			source.Fallbacks = append(source.Fallbacks, func(ctx context.Context) (pack.Packs, error) { return cli.FindPacks(ctx, e, d.dir, options) })
+		}
+	}
 	// KeepReplaced keeps any packs that this rebuild replaces available to jobs.
 	source.KeepReplaced(func() { local.Train, local.Val, err = found.OpenTrainVal(ctx) })
 	// Root lists the dataset's images.

@@ -8,6 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
+	"mp/data"
+	"mp/data/layout"
 	"mp/data/layout/dataset"
 	"mp/data/layout/naming"
 	"mp/data/layout/reading"
@@ -31,9 +33,10 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			cli.WarnOfDatasetFlags(e, root, o)
 			file := filepath.Join(root.Dir(), naming.DescriptionFile)
 			if e.JSON {
-				return e.PrintJSON(map[string]any{"file": file, "description": root.Description(), "classes": root.Classes(), "fields": root.Fields()})
+				return e.PrintJSON(map[string]any{"file": file, "description": root.Description(), "classes": root.Classes(), "fields": root.Fields(), "images": countImages(root)})
 			}
 			comments := root.Summary()
 			if e.Verbose {
@@ -44,7 +47,20 @@ func newDescribeCommand(e *cli.Env) *cobra.Command {
 		},
 	}
 	cli.AddDatasetFlags(c.Flags(), &o.Choices)
+	cli.AddValSplitFlag(c, &o.ValSplit)
 	return c
+}
+
+// countImages returns the size of each split. A test split that is used for validation counts as both.
+func countImages(root *layout.Root) map[data.Split]int {
+	counts := map[data.Split]int{}
+	for _, split := range naming.SplitNames() {
+		counts[split], _ = root.Count(split) // an absent split has none
+	}
+	if root.ValidatesOnTest() {
+		counts[data.Test] = counts[data.Val]
+	}
+	return counts
 }
 
 // formatFields returns the lines of a table of fields.

@@ -31,6 +31,7 @@ func newVerifyCommand(e *cli.Env) *cobra.Command {
 		RunE:    func(c *cobra.Command, args []string) error { return verifyData(c.Context(), e, args[0], o, jobs) },
 	}
 	cli.AddDatasetFlags(c.Flags(), &o.Choices)
+	cli.AddValSplitFlag(c, &o.ValSplit)
 	c.Flags().IntVar(&jobs, "jobs", 0, "images to decode in parallel; 0 uses one per core")
 	return c
 }
@@ -44,7 +45,7 @@ func verifyData(ctx context.Context, e *cli.Env, path string, o reading.Options,
 		return cli.IntProgress(report), end
 	}}
 	if !strings.HasSuffix(path, ".pack") {
-		c.Root, err = cli.OpenDataset(ctx, e, path, o)
+		c.Root, err = cli.OpenDatasetAsPacked(ctx, e, path, o)
 		c.Packs = pack.ListAll(launch.PackFolders(path))
 		nothingToVerify := err != nil && len(c.Packs) == 0 // neither a dataset nor a directory of packs
 		if nothingToVerify || errors.Is(err, reading.ErrLabels) {

@@ -137,6 +137,7 @@ func (r *opener) read(ctx context.Context, d reading.Description) (*Root, error)
 	if err := r.locateSources(ctx, d); err != nil {
 		return nil, err
 	}
+	r.applyNamedSplits(&d)
 	for _, split := range naming.SplitNames() {
 		s := d.Splits[split]
 		if s == nil || s.Embedded != nil {
@@ -285,6 +286,42 @@ func (r *opener) applyChoices(ctx context.Context, d *reading.Description) error
 		val.LabelColumn = overrides.LabelColumn
 	}
 	return err
+}
+
+// applyNamedSplits removes the other sources of the splits that the table of --labels assigns.
+func (r *opener) applyNamedSplits(d *reading.Description) {
+	train, name := d.Primary(), r.Overrides.Labels
+	isLeftToFile := r.Summary.FromFile && r.Overrides.SplitColumn == ""
+	if !reading.IsTable(name) || isLeftToFile || r.Options.Without&reading.NamedTable != 0 {
+		return
+	}
+	t, err := r.OpenImageList(name, train)
+	if err != nil {
+		return // CompleteColumns reports it
+	}
+	assigned := r.FindAssignedSplits(t)
+	if r.HasNamedSplits = assigned[data.Val] || assigned[data.Test]; !r.HasNamedSplits {
+		return
+	}
+	if train.List != "" && r.AppliesRevision(reading.NamedTable) {
+		train.List, train.SplitColumn, train.SplitValues = "", r.Overrides.SplitColumn, r.Overrides.SplitValues
+		if r.Options.ValData != "" {
+			train.DropValidationRows()
+		}
+	}
+	for _, split := range []data.Split{data.Val, data.Test} {
+		s := d.Splits[split]
+		isReplaced := s != nil && s != train && assigned[split] && s.RowsFile() != name
+		isValData := split == data.Val && r.Options.ValData != ""
+		if isReplaced && !isValData && r.AppliesRevision(reading.NamedTable) {
+			delete(d.Splits, split)
+			for _, folder := range s.Images { // the table may list their images
+				if !slices.Contains(train.Images, folder) && !slices.Contains(train.Images, ".") {
+					train.Images = append(train.Images, folder)
+				}
+			}
+		}
+	}
 }
 
 // readDataset returns the dataset that a complete description specifies.

@@ -69,6 +69,7 @@ func (r *opener) embedValidation(ctx context.Context, val, train *reading.Source
 // validationOptions returns the options for the embedded validation images of a dataset with the options o.
 func validationOptions(o reading.Options) reading.Options {
 	o.Choices, o.ValSplit, o.Unpacked, o.IsTrial = reading.Choices{}, reading.None, false, false
+	o.Without = reading.AllRevisions // the main dataset defines the classes and the splits
 	return o
 }
 

@@ -27,7 +27,7 @@ import (
 const (
 	indexFolder = ".mp-index"
 	// indexVersion must change with the format, and whenever shards give another Root or other facts.
-	indexVersion     = 1
+	indexVersion     = 2
 	minIndexedImages = 1000
 )
 
@@ -152,7 +152,9 @@ func (x *index) load(ctx context.Context) *Root {
 // restore returns the dataset that f describes, or nil if that is out of date.
 func (x *index) restore(ctx context.Context, f *indexFile) *Root {
 	s := f.root
-	hasOtherRules := s.DiffersFromLegacy && x.options.Mode == reading.Legacy
+	without := x.options.Withheld()
+	hasOtherRevisions := s.Summary.Revisions&without != 0 || s.Summary.Withheld&^without != 0
+	hasOtherRules := hasOtherRevisions || s.DiffersFromLegacy && x.options.Mode == reading.Legacy
 	if hasOtherRules || s.Stamp != x.stamp || s.ReadStamp != stampFiles(absolute(x.dir), s.Read) {
 		return nil
 	}

@@ -117,7 +117,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	case len(l.bySplit[data.Val]) == 0 && m.Description.Splits[data.Val] != nil:
 		return nil, data.Errorf("open dataset %s: %s contains no labelled validation image", m.Dir, l.origins[data.Val])
 	}
-	l.promoteTest(m.Options)
+	l.promoteTest(m)
 	classes, err := assignClasses(m, l)
 	if err != nil {
 		return nil, err
@@ -130,10 +130,14 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	}
 	valFraction, _ := m.Options.ValFraction() // Open has checked it
 	m.Summary.Validation = l.holdOut(valFraction, func(fraction float64) (_, _ []data.Entry) {
-		if len(splitOfGroup) > 0 {
-			return splitByGroup(l.bySplit[data.Train], groups, len(classes), fraction)
+		byName, byGroup := splitByName, splitByGroup
+		if m.AppliesRevision(reading.Stratified) {
+			byName, byGroup = stratifyByName, stratifyByGroup
 		}
-		return splitByName(l.bySplit[data.Train], strings.TrimPrefix(prefix+"/", "/"), len(classes), fraction)
+		if len(splitOfGroup) > 0 {
+			return byGroup(l.bySplit[data.Train], groups, len(classes), fraction)
+		}
+		return byName(l.bySplit[data.Train], strings.TrimPrefix(prefix+"/", "/"), len(classes), fraction)
 	})
 	if len(l.bySplit[data.Val]) == 0 && len(splitOfGroup) > 0 {
 		return nil, data.Errorf("open dataset %s: no group can be held out for validation, because each has all images of a class", m.Dir)
@@ -141,6 +145,9 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 	if dividedGroups.Count > 0 {
 		m.Summary.AddNote("the given splits divide groups: %s, such as %s, share a group with another split",
 			naming.Pluralize(dividedGroups.Count, "image"), dividedGroups.Example)
+	}
+	if m.Options.SplitValues != "" && cmp.Or(m.Description.Primary().SplitColumn, reading.None) == reading.None {
+		m.Summary.AddWarning("--split-values has no effect, because no column assigns the splits; name one with --split-column")
 	}
 	summarize(m, classes)
 	return &Root{
@@ -282,13 +289,20 @@ func suggestForUnknownClasses(m *inventory.Labeler, names, classes []string) (al
 	return alternatives
 }
 
-// promoteTest uses a fully labelled test split for validation if there is no validation split.
-func (l *listedLayout) promoteTest(o reading.Options) {
+// promoteTest uses a fully labelled test split for validation if there is no validation split, unless
+// the user has asked to hold out training images.
+func (l *listedLayout) promoteTest(m *inventory.Labeler) {
 	test := l.bySplit[data.Test]
-	needsVal := len(l.bySplit[data.Val]) == 0 && o.ValData != reading.None
-	if needsVal && len(test) > 0 && !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 }) {
-		l.bySplit[data.Val], l.bySplit[data.Test], l.origins[data.Val], l.testIsVal = test, nil, l.origins[data.Test], true
+	needsVal := len(l.bySplit[data.Val]) == 0 && m.Options.ValData != reading.None
+	if !needsVal || len(test) == 0 || slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 }) {
+		return
 	}
+	fraction, _ := m.Options.ValFraction() // Open has checked it
+	canHoldOut := fraction > 0 && len(l.bySplit[data.Train]) > 0
+	if canHoldOut && m.AppliesRevision(reading.ReservedTest) {
+		return
+	}
+	l.bySplit[data.Val], l.bySplit[data.Test], l.origins[data.Val], l.testIsVal = test, nil, l.origins[data.Test], true
 }
 
 // holdOut creates a validation split with divide if there is none. If fraction is 0, the validation

@@ -8,6 +8,7 @@ import (
 	"mp/data"
 	"mp/data/layout/filetree"
 	"mp/data/layout/miniplaces"
+	"mp/data/layout/reading"
 )
 
 // HasValidation reports whether the dataset defines a validation split. If not, the validation
@@ -103,4 +104,36 @@ func (r *Root) ValidEntries(split data.Split, problem func(format string, args .
 		problem("the list has no images")
 	}
 	return entries, nil
+}
+
+// ValidatesOnTest reports whether the test split is used for validation.
+func (r *Root) ValidatesOnTest() bool {
+	l, ok := r.layout.(*listedLayout)
+	return ok && l.testIsVal
+}
+
+// Revisions returns those that applied to the dataset. Without all others, it is read in the same way.
+func (r *Root) Revisions() reading.Revisions { return r.summary.Revisions }
+
+// WithheldRevisions returns those that would have applied if the options had allowed it.
+func (r *Root) WithheldRevisions() reading.Revisions { return r.summary.Withheld }
+
+// ListWarnings explains the flags in o, with which r was opened, that do not have the expected effect.
+func (r *Root) ListWarnings(o reading.Options) (warnings []string) {
+	warnOfGivenSplit := func(flag string) {
+		if r.HasValidation() {
+			warnings = append(warnings, fmt.Sprintf("%s does not choose the validation images, because they come from %s; "+
+				"--val-data none takes them from the training images instead", flag, r.Origin(data.Val)))
+		}
+	}
+	if o.Withheld()&reading.ReservedTest == 0 {
+		warnOfGivenSplit("--val-split " + o.ValSplit)
+	}
+	if o.Mode != reading.Checked {
+		return warnings
+	}
+	if o.GroupColumn != "" && o.GroupColumn != reading.None {
+		warnOfGivenSplit("--group-column " + o.GroupColumn)
+	}
+	return append(warnings, r.summary.Warnings...)
 }

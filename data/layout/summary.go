@@ -258,6 +258,9 @@ func (r *Root) formatSummary() []string {
 		}
 		lines = append(lines, line)
 	}
+	if test := r.describeTest(existing); test != "" {
+		lines = append(lines, "test        "+test)
+	}
 	notes := r.summary.Notes
 	if entries := existing[append(r.Splits(), data.Train)[0]]; len(entries) > 0 {
 		notes = slices.Concat(notes, r.noteMultiFrame(entries))
@@ -287,6 +290,20 @@ func (r *Root) formatSummary() []string {
 		lines[i] = plain.Escape(line)
 	}
 	return lines
+}
+
+// describeTest summarises the test split among the existing images, or returns "".
+func (r *Root) describeTest(existing map[data.Split][]data.Entry) string {
+	test := existing[data.Test]
+	switch {
+	case r.ValidatesOnTest() && len(existing[data.Train]) > 0:
+		return "used for validation, so it selects the best checkpoint; --val-split 10% holds out training images instead"
+	case len(test) == 0:
+		return ""
+	case !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label >= 0 }):
+		return naming.Pluralize(len(test), "image") + " without labels"
+	}
+	return r.describeClassSizes(test) + "; from " + filetree.RelativePath(r.dir, r.Origin(data.Test))
 }
 
 // maxCheckedEntries is the size of a MiniPlaces list above which its files are looked for only if

@@ -10,6 +10,8 @@ import (
 	"mp/data/layout/naming"
 )
 
+// This file has the automatic splits of the runs that lack reading.Stratified.
+
 // splitByName holds out a fraction of each class for validation. The hash of an image's name
 // decides its split, so adding images does not move others. The exception is a class that would get
 // no training image, or no validation image although it has at least two: then the image whose hash
@@ -40,27 +42,15 @@ func splitByName(images []data.Entry, prefix string, classes int, fraction float
 			c.heldImages++
 		}
 	}
-	n := 0
 	for _, c := range stats {
 		switch {
 		case c.total > 1 && c.heldImages == 0:
 			isVal[c.lowest] = true
-			c.heldImages++
 		case c.total > 0 && c.heldImages == c.total:
 			isVal[c.highest] = false
-			c.heldImages--
-		}
-		n += int(c.heldImages)
-	}
-	train, val = make([]data.Entry, 0, len(images)-n), make([]data.Entry, 0, n)
-	for i, e := range images {
-		if isVal[i] {
-			val = append(val, e)
-		} else {
-			train = append(train, e)
 		}
 	}
-	return train, val
+	return partition(images, func(i int) bool { return isVal[i] })
 }
 
 // splitByGroup is like splitByName, but never divides a group of images, such as those of one
@@ -93,12 +83,5 @@ func splitByGroup(images []data.Entry, groups []uint64, classes int, fraction fl
 			}
 		}
 	}
-	for i, e := range images {
-		if isVal[groups[i]] {
-			val = append(val, e)
-		} else {
-			train = append(train, e)
-		}
-	}
-	return train, val
+	return partition(images, func(i int) bool { return isVal[groups[i]] })
 }

@@ -123,6 +123,24 @@ func (o *opener) countReplacedFiles(ctx context.Context, p *Pack) (replaced int,
 	}
 }
 
+// HasEntriesOf reports whether p has the names, labels and classes of its split in root.
+func (p *Pack) HasEntriesOf(root *layout.Root) bool {
+	entries, err := root.Entries(p.Split())
+	return err == nil && p.matchesEntries(root.Classes(), entries)
+}
+
+// HasTrainingPack reports whether one of folders has a pack of the training split of root.
+func HasTrainingPack(folders []string, root *layout.Root) bool {
+	return slices.ContainsFunc(ListAll(folders), func(path string) bool {
+		p, err := Open(path)
+		if err != nil {
+			return false
+		}
+		defer p.Close()
+		return p.Split() == data.Train && p.HasEntriesOf(root)
+	})
+}
+
 // matchesEntries reports whether the pack was built from the same names, labels and classes in the
 // same order. Skipped images count as part of the pack.
 func (p *Pack) matchesEntries(classes []string, entries []data.Entry) bool {

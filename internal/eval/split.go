@@ -72,7 +72,7 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 		mode = reading.RecordedMode(spec.RevisedReading)
 	}
 	for _, c := range candidates {
-		root, openErr := s.OpenRoot(ctx, s.dataset.dir, reading.Options{ValSplit: spec.ValSplit, Choices: explicit.WithDefaults(c), Mode: mode})
+		root, openErr := s.OpenRoot(ctx, s.dataset.dir, reading.Options{ValSplit: spec.ValSplit, Choices: explicit.WithDefaults(c), Mode: mode, Without: reading.ListUnrecorded(spec.ReadingRevisions)})
 		if openErr == nil {
 			return root, nil
 		} else if err == nil || c == (reading.Choices{}) {
@@ -151,7 +151,7 @@ func (s *Session) findTrainingSet(ctx context.Context, spec job.Spec) pack.Train
 		if t.Pack != nil && t.Pack.Encoding() == pack.Pixels {
 			return t
 		}
-		options := reading.Options{ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides), Mode: reading.RecordedMode(spec.RevisedReading)}
+		options := reading.Options{ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides), Mode: reading.RecordedMode(spec.RevisedReading), Without: reading.ListUnrecorded(spec.ReadingRevisions)}
 		root, _ = s.OpenRoot(ctx, dir, options) // the dataset may have been removed
 	}
 	if root != nil {

@@ -23,7 +23,7 @@ func TestFingerprintCoversEveryOptionButPaths(t *testing.T) {
 		}
 		isPath := slices.Contains([]string{"data", "val-data", "labels", "extra-data", "init", "resume"}, o.Name)
 		hasOwnHash := o.Name == "training-method" || o.Name == "teacher" || o.Name == "method-graph" || o.Name == "method-source"
-		isBookkeeping := slices.Contains([]string{"given", "stop-on-plateau", "revised-reading", "class-aliases", "coarse-sum", "class-indices"}, o.Name)
+		isBookkeeping := slices.Contains([]string{"given", "stop-on-plateau", "revised-reading", "reading-revisions", "class-aliases", "coarse-sum", "class-indices"}, o.Name)
 		if changed, want := s.Fingerprint(nil, nil) != base, !isPath && !hasOwnHash && !isBookkeeping; changed != want {
 			t.Errorf("%s changes the fingerprint: %t, want %t", o.Name, changed, want)
 		}

@@ -83,6 +83,8 @@ type Spec struct {
 	DatasetOverrides `yaml:",inline"`
 	// the dataset's reading needs rules that earlier versions lack; without it, a run is read by theirs
 	RevisedReading bool `yaml:"revised-reading,omitempty" json:"revised-reading,omitempty"`
+	// ReadingRevisions lists the later corrections that apply to the dataset; see reading.Revisions.
+	ReadingRevisions string `yaml:"reading-revisions,omitempty" json:"reading-revisions,omitempty"`
 
 	Channels int    `yaml:"channels" json:"channels"`
 	Mean     string `yaml:"mean" json:"mean"`

@@ -68,6 +68,12 @@ func imageOptions() []Option {
 			traits: NotInFingerprint | NotAChange,
 		},
 		{
+			Name: "reading-revisions", Field: func(s *Spec) any { return &s.ReadingRevisions }, Hidden: true, Optional: true,
+			Help: "the corrections of splits and classes that apply to the dataset",
+			// Workers identify packs by their hashes, so none can train on another reading.
+			traits: NotInFingerprint | NotAChange | AffectsPacking | SafeToIgnore,
+		},
+		{
 			Name: "channels", Field: func(s *Spec) any { return &s.Channels }, Hidden: true,
 			Help: "number of input channels",
 		},
@@ -223,8 +229,8 @@ func validationOptions() []Option {
 	return inGroup(groupValidation, []Option{
 		{
 			Name: "val-split", Field: func(s *Spec) any { return &s.ValSplit },
-			Help: "fraction of each class to hold out for validation; used if the dataset has no validation split; accepts 0.2 or " +
-				"20%; none validates on training images",
+			Help: "fraction of each class to hold out for validation; used if the dataset has no validation split; unless it is given, " +
+				"a labeled test split is used instead; accepts 0.2 or 20%; none validates on training images",
 			check: checkValSplit, traits: AffectsMetric | AffectsPacking,
 		},
 		{

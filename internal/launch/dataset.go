@@ -61,13 +61,17 @@ func (b *builder) openDataset(ctx context.Context) error {
 // (its classes and image files), which is nil if there are only packs. It fails if a resumed run's
 // dataset no longer has the images that the run used.
 func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
-	found, err := b.findJobPacks(ctx)
+	found, err := b.findJobPacks(ctx, b.chooseWithheldRevisions())
+	if err == nil && b.mayLackRevisions(found.Root) {
+		found, err = b.inferRevisions(ctx, found)
+	}
 	if err != nil {
 		return nil, err
 	}
-	if b.previous != nil && b.previous.spec.DatasetOverrides == b.Spec.DatasetOverrides {
+	b.warnOfKeptReading(found.Root)
+	if b.previous != nil && hasSameSplitFlags(b.previous.spec, b.Spec) {
 		// Prefer the packs that the resumed run used, even if they are out of date.
-		found.KeepStale = b.previous.usedPack
+		found.KeepStale = b.wasPackUsed
 	}
 	if found.Root != nil && b.host.OnImagesFound != nil {
 		b.host.OnImagesFound(b.Spec.Data, found.Root)

@@ -104,6 +104,7 @@ func (b *builder) statExtraData(paths []string) (largest int64, err error) {
 func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
 	o, err := PackOptionsFor(b.Spec)
 	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
+	o.Without = reading.AllRevisions // numeric labels are positions among the dataset's classes
 	if keepsReading {
 		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
 	}

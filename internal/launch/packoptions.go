@@ -27,6 +27,9 @@ type PackOptions struct {
 	// overrides of the detected dataset layout
 	Choices reading.Choices
 	Mode    reading.Mode
+	Without reading.Revisions
+	// KeepsPackedSplit reads the dataset as an earlier release did, if it has that release's packs.
+	KeepsPackedSplit bool
 
 	Out   string // folder for the packs; empty: the first writable one of PackFolders
 	Force bool   // repack even if the packs are current
@@ -37,7 +40,7 @@ type PackOptions struct {
 func PackOptionsFor(s job.Spec) (PackOptions, error) {
 	o := PackOptions{
 		StoreSize: s.StoreSize, Store: s.Store, SkipBad: s.SkipBad, ValSplit: s.ValSplit,
-		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(),
+		Choices: reading.Choices(s.DatasetOverrides), Conversion: s.Conversion(), Without: reading.ListUnrecorded(s.ReadingRevisions),
 	}
 	// input.None explicitly disables an option: transparency is dropped, and 16-bit values are not
 	// rescaled.
@@ -52,19 +55,22 @@ func PackOptionsFor(s job.Spec) (PackOptions, error) {
 
 // findJobPacks locates a job's packs. It also sets the options that depend on the images, such
 // as the image size and pixel range.
-func (b *builder) findJobPacks(ctx context.Context) (pack.Packs, error) {
+func (b *builder) findJobPacks(ctx context.Context, without reading.Revisions) (pack.Packs, error) {
 	s, mode := &b.Spec, b.readingMode()
 	o, err := PackOptionsFor(*s)
 	if err != nil {
 		return pack.Packs{}, err
 	}
-	o.Mode = mode
+	o.Mode, o.Without = mode, without
 	packs, err := b.host.FindPacks(ctx, s.Data, o)
 	if err != nil {
 		return packs, err
 	}
 	if mode == reading.Checked && packs.Root != nil {
 		s.RevisedReading = packs.Root.DiffersFromLegacy()
+	}
+	if packs.Root != nil {
+		s.ReadingRevisions = packs.Root.Revisions().String()
 	}
 	if packs.Conversion, err = packs.ResolveConversion(ctx); err != nil {
 		return packs, err

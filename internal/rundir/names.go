@@ -48,3 +48,6 @@ const (
 
 	PartPattern = `(\.part(\.pieces)?)?` // the suffix of an unfinished download, if any
 )
+
+// ReplayedPacksFile, in a scratch run of mp verify, has the hashes of the packs that the verified run used.
+const ReplayedPacksFile = "replayed-packs.txt"

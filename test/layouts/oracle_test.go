@@ -42,7 +42,7 @@ const (
 // check opens the dataset, whose files are in dir, and returns the outcome and its explanation.
 func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 	first := command{filepath.Join(dir, d.path), d.flags}
-	root, err := first.open(ctx, dir, reading.Checked)
+	root, err := first.open(ctx, dir, reading.Options{})
 	switch {
 	case err == nil && d.mustStop:
 		return wrong, fmt.Sprintf("it has no single-label reading, but opens with the classes %q", root.Classes())
@@ -92,7 +92,7 @@ func (d *dataset) answerQuestions(ctx context.Context, dir string, first error) 
 				continue
 			}
 			tried[key] = true
-			root, err := next.open(ctx, dir, reading.Checked)
+			root, err := next.open(ctx, dir, reading.Options{})
 			if err == nil && !d.mustStop && d.compare(root) == nil {
 				if !next.reopens(ctx, dir, root) {
 					return unstable
@@ -129,7 +129,7 @@ func (c command) key() string {
 }
 
 // open opens the dataset as the command would. A value that starts with ../ names a file in dir.
-func (c command) open(ctx context.Context, dir string, mode reading.Mode) (*layout.Root, error) {
+func (c command) open(ctx context.Context, dir string, o reading.Options) (*layout.Root, error) {
 	var spec job.Spec
 	for pair := range slices.Chunk(c.flags, 2) {
 		i := slices.IndexFunc(jobOptions, func(o job.Option) bool { return "--"+o.Name == pair[0] && o.Group == job.GroupDataset })
@@ -144,12 +144,13 @@ func (c command) open(ctx context.Context, dir string, mode reading.Mode) (*layo
 			return nil, err
 		}
 	}
-	return layout.Open(ctx, c.path, reading.Options{Choices: reading.Choices(spec.DatasetOverrides), Mode: mode})
+	o.Choices = reading.Choices(spec.DatasetOverrides)
+	return layout.Open(ctx, c.path, o)
 }
 
 // reopens reports whether a run that was started on root reads the same images when it is resumed.
 func (c command) reopens(ctx context.Context, dir string, root *layout.Root) bool {
-	again, err := c.open(ctx, dir, reading.RecordedMode(root.DiffersFromLegacy()))
+	again, err := c.open(ctx, dir, reading.Options{Mode: reading.RecordedMode(root.DiffersFromLegacy()), Without: reading.ListUnrecorded(root.Revisions().String())})
 	differs := func(split data.Split) bool {
 		want, _ := root.Entries(split) // an absent split has no entries
 		got, _ := again.Entries(split)

@@ -37,6 +37,9 @@ type Source struct {
 	// Open reads the folder with a job's serialized packing options (mppb.Need.Packing). The result
 	// builds packs from the folder's images, which are its Root.
 	Open func(ctx context.Context, packing []byte) (pack.Packs, error)
+	// Fallbacks read the folder with this process's options, as each release does. A job without DATA may
+	// have its dataset from a worker of another release.
+	Fallbacks []func(ctx context.Context) (pack.Packs, error)
 	// Unreadable is the reason why the folder has no packs for jobs that specify no dataset, or nil
 	// if it has them.
 	Unreadable error
@@ -207,6 +210,17 @@ func (s *Source) packSplit(ctx context.Context, d deriveRequest, split data.Spli
 	if err != nil {
 		return err
 	}
+	err = d.packFrom(ctx, packs, split, folder)
+	for i := 0; err != nil && i < len(s.Fallbacks); i++ {
+		if packs, openErr := s.Fallbacks[i](ctx); openErr == nil && d.packFrom(ctx, packs, split, folder) == nil {
+			return nil
+		}
+	}
+	return err
+}
+
+// packFrom is packSplit for one reading of the images.
+func (d deriveRequest) packFrom(ctx context.Context, packs pack.Packs, split data.Split, folder string) error {
 	if packs.Root == nil {
 		return fmt.Errorf("it has no such pack, and no images that can be read with the job's options: %w", packs.RootErr)
 	}

@@ -40,7 +40,7 @@ func (c *checker) findMasks(p *profile) *dataset.Question {
 		isMask := func(pair [2]int) bool { return c.LooksLikeMask(pair[0]) && c.LooksLikePhoto(pair[1]) }
 		isLargeGroup := len(twins) > 2 && 2*dataset.MaxFewValues*v.images >= p.images // a single dark photo may look like a mask
 		isExplained := p.equalsLabel() || naming.GuessSplit(v.value) != ""
-		if isNamed && (spansClasses || twins != nil) || isLargeGroup && !isExplained && mostOf(twins, isMask) {
+		if isNamed && (spansClasses || twins != nil) || isLargeGroup && !isExplained && mostOf(twins, isMask) && !c.hasManyPhotos(v) {
 			masks = append(masks, v.value)
 		}
 	}
@@ -49,6 +49,12 @@ func (c *checker) findMasks(p *profile) *dataset.Question {
 	}
 	leaveOut := c.ChooseFilter(reading.Clause{Field: p.Name, Values: masks, Excludes: true}, "leave out the masks")
 	return c.ask(p, "seems to mark masks, which would be trained on as images", []reading.Alternative{leaveOut}, reading.LabelRole)
+}
+
+// hasManyPhotos reports whether over a quarter of the examples of v look like photos.
+func (c *checker) hasManyPhotos(v *valueStats) bool {
+	others := slices.DeleteFunc(slices.Clone(v.examples), c.LooksLikePhoto)
+	return 4*len(others) < 3*len(v.examples)
 }
 
 // isStray reports whether a table selects only a few of the images in the folders v. Its rows may
@@ -139,7 +145,9 @@ func (c *checker) findTwins(p *profile, v *valueStats) (pairs [][2]int) {
 	for _, image := range v.examples {
 		twin := c.FindTwin(p.Name, image, others)
 		isTaken := slices.ContainsFunc(pairs, func(pair [2]int) bool { return pair[1] == twin })
-		if twin >= 0 && !isTaken && c.Assignments[twin].Split != "" {
+		// 3.jpg and 3.png have the same suffix, so they are no evidence about that field.
+		differs := twin >= 0 && (p.Kind == inventory.FolderKind || reading.PathValue(p.Name, c.Finder.Images[twin].Name) != v.value)
+		if differs && !isTaken && c.Assignments[twin].Split != "" {
 			pairs = append(pairs, [2]int{image, twin})
 		}
 	}

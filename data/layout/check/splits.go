@@ -16,7 +16,8 @@ import (
 
 // maySplit reports whether p could assign splits that the user has not decided on.
 func (c *checker) maySplit(p *profile) bool {
-	isDecided := c.Overrides.SplitColumn == reading.None || c.Overrides.SplitColumn != "" && p.Kind == inventory.ColumnKind
+	isDecided := c.Overrides.SplitColumn == reading.None || c.Overrides.SplitColumn != "" && p.Kind == inventory.ColumnKind ||
+		c.HasNamedSplits && c.hasValSplit && p.Tables != nil && !p.InDescription
 	return p.hasNoRole() && !isDecided && p.Name != reading.ExtensionField && len(p.values) <= 2*dataset.MaxFewValues
 }
 

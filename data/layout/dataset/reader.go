@@ -34,6 +34,7 @@ type Reader struct {
 	KnownName         string // name of the public dataset that was recognised, if any
 	IsKnownLayout     bool   // its row provided the whole description
 	DiffersFromLegacy bool
+	HasNamedSplits    bool // the table that --labels names assigns the splits
 
 	TableErr error // why a file that is named like a table is unusable; reported if no labels are found
 	Summary  Summary
@@ -59,6 +60,16 @@ func (r *Reader) AsksQuestions() bool {
 func (r *Reader) AppliesRevisedRule() bool {
 	r.DiffersFromLegacy = r.DiffersFromLegacy || r.Options.Mode != reading.Legacy
 	return r.Options.Mode != reading.Legacy
+}
+
+// AppliesRevision is like AppliesRevisedRule, for a revision that the options may withhold.
+func (r *Reader) AppliesRevision(revision reading.Revisions) bool {
+	if r.Options.Withheld()&revision != 0 {
+		r.Summary.Withheld |= revision
+		return false
+	}
+	r.Summary.Revisions |= revision
+	return true
 }
 
 func (r *Reader) RootNode() filetree.Node { return filetree.Node{Folder: r.Tree.Top, RelPath: ""} }

@@ -1,6 +1,10 @@
 package dataset
 
-import "fmt"
+import (
+	"fmt"
+
+	"mp/data/layout/reading"
+)
 
 // Summary collects the information shown to the user about how a dataset was interpreted.
 type Summary struct {
@@ -9,12 +13,19 @@ type Summary struct {
 	Validation string   // origin of the validation images
 	Skipped    []string // skipped files and rows, with reasons
 	Notes      []string
+	Warnings   []string // about flags that do not have the expected effect
 	Fields     []Field
-	Rules      []string // the names of the rules that matched
+	Rules      []string          // the names of the rules that matched
+	Revisions  reading.Revisions // those that have applied
+	Withheld   reading.Revisions // those that would have applied with other options
 }
 
 func (s *Summary) AddNote(format string, args ...any) {
 	s.Notes = append(s.Notes, fmt.Sprintf(format, args...))
+}
+
+func (s *Summary) AddWarning(format string, args ...any) {
+	s.Warnings = append(s.Warnings, fmt.Sprintf(format, args...))
 }
 
 func (s *Summary) AddSkipped(format string, args ...any) {

@@ -109,3 +109,26 @@ func (r *Reader) OpenImageList(name string, s *reading.Source) (*tables.Table, e
 	}
 	return t, nil
 }
+
+// FindAssignedSplits returns the splits to which t assigns rows, in the column that the user has
+// chosen or else in those that look like splits. A value without a meaning counts as validation,
+// because the user is asked about it later.
+func (r *Reader) FindAssignedSplits(t *tables.Table) map[data.Split]bool {
+	columns, splits := []int{t.FieldIndex(r.Overrides.SplitColumn)}, map[data.Split]bool{}
+	if r.Overrides.SplitColumn == "" {
+		columns = t.SplitColumns()
+	}
+	for _, column := range columns {
+		if column < 0 {
+			continue
+		}
+		title := t.Title(column)
+		_ = t.ForEachRow(func(line int, cells []string) error { // reading the rows reports errors
+			if value := tables.CellAt(cells, column); line >= t.Start && value != "" {
+				splits[cmp.Or(tables.ParseSplitValue(value, title, r.Overrides.SplitValues), data.Val)] = true
+			}
+			return nil
+		})
+	}
+	return splits
+}

@@ -35,7 +35,9 @@ func (r *Reader) FindTwin(field string, image int, others []string) int {
 		twin := f.FindStem(strings.TrimLeft(rest, reading.NameSeparators), image)
 		isWord := !strings.ContainsAny(prefix, "0123456789") // such as scan.png and roi.png
 		for i := 0; twin < 0 && (rest != "" || isWord) && i < len(others); i++ {
-			twin = f.FindStem(others[i]+rest, image)
+			if others[i] != prefix {
+				twin = f.FindStem(others[i]+rest, image)
+			}
 		}
 		return twin
 	case reading.KeywordField:

@@ -56,6 +56,7 @@ func (g *detector) findTables(chain, others []filetree.Node) error {
 		}
 		g.tablesBySplit[t.Split] = append(g.tablesBySplit[t.Split], t)
 	}
+	g.dropRivalTables()
 	return err
 }
 
@@ -256,6 +257,9 @@ func (g *detector) selectTables(split data.Split, p filetree.Node, train *readin
 			}
 			if !applies {
 				continue
+			}
+			if train == nil && lists != nil {
+				g.warnOfOtherSplitTable(lists[0], t)
 			}
 			if ok, err := g.providesLabels(t, p, train); err != nil {
 				return nil, nil, err

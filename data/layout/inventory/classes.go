@@ -55,8 +55,12 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 		classes = names
 	case numbers == nil || m.Description.Primary().Labels == reading.ByFolders:
 		classes = texts
-	case slices.Max(numbers) < 2*len(texts): // dense indices are used unchanged
-		for i := range slices.Max(numbers) + 1 {
+	case slices.Max(numbers) < 2*len(texts): // dense indices keep their gaps
+		first := slices.Min(numbers)
+		if first > 0 && !m.AppliesRevision(reading.LabelsFromOne) {
+			first = 0
+		}
+		for i := first; i <= slices.Max(numbers); i++ {
 			classes = append(classes, strconv.Itoa(i))
 		}
 	default:

@@ -44,6 +44,10 @@ func (m *Labeler) buildContainerClasses() (classes []string, classOfLabel []int3
 			isKept[l.class] = true
 		}
 	}
+	usesZero := slices.ContainsFunc(m.Labels, func(l label) bool { return l.Text == "0" })
+	if m.Containers.Unnamed && len(declared) > 2 && declared[0] == "0" && !usesZero && m.AppliesRevision(reading.LabelsFromOne) {
+		isKept[0] = false
+	}
 	position, byName, byNumber := make([]int32, len(declared)), map[string]int32{}, map[int]int32{}
 	for i, name := range declared {
 		if isKept[i] {

@@ -2,6 +2,7 @@ package naming
 
 import (
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -60,3 +61,9 @@ func IsSplitFileName(name string) bool {
 	isConfiguration := rest == "" && strings.HasPrefix(path.Ext(name), ".y") // test.yaml
 	return HasMatchingWord(Stem(name), SplitWord) || split != "" && split != data.Train && namesList && !isConfiguration
 }
+
+// Number matches the number of a fold in a name.
+var Number = regexp.MustCompile(`\d+`)
+
+// MaskNumbers returns a text that is equal for names that differ only in their numbers.
+func MaskNumbers(name string) string { return Number.ReplaceAllString(name, "0") }

@@ -31,11 +31,12 @@ func RecordedMode(differsFromLegacy bool) Mode {
 type Options struct {
 	Choices // flags that override how labels and splits are found
 	// ValSplit is the fraction of each class to hold out if the dataset has no validation split:
-	// 0.2, 20% or none. Empty means 0.1.
+	// 0.2, 20% or none. Empty selects a labelled test split, or else 0.1.
 	ValSplit string
 	Progress func(done, total int64) // bytes of an archive that is being unpacked; may be nil
 	ReadOnly bool                    // write nothing; an archive that is not unpacked yet gives archive.ErrNotUnpacked
 	Mode     Mode
+	Without  Revisions // those that must not apply
 
 	// IndexFolders may have the index of a large dataset of shards, which replaces reading them.
 	IndexFolders []string
@@ -56,6 +57,15 @@ func (o Options) ValFraction() (float64, error) {
 		return 0, data.Errorf("invalid validation fraction %q: use 0.1, 10%% or none", o.ValSplit)
 	}
 	return value, nil
+}
+
+// Withheld returns the revisions that must not apply. A job always has a ValSplit, so it adds
+// ReservedTest to Without if that is the default.
+func (o Options) Withheld() Revisions {
+	if o.ValSplit == "" {
+		return o.Without | ReservedTest
+	}
+	return o.Without
 }
 
 // DefaultValFraction is the fraction of each class that is held out if a dataset has no validation

@@ -83,7 +83,7 @@ func TestListsOfSplits(t *testing.T) {
 func TestNumericLabels(t *testing.T) {
 	for text, want := range map[string][]string{
 		"1.jpg 0\n2.jpg 2\n3.jpg 1\n":          {"0", "1", "2"},
-		"1.jpg 1\n2.jpg 2\n3.jpg 3\n":          {"0", "1", "2", "3"},
+		"1.jpg 1\n2.jpg 2\n3.jpg 3\n":          {"1", "2", "3"},
 		"1.jpg,1.0\n2.jpg,2.0\n3.jpg,0.0\n":    {"0", "1", "2"},
 		"1.jpg,1071\n2.jpg,2002\n3.jpg,1071\n": {"1071", "2002"},
 	} {
