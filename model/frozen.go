@@ -40,14 +40,34 @@ func layerOf(tensor string) string {
 // isFrozen reports whether the options freeze a tensor. A second head follows the first.
 func (b *builder) isFrozen(tensor string) bool {
 	o, layer := b.options, layerOf(tensor)
+	if o.FrozenTensors[tensor] {
+		return true
+	}
 	if slices.Contains(b.heads, layer) {
 		layer = b.heads[0]
 	}
 	isRunningStat := strings.HasSuffix(tensor, ".running_mean") || strings.HasSuffix(tensor, ".running_var")
+	if o.Graph.HasStructure() {
+		isRunningStat = o.Graph.Structure.statistics[tensor]
+	}
 	if o.FrozenStats && isRunningStat {
 		return true
 	}
 	return o.Frozen != nil && o.Frozen(layer)
+}
+
+// FindFrozenLayers returns a predicate for the layers of which no parameter is trained.
+func (o Options) FindFrozenLayers() func(layer string) bool {
+	if o.FrozenTensors == nil {
+		return func(layer string) bool { return o.Frozen != nil && o.Frozen(layer) }
+	}
+	trained := map[string]bool{}
+	for _, t := range o.Graph.ListTensors() {
+		if t.IsParameter && !o.FrozenTensors[t.Names[0]] {
+			trained[layerOf(t.Names[0])] = true
+		}
+	}
+	return func(layer string) bool { return !trained[layer] }
 }
 
 // splitFrozen splits tensors into those that training updates and those that never change, keeping their order.
@@ -65,8 +85,8 @@ func (b *builder) splitFrozen(all []*paramDecl) (trainable, frozen []*paramDecl)
 // Head returns the name of the classifier head.
 func (m *Model) Head() string { return firstHead(m.heads) }
 
-// Heads returns the result of the function Heads for the model.
-func (m *Model) Heads() []string { return m.heads }
+// HeadLayers returns the result of the function HeadLayers for the model.
+func (m *Model) HeadLayers() []HeadLayer { return HeadLayers(m.Arch, m.options.Graph) }
 
 // Depth returns a tensor's distance from the head, for layer-wise learning rate decay. The
 // backbone's layers are divided, in declaration order, into groups of equal size. The head has
@@ -80,7 +100,7 @@ func (m *Model) Depth(tensor string, groups int) int {
 }
 
 // InHead reports whether a tensor belongs to the head.
-func (m *Model) InHead(tensor string) bool { return slices.Contains(m.heads, layerOf(tensor)) }
+func (m *Model) InHead(tensor string) bool { return isHeadTensor(m.options.Graph, m.heads, tensor) }
 
 // numel returns the total number of elements in all.
 func numel(all []*paramDecl) int64 {

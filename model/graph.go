@@ -19,19 +19,21 @@ import (
 // format. ReadGraph validates it, so every argument is present and has the type that its operation
 // takes.
 type Graph struct {
-	Version        int               `json:"version"`
-	Name           string            `json:"name"`      // name of the exported class
-	Torch          string            `json:"torch"`     // version of PyTorch that exported it
-	Classes        int               `json:"classes"`   // number of outputs
-	ImageSize      int               `json:"side"`      // image size at export, in pixels
-	AnySize        bool              `json:"any_side"`  // accepts other image sizes too
-	SizeStep       int               `json:"side_step"` // if not 0, other sizes must differ from ImageSize by a multiple of it
-	Gray           bool              `json:"gray"`      // takes one channel instead of three
-	TwoHeads       bool              `json:"two_heads"` // the result is the mean of two linear layers, as in a distilled DeiT
-	Layers         map[string]string `json:"layers"`    // module name -> its output [N C H W], as "%INDEX" into Values
-	NamedConstants map[string]int    `json:"kept"`      // state-dict name -> index in Constants
-	Frozen         []string          `json:"frozen"`    // modules that were frozen in PyTorch: the default of --freeze
-	Hub            map[string]any    `json:"hub"`       // config.json of a Hugging Face model, without id2label and similar keys
+	Version        int            `json:"version"`
+	Name           string         `json:"name"`      // name of the exported class
+	Torch          string         `json:"torch"`     // version of PyTorch that exported it
+	Classes        int            `json:"classes"`   // number of outputs
+	ImageSize      int            `json:"side"`      // image size at export, in pixels
+	AnySize        bool           `json:"any_side"`  // accepts other image sizes too
+	SizeStep       int            `json:"side_step"` // if not 0, other sizes must differ from ImageSize by a multiple of it
+	Gray           bool           `json:"gray"`      // takes one channel instead of three
+	NamedConstants map[string]int `json:"kept"`      // state-dict name -> index in Constants
+	Hub            map[string]any `json:"hub"`       // config.json of a Hugging Face model, without id2label and similar keys
+
+	Structure *Structure        `json:"structure"` // nil in the files of earlier releases, which have the next three instead
+	TwoHeads  bool              `json:"two_heads"` // the result is the mean of two linear layers, as in a distilled DeiT
+	Layers    map[string]string `json:"layers"`    // module name -> its output [N C H W], as "%INDEX" into Values
+	Frozen    []string          `json:"frozen"`    // modules that were frozen in PyTorch: the default of --freeze
 
 	Constants []Constant `json:"constants"`
 	Result    string     `json:"result"` // the value that holds the logits, as "%INDEX"
@@ -39,10 +41,12 @@ type Graph struct {
 
 	Text string `json:"-"` // the uncompressed JSON that ReadGraph parsed
 
-	signatures map[string]operation
-	nodes      []node // Values, parsed
-	result     ref
-	layerNames map[ref]string
+	signatures  map[string]operation
+	nodes       []node // Values, parsed
+	result      ref
+	layerNames  map[ref]string
+	featureMaps map[ref]FeatureMap
+	featureAxes map[ref]int64 // of the inputs of the heads
 }
 
 // Channels returns the number of input channels. A nil graph means a built-in network.
@@ -77,7 +81,7 @@ type (
 
 // Limits on the graphs that ReadGraph accepts.
 const (
-	graphVersion  = 3
+	graphVersion  = 4
 	maxGraphBytes = 64 << 20 // for the JSON, and for all constants together
 	maxValues     = 100_000
 )
@@ -184,16 +188,14 @@ func (g *Graph) validate() error {
 		}
 		g.nodes = append(g.nodes, n)
 	}
-	arg, err := readArgument(g.Result, len(g.Values))
-	result, ok := arg.(ref)
-	if err != nil || !ok || g.returnsList(result) {
+	result, ok := g.findTensorValue(g.Result)
+	if !ok {
 		return fmt.Errorf("result %q is not a value of the graph", g.Result)
 	}
 	g.result, g.layerNames = result, map[ref]string{}
 	for name, value := range g.Layers {
-		arg, err := readArgument(value, len(g.Values))
-		r, ok := arg.(ref)
-		if err != nil || !ok || g.returnsList(r) {
+		r, ok := g.findTensorValue(value)
+		if !ok {
 			return fmt.Errorf("layer %q refers to undefined value %q", name, value)
 		}
 		g.layerNames[r] = name
@@ -203,7 +205,7 @@ func (g *Graph) validate() error {
 			return fmt.Errorf("%q refers to constant %d, but there are only %d", name, i, len(g.Constants))
 		}
 	}
-	return nil
+	return g.validateStructure()
 }
 
 // returnsList reports whether value r is a list of tensors. An "item" node, Python's getitem,

@@ -39,7 +39,8 @@ func (m *graphCompiler) classTokenOnlyValues() map[ref]bool {
 	}
 	needsAllTokens := func(user ref) bool { return user != selection && !found[user] }
 	for i := selection - 1; i >= 0; i-- {
-		found[i] = isTokenwise(g.nodes[i]) && len(m.consumers[i]) > 0 && !slices.ContainsFunc(m.consumers[i], needsAllTokens)
+		hasFusedNorm := m.chains[i] != nil && m.chains[i].norm != nil // its channels are the tokens
+		found[i] = isTokenwise(g.nodes[i]) && !hasFusedNorm && len(m.consumers[i]) > 0 && !slices.ContainsFunc(m.consumers[i], needsAllTokens)
 	}
 	return found
 }

@@ -147,7 +147,7 @@ func (m *graphCompiler) compileStep(i ref) step {
 		}
 	}
 	if t, ok := m.fusedActivations[i]; ok {
-		return m.fusedBatchNormStep(i, t)
+		return m.unlessMapsAreHooked(i, t, m.fusedBatchNormStep(i, t))
 	}
 	v := m.net.graph.nodes[i]
 	from, _ := argument[ref](v, 0)

@@ -30,7 +30,7 @@ func (g *Graph) WithDropPath(rate float64) (*Graph, error) {
 	}
 	fractions := g.scheduleDropPath(branches)
 	moved := make([]ref, len(g.nodes))
-	out.nodes, out.layerNames = nil, map[ref]string{}
+	out.nodes = nil
 	for i, v := range g.nodes {
 		v.args = renumberRefs(v.args, moved)
 		if len(branches) > 0 && branches[0].sum == ref(i) {
@@ -44,10 +44,16 @@ func (g *Graph) WithDropPath(rate float64) (*Graph, error) {
 		out.nodes = append(out.nodes, v)
 	}
 	out.result = moved[g.result]
-	for r, name := range g.layerNames {
-		out.layerNames[moved[r]] = name
-	}
+	out.layerNames, out.featureMaps, out.featureAxes = renumberKeys(g.layerNames, moved), renumberKeys(g.featureMaps, moved), renumberKeys(g.featureAxes, moved)
 	return &out, nil
+}
+
+func renumberKeys[T any](table map[ref]T, moved []ref) map[ref]T {
+	out := make(map[ref]T, len(table))
+	for r, v := range table {
+		out[moved[r]] = v
+	}
+	return out
 }
 
 // scaleDropPath scales the probabilities of the graph's drop path to a maximum of rate, and reports whether it has any.

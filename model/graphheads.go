@@ -1,10 +1,57 @@
 package model
 
-import "mp/ops"
+import (
+	"slices"
 
-// heads returns the classifier head's layer, or the two layers of a graph with TwoHeads. It returns nil if the head
-// cannot be replaced.
+	"mp/ops"
+)
+
+// HeadLayer is a layer of the classifier head. Its tensors have one row per class.
+type HeadLayer struct {
+	Weight   string `json:"weight"`
+	Bias     string `json:"bias"`     // need not exist
+	Features string `json:"features"` // in a Structure: its input, as "%INDEX", if that is part of Model.Features
+	Axis     int64  `json:"axis"`     // the dimension of that input with the features; the others after the batch are positions
+}
+
+// HeadLayers returns the tensors of the layers that Heads names.
+func HeadLayers(arch string, g *Graph) []HeadLayer {
+	if g.HasStructure() {
+		return g.Structure.Heads
+	}
+	var layers []HeadLayer
+	for _, name := range Heads(arch, g) {
+		layers = append(layers, HeadLayer{Weight: name + ".weight", Bias: name + ".bias"})
+	}
+	return layers
+}
+
+// HasLinearHead reports whether the logits are those of the head, without a further step such as logits / T.
+func HasLinearHead(arch string, g *Graph) bool {
+	return Head(arch, g) != "" && (!g.HasStructure() || g.Structure.LinearHead)
+}
+
+// isHeadTensor reports whether a tensor belongs to the head that g records, or else to one of the layers. g may be nil.
+func isHeadTensor(g *Graph, layers []string, tensor string) bool {
+	if g.HasStructure() {
+		return slices.ContainsFunc(g.Structure.Heads, func(h HeadLayer) bool { return tensor == h.Weight || tensor == h.Bias })
+	}
+	return slices.Contains(layers, layerOf(tensor))
+}
+
+// heads returns the names of the classifier head's layers, or nil if the head cannot be replaced.
 func (g *Graph) heads() (layers []string) {
+	if !g.HasStructure() {
+		return g.inferHeads()
+	}
+	for _, h := range g.Structure.Heads {
+		layers = append(layers, layerOf(h.Weight))
+	}
+	return layers
+}
+
+// inferHeads is heads for a graph without a Structure.
+func (g *Graph) inferHeads() (layers []string) {
 	for _, logits := range g.headOutputs() {
 		weight := g.headWeight(logits)
 		if weight == nil {

@@ -90,7 +90,7 @@ func (g *Graph) WithClasses(classes int) (*Graph, error) {
 		values[i] = slices.Clone(v)
 		n := g.nodes[i]
 		isTensor := n.op == "parameter" || n.op == "buffer"
-		if name, ok := argument[ops.Text](n, 0); ok && isTensor && slices.Contains(heads, layerOf(string(name))) {
+		if name, ok := argument[ops.Text](n, 0); ok && isTensor && isHeadTensor(g, heads, string(name)) {
 			if shape, _ := shapeOf(n); len(shape) > 0 && shape[0] == int64(g.Classes) {
 				shape[0] = int64(classes)
 				values[i][2] = shape
@@ -118,6 +118,5 @@ func (m *Model) ignoresTensor(name string) bool {
 	if m.options.Graph == nil { // TRADES's wide ResNet declares an unused copy of its first stage
 		return strings.HasPrefix(m.Arch, "wrn-") && strings.HasPrefix(name, "sub_block1.")
 	}
-	_, ok := m.options.Graph.NamedConstants[name]
-	return ok
+	return m.options.Graph.IsDerived(name)
 }

@@ -25,7 +25,7 @@ type graphNet struct {
 	autocastDTypes map[string]ops.DType // by operation; see autocastDTypes
 	freeAfter      [][]ref              // values to free after each step
 	forkBefore     [][]ref              // values whose last of several readers is each step
-	mayCutGradient bool                 // has detach, or may have comparisons and casts
+	mayCutGradient bool                 // see Graph.mayCutGradient
 	dropoutIndex   map[ref]uint64       // numbers the operations with dropout, so that each gets an independent random mask
 }
 
@@ -45,6 +45,8 @@ type graphPass struct {
 	unscaled  map[ref]ref            // by addition: the operand whose layer scale it must apply; see fuseLayerScale
 
 	classTokenOnly bool // the current step needs only the first of the tokens [N T D]
+
+	layerHook func(s *ops.Scope, name string, y torch.Tensor) torch.Tensor // see takeLayerHook; may be nil
 }
 
 // deviceConstant is a graph constant with its copy on the model's device.
@@ -63,7 +65,7 @@ func (b *builder) newGraphNet(g *Graph) *graphNet {
 		steps:          make([]step, len(g.nodes)),
 		dropoutIndex:   g.dropoutIndices(),
 		autocastDTypes: autocastDTypes(),
-		mayCutGradient: g.Version >= 3 || slices.ContainsFunc(g.nodes, func(v node) bool { return v.op == "detach" }),
+		mayCutGradient: g.mayCutGradient(),
 	}
 }
 
@@ -72,7 +74,8 @@ func (b *builder) compileGraph(g *Graph) layer {
 	n := b.newGraphNet(g)
 	b.heads = g.heads()
 	if k := b.options.Classes; k != g.Classes && b.heads == nil {
-		b.fail(fmt.Errorf("%s has %d classes and no replaceable classifier head: export it for %d classes: %w",
+		b.fail(fmt.Errorf("%s has %d classes and no replaceable classifier head: export it for %d classes, "+
+			"or with a final nn.Linear if it returns features: %w",
 			g.Name, g.Classes, k, ErrConfig))
 		return n
 	}
@@ -92,6 +95,9 @@ func (b *builder) compileGraph(g *Graph) layer {
 		}
 	}
 	(&graphCompiler{builder: b, net: n, consumers: g.consumers()}).compile()
+	if g.HasStructure() {
+		b.featureLayers = g.Structure.listMaps()
+	}
 	return n
 }
 
@@ -100,7 +106,7 @@ func (b *builder) compileGraph(g *Graph) layer {
 func (b *builder) declareTensor(v node, r role, classes int) *ops.Param {
 	name := string(v.args[0].(ops.Text))
 	shape, _ := shapeOf(v) // validated by ReadGraph
-	inHead := slices.Contains(b.heads, layerOf(name))
+	inHead := isHeadTensor(b.options.Graph, b.heads, name)
 	if inHead && len(shape) > 0 && shape[0] == int64(classes) {
 		shape[0] = int64(b.options.Classes)
 	}
@@ -231,6 +237,7 @@ func (n *graphNet) forward(s *ops.Scope, x torch.Tensor, m Mode) torch.Tensor {
 			Scope: c, net: n, mode: m, images: x, batchSize: x.Shape()[0],
 			values: make([]torch.Tensor, len(n.steps)), lists: map[ref][]torch.Tensor{}, unscaled: map[ref]ref{},
 		}
+		p.takeLayerHook()
 		if p.runSteps(); c.Err() != nil {
 			return torch.Tensor{}
 		}
@@ -263,14 +270,16 @@ func (p *graphPass) connectToImages(logits torch.Tensor) torch.Tensor {
 func (p *graphPass) runSteps() {
 	for i, step := range p.net.steps {
 		if step == nil {
+			p.hookFeatures(ref(i)) // the head may read the images
 			continue
 		}
 		p.forkInputs(i)
 		p.dtype = p.dtypeOf(i)
-		p.values[i] = step(p)
+		p.values[i] = p.hookMap(ref(i), step(p))
 		if p.Err() != nil {
 			return
 		}
+		p.hookFeatures(ref(i))
 		for _, r := range p.net.freeAfter[i] {
 			p.Drop(p.values[r])
 			p.values[r] = torch.Tensor{}

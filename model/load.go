@@ -36,7 +36,7 @@ const (
 func (m *Model) Load(s *ops.Scope, arrays map[string]Array, fit Fit) ([]string, error) {
 	var bad, allowed []string
 	mismatch := func(name, line string) {
-		inHead := slices.ContainsFunc(m.heads, func(head string) bool { return strings.HasPrefix(name, head+".") })
+		inHead := m.InHead(name) || slices.ContainsFunc(m.heads, func(head string) bool { return strings.HasPrefix(name, head+".") })
 		if fit == Partial || fit == NewHead && inHead {
 			allowed = append(allowed, line)
 		} else {

@@ -40,7 +40,8 @@ type Options struct {
 
 	Kernels ops.Kernels // those of a job come from network.SelectKernels
 
-	Frozen func(layer string) bool // reports whether a layer is frozen; nil: none is. See ListLayers
+	Frozen        func(layer string) bool // reports whether a layer is frozen; nil: none is. See ListLayers
+	FrozenTensors map[string]bool         // takes the place of Frozen for a graph with a Structure. See Graph.ListTensors
 
 	FrozenStats bool // batch norms use their running statistics in training too, without updating them
 
@@ -55,7 +56,8 @@ type Mode struct {
 
 	DoubleBackward bool // use only layers whose backward pass can be differentiated; see ops.Scope.WithDoubleBackward
 
-	onInput func(s *ops.Scope, layer string, x torch.Tensor) // called with the input of each linear layer and convolution
+	onInput    func(s *ops.Scope, layer string, x torch.Tensor) // called with the input of each linear layer and convolution
+	onFeatures func(s *ops.Scope, x torch.Tensor, axis int64)   // called with the features of each HeadLayer of a Structure
 }
 
 // layer maps a tensor to a tensor. s owns the result. A layer may overwrite its own intermediate

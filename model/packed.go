@@ -211,7 +211,7 @@ func tryUnlessOutOfMemory(s *ops.Scope, f func(c *ops.Scope)) bool {
 // forward maps images [N C H W] to logits [N K], in chunks of about equal size.
 func (n *packedNet) forward(s *ops.Scope, x torch.Tensor, mode Mode) torch.Tensor {
 	images := x.Shape()[0]
-	if n.chunkSize == 0 || images <= n.chunkSize || mode.onInput != nil {
+	if n.chunkSize == 0 || images <= n.chunkSize || mode.onInput != nil || mode.onFeatures != nil {
 		return n.graphNet.forward(s, x, mode)
 	}
 	const maxChunks = 256 // see ops.Scope.CallAll

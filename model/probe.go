@@ -25,9 +25,16 @@ type Probe struct {
 	Attention func(s *ops.Scope, name string, weights torch.Tensor)
 }
 
-// Layers returns the names of the layers that output feature maps [N C H W], in forward order. The
-// classifier pools the last one.
+// Layers returns the names of the layers that output feature maps [N C H W], in forward order.
 func (m *Model) Layers() []string { return slices.Clone(m.featureLayers) }
+
+// DefaultLayer returns the one of Layers that the exporter chose for Grad-CAM, or "".
+func (m *Model) DefaultLayer() string {
+	if g := m.options.Graph; g.HasStructure() {
+		return g.Structure.DefaultMap
+	}
+	return ""
+}
 
 // isProbed reports whether a probe observes or modifies intermediate results, which rules out fused
 // operations.
@@ -79,8 +86,42 @@ func (m Mode) hookAttention(s *ops.Scope, name string, qkv torch.Tensor) {
 }
 
 // Features runs images x in evaluation mode. It returns the input of the head [N D], averaged over
-// any spatial positions and over two heads, and the logits [N K].
+// any spatial positions and over several heads, and the logits [N K].
 func (m *Model) Features(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
+	if m.options.Graph.HasStructure() {
+		features, logits = m.poolRecordedFeatures(s, x)
+	} else {
+		features, logits = m.poolHeadInputs(s, x)
+	}
+	if !ops.Defined(features) {
+		s.Fail(fmt.Errorf("%s does not end with a linear layer or convolution, so it has no features before a head: %w",
+			m.Arch, ErrConfig))
+	}
+	return features, logits
+}
+
+// poolRecordedFeatures is Features for a graph with a Structure.
+func (m *Model) poolRecordedFeatures(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
+	logits = m.Forward(s, x, Mode{onFeatures: func(c *ops.Scope, y torch.Tensor, axis int64) {
+		if y = c.Call("transpose.int", c.To(y, ops.Float32), int64(1), axis); c.Err() == nil && len(y.Shape()) > 2 {
+			shape := y.Shape()
+			y = c.Reshape(c.GlobalAvgPool(c.Reshape(y, shape[0], shape[1], shape[2], -1)), shape[0], -1)
+		}
+		if ops.Defined(features) {
+			y = c.Add(features, y)
+		}
+		if c.Err() == nil {
+			features = s.Share(y)
+		}
+	}})
+	if count := len(m.options.Graph.featureAxes); count > 1 {
+		features = s.Scale(features, 1/float64(count))
+	}
+	return features, logits
+}
+
+// poolHeadInputs is Features for the other networks, whose heads are known by name.
+func (m *Model) poolHeadInputs(s *ops.Scope, x torch.Tensor) (features, logits torch.Tensor) {
 	inputs := map[string]torch.Tensor{}
 	logits = m.Forward(s, x, Mode{onInput: func(c *ops.Scope, layer string, y torch.Tensor) {
 		if !slices.Contains(m.heads, layer) {
@@ -95,10 +136,6 @@ func (m *Model) Features(s *ops.Scope, x torch.Tensor) (features, logits torch.T
 	}})
 	if features = inputs[m.Head()]; len(inputs) == 2 {
 		features = s.Scale(s.Add(features, inputs[m.heads[1]]), 0.5)
-	}
-	if !ops.Defined(features) {
-		s.Fail(fmt.Errorf("%s does not end with a linear layer or convolution, so it has no features before a head: %w",
-			m.Arch, ErrConfig))
 	}
 	return features, logits
 }

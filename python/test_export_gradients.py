@@ -93,11 +93,11 @@ class Gradients(unittest.TestCase):
         with torch.no_grad():  # the caller's mode does not matter
             self.assertEqual([name for name, _ in convert(Net(without_gradient)).named_parameters()], ["head.weight", "head.bias"])
 
-    def test_frozen_weights_without_a_gradient_stay_parameters(self):
+    def test_frozen_weights_without_a_gradient_are_kept(self):
         net = Net(without_gradient)
         net.body.requires_grad_(False)
         net = convert(net)
-        self.assertEqual((net.described["frozen"], len(list(net.parameters()))), (["body"], 4))
+        self.assertEqual((len(net.state_dict()), len(list(net.parameters()))), (4, 2))
 
     def test_a_hook_reads_the_trained_weights(self):
         net = Net(lambda _, x: x)

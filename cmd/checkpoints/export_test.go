@@ -17,6 +17,10 @@ func TestPythonInterface(t *testing.T) {
 	runWithMP(t, python, "../../python/test_api.py")
 }
 
+func TestWrappedModulesMatchPyTorch(t *testing.T) {
+	runWithMP(t, testenv.PeersPython(t), "../../python/test_structure.py")
+}
+
 // runWithMP runs a Python script with this test binary on its PATH as mp.
 func runWithMP(t *testing.T, python string, args ...string) {
 	t.Helper()

@@ -287,10 +287,7 @@ func decodeFile(r io.ReaderAt, size int64) (*State, error) {
 		return nil, err
 	}
 	if !isWrittenByMP(metadata) {
-		var mean, std []float64
-		if s.Model, mean, std = stripWrappers(s.Model); mean != nil {
-			s.Meta.Images.Mean, s.Meta.Images.Std = mean, std
-		}
+		s.unwrap()
 		sortByName(s.Model)
 	}
 	if text, ok := metadata[exportMetaKey]; ok {

@@ -49,6 +49,8 @@ type State struct {
 	ModelEntry string
 	Entries    []string
 	Meta       Meta
+
+	unwrapped unwrapped // for WithWrappers
 }
 
 // Meta is a checkpoint's metadata. A zero field means unknown.

@@ -224,7 +224,7 @@ func (s *State) loadModel(dict *pickle.Dict, reader *tensorReader) ([]string, er
 	case len(s.Model) == 0:
 		return nil, malformed("the file contains no tensors")
 	}
-	s.Model, s.Meta.Images.Mean, s.Meta.Images.Std = stripWrappers(s.Model)
+	s.unwrap()
 	names := make([]string, len(s.Model))
 	for i, t := range s.Model {
 		names[i] = t.Name

@@ -77,6 +77,7 @@ func (s *State) loadMeta(root *pickle.Dict, reader *tensorReader) {
 	fromLayer := s.Meta.Images // a normalization layer in the network takes precedence over the metadata
 	s.Meta.Images = imagesFromDict(root, reader)
 	if fromLayer.Mean != nil {
+		s.unwrapped.mean, s.unwrapped.std = s.Meta.Images.Mean, s.Meta.Images.Std
 		s.Meta.Images.Mean, s.Meta.Images.Std = fromLayer.Mean, fromLayer.Std
 	}
 }

@@ -45,6 +45,8 @@ type Traits struct {
 	Attention bool // it has attention layers between the tokens of a square grid
 	// MapSizes has the longer side of each layer's output at the current input size. It may be nil.
 	MapSizes map[string]int64
+	// DefaultLayer is the layer for Grad-CAM; "" means the last.
+	DefaultLayer string
 }
 
 // Probe is a set of hooks that observe or modify a forward pass; it is unrelated to a linear probe.

@@ -1,6 +1,7 @@
 package explain
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -20,14 +21,14 @@ type GradCAM struct {
 // minCAMSize is the size of the feature maps that replace those of a single cell.
 const minCAMSize = 4
 
-// TargetLayer returns the name of the chosen layer, or else of the last one. If that has no spatial
+// TargetLayer returns the name of the chosen layer, or else of the default. If that has no spatial
 // extent, it returns the last layer of at least minCAMSize cells a side, or the last of the largest.
 func (g GradCAM) TargetLayer(n Network) string {
 	all, sizes := n.Layers(), n.Traits().MapSizes
 	if g.Layer != "" || len(all) == 0 {
 		return g.Layer
 	}
-	target := all[len(all)-1]
+	target := cmp.Or(n.Traits().DefaultLayer, all[len(all)-1])
 	if sizes[target] != 1 {
 		return target
 	}
@@ -41,6 +42,9 @@ func (g GradCAM) TargetLayer(n Network) string {
 
 // Check returns an error if the network does not have the target layer.
 func (g GradCAM) Check(n Network) error {
+	if len(n.Layers()) == 0 {
+		return fmt.Errorf("%w: gradcam: no module of the network returns a feature map that has a gradient: choose another --method", ErrConfig)
+	}
 	if layer := g.TargetLayer(n); !slices.Contains(n.Layers(), layer) {
 		return fmt.Errorf("%w: gradcam: the network has no layer %q: choose one of %s", ErrConfig, layer, strings.Join(n.Layers(), ", "))
 	}

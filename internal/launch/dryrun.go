@@ -42,8 +42,9 @@ func (p Plan) DryRunInfo(ctx context.Context) (job.DryRunInfo, error) {
 		return f, err
 	}
 	f.Parameters = summary.Params
+	isFrozen := options.FindFrozenLayers()
 	for _, r := range summary.Rows {
-		frozen := options.Frozen != nil && r.Params > 0 && options.Frozen(r.Name)
+		frozen := r.Params > 0 && isFrozen(r.Name)
 		l := job.LayerInfo{Name: r.Name, Kind: r.Kind, Parameters: r.Params, MACs: r.MACs, Frozen: frozen}
 		for _, d := range r.Shape {
 			l.Output = append(l.Output, int(d))

@@ -37,10 +37,11 @@ func resolveNetwork(s job.Spec, layers []job.Layer) (job.Spec, error) {
 	if err != nil {
 		return s, err
 	}
-	n := networkSource{input: readInputSpec(cmp.Or(s.Init, s.Resume)), explicit: explicit, layers: layers}
+	n := networkSource{explicit: explicit, layers: layers}
 	if n.path, n.state, n.graph, err = readExportedNetwork(s, explicit); err != nil {
 		return s, err
 	}
+	n.input = readInputSpec(cmp.Or(s.Init, s.Resume), n.graph)
 	if n.graph == nil {
 		return n.resolveBuiltIn(s.Pretrained != "")
 	}
@@ -106,6 +107,9 @@ func (n networkSource) resolveExported() (job.Spec, error) {
 		// Only a checkpoint of a run has a job, so this is a file straight from the exporter.
 		if n.state.Meta.Job == nil {
 			s.Freeze = strings.Join(n.graph.Frozen, ",")
+			if n.graph.HasStructure() && len(n.graph.Structure.Frozen) > 0 {
+				s.Freeze = job.FreezeAsExported
+			}
 		}
 		return nil
 	}
@@ -181,14 +185,18 @@ func readExportedNetwork(s, explicit job.Spec) (path string, state *checkpoint.S
 }
 
 // readInputSpec returns the input specification of the checkpoint at path. It is zero if that cannot
-// be read, which loading the weights reports.
-func readInputSpec(path string) input.Spec {
+// be read, which loading the weights reports. graph is nil for a built-in model.
+func readInputSpec(path string, graph *model.Graph) input.Spec {
 	state, err := checkpoint.Open(path)
 	if path == "" || err != nil {
 		return input.Spec{}
 	}
 	defer state.Close()
-	return inputSpecOf(state.State)
+	matched, err := network.MatchState(graph, state.State)
+	if err != nil {
+		return input.Spec{}
+	}
+	return inputSpecOf(matched)
 }
 
 // inputSpecOf returns the input specification for training that continues from a checkpoint.

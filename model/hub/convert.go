@@ -176,7 +176,7 @@ func (s *source) combine(graph json.RawMessage, prefix string, weights []checkpo
 	}
 	shapes := map[string][]int64{}
 	for name, a := range n.Arrays {
-		if _, isConstant := g.NamedConstants[name]; !isConstant {
+		if !g.IsDerived(name) {
 			shapes[name] = a.Shape
 		}
 	}

@@ -118,7 +118,7 @@ func (n Network) FormatOrderWarning(dataset []string) string {
 
 // KeepOutputs returns the network with only its first count outputs, which must have names.
 func (n Network) KeepOutputs(count int) (Network, error) {
-	outputs, head := n.Outputs(), HeadArrays(model.Heads(n.Arch, n.Graph), n.Arrays)
+	outputs, head := n.Outputs(), HeadArrays(model.HeadLayers(n.Arch, n.Graph), n.Arrays)
 	if len(head) == 0 {
 		return n, fmt.Errorf("%w: %s does not end with a linear layer, so its logits cannot be restricted to the dataset's classes: "+
 			"export it with only those", job.ErrConfig, n.Path)

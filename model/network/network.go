@@ -38,12 +38,13 @@ type Network struct {
 
 // Outputs returns the number of classes, or 0 if the head is missing.
 func (n Network) Outputs() int {
-	head := model.Head(n.Arch, n.Graph)
-	if a := n.Arrays[head+".bias"]; len(a.Shape) == 1 {
-		return int(a.Shape[0])
-	}
-	if a := n.Arrays[head+".weight"]; len(a.Shape) > 1 {
-		return int(a.Shape[0])
+	for _, head := range model.HeadLayers(n.Arch, n.Graph) {
+		if a := n.Arrays[head.Bias]; len(a.Shape) == 1 {
+			return int(a.Shape[0])
+		}
+		if a := n.Arrays[head.Weight]; len(a.Shape) > 1 {
+			return int(a.Shape[0])
+		}
 	}
 	if n.Graph == nil {
 		return 0
@@ -119,7 +120,7 @@ func (n Network) Reorder(required, preferred []string) (Network, error) {
 	if slices.Equal(names, n.Classes) {
 		return n, nil
 	}
-	head := HeadArrays(model.Heads(n.Arch, n.Graph), n.Arrays)
+	head := HeadArrays(model.HeadLayers(n.Arch, n.Graph), n.Arrays)
 	if len(head) == 0 {
 		return n, fmt.Errorf("%w: the classes of %s are in a different order than the dataset's, "+
 			"and the model has no classifier head to reorder: "+
@@ -140,8 +141,8 @@ func (n Network) Reorder(required, preferred []string) (Network, error) {
 // WithNegativeClass turns a network with one logit z into one with the logits (0, z), whose softmax is the sigmoid
 // of z. classes are the names of the two outputs, or nil.
 func (n Network) WithNegativeClass(classes []string) (Network, error) {
-	head := HeadArrays(model.Heads(n.Arch, n.Graph), n.Arrays)
-	if len(head) == 0 {
+	head := HeadArrays(model.HeadLayers(n.Arch, n.Graph), n.Arrays)
+	if len(head) == 0 || !model.HasLinearHead(n.Arch, n.Graph) {
 		return n, fmt.Errorf("%w: %s has one logit and does not end with a linear layer, so only mp predict can score it: "+
 			"export it with the two logits (0, z)", job.ErrConfig, n.Path)
 	}
@@ -157,10 +158,10 @@ func (n Network) WithNegativeClass(classes []string) (Network, error) {
 }
 
 // HeadArrays returns the weight and bias of each head, which have one row per class.
-func HeadArrays(heads []string, arrays map[string]model.Array) map[string]model.Array {
+func HeadArrays(heads []model.HeadLayer, arrays map[string]model.Array) map[string]model.Array {
 	out := map[string]model.Array{}
 	for _, layer := range heads {
-		for _, name := range []string{layer + ".weight", layer + ".bias"} {
+		for _, name := range []string{layer.Weight, layer.Bias} {
 			if a, ok := arrays[name]; ok && len(a.Shape) > 0 && a.Shape[0] > 0 {
 				out[name] = a
 			}

@@ -46,7 +46,17 @@ func Read(f File) (Network, error) {
 		return Network{}, err
 	}
 	defer state.Close()
-	n := newNetwork(f, state.State)
+	var exported Network
+	if job.IsExported(f.Arch) {
+		if exported, err = readExported(f.Arch); err != nil {
+			return Network{}, fmt.Errorf("load %s: %w", f.Path, err)
+		}
+	}
+	matched, err := MatchState(exported.Graph, state.State)
+	if err != nil {
+		return Network{}, fmt.Errorf("load %s: %w", f.Path, err)
+	}
+	n := newNetwork(f, matched)
 	n.Selected = selected
 	if selected.Warning != "" {
 		n.Warnings = append(n.Warnings, selected.Warning)
@@ -60,14 +70,11 @@ func Read(f File) (Network, error) {
 	trainedAsBuiltIn := state.Meta.Job != nil && job.IsBuiltIn(state.Meta.Arch)
 	switch {
 	case job.IsExported(f.Arch):
-		var exported Network
-		if exported, err = readExported(f.Arch); err == nil {
-			n.Graph, n.Input = exported.Graph, n.Input.WithDefaults(exported.Input)
-			// Weights that mp trained are for a softmax, and record their job or at least their classes.
-			trainedByMP := state.Meta.Job != nil || state.Meta.Images.Classes != nil
-			if !trainedByMP && n.Outputs() == exported.Graph.Classes {
-				n.Output = cmp.Or(n.Output, exported.Output)
-			}
+		n.Graph, n.Input = exported.Graph, n.Input.WithDefaults(exported.Input)
+		// Weights that mp trained are for a softmax, and record their job or at least their classes.
+		trainedByMP := state.Meta.Job != nil || state.Meta.Images.Classes != nil
+		if !trainedByMP && n.Outputs() == exported.Graph.Classes {
+			n.Output = cmp.Or(n.Output, exported.Output)
 		}
 	case f.Arch == "":
 		if n.Graph, err = GraphOf(state.State); n.Graph != nil {
@@ -258,22 +265,6 @@ func readExported(path string) (Network, error) {
 		return Network{}, fmt.Errorf("load %s: %w", path, err)
 	}
 	return Network{Graph: g, Input: state.Meta.Images.Input(), Output: state.Meta.Images.Output}, nil
-}
-
-// NamedConstants returns the graph's constants that belong to its state dict, so that PyTorch's
-// load_state_dict finds them. g may be nil.
-func NamedConstants(g *model.Graph) (out []checkpoint.Tensor) {
-	if g == nil {
-		return nil
-	}
-	dtypes := map[string]checkpoint.DType{
-		"float32": checkpoint.F32, "int64": checkpoint.I64, "int32": checkpoint.I32, "uint8": checkpoint.U8, "bool": checkpoint.Bool,
-	}
-	for name, i := range g.NamedConstants {
-		c := g.Constants[i]
-		out = append(out, checkpoint.Tensor{Name: name, DType: dtypes[c.Type], Shape: c.Shape, Data: c.Data})
-	}
-	return out
 }
 
 // CheckNormalisation returns an error if a third-party CIFAR network has no normalisation, because

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import inspect
-import warnings
 from collections.abc import Mapping
 from typing import Any
 
 import torch
 from torch import nn
 
-_HEADS = ("fc", "head", "heads", "classifier")
+from .headless import has_named_head, restore_head
 
 
 class Classifier(nn.Module):
@@ -20,6 +19,7 @@ class Classifier(nn.Module):
         super().__init__()
         self.net = net
         self.classifier: nn.Module = nn.Identity()
+        self.has_auxiliary_outputs = False
         self._has_placeholder = False
         self._options = {"interpolate_pos_encoding": True} if "interpolate_pos_encoding" in inspect.signature(net.forward).parameters else {}
         self._in_eval = [m for m in net.modules() if not m.training] if net.training else []
@@ -30,6 +30,10 @@ class Classifier(nn.Module):
             out = out["logits"]
         elif isinstance(out, Mapping) and "last_hidden_state" in out:
             out = out["pooler_output"].flatten(1) if "pooler_output" in out else out["last_hidden_state"][:, 0]
+        if self.training and isinstance(out, (tuple, list)):  # as in Inception. The check of evaluation mode confirms the choice
+            out, self.has_auxiliary_outputs = out[0], any(other is not None for other in out[1:])
+        if isinstance(out, torch.Tensor) and out.shape[2:] == (1, 1):
+            out = out.flatten(1)
         return self.classifier(out)
 
     def train(self, mode: bool = True) -> Classifier:
@@ -38,20 +42,14 @@ class Classifier(nn.Module):
             m.training = mode and isinstance(m, nn.modules.batchnorm._BatchNorm)
         return self
 
-    def add_head(self, features: int) -> bool:
+    def add_head(self, images: torch.Tensor, features: int) -> bool:
         """Gives a feature extractor a linear layer with one output, which mp replaces for the dataset's classes. Returns whether it was one."""
-        net = self.net
-        empty = [name for name in _HEADS if isinstance(getattr(net, name, None), nn.Identity)]
-        has_head = any(_has_weights(getattr(net, name, None)) for name in _HEADS)
+        net = self.net.get_base_model() if hasattr(self.net, "peft_config") and hasattr(self.net, "get_base_model") else self.net
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(0)
-            if getattr(net, "num_classes", None) == 0 and hasattr(net, "reset_classifier"):
-                net.reset_classifier(1)
-            elif len(empty) == 1 and not has_head:
-                setattr(net, empty[0], nn.Linear(features, 1))
-            elif getattr(net, "base_model", None) is net and not has_head:  # CLIP's classifier is its own base model too
+            if getattr(net, "base_model", None) is net and not has_named_head(net):  # CLIP's classifier is its own base model too
                 self.classifier = nn.Linear(features, 1)
-            else:
+            elif not restore_head(self, images):
                 return False
         self._has_placeholder = True
         return True
@@ -71,21 +69,15 @@ class Classifier(nn.Module):
             return "regression"
         return "sigmoid" if outputs == 1 or problem == "multi_label_classification" else None
 
-    def frozen(self) -> list[str]:
-        """The outermost modules whose parameters require no gradient or belong to a batch norm in eval mode. Empty if that is the whole network."""
-        still = {p for m in self._in_eval if isinstance(m, nn.modules.batchnorm._BatchNorm) for p in m.parameters()}
-        still |= {p for p in self.parameters() if not p.requires_grad}
-        found: list[str] = []
-        if len(still) == len(list(self.parameters())):
-            return found
-        for name, m in self.net.named_modules():
-            if name and _has_weights(m) and still >= set(m.parameters()) and not any(name.startswith(f + ".") for f in found):
-                found.append(name)
-        found += [name for name, p in self.net.named_parameters(recurse=False) if p in still]
-        left = [name for name, p in self.net.named_parameters() if p in still and not any(f"{name}.".startswith(f + ".") for f in found)]
-        if left:
-            warnings.warn(f"mp freezes whole modules, so it will train {', '.join(left[:3])} despite requires_grad=False", stacklevel=3)
-        return found
+    def find_frozen(self) -> set[str]:
+        """The names of the parameters that require no gradient, of the buffers of modules with only such, and of batch norms in eval mode."""
+        norms = [m for m in self._in_eval if isinstance(m, nn.modules.batchnorm._BatchNorm)]
+        frozen: set[torch.Tensor] = {t for m in norms for t in (*m.parameters(), *m.buffers())}
+        frozen |= {p for p in self.parameters() if not p.requires_grad}
+        for m in self.modules():
+            if (parameters := set(m.parameters())) and parameters <= frozen:
+                frozen.update(m.buffers())
+        return {name for name, t in (*self.named_parameters(), *self.named_buffers()) if t in frozen}
 
     def _classes(self) -> list[str] | None:
         """The class names that the network records."""
@@ -94,7 +86,3 @@ class Classifier(nn.Module):
         if not isinstance(names, (list, tuple)) or not all(isinstance(n, str) and not n.startswith("LABEL_") for n in names):
             return None
         return [n if names.index(n) == i else f"{n} ({i})" for i, n in enumerate(names)]  # ImageNet has two cranes
-
-
-def _has_weights(m: object) -> bool:
-    return isinstance(m, nn.Module) and next(m.parameters(), None) is not None

@@ -27,15 +27,16 @@ from safetensors.torch import save
 from torch import nn
 
 from .adapt import Classifier
+from .exportbranches import Branches
 from .exportcheck import Reference, example_images
 from .exportcheck import first_line as _first_line
 from .exportcopy import copy_module, without_zero_weights
-from .exported import Exported
+from .exported import Exported, find_dependents
 from .exportgradients import Gradients, refuse_parameter_hooks
-from .exportgraph import METADATA, ExportError, Graph
+from .exportgraph import FORMAT, METADATA, ExportError, Graph
 from .exportrandom import draw_sites
 from .exportsizes import generalise
-from .heads import has_two_heads
+from .exportstructure import Structure, describe_counters, describe_data_flow, find_statistics, rename_structure
 from .inputspec import Values, checked, pretrained_cfg, with_pretrained_cfg
 
 __all__ = ["ExportError", "export"]
@@ -45,6 +46,9 @@ _BATCH = 4
 
 # The size at which a network without one is traced: that of MiniPlaces.
 _DEFAULT_SIZE = 128
+
+# Feature maps are sought at this size or above if the network allows it, because a map of one cell shows no layout.
+_MIN_MAP_SIZE = 64
 
 _IMAGENET = ([0.485, 0.456, 0.406], [0.229, 0.224, 0.225])  # mp's default mean and std
 
@@ -65,7 +69,7 @@ def export(
     size is the side of its input in pixels, and channels is 1 or 3. mean and std normalise pixel values from 0 to 1. For evaluation an
     image's short side is resized to resize (default: size) with that interpolation, and its centre is cropped. What is not given comes
     from timm's pretrained_cfg or the image processor of a transformers model. Otherwise channels are detected, and mp uses the size of the
-    data and ImageNet's mean and std. A feature extractor gets a classifier head, and frozen modules become the default of --freeze.
+    data and ImageNet's mean and std. A feature extractor gets a classifier head, and frozen tensors become the default of --freeze.
 
     It raises ExportError, with the line of your source where torch knows it, for what mp cannot train.
     """
@@ -73,14 +77,32 @@ def export(
     if not path.endswith(".safetensors"):
         raise ExportError(f"{path}: the file's name must end in .safetensors")
     given = checked(size=size, channels=channels, mean=mean, std=std, resize=resize, interpolation=interpolation)
-    cfg = pretrained_cfg(net)
+    cfg = pretrained_cfg(net.module if isinstance(net, nn.DataParallel) else net)
     spec = with_pretrained_cfg(given, cfg)
     size = spec.size or _DEFAULT_SIZE
     described, tensors, outputs = describe(net, size, channels, (spec.mean, spec.std) if spec.mean and spec.std else _IMAGENET)
     spec = with_pretrained_cfg(replace(given, channels=1 if described.get("gray") else 3), cfg)
+    if not spec.mean and _normalises_input(described, tensors):
+        warnings.warn(f"{described['name']} normalises its own input, so it is exported with mean=0, std=1", stacklevel=2)
+        spec = replace(spec, mean=[0.0], std=[1.0])
     if not described["any_side"]:
         spec = replace(spec, size=size)
     write(path, described, tensors, spec.metadata() | outputs)
+
+
+def _normalises_input(described: Mapping[str, Any], tensors: Mapping[str, torch.Tensor]) -> bool:
+    """Whether a graph starts with (images - mean) / std for constants between 0 and 1, perhaps after resizing."""
+    nodes = described["values"]
+    from_images = find_dependents(nodes)
+    steps = [i for i in sorted(from_images)[1:] if "upsample" not in nodes[i][0]][:2]
+    if [nodes[i][0].split(".")[0] for i in steps] != ["sub", "div"]:
+        return False
+    graph = Exported(described, tensors)
+    values: dict[int, Any] = {}
+    for i in sorted(set(range(steps[1])) - from_images):
+        values[i] = graph.compute_value(i, values, torch.zeros(2, 1, described["side"], described["side"]))
+    operands = [values.get(int(a[1:])) if isinstance(a, str) else torch.tensor(a) for a in (nodes[i][2] for i in steps)]
+    return all(t is not None and bool(((t > 0) & (t <= 1)).all()) for t in operands)
 
 
 def write(path: str, described: Mapping[str, Any], tensors: dict[str, torch.Tensor], images: Mapping[str, Any]) -> None:
@@ -99,19 +121,25 @@ def describe(
     with torch.inference_mode(False), torch.enable_grad(), torch.random.fork_rng(devices=[]):
         net = Classifier(copy_module(module))
         refuse_parameter_hooks(module)
+        branches = Branches(net)
         images, expected = _example(net, name, [example_images(tried, size, *normalisation) for tried in ([channels] if channels else [3, 1])])
-        if net.add_head(expected.shape[1]):
+        if net.add_head(images, expected.shape[1]):
             expected = _logits(net, name, images)
-        frozen = net.frozen()
+        frozen = net.find_frozen()
         net.requires_grad_()  # --freeze can be overridden, so frozen weights need the right gradients too
         with without_zero_weights(net):
-            graph, reference = _graph(net, name, images, module)
-            _declare_frozen(graph, net, frozen)
+            graph, reference = _graph(net, name, images, module, branches)
+            structure = _describe_tensors(graph, net, frozen, branches)
             described = {"version": 1, "name": name, "torch": torch.__version__, "classes": expected.shape[1], "side": size, **graph.describe()}
-            described |= ({"gray": True} if images.shape[1] == 1 else {}) | ({"frozen": frozen} if frozen else {})
-            described |= {"two_heads": True} if has_two_heads(described) else {}
+            described |= {"gray": True} if images.shape[1] == 1 else {}
             reference.compare(Exported(described, graph.tensors()))
             described = generalise(net, described, graph.tensors(), lambda side: example_images(images.shape[1], side, *normalisation))
+            if described["any_side"] and size < _MIN_MAP_SIZE:
+                images = example_images(images.shape[1], size + 96, *normalisation)  # generalise has checked this size
+            structure |= describe_data_flow(Exported(described, graph.tensors()), images, graph.layers)
+    described |= {"version": FORMAT, "structure": {key: value for key, value in structure.items() if value}}
+    if net.has_auxiliary_outputs:
+        warnings.warn(f"{name} has auxiliary outputs in training: mp computes the loss of the first only, and leaves their layers unchanged", stacklevel=3)
     _warn_of_probabilities(described, expected)
     return *renamed(described, graph.tensors(), lambda n: n.removeprefix("net.")), net.describe_outputs(expected.shape[1])
 
@@ -126,18 +154,18 @@ def _warn_of_probabilities(described: Mapping[str, Any], outputs: torch.Tensor) 
 def renamed(described: dict[str, Any], tensors: dict[str, torch.Tensor], new: Callable[[str], str]) -> tuple[dict[str, Any], dict[str, torch.Tensor]]:
     """A graph and its weights with other names of tensors and layers."""
     values = [[op, new(args[0]), *args[1:]] if op in ("parameter", "buffer") else [op, *args] for op, *args in described["values"]]
-    tables = {key: {new(n): v for n, v in described[key].items() if n != "net"} for key in ("layers", "kept")}
+    tables = {"kept": {new(n): index for n, index in described["kept"].items()}, "structure": rename_structure(described["structure"], new)}
     return described | tables | {"values": values}, {new(n): t for n, t in tensors.items()}
 
 
-def _graph(net: nn.Module, name: str, images: torch.Tensor, original: nn.Module) -> tuple[Graph, Reference]:
+def _graph(net: nn.Module, name: str, images: torch.Tensor, original: nn.Module, branches: Branches) -> tuple[Graph, Reference]:
     """The network's graph, and the results that it must give."""
     gradients = Gradients(net)
     with gradients.observing():
         reference = Reference(net, name, images, original)
     gradients.check()
-    program = _trace(net.train(), name, images, gradients)
-    in_evaluation = draw_sites(_trace(net.eval(), name, images, gradients).graph_module) if reference.is_randomised else {}
+    program = _trace(net.train(), name, images, gradients, branches)
+    in_evaluation = draw_sites(_trace(net.eval(), name, images, gradients, branches).graph_module) if reference.is_randomised else {}
     in_training = draw_sites(program.graph_module)
     graph = Graph(program, net, in_evaluation)
     for node in (node for site, node in in_evaluation.items() if site not in in_training):
@@ -145,13 +173,20 @@ def _graph(net: nn.Module, name: str, images: torch.Tensor, original: nn.Module)
     return graph, reference
 
 
-def _declare_frozen(graph: Graph, net: nn.Module, frozen: list[str]) -> None:
-    """Keeps the weights of frozen modules as parameters even if they get no gradient, because --freeze knows layers by them."""
-    prefixes = tuple(f"net.{module}." for module in frozen)
-    names = {name for name, _ in net.named_parameters() if f"{name}.".startswith(prefixes)}
-    for value in graph.values:
-        if value[0] == "buffer" and value[1] in names:
-            value[0] = "parameter"
+def _describe_tensors(graph: Graph, net: nn.Module, frozen: set[str], branches: Branches) -> Structure:
+    """The part of the structure that concerns the state_dict. It adds to the graph's constants."""
+    statistics = find_statistics(graph.values)
+    branches.check(statistics)
+    counters = describe_counters(net, statistics)
+    graph.keep_undeclared(counters)
+    parameters = {value[1] for value in graph.values if value[0] == "parameter"}
+    is_for_inference = parameters <= frozen
+    return {
+        "aliases": graph.find_aliases(),
+        "counters": counters,
+        "assumed": graph.store(branches.assumed | graph.folded),
+        "frozen": [] if is_for_inference else sorted(frozen & (parameters | statistics)),
+    }
 
 
 def _example(net: nn.Module, name: str, candidates: list[torch.Tensor]) -> tuple[torch.Tensor, torch.Tensor]:
@@ -182,14 +217,14 @@ def _logits(net: nn.Module, name: str, images: torch.Tensor) -> torch.Tensor:
     return out
 
 
-def _trace(net: nn.Module, name: str, example: torch.Tensor, gradients: Gradients) -> torch.export.ExportedProgram:
+def _trace(net: nn.Module, name: str, example: torch.Tensor, gradients: Gradients, branches: Branches) -> torch.export.ExportedProgram:
     images = torch.zeros(_BATCH, *example.shape[1:])
     batch = torch.export.Dim("n", min=2, max=1 << 16)
     problem: Exception | None = None
     # Strict tracing reads Python's bytecode and follows some networks that the other does not, but it cannot keep a custom backward.
     for strict in (False,) if gradients.has_functions else (False, True):
         try:
-            with _quiet(), contextlib.nullcontext() if strict else gradients.tracing():
+            with _quiet(), contextlib.nullcontext() if strict else gradients.tracing(), contextlib.nullcontext() if strict else branches.tracing():
                 return torch.export.export(net, (images,), dynamic_shapes=({0: batch},), strict=strict)
         except Exception as error:  # noqa: BLE001 - torch raises errors of many types
             problem = problem or error

@@ -30,6 +30,10 @@ def copy_module(module: nn.Module) -> nn.Module:
     except Exception as error:
         raise ExportError(f"{type(module).__name__} cannot be copied with copy.deepcopy: {first_line(error)}; delete that attribute first") from error
     for m in net.modules():
+        if isinstance(m, nn.DataParallel):  # it then calls its module directly
+            m.device_ids = []
+        elif hasattr(m, "_orig_mod"):  # torch.compile
+            m.forward = m._orig_mod.__call__
         for table in vars(m), m._forward_hooks, m._forward_pre_hooks:
             table.update({key: _rebound(f, memo) for key, f in table.items() if isinstance(f, types.FunctionType)})
     return net.cpu().float()

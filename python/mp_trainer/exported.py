@@ -14,8 +14,8 @@ import functools
 import json
 import os
 import zlib
-from collections.abc import Mapping
-from typing import Any
+from collections.abc import Mapping, Sequence
+from typing import Any, NoReturn
 
 import torch
 import torch.nn.functional as F
@@ -26,6 +26,11 @@ from .exportedops import OWN_OPERATIONS, draw
 from .exportgraph import FORMAT, METADATA, OPERATIONS
 from .transform import Transform
 
+_NO_HOOKS = (
+    "the layers of a loaded network only hold its tensors and are never called, so a hook on one would not run: "
+    "register it on the network itself, or load the state_dict into your own module"
+)
+
 
 def load(path: str | os.PathLike[str]) -> Exported:
     """The network of a file, with its weights."""
@@ -35,6 +40,16 @@ def load(path: str | os.PathLike[str]) -> Exported:
             raise ValueError(f"{path} has weights but no model graph: load it with mp_trainer.load")
         tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118
         return Exported(json.loads(metadata[METADATA]), tensors, json.loads(metadata.get("mp.images", "{}")))
+
+
+class _Tensors(nn.Module):
+    """Holds the tensors of a layer under their names."""
+
+    def _refuse_hook(self, *_: Any, **__: Any) -> NoReturn:
+        raise RuntimeError(_NO_HOOKS)
+
+    register_forward_hook = register_forward_pre_hook = _refuse_hook
+    register_backward_hook = register_full_backward_hook = register_full_backward_pre_hook = _refuse_hook
 
 
 class Exported(nn.Module):
@@ -53,7 +68,7 @@ class Exported(nn.Module):
         self.described = described
         self.classes, self.transform = (images or {}).get("classes"), Transform(images or {}, described["side"])
         self.constants = [_constant(c) for c in described["constants"]]
-        self._dead = _lifetimes(described)
+        self._dead = find_last_uses(described)
         self._free = _overwritten(described)
         operations = {op for op, *_ in described["values"]}
         # torch.compile cannot trace a look-up in a schema, and would fall back to eager mode.
@@ -65,6 +80,12 @@ class Exported(nn.Module):
                 self._put(args[0], tensors[args[0]].clone())
             elif not self._supports(op):
                 raise ValueError(f"the network has an unsupported operation {op}")
+        for name, index in described.get("kept", {}).items():
+            self._put(name, self.constants[index].clone())
+        stored = self.state_dict(keep_vars=True)
+        for alias, name in described.get("structure", {}).get("aliases", {}).items():
+            if name in stored:
+                self._put(alias, stored[name])
 
     def _supports(self, op: str) -> bool:
         return op in OPERATIONS or op in ("input", "constant", "item")
@@ -79,7 +100,7 @@ class Exported(nn.Module):
         at: nn.Module = self
         for part in path:
             if part not in at._modules:  # add_module would refuse a layer called transform
-                at._modules[part] = nn.Module()
+                at._modules[part] = _Tensors()
             at = at._modules[part]
         if isinstance(value, nn.Parameter):
             at.register_parameter(last, value)
@@ -87,7 +108,17 @@ class Exported(nn.Module):
             at.register_buffer(last, value)
 
     def forward(self, images: torch.Tensor) -> torch.Tensor:
+        if not torch.compiler.is_compiling() and any(_has_hooks(m) for m in self.modules() if m is not self):  # on a layer that was replaced
+            raise RuntimeError(_NO_HOOKS)
         values: list[Any] = []
+        for i in range(len(self.described["values"])):
+            values.append(self.compute_value(i, values, images, may_overwrite=i in self._free))
+            for j in self._dead.get(i, ()):
+                values[j] = None
+        return values[find_result(self.described)]
+
+    def compute_value(self, i: int, values: Sequence[Any] | Mapping[int, Any], images: torch.Tensor, *, may_overwrite: bool = False) -> Any:
+        """Value i of the graph, from earlier values."""
 
         def given(a: Any) -> Any:
             if isinstance(a, str) and a.startswith("%"):
@@ -100,27 +131,23 @@ class Exported(nn.Module):
                 return images.shape[0] * a["batch"] if "batch" in a else images.shape[-1] // a["patch"]
             return a
 
-        for i, (op, *args) in enumerate(self.described["values"]):
-            if op == "input":
-                values.append(images)
-            elif op == "constant":
-                constant = self.constants[args[0]]
-                values.append(constant.to(images.device, images.dtype if constant.is_floating_point() else constant.dtype))
-            elif op == "random":
-                values.append(draw(images, self.training, *given(args)))
-            elif op in OWN_OPERATIONS:
-                values.append(OWN_OPERATIONS[op](images, *given(args)))
-            elif op in ("parameter", "buffer"):
-                *path, name = args[0].split(".")
-                values.append(getattr(functools.reduce(lambda at, part: at._modules[part], path, self), name))
-            else:
-                given_now = [given(a) for a in args]
-                if i in self._free and (op != "add.Tensor" or (given_now[0].shape, given_now[0].dtype) == (given_now[1].shape, given_now[1].dtype)):
-                    op = _in_place(op)
-                values.append(self._call(op, given_now))
-            for j in self._dead.get(i, ()):
-                values[j] = None
-        return values[int(self.described["result"][1:])]
+        op, *args = self.described["values"][i]
+        if op == "input":
+            return images
+        if op == "constant":
+            constant = self.constants[args[0]]
+            return constant.to(images.device, images.dtype if constant.is_floating_point() else constant.dtype)
+        if op in ("parameter", "buffer"):
+            *path, name = args[0].split(".")
+            return getattr(functools.reduce(lambda at, part: at._modules[part], path, self), name)
+        args = given(args)
+        if op == "random":
+            return draw(images, self.training, *args)
+        if op in OWN_OPERATIONS:
+            return OWN_OPERATIONS[op](images, *args)
+        if may_overwrite and (op != "add.Tensor" or (args[0].shape, args[0].dtype) == (args[1].shape, args[1].dtype)):
+            op = _in_place(op)
+        return self._call(op, args)
 
     def _call(self, op: str, args: list[Any]) -> Any:
         if op == "item":
@@ -143,8 +170,12 @@ class Exported(nn.Module):
             args[4] = 0.0
         name, _, overload = op.partition(".")
         function = getattr(getattr(torch.ops.aten, name), overload or "default")
-        named = {keyword: args[i] for i, keyword in self._keywords[op] if i < len(args)}
+        named = {keyword: args[i] for i, keyword in self._keywords.get(op, ()) if i < len(args)}
         return function(*args[: len(args) - len(named)], **named)
+
+
+def _has_hooks(m: nn.Module) -> bool:
+    return bool(m._forward_hooks or m._forward_pre_hooks or m._backward_hooks or m._backward_pre_hooks)
 
 
 def _in_place(op: str) -> str:
@@ -159,38 +190,41 @@ def _keywords(op: str) -> tuple[tuple[int, str], ...]:
     return tuple((i, a.name) for i, a in enumerate(function._schema.arguments) if a.kwarg_only) if function else ()
 
 
-def _lifetimes(described: Mapping[str, Any]) -> dict[int, list[int]]:
+def references(a: Any) -> list[int]:
+    """The indices of the values that an argument, or a list of them, refers to."""
+    if isinstance(a, list):
+        return [i for x in a for i in references(x)]
+    return [int(a[1:])] if isinstance(a, str) and a.startswith("%") else []
+
+
+def find_result(described: Mapping[str, Any]) -> int:
+    return int(described["result"][1:])
+
+
+def find_dependents(nodes: Sequence[list[Any]], sources: Sequence[int] | None = None) -> set[int]:
+    """The sources, by default the images, and the values that are computed from them."""
+    found = {i for i, node in enumerate(nodes) if node[0] == "input"} if sources is None else set(sources)
+    for i, node in enumerate(nodes):
+        if found.intersection(references(node)):
+            found.add(i)
+    return found
+
+
+def find_last_uses(described: Mapping[str, Any]) -> dict[int, list[int]]:
     """The values that are needed no more after each."""
-    last: dict[str, int] = {}
-
-    def see(a: Any, i: int) -> None:
-        if isinstance(a, str) and a.startswith("%"):
-            last[a] = i
-        elif isinstance(a, list):
-            for x in a:
-                see(x, i)
-
-    for i, (_, *args) in enumerate(described["values"]):
-        see(args, i)
-    last.pop(described["result"], None)
+    last = {j: i for i, value in enumerate(described["values"]) for j in references(value)}
+    last.pop(find_result(described), None)
     dead: dict[int, list[int]] = {}
-    for name, i in last.items():
-        dead.setdefault(i, []).append(int(name[1:]))
+    for j, i in last.items():
+        dead.setdefault(i, []).append(j)
     return dead
 
 
 def _overwritten(described: Mapping[str, Any]) -> set[int]:
     """The calls that may overwrite their first argument, as networks written with care do: nothing else needs it, gradients included."""
     values, uses = described["values"], [0] * len(described["values"])
-
-    def see(a: Any) -> None:
-        if isinstance(a, str) and a.startswith("%"):
-            uses[int(a[1:])] += 1
-        elif isinstance(a, list):
-            for x in a:
-                see(x)
-
-    see([described["result"], *(args for _, *args in values)])
+    for i in references([described["result"], *values]):
+        uses[i] += 1
     made = {"conv2d", "linear", "batch_norm", "add.Tensor", "group_norm", "layer_norm"}
     found = set()
     for i, (op, *args) in enumerate(values):

@@ -21,7 +21,7 @@ from .exportblocks import inline_blocks, is_in_place, shares_memory
 from .exportrandom import Draws
 from .exportrewrites import REWRITES, Call
 
-FORMAT = 3  # the newest version of the format; a graph has the oldest that can express it
+FORMAT = 4  # the version of the format
 METADATA = "mp.network"  # where a .safetensors file has it
 MOST_CONSTANTS = 64 << 20  # bytes
 
@@ -98,9 +98,11 @@ class Graph:
         self.values: list[list[Any]] = []
         self.constants: list[dict[str, Any]] = []
         self.kept: dict[str, int] = {}  # constants that the state_dict has, by name
-        self.layers: dict[str, str] = {}  # values [N C H W] that explanations can look at, by module
+        self.layers: dict[str, str] = {}  # the values of three or four dimensions that modules return
+        self.folded: set[str] = set()  # buffers that the graph has as constants
         self._state = net.state_dict(keep_vars=True)
-        self._named: dict[str, torch.Tensor] = {}
+        self._first_names = {id(t): name for name, t in reversed(self._state.items())}
+        self._declared: dict[str, str] = {}  # the values of parameters and buffers
         self._where: dict[Node, Any] = {}  # "%3", or a tensor that is a constant
         self._made: dict[Node, Any] = {}  # the same when it was made, whatever was written into it later
         self._parts: dict[Node, tuple[Node, str, list[Any]]] = {}  # what a node shares memory with, and how that takes its change
@@ -127,14 +129,13 @@ class Graph:
                     self._where[node] = attribute.detach().clone()
             elif node.op == "output":
                 self._output(node)
-        self._find_layers(program)
+        self._find_layers(program, net)
         self._prune()
 
     def describe(self) -> dict[str, Any]:
         is_new = any(v[0] in _SINCE_VERSION_3 for v in self.values) or any(c["type"] == "float64" for c in self.constants)
         return {
             "version": 3 if is_new else 1,
-            "layers": self.layers,
             "kept": self.kept,
             "constants": self.constants,
             "result": self.result,
@@ -143,7 +144,19 @@ class Graph:
 
     def tensors(self) -> dict[str, torch.Tensor]:
         """The weights and other tensors of the state_dict, as a file of weights has them."""
-        return {name: t.detach().clone().contiguous() for name, t in self._named.items()}
+        return {name: t.detach().clone().contiguous() for name, t in self._state.items() if isinstance(t, torch.Tensor)}
+
+    def find_aliases(self) -> dict[str, str]:
+        """Maps the further names of shared tensors to their first, which the graph uses."""
+        return {name: self._first_names[id(t)] for name, t in self._state.items() if isinstance(t, torch.Tensor) and self._first_names[id(t)] != name}
+
+    def store(self, names: Iterable[str]) -> dict[str, int]:
+        """Adds those of the tensors that the state_dict has to the constants, and returns their indices."""
+        return {name: self._table(self._state[name]) for name in sorted(names) if isinstance(self._state.get(name), torch.Tensor)}
+
+    def keep_undeclared(self, except_for: Iterable[str]) -> None:
+        """Stores the rest of the state_dict, such as integer buffers, so that mp can return it complete."""
+        self.kept |= self.store(set(self._first_names.values()) - {*self._declared, *except_for})
 
     # Values
 
@@ -155,18 +168,17 @@ class Graph:
         parameter = signature.inputs_to_parameters.get(node.name)
         buffer = signature.inputs_to_buffers.get(node.name)
         lifted = signature.inputs_to_lifted_tensor_constants.get(node.name)
-        if parameter is not None:
-            self._named[parameter] = self._state[parameter]
-            self._where[node] = self._put("parameter", parameter, list(self._state[parameter].shape))
-        elif buffer is not None and buffer in self._state:
-            value = self._state[buffer]
-            self._named[buffer] = value
-            if value.is_floating_point():
-                self._where[node] = self._put("buffer", buffer, list(value.shape))
+        if parameter is not None or buffer in self._state:
+            value = self._state[parameter or buffer]
+            name = self._first_names[id(value)]
+            if not value.is_floating_point() or not value.numel():
+                self._where[node] = value.detach().clone()
+                if node.users and node.name not in self._counters:
+                    self.folded.add(name)
                 return
-            self._where[node] = value.detach().clone()
-            if not buffer.endswith("num_batches_tracked"):  # mp counts those of each batch norm by itself
-                self.kept[buffer] = self._table(self._where[node])
+            if name not in self._declared:
+                self._declared[name] = self._put("parameter" if parameter else "buffer", name, list(value.shape))
+            self._where[node] = self._declared[name]
         elif buffer is not None or lifted is not None:
             self._where[node] = constants[buffer if lifted is None else lifted].detach().clone()
         else:
@@ -468,19 +480,17 @@ class Graph:
             )
         self.result = self._given(results[0], node)
 
-    def _find_layers(self, program: torch.export.ExportedProgram) -> None:
-        """Names the maps [N C H W] that modules return."""
-        last: dict[str, Node] = {}
-        for node in program.graph.nodes:
+    def _find_layers(self, program: torch.export.ExportedProgram, net: nn.Module) -> None:
+        """Finds the last value that each module computes, under all of its names."""
+        modules = dict(net.named_modules(remove_duplicate=False))
+        last: dict[int, Node] = {}
+        for node in (n for n in program.graph.nodes if isinstance(self._made.get(n), str)):
             for path, _ in node.meta.get("nn_module_stack", {}).values():
-                last[path] = node
-        taken = set()
-        for path, node in sorted(last.items(), key=lambda item: (self._order[item[1]], item[0].count("."))):
-            val, value = node.meta.get("val"), self._made.get(node)
-            is_map = isinstance(val, torch.Tensor) and val.dim() == 4 and val.shape[2] == val.shape[3] and val.shape[2] > 1
-            if path and is_map and isinstance(value, str) and value not in taken:
-                taken.add(value)
-                self.layers[path] = value
+                last[id(modules.get(path))] = node
+        for path, module in modules.items():
+            val = last[id(module)].meta.get("val") if id(module) in last else None
+            if "." in path and isinstance(val, torch.Tensor) and val.dim() in (3, 4):
+                self.layers[path] = self._made[last[id(module)]]
 
     def _reached(self, roots: list[Any], by_gradient: bool = False) -> set[str]:
         """The values that roots are computed from, or those of them that their gradient flows to."""
@@ -508,9 +518,8 @@ class Graph:
             place[f"%{i}"] = f"%{len(values)}"
             values.append([op, *_replaced(args, place)])
         self.values, self.result = values, place[self.result]
-        used = sorted({v[1] for v in values if v[0] == "constant"} | set(self.kept.values()))
+        used = sorted({v[1] for v in values if v[0] == "constant"})
         self.constants = [self.constants[i] for i in used]
-        self.kept = {name: used.index(i) for name, i in self.kept.items()}
         for v in values:
             if v[0] == "constant":
                 v[1] = used.index(v[1])

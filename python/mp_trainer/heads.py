@@ -1,4 +1,4 @@
-"""Finds the classifier head of a graph, and removes the placeholder head of a feature extractor for inference."""
+"""Removes the placeholder head of a feature extractor for inference."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from typing import Any
 from safetensors import safe_open
 
 from . import exported
+
+_NO_FEATURES = "does not end with a linear layer or convolution, so it has no features before a head"
 
 
 def read_output(path: str) -> str | None:
@@ -26,20 +28,34 @@ def load(path: str) -> exported.Exported:
     return headless.eval()
 
 
-def has_two_heads(described: Mapping[str, Any]) -> bool:
-    """Whether the result is the mean of two linear layers of one shape, as in a distilled DeiT."""
-    mean = _value(described, described["result"])
-    if mean[0] != "div.Scalar" or mean[2] != 2:
-        return False
-    op, *terms = _value(described, mean[1])
-    if op != "add.Tensor" or len(terms) != 2 or any(_value(described, term)[0] != "linear" for term in terms):
-        return False
-    first, second = ([_value(described, a) for a in _value(described, term)[2:] if a] for term in terms)
-    return all(p[0] == "parameter" for p in first + second) and first != second and [p[2] for p in first] == [p[2] for p in second]
-
-
 def without_head(described: Mapping[str, Any]) -> dict[str, Any]:
     """The graph whose result is the head's input [batch features], as in `mp predict --embeddings`."""
+    if "structure" not in described:
+        return _without_guessed_head(described)
+    heads = described["structure"].get("heads", [])
+    tensors = {head[key] for head in heads for key in ("weight", "bias") if key in head}
+    values: list[list[Any]] = []
+    removed: set[int] = set()
+    for i, value in enumerate(described["values"]):
+        if value[0] in ("parameter", "buffer") and value[1] in tensors or removed.intersection(exported.references(value)):
+            removed.add(i)
+        values.append(["input"] if i in removed else value)  # other values refer to positions
+
+    def put(*value: Any) -> str:
+        values.append(list(value))
+        return f"%{len(values) - 1}"
+
+    pooled = []
+    for head in (head for head in heads if "features" in head):
+        channels_first = put("unsqueeze", put("transpose.int", head["features"], 1, head["axis"]), -1)
+        pooled.append(put("mean.dim", put("flatten.using_ints", channels_first, 2), [2]))
+    if not pooled:
+        raise ValueError(f"{described['name']} {_NO_FEATURES}")
+    return {**described, "values": values, "result": pooled[0] if len(pooled) == 1 else put("mean.dim", put("stack", pooled), [0])}
+
+
+def _without_guessed_head(described: Mapping[str, Any]) -> dict[str, Any]:
+    """without_head for formats 1 to 3, which do not record the head."""
     outputs = [described["result"]]
     if described.get("two_heads"):
         outputs = _value(described, _value(described, described["result"])[1])[1:]
@@ -61,7 +77,7 @@ def _find_head(described: Mapping[str, Any], output: str) -> str:
     """The last linear layer or convolution that output is computed from."""
     while (value := _value(described, output))[0] not in ("linear", "conv2d"):
         if not (len(value) > 1 and isinstance(value[1], str) and value[1].startswith("%")):
-            raise ValueError(f"{described['name']} does not end with a linear layer or convolution, so it has no features before a head")
+            raise ValueError(f"{described['name']} {_NO_FEATURES}")
         output = value[1]
     return output
 

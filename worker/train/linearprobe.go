@@ -39,15 +39,20 @@ func (p *LinearProbe) averagesFlips() bool {
 	return trainsWithFlips && j.Data.Train.Len() < job.SmallDataset && model.HasBatchNorm(j.Spec.Model, p.state.Model.Graph())
 }
 
-// headParam returns the head's "weight" or "bias", or nil if it is missing or frozen.
-func (p *LinearProbe) headParam(name string) *ops.Param {
-	return findParam(p.state.Model, p.state.Model.Head()+"."+name)
+// findHeadParams returns the head's weight and bias. Each is nil if it is missing or frozen.
+func (p *LinearProbe) findHeadParams() (weight, bias *ops.Param) {
+	heads := p.state.Model.HeadLayers()
+	if len(heads) == 0 {
+		return nil, nil
+	}
+	return findParam(p.state.Model, heads[0].Weight), findParam(p.state.Model, heads[0].Bias)
 }
 
 // Features returns the float32 bits of the features [N D]. Only the rows of the given shards are set, so the integer sum
 // over all workers is exact. onShard is called with the number of images of each finished shard.
 func (p *LinearProbe) Features(ctx context.Context, shards []int, onShard func(images int)) ([]int32, error) {
-	j, head := p.state.Job, p.headParam("weight")
+	j := p.state.Job
+	head, _ := p.findHeadParams()
 	if head == nil {
 		return nil, fmt.Errorf("%s has no trainable linear head: use --linear-probe=false: %w", j.Spec.Model, model.ErrConfig)
 	}
@@ -151,13 +156,14 @@ func (p *LinearProbe) Commit(features []int32) (score.BatchMetrics, error) {
 	if n < job.SmallDataset { // Only a small dataset is separated with a wide margin.
 		smoothing = j.Spec.LabelSmoothing
 	}
+	_, bias := p.findHeadParams()
 	var tally score.BatchMetrics
 	err := st.env.Device.Do(context.Background(), func(s *ops.Scope) error {
 		problem := regression{
 			x:       s.ViewAs(ops.From(s, features, n, int64(len(features))/n), ops.Float32),
 			targets: ops.From(s, targets, n, k),
 			weights: s.Scale(ops.From(s, weights, n, 1), 1/float64(weightSum)),
-			hasBias: p.headParam("bias") != nil, smoothing: smoothing,
+			hasBias: bias != nil, smoothing: smoothing,
 		}
 		w, b := fitLinear(s, problem, st.env.OnProgress)
 		logits := ops.Values[float32](s, s.Linear(problem.x, w, b))
@@ -169,9 +175,9 @@ func (p *LinearProbe) Commit(features []int32) (score.BatchMetrics, error) {
 		}
 		st.Valid = false // until the head is complete
 		// The features of two heads are the mean of their inputs, so both get the same weights.
-		for _, head := range st.Model.Heads() {
-			for name, fitted := range map[string]torch.Tensor{".weight": w, ".bias": b} {
-				if param := findParam(st.Model, head+name); param != nil {
+		for _, head := range st.Model.HeadLayers() {
+			for name, fitted := range map[string]torch.Tensor{head.Weight: w, head.Bias: b} {
+				if param := findParam(st.Model, name); param != nil {
 					st.Model.Params.WriteParam(s, param, ops.BytesOf(ops.Values[float32](s, fitted)))
 				}
 			}

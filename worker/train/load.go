@@ -44,6 +44,10 @@ func (st *State) loadSnapshot(ctx context.Context, from *Snapshot) error {
 // source names the checkpoint in messages.
 func (st *State) loadTensors(s *ops.Scope, source string, ckpt *checkpoint.State) error {
 	defer checkpoint.Release(ckpt.Optimizer...)
+	ckpt, err := network.MatchState(st.Model.Graph(), ckpt)
+	if err != nil {
+		return err
+	}
 	if err := st.loadModel(s, ckpt.Model); err != nil {
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"slices"
-	"strings"
 
 	"mp/data/augment"
 	"mp/data/input"
@@ -41,6 +40,9 @@ func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 	if s.Freeze == "" {
 		return o, nil
 	}
+	if o.Graph.HasStructure() {
+		return withFrozenTensors(o, s)
+	}
 	layers, head, err := model.ListLayers(s.Model, o)
 	if err == nil {
 		o.Frozen, err = s.FrozenLayers(layers, head)
@@ -48,18 +50,37 @@ func ModelOptions(s job.Spec, classes int) (model.Options, error) {
 	return o, err
 }
 
-// noHead says why model.Head is empty for an exported network.
+// withFrozenTensors applies --freeze to the options of a graph with a structure.
+func withFrozenTensors(o model.Options, s job.Spec) (_ model.Options, err error) {
+	var tensors []job.TensorInfo
+	for _, t := range o.Graph.ListTensors() {
+		tensors = append(tensors, job.TensorInfo(t))
+	}
+	if o.FrozenTensors, err = s.FrozenTensors(tensors); err != nil {
+		return o, err
+	}
+	isAsExported := slices.Contains(s.FreezePatterns(), job.FreezeAsExported)
+	for _, head := range o.Graph.Structure.Heads {
+		if isAsExported && o.Classes != o.Graph.Classes && o.FrozenTensors[head.Weight] {
+			return o, fmt.Errorf("%w: %s has %d classes and the dataset %d, but its head is frozen, so a new one would stay random: "+
+				"export it with requires_grad=True for %s", job.ErrConfig, s.Model, o.Graph.Classes, o.Classes, head.Weight)
+		}
+	}
+	return o, nil
+}
+
+// noHead says why model.HasLinearHead is false for an exported network.
 const noHead = "does not end with a plain linear layer or convolution (a final step such as logits / T hides it)"
 
 // checkHeadOptions rejects the options that need the classifier head, if an exported network has none.
 func checkHeadOptions(s job.Spec, g *model.Graph) error {
-	freezesBackbone := slices.Contains(strings.Split(strings.ReplaceAll(s.Freeze, " ", ""), ","), job.FreezeBackbone)
-	switch {
-	case !s.LinearProbe && !freezesBackbone || model.Head(s.Model, g) != "":
-		return nil
-	case s.LinearProbe:
+	if s.LinearProbe && !model.HasLinearHead(s.Model, g) {
 		return fmt.Errorf("%w: %s %s, so the linear probe has no head to fit: export it without that step, or add --linear-probe=false",
 			job.ErrConfig, s.Model, noHead)
+	}
+	// With a structure, backbone may name a module.
+	if g.HasStructure() || !slices.Contains(s.FreezePatterns(), job.FreezeBackbone) || model.Head(s.Model, g) != "" {
+		return nil
 	}
 	return fmt.Errorf("%w: %s %s, so --freeze backbone would freeze every layer: export it without that step, or name the layers to freeze",
 		job.ErrConfig, s.Model, noHead)

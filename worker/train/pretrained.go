@@ -24,6 +24,9 @@ func ReadInit(spec job.Spec, ckpt *checkpoint.State) (n network.Network, err err
 			return n, fmt.Errorf("%s: %w", spec.Model, err)
 		}
 	}
+	if ckpt, err = network.MatchState(graph, ckpt); err != nil {
+		return n, fmt.Errorf("start from %s: %w", spec.Init, err)
+	}
 	return network.FromState(network.File{Path: spec.Init, Arch: spec.Model}, graph, ckpt), nil
 }
 
@@ -71,7 +74,7 @@ func (st *State) loadPretrained(s *ops.Scope, ckpt *checkpoint.State) error {
 	}
 	if spec.LinearProbe { // The probe replaces the head, so messages about the head would mislead.
 		note = ""
-		for _, head := range st.Model.Heads() {
+		for _, head := range model.Heads(spec.Model, st.Model.Graph()) {
 			skipped = slices.DeleteFunc(skipped, func(line string) bool { return strings.HasPrefix(line, head+".") })
 		}
 	}
@@ -101,8 +104,8 @@ func (st *State) warnOfMissingHead(saved, current []string) {
 // remapHead reorders the rows of the head in n.Arrays to match the dataset's classes, current, by name. Classes that n
 // lacks keep the model's initial values. It returns a message for the log, or "" if nothing was remapped.
 func (st *State) remapHead(n network.Network, current []string) (string, error) {
-	head, saved := network.HeadArrays(st.Model.Heads(), n.Arrays), n.Classes
-	if _, hasHead := head[st.Model.Head()+".weight"]; !hasHead || saved == nil || slices.Equal(saved, current) {
+	head, saved := network.HeadArrays(st.Model.HeadLayers(), n.Arrays), n.Classes
+	if len(head) == 0 || saved == nil || slices.Equal(saved, current) {
 		return "", nil
 	}
 	savedRow := make(map[string]int, len(saved))
@@ -111,6 +114,9 @@ func (st *State) remapHead(n network.Network, current []string) (string, error) 
 	}
 	for name, a := range head {
 		p := findParam(st.Model, name)
+		if p == nil {
+			st.env.Log("init", name+" is frozen, so its classes are matched to the dataset's by position, not by name", true)
+		}
 		sameRowShape := p != nil && slices.Equal(p.Shape[1:], a.Shape[1:])
 		isFloat32 := int64(len(a.Data)) == 4*ops.Numel(a.Shape)
 		if !sameRowShape || !isFloat32 {

@@ -82,7 +82,7 @@ func copyValidatedWeights(st *State) (weights []checkpoint.Tensor, err error) {
 				state.Optimizer = append(state.Optimizer, checkpoint.Tensor{Name: t.Name, Shape: t.Shape, DType: checkpoint.F32, Data: t.Data})
 			}
 		}
-		weights = network.ValidationWeights(&state)
+		weights = network.CompleteStateDict(st.Model.Graph(), network.ValidationWeights(&state)) // aliases take the EMA too
 		for _, b := range reader.buffers {
 			b.Attach(weights)
 		}
@@ -129,18 +129,29 @@ func (st *State) modelTensors(read optim.Reader) ([]checkpoint.Tensor, error) {
 				return nil, err
 			}
 			out = append(out, checkpoint.Tensor{Name: p.Name, DType: checkpoint.F32, Shape: p.Shape, Data: bytes})
-			if layer, ok := strings.CutSuffix(p.Name, runningVarSuffix); ok {
-				batches := st.updates()
-				if f == st.Model.Fixed {
-					batches = 0
-				}
-				out = append(out, int64Tensor(layer+network.BatchesSuffix, batches))
-			}
 		}
 	}
-	out = append(out, network.NamedConstants(st.Model.Graph())...)
-	sortByName(out)
-	return out, nil
+	return network.CompleteStateDict(st.Model.Graph(), append(out, st.batchCounters()...)), nil
+}
+
+// batchCounters returns the num_batches_tracked of each batch norm.
+func (st *State) batchCounters() (out []checkpoint.Tensor) {
+	updates := map[string]int{} // by running statistic; frozen ones have none
+	for _, p := range st.Model.Buffers.Params() {
+		updates[p.Name] = st.updates()
+	}
+	if g := st.Model.Graph(); g.HasStructure() {
+		for name, c := range g.Structure.Counters {
+			out = append(out, int64Tensor(name, c.Start+updates[c.Statistic]))
+		}
+		return out
+	}
+	for _, p := range slices.Concat(st.Model.Buffers.Params(), st.Model.Fixed.Params()) {
+		if layer, ok := strings.CutSuffix(p.Name, runningVarSuffix); ok {
+			out = append(out, int64Tensor(layer+network.BatchesSuffix, updates[p.Name]))
+		}
+	}
+	return out
 }
 
 // optimizerTensors returns the state of the optimizer, EMA, loss scaler, adversarial training and training method, sorted by name.

@@ -114,7 +114,7 @@ func NewExplainer(ctx context.Context, s *eval.Session, c Config) (x *Explainer,
 
 // detectTraits finds the network's layer types and map sizes by probing a forward pass of one image.
 func (n *probedNetwork) detectTraits(s *ops.Scope, in input.Spec, d ops.DType) {
-	n.traits.MapSizes = map[string]int64{}
+	n.traits.MapSizes, n.traits.DefaultLayer = map[string]int64{}, n.model.DefaultLayer()
 	s.NoGrad(func() {
 		c := s.Child()
 		defer c.Close()

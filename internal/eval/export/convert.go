@@ -76,6 +76,11 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 	if err != nil {
 		return Converted{}, fmt.Errorf("verify the converted checkpoint: %w", err)
 	}
+	var names []string
+	for _, t := range s.Model {
+		names = append(names, t.Name)
+	}
+	written = written.WithWrappers(names)
 	digest := checkpoint.Digest(written.Model)
 	if want := checkpoint.Digest(s.Model); digest != want {
 		return Converted{}, fmt.Errorf("verification failed: %s has weights with digest %s, but %s has %s: check the disk and memory",

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -210,8 +209,7 @@ func buildPortableState(ctx context.Context, n eval.Network) (state *checkpoint.
 		array := n.Arrays[name]
 		state.Model = append(state.Model, checkpoint.Tensor{Name: name, DType: checkpoint.F32, Shape: array.Shape, Data: array.Data})
 	}
-	state.Model = append(state.Model, network.NamedConstants(g)...)
-	slices.SortFunc(state.Model, func(a, b checkpoint.Tensor) int { return cmp.Compare(a.Name, b.Name) })
+	state.Model = network.CompleteStateDict(g, state.Model)
 	return state, nil
 }
 
