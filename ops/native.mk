@@ -79,6 +79,8 @@ $(BUILD)/libtorch:
 # An object depends on the flags in this file, and on the headers that its compiler recorded.
 OBJECTS    := $(OBJ)/gotorch-$(GOTORCH_AT).o $(OPS_OBJ) $(PIXEL_OBJ) $(CUDA_OBJ)
 $(OBJECTS): ops/native.mk
+# Without this rule, make would try to link kernels-avx2.d from kernels-avx2.d.o.
+$(OBJECTS:.o=.d): ;
 include $(wildcard $(OBJECTS:.o=.d))
 
 $(LIBTORCH)/lib/libtorch_cpu.so:
