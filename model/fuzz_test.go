@@ -26,6 +26,9 @@ func FuzzGraph(f *testing.F) {
 		`["div.Scalar","%7",2],["reshape","%1",[{"batch":1},{"patch":4},-1]],["random","%1","normal",true],["pad_same","%1",3,2,"-inf"]]}`
 	f.Add(strings.Replace(linear, "CONSTANT", constant, 1))
 	f.Add(twoHeads)
+	const structure = `"version":4,"structure":{"aliases":{"head.weight":"fc.weight"},"assumed":{"scale":0},"frozen":["fc.bias"],` +
+		`"heads":[{"weight":"fc.weight","bias":"fc.bias","features":"%3","axis":1}],"maps":[{"names":["in"],"value":"%2","layout":"NCHW"}]}`
+	f.Add(strings.NewReplacer("CONSTANT", constant, `"version":3`, structure).Replace(linear))
 	f.Fuzz(func(t *testing.T, text string) {
 		g, err := ReadGraph(text)
 		if err != nil {

@@ -208,7 +208,11 @@ func graphJSON(replacements ...string) string {
 func TestInvalidGraphsAreRejected(t *testing.T) {
 	for name, c := range map[string]struct{ text, want string }{
 		"no graph":            {"{", "unexpected"},
-		"later version":       {graphJSON(`"version":1`, `"version":4`), "upgrade mp"},
+		"later version":       {graphJSON(`"version":1`, `"version":5`), "upgrade mp"},
+		"no structure":        {graphJSON(`"version":1`, `"version":4`), "no structure"},
+		"unknown head":        {graphJSON(`"version":1`, `"version":4,"structure":{"heads":[{"weight":"x"}]}`), "corrupt structure"},
+		"unknown alias":       {graphJSON(`"version":1`, `"version":4,"structure":{"aliases":{"x":"y"}}`), "corrupt structure"},
+		"unknown layout":      {graphJSON(`"version":1`, `"version":4,"structure":{"maps":[{"names":["x"],"value":"%0","layout":"N"}]}`), "corrupt structure"},
 		"unknown operation":   {graphJSON(`"mean.dim"`, `"from_file"`), `"from_file"`},
 		"forward reference":   {graphJSON(`"%3"`, `"%4"`), "used before it is defined"},
 		"number for a tensor": {graphJSON(`"%3"`, `3`), "invalid argument"},

@@ -24,8 +24,8 @@ func TestExportedOperationsMatchPyTorch(t *testing.T) {
 		t.Fatalf("%v:\n%s", err, out)
 	}
 	e := readExported(t, filepath.Join(dir, "operations"))
-	if e.graph.Version != 3 || len(e.Cases) != e.graph.Classes {
-		t.Fatalf("version %d with %d cases for %d outputs, want version 3, which earlier releases refuse", e.graph.Version, len(e.Cases), e.graph.Classes)
+	if e.graph.Version != 4 || len(e.Cases) != e.graph.Classes {
+		t.Fatalf("version %d with %d cases for %d outputs, want version 4, which earlier releases refuse", e.graph.Version, len(e.Cases), e.graph.Classes)
 	}
 	withCPUScope(t, func(s *ops.Scope) error {
 		m, err := e.newModel(s, model.Options{DType: ops.Float64})

@@ -113,7 +113,7 @@ func (s *Scope) Wrap(memory []byte, d DType, channelsLast bool, shape ...int64) 
 	if s.err != nil {
 		return torch.Tensor{}
 	}
-	if want := Numel(shape) * int64(SizeOf(d)); want != int64(len(memory)) || want == 0 || len(shape) == 0 {
+	if want := Numel(shape) * int64(SizeOf(d)); want != int64(len(memory)) || want == 0 {
 		s.Fail(fmt.Errorf("wrap: %d bytes for shape %v of dtype %d, want %d", len(memory), shape, d, want))
 		return torch.Tensor{}
 	}
@@ -125,7 +125,7 @@ func (s *Scope) Wrap(memory []byte, d DType, channelsLast bool, shape ...int64) 
 	}
 	message := s.errorBuffer()
 	var t C.mp_tensor
-	status := C.mp_wrap(unsafe.Pointer(&memory[0]), C.int(d), (*C.int64_t)(&shape[0]), strides, C.int(len(shape)), &t, &message[0])
+	status := C.mp_wrap(unsafe.Pointer(&memory[0]), C.int(d), (*C.int64_t)(unsafe.SliceData(shape)), strides, C.int(len(shape)), &t, &message[0])
 	if status != C.MP_OK {
 		s.Fail(statusError(status, "wrap", message))
 		return torch.Tensor{}

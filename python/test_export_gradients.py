@@ -87,7 +87,7 @@ class Gradients(unittest.TestCase):
     def test_what_changes_no_gradient_is_dropped(self):
         net = Net(lambda net, x: hooked(lambda grad: None)(net, checkpoint(torch.sin, x, use_reentrant=True)))
         net.head.register_full_backward_hook(lambda *_: None)
-        self.assertEqual(convert(net).described["version"], 1)
+        self.assertNotIn("with_gradient", [op for op, *_ in convert(net).described["values"]])
 
     def test_weights_without_a_gradient_are_not_trained(self):
         with torch.no_grad():  # the caller's mode does not matter

@@ -4,6 +4,7 @@ import collections
 import copy
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -25,6 +26,7 @@ from safetensors.torch import load_file, save_model
 from torch import Tensor, nn
 from torchvision.transforms import Normalize
 
+RELEASED = pathlib.Path(__file__).resolve().parents[1] / "model/testdata/format1.safetensors"
 SIZE, CLASSES, LR = 16, 3, 0.5
 PIXELS = torch.randint(256, (6, SIZE, SIZE, 3), dtype=torch.uint8, generator=torch.Generator().manual_seed(0))
 IMAGES, LABELS = PIXELS.permute(0, 3, 1, 2) / 255, torch.arange(len(PIXELS)) % CLASSES
@@ -114,6 +116,11 @@ class Tensors(Case):
         self.check_update(net, self.train())
         self.check_update(net, self.train("--freeze backbone", "flag"))
 
+    def test_a_released_file_keeps_its_meaning(self) -> None:
+        """108791f8 exported the network above, whose frozen backbone it took to mean all layers but the last."""
+        before = load_file(shutil.copy(RELEASED, "net.safetensors"))
+        self.assertEqual([name for name, t in self.train().items() if not torch.equal(t, before[name])], ["head.2.bias", "head.2.weight"])
+
     def test_shared_tensors_are_returned_under_every_name(self) -> None:
         base = body(nn.Linear(8, 10))
         net = Net(lambda m, x: m.fc(m.features(x)), base=base, features=base[:-1], fc=nn.Linear(8, CLASSES), device_marker=nn.Parameter(torch.empty(0)))
@@ -160,7 +167,7 @@ class Tensors(Case):
         self.check_update(net, self.train())
 
     def test_a_batch_norm_over_the_tokens_gets_all_of_them(self) -> None:
-        last = Net(lambda m, x: (x + m.norm(x))[:, 0], norm=nn.BatchNorm1d(8))
+        last = Net(lambda m, x: (x + m.norm(x * m.scalar))[:, 0] * m.scalar, norm=nn.BatchNorm1d(8), scalar=nn.Parameter(torch.tensor(2.0)))
         self.export(net := nn.Sequential(nn.Conv2d(3, 8, 4, 4), nn.Flatten(2), last, nn.Linear(16, CLASSES)))
         self.check_update(net, self.train())
 

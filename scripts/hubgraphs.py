@@ -26,6 +26,13 @@ TRANSFORMERS: dict[str, dict[str, Any]] = {
 IGNORED = {"initializer_range", "out_features", "out_indices", "stage_names", "encoder_stride", "pooler_output_size", "pooler_act"}
 
 
+def for_earlier_releases(graph: dict[str, Any]) -> dict[str, Any]:
+    """The graph as format 2, so that older clusters still train it. They ignore the structure, and infer the same head."""
+    structure = graph["structure"]
+    assert not structure.keys() & {"aliases", "assumed", "frozen"} and len(structure["heads"]) == 1 and "side_step" not in graph
+    return graph | {"version": 2, "layers": {m["names"][0]: m["value"] for m in structure["maps"] if m["layout"] == "NCHW"}}
+
+
 def main(folder: pathlib.Path, names: list[str]) -> None:
     def save(name: str, content: object) -> None:
         (folder / f"{name}.json.gz").write_bytes(gzip.compress(json.dumps(content, separators=(",", ":")).encode(), mtime=0))
@@ -43,7 +50,7 @@ def main(folder: pathlib.Path, names: list[str]) -> None:
             pool = getattr(net, "global_pool", None)
             config = {"architecture": name, "model_args": {}, "global_pool": pool if isinstance(pool, str) else "avg"}
             required, about = ["architecture"], {}
-        save(name, {"config": config, "required": required, **about, "graph": graph_of(net, 224)[0]})
+        save(name, {"config": config, "required": required, **about, "graph": for_earlier_releases(graph_of(net, 224)[0])})
 
 
 if __name__ == "__main__":

@@ -127,7 +127,7 @@ func updateOptions() []Option {
 		{
 			Name: "freeze", Field: func(s *Spec) any { return &s.Freeze },
 			Help: "comma-separated layers to freeze, including their batch norm statistics, such as stem,layer1; backbone freezes " +
-				"all but the last layer; default: none",
+				"all but the last layer, or an exported network's module of that name; as-exported freezes what was frozen in PyTorch; default: none",
 			display: displayOwnLine, traits: AcceptsList,
 		},
 		{

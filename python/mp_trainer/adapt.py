@@ -9,7 +9,7 @@ from typing import Any
 import torch
 from torch import nn
 
-from .headless import has_named_head, restore_head
+from .headless import restore_head
 
 
 class Classifier(nn.Module):
@@ -21,6 +21,7 @@ class Classifier(nn.Module):
         self.classifier: nn.Module = nn.Identity()
         self.has_auxiliary_outputs = False
         self._has_placeholder = False
+        self._returns_hidden_states = False
         self._options = {"interpolate_pos_encoding": True} if "interpolate_pos_encoding" in inspect.signature(net.forward).parameters else {}
         self._in_eval = [m for m in net.modules() if not m.training] if net.training else []
 
@@ -29,6 +30,7 @@ class Classifier(nn.Module):
         if isinstance(out, Mapping) and "logits" in out:
             out = out["logits"]
         elif isinstance(out, Mapping) and "last_hidden_state" in out:
+            self._returns_hidden_states = True
             out = out["pooler_output"].flatten(1) if "pooler_output" in out else out["last_hidden_state"][:, 0]
         if self.training and isinstance(out, (tuple, list)):  # as in Inception. The check of evaluation mode confirms the choice
             out, self.has_auxiliary_outputs = out[0], any(other is not None for other in out[1:])
@@ -44,10 +46,9 @@ class Classifier(nn.Module):
 
     def add_head(self, images: torch.Tensor, features: int) -> bool:
         """Gives a feature extractor a linear layer with one output, which mp replaces for the dataset's classes. Returns whether it was one."""
-        net = self.net.get_base_model() if hasattr(self.net, "peft_config") and hasattr(self.net, "get_base_model") else self.net
         with torch.random.fork_rng(devices=[]):
             torch.manual_seed(0)
-            if getattr(net, "base_model", None) is net and not has_named_head(net):  # CLIP's classifier is its own base model too
+            if self._returns_hidden_states:
                 self.classifier = nn.Linear(features, 1)
             elif not restore_head(self, images):
                 return False

@@ -47,7 +47,7 @@ def restore_head(net: nn.Module, images: Tensor) -> bool:
     called = [m for m, *_ in calls]
     final = [m for m, returned, count in reversed(calls) if returned == shape and count == len(operations.names) and called.count(m) == 1]
     places = [(parent, name) for m in final for parent in net.modules() for name, child in parent._modules.items() if child is m]
-    named = [(parent, name) for parent, name in places if name in _HEAD_NAMES and not has_named_head(parent)]
+    named = [(parent, name) for parent, name in places if name in _HEAD_NAMES and not _has_named_head(parent)]
     last = operations.names[-1] if operations.names else ""
     declares_classes = any(getattr(m, "num_classes", None) == shape[1] for m in net.modules())
     returns_features = (last in _ACTIVATIONS or last.endswith("_norm")) and not declares_classes
@@ -63,7 +63,7 @@ def restore_head(net: nn.Module, images: Tensor) -> bool:
     return True
 
 
-def has_named_head(module: nn.Module) -> bool:
+def _has_named_head(module: nn.Module) -> bool:
     return any(name in ("fc", "head", "heads", "classifier") and next(child.parameters(), None) is not None for name, child in module.named_children())
 
 
