@@ -155,8 +155,8 @@ func fromJob(s *membership.State, j *membership.Job) *mppb.Job {
 	}
 	m := &mppb.Job{
 		Id: j.ID, State: states[j.State], Spec: j.Spec, Directory: j.Directory, Update: j.Update, Updates: j.Updates(),
-		EpochsDone: j.EpochsDone,
-		Submitted:  j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
+		EpochsDone: j.EpochsDone, Key: j.Key,
+		Submitted: j.Submitted, Started: j.Started, Ended: j.Ended, Reason: j.Reason, Outcome: fromOutcome(j.Outcome),
 		ImagesPerSecond: j.ImagesPerSecond, Decided: j.Resolution, MinWorkers: j.MinWorkers, MaxWorkers: j.MaxWorkers, Priority: j.Priority,
 		MixedDevices: j.MixedDevices, Arithmetic: j.Binding.Arithmetic, Data: fromDataset(j.Data), Waiting: s.Waiting(j),
 		Uid: j.UID(), Fingerprint: j.Fingerprint, Explicit: j.Explicit, Open: slices.Clone(j.AutoOptions), CoordinatorLevel: membership.Level,

@@ -63,8 +63,9 @@ func (c *Coordinator) newServer() *grpc.Server {
 			return handler(ctx, req)
 		}),
 		// Sessions are exempt from the idle timeout, because the leader detects their failure from
-		// heartbeats. So are tunnels to NATS.
-		grpc.ChainStreamInterceptor(client.StreamTimeout(10*timeoutUnit, mppb.Control_Session_FullMethodName, mppb.Cluster_Tunnel_FullMethodName)),
+		// heartbeats. So are tunnels to NATS and relays, which carry entire connections.
+		grpc.ChainStreamInterceptor(client.StreamTimeout(10*timeoutUnit,
+			mppb.Control_Session_FullMethodName, mppb.Cluster_Tunnel_FullMethodName, mppb.Cluster_Relay_FullMethodName)),
 		grpc.ChainStreamInterceptor(func(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 			// Without TLS, checkHello authenticates a session by its first message, and tells a
 			// rejected worker why.
@@ -96,14 +97,7 @@ func (c *clusterService) Tunnel(stream mppb.Cluster_TunnelServer) error {
 	if err != nil {
 		return status.Errorf(codes.Unavailable, "connect to the NATS server of coordinator %s: %v", c.cfg.ID, err)
 	}
-	go func() {
-		select {
-		case <-c.stopping:
-		case <-stream.Context().Done():
-		}
-		conn.Close()
-	}()
-	client.Splice(conn, stream)
+	c.spliceUntilStopped(conn, stream)
 	return nil
 }
 

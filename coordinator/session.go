@@ -178,7 +178,9 @@ func (c *controlService) receive(ctx context.Context, loop *leaderLoop, stream m
 		return status.Error(codes.InvalidArgument, "the session did not start with a Hello message")
 	}
 	s := newSession(toHello(h))
-	s.credential, s.capabilities = h.Pass, membership.Capabilities{Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector}
+	s.credential, s.capabilities = h.Pass, membership.Capabilities{
+		Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector, JobKey: h.JobKey, ExpectedWorkers: int(h.ExpectedWorkers),
+	}
 	hello <- s
 	if refusal := c.checkHello(ctx, h); refusal != nil {
 		s.refuse(refusal)

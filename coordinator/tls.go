@@ -96,6 +96,7 @@ func Permissions() map[string][]trust.Role {
 		mppb.Cluster_Revoke_FullMethodName:       nil,
 		mppb.Cluster_FollowLog_FullMethodName:    nil,
 		mppb.Cluster_Tunnel_FullMethodName:       trust.Roles(), // NATS decides who may publish
+		mppb.Cluster_Relay_FullMethodName:        readers,       // the destination checks each call
 		mppb.Coordinators_Compare_FullMethodName: nil,
 		mppb.Coordinators_Join_FullMethodName:    nil,
 		mppb.Coordinators_Add_FullMethodName:     nil,

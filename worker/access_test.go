@@ -62,6 +62,7 @@ func accessTable() map[string]map[string]string {
 			"/mp.v1.Cluster/Jobs":          readers,
 			"/mp.v1.Cluster/ListFiles":     readers,
 			"/mp.v1.Cluster/Probe":         clients,
+			"/mp.v1.Cluster/Relay":         readers,
 			"/mp.v1.Cluster/Revoke":        coordinators,
 			"/mp.v1.Cluster/Show":          readers,
 			"/mp.v1.Cluster/Status":        members,

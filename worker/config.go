@@ -38,6 +38,9 @@ type ClusterConfig struct {
 	Listen       string   // host:port for peers; port 0 selects a free one
 	Advertise    string   // host:port that peers dial; defaults to Listen, with Host in place of a wildcard address
 
+	JobKey          string // idempotency key of the only job to train; empty: any job
+	ExpectedWorkers uint32 // started together with this one; 0: unknown
+
 	Host       string // for display
 	Machine    string // identifies the machine: equal for all its workers, and unique otherwise
 	DeviceName string // "cpu:0", "cuda:1"; unique on a machine

@@ -33,6 +33,7 @@ type coordinatorOptions struct {
 	monitor          string // HOST:PORT for /healthz, /readyz and /metrics; empty disables them
 	checkpointCopies string
 	serveData        string
+	awaitRestore     bool
 	tracking         server.Tracking    // export of runs to MLflow
 	linger           time.Duration      // how long to keep serving after a shutdown signal, while workers leave
 	trust            client.Credentials // cluster secret and TLS settings
@@ -87,7 +88,8 @@ func (o *coordinatorOptions) addFlags(c *cobra.Command) {
 	f.IntVar(&o.config.ExpectedWorkers, "expect-workers", 0, "expected number of workers, used to choose --shards for jobs that do not set it; 0 uses the number connected when the job starts")
 	f.DurationVar(&o.config.StandbyAfter, "standby-after", 10*time.Second, "how long a job must be slower with a worker than without it before the worker is put on standby; 0 disables standby")
 	f.DurationVar(&o.config.FailAfter, "fail-after", d.FailAfter, "heartbeat timeout after which a process is considered failed; all other timeouts derive from it (see mp doctor)")
-	f.BoolVar(&o.config.StopWorkersWhenIdle, "dismiss", false, "make workers exit with code 0 once all jobs have ended, instead of waiting for more")
+	f.BoolVar(&o.config.StopWorkersWhenIdle, "dismiss", false, "make workers exit with code 0 once all jobs have ended, instead of waiting for more; a worker that joins after that waits two minutes for a job")
+	f.BoolVar(&o.awaitRestore, "await-restore", false, "if --data-dir has no raft log, wait until a backup is restored there instead of forming a new cluster")
 	f.DurationVar(&o.linger, "linger", 0, "on shutdown, wait up to this long for all workers to leave; for schedulers that signal all processes at once, such as scancel")
 	f.StringVar(&o.monitor, "monitor", "", health.MonitorHelp)
 	cli.AddCredentialFlags(&o.trust, f, "cluster secret, the same on every coordinator; workers and clients use it or a join token; default: none for a local cluster, otherwise generated and stored in --data-dir")
@@ -97,6 +99,9 @@ func (o *coordinatorOptions) addFlags(c *cobra.Command) {
 // folder in --data-dir. Without --id, ID is that of the peer with this node's address, or the
 // default if there are no peers.
 func (o *coordinatorOptions) complete() error {
+	if o.awaitRestore && o.trust.ClusterSecret() == "" { // a backup's secret is written after its raft log, too late for this process
+		return fmt.Errorf("%w: --await-restore requires the cluster secret: pass it in MP_TOKEN", job.ErrConfig)
+	}
 	peers, err := parsePeers(o.peers)
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/files"
 	"mp/coordinator/server"
+	"mp/internal/admin/backup"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/health"
 	"mp/internal/protocol/mppb"
@@ -49,12 +50,16 @@ func runServer(ctx context.Context, e *cli.Env, o coordinatorOptions, m *health.
 	if err := o.config.Validate(); err != nil {
 		return err
 	}
+	if o.awaitRestore && !backup.AwaitRestore(ctx, o.dataDir, log) {
+		return nil
+	}
 	if err := coordinator.CheckDataDir(o.config.DataDir); err != nil {
 		return err
 	}
 	if err := cli.CompleteTracking(e, &o.tracking); err != nil {
 		return err
 	}
+	e.WarnOfMissingProfile(o.checkpointCopies)
 	copies, err := server.NewCopyConfig(e.Lookup, o.checkpointCopies)
 	if err != nil {
 		return err

@@ -21,7 +21,7 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "restore FILE",
 		Short: "Restore a coordinator from a backup",
-		Long: "Verify a backup and recreate the directories of a coordinator that has lost its --data-dir. Then start the coordinator as before.\n\n" +
+		Long: "Verify a backup and recreate the directories of a coordinator that has lost its --data-dir. Then start the coordinator as before. If FILE is -, the backup is read from standard input.\n\n" +
 			"Jobs resume from the newest state in surviving workers, in --runs or in the backup, with bit-identical results. With several coordinators, " +
 			"restore all of them from the same file before starting any, and do not start any coordinator of the old cluster. Jobs submitted after the backup are lost, " +
 			"and so are later revocations of tokens if --runs was lost too.",
@@ -33,12 +33,12 @@ func newRestoreCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.DataDir, "data-dir", d.DataDir, "the coordinator's --data-dir; it must not contain a raft log")
 	f.StringVar(&o.RunsDir, "runs", d.RunsDir, "the coordinator's --runs; runs that are newer than the backup are kept")
 	f.StringVar(&peers, "peers", "", "new --peers of the coordinators; comma-separated ID=HOST:PORT; default: unchanged")
-	c.RunE = func(_ *cobra.Command, args []string) error {
+	c.RunE = func(c *cobra.Command, args []string) error {
 		list, err := parsePeers(peers)
 		if err != nil {
 			return err
 		}
-		o.File = args[0]
+		o.File, o.Stdin = args[0], c.InOrStdin()
 		for _, p := range list {
 			o.Nodes = append(o.Nodes, p.ID)
 		}

@@ -33,19 +33,21 @@ type workerOptions struct {
 	cache       cli.CacheOptions
 	// inheritedPacks names the packs inherited as file descriptors 3 (train), 4 (val) and 5 (--extra-data).
 	// They are not reopened by path, since the files may have been replaced.
-	inheritedPacks []string
-	listen         string
-	advertise      string
-	name           string
-	trust          client.Credentials // token and TLS settings
-	natsCreds      string
-	scratch        string
-	monitor        string
-	fault          string           // fault to inject in a drill, as KIND@UPDATE
-	localPaths     bool             // jobs may refer to local files; set by mp train
-	restart        bool             // run the worker in a supervised child process
-	supervised     bool             // file descriptor 3 is a pipe to the supervisor
-	watchdog       service.Watchdog // stops the worker after --coordinator-timeout without a coordinator
+	inheritedPacks  []string
+	listen          string
+	advertise       string
+	name            string
+	jobKey          string
+	expectedWorkers uint32
+	trust           client.Credentials // token and TLS settings
+	natsCreds       string
+	scratch         string
+	monitor         string
+	fault           string           // fault to inject in a drill, as KIND@UPDATE
+	localPaths      bool             // jobs may refer to local files; set by mp train
+	restart         bool             // run the worker in a supervised child process
+	supervised      bool             // file descriptor 3 is a pipe to the supervisor
+	watchdog        service.Watchdog // stops the worker after --coordinator-timeout without a coordinator
 
 	arithmetic     *arithmeticState // a CPU worker's supported arithmetics, kept across re-executions
 	arithmeticJSON string           // state passed by reexecute; empty in the first process
@@ -99,6 +101,8 @@ func (o *workerOptions) addFlags(c *cobra.Command) {
 	f.StringVar(&o.listen, "listen", "", "HOST:PORT to listen on for other workers; default: a free port on the interface that reaches the coordinator")
 	f.StringVar(&o.advertise, "advertise", "", "HOST:PORT at which other workers reach this one; default: --listen")
 	f.StringVar(&o.name, "name", "", "display name; default: host name and device")
+	f.StringVar(&o.jobKey, "job-key", "", "train only the job that is submitted with this --key, and exit with code 0 when it ends, or if it is not submitted within an hour; default: train any job")
+	f.Uint32Var(&o.expectedWorkers, "expect-workers", 0, "number of workers that are started together with this one, used to choose --shards; 0 leaves it to the coordinator's --expect-workers")
 	cli.AddCredentialFlags(&o.trust, f, cli.TokenHelp)
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
 	f.StringVar(&o.scratch, "scratch", "", "directory for checkpoints in transit and large snapshots; default: a temporary directory")

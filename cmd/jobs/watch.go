@@ -2,16 +2,14 @@ package jobs
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"log/slog"
 
 	"github.com/spf13/cobra"
 
 	"mp/cmd/cli"
 	"mp/internal/admin/watch"
+	"mp/internal/exitcode"
 	"mp/internal/job"
-	"mp/internal/metrics"
 	"mp/internal/shell"
 )
 
@@ -19,6 +17,7 @@ import (
 type watchOptions struct {
 	cluster   cli.ClusterFlags
 	natsCreds string
+	jobKey    string
 	history   int
 }
 
@@ -37,12 +36,16 @@ func NewWatchCommand(e *cli.Env) *cobra.Command {
 	o.cluster.Add(c)
 	c.Flags().IntVar(&o.history, "history", 5, "number of past steps, validations and events to show first, of each kind")
 	c.Flags().StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")
+	c.Flags().StringVar(&o.jobKey, "job-key", "", "follow the job that is submitted with this --key within --wait, and exit with code 85 if interrupted; default: select the job by ID")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		if o.history < 0 {
 			return fmt.Errorf("%w: --history %d: must not be negative", job.ErrConfig, o.history)
 		}
 		if len(args) == 0 {
 			return watchJob(c.Context(), e, o, "")
+		}
+		if o.jobKey != "" {
+			return fmt.Errorf("%w: pass either ID or --job-key", job.ErrConfig)
 		}
 		id, err := jobFinder{env: e, cluster: o.cluster}.find(c.Context(), args[0])
 		if err != nil {
@@ -53,47 +56,18 @@ func NewWatchCommand(e *cli.Env) *cobra.Command {
 	return c
 }
 
-// watchJob prints a job's events until the job ends or ctx is done. An empty id selects the running
-// job. It returns an error if the job does not succeed, but not if ctx is done first.
+// watchJob prints a job's events until the job ends or ctx is done. An empty id selects the job of
+// --job-key, or the running one. It returns an error if the job does not succeed.
 func watchJob(ctx context.Context, e *cli.Env, o watchOptions, id string) error {
-	w, err := watch.Open(ctx, watch.Options{
-		Cluster:   o.cluster.Target,
-		Job:       id,
-		NATSCreds: o.natsCreds,
-		History:   o.history,
-		Detailed:  e.Verbose || e.JSON,
-		Logger:    e.Logger(slog.LevelInfo),
-	})
-	if err != nil {
-		return err
+	id, err := e.WatchJob(ctx, watch.Options{Cluster: o.cluster.Target, Job: id, Key: o.jobKey, NATSCreds: o.natsCreds, History: o.history})
+	isInterrupted := err != nil && ctx.Err() != nil
+	if isInterrupted && o.jobKey != "" { // a scheduler would take exit code 0 for the job's success
+		return exitcode.ErrDrained
 	}
-	defer w.Close()
-	var out metrics.Sink = &jsonLinesSink{e}
-	if !e.JSON {
-		console := e.Console()
-		defer console.Close()
-		out = console
-	}
-	if err := w.Run(ctx, out); err == nil || ctx.Err() == nil {
+	if !isInterrupted || id == "" {
 		return err
 	}
 	fmt.Fprintf(e.Human(), "%s is still active; watch it again with: %s\n",
-		w.Job(), shell.Command("mp watch {} --coordinator {}", w.Job(), o.cluster.Coordinator))
+		id, shell.Command("mp watch {} --coordinator {}", id, o.cluster.Coordinator))
 	return nil
-}
-
-// jsonLinesSink prints each event, except progress events, as one line of JSON.
-type jsonLinesSink struct{ env *cli.Env }
-
-// Emit prints e. Write errors are ignored, so a closed output does not stop the watch; the next
-// signal does.
-func (l *jsonLinesSink) Emit(e metrics.Event) {
-	if e.Kind == metrics.KindProgress {
-		return
-	}
-	text, err := json.Marshal(e)
-	if err != nil {
-		return
-	}
-	fmt.Fprintf(l.env.Stdout, "%s\n", text)
 }

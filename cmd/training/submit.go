@@ -20,6 +20,7 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 	var cluster cli.ClusterFlags
 	var scheduling launch.Cluster
 	var config submit.Config
+	var outcome outcomeFlags
 	c := &cobra.Command{
 		Use:   "submit [DATA]",
 		Short: "Submit a training job to a cluster",
@@ -45,31 +46,35 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 		"upload DATA to the coordinators; with false, a worker's --data or --data-store, or a coordinator's --serve-data must provide it")
 	c.Flags().StringVar(&config.Key, "key", "",
 		"idempotency key; repeating a submission returns the existing job, and fails if its options or data differ; default: always create a new job")
-	c.RunE = func(c *cobra.Command, args []string) error {
+	outcome.add(c)
+	submitJob := func(args []string) (id string, err error) {
 		request, err := flags.buildRequest(e, args)
 		if err != nil {
-			return err
+			return "", err
 		}
 		request.Cluster = &scheduling
 		config.Host, config.Progress, config.Cluster = e.LaunchHost(), e.ByteProgress, cluster.Target
 		scheduling.NoUpload = !config.UploadData
 		plan, err := launch.Prepare(c.Context(), config.Host, request)
 		if err != nil {
-			return err
+			return "", err
 		}
 		defer plan.Data.Close()
 		// WorkersDataset stands for the dataset of the job's first worker.
 		if plan.Spec.Data == launch.WorkersDataset && c.Flags().Changed("upload") {
-			return fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
+			return "", fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
 		}
 		for _, note := range plan.Notes {
 			fmt.Fprintln(e.Human(), note)
 		}
 		result, err := submit.Run(c.Context(), config, plan)
 		if err != nil {
-			return err
+			return "", err
 		}
-		return printSubmission(e, result, plan.Sources, cluster.Coordinator)
+		return result.Job.ID, printSubmission(e, result, plan.Sources, cluster.Coordinator)
+	}
+	c.RunE = func(c *cobra.Command, args []string) error {
+		return outcome.run(c.Context(), e, cluster.Target, config.Key, func() (string, error) { return submitJob(args) })
 	}
 	return c
 }

@@ -31,13 +31,13 @@ func (j *Job) hasAutoOptions() bool { return j.AutoShards || len(j.AutoOptions) 
 // more. It waits until none has become ready for the Gather timeout or, if a number is expected,
 // until that is reached, and at most for the Expect timeout. It returns the text of the wait
 // reason, which ends with purpose, or "" if the job should start now.
-func (l *Leader) waitForMoreWorkers(now time.Duration, ready int, purpose string) string {
+func (l *Leader) waitForMoreWorkers(now time.Duration, j *Job, ready int, purpose string) string {
 	if l.gatheringSince == 0 {
 		l.gatheringSince = max(now, 1)
 	}
 	latest := l.gatheringSince + l.config.Timeouts.Expect
 	due, reason := min(l.lastReadyAt+l.config.Timeouts.Gather, latest), "waiting briefly for more workers "
-	if n := l.config.ExpectedWorkers; n > 0 {
+	if n := l.countExpectedWorkers(j); n > 0 {
 		if ready >= n {
 			return ""
 		}
@@ -65,7 +65,7 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 		return start
 	}
 	var suitable []Hello
-	expected := l.config.ExpectedWorkers
+	expected := l.countExpectedWorkers(j)
 	for i, p := range l.peerList {
 		if h := p.worker.Hello; o.fits[i] != fitNone {
 			// A worker that must restart with another instruction set may lose its processor's fast number formats.
@@ -73,7 +73,7 @@ func (l *Leader) buildStart(s *State, r request, o *choice, g grant) *Start {
 				h.Processor = start.Binding.Arithmetic
 			}
 			suitable = append(suitable, h)
-		} else if p.deviceFit(j, start.Binding) == fitNone { // it has arrived, but has another type of device
+		} else if p.mayTrain(j) && p.deviceFit(j, start.Binding) == fitNone { // it has arrived, but has another type of device
 			expected--
 		}
 	}

@@ -30,15 +30,13 @@ func isBeingRemoved(removals []pendingRemoval, worker uint64) bool {
 // findRemovals returns the workers to remove from the cluster, in order of detection, and records their failures.
 func (l *Leader) findRemovals(now time.Duration, s *State) []pendingRemoval {
 	hasWork := slices.ContainsFunc(s.Jobs, func(j *Job) bool { return !j.State.Ended() })
-	// With Dismiss, the workers are released once all jobs have ended.
-	dismiss := l.config.Dismiss && s.JobCount > 0 && !hasWork
 	upgradeSaved := l.findOutdatedJob(s) == nil
 	var removals []pendingRemoval
 	for _, p := range l.peerList {
 		w := p.worker
 		r := l.detectFailure(now, w, p, s)
 		if r.leave == nil && p.memberOf == nil { // a healthy worker must first be out of its view
-			r.leave = l.orderlyLeave(p, upgradeSaved, dismiss)
+			r.leave = l.orderlyLeave(p, upgradeSaved, l.isSurplus(now, s, p, hasWork))
 		}
 		if r.leave == nil {
 			continue
@@ -59,7 +57,7 @@ func (l *Leader) findRemovals(now time.Duration, s *State) []pendingRemoval {
 // orderlyLeave returns the Leave for a healthy worker outside any view that is draining, outdated
 // or no longer needed, or nil. A draining worker stays while its job must still save the state that
 // it has (holdForSave). upgradeSaved is true if no active job still has workers of another version,
-// and dismiss if all workers are to be released.
+// and dismiss if this worker is to be released.
 func (l *Leader) orderlyLeave(p *peer, upgradeSaved, dismiss bool) *Leave {
 	switch {
 	case p.status.Leaving && (p.ownedBy == nil || !p.ownedBy.holdForSave):

@@ -53,6 +53,7 @@ type peer struct {
 	slowLogged      bool
 	setAsideLogged  bool
 	leavingAt       time.Duration // when it requested to leave, or last made progress since
+	awaitsJobSince  time.Duration // when it began to wait for a submission; 0: it has not
 	shardlessSince  time.Duration // when it lost all shards for being slow; 0: it has not
 	shardlessCount  int           // how often that has happened
 

@@ -42,6 +42,9 @@ type Capabilities struct {
 	Prepares    bool     // it replies to a Need with Prepared
 	Arithmetics []string // that it can restart with, newest first
 	TestVector  string   // hash of the result of a fixed computation
+
+	JobKey          string // idempotency key of the only job that it trains; empty: any job
+	ExpectedWorkers int    // started together with it; 0: unknown
 }
 
 // Need is a job that a worker should prepare for, by getting its dataset.
@@ -233,7 +236,7 @@ func (l *Leader) updateNeeds(now time.Duration) {
 		queued := 0
 		for _, j := range l.jobs {
 			b := l.requiredBinding(j)
-			if j.State == JobQueued && queued >= maxNeeds {
+			if j.State == JobQueued && queued >= maxNeeds || !p.mayTrain(j) {
 				continue
 			}
 			if p.deviceFit(j, b) == fitNone && p.status.Job != j.ID {
@@ -268,7 +271,7 @@ func (l *Leader) matchWorkers(now time.Duration, s *State, j *Job) (r request, c
 	jc, fits := l.controllers[j.ID], make([]fitness, len(l.peerList))
 	wanted := l.findWantedDevice(j)
 	for i, p := range l.peerList {
-		if !p.isAvailable() || !wanted.accepts(p) || l.isOtherVersion(p.worker.Hello.Version) && jc == nil {
+		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) || l.isOtherVersion(p.worker.Hello.Version) && jc == nil {
 			continue
 		}
 		fits[i] = l.dataFit(now, p, j, &r.data)
@@ -366,12 +369,15 @@ const otherDeviceRemedy = "; start such a worker, or continue as a new job with 
 func (l *Leader) explainMismatch(j *Job, b Binding) (WaitReason, string) {
 	wanted := l.findWantedDevice(j)
 	reason := wanted.describeWait()
+	if len(l.peerList) > 0 && !slices.ContainsFunc(l.peerList, func(p *peer) bool { return p.mayTrain(j) }) {
+		return WaitWorkers, "waiting for workers; those that are connected belong to other jobs (--job-key)"
+	}
 	for _, p := range l.peerList {
 		x, h := p.preparedFor(j), &p.worker.Hello
 		if p.connected && p.isSetAside() {
 			reason = "waiting for workers that can train it; " + p.describeSetAside()
 		}
-		if !p.isAvailable() || !wanted.accepts(p) || l.isOtherVersion(h.Version) {
+		if !p.isAvailable() || !p.mayTrain(j) || !wanted.accepts(p) || l.isOtherVersion(h.Version) {
 			continue
 		}
 		switch {

@@ -54,9 +54,9 @@ func (l *Leader) scanQueue(now time.Duration, s *State, requests []request, dema
 			blocked, l.queueDirty = true, true
 		default:
 			if j.hasAutoOptions() && (j.MaxWorkers == 0 || capable < d.max) {
-				reason = l.waitForMoreWorkers(now, capable, "before choosing the automatic options")
+				reason = l.waitForMoreWorkers(now, j, capable, "before choosing the automatic options")
 			} else if skipped { // a cluster that is still starting keeps the order of its jobs
-				reason = l.waitForMoreWorkers(now, capable, "before passing earlier jobs")
+				reason = l.waitForMoreWorkers(now, j, capable, "before passing earlier jobs")
 			}
 			if reason == "" {
 				return append(out, Command{Start: l.buildStart(s, r, o, g)})

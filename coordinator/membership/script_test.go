@@ -124,7 +124,7 @@ func (s *testCluster) exec(args []string) error {
 		s.converge()
 	case "worker":
 		// NAME... [host=] [device=] [images=] [classes=] [speed=seconds] [arith=] [offers=A,B]
-		// [vector=] [lacks=hash] [replica=hash] [unsaving=yes] ...: starts or restarts workers
+		// [vector=] [lacks=hash] [replica=hash] [unsaving=yes] [key=] [expect=N] ...: starts or restarts workers
 		for _, name := range words {
 			s.startWorker(name, o)
 		}
@@ -174,7 +174,7 @@ func (s *testCluster) exec(args []string) error {
 		for _, a := range s.workers {
 			a.skew = 0
 		}
-	case "submit": // [shards=] [batch=] [epochs=] [min=] [name=] [train=hash] [open=yes] [max=] [priority=] [mixed=yes] [device=] [reshard=]
+	case "submit": // [shards=] [batch=] [epochs=] [min=] [name=] [train=hash] [open=yes] [max=] [priority=] [mixed=yes] [device=] [reshard=] [key=]
 		spec := fmt.Sprintf(`{"shards":%d,"batch-size":%d,"epochs":%d,"name":%q,"keep-checkpoints":2}`,
 			atoi(o["shards"], 4), atoi(o["batch"], 10), atoi(o["epochs"], 2), o["name"])
 		if o["device"] != "" {
@@ -183,7 +183,7 @@ func (s *testCluster) exec(args []string) error {
 		if o["reshard"] != "" {
 			spec = `{"reshard-after":"` + o["reshard"] + `",` + spec[1:]
 		}
-		submit := &Submit{Spec: json.RawMessage(spec), MinWorkers: uint32(atoi(o["min"], 0)), Data: Dataset{TrainSHA256: o["train"]}}
+		submit := &Submit{Spec: json.RawMessage(spec), Key: o["key"], MinWorkers: uint32(atoi(o["min"], 0)), Data: Dataset{TrainSHA256: o["train"]}}
 		submit.Sharing = Sharing{MaxWorkers: uint32(atoi(o["max"], 0)), Priority: int32(atoi(o["priority"], 0)), MixedDevices: o["mixed"] != ""}
 		if o["open"] != "" {
 			submit.AutoShards, submit.AutoOptions = true, []string{"precision"}

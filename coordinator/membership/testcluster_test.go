@@ -152,7 +152,10 @@ func (s *testCluster) sendHello(a *testWorker) {
 	}
 	a.session = s.leader.Connected(s.now, a.id)
 	if offers := a.options["offers"]; offers != "" {
-		s.leader.SetCapabilities(a.id, Capabilities{Prepares: true, Arithmetics: strings.Split(offers, ","), TestVector: a.options["vector"]})
+		s.leader.SetCapabilities(a.id, Capabilities{
+			Prepares: true, Arithmetics: strings.Split(offers, ","), TestVector: a.options["vector"],
+			JobKey: a.options["key"], ExpectedWorkers: atoi(a.options["expect"], 0),
+		})
 	}
 	a.status.View = 0
 	if a.status.Phase == Loading {

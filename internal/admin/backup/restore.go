@@ -1,7 +1,10 @@
 package backup
 
 import (
+	"context"
 	"fmt"
+	"io"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,7 +17,8 @@ import (
 
 // RestoreOptions name a backup and the directories of the coordinator to restore.
 type RestoreOptions struct {
-	File    string
+	File    string // "-" reads Stdin
+	Stdin   io.Reader
 	DataDir string
 	RunsDir string
 	Nodes   []string // IDs of the new coordinators; nil: those in the backup
@@ -36,7 +40,7 @@ type Restored struct {
 // Restore verifies a backup and recreates a coordinator's directories from it. It writes the
 // backup's cluster secret, unless DataDir already has one.
 func Restore(o RestoreOptions) (Restored, error) {
-	f, err := os.Open(o.File)
+	f, err := o.openBackup()
 	if err != nil {
 		return Restored{}, fmt.Errorf("restore: %w", err)
 	}
@@ -57,4 +61,46 @@ func Restore(o RestoreOptions) (Restored, error) {
 		DataDir: o.DataDir, Jobs: out.Jobs, Files: out.Files, Secret: out.Secret != "",
 		Coordinators: out.Nodes, Newer: out.Newer, MissingPacks: out.MissingPacks, BackupTime: out.Time,
 	}, nil
+}
+
+// openBackup opens the backup, which is read twice. So standard input is first copied to a nameless file in DataDir.
+func (o RestoreOptions) openBackup() (*os.File, error) {
+	if o.File != "-" {
+		return os.Open(o.File)
+	}
+	if err := os.MkdirAll(o.DataDir, 0o700); err != nil {
+		return nil, err
+	}
+	f, err := os.CreateTemp(o.DataDir, ".backup-")
+	if err != nil {
+		return nil, err
+	}
+	if err = os.Remove(f.Name()); err == nil {
+		_, err = io.Copy(f, o.Stdin)
+	}
+	if err == nil {
+		_, err = f.Seek(0, io.SeekStart)
+	}
+	if err != nil {
+		f.Close()
+		return nil, err
+	}
+	return f, nil
+}
+
+// AwaitRestore blocks until dataDir has a raft log, which Restore creates atomically. It returns false if ctx is done first.
+func AwaitRestore(ctx context.Context, dataDir string, log *slog.Logger) bool {
+	for isFirst := true; ; isFirst = false {
+		if entries, _ := os.ReadDir(filepath.Join(dataDir, rundir.RaftFolder)); len(entries) > 0 {
+			return true
+		}
+		if isFirst {
+			log.Warn("waiting for a backup to be restored (--await-restore)", "directory", dataDir)
+		}
+		select {
+		case <-time.After(200 * time.Millisecond):
+		case <-ctx.Done():
+			return false
+		}
+	}
 }

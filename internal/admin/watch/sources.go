@@ -214,7 +214,7 @@ func (w *Watcher) findNATSServers(ctx context.Context) map[string][]string {
 	} else {
 		var mu sync.Mutex
 		var wg sync.WaitGroup
-		for _, node := range cluster.Nodes { // concurrently: one that is down takes a second
+		for _, node := range cluster.Nodes { // concurrently: one that is down takes nodeTimeout
 			wg.Go(func() {
 				url := w.queryNATSURL(ctx, node)
 				mu.Lock()
@@ -231,9 +231,11 @@ func (w *Watcher) findNATSServers(ctx context.Context) map[string][]string {
 // queryNATSURL returns the URL of one coordinator's NATS server, or "" if it has none or does not
 // respond.
 func (w *Watcher) queryNATSURL(ctx context.Context, node string) string {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, w.nodeTimeout)
 	defer cancel()
-	leader, err := client.NewClient(client.ClientConfig{Addresses: []string{node}, Token: w.clientConfig.Token, Dial: w.clientConfig.Dial})
+	leader, err := client.NewClient(client.ClientConfig{
+		Addresses: []string{node}, Token: w.clientConfig.Token, Dial: w.clientConfig.Dial, FailAfter: w.nodeTimeout,
+	})
 	if err != nil {
 		return ""
 	}

@@ -25,6 +25,7 @@ import (
 type Options struct {
 	Cluster   client.Target // the coordinators' addresses, the credentials (Trust) and a timeout (Wait)
 	Job       string        // empty: the running job, else the first in the queue
+	Key       string        // if set, selects the job by its idempotency key instead
 	NATSCreds string        // credentials file for an external NATS server; may be empty
 	History   int           // past events to show first, of each kind
 	Detailed  bool          // also emit worker and goodput events
@@ -38,7 +39,8 @@ type Watcher struct {
 	client       *client.Client
 	nats         server.NATSAccess
 	log          *slog.Logger
-	id           string // the job's name, such as job-1; the protocol calls it Id
+	nodeTimeout  time.Duration // for connecting to one coordinator; longer if finding the job was slow, as through a relay
+	id           string        // the job's name, such as job-1; the protocol calls it Id
 
 	initial    *mppb.Job // its state when Open returned
 	isUncopied bool      // it has stopped waiting for its copy; set by pollJob
@@ -68,27 +70,25 @@ type receivedEvent struct {
 
 // Open connects to the cluster and finds the job. Close the result.
 func Open(ctx context.Context, o Options) (*Watcher, error) {
-	addresses, err := client.ParseAddresses(o.Cluster.Coordinator)
-	if err != nil {
-		return nil, err
-	}
 	identity, err := o.Cluster.Identity(ctx, trust.Client, trust.Viewer)
 	if err != nil {
 		return nil, err
 	}
 	w := newWatcher(o)
 	w.nats = server.NATSAccess{File: o.NATSCreds, Trust: identity}
-	w.clientConfig = client.ClientConfig{
-		Addresses: addresses, Token: o.Cluster.Trust.RPCToken(identity), Dial: client.Dialer(identity, trust.Coordinator),
+	if w.clientConfig, err = o.Cluster.ConfigOf(identity); err != nil {
+		return nil, err
 	}
 	if w.client, err = client.NewClient(w.clientConfig); err != nil {
 		return nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
 	}
 	w.stopRenewal = client.StartRenewal(identity, w.log)
+	start := time.Now()
 	if w.initial, err = w.findJob(ctx); err != nil {
 		w.Close()
 		return nil, err
 	}
+	w.nodeTimeout = min(max(time.Second, 2*time.Since(start)), searchInterval)
 	return w, nil
 }
 
@@ -130,28 +130,30 @@ func (w *Watcher) Run(ctx context.Context, out metrics.Sink) error {
 	return nil
 }
 
-// findJob looks up the job that w.id names. If w.id is empty, it chooses one with pickJob and sets
+// findJob looks up the job that w.id or the key names. Otherwise it chooses one with pickJob and sets
 // w.id. It gives up after Cluster.Wait.
 func (w *Watcher) findJob(ctx context.Context) (*mppb.Job, error) {
 	ctx, cancel := context.WithTimeout(ctx, w.opts.Cluster.Wait)
 	defer cancel()
+	if w.opts.Key != "" {
+		return w.awaitKey(ctx)
+	}
 	if w.id != "" {
-		d, err := client.ShowJob(ctx, w.client, w.id)
+		var d *mppb.JobDetail
+		err := client.CallLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) (err error) {
+			d, err = c.Show(ctx, &mppb.JobName{Id: w.id})
+			return err
+		})
 		if err != nil {
 			return nil, fmt.Errorf("watch %s: %w", w.id, err)
 		}
 		return d.Job, nil
 	}
-	var reply *mppb.JobsReply
-	err := client.CallLeader(ctx, w.client, func(ctx context.Context, c mppb.ClusterClient) error {
-		var err error
-		reply, err = c.Jobs(ctx, &mppb.JobsRequest{})
-		return err
-	})
+	jobs, err := w.listJobs(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("watch: %w", err)
+		return nil, err
 	}
-	j := pickJob(reply.Jobs)
+	j := pickJob(jobs)
 	if j == nil {
 		return nil, fmt.Errorf("%w: no running or queued job; `mp jobs` lists all jobs, and `mp submit` submits one", client.ErrRefused)
 	}

@@ -32,6 +32,7 @@ const (
 	ProtocolKey   = "mp-protocol" // mppb.Protocol, sent with every call
 	CredentialKey = "mp-pass"     // worker credential; see WithCredential
 	PeerKey       = "mp-peer"     // shared secret that authenticates workers to each other
+	RelayKey      = "mp-relay"    // address of the coordinator to which a Relay call connects
 )
 
 // WithCredential returns a context whose RPCs carry a worker's credential, the proof of its ID that
@@ -87,20 +88,25 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	if cfg.FailAfter == 0 {
-		cfg.FailAfter = time.Second
+	return &Client{cfg: cfg.withDefaults(), conns: map[string]*clientConn{}}, nil
+}
+
+// withDefaults returns a copy of c in which the optional fields are set.
+func (c ClientConfig) withDefaults() ClientConfig {
+	if c.FailAfter == 0 {
+		c.FailAfter = time.Second
 	}
-	if cfg.Dial == nil {
-		cfg.Dial = trust.DialTCP
-		if cfg.Token == "" {
-			cfg.Dial = dialSameUser
+	if c.Dial == nil {
+		c.Dial = trust.DialTCP
+		if c.Token == "" {
+			c.Dial = dialSameUser
 		}
 	}
-	if cfg.Logger == nil {
-		cfg.Logger = slog.New(slog.DiscardHandler)
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	cfg.Addresses = slices.Clone(cfg.Addresses)
-	return &Client{cfg: cfg, conns: map[string]*clientConn{}}, nil
+	c.Addresses = slices.Clone(c.Addresses)
+	return c
 }
 
 // dialSameUser dials plain TCP, but rejects a local server of another user. Without a token,
@@ -153,7 +159,7 @@ func (c *Client) Do(ctx context.Context, f func(ctx context.Context, conn grpc.C
 			conn.resetBackoff()
 		}
 		start := time.Now()
-		err = f(metadata.AppendToOutgoingContext(ctx, c.metadata()...), conn)
+		err = f(metadata.AppendToOutgoingContext(ctx, c.cfg.metadata()...), conn)
 		if time.Since(start) > c.cfg.FailAfter && conn.hasResponded() {
 			retry.reset()
 		}
@@ -222,10 +228,10 @@ func annotateError(address string, err error) error {
 	return err
 }
 
-func (c *Client) metadata() []string {
+func (c ClientConfig) metadata() []string {
 	kv := []string{ProtocolKey, fmt.Sprint(mppb.Protocol)}
-	if c.cfg.Token != "" {
-		kv = append(kv, TokenKey, c.cfg.Token)
+	if c.Token != "" {
+		kv = append(kv, TokenKey, c.Token)
 	}
 	return kv
 }

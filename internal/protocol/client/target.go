@@ -3,11 +3,9 @@ package client
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 	"time"
 
-	"mp/internal/job"
 	"mp/internal/protocol/mppb"
 	"mp/internal/protocol/trust"
 )
@@ -88,13 +86,20 @@ func (t Target) Identity(ctx context.Context, roles ...trust.Role) (*trust.Ident
 // ClientOf returns a client that authenticates with identity, which is nil without TLS. The caller
 // must close it.
 func (t Target) ClientOf(identity *trust.Identity) (*Client, error) {
-	all, err := ParseAddresses(t.Coordinator)
+	config, err := t.ConfigOf(identity)
 	if err != nil {
 		return nil, err
 	}
-	leader, err := NewClient(ClientConfig{Addresses: all, Token: t.Trust.RPCToken(identity), Dial: Dialer(identity, trust.Coordinator)})
+	return NewClient(config)
+}
+
+// ConfigOf returns the configuration of ClientOf. Its Dial reaches every coordinator through any of t.Coordinator.
+func (t Target) ConfigOf(identity *trust.Identity) (ClientConfig, error) {
+	all, err := ParseAddresses(t.Coordinator)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", job.ErrConfig, err)
+		return ClientConfig{}, err
 	}
-	return leader, nil
+	config := ClientConfig{Addresses: all, Token: t.Trust.RPCToken(identity), Dial: Dialer(identity, trust.Coordinator)}
+	config.Dial = relayDialer{direct: config.withDefaults(), identity: identity}.dial
+	return config, nil
 }

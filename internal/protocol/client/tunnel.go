@@ -52,7 +52,7 @@ func (c *Client) Tunnel(ctx context.Context, address string) (nats net.Conn, err
 	return nats, err
 }
 
-// ChunkStream is either end of a Tunnel call.
+// ChunkStream is either end of a Tunnel or Relay call.
 type ChunkStream interface {
 	Send(*mppb.Chunk) error
 	Recv() (*mppb.Chunk, error)

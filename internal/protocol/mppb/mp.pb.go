@@ -917,13 +917,15 @@ type Hello struct {
 	MachineCores uint32 `protobuf:"varint,17,opt,name=machine_cores,json=machineCores,proto3" json:"machine_cores,omitempty"` // processors of the whole machine; more than cores: those are this worker's alone
 	DeviceUuid   string `protobuf:"bytes,18,opt,name=device_uuid,json=deviceUuid,proto3" json:"device_uuid,omitempty"`        // of a GPU: it replaces device in claims, since a GPU's number depends on which ones a process sees
 	// Versions of the GPU's libraries, such as "9.19.0". Workers of a job that report one must agree. Empty: unknown, or a CPU.
-	Cudnn         string   `protobuf:"bytes,19,opt,name=cudnn,proto3" json:"cudnn,omitempty"`
-	Cublas        string   `protobuf:"bytes,20,opt,name=cublas,proto3" json:"cublas,omitempty"`
-	Prepares      bool     `protobuf:"varint,21,opt,name=prepares,proto3" json:"prepares,omitempty"`                      // it understands Needs and switch_to. Otherwise it trains only on data, with arithmetic
-	Arithmetics   []string `protobuf:"bytes,22,rep,name=arithmetics,proto3" json:"arithmetics,omitempty"`                 // that it can switch to, best first, including the current one; empty for a GPU
-	TestVector    string   `protobuf:"bytes,23,opt,name=test_vector,json=testVector,proto3" json:"test_vector,omitempty"` // hash of a fixed computation with the current arithmetic; workers of a job must agree. Empty: unknown
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Cudnn           string   `protobuf:"bytes,19,opt,name=cudnn,proto3" json:"cudnn,omitempty"`
+	Cublas          string   `protobuf:"bytes,20,opt,name=cublas,proto3" json:"cublas,omitempty"`
+	Prepares        bool     `protobuf:"varint,21,opt,name=prepares,proto3" json:"prepares,omitempty"`                                      // it understands Needs and switch_to. Otherwise it trains only on data, with arithmetic
+	Arithmetics     []string `protobuf:"bytes,22,rep,name=arithmetics,proto3" json:"arithmetics,omitempty"`                                 // that it can switch to, best first, including the current one; empty for a GPU
+	TestVector      string   `protobuf:"bytes,23,opt,name=test_vector,json=testVector,proto3" json:"test_vector,omitempty"`                 // hash of a fixed computation with the current arithmetic; workers of a job must agree. Empty: unknown
+	JobKey          string   `protobuf:"bytes,24,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`                             // SubmitRequest.key of the only job that it trains; empty: any job
+	ExpectedWorkers uint32   `protobuf:"varint,25,opt,name=expected_workers,json=expectedWorkers,proto3" json:"expected_workers,omitempty"` // started together with it; 0: unknown
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -1115,6 +1117,20 @@ func (x *Hello) GetTestVector() string {
 		return x.TestVector
 	}
 	return ""
+}
+
+func (x *Hello) GetJobKey() string {
+	if x != nil {
+		return x.JobKey
+	}
+	return ""
+}
+
+func (x *Hello) GetExpectedWorkers() uint32 {
+	if x != nil {
+		return x.ExpectedWorkers
+	}
+	return 0
 }
 
 // Dataset identifies images by content.
@@ -2744,6 +2760,7 @@ type Job struct {
 	Open             []string               `protobuf:"bytes,32,rep,name=open,proto3" json:"open,omitempty"`                                                  // options that are still to be chosen when it starts, including "shards"
 	CoordinatorLevel uint32                 `protobuf:"varint,33,opt,name=coordinator_level,json=coordinatorLevel,proto3" json:"coordinator_level,omitempty"` // membership.Level of the program that answers. 0 below level 8
 	Uncopied         bool                   `protobuf:"varint,34,opt,name=uncopied,proto3" json:"uncopied,omitempty"`                                         // with DONE: its copy to --checkpoints is incomplete, and users see the state "copying"
+	Key              string                 `protobuf:"bytes,35,opt,name=key,proto3" json:"key,omitempty"`                                                    // as submitted. Empty from coordinators of earlier versions
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -3007,6 +3024,13 @@ func (x *Job) GetUncopied() bool {
 		return x.Uncopied
 	}
 	return false
+}
+
+func (x *Job) GetKey() string {
+	if x != nil {
+		return x.Key
+	}
+	return ""
 }
 
 type JobDetail struct {
@@ -4649,7 +4673,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vUNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDATASET_PENDING\x10\x01\x12\x12\n" +
 	"\x0eDATASET_FAILED\x10\x02\x12\f\n" +
-	"\bDECLINED\x10\x03\"\xf5\x04\n" +
+	"\bDECLINED\x10\x03\"\xb9\x05\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -4679,7 +4703,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\bprepares\x18\x15 \x01(\bR\bprepares\x12 \n" +
 	"\varithmetics\x18\x16 \x03(\tR\varithmetics\x12\x1f\n" +
 	"\vtest_vector\x18\x17 \x01(\tR\n" +
-	"testVector\"\xa6\x02\n" +
+	"testVector\x12\x17\n" +
+	"\ajob_key\x18\x18 \x01(\tR\x06jobKey\x12)\n" +
+	"\x10expected_workers\x18\x19 \x01(\rR\x0fexpectedWorkers\"\xa6\x02\n" +
 	"\aDataset\x12!\n" +
 	"\ftrain_sha256\x18\x01 \x01(\tR\vtrainSha256\x12\x1d\n" +
 	"\n" +
@@ -4844,7 +4870,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	".mp.v1.JobR\x04jobs\x12\x1b\n" +
 	"\tnext_page\x18< \x01(\x04R\bnextPage\"\x19\n" +
 	"\aJobName\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\tR\x02id\"\xb9\b\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"\xcb\b\n" +
 	"\x03Job\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12&\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x10.mp.v1.Job.StateR\x05state\x12\x12\n" +
@@ -4885,7 +4911,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\bexplicit\x18\x1f \x03(\tR\bexplicit\x12\x12\n" +
 	"\x04open\x18  \x03(\tR\x04open\x12+\n" +
 	"\x11coordinator_level\x18! \x01(\rR\x10coordinatorLevel\x12\x1a\n" +
-	"\buncopied\x18\" \x01(\bR\buncopied\"_\n" +
+	"\buncopied\x18\" \x01(\bR\buncopied\x12\x10\n" +
+	"\x03key\x18# \x01(\tR\x03key\"_\n" +
 	"\x05State\x12\n" +
 	"\n" +
 	"\x06QUEUED\x10\x00\x12\v\n" +
@@ -5059,7 +5086,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\aControl\x121\n" +
 	"\aSession\x12\x11.mp.v1.FromWorker\x1a\x0f.mp.v1.ToWorker(\x010\x01\x12.\n" +
 	"\aPutFile\x12\x0f.mp.v1.FilePart\x1a\x10.mp.v1.FileState(\x01\x12,\n" +
-	"\aHasFile\x12\x0f.mp.v1.FileName\x1a\x10.mp.v1.FileState2\xa0\x05\n" +
+	"\aHasFile\x12\x0f.mp.v1.FileName\x1a\x10.mp.v1.FileState2\xc9\x05\n" +
 	"\aCluster\x12*\n" +
 	"\x06Submit\x12\x14.mp.v1.SubmitRequest\x1a\n" +
 	".mp.v1.Job\x12,\n" +
@@ -5075,7 +5102,8 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\aGetFile\x12\x0f.mp.v1.FileName\x1a\x0f.mp.v1.FilePart0\x01\x121\n" +
 	"\x06Backup\x12\x14.mp.v1.BackupRequest\x1a\x0f.mp.v1.FilePart0\x01\x122\n" +
 	"\x06Revoke\x12\x14.mp.v1.RevokeRequest\x1a\x12.mp.v1.RevokeReply\x12(\n" +
-	"\x06Tunnel\x12\f.mp.v1.Chunk\x1a\f.mp.v1.Chunk(\x010\x01\x12+\n" +
+	"\x06Tunnel\x12\f.mp.v1.Chunk\x1a\f.mp.v1.Chunk(\x010\x01\x12'\n" +
+	"\x05Relay\x12\f.mp.v1.Chunk\x1a\f.mp.v1.Chunk(\x010\x01\x12+\n" +
 	"\tFollowLog\x12\x0e.mp.v1.JobName\x1a\f.mp.v1.Chunk0\x012h\n" +
 	"\x04Peer\x120\n" +
 	"\x05State\x12\x13.mp.v1.StateRequest\x1a\x10.mp.v1.StatePart0\x01\x12.\n" +
@@ -5211,30 +5239,32 @@ var file_mppb_mp_proto_depIdxs = []int32{
 	44, // 58: mp.v1.Cluster.Backup:input_type -> mp.v1.BackupRequest
 	45, // 59: mp.v1.Cluster.Revoke:input_type -> mp.v1.RevokeRequest
 	5,  // 60: mp.v1.Cluster.Tunnel:input_type -> mp.v1.Chunk
-	29, // 61: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
-	50, // 62: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
-	21, // 63: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
-	8,  // 64: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
-	43, // 65: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
-	43, // 66: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
-	30, // 67: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
-	28, // 68: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
-	31, // 69: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
-	30, // 70: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
-	39, // 71: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
-	37, // 72: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
-	22, // 73: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
-	41, // 74: mp.v1.Cluster.Events:output_type -> mp.v1.Event
-	49, // 75: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
-	48, // 76: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
-	48, // 77: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
-	46, // 78: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
-	5,  // 79: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
-	5,  // 80: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
-	51, // 81: mp.v1.Peer.State:output_type -> mp.v1.StatePart
-	48, // 82: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
-	64, // [64:83] is the sub-list for method output_type
-	45, // [45:64] is the sub-list for method input_type
+	5,  // 61: mp.v1.Cluster.Relay:input_type -> mp.v1.Chunk
+	29, // 62: mp.v1.Cluster.FollowLog:input_type -> mp.v1.JobName
+	50, // 63: mp.v1.Peer.State:input_type -> mp.v1.StateRequest
+	21, // 64: mp.v1.Peer.Fill:input_type -> mp.v1.ProbeRequest
+	8,  // 65: mp.v1.Control.Session:output_type -> mp.v1.ToWorker
+	43, // 66: mp.v1.Control.PutFile:output_type -> mp.v1.FileState
+	43, // 67: mp.v1.Control.HasFile:output_type -> mp.v1.FileState
+	30, // 68: mp.v1.Cluster.Submit:output_type -> mp.v1.Job
+	28, // 69: mp.v1.Cluster.Jobs:output_type -> mp.v1.JobsReply
+	31, // 70: mp.v1.Cluster.Show:output_type -> mp.v1.JobDetail
+	30, // 71: mp.v1.Cluster.Steer:output_type -> mp.v1.Job
+	39, // 72: mp.v1.Cluster.Status:output_type -> mp.v1.ClusterStatus
+	37, // 73: mp.v1.Cluster.Workers:output_type -> mp.v1.WorkersReply
+	22, // 74: mp.v1.Cluster.Probe:output_type -> mp.v1.ProbeReply
+	41, // 75: mp.v1.Cluster.Events:output_type -> mp.v1.Event
+	49, // 76: mp.v1.Cluster.ListFiles:output_type -> mp.v1.FileList
+	48, // 77: mp.v1.Cluster.GetFile:output_type -> mp.v1.FilePart
+	48, // 78: mp.v1.Cluster.Backup:output_type -> mp.v1.FilePart
+	46, // 79: mp.v1.Cluster.Revoke:output_type -> mp.v1.RevokeReply
+	5,  // 80: mp.v1.Cluster.Tunnel:output_type -> mp.v1.Chunk
+	5,  // 81: mp.v1.Cluster.Relay:output_type -> mp.v1.Chunk
+	5,  // 82: mp.v1.Cluster.FollowLog:output_type -> mp.v1.Chunk
+	51, // 83: mp.v1.Peer.State:output_type -> mp.v1.StatePart
+	48, // 84: mp.v1.Peer.Fill:output_type -> mp.v1.FilePart
+	65, // [65:85] is the sub-list for method output_type
+	45, // [45:65] is the sub-list for method input_type
 	45, // [45:45] is the sub-list for extension type_name
 	45, // [45:45] is the sub-list for extension extendee
 	0,  // [0:45] is the sub-list for field type_name

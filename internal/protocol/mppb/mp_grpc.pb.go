@@ -215,6 +215,7 @@ const (
 	Cluster_Backup_FullMethodName    = "/mp.v1.Cluster/Backup"
 	Cluster_Revoke_FullMethodName    = "/mp.v1.Cluster/Revoke"
 	Cluster_Tunnel_FullMethodName    = "/mp.v1.Cluster/Tunnel"
+	Cluster_Relay_FullMethodName     = "/mp.v1.Cluster/Relay"
 	Cluster_FollowLog_FullMethodName = "/mp.v1.Cluster/FollowLog"
 )
 
@@ -244,6 +245,9 @@ type ClusterClient interface {
 	Revoke(ctx context.Context, in *RevokeRequest, opts ...grpc.CallOption) (*RevokeReply, error)
 	// Tunnel is a connection to this node's embedded NATS server, which authenticates it like any other. UNIMPLEMENTED: it has none.
 	Tunnel(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Chunk, Chunk], error)
+	// Relay is a connection to the coordinator whose address is in the metadata mp-relay, which authenticates it like any other.
+	// The first reply is empty, and means that it is established.
+	Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Chunk, Chunk], error)
 	// FollowLog streams this node's copy of a run's logs from the start, one event in JSON per chunk. Only coordinators may ask.
 	FollowLog(ctx context.Context, in *JobName, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error)
 }
@@ -416,9 +420,22 @@ func (c *clusterClient) Tunnel(ctx context.Context, opts ...grpc.CallOption) (gr
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_TunnelClient = grpc.BidiStreamingClient[Chunk, Chunk]
 
+func (c *clusterClient) Relay(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[Chunk, Chunk], error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[4], Cluster_Relay_FullMethodName, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	x := &grpc.GenericClientStream[Chunk, Chunk]{ClientStream: stream}
+	return x, nil
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_RelayClient = grpc.BidiStreamingClient[Chunk, Chunk]
+
 func (c *clusterClient) FollowLog(ctx context.Context, in *JobName, opts ...grpc.CallOption) (grpc.ServerStreamingClient[Chunk], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[4], Cluster_FollowLog_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Cluster_ServiceDesc.Streams[5], Cluster_FollowLog_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -461,6 +478,9 @@ type ClusterServer interface {
 	Revoke(context.Context, *RevokeRequest) (*RevokeReply, error)
 	// Tunnel is a connection to this node's embedded NATS server, which authenticates it like any other. UNIMPLEMENTED: it has none.
 	Tunnel(grpc.BidiStreamingServer[Chunk, Chunk]) error
+	// Relay is a connection to the coordinator whose address is in the metadata mp-relay, which authenticates it like any other.
+	// The first reply is empty, and means that it is established.
+	Relay(grpc.BidiStreamingServer[Chunk, Chunk]) error
 	// FollowLog streams this node's copy of a run's logs from the start, one event in JSON per chunk. Only coordinators may ask.
 	FollowLog(*JobName, grpc.ServerStreamingServer[Chunk]) error
 	mustEmbedUnimplementedClusterServer()
@@ -511,6 +531,9 @@ func (UnimplementedClusterServer) Revoke(context.Context, *RevokeRequest) (*Revo
 }
 func (UnimplementedClusterServer) Tunnel(grpc.BidiStreamingServer[Chunk, Chunk]) error {
 	return status.Error(codes.Unimplemented, "method Tunnel not implemented")
+}
+func (UnimplementedClusterServer) Relay(grpc.BidiStreamingServer[Chunk, Chunk]) error {
+	return status.Error(codes.Unimplemented, "method Relay not implemented")
 }
 func (UnimplementedClusterServer) FollowLog(*JobName, grpc.ServerStreamingServer[Chunk]) error {
 	return status.Error(codes.Unimplemented, "method FollowLog not implemented")
@@ -738,6 +761,13 @@ func _Cluster_Tunnel_Handler(srv interface{}, stream grpc.ServerStream) error {
 // This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
 type Cluster_TunnelServer = grpc.BidiStreamingServer[Chunk, Chunk]
 
+func _Cluster_Relay_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(ClusterServer).Relay(&grpc.GenericServerStream[Chunk, Chunk]{ServerStream: stream})
+}
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Cluster_RelayServer = grpc.BidiStreamingServer[Chunk, Chunk]
+
 func _Cluster_FollowLog_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(JobName)
 	if err := stream.RecvMsg(m); err != nil {
@@ -812,6 +842,12 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "Tunnel",
 			Handler:       _Cluster_Tunnel_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "Relay",
+			Handler:       _Cluster_Relay_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},

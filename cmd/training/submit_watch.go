@@ -1,0 +1,51 @@
+package training
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"mp/cmd/cli"
+	"mp/internal/admin/watch"
+	"mp/internal/exitcode"
+	"mp/internal/job"
+	"mp/internal/launch/submit"
+	"mp/internal/protocol/client"
+)
+
+const (
+	watchHistory   = 100              // past events of each kind, for a repeated submission of a job that has started
+	releaseTimeout = 10 * time.Minute // at most; the coordinators may still be starting
+)
+
+// outcomeFlags are the flags with which `mp submit` stands for the entire job, as in a Kubernetes Job.
+type outcomeFlags struct{ watch, releaseWorkers bool }
+
+func (o *outcomeFlags) add(c *cobra.Command) {
+	c.Flags().BoolVar(&o.watch, "watch", false,
+		"follow the job until it ends; the exit code is 1 if it fails, and 85 if this command is interrupted, which does not stop the job")
+	c.Flags().BoolVar(&o.releaseWorkers, "release-workers", false,
+		"if the submission fails, record a cancelled job under --key, so that the workers with that --job-key exit")
+}
+
+// run calls submitJob, which returns the job's ID, and then does what the flags ask for.
+func (o outcomeFlags) run(ctx context.Context, e *cli.Env, cluster client.Target, key string, submitJob func() (string, error)) error {
+	if o.releaseWorkers && key == "" {
+		return fmt.Errorf("%w: --release-workers requires --key", job.ErrConfig)
+	}
+	id, err := submitJob()
+	switch {
+	case err == nil && o.watch:
+		_, err = e.WatchJob(ctx, watch.Options{Cluster: cluster, Job: id, History: watchHistory})
+	case err != nil && o.releaseWorkers && ctx.Err() == nil:
+		cluster.Wait = min(cluster.Wait, releaseTimeout)
+		err = errors.Join(err, submit.ReleaseWorkers(ctx, submit.Config{Cluster: cluster, Key: key}))
+	}
+	if err != nil && o.watch && ctx.Err() != nil {
+		return exitcode.ErrDrained
+	}
+	return err
+}

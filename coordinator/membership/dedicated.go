@@ -1,0 +1,62 @@
+package membership
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A worker with Capabilities.JobKey is dedicated: it trains only the job with that key, and is released when that job ends.
+// Other workers are shared by all jobs.
+
+// How long a worker waits for a submission before it is released. Workers and their job are started concurrently.
+const (
+	dedicatedPatience = time.Hour       // the client may have to pack the dataset first
+	sharedPatience    = 2 * time.Minute // with Dismiss, for a worker that joined after all jobs had ended
+)
+
+// mayTrain reports whether the worker is shared or dedicated to j.
+func (p *peer) mayTrain(j *Job) bool {
+	return p.capabilities.JobKey == "" || p.capabilities.JobKey == j.Key
+}
+
+// countExpectedWorkers returns the number of workers that a job is expected to get, or 0 if that is unknown.
+func (l *Leader) countExpectedWorkers(j *Job) int {
+	dedicated, shared := 0, 0
+	for _, p := range l.peerList {
+		switch p.capabilities.JobKey {
+		case "":
+			shared = max(shared, p.capabilities.ExpectedWorkers)
+		case j.Key:
+			dedicated = max(dedicated, p.capabilities.ExpectedWorkers)
+		}
+	}
+	return cmp.Or(dedicated, l.config.ExpectedWorkers, shared)
+}
+
+// isSurplus reports whether a worker outside any view is to be released. hasWork is true if any job has not ended.
+func (l *Leader) isSurplus(now time.Duration, s *State, p *peer, hasWork bool) bool {
+	dismiss := l.config.Dismiss && s.JobCount > 0 && !hasWork
+	key := p.capabilities.JobKey
+	switch {
+	case l.config.Embedded:
+		return dismiss
+	case !p.connected: // its key is unknown until it reconnects
+		return false
+	case key != "":
+		if i := slices.IndexFunc(s.Jobs, func(j *Job) bool { return j.Key == key }); i >= 0 {
+			return s.Jobs[i].State.Ended() && s.AttackWith(p.worker.ID) == nil
+		}
+		return l.hasWaited(now, p, dedicatedPatience)
+	case dismiss:
+		sawJobEnd := slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Ended >= p.worker.Joined })
+		return sawJobEnd || l.hasWaited(now, p, sharedPatience)
+	}
+	return false
+}
+
+// hasWaited reports whether the worker has waited for a submission for the given time, counted from the first call.
+func (l *Leader) hasWaited(now time.Duration, p *peer, patience time.Duration) bool {
+	p.awaitsJobSince = cmp.Or(p.awaitsJobSince, max(now, 1))
+	return now >= p.awaitsJobSince+patience
+}
