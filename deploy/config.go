@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"sigs.k8s.io/kustomize/api/types"
 )
 
 // Kustomize overlays select the environment in which a cluster runs.
@@ -24,10 +26,11 @@ const (
 	withNATS       = "nats"       // a separate NATS server
 	withDRA        = "dra"        // GPUs through Dynamic Resource Allocation
 	withMonitoring = "monitoring" // Prometheus monitoring
+	withRestore    = "restore"    // new coordinators wait for a backup
 )
 
 // Components returns the optional components that Config.With may list.
-func Components() []string { return []string{withDRA, withMonitoring, withNATS} }
+func Components() []string { return []string{withDRA, withMonitoring, withNATS, withRestore} }
 
 // Config describes the cluster to deploy.
 type Config struct {
@@ -63,6 +66,13 @@ type Config struct {
 	With []string
 	// Job, if not empty, is a job file that is submitted once the cluster is up.
 	Job []byte
+	// JobData is the path of Job's dataset in the pods. It is empty if a resumed run determines the dataset.
+	JobData string
+	// JobKey names the training job to which the workers belong. It defaults to a hash of Job and Data.
+	// Without it and without Job, the workers are shared by all jobs.
+	JobKey string
+	// Patches are the user's; see ReadPatches.
+	Patches []types.Patch
 }
 
 // DefaultConfig returns the configuration of the unmodified overlay.
@@ -122,6 +132,8 @@ func (c Config) Validate() error {
 		return invalid("--gpus-per-pod needs GPUs, but overlay %s has none: use --gpus", Local)
 	case c.MinWorkers < 1 || c.MinWorkers > c.Workers:
 		return invalid("--min-workers %d must be between 1 and the number of workers, %d", c.MinWorkers, c.Workers)
+	case c.JobKey != "" && (!dnsLabel.MatchString(c.JobKey) || len(c.JobKey) > maxJobKeyLength):
+		return invalid("invalid --job-key %q: use up to %d lowercase letters, digits and hyphens", c.JobKey, maxJobKeyLength)
 	case c.Queue != "" && c.Overlay != Kueue:
 		return invalid("--queue %q requires --overlay %s", c.Queue, Kueue)
 	case c.Overlay == Kueue && !dnsLabel.MatchString(c.Queue):

@@ -6,6 +6,7 @@
 package deploy
 
 import (
+	"cmp"
 	"embed"
 	"fmt"
 	"io/fs"
@@ -32,7 +33,9 @@ const (
 	overlayDir        = "overlays"
 	componentDir      = "components"
 	clusterDir        = "cluster"
-	settingsDir       = "settings" // inside clusterDir
+	settingsDir       = "settings" // inside clusterDir, as are the next two
+	assembledDir      = "assembled"
+	patchedDir        = "patched"
 	kustomizationFile = "kustomization.yaml"
 )
 
@@ -42,7 +45,16 @@ func Render(c Config) (resmap.ResMap, error) {
 	if err != nil {
 		return nil, err
 	}
-	return kustomizeBuild(files, clusterDir)
+	if err := c.checkPatchTargets(); err != nil {
+		return nil, err
+	}
+	all, err := kustomizeBuild(files, clusterDir)
+	if err != nil && len(c.Patches) > 0 {
+		// Without the outer kustomization, the error is only about the patch.
+		_, cause := kustomizeBuild(files, path.Join(clusterDir, patchedDir))
+		return nil, fmt.Errorf("%w: --patch: %w", ErrConfig, cmp.Or(cause, err))
+	}
+	return all, err
 }
 
 // Write writes the embedded tree and the cluster's kustomization under dir, replacing existing

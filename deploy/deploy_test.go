@@ -122,6 +122,7 @@ func TestGoldenManifests(t *testing.T) {
 		c.Namespace, c.Version, c.Workers, c.MinWorkers = "team-a", "1.2", 4, 2
 		c.Image = "registry.example/mp:1.2@sha256:" + strings.Repeat("0123456789abcdef", 4)
 		c.With, c.Job = []string{withNATS}, []byte("model: scenenet\nepochs: 3\n")
+		c.JobData = DataMount
 		switch overlay {
 		case Local:
 			c.Data, c.Coordinators = "/srv/images", 1
@@ -175,6 +176,7 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		"namespace":             func(c *Config) { c.Namespace = "Team" },
 		"--image is required":   func(c *Config) { c.Image = "" },
 		"want NAME":             func(c *Config) { c.Image = "a b" },
+		"invalid --job-key":     func(c *Config) { c.JobKey = "My Job" },
 		"even number":           func(c *Config) { c.Coordinators = 2 },
 		"0 workers":             func(c *Config) { c.Workers = 0 },
 		"--min-workers 3":       func(c *Config) { c.MinWorkers = 3 },

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"encoding/json"
 	"fmt"
 	"slices"
 
@@ -26,11 +25,11 @@ func (c Config) numPods(workers int) int {
 	return (workers + perPod - 1) / perPod
 }
 
-// addMultiGPUPods patches the inner (settings) and outer kustomization to give each worker pod
+// addMultiGPUPods patches two kustomizations (see writeKustomizations) to give each worker pod
 // several GPUs in one container. CUDA IPC, which NCCL's peer-to-peer transport uses, needs both
 // GPUs to be visible to both processes, and a device plugin never exposes one GPU to two
 // containers.
-func (c Config) addMultiGPUPods(settings, outer *types.Kustomization) error {
+func (c Config) addMultiGPUPods(settings, assembled *types.Kustomization) error {
 	n := c.GPUsPerPod
 	if n <= 1 {
 		return nil
@@ -47,13 +46,9 @@ func (c Config) addMultiGPUPods(settings, outer *types.Kustomization) error {
 			"port": monitorName, "path": "/metrics", "scheme": "https", "tlsConfig": object{"insecureSkipVerify": true}, "interval": "15s",
 		})
 	}
-	patch := func(kind, name string, operations ...object) {
-		text, _ := json.Marshal(operations) // strings and numbers always encode
-		outer.Patches = append(outer.Patches, types.Patch{Target: selectResource(kind, name), Patch: string(text)})
-	}
 	appendTo := func(kind, name, path string, values []object) {
 		for _, v := range values {
-			patch(kind, name, object{"op": "add", "path": path + "/-", "value": v})
+			addOperations(assembled, selectResource(kind, name), setField(path+"/-", v))
 		}
 	}
 	appendTo("NetworkPolicy", "mp-worker", "/spec/ingress/0/ports", ring)
@@ -63,7 +58,7 @@ func (c Config) addMultiGPUPods(settings, outer *types.Kustomization) error {
 		appendTo("PodMonitor", "mp-worker", "/spec/podMetricsEndpoints", endpoints)
 	}
 	if slices.Contains(c.With, withDRA) {
-		patch("ResourceClaimTemplate", "mp-gpu", object{"op": "replace", "path": "/spec/spec/devices/requests/0/exactly/count", "value": n})
+		addOperations(assembled, selectResource("ResourceClaimTemplate", "mp-gpu"), setField("/spec/spec/devices/requests/0/exactly/count", n))
 	}
 	gib := func(perGPU int) string { return fmt.Sprintf("%dGi", n*perGPU) } // a test compares these with overlays/gpu
 	emptyDir := func(name string, perGPU int) object {
@@ -82,7 +77,7 @@ func (c Config) addMultiGPUPods(settings, outer *types.Kustomization) error {
 			"limits":   object{"memory": gib(48), "nvidia.com/gpu": n},
 		},
 	}
-	return addPatch(settings, podPatch("batch/v1", "Job", "mp-worker", object{
+	return addPatches(settings, podPatch("batch/v1", "Job", "mp-worker", object{
 		"containers": []object{container},
 		"volumes":    []object{emptyDir("shm", 8), emptyDir("scratch", 20), emptyDir("cache", 44), emptyDir("tmp", 4)},
 	}))

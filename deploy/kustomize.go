@@ -1,7 +1,8 @@
 package deploy
 
 import (
-	"crypto/sha256"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"path"
 	"strings"
@@ -14,135 +15,103 @@ import (
 // object is a manifest or a strategic merge patch.
 type object = map[string]any
 
-// writeKustomizations generates a cluster's two kustomizations. The inner one, settings, patches an
-// overlay. The outer one adds the components and what applies to every resource. Components come
-// after the settings, so that a JobSet copies the workers' Job with its final values.
+// workerDataArg is the JSON pointer to the workers' --data in kubernetes/base/worker.yaml.
+const workerDataArg = "/spec/template/spec/containers/0/args/3"
+
+// writeKustomizations generates a cluster's kustomizations, each of which builds on the previous one: settings patches an
+// overlay, assembled adds the components, patched applies the user's patches, and the last one sets names and images.
+// So the user's patches override all settings and see fixed names, and a JobSet copies the workers' final Job.
 func (c Config) writeKustomizations(write func(name string, content []byte) error) error {
-	settings := types.Kustomization{
-		TypeMeta:  types.TypeMeta{APIVersion: types.KustomizationVersion, Kind: types.KustomizationKind},
-		Resources: []string{path.Join("../..", overlayDir, c.baseOverlay())},
+	settings := newKustomization(path.Join("../..", overlayDir, c.baseOverlay()))
+	assembled := newKustomization(path.Join("..", settingsDir))
+	assembled.Namespace = c.Namespace
+	for _, name := range c.With {
+		addComponent(assembled, name)
 	}
-	for _, patch := range []object{c.coordinatorPatch(), c.workerPatch(), c.disruptionBudgetPatch()} {
-		if err := addPatch(&settings, patch); err != nil {
-			return err
-		}
-	}
-	outer := types.Kustomization{
-		TypeMeta:  types.TypeMeta{APIVersion: types.KustomizationVersion, Kind: types.KustomizationKind},
-		Namespace: c.Namespace,
-		Resources: []string{settingsDir},
-		Images:    []types.Image{c.imageOverride()},
-	}
-	addComponent := func(name string) { outer.Components = append(outer.Components, path.Join("..", componentDir, name)) }
-	for _, p := range c.With {
-		addComponent(p)
-	}
-	if len(c.Job) > 0 {
-		addComponent("submit")
-		if err := write(path.Join("..", componentDir, "submit", "job.yaml"), c.Job); err != nil {
-			return err
-		}
-		if err := addPatch(&outer, podPatch("batch/v1", "Job", "mp-submit", object{"volumes": []object{c.dataVolume()}})); err != nil {
-			return err
-		}
-		// A Job is immutable, so another job file needs another name. Its ConfigMap does too, or a retry would submit the later file.
-		for _, id := range []resid.ResId{{Gvk: resid.Gvk{Kind: "Job"}, Name: "mp-submit"}, {Gvk: resid.Gvk{Kind: "ConfigMap"}, Name: "mp-job"}} {
-			outer.Patches = append(outer.Patches, types.Patch{
-				Target:  &types.Selector{ResId: id},
-				Patch:   fmt.Sprintf(`[{"op": "replace", "path": "/metadata/name", "value": "%s-%.4x"}]`, id.Name, sha256.Sum256(c.Job)),
-				Options: &types.PatchArgs{AllowNameChange: true},
-			})
-		}
-	}
-	if err := c.addDataStore(&settings); err != nil {
+	err := errors.Join(
+		addPatches(settings, c.coordinatorPatch(), c.workerPatch(), c.workerCountPatch(), c.disruptionBudgetPatch()),
+		c.addStatusJob(assembled),
+		c.addDataStore(settings),
+		c.addMultiGPUPods(settings, assembled),
+		c.addCheckpointCopies(assembled),
+		c.addHostPathVolume(assembled),
+	)
+	if err != nil {
 		return err
 	}
-	if err := c.addMultiGPUPods(&settings, &outer); err != nil {
-		return err
+	c.dedicateWorkers(assembled)
+	if c.Overlay == Kueue {
+		addComponent(assembled, Kueue)
+		addOperations(assembled, selectResource("Job", "mp-worker"), setField("/metadata/labels/kueue.x-k8s.io~1queue-name", c.Queue))
 	}
-	if err := c.addCheckpointCopies(&outer, addComponent); err != nil {
-		return err
-	}
-	if c.dataIsHostPath() {
-		if c.Overlay != Local {
-			addComponent("data-path")
-		}
-		if err := addPatch(&outer, object{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": object{"name": defaultClaim},
-			"spec": object{"claimRef": object{"namespace": c.Namespace}, "hostPath": object{"path": c.Data}}}); err != nil {
-			return err
-		}
-		// PersistentVolumes are cluster-scoped, so each namespace needs its own name. Kustomize
-		// updates the claim.
-		if c.Namespace != defaultNamespace {
-			outer.Patches = append(outer.Patches, types.Patch{
-				Target:  selectResource("PersistentVolume", defaultClaim),
-				Patch:   fmt.Sprintf(`[{"op": "replace", "path": "/metadata/name", "value": %q}]`, defaultClaim+"-"+c.Namespace),
-				Options: &types.PatchArgs{AllowNameChange: true},
-			})
-		}
-	} else if c.Overlay == Local { // the user provides the claim
-		for _, kind := range []string{"PersistentVolume", "PersistentVolumeClaim"} {
-			deletion := object{"apiVersion": "v1", "kind": kind, "metadata": object{"name": defaultClaim}, "$patch": "delete"}
-			if err := addPatch(&settings, deletion); err != nil {
-				return err
-			}
-		}
-	}
-	switch c.Overlay {
-	case Kueue:
-		addComponent(Kueue)
-		metadata := object{"name": "mp-worker", "labels": object{"kueue.x-k8s.io/queue-name": c.Queue}}
-		if err := addPatch(&outer, object{"apiVersion": "batch/v1", "kind": "Job", "metadata": metadata}); err != nil {
-			return err
-		}
-	case JobSet:
-		addComponent(JobSet)
-	}
-	c.renameWorkerJob(&outer)
-	if c.Version != "" {
-		outer.Labels = []types.Label{{Pairs: map[string]string{"app.kubernetes.io/version": c.Version}}}
-	}
-	for name, k := range map[string]types.Kustomization{path.Join(settingsDir, kustomizationFile): settings, kustomizationFile: outer} {
+	patched := newKustomization(path.Join("..", assembledDir))
+	patched.Patches = c.Patches
+	all := map[string]*types.Kustomization{settingsDir: settings, assembledDir: assembled, patchedDir: patched, ".": c.buildFinalKustomization()}
+	for dir, k := range all {
 		content, err := yaml.Marshal(k)
 		if err != nil {
-			return fmt.Errorf("write %s: %w", name, err)
+			return fmt.Errorf("write %s: %w", dir, err)
 		}
-		if err := write(name, content); err != nil {
+		if err := write(path.Join(dir, kustomizationFile), content); err != nil {
 			return err
 		}
 	}
+	if len(c.Job) == 0 {
+		return nil
+	}
+	return write(path.Join("..", componentDir, "submit", "job.yaml"), c.Job)
+}
+
+func (c Config) buildFinalKustomization() *types.Kustomization {
+	k := newKustomization(patchedDir)
+	k.Namespace, k.Images = c.Namespace, []types.Image{c.imageOverride()}
+	if c.Overlay == JobSet {
+		k.Components = []string{path.Join("..", componentDir, JobSet)}
+	}
+	c.renameObjects(k)
+	if c.Version != "" {
+		k.Labels = []types.Label{{Pairs: map[string]string{"app.kubernetes.io/version": c.Version}}}
+	}
+	return k
+}
+
+func newKustomization(base string) *types.Kustomization {
+	return &types.Kustomization{
+		TypeMeta:  types.TypeMeta{APIVersion: types.KustomizationVersion, Kind: types.KustomizationKind},
+		Resources: []string{base},
+	}
+}
+
+// addComponent adds a component to a kustomization in a subdirectory of clusterDir.
+func addComponent(k *types.Kustomization, name string) {
+	k.Components = append(k.Components, path.Join("../..", componentDir, name))
+}
+
+// addHostPathVolume renders a volume and its claim if Data is a directory on the nodes, and none otherwise.
+func (c Config) addHostPathVolume(k *types.Kustomization) error {
+	overlayHasVolume := c.Overlay == Local
+	switch {
+	case !c.dataIsHostPath() && overlayHasVolume:
+		return addPatches(k, deletionPatch("PersistentVolume", defaultClaim), deletionPatch("PersistentVolumeClaim", defaultClaim))
+	case !c.dataIsHostPath():
+		return nil
+	case !overlayHasVolume:
+		addComponent(k, "data-path")
+	}
+	addOperations(k, selectResource("PersistentVolume", defaultClaim), setField("/spec/hostPath/path", c.Data),
+		setField("/spec/claimRef", object{"namespace": c.Namespace, "name": c.appendJobKey(defaultClaim)}))
 	return nil
 }
 
-// renameWorkerJob appends a hash of the image to the name of the workers' Job, because a Job's
-// image is immutable. After an upgrade the new Job runs next to the old one, whose workers the
-// upgraded coordinators dismiss. The finished Job is deleted a day later. With the default image,
-// nothing changes.
-func (c Config) renameWorkerJob(k *types.Kustomization) {
-	kind, name := "Job", "mp-worker"
-	if c.Overlay == JobSet {
-		kind, name = "JobSet", "mp"
-	}
-	if c.Image == defaultImage { // keep the name in the embedded tree
-		return
-	}
-	k.Patches = append(k.Patches, types.Patch{
-		Target: selectResource(kind, name),
-		Patch: fmt.Sprintf(`[{"op": "replace", "path": "/metadata/name", "value": "%s-%.4x"}, `+
-			`{"op": "add", "path": "/spec/ttlSecondsAfterFinished", "value": 86400}]`, name, sha256.Sum256([]byte(c.Image))),
-		Options: &types.PatchArgs{AllowNameChange: true},
-	})
-}
-
 // addCheckpointCopies configures the coordinators to copy checkpoints to S3 or a volume.
-func (c Config) addCheckpointCopies(k *types.Kustomization, addComponent func(string)) error {
+func (c Config) addCheckpointCopies(k *types.Kustomization) error {
 	if c.Checkpoints == "" {
 		return nil
 	}
 	container := object{"name": "coordinator", "env": []object{{"name": "MP_CHECKPOINTS", "value": c.Checkpoints}}}
 	spec := object{"containers": []object{container}}
 	if hasBucket(c.Checkpoints) {
-		addComponent("checkpoints")
+		addComponent(k, "checkpoints")
 		env, err := c.allowEndpoint(k, "mp-checkpoints")
 		if err != nil {
 			return err
@@ -153,7 +122,7 @@ func (c Config) addCheckpointCopies(k *types.Kustomization, addComponent func(st
 		container["volumeMounts"] = []object{{"name": "checkpoints", "mountPath": "/checkpoints"}}
 		spec["volumes"] = []object{{"name": "checkpoints", "persistentVolumeClaim": object{"claimName": c.Checkpoints}}}
 	}
-	return addPatch(k, podPatch("apps/v1", "StatefulSet", "mp-coordinator", spec))
+	return addPatches(k, podPatch("apps/v1", "StatefulSet", "mp-coordinator", spec))
 }
 
 // baseOverlay returns the overlay that the settings patch.
@@ -164,14 +133,32 @@ func (c Config) baseOverlay() string {
 	return GPU
 }
 
-// addPatch appends a strategic merge patch to k.
-func addPatch(k *types.Kustomization, patch object) error {
-	text, err := yaml.Marshal(patch)
-	if err != nil {
-		return fmt.Errorf("write a patch: %w", err)
+// addPatches appends strategic merge patches to k.
+func addPatches(k *types.Kustomization, patches ...object) error {
+	for _, patch := range patches {
+		text, err := yaml.Marshal(patch)
+		if err != nil {
+			return fmt.Errorf("write a patch: %w", err)
+		}
+		k.Patches = append(k.Patches, types.Patch{Patch: string(text)})
 	}
-	k.Patches = append(k.Patches, types.Patch{Patch: string(text)})
 	return nil
+}
+
+// addOperations appends a JSON patch to k.
+func addOperations(k *types.Kustomization, target *types.Selector, operations ...object) {
+	text, _ := json.Marshal(operations) // strings and numbers always encode
+	k.Patches = append(k.Patches, types.Patch{Target: target, Patch: string(text)})
+}
+
+// setField returns the operation of a JSON patch that sets a field, or appends to a list if pointer ends in "/-".
+func setField(pointer string, value any) object {
+	return object{"op": "add", "path": pointer, "value": value}
+}
+
+// deletionPatch returns a patch that removes an object of the core API group.
+func deletionPatch(kind, name string) object {
+	return object{"apiVersion": "v1", "kind": kind, "metadata": object{"name": name}, "$patch": "delete"}
 }
 
 // podPatch returns a patch for the pod spec of a workload.
@@ -187,8 +174,12 @@ func selectResource(kind, name string) *types.Selector {
 	return &types.Selector{ResId: resid.ResId{Gvk: resid.Gvk{Kind: kind}, Name: name}}
 }
 
-// coordinatorPatch sets the number of coordinators, their peer list and the worker counts.
+// coordinatorPatch sets the number of coordinators, their peer list and the default minimum of workers.
 func (c Config) coordinatorPatch() object {
+	minWorkers := c.MinWorkers
+	if c.ResolveJobKey() != "" { // it is submitted with the job, and must not stop other jobs
+		minWorkers = 1
+	}
 	var peers []string
 	for _, address := range c.coordinatorAddresses() {
 		name, _, _ := strings.Cut(address, ".")
@@ -198,8 +189,7 @@ func (c Config) coordinatorPatch() object {
 		"replicas": c.Coordinators,
 		"template": object{"spec": object{"containers": []object{{"name": "coordinator", "env": []object{
 			{"name": "MP_PEERS", "value": strings.Join(peers, ",")},
-			{"name": "MP_MIN_WORKERS", "value": fmt.Sprint(c.MinWorkers)},
-			{"name": "MP_EXPECT_WORKERS", "value": fmt.Sprint(c.Workers)},
+			{"name": "MP_MIN_WORKERS", "value": fmt.Sprint(minWorkers)},
 		}}}}},
 	}}
 }
@@ -215,7 +205,10 @@ func (c Config) coordinatorAddresses() []string {
 
 // workerPatch sets the number of workers, the coordinator addresses and the data volume.
 func (c Config) workerPatch() object {
-	env := []object{{"name": "MP_COORDINATOR", "value": strings.Join(c.coordinatorAddresses(), ",")}}
+	env := []object{
+		{"name": "MP_COORDINATOR", "value": strings.Join(c.coordinatorAddresses(), ",")},
+		{"name": "MP_EXPECT_WORKERS", "valueFrom": object{"configMapKeyRef": object{"name": c.appendJobKey("mp-worker")}}},
+	}
 	return object{"apiVersion": "batch/v1", "kind": "Job", "metadata": object{"name": "mp-worker"}, "spec": object{
 		"parallelism": c.numPods(c.Workers), "completions": c.numPods(c.Workers),
 		"template": object{"spec": object{
@@ -225,9 +218,14 @@ func (c Config) workerPatch() object {
 	}}
 }
 
+// workerCountPatch sets the number of workers for which jobs are sharded.
+func (c Config) workerCountPatch() object {
+	return object{"apiVersion": "v1", "kind": "ConfigMap", "metadata": object{"name": "mp-worker"}, "data": object{"workers": fmt.Sprint(c.Workers)}}
+}
+
 // dataVolume returns the volume that holds the dataset.
 func (c Config) dataVolume() object {
-	claim := defaultClaim
+	claim := c.appendJobKey(defaultClaim)
 	if !c.dataIsHostPath() && c.Data != "" { // without Data, addDataStore removes the volume
 		claim = c.Data
 	}

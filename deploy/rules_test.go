@@ -215,6 +215,9 @@ func (c *parsedCluster) checkReferences() {
 				if e.ValueFrom != nil && e.ValueFrom.SecretKeyRef != nil {
 					needs = append(needs, "Secret "+e.ValueFrom.SecretKeyRef.Name)
 				}
+				if e.ValueFrom != nil && e.ValueFrom.ConfigMapKeyRef != nil {
+					needs = append(needs, "ConfigMap "+e.ValueFrom.ConfigMapKeyRef.Name)
+				}
 			}
 			for _, m := range k.VolumeMounts {
 				if !mounts[m.Name] {

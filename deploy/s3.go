@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"path"
 	"strconv"
 	"strings"
 
@@ -73,14 +72,13 @@ func (c Config) allowEndpoint(k *types.Kustomization, policy string) ([]object, 
 	return []object{{"name": "AWS_ENDPOINT_URL", "value": c.Endpoint}}, nil
 }
 
-// addDataStore lets workers download datasets from S3. It patches settings, the inner
-// kustomization, because a JobSet copies the workers' Job from its output.
+// addDataStore lets workers download datasets from S3.
 // Without Data, it also removes the workers' data volume and --data flag.
 func (c Config) addDataStore(settings *types.Kustomization) error {
 	if c.DataStore == "" {
 		return nil
 	}
-	settings.Components = append(settings.Components, path.Join("../..", componentDir, "data-store"))
+	addComponent(settings, "data-store")
 	env, err := c.allowEndpoint(settings, "mp-data-store")
 	if err != nil {
 		return err
@@ -90,11 +88,8 @@ func (c Config) addDataStore(settings *types.Kustomization) error {
 	if c.Data == "" {
 		container["volumeMounts"] = []object{{"mountPath": "/data", "$patch": "delete"}}
 		pod["volumes"] = []object{{"name": "data", "$patch": "delete"}}
-		const dataArg = "/spec/template/spec/containers/0/args/3"
-		settings.Patches = append(settings.Patches, types.Patch{
-			Target: selectResource("Job", "mp-worker"),
-			Patch:  fmt.Sprintf(`[{"op": "test", "path": %q, "value": "--data=/data"}, {"op": "remove", "path": %[1]q}]`, dataArg),
-		})
+		addOperations(settings, selectResource("Job", "mp-worker"),
+			object{"op": "test", "path": workerDataArg, "value": "--data=/data"}, object{"op": "remove", "path": workerDataArg})
 	}
-	return addPatch(settings, podPatch("batch/v1", "Job", "mp-worker", pod))
+	return addPatches(settings, podPatch("batch/v1", "Job", "mp-worker", pod))
 }

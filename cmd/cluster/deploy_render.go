@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"mp/cmd/cli"
 	"mp/deploy"
@@ -19,7 +21,10 @@ type renderOptions struct {
 	gpus, workers int
 	components    string
 	jobFile       string
+	job           launch.PodJob // read from jobFile
+	patchFiles    []string
 	out           string
+	flags         *pflag.FlagSet
 }
 
 // newRenderCommand returns `mp deploy render`.
@@ -29,16 +34,18 @@ func newRenderCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "render --gpus N --image IMAGE",
 		Short: "Print the Kubernetes manifests of a cluster",
-		Long: "Print manifests for `kubectl apply -f -`: coordinators, an elastic Job of workers, disruption budgets, network policies and, with --job, a training job submission.\n" +
+		Long: "Print manifests for `kubectl apply -f -`: coordinators, an elastic Job of workers, disruption budgets and network policies.\n" +
 			"\n" +
-			"The kustomizations are built in; --out writes them to a directory for editing. Pods wait for the Secrets that `mp deploy secrets | kubectl create -f -` creates.",
+			"With --job or --job-key, the workers belong to one training job, and the Job mp-submit-KEY has its status and its log. Otherwise all jobs share the workers.\n" +
+			"\n" +
+			"The kustomizations are built in; --patch changes them, and --out writes them to a directory. Pods wait for the Secrets that `mp deploy secrets | kubectl create -f -` creates.",
 		Example: "  mp deploy render --gpus 8 --image repo/mp:1 | kubectl apply -f -\n" +
 			"  mp deploy render --workers 2 --image mp:dev --data /srv/photos   # kind, k3s\n" +
 			"  mp deploy render --gpus 8 --image repo/mp:1 --overlay kueue --out deployment",
 		Args: cobra.NoArgs,
 	}
 	f := c.Flags()
-	f.SortFlags = false
+	f.SortFlags, o.flags = false, f
 	f.IntVar(&o.gpus, "gpus", 0, "number of workers, with one GPU each")
 	f.IntVar(&o.config.GPUsPerPod, "gpus-per-pod", 1, "GPUs in each worker pod; only GPUs of one pod reach each other directly, so use the number of GPUs in a node")
 	f.IntVar(&o.workers, "workers", 0, "number of CPU workers, all on one machine")
@@ -54,17 +61,19 @@ func newRenderCommand(e *cli.Env) *cobra.Command {
 	f.StringVar(&o.config.Queue, "queue", "", "Kueue LocalQueue, for --overlay kueue; default: mp")
 	f.StringVar(&o.components, "with", "", "comma-separated optional components: "+strings.Join(deploy.Components(), ", ")+"; default: none")
 	f.StringVar(&o.jobFile, "job", "", "job file to submit once the cluster is up; repeat the flag to let later files override earlier ones; default: none, use mp submit")
+	f.StringVar(&o.config.JobKey, "job-key", "", "name of the training job in its Kubernetes objects; without --job, they wait for the job that you submit with this --key; default: a hash of --job and --data")
+	f.StringArrayVar(&o.patchFiles, "patch", nil, "file with Kustomize patches, such as for pull secrets, nodes, resources or storage; may be repeated; default: none")
 	f.StringVar(&o.out, "out", "", "write kustomizations to this directory, for kubectl apply -k; default: print manifests")
 	c.RunE = func(*cobra.Command, []string) error {
 		if o.config.DataStore != "" && !f.Changed("data") {
 			o.config.Data = ""
 		}
-		return renderManifests(e, o)
+		return renderManifests(c.Context(), e, o)
 	}
 	return c
 }
 
-// complete validates the flags, fills in dependent defaults and reads the job file.
+// complete validates the flags, fills in dependent defaults and reads the patches and the job file.
 func (o *renderOptions) complete() error {
 	switch {
 	case (o.gpus == 0) == (o.workers == 0):
@@ -93,12 +102,14 @@ func (o *renderOptions) complete() error {
 		o.config.With = strings.Split(o.components, ",")
 	}
 	o.config.Version = imageTag(o.config.Image)
-	if o.jobFile == "" {
-		return nil
+	for _, file := range o.patchFiles {
+		patches, err := deploy.ReadPatches(file)
+		if err != nil {
+			return err
+		}
+		o.config.Patches = append(o.config.Patches, patches...)
 	}
-	var err error
-	o.config.Job, err = launch.ReadPodJobFiles(job.SplitPaths(o.jobFile))
-	return err
+	return o.readJob()
 }
 
 // imageTag returns the tag of a container image reference, or "" if it has none.
@@ -123,9 +134,19 @@ type manifestList struct {
 }
 
 // renderManifests prints the Kubernetes manifests, or writes kustomizations if --out is set.
-func renderManifests(e *cli.Env, o renderOptions) error {
+func renderManifests(ctx context.Context, e *cli.Env, o renderOptions) error {
 	if err := o.complete(); err != nil {
 		return err
+	}
+	all, err := deploy.Render(o.config)
+	if err != nil {
+		return err
+	}
+	if err := o.checkJob(ctx, deploy.ListSubmitMounts(all)); err != nil {
+		return err
+	}
+	if isSubmittedByUser := o.config.JobKey != "" && o.jobFile == ""; isSubmittedByUser && o.config.MinWorkers > 1 {
+		fmt.Fprintln(e.Stderr, "warning: with --job-key alone, --min-workers only limits evictions; pass it to `mp submit` too")
 	}
 	if o.out != "" {
 		folder, err := deploy.Write(o.config, o.out)
@@ -136,10 +157,6 @@ func renderManifests(e *cli.Env, o renderOptions) error {
 			return e.PrintJSON(renderResult{folder})
 		}
 		_, err = fmt.Fprintf(e.Stdout, "Next: kubectl apply -k %s\n", shell.QuotePath(folder))
-		return err
-	}
-	all, err := deploy.Render(o.config)
-	if err != nil {
 		return err
 	}
 	if !e.JSON {

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"os"
 	"path/filepath"
@@ -205,8 +206,11 @@ func (s workloadSpec) checkContainers(t *testing.T, source string, seen map[stri
 				t.Errorf("%s: termination grace period is %d s, want at least %s", source, s.Template.Spec.Grace, process.StopGrace)
 			}
 		case "submit":
-			if codes[strconv.Itoa(exitcode.BadInput)] != "FailJob" || len(codes) != 1 {
-				t.Errorf("%s: exit code actions are %v, want only FailJob for bad input", source, codes)
+			want := map[string]string{
+				strconv.Itoa(exitcode.Failed): "FailJob", strconv.Itoa(exitcode.BadInput): "FailJob", strconv.Itoa(exitcode.Drained): "Ignore",
+			}
+			if !maps.Equal(codes, want) {
+				t.Errorf("%s: exit code actions are %v, want %v", source, codes, want)
 			}
 		}
 	}
@@ -349,6 +353,11 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 		}
 		return "--image mp --gpus 2 --job " + path
 	}
+	for _, text := range []string{"init: /data/w.pth", "model: /data/net.safetensors", "training-method: /data/m.json\nteacher: /data/run"} {
+		if code, _, stderr := cmdtest.Run(strings.Fields("deploy render " + withJob(text))...); code != 0 {
+			t.Errorf("%q is on the volume, but was refused: %s", text, stderr)
+		}
+	}
 	var weights []string
 	for i := range 3000 {
 		weights = append(weights, fmt.Sprintf(`"class number %06d": 1.25`, i))
@@ -357,6 +366,13 @@ func TestRenderPrintsAndWrites(t *testing.T) {
 		{withJob("class-weights: w.csv"), "class-weights w.csv: the cluster cannot read local files"},
 		{withJob("data: /datasets/photos"), "remove `data:` to train on --data"},
 		{withJob("init: w.pth"), "w.pth: the cluster cannot read local files"},
+		{withJob("init: /home/w.pth"), "/home/w.pth: the cluster cannot read local files"},
+		{withJob("model: net.safetensors"), "net.safetensors: the cluster cannot read local files"},
+		{withJob("extra-data: more"), "more: the cluster cannot read local files"},
+		{withJob("model: timm/resnet18.a1_in1k") + " --job-key a", "mp deploy render --image mp --gpus 2 --job-key a | kubectl apply"},
+		{withJob("model: resnet18\npretrained: true"), "cannot download"},
+		{withJob("training-method: /data/m.json\nteacher: timm/resnet18.a1_in1k"), "cannot download"},
+		{withJob("training-method: m.py:loss") + " --job-key a --min-workers 2", ".yaml --min-workers 2 --key a"},
 		{withJob("epochs: -3"), "--epochs"},
 		{withJob("name: my run"), "--name"},
 		{withJob("class-weights: '{" + strings.Join(weights, ", ") + "}'"), "class-weights"},

@@ -57,10 +57,8 @@ spec:
       containers:
       - args:
         - coordinator
-        - --listen=[$(POD_IP)]:7070
+        - --listen=0.0.0.0:7070
         - --monitor=[$(POD_IP)]:7073
-        - --data-dir=/var/lib/mp/coordinator
-        - --runs=/var/lib/mp/runs
         - --dismiss
         env:
         - name: NATS_TOKEN
@@ -73,9 +71,7 @@ spec:
         - name: MP_PEERS
           value: mp-coordinator-0=mp-coordinator-0.mp-coordinators:7070,mp-coordinator-1=mp-coordinator-1.mp-coordinators:7070,mp-coordinator-2=mp-coordinator-2.mp-coordinators:7070
         - name: MP_MIN_WORKERS
-          value: "2"
-        - name: MP_EXPECT_WORKERS
-          value: "4"
+          value: "1"
         - name: POD_IP
           valueFrom:
             fieldRef:
@@ -84,6 +80,12 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: MP_DATA_DIR
+          value: /var/lib/mp/coordinator
+        - name: MP_RUNS
+          value: /var/lib/mp/runs
+        - name: NVIDIA_VISIBLE_DEVICES
+          value: void
         - name: MP_COORDINATOR
           value: mp-coordinator:7070
         - name: MP_TOKEN
@@ -241,7 +243,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-worker-dd0e9aeb
+    job-key: 9797762b
+  name: mp-worker-9797762b-dd0e9aeb
   namespace: team-a
 spec:
   backoffLimitPerIndex: 20
@@ -274,6 +277,7 @@ spec:
         app.kubernetes.io/instance: mp
         app.kubernetes.io/managed-by: kustomize
         app.kubernetes.io/name: mp
+        job-key: 9797762b
     spec:
       automountServiceAccountToken: false
       containers:
@@ -283,9 +287,15 @@ spec:
         - --monitor=[$(POD_IP)]:7073
         - --data=/data
         - --scratch=/scratch
+        - --job-key=9797762b
         env:
         - name: MP_COORDINATOR
           value: mp-coordinator-0.mp-coordinators:7070,mp-coordinator-1.mp-coordinators:7070,mp-coordinator-2.mp-coordinators:7070
+        - name: MP_EXPECT_WORKERS
+          valueFrom:
+            configMapKeyRef:
+              key: workers
+              name: mp-worker-9797762b
         - name: MP_GPU
           value: "0"
         - name: POD_IP
@@ -406,6 +416,21 @@ spec:
         name: tmp
   ttlSecondsAfterFinished: 86400
 ---
+apiVersion: v1
+data:
+  workers: "4"
+kind: ConfigMap
+metadata:
+  labels:
+    app.kubernetes.io/component: worker
+    app.kubernetes.io/instance: mp
+    app.kubernetes.io/managed-by: kustomize
+    app.kubernetes.io/name: mp
+    app.kubernetes.io/version: "1.2"
+    job-key: 9797762b
+  name: mp-worker-9797762b
+  namespace: team-a
+---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -434,7 +459,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-worker
+    job-key: 9797762b
+  name: mp-worker-9797762b
   namespace: team-a
 spec:
   minAvailable: 2
@@ -442,6 +468,7 @@ spec:
     matchLabels:
       app.kubernetes.io/component: worker
       app.kubernetes.io/name: mp
+      job-key: 9797762b
   unhealthyPodEvictionPolicy: AlwaysAllow
 ---
 apiVersion: networking.k8s.io/v1
@@ -520,7 +547,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-worker
+    job-key: 9797762b
+  name: mp-worker-9797762b
   namespace: team-a
 spec:
   egress:
@@ -754,17 +782,29 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-submit-6d484804
+    job-key: 9797762b
+  name: mp-submit-9797762b
   namespace: team-a
 spec:
   backoffLimit: 6
   podFailurePolicy:
     rules:
+    - action: Ignore
+      onPodConditions:
+      - status: "True"
+        type: DisruptionTarget
+    - action: Ignore
+      onExitCodes:
+        containerName: submit
+        operator: In
+        values:
+        - 85
     - action: FailJob
       onExitCodes:
         containerName: submit
         operator: In
         values:
+        - 1
         - 64
   podReplacementPolicy: Failed
   template:
@@ -774,18 +814,28 @@ spec:
         app.kubernetes.io/instance: mp
         app.kubernetes.io/managed-by: kustomize
         app.kubernetes.io/name: mp
+        job-key: 9797762b
     spec:
       automountServiceAccountToken: false
       containers:
       - args:
         - submit
         - --job=/etc/mp/job.yaml
-        - --wait=10m
+        - --watch
+        - --release-workers
+        - --upload=false
+        - /data
         env:
         - name: MP_KEY
-          valueFrom:
-            fieldRef:
-              fieldPath: metadata.labels['batch.kubernetes.io/controller-uid']
+          value: 9797762b
+        - name: MP_MIN_WORKERS
+          value: "2"
+        - name: MP_WAIT
+          value: 1h
+        - name: XDG_CACHE_HOME
+          value: /tmp
+        - name: NVIDIA_VISIBLE_DEVICES
+          value: void
         - name: MP_COORDINATOR
           value: mp-coordinator:7070
         - name: MP_TOKEN
@@ -797,7 +847,7 @@ spec:
         name: submit
         resources:
           limits:
-            memory: 1Gi
+            memory: 8Gi
           requests:
             cpu: 100m
             memory: 256Mi
@@ -820,6 +870,8 @@ spec:
       enableServiceLinks: false
       restartPolicy: Never
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
@@ -832,10 +884,10 @@ spec:
           claimName: mp-data
           readOnly: true
       - configMap:
-          name: mp-job-6d484804
+          name: mp-job-9797762b-6d484804
         name: job
       - emptyDir:
-          sizeLimit: 20Gi
+          sizeLimit: 24Gi
         name: tmp
 ---
 apiVersion: v1
@@ -851,5 +903,6 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-job-6d484804
+    job-key: 9797762b
+  name: mp-job-9797762b-6d484804
   namespace: team-a

@@ -57,10 +57,8 @@ spec:
       containers:
       - args:
         - coordinator
-        - --listen=[$(POD_IP)]:7070
+        - --listen=0.0.0.0:7070
         - --monitor=[$(POD_IP)]:7073
-        - --data-dir=/var/lib/mp/coordinator
-        - --runs=/var/lib/mp/runs
         - --dismiss
         env:
         - name: NATS_TOKEN
@@ -73,9 +71,7 @@ spec:
         - name: MP_PEERS
           value: mp-coordinator-0=mp-coordinator-0.mp-coordinators:7070
         - name: MP_MIN_WORKERS
-          value: "2"
-        - name: MP_EXPECT_WORKERS
-          value: "4"
+          value: "1"
         - name: POD_IP
           valueFrom:
             fieldRef:
@@ -84,6 +80,12 @@ spec:
           valueFrom:
             fieldRef:
               fieldPath: metadata.name
+        - name: MP_DATA_DIR
+          value: /var/lib/mp/coordinator
+        - name: MP_RUNS
+          value: /var/lib/mp/runs
+        - name: NVIDIA_VISIBLE_DEVICES
+          value: void
         - name: MP_COORDINATOR
           value: mp-coordinator:7070
         - name: MP_TOKEN
@@ -241,7 +243,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-worker-dd0e9aeb
+    job-key: a13b8847
+  name: mp-worker-a13b8847-dd0e9aeb
   namespace: team-a
 spec:
   backoffLimitPerIndex: 20
@@ -274,6 +277,7 @@ spec:
         app.kubernetes.io/instance: mp
         app.kubernetes.io/managed-by: kustomize
         app.kubernetes.io/name: mp
+        job-key: a13b8847
     spec:
       automountServiceAccountToken: false
       containers:
@@ -283,9 +287,15 @@ spec:
         - --monitor=[$(POD_IP)]:7073
         - --data=/data
         - --scratch=/scratch
+        - --job-key=a13b8847
         env:
         - name: MP_COORDINATOR
           value: mp-coordinator-0.mp-coordinators:7070
+        - name: MP_EXPECT_WORKERS
+          valueFrom:
+            configMapKeyRef:
+              key: workers
+              name: mp-worker-a13b8847
         - name: POD_IP
           valueFrom:
             fieldRef:
@@ -296,6 +306,8 @@ spec:
               fieldPath: metadata.name
         - name: MP_CPU
           value: "true"
+        - name: NVIDIA_VISIBLE_DEVICES
+          value: void
         - name: MP_TOKEN
           valueFrom:
             secretKeyRef:
@@ -385,7 +397,7 @@ spec:
       volumes:
       - name: data
         persistentVolumeClaim:
-          claimName: mp-data
+          claimName: mp-data-a13b8847
           readOnly: true
       - emptyDir:
           sizeLimit: 20Gi
@@ -401,6 +413,21 @@ spec:
           sizeLimit: 1Gi
         name: shm
   ttlSecondsAfterFinished: 86400
+---
+apiVersion: v1
+data:
+  workers: "4"
+kind: ConfigMap
+metadata:
+  labels:
+    app.kubernetes.io/component: worker
+    app.kubernetes.io/instance: mp
+    app.kubernetes.io/managed-by: kustomize
+    app.kubernetes.io/name: mp
+    app.kubernetes.io/version: "1.2"
+    job-key: a13b8847
+  name: mp-worker-a13b8847
+  namespace: team-a
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -430,7 +457,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-worker
+    job-key: a13b8847
+  name: mp-worker-a13b8847
   namespace: team-a
 spec:
   minAvailable: 2
@@ -438,6 +466,7 @@ spec:
     matchLabels:
       app.kubernetes.io/component: worker
       app.kubernetes.io/name: mp
+      job-key: a13b8847
   unhealthyPodEvictionPolicy: AlwaysAllow
 ---
 apiVersion: networking.k8s.io/v1
@@ -516,7 +545,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-worker
+    job-key: a13b8847
+  name: mp-worker-a13b8847
   namespace: team-a
 spec:
   egress:
@@ -554,14 +584,15 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-data-team-a
+    job-key: a13b8847
+  name: mp-data-a13b8847-team-a
 spec:
   accessModes:
   - ReadOnlyMany
   capacity:
     storage: 20Gi
   claimRef:
-    name: mp-data
+    name: mp-data-a13b8847
     namespace: team-a
   hostPath:
     path: /srv/images
@@ -578,7 +609,8 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-data
+    job-key: a13b8847
+  name: mp-data-a13b8847
   namespace: team-a
 spec:
   accessModes:
@@ -587,7 +619,7 @@ spec:
     requests:
       storage: 20Gi
   storageClassName: ""
-  volumeName: mp-data-team-a
+  volumeName: mp-data-a13b8847-team-a
 ---
 apiVersion: v1
 data:
@@ -794,17 +826,29 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-submit-6d484804
+    job-key: a13b8847
+  name: mp-submit-a13b8847
   namespace: team-a
 spec:
   backoffLimit: 6
   podFailurePolicy:
     rules:
+    - action: Ignore
+      onPodConditions:
+      - status: "True"
+        type: DisruptionTarget
+    - action: Ignore
+      onExitCodes:
+        containerName: submit
+        operator: In
+        values:
+        - 85
     - action: FailJob
       onExitCodes:
         containerName: submit
         operator: In
         values:
+        - 1
         - 64
   podReplacementPolicy: Failed
   template:
@@ -814,18 +858,28 @@ spec:
         app.kubernetes.io/instance: mp
         app.kubernetes.io/managed-by: kustomize
         app.kubernetes.io/name: mp
+        job-key: a13b8847
     spec:
       automountServiceAccountToken: false
       containers:
       - args:
         - submit
         - --job=/etc/mp/job.yaml
-        - --wait=10m
+        - --watch
+        - --release-workers
+        - --upload=false
+        - /data
         env:
         - name: MP_KEY
-          valueFrom:
-            fieldRef:
-              fieldPath: metadata.labels['batch.kubernetes.io/controller-uid']
+          value: a13b8847
+        - name: MP_MIN_WORKERS
+          value: "2"
+        - name: MP_WAIT
+          value: 1h
+        - name: XDG_CACHE_HOME
+          value: /tmp
+        - name: NVIDIA_VISIBLE_DEVICES
+          value: void
         - name: MP_COORDINATOR
           value: mp-coordinator:7070
         - name: MP_TOKEN
@@ -837,7 +891,7 @@ spec:
         name: submit
         resources:
           limits:
-            memory: 1Gi
+            memory: 8Gi
           requests:
             cpu: 100m
             memory: 256Mi
@@ -860,6 +914,8 @@ spec:
       enableServiceLinks: false
       restartPolicy: Never
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
@@ -869,13 +925,13 @@ spec:
       volumes:
       - name: data
         persistentVolumeClaim:
-          claimName: mp-data
+          claimName: mp-data-a13b8847
           readOnly: true
       - configMap:
-          name: mp-job-6d484804
+          name: mp-job-a13b8847-6d484804
         name: job
       - emptyDir:
-          sizeLimit: 20Gi
+          sizeLimit: 24Gi
         name: tmp
 ---
 apiVersion: v1
@@ -891,5 +947,6 @@ metadata:
     app.kubernetes.io/managed-by: kustomize
     app.kubernetes.io/name: mp
     app.kubernetes.io/version: "1.2"
-  name: mp-job-6d484804
+    job-key: a13b8847
+  name: mp-job-a13b8847-6d484804
   namespace: team-a

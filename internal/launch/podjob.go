@@ -5,66 +5,101 @@ import (
 	"encoding/json"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/internal/fspath"
 	"mp/internal/job"
 	"mp/internal/run"
+	"mp/model/hub"
 )
 
-// ReadPodJobFiles merges and validates job files for `mp submit` in a Kubernetes pod, which has
-// only the merged file and the dataset's volume.
-func ReadPodJobFiles(paths []string) (merged []byte, err error) {
+// PodJob is a job for `mp submit` in a Kubernetes pod, which has no Python, no network and no files but those on its volumes.
+type PodJob struct {
+	File  []byte   // the merged job files
+	Spec  job.Spec // their options
+	paths []string
+}
+
+// ReadPodJob merges job files.
+func ReadPodJob(paths []string) (j PodJob, err error) {
 	contents := make([][]byte, len(paths))
 	for i, path := range paths {
 		if contents[i], err = run.ReadJobFile(path); err != nil {
-			return nil, err
+			return j, err
 		}
 	}
-	if merged, err = job.MergeFiles(paths, contents); err != nil {
-		return nil, err
+	if j.File, err = job.MergeFiles(paths, contents); err != nil {
+		return j, err
 	}
-	return merged, checkPodJob(paths, merged)
+	j.paths = paths
+	j.Spec, err = job.Resolve(job.File(strings.Join(paths, ", "), j.File))
+	return j, err
 }
 
-func checkPodJob(paths []string, content []byte) error {
-	path := strings.Join(paths, ", ")
-	s, err := job.Resolve(job.File(path, content))
-	if err != nil {
-		return err
+// NamesDataset reports whether the job files specify a dataset.
+func (j PodJob) NamesDataset() bool { return j.Spec.Data != "" && j.Spec.Data != WorkersDataset }
+
+// DescribeObstacle explains why a pod with volumes at mounts cannot submit the job, or returns "".
+func (j PodJob) DescribeObstacle(mounts []string) string {
+	const isLocal = ": the cluster cannot read local files"
+	s := j.Spec
+	isMounted := func(path string) bool {
+		return slices.ContainsFunc(mounts, func(dir string) bool {
+			inside, err := filepath.Rel(dir, path)
+			return err == nil && filepath.IsLocal(inside)
+		})
 	}
-	if s.ClassWeightsFile() != "" {
-		return fmt.Errorf("%w: job file %s: class-weights %s: the cluster cannot read local files: "+
-			"write the weights inline, in quotes: '{\"beach\": 1.5, \"forest\": 1}'", job.ErrConfig, path, s.ClassWeights)
+	_, function := s.MethodFile()
+	isPretrained := s.Pretrained != "" && s.Pretrained != "false" && s.Resume == ""
+	switch {
+	case s.ClassWeightsFile() != "":
+		return "class-weights " + s.ClassWeights + isLocal + `: write the weights inline, in quotes: '{"beach": 1.5, "forest": 1}'`
+	case j.NamesDataset() && !isMounted(s.Data):
+		return "data " + s.Data + isLocal + ": remove `data:` to train on --data, or write /data/NAME"
+	case function != "":
+		return "training-method " + s.TrainingMethod + ": the image has no Python to trace it"
+	case job.IsHubModel(s.Model) || isPretrained:
+		return "model " + s.Model + ": the pods cannot download or convert a pretrained model"
+	case s.Teacher != "" && !isMounted(s.Teacher) && hub.IsModel(s.Teacher):
+		return "teacher " + s.Teacher + ": the pods cannot download or convert a pretrained model"
 	}
-	// WorkersDataset stands for the dataset of the job's first worker.
-	namesDataset := s.Data != "" && s.Data != WorkersDataset
-	if namesDataset && !strings.HasPrefix(filepath.Clean(s.Data)+"/", "/data/") {
-		return fmt.Errorf("%w: job file %s: data %s: the cluster cannot read local files: "+
-			"remove `data:` to train on --data, or write /data/NAME", job.ErrConfig, path, s.Data)
+	for _, file := range j.listInputs() {
+		if !isMounted(file) {
+			return file + isLocal + " or URLs: put it in the dataset's volume and write /data/NAME"
+		}
 	}
-	methodFile, function := s.MethodFile()
-	if function != "" {
-		return fmt.Errorf("%w: job file %s: training-method %s: the cluster has no Python: "+
-			"write a file with mp_trainer.export_method, or run `mp submit` instead of --job", job.ErrConfig, path, s.TrainingMethod)
-	}
-	files := []string{s.Init, s.Resume, methodFile, s.Teacher}
+	return ""
+}
+
+// listInputs returns the paths that the job reads besides its dataset.
+func (j PodJob) listInputs() []string {
+	s := j.Spec
+	methodFile, _ := s.MethodFile()
+	files := append([]string{s.Init, s.Resume, methodFile, s.Teacher}, job.SplitPaths(s.ExtraData)...)
 	if job.IsExported(s.Model) {
 		files = append(files, s.Model)
 	}
-	for _, file := range files {
-		if file != "" && !filepath.IsAbs(file) {
-			return fmt.Errorf("%w: job file %s: %s: the cluster cannot read local files or URLs: "+
-				"put it in the dataset's volume and write /data/NAME, or run `mp submit` instead of --job", job.ErrConfig, path, file)
+	for _, path := range []string{s.ValData, s.Labels} {
+		if filepath.IsAbs(path) { // a relative one may be inside the dataset
+			files = append(files, path)
 		}
 	}
-	isOnVolume := job.IsExported(s.Model) && !fspath.Exists(s.Model) || methodFile != ""
-	if isOnVolume || job.IsHubModel(s.Model) || s.Pretrained != "" { // only the pod reads the model
+	return slices.DeleteFunc(files, func(path string) bool { return path == "" })
+}
+
+// Validate checks a job without obstacles, as far as that is possible without the pod's volumes.
+func (j PodJob) Validate(ctx context.Context) error {
+	s, path := j.Spec, strings.Join(j.paths, ", ")
+	if slices.ContainsFunc(j.listInputs(), func(file string) bool { return !fspath.Exists(file) }) {
 		// Placeholders for the dataset and the model's graph let Validate check the other options.
-		s.Data, s.Graph = WorkersDataset, "{}"
+		if s.Data = WorkersDataset; job.IsExported(s.Model) {
+			s.Graph = "{}"
+		}
 		return s.Validate()
 	}
-	if s, err = Resolve(context.Background(), Host{}, Request{Data: WorkersDataset, JobFiles: paths}); err != nil {
+	s, err := Resolve(ctx, Host{}, Request{Data: WorkersDataset, JobFiles: j.paths})
+	if err != nil {
 		return fmt.Errorf("job file %s: %w", path, err)
 	}
 	text, err := json.Marshal(s)

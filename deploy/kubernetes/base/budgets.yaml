@@ -29,3 +29,6 @@ spec:
     matchLabels:
       app.kubernetes.io/name: mp
       app.kubernetes.io/component: worker
+    matchExpressions: # the workers of one job have their own budget, and a pod with two cannot be evicted
+      - key: job-key
+        operator: DoesNotExist

@@ -58,11 +58,9 @@ spec:
           image: mp
           args:
             - coordinator
-            - --listen=[$(POD_IP)]:7070
+            - --listen=0.0.0.0:7070 # also IPv6, and loopback, to which kubectl port-forward connects
             - --nats-listen=[$(POD_IP)]:7072
             - --monitor=[$(POD_IP)]:7073
-            - --data-dir=/var/lib/mp/coordinator
-            - --runs=/var/lib/mp/runs
             - --dismiss # when no job is left the workers' Job is complete, and their machines are free
           env:
             - name: POD_IP
@@ -77,8 +75,12 @@ spec:
               value: mp-coordinator-0=mp-coordinator-0.mp-coordinators:7070,mp-coordinator-1=mp-coordinator-1.mp-coordinators:7070,mp-coordinator-2=mp-coordinator-2.mp-coordinators:7070
             - name: MP_MIN_WORKERS
               value: "1"
-            - name: MP_EXPECT_WORKERS # a job that leaves shards open gets enough for so many
-              value: "2"
+            - name: MP_DATA_DIR # variables, so that commands of `kubectl exec` get them too
+              value: /var/lib/mp/coordinator
+            - name: MP_RUNS
+              value: /var/lib/mp/runs
+            - name: NVIDIA_VISIBLE_DEVICES # no GPU, even where NVIDIA's container runtime is the default
+              value: void
             - name: MP_COORDINATOR # for `kubectl exec ... -- mp jobs`
               value: mp-coordinator:7070
             - name: MP_TOKEN # the cluster's secret: whoever has it is a coordinator

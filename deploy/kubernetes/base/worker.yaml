@@ -77,6 +77,13 @@ spec:
                   fieldPath: metadata.name
             - name: MP_CPU
               value: "true"
+            - name: NVIDIA_VISIBLE_DEVICES # no GPU, even where NVIDIA's container runtime is the default
+              value: void
+            - name: MP_EXPECT_WORKERS
+              valueFrom:
+                configMapKeyRef:
+                  name: mp-worker
+                  key: workers
             - name: MP_COORDINATOR
               value: mp-coordinator-0.mp-coordinators:7070,mp-coordinator-1.mp-coordinators:7070,mp-coordinator-2.mp-coordinators:7070
             - name: MP_TOKEN
@@ -159,3 +166,14 @@ spec:
           emptyDir:
             medium: Memory
             sizeLimit: 1Gi
+---
+# The pod template is immutable, so what changes when the Job is scaled is kept here.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: mp-worker
+  labels:
+    app.kubernetes.io/name: mp
+    app.kubernetes.io/component: worker
+data:
+  workers: "2"

@@ -9,10 +9,8 @@ spec:
         - name: coordinator
           args:
             - coordinator
-            - --listen=[$(POD_IP)]:7070
+            - --listen=0.0.0.0:7070
             - --monitor=[$(POD_IP)]:7073
-            - --data-dir=/var/lib/mp/coordinator
-            - --runs=/var/lib/mp/runs
             - --dismiss
           env:
             - name: NATS_TOKEN

@@ -1,4 +1,4 @@
-# Hands in a job. The Job's own identity is the key, so that it is handed in once however often its pod starts.
+# Submits a job and follows it to its end. Because of its key, it is submitted once however often the pod starts.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -10,11 +10,20 @@ spec:
   podReplacementPolicy: Failed
   podFailurePolicy:
     rules:
-      - action: FailJob
+      - action: Ignore # the training continues, and the next pod follows it
+        onPodConditions:
+          - type: DisruptionTarget
+            status: "True"
+      - action: Ignore
         onExitCodes:
           containerName: submit
           operator: In
-          values: [64]
+          values: [85]
+      - action: FailJob # the training failed, or was rejected
+        onExitCodes:
+          containerName: submit
+          operator: In
+          values: [1, 64]
   template:
     metadata:
       labels:
@@ -29,17 +38,26 @@ spec:
         runAsNonRoot: true
         runAsUser: 65532
         runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       containers:
         - name: submit
           image: mp
-          terminationMessagePolicy: FallbackToLogsOnError # kubectl describe shows why a job was rejected
+          terminationMessagePolicy: FallbackToLogsOnError # kubectl describe shows why a job failed
           args:
             - submit
             - --job=/etc/mp/job.yaml
-            - --wait=10m
+            - --watch
+            - --release-workers
           env:
+            - name: MP_WAIT
+              value: 1h
+            - name: XDG_CACHE_HOME
+              value: /tmp
+            - name: NVIDIA_VISIBLE_DEVICES # no GPU, even where NVIDIA's container runtime is the default
+              value: void
             - name: MP_KEY
               valueFrom:
                 fieldRef:
@@ -56,7 +74,7 @@ spec:
               cpu: 100m
               memory: 256Mi
             limits:
-              memory: 1Gi
+              memory: 8Gi # for packing images and reading a model
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -79,6 +97,6 @@ spec:
         - name: job
           configMap:
             name: mp-job
-        - name: tmp # packs of the dataset that the job file names, if it has none
+        - name: tmp # packs of the dataset of the job, if it has none
           emptyDir:
-            sizeLimit: 20Gi
+            sizeLimit: 24Gi

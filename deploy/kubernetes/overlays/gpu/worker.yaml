@@ -10,6 +10,8 @@ spec:
           env:
             - name: MP_CPU
               $patch: delete
+            - name: NVIDIA_VISIBLE_DEVICES # the device plugin sets it
+              $patch: delete
             - name: MP_GPU
               value: "0" # of those that the container sees, which is one
           resources:

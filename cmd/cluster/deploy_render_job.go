@@ -1,0 +1,81 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"mp/deploy"
+	"mp/internal/fspath"
+	"mp/internal/job"
+	"mp/internal/launch"
+	"mp/internal/shell"
+)
+
+// readJob reads the files of --job into o.job and o.config.
+func (o *renderOptions) readJob() (err error) {
+	if o.jobFile == "" {
+		return nil
+	}
+	if o.job, err = launch.ReadPodJob(job.SplitPaths(o.jobFile)); err != nil {
+		return err
+	}
+	o.config.Job = o.job.File
+	if o.job.NamesDataset() {
+		o.config.JobData = o.job.Spec.Data
+	} else if o.job.Spec.Resume == "" {
+		o.config.JobData = deploy.DataMount
+	}
+	return nil
+}
+
+// checkJob rejects a job that the pod with the given volume mounts could not submit.
+func (o *renderOptions) checkJob(ctx context.Context, mounts []string) error {
+	if o.jobFile == "" {
+		return nil
+	}
+	if o.out != "" { // the user's own kustomization may mount more
+		mounts = []string{"/"}
+	}
+	if obstacle := o.job.DescribeObstacle(mounts); obstacle != "" {
+		return fmt.Errorf("%w: job file %s: %s.\nThese commands submit the job from this machine instead, and upload what it needs:\n  %s",
+			job.ErrConfig, strings.Join(job.SplitPaths(o.jobFile), ", "), obstacle, strings.Join(o.listSubmitCommands(), "\n  "))
+	}
+	return o.job.Validate(ctx)
+}
+
+// listSubmitCommands returns the shell commands that deploy the same cluster, and submit the job through a forwarded port.
+func (o *renderOptions) listSubmitCommands() []string {
+	var render, submit shell.Flags
+	o.flags.Visit(func(f *pflag.Flag) {
+		switch {
+		case f.Name == "patch":
+			for _, file := range o.patchFiles {
+				render.Add(f.Name, file)
+			}
+		case f.Name == "job":
+			for _, file := range job.SplitPaths(o.jobFile) {
+				submit.Add(f.Name, file)
+			}
+		case f.Name != "job-key" && f.Name != "out" && f.Value.Type() != "bool":
+			render.Add(f.Name, f.Value.String())
+		}
+	})
+	if o.config.MinWorkers > 1 {
+		submit.Add("min-workers", fmt.Sprint(o.config.MinWorkers))
+	}
+	key, kubectl := o.config.ResolveJobKey(), "kubectl -n "+o.config.Namespace
+	submitCommand := shell.Command("mp submit {...} --key {}", submit, key)
+	if o.job.NamesDataset() && !fspath.Exists(o.job.Spec.Data) {
+		submitCommand = shell.Command("mp submit DATA {...} --key {}", submit, key) + "   # DATA is this machine's copy of the dataset"
+	}
+	return []string{
+		shell.Command("mp deploy render {...} --job-key {}", render, key) + " | kubectl apply -f -",
+		kubectl + " rollout status statefulset/mp-coordinator",
+		kubectl + " port-forward mp-coordinator-0 7070 &",
+		"export MP_TOKEN=$(" + kubectl + " get secret mp-client-token -o jsonpath='{.data.token}' | base64 -d)",
+		submitCommand,
+	}
+}
