@@ -132,14 +132,14 @@ slurm-check: all gpu-pretend ## run the Slurm scripts on a local Slurm
 	scripts/interop/slurmcheck.sh
 
 # A module of its own: mp needs no client of Kubernetes. The image that a cluster is upgraded to has the same program under another version.
-kube-check: image-root gpu-pretend ## run the manifests on a Kubernetes control plane; needs root and an hour (DATA=DIR, CONTROL_PLANE=DIR, ONLY=REGEXP)
+kube-check: image-root gpu-pretend peers ## run the manual's commands and the manifests on a Kubernetes control plane; needs root (CONTROL_PLANE=DIR, DATA=DIR, EARLIER_IMAGE=DIR, ONLY=REGEXP)
 	@if [ "$$(id -u)" != 0 ]; then echo "make kube-check creates namespaces and mounts: run it as root" >&2; exit 1; fi
 	CONTROL_PLANE=$(CONTROL_PLANE) scripts/interop/kube.sh $(BUILD)/kube
 	rm -rf $(BUILD)/image-next && cp -al $(BUILD)/image $(BUILD)/image-next && rm $(BUILD)/image-next/usr/bin/mp
 	go build -buildvcs=false -ldflags '$(GOLINK) -X mp/cmd/cli.version=next' -o $(BUILD)/image-next/usr/bin/mp .
 	cd test/kubetest && MP=$(CURDIR)/mp IMAGE=$(BUILD)/image NEXT_IMAGE=$(BUILD)/image-next PRETEND=$(BUILD)/pretend TORCH_LIB=$(LIBTORCH)/lib \
 		CONTROL_PLANE=$(or $(abspath $(CONTROL_PLANE)),$(BUILD)/kube/bin) KINDS=$(BUILD)/kube/kinds DATA=$(abspath $(DATA)) \
-		go test -count=1 -timeout 90m -v -run '$(ONLY)' ./...
+		EARLIER_IMAGE=$(abspath $(EARLIER_IMAGE)) MP_PYTHON=$(BUILD)/pretrained/bin/python go test -count=1 -timeout 90m -v -run '$(ONLY)' ./...
 
 # The earlier version is built once, in a checkout of its own.
 EARLIER ?= f326a48

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds a control plane of Kubernetes under DIR/bin from Go's module proxy: etcd, kube-apiserver, kube-controller-manager, and
+# Builds a control plane of Kubernetes under DIR/bin from Go's module proxy: etcd, kube-apiserver, kube-controller-manager, kubectl, and
 # lays the kinds of JobSet and of the Prometheus operator under DIR/kinds. The first time takes a quarter of an hour of two
 # cores, afterwards Go's cache has it. For `make kube-check`.
 #
@@ -35,7 +35,7 @@ if [ -z "${CONTROL_PLANE:-}" ] && [ "$(cat "$dir/etcd/version" 2>/dev/null)" != 
 	echo $etcd >version
 fi
 
-if [ -z "${CONTROL_PLANE:-}" ] && [ "$(cat "$dir/kubernetes/version" 2>/dev/null)" != $kubernetes ]; then
+if [ -z "${CONTROL_PLANE:-}" ] && { [ ! -x "$dir/bin/kubectl" ] || [ "$(cat "$dir/kubernetes/version" 2>/dev/null)" != $kubernetes ]; }; then
 	cd "$dir/kubernetes"
 	rm -f go.sum
 	echo 'module controlplane' >go.mod
@@ -47,8 +47,8 @@ if [ -z "${CONTROL_PLANE:-}" ] && [ "$(cat "$dir/kubernetes/version" 2>/dev/null
 	} >go.mod
 	printf 'package main\n\nimport (\n\t_ "k8s.io/kubernetes/cmd/kube-apiserver/app"\n\t_ "k8s.io/kubernetes/cmd/kube-controller-manager/app"\n)\n\nfunc main() {}\n' >main.go
 	go mod tidy
-	for program in kube-apiserver kube-controller-manager; do
-		go build -o "$dir/bin/$program" -ldflags "-X k8s.io/component-base/version.gitVersion=$kubernetes" "k8s.io/kubernetes/cmd/$program"
+	for program in kube-apiserver kube-controller-manager kubectl; do
+		go build -mod=mod -o "$dir/bin/$program" -ldflags "-X k8s.io/component-base/version.gitVersion=$kubernetes" "k8s.io/kubernetes/cmd/$program"
 	done
 	echo $kubernetes >version
 fi

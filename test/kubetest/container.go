@@ -10,7 +10,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strings"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -25,6 +24,7 @@ type container struct {
 	Image    string // directory with the image's root file system
 	Scratch  string // empty directory in which the container's root is assembled
 	Hostname string
+	Network  string   // path of the pod's network namespace
 	Args     []string // the program's path in the image, then its arguments
 	Env      []string // the complete environment
 	Mounts   []mount
@@ -48,8 +48,8 @@ type process struct {
 func (p *process) signal(s syscall.Signal) { _ = p.cmd.Process.Signal(s) } // it may have exited
 
 // start runs the container with its output going to out. It gets its own mount, UTS, PID and IPC
-// namespaces, but shares the network.
-func (c container) start(out io.Writer) (*process, error) {
+// namespaces, and joins the pod's network. in may be nil.
+func (c container) start(in io.Reader, out io.Writer) (*process, error) {
 	spec, err := json.Marshal(c)
 	if err != nil {
 		return nil, err
@@ -58,8 +58,8 @@ func (c container) start(out io.Writer) (*process, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.Command(program, ContainerInitArg)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(string(spec)), out, out
+	cmd := exec.Command(program, ContainerInitArg, string(spec))
+	cmd.Stdin, cmd.Stdout, cmd.Stderr = in, out, out
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags: syscall.CLONE_NEWNS | syscall.CLONE_NEWUTS | syscall.CLONE_NEWPID | syscall.CLONE_NEWIPC,
 		Pdeathsig:  syscall.SIGKILL, Setpgid: true,
@@ -88,11 +88,11 @@ func (c container) start(out io.Writer) (*process, error) {
 	return p, nil
 }
 
-// RunContainerInit is the child's side of container.start. It reads the specification from standard
-// input and never returns.
+// RunContainerInit is the child's side of container.start. It reads the specification from the second
+// argument and never returns.
 func RunContainerInit() {
 	var c container
-	err := json.NewDecoder(os.Stdin).Decode(&c)
+	err := json.Unmarshal([]byte(os.Args[2]), &c)
 	if err == nil {
 		err = c.exec()
 	}
@@ -104,6 +104,9 @@ func RunContainerInit() {
 // process with the container's program.
 func (c container) exec() error {
 	runtime.LockOSThread()
+	if err := joinNetwork(c.Network); err != nil {
+		return fmt.Errorf("join the pod's network: %w", err)
+	}
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("make the mounts private: %w", err)
 	}
@@ -133,14 +136,7 @@ func (c container) exec() error {
 	if err := unix.Chdir("/"); err != nil {
 		return err
 	}
-	null, err := os.Open(os.DevNull)
-	if err != nil {
-		return err
-	}
-	if err := unix.Dup2(int(null.Fd()), 0); err != nil {
-		return err
-	}
-	err = errors.Join(
+	err := errors.Join(
 		unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0),
 		syscall.Setgroups(nil),
 		syscall.Setresgid(c.User, c.User, c.User),

@@ -30,9 +30,10 @@ import (
 
 // controlPlane holds the clients of a running control plane.
 type controlPlane struct {
-	api     kubernetes.Interface
-	dynamic dynamic.Interface
-	mapper  *restmapper.DeferredDiscoveryRESTMapper
+	api        kubernetes.Interface
+	dynamic    dynamic.Interface
+	kubeconfig string // path, for kubectl
+	mapper     *restmapper.DeferredDiscoveryRESTMapper
 
 	mu       sync.Mutex
 	warnings []string // from the API server, since the last apply
@@ -69,17 +70,17 @@ func startControlPlane(t *testing.T, bin string) *controlPlane {
 		t.Fatal(err)
 	}
 	waitUntil(t, 3*time.Minute, "the API server is ready", func(ctx context.Context) bool { return httpGetOK(ctx, transport, config.Host+"/readyz") })
-	kubeconfig := filepath.Join(dir, "kubeconfig")
+	p.kubeconfig = filepath.Join(dir, "kubeconfig")
 	err = clientcmd.WriteToFile(clientcmdapi.Config{
 		Clusters:       map[string]*clientcmdapi.Cluster{"a": {Server: config.Host, InsecureSkipTLSVerify: true}},
 		AuthInfos:      map[string]*clientcmdapi.AuthInfo{"a": {Token: config.BearerToken}},
 		Contexts:       map[string]*clientcmdapi.Context{"a": {Cluster: "a", AuthInfo: "a"}},
 		CurrentContext: "a",
-	}, kubeconfig)
+	}, p.kubeconfig)
 	if err != nil {
 		t.Fatal(err)
 	}
-	startDaemon(t, dir, filepath.Join(bin, "kube-controller-manager"), "--kubeconfig="+kubeconfig, "--service-account-private-key-file="+key,
+	startDaemon(t, dir, filepath.Join(bin, "kube-controller-manager"), "--kubeconfig="+p.kubeconfig, "--service-account-private-key-file="+key,
 		"--use-service-account-credentials=false", "--leader-elect=false", "--controllers=*", "--bind-address=127.0.0.1", "--secure-port=0")
 	if p.api, err = kubernetes.NewForConfig(config); err != nil {
 		t.Fatal(err)

@@ -39,12 +39,12 @@ func TestMain(m *testing.M) {
 }
 
 // namespace contains all resources of a test.
-const namespace = "lab"
+const namespace = "mp"
 
 // The node's images and GPUs.
 const (
-	firstImage = "mp:test"
-	nextImage  = "mp:next" // a different version of mp
+	firstImage = "registry/mp:1"
+	nextImage  = "registry/mp:2" // a different version of mp
 	nodeGPUs   = 8
 )
 

@@ -1,11 +1,9 @@
 package kubetest
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"sync"
 	"syscall"
 	"time"
@@ -57,6 +55,11 @@ func (n *Node) Run(ctx context.Context) error {
 	if err := os.MkdirAll(n.cfg.Root, 0o755); err != nil {
 		return err
 	}
+	stopAPI, err := n.serveKubeletAPI()
+	if err != nil {
+		return err
+	}
+	defer stopAPI()
 	if err := n.register(ctx); err != nil {
 		return err
 	}
@@ -73,7 +76,7 @@ func (n *Node) Run(ctx context.Context) error {
 			n.syncPod(ctx, pod)
 		}
 	}
-	_, err := pods.AddEventHandler(cache.ResourceEventHandlerFuncs{
+	_, err = pods.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc: onChange, UpdateFunc: func(_, o any) { onChange(o) },
 		DeleteFunc: func(o any) {
 			if d, ok := o.(cache.DeletedFinalStateUnknown); ok {
@@ -125,6 +128,8 @@ func (n *Node) register(ctx context.Context) error {
 		corev1.ResourceMemory: resource.MustParse("256Gi"),
 		corev1.ResourcePods:   resource.MustParse("110"),
 	}
+	node.Status.Addresses = []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: nodeAddress}}
+	node.Status.DaemonEndpoints.KubeletEndpoint.Port = kubeletPort
 	node.Status.Allocatable = node.Status.Capacity
 	node.Status.Conditions = []corev1.NodeCondition{{
 		Type: corev1.NodeReady, Status: corev1.ConditionTrue, Reason: "Ready",
@@ -178,7 +183,12 @@ func (n *Node) syncPod(ctx context.Context, pod *corev1.Pod) {
 	finished := pod.Status.Phase == corev1.PodSucceeded || pod.Status.Phase == corev1.PodFailed
 	if r == nil && ctx.Err() == nil && !finished {
 		n.lastAddress++
-		r = &podRunner{node: n, pod: pod.DeepCopy(), ip: podAddress(n.lastAddress), terminate: make(chan time.Duration, 1)}
+		network, err := newPodNetwork(n.lastAddress)
+		if err != nil {
+			n.cfg.Log("%s: %v", pod.Name, err)
+			return
+		}
+		r = &podRunner{node: n, network: network, pod: pod.DeepCopy(), ip: podAddress(n.lastAddress), terminate: make(chan time.Duration, 1)}
 		n.pods[pod.UID] = r
 		n.wg.Go(func() { r.run(ctx) })
 	}
@@ -219,33 +229,4 @@ func (n *Node) Signal(name string, s syscall.Signal) bool {
 		}
 	}
 	return false
-}
-
-// Exec runs the image's entrypoint with args in the environment of a running pod. It returns the
-// combined output and the exit code.
-func (n *Node) Exec(ctx context.Context, name string, args ...string) (string, int, error) {
-	pod, err := n.cfg.API.CoreV1().Pods(n.cfg.Namespace).Get(ctx, name, metav1.GetOptions{})
-	if err != nil {
-		return "", 0, err
-	}
-	d, err := containerForPod(ctx, n.cfg.API, pod, pod.Status.PodIP, n.cfg)
-	if err != nil {
-		return "", 0, err
-	}
-	d.Args = append([]string{n.cfg.Program}, args...)
-	if d.Scratch, err = os.MkdirTemp(filepath.Dir(d.Scratch), "exec-"); err != nil {
-		return "", 0, err
-	}
-	var out bytes.Buffer
-	p, err := d.start(&out)
-	if err != nil {
-		return "", 0, err
-	}
-	select {
-	case <-p.done:
-	case <-ctx.Done():
-		p.signal(killSignal)
-		<-p.done
-	}
-	return out.String(), p.exitCode, nil
 }

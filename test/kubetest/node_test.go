@@ -103,7 +103,7 @@ func TestPodsWithoutControlPlane(t *testing.T) {
 
 	epochs, reference := fc.calibrateJob(time.Minute)
 	var list, secrets struct{ Items []json.RawMessage }
-	rendered := fc.runMP("deploy", "render", "--workers", "2", "--image", "mp:test", "--namespace", namespace, "--data", fc.dataset, "--json")
+	rendered := fc.runMP("deploy", "render", "--workers", "2", "--image", firstImage, "--namespace", namespace, "--data", fc.dataset, "--json")
 	if err := json.Unmarshal(rendered, &list); err != nil {
 		t.Fatal(err)
 	}
@@ -121,6 +121,11 @@ func TestPodsWithoutControlPlane(t *testing.T) {
 			var v corev1.Secret
 			if err = json.Unmarshal(item, &v); err == nil {
 				_, err = api.CoreV1().Secrets(namespace).Create(ctx, &v, metav1.CreateOptions{})
+			}
+		case "ConfigMap":
+			var m corev1.ConfigMap
+			if err = json.Unmarshal(item, &m); err == nil {
+				_, err = api.CoreV1().ConfigMaps(namespace).Create(ctx, &m, metav1.CreateOptions{})
 			}
 		case "StatefulSet":
 			err = json.Unmarshal(item, &fc.statefulSet)

@@ -47,6 +47,9 @@ func containerForPod(ctx context.Context, api kubernetes.Interface, pod *corev1.
 	// Pods share this machine's cores, so more workers may be slower. Disable standby, because the
 	// tests count workers.
 	d.Env = append(d.Env, "MP_STANDBY_AFTER=0")
+	if timeout := os.Getenv("MP_FAIL_AFTER"); timeout != "" { // for an overloaded machine
+		d.Env = append(d.Env, "MP_FAIL_AFTER="+timeout)
+	}
 	for _, a := range k.Args {
 		d.Args = append(d.Args, expandVars(a, values))
 	}
@@ -86,6 +89,12 @@ func resolveEnvVar(ctx context.Context, api kubernetes.Interface, pod *corev1.Po
 			return "", err
 		}
 		return string(s.Data[from.SecretKeyRef.Key]), nil
+	case from.ConfigMapKeyRef != nil:
+		m, err := api.CoreV1().ConfigMaps(pod.Namespace).Get(ctx, from.ConfigMapKeyRef.Name, metav1.GetOptions{})
+		if err != nil {
+			return "", err
+		}
+		return m.Data[from.ConfigMapKeyRef.Key], nil
 	case from.FieldRef != nil:
 		path := from.FieldRef.FieldPath
 		field, rest, keyed := strings.Cut(path, "['")
@@ -124,7 +133,7 @@ func createVolume(ctx context.Context, api kubernetes.Interface, namespace strin
 		if err != nil {
 			return "", err
 		}
-		path = filepath.Join(root, "claims", namespace, claim.Name)
+		path = filepath.Join(root, "claims", namespace, claim.Name+string(claim.UID))
 		if class := claim.Spec.StorageClassName; class != nil && *class == "" && claim.Status.Phase != corev1.ClaimBound {
 			return "", fmt.Errorf("claim %s is not bound yet", claim.Name)
 		}

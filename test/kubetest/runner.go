@@ -33,6 +33,7 @@ type podRunner struct {
 	node      *Node
 	pod       *corev1.Pod
 	ip        string
+	network   *podNetwork
 	terminate chan time.Duration // requests termination, with the grace period
 
 	process  atomic.Pointer[process] // nil while no container is running
@@ -51,6 +52,7 @@ func (r *podRunner) requestTermination(grace time.Duration) {
 // run runs the pod's container, restarts it according to the restart policy, and deletes the pod
 // after termination.
 func (r *podRunner) run(ctx context.Context) {
+	defer r.network.close()
 	for {
 		code, terminated := r.runWhenScheduled(ctx)
 		if ctx.Err() != nil {
@@ -69,6 +71,9 @@ func (r *podRunner) run(ctx context.Context) {
 		ended := corev1.ContainerState{Terminated: &corev1.ContainerStateTerminated{
 			ExitCode: int32(code), StartedAt: r.started, FinishedAt: metav1.Now(), Reason: terminationReason(code),
 		}}
+		if code != 0 && r.pod.Spec.Containers[0].TerminationMessagePolicy == corev1.TerminationMessageFallbackToLogsOnError {
+			ended.Terminated.Message = r.node.readLog(r.pod.Name, 20)
+		}
 		r.updateStatus(ctx, phase, ended, false)
 		if terminated {
 			r.deletePod(ctx)
@@ -179,7 +184,8 @@ func (r *podRunner) startContainer(d container) (*process, error) {
 		return nil, err
 	}
 	defer log.Close()
-	return d.start(log)
+	d.Network = r.network.path()
+	return d.start(nil, log)
 }
 
 // updateStatus writes the pod's status to the API server.
