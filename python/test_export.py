@@ -30,7 +30,7 @@ class Several(Linear):
 
 class Unknown(Linear):
     def forward(self, images: torch.Tensor) -> torch.Tensor:
-        return self.logits(images).cumsum(1)
+        return self.logits(images).lgamma()
 
 
 class ByValue(Linear):
@@ -140,7 +140,7 @@ class Export(unittest.TestCase):
             (Several(), ["returns a tuple"]),
             (Linear, ["not a class"]),
             (torch.jit.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),
-            (Unknown(), ["cumsum(1): calls cumsum"]),
+            (Unknown(), ["lgamma(): calls lgamma"]),
             (ByValue(), ["in forward: return y if y.sum() > 0 else -y: ", "cannot follow ByValue"]),
             (Noise(), ["torch.randperm(4): draws random numbers"]),
         ):

@@ -120,7 +120,7 @@ class Gradients(unittest.TestCase):
             (on_weight, "head.weight has a gradient hook"),
             (Net(hook_on_grad_fn), "another gradient for the images"),
             (counter, "changes an input, a parameter or a buffer in place"),
-            (Net(lambda _, x: F.interpolate(x.view(-1, 1, 2, 2), scale_factor=1.3).flatten(1)), "fractional size"),
+            (Net(lambda _, x: torch.fft.fft(x).real), r"line \d+.*calls fft_fft, which mp does not support"),
             (Net(lambda _, x: x + random.random()), "Python or NumPy"),
             (Net(lambda net, x: x if net.training else x.clamp(-50, 50)), "calls clamp only in evaluation"),
             (zero_head, "something else in evaluation"),

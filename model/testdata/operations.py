@@ -18,7 +18,7 @@ from mp_trainer.exported import load
 
 SIZE, BATCH, K = 16, 6, 5
 
-# z and w are floats [N K], m is [K K], y is labels [N], net has a parameter table [K K] and a buffer weights [K].
+# z and w are floats [N K], m is [K K], p is [N 1 K K], y is labels [N], net has a parameter table [K K] and a buffer weights [K].
 EXPRESSIONS = """
 (z > w) * z + (z >= 0.1) * w + (z < w) * 0.5 + (z <= 0) + (y[:, None] == 1) + (y != w.argmin(1))[:, None]
 ((z > 0) & (w > 0)) * z + ((z > 0) | (w > 0)) * w + ((z > 0) ^ (w > 0)) + ~(z > 0)
@@ -50,6 +50,13 @@ z[:, [0, 0, -1]] * z[:, torch.tensor([[1, 2], [3, 3]])].sum((1, 2))[:, None] + z
 z.frac() + torch.isclose(z, w, 0.3, 0.2) + ((40 * z).long() >> 2 << 1) + z[:, None, :, None].squeeze() * torch._weight_norm(m, m[:, :1], 0)[1]
 z.median(1, keepdim=True)[0] * z.kthvalue(2, 1)[1][:, None] + z.unfold(1, 3, 2).median(-1)[0].sum(1, keepdim=True) + z * torch.heaviside(w.detach(), z.detach())
 F.hardshrink(z) + F.softshrink(w, 0.3)
+torch.addcmul(z, z, w, value=2) + z.clone().addcdiv_(w, w.exp()) + z.tile(2)[:, 3:8] + torch.var_mean(z, 1, False, True)[0] + m.tril()[2] * m.diagonal()
+z.cumsum(1) + z.prod(1, True) + (z / 9).tan() + (z / 9).acos() + z.sinh() + w.cosh() + z.erfc() + z.exp2() + z.hypot(w) + z.atan2(w)
+z.scatter(1, y[:, None], w) + z.scatter_add(1, y[:, None].expand(-1, 2), w) + z.index_add(1, torch.tensor([3, 3]), w[:, :2])
+z.index_copy(1, torch.tensor([3, 0]), w[:, :2]) + F.bilinear(z, w, m[None]) + F.conv_transpose1d(z[:, :, None], m[:, :, None])[:, :, 0]
+F.interpolate(p, scale_factor=0.7, mode="bilinear") + F.interpolate(p, 3, mode="bicubic", antialias=True)
+F.fold(F.unfold(p, 3, 1, 1, 2), K, 3, 1, 1, 2) + F.local_response_norm(p.transpose(1, 2), 2, 0.5).transpose(1, 2)
+F.scaled_dot_product_attention(torch.cat([p, -p], 1), p, p, enable_gqa=True)
 assign(z, y)
 without_gradient(z, w)
 write_without_gradient(z, w)
@@ -160,6 +167,7 @@ class Expressions(nn.Module):
         pixel = 6 * images[:, :, 0, 0] - 3
         z, w = self.z(pixel), self.w(pixel)
         names = globals() | {"F": F, "inf": math.inf, "net": self, "z": z, "w": w, "m": self.table * z.mean(0), "y": (z * w).argmax(1)}
+        names["p"] = z[:, None, :, None] * w[:, None, None]
         results = [eval(expression, names).reshape(z.shape[0], -1) for expression in EXPRESSIONS]
         return torch.stack([(r * torch.arange(1, r.shape[1] + 1)).sum(1) for r in results], 1)
 

@@ -15,11 +15,12 @@ from typing import Any
 
 import torch
 from torch import nn
-from torch.fx import Node
+from torch.fx import Node, map_arg
 
 from .exportblocks import inline_blocks, is_in_place, shares_memory
+from .exportdecompose import decompose
 from .exportrandom import Draws
-from .exportrewrites import REWRITES, Call
+from .exportrewrites import REWRITES, Call, UnsupportedCall
 
 FORMAT = 4  # the version of the format
 METADATA = "mp.network"  # where a .safetensors file has it
@@ -109,7 +110,7 @@ class Graph:
         self._sizes: dict[Node, Any] = {}
         signature = program.graph_signature
         inline_blocks(program.graph_module, {*signature.inputs_to_parameters, *signature.inputs_to_buffers})
-        self._order = {node: i for i, node in enumerate(program.graph.nodes)}
+        self._order: dict[Node, float] = {node: i for i, node in enumerate(program.graph.nodes)}
         self._counters = {name for name, buffer in signature.inputs_to_buffers.items() if buffer.endswith("num_batches_tracked")}
         self._outputs = signature.user_outputs
         constants = {**program.constants}
@@ -253,6 +254,9 @@ class Graph:
             return
         op = node.target._opname + f".{node.target._overloadname}".removesuffix(".default")
         name = op.split(".")[0]
+        if node.target.namespace == "prims":
+            self._where[node] = self._decompose(node, f"calls {node.target}, which mp does not support")
+            return
         if node.target.namespace not in ("aten", "mp_export"):
             raise self._refuse(node, f"{node.target} is not an ATen operation")
         if name in ("sym_size", "size"):
@@ -276,7 +280,10 @@ class Graph:
             self._where[node] = self._where[source] if old == new else self._tensor(source, new, node)
         elif not is_fixed:
             kinds = [str(a.type) for a in schema.arguments]
-            self._where[node] = self._operation(node, _OTHER.get(op, op), args, kinds, schema.arguments)
+            try:
+                self._where[node] = self._operation(node, _OTHER.get(op, op), args, kinds, schema.arguments)
+            except UnsupportedCall as refusal:
+                self._where[node] = self._decompose(node, str(refusal))
         if in_place and not is_fixed and name in _NO_GRADIENT - {"detach", "random"}:  # x.gt_(0) keeps the dtype of x
             self._where[node] = self._cast(self._where[node], torch.bool, node.meta["val"].dtype, node)
         if in_place:
@@ -293,6 +300,19 @@ class Graph:
         elif any(a.alias_info is not None for a in schema.returns) and isinstance(args[0], Node):
             self._parts[node] = (args[0], "detach" if name == "detach" else "", [])
 
+    def _decompose(self, node: Node, refusal: str) -> Any:
+        """The value of a call by the first of its decompositions that the format can express."""
+        for parts, result in decompose(node):
+            start = self._order[(parts or [node])[0].prev]
+            self._order |= {part: start + (self._order[node] - start) * (i + 1) / (len(parts) + 1) for i, part in enumerate(parts)}
+            try:
+                for part in parts:
+                    self._call(part)
+            except ExportError:
+                continue
+            return map_arg(result, self._where.__getitem__)
+        raise self._refuse(node, refusal)
+
     def _python(self, node: Node) -> None:
         """Calls of Python's own operators: parts of several results, and sizes."""
         if node.target is operator.getitem:
@@ -300,6 +320,8 @@ class Graph:
             self._where[node] = source[node.args[1]] if isinstance(source, (list, tuple)) else self._put("item", source, node.args[1])
             if node.args[0] in self._parts:  # one of the views that split returns
                 self._parts[node] = (self._parts[node.args[0]][0], "", [])
+        elif node.target is torch.tensor:  # a literal in a decomposition
+            self._where[node] = node.meta["val"].clone()
         elif isinstance(node.meta.get("val"), (torch.SymInt, int)):
             self._sizes[node] = self._size(node.meta["val"], node)
         elif isinstance(node.meta.get("val"), (torch.SymBool, bool)) or "assert" in str(node.target):
@@ -354,9 +376,9 @@ class Graph:
         if op == "reshape":
             op, args, kinds = self._regroup(args, val, node)
         if op not in OPERATIONS:
-            raise self._refuse(node, f"calls {op}, which mp does not support")
+            raise UnsupportedCall(f"calls {op}, which mp does not support")
         if len(args) > _MOST_ARGUMENTS.get(op, len(args)):
-            raise self._refuse(node, f"calls {op} with {formal[len(args) - 1].name}, which mp does not support")
+            raise UnsupportedCall(f"calls {op} with {formal[len(args) - 1].name}, which mp does not support")
         if _changes_nothing(op, args, val):
             return self._where[args[0]]
         tensors = [a for a in _nodes(args) if isinstance(a.meta.get("val"), torch.Tensor)]

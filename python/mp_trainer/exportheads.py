@@ -52,6 +52,8 @@ def find_heads(graph: Exported, values: Sequence[Any], images: Tensor, from_imag
         return got.shape == want.shape and torch.allclose(got, want, rtol=0, atol=1e-4 * float(want.nan_to_num().abs().max()), equal_nan=True)
 
     classes = logits.shape[1]
+    if any(values[i].shape[_CLASS_AXES[nodes[i][0]]] != classes for i in layers):  # as in a flattened feature map
+        return {}
     order, ramp = [*reversed(range(classes)), 0], torch.linspace(1, 2, classes)
     if not gives(logits[:, order], lambda y: y[..., order]):
         return {}

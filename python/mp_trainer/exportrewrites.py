@@ -1,6 +1,7 @@
 """Expresses ATen operations that mp lacks by those that it has.
 
 A rewrite takes a Call and the operation's arguments, all of them and in the schema's order, and returns the result's value.
+Other operations go to exportdecompose. Add a rewrite only where that fails, since it changes the rounding of networks that use the operation.
 """
 
 from __future__ import annotations
@@ -16,6 +17,10 @@ if TYPE_CHECKING:
     from .exportgraph import Graph
 
 _NONE, _MEAN, _SUM = range(3)  # reductions
+
+
+class UnsupportedCall(Exception):
+    """The format lacks a call, which must be decomposed. The message is for the user, if that fails too."""
 
 
 class Call:
@@ -241,7 +246,7 @@ def _index(c: Call, x: Node, indices: list[Node | None]) -> str:
 
 def _index_put(c: Call, x: Node, indices: list[Node | None], values: Node, accumulate: bool) -> str:
     if accumulate or _meta(values).dim() > 0:
-        raise c.refuse("assigns several values by advanced indexing: use torch.where")
+        raise UnsupportedCall("assigns several values by advanced indexing: use torch.where")
     given = [(d, index) for d, index in enumerate(indices) if index is not None]
     first, index = given[0]
     if len(given) == 1 and _is_mask(index):
@@ -348,7 +353,7 @@ def _upsample(op: str) -> Callable[..., str]:
         scales = rest[-1] if isinstance(rest[-1], (list, tuple)) else rest[len(corners) :]
         sizes = zip(scales, _meta(x).shape[2:], c.result.shape[2:], strict=False)
         if corners != [True] and any(scale and not math.isclose(scale * old, new) for scale, old, new in sizes):
-            raise c.refuse("interpolates by a scale_factor that gives a fractional size: pass size, or recompute_scale_factor=True")
+            raise UnsupportedCall("interpolates by a scale_factor that gives a fractional size: pass size, or recompute_scale_factor=True")
         return c.put(op, x, [int(s) for s in c.result.shape[2:]], *corners)
 
     return rewrite
@@ -357,7 +362,7 @@ def _upsample(op: str) -> Callable[..., str]:
 def _antialias(c: Call, x: Node, *_: Any) -> Any:
     """timm resamples position embeddings to their own size when it is traced."""
     if _meta(x).shape[2:] != c.result.shape[2:]:
-        raise c.refuse("interpolates with antialias=True, which mp does not support")
+        raise UnsupportedCall("interpolates with antialias=True, which mp does not support")
     return c.graph._where[x]
 
 

@@ -35,7 +35,7 @@ def generalise(net: nn.Module, described: Described, tensors: Mapping[str, Tenso
         """None if the module or the graph fails at that size, so that there is no result to be wrong."""
         want = wanted(side)
         got = want and _run(graph, images(side))
-        if not want or not got or got.logits.shape != want.logits.shape:
+        if not want or not got or got.logits.shape != want.logits.shape or want.logits.shape[1] != described["classes"]:
             return None
         return torch.allclose(got.logits, want.logits, rtol=0, atol=LOGIT_TOLERANCE * float(want.logits.abs().max()))
 
