@@ -61,7 +61,8 @@ func (e *Env) RunPython(ctx context.Context, interpreter string, packages []stri
 
 // FetchPretrained downloads a Hugging Face Hub model, or reads one from a folder, and converts it
 // to an exported network in the user's cache. It follows huggingface_hub's environment variables.
-func (e *Env) FetchPretrained(ctx context.Context, name string) (hub.Model, error) {
+// size is as in hub.Client.Get.
+func (e *Env) FetchPretrained(ctx context.Context, name string, size int) (hub.Model, error) {
 	environment := hub.Environment(e.Lookup)
 	return hub.Client{
 		Settings:  environment.Settings(),
@@ -78,7 +79,7 @@ func (e *Env) FetchPretrained(ctx context.Context, name string) (hub.Model, erro
 		Python: func(ctx context.Context, packages []string, module string, args ...string) error {
 			return e.RunPython(ctx, "", packages, module, args...)
 		},
-	}.Get(ctx, name)
+	}.Get(ctx, name, size)
 }
 
 // ModelFolder appends a slash to a --model value that names a local model directory, so that

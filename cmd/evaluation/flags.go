@@ -158,7 +158,7 @@ func (o *sessionFlags) prepare(ctx context.Context, e *cli.Env, checkpoints *[]s
 		name = launch.ImageNetResNet18
 	}
 	if job.IsHubModel(name) {
-		m, err := e.FetchPretrained(ctx, name)
+		m, err := e.FetchPretrained(ctx, name, o.Size)
 		if err != nil {
 			return host, err
 		}

@@ -28,7 +28,7 @@ type Host struct {
 	ConfineNCCL func() error // restricts NCCL to loopback; called before OpenDevice
 
 	IsHubModel func(name string) bool // reports whether a model needs FetchModel
-	FetchModel func(ctx context.Context, name string) (hub.Model, error)
+	FetchModel func(ctx context.Context, name string, size int) (hub.Model, error)
 	RunPython  func(ctx context.Context, interpreter string, packages []string, module string, args ...string) error
 
 	OpenDataset func(ctx context.Context, dir string, o reading.Options) (*layout.Root, error)

@@ -30,7 +30,11 @@ func (o *StepOptions) prepareNetworks(ctx context.Context, h Host) (err error) {
 	o.shapes = map[string]modelShape{}
 	for i, name := range o.Models {
 		if h.IsHubModel(name) {
-			m, err := h.FetchModel(ctx, name)
+			size := 0
+			if o.ExplicitSize {
+				size = o.Size
+			}
+			m, err := h.FetchModel(ctx, name, size)
 			if err != nil {
 				return err
 			}

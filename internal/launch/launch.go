@@ -64,7 +64,7 @@ type Host struct {
 	// FindPacks locates a dataset's images and packs without opening a pack.
 	FindPacks func(ctx context.Context, dir string, o PackOptions) (pack.Packs, error)
 	// FetchModel downloads and converts a model from the Hugging Face Hub.
-	FetchModel func(ctx context.Context, name string) (hub.Model, error)
+	FetchModel func(ctx context.Context, name string, size int) (hub.Model, error)
 	// RunPython runs a module of mp_trainer in an interpreter that has the given packages.
 	RunPython func(ctx context.Context, packages []string, module string, args ...string) error
 	// RestoreRun restores a run from remote checkpoint copies under runs, and returns its directory.

@@ -40,7 +40,7 @@ func (r resolver) locateMethodFiles(ctx context.Context, s *job.Spec) (err error
 		return nil
 	}
 	if s.TeacherSHA256 == "" && hub.IsModel(s.Teacher) && r.host.FetchModel != nil {
-		m, err := r.host.FetchModel(ctx, s.Teacher)
+		m, err := r.host.FetchModel(ctx, s.Teacher, 0)
 		if err != nil {
 			return fmt.Errorf("--teacher: %w", err)
 		}

@@ -44,7 +44,7 @@ func (r resolver) addPretrained(ctx context.Context, layers []job.Layer) ([]job.
 	case name == "true":
 		name = ImageNetResNet18
 	}
-	m, err := r.host.FetchModel(ctx, name)
+	m, err := r.host.FetchModel(ctx, name, requestedSize(explicit))
 	if err != nil {
 		return nil, err
 	}
@@ -66,4 +66,14 @@ func (r resolver) addPretrained(ctx context.Context, layers []job.Layer) ([]job.
 			s.Init, s.Pretrained = m.Path, m.Pinned
 		}
 	})
+}
+
+// requestedSize returns the image size that the options set, or 0 if they set none or a schedule of several.
+func requestedSize(explicit job.Spec) int {
+	for _, value := range []string{explicit.ImageSize, explicit.ValSize} {
+		if sizes, err := job.ParseSizes(value); err == nil {
+			return sizes.Only()
+		}
+	}
+	return 0
 }

@@ -104,7 +104,7 @@ func (c Client) convertWithPython(ctx context.Context, s *source) (*checkpoint.S
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	c.Note("mp has no built-in graph for this architecture: exporting it with " + s.library + ", once")
+	c.Note(fmt.Sprintf("mp has no built-in graph for this architecture at %d px: exporting it with %s, once", s.images.Size, s.library))
 	out := filepath.Join(dir, weightsFile)
 	args := append([]string{filepath.Dir(s.weights[0]), strconv.Itoa(s.images.Size), out}, s.weights...)
 	if err := c.Python(ctx, []string{"torch", "safetensors", s.library}, "hub", args...); err != nil {

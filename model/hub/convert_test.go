@@ -67,7 +67,7 @@ func convertFolder(t *testing.T, dir string) (*checkpoint.State, error) {
 		Note:      func(string) {},
 		Python:    func(context.Context, []string, string, ...string) error { return errPython },
 	}
-	m, err := c.Get(t.Context(), dir)
+	m, err := c.Get(t.Context(), dir, 0)
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func TestConversionCacheIsInvalidated(t *testing.T) {
 	writeWeights(t, dir, "resnet-18", 3, strings.Clone)
 	convert := func() (path, digest string) {
 		t.Helper()
-		m, err := c.Get(t.Context(), dir)
+		m, err := c.Get(t.Context(), dir, 0)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -184,7 +184,7 @@ func TestRevisionsAndTheCache(t *testing.T) {
 	h, c := newMockHub(t)
 	offline := c
 	offline.Offline = true
-	if _, err := offline.Get(t.Context(), "owner/model"); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), "HF_HUB_OFFLINE") {
+	if _, err := offline.Get(t.Context(), "owner/model", 0); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), "HF_HUB_OFFLINE") {
 		t.Errorf("offline with an empty cache: %v", err)
 	}
 	h.wantFile(t, c, "owner/model", ConfigFile, commitA)
@@ -200,13 +200,13 @@ func TestRevisionsAndTheCache(t *testing.T) {
 		"owner/model@v9": "no revision v9", "owner/other": "check the name", "owner/model@../x": "OWNER/NAME", "a/b/c": "OWNER/NAME",
 		"a--b/c": "OWNER/NAME", "hf-hub:owner/model@v9": "no revision v9",
 	} {
-		if _, err := c.Get(t.Context(), name); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), want) {
+		if _, err := c.Get(t.Context(), name, 0); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", name, err, want)
 		}
 	}
 	h.Close()
 	h.wantFile(t, c, "owner/model", ConfigFile, commitB)
-	if _, err := c.Get(t.Context(), "owner/other"); !errors.Is(err, errUnreachable) {
+	if _, err := c.Get(t.Context(), "owner/other", 0); !errors.Is(err, errUnreachable) {
 		t.Errorf("a model that is not cached, without the hub: %v", err)
 	}
 }

@@ -25,13 +25,14 @@ type Folder struct {
 
 // folderModel is a trained model, from which a folder's files are built.
 type folderModel struct {
-	original map[string]any // config.json of the model that it came from
-	class    string         // name of its Python class
-	weights  []checkpoint.Tensor
-	in       input.Spec
-	outputs  int      // 0 without a head
-	classes  []string // nil if they have no names
-	output   string   // as in checkpoint.Images
+	original  map[string]any // config.json of the model that it came from
+	class     string         // name of its Python class
+	weights   []checkpoint.Tensor
+	in        input.Spec
+	fixedSize bool     // the graph was traced for the size of in, and accepts no other
+	outputs   int      // 0 without a head
+	classes   []string // nil if they have no names
+	output    string   // as in checkpoint.Images
 }
 
 // WriteFolder writes a model that came from Client.Get to a new directory in the hub's layout, with
@@ -48,6 +49,13 @@ func WriteFolder(dir string, s *checkpoint.State) (Folder, error) {
 		m.resizePositionEmbeddings(config)
 		files[ConfigFile], files[processorFile] = config, newProcessor(m.in)
 		f.Warnings = cropWarnings(m.in)
+		if m.isBackbone() {
+			f.Load = fmt.Sprintf("transformers.AutoModel.from_pretrained(%q)", dir)
+		}
+		if m.isBackbone() && m.outputs > 0 {
+			f.Warnings = append(f.Warnings, fmt.Sprintf("transformers has no classifier for %s, and loads only the backbone: "+
+				"apply classifier.weight and classifier.bias of %s to its features", m.class, weightsFile))
+		}
 	} else {
 		if files[ConfigFile], err = m.timmConfig(); err != nil {
 			return f, err
@@ -82,6 +90,7 @@ func newFolderModel(s *checkpoint.State) (folderModel, error) {
 	}
 	images := s.Meta.Images
 	m := folderModel{original: g.Hub, class: g.Name, weights: slices.Clone(s.Model), in: images.Input(), outputs: g.Classes, output: images.Output}
+	m.fixedSize = !g.AnySize
 	if m.original == nil && s.Meta.Arch == job.ModelResNet18 {
 		m.original = map[string]any{"architecture": job.ModelResNet18, "first_conv": "conv1", "classifier": "fc"}
 	}
@@ -102,6 +111,9 @@ func newFolderModel(s *checkpoint.State) (folderModel, error) {
 	}
 	return m, nil
 }
+
+// isBackbone reports whether m is a transformers model whose head mp added; see mp_trainer/backbones.py.
+func (m folderModel) isBackbone() bool { return !strings.Contains(m.class, "ForImageClassification") }
 
 // problemType returns the value of the key problem_type, or nil for the default: a softmax, or a sigmoid of one logit.
 func (m folderModel) problemType() any {
@@ -134,6 +146,9 @@ func (m folderModel) transformersConfig() map[string]any {
 		"architectures": []string{m.class}, "id2label": labels, "label2id": ids, "problem_type": m.problemType(),
 		"dtype": "float32", "torch_dtype": "float32", // the name before transformers 4.56
 	}))
+	if config["model_type"] == "vit_mae" { // mp uses every patch
+		config["mask_ratio"] = json.Number("0.0")
+	}
 	if vision := withoutNulls(config["vision_config"]); len(vision) > 0 {
 		delete(vision, "torch_dtype")
 		vision["dtype"], config["vision_config"] = "float32", vision

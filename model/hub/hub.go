@@ -19,10 +19,12 @@ import (
 	"strings"
 	"time"
 
+	"mp/data/input"
 	"mp/internal/badinput"
 	"mp/internal/checkpoint"
 	"mp/internal/plain"
 	"mp/internal/transfer"
+	"mp/model"
 )
 
 // ErrModel is wrapped by errors about a model that does not exist, is not accessible or is not supported.
@@ -37,7 +39,7 @@ const (
 )
 
 // conversionVersion is part of the cache key of converted files. Increase it whenever the same model would
-// convert to a different file.
+// compute something else. That changes the file's path, so --resume auto no longer recognises earlier runs.
 const conversionVersion = 4
 
 // Client downloads and converts models. All exported fields are required.
@@ -64,9 +66,10 @@ type Model struct {
 }
 
 // Get converts the model in the directory name or, if there is none, the hub model
-// OWNER/NAME[@REVISION]. Downloads and conversions are cached.
-func (c Client) Get(ctx context.Context, name string) (Model, error) {
-	m, err := c.get(ctx, name)
+// OWNER/NAME[@REVISION]. Downloads and conversions are cached. If size is not 0 and the model's
+// usual graph does not accept images of that many pixels, it is traced again for them.
+func (c Client) Get(ctx context.Context, name string, size int) (Model, error) {
+	m, err := c.get(ctx, name, size)
 	if err != nil {
 		return m, fmt.Errorf("%s: %w", name, err)
 	}
@@ -74,7 +77,7 @@ func (c Client) Get(ctx context.Context, name string) (Model, error) {
 }
 
 // get implements Get, without the model's name in its errors.
-func (c Client) get(ctx context.Context, name string) (m Model, err error) {
+func (c Client) get(ctx context.Context, name string, size int) (m Model, err error) {
 	var remote *repo
 	file := func(_ context.Context, base string) (string, error) {
 		_, err := os.Stat(filepath.Join(m.Pinned, base))
@@ -126,37 +129,69 @@ func (c Client) get(ctx context.Context, name string) (m Model, err error) {
 		fmt.Fprint(key, s.rawConfig, s.images, s.warnings, info.Size(), info.ModTime().UnixNano())
 	}
 	fmt.Fprint(key, conversionVersion, m.Pinned)
-	m.Path = filepath.Join(c.Converted, fmt.Sprintf("%.8x", key.Sum(nil)), filepath.Base(name)+".safetensors")
 	sourceHash := "" // not needed for the hub, where the commit identifies the content
 	if remote == nil {
 		if sourceHash, err = s.hashWeights(ctx); err != nil {
 			return m, err
 		}
 	}
-	if isValidConversion(ctx, m.Path, sourceHash) {
-		saved, _ := os.ReadFile(m.Path + warningsSuffix) // most models have none
-		c.showWarnings(name, string(saved))
-		return m, nil
+	convert := func() error {
+		m.Path = filepath.Join(c.Converted, fmt.Sprintf("%.8x", key.Sum(nil)), filepath.Base(name)+".safetensors")
+		return c.ensureConverted(ctx, s, m.Path, sourceHash)
+	}
+	if err := convert(); err != nil {
+		return m, err
+	}
+	if isValid := input.MinSize <= size && size <= input.MaxSize; isValid && rejectsSize(m.Path, size) { // callers report an invalid size
+		s.images = s.images.WithInput(s.images.Input().WithSize(size))
+		fmt.Fprint(key, " at ", size)
+		if err := convert(); err != nil {
+			return m, fmt.Errorf("trace it for images of %d px: %w", size, err)
+		}
+	}
+	warnings, _ := os.ReadFile(m.Path + warningsSuffix) // most models have none
+	c.showWarnings(name, string(warnings))
+	return m, nil
+}
+
+// ensureConverted writes the conversion of s to path, unless it is there.
+func (c Client) ensureConverted(ctx context.Context, s source, path, sourceHash string) error {
+	if isValidConversion(ctx, path, sourceHash) {
+		return nil
 	}
 	state, err := c.convert(ctx, &s)
 	if err != nil {
-		return m, err
+		return err
 	}
-	if err := os.MkdirAll(filepath.Dir(m.Path), 0o777); err != nil {
-		return m, fmt.Errorf("%w: set XDG_CACHE_HOME to a writable folder", err)
+	if err := os.MkdirAll(filepath.Dir(path), 0o777); err != nil {
+		return fmt.Errorf("%w: set XDG_CACHE_HOME to a writable folder", err)
 	}
-	if err := checkpoint.Export(m.Path, state); err != nil {
-		return m, err
+	if err := checkpoint.Export(path, state); err != nil {
+		return err
 	}
 	var warnings strings.Builder
 	for _, text := range s.warnings {
 		warnings.WriteString(plain.Escape(text) + "\n")
 	}
-	c.showWarnings(name, warnings.String())
-	if err := writeFile(m.Path+warningsSuffix, warnings.String()); err != nil {
-		return m, err
+	if err := writeFile(path+warningsSuffix, warnings.String()); err != nil {
+		return err
 	}
-	return m, writeFile(m.Path+checksumSuffix, checksumFileText(ctx, m.Path, sourceHash))
+	return writeFile(path+checksumSuffix, checksumFileText(ctx, path, sourceHash))
+}
+
+// rejectsSize reports whether the graph of a converted model is not valid for images of that size. It leaves the
+// error of an unreadable file to whatever loads the model.
+func rejectsSize(path string, size int) bool {
+	state, err := checkpoint.Open(path)
+	if err != nil {
+		return false
+	}
+	defer state.Close()
+	g, err := model.ReadGraph(state.Meta.Network)
+	if err != nil || size == g.ImageSize {
+		return false
+	}
+	return !g.AnySize || g.SizeStep > 0 && (size-g.ImageSize)%g.SizeStep != 0
 }
 
 // warningsSuffix is the suffix of a file with the warnings of a conversion, one a line, which every use repeats.

@@ -95,7 +95,8 @@ func processorClass(name string) string {
 func defaultProcessorName(modelType string) string {
 	for class, types := range map[string]string{
 		"ConvNext": "resnet regnet convnextv2 cvt", "Bit": "dinov2 dinov2_with_registers focalnet hiera", "Beit": "data2vec-vision",
-		"ViT": "swin swinv2 dinat ijepa swiftformer vit_msn", "Pvt": "pvt_v2", "CLIP": "metaclip_2",
+		"ViT": "swin swinv2 dinat ijepa swiftformer vit_msn vit_mae", "Pvt": "pvt_v2", "CLIP": "metaclip_2 clip_vision_model aimv2_vision_model",
+		"Siglip": "siglip_vision_model", "DINOv3ViT": "dinov3_convnext",
 	} {
 		if slices.Contains(strings.Fields(types), modelType) {
 			return class
@@ -112,7 +113,7 @@ func defaultProcessor(class string) (p processor, keys string, supported bool) {
 		DoResize: true, Size: square(224), DefaultToSquare: true, Resample: bicubic, CropSize: square(224),
 		DoRescale: true, RescaleFactor: 1. / 255, DoNormalize: true, Mean: numbers{0.5}, Std: numbers{0.5},
 	}
-	if slices.Contains([]string{"poolformer", "levit", "pvt", "segformer"}, class) {
+	if slices.Contains([]string{"poolformer", "levit", "pvt", "segformer", "dinov3vit"}, class) {
 		p.Mean, p.Std = input.Default(0).Mean, input.Default(0).Std
 	}
 	resizeShortSide := func(size int, crop bool) {
@@ -120,7 +121,7 @@ func defaultProcessor(class string) (p processor, keys string, supported bool) {
 	}
 	switch class {
 	case "beit", "pvt":
-	case "vit", "swin":
+	case "vit", "swin", "dinov3vit":
 		p.Resample = bilinear
 	case "segformer":
 		p.Size, p.Resample = square(512), bilinear

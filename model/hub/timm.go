@@ -167,6 +167,9 @@ func (m folderModel) timmConfig() (map[string]any, error) {
 	if m.in.Channels != 3 {
 		args["in_chans"] = m.in.Channels
 	}
+	if m.fixedSize { // the position embeddings may have been resampled for it
+		original.InputSize[1], original.InputSize[2] = m.in.Size, m.in.Size
+	}
 	if original.FixedInputSize {
 		args["img_size"] = original.InputSize[1:]
 	}

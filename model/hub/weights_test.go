@@ -40,7 +40,7 @@ func TestShardedTimmWrapperNeedsNoPython(t *testing.T) {
 		Python: func(context.Context, []string, string, ...string) error { return errPython },
 	}
 	for i := range 2 { // the cached conversion repeats the warning
-		m, err := c.Get(t.Context(), dir)
+		m, err := c.Get(t.Context(), dir, 0)
 		if err != nil || len(notes) != i+1 || !strings.HasSuffix(notes[i], "unknown keys in config.json: colour") {
 			t.Fatalf("got %v and %q", err, notes)
 		}
@@ -57,7 +57,7 @@ func TestShardedTimmWrapperNeedsNoPython(t *testing.T) {
 		if err := writeFile(filepath.Join(dir, weightsFile+indexSuffix), `{"weight_map": {"w": "`+shard+`"}}`); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := c.Get(t.Context(), dir); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), want) {
+		if _, err := c.Get(t.Context(), dir, 0); !errors.Is(err, ErrModel) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", shard, err, want)
 		}
 	}

@@ -2,7 +2,8 @@
 
     python -m mp_trainer.hub FOLDER SIZE OUT.safetensors [WEIGHTS...]
 
-It reads local files only and never runs code from the folder. Tensors keep the names that save_pretrained gives them.
+SIZE is the image size in pixels, which may differ from the model's own. It reads local files only and never runs code from the folder.
+Tensors keep the names that save_pretrained gives them.
 WEIGHTS are the files of a timm model, by default model.safetensors or pytorch_model.bin. OUT.safetensors.json gets a Report.
 """
 
@@ -23,6 +24,7 @@ from safetensors.torch import load_file
 from torch import nn
 
 from .adapt import Classifier
+from .backbones import HEAD_TENSORS, attach_head, is_backbone, read_head
 from .export import ExportError, describe, renamed, write
 from .exported import Exported
 from .tool import explain
@@ -94,13 +96,29 @@ def _load_timm(config: dict[str, Any], tensors: dict[str, torch.Tensor], report:
         return net
     except RuntimeError as error:
         mismatch = ExportError(f"the weights do not match the architecture in config.json: {explain(error)}")
-    # timm's own loader also knows the tensor names of its earlier versions. It may skip tensors, so it runs with two seeds.
-    source = {"state_dict": tensors, "url": None, "hf_hub_id": None, "custom_load": False, "num_classes": net.num_classes, "label_offset": 0}
+    return _load_with_timm_filter(config, tensors, mismatch, num_classes=net.num_classes)
+
+
+def _resize_timm(net: Any, config: dict[str, Any], size: int) -> nn.Module:
+    """Rebuilds a model that takes one image size for another, as timm.create_model does with img_size."""
+    own = (config.get("model_args") or {}).get("img_size") or net.pretrained_cfg["input_size"]
+    if not net.pretrained_cfg.get("fixed_input_size") or size == (own if isinstance(own, int) else own[-1]):
+        return net
+    refusal = ExportError(f"timm cannot adapt the weights of {config['architecture']} to images of {size} px: use the model's own size")
+    return _load_with_timm_filter(config, net.state_dict(), refusal, num_classes=net.num_classes, img_size=size)
+
+
+def _load_with_timm_filter(config: dict[str, Any], tensors: dict[str, torch.Tensor], mismatch: ExportError, **options: Any) -> nn.Module:
+    """timm's own loader knows the tensor names of its earlier versions, and resamples position embeddings.
+
+    It may skip tensors, so it runs with two seeds.
+    """
+    source = {"state_dict": tensors, "url": None, "hf_hub_id": None, "custom_load": False, "num_classes": options["num_classes"], "label_offset": 0}
     try:
         nets = []
         for seed in 0, 1:
             torch.manual_seed(seed)
-            nets.append(from_timm(config, pretrained=True, num_classes=net.num_classes, pretrained_cfg_overlay=source | {"state_dict": dict(tensors)}))
+            nets.append(from_timm(config, pretrained=True, pretrained_cfg_overlay=source | {"state_dict": dict(tensors)}, **options))
     except Exception as error:
         raise mismatch from error
     if not all(map(torch.equal, nets[0].parameters(), nets[1].parameters())):
@@ -122,12 +140,12 @@ def _load_transformers(folder: str, report: Report) -> nn.Module:
     import transformers
 
     local = {"local_files_only": True, "trust_remote_code": False}
-    model_class = transformers.AutoModelForImageClassification
 
     def load(**options: Any) -> tuple[Any, list[str], list[str]]:
         torch.manual_seed(0)  # for a placeholder head
         config = transformers.AutoConfig.from_pretrained(folder, **local, **options)
         config.return_dict, config.problem_type, config.architectures = True, None, config.architectures or []
+        model_class = transformers.AutoModel if is_backbone(config) else transformers.AutoModelForImageClassification
         try:
             net, info = model_class.from_pretrained(folder, config=config, output_loading_info=True, ignore_mismatched_sizes=True, **local)
         except (KeyError, TypeError, RuntimeError) as error:
@@ -139,8 +157,14 @@ def _load_transformers(folder: str, report: Report) -> nn.Module:
 
     net, missing, unused = load()
     last_layer = [name for name, _ in net.named_parameters()][-1]
-    report.headless = net.config.num_labels == 0 or last_layer in missing and not last_layer.startswith(net.base_model_prefix + ".")
-    if report.headless:
+    if is_backbone(net.config):
+        if net.main_input_name != "pixel_values":
+            raise ExportError(f"{type(net).__name__} needs other inputs than images: save its vision model with save_pretrained, and use that folder")
+        head = read_head(folder)
+        report.headless, unused = head is None, [name for name in unused if not name.endswith(HEAD_TENSORS) and not name.startswith("decoder.")]
+        attach_head(net, head or nn.Linear(getattr(net.config, "hidden_size", None) or net.config.hidden_sizes[-1], 1))
+    elif net.config.num_labels == 0 or last_layer in missing and not last_layer.startswith(net.base_model_prefix + "."):
+        report.headless = True
         net, missing, unused = load(num_labels=1, problem_type=None)
         missing = [name for name in missing if name.startswith((net.base_model_prefix + ".", "vision_model."))]
     if missing:
@@ -151,20 +175,20 @@ def _load_transformers(folder: str, report: Report) -> nn.Module:
     return net
 
 
-def from_folder(folder: str, weights: Sequence[str] = (), report: Report | None = None) -> nn.Module:
+def from_folder(folder: str, size: int, weights: Sequence[str], report: Report) -> nn.Module:
     with open(os.path.join(folder, "config.json"), encoding="utf-8") as file:
         config = json.load(file)
     if "architecture" not in config:
-        return _load_transformers(folder, report or Report())
+        return _load_transformers(folder, report)
     default = os.path.join(folder, "model.safetensors")
     paths = weights or [default if os.path.exists(default) else os.path.join(folder, "pytorch_model.bin")]
-    return _load_timm(config, _read_tensors(paths), report or Report())
+    return _resize_timm(_load_timm(config, _read_tensors(paths), report), config, size)
 
 
 def graph_of(net: nn.Module, size: int) -> tuple[dict[str, Any], dict[str, torch.Tensor]]:
     """The graph, for any image size if the network allows it, and the weights."""
     if not hasattr(net, "save_pretrained"):
-        # When it is exported, timm resamples position embeddings even to their own size, with a filter that mp lacks.
+        # When it is exported, timm resamples position embeddings even to their own size.
         with mock.patch("timm.layers.pos_embed.is_exporting", lambda: False, create=True):
             return describe(net, size, None)[:2]
     described = None
@@ -172,7 +196,7 @@ def graph_of(net: nn.Module, size: int) -> tuple[dict[str, Any], dict[str, torch
         described, tensors, _ = describe(net, _OTHER_SIZE, None)
     if not described or not described["any_side"] or "side_step" in described or _differs(net, described, tensors, size):
         described, tensors, _ = describe(net, size, None)
-    names = _saved_names(net)
+    names = _saved_names(net) | {name: name for name in HEAD_TENSORS if is_backbone(net.config)}
     return renamed(described | {"side": size}, tensors, lambda name: names.get(name, name))
 
 
@@ -202,7 +226,7 @@ def _saved_names(net: Any) -> dict[str, str]:
 
 def main(folder: str, size: str, out: str, *weights: str) -> None:
     report = Report()
-    net = from_folder(folder, weights, report)
+    net = from_folder(folder, int(size), weights, report)
     described, tensors = graph_of(net, int(size))
     write(out, described, tensors, {})
     with open(out + ".json", "w", encoding="utf-8") as file:

@@ -21,6 +21,7 @@ from typing import Any
 import torch
 from safetensors import safe_open
 
+from .backbones import attach_head, is_backbone, read_head
 from .tool import explain
 from .transform import Transform
 
@@ -143,15 +144,19 @@ def _check_transformers(check: Check, folder: str, reference: Reference) -> None
     transformers = check.load_library("transformers")
     local = {"local_files_only": True, "trust_remote_code": False}
     try:
-        net = transformers.AutoModelForImageClassification.from_pretrained(folder, **local).eval()
+        if is_backbone(transformers.AutoConfig.from_pretrained(folder, **local)):
+            net = transformers.AutoModel.from_pretrained(folder, **local).eval()
+            attach_head(net, read_head(folder) or torch.nn.Identity())
+        else:
+            net = transformers.AutoModelForImageClassification.from_pretrained(folder, **local).eval()
     except ImportError as error:  # a timm_wrapper needs timm too
         raise _Unavailable(explain(error)) from error
     try:
-        reference.compare_outputs(check, lambda images: net(images).logits)
+        reference.compare_outputs(check, lambda images: net(images)["logits"])
     except (ValueError, RuntimeError):
         if "interpolate_pos_encoding" not in inspect.signature(net.forward).parameters:
             raise
-        reference.compare_outputs(check, lambda images: net(images, interpolate_pos_encoding=True).logits)
+        reference.compare_outputs(check, lambda images: net(images, interpolate_pos_encoding=True)["logits"])
         check.warnings.append(f"at {reference.inputs.shape[-1]} px, call this model with interpolate_pos_encoding=True")
     if find_spec("PIL") is not None:
         processor = load_processor(folder, **local)

@@ -17,7 +17,7 @@ MP_PYTHON=$("$root/build/pretrained/bin/python" -c 'import sys; print(sys.execut
 PYTHONPATH=$("$root/build/pretrained/bin/python" -c 'import os; print(os.environ["PYTHONPATH"])'):$site
 export MP_PYTHON PYTHONPATH PATH=$root:$PATH PYTHONDONTWRITEBYTECODE='' PYTHONPYCACHEPREFIX=$root/build/venv/compiled
 
-"$MP_PYTHON" "$root/model/hub/testdata/roundtrip.py" "${SEEDS:-0-59}"
+"$MP_PYTHON" "$root/model/hub/testdata/roundtrip.py" "${SEEDS:-0-59}" named
 "$MP_PYTHON" "$root/model/hub/testdata/compare.py"
 cp "$root/examples/finetune.ipynb" .
 "$MP_PYTHON" -c 'import nbclient, nbformat; nbclient.NotebookClient(nbformat.read("finetune.ipynb", 4)).execute()'

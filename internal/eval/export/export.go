@@ -33,7 +33,7 @@ type Options struct {
 	Opset    int  // of an ONNX model; 0: the exporter's default
 	EndToEnd bool // put the normalisation and the softmax or sigmoid into an ONNX or .pt2 graph
 
-	FetchModel func(ctx context.Context, name string) (hub.Model, error)
+	FetchModel func(ctx context.Context, name string, size int) (hub.Model, error)
 	Python     func(ctx context.Context, packages []string, module string, args ...string) error // runs a module of mp_trainer
 	Note       func(text string)
 	Warn       func(text string)
@@ -81,7 +81,7 @@ func Model(ctx context.Context, o Options) (Result, error) {
 	}
 	for _, name := range []*string{&o.Path, &o.Arch} {
 		if hub.IsModel(*name) {
-			m, err := o.FetchModel(ctx, *name)
+			m, err := o.FetchModel(ctx, *name, o.Size)
 			if err != nil {
 				return Result{}, err
 			}

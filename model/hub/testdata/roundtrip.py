@@ -3,6 +3,7 @@
     python roundtrip.py [--no-training] SEED...
 
 A seed, or a range such as 0-99, determines the architecture, configuration and file format. Every stage must give the probabilities of `mp predict`.
+A name from BACKBONES or RESIZED in place of a seed selects that model, and "named" all of them.
 """
 
 import argparse
@@ -52,6 +53,18 @@ TRANSFORMERS = {
     "regnet": {"embedding_size": 8, "hidden_sizes": [8, 16], "depths": [1, 1], "groups_width": 4},
     "mobilenet_v1": {"depth_multiplier": 0.05},  # its padding depends on the image size
 }
+TOWER = VIT | {"intermediate_size": 16}
+# Models for which transformers has no classifier, with their processors.
+BACKBONES = {
+    "dinov3_vit": (TOWER, "DINOv3ViT"),
+    "dinov3_convnext": ({"hidden_sizes": [8, 16], "depths": [1, 1]}, "DINOv3ViT"),
+    "vit_mae": (TOWER | {"decoder_hidden_size": 16, "decoder_num_hidden_layers": 1}, "ViT"),
+    "clip_vision_model": (TOWER, "CLIP"),
+    "siglip_vision_model": (TOWER, "Siglip"),
+}
+# Models of timm that take one image size.
+RESIZED = {"test_vit": TIMM["test_vit"], "swin_tiny_patch4_window7_224": {"img_size": SIZE, "embed_dim": 8, "depths": [2], "num_heads": [2], "window_size": 4}}
+OTHER_SIZE = 48
 SQUARE = {"height": SIZE, "width": SIZE}
 PROCESSORS = {
     "ViT": {"size": SIZE},
@@ -177,10 +190,10 @@ def run_library(folder, images, headless=False):
     return out if headless else out.sigmoid() if independent else out.softmax(1), names
 
 
-def predict(model, headless):
+def predict(model, headless, *flags):
     """The outputs of mp predict, in class order."""
     flag = "--model" if model == "source" else "--checkpoint"
-    result, messages = mp("predict", *files, flag, model, "--threads", 1, *(["--embeddings", "features.npy"] if headless else []))
+    result, messages = mp("predict", *files, flag, model, *flags, "--threads", 1, *(["--embeddings", "features.npy"] if headless else []))
     assert "warning" not in messages, messages
     if headless:
         return torch.from_numpy(np.load("features.npy"))
@@ -285,6 +298,55 @@ def run_case(seed, training):
         check_defence_as_onnx()
 
 
+def write_other_size_images() -> list[Image.Image]:
+    for i, name in enumerate(files):
+        draw(i, OTHER_SIZE, OTHER_SIZE, 3).save(name)
+    return [Image.open(f) for f in files]
+
+
+def fine_tune_at_other_size() -> str:
+    for i in range(8):
+        os.makedirs(f"data/class {i % 2}", exist_ok=True)
+        draw(100 + i, OTHER_SIZE, OTHER_SIZE, 3).save(f"data/class {i % 2}/{i}.png")
+    options = "--epochs 1 --linear-probe=false --lr 0.01 --batch-size 4 --threads 1 --workers 1 --shards 1 --http none --pictures=false --fail-after 120s"
+    return mp("train", "data", "--model", "source", "--image-size", OTHER_SIZE, *options.split())[0]["directory"]
+
+
+def check_backbone(name: str, training: bool) -> None:
+    options, kind = BACKBONES[name]
+    is_mae = name == "vit_mae"  # it is published with its decoder
+    randomise((T.AutoModelForPreTraining if is_mae else T.AutoModel).from_config(T.AutoConfig.for_model(name, **options))).save_pretrained("source")
+    size = SIZE if training else OTHER_SIZE  # the short check saves the second trace
+    steps = {"image_processor_type": f"{kind}ImageProcessor", "size": {"height": size, "width": size}, "do_center_crop": False}
+    pathlib.Path("source/preprocessor_config.json").write_text(json.dumps(steps))
+    pixels = T.AutoImageProcessor.from_pretrained("source")(write_other_size_images(), do_resize=False, return_tensors="pt")
+    out = T.AutoModel.from_pretrained("source", **({"mask_ratio": 0.0} if is_mae else {}))(**pixels, interpolate_pos_encoding=True)
+    compare("features", predict("source", True, "--val-size", OTHER_SIZE), out.last_hidden_state[:, 0] if is_mae else out.pooler_output)
+    if training:
+        run = fine_tune_at_other_size()
+        os.rename("source", "original")
+        assert "AutoModel." in export(run, "source")["load"]
+        compare("fine-tuned folder", predict("source", False), predict(run, False))
+
+
+def check_resized(name: str, training: bool) -> None:
+    net = randomise(timm.create_model(name, num_classes=3, **RESIZED[name]))
+    data = {"input_size": (3, SIZE, SIZE), "crop_pct": 1.0, "mean": [0.0] * 3, "std": [1.0] * 3}
+    timm.models._hub.save_for_hf(net, "source", data_config=data, safe_serialization=True)
+    images = write_other_size_images()
+    pixels = torch.from_numpy(np.stack(images)).permute(0, 3, 1, 2) / 255
+    want = timm.create_model("local-dir:source", pretrained=True, img_size=OTHER_SIZE).eval()(pixels).softmax(1)
+    compare("resized", predict("source", False, "--val-size", OTHER_SIZE), want)
+    if training:
+        check_exports(None, fine_tune_at_other_size(), images, ["folder"])
+
+
+def list_cases(text: str) -> list[int | str]:
+    if text[0].isdigit():
+        return list(range(int(text.split("-")[0]), int(text.split("-")[-1]) + 1))
+    return [*BACKBONES, *RESIZED] if text == "named" else [text]
+
+
 def draw(seed, width, height, channels):
     generator = np.random.default_rng(seed)
     layers = [np.asarray(Image.fromarray(generator.integers(0, 256, (n, n, 3), dtype=np.uint8)).resize((width, height))) for n in (1, 3, 20)]
@@ -313,12 +375,13 @@ with tempfile.TemporaryDirectory(dir="/tmp") as shared, socket.socket(socket.AF_
     forwarder = pathlib.Path(shared, "python")
     forwarder.write_text(FORWARDER.format(python=sys.executable, address=f"{shared}/socket"))
     forwarder.chmod(0o700)
-    for seed in [n for text in arguments.seeds for n in range(int(text.split("-")[0]), int(text.split("-")[-1]) + 1)]:
+    for seed in [n for text in arguments.seeds for n in list_cases(text)]:
         with tempfile.TemporaryDirectory() as scratch:
             os.chdir(scratch)
             os.environ.update(MP_PYTHON=str(forwarder), XDG_CACHE_HOME=f"{scratch}/cache", MP_RUNS=f"{scratch}/runs")
             try:
-                run_case(seed, arguments.training)
+                torch.manual_seed(0)
+                (check_backbone if seed in BACKBONES else check_resized if seed in RESIZED else run_case)(seed, arguments.training)
             except Exception:  # noqa: BLE001 - the other seeds still run
                 traceback.print_exc()
                 failed.append(seed)
