@@ -59,6 +59,7 @@ func manualParts() []manualPart {
 			{"flags", "Every flag with its default"},
 			{"migrating", "From timm's and torchvision's flags"},
 			{"datasets", "Layouts, formats and known datasets"},
+			{"model-families", "Tested models of timm, torchvision and RobustBench"},
 			{"recipes", "Built-in and published recipes"},
 			{"training-reference", "Exact rules for inputs, checkpoints and shards"},
 			{"method-reference", "What a training method can use"},

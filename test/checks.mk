@@ -25,7 +25,7 @@ web-check: libs ## browser tests in headless Chromium, with screenshots in build
 	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage|TestWebPage|TestOpenPage' ./internal/web ./cmd/training
 
 ## Long tests
-.PHONY: nightly slow-tests race fuzz goldens recipes-check differential pretrained-check docs-check ratios layouts sequences drills soak
+.PHONY: nightly slow-tests race fuzz goldens recipes-check differential pretrained-check sweep docs-check ratios layouts sequences drills soak
 
 nightly: all ## slow-tests and the other long checks, for hours; results in build/nightly.md
 	scripts/ci/nightly.sh
@@ -53,6 +53,10 @@ differential: all venv ## 300 random cases against PyTorch, 40 minutes (CASES=, 
 
 pretrained-check: all venv ## Hugging Face models and exports against timm, transformers and onnxruntime; the examples
 	scripts/interop/pretrainedcheck.sh
+
+sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in timm, torchvision and RobustBench against PyTorch, 25 minutes (ONLY=REGEXP, SEED=, TABLE=1)
+	PATH="$(CURDIR):$$PATH" $(BUILD)/pretrained/bin/python test/sweep/sweep.py --robustbench $(BUILD)/robustbench --seed $(SEED) --only '$(ONLY)' \
+		$(if $(TABLE),--table docs/model-families.md)
 
 docs-check: all gpu-pretend peers ## the commands of the README and the Quickstart, on two simulated GPUs and the CPU
 	$(LONG_TEST) -timeout 30m ./docs

@@ -20,7 +20,7 @@ gpu-networks: venv
 	$(BUILD)/venv/bin/python test/pretendgpu/testdata/networks.py $(BUILD)/networks
 
 # Libraries for build/venv's interpreter. Their lists name the dependencies that are used, so that pip fetches no second torch.
-$(patsubst %,$(BUILD)/%/installed,captum tensorboard torchattacks): $(BUILD)/%/installed: scripts/requirements/%.txt
+$(patsubst %,$(BUILD)/%/installed,captum robustbench tensorboard torchattacks): $(BUILD)/%/installed: scripts/requirements/%.txt
 	$(Q)rm -rf $(@D) && python3 $(PIP) install --quiet --no-compile --no-deps --target $(@D) -r $< && touch $@
 
 # Servers have environments of their own.

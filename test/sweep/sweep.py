@@ -1,0 +1,103 @@
+"""Compares mp with PyTorch on one reduced model of every family in timm, torchvision and RobustBench. Needs mp on PATH.
+
+It fails if a model exports and then differs, or if fewer than 97 % pass. docs/model-families.md describes the checks.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import gc
+import io
+import json
+import multiprocessing
+import os
+import random
+import re
+import sys
+import tempfile
+import traceback
+import warnings
+from dataclasses import asdict
+from pathlib import Path
+
+import torch
+from comparison import Mismatch, Result, check_family
+from families import CLASSES, Family, list_families
+from mp_trainer.export import describe
+from table import write_table
+from torch import nn
+
+_MIN_PASS_RATE = 0.97
+
+
+def _check_and_store(family: Family, seed: str, path: Path) -> None:
+    result = Result(family.model)
+    with tempfile.TemporaryDirectory() as folder, contextlib.redirect_stdout(io.StringIO()):
+        os.chdir(folder)
+        try:
+            check_family(family, seed, result)
+        except Mismatch as mismatch:
+            result.reason = str(mismatch)
+        except Exception:  # noqa: BLE001 - the other families still run
+            result.reason = traceback.format_exc(-4)
+    path.write_text(json.dumps(asdict(result)))
+
+
+def _read_result(family: Family, path: Path) -> Result:
+    return Result(**json.loads(path.read_text())) if path.exists() else Result(family.model, "not run")
+
+
+def _count_cpu_seconds() -> float:
+    return sum(os.times()[:4])
+
+
+def _run_families(families: dict[str, Family], seed: int, folder: Path, cpu_minutes: float) -> dict[str, Result]:
+    """Runs the families that have no result in the folder, in random order, and then those that did not pass."""
+    paths = {name: folder.resolve() / f"{name.replace('/', '-')}-{seed}.json" for name in families}
+    results = {name: _read_result(family, paths[name]) for name, family in families.items()}
+    pending = [name for name in random.Random(seed).sample(list(families), len(families)) if results[name].status != "passed"]
+    for name in sorted(pending, key=lambda name: paths[name].exists()):
+        if (start := _count_cpu_seconds()) > 60 * cpu_minutes:
+            break
+        # A forked process isolates the family without importing torch again.
+        process = multiprocessing.get_context("fork").Process(target=_check_and_store, args=(families[name], f"{seed}/{name}", paths[name]))
+        process.start()
+        process.join()
+        r = results[name] = Result(families[name].model, reason="Python crashed") if process.exitcode else _read_result(families[name], paths[name])
+        errors = " ".join(f"{error:.0e}" for error in r.errors.values())
+        print(f"{name} ({', '.join(r.wrappers)}): {r.status} in {_count_cpu_seconds() - start:.0f} CPU s {errors} {r.reason}", flush=True)
+    return results
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only", default="", help="regular expression that selects families, such as timm/swin")
+    parser.add_argument("--seed", type=int, default=0, help="selects the wrappers, weights and images")
+    parser.add_argument("--results", type=Path, help="folder that keeps the results; a family that has passed there does not run again")
+    parser.add_argument("--minutes", type=float, default=float("inf"), help="CPU time after which no further family starts")
+    parser.add_argument("--robustbench", help="folder in which that package is installed")
+    parser.add_argument("--table", type=Path, help="Markdown file whose section Results is rewritten")
+    options = parser.parse_args()
+    sys.path += [os.path.abspath(options.robustbench)] if options.robustbench else []
+    families = {name: family for name, family in list_families().items() if re.search(options.only, name)}
+    if not families:
+        parser.error(f"no family matches {options.only}")
+    warnings.simplefilter("ignore")
+    os.environ["CUDA_VISIBLE_DEVICES"] = ""  # DataParallel would move the model
+    torch.set_num_threads(1)
+    describe(nn.Sequential(nn.Conv2d(3, CLASSES, 16), nn.Flatten()), 16, 3)  # the first trace imports much of torch
+    gc.disable()  # the forked processes are short-lived, and a collection would copy their shared pages
+    with tempfile.TemporaryDirectory() as scratch:
+        folder = options.results or Path(scratch)
+        folder.mkdir(parents=True, exist_ok=True)
+        results = _run_families(families, options.seed, folder, options.minutes)
+    if options.table:
+        write_table(options.table, results, options.seed)
+    passed, refused, failed = (sum(r.status == status for r in results.values()) for status in ("passed", "refused", "failed"))
+    print(f"{passed} of {len(results)} families pass, {refused} are refused and {failed} fail (seed {options.seed})")
+    return int(failed > 0 or passed < _MIN_PASS_RATE * len(results))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
