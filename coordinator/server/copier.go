@@ -18,8 +18,10 @@ import (
 	"mp/coordinator/membership"
 	"mp/internal/checkpoint"
 	"mp/internal/fspath"
+	"mp/internal/metrics"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -72,6 +74,28 @@ func (c *copier) open(ctx context.Context, key string) (io.ReadCloser, error) {
 		return nil, fs.ErrNotExist
 	}
 	return c.config.Copies.to.Get(ctx, key)
+}
+
+// mergeCopiedLogs adds the events in a run's copy to its logs, which have no checksum for a repair until
+// they are final. The caller reports what is still missing.
+func (c *copier) mergeCopiedLogs(ctx context.Context, log *runLog) {
+	ctx, cancel := context.WithTimeout(ctx, copyIdleTimeout)
+	defer cancel()
+	if !checkpoint.NewCopies(c.config.Copies.to).IsOwnedBy(ctx, log.run, log.uid) {
+		return
+	}
+	for _, name := range rundir.LogFiles() {
+		r, err := c.open(ctx, log.run+"/"+name)
+		if err != nil {
+			continue
+		}
+		_ = metrics.Scan(r, func(e metrics.Event) {
+			if e.SampleImage == nil { // the log lacks its pixels
+				log.merge(e)
+			}
+		})
+		r.Close()
+	}
 }
 
 // run copies runs until ctx is done, and then completes their copies. The error names what it could not copy.

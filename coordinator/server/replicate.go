@@ -90,7 +90,11 @@ func (srv *Server) replicateJob(ctx context.Context, job string) {
 			ended, warned, epochs, due = true, false, int(j.EpochsDone), time.Now().Add(finalMetricsTimeout)
 		case srv.NATSURL != "" && !warned && time.Now().After(due):
 			srv.Sync() // wait until the events received through NATS are written
-			if missing := log.missingEpochs(min(epochs, int(j.EpochsDone))); missing != "" {
+			epochs = min(epochs, int(j.EpochsDone))
+			if srv.copier != nil && log.missingEpochs(epochs) != "" {
+				srv.copier.mergeCopiedLogs(ctx, log)
+			}
+			if missing := log.missingEpochs(epochs); missing != "" {
 				warned = srv.Coordinator.Warn(ctx, job, "the metrics of "+missing+" of "+job+" have not reached the coordinators",
 					"check the workers' logs for NATS errors; the weights are not affected")
 			}

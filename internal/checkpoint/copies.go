@@ -184,6 +184,12 @@ func (c *Copies) readOwner(ctx context.Context, run string) (owner RunInfo, isDa
 	return owner, false, err
 }
 
+// IsOwnedBy reports whether a run's copies are known to be those of the job with this unique ID.
+func (c *Copies) IsOwnedBy(ctx context.Context, run, uid string) bool {
+	owner, _, err := c.readOwner(ctx, run)
+	return err == nil && owner.UID == uid
+}
+
 // checkNotAhead returns an error if the latest copy is newer than the run's latest checkpoint.
 func (c *Copies) checkNotAhead(ctx context.Context, run, runDir string) error {
 	all, pointers, err := c.listCheckpoints(ctx, run)
