@@ -189,7 +189,7 @@ func TestEverythingInTLS(t *testing.T) {
 
 func TestLeaderCrash(t *testing.T) {
 	t.Parallel()
-	checkLeaderCrash(t, job.ModelSceneNet)
+	checkLeaderCrash(t, job.ModelSimpleNet)
 }
 
 func checkLeaderCrash(t *testing.T, model string) {
@@ -217,7 +217,7 @@ func isRunning(d *mppb.JobDetail) bool { return d.Job.State == mppb.Job_RUNNING 
 // automatically.
 func TestFullClusterRestart(t *testing.T) {
 	t.Parallel()
-	checkFullRestart(t, job.ModelSceneNet)
+	checkFullRestart(t, job.ModelSimpleNet)
 }
 
 func checkFullRestart(t *testing.T, model string) {

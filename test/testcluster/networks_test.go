@@ -16,10 +16,10 @@ func TestEveryNetworkByAnyNumberOfWorkers(t *testing.T) {
 	}
 }
 
-// Runs the fault tests of SceneNet with the other models.
+// Runs each fault test with each kind of model.
 func TestFaultsWithEveryNetwork(t *testing.T) {
 	testenv.Long(t)
-	for _, model := range []string{job.ModelSimpleNet, job.ModelSimpleViT} {
+	for _, model := range []string{job.ModelSceneNet, job.ModelSimpleNet, job.ModelSimpleViT} {
 		for _, c := range []struct {
 			name string
 			run  func(*testing.T, string)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"image/png"
+	"maps"
 	"math"
 	"os"
 	"os/exec"
@@ -132,6 +133,11 @@ func TestRecipeInputsMatchTheirPipelines(t *testing.T) {
 		"salman2020; lighting: 0.3":   "pixels distribution",
 		"singh2023; rand-augment: 4":  "pixels distribution",
 		"singh2023; mixup: 0.1":       "distribution",
+	}
+	if !testenv.IsLong() { // two wrong options show that the comparison can fail
+		maps.DeleteFunc(failures, func(name, _ string) bool {
+			return !strings.Contains(name, "pad-mode") && !strings.Contains(name, "noise")
+		})
 	}
 	for _, name := range job.RecipeNames() {
 		failures[name] = ""
