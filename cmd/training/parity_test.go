@@ -38,6 +38,11 @@ func TestTrainAndSubmitResolveAlike(t *testing.T) {
 			args := slices.Concat(tinyOptions(images, "--adversarial", "pgd", "--json"), source)
 			trainExit, dryRun, trainErr := cmdtest.Run(append([]string{"train", "--dry-run"}, args...)...)
 			submitExit, _, submitErr := cmdtest.Run(append([]string{"submit", "--coordinator", address, "--upload=false"}, args...)...)
+			c := c
+			if c.value == "400" && source[0] == "--job" { // release 941b02d accepted this
+				c.exit = exitcode.Done
+				cmdtest.WantAll(t, submitErr, "warning: using --adv-watch-images")
+			}
 			if trainExit != c.exit || submitExit != c.exit {
 				t.Fatalf("%s %s by %s: train exits with %d, submit with %d; want %d\n%s%s", c.option, c.value, source[0], trainExit, submitExit, c.exit, trainErr, submitErr)
 			}

@@ -69,7 +69,7 @@ func (b *builder) openPacks(ctx context.Context) (*layout.Root, error) {
 		return nil, err
 	}
 	b.warnOfKeptReading(found.Root)
-	if b.previous != nil && hasSameSplitFlags(b.previous.spec, b.Spec) {
+	if b.previous != nil && b.previous.canIdentifyPacks() && hasSameSplitFlags(b.previous.spec, b.Spec) {
 		// Prefer the packs that the resumed run used, even if they are out of date.
 		found.KeepStale = b.wasPackUsed
 	}
@@ -162,6 +162,8 @@ func (b *builder) fitToDataset() {
 	}
 	if isDefault {
 		b.addNote(shrinkHoldOut(&b.Spec, b.trainImages()))
+	} else if b.named["adv-watch-images"] && !b.Request.Flags.Set["adv-watch-images"] { // a job file may serve several datasets
+		b.host.warn(shrinkHoldOut(&b.Spec, b.trainImages()))
 	}
 }
 

@@ -153,7 +153,10 @@ func (r deviceRequest) placeWorkers(s *job.Spec) (Devices, error) {
 		return Devices{}, fmt.Errorf("%w: --workers %d on GPU %s: each GPU runs one worker; use --gpus to select several",
 			job.ErrConfig, r.workers, s.Device)
 	case namesGPU:
-		return Devices{Workers: []string{s.Device}}, r.checkGPUExists(s.Device)
+		if err := r.checkGPUExists(s.Device); err != nil {
+			return Devices{}, fmt.Errorf("--device %s: %w", s.Device, err)
+		}
+		return Devices{Workers: []string{s.Device}}, nil
 	case r.workers > 0:
 		reason := fmt.Sprintf("%s on the CPU (--workers)", english.Plural(r.workers, "worker", "workers"))
 		if len(r.GPUs) > 0 && s.Device == job.DeviceAuto {

@@ -31,7 +31,7 @@ func (b *builder) openExtraData(ctx context.Context) (err error) {
 		return nil
 	}
 	var usedBefore func(*pack.Pack) bool
-	if b.previous != nil && isSamePath(b.previous.spec.ExtraData, s.ExtraData) {
+	if b.previous != nil && b.previous.canIdentifyPacks() && isSamePath(b.previous.spec.ExtraData, s.ExtraData) {
 		usedBefore = b.previous.usedPack
 	}
 	paths := job.SplitPaths(s.ExtraData)

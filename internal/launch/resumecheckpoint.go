@@ -43,6 +43,9 @@ func findEnclosingRun(path string) string {
 	return path
 }
 
+// canIdentifyPacks is false for a checkpoint outside its run, because only the run records their hashes.
+func (p *previousRun) canIdentifyPacks() bool { return p.checkpoint == nil || rundir.Is(p.dir) }
+
 // readMeta returns the metadata of the checkpoint from which training continues.
 func (p *previousRun) readMeta() (checkpoint.Meta, error) {
 	if p.checkpoint != nil {

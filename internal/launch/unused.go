@@ -10,6 +10,9 @@ import (
 	"mp/model"
 )
 
+// readingOptions act while a dataset's files are read.
+const readingOptions = "val-split val-data labels label-column image-column split-column group-column split-values filter ignore skip-bad"
+
 // warnOfUnusedOptions reports the options that the user named and that have no effect. These are not errors, because
 // released versions accepted them.
 func (b *builder) warnOfUnusedOptions() {
@@ -23,8 +26,12 @@ func (b *builder) warnOfUnusedOptions() {
 		reason   string
 	}{
 		{"recipe", b.overridesRepeatedRecipe(), b.repeatedFile + " is a run's job file, which sets every option of a recipe"},
-		{"init", namesResumed && s.Init == "" && !b.Request.Flags.Set["init"], "the weights come from --resume"},
+		{"init init-partial", namesResumed && s.Init == "" && !b.Request.Flags.Set["init"], "the weights come from --resume"},
+		{"resume pretrained", flags.Init != "" && flags.Resume == "" && flags.Pretrained == "", "the weights come from --init"},
 		{"pretrained", keepsOtherWeights, "the weights come from --resume"},
+		{readingOptions + " store-size", !b.hasDataset(),
+			"without DATA, the job uses the packs that the cluster has; pass DATA, or give the flag to the process that serves the dataset"},
+		{readingOptions, b.PacksOnly, s.Data + " has only packs, whose images, labels and splits were fixed by `mp data pack`"},
 		{"interpolation", b.Explicit.Interpolation == input.Random && s.Interpolation != input.Random,
 			"random is for the course's images of 128 px, so the job uses " + s.Interpolation},
 		{"adv-batch-norm adv-watch adv-precision", !s.IsAdversarial(), "the job has no --adversarial attack"},
