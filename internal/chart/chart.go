@@ -85,20 +85,20 @@ type paletteEntry struct {
 	light, dark color.RGBA
 }
 
-// palette returns the entry of each ThemeColor. The series colours are distinguishable with
-// red-green colour blindness (Okabe & Ito, 2008).
+// palette returns the entry of each ThemeColor. The colours are those of the web page, which has
+// one series fewer.
 func palette() [firstSeriesColor + numSeriesColors]paletteEntry {
 	return [firstSeriesColor + numSeriesColors]paletteEntry{
-		{"text", rgb(0x202226), rgb(0xE4E5E7)},
-		{"muted", rgb(0x666B73), rgb(0xA3A8B0)},
-		{"grid", rgb(0xDDDEE0), rgb(0x3A3D42)},
-		{"s0", rgb(0x0072B2), rgb(0x5AB0E8)},
-		{"s1", rgb(0xD55E00), rgb(0xFF8B42)},
-		{"s2", rgb(0x009E73), rgb(0x35C9A0)},
-		{"s3", rgb(0xB8538F), rgb(0xE5A0CB)},
-		{"s4", rgb(0xB87900), rgb(0xF0B63A)},
-		{"s5", rgb(0x2F8FC4), rgb(0x9AD6F7)},
-		{"s6", rgb(0x4B4F56), rgb(0xC9CCD1)},
+		{"text", rgb(0x1B1E23), rgb(0xE8EAED)},
+		{"muted", rgb(0x5A616B), rgb(0xA1A9B4)},
+		{"grid", rgb(0xE0DDD7), rgb(0x2E333B)},
+		{"s0", rgb(0x1F5FBF), rgb(0x7AA8FF)},
+		{"s1", rgb(0xB4530A), rgb(0xF2A568)},
+		{"s2", rgb(0x17693F), rgb(0x74CF9C)},
+		{"s3", rgb(0x7A3FA0), rgb(0xC99BEA)},
+		{"s4", rgb(0xA8231B), rgb(0xFF958B)},
+		{"s5", rgb(0x5A616B), rgb(0xA1A9B4)},
+		{"s6", rgb(0x2F8FC4), rgb(0x9AD6F7)},
 	}
 }
 

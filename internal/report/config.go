@@ -1,7 +1,9 @@
 package report
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -22,7 +24,7 @@ func (b *builder) addConfigSection() {
 // optionNames returns the option names of all runs, in order of first appearance.
 func (b *builder) optionNames() []string {
 	var out []string
-	seen := map[string]bool{"method-graph": true, "method-source": true} // method-sha256 stands for them
+	seen := map[string]bool{"graph": true, "method-graph": true, "method-source": true} // model and method-sha256 stand for them
 	for _, r := range b.runs {
 		for _, item := range r.options {
 			if name := fmt.Sprint(item.Key); !seen[name] {
@@ -57,22 +59,30 @@ func (b *builder) addOptionDifferences() {
 		b.add(paragraphf("All runs have the same options."))
 		return
 	}
-	t := Table{Caption: "Options in which the runs differ.", Columns: []Column{{"option", false}}}
-	for _, r := range b.runs {
-		t.Columns = append(t.Columns, Column{Title: r.Name})
-	}
-	for _, name := range differ {
-		row := []string{name}
-		for _, r := range b.runs {
-			value := r.option(name)
-			if value == "" {
-				value = "–"
-			}
-			row = append(row, value)
+	const runsPerTable = 4 // more columns do not fit the page
+	for runs := range slices.Chunk(b.runs, runsPerTable) {
+		t := Table{Caption: "Options in which the runs differ.", Columns: []Column{{"option", false}}}
+		for _, r := range runs {
+			t.Columns = append(t.Columns, Column{Title: r.Name})
 		}
-		t.Rows = append(t.Rows, row)
+		for _, name := range differ {
+			row := []string{name}
+			for _, r := range runs {
+				row = append(row, cmp.Or(abbreviateValue(r.option(name)), "–"))
+			}
+			t.Rows = append(t.Rows, row)
+		}
+		b.add(t)
 	}
-	b.add(t)
+}
+
+// abbreviateValue shortens a value that could fill a page, such as the weights of many classes.
+func abbreviateValue(value string) string {
+	const maxRunes = 300
+	if runes := []rune(value); len(runes) > maxRunes {
+		return string(runes[:maxRunes]) + "… (see job.yaml)"
+	}
+	return value
 }
 
 // commonOptions returns the non-empty, applicable options that all runs share, and a caption for
@@ -89,7 +99,7 @@ func (b *builder) commonOptions() ([]Fact, string) {
 		if !b.isCommonOption(name) || value == "" || inapplicable {
 			continue
 		}
-		out = append(out, Fact{name, value})
+		out = append(out, Fact{name, abbreviateValue(value)})
 	}
 	if b.isComparison() {
 		return out, "Options that all runs share."

@@ -68,8 +68,8 @@ type epochFigure struct {
 }
 
 // epochCurves returns the run's per-epoch plots. Validation is solid and training is dashed. Curve
-// names start with prefix; if that is empty, the run is plotted alone and training gets its own
-// colour.
+// names start with prefix; if that is empty, the run is plotted alone in the web page's
+// colours for training and validation.
 func (r *Run) epochCurves(color chart.ThemeColor, prefix string) []epochFigure {
 	top1 := chart.Lines{XLabel: "epoch", YLabel: "top-1 (%)", IntegerX: true, FromZero: true, Height: 300}
 	loss := chart.Lines{XLabel: "epoch", YLabel: "loss (cross-entropy)", IntegerX: true}
@@ -77,7 +77,7 @@ func (r *Run) epochCurves(color chart.ThemeColor, prefix string) []epochFigure {
 	val := chart.Curve{Name: prefix + "validation", Color: color, Dots: len(r.validations) <= 40}
 	train := chart.Curve{Name: prefix + "training", Color: color, Dashed: true}
 	if prefix == "" {
-		train.Color = chart.SeriesColor(1)
+		train.Color, val.Color = chart.SeriesColor(0), chart.SeriesColor(1)
 	}
 	valLoss, attacked, trainLoss := val, val, train
 	for _, v := range r.validations {

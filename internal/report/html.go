@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"html/template"
 	"io"
+	"slices"
+	"strings"
 
 	"mp/internal/chart"
 )
@@ -28,7 +30,8 @@ func (d *Document) HTML(w io.Writer) error {
 		"inline": func(m Image) template.URL {
 			return template.URL("data:image/" + m.Type + ";base64," + base64.StdEncoding.EncodeToString(m.Bytes))
 		},
-		"inc": func(i int) int { return i + 1 },
+		"cellClass": cellClass,
+		"inc":       func(i int) int { return i + 1 },
 	}).Parse(pageTemplate)
 	if err != nil {
 		return fmt.Errorf("read the HTML template: %w", err)
@@ -67,6 +70,21 @@ func (d *Document) chapters() []chapter {
 		out = append(out, c)
 	}
 	return out
+}
+
+// cellClass returns the CSS class of a table cell. Only long words, such as paths and hashes, may break anywhere:
+// browsers would otherwise split short ones to make room for them.
+func cellClass(c Column, text string) string {
+	const maxUnbroken = 14
+	isLong := func(word string) bool { return len([]rune(word)) > maxUnbroken }
+	var classes []string
+	if c.Number {
+		classes = append(classes, "number")
+	}
+	if slices.ContainsFunc(strings.Fields(text), isLong) {
+		classes = append(classes, "long")
+	}
+	return strings.Join(classes, " ")
 }
 
 // blockKind names a block's type for the template.

@@ -38,11 +38,12 @@ const (
 // rgb is a colour with components from 0 to 255.
 type rgb struct{ r, g, b int }
 
-func textColor() rgb    { return rgb{0x20, 0x22, 0x26} }
-func mutedColor() rgb   { return rgb{0x66, 0x6B, 0x73} }
-func ruleColor() rgb    { return rgb{0xDD, 0xDE, 0xE0} }
-func shadeColor() rgb   { return rgb{0xF3, 0xF3, 0xEF} }
-func warningColor() rgb { return rgb{0x8A, 0x4B, 0x00} }
+func textColor() rgb         { return rgb{0x1B, 0x1E, 0x23} }
+func mutedColor() rgb        { return rgb{0x5A, 0x61, 0x6B} }
+func ruleColor() rgb         { return rgb{0xE0, 0xDD, 0xD7} }
+func shadeColor() rgb        { return rgb{0xEF, 0xED, 0xE8} }
+func warningColor() rgb      { return rgb{0x80, 0x55, 0x00} }
+func warningShadeColor() rgb { return rgb{0xFB, 0xF0, 0xD9} }
 
 // PDF writes the document as A4 pages. It lays them out twice: the first pass finds the page
 // numbers for the table of contents.

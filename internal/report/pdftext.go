@@ -3,6 +3,8 @@ package report
 import (
 	"strings"
 	"unicode/utf8"
+
+	"mp/internal/shell"
 )
 
 // style is the typography of a paragraph.
@@ -192,24 +194,9 @@ func (s *typesetter) drawCode(c Code) {
 	const lead, pad = 12., 9.
 	var lines []string
 	s.setFont(fontMono, "", monoSize, textColor())
+	fits := func(line string) bool { return stringWidth(s.pdf, line) <= textWidth-2*pad }
 	for _, line := range strings.Split(c.Text, "\n") {
-		line = stripControl(line)
-		for first := true; ; first = false {
-			room := textWidth - 2*pad
-			if !first {
-				line = "    " + line
-			}
-			if stringWidth(s.pdf, line) <= room {
-				lines = append(lines, line)
-				break
-			}
-			at := s.breakOffset(line, room-12)
-			if space := strings.LastIndexByte(line[:at], ' '); space > at/2 {
-				at = space + 1
-			}
-			lines = append(lines, strings.TrimRight(line[:at], " ")+" \\")
-			line = line[at:]
-		}
+		lines = append(lines, shell.Wrap(stripControl(line), fits)...)
 	}
 	for len(lines) > 0 {
 		s.ensureSpace(3*lead + 2*pad)
@@ -238,7 +225,7 @@ func (s *typesetter) drawNote(n Note) {
 	st := style{size: 9, leading: 12.5, color: textColor(), indent: 12}
 	label, bar, background := "Missing. ", ruleColor(), shadeColor()
 	if n.Kind == NoteWarning {
-		label, bar, background, st.color = "Note. ", warningColor(), rgb{0xFF, 0xF3, 0xE0}, warningColor()
+		label, bar, background, st.color = "Note. ", warningColor(), warningShadeColor(), warningColor()
 	}
 	lines := s.wrapLines(append([]Span{{Text: label, Strong: true}}, n.Spans...), st, textWidth-st.indent-10)
 	height := float64(len(lines))*st.leading + 2*pad

@@ -105,7 +105,7 @@ func (b *builder) addReproductionSection() {
 		if r.Command != "" {
 			lines = append(lines, r.Command)
 		} else {
-			lines = append(lines, shell.Command("mp train --job {}", filepath.Join(r.displayDir(), rundir.JobFile)))
+			lines = append(lines, shell.Command("mp train {} --job {}", r.displayData(), filepath.Join(r.displayDir(), rundir.JobFile)))
 		}
 		lines = append(lines, shell.Command("mp evaluate {} --checkpoint {}", r.displayData(), r.displayDir()))
 	}

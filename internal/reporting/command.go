@@ -8,9 +8,9 @@ import (
 )
 
 // TrainCommand returns a command line that reproduces a job. It omits most options that have their default. It returns ""
-// for a job with --reshard-after, which only its job file reproduces.
+// for a job that only its job file reproduces.
 func TrainCommand(s job.Spec) string {
-	if s.ShardChanges != "" {
+	if needsJobFile(s) {
 		return ""
 	}
 	recipe, recipeErr := job.Default(job.Spec{Recipe: s.Recipe, Model: s.Model})
@@ -18,6 +18,12 @@ func TrainCommand(s job.Spec) string {
 	recipe, derived = recipe.WithSizesOf(s), derived.WithSizesOf(s)
 	hasDefaults := recipeErr == nil && derivedErr == nil
 
+	if s.Pretrained != "" {
+		s.Init = "" // a file in this machine's cache
+		if job.IsExported(s.Model) {
+			s.Model, s.Pretrained = s.Pretrained, ""
+		}
+	}
 	var flags shell.Flags
 	for _, o := range job.Options() {
 		if o.Hidden || o.Name == "resume" { // the command trains from the start
@@ -29,16 +35,27 @@ func TrainCommand(s job.Spec) string {
 		}
 		value := o.Value(s)
 		isDefault := hasDefaults && value == o.Value(defaults)
-		if isDefault && !isAlwaysShown(o, s) {
+		// Omitting an option that the user set would let the dataset or the model decide it.
+		isChosen := s.IsExplicit(o.Name) && value != ""
+		if isDefault && !isChosen && !isAlwaysShown(o, s) {
 			continue
 		}
 		if on, isBool := o.Field(&s).(*bool); isBool {
 			flags.Add(o.Name, *on)
+		} else if o.Name == "pretrained" {
+			flags.AddJoined(o.Name, value)
 		} else {
 			flags.Add(o.Name, value)
 		}
 	}
 	return shell.Command("mp train {} {...}", s.Data, flags)
+}
+
+// needsJobFile reports whether flags cannot describe s: it changed its shards, or started from files that may
+// have changed since, and of which the run has its own copies.
+func needsJobFile(s job.Spec) bool {
+	startsFromFile := s.Pretrained == "" && (s.Init != "" || job.IsExported(s.Model))
+	return s.ShardChanges != "" || s.TrainingMethod != "" || startsFromFile
 }
 
 // selectsDefaults reports whether the defaults of other options depend on o.

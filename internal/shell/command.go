@@ -55,11 +55,16 @@ type Flags struct{ words []string }
 
 // Add appends a flag, named without its dashes. The value of a boolean flag must be a bool.
 func (f *Flags) Add(name string, value any) {
-	if on, isBool := value.(bool); isBool {
-		f.words = append(f.words, fmt.Sprintf("--%s=%t", name, on))
+	if _, isBool := value.(bool); isBool {
+		f.AddJoined(name, value)
 		return
 	}
 	f.words = append(f.words, "--"+name, Quote(fmt.Sprint(value)))
+}
+
+// AddJoined appends --name=value, the only form for a flag whose value is optional.
+func (f *Flags) AddJoined(name string, value any) {
+	f.words = append(f.words, "--"+name+"="+Quote(fmt.Sprint(value)))
 }
 
 // String returns the quoted flags.

@@ -2,6 +2,7 @@ package shell
 
 import (
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -33,6 +34,25 @@ func TestCommandQuotesValues(t *testing.T) {
 	} {
 		if c[0] != c[1] {
 			t.Errorf("got %s, want %s", c[0], c[1])
+		}
+	}
+}
+
+func TestWrappedCommandsKeepTheirWords(t *testing.T) {
+	words := []string{"short", strings.Repeat("long/", 12), "it's a 'long' name with  spaces", "größe\n猫 and a\\b after it", "end"}
+	script := "# a comment that is longer than one line\n" + Command("printf '[%s]' {...}", words)
+	for width := 16; width < 40; width++ {
+		fits := func(line string) bool { return len(line) <= width }
+		var lines []string
+		for line := range strings.SplitSeq(script, "\n") {
+			lines = append(lines, Wrap(line, fits)...)
+		}
+		if i := slices.IndexFunc(lines, func(line string) bool { return !fits(line) }); i >= 0 {
+			t.Errorf("%q exceeds %d columns", lines[i], width)
+		}
+		got, _ := exec.Command("bash", "-c", strings.Join(lines, "\n")).CombinedOutput()
+		if want := "[" + strings.Join(words, "][") + "]"; string(got) != want {
+			t.Errorf("bash reads %q as %q, want %q", lines, got, want)
 		}
 	}
 }
