@@ -79,6 +79,18 @@ class Interface(unittest.TestCase):
         with self.assertRaisesRegex(mp_trainer.Error, "none of the images"):
             mp_trainer.predict(run, "empty.jpg")
 
+    def test_runs_and_many_paths_are_arguments(self):
+        run = mp_trainer.train("data", "resnet8", name="small", **SMALL)
+        self.assertIn(run["directory"], mp_trainer.train("data", init=run, dry_run=True, **SMALL)["job"]["init"])
+        self.assertEqual(mp_trainer.train(resume=run, epochs=2, dry_run=True)["job"]["name"], "small")
+        self.assertEqual(mp_trainer.evaluate([run, "small"], threads=1)["top1"], run["best_top1"])
+        self.assertEqual(mp_trainer.attack("small", attack="fgsm", surrogate=run, threads=1)[0]["images"], 6)
+
+        paths = ["./" * 1900 + "image.bmp"] * 600  # more than the usual 2 MiB of a command line
+        got = mp_trainer.predict(run, np.array(paths), embeddings="many.npy", threads=1)
+        self.assertEqual([p["path"] for p in got], paths)
+        self.assertEqual(len(np.load("many.npy")), len(paths))
+
     def test_lists_of_paths_may_contain_commas(self):
         files = [pathlib.Path("a, b.yaml"), pathlib.Path("c.yaml")]
         files[0].write_text("model: simplenet\nseed: 1\n")

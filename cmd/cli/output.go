@@ -52,3 +52,6 @@ func (e *Env) TreatOutputAsLog() {
 // ignoreError is the error handler of standard error. Losing diagnostics stops neither the command
 // nor a child process whose output is copied there.
 func ignoreError(error) error { return nil }
+
+// IsStdoutTerminal reports whether results are displayed, as opposed to being read by a program.
+func (e *Env) IsStdoutTerminal() bool { return e.isTerminal(e.Stdout) }

@@ -151,7 +151,7 @@ func TestErrorAnalysis(t *testing.T) {
 			out := filepath.Join(dir, "predictions.CSV")
 			cmdtest.RunJSON(t, &got, "predict", run, photos, "--threads", "1", "--top", top, "--out", out)
 			rows := readCSV(t, out)
-			if strings.Join(rows[0], "|") != header || len(rows) != 91 {
+			if strings.Join(rows[0], "|") != header+"|path" || len(rows) != 91 {
 				t.Fatalf("--top %s: %d rows with the header %q", top, len(rows), rows[0])
 			}
 			for i, p := range got.Images {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -13,6 +14,7 @@ import (
 	"mp/data/layout/naming"
 	"mp/internal/atomicfile"
 	"mp/internal/eval"
+	"mp/internal/fspath"
 	"mp/internal/plain"
 )
 
@@ -25,10 +27,11 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 	c := &cobra.Command{
 		Use:   "predict [RUN] [IMAGES...]",
 		Short: "Print the most likely classes of each image",
-		Long: "Print the --top most likely classes of each image, one line per image. IMAGES is one or more image files, a folder or archive of images, a pack, or containers such as Parquet, of which the test split is used if there is one.\n\n" +
-			"For image files, and with --names, a line has tab-separated class names and probabilities. For a folder or pack it has class indices, in the " +
+		Long: "Print the --top most likely classes of each image, one line per image. IMAGES is one or more image files, a folder or archive of images, a pack, or containers such as Parquet, of which the test split is used if there is one. " +
+			"A single - reads paths from standard input, one per line or separated by NUL bytes.\n\n" +
+			"In a terminal, for image files, and with --names, a line has the path and tab-separated class names and probabilities. Otherwise it has class indices, in the " +
 			"MiniPlaces challenge format: test/00000001.jpg 5 60 3 9 10.\n\n" +
-			"--out FILE.csv writes CSV with a header: the image, then a class and its probability for each rank. With --top 0, the most likely class is followed by the probability of every class.\n\n" +
+			"--out FILE.csv writes CSV with a header: the image's name, a class and its probability for each rank, and the path. With --top 0, the most likely class is followed by the probability of every class.\n\n" +
 			"Images are resized and center-cropped to the model's input size. Unreadable images are listed at the end and make the exit code 64; all others are still classified.",
 		Example: "  mp predict photo.jpg --checkpoint runs/*-first\n  mp predict photo.jpg --model timm/resnet18.a1_in1k\n  mp predict photos --checkpoint RUN --out predictions.csv --top 1\n" +
 			"  mp predict photos/val.pack --checkpoint model.pth --mirror",
@@ -43,10 +46,17 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&out, "out", "", "output file; a name that ends in .csv selects CSV; default: standard output")
 	c.Flags().IntVar(&top, "top", eval.TopClasses, "classes for each image, or 0 for all")
 	c.Flags().StringVar(&embeddings, "embeddings", "", "write the features before the classifier head to this .npy file, one row per output line; default: none")
-	c.Flags().BoolVar(&names, "names", false, "print class names and probabilities instead of indices; always on for image files")
+	c.Flags().BoolVar(&names, "names", false, "print class names and probabilities instead of indices; always on for image files; default: on in a terminal")
 	c.Flags().IntVar(&classes, "classes", 0, "fail unless the model has this number of classes; 0 accepts any")
 	c.RunE = func(c *cobra.Command, args []string) error {
-		o.Data = args
+		var err error
+		if o.Data, err = expandPathList(args, c.InOrStdin()); err != nil {
+			return err
+		}
+		if out == "" && !c.Flags().Changed("names") {
+			names = e.IsStdoutTerminal()
+		}
+		names = names || slices.ContainsFunc(o.Data, naming.HasImageExtension)
 		// host opens devices and datasets, and prints notes.
 		host, err := o.validateAndPrepare(c.Context(), e, c.Flags())
 		if err != nil {
@@ -65,7 +75,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 			if eval.IsCSV(out) {
 				return result.WriteCSV(w)
 			}
-			_, err := w.Write(formatPredictions(result.Images, names || slices.ContainsFunc(args, naming.HasImageExtension)))
+			_, err := w.Write(formatPredictions(result.Images, names, len(o.Data)))
 			return err
 		}
 		if out != "" {
@@ -86,14 +96,41 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 	return c
 }
 
+const maxPathListBytes = 1 << 30
+
+// expandPathList returns args or, for the single argument "-", the paths that stdin lists.
+func expandPathList(args []string, stdin io.Reader) ([]string, error) {
+	if !slices.Equal(args, []string{"-"}) || fspath.Exists("-") {
+		return args, nil
+	}
+	content, err := io.ReadAll(io.LimitReader(stdin, maxPathListBytes+1))
+	if err != nil {
+		return nil, fmt.Errorf("read paths from standard input: %w", err)
+	}
+	if len(content) > maxPathListBytes {
+		return nil, eval.Invalid("the list of paths on standard input exceeds the limit of %d bytes", maxPathListBytes)
+	}
+	separators := "\r\n"
+	if slices.Contains(content, 0) {
+		separators = "\x00"
+	}
+	paths := strings.FieldsFunc(strings.TrimPrefix(string(content), "\ufeff"), func(r rune) bool { return strings.ContainsRune(separators, r) })
+	if len(paths) == 0 {
+		return nil, eval.Invalid("standard input is empty: - expects the paths of images, one per line")
+	}
+	return paths, nil
+}
+
 // formatPredictions formats one line per image, with class indices or, if names is set, class names
-// and probabilities.
-func formatPredictions(predictions []eval.Prediction, names bool) []byte {
+// and probabilities. inputs is the number of files and folders that were classified.
+func formatPredictions(predictions []eval.Prediction, names bool, inputs int) []byte {
 	var b bytes.Buffer
 	for _, p := range predictions {
-		image := p.Image
-		if names { // the challenge format has no room for a second name
-			image = eval.JoinNames(p.Image, p.OriginalName)
+		image := cmp.Or(p.Path, p.Image)
+		if names {
+			image = eval.JoinNames(image, p.OriginalName)
+		} else if inputs == 1 { // the challenge format requires test/00000001.jpg, wherever that folder is
+			image = p.Image
 		}
 		b.WriteString(plain.Escape(image))
 		for i, label := range p.Labels {

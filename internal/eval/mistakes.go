@@ -163,7 +163,7 @@ func formatMistakesCSV(splits []SplitMistakes) []byte {
 	for _, split := range splits {
 		for _, m := range split.Contradicted {
 			rows = append(rows, []string{
-				m.Image, m.Path, split.Split, table.EscapeName(m.Class), formatNumber(m.ClassProbability),
+				m.Image, table.EscapePath(m.Path), split.Split, table.EscapeName(m.Class), formatNumber(m.ClassProbability),
 				table.EscapeName(m.Predicted), formatNumber(m.Probability), m.OriginalName,
 			})
 		}

@@ -33,6 +33,7 @@ type PredictConfig struct {
 // Prediction lists the most likely classes of an image in descending order.
 type Prediction struct {
 	Image         string    `json:"image"`
+	Path          string    `json:"path,omitempty"`          // of its file; empty in a pack or container
 	OriginalName  string    `json:"original_name,omitempty"` // the file name that its container records
 	Labels        []int     `json:"labels"`
 	Classes       []string  `json:"classes,omitempty"` // the labels' names, if they are known
@@ -107,7 +108,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 			pixels, outputs = append(pixels, b.Pixels[0]...), append(outputs, logits[0]...)
 		}
 		for i, m := range b.Images {
-			p := Prediction{Image: m.Name, OriginalName: m.OriginalName()}
+			p := Prediction{Image: m.Name, Path: m.filePath(), OriginalName: m.OriginalName()}
 			if p.Labels, p.Probabilities = TopK(Row(logits[0], len(b.Images), i), top); sigmoid {
 				p.Labels, p.Probabilities = topSigmoids(logits, len(b.Images), i, top)
 			}
@@ -144,9 +145,17 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	return result, err
 }
 
+// filePath returns the path of an image that is a file of its own, or "".
+func (m Image) filePath() string {
+	if m.File() != m.Path {
+		return ""
+	}
+	return m.Path
+}
+
 // WriteCSV writes a row for each image: its name, then a class and its probability for each rank. If
 // all classes were requested, the first rank is followed by a column for each class instead. The last
-// column has the original file names, if a container records any.
+// column has the paths of image files, or the original file names if a container records any.
 func (r *Predictions) WriteCSV(w io.Writer) error {
 	ranks, columns := min(max(r.top, 1), len(r.classes)), []string(nil)
 	if r.top == 0 {
@@ -167,14 +176,21 @@ func (r *Predictions) WriteCSV(w io.Writer) error {
 	if hasOriginalNames {
 		header = append(header, "original_name")
 	}
+	hasPaths := slices.ContainsFunc(r.Images, func(p Prediction) bool { return p.Path != "" })
+	if hasPaths {
+		header = append(header, "path")
+	}
 	names := table.EscapeNames(r.classes)
 	out := bufio.NewWriter(w) // Flush returns the first error
 	_, _ = out.Write(table.CSV([][]string{header}))
 	for _, p := range r.Images {
-		row := make([]string, len(header))
+		row := make([]string, 1+2*ranks+len(columns), len(header))
 		row[0] = p.Image
 		if hasOriginalNames {
-			row[len(row)-1] = p.OriginalName
+			row = append(row, p.OriginalName)
+		}
+		if hasPaths {
+			row = append(row, table.EscapePath(p.Path))
 		}
 		for rank, label := range p.Labels {
 			probability := formatNumber(p.Probabilities[rank])

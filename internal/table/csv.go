@@ -52,6 +52,14 @@ func EscapeNames(names []string) []string {
 	return escaped
 }
 
+// EscapePath prepares a path for CSV. One that starts like a formula gets the prefix "./" instead of an apostrophe, so that it still opens.
+func EscapePath(path string) string {
+	if escapeFormula(path) != path {
+		return "./" + path
+	}
+	return path
+}
+
 // escapeFormula prefixes an apostrophe to text that a spreadsheet would parse as a formula.
 func escapeFormula(text string) string {
 	if text == "" || !strings.ContainsRune("=+-@\t\r", rune(text[0])) || signedNumber.MatchString(text) {

@@ -2,15 +2,15 @@ package hub
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
 
 	"mp/data/input"
+	"mp/internal/bounded"
 	"mp/internal/checkpoint"
 	"mp/internal/plain"
 )
@@ -69,14 +69,11 @@ const genericKeys = `model_type architectures id2label label2id num_labels probl
 
 // readJSON decodes the file at path into each of the values.
 func readJSON(path string, into ...any) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return fmt.Errorf("%w: %w", ErrModel, err)
-	}
-	defer f.Close()
-	text, err := io.ReadAll(io.LimitReader(f, maxJSONBytes+1))
-	if len(text) > maxJSONBytes {
+	text, err := bounded.ReadFile(path, maxJSONBytes)
+	if errors.Is(err, bounded.ErrLimit) {
 		return fmt.Errorf("%w: %s exceeds the limit of %d MiB", ErrModel, path, maxJSONBytes>>20)
+	} else if err != nil {
+		return fmt.Errorf("%w: %w", ErrModel, err)
 	}
 	for _, v := range into {
 		if err == nil {

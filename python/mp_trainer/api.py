@@ -27,17 +27,20 @@ if TYPE_CHECKING:
     from .exported import Exported
 
 Path = str | os.PathLike[str]
-Option = Path | int | float | bool | Sequence[Path | float] | None
 
 _BAD_INPUT = 64  # mp's exit status
+_MAX_ARGUMENTS = 16  # more paths might exceed the length of a command line
 _REPEATED = ("checkpoint", "extra_data", "filter", "job")  # one flag for each item of a list, because an item may contain commas
 
 # The types name the main fields of each result. Accuracies are percentages.
 Run = TypedDict("Run", {"directory": str, "checkpoint": str, "best_top1": float, "best_top5": float, "epochs": int, "seconds": float, "sha256": str})
 ClassMetrics = TypedDict("ClassMetrics", {"name": str, "support": int, "precision": float, "recall": float, "f1": float, "auc": float | None})
-Prediction = TypedDict("Prediction", {"image": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})
+Prediction = TypedDict("Prediction", {"image": str, "path": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})
 ClassAccuracy = TypedDict("ClassAccuracy", {"name": str, "support": int, "clean_top1": float, "top1": float})
 Mistake = TypedDict("Mistake", {"image": str, "path": str, "split": str, "class": str, "class_probability": float, "predicted": str, "probability": float})
+
+Model = Run | Path
+Option = Model | int | float | bool | Iterable[Model | float] | None
 
 
 class Evaluation(TypedDict):
@@ -80,13 +83,13 @@ class Error(RuntimeError):
 
 
 def train(
-    data: Path | None,
+    data: Path | None = None,
     model: Path | nn.Module | None = None,
     *,
     class_weights: Path | Mapping[Any, float] | None = None,
     training_method: Path | Callable[..., Tensor] | None = None,
     hyperparameters: Mapping[str, Any] | str | None = None,
-    teacher: Run | Path | nn.Module | None = None,
+    teacher: Model | nn.Module | None = None,
     **options: Option,
 ) -> Run:
     """Trains a built-in model, a Hugging Face model or a copy of a module, and prints progress. load returns the trained module.
@@ -94,8 +97,10 @@ def train(
     class_weights is "balanced", a file, or a dict by class name or index.
     training_method is a function of a Shard, or a value of --training-method. A module as teacher gets images normalized as export describes.
 
-    On KeyboardInterrupt the run saves a checkpoint before the exception propagates; train(None, resume=DIRECTORY) continues it.
+    On KeyboardInterrupt the run saves a checkpoint before the exception propagates; train(resume=RUN) continues it.
     """
+    if isinstance(model, Mapping):
+        raise TypeError("model is a run: pass it as init=run to start from its weights, or as resume=run to continue it")
     if model is not None and not isinstance(model, (str, os.PathLike)):
         model = _exported(model, options)
     if isinstance(teacher, Mapping):
@@ -110,13 +115,17 @@ def train(
     return result
 
 
-def evaluate(model: Run | Path, data: Path | None = None, **options: Option) -> Evaluation:
+def evaluate(model: Model | Sequence[Model], data: Path | None = None, **options: Option) -> Evaluation:
     """Measures the accuracy and per-class metrics of a run, a checkpoint or a Hugging Face model. Without data, a run is evaluated on its own dataset."""
-    result: Evaluation = _run("evaluate", [_path(model)], options) if data is None else _run("evaluate", [data], _naming(model) | options)
+    result: Evaluation
+    if data is None and isinstance(model, (str, os.PathLike, Mapping)):
+        result = _run("evaluate", [_path(model)], options)
+    else:
+        result = _run("evaluate", [] if data is None else [data], _naming(model) | options)
     return result
 
 
-def predict(model: Run | Path, images: Path | Image.Image | Iterable[Path | Image.Image], **options: Option) -> Predictions:
+def predict(model: Model | Sequence[Model], images: Path | Image.Image | Iterable[Path | Image.Image], **options: Option) -> Predictions:
     """Returns the most likely classes of image files, Pillow images or the images in a folder: five, or top=K, or all with top=0.
 
     Unreadable images are left out with a warning, unless none is readable. A Pillow image is named after its file, or else "<image N>" by its position.
@@ -126,7 +135,7 @@ def predict(model: Run | Path, images: Path | Image.Image | Iterable[Path | Imag
         if not arguments.paths:
             raise Error("\n".join(["mp predict: there is no readable image", *arguments.skipped]), _BAD_INPUT)
         result = _run("predict", arguments.paths, _naming(model) | options, is_usable=lambda partial: bool(partial["images"]))
-    predictions = Predictions(row | {"image": arguments.names.get(row["image"], row["image"])} for row in result["images"])
+    predictions = Predictions(arguments.restore_name(row) for row in result["images"])
     predictions.skipped = arguments.skipped + result["skipped"]
     if predictions.skipped:
         total = len(predictions) + len(predictions.skipped)
@@ -134,13 +143,13 @@ def predict(model: Run | Path, images: Path | Image.Image | Iterable[Path | Imag
     return predictions
 
 
-def mistakes(model: Run | Path, data: Path | None = None, **options: Option) -> list[Mistake]:
+def mistakes(model: Model | Sequence[Model], data: Path | None = None, **options: Option) -> list[Mistake]:
     """Returns the images whose label the model most confidently contradicts, split by split. Without data, a run's own dataset is checked."""
     result = _run("mistakes", [] if data is None else [data], _naming(model) | options)
     return [image | {"split": split["split"]} for split in result["splits"] for image in split["contradicted"]]
 
 
-def attack(model: Run | Path, data: Path | None = None, attack: str | Sequence[str] | None = None, **options: Option) -> list[Attack]:
+def attack(model: Model | Sequence[Model], data: Path | None = None, attack: str | Sequence[str] | None = None, **options: Option) -> list[Attack]:
     """Measures robust accuracy, and returns a row for each attack and eps. By default, the course's weak attack is followed by PGD.
 
     Without data, a run is attacked on its own dataset. Pass eps as a string such as "8/255" for pixel values: with
@@ -149,7 +158,7 @@ def attack(model: Run | Path, data: Path | None = None, attack: str | Sequence[s
     return list(_run("attack", [] if data is None else [data], _naming(model) | {"attack": attack, **options})["rows"])
 
 
-def load(model: Run | Path, **options: Option) -> Exported:
+def load(model: Model, **options: Option) -> Exported:
     """Returns a run's best weights as a module in eval mode, with its class names as .classes and its preprocessing as .transform."""
     from . import heads
 
@@ -158,11 +167,13 @@ def load(model: Run | Path, **options: Option) -> Exported:
         return heads.load(f"{folder}/model.safetensors").eval()
 
 
-def _path(model: Run | Path) -> Path:
+def _path(model: Model) -> Path:
     return model["directory"] if isinstance(model, Mapping) else model
 
 
-def _naming(model: Run | Path) -> dict[str, Option]:
+def _naming(model: Model | Sequence[Model]) -> dict[str, Option]:
+    if not isinstance(model, (str, os.PathLike, Mapping)):
+        return {"checkpoint": model}
     path = pathlib.Path(_path(model))
     # The rule of hub.IsModel in Go.
     is_name = re.fullmatch(r"(hf[-_]hub:)?\w[\w.-]*/\w[\w.-]*(@\w[\w./-]*)?", str(_path(model))) is not None
@@ -187,12 +198,18 @@ def _exported(net: nn.Module, options: Mapping[str, Any]) -> Path:
 
 def _format_option(name: str, value: Option) -> list[str]:
     """Returns the value of each occurrence of an option's flag."""
-    if isinstance(value, Sequence) and not isinstance(value, str):
-        items = [str(item) for item in value]
+    if isinstance(value, Iterable) and not isinstance(value, (str, Mapping)) and getattr(value, "ndim", 1):  # a scalar tensor is no list
+        items = [_format_value(item) for item in value]
         return items if name in _REPEATED and items else [",".join(items)]
-    if value is None:
-        return []
-    return [str(value).lower() if isinstance(value, bool) else str(value)]
+    return [] if value is None else [_format_value(value)]
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, Mapping) and "directory" in value:  # a Run
+        value = value["directory"]
+    if isinstance(value, os.PathLike):
+        return os.fsdecode(value)
+    return str(value).lower() if isinstance(value, bool) else str(value)
 
 
 def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option], is_usable: Callable[[Any], bool] | None = None) -> Any:
@@ -203,10 +220,16 @@ def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option],
     lines: collections.deque[str] = collections.deque(maxlen=100)
     interrupted = None
     environment = {**os.environ, "MPTRAINER_PYTHON": sys.executable}
-    with tempfile.TemporaryFile() as out:
+    with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as listing:
+        if len(arguments) > _MAX_ARGUMENTS:
+            listing.writelines(os.fsencode(path) + b"\0" for path in arguments)
+            listing.seek(0)
+            arguments = ["-"]
+        words += ["--", *map(_format_value, arguments)]
         # In its own session mp gets only the signals that are sent here: a second one would stop it before it has saved.
-        words += ["--", *(os.fspath(a) for a in arguments)]
-        with subprocess.Popen(words, stdout=out, stderr=subprocess.PIPE, text=True, errors="replace", env=environment, start_new_session=True) as process:
+        with subprocess.Popen(
+            words, stdin=listing, stdout=out, stderr=subprocess.PIPE, text=True, errors="replace", env=environment, start_new_session=True
+        ) as process:
             while process.returncode is None:
                 try:
                     for line in process.stderr or ():

@@ -20,14 +20,19 @@ class ImageArguments:
 
     def __init__(self, images: Iterable[str | os.PathLike[str] | Image.Image], folder: pathlib.Path) -> None:
         self.paths: list[str | os.PathLike[str]] = []
-        self.names: dict[str, str] = {}  # from mp's name for a stored image to the caller's
+        self._names: dict[str, str] = {}  # from mp's name for a stored image to the caller's
         self.skipped: list[str] = []  # Pillow images that cannot be decoded, with the reason
         for is_path, group in itertools.groupby(enumerate(images), lambda item: isinstance(item[1], (str, os.PathLike))):
             items: list[tuple[int, Any]] = list(group)
             if is_path:
                 self.paths += [path for _, path in items]
-            else:  # one argument for all of them, because the length of a command line is limited
+            else:
                 self._store(items, folder / f"{folder.name}-{items[0][0]}")
+
+    def restore_name(self, row: Any) -> Any:
+        """Returns a prediction with the caller's name in place of the temporary file of a Pillow image."""
+        name = self._names.get(row["image"])
+        return row if name is None else row | {"image": name, "path": name}
 
     def _store(self, images: list[tuple[int, Image.Image]], folder: pathlib.Path) -> None:
         folder.mkdir()
@@ -42,7 +47,7 @@ class ImageArguments:
                 continue
             file = f"{index:010}.png"
             decoded.save(folder / file, compress_level=1)
-            self.names[f"{folder.name}/{file}"] = name
+            self._names[f"{folder.name}/{file}"] = name
         if any(folder.iterdir()):
             self.paths.append(folder)
 

@@ -33,6 +33,12 @@ func AppendImage(b []byte, path string) ([]byte, error) {
 		return b, data.Errorf("read image: %w", err)
 	}
 	defer f.Close()
+	tooLarge := func() error {
+		return data.Errorf("%s: larger than the limit of %d bytes for an image", path, maxImageFileBytes)
+	}
+	if info, err := f.Stat(); err == nil && info.Size() > maxImageFileBytes {
+		return b, tooLarge()
+	}
 	start := len(b)
 	for {
 		b = slices.Grow(b, 8<<10)
@@ -45,8 +51,8 @@ func AppendImage(b []byte, path string) ([]byte, error) {
 			return b, nil
 		case err != nil:
 			return b[:start], data.Errorf("read image: %w", err)
-		case len(b)-start > maxImageFileBytes:
-			return b[:start], data.Errorf("%s: larger than the limit of %d bytes for an image", path, maxImageFileBytes)
+		case len(b)-start > maxImageFileBytes: // a pipe, or a file that grows
+			return b[:start], tooLarge()
 		}
 	}
 }
