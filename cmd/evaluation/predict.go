@@ -46,7 +46,7 @@ func NewPredictCommand(e *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&out, "out", "", "output file; a name that ends in .csv selects CSV; default: standard output")
 	c.Flags().IntVar(&top, "top", eval.TopClasses, "classes for each image, or 0 for all")
 	c.Flags().StringVar(&embeddings, "embeddings", "", "write the features before the classifier head to this .npy file, one row per output line; default: none")
-	c.Flags().BoolVar(&names, "names", false, "print class names and probabilities instead of indices; always on for image files; default: on in a terminal")
+	c.Flags().BoolVar(&names, "names", false, "print class names and probabilities instead of indices; always on for image files, and the default in a terminal")
 	c.Flags().IntVar(&classes, "classes", 0, "fail unless the model has this number of classes; 0 accepts any")
 	c.RunE = func(c *cobra.Command, args []string) error {
 		var err error

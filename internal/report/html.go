@@ -75,7 +75,7 @@ func (d *Document) chapters() []chapter {
 // cellClass returns the CSS class of a table cell. Only long words, such as paths and hashes, may break anywhere:
 // browsers would otherwise split short ones to make room for them.
 func cellClass(c Column, text string) string {
-	const maxUnbroken = 14
+	const maxUnbroken = len("0.485,0.456,0.406")
 	isLong := func(word string) bool { return len([]rune(word)) > maxUnbroken }
 	var classes []string
 	if c.Number {

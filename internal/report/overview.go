@@ -54,7 +54,11 @@ func describeRun(r *Run) string {
 	if r.isAdversarial() {
 		text += fmt.Sprintf("adversarial training with %s, ", r.option("adversarial"))
 	}
-	return text + fmt.Sprintf("recipe %s, %s epochs", r.option("recipe"), r.option("epochs"))
+	unit := "epochs"
+	if r.option("epochs") == "1" {
+		unit = "epoch"
+	}
+	return text + fmt.Sprintf("recipe %s, %s %s", r.option("recipe"), r.option("epochs"), unit)
 }
 
 // addKeyMetrics adds the main results of the best run, after any warnings about them.
