@@ -198,7 +198,7 @@ def _exported(net: nn.Module, options: Mapping[str, Any]) -> Path:
 
 def _format_option(name: str, value: Option) -> list[str]:
     """Returns the value of each occurrence of an option's flag."""
-    if isinstance(value, Iterable) and not isinstance(value, (str, Mapping)) and getattr(value, "ndim", 1):  # a scalar tensor is no list
+    if isinstance(value, Iterable) and not isinstance(value, (str, Mapping)) and getattr(value, "ndim", None) != 0:  # a scalar tensor is no list
         items = [_format_value(item) for item in value]
         return items if name in _REPEATED and items else [",".join(items)]
     return [] if value is None else [_format_value(value)]
