@@ -167,3 +167,19 @@ func TestCorruptLogErrorIncludesPath(t *testing.T) {
 		})
 	}
 }
+
+func TestClusterStartsAfterIncompleteBootstrap(t *testing.T) {
+	simulated(t, func(t *testing.T, nw network) {
+		c := nw.newCluster(t, 1, func(cfg *Config) {
+			cfg.hooks.logs = func(store raftStore) raftStore {
+				if err := store.SetUint64([]byte(currentTermKey), 1); err != nil {
+					t.Error(err)
+				}
+				return store
+			}
+		})
+		if got := c.submit(testSpec).Id; got != "job-1" {
+			t.Errorf("got %q, want job-1", got)
+		}
+	})
+}

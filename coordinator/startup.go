@@ -87,6 +87,10 @@ func (c *Coordinator) isFresh() (bool, error) {
 // first error from fatal, which reports failed components.
 func (c *Coordinator) awaitMembership(ctx context.Context, fatal <-chan error) error {
 	term, last, err := c.lastTermAndIndex()
+	// A bootstrap writes term 1, and then its log entry. Elections start with term 2, so the reset loses no vote.
+	if isBootstrapIncomplete := err == nil && term == 1 && last == 0; isBootstrapIncomplete {
+		term, err = 0, c.logs.raftStore.SetUint64([]byte(currentTermKey), 0)
+	}
 	if err != nil || term > 0 || last > 0 {
 		return err
 	}
