@@ -21,7 +21,11 @@ func OpenDataset(ctx context.Context, e *Env, dir string, o reading.Options) (*l
 	if o.IndexFolders == nil {
 		o.IndexFolders = launch.PackFolders(dir)
 	}
-	return layout.Open(ctx, dir, o)
+	root, err := layout.Open(ctx, dir, o)
+	if o.Mode == reading.Checked {
+		layout.CompleteQuestion(ctx, dir, o, err)
+	}
+	return root, err
 }
 
 // OpenDatasetAsPacked is like OpenDataset, but keeps the automatic split and the classes with which an

@@ -1,20 +1,27 @@
 package cluster
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"image"
 	"image/png"
+	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
 
+	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/data"
+	"mp/data/pack"
 	"mp/internal/exitcode"
 	"mp/internal/job"
 	"mp/internal/launch"
+	"mp/internal/metrics"
 	"mp/internal/protocol/mppb"
 	"mp/test/cmdtest"
 	"mp/test/testutil"
@@ -108,5 +115,45 @@ func TestJobCannotReadOutsideDataSource(t *testing.T) {
 	d.options.Choices.ValData = "/own/val"
 	if o, err := d.jobPackOptions([]byte(`{"val-data":"/elsewhere/val","labels":"labels.csv"}`)); err != nil || o.Choices.ValData != "/own/val" || o.Choices.Labels != "labels.csv" {
 		t.Errorf("with the process's own --val-data: got %+v, %v", o.Choices, err)
+	}
+}
+
+// A job of release 108791f8 names its packs by their hashes, and continues on upgraded workers.
+func TestDataSourceProvidesReleasedPacks(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if out, err := exec.Command("tar", "-xzf", "../testdata/released/splits/files.tar.gz", "-C", dir).CombinedOutput(); err != nil {
+		t.Fatalf("unpack: %v\n%s", err, out)
+	}
+	for name, options := range map[string]launch.PackOptions{"automatic": {}, "test-folder": {ValSplit: "30%"}} {
+		t.Run(name, func(t *testing.T) {
+			want := metrics.LastStart(cmdtest.OnlyMatch(t, filepath.Join(dir, "runs", "*-"+name))).TrainSHA256
+			d := dataSource{flag: "--data", dir: filepath.Join(dir, "data", name), options: options}
+			own, source, err := d.open(t.Context(), &cli.Env{Stdout: io.Discard, Stderr: io.Discard, Quiet: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer own.Close()
+			defer source.Close()
+			if isKept, hadPacks := fmt.Sprintf("%x", own.Train.Hash()) == want, name == "automatic"; isKept != hadPacks {
+				t.Errorf("the worker's own pack is the release's: got %t, want %t", isKept, hadPacks)
+			}
+			withJobOptions := func(ctx context.Context) (pack.Packs, error) { return source.Open(ctx, []byte("{}")) }
+			for _, open := range []func(context.Context) (pack.Packs, error){withJobOptions, source.Fallbacks[1]} {
+				found, err := open(t.Context())
+				if err != nil {
+					t.Fatal(err)
+				}
+				found.Folders = []string{t.TempDir()}
+				p, err := found.Open(t.Context(), data.Train)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if got := fmt.Sprintf("%x", p.Hash()); got != want {
+					t.Errorf("packed %s for the job, want %s", got, want)
+				}
+				p.Close()
+			}
+		})
 	}
 }

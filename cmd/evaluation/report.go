@@ -31,7 +31,7 @@ func NewReportCommand(e *cli.Env) *cobra.Command {
 		Short: "Write an HTML and PDF report on one or more runs",
 		Long: "Write a report on one or more runs: results, misclassified images, attacks, comparisons, curves, attribution maps, configuration and the commands to reproduce them.\n" +
 			"\n" +
-			"Each run's best checkpoint is first evaluated on the validation images. The results are cached in RUN/report until the weights change. The " +
+			"Each run's best checkpoint is first evaluated on the validation images, or with --split test on the test images. The results are cached in RUN/report until the weights change. The " +
 			"report includes results that other commands have written to RUN/report:\n" +
 			"  mp attack DATA --checkpoint RUN --out RUN/report/attack\n  mp explain DATA --checkpoint RUN --scores --out RUN/report/explain\n" +
 			"  mp bench conv --json > RUN/report/bench-conv.json",

@@ -33,7 +33,7 @@ func NewUICommand(e *cli.Env) *cobra.Command {
 		Short: "Show runs, their errors and suspicious labels in a browser",
 		Long: "Serve the web page for the given runs, or for all runs in --runs, until Ctrl-C. It needs no coordinator.\n\n" +
 			"A run's Results tab evaluates its best checkpoint, and shows the confusion matrix, the metrics of each class, the misclassified " +
-			"images, and the training and validation images whose label is probably wrong. The predictions are cached in RUN/report until " +
+			"images, and the training and validation images whose label is probably wrong. It offers the test images too, if they have labels. The predictions are cached in RUN/report until " +
 			"the weights or the images change.",
 		Example: "  mp ui\n  mp ui first\n  mp ui first --data /new/place/photos",
 		Args:    cobra.ArbitraryArgs,

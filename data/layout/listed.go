@@ -139,7 +139,7 @@ func buildRoot(m *inventory.Labeler, validation *Root) (*Root, error) {
 		}
 		return byName(l.bySplit[data.Train], strings.TrimPrefix(prefix+"/", "/"), len(classes), fraction)
 	})
-	if len(l.bySplit[data.Val]) == 0 && len(splitOfGroup) > 0 {
+	if len(l.bySplit[data.Val]) == 0 && len(splitOfGroup) > 0 && !m.Options.IsForEvaluation() {
 		return nil, data.Errorf("open dataset %s: no group can be held out for validation, because each has all images of a class", m.Dir)
 	}
 	if dividedGroups.Count > 0 {
@@ -197,7 +197,7 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 			}
 			c := class[e.Label]
 			lacksTrainingImages := c >= 0 && !hasTrainImages[c] && trainedClasses > 0 && m.Containers == nil // containers declare their classes
-			if c < 0 || split == data.Val && lacksTrainingImages {
+			if c < 0 || split == data.Val && lacksTrainingImages && !m.Options.IsForEvaluation() {
 				label := m.Labels[e.Label]
 				unknownClasses[label.Text] = true
 				example := e.Name
@@ -231,7 +231,8 @@ func assignClasses(m *inventory.Labeler, l *listedLayout) ([]string, error) {
 		// The dataset is meant for training, not only evaluation, if it has training images, or
 		// declares a training split and has no validation images.
 		isForTraining := len(kept) > 0 || m.Description.Splits[data.Train] != nil && len(l.bySplit[data.Val]) == 0
-		if split == data.Train && isForTraining && trainedClasses < 2 && (m.Containers == nil || len(kept) == 0) {
+		acceptsOneClass := m.Containers != nil || m.Options.IsForEvaluation()
+		if split == data.Train && isForTraining && trainedClasses < 2 && (!acceptsOneClass || len(kept) == 0) {
 			if m.TableErr != nil && m.Description.Primary().List != "" && !reading.IsTable(m.Description.Primary().Labels) { // the list was meant to have the labels
 				return nil, m.TableErr
 			}
@@ -313,6 +314,9 @@ func (l *listedLayout) holdOut(fraction float64, divide func(share float64) (tra
 		return "from " + filetree.RelativePath(l.Dir, l.origins[data.Val])
 	}
 	train, val := divide(cmp.Or(fraction, reading.DefaultValFraction))
+	if fraction == 0 && len(val) == 0 { // each class has one image
+		val = train
+	}
 	l.bySplit[data.Val], l.origins[data.Val], l.sampledVal = val, l.origins[data.Train]+" (for validation)", true
 	if fraction == 0 {
 		return sampledNote

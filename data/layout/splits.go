@@ -137,3 +137,21 @@ func (r *Root) ListWarnings(o reading.Options) (warnings []string) {
 	}
 	return append(warnings, r.summary.Warnings...)
 }
+
+// WithHeldOut returns r with another automatic split: of its training and validation images, those with
+// these names are held out. r must not have a validation split of its own.
+func (r *Root) WithHeldOut(names map[string]bool) *Root {
+	train, _ := r.Entries(data.Train) // an absent split has no entries
+	val, _ := r.Entries(data.Val)
+	test, _ := r.Entries(data.Test)
+	if len(val) == len(names) && !slices.ContainsFunc(val, func(e data.Entry) bool { return !names[e.Name] }) {
+		return r
+	}
+	all := slices.Concat(train, val)
+	slices.SortFunc(all, func(a, b data.Entry) int { return cmp.Compare(a.Name, b.Name) })
+	train, val = partition(all, func(i int) bool { return names[all[i].Name] })
+	root, l := *r, *r.layout.(*listedLayout)
+	l.indexed, l.bySplit = nil, map[data.Split][]data.Entry{data.Train: train, data.Val: val, data.Test: test}
+	root.layout, root.facts = &l, nil
+	return &root
+}

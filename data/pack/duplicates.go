@@ -138,3 +138,18 @@ func DuplicatesWarning(duplicates, total int, kind, trainingDir string) string {
 	return fmt.Sprintf("%d of the %d %s images duplicate training images of %s, so accuracy on them is too high",
 		duplicates, total, kind, trainingDir)
 }
+
+// OpenByHash opens the pack of a split in folders that has a hexadecimal hash, or returns nil.
+func OpenByHash(folders []string, split data.Split, hash string) *Pack {
+	for _, path := range ListAll(folders) {
+		p, err := Open(path)
+		if err != nil {
+			continue
+		}
+		if p.Split() == split && fmt.Sprintf("%x", p.Hash()) == hash {
+			return p
+		}
+		p.Close()
+	}
+	return nil
+}

@@ -1,6 +1,7 @@
 package pack
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"reflect"
@@ -28,6 +29,21 @@ func FuzzPackManifest(f *testing.F) {
 		m.count = 0 // encode counts the stamps, which were not read
 		if again, err := parseManifest(encodeHead(m)); err != nil || !reflect.DeepEqual(again, m) {
 			t.Errorf("%+v is read again as %+v, %v", m, again, err)
+		}
+	})
+}
+
+func FuzzParseSplitRecord(f *testing.F) {
+	valid := (&SplitRecord{Version: splitRecordVersion, HeldOut: 1, heldOut: []uint64{7}, Trained: []recordedSet{{Size: 32, Images: 2, keys: []uint64{1, 2}}}}).Encode()
+	f.Add(valid[:len(valid)-4])
+	f.Add([]byte(`{"version":1,"held_out":99999999999}`))
+	f.Fuzz(func(t *testing.T, content []byte) {
+		r, err := ParseSplitRecord(binary.LittleEndian.AppendUint32(bytes.Clone(content), crc32c(content)))
+		if err != nil {
+			return
+		}
+		if again, err := ParseSplitRecord(r.Encode()); err != nil || !reflect.DeepEqual(again, r) {
+			t.Errorf("got %+v, %v after a round trip; want %+v", again, err, r)
 		}
 	})
 }

@@ -73,3 +73,43 @@ func (s *Session) checkClassOrder() {
 		}
 	}
 }
+
+// newClassMatcher returns a function that reports whether a name is a class of the first network.
+func (s *Session) newClassMatcher() func(name string) bool {
+	n, names := s.Networks[0], map[string]bool{}
+	for _, name := range n.Classes {
+		names[name] = true
+	}
+	mayBeImageNet := n.Outputs() == imagenet.Classes
+	return func(name string) bool { return names[name] || mayBeImageNet && imagenet.Find(name) >= 0 }
+}
+
+// dropAbsentClasses removes the dataset's classes that the first network lacks, if none of the images has one.
+func (s *Session) dropAbsentClasses() {
+	c, known := s.dataset, map[string]bool{}
+	for _, name := range s.Networks[0].Classes {
+		known[name] = true
+	}
+	if !slices.ContainsFunc(s.Images, func(m Image) bool { return m.Label < 0 || !known[c.classes[m.Label]] }) {
+		c.classes = slices.DeleteFunc(slices.Clone(c.classes), func(name string) bool { return !known[name] })
+		s.Images = c.relabel(s.Images)
+	}
+}
+
+// relabel converts the labels of images from the classes of c.root to c.classes, and drops the images of other classes.
+func (c *sourceDataset) relabel(images []Image) (kept []Image) {
+	if len(c.classes) == len(c.root.Classes()) {
+		return images
+	}
+	labels := map[string]int{}
+	for i, name := range c.classes {
+		labels[name] = i
+	}
+	for _, m := range images {
+		var ok bool
+		if m.Label, ok = labels[c.root.Classes()[m.Label]]; ok {
+			kept = append(kept, m)
+		}
+	}
+	return kept
+}

@@ -110,8 +110,9 @@ type sourceDataset struct {
 	root           *layout.Root // nil if there are only packs or unlabelled files
 	packs          []*pack.Pack
 	classes        []string
-	numbered       bool // the dataset defines the class indices
-	isTrainingData bool // one of the networks was trained on this dataset
+	numbered       bool                           // the dataset defines the class indices
+	isTrainingData bool                           // one of the networks was trained on this dataset
+	records        map[string][]*pack.SplitRecord // by run directory
 }
 
 func (c *sourceDataset) close() {
@@ -245,6 +246,7 @@ func (s *Session) openDataset(ctx context.Context, o Options) error {
 	}
 	if listErr == nil {
 		c.classes, c.numbered, s.Images = c.root.Classes(), c.root.HasExplicitClassIndices(), imagesOf(c.root, entries)
+		s.dropAbsentClasses()
 		s.noteSkipped(c.root)
 		return s.completeInputs(o, c.root.DatasetInfo(entries))
 	}
@@ -312,7 +314,7 @@ func (s *Session) TrainingImages() []Image {
 	c := s.dataset
 	if c.root != nil {
 		if entries, err := c.root.Entries(data.Train); err == nil && (s.Split != string(data.All) || c.root.HasValidation()) {
-			return imagesOf(c.root, entries)
+			return c.relabel(imagesOf(c.root, entries))
 		}
 	}
 	p := s.openTrainingPack(c.dir)

@@ -10,6 +10,7 @@ import (
 	"mp/data/augment"
 	"mp/data/input"
 	"mp/data/layout/reading"
+	"mp/data/pack"
 	"mp/internal/fastpath"
 	"mp/model/network"
 )
@@ -88,7 +89,7 @@ func Open(ctx context.Context, host Host, o Options, files []network.File) (*Ses
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	s := &Session{Host: host, dataset: &sourceDataset{}, keepsSigmoid: o.keepsSigmoid, logits: o.Logits}
+	s := &Session{Host: host, dataset: &sourceDataset{records: map[string][]*pack.SplitRecord{}}, keepsSigmoid: o.keepsSigmoid, logits: o.Logits}
 	s.bufferMessages()
 	err := s.readNetworks(o, files)
 	if err == nil {

@@ -1,6 +1,7 @@
 package eval
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -22,9 +23,9 @@ import (
 // in that run. Any other dataset is evaluated in full. It sets the dataset's root and
 // isTrainingData.
 func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit reading.Choices) (data.Split, error) {
-	c, valSplit := s.dataset, s.firstJob().ValSplit
+	c, first := s.dataset, s.firstJob()
 	var err error
-	if c.root, err = s.openWithJobChoices(ctx, s.firstJob(), explicit); err != nil {
+	if c.root, err = s.openWithJobChoices(ctx, first, explicit); err != nil {
 		return cmp.Or(split, data.Val), err
 	}
 	for _, n := range s.Networks {
@@ -38,41 +39,81 @@ func (s *Session) chooseSplit(ctx context.Context, split data.Split, explicit re
 			continue
 		}
 		root := c.root
-		if spec.ValSplit != valSplit || spec.DatasetOverrides != s.firstJob().DatasetOverrides {
+		if spec.ValSplit != first.ValSplit || spec.DatasetOverrides != first.DatasetOverrides || spec.ReadingRevisions != first.ReadingRevisions {
 			if root, err = s.openWithJobChoices(ctx, spec, explicit); err != nil {
 				return split, err
 			}
 		}
+		if !c.isTrainingData {
+			root = s.inferAutomaticSplit(ctx, root, n, explicit)
+		}
 		if c.isTrainingData = c.isTrainingData || s.isCopyOfTrainingData(ctx, root, n, spec); c.isTrainingData {
 			c.root = root
+			if err := s.restoreHeldOut(ctx, n); err != nil {
+				return split, err
+			}
 		}
+	}
+	if !c.isTrainingData && first.Data == "" && (split == data.Val || split == data.Train) {
+		c.root = s.inferAutomaticSplit(ctx, c.root, s.Networks[0], explicit)
 	}
 	switch {
 	case split != "":
 		return split, nil
 	case c.isTrainingData || c.root.HasValidation():
+		s.offerTestSplit()
 		return data.Val, nil
-	case s.firstJob().Data == "":
+	case c.root.Revisions()&reading.ReservedTest != 0:
+		return data.Test, nil
+	case first.Data == "":
 		s.Note(fmt.Sprintf("%s has no validation split: using all images; if mp trained the model on this dataset, --split val selects the held-out images",
 			c.dir))
 	}
 	return data.All, nil
 }
 
+// HasTestSplit reports whether the dataset has labelled test images besides its validation images.
+func (s *Session) HasTestSplit() bool {
+	if s.dataset.root == nil {
+		return false
+	}
+	test, _ := s.dataset.root.Entries(data.Test) // an absent split has no entries
+	return len(test) > 0 && !slices.ContainsFunc(test, func(e data.Entry) bool { return e.Label < 0 })
+}
+
+func (s *Session) offerTestSplit() {
+	if s.HasTestSplit() {
+		s.Note("using the validation images; --split test selects the dataset's test images")
+	}
+}
+
 // openWithJobChoices opens the session's dataset. Choices are the flags that override a dataset's
 // layout. Those that explicit leaves unset come from the job spec, as far as they apply to this
 // dataset.
 func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explicit reading.Choices) (root *layout.Root, err error) {
-	candidates := []reading.Choices{reading.Choices(spec.DatasetOverrides)}
-	if !sameFile(spec.Data, s.dataset.dir) && spec.DatasetOverrides != (job.DatasetOverrides{}) {
-		candidates = candidates[0].Portable()
+	o := recordedOptions(spec)
+	recorded, isOwn := o.Choices, sameFile(spec.Data, s.dataset.dir)
+	isUnchanged := explicit.WithDefaults(recorded).RelativeTo(s.dataset.dir) == recorded
+	if !isOwn || !isUnchanged {
+		o.Mode = reading.Checked
 	}
-	mode := reading.Checked
-	if sameFile(spec.Data, s.dataset.dir) && explicit.WithDefaults(candidates[0]).RelativeTo(spec.Data) == candidates[0] {
-		mode = reading.RecordedMode(spec.RevisedReading)
+	if !isUnchanged || spec.Data == "" {
+		o.Without &^= reading.NamedTable
 	}
-	for _, c := range candidates {
-		root, openErr := s.OpenRoot(ctx, s.dataset.dir, reading.Options{ValSplit: spec.ValSplit, Choices: explicit.WithDefaults(c), Mode: mode, Without: reading.ListUnrecorded(spec.ReadingRevisions)})
+	// For any other model, numeric labels may be the positions of its outputs.
+	if o.IsModelClass = s.newClassMatcher(); o.IsModelClass("1") && !o.IsModelClass("0") {
+		o.Without &^= reading.LabelsFromOne
+	}
+	candidates := []reading.Choices{recorded}
+	if table := explicit.RelativeTo(s.dataset.dir).Labels; reading.IsTable(table) && table != recorded.Labels {
+		recorded.ValData = "" // it would replace the table's images
+		candidates = []reading.Choices{recorded, {LabelColumn: recorded.LabelColumn}, {}}
+	} else if !isOwn {
+		candidates = recorded.Portable()
+	}
+	for _, c := range slices.Compact(candidates) {
+		o.Choices = explicit.WithDefaults(c)
+		root, openErr := s.OpenRoot(ctx, s.dataset.dir, o)
 		if openErr == nil {
 			return root, nil
 		} else if err == nil || c == (reading.Choices{}) {
@@ -80,6 +121,54 @@ func (s *Session) openWithJobChoices(ctx context.Context, spec job.Spec, explici
 		}
 	}
 	return nil, err
+}
+
+// recordedOptions returns the options with which a job has read its dataset.
+func recordedOptions(spec job.Spec) reading.Options {
+	return reading.Options{
+		ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides),
+		Mode: reading.RecordedMode(spec.RevisedReading), Without: reading.ListUnrecorded(spec.ReadingRevisions),
+	}
+}
+
+// inferAutomaticSplit returns root, or its stratified reading if n seems to have been trained on that.
+// Neither a converted file nor a job that got its packs from elsewhere records the rule.
+func (s *Session) inferAutomaticSplit(ctx context.Context, root *layout.Root, n Network, explicit reading.Choices) *layout.Root {
+	spec, hasJob := n.Job()
+	if root.WithheldRevisions()&reading.Stratified == 0 {
+		return root
+	}
+	p := s.openRunPack(n, s.dataset.dir, data.Train)
+	if p != nil && p.HasEntriesOf(root) {
+		return root
+	}
+	spec.ReadingRevisions += " " + reading.Stratified.String()
+	stratified, err := s.openWithJobChoices(ctx, spec, explicit)
+	if err != nil {
+		return root
+	}
+	hasRunSize := func(r *layout.Root) bool { images, _ := r.Count(data.Train); return n.hasEpochOf(images) }
+	switch {
+	case !hasJob || p != nil && p.HasEntriesOf(stratified):
+		return stratified
+	case !hasRunSize(stratified):
+		return root
+	case !hasRunSize(root):
+		return stratified
+	case spec.Data != job.WorkersDataset:
+		return root
+	}
+	s.warn("%s does not record its validation images: they are assumed to be those of this version's automatic split, which is wrong if its workers had release 108791f8 or its packs", n.Path)
+	return stratified
+}
+
+// hasEpochOf reports whether one of the network's epochs was trained on a split of this size.
+func (n Network) hasEpochOf(images int) bool {
+	type epoch struct{ Images int } // an entry of the ledger
+	var epochs []epoch
+	_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
+	spec, _ := n.Job()
+	return slices.Contains(epochs, epoch{images - spec.AdvWatchImages})
 }
 
 func sameFile(a, b string) bool {
@@ -97,22 +186,20 @@ func (s *Session) isCopyOfTrainingData(ctx context.Context, root *layout.Root, n
 		return false
 	}
 	files := root.Sources(data.Train)
-	if original := s.findTrainingSet(ctx, spec); original.Len() > 0 {
-		sample := make([]layout.Source, min(sampled, len(files)))
-		for i := range sample {
-			sample[i] = files[i*len(files)/len(sample)]
-		}
+	sample := make([]layout.Source, min(sampled, len(files)))
+	for i := range sample {
+		sample[i] = files[i*len(files)/len(sample)]
+	}
+	if records := s.readSplitRecords(n); records != nil {
+		found, err := records[0].Duplicates(ctx, sample)
+		same = err == nil && records[0].Listed == len(files) && 2*found > len(sample)
+	} else if original := s.findTrainingSet(ctx, n, spec); original.Len() > 0 {
 		found, err := original.Duplicates(ctx, sample)
 		same = err == nil && original.Len() == len(files) && 2*found > len(sample)
 	} else {
-		type epoch struct{ Images uint64 } // an entry of the ledger
-		var epochs []epoch
-		_ = json.Unmarshal(n.Meta.Ledger, &epochs) // converted files have none
-		p := s.openTrainingPack(s.dataset.dir)     // only training creates one
-		same = p != nil && epochs == nil || slices.ContainsFunc(epochs, func(e epoch) bool {
-			trainedOn := int(e.Images) + spec.AdvWatchImages
-			return trainedOn == len(files) || p != nil && trainedOn == p.Len()
-		})
+		p := s.openTrainingPack(s.dataset.dir) // only training creates one
+		hasLedger := bytes.Contains(n.Meta.Ledger, []byte("{"))
+		same = n.hasEpochOf(len(files)) || p != nil && (!hasLedger || n.hasEpochOf(p.Len()))
 	}
 	if same {
 		s.Note(fmt.Sprintf("%s matches the dataset that %s was trained on, so it is split the same way; use --split all for every image",
@@ -135,69 +222,6 @@ func (s *Session) openTrainingPack(dir string) *pack.Pack {
 		}
 		if newest != nil {
 			return newest
-		}
-	}
-	return nil
-}
-
-// findTrainingSet returns the pack or files of a job's training images, as far as they still exist.
-func (s *Session) findTrainingSet(ctx context.Context, spec job.Spec) pack.TrainingSet {
-	dir := spec.Data
-	if dir == "" {
-		return pack.TrainingSet{}
-	}
-	t, root := pack.TrainingSet{Pack: s.openTrainingPack(dir)}, s.dataset.root
-	if dir != s.dataset.dir {
-		if t.Pack != nil && t.Pack.Encoding() == pack.Pixels {
-			return t
-		}
-		options := reading.Options{ValSplit: spec.ValSplit, Choices: reading.Choices(spec.DatasetOverrides), Mode: reading.RecordedMode(spec.RevisedReading), Without: reading.ListUnrecorded(spec.ReadingRevisions)}
-		root, _ = s.OpenRoot(ctx, dir, options) // the dataset may have been removed
-	}
-	if root != nil {
-		t.Files = root.Sources(data.Train)
-	}
-	// A pack for a different --val-split does not hold the images that the run trained on.
-	if t.Pack != nil && t.Files != nil && t.Len() != len(t.Files) {
-		t.Pack = nil
-	}
-	return t
-}
-
-// checkDuplicates warns if the session's images also occur among the training images of a network's
-// run or, if those are unknown, of the evaluated dataset. It returns an error only if ctx is
-// cancelled.
-func (s *Session) checkDuplicates(ctx context.Context) error {
-	c := s.dataset
-	if c.root == nil || s.Split == string(data.Train) && c.isTrainingData {
-		return nil
-	}
-	var files []layout.Source
-	for _, m := range s.Images {
-		files = append(files, m.Source)
-	}
-	checked := map[string]bool{}
-	for _, n := range s.Networks {
-		spec, hasJob := n.Job()
-		if checked[spec.Data] {
-			continue
-		}
-		checked[spec.Data] = true
-		var training pack.TrainingSet
-		dir := spec.Data
-		if hasJob && !sameFile(dir, c.dir) {
-			training = s.findTrainingSet(ctx, spec)
-		}
-		isHeldOut := s.Split == string(data.Val) || s.Split == string(data.Test) // not meant for training
-		if training.Len() == 0 && (c.isTrainingData || isHeldOut) {
-			dir, training = c.dir, s.findTrainingSet(ctx, job.Spec{Data: c.dir})
-		}
-		count, err := training.Duplicates(ctx, files)
-		if err != nil {
-			return err
-		}
-		if count > 0 {
-			s.warn("%s", pack.DuplicatesWarning(count, len(files), "evaluated", dir))
 		}
 	}
 	return nil

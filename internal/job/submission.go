@@ -75,3 +75,6 @@ func RemoveGuard(text string) string {
 	}
 	return strings.Replace(text, guard[0], "", 1)
 }
+
+// WorkersDataset is Spec.Data of a cluster job that trains on the dataset of its first worker.
+const WorkersDataset = "(the workers')"

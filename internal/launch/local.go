@@ -46,7 +46,9 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 		err = fmt.Errorf("%w: %w", localcluster.ErrNotStarted, err)
 	} else {
 		trainer := localcluster.Trainer{Config: c}
+		finishRecord := p.startSplitRecord(ctx, c.Directory, c.Out)
 		result, err = trainer.Train(ctx)
+		finishRecord(err != nil)
 	}
 	if errors.Is(err, localcluster.ErrNotStarted) && c.Fresh { // leave no empty run
 		err = errors.Join(err, run.RemoveCreated(c.Directory))

@@ -33,9 +33,6 @@ func (b *builder) chooseWithheldRevisions() reading.Revisions {
 		if earlier.DatasetOverrides != b.Spec.DatasetOverrides {
 			without &^= reading.NamedTable
 		}
-		if !hasSameFraction(earlier, b.Spec) {
-			without &^= reading.Stratified
-		}
 	}
 	isRecorded := reading.ListUnrecorded(b.Spec.ReadingRevisions)&reading.ReservedTest == 0
 	if !hasOwnValSplit(b.Spec) && !isRecorded {

@@ -40,6 +40,7 @@ type resultsSummary struct {
 	Warnings  []string `json:"warnings"`
 	Attack    string   `json:"attack,omitempty"`
 	HasImages bool     `json:"has_images"`
+	HasTest   bool     `json:"has_test"`
 }
 
 // imagePage is a part of a list of images.
@@ -67,8 +68,8 @@ func (s *Server) parseEvaluationKey(w http.ResponseWriter, r *http.Request) (eva
 		return evaluationKey{}, false
 	}
 	dir.Close()
-	if split != splitVal && split != splitTrain {
-		writeError(w, http.StatusNotFound, "invalid split %q: must be %s or %s", split, splitVal, splitTrain)
+	if split != splitVal && split != splitTrain && split != splitTest {
+		writeError(w, http.StatusNotFound, "invalid split %q: must be %s, %s or %s", split, splitVal, splitTrain, splitTest)
 		return evaluationKey{}, false
 	}
 	return evaluationKey{s.runs.path(name), split}, true
@@ -101,7 +102,7 @@ func (s *Server) serveResults(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, resultsStatus{State: "ready", Done: n, Total: n, Results: &resultsSummary{
 			Version: e.results.Version, Description: e.results.Description, Images: n, Correct: len(e.ranked.correct),
 			Summary: e.results.Summary, Cells: e.results.Cells, Warnings: cloneNonNil(e.results.Warnings),
-			Attack: e.results.Attack, HasImages: e.results.Source != nil,
+			Attack: e.results.Attack, HasImages: e.results.Source != nil, HasTest: e.results.HasTest,
 		}})
 	}
 }

@@ -19,7 +19,7 @@ type Evaluator interface {
 // ResultsRequest selects the images to evaluate.
 type ResultsRequest struct {
 	Dir      string   // of the run
-	Split    string   // val or train
+	Split    string   // val, train or test
 	Previous *Results // to reuse if it is still current; may be nil
 	Progress func(done, total int)
 }
@@ -33,8 +33,9 @@ type Results struct {
 	Images      []ResultImage          `json:"images"`
 	Warnings    []string               `json:"warnings"`
 
-	Attack string      `json:"-"` // describes Source.Attack; empty unless the run is adversarial
-	Source ImageSource `json:"-"` // nil if the dataset is missing
+	HasTest bool        `json:"-"` // the dataset has labelled test images
+	Attack  string      `json:"-"` // describes Source.Attack; empty unless the run is adversarial
+	Source  ImageSource `json:"-"` // nil if the dataset is missing
 }
 
 // ResultImage is an image of a split, and the prediction for it.
@@ -71,7 +72,7 @@ const maxEvaluations = 8
 type evaluations struct {
 	evaluator Evaluator
 	closing   <-chan struct{}
-	// One evaluation of each split and one attack run at a time. So hours spent on a training set delay neither of
+	// One evaluation of each split and one attack run at a time. So hours spent on a training set delay none of
 	// the others.
 	slots map[string]chan struct{}
 
@@ -83,6 +84,7 @@ type evaluations struct {
 const (
 	splitVal   = "val"
 	splitTrain = "train"
+	splitTest  = "test"
 	slotAttack = "attack"
 )
 
@@ -113,7 +115,7 @@ func (e *evaluation) isFinished() bool {
 
 func newEvaluations(evaluator Evaluator, closing <-chan struct{}) *evaluations {
 	slots := map[string]chan struct{}{}
-	for _, name := range []string{splitVal, splitTrain, slotAttack} {
+	for _, name := range []string{splitVal, splitTrain, splitTest, slotAttack} {
 		slots[name] = make(chan struct{}, 1)
 	}
 	return &evaluations{evaluator: evaluator, closing: closing, slots: slots, all: map[evaluationKey]*evaluation{}}

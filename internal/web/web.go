@@ -9,7 +9,7 @@
 //	GET  /api/runs/NAME                   Snapshot: the state of a run, and the cursor at which its stream starts
 //	GET  /api/runs/NAME/stream?from=C     server-sent events, below
 //	GET  /api/runs/NAME/pictures/FILE     a PNG of the run's pictures/
-//	GET  /api/runs/NAME/results/SPLIT     the evaluation of val or train: progress, then metrics; ?refresh checks for changes
+//	GET  /api/runs/NAME/results/SPLIT     the evaluation of val, train or test: progress, then metrics; ?refresh checks for changes
 //	GET  .../SPLIT/images?version=V       a page of misclassified images; filters: label, predicted, correct, offset
 //	GET  .../SPLIT/images/ID?version=V    a JPEG of one of the split's images
 //	GET  .../SPLIT/attacked?version=V     a page of clean and attacked images

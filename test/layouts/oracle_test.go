@@ -67,6 +67,11 @@ func (d *dataset) check(ctx context.Context, dir string) (outcome, string) {
 	if result == asked && !d.mayAsk {
 		result = needless
 	}
+	if result == asked && len(d.samples)%4 == 0 { // only some, since each answer opens the dataset again
+		o, _ := first.parse(dir)
+		layout.CompleteQuestion(ctx, first.path, reading.Options{Choices: o}, err)
+		result = d.answerQuestions(ctx, dir, err)
+	}
 	return result, err.Error()
 }
 
@@ -128,23 +133,30 @@ func (c command) key() string {
 	return fmt.Sprintf("%q %q", c.path, slices.Compact(answers))
 }
 
-// open opens the dataset as the command would. A value that starts with ../ names a file in dir.
-func (c command) open(ctx context.Context, dir string, o reading.Options) (*layout.Root, error) {
+// parse returns the values of the flags. A value that starts with ../ names a file in dir.
+func (c command) parse(dir string) (reading.Choices, error) {
 	var spec job.Spec
 	for pair := range slices.Chunk(c.flags, 2) {
 		i := slices.IndexFunc(jobOptions, func(o job.Option) bool { return "--"+o.Name == pair[0] && o.Group == job.GroupDataset })
 		if i < 0 {
-			return nil, fmt.Errorf("unknown flag %s", pair[0])
+			return reading.Choices{}, fmt.Errorf("unknown flag %s", pair[0])
 		}
 		value := pair[1]
 		if external, ok := strings.CutPrefix(value, "../"); ok {
 			value = filepath.Join(dir, external)
 		}
 		if err := jobOptions[i].Set(&spec, value); err != nil {
-			return nil, err
+			return reading.Choices{}, err
 		}
 	}
-	o.Choices = reading.Choices(spec.DatasetOverrides)
+	return reading.Choices(spec.DatasetOverrides), nil
+}
+
+// open opens the dataset as the command would.
+func (c command) open(ctx context.Context, dir string, o reading.Options) (_ *layout.Root, err error) {
+	if o.Choices, err = c.parse(dir); err != nil {
+		return nil, err
+	}
 	return layout.Open(ctx, c.path, o)
 }
 

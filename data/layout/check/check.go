@@ -65,6 +65,11 @@ func suspicions() []suspicion {
 	}
 }
 
+// doubtsClassNames reports whether s only asks if the labels are meant as classes.
+func (s suspicion) doubtsClassNames() bool {
+	return slices.Contains([]string{reading.FalseClassRule, "metadata-label", "groups-as-classes", "placeholder-label", "several-labels"}, s.name)
+}
+
 // checker holds the facts that several suspicions need.
 type checker struct {
 	*inventory.Labeler
@@ -82,9 +87,10 @@ type checker struct {
 func Run(m *inventory.Labeler) error {
 	m.RecordRoles()
 	c := &checker{Labeler: m, classes: map[string]bool{}}
+	var names []string
 	for _, l := range m.Labels {
 		if m.DefinesClass(l) && l.Rows > 0 {
-			c.classes[textfile.Fold(l.Text)] = true
+			c.classes[textfile.Fold(l.Text)], names = true, append(names, l.Text)
 		}
 	}
 	for _, k := range m.Assignments {
@@ -101,10 +107,13 @@ func Run(m *inventory.Labeler) error {
 		}
 		c.profiles = append(c.profiles, newProfile(m, f, c.omitAcceptedCopies(f, sample)))
 	}
-	isKnown := c.findImageNetFields()
+	isKnown, areModelClasses := c.findImageNetFields(), m.AreModelClasses(names)
 	for _, s := range suspicions() {
 		for _, p := range c.profiles {
 			areConfirmedClasses := p.ClassFolders != nil && m.IgnoresField(p.Field) // also if --labels names the level
+			if areModelClasses && (p.ClassFolders != nil || p.Role == reading.LabelRole) && s.doubtsClassNames() {
+				continue
+			}
 			if m.IsKnownLayout || isKnown[p] || p.Role == reading.IgnoredRole && !areConfirmedClasses {
 				continue
 			}

@@ -21,7 +21,7 @@ import (
 // mayLabel reports whether p could provide labels that the user has not decided on.
 func (c *checker) mayLabel(p *profile) bool {
 	o := c.Overrides
-	onlyTableIsDecided := reading.IsTable(o.Labels) && p.InDescription
+	onlyTableIsDecided := p.InDescription && slices.ContainsFunc(p.Tables, func(t *tables.Table) bool { return t.Name == o.Labels })
 	isDecided := o.LabelColumn != nil || o.Labels != "" && !onlyTableIsDecided || c.Summary.FromFile
 	return p.hasNoRole() && !isDecided && c.canLabel(p)
 }

@@ -134,7 +134,7 @@ func (c *checker) findSplitTitle(p *profile) *dataset.Question {
 		return nil
 	}
 	dividesTraining := len(slices.DeleteFunc(slices.Clone(p.values), func(v *valueStats) bool { return v.splits[data.Train] == 0 })) > 1
-	if !dividesTraining {
+	if !dividesTraining || p.isCoarserLabel() {
 		return nil
 	}
 	const finding = "looks like a split, but all of its images would be trained on"
@@ -150,6 +150,19 @@ func (c *checker) findSplitTitle(p *profile) *dataset.Question {
 		return nil
 	}
 	return c.ask(p, finding, dataset.SuggestSplits(p.Name, p.names(), nil), reading.GroupRole)
+}
+
+// isCoarserLabel reports whether p groups the classes. As a split, it would leave the validation classes
+// without training images.
+func (p *profile) isCoarserLabel() bool {
+	const minRepeats = 12 // fewer images may agree with the first of their class by chance
+	repeats := 0
+	for _, v := range p.values {
+		for _, images := range v.labels {
+			repeats += images - 1
+		}
+	}
+	return repeats >= minRepeats && p.followsFromLabel() && !slices.ContainsFunc(p.names(), tables.IsMissing)
 }
 
 // mapBooleanSplit returns the split of each value of a column such as in_test_set, or nil for any

@@ -72,6 +72,11 @@ func (r *Reader) AppliesRevision(revision reading.Revisions) bool {
 	return true
 }
 
+// AreModelClasses reports whether the model that is being evaluated has all of these classes.
+func (r *Reader) AreModelClasses(names []string) bool {
+	return r.Options.IsForEvaluation() && !slices.ContainsFunc(names, func(name string) bool { return !r.Options.IsModelClass(name) })
+}
+
 func (r *Reader) RootNode() filetree.Node { return filetree.Node{Folder: r.Tree.Top, RelPath: ""} }
 
 // MarkUsed records that t contributes to the dataset, and notes a guessed encoding once.

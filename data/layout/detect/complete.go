@@ -63,11 +63,12 @@ type columnProposal struct {
 	source, primary *reading.Source
 	choices         [][]int // each is a column or a set of one-hot columns
 	titled          bool    // the choices are titled like labels
+	isForEvaluation bool    // one image for each class is enough
 }
 
 // proposeLabelColumn sets the label column of s, whose table is t.
 func proposeLabelColumn(r *dataset.Reader, t *tables.Table, s, primary *reading.Source) error {
-	p := &columnProposal{t: t, source: s, primary: primary}
+	p := &columnProposal{t: t, source: s, primary: primary, isForEvaluation: r.Options.IsForEvaluation()}
 	p.choices, p.titled = t.LabelColumns(s)
 	if primary.Labels == reading.ByFolders { // prefer a column that names the training folders
 		names := dataset.ClassNames(dataset.ClassesIn(r.ImageNodes(primary)[0]))
@@ -129,7 +130,7 @@ func (p *columnProposal) matchTitle() (bool, error) {
 
 // matchOnlyColumn rejects a column of the training table whose values are too many to be classes.
 func (p *columnProposal) matchOnlyColumn() (bool, error) {
-	if matches := p.useChoice(true); !matches || p.source != p.primary {
+	if matches := p.useChoice(true); !matches || p.source != p.primary || p.isForEvaluation {
 		return matches, nil
 	}
 	return true, p.t.CheckLabelCardinality(p.choices[0][0])

@@ -3,6 +3,7 @@ package detect
 import (
 	"cmp"
 	"context"
+	"errors"
 	"path"
 	"path/filepath"
 	"slices"
@@ -38,6 +39,9 @@ func Describe(r *dataset.Reader, chain []filetree.Node) (_ reading.Description, 
 	if err == nil && r.LayoutRule == "" {
 		err = noLabelsError(r, g.root)
 	}
+	if _, isUnlabelled := errors.AsType[UnlabelledError](err); isUnlabelled && r.Options.IsForEvaluation() && g.describeTestSet() {
+		return g.d, nil
+	}
 	return g.d, err
 }
 
@@ -66,6 +70,9 @@ func (g *detector) proposeSplits() (bool, error) {
 		return false, err
 	}
 	g.d = reading.Description{Splits: map[data.Split]*reading.Source{}}
+	if g.describeNamedTestTable() {
+		return true, nil
+	}
 	for _, split := range naming.SplitNames() {
 		if split == data.Val && g.Options.ValData != "" && len(g.d.Splits) > 0 {
 			continue

@@ -118,7 +118,7 @@ func (p *proposal) matchClassFolders() (bool, error) {
 		return false, nil
 	}
 	p.source.Images, p.source.Labels = []string{p.DescriptionPath(parent.RelPath)}, reading.ByFolders
-	if p.Overrides.Labels != "" || !p.areStructural(classes) {
+	if p.Overrides.Labels != "" || !p.areStructural(classes) || p.AreModelClasses(dataset.ClassNames(classes)) {
 		return true, nil
 	}
 	names := dataset.ClassNames(classes)

@@ -1,6 +1,7 @@
 package detect
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -52,4 +53,21 @@ func (g *detector) warnOfOtherSplitTable(used, t *tables.Table) {
 	if used.HasColumns(column) && t.HasColumns(column) && !isDecided && g.Summary.Warnings == nil {
 		g.Summary.AddWarning("--split-column %s is taken from %s, but %s has that column too; write FILE:COLUMN to choose", column, used.Name, t.Name)
 	}
+}
+
+// offerOtherTables turns the error about an unusable table into a question, if others may have the labels.
+func (g *detector) offerOtherTables(err error) error {
+	if _, isQuestion := errors.AsType[*reading.AmbiguityError](err); err == nil || isQuestion || g.Overrides.Labels != "" {
+		return err
+	}
+	var alternatives []reading.Alternative
+	for _, t := range g.trainTables() {
+		if _, titled := t.LabelColumns(&reading.Source{}); titled {
+			alternatives = append(alternatives, reading.Choose("labels", t.Name, "the labels in this file"))
+		}
+	}
+	if alternatives == nil {
+		return err
+	}
+	return g.AmbiguityError(strings.TrimPrefix(err.Error(), "read "+g.Dir+"/"), alternatives)
 }

@@ -57,7 +57,7 @@ func (g *detector) findTables(chain, others []filetree.Node) error {
 		g.tablesBySplit[t.Split] = append(g.tablesBySplit[t.Split], t)
 	}
 	g.dropRivalTables()
-	return err
+	return g.offerOtherTables(err)
 }
 
 // collectTables adds the tables in p and in up to depth levels of its subfolders, except class

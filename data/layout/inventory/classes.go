@@ -35,7 +35,9 @@ func (m *Labeler) BuildClasses() (classes []string, classOfLabel []int32, err er
 	for _, l := range m.Labels {
 		_, isIndex := textfile.ParseIndex(l.Text)
 		usesClassName := namesIndices && !isIndex && l.From != m.Description.Primary()
-		if m.DefinesClass(l) && !usesClassName {
+		isModelFolder := l.From.Labels == reading.ByFolders && m.Description.Primary().Labels == reading.ByFolders &&
+			m.Options.IsForEvaluation() && m.Options.IsModelClass(l.Text)
+		if m.DefinesClass(l) && !usesClassName || isModelFolder {
 			texts = append(texts, l.Text)
 		}
 	}

@@ -3,6 +3,7 @@ package reading
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"mp/data"
@@ -21,6 +22,8 @@ type AmbiguityError struct {
 	Alternatives []Alternative // the most likely first
 
 	DoubtsClass bool // the question is whether a folder is a class
+
+	FollowUps []string // the reasons of further questions, which the alternatives answer too
 }
 
 // Alternative is one reading of an ambiguous dataset. Its flags are added to those already given,
@@ -29,6 +32,7 @@ type Alternative struct {
 	Flags   []Flag
 	Path    string // if set, open this path instead
 	Meaning string
+	Outcome string // the images and classes that it gives; empty if it has not been tried
 }
 
 // Flag is a field of Choices by the name of its flag, without dashes.
@@ -41,16 +45,31 @@ func (e *AmbiguityError) Unwrap() error { return data.ErrData }
 
 func (e *AmbiguityError) Error() string {
 	return fmt.Sprintf("open dataset %s: %s; choose an interpretation:\n%sor describe the dataset in %s (see `mp help images`)",
-		plain.Escape(e.Dir), plain.Escape(e.Reason), e.formatAlternatives(Alternative.String), naming.DescriptionFile)
+		plain.Escape(e.Dir), e.formatReasons(), e.formatAlternatives(Alternative.String), naming.DescriptionFile)
 }
 
 // WithoutFlags rewords e for a dataset to which flags do not apply, such as extra data.
 func (e *AmbiguityError) WithoutFlags() error {
 	return LabelsError{data.Errorf("open dataset %s: %s; write one of these lines to %s in its folder:\n%s",
-		plain.Escape(e.Dir), plain.Escape(e.Reason), naming.DescriptionFile, strings.TrimSuffix(e.formatAlternatives(Alternative.yaml), "\n"))}
+		plain.Escape(e.Dir), e.formatReasons(), naming.DescriptionFile, strings.TrimSuffix(e.formatAlternatives(Alternative.yaml), "\n"))}
+}
+
+func (e *AmbiguityError) formatReasons() string {
+	text := plain.Escape(e.Reason)
+	for _, reason := range e.FollowUps {
+		text += ";\nalso, " + plain.Escape(reason)
+	}
+	return text
 }
 
 func (e *AmbiguityError) formatAlternatives(format func(Alternative) string) string {
+	if slices.ContainsFunc(e.Alternatives, func(a Alternative) bool { return a.Outcome != "" }) {
+		var b strings.Builder
+		for _, a := range e.Alternatives {
+			fmt.Fprintf(&b, "%s      %s\n", table.Align("  ", [][]string{{format(a), a.Meaning}}), plain.Escape(a.Outcome))
+		}
+		return b.String()
+	}
 	var rows [][]string
 	for _, a := range e.Alternatives[:min(len(e.Alternatives), MaxAlternatives)] {
 		rows = append(rows, []string{format(a), a.Meaning})
@@ -63,10 +82,10 @@ func (e *AmbiguityError) formatAlternatives(format func(Alternative) string) str
 
 // String returns the arguments that select a, quoted for a shell.
 func (a Alternative) String() string {
-	if a.Path != "" {
-		return shell.QuotePath(a.Path)
-	}
 	var words []string
+	if a.Path != "" {
+		words = append(words, shell.QuotePath(a.Path))
+	}
 	for _, f := range a.Flags {
 		words = append(words, "--"+f.Name, shell.Quote(f.Value))
 	}

@@ -38,6 +38,9 @@ type Options struct {
 	Mode     Mode
 	Without  Revisions // those that must not apply
 
+	// IsModelClass is set if a model is evaluated on the dataset, which then need not be fit for training.
+	IsModelClass func(name string) bool
+
 	// IndexFolders may have the index of a large dataset of shards, which replaces reading them.
 	IndexFolders []string
 	SaveIndex    bool // write a missing or stale index to the first writable folder
@@ -46,6 +49,9 @@ type Options struct {
 	Unpacked bool // the folder's content comes from archives
 	IsTrial  bool // Labels is a suggestion that the user has not chosen yet
 }
+
+// IsForEvaluation reports whether the requirements of training are waived.
+func (o Options) IsForEvaluation() bool { return o.IsModelClass != nil }
 
 // ValFraction parses ValSplit.
 func (o Options) ValFraction() (float64, error) {

@@ -1,7 +1,6 @@
 package results
 
 import (
-	"encoding/hex"
 	"fmt"
 	"math"
 	"slices"
@@ -24,7 +23,7 @@ func (v Evaluator) describeChanges(r web.ResultsRequest, dataset string, source 
 	start, validations := readLogs(r.Dir)
 	hash := map[data.Split]string{data.Train: start.TrainSHA256, data.Val: start.ValSHA256}[data.Split(r.Split)]
 	change := ""
-	if p := findPack(v.Host.PackFolders(dataset), data.Split(r.Split), hash); p != nil {
+	if p := pack.OpenByHash(v.Host.PackFolders(dataset), data.Split(r.Split), hash); p != nil {
 		change = compareWithPack(p, source)
 		p.Close()
 	}
@@ -48,21 +47,6 @@ func readLogs(dir string) (start metrics.Start, validations []metrics.Validation
 		}
 	})
 	return start, history.Validations()
-}
-
-// findPack opens the pack of a split that has this hash, or returns nil.
-func findPack(folders []string, split data.Split, hash string) *pack.Pack {
-	for _, path := range pack.ListAll(folders) {
-		p, err := pack.Open(path)
-		if err != nil {
-			continue
-		}
-		if h := p.Hash(); p.Split() == split && hex.EncodeToString(h[:]) == hash {
-			return p
-		}
-		p.Close()
-	}
-	return nil
 }
 
 // compareWithPack describes how the names and labels of the images differ from those in p, or returns "".

@@ -25,7 +25,7 @@ import (
 	"mp/internal/web"
 )
 
-// Evaluator evaluates runs on their training or validation images.
+// Evaluator evaluates runs on their training, validation or test images.
 type Evaluator struct {
 	Host    eval.Host
 	Options eval.Options // the weights and the input size
@@ -69,7 +69,7 @@ func (v Evaluator) Evaluate(ctx context.Context, r web.ResultsRequest) (*web.Res
 	if err != nil {
 		return nil, err
 	}
-	results.Source, results.Attack = source, source.describeAttack()
+	results.Source, results.Attack, results.HasTest = source, source.describeAttack(), opened.HasTestSplit()
 	results.Warnings = slices.Concat(v.describeChanges(r, dataset, source, &results), results.Warnings)
 	return &results, nil
 }
@@ -163,7 +163,7 @@ func (v Evaluator) predict(ctx context.Context, s *eval.Session, progress func(d
 		err = fmt.Errorf("%w: training probably diverged; train again with a lower --lr", err)
 	}
 	if err == nil {
-		err = s.CheckUnreadable()
+		err = cmp.Or(s.CheckUnreadable(), s.CheckHeldOut(ctx))
 	}
 	if err != nil {
 		return web.Results{}, err

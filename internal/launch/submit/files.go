@@ -1,7 +1,9 @@
 package submit
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"os"
@@ -27,7 +29,7 @@ import (
 // inputFile is a local file that a job needs.
 type inputFile struct {
 	path   string
-	file   *os.File        // of a pack, which repacking may replace at path; nil opens path
+	file   io.ReaderAt     // a pack, which repacking may replace at path, or generated content; nil opens path
 	remote *mppb.FileState // its name, size and hash in the run directory
 }
 
@@ -132,6 +134,17 @@ func (s *submission) collectPackFiles(ctx context.Context, packs []*pack.Pack) (
 	return inputs, nil
 }
 
+// makeSplitRecord returns the file by which evaluation recognises the job's images.
+func (s *submission) makeSplitRecord(ctx context.Context) (inputFile, error) {
+	record, err := pack.NewSplitRecord(ctx, s.plan.Data)
+	if err != nil {
+		return inputFile{}, err
+	}
+	content := record.Encode()
+	remote := &mppb.FileState{Path: s.plan.SplitRecordPath(), Size: uint64(len(content)), Sha256: fmt.Sprintf("%x", sha256.Sum256(content))}
+	return inputFile{path: remote.Path, file: bytes.NewReader(content), remote: remote}, nil
+}
+
 // sanitizeName returns a file name that coordinators accept.
 func sanitizeName(name string) string {
 	name = strings.NewReplacer("\\", "_", "\ufffd", "_").Replace(plain.Sanitize(strings.ToValidUTF8(name, "_")))
@@ -171,10 +184,12 @@ func (s *submission) upload(ctx context.Context, id string, inputs []inputFile) 
 func (f inputFile) upload(ctx context.Context, leader *client.Client, bar *metrics.Progress, idleTimeout time.Duration) (err error) {
 	file := f.file
 	if file == nil {
-		if file, err = os.Open(f.path); err != nil {
+		opened, err := os.Open(f.path)
+		if err != nil {
 			return err
 		}
-		defer file.Close()
+		defer opened.Close()
+		file = opened
 	}
 	ctx, cancel := transfer.WithIdleTimeout(ctx, idleTimeout)
 	defer cancel()

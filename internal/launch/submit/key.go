@@ -13,6 +13,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/shell"
 )
 
@@ -131,7 +132,7 @@ func (s *submission) matchesRepacked(ctx context.Context, existing *mppb.Job, st
 // inputHashes returns the hashes of the files of a job's initial checkpoint.
 func inputHashes(inputs []*mppb.FileState) (hashes []string) {
 	for _, f := range inputs {
-		if !files.IsDataset(f.Path) && !isCarriedBest(f.Path) {
+		if !files.IsDataset(f.Path) && !isCarriedBest(f.Path) && !rundir.IsSplitRecord(f.Path) {
 			hashes = append(hashes, f.Sha256)
 		}
 	}

@@ -115,6 +115,13 @@ func newSubmission(ctx context.Context, c Config, plan launch.Plan) (s *submissi
 	if s.dataset, err = s.collectPackFiles(ctx, toUpload.Packs()); err != nil {
 		return nil, err
 	}
+	if toUpload.Train != nil {
+		record, err := s.makeSplitRecord(ctx)
+		if err != nil {
+			return nil, err
+		}
+		s.dataset = slices.Insert(s.dataset, 0, record)
+	}
 	cluster, openShards := plan.Request.Cluster, plan.Explicit.Shards == 0
 	if openShards {
 		s.open = append([]string{"shards"}, s.open...)

@@ -1,4 +1,4 @@
-// The Results tab: metrics, classes and confusion matrix of one split, and the suspicious labels of both.
+// The Results tab: metrics, classes and confusion matrix of one split, and the suspicious training and validation labels.
 
 import { showAttacked } from './attacked.js';
 import { ClassTable } from './classes.js';
@@ -8,7 +8,7 @@ import { ImageList } from './images.js';
 import { $, ask, el, put, text } from './page.js';
 
 const fewErrors = 24;
-const splitNames = { val: 'validation', train: 'training' };
+const splitNames = { val: 'validation', train: 'training', test: 'test' };
 // A message may start with a path, which must stay as it is.
 const capitalize = words => words.replace(/^(?:the|these|best|last|skipped|using) /, word => word[0].toUpperCase() + word.slice(1));
 const sentence = words => `${capitalize(words)}${/(\.|DIR)$/.test(words) ? '' : '.'}`;
@@ -24,10 +24,17 @@ export class Results {
       this.select({ label });
     });
     this.matrix = new ConfusionMatrix(cell => this.select(cell));
-    $('split').addEventListener('change', () => this.showSplit());
+    $('split').addEventListener('change', () => {
+      // Test images are evaluated only on request, because they should be looked at last.
+      if (selectedSplit() === 'test' && !this.statuses.test) {
+        this.statuses.test = { state: 'evaluating' };
+        this.poll('test');
+      }
+      this.showSplit();
+    });
   }
 
-  // load evaluates both splits, once. The validation split comes first, because it is the smaller.
+  // load evaluates the validation and the training split, once. The smaller comes first.
   async load() {
     if (this.started) return;
     this.started = true;
@@ -36,6 +43,7 @@ export class Results {
     this.statuses.train = { state: 'evaluating' };
     this.showSuspects('train');
     const { results } = this.statuses.val;
+    $('split-test').hidden = !results?.has_test;
     if (results?.attack && results.has_images) showAttacked(results);
     await this.poll('train');
   }
@@ -48,7 +56,7 @@ export class Results {
       if (status.results) Object.assign(status.results, { url, noun: `${splitNames[split]} image` });
       this.statuses[split] = status;
       if (split === selectedSplit()) this.showSplit();
-      this.showSuspects(split);
+      if (split !== 'test') this.showSuspects(split);
       if (status.state !== 'waiting' && status.state !== 'evaluating') return;
     }
   }

@@ -1,0 +1,81 @@
+package layout
+
+import (
+	"fmt"
+	"hash/fnv"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/data/layout/naming"
+	"mp/internal/plain"
+)
+
+// outcome counts the images and classes of one reading of a dataset.
+type outcome struct {
+	classes []string
+	images  [3]int // of the training, validation and test split
+	covered [3]int // classes that have images in these
+	sizes   []int  // labelled images of each class
+	isGiven bool   // the validation split is not automatic
+	digest  uint64 // of every image's split and class
+}
+
+func measureOutcome(r *Root) *outcome {
+	o, h := &outcome{classes: r.classes, sizes: make([]int, len(r.classes)), isGiven: r.HasValidation()}, fnv.New64a()
+	fmt.Fprintln(h, r.classes)
+	for i, split := range naming.SplitNames() {
+		entries, _ := r.Entries(split) // an absent split has none
+		seen := map[int32]bool{}
+		for _, e := range entries {
+			if fmt.Fprintln(h, i, e.Name, e.Label); e.Label >= 0 {
+				seen[e.Label] = true
+				o.sizes[e.Label]++
+			}
+		}
+		o.images[i], o.covered[i] = len(entries), len(seen)
+	}
+	o.digest = h.Sum64()
+	return o
+}
+
+// isAbsurd reports whether the counts rule out that the user means this reading. guessesSplits is true if
+// it assigns values without a known meaning to the splits.
+func (o *outcome) isAbsurd(guessesSplits bool) bool {
+	train, val, test := o.images[0], o.images[1], o.images[2]
+	trainedClasses, validatedClasses := o.covered[0], o.covered[1]
+	if train == 0 && !guessesSplits { // the dataset is only for evaluation
+		return false
+	}
+	hasTinyClasses := train+val < 2*trainedClasses
+	trainsOnLittle := 2*train < max(val, test)
+	omitsClasses := 2*validatedClasses < trainedClasses || trainedClasses < max(validatedClasses, o.covered[2])
+	return trainedClasses < 2 || val == 0 || hasTinyClasses || guessesSplits && (trainsOnLittle || omitsClasses)
+}
+
+// isFoldOf reports whether both may divide the same labelled images. nil stands for an answer that has not been tried.
+func (o *outcome) isFoldOf(other *outcome) bool {
+	if o == nil || !o.isGiven {
+		return false
+	}
+	return other == nil || slices.Equal(o.classes, other.classes) && slices.Equal(o.sizes, other.sizes)
+}
+
+// describeOutcomes formats the counts of one answer, or their ranges over its folds.
+func describeOutcomes(folds []*outcome) string {
+	if folds = slices.DeleteFunc(folds, func(o *outcome) bool { return o == nil }); len(folds) == 0 {
+		return "not tried, to save time"
+	}
+	var parts []string
+	for i, name := range []string{"training", "validation", "test"} {
+		low, high := folds[0].images[i], 0
+		for _, o := range folds {
+			low, high = min(low, o.images[i]), max(high, o.images[i])
+		}
+		if high > 0 {
+			parts = append(parts, strings.Join(slices.Compact([]string{strconv.Itoa(low), strconv.Itoa(high)}), " to ")+" "+name)
+		}
+	}
+	classes := folds[0].classes
+	return fmt.Sprintf("%s images; %s: %s", strings.Join(parts, ", "), naming.Pluralize(len(classes), "class"), plain.JoinTruncated(classes, 3))
+}
