@@ -1,13 +1,11 @@
 package cmd
 
 import (
-	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 
-	"mp/data/datatest"
 	"mp/internal/eval"
 	"mp/internal/exitcode"
 	"mp/internal/metrics"
@@ -16,9 +14,7 @@ import (
 
 func readReleasedEvaluation(t *testing.T, name string) (r eval.Result) {
 	t.Helper()
-	if err := json.Unmarshal(datatest.ReadFile(t, "said/"+name+".json"), &r); err != nil {
-		t.Fatal(err)
-	}
+	readReleasedOutput(t, name, &r)
 	return r
 }
 
@@ -45,11 +41,9 @@ func TestReleasedRunsKeepTheirSplits(t *testing.T) {
 			if got.SHA256 != want.SHA256 || len(got.Warnings) > 0 {
 				t.Errorf("evaluated %d images with the warnings %q, want the release's %d and none", got.Images, got.Warnings, want.Images)
 			}
-			code, stdout, stderr := cmdtest.Run("verify", run, "--workers", "1")
-			if isOtherHardware := strings.Contains(stderr, "this machine has"); code != exitcode.Done && !isOtherHardware && isProcessorOf941b02d() {
-				t.Errorf("mp verify exited with %d: %s%s", code, stdout, stderr)
+			if isLimited := os.Getenv("ONEDNN_MAX_CPU_ISA")+os.Getenv("ATEN_CPU_CAPABILITY") != ""; isProcessorOf88f985b() && !isLimited { // the same model wrote these files
+				checkVerifies(t, run)
 			}
-			t.Log("VERIFY", code, isProcessorOf941b02d())
 			repack()
 			cmdtest.Train(t, append(strings.Fields("train --epochs 2 --workers 1 --http none --json -q "+flags), "--resume", run)...)
 			if after := metrics.LastStart(run); after.TrainSHA256 != before.TrainSHA256 || after.ValSHA256 != before.ValSHA256 {

@@ -61,6 +61,7 @@ func manualParts() []manualPart {
 			{"datasets", "Layouts, formats and known datasets"},
 			{"model-families", "Tested models of timm, torchvision and RobustBench"},
 			{"recipes", "Built-in and published recipes"},
+			{"dataset-reference", "Exact rules for tables, splits and evaluation"},
 			{"training-reference", "Exact rules for inputs, checkpoints and shards"},
 			{"method-reference", "What a training method can use"},
 			{"cluster-reference", "Exact rules for scheduling, datasets and lost files"},

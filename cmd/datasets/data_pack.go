@@ -79,12 +79,16 @@ func packData(ctx context.Context, e *cli.Env, dir string, names []string, o lau
 }
 
 // suggestTraining returns the `mp train` command for the packs: with the --out directory
-// if set, otherwise dir and the flags that override its detected layout (Choices).
+// if set, otherwise dir and the flags that select its images and splits.
 func suggestTraining(dir string, o launch.PackOptions) string {
 	if o.Out != "" {
 		return shell.Command("mp train {}", o.Out)
 	}
-	return shell.Command("mp train {} {...}", dir, cli.ChoiceFlags(dir, o.Choices))
+	flags := cli.ChoiceFlags(dir, o.Choices)
+	if o.ValSplit != "" {
+		flags.Add("val-split", o.ValSplit)
+	}
+	return shell.Command("mp train {} {...}", dir, flags)
 }
 
 // parseSplits parses the values of --split.

@@ -66,7 +66,7 @@ func TestCrossValidationUsesTheFoldsOfScikitLearn(t *testing.T) {
 			if writeNoiseImage(t, dir, name, i); slices.Contains(val, i) {
 				split = data.Val
 			}
-			table, want[k][split] = fmt.Appendf(table, "%02d.png,%s,%s\n", i, classes[i%3], split), append(want[k][split], name+" "+classes[i%3])
+			table, want[k][split] = fmt.Appendf(table, "%s,%s,%s\n", name, classes[i%3], split), append(want[k][split], name+" "+classes[i%3])
 		}
 		datatest.WriteFile(t, dir, fmt.Sprintf("fold%d.csv", k), table)
 	}
@@ -125,6 +125,10 @@ func TestAnyLabelledSubsetIsATestSet(t *testing.T) {
 	wantEvaluation(t, 3, "", run)
 	wantEvaluation(t, 6, "", run, "--split", "test")
 	wantEvaluation(t, 27, "27 of the 27", run, "--split", "train")
+	_, api := startUI(t, run)
+	if got := loadResults(t, api+"test"); got.Results.Images != 6 || !got.Results.HasTest {
+		t.Errorf("mp ui: got %+v, want 6 test images", got)
+	}
 	flat := []string{"images/a.png", "images/b.png", "images/c.png"}
 	for name, c := range map[string]struct {
 		files  []string

@@ -85,6 +85,7 @@ type uiStatus struct {
 		Images, Correct int
 		Warnings        []string
 		HasImages       bool `json:"has_images"`
+		HasTest         bool `json:"has_test"`
 	}
 }
 

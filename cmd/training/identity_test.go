@@ -117,6 +117,8 @@ func TestSubmitUsesDatasetOfJobFileOrRun(t *testing.T) {
 	for _, args := range sources {
 		if j := k.Show(submitTo(t, k.Addresses(), args...).ID).Job; j.Data.GetTrainSha256() != want || !slices.ContainsFunc(j.Files, func(f *mppb.FileState) bool { return files.IsDataset(f.Path) }) {
 			t.Errorf("%v: got the dataset %v with the files %v, want %s uploaded", args, j.Data, j.Files, want)
+		} else if !slices.ContainsFunc(j.Files, func(f *mppb.FileState) bool { return rundir.IsSplitRecord(f.Path) }) {
+			t.Errorf("%v: got the files %v, want a record of the split", args, j.Files)
 		}
 	}
 	if err := os.RemoveAll(images); err != nil {

@@ -128,7 +128,7 @@ func (s *answerSearch) open(ctx context.Context, a answer) (t trial, isTried boo
 		return t, false
 	}
 	if t.question, _ = errors.AsType[*reading.AmbiguityError](err); err == nil {
-		if counts := measureOutcome(root); o.IsForEvaluation() || !counts.isAbsurd(a.hasFlag("split-values")) {
+		if counts := measureOutcome(root, a.Path+o.ImageColumn); o.IsForEvaluation() || !counts.isAbsurd(a.hasFlag("split-values")) {
 			t.outcome = counts
 		}
 	}
@@ -163,7 +163,7 @@ func selectAnswers(all []answer) (kept []answer) {
 	for _, a := range all {
 		i := slices.IndexFunc(kept, func(other answer) bool {
 			isSameDataset := a.outcome != nil && other.outcome != nil && a.outcome.digest == other.outcome.digest
-			return isSameDataset && a.Path == other.Path || a.String() == other.String()
+			return isSameDataset || a.String() == other.String()
 		})
 		if i < 0 {
 			kept = append(kept, a)

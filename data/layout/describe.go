@@ -292,12 +292,16 @@ func (r *opener) applyChoices(ctx context.Context, d *reading.Description) error
 func (r *opener) applyNamedSplits(d *reading.Description) {
 	train, name := d.Primary(), r.Overrides.Labels
 	isLeftToFile := r.Summary.FromFile && r.Overrides.SplitColumn == ""
-	if !reading.IsTable(name) || isLeftToFile || r.Options.Without&reading.NamedTable != 0 {
+	if !reading.IsTable(name) || isLeftToFile {
 		return
 	}
 	t, err := r.OpenImageList(name, train)
 	if err != nil {
 		return // CompleteColumns reports it
+	}
+	// A column that both tables have is one field, but only the list's is meant.
+	if column, ok := strings.CutPrefix(train.SplitColumn, train.List+":"); ok && t.HasColumns(column) && r.AppliesRevision(reading.NamedTable) {
+		train.SplitColumn = column
 	}
 	assigned := r.FindAssignedSplits(t)
 	if r.HasNamedSplits = assigned[data.Val] || assigned[data.Test]; !r.HasNamedSplits {

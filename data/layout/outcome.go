@@ -21,9 +21,10 @@ type outcome struct {
 	digest  uint64 // of every image's split and class
 }
 
-func measureOutcome(r *Root) *outcome {
+// measureOutcome counts r. source tells apart different images that have the same names.
+func measureOutcome(r *Root, source string) *outcome {
 	o, h := &outcome{classes: r.classes, sizes: make([]int, len(r.classes)), isGiven: r.HasValidation()}, fnv.New64a()
-	fmt.Fprintln(h, r.classes)
+	fmt.Fprintln(h, source, r.classes)
 	for i, split := range naming.SplitNames() {
 		entries, _ := r.Entries(split) // an absent split has none
 		seen := map[int32]bool{}

@@ -104,7 +104,7 @@ func (b *builder) statExtraData(paths []string) (largest int64, err error) {
 func (b *builder) extraPackOptions(keepsReading bool) (PackOptions, error) {
 	o, err := PackOptionsFor(b.Spec)
 	o.StoreSize, o.Store, o.ValSplit, o.Choices = strconv.Itoa(b.Data.Train.ImageSize()), pack.StoreRaw, "none", reading.Choices{}
-	o.Without = reading.AllRevisions // numeric labels are positions among the dataset's classes
+	o.Without |= reading.AllRevisions &^ reading.LabelsFromOne // numeric labels start where the dataset's do
 	if keepsReading {
 		o.Mode = reading.RecordedMode(b.previous.spec.RevisedReading)
 	}
@@ -180,6 +180,9 @@ func npzStampPath(path string, o PackOptions) string {
 	}
 	h := sha256.New()
 	fmt.Fprintln(h, o.StoreSize, o.SkipBad, o.Conversion)
+	if o.Without&reading.LabelsFromOne == 0 {
+		fmt.Fprintln(h, reading.LabelsFromOne)
+	}
 	files, err := os.ReadDir(filepath.Dir(path))
 	if err != nil {
 		return ""
