@@ -21,13 +21,12 @@ JOBS  := $(shell expr $$(nproc) + 1)
 step     = $(Q)$(if $(PROGRESS),printf '\036+$1 $2\n' && $3 && printf '\036-$2\n',$3)
 BUILDING = $(if $(V),,$(if $(wildcard $(OBJ)/progress),,echo "building the progress bar (about 30 s)" && )go build -o $(OBJ)/progress ./scripts/progress && PROGRESS=1 $(OBJ)/progress)
 
-include ops/native.mk test/tools.mk test/checks.mk
+include ops/native.mk test/tools.mk test/checks.mk test/install.mk
 
 ## Everyday
 
-# WITH_CUDA=1 compiles the wheel's CUDA library while Go links.
-all: system ## the default: download libtorch and build ./mp, with CUDA if there is a GPU (GPU=1: always, GPU=: never; V=1: print commands; DWARF=1: keep debug information)
-	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp $(if $(WITH_CUDA),$(LIB)/libmpcuda.so)
+all: system ## the default: download libtorch and build ./mp, with CUDA if there is a GPU (GPU=1: always, GPU=: never; V=1: print commands; DWARF=1: keep debug information; WERROR=1: fail on warnings)
+	@$(BUILDING) $(MAKE) --no-print-directory -j$(JOBS) mp
 	@echo "mp is up to date: ./mp --help"
 
 libs: system ## only the native libraries, which go build and go test link against

@@ -10,17 +10,21 @@ GOTORCH    := github.com/wangkuiyi/gotorch
 GOTORCH_AT := $(shell sed -n 's|.*$(GOTORCH) ||p' go.mod)
 
 CXXFLAGS   := -std=c++20 -O3 -fPIC -fvisibility=default -MMD -MP
-OURS       := -Wall -Wextra -Werror
+# Only CI sets WERROR=1: a new compiler's warnings must not fail a user's build.
+OURS       := -Wall -Wextra $(if $(WERROR),-Werror)
 
 # GPUs: sm_75 is the oldest that libtorch has; sm_80 code runs on all of generation 8; from the last entry the driver compiles for newer ones than are named here.
 # CUDA_TOOLKIT=DIR compiles with an installed toolkit instead of the downloaded one, as a driver for CUDA 12 requires.
 TOOLKIT    := $(or $(CUDA_TOOLKIT),$(BUILD)/cuda/nvidia/cu13)
 NVCC       := $(TOOLKIT)/bin/nvcc
 CUDA       := $(BUILD)/cuda/nvcc.txt
+PATCHED    := $(BUILD)/cuda/patched
 NCCL       := $(BUILD)/cuda/nccl.txt
 # Toolkits before 12.8 lack sm_100.
 GENERATIONS ?= 75 80 90a $(if $(CUDA_TOOLKIT),$(shell $(NVCC) --list-gpu-code | sed -n 's/^sm_100$$/100/p'),100)
-NVFLAGS    := -std=c++20 -O3 -MMD -MP -Werror all-warnings -Xcompiler -fPIC,-Wall,-Wextra,-Werror $(foreach sm,$(GENERATIONS),-gencode arch=compute_$(sm),code=sm_$(sm)) \
+# nvcc refuses any g++ that is newer than itself, although g++ compiles only the code that launches the kernels.
+NVFLAGS    := -std=c++20 -O3 -MMD -MP -allow-unsupported-compiler $(if $(WERROR),-Werror all-warnings) $(addprefix -Xcompiler=,-fPIC $(OURS)) \
+              $(foreach sm,$(GENERATIONS),-gencode arch=compute_$(sm),code=sm_$(sm)) \
               -gencode arch=compute_$(lastword $(GENERATIONS)),code=compute_$(lastword $(GENERATIONS))
 
 TORCHFLAGS := -isystem $(LIBTORCH)/include -isystem $(LIBTORCH)/include/torch/csrc/api/include
@@ -161,13 +165,16 @@ $(CUDA) $(NCCL): $(BUILD)/cuda/%.txt:
 	$(call step,20,download $*,scripts/libtorch.sh $(@D) $*)
 	@cp scripts/wheels/$*.txt $@
 
-cuda-headers: $(CUDA) $(NCCL)
+cuda-headers: $(PATCHED) $(NCCL)
 
-$(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(CUDA) $(GPUOBJ)/generations
+$(PATCHED): $(CUDA)
+	$(Q)scripts/setup/cudaheaders.sh $(@D)/nvidia/cu13 && touch $@
+
+$(GPUOBJ)/ops/%.o: ops/csrc/%.cu $(PATCHED) $(GPUOBJ)/generations
 	@mkdir -p $(@D)
 	$(call step,20,compile $(notdir $<),$(NVCC) $(NVFLAGS) -c $< -o $@)
 
-$(GPUOBJ)/pixel/%.o: ops/pixel/csrc/%.cu $(CUDA) $(GPUOBJ)/generations
+$(GPUOBJ)/pixel/%.o: ops/pixel/csrc/%.cu $(PATCHED) $(GPUOBJ)/generations
 	@mkdir -p $(@D)
 	$(call step,20,compile $(notdir $<),$(NVCC) $(NVFLAGS) -c $< -o $@)
 

@@ -1,9 +1,10 @@
-"""pip's way to the wheel (PEP 517): make compiles the program, hatchling packs it, auditwheel adds the system's libraries that it needs and says on
-which systems it runs.
+"""The build backend (PEP 517): make compiles the program, and hatchling packs it. Where it can, auditwheel then makes the wheel portable by adding
+the system's libraries. Otherwise the wheel uses them in place, like any other package that pip compiles.
 """
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pathlib
 import platform
@@ -21,11 +22,14 @@ __all__ = ["build_sdist", "build_wheel", "get_requires_for_build_wheel"]
 
 ROOT = pathlib.Path(__file__).resolve().parents[1]
 STAGED = ROOT / "build/wheel/mp_trainer"
-EVERYWHERE = r"lib(c|m|dl|rt|util|pthread|resolv|gcc_s|stdc\+\+)\.so"
+BUILT = ROOT / "build/lib"
+CPU_LIBRARIES = ("libmpops.so", "libmppixel.so", "libcgotorch.so")
+SYSTEM_FOLDERS = ("/lib/", "/lib64/", "/usr/lib/", "/usr/lib64/")
+MANYLINUX_LIBRARIES = r"lib(c|m|dl|rt|util|pthread|resolv|gcc_s|stdc\+\+)\.so"  # auditwheel does not bundle these
 
 
 def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
-    """Asks for nothing, but says at once what is missing."""
+    """Requires no further packages, but reports a missing tool before the build starts."""
     here = f"{platform.system()} {platform.machine()}"
     if here != "Linux x86_64":
         sys.exit(f"mp supports only Linux on x86-64, not {here}")
@@ -38,73 +42,96 @@ def get_requires_for_build_wheel(config_settings: Any = None) -> list[str]:
 
 
 def build_wheel(wheel_directory: str, config_settings: Any = None, metadata_directory: str | None = None) -> str:
-    compile_program()
-    stage()
+    cuda_failure = compile_program()
+    dependencies = find_dependencies()
+    # For example a conda environment, whose C++ runtime is newer than the system's.
+    private_folders = sorted({os.path.dirname(path) for path in dependencies if not path.startswith(SYSTEM_FOLDERS)})
+    stage_files(private_folders, cuda_failure)
+    os.makedirs(wheel_directory, exist_ok=True)
+    if private_folders:
+        reason = f"it uses libraries in {', '.join(private_folders)}"
+    else:
+        try:
+            return build_portable_wheel(wheel_directory, config_settings, dependencies)
+        except subprocess.CalledProcessError:  # a distribution that is unknown to licences.sh, or newer than auditwheel
+            reason = "the system's libraries could not be bundled"
+    announce(f"this build of mp runs only on this machine, because {reason}")
+    return hatchling.build.build_wheel(wheel_directory, config_settings)
+
+
+def build_portable_wheel(wheel_directory: str, config_settings: Any, dependencies: list[str]) -> str:
+    stage_licences([path for path in dependencies if not re.match(MANYLINUX_LIBRARIES, os.path.basename(path))])
     with tempfile.TemporaryDirectory() as raw, tempfile.TemporaryDirectory() as repaired:
         name = hatchling.build.build_wheel(raw, config_settings)
         # libtorch comes from elsewhere: mp_trainer/libtorch.py.
-        repair = [sys.executable, "-m", "auditwheel", "repair", "--exclude", "libtorch_cpu.so", "--exclude", "libc10.so", "--wheel-dir", repaired]
-        subprocess.run([*repair, os.path.join(raw, name)], check=True, stdout=sys.stderr)
+        excluded = ["--exclude", "libtorch_cpu.so", "--exclude", "libc10.so"]
+        run(sys.executable, "-m", "auditwheel", "repair", *excluded, "--wheel-dir", repaired, os.path.join(raw, name))
         (name,) = os.listdir(repaired)  # auditwheel chooses the platform tag
-        os.makedirs(wheel_directory, exist_ok=True)
         shutil.move(os.path.join(repaired, name), os.path.join(wheel_directory, name))
     return name
 
 
-def compile_program() -> None:
+def compile_program() -> str | None:
+    """Returns the output of the CUDA build if that failed. With a GPU, `make all` includes CUDA, so the failure is fatal."""
     # pip hides the build's output, so the progress bar goes straight to the terminal, if there is one.
     env = {**os.environ, "PROGRESS_TERMINAL": "/dev/tty"}
     if not (ROOT / "mp").exists():
         announce(f"compiling mp in {ROOT} (several minutes)")
         # Go compiles 30 % faster without debug information. After an earlier make, its cached packages are faster still.
         env["GOFLAGS"] = subprocess.check_output(["go", "env", "GOFLAGS"], text=True).strip() + " -gcflags=all=-dwarf=false"
-    done = subprocess.run(["make", "all", "WITH_CUDA=1"], check=False, cwd=ROOT, env=env, stdout=sys.stderr)
-    if done.returncode:
+    if subprocess.run(["make", "all"], check=False, cwd=ROOT, env=env, stdout=2).returncode:
         sys.exit("building mp failed: see the output of make above")
+    cuda = subprocess.run(["make", "cuda"], check=False, cwd=ROOT, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, errors="replace")
+    sys.stderr.write(cuda.stdout)
+    if cuda.returncode == 0:
+        return None
+    announce("the CUDA build failed, so mp is installed without its GPU kernels: see `mp doctor`")
+    return cuda.stdout
 
 
 def announce(text: str) -> None:
-    """Tells who waits: pip shows what a build says only with -v, or once it has failed."""
+    """Also prints to the terminal, because pip shows a build's output only with -v, or once it has failed."""
     print(text, file=sys.stderr)
-    try:
-        with open("/dev/tty", "w") as terminal:
-            terminal.write(f"\n  {text}\n")
-    except OSError:
-        pass  # nobody waits
+    with contextlib.suppress(OSError), open("/dev/tty", "w") as terminal:
+        terminal.write(f"\n  {text}\n")
 
 
-def stage() -> None:
-    """Lays the program and its libraries in the package's shape, where they find each other by their own place."""
+def find_dependencies() -> list[str]:
+    """Returns the paths of the libraries that ours load, except those of libtorch and CUDA."""
+    listed = subprocess.check_output(["ldd", *(BUILT / name for name in CPU_LIBRARIES)], text=True)
+    paths = {pathlib.Path(path).resolve() for path in re.findall(r"=> (/\S+)", listed)}
+    return sorted(str(path) for path in paths if site_folder() not in path.parents)
+
+
+def site_folder() -> pathlib.Path:
+    return pathlib.Path(os.environ.get("LIBTORCH") or ROOT / "build/site/torch").resolve().parent
+
+
+def stage_files(private_folders: list[str], cuda_failure: str | None) -> None:
+    """Copies the program and its libraries into the package's layout, where they find each other by relative paths."""
     shutil.rmtree(STAGED, ignore_errors=True)
-    binary, libraries = STAGED / "bin", STAGED / "lib"
-    binary.mkdir(parents=True)
-    libraries.mkdir()
-    shutil.copy(ROOT / "mp", binary)
-    place(binary / "mp", "$ORIGIN/../lib")
-    for name in ("libmpops.so", "libmppixel.so", "libcgotorch.so", "libmpcuda.so"):
-        shutil.copy(ROOT / "build/lib" / name, libraries)
-        place(libraries / name, "$ORIGIN:$ORIGIN/../site/torch/lib")  # the latter is in the tarball
-    run(ROOT / "scripts/setup/licences.sh", STAGED / "licences", *passed_on(libraries))
+    stage_binary(ROOT / "mp", "bin", ["$ORIGIN/../lib", *private_folders])
+    rpath = ["$ORIGIN", "$ORIGIN/../site/torch/lib", *private_folders]  # the second is in the tarball
+    for name in CPU_LIBRARIES:
+        stage_binary(BUILT / name, "lib", rpath)
+    if cuda_failure is None:
+        stage_binary(BUILT / "libmpcuda.so", "lib", rpath)
+    else:
+        (STAGED / "lib/libmpcuda.log").write_text(cuda_failure, encoding="utf-8")  # for mp doctor
+    stage_licences([str(path) for path in site_folder().glob("nvidia/*/lib/libcudart.so.*")])  # linked into libmpcuda.so
 
 
-def passed_on(libraries: pathlib.Path) -> list[str]:
-    """Others' libraries that are in the wheel: those of the system that auditwheel adds, that is all but those that any Linux has and libtorch's."""
-    env = {**os.environ, "LD_LIBRARY_PATH": f"{torch_folder()}/lib"}
-    needed = subprocess.run(["ldd", *libraries.iterdir()], check=False, env=env, stdout=subprocess.PIPE, text=True).stdout
-    found = set(re.findall(r"=> (/\S+)", needed))
-    site = torch_folder().parent
-    added = sorted(f for f in found if site not in pathlib.Path(f).resolve().parents and not re.match(EVERYWHERE, os.path.basename(f)))
-    return added + [str(f) for f in site.glob("nvidia/*/lib/libcudart.so.*")]  # linked into libmpcuda.so
+def stage_binary(source: pathlib.Path, folder: str, rpath: list[str]) -> None:
+    (STAGED / folder).mkdir(parents=True, exist_ok=True)
+    copy = shutil.copy(source, STAGED / folder)
+    strip = subprocess.check_output(["g++", "-print-prog-name=strip"], text=True).strip()  # conda's is not on PATH
+    run(strip, copy)
+    run("patchelf", "--set-rpath", ":".join(rpath), copy)
 
 
-def torch_folder() -> pathlib.Path:
-    return pathlib.Path(os.environ.get("LIBTORCH") or ROOT / "build/site/torch").resolve()
-
-
-def place(file: pathlib.Path, path: str) -> None:
-    run("strip", file)
-    run("patchelf", "--set-rpath", path, file)
+def stage_licences(libraries: list[str]) -> None:
+    run(ROOT / "scripts/setup/licences.sh", STAGED / "licences", *libraries)
 
 
 def run(*command: str | pathlib.Path) -> None:
-    subprocess.run(command, check=True, stdout=sys.stderr)
+    subprocess.run(command, check=True, stdout=2)

@@ -32,6 +32,9 @@ const (
 	lowDiskSpace = 8 << 30
 )
 
+// downloadAdvice repairs the libtorch of a pip installation without changing the user's torch.
+const downloadAdvice = "with a pip installation, delete ~/.cache/mp-trainer to download it again"
+
 // readFile returns the contents of a file below m.Root, or "" if it is unreadable.
 func (m Machine) readFile(path string) string {
 	text, err := os.ReadFile(filepath.Join(m.Root, path))
@@ -130,7 +133,7 @@ func (m Machine) libraryDirs() []string {
 
 // checkLibraries checks libtorch, mp's native libraries and libjpeg.
 func (m Machine) checkLibraries() []Finding {
-	torch := m.findLibrary("libtorch_cpu.so", "run `make` to download it; with a pip installation, run pip install torch=="+platform.TorchVersion+
+	torch := m.findLibrary("libtorch_cpu.so", "run `make` to download it; "+downloadAdvice+
 		"; or select an installed torch "+platform.TorchVersion+" with LIBTORCH=DIR")
 	torch.Name = "libtorch"
 	if torch.Mark == MarkOK {

@@ -119,6 +119,25 @@ func TestDoctorReportsInstalledComponents(t *testing.T) {
 	}
 }
 
+func TestDoctorReportsFailedCUDABuild(t *testing.T) {
+	site := fakeMachine(t, map[string]string{"libmpcuda.log": "error"}).Root
+	for name, c := range map[string]struct {
+		driverErr error
+		mark      string
+	}{
+		"with a GPU":    {nil, MarkMissing},
+		"without a GPU": {errors.Join(ops.ErrNoGPU, &ops.DeviceError{Text: "no driver"}), MarkNote},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := fakeMachine(t, map[string]string{"proc/self/maps": "7f00-7f01 r--p 00000000 08:01 99 " + site + "/libmpops.so\n"})
+			m.QueryDriver = func() (ops.Driver, error) { return ops.Driver{}, c.driverErr }
+			if f := findingNamed(t, m.checkGPU(), "libmpcuda.so"); !matches(f, c.mark, "CUDA build failed", site+"/libmpcuda.log") {
+				t.Errorf("got %+v, want the mark %q and the path of the log", f, c.mark)
+			}
+		})
+	}
+}
+
 func TestDoctorReportsMissingComponents(t *testing.T) {
 	m := fakeMachine(t, map[string]string{
 		"proc/meminfo":                              "MemTotal: 16777216 kB\nMemAvailable: 8388608 kB\n",

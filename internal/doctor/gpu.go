@@ -3,6 +3,7 @@ package doctor
 import (
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -25,6 +26,11 @@ func (m Machine) checkGPU() []Finding {
 		if f.Advice != "" {
 			f.Mark = MarkNote
 		}
+		if kernels, buildFailed := m.checkKernels(); buildFailed {
+			kernels.Mark = MarkNote
+			kernels.Advice = "only GPUs need this library; " + kernels.Advice
+			return []Finding{f, kernels}
+		}
 		return []Finding{f}
 	case isDeviceErr:
 		return []Finding{{Name: "driver", Mark: MarkMissing, Found: deviceErr.Text, Advice: deviceErr.Advice + "; or train with --device cpu"}}
@@ -36,12 +42,25 @@ func (m Machine) checkGPU() []Finding {
 		names = append(names, g.Name)
 	}
 	slices.Sort(names)
+	kernels, _ := m.checkKernels()
 	return append([]Finding{
 		{Name: "NVIDIA", Mark: MarkOK, Found: fmt.Sprintf("%d: %s", len(names), strings.Join(slices.Compact(names), ", "))},
 		{Name: "driver", Mark: MarkOK, Found: "supports CUDA " + driver.CUDA},
-		m.checkLoadable(m.findLibrary("libtorch_cuda.so", "run `make GPU=1`; with a pip installation, run pip install torch=="+platform.TorchVersion)),
-		m.findLibrary("libmpcuda.so", "run `make cuda`, or reinstall the wheel"),
+		m.checkLoadable(m.findLibrary("libtorch_cuda.so", "run `make GPU=1`; "+downloadAdvice)),
+		kernels,
 	}, m.describeGPUs(driver.GPUs)...)
+}
+
+// checkKernels looks for mp's CUDA library. If its build failed, pip installed the compiler's output
+// in its place (python/backend.py).
+func (m Machine) checkKernels() (f Finding, buildFailed bool) {
+	if loaded := m.loadedPath("libmpops.so"); loaded != "" {
+		if log := filepath.Join(filepath.Dir(loaded), "libmpcuda.log"); isRegular(log) {
+			return Finding{Name: "libmpcuda.so", Mark: MarkMissing, Found: "the CUDA build failed when mp was installed",
+				Advice: "fix the error in " + log + " and reinstall mp, or install a released wheel"}, true
+		}
+	}
+	return m.findLibrary("libmpcuda.so", "run `make cuda`, or reinstall the wheel"), false
 }
 
 // checkLoadable returns f, the finding for libtorch_cuda.so, marked as missing if the library was
@@ -55,8 +74,7 @@ func (m Machine) checkLoadable(f Finding) Finding {
 		return f
 	}
 	text := err.Error()
-	advice := "run `make GPU=1`, or select a torch " + platform.TorchVersion + " for CUDA 12 or 13 with LIBTORCH=DIR; " +
-		"with a pip installation, run pip install torch==" + platform.TorchVersion
+	advice := "run `make GPU=1`, or select a torch " + platform.TorchVersion + " for CUDA 12 or 13 with LIBTORCH=DIR; " + downloadAdvice
 	if deviceErr, ok := errors.AsType[*ops.DeviceError](err); ok {
 		text, advice = deviceErr.Text, deviceErr.Advice
 	}

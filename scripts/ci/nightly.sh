@@ -7,7 +7,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 
-targets=(ratios cuda slow-tests differential pretrained-check sweep layouts race fuzz sequences drills soak)
+targets=(ratios cuda slow-tests differential pretrained-check sweep layouts race fuzz sequences drills soak install-{oldest,debian,conda} torch-{oldest,newest})
 if [ "${1:-}" = --list ]; then echo "${targets[*]}" && exit; fi
 if [ $# = 0 ]; then set -- "${targets[@]}"; fi
 logs=build/nightly

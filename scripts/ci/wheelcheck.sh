@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the wheel, installs it in a fresh virtual environment outside this folder, and uses it there as people do: a training, an evaluation and a
+# Builds the wheel, installs it in a fresh virtual environment outside this folder, and uses it there as people do: smoke.sh and a
 # network exported from PyTorch. libtorch is the one that make has fetched.
 #
 # Exit status 75: pip could not fetch what builds a wheel.
@@ -11,7 +11,7 @@ site=$(dirname "$(realpath "${LIBTORCH:-build/site/torch}")")
 dir=$(mktemp -d)
 trap 'rm -rf "$dir"' EXIT
 
-PYTHONPATH=python python3 -m unittest --quiet --buffer test_libtorch test_package test_wheels
+PYTHONPATH=python python3 -m unittest --quiet --buffer test_libtorch test_package test_version test_wheels
 python3 python/fetch.py pip download --quiet --no-deps --dest "$dir/index" hatchling 2>/dev/null || exit 75
 make --no-print-directory wheel
 wheel=$(realpath mp_trainer-*.whl)
@@ -19,6 +19,8 @@ wheel=$(realpath mp_trainer-*.whl)
 for file in lib/libmpcuda.so libtorch.txt gpu.txt; do
 	python3 -m zipfile --list "$wheel" | grep "mp_trainer/$file" >/dev/null || { echo "$wheel does not contain $file" >&2 && exit 1; }
 done
+# Without a GPU, the build survives a failing CUDA compiler.
+MAKEFLAGS="GPU= NVCC=false GPUOBJ=$dir/cuda JOBS=1" python3 python/fetch.py pip wheel --quiet --no-deps --wheel-dir "$dir/without-cuda" .
 python3 -m venv "$dir/venv"
 "$dir/venv/bin/python" python/fetch.py pip install --quiet --no-compile "$wheel"
 cd "$dir"
@@ -35,8 +37,7 @@ wants "the program's path" "mp " "$(python -c 'import mp_trainer, subprocess; pr
 
 small=(--epochs 1 --image-size 64 --http none --quiet)
 mp data synth images --classes 2 --train-images 32 --val-images 8 --quiet
-mp train images --model scenenet --name built-in "${small[@]}"
-wants "the evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-built-in)"
+"$root/scripts/ci/smoke.sh"
 
 if [ -x "$root/build/venv/bin/python" ]; then
 	# Besides the wheel's declared dependencies, this Python gets only torch and what torch requires (scripts/setup/venv.sh).
@@ -53,4 +54,7 @@ PY
 	mp train images --model own.safetensors --name own "${small[@]}"
 	wants "the exported network's evaluation" "top-1" "$(mp evaluate images --checkpoint runs/*-own)"
 fi
-echo "$(basename "$wheel") installs, trains and evaluates"
+
+python "$root/python/fetch.py" pip install --quiet --no-compile --no-deps --force-reinstall without-cuda/*.whl
+wants "the failed CUDA build" "the CUDA build failed" "$(mp doctor)"
+echo "$(basename "$wheel") installs, trains, attacks and exports"

@@ -22,7 +22,8 @@ mapfile -t modules < <(go version -m mp | awk '$1 == "dep" { print $2 }')
 while read -r module folder; do
 	keep "$module" "$folder" || { echo "scripts/setup/licences.sh: no licence file found for $module" >&2 && exit 1; }
 done < <(go list -m -f '{{.Path}} {{.Dir}}' "${modules[@]}")
-install -D -m 644 "$(go env GOROOT)/LICENSE" "$dir/go/LICENSE"
+# Distributions move Go's licence out of GOROOT. That of golang.org/x is the same.
+install -D -m 644 "$dir/golang.org/x/sys/LICENSE" "$dir/go/LICENSE"
 keep uplot internal/web/static/vendor/uplot
 
 for library in "$@"; do
