@@ -4,6 +4,7 @@ on:
   push:
     branches: [main]
   pull_request:
+  workflow_call: # by a release
 
 permissions:
   contents: read
@@ -23,8 +24,10 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0 # the version comes from the history
+          fetch-depth: 0 # the version comes from the latest tag
       - uses: ./.github/actions/setup
+        with:
+          reference-files: ${{ secrets.REFERENCE_FILES_URL }}
       - id: native
         uses: actions/cache@v4
         with:

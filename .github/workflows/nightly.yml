@@ -36,7 +36,13 @@ jobs:
         with:
           fetch-depth: 0
       - uses: ./.github/actions/setup
-      - run: make && scripts/ci/nightly.sh "$TARGET"
+        with:
+          reference-files: ${{ secrets.REFERENCE_FILES_URL }}
+      - if: startsWith(matrix.target, 'install-')
+        uses: mamba-org/setup-micromamba@v2
+      - if: ${{ !startsWith(matrix.target, 'install-') }}
+        run: make
+      - run: scripts/ci/nightly.sh "$TARGET"
       - if: always()
         run: cat build/nightly.md >>"$GITHUB_STEP_SUMMARY"
       - if: failure()

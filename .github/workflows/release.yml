@@ -2,28 +2,55 @@ name: Release
 
 on:
   push:
-    tags: ["v*"]
+    tags: ["v[0-9]*"]
 
 permissions:
   contents: read
 
 jobs:
-  wheel:
-    runs-on: ubuntu-22.04 # the wheel needs at least the glibc that it is built with
-    timeout-minutes: 60
-    permissions:
-      contents: write
+  version:
+    runs-on: ubuntu-24.04
+    outputs:
+      version: ${{ steps.read.outputs.version }}
     steps:
       - uses: actions/checkout@v5
-        with:
-          fetch-depth: 0
-      - uses: ./.github/actions/setup
-      - run: make tarball venv && scripts/ci/wheelcheck.sh
-      - run: gh release create "$GITHUB_REF_NAME" --generate-notes mp_trainer-*.whl mp-*.tar.gz
+      - id: read
+        run: |
+          version=$(python3 python/version.py "$GITHUB_REF_NAME")
+          echo "version=$version" >>"$GITHUB_OUTPUT"
+
+  ci:
+    needs: version
+    uses: ./.github/workflows/ci.yml
+    secrets: inherit
+
+  wheel:
+    needs: version
+    runs-on: ubuntu-24.04
+    container: ubuntu:22.04 # the wheel needs at least the glibc that it is built with
+    timeout-minutes: 60
+    steps:
+      - run: |
+          apt-get update -qq
+          apt-get install -y -qq --no-install-recommends ca-certificates git g++ make python3-pip python3-venv libjpeg-dev
+          git config --system --add safe.directory "$GITHUB_WORKSPACE"
         env:
-          GH_TOKEN: ${{ github.token }}
+          DEBIAN_FRONTEND: noninteractive
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: go.mod
+      - run: make tarball venv && scripts/ci/wheelcheck.sh
+      - uses: actions/upload-artifact@v4
+        with:
+          name: release
+          if-no-files-found: error
+          path: |
+            mp_trainer-${{ needs.version.outputs.version }}-*.whl
+            mp-${{ needs.version.outputs.version }}-*.tar.gz
 
   image:
+    needs: [version, ci, wheel]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     permissions:
@@ -34,20 +61,41 @@ jobs:
         include:
           - { device: cpu, gpu: "" }
           - { device: gpu, gpu: "1" }
+    env:
+      REGISTRY: ${{ vars.IMAGE_REGISTRY || 'ghcr.io' }}
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0
+          persist-credentials: false # the build copies .git
+      # Only GitHub's own registry gets GitHub's token.
       - uses: docker/login-action@v3
         with:
-          registry: ${{ vars.IMAGE_REGISTRY }}
+          registry: ${{ env.REGISTRY }}
           username: ${{ secrets.IMAGE_REGISTRY_USER || github.actor }}
-          password: ${{ secrets.IMAGE_REGISTRY_TOKEN || github.token }}
+          password: ${{ secrets.IMAGE_REGISTRY_TOKEN || env.REGISTRY == 'ghcr.io' && github.token || '' }}
       - env:
-          REGISTRY: ${{ vars.IMAGE_REGISTRY }}
+          VERSION: ${{ needs.version.outputs.version }}
           DEVICE: ${{ matrix.device }}
           GPU: ${{ matrix.gpu }}
         run: |
-          image="${REGISTRY:?set the repository variable IMAGE_REGISTRY}/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME-$DEVICE"
-          docker build -f deploy/Dockerfile --build-arg GPU="$GPU" -t "$image" .
+          image="$REGISTRY/${GITHUB_REPOSITORY,,}:$GITHUB_REF_NAME-$DEVICE"
+          docker build -f deploy/Dockerfile --build-arg GPU="$GPU" --label "org.opencontainers.image.version=$VERSION" -t "$image" .
+          docker run --rm "$image" version | grep -F "$VERSION"
           docker push "$image"
+
+  publish:
+    needs: [ci, wheel, image]
+    runs-on: ubuntu-24.04
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: release
+      - run: |
+          prerelease=true
+          if [[ $GITHUB_REF_NAME =~ ^v[0-9.]+$ ]]; then prerelease=false; fi
+          gh release create "$GITHUB_REF_NAME" --generate-notes --prerelease="$prerelease" mp_trainer-*.whl mp-*.tar.gz
+        env:
+          GH_REPO: ${{ github.repository }}
+          GH_TOKEN: ${{ github.token }}

@@ -53,7 +53,8 @@ const screenshotsEnv = "SCREENSHOTS"
 func Open(t testing.TB) context.Context {
 	t.Helper()
 	program := ""
-	for _, name := range []string{"chromium", "chromium-browser", "google-chrome"} {
+	// On Ubuntu 24.04, AppArmor permits the sandbox of Google Chrome, but not that of an unpackaged Chromium.
+	for _, name := range []string{"google-chrome", "chromium", "chromium-browser"} {
 		if path, err := exec.LookPath(name); err == nil {
 			program = path
 			break
