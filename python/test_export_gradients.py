@@ -1,5 +1,6 @@
 """export keeps or refuses what changes gradients, and what is random. model/testdata/operations.py has more of what it keeps."""
 
+import inspect
 import random
 import unittest
 
@@ -26,6 +27,23 @@ def function(forward, backward):
     methods = {"forward": staticmethod(lambda _, x: forward(x)), "backward": staticmethod(lambda _, grad: backward(grad))}
     apply = type("Custom", (torch.autograd.Function,), methods).apply
     return lambda _, x: apply(x)
+
+
+class Clamp(torch.autograd.Function):
+    @staticmethod
+    def forward(x, limit=50.0):
+        return x.clamp(-limit, limit)
+
+    @staticmethod
+    def setup_context(ctx, inputs, output):
+        _, ctx.limit = inputs
+
+    @staticmethod
+    def backward(ctx, grad):
+        return grad, None
+
+
+clamp = Clamp.apply
 
 
 def hooked(hook):
@@ -72,6 +90,18 @@ class Gradients(unittest.TestCase):
         got, want = (torch.autograd.grad(m(images).sum(), images)[0] for m in (convert(net), net))
         self.assertTrue(want.any())
         torch.testing.assert_close(got, want)
+
+    def test_a_backward_is_never_lost_through_an_alias(self):
+        in_attribute = Net(lambda net, x: net.clamp(x))
+        in_attribute.clamp, in_tuple = Clamp.apply, (Clamp.apply,)
+        nets = {"none": Net(lambda _, x: Clamp.apply(x)), "global": Net(lambda _, x: clamp(x)), "attribute": in_attribute}
+        nets["tuple"] = Net(lambda _, x: in_tuple[0](x))
+        for alias, net in nets.items():
+            with self.subTest(alias):
+                if alias == "tuple" and inspect.isbuiltin(Clamp.apply):
+                    self.assertRaisesRegex(ExportError, "stored Clamp.apply", convert, net)
+                else:
+                    self.assertIn("with_gradient", [op for op, *_ in convert(net).described["values"]])
 
     def test_fake_quantisation_keeps_values_and_gradients(self):
         def quantised(_, x):

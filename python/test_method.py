@@ -18,6 +18,7 @@ from torch import Tensor, nn
 
 torch.set_num_threads(1)
 SIZES = {"classes": 4, "channels": 3, "image_size": 8}
+IS_OLDEST_TORCH = torch.__version__.startswith("2.6.")
 
 
 def export(method: Callable[..., Tensor], hyperparameters: dict[str, Any] | None = None, **sizes: int) -> tuple[dict[str, Any], list[str]]:
@@ -121,7 +122,7 @@ class Export(unittest.TestCase):
             export(method)
 
     def test_wrong_broadcasting_does_not_ask_for_the_datasets_sizes(self) -> None:
-        with self.assertRaisesRegex(ExportError, r"tensor a \(N\)") as caught:
+        with self.assertRaisesRegex(ExportError, r"s\.y \* s\.x" if IS_OLDEST_TORCH else r"tensor a \(N\)") as caught:
             export(lambda s: ce(s.net(s.y * s.x), s.y), image_size=8)
         self.assertNotIn("classes=", str(caught.exception))
 
@@ -198,6 +199,8 @@ class Export(unittest.TestCase):
             return others.sum(1) + torch.norm(logits, "nuc") / s.x.shape[0] + torch.linalg.svdvals(logits).mean()
 
         self.assertEqual(export(method)[1], [])
+        if IS_OLDEST_TORCH:
+            self.skipTest("torch 2.6 cannot trace the nuclear norm for every shard size")
         for classes in (4, 10):  # fewer and more than the shard has samples
             self.assertIn("--shards", export(nuclear, classes=classes, channels=3, image_size=8)[1][0])
 

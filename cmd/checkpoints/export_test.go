@@ -50,7 +50,7 @@ func TestExportRejectsBadInput(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{weights, dir + "/m.onnx", "--val-size", "32", "--python", withoutPackages}, "pip install torch==2.11.0 safetensors onnx"},
+		{[]string{weights, dir + "/m.onnx", "--val-size", "32", "--python", withoutPackages}, "pip install torch safetensors onnx"},
 		{[]string{weights, dir + "/m.tflite"}, "use .onnx, .pt2"},
 		{[]string{weights, weights}, "already exists"},
 		{[]string{weights, dir + "/no/m.onnx"}, "parent directory"},

@@ -140,7 +140,7 @@ class Exported(nn.Module):
         if op in ("parameter", "buffer"):
             *path, name = args[0].split(".")
             return getattr(functools.reduce(lambda at, part: at._modules[part], path, self), name)
-        args = given(args)
+        args = given(list(args))  # torch.compile of 2.6 unpacks into a tuple
         if op == "random":
             return draw(images, self.training, *args)
         if op in OWN_OPERATIONS:

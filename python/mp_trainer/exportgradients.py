@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import contextlib
 import inspect
-import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 from unittest import mock
@@ -18,8 +17,8 @@ from torch import Tensor, nn
 from torch.autograd.function import FunctionCtx, _SingleLevelFunction
 from torch.overrides import TorchFunctionMode
 from torch.utils._python_dispatch import _disable_current_modes
-from torch.utils.checkpoint import CheckpointFunction
 
+from .exportapply import Handler, redirect_apply
 from .exportcheck import FixedNoise
 from .exportgraph import ExportError
 
@@ -210,23 +209,12 @@ def _is_close(got: Tensor, want: Tensor) -> bool:
 
 
 @contextlib.contextmanager
-def _intercepting(net: nn.Module, handle: Callable[[Any, Sequence[Any], Callable[[], Any]], Any], mode: TorchFunctionMode) -> Iterator[None]:
+def _intercepting(net: nn.Module, handle: Handler, mode: TorchFunctionMode) -> Iterator[None]:
     """Runs net's forward under mode, and passes this thread's calls of a user's Function to handle."""
-    thread, forward = threading.get_ident(), net.forward
-
-    def apply(function: Any, *args: Any, **kwargs: Any) -> Any:
-        def usual() -> Any:
-            return super(_SingleLevelFunction, function).apply(*args, **kwargs)
-
-        if threading.get_ident() == thread and function is CheckpointFunction:  # it only saves memory
-            return args[0](*args[2:])
-        if threading.get_ident() != thread or function.__module__.startswith("torch."):
-            return usual()
-        return handle(function, args, usual)
+    forward = net.forward
 
     def intercepted(images: Tensor) -> Any:
-        # Function.apply calls this base class, which also catches `ste = MyFunction.apply` from before the export.
-        with mode, mock.patch.object(_SingleLevelFunction, "apply", classmethod(apply), create=True):
+        with redirect_apply(handle), mode:
             return forward(images)
 
     with mock.patch.object(net, "forward", intercepted):

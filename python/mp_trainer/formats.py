@@ -127,7 +127,7 @@ def _to_onnx(net: nn.Module, example: tuple[torch.Tensor], output_name: str, ops
         if needs_torchscript:
             file: Any = io.BytesIO()
             with _ForTorchScript():
-                traced = torch.jit.trace(net, example, check_trace=False)
+                traced = torch.jit._trace.trace(net, example, check_trace=False)  # torch 2.16 has no public name for it
             torch.onnx.export(traced, example, file, dynamic_axes={"images": {0: "batch"}, output_name: {0: "batch"}}, dynamo=False, **names)
             model = onnx.load_from_string(file.getvalue())
         else:

@@ -29,7 +29,7 @@ GPU = (["libtorch.txt", "gpu.txt"], 9.0e9)
 KEPT = re.compile(r"torch/lib/lib(c10|gomp|torch_cpu)\.so|torch/version\.py|nvidia/.*\.so|[^/]*\.dist-info/.*(licen[sc]e|notice|copying)", re.IGNORECASE)
 KEPT_FOR_GPU = re.compile(r"torch/lib/lib(c10_cuda|torch_cuda|torch_cuda_linalg|torch_nvshmem|caffe2_nvrtc)\.so")
 
-INSTEAD = f"or install torch=={VERSION} from PyPI in the same environment"
+INSTEAD = f"or install torch=={VERSION} from PyPI and mp in an environment of their own"
 
 
 class Unavailable(Exception):

@@ -233,7 +233,8 @@ def _find_mistake(name: str, args: Sequence[Any], kwargs: dict[str, Any]) -> str
 
 
 def _is_in_custom_function() -> bool:
-    return any(frame.f_code is torch.autograd.Function.apply.__code__ for frame, _ in traceback.walk_stack(sys._getframe()))
+    # Unlike no_grad, Function.apply also disables forward-mode gradients. In torch 2.16 it has no frame on the stack.
+    return not torch._C._is_fwd_grad_enabled() and not torch.is_inference_mode_enabled()
 
 
 def tensors_in(a: Any) -> Iterator[Tensor]:

@@ -5,8 +5,6 @@ import runpy
 import sys
 from importlib.util import find_spec
 
-from .libtorch import VERSION
-
 _MAX_MESSAGE = 500
 
 
@@ -22,8 +20,7 @@ def explain(error: BaseException) -> str:
 
 def main() -> int:
     packages, module = sys.argv.pop(1).split(","), sys.argv.pop(1)
-    # Only this version of torch also serves as mp's libtorch.
-    missing = [f"torch=={VERSION}" if name == "torch" else name for name in packages if find_spec(name) is None]
+    missing = [name for name in packages if find_spec(name) is None]
     try:
         if missing:
             raise ValueError(f"this needs Python packages that are not installed: run `{sys.executable} -m pip install {' '.join(missing)}`")
