@@ -65,7 +65,7 @@ def _bind_arguments(function: Any, args: Sequence[Any], kwargs: dict[str, Any]) 
     return bound.args[len(ctx) :]
 
 
-def _list_subclasses(base: type) -> list[type]:
+def _list_subclasses(base: Any) -> list[type]:
     return [found for child in base.__subclasses__() for found in (child, *_list_subclasses(child))]
 
 
