@@ -92,6 +92,7 @@ func (m *graphCompiler) startChain(i ref) *chain {
 	case "conv2d":
 		if l := m.convLayer(v); l != nil && l.geometry.Stride > 0 && l.geometry.Groups > 0 {
 			c.weight, c.bias, c.geometry = l.weight, l.bias, l.geometry
+			c.geometry.FreeRounding = m.options.Kernels.FreeRounding
 		}
 	case "linear":
 		if w, b, ok := m.weightAndBias(v); ok && len(w.Shape) == 2 {
@@ -112,8 +113,7 @@ func (m *graphCompiler) startChain(i ref) *chain {
 // extendChain appends the only consumer of c's last value, if absorb accepts it.
 func (m *graphCompiler) extendChain(c *chain, absorb func(c *chain, next ref) bool) bool {
 	consumers := m.consumers[c.last()]
-	isPrivate := len(consumers) == 1 && c.last() != m.net.graph.result
-	if !isPrivate || m.chains[consumers[0]] != nil || !absorb(c, consumers[0]) {
+	if !m.isPrivate(c.last()) || m.chains[consumers[0]] != nil || !absorb(c, consumers[0]) {
 		return false
 	}
 	c.nodes = append(c.nodes, consumers[0])

@@ -9,7 +9,7 @@ import (
 )
 
 // This file has the steps that use the packed CPU kernels: those of the chains that graphchains.go finds, and those
-// of squeeze-and-excitation. Where a kernel does not accept the shapes, the step runs the graph's own operations.
+// of pooling, activations and squeeze-and-excitation. Where a kernel does not accept the shapes, the step runs the graph's own operations.
 
 // packing is the state of a graph that is compiled for the packed kernels.
 type packing struct {
@@ -43,16 +43,33 @@ func (m *graphCompiler) packedStep(i ref) step {
 		}
 	case "mul.Tensor":
 		return m.channelGateStep(i)
+	case "max_pool2d", "avg_pool2d":
+		return m.poolStep(i)
+	case "hardswish", "hardtanh", "relu6":
+		return m.normActivationStep(i)
+	case "flatten.using_ints":
+		return m.shuffleStep(i)
 	}
 	return nil
 }
 
-func (m *graphCompiler) chainStep(c *chain) step {
+// mergeSteps makes the step of the last node compute the others too. They must have no other consumers.
+func (m *graphCompiler) mergeSteps(nodes ...ref) {
 	var inputs []ref
-	for _, r := range c.nodes {
+	for _, r := range nodes {
 		inputs = append(inputs, collectRefs(any(m.net.graph.nodes[r].args))...)
+		m.net.steps[r], m.stepInputs[r] = nil, nil
 	}
-	m.stepInputs[c.last()] = slices.DeleteFunc(inputs, func(r ref) bool { return slices.Contains(c.nodes, r) })
+	m.stepInputs[nodes[len(nodes)-1]] = slices.DeleteFunc(inputs, func(r ref) bool { return slices.Contains(nodes, r) })
+}
+
+// isPrivate reports whether value r has exactly one use.
+func (m *graphCompiler) isPrivate(r ref) bool {
+	return len(m.consumers[r]) == 1 && r != m.net.graph.result
+}
+
+func (m *graphCompiler) chainStep(c *chain) step {
+	m.mergeSteps(c.nodes...)
 	unfused := m.unfusedStep(c.nodes)
 	return func(p *graphPass) torch.Tensor {
 		x, residual := p.tensor(c.input), torch.Tensor{}
@@ -145,6 +162,11 @@ func (m *graphCompiler) unfusedStep(nodes []ref) step {
 			steps[i] = m.atenStep(r)
 		}
 	}
+	return sequenceStep(nodes, steps)
+}
+
+// sequenceStep returns a step that runs the steps of nodes, each of which only the next one reads.
+func sequenceStep(nodes []ref, steps []step) step {
 	return func(p *graphPass) torch.Tensor {
 		y := steps[0](p)
 		for i, previous := range nodes[:len(nodes)-1] {
@@ -171,14 +193,66 @@ func (m *graphCompiler) spatialMeanStep(i ref, keepDims bool) step {
 	}
 }
 
-func (m *graphCompiler) channelGateStep(i ref) step {
+// poolStep returns the step of a pooling with a square window, or nil.
+func (m *graphCompiler) poolStep(i ref) step {
 	v, unfused := m.net.graph.nodes[i], m.atenStep(i)
+	window := m.maxPoolLayer(node{op: v.op, args: v.args[:min(len(v.args), 4)]})
+	dilation, isIsotropic := isotropicSize(v, 4, 1)
+	if hasDivisor := hasArgument(v, 6); window == nil || !isIsotropic || dilation != 1 || hasDivisor {
+		return nil
+	}
+	pooling := ops.Pooling{Kernel: window.kernel, Stride: window.stride, Padding: window.padding, Averages: v.op == "avg_pool2d"}
+	if pooling.Averages {
+		pooling.CeilMode, _ = argument[bool](v, 4)
+		pooling.CountsPadding = !hasArgument(v, 5) || v.args[5] == any(true)
+	} else {
+		pooling.CeilMode, _ = argument[bool](v, 5)
+	}
 	return func(p *graphPass) torch.Tensor {
-		a, b := p.tensor(v.args[0].(ref)), p.tensor(v.args[1].(ref))
-		if y, ok := p.ChannelGate(a, b); ok {
+		if y, ok := p.PackedPool(p.tensor(v.args[0].(ref)), pooling); ok {
 			return y
 		}
-		if y, ok := p.ChannelGate(b, a); ok {
+		return unfused(p)
+	}
+}
+
+// normActivationStep returns the step of a ReLU6 or hardswish that also computes the batch norm before it, or nil.
+func (m *graphCompiler) normActivationStep(i ref) step {
+	nodes := m.net.graph.nodes
+	norm, activation := nodes[i].args[0].(ref), activationOf(nodes[i])
+	l := m.batchNormLayer(norm)
+	if isFusable := l != nil && m.chains[norm] == nil && m.isPrivate(norm); !isFusable || activation == ops.ActivateNone {
+		return nil
+	}
+	unfused := sequenceStep([]ref{norm, i}, []step{m.net.steps[norm], m.atenStep(i)})
+	m.mergeSteps(norm, i)
+	return func(p *graphPass) torch.Tensor {
+		if y, ok := p.PackedBatchNorm(p.tensor(nodes[norm].args[0].(ref)), l.state(), activation, p.mode.Train && !l.frozen); ok {
+			return y
+		}
+		return unfused(p)
+	}
+}
+
+// isOnlySqueezedBefore reports whether maps are the result of a chain that only an earlier mean and the gate read.
+func (m *graphCompiler) isOnlySqueezedBefore(maps, gate ref) bool {
+	readers := m.consumers[maps]
+	if m.chains[maps] == nil || len(readers) != 2 || readers[1] != gate {
+		return false
+	}
+	op := m.net.graph.nodes[readers[0]].op
+	return op == "mean.dim" || op == "adaptive_avg_pool2d"
+}
+
+func (m *graphCompiler) channelGateStep(i ref) step {
+	v, unfused := m.net.graph.nodes[i], m.atenStep(i)
+	mayOverwriteA, mayOverwriteB := m.isOnlySqueezedBefore(v.args[0].(ref), i), m.isOnlySqueezedBefore(v.args[1].(ref), i)
+	return func(p *graphPass) torch.Tensor {
+		a, b := p.tensor(v.args[0].(ref)), p.tensor(v.args[1].(ref))
+		if y, ok := p.ChannelGate(a, b, mayOverwriteA); ok {
+			return y
+		}
+		if y, ok := p.ChannelGate(b, a, mayOverwriteB); ok {
 			return y
 		}
 		return unfused(p)

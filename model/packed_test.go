@@ -47,6 +47,11 @@ func (w *graphWriter) norm(x string) string {
 	return w.op("batch_norm", x, w.param(graphWidth), w.param(graphWidth), mean, variance, .1, .001)
 }
 
+func (w *graphWriter) shuffle(a, b string) string {
+	groups := w.op("unflatten.int", w.op("cat", []string{a, b}, 1), 1, []int{2, graphWidth})
+	return w.op("flatten.using_ints", w.op("transpose.int", groups, 1, 2), 1, 2)
+}
+
 // blockGraph returns a network of a stem, a block of maps [N 16 8 8], and a head.
 func blockGraph(t *testing.T, block func(w *graphWriter, x string) string) *model.Graph {
 	t.Helper()
@@ -109,7 +114,9 @@ func runPass(s *ops.Scope, m *model.Model, images torch.Tensor, train bool) pass
 	p, mode := pass{map[string][]float32{}, map[string]int{}}, model.Mode{Train: train, Keys: s.Keys(make([]uint64, images.Shape()[0]))}
 	if !train {
 		defer m.FreezeWeights()()
-		s.NoGrad(func() { m.Forward(s, images, mode) }) // packs the weights
+		s.NoGrad(func() { // also packs the weights
+			p.values["logits without autograd"] = ops.Values[float32](s, s.Contiguous(m.Forward(s, images, mode)))
+		})
 	}
 	costs, err := ops.Profile(func() error {
 		inputs := []torch.Tensor{s.Leaf(images)}
@@ -217,12 +224,34 @@ func TestGraphPassesKeepValuesAndGradients(t *testing.T) {
 			x = channelsLast(w, x)
 			return channelsFirst(w, w.op("add.Tensor", x, w.op("mul.Tensor", w.linear(x), w.param(graphWidth))))
 		}},
+		"pooling": {"max_pool2d avg_pool2d", func(w writer, x string) string {
+			one, two, three := []int{1, 1}, []int{2, 2}, []int{3, 3}
+			x = w.op("avg_pool2d", w.op("avg_pool2d", x, three, one, one), three, one, one, false, false)
+			return w.op("avg_pool2d", w.op("max_pool2d", x, three, two, []int{0, 0}, one, true), three, two, one, true)
+		}},
+		"gate of a convolution": {"mean", func(w writer, x string) string {
+			x = w.op("relu6", w.norm(w.conv(x, 1, 1)))
+			return w.op("mul.Tensor", x, w.op("mean.dim", x, []int{2, 3}, true))
+		}},
+		"channel shuffles": {"unflatten", func(w writer, x string) string {
+			halves := w.op("chunk", w.shuffle(w.conv(x, 1, 1), w.conv(x, 3, graphWidth)), 2, 1)
+			x = w.shuffle(w.op("item", halves, 0), w.op("relu", w.norm(w.conv(w.op("item", halves, 1), 1, 1))))
+			return w.op("conv2d", x, w.param(graphWidth, 2*graphWidth, 1, 1))
+		}},
 		// The passes must leave these alone.
 		"broadcast residual": {"", func(w writer, x string) string {
 			return w.op("relu", w.op("add.Tensor", w.norm(w.conv(x, 1, 1)), w.param(graphWidth, 1, 1)))
 		}},
 		"residual that broadcasts the layer": {"", func(w writer, x string) string {
 			return w.op("add.Tensor", w.conv(w.op("mean.dim", x, []int{-1, -2}, true), 1, 1), x)
+		}},
+		"dilated pooling and a divisor": {"", func(w writer, x string) string {
+			one, two := []int{1, 1}, []int{2, 2}
+			return w.op("avg_pool2d", w.op("max_pool2d", x, two, one, one, two), two, one, one, false, true, 3)
+		}},
+		"gated maps that are read again": {"", func(w writer, x string) string {
+			x = w.conv(x, 1, 1)
+			return w.op("sub.Tensor", w.op("mul.Tensor", x, w.op("mean.dim", x, []int{2, 3}, true)), x)
 		}},
 		"scaled residual": {"", func(w writer, x string) string { return w.op("add.Tensor", x, w.conv(x, 1, 1), .5) }},
 		"scale of the columns": {"", func(w writer, x string) string {
@@ -262,6 +291,32 @@ func TestGraphPassesKeepValuesAndGradients(t *testing.T) {
 					}
 				}
 			}
+		})
+	}
+}
+
+// A run must keep its rounding, so only prediction and attacks get these kernels.
+func TestKernelsThatRoundDifferentlyNeedFreeRounding(t *testing.T) {
+	for kernel, block := range map[string]func(w *graphWriter, x string) string{
+		"mp::packed_depthwise": func(w *graphWriter, x string) string { return w.op("relu", w.norm(w.conv(x, 3, 2))) },
+		"mp::interleave_channels": func(w *graphWriter, x string) string {
+			return w.op("narrow", w.shuffle(w.conv(x, 1, 1), w.conv(x, 1, 1)), 1, 3, graphWidth)
+		},
+	} {
+		t.Run(kernel, func(t *testing.T) {
+			g := blockGraph(t, block)
+			withPackedScope(t, func(s *ops.Scope) {
+				run := func(k ops.Kernels) pass {
+					return runPass(s, newRandomModel(t, s, "Net", model.Options{Graph: g, Kernels: k}), randomImages(s, 3, 3, 8), false)
+				}
+				for _, isFree := range []bool{false, true} {
+					got := run(ops.Kernels{PackedLayers: true, FreeRounding: isFree})
+					got.compare(t, fmt.Sprint("free rounding ", isFree), run(ops.Kernels{LibtorchLayers: true}), 2e-5)
+					if (got.calls[kernel] > 0) != isFree {
+						t.Errorf("free rounding %t: got %d calls", isFree, got.calls[kernel])
+					}
+				}
+			})
 		})
 	}
 }

@@ -75,7 +75,8 @@ func (s *Scope) BatchNormSiLU(x torch.Tensor, n Norm, training bool) torch.Tenso
 }
 
 // The activations that tryFusedNorm can apply, as values of mp_norm_rule.rectify and mp::fused::Activation; 0 means none.
-const activationReLU, activationSiLU = 1, 2
+// A GPU has only the first two.
+const activationReLU, activationSiLU, activationReLU6, activationHardswish = 1, 2, 3, 4
 
 // hasOneValuePerChannel reports whether a shape [N C H W] has exactly one value per channel.
 func hasOneValuePerChannel(shape []int64) bool {

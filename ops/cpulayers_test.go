@@ -56,7 +56,7 @@ func cpuLayers(s *Scope) []cpuLayer {
 		{"norm and SiLU", 0xb6b61e82, tensors{x, scale, bias}, func() torch.Tensor { return s.BatchNormSiLU(x, norm(), true) }},
 		{"packed ReLU", 0x16df6f8c, tensors{x, residual}, func() torch.Tensor { return packed(ActivateReLU) }},
 		{"packed GELU", 0x6243dcd0, tensors{x, w, bias, residual}, func() torch.Tensor { return packed(ActivateGELU) }},
-		{"gate", 0x6646cc4d, tensors{x, gate}, func() torch.Tensor { return result(s.ChannelGate(x, gate)) }},
+		{"gate", 0x6646cc4d, tensors{x, gate}, func() torch.Tensor { return result(s.ChannelGate(x, gate, true)) }},
 		{"Winograd 2 x 2", 0x54ac7a8d, tensors{x, bias}, func() torch.Tensor { return winograd(2) }},
 		{"Winograd 4 x 4", 0x69279909, tensors{x, bias}, func() torch.Tensor { return winograd(4) }},
 	}
@@ -72,6 +72,31 @@ func TestCPULayersMatchReleasedReferenceBitForBit(t *testing.T) {
 			}
 			if hash.Sum32() != l.checksum {
 				t.Errorf("%s: checksum %#08x, want %#08x", l.name, hash.Sum32(), l.checksum)
+			}
+		}
+	})
+}
+
+// Released runs applied libtorch's activation to the result of the batch norm.
+func TestPackedBatchNormMatchesSeparateActivationBitForBit(t *testing.T) {
+	const channels = 16 + 8 + 4 + 1
+	withPackedLayers(t, 2, func(s *Scope) {
+		for name, a := range map[string]Activation{"relu6": ActivateReLU6, "hardswish": ActivateHardswish} {
+			for _, kink := range []float64{-3, 0, 3, 6} {
+				for _, spread := range []float64{0, 4} { // without one, all values lie on the kink
+					x, zeros := s.Leaf(uniformTensor(s, 1, 3, channels, 7, 7)), func() torch.Tensor { return s.Zeros(Float32, channels) }
+					n := Norm{Weight: s.Leaf(s.Offset(zeros(), spread)), Bias: s.Leaf(s.Offset(zeros(), kink)), Mean: zeros(), Var: zeros()}
+					withGradients := func(y torch.Tensor) []torch.Tensor {
+						return append(s.Pullback(y, uniformTensor(s, 2, x.Shape()...), x, n.Weight, n.Bias), y)
+					}
+					y, _ := s.PackedBatchNorm(x, n, a, true)
+					want := withGradients(s.Call(name, s.BatchNorm(x, n, true)))
+					for i, got := range withGradients(y) {
+						if !haveEqualBits(s, got, want[i]) {
+							t.Errorf("%s within %g of %g: result %d differs", name, spread, kink, i)
+						}
+					}
+				}
 			}
 		}
 	})

@@ -27,6 +27,8 @@ type ConvGeometry struct {
 	// PackedDepthwise lets Conv2d compute a bfloat16 depthwise convolution with a PackedLayer, in float32. It gains
 	// nothing from bfloat16 instructions, and libtorch's backward pass is slow.
 	PackedDepthwise bool
+	// FreeRounding is Kernels.FreeRounding, for PackLayer.
+	FreeRounding bool
 }
 
 // Conv2d returns the cross-correlation of x [N Ci H W] with w [Co Ci/G Kh Kw], plus b [Co] if it is
@@ -149,7 +151,7 @@ func (s *Scope) MaxPool2d(x torch.Tensor, kernel, stride, padding int64) torch.T
 	if y, ok := s.tryFusedGPULayer("mp::fused_max_pool", x, kernel, stride, padding); ok {
 		return y
 	}
-	if y, ok := s.packedMaxPool2d(x, [3]int64{kernel, stride, padding}); ok {
+	if y, ok := s.PackedPool(x, Pooling{Kernel: kernel, Stride: stride, Padding: padding}); ok {
 		return y
 	}
 	return s.callGotorch("max_pool2d", []torch.Tensor{x}, func() torch.Tensor {

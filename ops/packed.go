@@ -46,7 +46,7 @@ func (s *Scope) PackLayer(w, b torch.Tensor, g ConvGeometry) *PackedLayer {
 	var layer *C.mp_packed_layer
 	message, inputs := s.errorBuffer(), []torch.Tensor{w, b}
 	status := C.mp_packed_layer_new(handle(w), handle(b), C.int64_t(max(g.Stride, 1)), C.int64_t(g.Padding), C.int64_t(max(g.Groups, 1)),
-		&layer, &message[0])
+		C.int32_t(boolToInt(g.FreeRounding)), &layer, &message[0])
 	runtime.KeepAlive(inputs)
 	if status != C.MP_OK {
 		s.Fail(statusError(status, "pack layer "+formatShapes(inputs), message))
@@ -95,14 +95,47 @@ func (s *Scope) packedDepthwiseConv2d(x, w, b torch.Tensor, g ConvGeometry) (y t
 	return y, ok
 }
 
-// packedMaxPool2d implements MaxPool2d with libtorch's bits, for the window {kernel, stride, padding}. ok is false if there is no kernel.
-func (s *Scope) packedMaxPool2d(x torch.Tensor, window [3]int64) (y torch.Tensor, ok bool) {
+// Pooling has the arguments of max_pool2d or avg_pool2d with a square window.
+type Pooling struct {
+	Kernel, Stride, Padding int64
+	CeilMode                bool
+	Averages                bool // avg_pool2d
+	CountsPadding           bool // its count_include_pad
+}
+
+// PackedPool pools x [N C H W] with libtorch's bits in both passes. ok is false if there is no kernel.
+func (s *Scope) PackedPool(x torch.Tensor, p Pooling) (y torch.Tensor, ok bool) {
 	if !s.CanUsePackedLayers(x) {
 		return torch.Tensor{}, false
 	}
-	return s.tryCustomOp("max pool", []torch.Tensor{x}, func(y *C.mp_tensor, message *C.char) C.int {
-		return C.mp_max_pool(handle(x), C.int64_t(window[0]), C.int64_t(window[1]), C.int64_t(window[2]), y, message)
+	pooling := C.mp_pooling{
+		kernel: C.int64_t(p.Kernel), stride: C.int64_t(p.Stride), padding: C.int64_t(p.Padding), ceil_mode: C.int32_t(boolToInt(p.CeilMode)),
+		averages: C.int32_t(boolToInt(p.Averages)), counts_padding: C.int32_t(boolToInt(p.CountsPadding)),
+	}
+	return s.tryCustomOp("pool", []torch.Tensor{x}, func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_pool(handle(x), pooling, y, message)
 	})
+}
+
+// InterleaveChannels returns maps [N 2C H W] with the channels of a and b [N C H W] in turn, as in ShuffleNet V2 (Ma et al., 2018).
+// ok is false unless both are slices of channels-last maps and CanUsePackedLayers holds.
+func (s *Scope) InterleaveChannels(a, b torch.Tensor) (y torch.Tensor, ok bool) {
+	if !s.CanUsePackedLayers(a) || !Defined(b) {
+		return torch.Tensor{}, false
+	}
+	return s.tryCustomOp("interleave channels", []torch.Tensor{a, b}, func(y *C.mp_tensor, message *C.char) C.int {
+		return C.mp_interleave_channels(handle(a), handle(b), y, message)
+	})
+}
+
+// PackedBatchNorm returns a(BatchNorm(x)) from one kernel, with the bits of the two operations. ok is false unless a is
+// ReLU6 or hardswish, and as for SpatialMean.
+func (s *Scope) PackedBatchNorm(x torch.Tensor, n Norm, a Activation, training bool) (y torch.Tensor, ok bool) {
+	activation, ok := map[Activation]C.int32_t{ActivateReLU6: activationReLU6, ActivateHardswish: activationHardswish}[a]
+	if !ok || !s.CanUsePackedLayers(x) {
+		return torch.Tensor{}, false
+	}
+	return s.tryFusedNorm(x, n, torch.Tensor{}, training, activation)
 }
 
 // SpatialMean returns the mean [N C 1 1] of each map of x [N C H W]. ok is false unless x is channels last and
@@ -117,12 +150,12 @@ func (s *Scope) SpatialMean(x torch.Tensor) (y torch.Tensor, ok bool) {
 }
 
 // ChannelGate returns x [N C H W] times gate [N C 1 1], as in squeeze-and-excitation (Hu et al., 2018). ok is false for other
-// shapes, and as for SpatialMean.
-func (s *Scope) ChannelGate(x, gate torch.Tensor) (y torch.Tensor, ok bool) {
+// shapes, and as for SpatialMean. With mayOverwrite, the result is stored in x unless a gradient is needed.
+func (s *Scope) ChannelGate(x, gate torch.Tensor, mayOverwrite bool) (y torch.Tensor, ok bool) {
 	if !s.CanUsePackedLayers(x) || !Defined(gate) {
 		return torch.Tensor{}, false
 	}
 	return s.tryCustomOp("channel gate", []torch.Tensor{x, gate}, func(y *C.mp_tensor, message *C.char) C.int {
-		return C.mp_channel_gate(handle(x), handle(gate), y, message)
+		return C.mp_channel_gate(handle(x), handle(gate), C.int32_t(boolToInt(mayOverwrite)), y, message)
 	})
 }

@@ -55,6 +55,11 @@ func drawPackedCase(seed uint64) packedCase {
 		if r.IntN(2) == 0 {
 			useWinograd()
 		}
+		if r.IntN(3) == 0 { // narrow groups
+			c.kernel, c.geometry = 3, ConvGeometry{Stride: pick(1, 2), Padding: pick(0, 1, 2), Groups: pick(3, 7, 8), FreeRounding: true}
+			c.in = c.geometry.Groups * pick(2, 4, 8)
+			c.out = c.in
+		}
 	}
 	c.height, c.width = max(c.height, c.kernel-2*c.geometry.Padding), max(c.width, c.kernel-2*c.geometry.Padding)
 	return c
@@ -313,7 +318,7 @@ func TestSqueezeAndExcitationMatchesLibtorch(t *testing.T) {
 				if d == Float64 {
 					mean = s.call("mean.dim", x, []int64{2, 3}, true)
 				}
-				y, gated := s.ChannelGate(x, s.Offset(mean, 1))
+				y, gated := s.ChannelGate(x, s.Offset(mean, 1), false)
 				if d == Float64 {
 					y = s.Mul(x, s.Offset(mean, 1))
 				}

@@ -126,7 +126,7 @@ func ServePredictions(ctx context.Context, h Host, text string, tasks io.Reader)
 		return err
 	}
 	defer session.Close()
-	ensemble, err := session.LoadEnsemble(ctx, eval.Inference{Batch: spec.Batch, Conv: job.ConvLibrary, Precision: spec.precision()})
+	ensemble, err := session.LoadEnsemble(ctx, eval.Inference{Batch: spec.Batch, Conv: job.ConvLibrary, Precision: spec.precision(), FreeRounding: true})
 	if err != nil {
 		return err
 	}

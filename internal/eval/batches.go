@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -55,7 +56,7 @@ func (s *Session) Read(ctx context.Context, images []Image) (Batch, []error, err
 		}
 		b.Images = append(b.Images, m)
 		for k := range transforms {
-			b.Pixels[k] = append(b.Pixels[k], pixels[i][k]...)
+			b.Pixels[k] = append(slices.Grow(b.Pixels[k], (len(images)-i)*len(pixels[i][k])), pixels[i][k]...)
 		}
 	}
 	return b, unreadable, nil
@@ -81,7 +82,10 @@ func (s *Session) Batches(ctx context.Context, size int, visit func(Batch) error
 				}
 				remaining, unreadable, b.Images = remaining[n:], append(unreadable, failed...), append(b.Images, more.Images...)
 				for k, pixels := range more.Pixels {
-					b.Pixels[k] = append(b.Pixels[k], pixels...)
+					if b.Pixels[k] != nil {
+						pixels = append(b.Pixels[k], pixels...)
+					}
+					b.Pixels[k] = pixels
 				}
 			}
 			if len(b.Images) == 0 {

@@ -83,6 +83,8 @@ type Inference struct {
 	Conv      string // convolution kernels: job.ConvLibrary for libtorch's, or job.ConvOwn for mp's
 	Precision string // job.FP32, TF32, BF16 or FP16; empty: as in each network's validation
 	Mirror    bool   // average the logits over the image and its mirror image
+
+	FreeRounding bool // the logits need not have the bits of a run's validation
 }
 
 // Ensemble predicts with the mean of its networks' probabilities. An ensemble of one network
@@ -98,10 +100,14 @@ type Ensemble struct {
 
 // LoadEnsemble loads the networks for inference. The caller must close the result.
 func (s *Session) LoadEnsemble(ctx context.Context, c Inference) (*Ensemble, error) {
+	purpose := network.ForEvaluation
+	if c.FreeRounding {
+		purpose = network.ForPrediction
+	}
 	models, err := s.LoadModels(ctx, func(n Network) model.Options {
 		spec, _ := n.Job()
 		spec.Conv = c.Conv
-		return model.Options{ChannelsLast: true, Kernels: network.SelectKernels(spec, network.ForEvaluation)}
+		return model.Options{ChannelsLast: true, Kernels: network.SelectKernels(spec, purpose)}
 	})
 	return &Ensemble{Models: models, networks: s.Networks, inference: c}, err
 }
@@ -186,7 +192,17 @@ func normalisedInput(s *ops.Scope, rgb []byte, in input.Spec) torch.Tensor {
 		return ops.From(s, slices.Repeat(v[:channels], in.Size), size*channels)
 	}
 	images := int64(len(rgb)) / (3 * size * size)
-	x := s.To(ops.From(s, measure.SelectChannels(rgb, in.Channels), images*size, size*channels), ops.Float32)
-	x = s.Mul(s.Sub(x, perRow(mean)), perRow(scale))
+	rows, means, scales := images*size, perRow(mean), perRow(scale)
+	bytes := ops.From(s, measure.SelectChannels(rgb, in.Channels), rows, size*channels)
+	x, band := s.Call("empty_like", bytes, ops.Float32), rows
+	if s.Device().IsCPU() {
+		const cachedElements = 64 << 10 // per thread
+		band = max(cachedElements*int64(s.Device().Threads())/(size*channels), 1)
+	}
+	for first := int64(0); first < rows; first += band {
+		count := min(band, rows-first)
+		part := s.Call("copy_", s.Narrow(x, 0, first, count), s.Narrow(bytes, 0, first, count))
+		s.Call("mul_.Tensor", s.Call("sub_.Tensor", part, means), scales)
+	}
 	return s.Permute(s.Reshape(x, images, size, size, channels), 0, 3, 1, 2)
 }

@@ -13,6 +13,7 @@ const (
 	ForTraining    Purpose = iota // including the run's validation and its attacks
 	ForTeacher                    // the job is the student's
 	ForEvaluation                 // reproduces a run's validation bit for bit
+	ForPrediction                 // like ForEvaluation, but may round differently
 	ForAttack                     // of a stored network
 	ForExplanation                // of a stored network
 )
@@ -39,14 +40,15 @@ func SelectKernels(spec job.Spec, purpose Purpose) ops.Kernels {
 	case ForTeacher: // ignores --conv own and --layers library
 		k.OwnConv = false
 		k.LibtorchLayers = false
-	case ForEvaluation:
+	case ForEvaluation, ForPrediction:
 		if spec.Layers == "" { // no run's validation to reproduce
 			k.LibtorchLayers = false
 			k.PackedLayers = true
 			k.TunedGPULayers = true
 		}
+		k.FreeRounding = purpose == ForPrediction
 	case ForAttack: // the same CPU kernels, however the network was trained
-		k = ops.Kernels{PackedLayers: true, FusedGPULayers: k.FusedGPULayers, TunedGPULayers: k.TunedGPULayers}
+		k = ops.Kernels{PackedLayers: true, FreeRounding: true, FusedGPULayers: k.FusedGPULayers, TunedGPULayers: k.TunedGPULayers}
 	case ForExplanation:
 		k = ops.Kernels{}
 	}

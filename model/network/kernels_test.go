@@ -38,6 +38,8 @@ func TestSelectKernelsKeepsReleasedChoices(t *testing.T) {
 		{"fused", "library", "tuned", tunedGPU, tunedGPU, tunedGPU, fastest},
 	} {
 		spec := job.Spec{Layers: c.layers, Conv: c.conv, GPULayers: c.gpuLayers}
+		prediction := c.evaluation
+		prediction.FreeRounding, c.attack.FreeRounding = true, true
 		for _, use := range []struct {
 			name    string
 			purpose network.Purpose
@@ -46,6 +48,7 @@ func TestSelectKernelsKeepsReleasedChoices(t *testing.T) {
 			{"training", network.ForTraining, c.training},
 			{"teacher", network.ForTeacher, c.teacher},
 			{"evaluation", network.ForEvaluation, c.evaluation},
+			{"prediction", network.ForPrediction, prediction},
 			{"attack", network.ForAttack, c.attack},
 			{"explanation", network.ForExplanation, fused},
 		} {

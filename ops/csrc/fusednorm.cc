@@ -6,7 +6,7 @@
 //   dbias = sum g,  dweight = sum g (x - mean) / sigma
 //   dx = scale (g - mean of g - (x - mean) mean of g (x - mean) / sigma^2);  of running statistics dx = scale g
 //
-// With SiLU, y = v s and g = dy s (1 + v (1 - s)), where s = sigmoid(v).
+// With SiLU, y = v s and g = dy s (1 + v (1 - s)), where s = sigmoid(v). ReLU6 and hardswish round as libtorch's do.
 //
 // Rows m are all pixels of all samples. They are cut into blocks whose size depends on C alone; a block's sums are float32,
 // the blocks' sums are added up in float64 in their order, so no bit depends on the number of threads. Without fused
@@ -115,7 +115,7 @@ void prepare(const at::Tensor &x, const mp_norm_rule &r, const Channels &a) {
 BackwardNode::Tensors backward(BackwardNode &node, const at::Tensor &dy, Tail tail, bool training) {
   constexpr auto kFormat = at::MemoryFormat::ChannelsLast;
   const at::Tensor x = node.saved(0), constants = node.saved(1), y = node.saved(2);
-  const bool has_residual = tail == Tail::residual_relu, stores_g = has_residual || tail == Tail::silu;
+  const bool has_residual = tail == Tail::residual_relu, stores_g = tail != Tail::none && tail != Tail::relu;
   const bool of_x = node.needs_gradient(0), summed = node.needs_gradient(1) || node.needs_gradient(2) || (of_x && training);
   const Shape s(x);
   const Channels a = channels_of(constants);
@@ -154,7 +154,7 @@ BackwardNode::Tensors backward(BackwardNode &node, const at::Tensor &dy, Tail ta
 at::Tensor forward(const at::Tensor &x, const at::Tensor &residual, const mp_norm_rule &r) {
   RECORD_FUNCTION("mp::fused_norm", c10::ArrayRef<const c10::IValue>{});
   const Shape s(x);
-  const Tail tail = residual.defined() ? Tail::residual_relu : r.rectify == 2 ? Tail::silu : r.rectify ? Tail::relu : Tail::none;
+  const Tail tail = residual.defined() ? Tail::residual_relu : static_cast<Tail>(r.rectify);
   const at::Tensor constants = at::empty({4, s.c}, at::kFloat), y = at::empty_like(x);
   const Channels a = channels_of(constants);
   prepare(x, r, a);

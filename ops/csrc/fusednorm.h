@@ -12,7 +12,7 @@ typedef struct {
   mp_tensor weight, bias, mean, variance;
   double momentum, eps;
   int32_t training;  // use the batch's statistics and move the running ones, else use the running ones
-  int32_t rectify;   // activation: 0 none, 1 ReLU, 2 SiLU (not with a residual)
+  int32_t rectify;   // activation: 0 none, 1 ReLU, 2 SiLU, 3 ReLU6, 4 hardswish; only ReLU with a residual
 } mp_norm_rule;
 
 // y (new) = the norm of x [N C H W], plus residual (as x; may be null) where rectify is set, rectified where that is asked

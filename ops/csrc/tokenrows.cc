@@ -2,6 +2,8 @@
 
 #include <immintrin.h>
 
+#include "dispatch.h"
+
 #pragma GCC target("avx2,fma")
 
 namespace mp::rows {
@@ -58,6 +60,32 @@ inline V exponential(V x) {
   return _mm256_andnot_ps(_mm256_cmp_ps(x, all(-60), _CMP_LT_OQ), series * power);
 }
 
+#pragma GCC push_options
+#pragma GCC target("avx512f,avx512dq")
+
+// softmax with the same bits, for AVX-512. The masked intrinsics avoid false warnings of g++ 12.
+void wide_softmax(float *x, int64_t n, float scale) {
+  const auto lanes = [=](int64_t i) { return static_cast<__mmask16>(i + 16 <= n ? 0xffff : (1U << (n - i)) - 1); };
+  __m512 maxima = _mm512_set1_ps(x[0]);
+  for (int64_t i = 0; i < n; i += 16) maxima = _mm512_mask_max_ps(maxima, lanes(i), maxima, _mm512_maskz_loadu_ps(lanes(i), x + i));
+  const float most = largest(_mm256_max_ps(_mm512_extractf32x8_ps(maxima, 0), _mm512_extractf32x8_ps(maxima, 1)))[0];
+  V sum = {};
+  for (int64_t i = 0; i < n; i += 16) {
+    const __m512 v = (_mm512_maskz_loadu_ps(lanes(i), x + i) - most) * scale;
+    const __m512 power = _mm512_maskz_roundscale_ps(0xffff, v * 1.44269504f, _MM_FROUND_TO_NEAREST_INT | _MM_FROUND_NO_EXC);
+    const __m512 r = v - power * 0.693359375f + power * 2.12194440e-4f, r2 = r * r;
+    const __m512 high = (r * (1.f / 5040) + 1.f / 720) * r2 + (r * (1.f / 120) + 1.f / 24);
+    const __m512 series = (high * r2 + (r * (1.f / 6) + .5f)) * r2 + r + 1.f;
+    const __m512 e = _mm512_maskz_scalef_ps(_mm512_mask_cmp_ps_mask(lanes(i), v, _mm512_set1_ps(-60), _CMP_NLT_UQ), series, power);
+    _mm512_mask_storeu_ps(x + i, lanes(i), e);
+    sum = sum + _mm512_extractf32x8_ps(e, 0) + _mm512_extractf32x8_ps(e, 1);
+  }
+  const float inverse = 1.f / total(sum)[0];
+  for (int64_t i = 0; i < n; i += 16) _mm512_mask_storeu_ps(x + i, lanes(i), _mm512_maskz_loadu_ps(lanes(i), x + i) * inverse);
+}
+
+#pragma GCC pop_options
+
 }  // namespace
 
 void add(const float *x, int64_t n, float *y) {
@@ -87,6 +115,7 @@ void gelu(float *x, int64_t n, float *slope) {
 }
 
 void softmax(float *x, int64_t n, float scale) {
+  if (may_use_avx512()) return wide_softmax(x, n, scale);
   V most = all(x[0]), sum = {};
   each(n, [&](auto i) { most = _mm256_max_ps(most, i.inside(i.load(x), most)); });
   most = largest(most);

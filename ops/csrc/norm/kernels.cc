@@ -46,6 +46,10 @@ void for_each_group(int64_t channels, F f) {
   int64_t i = 0;
   for (; i + kGroup * kLanes<Wide> <= channels; i += kGroup * kLanes<Wide>) f.template operator()<Wide, kGroup>(i);
   for (; kGroup > 1 && i + kLanes<Wide> <= channels; i += kLanes<Wide>) f.template operator()<Wide, 1>(i);
+#ifdef __AVX512F__
+  using Eight = float __attribute__((vector_size(32)));
+  if (i + kLanes<Eight> <= channels) f.template operator()<Eight, 1>(i), i += kLanes<Eight>;
+#endif
   for (; i + kLanes<Four> <= channels; i += kLanes<Four>) f.template operator()<Four, 1>(i);
   for (; i < channels; i++) f.template operator()<float, 1>(i);
 }
@@ -76,6 +80,12 @@ V scale_and_shift(V x, Channels c, int64_t channel) {
 template <class V>
 V mask(V dy, V v) {
   return v <= 0 ? V{} : dy;
+}
+
+template <class V>
+V relu6(V v) {
+  v = v < 0 ? V{} : v;
+  return v > 6.F ? V{} + 6.F : v;
 }
 
 // 1 / (1 + e^-v), with e^x = 2^n e^r and Taylor's series of e^r. |v| counts as 60 at most, so that later products are not subnormal.
@@ -133,33 +143,43 @@ void for_each_partial(const Partials &p, int64_t first, int64_t last, F f) {
 }
 
 [[gnu::flatten]] void normalize(Block b, Tail tail, Channels c, const float *x, const float *residual, float *y) {
+  const int64_t ahead = b.upcoming - b.offset;
   const auto run = [&](auto finish) {
-    for_each_vector(b, [&]<class V>(int64_t at, int64_t i) { store(y + at, finish(scale_and_shift(load<V>(x + at), c, i), at)); });
+    for_each_vector(b, [&]<class V>(int64_t at, int64_t i) {
+      prefetch(x + at + ahead), prefetch(y + at + ahead);
+      store(y + at, finish(scale_and_shift(load<V>(x + at), c, i), at));
+    });
   };
   const auto relu = []<class V>(V v, int64_t) { return v < 0 ? V{} : v; };
-  const int64_t ahead = b.upcoming - b.offset;
   switch (tail) {
     case Tail::none: return run([](auto v, int64_t) { return v; });
     case Tail::relu: return run(relu);
     case Tail::residual_relu: return run([&]<class V>(V v, int64_t at) { return relu(v + load<V>(residual + at), at); });
-    case Tail::silu:
-      return run([&](auto v, int64_t at) {
-        prefetch(x + at + ahead), prefetch(y + at + ahead);
-        return v * sigmoid(v);
-      });
+    case Tail::silu: return run([](auto v, int64_t) { return v * sigmoid(v); });
+    case Tail::relu6: return run([](auto v, int64_t) { return relu6(v); });
+    case Tail::hardswish: return run([](auto v, int64_t) { return v * relu6(v + 3.F) / 6.F; });
   }
 }
 
 [[gnu::flatten]] void activation_gradient(Block b, Tail tail, Channels c, const float *saved, const float *dy, float *g) {
-  if (tail == Tail::residual_relu) {
-    return for_each_vector(b, [&]<class V>(int64_t at, int64_t) { store(g + at, mask(load<V>(dy + at), load<V>(saved + at))); });
-  }
   const int64_t ahead = b.upcoming - b.offset;
-  for_each_vector(b, [&]<class V>(int64_t at, int64_t i) {
-    prefetch(saved + at + ahead), prefetch(dy + at + ahead);
-    const V v = scale_and_shift(load<V>(saved + at), c, i), s = sigmoid(v);
-    store(g + at, load<V>(dy + at) * s * (1.F + v * (1.F - s)));
-  });
+  const auto run = [&](auto pull_back) {
+    for_each_vector(b, [&]<class V>(int64_t at, int64_t i) {
+      prefetch(saved + at + ahead), prefetch(dy + at + ahead);
+      const V v = load<V>(saved + at);
+      store(g + at, pull_back(load<V>(dy + at), tail == Tail::residual_relu ? v : scale_and_shift(v, c, i)));
+    });
+  };
+  switch (tail) {
+    case Tail::silu:
+      return run([](auto d, auto v) {
+        const auto s = sigmoid(v);
+        return d * s * (1.F + v * (1.F - s));
+      });
+    case Tail::relu6: return run([]<class V>(V d, V v) { return v < 6.F ? mask(d, v) : V{}; });
+    case Tail::hardswish: return run([]<class V>(V d, V v) { return v <= -3.F ? V{} : v < 3.F ? d * (v / 3.F + .5F) : d; });
+    default: return run([](auto d, auto v) { return mask(d, v); });
+  }
 }
 
 template <bool kMasks>
@@ -190,7 +210,10 @@ void sum_gradients(Block b, Tail tail, Channels c, const float *x, const float *
 
 template <bool kMasks, bool kTraining>
 [[gnu::flatten]] void input_gradient_as(Block b, Channels c, Means means, const float *x, const float *g, float *dx) {
+  const int64_t ahead = b.upcoming - b.offset;
   for_each_vector(b, [&]<class V>(int64_t at, int64_t i) {
+    prefetch(g + at + ahead);
+    if (kMasks || kTraining) prefetch(x + at + ahead);
     V d = load<V>(g + at);
     if (kMasks) d = mask(d, scale_and_shift(load<V>(x + at), c, i));
     if (kTraining) d -= load<V>(means.level + i) + (load<V>(x + at) - load<V>(c.mean + i)) * load<V>(means.ratio + i);

@@ -6,8 +6,8 @@
 
 namespace mp::norm {
 
-// What follows the norm.
-enum class Tail { none, relu, residual_relu, silu };
+// What follows the norm. All but the last are the values of mp_norm_rule.rectify.
+enum class Tail { none, relu, silu, relu6, hardswish, residual_relu };
 
 // Constants of the channels, each [C].
 struct Channels {
@@ -38,7 +38,7 @@ struct Kernels {
   void (*combine_statistics)(const Partials &, int64_t first, int64_t last, double *mean, double *variance);
   void (*normalize)(Block, Tail, Channels, const float *x, const float *residual, float *y);
 
-  // g = the gradient before the activation. saved is y for Tail::residual_relu, and x for Tail::silu. g may be dy.
+  // g = the gradient before the activation. saved is y for Tail::residual_relu, and otherwise x. g may be dy.
   void (*activation_gradient)(Block, Tail, Channels, const float *saved, const float *dy, float *g);
   // sums [2 C] = those of g, and of g (x - mean). With Tail::relu, this kernel and input_gradient take dy for g.
   void (*sum_gradients)(Block, Tail, Channels, const float *x, const float *g, float *sums);

@@ -63,7 +63,9 @@ inline LaneBits *slope_bits(const Output &of, int64_t row, int64_t column) {
 
 template <Activation A, bool kStoresSlopes>
 void finish_as(const Output &out, Block block) {
-  if (!has_binary_slope(A) && block.columns == out.channels) block = {block.row, 1, 0, block.rows * block.columns};  // one long row
+  const bool pads_rows = kStoresSlopes && has_binary_slope(A) && out.channels % kPanel != 0;
+  const int64_t next_block = block.rows * out.channels;
+  if (!pads_rows && block.columns == out.channels) block = {block.row, 1, 0, block.rows * block.columns};  // one long row
   for (int64_t row = block.row; row < block.row + block.rows; row++) {
     const int64_t offset = row * out.channels + block.column;
     float *const y = out.y + offset;
@@ -72,6 +74,7 @@ void finish_as(const Output &out, Block block) {
     float *const slopes = kStoresSlopes && !has_binary_slope(A) ? static_cast<float *>(out.slopes) + offset : nullptr;
     const auto read = [&](auto lanes) MP_ALWAYS_INLINE { return residual ? lanes.load(y) + lanes.load(residual) : lanes.load(y); };
     const auto write = [&](auto lanes, [[maybe_unused]] Vector v, Activated result) MP_ALWAYS_INLINE {
+      prefetch(y + next_block + lanes.at);  // memory is idle during an activation
       lanes.store(y, result.value);
       if constexpr (!kStoresSlopes) {
         return;
@@ -80,6 +83,7 @@ void finish_as(const Output &out, Block block) {
       } else if constexpr (A == Activation::relu6) {
         *bits++ = at_most(v, broadcast(0)) | at_most(broadcast(6), v);
       } else {
+        prefetch(slopes + next_block + lanes.at);
         lanes.store(slopes, result.slope);
       }
     };
@@ -126,13 +130,16 @@ inline void apply_slopes(const Output &of, const float *dy, Range rows, float *g
   if (!has_binary_slope(of.activation)) {
     const int64_t offset = rows.first * channels;
     const float *const slopes = static_cast<const float *>(of.slopes) + offset;
-    for_each_vector((rows.last - rows.first) * channels,
-                    [&](auto lanes) MP_ALWAYS_INLINE { lanes.store(g + offset, lanes.load(dy + offset) * lanes.load(slopes)); });
+    for_each_vector((rows.last - rows.first) * channels, [&](auto lanes) MP_ALWAYS_INLINE {
+      prefetch(dy + offset + lanes.at + kStreamAhead), prefetch(slopes + lanes.at + kStreamAhead);
+      lanes.store(g + offset, lanes.load(dy + offset) * lanes.load(slopes));
+    });
     return;
   }
   for (int64_t row = rows.first; row < rows.last; row++) {
     const LaneBits *bits = slope_bits(of, row, 0);
     for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+      prefetch(dy + row * channels + lanes.at + kStreamAhead);
       lanes.store(g + row * channels, zero_lanes(lanes.load(dy + row * channels), *bits++));
     });
   }

@@ -124,12 +124,12 @@ void sum_all_rows(const float *a, int64_t rows, int64_t channels, float *sums, c
 bool Convolution::supports(const Geometry &g, bool weight_gradient) {
   if (!find_kernels()) return false;
   if (g.is_depthwise()) return has_depthwise_kernel(g.kernel, g.stride);
-  return weight_gradient ? g.groups == 1 : count_merged_groups(g) > 0;
+  return weight_gradient ? g.groups == 1 : g.has_narrow_groups() || count_merged_groups(g) > 0;
 }
 
 Convolution::Convolution(const Geometry &g, const float *weights, const float *bias)
     : geometry_(g),
-      groups_(g.is_depthwise() ? g.groups : g.groups / std::max<int64_t>(count_merged_groups(g), 1)),
+      groups_(g.uses_depthwise_kernels() ? g.groups : g.groups / std::max<int64_t>(count_merged_groups(g), 1)),
       group_in_(g.in / groups_),
       group_out_(g.out / groups_),
       weights_(weights) {
@@ -141,14 +141,14 @@ Convolution::Convolution(const Geometry &g, const float *weights, const float *b
 Shape Convolution::shape_for(int64_t images, int64_t height, int64_t width) const {
   const Geometry &g = geometry_;
   const auto out_size = [&](int64_t size) { return (size + 2 * g.padding - g.kernel + g.stride) / g.stride; };
-  return {images, height, width, g.in, out_size(height), out_size(width), g.out, g.kernel, g.stride, g.padding};
+  return {images, height, width, g.in, out_size(height), out_size(width), g.out, g.kernel, g.stride, g.padding, g.has_narrow_groups() ? group_in_ : 1};
 }
 
 void Convolution::forward(const Shape &s, const float *x, const Output &out) {
   const float *const bias = bias_.data();
-  if (geometry_.is_depthwise()) {
+  if (geometry_.uses_depthwise_kernels()) {
     const float *const taps = packed(kTaps);
-    return balance(s.images * s.out_height, 8 * s.out_width * s.out, 1, [&](Range rows) { kernels().depthwise(s, x, taps, bias, rows, out); });
+    return balance(s.images * s.out_height, 8 * s.out_width * s.out * s.group_width, 1, [&](Range rows) { kernels().depthwise(s, x, taps, bias, rows, out); });
   }
   if (suits_winograd(s)) return run_winograd(s, x, packed(kWinogradForward), bias, out);
   const float *const panels = packed(kForward);
@@ -167,9 +167,10 @@ void Convolution::forward(const Shape &s, const float *x, const Output &out) {
 }
 
 void Convolution::input_gradient(const Shape &s, const float *dy, float *dx) {
-  if (geometry_.is_depthwise()) {
-    const float *const taps = packed(kTaps);
-    return balance(s.images * s.height, 8 * s.width * s.in, 1, [&](Range rows) { kernels().depthwise_input_gradient(s, dy, taps, rows, dx); });
+  if (geometry_.uses_depthwise_kernels()) {
+    const float *const taps = packed(geometry_.is_depthwise() ? kTaps : kBackwardTaps);
+    return balance(s.images * s.height, 8 * s.width * s.in * s.group_width, 1,
+                   [&](Range rows) { kernels().depthwise_input_gradient(s, dy, taps, rows, dx); });
   }
   if (suits_winograd(s)) {
     Shape reversed = s;
@@ -286,7 +287,8 @@ const float *Convolution::packed(Layout layout) {
   Buffer &buffer = packed_[layout];
   if (buffer.data()) return buffer.data();
   const bool is_winograd = layout == kWinogradForward || layout == kWinogradBackward;
-  buffer = layout == kTaps ? pack_taps() : is_winograd ? pack_points(layout == kWinogradBackward) : pack_panels(layout == kBackward);
+  const bool is_taps = layout == kTaps || layout == kBackwardTaps;
+  buffer = is_taps ? pack_taps(layout == kBackwardTaps) : is_winograd ? pack_points(layout == kWinogradBackward) : pack_panels(layout == kBackward);
   return buffer.data();
 }
 
@@ -350,11 +352,14 @@ Buffer Convolution::pack_points(bool backward) const {
   return buffer;
 }
 
-Buffer Convolution::pack_taps() const {
+Buffer Convolution::pack_taps(bool backward) const {
   const int64_t taps = geometry_.kernel * geometry_.kernel, padded = pad_to_panel(geometry_.in);
-  Buffer buffer = Buffer::zeros(taps * padded);
+  Buffer buffer = Buffer::zeros(group_in_ * taps * padded);
   for (int64_t channel = 0; channel < geometry_.in; channel++) {
-    for (int64_t tap = 0; tap < taps; tap++) buffer.data()[tap * padded + channel] = weights_[channel * taps + tap];
+    for (int64_t member = 0; member < group_in_; member++) {
+      const int64_t source = channel ^ member, output = backward ? source : channel, input = (backward ? channel : source) & (group_in_ - 1);
+      for (int64_t tap = 0; tap < taps; tap++) buffer.data()[(member * taps + tap) * padded + channel] = weights_[(output * taps + tap) * group_in_ + input];
+    }
   }
   return buffer;
 }

@@ -26,8 +26,11 @@ class Buffer {
 struct Geometry {
   int64_t in, out, kernel, stride, padding, groups;
   int64_t tile = 0;  // 2 or 4 requires Winograd's algorithm with such tiles; 0 leaves the choice to the convolution
+  bool free_rounding = false;  // see ops.Kernels.FreeRounding
 
   bool is_depthwise() const { return groups > 1 && groups == in && groups == out; }
+  bool has_narrow_groups() const { return free_rounding && groups > 1 && in == out && has_narrow_group_kernel(kernel, stride, in / groups); }
+  bool uses_depthwise_kernels() const { return is_depthwise() || has_narrow_groups(); }
   bool is_pointwise() const { return kernel == 1 && stride == 1 && padding == 0 && groups == 1; }
 };
 
@@ -50,12 +53,12 @@ class Convolution {
   void free_packed() { packed_ = {}; }
 
  private:
-  enum Layout { kForward, kBackward, kWinogradForward, kWinogradBackward, kTaps, kLayouts };
+  enum Layout { kForward, kBackward, kWinogradForward, kWinogradBackward, kTaps, kBackwardTaps, kLayouts };
 
   const float *packed(Layout);
   Buffer pack_panels(bool backward) const;
   Buffer pack_points(bool backward) const;
-  Buffer pack_taps() const;
+  Buffer pack_taps(bool backward) const;
   void pack_tap(int64_t group, int64_t tap, bool backward, int64_t column, float *to) const;
 
   int64_t winograd_tile() const;

@@ -1,5 +1,6 @@
 // Depthwise convolutions. Each kernel keeps a run of pixels and one row of taps in registers, for one vector of channels, so that
-// it loads every other pixel once per row of taps. K is the kernel size, and S the stride.
+// it loads every other pixel once per row of taps. K is the kernel size, and S the stride. The processor does not prefetch for such a walk,
+// so each kernel prefetches the next rows.
 #pragma once
 
 #include <algorithm>
@@ -20,16 +21,38 @@ inline uint32_t columns_inside(int64_t first, int64_t width) {
 // The rows of taps that meet the image, for the patch that starts at row top.
 inline Range tap_rows(const Shape &s, int64_t top) { return {std::max<int64_t>(-top, 0), std::min(s.kernel, s.height - top)}; }
 
-template <int K, int S>
+// Lanes whose channels are permuted on loading.
+template <class Lanes>
+struct PermutedVector {
+  Lanes lanes;
+  Integers indices;
+  Vector load(const float *row) const { return permute(lanes.load(row), indices); }
+};
+
+template <int K, int S, bool kGrouped = false>
 struct Depthwise {
   static constexpr int kSpan = (kRun - 1) * S + K;  // input pixels under a run
+
+  // Calls f(source lanes, taps, row) for some rows, and for each channel of a group.
+  template <class Lanes, class F>
+  MP_ALWAYS_INLINE static void for_each_source(const Shape &s, Lanes lanes, const float *taps, Range rows, F f) {
+    if constexpr (kGrouped) {
+      for (int64_t member = 0; member < s.group_width; member++, taps += pad_to_panel(s.in) * K * K) {
+        const PermutedVector<Lanes> source{lanes, flip_lane_indices(member)};
+        for (int64_t r = rows.first; r < rows.last; r++) f(source, taps + lanes.at, r);
+      }
+    } else {
+      for (int64_t r = rows.first; r < rows.last; r++) f(lanes, taps + lanes.at, r);
+    }
+  }
 
   // Calls f(input, pixel of the run, column of the tap) for each product of a run with a row of taps.
   template <class Lanes, class F>
   MP_ALWAYS_INLINE static void for_each_product(Lanes lanes, const float *x, int64_t channels, uint32_t inside, F f) {
     MP_UNROLL_ALL
     for (int i = 0; i < kSpan; i++, x += channels) {
-      if (!(inside >> i & 1U)) continue;
+      asm("" : "+r"(x));  // or g++ keeps all offsets on the stack
+      if (!(inside >> i & 1U)) [[unlikely]] continue;
       const Vector input = lanes.load(x);
       MP_UNROLL_ALL
       for (int tap = 0; tap < K; tap++) {
@@ -43,21 +66,24 @@ struct Depthwise {
     for (int64_t row = rows.first; row < rows.last; row++) {
       const int64_t top = row % s.out_height * S - s.padding;
       const Range met = tap_rows(s, top);
+      const float *const top_row = x + (row / s.out_height * s.height + top) * row_size;
       for (int64_t column = 0; column < s.out_width; column += kRun) {
         const int64_t left = column * S - s.padding, count = std::min<int64_t>(kRun, s.out_width - column), pixel = row * s.out_width + column;
         const uint32_t inside = columns_inside(left, s.width);
-        const float *const patch = x + (row / s.out_height * s.height + top) * row_size + left * channels;
+        const float *const patch = top_row + left * channels;
         float *const y = out.y + pixel * channels;
+        const float *next_x = top_row + K * row_size + column * S * S * channels, *next_y = y + s.out_width * channels;
         for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+          prefetch_vectors<kRun * S * S>(next_x), prefetch_vectors<kRun>(next_y);
           Vector sums[kRun], weights[K];
           MP_UNROLL_ALL
           for (Vector &sum : sums) sum = bias ? load(bias + lanes.at) : broadcast(0);
-          for (int64_t r = met.first; r < met.last; r++) {
+          for_each_source(s, lanes, taps, met, [&](auto source, const float *own_taps, int64_t r) MP_ALWAYS_INLINE {
             MP_UNROLL_ALL
-            for (int tap = 0; tap < K; tap++) weights[tap] = load(taps + (r * K + tap) * padded + lanes.at);
-            for_each_product(lanes, patch + r * row_size, channels, inside,
+            for (int tap = 0; tap < K; tap++) weights[tap] = load(own_taps + (r * K + tap) * padded);
+            for_each_product(source, patch + r * row_size, channels, inside,
                              [&](Vector input, int i, int tap) MP_ALWAYS_INLINE { add_product(sums[i], input, weights[tap]); });
-          }
+          });
           MP_UNROLL_ALL
           for (int i = 0; i < kRun; i++) {
             if (i < count) lanes.store(y + i * channels, sums[i]);
@@ -74,31 +100,34 @@ struct Depthwise {
     for (int64_t row = rows.first; row < rows.last; row++) {
       const int64_t padded_row = row % s.height + s.padding;
       const Range sources{std::max<int64_t>(padded_row - K + S, 0) / S, std::min(padded_row / S + 1, s.out_height)};
+      const float *const image = dy + row / s.height * s.out_height * row_size;
       // A run starts where a patch does, so that the same taps meet its pixels every time.
       for (int64_t column = -(s.padding % S); column < s.width; column += kRun) {
         const int64_t left = (column + s.padding) / S - kBefore;
         const uint32_t inside = columns_inside(left, s.out_width), written = columns_inside(column, s.width);
-        const float *const image = dy + row / s.height * s.out_height * row_size + left * channels;
         float *const to = dx + (row * s.width + column) * channels;
+        const float *next_dy = image + (padded_row / S + 1) * row_size + column / S * channels, *next_dx = to + s.width * channels;
         for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+          prefetch_vectors<kRun / S>(next_dy), prefetch_vectors<kRun>(next_dx);
           Vector sums[kRun], weights[K];
           MP_UNROLL_ALL
           for (Vector &sum : sums) sum = broadcast(0);
-          for (int64_t r = sources.first; r < sources.last; r++) {
+          for_each_source(s, lanes, taps, sources, [&](auto source, const float *own_taps, int64_t r) MP_ALWAYS_INLINE {
             MP_UNROLL_ALL
-            for (int tap = 0; tap < K; tap++) weights[tap] = load(taps + ((padded_row - r * S) * K + tap) * padded + lanes.at);
-            const float *from = image + r * row_size;
+            for (int tap = 0; tap < K; tap++) weights[tap] = load(own_taps + ((padded_row - r * S) * K + tap) * padded);
+            const float *from = image + r * row_size + left * channels;
             MP_UNROLL_ALL
             for (int j = 0; j <= kBefore + kAfter; j++, from += channels) {
-              if (!(inside >> j & 1U)) continue;
-              const Vector g = lanes.load(from);
+              asm("" : "+r"(from));
+              if (!(inside >> j & 1U)) [[unlikely]] continue;
+              const Vector g = source.load(from);
               MP_UNROLL_ALL
               for (int tap = 0; tap < K; tap++) {
                 const int i = (j - kBefore) * S + tap;
                 if (i >= 0 && i < kRun) add_product(sums[i], g, weights[tap]);
               }
             }
-          }
+          });
           MP_UNROLL_ALL
           for (int i = 0; i < kRun; i++) {
             if (written >> i & 1U) lanes.store(to + i * channels, sums[i]);
@@ -113,12 +142,15 @@ struct Depthwise {
     for (int64_t row = rows.first; row < rows.last; row++) {
       const int64_t top = row % s.out_height * S - s.padding;
       const Range met = tap_rows(s, top);
+      const float *const top_row = x + (row / s.out_height * s.height + top) * row_size;
       for (int64_t column = 0; column < s.out_width; column += kRun) {
         const int64_t left = column * S - s.padding, count = std::min<int64_t>(kRun, s.out_width - column);
         const uint32_t inside = columns_inside(left, s.width);
-        const float *const patch = x + (row / s.out_height * s.height + top) * row_size + left * channels;
+        const float *const patch = top_row + left * channels;
         const float *const from = dy + (row * s.out_width + column) * channels;
+        const float *next_x = top_row + K * row_size + column * S * S * channels, *next_dy = from + s.out_width * channels;
         for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+          prefetch_vectors<kRun * S * S>(next_x), prefetch_vectors<kRun>(next_dy);
           Vector g[kRun], sums[K];
           MP_UNROLL_ALL
           for (int i = 0; i < kRun; i++) g[i] = i < count ? lanes.load(from + i * channels) : broadcast(0);
@@ -146,12 +178,19 @@ void dispatch_depthwise(const Shape &s, F f) {
   s.stride == 1 ? f(Depthwise<K, 1>()) : f(Depthwise<K, 2>());
 }
 
+// Like dispatch_depthwise, but also for narrow groups.
+template <class F>
+void dispatch_groups(const Shape &s, F f) {
+  if (s.group_width == 1) return dispatch_depthwise(s, f);
+  s.stride == 1 ? f(Depthwise<3, 1, true>()) : f(Depthwise<3, 2, true>());
+}
+
 inline void depthwise(const Shape &s, const float *x, const float *taps, const float *bias, Range rows, const Output &out) {
-  dispatch_depthwise(s, [&](auto kernel) { kernel.forward(s, x, taps, bias, rows, out); });
+  dispatch_groups(s, [&](auto kernel) { kernel.forward(s, x, taps, bias, rows, out); });
 }
 
 inline void depthwise_input_gradient(const Shape &s, const float *dy, const float *taps, Range rows, float *dx) {
-  dispatch_depthwise(s, [&](auto kernel) { kernel.input_gradient(s, dy, taps, rows, dx); });
+  dispatch_groups(s, [&](auto kernel) { kernel.input_gradient(s, dy, taps, rows, dx); });
 }
 
 inline void depthwise_weight_gradient(const Shape &s, const float *x, const float *dy, Range rows, float *taps) {

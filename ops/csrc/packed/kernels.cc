@@ -32,6 +32,11 @@ constexpr Kernels MP_KERNELS{
     .depthwise_weight_gradient = depthwise_weight_gradient,
     .max_pool = max_pool,
     .max_pool_gradient = max_pool_gradient,
+    .sum_windows = sum_windows,
+    .sum_windows_gradient = sum_windows_gradient,
+    .divide_by_windows = divide_by_windows,
+    .interleave = interleave,
+    .deinterleave = deinterleave,
     .sum_rows = sum_rows,
     .scale_rows = scale_rows,
 };

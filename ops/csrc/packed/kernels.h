@@ -49,6 +49,7 @@ struct Shape {
   int64_t images, height, width, in;
   int64_t out_height, out_width, out;
   int64_t kernel, stride, padding;
+  int64_t group_width = 1;  // for the depthwise kernels; see has_narrow_group_kernel
 
   int64_t out_pixels() const { return images * out_height * out_width; }
 };
@@ -83,7 +84,8 @@ struct Kernels {
   void (*transform_gradient)(int64_t tile, const Shape &, const float *dy, const float *zeros, Range tiles, Points to);
   void (*transform_output)(int64_t tile, const Shape &, Points from, const float *bias, Range tiles, const Output &);
 
-  // Depthwise convolutions, with taps [kernel*kernel pad_to_panel(channels)]. rows counts the rows of all images that are written.
+  // Depthwise convolutions, with taps [group_width kernel*kernel pad_to_panel(channels)]. With taps[m], channel c reads channel
+  // c XOR m. rows counts the rows of all images that are written.
   void (*depthwise)(const Shape &, const float *x, const float *taps, const float *bias, Range rows, const Output &);
   void (*depthwise_input_gradient)(const Shape &, const float *dy, const float *taps, Range rows, float *dx);
   // Adds the gradient from some rows of dy to taps.
@@ -92,6 +94,14 @@ struct Kernels {
   // Max pooling, with rows as above. taps [M pad_to_panel(channels)] receives the position of each maximum in its window, unless null.
   void (*max_pool)(const Shape &, const float *x, Range rows, float *y, uint8_t *taps);
   void (*max_pool_gradient)(const Shape &, const float *dy, const uint8_t *taps, Range rows, float *dx);
+  // Average pooling is the sum of each window, divided by its size. to may be from.
+  void (*sum_windows)(const Shape &, const float *x, Range rows, float *y);
+  void (*sum_windows_gradient)(const Shape &, const float *dy, Range rows, float *dx);
+  void (*divide_by_windows)(const Shape &, bool counts_padding, const float *from, Range rows, float *to);
+
+  // y [2*count] = a[0], b[0], a[1], b[1] and so on, and the inverse.
+  void (*interleave)(const float *a, const float *b, int64_t count, float *y);
+  void (*deinterleave)(const float *y, int64_t count, float *a, float *b);
 
   // sums [channels] = the sum over the rows of a [rows channels], or of a * b unless b is null.
   void (*sum_rows)(const float *a, const float *b, int64_t rows, int64_t channels, float *sums);
@@ -100,6 +110,10 @@ struct Kernels {
 };
 
 constexpr bool has_depthwise_kernel(int64_t kernel, int64_t stride) { return kernel % 2 == 1 && kernel <= 7 && stride <= 2; }
+// Whether the depthwise kernels, except the weight gradient, also compute groups of this many inputs and outputs.
+constexpr bool has_narrow_group_kernel(int64_t kernel, int64_t stride, int64_t width) {
+  return kernel == 3 && stride <= 2 && (width == 2 || width == 4 || width == 8);
+}
 
 extern const Kernels kAvx2Kernels, kAvx512Kernels;
 

@@ -94,7 +94,7 @@ struct LayerBackward {
 
 // It saves the activation's derivative, and x only for the weight gradient. residual may be undefined.
 at::Tensor apply_layer(const Layer &layer, const at::Tensor &x, const at::Tensor &residual, Activation activation) {
-  const bool is_depthwise = layer->geometry.is_depthwise(), is_trained = layer->weight.defined();
+  const bool is_depthwise = layer->geometry.uses_depthwise_kernels(), is_trained = layer->weight.defined();
   RECORD_FUNCTION(is_depthwise ? "mp::packed_depthwise" : "mp::packed_layer", c10::ArrayRef<const c10::IValue>{});
   const at::MemoryFormat format = format_for(layer->is_linear());
   const Shape s = shape_of(*layer, x.sizes());
@@ -125,6 +125,54 @@ at::Tensor max_pool(const at::Tensor &x, const Shape &s) {
                 [&](Range rows) { find_kernels()->max_pool_gradient(s, floats(dy), saved_taps.const_data_ptr<uint8_t>(), rows, dx.data_ptr<float>()); });
     return {dx};
   });
+  return y;
+}
+
+at::Tensor average_pool(const at::Tensor &x, const Shape &s, bool counts_padding) {
+  RECORD_FUNCTION("mp::average_pool", c10::ArrayRef<const c10::IValue>{});
+  at::Tensor y = at::empty({s.images, s.out, s.out_height, s.out_width}, x.options(), kChannelsLast);
+  divide_rows(s.images * s.out_height, s.width * s.in, [&](Range rows) {
+    for (int64_t row = rows.first; row < rows.last; row++) {
+      find_kernels()->sum_windows(s, floats(x), {row, row + 1}, y.data_ptr<float>());
+      find_kernels()->divide_by_windows(s, counts_padding, floats(y), {row, row + 1}, y.data_ptr<float>());
+    }
+  });
+  BackwardNode::attach(y, {"mp::average_pool_backward", kChannelsLast, {x}, {}}, [=](BackwardNode &, const at::Tensor &dy) -> Tensors {
+    const at::Tensor g = reuse_or_allocate(dy, kChannelsLast), dx = at::empty({s.images, s.in, s.height, s.width}, dy.options(), kChannelsLast);
+    divide_rows(s.images * s.out_height, s.out_width * s.out,
+                [&](Range rows) { find_kernels()->divide_by_windows(s, counts_padding, floats(dy), rows, g.data_ptr<float>()); });
+    divide_rows(s.images * s.height, s.width * s.in, [&](Range rows) { find_kernels()->sum_windows_gradient(s, floats(g), rows, dx.data_ptr<float>()); });
+    return {dx};
+  });
+  return y;
+}
+
+// Whether x [N C H W] is some consecutive channels of channels-last maps. A dimension of size 1 would leave the format ambiguous.
+bool is_channel_slice(const at::Tensor &x) {
+  if (!plain(x) || x.dim() != 4 || x.numel() == 0 || std::ranges::min(x.sizes().slice(1)) == 1) return false;
+  return x.stride(1) == 1 && x.stride(2) == x.size(3) * x.stride(3) && x.stride(0) == x.size(2) * x.stride(2);
+}
+
+Tensors interleave_channels_backward(BackwardNode &, const at::Tensor &dy) {
+  const auto allocate = [&] { return at::empty({dy.size(0), dy.size(1) / 2, dy.size(2), dy.size(3)}, dy.options(), kChannelsLast); };
+  const at::Tensor da = allocate(), db = allocate();
+  divide_rows(da.numel(), 2, [&](Range pairs) {
+    const int64_t at = pairs.first;
+    find_kernels()->deinterleave(floats(dy) + 2 * at, pairs.last - at, da.data_ptr<float>() + at, db.data_ptr<float>() + at);
+  });
+  return {da, db};
+}
+
+at::Tensor interleave_channels(const at::Tensor &a, const at::Tensor &b) {
+  RECORD_FUNCTION("mp::interleave_channels", c10::ArrayRef<const c10::IValue>{});
+  const int64_t channels = a.size(1), even_step = a.stride(3), odd_step = b.stride(3);
+  at::Tensor y = at::empty({a.size(0), 2 * channels, a.size(2), a.size(3)}, a.options(), kChannelsLast);
+  const float *const even = floats(a), *const odd = floats(b);
+  float *const to = y.data_ptr<float>();
+  divide_rows(a.numel() / channels, 2 * channels, [&, interleave = find_kernels()->interleave](Range pixels) {
+    for (int64_t i = pixels.first; i < pixels.last; i++) interleave(even + i * even_step, odd + i * odd_step, channels, to + 2 * i * channels);
+  });
+  BackwardNode::attach(y, {"mp::interleave_channels_backward", kChannelsLast, {a, b}, {}}, interleave_channels_backward);
   return y;
 }
 
@@ -163,9 +211,10 @@ Tensors channel_gate_backward(BackwardNode &node, const at::Tensor &dy) {
   return {dx, dgate};
 }
 
-at::Tensor channel_gate(const at::Tensor &x, const at::Tensor &gate) {
+at::Tensor channel_gate(const at::Tensor &x, const at::Tensor &gate, bool may_overwrite) {
   RECORD_FUNCTION("mp::channel_gate", c10::ArrayRef<const c10::IValue>{});
-  at::Tensor y = at::empty(x.sizes(), x.options(), kChannelsLast);
+  const bool overwrites = may_overwrite && !x.requires_grad() && !gate.requires_grad() && x.suggest_memory_format() == kChannelsLast;
+  at::Tensor y = overwrites ? x : at::empty(x.sizes(), x.options(), kChannelsLast);
   for_each_image(x, [&](int64_t maps, int64_t image, int64_t pixels, int64_t channels) {
     find_kernels()->scale_rows(floats(x) + maps, floats(gate) + image, pixels, channels, y.data_ptr<float>() + maps);
   });
@@ -185,7 +234,7 @@ bool accepts(const mp_packed_layer &layer, const at::Tensor &x) {
 
 int mp_has_packed_layers(void) { return mp::packed::find_kernels() != nullptr; }
 
-int mp_packed_layer_new(mp_tensor w, mp_tensor b, int64_t stride, int64_t padding, int64_t groups, mp_packed_layer **layer, char *err) {
+int mp_packed_layer_new(mp_tensor w, mp_tensor b, int64_t stride, int64_t padding, int64_t groups, int32_t free_rounding, mp_packed_layer **layer, char *err) {
   using namespace mp::packed;
   return mp::guard(err, [&] {
     const at::Tensor weight = mp::tensor(w), bias = b ? mp::tensor(b) : at::Tensor();
@@ -196,7 +245,7 @@ int mp_packed_layer_new(mp_tensor w, mp_tensor b, int64_t stride, int64_t paddin
     constexpr int64_t kMaxStep = 1 << 10;  // of stride and padding, so that no size overflows
     const bool has_steps = stride >= 1 && stride <= kMaxStep && padding >= 0 && padding <= kMaxStep;
     if (!has_steps || groups < 1 || weight.size(0) % groups != 0) return;
-    const Geometry g{weight.size(1) * groups, weight.size(0), linear ? 1 : weight.size(2), stride, padding, groups};
+    const Geometry g{weight.size(1) * groups, weight.size(0), linear ? 1 : weight.size(2), stride, padding, groups, 0, free_rounding != 0};
     if (!Convolution::supports(g, mp::gets_gradient(weight)) || (linear && !g.is_pointwise())) return;
     Layer made = c10::make_intrusive<mp_packed_layer>(g, weight.detach().contiguous(format_for(linear)), bias.defined() ? bias.detach().contiguous() : bias);
     if (mp::gets_gradient(weight)) made->weight = weight;
@@ -220,7 +269,7 @@ int mp_packed_layer_apply(mp_packed_layer *layer, mp_tensor x, mp_tensor residua
   });
 }
 
-int mp_max_pool(mp_tensor x, int64_t kernel, int64_t stride, int64_t padding, mp_tensor *y, char *err) {
+int mp_pool(mp_tensor x, mp_pooling pooling, mp_tensor *y, char *err) {
   using namespace mp::packed;
   return mp::guard(err, [&] {
     const at::Tensor &input = mp::tensor(x);
@@ -228,10 +277,24 @@ int mp_max_pool(mp_tensor x, int64_t kernel, int64_t stride, int64_t padding, mp
     if (!find_kernels() || !mp::plain_images(input) || input.suggest_memory_format() != kChannelsLast) return;
     constexpr int64_t kMaxWindow = 16;  // so that a byte holds a position
     const int64_t channels = input.size(1), height = input.size(2), width = input.size(3);
+    const int64_t kernel = pooling.kernel, stride = pooling.stride, padding = pooling.padding;
     const bool has_window = kernel >= 1 && kernel <= kMaxWindow && stride >= 1 && stride <= kMaxWindow && padding >= 0 && padding <= kernel / 2;
     if (!has_window || std::min(height, width) + 2 * padding < kernel) return;
-    const auto out_size = [&](int64_t size) { return (size + 2 * padding - kernel) / stride + 1; };
-    *y = mp::handle(max_pool(input, {input.size(0), height, width, channels, out_size(height), out_size(width), channels, kernel, stride, padding}));
+    const auto out_size = [&](int64_t size) {
+      const int64_t last = (size + 2 * padding - kernel + (pooling.ceil_mode ? stride - 1 : 0)) / stride;
+      return last * stride < size + padding ? last + 1 : last;  // no window starts beyond the image
+    };
+    const Shape s{input.size(0), height, width, channels, out_size(height), out_size(width), channels, kernel, stride, padding};
+    *y = mp::handle(pooling.averages ? average_pool(input, s, pooling.counts_padding != 0) : max_pool(input, s));
+  });
+}
+
+int mp_interleave_channels(mp_tensor a, mp_tensor b, mp_tensor *y, char *err) {
+  using namespace mp::packed;
+  return mp::guard(err, [&] {
+    const at::Tensor &even = mp::tensor(a), &odd = mp::tensor(b);
+    const bool has_kernel = find_kernels() && is_channel_slice(even) && is_channel_slice(odd) && even.sizes() == odd.sizes();
+    *y = has_kernel ? mp::handle(interleave_channels(even, odd)) : nullptr;
   });
 }
 
@@ -242,12 +305,12 @@ int mp_spatial_mean(mp_tensor x, mp_tensor *y, char *err) {
   });
 }
 
-int mp_channel_gate(mp_tensor x, mp_tensor gate, mp_tensor *y, char *err) {
+int mp_channel_gate(mp_tensor x, mp_tensor gate, int32_t may_overwrite, mp_tensor *y, char *err) {
   return mp::guard(err, [&] {
     const at::Tensor &maps = mp::tensor(x), &factors = mp::tensor(gate);
     *y = nullptr;
     if (!mp_has_packed_layers() || !mp::plain_images(maps) || !mp::plain(factors)) return;
     if (factors.sizes() != at::IntArrayRef{maps.size(0), maps.size(1), 1, 1}) return;
-    *y = mp::handle(mp::packed::channel_gate(maps, factors.contiguous()));
+    *y = mp::handle(mp::packed::channel_gate(maps, factors.contiguous(), may_overwrite != 0));
   });
 }

@@ -16,7 +16,8 @@ constexpr int64_t kWeightBlockBytes = 160 << 10;
 struct Tiles {
   Product product;
   float *y;
-  const float *residual;  // only prefetched; may be null
+  const float *residual;  // may be null
+  bool rectifies;         // applies ReLU
   int64_t ldy, count;
   int64_t last_lanes;  // of each row's last vector
   // The weights that will be needed next. A strip alone would have to wait for them, so every tile prefetches a part.
@@ -24,7 +25,7 @@ struct Tiles {
 };
 
 template <int kRows, int kVectors>
-void multiply_tiles(Tiles &t) {
+[[gnu::noinline]] void multiply_tiles(Tiles &t) {
   const int64_t k = t.product.k, lda = t.product.lda, ldy = t.ldy;
   for (int64_t column = 0; column < t.count * kVectors * kLanes; column += kVectors * kLanes) {
     Vector sums[kRows][kVectors];
@@ -55,23 +56,32 @@ void multiply_tiles(Tiles &t) {
     constexpr int kLinesPerTurn = (kVectors * kLanes + kPanel - 1) / kPanel;
     const bool prefetches = t.upcoming < t.upcoming_end;
     const float *upcoming = prefetches ? t.upcoming : b;
+    const float *next_strip = a + std::max(kStrip * lda, kStreamAhead);
     for (int64_t turn = k / 4; turn > 0; turn--, a += 4, lower += 4, b += 4 * kPanel) {
       MP_UNROLL_ALL
       for (int line = 0; line < kLinesPerTurn; line++, upcoming += kPanel) __builtin_prefetch(upcoming, 0, 2);
+      prefetch(next_strip), prefetch(next_strip + 2 * kStrip), next_strip += 4 * kStrip;
       accumulate(0), accumulate(1), accumulate(2), accumulate(3);
     }
     for (int64_t rest = k % 4; rest > 0; rest--, a++, lower++, b += kPanel) accumulate(0);
     if (prefetches) t.upcoming = upcoming;
     float *const y = t.y + column;
     const int64_t last_lanes = t.last_lanes;
-    MP_UNROLL_ALL
-    for (int r = 0; r < kRows; r++) {
+    const auto for_each_sum = [&](auto f) MP_ALWAYS_INLINE {
+      int64_t row = 0;
       MP_UNROLL_ALL
-      for (int v = 0; v < kVectors; v++) {
-        float *const to = y + r * ldy + v * kLanes;
-        v < kVectors - 1 || last_lanes == kLanes ? store(to, sums[r][v]) : store_first(to, sums[r][v], last_lanes);
+      for (int r = 0; r < kRows; r++, row += ldy) {
+        asm("" : "+r"(row));
+        MP_UNROLL_ALL
+        for (int v = 0; v < kVectors; v++) {
+          const bool is_full = v < kVectors - 1 || (kLanes < 16 && last_lanes == kLanes);  // only AVX-512 has free masks
+          is_full ? f(sums[r][v], FullVector{row + v * kLanes}) : f(sums[r][v], PartialVector{row + v * kLanes, last_lanes});
+        }
       }
-    }
+    };
+    if (t.residual) for_each_sum([&](Vector &sum, auto lanes) MP_ALWAYS_INLINE { sum += lanes.load(t.residual + column); });
+    if (t.rectifies) for_each_sum([](Vector &sum, auto) MP_ALWAYS_INLINE { sum = activate<Activation::relu>(sum).value; });
+    for_each_sum([&](Vector sum, auto lanes) MP_ALWAYS_INLINE { lanes.store(y, sum); });
   }
 }
 
@@ -91,6 +101,8 @@ inline void multiply(const Product &p, const Output &out, Block block) {
   const int64_t width = std::max<int64_t>(kWeightBlockBytes / (p.k * kTileColumns * 4), 1) * kTileColumns;
   Tiles t{};
   t.ldy = out.channels;
+  t.rectifies = out.activation == Activation::relu && !out.slopes;
+  const Output remaining{out.y, out.channels, nullptr, t.rectifies ? Activation::none : out.activation, out.slopes};
   for (int64_t first = 0; first < block.columns; first += width) {
     const int64_t columns = std::min(width, block.columns - first), full = columns / kTileColumns * kTileColumns;
     // What follows the last block is the weights of the next group or Winograd point, if anything.
@@ -109,7 +121,7 @@ inline void multiply(const Product &p, const Output &out, Block block) {
       };
       if (full > 0) run(first, full / kTileColumns, kTileColumns);
       if (full < columns) run(first + full, 1, columns - full);
-      finish(out, {block.row + row, rows, block.column + first, columns});
+      if (remaining.activation != Activation::none) finish(remaining, {block.row + row, rows, block.column + first, columns});
     }
   }
 }

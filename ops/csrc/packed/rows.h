@@ -12,17 +12,22 @@ namespace {
 // Calls f(offset in the images, offset in the rows, length) for each contiguous run of the patches of some output pixels.
 // The first offset is negative for a run in the padding.
 template <class F>
-MP_ALWAYS_INLINE inline void for_each_patch_run(const Shape &s, Range pixels, Range channels, F f) {
+MP_ALWAYS_INLINE inline void for_each_patch_run(const Shape &shape, Range pixels, Range channels, F f) {
+  const Shape s = shape;  // or each store would make the compiler read it again
   const int64_t count = channels.last - channels.first;
   int64_t x = pixels.first % s.out_width, y = pixels.first / s.out_width % s.out_height, image = pixels.first / s.out_width / s.out_height;
   for (int64_t pixel = pixels.first, to = 0; pixel < pixels.last; pixel++) {
     const int64_t left = x * s.stride - s.padding, top = y * s.stride - s.padding;
     const bool rows_are_contiguous = count == s.in && left >= 0 && left + s.kernel <= s.width;
-    const int64_t run = rows_are_contiguous ? s.kernel : 1;
-    for (int64_t row = top; row < top + s.kernel; row++) {
-      for (int64_t column = left; column < left + s.kernel; column += run, to += run * count) {
-        const bool inside = row >= 0 && row < s.height && column >= 0 && column < s.width;
-        f(inside ? ((image * s.height + row) * s.width + column) * s.in + channels.first : -1, to, run * count);
+    if (rows_are_contiguous && top >= 0 && top + s.kernel <= s.height) {
+      int64_t from = ((image * s.height + top) * s.width + left) * s.in;
+      for (int64_t row = 0; row < s.kernel; row++, from += s.width * s.in, to += s.kernel * count) f(from, to, s.kernel * count);
+    } else {
+      for (int64_t row = top; row < top + s.kernel; row++) {
+        for (int64_t column = left; column < left + s.kernel; column++, to += count) {
+          const bool inside = row >= 0 && row < s.height && column >= 0 && column < s.width;
+          f(inside ? ((image * s.height + row) * s.width + column) * s.in + channels.first : -1, to, count);
+        }
       }
     }
     if (++x == s.out_width) x = 0, y++;
@@ -30,23 +35,38 @@ MP_ALWAYS_INLINE inline void for_each_patch_run(const Shape &s, Range pixels, Ra
   }
 }
 
-// Calls f(index, Part{}) for parts that cover n elements once. Masked stores are slow on AMD's processors, and runs of
-// RGB pixels are short.
+// Like FullVector, for a narrower type.
+template <class V>
+struct ShortVector {
+  int64_t at;
+  V load(const float *row) const {
+    V v;
+    std::memcpy(&v, row + at, sizeof v);
+    return v;
+  }
+  void store(float *row, V v) const { std::memcpy(row + at, &v, sizeof v); }
+};
+
+// Like for_each_vector, but without the masked stores of AVX2. They are slow on AMD's processors, and runs of RGB pixels are short.
 template <class F>
 MP_ALWAYS_INLINE inline void for_each_part(int64_t n, F f) {
+  if constexpr (kLanes == 16) return for_each_vector(n, f);
+  using FourFloats = float __attribute__((vector_size(16)));
   int64_t i = 0;
-  for (; i + kLanes <= n; i += kLanes) f(i, Vector{});
-  for (; i + 4 <= n; i += 4) f(i, __m128{});
-  if (i < n) f(i++, float{});
-  if (i < n) f(i++, float{});
-  if (i < n) f(i, float{});
+  for (; i + kLanes <= n; i += kLanes) f(FullVector{i});
+  if (i + 4 <= n) f(ShortVector<FourFloats>{i}), i += 4;
+  if (i < n) f(ShortVector<float>{i++});
+  if (i < n) f(ShortVector<float>{i++});
+  if (i < n) f(ShortVector<float>{i});
 }
 
 inline void gather_patches(const Shape &s, const float *x, Range pixels, Range channels, float *rows) {
+  const float *const below = x + s.stride * s.width * s.in;
   for_each_patch_run(s, pixels, channels, [&](int64_t from, int64_t to, int64_t length) MP_ALWAYS_INLINE {
-    for_each_part(length, [&](int64_t i, auto part) MP_ALWAYS_INLINE {
-      if (from >= 0) std::memcpy(&part, x + from + i, sizeof part);
-      std::memcpy(rows + to + i, &part, sizeof part);
+    if (from < 0) return for_each_part(length, [&](auto lanes) MP_ALWAYS_INLINE { lanes.store(rows + to, decltype(lanes.load(x)){}); });
+    for_each_part(length, [&](auto lanes) MP_ALWAYS_INLINE {
+      prefetch(below + from + lanes.at);
+      lanes.store(rows + to, lanes.load(x + from));
     });
   });
 }
@@ -54,13 +74,26 @@ inline void gather_patches(const Shape &s, const float *x, Range pixels, Range c
 inline void scatter_patches(const Shape &s, const float *rows, Range pixels, Range channels, float *dx) {
   for_each_patch_run(s, pixels, channels, [&](int64_t to, int64_t from, int64_t length) MP_ALWAYS_INLINE {
     if (to < 0) return;
-    for_each_part(length, [&](int64_t i, auto sum) MP_ALWAYS_INLINE {
-      auto part = sum;
-      std::memcpy(&sum, dx + to + i, sizeof sum), std::memcpy(&part, rows + from + i, sizeof part);
-      sum += part;
-      std::memcpy(dx + to + i, &sum, sizeof sum);
-    });
+    for_each_part(length, [&](auto lanes) MP_ALWAYS_INLINE { lanes.store(dx + to, lanes.load(dx + to) + lanes.load(rows + from)); });
   });
+}
+
+inline void interleave(const float *a, const float *b, int64_t count, float *y) {
+  int64_t i = 0;
+  for (; i + 4 <= count; i += 4) {
+    const __m128 even = _mm_loadu_ps(a + i), odd = _mm_loadu_ps(b + i);
+    _mm_storeu_ps(y + 2 * i, _mm_unpacklo_ps(even, odd)), _mm_storeu_ps(y + 2 * i + 4, _mm_unpackhi_ps(even, odd));
+  }
+  for (; i < count; i++) y[2 * i] = a[i], y[2 * i + 1] = b[i];
+}
+
+inline void deinterleave(const float *y, int64_t count, float *a, float *b) {
+  int64_t i = 0;
+  for (; i + 4 <= count; i += 4) {
+    const __m128 low = _mm_loadu_ps(y + 2 * i), high = _mm_loadu_ps(y + 2 * i + 4);
+    _mm_storeu_ps(a + i, _mm_shuffle_ps(low, high, 0x88)), _mm_storeu_ps(b + i, _mm_shuffle_ps(low, high, 0xdd));
+  }
+  for (; i < count; i++) a[i] = y[2 * i], b[i] = y[2 * i + 1];
 }
 
 // Rows are summed in bands, which keeps the reads sequential and the rounding error small.
@@ -83,7 +116,10 @@ inline void sum_rows(const float *a, const float *b, int64_t rows, int64_t chann
 
 inline void scale_rows(const float *x, const float *scale, int64_t rows, int64_t channels, float *y) {
   for (int64_t at = 0; at < rows * channels; at += channels) {
-    for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE { lanes.store(y + at, lanes.load(x + at) * lanes.load(scale)); });
+    for_each_vector(channels, [&](auto lanes) MP_ALWAYS_INLINE {
+      prefetch(x + at + lanes.at + kStreamAhead), prefetch(y + at + lanes.at + kStreamAhead);
+      lanes.store(y + at, lanes.load(x + at) * lanes.load(scale));
+    });
   }
 }
 

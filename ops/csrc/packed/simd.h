@@ -70,12 +70,42 @@ inline void store_bytes(uint8_t *to, Integers v) {
 }
 #endif
 
+// Lane i of the result is i XOR mask.
+inline Integers flip_lane_indices(int64_t mask) {
+  static constexpr uint8_t kIndices[] = {0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15};
+  return load_bytes(kIndices) ^ static_cast<uint32_t>(mask);
+}
+
+// Lane i of the result is v[indices[i]].
+inline Vector permute(Vector v, Integers indices) {
+#ifdef __AVX512F__
+  return _mm512_maskz_permutexvar_ps(0xffff, reinterpret_cast<__m512i>(indices), v);
+#else
+  return _mm256_permutevar8x32_ps(v, reinterpret_cast<__m256i>(indices));
+#endif
+}
+
 // sum = fma(a, b, sum), in place and in program order. With nearly all registers in use, g++ would otherwise move and spill sums.
 MP_ALWAYS_INLINE inline void add_product(Vector &sum, Vector a, Vector b) {
   Vector in_register = sum;
   asm volatile("vfmadd231ps %2, %1, %0" : "+v"(in_register) : "v"(a), "v"(b));
   sum = in_register;
 }
+
+// Into the second cache. The address need not be valid.
+MP_ALWAYS_INLINE inline void prefetch(const float *address) { __builtin_prefetch(address, 0, 2); }
+
+// Prefetches an even number of vectors, and advances the address.
+template <int kVectors>
+MP_ALWAYS_INLINE inline void prefetch_vectors(const float *&address) {
+  constexpr int64_t kLine = 64 / sizeof(float);
+  MP_UNROLL_ALL
+  for (int64_t i = 0; i < kVectors * kLanes; i += kLine) prefetch(address + i);
+  address += kVectors * kLanes;
+}
+
+// How far ahead a sequential loop prefetches, in elements. The processor's own prefetcher stops at each page.
+constexpr int64_t kStreamAhead = 1024;
 
 inline Vector load(const float *from) {
   Vector v;
