@@ -61,9 +61,8 @@ sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in ti
 docs-check: all gpu-pretend peers ## the commands of the README and the Quickstart, on two simulated GPUs and the CPU
 	$(LONG_TEST) -timeout 30m ./docs
 
-RATIOS ?= .
-ratios: all peers ## training, inference and attack speed against docs/benchmarks.md; needs an idle machine (RATIOS=REGEXP)
-	scripts/bench/benchmarks.py --check '$(RATIOS)'
+ratios: all peers ## speed of ten families against PyTorch, onnxruntime and torchattacks, on any idle CPU (RATIOS=OPTIONS)
+	scripts/bench/ratios.py $(RATIOS)
 
 LAYOUTS ?= 20000
 layouts: libs ## dataset detection on 20,000 generated layouts, five minutes (LAYOUTS=, SEED=)
@@ -87,8 +86,8 @@ soak: all ## random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
 ## Measure
 .PHONY: benchmarks memory-bench
 
-benchmarks: all peers ## regenerate the speed tables of docs/benchmarks.md; 45 minutes on an idle machine (ONLY=REGEXP)
-	scripts/bench/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
+benchmarks: all peers ## regenerate the speed tables of docs/benchmarks.md; 45 minutes on an idle machine (ONLY=REGEXP; CHECK=REGEXP only compares)
+	scripts/bench/benchmarks.py $(if $(CHECK),--check '$(CHECK)') $(if $(ONLY),--only '$(ONLY)')
 
 memory-bench: all venv ## measure the memory of workers with 103 million parameters
 	$(BUILD)/venv/bin/python scripts/bench/memorybench.py ./mp

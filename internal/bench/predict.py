@@ -47,7 +47,9 @@ def main(spec: dict[str, Any]) -> None:
         sys.exit("the logits are not finite")
     print(json.dumps({"name": f"onnxruntime, batch={batch}", "logits": logits.ravel().tolist()}), flush=True)
     for _ in sys.stdin:
-        print(json.dumps({"seconds": time_passes(session, images, batch, spec["seconds"])}), flush=True)
+        start = time.process_time()
+        seconds = time_passes(session, images, batch, spec["seconds"])
+        print(json.dumps({"seconds": seconds, "cpu": (time.process_time() - start) / len(seconds)}), flush=True)
 
 
 if __name__ == "__main__":

@@ -35,7 +35,7 @@ failed=0
 		case $target in # whose tables are worth keeping
 		drills) said=$(sed -n '/^ *drill .* result /,/ passed, .* failed, /p' $logs/drills.log) ;;
 		fuzz) said=$(sed -n '/^package  *target /,$p' $logs/fuzz.log) ;;
-		ratios) said=$(sed -n '/, documented /p; /^skipped/p' $logs/ratios.log) ;;
+		ratios) said=$(sed -n '/^Ratios with /p; /^|/p' $logs/ratios.log) ;;
 		soak) said=$(sed -n '/mp drill soak /p; /^soak/,/^samples lost/p' $logs/soak.log) ;;
 		*) continue ;;
 		esac
