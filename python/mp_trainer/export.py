@@ -27,11 +27,12 @@ from safetensors.torch import save
 from torch import nn
 
 from .adapt import Classifier
+from .dataflow import find_dependents
 from .exportbranches import Branches
 from .exportcheck import Reference, example_images
 from .exportcheck import first_line as _first_line
 from .exportcopy import copy_module, without_zero_weights
-from .exported import Exported, find_dependents
+from .exported import Exported
 from .exportgradients import Gradients, refuse_parameter_hooks
 from .exportgraph import FORMAT, METADATA, ExportError, Graph
 from .exportrandom import draw_sites

@@ -22,6 +22,7 @@ import torch.nn.functional as F
 from safetensors import safe_open
 from torch import nn
 
+from .dataflow import find_last_uses, find_result, references
 from .exportedops import OWN_OPERATIONS, draw
 from .exportgraph import FORMAT, METADATA, OPERATIONS
 from .transform import Transform
@@ -188,36 +189,6 @@ def _keywords(op: str) -> tuple[tuple[int, str], ...]:
     name, _, overload = op.partition(".")
     function = getattr(getattr(torch.ops.aten, name, None), overload or "default", None)
     return tuple((i, a.name) for i, a in enumerate(function._schema.arguments) if a.kwarg_only) if function else ()
-
-
-def references(a: Any) -> list[int]:
-    """The indices of the values that an argument, or a list of them, refers to."""
-    if isinstance(a, list):
-        return [i for x in a for i in references(x)]
-    return [int(a[1:])] if isinstance(a, str) and a.startswith("%") else []
-
-
-def find_result(described: Mapping[str, Any]) -> int:
-    return int(described["result"][1:])
-
-
-def find_dependents(nodes: Sequence[list[Any]], sources: Sequence[int] | None = None) -> set[int]:
-    """The sources, by default the images, and the values that are computed from them."""
-    found = {i for i, node in enumerate(nodes) if node[0] == "input"} if sources is None else set(sources)
-    for i, node in enumerate(nodes):
-        if found.intersection(references(node)):
-            found.add(i)
-    return found
-
-
-def find_last_uses(described: Mapping[str, Any]) -> dict[int, list[int]]:
-    """The values that are needed no more after each."""
-    last = {j: i for i, value in enumerate(described["values"]) for j in references(value)}
-    last.pop(find_result(described), None)
-    dead: dict[int, list[int]] = {}
-    for j, i in last.items():
-        dead.setdefault(i, []).append(j)
-    return dead
 
 
 def _overwritten(described: Mapping[str, Any]) -> set[int]:

@@ -14,7 +14,8 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from .exported import Exported, find_last_uses, references
+from .dataflow import find_last_uses, references
+from .exported import Exported
 
 _MOVES = frozenset(
     """
