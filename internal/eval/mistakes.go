@@ -79,6 +79,9 @@ func FindMistakes(ctx context.Context, host Host, c MistakesConfig) (*Mistakes, 
 	if err := totals.addImages(ctx, e); err != nil {
 		return nil, err
 	}
+	if err := s.CheckHeldOut(ctx); err != nil {
+		return nil, err
+	}
 	result := &Mistakes{Images: len(s.Images), Splits: s.rankLabels(totals.classes, c.Top), Measurement: s.Measurement()}
 	if c.Out != "" {
 		if err := WriteFile(c.Out, formatMistakesCSV(result.Splits)); err != nil {

@@ -16,7 +16,7 @@ import (
 )
 
 // WorkersDataset is Spec.Data of a cluster job that trains on the dataset of its first worker.
-const WorkersDataset = "(the workers')"
+const WorkersDataset = job.WorkersDataset
 
 // openDataset is the third stage of Prepare. It packs the images if necessary, resolves the options
 // that depend on them, and sets b.Data to the open packs and b.DataID to their hashes. Throughout

@@ -120,7 +120,7 @@ func newSubmission(ctx context.Context, c Config, plan launch.Plan) (s *submissi
 		if err != nil {
 			return nil, err
 		}
-		s.dataset = slices.Insert(s.dataset, 0, record)
+		s.dataset = append(s.dataset, record)
 	}
 	cluster, openShards := plan.Request.Cluster, plan.Explicit.Shards == 0
 	if openShards {
