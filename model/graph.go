@@ -30,7 +30,7 @@ type Graph struct {
 	NamedConstants map[string]int `json:"kept"`      // state-dict name -> index in Constants
 	Hub            map[string]any `json:"hub"`       // config.json of a Hugging Face model, without id2label and similar keys
 
-	Structure *Structure        `json:"structure"` // nil in the files of earlier releases, which have the next three instead
+	Structure *Structure        `json:"structure"` // nil in the files of earlier releases, which use the next three instead
 	TwoHeads  bool              `json:"two_heads"` // the result is the mean of two linear layers, as in a distilled DeiT
 	Layers    map[string]string `json:"layers"`    // module name -> its output [N C H W], as "%INDEX" into Values
 	Frozen    []string          `json:"frozen"`    // modules that were frozen in PyTorch: the default of --freeze

@@ -84,8 +84,8 @@ func TestEmbeddedGraphsAreValidAndHaveAHead(t *testing.T) {
 		if err := readEmbedded(name, &a); err != nil {
 			t.Fatal(err)
 		}
-		if g, err := model.ReadGraph(string(a.Graph)); err != nil || model.Head("", g) == "" || g.AnySize == strings.Contains(name, "vit_") {
-			t.Errorf("%s: %v, no head, or any_side is wrong", name, err)
+		if g, err := model.ReadGraph(string(a.Graph)); err != nil || !g.HasStructure() || model.Head("", g) == "" || g.AnySize == strings.Contains(name, "vit_") {
+			t.Errorf("%s: %v, no structure, no head, or any_side is wrong", name, err)
 		}
 	}
 }
