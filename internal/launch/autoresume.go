@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"mp/internal/job"
 	"mp/internal/run"
 	"mp/internal/rundir"
+	"mp/model"
 	"mp/worker/train"
 )
 
@@ -81,12 +83,22 @@ func DifferingOptions(stored, wanted, explicit job.Spec) (names []string) {
 			continue
 		}
 		a, b := o.Value(stored), o.Value(wanted)
+		if o.Name == "graph" && a != b && isSameHubModel(stored.Graph, wanted.Graph) {
+			continue
+		}
 		// NamesFile marks an option whose value is a path.
 		if a != b && !(o.Has(job.NamesFile) && isSamePath(a, b)) {
 			names = append(names, o.Name)
 		}
 	}
 	return names
+}
+
+// isSameHubModel reports whether two graphs are conversions of one Hugging Face configuration, which versions of mp write differently.
+func isSameHubModel(first, second string) bool {
+	a, errA := model.ReadGraph(first)
+	b, errB := model.ReadGraph(second)
+	return errA == nil && errB == nil && a.Hub != nil && a.ImageSize == b.ImageSize && reflect.DeepEqual(a.Hub, b.Hub)
 }
 
 // isCompared reports whether an option distinguishes a stored job from others. Hidden options,
