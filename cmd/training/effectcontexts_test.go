@@ -216,7 +216,7 @@ func (x *experiment) prepare(t *testing.T, variables map[string]string, args []s
 	}
 	host := e.LaunchHost()
 	host.Machine = func() launch.Machine { return launch.Machine{Cores: 4, CPU: job.AMX, NoGPU: ops.ErrNoGPU} }
-	host.FetchModel = func(_ context.Context, name string) (hub.Model, error) {
+	host.FetchModel = func(_ context.Context, name string, _ int) (hub.Model, error) {
 		return hub.Model{Path: filepath.Join(x.dir, "simplenet.safetensors"), Pinned: name + "@1"}, nil
 	}
 	got.Plan, got.err = launch.Prepare(t.Context(), host, request)

@@ -176,10 +176,10 @@ func (s Spec) checkAdversarial(report func(string, ...any)) {
 	}
 	if !s.IsAdversarial() {
 		if s.Recipe == RecipeRobust {
-			report("--recipe robust requires adversarial training: use --recipe best to train without it")
+			report("--recipe robust requires adversarial training: remove --adversarial none, or use --recipe best to train without it")
 		}
 		if s.Recipe == RecipeRobust32 {
-			report("--recipe robust32 requires adversarial training: use --recipe fast to train without it")
+			report("--recipe robust32 requires adversarial training: remove --adversarial none, or use --recipe fast to train without it")
 		}
 		if flags := s.listAttackFlags(); flags != nil {
 			report("the --adv-* options require adversarial training: add --adversarial (such as pgd), or remove %s", strings.Join(flags, ", "))
