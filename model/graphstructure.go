@@ -16,6 +16,7 @@ type Structure struct {
 	Counters map[string]Counter `json:"counters"` // by state-dict name
 	Assumed  map[string]int     `json:"assumed"`  // tensor whose value is built into the graph -> index of that value in Constants
 	Frozen   []string           `json:"frozen"`   // parameters and running statistics that were frozen in PyTorch
+	Versions map[string]int     `json:"versions"` // module -> its _version in PyTorch
 
 	Heads      []HeadLayer `json:"heads"`       // empty if the number of classes is fixed
 	LinearHead bool        `json:"linear_head"` // the logits are the mean of the heads' outputs

@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"maps"
 	"math"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"mp/internal/atomicfile"
@@ -89,7 +91,9 @@ func encodeTorch(w io.Writer, s *State) error {
 		p.writeString(t.Name)
 		p.writeTensor(i, t)
 	}
-	p.writeRaw("uu.")
+	p.writeRaw("u")
+	p.writeModuleVersions(s.ModuleVersions)
+	p.writeRaw("u.")
 
 	archive := zip.NewWriter(w)
 	for _, e := range append([]archiveEntry{
@@ -151,6 +155,24 @@ func (p *pickler) writeIntTuple(values []int64) {
 		p.writeInt(v)
 	}
 	p.writeRaw("t")
+}
+
+// writeModuleVersions sets the attribute _metadata of the state dict that was just written.
+func (p *pickler) writeModuleVersions(versions map[string]int) {
+	if len(versions) == 0 {
+		return
+	}
+	p.writeRaw("}")
+	p.writeString("_metadata")
+	p.writeRaw("}(")
+	for _, module := range slices.Sorted(maps.Keys(versions)) {
+		p.writeString(module)
+		p.writeRaw("}")
+		p.writeString("version")
+		p.writeInt(int64(versions[module]))
+		p.writeRaw("s")
+	}
+	p.writeRaw("usb")
 }
 
 // writeTensor writes torch._utils._rebuild_tensor_v2(storage, 0, shape, strides, False, OrderedDict()).

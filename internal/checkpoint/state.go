@@ -51,6 +51,10 @@ type State struct {
 	Meta       Meta
 
 	unwrapped unwrapped // for WithWrappers
+
+	// ModuleVersions has the _version of PyTorch modules, by name. Only Export uses it, for a PyTorch file: without
+	// it, load_state_dict rejects or migrates the weights of modules such as torchvision's MNASNet.
+	ModuleVersions map[string]int
 }
 
 // Meta is a checkpoint's metadata. A zero field means unknown.

@@ -64,6 +64,9 @@ func Convert(ctx context.Context, o ConvertOptions) (Converted, error) {
 			s.Meta.Network = graph.Text
 		}
 	}
+	if graph.HasStructure() {
+		s.ModuleVersions = graph.Structure.Versions
+	}
 	if isSafetensors || checkpoint.HasTorchExtension(to) {
 		err = checkpoint.Export(to, s)
 	} else {
