@@ -135,11 +135,16 @@ class Export(unittest.TestCase):
         compiled, images = torch.compile(exported(net, size=16)[1], backend="eager", fullgraph=True), torch.randn(2, 3, 16, 16)
         torch.testing.assert_close(compiled(images), net(images))
 
+    def test_the_batch_size_may_pass_through_int(self) -> None:
+        net = Preprocessed(lambda x: x.view(int(len(x.flatten(0, 1)) / 3.0), -1, 16, 16))
+        images = torch.randn(5, 3, 16, 16)
+        torch.testing.assert_close(exported(net, size=16)[1](images), net(images))
+
     def test_names_what_it_refuses_with_its_line(self) -> None:
         for net, wants in (
             (Several(), ["returns a tuple"]),
             (Linear, ["not a class"]),
-            (torch.jit.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),
+            (torch.jit._trace.trace(pooled(), torch.zeros(1, 3, 32, 32)), ["TorchScript"]),
             (Unknown(), ["lgamma(): calls lgamma"]),
             (ByValue(), ["in forward: return y if y.sum() > 0 else -y: ", "cannot follow ByValue"]),
             (Noise(), ["torch.randperm(4): draws random numbers"]),

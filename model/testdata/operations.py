@@ -51,8 +51,8 @@ z.frac() + torch.isclose(z, w, 0.3, 0.2) + ((40 * z).long() >> 2 << 1) + z[:, No
 z.median(1, keepdim=True)[0] * z.kthvalue(2, 1)[1][:, None] + z.unfold(1, 3, 2).median(-1)[0].sum(1, keepdim=True) + z * torch.heaviside(w.detach(), z.detach())
 F.hardshrink(z) + F.softshrink(w, 0.3)
 torch.addcmul(z, z, w, value=2) + z.clone().addcdiv_(w, w.exp()) + z.tile(2)[:, 3:8] + torch.var_mean(z, 1, False, True)[0] + m.tril()[2] * m.diagonal()
-z.cumsum(1) + z.prod(1, True) + (z / 9).tan() + (z / 9).acos() + z.sinh() + w.cosh() + z.erfc() + z.exp2() + z.hypot(w) + z.atan2(w)
-z.scatter(1, y[:, None], w) + z.scatter_add(1, y[:, None].expand(-1, 2), w) + z.index_add(1, torch.tensor([3, 3]), w[:, :2])
+z.cumsum(1) + z.sin().prod(1, True) + z.sin().tan() + (z.sin() / 2).acos() + z.sin().sinh() + w.sin().cosh() + z.erfc() + z.sin().exp2() + z.hypot(w) + z.atan2(w)
+z.scatter(1, y[:, None], w[:, :1]) + z.scatter_add(1, y[:, None].expand(-1, 2), w[:, :2]) + z.index_add(1, torch.tensor([3, 3]), w[:, :2])
 z.index_copy(1, torch.tensor([3, 0]), w[:, :2]) + F.bilinear(z, w, m[None]) + F.conv_transpose1d(z[:, :, None], m[:, :, None])[:, :, 0]
 F.interpolate(p, scale_factor=0.7, mode="bilinear") + F.interpolate(p, 3, mode="bicubic", antialias=True)
 F.fold(F.unfold(p, 3, 1, 1, 2), K, 3, 1, 1, 2) + F.local_response_norm(p.transpose(1, 2), 2, 0.5).transpose(1, 2)

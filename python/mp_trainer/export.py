@@ -28,6 +28,7 @@ from torch import nn
 
 from .adapt import Classifier
 from .dataflow import find_dependents
+from .exportbatch import shadow_builtins
 from .exportbranches import Branches
 from .exportcheck import Reference, example_images
 from .exportcheck import first_line as _first_line
@@ -185,6 +186,7 @@ def _describe_tensors(graph: Graph, net: nn.Module, frozen: set[str], branches: 
     return {
         "aliases": graph.find_aliases(),
         "counters": counters,
+        "versions": {name: m._version for name, m in net.net.named_modules(remove_duplicate=False) if m._version > 1 and not hasattr(m, "num_batches_tracked")},
         "assumed": graph.store(branches.assumed | graph.folded),
         "frozen": [] if is_for_inference else sorted(frozen & (parameters | statistics)),
     }
@@ -223,10 +225,15 @@ def _trace(net: nn.Module, name: str, example: torch.Tensor, gradients: Gradient
     batch = torch.export.Dim("n", min=2, max=1 << 16)
     problem: Exception | None = None
     # Strict tracing reads Python's bytecode and follows some networks that the other does not, but it cannot keep a custom backward.
-    for strict in (False,) if gradients.has_functions else (False, True):
+    for attempt in ("plain", "shadowed") if gradients.has_functions else ("plain", "strict", "shadowed"):
         try:
-            with _quiet(), contextlib.nullcontext() if strict else gradients.tracing(), contextlib.nullcontext() if strict else branches.tracing():
-                return torch.export.export(net, (images,), dynamic_shapes=({0: batch},), strict=strict)
+            with _quiet(), contextlib.ExitStack() as stack:
+                if attempt != "strict":
+                    stack.enter_context(gradients.tracing())
+                    stack.enter_context(branches.tracing())
+                if attempt == "shadowed":
+                    stack.enter_context(shadow_builtins(net))
+                return torch.export.export(net, (images,), dynamic_shapes=({0: batch},), strict=attempt == "strict")
         except Exception as error:  # noqa: BLE001 - torch raises errors of many types
             problem = problem or error
     assert problem is not None

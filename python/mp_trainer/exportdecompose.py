@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import functools
 import operator
+import warnings
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
@@ -66,7 +67,10 @@ class _Recorder(TorchDispatchMode):
 
     def run(self, function: Callable[..., Any]) -> Any:
         traced = self._call.meta["val"]
-        with (traced[0] if isinstance(traced, (list, tuple)) else traced).fake_mode:
+        fake_mode = (traced[0] if isinstance(traced, (list, tuple)) else traced).fake_mode
+        # A kernel that reads the batch size would fix it for the rest of the graph. If it uses that number, the check at another size fails.
+        with fake_mode, fake_mode.shape_env.suppress_guards(), warnings.catch_warnings():
+            warnings.simplefilter("ignore")
             args, kwargs = map_arg((self._call.args, self._call.kwargs), self._stand_in)
             # In inference mode, composite operations such as linear reach this mode whole. Recurrent layers would choose oneDNN's kernel.
             with torch.inference_mode(), torch.backends.mkldnn.flags(enabled=False), self:

@@ -116,7 +116,8 @@ class Graph:
         constants = {**program.constants}
         unused: set[Node] = set()  # may be unsupported, as the parts of an attention mask that transformers discards
         for node in reversed(program.graph.nodes):
-            if isinstance(node.target, torch._ops.OpOverload) and not node.target._schema.is_mutable and unused >= set(node.users):
+            is_pure = isinstance(node.target, torch._ops.OpOverload) and not node.target._schema.is_mutable
+            if (is_pure or isinstance(node.meta.get("val"), torch.SymFloat)) and unused >= set(node.users):
                 unused.add(node)
         for node in (n for n in program.graph.nodes if n not in unused):
             if node.op == "placeholder":

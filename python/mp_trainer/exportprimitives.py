@@ -39,10 +39,10 @@ def _resample(op: Any, x: Tensor, size: Sequence[int], *options: Any) -> Tensor:
     corners = [a for a in options[:1] if isinstance(a, bool)]
     scale_h, scale_w = [*options[len(corners) :], None, None][:2]
     rows, columns = (
-        op(torch.eye(old, dtype=torch.float64)[None, None], [new, old], *corners, scale, None)[0, 0].to(x.dtype)
+        op(torch.eye(old, dtype=torch.float64)[None, None], [new, old], *corners, scale, None)[0, 0]
         for old, new, scale in zip(x.shape[2:], size, (scale_h, scale_w), strict=True)
     )
-    return rows @ (x @ columns.T)
+    return (rows @ (x.double() @ columns.T)).to(x.dtype)  # in a graph, every float has the network's precision
 
 
 def _resample_by_factors(op: Any, x: Tensor, size: Sequence[int] | None, *options: Any) -> Tensor:

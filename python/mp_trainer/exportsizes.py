@@ -37,7 +37,7 @@ def generalise(net: nn.Module, described: Described, tensors: Mapping[str, Tenso
         got = want and _run(graph, images(side))
         if not want or not got or got.logits.shape != want.logits.shape or want.logits.shape[1] != described["classes"]:
             return None
-        return torch.allclose(got.logits, want.logits, rtol=0, atol=LOGIT_TOLERANCE * float(want.logits.abs().max()))
+        return torch.allclose(got.logits, want.logits, rtol=0, atol=LOGIT_TOLERANCE * float(want.logits.nan_to_num(0, 0, 0).abs().max()))
 
     resizable = _by_patches(described)
     graph = Exported(resizable, tensors)

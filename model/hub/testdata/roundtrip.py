@@ -325,7 +325,7 @@ def check_backbone(name: str, training: bool) -> None:
     if training:
         run = fine_tune_at_other_size()
         os.rename("source", "original")
-        assert "AutoModel." in export(run, "source")["load"]
+        assert "loads only the backbone" in export(run, "source")["warnings"][0]
         compare("fine-tuned folder", predict("source", False), predict(run, False))
 
 
