@@ -47,34 +47,33 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&config.Key, "key", "",
 		"idempotency key; repeating a submission returns the existing job, and fails if its options or data differ; default: always create a new job")
 	outcome.add(c)
-	submitJob := func(args []string) (id string, err error) {
-		request, err := flags.buildRequest(e, args)
-		if err != nil {
-			return "", err
-		}
-		request.Cluster = &scheduling
-		config.Host, config.Progress, config.Cluster = e.LaunchHost(), e.ByteProgress, cluster.Target
-		scheduling.NoUpload = !config.UploadData
-		plan, err := launch.Prepare(c.Context(), config.Host, request)
-		if err != nil {
-			return "", err
-		}
-		defer plan.Data.Close()
-		// WorkersDataset stands for the dataset of the job's first worker.
-		if plan.Spec.Data == launch.WorkersDataset && c.Flags().Changed("upload") {
-			return "", fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
-		}
-		for _, note := range plan.Notes {
-			fmt.Fprintln(e.Human(), note)
-		}
-		result, err := submit.Run(c.Context(), config, plan)
-		if err != nil {
-			return "", err
-		}
-		return result.Job.ID, printSubmission(e, result, plan.Sources, cluster.Coordinator)
-	}
 	c.RunE = func(c *cobra.Command, args []string) error {
-		return outcome.run(c.Context(), e, cluster.Target, config.Key, func() (string, error) { return submitJob(args) })
+		return outcome.run(c.Context(), e, cluster.Target, config.Key, func() (id string, err error) {
+			request, err := flags.buildRequest(e, args)
+			if err != nil {
+				return "", err
+			}
+			request.Cluster = &scheduling
+			config.Host, config.Progress, config.Cluster = e.LaunchHost(), e.ByteProgress, cluster.Target
+			scheduling.NoUpload = !config.UploadData
+			plan, err := launch.Prepare(c.Context(), config.Host, request)
+			if err != nil {
+				return "", err
+			}
+			defer plan.Data.Close()
+			// WorkersDataset stands for the dataset of the job's first worker.
+			if plan.Spec.Data == launch.WorkersDataset && c.Flags().Changed("upload") {
+				return "", fmt.Errorf("%w: --upload has no effect without DATA", job.ErrConfig)
+			}
+			for _, note := range plan.Notes {
+				fmt.Fprintln(e.Human(), note)
+			}
+			result, err := submit.Run(c.Context(), config, plan)
+			if err != nil {
+				return "", err
+			}
+			return result.Job.ID, printSubmission(e, result, plan.Sources, cluster.Coordinator)
+		})
 	}
 	return c
 }
