@@ -16,6 +16,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/ctxtime"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 )
 
 // checkResults decides whether a job whose workers have finished is done, and tells the decider.
@@ -77,7 +78,8 @@ func (c *Coordinator) findDamagedResults(ctx context.Context, j *mppb.Job, outco
 	for _, f := range promised {
 		c.mirror.forget(j.Directory, f.Path)
 		err := c.mirror.ensureLocal(ctx, j.Id, j.Directory, f)
-		if lost, ok := errors.AsType[*lostError](err); ok && toleratesLoss && files.CheckpointOf(f.Path) != latest {
+		isDispensable := rundir.IsSplitRecord(f.Path) || toleratesLoss && files.CheckpointOf(f.Path) != latest
+		if lost, ok := errors.AsType[*lostError](err); ok && isDispensable {
 			findings.Warnings = append(findings.Warnings, lost.Error())
 		} else if ok {
 			damage = append(damage, lost.Error())
