@@ -45,7 +45,8 @@ func (n *Net) Normalise(s *ops.Scope, x torch.Tensor) torch.Tensor {
 		return x
 	}
 	mean, std := n.perChannelTensor(s, n.Mean, x.Dtype()), n.perChannelTensor(s, n.Std, x.Dtype())
-	if info, err := ops.Describe(x); err == nil && info.ChannelsLast && s.Device().IsCPU() {
+	isRGBOnCPU := len(n.Std) == 3 && s.Device().IsCPU()
+	if info, err := ops.Describe(x); err == nil && info.ChannelsLast && isRGBOnCPU {
 		// Whole rows, because libtorch does not vectorize a loop over three channels.
 		row := []int64{1, -1, 1, info.Shape[3]}
 		mean, std = s.ChannelsLast(s.Call("expand", mean, row)), s.ChannelsLast(s.Call("expand", std, row))

@@ -86,6 +86,7 @@ func Predict(ctx context.Context, host Host, c PredictConfig) (*Predictions, err
 	if err != nil {
 		return nil, err
 	}
+	c.FreeRounding = true
 	e, err := s.LoadEnsemble(ctx, c.Inference)
 	if err != nil {
 		return nil, err
