@@ -131,11 +131,11 @@ func (st *State) modelTensors(read optim.Reader) ([]checkpoint.Tensor, error) {
 			out = append(out, checkpoint.Tensor{Name: p.Name, DType: checkpoint.F32, Shape: p.Shape, Data: bytes})
 		}
 	}
-	return network.CompleteStateDict(st.Model.Graph(), append(out, st.batchCounters()...)), nil
+	return network.CompleteStateDict(st.Model.Graph(), append(out, listBatchCounters(st)...)), nil
 }
 
-// batchCounters returns the num_batches_tracked of each batch norm.
-func (st *State) batchCounters() (out []checkpoint.Tensor) {
+// listBatchCounters returns the num_batches_tracked of each batch norm.
+func listBatchCounters(st *State) (out []checkpoint.Tensor) {
 	updates := map[string]int{} // by running statistic; frozen ones have none
 	for _, p := range st.Model.Buffers.Params() {
 		updates[p.Name] = st.updates()
