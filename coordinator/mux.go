@@ -151,6 +151,9 @@ func (m *mux) run(ctx context.Context) error {
 
 // dispatch reads the first bytes of a connection and passes it to gRPC or raft, or closes it.
 func (m *mux) dispatch(ctx context.Context, conn net.Conn) {
+	if m.tlsConfig != nil { // as on Kubernetes
+		conn = lingerIfForwarded(conn)
+	}
 	stop := context.AfterFunc(ctx, func() { conn.SetDeadline(time.Unix(1, 0)) })
 	dispatched := false
 	defer func() {
