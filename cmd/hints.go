@@ -28,7 +28,7 @@ func suggestCorrection(c *cobra.Command, err error) string {
 	message := err.Error()
 	mayBeMistyped := isBadInput(err) || errors.Is(err, fs.ErrNotExist)
 	hasSuggestion := strings.HasSuffix(message, "?") || strings.HasSuffix(message, "?)")
-	if !mayBeMistyped || hasSuggestion {
+	if !mayBeMistyped || hasSuggestion || errors.As(err, &cli.RemedyError{}) {
 		return ""
 	}
 	for _, model := range cli.FlagValues(c.Flags().Lookup("model")) {

@@ -12,3 +12,9 @@ type UsageError struct {
 func (u UsageError) Error() string { return fmt.Sprintf("%v; see `%s --help`", u.Err, u.Command) }
 
 func (u UsageError) Unwrap() error { return u.Err }
+
+// RemedyError marks an error whose message ends in commands to paste, so that no suggestion is appended to it.
+type RemedyError struct{ Err error }
+
+func (e RemedyError) Error() string { return e.Err.Error() }
+func (e RemedyError) Unwrap() error { return e.Err }

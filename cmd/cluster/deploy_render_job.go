@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"mp/cmd/cli"
 	"mp/deploy"
 	"mp/internal/fspath"
 	"mp/internal/job"
@@ -40,8 +41,8 @@ func (o *renderOptions) checkJob(ctx context.Context, mounts []string) error {
 		mounts = []string{"/"}
 	}
 	if obstacle := o.job.DescribeObstacle(mounts); obstacle != "" {
-		return fmt.Errorf("%w: job file %s: %s.\nThese commands submit the job from this machine instead, and upload what it needs:\n  %s",
-			job.ErrConfig, strings.Join(job.SplitPaths(o.jobFile), ", "), obstacle, strings.Join(o.listSubmitCommands(), "\n  "))
+		return cli.RemedyError{Err: fmt.Errorf("%w: job file %s: %s.\nThese commands submit the job from this machine instead, and upload what it needs:\n  %s",
+			job.ErrConfig, strings.Join(job.SplitPaths(o.jobFile), ", "), obstacle, strings.Join(o.listSubmitCommands(), "\n  "))}
 	}
 	return o.job.Validate(ctx)
 }
