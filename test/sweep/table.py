@@ -16,9 +16,9 @@ def write_table(path: Path, results: Mapping[str, Result], seed: int) -> None:
     """Replaces the end of a page, from its heading Results."""
     passed = {name: r for name, r in results.items() if r.status == "passed"}
     ran = {name: r for name, r in results.items() if r.status != "not run"}
-    lines = [f"With PyTorch {version('torch')} and seed {seed}, {len(passed)} of {len(ran)} families pass ({100 * len(passed) / len(ran):.1f} %)."]
+    lines = [f"With PyTorch {version('torch')} and seed {seed}, {len(ran)} of the {len(results)} families were run, and {len(passed)} of them pass."]
     if missing := [name for name in results if name not in ran]:
-        lines += ["", f"Another {len(missing)} have not been run: {', '.join(missing)}."]
+        lines += ["", f"These {len(missing)} have not been run: {', '.join(missing)}."]
     if others := [_format_row(name, r.status, _shorten(r.reason)) for name, r in ran.items() if name not in passed]:
         lines += ["", *_format_header("family", "result", "message"), *others]
     for library in dict.fromkeys(name.partition("/")[0] for name in passed):
