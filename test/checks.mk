@@ -25,7 +25,7 @@ web-check: libs ## browser tests in headless Chromium, with screenshots in build
 	SCREENSHOTS=$(BUILD)/screenshots go test -count 1 -timeout 15m -run 'TestPage|TestWebPage|TestOpenPage' ./internal/web ./cmd/training
 
 ## Long tests
-.PHONY: nightly slow-tests race fuzz goldens recipes-check differential pretrained-check sweep docs-check ratios layouts sequences drills soak
+.PHONY: nightly slow-tests race fuzz goldens recipes-check differential pretrained-check sweep docs-check speed-check ratios layouts sequences drills soak
 
 nightly: all ## slow-tests and the other long checks, for hours; results in build/nightly.md
 	scripts/ci/nightly.sh
@@ -61,6 +61,9 @@ sweep: all peers $(BUILD)/robustbench/installed ## a model of every family in ti
 docs-check: all gpu-pretend peers ## the commands of the README and the Quickstart, on two simulated GPUs and the CPU
 	$(LONG_TEST) -timeout 30m ./docs
 
+speed-check: all peers ## training, inference and attack speed against docs/benchmarks.md; needs an idle machine (ONLY=REGEXP)
+	scripts/bench/benchmarks.py --check '$(or $(ONLY),.)'
+
 ratios: all peers ## speed of ten families against PyTorch, onnxruntime and torchattacks, on any idle CPU (RATIOS=OPTIONS)
 	scripts/bench/ratios.py $(RATIOS)
 
@@ -86,8 +89,8 @@ soak: all ## random faults every 15 s for 30 minutes, then every 60 s (MINUTES=)
 ## Measure
 .PHONY: benchmarks memory-bench
 
-benchmarks: all peers ## regenerate the speed tables of docs/benchmarks.md; 45 minutes on an idle machine (ONLY=REGEXP; CHECK=REGEXP only compares)
-	scripts/bench/benchmarks.py $(if $(CHECK),--check '$(CHECK)') $(if $(ONLY),--only '$(ONLY)')
+benchmarks: all peers ## regenerate the speed tables of docs/benchmarks.md; 45 minutes on an idle machine (ONLY=REGEXP)
+	scripts/bench/benchmarks.py $(if $(ONLY),--only '$(ONLY)')
 
 memory-bench: all venv ## measure the memory of workers with 103 million parameters
 	$(BUILD)/venv/bin/python scripts/bench/memorybench.py ./mp

@@ -18,7 +18,7 @@ jobs:
       - uses: actions/checkout@v5
       # Speed ratios need an idle machine, which a shared runner is not.
       - id: list
-        run: echo "list=$(scripts/ci/nightly.sh --list | jq -Rc 'split(" ") - ["ratios"]')" >>"$GITHUB_OUTPUT"
+        run: echo "list=$(scripts/ci/nightly.sh --list | jq -Rc 'split(" ") - ["speed-check", "ratios"]')" >>"$GITHUB_OUTPUT"
 
   check:
     needs: targets

@@ -7,7 +7,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/../.."
 
-targets=(ratios cuda slow-tests differential pretrained-check sweep layouts race fuzz sequences drills soak install-{oldest,debian,conda} torch-{oldest,newest})
+targets=(speed-check ratios cuda slow-tests differential pretrained-check sweep layouts race fuzz sequences drills soak install-{oldest,debian,conda} torch-{oldest,newest})
 if [ "${1:-}" = --list ]; then echo "${targets[*]}" && exit; fi
 if [ $# = 0 ]; then set -- "${targets[@]}"; fi
 logs=build/nightly
@@ -35,6 +35,7 @@ failed=0
 		case $target in # whose tables are worth keeping
 		drills) said=$(sed -n '/^ *drill .* result /,/ passed, .* failed, /p' $logs/drills.log) ;;
 		fuzz) said=$(sed -n '/^package  *target /,$p' $logs/fuzz.log) ;;
+		speed-check) said=$(sed -n '/, documented /p; /^skipped/p' $logs/speed-check.log) ;;
 		ratios) said=$(sed -n '/^Ratios with /p; /^|/p' $logs/ratios.log) ;;
 		soak) said=$(sed -n '/mp drill soak /p; /^soak/,/^samples lost/p' $logs/soak.log) ;;
 		*) continue ;;
