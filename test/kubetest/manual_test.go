@@ -220,7 +220,7 @@ func TestEarlierReleaseIsUpgraded(t *testing.T) {
 	w.run("kubectl create namespace mp && $earlier deploy secrets | kubectl create -f -")
 	w.run("$earlier" + flags + " --job job.yaml | kubectl apply -f -")
 	const inPod = "kubectl -n mp exec mp-coordinator-0 -- /usr/bin/mp "
-	w.run("until kubectl -n mp logs mp-coordinator-0 2>&1 | grep 'starts with'; do sleep 1; done; " + inPod + "jobs drain 1")
+	w.run("until kubectl -n mp logs -l app.kubernetes.io/component=coordinator --tail=-1 2>&1 | grep 'starts with'; do sleep 1; done; " + inPod + "jobs drain 1")
 	for _, s := range readWalkThrough(t) {
 		if s.title == "Upgrade" {
 			w.runSection(s)
