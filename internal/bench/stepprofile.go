@@ -2,7 +2,6 @@ package bench
 
 import (
 	"context"
-	"time"
 
 	"mp/ops"
 )
@@ -23,12 +22,13 @@ type OperatorRow struct {
 }
 
 // profileOperators returns each operator's cost per step. The last row is the time outside
-// operators.
-func profileOperators(run func() error, steps int) ([]OperatorRow, error) {
-	start := time.Now()
+// operators. run records the times of its steps in t.
+func profileOperators(run func() error, t *timings) ([]OperatorRow, error) {
 	costs, err := ops.Profile(run)
-	n := float64(steps)
-	rest := time.Since(start).Seconds() / n
+	n, rest := float64(len(t.Seconds)), 0.0
+	for _, seconds := range t.Seconds {
+		rest += seconds / n
+	}
 	var rows []OperatorRow
 	for _, c := range costs {
 		rows = append(rows, OperatorRow{c.Name, float64(c.Calls) / n, c.Self.Seconds() / n})

@@ -165,7 +165,7 @@ func timeSteps(ctx context.Context, stepper *worker.Worker, spec stepSpec) (t ti
 	}
 	run := func() error { return runSteps(int(steps)) }
 	if spec.Profile {
-		t.Costs, err = profileOperators(run, int(steps))
+		t.Costs, err = profileOperators(run, &t)
 		return t, err
 	}
 	cpu, err := cpuSeconds(true, run)
