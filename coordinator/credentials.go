@@ -17,6 +17,7 @@ import (
 	"mp/coordinator/files"
 	"mp/coordinator/membership"
 	"mp/internal/protocol/client"
+	"mp/internal/rundir"
 )
 
 // A worker's certificate proves its role but not its worker ID. The leader's Welcome message, which admits a worker,
@@ -119,8 +120,11 @@ func credentialFromContext(ctx context.Context) string {
 
 // authorizeUpload checks that the caller may upload a file. Any caller may upload a job's inputs
 // (the files declared at submission), because only the declared content is accepted. All other
-// files must come from the job's workers.
+// files, except the results of attacks, must come from the job's workers.
 func (c *Coordinator) authorizeUpload(ctx context.Context, job string, m files.Descriptor) error {
+	if rundir.KindOf(m.Path) == rundir.AttackRecord {
+		return c.authorizeAttackRecord(ctx, job, m)
+	}
 	credential := credentialFromContext(ctx)
 	var denied error
 	c.fsm.read(func(s *membership.State) {

@@ -20,6 +20,7 @@ import (
 	"mp/internal/checkpoint"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/mppb"
+	"mp/internal/rundir"
 	"mp/internal/transfer"
 )
 
@@ -144,6 +145,9 @@ func (c *controlService) HasFile(ctx context.Context, name *mppb.FileName) (*mpp
 // files of attack jobs are neither recorded nor replicated.
 func (c *controlService) PutFile(stream mppb.Control_PutFileServer) error {
 	loop := c.leading.Load()
+	if loop == nil && isPeerCall(stream.Context()) {
+		return c.receiveFromLeader(stream)
+	}
 	if loop == nil {
 		return c.notLeader()
 	}
@@ -170,6 +174,9 @@ func (c *controlService) storeUpload(stream mppb.Control_PutFileServer, loop *le
 	f, err := c.findFile(job, p)
 	if err != nil {
 		return err
+	}
+	if f.archived && rundir.KindOf(p) == rundir.AttackRecord {
+		return c.putArchivedAttackRecord(stream, chunk)
 	}
 	m := files.Descriptor{Path: p, Size: int64(chunk.File.Size), SHA256: chunk.File.Sha256}
 	if err := c.authorizeUpload(stream.Context(), job, m); err != nil {

@@ -15,6 +15,7 @@ import (
 	"mp/attack"
 	"mp/attack/remote"
 	"mp/cmd/cli"
+	"mp/internal/admin/fetch"
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
 	"mp/internal/eval/smoothing"
@@ -146,6 +147,9 @@ func (o *attackFlags) complete(e *cli.Env, f *pflag.FlagSet) error {
 	}
 	if f.Changed("device") {
 		return eval.Invalid("--device cannot be used with --coordinator (or MP_COORDINATOR): each worker uses its own device")
+	}
+	o.OnRecorded = func(ctx context.Context, dir string) error {
+		return fetch.UploadAttacks(ctx, o.cluster.Target, "", dir)
 	}
 	o.Connect = func(ctx context.Context) (remote.Cluster, func(), error) {
 		return connectCluster(ctx, e, &o.cluster, o.session.threads)

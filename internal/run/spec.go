@@ -37,16 +37,7 @@ func JobYAML(dir fs.FS) ([]byte, error) {
 }
 
 func readJobFile(dir fs.FS) ([]byte, error) {
-	info, err := fs.Stat(dir, rundir.JobFile)
-	switch {
-	case err != nil:
-		return nil, err
-	case !info.Mode().IsRegular():
-		return nil, fmt.Errorf("%s is not a regular file", rundir.JobFile)
-	case info.Size() > bounded.MaxYAMLBytes:
-		return nil, fmt.Errorf("%w: %s is larger than %d bytes", bounded.ErrLimit, rundir.JobFile, bounded.MaxYAMLBytes)
-	}
-	return fs.ReadFile(dir, rundir.JobFile)
+	return bounded.ReadFS(dir, rundir.JobFile, bounded.MaxYAMLBytes)
 }
 
 // ReadJobFile returns the content of a job file. A run's own has about 1 kB, or up to 64 kB with

@@ -20,6 +20,7 @@ const (
 	Description             // RunFile, and JobFile with the training method and an exported network's graph
 	Input                   // the initial weights or the resumed checkpoint, and the teacher
 	Log
+	AttackRecord
 	TensorBoard
 	SampleImage
 	Tensors  // of a checkpoint
@@ -45,6 +46,8 @@ func KindOf(p string) Kind {
 		return Log
 	case folder == InputsFolder && depth > 0:
 		return Input
+	case folder == AttacksFolder && attackRecordPath.MatchString(p):
+		return AttackRecord
 	case folder == TensorBoardFolder && strings.HasPrefix(name, "events."):
 		return TensorBoard
 	case folder == SampleImagesFolder && depth == 1 && path.Ext(name) == ".png":
@@ -69,7 +72,7 @@ func List(run fs.FS) (paths []string, err error) {
 		switch {
 		case err != nil:
 			return err
-		case entry.IsDir() && !slices.Contains([]string{".", InputsFolder, TensorBoardFolder, SampleImagesFolder}, folder):
+		case entry.IsDir() && !slices.Contains([]string{".", InputsFolder, AttacksFolder, TensorBoardFolder, SampleImagesFolder}, folder):
 			return fs.SkipDir
 		case entry.Type().IsRegular() && KindOf(p) != Other:
 			paths = append(paths, p)

@@ -8,7 +8,8 @@ const (
 	EventsFile         = "events.jsonl"  // all other events
 	VerifyFile         = "verify.json"   // the result of mp verify
 	CheckpointsFolder  = "checkpoints"
-	InputsFolder       = "inputs" // initial weights or a checkpoint to resume from, and the teacher
+	InputsFolder       = "inputs"  // initial weights or a checkpoint to resume from, and the teacher
+	AttacksFolder      = "attacks" // the results of `mp attack`
 	SampleImagesFolder = "pictures"
 	TensorBoardFolder  = "tb"
 	ReportFolder       = "report" // the inputs and output of `mp report`

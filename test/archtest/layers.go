@@ -8,7 +8,7 @@ const module = "mp"
 func layers() []string {
 	return []string{
 		"internal", "docs", "python", "deploy", "scripts", "allreduce", "ops", "data",
-		"internal/job", "internal/checkpoint", "internal/metrics", "internal/run", "internal/result", "internal/protocol",
+		"internal/job", "internal/checkpoint", "internal/metrics", "internal/run", "internal/result", "internal/experiment", "internal/protocol",
 		"model", "attack", "internal/explain", "internal/web", "internal/report",
 		"coordinator", "worker", "internal/localcluster", "internal/launch", "internal/admin", "internal/eval",
 		"internal/reporting", "internal/platform", "internal/verify", "internal/doctor", "internal/faultcluster", "internal/drill", "internal/bench",
@@ -50,7 +50,7 @@ func prohibitions() []prohibition {
 		{"data/...", libtorch, "packing must not need libtorch: it works on machines that cannot train"},
 		{"ops/... -ops", libtorch, "images are decoded, and the driver is queried, without libtorch"},
 		{"internal/checkpoint", allBut + "-data/input", "checkpoints must be readable without libtorch, or any other library"},
-		{"leaves internal/job internal/checkpoint/... internal/metrics/... internal/run internal/result internal/protocol/... internal/web internal/report/...",
+		{"leaves internal/job internal/checkpoint/... internal/metrics/... internal/run internal/result internal/experiment internal/protocol/... internal/web internal/report/...",
 			libtorch, "it only reads and writes files and messages; the caller computes"},
 		{"coordinator/...", libtorch, "a coordinator talks to workers only through mppb, and needs no libtorch"},
 		{"internal/localcluster internal/admin/... worker/packs", libtorch, "only worker processes compute, which isolates crashes"},

@@ -95,10 +95,12 @@ func isListed(list *mppb.FileList, file *mppb.FileState) bool {
 	return slices.ContainsFunc(list.Files, func(f *mppb.FileState) bool { return f.Path == file.Path && f.Sha256 == file.Sha256 })
 }
 
-// listFiles returns the path, size and checksum of each file of the job. Like every call through
-// Cluster.Ask, it goes to the leader and is retried across leader changes.
+// listFiles returns the path, size and checksum of each file of the job. The call goes to the
+// leader, and is retried across leader changes.
 func (d download) listFiles(ctx context.Context) (list *mppb.FileList, err error) {
-	err = d.Cluster.Ask(ctx, func(ctx context.Context, c mppb.ClusterClient) error {
+	ctx, cancel := context.WithTimeout(ctx, d.Cluster.Wait)
+	defer cancel()
+	err = client.CallLeader(ctx, d.leader, func(ctx context.Context, c mppb.ClusterClient) error {
 		list, err = c.ListFiles(ctx, &mppb.JobName{Id: d.Job})
 		return err
 	})

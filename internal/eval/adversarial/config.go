@@ -63,6 +63,11 @@ type Config struct {
 	Out           string // folder for results; empty: none
 	Save          string // .safetensors file or new folder for the adversarial images; empty: none
 
+	// Request identifies the evaluation for experiment.HasAttack, with 16 hexadecimal digits. It may be empty.
+	Request string
+	// OnRecorded is called when results have been stored in the run in dir. It may be nil.
+	OnRecorded func(ctx context.Context, dir string) error
+
 	// Connect returns the cluster to compute on, with Networks and Precision unset. If it is nil,
 	// the attack runs on the local device.
 	Connect func(context.Context) (c remote.Cluster, disconnect func(), err error)

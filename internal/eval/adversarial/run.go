@@ -39,7 +39,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 	var runs []*evaluation
 	var notes []string
 	for i := range c.Checkpoints {
-		ev := &evaluation{Config: c, target: -1}
+		ev := &evaluation{Config: c, target: -1, run: findAttackedRun(s.Networks[i])}
 		ev.Out = eval.OutFolder(c.Out, c.Checkpoints, i)
 		group := []int{i}
 		if c.Surrogate != "" {
@@ -85,6 +85,7 @@ func Run(ctx context.Context, host eval.Host, c Config) (*Result, error) {
 type evaluation struct {
 	Config
 	session  *eval.Session // the evaluated network, then an optional surrogate
+	run      attackedRun
 	plans    []plan
 	outcomes []*outcome // of each plan
 	target   int        // class of a targeted attack; -1: none
@@ -158,7 +159,7 @@ func (ev *evaluation) execute(ctx context.Context) (*Result, error) {
 		return nil, err
 	}
 	result := ev.buildResult()
-	return result, ev.writeOutputs(result)
+	return result, cmp.Or(ev.writeOutputs(result), ev.recordInRun(ctx, result.Rows))
 }
 
 // scan reads the images once before the attack, to drop unreadable ones and to compute their hash.

@@ -43,7 +43,7 @@ func (c *Client) Upload(ctx context.Context, name *mppb.FileName, src *os.File) 
 func (c *Client) UploadWithChecksum(ctx context.Context, want *mppb.FileState, src io.ReaderAt) (*mppb.FileState, error) {
 	var got *mppb.FileState
 	err := c.Do(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) (err error) {
-		got, err = uploadOnce(ctx, mppb.NewControlClient(conn), want, src)
+		got, err = UploadOnce(ctx, mppb.NewControlClient(conn), want, src)
 		return err
 	})
 	if err != nil {
@@ -52,8 +52,8 @@ func (c *Client) UploadWithChecksum(ctx context.Context, want *mppb.FileState, s
 	return got, nil
 }
 
-// uploadOnce makes one attempt to send the bytes that the coordinator does not have yet.
-func uploadOnce(ctx context.Context, control mppb.ControlClient, want *mppb.FileState, src io.ReaderAt) (*mppb.FileState, error) {
+// UploadOnce makes one attempt to send the bytes that the coordinator does not have yet.
+func UploadOnce(ctx context.Context, control mppb.ControlClient, want *mppb.FileState, src io.ReaderAt) (*mppb.FileState, error) {
 	stored, err := control.HasFile(ctx, &mppb.FileName{Job: want.Job, Path: want.Path})
 	if err != nil {
 		return nil, err
