@@ -179,7 +179,8 @@ func (c *controlService) receive(ctx context.Context, loop *leaderLoop, stream m
 	}
 	s := newSession(toHello(h))
 	s.credential, s.capabilities = h.Pass, membership.Capabilities{
-		Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector, JobKey: h.JobKey, ExpectedWorkers: int(h.ExpectedWorkers),
+		Prepares: h.Prepares, Arithmetics: h.Arithmetics, TestVector: h.TestVector,
+		JobKey: h.JobKey, ThenShare: h.ThenShare, ExpectedWorkers: int(h.ExpectedWorkers),
 	}
 	hello <- s
 	if refusal := c.checkHello(ctx, h); refusal != nil {

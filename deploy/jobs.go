@@ -67,7 +67,7 @@ func (c Config) addStatusJob(k *types.Kustomization) error {
 		object{"containers": []object{{"name": "submit", "env": env}}, "volumes": []object{c.dataVolume()}}))
 }
 
-// dedicateWorkers makes the workers train only this job, and their disruption budget count only them.
+// dedicateWorkers assigns the workers to this job, and makes their disruption budget count only them.
 func (c Config) dedicateWorkers(k *types.Kustomization) {
 	key := c.ResolveJobKey()
 	if key == "" {
@@ -77,6 +77,10 @@ func (c Config) dedicateWorkers(k *types.Kustomization) {
 	workers := selectResource("Job", "mp-worker")
 	addOperations(k, workers,
 		setField(pod+"/containers/0/args/-", "--job-key="+key), setField("/spec/template/metadata/labels/"+jobKeyLabel, key))
+	// Scripts that name no key submit further jobs to these workers. Kueue must admit each job on its own.
+	if c.JobKey == "" && c.Overlay != Kueue {
+		addOperations(k, workers, setField(pod+"/containers/0/args/-", "--then-share"))
+	}
 	if c.Data != "" { // the volume as a whole need not be a dataset
 		addOperations(k, workers, object{"op": "replace", "path": workerDataArg, "value": "--data=" + cmp.Or(c.JobData, DataMount)})
 	}

@@ -43,6 +43,19 @@ func TestJobsShareOnlyIdenticalObjects(t *testing.T) {
 	}
 }
 
+func TestWorkersWithoutANamedKeyAreSharedAfterTheirJob(t *testing.T) {
+	for _, test := range []struct {
+		overlay, key string
+		want         bool
+	}{{GPU, "", true}, {GPU, "a", false}, {Kueue, "", false}} {
+		c := DefaultConfig(test.overlay)
+		c.Job, c.JobKey = []byte("epochs: 1\n"), test.key
+		if got := strings.Contains(renderYAML(t, c), "--then-share"); got != test.want {
+			t.Errorf("%s with key %q: got --then-share %t, want %t", test.overlay, test.key, got, test.want)
+		}
+	}
+}
+
 func TestOnlyGPUWorkersSeeGPUs(t *testing.T) {
 	for _, overlay := range []string{Local, GPU} {
 		c := DefaultConfig(overlay)

@@ -195,7 +195,7 @@ func (w *Worker) newHello() *mppb.Hello {
 		Address: w.server.address, Token: w.Token, Pid: uint32(os.Getpid()), Name: w.Name, Arithmetic: w.Device.Arithmetic(),
 		Cudnn: w.Device.Libraries().CuDNN, Cublas: w.Device.Libraries().CuBLAS,
 		Processor: string(w.Processor), Cores: uint32(w.Cores), MachineCores: uint32(w.MachineCores),
-		JobKey: w.JobKey, ExpectedWorkers: w.ExpectedWorkers,
+		JobKey: w.JobKey, ThenShare: w.ThenShare, ExpectedWorkers: w.ExpectedWorkers,
 		// Prepares declares that this worker can prefetch datasets and switch its arithmetic on
 		// request.
 		Data: packs.Describe(w.Data), Prepares: true,

@@ -39,6 +39,7 @@ type ClusterConfig struct {
 	Advertise    string   // host:port that peers dial; defaults to Listen, with Host in place of a wildcard address
 
 	JobKey          string // idempotency key of the only job to train; empty: any job
+	ThenShare       bool   // after that job, train those without dedicated workers
 	ExpectedWorkers uint32 // started together with this one; 0: unknown
 
 	Host       string // for display

@@ -38,6 +38,7 @@ type workerOptions struct {
 	advertise       string
 	name            string
 	jobKey          string
+	thenShare       bool
 	expectedWorkers uint32
 	trust           client.Credentials // token and TLS settings
 	natsCreds       string
@@ -102,6 +103,7 @@ func (o *workerOptions) addFlags(c *cobra.Command) {
 	f.StringVar(&o.advertise, "advertise", "", "HOST:PORT at which other workers reach this one; default: --listen")
 	f.StringVar(&o.name, "name", "", "display name; default: host name and device")
 	f.StringVar(&o.jobKey, "job-key", "", "train only the job that is submitted with this --key, and exit with code 0 when it ends, or if it is not submitted within an hour; default: train any job")
+	f.BoolVar(&o.thenShare, "then-share", false, "after the job of --job-key, also train the jobs that have no workers of their own, and exit when none is left")
 	f.Uint32Var(&o.expectedWorkers, "expect-workers", 0, "number of workers that are started together with this one, used to choose --shards; 0 leaves it to the coordinator's --expect-workers")
 	cli.AddCredentialFlags(&o.trust, f, cli.TokenHelp)
 	f.StringVar(&o.natsCreds, "nats-creds", "", "credentials file for the cluster's external NATS server; default: the credentials in its URL, if any")

@@ -94,7 +94,7 @@ func openJournal(e *cli.Env, log *slog.Logger, node *atomic.Pointer[worker.Worke
 func (o workerOptions) baseConfig(ctx context.Context, e *cli.Env) (c worker.Config, err error) {
 	c = worker.DefaultConfig()
 	c.Name, c.Listen, c.Advertise, c.Scratch, c.LocalPaths = o.name, o.listen, o.advertise, o.scratch, o.localPaths
-	c.JobKey, c.ExpectedWorkers = o.jobKey, o.expectedWorkers
+	c.JobKey, c.ThenShare, c.ExpectedWorkers = o.jobKey, o.thenShare, o.expectedWorkers
 	c.Version, c.Logger = cli.Version(), e.Logger(slog.LevelInfo)
 	// Only the first process reports its join to the supervisor; arithmeticJSON is set in one that
 	// has re-executed itself with another arithmetic.

@@ -7,17 +7,44 @@ import (
 )
 
 // A worker with Capabilities.JobKey is dedicated: it trains only the job with that key, and is released when that job ends.
-// Other workers are shared by all jobs.
+// With ThenShare, it first trains the jobs that have no dedicated workers. Other workers are shared by all jobs.
 
 // How long a worker waits for a submission before it is released. Workers and their job are started concurrently.
 const (
 	dedicatedPatience = time.Hour       // the client may have to pack the dataset first
-	sharedPatience    = 2 * time.Minute // with Dismiss, for a worker that joined after all jobs had ended
+	sharedPatience    = 2 * time.Minute // with Dismiss, for a worker that joined after all jobs had ended; with ThenShare, for an unused one
 )
 
-// mayTrain reports whether the worker is shared or dedicated to j.
+// mayTrain reports whether the worker is shared, dedicated to j, or offered to j.
 func (p *peer) mayTrain(j *Job) bool {
-	return p.capabilities.JobKey == "" || p.capabilities.JobKey == j.Key
+	return p.capabilities.JobKey == "" || p.capabilities.JobKey == j.Key || slices.Contains(p.offeredTo, j.ID)
+}
+
+// offerFinishedWorkers sets offeredTo for the workers with ThenShare.
+func (l *Leader) offerFinishedWorkers(s *State) {
+	hasOwnWorkers := map[string]bool{}
+	for _, p := range l.peerList {
+		if key := p.capabilities.JobKey; key != "" {
+			hasOwnWorkers[key] = true
+		}
+	}
+	for _, p := range l.peerList {
+		if !p.capabilities.ThenShare {
+			continue
+		}
+		isFinished := slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Key == p.capabilities.JobKey && j.State.Ended() })
+		p.offeredTo = p.offeredTo[:0]
+		for _, j := range l.jobs {
+			isMember := p.memberOf != nil && p.memberOf == l.controllers[j.ID]
+			if !isMember && (!isFinished || hasOwnWorkers[j.Key]) {
+				continue
+			}
+			p.offeredTo = append(p.offeredTo, j.ID)
+			if x := p.preparedFor(j); isMember || x != nil && x.delay() == DatasetPending {
+				p.awaitsJobSince = 0
+			}
+		}
+	}
 }
 
 // countExpectedWorkers returns the number of workers that a job is expected to get, or 0 if that is unknown.
@@ -45,7 +72,8 @@ func (l *Leader) isSurplus(now time.Duration, s *State, p *peer, hasWork bool) b
 		return false
 	case key != "":
 		if i := slices.IndexFunc(s.Jobs, func(j *Job) bool { return j.Key == key }); i >= 0 {
-			return s.Jobs[i].State.Ended() && s.AttackWith(p.worker.ID) == nil
+			isFinished := s.Jobs[i].State.Ended() && s.AttackWith(p.worker.ID) == nil
+			return isFinished && (len(p.offeredTo) == 0 || l.hasWaited(now, p, sharedPatience))
 		}
 		return l.hasWaited(now, p, dedicatedPatience)
 	case dismiss:

@@ -58,6 +58,7 @@ type peer struct {
 	shardlessCount  int           // how often that has happened
 
 	capabilities Capabilities // whether it replies to needs, and the arithmetics that it can restart with
+	offeredTo    []string     // with Capabilities.ThenShare: IDs of the jobs that it may train besides its own
 	needs        []Need
 	needsAt      time.Duration // when needs last changed
 	switchTo     string        // the arithmetic that it must restart with; empty: none

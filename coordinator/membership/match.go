@@ -44,6 +44,7 @@ type Capabilities struct {
 	TestVector  string   // hash of the result of a fixed computation
 
 	JobKey          string // idempotency key of the only job that it trains; empty: any job
+	ThenShare       bool   // after that job, it trains those without dedicated workers
 	ExpectedWorkers int    // started together with it; 0: unknown
 }
 

@@ -28,6 +28,7 @@ type restart struct {
 // schedule assigns workers to training and attack jobs. It returns the commands that start a job or
 // record why it waits, update the attack jobs, and log the restarts of workers.
 func (l *Leader) schedule(now time.Duration, s *State) []Command {
+	l.offerFinishedWorkers(s)
 	l.updateNeeds(now)
 	l.findOwningJobs(now)
 	// The queue can be long, so scan it only after a change (a new event, which raises Sequence, or an

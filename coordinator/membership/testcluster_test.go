@@ -154,7 +154,7 @@ func (s *testCluster) sendHello(a *testWorker) {
 	if offers := a.options["offers"]; offers != "" {
 		s.leader.SetCapabilities(a.id, Capabilities{
 			Prepares: true, Arithmetics: strings.Split(offers, ","), TestVector: a.options["vector"],
-			JobKey: a.options["key"], ExpectedWorkers: atoi(a.options["expect"], 0),
+			JobKey: a.options["key"], ThenShare: a.options["share"] != "", ExpectedWorkers: atoi(a.options["expect"], 0),
 		})
 	}
 	a.status.View = 0

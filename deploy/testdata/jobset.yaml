@@ -798,6 +798,7 @@ spec:
               - --data=/data
               - --scratch=/scratch
               - --job-key=9797762b
+              - --then-share
               env:
               - name: MP_COORDINATOR
                 value: mp-coordinator-0.mp-coordinators:7070,mp-coordinator-1.mp-coordinators:7070,mp-coordinator-2.mp-coordinators:7070

@@ -288,6 +288,7 @@ spec:
         - --data=/data
         - --scratch=/scratch
         - --job-key=a13b8847
+        - --then-share
         env:
         - name: MP_COORDINATOR
           value: mp-coordinator-0.mp-coordinators:7070

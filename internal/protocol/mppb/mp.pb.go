@@ -924,6 +924,7 @@ type Hello struct {
 	TestVector      string   `protobuf:"bytes,23,opt,name=test_vector,json=testVector,proto3" json:"test_vector,omitempty"`                 // hash of a fixed computation with the current arithmetic; workers of a job must agree. Empty: unknown
 	JobKey          string   `protobuf:"bytes,24,opt,name=job_key,json=jobKey,proto3" json:"job_key,omitempty"`                             // SubmitRequest.key of the only job that it trains; empty: any job
 	ExpectedWorkers uint32   `protobuf:"varint,25,opt,name=expected_workers,json=expectedWorkers,proto3" json:"expected_workers,omitempty"` // started together with it; 0: unknown
+	ThenShare       bool     `protobuf:"varint,26,opt,name=then_share,json=thenShare,proto3" json:"then_share,omitempty"`                   // after the job with job_key, it trains those without dedicated workers
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1131,6 +1132,13 @@ func (x *Hello) GetExpectedWorkers() uint32 {
 		return x.ExpectedWorkers
 	}
 	return 0
+}
+
+func (x *Hello) GetThenShare() bool {
+	if x != nil {
+		return x.ThenShare
+	}
+	return false
 }
 
 // Dataset identifies images by content.
@@ -4673,7 +4681,7 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vUNSPECIFIED\x10\x00\x12\x13\n" +
 	"\x0fDATASET_PENDING\x10\x01\x12\x12\n" +
 	"\x0eDATASET_FAILED\x10\x02\x12\f\n" +
-	"\bDECLINED\x10\x03\"\xb9\x05\n" +
+	"\bDECLINED\x10\x03\"\xd8\x05\n" +
 	"\x05Hello\x12\x1a\n" +
 	"\bprotocol\x18\x01 \x01(\rR\bprotocol\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\tR\aversion\x12\x12\n" +
@@ -4705,7 +4713,9 @@ const file_mppb_mp_proto_rawDesc = "" +
 	"\vtest_vector\x18\x17 \x01(\tR\n" +
 	"testVector\x12\x17\n" +
 	"\ajob_key\x18\x18 \x01(\tR\x06jobKey\x12)\n" +
-	"\x10expected_workers\x18\x19 \x01(\rR\x0fexpectedWorkers\"\xa6\x02\n" +
+	"\x10expected_workers\x18\x19 \x01(\rR\x0fexpectedWorkers\x12\x1d\n" +
+	"\n" +
+	"then_share\x18\x1a \x01(\bR\tthenShare\"\xa6\x02\n" +
 	"\aDataset\x12!\n" +
 	"\ftrain_sha256\x18\x01 \x01(\tR\vtrainSha256\x12\x1d\n" +
 	"\n" +
