@@ -106,6 +106,10 @@ func TestExternalServerWithCredentialsFile(t *testing.T) {
 	external.Start()
 	defer external.WaitForShutdown()
 	defer external.Shutdown()
+	// Load the account first, so that the two clients' connections do not race to enable its JetStream.
+	if _, err := external.LookupAccount(accountID); err != nil {
+		t.Fatal(err)
+	}
 	seed, err := user.Seed()
 	if err != nil {
 		t.Fatal(err)
