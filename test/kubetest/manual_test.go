@@ -215,10 +215,12 @@ func TestEarlierReleaseIsUpgraded(t *testing.T) {
 	t.Setenv("IMAGE", earlier)
 	w := startWalkThrough(t)
 	const flags = " deploy render --workers 1 --image " + firstImage + " --data $PWD/photos"
-	w.run(`render() { mp` + flags + ` "$@"; }; earlier=` + earlier + `/usr/bin/mp`)
-	w.run(`printf 'model: resnet8\nimage-size: 32\nepochs: 20\n' > job.yaml && $earlier data pack photos`)
-	w.run("kubectl create namespace mp && $earlier deploy secrets | kubectl create -f -")
-	w.run("$earlier" + flags + " --job job.yaml | kubectl apply -f -")
+	w.run(`render() { mp` + flags + ` "$@"; }`)
+	// Outside its container, the earlier program would load the libraries of the checkout in which it was built.
+	w.run(fmt.Sprintf(`earlier() { LD_LIBRARY_PATH=%[1]q/usr/lib/mp/lib %[1]q/usr/bin/mp "$@"; }`, earlier))
+	w.run(`printf 'model: resnet8\nimage-size: 32\nepochs: 20\n' > job.yaml && earlier data pack photos`)
+	w.run("kubectl create namespace mp && earlier deploy secrets | kubectl create -f -")
+	w.run("earlier" + flags + " --job job.yaml | kubectl apply -f -")
 	const inPod = "kubectl -n mp exec mp-coordinator-0 -- /usr/bin/mp "
 	w.run("until kubectl -n mp logs -l app.kubernetes.io/component=coordinator --tail=-1 2>&1 | grep 'starts with'; do sleep 1; done; " + inPod + "jobs drain 1")
 	for _, s := range readWalkThrough(t) {
