@@ -79,8 +79,10 @@ stage_integration() {
 	prepare "build, with the simulated GPU" "${make[@]}" all gpu-pretend
 	check "PyTorch and other libraries for comparisons" install_peers
 	start_check "differential test against PyTorch" compare_with_pytorch
-	check "integration tests" run_group integration ./worker ./cmd/training ./cmd ./cmd/evaluation ./cmd/cluster
-	check "race detector" run_tests race -race ./coordinator ./coordinator/files ./allreduce/...
+	# One package more than the cores, because these tests often wait for other processes.
+	check "integration tests" run_group integration -p "$(($(nproc) + 1))" ./cmd ./worker ./cmd/training ./cmd/checkpoints ./python ./cmd/evaluation ./cmd/cluster
+	# These tests need nothing from build/, so they can use the core that the later stages leave idle.
+	start_check "race detector" run_tests race -race ./coordinator ./coordinator/files ./allreduce/...
 }
 
 stage_simulator() {

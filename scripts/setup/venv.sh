@@ -41,7 +41,11 @@ for name in $missing; do
 	echo | g++ -shared -x c++ - -Wl,-soname,"$name" -o "$dir/empty/$name"
 done
 cat >"$dir/site/sitecustomize.py" <<'PY'
-import ctypes, os, sys
+import atexit, ctypes, gc, os, sys
+
+# Collections during the import of torch and at the exit take a quarter of a short script's time.
+gc.set_threshold(100_000)
+atexit.register(gc.freeze)
 
 _empty = os.path.join(os.path.dirname(os.path.dirname(os.path.abspath(__file__))), "empty")
 if os.listdir(_empty):

@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"runtime/debug"
 	"strconv"
 	"strings"
 	"testing"
@@ -40,6 +41,7 @@ var program struct {
 // tests it removes AWS credentials from the environment, sets AsMP, and doubles the default
 // parallelism.
 func Main(m *testing.M, p Program) {
+	debug.SetGCPercent(400) // the heaps of these tests and their children are tiny, so collections would be frequent
 	isTestRun := len(os.Args) > 1 && strings.HasPrefix(os.Args[1], "-test.")
 	if os.Getenv(AsMP) != "" && !isTestRun {
 		os.Exit(p.Main(os.Args[1:], os.Stdout, os.Stderr))

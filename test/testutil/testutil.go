@@ -24,10 +24,13 @@ const waitTimeout = 3 * time.Minute
 // WaitUntil polls ok until it returns true, and fails the test on timeout.
 func WaitUntil(t testing.TB, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !ok(); time.Sleep(5 * time.Millisecond) {
+	deadline := time.Now().Add(waitTimeout)
+	for start := time.Now(); !ok(); start = time.Now() {
 		if time.Now().After(deadline) {
 			t.Fatalf("timed out after %v waiting until %s", waitTimeout, what)
 		}
+		// A costly check, such as a command, must leave the CPU to the process that it waits for.
+		time.Sleep(min(max(8*time.Since(start), 5*time.Millisecond), 150*time.Millisecond))
 	}
 }
 
