@@ -40,6 +40,7 @@ func manualParts() []manualPart {
 			{"attacks", "Measure accuracy under attack"},
 			{"adversarial-training", "Train a robust model"},
 			{"training-methods", "Train with your own loss and attack"},
+			{"experiments", "Grids of seeds and options, and their tables"},
 			{"robustness", "Common corruptions and certified radii"},
 			{"imagenet", "From the ImageNet download to a RobustBench figure"},
 			{"monitoring", "Web page, TensorBoard, MLflow and Prometheus"},

@@ -19,6 +19,7 @@ import (
 	"mp/internal/eval"
 	"mp/internal/eval/adversarial"
 	"mp/internal/eval/smoothing"
+	"mp/internal/grid"
 	"mp/internal/job"
 	"mp/internal/protocol/client"
 	"mp/internal/protocol/trust"
@@ -29,6 +30,8 @@ type attackFlags struct {
 	adversarial.Config
 	session sessionFlags // the flags for the models, dataset and device
 	cluster cli.ClusterFlags
+
+	checkOnly bool
 
 	// These are copied to Config only if set explicitly, since their defaults depend on the attack.
 	attacks                []string
@@ -71,6 +74,9 @@ func NewAttackCommand(e *cli.Env) *cobra.Command {
 		o.session.Data = args
 		if err := o.complete(e, c.Flags()); err != nil {
 			return err
+		}
+		if o.checkOnly {
+			return adversarial.Check(o.Config)
 		}
 		result, err := adversarial.Run(c.Context(), host, o.Config)
 		if err != nil {
@@ -121,6 +127,9 @@ func (o *attackFlags) addFlags(f *pflag.FlagSet) {
 	f.StringVar(&o.cluster.Coordinator, "coordinator", "", "run the attack on a cluster's workers, also while they train; comma-separated coordinator addresses as HOST:PORT; default: run locally")
 	cli.AddCredentialFlags(&o.cluster.Trust, f, cli.TokenHelp)
 	f.DurationVar(&o.cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader and for workers")
+	f.StringVar(&o.Request, grid.RequestFlag, "", "ID of a grid's attack, under which the run records the result")
+	f.BoolVar(&o.checkOnly, grid.CheckFlag, false, "validate the flags of a grid's attack and exit")
+	f.Lookup(grid.RequestFlag).Hidden, f.Lookup(grid.CheckFlag).Hidden = true, true
 }
 
 // complete fills in the parts of Config that depend on which flags were set. With --coordinator it

@@ -9,6 +9,7 @@ import (
 
 	"mp/cmd/cli"
 	"mp/coordinator/server"
+	"mp/internal/grid"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/launch/submit"
@@ -21,6 +22,7 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 	var scheduling launch.Cluster
 	var config submit.Config
 	var outcome outcomeFlags
+	var dryRun bool
 	c := &cobra.Command{
 		Use:   "submit [DATA]",
 		Short: "Submit a training job to a cluster",
@@ -29,7 +31,9 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 			"\n" +
 			"Files given with --init or --resume are uploaded too, and the job starts once the upload completes. Run the command again to resume an interrupted upload.\n" +
 			"\n" +
-			"Jobs get workers by --priority, then in order of submission. Workers that a job cannot use go to the next one.",
+			"Jobs get workers by --priority, then in order of submission. Workers that a job cannot use go to the next one.\n" +
+			"\n" +
+			"A --job file with a grid queues all of its runs that are missing. If it has attacks, the command stays to run them; see `mp help experiments`.",
 		Example: "  mp submit photos --model resnet18 --coordinator 10.0.0.1:7070\n  mp watch --coordinator 10.0.0.1:7070",
 		Args:    cli.AtMostOneArg("DATA"),
 	}
@@ -47,7 +51,9 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 	c.Flags().StringVar(&config.Key, "key", "",
 		"idempotency key; repeating a submission returns the existing job, and fails if its options or data differ; default: always create a new job")
 	outcome.add(c)
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "print the options with their sources, or the state of a grid's runs, without submitting")
 	c.RunE = func(c *cobra.Command, args []string) error {
+		outcome.releaseWorkers = outcome.releaseWorkers && !dryRun
 		return outcome.run(c.Context(), e, cluster.Target, config.Key, func() (id string, err error) {
 			request, err := flags.buildRequest(e, args)
 			if err != nil {
@@ -56,6 +62,14 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 			request.Cluster = &scheduling
 			config.Host, config.Progress, config.Cluster = e.LaunchHost(), e.ByteProgress, cluster.Target
 			scheduling.NoUpload = !config.UploadData
+			g, err := grid.Read(request)
+			if err != nil {
+				return "", err
+			}
+			if g != nil {
+				watch := outcome.watch || g.HasAttacks() && !c.Flags().Changed("watch")
+				return "", submitGrid(c.Context(), e, g, grid.ClusterConfig{Submit: config, Runs: cli.RunsDir(c), Watch: watch, DryRun: dryRun})
+			}
 			plan, err := launch.Prepare(c.Context(), config.Host, request)
 			if err != nil {
 				return "", err
@@ -68,6 +82,9 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 			for _, note := range plan.Notes {
 				fmt.Fprintln(e.Human(), note)
 			}
+			if dryRun {
+				return "", printOptions(e, plan)
+			}
 			result, err := submit.Run(c.Context(), config, plan)
 			if err != nil {
 				return "", err
@@ -76,6 +93,18 @@ func NewSubmitCommand(e *cli.Env) *cobra.Command {
 		})
 	}
 	return c
+}
+
+// printOptions prints the options of a cluster job for --dry-run.
+func printOptions(e *cli.Env, plan launch.Plan) error {
+	if e.JSON {
+		return e.PrintJSON(struct {
+			Job     job.Spec    `json:"job"`
+			Sources job.Sources `json:"sources"`
+		}{plan.Spec, plan.Sources})
+	}
+	_, err := fmt.Fprintln(e.Stdout, plan.Spec.Table(e.Width(e.Stdout), plan.Sources))
+	return err
 }
 
 // printSubmission prints the submitted job's options, those left to the coordinator (r.Open), and

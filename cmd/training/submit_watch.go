@@ -26,19 +26,19 @@ type outcomeFlags struct{ watch, releaseWorkers bool }
 
 func (o *outcomeFlags) add(c *cobra.Command) {
 	c.Flags().BoolVar(&o.watch, "watch", false,
-		"follow the job until it ends; the exit code is 1 if it fails, and 85 if this command is interrupted, which does not stop the job")
+		"follow the job until it ends; the exit code is 1 if it fails, and 85 if this command is interrupted, which does not stop the job; on by default for a grid with attacks")
 	c.Flags().BoolVar(&o.releaseWorkers, "release-workers", false,
 		"if the submission fails, record a cancelled job under --key, so that the workers with that --job-key exit")
 }
 
-// run calls submitJob, which returns the job's ID, and then does what the flags ask for.
+// run calls submitJob, which returns the job's ID or "" if there is none to watch, and then does what the flags ask for.
 func (o outcomeFlags) run(ctx context.Context, e *cli.Env, cluster client.Target, key string, submitJob func() (string, error)) error {
 	if o.releaseWorkers && key == "" {
 		return fmt.Errorf("%w: --release-workers requires --key", job.ErrConfig)
 	}
 	id, err := submitJob()
 	switch {
-	case err == nil && o.watch:
+	case err == nil && o.watch && id != "":
 		_, err = e.WatchJob(ctx, watch.Options{Cluster: cluster, Job: id, History: watchHistory})
 	case err != nil && o.releaseWorkers && ctx.Err() == nil:
 		cluster.Wait = min(cluster.Wait, releaseTimeout)

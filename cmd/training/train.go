@@ -16,6 +16,7 @@ import (
 	"mp/coordinator"
 	"mp/coordinator/server"
 	"mp/data/layout"
+	"mp/internal/grid"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/localcluster"
@@ -50,7 +51,8 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 			"The defaults below are those of the recipe fast; --dry-run prints those of your job. An option of the optimizer, such as --lr, " +
 			"selects the recipe best (SGD, more epochs) even with its default value. Add --recipe fast to change only that option.\n\n" +
 			"--resume RUN continues an interrupted run, given by its path or its --name. --resume auto continues the newest unfinished run of the same job or starts one, which suits " +
-			"schedulers that restart mp. The final weights are bit-identical with or without interruptions, and for any number of workers with the same --shards.",
+			"schedulers that restart mp. The final weights are bit-identical with or without interruptions, and for any number of workers with the same --shards.\n\n" +
+			"A --job file with a grid trains and attacks all of its runs that are missing; see `mp help experiments`.",
 		Example: "  mp train photos --name first\n  mp train photos --model resnet18 --init resnet18.pth --init-partial\n  mp train photos --gpus all\n" +
 			"  mp train --resume first\n  mp train photos --resume auto --stop-after 11h\n" +
 			"  mp train cifar10 --recipe rice2020 --gpus all",
@@ -98,7 +100,14 @@ func NewTrainCommand(e *cli.Env) *cobra.Command {
 			return err
 		}
 		request.Local = &o.local
+		g, err := grid.Read(request)
+		if err != nil {
+			return err
+		}
 		return health.Serve(c.Context(), health.Config{Address: address}, e.Logger(slog.LevelInfo), func(ctx context.Context, m *health.Monitor) error {
+			if g != nil {
+				return trainGrid(ctx, e, o, g, m)
+			}
 			return runTrain(ctx, e, o, request, m)
 		})
 	}
@@ -122,27 +131,38 @@ func runTrain(ctx context.Context, e *cli.Env, o trainOptions, request launch.Re
 	if o.local.DryRun {
 		return printDryRun(ctx, e, plan)
 	}
-	e.WarnOfMissingProfile(o.copies)
-	copying, err := server.NewCopyConfig(e.Lookup, o.copies)
+	config, err := o.newClusterConfig(e, monitor)
 	if err != nil {
 		return err
 	}
-	if o.stopAfter > 0 { // cancel as a signal does; a deadline would be reported as an error
-		var stop context.CancelFunc
-		ctx, stop = context.WithCancel(ctx)
-		defer stop()
-		remaining := o.stopAfter - time.Since(start)
-		defer time.AfterFunc(remaining, stop).Stop()
-	}
-	result, err := plan.TrainLocally(ctx, localcluster.Config{
-		NoGraphs: !o.graphs, FailAfter: o.failAfter, Version: cli.Version(),
-		Web: o.web, Copying: copying, Track: o.tracking, Monitor: monitor,
-		Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Logger: e.FileLogger,
-	}, func(dir string) { printPlan(e, plan, dir) })
+	ctx, stop := o.limitTime(ctx, start)
+	defer stop()
+	result, err := plan.TrainLocally(ctx, config, func(dir string) { printPlan(e, plan, dir) })
 	if e.JSON && result.SHA256 != "" { // print the result even if a checkpoint copy failed
 		return errors.Join(err, e.PrintJSON(result))
 	}
 	return err
+}
+
+// newClusterConfig returns the services and the output of a local run.
+func (o trainOptions) newClusterConfig(e *cli.Env, monitor *health.Monitor) (localcluster.Config, error) {
+	e.WarnOfMissingProfile(o.copies)
+	copying, err := server.NewCopyConfig(e.Lookup, o.copies)
+	return localcluster.Config{
+		NoGraphs: !o.graphs, FailAfter: o.failAfter, Version: cli.Version(),
+		Web: o.web, Copying: copying, Track: o.tracking, Monitor: monitor,
+		Console: e.Console(), Out: e.Human(), Terminal: e.OnTerminal(), Logger: e.FileLogger,
+	}, err
+}
+
+// limitTime returns a context that is cancelled --stop-after from start, as by a signal. A deadline would be reported as an error.
+func (o trainOptions) limitTime(ctx context.Context, start time.Time) (limited context.Context, stop func()) {
+	if o.stopAfter == 0 {
+		return ctx, func() {}
+	}
+	limited, cancel := context.WithCancel(ctx)
+	timer := time.AfterFunc(o.stopAfter-time.Since(start), cancel)
+	return limited, func() { timer.Stop(); cancel() }
 }
 
 // printDataset prints the layout of the dataset root, as the first lines of the run's summary. Only

@@ -38,7 +38,10 @@ for word; do
 	case $word in --runs=*) runs=${word#*=} ;; --resume=*) resumed=${word#*=} ;; esac
 	previous=$word
 done
-list_checkpoints() { cat "$runs"/*/checkpoints/latest ${resumed:+"$resumed/checkpoints/latest"} 2>/dev/null; }
+list_checkpoints() {
+	cat "$runs"/*/checkpoints/latest ${resumed:+"$resumed/checkpoints/latest"} 2>/dev/null
+	wc -c "$runs"/*/attacks/* 2>/dev/null # the progress of a grid's attacks
+}
 checkpoints_at_start=$(list_checkpoints)
 stalled_file=$runs/.slurm-$slurm_job.stalled # consecutive attempts without a new checkpoint
 stalled=$(cat "$stalled_file" 2>/dev/null)

@@ -45,37 +45,42 @@ func Resolve(layers ...Layer) (Spec, error) {
 // are marked as explicit, unless a run wrote it.
 func File(name string, content []byte) Layer {
 	return func(s *Spec) error {
-		mapping, err := parseFile(name, content)
+		mapping, err := ParseFile(name, content)
 		if mapping == nil {
 			return err
 		}
-		// A run's job.yaml lists the defaults too, so its keys do not count as explicit.
-		isRunFile := listsDefaults(mapping)
-		stopOnPlateau := s.StopOnPlateau
-		if isRunFile {
-			// Options that the run's version lacked get the values that it used.
-			s.fillMissingKeys(hasKeys(mapping, "val-size"))
-		}
-		anchors := make(map[string]string)
-		for _, entry := range mapping.Values {
-			if err := setEntry(s, entry, anchors); err != nil {
-				return fmt.Errorf("%w: job file %s line %d: %w", ErrConfig, name, lineNumber(entry.Key), err)
-			}
-			for _, o := range Options() {
-				if !isRunFile && o.Name == entry.Key.GetToken().Value {
-					s.MarkExplicit(o)
-				}
-			}
-		}
-		if isRunFile && s.EarlyStop == 0 { // a run without early stopping has no rule for it to keep
-			s.StopOnPlateau = stopOnPlateau
-		}
-		return nil
+		return applyFile(s, name, mapping)
 	}
 }
 
-// parseFile returns the entries of a job file, or nil if it is empty or invalid.
-func parseFile(name string, content []byte) (*ast.MappingNode, error) {
+// applyFile sets the options of a parsed job file.
+func applyFile(s *Spec, name string, mapping *ast.MappingNode) error {
+	// A run's job.yaml lists the defaults too, so its keys do not count as explicit.
+	isRunFile := listsDefaults(mapping)
+	stopOnPlateau := s.StopOnPlateau
+	if isRunFile {
+		// Options that the run's version lacked get the values that it used.
+		s.fillMissingKeys(hasKeys(mapping, "val-size"))
+	}
+	anchors := make(map[string]string)
+	for _, entry := range mapping.Values {
+		if err := setEntry(s, entry, anchors); err != nil {
+			return fmt.Errorf("%w: job file %s line %d: %w", ErrConfig, name, lineNumber(entry.Key), err)
+		}
+		for _, o := range Options() {
+			if !isRunFile && o.Name == entry.Key.GetToken().Value {
+				s.MarkExplicit(o)
+			}
+		}
+	}
+	if isRunFile && s.EarlyStop == 0 { // a run without early stopping has no rule for it to keep
+		s.StopOnPlateau = stopOnPlateau
+	}
+	return nil
+}
+
+// ParseFile returns the entries of a job file, or nil if it is empty or invalid.
+func ParseFile(name string, content []byte) (*ast.MappingNode, error) {
 	text, err := textfile.Decode(content)
 	if err != nil {
 		return nil, fmt.Errorf("%w: job file %s: %w", ErrConfig, name, err)
@@ -113,7 +118,7 @@ func MergeFiles(names []string, contents [][]byte) ([]byte, error) {
 		if err := File(names[i], content)(&s); err != nil {
 			return nil, err
 		}
-		mapping, _ := parseFile(names[i], content) // File has reported its errors
+		mapping, _ := ParseFile(names[i], content) // File has reported its errors
 		if mapping == nil {
 			continue
 		}
@@ -123,9 +128,8 @@ func MergeFiles(names []string, contents [][]byte) ([]byte, error) {
 		}
 	}
 	var merged []byte
-	options := Options()
 	for _, key := range keys {
-		o := options[slices.IndexFunc(options, func(o Option) bool { return o.Name == key })]
+		o, _ := FindOption(key)
 		merged = fmt.Appendf(merged, "%s: %q\n", key, o.Value(s))
 	}
 	return merged, nil
@@ -141,7 +145,10 @@ func hasKeys(file *ast.MappingNode, keys ...string) bool {
 // setEntry applies one entry of a job file to s. anchors holds the YAML anchors defined so far.
 func setEntry(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) error {
 	key := entry.Key.GetToken().Value
-	var keys []string
+	if IsGridKey(key) {
+		return fmt.Errorf("%q makes it a grid, but a single job is expected here: pass the file to `mp train` or `mp submit` (see `mp help experiments`)", key)
+	}
+	keys := []string{GridKey, AttacksKey}
 	for _, o := range Options() {
 		if o.Name != key {
 			keys = append(keys, o.Name)
@@ -150,6 +157,11 @@ func setEntry(s *Spec, entry *ast.MappingValueNode, anchors map[string]string) e
 		text, ok := scalarText(entry.Value, anchors)
 		if list, isList := entry.Value.(*ast.SequenceNode); isList && o.Has(AcceptsList) {
 			text, ok = listText(list, o.Has(NamesFile))
+		} else if isList {
+			return fmt.Errorf("%s: expected a single value; to train with each, move the line under \"grid:\" (see `mp help experiments`)", key)
+		}
+		if pairs, isMapping := entry.Value.(*ast.MappingNode); isMapping && key == "hyperparameters" {
+			text, ok = pairsText(pairs, anchors)
 		}
 		if !ok {
 			return fmt.Errorf("%s: expected a single value", key)
@@ -172,6 +184,19 @@ func listText(list *ast.SequenceNode, arePaths bool) (text string, ok bool) {
 		return strings.Join(items, PathSeparator), len(items) > 0
 	}
 	return strings.Join(strings.Fields(strings.Join(items, " ")), ","), len(items) > 0
+}
+
+// pairsText returns a mapping of scalars as NAME=VALUE pairs that are separated by commas.
+func pairsText(mapping *ast.MappingNode, anchors map[string]string) (text string, ok bool) {
+	var pairs []string
+	for _, entry := range mapping.Values {
+		value, ok := scalarText(entry.Value, anchors)
+		if !ok {
+			return "", false
+		}
+		pairs = append(pairs, entry.Key.GetToken().Value+"="+value)
+	}
+	return strings.Join(pairs, ","), true
 }
 
 // scalarText returns the text of a plain or block scalar. It records anchors (&name) and resolves
@@ -227,7 +252,7 @@ func (s Spec) YAML() ([]byte, error) {
 
 // IsRunFile reports whether a job file lists the defaults too, as those that runs of all versions write.
 func IsRunFile(content []byte) bool {
-	mapping, _ := parseFile("", content)
+	mapping, _ := ParseFile("", content)
 	return mapping != nil && listsDefaults(mapping)
 }
 

@@ -10,7 +10,7 @@ type Sources map[string]string
 
 // ListFileKeys returns the keys of a valid job file.
 func ListFileKeys(content []byte) (keys []string) {
-	if mapping, _ := parseFile("", content); mapping != nil {
+	if mapping, _ := ParseFile("", content); mapping != nil {
 		for _, entry := range mapping.Values {
 			keys = append(keys, entry.Key.GetToken().Value)
 		}

@@ -20,7 +20,7 @@ import (
 // resumed run or checkpoint. The model's file, the dataset, the devices and the recipe fill in the rest.
 type Request struct {
 	Data     string   // the argument DATA; may be empty
-	JobFiles []string // later ones override earlier ones
+	JobFiles []string // later ones override earlier ones; the caller expands a grid in them into Flags
 	Flags    Flags
 
 	// Exactly one of these is set.

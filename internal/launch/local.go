@@ -36,7 +36,7 @@ func (p Plan) TrainLocally(ctx context.Context, c localcluster.Config, onStart f
 
 	// The fingerprint is a hash of the job's options, its packs (DataID) and its initial
 	// checkpoint.
-	c.Data, c.Fingerprint = p.DataID, c.Spec.Fingerprint(nil, append(DatasetHashes(p.DataID), hashInitialCheckpoint(c.Spec)...))
+	c.Data, c.Fingerprint = p.DataID, c.Spec.Fingerprint(nil, p.HashInputs())
 	c.Devices, c.MixedDevices, c.AllReduce = p.Devices.Workers, p.Devices.Mixed, p.Request.Local.AllReduce
 	c.Skipped = len(p.Data.Train.Skipped()) + len(p.Data.Val.Skipped())
 	for _, pack := range p.Data.Packs() {

@@ -186,7 +186,7 @@ func (r resolver) layers() ([]job.Layer, error) {
 		if err != nil {
 			return nil, err
 		}
-		layers = append(layers, job.File(path, content), locateInputs(path))
+		layers = append(layers, job.CommonOptions(path, content), locateInputs(path))
 	}
 	return append(layers, r.applyFlags), nil
 }

@@ -33,11 +33,26 @@ _MAX_ARGUMENTS = 16  # more paths might exceed the length of a command line
 _REPEATED = ("checkpoint", "extra_data", "filter", "job")  # one flag for each item of a list, because an item may contain commas
 
 # The types name the main fields of each result. Accuracies are percentages.
-Run = TypedDict("Run", {"directory": str, "checkpoint": str, "best_top1": float, "best_top5": float, "epochs": int, "seconds": float, "sha256": str})
+Robust = TypedDict("Robust", {"images": int, "top1": float, "clean_top1": float})
 ClassMetrics = TypedDict("ClassMetrics", {"name": str, "support": int, "precision": float, "recall": float, "f1": float, "auc": float | None})
 Prediction = TypedDict("Prediction", {"image": str, "path": str, "labels": list[int], "classes": list[str], "probabilities": list[float]})
 ClassAccuracy = TypedDict("ClassAccuracy", {"name": str, "support": int, "clean_top1": float, "top1": float})
 Mistake = TypedDict("Mistake", {"image": str, "path": str, "split": str, "class": str, "class_probability": float, "predicted": str, "probability": float})
+
+
+class _AdversarialRun(TypedDict, total=False):
+    robust: Robust  # on the held-out training images, if the run has any
+
+
+class Run(_AdversarialRun):
+    directory: str
+    checkpoint: str
+    best_top1: float
+    best_top5: float
+    epochs: int
+    seconds: float
+    sha256: str
+
 
 Model = Run | Path
 Option = Model | int | float | bool | Iterable[Model | float] | None
@@ -98,6 +113,7 @@ def train(
     training_method is a function of a Shard, or a value of --training-method. A module as teacher gets images normalized as export describes.
 
     On KeyboardInterrupt the run saves a checkpoint before the exception propagates; train(resume=RUN) continues it.
+    If job is a file with a grid, the result is instead a dict whose "runs" lists the name, values, state and directory of each run.
     """
     if isinstance(model, Mapping):
         raise TypeError("model is a run: pass it as init=run to start from its weights, or as resume=run to continue it")
@@ -168,6 +184,8 @@ def load(model: Model, **options: Option) -> Exported:
 
 
 def _path(model: Model) -> Path:
+    if isinstance(model, Mapping) and "runs" in model:
+        raise TypeError('model is the result of a grid: pass one of its "runs"')
     return model["directory"] if isinstance(model, Mapping) else model
 
 

@@ -27,6 +27,8 @@ def method_flags(options: Mapping[str, Any], dry_run: Callable[[Mapping[str, Any
         described = describe(method, hyperparameters, {})
     except SizeError:
         plan = dry_run({name: value for name, value in options.items() if name not in _METHOD_OPTIONS})
+        if "grid" in plan:
+            raise TypeError('in a grid, a method that depends on sizes must be given as "FILE.py:NAME"') from None
         sizes = {point["size"] for point in plan["facts"]["rates"]}
         size = sizes.pop() if len(sizes) == 1 else None
         described = describe(method, hyperparameters, {"classes": plan["facts"]["classes"], "channels": plan["job"]["channels"], "image_size": size})

@@ -22,3 +22,4 @@ export MP_PYTHON PYTHONPATH PATH=$root:$PATH PYTHONDONTWRITEBYTECODE='' PYTHONPY
 cp "$root/examples/finetune.ipynb" .
 "$MP_PYTHON" -c 'import nbclient, nbformat; nbclient.NotebookClient(nbformat.read("finetune.ipynb", 4)).execute()'
 "$MP_PYTHON" "$root/examples/search.py" shapes 3
+"$MP_PYTHON" "$root/examples/robust_search.py" shapes --trials 2 --epochs 1

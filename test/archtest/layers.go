@@ -11,7 +11,7 @@ func layers() []string {
 		"internal/job", "internal/checkpoint", "internal/metrics", "internal/run", "internal/result", "internal/experiment", "internal/protocol",
 		"model", "attack", "internal/explain", "internal/web", "internal/report",
 		"coordinator", "worker", "internal/localcluster", "internal/launch", "internal/admin", "internal/eval",
-		"internal/reporting", "internal/platform", "internal/verify", "internal/doctor", "internal/faultcluster", "internal/drill", "internal/bench",
+		"internal/grid", "internal/reporting", "internal/platform", "internal/verify", "internal/doctor", "internal/faultcluster", "internal/drill", "internal/bench",
 		"cmd", "test", "",
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"mp/attack/measure"
 	"mp/internal/eval"
+	"mp/internal/rundir"
 )
 
 // JournalFile is the name of an unfinished attack's journal in Config.Out.
@@ -31,6 +32,8 @@ type journal struct {
 	results []measure.Result // from an earlier, interrupted attack, in order
 	size    int64            // of the complete lines in the file
 	file    *os.File         // nil until the first append
+
+	isReplaceable bool // a file with other settings is overwritten: the user has not chosen its path
 }
 
 // setting is an input that the results depend on, with its user-facing name.
@@ -43,11 +46,13 @@ type journalEntry struct {
 }
 
 // openJournal reads the results of an interrupted attack. It rejects a journal with different
-// settings. Without an output, or for a universal perturbation, it returns a journal that stores
+// settings. Without an output or a Request, or for a universal perturbation, it returns a journal that stores
 // nothing.
 func (ev *evaluation) openJournal() (*journal, error) {
 	j := &journal{}
 	switch {
+	case ev.Universal == "" && ev.Request != "" && ev.run.dir != "":
+		j.path, j.isReplaceable = filepath.Join(ev.run.dir, rundir.AttacksFolder, ev.Request+"."+JournalFile), true
 	case ev.Universal != "" || ev.Out == "" && ev.Save == "": // applying a universal perturbation is too fast to need a journal
 		return j, nil
 	case ev.Out != "":
@@ -100,7 +105,9 @@ func (j *journal) read(settings []setting, fitsPart func(part int, r measure.Res
 		return nil // interrupted before its first part
 	}
 	var stored []setting
-	if json.Unmarshal(line, &stored) != nil {
+	if err := json.Unmarshal(line, &stored); j.isReplaceable && !slices.Equal(stored, settings) {
+		return nil
+	} else if err != nil {
 		return eval.Invalid("%s is not a valid attack journal: delete it, or choose another --out", j.path)
 	}
 	var changed []string

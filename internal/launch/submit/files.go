@@ -102,6 +102,32 @@ func collectFiles(ctx context.Context, option string, value *string, folder stri
 	return inputs, nil
 }
 
+// collectDatasetFiles returns the packs to upload, and the record of their images.
+func (s *submission) collectDatasetFiles(ctx context.Context) ([]inputFile, error) {
+	toUpload := s.plan.Data
+	if inputs, isCached := s.Datasets[toUpload.Train]; isCached {
+		return inputs, nil
+	}
+	if !s.UploadData { // no worker's --data provides the extra data
+		toUpload.Train, toUpload.Val = nil, nil
+	}
+	inputs, err := s.collectPackFiles(ctx, toUpload.Packs())
+	if err != nil {
+		return nil, err
+	}
+	if toUpload.Train != nil {
+		record, err := s.makeSplitRecord(ctx)
+		if err != nil {
+			return nil, err
+		}
+		inputs = append(inputs, record)
+	}
+	if s.Datasets != nil {
+		s.Datasets[s.plan.Data.Train] = inputs
+	}
+	return inputs, nil
+}
+
 // collectPackFiles verifies packs and returns them as files to upload, named by their SHA-256 and
 // without duplicates.
 func (s *submission) collectPackFiles(ctx context.Context, packs []*pack.Pack) (inputs []inputFile, err error) {

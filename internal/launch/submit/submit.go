@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"mp/coordinator/server"
+	"mp/data/pack"
 	"mp/internal/job"
 	"mp/internal/launch"
 	"mp/internal/legacytext"
@@ -36,7 +37,11 @@ type Config struct {
 	Key        string // idempotency key; empty always creates a job
 	UploadData bool   // if false, only the extra data is uploaded
 	Progress   func(title string, bytes int64) *metrics.Progress
+	Datasets   DatasetCache // may be nil
 }
+
+// DatasetCache lets plans with the same open packs verify and hash them once.
+type DatasetCache map[*pack.Pack][]inputFile
 
 // Result describes a submitted job.
 type Result struct {
@@ -108,19 +113,8 @@ func newSubmission(ctx context.Context, c Config, plan launch.Plan) (s *submissi
 		return nil, err
 	}
 	s.checkpoint = append(s.checkpoint, teacher...)
-	toUpload := plan.Data
-	if !c.UploadData { // no worker's --data provides the extra data
-		toUpload.Train, toUpload.Val = nil, nil
-	}
-	if s.dataset, err = s.collectPackFiles(ctx, toUpload.Packs()); err != nil {
+	if s.dataset, err = s.collectDatasetFiles(ctx); err != nil {
 		return nil, err
-	}
-	if toUpload.Train != nil {
-		record, err := s.makeSplitRecord(ctx)
-		if err != nil {
-			return nil, err
-		}
-		s.dataset = append(s.dataset, record)
 	}
 	cluster, openShards := plan.Request.Cluster, plan.Explicit.Shards == 0
 	if openShards {

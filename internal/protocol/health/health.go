@@ -72,6 +72,12 @@ const livenessTimeout = 900 * time.Millisecond
 // SetReadinessCheck sets the readiness check. Until it is called, /readyz reports that the process is starting.
 func (m *Monitor) SetReadinessCheck(ready func() error) { m.ready.Store(&ready) }
 
+// Reset removes the checks and the handler of a service that has stopped, while the process continues.
+func (m *Monitor) Reset() {
+	m.handlers.Store(nil)
+	m.ready.Store(nil)
+}
+
 // Config configures the monitor's listener.
 type Config struct {
 	Address    string // empty disables the monitor

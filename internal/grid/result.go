@@ -1,0 +1,75 @@
+package grid
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"mp/internal/exitcode"
+)
+
+// States of a run. On a cluster, a run that is not missing or trained has the state of its job.
+const (
+	StateMissing    = "missing"
+	StateUnfinished = "unfinished"
+	StateTrained    = "trained" // attacks are missing
+	StateDone       = "done"
+	StateFailed     = "failed"
+)
+
+// Result is the state of a grid.
+type Result struct {
+	Grid    string      `json:"grid"`
+	Attacks []string    `json:"attacks"` // the flags of each
+	Runs    []RunStatus `json:"runs"`
+}
+
+// RunStatus is the state of one run.
+type RunStatus struct {
+	Name      string            `json:"name"`
+	Values    map[string]string `json:"values"` // those that the grid sets
+	State     string            `json:"state"`
+	Attacks   int               `json:"attacks"`             // number of finished ones
+	Job       string            `json:"job,omitempty"`       // on a cluster
+	Directory string            `json:"directory,omitempty"` // of a local run
+	Error     string            `json:"error,omitempty"`
+}
+
+func (g *Grid) buildResult() *Result {
+	r := &Result{Grid: g.name, Attacks: []string{}}
+	for _, a := range g.attacks {
+		r.Attacks = append(r.Attacks, a.describe())
+	}
+	for _, c := range g.cells {
+		r.Runs = append(r.Runs, c.status)
+	}
+	return r
+}
+
+// recordError marks c as failed, unless err is nil or follows from an interruption.
+func (c *cell) recordError(ctx context.Context, out io.Writer, err error) {
+	if err != nil && ctx.Err() == nil {
+		c.status.State, c.status.Error = StateFailed, err.Error()
+		fmt.Fprintln(out, "failed:", err)
+	}
+}
+
+// summarizeErrors returns the error of a grid that was interrupted or has failed runs.
+func (g *Grid) summarizeErrors(ctx context.Context) error {
+	var failures []string
+	isComplete := true
+	for _, c := range g.cells {
+		isComplete = isComplete && c.status.State == StateDone
+		if c.status.Error != "" {
+			failures = append(failures, c.status.Name+": "+c.status.Error)
+		}
+	}
+	switch {
+	case ctx.Err() != nil && !isComplete:
+		return exitcode.ErrDrained
+	case failures != nil:
+		return fmt.Errorf("%d of %d runs failed; repeat the command to retry them:\n  %s", len(failures), len(g.cells), strings.Join(failures, "\n  "))
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+package job
+
+import (
+	"slices"
+
+	"github.com/goccy/go-yaml/ast"
+)
+
+// The keys that make a job file a grid; see package grid.
+const (
+	GridKey    = "grid"
+	AttacksKey = "attacks"
+)
+
+// IsGridKey reports whether key is GridKey or AttacksKey.
+func IsGridKey(key string) bool { return key == GridKey || key == AttacksKey }
+
+// CommonOptions is like File, but also accepts a grid, of which it sets the options that all runs share.
+func CommonOptions(name string, content []byte) Layer {
+	return func(s *Spec) error {
+		mapping, err := ParseFile(name, content)
+		if mapping == nil {
+			return err
+		}
+		mapping.Values = slices.DeleteFunc(mapping.Values, func(v *ast.MappingValueNode) bool { return IsGridKey(v.Key.GetToken().Value) })
+		return applyFile(s, name, mapping)
+	}
+}
+
+// OnlyReports reports whether the option decides what a run prints and saves, and not what it computes.
+func (o Option) OnlyReports() bool { return o.Group == groupReport }
+
+// FindOption returns the option with the given name.
+func FindOption(name string) (o Option, found bool) {
+	i := slices.IndexFunc(Options(), func(o Option) bool { return o.Name == name })
+	if i < 0 {
+		return o, false
+	}
+	return Options()[i], true
+}
