@@ -3,6 +3,7 @@ package membership
 import (
 	"cmp"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -70,6 +71,8 @@ func (l *Leader) isSurplus(now time.Duration, s *State, p *peer, hasWork bool) b
 		return dismiss
 	case !p.connected: // its key is unknown until it reconnects
 		return false
+	case (key == "" || p.capabilities.ThenShare) && l.awaitsGridAttack(now, s, hasWork):
+		return false
 	case key != "":
 		if i := slices.IndexFunc(s.Jobs, func(j *Job) bool { return j.Key == key }); i >= 0 {
 			isFinished := s.Jobs[i].State.Ended() && s.AttackWith(p.worker.ID) == nil
@@ -79,6 +82,38 @@ func (l *Leader) isSurplus(now time.Duration, s *State, p *peer, hasWork bool) b
 	case dismiss:
 		sawJobEnd := slices.ContainsFunc(s.Jobs, func(j *Job) bool { return j.Ended >= p.worker.Joined })
 		return sawJobEnd || l.hasWaited(now, p, sharedPatience)
+	}
+	return false
+}
+
+// GridKeyPrefix starts the keys of a grid's jobs.
+const GridKeyPrefix = "grid/"
+
+// emptyQueue is a period in which all jobs have ended.
+type emptyQueue struct {
+	since    time.Duration
+	jobCount uint64 // State.JobCount, which tells it from earlier periods
+}
+
+// awaitsGridAttack reports whether shared workers stay for a grid. Its client submits attacks one at a time after the
+// training, so the queue is briefly empty before each.
+func (l *Leader) awaitsGridAttack(now time.Duration, s *State, hasWork bool) bool {
+	isAttacking := false
+	for _, j := range slices.Backward(s.Jobs) {
+		if j.Attack != nil {
+			isAttacking = isAttacking || !j.State.Ended()
+			continue
+		}
+		if !strings.HasPrefix(j.Key, GridKeyPrefix) {
+			return false
+		}
+		if hasWork {
+			return isAttacking
+		}
+		if l.emptyQueue.jobCount != s.JobCount {
+			l.emptyQueue = emptyQueue{since: now, jobCount: s.JobCount}
+		}
+		return now < l.emptyQueue.since+sharedPatience
 	}
 	return false
 }

@@ -44,6 +44,7 @@ type Leader struct {
 	newestViewAt   time.Duration         // when this leader first saw that view
 	deferralLogged map[deviceKey]bool    // devices whose postponed admission has been logged
 	restarts       map[deviceKey]restart // workers that are restarting with another arithmetic
+	emptyQueue     emptyQueue            // the latest after a grid's job
 	leases         map[string]*lease     // by ID of an attack job: its parts, and when its client last reported
 
 	// State of the last scan of the queue for a job that can start.
