@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"mp/internal/exitcode"
 	"mp/internal/experiment"
 	"mp/internal/fspath"
 	"mp/internal/process"
@@ -27,10 +28,10 @@ type attacker struct {
 func (r attacker) prepare(ctx context.Context, entries []attack) (all []attack, err error) {
 	for _, entry := range entries {
 		parts := entry.split()
-		if slices.ContainsFunc(parts, func(a attack) bool { return r.check(ctx, a) != nil }) {
-			// A flag may be valid only in the presence of one of the entry's attacks.
+		// A flag may be valid only in the presence of one of the entry's attacks, which then stay together.
+		if len(parts) == 1 || slices.ContainsFunc(parts, func(a attack) bool { return r.check(ctx, a) != nil }) {
 			if err := r.check(ctx, entry); err != nil {
-				return nil, cmp.Or(ctx.Err(), entry.node.errorf("attacks: %w", err))
+				return nil, cmp.Or(ctx.Err(), entry.node.errorf("%w", err))
 			}
 			parts = []attack{entry}
 		}
@@ -59,7 +60,12 @@ func (r attacker) check(ctx context.Context, a attack) error {
 	if data := a.flags[dataKey]; data != "" && !fspath.Exists(data) {
 		return fmt.Errorf("data %s: no such file or directory", data)
 	}
-	return r.execute(ctx, io.Discard, append(r.formatArgs(a, "RUN"), "--"+CheckFlag, "--checkpoint="+os.DevNull, os.DevNull))
+	var output strings.Builder
+	err := r.execute(ctx, newSerialWriter(&output), append(r.formatArgs(a, "RUN"), "--"+CheckFlag, "--checkpoint="+os.DevNull, os.DevNull))
+	if err != nil && output.Len() > 0 {
+		return errors.New(strings.TrimSpace(output.String()))
+	}
+	return err
 }
 
 func (r attacker) formatArgs(a attack, run string) []string {
@@ -70,19 +76,16 @@ func (r attacker) formatArgs(a attack, run string) []string {
 	return append(args, a.formatFlags(run)...)
 }
 
-// execute runs mp until it exits or ctx is cancelled. The error has the command's own message.
+// execute runs mp until it exits or ctx is cancelled. The error has the last line of the command's message.
 func (r attacker) execute(ctx context.Context, out io.Writer, args []string) error {
 	program, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("locate the mp executable: %w", err)
 	}
-	var message []string
+	lastLine := ""
 	stderr := &lineWriter{onLine: func(line string) {
-		if text, isError := strings.CutPrefix(line, "mp attack: "); isError || message != nil {
-			message = append(message, text)
-		} else {
-			fmt.Fprintln(out, line)
-		}
+		lastLine = line
+		fmt.Fprintln(out, line)
 	}}
 	p, err := process.Start(process.Config{Name: "attack", Program: program, Args: args, ExtraEnv: r.env, Stdout: newSerialWriter(out), Stderr: stderr})
 	if err != nil {
@@ -92,7 +95,10 @@ func (r attacker) execute(ctx context.Context, out io.Writer, args []string) err
 	if <-p.Done; p.Code == 0 {
 		return nil
 	}
-	return errors.New(cmp.Or(strings.Join(message, "\n"), p.ExitReason()))
+	if hasMessage := p.Code == exitcode.Failed || p.Code == exitcode.BadInput; hasMessage {
+		return errors.New(lastLine)
+	}
+	return errors.New(p.ExitReason())
 }
 
 // trainedRun is the directory with the final weights of a cell.

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"mp/coordinator/membership"
 	"mp/coordinator/server"
 	"mp/internal/admin/fetch"
 	"mp/internal/ctxtime"
@@ -96,7 +97,7 @@ func (g *Grid) Submit(ctx context.Context, c ClusterConfig) (*Result, error) {
 }
 
 // formatKey returns the idempotency key of the first job of c. Those of its retries start with it.
-func (g *Grid) formatKey(c *cell) string { return "grid/" + g.name + "/" + c.id }
+func (g *Grid) formatKey(c *cell) string { return membership.GridKeyPrefix + g.name + "/" + c.id }
 
 func hasFailed(j *mppb.Job) bool { return j.State == mppb.Job_FAILED || j.State == mppb.Job_CANCELLED }
 

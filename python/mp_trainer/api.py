@@ -232,14 +232,14 @@ def _format_value(value: object) -> str:
 
 def _run(command: str, arguments: Sequence[Path], options: Mapping[str, Option], is_usable: Callable[[Any], bool] | None = None) -> Any:
     """Runs a command and returns its JSON result. is_usable accepts a result that the command printed before it reported bad input."""
-    words = [program(), command, "--json"]
+    words = [program(), *command.split(), "--json"]
     for name, value in options.items():
         words += [f"--{name.replace('_', '-')}={text}" for text in _format_option(name, value)]
     lines: collections.deque[str] = collections.deque(maxlen=100)
     interrupted = None
     environment = {**os.environ, "MPTRAINER_PYTHON": sys.executable}
     with tempfile.TemporaryFile() as out, tempfile.TemporaryFile() as listing:
-        if len(arguments) > _MAX_ARGUMENTS:
+        if command == "predict" and len(arguments) > _MAX_ARGUMENTS:
             listing.writelines(os.fsencode(path) + b"\0" for path in arguments)
             listing.seek(0)
             arguments = ["-"]
