@@ -35,7 +35,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	}
 	c := &cobra.Command{
 		Use:     "runs",
-		Short:   "List or remove runs",
+		Short:   "List or remove runs, or print a table of their results",
 		Long:    "List the runs in --runs with their accuracy and size, or remove them with --remove or --older-than. Nothing is deleted without --yes, and active runs are never deleted.",
 		Example: "  mp runs\n  mp runs --older-than 30d\n  mp runs --remove 20260102-030405-first --yes",
 		Args: func(c *cobra.Command, args []string) error {
@@ -68,6 +68,7 @@ func NewRunsCommand(e *cli.Env) *cobra.Command {
 	f.StringSliceVar(&o.Names, "remove", nil, "comma-separated runs to remove; default: none")
 	f.DurationVar(&o.OlderThan, "older-than", 0, "remove runs not modified for this long, such as 30d; 0 removes none")
 	cli.AddYesFlag(f, &o.Delete)
+	c.AddCommand(newTableCommand(e))
 	return c
 }
 

@@ -1,4 +1,4 @@
-// Package table formats rows of text as aligned columns for terminals, or as CSV.
+// Package table formats rows of text as aligned columns for terminals, or as CSV, Markdown or LaTeX.
 package table
 
 import (

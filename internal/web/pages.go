@@ -99,6 +99,8 @@ func resolvePage(urlPath string) (name string, status int) {
 	switch {
 	case urlPath == "/":
 		return "index.html", http.StatusOK
+	case urlPath == "/table":
+		return "table.html", http.StatusOK
 	case urlPath == "/compare":
 		return "compare.html", http.StatusOK
 	case strings.HasPrefix(urlPath, "/runs/") && strings.Count(urlPath, "/") == 2:

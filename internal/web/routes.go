@@ -35,6 +35,7 @@ func Routes() []Route {
 		{"GET /api/runs/{name}/results/{split}/images", ReadOnly, (*Server).serveImageList},
 		{"GET /api/runs/{name}/results/{split}/images/{id}", ReadOnly, (*Server).serveThumbnail},
 		{"GET /api/runs/{name}/results/{split}/attacked", ReadOnly, (*Server).serveAttacked},
+		{"GET /api/table", ReadOnly, (*Server).serveSeedTable},
 		{"GET /api/stream", ReadOnly, (*Server).serveStream},
 		{"POST /api/jobs/{id}/{verb}", Control, (*Server).serveJobAction},
 		{"/api/", ReadOnly, (*Server).serveNotFound},

@@ -42,6 +42,7 @@ type Run struct {
 
 	Problems []string `json:"problems,omitempty"` // problems with the log files, for display
 
+	jobName     string // its --name, or else its model
 	loggedState string // state according to the log files
 }
 
@@ -106,12 +107,12 @@ func (r *Run) applyView(v metrics.View) {
 // applySpec copies the options shown in the run list from a job's JSON.
 func (r *Run) applySpec(job json.RawMessage) {
 	var s struct {
-		Data, Model, Recipe string
-		Epochs              int
+		Data, Name, Model, Recipe string
+		Epochs                    int
 	}
 	if json.Unmarshal(job, &s) == nil {
 		r.Dataset, r.Model, r.Recipe = cmp.Or(s.Data, r.Dataset), s.Model, s.Recipe
-		r.Epochs = max(r.Epochs, s.Epochs)
+		r.Epochs, r.jobName = max(r.Epochs, s.Epochs), cmp.Or(s.Name, s.Model)
 	}
 }
 

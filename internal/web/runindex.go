@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -114,8 +115,10 @@ func (s *runIndex) updateSummary(name string) (runSummary, bool, error) {
 			switch o.Name {
 			case "data":
 				b.run.Dataset = o.Value
+			case "name":
+				b.run.jobName = cmp.Or(o.Value, b.run.jobName)
 			case "model":
-				b.run.Model = o.Value
+				b.run.Model, b.run.jobName = o.Value, cmp.Or(b.run.jobName, o.Value)
 			case "recipe":
 				b.run.Recipe = o.Value
 			}
@@ -123,7 +126,7 @@ func (s *runIndex) updateSummary(name string) (runSummary, bool, error) {
 	}
 	p, replaced, err := openRunLogs(dir, b.pos)
 	if err == nil && replaced {
-		b = runSummary{run: Run{Name: name, Dataset: b.run.Dataset, Model: b.run.Model, Recipe: b.run.Recipe}}
+		b = runSummary{run: Run{Name: name, Dataset: b.run.Dataset, Model: b.run.Model, Recipe: b.run.Recipe, jobName: b.run.jobName}}
 		p, _, err = openRunLogs(dir, b.pos)
 	}
 	if err != nil {

@@ -4,7 +4,7 @@
 //
 // Routes:
 //
-//	GET  /                                overview; /runs/NAME one run; /compare?run=A&run=B compares several
+//	GET  /                                overview; /runs/NAME one run; /compare?run=A&run=B compares several; /table averages seeds
 //	GET  /api/runs                        {"runs": [Run]}, the newest first
 //	GET  /api/runs/NAME                   Snapshot: the state of a run, and the cursor at which its stream starts
 //	GET  /api/runs/NAME/stream?from=C     server-sent events, below
@@ -13,6 +13,7 @@
 //	GET  .../SPLIT/images?version=V       a page of misclassified images; filters: label, predicted, correct, offset
 //	GET  .../SPLIT/images/ID?version=V    a JPEG of one of the split's images
 //	GET  .../SPLIT/attacked?version=V     a page of clean and attacked images
+//	GET  /api/table?run=NAME              the table and curves over seeds; attack, weights and format as in `mp runs table`
 //	GET  /api/stream                      server-sent events: "runs", the response of /api/runs, on each change
 //	POST /api/jobs/ID/pause               and resume, drain, cancel: controls a job; same-origin requests only
 //	POST /api/login                       form field token: starts a session; Authorization: Bearer and ?token= also work
@@ -93,6 +94,7 @@ type Server struct {
 	runs        *runIndex                 // lists the run directories and caches their logs
 	jobs        *jobCache                 // caches the cluster's responses
 	evaluations *evaluations              // computes and caches the results of runs
+	tableRuns   tableRunCache             // caches the runs of the table over seeds
 	notifier    *notifier                 // wakes the event streams when a run's logs grow
 	login       *sessionStore             // verifies tokens and holds the browsers' logins
 	checkLocal  func(*http.Request) error // accepts only direct requests from this process's user or root on this machine

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from .api import Error, attack, evaluate, load, mistakes, predict, train
 from .launch import main, program
+from .tables import table
 
 if TYPE_CHECKING:
     from .export import export  # noqa: TC004 - _Package imports it when it is used
@@ -38,6 +39,7 @@ __all__ = [
     "pgd",
     "predict",
     "program",
+    "table",
     "train",
 ]
 

@@ -8,7 +8,10 @@ import { formatLogTick, logRange, logTicks, withoutNonPositive } from './scales.
 
 const colour = name => getComputedStyle(document.documentElement).getPropertyValue(`--${name}`).trim();
 
-// Chart makes a figure in a box. options: title; series, a list of {label, colour, width, dash, points, faint}; value, how one
+// dashes has a line pattern for each of the colours run-1 to run-6.
+export const dashes = [undefined, [8, 4], [2, 3], [10, 3, 2, 3], [4, 4], [14, 4]];
+
+// Chart makes a figure in a box. options: title; series, a list of {label, colour, width, dash, points, faint, band}; value, how one
 // is written; whole, that places are whole numbers; x, how a place on the axis is written in the legend; tick, how it is on the axis; from, the least range shown;
 // xLabel and yLabel, the axes' labels; canLog, that a logarithmic axis is offered. A chart without values is hidden.
 export class Chart {
@@ -75,10 +78,10 @@ export class Chart {
           ...(log && { splits: (_, axisIndex, low, high) => logTicks(low, high), filter: (_, all) => all }) },
       ],
       scales: { x: { time: false, range: (u, low, high) => u.data[0].length > 1 ? [low, high] : [u.data[0][0] - 1, u.data[0][0] + 1] },
-        y: { distr: log ? 3 : 1, range: (u, low, high) => log ? logRange(low, high) : range(low, high, o.from) } },
+        y: { distr: log ? 3 : 1, range: (u, low, high) => log ? logRange(low, high) : range(...includeBands(low, high, o.series), o.from) } },
       cursor: { y: false, drag: { x: true, y: false }, points: { size: 7 } },
       legend: { live: true },
-      hooks: { setCursor: [u => { if (u.cursor.idx == null) this.rest(); }], draw: [() => queueMicrotask(() => this.rest())] },
+      hooks: { drawAxes: [u => drawBands(u, o.series)], setCursor: [u => { if (u.cursor.idx == null) this.rest(); }], draw: [() => queueMicrotask(() => this.rest())] },
     }, this.plotted(), this.plotBox);
     this.rest();
     this.describe();
@@ -128,6 +131,31 @@ export class Chart {
     const words = this.options.series.map((s, k) => this.data[k + 1][i] == null ? null : `${s.label} ${this.options.value(this.data[k + 1][i])}`).filter(Boolean);
     say(`${this.options.x(x[i])}: ${words.join(', ')}`);
   }
+}
+
+// drawBands shades the band of each visible series, a list of {x, low, high}.
+function drawBands(u, series) {
+  const { ctx, bbox } = u;
+  ctx.save();
+  ctx.beginPath();
+  ctx.rect(bbox.left, bbox.top, bbox.width, bbox.height);
+  ctx.clip();
+  ctx.globalAlpha = 0.18;
+  series.forEach((s, i) => {
+    if (!s.band || !u.series[i + 1].show) return;
+    const band = s.band.length === 1 ? [-0.05, 0.05].map(offset => ({ ...s.band[0], x: s.band[0].x + offset })) : s.band;
+    const outline = [...band.map(p => [p.x, p.high]), ...band.map(p => [p.x, p.low]).reverse()];
+    ctx.beginPath();
+    for (const [x, y] of outline) ctx.lineTo(u.valToPos(x, 'x', true), u.valToPos(y, 'y', true));
+    ctx.fillStyle = colour(s.colour);
+    ctx.fill();
+  });
+  ctx.restore();
+}
+
+// includeBands widens a range of values to the bands of the series.
+function includeBands(low, high, series) {
+  return series.flatMap(s => s.band ?? []).reduce(([a, b], p) => [Math.min(a, p.low), Math.max(b, p.high)], [low, high]);
 }
 
 // wholes are the distances between ticks where places are whole numbers.

@@ -1,6 +1,6 @@
 // Several runs over each other: results, curves along one axis, and the options in which they differ.
 
-import { Chart, join } from './chart.js';
+import { Chart, dashes, join } from './chart.js';
 import { hasTop5 } from './epochcharts.js';
 import { lastElement, modelName } from './runlist.js';
 import { smooth, watchSmoothing } from './scales.js';
@@ -8,7 +8,6 @@ import { $, ask, el, follow, foot, link, notes, pill, put, root, svg } from './p
 import { count, dash, figure, percent, span } from './format.js';
 
 const names = new URLSearchParams(location.search).getAll('run').slice(0, 6);
-const dashes = [undefined, [8, 4], [2, 3], [10, 3, 2, 3], [4, 4], [14, 4]];
 const all = new Map(); // snapshots by name
 
 const charts = {

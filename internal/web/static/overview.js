@@ -98,6 +98,7 @@ function row(r) {
 
 function hint() {
   const n = selected.size;
+  $('table-link').search = new URLSearchParams([...selected].map(name => ['run', name]));
   $('compare-button').disabled = n < 2 || n > 6;
   text($('compare-button'), n < 2 ? 'Compare' : `Compare ${n}`);
   text($('compare-hint'), n < 2 ? 'Select two or more' : n > 6 ? 'Select at most six runs' : '');

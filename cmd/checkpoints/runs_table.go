@@ -1,0 +1,84 @@
+package checkpoints
+
+import (
+	"cmp"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"mp/cmd/cli"
+	"mp/internal/admin/fetch"
+	"mp/internal/experiment"
+	"mp/internal/plain"
+)
+
+func newTableCommand(e *cli.Env) *cobra.Command {
+	var config experiment.Config
+	var cluster cli.ClusterFlags
+	var parent, format string
+	c := &cobra.Command{
+		Use:   "table [NAME|DIR...]",
+		Short: "Print clean and robust accuracy, averaged over seeds",
+		Long: "Group the runs that differ only in their seed, and print the options that differ, with the mean, sample standard deviation and count of clean and robust accuracy. " +
+			"An image is robust if it resists every attack that mp attack has run on those weights with the same threat model. " +
+			"Results for different images, weights, threat models or attacks get separate rows. Failed, unfinished and duplicate runs are listed, and not averaged.\n\n" +
+			"NAME selects a grid, or all runs with that name; it may be a shell pattern, or with --coordinator a job's ID. " +
+			"DIR is a run, a folder of runs, or the --out folder of an attack. Without arguments, the table has all runs.",
+		Example: "  mp runs table\n  mp runs table compare --format latex --coordinator 10.0.0.1:7070\n  mp runs table 'trades*' --attack apgd-ce,apgd-t --format csv",
+		Args:    cobra.ArbitraryArgs,
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if err := cmp.Or(experiment.CheckFormat(format), config.Validate()); err != nil {
+				return err
+			}
+			var runs []*experiment.Run
+			if cluster.Coordinator != "" {
+				runs, err = fetch.ReadRuns(c.Context(), cluster.Target, args)
+			} else {
+				runs, config.Outputs, err = experiment.ReadLocal(parent, args)
+			}
+			if err != nil {
+				return err
+			}
+			t, err := experiment.NewTable(runs, config)
+			if err != nil {
+				return err
+			}
+			return printTable(e, t, format, c.Flags().Changed("format"))
+		},
+	}
+	f := c.Flags()
+	f.SortFlags = false
+	f.StringVar(&format, "format", "text", "text, csv, markdown, latex or json; with --json, the table in this format is the field formatted")
+	f.Lookup("format").Annotations = map[string][]string{cli.FlagChoices: experiment.Formats()}
+	f.StringSliceVar(&config.Attacks, "attack", nil, "comma-separated attacks whose results count; default: all")
+	f.StringVar(&config.Weights, "weights", "", "weights whose results count: best or last; default: all that were attacked, else best")
+	f.StringVar(&parent, "runs", cli.DefaultRuns, "directory in which runs are looked up by name")
+	f.StringVar(&cluster.Coordinator, "coordinator", "", "read the jobs of a cluster; comma-separated coordinator addresses as HOST:PORT; default: read local runs")
+	cli.AddCredentialFlags(&cluster.Trust, f, cli.TokenHelp)
+	f.DurationVar(&cluster.Wait, "wait", 10*time.Second, "with --coordinator, how long to wait for a leader")
+	return c
+}
+
+func printTable(e *cli.Env, t *experiment.Table, format string, isFormatSet bool) error {
+	text, err := t.Encode(format)
+	if err != nil {
+		return err
+	}
+	if hidesNotes := format == "csv" || format == "latex"; hidesNotes && !e.Quiet {
+		for _, line := range t.ListWarnings() {
+			fmt.Fprintln(e.Stderr, plain.Escape(line))
+		}
+	}
+	switch {
+	case !e.JSON:
+		_, err = fmt.Fprint(e.Stdout, text)
+		return err
+	case !isFormatSet:
+		return e.PrintJSON(t)
+	}
+	return e.PrintJSON(struct {
+		*experiment.Table
+		Formatted string `json:"formatted"`
+	}{t, text})
+}

@@ -1,0 +1,219 @@
+package experiment
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+
+	"mp/internal/bounded"
+	"mp/internal/checkpoint"
+	"mp/internal/result"
+	"mp/internal/rundir"
+)
+
+// Attack is the result of one attack on one network.
+type Attack struct {
+	name       string
+	seed       string
+	settings   values // of the algorithm
+	conditions values // the images, weights and threat model: equal for all attacks of a worst case
+	isRandom   bool   // the network's predictions are
+	notes      []string
+
+	checkpointID string // empty in the output of --out
+	digest       string // of the attacked tensors
+
+	images          int
+	clean, attacked ImageSet
+}
+
+// Conditions that have their own column.
+const (
+	imagesKey  = "images"
+	imagesHash = "images_sha256"
+	weightsKey = "weights"
+	emaKey     = "averaged"
+	threatKey  = "threat"
+)
+
+// isAlgorithmSetting reports whether a row's setting describes how the attack searches. A setting that is neither
+// this nor in descriptiveSettings is a condition, so that a new one separates results by default.
+func isAlgorithmSetting(name string) bool {
+	known := strings.Fields("goal step_size restarts loss start eot rivals course surrogate_sha256 shared_sha256")
+	return slices.Contains(known, name) || strings.HasPrefix(name, "function")
+}
+
+// descriptiveSettings returns the settings that differ between comparable results, or that others stand for.
+func descriptiveSettings() []string {
+	return strings.Fields(`seed epoch checkpoint_sha256 version batch_size every_step warnings surrogate function
+		split split_images image_list eps_size original_pixels original_size enlarged_images`)
+}
+
+// attackRow is the part of a row of attack.json that a table reads.
+type attackRow struct {
+	result.AttackRow
+	Warnings    []string                   `json:"warnings"`
+	Settings    map[string]json.RawMessage `json:"settings"`
+	Diagnostics struct {
+		Randomised bool `json:"randomised"`
+	} `json:"diagnostics"`
+}
+
+func parseAttack(recorded RecordedAttack) (Attack, error) {
+	var row attackRow
+	if err := json.Unmarshal(recorded.Row, &row); err != nil {
+		return Attack{}, err
+	}
+	all := values{}
+	for name, value := range row.Settings {
+		all[name] = formatSetting(value)
+	}
+	size := (row.Images + 7) / 8
+	switch {
+	case row.Images < 1 || len(recorded.Clean) != size || len(recorded.Attacked) != size:
+		return Attack{}, errors.New("it lacks the results of some images")
+	case all[imagesHash] == "" || all["checkpoint_sha256"] == "" || all[weightsKey] == "":
+		return Attack{}, errors.New("it does not identify its images and weights")
+	}
+	a := Attack{
+		name: row.Attack, seed: all["seed"], digest: all["checkpoint_sha256"], isRandom: row.Diagnostics.Randomised || all["smoothing"] != "",
+		images: row.Images, clean: recorded.Clean, attacked: recorded.Attacked,
+		settings:   values{"steps": strconv.Itoa(row.Steps)},
+		conditions: values{imagesKey: describeImages(row.Images, all["split"]), threatKey: describeThreat(row.AttackRow, all)},
+	}
+	for name, value := range all.without(descriptiveSettings()...) {
+		if isAlgorithmSetting(name) {
+			a.settings[name] = value
+		} else {
+			a.conditions[name] = value
+		}
+	}
+	_ = json.Unmarshal(row.Settings["warnings"], &a.notes) // most rows have none
+	for _, warning := range row.Warnings {
+		a.notes = append(a.notes, a.name+": "+warning)
+	}
+	if all["enlarged_images"] != "" && all["original_pixels"] == "" {
+		a.notes = append(a.notes, fmt.Sprintf("eps applies at %s px, after the images were enlarged", all["eps_size"]))
+	}
+	return a, nil
+}
+
+// formatSetting returns "" for a zero value, which other versions may omit.
+func formatSetting(value json.RawMessage) (text string) {
+	if json.Unmarshal(value, &text) == nil {
+		return text
+	}
+	compact, _ := json.Marshal(value) // it was decoded before
+	if text = string(compact); text == "0" || text == "false" {
+		return ""
+	}
+	return text
+}
+
+func describeImages(n int, split string) string { return fmt.Sprintf("%d of %s", n, split) }
+
+// describeThreat returns text such as "linf 8/255 at 32 px". It does not round eps, because it is also compared.
+func describeThreat(row result.AttackRow, settings values) string {
+	eps := strconv.FormatFloat(row.Eps, 'g', 12, 64)
+	if levels := math.Round(row.Eps*255*16) / 16; len(eps) > 8 && math.Abs(levels/255-row.Eps) < 1e-14 {
+		eps = fmt.Sprintf("%g/255", levels)
+	}
+	text := fmt.Sprintf("%s %s at %s px", row.Norm, eps, cmp.Or(settings["eps_size"], settings["size"]))
+	if row.Unit != "pixel" {
+		text += ", unit " + cmp.Or(row.Unit, "unknown")
+	}
+	if settings["original_pixels"] != "" {
+		text += ", original pixels"
+	}
+	if row.Attack == "nfgsm" {
+		text += ", not projected"
+	}
+	return text
+}
+
+// key identifies the attack's algorithm.
+func (a Attack) key() string { return a.name + " " + a.settings.key() }
+
+// isOn reports whether the attacked weights are among these checkpoints, which are indexed by their kind.
+func (a Attack) isOn(checkpoints map[string]checkpoint.Header) bool {
+	header := checkpoints[a.conditions[weightsKey]]
+	if a.checkpointID != "" {
+		return a.checkpointID == header.ID
+	}
+	return a.digest == header.Digest
+}
+
+// readAttacks reads the run's records, and the results that --out wrote to folders within it.
+func (r *Run) readAttacks(files fs.FS) {
+	records, problems := readRecords(files)
+	for _, folders := range []string{".", "*", rundir.ReportFolder + "/*", rundir.AttacksFolder + "/*"} {
+		found, _ := fs.Glob(files, path.Join(folders, result.AttackFile)) // the patterns are valid
+		for _, name := range found {
+			attacks, err := readAttackOutput(files, path.Dir(name))
+			if r.attacks = append(r.attacks, attacks...); err != nil {
+				problems = append(problems, fmt.Errorf("%s: %w", name, err))
+			}
+		}
+	}
+	for _, record := range records {
+		for _, recorded := range record.Attacks {
+			a, err := parseAttack(recorded)
+			if err != nil {
+				problems = append(problems, err)
+				continue
+			}
+			a.checkpointID = record.Checkpoint
+			r.attacks = append(r.attacks, a)
+		}
+	}
+	for _, err := range problems {
+		r.notes = append(r.notes, "an attack is not used: "+err.Error())
+	}
+}
+
+// readAttackOutput reads a folder that `mp attack --out` wrote. Earlier versions left no other record.
+func readAttackOutput(files fs.FS, folder string) (attacks []Attack, err error) {
+	const maxOutputBytes = 1 << 30
+	var output struct {
+		Rows    []json.RawMessage
+		Attacks []struct {
+			Attack string
+			Images []struct{ Class, Before, After string }
+		}
+	}
+	for _, name := range []string{result.AttackFile, "images.json"} {
+		text, err := bounded.ReadFS(files, path.Join(folder, name), maxOutputBytes)
+		if err = cmp.Or(err, json.Unmarshal(text, &output)); err != nil {
+			return nil, err
+		}
+	}
+	errMismatch := errors.New("images.json belongs to another attack")
+	if len(output.Attacks) != len(output.Rows) {
+		return nil, errMismatch
+	}
+	for i, row := range output.Rows {
+		images := output.Attacks[i].Images
+		a, err := parseAttack(RecordedAttack{
+			Row:      row,
+			Clean:    NewImageSet(len(images), func(k int) bool { return images[k].Before == images[k].Class }),
+			Attacked: NewImageSet(len(images), func(k int) bool { return images[k].After == images[k].Class }),
+		})
+		var stated result.AttackRow
+		if err = cmp.Or(err, json.Unmarshal(row, &stated)); err != nil {
+			return nil, err
+		}
+		hasStatedAccuracy := math.Abs(percentInAll(a.images, a.attacked)-stated.Top1) < 1e-6
+		if a.name != output.Attacks[i].Attack || a.images != len(images) || !hasStatedAccuracy {
+			return nil, errMismatch
+		}
+		attacks = append(attacks, a)
+	}
+	return attacks, nil
+}

@@ -1,0 +1,185 @@
+package experiment
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"iter"
+	"os"
+	"slices"
+	"time"
+
+	"mp/internal/bounded"
+	"mp/internal/checkpoint"
+	"mp/internal/job"
+	"mp/internal/metrics"
+	"mp/internal/run"
+	"mp/internal/rundir"
+)
+
+// States of a run. The others are those of jobs.
+const (
+	stateDone       = "done"
+	stateFailed     = "failed"
+	stateCancelled  = "cancelled"
+	stateStopped    = "stopped" // unfinished, and no process trains it
+	stateUnreadable = "unreadable"
+	stateDuplicate  = "duplicate" // a newer run has the same options and seed
+)
+
+// Source locates a run.
+type Source struct {
+	Name  string // for display
+	Dir   string
+	Files fs.FS // the content of Dir; nil: os.DirFS
+
+	// What a cluster knows about the run's job; zero without one.
+	State, Reason string
+	Spec          *job.Spec         // for a job whose directory is still empty
+	Inputs        map[string]string // SHA-256 by path in the run
+	Err           error             // why Dir could not be downloaded
+}
+
+// Run is what a table needs of a run directory. It is not modified after ReadRun.
+type Run struct {
+	name, state, reason string
+	started             time.Time
+	spec                job.Spec
+	options             values // nil if the job is unknown
+
+	checkpoints map[string]checkpoint.Header // by WeightsBest and WeightsLast
+	epochs      []metrics.Epoch
+	validations []metrics.Validation
+	attacks     []Attack // including those on earlier weights; oldest first
+	notes       []string
+}
+
+// IsDone reports whether the run has finished training.
+func (r *Run) IsDone() bool { return r.state == stateDone }
+
+// NewUnreadableRun returns a run whose directory cannot be opened.
+func NewUnreadableRun(name string, err error) *Run {
+	return &Run{name: name, state: stateUnreadable, reason: err.Error()}
+}
+
+// ReadRun reads a run of any version. Damage becomes its state, or a note in the table.
+func ReadRun(s Source) *Run {
+	if s.Files == nil {
+		s.Files = os.DirFS(s.Dir)
+	}
+	r := &Run{name: s.Name, checkpoints: map[string]checkpoint.Header{}}
+	starts := r.readLogs(s.Files)
+	r.resolveState(s)
+	spec, err := readSpec(s)
+	if err == nil {
+		r.setOptions(s, spec, starts)
+	}
+	if err = errors.Join(s.Err, checkpoint.CheckRunVersion(s.Dir), err); err != nil {
+		r.state, r.reason = stateUnreadable, err.Error()
+	}
+	if !r.IsDone() {
+		return r
+	}
+	for _, weights := range []string{checkpoint.WeightsBest, checkpoint.WeightsLast} {
+		if header, err := checkpoint.ReadHeader(s.Files, weights); err == nil {
+			header.Meta.Job, header.Meta.Ledger = nil, nil // large, and not needed
+			r.checkpoints[weights] = header
+		}
+	}
+	r.readAttacks(s.Files)
+	return r
+}
+
+func readSpec(s Source) (job.Spec, error) {
+	text, err := bounded.ReadFS(s.Files, rundir.JobFile, bounded.MaxYAMLBytes)
+	switch {
+	case err != nil && s.Spec != nil:
+		return *s.Spec, nil
+	case err != nil:
+		return job.Spec{}, err
+	}
+	return job.Resolve(job.RunFile(rundir.JobFile, text))
+}
+
+// readLogs sets the run's metrics and logged state, and returns its starts.
+func (r *Run) readLogs(files fs.FS) (starts []*metrics.Start) {
+	var history metrics.History
+	headline := ""
+	for e := range metrics.Interleave(r.readLog(files, rundir.EventsFile), r.readLog(files, rundir.MetricsFile)) {
+		history.Add(e)
+		if r.started.IsZero() {
+			r.started = e.Time
+		}
+		switch {
+		case e.Start != nil:
+			starts = append(starts, e.Start)
+		case e.Summary != nil:
+			r.state, headline = stateDone, e.Summary.Headline
+		case e.Message != nil && e.Message.EnteredState() != "":
+			r.state, r.reason = e.Message.EnteredState(), e.Message.Text
+		}
+	}
+	if headline != "" {
+		r.notes = append(r.notes, headline)
+	}
+	r.epochs, r.validations = history.Epochs(), history.Validations()
+	return starts
+}
+
+// readLog returns the events of a log's outline, which is much faster to decode than all steps.
+func (r *Run) readLog(files fs.FS, name string) iter.Seq[metrics.Event] {
+	var events []metrics.Event
+	outline, err := readOutline(files, name)
+	damage, _ := metrics.Salvage(bytes.NewReader(outline), func(e metrics.Event) bool { // reading memory cannot fail
+		events = append(events, e)
+		return true
+	})
+	if damage.Invalid > 0 || err != nil && !errors.Is(err, fs.ErrNotExist) {
+		r.notes = append(r.notes, name+" could not be read completely")
+	}
+	return slices.Values(events)
+}
+
+func readOutline(files fs.FS, name string) ([]byte, error) {
+	file, err := openRegular(files, name)
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return metrics.Outline(file)
+}
+
+func openRegular(files fs.FS, name string) (fs.File, error) {
+	if info, err := fs.Stat(files, name); err == nil && !info.Mode().IsRegular() {
+		return nil, fmt.Errorf("%s is not a regular file", name)
+	}
+	return files.Open(name)
+}
+
+func (r *Run) resolveState(s Source) {
+	hasEnded := r.state == stateDone || r.state == stateFailed || r.state == stateCancelled
+	switch {
+	case s.State == "copying": // its weights are final
+		r.state = stateDone
+	case s.State != "":
+		r.state, r.reason = s.State, s.Reason
+	case hasEnded:
+	case r.state == "" || !run.InUse(s.Dir):
+		r.state, r.reason = stateStopped, "its log records no end"
+	default:
+		r.reason = ""
+	}
+}
+
+// findValidation returns the logged validation of the best or last weights.
+func (r *Run) findValidation(weights string) (metrics.Validation, bool) {
+	header, hasCheckpoint := r.checkpoints[weights]
+	for _, v := range slices.Backward(r.validations) {
+		isBestInLog := !hasCheckpoint && weights == checkpoint.WeightsBest && v.Best
+		if isBestInLog || hasCheckpoint && v.Epoch == header.Meta.Epoch {
+			return v, true
+		}
+	}
+	return metrics.Validation{}, false
+}

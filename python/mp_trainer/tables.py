@@ -1,0 +1,57 @@
+"""`mp runs table` as a function."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Mapping
+from typing import Any, TypedDict, overload
+
+from .api import Model, Option, _path, _run
+
+Statistic = TypedDict("Statistic", {"mean": float, "std": float | None})
+RunResult = TypedDict("RunResult", {"run": str, "seed": int, "clean": float, "robust": float | None, "validation": float | None})
+ExcludedRun = TypedDict("ExcludedRun", {"run": str, "state": str, "reason": str})
+Note = TypedDict("Note", {"text": str, "runs": list[str]})
+
+
+class Row(TypedDict):
+    options: dict[str, str]
+    images: str
+    weights: str
+    threat: str
+    attacks: str
+    evaluation: str
+    count: int
+    clean: Statistic | None
+    robust: Statistic | None
+    validation: Statistic | None
+    runs: list[RunResult]
+    excluded: list[ExcludedRun]
+
+
+class Table(TypedDict):
+    options: list[str]
+    implied_options: list[str]
+    rows: list[Row]
+    excluded: list[ExcludedRun]
+    notes: list[Note]
+
+
+@overload
+def table(selection: Model | Iterable[Model] | None = None, *, format: None = None, **options: Option) -> Table: ...
+@overload
+def table(selection: Model | Iterable[Model] | None = None, *, format: str, **options: Option) -> str: ...
+def table(selection: Any = None, *, format: str | None = None, **options: Option) -> Table | str:
+    """Returns the clean and worst-case robust accuracy of runs, averaged over seeds.
+
+    selection is a run, a folder of runs, the name of a grid, or a list of these; by default, all runs.
+    With format ("text", "csv", "markdown", "latex" or "json"), the result is a string.
+    """
+    selected: list[Any] = []
+    if selection is not None:
+        selected = [selection] if isinstance(selection, (str, os.PathLike, Mapping)) else list(selection)
+        if not selected:
+            raise ValueError("selection is empty: omit it for a table of all runs")
+    printed = _run("runs table", [_path(run) for run in selected], {"format": format, **options})
+    result: Table | str = printed if format is None else printed["formatted"]
+    return result
