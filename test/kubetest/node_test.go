@@ -101,7 +101,7 @@ func TestPodsWithoutControlPlane(t *testing.T) {
 	go func() { defer close(published); fc.syncEndpoints(ctx) }()
 	defer func() { cancel(); <-published }()
 
-	epochs, reference := fc.calibrateJob(time.Minute)
+	epochs, reference := fc.calibrateJob(jobDuration)
 	var list, secrets struct{ Items []json.RawMessage }
 	rendered := fc.runMP("deploy", "render", "--workers", "2", "--image", firstImage, "--namespace", namespace, "--data", fc.dataset, "--json")
 	if err := json.Unmarshal(rendered, &list); err != nil {
