@@ -21,7 +21,7 @@ func TestTableHasTheFiguresOfAttacks(t *testing.T) {
 	cmdtest.StartProcess(t, "worker", "--cpu", "--restart=false", "--threads", "1", "--cache", t.TempDir(), "--coordinator", address)
 	cluster := "--coordinator=" + address
 	for _, args := range [][]string{
-		{"submit", images, "--model", network, "--epochs", "1", "--pictures=false", "--name", "grid--a", "--watch"},
+		{"submit", images, "--model", network, "--epochs", "1", "--ema", "0.5", "--pictures=false", "--name", "grid--a", "--watch"},
 		{"submit", images, "--model", network, "--epochs", "1", "--name", "grid--b", "--seed", "1", "--min-workers", "2", "--shards", "2"},
 		{"jobs", "cancel", "2"},
 		{"jobs", "fetch", "1", "--out", fetched},
@@ -31,7 +31,7 @@ func TestTableHasTheFiguresOfAttacks(t *testing.T) {
 		}
 	}
 	var attacked adversarial.Result
-	cmdtest.RunJSON(t, &attacked, "attack", fetched, images, "--attack", "fgsm,bim", "--eps", "1/255", "--threads", "1", "--out", out, cluster)
+	cmdtest.RunJSON(t, &attacked, "attack", fetched, images, "--attack", "fgsm,bim", "--eps", "1/255", "--weights", "last", "--threads", "1", "--out", out, cluster)
 	want := [2]float64{attacked.Rows[0].Clean1, attacked.WorstCases[0].Top1}
 	check := func(excluded int, args ...string) {
 		t.Helper()

@@ -12,8 +12,6 @@ import (
 	"strconv"
 	"strings"
 
-	"mp/internal/bounded"
-	"mp/internal/checkpoint"
 	"mp/internal/result"
 	"mp/internal/rundir"
 )
@@ -141,13 +139,13 @@ func describeThreat(row result.AttackRow, settings values) string {
 // key identifies the attack's algorithm.
 func (a Attack) key() string { return a.name + " " + a.settings.key() }
 
-// isOn reports whether the attacked weights are among these checkpoints, which are indexed by their kind.
-func (a Attack) isOn(checkpoints map[string]checkpoint.Header) bool {
-	header := checkpoints[a.conditions[weightsKey]]
+// isOn reports whether the attacked weights are still the run's best or last.
+func (a Attack) isOn(r *Run) bool {
+	current, ok := r.checkpoints[a.conditions[weightsKey]]
 	if a.checkpointID != "" {
-		return a.checkpointID == header.ID
+		return a.checkpointID == current.id
 	}
-	return a.digest == header.Digest
+	return ok && a.digest == current.digest()
 }
 
 // readAttacks reads the run's records, and the results that --out wrote to folders within it.
@@ -176,44 +174,4 @@ func (r *Run) readAttacks(files fs.FS) {
 	for _, err := range problems {
 		r.notes = append(r.notes, "an attack is not used: "+err.Error())
 	}
-}
-
-// readAttackOutput reads a folder that `mp attack --out` wrote. Earlier versions left no other record.
-func readAttackOutput(files fs.FS, folder string) (attacks []Attack, err error) {
-	const maxOutputBytes = 1 << 30
-	var output struct {
-		Rows    []json.RawMessage
-		Attacks []struct {
-			Attack string
-			Images []struct{ Class, Before, After string }
-		}
-	}
-	for _, name := range []string{result.AttackFile, "images.json"} {
-		text, err := bounded.ReadFS(files, path.Join(folder, name), maxOutputBytes)
-		if err = cmp.Or(err, json.Unmarshal(text, &output)); err != nil {
-			return nil, err
-		}
-	}
-	errMismatch := errors.New("images.json belongs to another attack")
-	if len(output.Attacks) != len(output.Rows) {
-		return nil, errMismatch
-	}
-	for i, row := range output.Rows {
-		images := output.Attacks[i].Images
-		a, err := parseAttack(RecordedAttack{
-			Row:      row,
-			Clean:    NewImageSet(len(images), func(k int) bool { return images[k].Before == images[k].Class }),
-			Attacked: NewImageSet(len(images), func(k int) bool { return images[k].After == images[k].Class }),
-		})
-		var stated result.AttackRow
-		if err = cmp.Or(err, json.Unmarshal(row, &stated)); err != nil {
-			return nil, err
-		}
-		hasStatedAccuracy := math.Abs(percentInAll(a.images, a.attacked)-stated.Top1) < 1e-6
-		if a.name != output.Attacks[i].Attack || a.images != len(images) || !hasStatedAccuracy {
-			return nil, errMismatch
-		}
-		attacks = append(attacks, a)
-	}
-	return attacks, nil
 }

@@ -69,19 +69,19 @@ func newMeasurement(r *Run, conditions values) measurement {
 
 // selectAttacks returns the wanted attacks on the run's current weights. Of an exact repetition it keeps the newer.
 func (b *builder) selectAttacks(r *Run) (selected []Attack) {
-	outputs := slices.DeleteFunc(slices.Clone(b.Outputs), func(a Attack) bool { return !a.isOn(r.checkpoints) })
+	outputs := slices.DeleteFunc(slices.Clone(b.Outputs), func(a Attack) bool { return !a.isOn(r) })
 	wanted := slices.DeleteFunc(append(outputs, r.attacks...), func(a Attack) bool {
 		isOtherWeights := b.Weights != "" && a.conditions[weightsKey] != b.Weights
 		return isOtherWeights || len(b.Attacks) > 0 && !slices.Contains(b.Attacks, a.name)
 	})
 	for _, repeated := range groupBy(wanted, func(a Attack) string { return a.conditions.key() + a.key() + a.seed }) {
-		name := repeated[0].name
-		current := slices.DeleteFunc(repeated, func(a Attack) bool { return !a.isOn(r.checkpoints) })
-		if len(current) == 0 {
-			b.addNotes(r, "a result of "+name+" is not used, because it does not match the run's current checkpoint; repeat the attack")
+		slices.Reverse(repeated)
+		i := slices.IndexFunc(repeated, func(a Attack) bool { return a.isOn(r) })
+		if i < 0 {
+			b.addNotes(r, "a result of "+repeated[0].name+" is not used, because it does not match the run's current checkpoint; repeat the attack")
 			continue
 		}
-		newest := current[len(current)-1]
+		newest := repeated[i]
 		selected = append(selected, newest)
 		b.addNotes(r, newest.notes...)
 	}

@@ -92,7 +92,8 @@ func (r *Run) setOptions(s Source, spec job.Spec, starts []*metrics.Start) {
 func listOptions(spec job.Spec) values {
 	v := values{}
 	for _, o := range job.Options() {
-		if !o.Optional || !o.IsZero(spec) {
+		isUnusedIfZero := o.Optional || strings.HasPrefix(o.Name, "adv-") && !spec.IsAdversarial()
+		if !isUnusedIfZero || !o.IsZero(spec) {
 			v[o.Name] = o.Value(spec)
 		}
 	}

@@ -7,7 +7,9 @@ import (
 	"io/fs"
 	"iter"
 	"os"
+	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	"mp/internal/bounded"
@@ -41,18 +43,25 @@ type Source struct {
 	Err           error             // why Dir could not be downloaded
 }
 
-// Run is what a table needs of a run directory. It is not modified after ReadRun.
+// Run is what a table needs of a run directory. It is safe for concurrent use.
 type Run struct {
 	name, state, reason string
 	started             time.Time
 	spec                job.Spec
 	options             values // nil if the job is unknown
 
-	checkpoints map[string]checkpoint.Header // by WeightsBest and WeightsLast
+	checkpoints map[string]savedWeights // by WeightsBest and WeightsLast
 	epochs      []metrics.Epoch
 	validations []metrics.Validation
 	attacks     []Attack // including those on earlier weights; oldest first
 	notes       []string
+}
+
+// savedWeights identifies one of a run's checkpoints.
+type savedWeights struct {
+	id     string // checkpoint.Header.ID
+	epoch  int
+	digest func() string // reads the tensors once
 }
 
 // IsDone reports whether the run has finished training.
@@ -68,7 +77,7 @@ func ReadRun(s Source) *Run {
 	if s.Files == nil {
 		s.Files = os.DirFS(s.Dir)
 	}
-	r := &Run{name: s.Name, checkpoints: map[string]checkpoint.Header{}}
+	r := &Run{name: s.Name, checkpoints: map[string]savedWeights{}}
 	starts := r.readLogs(s.Files)
 	r.resolveState(s)
 	spec, err := readSpec(s)
@@ -83,8 +92,9 @@ func ReadRun(s Source) *Run {
 	}
 	for _, weights := range []string{checkpoint.WeightsBest, checkpoint.WeightsLast} {
 		if header, err := checkpoint.ReadHeader(s.Files, weights); err == nil {
-			header.Meta.Job, header.Meta.Ledger = nil, nil // large, and not needed
-			r.checkpoints[weights] = header
+			dir := filepath.Join(s.Dir, rundir.CheckpointsFolder, header.Name)
+			digest := sync.OnceValue(func() string { return computeOutputDigest(dir) })
+			r.checkpoints[weights] = savedWeights{id: header.ID, epoch: header.Meta.Epoch, digest: digest}
 		}
 	}
 	r.readAttacks(s.Files)
@@ -166,7 +176,7 @@ func (r *Run) resolveState(s Source) {
 		r.state, r.reason = s.State, s.Reason
 	case hasEnded:
 	case r.state == "" || !run.InUse(s.Dir):
-		r.state, r.reason = stateStopped, "its log records no end"
+		r.state, r.reason = stateStopped, "training has not finished"
 	default:
 		r.reason = ""
 	}
@@ -174,10 +184,10 @@ func (r *Run) resolveState(s Source) {
 
 // findValidation returns the logged validation of the best or last weights.
 func (r *Run) findValidation(weights string) (metrics.Validation, bool) {
-	header, hasCheckpoint := r.checkpoints[weights]
+	saved, hasCheckpoint := r.checkpoints[weights]
 	for _, v := range slices.Backward(r.validations) {
 		isBestInLog := !hasCheckpoint && weights == checkpoint.WeightsBest && v.Best
-		if isBestInLog || hasCheckpoint && v.Epoch == header.Meta.Epoch {
+		if isBestInLog || hasCheckpoint && v.Epoch == saved.epoch {
 			return v, true
 		}
 	}

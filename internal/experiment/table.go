@@ -131,7 +131,7 @@ func (b *builder) checkSelection(runs []*Run) error {
 		}
 	}
 	for _, a := range b.Outputs {
-		if !slices.ContainsFunc(runs, func(r *Run) bool { return a.isOn(r.checkpoints) }) {
+		if !slices.ContainsFunc(runs, func(r *Run) bool { return a.isOn(r) }) {
 			return badinput.New(fmt.Sprintf("a folder has results of %s for the weights %.12s, which match no finished run: add that run, or attack it again", a.name, a.digest))
 		}
 	}
